@@ -46,25 +46,25 @@ func (r *rights) flags(cmd *cobra.Command) {
 // checkKnown returns an error if the daemon would ignore a part of the rights.
 func (r *rights) checkKnown(cmd *cobra.Command, docker command.Cli) error {
 	for flag, values := range map[string][]string{"stack": r.Stacks, "host-name": r.HostNames} {
-		if cmd.Flags().Changed(flag) && len(values) == 0 { // that would allow all
+		if cmd.Flags().Changed(flag) && len(values) == 0 { // an empty list would mean no limit
 			return fmt.Errorf("--%s: the name is empty", flag)
 		}
 	}
 	if len(r.HostNames)+len(r.Devices) == 0 {
 		return nil
 	}
-	var l struct{ KnowsHostNames bool }
-	if err := callJSON(cmd.Context(), docker, "GET", "/skep/access", nil, &l); err != nil {
+	var features struct{ KnowsHostNames bool }
+	if err := callJSON(cmd.Context(), docker, "GET", "/skep/access", nil, &features); err != nil {
 		return err
 	}
-	if !l.KnowsHostNames {
+	if !features.KnowsHostNames {
 		return errors.New("--host-name and --device need a newer skep: this daemon would ignore them")
 	}
 	return nil
 }
 
-// part describes the part of the swarm that the rights are for.
-func (r *rights) part() string {
+// scope describes the part of the swarm that the rights are for.
+func (r *rights) scope() string {
 	var all []string
 	for _, s := range r.Stacks {
 		all = append(all, "stack "+s)
@@ -230,10 +230,10 @@ func (l *accessList) print(w io.Writer) error {
 		} else if g.HasPassword {
 			by = "network, password"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", g.Name, by, g.Role, g.part(), until, g.lists())
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", g.Name, by, g.Role, g.scope(), until, g.lists())
 	}
 	for _, s := range l.Sockets {
-		fmt.Fprintf(t, "%s\tsocket\t%s\t%s\tnever\t%s\n", s.Path, s.Role, s.part(), s.lists())
+		fmt.Fprintf(t, "%s\tsocket\t%s\t%s\tnever\t%s\n", s.Path, s.Role, s.scope(), s.lists())
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -287,7 +287,7 @@ func accessEnableCommand(docker command.Cli) *cobra.Command {
 		API      remoteAPI
 		AuditFor *time.Duration
 	}
-	var keep time.Duration
+	var auditFor time.Duration
 	cmd := &cobra.Command{
 		Use: "enable [OPTIONS]", Short: "Serve the API to remote clients on all managers, with HTTPS",
 		Long: `Serve the API of all managers on the network with HTTPS, for clients that have a
@@ -295,22 +295,22 @@ certificate or a token from "skep access create". The certificates of the manage
 come from the swarm's CA unless --tls-cert and --tls-key name files on each manager.`,
 		Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			now, err := currentRemote(cmd.Context(), docker)
+			current, err := currentRemote(cmd.Context(), docker)
 			if err != nil {
 				return err
 			}
-			set := cmd.Flags().Changed // what is not given stays
-			if !set("port") && now.Port != 0 {
-				change.API.Port = now.Port
+			set := cmd.Flags().Changed // settings without a flag keep their current values
+			if !set("port") && current.Port != 0 {
+				change.API.Port = current.Port
 			}
 			if !set("name") {
-				change.API.Names = now.Names
+				change.API.Names = current.Names
 			}
 			if !set("tls-cert") && !set("tls-key") {
-				change.API.CertFile, change.API.KeyFile = now.CertFile, now.KeyFile
+				change.API.CertFile, change.API.KeyFile = current.CertFile, current.KeyFile
 			}
 			if cmd.Flags().Changed("keep-log") {
-				change.AuditFor = &keep
+				change.AuditFor = &auditFor
 			}
 			return callJSON(cmd.Context(), docker, "POST", "/skep/access/remote", change, nil)
 		},
@@ -320,7 +320,7 @@ come from the swarm's CA unless --tls-cert and --tls-key name files on each mana
 	f.StringSliceVar(&change.API.Names, "name", nil, "Additional host name or IP address at which clients reach the managers")
 	f.StringVar(&change.API.CertFile, "tls-cert", "", "Path of the TLS certificate on each manager (default: one from the swarm's CA)")
 	f.StringVar(&change.API.KeyFile, "tls-key", "", "Path of the private key of --tls-cert on each manager")
-	f.DurationVar(&keep, "keep-log", 7*24*time.Hour, "How long the swarm keeps the audit log")
+	f.DurationVar(&auditFor, "keep-log", 7*24*time.Hour, "How long the swarm keeps the audit log")
 	return cmd
 }
 
@@ -355,12 +355,12 @@ func accessDisableCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use: "disable", Short: "Stop serving the API to remote clients", Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			now, err := currentRemote(cmd.Context(), docker)
+			current, err := currentRemote(cmd.Context(), docker)
 			if err != nil {
 				return err
 			}
-			now.Port = 0 // the names and the certificate stay for the next "enable"
-			return callJSON(cmd.Context(), docker, "POST", "/skep/access/remote", map[string]any{"API": now}, nil)
+			current.Port = 0 // the names and the certificate stay for the next "enable"
+			return callJSON(cmd.Context(), docker, "POST", "/skep/access/remote", map[string]any{"API": current}, nil)
 		},
 	}
 }

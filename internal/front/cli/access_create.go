@@ -26,8 +26,8 @@ type credentials struct {
 	Hosts         []string
 }
 
-// saving says where credentials are written.
-type saving struct {
+// credentialOutput says where credentials are written.
+type credentialOutput struct {
 	host      string // of the context
 	noContext bool
 	dir       string
@@ -35,7 +35,7 @@ type saving struct {
 	webhook   bool // print a URL with the token
 }
 
-func (s *saving) flags(cmd *cobra.Command) {
+func (s *credentialOutput) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&s.host, "host", "", "Address of the managers in the context (default: the first name of 'skep access enable', or a manager)")
 	f.BoolVar(&s.noContext, "no-context", false, "Do not write a Docker context")
@@ -44,7 +44,7 @@ func (s *saving) flags(cmd *cobra.Command) {
 }
 
 func accessCreateCommand(cli command.Cli) *cobra.Command {
-	var to saving
+	var to credentialOutput
 	var expires time.Duration
 	var g struct {
 		Name  string
@@ -107,7 +107,7 @@ dashboard. It has no certificate and no token.`,
 }
 
 func accessRotateCommand(cli command.Cli) *cobra.Command {
-	var to saving
+	var to credentialOutput
 	cmd := &cobra.Command{
 		Use: "rotate [OPTIONS] NAME", Short: "Replace the certificate and token of a remote client",
 		Long: `Replace the certificate and token of a remote client. The old ones are refused
@@ -126,7 +126,7 @@ at once, and browsers that are signed in with this access are signed out.`,
 }
 
 // check returns an error if the credentials of a new client would replace another context.
-func (s *saving) check(cli command.Cli, name string) error {
+func (s *credentialOutput) check(cli command.Cli, name string) error {
 	if s.noContext {
 		return nil
 	}
@@ -143,24 +143,24 @@ func (s *saving) check(cli command.Cli, name string) error {
 
 // save writes and prints credentials. If they cannot be written, they are still printed, because they cannot be read
 // again.
-func (s *saving) save(cli command.Cli, c *credentials) error {
-	if c.Token == "" { // of a group
+func (s *credentialOutput) save(cli command.Cli, c *credentials) error {
+	if c.Token == "" { // the grant of a group has no credentials
 		fmt.Fprintln(cli.Out(), c.Name)
 		return nil
 	}
 	if s.host == "" && len(c.Hosts) > 0 {
 		s.host = c.Hosts[0]
 	}
-	if _, _, err := net.SplitHostPort(s.host); err != nil && len(c.Hosts) > 0 {
+	if _, _, err := net.SplitHostPort(s.host); err != nil && len(c.Hosts) > 0 { // --host has no port
 		_, port, _ := net.SplitHostPort(c.Hosts[0])
 		s.host = net.JoinHostPort(strings.Trim(s.host, "[]"), port)
 	}
 	var failed []error
 	if s.dir != "" {
-		failed = append(failed, s.files(c))
+		failed = append(failed, s.writeFiles(c))
 	}
 	if !s.noContext {
-		failed = append(failed, s.context(cli.ContextStore(), c))
+		failed = append(failed, s.writeContext(cli.ContextStore(), c))
 	}
 	err := errors.Join(failed...)
 	if s.quiet {
@@ -177,7 +177,7 @@ func (s *saving) save(cli command.Cli, c *credentials) error {
 	return err
 }
 
-func (s *saving) explain(w io.Writer, c *credentials) {
+func (s *credentialOutput) explain(w io.Writer, c *credentials) {
 	fmt.Fprintf(w, `
 The docker and skep commands of this user have the context %[1]q for %[2]s:
   docker context use %[1]s
@@ -188,7 +188,8 @@ To use it on another machine, copy the file that the first command writes:
 `, c.Name, s.host)
 }
 
-func (s *saving) files(c *credentials) error {
+// writeFiles writes the credentials to the directory of --dir.
+func (s *credentialOutput) writeFiles(c *credentials) error {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
@@ -203,8 +204,8 @@ func (s *saving) files(c *credentials) error {
 	return nil
 }
 
-// context writes the Docker context of a client.
-func (s *saving) context(contexts store.Store, c *credentials) error {
+// writeContext writes the Docker context of a client.
+func (s *credentialOutput) writeContext(contexts store.Store, c *credentials) error {
 	err := contexts.CreateOrUpdate(store.Metadata{
 		Name:      c.Name,
 		Metadata:  command.DockerContext{Description: "Made by 'skep access'"},

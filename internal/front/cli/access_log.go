@@ -48,7 +48,7 @@ func printAudit(w io.Writer, body io.Reader) error {
 		if a.Status == 0 { // a note about dropped records
 			line = fmt.Sprintf("%s %s: %s", a.Time.Local().Format(time.DateTime), a.Client, a.Error)
 		}
-		fmt.Fprintln(w, sanitize.Text(strings.ReplaceAll(line, "\n", " "))) // any client chooses the path
+		fmt.Fprintln(w, sanitize.Text(strings.ReplaceAll(line, "\n", " "))) // any client can choose the path, so it is untrusted
 	}
 }
 

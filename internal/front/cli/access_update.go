@@ -36,12 +36,12 @@ one narrows its access. The same holds for host names. To remove the last one, u
 				return errors.New("--role: the name is empty")
 			}
 			change.Name = args[0]
-			var now rights
-			if err := callJSON(cmd.Context(), docker, "POST", "/skep/access/update", change, &now); err != nil {
+			var updated rights
+			if err := callJSON(cmd.Context(), docker, "POST", "/skep/access/update", change, &updated); err != nil {
 				return err
 			}
-			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\nDevices: %s\n", change.Name, now.Role,
-				now.part(), cmp.Or(strings.Join(now.HostNames, ", "), "any"), cmp.Or(strings.Join(now.HostPaths, ", "), "none"), cmp.Or(strings.Join(now.Devices, ", "), "none"))
+			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\nDevices: %s\n", change.Name, updated.Role,
+				updated.scope(), cmp.Or(strings.Join(updated.HostNames, ", "), "any"), cmp.Or(strings.Join(updated.HostPaths, ", "), "none"), cmp.Or(strings.Join(updated.Devices, ", "), "none"))
 			return nil
 		},
 	}

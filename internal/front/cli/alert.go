@@ -94,7 +94,7 @@ func describeMute(m cluster.Mute) string {
 	return fmt.Sprintf("Muted until %s: %s", m.Until.Local().Format("2006-01-02 15:04 MST"), sanitize.Line(cmp.Or(m.Target, "the whole swarm")))
 }
 
-// alertMuteCommand returns `skep alert mute` or `unmute`.
+// alertMuteCommand returns `skep alert mute` if mute is set, and otherwise `skep alert unmute`.
 func alertMuteCommand(docker command.Cli, mute bool) *cobra.Command {
 	var all bool
 	length := "0"
@@ -113,7 +113,7 @@ func alertMuteCommand(docker command.Cli, mute bool) *cobra.Command {
 		case err != nil || mute && duration <= 0:
 			return errors.New("--for must be a positive time, such as 30m, 8h or 2d")
 		case all:
-			targets = []string{""}
+			targets = []string{""} // the whole swarm
 		}
 		for _, target := range targets {
 			var m cluster.Mute

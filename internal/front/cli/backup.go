@@ -85,18 +85,18 @@ func subject(b cluster.Backup) string {
 
 // startRuns requests runs, and prints their results.
 func startRuns(ctx context.Context, docker command.Cli, path string, detach bool) error {
-	var open []cluster.Backup
-	if err := callJSON(ctx, docker, "POST", path, nil, &open); err != nil || detach {
+	var unfinished []cluster.Backup
+	if err := callJSON(ctx, docker, "POST", path, nil, &unfinished); err != nil || detach {
 		return err
 	}
 	var failed error
-	waits := map[string]string{}
+	shownErrs := map[string]string{}
 	err := poll(ctx, func() (bool, error) {
 		all, err := getBackups(ctx, docker)
 		if err != nil {
 			return false, err
 		}
-		open = slices.DeleteFunc(open, func(request cluster.Backup) bool {
+		unfinished = slices.DeleteFunc(unfinished, func(request cluster.Backup) bool {
 			b := cluster.Backup{State: cluster.BackupFailed, Err: cmp.Or(request.Err, "it is not listed any more")}
 			if i := slices.IndexFunc(all, func(b cluster.Backup) bool { return b.ID == request.ID }); i >= 0 {
 				b = all[i]
@@ -106,13 +106,13 @@ func startRuns(ctx context.Context, docker command.Cli, path string, detach bool
 				failed = errors.Join(failed, errors.New(sanitize.Text(strings.TrimSuffix(subject(request)+": "+b.Err+": "+b.Output, ": "))))
 			case b.State == cluster.BackupDone:
 				fmt.Fprintln(docker.Out(), sanitize.Text(subject(b)+": "+summary(b)))
-			case b.Err != waits[b.ID] && b.Err != "":
+			case b.Err != shownErrs[b.ID] && b.Err != "":
 				fmt.Fprintln(docker.Err(), sanitize.Text(subject(b)+": "+b.Err))
-				waits[b.ID] = b.Err
+				shownErrs[b.ID] = b.Err
 			}
 			return b.Over()
 		})
-		return len(open) == 0, nil
+		return len(unfinished) == 0, nil
 	})
 	return errors.Join(failed, err)
 }

@@ -50,7 +50,7 @@ func (r *recovery) run(ctx context.Context, args []string) error {
 		return err
 	case inSwarm && (!r.req.DryRun || len(args) == 0):
 		if err := getJSON(ctx, r.docker, "/skep/recovery", &plan); err != nil {
-			if ids, _ := r.restores(ctx, true); len(ids) > 0 && !r.req.DryRun { // the swarm is doing the last step
+			if ids, _ := r.restoreIDs(ctx, true); len(ids) > 0 && !r.req.DryRun { // the recovery has ended, but volumes are still being restored
 				return awaitTransfers(ctx, r.docker, ids)
 			}
 			return fmt.Errorf("--all needs a host that is in no swarm, or a manager of one whose restore is unfinished: %w", err)
@@ -145,7 +145,7 @@ func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) er
 		if len(ready) >= want || len(ready) == lastCount || len(ready) == 0 {
 			return len(ready) >= want, nil
 		}
-		if lastCount < 0 {
+		if lastCount < 0 { // the first time, say how to join
 			s, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
 			leader := slices.IndexFunc(nodes.Items, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader })
 			if err != nil || leader < 0 {
@@ -172,18 +172,18 @@ func (r *recovery) restoreData(ctx context.Context) error {
 	}
 	fmt.Fprintln(r.docker.Err(), "restoring labels and images")
 	err := poll(ctx, func() (bool, error) {
-		var now cluster.RecoveryPlan
-		err := getJSON(ctx, r.docker, "/skep/recovery", &now)
-		if err == nil && now.Err != "" {
-			err = errors.New(sanitize.Text(now.Err) + ". Then run 'skep backup restore --all' again")
-		} else if errdefs.IsNotFound(err) {
+		var plan cluster.RecoveryPlan
+		err := getJSON(ctx, r.docker, "/skep/recovery", &plan)
+		if err == nil && plan.Err != "" {
+			err = errors.New(sanitize.Text(plan.Err) + ". Then run 'skep backup restore --all' again")
+		} else if errdefs.IsNotFound(err) { // the recovery has ended
 			return true, nil
 		}
 		return false, err
 	})
 	var ids []string
 	if err == nil {
-		ids, err = r.restores(ctx, false)
+		ids, err = r.restoreIDs(ctx, false)
 	}
 	if err == nil {
 		err = awaitTransfers(ctx, r.docker, ids)
@@ -198,12 +198,12 @@ func (r *recovery) restoreData(ctx context.Context) error {
 	return nil
 }
 
-// restores returns the ids of the restores of volumes, or of those that have not ended.
-func (r *recovery) restores(ctx context.Context, open bool) (ids []string, err error) {
+// restoreIDs returns the ids of the transfers that restore volumes. With onlyUnfinished it skips those that have ended.
+func (r *recovery) restoreIDs(ctx context.Context, onlyUnfinished bool) (ids []string, err error) {
 	var all []cluster.TransferStatus
 	err = getJSON(ctx, r.docker, "/skep/transfers", &all)
 	for _, t := range all {
-		if t.Source == cluster.FromBackup && (!open || t.Phase != cluster.TransferDone && t.Phase != cluster.TransferFailed) {
+		if t.Source == cluster.FromBackup && (!onlyUnfinished || t.Phase != cluster.TransferDone && t.Phase != cluster.TransferFailed) {
 			ids = append(ids, t.ID)
 		}
 	}

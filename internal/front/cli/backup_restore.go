@@ -31,27 +31,27 @@ The exit code is 1 if a restore fails, and 2 if the data is restored but a task 
 // backupRestoreCommand returns `skep backup restore`.
 func backupRestoreCommand(docker command.Cli) *cobra.Command {
 	var (
-		all, detach bool
-		before      string
-		req         cluster.RestoreRequest
-		whole       recovery
+		all, detach   bool
+		before        string
+		req           cluster.RestoreRequest
+		swarmRecovery recovery
 	)
-	one, every := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
-	one.StringVar(&before, "time", "", `Restore the newest backup up to this time in UTC ("2026-03-01 12:00"), or at least this old ("24h")`)
-	one.StringVar(&req.Node, "node", "", "Restore onto this node, where the tasks then run")
-	one.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup")
-	one.StringVar(&req.As, "as", "", "Restore into a new volume of this name, without changing the service")
-	one.BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the restore")
-	whole.addFlags(every)
+	serviceFlags, swarmFlags := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
+	serviceFlags.StringVar(&before, "time", "", `Restore the newest backup up to this time in UTC ("2026-03-01 12:00"), or at least this old ("24h")`)
+	serviceFlags.StringVar(&req.Node, "node", "", "Restore onto this node, where the tasks then run")
+	serviceFlags.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup")
+	serviceFlags.StringVar(&req.As, "as", "", "Restore into a new volume of this name, without changing the service")
+	serviceFlags.BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the restore")
+	swarmRecovery.addFlags(swarmFlags)
 	cmd := &cobra.Command{
 		Use: "restore [OPTIONS] SERVICE|ID | --all [URL]", Short: "Restore the volumes of a service, or a whole swarm", Long: restoreHelp,
 		Args: dockercli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			others, verb := every, "needs"
+			forbidden, verb := swarmFlags, "needs"
 			if all {
-				others, verb = one, "cannot be used with"
+				forbidden, verb = serviceFlags, "cannot be used with"
 			}
-			others.VisitAll(func(f *pflag.Flag) {
+			forbidden.VisitAll(func(f *pflag.Flag) {
 				if f.Changed {
 					err = fmt.Errorf("--%s %s --all", f.Name, verb)
 				}
@@ -60,8 +60,8 @@ func backupRestoreCommand(docker command.Cli) *cobra.Command {
 			case err != nil:
 				return err
 			case all:
-				whole.docker = docker
-				return whole.run(cmd.Context(), args)
+				swarmRecovery.docker = docker
+				return swarmRecovery.run(cmd.Context(), args)
 			case len(args) == 0 || args[0] == "":
 				return errors.New("name a service or the id of a backup; see 'skep backup ls'")
 			}
@@ -69,12 +69,12 @@ func backupRestoreCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "Restore the whole swarm")
-	cmd.Flags().AddFlagSet(one)
-	cmd.Flags().AddFlagSet(every)
+	cmd.Flags().AddFlagSet(serviceFlags)
+	cmd.Flags().AddFlagSet(swarmFlags)
 	return cmd
 }
 
-func restoreService(ctx context.Context, docker command.Cli, ref, before string, req cluster.RestoreRequest, detach bool) error {
+func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before string, req cluster.RestoreRequest, detach bool) error {
 	until, err := parseUntil(before, time.Now())
 	if err != nil {
 		return err
@@ -83,15 +83,15 @@ func restoreService(ctx context.Context, docker command.Cli, ref, before string,
 	if err != nil {
 		return err
 	}
-	chosen, err := chooseBackups(all, ref, req.Volume, until)
+	chosen, err := chooseBackups(all, serviceOrID, req.Volume, until)
 	if err != nil {
 		return err
 	}
 	if len(chosen) > 1 && req.As+req.Node != "" {
-		return fmt.Errorf("%s has backups of %d replicas: for --as and --node, name one by its id", ref, len(chosen))
+		return fmt.Errorf("%s has backups of %d replicas: for --as and --node, name one by its id", serviceOrID, len(chosen))
 	}
 	var failed error
-	for i, b := range chosen { // in turn, since replicas may have one name for their volumes
+	for i, b := range chosen { // one after the other, since the volumes of replicas may have the same name
 		var t cluster.TransferStatus
 		err := callJSON(ctx, docker, "POST", "/skep/backups/"+b.ID+"/restore", req, &t)
 		if err == nil {
@@ -127,23 +127,26 @@ func parseUntil(text string, now time.Time) (time.Time, error) {
 
 // chooseBackups returns the newest backup of each replica of a service up to a time, or the one with an id. all has the
 // oldest first. If volume is not empty, only backups with it count.
-func chooseBackups(all []cluster.Backup, ref, volume string, until time.Time) (chosen []cluster.Backup, err error) {
-	if !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.Service == ref }) {
-		chosen = slices.DeleteFunc(all, func(b cluster.Backup) bool { return !b.OfService() || len(ref) < 4 || !strings.HasPrefix(b.ID, ref) })
+func chooseBackups(all []cluster.Backup, serviceOrID, volume string, until time.Time) (chosen []cluster.Backup, err error) {
+	if !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.Service == serviceOrID }) {
+		chosen = slices.DeleteFunc(all, func(b cluster.Backup) bool {
+			return !b.OfService() || len(serviceOrID) < 4 || !strings.HasPrefix(b.ID, serviceOrID)
+		})
 		switch {
 		case len(chosen) != 1:
-			return nil, fmt.Errorf("%s is neither a service with backups nor the id of one; see 'skep backup ls'", ref)
+			return nil, fmt.Errorf("%s is neither a service with backups nor the id of one; see 'skep backup ls'", serviceOrID)
 		case !until.IsZero():
 			return nil, errors.New("--time goes with a service, not with the id of a backup")
 		}
 		return chosen, nil
 	}
 	for _, b := range slices.Backward(all) {
-		// Replicas that share a name may have changed their nodes, so only their last request counts.
+		// Replicas whose volumes have the same names may have changed nodes between backups, so of their backups only
+		// those of the newest request count.
 		covered := func(x cluster.Backup) bool {
 			return x.Slot == b.Slot || !x.Requested.Equal(b.Requested) && volumeNames(x.Volumes) == volumeNames(b.Volumes)
 		}
-		if b.Service == ref && b.Snapshot != "" && (until.IsZero() || !b.Started.After(until)) && !slices.ContainsFunc(chosen, covered) &&
+		if b.Service == serviceOrID && b.Snapshot != "" && (until.IsZero() || !b.Started.After(until)) && !slices.ContainsFunc(chosen, covered) &&
 			(volume == "" || (&cluster.Transfer{Volumes: b.Volumes}).Has(volume)) {
 			chosen = append(chosen, b)
 		}
@@ -156,7 +159,7 @@ func chooseBackups(all []cluster.Backup, ref, volume string, until time.Time) (c
 		if !until.IsZero() {
 			which += " up to " + until.UTC().Format(cluster.BackupTime)
 		}
-		return nil, fmt.Errorf("%s has no %s; see 'skep backup ls %[1]s'", ref, which)
+		return nil, fmt.Errorf("%s has no %s; see 'skep backup ls %[1]s'", serviceOrID, which)
 	}
 	return chosen, nil
 }

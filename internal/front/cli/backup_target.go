@@ -36,13 +36,13 @@ func (t *targetFlags) add(f *pflag.FlagSet) {
 }
 
 // read returns the access to a target and its passphrase. If confirm is set, it asks for the passphrase twice.
-func (t *targetFlags) read(docker command.Cli, url string, confirm bool) (access cluster.TargetAccess, word string, err error) {
+func (t *targetFlags) read(docker command.Cli, url string, confirm bool) (access cluster.TargetAccess, phrase string, err error) {
 	access = t.access
 	access.URL = url
 	for _, x := range []struct {
 		file string
 		to   *string
-	}{{t.secretKey, &access.SecretKey}, {t.caCert, &access.CACert}, {t.sshKey, &access.SSHKey}, {t.passphrase, &word}} {
+	}{{t.secretKey, &access.SecretKey}, {t.caCert, &access.CACert}, {t.sshKey, &access.SSHKey}, {t.passphrase, &phrase}} {
 		if x.file == "" {
 			continue
 		}
@@ -50,12 +50,12 @@ func (t *targetFlags) read(docker command.Cli, url string, confirm bool) (access
 			return access, "", err
 		}
 	}
-	if word == "" && !docker.In().IsTerminal() {
+	if phrase == "" && !docker.In().IsTerminal() {
 		return access, "", errors.New("there is no terminal to ask for the passphrase: use --passphrase-file")
-	} else if word == "" {
-		word, err = passphrase(docker, "", confirm)
+	} else if phrase == "" {
+		phrase, err = passphrase(docker, "", confirm)
 	}
-	return access, word, err
+	return access, phrase, err
 }
 
 // readCredential reads a file as restic reads one with a password: without a byte order mark and the space around.

@@ -18,7 +18,7 @@ type Call = func(ctx context.Context, docker command.Cli, method, path string, q
 // call sends a request for which docker's client has no method. If query is nil, path may end with one.
 func call(ctx context.Context, docker command.Cli, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
 	if rest, raw, found := strings.Cut(path, "?"); found && query == nil {
-		query, _ = url.ParseQuery(raw) // the daemon refuses what is left of an invalid one
+		query, _ = url.ParseQuery(raw) // of an invalid query the valid part is sent, which the daemon refuses
 		path = rest
 	}
 	return rawapi.Do(ctx, docker.Client(), method, path, query, body)
@@ -30,11 +30,12 @@ func ownCommands(docker *command.DockerCli) []*cobra.Command {
 		portForwardCommand(docker), accessCommand(docker), backupsCommand(docker), alertCommand(docker), migrateCommand(docker)}
 }
 
-// extendGroups adds skep's flags and commands to those of docker's groups that were created.
+// extendGroups adds skep's flags and commands to docker's groups of commands. It skips the groups that addCommands has not
+// created.
 func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	if node := child(root, "node"); node != nil {
 		drainWaits(docker, child(node, "update"))
-		warnsOfCopies(docker, child(node, "ls"))
+		showsNodeWarnings(docker, child(node, "ls"))
 		node.AddCommand(nodeAddCommand(docker))
 	}
 	if swarm := child(root, "swarm"); swarm != nil {
@@ -65,14 +66,14 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 		refuseScaled(docker, child(service, "scale"))
 		showWaitingJobs(docker, child(service, "ls"))
 	}
-	for group, make := range map[string][]func(command.Cli) *cobra.Command{
+	for group, constructors := range map[string][]func(command.Cli) *cobra.Command{
 		"network": {networkDoctorCommand},
 		"volume":  {volumeMoveCommand},
 		"swarm":   {backupCommand, restoreCommand},
 	} {
 		if g := child(root, group); g != nil {
-			for _, m := range make {
-				c := m(docker)
+			for _, construct := range constructors {
+				c := construct(docker)
 				c.DisableFlagsInUseLine = true
 				c.ValidArgsFunction = cobra.NoFileCompletions
 				g.AddCommand(c)

@@ -142,14 +142,14 @@ func (inv Invocation) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	inv.grow(root, docker, args)
-	if err := inv.handOver(root, args); err != nil {
+	inv.addCommands(root, docker, args)
+	if err := inv.execIfStub(root, args); err != nil {
 		return err
 	}
 	if err := top.Initialize(inv.selectDaemon(cmd, opts)); err != nil {
 		return err
 	}
-	if err := inv.plugin(cmd, args, docker, opts.Hosts); err != nil {
+	if err := inv.execPlugin(cmd, args, docker, opts.Hosts); err != nil {
 		return err
 	}
 	end, err := inv.wrapOutput(cmd, args, docker)
@@ -163,16 +163,16 @@ func (inv Invocation) run(ctx context.Context) error {
 	return inv.suggest(cmd, cmd.ExecuteContext(ctx))
 }
 
-// exitAfterThree restores the terminal and ends the process after two more signals.
+// exitAfterThree restores the terminal and ends the process at the third signal. The first one cancels ctx.
 func exitAfterThree(ctx context.Context, docker command.Streams) {
 	<-ctx.Done()
 	if !errors.As(context.Cause(ctx), &signalled{}) {
 		return
 	}
-	more := make(chan os.Signal, 2)
-	signal.Notify(more, os.Interrupt, syscall.SIGTERM)
-	<-more
-	<-more
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	<-signals
+	<-signals
 	fmt.Fprint(docker.Err(), "\ngot 3 SIGTERM/SIGINTs, forcefully exiting\n")
 	docker.In().RestoreTerminal()
 	docker.Out().RestoreTerminal()

@@ -15,21 +15,21 @@ import (
 
 // applyMaxConcurrent implements --max-concurrent of `service update`.
 func applyMaxConcurrent(cmd *cobra.Command, docker *command.DockerCli) error {
-	most := cmd.Flags().Lookup("max-concurrent")
-	if most == nil || !most.Changed || cmd.Name() != "update" {
+	flag := cmd.Flags().Lookup("max-concurrent")
+	if flag == nil || !flag.Changed || cmd.Name() != "update" {
 		return nil
 	}
-	n, err := strconv.ParseUint(most.Value.String(), 10, 64)
+	n, err := strconv.ParseUint(flag.Value.String(), 10, 64)
 	if err != nil {
 		return err
 	}
-	return command.WithAPIClient(&limiter{APIClient: docker.Client(), most: n})(docker)
+	return command.WithAPIClient(&limiter{APIClient: docker.Client(), maxConcurrent: n})(docker)
 }
 
 // limiter is a client that sets the number of concurrent tasks of a job when it updates a service.
 type limiter struct {
 	client.APIClient
-	most uint64
+	maxConcurrent uint64
 }
 
 // ServiceUpdate implements client.APIClient.
@@ -38,7 +38,7 @@ func (l *limiter) ServiceUpdate(ctx context.Context, id string, opts client.Serv
 		return client.ServiceUpdateResult{}, errors.New("max-concurrent can only be used with replicated-job mode")
 	}
 	job := *opts.Spec.Mode.ReplicatedJob
-	job.MaxConcurrent = &l.most
+	job.MaxConcurrent = &l.maxConcurrent
 	opts.Spec.Mode.ReplicatedJob = &job
 	return l.APIClient.ServiceUpdate(ctx, id, opts)
 }

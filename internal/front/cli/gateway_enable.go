@@ -113,7 +113,7 @@ func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *
 // checkServedRoutes returns an error if routes that are served now would refuse their requests with new settings.
 func (o *gatewayOptions) checkServedRoutes(ctx context.Context, docker command.Cli, old, next cluster.GatewaySettings) error {
 	t := &takeover{docker: docker}
-	if err := t.look(ctx); err != nil || t.gateway == nil || o.takeover.force {
+	if err := t.readServices(ctx); err != nil || t.gateway == nil || o.takeover.force {
 		return err
 	}
 	before := traefik.Swarm{Services: t.specs(), Settings: old.RouteSettings(), Labels: t.gateway.Spec.Labels, HostNetwork: t.hostID}
@@ -127,7 +127,7 @@ func (o *gatewayOptions) checkServedRoutes(ctx context.Context, docker command.C
 	return nil
 }
 
-// write creates the gateway's service, or updates it if it exists. change comes last.
+// write creates the gateway's service, or updates it if it exists. change edits the spec after the settings and flags.
 func (o *gatewayOptions) write(ctx context.Context, docker command.Cli, exists bool, settings cluster.GatewaySettings, flags *pflag.FlagSet,
 	change func(*swarm.ServiceSpec),
 ) error {
@@ -182,7 +182,7 @@ func (o *gatewayOptions) configure(ctx context.Context, docker command.Cli, s *c
 	o.routing.apply(&s.Routing, flags)
 	for _, text := range o.proxies {
 		network, err := netip.ParsePrefix(text)
-		if addr, notAddr := netip.ParseAddr(text); notAddr == nil {
+		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
 			network, err = netip.PrefixFrom(addr, addr.BitLen()), nil
 		}
 		if err != nil {
@@ -212,9 +212,10 @@ func gatewaySpec() swarm.ServiceSpec {
 	}
 }
 
-// awaitGateways waits until the gateway runs on all nodes that can have one. Within grace, one that fails may restart.
+// awaitGateways waits until the gateway runs on all nodes that can have one. A failed gateway is an error only
+// after grace, since it may restart until then.
 func awaitGateways(ctx context.Context, docker command.Cli, grace time.Duration) (cluster.GatewayStatus, error) {
-	progress, most, strict := time.Now(), 0, time.Now().Add(grace)
+	lastProgress, mostRunning, graceEnd := time.Now(), 0, time.Now().Add(grace)
 	for {
 		status, err := gatewayStatus(ctx, docker)
 		if err != nil {
@@ -228,7 +229,7 @@ func awaitGateways(ctx context.Context, docker command.Cli, grace time.Duration)
 			case cluster.GatewayStarting:
 				starting = strings.TrimSuffix(n.Name+": "+n.Message, ": ")
 			case cluster.GatewayFailed:
-				if starting = n.Name; time.Now().Before(strict) {
+				if starting = n.Name; time.Now().Before(graceEnd) {
 					continue
 				}
 				return status, fmt.Errorf("the gateway fails on node %s: %s", n.Name, gatewayFailure(ctx, docker.Client(), n))
@@ -241,9 +242,9 @@ func awaitGateways(ctx context.Context, docker command.Cli, grace time.Duration)
 			return status, errors.New("no node can run the gateway, so no host name is served; see: skep gateway status")
 		case starting == "":
 			return status, nil
-		case running > most:
-			progress, most = time.Now(), running
-		case time.Since(progress) > gatewayStall:
+		case running > mostRunning:
+			lastProgress, mostRunning = time.Now(), running
+		case time.Since(lastProgress) > gatewayStall:
 			return status, fmt.Errorf("the gateway does not run yet on node %s%s; see: skep service ps %s",
 				starting, gatewayProgress(ctx, docker.Client(), status.Nodes), cluster.GatewayService)
 		}

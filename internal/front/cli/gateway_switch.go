@@ -104,7 +104,7 @@ func (t *takeover) awaitServices(ctx context.Context) error {
 	for _, s := range t.services {
 		wasRunning[s.ID] = s.ID != t.from.ID && s.ServiceStatus != nil && s.ServiceStatus.RunningTasks > 0
 	}
-	for progress, fewest := time.Now(), len(wasRunning); ; {
+	for lastProgress, fewest := time.Now(), len(wasRunning); ; {
 		status, err := gatewayStatus(ctx, t.docker)
 		if err != nil {
 			return err
@@ -119,11 +119,11 @@ func (t *takeover) awaitServices(ctx context.Context) error {
 				pending = append(pending, s.Name)
 			}
 		}
-		switch stalled := time.Since(progress) > gatewayStall; {
+		switch stalled := time.Since(lastProgress) > gatewayStall; {
 		case len(pending) == 0 || stalled && t.takeover.force:
 			return nil
 		case len(pending) < fewest:
-			progress, fewest = time.Now(), len(pending)
+			lastProgress, fewest = time.Now(), len(pending)
 		case stalled:
 			return fmt.Errorf("the gateway reaches no task of %s; see: skep service ps %s (--force goes on without)", strings.Join(pending, ", "), pending[0])
 		}
@@ -164,13 +164,14 @@ func (t *takeover) release(spec *swarm.ServiceSpec) {
 	}
 }
 
-// awaitEnd waits for a while until none of Traefik's tasks from before runs. The gateway reports a port that stays in use.
+// awaitEnd waits up to stopGrace until none of Traefik's tasks in before runs. A timeout is no error, since the gateway
+// reports a port that stays in use.
 func (t *takeover) awaitEnd(ctx context.Context, before []swarm.Task) {
 	ctx, cancel := context.WithTimeout(ctx, stopGrace)
 	defer cancel()
 	for {
-		now, err := runningTasks(ctx, t.docker.Client(), t.from.ID)
-		if err == nil && !slices.ContainsFunc(now, func(a swarm.Task) bool {
+		running, err := runningTasks(ctx, t.docker.Client(), t.from.ID)
+		if err == nil && !slices.ContainsFunc(running, func(a swarm.Task) bool {
 			return slices.ContainsFunc(before, func(b swarm.Task) bool { return a.ID == b.ID })
 		}) {
 			return
@@ -183,7 +184,7 @@ func (t *takeover) awaitEnd(ctx context.Context, before []swarm.Task) {
 	}
 }
 
-// awaitRelease waits for a while until the leader has taken the gateway's ports from the endpoint of a service. Until
+// awaitRelease waits up to portGrace until the leader has taken the gateway's ports from the endpoint of a service. Until
 // then it refuses to start the gateway.
 func (t *takeover) awaitRelease(ctx context.Context, name string) {
 	ctx, cancel := context.WithTimeout(ctx, portGrace)
@@ -196,8 +197,8 @@ func (t *takeover) awaitRelease(ctx context.Context, name string) {
 	}
 }
 
-// resume starts a gateway that waits for the ports which a service has released. If it does not start, the service
-// gets them back.
+// resume starts the waiting gateway once the service name has released its ports. If the gateway does not start, the
+// service gets the ports back.
 func (t *takeover) resume(ctx context.Context, name string) error {
 	ctx = context.WithoutCancel(ctx)
 	t.awaitRelease(ctx, name)
@@ -206,16 +207,16 @@ func (t *takeover) resume(ctx context.Context, name string) error {
 	if err == nil {
 		status, err = awaitGateways(ctx, t.docker, portGrace)
 	}
-	back := fmt.Sprintf("skep gateway disable && skep service rollback %s", name)
+	undoCommand := fmt.Sprintf("skep gateway disable && skep service rollback %s", name)
 	if err != nil {
-		if failure := t.goBack(ctx, name); failure != nil {
-			return fmt.Errorf("%w\nService %s did not get its ports back (%v): run `%s`", err, name, failure, back)
+		if undoErr := t.goBack(ctx, name); undoErr != nil {
+			return fmt.Errorf("%w\nService %s did not get its ports back (%v): run `%s`", err, name, undoErr, undoCommand)
 		}
 		return fmt.Errorf("%w\nThe takeover is undone, and service %s has its ports again", err, name)
 	}
 	fmt.Fprintln(t.docker.Out())
 	printGateway(t.docker.Out(), status, time.Now())
-	fmt.Fprintf(t.docker.Out(), "\nThe gateway has taken over. To go back: %s\nTo stay, remove Traefik or its ports from its stack file.\n", back)
+	fmt.Fprintf(t.docker.Out(), "\nThe gateway has taken over. To go back: %s\nTo stay, remove Traefik or its ports from its stack file.\n", undoCommand)
 	return nil
 }
 

@@ -59,7 +59,7 @@ type takeover struct {
 // takeOver does the work of `skep gateway enable` if a Traefik has the ports, and reports whether that was so.
 func (o *gatewayOptions) takeOver(ctx context.Context, docker command.Cli, flags *pflag.FlagSet, settings cluster.GatewaySettings) (bool, error) {
 	t := &takeover{gatewayOptions: o, docker: docker, flags: flags, settings: settings}
-	if err := t.look(ctx); err != nil {
+	if err := t.readServices(ctx); err != nil {
 		return true, err
 	}
 	awaited := ""
@@ -68,7 +68,7 @@ func (o *gatewayOptions) takeOver(ctx context.Context, docker command.Cli, flags
 			return false, nil
 		}
 	}
-	if awaited == "" { // a gateway that was tried on other ports moves
+	if awaited == "" { // a gateway that runs on other ports, for a trial, moves to Traefik's
 		t.settings.HTTPPort, t.settings.HTTPSPort = o.HTTPPort, o.HTTPSPort
 	}
 	t.applyPorts(&t.settings, flags)
@@ -103,6 +103,8 @@ func (o *gatewayOptions) takeOver(ctx context.Context, docker command.Cli, flags
 	return true, t.run(ctx)
 }
 
+// withoutTraefik returns the results of takeOver if no Traefik has the ports. That is an error for a dry run, and for a
+// takeover without a gateway.
 func (t *takeover) withoutTraefik() (bool, error) {
 	if t.takeover.dryRun || t.takeover.isRequested() && t.gateway == nil {
 		return true, fmt.Errorf("no Traefik service has port %d or %d, so there is nothing to take over: "+
@@ -116,8 +118,8 @@ func (t *takeover) withoutTraefik() (bool, error) {
 	return false, nil
 }
 
-// look reads the services.
-func (t *takeover) look(ctx context.Context) error {
+// readServices reads the swarm's services, finds the gateway among them, and looks up the id of the network host.
+func (t *takeover) readServices(ctx context.Context) error {
 	api := t.docker.Client()
 	list, err := api.ServiceList(ctx, client.ServiceListOptions{Status: true})
 	if err != nil {
@@ -133,7 +135,8 @@ func (t *takeover) look(ctx context.Context) error {
 	return nil
 }
 
-// choose finds the Traefik that has the gateway's ports. name may be empty.
+// choose finds the Traefik that has the gateway's ports, and sets t.from. name selects a service, and may be empty.
+// awaited is the service of an interrupted takeover, or ""; that one need not run Traefik any more.
 func (t *takeover) choose(name, awaited string) (found bool, err error) {
 	all := findTraefiks(t.services, t.hostID)
 	if name != "" {
@@ -157,7 +160,7 @@ func (t *takeover) choose(name, awaited string) (found bool, err error) {
 	return true, nil
 }
 
-// maxStores bounds the tasks whose acme.json is read. Those of a volume differ from node to node.
+// maxStores bounds the tasks whose acme.json is read. If that file is in a volume, it differs from node to node.
 const maxStores = 10
 
 // read converts Traefik's configuration, and reads its certificates.
@@ -201,6 +204,7 @@ func (t *takeover) read(ctx context.Context) error {
 	return nil
 }
 
+// addStored adds the certificates in the content of a resolver's acme.json to t.stored, without duplicates.
 func (t *takeover) addStored(r *traefik.Resolver, data []byte) error {
 	pems, damaged, err := r.StoredCertificates(data)
 	if damaged > 0 {
@@ -233,7 +237,7 @@ func (t *takeover) plan(ctx context.Context) error {
 		s.TrustedProxies = t.setup.TrustedProxies
 	}
 	switch {
-	case t.gateway != nil && cluster.AwaitedService(&t.gateway.Spec) != "": // the interrupted takeover has chosen
+	case t.gateway != nil && cluster.AwaitedService(&t.gateway.Spec) != "": // the interrupted takeover has chosen the CA
 	case resolver != nil && t.flags.Changed("acme-directory") && t.certificates.Directory != resolver.Directory:
 		s.Email = cmp.Or(s.Email, resolver.Email)
 	case resolver != nil:
@@ -260,7 +264,7 @@ func (t *takeover) plan(ctx context.Context) error {
 func (t *takeover) planCertificates(resolver *traefik.Resolver) {
 	s := &t.settings
 	if resolver != nil && resolver.Staging() && s.Directory != resolver.Directory {
-		t.stored = nil // they would be served until they are due
+		t.stored = nil // staging certificates would be served until they are due for renewal
 	}
 	if s.DNS.Provider != "" && !t.flags.Changed("wildcard") {
 		s.DNS.Wildcards = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.DNS.Wildcards, t.setup.Wildcards))))

@@ -74,6 +74,7 @@ func (c containerFiles) read(ctx context.Context, name string) ([]byte, error) {
 	return io.ReadAll(archive)
 }
 
+// list returns the paths of all files below a directory.
 func (c containerFiles) list(ctx context.Context, dir string) (names []string, err error) {
 	content, err := c.open(ctx, dir)
 	if err != nil {

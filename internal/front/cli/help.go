@@ -23,7 +23,7 @@ func (inv Invocation) suggest(root *cobra.Command, err error) error {
 		return err
 	}
 	group, _, findErr := root.Find(strings.Fields(m[1])[1:])
-	if findErr != nil || group == root && absent[m[2]] {
+	if findErr != nil || group == root && omittedCommands[m[2]] {
 		return err
 	}
 	for group.SuggestionsMinimumDistance = 1; group.SuggestionsMinimumDistance <= 2; group.SuggestionsMinimumDistance++ {
@@ -34,7 +34,7 @@ func (inv Invocation) suggest(root *cobra.Command, err error) error {
 	return err
 }
 
-// whereDaemon adds to an error how to start a daemon, if none runs on this host.
+// whereDaemon returns a hint on how to start a daemon if the error msg says that none runs on this host, or "".
 func (inv Invocation) whereDaemon(msg string) string {
 	if inv.Name == NameDocker || !strings.Contains(msg, "failed to connect to the docker API at "+DefaultHost+";") {
 		return ""

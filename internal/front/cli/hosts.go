@@ -38,7 +38,7 @@ func (f *hostFlags) options(docker *command.DockerCli, args []string) hosts.Opti
 	daemon := docker.DockerEndpoint().Host
 	return hosts.Options{
 		Hosts: args, Packages: f.packages, Out: docker.Out(), Current: docker.Client(),
-		Chosen:  !strings.HasPrefix(daemon, "unix:") && !strings.HasPrefix(daemon, "npipe:"), // such as a stopped Docker Desktop
+		Chosen:  !strings.HasPrefix(daemon, "unix:") && !strings.HasPrefix(daemon, "npipe:"), // a local socket may be that of a stopped Docker Desktop
 		Confirm: func(ctx context.Context) error { return f.confirm(ctx, docker) },
 	}
 }
@@ -53,8 +53,8 @@ func (f *hostFlags) confirm(ctx context.Context, docker command.Cli) error {
 	return stack.Confirm(ctx, docker)
 }
 
-// afterPlan returns nil for the end of a dry run.
-func afterPlan(err error) error {
+// ignoreDryRun returns err, or nil if it is errDryRun.
+func ignoreDryRun(err error) error {
 	if errors.Is(err, errDryRun) {
 		return nil
 	}

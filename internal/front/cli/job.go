@@ -31,14 +31,14 @@ func jobCommand(docker command.Cli) *cobra.Command {
 		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err()),
 		Annotations: map[string]string{"swarm": "manager"}, DisableFlagsInUseLine: true,
 	}
-	one := func(use, short, long string, run func(ctx context.Context, docker command.Cli, name string) error) *cobra.Command {
+	subcommand := func(use, short, long string, run func(ctx context.Context, docker command.Cli, name string) error) *cobra.Command {
 		return &cobra.Command{
 			Use: use + " JOB", Short: short, Long: long, Args: dockercli.ExactArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error { return run(cmd.Context(), docker, args[0]) },
 		}
 	}
 	var detach, quiet bool
-	start := one("run [OPTIONS]", "Run a job now", "Run a job now, regardless of its schedule, and wait until it has ended. If another run\n"+
+	start := subcommand("run [OPTIONS]", "Run a job now", "Run a job now, regardless of its schedule, and wait until it has ended. If another run\n"+
 		"is in progress, the job's --schedule-overlap applies; by default no second run is started.\n\n"+
 		"The exit code is 1 if the run fails, has no node for 30 seconds, or fails three times\nwithout a limit on retries.",
 		func(ctx context.Context, docker command.Cli, name string) error {
@@ -58,7 +58,7 @@ func jobCommand(docker command.Cli) *cobra.Command {
 				return nil
 			},
 		},
-		one("history", "Show the runs of a job", "Show the runs of a job that are still in the task history: when they started, how long they took, how they\nended and the last line that they wrote. `skep service logs` shows the rest.",
+		subcommand("history", "Show the runs of a job", "Show the runs of a job that are still in the task history: when they started, how long they took, how they\nended and the last line that they wrote. `skep service logs` shows the rest.",
 			func(ctx context.Context, docker command.Cli, name string) error {
 				j, err := getJob(ctx, docker, name)
 				if err != nil {
@@ -71,12 +71,12 @@ func jobCommand(docker command.Cli) *cobra.Command {
 				return nil
 			}),
 		start,
-		one("pause", "Pause the schedule of a job", "Skip scheduled runs until `skep job resume`. A run in progress "+
+		subcommand("pause", "Pause the schedule of a job", "Skip scheduled runs until `skep job resume`. A run in progress "+
 			"continues,\nbut is not retried if it has no limit on retries.",
 			func(ctx context.Context, docker command.Cli, name string) error {
 				return pause(ctx, docker, name, true)
 			}),
-		one("resume", "Resume the schedule of a job", "Resume a paused schedule. Skipped runs are not started afterwards.",
+		subcommand("resume", "Resume the schedule of a job", "Resume a paused schedule. Skipped runs are not started afterwards.",
 			func(ctx context.Context, docker command.Cli, name string) error {
 				return pause(ctx, docker, name, false)
 			}),
@@ -222,19 +222,20 @@ func lastLine(ctx context.Context, api client.APIClient, task string) string {
 
 // oneLine shortens a text from a task for a table, and removes control characters.
 func oneLine(s string) string {
-	const most = 80
+	const maxRunes = 80
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return -1
 		}
 		return r
 	}, s)
-	if r := []rune(s); len(r) > most {
-		return string(r[:most-1]) + "…"
+	if r := []rune(s); len(r) > maxRunes {
+		return string(r[:maxRunes-1]) + "…"
 	}
 	return s
 }
 
+// pause pauses the schedule of a job, or resumes it if paused is false.
 func pause(ctx context.Context, docker command.Cli, name string, paused bool) error {
 	j, err := getJob(ctx, docker, name)
 	if err != nil {

@@ -39,7 +39,7 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet 
 	var restarts bool
 	_, err = updateService(ctx, docker, name, func(spec *swarm.ServiceSpec) {
 		spec.TaskTemplate.ForceUpdate++
-		if r := spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 {
+		if r := spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 { // a run needs a task
 			*r.Replicas = 1
 		}
 		p := spec.TaskTemplate.RestartPolicy
@@ -68,7 +68,7 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet 
 		if r.State == string(swarm.TaskStateComplete) {
 			return nil
 		}
-		if _, err := stack.NodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil {
+		if _, err := stack.NodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil { // fails without a leader
 			return err
 		}
 		if err := sleep(ctx, runPoll); err != nil {
@@ -88,7 +88,8 @@ type runWatch struct {
 	failed  map[string]bool // ids of its failed tasks
 }
 
-// next returns the run among those of the job, the newest first. It returns an error if waiting for it is in vain.
+// next finds the watched run in runs, which has the newest first. The result is zero until the run appears.
+// It returns an error if the run has failed or will not complete.
 func (w *runWatch) next(runs []run, now time.Time) (run, error) {
 	for _, r := range slices.Backward(runs) {
 		if w.number == 0 && r.Number > w.after {

@@ -45,7 +45,7 @@ func migrateCommand(docker *command.DockerCli) *cobra.Command {
 				o.Hosts, o.Packages, o.Out, o.KeyDir = args, common.packages, docker.Out(), filepath.Join(config.Dir(), "skep")
 				o.Packages.Version = cliversion.Version
 				o.Confirm = func(ctx context.Context) error { return common.confirm(ctx, docker) }
-				return afterPlan(do(cmd.Context(), o))
+				return ignoreDryRun(do(cmd.Context(), o))
 			},
 		}
 	}

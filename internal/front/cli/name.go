@@ -19,14 +19,14 @@ func NameOf(called string) string {
 	return NameSkep
 }
 
-// absent are the commands of docker/cli that skep leaves out. They need programs (buildx) or services
+// omittedCommands are the commands of docker/cli that skep leaves out. They need programs (buildx) or services
 // (content trust) that skep does not have.
-var absent = map[string]bool{"checkpoint": true, "manifest": true, "bake": true, "buildx": true}
+var omittedCommands = map[string]bool{"checkpoint": true, "manifest": true, "bake": true, "buildx": true}
 
-// tidy removes the absent commands, and replaces docker's name in texts.
+// tidy removes the omitted commands, and replaces docker's name in texts.
 func (inv Invocation) tidy(root *cobra.Command) {
 	for _, c := range root.Commands() {
-		if absent[c.Name()] {
+		if omittedCommands[c.Name()] {
 			root.RemoveCommand(c)
 		}
 	}
@@ -95,14 +95,14 @@ func (inv Invocation) hint(text string) string {
 	return text
 }
 
-// hinting are the commands that print hints to standard output. None of them prints the output of containers.
-var hinting = map[string]bool{
+// printsHints are the commands that print hints to standard output. None of them prints the output of containers.
+var printsHints = map[string]bool{
 	"swarm init": true, "swarm join-token": true, "swarm unlock-key": true, "swarm update": true,
 	"service create": true, "service update": true, "service scale": true, "service rollback": true,
 }
 
-// listing are the names of commands that print a list and exit.
-var listing = map[string]bool{"ls": true, "ps": true, "images": true, "services": true}
+// printsList are the names of commands that print a list and exit.
+var printsList = map[string]bool{"ls": true, "ps": true, "images": true, "services": true}
 
 // wrapOutput filters the output of the command that will run, if it prints hints, or prints text of other
 // hosts to a terminal. It buffers lists, which the library writes word by word. The caller must call end when
@@ -116,13 +116,13 @@ func (inv Invocation) wrapOutput(root *cobra.Command, args []string, docker *com
 	_, isTerminal := term.GetFdInfo(inv.Stdout)
 	path := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")
 	switch {
-	case hinting[path] && inv.Name != NameDocker:
+	case printsHints[path] && inv.Name != NameDocker:
 		err = command.WithOutputStream(&hintWriter{inv: inv, w: inv.Stdout})(docker)
 		docker.Out().SetIsTerminal(isTerminal)
-	case showing[cmd.Name()] && isTerminal && !colouring[path]:
+	case printsRemoteText[cmd.Name()] && isTerminal && !printsControlChars[path]:
 		err = command.WithOutputStream(plainWriter{inv.Stdout})(docker)
 		docker.Out().SetIsTerminal(true)
-	case listing[cmd.Name()] && !isTerminal:
+	case printsList[cmd.Name()] && !isTerminal:
 		all := bufio.NewWriterSize(inv.Stdout, 64<<10)
 		end = func() { _ = all.Flush() } // the library ignores errors, too
 		err = command.WithOutputStream(all)(docker)

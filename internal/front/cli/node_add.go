@@ -72,7 +72,7 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 		o.NewContext = name != "" && name != docker.CurrentContext()
 		if wantsGateway() {
 			settings := cluster.GatewaySettings{Format: cluster.GatewayFormat, HTTPPort: 80, HTTPSPort: 443, Routing: route.Defaults()}
-			if _, err := applyGatewayFlags(f, &settings); err != nil { // before all hosts have joined
+			if _, err := applyGatewayFlags(f, &settings); err != nil { // refuse invalid flags before any host is changed
 				return err
 			}
 			o.Also = "The gateway is enabled on ports 80 and 443. If it is already, it gets the given options."
@@ -91,7 +91,7 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 			}
 			return runDoctors(ctx, docker, manager, daemons)
 		}
-		return afterPlan(hosts.Add(cmd.Context(), o))
+		return ignoreDryRun(hosts.Add(cmd.Context(), o))
 	}
 	return cmd
 }
@@ -172,19 +172,19 @@ func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClien
 	for try := 1; ; try++ {
 		problems, err := examine(ctx, manager, "/doctor/network")
 		for _, name := range slices.Sorted(maps.Keys(daemons)) {
-			found, failed := examine(ctx, daemons[name], "/doctor")
+			found, hostErr := examine(ctx, daemons[name], "/doctor")
 			for _, f := range found {
 				f.Text = name + ": " + f.Text
 				problems = append(problems, f)
 			}
-			err = errors.Join(err, failed)
+			err = errors.Join(err, hostErr)
 		}
 		if err != nil {
 			return fmt.Errorf("the hosts are in the swarm, but their checks could not be run: %w", err)
 		}
 		problems = slices.DeleteFunc(problems, func(f finding) bool { return f.Level == "ok" })
-		broken := slices.ContainsFunc(problems, func(f finding) bool { return f.Level == "error" })
-		if broken && try < doctorTries {
+		hasErrors := slices.ContainsFunc(problems, func(f finding) bool { return f.Level == "error" })
+		if hasErrors && try < doctorTries {
 			select {
 			case <-time.After(doctorPause):
 				continue
@@ -192,7 +192,7 @@ func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClien
 				return context.Cause(ctx)
 			}
 		}
-		if err := printFindings(docker.Out(), problems, "table"); err != nil || broken {
+		if err := printFindings(docker.Out(), problems, "table"); err != nil || hasErrors {
 			return errors.Join(err, errors.New("the hosts are in the swarm, but a check has failed: correct the error above, and run the command again"))
 		}
 		fmt.Fprintln(docker.Out(), "The swarm is ready.")

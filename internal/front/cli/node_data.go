@@ -49,7 +49,7 @@ func (d *drain) moves(ctx context.Context) (string, error) {
 		case t.FromID != d.node:
 		case t.Phase == cluster.TransferCopying, t.Phase == cluster.TransferStopping:
 			d.stuck = time.Time{}
-			t.Copied = t.Copied / max(t.Total/10, 1<<20) * max(t.Total/10, 1<<20) // each change is a line
+			t.Copied = t.Copied / max(t.Total/10, 1<<20) * max(t.Total/10, 1<<20) // round down, since each change prints a line
 			return sanitize.Text(progressOf(t)), nil
 		case t.Automatic && t.Phase == cluster.TransferFailed:
 			failure = sanitize.Text(volumeNames(t.Volumes) + " cannot move: " + t.Err)

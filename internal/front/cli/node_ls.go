@@ -11,9 +11,9 @@ import (
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
-// warnsOfCopies makes docker's `node ls` print messages of managers about nodes that are ready, such as that
+// showsNodeWarnings makes docker's `node ls` print messages of managers about nodes that are ready, such as that
 // another host uses the identity of a node. Without a leader it prints that instead.
-func warnsOfCopies(docker command.Cli, list *cobra.Command) {
+func showsNodeWarnings(docker command.Cli, list *cobra.Command) {
 	run := list.RunE
 	list.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := run(cmd, args); err != nil {

@@ -23,20 +23,20 @@ func drainWaits(docker command.Cli, update *cobra.Command) {
 	wait := update.Flags().Bool("wait", false, "With --availability drain: wait until the node's tasks run elsewhere")
 	run := update.RunE
 	update.RunE = func(cmd *cobra.Command, args []string) error {
-		drains, err := cmd.Flags().GetString("availability")
+		availability, err := cmd.Flags().GetString("availability")
 		if err != nil {
 			return err
 		}
-		if *wait && drains != string(swarm.NodeAvailabilityDrain) {
+		if *wait && availability != string(swarm.NodeAvailabilityDrain) {
 			return fmt.Errorf("--wait goes with --availability drain")
 		}
-		if drains == string(swarm.NodeAvailabilityDrain) {
+		if availability == string(swarm.NodeAvailabilityDrain) {
 			warnOfData(cmd.Context(), docker, args[0])
 		}
 		if !*wait {
 			return run(cmd, args)
 		}
-		d := &drain{docker: docker, api: docker.Client(), out: docker.Err(), had: map[string]bool{}, watches: map[string]stack.ServiceWatch{}}
+		d := &drain{docker: docker, api: docker.Client(), out: docker.Err(), services: map[string]bool{}, watches: map[string]stack.ServiceWatch{}}
 		if err := d.begin(cmd.Context(), args[0]); err != nil {
 			return err
 		}
@@ -47,8 +47,8 @@ func drainWaits(docker command.Cli, update *cobra.Command) {
 	}
 }
 
-// lookAgain is the time between two requests for the progress of a drain.
-const lookAgain = 500 * time.Millisecond
+// progressInterval is the time between two requests for the progress of a drain.
+const progressInterval = 500 * time.Millisecond
 
 // drainSteady is how long the moved tasks must run before a drain is done. A task that crashes runs for a moment too.
 const drainSteady = 5 * time.Second
@@ -62,8 +62,8 @@ type drain struct {
 	node        string
 	stuck       time.Time                     // since when a move from the node fails
 	repeated    bool                          // the node was drained already, so its tasks may have ended
-	had         map[string]bool               // services that had tasks on the node
-	watches     map[string]stack.ServiceWatch // of those that have lacked tasks, by id
+	services    map[string]bool               // ids of the services that had tasks on the node
+	watches     map[string]stack.ServiceWatch // of the services that have lacked tasks, by id
 }
 
 // begin records which services have tasks on the node before it is drained.
@@ -73,12 +73,12 @@ func (d *drain) begin(ctx context.Context, node string) error {
 		return err
 	}
 	d.node, d.repeated = n.Node.ID, n.Node.Spec.Availability == swarm.NodeAvailabilityDrain
-	_, err = d.here(ctx)
+	_, err = d.countTasks(ctx) // fills d.services
 	return err
 }
 
-// here returns the number of tasks that may run on the node.
-func (d *drain) here(ctx context.Context) (up int, err error) {
+// countTasks returns the number of tasks that may still run on the node, and adds their services to d.services.
+func (d *drain) countTasks(ctx context.Context) (up int, err error) {
 	tasks, err := d.api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("node", d.node)})
 	if err != nil {
 		return 0, err
@@ -91,7 +91,7 @@ func (d *drain) here(ctx context.Context) (up int, err error) {
 			up++
 		}
 		if alive(t.Status.State) || d.repeated && t.Status.State == swarm.TaskStateShutdown {
-			d.had[t.ServiceID] = true
+			d.services[t.ServiceID] = true
 		}
 	}
 	return up, nil
@@ -112,7 +112,7 @@ func (d *drain) wait(ctx context.Context) error {
 		switch {
 		case left != "":
 			complete = time.Time{}
-		case complete.IsZero() && len(d.had) > 0:
+		case complete.IsZero() && len(d.services) > 0:
 			complete = time.Now()
 		case time.Since(complete) >= drainSteady:
 			return nil
@@ -121,7 +121,7 @@ func (d *drain) wait(ctx context.Context) error {
 			fmt.Fprintln(d.out, left)
 			d.lastMessage = left
 		}
-		if err := sleep(ctx, lookAgain); err != nil {
+		if err := sleep(ctx, progressInterval); err != nil {
 			return err
 		}
 	}
@@ -143,15 +143,15 @@ func (d *drain) left(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if now := n.Node.Spec.Availability; now != swarm.NodeAvailabilityDrain {
-		return "", fmt.Errorf("the node is no longer drained: another client has set its availability to %s", now)
+	if availability := n.Node.Spec.Availability; availability != swarm.NodeAvailabilityDrain {
+		return "", fmt.Errorf("the node is no longer drained: another client has set its availability to %s", availability)
 	}
-	if n.Node.Status.State == swarm.NodeStateUnknown { // without a leader, all are
+	if n.Node.Status.State == swarm.NodeStateUnknown { // without a leader, the state of every node is unknown
 		if _, err := stack.NodesWithLeader(ctx, d.api, client.NodeListOptions{}); err != nil {
 			return "", err
 		}
 	}
-	up, err := d.here(ctx)
+	up, err := d.countTasks(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -163,7 +163,7 @@ func (d *drain) left(ctx context.Context) (string, error) {
 	if up > 0 && n.Node.Status.State != swarm.NodeStateDown { // a node that is down does not report that they have ended
 		return fmt.Sprintf("waiting for %d tasks to leave the node", up), nil
 	}
-	if len(d.had) == 0 {
+	if len(d.services) == 0 {
 		return "", nil
 	}
 	services, err := d.api.ServiceList(ctx, client.ServiceListOptions{Status: true})
@@ -172,7 +172,7 @@ func (d *drain) left(ctx context.Context) (string, error) {
 	}
 	lacks := map[string]string{}
 	for _, s := range services.Items {
-		if !d.had[s.ID] || s.ServiceStatus == nil {
+		if !d.services[s.ID] || s.ServiceStatus == nil {
 			continue
 		}
 		if lack, err := d.lack(ctx, s); err != nil {
@@ -191,7 +191,8 @@ func (d *drain) left(ctx context.Context) (string, error) {
 	return "waiting for " + strings.Join(names, ", "), nil
 }
 
-// lacksTasks reports whether fewer tasks of a service run than should. The last tasks of a job run with fewer beside them.
+// lacksTasks reports whether fewer tasks of a service run than should. A job needs no more running tasks than it has
+// completions left.
 func lacksTasks(s swarm.Service) bool {
 	st := s.ServiceStatus
 	wanted := st.DesiredTasks
@@ -201,7 +202,8 @@ func lacksTasks(s swarm.Service) bool {
 	return st.RunningTasks < wanted
 }
 
-// lack describes a service that lacks tasks, or whose replica has yet to outlive a crash. It returns "" for others.
+// lack describes a service that lacks tasks, or whose new task has not yet run longer than the one that crashed
+// before it. It returns "" for other services.
 func (d *drain) lack(ctx context.Context, s swarm.Service) (string, error) {
 	_, watched := d.watches[s.ID]
 	if !lacksTasks(s) && (!watched || s.Spec.Mode.Replicated == nil) {

@@ -83,6 +83,8 @@ func changeOnNodes(cmd *cobra.Command, docker command.Cli, action cluster.Plugin
 	return sendPluginChange(cmd.Context(), docker, c, flag("grant-all-permissions"))
 }
 
+// sendPluginChange sends a change to the managers and waits for the nodes. Unless granted is set, it first asks the user
+// to grant the privileges of a plugin that is installed or upgraded.
 func sendPluginChange(ctx context.Context, docker command.Cli, c cluster.PluginChange, granted bool) error {
 	header := http.Header{}
 	if c.Remote != "" {

@@ -49,8 +49,8 @@ func listsPluginsOfNodes(docker command.Cli, list *cobra.Command) {
 	}
 }
 
-// unknownFor is how long a node may not answer before the wait for it ends.
-const unknownFor = 20 * time.Second
+// maxUnknownTime is how long a node may not answer before the wait for it ends.
+const maxUnknownTime = 20 * time.Second
 
 // waitForPlugin prints the outcome of a revision on each node, and returns an error unless all nodes that are up have
 // applied it.
@@ -69,7 +69,7 @@ func waitForPlugin(ctx context.Context, docker command.Cli, written cluster.Plug
 			case s.Revision != written.Revision:
 				return errors.New("another client has changed the plugin meanwhile; see 'skep plugin ls --nodes'")
 			case s.State == cluster.PluginPending, s.State == cluster.PluginStarting,
-				s.State == cluster.PluginUnknown && time.Since(began) < unknownFor:
+				s.State == cluster.PluginUnknown && time.Since(began) < maxUnknownTime:
 				waiting = true
 				continue
 			case s.Err != "":

@@ -34,9 +34,9 @@ func addPluginsToHelp(root *cobra.Command, docker *command.DockerCli) {
 	})
 }
 
-// plugin replaces the process by the plugin of the docker command that the arguments name, if skep has no
+// execPlugin replaces the process by the plugin of the docker command that the arguments name, if skep has no
 // command of that name. Otherwise it returns.
-func (inv Invocation) plugin(root *cobra.Command, args []string, docker *command.DockerCli, hosts []string) error {
+func (inv Invocation) execPlugin(root *cobra.Command, args []string, docker *command.DockerCli, hosts []string) error {
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
 		return plugins.AddPluginCommandStubs(docker, root) // they complete their own arguments
 	}

@@ -51,10 +51,10 @@ For a service, one running task gets all connections. If it ends, another one ta
 	return cmd
 }
 
-// A connection waits up to nextTaskWait for the next task, and looks for it at intervals of nextTaskLook.
+// A connection waits up to nextTaskWait for the next task, and looks for it at intervals of nextTaskInterval.
 const (
-	nextTaskWait = 20 * time.Second
-	nextTaskLook = 250 * time.Millisecond
+	nextTaskWait     = 20 * time.Second
+	nextTaskInterval = 250 * time.Millisecond
 )
 
 // portForward forwards connections to a container of the target.
@@ -119,8 +119,8 @@ func (f *portForward) run(ctx context.Context, address string, ports []string) e
 
 // parsePorts parses [LOCAL:]REMOTE. The local port 0 lets the system choose one.
 func parsePorts(text string) (local, remote string, err error) {
-	local, remote, two := strings.Cut(text, ":")
-	if !two {
+	local, remote, hasLocal := strings.Cut(text, ":")
+	if !hasLocal {
 		remote = local
 	}
 	local = cmp.Or(local, "0")
@@ -140,20 +140,20 @@ func (f *portForward) resolve(ctx context.Context) error {
 	api := f.docker.Client()
 	s, err := api.ServiceInspect(ctx, f.target, client.ServiceInspectOptions{})
 	if err != nil || s.Service.Spec.Name != f.target { // the id of a service may begin with the name of a container
-		if _, noTask := api.TaskInspect(ctx, f.target, client.TaskInspectOptions{}); noTask == nil {
+		if _, taskErr := api.TaskInspect(ctx, f.target, client.TaskInspectOptions{}); taskErr == nil {
 			return nil
 		}
-		if _, noContainer := api.ContainerInspect(ctx, f.target, client.ContainerInspectOptions{}); noContainer == nil || err != nil {
-			return noContainer
+		if _, containerErr := api.ContainerInspect(ctx, f.target, client.ContainerInspectOptions{}); containerErr == nil || err != nil {
+			return containerErr
 		}
 	}
 	f.service = s.Service.ID
 	return f.choose(ctx, "")
 }
 
-// choose chooses a running task of the service, if possible another one than not. The caller holds mu, or is
+// choose chooses a running task of the service, if possible not the one with the id avoid. The caller holds mu, or is
 // the only goroutine.
-func (f *portForward) choose(ctx context.Context, not string) error {
+func (f *portForward) choose(ctx context.Context, avoid string) error {
 	list, err := f.docker.Client().TaskList(ctx, client.TaskListOptions{
 		Filters: make(client.Filters).Add("service", f.service).Add("desired-state", "running"),
 	})
@@ -162,7 +162,7 @@ func (f *portForward) choose(ctx context.Context, not string) error {
 	}
 	var found *swarm.Task
 	for i, t := range list.Items {
-		if t.Status.State == swarm.TaskStateRunning && (found == nil || found.ID == not) {
+		if t.Status.State == swarm.TaskStateRunning && (found == nil || found.ID == avoid) {
 			found = &list.Items[i]
 		}
 	}
@@ -232,18 +232,18 @@ func (f *portForward) connect(ctx context.Context, port string) (net.Conn, io.Re
 			return conn, in, err
 		}
 		if task != "" {
-			f.leave(ctx, task)
+			f.replaceTask(ctx, task)
 		}
 		select {
-		case <-time.After(nextTaskLook):
+		case <-time.After(nextTaskInterval):
 		case <-ctx.Done():
 			return nil, nil, err
 		}
 	}
 }
 
-// leave chooses another task of the service, unless another connection has done so.
-func (f *portForward) leave(ctx context.Context, task string) {
+// replaceTask chooses another task of the service than the given one, unless another connection has done so.
+func (f *portForward) replaceTask(ctx context.Context, task string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.task.ID == task && f.choose(ctx, task) == nil && f.task.ID != task {

@@ -25,15 +25,15 @@ func applyPublishRemovals(cmd *cobra.Command, docker *command.DockerCli) error {
 	if rm == nil || !rm.Changed {
 		return nil
 	}
-	gone, ok := rm.Value.(*swarmopts.PortOpt)
+	removals, ok := rm.Value.(*swarmopts.PortOpt)
 	if !ok {
 		return nil
 	}
-	u := &unpublisher{APIClient: docker.Client(), remove: gone.Value()}
+	u := &unpublisher{APIClient: docker.Client(), remove: removals.Value()}
 	if add, ok := cmd.Flags().Lookup("publish-add").Value.(*swarmopts.PortOpt); ok {
 		u.add = add.Value()
 	}
-	*gone, rm.Changed = swarmopts.PortOpt{}, false
+	*removals, rm.Changed = swarmopts.PortOpt{}, false // hide the flag from docker's command
 	return command.WithAPIClient(u)(docker)
 }
 
@@ -41,21 +41,21 @@ func applyPublishRemovals(cmd *cobra.Command, docker *command.DockerCli) error {
 type unpublisher struct {
 	client.APIClient
 	remove, add []swarm.PortConfig
-	had         []swarm.PortConfig // the ports of the service before the update
+	oldPorts    []swarm.PortConfig // the ports of the service before the update
 }
 
 // ServiceInspect implements client.APIClient.
 func (u *unpublisher) ServiceInspect(ctx context.Context, id string, opts client.ServiceInspectOptions) (client.ServiceInspectResult, error) {
 	res, err := u.APIClient.ServiceInspect(ctx, id, opts)
 	if e := res.Service.Spec.EndpointSpec; err == nil && e != nil {
-		u.had = slices.Clone(e.Ports)
+		u.oldPorts = slices.Clone(e.Ports)
 	}
 	return res, err
 }
 
 // ServiceUpdate implements client.APIClient.
 func (u *unpublisher) ServiceUpdate(ctx context.Context, id string, opts client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
-	gone, err := unpublished(opts.Spec.Name, u.had, u.remove)
+	gone, err := unpublished(opts.Spec.Name, u.oldPorts, u.remove)
 	if err != nil {
 		return client.ServiceUpdateResult{}, err
 	}
@@ -69,12 +69,12 @@ func (u *unpublisher) ServiceUpdate(ctx context.Context, id string, opts client.
 	return u.APIClient.ServiceUpdate(ctx, id, opts)
 }
 
-// unpublished returns the ports of a service that match an entry of wanted: by the target port and, if it is
+// unpublished returns the ports of a service that match an entry of removals: by the target port and, if it is
 // set, the published port. If ports of both modes match, the mode decides.
-func unpublished(service string, had, wanted []swarm.PortConfig) (gone []swarm.PortConfig, err error) {
-	for _, w := range wanted {
+func unpublished(service string, oldPorts, removals []swarm.PortConfig) (matches []swarm.PortConfig, err error) {
+	for _, w := range removals {
 		var found, ofMode []swarm.PortConfig
-		for _, p := range had {
+		for _, p := range oldPorts {
 			if p.TargetPort != w.TargetPort || protocol(p) != protocol(w) || w.PublishedPort != 0 && p.PublishedPort != w.PublishedPort {
 				continue
 			}
@@ -87,11 +87,11 @@ func unpublished(service string, had, wanted []swarm.PortConfig) (gone []swarm.P
 			found = ofMode
 		}
 		if len(found) == 0 {
-			return nil, fmt.Errorf("service %s does not publish %s: it publishes %s", service, mapping(w), mappings(had))
+			return nil, fmt.Errorf("service %s does not publish %s: it publishes %s", service, mapping(w), mappings(oldPorts))
 		}
-		gone = append(gone, found...)
+		matches = append(matches, found...)
 	}
-	return gone, nil
+	return matches, nil
 }
 
 func protocol(p swarm.PortConfig) network.IPProtocol { return cmp.Or(p.Protocol, network.TCP) }

@@ -48,11 +48,11 @@ func (a *addressed) Set(value string) error {
 	if addr == netip.IPv6Loopback() {
 		return fmt.Errorf("a service's port cannot be published at [::1]: on the host itself it answers at 127.0.0.1")
 	}
-	had := len(a.Value())
+	oldCount := len(a.Value())
 	if err := a.PortOpt.Set(rest); err != nil {
 		return err
 	}
-	for _, p := range a.Value()[had:] {
+	for _, p := range a.Value()[oldCount:] {
 		if p.PublishedPort == 0 {
 			return fmt.Errorf("a port that is published at an address needs a number: %s:PORT:%d", ip, p.TargetPort)
 		}
@@ -103,13 +103,13 @@ func applyPublishAddresses(cmd *cobra.Command, docker *command.DockerCli) error 
 // setPublishAddresses adds addresses to the label of a service, and removes those of ports that it no longer publishes.
 func setPublishAddresses(s *swarm.ServiceSpec, added []string) {
 	if e := s.EndpointSpec; e != nil { // a port at two addresses is in the flags twice
-		var once []swarm.PortConfig
+		var distinct []swarm.PortConfig
 		for _, c := range e.Ports {
-			if !slices.Contains(once, c) {
-				once = append(once, c)
+			if !slices.Contains(distinct, c) {
+				distinct = append(distinct, c)
 			}
 		}
-		e.Ports = once
+		e.Ports = distinct
 	}
 	options := labels.Parse(s.Labels)
 	if options.Err(labels.PublishAddress) != nil {

@@ -20,7 +20,7 @@ import (
 type hostFlag struct {
 	pflag.Value // docker's
 	names       []string
-	both        bool // docker's flag gets the names too
+	isRemoval   bool // the flag is --host-rm, whose names docker's flag gets too
 }
 
 // Set implements pflag.Value.
@@ -33,12 +33,12 @@ func (h *hostFlag) Set(value string) error {
 		return h.Value.Set(value)
 	}
 	for _, name := range names {
-		if _, err := labels.ParseHostPath(strings.TrimSpace(name)); err != nil && hasPort(name) { // managers refuse the rest
+		if _, err := labels.ParseHostPath(strings.TrimSpace(name)); err != nil && hasPort(name) { // managers refuse other invalid names
 			return err
 		}
 		h.names = append(h.names, canonicalHost(name))
 	}
-	if h.both {
+	if h.isRemoval {
 		return h.Value.Set(value)
 	}
 	return nil
@@ -65,7 +65,7 @@ func takeHostNames(docker *command.DockerCli, service *cobra.Command) {
 		cmd := child(service, name)
 		for _, flag := range flags {
 			f := cmd.Flags().Lookup(flag)
-			f.Value = &hostFlag{Value: f.Value, both: flag == "host-rm"}
+			f.Value = &hostFlag{Value: f.Value, isRemoval: flag == "host-rm"}
 			f.Usage += ", or a host name at which the gateway serves the service (shop.example.com)"
 		}
 		run := cmd.RunE
@@ -75,7 +75,7 @@ func takeHostNames(docker *command.DockerCli, service *cobra.Command) {
 				f := cmd.Flags().Lookup(flag)
 				h := f.Value.(*hostFlag)
 				f.Value = h.Value // docker's code expects its own type
-				if h.both {
+				if h.isRemoval {
 					remove = h.names
 				} else {
 					add = h.names

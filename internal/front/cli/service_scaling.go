@@ -26,7 +26,7 @@ func showScaling(docker command.Cli, ps *cobra.Command) {
 		for _, name := range args {
 			var steps []cluster.ScaleStep
 			if getJSON(cmd.Context(), docker, "/skep/services/"+url.PathEscape(name)+"/scaling", &steps) != nil || len(steps) == 0 {
-				continue // another daemon, or the beginning of a name
+				continue // no steps, a daemon without this route, or name is only a prefix
 			}
 			fmt.Fprintln(docker.Err())
 			for _, s := range steps {

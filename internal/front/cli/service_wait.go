@@ -37,12 +37,12 @@ type watchingClient struct {
 	client.APIClient
 	out      io.Writer
 	services map[string]*watchedService // by id
-	failed   bool
+	failed   bool                       // a service will not serve, which sets the exit code
 }
 
 type watchedService struct {
 	last          swarm.Service
-	before, after stack.Snapshot // the command's write; before is nil for a new service
+	before, after stack.Snapshot // the spec before and after the command's write; before is nil for a new service
 	written       bool
 	rollsBack     bool // the command has asked for a rollback
 	watch         stack.ServiceWatch
@@ -97,7 +97,7 @@ func (c *watchingClient) ServiceInspect(ctx context.Context, ref string, opts cl
 		}
 		s.watch = stack.WatchService(c.APIClient, s.last)
 	}
-	if s.last = r.Service; time.Since(s.checked) >= lookAgain {
+	if s.last = r.Service; time.Since(s.checked) >= progressInterval {
 		_, err = c.check(ctx, s)
 	}
 	return r, err
@@ -154,7 +154,7 @@ func (c *watchingClient) settle(ctx context.Context, s *watchedService) error {
 		if trouble, err := c.check(ctx, s); err != nil || trouble == "" {
 			return err
 		}
-		if err := sleep(ctx, lookAgain); err != nil {
+		if err := sleep(ctx, progressInterval); err != nil {
 			return err
 		}
 		r, err := c.APIClient.ServiceInspect(ctx, s.last.ID, client.ServiceInspectOptions{})

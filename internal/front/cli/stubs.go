@@ -97,9 +97,9 @@ func asksForHelp(args []string) bool {
 		slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--orchestrator") }) // an old option of the group of stacks
 }
 
-// handOver executes the full program if args run a stub, show its help or complete its arguments. Otherwise
+// execIfStub executes the full program if args run a stub, show its help or complete its arguments. Otherwise
 // it returns.
-func (inv Invocation) handOver(root *cobra.Command, args []string) error {
+func (inv Invocation) execIfStub(root *cobra.Command, args []string) error {
 	if !inv.stubs || len(args) == 0 {
 		return nil
 	}

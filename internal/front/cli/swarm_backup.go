@@ -119,7 +119,7 @@ func sealFor(docker command.Cli, recipients []string, file string) ([]age.Recipi
 // maxSecret is the maximum size of a file with a passphrase or keys.
 const maxSecret = 64 << 10
 
-// passphrase reads a passphrase from a file, or asks the user for it. For a new passphrase it asks twice.
+// passphrase reads a passphrase from a file, or asks the user for it. If confirm is set, it asks twice.
 func passphrase(docker command.Cli, file string, confirm bool) (string, error) {
 	if file != "" {
 		f, err := os.Open(file)
@@ -156,14 +156,14 @@ func askHidden(docker command.Cli, prompt string) (string, error) {
 	fmt.Fprint(docker.Err(), prompt)
 	defer fmt.Fprintln(docker.Err())
 	fd := docker.In().FD()
-	was, err := term.SaveState(fd)
+	state, err := term.SaveState(fd)
 	if err != nil {
 		return "", err
 	}
-	if err := term.DisableEcho(fd, was); err != nil {
+	if err := term.DisableEcho(fd, state); err != nil {
 		return "", err
 	}
-	defer term.RestoreTerminal(fd, was)
+	defer term.RestoreTerminal(fd, state)
 	var line []byte
 	for b := make([]byte, 1); len(line) < maxSecret; { // one byte at a time: the next line answers the next question
 		n, err := docker.In().Read(b)

@@ -30,11 +30,11 @@ func readIdentity(path string, ask func() (string, error)) (keys []age.Identity,
 	missing := new(ssh.PassphraseMissingError)
 	switch {
 	case bytes.HasPrefix(b, []byte("-----BEGIN")):
-		key, serr := agessh.ParseIdentity(b)
-		if hasPassphrase = errors.As(serr, &missing); hasPassphrase {
-			key, serr = openSSHKey(b, ask)
+		key, sshErr := agessh.ParseIdentity(b)
+		if hasPassphrase = errors.As(sshErr, &missing); hasPassphrase {
+			key, sshErr = openSSHKey(b, ask)
 		}
-		keys, err = []age.Identity{key}, serr
+		keys, err = []age.Identity{key}, sshErr
 	case bytes.HasPrefix(b, []byte("age-encryption.org/")):
 		hasPassphrase = true
 		keys, err = openAgeKeys(b, ask)
@@ -80,7 +80,7 @@ func openAgeKeys(sealed []byte, ask func() (string, error)) ([]age.Identity, err
 		return nil, err
 	}
 	plain, err := age.Decrypt(bytes.NewReader(sealed), key)
-	if no := new(age.NoIdentityMatchError); errors.As(err, &no) {
+	if noMatch := new(age.NoIdentityMatchError); errors.As(err, &noMatch) {
 		return nil, errPassphrase
 	}
 	if err != nil {

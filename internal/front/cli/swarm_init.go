@@ -22,21 +22,21 @@ func takesUnderlay(docker *command.DockerCli, init *cobra.Command) {
 		if force, _ := cmd.Flags().GetBool("force-new-cluster"); force {
 			return errors.New("--underlay is for a new swarm: one that is there keeps what it has")
 		}
-		if err := command.WithAPIClient(&founder{APIClient: docker.Client(), underlay: *underlay})(docker); err != nil {
+		if err := command.WithAPIClient(&underlayClient{APIClient: docker.Client(), underlay: *underlay})(docker); err != nil {
 			return err
 		}
 		return run(cmd, args)
 	}
 }
 
-// founder is a client that creates swarms with an underlay.
-type founder struct {
+// underlayClient is a client that creates swarms with an underlay.
+type underlayClient struct {
 	client.APIClient
 	underlay string
 }
 
 // SwarmInit implements client.APIClient.
-func (f *founder) SwarmInit(ctx context.Context, opts client.SwarmInitOptions) (client.SwarmInitResult, error) {
+func (f *underlayClient) SwarmInit(ctx context.Context, opts client.SwarmInitOptions) (client.SwarmInitResult, error) {
 	opts.Spec.Labels = map[string]string{labels.Underlay: f.underlay}
 	return f.APIClient.SwarmInit(ctx, opts)
 }

@@ -50,10 +50,10 @@ others must leave the swarm and join again; the join tokens stay the same.`,
 			for name, v := range addrs {
 				query.Set(strings.ReplaceAll(name, "-", ""), *v)
 			}
-			whole := &noted{Reader: plain}
-			body, err := call(cmd.Context(), docker, "POST", "/swarm/restore", query, whole)
-			if torn := whole.err.Load(); torn != nil {
-				return fmt.Errorf("%s is damaged: %w", args[0], *torn)
+			recorder := &errRecorder{Reader: plain}
+			body, err := call(cmd.Context(), docker, "POST", "/swarm/restore", query, recorder)
+			if readErr := recorder.err.Load(); readErr != nil {
+				return fmt.Errorf("%s is damaged: %w", args[0], *readErr)
 			}
 			if err != nil {
 				return err
@@ -72,13 +72,13 @@ others must leave the swarm and join again; the join tokens stay the same.`,
 	return cmd
 }
 
-// noted records the error of a reader.
-type noted struct {
+// errRecorder records the error of a reader.
+type errRecorder struct {
 	io.Reader
 	err atomic.Pointer[error] // set by the connection's goroutine
 }
 
-func (n *noted) Read(p []byte) (int, error) {
+func (n *errRecorder) Read(p []byte) (int, error) {
 	read, err := n.Reader.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
 		n.err.Store(&err)
@@ -87,7 +87,7 @@ func (n *noted) Read(p []byte) (int, error) {
 }
 
 // openBackup decrypts a backup. The reader returns an error if a byte was changed or is missing.
-func openBackup(docker command.Cli, name string, in io.Reader, identity, file string) (io.Reader, error) {
+func openBackup(docker command.Cli, name string, in io.Reader, identity, passphraseFile string) (io.Reader, error) {
 	r := bufio.NewReader(in)
 	if head, _ := r.Peek(len("age-encryption.org/")); !bytes.HasPrefix(head, []byte("age-encryption.org/")) {
 		return nil, fmt.Errorf("%s is no backup that 'skep swarm backup' made", name)
@@ -96,13 +96,13 @@ func openBackup(docker command.Cli, name string, in io.Reader, identity, file st
 	var err error
 	if identity != "" {
 		var hasPassphrase bool
-		keys, hasPassphrase, err = readIdentity(identity, func() (string, error) { return passphrase(docker, file, false) })
-		if err == nil && file != "" && !hasPassphrase {
+		keys, hasPassphrase, err = readIdentity(identity, func() (string, error) { return passphrase(docker, passphraseFile, false) })
+		if err == nil && passphraseFile != "" && !hasPassphrase {
 			err = fmt.Errorf("--passphrase-file: the key %s has no passphrase", identity)
 		}
 	} else {
 		var word string
-		if word, err = passphrase(docker, file, false); err == nil {
+		if word, err = passphrase(docker, passphraseFile, false); err == nil {
 			var key *age.ScryptIdentity
 			key, err = age.NewScryptIdentity(word)
 			keys = []age.Identity{key}
@@ -112,7 +112,7 @@ func openBackup(docker command.Cli, name string, in io.Reader, identity, file st
 		return nil, err
 	}
 	plain, err := age.Decrypt(r, keys...)
-	if no := new(age.NoIdentityMatchError); errors.As(err, &no) {
+	if noMatch := new(age.NoIdentityMatchError); errors.As(err, &noMatch) {
 		return nil, fmt.Errorf("%s is encrypted for another passphrase or key", name)
 	}
 	if err != nil {

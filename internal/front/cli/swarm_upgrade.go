@@ -53,7 +53,7 @@ func swarmUpgradeCommand(docker *command.DockerCli) *cobra.Command {
 		return runOn(ctx, docker, manager, toFile, file)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if wantsFile() { // before the plan
+		if wantsFile() { // refuse invalid flags before the plan is printed
 			recipients, _ := cmd.Flags().GetStringArray("recipient")
 			file, _ := cmd.Flags().GetString("passphrase-file")
 			if _, err := sealFor(docker, recipients, file); err != nil {
@@ -67,7 +67,7 @@ func swarmUpgradeCommand(docker *command.DockerCli) *cobra.Command {
 		o.ReplaceGateways = func(ctx context.Context, manager client.APIClient) error {
 			return runOn(ctx, docker, manager, gatewayEnableCommand(docker))
 		}
-		return afterPlan(hosts.Upgrade(cmd.Context(), o))
+		return ignoreDryRun(hosts.Upgrade(cmd.Context(), o))
 	}
 	return cmd
 }

@@ -27,8 +27,8 @@ func (t taskInspector) ContainerInspect(ctx context.Context, id string, opts cli
 	if !errdefs.IsNotFound(err) {
 		return res, err
 	}
-	task, noTask := t.TaskInspect(ctx, id, client.TaskInspectOptions{})
-	if c := task.Task.Status.ContainerStatus; noTask == nil && c != nil && c.ContainerID != "" {
+	task, taskErr := t.TaskInspect(ctx, id, client.TaskInspectOptions{})
+	if c := task.Task.Status.ContainerStatus; taskErr == nil && c != nil && c.ContainerID != "" {
 		return t.APIClient.ContainerInspect(ctx, c.ContainerID, opts)
 	}
 	return res, err

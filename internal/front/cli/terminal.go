@@ -6,13 +6,13 @@ import (
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
-// colouring are the commands that write control characters to the terminal. They print only checked text of
+// printsControlChars are the commands that write control characters to the terminal. They print only checked text of
 // this host, or remove control characters themselves.
-var colouring = map[string]bool{"images": true, "image ls": true, "stack diff": true}
+var printsControlChars = map[string]bool{"images": true, "image ls": true, "stack diff": true}
 
-// showing are the names of commands that print text of the daemon and of other hosts, and no control
+// printsRemoteText are the names of commands that print text of the daemon and of other hosts, and no control
 // characters.
-var showing = map[string]bool{
+var printsRemoteText = map[string]bool{
 	"ls": true, "ps": true, "services": true, "inspect": true, "info": true, "version": true, "events": true,
 	"top": true, "history": true, "search": true, "port": true, "diff": true, "doctor": true, "trace": true,
 }

@@ -36,9 +36,9 @@ import (
 //go:linkname dockerCommands github.com/docker/cli/internal/commands.Commands
 func dockerCommands() []func(command.Cli) *cobra.Command
 
-// grow adds commands to the root: only those that args may refer to, or all of them for help and completion.
+// addCommands adds commands to the root: only those that args may refer to, or all of them for help and completion.
 // Creating all commands takes longer than running `version`.
-func (inv Invocation) grow(root *cobra.Command, docker *command.DockerCli, args []string) {
+func (inv Invocation) addCommands(root *cobra.Command, docker *command.DockerCli, args []string) {
 	if len(args) == 0 && root.Flags().Changed("version") && !root.PersistentFlags().Changed("help") {
 		return
 	}
@@ -48,7 +48,7 @@ func (inv Invocation) grow(root *cobra.Command, docker *command.DockerCli, args 
 			return
 		}
 	}
-	if !inv.stubs && (word == "daemon" || word == "machine") { // they would keep all other commands in memory
+	if !inv.stubs && (word == "daemon" || word == "machine") { // these run for long, and would keep all other commands in memory
 		inv.addExtra(root, docker)
 		inv.tidy(root)
 		return
@@ -56,7 +56,7 @@ func (inv Invocation) grow(root *cobra.Command, docker *command.DockerCli, args 
 	for _, build := range likelyFirst(dockerCommands(), word) {
 		c := build(docker)
 		root.AddCommand(c)
-		if found = !absent[word] && (c.Name() == word || c.HasAlias(word)); found {
+		if found = !omittedCommands[word] && (c.Name() == word || c.HasAlias(word)); found {
 			break
 		}
 	}
@@ -99,7 +99,7 @@ func (inv Invocation) Tree() (*cobra.Command, error) {
 		return nil, err
 	}
 	root, _ := inv.root(docker)
-	inv.grow(root, docker, nil)
+	inv.addCommands(root, docker, nil)
 	return root, nil
 }
 
@@ -157,16 +157,16 @@ func typedWord(args []string) string {
 // likelyFirst sorts the constructors of commands so that the one for word is early: most have the name of
 // their command. It only saves time.
 func likelyFirst(all []func(command.Cli) *cobra.Command, word string) []func(command.Cli) *cobra.Command {
-	var named, old, others []func(command.Cli) *cobra.Command
+	var named, legacy, others []func(command.Cli) *cobra.Command
 	for _, build := range all {
 		switch name := runtime.FuncForPC(reflect.ValueOf(build).Pointer()).Name(); {
 		case strings.HasSuffix(strings.ToLower(name), ".new"+word+"command"):
 			named = append(named, build)
 		case strings.Contains(name, "Legacy"):
-			old = append(old, build)
+			legacy = append(legacy, build)
 		default:
 			others = append(others, build)
 		}
 	}
-	return slices.Concat(named, old, others)
+	return slices.Concat(named, legacy, others)
 }

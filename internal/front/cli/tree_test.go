@@ -20,7 +20,7 @@ func treeFor(t *testing.T, args ...string) *cobra.Command {
 	}
 	inv := Invocation{Name: NameSkep}
 	root, _ := inv.root(docker)
-	inv.grow(root, docker, args)
+	inv.addCommands(root, docker, args)
 	return root
 }
 

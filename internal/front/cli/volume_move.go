@@ -97,20 +97,20 @@ const (
 
 // poll calls check until it reports true or fails. An election or a restart of the daemon is no failure.
 func poll(ctx context.Context, check func() (done bool, err error)) error {
-	for answered := time.Now(); ; {
+	for lastAnswer := time.Now(); ; {
 		done, err := check()
 		switch {
 		case ctx.Err() != nil:
 			return errors.New("interrupted: the swarm goes on with it")
 		case err == nil:
-			answered = time.Now()
-		case !errdefs.IsUnavailable(err) || time.Since(answered) > outageTime:
+			lastAnswer = time.Now()
+		case !errdefs.IsUnavailable(err) || time.Since(lastAnswer) > outageTime:
 			return err
 		}
 		if done {
 			return nil
 		}
-		_ = sleep(ctx, pollEvery) // the next check notices
+		_ = sleep(ctx, pollEvery) // the next iteration handles the end of ctx
 	}
 }
 
@@ -156,9 +156,9 @@ func awaitTransfers(ctx context.Context, docker command.Cli, ids []string) (fail
 	return errors.Join(err, failed)
 }
 
-// outcome prints the result of a transfer, or returns its error, if there is no more to wait for. troubled is for how
+// outcome prints the result of a transfer, or returns its error, if there is no more to wait for. errDuration is for how
 // long it has had an error.
-func outcome(docker command.Cli, t cluster.TransferStatus, troubled time.Duration) (over bool, err error) {
+func outcome(docker command.Cli, t cluster.TransferStatus, errDuration time.Duration) (over bool, err error) {
 	names, is := volumeNames(t.Volumes), " is "
 	if len(t.Volumes) > 1 {
 		is = " are "
@@ -166,7 +166,7 @@ func outcome(docker command.Cli, t cluster.TransferStatus, troubled time.Duratio
 	switch {
 	case t.Phase == cluster.TransferFailed:
 		return true, errors.New(sanitize.Text(names + ": " + t.Err + ". The data is as it was"))
-	case t.Phase == cluster.TransferInstalling && troubled > stuckTime:
+	case t.Phase == cluster.TransferInstalling && errDuration > stuckTime:
 		err = dockercli.StatusError{StatusCode: stack.ExitNotServing,
 			Status: sanitize.Text(names + is + "copied, but not in place yet, which is tried again: " + t.Err)}
 	case t.Phase == cluster.TransferStarting && t.Err != "":

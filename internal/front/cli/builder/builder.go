@@ -46,8 +46,8 @@ type buildOptions struct {
 	swap                                                             opts.MemSwapBytes
 	ulimits                                                          *opts.UlimitOpt
 
-	node         string            // that builds instead of the daemon; see httpapi
-	secretValues map[string][]byte // instead of secrets
+	node         string            // id of the node that builds instead of the daemon, or ""; see httpapi
+	secretValues map[string][]byte // contents of secrets by id, for callers that have no --secret flags
 }
 
 func defaultProgress() string { return cmp.Or(os.Getenv("BUILDKIT_PROGRESS"), "auto") }
@@ -131,8 +131,8 @@ func (o *buildOptions) run(ctx context.Context, docker command.Cli, from string)
 
 // build builds the image and returns what the exporters say of it. It prints the lines of the Dockerfile that caused an error.
 func (o *buildOptions) build(ctx context.Context, docker command.Cli, from string, stdin io.ReadCloser) (map[string]string, error) {
-	opt, done, err := o.solveOpt(docker, from, stdin)
-	defer done()
+	opt, cleanup, err := o.solveOpt(docker, from, stdin)
+	defer cleanup()
 	if err != nil {
 		return nil, err
 	}
@@ -144,21 +144,21 @@ func (o *buildOptions) build(ctx context.Context, docker command.Cli, from strin
 	if err := fillGateway(ctx, kit, opt.FrontendAttrs); err != nil {
 		return nil, err
 	}
-	show, err := o.display(docker)
+	display, err := o.display(docker)
 	if err != nil {
 		return nil, err
 	}
-	news, shown := make(chan *client.SolveStatus), make(chan error, 1)
+	statuses, displayErr := make(chan *client.SolveStatus), make(chan error, 1)
 	var warnings []client.VertexWarning
 	go func() {
 		var err error
-		warnings, err = show.UpdateFrom(context.WithoutCancel(ctx), news)
-		for range news { // the display has failed; the build continues
+		warnings, err = display.UpdateFrom(context.WithoutCancel(ctx), statuses)
+		for range statuses { // the display has failed; the build continues
 		}
-		shown <- err
+		displayErr <- err
 	}()
-	res, err := kit.Solve(ctx, nil, opt, news)
-	err = errors.Join(err, <-shown)
+	res, err := kit.Solve(ctx, nil, opt, statuses)
+	err = errors.Join(err, <-displayErr)
 	if !o.quiet && o.progress != string(progressui.RawJSONMode) {
 		printWarnings(docker.Err(), warnings)
 	}
@@ -198,8 +198,8 @@ func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Clie
 
 // fillGateway replaces host-gateway in --add-host by the address of the host for containers.
 func fillGateway(ctx context.Context, kit *client.Client, attrs map[string]string) error {
-	const stands = "=host-gateway"
-	if !strings.Contains(attrs["add-hosts"], stands) {
+	const placeholder = "=host-gateway"
+	if !strings.Contains(attrs["add-hosts"], placeholder) {
 		return nil
 	}
 	workers, err := kit.ListWorkers(ctx)
@@ -208,7 +208,7 @@ func fillGateway(ctx context.Context, kit *client.Client, attrs map[string]strin
 	}
 	for _, w := range workers {
 		if addr := w.Labels["org.mobyproject.buildkit.worker.moby.host-gateway-ip"]; addr != "" {
-			attrs["add-hosts"] = strings.ReplaceAll(attrs["add-hosts"], stands, "="+addr)
+			attrs["add-hosts"] = strings.ReplaceAll(attrs["add-hosts"], placeholder, "="+addr)
 			return nil
 		}
 	}
@@ -227,31 +227,31 @@ func (o *buildOptions) display(docker command.Cli) (progressui.Display, error) {
 	return progressui.NewDisplay(out, mode)
 }
 
-// solveOpt converts the flags to BuildKit's options. done removes its temporary files.
-func (o *buildOptions) solveOpt(docker command.Cli, from string, stdin io.ReadCloser) (opt client.SolveOpt, done func(), err error) {
-	done = func() {}
+// solveOpt converts the flags to BuildKit's options. cleanup removes its temporary files.
+func (o *buildOptions) solveOpt(docker command.Cli, from string, stdin io.ReadCloser) (opt client.SolveOpt, cleanup func(), err error) {
+	cleanup = func() {}
 	opt = client.SolveOpt{Frontend: "dockerfile.v0", Session: []session.Attachable{
 		filebatch.Credentials(authprovider.LoadAuthConfig(docker.ConfigFile())),
 	}}
 	if opt.FrontendAttrs, err = o.attrs(docker); err != nil {
-		return opt, done, err
+		return opt, cleanup, err
 	}
 	if o.network == "host" {
 		opt.AllowedEntitlements = []string{"network.host"}
 	}
 	if opt.Exports, err = o.exports(); err != nil {
-		return opt, done, err
+		return opt, cleanup, err
 	}
 	if opt.CacheImports, err = buildflags.ParseImportCache(o.cacheFrom); err != nil {
-		return opt, done, err
+		return opt, cleanup, err
 	}
 	if opt.CacheExports, err = buildflags.ParseExportCache(o.cacheTo); err != nil {
-		return opt, done, err
+		return opt, cleanup, err
 	}
 	if len(o.secrets) > 0 {
 		s, err := buildflags.ParseSecret(o.secrets)
 		if err != nil {
-			return opt, done, err
+			return opt, cleanup, err
 		}
 		opt.Session = append(opt.Session, s)
 	}
@@ -261,20 +261,20 @@ func (o *buildOptions) solveOpt(docker command.Cli, from string, stdin io.ReadCl
 	if len(o.ssh) > 0 {
 		agents, err := buildflags.ParseSSH(o.ssh)
 		if err != nil {
-			return opt, done, err
+			return opt, cleanup, err
 		}
 		s, err := sshprovider.NewSSHAgentProvider(agents)
 		if err != nil {
-			return opt, done, err
+			return opt, cleanup, err
 		}
 		opt.Session = append(opt.Session, s)
 	}
-	if done, err = o.addContext(&opt, stdin, from); err != nil {
-		return opt, done, err
+	if cleanup, err = o.addContext(&opt, stdin, from); err != nil {
+		return opt, cleanup, err
 	}
 	files, err := filebatch.NewProvider(opt.LocalMounts)
 	opt.Session = append(opt.Session, files)
-	return opt, done, err
+	return opt, cleanup, err
 }
 
 // attrs returns the attributes for BuildKit's Dockerfile frontend.

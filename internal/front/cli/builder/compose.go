@@ -28,7 +28,7 @@ func (ForStacks) Build(ctx context.Context, docker command.Cli, b *compose.Build
 		node:    node, secretValues: map[string][]byte{},
 	}
 	if b.Inline != "" {
-		if elsewhere.MatchString(b.Context) {
+		if remoteContext.MatchString(b.Context) {
 			return "", errors.New("dockerfile_inline needs a context on this computer")
 		}
 		o.file = "-"

@@ -19,20 +19,20 @@ import (
 	"github.com/skep-dev/skep/internal/api/filebatch"
 )
 
-// elsewhere matches contexts that the daemon downloads.
-var elsewhere = regexp.MustCompile(`^(https?://|git://|git@|ssh://|github\.com/)`)
+// remoteContext matches contexts that the daemon downloads.
+var remoteContext = regexp.MustCompile(`^(https?://|git://|git@|ssh://|github\.com/)`)
 
-// addContext adds the context: a directory, standard input (an archive or only a Dockerfile), or a URL. done
+// addContext adds the context: a directory, standard input (an archive or only a Dockerfile), or a URL. cleanup
 // removes its temporary files.
-func (o *buildOptions) addContext(opt *client.SolveOpt, stdin io.ReadCloser, from string) (done func(), err error) {
-	done = func() {}
+func (o *buildOptions) addContext(opt *client.SolveOpt, stdin io.ReadCloser, from string) (cleanup func(), err error) {
+	cleanup = func() {}
 	opt.LocalMounts = map[string]fsutil.FS{}
 	if err := o.addNamed(opt); err != nil {
-		return done, err
+		return cleanup, err
 	}
 	switch {
 	case from == "-" && o.file == "-":
-		return done, errors.New("invalid argument: can't use stdin for both build context and dockerfile")
+		return cleanup, errors.New("invalid argument: can't use stdin for both build context and dockerfile")
 	case from == "-":
 		up := uploadprovider.New()
 		opt.FrontendAttrs["context"] = up.Add(stdin)
@@ -40,48 +40,48 @@ func (o *buildOptions) addContext(opt *client.SolveOpt, stdin io.ReadCloser, fro
 		if o.file != "" {
 			opt.FrontendAttrs["filename"] = o.file
 		}
-		return done, nil
-	case elsewhere.MatchString(from):
+		return cleanup, nil
+	case remoteContext.MatchString(from):
 		opt.FrontendAttrs["context"] = from
 		if o.file != "" {
 			opt.FrontendAttrs["filename"] = o.file
 		}
-		return done, nil
+		return cleanup, nil
 	}
 	if opt.LocalMounts["context"], err = directory(from); err != nil {
-		return done, fmt.Errorf("unable to prepare context: %w", err)
+		return cleanup, fmt.Errorf("unable to prepare context: %w", err)
 	}
 	if opt.SharedKey, err = keyOf(from); err != nil {
-		return done, err
+		return cleanup, err
 	}
 	file := o.file
 	if file == "-" {
 		dir, err := os.MkdirTemp("", "skep-dockerfile-")
 		if err != nil {
-			return done, err
+			return cleanup, err
 		}
-		done = func() { os.RemoveAll(dir) }
+		cleanup = func() { os.RemoveAll(dir) }
 		file = filepath.Join(dir, "Dockerfile")
 		text, err := io.ReadAll(stdin)
 		if err != nil {
-			return done, err
+			return cleanup, err
 		}
 		if err := os.WriteFile(file, text, 0o600); err != nil {
-			return done, err
+			return cleanup, err
 		}
 	}
 	if file == "" {
 		file = defaultDockerfile(from)
 	}
 	if _, err := os.Stat(file); err != nil {
-		return done, fmt.Errorf("failed to read dockerfile: %w", err)
+		return cleanup, fmt.Errorf("failed to read dockerfile: %w", err)
 	}
 	if err := checkIgnored(file+".dockerignore", filepath.Join(from, ".dockerignore")); err != nil {
-		return done, err
+		return cleanup, err
 	}
 	opt.FrontendAttrs["filename"] = filepath.Base(file)
 	opt.LocalMounts["dockerfile"], err = directory(filepath.Dir(file))
-	return done, err
+	return cleanup, err
 }
 
 // defaultDockerfile returns the name of the Dockerfile in a directory, which may be in lower case.
@@ -127,7 +127,7 @@ func (o *buildOptions) addNamed(opt *client.SolveOpt) (err error) {
 		if !ok || name == "" || from == "" {
 			return fmt.Errorf("invalid context value: %s, expected key=value", c)
 		}
-		if elsewhere.MatchString(from) || strings.HasPrefix(from, "docker-image://") {
+		if remoteContext.MatchString(from) || strings.HasPrefix(from, "docker-image://") {
 			opt.FrontendAttrs["context:"+name] = from
 			continue
 		}

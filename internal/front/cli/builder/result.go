@@ -16,12 +16,12 @@ import (
 // of the attestation.
 func (o *buildOptions) addAttests(attrs map[string]string) error {
 	requests := o.attests
-	for kind, wish := range map[string]string{"provenance": o.provenance, "sbom": o.sbom} {
-		on, err := strconv.ParseBool(wish)
+	for kind, flagValue := range map[string]string{"provenance": o.provenance, "sbom": o.sbom} {
+		on, err := strconv.ParseBool(flagValue)
 		switch {
-		case wish == "":
+		case flagValue == "":
 		case err != nil:
-			requests = append(requests, "type="+kind+","+wish)
+			requests = append(requests, "type="+kind+","+flagValue)
 		default:
 			requests = append(requests, fmt.Sprintf("type=%s,disabled=%t", kind, !on))
 		}
@@ -65,14 +65,14 @@ func printWarnings(w io.Writer, all []client.VertexWarning) {
 	if len(all) == 0 {
 		return
 	}
-	found, more := "1 warning found", ""
+	found, hint := "1 warning found", ""
 	if len(all) > 1 {
 		found = fmt.Sprintf("%d warnings found", len(all))
 	}
 	if !debug.IsEnabled() {
-		more = " (use --debug to expand)"
+		hint = " (use --debug to expand)"
 	}
-	fmt.Fprintf(w, "\n %s%s:\n", found, more)
+	fmt.Fprintf(w, "\n %s%s:\n", found, hint)
 	for _, warning := range all {
 		fmt.Fprintf(w, " - %s\n", warning.Short)
 		if !debug.IsEnabled() {

@@ -18,10 +18,10 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
-// Sum returns a checksum of a build's options and files, which is the same in every clone. It returns "" for a build that
-// takes something new from elsewhere each time.
+// Sum returns a checksum of a build's options and files, which is the same in every clone. It returns "" for a build whose
+// result does not depend on local files alone: one that skips the cache, pulls, or has a remote context.
 func (ForStacks) Sum(ctx context.Context, b *compose.Build) (string, error) {
-	if b.NoCache || b.Pull || len(b.NoCacheStages) > 0 || elsewhere.MatchString(b.Context) {
+	if b.NoCache || b.Pull || len(b.NoCacheStages) > 0 || remoteContext.MatchString(b.Context) {
 		return "", nil
 	}
 	if _, err := directory(b.Context); err != nil {

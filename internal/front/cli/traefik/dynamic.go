@@ -23,7 +23,7 @@ const (
 const (
 	fromFile  = "@file"
 	noService = "noop@internal"
-	// ownService stands for the tasks of Traefik, which people name so that a router has any.
+	// ownService stands for the tasks of Traefik itself, which users name only because a router needs a service.
 	ownService = "traefik@internal"
 	maxFiles   = 200
 )
@@ -146,11 +146,12 @@ func qualify(o options, key string) {
 	}
 }
 
+// localName returns a name in lower case, without the suffix of the providers that read labels.
 func localName(name string) string {
 	return strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(name), "@docker"), "@swarm")
 }
 
-// add sets the labels of a router or middleware, unless it has some.
+// add sets the labels of a router or middleware, unless one with that name is defined already.
 func (r *reader) add(prefix, name string, o options) {
 	if r.defined[prefix+name] {
 		r.note("%s%s is defined twice, and the first definition counts", strings.TrimPrefix(prefix, "traefik."), name)
@@ -162,7 +163,8 @@ func (r *reader) add(prefix, name string, o options) {
 	}
 }
 
-// addMiddleware adds a middleware with the content of the files that it names. If one cannot be read, routers that use it refuse.
+// addMiddleware adds a middleware with the content of the files that it names. If a file cannot be read, routers that
+// use the middleware refuse their requests.
 func (r *reader) addMiddleware(name string, o options) {
 	if file := o["basicauth.usersfile"]; file != "" {
 		if data, err := r.readFile(file); err != nil {
@@ -291,14 +293,14 @@ func (r *reader) readOwnLabels() {
 	}
 }
 
-// redirects reports whether a list of middlewares has a redirection. With wide, one by a regular expression counts, and
+// redirects reports whether a list of middlewares has a redirection. If lenient is set, redirectregex counts too, and
 // so does a middleware that the gateway's service does not define.
-func redirects(gateway *route.Config, names string, wide bool) bool {
+func redirects(gateway *route.Config, names string, lenient bool) bool {
 	pending, seen := splitList(names), map[string]bool{}
 	for i := 0; i < len(pending); i++ {
 		name := localName(pending[i])
 		definition, defined := gateway.Middlewares[name]
-		if !defined && wide {
+		if !defined && lenient {
 			return true
 		} else if seen[name] {
 			continue
@@ -306,7 +308,7 @@ func redirects(gateway *route.Config, names string, wide bool) bool {
 		seen[name] = true
 		for _, m := range definition {
 			_, scheme := m.(*route.RedirectScheme)
-			if _, regex := m.(*route.RedirectRegex); scheme || regex && wide {
+			if _, regex := m.(*route.RedirectRegex); scheme || regex && lenient {
 				return true
 			} else if chain, is := m.(*route.Chain); is {
 				pending = append(pending, chain.Names...)

@@ -14,7 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// noEntryPoint names a port that Traefik does not have, since no name would stand for the usual ones.
+// noEntryPoint is the entry point name for a port that Traefik does not have. An empty list of names would stand for
+// the default names.
 const noEntryPoint = "none"
 
 // redirectPriority is above the priorities that people give to routers.
@@ -28,7 +29,8 @@ type entryPoint struct {
 	options    options
 }
 
-// readEntryPoints converts the entry points that are published on the gateway's ports. No other one gets a name there.
+// readEntryPoints converts the entry points that are published on the gateway's ports. The names of other entry
+// points do not stand for these ports.
 func (r *reader) readEntryPoints(static options) {
 	var all []*entryPoint
 	for name, o := range static.sections("entrypoints") {
@@ -102,22 +104,23 @@ func (r *reader) parseEntryPoint(name string, o options) *entryPoint {
 	return e
 }
 
-// readPort converts what entry points for HTTP and HTTPS have in common. e may be nil.
-func (r *reader) readPort(e *entryPoint, otherwise string) route.Port {
+// readPort converts what entry points for HTTP and HTTPS have in common. If e is nil, the port gets fallbackName.
+func (r *reader) readPort(e *entryPoint, fallbackName string) route.Port {
 	if e == nil {
-		return route.Port{Names: []string{otherwise}, Direct: true}
+		return route.Port{Names: []string{fallbackName}, Direct: true}
 	}
 	port := route.Port{Names: []string{e.name}, Direct: true}
 	for _, name := range e.options.list("http.middlewares") {
 		port.Middlewares = append(port.Middlewares, localName(name))
 	}
 	for _, kind := range []string{"forwardedheaders", "proxyprotocol"} {
+		// take and section remove options, so that they are not reported as ignored.
 		if e.options.take(kind); e.options.boolean(kind+".insecure", false) {
 			r.note("the entry point %s believes every client (%s.insecure), and the gateway does not: name your load balancers with --trusted-proxies", e.name, kind)
 		}
 		for _, text := range e.options.list(kind + ".trustedips") {
 			trusted, err := netip.ParsePrefix(text)
-			if addr, notAddr := netip.ParseAddr(text); notAddr == nil {
+			if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
 				trusted, err = netip.PrefixFrom(addr, addr.BitLen()), nil
 			}
 			if err != nil {
@@ -127,7 +130,7 @@ func (r *reader) readPort(e *entryPoint, otherwise string) route.Port {
 			}
 		}
 	}
-	e.options.section("http3") // which the gateway always serves
+	e.options.section("http3") // the gateway always serves HTTP/3
 	return port
 }
 
@@ -145,8 +148,8 @@ func (r *reader) chooseHTTPS(all []*entryPoint) {
 	if r.secure != nil {
 		r.readRedirection(r.secure, all)
 	}
-	defaults := slices.ContainsFunc(all, func(e *entryPoint) bool { return e.isDefault })
-	onPlain, onSecure := r.plain != nil && (r.plain.isDefault || !defaults), r.secure != nil && (r.secure.isDefault || !defaults)
+	hasDefaults := slices.ContainsFunc(all, func(e *entryPoint) bool { return e.isDefault })
+	onPlain, onSecure := r.plain != nil && (r.plain.isDefault || !hasDefaults), r.secure != nil && (r.secure.isDefault || !hasDefaults)
 	switch {
 	case tls == nil:
 		s.HTTPS = route.HTTPSExplicit
@@ -163,7 +166,7 @@ func (r *reader) chooseHTTPS(all []*entryPoint) {
 	case r.plain == nil && tls == nil:
 		r.addRedirection(s.Plain.Names[0], "https", portText(r.HTTPSPort), options{})
 		fallthrough
-	case defaults:
+	case hasDefaults:
 		if !onPlain && !onSecure || !onSecure && !slices.Equal(s.Plain.Middlewares, s.Secure.Middlewares) ||
 			!onPlain && tls == nil && r.plain != nil && !r.redirected {
 			r.refuse("", "asDefault keeps routers that name no entry point from a port on which the gateway would serve them: "+
@@ -211,7 +214,7 @@ func (r *reader) readRedirection(e *entryPoint, all []*entryPoint) bool {
 // addRedirection adds a router that redirects the requests of an entry point, and reports whether it comes before all others.
 func (r *reader) addRedirection(entry, scheme, port string, o options) (first bool) {
 	name, priority := "entrypoint-"+entry, o.take("priority")
-	if n, err := strconv.ParseInt(priority, 10, 64); err != nil || n >= 1<<31-2 { // the default of Traefik 2
+	if n, err := strconv.ParseInt(priority, 10, 64); err != nil || n >= 1<<31-2 { // not set, or at least the default of Traefik 2
 		priority, first = redirectPriority, true
 	}
 	redirect := options{"redirectscheme.scheme": scheme, "redirectscheme.permanent": strconv.FormatBool(o.boolean("permanent", true))}

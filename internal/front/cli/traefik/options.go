@@ -27,12 +27,14 @@ const (
 // commas. The methods remove what they read, so that the rest can be reported.
 type options map[string]string
 
+// take removes an option and returns its value, or "".
 func (o options) take(key string) string {
 	value := o[key]
 	delete(o, key)
 	return value
 }
 
+// boolean removes an option and returns its value, or otherwise if it is not set. An invalid value is false.
 func (o options) boolean(key string, otherwise bool) bool {
 	if _, has := o[key]; !has {
 		return otherwise

@@ -78,7 +78,7 @@ func (s *Setup) Preview(state Swarm) *Preview {
 		}
 	}
 	for _, st := range s.streams {
-		if s.ends(st.protocol, st.entryPoints) {
+		if s.stopsServing(st.protocol, st.entryPoints) {
 			p.Lost = append(p.Lost, st.String())
 		}
 	}
@@ -144,8 +144,9 @@ func (s *Setup) sharesNetwork(spec *swarm.ServiceSpec) bool {
 	})
 }
 
-// ends reports whether a takeover ends the service of one of some entry points. No names stand for all.
-func (s *Setup) ends(protocol string, names []string) bool {
+// stopsServing reports whether Traefik stops serving one of the named entry points after a takeover. An empty list
+// stands for all entry points.
+func (s *Setup) stopsServing(protocol string, names []string) bool {
 	return len(names) == 0 && protocol != "udp" || slices.ContainsFunc(names, func(name string) bool {
 		name = strings.ToLower(name)
 		return s.plain != nil && name == s.plain.name || s.secure != nil && name == s.secure.name || s.hostNetwork && slices.Contains(s.Remaining, name)
@@ -157,7 +158,7 @@ func (s *Setup) lostRouters(all map[string]string, source route.Source, service 
 	o := labelOptions(all)
 	for _, protocol := range []string{"tcp", "udp"} {
 		for name, router := range o.sections("traefik." + protocol + ".routers") {
-			if s.ends(protocol, router.list("entrypoints")) {
+			if s.stopsServing(protocol, router.list("entrypoints")) {
 				lost = append(lost, stream{protocol: protocol, name: name}.String())
 			}
 		}
@@ -173,7 +174,8 @@ func (s *Setup) lostRouters(all map[string]string, source route.Source, service 
 		served := !source.Unreachable && slices.ContainsFunc(service.Routes, func(r route.Route) bool { return r.Name == name }) &&
 			!slices.ContainsFunc(service.Routes, func(r route.Route) bool { return r.Name == name && r.Refuse })
 		switch {
-		case !s.ends("", entryPoints), target != noService && strings.HasSuffix(target, "@internal"), onlyPlain && s.redirected:
+		case !s.stopsServing("", entryPoints), target != noService && strings.HasSuffix(target, "@internal"), onlyPlain && s.redirected:
+			// Nothing is lost: Traefik keeps the router, it leads to Traefik itself, or its requests are redirected first.
 		case router["rule"] == "" && s.defaultRule != "":
 			lost = append(lost, fmt.Sprintf("the router %s has no rule, and the gateway lacks Traefik's defaultRule: write one", name))
 		case !served:

@@ -81,7 +81,7 @@ type Certificate struct {
 // Is reports whether a service runs Traefik.
 func Is(spec *swarm.ServiceSpec) bool { return cluster.RunsTraefik(spec) }
 
-// reader is the state of Read and ReadFile.
+// reader is the state of Read and ReadDynamic.
 type reader struct {
 	Source
 	*Setup
@@ -190,7 +190,7 @@ func (r *reader) readProvider(static options) {
 	}
 	r.defaultRule = provider.take("defaultrule")
 	for _, key := range []string{"endpoint", "network", "watch", "refreshseconds", "swarmmoderefreshseconds", "httpclienttimeout", "allowemptyservices"} {
-		provider.take(key) // how Traefik finds tasks
+		provider.take(key) // not reported as ignored: these only say how Traefik finds tasks
 	}
 	r.ignored = append(r.ignored, provider.names(name)...)
 }
@@ -198,7 +198,8 @@ func (r *reader) readProvider(static options) {
 // readRest reports the static options that have no effect on the gateway.
 func (r *reader) readRest(static options) {
 	r.AccessLog = static.section("accesslog") != nil
-	// These concern Traefik's process. The gateway tells the forms of rules apart, and does not verify tasks.
+	// These are dropped without a note. They concern Traefik's own process, the syntax of rules, which the gateway
+	// detects itself, or the certificates of tasks, which the gateway does not verify.
 	for _, key := range []string{"log", "global", "core", "version", "providers.providersthrottleduration", "serverstransport.insecureskipverify"} {
 		static.section(key)
 	}

@@ -21,7 +21,8 @@ type Swarm struct {
 	HostNetwork string
 }
 
-// compile returns the sources and the routes of all services but one. Their ids are their names.
+// compile returns the sources and the routes of all services except the one named without. The ids are the
+// names of the services.
 func (state Swarm) compile(without string) ([]route.Source, map[string]*route.Service) {
 	var sources []route.Source
 	for _, spec := range state.Services {
