@@ -38,7 +38,7 @@ type applier struct {
 
 	secrets, configs map[string]string             // ids by name
 	undos            []func(context.Context) error // remove the created objects
-	postponed        []string                      // see warnAbout
+	postponed        []string                      // warnings about routes; see warnAbout
 	handover         bool                          // see Plan
 	digestsResolved  bool                          // see Plan
 	lastTry          bool                          // the last try: a temporary error also ends the deployment
@@ -73,8 +73,8 @@ func (a *applier) apply(ctx context.Context, plan *Plan) error {
 		}
 		if err := a.step(ctx, s); err != nil {
 			if refused := (refusedError{}); errors.As(err, &refused) && ctx.Err() == nil && (a.lastTry || !temporary(err)) {
-				if left := a.undo(ctx); left != nil {
-					err = fmt.Errorf("%w\nsome of what this deploy had made is left: %w", err, left)
+				if undoErr := a.undo(ctx); undoErr != nil {
+					err = fmt.Errorf("%w\nsome of what this deploy had made is left: %w", err, undoErr)
 				} else if len(a.undos) > 0 {
 					err = fmt.Errorf("%w\nthe objects that this deploy had created were removed", err)
 				}
@@ -88,13 +88,13 @@ func (a *applier) apply(ctx context.Context, plan *Plan) error {
 // undo removes the created objects, the newest first. It returns an error for each that stays, such
 // as one that is in use.
 func (a *applier) undo(ctx context.Context) error {
-	var left []error
+	var failures []error
 	for _, undo := range slices.Backward(a.undos) {
 		if err := undo(ctx); !errdefs.IsNotFound(err) {
-			left = append(left, err)
+			failures = append(failures, err)
 		}
 	}
-	return errors.Join(left...)
+	return errors.Join(failures...)
 }
 
 func (a *applier) step(ctx context.Context, s Step) (err error) {
@@ -106,7 +106,7 @@ func (a *applier) step(ctx context.Context, s Step) (err error) {
 			return fmt.Errorf("service %s still waits for those that it depends on: %w", s.Name, err)
 		case ctx.Err() != nil:
 			return fmt.Errorf("the deploy was interrupted before it could %s service %s: deploy again to complete it%.0w",
-				s.Verb, s.Name, context.Cause(ctx)) // which is not printed, but sets the exit code
+				s.Verb, s.Name, context.Cause(ctx)) // %.0w does not print the cause, which only sets the exit code
 		case err != nil:
 			return refusedError{fmt.Errorf("failed to %s %s %s: %w", s.Verb, s.Kind, s.Name, err)}
 		}
@@ -297,18 +297,18 @@ func (a *applier) renewAuth(ctx context.Context, s Step) error {
 	if err != nil {
 		return err
 	}
-	if none, err := authconfig.Encode(registry.AuthConfig{}); err != nil || auth == none {
+	if emptyAuth, err := authconfig.Encode(registry.AuthConfig{}); err != nil || auth == emptyAuth {
 		return err
 	}
-	now, err := a.api.ServiceInspect(ctx, s.ID, client.ServiceInspectOptions{})
+	current, err := a.api.ServiceInspect(ctx, s.ID, client.ServiceInspectOptions{})
 	if err != nil {
 		return err
 	}
-	image := cmp.Or(now.Service.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Image
+	image := cmp.Or(current.Service.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Image
 	if !confine.SameRegistry(image, s.Service.Spec.TaskTemplate.ContainerSpec.Image) {
 		return fmt.Errorf("service %s has got the image %s during the deploy, so it does not get the credentials", s.Name, image)
 	}
-	_, err = a.api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: now.Service.Version, Spec: now.Service.Spec, EncodedRegistryAuth: auth})
+	_, err = a.api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: current.Service.Version, Spec: current.Service.Spec, EncodedRegistryAuth: auth})
 	return err
 }
 
@@ -355,21 +355,21 @@ func revisionSpec(r *Revision) (swarm.ConfigSpec, error) {
 	if err == nil && len(data) > maxRevision {
 		err = errors.New("the stack is too large to be kept as a revision: there will be no way back to it by rollback")
 	}
-	of := map[string]string{}
-	maps.Copy(of, r.labels)
-	of[compose.LabelStack], of[labelRevision] = r.Stack.Name, strconv.Itoa(r.Number)
+	configLabels := map[string]string{}
+	maps.Copy(configLabels, r.labels)
+	configLabels[compose.LabelStack], configLabels[labelRevision] = r.Stack.Name, strconv.Itoa(r.Number)
 	if r.limit != "" {
-		of[labels.AuthorRevision] = r.limit
+		configLabels[labels.AuthorRevision] = r.limit
 	}
-	return swarm.ConfigSpec{Annotations: swarm.Annotations{Name: revisionName(r.Stack.Name, r.Number), Labels: of}, Data: data}, err
+	return swarm.ConfigSpec{Annotations: swarm.Annotations{Name: revisionName(r.Stack.Name, r.Number), Labels: configLabels}, Data: data}, err
 }
 
-// poll calls look periodically until it returns true or an error, or ctx ends.
-func poll(ctx context.Context, every time.Duration, look func() (done bool, err error)) error {
+// poll calls check periodically until it returns true or an error, or ctx ends.
+func poll(ctx context.Context, every time.Duration, check func() (done bool, err error)) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {
-		if done, err := look(); done || err != nil && ctx.Err() == nil {
+		if done, err := check(); done || err != nil && ctx.Err() == nil {
 			return err
 		}
 		select {

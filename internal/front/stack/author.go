@@ -39,8 +39,9 @@ func (p *Plan) limitTo(revision string) {
 	}
 }
 
-// distrust prepares the plan of a client's revision for a user who applies it with their own rights, and has only the plan to
-// go by. It lists the fields of new services, and keeps the Compose file, which may say something else, out of the next revision.
+// distrust prepares the plan of a limited client's revision for a user who applies it with their own rights, and can
+// judge it only by the printed plan. It lists the fields of new services in the plan. It keeps the revision's Compose
+// file, which may not match its specs, out of the next revision.
 func (p *Plan) distrust(have *State) {
 	for i, s := range p.Steps {
 		if s.Revision != nil {
@@ -60,7 +61,8 @@ func authorOf(of map[string]string) string {
 	return ""
 }
 
-// claims returns the labels that managers have added to an object, so that it belongs to a client of labels.
+// claims returns the labels that managers have added to an object, so that it belongs to its author, a client that is
+// limited to labels.
 func claims(of map[string]string) map[string]string {
 	a := cluster.AuthorOf(of)
 	if a == nil {
@@ -71,12 +73,13 @@ func claims(of map[string]string) map[string]string {
 	return added
 }
 
-// dropClaims removes claims from the fields of an object, unless its file has them. It reports whether there were any.
-func dropClaims(is, file, claims map[string]string, prefixes ...string) (dropped bool) {
+// dropClaims removes the claims, under each of the prefixes, from the current fields of an object, unless the fields
+// from the Compose file have them too. It reports whether there were such claims.
+func dropClaims(current, file, claims map[string]string, prefixes ...string) (dropped bool) {
 	for key := range claims {
 		for _, prefix := range prefixes {
 			if _, written := file[prefix+key]; !written {
-				delete(is, prefix+key)
+				delete(current, prefix+key)
 				dropped = true
 			}
 		}

@@ -21,7 +21,7 @@ import (
 type Builder interface {
 	// Build builds an image and returns its digest. If node is empty, the daemon of docker builds it.
 	Build(ctx context.Context, docker command.Cli, b *compose.Build, node string, quiet bool) (digest string, err error)
-	// Sum returns a checksum of what a build reads on this computer, or "" if it reads more.
+	// Sum returns a checksum of what a build reads on this computer, or "" if the build also has other inputs.
 	Sum(ctx context.Context, b *compose.Build) (string, error)
 }
 

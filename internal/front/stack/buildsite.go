@@ -32,14 +32,14 @@ func chooseSite(s *compose.Service, nodes []swarm.Node, self, named string) (sit
 	eligible := slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool {
 		facts := cluster.Node{ID: n.ID, Spec: &n.Spec, Description: &n.Description, Role: n.Spec.Role}
 		facts.Status.Addr = n.Status.Addr
-		return n.Spec.Availability == swarm.NodeAvailabilityDrain || !cluster.MatchAll(constraints, &facts) || !allowed(s.Build, n)
+		return n.Spec.Availability == swarm.NodeAvailabilityDrain || !cluster.MatchAll(constraints, &facts) || !platformAllowed(s.Build, n)
 	})
 	count := map[string]int{}
 	for _, n := range eligible {
 		count[archOf(n)]++
 	}
 	candidates := slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool {
-		return n.Status.State != swarm.NodeStateReady || !allowed(s.Build, n) || len(eligible) > 0 && count[archOf(n)] == 0 ||
+		return n.Status.State != swarm.NodeStateReady || !platformAllowed(s.Build, n) || len(eligible) > 0 && count[archOf(n)] == 0 ||
 			named != "" && named != n.ID && named != n.Description.Hostname
 	})
 	switch {
@@ -64,8 +64,8 @@ func chooseSite(s *compose.Service, nodes []swarm.Node, self, named string) (sit
 	return site, nil
 }
 
-// allowed reports whether the file allows a build for the platform of a node.
-func allowed(b *compose.Build, n swarm.Node) bool {
+// platformAllowed reports whether the file allows a build for the platform of a node.
+func platformAllowed(b *compose.Build, n swarm.Node) bool {
 	return len(b.Platforms) == 0 || slices.ContainsFunc(b.Platforms, func(name string) bool {
 		p, err := platforms.Parse(name)
 		return err == nil && platforms.Normalize(p).Architecture == archOf(n)

@@ -92,7 +92,7 @@ func (c Client) Rollback(ctx context.Context, stack string, revision int) (*Depl
 // Remove removes all that a stack has. It does not wait until its tasks have ended.
 func (c Client) Remove(ctx context.Context, stack string) error {
 	out := &output{client: c}
-	if err := removeStack(ctx, out, stack, true); err != nil {
+	if err := removeStack(ctx, out, stack, true /* detach */); err != nil {
 		return fmt.Errorf("%w: %s", err, strings.Join(out.lines(), "; "))
 	}
 	return nil
@@ -120,7 +120,7 @@ type output struct {
 	text        bytes.Buffer
 }
 
-// deployment plans once. The plan is used the first time that it is carried out.
+// deployment makes a plan now. The first try of Run uses that plan, and later tries make new ones.
 func (o *output) deployment(ctx context.Context, planNow func(context.Context) (*Plan, *State, error)) (*Deployment, error) {
 	plan, have, err := planNow(ctx)
 	if err != nil {

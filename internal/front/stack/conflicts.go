@@ -50,12 +50,12 @@ type Snapshot map[string]string
 func SnapshotOf(spec swarm.ServiceSpec) Snapshot { return fields(spec, nil) }
 
 // Undone returns an error if a field that an update has changed has its former value again.
-func Undone(before, after Snapshot, now swarm.ServiceSpec) error {
-	present, names := SnapshotOf(now), maps.Clone(before)
+func Undone(before, after Snapshot, current swarm.ServiceSpec) error {
+	present, names := SnapshotOf(current), maps.Clone(before)
 	maps.Copy(names, after)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if before[name] != after[name] && present[name] == before[name] {
-			return fmt.Errorf("service %s was changed again meanwhile, and its field %s is as before", now.Name, name)
+			return fmt.Errorf("service %s was changed again meanwhile, and its field %s is as before", current.Name, name)
 		}
 	}
 	return nil

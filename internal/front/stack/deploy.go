@@ -94,9 +94,9 @@ func printNotes(docker command.Cli, p compose.Files) {
 	}
 }
 
-// ignored warns of the fields that a swarm does not support, or returns them as an error if
+// reportIgnored warns of the fields that a swarm does not support, or returns them as an error if
 // --strict is set.
-func (f *sourceFlags) ignored(w io.Writer, p compose.Files) error {
+func (f *sourceFlags) reportIgnored(w io.Writer, p compose.Files) error {
 	fields, _ := p.Remarks()
 	if len(fields) == 0 {
 		return nil
@@ -199,6 +199,7 @@ func diffCommand(docker command.Cli, read Reader, builder Builder, call Call) *c
 	return cmd
 }
 
+// compare returns the plan for `stack diff`: to the Compose files or, without any, to the newest revision.
 func (f *sourceFlags) compare(ctx context.Context, docker command.Cli, stack string, prune bool) (*Plan, error) {
 	if len(f.Files) > 0 {
 		want, err := f.want(ctx, docker, stack)
@@ -239,7 +240,7 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 	if err != nil {
 		return nil, err
 	}
-	if err := f.ignored(docker.Err(), project); err != nil {
+	if err := f.reportIgnored(docker.Err(), project); err != nil {
 		return nil, err
 	}
 	return want, f.builds.buildImages(ctx, docker, want)
@@ -266,38 +267,38 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	if err := setSums(want, id); err != nil {
 		return nil, nil, err
 	}
-	now := withVersionNames(want, have)
+	versioned := withVersionNames(want, have)
 	stop := func() {}
 	if !f.Alone { // the dashboard shows the output only afterwards
 		stop = Announce(docker.Err(), "Waiting for the registries of the images (--resolve-image never skips this)")
 	}
-	err = pinImages(ctx, api, docker.ConfigFile(), now, have, f.resolve)
+	err = pinImages(ctx, api, docker.ConfigFile(), versioned, have, f.resolve)
 	if stop(); err != nil {
 		return nil, nil, err
 	}
-	plan := NewPlan(now, have, prune)
-	plan.keepSource(f.portable(want, now), f.files.Texts(), f.builds.commit)
+	plan := NewPlan(versioned, have, prune)
+	plan.keepSource(f.portable(want, versioned), f.files.Texts(), f.builds.commit)
 	plan.limitTo(f.revision)
 	plan.digestsResolved = f.resolve != resolveNever
 	plan.warnOfStorage(ctx, api)
-	if err := plan.possible(); err != nil {
+	if err := plan.checkPossible(); err != nil {
 		return nil, nil, err
 	}
 	return plan, have, plan.check(ctx, docker, f.call, have)
 }
 
-// portable returns the Compose files as one file, for the history of the stack. now is the stack with
+// portable returns the Compose files as one file, for the history of the stack. versioned is the stack with
 // the names that its secrets and configs have in the swarm.
-func (f *sourceFlags) portable(want, now *compose.Stack) string {
+func (f *sourceFlags) portable(want, versioned *compose.Stack) string {
 	if f.text != "" {
 		return f.text
 	}
 	names := map[string]string{}
 	for i, p := range want.Secrets {
-		names[p.Name] = now.Secrets[i].Name
+		names[p.Name] = versioned.Secrets[i].Name
 	}
 	for i, p := range want.Configs {
-		names[p.Name] = now.Configs[i].Name
+		names[p.Name] = versioned.Configs[i].Name
 	}
 	images := map[string]string{}
 	for _, s := range want.Services {
@@ -326,9 +327,9 @@ func clusterID(ctx context.Context, api client.APIClient, info swarm.Info) (stri
 	return got.Swarm.ID, err
 }
 
-// possible returns an error for changes that the swarm would refuse in the middle of the
+// checkPossible returns an error for changes that the swarm would refuse in the middle of the
 // deployment.
-func (p *Plan) possible() error {
+func (p *Plan) checkPossible() error {
 	for _, s := range p.Steps {
 		if s.Kind == KindNetwork && s.Verb == Create && slices.Contains([]string{"bridge", "macvlan", "ipvlan", "host", "null", "none"}, s.Network.Driver) {
 			return errs.Invalidf("network %s: the driver %s makes a network of one host, which services cannot use: leave it out, and it is an overlay network", s.Name, s.Network.Driver)
@@ -387,8 +388,8 @@ func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow fun
 
 // After the loss of the leader, a deployment is tried again.
 const (
-	maxTries = 5
-	maxGone  = time.Minute // how long one try waits for managers
+	maxTries  = 5
+	maxOutage = time.Minute // how long one try waits for managers
 )
 
 // temporary reports whether an error means that managers have no leader, or that the daemon does
@@ -399,11 +400,11 @@ func temporary(err error) bool {
 
 // replan makes a new plan as soon as the managers answer.
 func (f *runFlags) replan(ctx context.Context, planNow func(context.Context) (*Plan, *State, error)) (plan *Plan, have *State, err error) {
-	last := time.Now().Add(maxGone)
-	err = poll(ctx, lookEvery, func() (bool, error) {
+	deadline := time.Now().Add(maxOutage)
+	err = poll(ctx, pollInterval, func() (bool, error) {
 		var err error
 		plan, have, err = planNow(ctx)
-		if temporary(err) && time.Now().Before(last) {
+		if temporary(err) && time.Now().Before(deadline) {
 			return false, nil
 		}
 		return err == nil, err
@@ -411,7 +412,9 @@ func (f *runFlags) replan(ctx context.Context, planNow func(context.Context) (*P
 	return plan, have, err
 }
 
-func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, have *State, last bool) error {
+// apply makes one try to carry out a plan, waits for the services unless --detach is set, and records the outcome in
+// the revision. lastTry means that no other try follows a temporary error.
+func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, have *State, lastTry bool) error {
 	w := newWatcher(docker.Client(), plan.Stack.Name, have)
 	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
 	a := newApplier(have)
@@ -420,7 +423,7 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 		defer show.clear()
 		return w.awaitDependencies(ctx, s, show)
 	}
-	a.undos, a.lastTry = f.undos, last
+	a.undos, a.lastTry = f.undos, lastTry
 	err := a.apply(ctx, plan)
 	f.undos = a.undos
 	result := unfinished
@@ -461,6 +464,7 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 	return nil
 }
 
+// unchanged returns the remark for the summary of a deployment that has changed nothing, or "".
 func unchanged(p *Plan) string {
 	if p.Changes() || p.resumed {
 		return ""

@@ -215,7 +215,7 @@ func TestHostLocalNetworkIsRefused(t *testing.T) {
 	for driver, refused := range map[string]bool{"bridge": true, "macvlan": true, "overlay": false, `""`: false} {
 		s := newSwarmed()
 		text := "services: {web: {image: busybox, networks: [front]}}\nnetworks: {front: {driver: " + driver + "}}"
-		err := NewPlan(withVersionNames(stackOf(t, text), &s.State), &s.State, false).possible()
+		err := NewPlan(withVersionNames(stackOf(t, text), &s.State), &s.State, false).checkPossible()
 		if (err != nil) != refused || refused && err.Error() != "network app_front: the driver "+driver+" makes a network of one host, which services cannot use: leave it out, and it is an overlay network" {
 			t.Errorf("%s: %v", driver, err)
 		}

@@ -16,8 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose/writer"
 )
 
-// members returns the services of the file, sorted, and says which ones a deploy does not find. It returns those as a
-// deploy would create them.
+// members returns the services of the file, sorted. The notes name those that the file cannot have, and those whose
+// names lack the stack's prefix; these are returned as a deploy would create them.
 func (e *export) members() (all []swarm.Service, notes []string) {
 	byName := func(a, b swarm.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) }
 	for _, s := range slices.SortedFunc(slices.Values(e.services), byName) {
@@ -119,10 +119,10 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 	if n := len(e.have.Revisions); n > 0 {
 		deployed = e.have.Revisions[n-1].Stack.Services
 	}
-	var loose []string
+	var unpinnedImages []string
 	for _, s := range services {
-		if image := s.Spec.TaskTemplate.ContainerSpec.Image; !resolved(s.Spec.TaskTemplate) && !slices.Contains(loose, image) {
-			loose = append(loose, image)
+		if image := s.Spec.TaskTemplate.ContainerSpec.Image; !resolved(s.Spec.TaskTemplate) && !slices.Contains(unpinnedImages, image) {
+			unpinnedImages = append(unpinnedImages, image)
 		}
 		at := slices.IndexFunc(deployed, func(d compose.Service) bool { return d.Spec.Name == s.Spec.Name })
 		if at >= 0 && len(deployed[at].After) > 0 {
@@ -134,9 +134,9 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 				deployed[at].Name))
 		}
 	}
-	if len(loose) > 0 {
+	if len(unpinnedImages) > 0 {
 		notes = append(notes, fmt.Sprintf("These images run without a digest: %s. Deploy with --resolve-image never, "+
-			"since a digest would replace their tasks.", strings.Join(loose, ", ")))
+			"since a digest would replace their tasks.", strings.Join(unpinnedImages, ", ")))
 	}
 	return notes
 }
@@ -144,7 +144,7 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 // resolved reports whether a deploy finds nothing to add to an image. skep's own images get platforms, but no digest.
 func resolved(t swarm.TaskSpec) bool {
 	image := t.ContainerSpec.Image
-	if cluster.OwnBuild(image+"@") == image {
+	if cluster.OwnBuild(image+"@") == image { // OwnBuild removes the "@" only from skep's own images
 		return t.Placement != nil && len(t.Placement.Platforms) > 0
 	}
 	return strings.Contains(image, "@")

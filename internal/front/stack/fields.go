@@ -78,11 +78,13 @@ func fields(s swarm.ServiceSpec, networks map[string]string) map[string]string {
 // options. In these, zero and empty values also count.
 var userMaps = map[string]bool{"Labels": true, "Sysctls": true, "Options": true, "DriverOpts": true}
 
+// flat collects the fields of a spec in out while its JSON tree is walked. networks has the names of networks by id.
 type flat struct {
 	networks map[string]string
 	out      map[string]string
 }
 
+// object adds the members of a JSON object. at is its path, or "" for the root.
 func (f flat) object(at string, o map[string]any) {
 	for key, v := range o {
 		path := key
@@ -115,9 +117,10 @@ func (f flat) object(at string, o map[string]any) {
 	}
 }
 
+// set adds a scalar field unless it has its default value.
 func (f flat) set(path, value string) {
 	name := fieldName(path)
-	value = readable(name, value)
+	value = formatNumber(name, value)
 	def, has := defaults[name]
 	if value == "" || has && value == def || !has && (value == "0" || value == "false" || value == "0s") {
 		return
@@ -141,14 +144,14 @@ func fieldName(path string) string {
 	return b.String()
 }
 
-var spans = regexp.MustCompile(`(delay|monitor|interval|timeout|period|window)$`)
+var durationField = regexp.MustCompile(`(delay|monitor|interval|timeout|period|window)$`)
 
-// readable formats a number as in a Compose file.
-func readable(name, value string) string {
+// formatNumber formats a number as in a Compose file.
+func formatNumber(name, value string) string {
 	n, err := strconv.ParseInt(value, 10, 64)
 	switch {
 	case err != nil:
-	case spans.MatchString(name):
+	case durationField.MatchString(name):
 		return time.Duration(n).String()
 	case strings.HasSuffix(name, "cpus"):
 		return strconv.FormatFloat(float64(n)/1e9, 'f', -1, 64)
@@ -210,12 +213,12 @@ func (f flat) element(list string, i int, o map[string]any) (key, value string) 
 		key = path.Clean(cmp.Or(take("target"), take("name"))) // docker keeps a slash at the end
 	case "secrets", "configs":
 		if key = take("file.name"); list == "secrets" {
-			key = strings.TrimPrefix(key, "/run/secrets/") // relative names are there
+			key = strings.TrimPrefix(key, "/run/secrets/") // a relative name means the same file
 		}
 		for _, id := range []string{"secret_id", "config_id"} {
 			take(id)
 		}
-		for k, usual := range map[string]string{"file.uid": "0", "file.gid": "0", "file.mode": "292"} {
+		for k, usual := range map[string]string{"file.uid": "0", "file.gid": "0", "file.mode": "292"} { // 292 is 0444
 			if inner.out[k] == usual {
 				take(k)
 			}
@@ -243,7 +246,7 @@ func (f flat) element(list string, i int, o map[string]any) (key, value string) 
 // Change is a changed field.
 type Change struct{ Field, From, To string }
 
-var telling = regexp.MustCompile(`(?i)pass|secret|token|key|credential`)
+var sensitiveName = regexp.MustCompile(`(?i)pass|secret|token|key|credential`)
 
 // urlPassword matches the user and the password of a URL.
 var urlPassword = regexp.MustCompile(`(://[^:/@\s]*:)\S+@`)
@@ -253,30 +256,31 @@ func changes(from, to map[string]string) (out []Change) {
 	keys := maps.Clone(from)
 	maps.Copy(keys, to)
 	for _, k := range slices.Sorted(maps.Keys(keys)) {
-		a, had := from[k]
-		b, has := to[k]
-		if a == b && had == has {
+		a, inFrom := from[k]
+		b, inTo := to[k]
+		if a == b && inFrom == inTo {
 			continue
 		}
-		if strings.HasPrefix(k, "environment.") && telling.MatchString(k) { // plans end up in logs
-			a, b = hidden(a, had), hidden(b, has)
+		if strings.HasPrefix(k, "environment.") && sensitiveName.MatchString(k) { // plans end up in logs
+			a, b = hidden(a, inFrom), hidden(b, inTo)
 		}
 		a, b = urlPassword.ReplaceAllString(a, "${1}(hidden)@"), urlPassword.ReplaceAllString(b, "${1}(hidden)@")
-		out = append(out, Change{k, shown(k, a, had), shown(k, b, has)})
+		out = append(out, Change{k, shown(k, a, inFrom), shown(k, b, inTo)})
 	}
 	return out
 }
 
-func hidden(value string, there bool) string {
-	if !there || value == "" {
+// hidden returns a placeholder for a value, unless the field is not set or is empty.
+func hidden(value string, isSet bool) string {
+	if !isSet || value == "" {
 		return value
 	}
 	return "(hidden)"
 }
 
 // shown returns a value, or the default if the field is not set.
-func shown(field, value string, there bool) string {
-	if !there {
+func shown(field, value string, isSet bool) string {
+	if !isSet {
 		return cmp.Or(defaults[field], "none")
 	}
 	return cmp.Or(value, `""`)

@@ -160,7 +160,7 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 	if r.Author != "" {
 		plan.from = r.ID
 	}
-	return plan, have, plan.possible()
+	return plan, have, plan.checkPossible()
 }
 
 // planReturn plans the return to a revision. It removes the services that have come since, but not those of other files
@@ -169,6 +169,7 @@ func (s *State) planReturn(r *Revision) *Plan {
 	return newPlan(r.Stack, s, true, r.Made)
 }
 
+// revision returns the revision that number and newest select; see planRevision.
 func (s *State) revision(stack string, number int, newest bool) (*Revision, error) {
 	if err := s.checkHistory(stack); err != nil {
 		return nil, err

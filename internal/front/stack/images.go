@@ -78,8 +78,8 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 	return ctx.Err()
 }
 
-// keepsImage reports whether a service may keep the digest that it has. One that a limited client has chosen does not get more
-// rights.
+// keepsImage reports whether a service may keep the digest that it has. An image that a limited client has chosen is
+// not kept if the wanted spec would give it more rights.
 func keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
 	if runs(old, want.TaskTemplate.ContainerSpec.Image) {
 		return true

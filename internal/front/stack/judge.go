@@ -10,7 +10,7 @@ import (
 func Progress(s swarm.Service, tasks []swarm.Task) (reason, state string) {
 	failures := map[place]int{}
 	for _, t := range tasks {
-		if broke(s, t) {
+		if endedUnexpectedly(s, t) {
 			failures[placeOf(t)]++
 		}
 	}

@@ -38,7 +38,7 @@ func (o outage) NodeList(context.Context, client.NodeListOptions) (client.NodeLi
 }
 
 func TestADeployOutlastsOnlyAShortTimeWithoutALeader(t *testing.T) {
-	for lasts, fails := range map[time.Duration]bool{maxGone / 2: false, time.Hour: true} {
+	for lasts, fails := range map[time.Duration]bool{maxOutage / 2: false, time.Hour: true} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWatcher(outage{until: time.Now().Add(lasts)}, "", &State{})
 			err := w.awaitServing(t.Context(), []string{"web"}, true, &progress{out: streams.NewOut(io.Discard), quiet: true})

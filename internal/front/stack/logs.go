@@ -54,9 +54,9 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 	if err != nil {
 		return err
 	}
-	last, err := strconv.Atoi(o.Tail)
-	if err != nil || last < 0 {
-		last = -1 // all
+	tail, err := strconv.Atoi(o.Tail)
+	if err != nil || tail < 0 {
+		tail = -1 // all
 	}
 	width := 0
 	for _, s := range services {
@@ -74,16 +74,16 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 			},
 		}
 	}
-	so := o
-	so.Follow = false
-	missing, err := history(ctx, logs, so, last)
+	historyOptions := o
+	historyOptions.Follow = false
+	readErr, err := history(ctx, logs, historyOptions, tail)
 	if err != nil || !o.Follow || ctx.Err() != nil {
-		return cmp.Or(err, missing)
+		return cmp.Or(err, readErr)
 	}
-	if missing != nil { // for example, a node is down; follow the tasks on the others
-		fmt.Fprintln(docker.Err(), sanitize.Text(missing.Error()))
+	if readErr != nil { // for example, a node is down; follow the tasks on the others
+		fmt.Fprintln(docker.Err(), sanitize.Text(readErr.Error()))
 	}
-	var one sync.Mutex
+	var printMu sync.Mutex
 	all, ctx := errgroup.WithContext(ctx)
 	for _, l := range logs {
 		all.Go(func() error {
@@ -93,11 +93,11 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 				o.Since, o.Tail = fmt.Sprintf("%d.%09d", from.Unix(), from.Nanosecond()), "all"
 			}
 			return l.read(ctx, o, func(line logLine) error {
-				if l.had(line) {
+				if l.inHistory(line) {
 					return nil
 				}
-				one.Lock()
-				defer one.Unlock()
+				printMu.Lock()
+				defer printMu.Unlock()
 				return line.print(ctx, o.Timestamps)
 			})
 		})
@@ -105,9 +105,9 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 	return all.Wait()
 }
 
-// history prints the lines of all logs in chronological order, or only the last ones if last is not
-// negative. It also returns why some lines are missing.
-func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, last int) (missing, err error) {
+// history prints the lines of all logs in chronological order, or only the last ones if tail is not
+// negative. readErr says why some lines are missing.
+func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, tail int) (readErr, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var all errgroup.Group // an error in one service's log does not cancel the others
@@ -128,15 +128,15 @@ func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, last
 			})
 		})
 	}
-	cut, err := logmerge.Merge(sources, last, func(line logLine) error { return line.print(ctx, o.Timestamps) })
+	truncated, err := logmerge.Merge(sources, tail, func(line logLine) error { return line.print(ctx, o.Timestamps) })
 	if err != nil {
 		cancel()
 	}
-	missing = all.Wait()
-	if missing == nil && cut {
-		missing = errs.Invalidf("the last %d lines have more than %d MiB: the first of them are missing", last, logmerge.MaxTailBytes>>20)
+	readErr = all.Wait()
+	if readErr == nil && truncated {
+		readErr = errs.Invalidf("the last %d lines have more than %d MiB: the first of them are missing", tail, logmerge.MaxTailBytes>>20)
 	}
-	return missing, err
+	return readErr, err
 }
 
 // log reads the log of one service and attributes each line to its task.
@@ -168,8 +168,8 @@ func (l *log) note(line logLine) {
 	l.last, l.until[line.Task] = line.Time, line.Time
 }
 
-// had reports whether history has read a line, or has skipped it because of --tail.
-func (l *log) had(line logLine) bool {
+// inHistory reports whether history has read a line, or has skipped it because of --tail.
+func (l *log) inHistory(line logLine) bool {
 	return line.Stamp != "" && (line.Time.Before(l.first) || !line.Time.After(l.until[line.Task]))
 }
 

@@ -70,13 +70,14 @@ func recordOutcome(ctx context.Context, api client.APIClient, plan *Plan, o outc
 	spec := r.Config.Spec
 	switch was := outcome(spec.Labels[labels.StackOutcome]); {
 	case was == "" && o != notServed || was == o || was == notServed && o == applied:
+		// The label is right already, or the revision has failed and this deploy has not waited to see it serve.
 		return nil
 	case o == notServed:
 		spec.Labels[labels.StackOutcome] = string(o)
 	default:
 		delete(spec.Labels, labels.StackOutcome)
 	}
-	spec.Data = nil
+	spec.Data = nil // only the labels of a config can change
 	_, err = api.ConfigUpdate(ctx, r.Config.ID, client.ConfigUpdateOptions{Version: r.Config.Version, Spec: spec})
 	return err
 }

@@ -59,7 +59,7 @@ type Step struct {
 	Service  *compose.Service
 	Revision *Revision
 
-	claimed   bool // the service is a label client's; the managers say whether this client may keep it
+	claimed   bool // the service has claims (see claims), so managers check it even if it is unchanged
 	takesName bool // see takesHostName
 }
 
@@ -104,12 +104,12 @@ func newPlan(want *compose.Stack, have *State, prune bool, keepBefore time.Time)
 	p.networks(have)
 	p.payloads(KindSecret, want.Secrets, have.Secrets)
 	p.payloads(KindConfig, want.Configs, have.Configs)
-	before := len(p.Steps)
+	firstServiceStep := len(p.Steps)
 	after := p.services(have, prune, keepBefore)
 	if prune {
 		p.pruneNetworks(have, after)
 	}
-	history := p.revisions(have, before)
+	history := p.revisions(have, firstServiceStep)
 	p.removeUnused(KindSecret, have.Secrets, after, history)
 	p.removeUnused(KindConfig, have.Configs, after, history)
 	return p
@@ -182,9 +182,9 @@ func (p *Plan) payloads(kind Kind, want []compose.Payload, have []Payload) {
 			continue
 		}
 		h := have[at]
-		is := maps.Clone(h.Labels)
-		dropClaims(is, w.Labels, h.claims, "")
-		if c := changes(is, w.Labels); slices.ContainsFunc(c, func(c Change) bool { return c.Field != labelSum }) {
+		current := maps.Clone(h.Labels)
+		dropClaims(current, w.Labels, h.claims, "")
+		if c := changes(current, w.Labels); slices.ContainsFunc(c, func(c Change) bool { return c.Field != labelSum }) {
 			p.add(Step{Verb: Update, Kind: kind, Name: w.Name, Changes: c, Payload: w, ID: h.ID, Version: h.Version})
 			continue
 		}
@@ -230,14 +230,14 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 		}
 		s := Step{Verb: Keep, Kind: KindService, Name: want.Spec.Name, ID: h.ID, Version: h.Version, Service: want, Warning: warning}
 		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
-		is, file := without(fields(h.Spec, have.NetworkNames), "force_update"), fields(want.Spec, have.NetworkNames)
+		current, file := without(fields(h.Spec, have.NetworkNames), "force_update"), fields(want.Spec, have.NetworkNames)
 		if has := func(label string) bool { return h.Spec.Labels[label] != "" && want.Spec.Labels[label] != "" }; has(labels.Scale) ||
 			has("swarm.cronjob.schedule") || has(labels.Schedule) && file["replicas"] == "0" { // the swarm sets the number
-			delete(is, "replicas")
+			delete(current, "replicas")
 			delete(file, "replicas")
 		}
-		s.claimed = dropClaims(is, file, claims(h.Spec.Labels), "deploy.labels.", "labels.")
-		s.Changes = changes(is, file)
+		s.claimed = dropClaims(current, file, claims(h.Spec.Labels), "deploy.labels.", "labels.")
+		s.Changes = changes(current, file)
 		if on := restartsWith(want, changed); on != "" && len(s.Changes) == 0 {
 			force++
 			s.Verb, s.Why = Update, "restarts with "+on
@@ -315,7 +315,7 @@ func (p *Plan) pruneNetworks(have *State, after []swarm.ServiceSpec) {
 // revisions adds a revision if the stack has changed, removes the oldest ones and returns those
 // that stay. The revision is created before services change, so that users can also roll back from
 // one that does not start.
-func (p *Plan) revisions(have *State, before int) (history []*compose.Stack) {
+func (p *Plan) revisions(have *State, firstServiceStep int) (history []*compose.Stack) {
 	old, next := have.Revisions, 1
 	if n := len(old); n > 0 {
 		next = old[n-1].Number + 1
@@ -325,16 +325,16 @@ func (p *Plan) revisions(have *State, before int) (history []*compose.Stack) {
 		if len(old) > 0 {
 			r.labels = sharedLabels(old[len(old)-1], p.Stack)
 		}
-		p.Steps = slices.Insert(p.Steps, before, Step{Verb: Create, Kind: KindRevision, Name: revisionName(p.Stack.Name, next), Revision: r})
+		p.Steps = slices.Insert(p.Steps, firstServiceStep, Step{Verb: Create, Kind: KindRevision, Name: revisionName(p.Stack.Name, next), Revision: r})
 		history, p.revision = append(history, p.Stack), revisionName(p.Stack.Name, next)
 	} else {
 		p.revision = revisionName(p.Stack.Name, next-1)
 	}
-	gone := max(0, len(old)+len(history)-maxRevisions)
-	for _, r := range old[:gone] {
+	excess := max(0, len(old)+len(history)-maxRevisions)
+	for _, r := range old[:excess] {
 		p.add(Step{Verb: Remove, Kind: KindRevision, Name: revisionName(p.Stack.Name, r.Number), ID: r.ID, Why: "the oldest"})
 	}
-	for _, r := range old[gone:] {
+	for _, r := range old[excess:] {
 		history = append(history, r.Stack)
 	}
 	return history
@@ -378,8 +378,8 @@ func (p *Plan) note() string {
 			for _, c := range s.Changes {
 				f = append(f, c.Field)
 			}
-			if more := len(f) - maxNoted; more > 1 {
-				f = append(f[:maxNoted], fmt.Sprintf("%d more", more))
+			if omitted := len(f) - maxNoted; omitted > 1 {
+				f = append(f[:maxNoted], fmt.Sprintf("%d more", omitted))
 			}
 			words = append(words, name+": "+cmp.Or(strings.Join(f, ", "), s.Why))
 		case s.Verb == Create:

@@ -56,9 +56,9 @@ func (p *Plan) Print(w io.Writer, paint paint) {
 		counts[s.Verb]++
 		style := signs[s.Verb]
 		line := fmt.Sprintf("%s %-*s  %s", style.sign, width, s.Kind, s.Name)
-		for _, more := range []string{s.Why, s.Warning} {
-			if more != "" {
-				line += "  (" + more + ")"
+		for _, remark := range []string{s.Why, s.Warning} {
+			if remark != "" {
+				line += "  (" + remark + ")"
 			}
 		}
 		fmt.Fprintln(w, paint.in(style.colour, sanitize.Text(line)))

@@ -63,7 +63,7 @@ var unserved = regexp.MustCompile(`answers? with status 503`)
 // warnAbout prints the warnings about a service, except those that warnOfRoutes prints if they remain.
 func (a *applier) warnAbout(s Step, warnings []string) {
 	for _, w := range warnings {
-		if unserved.MatchString(w) && s.Service.Spec.Labels[labels.HookPre] == "" { // whose spec comes into force later
+		if unserved.MatchString(w) && s.Service.Spec.Labels[labels.HookPre] == "" { // with a hook, the spec takes effect later
 			a.postponed = append(a.postponed, w)
 		} else {
 			a.warn([]string{w})

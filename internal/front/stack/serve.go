@@ -36,7 +36,7 @@ const (
 	maxFailures    = 3                // of one slot, before the service counts as failed
 	pendingTimeout = 30 * time.Second // for a task without a suitable node: one may become free
 	restartTimeout = 2 * time.Second  // for a slot without a task: the next one may be on its way
-	crashTime      = time.Minute      // a task that fails sooner may be followed by another that does
+	crashTime      = time.Minute      // after a task that failed sooner than this, the next one may crash too
 	maxMonitor     = 2 * time.Minute  // for an update to complete once its tasks run
 	immediately    = time.Nanosecond
 )
@@ -134,12 +134,12 @@ func replicasOf(m swarm.ServiceMode) *uint64 {
 // place adds the tasks of one place to the status.
 func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int) {
 	slices.SortFunc(tasks, func(a, b swarm.Task) int { return b.CreatedAt.Compare(a.CreatedAt) }) // the newest first
-	at := slices.IndexFunc(tasks, func(t swarm.Task) bool { return wanted(t) && !ended(t) })
-	last := slices.IndexFunc(tasks, func(t swarm.Task) bool { return broke(s, t) })
-	if at >= 0 && last > at+1 { // another task has run since
-		last = -1
+	current := slices.IndexFunc(tasks, func(t swarm.Task) bool { return wanted(t) && !ended(t) })
+	lastFailed := slices.IndexFunc(tasks, func(t swarm.Task) bool { return endedUnexpectedly(s, t) })
+	if current >= 0 && lastFailed > current+1 { // another task has run since
+		lastFailed = -1
 	}
-	switch runs := at >= 0 && tasks[at].Status.State == swarm.TaskStateRunning; {
+	switch runs := current >= 0 && tasks[current].Status.State == swarm.TaskStateRunning; {
 	case runs && st.Job:
 		st.Now = string(swarm.TaskStateRunning)
 		st.Started++
@@ -147,36 +147,36 @@ func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int
 	case runs || st.Job && slices.ContainsFunc(tasks, func(t swarm.Task) bool { return t.Status.State == swarm.TaskStateComplete }):
 		st.Serving++
 		st.Started++
-		if runs && last >= 0 {
-			st.Probation = max(st.Probation, probation(tasks[at], tasks[last]))
+		if runs && lastFailed >= 0 {
+			st.Probation = max(st.Probation, probation(tasks[current], tasks[lastFailed]))
 		}
 		return
 	}
-	if at < 0 {
-		if tasks[0].Status.State == swarm.TaskStateComplete && last != 0 { // it has completed
+	if current < 0 {
+		if tasks[0].Status.State == swarm.TaskStateComplete && lastFailed != 0 { // it has completed
 			st.Serving++
 			st.Started++
-		} else if last >= 0 {
-			st.setWhy(tasks[last], "has ended: "+reason(tasks[last]), restartTimeout)
+		} else if lastFailed >= 0 {
+			st.setWhy(tasks[lastFailed], "has ended: "+reason(tasks[lastFailed]), restartTimeout)
 		}
 		return
 	}
-	t := tasks[at]
+	t := tasks[current]
 	st.Now = string(t.Status.State)
 	if t.Status.State == swarm.TaskStateStarting && t.Status.ContainerStatus != nil && t.Status.ContainerStatus.PID != 0 {
 		st.Started++
 	}
 	switch {
-	case last >= 0 && failures >= maxFailures:
-		st.setWhy(tasks[last], fmt.Sprintf("has ended %d times: %s", failures, reason(tasks[last])), immediately)
+	case lastFailed >= 0 && failures >= maxFailures:
+		st.setWhy(tasks[lastFailed], fmt.Sprintf("has ended %d times: %s", failures, reason(tasks[lastFailed])), immediately)
 	case t.Status.State == swarm.TaskStatePending && strings.HasPrefix(t.Status.Err, cluster.WaitsFor): // for its volumes
 		st.setWhy(t, t.Status.Err, 0)
 	case (t.Status.State == swarm.TaskStatePending || t.Status.State == swarm.TaskStateNew) && t.Status.Err != "": // it waits for a node, or for a subnet
 		st.setWhy(t, "waits: "+t.Status.Err, pendingTimeout)
-	case last >= 0 && t.DesiredState == swarm.TaskStateReady && restartDelay(s) >= defaultTimeout:
-		st.setWhy(tasks[last], fmt.Sprintf("has ended and is restarted only after %v: %s", restartDelay(s), reason(tasks[last])), restartTimeout)
-	case last >= 0:
-		st.setWhy(tasks[last], "has ended: "+reason(tasks[last]), 0)
+	case lastFailed >= 0 && t.DesiredState == swarm.TaskStateReady && restartDelay(s) >= defaultTimeout:
+		st.setWhy(tasks[lastFailed], fmt.Sprintf("has ended and is restarted only after %v: %s", restartDelay(s), reason(tasks[lastFailed])), restartTimeout)
+	case lastFailed >= 0:
+		st.setWhy(tasks[lastFailed], "has ended: "+reason(tasks[lastFailed]), 0)
 	}
 }
 
@@ -186,7 +186,7 @@ func probation(running, before swarm.Task) time.Duration {
 	if lifetime > crashTime || time.Since(running.Status.Timestamp) > 2*crashTime { // the client's clock may differ
 		return 0
 	}
-	return max(lifetime, 0) + steady
+	return max(lifetime, 0) + steadyTime
 }
 
 // restartDelay returns the delay that a service has set, or 0.
@@ -198,14 +198,15 @@ func restartDelay(s swarm.Service) time.Duration {
 }
 
 // setWhy sets the reason for missing tasks. Of several reasons, the one with the shortest time
-// limit stays.
-func (st *serviceStatus) setWhy(t swarm.Task, reason string, patience time.Duration) {
-	if st.Why != "" && (patience == 0 || st.GiveUpAfter != 0 && st.GiveUpAfter <= patience) {
+// limit stays. If giveUpAfter is 0, there is no limit.
+func (st *serviceStatus) setWhy(t swarm.Task, reason string, giveUpAfter time.Duration) {
+	if st.Why != "" && (giveUpAfter == 0 || st.GiveUpAfter != 0 && st.GiveUpAfter <= giveUpAfter) {
 		return
 	}
-	st.Why, st.GiveUpAfter, st.FailedTask = reason, patience, &t
+	st.Why, st.GiveUpAfter, st.FailedTask = reason, giveUpAfter, &t
 }
 
+// wanted reports whether the swarm wants a task to run, now or later.
 func wanted(t swarm.Task) bool {
 	switch t.DesiredState {
 	case swarm.TaskStateShutdown, swarm.TaskStateRemove, swarm.TaskStateOrphaned:
@@ -222,14 +223,15 @@ func failed(t swarm.Task) bool {
 	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected
 }
 
-// broke reports whether a task has failed, or has ended although the service restarts tasks that
+// endedUnexpectedly reports whether a task has failed, or has ended although the service restarts tasks that
 // end without an error.
-func broke(s swarm.Service, t swarm.Task) bool {
+func endedUnexpectedly(s swarm.Service, t swarm.Task) bool {
 	p := s.Spec.TaskTemplate.RestartPolicy
-	forEver := !compose.Job(&s.Spec) && (p == nil || p.Condition == "" || p.Condition == swarm.RestartPolicyConditionAny)
-	return failed(t) || forEver && t.Status.State == swarm.TaskStateComplete
+	alwaysRestarts := !compose.Job(&s.Spec) && (p == nil || p.Condition == "" || p.Condition == swarm.RestartPolicyConditionAny)
+	return failed(t) || alwaysRestarts && t.Status.State == swarm.TaskStateComplete
 }
 
+// reason returns why a task has ended, in one line.
 func reason(t swarm.Task) string {
 	if t.Status.State == swarm.TaskStateComplete {
 		return "its program exits"

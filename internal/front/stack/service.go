@@ -25,12 +25,12 @@ func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble stri
 	if err != nil {
 		return "", err
 	}
-	w.now = &State{Services: []swarm.Service{s}}
+	w.current = &State{Services: []swarm.Service{s}}
 	st := w.status(s, tasks)
 	trouble = st.Why
 	completed := slices.IndexFunc(tasks, func(t swarm.Task) bool { return finishedForGood(t, tasks) })
 	switch policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{}); {
-	case !st.Job && completed >= 0 && st.Why == "" && !scheduled(&s.Spec): // a deployment accepts it, but docker's commands wait on
+	case !st.Job && completed >= 0 && st.Why == "" && !scheduled(&s.Spec): // a deployment accepts a completed task, but docker's commands would wait forever
 		st.Serving--
 		st.setWhy(tasks[completed], "has ended: "+reason(tasks[completed]), restartTimeout)
 	case replicasOf(s.Spec.Mode) == nil && st.Wanted == 0 && st.Why == "" && !scheduled(&s.Spec):
@@ -67,7 +67,7 @@ func (sw ServiceWatch) LastFailure(ctx context.Context, s swarm.Service) string 
 // lastFailed returns the newest task of any spec that has failed since the service was changed, or nil.
 func (w *watcher) lastFailed(ctx context.Context, s swarm.Service) *swarm.Task {
 	old := cmp.Or(serviceNamed(w.was, s.Spec.Name), &swarm.Service{})
-	tasks := slices.DeleteFunc(w.allTasks(ctx, s), func(t swarm.Task) bool { return !broke(s, t) || t.CreatedAt.Before(old.UpdatedAt) })
+	tasks := slices.DeleteFunc(w.allTasks(ctx, s), func(t swarm.Task) bool { return !endedUnexpectedly(s, t) || t.CreatedAt.Before(old.UpdatedAt) })
 	if len(tasks) == 0 {
 		return nil
 	}

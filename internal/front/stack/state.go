@@ -37,8 +37,8 @@ type Payload struct {
 	Version swarm.Version
 	Name    string
 	Labels  map[string]string
-	Sum     string // checksum of the content; "" if it is not known
-	claims  map[string]string
+	Sum     string            // checksum of the content; "" if it is not known
+	claims  map[string]string // see the function claims
 }
 
 // Labels of skep's stacks, in addition to Docker's.
@@ -149,6 +149,7 @@ func (s *State) readFailed(ctx context.Context, api client.APIClient) error {
 	return nil
 }
 
+// revision parses the revision in a config. It returns an error if the config has none.
 func revision(c swarm.Config) (r Revision, err error) {
 	if err = json.Unmarshal(c.Spec.Data, &r); err != nil {
 		return r, err
@@ -178,7 +179,7 @@ func (s *State) empty() bool {
 }
 
 // checkExternal returns an error if the stack refers to networks, secrets or configs that do not
-// exist and that it does not create.
+// exist and that it does not create. It sets the ids in the references to external secrets and configs.
 func checkExternal(ctx context.Context, api client.APIClient, want *compose.Stack) error {
 	networks, secrets, configs := ownNames(want)
 	for _, s := range want.Services {
@@ -239,6 +240,8 @@ func ownNames(want *compose.Stack) (networks, secrets, configs map[string]bool) 
 	return networks, secrets, configs
 }
 
+// checkNetwork returns an error unless services can use a network. own has the names that need no check, and gets this
+// one if it exists in the swarm.
 func checkNetwork(ctx context.Context, api client.APIClient, name string, own map[string]bool) error {
 	if own[name] || name == "host" || name == "bridge" || name == "none" { // every node has the last three
 		return nil

@@ -31,7 +31,7 @@ func (p *Plan) warnOfStorage(ctx context.Context, api client.APIClient) {
 			warnings = append(warnings, uncovered(image.Config.Volumes, c.Mounts))
 		}
 		for _, m := range c.Mounts {
-			if scopedBy(m) != p.Stack.Name || strings.Count(m.Source, "_") < 2 {
+			if scopedBy(m) != p.Stack.Name || strings.Count(m.Source, "_") < 2 { // with one _ the name cannot be another stack's
 				continue
 			}
 			if !listed {

@@ -17,28 +17,28 @@ import (
 // warning if the files have others. A node rejects tasks whose volume options differ from those of
 // the existing volume, so such a change would stop the service.
 func keepVolumes(want *compose.Service, have *State) (_ *compose.Service, warning string) {
-	var stay []string
+	var unchangedVolumes []string
 	mounts := slices.Clone(want.Spec.TaskTemplate.ContainerSpec.Mounts)
 	for i, m := range mounts {
-		now, used := volumeInUse(have, &want.Spec, m.Source)
-		if m.Type != mount.TypeVolume || m.Source == "" || !used || sameDriver(now, driverOf(m)) {
+		currentDriver, used := volumeInUse(have, &want.Spec, m.Source)
+		if m.Type != mount.TypeVolume || m.Source == "" || !used || sameDriver(currentDriver, driverOf(m)) {
 			continue
 		}
 		options := mount.VolumeOptions{}
 		if m.VolumeOptions != nil {
 			options = *m.VolumeOptions
 		}
-		options.DriverConfig = now
+		options.DriverConfig = currentDriver
 		mounts[i].VolumeOptions = &options
-		stay = append(stay, m.Source)
+		unchangedVolumes = append(unchangedVolumes, m.Source)
 	}
-	if len(stay) == 0 {
+	if len(unchangedVolumes) == 0 {
 		return want, ""
 	}
 	out, container := *want, *want.Spec.TaskTemplate.ContainerSpec
 	container.Mounts = mounts
 	out.Spec.TaskTemplate.ContainerSpec = &container
-	return &out, "volume " + strings.Join(stay, ", ") + " stays as it is: a volume cannot be changed, and its driver or options would be; " +
+	return &out, "volume " + strings.Join(unchangedVolumes, ", ") + " stays as it is: a volume cannot be changed, and its driver or options would be; " +
 		"give it another name, or remove the service and the volume first"
 }
 

@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	lookEvery = 250 * time.Millisecond
-	steady    = 2 * time.Second // how long changed services must run before the deployment succeeds
-	lastLines = 10              // of a failed container's log
+	pollInterval = 250 * time.Millisecond
+	steadyTime   = 2 * time.Second // how long changed services must run before the deployment succeeds
+	lastLines    = 10              // of a failed container's log
 )
 
 // ExitNotServing is the exit code of a deployment that was applied, but whose services do not run.
@@ -92,7 +92,7 @@ type watcher struct {
 	state    map[string]serviceStatus
 	since    map[string]time.Time // when a service's status has last changed
 	was      *State               // before the deployment
-	now      *State               // the services at the last refresh
+	current  *State               // the services at the last refresh
 
 	leaderChecked time.Time
 	leaderless    bool
@@ -111,7 +111,8 @@ func (w *watcher) withoutOldRollback(s swarm.Service) swarm.Service {
 	}
 	was := old.UpdateStatus
 	same := isRollback(was) && was.StartedAt != nil && u.StartedAt != nil && was.StartedAt.Equal(*u.StartedAt)
-	hidden := u.CompletedAt != nil && u.CompletedAt.Before(old.UpdatedAt) // by the status of a hook
+	// The status of a hook may have hidden an earlier rollback when the deployment began.
+	hidden := u.CompletedAt != nil && u.CompletedAt.Before(old.UpdatedAt)
 	switch {
 	case same && u.State == swarm.UpdateStateRollbackPaused:
 		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, Message: u.Message}
@@ -139,12 +140,12 @@ func (w *watcher) refresh(ctx context.Context) error {
 	for _, t := range tasks.Items {
 		byService[t.ServiceID] = append(byService[t.ServiceID], t)
 	}
-	w.now = &State{Services: services.Items}
+	w.current = &State{Services: services.Items}
 	w.checkLeader(ctx)
 	for _, s := range services.Items {
 		st := w.status(s, byService[s.ID])
 		if w.leaderless && !st.serves() && st.GiveUpAfter != immediately {
-			st.Why, st.GiveUpAfter, st.FailedTask = "waits: "+errNoLeader.Error(), maxGone, nil
+			st.Why, st.GiveUpAfter, st.FailedTask = "waits: "+errNoLeader.Error(), maxOutage, nil
 		}
 		w.record(s.Spec.Name, st)
 	}
@@ -172,21 +173,21 @@ func (w *watcher) onProbation(name string) bool {
 	return time.Since(w.since[name]) < w.state[name].Probation
 }
 
-// count updates the number of failures, because the swarm deletes old tasks. Tasks that had failed
+// count adds new failures to w.failures, which outlasts the tasks that the swarm deletes. Tasks that had failed
 // before the deployment do not count: the deployment may have fixed the cause.
 func (w *watcher) count(s swarm.Service, tasks []swarm.Task) {
 	counts := w.failures[s.ID]
-	before := counts == nil && serviceNamed(w.was, s.Spec.Name) != nil
+	predateDeploy := counts == nil && serviceNamed(w.was, s.Spec.Name) != nil
 	if counts == nil {
 		counts = map[place]int{}
 		w.failures[s.ID] = counts
 	}
 	for _, t := range tasks {
-		if !broke(s, t) || w.failed[t.ID] {
+		if !endedUnexpectedly(s, t) || w.failed[t.ID] {
 			continue
 		}
 		w.failed[t.ID] = true
-		if !before {
+		if !predateDeploy {
 			counts[placeOf(t)]++
 		}
 	}
@@ -198,7 +199,7 @@ func (w *watcher) failure(ctx context.Context, name string) error {
 	if st.serves() || st.GiveUpAfter == 0 || st.GiveUpAfter != immediately && time.Since(w.since[name]) < st.GiveUpAfter {
 		return nil
 	}
-	if s := serviceNamed(w.now, name); s != nil && st.GiveUpAfter == pendingTimeout {
+	if s := serviceNamed(w.current, name); s != nil && st.GiveUpAfter == pendingTimeout {
 		for _, t := range w.allTasks(ctx, *s) { // a task that stops may have the room that the new one needs
 			if c := t.Spec.ContainerSpec; !wanted(t) && !ended(t) && c != nil && c.StopGracePeriod != nil &&
 				time.Since(w.since[name])-pendingTimeout < *c.StopGracePeriod {
@@ -211,7 +212,7 @@ func (w *watcher) failure(ctx context.Context, name string) error {
 
 func (w *watcher) notReady(ctx context.Context, name string) error {
 	e := notReadyError{service: name, serviceStatus: w.state[name]}
-	if s := serviceNamed(w.now, name); e.RolledBack && s != nil {
+	if s := serviceNamed(w.current, name); e.RolledBack && s != nil {
 		e.FailedTask = w.lastFailed(ctx, *s)
 	} else if s != nil {
 		e.old = w.oldRunning(ctx, *s)
@@ -248,7 +249,7 @@ func Tail(ctx context.Context, api client.APIClient, t swarm.Task) string {
 func (w *watcher) awaitDependencies(ctx context.Context, s *compose.Service, progress *progress) error {
 	for _, a := range s.After {
 		name := compose.Scoped(w.stack, a.Service)
-		err := poll(ctx, lookEvery, func() (bool, error) {
+		err := poll(ctx, pollInterval, func() (bool, error) {
 			if err := w.refresh(ctx); err != nil {
 				return false, err
 			}
@@ -261,7 +262,7 @@ func (w *watcher) awaitDependencies(ctx context.Context, s *compose.Service, pro
 				return true, nil
 			}
 			// Without a health check, a service counts as healthy if it keeps running for a while.
-			if st.serves() && !w.onProbation(name) && (checked(serviceNamed(w.now, name)) || time.Since(w.since[name]) >= steady) {
+			if st.serves() && !w.onProbation(name) && (hasHealthCheck(serviceNamed(w.current, name)) || time.Since(w.since[name]) >= steadyTime) {
 				return true, nil
 			}
 			return false, w.failure(ctx, name)
@@ -279,7 +280,7 @@ func (w *watcher) awaitDependencies(ctx context.Context, s *compose.Service, pro
 	return nil
 }
 
-func checked(s *swarm.Service) bool {
+func hasHealthCheck(s *swarm.Service) bool {
 	if s == nil || s.Spec.TaskTemplate.ContainerSpec == nil {
 		return false
 	}
@@ -290,20 +291,20 @@ func checked(s *swarm.Service) bool {
 // awaitServing waits until all services run. After a change they must keep running for a while,
 // because some programs exit as soon as they have read their settings.
 func (w *watcher) awaitServing(ctx context.Context, names []string, changed bool, progress *progress) error {
-	err := poll(ctx, lookEvery, func() (bool, error) {
+	err := poll(ctx, pollInterval, func() (bool, error) {
 		if err := w.refresh(ctx); err != nil {
 			return false, err
 		}
 		progress.show(w, names)
 		all := true
 		for _, name := range names {
-			if serviceNamed(w.now, name) == nil {
+			if serviceNamed(w.current, name) == nil {
 				return false, supersededError{fmt.Errorf("another client has removed service %s meanwhile", name)}
 			}
 			if err := w.failure(ctx, name); err != nil {
 				return false, err
 			}
-			all = all && w.state[name].serves() && !w.onProbation(name) && (!changed || time.Since(w.since[name]) >= steady)
+			all = all && w.state[name].serves() && !w.onProbation(name) && (!changed || time.Since(w.since[name]) >= steadyTime)
 		}
 		return all, nil
 	})

@@ -41,7 +41,7 @@ func (c converter) build(s types.ServiceConfig) *compose.Build {
 		Image: c.imageName(s), Tags: b.Tags, Platforms: b.Platforms, Named: s.Image != "",
 		Secrets: map[string]func() ([]byte, error){},
 	}
-	if out.Named { // others get no tag, by which the clients of other stacks could run them
+	if out.Named { // an unnamed image gets no tag, since clients of other stacks could run it by the tag
 		out.Tags = append([]string{s.Image}, b.Tags...)
 	}
 	if s.Platform != "" {

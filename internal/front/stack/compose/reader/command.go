@@ -23,13 +23,14 @@ import (
 const (
 	// commandField is the field of a secret with the command that prints its content.
 	commandField = "x-command"
-	// commandVariable is the source of such a secret while compose-go reads the files, which wants one that it knows.
+	// commandVariable poses as the environment variable of such a secret while compose-go reads the files, because
+	// compose-go refuses a secret without a source that it knows.
 	commandVariable = "=command" // no variable can have this name
 	// commandTime leaves room for a password manager that asks to be unlocked.
 	commandTime = 5 * time.Minute
 )
 
-// acceptCommands makes compose-go accept secrets with a command. It has no option for that, only this table.
+// acceptCommands makes compose-go accept secrets with a command. It has no option for that, only a global table.
 var acceptCommands = sync.OnceFunc(func() {
 	transform.RegisterDefaultValue("secrets.*", func(data any, at tree.Path, _ bool) (any, error) {
 		secret, _ := data.(map[string]any)
@@ -80,7 +81,7 @@ func (p *Project) commandOutput(command any, limit int) ([]byte, error) {
 		return nil, fmt.Errorf("%s prints more than %d bytes", args[0], limit)
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("%s: %w", args[0], context.Cause(ctx))
-	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // it may leave an agent running
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // the command may leave an agent running that holds its output open
 		return nil, fmt.Errorf("%s: %w", args[0], err)
 	}
 	data, cut := bytes.CutSuffix(out.data, []byte("\n"))

@@ -100,9 +100,10 @@ func (c converter) name(kind, key, name string, external bool) string {
 	return compose.Scoped(c.stack, key)
 }
 
-func (c converter) labels(more map[string]string) map[string]string {
+// labels returns a copy of an object's own labels with that of the stack.
+func (c converter) labels(own map[string]string) map[string]string {
 	out := map[string]string{}
-	maps.Copy(out, more)
+	maps.Copy(out, own)
 	out[compose.LabelStack] = c.stack
 	return out
 }
@@ -185,12 +186,14 @@ func payloads[T types.SecretConfig | types.ConfigObjConfig](c converter, noun st
 	return out, nil
 }
 
+// content returns the content of a secret or config: the output of its command, its file or its inline text. It must
+// have less than limit bytes.
 func (p *Project) content(o types.FileObjectConfig, limit int) (data []byte, err error) {
 	switch command, runs := o.Extensions[commandField]; {
 	case runs && o.File+o.Environment+o.Content == "":
 		data, err = p.commandOutput(command, limit)
 	case o.File != "" && p.alone:
-		return nil, refers(o.File)
+		return nil, errRefersTo(o.File)
 	case o.File != "":
 		data, err = read(o.File, limit)
 	case o.Environment != "" && o.Content == "":

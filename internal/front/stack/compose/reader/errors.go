@@ -11,7 +11,7 @@ import (
 
 // wordings replace error messages of compose-go with Docker's messages or clearer ones.
 var wordings = []struct {
-	found, by string
+	pattern, replacement string
 }{
 	{`^service "(.+)" has neither an image nor a build context specified$`, "invalid image reference for service $1: no image specified"},
 	{`^(\S+)\.([^.\s]+) false schema$`, "$1 Additional property $2 is not allowed"},
@@ -34,7 +34,7 @@ func plain(err error, d types.ConfigDetails) string {
 		msg = strings.TrimPrefix(msg, "failed to parse "+d.ConfigFiles[0].Filename+": ")
 	}
 	for _, w := range wordings {
-		msg = regexp.MustCompile(w.found).ReplaceAllString(msg, w.by)
+		msg = regexp.MustCompile(w.pattern).ReplaceAllString(msg, w.replacement)
 	}
 	if strings.HasPrefix(msg, "yaml: ") || strings.HasSuffix(msg, "must be a mapping") {
 		for _, f := range d.ConfigFiles {

@@ -22,12 +22,12 @@ const maxDirs = 1000 // directories with files
 // guard limits the files that compose-go reads in addition to the given ones. compose-go calls it
 // as a resource loader, for each file that is included or extended.
 type guard struct {
-	asked map[string]bool              // names that compose-go has requested
-	seen  map[string]bool              // paths of Compose files
-	read  map[string]bool              // paths of env files
-	dirs  []string                     // directories in which files were found; names are relative to one of them
-	look  func(variables string) error // refuses an env file that is too large, before or after expansion
-	err   error
+	asked        map[string]bool         // names that compose-go has requested
+	seen         map[string]bool         // paths of Compose files
+	read         map[string]bool         // paths of env files
+	dirs         []string                // directories in which files were found; names are relative to one of them
+	checkEnvFile func(path string) error // refuses an env file that is too large, before or after expansion
+	err          error
 
 	literal bool // variables are not replaced, so compose-go calls no casts
 	alone   bool // nothing may be read
@@ -37,7 +37,7 @@ type guard struct {
 // then returns the error.
 func (g *guard) Accept(file string) bool {
 	if g.alone {
-		g.err = refers(file)
+		g.err = errRefersTo(file)
 	}
 	if g.err != nil {
 		return true
@@ -56,13 +56,13 @@ func (g *guard) Accept(file string) bool {
 			continue
 		}
 		g.seen[at] = true
-		if g.err = lookAt(at); g.err == nil {
+		if g.err = checkFile(at); g.err == nil {
 			g.err = g.enter(filepath.Dir(at))
 		}
 		if g.err == nil && g.literal {
 			var text []byte
 			if text, g.err = read(at, maxFile); g.err == nil {
-				g.err = g.includes(text)
+				g.err = g.checkIncludes(text)
 			}
 		}
 		if g.err != nil {
@@ -92,7 +92,7 @@ func (g *guard) places(name string) (all []string) {
 // enter adds a directory with Compose files, and checks the .env file in it.
 func (g *guard) enter(dir string) error {
 	if g.alone {
-		return refers(dir)
+		return errRefersTo(dir)
 	}
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() || slices.Contains(g.dirs, dir) {
 		return nil // compose-go reports missing files
@@ -101,19 +101,19 @@ func (g *guard) enter(dir string) error {
 		return errs.Invalidf("the files are in more than %d folders", maxDirs)
 	}
 	g.dirs = append(g.dirs, dir)
-	return g.variables(filepath.Join(dir, dotenv.DotEnv))
+	return g.visitEnvFile(filepath.Join(dir, dotenv.DotEnv))
 }
 
-// variables checks an env file, if it exists.
-func (g *guard) variables(file string) error {
+// visitEnvFile checks an env file, if it exists.
+func (g *guard) visitEnvFile(file string) error {
 	if g.alone {
-		return refers(file)
+		return errRefersTo(file)
 	}
 	if info, err := os.Stat(file); err != nil || info.IsDir() || file == os.DevNull || g.read[file] {
 		return nil
 	}
 	g.read[file] = true
-	return g.look(file)
+	return g.checkEnvFile(file)
 }
 
 // casts returns compose-go's type casts and additional ones, which check the env files of an
@@ -131,19 +131,19 @@ func (g *guard) casts(known map[tree.Path]interpolation.Cast) map[tree.Path]inte
 		}
 	}
 	all, include := maps.Clone(known), tree.NewPath("include", tree.PathMatchList)
-	all[include.Next("env_file")] = each(g.variables)
-	all[include.Next("env_file").Next(tree.PathMatchList)] = each(g.variables)
+	all[include.Next("env_file")] = each(g.visitEnvFile)
+	all[include.Next("env_file").Next(tree.PathMatchList)] = each(g.visitEnvFile)
 	all[include.Next("project_directory")] = each(g.enter)
 	return all
 }
 
-// refers returns the error for a Compose file that refers to another file, but must not.
-func refers(file string) error {
+// errRefersTo returns the error for a Compose file that refers to another file, but must not.
+func errRefersTo(file string) error {
 	return errs.Invalidf("it refers to the file %s, which is on another computer: write its content into this one, or use 'skep stack deploy' there", file)
 }
 
-// includes checks the env files in a file's include sections without replacing variables.
-func (g *guard) includes(text []byte) error {
+// checkIncludes checks the env files in a file's include sections without replacing variables.
+func (g *guard) checkIncludes(text []byte) error {
 	options := interpolation.Options{
 		Substitute:      func(value string, _ template.Mapping) (string, error) { return value, nil },
 		TypeCastMapping: g.casts(map[tree.Path]interpolation.Cast{}),

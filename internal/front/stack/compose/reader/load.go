@@ -98,16 +98,16 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 	return p, nil
 }
 
-// load reads the files with compose-go, which validates them unless that is done.
-func (p *Project) load(ctx context.Context, name string, details types.ConfigDetails, src compose.Source, valid bool) (*types.Project, error) {
+// load reads the files with compose-go, which checks them against the schema unless schemaValid is set.
+func (p *Project) load(ctx context.Context, name string, details types.ConfigDetails, src compose.Source, schemaValid bool) (*types.Project, error) {
 	sizes := sizesOf(details.Environment)
-	guard := &guard{asked: map[string]bool{}, seen: map[string]bool{}, read: map[string]bool{}, dirs: []string{details.WorkingDir}, look: func(file string) error {
+	guard := &guard{asked: map[string]bool{}, seen: map[string]bool{}, read: map[string]bool{}, dirs: []string{details.WorkingDir}, checkEnvFile: func(file string) error {
 		defer clear(p.referred)
-		return p.look(file, sizes)
+		return p.checkEnvFile(file, sizes)
 	}, literal: src.Literal, alone: src.Alone}
 	if src.Literal {
 		for _, f := range details.ConfigFiles {
-			if err := guard.includes(f.Content); err != nil {
+			if err := guard.checkIncludes(f.Content); err != nil {
 				return nil, err
 			}
 		}
@@ -117,7 +117,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		loader.WithSupportedAttributes(honoured, p.report),
 		func(o *loader.Options) {
 			o.SetProjectName(cmp.Or(loader.NormalizeProjectName(name), "stack"), true) // Docker derives names from the stack's name instead
-			o.SkipNormalization, o.SkipInterpolation, o.SkipValidation = true, src.Literal, valid
+			o.SkipNormalization, o.SkipInterpolation, o.SkipValidation = true, src.Literal, schemaValid
 			o.ResolvePaths = !src.Alone
 			o.SkipInclude = src.Alone                                  // compose-go reads some of its files without asking the guard
 			o.SkipResolveEnvironment, o.SkipResolveLabels = true, true // resolve does this after checking the files' sizes
@@ -131,10 +131,10 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		return nil, err
 	}
 	if included, _ := loaded["include"].([]any); src.Alone && len(included) > 0 {
-		return nil, refers("in include")
+		return nil, errRefersTo("in include")
 	}
 	delete(loaded, "include")
-	if valid { // the schema is valid; these are the other checks of the skipped validation
+	if schemaValid { // the schema is valid; these are the other checks of the skipped validation
 		if delete(loaded, "version"); len(loaded) == 0 {
 			return nil, errors.New("empty compose file")
 		}
@@ -149,7 +149,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 			p.named[kind+"."+key] = m["name"] != nil
 		}
 	}
-	if err := p.settle(merged); err != nil {
+	if err := p.adaptModel(merged); err != nil {
 		return nil, err
 	}
 	opts := loader.ToOptions(&details, options)
@@ -185,14 +185,14 @@ func (p *Project) report(found []loader.UnsupportedAttribute) {
 	}
 }
 
-// ignore records a field of a service that has no effect. why may be empty.
-func (p *Project) ignore(service, field, why string) {
+// ignore records a field of a service that has no effect. reason may be empty.
+func (p *Project) ignore(service, field, reason string) {
 	if at := "services." + service + "." + field; !slices.Contains(p.Ignored, at) {
 		p.Ignored = append(p.Ignored, at)
 		slices.Sort(p.Ignored)
 	}
-	if why != "" {
-		p.note("service %s: %s is ignored: %s", service, field, why)
+	if reason != "" {
+		p.note("service %s: %s is ignored: %s", service, field, reason)
 	}
 }
 
@@ -212,7 +212,7 @@ func (p *Project) listen() (restore func()) {
 	log := logrus.StandardLogger()
 	out, hooks := log.Out, log.ReplaceHooks(logrus.LevelHooks{})
 	log.SetOutput(io.Discard)
-	log.AddHook(noting{p})
+	log.AddHook(noteHook{p})
 	return func() {
 		log.SetOutput(out)
 		log.ReplaceHooks(hooks)
@@ -220,11 +220,11 @@ func (p *Project) listen() (restore func()) {
 	}
 }
 
-type noting struct{ *Project }
+type noteHook struct{ *Project }
 
-func (noting) Levels() []logrus.Level { return []logrus.Level{logrus.WarnLevel, logrus.ErrorLevel} }
+func (noteHook) Levels() []logrus.Level { return []logrus.Level{logrus.WarnLevel, logrus.ErrorLevel} }
 
-func (n noting) Fire(e *logrus.Entry) error {
+func (n noteHook) Fire(e *logrus.Entry) error {
 	unset := regexp.MustCompile(`^The "(.*)" variable is not set`).FindStringSubmatch(e.Message)
 	at := ""
 	if unset != nil {
@@ -283,6 +283,7 @@ func read(file string, limit int) ([]byte, error) {
 	return limited(file, f, limit)
 }
 
+// limited reads all of r, and returns an error if it has more than limit bytes. name is for that error.
 func limited(name string, r io.Reader, limit int) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
 	if err == nil && len(data) > limit {
@@ -291,8 +292,8 @@ func limited(name string, r io.Reader, limit int) ([]byte, error) {
 	return data, err
 }
 
-// lookAt returns an error if a file is too large or not a regular file, before a library reads it.
-func lookAt(file string) error {
+// checkFile returns an error if a file is too large or not a regular file, before a library reads it.
+func checkFile(file string) error {
 	info, err := os.Stat(file)
 	switch {
 	case err != nil:

@@ -14,8 +14,8 @@ import (
 // model is the merged content of the files, before compose-go converts it to types.
 type model map[string]any
 
-// settle changes fields that are valid in a swarm, but that compose-go would refuse or misread.
-func (p *Project) settle(m model) error {
+// adaptModel changes fields that are valid in a swarm, but that compose-go would refuse or misread.
+func (p *Project) adaptModel(m model) error {
 	p.mergeExtensions(m)
 	for _, name := range slices.Sorted(maps.Keys(m.section("services"))) {
 		s := m.section("services").section(name)
@@ -25,18 +25,18 @@ func (p *Project) settle(m model) error {
 			delete(s, "network_mode")
 			p.ignore(name, "network_mode", "it has networks of its own")
 		}
-		if s["container_name"] != nil && several(s) {
+		if s["container_name"] != nil && hasSeveralContainers(s) {
 			delete(s, "container_name") // it is ignored, and would not be unique
 		}
 		for _, v := range s.list("volumes") {
-			if err := driveLetter(v); err != nil {
+			if err := fixDriveLetter(v); err != nil {
 				return fmt.Errorf("service %s: %w", name, err)
 			}
-			p.octal(name, "volumes "+text(v["target"])+": tmpfs", v.section("tmpfs"))
+			p.parseFileMode(name, "volumes "+text(v["target"])+": tmpfs", v.section("tmpfs"))
 		}
 		for _, kind := range []string{"configs", "secrets"} {
 			for _, ref := range s.list(kind) {
-				p.octal(name, kind+" "+text(ref["source"]), ref)
+				p.parseFileMode(name, kind+" "+text(ref["source"]), ref)
 			}
 		}
 	}
@@ -99,8 +99,8 @@ func (p *Project) dropUnknownDependencies(m model, name string, service model) {
 	}
 }
 
-// several reports whether a service has more than one container.
-func several(service model) bool {
+// hasSeveralContainers reports whether a service has more than one container.
+func hasSeveralContainers(service model) bool {
 	deploy := service.section("deploy")
 	for _, n := range []any{service["scale"], deploy["replicas"]} {
 		if n != nil && text(n) != "1" {
@@ -110,9 +110,9 @@ func several(service model) bool {
 	return strings.HasPrefix(text(deploy["mode"]), "global")
 }
 
-// driveLetter corrects a volume with a name of one letter (d:/data), which compose-go parses as a
+// fixDriveLetter corrects a volume with a name of one letter (d:/data), which compose-go parses as a
 // Windows drive.
-func driveLetter(v model) error {
+func fixDriveLetter(v model) error {
 	spec := text(v["target"])
 	if strings.HasPrefix(spec, "/") {
 		return nil
@@ -142,8 +142,9 @@ func driveLetter(v model) error {
 // as decimal numbers, which are other modes.
 var usualModes = []int{400, 440, 444, 500, 550, 555, 600, 640, 644, 660, 664, 666, 700, 750, 755, 770, 775, 777, 1755, 1770, 1777}
 
-// octal parses a file mode, and warns if its leading zero seems to be missing.
-func (p *Project) octal(service, at string, entry model) {
+// parseFileMode converts a mode in entry that is written as text to a number, and warns if the leading zero of a
+// number seems to be missing. at names the entry in that warning.
+func (p *Project) parseFileMode(service, at string, entry model) {
 	switch mode := entry["mode"].(type) {
 	case int:
 		if slices.Contains(usualModes, mode) {

@@ -58,7 +58,7 @@ func (c converter) mount(v types.ServiceVolumeConfig) (mount.Mount, error) {
 		}
 	case mount.TypeBind:
 		if c.alone && !strings.HasPrefix(v.Source, "/") {
-			return m, refers(v.Source)
+			return m, errRefersTo(v.Source)
 		}
 		if v.Bind != nil && v.Bind.Propagation != "" {
 			m.BindOptions = &mount.BindOptions{Propagation: mount.Propagation(v.Bind.Propagation)}

@@ -92,7 +92,7 @@ func (c converter) seccomp(profile string) (*swarm.SeccompOpts, error) {
 		return &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte(profile)}, nil
 	}
 	if c.alone {
-		return nil, refers(profile)
+		return nil, errRefersTo(profile)
 	}
 	if !filepath.IsAbs(profile) {
 		profile = filepath.Join(c.project.WorkingDir, profile)

@@ -15,20 +15,20 @@ import (
 // stands for the swarm's default, which is to restart always.
 func (c converter) restartPolicy(s types.ServiceConfig, p *types.RestartPolicy, job bool) (*swarm.RestartPolicy, error) {
 	if p != nil {
-		return &swarm.RestartPolicy{Condition: swarm.RestartPolicyCondition(p.Condition), Delay: span(p.Delay), MaxAttempts: p.MaxAttempts, Window: span(p.Window)}, nil
+		return &swarm.RestartPolicy{Condition: swarm.RestartPolicyCondition(p.Condition), Delay: toDuration(p.Delay), MaxAttempts: p.MaxAttempts, Window: toDuration(p.Window)}, nil
 	}
-	asked, err := opts.ParseRestartPolicy(s.Restart)
+	parsed, err := opts.ParseRestartPolicy(s.Restart)
 	if err != nil {
 		return nil, errs.Invalidf("restart: %v", err)
 	}
-	if asked.MaximumRetryCount < 0 {
+	if parsed.MaximumRetryCount < 0 {
 		return nil, errs.Invalidf("restart: %s: the number of attempts cannot be negative", s.Restart)
 	}
 	out := &swarm.RestartPolicy{}
-	if n := uint64(asked.MaximumRetryCount); n > 0 {
+	if n := uint64(parsed.MaximumRetryCount); n > 0 {
 		out.MaxAttempts = &n
 	}
-	switch asked.Name {
+	switch parsed.Name {
 	case container.RestartPolicyAlways, container.RestartPolicyUnlessStopped:
 		out.Condition = swarm.RestartPolicyConditionAny
 	case container.RestartPolicyOnFailure:

@@ -84,7 +84,7 @@ func (c converter) container(s types.ServiceConfig) (*swarm.ContainerSpec, error
 		Env: environment(s.Environment), Labels: c.labels(s.Labels), Dir: s.WorkingDir, User: s.User, Groups: s.GroupAdd,
 		StopSignal: s.StopSignal, TTY: s.Tty, OpenStdin: s.StdinOpen, ReadOnly: s.ReadOnly, Init: s.Init,
 		Sysctls: s.Sysctls, CapabilityAdd: add, CapabilityDrop: drop, Ulimits: ulimits(s.Ulimits), OomScoreAdj: s.OomScoreAdj,
-		StopGracePeriod: span(s.StopGracePeriod),
+		StopGracePeriod: toDuration(s.StopGracePeriod),
 	}
 	var err error
 	if out.Mounts, err = c.mounts(s); err != nil {
@@ -124,6 +124,7 @@ func (c converter) files(s types.ServiceConfig, out *swarm.ContainerSpec) {
 	slices.SortStableFunc(out.Configs, func(a, b *swarm.ConfigReference) int { return cmp.Compare(a.ConfigName, b.ConfigName) })
 }
 
+// target returns the file of a secret or config in the container, with the defaults for its name, owner and mode.
 func target(ref types.FileReferenceConfig) swarm.SecretReferenceFileTarget {
 	f := swarm.SecretReferenceFileTarget{Name: cmp.Or(ref.Target, ref.Source), UID: cmp.Or(ref.UID, "0"), GID: cmp.Or(ref.GID, "0"), Mode: 0o444}
 	if ref.Mode != nil {
@@ -176,6 +177,7 @@ func addresses(s types.ServiceConfig) (all []string) {
 	return all
 }
 
+// after converts the depends_on of a service.
 func (c converter) after(s types.ServiceConfig) (out []compose.After) {
 	for _, name := range slices.Sorted(maps.Keys(s.DependsOn)) {
 		d := s.DependsOn[name]
@@ -269,7 +271,8 @@ func swap(total, memory types.UnitBytes) (*int64, error) {
 	return &n, nil
 }
 
-// nano converts a number of CPUs to billionths. Its last digits have rounding errors.
+// nano converts a number of CPUs to billionths. It goes through decimal text, because the last digits of the float32
+// have rounding errors.
 func nano(cpus types.NanoCPUs) (int64, error) {
 	if cpus == 0 {
 		return 0, nil
@@ -361,7 +364,7 @@ func ulimits(all map[string]*types.UlimitsConfig) (out []*container.Ulimit) {
 	return out
 }
 
-func span(d *types.Duration) *time.Duration {
+func toDuration(d *types.Duration) *time.Duration {
 	if d == nil {
 		return nil
 	}

@@ -69,7 +69,7 @@ func collectKeys(v any, keys map[string]bool) {
 	}
 }
 
-// schemaFor compiles the schema of Compose files for those that have no other keys.
+// schemaFor compiles the schema of Compose files for files that have only the given keys.
 func schemaFor(keys map[string]bool) (*jsonschema.Schema, error) {
 	whole, err := jsonschema.UnmarshalJSON(strings.NewReader(schema.Schema))
 	if err != nil {
@@ -87,7 +87,7 @@ func schemaFor(keys map[string]bool) (*jsonschema.Schema, error) {
 	return compiler.Compile("compose-spec.json")
 }
 
-// schemaPart copies a schema. Properties that no file has accept any value in the copy, and it has
+// schemaPart copies a schema. Properties that are not in keys accept any value in the copy, and it has
 // only the definitions that it refers to.
 type schemaPart struct {
 	keys        map[string]bool

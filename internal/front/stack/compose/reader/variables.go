@@ -46,15 +46,15 @@ func (p *Project) environment(src compose.Source, dir string) (types.Mapping, er
 	sizes := sizesOf(vars)
 	defer clear(p.referred)
 	for _, f := range files {
-		if err := p.look(f, sizes); err != nil {
+		if err := p.checkEnvFile(f, sizes); err != nil {
 			return nil, err
 		}
 	}
-	more, err := dotenv.GetEnvFromFile(vars, files)
+	fromFiles, err := dotenv.GetEnvFromFile(vars, files)
 	if err != nil {
 		return nil, errs.Invalidf("%v", err)
 	}
-	return vars.Merge(more), nil
+	return vars.Merge(fromFiles), nil
 }
 
 // resolve adds the content of the services' env files and label files.
@@ -66,26 +66,26 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 		s.Environment = s.Environment.Resolve(project.Environment.Resolve)
 		project.Services[name] = s
 		if p.alone && len(s.EnvFiles) > 0 {
-			return nil, fmt.Errorf("service %s: env_file: %w", name, refers(s.EnvFiles[0].Path))
+			return nil, fmt.Errorf("service %s: env_file: %w", name, errRefersTo(s.EnvFiles[0].Path))
 		}
 		if p.alone && len(s.LabelFiles) > 0 {
-			return nil, fmt.Errorf("service %s: label_file: %w", name, refers(s.LabelFiles[0]))
+			return nil, fmt.Errorf("service %s: label_file: %w", name, errRefersTo(s.LabelFiles[0]))
 		}
 		for _, f := range s.EnvFiles {
 			if _, err := os.Stat(f.Path); !bool(f.Required) && errors.Is(err, os.ErrNotExist) {
 				continue
 			}
-			if err := p.look(f.Path, sizes); err != nil {
+			if err := p.checkEnvFile(f.Path, sizes); err != nil {
 				return nil, fmt.Errorf("service %s: env_file: %w", name, err)
 			}
 		}
 		for _, f := range s.LabelFiles {
-			if err := p.look(f, sizes); err != nil {
+			if err := p.checkEnvFile(f, sizes); err != nil {
 				return nil, fmt.Errorf("service %s: label_file: %w", name, err)
 			}
 		}
 	}
-	if p.alone { // whichever fields compose-go reads files for
+	if p.alone { // skip both steps below, so that no field can make compose-go read a file
 		return project, nil
 	}
 	dotenv.RegisterFormat("raw", rawVariables)
@@ -117,10 +117,10 @@ func sizesOf(vars types.Mapping) sizes {
 	return s
 }
 
-// look returns an error if an env file would be too large after its variables are replaced. It also
+// checkEnvFile returns an error if an env file would be too large after its variables are replaced. It also
 // records the lines with references. It counts all references, even in quotes.
-func (p *Project) look(file string, s sizes) error {
-	if err := lookAt(file); err != nil {
+func (p *Project) checkEnvFile(file string, s sizes) error {
+	if err := checkFile(file); err != nil {
 		return err
 	}
 	data, err := read(file, maxFile)
@@ -130,17 +130,17 @@ func (p *Project) look(file string, s sizes) error {
 	if text := bytes.TrimSpace(data); bytes.Contains(text, []byte("\r")) && !bytes.Contains(text, []byte("\n")) {
 		return errs.Invalidf("%s: its lines end with a carriage return alone: save it with line feeds", file)
 	}
-	begins, refers := regexp.MustCompile(`^\s*(?:export\s+)?([\w.\-\[\]]+)\s*[=:]`), regexp.MustCompile(`\$\{?(\w+)`)
+	assignment, reference := regexp.MustCompile(`^\s*(?:export\s+)?([\w.\-\[\]]+)\s*[=:]`), regexp.MustCompile(`\$\{?(\w+)`)
 	key, total, scanned, number := "", 0, 0, 0
 	for line := range strings.Lines(string(data)) {
 		number++
 		size := len(line)
-		if m := begins.FindStringSubmatch(line); m != nil {
+		if m := assignment.FindStringSubmatch(line); m != nil {
 			key = m[1]
 		} else {
 			size += s[key] // a value with several lines
 		}
-		references := refers.FindAllStringSubmatch(line, -1)
+		references := reference.FindAllStringSubmatch(line, -1)
 		for _, r := range references {
 			p.referred[r[1]] = fmt.Sprintf("%s: line %d", file, number)
 			size = min(size+s[r[1]], maxExpanded+1)

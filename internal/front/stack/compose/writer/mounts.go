@@ -12,12 +12,12 @@ import (
 // mounts returns the fields volumes and tmpfs of a service, and the options in volumes that Docker accepts and ignores.
 func (w *writer) mounts(service string, all []mount.Mount) (volumes []mapping, tmpfs, ignored []string) {
 	for _, m := range all {
-		var options, more mapping
+		var options, ignoredOptions mapping
 		switch m.Type = cmp.Or(m.Type, mount.TypeBind); m.Type {
 		case mount.TypeVolume:
 			o := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
-			if more.set("subpath", o.Subpath); m.Source == "" {
-				more = append(more, present(field{"nocopy", o.NoCopy}, field{"labels", pairs(o.Labels)})...)
+			if ignoredOptions.set("subpath", o.Subpath); m.Source == "" {
+				ignoredOptions = append(ignoredOptions, present(field{"nocopy", o.NoCopy}, field{"labels", pairs(o.Labels)})...)
 				break
 			}
 			m.Source = w.volume(m)
@@ -31,7 +31,7 @@ func (w *writer) mounts(service string, all []mount.Mount) (volumes []mapping, t
 				continue
 			}
 			options.set("size", o.SizeBytes)
-			more.set("mode", o.Mode)
+			ignoredOptions.set("mode", o.Mode)
 		case mount.TypeCluster, mount.TypeImage:
 			w.note("service %s: Docker 20.10 has no mounts of the type %s, and refuses the file.", service, m.Type)
 			d := declaration{key: m.Source, name: m.Source} // Docker looks the source up, and the reader takes it as it is
@@ -40,12 +40,12 @@ func (w *writer) mounts(service string, all []mount.Mount) (volumes []mapping, t
 				w.declared["volumes"] = append(w.declared["volumes"], d)
 			}
 		}
-		for _, f := range more {
+		for _, f := range ignoredOptions {
 			ignored = append(ignored, fmt.Sprintf("%s.%s of %s", m.Type, f.key, m.Target))
 		}
 		volumes = append(volumes, present(
 			field{"type", m.Type}, field{"source", m.Source}, field{"target", m.Target}, field{"read_only", m.ReadOnly},
-			field{"consistency", m.Consistency}, field{string(m.Type), append(options, more...)},
+			field{"consistency", m.Consistency}, field{string(m.Type), append(options, ignoredOptions...)},
 		))
 	}
 	return volumes, tmpfs, ignored

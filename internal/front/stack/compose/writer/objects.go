@@ -91,13 +91,13 @@ func isIPv4(c network.IPAMConfig) bool { return c.Subnet.Addr().Is4() }
 // ipam returns the addresses of a network as far as Docker reads them, and all of them if that is more. It skips a
 // subnet that the swarm seems to have chosen, since another swarm may have given that to another network.
 func (w *writer) ipam(n network.Network) (docker, full mapping) {
-	fixed := slices.ContainsFunc(w.Services, func(s swarm.ServiceSpec) bool { return s.Labels[labels.IP] != "" })
+	hasFixedIP := slices.ContainsFunc(w.Services, func(s swarm.ServiceSpec) bool { return s.Labels[labels.IP] != "" })
 	if n.IPAM.Driver != "default" {
 		docker.set("driver", n.IPAM.Driver)
 	}
 	var subnets, pools []mapping
 	for _, c := range n.IPAM.Config {
-		if c.Gateway == c.Subnet.Addr().Next() {
+		if c.Gateway == c.Subnet.Addr().Next() { // the default
 			c.Gateway = netip.Addr{}
 		}
 		pool := present(field{"subnet", c.Subnet}, field{"ip_range", c.IPRange}, field{"gateway", c.Gateway},
@@ -105,13 +105,13 @@ func (w *writer) ipam(n network.Network) (docker, full mapping) {
 		if !c.Subnet.IsValid() { // the network waits for one
 			continue
 		}
-		if len(pool) == 1 && len(n.IPAM.Config) == 1 && docker == nil && !fixed && w.Automatic(c.Subnet) {
+		if len(pool) == 1 && len(n.IPAM.Config) == 1 && docker == nil && !hasFixedIP && w.Automatic(c.Subnet) {
 			w.note("network %s: the file skips the subnet %s, which is from the swarm's pool. Another swarm chooses its own.",
 				n.Name, c.Subnet)
 			continue
 		}
 		if pools = append(pools, pool); isIPv4(c) {
-			subnets = append(subnets, pool[:1])
+			subnets = append(subnets, pool[:1]) // only the field subnet
 		}
 	}
 	docker.set("config", subnets)

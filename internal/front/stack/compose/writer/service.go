@@ -18,12 +18,12 @@ func (w *writer) service(key string, spec swarm.ServiceSpec) mapping {
 	t, c := spec.TaskTemplate, spec.TaskTemplate.ContainerSpec
 	dns, health := cmp.Or(c.DNSConfig, &swarm.DNSConfig{}), cmp.Or(c.Healthcheck, &container.HealthConfig{})
 	logging, security := cmp.Or(t.LogDriver, &swarm.Driver{}), securityOptions(c.Privileges)
-	networks, moreOfNetworks := w.attachments(key, t.Networks)
+	networks, networkExtension := w.attachments(key, t.Networks)
 	volumes, tmpfs, ignored := w.mounts(key, c.Mounts)
 	secrets, configs := w.references(key, c)
 	extension := present(
 		field{"group_add", unique(c.Groups)}, field{"dns_opt", unique(dns.Options)}, field{"oom_score_adj", c.OomScoreAdj},
-		field{"memswap_limit", memoryAndSwap(t.Resources)}, field{"networks", moreOfNetworks},
+		field{"memswap_limit", memoryAndSwap(t.Resources)}, field{"networks", networkExtension},
 		field{"healthcheck", present(field{"start_interval", health.StartInterval})},
 	)
 	ignored = slices.Concat(ignored, paths(present(field{"security_opt", security}, field{"tmpfs", tmpfs})), paths(extension))
@@ -101,16 +101,16 @@ func (w *writer) ports(service string, e *swarm.EndpointSpec) (out []any) {
 func (w *writer) attachments(service string, all []swarm.NetworkAttachmentConfig) (networks, extension mapping) {
 	for _, a := range all {
 		name := cmp.Or(w.NetworkNames[a.Target], a.Target)
-		key, aliases, more := w.network(name), a.Aliases, present(field{"driver_opts", sorted(a.DriverOpts)})
+		key, aliases, extra := w.network(name), a.Aliases, present(field{"driver_opts", sorted(a.DriverOpts)})
 		switch last := len(aliases) - 1; {
 		case !userDefined(name):
 		case last >= 0 && aliases[last] == service: // a deploy adds it
 			aliases = aliases[:last]
 		default:
-			more.put("use_service_name_alias", false)
+			extra.put("use_service_name_alias", false)
 		}
 		networks.put(key, present(field{"aliases", unique(aliases)}))
-		extension.set(key, more)
+		extension.set(key, extra)
 	}
 	return networks, extension
 }

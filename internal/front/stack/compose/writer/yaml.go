@@ -134,7 +134,7 @@ func text(s string) *yaml.Node {
 	case strings.Contains(s, "\n") && !unicode.IsSpace(rune(s[0])):
 		n.Style = yaml.LiteralStyle
 	case word.MatchString(s) && !slices.Contains(keywords, strings.ToLower(s)):
-		n.Style = 0
+		n.Style = 0 // without quotes
 	}
 	return n
 }
