@@ -38,7 +38,7 @@ type Finding struct {
 	Text  string
 	Do    string `json:",omitempty"` // what solves the problem
 
-	of string // identifies the problem, even if the text changes
+	key string // identifies the problem, even if the text changes
 }
 
 // Doctor checks a host. All fields are required unless their comments say otherwise.
@@ -70,17 +70,17 @@ type Doctor struct {
 // timeout is the timeout for all checks together.
 const timeout = 10 * time.Second
 
-// Examine runs all checks in a fixed order. A check without problems has one finding, except those of logs and of
-// services, which only managers know.
+// Examine runs all checks in a fixed order. A check without problems has one finding of level OK. The check of logs
+// has none then, and neither has that of services, whose problems only managers know.
 func (d *Doctor) Examine(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	info := d.Member.Info(ctx)
 	var all []Finding
 	for _, x := range []struct {
-		about, fine string
-		kinds       []health.Kind // problems that belong to this check
-		look        func() []Finding
+		about, okText string
+		kinds         []health.Kind // problems that belong to this check
+		check         func() []Finding
 	}{
 		{"clock", "the clock is synchronized with a time server", []health.Kind{health.ClockJumped, health.ClockDiffers}, clock},
 		{"kernel", "the kernel has the features that containers and networks need", []health.Kind{health.BadDevice, health.EncryptionUnavailable}, d.kernel},
@@ -99,9 +99,9 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 		{"services", "", append(health.ServiceKinds(), health.TaskPullsFail), nothing},
 	} {
 		found := d.conditions(x.kinds)
-		found = append(found, x.look()...)
-		if len(found) == 0 && x.fine != "" {
-			found = []Finding{{Level: OK, Text: x.fine}}
+		found = append(found, x.check()...)
+		if len(found) == 0 && x.okText != "" {
+			found = []Finding{{Level: OK, Text: x.okText}}
 		}
 		for _, f := range found {
 			f.About = x.about

@@ -17,8 +17,8 @@ import (
 
 // clock reports a problem if no time server synchronizes the kernel's clock.
 func clock() []Finding {
-	const unset = 5 // TIME_ERROR
-	if state, err := unix.Adjtimex(&unix.Timex{}); err != nil || state != unset {
+	const unsynchronized = 5 // TIME_ERROR
+	if state, err := unix.Adjtimex(&unix.Timex{}); err != nil || state != unsynchronized {
 		return nil
 	}
 	return []Finding{{Level: Warning, Text: "this host's clock is not synchronized with a time server (NTP)",
@@ -75,7 +75,7 @@ func (d *Doctor) kernel() (found []Finding) {
 			Do: "upgrade to Linux 5.12 or newer, or bind-mount only directories that have no mounts below them"})
 	}
 	for _, c := range []string{"memory", "cpu", "pids"} {
-		if !d.controls(c) {
+		if !d.hasController(c) {
 			found = append(found, Finding{Level: Error, Text: "cgroups have no controller " + c + ", so the " + c + " limits of containers are not enforced",
 				Do: "add cgroup_enable=" + c + " to the kernel command line, and reboot"})
 		}
@@ -83,20 +83,20 @@ func (d *Doctor) kernel() (found []Finding) {
 	return found
 }
 
-// controls reports whether cgroups have a controller.
-func (d *Doctor) controls(what string) bool {
+// hasController reports whether cgroups have a controller.
+func (d *Doctor) hasController(controller string) bool {
 	if !d.Host.Unified {
-		_, err := os.Stat(filepath.Join(d.Host.Cgroups, what))
+		_, err := os.Stat(filepath.Join(d.Host.Cgroups, controller))
 		return err == nil
 	}
 	b, err := faultfs.ReadAtMost(filepath.Join(d.Host.Cgroups, "cgroup.controllers"), 4<<10)
-	return err != nil || strings.Contains(" "+strings.TrimSpace(string(b))+" ", " "+what+" ")
+	return err != nil || strings.Contains(" "+strings.TrimSpace(string(b))+" ", " "+controller+" ")
 }
 
 // A host should have more free disk space than this, because images and logs grow.
 const (
-	littleRoom = 5 // percent
-	littleLeft = 1 << 30
+	minFreePercent = 5
+	minFreeBytes   = 1 << 30
 )
 
 func (d *Doctor) disk() []Finding {
@@ -105,11 +105,11 @@ func (d *Doctor) disk() []Finding {
 		return nil
 	}
 	left := st.Bavail * uint64(st.Bsize)
-	if st.Bavail*100 < st.Blocks*littleRoom || left < littleLeft {
+	if st.Bavail*100 < st.Blocks*minFreePercent || left < minFreeBytes {
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d MB free", d.DataRoot, left>>20),
 			Do: "remove unused data with 'skep system prune', or make the disk larger"}}
 	}
-	if st.Files > 0 && st.Ffree*100 < st.Files*littleRoom {
+	if st.Files > 0 && st.Ffree*100 < st.Files*minFreePercent {
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d free inodes", d.DataRoot, st.Ffree),
 			Do: "remove unused data with 'skep system prune'"}}
 	}
@@ -124,19 +124,19 @@ func (d *Doctor) logs() []Finding {
 		Do: `add "log-opts": {"max-size": "10m", "max-file": "3"} to /etc/skep/daemon.json and restart skep; it applies to new containers`}}
 }
 
-// tunnel is the size of the headers that VXLAN adds to a packet.
-const tunnel = 50
+// vxlanOverhead is the size of the headers that VXLAN adds to a packet.
+const vxlanOverhead = 50
 
 func (d *Doctor) mtu(info swarm.Info) []Finding {
 	i := interfaceOf(net.ParseIP(info.NodeAddr))
 	if i == nil {
 		return nil
 	}
-	if d.MTU > i.MTU-tunnel {
-		return []Finding{{Level: Error, Text: fmt.Sprintf("the MTU of containers, %d, is too large: %s carries packets of up to %d bytes, and VXLAN adds %d", d.MTU, i.Name, i.MTU, tunnel),
-			Do: fmt.Sprintf("start the daemon with --mtu %d or less", i.MTU-tunnel)}}
+	if d.MTU > i.MTU-vxlanOverhead {
+		return []Finding{{Level: Error, Text: fmt.Sprintf("the MTU of containers, %d, is too large: %s carries packets of up to %d bytes, and VXLAN adds %d", d.MTU, i.Name, i.MTU, vxlanOverhead),
+			Do: fmt.Sprintf("start the daemon with --mtu %d or less", i.MTU-vxlanOverhead)}}
 	}
-	if i.MTU < 1280+tunnel {
+	if i.MTU < 1280+vxlanOverhead {
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("the MTU of %s is only %d, which leaves overlay networks less than 1280 bytes", i.Name, i.MTU),
 			Do: "raise the MTU on all hosts and in the network between them"}}
 	}
@@ -144,15 +144,15 @@ func (d *Doctor) mtu(info swarm.Info) []Finding {
 }
 
 // certificate reports a problem if the node's certificate has expired or was not renewed in time.
-func certificate(ends, now time.Time) []Finding {
+func certificate(expiry, now time.Time) []Finding {
 	const help = "check that this node reaches a manager and that its clock is correct; otherwise run 'skep swarm leave' and join again"
 	switch {
-	case ends.IsZero():
+	case expiry.IsZero():
 		return nil
-	case now.After(ends):
-		return []Finding{{Level: Error, Text: "this node's certificate is no longer valid: it ended on " + ends.UTC().Format(time.RFC1123), Do: help}}
-	case ends.Sub(now) < 10*time.Minute:
-		return []Finding{{Level: Warning, Text: "this node's certificate expires on " + ends.UTC().Format(time.RFC1123) + " and should have been renewed by now", Do: help}}
+	case now.After(expiry):
+		return []Finding{{Level: Error, Text: "this node's certificate is no longer valid: it ended on " + expiry.UTC().Format(time.RFC1123), Do: help}}
+	case expiry.Sub(now) < 10*time.Minute:
+		return []Finding{{Level: Warning, Text: "this node's certificate expires on " + expiry.UTC().Format(time.RFC1123) + " and should have been renewed by now", Do: help}}
 	}
 	return nil
 }

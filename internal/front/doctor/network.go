@@ -24,10 +24,10 @@ import (
 const KindProbe = "probe"
 
 const (
-	maxTries  = 5 // until the maximum packet size is known
-	askWait   = 15 * time.Second
-	lookEvery = time.Minute // interval of the leader's own tests
-	lookAgain = 10 * time.Second
+	maxTries     = 5 // rounds of a test, to find the maximum packet size of each path
+	probeTimeout = 15 * time.Second
+	testInterval = time.Minute      // interval of the leader's own tests
+	retestDelay  = 10 * time.Second // until the test that confirms a new problem
 )
 
 // ServeProbe returns the handler for requests of network tests.
@@ -81,14 +81,14 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 		return nil, err
 	}
 	d.Health.Replace(health.Path, conditions(found))
-	broken := slices.ContainsFunc(found, func(f Finding) bool { return f.Level == Error })
-	more := append(judgeServices(answers, services, nodeNames(nodes)), mesh...)
-	for i := range more {
-		if broken && more[i].Level == Error {
-			more[i].Do = "repair the network between the nodes first, then run this check again"
+	pathsBroken := slices.ContainsFunc(found, func(f Finding) bool { return f.Level == Error })
+	serviceFindings := append(judgeServices(answers, services, nodeNames(nodes)), mesh...)
+	for i := range serviceFindings {
+		if pathsBroken && serviceFindings[i].Level == Error {
+			serviceFindings[i].Do = "repair the network between the nodes first, then run this check again"
 		}
 	}
-	found = append(found, more...)
+	found = append(found, serviceFindings...)
 	overlapping := overlapFindings(api)
 	for i := range found {
 		if len(overlapping) > 0 && found[i].Level == Error {
@@ -102,19 +102,19 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 // problems that two consecutive tests have found, because a new node may still be creating its
 // networks. It returns when ctx ends.
 func (d *Doctor) Watch(ctx context.Context) error {
-	var before map[string]string
-	for wait := lookEvery; ; {
+	var previous map[string]string
+	for wait := testInterval; ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(wait):
 		}
-		wait = lookEvery
+		wait = testInterval
 		d.ReportOverlaps(ctx)
 		api, err := d.Member.Control()
 		if err != nil || !api.Raft.IsLeader() {
 			d.Health.Replace(health.Path, nil) // the leader reports them
-			before = nil
+			previous = nil
 			continue
 		}
 		nodes, err := api.Nodes.List(ctx, nil)
@@ -125,14 +125,14 @@ func (d *Doctor) Watch(ctx context.Context) error {
 		if err != nil {
 			continue
 		}
-		now := conditions(found)
-		lasting := maps.Clone(now)
-		maps.DeleteFunc(lasting, func(of, _ string) bool { return before[of] == "" })
-		d.Health.Replace(health.Path, lasting)
-		if len(lasting) < len(now) {
-			wait = lookAgain
+		current := conditions(found)
+		confirmed := maps.Clone(current)
+		maps.DeleteFunc(confirmed, func(key, _ string) bool { return previous[key] == "" })
+		d.Health.Replace(health.Path, confirmed)
+		if len(confirmed) < len(current) {
+			wait = retestDelay
 		}
-		before = now
+		previous = current
 	}
 }
 
@@ -140,8 +140,8 @@ func (d *Doctor) Watch(ctx context.Context) error {
 func conditions(found []Finding) map[string]string {
 	all := map[string]string{}
 	for _, f := range found {
-		if f.of != "" {
-			all[f.of] = f.Text
+		if f.key != "" {
+			all[f.key] = f.Text
 		}
 	}
 	return all
@@ -154,11 +154,11 @@ func (d *Doctor) examinePaths(ctx context.Context, sw *control.Swarm, nodes []sw
 	if err != nil {
 		return nil, nil, err
 	}
-	give, err := d.testing.Lock(ctx, "")
+	unlock, err := d.testing.Lock(ctx, "")
 	if err != nil {
 		return nil, nil, err
 	}
-	defer give()
+	defer unlock()
 	var up []string
 	var found []Finding
 	name := nodeNames(nodes)
@@ -176,8 +176,8 @@ func (d *Doctor) examinePaths(ctx context.Context, sw *control.Swarm, nodes []sw
 		found = append(found, Finding{About: "nodes", Level: Warning, Text: fmt.Sprintf("node %s did not run the network test: %v", name(id), l.failed[id]),
 			Do: "read its daemon's log, and upgrade it if it runs an older version of skep"})
 	}
-	wrong := printable(l.paths.judge(int(cmp.Or(c.DataPathPort, dataPort)), name))
-	return append(found, l.paths.withPassed(wrong, len(up))...), l.services, nil
+	pathFindings := printable(l.paths.judge(int(cmp.Or(c.DataPathPort, dataPort)), name))
+	return append(found, l.paths.withPassed(pathFindings, len(up))...), l.services, nil
 }
 
 // nodeNames returns a function that returns a node's host name or, if several nodes have the same one,
@@ -211,12 +211,12 @@ func (l *networkTest) run(ctx context.Context, nodes []string, services bool) {
 		if len(todo) == 0 {
 			return
 		}
-		by := l.request(ctx, todo, services)
-		services = false
-		for id, p := range by {
+		results := l.request(ctx, todo, services)
+		services = false // only the first round tests services
+		for id, p := range results {
 			l.services[id] = append(l.services[id], p.Services...)
 		}
-		l.paths.take(by)
+		l.paths.take(results)
 		todo = l.paths.todo()
 	}
 }
@@ -224,7 +224,8 @@ func (l *networkTest) run(ctx context.Context, nodes []string, services bool) {
 // targets has the nodes to which each node sends packets. A node without any only receives.
 type targets map[string][]cluster.ProbeTarget
 
-// ring lets each node send to the following nodes in a ring of random order. In a large swarm, one
+// ring lets each node send to the following nodes in a ring of random order, with the smallest size and the largest (0).
+// In a large swarm, one
 // test does not include all pairs of nodes.
 func ring(nodes []string) targets {
 	nodes = slices.Clone(nodes)
@@ -258,10 +259,10 @@ func (ps paths) todo() targets {
 // request sends the request to all nodes at the same time, because they only receive packets during a
 // test.
 func (l *networkTest) request(ctx context.Context, all targets, services bool) map[string]*cluster.Probed {
-	ctx, cancel := context.WithTimeout(ctx, askWait)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	run := ident.New()
-	by := map[string]*cluster.Probed{}
+	results := map[string]*cluster.Probed{}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	for id, to := range all {
@@ -277,9 +278,9 @@ func (l *networkTest) request(ctx context.Context, all targets, services bool) m
 				l.failed[id] = err
 				return
 			}
-			by[id] = p
+			results[id] = p
 		})
 	}
 	asking.Wait()
-	return by
+	return results
 }

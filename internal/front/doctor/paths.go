@@ -20,7 +20,7 @@ type path struct {
 	most      int    // the largest packet that has arrived; 0: none
 	lost      int    // the smallest larger packet that was lost; 0: none
 	wanted    int    // the largest packet that containers send
-	offload   bool   // a packet with checksum offload has arrived
+	offload   bool   // a packet with checksum offload has arrived; always set for encrypted paths
 	tcpError  string // why TCP connections fail
 }
 
@@ -34,34 +34,35 @@ func (w way) compare(v way) int {
 const smallest = 200
 
 // take adds the results of the nodes' simultaneous tests.
-func (ps paths) take(by map[string]*cluster.Probed) {
-	came := map[way]cluster.ProbePath{}
-	for node, p := range by {
+func (ps paths) take(results map[string]*cluster.Probed) {
+	received := map[way]cluster.ProbePath{}
+	for node, p := range results {
 		for _, h := range p.Heard {
-			came[way{h.Node, node, h.Network}] = h
+			received[way{h.Node, node, h.Network}] = h
 		}
 	}
-	for node, p := range by {
+	for node, p := range results {
 		for _, sent := range p.Sent {
 			w := way{node, sent.Node, sent.Network}
-			if by[w.to] == nil {
+			if results[w.to] == nil {
 				continue // the receiving node did not report
 			}
 			if ps[w] == nil {
 				ps[w] = &path{encrypted: sent.Encrypted, offload: sent.Encrypted}
 			}
-			ps[w].add(sent, came[w], p.Unreachable[w.to])
+			ps[w].add(sent, received[w], p.Unreachable[w.to])
 		}
 	}
 }
 
-func (p *path) add(sent, came cluster.ProbePath, deaf string) {
+// add records one test of the path: the packets that were sent and received, and the error of a TCP connection or "".
+func (p *path) add(sent, received cluster.ProbePath, tcpError string) {
 	p.tries++
-	p.tcpError = deaf
-	p.offload = p.offload || came.Offload
+	p.tcpError = tcpError
+	p.offload = p.offload || received.Offload
 	for _, size := range sent.Sizes {
 		p.wanted = max(p.wanted, size)
-		if slices.Contains(came.Sizes, size) {
+		if slices.Contains(received.Sizes, size) {
 			p.most = max(p.most, size)
 		}
 	}
@@ -76,7 +77,7 @@ func (p *path) add(sent, came cluster.ProbePath, deaf string) {
 }
 
 // next returns the packet sizes to test next, or nil if the results are complete. Failures are
-// tested twice.
+// tested twice. The size 0 stands for the largest packet that containers send.
 func (p *path) next() []int {
 	switch {
 	case p.most > 0 && p.lost > p.most+1:
@@ -92,7 +93,7 @@ func (p *path) next() []int {
 	return nil
 }
 
-// problem is a kind of problem of paths.
+// problem is a kind of problem of paths. is reports whether a path has it.
 type problem struct {
 	about string
 	level Level
@@ -103,7 +104,7 @@ type problem struct {
 }
 
 // problems is sorted so that earlier problems explain later ones. Only the first problem of a path
-// is reported.
+// is reported. port is the swarm's UDP port for VXLAN.
 func problems(port int) []problem {
 	return []problem{
 		{"underlay", Error, func(p *path) bool { return p.most == 0 && p.tcpError != "" }, func(where string, p *path) (string, string) {
@@ -135,29 +136,29 @@ func problems(port int) []problem {
 
 // judge returns the problems with as few findings as possible. name returns the name of a node.
 func (ps paths) judge(port int, name func(string) string) (found []Finding) {
-	left := paths{}
+	remaining := paths{}
 	for w, p := range ps {
 		if back := ps[way{w.to, w.from, w.network}]; p.tcpError != "" && p.most > 0 && back != nil && back.most == 0 {
 			q := *p
 			q.tcpError, p = "", &q // the answers are lost, which the finding about the other direction reports
 		}
-		left[w] = p
+		remaining[w] = p
 	}
 	for _, t := range problems(port) {
 		bad := paths{}
-		for w, p := range left {
+		for w, p := range remaining {
 			if t.is(p) {
 				bad[w] = p
-				delete(left, w)
+				delete(remaining, w)
 			}
 		}
 		bad.dropEncrypted()
 		for len(bad) > 0 {
-			node, mine := bad.worst()
-			f := Finding{About: t.about, Level: t.level, of: t.about + " of " + name(node)}
-			f.Text, f.Do = t.say(mine.where(node, name), mine.least())
+			node, ofNode := bad.worst()
+			f := Finding{About: t.about, Level: t.level, key: t.about + " of " + name(node)}
+			f.Text, f.Do = t.say(ofNode.where(node, name), ofNode.least())
 			found = append(found, f)
-			for w := range mine {
+			for w := range ofNode {
 				delete(bad, w)
 			}
 		}
@@ -166,7 +167,7 @@ func (ps paths) judge(port int, name func(string) string) (found []Finding) {
 }
 
 // withPassed adds findings for the checks without problems, and sorts all findings by check.
-func (ps paths) withPassed(wrong []Finding, nodes int) (all []Finding) {
+func (ps paths) withPassed(findings []Finding, nodes int) (all []Finding) {
 	ways, open, most := map[bool]int{}, map[bool]int{}, 0 // by whether they are encrypted
 	for _, p := range ps {
 		ways[p.encrypted]++
@@ -188,10 +189,10 @@ func (ps paths) withPassed(wrong []Finding, nodes int) (all []Finding) {
 		{"checksums", ways[false], "checksum offload works"},
 		{"encryption", ways[true], fmt.Sprintf("encrypted packets pass on %d of %d paths", open[true], ways[true])},
 	} {
-		mine := slices.DeleteFunc(slices.Clone(wrong), func(f Finding) bool { return f.About != x.about })
+		ofCheck := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return f.About != x.about })
 		switch {
-		case len(mine) > 0:
-			all = append(all, mine...)
+		case len(ofCheck) > 0:
+			all = append(all, ofCheck...)
 		case x.ways > 0:
 			all = append(all, Finding{About: x.about, Level: OK, Text: x.fine})
 		case x.about == "vxlan" && nodes > 1:
@@ -216,8 +217,8 @@ func (ps paths) dropEncrypted() {
 	maps.DeleteFunc(ps, func(w way, p *path) bool { return p.encrypted && pairs[way{w.from, w.to, ""}] })
 }
 
-// worst returns the node with most paths, and these paths.
-func (ps paths) worst() (node string, mine paths) {
+// worst returns the node at which the most paths of ps begin or end, and these paths.
+func (ps paths) worst() (node string, ofNode paths) {
 	by := map[string]paths{}
 	for w, p := range ps {
 		for _, n := range []string{w.from, w.to} {
@@ -231,6 +232,7 @@ func (ps paths) worst() (node string, mine paths) {
 	return node, by[node]
 }
 
+// least returns the path with the smallest maximum packet size.
 func (ps paths) least() *path {
 	return slices.MinFunc(slices.Collect(maps.Values(ps)), func(a, b *path) int { return cmp.Or(cmp.Compare(a.most, b.most), cmp.Compare(a.tcpError, b.tcpError)) })
 }

@@ -26,20 +26,20 @@ const (
 
 // judgeServices returns the problems that nodes have found when they connected to services in their
 // networks. Nodes with the same problem share a finding.
-func judgeServices(by map[string][]cluster.ServiceProbe, services []swarm.Service, name func(string) string) []Finding {
+func judgeServices(probesByNode map[string][]cluster.ServiceProbe, services []swarm.Service, name func(string) string) []Finding {
 	type complaint struct{ about, text string }
-	said := map[complaint][]string{}
-	asked := map[string]bool{}
-	for node, probes := range by {
+	nodesOf := map[complaint][]string{}
+	tested := map[string]bool{}
+	for node, probes := range probesByNode {
 		for _, p := range probes {
-			asked[p.Service] = true
+			tested[p.Service] = true
 			if p.Name != "" {
 				c := complaint{"names", fmt.Sprintf("the name %s does not resolve in the network %s: %s", p.Service, p.Network, p.Name)}
-				said[c] = append(said[c], name(node))
+				nodesOf[c] = append(nodesOf[c], name(node))
 			}
 			if p.Address != "" {
 				c := complaint{"services", fmt.Sprintf("%s does not answer in the network %s: %s", p.Service, p.Network, p.Address)}
-				said[c] = append(said[c], name(node))
+				nodesOf[c] = append(nodesOf[c], name(node))
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func judgeServices(by map[string][]cluster.ServiceProbe, services []swarm.Servic
 				Do: "find the reason with: skep service ps --no-trunc " + s.Spec.Name})
 		}
 	}
-	for c, nodes := range said {
+	for c, nodes := range nodesOf {
 		slices.Sort(nodes)
 		f := Finding{About: c.about, Level: Error, Text: fmt.Sprintf("from containers on %s, %s", list(nodes), c.text),
 			Do: "check that the service listens on all addresses (0.0.0.0), and that no firewall in the containers drops the packets"}
@@ -62,7 +62,7 @@ func judgeServices(by map[string][]cluster.ServiceProbe, services []swarm.Servic
 	for _, x := range [][2]string{{"names", "containers resolve the names of services (%d tested)"},
 		{"services", "services accept connections from containers (%d tested)"}} {
 		if !slices.ContainsFunc(found, func(f Finding) bool { return f.About == x[0] }) {
-			found = append(found, Finding{About: x[0], Level: OK, Text: fmt.Sprintf(x[1], len(asked))})
+			found = append(found, Finding{About: x[0], Level: OK, Text: fmt.Sprintf(x[1], len(tested))})
 		}
 	}
 	slices.SortFunc(found, Finding.compare)
@@ -93,43 +93,45 @@ func askMesh(ctx context.Context, nodes []swarm.Node, services []swarm.Service) 
 	}
 	rand.Shuffle(len(todo), func(i, j int) { todo[i], todo[j] = todo[j], todo[i] })
 	todo = todo[:min(len(todo), maxDials)]
-	shut := tryPorts(ctx, todo)
-	if len(shut) == 0 {
+	failures := tryPorts(ctx, todo)
+	if len(failures) == 0 {
 		return []Finding{{About: "mesh", Level: OK,
 			Text: fmt.Sprintf("published ports accept connections from this host on every node (%d tested)", len(todo))}}
 	}
-	return judgeMesh(shut)
+	return judgeMesh(failures)
 }
 
 // tryPorts tries to connect to the ports and returns the errors.
-func tryPorts(ctx context.Context, doors []publishedPort) map[publishedPort]error {
+func tryPorts(ctx context.Context, ports []publishedPort) map[publishedPort]error {
 	var mu sync.Mutex
 	var work errgroup.Group
 	work.SetLimit(dialAtOnce)
-	shut := map[publishedPort]error{}
-	for _, d := range doors {
+	failures := map[publishedPort]error{}
+	for _, p := range ports {
 		work.Go(func() error {
-			c, err := (&net.Dialer{Timeout: dialTime}).DialContext(ctx, "tcp", d.addr)
+			c, err := (&net.Dialer{Timeout: dialTime}).DialContext(ctx, "tcp", p.addr)
 			if err == nil {
 				return c.Close()
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			shut[d] = err
+			failures[p] = err
 			return nil
 		})
 	}
 	_ = work.Wait()
-	return shut
+	return failures
 }
 
-func judgeMesh(shut map[publishedPort]error) (found []Finding) {
+// judgeMesh returns the findings for published ports that have not accepted a connection. Nodes with the same
+// problem share a finding.
+func judgeMesh(failures map[publishedPort]error) (found []Finding) {
 	type group struct {
 		service, port string
 		refused       bool
 	}
 	groups := map[group][]string{}
-	for d, err := range shut {
+	for d, err := range failures {
 		_, port, _ := net.SplitHostPort(d.addr)
 		g := group{d.service, port, errors.Is(err, syscall.ECONNREFUSED)}
 		groups[g] = append(groups[g], d.node)

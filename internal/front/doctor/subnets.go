@@ -9,8 +9,8 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// overlaps returns a text for each network whose subnet nodes use otherwise, by "network NAME". It skips the node
-// with the id except.
+// overlaps returns a text for each network whose subnet overlaps an address or route of a node, by "network NAME". It
+// skips the node with the id except.
 func overlaps(api *control.API, except string) map[string]string {
 	v := api.Store.View()
 	found := map[string]string{}
@@ -43,7 +43,7 @@ func overlapFindings(api *control.API) (found []Finding) {
 func (d *Doctor) ReportOverlaps(ctx context.Context) {
 	var found map[string]string
 	if api, err := d.Member.Control(); err == nil {
-		found = overlaps(api, d.Member.Info(ctx).NodeID)
+		found = overlaps(api, d.Member.Info(ctx).NodeID) // this node reports its own as health.SubnetOverlap
 	}
 	d.Health.Replace(health.NodeOverlap, found)
 }

@@ -29,15 +29,15 @@ const dialTime = 2 * time.Second
 // checks whether the managers can be reached.
 func (d *Doctor) ports(ctx context.Context, info swarm.Info) (found []Finding) {
 	if info.LocalNodeState == swarm.LocalNodeStateInactive {
-		return free(ctx)
+		return checkPortsFree(ctx)
 	}
 	data := dataPort
 	if c := info.Cluster; c != nil && c.DataPathPort != 0 { // workers do not receive this information
 		data = int(c.DataPathPort)
 	}
 	needs := fmt.Sprintf("TCP %d and %d, and UDP %d, %d and, for encrypted networks, %d and ESP", clusterPort, gossipPort, gossipPort, data, data+1)
-	inside := d.Underlay != nil && d.Underlay() != "" // the tunnel has all traffic except that of the managers' port
-	if inside {
+	tunnelled := d.Underlay != nil && d.Underlay() != "" // the tunnel has all traffic except that of the managers' port
+	if tunnelled {
 		needs = fmt.Sprintf("TCP and UDP %d", clusterPort)
 	}
 	for _, m := range info.RemoteManagers {
@@ -46,7 +46,7 @@ func (d *Doctor) ports(ctx context.Context, info swarm.Info) (found []Finding) {
 			continue
 		}
 		addrs := []string{m.Addr}
-		if !inside {
+		if !tunnelled {
 			addrs = append(addrs, net.JoinHostPort(host, strconv.Itoa(gossipPort)))
 		}
 		for _, addr := range addrs {
@@ -62,7 +62,8 @@ func (d *Doctor) ports(ctx context.Context, info swarm.Info) (found []Finding) {
 	return found
 }
 
-func free(ctx context.Context) (found []Finding) {
+// checkPortsFree returns a warning for each TCP port of a swarm on which this host cannot listen.
+func checkPortsFree(ctx context.Context) (found []Finding) {
 	var conf net.ListenConfig
 	for _, port := range []int{clusterPort, gossipPort} {
 		l, err := conf.Listen(ctx, "tcp", ":"+strconv.Itoa(port))
@@ -118,6 +119,8 @@ func hasLeader(nodes []swarm.Node) bool {
 	return slices.ContainsFunc(nodes, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader })
 }
 
+// judge returns the findings about the quorum of all managers, of which up are reachable. trouble is the swarm's error,
+// or "".
 func judge(all, up int, trouble string) []Finding {
 	need := all/2 + 1
 	const add = "add managers with 'skep node promote' (an odd number: three tolerate the loss of one)"

@@ -62,8 +62,8 @@ const gateway = "docker_gwbridge"
 
 // List returns every network once. The swarm's data takes precedence, but the attached containers come from
 // the host. If a starting manager cannot list the swarm's networks yet, only the host's are listed, and
-// missing says why.
-func (n *Networks) List(ctx context.Context) (all []network.Inspect, missing, err error) {
+// swarmErr says why.
+func (n *Networks) List(ctx context.Context) (all []network.Inspect, swarmErr, err error) {
 	local, err := n.Host.List(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -71,7 +71,7 @@ func (n *Networks) List(ctx context.Context) (all []network.Inspect, missing, er
 	global, err := n.listSwarm(ctx)
 	switch {
 	case errdefs.IsUnavailable(err) && n.starting(ctx):
-		missing = err
+		swarmErr = err
 	case err != nil && !errdefs.IsUnavailable(err):
 		return nil, nil, err
 	}
@@ -81,8 +81,8 @@ func (n *Networks) List(ctx context.Context) (all []network.Inspect, missing, er
 	}
 	if len(global) > 0 { // hide removed swarm networks whose last tasks are still stopping here
 		local = slices.DeleteFunc(local, func(l network.Inspect) bool {
-			_, there := byID[l.ID]
-			return l.Scope == inSwarm && !there
+			_, exists := byID[l.ID]
+			return l.Scope == inSwarm && !exists
 		})
 	}
 	for i, l := range local {
@@ -92,11 +92,11 @@ func (n *Networks) List(ctx context.Context) (all []network.Inspect, missing, er
 		}
 	}
 	for _, w := range global {
-		if _, left := byID[w.ID]; left {
+		if _, swarmOnly := byID[w.ID]; swarmOnly {
 			local = append(local, w)
 		}
 	}
-	return local, missing, nil
+	return local, swarmErr, nil
 }
 
 // starting reports whether this node is or may be a manager. If it does not know the swarm's networks yet, it
@@ -147,6 +147,7 @@ func (n *Networks) Find(ctx context.Context, ref, scope string) (network.Inspect
 	return found, err
 }
 
+// find is Find without a scope. If the swarm is unavailable, the host's answer counts, except on a starting manager.
 func (n *Networks) find(ctx context.Context, ref string) (network.Inspect, error) {
 	local, err := n.Host.Inspect(ctx, ref)
 	if err != nil && !errdefs.IsNotFound(err) {
@@ -163,18 +164,18 @@ func (n *Networks) find(ctx context.Context, ref string) (network.Inspect, error
 	if err == nil {
 		ref = local.ID
 	}
-	global, werr := n.inspectSwarm(ctx, ref)
+	global, swarmErr := n.inspectSwarm(ctx, ref)
 	switch {
-	case werr == nil && err == nil:
+	case swarmErr == nil && err == nil:
 		return merge(global, local), nil
-	case werr == nil:
+	case swarmErr == nil:
 		return global, nil
-	case errdefs.IsUnavailable(werr) && err != nil && n.starting(ctx):
-		return global, werr // after "not found", a client would create it again
-	case errdefs.IsUnavailable(werr) || err != nil && errdefs.IsNotFound(werr):
+	case errdefs.IsUnavailable(swarmErr) && err != nil && n.starting(ctx):
+		return global, swarmErr // after "not found", a client would create it again
+	case errdefs.IsUnavailable(swarmErr) || err != nil && errdefs.IsNotFound(swarmErr):
 		return local, err
 	}
-	return global, werr
+	return global, swarmErr
 }
 
 // findInSwarm finds a network of the swarm, even if a network of this host has the same name. Services refer to
@@ -208,7 +209,7 @@ func (n *Networks) Create(ctx context.Context, req network.CreateRequest) (netwo
 		return none, errs.Deniedf("operation is not permitted on predefined %s network", req.Name)
 	}
 	swarmScope := !req.ConfigOnly && (req.Driver == overlay || req.Scope == inSwarm) // config-only networks belong to one host
-	if taken, err := n.taken(ctx, req.Name, swarmScope); err != nil {
+	if taken, err := n.nameTaken(ctx, req.Name, swarmScope); err != nil {
 		return none, err
 	} else if taken {
 		return none, errs.Conflictf("network with name %s already exists", req.Name)
@@ -268,9 +269,9 @@ func (n *Networks) applyConfigFrom(ctx context.Context, req *network.CreateReque
 	return nil
 }
 
-// taken reports whether the name is used in the other scope: on the host for a swarm network, and in the swarm for
+// nameTaken reports whether the name is used in the other scope: on the host for a swarm network, and in the swarm for
 // a host's network. Creating the network checks its own scope.
-func (n *Networks) taken(ctx context.Context, name string, swarmScope bool) (bool, error) {
+func (n *Networks) nameTaken(ctx context.Context, name string, swarmScope bool) (bool, error) {
 	others := n.listSwarm
 	if swarmScope {
 		others = n.Host.List
@@ -330,7 +331,7 @@ func (n *Networks) Prune(ctx context.Context, match func(network.Inspect) bool) 
 		case err == nil:
 			removed = append(removed, one.Name)
 		case errdefs.IsConflict(err), errdefs.IsNotFound(err), errdefs.IsPermissionDenied(err),
-			errdefs.IsFailedPrecondition(err), errdefs.IsUnavailable(err):
+			errdefs.IsFailedPrecondition(err), errdefs.IsUnavailable(err): // in use, gone, or not removable from here: skip it
 		default:
 			return removed, err
 		}
