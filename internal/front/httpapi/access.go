@@ -124,6 +124,7 @@ func (h *accessHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	}
 	exchangeOf(r).object = u.Name + " " + u.String() // for the audit log
 	var rights cluster.ClientRights
+	// A name with a leading slash is a socket of this host, which needs no manager. Then err is dropped.
 	c, err := h.grants()
 	if strings.HasPrefix(u.Name, "/") {
 		rights, err = h.sockets.Update(u.Name, u.RightsChange)
@@ -233,8 +234,8 @@ func (h *accessHandlers) log(w http.ResponseWriter, r *http.Request) error {
 	}
 	changed, stop := c.WatchAudit()
 	defer stop()
-	var out flushed
-	sent := map[cluster.Audited]bool{} // the last ones
+	var out flushWriter
+	sent := map[cluster.Audited]bool{} // the records of the last pass that the next one reads again
 	for {
 		all, err := c.AuditLog(r.Context(), since)
 		if err != nil {
@@ -244,7 +245,7 @@ func (h *accessHandlers) log(w http.ResponseWriter, r *http.Request) error {
 			return nil // the stream ends, and the client can start another one
 		}
 		if out.w == nil {
-			out = begin(w, "application/x-ndjson")
+			out = beginStream(w, "application/x-ndjson")
 		}
 		for _, a := range all {
 			if sent[a] {
@@ -255,9 +256,9 @@ func (h *accessHandlers) log(w http.ResponseWriter, r *http.Request) error {
 			}
 		}
 		clear(sent)
-		if len(all) > 0 { // managers write their records up to some seconds late
-			if late := all[len(all)-1].Time.Add(-lateRecords); late.After(since) {
-				since = late
+		if len(all) > 0 { // the next pass overlaps this one, since managers write records up to some seconds late
+			if overlapStart := all[len(all)-1].Time.Add(-maxRecordDelay); overlapStart.After(since) {
+				since = overlapStart
 			}
 		}
 		for _, a := range all {
@@ -276,18 +277,19 @@ func (h *accessHandlers) log(w http.ResponseWriter, r *http.Request) error {
 	}
 }
 
-// lateRecords is how much later than others a manager may write a record.
-const lateRecords = time.Minute
+// maxRecordDelay is how much later than others a manager may write a record.
+const maxRecordDelay = time.Minute
 
+// localLog sends the audit records in the event bus of this host. It serves nodes that are not managers.
 func (h *accessHandlers) localLog(w http.ResponseWriter, r *http.Request, since time.Time, follow bool) error {
 	until := time.Now()
 	if follow {
 		until = time.Time{}
 	}
 	if since.IsZero() {
-		since = time.Unix(0, 0)
+		since = time.Unix(0, 0) // all events that the daemon keeps
 	}
-	out := begin(w, "application/x-ndjson")
+	out := beginStream(w, "application/x-ndjson")
 	err := h.events.Listen(r.Context(), since, until, Filters{"type": {string(eventbus.Audit): true}}, func(m events.Message) error {
 		if m.Type != eventbus.Audit {
 			return nil

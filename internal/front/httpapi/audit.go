@@ -21,34 +21,36 @@ func (s *Server) audit(r *http.Request, code int, err error) {
 	e := exchangeOf(r)
 	refused := code == http.StatusForbidden || code == http.StatusUnauthorized
 	changes := e.effect == writes && !strings.HasSuffix(e.pattern, "/resize")
+	// A forwarded request is recorded by the manager that forwards it.
 	if s.Audit == nil || fromManager(r) || e.recorded || !changes && !refused {
 		return
 	}
 	e.recorded = true
-	s.Audit(record(r, e.object, code, err))
+	s.Audit(auditRecord(r, e.object, code, err))
 }
 
-func record(r *http.Request, object string, code int, err error) cluster.Audited {
-	a := cluster.Audited{Time: time.Now().UTC(), From: access.PeerOf(r.Context()).From, Method: short(r.Method), Path: short(r.URL.Path), Object: short(object), Status: code}
+// auditRecord returns the audit record of a request. object names what it concerns, and err may be nil.
+func auditRecord(r *http.Request, object string, code int, err error) cluster.Audited {
+	a := cluster.Audited{Time: time.Now().UTC(), From: access.PeerOf(r.Context()).From, Method: truncateForAudit(r.Method), Path: truncateForAudit(r.URL.Path), Object: truncateForAudit(object), Status: code}
 	if id := access.Of(r.Context()); id != nil {
 		a.Client = id.Name
 	}
 	if err != nil {
-		a.Error = short(err.Error())
+		a.Error = truncateForAudit(err.Error())
 	}
 	return a
 }
 
-// short limits a text in the audit log.
-func short(s string) string {
-	const most = 300
-	if len(s) > most {
-		s = strings.ToValidUTF8(s[:most], "") + "…"
+// truncateForAudit limits a text in the audit log.
+func truncateForAudit(s string) string {
+	const maxBytes = 300
+	if len(s) > maxBytes {
+		s = strings.ToValidUTF8(s[:maxBytes], "") + "…"
 	}
 	return s
 }
 
-// nameOf returns the name of a new object in the body of a request, or "".
+// nameOf describes the object in the decoded body v of a request for the audit log, or returns "".
 func nameOf(r *http.Request, v any) string {
 	switch v := v.(type) {
 	case *createRequest:
@@ -80,7 +82,8 @@ func nameOf(r *http.Request, v any) string {
 	return ""
 }
 
-// nameToRemove returns the name of the object that a request removes by its id, or "". The id says nothing afterwards.
+// nameToRemove returns, for the audit log, the name of the object that a request removes by its id, since the id cannot
+// be looked up afterwards. It returns "" if the name is unknown or already in the path.
 func (s *Server) nameToRemove(r *http.Request, pattern string) string {
 	if r.Method != http.MethodDelete || s.Audit == nil {
 		return ""

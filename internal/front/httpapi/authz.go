@@ -32,7 +32,7 @@ func (s *Server) withPlugins(serve handler) handler {
 		if err := s.Plugins.Request(r.Context(), x); err != nil {
 			return err
 		}
-		if e.class == streaming { // it has been read when it is complete
+		if e.class == streaming { // the client reads a stream as it is written, so plugins cannot refuse it
 			err := serve(w, r)
 			if r.Context().Err() == nil {
 				s.tellPlugins(r, x, http.StatusOK, err)
@@ -41,7 +41,7 @@ func (s *Server) withPlugins(serve handler) handler {
 		}
 		held := &heldAnswer{to: w, code: http.StatusOK}
 		if err := serve(held, r); err != nil {
-			s.tellPlugins(r, x, 0, err)
+			s.tellPlugins(r, x, 0, err) // the status comes from err
 			return err
 		}
 		var body []byte
@@ -57,7 +57,7 @@ func (s *Server) withPlugins(serve handler) handler {
 	}
 }
 
-// tellPlugins reports an answer that plugins cannot refuse any more.
+// tellPlugins reports an answer that plugins cannot refuse any more. If err is set, its status replaces code.
 func (s *Server) tellPlugins(r *http.Request, x *authz.Exchange, code int, err error) {
 	if err != nil {
 		code = status(err)

@@ -25,7 +25,7 @@ import (
 
 // Builds is the part of the builder that builds images.
 type Builds interface {
-	Build(ctx context.Context, version, id string, req build.Request, say build.Progress) error
+	Build(ctx context.Context, version, id string, req build.Request, progress build.Progress) error
 	Cancel(id string)
 	Serve(ctx context.Context, conn net.Conn) error
 	Session(ctx context.Context, conn net.Conn, headers map[string][]string) error
@@ -74,8 +74,8 @@ func (h *buildHandlers) build(w http.ResponseWriter, r *http.Request) error {
 	return stream.finish(err)
 }
 
-// endBody reads the rest of a body after the answer has begun. If net/http did it, it would already
-// be listening for the next request, and panic.
+// endBody reads the rest of a request's body after the answer has begun. If that were left to net/http, it would read
+// while it already listens for the next request, and panic.
 func endBody(w http.ResponseWriter, r *http.Request) {
 	ctl := http.NewResponseController(w)
 	ctl.SetReadDeadline(time.Now().Add(bodyTime))
@@ -186,8 +186,8 @@ func (h *buildHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 	if len(f["label"]) > 0 { // `system prune` sends it; no cache has a label
 		return writeJSON(w, r, http.StatusOK, apibuild.CachePruneReport{})
 	}
-	delete(f, "label!")
-	var must []string
+	delete(f, "label!") // it matches all cache, which has no labels
+	var conditions []string
 	for key, values := range f {
 		if len(values) != 1 {
 			return errs.Invalidf("filters expect only one value")
@@ -202,13 +202,13 @@ func (h *buildHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 				opts.KeepDuration = time.Since(since)
 			default:
 				if c := build.CacheFilter(key, v); c != "" {
-					must = append(must, c)
+					conditions = append(conditions, c)
 				}
 			}
 		}
 	}
-	if len(must) > 0 {
-		opts.Filter = []string{strings.Join(must, ",")} // joined, all must match; in a list, any
+	if len(conditions) > 0 {
+		opts.Filter = []string{strings.Join(conditions, ",")} // BuildKit ANDs with commas, and ORs the list
 	}
 	report, err := h.builds.Prune(r.Context(), opts)
 	if err != nil {

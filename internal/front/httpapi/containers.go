@@ -86,7 +86,7 @@ func (h *containerHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	limit := opts.Limit
 	if rightsOf(r).Limited() {
-		opts.Limit = 0 // it is for the client's own containers
+		opts.Limit = 0 // the limit counts only the client's own containers, so it is applied below
 	}
 	list, err := h.engine.List(r.Context(), opts)
 	if err != nil {
@@ -237,7 +237,7 @@ func terminalSize(r *http.Request) (height, width uint32, err error) {
 func (h *containerHandlers) top(w http.ResponseWriter, r *http.Request) error {
 	args := r.URL.Query().Get("ps_args")
 	if rightsOf(r).Limited() {
-		args = "" // they can show environment variables, and other processes
+		args = "" // options of ps can show environment variables, and other processes
 	}
 	top, err := h.engine.Top(r.Context(), r.PathValue("id"), args)
 	if err != nil {
@@ -258,11 +258,11 @@ func (h *containerHandlers) prune(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	keep, err := rightsOf(r).KeptContainers(r.Context())
+	protected, err := rightsOf(r).KeptContainers(r.Context())
 	if err != nil {
 		return err
 	}
-	report, err := h.engine.Prune(r.Context(), filters, keep)
+	report, err := h.engine.Prune(r.Context(), filters, protected)
 	if err != nil {
 		return err
 	}
@@ -287,9 +287,10 @@ func (h *containerHandlers) wait(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	var out flushed
+	// Clients older than 1.30 get the header only together with the result.
+	var out flushWriter
 	if !apiBefore(r, "1.30") {
-		out = begin(w, "application/json")
+		out = beginStream(w, "application/json")
 	}
 	var res engine.WaitResult
 	select {

@@ -65,7 +65,7 @@ func (h *streamHandlers) stats(w http.ResponseWriter, r *http.Request) error {
 		}
 		return writeJSON(w, r, http.StatusOK, second)
 	}
-	out := begin(w, "application/json")
+	out := beginStream(w, "application/json")
 	for sample := first; ; {
 		if err := out.line(sample); err != nil {
 			return err
@@ -84,9 +84,9 @@ func (h *streamHandlers) stats(w http.ResponseWriter, r *http.Request) error {
 // statsInterval is the time between two samples of statistics.
 const statsInterval = time.Second
 
-// nextSample waits for one interval and takes a sample. It contains the previous one, from
-// which clients compute rates.
-func (h *streamHandlers) nextSample(r *http.Request, id string, last container.StatsResponse) (container.StatsResponse, error) {
+// nextSample waits for one interval and takes a sample. The sample includes the time and the CPU counters of the
+// previous one, from which clients compute rates.
+func (h *streamHandlers) nextSample(r *http.Request, id string, previous container.StatsResponse) (container.StatsResponse, error) {
 	select {
 	case <-time.After(statsInterval):
 	case <-r.Context().Done():
@@ -96,7 +96,7 @@ func (h *streamHandlers) nextSample(r *http.Request, id string, last container.S
 	if err != nil {
 		return next, err
 	}
-	next.PreRead, next.PreCPUStats = last.Read, last.CPUStats
+	next.PreRead, next.PreCPUStats = previous.Read, previous.CPUStats
 	return next, nil
 }
 

@@ -23,9 +23,9 @@ func ControlOf(a *control.API) Control {
 	}
 }
 
-// kindOf returns a function that selects one kind of object from s.Control. It returns an error while this node is not
+// controlPart returns a function that selects one kind of object from s.Control. It returns an error while this node is not
 // a manager.
-func kindOf[T any](s *Server, field func(Control) T) func() (T, error) {
+func controlPart[T any](s *Server, field func(Control) T) func() (T, error) {
 	return func() (T, error) {
 		c, err := s.Control()
 		return field(c), err

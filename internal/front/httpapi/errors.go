@@ -56,8 +56,8 @@ func clip(s string) string {
 	if len(s) <= maxMessage {
 		return s
 	}
-	const end = 200 // the cause is often at the end
-	head := strings.ToValidUTF8(s[:maxMessage-end-64], "")
-	tail := strings.ToValidUTF8(s[len(s)-end:], "")
+	const tailBytes = 200                                        // the cause is often at the end
+	head := strings.ToValidUTF8(s[:maxMessage-tailBytes-64], "") // 64 bytes are left for the note in the middle
+	tail := strings.ToValidUTF8(s[len(s)-tailBytes:], "")
 	return fmt.Sprintf("%s … (%d bytes left out) … %s", head, len(s)-len(head)-len(tail), tail)
 }

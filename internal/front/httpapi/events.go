@@ -40,18 +40,19 @@ func (h *eventHandlers) events(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	// timeParam has turned "0" into no limit. With since, it means the past events only.
 	if !since.IsZero() && until.IsZero() && q.Get("until") == "0" {
 		until = time.Now()
 	}
 	contentType := eventsType(r)
-	out := begin(w, contentType)
-	legacy, noCreated := apiBefore(r, "1.52"), apiBefore(r, "1.46")
+	out := beginStream(w, contentType)
+	legacy, skipImageCreate := apiBefore(r, "1.52"), apiBefore(r, "1.46")
 	isVisible := rightsOf(r).Events(r.Context())
 	err = h.bus.Listen(r.Context(), since, until, filters, func(m events.Message) error {
 		if isVisible != nil && !isVisible(m) {
 			return nil
 		}
-		if noCreated && m.Type == events.ImageEventType && m.Action == events.ActionCreate {
+		if skipImageCreate && m.Type == events.ImageEventType && m.Action == events.ActionCreate {
 			return nil // Docker does not send it to these clients
 		}
 		var v any = m
@@ -59,7 +60,7 @@ func (h *eventHandlers) events(w http.ResponseWriter, r *http.Request) error {
 			v = legacyEvent(m)
 		}
 		if contentType == types.MediaTypeJSONSequence {
-			if _, err := w.Write([]byte{0x1e}); err != nil {
+			if _, err := w.Write([]byte{0x1e}); err != nil { // the record separator of RFC 7464
 				return err
 			}
 		}

@@ -46,8 +46,8 @@ func archivePath(r *http.Request) (string, error) {
 	return path, nil
 }
 
-// copyContext returns the context of a copy. That of a limited client ends with the task, whose volumes an admin may have
-// taken from the service.
+// copyContext returns the context of a copy to or from a container. For a limited client it ends when the container's
+// task exits, because an admin may have replaced the task in order to take its volumes from the service.
 func (h *fileHandlers) copyContext(r *http.Request) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	if id := r.PathValue("id"); rightsOf(r).Limited() {

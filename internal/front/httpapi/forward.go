@@ -67,7 +67,7 @@ func (s *Server) onBuildNodes(routes []route) []route {
 	}
 	f := s.newForwarder()
 	for i, rt := range routes {
-		if !ofBuildKit(rt) {
+		if !isBuildKit(rt) {
 			continue
 		}
 		routes[i].serve = func(w http.ResponseWriter, r *http.Request) error {
@@ -82,7 +82,7 @@ func (s *Server) onBuildNodes(routes []route) []route {
 	return routes
 }
 
-func ofBuildKit(rt route) bool { return rt.pattern == "POST /grpc" || rt.pattern == "POST /session" }
+func isBuildKit(rt route) bool { return rt.pattern == "POST /grpc" || rt.pattern == "POST /session" }
 
 func (s *Server) newForwarder() *forwarder {
 	return &forwarder{nodes: s.TaskNodes, engine: s.Engine, execs: &s.execs, log: s.Log, transport: &http.Transport{
@@ -97,11 +97,13 @@ func (s *Server) newForwarder() *forwarder {
 // handler returns the handler of a route. Requests about containers and execs of this host go to rt.serve.
 func (f *forwarder) handler(rt route) handler {
 	_, path, _ := strings.Cut(rt.pattern, " ")
-	exec, raw := strings.HasPrefix(path, "/exec/"), hijacking(path)
+	isExec, hijacks := strings.HasPrefix(path, "/exec/"), hijacksConn(path)
 	return func(w http.ResponseWriter, r *http.Request) error {
-		if rights := rightsOf(r); rights.Limited() { // the node may be too old to check the client's rights
-			if rights.HidesData() || strings.HasSuffix(path, "/update") || strings.HasSuffix(path, "/top") { // only checked on this host
-				if !exec && path != "/containers/{id}/json" { // after 404 docker inspect looks for a task
+		if rights := rightsOf(r); rights.Limited() {
+			// The node may be too old to check the client's rights. Requests whose body or answer only the serving
+			// host checks are therefore not forwarded.
+			if rights.HidesData() || strings.HasSuffix(path, "/update") || strings.HasSuffix(path, "/top") {
+				if !isExec && path != "/containers/{id}/json" { // docker inspect needs the 404 to look for a task
 					if err := rights.RefuseElsewhere(r.Context(), r.PathValue("id")); err != nil {
 						return err
 					}
@@ -115,10 +117,12 @@ func (f *forwarder) handler(rt route) handler {
 			}
 		}
 		id := r.PathValue("id")
-		to, err := f.find(r.Context(), id, exec)
+		to, err := f.find(r.Context(), id, isExec)
 		switch {
+		// If id is neither a name with a dot nor a prefix of the container's id, it is the id of a task. The 404 of
+		// this host then makes docker inspect show the task instead of its container.
 		case errdefs.IsNotFound(err),
-			err == nil && path == "/containers/{id}/json" && !strings.Contains(id, ".") && !strings.HasPrefix(to.id, id): // a task's id: docker inspect shows the task
+			err == nil && path == "/containers/{id}/json" && !strings.Contains(id, ".") && !strings.HasPrefix(to.id, id):
 			return rt.serve(w, r)
 		case err != nil:
 			return err
@@ -131,16 +135,17 @@ func (f *forwarder) handler(rt route) handler {
 			Scheme: "http", Host: to.node, RawQuery: r.URL.RawQuery,
 			Path: "/v" + version + strings.Replace(path, "{id}", to.id, 1),
 		}
-		if raw {
+		if hijacks {
 			return f.hijack(w, r, to, target)
 		}
 		return f.forward(w, r, to, target)
 	}
 }
 
-// permitExec checks the body of a request for an exec, and puts what was checked in its place.
-func permitExec(r *http.Request, most int64) error {
-	raw, err := exchangeOf(r).readBody(r, most)
+// permitExec checks the body of a request that creates an exec, and replaces the body by the checked value, encoded
+// again. The node thus gets no field that this version does not know.
+func permitExec(r *http.Request, maxBytes int64) error {
+	raw, err := exchangeOf(r).readBody(r, maxBytes)
 	if err != nil {
 		return err
 	}
@@ -158,8 +163,8 @@ func permitExec(r *http.Request, most int64) error {
 	return nil
 }
 
-// hijacking reports whether a route takes the connection over from HTTP.
-func hijacking(path string) bool {
+// hijacksConn reports whether a route takes the connection over from HTTP.
+func hijacksConn(path string) bool {
 	switch path {
 	case "/containers/{id}/attach", "/containers/{id}/attach/ws", "/exec/{id}/start", "/skep/containers/{id}/connect":
 		return true
@@ -170,8 +175,8 @@ func hijacking(path string) bool {
 // destination is a container or an exec. node is empty if it is on this host.
 type destination struct{ id, node string }
 
-// find returns where a container or an exec is. The error is errdefs.ErrNotFound if this host has it, or if
-// it does not exist.
+// find returns where a container is or, if exec is set, where an exec is. The error is errdefs.ErrNotFound for a
+// container that does not exist, and for an exec that was not created on another node through this manager.
 func (f *forwarder) find(ctx context.Context, ref string, exec bool) (destination, error) {
 	if exec {
 		node := f.execs.node(ref)
@@ -192,28 +197,28 @@ func (f *forwarder) forward(w http.ResponseWriter, r *http.Request, to destinati
 	if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/exec/") && f.execs.takeLost(to.id) {
 		return errs.Unavailablef("the connection to the command was lost: it may still be running on node %s", to.node)
 	}
-	var failed error
+	var proxyErr error
 	proxy := httputil.ReverseProxy{
-		Transport: f.transport, FlushInterval: -1,
+		Transport: f.transport, FlushInterval: -1, // flush after each write
 		ErrorLog: slog.NewLogLogger(f.log.Handler(), slog.LevelDebug),
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL, p.Out.Host, p.Out.Header, p.Out.Trailer = target, "skep", toNode(r, p.Out.Header), nil
+			p.Out.URL, p.Out.Host, p.Out.Header, p.Out.Trailer = target, "skep", headersForNode(r, p.Out.Header), nil
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			fromNode(resp)
+			filterNodeHeaders(resp)
 			if strings.HasSuffix(target.Path, "/exec") && resp.StatusCode == http.StatusCreated {
 				return f.noteExec(r, resp, to.node)
 			}
 			return nil
 		},
-		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { failed = err },
+		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { proxyErr = err },
 	}
 	proxy.ServeHTTP(finalAnswer{w}, r)
-	return broken(to.node, failed)
+	return nodeError(to.node, proxyErr)
 }
 
-// broken returns the error for a request that got no answer from a node.
-func broken(node string, err error) error {
+// nodeError returns the error for a request that got no answer from a node.
+func nodeError(node string, err error) error {
 	if err == nil || errdefs.IsUnavailable(err) || errdefs.IsNotImplemented(err) {
 		return err
 	}
@@ -257,19 +262,20 @@ func (f *forwarder) hijack(w http.ResponseWriter, r *http.Request, to destinatio
 	if err != nil {
 		return err
 	}
-	out.Header = toNode(r, r.Header)
+	out.Header = headersForNode(r, r.Header)
 	if err := out.Write(node); err != nil {
-		return broken(to.node, err)
+		return nodeError(to.node, err)
 	}
 	head := &io.LimitedReader{R: node, N: maxHead}
 	in := bufio.NewReader(head)
 	resp, err := http.ReadResponse(in, out)
 	if err != nil {
-		return broken(to.node, err)
+		return nodeError(to.node, err)
 	}
-	head.N = math.MaxInt64
+	head.N = math.MaxInt64 // the limit was only for the headers
 	defer resp.Body.Close()
-	fromNode(resp)
+	filterNodeHeaders(resp)
+	// A node that takes the connection over answers 101, or 200 with neither a length nor chunks; see accept.
 	if resp.StatusCode != http.StatusSwitchingProtocols && (resp.StatusCode != http.StatusOK || resp.ContentLength >= 0 || len(resp.TransferEncoding) > 0) {
 		for name, values := range resp.Header {
 			w.Header()[name] = values
@@ -282,8 +288,8 @@ func (f *forwarder) hijack(w http.ResponseWriter, r *http.Request, to destinatio
 }
 
 // connect passes on the answer of a node that has taken the connection over, and then the data of both sides.
-func (f *forwarder) connect(w http.ResponseWriter, r *http.Request, to destination, resp *http.Response, node net.Conn, in io.Reader) error {
-	client, early, err := hijack(w)
+func (f *forwarder) connect(w http.ResponseWriter, r *http.Request, to destination, resp *http.Response, node net.Conn, nodeOut io.Reader) error {
+	client, clientIn, err := hijack(w)
 	if err != nil {
 		return err
 	}
@@ -296,12 +302,12 @@ func (f *forwarder) connect(w http.ResponseWriter, r *http.Request, to destinati
 		return nil // the client has gone
 	}
 	linger := lingerTime
-	if strings.HasSuffix(resp.Request.URL.Path, "/connect") { // a program may read long after it has written its last
-		linger = 0
+	if strings.HasSuffix(resp.Request.URL.Path, "/connect") {
+		linger = 0 // no limit: the program at the port may go on reading long after it has closed its output
 	}
-	if err := splice(r.Context(), client, early, node, in, linger); err != nil && r.Context().Err() == nil && !hungUp(client) {
+	if err := splice(r.Context(), client, clientIn, node, nodeOut, linger); err != nil && r.Context().Err() == nil && !hungUp(client) {
 		f.execs.setLost(to.id)
-		tellLost(client, resp.Header.Get("Content-Type"), apiBefore(r, "1.42"), err)
+		writeStreamError(client, resp.Header.Get("Content-Type"), apiBefore(r, "1.42"), err)
 	}
 	return nil
 }
@@ -318,12 +324,13 @@ func hijackBody(r *http.Request) ([]byte, error) {
 	return e.readJSON(r)
 }
 
-// tellLost writes an error to a client whose output is incomplete, as far as the stream has a place for it.
-func tellLost(client net.Conn, contentType string, old bool, err error) {
+// writeStreamError writes an error to a client whose output is incomplete, if the format of the stream allows that.
+// before142 means that the API version of the client is older than 1.42.
+func writeStreamError(client net.Conn, contentType string, before142 bool, err error) {
 	switch {
 	case contentType == types.MediaTypeMultiplexedStream:
 		frame(client, byte(stdcopy.Systemerr), []byte(err.Error()))
-	case contentType == types.MediaTypeRawStream && !old: // a terminal; older versions have one type for all
+	case contentType == types.MediaTypeRawStream && !before142: // a terminal; before 1.42 framed streams had this type too
 		io.WriteString(client, "\r\n"+err.Error()+"\r\n")
 	}
 }

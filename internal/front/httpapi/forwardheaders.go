@@ -21,29 +21,29 @@ var (
 		"Connection", "Content-Length", "Content-Type", "Upgrade", "X-Docker-Container-Path-Stat",
 		"Sec-Websocket-Accept", "Sec-Websocket-Protocol", "Sec-Websocket-Version",
 	}
-	// answerTypes are the types of answers, none of which a browser runs.
+	// answerTypes are the content types that a node may answer with. A browser executes none of them.
 	answerTypes = []string{types.MediaTypeJSON, types.MediaTypeMultiplexedStream, types.MediaTypeRawStream, "application/x-tar"}
 )
 
-// named returns the headers with one of the names.
-func named(all http.Header, names []string) http.Header {
+// selectHeaders returns a copy of all that has only the headers with these names.
+func selectHeaders(all http.Header, names []string) http.Header {
 	h := all.Clone()
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return !slices.Contains(names, name) })
 	return h
 }
 
-// toNode returns the headers of a request that is forwarded.
-func toNode(r *http.Request, h http.Header) http.Header {
-	h = named(h, requestHeaders)
+// headersForNode returns the headers of a request that is forwarded.
+func headersForNode(r *http.Request, h http.Header) http.Header {
+	h = selectHeaders(h, requestHeaders)
 	if rights := rightsOf(r).NodeRights(); rights != "" {
 		h.Set(rightsHeader, rights)
 	}
 	return h
 }
 
-// fromNode removes the headers of a node's answer that must not reach the client.
-func fromNode(resp *http.Response) {
-	h := named(resp.Header, answerHeaders)
+// filterNodeHeaders removes the headers of a node's answer that must not reach the client.
+func filterNodeHeaders(resp *http.Response) {
+	h := selectHeaders(resp.Header, answerHeaders)
 	if len(h["Content-Type"]) != 1 || !slices.Contains(answerTypes, h.Get("Content-Type")) {
 		h.Set("Content-Type", "application/octet-stream")
 	}

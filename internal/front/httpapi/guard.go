@@ -33,7 +33,7 @@ func (s *Server) newGuard() *access.Guard {
 			img, err := s.Images.Inspect(ctx, ref, image.InspectOptions{})
 			return img.ID, err
 		},
-		Swarm: kindOf(s, func(c Control) access.Swarm {
+		Swarm: controlPart(s, func(c Control) access.Swarm {
 			return access.Swarm{Nodes: c.Nodes, Services: c.Services, Tasks: c.Tasks, Secrets: c.Secrets, Configs: c.Configs, Volumes: c.Volumes}
 		}),
 		Clients: s.clients,
@@ -101,8 +101,8 @@ func writeAs[T any](w http.ResponseWriter, r *http.Request, code int, v T, conve
 	return encodeJSON(w, code, out)
 }
 
-// withoutNodeRights returns a context in which a client below admin cannot write to the swarm's registry as this node.
-// Services of admins run its images.
+// withoutNodeRights returns a context in which a client below admin cannot write to the swarm's registry with the
+// credentials of this node, because services of admins run the images of that registry.
 func withoutNodeRights(r *http.Request) context.Context {
 	return image.WithoutNodeRights(r.Context(), rightsOf(r).Refuse("writing to the swarm's registry"))
 }

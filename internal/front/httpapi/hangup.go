@@ -10,20 +10,20 @@ import (
 )
 
 // A client that ends its input and one that has gone both read as EOF, and a container that writes nothing causes no
-// write that could fail. Streams therefore ask their connections.
+// write that could fail. Streams therefore poll their sockets for a hangup.
 const (
 	hangupInterval = time.Second
 	// inputTime is how long the input of a client that has gone may wait for a container that reads nothing.
 	inputTime = time.Minute
 )
 
-// onHangup calls end when the client has gone, unless ctx ends first. If the input is used, what the client has sent
-// is delivered before.
-func (c *clientInput) onHangup(ctx context.Context, used bool, end func()) {
+// onHangup calls end when the client has gone, unless ctx ends first. If inputUsed is set, it first waits until the
+// client's input has been read to its end, or has not been read for inputTime.
+func (c *clientInput) onHangup(ctx context.Context, inputUsed bool, end func()) {
 	go func() {
 		tick := time.NewTicker(hangupInterval)
 		defer tick.Stop()
-		var reads int64
+		var lastReads int64
 		var idle time.Duration // since the client has gone and its input was last read
 		for {
 			select {
@@ -31,12 +31,12 @@ func (c *clientInput) onHangup(ctx context.Context, used bool, end func()) {
 			case <-ctx.Done():
 				return
 			}
-			ended := !used || c.ended.Load()
-			if now := c.reads.Load(); now != reads || !hungUp(c.conn) {
-				reads, idle = now, 0
+			drained := !inputUsed || c.ended.Load()
+			if readsNow := c.reads.Load(); readsNow != lastReads || !hungUp(c.conn) {
+				lastReads, idle = readsNow, 0
 				continue
 			}
-			if idle += hangupInterval; ended || idle >= inputTime {
+			if idle += hangupInterval; drained || idle >= inputTime {
 				end()
 				return
 			}
@@ -58,11 +58,11 @@ func hungUp(conn net.Conn) bool {
 			return false
 		}
 		fds := []unix.PollFd{{}}
-		closed := raw.Control(func(fd uintptr) {
+		closedErr := raw.Control(func(fd uintptr) {
 			fds[0].Fd = int32(fd)
-			_, _ = unix.Poll(fds, 0) // after an error, the next call tells
+			_, _ = unix.Poll(fds, 0) // does not block; after an error Revents is 0, and the caller polls again
 		})
-		return closed != nil || fds[0].Revents&(unix.POLLHUP|unix.POLLERR) != 0
+		return closedErr != nil || fds[0].Revents&(unix.POLLHUP|unix.POLLERR) != 0
 	}
 	return false
 }

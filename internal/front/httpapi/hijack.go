@@ -29,8 +29,8 @@ func hijack(w http.ResponseWriter) (net.Conn, *clientInput, error) {
 		return nil, nil, fmt.Errorf("connection cannot be taken over: %w", err)
 	}
 	conn.SetDeadline(time.Time{})
-	// Read only what net/http has buffered from its reader: at the end of the input that reader
-	// would cancel the request, which continues.
+	// Take only the buffered bytes from net/http's reader, and the rest from conn. At EOF that reader would cancel
+	// the request's context, although the output continues after the end of the input.
 	early, _ := rw.Reader.Peek(rw.Reader.Buffered())
 	return conn, &clientInput{r: io.MultiReader(bytes.NewReader(early), conn), conn: conn}, nil
 }
@@ -100,8 +100,8 @@ type clientInput struct {
 	r    io.Reader
 	conn net.Conn
 
-	reads atomic.Int64 // how many have returned
-	ended atomic.Bool  // one has returned an error or EOF
+	reads atomic.Int64 // number of calls of Read that have returned
+	ended atomic.Bool  // the last one has returned an error or EOF
 }
 
 func (c *clientInput) Read(p []byte) (int, error) {
@@ -251,8 +251,8 @@ func isPreface(r *http.Request) bool { return r.ProtoMajor == 2 && r.Method == "
 
 // upgradeHTTP2 hijacks the connection for HTTP/2, which /session and /grpc speak.
 func upgradeHTTP2(w http.ResponseWriter, r *http.Request) (net.Conn, error) {
-	begun := r.ProtoMajor == 2
-	if proto := r.Header.Get("Upgrade"); proto != "h2c" && !begun {
+	priorKnowledge := r.ProtoMajor == 2 // net/http has consumed the preface; see isPreface
+	if proto := r.Header.Get("Upgrade"); proto != "h2c" && !priorKnowledge {
 		return nil, errs.Invalidf("this address is for an upgrade to h2c, not to %q", proto)
 	}
 	exchangeOf(r).begun()
@@ -262,7 +262,7 @@ func upgradeHTTP2(w http.ResponseWriter, r *http.Request) (net.Conn, error) {
 	}
 	conn.SetDeadline(time.Time{})
 	early, _ := rw.Reader.Peek(rw.Reader.Buffered())
-	if begun {
+	if priorKnowledge {
 		return &upgraded{conn, io.MultiReader(strings.NewReader(preface), bytes.NewReader(early), conn)}, nil
 	}
 	if _, err := io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"); err != nil {
@@ -270,21 +270,21 @@ func upgradeHTTP2(w http.ResponseWriter, r *http.Request) (net.Conn, error) {
 	}
 	var in io.Reader = io.MultiReader(bytes.NewReader(early), conn)
 	if slices.Contains(r.TransferEncoding, "chunked") {
-		in = &afterBody{Reader: bufio.NewReader(in)}
+		in = &lastChunkSkipper{Reader: bufio.NewReader(in)}
 	}
 	return &upgraded{conn, in}, nil
 }
 
-// afterBody skips the end of an empty chunked body, which Node.js sends with or just after an
+// lastChunkSkipper skips the end of an empty chunked body, which Node.js sends with or just after an
 // upgrade. HTTP/2 never begins with these bytes.
-type afterBody struct {
+type lastChunkSkipper struct {
 	*bufio.Reader
-	begun bool
+	checked bool // the first byte has been looked at
 }
 
-func (a *afterBody) Read(p []byte) (int, error) {
-	if !a.begun {
-		a.begun = true
+func (a *lastChunkSkipper) Read(p []byte) (int, error) {
+	if !a.checked {
+		a.checked = true
 		const end = "0\r\n\r\n"
 		if first, _ := a.Peek(1); string(first) == end[:1] {
 			if _, err := a.Discard(len(end)); err != nil {

@@ -42,7 +42,7 @@ const (
 	MaxAPIVersion = "1.56"
 )
 
-// Server serves the Engine API. All fields must be set.
+// Server serves the Engine API. All fields must be set, unless their comment allows nil.
 type Server struct {
 	Host     Host
 	Events   *eventbus.Bus
@@ -133,19 +133,21 @@ func (s *Server) Handler() http.Handler { return s.handler(newLimiter()) }
 
 func (s *Server) handler(l *limiter) http.Handler {
 	s.guard = s.newGuard()
-	all, ofTasks := s.router(s.routes(), l), s.router(s.taskRoutes(), l)
+	all, forManagers := s.router(s.routes(), l), s.router(s.taskRoutes(), l)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fromManager(r) {
-			ofTasks.ServeHTTP(w, r)
+			forManagers.ServeHTTP(w, r)
 		} else {
 			all.ServeHTTP(w, r)
 		}
 	})
 }
 
+// router returns the handler of a table of routes. Before it selects a route, it checks the size and the origin of a
+// request, authenticates clients on the network, and removes the version from the path.
 func (s *Server) router(routes []route, l *limiter) http.Handler {
 	mux := http.NewServeMux()
-	ends := map[string]byEnd{}
+	ends := map[string]suffixMux{}
 	for _, rt := range routes {
 		// The name of an image may contain slashes, so the last element of the path selects the route.
 		name, end, _ := strings.Cut(rt.pattern, "...}")
@@ -154,15 +156,15 @@ func (s *Server) router(routes []route, l *limiter) http.Handler {
 			continue
 		}
 		if ends[name] == nil {
-			ends[name] = byEnd{}
+			ends[name] = suffixMux{}
 			mux.Handle(name+"...}", ends[name])
 		}
 		ends[name][end] = s.wrap(&rt, l)
 	}
-	always, origins := s.headers(), http.NewCrossOriginProtection()
+	commonHeaders, origins := s.headers(), http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		maps.Copy(w.Header(), always)
-		http.NewResponseController(w).SetWriteDeadline(time.Time{}) // of the previous request on this connection
+		maps.Copy(w.Header(), commonHeaders)
+		http.NewResponseController(w).SetWriteDeadline(time.Time{}) // clears that of the previous request on this connection
 		if isPreface(r) {
 			r.Method, r.RequestURI, r.URL.Path = http.MethodPost, "/grpc", "/grpc"
 		}
@@ -171,18 +173,18 @@ func (s *Server) router(routes []route, l *limiter) http.Handler {
 			err = checkOrigin(origins, r)
 		}
 		if access.PeerOf(r.Context()).Remote {
-			known, unknown := s.authenticate(r)
-			if unknown != nil {
+			authenticated, authErr := s.authenticate(r)
+			if authErr != nil {
 				limitAnonymous(w, r)
 			}
 			switch {
-			case err != nil:
+			case err != nil: // refused above
 			case s.Page != nil && strings.HasPrefix(r.URL.Path, "/ui/"):
 				s.Page.ServeHTTP(w, r)
 				return
 			default:
-				if r, err = known, unknown; err != nil && s.Audit != nil {
-					s.Audit(record(r, "", status(err), err))
+				if r, err = authenticated, authErr; err != nil && s.Audit != nil {
+					s.Audit(auditRecord(r, "", status(err), err))
 				}
 			}
 		}
@@ -217,10 +219,10 @@ func limitAnonymous(w http.ResponseWriter, r *http.Request) {
 
 var errNoPage = errs.NotFoundf("page not found")
 
-// byEnd selects a handler by the last element of the path. The rest is the path value "name".
-type byEnd map[string]http.Handler
+// suffixMux selects a handler by the last element of the path. The rest is the path value "name".
+type suffixMux map[string]http.Handler
 
-func (b byEnd) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (b suffixMux) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.PathValue("name")
 	i := strings.LastIndexByte(path, '/')
 	if i <= 0 || b[path[i:]] == nil {
@@ -231,8 +233,8 @@ func (b byEnd) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b[path[i:]].ServeHTTP(w, r)
 }
 
-// The phases of a shutdown: requests may finish, then streams are cancelled, then the remaining
-// connections are closed.
+// The phases of a shutdown, both counted from its start: requests may finish within finishTime, then streams are
+// cancelled, and after cutTime the remaining connections are closed.
 const (
 	finishTime = 300 * time.Millisecond
 	cutTime    = 2 * time.Second
@@ -256,18 +258,18 @@ func (s *Server) Serve(ctx context.Context, all ...net.Listener) error {
 		all = append(all, s.Managers)
 	}
 	var serving errgroup.Group
-	failed, fail := context.WithCancel(ctx)
-	defer fail()
+	running, stop := context.WithCancel(ctx)
+	defer stop()
 	for _, listener := range all {
 		serving.Go(func() error {
-			defer fail()
+			defer stop()
 			if err := srv.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 				return err
 			}
 			return nil
 		})
 	}
-	<-failed.Done()
+	<-running.Done()
 	cancelStreams := time.AfterFunc(finishTime, endRequests)
 	defer cancelStreams.Stop()
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), cutTime)
@@ -298,16 +300,16 @@ func (s *Server) wrap(rt *route, l *limiter) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		e := &exchange{route: rt, limiter: l, ctl: http.NewResponseController(w)}
 		r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, e))
-		mine := slots
+		requestSlots := slots
 		if rt.class == listing && boolParam(r.URL.Query(), "size") {
-			mine = sizeSlots
+			requestSlots = sizeSlots
 		}
 		tw := &trackingWriter{ResponseWriter: w, r: r, exchange: e, code: http.StatusOK}
 		e.begun = func() { s.audit(r, http.StatusSwitchingProtocols, nil) }
-		err := e.admit(r.Context(), mine)
+		err := e.admit(r.Context(), requestSlots)
 		if err == nil {
 			defer e.end()
-			err = s.recovered(func(w http.ResponseWriter, r *http.Request) error {
+			err = s.callWithRecover(func(w http.ResponseWriter, r *http.Request) error {
 				id, err := clientOf(r)
 				if err != nil {
 					return err
@@ -339,8 +341,8 @@ func (s *Server) wrap(rt *route, l *limiter) http.Handler {
 	})
 }
 
-// recovered calls h and returns a panic as an error, so that it ends only this request.
-func (s *Server) recovered(h handler, w http.ResponseWriter, r *http.Request) (err error) {
+// callWithRecover calls h and returns a panic as an error, so that it ends only this request.
+func (s *Server) callWithRecover(h handler, w http.ResponseWriter, r *http.Request) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			if p == http.ErrAbortHandler {
@@ -378,9 +380,9 @@ func (t *trackingWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter 
 
 type versionKey struct{}
 
-// versioned splits a path such as /v1.41/info into the version and the rest. v is "" if the path has no
+// splitVersion splits a path such as /v1.41/info into the version and the rest. v is "" if the path has no
 // version.
-func versioned(path string) (v, rest string) {
+func splitVersion(path string) (v, rest string) {
 	v, found := strings.CutPrefix(path, "/v")
 	end := strings.IndexByte(v, '/')
 	if !found || end < 0 {
@@ -398,7 +400,7 @@ func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == 
 
 // withVersion removes the version from the path and stores it in the context.
 func withVersion(r *http.Request) (*http.Request, error) {
-	v, path := versioned(r.URL.Path)
+	v, path := splitVersion(r.URL.Path)
 	v = cmp.Or(v, MaxAPIVersion)
 	if versions.LessThan(v, MinAPIVersion) {
 		return r, errs.Invalidf("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", v, MinAPIVersion)
@@ -413,7 +415,7 @@ func withVersion(r *http.Request) (*http.Request, error) {
 	u := *r.URL
 	if path != u.Path {
 		u.Path = path
-		if raw, rest := versioned(u.RawPath); raw != "" {
+		if raw, rest := splitVersion(u.RawPath); raw != "" {
 			u.RawPath = rest
 		} else {
 			u.RawPath = ""

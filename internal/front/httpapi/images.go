@@ -35,7 +35,7 @@ type Images interface {
 	History(ctx context.Context, ref string, platform *ocispec.Platform) ([]image.HistoryResponseItem, error)
 	Remove(ctx context.Context, ref string, force, prune bool) ([]image.DeleteResponse, error)
 	RemovePlatforms(ctx context.Context, ref string, which []ocispec.Platform, force bool) ([]image.DeleteResponse, error)
-	Prune(ctx context.Context, all bool, goes func(labels map[string]string, created int64) bool) (image.PruneReport, error)
+	Prune(ctx context.Context, all bool, match func(labels map[string]string, created int64) bool) (image.PruneReport, error)
 }
 
 // imageHandlers serves the images of this host.
@@ -162,13 +162,13 @@ func (h *imageHandlers) remove(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if len(only) > 0 {
-		removed, err := h.images.RemovePlatforms(keepingLocal(r), name, only, boolParam(q, "force"))
+		removed, err := h.images.RemovePlatforms(protectLocalTags(r), name, only, boolParam(q, "force"))
 		if err != nil {
 			return err
 		}
 		return writeJSON(w, r, http.StatusOK, removed)
 	}
-	removed, err := h.images.Remove(keepingLocal(r), name, boolParam(q, "force"), !boolParam(q, "noprune"))
+	removed, err := h.images.Remove(protectLocalTags(r), name, boolParam(q, "force"), !boolParam(q, "noprune"))
 	if err != nil {
 		return err
 	}
@@ -188,15 +188,16 @@ func (h *imageHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	report, err := h.images.Prune(keepingLocal(r), !dangling, matches)
+	report, err := h.images.Prune(protectLocalTags(r), !dangling, matches)
 	if err != nil {
 		return err
 	}
 	return writeJSON(w, r, http.StatusOK, report)
 }
 
-// keepingLocal returns the context of a request. Below the role admin it protects the images that only admins can make.
-func keepingLocal(r *http.Request) context.Context {
+// protectLocalTags returns the context of a request. For a client below admin, tags that were built, loaded or set on
+// this host can be neither replaced nor removed with it, since only admins can make them.
+func protectLocalTags(r *http.Request) context.Context {
 	if id := access.Of(r.Context()); id != nil && id.Role != cluster.RoleAdmin {
 		return imagestore.KeepLocal(r.Context())
 	}
@@ -213,10 +214,11 @@ func (h *imageHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	stream := &progressStream{w: w}
 	if from := q.Get("fromImage"); from != "" {
 		ref := joinTag(strings.TrimSpace(from), q.Get("tag"))
+		// A name with neither a tag nor a digest means all tags of the repository.
 		if ref == from && !strings.Contains(from[strings.LastIndexByte(from, '/')+1:], ":") && !strings.Contains(from, "@") {
-			return stream.finish(h.images.PullAll(keepingLocal(r), ref, platform, authHeader(r), stream.progress))
+			return stream.finish(h.images.PullAll(protectLocalTags(r), ref, platform, authHeader(r), stream.progress))
 		}
-		return stream.finish(h.images.Pull(keepingLocal(r), ref, platform, authHeader(r), stream.progress))
+		return stream.finish(h.images.Pull(protectLocalTags(r), ref, platform, authHeader(r), stream.progress))
 	}
 	src := q.Get("fromSrc")
 	if src == "" {
@@ -258,7 +260,7 @@ func (h *imageHandlers) push(w http.ResponseWriter, r *http.Request) error {
 	}
 	stream := &progressStream{w: w}
 	ref := joinTag(r.PathValue("name"), r.URL.Query().Get("tag"))
-	return stream.finish(h.images.Push(withoutNodeRights(r.WithContext(keepingLocal(r))), ref, platform, authHeader(r), stream.progress))
+	return stream.finish(h.images.Push(withoutNodeRights(r.WithContext(protectLocalTags(r))), ref, platform, authHeader(r), stream.progress))
 }
 
 func (h *imageHandlers) load(w http.ResponseWriter, r *http.Request) error {

@@ -31,11 +31,11 @@ const (
 	bodyTime  = time.Minute // to send JSON or to read an answer; see transferTime
 	queueTime = time.Minute // to wait until a list or a large request can be processed
 
-	listsAtOnce = 8    // requests for the same list that are processed at a time
-	maxIdle     = 1024 // connections without a request
-	grace       = time.Second
-	freeBytes   = 64 << 10 // size of a body or of a write that does not count against the memory limits
-	valueCost   = 128      // approximate bytes of a decoded JSON value
+	listsAtOnce = 8           // requests for the same list that are processed at a time
+	maxIdle     = 1024        // connections without a request
+	grace       = time.Second // before a slow client may be dropped for others; see inbound.Budget
+	freeBytes   = 64 << 10    // size of a body or of a write that does not count against the memory limits
+	valueCost   = 128         // approximate bytes of a decoded JSON value
 )
 
 // maxOpen is the number of requests of each class that may be open at once.
@@ -74,7 +74,7 @@ func newLimiter() *limiter {
 // watch returns the ConnState hook that limits idle connections. The hook runs where connections are
 // accepted, so it delays new ones while there are too many.
 func (l *limiter) watch(ctx context.Context) func(net.Conn, http.ConnState) {
-	return func(c net.Conn, now http.ConnState) {
+	return func(c net.Conn, state http.ConnState) {
 		l.mu.Lock()
 		release := l.release[c]
 		delete(l.release, c)
@@ -82,12 +82,12 @@ func (l *limiter) watch(ctx context.Context) func(net.Conn, http.ConnState) {
 		if release != nil {
 			release()
 		}
-		if now != http.StateNew && now != http.StateIdle {
+		if state != http.StateNew && state != http.StateIdle {
 			return
 		}
 		idle := &l.idle
 		if t, ok := c.(*tls.Conn); ok {
-			if m, ok := t.NetConn().(access.Conn); ok && m.Peer().Remote { // they do not delay clients on this host
+			if m, ok := t.NetConn().(access.Conn); ok && m.Peer().Remote { // a separate budget, so they cannot delay local clients
 				idle = &l.remote
 			}
 		}
@@ -110,9 +110,9 @@ type exchange struct {
 	work    int64         // bytes held of limiter.work
 	rights  *access.Request
 
-	object   string // name of the new object in the body
+	object   string // name of the created or removed object, for the audit log
 	recorded bool   // in the audit log
-	begun    func() // called when the connection becomes a stream
+	begun    func() // records the request in the audit log; called when the connection is hijacked
 }
 
 type exchangeKey struct{}
@@ -125,10 +125,10 @@ func exchangeOf(r *http.Request) *exchange {
 // admit waits until the request may be processed, or returns an error. slots is nil for requests that
 // are not lists.
 func (e *exchange) admit(ctx context.Context, slots chan struct{}) error {
-	open, most := &e.limiter.open[e.class], maxOpen[e.class]
-	if open.Add(1) > most {
+	open, limit := &e.limiter.open[e.class], maxOpen[e.class]
+	if open.Add(1) > limit {
 		open.Add(-1)
-		return errs.Unavailablef("%d requests of this class (%s) are open, which is the maximum: end some and try again", most, e.class)
+		return errs.Unavailablef("%d requests of this class (%s) are open, which is the maximum: end some and try again", limit, e.class)
 	}
 	if slots == nil {
 		return nil
@@ -155,8 +155,9 @@ func (e *exchange) end() {
 	}
 }
 
-// releaseSlot lets the next request for the same list start. It is called before the answer is written, so that a
-// slow client does not delay others, but after its memory is reserved, so that few answers wait for that.
+// releaseSlot lets the next request for the same list start. write calls it before it sends the answer, so that a slow
+// client does not delay others. It does so after it has reserved memory for the answer, so that at most listsAtOnce
+// answers of a list wait for memory.
 func (e *exchange) releaseSlot() {
 	if e.slot != nil {
 		<-e.slot
@@ -171,6 +172,7 @@ func (e *exchange) write(r *http.Request, w io.Writer, p []byte) (int, error) {
 		return w.Write(p)
 	}
 	if len(p) > freeBytes {
+		// A deadline in the past makes the blocked write fail.
 		release, err := e.limiter.unread.Take(r.Context(), int64(len(p)), func() { e.ctl.SetWriteDeadline(time.Unix(1, 0)) })
 		if err != nil {
 			return 0, err
@@ -191,11 +193,11 @@ func (e *exchange) readJSON(r *http.Request) ([]byte, error) {
 	return raw, e.reserve(r.Context(), raw)
 }
 
-// readBody reads a body of at most so many bytes.
-func (e *exchange) readBody(r *http.Request, most int64) ([]byte, error) {
+// readBody reads a body of at most maxBytes.
+func (e *exchange) readBody(r *http.Request, maxBytes int64) ([]byte, error) {
 	size := r.ContentLength
-	if size < 0 || size > most {
-		size = most // unknown, or more than will be read
+	if size < 0 || size > maxBytes {
+		size = maxBytes // unknown, or more than will be read
 	}
 	if size > freeBytes {
 		release, err := e.limiter.sending.Take(r.Context(), size, func() { e.ctl.SetReadDeadline(time.Unix(1, 0)) })
@@ -204,18 +206,18 @@ func (e *exchange) readBody(r *http.Request, most int64) ([]byte, error) {
 		}
 		defer release()
 	}
-	limit := transferTime(size)
-	e.ctl.SetReadDeadline(time.Now().Add(limit))
+	timeout := transferTime(size)
+	e.ctl.SetReadDeadline(time.Now().Add(timeout))
 	defer e.ctl.SetReadDeadline(time.Time{}) // the connection may stay open for days
-	raw, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, most))
+	raw, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxBytes))
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
 		// A client that is disconnected while it sends does not read the error.
 		io.CopyN(io.Discard, r.Body, maxIgnored)
-		return nil, errs.Invalidf("invalid JSON: request body is larger than %d bytes", most)
+		return nil, errs.Invalidf("invalid JSON: request body is larger than %d bytes", maxBytes)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, errs.Invalidf("invalid JSON: only %d bytes of the request body arrived within %v, or before other requests needed the memory", len(raw), limit)
+		return nil, errs.Invalidf("invalid JSON: only %d bytes of the request body arrived within %v, or before other requests needed the memory", len(raw), timeout)
 	case err != nil:
 		return nil, errs.Invalidf("invalid JSON: %v", err)
 	}

@@ -17,11 +17,11 @@ func joinLink(r *http.Request) {
 	parts := strings.Split(strings.TrimLeft(rest, "/"), "/")
 	name, action := parts[0], strings.Join(parts[1:], "/")
 	switch {
-	case r.Method == http.MethodDelete && len(parts) == 2:
+	case r.Method == http.MethodDelete && len(parts) == 2: // PARENT/ALIAS
 		name, action = name+"/"+parts[1], ""
-	case r.Method != http.MethodDelete && len(parts) == 3 && action != "attach/ws":
+	case r.Method != http.MethodDelete && len(parts) == 3 && action != "attach/ws": // PARENT/ALIAS/ACTION
 		name, action = name+"/"+parts[1], parts[2]
-	case !strings.HasPrefix(rest, "/"):
+	case !strings.HasPrefix(rest, "/"): // an ordinary name
 		return
 	}
 	if action != "" {

@@ -65,18 +65,18 @@ func streamLogs(w http.ResponseWriter, r *http.Request, read func(engine.LogsOpt
 		return err
 	}
 	stamps, details := boolParam(q, "timestamps"), boolParam(q, "details")
-	var out *batched
+	var out *batchWriter
 	var tty bool
 	head := func(hasTTY bool) {
 		tty = hasTTY
-		out = &batched{to: begin(w, streamType(r, tty))}
+		out = &batchWriter{to: beginStream(w, streamType(r, tty))}
 	}
 	err = read(opts, head, func(e engine.LogEntry) error {
-		var before string
+		var prefix string
 		if details {
-			before = attrsText(e.Attrs) + " " // Docker writes the space even without attributes
+			prefix = attrsText(e.Attrs) + " " // Docker writes the space even without attributes
 		}
-		return writeLog(out, e, tty, stamps, before)
+		return writeLog(out, e, tty, stamps, prefix)
 	})
 	if out == nil {
 		return err

@@ -10,7 +10,8 @@ import (
 )
 
 // maxLookup limits the lookup of a registry's name for the digest of an image. Clients go on without the digest, so
-// they should not wait for every attempt of the resolver. After five seconds it asks the second name server.
+// they should not wait for every attempt of the resolver. The resolver asks the second name server after five
+// seconds, which is within the limit.
 const maxLookup = 7 * time.Second
 
 // withLookupLimit returns a context that ends if an HTTP request that uses it waits too long for name servers. The

@@ -62,7 +62,8 @@ func (managerAddr) String() string  { return "managers" }
 
 type fromManagerKey struct{}
 
-// markManagers returns the context for the requests of a listener.
+// markManagers returns the context for the requests of a listener. For s.Managers it has the mark that fromManager
+// tests.
 func (s *Server) markManagers(ctx context.Context, l net.Listener) context.Context {
 	if m, ok := l.(*ManagerListener); ok && m == s.Managers {
 		return context.WithValue(ctx, fromManagerKey{}, true)
@@ -85,10 +86,11 @@ func clientOf(r *http.Request) (*access.Identity, error) {
 	return access.Of(r.Context()), nil
 }
 
-// taskRoutes returns the routes for managers.
+// taskRoutes returns the routes that managers may forward to: those of BuildKit, and those of containers and execs,
+// limited to the containers of tasks.
 func (s *Server) taskRoutes() []route {
 	builds := buildHandlers{s.Builds, s.Log}
-	all := slices.DeleteFunc(builds.routes(), func(rt route) bool { return !ofBuildKit(rt) })
+	all := slices.DeleteFunc(builds.routes(), func(rt route) bool { return !isBuildKit(rt) })
 	for _, rt := range s.containerRoutes() {
 		serve := rt.serve
 		check := s.checkTask

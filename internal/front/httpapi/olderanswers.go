@@ -97,17 +97,17 @@ func legacyContainer(c container.InspectResponse, mac string) (any, error) {
 
 // legacyImages converts a list of images to the client's version.
 func legacyImages(r *http.Request, list []image.Summary) ([]any, error) {
-	shaped := make([]any, 0, len(list))
+	converted := make([]any, 0, len(list))
 	for _, img := range list {
 		img.RepoTags, img.RepoDigests = orEmpty(img.RepoTags), orEmpty(img.RepoDigests)
 		if apiBefore(r, "1.51") {
-			img.Containers = -1
+			img.Containers = -1 // not counted
 		}
 		if apiBefore(r, "1.48") {
 			img.Descriptor = nil
 		}
 		if !apiBefore(r, "1.44") {
-			shaped = append(shaped, img)
+			converted = append(converted, img)
 			continue
 		}
 		if apiBefore(r, "1.43") && len(img.RepoTags) == 0 && len(img.RepoDigests) == 0 {
@@ -117,9 +117,9 @@ func legacyImages(r *http.Request, list []image.Summary) ([]any, error) {
 		if err != nil {
 			return nil, err
 		}
-		shaped = append(shaped, old)
+		converted = append(converted, old)
 	}
-	return shaped, nil
+	return converted, nil
 }
 
 // legacyImage adds the fields that versions before 1.52 have even if they are empty.
@@ -161,6 +161,7 @@ func legacyInfo(r *http.Request, info system.Info) (any, error) {
 	return patchJSON(info, fields)
 }
 
+// legacyUsage returns the fields in which versions before 1.52 report the disk usage.
 func legacyUsage(du system.DiskUsage) map[string]any {
 	old := map[string]any{}
 	if du.ContainerUsage != nil {

@@ -46,7 +46,7 @@ func (c *createRequest) upgrade(r *http.Request, unified bool) (warnings []strin
 	}
 	for port, bindings := range hc.PortBindings {
 		if len(bindings) == 0 && apiBefore(r, "1.53") {
-			hc.PortBindings[port] = []network.PortBinding{{}}
+			hc.PortBindings[port] = []network.PortBinding{{}} // an empty list meant any free port of the host
 		}
 	}
 	if apiBefore(r, "1.44") {
@@ -103,8 +103,8 @@ func (c *createRequest) placeMAC() error {
 		all = map[string]*network.EndpointSettings{}
 	}
 	ep := &network.EndpointSettings{}
-	if have := all[string(mode)]; have != nil {
-		ep = have.Copy()
+	if existing := all[string(mode)]; existing != nil {
+		ep = existing.Copy()
 	}
 	if len(ep.MacAddress) > 0 && ep.MacAddress.String() != mac.String() {
 		return errs.Invalidf("the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty")

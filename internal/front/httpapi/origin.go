@@ -19,15 +19,15 @@ func checkOrigin(rules *http.CrossOriginProtection, r *http.Request) error {
 	}
 	request := *r
 	if r.Header.Get("Sec-WebSocket-Key") != "" {
-		request.Method = http.MethodPost // a GET request that can write
+		request.Method = http.MethodPost // a websocket can write, and Check would allow every GET
 	}
-	// Some websocket libraries make programs name an origin. They write localhost, or add a path,
-	// which browsers never do.
+	// Some websocket libraries require an origin from programs that are not browsers. These programs send localhost
+	// without a port, or an origin with a path, which browsers never send.
 	if o, err := url.Parse(r.Header.Get("Origin")); err == nil && (o.Host == "localhost" || o.Host != "" && o.Path != "") {
 		return nil
 	}
-	// What a proxy forwards has the Origin of the proxy's page and another Host. Browsers do not
-	// let pages add this header, since the API answers no preflight request.
+	// A request through a proxy has the Origin of the proxy's page and another Host. Browsers do not
+	// let pages forge X-Forwarded-For, since the API answers no preflight request.
 	if r.Header.Get("X-Forwarded-For") != "" {
 		host, _, _ := strings.Cut(r.Header.Get("X-Forwarded-Host"), ",")
 		if host == "" {

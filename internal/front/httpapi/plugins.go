@@ -49,10 +49,10 @@ func (h *pluginHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	list := plugin.ListResponse{}
 	for _, shown := range slices.Concat(h.managed.List(), h.unmanaged(r)) {
-		can := filters.Any(f, "capability", func(want string) bool {
+		hasCapability := filters.Any(f, "capability", func(want string) bool {
 			return slices.ContainsFunc(shown.Config.Interface.Types, func(t plugin.CapabilityID) bool { return t.Capability == want || t.String() == want })
 		})
-		if can && (!hasFilter || shown.Enabled == enabled) {
+		if hasCapability && (!hasFilter || shown.Enabled == enabled) {
 			list = append(list, shown)
 		}
 	}

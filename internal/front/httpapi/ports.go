@@ -46,6 +46,6 @@ func (h *portHandlers) connect(w http.ResponseWriter, r *http.Request) error {
 	if err := accept(client, r, "application/octet-stream"); err != nil {
 		return err
 	}
-	splice(r.Context(), client, in, to, to, 0)
+	splice(r.Context(), client, in, to, to, 0) // 0: the client may send for any time after the output ends
 	return nil
 }

@@ -51,6 +51,7 @@ func (h *registryHandlers) inspect(w http.ResponseWriter, r *http.Request) error
 	}
 	d, err := digest(ctx, r.PathValue("name"), authHeader(r))
 	if err != nil {
+		// The limit for name servers has ended the request, not the client.
 		if r.Context().Err() == nil && ctx.Err() != nil {
 			return context.Cause(ctx)
 		}

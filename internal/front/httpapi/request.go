@@ -136,11 +136,11 @@ func knownFilters(r *http.Request, known filters.Keys) (filters.Filters, error) 
 	return f, filters.Check(f, known)
 }
 
-// boolFilter parses a filter that is true or false (1 or 0). It returns absent if it is not set.
-func boolFilter(f filters.Filters, key string, absent bool) (bool, error) {
+// boolFilter parses a filter that is true or false (1 or 0). It returns fallback if the filter is not set.
+func boolFilter(f filters.Filters, key string, fallback bool) (bool, error) {
 	values := f[key]
 	if len(values) == 0 {
-		return absent, nil
+		return fallback, nil
 	}
 	isTrue := values["1"] || values["true"]
 	isFalse := values["0"] || values["false"]
@@ -150,7 +150,7 @@ func boolFilter(f filters.Filters, key string, absent bool) (bool, error) {
 	return isTrue, nil
 }
 
-// timeParam parses a time; see filters.Moment. "" and "0" are the zero time.
+// timeParam parses a time; see filters.ParseTime. "" and "0" are the zero time.
 func timeParam(q url.Values, name string) (time.Time, error) {
 	return parseTime(name, q.Get(name))
 }

@@ -61,39 +61,39 @@ func noContent(w http.ResponseWriter, err error) error {
 	return nil
 }
 
-// flushed flushes after each write, for answers that clients read while they are written.
-type flushed struct{ w http.ResponseWriter }
+// flushWriter flushes after each write, for answers that clients read while they are written.
+type flushWriter struct{ w http.ResponseWriter }
 
-// begin sends the header of a streamed answer, so that the client knows that its request was accepted
+// beginStream sends the header of a streamed answer, so that the client knows that its request was accepted
 // before there is any data.
-func begin(w http.ResponseWriter, contentType string) flushed {
+func beginStream(w http.ResponseWriter, contentType string) flushWriter {
 	if contentType != "" {
 		w.Header().Set("Content-Type", contentType)
 	}
 	w.WriteHeader(http.StatusOK)
-	f := flushed{w}
+	f := flushWriter{w}
 	f.flush()
 	return f
 }
 
-func (f flushed) flush() { http.NewResponseController(f.w).Flush() }
+func (f flushWriter) flush() { http.NewResponseController(f.w).Flush() }
 
-func (f flushed) Write(p []byte) (int, error) {
+func (f flushWriter) Write(p []byte) (int, error) {
 	n, err := f.w.Write(p)
 	f.flush()
 	return n, err
 }
 
-// batched writes data at once after a pause, and otherwise combines small writes: a log that is read
+// batchWriter writes data at once after a pause, and otherwise combines small writes: a log that is read
 // from its beginning may have millions of lines.
-type batched struct {
-	to flushed
+type batchWriter struct {
+	to flushWriter
 
-	mu   sync.Mutex // guards the fields below, and to
-	buf  []byte
-	last time.Time   // of the last write to the client
-	soon *time.Timer // flushes buf; nil if buf is empty
-	err  error
+	mu         sync.Mutex // guards the fields below, and to
+	buf        []byte
+	last       time.Time   // of the last write to the client
+	flushTimer *time.Timer // flushes buf; nil if buf is empty
+	err        error
 }
 
 const (
@@ -101,22 +101,22 @@ const (
 	batchSize = 32 << 10
 )
 
-func (b *batched) Write(p []byte) (int, error) {
+func (b *batchWriter) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.buf = append(b.buf, p...)
-	if len(b.buf) >= batchSize || b.soon == nil && time.Since(b.last) > batchTime {
+	if len(b.buf) >= batchSize || b.flushTimer == nil && time.Since(b.last) > batchTime {
 		b.flush()
-	} else if b.soon == nil {
-		b.soon = time.AfterFunc(batchTime, b.close)
+	} else if b.flushTimer == nil {
+		b.flushTimer = time.AfterFunc(batchTime, b.close)
 	}
 	return len(p), b.err
 }
 
-func (b *batched) flush() {
-	if b.soon != nil {
-		b.soon.Stop()
-		b.soon = nil
+func (b *batchWriter) flush() {
+	if b.flushTimer != nil {
+		b.flushTimer.Stop()
+		b.flushTimer = nil
 	}
 	if b.err == nil && len(b.buf) > 0 {
 		_, b.err = b.to.Write(b.buf)
@@ -124,15 +124,16 @@ func (b *batched) flush() {
 	b.buf, b.last = b.buf[:0], time.Now()
 }
 
-// close flushes the buffer. A timer that fires later finds it empty.
-func (b *batched) close() {
+// close flushes the buffer. A timer that fires later finds it empty. The writer stays usable, so the timer calls close
+// too.
+func (b *batchWriter) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.flush()
 }
 
 // line writes v as one line of JSON.
-func (f flushed) line(v any) error {
+func (f flushWriter) line(v any) error {
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
@@ -169,7 +170,7 @@ func endArchive(err error) error {
 // earlier error is an ordinary answer.
 type progressStream struct {
 	w   http.ResponseWriter
-	out *flushed
+	out *flushWriter
 }
 
 // started reports whether a line was written.
@@ -177,7 +178,7 @@ func (p *progressStream) started() bool { return p.out != nil }
 
 func (p *progressStream) line(v any) error {
 	if !p.started() {
-		out := begin(p.w, "application/json")
+		out := beginStream(p.w, "application/json")
 		p.out = &out
 	}
 	return p.out.line(v)
@@ -189,7 +190,7 @@ func (p *progressStream) progress(m jsonstream.Message) { p.line(m) }
 func (p *progressStream) finish(err error) error {
 	switch {
 	case err == nil && !p.started():
-		begin(p.w, "application/json")
+		beginStream(p.w, "application/json")
 		return nil
 	case err == nil || !p.started():
 		return err

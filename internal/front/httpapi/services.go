@@ -126,7 +126,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	h.takeRebuilt(r.Context(), c, r.PathValue("id"), &spec)
+	h.pinRebuiltImage(r.Context(), c, r.PathValue("id"), &spec)
 	resp, err := c.Update(r.Context(), r.PathValue("id"), version, spec, opts)
 	if err != nil {
 		return err
@@ -135,9 +135,9 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, r, http.StatusOK, resp)
 }
 
-// takeRebuilt gives a forced update the image that was last built or loaded under the service's tag. Clients do not
+// pinRebuiltImage gives a forced update the image that was last built or loaded under the service's tag. Clients do not
 // resolve the tag again for such an update.
-func (h *serviceHandlers) takeRebuilt(ctx context.Context, c Services, id string, spec *swarm.ServiceSpec) {
+func (h *serviceHandlers) pinRebuiltImage(ctx context.Context, c Services, id string, spec *swarm.ServiceSpec) {
 	next := spec.TaskTemplate
 	if h.images == nil || next.ForceUpdate == 0 || next.ContainerSpec == nil || !strings.Contains(next.ContainerSpec.Image, "@") {
 		return

@@ -46,9 +46,9 @@ func (c class) String() string { return [...]string{"quick", "list", "slow", "st
 // The maximum sizes of JSON. The data of a secret or config is less than 2 MB in base64, and the
 // request for a container with thousands of published ports has a similar size.
 const (
-	tiny = 4 << 10
-	spec = 64 << 10
-	huge = 4 << 20
+	tiny = 4 << 10  // a few options
+	spec = 64 << 10 // the settings of most objects
+	huge = 4 << 20  // containers, services, secrets and configs
 )
 
 // routes returns the complete table of the API. All other paths answer 404.
@@ -70,7 +70,7 @@ func (s *Server) hostRoutes() []route {
 	images := imageHandlers{s.Images}
 	registries := registryHandlers{s.Images, s.SwarmImages, func() bool { return s.Control != nil && isManager(s.Control()) }}
 	builds := buildHandlers{s.Builds, s.Log}
-	volumes := volumeHandlers{s.Volumes, kindOf(s, func(c Control) ClusterVolumes { return c.Volumes }), s.memberInfo}
+	volumes := volumeHandlers{s.Volumes, controlPart(s, func(c Control) ClusterVolumes { return c.Volumes }), s.memberInfo}
 	borrowed := borrowedHandlers{s.Borrowed}
 	networks := networkHandlers{s.Networks, s.Engine}
 	return slices.Concat(
@@ -93,23 +93,24 @@ func (s *Server) containerRoutes() []route {
 // clusterRoutes returns the routes that concern the swarm.
 func (s *Server) clusterRoutes() []route {
 	swarm := swarmHandlers{
-		s.Member, kindOf(s, func(c Control) Cluster { return c.Swarm }), kindOf(s, func(c Control) Proposals { return c.Proposals }),
+		s.Member, controlPart(s, func(c Control) Cluster { return c.Swarm }), controlPart(s, func(c Control) Proposals { return c.Proposals }),
 	}
-	nodes := nodeHandlers{kindOf(s, func(c Control) Nodes { return c.Nodes })}
-	services := serviceHandlers{kindOf(s, func(c Control) Services { return c.Services }), s.Logs, s.SwarmImages}
-	jobs := jobHandlers{kindOf(s, func(c Control) Jobs { return c.Jobs })}
+	nodes := nodeHandlers{controlPart(s, func(c Control) Nodes { return c.Nodes })}
+	services := serviceHandlers{controlPart(s, func(c Control) Services { return c.Services }), s.Logs, s.SwarmImages}
+	jobs := jobHandlers{controlPart(s, func(c Control) Jobs { return c.Jobs })}
 	gateway := gatewayHandlers{s.Gateway}
 	data := dataHandlers{s.Data}
 	alerts := alertHandlers{s.Alerts}
 	plugins := swarmPluginHandlers{s.SwarmPlugins, s.ManagedPlugins}
 	disks := diskHandlers{s.Disks}
-	tasks := taskHandlers{kindOf(s, func(c Control) Tasks { return c.Tasks }), s.Logs}
+	tasks := taskHandlers{controlPart(s, func(c Control) Tasks { return c.Tasks }), s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),
 		disks.routes(), alerts.routes(), plugins.routes(),
-		secretRoutes(kindOf(s, func(c Control) Secrets { return c.Secrets })),
-		configRoutes(kindOf(s, func(c Control) Configs { return c.Configs })),
+		secretRoutes(controlPart(s, func(c Control) Secrets { return c.Secrets })),
+		configRoutes(controlPart(s, func(c Control) Configs { return c.Configs })),
 	)
 }
 
+// isManager takes the results of Server.Control, and reports whether this node is a manager.
 func isManager(_ Control, err error) bool { return err == nil }

@@ -73,7 +73,8 @@ func (h *taskHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	return sendJSON(w, http.StatusOK, append(list, '\n'))
 }
 
-// taskOrFormer returns a task. For a cluster.FormerTaskRef it returns what the reference itself says.
+// taskOrFormer returns a task. For a cluster.FormerTaskRef, whose task the managers no longer have, it returns a
+// removed task with the id and the slot in the reference.
 func taskOrFormer(c Tasks, ctx context.Context, ref string) (swarm.Task, error) {
 	id, slot, former := cluster.ParseFormerTaskRef(ref)
 	if !former {

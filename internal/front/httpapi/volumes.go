@@ -90,6 +90,7 @@ func (h *volumeHandlers) clusterVolumes(ctx context.Context) ([]volume.Volume, e
 	if err == nil {
 		return c.List(ctx)
 	}
+	// A manager, or a node that may turn out to be one, reports why the list is missing.
 	if m := h.swarm(ctx); m.ControlAvailable || m.LocalNodeState == swarm.LocalNodeStatePending {
 		return nil, err
 	}
@@ -127,8 +128,8 @@ func (h *volumeHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	v, err := h.volumes.Inspect(r.Context(), r.PathValue("name"))
 	if errdefs.IsNotFound(err) && !apiBefore(r, clusterVolumesVersion) {
 		if c, unavailable := h.control(); unavailable == nil {
-			if found, failed := c.Get(r.Context(), r.PathValue("name")); !errdefs.IsNotFound(failed) {
-				v, err = found, failed
+			if clusterVolume, clusterErr := c.Get(r.Context(), r.PathValue("name")); !errdefs.IsNotFound(clusterErr) {
+				v, err = clusterVolume, clusterErr
 			}
 		}
 	}
@@ -182,11 +183,11 @@ func (h *volumeHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 		}
 		filters["all"] = map[string]bool{"true": true}
 	}
-	keep, err := rightsOf(r).KeptVolumes(r.Context())
+	protected, err := rightsOf(r).KeptVolumes(r.Context())
 	if err != nil {
 		return err
 	}
-	report, err := h.volumes.Prune(r.Context(), filters, keep)
+	report, err := h.volumes.Prune(r.Context(), filters, protected)
 	if err != nil {
 		return err
 	}
