@@ -14,7 +14,7 @@ func (r view) showAlerts(ctx context.Context, list cluster.AlertList) cluster.Al
 	owns := func(serviceID, stack string) bool {
 		return r.id.Owns(r.serviceLabels(ctx)[serviceID]) || stack != "" && r.id.Owns(map[string]string{cluster.LabelStack: stack})
 	}
-	list.Alerts = only(list.Alerts, func(a *cluster.AlertStatus) bool { return owns(a.ServiceID, a.Stack) })
-	list.Mutes = only(list.Mutes, func(m *cluster.Mute) bool { return m.Target == "" || owns(m.ServiceID, m.Stack) })
+	list.Alerts = filter(list.Alerts, func(a *cluster.AlertStatus) bool { return owns(a.ServiceID, a.Stack) })
+	list.Mutes = filter(list.Mutes, func(m *cluster.Mute) bool { return m.Target == "" || owns(m.ServiceID, m.Stack) })
 	return list
 }

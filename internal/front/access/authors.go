@@ -18,35 +18,38 @@ import (
 
 // The functions in this file write the label skep.author of a service.
 
-// extend records what a client with all rights adds to the spec of a limited one. The rest still runs with that client's
-// rights, because a node may be refusing it. Only new privileges other than mounts make the admin the author.
+// extend updates the author of spec when a client with all rights edits the spec of a limited one, and records the
+// mounts that the admin adds. The rest of the spec still runs with the limited client's rights, because a node may be
+// refusing it, and an admin's edit must not make it run. Only new privileges other than mounts make the admin the
+// author.
 func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) {
-	a, rest := cluster.AuthorOf(spec.Labels), cloneSpec(spec)
-	targets := slices.Clone(a.Added)
-	a.Added = nil
-	if cs := rest.TaskTemplate.ContainerSpec; cs != nil {
+	author, withoutAdded := cluster.AuthorOf(spec.Labels), cloneSpec(spec)
+	addedBefore := slices.Clone(author.Added)
+	author.Added = nil
+	if cs := withoutAdded.TaskTemplate.ContainerSpec; cs != nil {
 		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool {
 			same := func(x mount.Mount) bool { return sameMount(x, m) }
-			added := slices.Contains(targets, m.Target) || !slices.ContainsFunc(mountsOf(old), same)
+			added := slices.Contains(addedBefore, m.Target) || !slices.ContainsFunc(mountsOf(old), same)
 			if added {
-				a.Added = append(a.Added, m.Target)
+				author.Added = append(author.Added, m.Target)
 			}
-			if added && m.Source != "" && !slices.Contains(a.Volumes, m.Source) {
-				a.Volumes = append(a.Volumes, m.Source)
+			if added && m.Source != "" && !slices.Contains(author.Volumes, m.Source) {
+				author.Volumes = append(author.Volumes, m.Source)
 			}
 			return added
 		})
 	}
-	slices.Sort(a.Added)
-	writers := earlierWriters(old, rest)
-	a.Earlier = otherThan(a, writers)
-	a.Log = a.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
-	if !equal(old, spec) { // otherwise the previous spec stays
-		a.Revoked = len(common(referencesOf(old), referencesOf(spec))) < len(referencesOf(old))
+	slices.Sort(author.Added)
+	writers := earlierWriters(old, withoutAdded)
+	author.Earlier = otherThan(author, writers)
+	author.Log = author.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
+	if !equal(old, spec) { // an unchanged spec does not replace the previous one, so Revoked still applies
+		author.Revoked = len(common(referencesOf(old), referencesOf(spec))) < len(referencesOf(old))
 	}
-	as := serviceCheck{r.guard.Begin(&Identity{a.Name, a.ClientRights}, r.pattern).scope}
-	spec.Labels[labels.Author] = a.Label()
-	if as.id == nil || as.id.Refuse(as.taskOptions(ctx, &rest.TaskTemplate).Without(as.taskOptions(ctx, &old.TaskTemplate))) != nil {
+	asAuthor := serviceCheck{r.guard.Begin(&Identity{author.Name, author.ClientRights}, r.pattern).scope}
+	spec.Labels[labels.Author] = author.Label()
+	// The admin becomes the author if the former one has all rights, or could not have set the new options itself.
+	if asAuthor.id == nil || asAuthor.id.Refuse(asAuthor.taskOptions(ctx, &withoutAdded.TaskTemplate).Without(asAuthor.taskOptions(ctx, &old.TaskTemplate))) != nil {
 		spec.Labels[labels.Author] = cluster.AuthorAdmin
 		if len(writers) > 0 {
 			spec.Labels[labels.Author] = (&cluster.Author{Name: cluster.AnyAdmin, ClientRights: cluster.ClientRights{Role: admin}, Earlier: writers}).Label()
@@ -74,14 +77,15 @@ func driverOf(m mount.Mount) *mount.Driver {
 	return cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).DriverConfig
 }
 
-// renewedAuthor returns the label skep.author for an update that leaves the program alone. If the client is the author and has
-// got more paths or devices since, the nodes learn of them, so that a rejected task starts after an update with --force.
+// renewedAuthor returns the label skep.author for an update that does not change the program (see programOf). If the
+// client is the author and has got more paths or devices since, the label gets them too, so that a task that a node has
+// rejected starts after an update with --force.
 func (r serviceCheck) renewedAuthor(old *swarm.ServiceSpec) string {
 	a := cluster.AuthorOf(old.Labels)
 	if a == nil {
 		return old.Labels[labels.Author]
 	}
-	a.Revoked = false // this changes the spec, so the one with the revoked object is dropped
+	a.Revoked = false // this update replaces the previous spec, which had the revoked object
 	widen(a, r.id)
 	for i := range a.Earlier {
 		widen(&a.Earlier[i].Author, r.id)
@@ -92,27 +96,27 @@ func (r serviceCheck) renewedAuthor(old *swarm.ServiceSpec) string {
 // becomeAuthor checks what the tasks of a service run, and records the client's rights for the nodes. If the client has
 // edited the spec, the parts that it has kept stay those of their writers.
 func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.ServiceSpec, edited bool) (err error) {
-	a, before, t := r.id.author(), cluster.AuthorOf(old.Labels), &spec.TaskTemplate
-	found := slices.Concat(confine.Labels(spec.Labels), r.taskOptions(ctx, t), r.localVolumes(ctx, mountsOf(spec)))
+	a, oldAuthor, t := r.id.author(), cluster.AuthorOf(old.Labels), &spec.TaskTemplate
+	adminOnly := slices.Concat(confine.Labels(spec.Labels), r.taskOptions(ctx, t), r.localVolumes(ctx, mountsOf(spec)))
 	if t.LogDriver != nil {
-		a.Log = equal(old.TaskTemplate.LogDriver, t.LogDriver) && (!before.Limited() || before.Log)
+		a.Log = equal(old.TaskTemplate.LogDriver, t.LogDriver) && (!oldAuthor.Limited() || oldAuthor.Log)
 		if !a.Log {
-			found = append(found, confine.Log(t.LogDriver.Options, &r.id.ClientRights)...)
+			adminOnly = append(adminOnly, confine.Log(t.LogDriver.Options, &r.id.ClientRights)...)
 		}
 	}
-	if err := r.id.Refuse(found); err != nil {
+	if err := r.id.Refuse(adminOnly); err != nil {
 		return err
 	}
 	if cs := t.ContainerSpec; cs != nil && r.id.Scoped() {
 		own := r.id.Selected(spec.Labels)
-		was := cmp.Or(old.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Labels
-		added := maps.Clone(cs.Labels) // the others may name a former owner
-		maps.DeleteFunc(added, func(key, value string) bool { return was[key] == value && value != "" })
+		oldLabels := cmp.Or(old.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Labels
+		added := maps.Clone(cs.Labels) // only new labels are checked: unchanged ones may name a former owner
+		maps.DeleteFunc(added, func(key, value string) bool { return oldLabels[key] == value && value != "" })
 		claimed, err := r.claim(ctx, merged(own, added), old.Labels)
 		if err != nil {
 			return err
 		}
-		if old.Name == "" { // a new label would replace the tasks of a service
+		if old.Name == "" { // only for a new service: a new label would replace the tasks of an existing one
 			cs.Labels = claimed
 		}
 		if err := r.claimVolumes(ctx, cs.Mounts, spec.Labels, mountsOf(old)); err != nil {
@@ -121,7 +125,7 @@ func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.Service
 		if a.Volumes, err = r.checkTaskVolumes(ctx, old, spec); err != nil {
 			return err
 		}
-		if len(a.Volumes) > 0 && unpins(old, spec) {
+		if len(a.Volumes) > 0 && dropsConstraint(old, spec) {
 			return errs.Deniedf("%s may not remove a constraint of a service with the volume %.255s, which is not its own: other nodes "+
 				"have other volumes of that name. An admin can do this instead", r.id.Name, a.Volumes[0])
 		}
@@ -171,7 +175,7 @@ func earlierWriters(old, spec *swarm.ServiceSpec) (all []cluster.Writer) {
 			add(m.Target, writerOf(old, m))
 		}
 	}
-	if was, now := labels.Parse(old.Labels).Weight, labels.Parse(spec.Labels).Weight; was != nil && now != nil && was.Of == now.Of {
+	if oldWeight, newWeight := labels.Parse(old.Labels).Weight, labels.Parse(spec.Labels).Weight; oldWeight != nil && newWeight != nil && oldWeight.Of == newWeight.Of {
 		add(labels.Weight, cluster.AuthorOf(old.Labels).WriterOf(labels.Weight))
 	}
 	return all
@@ -185,14 +189,14 @@ func otherThan(a *cluster.Author, all []cluster.Writer) []cluster.Writer {
 // keepRevoked copies Revoked to a new spec while the update that has set it is not complete. That update may be waiting
 // for a hook, and then a rollback still leads to the spec before it.
 func keepRevoked(old *swarm.Service, spec *swarm.ServiceSpec) {
-	was, a := cluster.AuthorOf(old.Spec.Labels), cluster.AuthorOf(spec.Labels)
-	if u := old.UpdateStatus; was != nil && was.Revoked && a != nil && u != nil && u.CompletedAt == nil {
+	oldAuthor, a := cluster.AuthorOf(old.Spec.Labels), cluster.AuthorOf(spec.Labels)
+	if u := old.UpdateStatus; oldAuthor != nil && oldAuthor.Revoked && a != nil && u != nil && u.CompletedAt == nil {
 		a.Revoked = true
 		spec.Labels[labels.Author] = a.Label()
 	}
 }
 
-// noteHook sets Hooked in the author of a spec.
+// noteHook records in the author of a spec whether the spec has a hook before updates; see cluster.Author.Hooked.
 func noteHook(spec *swarm.ServiceSpec) {
 	if a, hooked := cluster.AuthorOf(spec.Labels), spec.Labels[labels.HookPre] != ""; a != nil && a.Hooked != hooked {
 		a.Hooked = hooked
@@ -200,7 +204,8 @@ func noteHook(spec *swarm.ServiceSpec) {
 	}
 }
 
-// widen gives an author the paths, devices and role that its client has got since.
+// widen gives an author the paths, devices and role that its client has got since. Paths and devices change only if the
+// client still has all that the author had. It does nothing if id is another client.
 func widen(a *cluster.Author, id *Identity) {
 	if a.Name != id.Name {
 		return

@@ -16,8 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// A borrowed volume is one of others that an admin has given a client's service. The functions in this file keep the client
-// from holding it longer, or on other nodes, than the admin allows.
+// A borrowed volume belongs to another part of the swarm, and an admin has mounted it in a client's service. The
+// functions in this file keep the client from holding it longer, or on other nodes, than the admin allows.
 
 // refuseBorrowed returns an error if a container is that of a task with a borrowed volume. what is the refused action.
 func (r containerCheck) refuseBorrowed(ctx context.Context, c *foundContainer, what string) error {
@@ -77,25 +77,27 @@ func (c *foundContainer) ended() bool {
 	return c.State != nil && !c.State.Running
 }
 
-// unpins reports whether a spec lacks a constraint of the old one. Other nodes have other volumes of the same names.
-func unpins(old, spec *swarm.ServiceSpec) bool {
+// dropsConstraint reports whether a spec with mounts lacks a constraint of the old one. Its tasks could then run on
+// other nodes, which have other volumes of the same names.
+func dropsConstraint(old, spec *swarm.ServiceSpec) bool {
 	was := cluster.ConstraintsOf(old)
 	return len(mountsOf(spec)) > 0 && len(common(was, cluster.ConstraintsOf(spec))) < len(was)
 }
 
-// rollBackAsUpdate turns a client's rollback into an update to the previous spec, if that would bring back volumes of another
-// writer, or middlewares that other stacks find. A rollback restores the stored labels, by which nodes and gateways go.
+// rollBackAsUpdate turns a client's rollback into an update to the previous spec, and reports whether it did. It does
+// so if the rollback would bring back volumes of another writer, or middlewares that other stacks can use. A rollback
+// would restore the stored labels, which nodes and gateways trust, whereas an update gets new ones.
 func (r serviceCheck) rollBackAsUpdate(req *http.Request, s *swarm.Service, body *swarm.ServiceSpec) bool {
-	author, moves := cluster.AuthorOf(s.PreviousSpec.Labels), unpins(&s.Spec, s.PreviousSpec)
-	returns := func(m mount.Mount) bool {
+	author, mayChangeNode := cluster.AuthorOf(s.PreviousSpec.Labels), dropsConstraint(&s.Spec, s.PreviousSpec)
+	regainsVolume := func(m mount.Mount) bool {
 		if w := author.WriterOf(m.Target); !namesVolume(m) || w != nil && w.Name == r.id.Name {
 			return false
 		}
-		return moves || !slices.ContainsFunc(mountsOf(&s.Spec), func(x mount.Mount) bool { return includes(x, m) })
+		return mayChangeNode || !slices.ContainsFunc(mountsOf(&s.Spec), func(x mount.Mount) bool { return includes(x, m) })
 	}
-	publishes := r.id.Scoped() && s.PreviousSpec.Labels[labels.Middlewares] == "" && len(definitions(s.PreviousSpec)) > 0 &&
+	sharesMiddlewares := r.id.Scoped() && s.PreviousSpec.Labels[labels.Middlewares] == "" && len(definitions(s.PreviousSpec)) > 0 &&
 		!maps.Equal(definitions(&s.Spec), definitions(s.PreviousSpec))
-	if !publishes && !slices.ContainsFunc(mountsOf(s.PreviousSpec), returns) {
+	if !sharesMiddlewares && !slices.ContainsFunc(mountsOf(s.PreviousSpec), regainsVolume) {
 		return false
 	}
 	query := req.URL.Query()

@@ -24,9 +24,9 @@ import (
 // containerCheck checks new containers, and what a client does to those that exist.
 type containerCheck struct{ *scope }
 
-// replace returns an error if the client may not remove or rename a container, because only admin could create it again.
-// The swarm replaces those of tasks.
-func (r containerCheck) replace(ctx context.Context, c *container.InspectResponse) error {
+// checkRecreate returns an error if the client may not remove or rename a container, because only admin could create it again.
+// Containers of tasks are exempt, since the swarm replaces them.
+func (r containerCheck) checkRecreate(ctx context.Context, c *container.InspectResponse) error {
 	if labelsOf(c)[cluster.LabelTaskID] != "" {
 		return nil
 	}
@@ -37,18 +37,19 @@ func (r containerCheck) replace(ctx context.Context, c *container.InspectRespons
 	return r.id.Refuse(found)
 }
 
-// rename checks a new name for a container. The swarm would lose that of a task, and others look names up in their networks.
+// rename checks a new name for a container. Only admin may rename that of a task, which the swarm would lose. In a
+// network of another part of the swarm the name is checked as an alias, since others look names up there.
 func (r containerCheck) rename(ctx context.Context, c *foundContainer, name string) error {
 	if c.isTask() {
 		if err := r.id.Refuse(confine.Named("renaming the container of a task")); err != nil {
 			return err
 		}
 	}
-	if err := cmp.Or(r.checkName(ctx, kindContainer, name), r.replace(ctx, &c.InspectResponse)); err != nil || !r.id.Scoped() {
+	if err := cmp.Or(r.checkName(ctx, kindContainer, name), r.checkRecreate(ctx, &c.InspectResponse)); err != nil || !r.id.Scoped() {
 		return err
 	}
 	for ref := range cmp.Or(c.NetworkSettings, &container.NetworkSettings{}).Networks {
-		if n, err := r.network(ctx, ref, "", true); err != nil {
+		if n, err := r.network(ctx, ref, "", true); err != nil { // not the client's own network
 			n.Name = ref
 			return serviceCheck(r).checkAliases(ctx, &n.Network, "", nil, []string{strings.TrimPrefix(name, "/")})
 		}
@@ -56,8 +57,9 @@ func (r containerCheck) rename(ctx context.Context, c *foundContainer, name stri
 	return nil
 }
 
-// enter finds a container, and returns an error if its processes can reach more than the client may.
-func (r containerCheck) enter(ctx context.Context, ref string) (id string, err error) {
+// checkEnter returns the id of a container that the client wants to enter, as with exec, attach or cp. It returns an
+// error if the container's processes can reach more than the client may.
+func (r containerCheck) checkEnter(ctx context.Context, ref string) (id string, err error) {
 	c, err := r.container(ctx, ref)
 	if err != nil || r.id.Role == admin {
 		return c.ID, err
@@ -82,9 +84,9 @@ func (r containerCheck) enter(ctx context.Context, ref string) (id string, err e
 	if err := r.id.Refuse(found); err != nil || c.HostConfig == nil {
 		return c.ID, err
 	}
-	for _, mode := range sharedNamespaces(c.HostConfig) { // the engine stores ids, so this ends
+	for _, mode := range sharedNamespaces(c.HostConfig) { // the engine stores ids, so the recursion has no cycle
 		if other, joins := strings.CutPrefix(*mode, "container:"); joins {
-			if _, err := r.enter(ctx, other); err != nil {
+			if _, err := r.checkEnter(ctx, other); err != nil {
 				return "", err
 			}
 		}
@@ -92,6 +94,8 @@ func (r containerCheck) enter(ctx context.Context, ref string) (id string, err e
 	return c.ID, nil
 }
 
+// sharedNamespaces returns the modes that can name another container as "container:NAME". They are pointers, so that
+// callers can replace the name.
 func sharedNamespaces(hc *container.HostConfig) []*string {
 	return []*string{(*string)(&hc.NetworkMode), (*string)(&hc.PidMode), (*string)(&hc.IpcMode)}
 }
@@ -103,35 +107,36 @@ func (r containerCheck) containerOptions(ctx context.Context, c *container.Inspe
 		return nil, nil
 	}
 	hc := *c.HostConfig
-	given := func(source string) bool { // by the swarm to a task, such as a secret
+	isTaskFile := func(source string) bool { // a file that the swarm gives to a task, such as a secret
 		return slices.ContainsFunc(r.guard.TaskFiles, func(dir string) bool { return strings.HasPrefix(source, dir+"/") })
 	}
-	task := labelsOf(c)[cluster.LabelTaskID] != ""
+	isTask := labelsOf(c)[cluster.LabelTaskID] != ""
+	// Volumes are checked below as they are on this host, and the files of a task are allowed.
 	hc.Mounts = slices.DeleteFunc(slices.Clone(hc.Mounts), func(m mount.Mount) bool {
-		return m.Type == mount.TypeVolume || m.Type == mount.TypeBind && task && given(m.Source)
+		return m.Type == mount.TypeVolume || m.Type == mount.TypeBind && isTask && isTaskFile(m.Source)
 	})
-	var found confine.Options
+	var adminOnly confine.Options
 	if name := labelsOf(c)[confine.LabelSecret]; name != "" {
-		found = confine.Named("the secret %s", name)
+		adminOnly = confine.Named("the secret %s", name)
 	}
 	for _, m := range c.Mounts {
 		switch {
-		case m.Type == mount.TypeBind && !given(m.Source):
+		case m.Type == mount.TypeBind && !isTaskFile(m.Source):
 			hc.Mounts = append(hc.Mounts, mount.Mount{Type: m.Type, Source: m.Source})
 		case m.Type == mount.TypeVolume:
 			v, err := r.guard.Volumes.Inspect(ctx, m.Name)
 			if err != nil && !errdefs.IsNotFound(err) {
 				return nil, err
 			}
-			found = append(found, confine.Volume(&v, &r.id.ClientRights)...)
+			adminOnly = append(adminOnly, confine.Volume(&v, &r.id.ClientRights)...)
 		}
 	}
 	for _, m := range c.HostConfig.Mounts {
 		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil && cmp.Or(o.DriverConfig.Name, "local") != "local" {
-			found = append(found, confine.Named("the volume driver %s", o.DriverConfig.Name)...)
+			adminOnly = append(adminOnly, confine.Named("the volume driver %s", o.DriverConfig.Name)...)
 		}
 	}
-	return append(confine.Processes(&hc, &r.id.ClientRights), found...), nil
+	return append(confine.Processes(&hc, &r.id.ClientRights), adminOnly...), nil
 }
 
 // NodeRights returns the rights of the client for the node that a request about a task is forwarded to, or "". Only that node
@@ -168,10 +173,10 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 	if err := r.id.Refuse(found); err != nil {
 		return err
 	}
-	if r.id.Role != admin { // they are the defaults, but their order is not the client's to choose
+	if r.id.Role != admin { // Refuse has accepted only the default paths; the engine sets them in its own order
 		hc.MaskedPaths, hc.ReadonlyPaths = nil, nil
 	}
-	if v.Labels, err = r.claim(ctx, r.id.byName(name, v.Labels), nil); err != nil {
+	if v.Labels, err = r.claim(ctx, r.id.withStackLabel(name, v.Labels), nil); err != nil {
 		return err
 	}
 	*origin = confine.Origin{Author: r.id.author(), Labels: v.Labels, Networks: map[string]string{}}
@@ -189,7 +194,7 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 		}
 	}
 	for _, ref := range refs {
-		n, err := r.joinable(ctx, ref)
+		n, err := r.findJoinable(ctx, ref)
 		if err == nil {
 			err = r.checkEndpoint(ctx, &n, endpoints[ref])
 		}
@@ -216,7 +221,7 @@ func (r containerCheck) gatewayPorts() []swarm.PortConfig {
 func (r containerCheck) resolveContainers(ctx context.Context, hc *container.HostConfig) error {
 	for _, mode := range sharedNamespaces(hc) {
 		if name, joins := strings.CutPrefix(*mode, "container:"); joins && name != "" {
-			id, err := r.enter(ctx, name)
+			id, err := r.checkEnter(ctx, name)
 			if err != nil {
 				return err
 			}
@@ -225,7 +230,7 @@ func (r containerCheck) resolveContainers(ctx context.Context, hc *container.Hos
 	}
 	for i, from := range hc.VolumesFrom {
 		name, opts, _ := strings.Cut(from, ":")
-		id, err := r.enter(ctx, name)
+		id, err := r.checkEnter(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -272,7 +277,7 @@ func (r containerCheck) resolveLinks(ctx context.Context, links []string) error 
 }
 
 // checkVolumes checks the named volumes of a new container. The engine checks them again when it holds them.
-func (r containerCheck) checkVolumes(ctx context.Context, hc *container.HostConfig, of map[string]string) error {
+func (r containerCheck) checkVolumes(ctx context.Context, hc *container.HostConfig, containerLabels map[string]string) error {
 	var names []string
 	for _, b := range hc.Binds {
 		if source, _, found := strings.Cut(b, ":"); found && !strings.HasPrefix(source, "/") {
@@ -284,7 +289,7 @@ func (r containerCheck) checkVolumes(ctx context.Context, hc *container.HostConf
 			names = append(names, m.Source)
 		}
 	}
-	if err := r.claimVolumes(ctx, hc.Mounts, of, nil); err != nil {
+	if err := r.claimVolumes(ctx, hc.Mounts, containerLabels, nil); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -304,11 +309,11 @@ func (r containerCheck) checkVolumes(ctx context.Context, hc *container.HostConf
 	return nil
 }
 
-// joinable finds a network that a container of the client may join.
+// findJoinable finds a network that a container of the client may join.
 //
-// A worker does not know the networks of the swarm that it has no container in. Their names are accepted as their ids if
-// they can belong to nobody else: STACK_NAME, which is no prefix of an id either.
-func (r containerCheck) joinable(ctx context.Context, ref string) (network.Network, error) {
+// A worker does not know the networks of the swarm that it has no container in. It accepts such a name in place of an
+// id if the name cannot belong to another part of the swarm: STACK_NAME, which cannot be a prefix of an id either.
+func (r containerCheck) findJoinable(ctx context.Context, ref string) (network.Network, error) {
 	if ref == network.NetworkDefault {
 		return network.Network{}, nil
 	}
@@ -316,7 +321,7 @@ func (r containerCheck) joinable(ctx context.Context, ref string) (network.Netwo
 	if err == nil && n.Driver == network.NetworkHost {
 		err = r.id.Refuse(confine.Named("the host's network"))
 	}
-	if !errdefs.IsNotFound(err) || n.ID != "" {
+	if !errdefs.IsNotFound(err) || n.ID != "" { // with an id, the network exists but is not the client's
 		return n.Network, err
 	}
 	_, noManager := r.guard.Swarm()
@@ -331,11 +336,11 @@ func (r containerCheck) joinable(ctx context.Context, ref string) (network.Netwo
 
 // connect checks a container that is to join another network. The network then reaches all its ports.
 func (r containerCheck) connect(req *http.Request, v *network.ConnectRequest) (err error) {
-	n, err := r.joinable(req.Context(), req.PathValue("id"))
+	n, err := r.findJoinable(req.Context(), req.PathValue("id"))
 	if err != nil {
 		return err
 	}
-	if v.Container, err = r.enter(req.Context(), v.Container); err != nil {
+	if v.Container, err = r.checkEnter(req.Context(), v.Container); err != nil {
 		return err
 	}
 	if err := r.checkEndpoint(req.Context(), &n, v.EndpointConfig); err != nil {
@@ -343,7 +348,7 @@ func (r containerCheck) connect(req *http.Request, v *network.ConnectRequest) (e
 	}
 	if n.ID != "" {
 		v.EndpointConfig = cmp.Or(v.EndpointConfig, &network.EndpointSettings{})
-		v.EndpointConfig.NetworkID, v.EndpointConfig.EndpointID = n.ID, "" // this pins the endpoint
+		v.EndpointConfig.NetworkID, v.EndpointConfig.EndpointID = n.ID, "" // pins the endpoint to the checked network
 		req.SetPathValue("id", n.ID)
 	}
 	return nil
@@ -351,7 +356,7 @@ func (r containerCheck) connect(req *http.Request, v *network.ConnectRequest) (e
 
 // disconnect checks a container that is to leave a network. With force it need not exist.
 func (r containerCheck) disconnect(ctx context.Context, v *network.DisconnectRequest) error {
-	id, err := r.enter(ctx, v.Container)
+	id, err := r.checkEnter(ctx, v.Container)
 	if errdefs.IsNotFound(err) && !r.id.Scoped() {
 		return nil
 	}

@@ -22,13 +22,13 @@ func (r view) showData(answer any) any {
 	}
 	switch v := answer.(type) {
 	case []cluster.NodeVolume:
-		return only(v, func(x *cluster.NodeVolume) bool { return isVisible(x.Name, x.Labels) })
+		return filter(v, func(x *cluster.NodeVolume) bool { return isVisible(x.Name, x.Labels) })
 	case []cluster.TransferStatus:
-		return only(v, func(t *cluster.TransferStatus) bool {
+		return filter(v, func(t *cluster.TransferStatus) bool {
 			return !slices.ContainsFunc(t.Volumes, func(x cluster.TransferVolume) bool { return !isVisible(x.Name, x.Labels) })
 		})
 	case []cluster.Backup:
-		return each(only(v, func(b *cluster.Backup) bool { return r.id.Owns(b.Labels) }), func(b cluster.Backup) cluster.Backup {
+		return each(filter(v, func(b *cluster.Backup) bool { return r.id.Owns(b.Labels) }), func(b cluster.Backup) cluster.Backup {
 			if !r.id.Role.Includes(cluster.RoleLogs) {
 				b.Output = ""
 			}

@@ -23,12 +23,12 @@ func (r *Request) Events(ctx context.Context) func(events.Message) bool {
 		return func(m events.Message) bool { return m.Type != eventbus.Audit }
 	}
 	o := &ownEvents{r.scope, map[string]bool{}}
-	o.learn(ctx)
+	o.loadOwnObjects(ctx)
 	return func(m events.Message) bool { return o.sees(ctx, m) }
 }
 
-// learn notes the objects that the client has before the first event.
-func (o *ownEvents) learn(ctx context.Context) {
+// loadOwnObjects notes the objects that the client has before the first event.
+func (o *ownEvents) loadOwnObjects(ctx context.Context) {
 	for id, labels := range o.serviceLabels(ctx) {
 		o.known[id] = o.id.Owns(labels)
 	}
@@ -56,6 +56,7 @@ func (o *ownEvents) learn(ctx context.Context) {
 	}
 }
 
+// sees reports whether an event concerns the client, and keeps known up to date.
 func (o *ownEvents) sees(ctx context.Context, m events.Message) bool {
 	id := m.Actor.ID
 	var find func() error
@@ -65,7 +66,7 @@ func (o *ownEvents) sees(ctx context.Context, m events.Message) bool {
 	case events.ContainerEventType, eventbus.Task: // their attributes have the labels
 		return o.ownsContainer(ctx, m.Actor.Attributes)
 	case events.ServiceEventType:
-		o.cache = cache{}
+		o.cache = cache{} // the cached services are out of date
 		find = func() error { return errOf(o.service(ctx, id)) }
 	case events.NetworkEventType:
 		find = func() error { return errOf(o.network(ctx, id, "", false)) }

@@ -122,13 +122,13 @@ func (r *Request) Refuse(what string) error { return r.id.Refuse(confine.Named("
 
 // RefuseElsewhere returns an error if the client's container is on another node. It is for requests that are not forwarded.
 func (r *Request) RefuseElsewhere(ctx context.Context, ref string) error {
-	c, missing := r.container(ctx, ref)
-	if missing != nil || c.task == nil { // the handler reports it
+	c, err := r.container(ctx, ref)
+	if err != nil || c.task == nil { // missing, which the handler reports, or on this host
 		return nil
 	}
 	return errs.Deniedf("%s needs the role admin for the whole swarm, because the container is on the node %s: %s has the role %s%s. "+
 		"Use the commands for its service, or have an admin run `skep access socket` on that node",
-		r.pattern, c.task.NodeID, r.id.Name, r.id.Role, r.id.part())
+		r.pattern, c.task.NodeID, r.id.Name, r.id.Role, r.id.describeScope())
 }
 
 // Origin returns what the engine must check of the container that Permit has accepted.
@@ -152,6 +152,7 @@ func (r *Request) Authorize(req *http.Request) error {
 		param = "name"
 	}
 	ref := req.PathValue(param)
+	// A client of the whole swarm may see every object. Only operate needs a check, for options that are for admin.
 	if ref == "" || !r.id.Scoped() && need.Role != operate {
 		return nil
 	}
@@ -168,7 +169,7 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 	changes := req.Method != http.MethodGet
 	switch on {
 	case InsideContainer:
-		return containerCheck{r.scope}.enter(ctx, ref)
+		return containerCheck{r.scope}.checkEnter(ctx, ref)
 	case OnContainer:
 		return r.findContainer(req, ref)
 	case OnExec:
@@ -235,7 +236,7 @@ func (r *Request) findContainer(req *http.Request, ref string) (id string, err e
 		err = errs.Conflictf("container %s belongs to a task that does not run, and only its node starts it. "+
 			"To get new tasks: skep service update --force", c.ID)
 	case req.Method == http.MethodDelete:
-		err = containerCheck{r.scope}.replace(ctx, &c.InspectResponse)
+		err = containerCheck{r.scope}.checkRecreate(ctx, &c.InspectResponse)
 	}
 	return strings.TrimSuffix(c.ID+"/"+alias, "/"), err
 }
@@ -253,11 +254,11 @@ func (r *Request) findVolume(req *http.Request, name string) (id string, err err
 	case err != nil:
 		return "", err
 	case req.Method != http.MethodGet:
-		found := confine.Volume(&v, &r.id.ClientRights)
+		adminOnly := confine.Volume(&v, &r.id.ClientRights)
 		if v.ClusterVolume == nil && v.Driver != "local" && v.Driver != "" {
-			found = confine.Named("the volume driver %s", v.Driver)
+			adminOnly = confine.Named("the volume driver %s", v.Driver)
 		}
-		err = r.id.Refuse(found)
+		err = r.id.Refuse(adminOnly)
 	}
 	if v.ClusterVolume != nil {
 		return v.ClusterVolume.ID, err
@@ -295,7 +296,7 @@ func (r *Request) KeptContainers(ctx context.Context) (ids []string, err error) 
 	}
 	all, err := r.guard.Containers(ctx)
 	for _, listed := range all {
-		if c, err := r.guard.Container(ctx, listed.ID); err != nil || (containerCheck{r.scope}).replace(ctx, &c) != nil {
+		if c, err := r.guard.Container(ctx, listed.ID); err != nil || (containerCheck{r.scope}).checkRecreate(ctx, &c) != nil {
 			ids = append(ids, listed.ID)
 		}
 	}

@@ -65,7 +65,7 @@ func withoutValues(env []string) []string {
 	})
 }
 
-// hideAssignments cuts an instruction of a build after the name of its first variable.
+// hideAssignments cuts an instruction of a build after the name of its first variable, if the client's role hides data.
 func (r view) hideAssignments(instruction string) string {
 	if r.id.HidesData() {
 		return withoutValues([]string{instruction})[0]
@@ -163,7 +163,7 @@ func (r view) hideInService(s swarm.Service) swarm.Service {
 	}
 	if s.UpdateStatus != nil && !r.id.Role.Includes(logs) {
 		status := *s.UpdateStatus
-		status.Message, _, _ = strings.Cut(status.Message, "\n") // see cluster.Hook
+		status.Message, _, _ = strings.Cut(status.Message, "\n") // the further lines are the log of a hook; see cluster.Hook
 		s.UpdateStatus = &status
 	}
 	return s

@@ -34,7 +34,7 @@ func (id *Identity) Check(request string, need cluster.Role, whole bool) error {
 	if id == nil || id.Role.Includes(need) && !(whole && id.Scoped()) {
 		return nil
 	}
-	if need == cluster.RoleWebhook { // the client must keep its other rights
+	if need == cluster.RoleWebhook { // suggest operate, which includes it: with webhook the client would lose its other rights
 		need = cluster.RoleOperate
 	}
 	where := ""
@@ -45,7 +45,7 @@ func (id *Identity) Check(request string, need cluster.Role, whole bool) error {
 	if whole && id.Scoped() {
 		hint = "An admin can create an access without --stack and --label: skep access create NAME --role " + string(need)
 	}
-	return errs.Deniedf("%s needs the role %s%s: %s has the role %s%s. %s", request, need, where, id.Name, id.Role, id.part(), hint)
+	return errs.Deniedf("%s needs the role %s%s: %s has the role %s%s. %s", request, need, where, id.Name, id.Role, id.describeScope(), hint)
 }
 
 // Refuse returns an error if a client whose role is not admin uses options that are only for admin.
@@ -56,8 +56,9 @@ func (id *Identity) Refuse(found confine.Options) error {
 	return found.Refuse(id.Name, id.Role)
 }
 
-// part describes the part of the swarm that a client is limited to.
-func (id *Identity) part() string {
+// describeScope returns " for the stack A and …" for error messages, or "" if the client is not limited to a part of
+// the swarm.
+func (id *Identity) describeScope() string {
 	if !id.Scoped() {
 		return ""
 	}
@@ -111,8 +112,10 @@ func (id *Identity) Claim(labels map[string]string) (map[string]string, error) {
 // HidesData reports whether environment variables and the data of configs are left out of answers.
 func (id *Identity) HidesData() bool { return id != nil && !id.Role.Includes(cluster.RoleOperate) }
 
-// byName returns the labels of an object with the stack that its name or its Compose project names, if the client has several to choose from.
-func (id *Identity) byName(name string, labels map[string]string) map[string]string {
+// withStackLabel returns the labels of an object with the label of the client's stack that its name or its Compose
+// project names, since Claim cannot choose among several stacks. Labels that already name a stack or are the client's
+// are returned unchanged.
+func (id *Identity) withStackLabel(name string, labels map[string]string) map[string]string {
 	stack := cluster.StackOf(name, id.Stacks...)
 	if project := labels["com.docker.compose.project"]; stack == "" && slices.Contains(id.Stacks, project) {
 		stack = project
@@ -129,7 +132,7 @@ func (id *Identity) refuseLabel(key, value string) error {
 	if key == cluster.LabelStack {
 		hint = confine.Hint(id.Name, "--stack-add", value)
 	}
-	return errs.Deniedf("%s may not use the label %s=%.255s: its role is%s. %s", id.Name, key, value, id.part(), hint)
+	return errs.Deniedf("%s may not use the label %s=%.255s: its role is%s. %s", id.Name, key, value, id.describeScope(), hint)
 }
 
 // author returns the record of the client for an object that it writes.
@@ -137,9 +140,10 @@ func (id *Identity) author() *cluster.Author {
 	return &cluster.Author{Name: id.Name, ClientRights: id.ClientRights}
 }
 
-// within returns the rights that both the client and an author have, with the author's host names. Unless the client has
-// all rights, the name is of neither: each could have written the object, so it must not gain rights from the other.
-func (id *Identity) within(a *cluster.Author) (*Identity, error) {
+// intersect returns the rights that both the client and an author have, with the author's host names. Unless the client
+// has all rights, the result is named "AUTHOR and CLIENT", which matches neither: each could have written the object,
+// so it must not gain rights from the other.
+func (id *Identity) intersect(a *cluster.Author) (*Identity, error) {
 	both := &Identity{a.Name, a.ClientRights}
 	switch {
 	case id.Unrestricted():
@@ -157,7 +161,7 @@ func (id *Identity) within(a *cluster.Author) (*Identity, error) {
 	} else if id.Scoped() {
 		both.Stacks, both.Labels = common(id.Stacks, a.Stacks), common(id.Labels, a.Labels)
 	}
-	if a.Scoped() && !both.Scoped() { // that would mean the whole swarm
+	if a.Scoped() && !both.Scoped() { // nothing in common, and empty lists would mean the whole swarm
 		return nil, errs.Deniedf("%s wrote this revision with other stacks or labels than %s has: deploy its files instead", a.Name, id.Name)
 	}
 	return both, nil

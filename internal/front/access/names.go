@@ -101,7 +101,8 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	return nil
 }
 
-// shadowsID reports whether a name would take the commands that are meant for an id, as lists show it or longer.
+// shadowsID reports whether a name is the beginning of another object's id, at least as long as lists show it. Commands
+// that are meant for that id would then find the new object.
 func (r *scope) shadowsID(ctx context.Context, k kind, name string) bool {
 	if r.id == nil || r.id.Role == admin || !shownID.MatchString(name) {
 		return false
@@ -159,9 +160,9 @@ func (r *scope) foreignStacks(ctx context.Context) ([]string, error) {
 		return r.foreign, nil
 	}
 	stacks := map[string]bool{}
-	note := func(of map[string]string) {
-		if !r.id.Owns(of) {
-			stacks[of[cluster.LabelStack]] = true
+	addIfForeign := func(objectLabels map[string]string) {
+		if !r.id.Owns(objectLabels) {
+			stacks[objectLabels[cluster.LabelStack]] = true
 		}
 	}
 	clients, err := r.otherClients(ctx)
@@ -170,10 +171,10 @@ func (r *scope) foreignStacks(ctx context.Context) ([]string, error) {
 	}
 	for _, c := range clients {
 		for _, stack := range c.Stacks {
-			note(map[string]string{cluster.LabelStack: stack})
+			addIfForeign(map[string]string{cluster.LabelStack: stack})
 		}
 	}
-	if err := r.eachObject(ctx, note); err != nil {
+	if err := r.eachObject(ctx, addIfForeign); err != nil {
 		return nil, err
 	}
 	r.foreign = slices.AppendSeq([]string{}, maps.Keys(stacks))
@@ -229,25 +230,26 @@ func (r *scope) otherClients(ctx context.Context) ([]Identity, error) {
 
 // claim returns the labels of a new or changed object with the one by which it is the client's. It refuses labels that would
 // put the object into another part of the swarm as well, unless they are in old.
-func (r *scope) claim(ctx context.Context, of, old map[string]string) (map[string]string, error) {
-	of, err := r.id.Claim(of)
+func (r *scope) claim(ctx context.Context, objectLabels, old map[string]string) (map[string]string, error) {
+	objectLabels, err := r.id.Claim(objectLabels)
 	if err != nil || !r.id.Scoped() {
-		return of, err
+		return objectLabels, err
 	}
-	added := maps.Clone(of)
+	added := maps.Clone(objectLabels)
 	maps.DeleteFunc(added, func(key, value string) bool {
-		before, had := old[key]
-		return had && before == value || r.id.Owns(map[string]string{key: value})
+		before, existed := old[key]
+		return existed && before == value || r.id.Owns(map[string]string{key: value})
 	})
 	if len(added) == 0 {
-		return of, nil
+		return objectLabels, nil
 	}
 	if stack := added[cluster.LabelStack]; stack != "" {
 		foreign, err := r.foreignStacks(ctx)
 		if err != nil {
 			return nil, err
 		}
-		_, noManager := r.guard.Swarm() // it cannot tell whose the stack is
+		_, noManager := r.guard.Swarm() // a worker cannot tell whose the stack is
+		// A template could expand to any stack.
 		if noManager != nil || cluster.StackOf(stack+"_", foreign...) != "" || strings.Contains(stack, "{{") {
 			return nil, r.id.refuseLabel(cluster.LabelStack, stack)
 		}
@@ -261,50 +263,52 @@ func (r *scope) claim(ctx context.Context, of, old map[string]string) (map[strin
 			}
 		}
 	}
-	return of, err
+	return objectLabels, err
 }
 
-// claimVolumes checks the labels that mounts give to new volumes, for an object with the labels of. old are its former mounts.
-func (r *scope) claimVolumes(ctx context.Context, mounts []mount.Mount, of map[string]string, old []mount.Mount) error {
-	var had map[string]string
+// claimVolumes checks the labels that mounts give to new volumes. ownerLabels are those of the container or service,
+// and old are its former mounts.
+func (r *scope) claimVolumes(ctx context.Context, mounts []mount.Mount, ownerLabels map[string]string, old []mount.Mount) error {
+	var oldLabels map[string]string
 	for _, m := range old {
-		had = merged(had, cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels)
+		oldLabels = merged(oldLabels, cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels)
 	}
 	for _, m := range mounts {
 		if m.VolumeOptions == nil {
 			continue
 		}
-		asked := withLabel(m.VolumeOptions.Labels, cluster.LabelStack, "") // nodes set it
-		if _, err := r.claim(ctx, merged(asked, r.id.Selected(of)), had); err != nil {
+		requested := withLabel(m.VolumeOptions.Labels, cluster.LabelStack, "") // nodes set the stack label
+		if _, err := r.claim(ctx, merged(requested, r.id.Selected(ownerLabels)), oldLabels); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// claimNew checks the name of a new object, and returns its labels. They name the client, so that no other part of the
-// swarm adopts the object, and no privileged service its data.
-func (r *scope) claimNew(ctx context.Context, k kind, name string, of map[string]string) (map[string]string, error) {
-	of, err := r.claim(ctx, r.id.byName(name, of), nil)
+// claimNew checks the name of a new object, and returns its labels. They name the client as the author, so that no
+// other part of the swarm adopts the object, and no privileged service uses its data. A client of the whole swarm is
+// named only in secrets and configs.
+func (r *scope) claimNew(ctx context.Context, k kind, name string, objectLabels map[string]string) (map[string]string, error) {
+	objectLabels, err := r.claim(ctx, r.id.withStackLabel(name, objectLabels), nil)
 	if err == nil {
 		err = r.checkName(ctx, k, name)
 	}
 	if r.id.Scoped() || k == kindSecret || k == kindConfig {
-		return withLabel(of, labels.Author, r.id.author().Label()), err
+		return withLabel(objectLabels, labels.Author, r.id.author().Label()), err
 	}
-	return withLabel(of, labels.Author, ""), err
+	return withLabel(objectLabels, labels.Author, ""), err
 }
 
-// withLabel returns a copy of labels with one more, or without it if value is empty.
-func withLabel(of map[string]string, key, value string) map[string]string {
-	of = maps.Clone(of)
+// withLabel returns a copy of the labels in all with key set to value, or without key if value is empty.
+func withLabel(all map[string]string, key, value string) map[string]string {
+	all = maps.Clone(all)
 	if value == "" {
-		delete(of, key)
-		return of
+		delete(all, key)
+		return all
 	}
-	if of == nil {
-		of = map[string]string{}
+	if all == nil {
+		all = map[string]string{}
 	}
-	of[key] = value
-	return of
+	all[key] = value
+	return all
 }

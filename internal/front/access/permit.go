@@ -33,9 +33,9 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	case *swarm.ConfigSpec:
 		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, id, v) })
 	case *network.CreateRequest:
-		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.newNetwork(ctx, v) })
+		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.checkNewNetwork(ctx, v) })
 	case *cluster.Proposal:
-		return r.propose(ctx, v)
+		return r.checkProposal(ctx, v)
 	}
 	if r.id == nil {
 		return nil
@@ -61,7 +61,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	case *container.UpdateConfig:
 		if v.RestartPolicy.Name != "" {
 			c, err := r.container(ctx, id)
-			if err = cmp.Or(err, containerCheck{r.scope}.replace(ctx, &c.InspectResponse)); err != nil {
+			if err = cmp.Or(err, containerCheck{r.scope}.checkRecreate(ctx, &c.InspectResponse)); err != nil {
 				return err
 			}
 		}
@@ -72,7 +72,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		}
 		return nil
 	case *volume.CreateRequest:
-		return r.newVolume(ctx, v)
+		return r.checkNewVolume(ctx, v)
 	case *network.ConnectRequest:
 		return containerCheck{r.scope}.connect(req, v)
 	case *network.DisconnectRequest:
@@ -83,23 +83,25 @@ func (r *Request) Permit(req *http.Request, body any) error {
 
 // asAuthor calls check with the rights that an object is written with. They are the client's, unless the labels name the
 // revision of a stack that the object comes from: then they are no more than its author had.
-func (r *Request) asAuthor(ctx context.Context, of map[string]string, check func(*Request) error) error {
-	revision, named := of[labels.AuthorRevision]
+func (r *Request) asAuthor(ctx context.Context, objectLabels map[string]string, check func(*Request) error) error {
+	revision, named := objectLabels[labels.AuthorRevision]
 	if !named {
 		return check(r)
 	}
-	delete(of, labels.AuthorRevision)
+	delete(objectLabels, labels.AuthorRevision)
 	c, err := r.config(ctx, revision)
 	if err != nil {
 		return err
 	}
 	a := cluster.AuthorOf(c.Spec.Labels)
-	if r.id != nil || a == nil { // the author's host names and stacks are not the client's
+	// Check with the client's own rights first, since the intersection below has the author's host names and may have
+	// its stacks. That suffices if the revision has no author, or if the client is the author.
+	if r.id != nil || a == nil {
 		if err := check(r); err != nil || a == nil || a.Name == r.id.Name {
 			return err
 		}
 	}
-	id, err := r.id.within(a)
+	id, err := r.id.intersect(a)
 	if err != nil {
 		return err
 	}
@@ -114,8 +116,8 @@ func (r *Request) asAuthor(ctx context.Context, of map[string]string, check func
 }
 
 // asLimited is asAuthor for checks that do not apply to a client with all rights.
-func (r *Request) asLimited(ctx context.Context, of map[string]string, check func(*Request) error) error {
-	return r.asAuthor(ctx, of, func(r *Request) error {
+func (r *Request) asLimited(ctx context.Context, objectLabels map[string]string, check func(*Request) error) error {
+	return r.asAuthor(ctx, objectLabels, func(r *Request) error {
 		if r.id == nil {
 			return nil
 		}
@@ -125,17 +127,17 @@ func (r *Request) asLimited(ctx context.Context, of map[string]string, check fun
 
 // checkLabelNames returns the error that an admin would get for the labels of an object, if the client may not set them. A
 // misspelt label would otherwise seem to need the role admin.
-func (id *Identity) checkLabelNames(on labels.Noun, of, before map[string]string) error {
-	if id.Refuse(confine.Labels(of)) == nil {
+func (id *Identity) checkLabelNames(on labels.Noun, objectLabels, before map[string]string) error {
+	if id.Refuse(confine.Labels(objectLabels)) == nil {
 		return nil
 	}
-	return labels.Check(on, of, before)
+	return labels.Check(on, objectLabels, before)
 }
 
 // secretOptions returns why only admin may write a secret.
 func secretOptions(s *swarm.SecretSpec) confine.Options {
 	found := slices.Concat(confine.Labels(s.Labels), confine.Reserved("secret", s.Name))
-	if s.Driver != nil { // it may return any secret, by the name and the labels
+	if s.Driver != nil { // a driver may return any secret, chosen by the name and the labels
 		found = append(found, confine.Named("a secret driver")...)
 	}
 	return found
@@ -143,16 +145,16 @@ func secretOptions(s *swarm.SecretSpec) confine.Options {
 
 // keepAuthor returns an admin's new labels for a secret or config. The content cannot change, so its author stays, unless the
 // admin confirms it.
-func keepAuthor(of, old map[string]string) map[string]string {
-	if cluster.AuthorOf(old) == nil || of[labels.Author] == cluster.AuthorAdmin {
-		return of
+func keepAuthor(objectLabels, old map[string]string) map[string]string {
+	if cluster.AuthorOf(old) == nil || objectLabels[labels.Author] == cluster.AuthorAdmin {
+		return objectLabels
 	}
-	return withLabel(of, labels.Author, old[labels.Author])
+	return withLabel(objectLabels, labels.Author, old[labels.Author])
 }
 
 // keepContentLabels returns a limited client's new labels for a secret or config, with the old ones that describe its content.
-func keepContentLabels(of, old map[string]string) map[string]string {
-	return withLabel(withLabel(of, labels.Author, old[labels.Author]), labels.StackSum, old[labels.StackSum])
+func keepContentLabels(objectLabels, old map[string]string) map[string]string {
+	return withLabel(withLabel(objectLabels, labels.Author, old[labels.Author]), labels.StackSum, old[labels.StackSum])
 }
 
 // writeSecret checks a new secret or, if id is set, new labels for one.
@@ -209,29 +211,32 @@ func (r *Request) writeConfig(ctx context.Context, id string, v *swarm.ConfigSpe
 	return err
 }
 
-func (r *Request) newNetwork(ctx context.Context, v *network.CreateRequest) (err error) {
+// checkNewNetwork checks a new network, also with the settings that it gets from ConfigFrom, and adds the labels that
+// make it the client's.
+func (r *Request) checkNewNetwork(ctx context.Context, v *network.CreateRequest) (err error) {
 	if err := r.id.checkLabelNames(labels.Network, v.Labels, nil); err != nil {
 		return err
 	}
-	result := *v
+	effective := *v
 	if v.ConfigFrom != nil && v.ConfigFrom.Network != "" {
 		config, err := r.network(ctx, v.ConfigFrom.Network, "", true)
 		if err != nil {
 			return err
 		}
-		if v.Scope == "swarm" && cmp.Or(v.Driver, "overlay") != "overlay" { // each node has its own of that name
+		if v.Scope == "swarm" && cmp.Or(v.Driver, "overlay") != "overlay" { // each node has its own config of that name
 			if err := r.Refuse("a network that nodes configure themselves (--config-from with --scope swarm)"); err != nil {
 				return err
 			}
 		}
-		v.ConfigFrom.Network, result.Options = config.Name, merged(v.Options, config.Options)
-		result.IPAM = &network.IPAM{Driver: config.IPAM.Driver, Config: slices.Concat(config.IPAM.Config, cmp.Or(v.IPAM, &network.IPAM{}).Config)}
+		v.ConfigFrom.Network, effective.Options = config.Name, merged(v.Options, config.Options)
+		effective.IPAM = &network.IPAM{Driver: config.IPAM.Driver, Config: slices.Concat(config.IPAM.Config, cmp.Or(v.IPAM, &network.IPAM{}).Config)}
 	}
-	if err := r.id.Refuse(append(confine.NewNetwork(v), confine.NewNetwork(&result)...)); err != nil {
+	if err := r.id.Refuse(append(confine.NewNetwork(v), confine.NewNetwork(&effective)...)); err != nil {
 		return err
 	}
-	if result.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin { // the host has no route into an overlay
-		for _, c := range result.IPAM.Config {
+	// The subnet of an overlay needs no check, since the host has no route into it.
+	if effective.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin {
+		for _, c := range effective.IPAM.Config {
 			if err := r.checkSubnet(ctx, c.Subnet); err != nil {
 				return err
 			}
@@ -262,35 +267,36 @@ func (r *Request) checkSubnet(ctx context.Context, subnet netip.Prefix) error {
 		"the role %s. Leave it out, or ask an admin to add it to the daemon's option --default-address-pool", subnet, r.id.Name, r.id.Role)
 }
 
-func (r *Request) newVolume(ctx context.Context, v *volume.CreateRequest) (err error) {
+// checkNewVolume checks a new volume, and adds the labels that make it the client's.
+func (r *Request) checkNewVolume(ctx context.Context, v *volume.CreateRequest) (err error) {
 	if err := cmp.Or(r.id.checkLabelNames(labels.Volume, v.Labels, nil), r.id.Refuse(confine.NewVolume(v, &r.id.ClientRights))); err != nil {
 		return err
 	}
 	if spec := v.ClusterVolumeSpec; spec != nil {
-		if err := r.clusterVolumeRefs(ctx, spec, v.Labels); err != nil {
+		if err := r.checkClusterVolumeRefs(ctx, spec, v.Labels); err != nil {
 			return err
 		}
 	}
-	name := v.Name
+	nameToCheck := v.Name
 	// Creating a volume returns the one that exists, and one of this host hides a cluster volume of its name.
 	for _, find := range []func(context.Context, string) (volume.Volume, error){r.guard.Volumes.Inspect, r.anyClusterVolume} {
-		switch have, err := find(ctx, v.Name); {
-		case v.Name == "" || errdefs.IsNotFound(err) || err == nil && have.Name != v.Name:
+		switch existing, err := find(ctx, v.Name); {
+		case v.Name == "" || errdefs.IsNotFound(err) || err == nil && existing.Name != v.Name:
 		case err != nil:
 			return err
-		case !r.id.Owns(have.Labels):
+		case !r.id.Owns(existing.Labels):
 			return cmp.Or(r.checkName(ctx, kindVolume, v.Name), confine.ForeignVolume(r.id.Name, v.Name))
-		case (have.ClusterVolume != nil) == (v.ClusterVolumeSpec != nil):
-			name = "" // it keeps the name that it has
+		case (existing.ClusterVolume != nil) == (v.ClusterVolumeSpec != nil):
+			nameToCheck = "" // the client's volume exists already, so its name is not checked again
 		}
 	}
-	v.Labels, err = r.claimNew(ctx, kindVolume, name, v.Labels)
+	v.Labels, err = r.claimNew(ctx, kindVolume, nameToCheck, v.Labels)
 	return err
 }
 
-// clusterVolumeRefs checks the secrets and the group of a new cluster volume. Services of others may mount any volume of a
+// checkClusterVolumeRefs checks the secrets and the group of a new cluster volume. Services of others may mount any volume of a
 // group.
-func (r *Request) clusterVolumeRefs(ctx context.Context, spec *volume.ClusterVolumeSpec, of map[string]string) error {
+func (r *Request) checkClusterVolumeRefs(ctx context.Context, spec *volume.ClusterVolumeSpec, volumeLabels map[string]string) error {
 	for i, ref := range spec.Secrets {
 		s, err := r.secret(ctx, ref.Secret)
 		if err == nil {
@@ -304,15 +310,15 @@ func (r *Request) clusterVolumeRefs(ctx context.Context, spec *volume.ClusterVol
 	if spec.Group == "" || !r.id.Scoped() {
 		return nil
 	}
-	if cluster.StackOf(spec.Group, r.id.Spaces(of)...) == "" {
+	if cluster.StackOf(spec.Group, r.id.Spaces(volumeLabels)...) == "" {
 		return errs.Deniedf("%s may not use the group %.255q: the name must begin with that of its stack and _", r.id.Name, spec.Group)
 	}
 	return r.checkName(ctx, kindVolume, spec.Group)
 }
 
-// propose checks the objects of a proposal as they will be checked when they are written, so that a deploy is refused before
+// checkProposal checks the objects of a proposal as they will be checked when they are written, so that a deploy is refused before
 // its first step.
-func (r *Request) propose(ctx context.Context, p *cluster.Proposal) error {
+func (r *Request) checkProposal(ctx context.Context, p *cluster.Proposal) error {
 	r.proposal = p
 	err := r.asLimited(ctx, withLabel(nil, labels.AuthorRevision, p.Revision), func(r *Request) error {
 		for i, ref := range p.Removed {
@@ -321,7 +327,7 @@ func (r *Request) propose(ctx context.Context, p *cluster.Proposal) error {
 				return err
 			}
 			if err := (serviceCheck{r.scope}).remove(ctx, &s); err != nil {
-				return about(kindService, s.Spec.Name, err)
+				return withName(kindService, s.Spec.Name, err)
 			}
 			p.Removed[i] = cmp.Or(s.ID, ref)
 		}
@@ -332,20 +338,20 @@ func (r *Request) propose(ctx context.Context, p *cluster.Proposal) error {
 	}
 	for i := range p.Networks {
 		v := &p.Networks[i]
-		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.newNetwork(ctx, v) }); err != nil {
-			return about(kindNetwork, v.Name, err)
+		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.checkNewNetwork(ctx, v) }); err != nil {
+			return withName(kindNetwork, v.Name, err)
 		}
 	}
 	for i := range p.Secrets {
 		v := &p.Secrets[i]
 		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, "", v) }); err != nil {
-			return about(kindSecret, v.Name, err)
+			return withName(kindSecret, v.Name, err)
 		}
 	}
 	for i := range p.Configs {
 		v := &p.Configs[i]
 		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, "", v) }); err != nil {
-			return about(kindConfig, v.Name, err)
+			return withName(kindConfig, v.Name, err)
 		}
 	}
 	for i := range p.Services {
@@ -362,11 +368,11 @@ func (r *Request) propose(ctx context.Context, p *cluster.Proposal) error {
 			return serviceCheck{r.scope}.check(ctx, &old, &v.Spec)
 		})
 		if err != nil {
-			return about(kindService, v.Spec.Name, err)
+			return withName(kindService, v.Spec.Name, err)
 		}
 	}
 	return nil
 }
 
-// about adds the name of an object to an error.
-func about(k kind, name string, err error) error { return fmt.Errorf("%s %.255s: %w", k, name, err) }
+// withName adds the name of an object to an error.
+func withName(k kind, name string, err error) error { return fmt.Errorf("%s %.255s: %w", k, name, err) }

@@ -18,16 +18,17 @@ import (
 
 // The methods in this file tell whether an existing service has more rights than the client.
 
-// adminsContainer returns the options that show that an admin has written the container of a service. It leaves out those
+// adminOnlyOptions returns the options that show that an admin has written the container of a service. It leaves out those
 // that skep 1.0.0 allowed limited clients, so that they can still expose and remove the services that they created then.
-func (r serviceCheck) adminsContainer(ctx context.Context, spec *swarm.ServiceSpec) (found confine.Options) {
+func (r serviceCheck) adminOnlyOptions(ctx context.Context, spec *swarm.ServiceSpec) (found confine.Options) {
 	t := cloneSpec(spec).TaskTemplate
 	t.Resources = nil
 	for _, m := range cmp.Or(t.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-		// A task that is still waiting would expand it with the client's new labels.
+		// A task that is still waiting would expand the template in the source with the client's new labels.
 		if readsLabels(m.Source) && r.id.Scoped() && cluster.StackOf(m.Source, r.id.Spaces(spec.Labels)...) == "" {
 			found = append(found, confine.Named("the mount of %s", m.Source)...)
 		}
+		// Remove what 1.0.0 allowed, like the resources above.
 		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
 			o.Labels = nil
 			if slices.Contains([]string{"tmpfs", "nfs", "nfs4", "cifs"}, o.DriverConfig.Options["type"]) {
@@ -48,14 +49,14 @@ func (r serviceCheck) beyondClient(ctx context.Context, s *swarm.Service) confin
 	found := append(confine.Reserved("service", s.Spec.Name), r.olderTasks(ctx, s.ID, specs)...)
 	for _, spec := range specs {
 		if a := cluster.AuthorOf(spec.Labels); a == nil || a.Name != r.id.Name || len(a.Added) > 0 {
-			found = slices.Concat(found, r.adminsContainer(ctx, spec), r.localVolumes(ctx, mountsOf(spec)))
+			found = slices.Concat(found, r.adminOnlyOptions(ctx, spec), r.localVolumes(ctx, mountsOf(spec)))
 		}
 	}
 	return found
 }
 
-// olderTasks returns what the running tasks of other specs than seen have beyond the client's rights. It can keep them running
-// with a long delay between updates.
+// olderTasks returns the options beyond the client's rights that running tasks of a service have, except for tasks of
+// the specs in seen. The client can keep tasks of older specs running with a long delay between updates.
 func (r serviceCheck) olderTasks(ctx context.Context, id string, seen []*swarm.ServiceSpec) (found confine.Options) {
 	c, unavailable := r.guard.Swarm()
 	if unavailable != nil || id == "" {
@@ -72,7 +73,7 @@ func (r serviceCheck) olderTasks(ctx context.Context, id string, seen []*swarm.S
 			return reflect.DeepEqual(x.TaskTemplate.ContainerSpec, t.Spec.ContainerSpec) && reflect.DeepEqual(x.TaskTemplate.Networks, t.Spec.Networks)
 		}
 		if !slices.ContainsFunc(seen, same) {
-			seen, found = append(slices.Clip(seen), old), slices.Concat(found, r.adminsContainer(ctx, old), r.localVolumes(ctx, mountsOf(old)))
+			seen, found = append(slices.Clip(seen), old), slices.Concat(found, r.adminOnlyOptions(ctx, old), r.localVolumes(ctx, mountsOf(old)))
 		}
 	}
 	return found

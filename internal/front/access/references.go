@@ -22,34 +22,35 @@ import (
 // resolveNetworks checks the networks of a service, and replaces their names by their ids.
 func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.ServiceSpec) error {
 	for i := range spec.TaskTemplate.Networks {
-		at := &spec.TaskTemplate.Networks[i]
-		if r.proposal != nil && slices.ContainsFunc(r.proposal.Networks, func(n network.CreateRequest) bool { return n.Name == at.Target }) {
+		attachment := &spec.TaskTemplate.Networks[i]
+		if r.proposal != nil && slices.ContainsFunc(r.proposal.Networks, func(n network.CreateRequest) bool { return n.Name == attachment.Target }) {
 			continue
 		}
-		n, err := r.guard.Networks.Find(ctx, at.Target, "swarm")
-		had := slices.IndexFunc(old.TaskTemplate.Networks, func(x swarm.NetworkAttachmentConfig) bool { return x.Target == cmp.Or(n.ID, at.Target) })
+		n, err := r.guard.Networks.Find(ctx, attachment.Target, "swarm")
+		oldIndex := slices.IndexFunc(old.TaskTemplate.Networks, func(x swarm.NetworkAttachmentConfig) bool { return x.Target == cmp.Or(n.ID, attachment.Target) })
 		switch {
-		case errdefs.IsNotFound(err) && had >= 0:
+		case errdefs.IsNotFound(err) && oldIndex >= 0:
 			continue
 		case errdefs.IsNotFound(err) && r.id.Scoped():
-			return r.notAmongOwn(kindNetwork, at.Target)
+			return r.notAmongOwn(kindNetwork, attachment.Target)
 		case err != nil:
 			return err
-		case had < 0 && n.Driver == network.NetworkHost:
+		case oldIndex < 0 && n.Driver == network.NetworkHost:
 			err = r.id.Refuse(confine.Named("the host's network"))
-		case r.id.Owns(n.Labels) || predefined(n.Name):
-		case had < 0:
-			err = r.notAmongOwn(kindNetwork, at.Target)
-		case spec.Labels[labels.IP] != "" && spec.Labels[labels.IP] != old.Labels[labels.IP]: // it would wait for an address of others
+		case r.id.Owns(n.Labels) || predefined(n.Name): // allowed
+		case oldIndex < 0:
+			err = r.notAmongOwn(kindNetwork, attachment.Target)
+		// The service would wait for an address that a service of others has.
+		case spec.Labels[labels.IP] != "" && spec.Labels[labels.IP] != old.Labels[labels.IP]:
 			err = errs.Deniedf("%s may not set the label %s of a service in the network %s, which is not its own. An admin can add it: "+
 				"skep service update --label-add", r.id.Name, labels.IP, n.Name)
 		default:
-			err = r.checkAliases(ctx, &n.Network, spec.Name, old.TaskTemplate.Networks[had].Aliases, at.Aliases)
+			err = r.checkAliases(ctx, &n.Network, spec.Name, old.TaskTemplate.Networks[oldIndex].Aliases, attachment.Aliases)
 		}
 		if err != nil {
 			return err
 		}
-		at.Target = n.ID
+		attachment.Target = n.ID
 	}
 	return nil
 }
@@ -60,8 +61,8 @@ func (r serviceCheck) notAmongOwn(k kind, ref string) error {
 		k, ref, r.id.Name)
 }
 
-// explain replaces the error for a missing object by notAmongOwn.
-func (r serviceCheck) explain(k kind, ref string, err error) error {
+// explainNotFound replaces the error for a missing object by notAmongOwn.
+func (r serviceCheck) explainNotFound(k kind, ref string, err error) error {
 	if errdefs.IsNotFound(err) {
 		return r.notAmongOwn(k, ref)
 	}
@@ -123,12 +124,12 @@ func (r serviceCheck) checkPayloads(ctx context.Context, old, spec *swarm.Servic
 	secrets, configs := payloadsOf(spec)
 	for _, ref := range secrets {
 		if _, err := r.secret(ctx, ref); err != nil && !slices.Contains(knownSecrets, ref) {
-			return r.explain(kindSecret, ref, err)
+			return r.explainNotFound(kindSecret, ref, err)
 		}
 	}
 	for _, ref := range configs {
 		if _, err := r.config(ctx, ref); err != nil && !slices.Contains(knownConfigs, ref) {
-			return r.explain(kindConfig, ref, err)
+			return r.explainNotFound(kindConfig, ref, err)
 		}
 	}
 	return nil
@@ -198,7 +199,7 @@ func namesVolume(m mount.Mount) bool {
 // checkTaskVolumes checks the names of a service's volumes. It returns the sources that are not the client's, and that a
 // client with more rights has given the service.
 func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.ServiceSpec) (grantedVolumes []string, err error) {
-	before := cluster.AuthorOf(old.Labels)
+	oldAuthor := cluster.AuthorOf(old.Labels)
 	for _, m := range mountsOf(spec) {
 		if !namesVolume(m) {
 			continue
@@ -209,11 +210,12 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 			}
 			continue
 		}
-		gives := func(x mount.Mount) bool {
-			w := before.WriterOf(x.Target)
+		// An old mount counts if a client of the whole swarm wrote it, or if its writer was given the volume.
+		wasGranted := func(x mount.Mount) bool {
+			w := oldAuthor.WriterOf(x.Target)
 			return includes(x, m) && (!w.Scoped() || slices.Contains(w.Volumes, m.Source))
 		}
-		if readsLabels(m.Source) || !slices.ContainsFunc(mountsOf(old), gives) {
+		if readsLabels(m.Source) || !slices.ContainsFunc(mountsOf(old), wasGranted) {
 			return nil, err
 		}
 		grantedVolumes = append(grantedVolumes, m.Source)
@@ -223,7 +225,7 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 
 // checkTaskVolume checks a named volume of a service. Managers do not know the volumes of the nodes, so the name must be in the
 // space of the client's stack, whatever its templates expand to.
-func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, service map[string]string) error {
+func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, serviceLabels map[string]string) error {
 	find := r.guard.Volumes.Inspect
 	if m.Type == mount.TypeCluster {
 		find = r.anyClusterVolume
@@ -233,23 +235,25 @@ func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, servic
 	if found && m.Type == mount.TypeCluster && r.id.Owns(v.Labels) {
 		return nil
 	}
-	fixed, _, templated := strings.Cut(m.Source, "{{")
+	literal, _, templated := strings.Cut(m.Source, "{{") // the part before the first template
 	if m.Type == mount.TypeCluster {
-		fixed = strings.TrimPrefix(fixed, cluster.GroupPrefix)
+		literal = strings.TrimPrefix(literal, cluster.GroupPrefix)
 	}
-	fixed = strings.TrimSpace(fixed) // as "{{-" does
-	own := cluster.StackOf(fixed, r.id.Spaces(service)...)
-	if own == "" {
+	literal = strings.TrimSpace(literal) // as "{{-" does
+	ownStack := cluster.StackOf(literal, r.id.Spaces(serviceLabels)...)
+	if ownStack == "" {
 		return errs.Deniedf("%s may not use the volume %.255s in a service: the name must begin with that of its stack and _. "+
 			"An admin can add it: skep service update --mount-add", r.id.Name, m.Source)
 	}
-	granted := slices.Contains(r.id.Stacks, own)
-	if granted && !templated && !strings.Contains(fixed[len(own)+1:], "_") && !found {
+	granted := slices.Contains(r.id.Stacks, ownStack)
+	// Without a further underscore no other stack can own the name.
+	if granted && !templated && !strings.Contains(literal[len(ownStack)+1:], "_") && !found {
 		return nil
 	}
 	foreign, err := r.foreignStacks(ctx)
 	for _, other := range foreign { // the volume a_b_data is of the stack a_b, not of a
-		if (len(other) > len(own) || other == own && !granted) && (strings.HasPrefix(fixed, other+"_") || templated && strings.HasPrefix(other+"_", fixed)) {
+		// The other stack has the better claim, and the name is in its space or a template could complete it to be.
+		if (len(other) > len(ownStack) || other == ownStack && !granted) && (strings.HasPrefix(literal, other+"_") || templated && strings.HasPrefix(other+"_", literal)) {
 			return errs.Deniedf("%s may not use the volume %.255s in a service: the name can be that of another stack's volume. %s",
 				r.id.Name, m.Source, confine.Hint(r.id.Name, "--stack-add", other))
 		}

@@ -35,12 +35,12 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 		return nil, err
 	}
 	clients = slices.DeleteFunc(clients, func(c Identity) bool { return !c.Role.Includes(operate) })
-	former := len(clients)
+	firstFormer := len(clients)
 	clients = append(clients, formerAuthors(all, clients)...)
-	requests := make([]serviceCheck, len(clients))
+	checks := make([]serviceCheck, len(clients))
 	for i := range clients {
-		requests[i] = serviceCheck{g.Begin(&clients[i], "").scope}
-		requests[i].services = all
+		checks[i] = serviceCheck{g.Begin(&clients[i], "").scope}
+		checks[i].services = all
 	}
 	for i := range all {
 		spec := &all[i].Spec
@@ -48,11 +48,13 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 			continue
 		}
 		a := cluster.AuthorOf(spec.Labels)
-		for n, r := range requests {
-			if r.id == nil || a != nil && !wrote(r.id, a) || a == nil && (n >= former || !r.mayHaveWritten(ctx, spec)) {
+		for n, r := range checks {
+			// Check the service only against its author or, if it has none, against each current client that could have
+			// written it.
+			if r.id == nil || a != nil && !wrote(r.id, a) || a == nil && (n >= firstFormer || !r.mayHaveWritten(ctx, spec)) {
 				continue
 			}
-			if err := r.recreate(ctx, spec); errdefs.IsPermissionDenied(err) {
+			if err := r.checkAsNew(ctx, spec); errdefs.IsPermissionDenied(err) {
 				found = append(found, Excess{spec.Name, r.id.Name, a != nil, err})
 				break
 			}
@@ -83,19 +85,19 @@ func formerAuthors(all []swarm.Service, clients []Identity) (former []Identity) 
 
 // mayHaveWritten reports whether skep 1.0.0 would have accepted a service from the client.
 func (r serviceCheck) mayHaveWritten(ctx context.Context, spec *swarm.ServiceSpec) bool {
-	return r.id.Owns(spec.Labels) && r.id.Refuse(append(r.adminsContainer(ctx, spec), confine.Labels(spec.Labels)...)) == nil
+	return r.id.Owns(spec.Labels) && r.id.Refuse(append(r.adminOnlyOptions(ctx, spec), confine.Labels(spec.Labels)...)) == nil
 }
 
-// recreate checks a service as if the client wrote its container and its routes again. Its networks, secrets and configs
+// checkAsNew checks a service as if the client wrote its container and its routes again. Its networks, secrets and configs
 // count as given, since skep has always checked them.
-func (r serviceCheck) recreate(ctx context.Context, spec *swarm.ServiceSpec) error {
+func (r serviceCheck) checkAsNew(ctx context.Context, spec *swarm.ServiceSpec) error {
 	spec = cloneSpec(spec)
 	if a, cs := cluster.AuthorOf(spec.Labels), spec.TaskTemplate.ContainerSpec; a != nil && cs != nil {
 		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool { return slices.Contains(a.Added, m.Target) })
 	}
 	old := cloneSpec(spec)
 	cs := cmp.Or(old.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
-	cs.Image = "" // so that the program differs
+	cs.Image = "" // the program then differs, so that check examines all of it
 	for key := range route.Labels(old.Labels) {
 		delete(old.Labels, key)
 	}

@@ -110,7 +110,7 @@ var rights = map[string]Right{
 	"POST /images/{name...}/tag":         {admin, Whole},
 	"POST /images/{name...}/push":        {operate, Whole},
 	"DELETE /images/{name...}":           {operate, Whole},
-	"POST /auth":                         {operate, Whole}, // not to the swarm's registry; see Request.Registries
+	"POST /auth":                         {operate, Whole}, // not to the swarm's registry; see httpapi.withoutNodeRights
 
 	// Builds can ask for the host's network and for privileges, and BuildKit's own API says so where only
 	// BuildKit reads it.

@@ -18,31 +18,31 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// checkRoutes checks the routes and middlewares that spec has beyond old, and sets its label labels.Middlewares.
+// checkRoutes checks the routes and middlewares that spec adds to old, and sets its label labels.Middlewares.
 // It does so without a gateway too, because the labels come into force when one is enabled.
 func (id *Identity) checkRoutes(old, spec *swarm.ServiceSpec, all []swarm.Service) error {
-	before, changed := old.Labels[labels.Middlewares], !sameRoutes(old, spec)
-	if sent, has := spec.Labels[labels.Middlewares]; has && sent != before && sent != id.private(spec) {
+	oldSharing, changed := old.Labels[labels.Middlewares], !sameRoutes(old, spec)
+	if sent, has := spec.Labels[labels.Middlewares]; has && sent != oldSharing && sent != id.privateSharing(spec) {
 		return id.refuseSharing()
 	}
-	setSharing(spec, before)
-	shared := before == labels.MiddlewaresShared
+	setSharing(spec, oldSharing)
+	shared := oldSharing == labels.MiddlewaresShared
 	switch {
 	case !changed:
 		return nil
 	case shared && id.Role != cluster.RoleAdmin:
 		return errs.Deniedf("%s may not change the routes and middlewares of a service with the label %s=%s: that needs the role admin",
-			id.Name, labels.Middlewares, before)
+			id.Name, labels.Middlewares, oldSharing)
 	case !shared && id.Scoped():
-		setSharing(spec, id.private(spec))
+		setSharing(spec, id.privateSharing(spec))
 	}
 	name := cmp.Or(spec.Name, old.Name, "unnamed") // the host of a router without a rule; managers choose a missing one
-	had, wants := route.Parse(name, old.Labels), route.Parse(name, spec.Labels)
-	if err := cmp.Or(id.checkHostOptions(old, spec), id.checkRules(had, wants), id.checkNames(had, wants, all)); err != nil {
+	oldRoutes, newRoutes := route.Parse(name, old.Labels), route.Parse(name, spec.Labels)
+	if err := cmp.Or(id.checkHostOptions(old, spec), id.checkRules(oldRoutes, newRoutes), id.checkNames(oldRoutes, newRoutes, all)); err != nil {
 		return err
 	}
-	added, lost := id.foreignMiddlewares(had, wants, old.Name, all)
-	if added == "" && lost != "" && before == "" && keepsMiddlewares(old, spec, had, wants) {
+	added, lost := id.foreignMiddlewares(oldRoutes, newRoutes, old.Name, all)
+	if added == "" && lost != "" && oldSharing == "" && keepsMiddlewares(old, spec, oldRoutes, newRoutes) {
 		setSharing(spec, "") // as a private service it would answer with status 503
 	} else if name := cmp.Or(added, lost); name != "" {
 		return errs.Deniedf("%s may not use the middleware %s, which another part of the swarm defines: define one of that name first, "+
@@ -64,9 +64,9 @@ func (id *Identity) refuseSharing() error {
 		id.Name, labels.Middlewares, labels.MiddlewaresShared)
 }
 
-// private returns the value of labels.Middlewares for a service whose routes the client writes, or "" if the client
+// privateSharing returns the value of labels.Middlewares for a service whose routes the client writes, or "" if the client
 // is not limited to a part of the swarm.
-func (id *Identity) private(spec *swarm.ServiceSpec) string {
+func (id *Identity) privateSharing(spec *swarm.ServiceSpec) string {
 	if stack := spec.Labels[cluster.LabelStack]; slices.Contains(id.Stacks, stack) {
 		return labels.MiddlewaresPrivate + stack
 	}
@@ -100,12 +100,12 @@ func sameRoutes(a, b *swarm.ServiceSpec) bool {
 
 // checkRules refuses rules that match hosts which they do not name. A router that has one stays allowed as long as
 // it gets no more requests.
-func (id *Identity) checkRules(had, wants *route.Config) error {
+func (id *Identity) checkRules(oldRoutes, newRoutes *route.Config) error {
 	if !id.Scoped() && len(id.HostNames) == 0 {
 		return nil
 	}
-	for _, r := range wants.Routers {
-		if _, only := r.Rule.Hosts(); !only && !hasRouter(had, r) {
+	for _, r := range newRoutes.Routers {
+		if _, only := r.Rule.Hosts(); !only && !hasRouter(oldRoutes, r) {
 			return errs.Deniedf("%s may only use rules that name their hosts with Host(…): others match the requests of the whole swarm, "+
 				"so an admin must add the router %s", id.Name, r.Name)
 		}
@@ -122,15 +122,16 @@ func hasRouter(c *route.Config, r route.Router) bool {
 	})
 }
 
-// newNames returns the names that are new in tls.domains, and those of new routers. An admin may have given the service only a
-// path of a name.
-func newNames(had, wants *route.Config) []string {
-	changed := route.Config{Routers: slices.DeleteFunc(slices.Clone(wants.Routers), func(r route.Router) bool { return hasRouter(had, r) })}
-	unserved := namesBeyond(slices.Clone(wants.Unserved), slices.Sorted(slices.Values(append(had.Hosts(), had.Unserved...))))
-	return slices.Concat(changed.Hosts(), newDomains(had, wants), unserved)
+// newNames returns the host names that are new in tls.domains, and all names of new or widened routers. Those count
+// even if the service had the name before, because an admin may have given it only one path of the name.
+func newNames(oldRoutes, newRoutes *route.Config) []string {
+	changed := route.Config{Routers: slices.DeleteFunc(slices.Clone(newRoutes.Routers), func(r route.Router) bool { return hasRouter(oldRoutes, r) })}
+	unserved := namesBeyond(slices.Clone(newRoutes.Unserved), slices.Sorted(slices.Values(append(oldRoutes.Hosts(), oldRoutes.Unserved...))))
+	return slices.Concat(changed.Hosts(), newDomains(oldRoutes, newRoutes), unserved)
 }
 
-// checkListedNames refuses to a client without host names those that the grant of another part of the swarm lists.
+// checkListedNames refuses new host names that the grant of another part of the swarm lists. It applies to clients
+// whose own grant lists none.
 func (r *scope) checkListedNames(ctx context.Context, old, spec *swarm.ServiceSpec) error {
 	if !r.id.Scoped() || len(r.id.HostNames) > 0 || sameRoutes(old, spec) {
 		return nil
@@ -147,16 +148,16 @@ func (r *scope) checkListedNames(ctx context.Context, old, spec *swarm.ServiceSp
 }
 
 // checkNames checks the new names of a service.
-func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) error {
-	added := newNames(had, wants)
+func (id *Identity) checkNames(oldRoutes, newRoutes *route.Config, all []swarm.Service) error {
+	added := newNames(oldRoutes, newRoutes)
 	if len(added) == 0 {
 		return nil
 	}
-	refused, reason := func(name string) bool { return !id.hasHostName(name) }, "is not among its host names"
+	isRefused, reason := func(name string) bool { return !id.hasHostName(name) }, "is not among its host names"
 	if len(id.HostNames) == 0 {
-		refused, reason = id.foreignNames(all).has, "belongs to another part of the swarm"
+		isRefused, reason = id.foreignNames(all).has, "belongs to another part of the swarm"
 	}
-	if i := slices.IndexFunc(added, refused); i >= 0 {
+	if i := slices.IndexFunc(added, isRefused); i >= 0 {
 		hint := confine.Hint(id.Name, "--host-name-add", added[i])
 		if len(id.HostNames) == 0 {
 			hint += " (only the listed names are allowed then, so list its others too). Take it from the other service first"
@@ -168,12 +169,12 @@ func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) er
 
 // newDomains returns the names for which a service asks for another certificate than before. The router with the highest
 // priority chooses the issuer, also for the other services of a name.
-func newDomains(had, wants *route.Config) (names []string) {
-	known := had.Domains()
-	for _, r := range wants.Routers {
+func newDomains(oldRoutes, newRoutes *route.Config) (names []string) {
+	known := oldRoutes.Domains()
+	for _, r := range newRoutes.Routers {
 		names = append(names, namesBeyond(slices.Clone(r.Unordered), known)...)
 		for _, name := range r.Domains {
-			if !slices.ContainsFunc(had.Routers, func(o route.Router) bool {
+			if !slices.ContainsFunc(oldRoutes.Routers, func(o route.Router) bool {
 				return slices.Contains(o.Domains, name) && (r.Issuer == "" || r.Issuer == o.Issuer && r.Priority <= o.Priority)
 			}) {
 				names = append(names, name)
@@ -202,14 +203,14 @@ func (id *Identity) hasHostName(name string) bool {
 // hostNames are the names that some services have.
 type hostNames struct {
 	exact    map[string]bool // with the wildcards of tls.domains
-	below    map[string]bool // the wildcard that covers each of them
+	covering map[string]bool // for each name in exact, the wildcard that covers it
 	patterns []*regexp.Regexp
 }
 
 // foreignNames returns the names of the services that are not the client's. Those of a previous spec count,
 // because a rollback brings them back.
 func (id *Identity) foreignNames(all []swarm.Service) *hostNames {
-	names := &hostNames{exact: map[string]bool{}, below: map[string]bool{}}
+	names := &hostNames{exact: map[string]bool{}, covering: map[string]bool{}}
 	for i := range all {
 		for _, spec := range []*swarm.ServiceSpec{&all[i].Spec, all[i].PreviousSpec} {
 			if spec == nil || id.Owns(all[i].Spec.Labels) || !route.Wanted(spec.Labels) {
@@ -217,7 +218,7 @@ func (id *Identity) foreignNames(all []swarm.Service) *hostNames {
 			}
 			c := route.Parse(spec.Name, spec.Labels)
 			for _, name := range slices.Concat(c.Hosts(), c.Domains(), c.Unserved) {
-				names.exact[name], names.below[wildcardFor(name)] = true, true
+				names.exact[name], names.covering[wildcardFor(name)] = true, true
 			}
 			for _, r := range c.Routers {
 				if _, only := r.Rule.Hosts(); !only {
@@ -232,7 +233,7 @@ func (id *Identity) foreignNames(all []swarm.Service) *hostNames {
 // has reports whether a name, or a name that a wildcard covers, is among them. A pattern that also matches an
 // arbitrary name of the same form is a catch-all, and owns nothing.
 func (n *hostNames) has(name string) bool {
-	if n.exact[name] || n.exact[wildcardFor(name)] || n.below[name] {
+	if n.exact[name] || n.exact[wildcardFor(name)] || n.covering[name] {
 		return true
 	}
 	const arbitrary = "zqx"
@@ -254,8 +255,8 @@ func wildcardFor(name string) string {
 // foreignMiddlewares returns a middleware of another part of the swarm that a service begins to use, and one that it
 // has found until now and would no longer find. Private definitions are no reason to refuse: otherwise any client
 // could stop the deploy of a stack whose routers are created before its middlewares.
-func (id *Identity) foreignMiddlewares(had, wants *route.Config, self string, all []swarm.Service) (added, lost string) {
-	names, known := wants.Undefined(), had.Undefined()
+func (id *Identity) foreignMiddlewares(oldRoutes, newRoutes *route.Config, self string, all []swarm.Service) (added, lost string) {
+	names, usedBefore := newRoutes.Undefined(), oldRoutes.Undefined()
 	if len(names) == 0 {
 		return "", ""
 	}
@@ -268,16 +269,17 @@ func (id *Identity) foreignMiddlewares(had, wants *route.Config, self string, al
 		}
 	}
 	for _, name := range names {
-		_, before := catalog.Resolve(had, []string{name})
-		_, after := catalog.Resolve(wants, []string{name})
-		e, failed := errors.AsType[*route.Unresolved](after)
-		hidden := failed && catalog.Find(wants, e.Name) == nil && catalog.Sharable(e.Name)
-		switch _, used := slices.BinarySearch(known, name); {
-		case !used && foreign[catalog.Find(wants, name)]:
+		_, oldErr := catalog.Resolve(oldRoutes, []string{name})
+		_, newErr := catalog.Resolve(newRoutes, []string{name})
+		e, unresolved := errors.AsType[*route.Unresolved](newErr)
+		// The middleware is defined by a service that is not private, but this service cannot find it.
+		hidden := unresolved && catalog.Find(newRoutes, e.Name) == nil && catalog.Sharable(e.Name)
+		switch _, used := slices.BinarySearch(usedBefore, name); {
+		case !used && foreign[catalog.Find(newRoutes, name)]:
 			return name, lost
 		case !used && hidden:
 			return e.Name, lost
-		case used && hidden && before == nil:
+		case used && hidden && oldErr == nil:
 			lost = e.Name
 		}
 	}
@@ -285,8 +287,8 @@ func (id *Identity) foreignMiddlewares(had, wants *route.Config, self string, al
 }
 
 // keepsMiddlewares reports whether spec defines the same middlewares as old, and uses no further ones of others.
-func keepsMiddlewares(old, spec *swarm.ServiceSpec, had, wants *route.Config) bool {
-	return maps.Equal(definitions(old), definitions(spec)) && len(namesBeyond(wants.Undefined(), had.Undefined())) == 0
+func keepsMiddlewares(old, spec *swarm.ServiceSpec, oldRoutes, newRoutes *route.Config) bool {
+	return maps.Equal(definitions(old), definitions(spec)) && len(namesBeyond(newRoutes.Undefined(), oldRoutes.Undefined())) == 0
 }
 
 // definitions returns the labels of a service that define middlewares.
@@ -316,6 +318,8 @@ func (id *Identity) checkHostOptions(old, spec *swarm.ServiceSpec) error {
 
 var fileOption = regexp.MustCompile(`\.(usersfile|tls\.(ca|cert|key))$`)
 
+// reachesHost reports whether an option of a middleware names a file instead of containing PEM, or is the address of a
+// forwardauth that is not a service.
 func reachesHost(option, value string) bool {
 	if fileOption.MatchString(option) {
 		return !strings.HasPrefix(value, "-----BEGIN ")

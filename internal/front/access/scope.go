@@ -87,8 +87,8 @@ func (r *scope) ownsTask(ctx context.Context, t *swarm.Task) bool {
 	return !r.id.Scoped() || r.id.Owns(r.serviceLabels(ctx)[t.ServiceID])
 }
 
-// ownTasks returns the client's tasks. Of those that seem to be left of its removed services it keeps the state, which
-// `stack rm` waits for.
+// ownTasks returns the client's tasks. It includes tasks whose service is gone and whose container has the client's
+// labels, but only with their ids and state, which `stack rm` waits for.
 func (r *scope) ownTasks(ctx context.Context, all []swarm.Task) []swarm.Task {
 	own := []swarm.Task{}
 	for _, t := range all {
@@ -131,19 +131,19 @@ func labelsOf(c *container.InspectResponse) map[string]string {
 
 // ownsContainer reports whether a container with these labels is the client's, by itself or by its service. The
 // labels of the service take precedence, since it may have been given to another client. If a limited client has written
-// it, only they count.
-func (r *scope) ownsContainer(ctx context.Context, of map[string]string) bool {
-	if id := of[cluster.LabelServiceID]; id != "" && r.id.Scoped() {
+// the service, only its labels count.
+func (r *scope) ownsContainer(ctx context.Context, containerLabels map[string]string) bool {
+	if id := containerLabels[cluster.LabelServiceID]; id != "" && r.id.Scoped() {
 		service, found := r.serviceLabels(ctx)[id]
 		if !found && r.guard.ServiceLabels != nil {
-			service = r.guard.ServiceLabels(of[cluster.LabelTaskID])
+			service = r.guard.ServiceLabels(containerLabels[cluster.LabelTaskID])
 		}
 		if _, authored := service[labels.Author]; authored {
 			return r.id.Owns(service)
 		}
-		of = merged(of, service)
+		containerLabels = merged(containerLabels, service)
 	}
-	return r.id.Owns(of)
+	return r.id.Owns(containerLabels)
 }
 
 func (r *scope) container(ctx context.Context, ref string) (c foundContainer, err error) {
@@ -177,7 +177,9 @@ func predefined(name string) bool {
 	return name == network.NetworkBridge || name == network.NetworkHost || name == network.NetworkNone
 }
 
-// network finds a network. Unless it is to be changed, one that the client's containers are in counts as its own.
+// network finds a network of the client or a predefined one. scope is "" for any scope. Unless change is set, which
+// means that the request changes or joins the network, one that the client's services or containers are in counts as
+// its own.
 func (r *scope) network(ctx context.Context, ref, scope string, change bool) (network.Inspect, error) {
 	n, err := r.guard.Networks.Find(ctx, ref, scope)
 	if err == nil && !r.id.Owns(n.Labels) && !predefined(n.Name) && (change || !r.usedNetworks(ctx)[n.ID]) {
@@ -270,8 +272,8 @@ func (r *scope) config(ctx context.Context, ref string) (x swarm.Config, err err
 	return x, err
 }
 
-// givenPayloads returns the ids of the secrets and configs of the client's services. It sees those of others too, without
-// their data, since a deploy looks them up.
+// givenPayloads returns the ids of the secrets and configs that the client's services use. The client sees these even
+// if they belong to others, without their data, since a deploy looks them up.
 func (r *scope) givenPayloads(ctx context.Context) map[string]bool {
 	ids := map[string]bool{}
 	if !r.id.Scoped() {

@@ -40,14 +40,16 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec, exactVer
 		if r.id != nil && version > old.Version.Index {
 			return errOutOfSequence
 		}
-		// The spec that waits for a hook is shown as the current one, and giving it up changes no version of a spec.
+		// A spec that waits for a hook is shown as the current one, and abandoning it does not change the version of the
+		// spec. Only the version of the whole service then shows that the checked spec is still the current one.
 		*exactVersion = *exactVersion || r.id != nil && showsHook(old)
 	}
 	if r.id == nil {
-		read := cluster.AuthorOf(spec.Labels)
+		sentAuthor := cluster.AuthorOf(spec.Labels)
 		r.extend(ctx, &old.Spec, spec)
-		// What seems new may be from a spec of the client that has waited for a hook.
-		if read.Hooked && version != old.Version.Index && id != "" && spec.Labels[labels.Author] != read.Label() {
+		// The admin may have read a limited client's spec that waited for a hook and has been abandoned since. Its parts
+		// would seem to be the admin's additions.
+		if sentAuthor.Hooked && version != old.Version.Index && id != "" && spec.Labels[labels.Author] != sentAuthor.Label() {
 			return errOutOfSequence
 		}
 		keepRevoked(&old, spec)
@@ -92,7 +94,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 	if !edited {
 		r.keepClaims(old, spec)
 	}
-	if spec.Labels, err = r.claim(ctx, r.id.byName(spec.Name, spec.Labels), old.Labels); err != nil {
+	if spec.Labels, err = r.claim(ctx, r.id.withStackLabel(spec.Name, spec.Labels), old.Labels); err != nil {
 		return err
 	}
 	if old.Name == "" {
@@ -109,12 +111,13 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 	}
 	dropFalseImageLabel(old, spec)
 	if old.Name != "" && !equal(withoutPacing(old), withoutPacing(spec)) {
-		// Its tasks go on running meanwhile. A new port of a proxy for the daemon's socket would be as good as entering it.
+		// The present tasks keep running during the update, so their rights count. Publishing a port of a proxy for the
+		// daemon's socket, for example, would give as much as entering the task.
 		if err := r.id.Refuse(r.beyondClient(ctx, current)); err != nil {
 			return explainBeyond(old.Name, err)
 		}
 	}
-	if old.Name != "" && equal(programOf(old), programOf(spec)) && !unpins(old, spec) {
+	if old.Name != "" && equal(programOf(old), programOf(spec)) && !dropsConstraint(old, spec) {
 		spec.Labels = withLabel(spec.Labels, labels.Author, r.renewedAuthor(old))
 		err = r.id.Refuse(confine.Labels(changedLabels(old.Labels, spec.Labels)))
 	} else {
@@ -153,18 +156,18 @@ func (r serviceCheck) routedServices(ctx context.Context, spec *swarm.ServiceSpe
 	}
 	all = slices.Clone(all)
 	if c, unavailable := r.guard.Swarm(); unavailable == nil && slices.ContainsFunc(all, showsHook) {
-		hidden, err := c.Services.BehindHooks(ctx)
+		behindHooks, err := c.Services.BehindHooks(ctx)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, hidden...)
+		all = append(all, behindHooks...)
 	}
 	if r.proposal == nil {
 		return all, nil
 	}
 	for _, p := range r.proposal.Services {
-		if of, err := r.id.Claim(p.Spec.Labels); err == nil {
-			all = append(all, swarm.Service{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: p.Spec.Name, Labels: of}}})
+		if claimed, err := r.id.Claim(p.Spec.Labels); err == nil {
+			all = append(all, swarm.Service{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: p.Spec.Name, Labels: claimed}}})
 		}
 	}
 	return all, nil
@@ -188,7 +191,7 @@ func (r serviceCheck) localVolumes(ctx context.Context, mounts []mount.Mount) (f
 		if m.Type != mount.TypeVolume || m.Source == "" {
 			continue
 		}
-		// The options of another stack's volume are not for this client's eyes.
+		// Skip the volumes of other stacks: the error would reveal their options.
 		if v, err := r.guard.Volumes.Inspect(ctx, m.Source); err == nil && (v.Labels[cluster.LabelStack] == "" || r.id.Owns(v.Labels)) {
 			found = append(found, confine.Volume(&v, &r.id.ClientRights)...)
 		}

@@ -51,7 +51,7 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 		registry.DistributionInspect, registry.AuthResponse, []registry.SearchResult:
 		// They report what the request has done.
 	case container.ExecCreateResponse:
-		r.guard.execs.add(r.id, v.ID)
+		r.guard.execs.add(r.id, v.ID) // only this client may use the exec
 	case system.Info:
 		v.Warnings = r.ownWarnings(ctx, v.Warnings)
 		return v, nil
@@ -86,46 +86,46 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 func (r view) showList(ctx context.Context, answer any) any {
 	switch v := answer.(type) {
 	case []container.Summary:
-		return only(v, func(c *container.Summary) bool { return r.ownsContainer(ctx, c.Labels) })
+		return filter(v, func(c *container.Summary) bool { return r.ownsContainer(ctx, c.Labels) })
 	case []swarm.Service:
-		return each(only(v, func(s *swarm.Service) bool { return r.ownsService(ctx, s) }), r.hideInService)
+		return each(filter(v, func(s *swarm.Service) bool { return r.ownsService(ctx, s) }), r.hideInService)
 	case []swarm.Task:
 		return each(r.ownTasks(ctx, v), r.hideInTask)
 	case []control.Job:
-		return only(v, func(j *control.Job) bool { return r.id.Owns(r.serviceLabels(ctx)[j.ID]) })
+		return filter(v, func(j *control.Job) bool { return r.id.Owns(r.serviceLabels(ctx)[j.ID]) })
 	case cluster.AlertList:
 		return r.showAlerts(ctx, v)
 	case cluster.GatewayStatus:
 		if r.id.Scoped() { // the errors of wildcards may quote a provider
 			v.Certificates = cluster.CertificateOverview{}
 		}
-		v.Services = only(v.Services, func(s *cluster.RoutedService) bool { return r.id.Owns(r.serviceLabels(ctx)[s.ID]) })
+		v.Services = filter(v.Services, func(s *cluster.RoutedService) bool { return r.id.Owns(r.serviceLabels(ctx)[s.ID]) })
 		return v
 	case []swarm.Secret:
 		given := r.givenPayloads(ctx)
-		return only(v, func(s *swarm.Secret) bool { return r.id.Owns(s.Spec.Labels) || given[s.ID] })
+		return filter(v, func(s *swarm.Secret) bool { return r.id.Owns(s.Spec.Labels) || given[s.ID] })
 	case []swarm.Config:
 		given := r.givenPayloads(ctx)
-		return each(only(v, func(c *swarm.Config) bool { return r.id.Owns(c.Spec.Labels) || given[c.ID] }), r.hideInConfig)
+		return each(filter(v, func(c *swarm.Config) bool { return r.id.Owns(c.Spec.Labels) || given[c.ID] }), r.hideInConfig)
 	case []network.Inspect:
 		return r.showNetworks(ctx, v)
 	case volume.ListResponse:
-		v.Volumes = each(only(v.Volumes, func(x *volume.Volume) bool { return r.id.Owns(x.Labels) }), r.hideInVolume)
+		v.Volumes = each(filter(v.Volumes, func(x *volume.Volume) bool { return r.id.Owns(x.Labels) }), r.hideInVolume)
 		return v
 	case []image.Summary:
 		if !r.id.Scoped() {
 			return v
 		}
 		mine := r.containers(ctx)
-		return only(v, func(i *image.Summary) bool {
+		return filter(v, func(i *image.Summary) bool {
 			return slices.ContainsFunc(mine, func(c container.Summary) bool { return c.ImageID == i.ID })
 		})
 	}
 	return r.showData(answer)
 }
 
-// only returns a new list with the objects that are the client's.
-func only[T any](list []T, mine func(*T) bool) []T {
+// filter returns a new list with the objects for which mine returns true.
+func filter[T any](list []T, mine func(*T) bool) []T {
 	out := make([]T, 0, len(list))
 	for i := range list {
 		if mine(&list[i]) {
@@ -149,7 +149,7 @@ func (r view) showNetworks(ctx context.Context, all []network.Inspect) []network
 		return all
 	}
 	used := r.usedNetworks(ctx)
-	return each(only(all, func(n *network.Inspect) bool { return r.id.Owns(n.Labels) || predefined(n.Name) || used[n.ID] }), r.showNetwork)
+	return each(filter(all, func(n *network.Inspect) bool { return r.id.Owns(n.Labels) || predefined(n.Name) || used[n.ID] }), r.showNetwork)
 }
 
 // showNetwork hides the other members of a network that is not the client's.

@@ -36,7 +36,7 @@ func TestRevisionsGetTheRightsThatBothHave(t *testing.T) {
 		{rights(admin, shop), rights(operate, nil, "/a"), rights(operate, shop, "/a")},
 		{rights(operate, shop), cluster.ClientRights{Role: operate, Labels: []string{"a=b"}}, cluster.ClientRights{}}, // refused
 	} {
-		got, err := (&Identity{"client", c.client}).within(&cluster.Author{Name: "author", ClientRights: c.author})
+		got, err := (&Identity{"client", c.client}).intersect(&cluster.Author{Name: "author", ClientRights: c.author})
 		if (err != nil) != (c.want.Role == "") || err == nil && !got.Equal(c.want) {
 			t.Errorf("%v and %v: %v, %v", c.client, c.author, got, err)
 		}

@@ -21,13 +21,15 @@ import (
 // The functions in this file tell two parts of a spec from the rest: the program, which is what its tasks run, and the pacing,
 // which is how many there are, when they run and how they are replaced. A new field or label belongs to neither.
 
-// programLabels begin the labels that decide which image or command runs, which requests it gets, or what happens to its data.
+// programLabels are the prefixes of the labels that decide which image or command runs, which requests it gets, or what
+// happens to its data.
 var programLabels = []string{
 	labels.Backup, labels.KeepData, labels.Follow, labels.HookPre, labels.HookPost, labels.SecretEnv, labels.Weight,
 	"gantry.", "shepherd.", "com.centurylinklabs.watchtower.", "swarmpit.",
 }
 
-// pacingLabels begin the labels that decide how many tasks run and when, and those that managers and deploys set.
+// pacingLabels are the prefixes of the labels that decide how many tasks run and when, and of those that managers and
+// deploys set.
 var pacingLabels = []string{
 	labels.Author, labels.HookTimeout, labels.Middlewares, labels.Rebalance, labels.RestartBackoff, labels.Scale, labels.Schedule, labels.UnreadyGrace,
 	"swarm.cronjob.", labelImage,
@@ -41,18 +43,19 @@ func hasPrefix(key string, prefixes ...string) bool {
 func programOf(spec *swarm.ServiceSpec) any {
 	t := withoutDefaults(spec).TaskTemplate
 	text, _ := json.Marshal(t.ContainerSpec) // it was decoded from JSON
-	of := withLabel(withLabel(spec.Labels, labels.Author, ""), labels.Middlewares, "")
+	relevantLabels := withLabel(withLabel(spec.Labels, labels.Author, ""), labels.Middlewares, "")
 	if !readsLabels(string(text)) {
-		maps.DeleteFunc(of, func(key, _ string) bool { return !hasPrefix(key, programLabels...) })
+		maps.DeleteFunc(relevantLabels, func(key, _ string) bool { return !hasPrefix(key, programLabels...) })
 	}
 	var generic []swarm.GenericResource
 	if t.Resources != nil && t.Resources.Reservations != nil {
 		generic = t.Resources.Reservations.GenericResources
 	}
-	return []any{t.ContainerSpec, t.PluginSpec, t.NetworkAttachmentSpec, t.Runtime, t.LogDriver, generic, of}
+	return []any{t.ContainerSpec, t.PluginSpec, t.NetworkAttachmentSpec, t.Runtime, t.LogDriver, generic, relevantLabels}
 }
 
-// withoutPacing returns a spec without its pacing. Labels stay, because templates and other programs read them.
+// withoutPacing returns a spec without its pacing. Labels other than pacingLabels stay, because templates and other
+// programs read them.
 func withoutPacing(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	s := withoutDefaults(spec)
 	s.Name, s.Mode, s.UpdateConfig, s.RollbackConfig = "", swarm.ServiceMode{}, nil, nil
@@ -73,7 +76,7 @@ func withoutDefaults(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	t := &s.TaskTemplate
 	t.Runtime = cmp.Or(t.Runtime, swarm.RuntimeContainer)
 	slices.SortStableFunc(t.Networks, func(a, b swarm.NetworkAttachmentConfig) int { return cmp.Compare(a.Target, b.Target) })
-	if d := t.LogDriver; d != nil && d.Name == "" { // without any, a task has the swarm's
+	if d := t.LogDriver; d != nil && d.Name == "" { // differs from no LogDriver, which means the swarm's default
 		d.Name = "that of the daemon"
 	}
 	if cs := t.ContainerSpec; cs != nil {
@@ -116,11 +119,11 @@ func dropFalseImageLabel(old, spec *swarm.ServiceSpec) {
 }
 
 // changedLabels returns the labels that are added, changed or removed.
-func changedLabels(old, now map[string]string) map[string]string {
-	changed := merged(old, now)
+func changedLabels(old, updated map[string]string) map[string]string {
+	changed := merged(old, updated)
 	maps.DeleteFunc(changed, func(key, _ string) bool {
 		before, had := old[key]
-		after, has := now[key]
+		after, has := updated[key]
 		return had == has && before == after
 	})
 	return changed

@@ -17,7 +17,7 @@ func (r view) ownWarnings(ctx context.Context, all []string) []string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // info also answers without a leader
 	defer cancel()
-	return only(all, func(warning *string) bool {
+	return filter(all, func(warning *string) bool {
 		name, _ := health.ServiceOf(*warning)
 		id := health.PullsOf(*warning)
 		if name == "" && id == "" {

@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	batchTime   = time.Second // records of this time become one entry of the Raft log
-	retryTime   = 5 * time.Second
-	endTime     = time.Second // to write the last records when the daemon stops
-	maxPending  = 10_000      // records that wait, as many as the swarm keeps; then clients share the places
-	keptPending = 9_000       // of these after that
-	maxBatch    = 500
+	batchTime      = time.Second // records within this time become one entry of the Raft log
+	retryTime      = 5 * time.Second
+	endTime        = time.Second // to write the last records when the daemon stops
+	maxPending     = 10_000      // records that wait for replication, as many as the swarm keeps
+	trimmedPending = 9_000       // records that remain after maxPending was reached; clients get equal shares of them
+	maxBatch       = 500
 )
 
 // Log records requests. Record does not wait for the swarm.
@@ -75,6 +75,8 @@ func (l *Log) Record(r cluster.Audited) {
 	l.add(r)
 }
 
+// add writes a record to the journal, publishes it as an event and queues it for replication. If the queue is full,
+// some records in it are replaced by notes that count them.
 func (l *Log) add(r cluster.Audited) {
 	r.Node, r.From = l.node, l.userName(r.From)
 	l.journal(r)
@@ -84,7 +86,7 @@ func (l *Log) add(r cluster.Audited) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.pending) >= maxPending {
-		remain, dropped := grants.Split(l.pending, grants.Surplus(l.pending, keptPending))
+		remain, dropped := grants.Split(l.pending, grants.Surplus(l.pending, trimmedPending))
 		l.pending, l.full = append(grants.Notes(dropped), remain...), true
 	}
 	l.pending = append(l.pending, r)
@@ -100,7 +102,7 @@ func (l *Log) journal(r cluster.Audited) {
 	if !h.Enabled(ctx, slog.LevelInfo) {
 		return
 	}
-	line := slog.NewRecord(time.Now(), slog.LevelInfo, "API request", 0)
+	line := slog.NewRecord(time.Now(), slog.LevelInfo, "API request", 0) // 0: no program counter
 	line.AddAttrs(slog.String("client", r.Client), slog.String("from", r.From), slog.String("method", r.Method), slog.String("path", r.Path), slog.Int("status", r.Status))
 	if r.Object != "" {
 		line.AddAttrs(slog.String("object", r.Object))
@@ -146,11 +148,11 @@ func (l *Log) write(ctx context.Context) {
 		}
 		wait(batchTime)
 		for batch := l.take(); len(batch) > 0; {
-			write, cancel := context.WithCancel(ctx)
+			batchCtx, cancel := context.WithCancel(ctx)
 			if ctx.Err() != nil {
-				write, cancel = context.WithTimeout(context.WithoutCancel(ctx), endTime)
+				batchCtx, cancel = context.WithTimeout(context.WithoutCancel(ctx), endTime)
 			}
-			err := l.replicate(write, batch)
+			err := l.replicate(batchCtx, batch)
 			cancel()
 			if err == nil {
 				batch = l.take()

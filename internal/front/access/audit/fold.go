@@ -42,8 +42,9 @@ type series struct {
 	reported bool            // a burst was reported before the end
 }
 
-// keysOf returns the keys of the series to which a record can belong, from the same request to any request of its
-// client. A client that varies its requests or its address soon has only the wider ones left.
+// keysOf returns the keys of the series to which a record can belong, at three levels: the same request, the same
+// action and status, and any failure or success of the client. A client that varies its requests or its address soon
+// reaches maxDistinct at a level, and is then counted at the next.
 func keysOf(r *cluster.Audited) [3]seriesKey {
 	client, _ := grants.ClientOf(r)
 	sender := client
@@ -74,6 +75,7 @@ func (f *folder) fold(r cluster.Audited, now time.Time) bool {
 			s.omitted, s.last, s.active = s.omitted+1, r, true
 			return true
 		}
+		// The record begins a new series at this level if the client has room for one. The last level always has room.
 		if level == len(keys)-1 || f.counts[key.client] < (level+1)*maxDistinct && len(f.series) < maxSeries {
 			f.series[key] = &series{end: now.Add(repeatTime)}
 			f.counts[key.client]++
@@ -83,8 +85,8 @@ func (f *folder) fold(r cluster.Audited, now time.Time) bool {
 	return false
 }
 
-// sweep ends the series whose time is over, or all of them. It returns a record for the repetitions of each of
-// these, and for the first burst of the others once that is over.
+// sweep ends the series whose time is over or, with all, every series. It returns a summary record for the unreported
+// repetitions of each series that ends, and for the first burst of each other series once that burst is over.
 func (f *folder) sweep(now time.Time, all bool) (summaries []cluster.Audited) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -18,8 +18,8 @@ import (
 // Kind is what such plugins implement.
 const Kind = "authz"
 
-// within is how long a plugin may take. While it does not answer, no request is allowed.
-const within = 30 * time.Second
+// callTimeout is how long a plugin may take. While it does not answer, no request is allowed.
+const callTimeout = 30 * time.Second
 
 // Plugins are the authorization plugins of the daemon.
 type Plugins struct {
@@ -105,15 +105,15 @@ func (p *Plugins) Response(ctx context.Context, x *Exchange, status int, h http.
 
 func (p *Plugins) ask(ctx context.Context, method string, x *Exchange) error {
 	for _, name := range p.Names() {
-		var said struct {
+		var verdict struct {
 			Allow bool
 			Msg   string
 		}
-		if err := p.Call(ctx, name, Kind, method, within, x, &said); err != nil {
+		if err := p.Call(ctx, name, Kind, method, callTimeout, x, &verdict); err != nil {
 			return fmt.Errorf("plugin %s failed with error: %w", name, err)
 		}
-		if !said.Allow {
-			return errs.Deniedf("authorization denied by plugin %s: %s", name, said.Msg)
+		if !verdict.Allow {
+			return errs.Deniedf("authorization denied by plugin %s: %s", name, verdict.Msg)
 		}
 	}
 	return nil

@@ -56,8 +56,8 @@ func (g *Group) Add(l net.Listener, peer access.Peer, wrap func(net.Conn) net.Co
 	return m
 }
 
-// retry is the delay after an error such as too many open files.
-const retry = 100 * time.Millisecond
+// retryDelay is the delay after an error such as too many open files.
+const retryDelay = 100 * time.Millisecond
 
 func (m *Member) accept() {
 	for {
@@ -68,14 +68,14 @@ func (m *Member) accept() {
 		case err != nil:
 			m.group.log.Warn("cannot accept a connection, will retry", "addr", m.Addr(), "err", err)
 			select {
-			case <-time.After(retry):
+			case <-time.After(retryDelay):
 				continue
 			case <-m.group.done:
 				return
 			}
 		}
 		memberConn := &Conn{Conn: c, member: m}
-		if !m.hold(memberConn, access.From(c)) {
+		if !m.register(memberConn, access.From(c)) {
 			c.Close()
 			return
 		}
@@ -92,8 +92,8 @@ func (m *Member) accept() {
 	}
 }
 
-// hold gives a new connection its peer and adds it to the open ones. It reports false if the member is closed.
-func (m *Member) hold(c *Conn, from string) bool {
+// register gives a new connection its peer and adds it to the open ones. It reports false if the member is closed.
+func (m *Member) register(c *Conn, from string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c.peer = m.peer

@@ -51,7 +51,7 @@ func Discover(ctx context.Context, settings *cluster.OIDC) (*Provider, error) {
 			return nil, errs.Invalidf("the CA of the OpenID provider is not a certificate in PEM format")
 		}
 	}
-	client := &http.Client{Timeout: requestTimeout, Transport: limited{&http.Transport{
+	client := &http.Client{Timeout: requestTimeout, Transport: limitedTransport{&http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: conf, DisableKeepAlives: true, MaxResponseHeaderBytes: maxResponse,
 	}}}
 	endpoints, err := oidc.NewProvider(oidc.ClientContext(ctx, client), settings.Issuer)
@@ -93,10 +93,10 @@ func (c *Cache) Get(ctx context.Context, settings *cluster.OIDC) (*Provider, err
 	return p, err
 }
 
-// limited is a transport that limits the size of responses.
-type limited struct{ http.RoundTripper }
+// limitedTransport is a transport that limits the size of responses.
+type limitedTransport struct{ http.RoundTripper }
 
-func (l limited) RoundTrip(r *http.Request) (*http.Response, error) {
+func (l limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := l.RoundTripper.RoundTrip(r)
 	if err == nil {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
@@ -166,16 +166,16 @@ func (p *Provider) User(ctx context.Context, a Attempt, redirect string, query u
 // because any other error has used up the code.
 func (p *Provider) exchange(ctx context.Context, a Attempt, redirect, code string) (*oauth2.Token, error) {
 	conf := p.oauth(redirect)
-	var refused error
+	var firstErr error
 	for _, conf.Endpoint.AuthStyle = range p.styles {
 		token, err := conf.Exchange(ctx, code, oauth2.VerifierOption(a.Verifier))
 		e, answered := errors.AsType[*oauth2.RetrieveError](err)
 		if !answered || e.Response.StatusCode != http.StatusUnauthorized && !slices.Contains(clientErrors, e.ErrorCode) {
 			return token, err
 		}
-		refused = cmp.Or(refused, err)
+		firstErr = cmp.Or(firstErr, err)
 	}
-	return nil, refused
+	return nil, firstErr
 }
 
 // clientErrors are the errors of RFC 6749 with which providers refuse the style of a secret.
@@ -184,27 +184,29 @@ var clientErrors = []string{"invalid_client", "unauthorized_client", "invalid_re
 // addUserInfo adds what the claims of an ID token lack. Many providers put groups, names and email_verified only into
 // the answer of their userinfo endpoint.
 func (p *Provider) addUserInfo(ctx context.Context, token *oauth2.Token, subject string, c claims) error {
-	hasGroups, unverified := c.list(p.settings.GroupsClaim) != nil, c["email_verified"] == nil
-	if hasGroups && !unverified || p.endpoints.UserInfoEndpoint() == "" {
+	hasGroups, lacksVerified := c.list(p.settings.GroupsClaim) != nil, c["email_verified"] == nil
+	if hasGroups && !lacksVerified || p.endpoints.UserInfoEndpoint() == "" {
 		return nil
 	}
-	var more claims
+	var userInfo claims
 	info, err := p.endpoints.UserInfo(ctx, oauth2.StaticTokenSource(token))
 	if err == nil && info.Subject == subject {
-		err = info.Claims(&more)
+		err = info.Claims(&userInfo)
 	}
+	// The failure matters only if the groups depend on the answer.
 	if err != nil && (!hasGroups || p.settings.GroupsClaim == "email") {
 		return err
 	}
-	if email := more.text("email"); email != "" && (unverified || email != c.text("email")) { // the two belong together
-		c["email"], c["email_verified"] = email, more["email_verified"]
-	} else if unverified {
-		c["email_verified"] = more["email_verified"]
+	// An address and its email_verified must come from the same source.
+	if email := userInfo.text("email"); email != "" && (lacksVerified || email != c.text("email")) {
+		c["email"], c["email_verified"] = email, userInfo["email_verified"]
+	} else if lacksVerified {
+		c["email_verified"] = userInfo["email_verified"]
 	}
 	if !hasGroups {
-		delete(more, "email")
-		delete(more, "email_verified")
-		maps.Copy(c, more)
+		delete(userInfo, "email")
+		delete(userInfo, "email_verified")
+		maps.Copy(c, userInfo)
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ func (a *attempts) begin(r *http.Request, w work) (end func(ok bool), err error)
 	}
 	return func(ok bool) {
 		if !ok {
-			failures.Allow()
+			failures.Allow() // takes a token: only failures use up the limit
 		}
 		<-running
 	}, nil

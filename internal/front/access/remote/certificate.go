@@ -18,32 +18,32 @@ import (
 
 // certificate is the certificate of this manager for the API on the network.
 type certificate struct {
-	current atomic.Pointer[tls.Certificate]
-	looked  time.Time
-	of      string // what the current one was made of
-	until   time.Time
+	current   atomic.Pointer[tls.Certificate]
+	lastCheck time.Time // of the names and the files
+	inputs    string    // the settings, root, names or file times that current was made from
+	renewAt   time.Time // half of the validity; not used for the files of the operator
 }
 
-// relook is how often the addresses of the host and the files of the operator are looked at.
-const relook = time.Minute
+// recheckInterval is how often the addresses of the host and the files of the operator are checked for changes.
+const recheckInterval = time.Minute
 
 // renew replaces the certificate if the root, the names of the host or the files have changed, or if it has been
 // used for half of its validity.
-func (c *certificate) renew(now *cluster.Cluster, names func() []string) error {
-	at := time.Now()
-	root, key, crossSigned := now.RootCA.Signing()
-	settings := fmt.Sprint(now.Remote, string(root))
-	if strings.HasPrefix(c.of, settings) && at.Sub(c.looked) < relook {
+func (c *certificate) renew(swarm *cluster.Cluster, names func() []string) error {
+	now := time.Now()
+	root, key, crossSigned := swarm.RootCA.Signing()
+	settings := fmt.Sprint(swarm.Remote, string(root))
+	if strings.HasPrefix(c.inputs, settings) && now.Sub(c.lastCheck) < recheckInterval {
 		return nil
 	}
-	if now.Remote.CertFile != "" {
-		return c.load(now.Remote, settings, at)
+	if swarm.Remote.CertFile != "" {
+		return c.load(swarm.Remote, settings, now)
 	}
-	all := slices.Concat(names(), now.Remote.Names)
+	all := slices.Concat(names(), swarm.Remote.Names)
 	slices.Sort(all)
 	all = slices.Compact(all)
-	of := settings + strings.Join(all, " ")
-	if of != c.of || at.After(c.until) {
+	inputs := settings + strings.Join(all, " ")
+	if inputs != c.inputs || now.After(c.renewAt) {
 		r, err := pki.ParseRoot(root, key)
 		if err != nil {
 			return err
@@ -51,36 +51,36 @@ func (c *certificate) renew(now *cluster.Cluster, names func() []string) error {
 		if len(key) == 0 {
 			return errNoCertificate
 		}
-		cert, err := r.ServerCertificate(all, crossSigned, at)
+		cert, err := r.ServerCertificate(all, crossSigned, now)
 		if err != nil {
 			return err
 		}
 		c.current.Store(cert)
-		c.of, c.until = of, at.Add(pki.DefaultValidity/2)
+		c.inputs, c.renewAt = inputs, now.Add(pki.DefaultValidity/2)
 	}
-	c.looked = at
+	c.lastCheck = now
 	return nil
 }
 
 // load reads the certificate from the files of the operator, again when they have changed.
-func (c *certificate) load(r cluster.RemoteAPI, settings string, at time.Time) error {
-	of := settings
+func (c *certificate) load(r cluster.RemoteAPI, settings string, now time.Time) error {
+	inputs := settings
 	for _, name := range []string{r.CertFile, r.KeyFile} {
 		info, err := os.Stat(name)
 		if err != nil {
 			return err
 		}
-		of += info.ModTime().String()
+		inputs += info.ModTime().String()
 	}
-	if of != c.of {
+	if inputs != c.inputs {
 		cert, err := tls.LoadX509KeyPair(r.CertFile, r.KeyFile)
 		if err != nil {
 			return err
 		}
 		c.current.Store(&cert)
-		c.of = of
+		c.inputs = inputs
 	}
-	c.looked = at
+	c.lastCheck = now
 	return nil
 }
 

@@ -35,8 +35,8 @@ type client struct {
 	rights cluster.ClientRights // what identity returned then
 }
 
-// currentKey returns a hash of all on which the client's access depends, or nil if the access has ended. It also
-// signs session cookies.
+// currentKey returns a hash of everything that the client's access depends on, or nil if the access has ended. The hash
+// is also the key that signs session cookies.
 func (c *client) currentKey(v store.View, now time.Time) []byte {
 	swarm := v.Cluster()
 	if swarm == nil || len(c.Grants) == 0 || c.User == "" && len(c.Grants) > 1 {
@@ -45,6 +45,7 @@ func (c *client) currentKey(v store.View, now time.Time) []byte {
 	h := sha256.New()
 	for _, id := range c.Grants {
 		g := store.Grants.Get(v, id)
+		// Grants of groups are only for users of the OpenID provider, and these users have no others.
 		if g == nil || g.Expired(now) || g.Role == cluster.RoleNone || (g.Group != "") != (c.User != "") {
 			return nil
 		}
@@ -106,6 +107,7 @@ func (c *client) identity(v store.View) *access.Identity {
 func withHighestRole(all []*cluster.Grant) (highest []*cluster.Grant) {
 	role := cluster.RoleRead
 	for _, g := range all {
+		// Skip lower roles. The role webhook does not include read, but counts unless it is that of a group.
 		if !g.Role.Includes(role) && (g.Role != cluster.RoleWebhook || g.Group != "") {
 			continue
 		}

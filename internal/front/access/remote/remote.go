@@ -37,7 +37,7 @@ type Server struct {
 	certificate certificate
 	port        uint16
 	member      *listeners.Member // nil while the port is closed
-	failed      string            // the last error, which is logged once
+	lastErr     string            // the last error, which is logged once
 }
 
 // checkInterval is the interval at which a node checks whether it has become a manager, and whether a client's time is
@@ -59,13 +59,13 @@ func (s *Server) Run(ctx context.Context) error {
 			continue
 		}
 		changed, stop := st.Watch(store.KindCluster, store.KindGrant)
-		for same := true; same && ctx.Err() == nil; {
+		for sameStore := true; sameStore && ctx.Err() == nil; {
 			s.apply(st.View())
 			select {
 			case <-changed:
 			case <-wakeup.After(checkInterval):
-				now, err := s.State()
-				same = err == nil && now == st
+				current, err := s.State()
+				sameStore = err == nil && current == st
 			case <-ctx.Done():
 			}
 		}
@@ -95,16 +95,16 @@ func (s *Server) apply(v store.View) {
 		err = s.open(c.Remote.Port)
 	}
 	if err == nil {
-		s.failed = ""
-	} else if err.Error() != s.failed {
-		s.failed = err.Error()
+		s.lastErr = ""
+	} else if err.Error() != s.lastErr {
+		s.lastErr = err.Error()
 		s.Log.Error("the API is not served on the network, will retry", "port", c.Remote.Port, "err", err)
 	}
 	if s.member == nil {
 		return
 	}
 	for _, conn := range s.member.Open() {
-		if by, ok := conn.User().(*client); ok && !by.valid(v, time.Now()) {
+		if user, ok := conn.User().(*client); ok && !user.valid(v, time.Now()) {
 			conn.Close()
 		}
 	}

@@ -27,15 +27,15 @@ var (
 	errNoProvider    = errs.NotFoundf("this swarm has no OpenID provider")
 )
 
-// signIn starts the session of the client that find returns. refused is the error for a client whose access has ended.
-func (s *Server) signIn(w http.ResponseWriter, r *http.Request, refused error, find func(store.View, *cluster.Audited) (*client, error)) error {
+// signIn starts the session of the client that find returns. errEnded is the error for a client whose access has ended.
+func (s *Server) signIn(w http.ResponseWriter, r *http.Request, errEnded error, find func(store.View, *cluster.Audited) (*client, error)) error {
 	return s.audited(r, func(v store.View, record *cluster.Audited) error {
 		c, err := find(v, record)
 		if err != nil {
 			return err
 		}
 		if !startSession(w, v, c, time.Now()) {
-			return refused
+			return errEnded
 		}
 		record.Client = c.identity(v).Name
 		return nil
@@ -92,13 +92,14 @@ func (s *Server) checkPassword(r *http.Request, v store.View, record *cluster.Au
 		return nil, err
 	}
 	g := store.Grants.Named(v, name)
+	// Without a password to compare with, hash is a dummy of the same cost.
 	known, hash := g != nil && g.PasswordHash != nil, fmt.Appendf(nil, "$2a$%d$%053d", grants.PasswordCost, 0)
 	if known {
-		hash, record.Object = g.PasswordHash, name // an unknown name may be a password in the wrong field
+		hash, record.Object = g.PasswordHash, name // an unknown name is not recorded: it may be a password in the wrong field
 	}
-	right := bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil && known && !g.Expired(time.Now())
-	end(right)
-	if !right {
+	correct := bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil && known && !g.Expired(time.Now())
+	end(correct)
+	if !correct {
 		return nil, errWrongPassword
 	}
 	return g, nil
@@ -200,7 +201,7 @@ func (s *Server) providerUser(w http.ResponseWriter, r *http.Request, v store.Vi
 		u, err = p.User(r.Context(), a, redirect, r.URL.Query())
 		return err
 	})
-	record.Object = fmt.Sprintf("%.255s", u.Subject) // users can often change their name
+	record.Object = fmt.Sprintf("%.255s", u.Subject) // not the name, which users can often change
 	u.Name = fmt.Sprintf("%.100s", strings.Join(strings.FieldsFunc(u.Name, isBlank), " "))
 	return u, err
 }

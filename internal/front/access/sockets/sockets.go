@@ -80,7 +80,7 @@ func (s *Sockets) Open() error {
 }
 
 func (s *Sockets) serve(x Socket) error {
-	if err := checkPlace(x.Path); err != nil {
+	if err := checkPath(x.Path); err != nil {
 		return err
 	}
 	l, err := s.Listen(x.Path, x.Group)
@@ -91,8 +91,8 @@ func (s *Sockets) serve(x Socket) error {
 	return nil
 }
 
-// checkPlace returns an error if a socket would replace another file, or if others than root could replace it.
-func checkPlace(path string) error {
+// checkPath returns an error if a socket would replace another file, or if others than root could replace it.
+func checkPath(path string) error {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != fs.ModeSocket {
 		return errs.Conflictf("%s exists and is not a socket", path)
 	}
@@ -147,7 +147,7 @@ func (s *Sockets) Create(x Socket) error {
 	}
 	all := slices.Insert(slices.Clone(s.all), at, x)
 	if err := s.save(all); err != nil {
-		return errors.Join(err, s.end(x.Path))
+		return errors.Join(err, s.closeSocket(x.Path))
 	}
 	s.all = all
 	return nil
@@ -191,21 +191,21 @@ func (s *Sockets) Remove(path string) error {
 		return err
 	}
 	s.all = all
-	return s.end(path)
+	return s.closeSocket(path)
 }
 
 func (s *Sockets) find(path string) (int, bool) {
 	return slices.BinarySearchFunc(s.all, path, func(x Socket, p string) int { return strings.Compare(x.Path, p) })
 }
 
-func (s *Sockets) end(path string) error {
+func (s *Sockets) closeSocket(path string) error {
 	m := s.open[path]
 	delete(s.open, path)
 	if m == nil {
 		return nil // it could not be opened
 	}
 	err := m.Close()
-	if remover, ok := m.Listener.(interface{ Remove() error }); ok { // it would outlive the daemon
+	if remover, ok := m.Listener.(interface{ Remove() error }); ok { // otherwise the socket's file would outlive the daemon
 		err = errors.Join(err, remover.Remove())
 	}
 	return err
