@@ -93,8 +93,8 @@ type chooser struct {
 	forwarded bool
 }
 
-// split splits HOST[:PORT]. Without a port it returns 0, and with an invalid one bad.
-func split(s string, bad error) (host string, port uint16, err error) {
+// splitAddr splits HOST[:PORT]. Without a port it returns port 0. For invalid input it returns errInvalid.
+func splitAddr(s string, errInvalid error) (host string, port uint16, err error) {
 	if _, err := netip.ParseAddr(s); err == nil {
 		return s, 0, nil // an address without a port, possibly IPv6
 	}
@@ -104,23 +104,23 @@ func split(s string, bad error) (host string, port uint16, err error) {
 	host, p, err := net.SplitHostPort(s)
 	if err != nil {
 		if strings.ContainsAny(s, ":[]") {
-			return "", 0, bad
+			return "", 0, errInvalid
 		}
 		return s, 0, nil
 	}
 	n, err := strconv.ParseUint(p, 10, 16)
 	if err != nil || n == 0 {
-		return "", 0, bad
+		return "", 0, errInvalid
 	}
 	return host, uint16(n), nil
 }
 
-// listen returns the address to listen on. By default these are all addresses.
+// listen returns the address to listen on. If want is empty, that is 0.0.0.0 with DefaultPort.
 func (c chooser) listen(want string) (netip.AddrPort, error) {
 	if want == "" {
 		want = "0.0.0.0"
 	}
-	host, port, err := split(want, errBadListen)
+	host, port, err := splitAddr(want, errBadListen)
 	if err != nil {
 		return netip.AddrPort{}, err
 	}
@@ -159,7 +159,7 @@ func (c chooser) choose(listen, advertise, data string, detected netip.Addr) (ad
 	out.Interface = c.interfaceOf(out.Advertise.Addr())
 	out.Data = out.Advertise.Addr()
 	if data != "" {
-		out.Data, err = c.named(data, "data path", errBadDataPath)
+		out.Data, err = c.resolve(data, "data path", errBadDataPath)
 	}
 	return out, err
 }
@@ -178,9 +178,9 @@ func (c chooser) interfaceOf(a netip.Addr) string {
 	return ""
 }
 
-// follow updates the addresses of a node after a restart of the daemon, if its interface has
+// refresh updates the addresses of a node after a restart of the daemon, if its interface has
 // another address now.
-func (c chooser) follow(a addresses) addresses {
+func (c chooser) refresh(a addresses) addresses {
 	old := a.Advertise.Addr()
 	if a.Interface == "" {
 		a.Interface = c.interfaceOf(old) // the state was written by an older version
@@ -189,35 +189,37 @@ func (c chooser) follow(a addresses) addresses {
 	if c.host.IsLocal(old) {
 		return a
 	}
-	now, found, err := c.byInterface(a.Interface)
-	if err != nil || !found || now.IsLinkLocalUnicast() { // it may not have an address yet
+	current, found, err := c.byInterface(a.Interface)
+	if err != nil || !found || current.IsLinkLocalUnicast() { // it may not have an address yet
 		return a
 	}
-	a.Advertise = netip.AddrPortFrom(now, a.Advertise.Port())
+	a.Advertise = netip.AddrPortFrom(current, a.Advertise.Port())
 	if a.Listen.Addr() == old {
-		a.Listen = netip.AddrPortFrom(now, a.Listen.Port())
+		a.Listen = netip.AddrPortFrom(current, a.Listen.Port())
 	}
 	if a.Data == old {
-		a.Data = now
+		a.Data = current
 	}
 	return a
 }
 
+// advertised returns the address to advertise. It is the first that is set of: want, the daemon's default, a specific
+// listen address, detected, and the only address of the host.
 func (c chooser) advertised(want string, listen netip.AddrPort, detected netip.Addr) (netip.AddrPort, error) {
 	port := listen.Port()
 	switch {
 	case want != "":
-		host, p, err := split(want, errBadAdvertise)
+		host, p, err := splitAddr(want, errBadAdvertise)
 		if err != nil {
 			return netip.AddrPort{}, err
 		}
 		if p != 0 {
 			port = p
 		}
-		a, err := c.named(host, "advertise", errBadAdvertise)
+		a, err := c.resolve(host, "advertise", errBadAdvertise)
 		return netip.AddrPortFrom(a, port), err
 	case c.advertise != "":
-		a, err := c.named(c.advertise, "default advertise",
+		a, err := c.resolve(c.advertise, "default advertise",
 			errs.Invalidf("default advertise address must be a non-zero IP address or network interface (without a port number)"))
 		return netip.AddrPortFrom(a, port), err
 	case !listen.Addr().IsUnspecified():
@@ -229,23 +231,25 @@ func (c chooser) advertised(want string, listen netip.AddrPort, detected netip.A
 	return netip.AddrPortFrom(a, port), err
 }
 
-// named returns an address that is given directly or as the name of an interface.
-func (c chooser) named(s, what string, bad error) (netip.Addr, error) {
+// resolve returns an address that is given directly or as the name of an interface. purpose names the address in
+// errors, and errInvalid is returned if s is neither.
+func (c chooser) resolve(s, purpose string, errInvalid error) (netip.Addr, error) {
 	a, found, err := c.byInterface(s)
 	if err != nil || found {
 		return a, err
 	}
 	a, err = netip.ParseAddr(s)
 	if err != nil || a.IsUnspecified() || a.IsMulticast() {
-		return netip.Addr{}, bad
+		return netip.Addr{}, errInvalid
 	}
 	if a = a.Unmap(); !c.forwarded && !c.host.IsLocal(a) {
-		return netip.Addr{}, errs.Invalidf("%s address %s is not an address of this host", what, a)
+		return netip.Addr{}, errs.Invalidf("%s address %s is not an address of this host", purpose, a)
 	}
 	return a, nil
 }
 
-// byInterface returns the only address of an interface. IPv4 is preferred.
+// byInterface returns the only address of the interface with a name, and whether there is such an interface. IPv4 is
+// preferred.
 func (c chooser) byInterface(name string) (netip.Addr, bool, error) {
 	all, err := c.host.Interfaces()
 	if err != nil {
@@ -272,6 +276,7 @@ func (c chooser) byInterface(name string) (netip.Addr, bool, error) {
 	return netip.Addr{}, false, nil
 }
 
+// families splits addresses by family, and drops link-local IPv6 addresses.
 func families(addrs []netip.Addr) (v4, v6 []netip.Addr) {
 	for _, a := range addrs {
 		switch {
@@ -309,7 +314,7 @@ func onlyOne(all []Interface, addrsOf func(Interface) []netip.Addr) (netip.Addr,
 	var foundOn string
 	for _, i := range all {
 		addrs := addrsOf(i)
-		if !i.Up || i.Loopback || ofContainers(i.Name) || len(addrs) == 0 {
+		if !i.Up || i.Loopback || isContainerInterface(i.Name) || len(addrs) == 0 {
 			continue
 		}
 		if len(addrs) > 1 {
@@ -323,8 +328,8 @@ func onlyOne(all []Interface, addrsOf func(Interface) []netip.Addr) (netip.Addr,
 	return found, nil
 }
 
-// ofContainers reports whether an interface belongs to containers.
-func ofContainers(name string) bool {
+// isContainerInterface reports whether an interface belongs to containers.
+func isContainerInterface(name string) bool {
 	for _, p := range []string{"docker", "br-", "veth", "skep", "sk-", "skx-", "skv"} {
 		if strings.HasPrefix(name, p) {
 			return true

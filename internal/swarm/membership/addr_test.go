@@ -141,7 +141,7 @@ func TestAddressFollowsInterface(t *testing.T) {
 		{"an interface that is gone", "10.0.0.9", at("10.0.0.1", "eth7"), at("10.0.0.1", "eth7")},
 	} {
 		h := &host{ip: c.eth0}
-		if got := (chooser{host: h}).follow(c.was); got != c.want {
+		if got := (chooser{host: h}).refresh(c.was); got != c.want {
 			t.Errorf("%s: %+v; want %+v", c.name, got, c.want)
 		}
 	}

@@ -35,7 +35,7 @@ func (mgr *manager) alertLeaderless(ctx context.Context) error {
 				onDisk = nil
 				return mgr.store.View(), nil
 			}
-			if onDisk == nil { // the store is as old as the last snapshot
+			if onDisk == nil { // the store has only the last snapshot, so read the log as well
 				state, err := mgr.raft.OnDisk()
 				if err == nil {
 					onDisk, err = state.Thaw()

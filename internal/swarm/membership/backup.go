@@ -22,7 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-// A backup consists of a magic number, the length of a note as a varint, the note as JSON, and a
+// A backup consists of a magic number, the length of a backupNote as a varint, the note as JSON, and a
 // snapshot. The snapshot contains the whole state, including the key of the root CA and the
 // contents of secrets, so backups must be encrypted. The command line does that.
 const (
@@ -31,8 +31,8 @@ const (
 	maxBackup   = 2 << 30
 )
 
-// note describes a backup.
-type note struct {
+// backupNote describes a backup.
+type backupNote struct {
 	Node string // the manager that made it
 	Made time.Time
 }
@@ -56,7 +56,7 @@ func (mgr *manager) writeState(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	b, err := json.Marshal(note{Node: mgr.m.id.Peer().NodeID, Made: time.Now().UTC()})
+	b, err := json.Marshal(backupNote{Node: mgr.m.id.Peer().NodeID, Made: time.Now().UTC()})
 	if err != nil {
 		return err
 	}
@@ -67,13 +67,13 @@ func (mgr *manager) writeState(ctx context.Context, w io.Writer) error {
 	return state.Write(w)
 }
 
-// readBackup reads a backup into a new store. It accepts any input.
-func readBackup(r io.Reader) (*store.Store, note, error) {
-	bad := func(err error) (*store.Store, note, error) {
+// readBackup reads a backup into a new store. The input is not trusted: a damaged or foreign one is an error.
+func readBackup(r io.Reader) (*store.Store, backupNote, error) {
+	bad := func(err error) (*store.Store, backupNote, error) {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
 			err = errors.New("it is cut off")
 		}
-		return nil, note{}, errs.Invalidf("the backup cannot be restored: %v", err)
+		return nil, backupNote{}, errs.Invalidf("the backup cannot be restored: %v", err)
 	}
 	in := &io.LimitedReader{R: r, N: maxBackup}
 	br := bufio.NewReader(in)
@@ -89,8 +89,8 @@ func readBackup(r io.Reader) (*store.Store, note, error) {
 	if _, err := io.ReadFull(br, b); err != nil {
 		return bad(io.ErrUnexpectedEOF)
 	}
-	var of note
-	if err := json.Unmarshal(b, &of); err != nil {
+	var note backupNote
+	if err := json.Unmarshal(b, &note); err != nil {
 		return bad(err)
 	}
 	st := store.New()
@@ -103,7 +103,7 @@ func readBackup(r io.Reader) (*store.Store, note, error) {
 	if err := checkComplete(st.View()); err != nil {
 		return bad(err)
 	}
-	return st, of, nil
+	return st, note, nil
 }
 
 // checkComplete returns an error if a state lacks something that managers rely on.
@@ -146,12 +146,12 @@ func (n *Node) Restore(ctx context.Context, r io.Reader, req api.InitRequest) (n
 	if err := n.checkNoSwarm(); err != nil { // before reading a large backup
 		return "", err
 	}
-	st, of, err := readBackup(r)
+	st, note, err := readBackup(r)
 	if err != nil {
 		return "", err
 	}
 	err = n.do(ctx, func(run context.Context) error {
-		nodeID, err = n.restore(run, st, of, req)
+		nodeID, err = n.restore(run, st, note, req)
 		return err
 	})
 	return nodeID, err
@@ -160,8 +160,8 @@ func (n *Node) Restore(ctx context.Context, r io.Reader, req api.InitRequest) (n
 // checkNoSwarm returns an error if this host cannot create a swarm, for example because it is in
 // one.
 func (n *Node) checkNoSwarm() error {
-	if torn := n.damage.Load(); torn != nil {
-		return *torn
+	if damage := n.damage.Load(); damage != nil {
+		return *damage
 	}
 	if n.cur.Load() != nil || hasState(n.cfg.Dir) { // also a swarm that was not opened yet
 		return errAlready
@@ -169,7 +169,7 @@ func (n *Node) checkNoSwarm() error {
 	return nil
 }
 
-func (n *Node) restore(run context.Context, st *store.Store, of note, req api.InitRequest) (string, error) {
+func (n *Node) restore(run context.Context, st *store.Store, note backupNote, req api.InitRequest) (string, error) {
 	if err := n.checkNoSwarm(); err != nil {
 		return "", err
 	}
@@ -181,26 +181,26 @@ func (n *Node) restore(run context.Context, st *store.Store, of note, req api.In
 	if err != nil {
 		return "", err
 	}
-	m, err := n.restoreIdentity(st, of, addrs)
+	m, err := n.restoreIdentity(st, note, addrs)
 	if err != nil {
 		return "", err
 	}
-	return n.open(run, m)
+	return n.startFirstManager(run, m)
 }
 
 // restoreIdentity creates an identity for this host in an existing swarm, and its node in the
 // state.
-func (n *Node) restoreIdentity(st *store.Store, of note, addrs addresses) (*member, error) {
+func (n *Node) restoreIdentity(st *store.Store, note backupNote, addrs addresses) (*member, error) {
 	c := st.View().Cluster()
 	root, err := rootOf(c)
 	if err != nil {
 		return nil, errs.Invalidf("the backup cannot be restored: %v", err)
 	}
 	now, desc, addr := time.Now(), n.cfg.Describe(), addrs.Advertise.String()
-	at := &state{NodeID: ident.New(), addresses: addrs, Managers: dispatch.Managers(st.View())}
-	at.replaceManagers()
-	f := control.Founding{ClusterID: c.ID, NodeID: at.NodeID, Addr: addr, Description: &desc, Spec: *c.Spec, UnlockKey: c.UnlockKey}
-	changes := store.Entry{At: now, Changes: markReplaced(control.Restored(st.View(), of.Node, f, now))}
+	nodeState := &state{NodeID: ident.New(), addresses: addrs, Managers: dispatch.Managers(st.View())}
+	nodeState.replaceManagers()
+	f := control.Founding{ClusterID: c.ID, NodeID: nodeState.NodeID, Addr: addr, Description: &desc, Spec: *c.Spec, UnlockKey: c.UnlockKey}
+	changes := store.Entry{At: now, Changes: markReplaced(control.Restored(st.View(), note.Node, f, now))}
 	if err := st.Apply(st.View().Index()+1, changes); err != nil {
 		return nil, errs.Invalidf("the backup cannot be restored: %v", err)
 	}
@@ -208,12 +208,12 @@ func (n *Node) restoreIdentity(st *store.Store, of note, addrs addresses) (*memb
 	if err != nil {
 		return nil, errs.Unavailablef("cluster port: %v", err)
 	}
-	m, err := n.foundMember(at, root, f)
+	m, err := n.newFounder(nodeState, root, f)
 	if err != nil {
-		return nil, joinErr(err, lis.Close())
+		return nil, withCleanupErr(err, lis.Close())
 	}
-	begins := st.Freeze()
-	m.boot = &boot{lis: lis, state: &begins, founded: make(chan struct{})}
+	initial := st.Freeze()
+	m.boot = &boot{lis: lis, state: &initial, founded: make(chan struct{})}
 	return m, nil
 }
 

@@ -26,7 +26,7 @@ func (m *member) ticks(n time.Duration) time.Duration {
 func (m *member) reportNoLeader(ctx context.Context) error {
 	defer m.cfg.Health.Clear(health.NoLeader, thisNode)
 	defer m.cfg.Health.Clear(health.Removed, thisNode)
-	last := errors.New("no manager has answered yet")
+	lastErr := errors.New("no manager has answered yet")
 	overdue := time.After(m.ticks(noLeaderTicks))
 	for {
 		select {
@@ -40,12 +40,12 @@ func (m *member) reportNoLeader(ctx context.Context) error {
 				overdue = nil
 				m.cfg.Health.Clear(health.NoLeader, thisNode)
 				m.cfg.Health.Set(health.Removed, thisNode, "")
-			case last == nil:
+			case lastErr == nil: // the session has just ended
 				overdue = time.After(m.ticks(noLeaderTicks))
 			}
-			last = err
+			lastErr = err
 		case <-overdue:
-			m.cfg.Health.Set(health.NoLeader, thisNode, last.Error())
+			m.cfg.Health.Set(health.NoLeader, thisNode, lastErr.Error())
 		case <-ctx.Done():
 			return nil
 		}
@@ -65,7 +65,7 @@ func (mgr *manager) reportUnreachable(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if reasons = mgr.unreachable(reasons); mgr.m.removed.Load() { // the others refuse it
+		if reasons = mgr.unreachable(reasons); mgr.m.removed.Load() { // the other managers refuse a removed one
 			reasons = nil
 		}
 		v, byName := mgr.store.View(), map[string]string{}

@@ -42,14 +42,14 @@ type deadHostFilter struct {
 	answers   func(ctx context.Context, host netip.AddrPort) bool
 	health    *health.Board
 	connected atomic.Bool
-	wake      chan struct{} // capacity 1
-	lost      atomic.Pointer[[]netip.Addr]
+	wake      chan struct{}                // capacity 1
+	lost      atomic.Pointer[[]netip.Addr] // the addresses in dead, for readers without the lock
 
 	assigning keylock.Mutex                // held during Agent.Assign; guards the following
 	endpoints map[string]*cluster.Endpoint // as the managers have sent them, by item id
 	routes    map[string]*cluster.Route
 	assigned  bool                  // Assign has been called
-	dead      map[string]netip.Addr // by node
+	dead      map[string]netip.Addr // gossip address by node id
 }
 
 func newDeadHostFilter(agent Agent, g detector, cfg *Config) *deadHostFilter {
@@ -63,7 +63,7 @@ func newDeadHostFilter(agent Agent, g detector, cfg *Config) *deadHostFilter {
 func (f *deadHostFilter) Connected(yes bool) {
 	f.Agent.Connected(yes)
 	if f.connected.Swap(yes) != yes {
-		replace(f.wake, struct{}{})
+		sendLatest(f.wake, struct{}{})
 	}
 }
 
@@ -90,7 +90,7 @@ func (f *deadHostFilter) Assign(ctx context.Context, complete bool, items []clus
 		}
 	}
 	if len(f.dead) > 0 {
-		replace(f.wake, struct{}{}) // the leader may have taken over
+		sendLatest(f.wake, struct{}{}) // the leader may have removed the endpoints of the dead hosts
 	}
 	return f.Agent.Assign(ctx, complete, f.filter(items))
 }
@@ -150,14 +150,15 @@ func (f *deadHostFilter) watch(ctx context.Context) {
 	}
 }
 
-// check updates the dead hosts, and reports whether others need to be probed again. Hosts are only added without
-// a leader, but stay after its election: it needs some seconds to find them dead itself.
+// check updates the dead hosts, and reports whether a suspected host has answered and must be probed again. Hosts are
+// only added while this node has no session. They stay after an election, because the new leader needs some seconds to
+// find them dead itself.
 func (f *deadHostFilter) check(ctx context.Context) (again bool) {
 	suspects := f.gossip.DeadAddrs()
 	if f.assigning.LockContext(ctx) != nil {
 		return false
 	}
-	if !f.assigned { // without endpoints, the dead hosts of an earlier member would be forgotten
+	if !f.assigned { // no endpoints are known yet, and the dead hosts inherited in takeOver would be dropped
 		f.assigning.Unlock()
 		return false
 	}

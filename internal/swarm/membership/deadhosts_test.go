@@ -87,7 +87,7 @@ func TestWithoutALeaderDeadHostsGetNoConnections(t *testing.T) {
 				if b.suspects["two"] = addr; gossips {
 					clear(b.suspects)
 				}
-				replace(b.changed, struct{}{})
+				sendLatest(b.changed, struct{}{})
 			}
 		}
 		want := func(when, tasks string) {

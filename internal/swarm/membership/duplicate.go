@@ -46,9 +46,9 @@ func (m *member) run(ctx context.Context) error {
 	}
 	m.cfg.Health.Set(health.SameIdentity, "node "+st.NodeID, st.Refused)
 	defer m.cfg.Health.Clear(health.SameIdentity, "node "+st.NodeID)
-	clean, cancel := context.WithTimeout(ctx, cleanWait)
+	leaveCtx, cancel := context.WithTimeout(ctx, cleanWait)
 	defer cancel()
-	if err := m.agent.Leave(clean); err != nil && ctx.Err() == nil { // the other host uses their addresses
+	if err := m.agent.Leave(leaveCtx); err != nil && ctx.Err() == nil { // the other host uses the tasks' addresses
 		m.cfg.Log.Error("cannot remove all tasks of the swarm", "err", err)
 	}
 	return m.client.Run(ctx) // so that managers keep reporting this host

@@ -55,8 +55,8 @@ func (n *Node) Data() (*data.API, error) {
 // Info returns the Swarm section of GET /info. It never blocks.
 func (n *Node) Info(ctx context.Context) api.Info {
 	resuming, m := n.resuming(), n.cur.Load()
-	if torn := n.damage.Load(); torn != nil {
-		return api.Info{LocalNodeState: api.LocalNodeStateError, Error: (*torn).Error()}
+	if damage := n.damage.Load(); damage != nil {
+		return api.Info{LocalNodeState: api.LocalNodeStateError, Error: (*damage).Error()}
 	}
 	if l := n.locked.Load(); l != nil {
 		return api.Info{
@@ -78,9 +78,9 @@ func (n *Node) Info(ctx context.Context) api.Info {
 		RemoteManagers: peers(st.Managers),
 	}
 	switch {
-	case ended(m.done):
+	case isClosed(m.done):
 		info.LocalNodeState = api.LocalNodeStateError
-	case session.Leader == "" && st.Joined == "" && m.boot == nil:
+	case session.Leader == "" && st.Joined == "" && m.boot == nil: // no session yet, not in the Raft group, and not the founder
 		info.LocalNodeState = api.LocalNodeStatePending
 	}
 	if err != nil {
@@ -89,13 +89,13 @@ func (n *Node) Info(ctx context.Context) api.Info {
 	if mgr := m.manager.Load(); mgr != nil {
 		mgr.info(ctx, &info)
 	}
-	if err := n.unusable(); err != nil {
+	if err := n.unusableError(); err != nil {
 		info.LocalNodeState, info.Error = api.LocalNodeStateError, err.Error()
 	}
 	return info
 }
 
-func ended(ch <-chan struct{}) bool {
+func isClosed(ch <-chan struct{}) bool {
 	select {
 	case <-ch:
 		return true

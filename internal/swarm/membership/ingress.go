@@ -27,7 +27,7 @@ func ingressSubnet(host Host, req api.InitRequest, own ...netip.Prefix) netip.Pr
 		}
 	}
 	c := cluster.Cluster{DefaultAddrPool: req.DefaultAddrPool, SubnetSize: req.SubnetSize}
-	pools, bits := c.AddressPools(false)
+	pools, bits := c.AddressPools(false) // IPv4
 	if sub := cluster.ChooseSubnet(pools, bits, usedSubnets, own); sub != cluster.ChooseSubnet(pools, bits, nil, own) {
 		return sub
 	}

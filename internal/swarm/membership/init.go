@@ -35,8 +35,8 @@ func (n *Node) Init(ctx context.Context, req api.InitRequest) (nodeID string, er
 }
 
 func (n *Node) init(run context.Context, req api.InitRequest) (string, error) {
-	if torn := n.damage.Load(); torn != nil {
-		return "", *torn
+	if damage := n.damage.Load(); damage != nil {
+		return "", *damage
 	}
 	if n.locked.Load() != nil {
 		if req.ForceNewCluster {
@@ -55,7 +55,7 @@ func (n *Node) init(run context.Context, req api.InitRequest) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	addrs, err := n.chooser(underlay).choose(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, forced(cur, req))
+	addrs, err := n.chooser(underlay).choose(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, defaultForTakeOver(cur, req))
 	if err != nil {
 		return "", err
 	}
@@ -72,23 +72,24 @@ func (n *Node) init(run context.Context, req api.InitRequest) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return n.open(run, m)
+	return n.startFirstManager(run, m)
 }
 
-// open starts the first manager of a swarm. If that fails, it removes everything.
-func (n *Node) open(run context.Context, m *member) (string, error) {
+// startFirstManager starts the first manager of a swarm. If that fails, it removes everything.
+func (n *Node) startFirstManager(run context.Context, m *member) (string, error) {
 	n.begin(run, m)
 	if err := n.awaitFirstEntry(run, m); err != nil {
 		n.end(m)
 		n.cur.Store(nil)
-		return "", joinErr(err, wipe(n.cfg.Dir))
+		return "", withCleanupErr(err, wipe(n.cfg.Dir))
 	}
 	m.saveState()
 	return m.id.Peer().NodeID, nil
 }
 
-// forced returns the current address of a manager that becomes the only one, as the default.
-func forced(cur *member, req api.InitRequest) (a detected) {
+// defaultForTakeOver returns the address that a manager advertises now, which it keeps with ForceNewCluster unless req
+// names another. It is zero if cur is nil or req names one.
+func defaultForTakeOver(cur *member, req api.InitRequest) (a detected) {
 	if cur != nil && req.AdvertiseAddr == "" {
 		st, _, _ := cur.snapshot()
 		a = st.Advertise.Addr()
@@ -96,6 +97,7 @@ func forced(cur *member, req api.InitRequest) (a detected) {
 	return a
 }
 
+// chooser returns a chooser for this host. forwarded accepts addresses that are only forwarded to it.
 func (n *Node) chooser(forwarded bool) chooser {
 	return chooser{host: n.cfg.Host, advertise: n.cfg.DefaultAdvertise, forwarded: forwarded}
 }
@@ -125,7 +127,7 @@ func (n *Node) createSwarm(req api.InitRequest, addrs addresses) (*member, error
 		Description: &desc, Spec: req.Spec, Request: req, HostSubnets: subnets, Ingress: ingressSubnet(n.cfg.Host, req, subnets...),
 		RootCA: cluster.RootCA{Cert: root.CertPEM(), Key: rootKey, WorkerToken: pki.NewToken(root), ManagerToken: pki.NewToken(root)},
 	}
-	f.UnlockKey = control.NewUnlockKey(&f.Spec, nil, false)
+	f.UnlockKey = control.NewUnlockKey(&f.Spec, nil, false) // nil without autolock
 	entry, err := control.Bootstrap(f)
 	if err != nil {
 		return nil, initError(err)
@@ -134,15 +136,17 @@ func (n *Node) createSwarm(req api.InitRequest, addrs addresses) (*member, error
 	if err != nil {
 		return nil, errs.Unavailablef("cluster port: %v", err)
 	}
-	m, err := n.foundMember(st, root, f)
+	m, err := n.newFounder(st, root, f)
 	if err != nil {
-		return nil, joinErr(err, lis.Close())
+		return nil, withCleanupErr(err, lis.Close())
 	}
 	m.boot = &boot{lis: lis, entry: entry, founded: make(chan struct{})}
 	return m, nil
 }
 
-func (n *Node) foundMember(st *state, root *pki.Root, f control.Founding) (*member, error) {
+// newFounder creates the member that founds or restores a swarm. It deletes the files of any earlier membership, issues
+// and saves a manager's certificate, and opens the tunnel if the swarm has an underlay.
+func (n *Node) newFounder(st *state, root *pki.Root, f control.Founding) (*member, error) {
 	if err := wipe(n.cfg.Dir); err != nil { // left by an interrupted init
 		return nil, err
 	}
@@ -170,7 +174,7 @@ func (n *Node) foundMember(st *state, root *pki.Root, f control.Founding) (*memb
 		return nil, err
 	}
 	if _, err := m.openTunnel(); err != nil {
-		return nil, joinErr(err, wipe(n.cfg.Dir))
+		return nil, withCleanupErr(err, wipe(n.cfg.Dir))
 	}
 	return m, nil
 }
@@ -226,13 +230,13 @@ func (n *Node) takeOver(run context.Context, cur *member, addrs addresses) (stri
 		return "", err
 	}
 	m.gossip.Inherit(cur.gossip)
-	m.agent.dead = cur.agent.dead // neither runs
+	m.agent.dead = cur.agent.dead // needs no lock: the old agent has stopped, and the new one has not started
 	m.forceNewCluster = true
 	m.boot = &boot{founded: make(chan struct{})}
 	n.begin(run, m)
 	if err := n.awaitFirstEntry(run, m); err != nil {
-		if torn := new(raftlog.DamagedError); errors.As(err, &torn) {
-			err = repair(torn)
+		if damaged := new(raftlog.DamagedError); errors.As(err, &damaged) {
+			err = withRepairHint(damaged)
 			m.failure.Store(&err)
 		}
 		return "", err

@@ -36,8 +36,8 @@ func (n *Node) Join(ctx context.Context, req api.JoinRequest) error {
 }
 
 func (n *Node) join(run context.Context, req api.JoinRequest) error {
-	if torn := n.damage.Load(); torn != nil {
-		return *torn
+	if damage := n.damage.Load(); damage != nil {
+		return *damage
 	}
 	if n.cur.Load() != nil || n.locked.Load() != nil {
 		return errAlready
@@ -55,35 +55,35 @@ func (n *Node) join(run context.Context, req api.JoinRequest) error {
 	if err != nil {
 		return err
 	}
-	// Invalid addresses are refused before managers are contacted. If the user names none, it is
-	// the local address of the connection. Managers decide about addresses that this host does not
-	// have.
+	// Choose once with a placeholder, so that invalid addresses are refused before managers are contacted. The
+	// default, the local address of the connection, is known only afterwards. Forwarded addresses are accepted here,
+	// since only the managers know whether the swarm has the underlay that they need.
 	c := n.chooser(true)
-	wish, err := c.choose(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, netip.IPv4Unspecified())
+	provisional, err := c.choose(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, netip.IPv4Unspecified())
 	if err != nil {
 		return err
 	}
-	ask := dispatch.IssueRequest{Token: req.JoinToken, Availability: avail}
-	for _, a := range []netip.Addr{wish.Data, wish.Advertise.Addr()} {
+	issueReq := dispatch.IssueRequest{Token: req.JoinToken, Availability: avail}
+	for _, a := range []netip.Addr{provisional.Data, provisional.Advertise.Addr()} {
 		if !a.IsUnspecified() && !n.cfg.Host.IsLocal(a) {
-			ask.Forwarded = a
+			issueReq.Forwarded = a
 		}
 	}
-	got, from, err := n.requestIdentity(run, req.RemoteAddrs, ask)
+	issued, localAddr, err := n.requestIdentity(run, req.RemoteAddrs, issueReq)
 	if err != nil {
 		return err
 	}
-	addrs, err := c.choose(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, from)
+	addrs, err := c.choose(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, localAddr)
 	if err != nil {
 		return err
 	}
-	m, err := n.joined(got, addrs)
+	m, err := n.saveJoined(issued, addrs)
 	if err != nil {
-		return joinErr(err, wipe(n.cfg.Dir))
+		return withCleanupErr(err, wipe(n.cfg.Dir))
 	}
 	if _, err := m.openTunnel(); err != nil {
 		m.announceEnd(run, nil, m.client.Leave)
-		return joinErr(err, wipe(n.cfg.Dir))
+		return withCleanupErr(err, wipe(n.cfg.Dir))
 	}
 	n.begin(run, m)
 	if err := m.awaitSession(run); err != nil {
@@ -112,7 +112,7 @@ func (n *Node) requestIdentity(ctx context.Context, managers []string, req dispa
 		}
 		return c, nil
 	}
-	var last error
+	var bestErr error
 	for _, addr := range managers {
 		addr, err := withPort(addr)
 		if err != nil {
@@ -126,11 +126,11 @@ func (n *Node) requestIdentity(ctx context.Context, managers []string, req dispa
 			defer mu.Unlock()
 			return got, from, nil
 		}
-		if last == nil || errdefs.IsUnavailable(last) { // a refusal says more than a manager that is down
-			last = dialError(err, addr)
+		if bestErr == nil || errdefs.IsUnavailable(bestErr) { // a refusal says more than a manager that is down
+			bestErr = dialError(err, addr)
 		}
 	}
-	return nil, from, last
+	return nil, from, bestErr
 }
 
 // dialError returns Docker's text for a manager that cannot be reached.
@@ -149,7 +149,7 @@ func dialError(err error, addr string) error {
 // withPort adds the default port to a manager's address if it has none.
 func withPort(addr string) (string, error) {
 	bad := errs.Invalidf("remote address %q must be an address or a host's name, with an optional port", addr)
-	host, port, err := split(addr, bad)
+	host, port, err := splitAddr(addr, bad)
 	if err != nil || host == "" {
 		return "", bad
 	}
@@ -159,8 +159,8 @@ func withPort(addr string) (string, error) {
 	return net.JoinHostPort(host, strconv.Itoa(int(port))), nil
 }
 
-// joined writes the new identity and the state of the node.
-func (n *Node) joined(got *dispatch.Issued, addrs addresses) (*member, error) {
+// saveJoined writes the new identity and the state of the node.
+func (n *Node) saveJoined(got *dispatch.Issued, addrs addresses) (*member, error) {
 	if err := wipe(n.cfg.Dir); err != nil { // left by an interrupted join
 		return nil, err
 	}
@@ -203,10 +203,10 @@ func (m *member) awaitSession(ctx context.Context) error {
 	}
 }
 
-// joinErr returns err together with an error during cleanup.
-func joinErr(err, cleaning error) error {
-	if cleaning == nil {
+// withCleanupErr returns err together with an error during cleanup.
+func withCleanupErr(err, cleanupErr error) error {
+	if cleanupErr == nil {
 		return err
 	}
-	return fmt.Errorf("%w (and cleaning up: %v)", err, cleaning)
+	return fmt.Errorf("%w (and cleaning up: %v)", err, cleanupErr)
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // A former manager that reaches the new swarm becomes a worker. Its log may be newer than the backup, and the only
-// one left, so it is kept with the files that open it. Their directory can replace Config.Dir.
+// one left, so it is kept with the files that open it, in a directory that can be used in place of Config.Dir.
 
 // keptPrefix begins the name of such a directory.
 const keptPrefix = "replaced-"
@@ -34,7 +34,8 @@ func markReplaced(changes []store.Change) []store.Change {
 	return changes
 }
 
-// keepIdentity copies the state and the manager's certificate before a worker's replaces it.
+// keepIdentity copies the state and the manager's certificate into a new directory, before a worker's certificate
+// replaces it. It does nothing on a worker, or if there is a copy already.
 func (m *member) keepIdentity() error {
 	st, _, _ := m.snapshot()
 	if m.id.Peer().Role != api.NodeRoleManager || st.KeepLogIn != "" {
@@ -85,7 +86,7 @@ func (m *member) keepLog() error {
 		return err
 	}
 	m.update(func(s *state) { s.KeepLogIn = "" })
-	replace(m.logKept, struct{}{})
+	sendLatest(m.logKept, struct{}{})
 	return nil
 }
 

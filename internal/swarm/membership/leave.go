@@ -25,8 +25,8 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 }
 
 func (n *Node) leave(run context.Context, force bool) error {
-	if torn := n.damage.Load(); torn != nil {
-		return n.leaveDamaged(run, *torn, force)
+	if damage := n.damage.Load(); damage != nil {
+		return n.leaveDamaged(run, *damage, force)
 	}
 	if l := n.locked.Load(); l != nil {
 		if !force {
@@ -42,11 +42,11 @@ func (n *Node) leave(run context.Context, force bool) error {
 		return errNoSwarm
 	}
 	mgr := m.manager.Load()
-	if torn := m.failure.Load(); torn != nil && !force {
-		return *torn
+	if damage := m.failure.Load(); damage != nil && !force {
+		return *damage
 	}
 	if mgr != nil && !force {
-		return mgr.mayNotLeave(run)
+		return mgr.leaveRefusal(run)
 	}
 	m.announceEnd(run, mgr, m.client.Leave)
 	n.end(m)
@@ -56,9 +56,9 @@ func (n *Node) leave(run context.Context, force bool) error {
 }
 
 // leaveDamaged removes a membership that cannot be opened.
-func (n *Node) leaveDamaged(run context.Context, torn error, force bool) error {
+func (n *Node) leaveDamaged(run context.Context, damage error, force bool) error {
 	if !force {
-		return torn
+		return damage
 	}
 	n.clear(run, n.cfg.NewAgent(""))
 	if err := wipe(n.cfg.Dir); err != nil {
@@ -91,9 +91,10 @@ func (n *Node) Halt(ctx context.Context) {
 	})
 }
 
-// announceEnd announces the end to the leader, if there is another one. The node is marked down at
-// once, and a manager that leaves is removed from the Raft group.
-func (m *member) announceEnd(ctx context.Context, mgr *manager, say func(context.Context) error) {
+// announceEnd calls announce, which tells the leader that this node leaves or halts. The only manager of a swarm skips
+// that, and a leader steps down first. The node is marked down at once, and a manager that leaves is removed from the
+// Raft group. mgr is nil on a worker.
+func (m *member) announceEnd(ctx context.Context, mgr *manager, announce func(context.Context) error) {
 	if m.duplicateError() != nil {
 		return // the identity belongs to another host
 	}
@@ -107,9 +108,9 @@ func (m *member) announceEnd(ctx context.Context, mgr *manager, say func(context
 			}
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, goodbyeWait) // after the election of a new leader
+	ctx, cancel := context.WithTimeout(ctx, goodbyeWait) // begins only now, after the election of a new leader
 	defer cancel()
-	if err := say(ctx); err != nil {
+	if err := announce(ctx); err != nil {
 		m.cfg.Log.Warn("cannot announce to the swarm that this node leaves", "err", err)
 	}
 }
@@ -132,8 +133,8 @@ func (mgr *manager) isDemoted(ctx context.Context) bool {
 	return errors.Is(err, errs.ErrDemoted) || err == nil && self.Spec.Role == api.NodeRoleWorker
 }
 
-// mayNotLeave returns why a manager should not leave. For a member of the Raft group that is Docker's error.
-func (mgr *manager) mayNotLeave(ctx context.Context) error {
+// leaveRefusal returns why a manager should not leave. For a member of the Raft group that is Docker's error.
+func (mgr *manager) leaveRefusal(ctx context.Context) error {
 	if mgr.m.removed.Load() {
 		return errRemoved
 	}
@@ -153,7 +154,7 @@ func (mgr *manager) mayNotLeave(ctx context.Context) error {
 		switch {
 		case reachable == 1 && unreachable == 0:
 			return errs.Unavailablef("%s", msg+"Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message.")
-		case reachable-2 <= unreachable:
+		case reachable-2 <= unreachable: // the other reachable managers would be no majority
 			msg += fmt.Sprintf("Removing this node leaves %d managers out of %d. Without a Raft quorum your swarm will be inaccessible. ", reachable-1, reachable+unreachable)
 		}
 	}

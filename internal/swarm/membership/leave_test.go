@@ -11,7 +11,7 @@ func TestADemotedManagerIsToldToWait(t *testing.T) {
 	m1, m2, m3 := threeManagers(t, "93.7")
 	mgr := m3.cur.Load().manager.Load()
 	setRole(t, []*host{m1, m2, m3}, m3.NodeID(), worker)
-	if err := mgr.mayNotLeave(t.Context()); !strings.Contains(err.Error(), "has been demoted") || strings.Contains(err.Error(), "--force-new-cluster") {
+	if err := mgr.leaveRefusal(t.Context()); !strings.Contains(err.Error(), "has been demoted") || strings.Contains(err.Error(), "--force-new-cluster") {
 		t.Errorf("right after the demotion: %v", err)
 	}
 	eventually(t, "it leaves without force", func() (bool, any) {

@@ -56,12 +56,12 @@ func (n *Node) Unlock(ctx context.Context, text string) error {
 			return errWrongKey
 		}
 		if err != nil {
-			return repair(err)
+			return withRepairHint(err)
 		}
 		l.end()
 		n.begin(run, m)
 		n.locked.Store(nil)
-		return m.awake(run)
+		return m.awaitLeader(run)
 	})
 }
 
@@ -69,11 +69,13 @@ func (n *Node) Unlock(ctx context.Context, text string) error {
 // first.
 const unlockWait = 5 * time.Second
 
-func (m *member) awake(ctx context.Context) error {
+// awaitLeader waits until this manager knows a leader. It also returns nil after unlockWait, and an error only if the
+// membership ends.
+func (m *member) awaitLeader(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, unlockWait)
 	defer cancel()
-	look := time.NewTicker(leaderPollInterval)
-	defer look.Stop()
+	poll := time.NewTicker(leaderPollInterval)
+	defer poll.Stop()
 	for {
 		if mgr := m.manager.Load(); mgr != nil {
 			if id, _ := mgr.raft.Leader(); id != "" {
@@ -81,7 +83,7 @@ func (m *member) awake(ctx context.Context) error {
 			}
 		}
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-m.done:
 			_, _, err := m.snapshot()
 			return orShutdown(err)
@@ -96,8 +98,9 @@ func (m *member) awake(ctx context.Context) error {
 // entries.
 func (mgr *manager) followLock(c *cluster.Cluster) (done bool, err error) {
 	id := mgr.m.id
-	have, since := mgr.keys.Lock()
-	if want := unlockkey.Key(c.UnlockKey); c.Version > since && !(slices.Equal(want, have) && slices.Equal(want, id.Lock())) {
+	current, since := mgr.keys.Lock()
+	// While the log is replayed, c may be older than the key that the files have.
+	if want := unlockkey.Key(c.UnlockKey); c.Version > since && !(slices.Equal(want, current) && slices.Equal(want, id.Lock())) {
 		err := id.Relock(want, func() error { return mgr.keys.Relock(want, c.Version) })
 		if err != nil {
 			return false, err

@@ -91,8 +91,8 @@ type manager struct {
 	plugins   *plugincalls.API
 	sender    *alert.Sender
 	load      *autoscale.Load
-	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
-	nothing chan error
+	// noSwarmErr receives the error if a manager that becomes the only one finds no swarm in its log.
+	noSwarmErr chan error
 	// replacedBy receives the manager that announces to have replaced this swarm; capacity 1.
 	replacedBy chan dispatch.Manager
 }
@@ -100,7 +100,7 @@ type manager struct {
 // runManager runs the manager part while the certificate of this node has the role of a manager.
 func (m *member) runManager(ctx context.Context) error {
 	if st, _, _ := m.snapshot(); m.id.Peer().Role != api.NodeRoleManager && st.Joined != "" {
-		m.demoted() // in case the daemon stopped during a demotion
+		m.cleanUpAfterDemotion() // in case the daemon stopped during a demotion
 	} else if !m.forceNewCluster {
 		m.checkDuplicateHost(ctx)
 	}
@@ -119,7 +119,7 @@ func (m *member) runManager(ctx context.Context) error {
 		}
 		if m.id.Peer().Role != api.NodeRoleManager {
 			m.cfg.Log.Info("this node was demoted")
-			m.demoted()
+			m.cleanUpAfterDemotion()
 			continue
 		}
 		if m.boot != nil && !m.boot.done.Load() {
@@ -138,8 +138,8 @@ func (m *member) runManager(ctx context.Context) error {
 	return nil
 }
 
-// demoted removes files that only managers may have.
-func (m *member) demoted() {
+// cleanUpAfterDemotion removes files that only managers may have.
+func (m *member) cleanUpAfterDemotion() {
 	if err := m.keepLog(); err != nil {
 		m.cfg.Log.Error("cannot move the Raft log of the replaced swarm; it stays until the daemon restarts", "err", err)
 		return
@@ -191,11 +191,11 @@ func (m *member) newManager() (*manager, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cluster port: %w", err)
 	}
-	mgr := &manager{m: m, founding: m.boot != nil && !m.boot.done.Load(), store: store.New(), opened: make(chan struct{}), nothing: make(chan error)}
+	mgr := &manager{m: m, founding: m.boot != nil && !m.boot.done.Load(), store: store.New(), opened: make(chan struct{}), noSwarmErr: make(chan error)}
 	mgr.replacedBy = make(chan dispatch.Manager, 1)
 	mgr.load = autoscale.NewLoad(mgr.store)
 	mgr.images = &images.Tracker{Store: mgr.store, Ask: mgr.askForImages, Health: m.cfg.Health, Log: m.cfg.Log}
-	mgr.port = clusterport.New(lis, m.id, clusterport.Guard{Raft: mgr.allowRaft, Known: mgr.known()}, m.cfg.Log)
+	mgr.port = clusterport.New(lis, m.id, clusterport.Guard{Raft: mgr.allowRaft, Known: mgr.knownAddrFunc()}, m.cfg.Log)
 	if err := mgr.openLog(st); err != nil {
 		return nil, errors.Join(err, lis.Close())
 	}
@@ -204,7 +204,7 @@ func (m *member) newManager() (*manager, error) {
 		Control: func(ctx context.Context, name string, body []byte) ([]byte, error) {
 			return mgr.control.Calls.Handle(ctx, name, body)
 		},
-		OnReplaced: func(by dispatch.Manager) { replace(mgr.replacedBy, by) },
+		OnReplaced: func(by dispatch.Manager) { sendLatest(mgr.replacedBy, by) },
 		Images:     mgr.images.Answer,
 		Suspects:   m.gossip, Probe: m.probe, Load: mgr.load, Plugins: m.cfg.Plugins, Dial: m.cfg.Dial, Measured: m.cfg.Measured, Log: m.cfg.Log,
 	})
@@ -240,7 +240,8 @@ func (mgr *manager) openLog(st state) error {
 		return err
 	}
 	mgr.keys = keys
-	if key, _ := keys.Lock(); m.forceNewCluster { // the numbers of versions may repeat after the log was truncated
+	// Keep the key, but reset the version that it is from: versions may repeat after the log was truncated.
+	if key, _ := keys.Lock(); m.forceNewCluster {
 		if err := keys.Relock(key, 0); err != nil {
 			return err
 		}
@@ -253,10 +254,10 @@ func (mgr *manager) openLog(st state) error {
 		},
 		Answers: func(ctx context.Context, addr string) bool {
 			a, err := netip.ParseAddrPort(addr)
-			return err != nil || m.answers(ctx, a)
+			return err != nil || m.answers(ctx, a) // an address that cannot be probed counts as alive
 		},
 		Tick: m.cfg.Tick, Health: m.cfg.Health, Measured: m.cfg.Measured, Log: m.cfg.Log, ForceNewCluster: m.forceNewCluster && mgr.founding,
-		WasMember: st.Joined != "", Begin: mgr.begins(),
+		WasMember: st.Joined != "", Begin: mgr.restoredState(),
 	})
 	if err != nil {
 		return err
@@ -268,8 +269,8 @@ func (mgr *manager) openLog(st state) error {
 	return nil
 }
 
-// begins returns the initial state of a restored swarm.
-func (mgr *manager) begins() *store.Frozen {
+// restoredState returns the initial state of a restored swarm, or nil.
+func (mgr *manager) restoredState() *store.Frozen {
 	if !mgr.founding {
 		return nil
 	}
@@ -330,19 +331,20 @@ func recheckAfterChanges(ctx context.Context, changed <-chan struct{}, complete 
 	}
 }
 
-// known returns a function that reports whether a node has an address.
-func (mgr *manager) known() func(netip.Addr) bool {
+// knownAddrFunc returns a function that reports whether an address is that of any node of the swarm.
+func (mgr *manager) knownAddrFunc() func(netip.Addr) bool {
 	var (
-		mu    sync.Mutex
-		of    []*cluster.Node // the list for which addrs was computed
-		addrs map[netip.Addr]bool
+		mu          sync.Mutex
+		cachedNodes []*cluster.Node // the list for which addrs was computed
+		addrs       map[netip.Addr]bool
 	)
 	return func(a netip.Addr) bool {
 		mu.Lock()
 		defer mu.Unlock()
-		if now := mgr.store.View().Nodes(); len(now) != len(of) || len(now) > 0 && &now[0] != &of[0] { // the store returns the same list until it changes
-			of, addrs = now, make(map[netip.Addr]bool, len(now))
-			for _, n := range now {
+		// The store returns the same slice until a node changes.
+		if nodes := mgr.store.View().Nodes(); len(nodes) != len(cachedNodes) || len(nodes) > 0 && &nodes[0] != &cachedNodes[0] {
+			cachedNodes, addrs = nodes, make(map[netip.Addr]bool, len(nodes))
+			for _, n := range nodes {
 				if a, err := netip.ParseAddr(n.Status.Addr); err == nil {
 					addrs[inbound.Host(a)] = true
 				}
@@ -375,11 +377,11 @@ func (m *member) probe(ctx context.Context, n *cluster.Node) bool {
 // run runs the manager part. The port is closed last, so that the leadership can be transferred.
 func (mgr *manager) run(ctx context.Context) error {
 	m := mgr.m
-	outer, stop := context.WithCancel(context.WithoutCancel(ctx))
+	portCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	var serving errgroup.Group
-	serving.Go(func() error { return mgr.port.Run(outer) })
-	serving.Go(func() error { return mgr.server.Run(outer, mgr.port) })
+	serving.Go(func() error { return mgr.port.Run(portCtx) })
+	serving.Go(func() error { return mgr.server.Run(portCtx, mgr.port) })
 
 	g, ctx := errgroup.WithContext(ctx)
 	group := leader.Group{Leadership: mgr.raft.Leadership(), StepDown: mgr.raft.StepDown, Log: m.cfg.Log}
@@ -397,7 +399,7 @@ func (mgr *manager) run(ctx context.Context) error {
 	})
 	g.Go(func() error {
 		select {
-		case err := <-mgr.nothing:
+		case err := <-mgr.noSwarmErr:
 			return err
 		case <-ctx.Done():
 			return nil
@@ -455,12 +457,12 @@ func newToken(cert []byte) string {
 // a control loop and runs until this manager stops leading.
 func (mgr *manager) writeFirstEntry(ctx context.Context) error {
 	m := mgr.m
-	if !m.boot.done.Load() { // done in an earlier term
+	if !m.boot.done.Load() { // it may have been written in an earlier term
 		entry := m.boot.entry
 		switch v := mgr.store.View(); {
 		case m.forceNewCluster && v.Cluster() == nil:
 			select {
-			case mgr.nothing <- &raftlog.DamagedError{Dir: filepath.Join(m.cfg.Dir, dirRaft), Err: errors.New("the swarm's first entry is not in it")}:
+			case mgr.noSwarmErr <- &raftlog.DamagedError{Dir: filepath.Join(m.cfg.Dir, dirRaft), Err: errors.New("the swarm's first entry is not in it")}:
 			case <-ctx.Done():
 			}
 			<-ctx.Done()
@@ -507,7 +509,7 @@ func (mgr *manager) joinGroup(ctx context.Context) error {
 		}
 		failed = err != nil
 		select {
-		case <-m.told:
+		case <-m.sessionChanged:
 		case <-again:
 		case <-ctx.Done():
 			return nil
@@ -521,11 +523,11 @@ func (mgr *manager) joinGroup(ctx context.Context) error {
 // a failed attempt it asks in any case, because the leader lists a manager before it has a vote.
 func (mgr *manager) join(ctx context.Context, failed bool) error {
 	m := mgr.m
-	st, leader, _ := m.snapshot()
+	st, session, _ := m.snapshot()
 	addr := st.Advertise.String()
-	counted := leader.Role != api.NodeRoleManager || // or it has not been heard yet
-		slices.Contains(leader.Managers, dispatch.Manager{NodeID: st.NodeID, Addr: addr})
-	if st.Joined == addr && counted && !failed {
+	listed := session.Role != api.NodeRoleManager || // also true before the leader has said that this node is a manager
+		slices.Contains(session.Managers, dispatch.Manager{NodeID: st.NodeID, Addr: addr})
+	if st.Joined == addr && listed && !failed {
 		return nil
 	}
 	if err := m.client.JoinRaft(ctx, addr); err != nil {
@@ -539,20 +541,20 @@ func (mgr *manager) join(ctx context.Context, failed bool) error {
 func (mgr *manager) followSpec(ctx context.Context) error {
 	changed, stop := mgr.store.Watch(store.KindCluster)
 	defer stop()
-	var last raftlog.Limits
-	told := ""
+	var applied raftlog.Limits
+	loggedErr := ""
 	for {
 		var again <-chan time.Time
 		if c := mgr.store.View().Cluster(); c != nil && c.Spec != nil {
-			if to := limitsOf(c.Spec); to != last {
-				last = to
-				if err := mgr.raft.SetLimits(to); err != nil {
+			if limits := limitsOf(c.Spec); limits != applied {
+				applied = limits
+				if err := mgr.raft.SetLimits(limits); err != nil {
 					mgr.m.cfg.Log.Warn("cannot change the limits of the Raft log", "err", err)
 				}
 			}
 			done, err := mgr.followLock(c)
-			if err != nil && err.Error() != told {
-				told = err.Error()
+			if err != nil && err.Error() != loggedErr {
+				loggedErr = err.Error()
 				mgr.m.cfg.Log.Warn("cannot encrypt all files of this manager with the unlock key, will retry", "err", err)
 			}
 			if !done {

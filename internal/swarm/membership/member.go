@@ -28,9 +28,9 @@ import (
 
 // Timeouts and intervals of a member.
 const (
-	gossipRetry = 5 * time.Second // after gossip failed to start
-	renewWait   = 30 * time.Second
-	renewTry    = 2 * time.Second
+	gossipRetry = 5 * time.Second  // after gossip failed to start
+	renewWait   = 30 * time.Second // for all attempts to renew the certificate
+	renewTry    = 2 * time.Second  // for one attempt
 )
 
 // member is the membership of this host in a swarm, from a join or a restart until the host leaves
@@ -45,12 +45,12 @@ type member struct {
 	boot            *boot // for the first manager of a new swarm, or one that becomes the only manager
 	forceNewCluster bool  // this manager becomes the only one and ignores the others in the log
 
-	wanted chan pki.Wanted // requested certificate; capacity 1
-	keys   chan [][]byte   // keys for gossip, the current one first; capacity 1
-	told   chan struct{}   // signals the manager part that session has changed; capacity 1
-	cancel context.CancelFunc
-	done   chan struct{}
-	saving keylock.Mutex // held while the state is written
+	wanted         chan pki.Wanted // requested certificate; capacity 1
+	keys           chan [][]byte   // keys for gossip, the current one first; capacity 1
+	sessionChanged chan struct{}   // signals the manager part that session has changed; capacity 1
+	cancel         context.CancelFunc
+	done           chan struct{}
+	saving         keylock.Mutex // held while the state is written
 
 	logKept    chan struct{} // signals that keepLog has moved the log; capacity 1
 	sessionErr chan error    // nil when a session has begun, otherwise why it has ended or failed; capacity 1
@@ -75,7 +75,7 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	run, _ := st.run()
 	m := &member{
 		cfg: &n.cfg, id: id, state: *st,
-		wanted: make(chan pki.Wanted, 1), keys: make(chan [][]byte, 1), told: make(chan struct{}, 1), done: make(chan struct{}),
+		wanted: make(chan pki.Wanted, 1), keys: make(chan [][]byte, 1), sessionChanged: make(chan struct{}, 1), done: make(chan struct{}),
 		saving: keylock.NewMutex(), refused: make(chan struct{}), sessionErr: make(chan error, 1), logKept: make(chan struct{}, 1),
 	}
 	at := st.Advertise.Addr()
@@ -91,7 +91,7 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	m.client, err = dispatch.NewClient(dispatch.ClientConfig{
 		Identity: id, Agent: m.agent, Run: run, Hello: m.hello, Streams: n.cfg.Streams, Accept: n.cfg.Accept, Managers: st.Managers,
 		OnReplaced: m.keepIdentity, Redescribe: n.cfg.Redescribe,
-		OnSession: m.handleInfo, OnConnect: m.connected, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage,
+		OnSession: m.handleInfo, OnConnect: m.handleConnection, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage,
 		Traffic: n.cfg.Traffic, Dial: m.dial, Log: n.cfg.Log,
 	})
 	return m, err
@@ -100,8 +100,8 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 // resume opens the membership on disk. It returns unlockkey.ErrLocked if key does not open its
 // files.
 func (n *Node) resume(st *state, key unlockkey.Key) (*member, error) {
-	id, mended, err := pki.Load(filepath.Join(n.cfg.Dir, dirCerts), key)
-	n.note(mended)
+	id, damage, err := pki.Load(filepath.Join(n.cfg.Dir, dirCerts), key)
+	n.logRepair(damage)
 	if err != nil {
 		return nil, fmt.Errorf("swarm: %w", err)
 	}
@@ -116,11 +116,11 @@ func (n *Node) resume(st *state, key unlockkey.Key) (*member, error) {
 	if err := st.start(n.cfg.Dir); err != nil {
 		n.cfg.Log.Warn("cannot write the state of the swarm membership", "err", err)
 	}
-	now := n.chooser(false).follow(st.addresses)
-	if now != st.addresses {
-		n.cfg.Log.Info("address of this node has changed", "addr", now.Advertise)
+	addrs := n.chooser(false).refresh(st.addresses)
+	if addrs != st.addresses {
+		n.cfg.Log.Info("address of this node has changed", "addr", addrs.Advertise)
 	}
-	st.move(now) // also without a change: the list of managers may be older
+	st.move(addrs) // also without a change: the list of managers may be older
 	if err := id.Settle(); err != nil {
 		n.cfg.Log.Warn("cannot rewrite the key of this node", "err", err)
 	}
@@ -186,7 +186,7 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 		m.cfg.Health.Set(health.DataPath, ownTunnel, err.Error())
 	}
 	run, before := st.run()
-	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(), DataAddr: st.received(), SupportedFormat: store.Format, Tunnel: tunnel}
+	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(), DataAddr: st.dataAddr(), SupportedFormat: store.Format, Tunnel: tunnel}
 	h.PortOffset, h.ESP, h.WireGuard = m.cfg.DataPath()
 	h.HostSubnets = m.subnets.get(m.cfg)
 	if m.cfg.Disk != nil {
@@ -213,8 +213,8 @@ func (m *member) handleInfo(s dispatch.Session) {
 	if m.cfg.WantPlugins != nil {
 		m.cfg.WantPlugins(s.Plugins)
 	}
-	replace(m.told, struct{}{})
-	replace(m.wanted, pki.Wanted{Role: s.Role, Issuer: s.Issuer, Spread: s.Spread})
+	sendLatest(m.sessionChanged, struct{}{})
+	sendLatest(m.wanted, pki.Wanted{Role: s.Role, Issuer: s.Issuer, Spread: s.Spread})
 	if len(s.Root) > 0 {
 		switch changed, err := m.id.Trust(s.Root); {
 		case err != nil:
@@ -225,26 +225,26 @@ func (m *member) handleInfo(s dispatch.Session) {
 		}
 	}
 	if len(s.GossipKey) > 0 {
-		replace(m.keys, append([][]byte{s.GossipKey}, s.GossipToo...))
+		sendLatest(m.keys, append([][]byte{s.GossipKey}, s.GossipToo...))
 	}
 }
 
-// connected handles the start or the end of a session.
-func (m *member) connected(err error) {
-	if no := new(dispatch.RefusedError); errors.As(err, &no) {
-		m.refuse(no.Text)
+// handleConnection handles the start of a session if err is nil, and otherwise its end or failure.
+func (m *member) handleConnection(err error) {
+	if refusal := new(dispatch.RefusedError); errors.As(err, &refusal) {
+		m.refuse(refusal.Text)
 	}
 	m.noteRemoval(err)
 	m.setErr(err)
-	replace(m.sessionErr, err)
+	sendLatest(m.sessionErr, err)
 	m.agent.Connected(err == nil)
 	if err == nil && m.cfg.Connected != nil {
 		m.cfg.Connected()
 	}
 }
 
-// replace replaces the unread value in a channel of capacity 1.
-func replace[T any](ch chan T, v T) {
+// sendLatest sends v on a channel of capacity 1, replacing an unread value. It never blocks.
+func sendLatest[T any](ch chan T, v T) {
 	select {
 	case <-ch:
 	default:
@@ -275,6 +275,8 @@ func (m *member) saveState() {
 	}
 }
 
+// snapshot returns the state, the last session, and the last error of the membership. The error is no failure of this
+// call.
 func (m *member) snapshot() (state, dispatch.Session, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -302,18 +304,18 @@ func (m *member) managerAddrs() []netip.Addr {
 // renew requests a new certificate: from this manager if it is the leader, otherwise from the
 // leader.
 func (m *member) renew(ctx context.Context, csr []byte) ([]byte, error) {
-	for end := time.Now().Add(renewWait); ; {
+	for deadline := time.Now().Add(renewWait); ; {
 		if mgr := m.manager.Load(); mgr != nil {
 			if cert, err := mgr.server.Renew(ctx, csr); err == nil {
 				return cert, nil
 			}
 		}
 		// A short timeout, since this manager may become the leader meanwhile.
-		once, cancel := context.WithTimeout(ctx, renewTry)
-		cert, err := m.client.Renew(once, csr)
+		attemptCtx, cancel := context.WithTimeout(ctx, renewTry)
+		cert, err := m.client.Renew(attemptCtx, csr)
 		cancel()
-		again := errdefs.IsUnavailable(err) || errors.Is(err, context.DeadlineExceeded)
-		if !again || ctx.Err() != nil || time.Now().After(end) {
+		retry := errdefs.IsUnavailable(err) || errors.Is(err, context.DeadlineExceeded)
+		if !retry || ctx.Err() != nil || time.Now().After(deadline) {
 			return cert, err
 		}
 	}
@@ -323,7 +325,7 @@ func (m *member) renew(ctx context.Context, csr []byte) ([]byte, error) {
 func (m *member) runGossip(ctx context.Context) error {
 	ended := make(chan error, 1)
 	var again <-chan time.Time // after gossip failed to start
-	last := ""                 // its error
+	lastErr := ""              // its error
 	for running := false; ; {
 		select {
 		case keys := <-m.keys:
@@ -338,9 +340,9 @@ func (m *member) runGossip(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return nil
 			}
-			if text := fmt.Sprint(err); text != last { // another node at the same address keeps the port
+			if text := fmt.Sprint(err); text != lastErr { // log once: another node at the same address may hold the port for long
 				m.cfg.Log.Warn("gossip failed, will retry; until then the loss of other nodes is detected late", "err", err)
-				last = text
+				lastErr = text
 			}
 			running, again = false, time.After(gossipRetry)
 			continue
@@ -352,7 +354,7 @@ func (m *member) runGossip(ctx context.Context) error {
 			return nil
 		}
 		running, again = true, nil
-		go func() { ended <- m.talk(ctx) }()
+		go func() { ended <- m.gossipOnce(ctx) }()
 	}
 }
 

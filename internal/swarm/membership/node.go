@@ -37,7 +37,7 @@ type Agent interface {
 	dispatch.Agent
 	// Run continues the tasks found on disk and runs until ctx ends.
 	Run(ctx context.Context) error
-	// Connected reports whether this node has a session with a manager. It must not block.
+	// Connected tells the agent whether this node has a session with a manager. It must not block.
 	Connected(yes bool)
 	// Leave removes all tasks and networks of the swarm from the host.
 	Leave(ctx context.Context) error
@@ -176,7 +176,7 @@ func (n *Node) Run(ctx context.Context) error {
 	switch {
 	case err != nil:
 		n.cfg.Health.Set(health.Damaged, ownMembership, "containers keep running: "+err.Error())
-		err = repair(err)
+		err = withRepairHint(err)
 		n.damage.Store(&err)
 	case m != nil:
 		n.begin(ctx, m)
@@ -198,8 +198,8 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 }
 
-// do runs f in the goroutine of Run. It waits for f even if ctx ends, so that no change is left
-// incomplete.
+// do runs f in the goroutine of Run, and passes it the context of Run, which callers name run. It waits for f even if
+// ctx ends, so that no change is left incomplete.
 func (n *Node) do(ctx context.Context, f func(context.Context) error) error {
 	result := make(chan error, 1)
 	select {
@@ -237,7 +237,7 @@ func (n *Node) resuming() bool { return !n.resumed.Load() && hasState(n.cfg.Dir)
 // manager returns the manager part, or an error that says why there is none.
 func (n *Node) manager() (*manager, error) {
 	resuming, m := n.resuming(), n.cur.Load()
-	if err := n.unusable(); err != nil {
+	if err := n.unusableError(); err != nil {
 		return nil, err
 	}
 	switch {
@@ -284,12 +284,12 @@ func (n *Node) DataAddr() netip.Addr {
 	m := n.cur.Load()
 	if m == nil {
 		if l := n.locked.Load(); l != nil {
-			return l.state.received()
+			return l.state.dataAddr()
 		}
 		return netip.Addr{}
 	}
 	st, _, _ := m.snapshot()
-	return st.received()
+	return st.dataAddr()
 }
 
 // Open sends a request to a node and returns the data that it sends; see dispatch.Server.Open. It
@@ -349,7 +349,7 @@ func (n *Node) ReportVolumes(ctx context.Context, volumes []cluster.ReportedVolu
 	return nil
 }
 
-// Detach releases the address of such a container. Idempotent.
+// Detach releases the address of a container that Attach has connected. Idempotent.
 func (n *Node) Detach(ctx context.Context, taskID string) error {
 	m := n.cur.Load()
 	if m == nil {

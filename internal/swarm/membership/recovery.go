@@ -20,20 +20,20 @@ func (n *Node) Recover(ctx context.Context, req cluster.RecoveryRequest) (plan c
 	if err := n.checkNoSwarm(); err != nil && !req.DryRun {
 		return plan, err
 	}
-	lost, err := data.FindSwarm(ctx, n.cfg.Restic, req)
+	lostSwarm, err := data.FindSwarm(ctx, n.cfg.Restic, req)
 	if err != nil {
 		return plan, err
 	}
 	in, out := io.Pipe()
 	defer in.Close()
-	go func() { out.CloseWithError(lost.Write(ctx, out)) }() // ends with in
-	st, of, err := readBackup(in)
+	go func() { out.CloseWithError(lostSwarm.Write(ctx, out)) }() // ends with in
+	st, note, err := readBackup(in)
 	if err != nil {
 		return plan, err
 	}
 	v, now := st.View(), time.Now()
 	c := *v.Cluster()
-	plan, changes, err := lost.Begin(v, &c)
+	plan, changes, err := lostSwarm.Begin(v, &c)
 	if err != nil || req.DryRun {
 		return plan, err
 	}
@@ -42,7 +42,7 @@ func (n *Node) Recover(ctx context.Context, req cluster.RecoveryRequest) (plan c
 		return plan, errs.Invalidf("the backup cannot be restored: %v", err)
 	}
 	return plan, n.do(ctx, func(run context.Context) error {
-		_, err := n.restore(run, st, of, api.InitRequest{ListenAddr: req.ListenAddr, AdvertiseAddr: req.AdvertiseAddr, DataPathAddr: req.DataPathAddr})
+		_, err := n.restore(run, st, note, api.InitRequest{ListenAddr: req.ListenAddr, AdvertiseAddr: req.AdvertiseAddr, DataPathAddr: req.DataPathAddr})
 		return err
 	})
 }

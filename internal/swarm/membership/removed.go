@@ -18,14 +18,15 @@ import (
 var errRemoved = errs.Unavailablef("This node was removed from the swarm. Run `skep swarm leave --force` here, and join again if you " +
 	"need the node. Do not use `--force-new-cluster`: the swarm goes on without it.")
 
-// noteRemoval updates removed with the result of an attempt to begin a session. Other errors leave it as it is, since this
-// manager also asks itself.
+// noteRemoval updates removed with the result of an attempt to begin a session. Success clears it, and the answer that
+// this node was removed sets it. Other errors leave it as it is, since this manager also asks itself, and does not know
+// of the removal.
 func (m *member) noteRemoval(err error) {
 	switch {
 	case err == nil:
 		m.removed.Store(false)
 	case m.id.Peer().Role == api.NodeRoleManager && errdefs.IsPermissionDenied(err) &&
-		strings.Contains(err.Error(), m.id.Peer().NodeID+" was removed from the swarm"): // the text of all versions
+		strings.Contains(err.Error(), m.id.Peer().NodeID+" was removed from the swarm"): // all versions of skep send this text
 		m.removed.Store(true)
 	}
 }

@@ -16,20 +16,21 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// repair adds to err how the user can repair the membership.
-func repair(err error) error {
+// withRepairHint adds to err how the user can repair the membership.
+func withRepairHint(err error) error {
 	return errs.Unavailablef("The swarm state of this node is damaged: %v. Restore it from a backup and restart the daemon, or use \"docker swarm leave --force\" and join again.", err)
 }
 
-// repairLog does the same for the only manager of a swarm.
-func repairLog(err error) error {
+// withLogRepairHint adds to err how the user can repair the Raft log of a manager that has no leader to copy it from.
+func withLogRepairHint(err error) error {
 	return errs.Unavailablef("This manager cannot work: %v. Restore its files from a backup and restart the daemon, use \"docker swarm init --force-new-cluster\" to continue with the remaining state, or \"docker swarm leave --force\" to leave the swarm.", err)
 }
 
-// onDisk returns the membership on disk, or nil if there is none or it is locked.
+// onDisk returns the membership on disk, or nil if there is none. If it is locked, onDisk starts to wait for the unlock
+// key and returns nil.
 func (n *Node) onDisk(ctx context.Context) (*member, error) {
 	st, damage, err := loadState(n.cfg.Dir)
-	n.note(damage)
+	n.logRepair(damage)
 	if err != nil || st == nil {
 		return nil, err
 	}
@@ -41,16 +42,16 @@ func (n *Node) onDisk(ctx context.Context) (*member, error) {
 	return m, err
 }
 
-// note logs that a damaged file was replaced by its copy.
-func (n *Node) note(damage error) {
+// logRepair logs that a damaged file was replaced by its copy.
+func (n *Node) logRepair(damage error) {
 	if damage != nil {
 		n.cfg.Log.Warn("damaged file replaced by its copy", "err", damage)
 	}
 }
 
-// unusable returns an error for the user if this node is a member but cannot take part in its swarm. A
+// unusableError returns an error for the user if this node is a member but cannot take part in its swarm. A
 // missing leader is no such error.
-func (n *Node) unusable() error {
+func (n *Node) unusableError() error {
 	if damage := n.damage.Load(); damage != nil {
 		return *damage
 	}
@@ -69,7 +70,7 @@ func (n *Node) unusable() error {
 			return nil // the manager part is running
 		}
 		if err := mgr.raft.MissingEntries(); err != nil {
-			return repairLog(err)
+			return withLogRepairHint(err)
 		}
 		return mgr.writeError()
 	}
@@ -88,10 +89,10 @@ func (mgr *manager) writeError() error {
 // one cannot be read without its own keys.
 func openKeys(dir string, key unlockkey.Key) (*raftlog.Keys, error) {
 	path, log := filepath.Join(dir, fileKeys), filepath.Join(dir, dirRaft)
-	_, noLog := os.Stat(log)
-	_, noKeys := os.Stat(path)
-	_, noCopy := os.Stat(path + ".copy")
-	if noLog == nil && errors.Is(noKeys, fs.ErrNotExist) && errors.Is(noCopy, fs.ErrNotExist) {
+	_, logErr := os.Stat(log)
+	_, keysErr := os.Stat(path)
+	_, copyErr := os.Stat(path + ".copy")
+	if logErr == nil && errors.Is(keysErr, fs.ErrNotExist) && errors.Is(copyErr, fs.ErrNotExist) {
 		return nil, &raftlog.DamagedError{Dir: log, Err: errors.New("its keys, " + path + ", are missing")}
 	}
 	keys, err := raftlog.OpenKeys(path, key)
@@ -107,26 +108,26 @@ const leaderPollInterval = 100 * time.Millisecond
 // handleDamagedLog handles a log that cannot be used. When another manager leads, it renames the
 // log, and the other managers fill a new one. Without another leader it changes nothing, because
 // the log may be the only one left, and users see the error. It returns false if err is not about
-// the log, otherwise true when the manager part can be started again.
+// the log or the renaming fails, otherwise true when the manager part can be started again.
 func (m *member) handleDamagedLog(ctx context.Context, err error) bool {
 	damaged := new(raftlog.DamagedError)
 	if !errors.As(err, &damaged) {
 		return false
 	}
-	about := "this manager's log in " + damaged.Dir
-	m.cfg.Health.Set(health.Damaged, about, damaged.Err.Error())
-	defer m.cfg.Health.Clear(health.Damaged, about)
-	err = repairLog(err)
+	subject := "this manager's log in " + damaged.Dir
+	m.cfg.Health.Set(health.Damaged, subject, damaged.Err.Error())
+	defer m.cfg.Health.Clear(health.Damaged, subject)
+	err = withLogRepairHint(err)
 	m.failure.Store(&err)
 	defer m.failure.Store(nil)
-	look := time.NewTicker(leaderPollInterval)
-	defer look.Stop()
+	poll := time.NewTicker(leaderPollInterval)
+	defer poll.Stop()
 	for {
 		if st, session, _ := m.snapshot(); session.Leader != "" && session.Leader != st.NodeID {
 			break
 		}
 		select {
-		case <-look.C:
+		case <-poll.C:
 			if m.id.Peer().Role != api.NodeRoleManager {
 				return true
 			}

@@ -67,9 +67,9 @@ func (r *roles) pass(ctx context.Context) error {
 			errs = errors.Join(errs, r.raft.RemoveServer(ctx, m.ID))
 		}
 	}
-	in := r.raft.Members()
+	members := r.raft.Members()
 	for _, n := range v.Nodes() {
-		if n.Manager == nil || slices.ContainsFunc(in, func(m raftlog.Member) bool { return m.ID == n.ID }) {
+		if n.Manager == nil || slices.ContainsFunc(members, func(m raftlog.Member) bool { return m.ID == n.ID }) {
 			continue
 		}
 		next := *n

@@ -68,7 +68,7 @@ func (mgr *manager) reportFormerManagers(ctx context.Context) error {
 		}
 		leader, _ := mgr.raft.Leader()
 		if leader == "" || mgr.raft.Complete() != nil {
-			continue // some may have joined this group meanwhile
+			continue // this manager may not know yet that a former one has joined its group
 		}
 		v := mgr.store.View()
 		if v.Cluster() == nil {
@@ -110,16 +110,16 @@ func (mgr *manager) reportReplaced(ctx context.Context) error {
 	board := mgr.m.cfg.Health
 	defer board.Replace(health.SwarmReplaced, nil)
 	var current dispatch.Manager
-	var silent <-chan time.Time
+	var expired <-chan time.Time // fires when current stops announcing; nil while no condition is set
 	for {
 		select {
 		case by := <-mgr.replacedBy:
-			if silent == nil || by == current {
-				current, silent = by, time.After(mgr.m.ticks(replacedTicks))
+			if expired == nil || by == current {
+				current, expired = by, time.After(mgr.m.ticks(replacedTicks))
 				board.Set(health.SwarmReplaced, by.Addr, by.NodeID)
 			}
-		case <-silent:
-			silent = nil
+		case <-expired:
+			expired = nil
 			board.Clear(health.SwarmReplaced, current.Addr)
 		case <-ctx.Done():
 			return nil

@@ -19,11 +19,11 @@ import (
 
 // Files in <data-root>/swarm.
 const (
-	fileState  = "state.json"
-	dirCerts   = "certificates"
-	dirRaft    = "raft"
-	fileKeys   = "raft-keys.json"
-	stateVersn = 1
+	fileState    = "state.json"
+	dirCerts     = "certificates"
+	dirRaft      = "raft"
+	fileKeys     = "raft-keys.json"
+	stateVersion = 1
 )
 
 // state is what a node must remember over a restart, besides its certificate, its tasks and the
@@ -70,15 +70,15 @@ func (s *state) start(dir string) error {
 }
 
 // run returns the id of this start and those of earlier ones.
-func (s *state) run() (now string, before []string) {
+func (s *state) run() (current string, before []string) {
 	if len(s.Runs) == 0 {
 		return "", nil
 	}
 	return s.Runs[len(s.Runs)-1], s.Runs[:len(s.Runs)-1]
 }
 
-// received returns the address for overlay traffic.
-func (s *state) received() netip.Addr {
+// dataAddr returns the address for overlay traffic.
+func (s *state) dataAddr() netip.Addr {
 	if s.Tunnel.IsValid() {
 		return s.Tunnel
 	}
@@ -99,7 +99,7 @@ func loadState(dir string) (s *state, damage, err error) {
 		if err := json.Unmarshal(b, s); err != nil {
 			return err
 		}
-		if s.Version != stateVersn || s.NodeID == "" {
+		if s.Version != stateVersion || s.NodeID == "" {
 			return errors.New("it is not of this version")
 		}
 		return nil
@@ -128,7 +128,7 @@ func (s *state) move(to addresses) {
 
 // save writes the state atomically.
 func (s *state) save(dir string) error {
-	s.Version = stateVersn
+	s.Version = stateVersion
 	b, err := json.MarshalIndent(s, "", "  ")
 	if err != nil {
 		return fmt.Errorf("swarm state: %w", err)

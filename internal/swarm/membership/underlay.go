@@ -24,8 +24,8 @@ func (m *member) openTunnel() (cluster.Tunnel, error) {
 	return cluster.Tunnel{Key: key, Endpoint: netip.AddrPortFrom(st.Data, st.Advertise.Port())}, err
 }
 
-// talk runs gossip if this node can reach others.
-func (m *member) talk(ctx context.Context) error {
+// gossipOnce opens the tunnel, if the swarm has an underlay, and then runs gossip until it fails or ctx ends.
+func (m *member) gossipOnce(ctx context.Context) error {
 	if _, err := m.openTunnel(); err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (m *member) talk(ctx context.Context) error {
 func (m *member) gossipAddr(mgr dispatch.Manager) netip.Addr {
 	if st, _, _ := m.snapshot(); st.Tunnel.IsValid() {
 		if mgr.NodeID == "" {
-			return netip.Addr{} // the manager that accepted this host will announce it
+			return netip.Addr{} // just after a join; the first session brings the ids of the managers
 		}
 		return cluster.TunnelAddr(m.id.Peer().ClusterID, mgr.NodeID)
 	}
@@ -44,9 +44,9 @@ func (m *member) gossipAddr(mgr dispatch.Manager) netip.Addr {
 	return at.Addr()
 }
 
-// answers reports whether the host with the cluster port at answers. With an underlay it checks
-// that port and not gossip, because the daemon itself may run the tunnel. The host still answers
-// while its daemon restarts.
+// answers probes the host of a node, whose cluster port is at. It probes the port of gossip or, with an underlay, the
+// cluster port, because the daemon itself may run the tunnel that gossip goes through. The host still answers while its
+// daemon restarts.
 func (m *member) answers(ctx context.Context, at netip.AddrPort) bool {
 	if st, _, _ := m.snapshot(); !st.Tunnel.IsValid() {
 		at = netip.AddrPortFrom(at.Addr(), gossip.Port)
