@@ -19,17 +19,18 @@ import (
 	"github.com/skep-dev/skep/internal/gateway/feed"
 )
 
-// account returns the swarm's account at the authority. It registers one if there is none or the authority has lost the
-// one at the URL lost, and tells the authority a new address.
-func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lost string) (acme.Account, error) {
+// account returns the swarm's account at the CA, and sends the CA a changed email address. It registers an account if
+// there is none, if the external account has changed, or if the stored one has lostURL, which the CA no longer knows.
+// lostURL may be empty.
+func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostURL string) (acme.Account, error) {
 	usable := func(s status.Account) bool {
-		return s.URL != "" && s.URL != lost && (a.cfg.Binding == "" || a.cfg.Binding == s.Binding)
+		return s.URL != "" && s.URL != lostURL && (a.cfg.Binding == "" || a.cfg.Binding == s.Binding)
 	}
 	// The library cannot send an empty list of contacts, so the authority keeps the last address.
-	informed := func(s status.Account) bool { return a.cfg.Email == "" || strings.EqualFold(s.Email, a.cfg.Email) }
+	emailCurrent := func(s status.Account) bool { return a.cfg.Email == "" || strings.EqualFold(s.Email, a.cfg.Email) }
 	stored, err := a.loadAccount(ctx)
-	if err != nil || usable(stored) && informed(stored) {
-		return signer(stored), err
+	if err != nil || usable(stored) && emailCurrent(stored) {
+		return acmeAccount(stored), err
 	}
 	unlock, err := a.lockAccount(ctx)
 	if err != nil {
@@ -39,8 +40,8 @@ func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lost s
 	if stored, err = a.loadAccount(ctx); err == nil && stored.URL == "" {
 		stored, err = a.formerAccount(ctx)
 	}
-	if err == nil && usable(stored) && !informed(stored) {
-		update := signer(stored)
+	if err == nil && usable(stored) && !emailCurrent(stored) {
+		update := acmeAccount(stored)
 		update.Contact, stored.Email = a.contact(), a.cfg.Email
 		if _, err = client.UpdateAccount(ctx, update); isProblem(err, acme.ProblemTypeAccountDoesNotExist) {
 			stored, err = status.Account{}, nil
@@ -56,7 +57,7 @@ func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lost s
 	if err != nil {
 		return acme.Account{}, err
 	}
-	return signer(stored), a.storage.retry(ctx, func(ctx context.Context) error { return a.storage.put(ctx, status.AccountKey(a.id), data) })
+	return acmeAccount(stored), a.storage.retry(ctx, func(ctx context.Context) error { return a.storage.put(ctx, status.AccountKey(a.id), data) })
 }
 
 // syncAccount applies changed settings to an existing account, which would otherwise wait for the next order.
@@ -78,7 +79,8 @@ func (a *acmeAuthority) contact() []string {
 	return []string{"mailto:" + a.cfg.Email}
 }
 
-func signer(s status.Account) acme.Account {
+// acmeAccount converts a stored account to the type of the ACME library.
+func acmeAccount(s status.Account) acme.Account {
 	key, _ := x509.ParseECPrivateKey(s.Key) // it was checked when it was loaded
 	return acme.Account{Status: acme.StatusValid, Location: s.URL, PrivateKey: key}
 }
@@ -99,7 +101,7 @@ func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s st
 			return s, err
 		}
 		if b.Directory != a.cfg.Directory || b.KeyID != a.cfg.Binding {
-			a.storage.outages.Add(1) // the gateway that replaces this one shall not wait
+			a.storage.outages.Add(1) // counts as an outage, so that no back-off delays the gateway that replaces this one
 			return s, errors.New("the settings of the gateway have changed")
 		}
 		if err := account.SetExternalAccountBinding(ctx, client, acme.EAB{KeyID: b.KeyID, MACKey: b.Key}); err != nil {
@@ -167,7 +169,7 @@ var (
 )
 
 // formerAccount returns the account that skep 1.0.0 has registered, or the zero Account. That version had one for each
-// address, in acme/DIRECTORY/users/ADDRESS/USER.json and .key.
+// email address, in acme/DIRECTORY/users/ADDRESS/USER.json and .key.
 func (a *acmeAuthority) formerAccount(ctx context.Context) (found status.Account, err error) {
 	var files []feed.File
 	err = a.storage.retry(ctx, func(ctx context.Context) (err error) {
@@ -175,9 +177,9 @@ func (a *acmeAuthority) formerAccount(ctx context.Context) (found status.Account
 		return err
 	})
 	slices.SortFunc(files, func(a, b feed.File) int { return cmp.Compare(b.Version, a.Version) })
-	plain := func(s string) string { return punctuation.ReplaceAllString(strings.ToLower(s), "") }
+	normalize := func(s string) string { return punctuation.ReplaceAllString(strings.ToLower(s), "") }
 	for _, f := range files {
-		if m := formerAccountKey.FindStringSubmatch(f.Key); m == nil || plain(m[1]) != plain(a.cfg.Directory) {
+		if m := formerAccountKey.FindStringSubmatch(f.Key); m == nil || normalize(m[1]) != normalize(a.cfg.Directory) {
 			continue
 		}
 		data, err := a.load(ctx, f.Key)

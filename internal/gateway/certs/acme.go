@@ -35,12 +35,13 @@ const (
 // acmeAuthority orders certificates from one ACME directory.
 type acmeAuthority struct {
 	cfg       Config
-	id        string
-	public    bool
+	id        string // see status.AuthorityID
+	public    bool   // the CA certifies public names only
 	storage   *storage
 	transport *http.Transport
 	reached   atomic.Pointer[time.Time] // the last successful probe
-	// accountLock excludes the other queues of this node, which have the same holder name.
+	// accountLock excludes the other queues of this node. The lock in the storage does not, since they have the same
+	// holder name.
 	accountLock chan struct{}
 }
 
@@ -57,8 +58,8 @@ func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
 	}, nil
 }
 
-// retryRecorder bounds the responses for one goroutine, and notes the header Retry-After of the last refusal, which the
-// library drops.
+// retryRecorder is a transport that limits the size of responses, and notes the header Retry-After of the last refusal,
+// which the library drops. It is for one goroutine.
 type retryRecorder struct {
 	next  http.RoundTripper
 	after time.Duration
@@ -144,7 +145,7 @@ func (a *acmeAuthority) order(ctx context.Context, h host, key *ecdsa.PrivateKey
 	client := &acmez.Client{Client: a.newClient(recorder), ChallengeSolvers: map[string]acmez.Solver{acme.ChallengeTypeHTTP01: httpSolver{a.storage, ctx}}}
 	if dns != nil {
 		client.ChallengeSolvers = map[string]acmez.Solver{acme.ChallengeTypeDNS01: dns}
-		timeout += 3 * dns.timeout // two jobs and the propagation
+		timeout += 3 * dns.timeout // to add the record, to wait for it, and to remove it
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -167,7 +168,8 @@ func (a *acmeAuthority) order(ctx context.Context, h host, key *ecdsa.PrivateKey
 	return nil, err
 }
 
-// obtain runs an order. It repeats it without what the authority does not know: the account or the replaced certificate.
+// obtain runs an order. If the CA does not know the account, it repeats the order with a new one. If the CA refuses an
+// order that names the certificate it replaces, it repeats the order without that.
 func (a *acmeAuthority) obtain(ctx context.Context, client *acmez.Client, params acmez.OrderParameters, h host) ([]byte, error) {
 	directory, err := client.GetDirectory(ctx)
 	if err != nil {
@@ -176,8 +178,8 @@ func (a *acmeAuthority) obtain(ctx context.Context, client *acmez.Client, params
 	if directory.RenewalInfo != "" && h.ownsCertificate() {
 		params.Replaces = h.cert.Leaf // RFC 9773, which exempts the order from Let's Encrypt's rate limits
 	}
-	for lost := ""; ; {
-		if params.Account, err = a.account(ctx, client.Client, lost); err != nil {
+	for lostURL := ""; ; {
+		if params.Account, err = a.account(ctx, client.Client, lostURL); err != nil {
 			return nil, err
 		}
 		chains, err := client.ObtainCertificate(ctx, params)
@@ -187,8 +189,8 @@ func (a *acmeAuthority) obtain(ctx context.Context, client *acmez.Client, params
 			return nil, errors.New("the CA sent no certificate")
 		case err == nil:
 			return chains[0].ChainPEM, nil
-		case problem.Type == acme.ProblemTypeAccountDoesNotExist && lost == "":
-			lost = params.Account.Location
+		case problem.Type == acme.ProblemTypeAccountDoesNotExist && lostURL == "":
+			lostURL = params.Account.Location
 		case refused && params.Replaces != nil && problem.Type != acme.ProblemTypeRateLimited && strings.HasPrefix(err.Error(), "creating new order"):
 			params.Replaces = nil
 		default:

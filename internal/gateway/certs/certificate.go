@@ -22,11 +22,12 @@ import (
 type certificate struct {
 	tls.Certificate
 	issuer    string
-	secret    string    // the name of its secret, or
-	authority string    // the id of the authority that issued it
+	secret    string    // the name of its secret; empty if it is from the storage
+	authority string    // the id of the authority that issued it; empty if it is from a secret
 	renewAt   time.Time // zero for a certificate from a secret
 }
 
+// parsePEM parses a chain and its private key, which are both in data.
 func parsePEM(data []byte) (*certificate, error) {
 	pair, err := tls.X509KeyPair(data, data)
 	if err != nil {

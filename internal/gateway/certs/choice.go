@@ -101,10 +101,11 @@ func (m *Manager) certificate(name string, hello *tls.ClientHelloInfo) (*tls.Cer
 		return &h.cert.Certificate, nil
 	}
 	exact, wildcards := m.mirror.stored(name)
+	// Fall back to a certificate of another CA. A name that is not managed gets only an imported one or a wildcard.
 	c := latest(now, slices.Concat(exact, wildcards), func(c *certificate) bool {
 		return c.authority != status.SourceLocal && (managed || c.authority == status.Imported || slices.Contains(wildcards, c))
 	})
-	if managed { // a change of the authority interrupts nothing
+	if managed { // then a local or an expired one, so that a change of the authority interrupts nothing
 		c = cmp.Or(c, latest(now, exact, func(*certificate) bool { return true }), h.cert)
 	}
 	switch {
@@ -168,8 +169,8 @@ func publicAddress(name string) bool {
 	return addr.IsGlobalUnicast() && !addr.IsPrivate()
 }
 
-// substitute lets an imported certificate or a wildcard stand in for the name's own. They are preferred to a local
-// certificate, and put off an order until they are due themselves.
+// substitute lets an imported certificate or a wildcard stand in for the name's own. Such a substitute is preferred to
+// a local certificate, and postpones the order for the name until the substitute is due itself.
 func (h *host) substitute(exact, wildcards []*certificate, wildcardManaged bool, now time.Time) {
 	local := h.source == status.SourceLocal
 	if !local && h.cert != nil && now.Before(h.renewAt) {
@@ -185,7 +186,8 @@ func (h *host) substitute(exact, wildcards []*certificate, wildcardManaged bool,
 		h.cert, h.renewAt = c, c.Leaf.NotAfter
 	case h.cert == nil || c.Leaf.NotAfter.After(h.cert.Leaf.NotAfter):
 		h.cert, h.renewAt = c, c.renewAt
-		if wildcardManaged && slices.Contains(wildcards, c) { // only if the wildcard's own renewal keeps failing
+		// The wildcard is renewed itself. Order for the name only if that keeps failing.
+		if wildcardManaged && slices.Contains(wildcards, c) {
 			h.renewAt = c.renewAt.Add(c.Leaf.NotAfter.Sub(c.renewAt) / 2)
 		}
 	}

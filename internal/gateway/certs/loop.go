@@ -93,12 +93,14 @@ func (q *queue) due(now time.Time) (steps []step, next time.Time) {
 	return steps, next
 }
 
+// plan returns the step that is due for a name. If there is none, it returns when to plan again, or zero.
 func (q *queue) plan(name string, now time.Time) (step, time.Time) {
 	h, managed := q.m.host(name, now)
 	if !managed || h.source != status.SourceSecret && queueOf(name, h.source) != q.index {
 		return step{}, time.Time{}
 	}
 	act, at := h.plan(now)
+	// This node has just written that status. The mirror is behind, or another node disagrees.
 	if r, ok := q.reported[name]; ok && act == actionReport && r.status.Equal(h.describe(now)) {
 		return step{}, now.Add(q.m.timing.retry)
 	}
@@ -107,9 +109,9 @@ func (q *queue) plan(name string, now time.Time) (step, time.Time) {
 
 // work takes the lock and does the steps that are still due then. It returns how long to pause.
 func (q *queue) work(ctx context.Context, steps []step) time.Duration {
-	unreachable := q.probe(ctx, steps)
-	reports := func(s step) bool { return s.action == actionReport || q.overdue(s.host) }
-	if unreachable != nil && !slices.ContainsFunc(steps, reports) {
+	probeErr := q.probe(ctx, steps)
+	needsReport := func(s step) bool { return s.action == actionReport || q.overdue(s.host) }
+	if probeErr != nil && !slices.ContainsFunc(steps, needsReport) {
 		return q.unreachablePause()
 	}
 	l, err := q.m.storage.tryLock(ctx, status.QueueLock(q.index))
@@ -123,8 +125,8 @@ func (q *queue) work(ctx context.Context, steps []step) time.Duration {
 		if steps, _ = q.due(time.Now()); len(steps) == 0 {
 			return 0
 		}
-		if unreachable != nil {
-			q.reportAll(ctx, steps, unreachable)
+		if probeErr != nil {
+			q.reportAll(ctx, steps, probeErr)
 			return q.unreachablePause()
 		}
 		if err := q.batch(ctx, l, steps); err != nil {
@@ -140,16 +142,16 @@ func (q *queue) work(ctx context.Context, steps []step) time.Duration {
 
 // probe returns why this node cannot order certificates, or nil. For the local queue that is never nil.
 func (q *queue) probe(ctx context.Context, steps []step) (err error) {
-	orders := slices.ContainsFunc(steps, func(s step) bool { return s.action == actionIssue })
+	hasOrders := slices.ContainsFunc(steps, func(s step) bool { return s.action == actionIssue })
 	if q.index == localQueue {
-		if !orders {
+		if !hasOrders {
 			q.unreachableSince = time.Time{}
 		} else if q.unreachableSince.IsZero() {
 			q.unreachableSince = time.Now()
 		}
 		return errNotIssued
 	}
-	if orders {
+	if hasOrders {
 		if err = q.m.acme.probe(ctx); err != nil {
 			q.noteUnreachable(ctx, err)
 		}
@@ -157,7 +159,7 @@ func (q *queue) probe(ctx context.Context, steps []step) (err error) {
 	return err
 }
 
-// batch does steps for batchTime.
+// batch does steps until batchTime has passed. It plans each name again first.
 func (q *queue) batch(ctx context.Context, l *lock, steps []step) error {
 	start := time.Now()
 	for _, s := range steps {
@@ -271,8 +273,8 @@ func (q *queue) unreachablePause() time.Duration {
 	return min(max(time.Since(q.unreachableSince)/4, q.m.timing.retry), time.Minute)
 }
 
-// overdue reports whether the status of a name should say that the authority is unreachable and does not yet.
-// A node that can reach it would have taken the lock by now.
+// overdue reports whether the status of a name should say that the authority is unreachable and does not yet. That is
+// so after timing.unreachable, by when a node that can reach the authority would have taken the lock.
 func (q *queue) overdue(h host) bool {
 	return !q.unreachableSince.IsZero() && time.Since(q.unreachableSince) >= q.m.timing.unreachable &&
 		!(h.statusApplies() && h.status.Unreachable)
@@ -280,7 +282,7 @@ func (q *queue) overdue(h host) bool {
 
 // reportAll writes statuses in place of steps while the authority is unreachable. A step whose write fails
 // stays due.
-func (q *queue) reportAll(ctx context.Context, steps []step, unreachable error) {
+func (q *queue) reportAll(ctx context.Context, steps []step, probeErr error) {
 	for _, s := range steps {
 		switch {
 		case ctx.Err() != nil:
@@ -288,7 +290,7 @@ func (q *queue) reportAll(ctx context.Context, steps []step, unreachable error) 
 		case s.action == actionReport:
 			_ = q.write(ctx, s.describe(time.Now()))
 		case q.overdue(s.host):
-			_ = q.write(ctx, s.unreachable(unreachable, q.m.storage.node, time.Now()))
+			_ = q.write(ctx, s.unreachable(probeErr, q.m.storage.node, time.Now()))
 		}
 	}
 	q.m.mirror.trigger()

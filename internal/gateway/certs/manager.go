@@ -60,7 +60,7 @@ type timing struct {
 	renewLock   time.Duration // shorter than challenge, so that an outage that fails a challenge is noticed
 	challenge   time.Duration // that a challenge request waits for the storage
 	handshake   time.Duration // that a handshake waits for the first certificate of its name
-	validation  time.Duration // that it waits after the challenge for its name was published
+	validation  time.Duration // that a handshake still waits after the challenge for its name was published
 	backoff     time.Duration // after the first failed order
 	recheck     time.Duration // between checks for deleted statuses of failed orders
 	unreachable time.Duration // that other nodes get to order before the authority is reported as unreachable
@@ -95,9 +95,9 @@ type Manager struct {
 
 	placeholder func() (*tls.Certificate, error)
 
-	mu        sync.RWMutex      // the maps are replaced, never modified
-	names     map[string]string // host name → labels.TLSACME or labels.TLSLocal; nil before Manage
-	queued    [localQueue + 1][]string
+	mu        sync.RWMutex             // the maps are replaced, never modified
+	names     map[string]string        // host name → labels.TLSACME or labels.TLSLocal; nil before Manage
+	queued    [localQueue + 1][]string // the names of each queue
 	own       ownCertificates
 	addresses []string // the names that are IP addresses, sorted
 }

@@ -108,7 +108,7 @@ func (m *mirror) run(ctx context.Context) {
 	}
 }
 
-// update repeats read until it succeeds.
+// update repeats read until it succeeds, and then wakes the callers of refresh. all is passed to read.
 func (m *mirror) update(ctx context.Context, all bool) {
 	m.mu.Lock()
 	done := m.waiting
@@ -226,7 +226,7 @@ func (m *mirror) apply(key string, file feed.File) (err error) {
 		authority, name, _ := strings.Cut(name, "/")
 		var c *certificate
 		c, err = parseCertificateFile(authority, file.Data)
-		set = func() { m.certs[name] = append(without(m.certs[name], authority), c) }
+		set = func() { m.certs[name] = append(withoutAuthority(m.certs[name], authority), c) }
 	case status.Prefix:
 		var s status.Status
 		s, err = status.Parse(file.Data)
@@ -267,7 +267,7 @@ func (m *mirror) drop(key string, version uint64) {
 	switch folder, name := splitKey(key); folder {
 	case status.CertificatePrefix:
 		authority, name, _ := strings.Cut(name, "/")
-		if m.certs[name] = without(m.certs[name], authority); len(m.certs[name]) == 0 {
+		if m.certs[name] = withoutAuthority(m.certs[name], authority); len(m.certs[name]) == 0 {
 			delete(m.certs, name)
 		}
 	case status.Prefix:
@@ -297,14 +297,14 @@ func (m *mirror) dropMissing(prefix string, files []feed.File) {
 	}
 }
 
-func without(certs []*certificate, authority string) []*certificate {
+func withoutAuthority(certs []*certificate, authority string) []*certificate {
 	return slices.DeleteFunc(certs, func(c *certificate) bool { return c.authority == authority })
 }
 
 // add makes a certificate available on this node before it is stored.
 func (m *mirror) add(name string, c *certificate) {
 	m.mu.Lock()
-	m.certs[name] = append(without(m.certs[name], c.authority), c)
+	m.certs[name] = append(withoutAuthority(m.certs[name], c.authority), c)
 	m.mu.Unlock()
 	m.changed.notify()
 }

@@ -89,6 +89,8 @@ func (h host) failures() int {
 	return h.status.Failures
 }
 
+// nextAttempt returns the time before which the name must not be ordered, or zero. A failure at another directory
+// delays the order only by disagreementPause.
 func (h host) nextAttempt() time.Time {
 	switch {
 	case h.statusApplies():
@@ -126,20 +128,20 @@ func (h host) describe(now time.Time) status.Status {
 	return s
 }
 
-// failed returns the status after a failed order. The wait begins at first and doubles with each failure, unless the
-// authority names one. That is how its rate limits are kept, which it counts for all clients of a domain together.
-func (h host) failed(err error, now time.Time, first time.Duration) status.Status {
+// failed returns the status after a failed order. The wait begins at initial and doubles with each failure, unless the
+// authority names one. This keeps within the authority's rate limits, which count all clients of a domain together.
+func (h host) failed(err error, now time.Time, initial time.Duration) status.Status {
 	s := h.describe(now)
 	s.Error, s.Failures = shorten(err.Error()), h.failures()+1
-	if _, ofDNS := errors.AsType[dnsError](err); !ofDNS && !h.byDNS {
+	if _, isDNSError := errors.AsType[dnsError](err); !isDNSError && !h.byDNS {
 		if h.notByDNS != "" {
 			s.Error += "; the DNS challenge was not used, because " + h.notByDNS
 		} else if !labels.PublicHost(h.name) {
 			s.Error += "; for a private name, use the DNS challenge (skep gateway enable --dns), " + localHint
 		}
 	}
-	backoff := func(first time.Duration) time.Duration { return min(first<<min(max(s.Failures-1, 0), 20), maxBackoff) }
-	wait := backoff(first)
+	backoff := func(base time.Duration) time.Duration { return min(base<<min(max(s.Failures-1, 0), 20), maxBackoff) }
+	wait := backoff(initial)
 	switch r, _ := errors.AsType[refusal](err); {
 	case r.retryAfter > 0:
 		wait = max(r.retryAfter, backoff(time.Second))

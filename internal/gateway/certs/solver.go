@@ -14,8 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
 )
 
-// lastCleanup is the time for removing a DNS record when the gateway stops.
-const lastCleanup = 20 * time.Second
+// finalCleanupTimeout is the time for removing a DNS record when the gateway stops.
+const finalCleanupTimeout = 20 * time.Second
 
 // httpSolver puts HTTP challenges into the storage, from which any node answers them.
 type httpSolver struct {
@@ -94,7 +94,7 @@ func (s *dnsSolver) CleanUp(ctx context.Context, c acme.Challenge) error {
 	}
 	if ctx.Err() != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastCleanup)
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), finalCleanupTimeout)
 		defer cancel()
 	}
 	if err := s.provider.CleanUp(ctx, s.fqdn, c.DNS01KeyAuthorization()); err != nil {
@@ -116,6 +116,7 @@ func (p imageProvider) Present(ctx context.Context, fqdn, value string) error {
 
 func (p imageProvider) CleanUp(ctx context.Context, fqdn, value string) error {
 	err := p.run(ctx, status.Job{Action: status.JobCleanup, FQDN: fqdn, Value: value})
+	// A request without a Job removes the last one.
 	return errors.Join(err, p.storage.ask(ctx, status.CallDNSJob, status.Request{Name: p.name}, nil))
 }
 

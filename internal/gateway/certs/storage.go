@@ -75,8 +75,8 @@ func (s *storage) delete(ctx context.Context, key string) error {
 	return s.call(ctx, func(ctx context.Context) error { return s.shared.Delete(ctx, key) })
 }
 
-// ask runs a call of the leader as the holder of a lock. It waits for the end of an outage, but no other error counts as
-// one, so that it reaches the status.
+// ask runs a call of the leader as the holder of a lock. It retries while the leader is unavailable. Other errors do
+// not count as outages, so that they appear in the status of the name.
 func (s *storage) ask(ctx context.Context, name string, request status.Request, answer any) (err error) {
 	request.Holder = s.node
 	_ = s.retry(ctx, func(ctx context.Context) error {

@@ -26,7 +26,7 @@ type renewal struct {
 	At     time.Time
 }
 
-// runSweeps sweeps whenever no node has done so for timing.sweep.
+// runSweeps sweeps whenever no node has done so for timing.sweep. By default it checks that every ten minutes.
 func (m *Manager) runSweeps(ctx context.Context) {
 	for sleep(ctx, m.timing.sweep/36) {
 		if err := m.sweepIfDue(ctx); err != nil && ctx.Err() == nil && !errdefs.IsConflict(err) {
@@ -80,8 +80,8 @@ func (m *Manager) collectGarbage(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// isGarbage keeps a certificate until it expires and a status until its back-off ends, because a name that is
-// removed and added again must not cause more orders.
+// isGarbage reports whether a file can be deleted. It keeps a certificate until it expires and a status until its
+// back-off ends, because a name that is removed and added again must not cause more orders.
 func (m *Manager) isGarbage(f feed.File, now time.Time) bool {
 	old := now.Sub(f.Modified) > keepUnused
 	switch folder, name := splitKey(f.Key); folder {

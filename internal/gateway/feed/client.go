@@ -30,7 +30,7 @@ const (
 	PathLock    = "/skep/gateway/lock"    // PUT, DELETE key, holder
 )
 
-// callTimeout limits all calls but Watch. The daemon gives up earlier.
+// callTimeout limits all calls but Watch. The daemon's own timeout is shorter.
 const callTimeout = 20 * time.Second
 
 // statuses are the kinds of errors that the routes tell apart. All others mean that the daemon or the leader is
@@ -171,7 +171,7 @@ func (c *Client) send(ctx context.Context, method, path string, query url.Values
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // the status is enough
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // if the text cannot be read, the status is enough
 	kind := statuses[resp.StatusCode]
 	if kind == nil {
 		kind = errdefs.ErrUnavailable

@@ -3,7 +3,7 @@ package feed
 // CallRequests is the call of the Leader by which a gateway sends a RequestReport.
 const CallRequests = "requests"
 
-// MaxReported is the number of services in a RequestReport.
+// MaxReported is the maximum number of services in a RequestReport.
 const MaxReported = 200
 
 // RequestReport has the requests that have ended since the last report, by the id of their service.
@@ -18,6 +18,6 @@ var DurationBounds = [...]float64{0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.
 
 // Requests counts requests by the class of their status and by their duration.
 type Requests struct {
-	Classes   [5]uint32 // 1xx to 5xx
-	Durations [len(DurationBounds) + 1]uint32
+	Classes   [5]uint32                       // 1xx to 5xx
+	Durations [len(DurationBounds) + 1]uint32 // the last counts those above all bounds
 }

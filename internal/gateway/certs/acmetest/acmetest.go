@@ -93,8 +93,9 @@ func Start(t testing.TB, cfg Config) *Server {
 			t.Fatal(err)
 		}
 	}
-	authority := ca.New(logger, s.store, "", "ecdsa", 0, 1, profiles)
-	validator := va.New(logger, cfg.HTTPPort, 0, false, startDNS(t, cfg), s.store)
+	authority := ca.New(logger, s.store, "", "ecdsa", 0, 1, profiles)              // no OCSP, no alternate roots, one intermediate
+	validator := va.New(logger, cfg.HTTPPort, 0, false, startDNS(t, cfg), s.store) // no port for TLS-ALPN, not strict
+	// Not strict, and no Retry-After for authorizations and orders.
 	front := wfe.New(logger, s.store, validator, authority, []string{"acme.test"}, false, len(cfg.ExternalAccounts) > 0, 0, 0)
 
 	cert := selfSigned(t, cfg.Listener.Addr().(*net.TCPAddr).IP)
@@ -136,6 +137,7 @@ func (s *Server) Replaces(cert *x509.Certificate) bool {
 	return err == nil && order.Replaces != ""
 }
 
+// count counts the requests for new orders and accounts, by Pebble's paths for them. newOrder is Config.NewOrder.
 func (s *Server) count(next http.Handler, newOrder func(http.ResponseWriter)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {

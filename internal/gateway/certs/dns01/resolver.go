@@ -50,7 +50,7 @@ func (r *Resolver) query(ctx context.Context, name string, kind uint16) (reply *
 }
 
 func ask(ctx context.Context, server, name string, kind uint16) (*dns.Msg, error) {
-	query := new(dns.Msg).SetQuestion(name, kind).SetEdns0(1232, false)
+	query := new(dns.Msg).SetQuestion(name, kind).SetEdns0(1232, false) // a UDP size that avoids fragments; no DNSSEC
 	reply, _, err := (&dns.Client{Timeout: queryTimeout}).ExchangeContext(ctx, query, server)
 	if err != nil || reply.Truncated {
 		reply, _, err = (&dns.Client{Net: "tcp", Timeout: queryTimeout}).ExchangeContext(ctx, query, server)
@@ -90,7 +90,8 @@ func (r *Resolver) Target(ctx context.Context, fqdn string) (string, error) {
 	return "", fmt.Errorf("the CNAME records at %s form a loop, or a chain of more than %d", fqdn, maxAliases)
 }
 
-// fromWildcard reports whether an alias comes from a record *.DOMAIN. That is no delegation, and a TXT record hides it.
+// fromWildcard reports whether an alias comes from a record *.DOMAIN. That is no delegation, and it stops applying to
+// the name once the name has a TXT record.
 func (r *Resolver) fromWildcard(ctx context.Context, fqdn, target string) bool {
 	_, parent, _ := strings.Cut(fqdn, ".")
 	reply, err := r.query(ctx, "*."+parent, dns.TypeCNAME)
@@ -111,15 +112,16 @@ func zoneAt(ctx context.Context, server, fqdn string) (zone string, authoritativ
 	return "", false, fmt.Errorf("name server %s knows no zone for %s", server, fqdn)
 }
 
-// witnesses returns the servers that must have a record. A recursive server stands for those of the zone, because it
-// would cache that the record is missing, unless this node can reach none of them.
-func (r *Resolver) witnesses(ctx context.Context, fqdn string) (servers []string, err error) {
+// serversToCheck returns the name servers that must have a record. A recursive server is replaced by the authoritative
+// servers of the zone, because it would cache that the record is missing. It stays only if this node can reach none of
+// them.
+func (r *Resolver) serversToCheck(ctx context.Context, fqdn string) (servers []string, err error) {
 	var zones []string
 	for _, server := range r.servers {
-		zone, authoritative, failed := zoneAt(ctx, server, fqdn)
+		zone, authoritative, zoneErr := zoneAt(ctx, server, fqdn)
 		switch {
-		case failed != nil:
-			err = failed
+		case zoneErr != nil:
+			err = zoneErr
 		case authoritative:
 			servers = append(servers, server)
 		case !slices.Contains(zones, zone):
@@ -172,7 +174,7 @@ func (r *Resolver) addressOf(ctx context.Context, host string, kind uint16) stri
 
 // Await asks at an interval until the name servers have a TXT record, or ctx ends.
 func (r *Resolver) Await(ctx context.Context, fqdn, value string, interval time.Duration) error {
-	missing, err := r.witnesses(ctx, fqdn)
+	missing, err := r.serversToCheck(ctx, fqdn)
 	if err != nil {
 		return err
 	}

@@ -53,10 +53,10 @@ func (p *RFC2136) update(ctx context.Context, fqdn, value string, change func(*d
 	}
 	update := new(dns.Msg).SetUpdate(zone)
 	change(update, []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: fqdn, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{value}}})
-	update.SetTsig(p.name, p.algorithm, 300, time.Now().Unix())
+	update.SetTsig(p.name, p.algorithm, 300, time.Now().Unix()) // 300: the allowed clock skew in seconds
 	client := dns.Client{Net: "tcp", Timeout: 3 * queryTimeout, TsigSecret: map[string]string{p.name: p.secret}}
 	reply, _, err := client.ExchangeContext(ctx, update, p.server)
-	if reply != nil && reply.Rcode != dns.RcodeSuccess { // a refusal may be unsigned, which is an error too
+	if reply != nil && reply.Rcode != dns.RcodeSuccess { // before err, which an unsigned refusal also sets
 		reason := dns.RcodeToString[reply.Rcode]
 		if sig := reply.IsTsig(); sig != nil && sig.Error != 0 {
 			reason += ", " + dns.RcodeToString[int(sig.Error)]
