@@ -81,7 +81,7 @@ func (a *API) Outages(v store.View) map[string]string {
 }
 
 // backendProblems returns why gateways cannot send requests to the tasks of a service, once for each port. It skips
-// the reports that a change of the service has overtaken.
+// reports about a port or a task that the service no longer has.
 func (a *API) backendProblems(v store.View, s *cluster.Service) []string {
 	byNode, byPort := a.outages.of(s.ID, time.Now()), map[uint16]string{}
 	for _, id := range slices.Sorted(maps.Keys(byNode)) {

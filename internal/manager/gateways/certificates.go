@@ -98,6 +98,7 @@ func (a *API) retry(ctx context.Context, names []string) ([]string, error) {
 		if s, err := status.Parse(f.Data); err != nil || s.Error == "" || len(names) > 0 && !slices.Contains(names, name) {
 			continue
 		}
+		// An empty status ends the wait at once; see status.Key.
 		if _, err := a.write(ctx, cluster.StorageRequest{Op: cluster.StoragePut, Key: f.ID}); err != nil {
 			return nil, err
 		}

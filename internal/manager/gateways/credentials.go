@@ -22,6 +22,7 @@ import (
 // maxCredentials bounds a secret that is sent to a gateway.
 const maxCredentials = 4096
 
+// lockedCall is a call that only the holder of a lock may make; see checkHolder.
 type lockedCall = cluster.GatewayCall[status.Request]
 
 // certificateSettings returns the settings of the gateway. They are zero if there is none.
@@ -52,7 +53,8 @@ func CheckCredentials(v store.View, s cluster.CertificateSettings) error {
 	return err
 }
 
-// credentials returns a secret that only admins can have written or mounted.
+// credentials returns the secret with a name, or an error unless it is one that only admins can have written or
+// mounted.
 func credentials(v store.View, name string) (*cluster.Secret, error) {
 	all := store.Secrets.List(v)
 	i := slices.IndexFunc(all, func(s *cluster.Secret) bool { return s.Spec.Name == name })
@@ -70,6 +72,8 @@ func credentials(v store.View, name string) (*cluster.Secret, error) {
 	return all[i], nil
 }
 
+// bindingKey returns the HMAC key of the external account in base64url without padding. The secret may use either
+// alphabet.
 func bindingKey(v store.View, s cluster.CertificateSettings) (string, error) {
 	secret, err := credentials(v, s.EABSecret)
 	if err != nil {
@@ -163,20 +167,21 @@ func dnsObstacle(v store.View, s cluster.DNSSettings, name string) string {
 	return reason
 }
 
-// mayProve reports whether the writer of a service has a right to a name. A limited client may take any name that is
-// free, but the DNS challenge would also certify those of the zone that point elsewhere.
-func mayProve(v store.View, of map[string]string, name string) bool {
-	lists := func(r cluster.ClientRights) bool {
-		return r.Owns(of) && slices.ContainsFunc(r.HostNames, func(hostName string) bool {
+// mayProve reports whether the DNS challenge may be used for a name of a service. That is so if a client of the whole
+// swarm wrote the service and its routes, or if its author or a grant that owns it lists the name. A limited client may
+// route any name that is free, but the DNS challenge would also certify names in the zone that point elsewhere.
+func mayProve(v store.View, serviceLabels map[string]string, name string) bool {
+	listsName := func(r cluster.ClientRights) bool {
+		return r.Owns(serviceLabels) && slices.ContainsFunc(r.HostNames, func(hostName string) bool {
 			hostName = strings.ToLower(strings.TrimSuffix(hostName, "."))
 			return name == hostName || strings.HasPrefix(hostName, "*.") && strings.HasSuffix(name, hostName[1:])
 		})
 	}
-	author := cluster.AuthorOf(of)
-	if !author.Scoped() && !strings.HasPrefix(of[labels.Middlewares], labels.MiddlewaresPrivate) || author.Scoped() && lists(author.ClientRights) {
+	author := cluster.AuthorOf(serviceLabels)
+	if !author.Scoped() && !strings.HasPrefix(serviceLabels[labels.Middlewares], labels.MiddlewaresPrivate) || author.Scoped() && listsName(author.ClientRights) {
 		return true
 	}
 	return slices.ContainsFunc(store.Grants.List(v), func(g *cluster.Grant) bool {
-		return g.Scoped() && g.Role.Includes(cluster.RoleOperate) && !g.Expired(time.Now()) && lists(g.ClientRights)
+		return g.Scoped() && g.Role.Includes(cluster.RoleOperate) && !g.Expired(time.Now()) && listsName(g.ClientRights)
 	})
 }

@@ -15,7 +15,7 @@ import (
 
 // RoutesName reports whether a rule has a host name, by Host or by a HostRegexp that is not for its whole domain.
 func RoutesName(c *route.Config, name string) bool {
-	sibling := "zqx"
+	sibling := "zqx" // an arbitrary name in the same domain
 	if _, domain, has := strings.Cut(name, "."); has {
 		sibling += "." + domain
 	}

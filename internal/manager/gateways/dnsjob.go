@@ -42,11 +42,11 @@ func (a *API) dnsJob(ctx context.Context, c lockedCall) (state status.JobState, 
 		return state, err
 	}
 	prefix := fmt.Sprintf("%s%d-", dnsJobPrefix, queue)
-	name := fmt.Sprintf("%s%.8x", prefix, sha256.Sum256(fmt.Append(nil, c)))
+	name := fmt.Sprintf("%s%.8x", prefix, sha256.Sum256(fmt.Append(nil, c))) // the same for a repeated request
 	var changes []store.Change
 	for _, s := range v.Services() {
 		switch {
-		case !strings.HasPrefix(s.Spec.Name, prefix) || s.Options().HookOf == "" || s.HookOf != nil:
+		case !strings.HasPrefix(s.Spec.Name, prefix) || s.Options().HookOf == "" || s.HookOf != nil: // no DNS job of this queue
 		case s.Spec.Name == name:
 			return a.jobState(ctx, v, s), nil
 		default:

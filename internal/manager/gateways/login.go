@@ -35,6 +35,7 @@ func (a *API) registerLogin(t *calls.Table) {
 
 // checkSession returns the user of a session, or else where to sign in.
 func checkSession(v store.View, c route.SessionCheck, now time.Time) route.LoginAnswer {
+	// A ticket with a challenge is a code, which must be redeemed and is no session.
 	if t, ok := ticket.Read(v, c.Session, now); ok && t.Challenge == "" && t.Service == c.Service && t.Host == c.Host {
 		return route.LoginAnswer{User: t.User, Remaining: t.Until.Sub(now)}
 	}

@@ -35,7 +35,7 @@ func specProblems(spec *swarm.ServiceSpec) (problems []string) {
 	if wanted && cluster.Job(spec) {
 		problems = append(problems, "the gateway does not reach jobs")
 	}
-	if c := spec.TaskTemplate.ContainerSpec; c != nil && route.Meant(c.Labels) && (!wanted || !within(route.Labels(c.Labels), spec.Labels)) {
+	if c := spec.TaskTemplate.ContainerSpec; c != nil && route.Meant(c.Labels) && (!wanted || !isSubset(route.Labels(c.Labels), spec.Labels)) {
 		effect := "the service is not served"
 		if wanted {
 			effect = "they have no effect"
@@ -49,7 +49,7 @@ func specProblems(spec *swarm.ServiceSpec) (problems []string) {
 	return problems
 }
 
-func within(some, all map[string]string) bool {
+func isSubset(some, all map[string]string) bool {
 	for name, value := range some {
 		if all[name] != value {
 			return false

@@ -85,7 +85,8 @@ func (r *requests) prune(v store.View, now time.Time) {
 	}
 }
 
-// within reports whether the minute has begun in the period before now. One that a clock has left in the future has not.
+// within reports whether the minute began in the period before now. One in the future, after the clock was set back,
+// does not count.
 func (m minute) within(period time.Duration, now time.Time) bool {
 	return !m.start.After(now) && now.Sub(m.start) < period
 }
@@ -124,7 +125,7 @@ func summarize(minutes []minute, period time.Duration, now time.Time) (s cluster
 				return bound
 			}
 		}
-		return -bound
+		return -bound // longer than the last bound; see cluster.RequestSummary
 	}
 	if s.Count > 0 {
 		s.Median, s.P95, s.P99 = percentile(50), percentile(95), percentile(99)

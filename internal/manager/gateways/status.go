@@ -115,7 +115,7 @@ func routedService(v store.View, s *cluster.Service, routing *route.Service, own
 		u := cluster.RoutedURL{URL: url}
 		if rest, secure := strings.CutPrefix(url, "https://"); secure {
 			host, _, _ := strings.Cut(rest, "/")
-			if pattern, is := strings.CutPrefix(rest, "~"); is {
+			if pattern, is := strings.CutPrefix(rest, "~"); is { // the URL of a HostRegexp
 				host = wildcardFor(pattern, own)
 			}
 			u.Certificate = certificateOf(v, host, own)

@@ -36,8 +36,9 @@ func filesBelow(v store.View, prefix string) []*cluster.GatewayFile {
 	return all[first:end]
 }
 
-// readable reports whether gateways may read a file. Keys are compared as they are, so a file has no other spelling.
-func readable(key string) bool {
+// gatewayMayRead reports whether gateways may read a file. Keys are not cleaned like paths, so one such as
+// x/../local/root.key cannot reach the private key of the root.
+func gatewayMayRead(key string) bool {
 	return key == status.RootKey || !strings.HasPrefix(key, status.RootPrefix)
 }
 
@@ -51,7 +52,7 @@ func rootDenied(key string) error {
 func (a *API) read(_ context.Context, r cluster.StorageRequest) (files []cluster.GatewayFile, err error) {
 	v := a.calls.Store.View()
 	if r.Op == cluster.StorageGet {
-		if !readable(r.Key) {
+		if !gatewayMayRead(r.Key) {
 			return nil, rootDenied(r.Key)
 		}
 		f := store.GatewayFiles.Get(v, r.Key)
@@ -61,7 +62,7 @@ func (a *API) read(_ context.Context, r cluster.StorageRequest) (files []cluster
 		return []cluster.GatewayFile{*f}, nil
 	}
 	for _, f := range filesBelow(v, r.Key) {
-		if f.Version > r.After && readable(f.ID) {
+		if f.Version > r.After && gatewayMayRead(f.ID) {
 			files = append(files, cluster.GatewayFile{ID: f.ID, Meta: f.Meta})
 		}
 	}
@@ -135,7 +136,7 @@ func putFile(v store.View, key string, data []byte) ([]store.Change, error) {
 
 // acquireLock returns the changes that acquire or renew a lock. They also delete some locks that have expired.
 func acquireLock(v store.View, name, holder string, now time.Time) (changes []store.Change, err error) {
-	// A lock that lasts too long was written by a leader whose clock was wrong.
+	// A lock that ends far in the future counts as expired: a leader whose clock was wrong has written it.
 	expired := func(l *cluster.GatewayLock) bool {
 		return !now.Before(l.Expires) || l.Expires.Sub(now) > 3*feed.LockTime
 	}
@@ -159,7 +160,7 @@ func acquireLock(v store.View, name, holder string, now time.Time) (changes []st
 	}
 }
 
-// deleteFiles deletes files of the gateway, in entries of a limited size.
+// deleteFiles deletes files of the gateway, in Raft entries of a limited size.
 func (a *API) deleteFiles(ctx context.Context, files []*cluster.GatewayFile) error {
 	for part := range slices.Chunk(files, 500) {
 		err := a.calls.Edit(ctx, func(v store.View) (changes []store.Change, _ error) {
