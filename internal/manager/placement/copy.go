@@ -15,7 +15,8 @@ import (
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
-// Passes are repeated while the tasks run, until one has less than smallPass bytes or is not half of the one before.
+// Passes are repeated while the tasks run, until one copies less than smallPass bytes or more than half of what the one
+// before has copied, and at most maxPasses times.
 const (
 	maxPasses = 5
 	smallPass = 16 << 20
@@ -44,12 +45,13 @@ func (r *run) copyWhileRunning(ctx context.Context) error {
 	return nil
 }
 
-// pass copies what has changed in all volumes since the last pass, and returns the number of bytes.
-func (r *run) pass(ctx context.Context, still bool) (changed int64, err error) {
+// pass copies what has changed in all volumes since the last pass, and returns the number of bytes. sealed marks the
+// last pass, after the tasks have stopped and the volumes are sealed.
+func (r *run) pass(ctx context.Context, sealed bool) (changed int64, err error) {
 	t := *r.t
 	t.Volumes = slices.Clone(t.Volumes)
 	for i := range t.Volumes {
-		reply, err := r.relay(ctx, datacall.Request{Transfer: t.ID, Volumes: t.Volumes[i : i+1], Pass: r.passes, Still: still})
+		reply, err := r.relay(ctx, datacall.Request{Transfer: t.ID, Volumes: t.Volumes[i : i+1], Pass: r.passes, Still: sealed})
 		if err != nil {
 			return 0, err
 		}
@@ -57,7 +59,7 @@ func (r *run) pass(ctx context.Context, still bool) (changed int64, err error) {
 		if reply.Labels[cluster.LabelStack] != t.Volumes[i].Labels[cluster.LabelStack] {
 			return 0, fmt.Errorf("volume %s has been replaced by that of another stack", t.Volumes[i].Name)
 		}
-		t.Volumes[i].Labels = reply.Labels // all of them, of which the state has only some
+		t.Volumes[i].Labels = reply.Labels // the node sends all labels; the swarm's state has only some
 	}
 	r.t = &t
 	r.passes++
@@ -102,6 +104,7 @@ func (r *run) fetch(ctx context.Context) error {
 	if b == nil || v.Target(b.Target) == nil {
 		return errors.New("the backup or its target has been removed")
 	}
+	// Only the size of the whole backup is known.
 	if len(r.t.Volumes) == len(b.Volumes) {
 		r.progress.total.Store(b.Size)
 	}
@@ -109,6 +112,7 @@ func (r *run) fetch(ctx context.Context) error {
 		Op: datacall.Fetch, Transfer: r.t.ID, Volumes: r.t.Volumes, Snapshot: b.Snapshot, Repository: v.Target(b.Target).Repository(b.Repository),
 	}
 	_, err := r.Nodes.Call(ctx, v.Node(r.t.To), req, nil, writerFunc(func(p []byte) (int, error) {
+		// Each write is the number of bytes restored so far.
 		copied, err := strconv.ParseInt(string(p), 10, 64)
 		r.progress.copied.Store(copied)
 		return len(p), err

@@ -57,7 +57,8 @@ func (l *Loop) Run(ctx context.Context) error {
 	}.Run(ctx)
 }
 
-// work returns what should run beside the plan.
+// work returns the goroutines that should run beside the plan, by a key that identifies each: one for each transfer
+// that has begun and is busy, and one for each chore on a node that is up.
 func (l *Loop) work(v store.View) map[string]func(context.Context) {
 	work := map[string]func(context.Context){}
 	for _, t := range store.Transfers.List(v) {
@@ -73,7 +74,7 @@ func (l *Loop) work(v store.View) map[string]func(context.Context) {
 	return work
 }
 
-// suffix ends the names of the volumes that a transfer sets aside.
+// suffix returns the suffix of the names of the volumes that a transfer sets aside.
 func suffix(t *cluster.Transfer) string {
 	return fmt.Sprintf("%s%s-%.4s", cluster.AsideMark, t.CreatedAt.UTC().Format("20060102-150405"), t.ID)
 }
@@ -98,12 +99,12 @@ func (l *Loop) doChore(ctx context.Context, t *cluster.Transfer, c cluster.Chore
 		}
 	}
 	err := reconcile.Edit(ctx, l.Store, l.Propose, func(v store.View) ([]store.Change, error) {
-		now := store.Transfers.Get(v, t.ID)
-		if now == nil {
+		current := store.Transfers.Get(v, t.ID)
+		if current == nil {
 			return nil, nil
 		}
-		next := *now
-		next.Chores = slices.DeleteFunc(slices.Clone(now.Chores), func(x cluster.Chore) bool { return x == c })
+		next := *current
+		next.Chores = slices.DeleteFunc(slices.Clone(current.Chores), func(x cluster.Chore) bool { return x == c })
 		return []store.Change{store.Transfers.Update(&next)}, nil
 	})
 	if err != nil {

@@ -2,7 +2,7 @@
 // keeps its data must leave one, on request, and from a backup. The leader runs it.
 //
 // The plan writes the home of volumes, begins the moves that drains and constraints need, and ends transfers. The steps
-// between take long, and run beside it; see steps.go.
+// in between take long, and run in their own goroutines; see steps.go.
 package placement
 
 import (
@@ -18,7 +18,7 @@ import (
 
 const (
 	// steady is how long the tasks must serve after a move until its source is deleted.
-	steady = 5 * time.Second
+	steadyTime = 5 * time.Second
 	// A move that has failed is tried again after retryMove, or after retrySearch if it has found no node.
 	retryMove, retrySearch = time.Minute, 10 * time.Second
 	// keepEnded is how long clients can read an ended transfer.
@@ -43,7 +43,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 	for _, t := range store.Transfers.List(v) {
 		p.follow(t)
 	}
-	if len(p.todo) == 0 { // moves are planned from settled records
+	if len(p.todo) == 0 { // moves are planned only when no other write is pending
 		p.beginMoves()
 	}
 	return p.todo, p.again
@@ -56,7 +56,7 @@ type planner struct {
 	newID    func() string
 	written  map[string]bool // the volumes that this pass has written
 	todo     reconcile.Todo
-	again    time.Time
+	again    time.Time // when the next pass is due; zero if none is
 }
 
 func (p *planner) put(o *cluster.LocalVolume) {
@@ -80,7 +80,8 @@ func (p *planner) recordUse(s *cluster.Service, t *cluster.Task) {
 	}
 	for _, u := range slot.Uses(p.v, t) {
 		old, c := u.Volume, u.Volume.CopyOn(t.NodeID)
-		if old == nil && u.Keep && t.Status.State == cluster.StateRunning && !p.written[u.Name] && slot.Owns(s, u.Name, nil) { // an old node reports none
+		// A node with an older skep reports no volumes, so the running task is the only sign of this one.
+		if old == nil && u.Keep && t.Status.State == cluster.StateRunning && !p.written[u.Name] && slot.Owns(s, u.Name, nil) {
 			p.put(&cluster.LocalVolume{Name: u.Name, Home: t.NodeID, Service: s.Spec.Name, Kept: true})
 		}
 		if c == nil || !u.Own && !u.Keep || old.Hold != nil || p.written[u.Name] || !slot.Owns(s, u.Name, c) {
@@ -89,15 +90,16 @@ func (p *planner) recordUse(s *cluster.Service, t *cluster.Task) {
 		o := *old
 		switch home := slot.Home(p.v, old); {
 		case home == "" || home == t.NodeID:
-			// Of several services with the volume, one that keeps its data counts.
+			// If another service uses the volume here, it stays the recorded one, unless only this one keeps its data.
 			if other := p.v.ServiceByName(o.Service); o.Service != s.Spec.Name && other != nil && (o.Kept || !u.Keep) && p.usedOn(t.NodeID, u.Name, other.ID) {
 				o.Home = t.NodeID
 				break
 			}
 			o.Home, o.Service, o.Kept = t.NodeID, s.Spec.Name, u.Keep
+		// The home stays if this or the recorded service keeps its data there, or if a task still uses it.
 		case u.Keep, o.Kept && o.Service != s.Spec.Name, p.usedOn(home, u.Name, ""):
 			continue
-		default: // it has started without its data
+		default: // the task has started here without its data
 			o.Home, o.Left, o.Service, o.Kept = t.NodeID, home, s.Spec.Name, false
 		}
 		if o.Home != old.Home || o.Service != old.Service || o.Kept != old.Kept {
@@ -124,7 +126,7 @@ func (p *planner) tidy(old *cluster.LocalVolume) {
 	if o.CopyOn(o.Left) == nil || o.Left == o.Home {
 		o.Left = ""
 	}
-	if o.Hold != nil && !p.holds(o.Hold.By) {
+	if o.Hold != nil && !p.needsHold(o.Hold.By) {
 		o.Hold = nil
 	}
 	switch {
@@ -135,8 +137,8 @@ func (p *planner) tidy(old *cluster.LocalVolume) {
 	}
 }
 
-// holds reports whether a transfer or a backup may still need its hold.
-func (p *planner) holds(id string) bool {
+// needsHold reports whether a transfer or a backup may still need its hold.
+func (p *planner) needsHold(id string) bool {
 	if t := store.Transfers.Get(p.v, id); t != nil {
 		return t.Phase == cluster.TransferStopping || t.Phase == cluster.TransferInstalling
 	}
@@ -177,40 +179,42 @@ func (p *planner) mustMove(move *cluster.Transfer) bool {
 	return false
 }
 
-// awaitHealth ends a transfer when the tasks with its volumes serve. The source of a move is deleted then. It is set
-// aside if its services have been removed or scaled down before that.
+// awaitHealth ends a transfer when the tasks with its volumes serve. The source of a move is deleted then. If the
+// services have been removed or scaled down before that, no task has shown that the copy works, and the source is only
+// set aside.
 func (p *planner) awaitHealth(t *cluster.Transfer) {
-	healthy, trouble, proven := true, "", len(t.Services) == 0
+	healthy, problem, hasReplicas := true, "", len(t.Services) == 0
 	for _, id := range t.Services {
-		for _, pl := range slot.Places(p.v.TasksOf(id)) {
-			if !slot.UsesAny(p.v, pl.Tasks[len(pl.Tasks)-1], t.Names()...) {
+		for _, replica := range slot.Places(p.v.TasksOf(id)) {
+			if !slot.UsesAny(p.v, replica.Tasks[len(replica.Tasks)-1], t.Names()...) {
 				continue
 			}
-			ok, why := p.placeServes(pl, t.Since)
-			healthy, trouble, proven = healthy && ok, cmp.Or(trouble, why), proven || len(pl.Wanted()) > 0
+			ok, reason := p.replicaServes(replica, t.Since)
+			healthy, problem, hasReplicas = healthy && ok, cmp.Or(problem, reason), hasReplicas || len(replica.Wanted()) > 0
 		}
 	}
 	switch {
-	case healthy && proven:
+	case healthy && hasReplicas:
 		p.todo.Add(store.Transfers.Update(finish(t, cluster.ChoreDrop, p.v, p.now)))
 	case healthy:
 		p.todo.Add(store.Transfers.Update(finish(t, cluster.ChoreSetAside, p.v, p.now)))
-	case trouble != t.Err:
+	case problem != t.Err:
 		c := *t
-		c.Err = trouble
+		c.Err = problem
 		p.todo.Add(store.Transfers.Update(&c))
 	}
 }
 
-// placeServes reports whether a replica has been healthy for long enough. why is set if its tasks since a time keep failing.
-func (p *planner) placeServes(pl slot.Place, since time.Time) (ok bool, why string) {
-	last := pl.Tasks[len(pl.Tasks)-1]
-	failures := slices.DeleteFunc(slices.Clone(pl.Tasks), func(t *cluster.Task) bool {
+// replicaServes reports whether a replica has served for steadyTime. One that is no longer wanted counts too, unless it
+// has failed. problem is set if its tasks keep failing after the time since, or if its task has been pending for long.
+func (p *planner) replicaServes(replica slot.Place, since time.Time) (ok bool, problem string) {
+	last := replica.Tasks[len(replica.Tasks)-1]
+	failures := slices.DeleteFunc(slices.Clone(replica.Tasks), func(t *cluster.Task) bool {
 		return t.UpdatedAt.Before(since) || t.Status.State != cluster.StateFailed && t.Status.State != cluster.StateRejected
 	})
-	switch wanted := len(pl.Wanted()) > 0; {
+	switch wanted := len(replica.Wanted()) > 0; {
 	case last.Status.Serving:
-		return p.passed(last.Status.At, steady), ""
+		return p.passed(last.Status.At, steadyTime), ""
 	case len(failures) >= 3 || len(failures) > 0 && !wanted:
 		return false, "the task fails: " + failures[len(failures)-1].Status.Err
 	case last.Status.State == cluster.StatePending && last.Status.Err != "" && p.passed(since, 30*time.Second):
@@ -262,7 +266,8 @@ func (p *planner) beginMoves() {
 	}
 }
 
-// supersede reports whether a move may begin, and returns the writes that delete the failed attempts.
+// supersede reports whether a move may begin: no transfer of its volumes is busy, and the wait after failed automatic
+// moves is over. It also returns the writes that delete those failed moves.
 func (p *planner) supersede(move *cluster.Transfer) (writes []store.Change, due bool) {
 	for _, t := range store.Transfers.List(p.v) {
 		wait := retryMove
@@ -288,6 +293,7 @@ func (p *planner) supersede(move *cluster.Transfer) (writes []store.Change, due 
 func Together(v store.View, services []*cluster.Service, from string, names []string) *cluster.Transfer {
 	move := &cluster.Transfer{From: from}
 	names = slices.Clone(names)
+	// Repeat until no volume is added: each new one may belong to further tasks.
 	for known := 0; known < len(names); {
 		known = len(names)
 		for _, s := range services {

@@ -27,6 +27,7 @@ type run struct {
 
 var errSuperseded = errors.New("the transfer has been ended")
 
+// drive runs the steps of a busy transfer. If one fails before the phase Installing, it fails the transfer.
 func (l *Loop) drive(ctx context.Context, id string) {
 	r := &run{Loop: l, t: store.Transfers.Get(l.Store.View(), id)}
 	if r.t == nil || !r.t.Busy() {
@@ -68,11 +69,13 @@ func (r *run) write(ctx context.Context, f func(store.View, *cluster.Transfer) (
 	return err
 }
 
-// fail ends the transfer. If the cause is that this manager has stopped leading, the write fails, and the next one goes on.
+// fail ends the transfer as failed. If the cause is that this manager has stopped leading, the write fails too, and the
+// next leader continues the transfer.
 func (r *run) fail(ctx context.Context, cause error) error {
-	if r.t.Phase == cluster.TransferStopping && r.Store.View().Node(r.t.From).Up() { // before the tasks meet the seal
-		soon, cancel := context.WithTimeout(ctx, 10*time.Second)
-		_, _ = r.call(soon, r.t.From, datacall.Request{Op: datacall.Cancel}) // a chore repeats it
+	// Unseal the source first, or the tasks that start again after the write could not mount it.
+	if r.t.Phase == cluster.TransferStopping && r.Store.View().Node(r.t.From).Up() {
+		cancelCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		_, _ = r.call(cancelCtx, r.t.From, datacall.Request{Op: datacall.Cancel}) // a chore repeats it
 		cancel()
 	}
 	err := r.write(ctx, func(v store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
@@ -90,9 +93,9 @@ func (r *run) call(ctx context.Context, nodeID string, req datacall.Request) (da
 	return r.Nodes.Call(ctx, r.Store.View().Node(nodeID), req, nil, nil)
 }
 
-// prepare does all that can be undone, and enters the phase Installing.
+// prepare does all the steps that can be undone, and enters the phase Installing.
 func (r *run) prepare(ctx context.Context) error {
-	// Nodes reconnect after an election.
+	// After an election, wait until both nodes have reconnected or are known to be down.
 	err := reconcile.Await(ctx, r.Store, func(v store.View) (bool, error) {
 		settled := func(n *cluster.Node) bool { return n.Up() || n.Down() }
 		return settled(v.Node(r.t.From)) && settled(v.Node(r.t.To)), nil
@@ -128,7 +131,8 @@ func (r *run) nodes() []string {
 	return []string{r.t.To}
 }
 
-// check finds what would keep the tasks from running on the node, before they are stopped.
+// check returns an error if something would keep the tasks from running on the node To, and pulls their images there.
+// It runs before the tasks are stopped.
 func (r *run) check(ctx context.Context) error {
 	v := r.Store.View()
 	for _, volume := range r.t.Volumes {
@@ -142,7 +146,8 @@ func (r *run) check(ctx context.Context) error {
 			return fmt.Errorf("node %s has a volume %s of another stack: remove it", c.Hostname, volume.Name)
 		}
 	}
-	if r.t.From == r.t.To || !v.Node(r.t.From).Up() { // the tasks lose nothing by it
+	// No pull is needed in advance if the tasks stay on their node, or if that node is not up.
+	if r.t.From == r.t.To || !v.Node(r.t.From).Up() {
 		return nil
 	}
 	for _, id := range r.t.Services {
@@ -176,25 +181,26 @@ func (r *run) copy(ctx context.Context) (err error) {
 }
 
 // existing divides the volumes into those that the node must have, under their present names, and those that begin empty.
-func (r *run) existing() (there, empty []cluster.TransferVolume) {
+func (r *run) existing() (present, empty []cluster.TransferVolume) {
 	for _, volume := range r.t.Volumes {
 		if volume.Original == "" && r.t.Reinstalls() {
 			empty = append(empty, volume)
 		} else {
-			there = append(there, cluster.TransferVolume{Name: cmp.Or(volume.Original, volume.Name)})
+			present = append(present, cluster.TransferVolume{Name: cmp.Or(volume.Original, volume.Name)})
 		}
 	}
-	return there, empty
+	return present, empty
 }
 
-// stays reports whether the transfer only confirms the copy that tasks use.
-func (r *run) stays() bool {
+// changesNothing reports whether the transfer only confirms the copy that the tasks already use, so that they need not
+// stop.
+func (r *run) changesNothing() bool {
 	return r.t.Source == cluster.FromExisting && r.t.From == r.t.To && !r.t.Reinstalls()
 }
 
 // stopTasks holds the volumes, and waits until their tasks have stopped.
 func (r *run) stopTasks(ctx context.Context) error {
-	if r.stays() {
+	if r.changesNothing() {
 		return nil
 	}
 	hold := &cluster.Hold{By: r.t.ID, Nodes: []string{r.t.To}, Reason: "is being restored"}
@@ -216,7 +222,7 @@ func (r *run) stopTasks(ctx context.Context) error {
 		if err == nil {
 			break
 		}
-		if !errors.Is(err, errHeld) || !reconcile.Sleep(ctx, time.Second) { // by a backup
+		if !errors.Is(err, errHeld) || !reconcile.Sleep(ctx, time.Second) { // a backup holds the volumes: wait for it
 			return err
 		}
 	}
@@ -227,7 +233,7 @@ func (r *run) stopTasks(ctx context.Context) error {
 
 // copyRest seals the old volumes, and completes the new ones on disk.
 func (r *run) copyRest(ctx context.Context) error {
-	if r.stays() {
+	if r.changesNothing() {
 		return nil
 	}
 	for _, id := range r.nodes() {
@@ -240,10 +246,10 @@ func (r *run) copyRest(ctx context.Context) error {
 		}
 	}
 	switch r.t.Source {
-	case cluster.FromExisting: // an earlier transfer may have deleted it before the seal
-		there, _ := r.existing()
-		reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.t.To), datacall.Request{Op: datacall.Sizes, Volumes: there}, nil, nil)
-		if err == nil && len(reply.Sizes) < len(there) {
+	case cluster.FromExisting: // an earlier transfer may have deleted a volume before the seal
+		present, _ := r.existing()
+		reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.t.To), datacall.Request{Op: datacall.Sizes, Volumes: present}, nil, nil)
+		if err == nil && len(reply.Sizes) < len(present) {
 			err = fmt.Errorf("node %s has no %s any more", slot.NodeName(r.Store.View(), nil, r.t.To), slot.Volumes(r.t.Names()))
 		}
 		return err
@@ -308,27 +314,29 @@ func (r *run) install(ctx context.Context) error {
 	if err == nil && op != datacall.Reuse {
 		err = r.awaitReport(ctx)
 	}
-	if err != nil && err.Error() == r.t.Err {
+	if err != nil && err.Error() == r.t.Err { // already recorded
 		return err
 	}
-	written := r.write(ctx, func(v store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
+	writeErr := r.write(ctx, func(v store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
 		if err != nil {
 			next := *t
 			next.Err = err.Error()
 			return &next, nil, nil
 		}
 		next := t.In(cluster.TransferStarting, time.Now())
+		// The names come from the node, so their number and form are checked.
 		next.SetAside = slices.DeleteFunc(reply.SetAside[:min(len(reply.SetAside), len(t.Volumes))],
 			func(name string) bool { return !cluster.ValidVolumeName(name) })
 		return next, v.ReleaseVolumes(t.Names(), t.ID), nil
 	})
-	if err == nil && written == nil {
+	if err == nil && writeErr == nil {
 		r.Log.Info("volumes are in place", "volumes", r.t.Names(), "source", r.t.Source, "node", r.t.To)
 	}
-	return errors.Join(err, written)
+	return errors.Join(err, writeErr)
 }
 
-// awaitReport waits until the node has reported the new volumes. An earlier report would count as their removal.
+// awaitReport waits until the node has reported the new volumes. A report from before the installation lacks them, and
+// would count as their removal once the hold is released.
 func (r *run) awaitReport(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 30*time.Second, errors.New("the node has not reported the new volume"))
 	defer cancel()
