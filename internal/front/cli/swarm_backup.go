@@ -146,7 +146,7 @@ func askNew(docker command.Cli, what string) (string, error) {
 	}
 	again, err := askHidden(docker, "Once more: ")
 	if err == nil && again != word {
-		err = errors.New("the passphrases do not match")
+		err = errors.New("the two entries do not match")
 	}
 	return word, err
 }

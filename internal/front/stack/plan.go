@@ -194,7 +194,8 @@ func (p *Plan) payloads(kind Kind, want []compose.Payload, have []Payload) {
 
 // labelsWithSum returns the labels of a secret or config, including the checksum of its content.
 func labelsWithSum(p *compose.Payload) map[string]string {
-	out := maps.Clone(p.Labels)
+	out := map[string]string{} // a stored revision may have no labels
+	maps.Copy(out, p.Labels)
 	out[labelSum] = p.Sum
 	return out
 }
