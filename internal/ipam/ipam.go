@@ -53,7 +53,7 @@ type Subnet struct {
 	Prefix    netip.Prefix // if zero, the plugin chooses
 	Range     netip.Prefix // the range to allocate addresses from; if zero, the whole subnet
 	Gateway   netip.Addr   // if zero, the plugin chooses
-	NoGateway bool
+	NoGateway bool         // if set and Gateway is zero, no gateway address is requested
 	Reserved  []netip.Addr // reserved (auxiliary) addresses
 	Options   map[string]string
 	Pool      string // the plugin's id of the pool
@@ -155,6 +155,8 @@ func (d Driver) Address(ctx context.Context, s Subnet, wanted netip.Addr, mac st
 	return d.address(ctx, s, wanted, options)
 }
 
+// address calls RequestAddress. If the answer is outside the subnet or is not the wanted address, it releases that
+// address again and returns an error.
 func (d Driver) address(ctx context.Context, s Subnet, wanted netip.Addr, options map[string]string) (netip.Addr, error) {
 	var resp struct{ Address string }
 	err := d.call(ctx, "RequestAddress", struct {

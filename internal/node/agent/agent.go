@@ -246,7 +246,7 @@ func (a *Agent) apply(ctx context.Context, as assignment) error {
 	}
 }
 
-// storeItems stores all items but tasks, and returns those that the network must apply.
+// storeItems stores all items but tasks, and returns those that must be passed to Network.Apply.
 func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -292,7 +292,7 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 			continue
 		}
 		if it.Network != nil && it.Network.Driver != overlay && it.Network.ConfigFrom == "" {
-			continue // a local network of the host
+			continue // a predefined network such as host or bridge, which the node does not have to create
 		}
 		forNetwork = append(forNetwork, it)
 		key := itemKey{it.Kind, it.ID}
@@ -324,7 +324,7 @@ func (a *Agent) updateRegistries() {
 
 const overlay = "overlay"
 
-// networkItems returns the complete set for the network, in a fixed order.
+// networkItems returns all current items for Network.Apply, sorted by kind and ID.
 func (a *Agent) networkItems() []cluster.Item {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -411,7 +411,8 @@ func (a *Agent) ServiceLabels(task string) map[string]string {
 	return a.services[task]
 }
 
-// send passes an update to a task's worker, if it has one. It never blocks, because only Run sends.
+// send passes an update to a task's worker, if it has one. It never blocks: it first empties the channel, on which
+// only Run's goroutine sends.
 func (a *Agent) send(id string, update taskUpdate) {
 	w := a.workers[id]
 	if w == nil {
@@ -438,8 +439,8 @@ func (a *Agent) accept(t *cluster.WantedTask) (record, bool) {
 	return r, true
 }
 
-// spawn starts the workers of tasks. It first adds all tasks to handover, so that none starts before its predecessor is
-// known there.
+// spawn starts the workers of tasks. It first adds all tasks to a.handover, so that none starts before a.handover knows
+// the predecessor that may still use its volumes.
 func (a *Agent) spawn(ctx context.Context, records []record) {
 	for _, r := range records {
 		a.handover.add(volumeUser{task: r.Task, storage: storageOf(r.Task, a.cfg.Describe), gone: r.Gone})

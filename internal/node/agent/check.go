@@ -25,6 +25,7 @@ func CheckTask(t *swarm.TaskSpec) []error {
 	if err != nil {
 		return []error{err}
 	}
+	// Skip the mounts whose source or target only the node knows: cluster volumes, and those that begin with a template.
 	host.Mounts = slices.DeleteFunc(slices.Clone(t.ContainerSpec.Mounts), func(m mount.Mount) bool {
 		return m.Type == mount.TypeCluster || strings.HasPrefix(m.Source, "{{") || strings.HasPrefix(m.Target, "{{")
 	})

@@ -232,6 +232,7 @@ func resources(r *swarm.ResourceRequirements) container.Resources {
 	}
 	if r.SwapBytes != nil {
 		c.MemorySwap = *r.SwapBytes
+		// SwapBytes is the swap alone, whereas MemorySwap is memory plus swap. A negative value means unlimited.
 		if c.MemorySwap >= 0 && c.Memory > 0 {
 			c.MemorySwap = c.Memory + min(c.MemorySwap, math.MaxInt64-c.Memory)
 		}
@@ -265,17 +266,17 @@ func ports(wanted []swarm.PortConfig, publishing *cluster.Publishing) (network.P
 	return exposed, bindings, nil
 }
 
-// attachments returns the network mode, the endpoints and the networks that they are pinned to. As in Docker, a task
-// without networks is attached to the default bridge.
+// attachments returns the network mode and the endpoints of a task. pinned maps each key of endpoints to the ID or name
+// of the network that it must refer to. As in Docker, a task without networks is attached to the default bridge.
 func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork, hostname string) (
 	mode container.NetworkMode, endpoints map[string]*network.EndpointSettings, pinned map[string]string) {
-	mode, modeIsIngress := container.NetworkMode(network.NetworkDefault), true
+	mode, modeIsIngress := container.NetworkMode(network.NetworkDefault), true // true, so that the first network replaces it
 	endpoints, pinned = map[string]*network.EndpointSettings{}, map[string]string{}
 	for _, at := range t.Networks {
 		n := nets[at.NetworkID]
 		name := n.ID
 		ep := &network.EndpointSettings{Aliases: at.Aliases, DriverOpts: driverOpts(t.Spec.Networks, at.NetworkID)}
-		if hostnameSpoofs(n, t.Author, hostname) {
+		if hostnameSpoofs(n, t.Author, hostname) { // then the hostname is not a DNS name in this network
 			opts := map[string]string{}
 			maps.Copy(opts, ep.DriverOpts)
 			opts[cluster.OptNoHostname], ep.DriverOpts = "true", opts

@@ -111,7 +111,8 @@ func (h Host) Changed(ctx context.Context, ref string, last Container) (Containe
 		return Container{}, err
 	}
 	for {
-		// Call Gone before Inspect: if a new run starts in between, the last exit is only reported again.
+		// Gone returns a channel that is closed when the container's process has exited. Call it before Inspect: if the
+		// container is restarted in between, the last exit is only reported again.
 		gone, err := h.Engine.Gone(ref)
 		if err != nil {
 			return Container{}, err
@@ -119,7 +120,7 @@ func (h Host) Changed(ctx context.Context, ref string, last Container) (Containe
 		c, err := h.Inspect(ctx, ref)
 		select {
 		case <-gone:
-			c.Gone, gone = true, nil // only the cleanup is left to wait for
+			c.Gone, gone = true, nil // the process has exited; the nil channel makes the select below wait for the cleanup
 		default:
 		}
 		if err != nil || !c.same(last) {

@@ -14,8 +14,8 @@ import (
 )
 
 // handover keeps a task from starting while its predecessor still has one of its volumes. Managers cannot ensure
-// that: they do not wait for a task whose node seemed down, and a service that is created again has nothing to do
-// with the removed one.
+// that: they do not wait for a task whose node seemed down, and they treat a service that is removed and created again
+// as two unrelated services.
 type handover struct {
 	mu      sync.Mutex
 	users   map[string]volumeUser // tasks with storage that have not ended, by ID; guarded by mu
@@ -36,7 +36,7 @@ func storageOf(t *cluster.WantedTask, describe func() swarm.NodeDescription) (al
 	}
 	var node swarm.NodeDescription
 	if slices.ContainsFunc(t.Spec.ContainerSpec.Mounts, func(m mount.Mount) bool { return strings.Contains(m.Source, "{{") }) {
-		node = describe() // it looks for plugins, which is too slow for every task
+		node = describe() // only for templates: describe looks for plugins, which is too slow for every task
 	}
 	data := templateDataOf(t, &node)
 	for _, m := range t.Spec.ContainerSpec.Mounts {
@@ -128,7 +128,9 @@ func (u volumeUser) precedes(next volumeUser) bool {
 	case old.ServiceID == t.ServiceID:
 		return stops && old.Slot == t.Slot && !t.StartsFirst
 	}
-	return old.ServiceRemoved || stops && old.ServiceName == t.ServiceName // managers of 1.0.0 do not set ServiceRemoved
+	// A task of another service counts if that service was removed. Managers of 1.0.0 do not set ServiceRemoved, so a
+	// stopping task of a service with the same name counts too.
+	return old.ServiceRemoved || stops && old.ServiceName == t.ServiceName
 }
 
 // sharedWith returns storage that both tasks have and u can write, or "". Bind mounts count only for services of

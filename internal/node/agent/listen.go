@@ -75,10 +75,10 @@ func listening(pid int) (map[uint32]int, error) {
 	err := eachSocket(pid, func(port uint32, cols []string) bool {
 		switch cols[colState] {
 		case stateListen:
-			_, hex, _ := strings.Cut(cols[colQueues], ":")
+			_, hex, _ := strings.Cut(cols[colQueues], ":") // tx_queue:rx_queue; a listener's rx_queue is its accept queue
 			waiting, _ := strconv.ParseUint(hex, 16, 31)
 			open[port] += int(waiting)
-		case stateSynReceived: // after a retransmission, the client may never answer
+		case stateSynReceived: // count a handshake in progress, unless it was retransmitted: that client may never answer
 			if strings.Trim(cols[colRetransmits], "0") == "" {
 				open[port]++
 			}

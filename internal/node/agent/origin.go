@@ -28,6 +28,7 @@ func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData
 	a.Log = a.Log || t.Spec.LogDriver == nil // the swarm's default log driver is not the author's choice
 	o.Author = &a
 
+	// Check the container without its mounts. Each mount is checked below, against the rights of whoever added it.
 	hc := *req.HostConfig
 	hc.Mounts = nil
 	violations := slices.Concat(confine.Container(&hc, &a.ClientRights), confine.Labels(t.Spec.ContainerSpec.Labels))
@@ -53,6 +54,7 @@ func checkMount(m mount.Mount, o confine.Origin) error {
 	if err := confine.Container(&container.HostConfig{Mounts: []mount.Mount{m}}, &a.ClientRights).Refuse(a.Name, a.Role); err != nil {
 		return err
 	}
+	// A named volume is foreign if its name has the prefix of none of the author's stacks, and it was not granted.
 	foreign := m.Source != "" && cluster.StackOf(m.Source, a.Spaces(o.Labels)...) == "" && !slices.Contains(a.Volumes, m.Source)
 	if m.Type == mount.TypeVolume && a.Scoped() && foreign {
 		return confine.ForeignVolume(a.Name, m.Source)
@@ -72,7 +74,8 @@ func checkClusterVolume(v *cluster.WantedVolume, source string, o confine.Origin
 }
 
 // hostnameSpoofs reports whether a task's expanded hostname could be taken for a name of another stack, or for one
-// outside the swarm, in a network that its author does not own.
+// outside the swarm, in a network that its author does not own. That takes an author who is limited to a part of the
+// swarm, and a hostname with a dot (a domain) or an underscore (STACK_NAME) that is not clearly of the author's stacks.
 func hostnameSpoofs(n *cluster.WantedNetwork, a *cluster.Author, hostname string) bool {
 	return a.Scoped() && !a.Owns(n.Labels) && strings.ContainsAny(hostname, "._") && !a.SurelyNames(hostname)
 }

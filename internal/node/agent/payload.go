@@ -100,7 +100,7 @@ func variables(wanted []labels.SecretVar, files []payload) (all []byte, err erro
 		if bytes.IndexByte(value, 0) >= 0 {
 			return nil, errs.Invalidf("the secret %s holds a zero byte, which no variable can (%s)", v.Target, labels.SecretEnv)
 		}
-		if len(v.Name)+len(value)+2 > maxVariable {
+		if len(v.Name)+len(value)+2 > maxVariable { // 2: the "=" and the final NUL
 			return nil, errs.Invalidf("the secret %s is longer than a variable can be, %d bytes (%s)", v.Target, maxVariable, labels.SecretEnv)
 		}
 		all = append(append(append(all, v.Name+"="...), value...), 0)

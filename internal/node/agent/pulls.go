@@ -13,7 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// slowPull is how long a pull runs before its task says what it waits for, and how often that is updated.
+// slowPull is how long a pull runs before the task's status shows the pull's stage, and the interval of later updates.
 const slowPull = 3 * time.Second
 
 // pullStage follows what a pull waits for. It is safe for concurrent use.

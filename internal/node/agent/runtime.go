@@ -37,7 +37,7 @@ type Runtime interface {
 type Image struct {
 	Env    []string
 	Labels map[string]string
-	Shared bool // the name has come from another node
+	Shared bool // the image's name has come from another node, where it may mean another image by now
 }
 
 // Container is the part of a container's state that the agent uses.

@@ -55,7 +55,8 @@ const releasePendingMessage = "it waits to give back its volumes: "
 func (r *stepRun) do(ctx context.Context, s step) outcome {
 	out := r.work(ctx, s)
 	retry := s == stop || s == remove || ctx.Err() != nil || temporary(out.err) // whether an error is retried
-	// Unmount only if this step ends a task with volumes: by a permanent error, or by a terminal state.
+	// Unmount only if this step ends a task with volumes: by a permanent error, or by a terminal state. The step release
+	// unmounts them itself, and a task that was terminal before the step has none mounted.
 	if len(r.task.Volumes) == 0 || s == release || r.status.State.Terminal() || out.err != nil && retry || out.err == nil && !out.status(r.status).State.Terminal() {
 		return out
 	}
@@ -244,9 +245,10 @@ func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 	switch {
 	case lookupErr != nil && !errdefs.IsNotFound(lookupErr):
 		return img, lookupErr
-	case lookupErr == nil && (r.task.RegistryAuth == "" && !img.Shared || strings.Contains(ref, "@")): // "@": a digest
+	// Use the local image if there is no reason to pull its tag again, or if ref has a digest ("@"), which cannot change.
+	case lookupErr == nil && (r.task.RegistryAuth == "" && !img.Shared || strings.Contains(ref, "@")):
 		return img, nil
-	case r.task.RegistryAuth == redactedAuth:
+	case r.task.RegistryAuth == redactedAuth: // the task was loaded from disk, where credentials are not stored
 		return img, errs.Unavailablef("pulling %s waits until a manager sends the registry credentials", ref)
 	}
 	err := r.a.pullBackoff.check(ref, time.Now())
@@ -284,7 +286,7 @@ func (r *stepRun) pull(ctx context.Context, ref string) error {
 	}
 	r.note(ctx, func(st *cluster.Status) { st.Message = "preparing: pulling " + ref })
 	if r.task.Author.Limited() {
-		ctx = image.KeepLocal(ctx)
+		ctx = image.KeepLocal(ctx) // a limited client's pull must not replace a tag that was made on this host
 	}
 	pullCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -302,7 +304,7 @@ func (r *stepRun) pull(ctx context.Context, ref string) error {
 			r.note(ctx, func(st *cluster.Status) { st.Message = "preparing: pulling " + ref + ": " + text })
 		}
 	})
-	if err != nil && ctx.Err() == nil && pullCtx.Err() != nil {
+	if err != nil && ctx.Err() == nil && pullCtx.Err() != nil { // stallTimer has canceled the pull
 		return context.Cause(pullCtx)
 	}
 	return err
@@ -316,8 +318,9 @@ func (r *stepRun) start(ctx context.Context) outcome {
 	if err != nil {
 		return outcome{err: err}
 	}
+	// Start only a container that has never run. If the host's shutdown came first (Halted), the task ends below.
 	if c.State == container.StateCreated && !c.Halted {
-		if _, err := r.networks(); err != nil {
+		if _, err := r.networks(); err != nil { // only to check that the networks are set up
 			return outcome{err: err}
 		}
 		if err := r.a.restorePayloads(ctx, r.task); err != nil {
@@ -402,8 +405,8 @@ func (r *stepRun) watch(ctx context.Context) outcome {
 		seen, serving := c, !c.Gone && c.PID == servingPID // copies, because the worker runs the note while c changes
 		r.note(ctx, func(st *cluster.Status) {
 			r.observe(st, seen)
-			// The container has been healthy. Its checks start over after a restart of the daemon, which is no
-			// reason to remove it from the load balancers.
+			// serving does not depend on c.Health: once a process has served, the health "starting" only means that a
+			// restart of the daemon has reset its checks, which is no reason to remove it from the load balancers.
 			if st.Serving = serving; serving {
 				st.Err = ""
 			}
@@ -460,6 +463,7 @@ func (r *stepRun) halt(ctx context.Context) (Container, error) {
 	return r.a.cfg.Runtime.Inspect(ctx, r.ref())
 }
 
+// stop stops the task's container and returns the task's final status. A missing container is no error.
 func (r *stepRun) stop(ctx context.Context) outcome {
 	if c, err := r.a.cfg.Runtime.Inspect(ctx, r.ref()); err == nil {
 		r.a.drainAcceptQueue(ctx, r.task, c.PID)
@@ -532,6 +536,7 @@ func boundPorts(wanted []swarm.PortConfig, bindings network.PortMap) []swarm.Por
 		}
 		for _, b := range bindings[port] {
 			n, err := strconv.ParseUint(b.HostPort, 10, 16)
+			// Skip bindings without a host port, and those at [::], which accompany the ones at 0.0.0.0.
 			if err != nil || b.HostIP.IsValid() && b.HostIP == netip.IPv6Unspecified() {
 				continue
 			}

@@ -53,7 +53,7 @@ func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig, origi
 			return fmt.Errorf("volume %s: %w", v.Name, err)
 		}
 		if v.Access.BlockVolume != nil {
-			access := "rwm"
+			access := "rwm" // permissions of the device cgroup: read, write, mknod
 			if m.ReadOnly {
 				access = "rm"
 			}

@@ -70,11 +70,11 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// awaitHandover reports whether the task must not start yet because its predecessor has one of its volumes. It then
-// returns only after an update, or when that may have changed.
+// awaitHandover returns false at once if the task may start. If its predecessor still has one of its volumes, it waits
+// for an update of the task or a change in the agent's handover, and returns true: the caller must then check again.
 func (w *worker) awaitHandover(ctx context.Context) bool {
 	if w.status.State != cluster.StateReady {
-		return false
+		return false // the start has begun already
 	}
 	reason, changed := w.a.handover.obstacle(w.task.ID)
 	if reason == "" {
@@ -138,7 +138,8 @@ func (w *worker) perform(ctx context.Context, s step) {
 		select {
 		case update := <-w.updates:
 			w.applyUpdate(update)
-			// watch has a copy of the service's labels, for the unready grace period, so it restarts when they change.
+			// Cancel the step if another one is due now. Also restart watch when the service's labels change, because it
+			// reads the unready grace period from its own copy of them.
 			if w.next() != s || s == watch && !maps.Equal(r.task.ServiceLabels, w.task.ServiceLabels) {
 				cancel()
 			}
@@ -176,9 +177,9 @@ func (w *worker) finish(ctx context.Context, s step, out outcome, canceled bool,
 		w.publish()
 		w.persist()
 	case canceled:
-		// The desired state has changed, or the daemon is stopping. The next step handles what this one has
-		// left.
-	case s == stop || s == remove || s == release || temporary(out.err):
+		// The desired state has changed, or the daemon is stopping. The error is ignored, and the next step deals with
+		// any work that this one has left unfinished.
+	case s == stop || s == remove || s == release || temporary(out.err): // steps that clean up are retried after any error
 		w.a.log.Debug("task will be tried again", "task", w.task.ID, "step", s, "err", out.err)
 		if s == release { // Err must still show why the task ended
 			w.status.Message = releasePendingMessage + out.err.Error()

@@ -109,7 +109,7 @@ func (p *Plugins) Nodes() (all []swarm.NodeCSIInfo) {
 	}
 	found := p.find()
 	for _, m := range p.Managed.Running(plugins.CSI) {
-		delete(found, plugins.ShortName(m.Name))
+		delete(found, plugins.ShortName(m.Name)) // a managed plugin replaces a socket of the same name
 		found[m.Name] = socket{m.Socket, true}
 	}
 	p.mu.Lock()
@@ -150,7 +150,7 @@ func (p *Plugins) refreshNodeInfo(cached *plugin, name string, sock socket) {
 		}
 		return nil
 	})
-	if err != nil || totalSize(node.NodeID, segmentsOf(node)) > maxError {
+	if err != nil || totalSize(node.NodeID, segmentsOf(node)) > maxError { // maxError also limits the id and topology
 		node = nil
 	}
 	p.mu.Lock()

@@ -68,11 +68,12 @@ func (m *Mounts) inherit(id string, rec *record, task string, readOnly bool) boo
 	m.mu.Unlock()
 	for _, ended := range inheritable {
 		target := rec.targetName(ended)
+		// Skip a target that is no longer mounted, is read-only although the task writes, or is no longer on record.
 		if isMounted, isRO := m.mounted(filepath.Join(m.dir, id, target)); !isMounted || isRO && !readOnly || !slices.Contains(rec.Tasks, ended) {
 			continue
 		}
 		if removeEmpty(filepath.Join(m.dir, id, rec.targetName(task))) != nil {
-			return false // an earlier attempt left something there
+			return false // an earlier attempt has left something at the task's own target path
 		}
 		rec.forget(task)
 		rec.forget(ended)
@@ -253,7 +254,8 @@ func (m *Mounts) unpublish(ctx context.Context, id string, rec record, task stri
 	name, last := rec.targetName(task), len(rec.Tasks) == 1
 	staged, target := w.inPlugin(stagedDir), w.inPlugin(name)
 	err = m.plugins.node(ctx, rec.Driver, func(ctx context.Context, c csi.NodeClient, can nodeCapabilities) error {
-		if err := w.unbind(name); err != nil { // only once the plugin answers: while it is down, the next task inherits the mount
+		// Unbind only here, after the plugin has answered: while the plugin is down, the next task inherits the mount.
+		if err := w.unbind(name); err != nil {
 			return err
 		}
 		if _, err := c.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: rec.PluginID, TargetPath: target}); ignoreNotFound(err) != nil {

@@ -62,10 +62,10 @@ func (w workspace) inMount(do func(*os.Root) error) error {
 func (w workspace) bind(name string) error {
 	target := filepath.Join(w.dir, name)
 	if w.managed == nil {
-		_, err := os.Stat(target)
+		_, err := os.Stat(target) // a plugin on the host publishes at target itself: only check that it exists
 		return err
 	}
-	if err := rootfs.Unpin(target); err != nil {
+	if err := rootfs.Unpin(target); err != nil { // remove the bind mount of an earlier call
 		return err
 	}
 	return rootfs.Pin(rootfs.Bind{Source: w.managed.HostMount, Subpath: filepath.Join(w.id, name)}, target)

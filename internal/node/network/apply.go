@@ -58,7 +58,8 @@ func (k *kernel) replace(ctx context.Context, old, next *sandbox) (_ *sandbox, e
 	}
 	if err == nil {
 		next.Resolver = previous.Resolver || k.files.needsResolver(next)
-		// Published ports follow the default routes. Records of early releases lack the request, and keep their ports.
+		// Reserve the published ports at the start, and again when the default routes change, because the ports lead to
+		// the endpoints with those routes. Records of early releases lack Published, and keep their ports.
 		if old == nil || next.Published != nil && !next.sameRoutes(old) {
 			next.Ports, err = k.ports.reserve(next, previous.Ports)
 		}
@@ -84,8 +85,8 @@ func (k *kernel) replace(ctx context.Context, old, next *sandbox) (_ *sandbox, e
 // everything is deleted, so that a crash leaves nothing unknown. Claims to addresses are released last:
 // until then, the addresses must not be assigned to another host.
 func (k *kernel) apply(ctx context.Context, old, next *sandbox) error {
-	// After an error, a deletion continues with the other steps, and so does the adoption of a running
-	// container. Other changes are undone.
+	// After an error, a deletion (next is nil) continues with the other steps, and so does the adoption of a running
+	// container (it becomes served). Other changes stop at the error, and replace undoes them.
 	return k.change(ctx, old, next, next == nil || old != nil && !old.served && next.served)
 }
 
@@ -197,15 +198,15 @@ func inNetwork(ep *endpoint, err error) error {
 	return fmt.Errorf("network %s: %w", ep.NetworkName, err)
 }
 
-// hasSettings reports whether configure has something to do. For most containers it has not, which saves entering their
-// namespace.
+// hasSettings reports whether sandbox.configure has something to do. For most containers it has not, which saves
+// entering their namespace.
 func (s *sandbox) hasSettings() bool {
 	return !s.onHost() && (len(s.sysctls) > 0 || s.inIngress())
 }
 
 // configure applies the settings that concern the whole namespace. The calling thread is in it.
 func (s *sandbox) configure(ns netns.NsHandle) error {
-	if gw := s.gateway(false); gw != nil && s.inIngress() {
+	if gw := s.gateway(false); gw != nil && s.inIngress() { // false: IPv4
 		if err := untrackRequests(ns, gw.IfName, s.Ports); err != nil {
 			return err
 		}
@@ -226,8 +227,8 @@ const tableAnswers = "skep-answers"
 
 // untrackRequests exempts UDP packets to the ports of a task in the ingress network from connection
 // tracking on its gateway interface. A socket that is not bound to an address answers from the ingress
-// address, and the overlay's rules replace that by the address of the gateway interface. They could
-// not if the request had been tracked with the same pair of addresses and ports.
+// address, and the overlay's SNAT rule replaces that by the address of the gateway interface. That SNAT
+// would fail if the request had been tracked with the same pair of addresses and ports.
 func untrackRequests(ns netns.NsHandle, ifname string, bs []binding) error {
 	bs = slices.DeleteFunc(slices.Clone(bs), func(b binding) bool { return hostport.Protocols[b.Proto] != unix.IPPROTO_UDP })
 	if len(bs) == 0 {

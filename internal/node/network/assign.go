@@ -30,8 +30,8 @@ func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointReques
 			return er, err
 		}
 	}
-	// Ask a manager if the network is not a local one, unless this is a task that has its address already. A container
-	// that is no task also needs an attachment to a node-local network of the swarm.
+	// Request an attachment from a manager if this host has no such network (r is nil), unless this is a task that has
+	// its address already. A container that is no task also needs one for a node-local network of the swarm (r.Swarm).
 	if n.cfg.Swarm != nil && (r == nil || r.Swarm && attachable) && (attachable || !er.Addr.IsValid()) {
 		if er, err = n.attachToSwarm(ctx, s, er); err != nil {
 			return er, err
@@ -40,7 +40,7 @@ func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointReques
 	} else if r != nil && r.Swarm && attachable {
 		return er, errs.Deniedf("Could not attach to network %[1]s: rpc error: code = PermissionDenied desc = network %[1]s not manually attachable", er.Network)
 	}
-	if r == nil || !r.Leased() {
+	if r == nil || !r.Leased() { // no IPAM plugin assigns the addresses
 		return er, nil
 	}
 	leased, err := n.leaseAddrs(ctx, s, r, er)
@@ -51,9 +51,11 @@ func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointReques
 }
 
 // refuseAmbiguous returns an error if a limited client has given a local network the name of a swarm network. Workers
-// and managers do not know each other's networks, so it finds that out by requesting an attachment.
+// and managers do not know each other's networks, so it learns whether the swarm has one by requesting an attachment.
 func (n *hostNetworks) refuseAmbiguous(ctx context.Context, s *sandbox, r *hostnet.Network) error {
 	a := cluster.AuthorOf(r.Labels)
+	// No check is needed without a swarm, for a network of the swarm itself, if the author is not limited to a part of
+	// the swarm, or if the name clearly belongs to one of the author's stacks.
 	if n.cfg.Swarm == nil || r.Swarm || !a.Scoped() || a.SurelyNames(r.Name) {
 		return nil
 	}
@@ -63,7 +65,7 @@ func (n *hostNetworks) refuseAmbiguous(ctx context.Context, s *sandbox, r *hostn
 		return nil
 	case err == nil:
 		n.claims.Release(context.WithoutCancel(ctx), at.TaskID)
-	case !errdefs.IsPermissionDenied(err):
+	case !errdefs.IsPermissionDenied(err): // PermissionDenied: the swarm has the network, but it is not attachable
 		return fmt.Errorf("network %s: asking a manager whether the swarm has one of this name: %w", r.Name, err)
 	}
 	return errs.Conflictf("network %s is ambiguous: the swarm has one of this name, and the client %s has created %.12s on this node. "+
@@ -95,7 +97,7 @@ func (n *hostNetworks) releaseAll(ctx context.Context, requests []EndpointReques
 func (n *hostNetworks) attachToSwarm(ctx context.Context, s *sandbox, er EndpointRequest) (EndpointRequest, error) {
 	wanted := er.Addr
 	if !wanted.IsValid() {
-		wanted = er.Addr6 // the IPv4 address follows from it
+		wanted = er.Addr6 // in a swarm network, the IPv6 address determines the IPv4 address
 	}
 	at, err := n.claims.Attach(ctx, er.Network, s.ContainerID, wanted, er.dnsNames(s))
 	switch {
@@ -123,7 +125,7 @@ func (n *hostNetworks) attachToSwarm(ctx context.Context, s *sandbox, er Endpoin
 
 // leaseAddrs requests a container's addresses in r from its IPAM plugin.
 func (n *hostNetworks) leaseAddrs(ctx context.Context, s *sandbox, r *hostnet.Network, er EndpointRequest) (EndpointRequest, error) {
-	_, err := er.linkLocal()
+	_, err := er.linkLocal() // only to validate the requested addresses before the plugin is called
 	if err = cmp.Or(err, r.CheckWanted(er.Addr), r.CheckWanted(er.Addr6)); err != nil {
 		return er, err
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/overlay"
 )
 
-// attach connects a sandbox to a network, with the default routes that go there.
+// attach connects a sandbox to a network, and adds the sandbox's default routes that use this endpoint.
 func (k *kernel) attach(ctx context.Context, s *sandbox, ep *endpoint) error {
 	if ep.Kind == hostnet.DriverHost || ep.Kind == hostnet.DriverNull {
 		return nil
@@ -44,7 +44,8 @@ func (k *kernel) attach(ctx context.Context, s *sandbox, ep *endpoint) error {
 		if err := ep.setSysctls(); err != nil {
 			return err
 		}
-		if err := ep.announce(ns); err != nil { // neighbours find the container when their entries expire
+		// A failure is only logged: neighbours still find the container once their ARP or NDP entries expire.
+		if err := ep.announce(ns); err != nil {
 			k.files.log.Warn("addresses of a container not announced", "container", s.ContainerID, "network", ep.NetworkName, "err", err)
 		}
 		return nil
@@ -52,7 +53,7 @@ func (k *kernel) attach(ctx context.Context, s *sandbox, ep *endpoint) error {
 }
 
 // announce tells the neighbours in a network which MAC address has the endpoint's addresses now. The kernel's own
-// announcement comes before a bridge forwards frames.
+// announcement is lost, because it is sent before the bridge forwards the frames of the new port.
 func (ep *endpoint) announce(ns netns.NsHandle) error {
 	if ep.Kind == hostnet.DriverOverlay {
 		return nil // other containers always see the MAC address that follows from the IP address
@@ -96,21 +97,22 @@ func attachBridge(l *link.Host, r *hostnet.Network, ep *endpoint, ns netns.NsHan
 		return err
 	}
 	index := bridge.Attrs().Index
+	// Only a default MAC address is pinned to the bridge port: one that a user chose may duplicate another container's.
 	port, err := l.Plug(link.Pair{Name: ep.HostLink, Inside: ep.IfName, Bridge: index, MTU: r.MTU, MAC: mac,
-		Addrs: ep.allAddrs(), Isolated: !r.ICC, Pinned: ep.MAC == ep.defaultMAC()}, ns) // a user's MAC may duplicate another container's
+		Addrs: ep.allAddrs(), Isolated: !r.ICC, Pinned: ep.MAC == ep.defaultMAC()}, ns)
 	if err == nil {
 		err = routeVia(ns, ep, gateways)
 	}
 	if err != nil {
 		return err
 	}
-	return l.Carrier(port, index)
+	return l.Carrier(port, index) // waits until the port and the bridge are operational
 }
 
 // attachShared adds a macvlan or ipvlan interface to the namespace ns.
 func (k *kernel) attachShared(s *sandbox, ep *endpoint, ns netns.NsHandle) error {
 	r := k.store.network(ep.NetworkID)
-	mac, _ := net.ParseMAC(ep.MAC) // none if it has the parent's
+	mac, _ := net.ParseMAC(ep.MAC) // nil if ep.MAC is empty: the interface has the MAC address of its parent
 	err := k.links.PlugShared(link.Share{Kind: r.Driver, Mode: r.ShareMode, Flag: r.ShareFlag, Parent: r.Link,
 		Inside: ep.IfName, MTU: r.MTU, MAC: mac, Addrs: ep.allAddrs()}, ns)
 	if err != nil {
@@ -132,7 +134,7 @@ func routeVia(ns netns.NsHandle, ep *endpoint, gateways []netip.Addr) error {
 // in the gateway network must be attached.
 func (k *kernel) attachOverlay(ctx context.Context, s *sandbox, ep *endpoint) error {
 	req := overlay.AttachRequest{NetworkID: ep.NetworkID, ID: s.ContainerID, Addr: ep.Addr.Addr(), LinkLocal: ep.LinkLocal, NetNS: s.NetNS, IfName: ep.IfName}
-	if gw := s.gateway(false); gw != nil && gw.Hidden {
+	if gw := s.gateway(false); gw != nil && gw.Hidden { // the IPv4 default route uses the gateway network
 		req.Gateway = &overlay.GatewayInfo{IfName: gw.IfName, Addr: gw.Addr.Addr(), Via: gw.Gateway}
 	}
 	macs, chosen := ep.macs()
@@ -193,7 +195,7 @@ func (ep *endpoint) setSysctls() error {
 		parts := strings.Split(key, ".")
 		parts[3] = strings.ReplaceAll(ep.IfName, "/", ".") // replaces IFNAME in net.FAMILY.conf.IFNAME.KEY
 		path := strings.Join(parts, "/")
-		_, err := os.Stat("/proc/sys/" + path)
+		_, err := os.Stat("/proc/sys/" + path) // namespace.Set would ignore an unknown key
 		if err == nil {
 			_, err = namespace.Set(path, ep.Sysctls[key])
 		}

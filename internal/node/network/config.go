@@ -68,8 +68,8 @@ type Config struct {
 	NoRules, NoRules6 bool
 	// NoForwarding leaves the host's IP forwarding settings as they are.
 	NoForwarding bool
-	// Direct opens published ports under the containers' own addresses as well. Packets with the firewall mark
-	// AcceptMark, MARK or MARK/MASK, reach every port.
+	// Direct allows direct routing: other hosts also reach published ports at the containers' IP addresses. Packets
+	// with the firewall mark AcceptMark, given as MARK or MARK/MASK, reach every port.
 	Direct     bool
 	AcceptMark string
 	acceptMark *firewall.Mark // AcceptMark, parsed by Validate
@@ -146,10 +146,10 @@ func (c *Config) Validate() error {
 			return errs.Invalidf("invalid address pool %s, size %d", p.Base, p.Size)
 		}
 	}
-	if !pool.Has(c.AddressPools, false) {
+	if !pool.Has(c.AddressPools, false) { // no IPv4 pool
 		c.AddressPools = slices.Concat(c.AddressPools, pool.Docker())
 	}
-	if !pool.Has(c.AddressPools, true) {
+	if !pool.Has(c.AddressPools, true) { // no IPv6 pool
 		c.AddressPools = append(slices.Clone(c.AddressPools), pool.Own(c.HostID))
 	}
 	if c.MTU == 0 {

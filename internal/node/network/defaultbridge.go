@@ -129,16 +129,17 @@ func (n *hostNetworks) inherit(r, old *hostnet.Network) error {
 // later.
 func (n *hostNetworks) defaultInterface(old *hostnet.Network) (name string, yielded bool, err error) {
 	if name = n.cfg.Bridge; name != "" {
-		_, exists, err := n.links.Existing(name, false)
+		_, exists, err := n.links.Existing(name, false) // the family does not matter: only exists is used
 		if err == nil && !exists && name != dockerBridge {
 			err = errs.Invalidf("bridge device with non default name %s must be created manually", name)
 		}
 		return name, false, err
 	}
+	// Keep the name of the last start if it was yielded, or if it is not docker0 and containers still use it.
 	if old != nil && (old.Yielded || old.Link != dockerBridge && n.store.inUseLocked(old.ID)) {
 		marked, err := n.links.Marked(old.Link)
 		if err != nil || !marked {
-			return old.Link, old.Yielded, err // it is gone, or the first release created it, which set no mark
+			return old.Link, old.Yielded, err // the interface is gone, or is from the first release, which set no owner mark
 		}
 		name, err = n.ownInterface(old.Link)
 		return name, old.Yielded, err

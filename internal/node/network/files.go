@@ -106,7 +106,8 @@ func (f *files) hosts(s *sandbox) ([]byte, error) {
 	b.WriteString((&legacyLinks{store: f.store}).hosts(s))
 	hasOtherNetwork := slices.ContainsFunc(s.Endpoints, func(ep endpoint) bool { return !ep.Ingress && !ep.Hidden })
 	for i := range s.Endpoints {
-		if ep := &s.Endpoints[i]; !ep.Ingress || !hasOtherNetwork { // other tasks cannot reach it in the ingress network
+		// List the ingress address only if there is no other, because other tasks cannot reach the container at it.
+		if ep := &s.Endpoints[i]; !ep.Ingress || !hasOtherNetwork {
 			b.WriteString(hostsLines(s, ep))
 		}
 	}
@@ -220,7 +221,7 @@ func (f *files) resolvConf(s *sandbox, host dns.ResolvConf) []byte {
 	default:
 		servers = host.Servers
 	}
-	if slices.Equal(search, []string{"."}) {
+	if slices.Equal(search, []string{"."}) { // --dns-search=. means no search domains
 		search = nil
 	}
 	return dns.ResolvConf{Servers: servers, Search: search, Options: options}.Text()
@@ -252,7 +253,7 @@ func (f *files) needsResolver(s *sandbox) bool {
 		}
 	}
 	if !connected || len(s.DNS) > 0 || len(f.cfg.ForwardDNS) > 0 {
-		return false
+		return false // the container has no network, or does not use the host's DNS servers
 	}
 	return slices.ContainsFunc(dns.ReadResolvConf(f.cfg.ResolvConf).Servers, netip.Addr.IsLoopback)
 }

@@ -53,21 +53,23 @@ func (n *hostNetworks) ensureGateway(ctx context.Context) error {
 // addGatewayLocked adds the gateway network. It keeps the subnet of an interface that an earlier daemon left: if each
 // daemon chose another one, the subnets would run out.
 func (n *hostNetworks) addGatewayLocked(r *hostnet.Network) error {
-	addr, _, err := n.links.Existing(r.Link, false)
+	addr, _, err := n.links.Existing(r.Link, false) // false: IPv4
 	if err != nil {
 		return err
 	}
+	// Reuse the subnet only if it has room for containers and no other network overlaps it.
 	if addr.IsValid() && addr.Bits() <= 30 && !n.store.overlaps(addr) {
 		r.Subnets = []pool.Subnet{{Prefix: addr.Masked(), Gateway: addr.Addr()}}
 	}
-	r.Unasked = true
+	r.Unasked = true // created by the daemon, not by a user
+	// addLocked sets r.Foreign if the interface existed already.
 	if err := n.addLocked(r); err != nil || !r.Foreign {
 		return err
 	}
 	if taken, err := n.links.Taken(r.Link); err != nil || taken {
-		return err // another engine's: it stays
+		return err // the interface is another engine's, so it stays when the network is removed
 	}
-	r.Foreign = false // an earlier daemon of this program created it: it is deleted with the network
+	r.Foreign = false // the interface has this daemon's owner mark, so it is deleted with the network
 	return n.store.networkFiles.Put(r.ID, r)
 }
 

@@ -72,6 +72,7 @@ func (n *hostNetworks) describe(req network.CreateRequest) (*hostnet.Network, er
 	} else if hostnet.DriverOf(req) == hostnet.DriverBridge {
 		req.Options = withDefaults(req, n.cfg.Options)
 	}
+	// Shares reports whether the kernel supports macvlan or ipvlan.
 	if kind := hostnet.DriverOf(req); kind != hostnet.DriverBridge && !n.links.Shares(kind) {
 		return nil, errs.NotImplementedf("networks of driver %s need a kernel that has it, which this one does not (modprobe %[1]s)", kind)
 	}
@@ -124,7 +125,7 @@ func (n *hostNetworks) addLocked(r *hostnet.Network) error {
 	}
 	existed, err := n.ensureInterface(r)
 	if other := n.store.sameParent(r); other != nil && !other.Foreign {
-		existed = false // skep has created it, so the last of these networks deletes it
+		existed = false // skep created the parent for the other network, so the last network that shares it deletes it
 	}
 	if r.Foreign = existed; existed && err == nil {
 		err = n.store.networkFiles.Put(r.ID, r)
@@ -173,7 +174,7 @@ func (n *hostNetworks) chooseSubnets(r *hostnet.Network) error {
 	}
 	for i := range r.Subnets {
 		sub := &r.Subnets[i]
-		if size := sub.Prefix; size.Addr().IsUnspecified() { // stands for any subnet of this size
+		if size := sub.Prefix; size.Addr().IsUnspecified() { // such as 0.0.0.0/24: a request for any subnet of this size
 			if sub.Prefix, err = pool.Free(pool.Sized(n.cfg.AddressPools, size), size.Addr().Is6(), append(used, routed...)); err != nil {
 				return err
 			}
@@ -184,7 +185,7 @@ func (n *hostNetworks) chooseSubnets(r *hostnet.Network) error {
 		used = append(used, sub.Prefix)
 		if !sub.Gateway.IsValid() && !r.NeedsNoGateway(sub.Prefix.Addr().Is6()) {
 			sub.Gateway = pool.First(sub.Prefix)
-			if sub.Range.IsValid() && sub.Range.Addr().BitLen()-sub.Range.Bits() > 1 {
+			if sub.Range.IsValid() && sub.Range.Addr().BitLen()-sub.Range.Bits() > 1 { // it has more than two addresses
 				sub.Gateway = pool.First(sub.Range)
 			}
 		}
@@ -223,6 +224,7 @@ func (n *hostNetworks) delete(r *hostnet.Network) error {
 	if r.Driver == hostnet.DriverBridge {
 		err = n.firewall.Remove(r.Link)
 	}
+	// Keep an interface that skep did not create, or that another macvlan or ipvlan network has as its parent.
 	if !r.Foreign && r.Link != "" && n.store.sameParent(r) == nil {
 		err = errors.Join(err, n.links.Remove(r.Link))
 	}
@@ -254,7 +256,8 @@ func (n *hostNetworks) leaseSubnets(ctx context.Context, r *hostnet.Network) err
 		return err
 	}
 	var routed []netip.Prefix
-	if !r.HasParent() { // a shared interface usually has the network's subnet
+	// Avoid the host's routes, except for macvlan and ipvlan: their parent interface is usually in the network's subnet.
+	if !r.HasParent() {
 		var err error
 		if routed, err = n.links.Routed(); err != nil {
 			return err

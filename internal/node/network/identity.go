@@ -32,8 +32,8 @@ type identity struct {
 	links  *link.Host
 }
 
-// identify determines the daemon's owner mark and which names are free. It deletes what daemons left
-// that have no containers any more.
+// identify determines the daemon's owner mark and the suffix of its tables. It first deletes the bridges and rules
+// of daemons that neither run nor have running containers.
 func identify(ns netns.NsHandle, cfg Config) (*identity, error) {
 	id := &identity{}
 	var err error
@@ -56,7 +56,7 @@ func identify(ns netns.NsHandle, cfg Config) (*identity, error) {
 }
 
 // Clear deletes what daemons that no longer run left in the network namespace of the calling thread,
-// and the operator's table if it is empty.
+// and the operator's nftables table (firewall.UserTable) if it is empty and no daemon has tables left.
 func Clear(cfg Config) error {
 	ns, err := namespace.Here()
 	if err != nil {
@@ -109,6 +109,7 @@ func clearLeftovers(ns netns.NsHandle, links *link.Host, cfg Config) (map[string
 // is gone, since the tables and interfaces of its running containers have it.
 func suffixOf(owner string, owners map[string]string) string {
 	suffix, first := "-"+owner, owners[firewall.Table]
+	// Use the suffix if another daemon owns the table with the plain name, or if the table with the suffix exists.
 	if first != "" && first != owner || owners[firewall.Table+suffix] != "" {
 		return suffix
 	}

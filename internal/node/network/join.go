@@ -95,7 +95,7 @@ func (m *Manager) Connect(ctx context.Context, containerID string, er EndpointRe
 	if old == nil {
 		return nil, errs.NotFoundf("container %s has no network namespace", containerID)
 	}
-	if er, err = m.networks.assign(ctx, old, er, true); err != nil {
+	if er, err = m.networks.assign(ctx, old, er, true); err != nil { // true: only attachable swarm networks
 		return nil, err
 	}
 	cleanupCtx := context.WithoutCancel(ctx)
@@ -151,7 +151,7 @@ func (m *Manager) Disconnect(ctx context.Context, containerID, ref string, force
 	}
 	next := *old
 	next.Endpoints = slices.DeleteFunc(slices.Clone(old.Endpoints), func(e endpoint) bool { return e.NetworkID == ep.NetworkID })
-	// The endpoint in the gateway network goes with the last swarm network that is not internal.
+	// When the container leaves its last swarm network that is not internal, it also leaves the gateway network.
 	if !slices.ContainsFunc(next.Endpoints, func(e endpoint) bool { return e.External }) {
 		next.Endpoints = slices.DeleteFunc(next.Endpoints, func(e endpoint) bool { return e.Hidden })
 	}
@@ -185,7 +185,7 @@ func (m *Manager) endpoint(s *sandbox, containerID, ref string) (*endpoint, erro
 		for i := range s.Endpoints {
 			ep := &s.Endpoints[i]
 			switch {
-			case ep.Hidden || ep.NetworkID != id && ep.NetworkName != ref:
+			case ep.Hidden || ep.NetworkID != id && ep.NetworkName != ref: // the implicit gateway endpoint, or another network
 			case ep.Kind == hostnet.DriverHost:
 				return nil, errs.Deniedf("container cannot be disconnected from host network or connected to host network")
 			default:
@@ -249,13 +249,13 @@ func (m *Manager) adopt(ctx context.Context, containerID string, running bool) e
 	defer unlock()
 	s := m.store.sandbox(containerID)
 	if s == nil || s.served {
-		return nil // deleted, or created since the daemon started
+		return nil // the sandbox was deleted meanwhile, or this process has created it
 	}
 	if !running || s.NetNS != "" && !namespace.Exists(s.NetNS) {
 		m.log.Info("removing sandbox: its container does not run or its network namespace is gone", "container", containerID)
 		return m.kernel.apply(ctx, s, nil)
 	}
-	for _, ep := range s.Endpoints { // skep 1.0.0 did not seal the bridge ports
+	for _, ep := range s.Endpoints { // skep 1.0.0 left the host accepting packets at the containers' bridge ports
 		if err := m.links.SealPort(cmp.Or(ep.HostLink, overlay.LinkName(ep.NetworkID, containerID))); err != nil {
 			m.log.Warn("the host still accepts packets at the port of a container", "container", containerID, "err", err)
 		}

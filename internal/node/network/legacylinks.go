@@ -30,8 +30,8 @@ type legacyLinks struct {
 // legacyLink leads from one running container to another.
 type legacyLink struct{ from, to *sandbox }
 
-// open opens the links from and to a container that was connected to the network. The routes stay when
-// a link is closed: the host drops what arrives by them.
+// open adds the routes and firewall rules for the links from and to a container that was connected to the network.
+// The routes stay when a link is closed: without the rules, the host drops the packets that take them.
 func (l *legacyLinks) open(s *sandbox) error {
 	var err error
 	for _, pair := range l.of(s) {
@@ -187,7 +187,8 @@ func (k *kernel) unlink(old *sandbox, alias string) error {
 		})
 	}
 	return errors.Join(err, editHosts(&next, func(text string) string {
-		// The other container may have another address by now, so the lines are found by their form.
+		// The other container may have another address by now, so the lines are found by their form: ADDRESS ALIAS
+		// HOSTNAME NAME. The standard lines in hostsHead stay.
 		return strings.Join(slices.DeleteFunc(strings.SplitAfter(text, "\n"), func(line string) bool {
 			words := strings.Fields(line)
 			return len(words) == 4 && words[1] == alias && !strings.Contains(hostsHead, line)

@@ -125,10 +125,10 @@ func (m *Manager) restore() error {
 	if err := m.claims.Load(m.store.claims()); err != nil {
 		return err
 	}
-	if _, err := m.links.Forward(false); err != nil { // IPv4
+	if _, err := m.links.Forward(false); err != nil { // enables IPv4 forwarding
 		return err
 	}
-	if _, err := m.links.KeepBridged(); err != nil {
+	if _, err := m.links.KeepBridged(); err != nil { // sets bridge-nf-call-iptables and its siblings to 0
 		return err
 	}
 	if err := m.networks.addPredefined(); err != nil {

@@ -28,7 +28,9 @@ func (n names) Addrs(container, name string) ([]netip.Addr, bool) {
 		return nil, false
 	}
 	named, short := s.networkIn(name)
-	if named == nil || !strings.Contains(named.NetworkName, "_") { // NAME.STACK_NETWORK is never an alias elsewhere
+	// Try the whole name in all networks, unless it ends in the name of a stack's network (NAME.STACK_NETWORK): an alias
+	// in another network must not answer for that.
+	if named == nil || !strings.Contains(named.NetworkName, "_") {
 		for _, ep := range s.searchOrder(name) {
 			if addrs, ok := n.lookup(ep, name); ok {
 				return addrs, true
@@ -126,6 +128,8 @@ func (n names) Fallback(container, name string) dns.Fallback {
 	s := n.store.sandbox(container)
 	internal := s != nil && n.internal(s, name)
 	switch {
+	// The name may belong to the swarm (it is internal, has no dot, or is NAME.NETWORK), and this daemon does not know
+	// the container or all of its networks yet.
 	case (internal || !strings.Contains(name, ".") || s.namesNetwork(name)) && (s == nil || n.hasUnannouncedNetwork(s)):
 		return dns.Fail
 	case internal:
@@ -211,7 +215,8 @@ func (n names) isTasks(s *sandbox, network, name string) bool {
 }
 
 // Upstreams returns the servers to which a container's queries for names outside go. A container
-// without a gateway may name servers in its own networks; the host queries none for it.
+// without a gateway gets only the servers that it names itself, queried from its own namespace: the resolver sends no
+// query from the host's namespace for it.
 func (n names) Upstreams(container string) dns.Upstreams {
 	s := n.store.sandbox(container)
 	if s == nil {

@@ -82,6 +82,7 @@ func (n *hostNetworks) ensureNodeLocal(ctx context.Context, ref string) error {
 // containers. Manager.Leave calls it again when a container has ended.
 func (n *hostNetworks) removeNodeLocal(ctx context.Context) {
 	for _, id := range n.unwanted() {
+		// NotFound: it was removed meanwhile. PermissionDenied: a container has joined it meanwhile.
 		if err := n.remove(ctx, id); err != nil && !errdefs.IsNotFound(err) && !errdefs.IsPermissionDenied(err) {
 			n.log.Warn("network of the swarm not removed", "network", id, "err", err)
 		}
@@ -114,6 +115,7 @@ func (n *hostNetworks) waitAnnounced(ctx context.Context, at Attachment) error {
 	for {
 		n.mu.Lock()
 		applied := n.applied
+		// An overlay network must be announced together with the attachment. For a node-local one, the network suffices.
 		known := n.announced[at.NetworkID] && n.attachments[at.NetworkID+"/"+at.TaskID] || n.nodeLocal[at.NetworkID] != nil
 		n.mu.Unlock()
 		if known {

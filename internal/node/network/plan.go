@@ -58,6 +58,9 @@ const (
 //   - The host's ports are released last: while a rule leads to the container, no other program may
 //     listen there.
 //
+// withdrawPorts and publishPorts also close and open the container's links (--link), so they run even without ports if
+// the endpoints change.
+//
 // Before a container's first process and after its last one, nothing sends packets. Then steps that
 // mostly wait for the kernel share a stage, although a running container needs them in order.
 func planSandbox(old, next planned) (stages [][]step) {
@@ -71,7 +74,9 @@ func planSandbox(old, next planned) (stages [][]step) {
 	gone, added := old.without(next.sandbox), next.without(old.sandbox)
 	rerouted := !starts && !ends && !old.sameRoutes(next.sandbox)
 	withdrawn, published := old.targets.Without(next.targets), next.targets.Without(old.targets)
-	if rerouted { // answers of existing connections would leave by another interface: these end
+	// After a change of the default routes, answers of existing connections would leave by another interface. Withdrawing
+	// and publishing all ports ends those connections.
+	if rerouted {
 		withdrawn, published = old.targets, next.targets
 	}
 

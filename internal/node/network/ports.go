@@ -50,7 +50,7 @@ type binding struct {
 	Proto         string
 	ContainerPort uint16
 	HostIP        netip.Addr // 0.0.0.0 or :: stands for every address of the host
-	HostPort      uint16     // 0 if the port is open under the container's own address instead
+	HostPort      uint16     // 0 if the port is published without a host port (gateway mode routed)
 }
 
 // key returns the binding as the firewall and the socket table know it.
@@ -97,8 +97,9 @@ func (p *ports) hostAddrs(s *sandbox, gateways []*endpoint) hostAddrs {
 			}
 		}
 	}
-	// Without an IPv6 address of the container, a relay would translate from IPv6. A routed network
-	// does not want that, and it would hide the client's address where only some clients may connect.
+	// Do not publish at the host's IPv6 addresses in two cases that need a relay. In gateway mode routed, a container
+	// without an IPv6 address must not be reached by a translation from IPv6. And if only some clients may connect, a
+	// relay would hide the client's address.
 	if !addr6.Is6() && len(out.routed) > 0 || len(s.Clients) > 0 && out.relayed6 {
 		out.ipv6 = false
 	}
@@ -215,6 +216,7 @@ func reuse(requests []portRequest, previous []binding) (unbound []portRequest, r
 	for _, r := range requests {
 		var at []netip.Addr
 		for _, a := range r.hostIPs {
+			// Find a binding of this container port at a, whose host port is in the requested range and not reused yet.
 			i := slices.IndexFunc(previous, func(b binding) bool {
 				return b.HostIP == a && b.Proto == r.proto && b.ContainerPort == r.containerPort && b.HostPort != 0 &&
 					(r.from == 0 || r.from <= b.HostPort && b.HostPort <= r.to) && !slices.Contains(reused, b)
@@ -282,7 +284,7 @@ func (p *ports) bindFirstFree(container string, r portRequest) ([]binding, error
 			break // another port would fail in the same way
 		}
 	}
-	if (r.from == 0 || r.from != r.to) && (lastErr == nil || inUse(lastErr)) {
+	if (r.from == 0 || r.from != r.to) && (lastErr == nil || inUse(lastErr)) { // a range, and all of it is in use
 		return nil, errs.Conflictf("Bind for %s failed: all ports are allocated", r.hostIPs[0])
 	}
 	host := netip.AddrPortFrom(failed.HostIP, failed.HostPort)
@@ -337,7 +339,7 @@ func (p *ports) candidates(r portRequest) []uint16 {
 }
 
 // hold binds the ports of a sandbox again after a restart of the daemon. A port that another program
-// has bound meanwhile is only logged: the firewall leads its packets to the container all the same.
+// has bound meanwhile is only logged: the DNAT rule still sends the port's packets to the container.
 func (p *ports) hold(s *sandbox) {
 	for _, b := range s.Ports {
 		if b.HostPort == 0 {
@@ -364,7 +366,9 @@ func (p *ports) targets(s *sandbox) firewall.Ports {
 		if b.HostPort != 0 {
 			out[key] = to
 		}
-		if b.HostPort == 0 || p.cfg.Direct && !b.HostIP.IsLoopback() { // open under the container's own address
+		// Accept packets to the container's IP address without NAT if the port has no host port (gateway mode routed),
+		// or if direct routing is allowed and the port is not published on loopback only.
+		if b.HostPort == 0 || p.cfg.Direct && !b.HostIP.IsLoopback() {
 			key.Addr, key.Port = to.Addr(), to.Port()
 			out[key] = to
 		}
@@ -372,8 +376,8 @@ func (p *ports) targets(s *sandbox) firewall.Ports {
 	return out
 }
 
-// routed returns the published ports that are open under the container's addresses in routed networks,
-// whether or not its default route goes there.
+// routed returns the published ports of s at its IP addresses in networks with gateway mode routed, whether or not its
+// default route uses those networks. Each port is its own target, so there is no NAT.
 func (p *ports) routed(s *sandbox) firewall.Ports {
 	out := firewall.Ports{}
 	for i := range s.Endpoints {

@@ -53,7 +53,8 @@ func (st *store) reserve(s *sandbox, requests []EndpointRequest) error {
 func (st *store) endpointLocked(s *sandbox, er EndpointRequest) (*endpoint, error) {
 	r, err := st.findLocked(er.Network)
 	// If a local network and a swarm network have the same name, the name means the local one. That can happen because
-	// managers do not know local networks.
+	// managers do not know local networks. The swarm network is meant if no local one matches, if the local one matches
+	// only by its id, or if the reference or the local network has the swarm network's id.
 	if n := st.swarmNetwork(er.Network); n != nil && (err != nil || r.Name != er.Network || n.ID == er.Network || n.ID == r.ID) {
 		return newSwarmEndpoint(s, n, er)
 	}
@@ -68,7 +69,7 @@ func (st *store) endpointLocked(s *sandbox, er EndpointRequest) (*endpoint, erro
 	if r.ConfigOnly {
 		return nil, errs.Deniedf("cannot create endpoint on configuration-only network")
 	}
-	if !r.HasAddrs() {
+	if !r.HasAddrs() { // the networks host and none
 		return ep, nil
 	}
 	if ep.LinkLocal, err = er.linkLocal(); err != nil {
@@ -87,7 +88,7 @@ func (st *store) endpointLocked(s *sandbox, er EndpointRequest) (*endpoint, erro
 	}
 	ep.HostLink = vethPrefix + ep.EndpointID[:link.MaxName-len(vethPrefix)]
 	switch ep.MAC = er.MAC; {
-	case ep.MAC == "" && r.ParentMAC(): // it has the parent interface's
+	case ep.MAC == "" && r.ParentMAC(): // the interface has the MAC address of its parent
 	case ep.MAC == "":
 		ep.MAC = ep.defaultMAC()
 	default:
@@ -110,7 +111,7 @@ const (
 // defaultMAC derives the MAC address from the IP address, so that neighbours' ARP caches stay valid
 // when an address is reused. An endpoint without an address has a random one.
 func (ep *endpoint) defaultMAC() string {
-	mac := [6]byte{0x02, 0x42}
+	mac := [6]byte{0x02, 0x42} // Docker's prefix, a locally administered unicast address
 	if own := ep.Addrs(); len(own) > 0 {
 		mac = cluster.MAC(own[0].Addr())
 	} else {
@@ -153,7 +154,7 @@ func (er *EndpointRequest) linkLocal() (all []netip.Prefix, err error) {
 // addressLocked chooses a free address of a family in one of r's subnets, and its gateway. Both are
 // zero if r does not have the family.
 func (st *store) addressLocked(r *hostnet.Network, wanted netip.Addr, ipv6 bool) (addr netip.Prefix, gateway netip.Addr, err error) {
-	if !r.Leased() { // otherwise the plugin has chosen it
+	if !r.Leased() { // with an IPAM plugin, wanted is the address that the plugin has assigned
 		if err := r.CheckWanted(wanted); err != nil {
 			return addr, gateway, err
 		}
@@ -168,7 +169,7 @@ func (st *store) addressLocked(r *hostnet.Network, wanted netip.Addr, ipv6 bool)
 			return netip.PrefixFrom(picked, sub.Prefix.Bits()), r.Gateway(sub), nil
 		}
 		if hasFamily = true; wanted.IsValid() && sub.Prefix.Contains(wanted) {
-			return addr, gateway, err
+			return addr, gateway, err // the wanted address is in use, and no other subnet has it
 		}
 	}
 	if hasFamily && err == nil {
@@ -228,8 +229,8 @@ func newSwarmEndpoint(s *sandbox, n *overlay.Network, er EndpointRequest) (*endp
 	return ep, ep.setOptions(s, ifPrefix, er.Opts)
 }
 
-// derivedMAC reports whether a MAC address is empty or the one that some address of these subnets
-// has. Programs that create a container again request the address that it had.
+// derivedMAC reports whether a MAC address is empty or is derived from an IP address in these subnets. Such an address
+// is not a user's choice: programs that create a container again request the MAC address that it had.
 func derivedMAC(mac string, subnets cluster.Subnets) bool {
 	hw, err := net.ParseMAC(mac)
 	if err != nil || len(hw) != 6 {

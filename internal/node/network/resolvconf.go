@@ -31,7 +31,7 @@ func (f *files) followHost(ctx context.Context) error {
 		}
 		current := dns.ReadResolvConf(f.cfg.ResolvConf)
 		if len(current.Servers) == 0 || bytes.Equal(current.Text(), previous.Text()) {
-			continue // without servers, another program may be writing it
+			continue // the file is unchanged, or has no servers because another program may be writing it
 		}
 		for _, s := range f.store.all() {
 			if err := f.changeResolvConf(s, previous, current); err != nil {
@@ -45,8 +45,10 @@ func (f *files) followHost(ctx context.Context) error {
 // changeResolvConf updates a container's resolv.conf, unless something else than this daemon has
 // changed it.
 func (f *files) changeResolvConf(s *sandbox, previous, current dns.ResolvConf) error {
+	// Skip a sandbox without files. Also skip it if a new server is on the host's loopback interface, which a container
+	// reaches only through the resolver or from the host's network namespace.
 	if s.Dir == "" || !s.Resolver && !s.onHost() && slices.ContainsFunc(current.Servers, netip.Addr.IsLoopback) {
-		return nil // the container does not reach the new servers
+		return nil
 	}
 	path := filepath.Join(s.Dir, "resolv.conf")
 	have, err := faultfs.ReadAtMost(path, maxFile)

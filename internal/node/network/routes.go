@@ -33,7 +33,7 @@ func checkRoutes(old, next *sandbox) error {
 	for _, ipv6 := range hostnet.Families {
 		ep := next.gateway(ipv6)
 		if ep == nil || old.in(ep.NetworkID) != nil {
-			continue
+			continue // the new network does not get this family's default route
 		}
 		ifName, gw := "", netip.Addr{}
 		if previous := old.gateway(ipv6); previous != nil {

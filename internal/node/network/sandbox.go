@@ -276,7 +276,7 @@ func (s *sandbox) dnsNames(aliases []string, withHostname bool) []string {
 	return out
 }
 
-// dnsNames returns the names of a container in the network that it asks for.
+// dnsNames returns the DNS names of the container s in the network that er requests.
 func (er EndpointRequest) dnsNames(s *sandbox) []string {
 	return s.dnsNames(er.Aliases, er.Opts[cluster.OptNoHostname] != "true")
 }
@@ -286,7 +286,7 @@ func (s *sandbox) is(ref string) bool {
 	return ref != "" && (s.Name == ref || len(ref) >= 12 && strings.HasPrefix(s.ContainerID, ref))
 }
 
-// public returns what callers of Join get.
+// public returns the exported form of s, without the endpoint in the gateway network.
 func (s *sandbox) public() *Sandbox {
 	out := &Sandbox{NetNS: s.NetNS, Ports: portMap(s.Ports)}
 	for i := range s.Endpoints {

@@ -225,7 +225,7 @@ func (st *store) retire(ref string) (*hostnet.Network, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Default || !r.HasAddrs() && !r.ConfigOnly {
+	if r.Default || !r.HasAddrs() && !r.ConfigOnly { // the networks bridge, host and none
 		return nil, errs.Deniedf("%s is a pre-defined network and cannot be removed", r.Name)
 	}
 	for _, other := range st.networks {

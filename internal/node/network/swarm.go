@@ -130,8 +130,8 @@ func (m *Manager) LeaveSwarm(ctx context.Context) error {
 // disconnectTimeout limits how long LeaveSwarm waits for containers that other calls are using.
 const disconnectTimeout = 15 * time.Second
 
-// disconnectSwarm disconnects running containers from the swarm's networks. Containers whose records
-// name such a network could not be started again.
+// disconnectSwarm disconnects running containers from the swarm's networks. Otherwise the engine's records would still
+// name those networks, and the containers could not be started again.
 func (m *Manager) disconnectSwarm(ctx context.Context) {
 	if m.cfg.Disconnect == nil {
 		return
@@ -144,7 +144,7 @@ func (m *Manager) disconnectSwarm(ctx context.Context) {
 			for i := range s.Endpoints {
 				ep := &s.Endpoints[i]
 				if r := m.store.network(ep.NetworkID); ep.Kind != hostnet.DriverOverlay && (r == nil || !r.Swarm) {
-					continue
+					continue // neither an overlay network nor a node-local network of the swarm
 				}
 				if err := m.cfg.Disconnect(ctx, s.ContainerID, ep.NetworkID); err != nil {
 					m.log.Warn("container not disconnected from a network of the swarm", "container", s.ContainerID, "network", ep.NetworkID, "err", err)

@@ -14,6 +14,8 @@ import (
 // own and fixed are the configured address and range. An operator's bridge that has addresses gets no further one
 // unless own names it: the bridge may lead to a LAN, where the first address of a subnet is often the router's.
 func (n *hostNetworks) setDefaultSubnet(r, old *hostnet.Network, ipv6 bool, own, fixed netip.Prefix) error {
+	// The bridge's addresses matter only if an operator has named and created it, the network has this family, and no
+	// address is configured.
 	if n.cfg.Bridge == "" || !r.Foreign || !r.Has(ipv6) || own.IsValid() {
 		r.SetSubnet(own, fixed)
 		return nil
@@ -38,7 +40,7 @@ func (n *hostNetworks) setDefaultSubnet(r, old *hostnet.Network, ipv6 bool, own,
 		fixed = netip.Prefix{}
 	}
 	if own.IsValid() && fixed.Bits() < own.Bits() {
-		fixed = netip.Prefix{} // the range has the whole subnet
+		fixed = netip.Prefix{} // the range is wider than the subnet, so it restricts nothing
 	}
 	r.SetSubnet(own, fixed)
 	return nil
@@ -48,7 +50,7 @@ func (n *hostNetworks) setDefaultSubnet(r, old *hostnet.Network, ipv6 bool, own,
 // fixed the containers' range; either may be zero. If the bridge has no address to choose from, the result is zero.
 // ok is false if it has some and none fits the range.
 func bridgeAddress(addrs []netip.Prefix, last, fixed netip.Prefix) (_ netip.Prefix, ok bool) {
-	if !fixed.Addr().IsLinkLocalUnicast() {
+	if !fixed.Addr().IsLinkLocalUnicast() { // link-local IPv6 addresses count only for a link-local range
 		addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Prefix) bool { return a.Addr().Is6() && a.Addr().IsLinkLocalUnicast() })
 	}
 	fits := func(a netip.Prefix) bool { // as in Docker, only an IPv4 range may be wider than its subnet
@@ -57,10 +59,10 @@ func bridgeAddress(addrs []netip.Prefix, last, fixed netip.Prefix) (_ netip.Pref
 	switch i := slices.IndexFunc(addrs, fits); {
 	case len(addrs) == 0:
 		return netip.Prefix{}, true
-	case slices.Contains(addrs, last) && fits(last): // running containers use it
+	case slices.Contains(addrs, last) && fits(last): // running containers have last as their gateway
 		return last, true
 	case i >= 0:
 		return addrs[i], true
 	}
-	return last, fits(last) // the daemon had added it, and a reboot has removed it
+	return last, fits(last) // if last fits, the daemon had added it to the bridge, and a reboot has removed it
 }

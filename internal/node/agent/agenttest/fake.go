@@ -304,13 +304,13 @@ func (r *Runtime) Stop(ctx context.Context, ref string, timeout *int) error {
 	if err := r.begin(ctx, "stop", c.name); err != nil {
 		return err
 	}
-	code := 143
+	code := 143 // 128 + SIGTERM
 	if ignoresStop {
 		grace := 10 * time.Second
 		if timeout != nil {
 			grace = time.Duration(*timeout) * time.Second
 		}
-		code = 137
+		code = 137 // 128 + SIGKILL
 		select {
 		case <-time.After(grace):
 		case <-ctx.Done():

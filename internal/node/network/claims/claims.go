@@ -156,7 +156,7 @@ func (s *Store) release(ctx context.Context, id string) error {
 			return err
 		}
 	}
-	if c.Plugin == "" || c.Swarm {
+	if c.Plugin == "" || c.Swarm { // the claim is an attachment to a swarm network, alone or besides its leases
 		if s.cfg.Swarm == nil {
 			return errs.Unavailablef("there is no swarm")
 		}

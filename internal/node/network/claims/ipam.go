@@ -31,7 +31,7 @@ type Network struct {
 	Options map[string]string
 	Subnets []pool.Subnet
 	Claim   string // id of the claim that has the subnets
-	// NoGateway4 and NoGateway6 are set if containers need no gateway of the family.
+	// NoGateway4 and NoGateway6 are set if no gateway address of the family has to be reserved.
 	NoGateway4, NoGateway6 bool
 	// ParentMAC is set if containers have the MAC address of a host interface.
 	ParentMAC bool
@@ -145,7 +145,7 @@ func (s *Store) Addresses(ctx context.Context, n *Network, families []bool, want
 		return want, err
 	}
 	if needs.RequiresMACAddress && want.MAC == "" && !n.ParentMAC {
-		mac := [6]byte{0x02, 0x42}
+		mac := [6]byte{0x02, 0x42} // Docker's prefix, a locally administered unicast address
 		rand.Read(mac[2:])
 		want.MAC = net.HardwareAddr(mac[:]).String()
 	}
@@ -192,8 +192,9 @@ func (s *Store) address(ctx context.Context, d ipam.Driver, n *Network, wanted n
 	return a, err
 }
 
-// replay tells a plugin what it has assigned to a network, if it needs that: some forget it when
-// they end. As in Docker, it happens once in the daemon's life and before the plugin assigns more.
+// replay returns the plugin's capabilities, after it has released the network's pending claims. If the plugin forgets
+// its allocations when it ends (RequiresRequestReplay), replay requests those of the network again. As in Docker, that
+// happens once in the daemon's life and before the plugin assigns more.
 func (s *Store) replay(ctx context.Context, n *Network, d ipam.Driver) (needs ipam.Capabilities, err error) {
 	unlock, err := s.replaying.Lock(ctx, n.ID)
 	if err != nil {
@@ -209,6 +210,7 @@ func (s *Store) replay(ctx context.Context, n *Network, d ipam.Driver) (needs ip
 	s.mu.Lock()
 	known := s.replayed[n.ID]
 	var leases []ipam.Lease
+	// Collect the addresses of containers: skip the claim of the subnets, and claims that are about to be released.
 	for _, c := range s.claims {
 		if c.NetworkID == n.ID && c.TaskID != n.Claim && c.Plugin != "" && !s.pending[c.TaskID] {
 			leases = append(leases, c.Leases...)

@@ -140,6 +140,7 @@ func (c *Conn) forEach(decide func(*Flow) Action) error {
 		switch action := decide(f); {
 		case action == Delete:
 			todo = append(todo, message(ctDelete, family, orig))
+		// A fixed timeout is not renewed by further packets. A flow that has one is expiring already.
 		case action == Expire && f.state&ctFixedTimeout == 0:
 			todo = append(todo, message(ctNew, family, orig,
 				attribute(ctaTimeout, binary.BigEndian.AppendUint32(nil, lingerSeconds)),
@@ -162,7 +163,7 @@ func (c *Conn) forEach(decide func(*Flow) Action) error {
 // dump calls do for every flow of the namespace.
 func (c *Conn) dump(do func(*Flow)) error {
 	m := message(ctGet, unix.AF_UNSPEC)
-	binary.NativeEndian.PutUint16(m[6:], unix.NLM_F_REQUEST|unix.NLM_F_DUMP)
+	binary.NativeEndian.PutUint16(m[6:], unix.NLM_F_REQUEST|unix.NLM_F_DUMP) // nlmsg_flags
 	return c.request(m, m, func(m syscall.NetlinkMessage) {
 		var f Flow
 		if f.parse(m.Data) {
@@ -174,7 +175,7 @@ func (c *Conn) dump(do func(*Flow)) error {
 // send sends messages and waits until the kernel has processed them.
 func (c *Conn) send(messages [][]byte) error {
 	last := messages[len(messages)-1]
-	binary.NativeEndian.PutUint16(last[6:], unix.NLM_F_REQUEST|unix.NLM_F_ACK)
+	binary.NativeEndian.PutUint16(last[6:], unix.NLM_F_REQUEST|unix.NLM_F_ACK) // nlmsg_flags
 	all := slices.Concat(messages...)
 	return c.request(all, all[len(all)-len(last):], nil)
 }
@@ -221,7 +222,7 @@ func (c *Conn) receive(do func(syscall.NetlinkMessage)) error {
 	}
 }
 
-// message encodes a conntrack message.
+// message encodes a conntrack message: struct nlmsghdr (length, type, flags), struct nfgenmsg, and the attributes.
 func message(kind uint16, family uint8, attrs ...[]byte) []byte {
 	m := make([]byte, unix.NLMSG_HDRLEN, 128)
 	binary.NativeEndian.PutUint16(m[4:], kind)
@@ -245,7 +246,7 @@ func attribute(kind uint16, data []byte) []byte {
 
 // parse decodes a flow. It returns false if the message is incomplete.
 func (f *Flow) parse(b []byte) bool {
-	if len(b) < 4 {
+	if len(b) < 4 { // the size of struct nfgenmsg, which precedes the attributes
 		return false
 	}
 	eachAttribute(b[4:], func(kind uint16, data []byte) {

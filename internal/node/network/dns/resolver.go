@@ -302,8 +302,8 @@ func (r *Resolver) answer(ctx context.Context, from *client, q *dns.Msg, overTCP
 	return r.forward(ctx, r.names.Upstreams(container), q, overTCP)
 }
 
-// awaitNames waits while a daemon that has just started does not know the names of a container's networks. Any name
-// may be an alias there, which a server outside would deny.
+// awaitNames waits while a daemon that has just started does not know the names in a container's networks. Any name
+// may be an alias in one of them, for which an upstream server would answer NXDOMAIN.
 func (r *Resolver) awaitNames(ctx context.Context, from *client) {
 	if time.Since(r.started) > startup {
 		return
@@ -312,7 +312,7 @@ func (r *Resolver) awaitNames(ctx context.Context, from *client) {
 	if known == nil {
 		return
 	}
-	release := r.admit(from)
+	release := r.admit(from) // waiting queries count towards the limits of forwarded ones
 	if release == nil {
 		return
 	}

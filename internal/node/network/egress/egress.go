@@ -39,6 +39,7 @@ func ToMarked(ns netns.NsHandle, dev string) error {
 	return attach(ns, dev, asm.Instructions{
 		asm.LoadMem(asm.R2, asm.R1, mark, asm.Word),
 		asm.JEq.Imm(asm.R2, 0, "out"),
+		// Copy the mark to the stack, and call bpf_skb_store_bytes(skb, macLow, stack, 4, 0).
 		asm.StoreMem(asm.R10, -8, asm.R2, asm.Word),
 		asm.Mov.Imm(asm.R2, macLow),
 		asm.Mov.Reg(asm.R3, asm.R10), asm.Add.Imm(asm.R3, -8),
@@ -56,17 +57,20 @@ func Translate(ns netns.NsHandle, dev string, from, to net.HardwareAddr) error {
 	first := func(mac net.HardwareAddr) int32 { return int32(binary.NativeEndian.Uint32(mac)) }
 	last := func(mac net.HardwareAddr) int32 { return int32(binary.NativeEndian.Uint16(mac[4:])) }
 	return attach(ns, dev, asm.Instructions{
+		// Save skb in R6, and read the destination with bpf_skb_load_bytes(skb, 0, stack, 6).
 		asm.Mov.Reg(asm.R6, asm.R1),
 		asm.Mov.Imm(asm.R2, 0),
 		asm.Mov.Reg(asm.R3, asm.R10), asm.Add.Imm(asm.R3, -8),
 		asm.Mov.Imm(asm.R4, 6),
 		asm.FnSkbLoadBytes.Call(),
 		asm.JNE.Imm(asm.R0, 0, "out"),
+		// Compare its first four and last two bytes with from.
 		asm.LoadMem(asm.R1, asm.R10, -8, asm.Word),
 		asm.Mov.Imm32(asm.R2, first(from)),
 		asm.JNE.Reg(asm.R1, asm.R2, "out"),
 		asm.LoadMem(asm.R1, asm.R10, -4, asm.Half),
 		asm.JNE.Imm(asm.R1, last(from), "out"),
+		// Put the address to on the stack, and write it with bpf_skb_store_bytes(skb, 0, stack, 6, 0).
 		asm.StoreImm(asm.R10, -8, int64(first(to)), asm.Word),
 		asm.StoreImm(asm.R10, -4, int64(last(to)), asm.Half),
 		asm.Mov.Reg(asm.R1, asm.R6),
@@ -78,7 +82,7 @@ func Translate(ns netns.NsHandle, dev string, from, to net.HardwareAddr) error {
 	})
 }
 
-// out ends a program. The next filter decides.
+// out ends a program with TC_ACT_UNSPEC (-1), which passes the frame to the next filter.
 var out = asm.Instructions{asm.Mov.Imm(asm.R0, -1).WithSymbol("out"), asm.Return()}
 
 // attach attaches a program to the egress of a device and replaces an earlier one of this package.

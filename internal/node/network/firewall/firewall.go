@@ -70,7 +70,7 @@ type Bridge struct {
 	Internal bool     // without traffic to or from outside
 	NoICC    bool     // without traffic between its containers
 	Swarm    bool     // the gateway network, whose host also has bridges of the swarm
-	Trusted  []string // interfaces from which published ports are reached under the containers' addresses
+	Trusted  []string // interfaces from which published ports are reached at the containers' IP addresses, without NAT
 }
 
 // Subnet is a subnet of a bridge.
@@ -151,7 +151,7 @@ func (r *Rules) Remove(name string) error {
 	if _, ok := r.nets[name]; !ok {
 		return nil
 	}
-	if err := link.RouteLoopback(r.cfg.NS, false, name); err != nil { // the interface may stay
+	if err := link.RouteLoopback(r.cfg.NS, false, name); err != nil { // an operator's bridge outlives its network
 		return err
 	}
 	delete(r.nets, name)
@@ -216,7 +216,7 @@ func (r *Rules) build() error {
 	if bridged {
 		rs.rules[nft.Bridge] = r.writeSources(b)
 	}
-	if previous != nil && len(previous.families) > len(rs.families) {
+	if previous != nil && len(previous.families) > len(rs.families) { // IPv6 is no longer in use
 		b.DeleteTable(nft.IP6, r.table())
 	}
 	if err := b.Commit(); err != nil {
@@ -267,7 +267,7 @@ func (r *Rules) Run(ctx context.Context) error {
 // Restore writes all rules to the kernel.
 func (r *Rules) Restore() error {
 	if r.cfg.Off {
-		return r.clear() // an earlier daemon's
+		return r.clear() // an earlier daemon may have left rules
 	}
 	r.lock()
 	defer r.unlock()
@@ -310,7 +310,7 @@ func (r *Rules) intact() bool {
 	return true
 }
 
-// Close deletes the tables and the rules in other firewalls. If keep is set, they stay, since containers
+// Close deletes this daemon's tables and its rules in other firewalls. If keep is set, they stay, since containers
 // run on without the daemon.
 func (r *Rules) Close(keep bool) {
 	defer r.disconnect()

@@ -14,8 +14,8 @@ import (
 // containers use, which follows from its IP address. So other hosts need not know the chosen one.
 type MACs struct{ Own, Shown net.HardwareAddr }
 
-// TranslateMAC replaces the container's own MAC address in the frames that it sends by a port, and the other
-// one in those that it receives. It returns an error if the kernel cannot do that.
+// TranslateMAC replaces f.Own by f.Shown in the frames that a container sends through a bridge port, and f.Shown by
+// f.Own in those that it receives. It returns an error if the kernel cannot do that.
 func (r *Rules) TranslateMAC(port string, f MACs) error {
 	r.lock()
 	defer r.unlock()

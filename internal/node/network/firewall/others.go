@@ -41,7 +41,7 @@ func (r *Rules) AcceptInOtherFirewalls(ctx context.Context) {
 // AcceptInput has other firewalls accept packets to ports of the host itself, such as "80/tcp", and from
 // interfaces. Until the first call, the rules of an earlier process stay.
 func (r *Rules) AcceptInput(ctx context.Context, ports []string) {
-	// Update the other firewalls only if the ports have changed.
+	// Update the other firewalls only if the ports have changed or, at the first call, if there are any.
 	if old := r.input.Swap(&ports); old == nil && len(ports) > 0 || old != nil && !slices.Equal(*old, ports) {
 		r.AcceptInOtherFirewalls(ctx)
 	}
@@ -75,8 +75,8 @@ func (r *Rules) familiesOf(link string) []nft.Family {
 	return []nft.Family{nft.IP4}
 }
 
-// Drops returns the rules of other programs that would drop packets of containers, each with a bridge for
-// which it does. In each family, one bridge is tested for all: the preferred one if it has the family.
+// Drops maps the rules of other programs that would drop packets of containers to the bridge that was tested. Only one
+// bridge is tested in each family: the preferred one if it has the family, and otherwise the first.
 func (r *Rules) Drops(preferred string) map[string]string {
 	found := map[string]string{}
 	if r.cfg.Off {

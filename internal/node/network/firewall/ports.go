@@ -20,7 +20,7 @@ func (p Ports) Without(q Ports) Ports {
 }
 
 // Publish redirects packets for the ports to their targets. clients are the networks outside the host that
-// may connect, sorted and without overlaps; without any, all may. The limit holds before the ports are open.
+// may connect, sorted and without overlaps; without any, all may. That restriction is written before the ports open.
 func (r *Rules) Publish(ports Ports, clients []netip.Prefix) error {
 	if len(ports) == 0 {
 		return nil
@@ -108,8 +108,8 @@ func publishedPorts(t *nft.Table) *nft.Set {
 	return t.Set("published-ports", nft.Dest, nft.Proto, nft.Port)
 }
 
-// atContainers returns the targets of published ports, as ports that are open. It omits those that are only
-// published at the host's loopback address.
+// atContainers returns the same ports keyed by the container's address and port instead of the host's. It omits those
+// that are only published at the host's loopback address.
 func (p Ports) atContainers() Ports {
 	out := Ports{}
 	for k, to := range p {
@@ -137,8 +137,9 @@ func eachPort(t *nft.Table, ports Ports, do func(*nft.Set, ...nft.Element)) {
 	for k, to := range ports {
 		key := nft.PortKey(k.Proto, k.Port)
 		switch {
-		case nft.FamilyOf(k.Addr) != nft.Family(t.Family), nft.FamilyOf(to.Addr()) != nft.Family(t.Family): // a relay connects the families
-		case netip.AddrPortFrom(k.Addr, k.Port) == to:
+		// Skip ports of the other family, and IPv6 ports with an IPv4 target, which a relay serves instead of DNAT.
+		case nft.FamilyOf(k.Addr) != nft.Family(t.Family), nft.FamilyOf(to.Addr()) != nft.Family(t.Family):
+		case netip.AddrPortFrom(k.Addr, k.Port) == to: // the port is its own target: accepted without NAT
 			do(open, nft.Element{Key: append(k.Addr.AsSlice(), key...)})
 		case k.Addr.IsUnspecified():
 			do(anyAddr, nft.Target(key, to))

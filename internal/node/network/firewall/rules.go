@@ -77,8 +77,8 @@ func (b *builder) nat() {
 	}
 	b.rule(out, nft.ToHost(), nft.Jump(pub.Name))
 
-	// NAT keeps the source port. If that is the host's port for SSH, the API or the swarm, packets that other hosts
-	// send to it would count as answers, so such connections get a random one.
+	// SNAT keeps the source port. If that is the host's port for SSH, the API or the swarm, packets that other hosts
+	// send to that port would count as replies to the container, so such connections get a random source port.
 	remap := b.Chain(b.t, "remap")
 	for _, port := range cluster.ReservedPorts() {
 		for _, proto := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
@@ -87,8 +87,8 @@ func (b *builder) nat() {
 	}
 	post := b.chain("postrouting", nft.PostroutingNAT)
 	for _, n := range b.nets {
-		// If a container connects to a published port of its own network, the answer would come directly from
-		// the other container, with an address that the client did not use.
+		// Hairpin NAT: if a container connects to a published port of its own network, the answer would otherwise come
+		// directly from the other container, with an address that the client did not use.
 		b.rule(post, nft.Iif(n.Link), nft.Oif(n.Link), nft.StatusDNAT(), nft.Masquerade())
 		b.rule(post, nft.Oif(n.Link), nft.Within(nft.Source, nft.Loopback(b.f)), nft.Masquerade())
 		for _, sub := range b.subnetsOf(n) {

@@ -27,8 +27,8 @@ const (
 	// down.
 	lease      = 10 * time.Second
 	renewAfter = 2 * time.Second
-	// MaxDisconnected is how long this node keeps its addresses when no manager answers. They may have assigned them
-	// to another node meanwhile.
+	// MaxDisconnected is how long this node keeps its addresses when no manager answers. The managers may have
+	// assigned the addresses to another node meanwhile.
 	MaxDisconnected = time.Minute
 )
 
@@ -58,7 +58,7 @@ func (h *Host) Reset() {
 // host's own address. disconnected is how long no manager has answered. As the addresses may have been assigned to
 // other nodes since, Reconcile then removes those that another host uses and, after MaxDisconnected, all.
 func (h *Host) Reconcile(want []netip.Prefix, self netip.Addr, disconnected time.Duration) error {
-	// An address that was assigned to another node meanwhile may be used again when it returns.
+	// Forget yielded addresses that are no longer wanted, so that this node uses them if they are assigned to it again.
 	maps.DeleteFunc(h.yielded, func(a netip.Addr, _ bool) bool {
 		return !slices.ContainsFunc(want, func(f netip.Prefix) bool { return f.Addr() == a })
 	})
@@ -67,7 +67,7 @@ func (h *Host) Reconcile(want []netip.Prefix, self netip.Addr, disconnected time
 	}
 	same := slices.Equal(want, h.wanted) && !h.checked.IsZero()
 	if same && (len(want) == 0 || time.Since(h.checked) < renewAfter) {
-		return nil
+		return nil // nothing has changed, and no lifetime is due for renewal
 	}
 	all, err := h.links.AddrList(nil, unix.AF_UNSPEC)
 	if err != nil {

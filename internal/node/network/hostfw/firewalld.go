@@ -99,6 +99,7 @@ type zonePort struct{ zone, port string }
 func (f *firewalld) acceptPorts(ctx context.Context, ports []string) error {
 	ctx, cancel := context.WithTimeout(ctx, fwTimeout)
 	defer cancel()
+	// There is nothing to do without firewalld, without ports to open or close, or if the last call opened the same ones.
 	if running, err := f.isRunning(ctx); !running || len(ports)+len(f.ports) == 0 || f.opened != nil && slices.Equal(ports, f.opened) {
 		return err
 	}
@@ -106,7 +107,7 @@ func (f *firewalld) acceptPorts(ctx context.Context, ports []string) error {
 	if err := daemon.CallWithContext(ctx, fwZone+".getActiveZones", 0).Store(&zones); err != nil {
 		return fmt.Errorf("firewalld: %w", err)
 	}
-	// These zones are for clients that the operator has locked out, or accept everything.
+	// Skip drop and block, whose clients the operator has locked out, and trusted, which accepts everything anyway.
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(zones)), func(z string) bool { return z == "drop" || z == "block" || z == trustedZone })
 	if f.ports == nil {
 		f.ports = map[zonePort]bool{}
@@ -115,6 +116,7 @@ func (f *firewalld) acceptPorts(ctx context.Context, ports []string) error {
 	for _, zone := range append(names, "") {
 		for _, port := range ports {
 			number, proto, _ := strings.Cut(port, "/")
+			// The last argument is a timeout, and 0 means none.
 			switch err := daemon.CallWithContext(ctx, fwZone+".addPort", 0, zone, number, proto, int32(0)).Err; {
 			case err == nil:
 				f.ports[zonePort{zone, port}] = true
@@ -191,7 +193,7 @@ func (f *firewalld) connect(ctx context.Context) error {
 			return nil // a host without a bus has no firewalld
 		}
 	}
-	// The connection outlives this call: its own context would end it.
+	// Dial without ctx, whose end would close the connection: that must outlive this call.
 	conn, err := dbus.Dial(f.addr)
 	if err != nil {
 		return fmt.Errorf("firewalld: %w", err)

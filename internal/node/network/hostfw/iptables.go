@@ -69,6 +69,7 @@ func (t *iptables) accept(links []string) error {
 	}
 	want := t.accepts(links, current.hasUserChain)
 	switch {
+	// skep's chain is not needed if the base chain accepts everything anyway, or if there is nothing to accept.
 	case current.idle() && !current.hasChain, len(links) == 0 && !current.hasChain:
 		return nil
 	case current.idle(), len(links) == 0:
@@ -112,7 +113,7 @@ func (t *iptables) ours() *nftables.Chain { return &nftables.Chain{Table: t.tabl
 func (t *iptables) read() (s state, err error) {
 	base, err := t.c.ListChain(t.table(), baseChain(t.input))
 	if err != nil || base.Hooknum == nil {
-		return s, nil
+		return s, nil // there is no such base chain, so iptables is not used
 	}
 	s.base, base.Table = base, t.table()
 	rules, err := t.c.GetRules(base.Table, base)

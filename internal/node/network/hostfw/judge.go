@@ -44,6 +44,7 @@ func drops(c *nftables.Conn, link string, f nft.Family, ours func(string) bool) 
 	}
 	var out []string
 	for _, ch := range chains {
+		// Skip chains that are not at the forward hook, skep's own, and those that do not see this family.
 		if ch.Hooknum == nil || *ch.Hooknum != *nftables.ChainHookForward || ours(ch.Table.Name) ||
 			ch.Table.Family != nftables.TableFamily(f) && ch.Table.Family != nftables.TableFamilyINet {
 			continue
@@ -175,7 +176,7 @@ func (j *judge) rule(t *nftables.Table, r *nftables.Rule) *expr.Verdict {
 			if e.Name == "REJECT" {
 				return &expr.Verdict{Kind: expr.VerdictDrop}
 			}
-		case *expr.Counter, *expr.Log, *expr.Objref, *expr.Immediate:
+		case *expr.Counter, *expr.Log, *expr.Objref, *expr.Immediate: // these match every packet
 		default: // it matches an unknown property
 			return nil
 		}
@@ -260,7 +261,7 @@ func (j *judge) match(e *expr.Match) bool {
 		return false
 	}
 	if base.MatchFlags&^uint16(xt.ConntrackState|xt.ConntrackStateAlias) != 0 {
-		return false
+		return false // it also matches something other than the state
 	}
 	packetState := uint16(xtNew)
 	if j.dnat {
@@ -272,7 +273,7 @@ func (j *judge) match(e *expr.Match) bool {
 // lookup reports whether a known value is in a set, and returns its verdict if the set is a verdict map.
 func (j *judge) lookup(t *nftables.Table, e *expr.Lookup, known []byte) (bool, *expr.Verdict) {
 	if known == nil || e.IsDestRegSet && e.DestRegister != 0 {
-		return false, nil
+		return false, nil // the value is unknown, or the set is a map to data: register 0 is the verdict
 	}
 	elems, err := j.c.GetSetElements(&nftables.Set{Table: t, Name: e.SetName})
 	if err != nil {

@@ -96,7 +96,7 @@ func (l *legacy) change(ctx context.Context, links []string) error {
 	hasJump, hasChain := slices.Contains(have, jump), slices.Contains(have, "-N "+l.chain)
 	script := "*filter\n"
 	switch {
-	case len(links) == 0 || len(others) == 0:
+	case len(links) == 0 || len(others) == 0: // nothing to accept, or the base chain accepts everything anyway
 		if !hasChain {
 			return nil
 		}

@@ -70,7 +70,7 @@ type Network struct {
 	From4      netip.Addr // source address of SNAT; zero is that of the outgoing interface
 	From6      netip.Addr
 	Inhibit    bool     // the bridge has no IPv4 address, since another host is the gateway
-	Trusted    []string // host interfaces from which every port can be reached
+	Trusted    []string // host interfaces from which published ports are reached at the containers' IP addresses
 	IfPrefix   string   // begins the names of interfaces in containers; "" is "eth"
 	ShareMode  string   // mode and flag of macvlan and ipvlan
 	ShareFlag  string
@@ -164,7 +164,8 @@ func (r *Network) Mode(ipv6 bool) string {
 	return r.Mode4
 }
 
-// NeedsNoGateway reports whether no container in r needs a gateway of a family.
+// NeedsNoGateway reports whether r needs no gateway address of a family reserved in its subnet. That is so in gateway
+// mode isolated, and in an internal network in which the host has no address: macvlan, ipvlan, or IPv4 with Inhibit.
 func (r *Network) NeedsNoGateway(ipv6 bool) bool {
 	return r.Mode(ipv6) == ModeIsolated || r.Internal && (r.HasParent() || !ipv6 && r.Inhibit)
 }
@@ -231,6 +232,7 @@ func (r *Network) SetSubnet(own, fixed netip.Prefix) {
 		sub = pool.Subnet{Prefix: own.Masked(), Gateway: own.Addr()}
 	}
 	if fixed.IsValid() {
+		// If no subnet contains the whole range, the range becomes the subnet.
 		if !sub.Prefix.IsValid() || !sub.Prefix.Contains(fixed.Addr()) || fixed.Bits() < sub.Prefix.Bits() {
 			sub = pool.Subnet{Prefix: fixed}
 		}
@@ -252,7 +254,8 @@ func (r *Network) SetGateways(gateways []netip.Addr) error {
 	return nil
 }
 
-// CheckWanted refuses an address that a user requests in a predefined network.
+// CheckWanted refuses an address that a user requests in a predefined network or the gateway network, which are those
+// without DNS names, unless a user has chosen the network's subnet.
 func (r *Network) CheckWanted(wanted netip.Addr) error {
 	if wanted.IsValid() && !r.HasNames() && !slices.ContainsFunc(r.Subnets, func(s pool.Subnet) bool { return s.Asked }) {
 		return errs.Invalidf("user specified IP address is supported on user defined networks only")

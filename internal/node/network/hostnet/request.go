@@ -135,7 +135,7 @@ func (r *Network) readOptions() (err error) {
 		case OptTrusted:
 			r.Trusted, err = parseTrusted(v)
 		case OptIfPrefix:
-			if r.IfPrefix = v; len(v) > link.MaxName-3 || !cluster.UsableIfName(v) {
+			if r.IfPrefix = v; len(v) > link.MaxName-3 || !cluster.UsableIfName(v) { // leave room for three digits
 				err = errs.Invalidf("not the beginning of an interface's name")
 			}
 		case OptFrom4, OptFrom6:

@@ -85,7 +85,8 @@ func (e Taken) Error() string { return "port is held by " + e.Owner }
 
 // Hold binds a port for an owner. The error is Taken or a unix.Errno.
 func (t *Table) Hold(owner string, key Key) error {
-	// If there are firewall rules, they redirect all IPv4 connections, so these need no relay.
+	// A table without a TargetFunc has no relays. If there are firewall rules, they redirect all IPv4 connections, so
+	// these need no relay either.
 	if t.target == nil || !t.noRules && !key.Addr.Is6() {
 		return t.HoldFor(owner, key, nil)
 	}
@@ -143,7 +144,7 @@ const earlyTime = 10 * time.Second
 func resetEarly(l *net.TCPListener) {
 	l.SetDeadline(time.Now().Add(earlyTime)) // if it fails, so does AcceptTCP
 	for c, err := l.AcceptTCP(); err == nil; c, err = l.AcceptTCP() {
-		c.SetLinger(0)
+		c.SetLinger(0) // makes Close send a reset
 		c.Close()
 	}
 }

@@ -60,6 +60,7 @@ func ListenIPv4Relay(ns netns.NsHandle, addr4 netip.Addr) (l *net.TCPListener, a
 		defer unix.Close(nsCopy)
 		relay{ns: netns.NsHandle(nsCopy), each: func(c *net.TCPConn) (Onward, bool) {
 			port, err := originalPort(c)
+			// Refuse connections that were made to the relay's own port.
 			return Onward{To: netip.AddrPortFrom(addr4, port)}, err == nil && port != at
 		}}.run(l)
 	}()
@@ -73,12 +74,12 @@ func originalPort(c *net.TCPConn) (port uint16, err error) {
 		return 0, err
 	}
 	const originalDst = 80   // IP6T_SO_ORIGINAL_DST
-	var to *unix.IPv6MTUInfo // which begins with an address and its port
+	var to *unix.IPv6MTUInfo // only a buffer for the result: this type begins with a sockaddr_in6
 	controlErr := raw.Control(func(fd uintptr) { to, err = unix.GetsockoptIPv6MTUInfo(int(fd), unix.SOL_IPV6, originalDst) })
 	if err = errors.Join(err, controlErr); err != nil {
 		return 0, err
 	}
-	b := binary.NativeEndian.AppendUint16(nil, to.Addr.Port)
+	b := binary.NativeEndian.AppendUint16(nil, to.Addr.Port) // Port is in network byte order
 	return binary.BigEndian.Uint16(b), nil
 }
 
@@ -215,7 +216,7 @@ func (r relay) packets(sock *net.UDPConn) {
 	}
 }
 
-// buffers hold one packet each. A client that sends nothing has none.
+// buffers hold one packet each. relayAnswers takes one only while it reads, so that idle clients hold none.
 var buffers = sync.Pool{New: func() any { return new([1 << 16]byte) }}
 
 // relayAnswers sends a client the packets of the container, until there is none for relayIdle.

@@ -24,7 +24,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/link"
 )
 
-// maxStateAge is the age after which states are deleted, because their keys are gone.
+// maxStateAge is the age after which states that are no longer wanted are deleted, because their keys are gone.
 const maxStateAge = 40 * time.Hour
 
 // window is the size of the replay window.
@@ -83,7 +83,7 @@ func (h *Host) ensureProbed(self netip.Addr) (err error) {
 	if h.kernel == nil {
 		if h.kernel, err = link.NewHandle(h.ns, unix.NETLINK_XFRM); err != nil {
 			h.probed = true
-			return nil
+			return nil // the kernel has no XFRM, so h.own stays nil
 		}
 	}
 	// A state for the test, which is never used. The kernel loads its modules for it.
@@ -91,10 +91,10 @@ func (h *Host) ensureProbed(self netip.Addr) (err error) {
 	if !self.Is6() {
 		loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
-	trial := h.entry(state{loopback, loopback, 1 << 8}, stateKey{})
+	trial := h.entry(state{loopback, loopback, 1 << 8}, stateKey{}) // 256 is the lowest SPI that is not reserved
 	if err := h.kernel.XfrmStateAdd(trial); err != nil && !errors.Is(err, unix.EEXIST) {
 		h.probed = true
-		return nil
+		return nil // the kernel has no ESP, so h.own stays nil
 	}
 	if err := h.kernel.XfrmStateDel(trial); err != nil {
 		return fmt.Errorf("IPsec states: %w", err)
@@ -171,7 +171,7 @@ func (h *Host) Set(self netip.Addr, peers []Peer, keys []cluster.DataKey) error 
 	}
 	for s := range h.installed {
 		if _, ok := existing[s]; !ok {
-			// Another program has flushed the states.
+			// Another program has flushed the states. Their sequence numbers start again, which needs a new key; see load.
 			if err := h.renew(); err != nil {
 				return err
 			}

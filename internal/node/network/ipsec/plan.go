@@ -48,7 +48,7 @@ func plan(self netip.Addr, own *ecdh.PrivateKey, peers []Peer, keys []cluster.Da
 			if err := add(all, p.Addr, self, shared, k.Key, p.Key[:], mine); err != nil {
 				return nil, err
 			}
-			if i == max(0, len(keys)-2) {
+			if i == max(0, len(keys)-2) { // the second newest key, or the only one
 				if err := add(all, self, p.Addr, shared, k.Key, mine, p.Key[:]); err != nil {
 					return nil, err
 				}

@@ -60,6 +60,8 @@ func (l *Host) configureBridge(link netlink.Link, b Bridge) error {
 			return err
 		}
 	}
+	// Remove other addresses only from a bridge with this daemon's mark: not from an operator's, nor from one with an
+	// alias of its own.
 	if link.Attrs().Alias == l.mark.alias() && b.Alias == "" {
 		if err := l.removeAddrsExcept(link, b.Addrs); err != nil {
 			return err
@@ -278,6 +280,7 @@ func OtherDefaultRoute(ns netns.NsHandle, ipv6 bool, inside string, gw netip.Add
 		}
 		routes, err := h.RouteList(nil, family)
 		found = slices.ContainsFunc(routes, func(r netlink.Route) bool {
+			// A default route with the metric that RouteVia uses, but with another interface or gateway than own.
 			return ToPrefix(r.Dst).Bits() <= 0 && r.Priority == metric && (r.LinkIndex != own.LinkIndex || !r.Gw.Equal(own.Gw))
 		})
 		return err
@@ -296,8 +299,8 @@ func RouteNeighbour(ns netns.NsHandle, inside string, neighbour, gw netip.Addr) 
 	})
 }
 
-// Carrier waits until interfaces are operational. The kernel reports that shortly after both ends of a pair
-// are up, and drops earlier packets.
+// Carrier waits until interfaces are operational, or returns nil after a second. The kernel reports them as operational
+// shortly after both ends of a veth pair are up, and drops earlier packets.
 func (l *Host) Carrier(indices ...int) error {
 	end := time.Now().Add(time.Second)
 	for _, i := range indices {

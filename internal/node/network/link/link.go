@@ -222,14 +222,15 @@ func RouteLoopback(ns netns.NsHandle, on bool, names ...string) error {
 }
 
 // RefuseIPv4 keeps the host from accepting and routing packets that arrive at an interface without an address. The
-// reverse path filter drops all packets there, even in its loose mode.
+// reverse path filter drops all packets at such an interface, even in its loose mode (rp_filter=2).
 func RefuseIPv4(ns netns.NsHandle, name string) error {
 	_, err := namespace.SetAll(ns, map[string]string{setting("ipv4", name, "rp_filter"): "2"})
 	return err
 }
 
-// SealPort keeps the host from accepting packets at a port of a bridge. Frames to 01:80:c2:00:00:0e and its neighbours are
-// delivered to the port itself, past the rules of the bridge, and a router advertisement there would change the host's routes.
+// SealPort keeps the host from accepting packets at a port of a bridge, by disabling IPv6 and as RefuseIPv4 does. Frames
+// to link-local multicast addresses such as 01:80:c2:00:00:0e are delivered to the port itself, past the rules of the
+// bridge, and a router advertisement among them would change the host's routes.
 func (l *Host) SealPort(name string) error {
 	_, err := namespace.SetAll(l.ns, map[string]string{setting("ipv6", name, "disable_ipv6"): "1", setting("ipv4", name, "rp_filter"): "2"})
 	return err

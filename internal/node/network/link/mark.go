@@ -34,7 +34,8 @@ func (m Mark) Group() uint32 {
 	return uint32(n)
 }
 
-// Own marks an interface. If it has no ports, it is deleted by the next daemon after its own has ended.
+// Own marks an interface as this daemon's. After this daemon has ended, another one deletes the interface unless one of
+// the marked interfaces still has ports; see SweepOwners.
 func (l *Host) Own(link netlink.Link) error {
 	if alias := l.mark.alias(); alias != "" && link.Attrs().Alias != alias {
 		return l.LinkSetAlias(link, alias)
@@ -97,6 +98,7 @@ func (l *Host) PluggedByOthers(alias string) (bool, error) {
 	}
 	return slices.ContainsFunc(all, func(link netlink.Link) bool {
 		at := link.Attrs()
+		// The group of a veth pair is its owner's mark, unless it is the default group or that of pairs being deleted.
 		return link.Type() == "veth" && at.Group != 0 && at.Group != deletingGroup && at.Group != l.mark.Group() && bridges[at.MasterIndex]
 	}), nil
 }

@@ -143,10 +143,10 @@ func (n Link) discovery(kind ipv6.ICMPType, flags byte, from, group, target neti
 		return nil, err
 	}
 	to := group.As16()
-	b := append([]byte{0x33, 0x33}, to[12:]...)
+	b := append([]byte{0x33, 0x33}, to[12:]...) // the multicast MAC address of the group (RFC 2464)
 	b = binary.BigEndian.AppendUint16(append(b, n.mac...), unix.ETH_P_IPV6)
-	b = binary.BigEndian.AppendUint16(append(b, 0x60, 0, 0, 0), uint16(len(msg)))
-	b = append(b, unix.IPPROTO_ICMPV6, 255)
+	b = binary.BigEndian.AppendUint16(append(b, 0x60, 0, 0, 0), uint16(len(msg))) // IPv6 header: version 6, payload length
+	b = append(b, unix.IPPROTO_ICMPV6, 255)                                       // next header, hop limit (RFC 4861)
 	return append(append(append(b, from.AsSlice()...), to[:]...), msg...), nil
 }
 

@@ -394,7 +394,8 @@ func (b *Batch) add(s *nftables.Set, elements []Element) {
 		s.Name, s.Size = "__map%d", uint32(len(elements))
 	}
 	b.recordErr(b.to.AddSet(s, nil))
-	// The library adds nothing to an anonymous set. The kernel does, until a rule uses it.
+	// The library refuses to add elements to an anonymous set, although the kernel allows it until a rule uses the set.
+	// So pass the library a copy that is not marked as anonymous.
 	named := *s
 	named.Anonymous = false
 	for part := range messages(elements) {
@@ -464,8 +465,8 @@ func (b *Batch) Balance(c ChainRef, to []netip.Addr, port uint16, bySource bool)
 			elements[i] = Element{Key: binaryutil.NativeEndian.PutUint32(uint32(i)), Val: a.AsSlice()}
 		}
 		b.add(m, elements)
-		// A packet that is evaluated while the rules change may find the map empty. It is sent to the
-		// first address.
+		// A packet that is evaluated while the rules change may find the map empty. The deferred call adds a second rule
+		// after this one, which sends such a packet to the first address.
 		defer b.Balance(c, to[:1], port, false)
 		pick = Exprs{&expr.Numgen{Register: 1, Modulus: uint32(len(to)), Type: unix.NFT_NG_RANDOM}}
 		if bySource { // a constant seed, so that all nodes choose the same address
@@ -482,13 +483,15 @@ func (b *Batch) Balance(c ChainRef, to []netip.Addr, port uint16, bySource bool)
 }
 
 // OnlyFrom accepts packets at this hook if their source is in none of the networks, so that only the others
-// reach the next rules of the chain. The networks must be sorted and must not overlap.
+// reach the next rules of the chain. In a NAT chain, the accepted packets thus skip the DNAT. The networks must be
+// sorted and must not overlap.
 func (b *Batch) OnlyFrom(c ChainRef, sources []netip.Prefix) {
 	b.Rule(c, b.NotFrom(c, sources), Accept())
 }
 
 // NotFrom matches packets whose source is in none of the networks, which must be sorted and must not overlap.
-// The result is for one rule of the chain.
+// The result refers to an anonymous set, so only one rule of the chain may use it. If no network is of the chain's
+// family, the result is nil, which matches every packet.
 func (b *Batch) NotFrom(c ChainRef, sources []netip.Prefix) Exprs {
 	f := Family(c.Table.Family)
 	var elements []Element

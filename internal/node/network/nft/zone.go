@@ -22,7 +22,7 @@ func (c *Conn) PartByNeighbour(f Family, table, dev string) error {
 	if err := b.Commit(); err != nil {
 		return err
 	}
-	// The zone is the low bytes of the neighbour's MAC.
+	// The zone is the last two bytes of the frame's source MAC address, which begins at offset 6.
 	err := c.addZoneRule(chain, Iif(dev), Exprs{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: 6 + 4, Len: 2}})
 	if errors.Is(err, ErrNoZones) {
 		return nil

@@ -108,7 +108,7 @@ func (o *Overlay) Attach(ctx context.Context, req AttachRequest) error {
 		return fmt.Errorf("network %s: %w", v.net.Name, err)
 	}
 	sb := o.register(req, id, !exists)
-	return errors.Join(o.isolation.follow(false), o.syncSandbox(ctx, sb))
+	return errors.Join(o.isolation.follow(false), o.syncSandbox(ctx, sb)) // false: do not remove the isolation table
 }
 
 // attached reports whether the container has its interface already.
@@ -159,7 +159,7 @@ func (o *Overlay) plug(v *view, ns netns.NsHandle, req AttachRequest) error {
 			_, err = o.links.Plug(pair, ns)
 		}
 	}
-	if err == nil && len(v.net.More) > 0 {
+	if err == nil && len(v.net.More) > 0 { // the network has further subnets
 		err = link.Inside(ns, func(h *link.Handle) error {
 			l, err := h.LinkByName(req.IfName)
 			if err != nil {
@@ -194,8 +194,8 @@ func routeIngress(ns netns.NsHandle, inside *link.Handle, v *view, ifName string
 		if err != nil {
 			return fmt.Errorf("gateway interface %s: %w", g.IfName, err)
 		}
-		// This route determines the size of a reply's packets, before its mark selects the other one. Without
-		// the overlay's MTU, large replies would depend on ICMP errors, which firewalls often drop.
+		// This route determines the size of a reply's packets, before their mark selects the route in ingressTable.
+		// Without the overlay's MTU, large replies would depend on ICMP errors, which firewalls often drop.
 		if err := inside.RouteReplace(&netlink.Route{
 			LinkIndex: out.Attrs().Index, Gw: g.Via.AsSlice(), Src: addr.AsSlice(), MTU: l.Attrs().MTU,
 			Dst: link.Everywhere(g.Via),

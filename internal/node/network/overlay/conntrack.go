@@ -26,7 +26,8 @@ type renewals struct {
 }
 
 // decide returns the action for a UDP flow, and records it in moves if it needs a new zone. leaves says that its
-// backend is being removed, and zoneless that the kernel has no zones, so that such a flow can only expire.
+// backend is being removed. Such a flow expires instead if the kernel has no zones (zoneless), or if maxRenewed other
+// flows are recorded already.
 func (r *renewals) decide(f *conntrack.Flow, leaves, zoneless bool) conntrack.Action {
 	ends, zones := nft.Ends{From: f.OriginalSource, To: f.OriginalDest}, r.moves[nft.FamilyOf(f.OriginalDest.Addr())]
 	newestZone, seen := r.newest[ends]
@@ -54,13 +55,13 @@ func (w *wire) forget(stale udpFlow, stillRuns func(netip.Addr) bool, vanished f
 	err := w.flows.ForEach(func(f *conntrack.Flow) conntrack.Action {
 		to, from := f.OriginalDest.Addr(), f.ReplySource.Addr()
 		switch {
-		case f.Proto == unix.IPPROTO_TCP && to != from && vanished(from):
+		case f.Proto == unix.IPPROTO_TCP && to != from && vanished(from): // to != from: DNAT has chosen a backend
 			return conntrack.Delete
 		case f.Proto != unix.IPPROTO_UDP || stale == nil:
 			return conntrack.Keep
 		}
 		leaves := stale(to, from, f.OriginalDest.Port())
-		if leaves && (to == from || !stillRuns(from)) {
+		if leaves && (to == from || !stillRuns(from)) { // the flow has no backend, or that has stopped
 			return conntrack.Delete
 		}
 		return r.decide(f, leaves, w.zoneless)
@@ -84,7 +85,7 @@ func staleVIPFlows(was, now *taskRules) (udpFlow, map[netip.Addr][]netip.Addr) {
 	allowed := map[netip.Addr][]netip.Addr{}
 	for id, t := range now.vips {
 		if was != nil && was.vips[id] != nil && subset(was.vips[id].backends, t.backends) && was.vips[id].svc.VIP == t.svc.VIP {
-			continue
+			continue // the service has the same virtual IP and has lost no backend
 		}
 		allowed[t.svc.VIP] = t.backends
 	}
@@ -116,7 +117,7 @@ func staleMeshFlows(was, now *meshState) udpFlow {
 			if ok && old.like(to) && subset(old.backends, to.backends) {
 				continue
 			}
-			if ok && !old.like(to) { // other clients may connect now: all flows start again
+			if ok && !old.like(to) { // the target port or the allowed clients have changed: all flows are stale
 				allowed[p] = nil
 				continue
 			}
@@ -143,6 +144,8 @@ func staleMeshFlows(was, now *meshState) udpFlow {
 			}
 			backends, ours = allowed[hostport.Key{Addr: all, Proto: unix.IPPROTO_UDP, Port: port}]
 		}
+		// Match flows that DNAT has sent into the ingress network, and flows without DNAT (to == from), which began while
+		// the port had no backend. Flows that other rules have translated stay.
 		translated := now.subnets.Contains(from)
 		return ours && (translated || to == from) && !slices.Contains(backends, from)
 	}

@@ -94,8 +94,8 @@ type esp struct {
 
 // ESP returns the key by which other hosts' kernels encrypt for this one's. It is nil if the
 // kernel lacks ESP or the rules that drop unencrypted packets. IPsec tells hosts apart by their
-// addresses, so only one of the nodes that share a network namespace uses it. Which one is known
-// when the node has its first network.
+// addresses, so of the nodes that share a network namespace only the one with port offset 0 uses it. The offset is
+// chosen with the node's first network, and until then the key is nil.
 func (o *Overlay) ESP() []byte {
 	if !o.place.chosen() || o.PortOffset() != 0 {
 		return nil
@@ -128,6 +128,7 @@ func wantedESP(views map[string]*view) *esp {
 		}
 		for _, p := range v.peers {
 			at := v.at(p.DataAddr, p.PortOffset)
+			// A peer needs an X25519 public key and another address than this host's: IPsec tells hosts apart by address.
 			if len(p.ESP) == 32 && v.reaches(p.NodeID, at) && p.DataAddr != v.self.addr {
 				all[p.DataAddr], e.to[at] = ipsec.Peer{Addr: p.DataAddr, Key: [32]byte(p.ESP)}, true
 			}
@@ -160,6 +161,7 @@ func (o *Overlay) followESP(views map[string]*view, recheck bool) error {
 // follow updates the host's IPsec. ownKey returns the key of this host. With recheck, the kernel is checked
 // even if want has not changed.
 func (h *hostESP) follow(want *esp, ownKey func() []byte, recheck bool) error {
+	// There is nothing to do without an encrypted network, without a change, or if this host cannot use ESP.
 	if !want.self.IsValid() || !recheck && want.same(h.current.Load()) || ownKey() == nil {
 		return nil
 	}
@@ -173,7 +175,7 @@ func (h *hostESP) follow(want *esp, ownKey func() []byte, recheck bool) error {
 		want.to = nil
 	}
 	if err != nil {
-		want.peers = nil // so that it is tried again
+		want.peers = nil // the next call then sees a change, and tries again
 	}
 	h.current.Store(want)
 	return err

@@ -79,7 +79,8 @@ func (o *Overlay) ensureDevice(v *view) error {
 		}
 		d = nil
 	}
-	// Also make the device again after a complete set of items, or if its way of encryption has changed.
+	// Make the device if there is none, after a complete set of items (o.sweep), if IPsec has become available, or if the
+	// network needs another WireGuard interface than before, or none.
 	if d == nil || o.sweep || d.vxlan == 0 && o.esp.carries(v) || d.tunnel != o.tunnelFor(v) {
 		if d, err = o.makeDevice(v, mtu); err != nil {
 			return fmt.Errorf("network %s: %w", v.net.Name, err)
@@ -134,7 +135,7 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 	changed, err := o.links.KeepBridged()
 	if err == nil && v.net.Ingress {
 		var forwarding []string
-		forwarding, err = o.links.Forward(false)
+		forwarding, err = o.links.Forward(false) // enables IPv4 forwarding
 		changed = append(changed, forwarding...)
 	}
 	if err != nil {
@@ -148,7 +149,7 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 			return nil, err
 		}
 	}
-	if v.net.Ingress && o.cfg.NoRules { // an earlier process may have had rules, and turned it on
+	if v.net.Ingress && o.cfg.NoRules { // an earlier process with rules may have turned route_localnet on
 		if err := link.RouteLoopback(o.ns, false, br.Attrs().Name); err != nil {
 			return nil, err
 		}
@@ -173,8 +174,8 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 	return d, nil
 }
 
-// deviceMAC returns the hardware address of the network's device on the node that receives VXLAN
-// there. It differs from those of all tasks.
+// deviceMAC returns the MAC address of the network's VXLAN device on the node that receives VXLAN at the given address
+// and port. Its second byte differs from that of all tasks, and between nodes that share an address.
 func (v *view) deviceMAC(node netip.AddrPort) net.HardwareAddr {
 	mac := link.MACFor(node.Addr())
 	mac[1] += 1 + byte((node.Port()-dataPort(&v.net))/cluster.PortStep)
@@ -261,8 +262,8 @@ func (d *device) complete() bool {
 	return true
 }
 
-// checkHidden makes an ingress network again if the host may have an address in it now, or not any
-// more.
+// checkHidden marks an ingress network to be made again if a subnet conflict with another swarm's node in this network
+// namespace has begun or ended. During a conflict, the host has no address in the network; see placement.hides.
 func (o *Overlay) checkHidden(views map[string]*view) error {
 	for id, v := range views {
 		d := o.devices[id]

@@ -22,7 +22,7 @@ func (d *device) connect(v *view, br netlink.Link) (err error) {
 	case !v.net.Encrypted:
 		outer = &netlink.Vxlan{SrcAddr: v.self.addr.AsSlice(), Port: port}
 	case d.esp.carries(v):
-		port += espDistance
+		port += espDistance // PortLow and PortHigh make it the source port too, which the IPsec policies match
 		outer = &netlink.Vxlan{SrcAddr: v.self.addr.AsSlice(), Port: port, PortLow: port, PortHigh: port + 1}
 	}
 	if d.tunnel != 0 {
@@ -34,7 +34,7 @@ func (d *device) connect(v *view, br netlink.Link) (err error) {
 	if d.inner, err = d.setVXLAN(v, br, d.names.inner, inner); err != nil || !v.net.Encrypted {
 		return err
 	}
-	// The bridge's entries say which of the two leads to an address: see setForward.
+	// Turn learning off: static entries of the bridge say which VXLAN device leads to an address; see setForward.
 	for _, index := range d.vxlans() {
 		err = errors.Join(err, d.links.LinkSetLearning(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}, false))
 	}
@@ -46,8 +46,8 @@ func (d *device) vxlans() []int {
 	return slices.DeleteFunc([]int{d.vxlan, d.inner}, func(index int) bool { return index == 0 })
 }
 
-// setVXLAN sets up the VXLAN device with a name and returns its index. If want is nil, it removes the device,
-// which could let unencrypted frames in.
+// setVXLAN sets up the VXLAN device with a name and returns its index. If want is nil, it removes the device and
+// returns 0, because a leftover device could let unencrypted frames in.
 func (d *device) setVXLAN(v *view, br netlink.Link, name string, want *netlink.Vxlan) (int, error) {
 	if want == nil {
 		return 0, d.links.Remove(name)

@@ -69,7 +69,7 @@ func (o *Overlay) wantedIsolation() isolationElements {
 		if !v.net.Ingress {
 			continue
 		}
-		if want == nil { // beside a removed network there may be its successor
+		if want == nil { // there may be two ingress networks: a removed one and its successor
 			want = isolationElements{}
 		}
 		want.addNode(v.net.NodeAddr)
@@ -187,7 +187,7 @@ func (r *isolation) supported() bool {
 func (r *isolation) read(sets map[string]*nft.Set) (isolationElements, error) {
 	have := isolationElements{}
 	if r.nft.Rules(nft.Bridge, r.table, "from-task") <= 0 {
-		return have, nil
+		return have, nil // the table is missing or was flushed
 	}
 	for name, set := range sets {
 		keys, err := r.nft.Keys(set)
@@ -229,7 +229,7 @@ func (r *isolation) remove() error {
 	r.cfg.Health.Clear(health.NotIsolated, ingressTasksSubject)
 	r.unsupported = false
 	if r.have != nil && len(r.have) == 0 {
-		return nil
+		return nil // it is known that there is no table
 	}
 	r.have = isolationElements{}
 	if !r.nft.Has(nft.Bridge, r.table) {

@@ -62,11 +62,12 @@ func (m *meshState) vanished(a netip.Addr) bool { return m.subnets.Contains(a) &
 func wantedMesh(views map[string]*view, devices map[string]*device, at place) *meshState {
 	for _, id := range slices.Sorted(maps.Keys(views)) {
 		v := views[id]
-		if !v.net.Ingress || v.net.Removed || !v.net.NodeAddr.Is4() { // a removed ingress network may coexist with its successor
+		// Find the ingress network in which this node has an address. A removed one may coexist with its successor.
+		if !v.net.Ingress || v.net.Removed || !v.net.NodeAddr.Is4() {
 			continue
 		}
 		if d := devices[id]; d != nil && d.hidden {
-			continue
+			continue // another swarm's node on this host has the same subnet; see placement.hides
 		}
 		w := &meshState{
 			bridge: at.links(v.net.VNI).bridge, addrs: v.inBoth(v.net.NodeAddr), subnets: v.subnets,
@@ -127,7 +128,8 @@ func (m *mesh) follow(want *meshState, complete bool) error {
 			return fmt.Errorf("routing mesh: %w", err)
 		}
 	}
-	if err := link.RouteLoopback(m.ns, true, want.bridge); err != nil { // the rules are there
+	// route_localnet is safe only now that the rules drop packets from outside to 127.0.0.0/8.
+	if err := link.RouteLoopback(m.ns, true, want.bridge); err != nil {
 		return fmt.Errorf("routing mesh: %w", err)
 	}
 	m.ports.activity.follow(hold)
@@ -164,6 +166,8 @@ func (m *mesh) portsOfOtherNodes() (ports []hostport.Key, err error) {
 // held in IPv6, by a relay.
 func heldPorts(f nft.Family, key []byte) (ports []hostport.Key) {
 	at := everywhere
+	// The key may begin with an address. One in innerNet belongs to a port with the PROXY protocol, which counts as held
+	// at all addresses.
 	if a, single := netip.AddrFromSlice(key[:len(key)-nft.PortKeyLen]); single && !innerNet.Contains(a) {
 		at = []netip.Addr{a}
 	} else if f == nft.IP6 {
@@ -205,7 +209,8 @@ func (o *Overlay) Connected(yes bool) {
 func (m *mesh) reportTaken() {
 	taken := make(map[string]string, len(m.ports.taken))
 	for p, owner := range m.ports.taken {
-		// IPv4 and IPv6 have one name, and the owner of only one of them may be known.
+		// The IPv4 and the IPv6 port have one name, and the owner of only one of them may be known. Prefer a known owner,
+		// and of two the first in alphabetical order, so that the result does not depend on the map's order.
 		if name := p.String(); taken[name] == "" || taken[name] == unknownOwner || owner != unknownOwner && owner < taken[name] {
 			taken[name] = owner
 		}
@@ -397,6 +402,7 @@ func changePorts(b *nft.Batch, t *nft.Table, was, now map[hostport.Key]publicati
 		if !existed {
 			b.Add(portMap(t, !p.Addr.IsUnspecified()), nft.Chain(key(p), portChain(p)))
 		}
+		// A port is in the heldSet unless its service scales to zero (wakes): then its connections wait for a task.
 		switch rejected := existed && !old.wakes; {
 		case !rejected && !to.wakes:
 			b.Add(heldSet(t, !p.Addr.IsUnspecified()), nft.Element{Key: key(p)})

@@ -59,7 +59,7 @@ func (m model) apply(complete bool, items []cluster.Item) (model, map[string]boo
 			put(n.endpoints, it.ID, it.Endpoint)
 		case cluster.ItemService, cluster.ItemGuarded, cluster.ItemProxied:
 			// If the kind of a service changes, managers send it with the new kind and delete it with the
-			// old one.
+			// old one. A deletion therefore counts only if its kind is that of the stored service.
 			if was := n.services[it.ID]; it.Service != nil || was != nil && was.Publishing.Kind() == it.Kind {
 				put(n.services, it.ID, it.Service)
 			}
@@ -301,7 +301,7 @@ func (p publication) admits(client netip.Addr) bool {
 	return len(from) == 0 || slices.ContainsFunc(from, func(f netip.Prefix) bool { return f.Contains(client) })
 }
 
-// like reports whether p and q have the same clients and the same port of the tasks.
+// like reports whether p and q have the same target port and allowed clients, and agree on waiting for a backend.
 func (p publication) like(q publication) bool {
 	return p.port == q.port && p.wakes == q.wakes && slices.Equal(p.from(), q.from())
 }
@@ -326,7 +326,7 @@ func (v *view) published() map[hostport.Key]publication {
 				proxy = pub.Proxy
 			}
 			if proxy != 0 && !t.svc.VIP.Is4() {
-				continue // inner needs a virtual IP; package control refuses such services
+				continue // the PROXY relay needs a virtual IP (see target.inner); package control refuses such services
 			}
 			at := t.svc.Publishing.Where(p)
 			if len(at) == 0 {

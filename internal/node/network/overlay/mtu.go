@@ -48,6 +48,7 @@ func (v *view) mtuOver(path int) int {
 	if !v.net.Encrypted {
 		return path - overhead(v.self.addr)
 	}
+	// If this node and all peers have an ESP key, only IPsec is used.
 	if len(v.net.ESP) > 0 && !slices.ContainsFunc(v.peers, func(p cluster.Peer) bool { return len(p.ESP) == 0 }) {
 		return path - overhead(v.self.addr) - espOverhead
 	}

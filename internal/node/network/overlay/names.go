@@ -117,6 +117,7 @@ func (o *Overlay) Lookup(networkID, n string, asker netip.Addr) ([]netip.Addr, b
 		return nil, false
 	}
 	addrs := slices.Clone(found.addrs)
+	// A task of one of these services finds its own address even while it does not serve.
 	if len(found.services) > 0 && !slices.Contains(addrs, asker) && slices.Contains(found.services, v.owners[asker]) {
 		addrs = append(addrs, asker)
 	}
@@ -124,7 +125,7 @@ func (o *Overlay) Lookup(networkID, n string, asker netip.Addr) ([]netip.Addr, b
 		rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
 	}
 	for _, a := range slices.Clone(addrs) {
-		addrs = append(addrs, v.inBoth(a)[1:]...)
+		addrs = append(addrs, v.inBoth(a)[1:]...) // the IPv6 address that belongs to a, if there is one
 	}
 	return addrs, true
 }

@@ -36,7 +36,8 @@ func (p openPorts) addPublished(s *cluster.VirtualService) {
 	}
 }
 
-// indexOpenPorts fills open.
+// indexOpenPorts fills v.open for this node's tasks in the ingress network. A task accepts connections at the ports that
+// the gateway routes to, and at the target ports of its service and of the service whose connections it shares.
 func (v *view) indexOpenPorts() {
 	if !v.net.Ingress {
 		return
@@ -72,7 +73,7 @@ func (v *view) indexOpenPorts() {
 // openAt returns the open ports of this node's task with an address in the ingress network.
 func (v *view) openAt(a netip.Addr) openPorts {
 	switch {
-	case !v.net.ListsRoutedPorts: // the gateway may use any port
+	case !v.net.ListsRoutedPorts: // the ports that the gateway routes to are not known, so all are open
 		return nil
 	case v.open[a] == nil:
 		return openPorts{}

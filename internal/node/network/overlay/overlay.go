@@ -235,8 +235,8 @@ func (o *Overlay) Apply(ctx context.Context, complete bool, items []cluster.Item
 	o.model, touched = o.model.apply(complete, items)
 	idle := len(o.model) == 0
 	o.mu.Unlock()
-	if err := o.place.claimNames(); err != nil {
-		if idle {
+	if err := o.place.claimNames(); err != nil { // fails if another daemon uses this one's interface names
+		if idle { // this node has no networks, so it does not need the names of interfaces
 			o.complete = o.complete || complete
 			o.names.changed(complete)
 			return nil
@@ -301,7 +301,7 @@ func reportOldManagers(report *health.Board, views map[string]*view) {
 	report.Clear(health.DataPath, about)
 }
 
-// PortOffset returns this host's part of cluster.Node.
+// PortOffset returns what this node adds to the swarm's UDP ports; see cluster.Node.PortOffset.
 func (o *Overlay) PortOffset() uint16 { return o.place.get().Offset }
 
 // reconcile updates the kernel's state of all dirty networks: first it adds what new connections
@@ -327,8 +327,8 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 			}
 		}
 	}
-	espErr := o.followESP(views, false) // first, since it decides which networks need the tunnel
-	failAll(o.followSenders(views, false))
+	espErr := o.followESP(views, false)                    // first, since it decides which networks need the tunnel
+	failAll(o.followSenders(views, false))                 // accept packets from new hosts
 	if err := o.isolation.follow(o.complete); err != nil { // Repair tries it again
 		errs = append(errs, err)
 	}
@@ -354,7 +354,7 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 			fail(id, o.dropDevice(id))
 		}
 	}
-	failAll(o.followSenders(views, true))
+	failAll(o.followSenders(views, true)) // stop accepting packets from hosts that have left
 	if o.sweep {
 		if err := o.sweepDevices(views); err != nil {
 			errs = append(errs, err)
@@ -423,7 +423,7 @@ func (o *Overlay) Run(ctx context.Context) error {
 			tick = wakeup.After(interval)
 			round++
 		}
-		if err := o.Repair(ctx, round%10 == 0); err == nil {
+		if err := o.Repair(ctx, round%10 == 0); err == nil { // every tenth round also checks the containers
 			o.cfg.Health.Clear(health.DataPath, kernelSubject)
 		} else if ctx.Err() == nil {
 			o.cfg.Health.Set(health.DataPath, kernelSubject, err.Error())
@@ -443,6 +443,7 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 	views := o.snapshot()
 	reportOldManagers(o.cfg.Health, views)
 	for id, v := range views {
+		// A valid network is made again if one of its interfaces is missing, or the WireGuard device that it uses is down.
 		if checkBuildable(v) == nil && (!o.devices[id].complete() || o.tunnelFor(v) != 0 && !o.tunnel.dev.Up()) {
 			o.log.Warn("interfaces of a network are gone, making them again", "network", id)
 			o.forgetDevice(id)

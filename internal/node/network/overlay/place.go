@@ -234,8 +234,8 @@ type occupancy struct {
 	ports   []int // for unencrypted VXLAN
 }
 
-// receivesNear reports whether a node that receives VXLAN at port would use one of the ports of
-// these nodes, of which each has some up to espDistance.
+// receivesNear reports whether a node that receives VXLAN at port would clash with one of the nodes in n. Each node uses
+// UDP ports from its VXLAN port up to that port plus espDistance.
 func (n occupancy) receivesNear(port int) bool {
 	return slices.ContainsFunc(n.ports, func(p int) bool { return p-port <= espDistance && port-p <= espDistance })
 }
@@ -302,6 +302,7 @@ func (p *placement) hides(v *view) (bool, error) {
 			}
 		}
 	}
+	// Another node has an address in the subnet, and this node has none yet or has the higher Number.
 	return first < maxPlaces && (!own || first < p.get().Number), nil
 }
 

@@ -49,7 +49,8 @@ func (h *meshPorts) at(p hostport.Key) (to publication, ok bool) {
 // acquire reserves the ports that are not reserved yet, and finds the programs that use the rest.
 // otherNodesPorts returns the ports of other swarm nodes in the network namespace.
 func (h *meshPorts) acquire(want map[hostport.Key]publication, otherNodesPorts func() ([]hostport.Key, error)) error {
-	// Release ports whose addresses or relays have changed before reserving them again.
+	// First release the ports that must be bound again: those that gain or lose their relay, and unwanted ones that
+	// conflict with a wanted one, such as the same port at another address.
 	var moved []hostport.Key
 	for p, relayed := range h.held {
 		to, stays := want[p]
@@ -107,9 +108,9 @@ func (h *meshPorts) hold(p hostport.Key, to publication) error {
 	return h.table.HoldFor(meshOwner, p, h.ipv4Target(p))
 }
 
-// ipv4Target returns the target for IPv6 connections that no rule redirects: the same port over IPv4, which the
-// rules redirect. The task then sees the node as its client. So do the rules, which is why this function
-// checks whether the client may connect.
+// ipv4Target returns the target for IPv6 connections that no rule redirects: the same port at 127.0.0.1, which the
+// rules redirect. Both the task and the rules then see the node as the client, so the returned function itself checks
+// whether the real client may connect. It is nil unless p is at [::].
 func (h *meshPorts) ipv4Target(p hostport.Key) hostport.TargetFunc {
 	if p.Addr != netip.IPv6Unspecified() {
 		return nil
@@ -122,7 +123,8 @@ func (h *meshPorts) ipv4Target(p hostport.Key) hostport.TargetFunc {
 }
 
 // inBoth adds the IPv6 port to each IPv4 port, if the host has IPv6. It leaves out ports that only some clients
-// may use: a relay serves IPv6, which hides the client's address from the rules.
+// may use: a relay serves IPv6, which hides the client's address from the rules. Ports with the PROXY protocol are
+// added all the same, because their relay checks the client itself.
 func (h *meshPorts) inBoth(ports map[hostport.Key]publication) map[hostport.Key]publication {
 	all := maps.Clone(ports)
 	for p, to := range ports {

@@ -91,6 +91,7 @@ func (o *Overlay) testNetworks() (all []*testNetwork, err error) {
 		o.mu.Lock()
 		d := o.devices[id]
 		o.mu.Unlock()
+		// Of the networks that exist here, test encrypted ones, and the ingress network if this node has an address in it.
 		if d == nil || v.net.Removed || !v.net.Encrypted && !(v.net.Ingress && v.net.NodeAddr.Is4()) {
 			continue
 		}
@@ -105,6 +106,7 @@ func (o *Overlay) testNetworks() (all []*testNetwork, err error) {
 		for _, p := range v.peers {
 			at := v.at(p.DataAddr, p.PortOffset)
 			tunnelled := v.net.Encrypted && !o.esp.reaches(at) && len(p.WireGuard) > 0
+			// In an encrypted network, test only the peers behind WireGuard; in the ingress network, those with an address.
 			if v.reaches(p.NodeID, at) && (tunnelled || !v.net.Encrypted && p.NodeAddr.Is4()) {
 				r.hosts[p.NodeID] = v.host(at, p.NodeAddr)
 			}
@@ -180,6 +182,7 @@ func (h *received) add(r *testNetwork, p probe.Packet) {
 	defer h.mu.Unlock()
 	key := [2]string{p.From, r.net.Name}
 	path := h.paths[key]
+	// Ignore packets of another probe, this node's own, and those of new paths beyond the limit.
 	if p.Run != h.run || p.From == h.own || path == nil && len(h.paths) >= maxHeard {
 		return
 	}

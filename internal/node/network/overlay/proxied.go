@@ -42,7 +42,9 @@ func (h *meshPorts) onward(p hostport.Key) func(*net.TCPConn) (hostport.Onward, 
 	return func(c *net.TCPConn) (on hostport.Onward, ok bool) {
 		client, here := addrOf(c.RemoteAddr()), addrOf(c.LocalAddr())
 		to, ok := h.at(p)
-		if !ok || to.proxy == 0 || !to.admits(client) || here == to.inner() { // at the inner address only if its rules are missing
+		// Refuse if the port is no longer published with the PROXY protocol, or the client is not allowed. Also refuse a
+		// connection to the inner address, which would loop: it arrives here only if the rules for that address are missing.
+		if !ok || to.proxy == 0 || !to.admits(client) || here == to.inner() {
 			return on, false
 		}
 		on.To = netip.AddrPortFrom(to.inner(), p.Port)
@@ -50,7 +52,7 @@ func (h *meshPorts) onward(p hostport.Key) func(*net.TCPConn) (hostport.Onward, 
 			h := fnv.New32a()
 			h.Write(client.AsSlice())
 			s := h.Sum(nil)
-			on.From = netip.AddrFrom4([4]byte{127, s[0]&127 | 1, s[1], s[2]})
+			on.From = netip.AddrFrom4([4]byte{127, s[0]&127 | 1, s[1], s[2]}) // outside innerNet and 127.0.0.0/16
 		}
 		var err error
 		on.Hello, err = proxyproto.HeaderProxyFromAddrs(to.proxy, c.RemoteAddr(), c.LocalAddr()).Format()

@@ -23,7 +23,7 @@ func (d *device) addRemotes(v *view) (inherited map[netip.Addr]netip.AddrPort, e
 		}
 		if v.net.Encrypted {
 			for a := range have {
-				have[a] = netip.AddrPort{} // the bridge's entry is not known
+				have[a] = netip.AddrPort{} // readRemotes does not read the bridge's FDB, so write all entries again
 			}
 		}
 		d.remote, inherited = have, maps.Clone(have)

@@ -173,6 +173,7 @@ func (sb *sandbox) change(want *taskRules) error {
 	if err := b.Commit(); err != nil {
 		return err
 	}
+	// Assign conntrack zones only if no packet has arrived yet: existing connections would be taken for new ones.
 	if want.fresh && (was == nil || was.ingress != want.ingress) {
 		for _, f := range want.ingress.families() {
 			if err := sb.wire.nft.PartByNeighbour(f, waysTable, want.ingress.ifName); err != nil {
@@ -189,7 +190,7 @@ func (sb *sandbox) change(want *taskRules) error {
 	}
 	stale, vips := staleVIPFlows(was, want)
 	if stale == nil || want.tracked && !sb.wire.anyUDP(want, vips) {
-		return nil
+		return nil // no flow can be stale, or it is certain that no UDP packet was sent to the changed virtual IPs
 	}
 	return sb.wire.forget(stale, func(a netip.Addr) bool { return !want.gone[a] }, func(netip.Addr) bool { return false })
 }
@@ -198,7 +199,7 @@ func (sb *sandbox) change(want *taskRules) error {
 // egress hook. The program is removed with its interface.
 func (sb *sandbox) returnByMark(was, want *taskRules) error {
 	if sb.hook || want.ingress.ifName == "" || was != nil && was.ingress == want.ingress {
-		return nil
+		return nil // nftables does the work, the task is not in the ingress network, or the program is attached already
 	}
 	return egress.ToMarked(sb.wire.ns, want.ingress.ifName)
 }
@@ -231,6 +232,7 @@ func (sb *sandbox) dial() (bool, error) {
 	if sb.wire, err = dial(ns); err != nil {
 		return false, err
 	}
+	// Recent kernels refuse to change frames in a namespace of another user namespace, so try it in such a namespace.
 	sb.hook = sb.hostHook() && (!namespace.Remapped(ns) || sb.wire.nft.HasEgress(taskTable+"-try"))
 	return true, nil
 }
@@ -366,7 +368,7 @@ func installIngress(b *nft.Batch, t *nft.Table, in ingressRules, hook bool) {
 	// For every packet, since a client's path may change.
 	b.Rule(b.BaseChain(t, "ingress-in", nft.Prerouting), nft.Iif(in.ifName), nft.OriginalDirection(), nft.KeepNeighbour())
 	b.Rule(b.BaseChain(t, "ingress-out", nft.OutputRoute), nft.ReplyDirection(), nft.TakeMark())
-	if t.Matches(in.six.Addr()) {
+	if t.Matches(in.six.Addr()) { // t is the IPv6 table
 		// The only IPv6 default route is for replies, so reject new connections.
 		only := b.BaseChain(t, "ingress-only", nft.Output)
 		for _, p := range []netip.Prefix{in.six, netip.MustParsePrefix("ff00::/8"), netip.MustParsePrefix("fe80::/10")} {
@@ -495,8 +497,8 @@ func (o *Overlay) checkSandboxes(ctx context.Context) {
 	}
 }
 
-// complete reports whether the rules are still in the namespace. If the container has ended, it
-// closes the connection to the namespace, which would keep it alive.
+// complete returns false only if rules that this process wrote are missing from the namespace. If the container has
+// ended, it returns true and closes the netfilter connection, which would keep the namespace alive.
 func (sb *sandbox) complete(ctx context.Context) bool {
 	if sb.ioLock.LockContext(ctx) != nil {
 		return true

@@ -97,10 +97,11 @@ func (s *savedNames) run(ctx context.Context, views func() map[string]*view, rep
 		}
 		pause := savePause
 		if err := s.write(views()); err != nil {
-			if _, known := report.Details(health.ResolverRestart)[about]; !known { // the text changes with the file
+			// Report only the first error, because the text differs with the file that failed.
+			if _, known := report.Details(health.ResolverRestart)[about]; !known {
 				report.Set(health.ResolverRestart, about, err.Error())
 			}
-			s.changed(false)
+			s.changed(false) // wakes this loop for a retry
 			pause *= 10
 		} else {
 			report.Clear(health.ResolverRestart, about)

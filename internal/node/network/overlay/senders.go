@@ -108,7 +108,7 @@ func (r *senderRules) follow(want *senders, complete, drop bool) error {
 	was := r.have
 	if len(want.hosts) == 0 {
 		if !drop || was != nil && len(was.hosts) == 0 {
-			return nil
+			return nil // the rules must not be removed yet, or are known to be gone
 		}
 		return r.remove()
 	}
@@ -156,17 +156,17 @@ func installSenders(b *nft.Batch, t *nft.Table, s *senders, antiSpoofing bool) {
 		b.Rule(check, nft.In(networks), nft.SpoofedByBridge(), nft.Drop())
 	}
 	in := b.BaseChain(t, "in", nft.Prerouting)
-	if s.tunnel != "" { // other firewalls accept all of its packets
+	if s.tunnel != "" { // other firewalls accept every packet from the tunnel, so drop all but VXLAN here
 		only := b.Chain(t, "tunnel")
 		b.Rule(only, nft.VXLAN(s.own[0]), nft.Jump(check.Name))
 		b.Rule(only, nft.VXLAN(s.own[0]), nft.Accept())
 		b.Rule(only, nft.Drop())
 		b.Rule(in, nft.Iif(s.tunnel), nft.Jump(only.Name))
 	}
-	for _, port := range s.own { // every packet of the host comes here
+	for _, port := range s.own { // this hook sees packets for this host and those that it forwards
 		b.Rule(in, nft.VXLAN(port), nft.Jump(check.Name))
 	}
-	for _, port := range s.others { // at this host another swarm's node may have them
+	for _, port := range s.others { // only forwarded packets: another swarm's node on this host may use these ports
 		b.Rule(in, nft.VXLAN(port), nft.NotToHost(), nft.Jump(check.Name))
 	}
 }

@@ -94,7 +94,8 @@ func (a *activity) countRelay(service string, n int) {
 	}
 }
 
-// awaitBackend returns the publication of a port when it has a backend, or false if it gets none.
+// awaitBackend waits until a port has a backend, and returns its publication. It returns false after wakeTimeout, or if
+// the port now belongs to another service.
 func (a *activity) awaitBackend(p hostport.Key, service string) (publication, bool) {
 	timeout := time.After(wakeTimeout)
 	for {
@@ -204,7 +205,7 @@ func (w *wire) findConnections(ports map[hostport.Key]publication, used map[stri
 	}
 	return w.flows.ForEach(func(f *conntrack.Flow) conntrack.Action {
 		service := services[redirect{f.OriginalDest.Port(), f.ReplySource.Addr()}]
-		if service != "" && f.Proto == unix.IPPROTO_TCP && f.OriginalDest != f.ReplySource {
+		if service != "" && f.Proto == unix.IPPROTO_TCP && f.OriginalDest != f.ReplySource { // the two differ after DNAT
 			used[service] = true
 		}
 		return conntrack.Keep

@@ -35,8 +35,8 @@ func Has(pools []Pool, ipv6 bool) bool {
 	return slices.ContainsFunc(pools, func(p Pool) bool { return p.Base.Addr().Is6() == ipv6 })
 }
 
-// Sized returns the pools that have subnets of the size of a prefix, with that size. If the prefix is zero,
-// the sizes do not change.
+// Sized returns the pools of the family of size that are large enough for a subnet of its prefix length, with Size set
+// to that length. If the length is 0, the pools keep their Size.
 func Sized(pools []Pool, size netip.Prefix) (out []Pool) {
 	for _, p := range pools {
 		if p.Base.Addr().Is6() != size.Addr().Is6() {

@@ -46,7 +46,7 @@ func (p Packet) frame(to, from []byte, encrypted bool) []byte {
 	}
 	binary.BigEndian.PutUint16(eth[12:], unix.ETH_P_IP)
 	net := eth[ethernet:]
-	net[0], net[8], net[9] = 0x45, 64, unix.IPPROTO_UDP
+	net[0], net[8], net[9] = 0x45, 64, unix.IPPROTO_UDP // version 4 with a header of 20 bytes, TTL, protocol
 	binary.BigEndian.PutUint16(net[2:], uint16(len(net)))
 	binary.BigEndian.PutUint16(net[10:], ^sum(net[:ip], 0))
 	seg := net[ip:]
@@ -59,8 +59,8 @@ func (p Packet) frame(to, from []byte, encrypted bool) []byte {
 	}
 	binary.BigEndian.PutUint16(seg[6:], sum(nil, pseudo))
 	b[0] = unix.VIRTIO_NET_HDR_F_NEEDS_CSUM
-	binary.NativeEndian.PutUint16(b[6:], ethernet+ip)
-	binary.NativeEndian.PutUint16(b[8:], 6)
+	binary.NativeEndian.PutUint16(b[6:], ethernet+ip) // csum_start of virtio_net_hdr
+	binary.NativeEndian.PutUint16(b[8:], 6)           // csum_offset: that of the checksum in the UDP header
 	return b
 }
 
@@ -99,6 +99,6 @@ func sum(b []byte, s uint32) uint16 {
 
 // Fits reports whether these strings fit into a packet.
 func Fits(words ...string) bool {
-	const numbers = len(magic) + len("65535") + len("false") + 5
+	const numbers = len(magic) + len("65535") + len("false") + 5 // the other fields, separators and newline
 	return len(strings.Join(words, " ")) <= MinSize-ip-udp-numbers && !strings.ContainsAny(strings.Join(words, ""), " \t\r\n")
 }

@@ -138,7 +138,7 @@ func (d *Device) configure() error {
 	for _, p := range known {
 		d.peers[p.PublicKey] = asPeer(p)
 	}
-	// Without an automatic address, all packets have the source address that peers allow.
+	// RaiseBare turns the automatic link-local address off, so that all packets have the source address that peers allow.
 	if err := errors.Join(d.cfg.Links.RaiseBare(l, true), d.cfg.Links.Raise(l, d.spec.Addr)); err != nil {
 		return fmt.Errorf("IPv6 address %s, which the tunnel needs: %w", d.spec.Addr.Addr(), err)
 	}

@@ -122,7 +122,7 @@ func (u *Underlay) mtu() (int, error) {
 	mtu := maxMTU
 	for _, r := range routes {
 		if r.Dst != nil && !r.Dst.IP.IsUnspecified() || r.LinkIndex == 0 {
-			continue
+			continue // not a default route, or one without a single interface
 		}
 		if l, err := u.cfg.Links.LinkByIndex(r.LinkIndex); err == nil {
 			mtu = min(mtu, l.Attrs().MTU-overhead)
