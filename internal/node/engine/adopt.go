@@ -125,7 +125,8 @@ func (e *Engine) askShims(ctx context.Context) map[string]adoption {
 	return adoptions
 }
 
-// mayRun reports whether the container has a process that was started, as far as is known.
+// mayRun reports whether the container's process may be running: the shim does not answer, or it reports a process that
+// was started and has not exited.
 func (a adoption) mayRun() bool {
 	return a.err != nil || a.state != nil && a.state.Status != task.Status_STOPPED && a.state.Status != task.Status_CREATED
 }
@@ -139,7 +140,7 @@ func (a adoption) adopt() (runs bool, followUp func()) {
 		return a.adoptRun()
 	case rec.State.Status == container.StateRemoving, rec.State.Status == container.StateDead:
 		return false, a.c.removeLater
-	case a.c.deps.bundles.Exists(rec.ID):
+	case a.c.deps.bundles.Exists(rec.ID): // a bundle without a run: the start was interrupted
 		return a.adoptStart()
 	case rec.State.Status == container.StateRestarting:
 		return false, func() { a.c.restarts.schedule(firstDelay) }
@@ -281,7 +282,7 @@ func (r *run) setState(st *taskapi.StateResponse) {
 	}
 	rec := c.View()
 	pausedForCommit := status == container.StatePaused && rec.State.PausedForCommit
-	if rec.State.Pid != int(st.Pid) || rec.State.Status != status {
+	if rec.State.Pid != int(st.Pid) || rec.State.Status != status { // the record is out of date
 		c.updateState(func(rec *record.Record) {
 			if c.run != r || !rec.State.Running() {
 				pausedForCommit = false
@@ -303,14 +304,14 @@ func (r *run) setState(st *taskapi.StateResponse) {
 	c.log().Info("container adopted", "pid", st.Pid)
 }
 
-// startsAtBoot reports whether a container that does not run is started with the daemon. As with
-// Docker, one with the policy "always" is, even if a user has stopped it.
+// startsAtBoot reports whether a container that does not run is started with the daemon. As with Docker, one with the
+// policy "always" is started even if a user has stopped it. The containers of tasks are left to the agent.
 func startsAtBoot(rec record.Record) bool {
 	p := rec.HostConfig.RestartPolicy
 	return !rec.Swarm && rec.State.Status == container.StateExited && (p.IsAlways() || p.IsUnlessStopped() && !rec.State.UserStop)
 }
 
-// startAtBoot starts containers in their order, as many at once as there are slots.
+// startAtBoot starts containers in the background, in their order, as many at once as Config.Starts allows.
 func (d *deps) startAtBoot(all []*Container) {
 	restartCtxs := map[*Container]context.Context{}
 	for _, c := range all {

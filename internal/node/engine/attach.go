@@ -267,8 +267,8 @@ func (a *attachment) copyOutput(ctx context.Context, s Streams) error {
 	return stdio.Split(a.output, s.Stdout, s.Stderr)
 }
 
-// copyInput copies a client's input to the container. With StdinOnce, as docker run -i sets it, the
-// container's input ends with the client's.
+// copyInput copies a client's input to the container. With StdinOnce, as docker run -i sets it, the container's input
+// ends with the client's, unless the container has a terminal. The detach keys work only with a terminal.
 func (a *attachment) copyInput(ctx context.Context, rec record.Record, in io.Reader, keys []byte) error {
 	if !rec.Config.Tty {
 		keys = nil

@@ -55,7 +55,8 @@ type Config struct {
 	Records *record.Store
 	// Layers is an open containerd that the caller closes. If nil, New opens one.
 	Layers *layers.Store
-	// Secondary is set if another engine has containers in Layers too, and decides when their garbage may be collected.
+	// Secondary is set if another engine has containers in Layers too. That other engine then decides when garbage
+	// collection may resume; see layers.Store.ResumeGC.
 	Secondary bool
 	// Host describes this host. If nil, New asks the kernel.
 	Host *hostinfo.Host

@@ -26,7 +26,7 @@ type Container struct {
 	changed    chan struct{} // closed and replaced at each exit and at the removal
 	exits      uint64        // how often it has exited
 	removed    bool
-	restarting bool // by a user: it is started again as soon as it has exited
+	restarting bool // set during restart: it is started again as soon as it has exited
 	unsaved    bool // its record could not be written; see updateState
 	restarts   restarter
 	attaches   attachQueue
@@ -166,7 +166,8 @@ func (c *Container) updateState(change func(*record.Record)) {
 	})
 }
 
-// saveAgain writes a record that could not be written. It returns false if that failed again.
+// saveAgain writes a record that could not be written, and reports whether the retries are over: the write has
+// succeeded, the container is removed, or the engine closes.
 func (c *Container) saveAgain() bool {
 	if c.lock(c.deps.ctx) != nil {
 		return true

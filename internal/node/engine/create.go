@@ -135,7 +135,7 @@ func mergeImage(cfg *container.Config, img ocispec.Image) {
 		if len(cfg.Cmd) == 0 {
 			cfg.Cmd = slices.Clone(ic.Cmd)
 		}
-		if cfg.Entrypoint == nil {
+		if cfg.Entrypoint == nil { // an empty list that is not nil overrides the image's entry point
 			cfg.Entrypoint = slices.Clone(ic.Entrypoint)
 		}
 	}
@@ -210,6 +210,7 @@ func (n *creation) reserveName() error {
 		}
 		return records.Reserve(rec.Name, rec.ID)
 	}
+	// After six random names that are taken, the short id is the name.
 	for range 6 {
 		rec.Name = randomName()
 		if records.Reserve(rec.Name, rec.ID) == nil {

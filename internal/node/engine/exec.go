@@ -92,9 +92,9 @@ func checkExecable(rec record.Record) error {
 	return record.NotRunning(rec.ID)
 }
 
-// ExecStart runs an exec with the given streams until its process has exited, or with detach until
-// it runs. size is the terminal's height and width, or nil. ExecStart calls ready before it starts
-// the process: Docker's clients expect runc's errors on the stream.
+// ExecStart runs an exec with the given streams until its process has exited, or with detach until it runs. size is the
+// terminal's height and width, or nil. ExecStart calls ready before it starts the process, so that the caller can open
+// the client's stream: Docker's clients expect runc's errors there.
 func (e *Engine) ExecStart(ctx context.Context, id string, detach bool, size *[2]uint, s Streams, ready func()) error {
 	x, err := e.deps.execs.get(id)
 	if err != nil {

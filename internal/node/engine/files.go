@@ -127,6 +127,7 @@ func extractionPoint(rec record.Record, path string) (string, error) {
 	var innermost *record.Mount // of the mounts that contain the directory
 	for _, m := range rec.Mounts {
 		rel, err := filepath.Rel(m.Destination, dir)
+		// A tmpfs does not count, because the view does not have it.
 		if m.Type != mount.TypeTmpfs && err == nil && filepath.IsLocal(rel) && (innermost == nil || len(m.Destination) > len(innermost.Destination)) {
 			innermost = &m
 		}
@@ -164,7 +165,7 @@ func (e *Engine) withFiles(ctx context.Context, ref string, mode access, do func
 // directory may have been unmounted before.
 var errJustExited = errors.New("the container has just exited")
 
-// withFiles is Engine.withFiles, but fails with errJustExited.
+// withFiles makes one attempt for Engine.withFiles. It returns errJustExited if the attempt has to be repeated.
 func (c *Container) withFiles(ctx context.Context, mode access, do func(context.Context, *copySession, record.Record) error) error {
 	if err := c.lock(ctx); err != nil {
 		return err
@@ -192,7 +193,7 @@ func (c *Container) withFiles(ctx context.Context, mode access, do func(context.
 	}
 	session.users = view.Users
 	err = view.Enter(func() error {
-		if rec.State.Running() && c.lastRun().hasExited() {
+		if rec.State.Running() && c.lastRun().hasExited() { // it ran when rec was read
 			return errJustExited
 		}
 		if rec.State.Status == container.StateCreated && rec.Config.WorkingDir != "" {

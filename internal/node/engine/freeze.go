@@ -49,6 +49,7 @@ func (e *Engine) Freeze(ctx context.Context, volumes []string, limit time.Durati
 		return frozenFor, err
 	}
 	after, err := writers(ctx, e.all(), volumes)
+	// What remains are the containers that were started, paused or unpaused meanwhile.
 	maps.DeleteFunc(after, func(c *Container, state writerState) bool { return state == before[c] })
 	if err == nil && len(after) > 0 {
 		err = errs.Unavailablef("a container has started during the copy")

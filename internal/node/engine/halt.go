@@ -29,8 +29,8 @@ func (e *Engine) Halt(within time.Duration) {
 	all.Wait()
 }
 
-// Halted reports whether Halt has stopped the container of a task, or came before its start. Its exit code then says
-// nothing about its work.
+// Halted reports whether Halt has stopped the container of a task, or was called before the container's start. The exit
+// code then does not say whether the task has succeeded.
 func (e *Engine) Halted(ref string) bool {
 	c, err := e.find(ref)
 	return err == nil && c.View().State.Halted

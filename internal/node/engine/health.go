@@ -112,7 +112,8 @@ func (h healthCheck) loop() {
 func (h healthCheck) probe(rec record.Record) container.HealthcheckResult {
 	timeout := orDefault(h.config.Timeout, probeTimeout)
 	res := container.HealthcheckResult{Start: time.Now()}
-	// A deadline would also reach the shim, which may then end the wait before ctx has ended here.
+	// A timer cancels ctx. A context deadline would be sent to the shim, whose Wait could then fail before ctx has
+	// ended here, and the timeout would not be recognized.
 	ctx, cancel := context.WithCancel(h.run.c.deps.ctx)
 	defer cancel()
 	defer time.AfterFunc(timeout, cancel).Stop()
@@ -155,8 +156,8 @@ func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBu
 	return int(resp.ExitStatus), nil
 }
 
-// kill kills a check with its children, which are in the session that runc has created for it. It does so also when
-// the engine closes, since the next one does not know the check.
+// kill kills a check with its children, which are in the session that runc has created for the check. It does so also
+// when the engine closes, since the next engine does not know the check.
 func (h healthCheck) kill(rec record.Record, x *execution) {
 	d := h.run.c.deps
 	ctx, cancel := context.WithTimeout(d.detached(d.ctx), killTime)
@@ -188,7 +189,7 @@ func (h healthCheck) handle(res container.HealthcheckResult) {
 	}
 }
 
-// record adds a result to the record, and returns the health before and after it.
+// record adds a result to the record, and returns the health before and after it. Both are empty if the run has ended.
 func (h healthCheck) record(res container.HealthcheckResult) (before, after container.HealthStatus) {
 	c := h.run.c
 	c.Mu.Lock()

@@ -62,7 +62,7 @@ func (e *Engine) List(ctx context.Context, opts ListOptions) ([]container.Summar
 		}
 		s := rec.Summary(now)
 		s.Names = append(s.Names, linked[rec.ID]...)
-		if _, known := imageIDs[s.Image]; !known && s.Image != s.ImageID {
+		if _, known := imageIDs[s.Image]; !known && s.Image != s.ImageID { // an id needs no lookup
 			imageIDs[s.Image], _ = d.images.ID(ctx, s.Image)
 		}
 		if imageIDs[s.Image] != s.ImageID {

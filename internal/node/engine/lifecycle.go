@@ -150,7 +150,7 @@ func (e *Engine) Kill(ctx context.Context, ref, name string) error {
 		}
 	}
 	rec := c.View()
-	if rec.State.Status == container.StateRestarting && sig == syscall.SIGKILL {
+	if rec.State.Status == container.StateRestarting && sig == syscall.SIGKILL { // no process: cancel the restart
 		return e.Stop(ctx, c.ID, StopOptions{})
 	}
 	if !rec.State.Running() {
@@ -174,6 +174,7 @@ func (e *Engine) Kill(ctx context.Context, ref, name string) error {
 	if err := c.resumeIfPaused(ctx); err != nil {
 		return err
 	}
+	// If the container has not exited after 10 seconds, KILL is sent again.
 	if err := r.waitOrKill(ctx, 10); err != nil || !rec.HostConfig.AutoRemove {
 		return err
 	}

@@ -33,6 +33,7 @@ func (c *Container) connect(ctx context.Context, ref string, settings *apinetwor
 	if rec.State.Running() {
 		connectCtx, done := c.forced.interruptible(ctx, d.ctx)
 		defer done()
+		// If the container has exited meanwhile, an error is ignored: only the record changes.
 		if joined, err = d.endpoints.Connect(connectCtx, rec, ep); err != nil && !c.lastRun().hasExited() {
 			return err
 		}
@@ -64,6 +65,7 @@ func (c *Container) disconnect(ctx context.Context, ref string, force bool) erro
 		return err
 	}
 	if rec.State.Running() {
+		// If the container has exited meanwhile, an error is ignored: only the record changes.
 		if err := d.endpoints.Disconnect(ctx, rec, ep, force); err != nil && !c.lastRun().hasExited() {
 			return err
 		}
@@ -103,8 +105,8 @@ func (c *Container) joinNetworks(ctx context.Context, rec *record.Record) (netns
 	return netns, err
 }
 
-// forcedRemovals lets a removal by force interrupt what waits for other hosts while it holds the
-// container's lock: for an address in a network of the swarm, or for a leader.
+// forcedRemovals lets a removal by force interrupt an operation that holds the container's lock while it waits for
+// another host or a plugin, such as for an address in a network of the swarm, or for a leader.
 type forcedRemovals struct {
 	mu        sync.Mutex
 	waiting   int                     // removals that wait for the lock

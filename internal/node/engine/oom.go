@@ -41,7 +41,8 @@ func (r *run) checkOOM() bool {
 	isNew := kills > r.oomKills && c.run == r
 	first := isNew && !c.Rec.State.OOM
 	if isNew {
-		// If the daemon was restarted, it is unknown how many kills were published.
+		// If the record has OOM set but this run has counted no kill, the daemon was restarted. The earlier daemon may
+		// have published these kills, so no event is sent.
 		isNew = first || r.oomKills > 0
 		r.oomKills, c.Rec.State.OOM = kills, true
 	}

@@ -121,7 +121,8 @@ func (c *Container) remove(ctx context.Context, opts RemoveOptions) error {
 func (c *Container) removeLater() {
 	d := c.deps
 	d.work.Go(func() {
-		// It waits without the lock, so that a removal by a user is not blocked, and can report a shim that hangs.
+		// The lock is taken only after the release, so that a user's removal is not blocked meanwhile and can report a
+		// shim that hangs.
 		if c.awaitRelease(d.ctx) != nil || c.lock(d.ctx) != nil {
 			return // the next engine removes it
 		}

@@ -28,6 +28,7 @@ const (
 // is the duration of its run. The record's Mu is held.
 func (r *restarter) next(exitCode int, uptime time.Duration) (delay time.Duration, restart bool) {
 	rec := &r.c.Rec
+	// The restarts of a task are left to the agent.
 	if rec.Swarm || rec.State.UserStop || r.c.removed {
 		return 0, false
 	}
@@ -43,7 +44,7 @@ func (r *restarter) next(exitCode int, uptime time.Duration) (delay time.Duratio
 	if !restart {
 		return 0, false
 	}
-	delay = min(firstDelay<<min(r.consecutive, 20), maxDelay)
+	delay = min(firstDelay<<min(r.consecutive, 20), maxDelay) // 20 keeps the shift from overflowing
 	r.consecutive++
 	return delay, true
 }
@@ -61,7 +62,7 @@ func (r *restarter) schedule(delay time.Duration) {
 		case <-ctx.Done():
 			return
 		}
-		if c.awaitRelease(ctx) != nil { // before it takes a slot that others could use
+		if c.awaitRelease(ctx) != nil { // first, so that no start slot is occupied while it waits
 			return
 		}
 		free, err := c.takeStartSlot(ctx)

@@ -94,6 +94,7 @@ func (r *run) waitOrKill(ctx context.Context, timeout int) error {
 
 // kill sends KILL and waits for the exit.
 func (r *run) kill(ctx context.Context) error {
+	// Not found and conflict mean that the process has exited already, so they are not logged.
 	for range 3 {
 		if err := r.signal(r.c.deps.detached(ctx), syscall.SIGKILL); err != nil && !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
 			r.c.log().Warn("KILL not sent", "err", err)

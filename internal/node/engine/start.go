@@ -153,7 +153,7 @@ func (c *Container) launch(ctx context.Context, rec *record.Record) (r *run, err
 	if err := donors.check(ctx); err != nil {
 		return nil, err
 	}
-	if err := rootfs.UnpinSubpaths(rec.RunDir); err != nil { // repeated when the container exits
+	if err := rootfs.UnpinSubpaths(rec.RunDir); err != nil { // runc has mounted them; retried at the container's exit
 		c.log().Warn("subpath of a volume still mounted", "err", err)
 	}
 	c.attaches.connect(p)
@@ -183,7 +183,7 @@ func (c *Container) mount(ctx context.Context, rec *record.Record) ([]specs.Moun
 		ctx, done = c.forced.interruptible(ctx, d.ctx)
 		defer done()
 	}
-	if _, err := d.spec.LogPlugin(ctx, *rec); err != nil {
+	if _, err := d.spec.LogPlugin(ctx, *rec); err != nil { // called only to wait for the plugin
 		return nil, err
 	}
 	return d.storage.Mount(ctx, rec)
@@ -238,8 +238,8 @@ func startExitCode(cause error) int {
 	return 128
 }
 
-// cleanUpLater removes what a shim has made, or may still make, of a start that it has not
-// answered. The next start waits for that.
+// cleanUpLater kills and releases, in the background, the process that a shim has created, or may still create, for a
+// start that it has not answered. The container's next start waits for that.
 func (r *run) cleanUpLater(rec record.Record) {
 	c, d := r.c, r.c.deps
 	c.Mu.Lock()

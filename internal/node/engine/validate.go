@@ -57,7 +57,7 @@ func (n *creation) validate() (warnings []string, err error) {
 	if err := d.bundles.SetLabels(rec); err != nil {
 		return nil, err
 	}
-	return append([]string{}, n.warnings()...), nil
+	return append([]string{}, n.warnings()...), nil // never nil, so that the API shows []
 }
 
 // warnings returns the warnings about options that have no effect or are risky, and removes limits that this host

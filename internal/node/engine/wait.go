@@ -42,12 +42,12 @@ func (e *Engine) Wait(ctx context.Context, ref string, cond container.WaitCondit
 		c.Mu.Lock()
 		defer c.Mu.Unlock()
 		st := c.Rec.State
-		res.ExitCode = st.ExitCode // Start returns why a start failed
+		res.ExitCode = st.ExitCode // res.Err stays empty: the error of a failed start is returned by Start
 		met = c.removed
 		switch cond {
 		case container.WaitConditionNextExit:
 			met = met || c.exits > before
-		case container.WaitConditionRemoved:
+		case container.WaitConditionRemoved: // c.removed alone decides
 		default:
 			met = met || c.exits > before || !st.Running() && st.Status != container.StateRestarting
 		}

@@ -23,6 +23,7 @@ func filesOf(path string) (all []file) {
 	for _, e := range entries {
 		suffix, ofLog := strings.CutPrefix(e.Name(), filepath.Base(path))
 		number, err := strconv.Atoi(strings.TrimSuffix(strings.TrimPrefix(suffix, "."), ".gz"))
+		// The log's files are the regular files PATH, PATH.N and PATH.N.gz.
 		if !ofLog || suffix != "" && err != nil || !e.Type().IsRegular() {
 			continue
 		}
@@ -46,7 +47,7 @@ func SizeOf(path string) (size int64) {
 func moveNewest(from, to string, limit int64) error {
 	for _, f := range filesOf(from) {
 		if f.size > limit {
-			if limit <= 0 || strings.HasSuffix(f.suffix, ".gz") {
+			if limit <= 0 || strings.HasSuffix(f.suffix, ".gz") { // a compressed file cannot be cut
 				return nil
 			}
 			return copyFrom(from+f.suffix, to+f.suffix, f.size-limit)

@@ -71,8 +71,8 @@ func Open(dir string, budget int64) (*Store, error) {
 // Path returns the path of a log for stdio.OpenReader.
 func (s *Store) Path(l Log) string { return filepath.Join(s.dir, l.name(), "log") }
 
-// Keep takes the newest files of the log at path, whose container is about to be removed. After a crash it can be
-// called again.
+// Keep moves the newest files of the log at path into the store, before the log's container is removed. After a crash
+// it can be called again.
 func (s *Store) Keep(l Log, path string) error {
 	if _, ok := parseName(l.name()); !ok {
 		return fmt.Errorf("invalid ids: service %q, task %q", l.ServiceID, l.TaskID)

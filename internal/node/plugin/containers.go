@@ -87,8 +87,8 @@ func (c *containers) halt() {
 	}
 }
 
-// define creates a container, or gives an existing one new options. That keeps the files which a plugin has written,
-// unless it was upgraded.
+// define creates a container, or gives an existing one new options and keeps the files that the plugin has written. If
+// the plugin was upgraded, the container is replaced.
 func (c *containers) define(ctx context.Context, name string, req container.CreateRequest) error {
 	e, err := c.engine(ctx)
 	if err != nil {
@@ -117,7 +117,7 @@ func (c *containers) sweep(ctx context.Context, enabled map[string]bool) error {
 	return c.ifAnyContainers(ctx, func(e *engine.Engine) error {
 		all, err := e.List(ctx, engine.ListOptions{All: true})
 		for _, ctr := range all {
-			switch isEnabled, known := enabled[ctr.Names[0][1:]]; {
+			switch isEnabled, known := enabled[ctr.Names[0][1:]]; { // without the name's leading slash
 			case !known:
 				err = errors.Join(err, c.remove(ctx, ctr.ID))
 			case !isEnabled:

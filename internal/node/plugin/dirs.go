@@ -18,7 +18,8 @@ import (
 func (p *instance) dir() string    { return filepath.Join(p.store.cfg.Dir, p.id) }
 func (p *instance) logDir() string { return filepath.Join(p.runDir(), "logs") }
 
-// runDir depends on the name, so that the loggers of running containers also find a plugin that was installed again.
+// runDir returns the directory of the plugin's socket and log FIFOs. It depends on the name and not the id, so that the
+// loggers of running containers also find a plugin that was installed again.
 func (p *instance) runDir() string {
 	return filepath.Join(p.store.cfg.RunDir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(p.name))))
 }
@@ -85,7 +86,7 @@ func (p *instance) unmountUnused() {
 			_ = unix.Unmount(m.Mountpoint, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 		}
 	}
-	_ = unix.Unmount(p.mountDir(), unix.UMOUNT_NOFOLLOW)
+	_ = unix.Unmount(p.mountDir(), unix.UMOUNT_NOFOLLOW) // fails with EBUSY if something is still mounted in it
 }
 
 // removeDirs removes the directories of a plugin that does not run. It never deletes the files of a mounted volume.

@@ -108,6 +108,7 @@ func (f *Follower) apply(ctx context.Context, w cluster.WantedPlugin) error {
 	}
 	defer unlock()
 	switch p := s.named(w.Name); {
+	// Nothing is to do if the plugin to remove is absent or not from the swarm, or if the revision is applied already.
 	case w.Removed && (p == nil || p.record().Revision == ""), p != nil && p.record().Revision == w.Revision:
 		return nil
 	case w.Removed:
@@ -170,7 +171,7 @@ func (f *Follower) update(ctx context.Context, p *instance, w cluster.WantedPlug
 	} else if rec.Files.ID != old.Files.ID {
 		_ = s.cfg.Files.Release(ctx, rec.Files.ID) // after an error, the next daemon sweeps them
 	}
-	if p.record().Enabled && p.endSupervisor == nil { // after an error, this starts the old version again
+	if p.record().Enabled && p.endSupervisor == nil { // after an error, the old version is started again
 		p.start(startTimeout)
 		s.event(events.ActionEnable, p)
 	}

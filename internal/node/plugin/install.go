@@ -90,7 +90,8 @@ func (s *Store) download(ctx context.Context, rec record, found *image.RemotePlu
 	return rec, nil
 }
 
-// makeDir creates the Store's directory. It comes before any files, because Open looks for leftovers only if it exists.
+// makeDir creates the Store's directory. It must be called before a plugin's files are stored, because Open looks for
+// leftover files only if the directory exists.
 func (s *Store) makeDir() error {
 	return errors.Join(os.MkdirAll(s.cfg.Dir, 0o700), atomicfile.SyncDir(filepath.Dir(s.cfg.Dir)))
 }
@@ -150,7 +151,7 @@ func (s *Store) newRecord(name string) (record, error) {
 	switch short := plugins.ShortName(name); {
 	case s.named(name) != nil:
 		return record{}, errs.Conflictf("plugin %s already exists", name)
-	case !spec.IsLogPlugin(short): // local is also the built-in driver of volumes
+	case !spec.IsLogPlugin(short): // a built-in log driver; that covers the volume driver local too
 		return record{}, errs.Conflictf("%s is the name of a built-in driver", short)
 	case len(s.all()) >= cluster.MaxPlugins:
 		return record{}, errs.Conflictf("a host can have %d plugins", cluster.MaxPlugins)

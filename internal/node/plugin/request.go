@@ -80,7 +80,7 @@ func (p *instance) addOwnMounts(hc *container.HostConfig, c *api.Config) {
 		return
 	}
 	hc.NetworkMode = "host"
-	for _, file := range []string{"/etc/hosts", "/etc/resolv.conf"} { // at boot, a copy could lack the name servers
+	for _, file := range []string{"/etc/hosts", "/etc/resolv.conf"} { // bound, since a copy made at boot could lack the name servers
 		alreadyMounted := slices.ContainsFunc(hc.Mounts, func(m mount.Mount) bool { return path.Clean(m.Target) == file })
 		if _, err := os.Stat(file); err == nil && !alreadyMounted {
 			bind(file, file, true, "")

@@ -28,7 +28,8 @@ const (
 	maxLine       = 1 << 10 // bytes of a line of output that are shown
 )
 
-// supervisor keeps one plugin running. The engine's restart policy would not remove the old socket and dead mounts.
+// supervisor keeps one plugin running. The engine's restart policy is not used, because it would not remove the
+// plugin's old socket and dead FUSE mounts before a restart.
 type supervisor struct {
 	*instance
 	timeout  time.Duration
@@ -105,6 +106,7 @@ func (s *supervisor) runOnce(ctx context.Context) error {
 	if stopErr := e.Stop(ctx, s.container(), engine.StopOptions{}); stopErr != nil { // it may run without a socket
 		return errors.Join(err, stopErr)
 	}
+	// An adopted container that has ended before its socket was ever reached counts as lost, not as failed.
 	if output.Wait(); adopted && !s.currentStatus().running {
 		return errLost
 	}
@@ -161,7 +163,8 @@ func (s *supervisor) markRunning() {
 	s.store.cfg.Log.Info("plugin is running", "plugin", s.name)
 }
 
-// probe records whether the plugin answers. It does not restart one that hangs, since that would break its mounts.
+// probe records whether the plugin answers, and resets the count of failures, since the plugin has run for
+// probeInterval. It does not restart a plugin that hangs, since that would break its mounts.
 func (s *supervisor) probe(ctx context.Context) {
 	var err error
 	if s.failures = 0; !s.answers(ctx) && ctx.Err() == nil {
@@ -194,9 +197,9 @@ func (s *supervisor) answers(ctx context.Context) bool {
 
 // logOutput copies the plugin's output to the daemon's log, at a limited rate.
 func (s *supervisor) logOutput(ctx context.Context, e *engine.Engine, since time.Time) {
-	limit := rate.NewLimiter(20, 1000)
+	limit := rate.NewLimiter(20, 1000) // 20 lines per second, after a burst of 1000
 	opts := engine.LogsOptions{Stdout: true, Stderr: true, Follow: true, Tail: -1, Since: since}
-	_ = e.Logs(ctx, s.container(), opts, nil, func(l engine.LogEntry) error { // the plugin works without it
+	_ = e.Logs(ctx, s.container(), opts, nil, func(l engine.LogEntry) error { // the plugin works even if this fails
 		if limit.Allow() {
 			s.store.cfg.Log.Info("output of a plugin", "plugin", s.name, "line", clipLine(l))
 		}

@@ -57,7 +57,7 @@ func fills(growth, room int64, within time.Duration) bool {
 	return growth > 0 && growth*int64(within/trendStep) >= room
 }
 
-// observe returns the state of a disk from which the node has removed what it may.
+// observe returns the state of the disk. u is measured after the node has removed what it may.
 func (f *forecast) observe(now time.Time, u Usage) cluster.DiskState {
 	switch percent := u.percent(); {
 	case percent < f.mark-hysteresis:
@@ -66,6 +66,7 @@ func (f *forecast) observe(now time.Time, u Usage) cluster.DiskState {
 		f.fullSince = now
 	}
 	f.state.Full = !f.fullSince.IsZero()
+	// A full disk is warned of after warnAfter, or at once if there is a warning already.
 	staysFull := f.state.Full && (now.Sub(f.fullSince) >= warnAfter || f.state.Warning != "")
 	bytes, inodes := percentUsed(u.Size, u.Free), percentUsed(u.Inodes, u.FreeInodes)
 	free := units.CustomSize("%.1f %s", float64(u.Free), 1000, []string{"bytes", "kB", "MB", "GB", "TB"})

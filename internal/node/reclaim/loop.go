@@ -166,7 +166,7 @@ func (r *Reclaimer) pass(ctx context.Context, m marks, u Usage) Usage {
 		return u
 	}
 	defer r.passing.Unlock()
-	tried := map[[2]string]bool{} // an item that stays must not stop the pass
+	tried := map[[2]string]bool{} // each item is tried once, so that one that cannot be removed does not block others
 	key := func(i Item) [2]string { return [2]string{string(i.Kind), i.ID} }
 	counts := map[Kind]int{}
 	var lastErr error
@@ -205,8 +205,8 @@ func (r *Reclaimer) pass(ctx context.Context, m marks, u Usage) Usage {
 	return u
 }
 
-// sample gives the forecast the room, if that is due. What is reclaimable is only computed while the use changes fast
-// enough to matter, so that an idle node does not open its build cache.
+// sample passes the free and reclaimable bytes to the forecast, once every trendStep. The reclaimable bytes are only
+// computed while the use changes fast enough to matter, so that an idle node does not open its build cache.
 func (r *Reclaimer) sample(ctx context.Context, u Usage) {
 	if time.Since(r.sampled) < trendStep {
 		return

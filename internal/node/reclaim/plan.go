@@ -78,12 +78,13 @@ func plan(u Usage, m marks, items []Item) []Item {
 	} {
 		list := slices.DeleteFunc(slices.Clone(items), func(i Item) bool { return !slices.Contains(stage.kinds, i.Kind) })
 		slices.SortFunc(list, func(a, b Item) int { return cmp.Or(a.LastUsed.Compare(b.LastUsed), cmp.Compare(a.ID, b.ID)) })
+		// The newest kept logs are spared; see spareLogsDivisor.
 		for spare := u.Size / spareLogsDivisor; len(list) > 0 && list[0].Kind == KeptLog && list[len(list)-1].Size <= spare; {
 			spare, list = spare-list[len(list)-1].Size, list[:len(list)-1]
 		}
 		excess, n := u.above(stage.goal), 0
 		for ; n < len(list) && excess > 0; n++ {
-			if excess -= list[n].Size; list[n].Kind == Container { // it may have been the last user of an image
+			if excess -= list[n].Size; list[n].Kind == Container { // one container at a time: its image may become removable
 				excess = 0
 			}
 		}

@@ -116,7 +116,8 @@ func (s *Stores) Items(ctx context.Context) ([]Item, error) {
 		}
 	}
 	for _, rec := range s.Records.All() {
-		// An anonymous volume would have to go with its container, or stay for ever.
+		// The containers of ended tasks, except those with an anonymous volume: the volume would have to be removed
+		// with its container, or stay for ever.
 		if rec.Swarm && rec.State.Status == container.StateExited && slices.Contains(ended, rec.Config.Labels[cluster.LabelTaskID]) &&
 			!slices.ContainsFunc(rec.Mounts, func(m record.Mount) bool { return m.Anonymous }) {
 			items = append(items, Item{Kind: Container, ID: rec.ID, LastUsed: rec.State.Finished})
@@ -137,7 +138,7 @@ func (s *Stores) images(ctx context.Context, wanted []string) (items []Item, err
 	for i, ref := range wanted {
 		wanted[i] = imageref.Full(ref)
 	}
-	held := s.heldImages() // before the leader is asked, which ends a hold
+	held := s.heldImages() // read before the leader is asked: Refresh may end a hold meanwhile
 	unused = slices.DeleteFunc(unused, func(i image.SwarmImage) bool { return i.Among(held) || i.Among(wanted) })
 	var refs []string
 	for _, i := range unused {
@@ -174,8 +175,8 @@ func (s *Stores) Remove(ctx context.Context, items []Item) error {
 			err = s.Engine.Remove(ctx, i.ID, engine.RemoveOptions{})
 		case KeptLog:
 			err = s.Logs.Remove(i.ID)
-		case BuildCache: // the last one is the newest
-			cacheAge = max(time.Since(i.LastUsed), 1)
+		case BuildCache: // items come oldest first, so the last one sets the age
+			cacheAge = max(time.Since(i.LastUsed), 1) // at least 1 ns, since zero means that no cache is to be removed
 		}
 		if err != nil && !errdefs.IsNotFound(err) {
 			errs = append(errs, fmt.Errorf("%s %s: %w", i.Kind, i.ID, err))

@@ -121,7 +121,7 @@ func find(files fs.FS) (p Programs, programs []program, err error) {
 			programs = append(programs, own)
 		}
 	}
-	if p.Runc == "" {
+	if p.Runc == "" { // the host's runc is not used
 		p.RuncVersion = PinnedRunc
 	}
 	if version, err := fs.ReadFile(files, "init.version"); err == nil && p.InitVersion == "" {

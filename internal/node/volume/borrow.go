@@ -58,7 +58,7 @@ func (b Borrower) Borrow(ctx context.Context, v cluster.BorrowedVolume) error {
 	switch old, err := b.Store.read(v.Name); {
 	case err == nil && old.Borrowed != v.Path:
 		return errs.Conflictf("skep has a volume %s of its own: remove it", v.Name)
-	case !errors.Is(err, fs.ErrNotExist):
+	case !errors.Is(err, fs.ErrNotExist): // err is nil if the volume is borrowed already
 		return err
 	}
 	r := record{Name: v.Name, Created: time.Now(), Labels: v.Labels, Borrowed: v.Path}
@@ -122,7 +122,7 @@ func (b Borrower) rename(r *record, fallback string) error {
 // each calls do with the lock and the record of each borrowed volume.
 func (b Borrower) each(ctx context.Context, do func(record) error) error {
 	all, warnings, err := b.Store.all()
-	if len(warnings) > 0 { // that volume may be borrowed
+	if len(warnings) > 0 { // a volume with an unreadable record may be borrowed
 		err = errors.New(warnings[0])
 	}
 	for _, r := range all {

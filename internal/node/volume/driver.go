@@ -103,7 +103,7 @@ func (d driver) has(ctx context.Context, name string) (bool, error) {
 		return v != nil, err
 	}
 	all, err := d.list(ctx)
-	if err != nil { // not wrapped: this is no refusal to remove the volume, so force applies
+	if err != nil { // not wrapped: as a plugins.Refused it would make even a forced removal fail
 		return false, errs.Unavailablef("plugin %q cannot tell whether it has the volume: %v", d.Name, err)
 	}
 	_, listed := all[name]

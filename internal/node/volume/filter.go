@@ -49,12 +49,13 @@ func (s *Store) predicate(key, v string) (func(record) bool, error) {
 			return nil, errs.Invalidf("invalid filter '%s=[%s]'", key, v)
 		}
 		if key == "all" {
-			return func(record) bool { return true }, nil
+			return func(record) bool { return true }, nil // Prune evaluates "all" itself
 		}
 		return func(r record) bool { return (len(s.users(r.Name)) == 0) == want }, nil
 	case "driver":
 		return func(r record) bool { return plugins.SameName(v, r.driver()) }, nil
 	}
+	// The key is "name": a regular expression or, if it is not a valid one, a substring.
 	re, err := regexp.Compile(v)
 	if err != nil {
 		return func(r record) bool { return strings.Contains(r.Name, v) }, nil

@@ -29,6 +29,7 @@ func (s *Store) List(ctx context.Context, filters map[string]map[string]bool) (v
 	if err != nil {
 		return volume.ListResponse{}, err
 	}
+	// The plugins are not asked if the filter selects only the local driver.
 	if only := filters["driver"]; len(only) != 1 || !only[hostinfo.VolumeLocal] {
 		var pluginWarnings []string
 		all, pluginWarnings = merge(all, s.listPlugins(ctx))
@@ -78,7 +79,7 @@ func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool, k
 		}
 		size, err := s.pruneOne(ctx, r.Name, prunable)
 		switch {
-		case errdefs.IsConflict(err) || errdefs.IsNotFound(err) || errors.Is(err, fs.ErrNotExist): // another call removed it
+		case errdefs.IsConflict(err) || errdefs.IsNotFound(err) || errors.Is(err, fs.ErrNotExist): // in use, changed or removed meanwhile
 		case err != nil:
 			return report, err
 		default:

@@ -130,6 +130,7 @@ func (s *Store) Unmount(ctx context.Context, name, holder string) error {
 		return nil
 	case err != nil:
 		return err
+	// Only a local volume with mount options is mounted, and it stays so until its last holder is gone.
 	case r.Driver != "" || !last || len(r.Options) == 0:
 		return nil
 	}
@@ -208,7 +209,7 @@ func mount(ctx context.Context, opts map[string]string, target string) error {
 		if flags != 0 {
 			text += fmt.Sprintf(", flags: 0x%x", flags)
 		}
-		if joined != "" && !strings.Contains(opts["o"], ",,") { // what follows may be the rest of a password
+		if joined != "" && !strings.Contains(opts["o"], ",,") { // ",," may be a comma in a password, whose rest would not be masked
 			text += ", data: " + maskPasswords(joined)
 		}
 		return fmt.Errorf("%s: %w", text, err)

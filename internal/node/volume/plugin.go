@@ -24,8 +24,9 @@ func (s *Store) driver(ctx context.Context, name string) (driver, error) {
 	return driver{p}, nil
 }
 
-// chooseDriver sets the driver of a new volume. If that is a plugin, it also creates the volume there, unless
-// it exists: hosts may share a plugin's volumes.
+// chooseDriver sets the driver of a new volume. If name is empty, that is a plugin that has the volume already, or else
+// the local driver. If name is a plugin, it also creates the volume there, unless it exists: hosts may share a plugin's
+// volumes.
 func (s *Store) chooseDriver(ctx context.Context, r *record, name string) error {
 	if name == hostinfo.VolumeLocal || name == "" && !s.probe(ctx, r) {
 		if err := checkName(r.Name); err != nil {
@@ -33,7 +34,7 @@ func (s *Store) chooseDriver(ctx context.Context, r *record, name string) error 
 		}
 		return checkOptions(r.Options)
 	}
-	if name == "" {
+	if name == "" { // probe has found the volume, and set the driver
 		return nil
 	}
 	if err := checkPluginVolumeName(r.Name); err != nil {
@@ -225,13 +226,14 @@ func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) 
 	switch {
 	case err == nil:
 		r.Mounted[holder] = path
-	case answered(err):
+	case answered(err): // refused; without an answer the entry stays, since the volume may be mounted
 		delete(r.Mounted, holder)
 	}
 	return path, errors.Join(err, s.save(r))
 }
 
-// releasePluginVolume is Unmount for a plugin's volume. A call that hangs may hold the volume's lock.
+// releasePluginVolume is Unmount for a plugin's volume. It takes the volume's lock in a goroutine, because a hanging
+// call to the plugin may hold that lock. When ctx ends it returns nil, and the goroutine goes on.
 func (s *Store) releasePluginVolume(ctx context.Context, name, holder string) error {
 	s.using.remove(name, holder)
 	s.pins.remove(name, holder)

@@ -51,7 +51,7 @@ func (s *Store) Report() (list []cluster.ReportedVolume, err error) {
 	s.renaming.RLock()
 	all, warnings, err := s.all()
 	s.renaming.RUnlock()
-	if err == nil && len(warnings) > 0 { // the swarm would take that volume for deleted
+	if err == nil && len(warnings) > 0 { // the swarm would take a volume with an unreadable record for deleted
 		err = errors.New(warnings[0])
 	}
 	for _, r := range all {
@@ -251,7 +251,7 @@ func (s *Store) Reinstall(ctx context.Context, aside, name, transfer, suffix str
 	if found || err != nil {
 		return err
 	}
-	return s.replace(ctx, name, transfer, suffix, s.dir(aside)) // it has been renamed already, or this fails
+	return s.replace(ctx, name, transfer, suffix, s.dir(aside)) // aside is gone: succeeds only if an earlier call has renamed it
 }
 
 // replace renames dir into place as the volume name, and sets an existing volume of that name aside. It does nothing if

@@ -106,7 +106,7 @@ func New(cfg Config) (*Store, error) {
 // Create creates a volume, or returns the existing one of that name. If the name is empty, the volume is
 // anonymous.
 func (s *Store) Create(ctx context.Context, req volume.CreateRequest) (volume.Volume, error) {
-	old, _ := s.read(req.Name) // Hold returns the error
+	old, _ := s.read(req.Name) // Hold reads it again, and returns any error
 	if err := labels.Check(labels.Volume, req.Labels, old.Labels); err != nil {
 		return volume.Volume{}, err
 	}
@@ -147,7 +147,8 @@ func (s *Store) getOrCreate(ctx context.Context, req volume.CreateRequest) (reco
 	if err == nil {
 		exists, err := s.describe(ctx, &r)
 		if err == nil && !exists {
-			exists, err = s.inPlugin(ctx, r) // or an empty local volume would replace it while its storage fails
+			// describe also reports a volume as missing while the plugin's storage fails.
+			exists, err = s.inPlugin(ctx, r) // unconfirmed, an empty local volume could replace it
 		}
 		if err != nil {
 			return r, err

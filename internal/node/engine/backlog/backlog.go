@@ -83,11 +83,11 @@ func (b *Backlog) End(err error) {
 	signal(b.more)
 }
 
-// add adds as much of p as fits now.
+// add adds as much of p as fits now, and returns the number of bytes added.
 func (b *Backlog) add(p []byte) int {
 	memoryLimit, totalLimit := b.cfg.Memory, b.cfg.Memory+b.cfg.Disk
 	if b.sourceExited() {
-		memoryLimit = totalLimit + maxAfterExit
+		memoryLimit = totalLimit + maxAfterExit // the rest of the output goes to memory
 	}
 	b.mu.Lock()
 	last := b.last()
@@ -133,7 +133,8 @@ func (b *Backlog) last() *chunk {
 	return b.chunks[len(b.chunks)-1]
 }
 
-// newFile adds a chunk on disk. Its file is unlinked, so that it vanishes with the process.
+// newFile adds a chunk on disk, whose file is unlinked so that it vanishes with the process. It returns nil if the file
+// cannot be created or the backlog is closed.
 func (b *Backlog) newFile() *chunk {
 	f, err := os.CreateTemp(b.cfg.Dir, "backlog")
 	if err != nil {
@@ -214,7 +215,7 @@ func (b *Backlog) Read(p []byte) (int, error) {
 			}
 		}
 		p = p[:min(int64(len(p)), c.to-c.from)]
-		n := copy(p, c.mem[min(c.from, int64(len(c.mem))):])
+		n := copy(p, c.mem[min(c.from, int64(len(c.mem))):]) // copies nothing from a chunk on disk
 		b.mu.Unlock()
 		if c.file != nil {
 			var err error

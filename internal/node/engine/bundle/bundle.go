@@ -44,9 +44,8 @@ type Builder struct {
 // Root returns the directory that holds all bundles.
 func (b *Builder) Root() string { return filepath.Join(b.ExecRoot, "c") }
 
-// MakeRoot creates the root directory. Below it are the file systems of running containers, with
-// the set-uid programs that they have created: only root may enter it, and the root user of remapped
-// containers.
+// MakeRoot creates the root directory. Only root, and the root user of remapped containers, may enter it, because it
+// has the file systems of running containers with the set-uid programs that they have created.
 func (b *Builder) MakeRoot() error {
 	_, gid := b.Spec.Host.Users.RootPair()
 	if err := os.MkdirAll(b.Root(), 0o711); err != nil {
@@ -55,8 +54,8 @@ func (b *Builder) MakeRoot() error {
 	return errors.Join(os.Chown(b.Root(), 0, gid), os.Chmod(b.Root(), 0o710))
 }
 
-// Dir returns a container's bundle directory, which also has its sockets. Part of the id
-// keeps the paths of sockets short.
+// Dir returns a container's bundle directory, which also has its sockets. Its name is only a prefix of the id, because
+// the paths of sockets are limited in length.
 func (b *Builder) Dir(id string) string { return filepath.Join(b.Root(), id[:min(len(id), 16)]) }
 
 // Build writes a container's bundle and returns the request with which a shim creates its
@@ -173,7 +172,7 @@ func (b *Builder) write(ctx context.Context, rec record.Record, oci *specs.Spec,
 			return nil, err
 		}
 	}
-	if err := os.Remove(output.Exit); err != nil && !errors.Is(err, os.ErrNotExist) { // of the previous run
+	if err := os.Remove(output.Exit); err != nil && !errors.Is(err, os.ErrNotExist) { // the previous run's exit status
 		return nil, err
 	}
 	return req, nil
@@ -195,8 +194,8 @@ func (b *Builder) runcOptions(hc *container.HostConfig) (*anypb.Any, error) {
 // StdinPath returns the FIFO that a container's first process reads as its standard input.
 func StdinPath(rec record.Record) string { return filepath.Join(rec.RunDir, "stdin") }
 
-// Output returns what the shim does with the output of a container's first process, without
-// the options of its log driver.
+// Output returns what the shim does with the output of a container's first process. The fields Attrs and Target are
+// left empty; write fills them in.
 func (b *Builder) Output(rec record.Record) stdio.Spec {
 	s := stdio.Spec{Socket: filepath.Join(rec.RunDir, "o"), Exit: b.Records.File(rec.ID, "exit.json"), MaxFiles: 1}
 	if files, ok := b.Spec.LogFiles(rec.HostConfig.LogConfig); ok {

@@ -69,6 +69,7 @@ func (b *Builder) Started(id string) (rec record.Record, err error) {
 // Exit returns how a container exited whose shim is gone: from the file that the shim left, or
 // else as if it was killed now, with the reason.
 func (b *Builder) Exit(rec record.Record) stdio.Exit {
+	// 137 is 128 + SIGKILL.
 	killed := stdio.Exit{Code: 137, At: time.Now().UTC(), Reason: "killed because its shim, the parent process, has died"}
 	if !b.Exists(rec.ID) { // bundles do not survive a boot
 		killed.Reason = cluster.HostWentDown
@@ -78,7 +79,7 @@ func (b *Builder) Exit(rec record.Record) stdio.Exit {
 		return killed
 	}
 	var exit stdio.Exit
-	if err := json.Unmarshal(data, &exit); err != nil || exit.At.Before(rec.State.Started) {
+	if err := json.Unmarshal(data, &exit); err != nil || exit.At.Before(rec.State.Started) { // damaged, or of an earlier run
 		return killed
 	}
 	return exit

@@ -59,8 +59,8 @@ func withLabel(mounts []mount.Mount, label string) []mount.Mount {
 	return mounts
 }
 
-// relabel labels what the daemon mounts into every container: the init, and the files in /etc,
-// which containers in one network share.
+// relabel labels what the daemon mounts into every container: the files in /etc and the init. The init gets a shared
+// label, and so do the /etc files of a container that joins the network of another, since both use those files.
 func (b *Builder) relabel(rec record.Record, etc map[string]string) error {
 	if rec.MountLabel == "" {
 		return nil

@@ -80,8 +80,8 @@ func (g Cgroup) Processes() map[string]bool {
 	return pids
 }
 
-// OOMKills returns how many processes of the cgroup the kernel has killed for want of
-// memory. If its OOM killer is disabled, processes that wait for memory count as one.
+// OOMKills returns how many processes of the cgroup the kernel has killed for want of memory. If the cgroup's OOM
+// killer is disabled, one is added while processes are blocked waiting for memory (under_oom).
 func (g Cgroup) OOMKills(killerDisabled bool) uint64 {
 	file := "memory.oom_control"
 	if g.unified {
@@ -129,7 +129,7 @@ func (g Cgroup) KillSession(ctx context.Context, session int) (left int) {
 		if sid, err := unix.Getsid(pid); err != nil || sid != session {
 			return false
 		}
-		if group, err := syscall.Getpgid(pid); err == nil && group > 1 {
+		if group, err := syscall.Getpgid(pid); err == nil && group > 1 { // kill(-1) would signal all processes, and kill(0) the daemon's group
 			_ = syscall.Kill(-group, syscall.SIGKILL)
 		}
 		return true

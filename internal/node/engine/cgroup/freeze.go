@@ -37,6 +37,8 @@ func (g Cgroup) Freeze(ctx context.Context) error {
 		} else if err != nil {
 			return fmt.Errorf("freezing a container: %w", err)
 		}
+		// Freezing is complete when cgroup.events says so (v2), or when the state has gone from FREEZING to FROZEN
+		// (v1).
 		if g.unified && bytes.Contains(g.File("", "cgroup.events"), []byte("frozen 1")) || bytes.HasPrefix(read(file), []byte("FROZEN")) {
 			return nil
 		}
@@ -57,7 +59,8 @@ func (g Cgroup) Thaw() error {
 	return nil
 }
 
-// ThawAtExit starts a process that thaws the cgroups when this one ends, however it ends. stop ends that process.
+// ThawAtExit starts a shell that thaws the cgroups when the calling process ends, however it ends. stop kills the shell
+// without thawing.
 func ThawAtExit(groups []Cgroup) (stop func(), err error) {
 	cmd := exec.Command("/bin/sh", "-c", `read -r _; while [ $# -gt 1 ]; do echo "$2" >"$1"; shift 2; done`, "skep-thaw")
 	for _, g := range groups {
@@ -65,7 +68,7 @@ func ThawAtExit(groups []Cgroup) (stop func(), err error) {
 		cmd.Args = append(cmd.Args, file, thawed)
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if _, err := cmd.StdinPipe(); err != nil { // it closes with this process
+	if _, err := cmd.StdinPipe(); err != nil { // the pipe closes when this process ends, which ends the shell's read
 		return nil, err
 	}
 	if err := cmd.Start(); err != nil {

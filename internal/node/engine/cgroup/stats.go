@@ -85,8 +85,8 @@ func blkio(device, op, value string) container.BlkioStatEntry {
 // tick is a clock tick in nanoseconds: USER_HZ is 100 on every architecture that we support.
 const tick = 1e9 / 100
 
-// systemCPU returns the time that all processors have worked, in nanoseconds, and their
-// number.
+// systemCPU returns the CPU time of all processors since boot, idle time included, in nanoseconds, and the number of
+// processors.
 func systemCPU() (total uint64, cpus uint32) {
 	data, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -101,7 +101,7 @@ func systemCPU() (total uint64, cpus uint32) {
 			cpus++
 			continue
 		}
-		for _, v := range f[1:8] {
+		for _, v := range f[1:8] { // user, nice, system, idle, iowait, irq and softirq
 			total += number([]byte(v)) * tick
 		}
 	}

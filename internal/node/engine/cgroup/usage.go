@@ -46,7 +46,7 @@ func traffic(file string, include func(name string) bool) (received, sent uint64
 			continue
 		}
 		if f := bytes.Fields(rest); len(f) >= 12 {
-			received += number(f[0])
+			received += number(f[0]) // eight columns for receiving, then those for sending; each begins with bytes
 			sent += number(f[8])
 		}
 	}
@@ -66,7 +66,7 @@ func Host() (cpu time.Duration, memory, received, sent uint64) {
 		}
 	}
 	info, _ := os.ReadFile("/proc/meminfo")
-	memory = subOrZero(field(info, "MemTotal"), field(info, "MemAvailable")) << 10
+	memory = subOrZero(field(info, "MemTotal"), field(info, "MemAvailable")) << 10 // from kB
 	counted := hostInterfaces()
 	received, sent = traffic("/proc/self/net/dev", func(name string) bool { return counted[name] })
 	return cpu, memory, received, sent
@@ -78,7 +78,7 @@ func hostInterfaces() map[string]bool {
 	withDefaultRoute := map[string]bool{}
 	routes, _ := os.ReadFile("/proc/self/net/route")
 	for line := range strings.Lines(string(routes)) {
-		if f := strings.Fields(line); len(f) > 1 && f[1] == "00000000" {
+		if f := strings.Fields(line); len(f) > 1 && f[1] == "00000000" { // destination 0.0.0.0
 			withDefaultRoute[f[0]] = true
 		}
 	}

@@ -69,11 +69,12 @@ func (c *Connector) Join(ctx context.Context, rec *record.Record) (netns string,
 	}
 	req := c.Request(*rec)
 	for i, ep := range rec.Endpoints {
+		// The network none has no endpoints, and with --bridge=none the default bridge does not exist.
 		if ep.Network == apinetwork.NetworkNone || ep.Network == apinetwork.NetworkBridge && c.Networks.NameOf(ep.Network) == "" {
-			continue // with --bridge=none a container has only loopback
+			continue // without other networks, the container has only loopback
 		}
 		r := endpointRequest(ep)
-		if i == 0 {
+		if i == 0 { // legacy links (--link) belong to the primary network
 			r.Links = append(r.Links, rec.ShortLinks()...)
 		}
 		req.Endpoints = append(req.Endpoints, r)
@@ -105,7 +106,7 @@ func (c *Connector) writeFiles(req network.SandboxRequest, onHost bool) error {
 // Request returns what a container asks of its sandbox, without endpoints.
 func (c *Connector) Request(rec record.Record) network.SandboxRequest {
 	hc := rec.HostConfig
-	caps, _ := c.Spec.Capabilities(hc, 0)
+	caps, _ := c.Spec.Capabilities(hc, 0) // the bounding set is the same for every uid
 	return network.SandboxRequest{
 		NoIPv6:      hc.Sysctls["net.ipv6.conf.all.disable_ipv6"] == "1",
 		Guarded:     !slices.Contains(caps.Bounding, "CAP_NET_ADMIN"),
@@ -218,6 +219,7 @@ func endpointRequest(ep record.Endpoint) network.EndpointRequest {
 
 // Fill notes in a container's record the addresses that it got in a network.
 func Fill(rec *record.Record, joined network.Endpoint) {
+	// The record may refer to the network by its name, its id, or a prefix of the id of at least three characters.
 	i := slices.IndexFunc(rec.Endpoints, func(ep record.Endpoint) bool {
 		return ep.Network == joined.NetworkName || ep.Network == joined.NetworkID ||
 			len(ep.Network) >= 3 && strings.HasPrefix(joined.NetworkID, ep.Network)

@@ -35,7 +35,7 @@ func (c *Connector) Set(rec *record.Record, nc *apinetwork.NetworkingConfig) err
 	}
 	primary := requests[mode]
 	if primary == nil && len(requests) > 0 && !hc.NetworkMode.IsHost() && !hc.NetworkMode.IsNone() {
-		// The endpoints decide, whatever the mode says.
+		// The request has endpoints, but none in the mode's network: the first by name becomes the primary one.
 		mode = slices.Min(slices.Collect(maps.Keys(requests)))
 		if primary = requests[mode]; rec.Swarm {
 			hc.NetworkMode = container.NetworkMode(mode)
@@ -64,6 +64,7 @@ func (c *Connector) Set(rec *record.Record, nc *apinetwork.NetworkingConfig) err
 // takes their place later. checked has their ids by name. If it is nil, the client may join all networks.
 func (c *Connector) PinToChecked(rec *record.Record, checked map[string]string) error {
 	for i, ep := range rec.Endpoints {
+		// The default network, bridge and none need no check.
 		if checked == nil || ep.Network == c.defaultNetwork() || ep.Network == apinetwork.NetworkBridge || ep.Network == apinetwork.NetworkNone {
 			continue
 		}
@@ -163,7 +164,7 @@ func (c *Connector) networkName(rec *record.Record, ref string) string {
 // beginning of another network's id.
 func (c *Connector) Find(rec record.Record, ref string) (record.Endpoint, error) {
 	ref = c.networkName(&rec, ref)
-	byID := c.Networks == nil || c.Networks.NameOf(ref) != ref
+	byID := c.Networks == nil || c.Networks.NameOf(ref) != ref // no network has ref as its name
 	i := slices.IndexFunc(rec.Endpoints, func(ep record.Endpoint) bool {
 		return ep.Network == ref || byID && ep.Settings.NetworkID != "" && strings.HasPrefix(ep.Settings.NetworkID, ref)
 	})

@@ -44,7 +44,7 @@ func (d databases) repair() error {
 		switch {
 		case err != nil:
 			return err
-		case m == nil:
+		case m == nil: // not damaged
 			continue
 		case m.Lost:
 			d.health.Set(health.Damaged, "the database of images and layers "+path,
@@ -52,7 +52,7 @@ func (d databases) repair() error {
 		default:
 			d.log.Warn("a damaged database of images and layers was replaced by its copy", "err", m.Why, "exact", m.Exact)
 		}
-		if !m.Exact {
+		if !m.Exact { // the database may lack recent changes
 			if err := os.WriteFile(filepath.Join(d.root, unsureFile), nil, 0o600); err != nil {
 				return err
 			}

@@ -98,7 +98,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return &Store{Client: c, Snapshotter: Overlay, Namespace: cfg.Namespace, log: cfg.Log}, nil
 	}
 	s := &Store{Namespace: cfg.Namespace, log: cfg.Log, kick: make(chan struct{}, 1), done: make(chan struct{})}
-	s.garbage.Store(true) // what an earlier process left
+	s.garbage.Store(true) // an earlier process may have left garbage
 	if err := s.open(ctx, cfg); err != nil {
 		return nil, fmt.Errorf("image store %s: %w", cfg.Root, err)
 	}
@@ -126,7 +126,7 @@ func (s *Store) open(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	opts := *bolt.DefaultOptions
-	opts.Timeout = 5 * time.Second // a second daemon on the same data root
+	opts.Timeout = 5 * time.Second // for the file lock, which a second daemon on the same data root does not get
 	opts.NoFreelistSync = true
 	opts.NoStatistics = true
 	db, err := bolt.Open(filepath.Join(cfg.Root, metaFile), 0o600, &opts)

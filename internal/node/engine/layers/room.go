@@ -34,7 +34,8 @@ func free(dir string) (bytes, files uint64, err error) {
 	return st.Bavail * uint64(st.Bsize), st.Ffree, err
 }
 
-// check returns an error when the room is used up, even if by something else.
+// check returns an error if less than a tenth of the bytes or inodes that were free before the layer is left, even if
+// another writer has used them.
 func (r room) check() error {
 	bytes, files, err := free(r.dir)
 	if err != nil || bytes >= r.bytes/10 && files >= r.files/10 {

@@ -42,7 +42,7 @@ func (s *Store) Filter(all bool, want filters.Filters, descendants func(ref stri
 func (s *Store) addFilter(f *filter, key, v string, descendants func(string) []string) error {
 	bad := func() error { return errs.Invalidf("invalid filter '%s=%s'", key, v) }
 	switch key {
-	case "id", "label", "annotation", "network", "volume", "isolation":
+	case "id", "label", "annotation", "network", "volume", "isolation": // any value is valid
 	case "publish", "expose":
 		ports, err := apinetwork.ParsePortRange(v)
 		if err != nil {

@@ -39,7 +39,7 @@ type Record struct {
 	Shim       string // the name of the shim of its last run
 	RunDir     string // its bundle, below the daemon's ExecRoot
 	EnvFile    string `json:",omitempty"` // a file of secret variables, which the record does not have
-	RemoteLog  bool   `json:",omitempty"` // see confine.Origin.LimitsLog
+	RemoteLog  bool   `json:",omitempty"` // its logger must not connect to the host; see confine.Origin.LimitsLog
 	State      State
 	Restarts   int
 	Sandbox    Sandbox
@@ -82,11 +82,13 @@ type Mount struct {
 	container.MountPoint
 	Spec      mount.Mount
 	Anonymous bool // a volume without a name, which rm -v of its last container removes
-	// Lent is set for a volume that may be of another stack. The container must get no more of it than the mount says.
+	// Lent is set for a volume that may belong to another stack. The container must get no more access than the mount
+	// grants: nothing outside of the subpath, and no writes if the mount is read-only.
 	Lent bool `json:",omitempty"`
 }
 
-// Sealed reports whether a mount has files of others that the container may only read.
+// Sealed reports whether a mount must never become writable for the container: an image, or a lent volume that is
+// mounted read-only.
 func (m Mount) Sealed() bool { return m.Type == mount.TypeImage || m.Lent && !m.RW }
 
 // OfPlugin reports whether the mount is a volume of a plugin.

@@ -80,7 +80,7 @@ func (rec Record) ports() []container.PortSummary {
 	}
 	all := rec.NetworkSettings().Ports
 	for p, bindings := range all {
-		if len(bindings) == 0 || bindings[0].HostPort == "" { // exposed, or open under the container's own address
+		if len(bindings) == 0 || bindings[0].HostPort == "" { // exposed, or published without a host port (gateway mode routed)
 			list = append(list, container.PortSummary{PrivatePort: p.Num(), Type: string(p.Proto())})
 		}
 		for _, b := range bindings {

@@ -85,7 +85,7 @@ func Pack(ctx context.Context, w io.Writer, from, as string, users *Users) error
 	return p.tw.Close()
 }
 
-const nobody = 65534
+const nobody = 65534 // the kernel's overflow id, shown for ids that a user namespace does not map
 
 type inode struct{ dev, ino uint64 }
 
@@ -205,6 +205,7 @@ type Owner struct{ UID, GID int }
 // next one.
 func Unpack(ctx context.Context, stream io.Reader, dir string, opts UnpackOptions) error {
 	files := replacer{dirs: map[string]bool{}}
+	// WithConvertWhiteout makes names that begin with .wh. ordinary files, instead of deletions as in a layer.
 	_, err := ctrarchive.Apply(ctx, "/", stream, ctrarchive.WithFilter(func(hdr *tar.Header) (bool, error) {
 		if err := files.commit(); err != nil { // the entry before is complete
 			return false, err
@@ -275,7 +276,7 @@ func (o UnpackOptions) checkFits(dir, name, to string, hdr *tar.Header) error {
 		}
 		return errs.Invalidf("cannot overwrite directory %q with non-directory %q", name, dir)
 	}
-	if hdr.Size < 1<<20 {
+	if hdr.Size < 1<<20 { // small files are not worth a statfs
 		return nil
 	}
 	var st unix.Statfs_t

@@ -133,7 +133,7 @@ func (w *walker) dir(p string, isNew bool) error {
 		return err
 	}
 	upperNames := slices.Clone(names)
-	if !isNew && opaque(filepath.Join(w.upper, p)) {
+	if !isNew && opaque(filepath.Join(w.upper, p)) { // the image's entries are deleted without whiteouts
 		lowerNames, err := namesIn(filepath.Join(w.lower, p))
 		if err != nil {
 			return err
@@ -197,6 +197,8 @@ func (w *walker) entry(p string, inNewDir bool) error {
 		return w.report(c)
 	}
 	wasDir := lowerInfo != nil && lowerInfo.IsDir()
+	// The directory is itself a change if it is new and no stub, replaces a file, or has other attributes. Otherwise it
+	// is reported only if something below it has changed.
 	if lowerInfo == nil && !isStub(p, upperInfo) || lowerInfo != nil && (!wasDir || differs(p, lowerInfo, upperInfo)) {
 		if err := w.report(c); err != nil {
 			return err

@@ -51,7 +51,7 @@ func (w *walker) compareEntry(p string) error {
 		return lowerErr
 	}
 	switch {
-	case err != nil && lowerErr != nil:
+	case err != nil && lowerErr != nil: // removed since the directory was listed
 		return nil
 	case err != nil:
 		return w.yield(change{kind: container.ChangeDelete, path: p})

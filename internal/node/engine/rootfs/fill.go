@@ -81,7 +81,7 @@ func isUnfilled() bool {
 		return false
 	}
 	defer dir.Close()
-	names, _ := dir.Readdirnames(2) // an empty directory is an error
+	names, _ := dir.Readdirnames(2) // the error is ignored, since an empty directory yields io.EOF
 	return len(names) == 0 || len(names) == 1 && names[0] == stagingName
 }
 
@@ -124,6 +124,7 @@ func publish() error {
 	if err := syncWith(unix.Fsync, volumeDir); err != nil {
 		return err
 	}
+	// Under the name of an incomplete copy, the rest is removed by discardCopies.
 	return ignoreGone(os.Rename(completeDir, newCopyDir()))
 }
 

@@ -27,7 +27,8 @@ const remountTries = 100
 // denyDevicesOneByOne remounts each mount of the calling thread, until none is left that
 // allows devices.
 func denyDevicesOneByOne(proc *os.File) error {
-	// A mount is remounted by its descriptor, for which the path has to lead to /proc.
+	// The view does not have the host's /proc, so it becomes the working directory: mounts are listed and remounted by
+	// relative paths below thread-self.
 	if err := unix.Fchdir(int(proc.Fd())); err != nil {
 		return os.NewSyscallError("fchdir", err)
 	}
@@ -45,6 +46,7 @@ func denyDevicesOneByOne(proc *os.File) error {
 			return os.Chdir("/")
 		}
 		for _, m := range left {
+			// ENOENT and EINVAL mean that the mount is no longer at that path; the next round reads the list again.
 			if err := remountNodev(m); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EINVAL) {
 				return fmt.Errorf("%s: %w", m.Mountpoint, err)
 			}

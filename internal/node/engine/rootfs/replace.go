@@ -13,8 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 )
 
-// replacer has the regular files of an archive written under temporary names, and renames each when it is complete.
-// An interrupted copy then leaves no fragment under a file's name.
+// replacer makes Unpack write each regular file of an archive under a temporary name, and renames the file when it is
+// complete. An interrupted copy then leaves no fragment under a file's name.
 type replacer struct {
 	temp, name string          // of the file that is being written; "" if there is none
 	dirs       map[string]bool // the directories in the archive
@@ -66,7 +66,8 @@ func (r *replacer) finish(err error) error {
 	return err
 }
 
-// commitLast is commit at the end of the archive, when the directories already have the archive's times.
+// commitLast is commit for the last file of the archive. By then the archive's directories have their final
+// modification times, so it restores the one that the rename changes.
 func (r *replacer) commitLast() error {
 	dir := path.Dir(r.temp)
 	if !r.dirs[dir] {

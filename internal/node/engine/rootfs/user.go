@@ -100,7 +100,7 @@ func readIn(root, name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, 1<<20))
+	return io.ReadAll(io.LimitReader(f, 1<<20)) // the rest of a larger file is ignored
 }
 
 // layerDirs returns the directories of an overlay, the topmost first. ok is false for other mounts, and if a

@@ -31,6 +31,7 @@ func UsersOf(pid int) (*Users, error) {
 	if u.GIDMaps, err = user.ParseIDMapFile(fmt.Sprintf("/proc/%d/gid_map", pid)); err != nil {
 		return nil, ignoreExited(err)
 	}
+	// The host's namespace has a single range that maps ids to themselves.
 	if len(u.UIDMaps) == 0 || len(u.UIDMaps) == 1 && u.UIDMaps[0].ID == u.UIDMaps[0].ParentID {
 		return nil, nil
 	}
@@ -109,7 +110,8 @@ func (u *Users) mount(m mount.Mount, point string) error {
 	if err := u.mapIDs(layers); err != nil {
 		return fmt.Errorf("%s: this kernel cannot give its file system's files to other users: %w", base, err)
 	}
-	// It is mounted below the file system itself, so that both are unmounted together.
+	// The mapped layers are mounted at point and the overlay on top of them, so that both are unmounted together.
+	// Without an overlay, the mapped mount is the container's file system, and the work is done.
 	if err := unix.MoveMount(layers, "", -1, point, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil || m.Type != "overlay" {
 		return os.NewSyscallError("move_mount", err)
 	}

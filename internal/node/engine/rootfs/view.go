@@ -38,7 +38,7 @@ type Bind struct {
 	Layers                  []mount.Mount // in place of Source
 	ReadOnly                bool          // with all that is mounted below it
 	NonRecursive            bool          // without what is mounted below it, as a Subpath always is
-	NoLinks                 bool          // Source is refused if a symbolic link is on its way
+	NoLinks                 bool          // Source is refused if its path contains a symbolic link
 	Downward                bool          // a link in Subpath must stay below its own directory, or it could expose all of Source
 	Mapped                  bool          // its ids are mapped as Root's
 }

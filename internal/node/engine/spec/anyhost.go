@@ -45,8 +45,9 @@ func InvalidOnAnyHost(cfg *container.Config, hc *container.HostConfig) []error {
 	return slices.DeleteFunc(problems, func(err error) bool { return err == nil })
 }
 
-// validateLogOnAnyHost validates log options together with those that a daemon may add, and without those that name
-// files of a host. Without a driver, the daemon's decides which options exist.
+// validateLogOnAnyHost returns an error for log options that are invalid whatever the daemon's defaults are. It assumes
+// the defaults that other options depend on, and skips options that name files of a host. If no driver is named,
+// nothing is checked, since the daemon's default driver decides which options exist.
 func validateLogOnAnyHost(lc container.LogConfig) error {
 	if lc.Type == "" {
 		return nil

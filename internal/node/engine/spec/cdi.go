@@ -44,7 +44,7 @@ func validateDevices(requests []container.DeviceRequest) error {
 		case len(r.Options) > 0:
 			return errs.NotImplementedf("options of a device request (--gpus options=) are not built yet")
 		}
-		if n += len(r.DeviceIDs) + min(max(r.Count, 0), maxRequests+1); n > maxRequests {
+		if n += len(r.DeviceIDs) + min(max(r.Count, 0), maxRequests+1); n > maxRequests { // Count is clamped: -1 means all, and a huge one would overflow
 			return errs.Invalidf("a container can ask for %d devices at the most", maxRequests)
 		}
 	}
@@ -93,6 +93,7 @@ func gpuVendor(r container.DeviceRequest, hostVendors []string) string {
 		capable := func(all []string) bool {
 			return !slices.ContainsFunc(all, func(c string) bool { return !slices.Contains(v.capabilities, c) })
 		}
+		// A request names the driver, or else has alternative sets of capabilities, of which the vendor must have one.
 		if slices.Contains(hostVendors, v.vendor) && (r.Driver == v.driver || r.Driver == "" && slices.ContainsFunc(r.Capabilities, capable)) {
 			return v.vendor
 		}

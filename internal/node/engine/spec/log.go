@@ -26,8 +26,8 @@ import (
 // LogNone is the log driver that discards the output.
 const LogNone = "none"
 
-// logConfig fills in the daemon's log driver and, if the container uses that, its options. It then validates
-// the result.
+// logConfig fills in the daemon's default log driver and, if the container uses that driver, the daemon's log options.
+// It then validates the result.
 func (d Daemon) logConfig(lc *container.LogConfig) error {
 	if lc.Type == "" {
 		lc.Type = d.LogDriver
@@ -35,6 +35,7 @@ func (d Daemon) logConfig(lc *container.LogConfig) error {
 	own := lc.Config
 	lc.Config = map[string]string{}
 	for k, v := range d.LogOpts {
+		// The daemon's cache-* options apply to every driver.
 		if plugins.SameName(lc.Type, d.LogDriver) || strings.HasPrefix(k, "cache-") {
 			lc.Config[k] = v
 		}

@@ -69,7 +69,7 @@ func parseMode(mode string) (options map[string]string, ok bool) {
 			kind = "propagation"
 		}
 		if kind == "" || options[kind] != "" {
-			return options, mode == ""
+			return options, mode == "" // an unknown or repeated option; the empty mode also ends here
 		}
 		options[kind] = word
 	}
@@ -85,7 +85,7 @@ func parseBind(b, driver string) (record.Mount, error) {
 	}
 	spec, mode := mount.Mount{Target: parts[0]}, ""
 	if len(parts) > 1 {
-		if _, isMode := parseMode(parts[1]); isMode && len(parts) == 2 {
+		if _, isMode := parseMode(parts[1]); isMode && len(parts) == 2 { // target:mode needs a source
 			return record.Mount{}, bad
 		}
 		spec.Source, spec.Target, mode = parts[0], parts[1], strings.Join(parts[2:], "")

@@ -57,7 +57,7 @@ func (d Daemon) Process(rec record.Record, user specs.User, home string) (_ *spe
 	}
 	p.Capabilities, notices = d.Capabilities(hc, user.UID)
 	score := hc.OomScoreAdj
-	if score < d.Host.OOMScore && !d.Host.RaisesLimits() {
+	if score < d.Host.OOMScore && !d.Host.RaisesLimits() { // lowering the score needs CAP_SYS_RESOURCE
 		if score != 0 {
 			notices = append(notices, fmt.Sprintf("OOM score raised to the daemon's own, %d", d.Host.OOMScore))
 		}

@@ -42,7 +42,7 @@ func cpuLimits(r container.Resources) *specs.LinuxCPU {
 		cpu.Shares = &shares
 	}
 	if r.NanoCPUs > 0 {
-		period := uint64(100_000)
+		period := uint64(100_000) // µs, the kernel's default CFS period
 		quota := r.NanoCPUs * int64(period) / 1e9
 		cpu.Period, cpu.Quota = &period, &quota
 	}
@@ -69,7 +69,7 @@ func (d Daemon) memoryLimits(r container.Resources) *specs.LinuxMemory {
 		m.Limit = &r.Memory
 		if r.MemorySwap == 0 {
 			if swap := 2 * r.Memory; d.Host.HasSwapLimit() {
-				m.Swap = &swap // as much swap again, as Docker does
+				m.Swap = &swap // memory plus swap: as much swap as memory, as in Docker
 			}
 		}
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// LabelOptions returns a container's label options for go-selinux: its own; or none if it is privileged or
-// shares a namespace with the host; or those of the containers whose namespaces it joins. joined returns
-// the process label of a container.
+// LabelOptions returns a container's label options for go-selinux: its own, if it has any; or "disable" if it is
+// privileged or shares the host's IPC or PID namespace; or those of the containers whose namespaces it joins. joined
+// returns the process label of a container.
 func (d Daemon) LabelOptions(hc *container.HostConfig, joined func(ref string) (string, error)) ([]string, error) {
 	sec, err := d.security(hc)
 	if err != nil || len(sec.labels) > 0 {

@@ -59,7 +59,7 @@ const initPath = "/sbin/docker-init"
 // this host allows.
 func (d Daemon) New(rec record.Record, with Start) (s *specs.Spec, notices []string, err error) {
 	hc := rec.HostConfig
-	if err := d.checkInit(hc); err != nil { // another build may have made the container
+	if err := d.checkInit(hc); err != nil { // the container may have been created by a build of skep with an init
 		return nil, nil, err
 	}
 	sec, err := d.security(hc)
@@ -112,7 +112,7 @@ func Paths(hc *container.HostConfig) (masked, readonly []string) {
 // privilege for low ports and for ping.
 func sysctls(hc *container.HostConfig, with Start) map[string]string {
 	all := map[string]string{}
-	if with.UserNS == "" && // otherwise the network manager has set them
+	if with.UserNS == "" && // with a user namespace, the network manager has set both sysctls
 		!hc.NetworkMode.IsHost() && !hc.NetworkMode.IsContainer() {
 		all["net.ipv4.ip_unprivileged_port_start"] = "0"
 		all["net.ipv4.ping_group_range"] = "0 2147483647"

@@ -28,6 +28,7 @@ func (d Daemon) clampLimit(name string, soft, hard uint64) (newSoft, newHard uin
 	if err := unix.Getrlimit(res, &daemonLimit); err != nil {
 		return 0, 0, false, err
 	}
+	// With CAP_SYS_RESOURCE any limit but nofile can be raised. Up to the daemon's hard limit, no privilege is needed.
 	if d.Host.RaisesLimits() && name != "nofile" || hard <= daemonLimit.Max {
 		return soft, hard, false, nil
 	}

@@ -32,7 +32,7 @@ func (d Daemon) Update(hc container.HostConfig, req container.UpdateConfig) (con
 	set(&to.MemorySwap, r.MemorySwap)
 	set(&to.MemoryReservation, r.MemoryReservation)
 	if r.PidsLimit != nil {
-		limit := max(*r.PidsLimit, 0) // all other values mean no limit
+		limit := max(*r.PidsLimit, 0) // zero and negative values mean no limit
 		to.PidsLimit = &limit
 	}
 	setList(&to.BlkioWeightDevice, r.BlkioWeightDevice)

@@ -126,7 +126,7 @@ func (d Daemon) validateResources(r *container.Resources) error {
 		return err
 	}
 	for _, u := range r.Ulimits {
-		if u.Soft > u.Hard && u.Hard != -1 {
+		if u.Soft > u.Hard && u.Hard != -1 { // -1 is unlimited
 			return errs.Invalidf("ulimit soft limit must be less than or equal to hard limit: %d > %d", u.Soft, u.Hard)
 		}
 		if _, ok := rlimitOf[u.Name]; !ok {

@@ -104,8 +104,8 @@ func (s *Store) volumesFrom(others []string) (map[string]record.Mount, error) {
 	return byDestination, nil
 }
 
-// createMount creates what a mount refers to: a volume, filled from the image, or the source
-// of a bind. shared is set for a mount of another container.
+// createMount creates what a mount refers to: a volume, filled from the image; a snapshot of a mounted image; or the
+// source of a bind. shared is set for a mount that --volumes-from took from another container.
 func (s *Store) createMount(ctx context.Context, rec record.Record, m *record.Mount, origin confine.Origin, shared bool) error {
 	switch m.Type {
 	case mount.TypeBind:
@@ -158,7 +158,8 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 	if m.Mode == "" {
 		m.Mode = "z" // as Docker shows it
 	}
-	// Filling would let an image write to a volume that its client may only read.
+	// Besides nocopy, a read-only mount of another stack's volume is not filled: that would let an image write to a
+	// volume that its client may only read.
 	if o := m.Spec.VolumeOptions; o != nil && o.NoCopy || !m.RW && origin.Borrows(&v) {
 		return nil
 	}
@@ -191,7 +192,7 @@ func (s *Store) fillVolume(ctx context.Context, rec record.Record, m *record.Mou
 	if err != nil {
 		return err
 	}
-	if m.Driver != hostinfo.VolumeLocal { // a plugin may take long to mount it
+	if m.Driver != hostinfo.VolumeLocal { // a plugin's mount may be slow, so it is skipped if there is nothing to copy
 		if has, err := rootfs.HasFiles(s.viewPoint(), layer, m.Destination); err != nil || !has {
 			return err
 		}
@@ -235,6 +236,7 @@ func (s *Store) Mount(ctx context.Context, rec *record.Record) ([]specs.Mount, e
 		if err != nil {
 			return nil, err
 		}
+		// Volumes, images and the daemon's own files are idmapped. Other paths of the host are not.
 		if s.Spec.HasUserNamespace(rec.HostConfig) && (m.Type != mount.TypeBind || s.ownsPath(m.Source)) {
 			b.Options = append(b.Options, spec.Mapped)
 		}

@@ -34,7 +34,7 @@ func (s *Store) relabel(rec record.Record, m record.Mount) error {
 		if err != nil {
 			return err
 		}
-		c["level"] = "s0"
+		c["level"] = "s0" // without MCS categories, all containers may use the files
 		label = c.Get()
 	}
 	source, err := filepath.EvalSymlinks(m.Source)

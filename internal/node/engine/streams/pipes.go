@@ -59,7 +59,7 @@ func Open(dir string, req *taskapi.ExecProcessRequest, stdin, stdout, stderr boo
 	if p.stdout, req.Stdout, err = p.openOutput("1", stdout); err != nil {
 		return nil, err
 	}
-	if !req.Terminal { // which has no standard error
+	if !req.Terminal { // a terminal has no separate standard error
 		if p.stderr, req.Stderr, err = p.openOutput("2", stderr); err != nil {
 			return nil, err
 		}
@@ -109,8 +109,8 @@ func (p *Pipes) copyOutput(f *os.File, w io.Writer) {
 // Write copies a client's input to the process until in or ctx ends.
 func (p *Pipes) Write(ctx context.Context, in io.Reader) error { return WriteFIFO(ctx, p.stdin, in) }
 
-// Drain reads what an exited process has written, and closes the pipes. If a process that it
-// left behind holds an output open, it is cut off.
+// Drain reads what an exited process has written, and closes the pipes. If a child of the process still holds an output
+// open, reading stops after drainTime.
 func (p *Pipes) Drain() {
 	close(p.exited)
 	select {

@@ -72,6 +72,8 @@ func (w *connection) checkAddress(_, address string, _ syscall.RawConn) error {
 	}
 	a, err := netip.ParseAddr(host)
 	a = a.WithZone("").Unmap()
+	// Link-local addresses are always refused. The host's own (loopback, unspecified), and those that cannot be parsed,
+	// are allowed only with one of hostPorts.
 	if local := err != nil || a.IsLoopback() || a.IsUnspecified(); a.IsLinkLocalUnicast() || local && !slices.Contains(w.hostPorts, port) {
 		return fmt.Errorf("the log address %s leads to the host, which needs the role admin", w.address)
 	}

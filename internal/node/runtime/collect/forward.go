@@ -71,8 +71,9 @@ func forwardFeed(feed *stdio.Feed) error {
 		return feed.Ready(false, err)
 	}
 	c.queue = newQueue(c.policy.queue)
-	// As in Docker, a container that must not lose lines fails to start if the collector is unreachable. After
-	// the start, the logger reconnects by itself.
+	// As in Docker, a container in blocking mode fails to start if the collector is unreachable. In any mode, the start
+	// also fails if the host has no journald, or if a plugin refuses the options. After the start, the logger
+	// reconnects by itself.
 	plugin, _ := c.driver.(*pluginDriver)
 	if starting && (c.blocks || t.Driver == Journald || plugin != nil) {
 		err = c.open(ctx)
@@ -80,7 +81,7 @@ func forwardFeed(feed *stdio.Feed) error {
 	if plugin != nil {
 		defer plugin.close(ctx)
 		if _, refused := errors.AsType[refusedError](err); !refused && !c.blocks {
-			err = nil // it was called only to check the options: in non-blocking mode, it may be unreachable
+			err = nil // an unreachable plugin does not fail the start in non-blocking mode
 		}
 	}
 	if err := errors.Join(err, feed.Ready(c.blocks, err)); err != nil {
@@ -167,7 +168,7 @@ func (c *forwarder) deliver(ctx context.Context, l line) {
 	}
 	for tries := 1; ctx.Err() == nil; tries++ {
 		err := c.driver.send(ctx, l)
-		if err == nil || errors.Is(err, errTooLarge) || errors.Is(err, unix.EMSGSIZE) {
+		if err == nil || errors.Is(err, errTooLarge) || errors.Is(err, unix.EMSGSIZE) { // a line that is too large is dropped
 			c.gaveUp = false
 			return
 		}
@@ -175,6 +176,7 @@ func (c *forwarder) deliver(ctx context.Context, l line) {
 			fmt.Fprintf(os.Stderr, "logger: %s: %v\n", c.name, err)
 			c.loggedAt = time.Now()
 		}
+		// After the retries of one line were used up, later lines get a single attempt until one is delivered.
 		if c.gaveUp || c.tries > 0 && tries >= c.tries {
 			c.gaveUp, c.retryAt = true, time.Now().Add(c.pause)
 			return

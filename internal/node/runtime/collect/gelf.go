@@ -131,10 +131,10 @@ func (g *gelf) send(ctx context.Context, l line) error {
 	}
 	msg, err := g.encode(l)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errTooLarge, err)
+		return fmt.Errorf("%w: %w", errTooLarge, err) // so that the line is dropped and not retried
 	}
 	if g.network == "tcp" {
-		return g.write(ctx, append(msg, 0))
+		return g.write(ctx, append(msg, 0)) // over TCP, a zero byte ends a message
 	}
 	packets, err := chunks(msg)
 	if err != nil {

@@ -150,7 +150,7 @@ func (d *pluginDriver) watch(ctx context.Context) {
 			return
 		}
 		if !d.busy.TryLock() {
-			continue // flush checks it
+			continue // a running flush checks for a restart itself
 		}
 		if !d.closed {
 			d.disconnectIfRestarted()

@@ -88,7 +88,7 @@ func syslogTLS(opts map[string]string) (*tls.Config, error) {
 			return nil, fmt.Errorf("%s: %s is not a file of at most %d MB", key, opts[key], maxPEM>>20)
 		}
 	}
-	_, unverified := opts["syslog-tls-skip-verify"]
+	_, unverified := opts["syslog-tls-skip-verify"] // the option's presence counts, whatever its value
 	return tlsconfig.Client(tlsconfig.Options{
 		CAFile: opts["syslog-tls-ca-cert"], CertFile: opts["syslog-tls-cert"], KeyFile: opts["syslog-tls-key"],
 		InsecureSkipVerify: unverified,

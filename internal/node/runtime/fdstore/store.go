@@ -104,7 +104,7 @@ func (s *Store) Run(ctx context.Context) error {
 	for {
 		isFinal := ctx.Err() != nil
 		err := s.update()
-		if s.cfg.Report(err); isFinal {
+		if s.cfg.Report(err); isFinal { // one more update was made after ctx had ended
 			return nil
 		}
 		wake, retry := s.wake, (<-chan time.Time)(nil)

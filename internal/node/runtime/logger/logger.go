@@ -27,7 +27,7 @@ func Main() int {
 }
 
 func run() error {
-	debug.SetGCPercent(40)
+	debug.SetGCPercent(40) // trades CPU time for a smaller heap
 	// At shutdown, systemd signals all processes. The logger must outlive the containers to send their last
 	// lines.
 	signal.Ignore(unix.SIGINT, unix.SIGHUP, unix.SIGTERM, unix.SIGPIPE)

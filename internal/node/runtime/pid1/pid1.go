@@ -120,7 +120,7 @@ func takeTerminal() error {
 		return err
 	}
 	err := unix.IoctlSetPointerInt(0, unix.TIOCSPGRP, unix.Getpid())
-	if errors.Is(err, unix.ENOTTY) || errors.Is(err, unix.ENXIO) || errors.Is(err, unix.EBADF) {
+	if errors.Is(err, unix.ENOTTY) || errors.Is(err, unix.ENXIO) || errors.Is(err, unix.EBADF) { // standard input is no terminal, or is closed
 		err = nil
 	}
 	return errors.Join(err, unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil))

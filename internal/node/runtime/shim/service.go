@@ -129,7 +129,7 @@ func (s *service) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskap
 	s.busy = true
 	s.mu.Unlock()
 	if out != nil {
-		out.Ended(drainTimeout) // in case no exit event has called it
+		out.Ended(drainTimeout) // in case Publish has not called Ended
 		out.Wait(drainTimeout)
 	}
 	s.exits.forget(r.ID)
@@ -205,7 +205,7 @@ func (w *exitWriter) forget(id string) {
 // Publish implements shim.Publisher.
 func (w *exitWriter) Publish(_ context.Context, _ string, event events.Event) error {
 	e, ok := event.(*eventtypes.TaskExit)
-	if !ok || e.ID != e.ContainerID {
+	if !ok || e.ID != e.ContainerID { // another event, or the exit of an exec
 		return nil
 	}
 	w.mu.Lock()

@@ -51,7 +51,7 @@ func Main(args []string) int {
 }
 
 func run(namespace string) error {
-	debug.SetGCPercent(40)
+	debug.SetGCPercent(40) // trades CPU time for a smaller heap
 	goruntime.GOMAXPROCS(2)
 	_ = log.SetLevel("warn")
 	signals := make(chan os.Signal, 32)
@@ -132,7 +132,7 @@ func exitWhenIdle(ctx context.Context, sd shutdown.Service, clients *peers, svc 
 			idleTicks = 0
 			continue
 		}
-		if idleTicks++; idleTicks == 2 {
+		if idleTicks++; idleTicks == 2 { // two ticks are idleTimeout
 			sd.Shutdown()
 			return
 		}

@@ -57,13 +57,13 @@ func (c *Conn) Read(p []byte) (int, error) { return c.r.Read(p) }
 // discarded.
 func Split(r io.Reader, stdout, stderr io.Writer) error {
 	in := bufio.NewReader(r)
-	var head [5]byte
+	var head [5]byte // the stream, and the length in four bytes
 	for {
 		if _, err := io.ReadFull(in, head[:]); err != nil {
 			return ignoreEOF(err)
 		}
 		n := binary.BigEndian.Uint32(head[1:])
-		if n > 1<<20 {
+		if n > 1<<20 { // far more than a shim sends in one frame
 			return fmt.Errorf("attach: a frame of %d bytes", n)
 		}
 		w := stdout

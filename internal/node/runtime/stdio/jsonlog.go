@@ -83,6 +83,7 @@ func openFile(path string) (*faultfs.File, int64, error) {
 func (l *Log) Append(t time.Time, s Stream, line []byte) error {
 	from := len(l.buf)
 	l.buf = l.appendEntry(l.buf, t, s, line)
+	// The log is rotated before a line that would exceed maxSize, unless that line is the first of its file.
 	if l.maxSize > 0 && l.size+int64(from) > 0 && l.size+int64(len(l.buf)) > l.maxSize {
 		return l.rotateAt(from)
 	}
@@ -209,7 +210,7 @@ func (l *Log) rotate() error {
 	if err != nil {
 		return err
 	}
-	_ = l.f.Close() // written already
+	_ = l.f.Close() // its lines have been written
 	l.f, l.size, l.moved, l.torn = f, size, false, false
 	if l.maxFiles == 1 {
 		return faultfs.Remove(rotated(l.path, 1))
@@ -242,7 +243,8 @@ func rotatedExists(path string, i int) bool {
 	return !errors.Is(plainErr, os.ErrNotExist) || !errors.Is(gzipErr, os.ErrNotExist)
 }
 
-// move replaces the file with the number to by that with the number from, compressed or not.
+// move renames file number from to number to, compressed or not. With compression, it also removes the file that had
+// the number to in the other form.
 func (l *Log) move(from, to int) error {
 	err := faultfs.Rename(rotated(l.path, from), rotated(l.path, to))
 	if l.compressor == nil || err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -225,7 +225,7 @@ func (o *Output) flush() {
 // send writes a frame (stream, length, data) to each client that wants output.
 func (o *Output) send(s Stream, data []byte) {
 	var frame []byte
-	deadline := time.Now().Add(writeTimeout) // for all of them together
+	deadline := time.Now().Add(writeTimeout) // for all clients together
 	for c, want := range o.clients {
 		if want != wantOutput {
 			continue
@@ -236,6 +236,7 @@ func (o *Output) send(s Stream, data []byte) {
 			binary.BigEndian.PutUint32(frame[1:], uint32(len(data)))
 			frame = append(frame, data...)
 		}
+		// Each client gets at least a second, even if an earlier one has used up the time.
 		if earliest := time.Now().Add(time.Second); deadline.Before(earliest) {
 			deadline = earliest
 		}

@@ -81,6 +81,7 @@ func (t *tail) seekPlain(p *segment) (found bool, err error) {
 	var buf []byte // the bytes before end that have been read
 	for end := st.Size(); end > 0; {
 		start := bytes.LastIndexByte(buf[:max(len(buf)-1, 0)], '\n') + 1
+		// If buf does not reach back to the start of its last entry, more of the file is read, up to longestEntry.
 		if before := end - int64(len(buf)); start == 0 && before > 0 && len(buf) < longestEntry {
 			chunk := make([]byte, min(before, int64(max(64<<10, len(buf)))))
 			if _, err := p.f.ReadAt(chunk, before-int64(len(chunk))); err != nil {

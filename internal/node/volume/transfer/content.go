@@ -39,6 +39,8 @@ func (w *walker) regular(f *file, e entry) error {
 		return markVanished(err)
 	}
 	size, old := e.version.size, f.old.version
+	// Mapped writes may go unnoticed if the file system does not track them, or if the file has dirty pages in a still
+	// pass, which does not write them back. The next pass then reads the file again.
 	e.reread = e.reread || !w.tracksMmap || w.still && !isClean(fd, size)
 	w.after.entry(e)
 	c := content{
@@ -135,7 +137,7 @@ func (c content) window(start, length int64) (int64, error) {
 			c.record(block{kind: clonedBlock, length: length})
 			return length, nil
 		case errors.Is(err, errors.ErrUnsupported), errors.Is(err, unix.EXDEV), errors.Is(err, unix.ENOTTY):
-			c.cloner = nil
+			c.cloner = nil // reflinks are not possible: copy for the rest of the pass
 		case !errors.Is(err, unix.EINVAL): // EINVAL: the range is not aligned, or the size changed
 			return 0, err
 		}

@@ -98,7 +98,7 @@ func (d *destination) applyToDir(dir int, op operation) (err error) {
 		return link(d.dirs[0], op.target, dir, op.name)
 	case opMknod:
 		return os.NewSyscallError("mknod", unix.Mknodat(dir, op.name, uint32(fileType(op.attrs.mode)), int(op.offset)))
-	default:
+	default: // opSetAttrs
 		return op.attrs.apply(dir, op.name, d.buf)
 	}
 }
@@ -120,6 +120,7 @@ func (d *destination) applyToFile(op operation) error {
 		// Unlike a punch, this also frees a partial block at the end.
 		return os.NewSyscallError("truncate", unix.Ftruncate(d.file, min(op.offset, size)))
 	}
+	// The operation is opClose.
 	if size != op.length {
 		if err := unix.Ftruncate(d.file, op.length); err != nil {
 			return os.NewSyscallError("truncate", err)

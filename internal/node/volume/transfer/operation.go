@@ -112,7 +112,7 @@ func (d *decoder) attrs() attrs {
 		mtime: unix.StatxTimestamp{Sec: d.int(), Nsec: uint32(d.upTo(1e9 - 1))},
 	}
 	left := int64(maxXattrs)
-	for n := d.upTo(maxXattr / 2); n > 0 && d.err == nil; n-- {
+	for n := d.upTo(maxXattr / 2); n > 0 && d.err == nil; n-- { // a name takes at least two bytes of the list
 		x := xattr{name: d.string(maxName), value: d.string(min(maxXattr, left))}
 		a.xattrs, left = append(a.xattrs, x), left-int64(len(x.value))
 	}

@@ -157,7 +157,7 @@ func (w *walker) child(f *file) error {
 	if err == nil {
 		w.stats.Files++
 	}
-	if w.still || !errors.Is(err, errVanished) {
+	if w.still || !errors.Is(err, errVanished) { // in a still pass, a vanished file is an error
 		return err
 	}
 	if f.old.typ == 0 {
@@ -224,8 +224,8 @@ func (w *walker) isMountPoint(st unix.Statx_t) bool {
 	return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
-// entry returns the entry for a file of which only the status has been read. A change from now on, also during
-// the reading, gives the file another version unless its ctime is recent.
+// entry returns the entry for a file of which only the status has been read. Any later change, also while the file is
+// read, gives it another version, unless its ctime is younger than minAge: then reread is set.
 func (w *walker) entry(f *file) entry {
 	st, ctime, minAge := &f.stat, timeOf(f.stat.Ctime), w.minAge
 	if st.Ctime.Nsec == 0 { // the file system may store whole seconds
@@ -290,7 +290,7 @@ func (w *walker) directory(f *file) error {
 			return err
 		}
 	}
-	if !f.old.describes(e) {
+	if !f.old.describes(e) { // entering it makes children emit opLeave, which sets its attributes
 		if err := w.enter(len(w.path)); err != nil {
 			return err
 		}
