@@ -22,7 +22,7 @@ func (p cgroupProvider) New(ctx context.Context, hostname string, opts bknet.Nam
 
 type cgroupNamespace struct{ bknet.Namespace }
 
-// Set adds the cgroup namespace and the network's to a container's spec.
+// Set adds a cgroup namespace to a container's spec, and then lets the wrapped Namespace set the network namespace.
 func (n cgroupNamespace) Set(s *specs.Spec) error {
 	if own := (specs.LinuxNamespace{Type: specs.CgroupNamespace}); !slices.Contains(s.Linux.Namespaces, own) {
 		s.Linux.Namespaces = append(s.Linux.Namespaces, own)

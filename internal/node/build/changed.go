@@ -41,6 +41,7 @@ func (c *changed) encode() string { return base64.StdEncoding.EncodeToString(c.a
 // markIfChanged removes a file's identity from its metadata. If the file has changed, it sets a device
 // number instead, so that fsutil considers it as different from the copy's file.
 func (c *changed) markIfChanged(s *types.Stat) {
+	// Skip packets without a file, files that are not regular, and files for which the client has sent no identity.
 	if s == nil || os.FileMode(s.Mode)&os.ModeType != 0 || s.Devmajor == 0 && s.Devminor == 0 {
 		return
 	}

@@ -83,11 +83,13 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 		opt.Session = append(opt.Session, batched)
 		show = con.show
 	}
+	// Collect the executions of RUN, from which keepContainers creates containers after the build.
 	steps := k.worker.runs.watch(r.KeepContainers)
 	defer steps.close()
 	res, err := k.solve(ctx, opt, show)
 	if con != nil {
 		step := con.end(err != nil)
+		// No container is left behind if the daemon keeps none, with --force-rm, or if the build was cancelled.
 		if b.cfg.Keep != nil && !r.ForceRemove && ctx.Err() == nil {
 			b.keepContainers(ctx, k, &r, con, steps)
 		}

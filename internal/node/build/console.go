@@ -93,6 +93,7 @@ func (c *console) update(s *client.SolveStatus) {
 // printStep reports the progress of a step. It returns true if the step is complete.
 func (c *console) printStep(i int) bool {
 	s, w := c.steps[i], &c.work[i]
+	// A step that BuildKit executes (position > 0) waits for its vertex, unless a later step shows that it has none.
 	if s.position > 0 && !w.known && !c.laterStepBegun(i) {
 		return false
 	}
@@ -104,6 +105,7 @@ func (c *console) printStep(i int) bool {
 		c.chain = digest.FromString(c.chain.String() + s.text)
 		return true
 	}
+	// The result of FROM is the id of the base image, once its vertex is done or if it has no vertex.
 	if s.from != "" && (w.done || !w.known) {
 		w.id = cmp.Or(c.base(s.from), w.id) // if stages share an image, its vertex is named for only one of them
 	}
@@ -233,7 +235,7 @@ func (t *reportedSteps) checkAndAdd(id digest.Digest) bool {
 
 func isRun(s step) bool { return len(s.text) > 3 && strings.EqualFold(s.text[:3], "RUN") }
 
-// printLog reports the output of a step's command, with stderr in red as in Docker.
+// printLog reports the output of a step's command, with stderr (stream 2) in red as in Docker.
 func (c *console) printLog(w *work) {
 	for _, l := range w.log {
 		if l.Stream == 2 {
@@ -248,7 +250,7 @@ func (c *console) printLog(w *work) {
 	w.log = nil
 }
 
-// laterStepBegun reports whether BuildKit has started a later step. It then has no vertex for step i.
+// laterStepBegun reports whether BuildKit has started a step after step i. If step i has no vertex by then, it gets none.
 func (c *console) laterStepBegun(i int) bool {
 	for _, w := range c.work[i+1:] {
 		if w.begun {
@@ -269,6 +271,7 @@ func (c *console) end(failed bool) (last *step) {
 			}
 			return &c.steps[c.current]
 		}
+		// The failure belongs to no step, so the remaining steps are not reported.
 		if failed && !c.failsLater() {
 			return nil
 		}

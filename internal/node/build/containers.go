@@ -66,6 +66,7 @@ func (b *Builder) keepContainers(ctx context.Context, k *kit, r *Request, c *con
 	}
 }
 
+// keepContainer creates the container for one execution of RUN, with its image, changed files and output.
 func (b *Builder) keepContainer(ctx context.Context, k *kit, r *Request, c *console, w *work, run *stepRun) error {
 	ctx, done, err := leaseutil.WithLease(ctx, k.worker.LeaseManager(), leaseutil.MakeTemporary)
 	if err != nil {
@@ -104,8 +105,7 @@ func (b *Builder) keepContainer(ctx context.Context, k *kit, r *Request, c *cons
 	return b.cfg.Keep(ctx, ctr)
 }
 
-// workingDir returns the directory that an instruction ran in, in the form in which containers
-// have it.
+// workingDir returns the directory that an instruction ran in, as a container's WorkingDir: the root directory is "".
 func workingDir(run *stepRun) string {
 	if run.meta.Cwd == "/" {
 		return ""
@@ -158,6 +158,7 @@ func (r *stepRun) changes(ctx context.Context) ([]ocispec.Descriptor, error) {
 	return after[min(len(before), len(after)):], nil
 }
 
+// layersOf returns the layers of ref, lowest first. It creates their blobs if they do not exist yet.
 func layersOf(ctx context.Context, ref cache.ImmutableRef) ([]ocispec.Descriptor, error) {
 	all, err := ref.GetRemotes(ctx, true, config.RefConfig{Compression: compression.New(compression.Default)}, false, nil)
 	if err != nil {

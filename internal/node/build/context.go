@@ -94,7 +94,8 @@ func sumFile(path string) ([]byte, error) {
 	return sum.Sum(nil), err
 }
 
-// dockerfileIn is a directory in which the Dockerfile has another content of the same length.
+// dockerfileIn is a directory in which the file name, the Dockerfile, reads as text. text must have the length of
+// the real file, whose metadata is not replaced.
 type dockerfileIn struct {
 	fsutil.FS
 	name string
@@ -190,7 +191,8 @@ func (c *contexts) keyFor(dockerfile []byte) string {
 // lower case.
 const defaultDockerfile = "Dockerfile"
 
-// readDockerfile reads the Dockerfile. Links cannot lead out of the context.
+// readDockerfile reads the Dockerfile from the context in dir, out of which links cannot lead. If r has the default
+// name or none, it sets r.Dockerfile to the spelling that the context has.
 func readDockerfile(dir string, r *Request) ([]byte, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {

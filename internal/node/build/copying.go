@@ -28,7 +28,8 @@ import (
 // copies one file at a time, each by its full path. copyStep copies directories concurrently, and
 // files relative to their directory. BuildKit handles all other copies.
 
-// ResolveOp returns the operation that executes a step.
+// ResolveOp returns the operation that executes a step: recordedExec for RUN, unless it uses BuildKit's proxy network
+// (o.Network), copyStep for a single plain copy, and otherwise BuildKit's own.
 func (w *builtWorker) ResolveOp(v solver.Vertex, s frontend.FrontendLLBBridge, sessions *session.Manager, o worker.ProxyOpt) (solver.Op, error) {
 	if def, ok := v.Sys().(*pb.Op); ok && !o.Network {
 		if exec, ok := def.Op.(*pb.Op_Exec); ok {
@@ -45,12 +46,14 @@ func (w *builtWorker) ResolveOp(v solver.Vertex, s frontend.FrontendLLBBridge, s
 	return op, nil
 }
 
-// isPlainCopy reports whether a copy includes all files unchanged.
+// isPlainCopy reports whether a copy includes all files of a directory unchanged: it unpacks no archive, sets no
+// owner, mode or timestamp (-1 means unset), and has no patterns or wildcards.
 func isPlainCopy(c *pb.FileActionCopy) bool {
 	return c != nil && c.DirCopyContents && !c.AttemptUnpackDockerCompatibility && c.Owner == nil && c.Mode == -1 && c.ModeStr == "" &&
 		c.Timestamp == -1 && len(c.IncludePatterns)+len(c.ExcludePatterns) == 0 && !strings.ContainsAny(c.Src, `*?[\`)
 }
 
+// copyStep is BuildKit's operation for a plain copy, executed with copier as its file backend.
 type copyStep struct {
 	solver.Op // BuildKit's operation
 	actions   []*pb.FileAction
@@ -67,6 +70,7 @@ func (c *copyStep) Exec(ctx context.Context, job solver.JobContext, inputs []sol
 		}
 		refs = append(refs, ref.ImmutableRef)
 	}
+	// The function that looks up owners is a stub, since a plain copy sets none.
 	backend, err := file.NewFileOpBackend(func(*pb.ChownOpt, snapshot.Mountable, snapshot.Mountable) (*fsutilcopy.User, error) { return nil, nil })
 	if err != nil {
 		return nil, err
@@ -139,7 +143,8 @@ func isLarge(dir *os.File) bool {
 	return len(entries) == many || slices.ContainsFunc(entries, os.DirEntry.IsDir)
 }
 
-// fill copies the entries of src to a directory. If that is not empty, fill copies nothing and returns false.
+// fill copies the entries of src to the directory path in to, and reports whether that directory was empty. If it was
+// not, fill copies nothing.
 func fill(ctx context.Context, src *os.File, to fileoptypes.Mount, path string) (empty bool, err error) {
 	dst, done, err := open(to, path)
 	if err != nil {

@@ -50,6 +50,7 @@ func newDirectories(c cache.Accessor) (directories, error) {
 func (d directories) Resolve(ctx context.Context, id source.Identifier, sessions *session.Manager, v solver.Vertex) (source.SourceInstance, error) {
 	instance, err := d.Source.Resolve(ctx, id, sessions, v)
 	localID, ok := id.(*local.LocalIdentifier)
+	// BuildKit's local source handles transfers of metadata only, and caches with remapped user ids.
 	if err != nil || !ok || localID.MetadataOnly || d.cache.IdentityMapping() != nil {
 		return instance, err
 	}
@@ -106,6 +107,7 @@ func (d *directory) snapshotFrom(ctx context.Context, c session.Caller) (_ cache
 	in := &fileStream{Stream: stream, sum: sha256.New(), show: showTransfer(ctx, d.localID.Name)}
 	in.sum.Write([]byte(d.dirs.salt))
 	defer in.show(0, true)
+	// Reading the listing first only helps if files are compared by their metadata, and a copy has a checksum to match.
 	if d.localID.Differ == fsutil.DiffMetadata && slices.ContainsFunc(copies, func(m cache.RefMetadata) bool { return m.GetString(keyListingSum) != "" }) {
 		if err := in.readListing(); err != nil {
 			return nil, err
@@ -132,6 +134,7 @@ func (d *directory) requestMetadata() metadata.MD {
 			all[k] = v
 		}
 	}
+	// Values of gRPC metadata must be ASCII. Others are escaped, and marked with a second key, KEY-encoded.
 	for k, v := range maps.Clone(all) {
 		if !strings.ContainsFunc(strings.Join(v, ""), func(r rune) bool { return r > unicode.MaxASCII }) {
 			continue

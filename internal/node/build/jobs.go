@@ -25,8 +25,8 @@ type job struct {
 	bodies chan *uploadBody
 }
 
-// uploadBody is a request body that the handler of another request reads. After its end the request is
-// finished, so the underlying body must not be read again.
+// uploadBody is the body of an upload request, which the handler of the build request reads. Once it has ended or
+// failed, the upload's handler returns, so the underlying body must not be read again.
 type uploadBody struct {
 	io.ReadCloser
 	once sync.Once

@@ -215,9 +215,9 @@ func newWorker(ctx context.Context, cfg Config, uploads *uploads) (*builtWorker,
 	return built, nil
 }
 
-// labels returns the worker's labels. Clients resolve host-gateway in --add-host themselves, from one of
-// them. The snapshotter's name tells buildx that images are stored in containerd; without it, buildx refuses
-// to export caches and archives, and to build for several platforms.
+// labels returns the worker's labels. Clients resolve host-gateway in --add-host themselves, from the label
+// host-gateway-ip. The snapshotter's name tells buildx that images are stored in containerd; without that label, buildx
+// refuses to export caches and archives, and to build for several platforms.
 func labels(cfg Config) map[string]string {
 	all := map[string]string{workerlabel.Snapshotter: cfg.Snapshotter}
 	if addrs, err := cfg.Networks.HostGateway(); err == nil {

@@ -125,6 +125,7 @@ func (r *Request) attrs(net Networks) (map[string]string, error) {
 // hostGatewayName stands for an address of the host in --add-host.
 const hostGatewayName = "host-gateway"
 
+// addHosts converts extra hosts from NAME:ADDRESS to BuildKit's attribute add-hosts, and resolves host-gateway.
 func addHosts(given []string, net Networks) (string, error) {
 	var all []string
 	for _, h := range given {
@@ -147,7 +148,8 @@ func addHosts(given []string, net Networks) (string, error) {
 	return strings.Join(all, ","), nil
 }
 
-// output returns the request's output. Only one is supported.
+// output returns the request's output, of which only one is supported. An output that is an image, as the default is,
+// is named by r.Tags if there are any.
 func (r *Request) output() (Output, error) {
 	switch {
 	case len(r.Outputs) > 1:

@@ -78,6 +78,7 @@ func (b *Builder) WithSession(ctx context.Context, r Request, progress Progress)
 	if err != nil {
 		return err
 	}
+	// The context comes through the client's session, in the request body (""), or from a URL.
 	switch r.Remote {
 	case "client-session":
 	case "":

@@ -131,6 +131,7 @@ type recordingCache struct {
 // New returns a new layer. The first one of an execution is that of the root file system.
 func (c recordingCache) New(ctx context.Context, parent cache.ImmutableRef, g session.Group, opts ...cache.RefOption) (cache.MutableRef, error) {
 	layer, err := c.Manager.New(ctx, parent, g, opts...)
+	// Only the first layer of an execution that has a parent is recorded.
 	if err != nil || parent == nil || c.to.run.before != nil {
 		return layer, err
 	}

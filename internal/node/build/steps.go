@@ -108,7 +108,7 @@ func isEmptyRun(c instructions.Command) bool {
 	return ok && !run.PrependShell && len(run.CmdLine) == 0
 }
 
-// forBuildKit returns the Dockerfile with each `RUN []` commented out.
+// forBuildKit returns the Dockerfile with each `RUN []`, which BuildKit refuses, commented out. The length is unchanged.
 func (p *plan) forBuildKit(dockerfile []byte) []byte {
 	text := bytes.Clone(dockerfile)
 	lines := bytes.Split(text, []byte("\n")) // they share text's memory
@@ -147,7 +147,8 @@ func findStage(all []instructions.Stage, ref string) int {
 var vertexPrefix = regexp.MustCompile(`^\[(?:([^\]\s]+) )? *(\d+)/(\d+)\] `)
 
 // find returns the index of the step that a vertex name belongs to, or -1. The triggers of a base image
-// (ONBUILD) are counted between FROM and the other steps, and belong to FROM.
+// (ONBUILD) are counted between FROM and the other steps, and belong to FROM. find also records their number in
+// p.triggers.
 func (p *plan) find(name string) int {
 	m := vertexPrefix.FindStringSubmatch(name)
 	if m == nil {

@@ -24,7 +24,7 @@ import (
 const sweepTime = 10 * time.Second
 
 // sweep deletes the containers, mounts and files of builds that a crashed daemon left. The cache stays. The
-// network manager releases their endpoints itself.
+// network manager releases the endpoints of those containers itself.
 func (b *Builder) sweep() error {
 	root := b.cfg.Root
 	if _, err := os.Stat(root); errors.Is(err, fs.ErrNotExist) {
@@ -68,8 +68,8 @@ func dropDamaged(ctx context.Context, cfg Config) error {
 		return nil
 	}
 	cfg.Log.Warn("the build cache is damaged and is discarded", "err", errors.Join(damage...))
-	// Leases go first: once the databases are gone, nothing would cause them to be deleted. BuildKit's cache labels its
-	// leases with gc.flat.
+	// Delete the leases first: once the databases are gone, nothing would cause the leases to be deleted. Those of
+	// BuildKit's cache have the label gc.flat, and those of its history have a namespace of their own.
 	errs = append(errs, deleteLeases(ctx, cfg, cfg.Namespace, `labels."containerd.io/gc.flat"`), deleteLeases(ctx, cfg, cfg.Namespace+"_history"))
 	if err := errors.Join(errs...); err != nil {
 		return err

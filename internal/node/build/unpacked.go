@@ -41,6 +41,8 @@ func (s snapshotter) Stat(ctx context.Context, name string) (snapshots.Info, err
 	if !errdefs.IsNotFound(err) {
 		return info, err
 	}
+	// The layer may be unpacked under another name: under its chain id if name is BuildKit's name of a layer, or as a
+	// build result if name is a chain id of the image that is being exported.
 	var existing string
 	if chain, ok := snapshot.ParseLayerSnapshotID(name); ok {
 		existing = chain.String()

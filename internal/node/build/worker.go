@@ -53,7 +53,8 @@ func newBuiltWorker(w *base.Worker, images Images, from *uploads) (*builtWorker,
 	return &builtWorker{Worker: w, images: images}, nil
 }
 
-// Exporter returns the exporter with a name.
+// Exporter returns the exporter with a name. Both "moby" and "image" get BuildKit's image exporter, wrapped in
+// imageExporter.
 func (w *builtWorker) Exporter(name string, sessions *session.Manager) (exporter.Exporter, error) {
 	if name != mobyExporter && name != client.ExporterImage {
 		return w.Worker.Exporter(name, sessions)
@@ -80,6 +81,7 @@ func (e imageExporter) Resolve(ctx context.Context, id int, attrs map[string]str
 		return nil, err
 	}
 	all[string(exptypes.OptKeyName)] = strings.Join(names, ",")
+	// This attribute is skep's own, so BuildKit does not get it.
 	delete(all, cluster.BuildForSwarm)
 	export, err := e.Exporter.Resolve(ctx, id, all)
 	return imageExport{export, e.images, attrs[cluster.BuildForSwarm] == "true"}, err

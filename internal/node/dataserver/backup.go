@@ -54,8 +54,8 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 	return reply, err
 }
 
-// update brings the still copies up to date, and returns the bytes that have changed. frozen means that no
-// container writes to the volumes meanwhile.
+// update brings the still copies, the copies of volumes that backups read, up to date, and returns the bytes that have
+// changed. frozen means that no container writes to the volumes meanwhile.
 func (s *Server) update(ctx context.Context, names []string, frozen bool) (changed int64, err error) {
 	for _, name := range names {
 		data, err := s.Volumes.Data(name)
@@ -66,6 +66,7 @@ func (s *Server) update(ctx context.Context, names []string, frozen bool) (chang
 		if err != nil {
 			return 0, fmt.Errorf("the still copy of volume %s: %w", name, err)
 		}
+		// The volume must still exist, be the same one, and not be sealed by a transfer.
 		if after, err := s.Volumes.Data(name); err != nil || after.ID != data.ID || after.SealedBy != "" {
 			return 0, fmt.Errorf("volume %s was removed or replaced during the copy", name)
 		}
@@ -74,7 +75,8 @@ func (s *Server) update(ctx context.Context, names []string, frozen bool) (chang
 	return changed, nil
 }
 
-// stage copies volumes while they are in use. A second pass catches up with what has changed during a long first one.
+// stage copies volumes while they are in use. If the first pass has copied more than 64 MiB, a second one catches up with
+// what has changed meanwhile.
 func (s *Server) stage(ctx context.Context, names []string) error {
 	changed, err := s.update(ctx, names, false)
 	if err == nil && changed > 64<<20 {
@@ -85,6 +87,7 @@ func (s *Server) stage(ctx context.Context, names []string) error {
 
 // freeze completes the still copies. All are made in one freeze, since a database may have its log in a second volume.
 func (s *Server) freeze(ctx context.Context, names []string, limit time.Duration) (pause time.Duration, err error) {
+	// Freeze returns errdefs.ErrUnavailable if a container has started during the freeze, which is then repeated.
 	for range 3 { // a container may start meanwhile
 		pause, err = s.Engine.Freeze(ctx, names, limit, func(ctx context.Context) error {
 			_, err := s.update(ctx, names, true)

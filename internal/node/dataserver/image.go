@@ -46,14 +46,15 @@ func (s *Server) pull(ctx context.Context, ref, header string) (err error) {
 			return err
 		}
 	}
+	// KeepLocal keeps the pull from replacing a tag that was built or loaded on this host.
 	if err := s.Pull(image.KeepLocal(ctx), ref, auth, noProgress); err != nil { // the service may be a limited client's
 		return fmt.Errorf("it lacks the image %s: %w", ref, err)
 	}
 	return nil
 }
 
-// savedName returns the name under which an image is saved. For a reference with a digest, that is its tag if this still
-// means the image, and otherwise its id.
+// savedName returns the name under which an image is saved. For NAME:TAG@DIGEST it is the tag if the tag still refers to
+// that digest, and otherwise the digest, which is the image's id.
 func (s *Server) savedName(ctx context.Context, ref string) string {
 	tag, digest, pinned := strings.Cut(ref, "@")
 	if tag = imageref.Full(tag); !pinned {

@@ -17,7 +17,7 @@ const (
 	sweepEvery         = 6 * time.Hour
 )
 
-// Connected says that a session with a leader has begun, which may not know the volumes. It does not block.
+// Connected triggers a report after a session has begun, since the leader may not know the volumes. It does not block.
 func (s *Server) Connected() {
 	select {
 	case s.connected <- struct{}{}:

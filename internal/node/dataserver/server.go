@@ -97,6 +97,7 @@ func (s *Server) Run(ctx context.Context, report Report) error {
 
 var validID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
 
+// handle routes a request: a step of a transfer or backup by its id, and any other request by its Op.
 func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader, out io.Writer) (reply datacall.Reply, err error) {
 	for _, v := range req.Volumes {
 		if !cluster.ValidVolumeName(v.Name) || v.Original != "" && !cluster.ValidVolumeName(v.Original) {

@@ -47,6 +47,7 @@ func (s *Server) transferStep(ctx context.Context, req datacall.Request, in io.R
 			reply.SetAside = append(reply.SetAside, volume.AsideName(v.Name, req.Suffix))
 		}
 	}
+	// These steps end the transfer on this node.
 	switch req.Op {
 	case datacall.Install, datacall.Reinstall, datacall.Cancel, datacall.Drop, datacall.SetAside:
 		err = os.RemoveAll(s.Volumes.TransferDir(req.Transfer))
@@ -74,6 +75,7 @@ func (s *Server) volumeStep(ctx context.Context, req datacall.Request, v cluster
 		}
 		return s.Volumes.Unseal(ctx, v.Name, "")
 	case datacall.Cancel:
+		// A conflict means that the volume has a plugin or mount options, so that its data is not on this node's disk.
 		if _, err := s.Volumes.Data(v.Name); errdefs.IsConflict(err) {
 			return nil // such a volume cannot have been sealed
 		}
@@ -101,6 +103,8 @@ func whenUnmounted(ctx context.Context, do func() error) error {
 	}
 }
 
+// send writes one pass over the first volume of req to out. A pass after pass 0 has only the changes since the manifest
+// of the one before. In a still pass (req.Still), no container writes to the volume.
 func (s *Server) send(ctx context.Context, req datacall.Request, out io.Writer) (datacall.Reply, error) {
 	name := req.Volumes[0].Name
 	data, err := s.Volumes.Data(name)
@@ -133,6 +137,8 @@ func (s *Server) makeIncoming(name, id string) error {
 	return errors.Join(os.RemoveAll(filepath.Dir(dir)), os.MkdirAll(filepath.Dir(dir), 0o700), os.Mkdir(dir, 0o755))
 }
 
+// receive applies one pass of send to the incoming data of the first volume of req. Pass 0 starts with an empty
+// directory.
 func (s *Server) receive(ctx context.Context, req datacall.Request, in io.Reader) error {
 	name := req.Volumes[0].Name
 	if req.Pass == 0 {
@@ -143,6 +149,7 @@ func (s *Server) receive(ctx context.Context, req datacall.Request, in io.Reader
 	if err := transfer.Receive(ctx, s.point, s.Volumes.Incoming(name, req.Transfer), in); err != nil {
 		return fmt.Errorf("volume %s: %w", name, err)
 	}
+	// Sync after each pass that runs while the volume is still in use.
 	if !req.Still { // the final sync, for which the service waits, then has little to do
 		return syncFS(s.VolumeRoot)
 	}
@@ -158,7 +165,8 @@ func syncFS(path string) error {
 	return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd())))
 }
 
-// fetch restores volumes of a snapshot as the incoming data of a transfer.
+// fetch restores volumes of a snapshot as the incoming data of a transfer. Each write to out is the number of bytes
+// restored so far.
 func (s *Server) fetch(ctx context.Context, req datacall.Request, out io.Writer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -191,7 +199,7 @@ func (s *Server) fetch(ctx context.Context, req datacall.Request, out io.Writer)
 	return syncFS(dir)
 }
 
-// checkRoom returns an error if a disk, which running services share, is nearly full.
+// checkRoom returns an error if the disk of dir, which running services share, has less than 5 % and less than 1 GiB free.
 func checkRoom(dir string) error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {

@@ -47,7 +47,7 @@ func (s *Server) Prepare(ctx context.Context) ([]mount.Mount, error) {
 	return mounts, nil
 }
 
-// loadImage loads the embedded image, unless its name already leads to the same layer.
+// loadImage loads the embedded image of the gateway, unless the store has an image of that name with the same layer.
 func (s *Server) loadImage(ctx context.Context) error {
 	archive, layer, err := embedded.Image(embedded.Gateway)
 	if err != nil {

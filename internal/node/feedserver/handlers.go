@@ -89,6 +89,7 @@ func (h *handlers) load(w http.ResponseWriter, r *http.Request) error {
 		return errs.Invalidf("load: %v", err)
 	}
 	for _, l := range load {
+		// A service with only open requests is reported too, with no new requests, since it is still in use.
 		if (l.Requests > 0 || l.Open > 0) && h.routes.counted(l.Service) {
 			h.cfg.Traffic.Add(traffic.Load{Service: l.Service, Requests: min(l.Requests, maxRequests)})
 		}
@@ -105,6 +106,7 @@ func (h *handlers) storage(op cluster.StorageOp) func(http.ResponseWriter, *http
 		if req.Data, err = readBody(w, r, feed.MaxFile); err != nil {
 			return err
 		}
+		// A call is answered with its raw result, a get with one file, a list with an array, and a write with no body.
 		stored, err := h.cfg.Storage(r.Context(), req)
 		if err == nil && op == cluster.StorageCall && len(stored) == 1 {
 			_, err = w.Write(stored[0].Data)

@@ -14,7 +14,7 @@ import (
 
 const (
 	maxWatchers = 16
-	// drainTime is how long a task is reported as draining at most. The leader waits less long.
+	// drainTime is how long a task is reported as draining at most. The leader delays the task's stop for a shorter time.
 	drainTime = 15 * time.Second
 )
 
@@ -37,7 +37,7 @@ type watcher struct {
 	wake    chan struct{} // capacity 1
 	applied uint64
 
-	// The next fields say what it has not been sent yet.
+	// The next fields say what the gateway has not been sent yet.
 	complete, certificates bool
 	services               map[string]bool
 }
@@ -100,7 +100,8 @@ func (r *routes) apply(complete bool, items []cluster.Item) {
 	r.reportDraining()
 }
 
-// replace changes a service, or removes it if s is nil. r.mu must be held.
+// replace changes the route of a service, or removes it if s is nil, and adds the backends that it has lost to
+// r.removed. r.mu must be held.
 func (r *routes) replace(id string, s *cluster.Route) {
 	old, stays := r.services[id], map[string]bool{}
 	if s == nil {
@@ -158,7 +159,7 @@ func (r *routes) unwatch(w *watcher) {
 	r.reportDraining()
 }
 
-// close stops waiting for the watchers.
+// close reports no task as draining any more, without waiting for the watchers to apply the removals.
 func (r *routes) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -178,7 +179,7 @@ func (r *routes) applied(id string, version uint64) {
 	r.reportDraining()
 }
 
-// next returns what a watcher has not been sent yet.
+// next returns what a watcher has not been sent yet, and marks it as sent.
 func (r *routes) next(w *watcher) feed.Update {
 	r.mu.Lock()
 	defer r.mu.Unlock()

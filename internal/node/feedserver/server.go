@@ -48,12 +48,14 @@ type Server struct {
 // New returns a Server. It does no I/O.
 func New(cfg Config) *Server { return &Server{cfg: cfg, ioLock: keylock.NewMutex()} }
 
-// Apply passes an assignment on to the gateways. When it returns, Config.Traffic has the tasks at which they may
-// have open requests. If the node has no gateway any more, one that still runs keeps its routes.
+// Apply passes an assignment on to the gateways. When it returns, Config.Traffic has the tasks at which gateways may
+// have open requests. If the node is no longer assigned a gateway, Apply closes the socket, and a gateway that still runs
+// keeps its routes.
 func (s *Server) Apply(complete bool, items []cluster.Item) {
 	s.ioLock.Lock()
 	defer s.ioLock.Unlock()
 	r := s.current()
+	// Without an ItemGateway, a partial assignment leaves the gateway as it is, and a complete one means there is none.
 	wanted := r != nil && !complete
 	for _, it := range items {
 		if it.Kind == cluster.ItemGateway {
@@ -111,6 +113,7 @@ func (s *Server) listen() error {
 	if err != nil {
 		return err
 	}
+	// path is only valid while dir is open. The next listen removes the socket file instead.
 	l.SetUnlinkOnClose(false)
 	server := &http.Server{
 		Handler: (&handlers{s.cfg, r}).mux(), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,

@@ -55,8 +55,8 @@ func parseUsers(value, subuid, subgid string) (Users, error) {
 	if m.UIDMaps, err = subRanges(subuid, u.Name, strconv.Itoa(u.Uid)); err != nil {
 		return m, err
 	}
-	// Released versions match the user's gid even if a group is given. Those ranges take precedence, so that
-	// an upgrade does not change the mapping.
+	// Released versions of skep look up the user's gid in subgid even if a group is given. The group's own gid is only
+	// the fallback, so that an upgrade does not change the mapping.
 	m.GIDMaps, err = subRanges(subgid, owner, strconv.Itoa(u.Gid))
 	if err != nil && gid != u.Gid {
 		m.GIDMaps, err = subRanges(subgid, owner, strconv.Itoa(gid))

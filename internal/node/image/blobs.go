@@ -25,7 +25,7 @@ type blobs struct{ client *containerd.Client }
 // limited returns the content store for blobs that are read into memory. It refuses those above maxManifest.
 func (b blobs) limited() limitedProvider { return limitedProvider{b.client.ContentStore()} }
 
-// manifests returns the manifests in an index.
+// manifests returns the descriptors of the manifests in an index.
 func (b blobs) manifests(ctx context.Context, index ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 	raw, err := content.ReadBlob(ctx, b.limited(), index)
 	if err != nil {

@@ -38,7 +38,7 @@ func (d limitedProvider) ReaderAt(ctx context.Context, desc ocispec.Descriptor) 
 }
 
 // archiveStore is the content store for one archive that is loaded. It limits the size of
-// documents, but not of layers. It adds a prefix to the references of writes, which the library
+// documents, but not of layers. It adds a prefix to the references of writes, which containerd's importer
 // derives from file names, so that archives can be loaded concurrently.
 type archiveStore struct {
 	content.Store

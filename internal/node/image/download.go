@@ -38,7 +38,8 @@ func newRetrier(r *Registries, named reference.Named, auth *registry.AuthConfig,
 	return retrier{r.resolver(auth, nil).(remotes.ResolverWithOptions), named, r.firstPause, progress}
 }
 
-// Resolve implements remotes.Resolver. It does not retry a registry that cannot be reached.
+// Resolve implements remotes.Resolver. It retries only after a status of 500 or above, so not if the registry cannot be
+// reached.
 func (r retrier) Resolve(ctx context.Context, ref string) (string, ocispec.Descriptor, error) {
 	for attempt := 1; ; attempt++ {
 		name, desc, err := r.ResolverWithOptions.Resolve(ctx, ref)
@@ -92,6 +93,7 @@ func (d *download) Read(p []byte) (int, error) {
 		if d.offset += int64(n); n > 0 {
 			d.failures = 0
 		}
+		// No retry after success, at the end of the blob, after a cancellation, or if it would fail in the same way.
 		if err == nil || err == io.EOF || d.ctx.Err() != nil || isPermanent(err) { // a wrapped EOF is a lost connection
 			return n, err
 		}

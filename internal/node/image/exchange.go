@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// labelShared marks a record that neither a user nor a registry has made: it is there for a task, whose image has come
-// from another node.
+// labelShared marks an image record that was made for a task by Adopt or Receive, and not by a user or by a pull from a
+// registry.
 const labelShared = "skep.shared"
 
 func isShared(r images.Image) bool { return r.Labels[labelShared] != "" }
@@ -89,7 +89,8 @@ func (x Exchange) Holdings(ctx context.Context, refs []string) (held []Holding, 
 }
 
 // Adopt makes an image that this host has under another name, or under none, available by a reference with its digest.
-// It reports whether the host has it.
+// It reports whether it has done so, which it does not for an image that is missing, incomplete, for another platform, or
+// already pulled from the repository of ref.
 func (x Exchange) Adopt(ctx context.Context, ref reference.Canonical) (bool, error) {
 	ctx = x.store.withNamespace(ctx)
 	if err := x.store.nameLock.LockContext(ctx); err != nil {
@@ -185,7 +186,8 @@ func (x Exchange) neededBySwarm(ctx context.Context, unused []*entry) map[digest
 	ids := map[string]digest.Digest{}
 	for _, e := range unused {
 		names := e.refs()
-		// An image that has been pulled under each of its names can be pulled again.
+		// Skip all images if there is no Config.Needed to ask, and otherwise those that have been pulled under each of their
+		// names, since they can be pulled again.
 		if x.store.needed == nil || len(names) > 0 && !slices.ContainsFunc(names, func(n reference.Named) bool { return !e.pulled(n) }) {
 			continue
 		}

@@ -36,8 +36,8 @@ const (
 	maxErrorBody = 64 << 10       // bytes of an error message that are read
 )
 
-// wait waits until a request may be sent. If that takes too long, it returns a response with the
-// registry's error.
+// wait waits until a request may be sent, and then returns nil, nil. If that would take more than longestWait, it
+// returns at once with a response that has the registry's error.
 func (l *limits) wait(req *http.Request, caller string) (*http.Response, error) {
 	l.mu.Lock()
 	lim := l.all[caller]
@@ -60,7 +60,7 @@ func (l *limits) wait(req *http.Request, caller string) (*http.Response, error) 
 	}
 }
 
-// add stores the limit in a response.
+// add records the rate limit that a 429 response reports. It reads the body, and replaces it with a copy.
 func (l *limits) add(resp *http.Response, caller string) {
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 	resp.Body.Close()

@@ -147,6 +147,7 @@ func (s *Store) filter(ctx context.Context, f filters.Filters) (func(*entry) (ta
 				tags = append(tags, reference.FamiliarString(t))
 			}
 		}
+		// A digest is shown if it matches a pattern itself, or if a tag of its repository does.
 		for _, d := range e.repoDigests() {
 			ofTag := func(t reference.NamedTagged) bool { return t.Name() == d.Name() && matches(patterns, t) }
 			if matches(patterns, d) || slices.ContainsFunc(e.tags, ofTag) {

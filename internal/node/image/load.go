@@ -115,8 +115,8 @@ func (s *Store) register(ctx context.Context, d ocispec.Descriptor, only []ocisp
 }
 
 // keepUnusable stores an image whose layers cannot be unpacked, as Docker does, and returns the
-// error. It never takes the name of another image, which may be in use. It does not store the image
-// if the cause is the host, such as a full disk.
+// error. If another image, which may be in use, has the name, the new one is stored as a dangling image. It is not
+// stored if the cause is the host, such as a full disk.
 func (s *Store) keepUnusable(ctx context.Context, named reference.Named, target ocispec.Descriptor, cause error) error {
 	cause = unpackError(ctx, cause)
 	if !errdefs.IsInvalidArgument(cause) {

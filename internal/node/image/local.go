@@ -31,7 +31,8 @@ func (e *entry) protectedTag(ctx context.Context, only string) reference.Named {
 	return nil
 }
 
-// LocalID returns the id of an image that has not come from its registry, and otherwise "".
+// LocalID returns the id of the image ref, or "" if ref is an id or the image has been pulled from or pushed to the
+// repository of ref.
 func LocalID(ctx context.Context, s *Store, ref string) (string, error) {
 	named, err := reference.ParseDockerRef(ref)
 	if err != nil {
@@ -48,7 +49,8 @@ func LocalID(ctx context.Context, s *Store, ref string) (string, error) {
 	return f.id.String(), nil
 }
 
-// checkRemove returns an error if ctx protects what was found.
+// checkRemove returns an error if ctx protects the tag by which f was found or, if it was found by its id, any of its
+// tags; see KeepLocal.
 func (f found) checkRemove(ctx context.Context) error {
 	only := ""
 	if f.record != nil {

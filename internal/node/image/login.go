@@ -37,6 +37,7 @@ func (r *Registries) Login(ctx context.Context, auth registry.AuthConfig) (regis
 		return out, err
 	}
 	upstream := hosts[len(hosts)-1]
+	// Replace the authorizer by one that also captures the identity token, which is OAuth's refresh token.
 	if auth.RegistryToken == "" {
 		upstream.Authorizer = docker.NewDockerAuthorizer(docker.WithAuthClient(upstream.Client), docker.WithAuthHeader(upstream.Header),
 			docker.WithAuthCreds(func(string) (string, string, error) { return credentials(&auth) }),

@@ -81,7 +81,7 @@ type index struct {
 	metas map[digest.Digest]*meta // by the target's digest; guarded by mu
 }
 
-// withNamespace adds containerd's namespace to ctx, unless the caller has set one.
+// withNamespace sets containerd's namespace in ctx. One that the caller has set stays only if the Store has none.
 func (s *Store) withNamespace(ctx context.Context) context.Context {
 	if _, ok := namespaces.Namespace(ctx); ok && s.ns == "" {
 		return ctx
@@ -141,7 +141,7 @@ func (x *index) invalidate(target digest.Digest) {
 	delete(x.metas, target)
 }
 
-// entries returns all images by id. Records whose content is incomplete are left out.
+// entries returns all images by id. Records without a readable manifest and configuration are left out.
 func (x *index) entries(ctx context.Context) (map[digest.Digest]*entry, error) {
 	records, err := x.client.ImageService().List(ctx)
 	if err != nil {

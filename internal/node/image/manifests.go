@@ -95,6 +95,7 @@ func (b blobs) part(ctx context.Context, desc ocispec.Descriptor) (part, error) 
 			return p, err
 		}
 	}
+	// A descriptor without a platform, as that of an image without an index, gets the one of the configuration.
 	if p.present && p.desc.Platform == nil && !p.isAttestation() {
 		platform := platforms.Normalize(p.config.Platform)
 		p.desc.Platform = &platform
@@ -126,6 +127,7 @@ func pick(parts []part, matcher platforms.MatchComparer) *part {
 		if !p.present || p.isAttestation() || !matcher.Match(*p.desc.Platform) {
 			continue
 		}
+		// Completeness decides first, then the matcher's order of platforms.
 		if best == nil || p.complete && !best.complete || p.complete == best.complete && matcher.Less(*p.desc.Platform, *best.desc.Platform) {
 			best = p
 		}

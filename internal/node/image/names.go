@@ -73,7 +73,7 @@ func (s *Store) setName(ctx context.Context, name string, target ocispec.Descrip
 	return s.setRecord(ctx, images.Image{Name: name, Target: target})
 }
 
-// setRecord creates or replaces a record. The caller holds nameLock.
+// setRecord creates or replaces a record, and deletes the image's dangling record, if any. The caller holds nameLock.
 func (s *Store) setRecord(ctx context.Context, rec images.Image) error {
 	if err := NewSwarmStore(s).noteOwner(ctx, rec.Target.Digest); err != nil {
 		return err
@@ -89,8 +89,8 @@ func (s *Store) setRecord(ctx context.Context, rec images.Image) error {
 			_, err = imageService.Update(ctx, rec, "target", "labels")
 		}
 	case err == nil && (isShared(old) || !strings.Contains(rec.Name, "@")):
-		// The target is the same. The update replaces labelShared, and renews a tag's UpdatedAt: if managers have
-		// different images for a tag, the one that was tagged last is used.
+		// The target is the same. For a shared record, the update replaces labelShared. For a tag (no "@"), it renews
+		// UpdatedAt: if managers have different images for a tag, the one that was tagged last is used.
 		_, err = imageService.Update(ctx, rec, "labels")
 	}
 	if err != nil {

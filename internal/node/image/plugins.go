@@ -121,6 +121,7 @@ func (p Plugins) Pull(ctx context.Context, remote *RemotePlugin, progress Progre
 		named := remote.named
 		sendProgress(progress, jsonstream.Message{ID: tagOrDigest(named), Status: "Pulling from " + reference.Path(named)})
 		t := newPullProgress(p.Store, progress)
+		// The layers follow the manifest and the configuration.
 		for _, layer := range remote.blobs[2:] {
 			t.add(ctx, layer)
 		}
@@ -168,7 +169,8 @@ func (p Plugins) Create(ctx context.Context, read func(rootfs io.Writer) (*plugi
 	})
 }
 
-// add creates a lease, has store write the manifest, the configuration and the layers, and unpacks the layers.
+// add creates a lease, calls store, and unpacks the layers. store writes the manifest, the configuration and the layers,
+// and returns their descriptors in that order.
 func (p Plugins) add(ctx context.Context, store func(context.Context) ([]ocispec.Descriptor, error)) (PluginFiles, error) {
 	ctx = p.Store.withNamespace(ctx)
 	id := "plugin-" + ident.New()

@@ -23,8 +23,8 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 )
 
-// checkNotShipped returns an error if an image that is shipped with the daemon is missing. A
-// registry may have another image of that name.
+// checkNotShipped returns an error if named is an image that is shipped with the daemon and is missing on this host. It
+// must not be pulled instead, since a registry may have another image of that name.
 func checkNotShipped(ctx context.Context, s *Store, named reference.Named) error {
 	name := reference.FamiliarString(named)
 	if !slices.Contains(s.bundled, name) {
@@ -69,6 +69,7 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 	if err != nil {
 		return err
 	}
+	// The image is present with a local tag in this repository. Recording its digest would make that tag count as pulled.
 	if local {
 		sendProgress(progress, pullResult(named, false))
 		if isTagged(named) {
@@ -126,7 +127,7 @@ func pullResult(named reference.Named, changed bool) jsonstream.Message {
 	return jsonstream.Message{Status: "Status: Image is up to date for " + reference.FamiliarString(named)}
 }
 
-// lockTarget waits until no other pull of the target is running, so that it finds what that one has fetched.
+// lockTarget waits until no other pull of the target is running, so that the caller finds what that pull has fetched.
 // It reports progress while it waits, because clients may time out.
 func (s *Store) lockTarget(ctx context.Context, target digest.Digest, progress Progress) (release func(), err error) {
 	ticker := time.NewTicker(10 * time.Second)
@@ -224,7 +225,8 @@ func newPullProgress(s *Store, progress Progress) *pullProgress {
 		lastStatus: map[digest.Digest]string{}, offsets: map[digest.Digest]int64{}}
 }
 
-// wrap records the layers when the manifest is read.
+// wrap returns a handler that records the layers when h has read the manifest. It also validates the descriptors of
+// documents, and discards a download whose digest is wrong.
 func (t *pullProgress) wrap(h images.Handler) images.Handler {
 	return images.HandlerFunc(func(ctx context.Context, desc ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if isDocument(desc) {

@@ -118,10 +118,13 @@ func (s *Store) push(ctx context.Context, named reference.Named, platform *ocisp
 	if err := s.recordSource(ctx, named, target); err != nil {
 		s.log.Warn("the next push of these layers sends them again", "image", named.String(), "err", err)
 	}
+	// Notify the client if the image's index was not pushed, no platform was requested, and no message above lists
+	// missing parts.
 	if target.Digest != f.target.Digest && platform == nil && len(missing) == 0 {
 		sendAux(progress, auxprogress.ManifestPushedInsteadOfIndex{ManifestPushedInsteadOfIndex: true, OriginalIndex: f.target, SelectedManifest: target})
 	}
-	// Record the name with the digest, except under KeepLocal: with that name a local tag would count as pulled.
+	// If the whole image was pushed, record its name with the digest, except under KeepLocal: with that name a local tag
+	// would count as pulled.
 	if target.Digest == f.target.Digest && ctx.Value(keepsLocal{}) == nil {
 		if _, err := s.tag(ctx, f.id.String(), named.Name()+"@"+target.Digest.String()); ignoreNotFound(err) != nil {
 			return err // if it was removed meanwhile, it needs no name
@@ -132,8 +135,8 @@ func (s *Store) push(ctx context.Context, named reference.Named, platform *ocisp
 	return nil
 }
 
-// pushTarget returns the descriptor to push, and the names of missing parts. If only some platforms are
-// present, it creates an index of these.
+// pushTarget returns the descriptor to push. If only one of several platforms is present, that is its manifest. If more
+// are, but not all, it creates an index of these, and only then returns the names of the missing parts.
 func (s *Store) pushTarget(ctx context.Context, f found, ref string, platform *ocispec.Platform) (target ocispec.Descriptor, missing []string, err error) {
 	if platform != nil {
 		p, err := f.forPlatform(ref, platform)

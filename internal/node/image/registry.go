@@ -88,6 +88,7 @@ func (r *Registries) hosts(host string, auth *registry.AuthConfig) ([]docker.Reg
 	if err != nil {
 		return nil, errs.Invalidf("%s: %v", filepath.Join(r.certs, host), err)
 	}
+	// The daemon's mirrors apply only if certs.d configures none.
 	if host == "docker.io" && len(hosts) == 1 {
 		mirrors, err := r.hubMirrors()
 		if err != nil {
@@ -134,8 +135,8 @@ func (r *Registries) hubMirrors() ([]docker.RegistryHost, error) {
 	return hosts, nil
 }
 
-// ValidateMirror returns an error if a mirror would make every pull from docker.io fail. Docker accepts
-// fewer: a mirror with another scheme than HTTP or HTTPS is skipped here when images are pulled.
+// ValidateMirror returns an error if a mirror would make every pull from docker.io fail. Unlike Docker, it accepts a
+// mirror with another scheme than HTTP or HTTPS, which pulls then skip.
 func ValidateMirror(mirror string) error {
 	_, err := parseMirror(mirror)
 	return err

@@ -53,6 +53,7 @@ func (x Exchange) CopyBlob(ctx context.Context, w io.Writer, id, blob digest.Dig
 		if offset += partial; partial > 0 {
 			continue
 		}
+		// No fetch is running that could bring the blob, and none has begun in time.
 		if !arriving && time.Since(began) > arrivalGrace {
 			return errs.NotFoundf("it does not have %s", blob)
 		}

@@ -61,6 +61,7 @@ func (s *Store) untag(id digest.Digest, n reference.Named) image.DeleteResponse 
 // removeName removes the name by which f was found. With the last name it deletes the image, or leaves it dangling if a
 // container prevents that. The caller holds nameLock.
 func (s *Store) removeName(ctx context.Context, ref string, f found, force bool) ([]image.DeleteResponse, error) {
+	// Removing the only tag of an image that a container uses needs force.
 	if c, _ := s.inUse(f.id.String()); c != "" && !force && isSingleReference(f.refs()) {
 		return nil, errs.Conflictf("conflict: unable to remove repository reference %q (must force) - container %s is using its referenced image %s", ref, short(c), short(f.id.String()))
 	}
@@ -245,7 +246,8 @@ func isSingleReference(refs []reference.Named) bool {
 	return tags <= 1
 }
 
-// dangling reports whether an image has no names but those that it got for tasks.
+// dangling reports whether an image has no tag, and no name with a digest from a pull or push. Names with labelShared
+// do not count.
 func (e *entry) dangling() bool {
 	return len(e.tags) == 0 && !slices.ContainsFunc(e.digests, func(d reference.Canonical) bool { return e.pulled(d) })
 }

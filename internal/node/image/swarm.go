@@ -145,6 +145,7 @@ func (x SwarmStore) Unused(ctx context.Context) (unused []SwarmImage, err error)
 			if refCount[name] > 1 {
 				continue
 			}
+			// Only a complete image can be unpacked again after RemoveLayers.
 			if img.Size += size; e.complete && strings.HasPrefix(name, unpackedPrefix) {
 				img.Unpacked += size
 			}

@@ -69,7 +69,8 @@ func WithoutNodeRights(ctx context.Context, refusal error) context.Context {
 	return context.WithValue(ctx, refusalKey{}, refusal)
 }
 
-// checkMayWrite returns the refusal of WithoutNodeRights if it applies to a registry.
+// checkMayWrite returns the refusal that WithoutNodeRights has put into ctx, if this node authenticates to the registry
+// host with the swarm's client certificate.
 func checkMayWrite(ctx context.Context, r *Registries, host string) error {
 	trust, err := r.trust(host)
 	if err != nil || trust == nil || len(trust.Certificates) == 0 {

@@ -76,7 +76,7 @@ func (p *Planner) changes(node string, own *itemSet, c *Cursor) ([]*Item, bool) 
 			items = append(items, delta...)
 			continue
 		}
-		// The node has left the network: it deletes all items that it may have of it.
+		// The node has left the network, so it must delete every item of the network that it may have.
 		for _, it := range delta {
 			items = append(items, &Item{Kind: it.Kind, ID: it.ID})
 		}

@@ -33,6 +33,7 @@ func (w *planning) gateway() {
 		return
 	}
 	ingress := w.v.Ingress()
+	// Routes list the addresses of tasks in the ingress network, so they also change with that network.
 	routes := w.todo.routes || ingress != nil && w.todo.nets[ingress.ID]
 	if !routes && !w.todo.files {
 		return

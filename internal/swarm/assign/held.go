@@ -31,7 +31,7 @@ func markOf(it *Item) mark {
 	return mark{part: uint8(h.Sum32() % parts), sum: binary.BigEndian.Uint64(sum[:])}
 }
 
-// Take adds items that the node has applied.
+// Take records the items and deletions that the node has applied. If complete is set, they replace all earlier items.
 func (h Held) Take(complete bool, items []*Item) {
 	if complete {
 		clear(h)

@@ -107,8 +107,8 @@ type planning struct {
 	err        error
 }
 
-// members finds the nodes of a network: those with active tasks in it, and for the ingress network
-// all nodes with an address in it.
+// members updates the nodes of a network in nodesByNetwork: those with active tasks in it, and for the ingress network
+// all nodes with an address in it. It adds the nodes that have joined or left to w.todo.
 func (w *planning) members(id string) {
 	current := map[string]bool{}
 	if n := w.v.Network(id); n != nil && usable(n) {
@@ -146,8 +146,8 @@ func attachmentIndex(t *cluster.Task, network string) int {
 	return slices.IndexFunc(t.Networks, func(a cluster.Attachment) bool { return a.NetworkID == network })
 }
 
-// usable reports whether nodes can create the network: it has a subnet, or hosts create it
-// themselves.
+// usable reports whether nodes can create the network: it has its subnet, or it is no overlay network and needs none
+// from the swarm.
 func usable(n *cluster.Network) bool { return n.Subnet.IsValid() || !n.Overlay() }
 
 // network computes the items for all nodes of a network.
@@ -179,7 +179,7 @@ func (w *planning) network(id string) {
 	set.sweep()
 }
 
-// allHosts is the key of the underlay, of which every node is a member.
+// allHosts is the key in Planner.nets of the underlay, the WireGuard mesh of which every node is a member.
 const allHosts = "hosts"
 
 // hosts computes the items of the underlay, if the swarm has one.
@@ -192,6 +192,7 @@ func (w *planning) hosts() {
 		if n.Tunnel.Key == "" {
 			continue // it has not connected yet
 		}
+		// Managers that are ready and not behind NAT, so that they have an endpoint, relay between hosts behind NAT.
 		h := &cluster.Host{Tunnel: n.Tunnel, Addr: n.DataAddr,
 			Relay: n.Manager != nil && n.Tunnel.Endpoint.IsValid() && n.Status.State == swarm.NodeStateReady}
 		put(set, key{cluster.ItemHost, n.ID}, hostInputs(*h), w.body(func() any { return h }))
@@ -210,8 +211,8 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 		return
 	}
 	attachment, svc := t.Networks[i], w.v.Service(t.ServiceID)
-	// With DNSRR and a fixed address, a task passes its address to its successor. Only the successor gets an endpoint
-	// then.
+	// With DNSRR and a fixed address (labels.IP), a task that should stop passes its address to its successor. Only the
+	// successor gets an endpoint then.
 	if svc != nil && t.Desired > cluster.StateRunning && cluster.DNSRR(svc.Spec) && svc.Spec.Labels[labels.IP] != "" && w.addressReused(t, attachment) {
 		return
 	}
@@ -239,7 +240,7 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 	}))
 }
 
-// addressReused reports whether the next task of the service has the address of a lost one.
+// addressReused reports whether a task of t's service that should run and has not ended has the address of attachment.
 func (w *planning) addressReused(t *cluster.Task, attachment cluster.Attachment) bool {
 	return slices.ContainsFunc(w.v.TasksOf(t.ServiceID), func(other *cluster.Task) bool {
 		i := attachmentIndex(other, attachment.NetworkID)
@@ -414,6 +415,8 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	if spec == nil {
 		return
 	}
+	// The stop of a task can be delayed while load balancers may still send connections to it: it should stop, but still
+	// runs and serves in a network. Its node is then told to keep it running.
 	held := t.Desired > cluster.StateRunning && t.Status.State == cluster.StateRunning &&
 		t.Status.Serving && len(t.Networks) > 0 && hold(t)
 	if held {

@@ -60,6 +60,8 @@ func (s *itemSet) sweep() {
 			s.change(&Item{Kind: k.kind, ID: k.id})
 		}
 	}
+	// A history much longer than the set is no cheaper to send than the set. It is cut only at twice the length to keep,
+	// so that it is seldom copied.
 	if logLen := len(s.items) + 64; len(s.log) > 2*logLen {
 		s.log = slices.Clone(s.log[len(s.log)-logLen:])
 	}

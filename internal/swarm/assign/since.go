@@ -19,6 +19,7 @@ func (p *Planner) since(v store.View) changed {
 	c := changed{nets: map[string]bool{}, nodes: map[string]bool{}}
 	tasks, tasksKnown := v.TasksSince(p.last)
 	services, servicesKnown := v.ServicesSince(p.last)
+	// Everything is computed again if the store cannot list the changes, or a change may concern every node.
 	if !tasksKnown || !servicesKnown || v.Cluster() != p.last.Cluster() || p.affectsAllNodes(v) {
 		c.markAll(p, v)
 		return c
@@ -56,6 +57,7 @@ func (p *Planner) since(v store.View) changed {
 			}
 		}
 	}
+	// A delayed stop can be released without a change in the store.
 	for id := range p.held {
 		c.nodes[id] = true
 	}
@@ -63,7 +65,8 @@ func (p *Planner) since(v store.View) changed {
 }
 
 // affectsAllNodes reports whether something has changed that affects all nodes. New secrets and
-// configs do not, because nothing refers to them yet.
+// configs do not, because nothing refers to them yet, except secrets with certificates of registries or of the gateway,
+// which nodes get without a reference.
 func (p *Planner) affectsAllNodes(v store.View) bool {
 	nets, deletedNets := store.Diff(p.last.Networks(), v.Networks(), func(n *cluster.Network) string { return n.ID })
 	if len(nets)+len(deletedNets) > 0 {
@@ -128,6 +131,7 @@ func (c *changed) service(old, current *cluster.Service, v store.View) {
 			}
 		}
 	}
+	// The items of its tasks stay the same if neither the spec nor the registry credentials have changed.
 	if old != nil && current != nil && old.SpecVersion == current.SpecVersion &&
 		old.RegistryAuth == current.RegistryAuth && old.PreviousAuth == current.PreviousAuth {
 		return

@@ -45,7 +45,7 @@ var maxOpen = [accessLevels]uint32{AnyHost: 1, Nodes: maxOpenOfNode, Managers: 1
 
 const maxOpenOfNode = 512
 
-// workers is the number of goroutines that handle calls. Forwarded calls need deep stacks, and new
+// workers is the number of long-lived goroutines that handle calls. Forwarded calls need deep stacks, and new
 // goroutines would have to grow theirs each time.
 var workers = [accessLevels]uint32{Managers: 32}
 

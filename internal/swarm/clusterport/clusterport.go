@@ -118,7 +118,7 @@ func (p *Port) Run(ctx context.Context) error {
 	}
 }
 
-// admit completes the handshake and passes the connection to its listener.
+// admit completes the handshake and passes the connection to its listener. known is the result of Guard.Known.
 func (p *Port) admit(ctx context.Context, raw net.Conn, known bool) {
 	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
 	defer cancel()
@@ -216,7 +216,7 @@ type admitted struct {
 }
 
 // reserve counts the connection towards a limit. It returns false if the limit is reached and no other connection can
-// be evicted. Known callers take precedence over others.
+// be evicted, which cannot happen with a limit that is only per client. Known callers take precedence over others.
 func (a *admitted) reserve(limit *inbound.ConnLimit, caller string, known bool) (ok bool) {
 	a.release, ok = limit.Acquire(caller, known, a.cut)
 	return ok

@@ -104,13 +104,15 @@ func (s *Service) count(g Caller, n int) bool {
 	return true
 }
 
-// checkAccess returns an error if the caller may not make a call now.
+// checkAccess returns an error if the caller may not make a call now. A call for managers needs that role both in the
+// certificate (g.Role) and in the current state (role).
 func (s *Service) checkAccess(c *Call, g Caller, now time.Time) error {
 	role := g.Role
 	if !g.Zero() {
 		if own := s.id.Peer().ClusterID; g.ClusterID != own {
 			return errs.Deniedf("node %s is of another swarm", g.NodeID)
 		}
+		// If the state does not list the node, a call with Unlisted goes on with the role in the certificate.
 		if current, err := s.role(g.Peer); err == nil {
 			role = current
 		} else if !c.Unlisted || !errors.Is(err, ErrUnlisted) {

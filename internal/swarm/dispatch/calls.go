@@ -68,6 +68,7 @@ func (s *Server) admit(ctx context.Context, in *IssueRequest) (*IssueReply, erro
 	if err != nil {
 		return nil, err
 	}
+	// An address that is only forwarded to the host, as by NAT, works only with the WireGuard underlay.
 	if in.Forwarded.IsValid() && !underlay {
 		return nil, errs.Invalidf("advertise address %s is not an address of this host", in.Forwarded)
 	}
@@ -116,6 +117,7 @@ func (s *Server) sign(ctx context.Context, csr []byte, nodeID string, role swarm
 	}
 	sub := pki.Subject{NodeID: nodeID, Role: role, ClusterID: c.ID}
 	var cert []byte
+	// Without the root key and without an external CA, pki.First returns the error that says so.
 	if external := pki.Externals(c.Spec.CAConfig.ExternalCAs, root, s.Identity); len(external) > 0 || len(key) == 0 {
 		cert, err = pki.First(external, func(e *pki.External) ([]byte, error) { return e.Issue(ctx, csr, sub) })
 	} else {
@@ -357,8 +359,8 @@ func countAttachments(v store.View, node string) (n int) {
 	return n
 }
 
-// awaitAttachment waits for the address of an attachment and marks it as running. Tasks of services wait
-// if there is no free address, but users get the error at once.
+// awaitAttachment waits until the task of an attachment has its network and, in an overlay network, its address, and
+// then marks the task as running. If there is no free address, it fails at once, whereas tasks of services wait.
 func (s *Server) awaitAttachment(ctx context.Context, taskID string, n *cluster.Network) (*AttachReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	defer cancel()
@@ -437,6 +439,8 @@ const (
 func (s *Server) Forward(ctx context.Context, name string, writes bool, body []byte) ([]byte, error) {
 	deadline := time.Now().Add(electionWait)
 	for {
+		// The call is repeated if it only reads and the leader was lost, if the manager does not lead any more, or if no
+		// leader could be reached.
 		out, err := s.forwardOnce(ctx, name, body)
 		switch {
 		case err == nil:

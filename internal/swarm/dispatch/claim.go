@@ -36,7 +36,8 @@ func Refusal(node, addr string) *RefusedError {
 }
 
 // claim decides whether a host may have the session of a node. It returns a *RefusedError if it
-// may not, and errdefs.ErrUnavailable as long as that is not known.
+// may not, and errdefs.ErrUnavailable as long as that is not known. holder is the Run that has, or last had, the
+// session. li.former is the holder before the last apparent restart; if it asks again, the "restart" was a copy.
 func (l *lead) claim(sess *session, n *cluster.Node, li *liveness, hello *Hello, now time.Time) error {
 	holder, current := cmp.Or(li.run, n.Run), l.sessions[sess.node]
 	switch {
@@ -56,7 +57,8 @@ func (l *lead) claim(sess *session, n *cluster.Node, li *liveness, hello *Hello,
 	if li.rival != hello.Run {
 		li.rival, li.rivalSince = hello.Run, now
 	}
-	// Two hosts are known to run only once the holder has been heard since the other one first asked.
+	// Two hosts are known to run only if the holder has a session, has been heard since the other host first asked, and
+	// that was at least rivalProofTime ago.
 	if current == nil || !li.heard.After(li.rivalSince) || now.Sub(li.rivalSince) < rivalProofTime {
 		return errs.Unavailablef("another host had the identity of node %s a moment ago: checking whether it still runs", sess.node)
 	}
@@ -71,9 +73,8 @@ func (l *lead) claim(sess *session, n *cluster.Node, li *liveness, hello *Hello,
 	return nil
 }
 
-// runToRecord returns the Run to write to the node's record. Shortly after a restart it is the
-// earlier one. If the leader is lost before the first host asks again, the next leader can still
-// recognise a copy.
+// runToRecord returns the Run to write to the node's record. Shortly after an apparent restart it is the Run from before,
+// so that the next leader can still recognise a copy if this leader is lost before the original host asks again.
 func (li *liveness) runToRecord(now time.Time) string {
 	if li.former != "" && now.Sub(li.restarted) < restartSettleTime {
 		return li.former
@@ -81,7 +82,8 @@ func (li *liveness) runToRecord(now time.Time) string {
 	return li.run
 }
 
-// noteRival writes the address of a refused host to the record of the node.
+// noteRival writes the address of a refused host to the record of the node, unless a manager of the first release would
+// drop that field.
 func (l *lead) noteRival(refused *session, li *liveness, now time.Time) {
 	li.rivalSeen = now
 	if !l.keepsFields() {

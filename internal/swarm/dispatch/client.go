@@ -245,7 +245,8 @@ func (c *Client) session(ctx context.Context) error {
 	return fmt.Errorf("manager at %s: %w", addr, err)
 }
 
-// Call calls the leader. It tries all managers, again and again, until ctx ends.
+// Call calls the leader. It follows redirects, and after an unavailable manager or a timeout it tries the next one, with
+// a pause after each round of at most 8 calls, until ctx ends. It returns any other error at once.
 func (c *Client) Call(ctx context.Context, name string, in any, out redirecter) error {
 	wait, lastErr := minRetry, error(ErrNoLeader)
 	for ctx.Err() == nil {

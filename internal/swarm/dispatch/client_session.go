@@ -123,7 +123,7 @@ func (s *clientSession) receive(ctx context.Context, wg *sync.WaitGroup) error {
 	}
 }
 
-// compareClock handles the difference between the manager's clock and this one.
+// compareClock passes on how far the manager's clock is ahead of this host's.
 func (s *clientSession) compareClock(ahead time.Duration) {
 	if s.c.OnClock != nil {
 		s.c.OnClock(ahead)
@@ -217,8 +217,8 @@ func (s *clientSession) apply(ctx context.Context) error {
 	}
 }
 
-// assign gives one assignment to the agent. If that fails, the items that the agent has are
-// unknown.
+// assign gives one assignment to the agent. If that fails, the items that the agent has are unknown, so c.held stays nil
+// and the next session gets the complete set.
 func (s *clientSession) assign(ctx context.Context, a *assignment) error {
 	held, complete := s.c.held, a.Base == 0 && !a.Keeps
 	if held == nil {
@@ -316,7 +316,8 @@ func (s *clientSession) send(ctx context.Context, renewed <-chan struct{}) error
 	}
 }
 
-// changedHello returns the node's description if it has changed since it was sent.
+// changedHello returns the node's description and records it as sent, or returns nil if it has not changed since it was
+// last sent.
 func (s *clientSession) changedHello() *Hello {
 	hello := s.c.Hello(s.from)
 	if reflect.DeepEqual(hello, s.hello) {
@@ -389,7 +390,7 @@ func (s *clientSession) transmit(ctx context.Context, u *fromNode) error {
 	return clusterport.FromGRPC(err)
 }
 
-// changedStatuses returns the statuses that have changed since they were sent in this session.
+// changedStatuses returns the statuses that have changed since they were sent in this session, and records them as sent.
 func (s *clientSession) changedStatuses() []TaskStatus {
 	current := s.c.Agent.Statuses()
 	var out []TaskStatus

@@ -76,8 +76,8 @@ func (s *Server) connectHere(ctx context.Context, l *lead, nodeID, kind string) 
 	return r, sess, nil
 }
 
-// endWithSession returns a function that ends a stream. The stream also ends with the node's session:
-// without it, a lost host would be noticed much later.
+// endWithSession makes a stream end with the node's session, since a lost host would otherwise be noticed much later. It
+// returns a function that ends the stream earlier.
 func endWithSession(r *reverse, sess *session) (end func()) {
 	go func() {
 		select {
@@ -170,8 +170,8 @@ func (s *Server) serveConnect(_ clusterport.Caller, stream grpc.ServerStream) er
 	return stream.SendMsg(&frame{Err: clusterport.ToWire(lostNode(l, req.NodeID))})
 }
 
-// relay passes on frames until a stream ends. closed reports whether the sender had closed the
-// connection before. err is nil if the receiver has ended its stream.
+// relay passes on frames until one of the two streams ends. closed reports whether from had sent frame.Closed before.
+// err is the error of from, or nil if it is to that has ended.
 func relay(to, from messages) (closed bool, err error) {
 	for {
 		f := new(frame)

@@ -24,8 +24,8 @@ func checkReadsFormat(v store.View, supported uint32) error {
 	return nil
 }
 
-// keepsFields reports whether all managers preserve unknown fields of nodes and of the cluster.
-// The first release removes them, so its state would differ from that of other managers.
+// keepsFields reports whether all managers preserve unknown fields of nodes and of the cluster. A manager of skep's
+// first release drops such fields, so its state would differ from that of other managers if they were written.
 func (l *lead) keepsFields() bool { return l.srv.Store.View().Format() >= store.FormatSecond }
 
 // noteCertificate records when the latest certificate of a node expires, and reports whether that
@@ -38,9 +38,9 @@ func noteCertificate(n *cluster.Node, sess *session) bool {
 	return later
 }
 
-// noteDaemon records the newest format that a node reads, the Run of its daemon, its PortOffset and a
-// missing WireGuard key. Managers that read only the first format would remove these fields, so they are
-// recorded when the format rises.
+// noteDaemon writes to a node's record the newest format that it reads, the Run of its daemon, its PortOffset, and its
+// WireGuard key if the record has none. It does nothing while the state has the first format, whose managers would drop
+// these fields; raiseFormat calls it again later.
 func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
 	run, key := l.nodes[n.ID].runToRecord(time.Now()), l.nodes[n.ID].wireGuard
 	upToDate := func(n *cluster.Node) bool {
@@ -61,7 +61,7 @@ func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
 }
 
 // raiseFormat changes the state to the newest format that all managers can read. Every manager, also one
-// that is being promoted, must be connected.
+// that is being promoted, must be connected. It first calls noteDaemon for every session, even if the format stays.
 func (l *lead) raiseFormat(ctx context.Context, g *errgroup.Group) {
 	v := l.srv.Store.View()
 	for id, sess := range l.sessions {

@@ -41,8 +41,8 @@ func balancedNetworks(t *cluster.Task) (networks []string) {
 	return networks
 }
 
-// releaseHolds releases holds after all nodes have removed the task from their load balancers, or
-// after their timeout.
+// releaseHolds releases each hold that has timed out, or whose tasks all nodes have removed from their load balancers
+// and at which no gateway has open requests.
 func (l *lead) releaseHolds(now time.Time) {
 	if len(l.holding) == 0 {
 		return

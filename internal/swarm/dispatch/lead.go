@@ -272,6 +272,7 @@ func (l *lead) sendChanges(sess *session, n *cluster.Node) bool {
 		return false
 	}
 	role, sampled := CertificateRole(n), l.sampledOn(n.ID)
+	// The node gets a new Session message if the shared part or one of its own parts has changed.
 	if sess.sentInfo != l.shared || sess.role != role || sess.avail != n.Spec.Availability || !slices.Equal(sess.sampled, sampled) {
 		info := *l.shared
 		info.Role, info.Availability = role, n.Spec.Availability
@@ -296,6 +297,7 @@ func (l *lead) sendChanges(sess *session, n *cluster.Node) bool {
 // become rarer.
 func (l *lead) delayNextPass(start time.Time, sent int) {
 	now := time.Now()
+	// The backoff ends if this pass has changed something, or if it came after a quiet period.
 	if sent > 0 || start.Sub(l.nextPass) > longestIdle {
 		l.idle = 0
 	} else {
@@ -398,8 +400,9 @@ func (l *lead) admit(sess *session, hello *Hello, now time.Time) error {
 	return nil
 }
 
-// checkTunnel checks the WireGuard key of a node if the swarm has an underlay, and sets the node's
-// addresses in it. It refuses nodes that other nodes could not reach.
+// checkTunnel refuses a node without a valid WireGuard key of its own if the swarm has an underlay, since other nodes
+// could not reach it. It also changes hello: with an underlay it sets the node's addresses, and without one it clears
+// Tunnel.
 func (l *lead) checkTunnel(sess *session, hello *Hello) error {
 	v := l.srv.Store.View()
 	c := v.Cluster()
@@ -427,7 +430,8 @@ func (l *lead) checkTunnel(sess *session, hello *Hello) error {
 	return nil
 }
 
-// registration returns the change to the record of a node when it connects.
+// registration returns the change to the record of a node when it connects or sends a new Hello. It also stores a valid
+// PortOffset in sess.
 func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit {
 	keepsFields := l.keepsFields()
 	subnets := l.srv.Store.View().Cluster().InPools(hello.HostSubnets)

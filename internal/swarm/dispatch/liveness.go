@@ -93,6 +93,7 @@ func (l *lead) probeSuspects(ctx context.Context, g *errgroup.Group, now time.Ti
 	for _, id := range l.srv.Suspects.Dead() {
 		dead[id] = true
 		li, n := l.nodes[id], v.Node(id)
+		// Skip nodes that are unknown, already down, being probed, or not due for another probe.
 		if li == nil || n == nil || li.down || li.probing || now.Before(li.probeAfter) {
 			continue
 		}
@@ -113,8 +114,8 @@ func (l *lead) probeSuspects(ctx context.Context, g *errgroup.Group, now time.Ti
 	}
 }
 
-// handleProbe handles the result of a probe. A node is down if its host did not answer, and
-// neither the leader nor another node has heard from it since.
+// handleProbe handles the result of a probe. A node is down if its host did not answer, the leader has not heard from it
+// since the probe began, and gossip still considers it dead.
 func (l *lead) handleProbe(p probeResult) {
 	li := l.nodes[p.node]
 	if li == nil {

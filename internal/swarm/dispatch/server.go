@@ -148,7 +148,8 @@ func (s *Server) leadingSoon(ctx context.Context) (*lead, string, error) {
 	}
 }
 
-// GossipKey returns the key that encrypts gossip between nodes.
+// GossipKey returns the key that encrypts gossip between nodes: c.GossipKey if it is set, and otherwise a key derived
+// from the root CA's key. It returns nil if c is nil or has neither.
 func (s *Server) GossipKey(c *cluster.Cluster) []byte {
 	if c == nil || len(c.GossipKey) > 0 || len(c.RootCA.Key) == 0 {
 		if c == nil {

@@ -101,7 +101,8 @@ func (s *session) close(err error) {
 	}
 }
 
-// add queues items and reports whether the node keeps up.
+// add queues items of a pass, and reports false if more than maxBacklog changes are waiting for the node. A complete set
+// replaces what is queued, and leaves out what the node has from an earlier session.
 func (s *session) add(items []*assign.Item, complete bool, pass uint64) bool {
 	ok := true
 	s.put(func() {
@@ -184,6 +185,7 @@ func (s *session) takeBatch() []*toNode {
 	s.unacked = append(s.unacked, sentVersion{version: s.version, first: b.first})
 	var out []*toNode
 	items := assign.Latest(b.items)
+	// The node replaces all of its items, so it needs no deletions.
 	if b.complete && !b.keeps {
 		items = slices.DeleteFunc(items, func(it *assign.Item) bool { return it.Body == nil })
 	}
@@ -374,10 +376,11 @@ func (l *lead) statuses(node string, in []TaskStatus) error {
 		if st.State < t.Status.State || sameStatus(st, t.Status) {
 			continue
 		}
+		// Count a container's end only once, with the first status that shows it.
 		if !t.Status.Outcome().Terminal() && endedByItself(t, st) {
 			l.usage.Ended(time.Now(), time.Now(), t)
 		}
-		// Status.Ended is never written to the log.
+		// A status with Ended, of a task whose cluster volumes are still mounted, is never written to the log.
 		if st.State >= cluster.StateRunning && st.Ended == 0 {
 			l.writer.status(ts.ID, st)
 		} else {
@@ -390,11 +393,13 @@ func (l *lead) statuses(node string, in []TaskStatus) error {
 	return nil
 }
 
-// checkStatus refuses states that nodes may not report, and shortens texts.
+// checkStatus refuses unknown states and those that only managers set. It also shortens texts, and clears Serving unless
+// the task is running.
 func checkStatus(st *cluster.Status) error {
 	if st.State.API() == "" || st.State < cluster.StateAccepted || st.State > cluster.StateRejected {
 		return errs.Invalidf("nodes may not report the state %d", st.State)
 	}
+	// Ended must be a known terminal state that nodes may report, and is only valid while State is not terminal.
 	if st.Ended != 0 && (st.Ended.API() == "" || !st.Ended.Terminal() || st.Ended > cluster.StateRejected || st.State.Terminal()) {
 		return errs.Invalidf("no task in state %d can have ended in %d", st.State, st.Ended)
 	}

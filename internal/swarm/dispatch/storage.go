@@ -40,6 +40,7 @@ func (c *Client) Storage(ctx context.Context, req cluster.StorageRequest) (files
 		err = c.Call(attempt, "Storage", &req, rep)
 		timedOut := attempt.Err() != nil
 		cancel()
+		// Only an attempt that has run into its own timeout is repeated.
 		if err == nil || !timedOut || ctx.Err() != nil {
 			break
 		}

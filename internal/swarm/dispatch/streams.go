@@ -94,6 +94,7 @@ func (s *Server) reverse(ctx context.Context, l *lead, nodeID, kind string, body
 		_, unclaimed := s.waiting[id]
 		delete(s.waiting, id)
 		s.mu.Unlock()
+		// serveReverse has claimed the waiter, so it sends a stream that this call has not returned.
 		if !unclaimed && !taken { // the stream was opened after the timeout
 			(<-w.got).end()
 		}

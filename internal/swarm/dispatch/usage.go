@@ -17,6 +17,7 @@ func (s *Server) Usage(q cluster.UsageQuery) (cluster.Usage, error) {
 	if l == nil {
 		return cluster.Usage{}, errs.ErrNotLeader
 	}
+	// Usage comes with heartbeats, whose interval has jitter, so a fifth is added to the period.
 	period := l.period()
 	return l.usage.Usage(time.Now(), period+period/5, q), nil
 }

@@ -156,8 +156,8 @@ func (w *writer) started(changes []store.Change) (created []time.Time) {
 	return created
 }
 
-// write writes one entry. If the log refuses it as invalid, write finds the invalid change and
-// drops it. Otherwise it would block the changes of all nodes.
+// write writes one entry. If the log refuses it as invalid, write bisects the changes and drops the invalid ones, which
+// would otherwise block the changes of all nodes.
 func (w *writer) write(ctx context.Context, changes []store.Change) error {
 	err := w.propose.Propose(ctx, changes...)
 	if !errdefs.IsInvalidArgument(err) {

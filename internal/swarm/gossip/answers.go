@@ -25,8 +25,8 @@ const (
 // if this host is busy. If the check fails for another reason, for example because ctx has ended,
 // HostAnswers returns true.
 //
-// It uses sockets directly. With net.Dialer, an expired timeout is reported even if the answer has
-// arrived, and after a suspension of this process both are true.
+// It uses sockets directly, because net.Dialer reports an expired timeout even if the answer has arrived, as happens
+// after this process was suspended.
 func HostAnswers(ctx context.Context, addr netip.Addr, port uint16) bool {
 	var sockets []int
 	defer func() {

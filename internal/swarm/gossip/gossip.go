@@ -89,8 +89,8 @@ func (g *Gossip) DeadAddrs() map[string]netip.Addr {
 	return all
 }
 
-// Inherit counts the nodes that an earlier member on this host knew as dead until they answer. A new member would
-// otherwise never learn of those that are gone.
+// Inherit marks every node that an earlier Gossip on this host knew, alive or dead, as dead until it answers. A new
+// Gossip would otherwise never learn of the nodes that are gone.
 func (g *Gossip) Inherit(earlier *Gossip) {
 	earlier.mu.Lock()
 	known := maps.Clone(earlier.alive)
@@ -148,8 +148,8 @@ func (g *Gossip) set(node, addr string, dead bool) {
 	}
 }
 
-// addrs returns the addresses of the nodes that answer. The library's own list must not be read
-// while it runs.
+// addrs returns the addresses of the nodes that answer. It does not use Memberlist.Members, whose nodes memberlist
+// changes concurrently.
 func (g *Gossip) addrs() map[string]bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -194,8 +194,8 @@ func (g *Gossip) Use(key []byte, others ...[]byte) error {
 	return nil
 }
 
-// Run gossips until ctx ends, and then leaves. Use must be called first. Known nodes are kept for
-// the next Run.
+// Run gossips until ctx ends, and then stops without telling the other members. Use must be called first. Known nodes
+// are kept for the next Run.
 func (g *Gossip) Run(ctx context.Context) error {
 	g.mu.Lock()
 	ring := g.ring
@@ -221,8 +221,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 		g.join(m)
 		select {
 		case <-ctx.Done():
-			// Without Leave, which takes longer than a daemon needs to restart. A host that shuts
-			// down tells the leader.
+			// Memberlist.Leave is not called: it takes longer than a daemon needs to restart, and a host that shuts down
+			// tells the leader itself.
 			return m.Shutdown()
 		case <-ticker.C:
 		}
@@ -275,7 +275,7 @@ func (e events) NotifyLeave(n *memberlist.Node) {
 	}
 }
 
-// lines writes the library's log lines at debug level.
+// lines writes memberlist's log lines at debug level.
 type lines struct{ log *slog.Logger }
 
 func (l lines) Write(b []byte) (int, error) {

@@ -15,14 +15,14 @@ import (
 	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
-// Limits of streams to the gossip port. The library must read a stream before it can check its
+// Limits of streams to the gossip port. memberlist must read a stream before it can check its
 // key, and allows TCPTimeout for it.
 const (
 	maxStreams = 32
 	maxStream  = 4 << 20 // state of about 10,000 nodes
 )
 
-// tlsHandshake is the first byte of a TLS connection. No message of the library begins with it.
+// tlsHandshake is the first byte of a TLS connection. No message of memberlist begins with it.
 const (
 	tlsHandshake  = 22
 	firstByteTime = 10 * time.Second
@@ -31,7 +31,7 @@ const (
 // receiveBuffer is the wanted size of the kernel's buffer for packets.
 const receiveBuffer = 2 << 20
 
-// transport carries packets over UDP and streams over TCP. Unlike the library's own, it has limits
+// transport carries packets over UDP and streams over TCP. Unlike memberlist's own, it has limits
 // for unknown peers, and allocates no more for a packet than its size: 64 KB each were most of the
 // garbage of an idle node.
 type transport struct {
@@ -97,6 +97,7 @@ func (t *transport) accept() {
 			}
 			continue
 		}
+		// Acquire cannot fail: no client counts as known, so at the limit an older connection is evicted.
 		leave, _ := t.connLimit.Acquire(inbound.From(c).String(), false, func() { c.Close() })
 		go t.route(c, leave) // ends within firstByteTime and a handshake
 	}

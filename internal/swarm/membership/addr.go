@@ -26,7 +26,7 @@ type Interface struct {
 // Host provides the addresses of the machine.
 type Host interface {
 	Interfaces() ([]Interface, error)
-	// IsLocal reports whether the machine has the address.
+	// IsLocal reports whether the machine has the address, so that a socket can be bound to it.
 	IsLocal(netip.Addr) bool
 }
 
@@ -88,8 +88,8 @@ type chooser struct {
 	host Host
 	// advertise is the daemon's option --swarm-default-advertise-addr.
 	advertise string
-	// forwarded accepts addresses that are forwarded to this host. Only traffic through an
-	// underlay finds its way back from them.
+	// forwarded accepts addresses that this host does not have, but that are forwarded to it, as by NAT. They only work
+	// in a swarm with an underlay.
 	forwarded bool
 }
 

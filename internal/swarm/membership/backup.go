@@ -40,6 +40,7 @@ type backupNote struct {
 // Backup writes the current state of the swarm. It does not block other work.
 func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 	mgr, err := n.manager()
+	// A manager part that exists but is unusable can still make a backup, unless its log has lost entries.
 	if m := n.cur.Load(); err != nil && m != nil && m.manager.Load() != nil {
 		if mgr = m.manager.Load(); mgr.raft.MissingEntries() == nil {
 			err = nil // this manager is not running, but its state can be read

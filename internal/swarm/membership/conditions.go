@@ -80,11 +80,13 @@ func (mgr *manager) reportUnreachable(ctx context.Context) error {
 	}
 }
 
-// unreachable returns why managers are unreachable, by node id. A manager keeps its reason from before until it is
-// known to be back, so that an outage is logged once.
+// unreachable returns why managers are unreachable, by node id. before is its last result: a manager keeps its reason
+// from there until it is known to be back, so that an outage is logged once.
 func (mgr *manager) unreachable(before map[string]string) map[string]string {
 	self := mgr.m.id.Peer().NodeID
 	leader, _ := mgr.raft.Leader()
+	// A follower whose store has caught up goes by the node states that the leader writes. Any other manager goes by the
+	// results of its own Raft calls.
 	follows := leader != "" && leader != self && mgr.raft.Complete() == nil
 	v, reasons := mgr.store.View(), map[string]string{}
 	for _, peer := range mgr.raft.Members() {

@@ -151,7 +151,7 @@ func (f *deadHostFilter) watch(ctx context.Context) {
 }
 
 // check updates the dead hosts, and reports whether a suspected host has answered and must be probed again. Hosts are
-// only added while this node has no session. They stay after an election, because the new leader needs some seconds to
+// only added while this node has no session. They stay dead after an election, because the new leader needs some seconds to
 // find them dead itself.
 func (f *deadHostFilter) check(ctx context.Context) (again bool) {
 	suspects := f.gossip.DeadAddrs()
@@ -209,7 +209,8 @@ func (f *deadHostFilter) hostAnswers(ctx context.Context, addr, data netip.Addr)
 		data.IsValid() && data != addr && f.answers(ctx, netip.AddrPortFrom(data, gossip.Port))
 }
 
-// setDead assigns the items again that depend on the hosts that have died or returned.
+// setDead replaces the set of dead hosts, and passes the endpoints of those that have died or returned, and all routes,
+// to the agent again.
 func (f *deadHostFilter) setDead(ctx context.Context, dead map[string]netip.Addr) {
 	if f.assigning.LockContext(ctx) != nil {
 		return

@@ -35,7 +35,8 @@ func (m *member) refuse(reason string) {
 	}
 }
 
-// run runs the membership until another host with the same identity is found.
+// run runs the membership until ctx ends. Once this host is refused because another one has the same identity, run
+// removes the swarm's tasks and only keeps asking for a session.
 func (m *member) run(ctx context.Context) error {
 	st, _, _ := m.snapshot()
 	if st.Refused == "" {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// subnetsMaxAge is how long a node reports the same subnets without reading its routes again. It describes
-// itself with each acknowledgement.
+// subnetsMaxAge is how long a node reports the same subnets without reading its routes again. They are cached because
+// the node builds its Hello for each acknowledgement of an assignment.
 const subnetsMaxAge = 2 * time.Second
 
 // subnetCache has the last result of Config.HostSubnets.

@@ -14,7 +14,7 @@ const overlayBridge = "sk-"
 
 // ingressSubnet returns the subnet that a new swarm's ingress network needs where nodes of other
 // swarms share this network namespace: the host can reach only one network with a subnet. It
-// returns the zero Prefix if the allocator's choice will do, which avoids the host's own subnets.
+// returns the zero Prefix if the allocator, which only avoids the host's own subnets (own), would choose the same.
 func ingressSubnet(host Host, req api.InitRequest, own ...netip.Prefix) netip.Prefix {
 	all, err := host.Interfaces()
 	if err != nil {

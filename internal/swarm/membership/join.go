@@ -64,6 +64,7 @@ func (n *Node) join(run context.Context, req api.JoinRequest) error {
 		return err
 	}
 	issueReq := dispatch.IssueRequest{Token: req.JoinToken, Availability: avail}
+	// Tell the manager about an address that this host does not have. The unspecified one is the placeholder.
 	for _, a := range []netip.Addr{provisional.Data, provisional.Advertise.Addr()} {
 		if !a.IsUnspecified() && !n.cfg.Host.IsLocal(a) {
 			issueReq.Forwarded = a

@@ -18,8 +18,9 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// A former manager that reaches the new swarm becomes a worker. Its log may be newer than the backup, and the only
-// one left, so it is kept with the files that open it, in a directory that can be used in place of Config.Dir.
+// After a restore or a forced new cluster, a former manager that reaches the new swarm becomes a worker. Its Raft log may
+// be newer than the backup, and the only one left, so the log is kept with the state, certificates and keys that open it,
+// in a directory that can be used in place of Config.Dir.
 
 // keptPrefix begins the name of such a directory.
 const keptPrefix = "replaced-"
@@ -70,7 +71,7 @@ func copyFiles(from, to string) error {
 	return atomicfile.SyncDir(filepath.Dir(to))
 }
 
-// keepLog moves the log and its keys beside the copy of keepIdentity, if there is one. Idempotent.
+// keepLog moves the Raft log and its keys into the directory that keepIdentity has made, if there is one. Idempotent.
 func (m *member) keepLog() error {
 	st, _, _ := m.snapshot()
 	if st.KeepLogIn == "" {

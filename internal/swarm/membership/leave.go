@@ -92,8 +92,8 @@ func (n *Node) Halt(ctx context.Context) {
 }
 
 // announceEnd calls announce, which tells the leader that this node leaves or halts. The only manager of a swarm skips
-// that, and a leader steps down first. The node is marked down at once, and a manager that leaves is removed from the
-// Raft group. mgr is nil on a worker.
+// the call, and a leader steps down first. The leader marks the node down at once, and removes a manager that leaves from
+// the Raft group. mgr is nil on a worker.
 func (m *member) announceEnd(ctx context.Context, mgr *manager, announce func(context.Context) error) {
 	if m.duplicateError() != nil {
 		return // the identity belongs to another host
@@ -121,6 +121,7 @@ var errStillManager = errs.Unavailablef("This node has been demoted, but is stil
 func (mgr *manager) isDemoted(ctx context.Context) bool {
 	st, session, _ := mgr.m.snapshot()
 	n := mgr.store.View().Node(st.NodeID)
+	// Either the session says so, or the local store does and has caught up with the log.
 	if session.Role == api.NodeRoleWorker || n != nil && n.Spec.Role == api.NodeRoleWorker && mgr.raft.Complete() == nil {
 		return true
 	}

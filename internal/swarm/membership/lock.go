@@ -99,7 +99,8 @@ func (m *member) awaitLeader(ctx context.Context) error {
 func (mgr *manager) followLock(c *cluster.Cluster) (done bool, err error) {
 	id := mgr.m.id
 	current, since := mgr.keys.Lock()
-	// While the log is replayed, c may be older than the key that the files have.
+	// Encrypt again if the log's keys or the node's key have another unlock key than c, but only if c is newer than
+	// version since: while the log is replayed, c may be older than the key that the files have.
 	if want := unlockkey.Key(c.UnlockKey); c.Version > since && !(slices.Equal(want, current) && slices.Equal(want, id.Lock())) {
 		err := id.Relock(want, func() error { return mgr.keys.Relock(want, c.Version) })
 		if err != nil {

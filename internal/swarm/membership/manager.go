@@ -224,6 +224,7 @@ func (m *member) newManager() (*manager, error) {
 	return mgr, nil
 }
 
+// listen returns the listener of the cluster port: the one in boot the first time, if any, and otherwise a new one.
 func (m *member) listen(st state) (net.Listener, error) {
 	if m.boot != nil && m.boot.lis != nil {
 		lis := m.boot.lis
@@ -240,7 +241,8 @@ func (mgr *manager) openLog(st state) error {
 		return err
 	}
 	mgr.keys = keys
-	// Keep the key, but reset the version that it is from: versions may repeat after the log was truncated.
+	// A forced new cluster keeps the unlock key, but resets the version of the cluster object that the key is from:
+	// versions may repeat after the log was truncated.
 	if key, _ := keys.Lock(); m.forceNewCluster {
 		if err := keys.Relock(key, 0); err != nil {
 			return err
@@ -280,7 +282,7 @@ func (mgr *manager) restoredState() *store.Frozen {
 // allowRaft refuses managers that were demoted, because their certificates are still valid for a
 // while. A manager that has just started knows only its last snapshot until it hears from the
 // leader. It therefore accepts unknown managers and those with a certificate newer than their
-// record. An expired certificate is accepted from members of the Raft group, since no certificate
+// node's record. An expired certificate is accepted from members of the Raft group, since no certificate
 // can be renewed without an election.
 func (mgr *manager) allowRaft(p pki.Peer) error {
 	if mgr.isFormer(p.NodeID) {
@@ -312,7 +314,8 @@ func (mgr *manager) closeDemoted(ctx context.Context) error {
 	return nil
 }
 
-// recheckAfterChanges calls recheck after each change, at the first multiple of demotedGrace at which complete returns nil.
+// recheckAfterChanges calls recheck after each change. It first waits for demotedGrace, and repeats the wait until
+// complete returns nil.
 func recheckAfterChanges(ctx context.Context, changed <-chan struct{}, complete func() error, recheck func()) {
 	for {
 		select {
@@ -453,7 +456,7 @@ func newToken(cert []byte) string {
 	return pki.NewToken(root)
 }
 
-// writeFirstEntry writes the first entry of a new swarm, or of one with a new only manager. It is
+// writeFirstEntry writes the first entry of a new swarm, or of a forced new cluster. It is
 // a control loop and runs until this manager stops leading.
 func (mgr *manager) writeFirstEntry(ctx context.Context) error {
 	m := mgr.m

@@ -151,7 +151,8 @@ func (m *member) work(ctx context.Context) error {
 }
 
 // dial connects to a manager. It uses the listening address for this manager itself, since its
-// advertised port may only be forwarded from outside.
+// advertised port may only be forwarded from outside. If it listens on all addresses, dial uses the advertised address if
+// an interface of this host has it (st.Interface), and otherwise loopback.
 func (m *member) dial(ctx context.Context, addr string) (net.Conn, error) {
 	st, _, _ := m.snapshot()
 	if addr == st.Advertise.String() && st.Listen.IsValid() && m.id.Peer().Role == api.NodeRoleManager {
@@ -275,8 +276,7 @@ func (m *member) saveState() {
 	}
 }
 
-// snapshot returns the state, the last session, and the last error of the membership. The error is no failure of this
-// call.
+// snapshot returns the state, the last session, and the last error that setErr has recorded. It cannot fail itself.
 func (m *member) snapshot() (state, dispatch.Session, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -13,14 +13,14 @@ import (
 )
 
 // A manager that was removed while it was down still has its log, and waits for an election. Only the answer of another
-// manager tells it why there is none.
+// manager tells it why it finds no leader.
 
 var errRemoved = errs.Unavailablef("This node was removed from the swarm. Run `skep swarm leave --force` here, and join again if you " +
 	"need the node. Do not use `--force-new-cluster`: the swarm goes on without it.")
 
 // noteRemoval updates removed with the result of an attempt to begin a session. Success clears it, and the answer that
-// this node was removed sets it. Other errors leave it as it is, since this manager also asks itself, and does not know
-// of the removal.
+// this node was removed sets it. Other errors leave it as it is, since the attempts also go to this node's own manager
+// part, which does not know of the removal.
 func (m *member) noteRemoval(err error) {
 	switch {
 	case err == nil:

@@ -167,7 +167,7 @@ func (m *member) handleNewerState(ctx context.Context, err error) bool {
 	}
 }
 
-// renameKeys renames the data keys of a damaged log.
+// renameKeys moves the data keys of a damaged log into LOG.torn, the directory to which raftlog.SetAside renames the log.
 func (m *member) renameKeys(log string) error {
 	path := filepath.Join(m.cfg.Dir, fileKeys)
 	if err := os.MkdirAll(log+".torn", 0o700); err != nil {

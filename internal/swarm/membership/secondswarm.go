@@ -42,12 +42,13 @@ func (s *state) replaceManagers() {
 // the old swarm, and have a higher term.
 func (mgr *manager) isFormer(nodeID string) bool {
 	st, _, _ := mgr.m.snapshot()
-	// Managers comes from the leader, and has those that joined while this manager was away.
+	// st.Managers comes from the leader, so unlike the local Raft group it has those that joined while this manager was
+	// away.
 	return hasManager(st.Former, nodeID) && !hasManager(st.Managers, nodeID) && !mgr.inGroup(nodeID)
 }
 
-// mayManageOldSwarm reports whether a former manager may still have its old log: it has not returned as a worker,
-// and its certificate has not expired after its removal.
+// mayManageOldSwarm reports whether a former manager may still have its old log: it has not returned as a ready worker
+// or, if its node was removed, its certificate has not expired yet.
 func mayManageOldSwarm(v store.View, nodeID string) bool {
 	if n := v.Node(nodeID); n != nil {
 		return n.Role != api.NodeRoleWorker || n.Status.State != api.NodeStateReady

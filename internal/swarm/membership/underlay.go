@@ -44,9 +44,9 @@ func (m *member) gossipAddr(mgr dispatch.Manager) netip.Addr {
 	return at.Addr()
 }
 
-// answers probes the host of a node, whose cluster port is at. It probes the port of gossip or, with an underlay, the
-// cluster port, because the daemon itself may run the tunnel that gossip goes through. The host still answers while its
-// daemon restarts.
+// answers reports whether the host of a node is up, even while its daemon restarts. at is the address of the node's
+// cluster port. answers probes the port of gossip or, with an underlay, the cluster port, because the daemon itself may
+// run the tunnel that gossip goes through.
 func (m *member) answers(ctx context.Context, at netip.AddrPort) bool {
 	if st, _, _ := m.snapshot(); !st.Tunnel.IsValid() {
 		at = netip.AddrPortFrom(at.Addr(), gossip.Port)

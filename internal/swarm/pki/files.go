@@ -43,7 +43,8 @@ func Load(dir string, key unlockkey.Key) (id *Identity, damage, err error) {
 	return id, damage, err
 }
 
-// Settle rewrites the key file if a crash has left it with a key that is not encrypted as Lock says.
+// Settle rewrites the key file if a crash has left it with a key that is not encrypted with the current unlock key, or
+// that is encrypted although there is no unlock key.
 func (id *Identity) Settle() error {
 	b, _, err := atomicfile.Load(filepath.Join(id.dir, fileKey), func([]byte) error { return nil })
 	if err != nil {
@@ -65,8 +66,8 @@ func (id *Identity) Save(lock unlockkey.Key) error {
 	return id.saveTo(id.dir, nil)
 }
 
-// saveTo writes key, root and certificate to dir. The key file is written first and also contains
-// the key of old. After a crash between the writes, the certificate still has its key.
+// saveTo writes key, root and certificate to dir. The key file is written first and also contains the key of old, which
+// may be nil, so that after a crash between the writes the old certificate still has its key.
 func (id *Identity) saveTo(dir string, old *Identity) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("certificates: %w", err)

@@ -48,8 +48,8 @@ func newIdentity(dir string, root *Root, cert, key []byte, lock unlockkey.Key) (
 	return id, nil
 }
 
-// set replaces the certificate. It may have expired, since a late renewal starts with an expired
-// one.
+// set verifies and replaces the certificate, key and root in memory. It accepts an expired certificate, which a node
+// needs to request a late renewal.
 func (id *Identity) set(root *Root, cert, key []byte) error {
 	chain, err := parseCerts(cert)
 	if err != nil {

@@ -47,7 +47,7 @@ func parseCerts(b []byte) (out []*x509.Certificate, err error) {
 	return out, nil
 }
 
-// typeSealed is the type of a PEM block that holds another one, that of a private key, encrypted as a whole.
+// typeSealed is the type of a PEM block whose content is the encrypted PEM block of a private key.
 const typeSealed = "SEALED PRIVATE KEY"
 
 var keyPurpose = []byte("node key")

@@ -66,6 +66,8 @@ func (r *Renewer) Run(ctx context.Context) error {
 			continue
 		case w := <-r.Wanted:
 			timer.Stop()
+			// Another role is requested at once. Another issuer only moves the renewal to a random time within Spread, so
+			// that the nodes do not all ask together.
 			if w.Role == r.Identity.Peer().Role {
 				if w.Issuer != nil && !bytes.Equal(w.Issuer, r.Identity.Issuer().RawSubjectPublicKeyInfo) {
 					if turn := time.Now().Add(rand.N(w.Spread + 1)); turn.Before(at) {

@@ -179,6 +179,7 @@ func (r *Root) Issue(csrPEM []byte, sub Subject, now time.Time, validity time.Du
 	if err != nil {
 		return nil, err
 	}
+	// A validity that is too short, or not set, means the default.
 	if validity < MinValidity {
 		validity = DefaultValidity
 	}

@@ -22,11 +22,13 @@ const (
 type Managed struct {
 	Name  string // with its tag
 	Kinds []string
-	// Socket is the host's path of the plugin's socket. The plugin can change its directory: use package socketfile.
+	// Socket is the host's path of the plugin's socket. The plugin can write to the socket's directory, so connect with
+	// package socketfile.
 	Socket string
 	// LogDir is the host's directory for the FIFOs of logs, which the plugin has at LogPath.
 	LogDir string
-	// Mount is the plugin's propagated mount, or "". The host has it at HostMount, which the plugin can change.
+	// Mount is the path of the propagated mount in the plugin's container, or "". HostMount is its path on the host; the
+	// plugin can change what is below it.
 	Mount, HostMount string
 
 	Err      error           // why it does not run; nil if it does

@@ -243,7 +243,7 @@ func (p *Plugin) Err() error {
 func (p *Plugin) timedOut() bool { return errors.Is(p.Err(), context.DeadlineExceeded) }
 
 // requestKinds requests the plugin's interfaces in the background, unless they are known, a request is
-// running or the plugin has recently timed out.
+// running, the plugin has recently timed out, or it is a managed plugin that does not run.
 func (p *Plugin) requestKinds() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

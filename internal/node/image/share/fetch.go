@@ -52,6 +52,7 @@ func (s *Service) pull(ctx context.Context, ref string, auth *registry.AuthConfi
 	}
 
 	found := f.source(ctx, nil)
+	// An image that no registry is known to have comes from other nodes first, unless ref is a tag in a named registry.
 	if found.Image.Local && !registryFirst(f.ref) {
 		return f.orRegistry(ctx, f.fromPeers(ctx, found), fromRegistry)
 	}
@@ -68,6 +69,8 @@ func (s *Service) pull(ctx context.Context, ref string, auth *registry.AuthConfi
 	case limited.Err() != nil:
 		return f.orRegistry(ctx, f.fromPeers(ctx, found), fromRegistry)
 	}
+	// The registry has failed. Other nodes are tried if one has the image, but not for an image from a registry that
+	// has refused this client.
 	found = f.source(ctx, nil)
 	switch {
 	case found.Image.Digest == "" && pinned:
@@ -94,7 +97,8 @@ type fetch struct {
 	progress image.Progress    // may be nil
 }
 
-// orRegistry tries the registry if the other nodes have failed with err, since they may have lied about the image.
+// orRegistry tries the registry if the fetch from other nodes has failed with err, since they may have lied about the
+// image. If the registry fails too, it returns err.
 func (f fetch) orRegistry(ctx context.Context, err error, fromRegistry func(context.Context) error) error {
 	if err == nil || ctx.Err() != nil || fromRegistry(ctx) == nil {
 		return ctx.Err()
@@ -102,7 +106,8 @@ func (f fetch) orRegistry(ctx context.Context, err error, fromRegistry func(cont
 	return err
 }
 
-// source asks the leader for a source. It names none of the nodes in avoid. If it does not answer, the result is zero.
+// source asks the leader for a node to fetch the image from, other than those in avoid. If the leader does not answer,
+// the result is zero.
 func (f fetch) source(ctx context.Context, avoid []string) cluster.ImageAnswer {
 	q := cluster.ImageQuery{Op: cluster.ImageSource, Ref: f.ref, Platform: platforms.Format(platforms.DefaultSpec()), Avoid: avoid}
 	if f.platform != nil {
@@ -138,8 +143,10 @@ func (f fetch) trySources(ctx context.Context, next cluster.ImageAnswer, try fun
 	id := next.Image.Digest
 	for failures := 0; ; next = f.source(ctx, nil) {
 		var avoid []string
+		// A round ends when the leader names no further node, the reference leads to another image, or avoid is full.
 		for ; next.Source.NodeID != "" && next.Image.Digest == id && len(avoid) < cluster.MaxImageRefs; next = f.source(ctx, avoid) {
 			from := f.newPeer(next.Source, digest.Digest(id))
+			// Another source helps neither after a cancellation nor with a full disk.
 			if err = f.tryPeer(from, try); err == nil || ctx.Err() != nil || image.IsDiskFull(err) {
 				return err
 			}

@@ -71,6 +71,7 @@ type blobBody struct {
 
 func (b *blobBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
+	// Neither the end of the blob nor a cancellation is a lost connection.
 	if b.read += int64(n); err != nil && err != io.EOF && b.ctx.Err() == nil && b.read > minProgress {
 		b.peer.cutMidway.Store(true)
 	}

@@ -54,7 +54,7 @@ func (s *Service) findLocal(ctx context.Context, ref string) cluster.HeldImage {
 	return answer.Image
 }
 
-// registryFirst reports whether a full reference is a tag in a registry that the user has named. That registry then
+// registryFirst reports whether a full reference is a tag in another registry than docker.io. That registry then
 // decides what the tag means, although a manager may have built something under the name.
 func registryFirst(ref string) bool {
 	return !strings.Contains(ref, "@") && !strings.HasPrefix(ref, "docker.io/")

@@ -65,6 +65,7 @@ func (s *Service) serveBlob(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusBadRequest, err)
 		return
 	}
+	// The leader decides whether the node may read this image.
 	if _, err := s.ask(r.Context(), cluster.ImageQuery{Op: cluster.ImageAccess, Node: node, Ref: id.String()}); err != nil {
 		refuse(w, http.StatusForbidden, err)
 		return

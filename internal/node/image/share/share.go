@@ -55,7 +55,8 @@ func (s *Service) ask(ctx context.Context, q cluster.ImageQuery) (cluster.ImageA
 	return s.Ask(ctx, q)
 }
 
-// Answer answers a cluster.ImageRequest of the leader.
+// Answer answers a cluster.ImageRequest of the leader with those of its images that this host has. If Copy names a
+// platform, Answer first fetches the image for that platform from another node.
 func (s *Service) Answer(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 	var req cluster.ImageRequest
 	if err := decode(&req); err != nil {
