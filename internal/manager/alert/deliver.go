@@ -69,15 +69,15 @@ type outbox struct {
 func (o *outbox) run(ctx context.Context) {
 	changed, stop := o.Store.Watch(store.KindAlert, store.KindReceiver)
 	defer stop()
-	var last *cluster.Receiver // as it was when next was set
-	var next time.Time
+	var last *cluster.Receiver // the receiver as it was when next was set
+	var next time.Time         // the earliest time for the next message
 	for retry := firstRetry; ctx.Err() == nil; {
 		v := o.Store.View()
 		r := store.Receivers.Get(v, o.id)
 		if r == nil {
 			return
 		}
-		if r != last { // a user has changed it, or a test has succeeded
+		if r != last { // a user has changed the receiver, or a test has succeeded
 			last, next, retry = r, time.Time{}, firstRetry
 		}
 		var due <-chan time.Time
@@ -106,7 +106,8 @@ func (o *outbox) run(ctx context.Context) {
 	}
 }
 
-// Waits reports whether a receiver has yet to get a message of an alert.
+// Waits reports whether a receiver has yet to get a message of an alert: the firing message (DeliveryDue), or the
+// resolved message if it got the firing one (DeliveryTold) and the alert has ended.
 func Waits(r *cluster.Receiver, a *cluster.Alert) bool {
 	d := a.Deliveries[r.ID]
 	return receives(r, &a.Problem) && (d == cluster.DeliveryDue || d == cluster.DeliveryTold && !a.Open())
@@ -136,7 +137,7 @@ func (o *outbox) deliver(ctx context.Context, v store.View, r *cluster.Receiver,
 	} else {
 		err = o.Sender.sendNext(ctx, v, r, a)
 	}
-	for ctx.Err() == nil { // nothing else is sent before this is written
+	for ctx.Err() == nil { // retry the write: the receiver gets no other message until the result is stored
 		changes := RecordResult(o.Store.View(), r, err)
 		if a != nil && err == nil {
 			changes = append(changes, recordDelivery(o.Store.View(), r, a)...)

@@ -22,7 +22,7 @@ type Leaderless struct {
 	DiskError func() error
 	// View returns the newest state that this manager has.
 	View func() (store.View, error)
-	// Alert is the one from before a restart, or nil. Save keeps it on this host's disk.
+	// Alert is the current alert, at first the one saved before a restart, or nil. Save stores it on this host's disk.
 	Alert  *cluster.Alert
 	Save   func(*cluster.Alert)
 	NewID  func() string
@@ -56,7 +56,7 @@ func (l *Leaderless) Run(ctx context.Context) error {
 			continue
 		}
 		delay := delayOf(v)
-		if managers < 3 { // they have no leader while one reboots
+		if managers < 3 { // one or two managers lose their quorum whenever one of them reboots
 			delay = tolerant.delay(delay)
 		}
 		switch {
@@ -81,7 +81,8 @@ func NoLeader(manager string, since time.Time) cluster.Problem {
 	}
 }
 
-// begin opens the alert unless it is open, and adds the receivers that it lacks.
+// begin creates the alert if there is none. For each receiver that should get it, begin adds a missing delivery and
+// reopens the alert if it has ended.
 func (l *Leaderless) begin(v store.View, since, now time.Time) {
 	if l.Alert == nil {
 		l.Alert = &cluster.Alert{ID: l.NewID(), Problem: NoLeader(l.Sender.Manager, since)}
@@ -127,6 +128,7 @@ func (l *Leaderless) deliver(ctx context.Context, v store.View, now time.Time) (
 		}
 		pending = pending || Waits(r, l.Alert)
 	}
+	// Forget an ended alert when all its messages are delivered, or give up on them after flapWindow.
 	if !a.Open() && (!pending || now.Sub(a.Ended) > flapWindow) {
 		l.Alert = nil
 		l.Save(nil)

@@ -41,6 +41,7 @@ func List(now time.Time, v store.View, conditions []health.Condition) cluster.Al
 			list.Alerts[i].State = cluster.AlertMuted
 		}
 	}
+	// Alerts that have not ended come first, the oldest first; then the ended ones, the latest first.
 	slices.SortFunc(list.Alerts, func(a, b cluster.AlertStatus) int {
 		if a.Ended.IsZero() != b.Ended.IsZero() {
 			return a.Ended.Compare(b.Ended)

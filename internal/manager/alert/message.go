@@ -88,7 +88,8 @@ func (s *Sender) lastLines(ctx context.Context, v store.View, a *cluster.Alert) 
 	return lines
 }
 
-// lastCrash returns the last task of the alert's service that has ended by itself since shortly before the problem, or nil.
+// lastCrash returns the last task of the alert's service that has failed since shortly before the problem, or nil. If
+// the service lacks replicas, an exit with code 0 counts too.
 func lastCrash(v store.View, a *cluster.Alert) (last *cluster.Task) {
 	for _, t := range v.TasksOf(a.ServiceID) {
 		t = t.Seen()

@@ -22,7 +22,8 @@ const (
 	boardLag = 5 * time.Second
 )
 
-// sighting says when a leader has seen a problem. A problem that returns soon is the same one.
+// sighting says when a leader has first and last seen a problem. A problem that returns within resolveDelay keeps its
+// sighting.
 type sighting struct{ first, last time.Time }
 
 // planner opens and ends alerts during one term of a leader.
@@ -32,7 +33,7 @@ type planner struct {
 	seen  map[string]sighting // by the key of the problem
 }
 
-// pass is one plan.
+// pass is the state of one call of planner.plan.
 type pass struct {
 	*planner
 	now     time.Time
@@ -54,10 +55,10 @@ func (p *planner) plan(now time.Time, v store.View, problems []problem) (todo re
 		}
 	}
 	x.observe(problems)
-	if now.Sub(p.began) >= x.delay/8 { // a new leader first hears from the nodes
+	if now.Sub(p.began) >= x.delay/8 { // a new leader opens no alert until the nodes have had time to report
 		x.begin(problems)
 	}
-	var created []store.Change // together, so that the message of a node has its services
+	var created []store.Change // written together, so that the message about a lost node lists the affected services
 	for _, key := range slices.Sorted(maps.Keys(x.open)) {
 		a := x.open[key]
 		x.update(a)
@@ -84,7 +85,7 @@ func edit(a *cluster.Alert) *cluster.Alert {
 func (x *pass) observe(problems []problem) {
 	for key, a := range x.open {
 		if _, known := x.seen[key]; !known {
-			x.seen[key] = sighting{a.Since, x.began} // an earlier leader has opened it
+			x.seen[key] = sighting{a.Since, x.began} // an earlier leader has opened the alert
 		}
 	}
 	for _, p := range problems {
@@ -96,7 +97,7 @@ func (x *pass) observe(problems []problem) {
 		case a == nil:
 			delete(x.seen, key)
 		case !x.present[key]:
-			a.Ended = s.last // the sighting stays until that is written
+			a.Ended = s.last // the sighting stays until the end of the alert is in the store
 		}
 	}
 	for _, p := range problems {
@@ -125,7 +126,7 @@ func (x *pass) resolveDelay(key string) time.Duration {
 // begin opens the alerts of problems that have lasted. The problem of a service that began with the loss of a node waits for
 // that node's alert, and gets it as its cause.
 func (x *pass) begin(problems []problem) {
-	for _, p := range problems { // those of nodes come first
+	for _, p := range problems { // the problems of nodes come first
 		key := p.Key()
 		if a := x.open[key]; a != nil {
 			if p.updateBegan.After(a.Since.Add(boardLag)) && x.now.Sub(p.updateBegan) >= max(p.delay, boardLag) { // a later update has failed too
@@ -153,18 +154,19 @@ func (x *pass) lostWith(p *problem) (key string) {
 	if p.ServiceID == "" || p.Kind == kindUpdate || p.Kind == kindHook { // these failures persist when the node is back
 		return ""
 	}
-	const detection = 30 * time.Second // for which services may fail before their node is found to be down
+	const detection = 30 * time.Second // how long services may fail before their node is found to be down
 	for _, n := range x.v.Nodes() {
 		candidate := (&cluster.Problem{Kind: kindNode, NodeID: n.ID}).Key()
 		s, lost := x.seen[candidate]
+		// The node is no cause if the problem is older than its loss, or if the service and its stack did not run there.
 		if !lost || x.seen[p.Key()].first.Before(s.first.Add(-detection)) || !x.ranOn(n.ID, p, s.first.Add(-detection)) {
 			continue
 		}
 		switch a := x.open[candidate]; {
-		case a != nil && a.Version == 0: // it is opened in this pass
+		case a != nil && a.Version == 0: // this pass opens the node's alert
 			return candidate
-		case a == nil && x.now.Sub(s.first) < tolerant.delay(x.delay)+2*minNodeDelay+x.delay: // not for ever, if the node flaps
-			key = candidate
+		case a == nil && x.now.Sub(s.first) < tolerant.delay(x.delay)+2*minNodeDelay+x.delay: // the node's alert is yet to open
+			key = candidate // only for a limited time: a node that flaps may never get an alert
 		}
 	}
 	return key
@@ -182,13 +184,14 @@ func (x *pass) ranOn(node string, p *problem, after time.Time) bool {
 // update sets the deliveries that are due for an open alert, and clears its Cause once the node's alert has ended.
 func (x *pass) update(a *cluster.Alert) {
 	if cause := store.Alerts.Get(x.v, a.Cause); a.Version > 0 && x.present[a.Key()] && (cause == nil || !cause.Open()) {
-		a.Cause = "" // it outlasts the loss of the node
+		a.Cause = "" // the stored alert's problem outlasts the loss of the node
 	}
 	muted := Muted(x.v, &a.Problem, x.now)
 	maps.DeleteFunc(a.Deliveries, func(id string, d cluster.Delivery) bool {
 		return store.Receivers.Get(x.v, id) == nil || muted && d == cluster.DeliveryDue
 	})
 	for _, r := range store.Receivers.List(x.v) {
+		// The message about the lost node lists this alert, but a receiver limited to stacks does not get that message.
 		covered := a.Cause != "" && len(r.Stacks) == 0
 		if a.Deliveries[r.ID] == "" && a.Open() && x.present[a.Key()] && receives(r, &a.Problem) && !covered && !muted {
 			a.Deliveries[r.ID] = cluster.DeliveryDue
@@ -196,7 +199,8 @@ func (x *pass) update(a *cluster.Alert) {
 	}
 }
 
-// receives reports whether a receiver is for a problem.
+// receives reports whether a receiver gets the messages about a problem. Heartbeats get none, no receiver is told of
+// its own failure, and one that is limited to stacks gets only their problems.
 func receives(r *cluster.Receiver, p *cluster.Problem) bool {
 	itself := p.Kind == kindReceiver && p.Name == r.Name
 	return r.Type != cluster.ReceiverHeartbeat && !itself && (len(r.Stacks) == 0 || slices.Contains(r.Stacks, p.Stack))

@@ -56,6 +56,7 @@ func delayOf(v store.View) time.Duration {
 	return defaultDelay
 }
 
+// delay returns how long a problem of this urgency must last. usual is the result of delayOf.
 func (u urgency) delay(usual time.Duration) time.Duration {
 	switch u {
 	case happened:
@@ -136,12 +137,12 @@ func findProblems(v store.View, conditions []health.Condition) (all []problem) {
 			if u := s.Update; (c.Kind == health.Update || c.Kind == health.Hook) && u != nil && u.StartedAt != nil && u.State != swarm.UpdateStateUpdating {
 				p.updateBegan = *u.StartedAt
 			}
-			if c.Kind == health.Replicas && cluster.Job(s.Spec) { // one without a schedule
+			if c.Kind == health.Replicas && cluster.Job(s.Spec) { // a job without a schedule
 				r = rule{kindJob, normal, rules[health.Schedule].title, r.advice}
 			}
 		}
 		p.Kind, p.Title, p.Advice = r.kind, strings.ReplaceAll(r.title, "NAME", c.About), strings.ReplaceAll(r.advice, "NAME", c.About)
-		if c.Kind == health.Replicas && strings.Contains(c.Detail, cluster.WaitsFor+"volume ") { // a move or a backup
+		if c.Kind == health.Replicas && strings.Contains(c.Detail, cluster.WaitsFor+"volume ") { // the replica waits for a move, restore or backup
 			r.urgency = tolerant
 		}
 		p.delay = r.urgency.delay(delay)
@@ -150,12 +151,12 @@ func findProblems(v store.View, conditions []health.Condition) (all []problem) {
 	return all
 }
 
-// departed reports whether a node is down on purpose: it has left, or is a worker that was drained.
+// departed reports whether a node is down on purpose: it has left the swarm, or is a worker that was drained.
 func departed(n *cluster.Node) bool {
 	return n.Down() && (n.Status.Message == cluster.NodeLeft || n.Draining() && n.Manager == nil)
 }
 
-// lostNode returns the problem of a node that is down, or of a manager that takes no part in decisions.
+// lostNode returns the problem of a node that is down, or of a manager that is reported as unreachable.
 func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, delay time.Duration) (p problem, lost bool) {
 	unreachable := slices.IndexFunc(conditions, func(c health.Condition) bool {
 		return n.Manager != nil && c.Kind == health.ManagerUnreachable && c.About == n.Hostname()

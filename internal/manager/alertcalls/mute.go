@@ -18,13 +18,13 @@ const (
 	maxMutes    = 1000
 )
 
-// muteCall is a request with the rights of a limited client, or nil.
+// muteCall is a request with the rights of its client. Rights is nil unless the client is limited.
 type muteCall struct {
 	cluster.MuteRequest
 	Rights *cluster.ClientRights
 }
 
-// Mute holds back the alerts of a part of the swarm, or ends that.
+// Mute holds back the alerts of a part of the swarm. If req.For is zero, it removes the mute.
 func (a *API) Mute(ctx context.Context, req cluster.MuteRequest, rights *cluster.ClientRights) (cluster.Mute, error) {
 	return calls.Ask(ctx, a.calls, "alert.mute", muteCall{req, rights}, a.mute)
 }
@@ -56,7 +56,8 @@ func (a *API) mute(ctx context.Context, req muteCall) (m cluster.Mute, err error
 	return m, err
 }
 
-// findTarget returns the mute for a name, without its end. What a client has no rights for is not found.
+// findTarget returns a mute, with Until unset, for the service, stack or node that target names, or for the whole swarm
+// if target is empty. Objects that the client has no rights for are not found.
 func findTarget(v store.View, target string, rights *cluster.ClientRights) (cluster.Mute, error) {
 	if target == "" {
 		if rights.Scoped() {

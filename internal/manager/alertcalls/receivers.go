@@ -51,6 +51,7 @@ func (a *API) putReceiver(ctx context.Context, spec cluster.ReceiverSpec) (statu
 	if !cluster.ValidVolumeName(spec.Name) || len(spec.Name) > 64 {
 		return status, errs.Invalidf("the name of a receiver has 2 to 64 letters, digits, _, . and -")
 	}
+	// The ClientRights value only serves to validate the names of the stacks.
 	if err := cmp.Or(send.Check(&spec), cluster.ClientRights{Role: cluster.RoleRead, Stacks: spec.Stacks}.Validate()); err != nil {
 		return status, err
 	}

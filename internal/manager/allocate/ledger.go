@@ -165,7 +165,7 @@ func (l *ledger) followTasks(v store.View) {
 		}
 		if t.Status.State.Terminal() {
 			delete(l.tasks, t.ID)
-			if l.round == 1 { // it may have the address that was assigned last
+			if l.round == 1 { // a new leader continues after the last assigned address, which an ended task may have
 				l.continueAfter(t)
 			}
 			continue

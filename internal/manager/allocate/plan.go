@@ -222,8 +222,8 @@ func (p *planner) service(s *cluster.Service) (ready bool, err error) {
 	return true, nil
 }
 
-// chosen returns the IPv4 address in a network that belongs to one of the addresses, or zero if
-// none of them is in the network.
+// chosen returns the first of the requested addrs that is in the network, or zero if there is none. For an IPv6 address
+// it returns the IPv4 address that is paired with it.
 func (p *planner) chosen(networkID string, addrs []netip.Addr) netip.Addr {
 	for _, a := range addrs {
 		if p.pools[networkID].subnets.Contains(a) {
@@ -260,7 +260,7 @@ func (p *planner) ask(n *cluster.Network, a netip.Addr) (netip.Addr, error) {
 type need struct {
 	id         string
 	aliases    []string
-	subnetless bool // created by the hosts; has no addresses from here
+	subnetless bool // not an overlay network: each host creates it and assigns its addresses
 }
 
 // networksOf returns the networks of a service's tasks, with the ingress network first. routed
@@ -271,7 +271,7 @@ func (p *planner) networksOf(spec *swarm.ServiceSpec, routed bool) (needs []need
 			return nil, false, fmt.Errorf("service needs ingress network, but no ingress network is present")
 		}
 		needs = append(needs, need{id: p.ingress.ID})
-	} else if p.ingress != nil && (routed || cluster.Shares(spec)) { // a share includes the published ports of the other service
+	} else if p.ingress != nil && (routed || cluster.Shares(spec)) { // with skep.weight, tasks also serve another service's published ports
 		needs = append(needs, need{id: p.ingress.ID})
 	}
 	for _, at := range spec.TaskTemplate.Networks {
@@ -310,7 +310,7 @@ func exhausted(n *cluster.Network) error {
 	case n.Plugin() == "":
 	case n.Leased.Err != "":
 		return fmt.Errorf("network %s: %s", n.Spec.Name, n.Leased.Err)
-	default: // package lease reads this, and the number changes with each answer of the plugin
+	default: // as the network's AllocErr, this makes package lease request more; the count changes with each answer
 		return fmt.Errorf("network %s: more addresses are needed than the %d that the plugin %s has given", n.Spec.Name, len(n.Leased.Addrs), n.Plugin())
 	}
 	return fmt.Errorf("could not find an available IP: network %s (%s) has no free address left", n.Spec.Name, n.Subnet)
@@ -321,8 +321,7 @@ func (p *planner) awaitsPlugin(n *cluster.Network, err error) bool {
 	return n.Plugin() != "" && n.Leased.Err == "" && err.Error() == p.waitReason[n.ID]
 }
 
-// exhausted returns the error for a service or task that waits for a free address, and records it
-// for the network.
+// exhausted returns the error for a service or task that waits for a free address, and records it in waitReason.
 func (p *planner) exhausted(networkID string) error {
 	err := exhausted(p.v.Network(networkID))
 	p.waitReason[networkID] = err.Error()
@@ -377,7 +376,7 @@ func (p *planner) nameOf(serviceID string) string {
 func (p *planner) assignDynamicPort(s *cluster.Service, pc *swarm.PortConfig, ownPorts map[port]bool) error {
 	for _, old := range s.Ports { // keep the current port
 		same := old.TargetPort == pc.TargetPort && old.Protocol == pc.Protocol && !cluster.HostPort(old)
-		free := !ownPorts[portOf(old)] && p.holder(portOf(old), s.Publishing.Where(old), s.ID) == "" // its addresses may be new
+		free := !ownPorts[portOf(old)] && p.holder(portOf(old), s.Publishing.Where(old), s.ID) == "" // the port may now be published at other addresses
 		if same && free && old.PublishedPort >= firstPort && old.PublishedPort <= lastPort {
 			pc.PublishedPort = old.PublishedPort
 			return nil
@@ -532,8 +531,8 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 	return at, true, nil
 }
 
-// inherit assigns the requested address of a service with one task to its next task, after the
-// last one has ended or its node is down.
+// inherit assigns the fixed address (skep.ip) of a service with one replica to its next task t, once the previous task
+// has ended or its node is down.
 func (p *planner) inherit(t *cluster.Task, n *cluster.Network, a netip.Addr) (netip.Addr, error) {
 	lostHolders := 0
 	for _, o := range p.v.TasksOf(t.ServiceID) {
@@ -564,7 +563,7 @@ func (p *planner) attach(t *cluster.Task) ([]cluster.Attachment, bool, error) {
 		if p.subnetError(n) == nil {
 			return nil, false, nil
 		}
-		return nil, false, errors.New(n.AllocErr) // the caller knows the network
+		return nil, false, errors.New(n.AllocErr) // without the network's name, which the client knows
 	}
 	a := t.Attach.Wanted
 	if a.IsValid() {

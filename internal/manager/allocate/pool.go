@@ -84,8 +84,8 @@ func (p *pool) offer(l *cluster.Leased) {
 	}
 }
 
-// four returns the IPv4 address that belongs to an address of either family, or zero if there is
-// none.
+// four returns a if it is an IPv4 address. For an IPv6 address it returns the IPv4 address that is paired with it, or
+// zero if there is none.
 func (p *pool) four(a netip.Addr) netip.Addr {
 	if a.Is6() {
 		return p.subnets.IPv4For(a)
@@ -126,7 +126,8 @@ func (p *pool) take(a netip.Addr) {
 	}
 }
 
-// continueAfter continues the search after a if its user is the newest so far.
+// continueAfter makes the search for a free address continue after a, if the object that uses a is the newest so far.
+// createdAt is that object's creation time in Unix nanoseconds. Among equally old objects the highest address wins.
 func (p *pool) continueAfter(a netip.Addr, createdAt int64) {
 	if !a.Is4() || createdAt <= 0 || createdAt < p.lastUsed {
 		return

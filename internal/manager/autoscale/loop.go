@@ -93,6 +93,7 @@ func (l *Loop) propose(ctx context.Context, changes ...store.Change) error {
 	err := l.Propose(ctx, changes...)
 	for _, c := range changes {
 		s, is := c.Object.(*cluster.Service)
+		// The plan changes either ScaleErr or the replicas, so an unchanged ScaleErr means that the service was scaled.
 		if old := oldView.Service(c.ID); is && err == nil && old != nil && old.ScaleErr == s.ScaleErr {
 			l.Log.Info("service scaled with the load", "service", s.ID, "name", s.Spec.Name, "change", s.Scaled)
 		}

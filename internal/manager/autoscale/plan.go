@@ -25,7 +25,7 @@ import (
 const (
 	interval  = 2 * time.Second // between two passes
 	tolerance = 0.1
-	calm      = 5 * time.Minute // for which the load must be low before tasks are removed
+	calm      = 5 * time.Minute // how long the load must be low before tasks are removed
 	// Within stepTime the number grows to twice as many tasks, or by minStep if that is more.
 	stepTime = 15 * time.Second
 	minStep  = 4
@@ -103,6 +103,7 @@ func (p *planner) plan(now time.Time, v store.View, m measurements) (todo reconc
 		}
 		current := *s.Spec.Mode.Replicated.Replicas
 		n, reason := w.replicas(now, v, s, m)
+		// During an update, replicas are added but not removed.
 		if n == current || n < current && s.Updating() {
 			if failure := w.failure(now, v, s, m); failure != s.ScaleErr && !waiting {
 				c := *s
@@ -129,6 +130,7 @@ func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m me
 		if !canWake {
 			w.blind = now
 		}
+		// quiet is the idle time plus how late the report of a connection can arrive.
 		quiet := idle + cluster.ActivityInterval(idle) + reportDelay
 		inUse := now.Sub(requests.Last) < quiet
 		switch {
@@ -204,8 +206,8 @@ func demand(v store.View, s *cluster.Service, o *labels.Options, current uint64,
 		}
 		want := current
 		if math.Abs(ratio-1) > tolerance {
-			want = uint64(math.Ceil(running*ratio - 1e-9))
-			if ratio > 1 { // tasks that do not run yet are on their way
+			want = uint64(math.Ceil(running*ratio - 1e-9)) // 1e-9 keeps a rounding error from adding a replica
+			if ratio > 1 {                                 // tasks that do not run yet are on their way
 				want = max(want, current)
 			}
 		}
@@ -248,7 +250,7 @@ func totalMemory(usage []traffic.TaskUse) (total float64) {
 func (w *watched) steady(now time.Time, current, desiredReplicas uint64) uint64 {
 	all := append(w.wishes, wish{now, desiredReplicas, current})
 	for len(all) > 1 && !all[1].at.After(now.Add(-calm)) {
-		all = all[1:] // keeps one that is older, which shows that the service was watched for long enough
+		all = all[1:] // keeps one wish older than calm, which shows that the service was watched for long enough
 	}
 	w.wishes = all
 	highest, base := uint64(0), current

@@ -135,7 +135,7 @@ func OfService(v store.View, s *cluster.Service, target *cluster.BackupTarget) (
 	return runs
 }
 
-// replicas returns the current task of each replica. A service without tasks has one that stands for its first replica.
+// replicas returns the current task of each replica. For a service without tasks it returns a placeholder for slot 1.
 func replicas(v store.View, s *cluster.Service) (tasks []*cluster.Task) {
 	for _, pl := range slot.Places(v.TasksOf(s.ID)) {
 		t := pl.Tasks[len(pl.Tasks)-1]
@@ -169,8 +169,9 @@ func volumesOf(v store.View, s *cluster.Service, t *cluster.Task) (nodeID string
 	}
 	for _, u := range uses {
 		switch c := u.Volume.CopyOn(nodeID); {
+		// Skip a volume that the node lacks and no live task is creating, and one that the service does not own.
 		case c == nil && !t.MayBeAlive(), !slot.Owns(s, u.Name, c):
-		case c == nil: // it has yet to be reported
+		case c == nil: // the node has yet to report the volume
 			volumes = append(volumes, cluster.TransferVolume{Name: u.Name})
 		default:
 			volumes = append(volumes, cluster.TransferVolume{Name: u.Name, Labels: c.Labels})
@@ -189,6 +190,7 @@ func (p *planner) maintain(target *cluster.BackupTarget) {
 	}
 	// The swarm's state lists the backups of services, so it is backed up again after each of them.
 	state := last(cluster.BackupSwarm, cluster.SwarmRepository)
+	// The first backup of the state is due at once. If the last one has no snapshot, due decides on the retry.
 	outdated := len(state) == 0 || state[0].Snapshot != "" && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
 		return b.OfService() && b.State == cluster.BackupDone && b.Target == target.Name && b.Ended.After(state[0].Started) && b.Ended.Before(p.now)
 	})
@@ -216,8 +218,8 @@ func Repositories(all []*cluster.Backup, target string) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
-// PossibleRepositories is Repositories with that of the state, and those of all services with backups. These may have
-// snapshots that the state does not list.
+// PossibleRepositories returns the result of Repositories, plus the repository of the swarm's state and those of all
+// services that back up to the target. The added ones may have snapshots that the store does not list.
 func PossibleRepositories(v store.View, target *cluster.BackupTarget) []string {
 	all := append(Repositories(store.Backups.List(v), target.Name), cluster.SwarmRepository)
 	for _, s := range v.Services() {
@@ -230,7 +232,7 @@ func PossibleRepositories(v store.View, target *cluster.BackupTarget) []string {
 }
 
 // resources returns what a run uses exclusively: its repository, and the host on which restic runs. All checks and
-// prunes count as one host, and another run without a node shares a host with none.
+// prunes count as one host, and any other run without a node counts as a host of its own.
 func resources(b *cluster.Backup) [2]string {
 	host := b.NodeID
 	if b.Kind == cluster.BackupCheck || b.Kind == cluster.BackupPrune {
@@ -277,6 +279,7 @@ func (p *planner) locate(b *cluster.Backup) (reason string) {
 		}
 	}
 	if n := p.v.Node(b.NodeID); n != nil {
+		// Wait only while the node's state is unknown. On a node that is down, the run starts and fails.
 		if b.Node = n.Hostname(); !n.Up() && !n.Down() {
 			return cluster.WaitsFor + "node " + b.Node
 		}
@@ -311,6 +314,7 @@ func (p *planner) forget() {
 		case p.v.Target(b.Target) == nil && b.Over():
 			p.todo.Add(store.Backups.Delete(b))
 		case b.Over() && b.Snapshot == "":
+			// See keepRuns for the first two limits. The runs of a removed service stay for an hour.
 			if newer[key]++; newer[key] > keepRuns || newer[key] > 1 && p.now.Sub(b.Ended) > keepFor ||
 				b.OfService() && p.v.ServiceByName(b.Service) == nil && p.now.Sub(b.Ended) > time.Hour {
 				p.todo.Add(store.Backups.Delete(b))

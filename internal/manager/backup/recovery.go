@@ -64,6 +64,8 @@ func newest(v store.View) (all []*cluster.Backup) {
 		if b.Snapshot == "" || s == nil || !b.OfService() || cluster.RepositoryOf(b.Service, s.Spec.Labels) != b.Repository {
 			continue
 		}
+		// A backup is skipped if a newer one covers its replica or one of its volumes. "/" keeps the key of the replica
+		// apart from the names of volumes.
 		keys := [][2]string{{"/" + b.Service, b.Slot}}
 		for _, volume := range b.Volumes {
 			if o := v.LocalVolume(volume.Name); o != nil && o.Home != "" {
@@ -100,7 +102,7 @@ func images(v store.View) (all []*cluster.Backup) {
 }
 
 // recover gives the new nodes their labels and images, and then lets the swarm go on, with a restore for each volume.
-// After a failure it waits for the user again.
+// After a failure it records the error and clears Recovery.Started, so that the user must start the recovery again.
 func (l *Loop) recover(ctx context.Context) {
 	if r := l.Store.View().Recovery(); r == nil || !r.Started {
 		return
@@ -177,6 +179,7 @@ func Restores(v store.View, now time.Time, newID func() string) (changes []store
 		s := v.ServiceByName(b.Service)
 		t := &cluster.Transfer{ID: newID(), Source: cluster.FromBackup, Backup: b.ID, Prefer: b.Node, Services: []string{s.ID}}
 		for _, volume := range b.Volumes {
+			// Restore the volume unless its home is a node of the swarm and has a copy.
 			if o := v.EditVolume(volume.Name); o.CopyOn(o.Home) == nil || v.Node(o.Home) == nil {
 				if c := o.CopyOn(o.Home); c != nil {
 					t.Prefer = c.Hostname

@@ -118,7 +118,7 @@ func (l *Loop) sync(ctx context.Context, repo *restic.Repo, target *cluster.Back
 	return missing, reconcile.Apply(ctx, l.Propose, todo)
 }
 
-// backupOf returns the entry for a snapshot that is not listed: one of an interrupted run, or of an earlier swarm. It
+// backupOf returns a Backup for a snapshot that the store lacks: one of an interrupted run, or of an earlier swarm. It
 // returns nil unless the snapshot fits a service of the repository, since every node of a stack can write any tags.
 func backupOf(v store.View, s *restic.Snapshot, repository string) *cluster.Backup {
 	tag := func(key string) string { return strings.Join(s.Tag(key), ",") }
@@ -138,7 +138,7 @@ func backupOf(v store.View, s *restic.Snapshot, repository string) *cluster.Back
 	}
 	b.Labels = cluster.OwnerLabels(service.Spec.Labels)
 	t := &cluster.Task{ServiceID: service.ID, SpecVersion: service.SpecVersion}
-	t.Slot, _ = strconv.Atoi(b.Slot) // a global service has a host name
+	t.Slot, _ = strconv.Atoi(b.Slot) // stays 0 for a global service, whose b.Slot is a host name
 	for _, name := range s.Tag("volume") {
 		if !slot.UsesAny(v, t, name) || !slot.Owns(service, name, nil) {
 			return nil

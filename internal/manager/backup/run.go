@@ -55,7 +55,8 @@ func (r *run) do(ctx context.Context) (err error) {
 	return fmt.Errorf("runs of the kind %q need a newer skep on the leader", r.b.Kind)
 }
 
-// open returns a repository that works. It creates the repository of a new stack.
+// open returns a repository that its password opens. It creates the repository of a new stack, and adds the key for
+// that password if it is missing. The repository of the swarm's state is returned without a check.
 func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path string) (*restic.Repo, error) {
 	repo := l.Restic.Open(target.Repository(path))
 	if key, known := l.keys.Load(target.ID + path); known || path == cluster.SwarmRepository {
@@ -73,7 +74,7 @@ func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path stri
 		if slices.Contains(Repositories(store.Backups.List(l.Store.View()), target.Name), path) {
 			return nil, fmt.Errorf("the repository %s is missing in the target %s. If it is lost, remove the target and add it again", path, target.Name)
 		}
-		if _, err := l.Restic.Open(target.Repository(cluster.SwarmRepository)).ID(ctx); err != nil { // a share may not be mounted
+		if _, err := l.Restic.Open(target.Repository(cluster.SwarmRepository)).ID(ctx); err != nil { // the whole target may be missing, such as an unmounted share
 			return nil, err
 		}
 		if err := owner.Init(ctx); err != nil {
@@ -110,7 +111,8 @@ func (r *run) withLockRetry(ctx context.Context, do func() error) error {
 	return do()
 }
 
-// tags returns the tags of the snapshot of a run. Retention and increments go by equal tags.
+// tags returns the tags of the snapshot of a run. Snapshots with equal tags form one series for retention and for
+// incremental backups.
 func tags(v store.View, b *cluster.Backup) []string {
 	all := []string{"swarm=" + v.Cluster().ID, "kind=" + string(b.Kind)}
 	if b.OfService() {
@@ -212,7 +214,8 @@ func (r *run) container(v store.View, s *cluster.Service) (string, error) {
 	return "", errNoTask
 }
 
-// makeStillCopy has the node copy the volumes, the last changes while their tasks are frozen or stopped.
+// makeStillCopy has the node make a consistent copy of the volumes: first while their tasks run, and then of the last
+// changes while the tasks are frozen or stopped.
 func (r *run) makeStillCopy(ctx context.Context, o *labels.Options) (err error) {
 	if _, err := r.call(ctx, datacall.Request{Op: datacall.Stage}); err != nil {
 		return err
@@ -248,7 +251,7 @@ func (r *run) stopTasks(ctx context.Context) error {
 		if free {
 			break
 		}
-		reconcile.Sleep(ctx, time.Second) // until the other transfer or backup has done with them
+		reconcile.Sleep(ctx, time.Second) // until the other transfer or backup has released the volumes
 	}
 	return reconcile.Await(ctx, r.Store, func(v store.View) (bool, error) {
 		return slot.Stopped(v, hold.Nodes, r.names()), nil

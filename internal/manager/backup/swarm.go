@@ -104,6 +104,7 @@ func (r *run) backUpImage(ctx context.Context, image string, nodes []*cluster.No
 		if err != nil {
 			continue
 		}
+		// The node reports no ImageID for an image from a registry.
 		if last := lastImage(r.Store.View(), r.target.Name, image); found.ImageID == "" || last != nil && last.ImageID == datacall.Clip(found.ImageID) {
 			return nil
 		}

@@ -158,7 +158,7 @@ func Ask[Req, Resp any](ctx context.Context, t *Table, name string, req Req, f f
 			return f(ctx, req)
 		}
 	}
-	if !noLeader(err) { // otherwise there is no leader, and another attempt would take as long again
+	if !noLeader(err) { // if Follow has found no leader, forwarding would only wait as long again
 		resp, err = forward[Req, Resp](ctx, t, name, k.Writes, req)
 	}
 	if !k.StaleOK || !noLeader(err) {

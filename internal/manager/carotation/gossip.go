@@ -23,6 +23,7 @@ func Gossip(now time.Time, v store.View, currentKey func(*cluster.Cluster) []byt
 	next := *c
 	due := c.Gossip.At.Add(gossipStep)
 	waits := now.Before(due) && !now.Before(c.Gossip.At) // a time in the future is from a wrong clock
+	// The steps, from the last case up: announce the next key, then use it (g.Next), then drop the old one (g.Last).
 	switch g := &next.Gossip; {
 	case g.Next != nil && waits, g.Last != nil && waits:
 		return nil, due

@@ -75,6 +75,7 @@ func expiringSecrets(now time.Time, v store.View) (found map[string]string, wake
 	var texts []string
 	for _, secret := range slices.Sorted(maps.Keys(leaves)) {
 		leaf := leaves[secret]
+		// A certificate is needed if for one of its names no other lasts longer, under that name or as a wildcard.
 		needed := slices.ContainsFunc(leaf.DNSNames, func(name string) bool {
 			_, parent, _ := strings.Cut(name, ".")
 			return !lastEnd[name].After(leaf.NotAfter) && !lastEnd["*."+parent].After(leaf.NotAfter)

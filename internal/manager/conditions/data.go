@@ -13,7 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// hasData reports whether a service can have a condition of this file.
+// hasData reports whether a service has named volumes or backups, and so can have a condition about them.
 func hasData(s *cluster.Service) bool {
 	return slot.HasVolumes(s) || s.Spec.Labels[labels.Backup] != ""
 }
@@ -34,6 +34,8 @@ func data(v store.View, s *cluster.Service) string {
 			continue
 		}
 		for _, u := range slot.Uses(v, t) {
+			// Skip volumes that no node has yet, that replicas share without keeping them, or that a transfer or backup
+			// holds, and all volumes of a hook's job.
 			if u.Volume == nil || !u.Own && !u.Keep || u.Volume.Hold != nil || s.HookOf != nil {
 				continue
 			}
@@ -74,7 +76,8 @@ func backups(now time.Time, v store.View, s *cluster.Service) (detail string, ag
 // overdue is how long a run may wait, or last beyond the next time of its schedule.
 const overdue = time.Hour
 
-// runs returns how the last of some runs has failed or is overdue. A failure lasts until a later run is done.
+// runs returns how the last matching backup run has failed, or which one is overdue. again is when a run becomes
+// overdue, or zero. A failure lasts until a later run is done.
 func runs(now time.Time, v store.View, schedule string, match func(*cluster.Backup) bool) (detail string, again time.Time) {
 	all := store.Backups.List(v)
 	if b := slot.Failure(slot.LastBatch(all, func(b *cluster.Backup) bool { return match(b) && b.Over() })); b != nil {

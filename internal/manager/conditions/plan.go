@@ -48,7 +48,7 @@ func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task
 	failure, expires := hook(now, s)
 	add(health.Hook, failure)
 	wakeAt = reconcile.Sooner(wakeAt, expires)
-	if failure == "" && (s.Followed == nil || s.Followed.Failure == "") { // a failed hook or followed image says more
+	if failure == "" && (s.Followed == nil || s.Followed.Failure == "") { // otherwise that failure explains the failed update better
 		detail, at := update(now, s, tasks)
 		add(health.Update, detail)
 		wakeAt = reconcile.Sooner(wakeAt, at)
@@ -79,6 +79,7 @@ func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 	skip := lastSkip(s)
 	for _, r := range slot.Runs(s, tasks, v) {
 		switch end := reconcile.After(r.Started, patience, now); {
+		// A waiting run is reported after patience, or as soon as a later time of the schedule has been skipped.
 		case r.State == swarm.TaskStatePending && (!end.After(now) || skip.At.After(r.Started)):
 			return "its scheduled run waits: " + r.Err, wakeAt
 		case r.State == swarm.TaskStatePending:

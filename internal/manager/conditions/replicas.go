@@ -17,7 +17,8 @@ const (
 	// shortLife is the time within which a task must fail to count as a crash. It allows for a health check that never
 	// passes.
 	shortLife = 5 * time.Minute
-	// instantExit is the same for exit code 0, and includes the restart delay. Longer cycles are taken for intended.
+	// instantExit is the same for exit code 0, and includes the restart delay. A task that exits with 0 later
+	// is assumed to do so on purpose.
 	instantExit = 10 * time.Second
 	// mediumLife is shortLife for three failures in a row, as of a program that runs out of memory.
 	mediumLife = 30 * time.Minute
@@ -95,6 +96,7 @@ func failing(now time.Time, s *cluster.Service, pl slot.Place) (detail string, e
 	}
 	next := wanted[len(wanted)-1]
 	switch {
+	// A crash loop ends when the next task has run twice as long as the last one, and at least for patience.
 	case allOfLast(endedTasks, 2, crashed), allOfLast(endedTasks, 3, crashedLate):
 		if next.Status.State == cluster.StateRunning {
 			if expires = reconcile.After(next.Status.At, max(patience, 2*lifetime(last)), now); !expires.After(now) {

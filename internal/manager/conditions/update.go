@@ -14,7 +14,7 @@ import (
 // end it.
 const rollbackAge = 24 * time.Hour
 
-// update returns why the last update was paused or rolled back without a request.
+// update returns why the last update was paused or rolled back automatically, and when that condition expires.
 func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail string, wakeAt time.Time) {
 	u := s.Update
 	if u == nil || u.StartedAt == nil {
@@ -37,7 +37,7 @@ func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail st
 	}
 	var last *cluster.Task
 	for _, t := range tasks {
-		if t = t.Seen(); u.CompletedAt != nil && t.Status.At.After(*u.CompletedAt) { // it has another cause
+		if t = t.Seen(); u.CompletedAt != nil && t.Status.At.After(*u.CompletedAt) { // a task that ended after the update did not make it fail
 			continue
 		}
 		if failed(t) && t.Status.At.After(u.StartedAt.Add(-shortLife)) && (last == nil || t.CreatedAt.After(last.CreatedAt)) {

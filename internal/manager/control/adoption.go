@@ -33,6 +33,7 @@ func (d *draft) checkAdoption() {
 				"remove it, or choose another name%s", noun, o.Name, a.Name, hint))
 		}
 	}
+	// An update without an author would also adopt the existing service of this name. A rollback does not.
 	if _, hasAuthor := d.spec.Labels[labels.Author]; d.self != nil && !d.rollback && !hasAuthor { // a deploy replaces the whole spec
 		check("service", d.self.Spec.Annotations)
 	}
@@ -44,7 +45,8 @@ func (d *draft) checkAdoption() {
 	d.eachPayload(func(noun string, o swarm.Annotations, _ time.Time) { check(noun, o) })
 }
 
-// exceeds reports whether the tasks have more rights than a limited client could give them. Nodes check their volumes.
+// exceeds reports whether a is a limited client and the tasks have more rights than it could give them: the host's
+// network, a secret that confine.Secret refuses, or options that confine.Tasks refuses. Nodes check the tasks' volumes.
 func (d *draft) exceeds(a *cluster.Author) bool {
 	onHost := slices.ContainsFunc(d.spec.TaskTemplate.Networks, func(at swarm.NetworkAttachmentConfig) bool {
 		n, err := findNetwork(d.v, at.Target)
@@ -62,6 +64,7 @@ func (d *draft) exceeds(a *cluster.Author) bool {
 func (d *draft) checkPayloadAuthors() {
 	author := cluster.AuthorOf(d.spec.Labels)
 	d.eachPayload(func(noun string, o swarm.Annotations, createdAt time.Time) {
+		// The payload is allowed if its author had enough rights, is accepted by the service's author, or has them now.
 		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) && !author.Accepts(a, d.spec.Labels) && d.exceeds(d.withCurrentRights(a, createdAt)) {
 			d.addConflict(confine.Payload{Name: noun + " " + o.Name, Author: a}.Refusal())
 		}

@@ -17,6 +17,7 @@ func showAutomation(out *swarm.Service, v store.View, s *cluster.Service) {
 		showRun(out, v, s)
 	}
 	f, u := s.Followed, out.UpdateStatus
+	// Add the failure only to a paused or rolled-back update whose message does not name the image yet.
 	if f != nil && f.Failure != "" && u != nil && u.State != swarm.UpdateStateCompleted && u.State != swarm.UpdateStateUpdating &&
 		!strings.Contains(u.Message, f.Digest) {
 		status := *u
@@ -25,8 +26,8 @@ func showAutomation(out *swarm.Service, v store.View, s *cluster.Service) {
 	}
 }
 
-// showRun ends the wait of clients for a scheduled service, whose tasks do not keep running. Only a client that has
-// started a run waits for it, and gets its failure.
+// showRun sets the update status of a scheduled service so that clients stop waiting for it to converge, since its tasks
+// do not keep running. Only a client that has started a run waits for that run, and gets its failure.
 func showRun(out *swarm.Service, v store.View, s *cluster.Service) {
 	runs := slot.Runs(s, v.TasksOf(s.ID), v)
 	idle := &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, Message: cluster.WaitsForSchedule}

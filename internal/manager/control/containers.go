@@ -50,6 +50,7 @@ func (a *Tasks) container(_ context.Context, r refReq) (cluster.TaskContainer, e
 			found = append(found, t)
 		}
 	}
+	// If all tasks with a name such as web.1 have ended, take the last one. A prefix of an id stays ambiguous.
 	if len(found) > 1 && precedence(found[0]) == 0 && strings.Contains(r.Ref, ".") {
 		last := slices.MaxFunc(found, func(a, b *cluster.Task) int {
 			return cmp.Or(a.Status.At.Compare(b.Status.At), cmp.Compare(a.ID, b.ID))

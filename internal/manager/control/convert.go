@@ -77,6 +77,8 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 	if s.Hook != nil {
 		showHook(&out, v, s)
 	}
+	// An update (there is a previous spec) that cannot get its addresses or ports is shown as waiting, unless showHook
+	// has shown the wait for its pre-update command.
 	if s.AllocErr != "" && s.Allocated != s.SpecVersion && s.Previous != nil && !s.Hook.Before() { // no task shows the reason
 		out.UpdateStatus = &swarm.UpdateStatus{
 			State: swarm.UpdateStateUpdating, StartedAt: &s.UpdatedAt, Message: cluster.WaitsForAllocation + s.AllocErr,
@@ -100,7 +102,7 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 	}
 	if cluster.Job(s.Spec) {
 		out.JobStatus = &swarm.JobStatus{JobIteration: *runAPI(s.JobIteration), LastExecution: s.JobStarted}
-		if t := failedTask(v, s); t != nil { // the only sign for clients that wait for the job
+		if t := failedTask(v, s); t != nil { // clients that wait for the job see its failure only in the update status
 			out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &s.JobStarted, Message: "job failed: " + cmp.Or(t.Status.Err, t.Status.Message)}
 		}
 	}
@@ -125,6 +127,7 @@ func failedTask(v store.View, s *cluster.Service) (failure *cluster.Task) {
 		}
 	}
 	maps.DeleteFunc(failedSlots, func(k cluster.SlotKey, _ bool) bool { return doneSlots[k] })
+	// A replicated job continues while some of its slots have neither completed nor failed.
 	if j := s.Spec.Mode.ReplicatedJob; len(failedSlots) == 0 || j != nil && uint64(len(doneSlots)+len(failedSlots)) < *j.TotalCompletions {
 		return nil
 	}
@@ -170,8 +173,8 @@ func bareTaskAPI(v store.View, t *cluster.Task) swarm.Task {
 	if t.Iteration > 0 {
 		out.JobIteration = runAPI(t.Iteration)
 	}
-	// Containers that have not started are left out, because scripts use the id for exec. Clients expect the id
-	// of a starting task, so it is ready until then.
+	// A container that has not started is left out, because scripts use its id for exec. Clients expect a starting
+	// task to have a container id, so the task is shown as ready until its container has started.
 	if st := t.Status; st.ContainerID != "" && (st.PID != 0 || st.State >= cluster.StateRunning) {
 		out.Status.ContainerStatus = &swarm.ContainerStatus{
 			ContainerID: t.Status.ContainerID, PID: t.Status.PID, ExitCode: t.Status.ExitCode,

@@ -13,7 +13,7 @@ import (
 // client does not get them sent to another registry. from is ServiceOptions.AuthFrom.
 func inheritedAuth(s *cluster.Service, spec *swarm.ServiceSpec, from string) string {
 	old, auth := s.Written()
-	previous := from == string(swarm.RegistryAuthFromPreviousSpec) // a client can ask for it without becoming the author
+	previous := from == string(swarm.RegistryAuthFromPreviousSpec) // always checked: a client can ask for these without becoming the author
 	if previous {
 		old, auth = s.Previous, s.PreviousAuth
 	}

@@ -46,6 +46,7 @@ func showMove(out *swarm.Service, v store.View, s *cluster.Service) {
 		waits := func(task *cluster.Task) bool {
 			return task.Active() && task.SpecVersion != s.SpecVersion && task.NodeID == t.From && slot.AwaitsMove(v, task)
 		}
+		// Only an automatic move of this service counts, while it is under way or has failed.
 		if !t.Automatic || !t.Busy() && t.Phase != cluster.TransferFailed || !slices.Contains(t.Services, s.ID) ||
 			!slices.ContainsFunc(v.TasksOf(s.ID), waits) {
 			continue

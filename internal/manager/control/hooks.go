@@ -79,7 +79,8 @@ func hookJobs(v store.View, s *cluster.Service) (jobs []*cluster.Service) {
 }
 
 // waitsForHook reports whether a task does not count as up to date yet. Clients consider an update complete when
-// all tasks are, so one task waits for the command after it.
+// all tasks are. So no task counts until the pre-update command has run, and the first active one does not count until
+// the post-update command has.
 func waitsForHook(v store.View, s *cluster.Service, t *cluster.Task) bool {
 	if s.Hook == nil || s.Hook.Before() {
 		return s.Hook != nil

@@ -52,7 +52,7 @@ func ipamOf(r *network.CreateRequest) (*swarm.IPAMOptions, error) {
 	if in == nil {
 		return nil, nil
 	}
-	if err := checkLabels(in.Options); err != nil { // the driver interprets them; ours only knows serial, and is always serial
+	if err := checkLabels(in.Options); err != nil { // only the form is checked: the built-in driver knows only serial allocation, and always uses it
 		return nil, err
 	}
 	if len(in.Driver) > maxNameLen {

@@ -11,8 +11,8 @@ import (
 // nounOf maps the names of nouns to those in package labels.
 var nounOf = map[string]labels.Noun{"secret": labels.Secret, "config": labels.Config}
 
-// checkOwnLabels refuses unknown labels that start with "skep.", and a login that another manager would not know. An
-// update may keep existing ones.
+// checkOwnLabels refuses unknown labels that start with "skep.", and the label skep.http.login while an older
+// manager would ignore it. An update may keep unknown labels that the service has.
 func (d *draft) checkOwnLabels() {
 	var old swarm.ServiceSpec
 	if d.self != nil {

@@ -215,7 +215,7 @@ func (a *Nodes) remove(ctx context.Context, r removeNode) (none, error) {
 		}
 		c := *v.Cluster()
 		forgetNode(&c, n, time.Now())
-		if v.Format() >= store.FormatSecond { // older managers would remove the field
+		if v.Format() >= store.FormatSecond { // older managers would drop SpecVersion, which marks the last update by a user
 			c.SpecVersion = c.UserVersion()
 		}
 		return []store.Change{store.Nodes.Delete(n), store.PutCluster(&c)}, nil
@@ -259,7 +259,7 @@ func forgetNode(c *cluster.Cluster, n *cluster.Node, now time.Time) {
 		}
 	}
 	c.RemovedNodes = expiries
-	if c.Format >= store.FormatSecond { // older managers would remove the field; package dispatch sets it later
-		c.Gossip.Stale = true // the node knows the key
+	if c.Format >= store.FormatSecond { // older managers would drop Gossip.Stale; package dispatch sets it later
+		c.Gossip.Stale = true // replace the gossip key, which the removed node knows
 	}
 }

@@ -107,7 +107,7 @@ func (d *draft) checkInheritedIP() {
 	}
 }
 
-// checkSharing checks the labels for sharing and affinity of connections.
+// checkSharing checks the label skep.weight, with which a service takes a part of another service's connections.
 func (d *draft) checkSharing() {
 	share := d.options().Weight
 	switch {

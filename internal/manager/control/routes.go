@@ -25,7 +25,7 @@ func (d *draft) checkRoutes() {
 	if _, named := d.spec.Labels[labels.HTTPHost]; !named {
 		routed := route.Wanted(d.spec.Labels) && len(route.Parse(d.spec.Name, d.spec.Labels).Routers) > 0
 		for _, name := range slices.Sorted(maps.Keys(d.spec.Labels)) {
-			if strings.HasPrefix(name, "skep.http.") && !routed && name != labels.HTTPPort { // a forwardauth may need the port
+			if strings.HasPrefix(name, "skep.http.") && !routed && name != labels.HTTPPort { // a forwardauth middleware may need the port without a router
 				d.add(invalid("the label %s has no effect without %s (--host) or a router of Traefik: set one, or remove this label", name, labels.HTTPHost))
 			}
 		}
@@ -58,6 +58,7 @@ func (d *draft) checkDashboardNames() {
 	}
 	domains, oldDomains := newRoutes.Domains(), oldRoutes.Domains()
 	for _, name := range names {
+		// Refuse a new route or a new certificate domain for the name, unless the old spec routed the name.
 		if !gateways.RoutesName(oldRoutes, name) && (gateways.RoutesName(newRoutes, name) || slices.Contains(domains, name) && !slices.Contains(oldDomains, name)) {
 			d.addConflict(invalid("the host name %s belongs to the dashboard (skep access enable): choose another one", name))
 		}

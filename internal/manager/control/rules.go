@@ -300,7 +300,7 @@ var serviceRules = []rule{
 		}
 	}},
 	{"options of containers", func(d *draft) {
-		if d.CheckTask == nil || d.skipConflicts { // a previous spec does not excuse them: none of its tasks can start
+		if d.CheckTask == nil || d.skipConflicts { // skipConflicts marks the previous spec, whose errors must not excuse these: no task can start with them
 			return
 		}
 		for _, err := range d.CheckTask(withoutLogPlugin(d.v, d.spec.TaskTemplate)) {

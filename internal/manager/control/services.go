@@ -220,7 +220,8 @@ func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {
 	return spec.EndpointSpec.Ports
 }
 
-// rollBack exchanges the spec and the previous spec of a service.
+// rollBack exchanges the spec and the previous spec in n, which is a copy of the current service. If an update still
+// waits for its pre-update command, it only cancels that update.
 func rollBack(rules Rules, v store.View, n *cluster.Service, r updateService) error {
 	if stale(r.Version, n.SpecVersion, n.Version) {
 		return outOfSequence()
@@ -323,7 +324,7 @@ func (a *Services) remove(ctx context.Context, r refReq) (none, error) {
 		if s, err = findService(v, r.Ref); err != nil {
 			return nil, err
 		}
-		for _, job := range hookJobs(v, s) { // they use its networks and secrets
+		for _, job := range hookJobs(v, s) { // the jobs use the service's networks and secrets
 			changes = append(changes, store.Services.Delete(job))
 		}
 		return append(changes, store.Services.Delete(s)), nil

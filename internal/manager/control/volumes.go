@@ -29,7 +29,7 @@ type Volumes struct {
 const volumesWait = 2 * time.Second
 
 // noVolumes reports whether the format of the state does not allow cluster volumes yet. Older
-// leaders do not support the calls.
+// leaders do not support the calls. While the store lacks entries of the log, the format is unknown and it reports false.
 func (a *Volumes) noVolumes() bool {
 	return a.store.View().Format() < store.FormatSecond && a.raft.Complete() == nil
 }
@@ -173,7 +173,7 @@ func checkVolume(v store.View, req *volume.CreateRequest) (*volume.ClusterVolume
 		}
 	}
 	for _, ref := range spec.Secrets {
-		size += len(ref.Key) + 64
+		size += len(ref.Key) + 64 // 64 is the longest name of a secret
 	}
 	if size > maxVolumeText {
 		return nil, invalid("the options, secrets and places of a volume may have %d bytes", maxVolumeText)

@@ -107,7 +107,7 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 // abandoned returns the start of the current run and a reason if the next run takes its place before it has ended. It
 // would otherwise leave no trace.
 func (p *planner) abandoned(svc *cluster.Service, s *slot.Schedule, tasks []*cluster.Task) (began time.Time, reason string) {
-	if !cluster.Job(svc.Spec) && !slot.RunsByForce(svc) { // the schedule only restarts it
+	if !cluster.Job(svc.Spec) && !slot.RunsByForce(svc) { // the schedule only restarts the service
 		return began, ""
 	}
 	runs := slot.Runs(svc, tasks, p.v)
@@ -115,6 +115,7 @@ func (p *planner) abandoned(svc *cluster.Service, s *slot.Schedule, tasks []*clu
 		return began, ""
 	}
 	switch r := runs[0]; {
+	// A pending run is lost if it has no task yet, or if runs may not overlap.
 	case r.State == swarm.TaskStatePending && (r.Task == "" || !s.Overlaps()):
 		return r.Started, r.Err
 	case s.Overlap == labels.OverlapReplace && running(svc, tasks):

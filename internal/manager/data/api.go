@@ -60,7 +60,7 @@ func New(t *calls.Table, cfg Config) *API {
 // none is an empty request or answer.
 type none struct{}
 
-// edit is calls.Table.Edit for a state that has the objects of this package.
+// edit is like calls.Table.Edit, but fails if the format of the state is too old for moves and backups.
 func (a *API) edit(ctx context.Context, f func(store.View) ([]store.Change, error)) error {
 	return a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		if err := checkFormat(v); err != nil {

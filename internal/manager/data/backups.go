@@ -88,8 +88,9 @@ type RunRequest struct {
 // maxBackups is how many backups a service may have before more can be requested.
 const maxBackups = 2000
 
-// Run requests runs, and returns them. If an equal run is still pending, it is returned instead of a second one. In a
-// request for all services, a service that cannot have a run gets a failed one without an id.
+// Run requests runs, and returns them. If an equal run is still pending, it is returned instead of a second one, except
+// for a backup of the swarm's state. In a request for all services, a service that cannot have a run gets a failed one
+// without an id.
 func (a *API) Run(ctx context.Context, r RunRequest) ([]cluster.Backup, error) {
 	return calls.Ask(ctx, a.calls, "backup.run", r, a.run)
 }
@@ -102,7 +103,7 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 		}
 		var newRuns []*cluster.Backup
 		for i, b := range runs {
-			if b.Over() { // it was refused
+			if b.Over() { // the failed run that runsOf returns for a service that cannot have one
 				continue
 			}
 			samePending := func(x *cluster.Backup) bool {

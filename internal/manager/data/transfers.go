@@ -67,6 +67,7 @@ func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatu
 		if status = a.status(v, t); t.Source != cluster.FromNode || t.From != t.To {
 			return begin(v, t, r.Rights)
 		}
+		// The move is to the node that has the volume: cancel a user's move that is still copying.
 		if err := checkRights(v, t, r.Rights); err != nil {
 			return nil, err
 		}
@@ -89,6 +90,7 @@ func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatu
 func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	o := v.LocalVolume(r.Volume)
 	mayHandle := func(c cluster.VolumeCopy) bool { return confine.MayHandle(r.Rights, r.Volume, c.Labels) }
+	// The client must have rights to one of the copies, or to the name if there is no copy.
 	if o == nil || !slices.ContainsFunc(o.Copies, mayHandle) && (len(o.Copies) > 0 || !confine.MayHandle(r.Rights, r.Volume, nil)) {
 		return nil, errs.NotFoundf("no node has a volume %.255s; see 'skep volume ls --nodes'", r.Volume)
 	}
@@ -110,7 +112,7 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	}
 	switch from := v.Node(t.From); {
 	case r.Source == cluster.FromExisting:
-		t.Volumes = slices.DeleteFunc(t.Volumes, func(x cluster.TransferVolume) bool { // a restore may have replaced only some
+		t.Volumes = slices.DeleteFunc(t.Volumes, func(x cluster.TransferVolume) bool { // skip volumes without a set-aside copy: a restore may have replaced only some
 			return suffix != "" && t.From == t.To && x.Name != o.Name && v.LocalVolume(x.Name+suffix).CopyOn(t.To) == nil
 		})
 		for i, volume := range t.Volumes {
@@ -164,6 +166,8 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 			return nil, err
 		}
 		switch stuck := old.Phase == cluster.TransferInstalling && (v.Node(old.To).Down() || old.Err != ""); {
+		// A stuck transfer gives way to any other that does not copy from a node, and an automatic one to any other
+		// before it has begun.
 		case stuck && t.Source != cluster.FromNode:
 			changes = append(changes, store.Transfers.Update(abandon(old, t)))
 			for _, name := range old.Names() {
@@ -273,6 +277,7 @@ func perNode(v store.View, service, name string) bool {
 // has named another.
 func planInPlace(v store.View, b *cluster.Backup, t *cluster.Transfer) error {
 	o := v.LocalVolume(t.Volumes[0].Name)
+	// Replace the copy on the backup's node if the volume has no home, or if each node has its own data.
 	if t.From = slot.Home(v, o); o.CopyOn(b.NodeID) != nil && (t.From == "" || perNode(v, b.Service, o.Name)) {
 		t.From = b.NodeID
 	}

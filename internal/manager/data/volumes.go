@@ -174,7 +174,7 @@ func (a *API) AddSizes(ctx context.Context, list []cluster.NodeVolume) {
 			continue
 		}
 		requests.Go(func() error {
-			reply, _ := a.Nodes.Call(ctx, n, req, nil, nil) // the sizes stay unknown
+			reply, _ := a.Nodes.Call(ctx, n, req, nil, nil) // after an error the sizes stay unknown
 			for _, row := range rows {
 				if size, known := reply.Sizes[row.Name]; known {
 					row.Size = size

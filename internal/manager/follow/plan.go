@@ -61,6 +61,8 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			continue
 		}
 		a, known := answers[img]
+		// Ask if there is no answer, if it has expired, or if a push was announced after it. A push time in the future is
+		// from a wrong clock.
 		if !known || !now.Before(a.at.Add(a.every)) || a.at.Before(s.ImagePushed) && !s.ImagePushed.After(now) {
 			if every, has := ask[img]; !has || o.Every < every {
 				ask[img] = o.Every
@@ -89,6 +91,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			todo.Add(record(s, a.digest, now))
 			continue
 		}
+		// Each digest is tried only once (Used), and no update starts while another is under way.
 		if f.Used || current(s) == a.digest || busy || updating(s) {
 			continue
 		}
@@ -107,7 +110,8 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 }
 
 // followed returns the settings and the image of a service, and whether skep follows its image. It does not for a job
-// without a schedule, because an update would run it, nor if the program of the service's labels runs.
+// without a schedule, because an update would run it, unless its labels ask for that (Jobs). Nor does it if the labels
+// are those of another updater (Program) that runs in the swarm.
 func followed(v store.View, s *cluster.Service) (o *labels.Following, img image, follows bool) {
 	spec, auth := s.Written()
 	c := spec.TaskTemplate.ContainerSpec
@@ -172,7 +176,8 @@ func settled(v store.View, s *cluster.Service) bool {
 	return cluster.Job(s.Spec) || slot.NewOutdated(s, v).UpToDate(v.TasksOf(s.ID))
 }
 
-// record writes that the tag of a service leads to a new digest.
+// record returns the write that stores the new digest of a service's tag. If the spec has no digest, Base keeps the
+// last one that worked, for a rollback.
 func record(s *cluster.Service, digest string, now time.Time) store.Change {
 	f := &cluster.Followed{Digest: digest, Since: now.UTC()}
 	switch old := s.Followed; {

@@ -154,6 +154,7 @@ func (p *planner) history(s *cluster.Service, tasks []*cluster.Task) (deleted bo
 		}
 		lastFailure := lastFailed(s, pl)
 		for _, t := range pl.Tasks[:len(pl.Tasks)-1] {
+			// The last task of the place and lastFailure stay, as do tasks that are wanted or have not ended.
 			// Status.Ended is set while the node still has the task's volumes mounted.
 			if excess > 0 && t != lastFailure && t.Desired > cluster.StateRunning && t.Status.State.Terminal() && t.Status.Ended == 0 && !p.deletedIDs[t.ID] {
 				p.forget(t)

@@ -105,6 +105,7 @@ func (a *API) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentials
 	if _, err := calls.Ask(ctx, a.calls, call, g, a.put); err != nil {
 		return cluster.Credentials{}, needsUpgrade(err, "--host-name")
 	}
+	// The members of a group sign in through the OpenID provider, so its token and certificate are never shown.
 	if g.Group != "" {
 		return cluster.Credentials{Name: g.Name}, nil
 	}
@@ -121,7 +122,7 @@ func needsUpgrade(err error, feature string) error {
 	return err
 }
 
-// put creates a grant, or replaces the secrets of one that has been read.
+// put creates a grant if g.Version is 0, and otherwise replaces the token and certificate of the existing one.
 func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 	v := a.calls.Store.View()
 	if err := checkGrantable(v); err != nil {

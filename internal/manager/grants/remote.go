@@ -23,7 +23,7 @@ type Remote struct {
 	OIDC     *cluster.OIDC `json:",omitempty"` // without the client secret
 	AuditFor time.Duration `json:",omitempty"`
 	Hosts    []string      // addresses of the managers with the port
-	CA       []byte        // verifies them; nil if their certificates are files of the operator
+	CA       []byte        // verifies the managers; nil if their certificates are files of the operator
 }
 
 // Remote returns the settings of the API on the network.
@@ -137,7 +137,7 @@ func checkRemote(r cluster.RemoteAPI, c *cluster.Cluster) error {
 	switch {
 	case r.Port == 0:
 		return nil
-	case r.Port == 2377 || r.Port == 7946:
+	case r.Port == 2377 || r.Port == 7946: // the default ports of managers and of gossip
 		return errs.Invalidf("port %d belongs to the swarm", r.Port)
 	case len(r.Names) > 50:
 		return errs.Invalidf("the managers can have 50 further names, not %d", len(r.Names))

@@ -26,7 +26,7 @@ const (
 	defaultTimeout = 10 * time.Minute
 	reportTime     = time.Minute // after an election, for a node to report its tasks or be found down
 	maxName        = 63          // of a service
-	maxLost        = 3           // runs of a command that end with their host
+	maxLost        = 3           // how often a command's host may go down under it before the command fails
 )
 
 // planner plans one pass.
@@ -48,7 +48,7 @@ func (p *planner) plan(s *cluster.Service) {
 	switch h := s.Hook; {
 	case s.HookOf != nil:
 		p.retire(s)
-	case h.Before() && h.Failure != "": // the command may have failed during an earlier update
+	case h.Before() && h.Failure != "": // retry the rollback, which an earlier update may have held up
 		if c := *s; p.rollBack(&c) {
 			p.todo.Add(store.Services.Update(&c))
 		}
@@ -74,8 +74,8 @@ func (p *planner) busy(s *cluster.Service) bool {
 	return slices.ContainsFunc(slot.HookJobs(p.v.Services(), s), func(job *cluster.Service) bool { return !p.result(job).ended })
 }
 
-// retire removes a job whose service is gone, and one that no update waits for, unless it runs or has the log of a
-// failure.
+// retire removes the job of a hook if its service is gone. It also removes a job that no update waits for, unless that
+// job is running or has the log of a failure.
 func (p *planner) retire(job *cluster.Service) {
 	s := p.v.Service(job.HookOf.Service)
 	if s != nil && s.Hook != nil && s.Hook.Job == job.ID && s.Hook.Failure == "" {

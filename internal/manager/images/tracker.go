@@ -67,7 +67,8 @@ func (t *Tracker) Answer(ctx context.Context, caller string, q cluster.ImageQuer
 	return a, err
 }
 
-// find returns the image of a reference, or zero. Only managers say what a tag means, since any node can check a digest.
+// find returns the image of a reference, or zero. Only managers are trusted to resolve a tag. A digest may come from
+// any node, since the node that fetches the image can verify it.
 func (t *Tracker) find(ctx context.Context, ref string) cluster.HeldImage {
 	if digestOf(ref) == "" {
 		return newest(t.locate(ctx, ref))

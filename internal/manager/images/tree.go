@@ -62,6 +62,7 @@ func (t *tree) assign(node string, q cluster.ImageQuery, local bool, usable func
 	earlier := true
 	for _, m := range t.members {
 		earlier = earlier && m != caller
+		// A source has the image for the platform, or is an earlier member that is fetching it for that platform.
 		if m == caller || !usable(m.node) || slices.Contains(q.Avoid, m.node) ||
 			!runsOn(q.Platform, m.has...) && (!earlier || m.fetching != q.Platform) {
 			continue
@@ -77,7 +78,7 @@ func (t *tree) assign(node string, q cluster.ImageQuery, local bool, usable func
 	if best == nil {
 		return ""
 	}
-	if caller.ref = q.Ref; local { // otherwise it tries the registry first
+	if caller.ref = q.Ref; local { // otherwise the caller tries the registry first, so it is no source yet
 		caller.fetching = q.Platform
 	}
 	if caller.source != best {

@@ -56,6 +56,7 @@ func next(nodes []*cluster.Node, f netip.Prefix, silent map[string]bool, held ma
 	inSubnet := func(n *cluster.Node) bool { return f.Contains(n.DataAddr.Unmap()) }
 	var candidates []*cluster.Node
 	for _, n := range nodes {
+		// Older nodes do not support floating IPs. A node outside the subnet qualifies only if no node at all is in it.
 		if n.Ready() && !silent[n.ID] && n.SupportedFormat >= store.FormatSecond && (inSubnet(n) || !slices.ContainsFunc(nodes, inSubnet)) {
 			candidates = append(candidates, n)
 		}

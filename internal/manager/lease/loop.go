@@ -40,6 +40,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	defer stop()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
+		// "" stands for the networks without a plugin.
 		for known := map[string]bool{"": true}; ; {
 			for _, n := range l.Store.View().Networks() {
 				if name := n.Plugin(); !known[name] {
@@ -101,6 +102,7 @@ func (l *Loop) serve(ctx context.Context, d ipam.Driver, n *cluster.Network, res
 	v := l.Store.View()
 	o := Plan(v, n, rested)
 	next := n.Leased.Clone()
+	// With nothing to ask, write only to clear an old error, and only once the allocator no longer reports one.
 	if o.nothing() && (next.Err == "" || n.AllocErr != "") {
 		return nil
 	}

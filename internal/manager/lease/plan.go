@@ -54,6 +54,7 @@ func Plan(v store.View, n *cluster.Network, rested bool) (o order) {
 			free = append(free, a)
 		}
 	}
+	// Something waits for an address and the stock is empty: double the addresses, within the limits.
 	if n.AllocErr != "" && len(free) == 0 {
 		o.more = min(max(stockSize, len(l.Addrs)), maxRequested)
 	}

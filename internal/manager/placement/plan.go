@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// steady is how long the tasks must serve after a move until its source is deleted.
+	// steadyTime is how long the tasks must serve after a move until its source is deleted.
 	steadyTime = 5 * time.Second
 	// A move that has failed is tried again after retryMove, or after retrySearch if it has found no node.
 	retryMove, retrySearch = time.Minute, 10 * time.Second
@@ -84,19 +84,21 @@ func (p *planner) recordUse(s *cluster.Service, t *cluster.Task) {
 		if old == nil && u.Keep && t.Status.State == cluster.StateRunning && !p.written[u.Name] && slot.Owns(s, u.Name, nil) {
 			p.put(&cluster.LocalVolume{Name: u.Name, Home: t.NodeID, Service: s.Spec.Name, Kept: true})
 		}
+		// Record only a volume that the node has reported, that is the replica's own or kept, that is neither held nor
+		// written in this pass, and that belongs to the service.
 		if c == nil || !u.Own && !u.Keep || old.Hold != nil || p.written[u.Name] || !slot.Owns(s, u.Name, c) {
 			continue
 		}
 		o := *old
 		switch home := slot.Home(p.v, old); {
 		case home == "" || home == t.NodeID:
-			// If another service uses the volume here, it stays the recorded one, unless only this one keeps its data.
+			// The recorded service stays while it also uses the volume on this node, unless only s keeps its data.
 			if other := p.v.ServiceByName(o.Service); o.Service != s.Spec.Name && other != nil && (o.Kept || !u.Keep) && p.usedOn(t.NodeID, u.Name, other.ID) {
 				o.Home = t.NodeID
 				break
 			}
 			o.Home, o.Service, o.Kept = t.NodeID, s.Spec.Name, u.Keep
-		// The home stays if this or the recorded service keeps its data there, or if a task still uses it.
+		// The home stays if s or the recorded service keeps its data, or if a task there still uses the volume.
 		case u.Keep, o.Kept && o.Service != s.Spec.Name, p.usedOn(home, u.Name, ""):
 			continue
 		default: // the task has started here without its data
@@ -298,6 +300,7 @@ func Together(v store.View, services []*cluster.Service, from string, names []st
 		known = len(names)
 		for _, s := range services {
 			for _, t := range v.TasksOf(s.ID) {
+				// Only active replicas count that are on the node or have none yet. Tasks of global services never move.
 				if !t.Active() || t.Slot == 0 || t.NodeID != "" && t.NodeID != from || !slot.UsesAny(v, t, names...) {
 					continue
 				}

@@ -75,7 +75,7 @@ func (r *run) fail(ctx context.Context, cause error) error {
 	// Unseal the source first, or the tasks that start again after the write could not mount it.
 	if r.t.Phase == cluster.TransferStopping && r.Store.View().Node(r.t.From).Up() {
 		cancelCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		_, _ = r.call(cancelCtx, r.t.From, datacall.Request{Op: datacall.Cancel}) // a chore repeats it
+		_, _ = r.call(cancelCtx, r.t.From, datacall.Request{Op: datacall.Cancel}) // if this fails, a chore repeats the cancellation
 		cancel()
 	}
 	err := r.write(ctx, func(v store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
@@ -123,7 +123,7 @@ func (r *run) undoEarlier(ctx context.Context) error {
 	})
 }
 
-// nodes returns To, and From if it takes part.
+// nodes returns the nodes that take part: To, and before it From if that is another node and is the source or up.
 func (r *run) nodes() []string {
 	if r.t.From != r.t.To && (r.t.Source == cluster.FromNode || r.Store.View().Node(r.t.From).Up()) {
 		return []string{r.t.From, r.t.To}
@@ -268,9 +268,10 @@ func (r *run) commit(ctx context.Context) error {
 		next, changes := t.In(cluster.TransferInstalling, time.Now()), settleEarlier(v, t)
 		for _, name := range t.Names() {
 			o := v.EditVolume(name)
-			if t.Source != cluster.FromNode && t.From != t.To { // the source of a move waits for the health of its services
+			if t.Source != cluster.FromNode && t.From != t.To { // a move keeps its source until the services are healthy; see awaitHealth
 				next.Chores = slices.Concat(next.Chores, chores(v, cluster.ChoreSetAside, t.From, []string{name}))
 			}
+			// Also set aside the copy that a task has left behind on a third node.
 			if t.Source != cluster.FromNode && o.Left != t.To && o.Left != t.From {
 				next.Chores = slices.Concat(next.Chores, chores(v, cluster.ChoreSetAside, o.Left, []string{name}))
 			}

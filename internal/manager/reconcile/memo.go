@@ -58,7 +58,7 @@ func (m *Memo) Begin(v store.View) {
 	m.touch(gone)
 	m.followNodes(v)
 	m.followVolumes(v)
-	gateway := "" // or its name, with that of the service that it waits for
+	gateway := "" // empty without a gateway; otherwise its name and that of the service that it waits for
 	if g := v.Gateway(); g != nil {
 		gateway = g.Spec.Name + " " + cluster.AwaitedService(g.Spec)
 	}

@@ -112,7 +112,7 @@ func Number(todo Todo, newID func() string) {
 const ClockSkew = time.Minute
 
 // After returns the end of a wait that started at from, which may be a time of another host's
-// clock. If the wait would last longer than intended, that clock was wrong, and After returns
+// clock. If from is more than ClockSkew in the future, that clock was wrong, and After returns
 // zero: the wait is over.
 func After(from time.Time, wait time.Duration, now time.Time) time.Time {
 	if from.Sub(now) > ClockSkew {

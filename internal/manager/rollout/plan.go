@@ -186,7 +186,8 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 	return dirty
 }
 
-// restarts reports whether the new spec starts a place whose task has ended. With a schedule only a forced update does.
+// restarts reports whether the new spec starts a place whose task has ended. With a schedule only a forced update does,
+// unless the schedule is in the labels of swarm-cronjob.
 func (r *rollout) restarts(last *cluster.Task) bool {
 	if s := slot.ScheduleOf(r.svc); s != nil && !s.Cronjob {
 		lastSpec := r.v.SpecOf(last.ServiceID, last.SpecVersion)
@@ -217,16 +218,17 @@ func (r *rollout) policy(t *cluster.Task) slot.Restart {
 	return slot.RestartOf(nil)
 }
 
-// frozen reports whether a task must not be replaced now: the state of its node is unknown, users
-// have paused the node, or its data has yet to move.
+// frozen reports whether a task must not be replaced now: its node is removed or not ready, users have drained
+// or paused the node, or the task's data has yet to move.
 func (r *rollout) frozen(t *cluster.Task) bool {
 	n := r.v.Node(t.NodeID)
 	if n == nil {
-		return t.NodeID != "" // package services moves it
+		return t.NodeID != "" // the node was removed, so package services replaces the task
 	}
 	if slot.AwaitsMove(r.v, t) {
 		return true
 	}
+	// A pause matters only to global services (slot 0). The gateway also runs on drained and paused nodes.
 	return n.Status.State != swarm.NodeStateReady || (n.Draining() || t.Slot == 0 && n.Paused()) && !cluster.IsGateway(r.svc.Spec)
 }
 
@@ -249,6 +251,7 @@ func (r *rollout) status(st swarm.UpdateStatus) {
 // parallelism allows, or completes the update.
 func (r *rollout) step(dirty []outdatedPlace) {
 	f := r.evaluate()
+	// A failed task of a scheduled service is a failed run, and does not stop the update.
 	if f.failure != nil && r.svc.Scheduled == nil && r.tooMany(f.failures, f.updatedPlaces+len(dirty)) && r.handleFailure(f.failure) {
 		return
 	}

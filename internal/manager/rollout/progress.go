@@ -122,8 +122,10 @@ func (r *rollout) settled(newTasks []*cluster.Task) (time.Time, bool) {
 func (r *rollout) failed(t *cluster.Task) bool {
 	if !t.Status.State.Terminal() {
 		_, served := r.began[t.ID]
+		// The deadline does not apply to a task with a restart delay (NotBefore), or to one that is no longer wanted.
 		return !served && t.Desired <= cluster.StateRunning && !r.deadlineOf(t).After(r.now) && t.NotBefore.IsZero()
 	}
+	// A task that was stopped, or was created before this update began, is not a failure of the update.
 	if !t.EndedByItself() || r.svc.Update.StartedAt != nil && t.CreatedAt.Before(r.svc.Update.StartedAt.Add(-reconcile.ClockSkew)) {
 		return false
 	}

@@ -151,6 +151,7 @@ func (b *balancer) move(s *balance) []store.Change {
 	}
 	movers := map[*host]*cluster.Task{}
 	for _, t := range s.steady {
+		// A task with its own or kept volumes stays with its data.
 		if b.settled(t.CreatedAt, settling) && !slices.ContainsFunc(slot.Uses(b.v, t), func(u slot.Use) bool { return u.Own || u.Keep }) {
 			movers[b.hosts[t.NodeID]] = t
 		}
@@ -163,6 +164,7 @@ func (b *balancer) move(s *balance) []store.Change {
 	targets := b.candidates(s, b.targets(s), 1)
 	for _, h := range b.candidates(s, slices.DeleteFunc(slices.Clone(b.order), func(h *host) bool { return movers[h] == nil }), -1) {
 		for _, other := range targets {
+			// Gains compare lexicographically. A move must beat the best so far, and be above zero.
 			if g := b.gain(s, h, other); slices.Compare(g, bestGain) > 0 && slices.Compare(g, make([]int, len(g))) > 0 {
 				from, to, bestGain = h, other, g
 			}

@@ -166,7 +166,7 @@ func (p *planner) assignAndClaim(t *cluster.Task, h *host, n *requirements, uses
 		}
 	}
 	if group == len(p.todo) {
-		p.todo.Add()
+		p.todo.Add() // an empty group, which the next line fills
 	}
 	p.todo[group] = append(p.todo[group], writes...)
 }
@@ -175,6 +175,7 @@ func (p *planner) assignAndClaim(t *cluster.Task, h *host, n *requirements, uses
 // node will be able to run the task in a moment.
 func (p *planner) preferred(of version, n *requirements, t *cluster.Task, uses []slot.Use) (h *host, reason string) {
 	for _, u := range uses {
+		// Spread preferences take precedence over a volume whose name the replicas share.
 		if u.Volume == nil || !u.Own && len(n.spread) > 0 {
 			continue
 		}
@@ -190,6 +191,7 @@ func (p *planner) preferred(of version, n *requirements, t *cluster.Task, uses [
 			if n.obstacleOn(h, p.running(of.service, h)) == none {
 				return h, ""
 			}
+			// A task waits only for the home (nodes[0]) of its own volume.
 			if i == 0 && u.Own && p.soonFree(n, t, h) {
 				return nil, cluster.WaitsFor + "node " + h.node.Hostname() + ", which has volume " + u.Name
 			}
@@ -266,6 +268,7 @@ func (p *planner) destination(t *cluster.Transfer) (best *host, reason string) {
 	var bestRank ranked
 	need := &requirements{}
 	for _, h := range p.order {
+		// Skip other nodes than the one that the user has named, and the source of a move.
 		if t.To != "" && h.node.ID != t.To || t.Source == cluster.FromNode && h.node.ID == t.From {
 			continue
 		}

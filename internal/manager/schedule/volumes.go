@@ -44,6 +44,7 @@ func (s *volumeUsage) choose(h *host, mounts []mount.Mount) (ids []string) {
 	for _, m := range mounts {
 		group, isGroup := strings.CutPrefix(m.Source, cluster.GroupPrefix)
 		i := slices.IndexFunc(s.all, func(v *cluster.Volume) bool {
+			// A group matches its volumes that no earlier mount has taken. Any other source is a volume's name or id.
 			if isGroup && (v.Spec.ClusterVolumeSpec.Group != group || slices.Contains(ids, v.ID)) || !isGroup && v.Spec.Name != m.Source && v.ID != m.Source {
 				return false
 			}
@@ -61,6 +62,7 @@ func (s *volumeUsage) choose(h *host, mounts []mount.Mount) (ids []string) {
 func (s *volumeUsage) free(v *cluster.Volume, h *host, readOnly bool) bool {
 	csiNode, users, mode := h.node.PluginAt(v.Spec.Driver), s.of(v.ID), v.Spec.ClusterVolumeSpec.AccessMode
 	stillMounted := users.left[h].writers > 0 || readOnly && users.left[h].tasks > 0
+	// A host without the plugin can only use a volume that an ended task has left mounted there.
 	if csiNode == nil && !stillMounted || !v.Usable() {
 		return false
 	}

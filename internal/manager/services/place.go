@@ -83,6 +83,7 @@ func (s *servicePlan) replace(pl slot.Place, good, deadTasks []*cluster.Task, ve
 		return
 	}
 	runs := func(t *cluster.Task) bool { return verdicts[t] != ended }
+	// Without addresses and ports, replace tasks only if the allocation has failed and all of them have ended.
 	if !s.allocated() && (!s.allocationFailed() || slices.ContainsFunc(deadTasks, runs)) {
 		return // nothing can be created yet, and stopping the task now would lose the reason
 	}
@@ -184,8 +185,8 @@ func (s *servicePlan) replaceDrained(pl slot.Place, good, deadTasks, leavingTask
 		store.CreateTask(slot.NewTask(s.svc, pl.Key, cluster.StateRunning, time.Time{})))
 }
 
-// hasNoNode reports whether there is no node for a replacement. The task on the drained node is
-// then stopped without one.
+// hasNoNode reports whether a task is pending with an error and older than slot.RoomTimeout, and schedules a check if it
+// is younger. The task that it replaces on a drained node is then stopped without waiting for it.
 func (s *servicePlan) hasNoNode(t *cluster.Task) bool {
 	if t.Status.State != cluster.StatePending || t.Status.Err == "" {
 		return false

@@ -220,7 +220,7 @@ func (s *servicePlan) global() {
 		}
 	}
 	constraints := s.matcherOf(s.svc.Spec)
-	gateway := cluster.IsGateway(s.svc.Spec) // like published ports, it also answers on drained and paused nodes
+	gateway := cluster.IsGateway(s.svc.Spec) // like published ports, the gateway also answers on drained and paused nodes
 	for _, n := range s.v.Nodes() {
 		key := cluster.SlotKey{NodeID: n.ID}
 		pl, found := at[n.ID]

@@ -29,8 +29,8 @@ func compareSpecs(cur, other *swarm.ServiceSpec) specChange {
 		return specSame
 	}
 	if !sameEndpoint(cur.EndpointSpec, other.EndpointSpec) || cur.Labels[labels.SecretEnv] != other.Labels[labels.SecretEnv] ||
-		cluster.Shares(cur) != cluster.Shares(other) || // their tasks are in the ingress network
-		cluster.DNSRR(cur) && cur.Labels[labels.IP] != other.Labels[labels.IP] || // the address of the task
+		cluster.Shares(cur) != cluster.Shares(other) || // with skep.weight, tasks join the ingress network
+		cluster.DNSRR(cur) && cur.Labels[labels.IP] != other.Labels[labels.IP] || // with dnsrr, skep.ip is the address of the task
 		cluster.HostPorts(cur) && (cur.Labels[labels.PublishAddress] != other.Labels[labels.PublishAddress] || cur.Labels[labels.PublishSources] != other.Labels[labels.PublishSources]) {
 		return specDifferent
 	}
@@ -76,6 +76,7 @@ func (o Outdated) Has(t *cluster.Task) bool {
 		c = specDifferent // also if the version is not in the store any more
 		if taskSpec := o.v.SpecOf(t.ServiceID, t.SpecVersion); taskSpec != nil {
 			c = compareSpecs(o.svc.Spec, taskSpec.Spec)
+			// If a schedule runs the service by forced updates, other changes of the spec wait for the next run.
 			if c != specSame && taskSpec.Spec.TaskTemplate.ForceUpdate == o.svc.Spec.TaskTemplate.ForceUpdate &&
 				RunsByForce(o.svc) && runsByForce(taskSpec.Spec, taskSpec.Options()) {
 				c = specSame // the task belongs to the current run

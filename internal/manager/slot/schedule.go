@@ -131,6 +131,7 @@ func runsByForce(spec *swarm.ServiceSpec, o *labels.Options) bool {
 // starts, which would stop the run and delete the history. A spec that changes nothing but the number is meant to stop
 // the run, and is returned as it is.
 func keepRun(s *cluster.Service, spec *swarm.ServiceSpec) *swarm.ServiceSpec {
+	// Both specs must run by forced updates. A schedule of swarm-cronjob counts only while skep runs it (Scheduled).
 	if !noReplicas(spec) || !runsByForce(spec, s.OptionsOf(spec)) || !RunsByForce(s) || ScheduleIn(spec).Cronjob && s.Scheduled == nil {
 		return spec // swarm-cronjob scales to 0 itself
 	}

@@ -22,6 +22,7 @@ func Update(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.T
 	}
 	next := cluster.Hook{Next: spec, NextAuth: auth, Since: now.UTC()}
 	if h := s.Hook; h != nil {
+		// Remember a post-update command of the earlier update that has not started yet.
 		next.PostDue = h.PostDue || !h.Before() && h.Job == ""
 	}
 	if h := s.Hook; h.Before() && h.Failure == "" && compareSpecs(spec, h.Next) != specDifferent && spec.Labels[labels.HookPre] == h.Next.Labels[labels.HookPre] {
@@ -37,6 +38,7 @@ func Release(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.
 	switch h := s.Hook; {
 	case spec.Labels[labels.HookPost] == "":
 		s.Hook = nil
+	// The post-update command is due after new tasks, and again if it has failed.
 	case hooked(s, spec), h != nil && !h.Before() && h.Failure != "":
 		s.Hook = &cluster.Hook{Since: now.UTC()}
 	case h.Before():
@@ -73,8 +75,8 @@ func pinned(s *cluster.Service, next *swarm.ServiceSpec) *swarm.ServiceSpec {
 	return &spec
 }
 
-// hooked reports whether a new spec is an update around which commands run. Jobs and scheduled services get
-// new tasks with each run.
+// hooked reports whether a new spec replaces the tasks, so that pre- and post-update commands run if it has any. Jobs
+// and scheduled services run none, since they get new tasks with each run.
 func hooked(s *cluster.Service, spec *swarm.ServiceSpec) bool {
 	return !cluster.Job(spec) && ScheduleIn(spec) == nil && compareSpecs(spec, s.Spec) == specDifferent
 }
@@ -107,7 +109,9 @@ func (o Outdated) UpToDate(tasks []*cluster.Task) bool {
 	return !slices.ContainsFunc(tasks, func(t *cluster.Task) bool { return t.Desired <= cluster.StateRunning && o.Has(t) })
 }
 
-// FailureAction returns what happens if an update of a service to spec fails.
+// FailureAction returns what happens if an update of a service to spec fails. An update to a followed image is rolled
+// back if the labels for following ask for that. Otherwise the spec decides, but a rollback becomes a pause if the
+// spec's author is marked as revoked.
 func FailureAction(s *cluster.Service, spec *swarm.ServiceSpec) swarm.FailureAction {
 	if f := FollowOf(s, spec); f != nil && f.Rollback && s.Followed != nil && s.Followed.Used && DigestOf(spec) == s.Followed.Digest {
 		return swarm.UpdateFailureActionRollback

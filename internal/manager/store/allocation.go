@@ -16,6 +16,7 @@ func (x *tx) settleAllocation(old, n *cluster.Service, was, is specText) {
 		return
 	}
 	sameAllocation := old != nil && old.Allocated == old.SpecVersion && x.sameNeeds(was, is)
+	// Since FormatSecond, a service with the label skep.weight is left to the allocator even without ports and networks.
 	if sameAllocation || needsNothing(n) && (x.Format() < FormatSecond || !cluster.Shares(n.Spec)) {
 		n.Allocated, n.AllocErr = n.SpecVersion, ""
 	}
@@ -30,6 +31,7 @@ func needsNothing(s *cluster.Service) bool {
 // form.
 func (x *tx) sameNeeds(a, b specText) bool {
 	if x.Format() < FormatSecond {
+		// Compare only the known fields, as managers of the first release do.
 		a.text, b.text = logged{}, logged{}
 	}
 	needsA, err1 := a.needs()

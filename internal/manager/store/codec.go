@@ -108,7 +108,7 @@ func (t *tables) toWire(w *wireChange, c *Change) error {
 	if c.Task != nil {
 		w.Task = wireTaskOf(c.Task)
 		if c.Op == OpUpdate {
-			w.Task.Status = nil // loops do not write it
+			w.Task.Status = nil // an update never changes the status; see UpdateTask
 		}
 	}
 	if c.Op == OpDelete || c.Object == nil {

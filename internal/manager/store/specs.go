@@ -151,6 +151,7 @@ func (x *tx) same(a, b specText) bool {
 		return a.spec == b.spec
 	}
 	if x.Format() < FormatSecond {
+		// Compare only the known fields, as managers of the first release do.
 		a.text, b.text = logged{}, logged{}
 	}
 	textA, err1 := a.json()

@@ -297,7 +297,7 @@ func (t *tables) TasksOf(serviceID string) []*cluster.Task {
 	return out
 }
 
-// TasksAt returns the tasks in one place of a service, sorted by creation.
+// TasksAt returns the tasks in one place of a service, sorted by node and creation.
 func (t *tables) TasksAt(serviceID string, place cluster.SlotKey) []*cluster.Task {
 	var out []*cluster.Task
 	from := &cluster.Task{ServiceID: serviceID, Slot: place.Slot, NodeID: place.NodeID}

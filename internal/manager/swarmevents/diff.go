@@ -38,7 +38,7 @@ func diffNoun(old, current []*store.Summary) (out []events.Message) {
 	return out
 }
 
-// compare returns the events for the change of an object. was is nil for a new object, and is for a removed one.
+// compare returns the events for the change of an object. For a new object was == nil, and for a removed one is == nil.
 func compare(was, is *store.Summary) (out []events.Message) {
 	add := func(action events.Action, o *store.Summary, attrs map[string]string) {
 		if attrs == nil {

@@ -38,8 +38,8 @@ const (
 	minBackoff, maxBackoff = time.Second, time.Minute
 	// maxCalls limits the concurrent calls to one plugin.
 	maxCalls    = 8
-	maxErr      = 1 << 10
-	maxAttempts = 20
+	maxErr      = 1 << 10 // bytes of an error that is stored in a volume
+	maxAttempts = 20      // of a write that conflicts with others
 )
 
 // work is the state of a running loop. Only its goroutine uses it.

@@ -84,7 +84,7 @@ func states(v store.View, o *cluster.Volume, wanted map[string]bool) (out []clus
 	for _, p := range o.Published {
 		runs, used := wanted[p.NodeID]
 		switch {
-		case p.State == volume.StatePendingUnpublish: // it must be unpublished completely first
+		case p.State == volume.StatePendingUnpublish: // the unpublishing must finish, even if a task needs the volume again
 		case !used:
 			p.State = volume.StatePendingUnpublish
 		case p.State == volume.StatePublished && !runs:
@@ -100,6 +100,7 @@ func states(v store.View, o *cluster.Volume, wanted map[string]bool) (out []clus
 	for _, id := range slices.Sorted(maps.Keys(wanted)) {
 		singleNode := o.Spec.ClusterVolumeSpec.AccessMode.Scope != volume.ScopeMultiNode
 		plugin := v.Node(id).PluginAt(o.Spec.Driver)
+		// Skip nodes that have a publication or lack the plugin. A single-node volume waits until no other node has it.
 		if o.At(id) != nil || plugin == nil || singleNode && len(out) > 0 {
 			continue
 		}

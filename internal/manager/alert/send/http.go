@@ -60,6 +60,7 @@ func post(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	resp, err := client.Do(req)
+	// Remove the URL from the error, since it may contain a token.
 	if withURL := (*url.Error)(nil); errors.As(err, &withURL) {
 		err = withURL.Err
 	}
@@ -67,7 +68,7 @@ func post(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 		return err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode/100 != 2 { // the body is left out, since servers repeat the path there
+	if resp.StatusCode/100 != 2 { // the error omits the body, in which servers repeat the URL's secret path
 		return fmt.Errorf("the server answers with %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 	return nil
@@ -96,7 +97,8 @@ var (
 	mention     = regexp.MustCompile(`(?i)@(everyone|here|channel|all)\b`)
 )
 
-// chatText puts all text into code, where chats read no markup. A word joiner keeps the mentions of groups from working.
+// chatText formats a message as Markdown code, in which chats interpret no markup. A word joiner (U+2060) disables
+// mentions such as @everyone.
 func chatText(m *Message) string {
 	quote := func(text string) string { return mention.ReplaceAllString(chatEscapes.Replace(text), "@\u2060$1") }
 	subject, text := quote(m.subject()), ""
@@ -106,7 +108,8 @@ func chatText(m *Message) string {
 	return "`" + subject + "`\n```\n" + text + "```"
 }
 
-// encodeWord encodes the text of a header by RFC 2047, also if it only looks encoded.
+// encodeWord encodes the text of a header by RFC 2047. A word joiner (U+2060) breaks up each "=?" in the text, which
+// a reader would take for the start of an encoded word.
 func encodeWord(text string) string {
 	return mime.QEncoding.Encode("utf-8", strings.ReplaceAll(text, "=?", "=\u2060?"))
 }

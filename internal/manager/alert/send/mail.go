@@ -28,10 +28,11 @@ const (
 
 var mailPorts = map[string]string{schemeStartTLS: "587", schemeTLS: "465", schemePlain: "25"}
 
-// maxMail limits the text of a mail, and all answers of its server.
+// maxMail limits the text of a mail, in bytes. All answers of its server together may have four times as many.
 const maxMail = 64 << 10
 
-// mailTo sends a message by SMTP. If the server refuses some recipients, the others still get it, unless it is a test.
+// mailTo sends a message by SMTP. If the server refuses some recipients, the others still get the message, unless it
+// is a test message.
 func mailTo(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 	u, err := url.Parse(r.URL)
 	if err != nil {
@@ -118,7 +119,8 @@ func login(conn net.Conn, u *url.URL, config *tls.Config, hostname string) (*smt
 	return c, nil
 }
 
-// loginAuth is the mechanism LOGIN, for servers without PLAIN. It has the answers that are left.
+// loginAuth is the mechanism LOGIN, for servers without PLAIN. It holds the answers not yet sent: at first the user
+// name and the password.
 type loginAuth []string
 
 // Start implements smtp.Auth.

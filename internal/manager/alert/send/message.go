@@ -42,7 +42,7 @@ type Message struct {
 	Manager  string   // host name of the sender
 }
 
-// Deliver sends a message. A heartbeat ignores it.
+// Deliver sends a message. For a heartbeat receiver it only requests the URL, and ignores m.
 func Deliver(ctx context.Context, r *cluster.ReceiverSpec, m Message) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

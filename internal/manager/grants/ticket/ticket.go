@@ -63,6 +63,7 @@ func (t *Ticket) admit(v store.View) error {
 	t.User.Groups = slices.DeleteFunc(slices.Clone(t.User.Groups), func(group string) bool {
 		return !slices.Contains(login.Admitted, labels.LoginGroup+group)
 	})
+	// A user is admitted by a group, or by name. Names count only for users with a grant.
 	if len(t.User.Groups) == 0 && (t.Grant == "" || !slices.Contains(login.Admitted, t.User.ID)) {
 		return errs.Deniedf("%s may not open %s: ask an admin of that service", t.User.Name, t.Host)
 	}
