@@ -104,7 +104,7 @@ func (a *Author) WriterOf(part string) *Author {
 			return &a.Earlier[i].Author
 		}
 	}
-	if !a.Limited() && !a.Scoped() {
+	if !a.Limited() && !a.Scoped() { // an admin of the whole swarm
 		return nil
 	}
 	return a
@@ -128,9 +128,10 @@ const AuthorAdmin = "admin"
 // clients. No grant can have this name.
 const AnyAdmin = "an admin"
 
-// Accepts reports whether a service may use a secret or config written by the client payload, without comparing their
-// rights: that client is also the author of the service, or an admin has confirmed the service. a is the author of the
-// service and may be nil; service are its labels.
+// Accepts reports whether a service may use a secret or config without a comparison of their authors' rights. That is
+// so if an admin has confirmed the service, if both have the same author, or if the service's author is AnyAdmin.
+// a is the author of the service and may be nil, payload is the author of the secret or config, and service has the
+// labels of the service.
 func (a *Author) Accepts(payload *Author, service map[string]string) bool {
 	return service[labels.Author] == AuthorAdmin || a != nil && (a.Name == payload.Name || a.Name == AnyAdmin)
 }
@@ -144,6 +145,7 @@ func AuthorOf(objectLabels map[string]string) *Author {
 	}
 	var a Author
 	if err := json.Unmarshal([]byte(text), &a); err != nil || a.Validate() != nil {
+		// The rights select only objects whose label skep.author is empty, which no valid author is.
 		return &Author{Name: "an unknown author", ClientRights: ClientRights{Role: RoleRead, Labels: []string{labels.Author + "="}}}
 	}
 	return &a
@@ -161,9 +163,9 @@ func (a *Author) Scoped() bool { return a != nil && a.ClientRights.Scoped() }
 // Limited reports whether the author had a role below admin. a may be nil.
 func (a *Author) Limited() bool { return a != nil && a.Role != RoleAdmin }
 
-// Squatter returns the author of an object if a service would adopt the object by referring to its name, or nil. That is
-// so if the author is a client of another part of the swarm, and the name does not show it by the prefix of the
-// author's stack. object and service are the labels of the two.
+// Squatter returns the author of an object if a service could unknowingly adopt the object by its name, or nil.
+// That is so if the author is limited to another part of the swarm, unless the name reveals the owner by beginning with
+// STACK_ of the author's stack. object and service are the labels of the object and of the service.
 func Squatter(name string, object, service map[string]string) *Author {
 	a := AuthorOf(object)
 	if !a.Scoped() || a.Owns(service) {

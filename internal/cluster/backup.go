@@ -156,8 +156,9 @@ func (b *Backup) OfService() bool { return b.Kind == BackupVolumes || b.Kind == 
 // maxOwnerLabels limits the bytes of the labels that are stored with each backup and each copy of a volume.
 const maxOwnerLabels = 4 << 10
 
-// OwnerLabels returns the labels by which clients may own an object. Routes are left out, since they may have passwords.
-// If the rest exceeds maxOwnerLabels, only the labels for the stack and the author stay.
+// OwnerLabels returns the labels by which clients may own an object. It omits the labels traefik.… and skep.…, except
+// the author, since those of routes may have passwords. If the rest exceeds maxOwnerLabels, only the labels for the
+// stack and the author stay, unless their value alone exceeds it.
 func OwnerLabels(all map[string]string) map[string]string {
 	out, size := map[string]string{}, 0
 	for key, value := range all {

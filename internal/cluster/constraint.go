@@ -77,6 +77,8 @@ func (c Constraint) OfOneNode() bool {
 	return false
 }
 
+// matchIP matches a node's address, with or without a port, against c.Value, which is an address or a CIDR prefix. If
+// either is not valid, it reports false, also for "!=".
 func (c Constraint) matchIP(addr string) bool {
 	ip, err := netip.ParseAddr(addr)
 	if err != nil {

@@ -24,8 +24,8 @@ const maxIfName = 14
 
 var (
 	usableIfName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
-	// Settings of an interface contain IFNAME instead of its name, which is not known yet. The
-	// docker command converts it to lower case.
+	// ifSetting matches a sysctl of an interface, which has the placeholder IFNAME instead of the interface's name,
+	// because that is not known yet. The docker command converts the placeholder to lower case.
 	ifSetting = regexp.MustCompile(`^(net\.(?:ipv4|ipv6|mpls)\.[a-z]+\.)(?:IFNAME|ifname)(\.[a-z0-9_]+)$`)
 )
 

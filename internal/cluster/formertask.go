@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// SlotOfName returns the slot in a name that Task.Name has returned, or 0 if it has none.
+// SlotOfName returns the slot in a name SERVICE.SLOT.ID that Task.Name has returned, or 0 if it has none.
 func SlotOfName(name string) int {
 	parts := strings.Split(name, ".")
 	slot, _ := strconv.Atoi(parts[max(len(parts)-2, 0)])

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 )
 
-// FreeAddresses returns how many addresses of a range are left if some are used, up to the limit of 64 bits.
+// FreeAddresses returns the number of addresses in a prefix minus used, or math.MaxUint64 if that does not fit.
 func FreeAddresses(in netip.Prefix, used uint64) uint64 {
 	bits := in.Addr().BitLen() - in.Bits()
 	if bits > 64 || bits == 64 && used == 0 {

@@ -100,6 +100,7 @@ func (s DNSSettings) validateProvider() error {
 		}
 	case DNSCloudflare:
 		u, err := url.Parse(s.Server)
+		// The API token goes to this URL, so plain HTTP is allowed only on loopback. An empty one means Cloudflare's own.
 		safe := s.Server == "" || err == nil && u.Host != "" && u.User == nil && (u.Scheme == "https" || u.Scheme == "http" && net.ParseIP(u.Hostname()).IsLoopback())
 		if s.Secret == "" || !safe {
 			return errs.Invalidf("--dns cloudflare needs --dns-secret with an API token; --dns-server must be empty or the https:// URL of the API")
@@ -128,7 +129,8 @@ func validServer(address string) bool {
 	return net.ParseIP(address) != nil || labels.ValidHost(strings.ToLower(strings.TrimSuffix(address, ".")))
 }
 
-// LockHolder returns the Holder of a GatewayLock. It includes the authenticated node, so that no other can act as the holder.
+// LockHolder returns the Holder of a GatewayLock. It includes the authenticated node, so that no other node can act as
+// the holder.
 func LockHolder(node, gateway string) string { return node + "/" + gateway }
 
 func (s CertificateSettings) validate() error {

@@ -27,7 +27,8 @@ type Hook struct {
 // Before reports whether an update waits for the command. h may be nil.
 func (h *Hook) Before() bool { return h != nil && h.Next != nil }
 
-// Cancel returns the hook that is left if the update that waits for h is given up, or nil.
+// Cancel returns the hook that is left if the update that waits for h is given up: the post-update command of the
+// previous update if that is still due, and otherwise nil. It does not change h.
 func (h *Hook) Cancel() *Hook {
 	if !h.PostDue {
 		return nil

@@ -53,7 +53,8 @@ func (o *LocalVolume) CopyOn(nodeID string) *VolumeCopy {
 	return nil
 }
 
-// External reports whether the data is on no node's disk. o may be nil.
+// External reports whether the data is on no node's disk. The copy on Home decides; without one, there must be copies
+// and all must be external. o may be nil.
 func (o *LocalVolume) External() bool {
 	if c := o.CopyOn(o.home()); c != nil {
 		return c.External

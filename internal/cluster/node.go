@@ -13,7 +13,7 @@ const (
 )
 
 // Down reports whether the node is down, so that its tasks do not run any more. An unknown state
-// is not down.
+// is not down. A nil node is down.
 func (n *Node) Down() bool { return n == nil || n.Status.State == swarm.NodeStateDown }
 
 // Draining reports whether users have drained the node.

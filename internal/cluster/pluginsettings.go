@@ -57,7 +57,7 @@ func (s PluginSettings) With(c *plugin.Config, assignments []string) (PluginSett
 			return nil, errs.Invalidf("%q is not settable", key)
 		case strings.ContainsRune(value, 0):
 			return nil, errs.Invalidf("the value of %q has a zero byte", key)
-		case all[i].field != "value" && value != "" && !path.IsAbs(value):
+		case all[i].field != "value" && value != "" && !path.IsAbs(value): // the source of a mount, or the path of a device
 			return nil, errs.Invalidf("the value of %q is not an absolute path", key)
 		}
 		out[all[i].name] = value

@@ -86,7 +86,7 @@ func (p *Publishing) Kind() ItemKind {
 	return ItemGuarded
 }
 
-// AtOneAddress reports whether two results of Where have an address in common.
+// AtOneAddress reports whether two results of Where have an address in common. An empty one stands for all addresses.
 func AtOneAddress(a, b []netip.Addr) bool {
 	return len(a) == 0 || len(b) == 0 || slices.ContainsFunc(a, func(x netip.Addr) bool { return slices.Contains(b, x) })
 }

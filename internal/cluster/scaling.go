@@ -24,7 +24,7 @@ const defaultIdle = 5 * time.Minute
 // IdleTime returns the time without requests after which a service has no replicas. It is zero for services that
 // do not scale to zero.
 func IdleTime(o *labels.Options) time.Duration {
-	if o.Scale.Lowest > 0 || o.Scale.Highest == 0 {
+	if o.Scale.Lowest > 0 || o.Scale.Highest == 0 { // Highest is 0 without the label skep.scale
 		return 0
 	}
 	return cmp.Or(o.ScaleIdle, defaultIdle)

@@ -90,7 +90,7 @@ func (s Subnets) IPv4For(a netip.Addr) netip.Addr {
 		return netip.Addr{}
 	}
 	base, b := six.Prefix.Masked().Addr().As16(), a.As16()
-	if [8]byte(base[:8]) != [8]byte(b[:8]) {
+	if [8]byte(base[:8]) != [8]byte(b[:8]) { // IPv6For sets only the lower 64 bits
 		return netip.Addr{}
 	}
 	offset := binary.BigEndian.Uint64(b[8:]) - binary.BigEndian.Uint64(base[8:])

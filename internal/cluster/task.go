@@ -102,7 +102,8 @@ func (s Status) Outcome() State {
 	return s.State
 }
 
-// Seen returns the task with its terminal state even if volumes are still mounted.
+// Seen returns the task with its terminal state even if volumes are still mounted. In that case the result is a copy,
+// with Status.Message appended to Status.Err.
 func (t *Task) Seen() *Task {
 	if t.Status.Ended == 0 {
 		return t
@@ -131,8 +132,8 @@ func (t *Task) Number() int {
 	return t.Slot
 }
 
-// Name returns the name of the task and of its container: service.slot.id, or service.node.id for
-// global services.
+// Name returns the name of the task and of its container: service.slot.id, or service.node.id if
+// Number is 0, as it is for global services and for the first slot of a job.
 func (t *Task) Name(service string) string {
 	if n := t.Number(); n > 0 {
 		return fmt.Sprintf("%s.%d.%s", service, n, t.ID)
@@ -208,5 +209,6 @@ func (t *Task) AddrIn(networkID string) netip.Addr {
 
 // Lacks reports whether the task's addresses have been allocated and none of them is in the given network.
 func (t *Task) Lacks(networkID string) bool {
+	// A task has been allocated if it has left the state NEW or has any address.
 	return (t.Status.State > StateNew || len(t.Networks) > 0) && !t.AddrIn(networkID).IsValid()
 }

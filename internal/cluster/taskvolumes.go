@@ -21,6 +21,7 @@ func NamedVolumes(spec *swarm.ServiceSpec) (all []mount.Mount) {
 		if m.Type != mount.TypeVolume || m.Source == "" {
 			continue
 		}
+		// With driver options, such as those for NFS, or with a plugin, the data may be elsewhere.
 		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil &&
 			(len(o.DriverConfig.Options) > 0 || !slices.Contains([]string{"", "local", "default"}, o.DriverConfig.Name)) {
 			continue
@@ -36,7 +37,7 @@ func VolumeName(source string, s *Service, t *Task, n *Node) string {
 	if !strings.Contains(source, "{{") {
 		return source
 	}
-	const unknown = "\x00"
+	const unknown = "\x00" // a name that contains it fails ValidVolumeName below
 	var data template.Task
 	data.Service.ID, data.Service.Name, data.Service.Labels = s.ID, s.Spec.Name, s.Spec.Labels
 	data.Node.ID, data.Node.Hostname, data.Task.ID, data.Task.Name = unknown, unknown, unknown, unknown
@@ -45,6 +46,7 @@ func VolumeName(source string, s *Service, t *Task, n *Node) string {
 		data.Node.ID, data.Node.Hostname, data.Task.ID, data.Task.Name = n.ID, n.Description.Hostname, t.ID, t.Name(s.Spec.Name)
 		data.Node.Platform.Architecture, data.Node.Platform.OS = n.Description.Platform.Architecture, n.Description.Platform.OS
 	}
+	// A task without a slot number, as of a global service, has its node's id in that place.
 	if data.Task.Slot = data.Node.ID; t.Number() > 0 {
 		data.Task.Slot = strconv.Itoa(t.Number())
 	}

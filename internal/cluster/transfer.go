@@ -100,7 +100,7 @@ func (t *Transfer) Needs(name string) bool {
 // Ended reports whether the transfer is done or has failed.
 func (t *Transfer) Ended() bool { return t.Phase == TransferDone || t.Phase == TransferFailed }
 
-// Busy reports whether the data is not in its place yet.
+// Busy reports whether the transfer is in a phase before TransferStarting, so that To does not have the volumes yet.
 func (t *Transfer) Busy() bool { return !t.Ended() && t.Phase != TransferStarting }
 
 // Names returns the names of the volumes.
@@ -127,7 +127,7 @@ func (t *Transfer) In(phase TransferPhase, now time.Time) *Transfer {
 func (t *Transfer) Fail(reason string, now time.Time) *Transfer {
 	c := t.In(TransferFailed, now)
 	c.Err = reason
-	if t.Phase == TransferRequested {
+	if t.Phase == TransferRequested { // no node has begun, so there is nothing to undo
 		return c
 	}
 	c.Chores = slices.Clone(t.Chores)

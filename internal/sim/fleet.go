@@ -179,11 +179,12 @@ func (f *Fleet) receiveAssignments(m *machine, v store.View, now time.Time) {
 		assigned[t.ID] = true
 		c := m.containers[t.ID]
 		switch {
-		case c == nil && t.Status.State.Terminal():
+		case c == nil && t.Status.State.Terminal(): // the task has ended, and needs no container
 		case c == nil:
 			c = f.container(v, t, now)
 			if t.Desired > cluster.StateRunning || t.Status.State == cluster.StateRunning {
-				// The task should stop, but its container never existed or was lost in a power cut.
+				// The container never existed or was lost in a power cut. A task that should stop is reported as shut
+				// down, and one that the managers take for running as killed.
 				c.state, c.ended = cluster.StateShutdown, now
 				if t.Desired <= cluster.StateRunning {
 					c.state, c.err, c.exit = cluster.StateFailed, "task: non-zero exit (137)", 137

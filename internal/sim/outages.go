@@ -85,7 +85,7 @@ func mayBeOut(s *cluster.Service) int {
 	case c.Order == swarm.UpdateOrderStartFirst && (s.Update == nil || !strings.Contains(s.Update.Message, "stopping tasks first")):
 		return 0
 	case c.Parallelism == 0:
-		return 1 << 30
+		return 1 << 30 // parallelism 0 means no limit
 	}
 	return int(c.Parallelism)
 }

@@ -186,6 +186,7 @@ func (s *Swarm) write(ctx context.Context, changes func(store.View) []store.Chan
 		if len(cs) == 0 {
 			return nil
 		}
+		// Without a leader the term is -1, which propose would accept as current; with 1 it returns ErrNotLeader.
 		err := s.propose(ctx, s.randomSource, max(s.leader(), 1), cs...)
 		if errors.Is(err, errAnswerLost) {
 			return nil // a user would find out that the change was applied

@@ -20,13 +20,13 @@ import (
 )
 
 // account returns the swarm's account at the CA, and sends the CA a changed email address. It registers an account if
-// there is none, if the external account has changed, or if the stored one has lostURL, which the CA no longer knows.
-// lostURL may be empty.
+// there is none, if the external account binding has changed, or if the stored account's URL is lostURL. lostURL is
+// empty, or the URL of an account that the CA no longer knows.
 func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostURL string) (acme.Account, error) {
 	usable := func(s status.Account) bool {
 		return s.URL != "" && s.URL != lostURL && (a.cfg.Binding == "" || a.cfg.Binding == s.Binding)
 	}
-	// The library cannot send an empty list of contacts, so the authority keeps the last address.
+	// An empty Email needs no update: acmez cannot send an empty list of contacts, so the CA keeps the last address.
 	emailCurrent := func(s status.Account) bool { return a.cfg.Email == "" || strings.EqualFold(s.Email, a.cfg.Email) }
 	stored, err := a.loadAccount(ctx)
 	if err != nil || usable(stored) && emailCurrent(stored) {
@@ -37,6 +37,7 @@ func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostUR
 		return acme.Account{}, err
 	}
 	defer unlock()
+	// Load it again: the last holder of the lock may have registered or changed the account.
 	if stored, err = a.loadAccount(ctx); err == nil && stored.URL == "" {
 		stored, err = a.formerAccount(ctx)
 	}
@@ -44,7 +45,7 @@ func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostUR
 		update := acmeAccount(stored)
 		update.Contact, stored.Email = a.contact(), a.cfg.Email
 		if _, err = client.UpdateAccount(ctx, update); isProblem(err, acme.ProblemTypeAccountDoesNotExist) {
-			stored, err = status.Account{}, nil
+			stored, err = status.Account{}, nil // a new account is registered below
 		}
 	}
 	if err == nil && !usable(stored) {
@@ -81,7 +82,7 @@ func (a *acmeAuthority) contact() []string {
 
 // acmeAccount converts a stored account to the type of the ACME library.
 func acmeAccount(s status.Account) acme.Account {
-	key, _ := x509.ParseECPrivateKey(s.Key) // it was checked when it was loaded
+	key, _ := x509.ParseECPrivateKey(s.Key) // the key was checked when the account was loaded
 	return acme.Account{Status: acme.StatusValid, Location: s.URL, PrivateKey: key}
 }
 
@@ -101,7 +102,9 @@ func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s st
 			return s, err
 		}
 		if b.Directory != a.cfg.Directory || b.KeyID != a.cfg.Binding {
-			a.storage.outages.Add(1) // counts as an outage, so that no back-off delays the gateway that replaces this one
+			// The leader has newer settings than this gateway. That counts as an outage, so that no back-off delays the
+			// gateway that replaces this one.
+			a.storage.outages.Add(1)
 			return s, errors.New("the settings of the gateway have changed")
 		}
 		if err := account.SetExternalAccountBinding(ctx, client, acme.EAB{KeyID: b.KeyID, MACKey: b.Key}); err != nil {
@@ -117,7 +120,8 @@ func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s st
 	return status.Account{URL: account.Location, Key: der, Email: a.cfg.Email, Binding: a.cfg.Binding}, err
 }
 
-// lockAccount waits for the lock of the account.
+// lockAccount waits for two locks: a.accountLock, which excludes the other queues of this node, and then the account's
+// lock in the storage, which excludes other nodes.
 func (a *acmeAuthority) lockAccount(ctx context.Context) (unlock func(), err error) {
 	select {
 	case a.accountLock <- struct{}{}:
@@ -169,7 +173,8 @@ var (
 )
 
 // formerAccount returns the account that skep 1.0.0 has registered, or the zero Account. That version had one for each
-// email address, in acme/DIRECTORY/users/ADDRESS/USER.json and .key.
+// email address, in acme/DIRECTORY/users/ADDRESS/USER.json and .key. An account with the configured address is
+// preferred, and otherwise the one that was written last.
 func (a *acmeAuthority) formerAccount(ctx context.Context) (found status.Account, err error) {
 	var files []feed.File
 	err = a.storage.retry(ctx, func(ctx context.Context) (err error) {

@@ -59,7 +59,7 @@ func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
 }
 
 // retryRecorder is a transport that limits the size of responses, and notes the header Retry-After of the last refusal,
-// which the library drops. It is for one goroutine.
+// which acmez drops. It is not safe for concurrent use.
 type retryRecorder struct {
 	next  http.RoundTripper
 	after time.Duration
@@ -163,7 +163,7 @@ func (a *acmeAuthority) order(ctx context.Context, h host, key *ecdsa.PrivateKey
 		return nil, refusal{acme.Problem{Detail: err.Error(), Type: "Retry-After"}, recorder.after}
 	}
 	if isNetworkError(err) {
-		a.reached.Store(nil)
+		a.reached.Store(nil) // so that the next probe does not rely on its last success
 	}
 	return nil, err
 }
@@ -191,6 +191,8 @@ func (a *acmeAuthority) obtain(ctx context.Context, client *acmez.Client, params
 			return chains[0].ChainPEM, nil
 		case problem.Type == acme.ProblemTypeAccountDoesNotExist && lostURL == "":
 			lostURL = params.Account.Location
+		// Only a refused request for a new order can be due to Replaces; acmez names that step in its error's text.
+		// A rate limit would refuse the order without Replaces too.
 		case refused && params.Replaces != nil && problem.Type != acme.ProblemTypeRateLimited && strings.HasPrefix(err.Error(), "creating new order"):
 			params.Replaces = nil
 		default:

@@ -62,6 +62,7 @@ func newCertificate(h host, key *ecdsa.PrivateKey, chain []byte, now time.Time) 
 	if err != nil {
 		return nil, nil, err
 	}
+	// A wildcard is checked with an arbitrary name that it covers.
 	if err := c.Leaf.VerifyHostname(strings.Replace(h.name, "*", "any", 1)); err != nil {
 		return nil, nil, err
 	}
@@ -123,7 +124,7 @@ func parseOwn(secrets []feed.Certificate, log *slog.Logger) ownCertificates {
 }
 
 // find returns the certificate for a name, or nil. It prefers one that is valid now, then one that the client
-// supports if hello is not nil, then an exact name to a wildcard.
+// supports if hello is not nil, then an exact name to a wildcard. If none is valid now, it returns an invalid one.
 func (own ownCertificates) find(name string, hello *tls.ClientHelloInfo, now time.Time) *certificate {
 	if len(own) == 0 {
 		return nil
@@ -140,6 +141,7 @@ func (own ownCertificates) find(name string, hello *tls.ClientHelloInfo, now tim
 		if c.expired(now) || now.Before(c.Leaf.NotBefore) {
 			continue
 		}
+		// A single candidate is returned whether or not the client supports it, so the check is skipped.
 		if hello == nil || len(candidates) == 1 || hello.SupportsCertificate(&c.Certificate) == nil {
 			return c
 		}

@@ -45,7 +45,7 @@ func (m *Manager) HandleChallenge(w http.ResponseWriter, r *http.Request) bool {
 		// The request can arrive before this node has learned of the challenge, or even of the name.
 		ctx, cancel := context.WithTimeout(r.Context(), m.timing.challenge)
 		defer cancel()
-		_ = m.mirror.refresh(ctx)
+		_ = m.mirror.refresh(ctx) // it fails only when ctx ends, and the challenge may have arrived even then
 		if response = m.mirror.keyAuthorization(name, token); response == "" {
 			return false
 		}

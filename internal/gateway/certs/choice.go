@@ -45,8 +45,8 @@ func (m *Manager) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, 
 // unknownName is the error for a name that the gateway does not serve with TLS.
 type unknownName struct{ error }
 
-// addressOf returns the managed IP address that a client without SNI has probably dialled, or "". Behind NAT that is
-// not the address of the connection.
+// addressOf returns the managed IP address that a client without SNI has probably dialled, or "" if none is managed.
+// It is the connection's local address if that is managed. Otherwise, as behind NAT, it is the first managed address.
 func (m *Manager) addressOf(conn net.Conn) string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -105,7 +105,9 @@ func (m *Manager) certificate(name string, hello *tls.ClientHelloInfo) (*tls.Cer
 	c := latest(now, slices.Concat(exact, wildcards), func(c *certificate) bool {
 		return c.authority != status.SourceLocal && (managed || c.authority == status.Imported || slices.Contains(wildcards, c))
 	})
-	if managed { // then a local or an expired one, so that a change of the authority interrupts nothing
+	// A managed name then falls back to a certificate of the local CA, or to its own expired one, so that a change of
+	// the CA interrupts nothing.
+	if managed {
 		c = cmp.Or(c, latest(now, exact, func(*certificate) bool { return true }), h.cert)
 	}
 	switch {
@@ -147,6 +149,7 @@ func (m *Manager) host(name string, now time.Time) (host, bool) {
 	h := host{name: name, source: status.SourceLocal, authority: m.authorityID(source)}
 	if source == labels.TLSACME {
 		h.source, h.directory = status.SourceACME, m.directory
+		// With a profile, a public CA may certify a public IP address too.
 		h.publicOnly = m.acme != nil && m.acme.public && !(m.acme.cfg.Profile != "" && publicAddress(name))
 	}
 	m.mirror.fill(&h)
@@ -158,6 +161,7 @@ func (m *Manager) host(name string, now time.Time) (host, bool) {
 	h.substitute(exact, wildcards, wildcardSource == labels.TLSACME, now)
 	if wildcardSource == labels.TLSACME && source == labels.TLSACME {
 		w, _ := m.host(wildcardOf(name), now)
+		// The name waits if the wildcard can be ordered, has no valid certificate, and its last order has not failed.
 		h.awaitsWildcard = w.obstacle() == "" && (w.cert == nil || w.cert.expired(now)) && (!w.statusApplies() || w.status.Error == "")
 	}
 	return h, source != ""
@@ -170,13 +174,16 @@ func publicAddress(name string) bool {
 }
 
 // substitute lets an imported certificate or a wildcard stand in for the name's own. Such a substitute is preferred to
-// a local certificate, and postpones the order for the name until the substitute is due itself.
+// a local certificate, and postpones the order for the name until the substitute is due itself. exact and wildcards are
+// the stored certificates of the name and of the wildcard that covers it. wildcardManaged means that the gateway renews
+// that wildcard.
 func (h *host) substitute(exact, wildcards []*certificate, wildcardManaged bool, now time.Time) {
 	local := h.source == status.SourceLocal
-	if !local && h.cert != nil && now.Before(h.renewAt) {
+	if !local && h.cert != nil && now.Before(h.renewAt) { // the name's own certificate from ACME is not due yet
 		return
 	}
 	c := latest(now, slices.Concat(exact, wildcards), func(c *certificate) bool {
+		// A wildcard must be from an ACME CA, and from the name's own CA unless the name uses the local one.
 		wildcard := c.authority != status.SourceLocal && slices.Contains(wildcards, c)
 		return c.authority == status.Imported || wildcard && (local || c.authority == h.authority)
 	})
@@ -186,7 +193,7 @@ func (h *host) substitute(exact, wildcards []*certificate, wildcardManaged bool,
 		h.cert, h.renewAt = c, c.Leaf.NotAfter
 	case h.cert == nil || c.Leaf.NotAfter.After(h.cert.Leaf.NotAfter):
 		h.cert, h.renewAt = c, c.renewAt
-		// The wildcard is renewed itself. Order for the name only if that keeps failing.
+		// Order for the name only if the renewal of the wildcard keeps failing: halfway from its due time to its expiry.
 		if wildcardManaged && slices.Contains(wildcards, c) {
 			h.renewAt = c.renewAt.Add(c.Leaf.NotAfter.Sub(c.renewAt) / 2)
 		}

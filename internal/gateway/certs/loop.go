@@ -21,7 +21,7 @@ const (
 	maxPause = 5 * time.Minute
 )
 
-// errNotIssued is the reason for a local certificate that stays due.
+// errNotIssued is the reason in the status of a name whose certificate from the local CA is due and does not appear.
 var errNotIssued = errors.New("the leading manager has not issued it: see its log, and upgrade it if it runs skep 1.0.0")
 
 // queue obtains the certificates of a part of the names, one at a time. It belongs to one goroutine. The local
@@ -96,11 +96,13 @@ func (q *queue) due(now time.Time) (steps []step, next time.Time) {
 // plan returns the step that is due for a name. If there is none, it returns when to plan again, or zero.
 func (q *queue) plan(name string, now time.Time) (step, time.Time) {
 	h, managed := q.m.host(name, now)
+	// The name may have been removed or moved to another queue since it was listed. The source "secret" does not
+	// determine a queue, so such a name stays in the one that listed it.
 	if !managed || h.source != status.SourceSecret && queueOf(name, h.source) != q.index {
 		return step{}, time.Time{}
 	}
 	act, at := h.plan(now)
-	// This node has just written that status. The mirror is behind, or another node disagrees.
+	// Do not repeat a status that this node has just written: the mirror is behind, or another node disagrees.
 	if r, ok := q.reported[name]; ok && act == actionReport && r.status.Equal(h.describe(now)) {
 		return step{}, now.Add(q.m.timing.retry)
 	}
@@ -121,6 +123,7 @@ func (q *queue) work(ctx context.Context, steps []step) time.Duration {
 	}
 	q.lockPause = 0
 	defer l.release(ctx)
+	// Each round first catches up with the writes of other nodes, and makes sure that this node still holds the lock.
 	for q.m.mirror.refresh(ctx) == nil && l.renew(ctx) == nil && !l.lost.Load() {
 		if steps, _ = q.due(time.Now()); len(steps) == 0 {
 			return 0
@@ -140,7 +143,8 @@ func (q *queue) work(ctx context.Context, steps []step) time.Duration {
 	return q.m.timing.retry
 }
 
-// probe returns why this node cannot order certificates, or nil. For the local queue that is never nil.
+// probe returns why this node cannot order certificates, or nil, and starts q.unreachableSince if an order is due. For
+// the local queue it always returns errNotIssued, because only the leader issues those certificates.
 func (q *queue) probe(ctx context.Context, steps []step) (err error) {
 	hasOrders := slices.ContainsFunc(steps, func(s step) bool { return s.action == actionIssue })
 	if q.index == localQueue {
@@ -184,6 +188,7 @@ func (q *queue) batch(ctx context.Context, l *lock, steps []step) error {
 func (q *queue) issue(ctx context.Context, l *lock, h host) error {
 	outages := q.m.storage.outages.Load()
 	cert, file, err := q.obtain(ctx, &h)
+	// A network error without an outage of the storage means that this node cannot reach the CA.
 	if isNetworkError(err) && q.m.storage.outages.Load() == outages {
 		q.noteUnreachable(ctx, err)
 		q.reportAll(ctx, []step{{h, actionIssue}}, err)
@@ -201,7 +206,8 @@ func (q *queue) issue(ctx context.Context, l *lock, h host) error {
 		h.cert, h.renewAt = cert, cert.renewAt
 		return q.write(ctx, h.describe(time.Now()))
 	}
-	// During an outage the other nodes cannot read the challenge, so the failure says nothing about the name.
+	// The failure is not recorded if the gateway is stopping, if it may have lost the lock, or if the storage had an
+	// outage. During an outage the other nodes cannot read the challenge, so the failure says nothing about the name.
 	if ctx.Err() != nil || l.renew(ctx) != nil || l.lost.Load() || q.m.storage.outages.Load() != outages {
 		return fmt.Errorf("order was interrupted: %w", err)
 	}

@@ -198,7 +198,7 @@ func (m *Manager) StorageChanged(version uint64) { m.mirror.announce(version) }
 // authorityID returns the folder of the certificates from a source. Each ACME directory has its own, so that
 // nodes with different directories do not replace each other's certificates during an update of the gateway.
 func (m *Manager) authorityID(source string) string {
-	if source == labels.TLSLocal || m.acme == nil {
+	if source == labels.TLSLocal || m.acme == nil { // no directory is involved
 		return source
 	}
 	return m.acme.id

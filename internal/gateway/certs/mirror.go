@@ -56,7 +56,7 @@ func newMirror(s *storage, log *slog.Logger, changed *signal) *mirror {
 	}
 }
 
-// announce starts an update unless version has been read.
+// announce starts an update of the mirror unless it has read all files up to version.
 func (m *mirror) announce(version uint64) {
 	m.mu.RLock()
 	known := version <= m.cursor
@@ -163,6 +163,7 @@ func (m *mirror) read(ctx context.Context, prefix string, all bool) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
+	// The cursor covers the whole storage, so it advances only if no file was skipped and the listing had no prefix.
 	if cancelled == nil && prefix == "" {
 		m.mu.Lock()
 		m.cursor = after
@@ -235,7 +236,7 @@ func (m *mirror) apply(key string, file feed.File) (err error) {
 		c := challenge{seen: time.Now()}
 		err = json.Unmarshal(file.Data, &c)
 		set = func() { m.challenges[name] = c }
-	default:
+	default: // renewalPrefix
 		var r renewal
 		err = json.Unmarshal(file.Data, &r)
 		set = func() { m.renewals[name] = r }

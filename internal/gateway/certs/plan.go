@@ -42,7 +42,8 @@ type host struct {
 	notByDNS string
 }
 
-// ownsCertificate reports whether cert was ordered for this name from the present authority.
+// ownsCertificate reports whether cert was ordered for this name from the present authority, and so is no substitute
+// such as a wildcard. A certificate without DNS names is one for an IP address.
 func (h host) ownsCertificate() bool {
 	return h.cert != nil && h.cert.authority == h.authority && (len(h.cert.Leaf.DNSNames) == 0 || slices.Contains(h.cert.Leaf.DNSNames, h.name))
 }
@@ -61,7 +62,7 @@ func (h host) plan(now time.Time) (action, time.Time) {
 	switch {
 	case h.source == status.SourceSecret:
 		next = h.cert.Leaf.NotAfter
-	case h.obstacle() != "" || h.awaitsWildcard:
+	case h.obstacle() != "" || h.awaitsWildcard: // no order, but the status may be outdated
 	case h.cert == nil || !now.Before(h.renewAt):
 		if at := h.nextAttempt(); now.Before(at) {
 			return actionNone, at
@@ -145,7 +146,7 @@ func (h host) failed(err error, now time.Time, initial time.Duration) status.Sta
 	switch r, _ := errors.AsType[refusal](err); {
 	case r.retryAfter > 0:
 		wait = max(r.retryAfter, backoff(time.Second))
-	case s.Failures == 1 && !h.byDNS && notListening(r.problem):
+	case s.Failures == 1 && !h.byDNS && notListening(r.problem): // the other gateways may still be starting
 		wait = min(wait, startPause)
 	}
 	s.NextAttempt = now.Add(wait).UTC()

@@ -20,7 +20,7 @@ const finalCleanupTimeout = 20 * time.Second
 // httpSolver puts HTTP challenges into the storage, from which any node answers them.
 type httpSolver struct {
 	storage *storage
-	// running is the context of the queue. The one of the order may have ended before the cleanup.
+	// running is the context of the queue. CleanUp uses it, because the context of the order may have ended by then.
 	running context.Context
 }
 
@@ -116,7 +116,7 @@ func (p imageProvider) Present(ctx context.Context, fqdn, value string) error {
 
 func (p imageProvider) CleanUp(ctx context.Context, fqdn, value string) error {
 	err := p.run(ctx, status.Job{Action: status.JobCleanup, FQDN: fqdn, Value: value})
-	// A request without a Job removes the last one.
+	// A request without a Job makes the leader remove the job that has just run.
 	return errors.Join(err, p.storage.ask(ctx, status.CallDNSJob, status.Request{Name: p.name}, nil))
 }
 

@@ -40,6 +40,8 @@ func isOutage(err error) bool {
 	return err != nil && !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) && !errdefs.IsInvalidArgument(err)
 }
 
+// call runs f with callTimeout. It counts an outage if f is slow, or if it fails with one while the caller's ctx is
+// still active.
 func (s *storage) call(ctx context.Context, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -79,6 +81,7 @@ func (s *storage) delete(ctx context.Context, key string) error {
 // not count as outages, so that they appear in the status of the name.
 func (s *storage) ask(ctx context.Context, name string, request status.Request, answer any) (err error) {
 	request.Holder = s.node
+	// The leader's error reaches the caller through err. retry and call see only the errors that are outages.
 	_ = s.retry(ctx, func(ctx context.Context) error {
 		return s.call(ctx, func(ctx context.Context) error {
 			if err = s.leader.Call(ctx, name, request, answer); errdefs.IsUnavailable(err) || ctx.Err() != nil {

@@ -39,10 +39,11 @@ func (m *Manager) sweepIfDue(ctx context.Context) error {
 	m.mu.RLock()
 	names := m.names
 	m.mu.RUnlock()
-	if names == nil {
+	if names == nil { // before the first call of Manage, the files of all names would look unused
 		return nil
 	}
 	last, err := m.storage.get(ctx, sweptKey)
+	// Before the first sweep the file is not found, and the zero Modified makes the sweep due.
 	if isOutage(err) || time.Since(last.Modified) < m.timing.sweep {
 		return err
 	}
@@ -98,6 +99,7 @@ func (m *Manager) isGarbage(f feed.File, now time.Time) bool {
 		return !managed && old && now.After(h.status.NextAttempt)
 	case renewalPrefix:
 		h, managed := m.host(name, now)
+		// The two times are equal if the file has no effect, as when it is about a certificate that has been replaced.
 		return !managed || h.cert == nil || h.source == status.SourceSecret || h.renewAt.Equal(h.cert.renewAt)
 	case challengePrefix:
 		return old
@@ -109,6 +111,7 @@ func (m *Manager) isGarbage(f feed.File, now time.Time) bool {
 func (m *Manager) checkRenewals(ctx context.Context, names []string) error {
 	for _, name := range names {
 		h, _ := m.host(name, time.Now())
+		// Skip names that do not use ACME, that have no certificate of their own from this CA, or that are due anyway.
 		if h.directory == "" || !h.ownsCertificate() || time.Now().After(h.renewAt) {
 			continue
 		}

@@ -169,6 +169,7 @@ func (b *backend) observe(err error) {
 		if !b.reached.Load() {
 			b.reached.Store(true)
 		}
+		// Here and above, the Load spares the usual request a write to shared memory.
 		if b.avoidUntil.Load() != 0 && b.avoidUntil.Swap(0) != 0 {
 			b.log.Info("task is reachable", "task", b.task.Task)
 		}
@@ -179,7 +180,7 @@ func (b *backend) observe(err error) {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		duration = avoidRefused
 	case dialing || errors.Is(err, syscall.ETIMEDOUT) || errors.Is(err, syscall.EHOSTUNREACH):
-		b.closeIdle()
+		b.closeIdle() // the host does not answer, so the idle connections are probably dead too
 	default:
 		return
 	}
@@ -208,7 +209,7 @@ func (b *backend) checkHealth(ctx context.Context) {
 			b.checkErr.Store(new(err.Error()))
 		}
 		if ctx.Err() != nil || b.unhealthy.Swap(err != nil) == (err != nil) {
-			continue
+			continue // the probe was cancelled, or the health has not changed
 		}
 		if err != nil {
 			b.log.Warn("task is unhealthy", "task", b.task.Task, "err", err)

@@ -82,6 +82,7 @@ func (p *connPool) roundTrip(req outgoing) (*http.Response, error) {
 		}
 		c.detach()
 		c.socket.Close()
+		// Only a stale idle connection is replaced here, since nothing was sent on it.
 		if err != errStale || !reused {
 			return nil, err
 		}
@@ -89,7 +90,7 @@ func (p *connPool) roundTrip(req outgoing) (*http.Response, error) {
 }
 
 func (p *connPool) dial(ctx context.Context) (*conn, error) {
-	socket, err := dial(ctx, p.address, 8*time.Second)
+	socket, err := dial(ctx, p.address, 8*time.Second) // TCP_USER_TIMEOUT, not the timeout of the dial
 	if err != nil {
 		return nil, err
 	}
@@ -230,7 +231,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close returns the connection to the pool if exactly one whole response was read from it.
+// Close returns the connection to the pool if the request was not cancelled, exactly one whole response was read, the
+// task keeps the connection alive, and the pool has room. Otherwise it closes the connection.
 func (c *conn) Close() error {
 	c.body = nil
 	if c.detach() && c.ended && c.reusable && c.reader.Buffered() == 0 && c.pool.putIdle(c) {

@@ -24,7 +24,7 @@ func removeDashboardCookies(h http.Header) {
 }
 
 func hasDashboardCookie(line string) bool {
-	if !strings.Contains(line, "skep-") {
+	if !strings.Contains(line, "skep-") { // a fast path: the names of all these cookies contain it
 		return false
 	}
 	for pair := range strings.SplitSeq(line, ";") {

@@ -65,6 +65,7 @@ func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		x.redirect(x.url("https", g.ports.https), true)
 	case x.router == nil:
 		x.fail(http.StatusNotFound)
+	// A router with targets and no pools refers to services that this gateway does not know.
 	case x.router.Refuse || len(x.router.pools) == 0 && len(x.router.Targets) > 0:
 		x.fail(http.StatusServiceUnavailable)
 	default:
@@ -83,9 +84,10 @@ func (x *exchange) serve() {
 		x.restorePath()
 	}
 	if len(x.router.pools) == 0 {
-		x.fail(http.StatusTeapot) // as Traefik's noop@internal
+		x.fail(http.StatusTeapot) // a router without targets answers as Traefik's service noop@internal does
 		return
 	}
+	// A short body is read into memory, so that the request can go through a connPool.
 	if x.ContentLength > 0 && x.ContentLength <= maxPayload {
 		x.payload = make([]byte, x.ContentLength)
 		if _, err := io.ReadFull(x.body, x.payload); err != nil {
@@ -123,7 +125,7 @@ func (x *exchange) finish() {
 // writeHeader adds the headers of the gateway and of the middlewares, and begins the response.
 func (x *exchange) writeHeader(status int) {
 	h := x.w.Header()
-	if alt := x.g.altSvc.Load(); alt != nil && x.TLS != nil && x.ProtoMajor < 3 {
+	if alt := x.g.altSvc.Load(); alt != nil && x.TLS != nil && x.ProtoMajor < 3 { // advertise HTTP/3
 		h["Alt-Svc"] = *alt
 	}
 	x.applyResponseHeaders(h)
@@ -193,13 +195,14 @@ func (x *exchange) scheme() string {
 // url returns the URL that the client asked for, with another scheme and port.
 func (x *exchange) url(scheme, port string) string {
 	host := x.Hostname
+	// Hostname is in lower case; keep the client's spelling.
 	if len(x.Host) >= len(host) && strings.EqualFold(x.Host[:len(host)], host) {
 		host = x.Host[:len(host)]
 	}
 	if scheme == "https" && port != "443" || scheme == "http" && port != "80" {
 		host += ":" + port
 	}
-	if strings.HasPrefix(x.RequestURI, "/") {
+	if strings.HasPrefix(x.RequestURI, "/") { // otherwise it is an absolute URL or "*"
 		return scheme + "://" + host + x.RequestURI
 	}
 	return scheme + "://" + host + x.URL.RequestURI()

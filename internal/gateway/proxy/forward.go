@@ -23,7 +23,7 @@ func (x *exchange) forward() {
 	defer w.leave()
 	for repeats := 0; ; {
 		m := p.members.Load()
-		if m.closed {
+		if m.closed { // an update has removed the pool: continue with the one that replaces it
 			if p = m.successors[x.router.Name]; p == nil {
 				x.fail(http.StatusServiceUnavailable)
 				return
@@ -32,6 +32,7 @@ func (x *exchange) forward() {
 		}
 		cookie := x.stickyValue(&p.upstream.Sticky)
 		b := p.pick(m, cookie)
+		// Wait if no task is healthy or all have failed recently. One that has failed is tried after the wait.
 		if b == nil || b.avoided() {
 			if !w.wait(m) {
 				return
@@ -57,7 +58,8 @@ func (x *exchange) forward() {
 		// Nothing was sent and the body is unread, so any request can be tried again.
 		case time.Since(x.began) < x.g.bounds.wait && dialFailed && (x.body == nil || !x.body.touched.Load()):
 			continue
-		// The task may have received the request, so only a safe one is repeated.
+		// A keep-alive connection has failed. The task may have received the request, so only one with a safe method
+		// and no body is repeated.
 		case repeats < maxRepeats && errors.Is(err, errNoResponse) && isSafe(x.Method) && x.payload == nil:
 			repeats++
 			continue
@@ -182,8 +184,8 @@ const (
 	longestStep = 100 * time.Millisecond
 )
 
-// wait returns when the members have changed or it is time for another attempt. If the request cannot wait any
-// longer, it answers it and returns false.
+// wait returns true when the members have changed or it is time for another attempt. If the request cannot wait any
+// longer, wait answers the client with an error and returns false.
 func (w *waiter) wait(m *members) bool {
 	x, g := w.x, w.x.g
 	left := g.bounds.wait - time.Since(x.began)
@@ -208,7 +210,8 @@ func (w *waiter) wait(m *members) bool {
 	return true
 }
 
-// enter counts the request as waiting, and reports whether there is room for it.
+// enter counts the request as waiting, and reports whether there is room for it. It counts even if there is none, so
+// leave must follow in both cases.
 func (w *waiter) enter() bool {
 	g := w.x.g
 	w.counted = true

@@ -52,7 +52,7 @@ func newForwardAuth(m *route.ForwardAuth) *forwardAuth {
 	a.transport = &http.Transport{
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			if m.Target.Service != "" {
-				return dial(ctx, address, 8*time.Second)
+				return dial(ctx, address, 8*time.Second) // TCP_USER_TIMEOUT, not the timeout of the dial
 			}
 			return (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, address) // a name server may be slow
 		},
@@ -116,6 +116,7 @@ func (a *forwardAuth) askService(x *exchange) error {
 		if x.Context().Err() == nil {
 			b.observe(err)
 		}
+		// Try again only if no connection was made, the client is still there, and time is left.
 		if _, dialFailed := errors.AsType[dialError](err); !dialFailed || x.Context().Err() != nil || time.Since(x.began) > 2*x.g.bounds.wait {
 			return err
 		}
@@ -139,7 +140,7 @@ func (a *forwardAuth) ask(x *exchange, address string) error {
 	switch status := resp.StatusCode; {
 	case status/100 == 2:
 		a.admit(x, resp.Header)
-		io.CopyN(io.Discard, resp.Body, maxDrained) // after an error the connection is closed
+		io.CopyN(io.Discard, resp.Body, maxDrained) // drain the body to reuse the connection; an error only prevents that
 	case status == http.StatusUnauthorized && a.SignInURL != "":
 		x.w.Header().Set("Location", a.SignInURL)
 		x.fail(http.StatusFound)
@@ -157,8 +158,8 @@ func (a *forwardAuth) ask(x *exchange, address string) error {
 	return nil
 }
 
-// requestHeader returns the header for the server. The method and the URI are always the request's own, because proxies
-// pass on what a client claims about them.
+// requestHeader returns the header of the request to the authentication server. X-Forwarded-Method and X-Forwarded-Uri
+// always describe the request itself, even with TrustForwarded, because proxies pass on what a client claims in them.
 func (a *forwardAuth) requestHeader(x *exchange) http.Header {
 	h := x.Header.Clone()
 	maps.DeleteFunc(h, func(name string, _ []string) bool {
@@ -188,6 +189,7 @@ func (a *forwardAuth) admit(x *exchange, h http.Header) {
 		delete(h, name)
 	}
 	if len(a.responseHeaders) > 0 || a.ResponsePattern != nil {
+		// ResponsePattern may match a name as it was sent or in its hyphenated form, so both are tested.
 		maps.DeleteFunc(x.Header, func(name string, _ []string) bool { return a.copiesHeader(name) })
 		x.removeHeaders(a.copiesHeader)
 	}

@@ -18,6 +18,7 @@ const maxHops = 32
 func (x *exchange) setForwarded() {
 	h, trusted := x.Header, contains(x.g.trustedOn(x.TLS != nil), x.Peer)
 	for name := range h {
+		// Drop the forwarding headers of an untrusted peer. Drop spellings such as X_Forwarded_For from any peer, because
 		// CGI and its successors do not tell underscores from hyphens.
 		if name[0] == 'X' && strings.Contains(name, "_") && isForwarded(http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))) ||
 			!trusted && isForwarded(name) {
@@ -42,7 +43,7 @@ func (x *exchange) setForwarded() {
 	}
 	values := []string{hops, "for=" + node + `;host="` + host + `";proto=` + x.scheme(), client, x.scheme(), host, publicPort(host, port, x.secure)}
 	for i, name := range [...]string{"X-Forwarded-For", "Forwarded", "X-Real-Ip", "X-Forwarded-Proto", "X-Forwarded-Host", "X-Forwarded-Port"} {
-		h[name] = values[i : i+1 : i+1]
+		h[name] = values[i : i+1 : i+1] // the capacity keeps an append from overwriting the next value
 	}
 }
 
@@ -71,7 +72,8 @@ func (x *exchange) followProxies() string {
 		comma := strings.LastIndexByte(rest, ',')
 		addr := parseHop(rest[comma+1:])
 		if !addr.IsValid() || n > maxHops {
-			// The last proxy must not count as the client, because allow lists often have its network.
+			// The client is unknown, and becomes 0.0.0.0. The last proxy must not count as the client, because allow lists
+			// often have its network.
 			x.Client = netip.IPv4Unspecified()
 			return x.Client.String() + ", " + hops
 		}
@@ -87,7 +89,7 @@ func (x *exchange) followProxies() string {
 func parseHop(entry string) netip.Addr {
 	entry = strings.TrimSpace(entry)
 	if len(entry) > 2 && entry[0] == '[' && entry[len(entry)-1] == ']' {
-		entry += ":0"
+		entry += ":0" // netip accepts an IPv6 address in brackets only with a port
 	}
 	addr, err := netip.ParseAddr(entry)
 	if err != nil {

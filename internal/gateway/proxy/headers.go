@@ -73,6 +73,7 @@ func allowHosts(x *exchange, m *route.AllowedHosts) {
 func sslRedirect(x *exchange, m *route.SSLRedirect) {
 	host := x.hostBy(m.HostHeaders)
 	switch {
+	// No redirect: the request uses HTTPS, and no other host is forced.
 	case x.secureBy(m.SecureIf) && (!m.ForceHost || m.Host == "" || strings.EqualFold(host, m.Host)):
 	case m.Host == "" && host == x.Host:
 		x.redirect(x.url("https", x.g.ports.https), !m.Temporary)

@@ -42,8 +42,9 @@ func forwardedAddress(lines []string, s *route.IPStrategy) netip.Addr {
 	return netip.Addr{}
 }
 
-// group returns the key by which a limit counts the request: an address, or a hash in that form. A request that lacks
-// what the criterion asks for counts for its client.
+// group returns the key by which a limit counts the request: an address, or the hash of a host name or header value in
+// the form of an IPv6 address. A request that lacks what the criterion asks for is counted under its client's address.
+// inbound.Host reduces an IPv6 address to its /64.
 func (x *exchange) group(by *route.Criterion) netip.Addr {
 	text := ""
 	if by.Host {
@@ -58,7 +59,7 @@ func (x *exchange) group(by *route.Criterion) netip.Addr {
 	switch addr := x.address(&by.Strategy); {
 	case !addr.IsValid():
 		return inbound.Host(x.Client)
-	case by.Strategy.IPv6Subnet > 0:
+	case by.Strategy.IPv6Subnet > 0: // address has already masked an IPv6 address to the configured length
 		return addr
 	default:
 		return inbound.Host(addr)
@@ -126,7 +127,7 @@ func (l *rateLimiter) take(client netip.Addr, at time.Time) (wait float64) {
 	if !known || fullAt < now {
 		fullAt = now
 	}
-	const rounding = 1e-6
+	const rounding = 1e-6 // seconds of floating-point error that do not count as a wait
 	if wait = fullAt - now - float64(l.limit.Burst-1)*interval; wait < rounding {
 		fullAt, wait = fullAt+interval, 0
 	}

@@ -28,7 +28,7 @@ func listen(ctx context.Context, address string) (*net.TCPListener, error) {
 			})
 		},
 	}
-	config.SetMultipathTCP(false) // its sockets take no filters
+	config.SetMultipathTCP(false) // MPTCP sockets do not take the BPF filters of stopHandshakes
 	l, err := config.Listen(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func portOf(l net.Listener) string { return strconv.Itoa(l.Addr().(*net.TCPAddr)
 // the client repeats it when l is closed.
 func stopHandshakes(l *net.TCPListener) error {
 	const flagsOffset, syn, wholePacket = 13, 0x02, 1<<32 - 1
-	secondSocket := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: 1}}
+	secondSocket := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: 1}} // the index in the SO_REUSEPORT group
 	dropSYN := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: flagsOffset},
 		{Code: unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K, K: syn, Jf: 1},
@@ -61,7 +61,8 @@ func stopHandshakes(l *net.TCPListener) error {
 		if err := attach(unix.SO_ATTACH_REUSEPORT_CBPF, secondSocket); err != nil {
 			return err
 		}
-		// Recent kernels allow this only with CAP_NET_ADMIN. It matters only if there is no next gateway.
+		// Recent kernels allow this filter only with CAP_NET_ADMIN. EPERM is ignored, since the filter matters only if
+		// there is no next gateway.
 		if err := attach(unix.SO_ATTACH_FILTER, dropSYN); err != unix.EPERM {
 			return err
 		}

@@ -36,6 +36,7 @@ func newLogin(m *route.Login) step {
 			return
 		}
 		id := x.router.service.id
+		// The host is cut to bound the key. One byte more than a valid name keeps a longer one from matching any.
 		key := sessionKey{m, route.SessionCheck{
 			Service: id, Host: x.Hostname[:min(len(x.Hostname), maxHostname+1)], Session: x.loginCookie(route.LoginCookie + "-" + id),
 		}}
@@ -86,6 +87,7 @@ func (x *exchange) endWithSession(key sessionKey) {
 	g, client := x.g, x.Client
 	ctx, cancel := context.WithCancel(x.Context())
 	tunnel, closeTunnel := ctx, cancel
+	// A tunnel ends with the context under the key serverContext, not with the request's, so it gets one to cancel.
 	if server, has := ctx.Value(serverContext{}).(context.Context); has && x.upgrade != "" {
 		tunnel, closeTunnel = context.WithCancel(server)
 	}
@@ -94,6 +96,7 @@ func (x *exchange) endWithSession(key sessionKey) {
 		defer cancel()
 		defer closeTunnel()
 		for pause(ctx, watchInterval) {
+			// A check that the rate limit has refused says nothing about the session.
 			if answer, err := g.sessions.check(g.config.Leader, key, client); answer.User.ID == "" && !errors.Is(err, errTooManyCalls) {
 				return
 			}
@@ -122,6 +125,7 @@ func (x *exchange) sendToSignIn(page string) {
 		verifier = rand.Text()
 	}
 	to := x.RequestURI
+	// If the request's target is no path or is too long, the browser returns to the root of the route.
 	if !strings.HasPrefix(to, "/") || len(url.QueryEscape(to)) > maxReturn {
 		to = x.router.Claim.Path + "/"
 	}

@@ -21,7 +21,7 @@ const (
 func (g *Gateway) reportOutages(ctx context.Context) {
 	for reported := false; g.config.Leader != nil && pause(ctx, outageInterval); {
 		outages := g.findOutages(ctx)
-		if len(outages) == 0 && !reported {
+		if len(outages) == 0 && !reported { // one empty report is sent, to clear the previous outages
 			continue
 		}
 		reported = len(outages) > 0
@@ -44,13 +44,14 @@ func (g *Gateway) findOutages(ctx context.Context) (outages []feed.Outage) {
 	unused := unusedPools(t)
 	for target, p := range t.pools {
 		backends := p.members.Load().backends
+		// Skip a pool with a working task, and one that may never get a request unless one of its tasks has failed.
 		if slices.ContainsFunc(backends, (*backend).works) || unused[p] && !slices.ContainsFunc(backends, (*backend).fails) {
 			continue
 		}
 		trying <- struct{}{}
 		group.Go(func() {
 			defer func() { <-trying }()
-			b := failingBackend(ctx, backends, g.bounds.wait/6)
+			b := failingBackend(ctx, backends, g.bounds.wait/6) // by default, a new task has five seconds to listen
 			mu.Lock()
 			defer mu.Unlock()
 			if b != nil {

@@ -24,7 +24,7 @@ func (x *exchange) choose(t *table) (match, bool) {
 		m, unambiguous = x.strictest(t, m)
 	}
 	switch mode := x.g.config.Routing.HTTPS; {
-	case m.router == nil:
+	case m.router == nil: // without a router, only the mode "always" redirects to HTTPS
 		m.toHTTPS = m.toHTTPS && mode == route.HTTPSAlways && x.Hostname != ""
 	case m.toHTTPS && mode == route.HTTPSExplicit && !m.router.ToHTTPS:
 		m = match{} // as in Traefik, a router that is only on HTTPS does not answer on HTTP
@@ -58,11 +58,11 @@ func (x *exchange) strictest(t *table, literal match) (match, bool) {
 func (x *exchange) lookUp(t *table) match {
 	r := t.find(&x.Request, x.TLS != nil)
 	switch {
-	case x.TLS != nil:
+	case x.TLS != nil: // x.secure is false if a trusted proxy got the request over plain HTTP
 		return match{r, r != nil && r.ToHTTPS && !x.secure}
-	case r == nil || r.ToHTTPS:
+	case r == nil || r.ToHTTPS: // not served on HTTP: use the router for HTTPS, and redirect unless a proxy has ended TLS
 		return match{t.find(&x.Request, true), !x.secure}
-	case x.secure:
+	case x.secure: // a trusted proxy has ended TLS, and there is a router for HTTP
 		if secure := t.find(&x.Request, true); secure != nil && secure.replaces(r) {
 			return match{router: secure}
 		}
@@ -70,13 +70,16 @@ func (x *exchange) lookUp(t *table) match {
 	return match{router: r}
 }
 
-// replaces reports whether r, a router for HTTPS, gets a request instead of the router for HTTP when a trusted proxy
-// has ended TLS. A redirect to HTTPS does nothing then, so its router would let the request pass r's protections.
+// replaces reports whether r, a router for HTTPS, gets a request instead of plain, the router for HTTP, when a trusted
+// proxy has ended TLS. A redirect to HTTPS in plain does nothing then, so the request would bypass r's protections.
 func (r *router) replaces(plain *router) bool {
+	// A refusal stands, and a catch-all router does not take a host that another service names.
 	if plain.Refuse || r.anyHost && !plain.anyHost && r.service != plain.service {
 		return false
 	}
 	own, other := match{router: r}, match{router: plain}
+	// If plain redirects to HTTPS, r wins unless plain forwards and is stricter. Otherwise r wins only if it forwards and
+	// is stricter.
 	if slices.ContainsFunc(plain.Middlewares, route.RedirectsToHTTPS) {
 		return !other.forwards() || own.protectsLike(other) || !other.protectsLike(own)
 	}

@@ -56,7 +56,8 @@ func hasDotSegment(p string) bool {
 }
 
 // sentPath returns the encoded path as the client sent it, without its empty segments unless raw is set. It returns ""
-// if cleaning has at most removed what RFC 3986 allows any recipient to remove.
+// if the task is to get the cleaned path: the sent one has no encoded slash (and, with raw, no empty segment), has a
+// dot segment, which RFC 3986 allows any recipient to remove, or equals the cleaned one.
 func (x *exchange) sentPath(raw bool) string {
 	if target, _, _ := strings.Cut(x.RequestURI, "?"); !hasEncodedSlash(target) && (!raw || !strings.Contains(target, "//")) {
 		return ""
@@ -87,7 +88,8 @@ func (x *exchange) keepSentPath(t *table, m match) {
 	if sent == "" {
 		return
 	}
-	// Middlewares may change head, which is the same in both paths. The tail must not lead out of it.
+	// Middlewares may change head, which is the same in both paths. So the tail must not climb out of head with "..",
+	// and must have no dot segments if the path has semicolons or backslashes, which servers read differently.
 	cleaned := x.URL.EscapedPath()
 	head := commonSegments(sent, cleaned)
 	tail, cleanedTail := sent[len(head):], cleaned[len(head):]
@@ -102,6 +104,8 @@ func (x *exchange) keepSentPath(t *table, m match) {
 		}
 	}
 	x.restorePath = func() {
+		// The sent tail comes back only if no middleware has changed the cleaned one. A tail that servers may resolve to
+		// another path also stays cleaned if a middleware has decided by the path.
 		prefix, intact := strings.CutSuffix(x.URL.EscapedPath(), cleanedTail)
 		restored := prefix + tail
 		ambiguous := tailHasDots || strings.HasPrefix(restored, "//")

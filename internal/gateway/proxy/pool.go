@@ -85,7 +85,7 @@ func (p *pool) pick(m *members, cookie string) *backend {
 		switch b := m.backends[(start+i)%n]; {
 		case b.unhealthy.Load():
 		case !b.avoided():
-			p.next.Add(i) // or the backend after a skipped one would get its share too
+			p.next.Add(i) // move past the skipped backends, or b would get their turns too
 			return b
 		case fallback == nil || b.avoidUntil.Load() < fallback.avoidUntil.Load():
 			fallback = b

@@ -21,10 +21,10 @@ func (x *exchange) normalize() int {
 		x.Peer = peer.Addr().Unmap().WithZone("")
 	}
 	x.Client, x.secure = x.Peer, x.TLS != nil
-	// HTTP/3 does not say whether a request without a length has a body.
+	// HTTP/3 does not say whether a request without a length has a body, so one with a safe method counts as having none.
 	if x.ContentLength > 0 || x.ContentLength < 0 && (x.ProtoMajor < 3 || !isSafe(x.Method)) {
 		x.body = &requestBody{reader: x.Body, trailer: x.Trailer}
-		if x.ContentLength > 0 { // a stream may be silent for any time
+		if x.ContentLength > 0 { // a body of unknown length is a stream, which may be silent for any time
 			x.body.control, x.body.stall = http.NewResponseController(x.w), x.g.bounds.stall
 		}
 	}
@@ -138,7 +138,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	b.touched.Store(true)
 	b.setDeadline(time.Now().Add(b.stall))
 	n, err := b.reader.Read(p)
-	if err == nil || err == io.EOF { // after a timeout, net/http must not wait for the rest either
+	// After an error the deadline stays, so that net/http does not wait for the rest of a stalled body either.
+	if err == nil || err == io.EOF {
 		b.setDeadline(time.Time{})
 	}
 	if err == io.EOF {

@@ -100,7 +100,7 @@ func (x *exchange) negotiateGzip(resp *http.Response) bool {
 	h.Del("Content-Length")
 	h.Del("Accept-Ranges")
 	if tag := h.Get("Etag"); strings.HasPrefix(tag, `"`) {
-		h.Set("Etag", "W/"+tag)
+		h.Set("Etag", "W/"+tag) // a strong ETag promises identical bytes
 	}
 	return true
 }
@@ -149,9 +149,9 @@ func (x *exchange) tunnel(resp *http.Response) error {
 	resp.Header.Write(buffered)
 	buffered.WriteString("\r\n")
 	if buffered.Flush() != nil {
-		return nil
+		return nil // the connection is hijacked, so the caller could send no error response
 	}
-	clientData, _ := buffered.Peek(buffered.Reader.Buffered())
+	clientData, _ := buffered.Peek(buffered.Reader.Buffered()) // what net/http has read beyond the request
 	var upstream sync.WaitGroup
 	upstream.Go(func() {
 		if len(clientData) > 0 {

@@ -54,7 +54,7 @@ func (s *service) configure(encoded []byte, log *slog.Logger) bool {
 		return false
 	}
 	s.failedAuth.Store(nil)
-	compiled, err := route.Decode(encoded)
+	compiled, err := route.Decode(encoded) // after an error, compiled is usable and the routes concerned refuse
 	if err != nil {
 		log.Warn("routes answer with status 503: run `skep gateway enable` to replace this gateway", "service", s.spec.Name, "err", err)
 	}
@@ -81,6 +81,7 @@ func (s *service) replacePools(log *slog.Logger) {
 			s.pools[upstream].setBackends(s.spec.Backends)
 		}
 	}
+	// A request that waits in a closed pool continues in the new pool of its router's first target.
 	for _, r := range s.compiled.Routes {
 		if len(r.Targets) > 0 && r.Targets[0].Service == s.id {
 			byRouter[r.Name] = s.pools[r.Targets[0].Upstream]

@@ -57,7 +57,8 @@ type session struct {
 	asking   chan struct{} // closed at the end of the call; nil while there is none
 }
 
-// usable reports whether the answer still counts.
+// usable reports whether there is an answer that is younger than graceTime and, if it names a user, whose session has
+// not ended.
 func (s *session) usable(now time.Time) bool {
 	age := now.Sub(s.answered)
 	return !s.answered.IsZero() && age < graceTime && (s.answer.User.ID == "" || age < s.answer.Remaining)
@@ -101,11 +102,11 @@ func (s *sessions) refresh(leader feed.Leader, key sessionKey, e *session) {
 	switch {
 	case err == nil && answer.User.ID != "":
 		e.answer, e.answered, e.next = answer, began, began.Add(min(recheckTime, answer.Remaining))
-	case err == nil && answer.Problem == "":
+	case err == nil && answer.Problem == "": // the browser must sign in
 		e.answer, e.answered = answer, began
-	case err == nil: // an admin may be solving the problem
+	case err == nil: // ask again soon: an admin may be solving answer.Problem
 		e.answer, e.answered, e.next = answer, began, began.Add(time.Second)
-	case !e.usable(time.Now()):
+	case !e.usable(time.Now()): // the call has failed, and there is no earlier answer to go on with
 		e.next = time.Now().Add(time.Second)
 	}
 }
@@ -137,12 +138,13 @@ func (s *sessions) call(leader feed.Leader, name string, request any) (answer ro
 	return answer, nil
 }
 
-// allow reports whether a client may cause another call. The caller holds the lock.
+// allow takes a token from the client's rate limiter, and reports whether the client may cause another call. Its first
+// call also initializes s. The caller holds the lock.
 func (s *sessions) allow(client netip.Addr) bool {
 	if s.calls == nil {
 		s.calls, s.known = make(chan struct{}, maxLeaderCalls), map[sessionKey]*session{}
 	}
-	client = inbound.Host(client)
+	client = inbound.Host(client) // the addresses of an IPv6 /64 count as one client
 	if s.clients[client] == nil {
 		if s.clients == nil || len(s.clients) == maxSessions {
 			s.clients = map[netip.Addr]*rate.Limiter{}

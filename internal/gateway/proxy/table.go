@@ -45,7 +45,7 @@ func newTable(services []*service) (*table, map[string]string) {
 	slices.SortStableFunc(routers, func(a, b *router) int { return cmp.Compare(b.Priority, a.Priority) })
 	for rank, r := range routers {
 		switch {
-		case r.OnlyClaimed:
+		case r.OnlyClaimed: // find reaches it only through t.traefik
 		case r.anyHost:
 			t.anyHost = append(t.anyHost, ranked{r, rank})
 		default:
@@ -53,7 +53,7 @@ func newTable(services []*service) (*table, map[string]string) {
 				t.byHost[host] = append(t.byHost[host], ranked{r, rank})
 			}
 		}
-		if r.Claim.Host == "" {
+		if r.Claim.Host == "" { // a router from Traefik's labels
 			t.traefik[r.service] = append(t.traefik[r.service], ranked{r, rank})
 		}
 	}
@@ -66,7 +66,8 @@ func (t *table) find(req *route.Request, https bool) *router {
 	if other := first(t.anyHost, req, https); other.router != nil && (best.router == nil || other.before(best, https)) {
 		best = other
 	}
-	// A claim excludes other services only. The routers of its own service may protect some of its paths.
+	// A claim (label skep.http.host) excludes other services only. The Traefik routers of its own service come first,
+	// because they may protect some of its paths.
 	if best.router != nil && best.Claim.Host != "" {
 		return cmp.Or(first(t.traefik[best.service], req, https).router, best.router)
 	}

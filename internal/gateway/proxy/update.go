@@ -53,7 +53,7 @@ func (u *updater) watch(ctx context.Context) {
 				ready()
 			}
 		})
-		if delay == shortest && ctx.Err() == nil {
+		if delay == shortest && ctx.Err() == nil { // warn only about the first of a series of failures
 			u.g.log.Warn("no connection to the daemon, the routes stay as they are", "err", err)
 		}
 		if !pause(ctx, delay) {

@@ -85,6 +85,7 @@ const (
 // precedenceOf returns the precedence of definer's middlewares for the routers of user, which is a service too.
 func precedenceOf(definer, user *Config) precedence {
 	d, u := definer.Sharing, user.Sharing
+	// Services without a stack count as one stack only if they are in the same Sharing.Group.
 	sameStack := definer.Stack == user.Stack && (user.Stack != "" || d.Group == u.Group)
 	switch {
 	case d.Private() && (!sameStack || u.Shared): // the chains of a shared service are for everyone

@@ -140,6 +140,7 @@ func (c *compilation) add(s Source) {
 	} else if unsafeReason != "" && hasTraefikRouters {
 		u.out.Unsafe = append(u.out.Unsafe, unsafeReason)
 	}
+	// If all routers of the service are hidden, the problem above is the only one that matters.
 	if !u.hidden || !hasTraefikRouters || len(config.options.HTTPHost) > 0 {
 		for _, p := range config.Problems {
 			u.problem("%s", p)
@@ -148,6 +149,7 @@ func (c *compilation) add(s Source) {
 	if s.Unreachable && !s.Gateway && Wanted(config.labels) {
 		u.problem("the gateway does not reach tasks in the network host or none")
 	}
+	// A gateway of 1.0.0 would serve hidden routers, and skip the middlewares of ports and the login.
 	u.out.Restricted = u.hidden && hasTraefikRouters || len(c.settings.Plain.Middlewares)+len(c.settings.Secure.Middlewares) > 0
 	for _, m := range config.Limits {
 		_, login := m.(*Login)
@@ -171,6 +173,7 @@ func (u *unit) problem(format string, args ...any) {
 // compileRouter adds the routes of a router: none, one, or one for each port if these have different middlewares.
 func (c *compilation) compileRouter(u *unit, r Router) {
 	route := Route{Name: r.Name, Rule: r.Rule, Priority: r.Priority, Claim: r.Claim, Refuse: r.Refuse, RawPath: u.Config.options.HTTPRawPath}
+	// A hidden Traefik router stays only to protect the host names that its service claims with skep.http.host.
 	if route.OnlyClaimed = u.hidden && r.Claim.Host == ""; route.OnlyClaimed && len(u.Config.options.HTTPHost) == 0 {
 		return
 	}
@@ -199,6 +202,7 @@ func (c *compilation) compileRouter(u *unit, r Router) {
 	switch {
 	case !route.HTTPS:
 		add(route, plain)
+	// One route is enough if HTTP is not served or only redirects, or if both ports have the same middlewares.
 	case !route.HTTP || route.ToHTTPS || slices.Equal(plain.Middlewares, secure.Middlewares):
 		add(route, secure)
 	default:

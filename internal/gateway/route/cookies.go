@@ -11,11 +11,12 @@ func DashboardCookie(name string) bool {
 	return name == "skep-session" || name == "skep-sign-in" || name == "skep-token"
 }
 
-// LoginCookie is the name of the cookie with a browser's verifier. The cookie with its session of a service has a hyphen
-// and the id of the service in addition. With this prefix, browsers let no other host name set them.
+// LoginCookie is the name of the cookie with a browser's verifier (see Challenge). The cookie with a session for a
+// service is named LoginCookie-SERVICEID. Because of the prefix __Host-, browsers let no other host name set either.
 const LoginCookie = "__Host-skep-login"
 
-// stickyName returns the default name of a service's sticky cookie.
+// stickyName returns the default name of a service's sticky cookie. It avoids the names of the dashboard's cookies,
+// which the gateway removes.
 func stickyName(service string) string {
 	name := "skep-" + hostName(service)
 	if DashboardCookie(name) {

@@ -43,6 +43,8 @@ func (p *parser) noteTraefik1(top *section) {
 		}
 	}
 	effect := "its labels are ignored"
+	// The service is not served if it has no router yet and gets none from labels of Traefik 2 or 3, not even the default
+	// router of an explicit traefik.enable.
 	if _, explicit := traefikEnabled(p.labels); len(p.Routers) == 0 && !hasPrefix(p.labels, routerPrefix) && !(explicit && wantsDefaultRouter(p.labels)) {
 		effect = notServedHint(host)
 	}

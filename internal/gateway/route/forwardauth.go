@@ -159,11 +159,14 @@ func (m *ForwardAuth) link(c *compilation) (Middleware, error) {
 	return &linked, nil
 }
 
-// findAuthServer returns the service that a definition means by a name. A limited client must not be able to put a service
-// of its own in the place of another's server, so a private one counts only within its stack or under that stack's name.
+// findAuthServer returns the service that a forwardauth of definer means by a name. A limited client must not be able to
+// put a service of its own in the place of another's server, so a private service counts only within its stack or under
+// its full name STACK_NAME.
 func (c *compilation) findAuthServer(definer *Config, name string) (*unit, error) {
 	inStack, byFullName := c.unitNamed(definer.Stack+"_"+name), c.unitNamed(name)
 	switch private := definer.Sharing.Private(); {
+	// STACK_name counts if it is related to the definer, unless a shared middleware would then ask a private service.
+	// Here and below, a service that is not Wanted is returned only so that checkAuthPort says which label it lacks.
 	case definer.Stack != "" && inStack != nil && (!Wanted(inStack.Config.labels) ||
 		related(definer, inStack.Config) && !(definer.Sharing.Shared && inStack.Config.Sharing.Private())):
 		return inStack, nil

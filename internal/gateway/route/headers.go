@@ -46,7 +46,8 @@ func parseHeaders(s *section) (parts []Middleware) {
 	if hosts := s.list("allowedhosts"); len(hosts) > 0 {
 		parts = append(parts, &AllowedHosts{hosts, hostHeaders})
 	}
-	// Without these options a browser allows less, or the route's own choice of HTTPS holds.
+	// An invalid value below is ignored and does not make the routers refuse: without CORS a browser allows less, and
+	// without the options ssl… the route's own choice of HTTPS holds.
 	s.tolerate(ignored, func() {
 		h.SecureIf = s.table("sslproxyheaders.")
 		redirect := &SSLRedirect{s.text("sslhost", ""), s.boolean("sslforcehost", false), s.boolean("ssltemporaryredirect", false), hostHeaders, h.SecureIf}

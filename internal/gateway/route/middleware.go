@@ -170,7 +170,7 @@ func parseKind(kind string, s *section) Middleware {
 			return &RateLimit{float64(average) / period.Seconds(), int(max(burst, 1)), by}
 		}
 	case "inflightreq":
-		s.effect = ignored // as in skep 1.0.0, whose sites must stay served
+		s.effect = ignored // skep 1.0.0 ignored invalid labels of this kind, and its sites must stay served
 		if amount, by := s.number("amount", 0, 1, math.MaxInt32), parseCriterion(s, Criterion{Host: true}); amount > 0 {
 			return &InFlightLimit{int(amount), by}
 		}
@@ -181,7 +181,7 @@ func parseKind(kind string, s *section) Middleware {
 		}
 	case "compress":
 		s.effect = ignored
-		if s.boolean("", true) {
+		if s.boolean("", true) { // the label ….compress itself
 			return &Compress{s.number("minresponsebodybytes", 1024, 0, math.MaxInt64), s.list("excludedcontenttypes")}
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // choosePorts sets the ports of a router's route, and reports whether it has one.
 func (c *compilation) choosePorts(u *unit, r Router, middlewares []Middleware, route *Route) bool {
-	if r.Claim.Host != "" {
+	if r.Claim.Host != "" { // from skep.http.host: on HTTP and, unless TLS is off, on HTTPS with a redirect to it
 		route.HTTP, route.HTTPS, route.ToHTTPS = true, r.Issuer != "", r.Issuer != ""
 		return true
 	}
@@ -24,13 +24,16 @@ func (c *compilation) choosePorts(u *unit, r Router, middlewares []Middleware, r
 	case r.Issuer != "":
 		route.HTTP = false
 	case route.HTTP && !route.HTTPS && mode == HTTPSAlways && tlsLabel != labels.TLSOff:
+		// Nothing is lost, and so no problem reported, if the router redirects anyway or another one has the same rule.
 		if !redirects && !slices.ContainsFunc(u.Config.Routers, func(o Router) bool { return o.Name != r.Name && sameRule(o, r) }) {
 			u.problem("router %s is not served, because the gateway redirects all HTTP (--https always): give it an entry point for HTTPS", r.Name)
 		}
 		return false
 	case route.HTTP && route.HTTPS:
 		c.chooseForBoth(u, r, middlewares, route)
-	case mode == HTTPSExplicit: // Traefik's entry point has no TLS, so the router got no TLS connections there
+	// In this mode Traefik's entry point has no TLS, so there a router without a label for TLS got no TLS connections.
+	// On HTTPS it therefore yields to other routers, unless it protects something.
+	case mode == HTTPSExplicit:
 		route.Yields = route.HTTPS && (onlyRedirects(middlewares) || !slices.ContainsFunc(middlewares, Guards))
 	}
 	return route.HTTP || route.HTTPS
@@ -47,11 +50,13 @@ func (c *compilation) chooseForBoth(u *unit, r Router, middlewares []Middleware,
 		mode = HTTPSPreferred
 	}
 	// In Traefik such a router gets TLS connections only if the entry point has TLS. Where that is not known, a router
-	// with guards keeps its priority on HTTPS, so that its password check applies in either case.
+	// with guards keeps its priority on HTTPS, so that its password check applies in either case. A router always yields
+	// on HTTPS if it only redirects there, or if another one with the same rule asks for TLS.
 	guards := slices.ContainsFunc(middlewares, Guards)
 	route.Yields = onlyRedirects(middlewares) || hasTLSTwin || !guards && mode != HTTPSAlways && mode != HTTPSOptional
 	route.ToHTTPS = mode == HTTPSAlways || mode == HTTPSPreferred
-	// A claim of the service may have HTTPS, and the router may protect one of its paths.
+	// Even in the mode explicit the router is on HTTPS if its service has skep.http.host: such a host may be served on
+	// HTTPS, and the router may protect one of its paths.
 	route.HTTPS = mode != HTTPSExplicit || len(u.Config.options.HTTPHost) > 0
 	if mode == "" && !slices.ContainsFunc(middlewares, redirectsAll) {
 		u.out.Unsafe = append(u.out.Unsafe, fmt.Sprintf("router %s is served without TLS, because it does not say otherwise: "+
@@ -113,7 +118,8 @@ type issuer struct {
 	weak bool // the router only yields to others, and has no label for TLS
 }
 
-// beats reports whether a choice replaces another. A trusted certificate is never worse than a local one.
+// beats reports whether i replaces other, which is zero if no router has chosen yet. A weak choice loses to one that is
+// not. Among equals ACME wins, since a trusted certificate is never worse than a local one.
 func (i issuer) beats(other issuer) bool {
 	if other.name == "" || i.weak != other.weak {
 		return other.name == "" || other.weak
@@ -124,6 +130,7 @@ func (i issuer) beats(other issuer) bool {
 // askForCertificates records the names that need a certificate for a router on HTTPS, and its choice of their issuer.
 func (c *compilation) askForCertificates(u *unit, r Router, route Route) {
 	tlsLabel := r.Choice
+	// Nothing asks for TLS: neither a label, nor an entry point, nor the gateway's settings.
 	unasked := r.Issuer == "" && tlsLabel == "" && len(r.EntryPoints) == 0 && c.settings.HTTPS == ""
 	if tlsLabel == labels.TLSOff || unasked {
 		return

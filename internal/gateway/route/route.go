@@ -140,8 +140,8 @@ func traefikEnabled(all map[string]string) (enabled, set bool) {
 	return enabled, set
 }
 
-// wantsDefaultRouter reports whether no label defines a router of any kind. Those of Traefik 1 count as routers,
-// because they may ask for a password.
+// wantsDefaultRouter reports whether no label defines a router of any kind. The labels ….frontend.… of Traefik 1 count
+// as routers, because they may ask for a password.
 func wantsDefaultRouter(all map[string]string) bool {
 	for name := range all {
 		if hasPrefixFold(name, traefikPrefix) && strings.Contains(strings.ToLower(name), ".frontend.") && !hasPrefixFold(name, "traefik.http.") {
@@ -190,7 +190,7 @@ func (p *parser) problem(label, reason, effect string) {
 	p.refuseAll = p.refuseAll || effect == allRefuse
 }
 
-// claimPriority is above the priorities of Traefik's routers.
+// claimPriority is above the priorities of Traefik's routers. It leaves room to add the length of the claim's path.
 const claimPriority = math.MaxInt64 - maxValue
 
 // parseOwn converts the labels skep.http.….
@@ -199,7 +199,7 @@ func (p *parser) parseOwn(all map[string]string) {
 	for name := range all {
 		if err := o.Err(name); err != nil && strings.HasPrefix(name, ownPrefix) {
 			effect := ignored
-			if name == labels.HTTPSources || name == labels.HTTPLogin {
+			if name == labels.HTTPSources || name == labels.HTTPLogin { // ignoring them would admit all clients
 				effect = allRefuse
 			}
 			p.problem(name, err.Error(), effect)

@@ -145,6 +145,7 @@ func intersect(left, right []labels.HostPath) (all []labels.HostPath) {
 	for _, a := range left {
 		for _, b := range right {
 			if a.Host == "" || b.Host == "" || a.Host == b.Host {
+				// If one path is a prefix of the other, max is the longer one. Otherwise either covers the intersection.
 				all = append(all, labels.HostPath{Host: cmp.Or(a.Host, b.Host), Path: max(a.Path, b.Path)})
 			}
 		}

@@ -113,7 +113,8 @@ func (p *ruleParser) operand(depth int) (*Rule, error) {
 	rule, err := p.budget.matcher(strings.ToLower(name), args)
 	if err != nil {
 		p.matcherErr = cmp.Or(p.matcherErr, fmt.Errorf("%s: %w", name, err))
-		if strings.HasPrefix(strings.ToLower(name), "host") { // or the router would refuse the hosts of all services
+		// An unknown rule matches everything, so in place of a host it would make the router refuse the hosts of all services.
+		if strings.HasPrefix(strings.ToLower(name), "host") {
 			return nil, p.matcherErr
 		}
 		return &Rule{op: unknown}, nil
@@ -171,11 +172,12 @@ func (b *budget) simpleMatcher(name, arg string) (*Rule, error) {
 		if domain, wildcard := strings.CutPrefix(host, "*."); wildcard && labels.ValidHost(domain) {
 			return b.simpleMatcher("hostregexp", `^[^.]+\.`+regexp.QuoteMeta(domain)+"$")
 		}
-		if !labels.ValidHost(strings.ReplaceAll(host, "_", "x")) {
+		if !labels.ValidHost(strings.ReplaceAll(host, "_", "x")) { // underscores are accepted too
 			return nil, fmt.Errorf("%q is not a host name", arg)
 		}
 		return &Rule{named: []labels.HostPath{{Host: host}}, test: func(r *Request) bool { return r.Hostname == host }}, nil
 	case "hostregexp":
+		// A template of Traefik 2, or a plain host name, must match the whole host. Anything else is a regular expression.
 		if pattern, is := expandTemplate(arg, `[^.]+`); is || labels.ValidHost(arg) {
 			arg = pattern + "$"
 		}
@@ -222,6 +224,7 @@ func (b *budget) headerMatcher(isRegexp bool, args []string) (*Rule, error) {
 
 // queryMatcher takes a key and a value, which is empty if it is missing. Traefik 2 has any number of KEY=VALUE instead.
 func (b *budget) queryMatcher(isRegexp bool, args []string) (*Rule, error) {
+	// The form of Traefik 2: all arguments are KEY=VALUE. An empty value matches any.
 	if !isRegexp && !slices.ContainsFunc(args, func(arg string) bool { return !strings.Contains(arg, "=") }) {
 		rule := &Rule{op: and}
 		for _, arg := range args {

@@ -148,6 +148,7 @@ func (s *Settings) visibility(c *Config) (hidden, unsafe string) {
 	command := fmt.Sprintf("`skep gateway enable --serve-label %s`", strings.Join(append(slices.Clip(s.Constraints), constraintLabel+"="+value), ","))
 	switch {
 	case matches:
+	// With neither Expose nor Constraints, the settings are those of skep 1.0.0, and the service is only reported as unsafe.
 	case constrained && (s.Expose != "" || len(s.Constraints) > 0):
 		return fmt.Sprintf("it has %s=%s, which may be meant for an inner proxy: if it is for the public, run %s", constraintLabel, value, command), ""
 	case len(s.Constraints) > 0:

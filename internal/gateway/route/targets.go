@@ -12,11 +12,14 @@ func (c *compilation) targets(u *unit, r Router) (all []Target, ok bool) {
 	if r.Upstream != nil && !u.Gateway {
 		all = append(all, u.target(*r.Upstream))
 	}
+	// Other services are not searched if the router names no service, refuses anyway, or is the gateway's own and defines
+	// its upstream. The gateway's own tasks are never a target.
 	if r.Service == "" || r.Refuse || u.Gateway && r.Upstream != nil {
 		return all, true
 	}
 	for _, other := range c.definers[r.Service] {
 		upstream := other.Config.Upstreams[r.Service]
+		// A router may use a shared or a related service, and a router of the gateway any that is not private.
 		usable := other.Config.Sharing.Shared || related(u.Config, other.Config) || u.Gateway && !other.Config.Sharing.Private()
 		switch {
 		case other == u || upstream == nil:

@@ -32,7 +32,8 @@ func (p *parser) parseTraefik(all map[string]string) {
 
 	p.Middlewares = map[string][]Middleware{}
 	for name, s := range top.split(middlewarePrefix, usersRefuse) {
-		if p.Middlewares[name] = parseMiddleware(s); !complete { // the label that protects may be the missing one
+		// If traefikLabels has dropped a label, that may be the one that protects, so no middleware is usable.
+		if p.Middlewares[name] = parseMiddleware(s); !complete {
 			p.Middlewares[name] = []Middleware{&Invalid{}}
 		}
 	}
@@ -89,7 +90,7 @@ func (p *parser) parseRouter(name string, s *section) {
 	var err error
 	switch r.Rule, err = p.regexps.parseRule(rule.value); {
 	case err == nil:
-	case r.Rule != nil && namesHosts(r.Rule):
+	case r.Rule != nil && namesHosts(r.Rule): // the router can refuse the requests that may be meant
 		s.fail(rule.name, err.Error())
 	case len(r.Middlewares) > 0: // another router would get the requests, without these middlewares
 		r.Rule = nil
@@ -99,6 +100,7 @@ func (p *parser) parseRouter(name string, s *section) {
 		p.problem(rule.name, err.Error(), notServed)
 	}
 	s.word("rulesyntax", "", "v2", "v3", "default") // only validated: parseRule tells v2 from v3 by itself
+	// As in Traefik, the default priority is the length of the rule.
 	r.Priority = cmp.Or(s.number("priority", 0, math.MinInt64, claimPriority-1), int64(len(rule.value)))
 	served := p.chooseUpstream(&r, s)
 	entries, _ := s.take("entrypoints")
@@ -139,16 +141,17 @@ func (p *parser) chooseUpstream(r *Router, s *section) bool {
 	switch u, defined := p.Upstreams[name]; {
 	case defined:
 		r.Service, r.Upstream, r.Refuse = name, u, u == nil
-	case name == "noop@internal":
+	case name == "noop@internal": // Traefik's service for routers that only run their middlewares
 	case strings.HasSuffix(name, "@internal"):
 		p.problem(l.name, fmt.Sprintf("%q is a part of Traefik", l.value), notServed)
 		return false
+	// The labels define no service, and the router names none or the swarm service itself.
 	case len(p.Upstreams) == 0 && (!named || hostName(name) == hostName(p.Name)):
 		r.Upstream = p.defaultUpstream()
 	case strings.Contains(name, "@"):
 		s.fail(l.name, fmt.Sprintf("the gateway sends requests to tasks only, not to %q (define a service with %sNAME.loadbalancer.server.port)",
 			l.value, servicePrefix))
-	case named:
+	case named: // another service of the swarm may define it; see compilation.targets
 		r.Service, r.label = name, l.name
 	default:
 		s.fail(s.first, "the labels define several services, and the router names none")
@@ -157,7 +160,7 @@ func (p *parser) chooseUpstream(r *Router, s *section) bool {
 }
 
 func parseTLS(r *Router, s *section) {
-	defer s.close() // other options may ask for client certificates
+	defer s.close() // unknown options make the router refuse, since they may ask for client certificates
 	if l, has := s.take("options"); has {
 		r.TLSOptions = strings.TrimSuffix(localName(l.value), "@file")
 	}

@@ -67,7 +67,7 @@ func (p *parser) parseUpstream(name string, s *section) *Upstream {
 	if l, has := s.take(lb + "server.url"); has {
 		s.fail(l.name, "the gateway sends requests to tasks only")
 	}
-	failed := s.failed
+	failed := s.failed // the options below are ignored if they are not valid, and do not fail the upstream
 
 	s.effect = ignored
 	u.RewriteHost = !s.boolean(lb+"passhostheader", true)
@@ -94,7 +94,7 @@ func parseHealthCheck(s *section) HealthCheck {
 		ExactStatus: !s.boolean("followredirects", true),
 	}
 	valid := s.tolerate("the health check is not run", func() {
-		s.word("mode", "", "http")
+		s.word("mode", "", "http") // only validated: no other mode is supported
 		h.Port, h.Status = uint16(s.number("port", 0, 0, math.MaxUint16)), int(s.number("status", 0, 0, 599))
 		h.Scheme = s.word("scheme", "", labels.SchemeHTTP, labels.SchemeHTTPS, labels.SchemeH2C)
 		h.Method = strings.ToUpper(read(s, "method", "", token))
@@ -111,7 +111,7 @@ func parseHealthCheck(s *section) HealthCheck {
 
 func parseCookie(service string, s *section) Cookie {
 	defer s.close()
-	on := s.boolean("", true) && s.boolean("cookie", true)
+	on := s.boolean("", true) && s.boolean("cookie", true) // the labels ….sticky and ….sticky.cookie themselves
 	c := Cookie{
 		Name:     cmp.Or(read(s, "cookie.name", "", token), stickyName(service)),
 		Path:     cmp.Or(s.path("cookie.path"), "/"),

@@ -96,13 +96,13 @@ func Decode(data []byte) (*Service, error) {
 		if r.Rule = claimRule(r.Claim); r.Claim.Host == "" {
 			r.Rule, err = regexps.parseRule(wr.Match)
 		}
-		if !r.Refuse {
+		if !r.Refuse { // a route that the leader has marked as refusing may have a rule that is not understood
 			problems = append(problems, err)
 		}
 		if r.Refuse = r.Refuse || !ok || err != nil; r.Rule != nil {
 			s.Routes = append(s.Routes, r)
 		} else {
-			refuseAll = true
+			refuseAll = true // without its rule the route is lost, and others would get the requests that it protects
 		}
 	}
 	for i := range s.Routes {

@@ -81,7 +81,8 @@ func (a *API) Outages(v store.View) map[string]string {
 }
 
 // backendProblems returns why gateways cannot send requests to the tasks of a service, once for each port. It skips
-// reports about a port or a task that the service no longer has.
+// reports about a port or a task that the service no longer has. The outage of a forwardauth server has neither, and
+// is never skipped.
 func (a *API) backendProblems(v store.View, s *cluster.Service) []string {
 	byNode, byPort := a.outages.of(s.ID, time.Now()), map[uint16]string{}
 	for _, id := range slices.Sorted(maps.Keys(byNode)) {

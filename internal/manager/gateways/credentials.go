@@ -53,8 +53,8 @@ func CheckCredentials(v store.View, s cluster.CertificateSettings) error {
 	return err
 }
 
-// credentials returns the secret with a name, or an error unless it is one that only admins can have written or
-// mounted.
+// credentials returns the secret with a name. It returns an error if a client that is no admin could have written or
+// mounted the secret.
 func credentials(v store.View, name string) (*cluster.Secret, error) {
 	all := store.Secrets.List(v)
 	i := slices.IndexFunc(all, func(s *cluster.Secret) bool { return s.Spec.Name == name })

@@ -13,7 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// RoutesName reports whether a rule has a host name, by Host or by a HostRegexp that is not for its whole domain.
+// RoutesName reports whether a rule of c matches a host name, by Host or by HostRegexp. A HostRegexp that also matches
+// arbitrary other names in the same domain does not count.
 func RoutesName(c *route.Config, name string) bool {
 	sibling := "zqx" // an arbitrary name in the same domain
 	if _, domain, has := strings.Cut(name, "."); has {

@@ -45,6 +45,7 @@ func (a *API) dnsJob(ctx context.Context, c lockedCall) (state status.JobState, 
 	name := fmt.Sprintf("%s%.8x", prefix, sha256.Sum256(fmt.Append(nil, c))) // the same for a repeated request
 	var changes []store.Change
 	for _, s := range v.Services() {
+		// A DNS job has the label HookOf, but not the field HookOf, which the jobs of update hooks have.
 		switch {
 		case !strings.HasPrefix(s.Spec.Name, prefix) || s.Options().HookOf == "" || s.HookOf != nil: // no DNS job of this queue
 		case s.Spec.Name == name:

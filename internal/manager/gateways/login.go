@@ -54,7 +54,7 @@ func dashboardHost(v store.View) string {
 			return name
 		}
 	}
-	var host string
+	var host string // of a manager that is ready, or else of the first one
 	for _, n := range v.Nodes() {
 		if n.Manager != nil && (host == "" || n.Ready()) {
 			host, _, _ = net.SplitHostPort(n.Manager.Addr)
@@ -130,6 +130,7 @@ func loginProblems(v store.View, spec *swarm.ServiceSpec, o *labels.Options) (pr
 	if s := v.RoutesOf(spec); s != nil {
 		routes = s.Routes
 	}
+	// With trusted proxies the gateway needs no HTTPS of its own, since they may end TLS.
 	if len(routes) > 0 && len(settings.TrustedProxies) == 0 && !slices.ContainsFunc(routes, func(r route.Route) bool { return r.HTTPS }) {
 		add("its login needs HTTPS, so it answers with status 403: set --http-tls acme or local (%s)", labels.HTTPTLS)
 	}

@@ -35,6 +35,7 @@ func specProblems(spec *swarm.ServiceSpec) (problems []string) {
 	if wanted && cluster.Job(spec) {
 		problems = append(problems, "the gateway does not reach jobs")
 	}
+	// Proxy labels on the containers are no problem if the service is served and has the same labels itself.
 	if c := spec.TaskTemplate.ContainerSpec; c != nil && route.Meant(c.Labels) && (!wanted || !isSubset(route.Labels(c.Labels), spec.Labels)) {
 		effect := "the service is not served"
 		if wanted {

@@ -46,7 +46,7 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 	if r.byService == nil {
 		r.byService, r.lastReport = map[string][]minute{}, map[string]uint64{}
 	}
-	if r.lastReport[node] == report.ID {
+	if r.lastReport[node] == report.ID { // a repeated call
 		return nil
 	}
 	r.lastReport[node] = report.ID
@@ -110,8 +110,8 @@ func summarize(minutes []minute, period time.Duration, now time.Time) (s cluster
 		if !m.within(period, now) {
 			continue
 		}
-		s.ClientErrors += uint64(m.Classes[3])
-		s.ServerErrors += uint64(m.Classes[4])
+		s.ClientErrors += uint64(m.Classes[3]) // 4xx
+		s.ServerErrors += uint64(m.Classes[4]) // 5xx
 		for i, n := range m.Durations {
 			histogram[i] += uint64(n)
 			s.Count += uint64(n)

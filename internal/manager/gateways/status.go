@@ -162,6 +162,7 @@ func wildcardFor(expression string, own []ownCertificate) string {
 	return ""
 }
 
+// scaledToZero reports whether a spec asks for no replicas. That is also so for global services and jobs.
 func scaledToZero(spec *swarm.ServiceSpec) bool {
 	r := spec.Mode.Replicated
 	return r == nil || r.Replicas == nil || *r.Replicas == 0

@@ -76,7 +76,8 @@ func (a *API) write(ctx context.Context, r cluster.StorageRequest) ([]cluster.Ga
 		if err != nil {
 			return nil, err
 		}
-		if len(changes) == 0 { // the state may be that of a manager that does not lead any more
+		// Without a write, nothing proves that the state is current: this manager may not lead any more.
+		if len(changes) == 0 {
 			if a.raft.VerifyLeader(ctx) != nil {
 				return nil, errs.ErrNotLeader
 			}

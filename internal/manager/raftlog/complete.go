@@ -51,11 +51,12 @@ func (l *Log) Complete() error {
 		return nil
 	}
 	until := l.backlog.until.Load()
+	// A new manager has not heard from a leader, the backlog is not applied yet, or the log has lost acknowledged entries.
 	if until == math.MaxUint64 || l.raft.AppliedIndex() < until || l.mark.get().Lost {
 		return errIncomplete
 	}
-	// Raft counts entries as applied that it has given to the store. Entries of Raft itself are
-	// never given to it.
+	// Raft counts an entry as applied once it has queued it for the store, so check that the store has
+	// the last command up to until. Raft's own entries, such as configurations, never reach the store.
 	for i := until; i > l.snaps.newest.Load(); i-- {
 		var e raft.Log
 		if err := l.sealed.GetLog(i, &e); err != nil {
@@ -88,6 +89,7 @@ func (l *Log) OnDisk() (state store.Frozen, err error) {
 
 // readAll builds the state from the newest snapshot and all later entries on disk.
 func (l *Log) readAll() (zero store.Frozen, err error) {
+	// The state is incomplete if the backlog ends after both the log and the newest snapshot.
 	if last, err := l.sealed.LastIndex(); err != nil || l.backlog.until.Load() > max(last, l.snaps.newest.Load()) {
 		return zero, cmp.Or(err, errIncomplete)
 	}

@@ -30,8 +30,8 @@ func (e *DamagedError) Error() string {
 }
 func (e *DamagedError) Unwrap() error { return e.Err }
 
-// damaged returns err as a *DamagedError, unless the machine is out of resources and the log may be
-// intact.
+// damaged returns err as a *DamagedError, unless it is about the machine's resources, a read-only file
+// system or permissions, so that the log may be intact.
 func (l *Log) damaged(err error) error {
 	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES, syscall.EPERM} {
 		if errors.Is(err, errno) {
@@ -120,8 +120,8 @@ func inspect(logs raft.LogStore, snaps *snapshots) (last, bad uint64, err error)
 	return max(last, snap), 0, nil
 }
 
-// newestWhole returns the index of the newest snapshot that is completely readable. It returns 0
-// if there never was a snapshot.
+// newestWhole returns the index of the newest snapshot that is completely readable, and records its
+// index and term in s. It returns 0 if there never was a snapshot, and an error if none is readable.
 func (s *snapshots) newestWhole() (uint64, error) {
 	metas, err := s.List()
 	if err != nil {
@@ -141,6 +141,7 @@ func (s *snapshots) newestWhole() (uint64, error) {
 		}
 		readErr = err
 	}
+	// List omits the files that it cannot open. Open them here to get their error.
 	files, err := os.ReadDir(s.dir)
 	if err != nil {
 		return 0, err
@@ -181,15 +182,16 @@ func (l *Log) check(logs raft.LogStore, stable *markedStable, known bool) error 
 	switch {
 	case l.cfg.ForceNewCluster:
 		err = l.mark.change(true, func(p *acknowledged) { p.Lost, p.Last = false, last })
+	// The log or the term is behind the mark, or a former member has lost both its log and its mark.
 	case last < p.Last || term < p.Term, !known && last == 0 && l.cfg.WasMember:
 		l.cfg.Log.Error("acknowledged entries are missing in the Raft log: this manager has no vote until another one has sent them", "last", last, "acknowledged", p.Last)
 		err = l.mark.change(true, func(p *acknowledged) {
 			p.Lost, p.LostTerm, p.LostLast, p.Last = true, max(p.LostTerm, p.Term), max(p.LostLast, p.Last), last
-			if !known { // without a mark, no later term is known
+			if !known { // without a mark the lost term is unknown, so no term may count as later
 				p.LostTerm = math.MaxUint64
 			}
 		})
-	case !known:
+	case !known: // create the mark from the stable store
 		if p, err = stable.acknowledged(last); err != nil {
 			return l.damaged(err)
 		}
@@ -243,7 +245,9 @@ func (g *gate) run(from <-chan raft.RPC, to chan<- raft.RPC) {
 			return
 		}
 		g.log.backlog.hear(rpc)
-		before := g.leaderCommit // this request is not applied yet, and a busy leader always sends more
+		// The check below uses the commit index from before this request. Raft will not have applied the request by
+		// then, so with a busy leader it would never reach the newest index.
+		before := g.leaderCommit
 		if g.log.mark.get().Lost && g.refuse(rpc) {
 			continue
 		}
@@ -263,9 +267,10 @@ func (g *gate) run(from <-chan raft.RPC, to chan<- raft.RPC) {
 	}
 }
 
-// waitForDisk delays the answer to the leader while this manager's disk is full. The leader would
-// take a refusal for a different log, go back entry by entry, and finally send a snapshot that is
-// older than the log here. Raft does not recover from that.
+// waitForDisk returns rpc, wrapped so that a refusal of AppendEntries becomes an error while this
+// manager's disk is full. The leader then retries later. It would take a refusal as a sign that the
+// logs differ, go back entry by entry, and finally send a snapshot that is older than the log here.
+// Raft does not recover from that.
 func (g *gate) waitForDisk(rpc raft.RPC) raft.RPC {
 	req, appends := rpc.Command.(*raft.AppendEntriesRequest)
 	if !appends || g.log.WriteError() == nil {
@@ -276,6 +281,7 @@ func (g *gate) waitForDisk(rpc raft.RPC) raft.RPC {
 	go func() { // ends with the gate
 		select {
 		case a := <-answers:
+			// A refusal with another term stays as it is: it tells an outdated leader to step down.
 			if resp, is := a.Response.(*raft.AppendEntriesResponse); is && !resp.Success && resp.Term == req.Term && a.Error == nil {
 				a.Error = g.log.WriteError()
 			}
@@ -344,6 +350,8 @@ func (g *gate) restoreVoteIfComplete(leaderCommit uint64) {
 		return
 	}
 	applied := g.log.raft.AppliedIndex()
+	// The log is complete if an entry of a later term is applied, or if a leader has sent its commit index and
+	// everything up to that index and up to the last lost entry is applied.
 	if applied < g.firstLater && (leaderCommit == 0 || applied < max(leaderCommit, p.LostLast)) {
 		return
 	}

@@ -109,6 +109,7 @@ func (f *fsm) Apply(l *raft.Log) any {
 	return f.store.ApplyAll(entries)
 }
 
+// read returns the store entries of a frame. It does not decode the frame that this manager has just proposed.
 func (f *fsm) read(data []byte) (entries []store.Entry, err error) {
 	// On the leader, Raft passes the same slice that was proposed.
 	if a := f.proposed.Swap(nil); a != nil && len(data) > 0 && &a.data[0] == &data[0] {

@@ -71,6 +71,7 @@ func (w *leaderWatch) check(ctx context.Context) time.Duration {
 	}
 	soon := l.silence()/4 + rand.N(l.silence()/4) // random, so that two managers do not keep asking at the same time
 	id, addr := l.Leader()
+	// Probe the leader first, unless none is known, it is known to be lost, or it has been silent for a whole tick.
 	if id != "" && id != w.lost && unheard < l.cfg.Tick && !w.leaderGone(ctx, Member{ID: id, Addr: addr}, l.cfg.Tick-unheard) {
 		return soon
 	}
@@ -110,7 +111,7 @@ func (w *leaderWatch) leaderGone(ctx context.Context, leader Member, limit time.
 				verdict <- agrees || err != nil
 				return
 			}
-			select { // it may have been an old connection
+			select { // try again: the error may be that of a stale pooled connection
 			case <-time.After(l.silence() / 10):
 			case <-ctx.Done():
 			}
@@ -146,7 +147,7 @@ func (w *leaderWatch) askVote(m Member) (agrees bool, err error) {
 // It does not wait for the lost leader.
 func (w *leaderWatch) majority(ctx context.Context, lost string) bool {
 	l := w.log
-	voters, asked, agree, member := 0, 0, 1, false
+	voters, asked, agree, member := 0, 0, 1, false // agree begins with this manager; member means that it is a voter
 	answers := make(chan bool)
 	ctx, cancel := context.WithTimeout(ctx, l.silence())
 	defer cancel()
@@ -207,6 +208,7 @@ func (w *leaderWatch) answer(rpc raft.RPC, req *raft.RequestPreVoteRequest) bool
 	index, term := l.lastEntry()
 	behind := req.LastLogTerm < term || req.LastLogTerm == term && req.LastLogIndex < index
 	resp := &raft.RequestPreVoteResponse{RPCHeader: l.header(), Term: req.Term}
+	// Raft's rules for a pre-vote: the candidate's log is up to date, its term is newer, and it is a voter.
 	if !behind && req.Term > l.raft.CurrentTerm() && l.isVoter(string(req.ID)) {
 		w.mu.Lock()
 		if now := time.Now(); !w.asking && now.After(w.promisedUntil) {

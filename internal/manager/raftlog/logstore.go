@@ -29,13 +29,13 @@ func (s *sealedLog) IsMonotonic() bool { return true }
 // GetLog implements raft.LogStore. The WAL still returns entries that were deleted from the
 // beginning of its last file. GetLog hides them, because another leader may have replaced them. It
 // always returns the term of the last entry in the newest snapshot, since Raft needs it for the
-// next entry; see DeleteRange.
+// next entry: if the log lacks that entry, GetLog makes up a no-op with its term. See DeleteRange.
 func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
 	first, err := s.FirstIndex()
 	switch {
 	case err != nil:
 		return err
-	case first > 0 && index >= first:
+	case first > 0 && index >= first: // read from the WAL below; first is 0 in an empty log
 	case index > 1 && index == s.snaps.newest.Load():
 		*l = raft.Log{Index: index, Term: s.snaps.term.Load(), Type: raft.LogNoop}
 		return nil
@@ -68,8 +68,8 @@ func (s *sealedLog) StoreLogs(logs []*raft.Log) error {
 	if err := s.LogStore.StoreLogs(out); err != nil || len(logs) == 0 {
 		return err
 	}
-	// The entries are in the log. After an error here, Raft would write them again, which the WAL
-	// refuses. An old mark only detects a loss later.
+	// The mark's error is ignored: the entries are in the log, and after an error Raft would write them
+	// again, which the WAL refuses. An outdated mark only detects a loss later.
 	_ = s.mark.change(false, func(p *acknowledged) { p.Last = logs[len(logs)-1].Index })
 	return nil
 }
@@ -86,6 +86,7 @@ func (s *sealedLog) DeleteRange(from, to uint64) error {
 	if err != nil {
 		return err
 	}
+	// The range reaches from within the snapshot to the end of a longer log: keep the entries after the snapshot.
 	if end := s.snaps.newest.Load(); from <= end && end < last && to >= last {
 		return s.LogStore.DeleteRange(from, end)
 	}

@@ -87,7 +87,7 @@ func (p acknowledged) encode() []byte {
 	}
 	b = append(b, lost, byte(len(p.Candidate)))
 	b = append(b, p.Candidate...)
-	b = b[:markSize-crc32.Size]
+	b = b[:markSize-crc32.Size] // pads with zeros
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, markSum()))
 }
 
@@ -221,7 +221,7 @@ func (s *markedStable) Set(key, v []byte) error {
 	if err := s.StableStore.Set(key, v); err != nil {
 		return err
 	}
-	if bytes.Equal(key, keyCandidate) && len(v) < 256 {
+	if bytes.Equal(key, keyCandidate) && len(v) < 256 { // the mark has one byte for the length
 		return s.mark.change(true, func(p *acknowledged) { p.VoteTerm, p.Candidate = s.voteTerm, bytes.Clone(v) })
 	}
 	return nil
@@ -235,7 +235,7 @@ func (s *markedStable) acknowledged(last uint64) (p acknowledged, err error) {
 	p.Term, errs[0] = s.GetUint64(keyTerm)
 	p.VoteTerm, errs[1] = s.GetUint64(keyVoteTerm)
 	p.Candidate, errs[2] = s.Get(keyCandidate)
-	if len(p.Candidate) > 255 {
+	if len(p.Candidate) > 255 { // the mark has one byte for the length
 		p.Candidate = nil
 	}
 	return p, errors.Join(errs[:]...)

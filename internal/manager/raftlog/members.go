@@ -77,7 +77,7 @@ func (l *Log) AddVoter(ctx context.Context, id, addr string, admit func() error)
 		}
 	}
 	sid, saddr := raft.ServerID(id), raft.ServerAddress(addr)
-	l.transport.forget(sid)
+	l.transport.forget(sid) // so that catchUp does not rely on an answer from before this call
 	if id != l.cfg.ID && !l.isVoter(id) {
 		if err := l.wait(l.raft.AddNonvoter(sid, saddr, 0, enqueueWait)); err != nil {
 			return err
@@ -87,7 +87,7 @@ func (l *Log) AddVoter(ctx context.Context, id, addr string, admit func() error)
 			err = admit()
 		}
 		if err != nil {
-			// Restore the previous state. If this fails too, the next call continues here.
+			// Remove the non-voter again. If that fails too, the next call of AddVoter continues with it.
 			return errors.Join(err, l.wait(l.raft.RemoveServer(sid, 0, enqueueWait)))
 		}
 	}

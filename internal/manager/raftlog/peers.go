@@ -26,6 +26,7 @@ func (l *Log) Reaches(id string) (known bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.results[raft.ServerID(id)]
+	// There was no recent call, or calls have not been failing for long enough.
 	if time.Since(r.last) > t.unreachableAfter || r.err != nil && time.Since(r.failingSince) < t.unreachableAfter {
 		return false, nil
 	}
@@ -37,6 +38,7 @@ func (t *transport) record(id raft.ServerID, err error) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r, now := t.results[id], time.Now()
+	// A series of failures can begin after a success, or after a long time without calls.
 	if r.err == nil || now.Sub(r.last) > t.unreachableAfter {
 		r.failingSince = now
 	}

@@ -123,7 +123,7 @@ func (l *Log) Propose(ctx context.Context, changes ...store.Change) error {
 		return err
 	}
 	read, err := l.cfg.Store.Decode(entry)
-	if err != nil { // the entry would stop every manager
+	if err != nil { // in the log, an entry that cannot be decoded would stop every manager
 		return err
 	}
 	p := &proposal{entry: entry, read: read, answer: make(chan error, 1)}
@@ -164,8 +164,8 @@ func (l *Log) batch(ctx context.Context) {
 }
 
 // gather waits for the first proposal, and then for as many as there are writers, up to patience.
-// It returns false if ctx has ended. Followers learn the commit index with the next frame. If
-// there is none soon, gather sends it separately.
+// It returns false if ctx has ended. Followers learn the commit index with the next frame. If no
+// proposal arrives within maxGather, gather sends the index separately.
 func (l *Log) gather(ctx context.Context, writers int, patience time.Duration) bool {
 	l.proposals.want(1)
 	idle := time.AfterFunc(maxGather, func() { l.transport.committed(l.raft.CommitIndex()) })

@@ -159,7 +159,7 @@ func (l *Log) open() error {
 		}
 	}
 	if l.mark.get().Lost {
-		conf.HeartbeatTimeout, conf.ElectionTimeout = never, never
+		conf.HeartbeatTimeout, conf.ElectionTimeout = never, never // a manager that has lost entries starts no election
 	}
 	l.fsm = newFSM(l.cfg.Store, l.cfg.Measured)
 	l.raft, err = raft.NewRaft(conf, l.fsm, logs, stable, l.snaps, l.transport)

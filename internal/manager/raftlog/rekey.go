@@ -17,6 +17,7 @@ func (l *Log) ForgetKeys() (done bool, err error) {
 	if l.cfg.Keys.count() == 1 {
 		return true, nil
 	}
+	// For this one snapshot, keep no trailing entries and no older snapshots. Both limits are restored afterwards.
 	var trailing uint64
 	err = l.reload(func(c *raft.ReloadableConfig) { trailing, c.TrailingLogs = c.TrailingLogs, 0 })
 	old := l.snaps.old.Swap(0)
@@ -60,7 +61,7 @@ func (l *Log) usedKeys() (map[uint32]bool, error) {
 		if err := l.wal.GetLog(i, &e); err != nil {
 			return nil, err
 		}
-		if len(e.Data) >= 4 {
+		if len(e.Data) >= 4 { // an encrypted entry begins with the id of its key; see Keys.seal
 			used[binary.BigEndian.Uint32(e.Data)] = true
 		}
 	}

@@ -73,6 +73,7 @@ func (f *segmentFile) WriteAt(b []byte, at int64) (int, error) {
 		return 0, err
 	}
 	n, err := f.WritableFile.WriteAt(b, at)
+	// The first write, and each that reaches a new unit of zeroAhead, fills the rest of that unit.
 	if end := at + int64(n); err == nil && (at == 0 || at/zeroAhead != end/zeroAhead) {
 		// The entries are valid without the zeros, for which a full disk may have no room.
 		_, _ = f.WritableFile.WriteAt(make([]byte, zeroAhead-end%zeroAhead), end)

@@ -137,10 +137,11 @@ type pipeline struct {
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	p.ioLock.Lock()
 	defer p.ioLock.Unlock()
+	// Leave out a request that tells the follower nothing new, unless a heartbeat has failed or a repetition is due.
 	if !p.suspect.Swap(false) && len(args.Entries) == 0 && args.PrevLogEntry == p.last.PrevLogEntry &&
 		args.LeaderCommitIndex <= p.last.LeaderCommitIndex && time.Since(p.at) < p.repeat {
 		// During a transfer of leadership, Raft repeats the request without delay until the
-		// follower answers.
+		// follower answers. The pause keeps that from becoming a busy loop.
 		if time.Since(p.skippedAt) < time.Millisecond {
 			select {
 			case <-time.After(time.Millisecond):

@@ -178,8 +178,8 @@ func (s *reopeningWAL) StoreLogs(logs []*raft.Log) error {
 	})
 }
 
-// DeleteRange implements raft.LogStore. Entries are only deleted from the end of a WAL that was
-// just opened, because it does not create a file then.
+// DeleteRange implements raft.LogStore. It reopens the WAL before it deletes entries at the end: a WAL
+// that was just opened is not creating a file, and a deletion during that would damage the log.
 func (s *reopeningWAL) DeleteRange(from, to uint64) error {
 	last, err := s.LastIndex()
 	if err != nil {

@@ -213,7 +213,7 @@ func (s *Swarm) join(h *Host, role api.NodeRole) {
 // tryJoin is join without retries.
 func (s *Swarm) tryJoin(ctx context.Context, c *control.API, h *Host, role api.NodeRole) error {
 	sw, err := c.Swarm.Get(ctx)
-	if err != nil || h.NodeID() != "" { // an earlier try has succeeded
+	if err != nil || h.NodeID() != "" { // a host has a node id if an earlier try has succeeded
 		return err
 	}
 	req := api.JoinRequest{ListenAddr: h.ip.String() + ":2377", JoinToken: sw.JoinTokens.Worker}

@@ -110,7 +110,7 @@ func (l *LAN) wake() {
 	all := slices.Collect(maps.Keys(l.conns))
 	l.mu.Unlock()
 	for _, c := range all {
-		c.in.change(func() {})
+		c.in.change(func() {}) // changes nothing, but wakes the readers
 	}
 }
 

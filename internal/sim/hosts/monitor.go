@@ -44,7 +44,7 @@ func newMonitor(t testing.TB) *monitor {
 	}
 }
 
-// report fails the test, once for each message. mu is held.
+// report fails the test, once for each message and for at most ten messages. mu is held.
 func (w *monitor) report(format string, args ...any) {
 	if what := fmt.Sprintf(format, args...); !w.reported[what] && len(w.reported) < 10 {
 		w.reported[what] = true

@@ -28,7 +28,7 @@ type Option struct {
 // Options are the options of one object.
 type Options []Option
 
-// Named returns an option that only the role admin allows.
+// Named returns a list of one option, with the formatted name, that only the role admin allows.
 func Named(format string, args ...any) Options { return Options{{Name: fmt.Sprintf(format, args...)}} }
 
 // add adds an option if it is used.
@@ -65,7 +65,7 @@ func (o Options) Refuse(client string, role cluster.Role) error {
 		subject = "each of " + subject
 	}
 	hint := "An admin can do this instead, or give all rights on the hosts: " + updateCommand(client, "--role", string(cluster.RoleAdmin))
-	if !slices.ContainsFunc(o, func(x Option) bool { return x.Flag == "" }) {
+	if !slices.ContainsFunc(o, func(x Option) bool { return x.Flag == "" }) { // flags can allow all of them
 		var flags []string
 		for _, x := range slices.Compact(slices.Clone(o[:min(len(o), 10)])) {
 			flags = append(flags, x.Flag, x.Value)
@@ -147,6 +147,7 @@ func Reserved(kind, name string) (found Options) {
 }
 
 // Secret returns why only admin may mount a secret, such as a certificate of the gateway, or nil if others may too.
+// That is so if the secret has a label that only admin may set, or a reserved name.
 func Secret(s *swarm.SecretSpec) Options {
 	if len(Labels(s.Labels)) > 0 {
 		return Named("the secret %s", s.Name)
@@ -154,5 +155,6 @@ func Secret(s *swarm.SecretSpec) Options {
 	return Reserved("secret", s.Name)
 }
 
-// LabelSecret is set by nodes on the container of a task that has such a secret. Its value is the secret's name.
+// LabelSecret is set by nodes on the container of a task with a secret that only admin may mount. Its value is the
+// secret's name.
 const LabelSecret = swarmPrefix + "task.secret"

@@ -83,6 +83,7 @@ func Resources(res container.Resources, r *cluster.ClientRights) (found Options)
 		checkLimitPath(cmp.Or(d, &blkiodev.ThrottleDevice{}).Path)
 	}
 	for _, d := range res.DeviceRequests {
+		// Only a request for CDI devices by name alone can be allowed, by the kinds of the devices below.
 		found.add(d.Driver != "cdi" || d.Count != 0 || len(d.DeviceIDs) == 0 || len(d.Capabilities)+len(d.Options) > 0, "a device of the host")
 		for _, id := range d.DeviceIDs {
 			kind, _, _ := strings.Cut(id, "=")
@@ -139,8 +140,8 @@ func hostPath(p string, r *cluster.ClientRights) Options {
 	return Options{{"the host path " + p, "--host-path-add", p}}
 }
 
-// propagation refuses a shared mount. It makes the container's root shared too, so that the container's other mounts appear
-// on the host.
+// propagation returns an option for a shared mount. Such a mount makes the container's root shared too, so that the
+// container's other mounts appear on the host.
 func propagation(p mount.Propagation) (found Options) {
 	found.add(p == mount.PropagationShared || p == mount.PropagationRShared, "the mount propagation %s", p)
 	return found

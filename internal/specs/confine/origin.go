@@ -64,7 +64,8 @@ func (o Origin) VolumeLabels(name string, specLabels map[string]string) map[stri
 	}
 	all := map[string]string{}
 	maps.Copy(all, specLabels)
-	if delete(all, AnonymousVolume); !o.Author.Scoped() { // the engine sets it if the volume has no name
+	// The client may not set AnonymousVolume; the engine does if the volume has no name.
+	if delete(all, AnonymousVolume); !o.Author.Scoped() {
 		return all
 	}
 	delete(all, cluster.LabelStack)
@@ -114,6 +115,7 @@ func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 			return err
 		}
 	}
+	// The writer of each secret or config must be allowed to mount the volume too, since the content may be a program.
 	for _, p := range o.Payloads {
 		if len(Volume(v, &p.Author.ClientRights)) > 0 {
 			return p.Refusal()
@@ -122,6 +124,7 @@ func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 	if shared {
 		return nil
 	}
+	// Only a standalone container of a client of the whole swarm may mount a squatter's volume.
 	if squatter := cluster.Squatter(v.Name, v.Labels, o.Labels); squatter != nil && (o.Task || a.Scoped()) {
 		return errs.Deniedf("the volume %s on this node was created by %s, who is limited to another part of the swarm and "+
 			"could read it: remove the volume, or choose another name", v.Name, clip(squatter.Name))
@@ -132,7 +135,8 @@ func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 	return nil
 }
 
-// Borrows reports whether a volume belongs to another part of the swarm than the container of a limited client.
+// Borrows reports whether a volume belongs to another part of the swarm than the container of a limited client. For a
+// task whose author is not limited to a part of the swarm, that means a volume of another stack.
 func (o Origin) Borrows(v *volume.Volume) bool {
 	if o.Author.Scoped() {
 		return !OwnsVolume(&o.Author.ClientRights, v)
@@ -160,8 +164,9 @@ func ForeignVolume(client, name string) error {
 		"a service: skep service update --mount-add", clip(client), clip(name))
 }
 
-// LimitsLog reports whether the logger must not connect to the host, whatever a name resolves to. own are the options of the
-// request, without the daemon's defaults.
+// LimitsLog reports whether the logger must not connect to the host, whatever a name resolves to. That is so if an author
+// below admin has set the address of a collector, unless a client with more rights has set the log options. own are the
+// log options of the request, without the daemon's defaults.
 func (o Origin) LimitsLog(own map[string]string) bool {
 	return o.Author.Limited() && !o.Author.Log && own["syslog-address"]+own["gelf-address"]+own["fluentd-address"] != ""
 }

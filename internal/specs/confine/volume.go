@@ -121,6 +121,7 @@ func Volume(v *volume.Volume, r *cluster.ClientRights) Options {
 	if v.Driver != "local" || v.ClusterVolume != nil {
 		return found
 	}
+	// A tmpfs or a network file system has no data of the host, unless an option makes it a bind mount.
 	if fileSystems[v.Options["type"]] != nil && !slices.ContainsFunc(strings.Split(v.Options["o"], ","), isBind) {
 		return found // its options were allowed, or an admin has chosen them
 	}

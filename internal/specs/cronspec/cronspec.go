@@ -46,7 +46,7 @@ func parse(parser cron.Parser, text, zone string) (*Schedule, error) {
 	}
 	times, err := parser.Parse(text)
 	if err != nil {
-		if strings.Contains(err.Error(), " requires ") { // it names an option of the library
+		if strings.Contains(err.Error(), " requires ") { // such an error names an option of go-cron, which users cannot set
 			return nil, errs.Invalidf("L, W and # are not supported: give days and weekdays as numbers, names, ranges or lists")
 		}
 		return nil, errs.Invalidf("%v", err)
@@ -54,6 +54,7 @@ func parse(parser cron.Parser, text, zone string) (*Schedule, error) {
 	s := &Schedule{times: times, zone: time.UTC}
 	if spec, isSpec := times.(*cron.SpecSchedule); isSpec {
 		s.zone = spec.Location
+		// The first word is the zone. The hour is the fourth field from the end, with or without seconds.
 		words := strings.Fields(text)[1:]
 		s.hourly = words[0] == "@hourly" || len(words) >= 5 && strings.HasPrefix(words[len(words)-4], "*")
 	}

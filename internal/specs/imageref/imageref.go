@@ -33,7 +33,7 @@ func Of(spec *swarm.ServiceSpec) (refs []string) {
 // invalid reference.
 func Full(image string) string {
 	named, err := reference.ParseDockerRef(image)
-	if err != nil || reference.FamiliarName(named) == "sha256" {
+	if err != nil || reference.FamiliarName(named) == "sha256" { // an id sha256:HEX parses as a name with a tag
 		return ""
 	}
 	return named.String()

@@ -44,7 +44,8 @@ func ValidHost(name string) bool {
 	return len(name) <= 253
 }
 
-// PublicHost reports whether a name is below a top-level domain that can exist in the public DNS.
+// PublicHost reports whether a name is below a top-level domain that can exist in the public DNS. It is false for a
+// name without a dot, and for an IPv4 address.
 func PublicHost(name string) bool {
 	i := strings.LastIndexByte(name, '.')
 	tld := name[i+1:]

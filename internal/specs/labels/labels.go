@@ -163,7 +163,8 @@ func checkName(on Noun, name string) error {
 		}
 		return errs.Invalidf("%s", text)
 	}
-	// Clients recreate containers from the output of inspect, which includes the labels of images and tasks.
+	// A container may have any label, and any object those of images: clients recreate containers from the output of
+	// inspect, which includes the labels of images and tasks.
 	if on != Container && !slices.Contains(l.On, on) && !slices.Contains(l.On, Image) {
 		return errs.Invalidf("%s is a label of %s, not of %s", name, l.On[0], on)
 	}

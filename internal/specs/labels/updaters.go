@@ -54,7 +54,7 @@ type Following struct {
 func ParseFollowing(o *Options, service, container map[string]string) (*Following, error) {
 	if service[Follow] != "" {
 		if o.Follow == 0 {
-			return nil, nil // only a newer release understands it
+			return nil, nil // the value of skep.follow is one that only a newer release understands
 		}
 		return &Following{Every: o.Follow, Age: o.FollowAge, Window: o.FollowWindow}, nil
 	}

@@ -219,7 +219,7 @@ func devices(s string) (all DeviceList, err error) {
 		return all, fmt.Errorf("%d devices are more than %d", len(entries), maxDevices)
 	}
 	for _, d := range entries {
-		if !strings.HasPrefix(d, "/") && strings.Contains(d, "/") && strings.Contains(d, "=") {
+		if !strings.HasPrefix(d, "/") && strings.Contains(d, "/") && strings.Contains(d, "=") { // VENDOR/CLASS=NAME
 			all.CDI = append(all.CDI, d)
 			continue
 		}
@@ -338,7 +338,8 @@ func publishedAt(s string) (at PublishedAt, ok bool) {
 		}
 	}
 	at.Addr = addr.Unmap()
-	// The kernel cannot apply DNAT to connections to ::1. Programs on the host use 127.0.0.1.
+	// The address must be a unicast address without a zone, and a protocol needs a port. ::1 is refused because the kernel
+	// cannot apply DNAT to connections to it; programs on the host use 127.0.0.1.
 	return at, at.Addr.Zone() == "" && !at.Addr.IsUnspecified() && !at.Addr.IsMulticast() && at.Addr != netip.IPv6Loopback() && (at.Port != 0 || !hasProtocol)
 }
 

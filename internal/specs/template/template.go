@@ -58,6 +58,7 @@ func parseChecked(t *template.Template, text string) (*Template, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Templates lists t itself, unless the text has no body. Any other entry is from {{define}} or {{block}}.
 	if len(t.Templates()) > 1 || len(t.Templates()) == 1 && t.Templates()[0] != t {
 		return nil, errs.Invalidf("a template may not define others")
 	}

@@ -143,7 +143,7 @@ func (r *Repo) backup(ctx context.Context, tags []string, c command) (Summary, e
 	}
 	s, err := decode[Summary](ctx, r.run, c)
 	switch {
-	case Code(err) == codeIncomplete && s.Snapshot != "": // it must not pass for a backup later
+	case Code(err) == codeIncomplete && s.Snapshot != "": // the snapshot lacks files, and must not pass for a backup later
 		return Summary{}, errors.Join(err, r.Forget(ctx, s.Snapshot))
 	case err == nil && s.Snapshot == "":
 		return s, errors.New("restic has made no snapshot")
@@ -205,8 +205,8 @@ func (r *Repo) Forget(ctx context.Context, snapshots ...string) error {
 	return r.run(ctx, command{args: append([]string{"forget", "--quiet"}, snapshots...)})
 }
 
-// Retain removes the snapshots with the tags, separated by commas, that keep does not cover. Snapshots that differ in a
-// tag count separately.
+// Retain applies the retention policy keep to the snapshots that have all of tags, a list with commas, and removes those
+// that it does not cover. Snapshots that differ in a tag count separately.
 func (r *Repo) Retain(ctx context.Context, tags string, keep labels.Retention) error {
 	args := []string{"forget", "--quiet", "--tag", tags, "--group-by", "tags"}
 	for _, period := range slices.Sorted(maps.Keys(keep)) {
@@ -237,7 +237,7 @@ func (r *Repo) Check(ctx context.Context, percent int) error {
 	return err
 }
 
-// Unlock removes the locks that have not been renewed for half an hour, or all.
+// Unlock removes the locks that have not been renewed for half an hour, or every lock if all is set.
 func (r *Repo) Unlock(ctx context.Context, all bool) error {
 	return r.runShort(ctx, command{args: []string{"unlock", "--remove-all=" + strconv.FormatBool(all)}})
 }

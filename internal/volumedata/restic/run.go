@@ -98,8 +98,8 @@ func (r *Runner) mendCaches() {
 	}
 }
 
-// execute runs a command until it ends. Its input only ends if all of it has been written, since restic would store
-// any part as complete.
+// execute runs restic until it ends. It closes restic's standard input only if c.write succeeds, and otherwise
+// interrupts restic, which would store a truncated input as complete.
 func execute(ctx context.Context, cancel context.CancelCauseFunc, cmd *exec.Cmd, c command) (err error) {
 	var stdin io.WriteCloser
 	if c.write != nil {
@@ -155,7 +155,7 @@ func watchProgress(ctx context.Context, cancel context.CancelCauseFunc, pid int,
 		var read, written int64
 		counters, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
 		if _, scanErr := fmt.Sscanf(string(counters), "rchar: %d\nwchar: %d", &read, &written); err != nil || scanErr != nil {
-			return // the kernel does not count
+			return // the kernel has no I/O accounting, or the process has ended
 		}
 		if read+written-last < 256<<10 {
 			cancel(fmt.Errorf("restic has made no progress for %s", limit))
@@ -196,7 +196,7 @@ func (l *errorLog) add(line []byte) {
 	text = strings.Join(strings.Fields(strings.TrimPrefix(text, "Fatal: ")), " ")
 	if request, rest, found := strings.Cut(text, " returned error, retrying after "); found {
 		_, l.retried, _ = strings.Cut(rest, ": ")
-		if strings.Contains(l.retried, "specified bucket does not exist") { // init creates it
+		if strings.Contains(l.retried, "specified bucket does not exist") { // `restic init` creates the bucket
 			l.giveUp(&Error{CodeNoRepository, "there is no repository"})
 		}
 		if l.retries[request]++; l.retries[request] >= l.limit || len(l.retries) > 10_000 {

@@ -59,7 +59,7 @@ func (p *Cloudflare) CleanUp(ctx context.Context, _, _ string) error {
 	return p.call(ctx, http.MethodDelete, p.record, nil, nil)
 }
 
-// zoneOf returns the id of the innermost zone with a name that the token can see.
+// zoneOf returns the id of the innermost zone that contains fqdn, among the zones that the API token can see.
 func (p *Cloudflare) zoneOf(ctx context.Context, fqdn string) (string, error) {
 	for domain := range domainsOf(strings.TrimPrefix(fqdn, "_acme-challenge.")) {
 		var zones []struct{ ID string }

@@ -113,8 +113,8 @@ func zoneAt(ctx context.Context, server, fqdn string) (zone string, authoritativ
 }
 
 // serversToCheck returns the name servers that must have a record. A recursive server is replaced by the authoritative
-// servers of the zone, because it would cache that the record is missing. It stays only if this node can reach none of
-// them.
+// servers of the zone, because it would cache that the record is missing. The recursive server is checked only if this
+// node can reach no authoritative one.
 func (r *Resolver) serversToCheck(ctx context.Context, fqdn string) (servers []string, err error) {
 	var zones []string
 	for _, server := range r.servers {
@@ -183,7 +183,7 @@ func (r *Resolver) Await(ctx context.Context, fqdn, value string, interval time.
 			reply, err := ask(ctx, server, fqdn, dns.TypeTXT)
 			return err == nil && slices.ContainsFunc(records[*dns.TXT](reply), func(t *dns.TXT) bool { return strings.Join(t.Txt, "") == value })
 		})
-		// The wait also follows the last answer, for the other instances of an anycast address.
+		// Wait once more after the last server has the record, so that the other instances of an anycast address get it.
 		select {
 		case <-time.After(interval):
 		case <-ctx.Done():
