@@ -43,7 +43,8 @@ func (r *rights) flags(cmd *cobra.Command) {
 	cmd.MarkFlagRequired("role")
 }
 
-// checkKnown returns an error if the daemon would ignore a part of the rights.
+// checkKnown returns an error if the daemon would ignore a part of the rights: an empty --stack or --host-name, or host
+// names and devices if the daemon is too old to know them.
 func (r *rights) checkKnown(cmd *cobra.Command, docker command.Cli) error {
 	for flag, values := range map[string][]string{"stack": r.Stacks, "host-name": r.HostNames} {
 		if cmd.Flags().Changed(flag) && len(values) == 0 { // an empty list would mean no limit

@@ -90,7 +90,7 @@ dashboard. It has no certificate and no token.`,
 			if err := callJSON(cmd.Context(), cli, "POST", "/skep/access/create", g, &c); err != nil {
 				return err
 			}
-			if g.Role == "none" { // its token and certificate open nothing
+			if g.Role == "none" { // the token and certificate of this role give no access, so they are not shown
 				fmt.Fprintln(cli.Out(), c.Name)
 				return nil
 			}

@@ -91,7 +91,7 @@ Users get the role of their groups: see "skep access create --group".`,
 					return err
 				}
 			}
-			if !onlyScopes {
+			if !onlyScopes { // without --no-default-scopes
 				p.Scopes = append(p.Scopes, "profile", "email")
 			} else if !cmd.Flags().Changed("scope") {
 				p.Scopes = nil

@@ -68,7 +68,7 @@ func getBackups(ctx context.Context, docker command.Cli) (all []cluster.Backup, 
 	return all, err
 }
 
-// subject says what a run is about.
+// subject names what a run backs up, checks or prunes. The slot of a replica is omitted if it is 1.
 func subject(b cluster.Backup) string {
 	switch {
 	case b.Kind == cluster.BackupSwarm:
@@ -83,7 +83,8 @@ func subject(b cluster.Backup) string {
 	return b.Service
 }
 
-// startRuns requests runs, and prints their results.
+// startRuns posts a request for backups, checks or prunes to path. Unless detach is set, it waits for these runs and
+// prints their results.
 func startRuns(ctx context.Context, docker command.Cli, path string, detach bool) error {
 	var unfinished []cluster.Backup
 	if err := callJSON(ctx, docker, "POST", path, nil, &unfinished); err != nil || detach {

@@ -48,6 +48,7 @@ func (r *recovery) run(ctx context.Context, args []string) error {
 	switch inSwarm := info.Info.Swarm.LocalNodeState != swarm.LocalNodeStateInactive; {
 	case err != nil:
 		return err
+	// A host in a swarm continues that swarm's unfinished recovery, except for a dry run with the URL of a target.
 	case inSwarm && (!r.req.DryRun || len(args) == 0):
 		if err := getJSON(ctx, r.docker, "/skep/recovery", &plan); err != nil {
 			if ids, _ := r.restoreIDs(ctx, true); len(ids) > 0 && !r.req.DryRun { // the recovery has ended, but volumes are still being restored
@@ -142,6 +143,7 @@ func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) er
 			return false, err
 		}
 		ready := slices.DeleteFunc(slices.Clone(nodes.Items), func(n swarm.Node) bool { return n.Status.State != swarm.NodeStateReady })
+		// Return if enough nodes are ready, or if there is no new number to print.
 		if len(ready) >= want || len(ready) == lastCount || len(ready) == 0 {
 			return len(ready) >= want, nil
 		}

@@ -97,6 +97,7 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 		if err == nil {
 			fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", sanitize.Text(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
 		}
+		// Even with --detach, only the last restore is left to run in the background.
 		if err == nil && (!detach || i < len(chosen)-1) {
 			err = awaitTransfers(ctx, docker, []string{t.ID})
 		}
@@ -126,7 +127,7 @@ func parseUntil(text string, now time.Time) (time.Time, error) {
 }
 
 // chooseBackups returns the newest backup of each replica of a service up to a time, or the one with an id. all has the
-// oldest first. If volume is not empty, only backups with it count.
+// oldest first. If volume is not empty, only backups with it count. An id may be shortened to four characters.
 func chooseBackups(all []cluster.Backup, serviceOrID, volume string, until time.Time) (chosen []cluster.Backup, err error) {
 	if !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.Service == serviceOrID }) {
 		chosen = slices.DeleteFunc(all, func(b cluster.Backup) bool {

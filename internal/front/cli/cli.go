@@ -156,7 +156,7 @@ func (inv Invocation) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A command may ignore its context. Further signals end it.
+	// A command may ignore that the first signal has cancelled its context. Two more signals then end the process.
 	go exitAfterThree(ctx, docker)
 	cmd.SetArgs(args)
 	defer end()

@@ -80,12 +80,12 @@ func (o *certificateOptions) apply(ctx context.Context, docker command.Cli, s *c
 	if flags.Changed("dns") {
 		o.applyDNS(&s.DNS)
 	}
-	if flags.Changed("acme-directory") && o.Directory != s.Directory { // an external account belongs to one authority
+	if flags.Changed("acme-directory") && o.Directory != s.Directory { // an external account belongs to one CA
 		s.EABKeyID, s.EABSecret = "", ""
 	}
 	if o.noACME {
 		*s = cluster.CertificateSettings{Email: s.Email}
-	} else if flags.Changed("no-acme") && s.Directory == "" {
+	} else if flags.Changed("no-acme") && s.Directory == "" { // --no-acme=false turns ACME on again
 		s.Directory = letsEncrypt
 	}
 	for name, set := range map[string]func(){
@@ -127,7 +127,8 @@ func markCredentials(ctx context.Context, api client.APIClient, names []string) 
 		if s.Spec.Name != name {
 			return fmt.Errorf("give the secret %s by its name, %s", name, s.Spec.Name)
 		}
-		foreign := cluster.AuthorOf(s.Spec.Labels).Limited() || s.Spec.Labels[cluster.LabelStack] != "" // the manager refuses these
+		// A secret of a limited client or of a stack is left unchanged: the manager refuses it for the gateway.
+		foreign := cluster.AuthorOf(s.Spec.Labels).Limited() || s.Spec.Labels[cluster.LabelStack] != ""
 		if foreign || s.Spec.Labels[labels.GatewayCredentials] == "true" {
 			continue
 		}

@@ -110,7 +110,8 @@ func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *
 	return nil
 }
 
-// checkServedRoutes returns an error if routes that are served now would refuse their requests with new settings.
+// checkServedRoutes returns an error if routes that are served now would refuse their requests with new settings. It
+// checks nothing if there is no gateway yet, or with --force.
 func (o *gatewayOptions) checkServedRoutes(ctx context.Context, docker command.Cli, old, next cluster.GatewaySettings) error {
 	t := &takeover{docker: docker}
 	if err := t.readServices(ctx); err != nil || t.gateway == nil || o.takeover.force {
@@ -142,7 +143,7 @@ func (o *gatewayOptions) write(ctx context.Context, docker command.Cli, exists b
 		if flags.Changed("constraint") {
 			spec.TaskTemplate.Placement = &swarm.Placement{Constraints: slices.DeleteFunc(o.constraints, func(c string) bool { return c == "" })}
 		}
-		spec.TaskTemplate.ForceUpdate++
+		spec.TaskTemplate.ForceUpdate++ // replace the gateways even if no setting has changed
 		change(spec)
 	}
 	if exists {
@@ -272,7 +273,7 @@ func gatewayProgress(ctx context.Context, api client.APIClient, nodes []cluster.
 	return sanitize.Line(text)
 }
 
-// gatewayFailure returns the last line of the gateway that failed last on a node, or else its error.
+// gatewayFailure returns the last log line of the gateway task that failed last on a node, or else the node's message.
 func gatewayFailure(ctx context.Context, api client.APIClient, n cluster.GatewayNode) string {
 	reason, last := n.Message, time.Time{}
 	tasks, _ := api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", cluster.GatewayService).Add("node", n.ID)})

@@ -115,7 +115,7 @@ func printURLs(out io.Writer, status cluster.GatewayStatus, now time.Time) (note
 		}
 		for _, u := range s.URLs {
 			issuer, expires := describeCertificate(u.Certificate)
-			if expires == "" && strings.HasPrefix(u.URL, "https://~") { // a pattern has no certificate of its own
+			if expires == "" && strings.HasPrefix(u.URL, "https://~") { // ~ marks a HostRegexp, which has no certificate of its own
 				issuer = "depends on the name"
 			}
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", sanitize.Line(withPort(u.URL, status.Settings)), s.Name, tasks, sanitize.Line(issuer), expires)
@@ -161,7 +161,7 @@ func withPort(url string, s cluster.GatewaySettings) string {
 	if scheme == "https" {
 		port, usual = s.HTTPSPort, 443
 	}
-	if port == usual || strings.HasPrefix(rest, "~") { // a HostRegexp
+	if port == usual || strings.HasPrefix(rest, "~") { // ~ marks a HostRegexp, to which no port can be added
 		return url
 	}
 	host, _, _ := strings.Cut(rest, "/")

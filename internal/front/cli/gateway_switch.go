@@ -29,7 +29,7 @@ const (
 	portGrace = 8 * time.Second
 )
 
-// run carries out the takeover. All that takes long comes first, while Traefik still serves and the gateway waits.
+// run carries out the takeover. The slow steps come first, while Traefik still serves and the gateway waits.
 func (t *takeover) run(ctx context.Context) error {
 	out, name := t.docker.Out(), t.from.Spec.Name
 	if err := t.storeCertificates(ctx); err != nil {
@@ -115,6 +115,8 @@ func (t *takeover) awaitServices(ctx context.Context) error {
 				fmt.Fprintf(t.docker.Out(), "Service %s gets a rolling update, so that the gateway can reach its tasks.\n", s.Name)
 				announced[s.ID] = true
 			}
+			// A service is pending if it ran, has no reachable task and is not idle, and if it either gets the rolling
+			// update or would get requests from the gateway.
 			if wasRunning[s.ID] && s.Serving == 0 && !s.Idle && (announced[s.ID] || t.serves(s.Name)) {
 				pending = append(pending, s.Name)
 			}
@@ -142,13 +144,15 @@ func (t *takeover) serves(service string) bool {
 	})
 }
 
-// release takes the gateway's ports from Traefik, and stops it unless it has others. It is one update, which a rollback undoes.
+// release edits Traefik's spec so that it gives up the gateway's ports, and stops unless it has entry points on other
+// ports. All of that is one update, so that a rollback undoes it.
 func (t *takeover) release(spec *swarm.ServiceSpec) {
 	if spec.EndpointSpec != nil {
 		spec.EndpointSpec.Ports = slices.DeleteFunc(spec.EndpointSpec.Ports, t.settings.Needs)
 	}
 	if t.from.onOwnNodes() || !t.keepsRunning() {
-		spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStopFirst, FailureAction: swarm.UpdateFailureActionContinue} // all at once
+		// The tasks hold the ports on their nodes, or are to stop anyway. Parallelism 0 updates all of them at once.
+		spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStopFirst, FailureAction: swarm.UpdateFailureActionContinue}
 	}
 	if t.keepsRunning() {
 		return
@@ -185,7 +189,7 @@ func (t *takeover) awaitEnd(ctx context.Context, before []swarm.Task) {
 }
 
 // awaitRelease waits up to portGrace until the leader has taken the gateway's ports from the endpoint of a service. Until
-// then it refuses to start the gateway.
+// then the leader refuses to start the gateway.
 func (t *takeover) awaitRelease(ctx context.Context, name string) {
 	ctx, cancel := context.WithTimeout(ctx, portGrace)
 	defer cancel()
@@ -197,7 +201,7 @@ func (t *takeover) awaitRelease(ctx context.Context, name string) {
 	}
 }
 
-// resume starts the waiting gateway once the service name has released its ports. If the gateway does not start, the
+// resume starts the waiting gateway once the named service has released its ports. If the gateway does not start, the
 // service gets the ports back.
 func (t *takeover) resume(ctx context.Context, name string) error {
 	ctx = context.WithoutCancel(ctx)
@@ -230,6 +234,7 @@ func (t *takeover) goBack(ctx context.Context, name string) error {
 	if s.Service.PreviousSpec == nil {
 		return errors.New("it has no previous spec")
 	}
+	// A gateway that was already waiting is left from an interrupted takeover, and is removed like a new one.
 	if g := t.gateway; g != nil && cluster.AwaitedService(&g.Spec) == "" {
 		_, err = updateService(ctx, t.docker, g.ID, func(spec *swarm.ServiceSpec) { *spec = g.Spec })
 	} else {

@@ -56,13 +56,14 @@ type takeover struct {
 	own     [][]byte // those of the file provider
 }
 
-// takeOver does the work of `skep gateway enable` if a Traefik has the ports, and reports whether that was so.
+// takeOver does the work of `skep gateway enable` if a Traefik has the ports, or if a takeover was interrupted. It
+// returns false if the caller is to enable the gateway as usual, and true with every error.
 func (o *gatewayOptions) takeOver(ctx context.Context, docker command.Cli, flags *pflag.FlagSet, settings cluster.GatewaySettings) (bool, error) {
 	t := &takeover{gatewayOptions: o, docker: docker, flags: flags, settings: settings}
 	if err := t.readServices(ctx); err != nil {
 		return true, err
 	}
-	awaited := ""
+	awaited := "" // the service of an interrupted takeover, for whose ports the gateway still waits
 	if t.gateway != nil {
 		if awaited = cluster.AwaitedService(&t.gateway.Spec); awaited == "" && !o.takeover.isRequested() {
 			return false, nil
@@ -87,7 +88,7 @@ func (o *gatewayOptions) takeOver(ctx context.Context, docker command.Cli, flags
 		return true, fmt.Errorf("service %s has the gateway's ports, and its configuration cannot be read: %w\n"+
 			"Nothing was changed. Correct that, or remove the service and give its settings as flags", t.from.Spec.Name, err)
 	}
-	if !t.setup.HasPorts() && t.from.hostNetwork {
+	if !t.setup.HasPorts() && t.from.hostNetwork { // in the host's network, only its configuration shows its ports
 		return t.withoutTraefik()
 	}
 	if err := t.plan(ctx); err != nil {
@@ -180,6 +181,7 @@ func (t *takeover) read(ctx context.Context) error {
 	}
 	used := t.setup.Resolver(t.specs())
 	for _, r := range t.setup.Resolvers {
+		// Certificates of a staging CA are read only from the resolver that most routers use.
 		if r.Staging() && r != used {
 			continue
 		}
@@ -243,7 +245,7 @@ func (t *takeover) plan(ctx context.Context) error {
 	case resolver != nil:
 		s.Directory, s.Email, s.DirectoryCA, s.Profile = resolver.Directory, resolver.Email, resolver.CA, resolver.Profile
 	case t.gateway == nil:
-		s.Directory = ""
+		s.Directory = "" // Traefik uses no ACME resolver, so a new gateway orders no certificates either
 	}
 	if err := t.configure(ctx, t.docker, s, t.flags); err != nil {
 		return err
@@ -289,10 +291,12 @@ func (t *takeover) planCertificates(resolver *traefik.Resolver) {
 	}
 }
 
-// keepsRunning reports whether Traefik stays for its other ports.
+// keepsRunning reports whether Traefik stays for its other ports. In the host's network it cannot, since no change of
+// its spec takes single ports from it.
 func (t *takeover) keepsRunning() bool { return len(t.setup.Remaining) > 0 && !t.from.hostNetwork }
 
-// nodes returns the constraints of Traefik that the gateway gets, so that no other nodes begin to answer.
+// nodes returns the constraints of Traefik that the gateway gets, so that no other nodes begin to answer. It returns
+// none if --constraint is given, or if all nodes answer for Traefik through the routing mesh.
 func (t *takeover) nodes() []string {
 	if t.flags.Changed("constraint") || !t.from.onOwnNodes() {
 		return nil

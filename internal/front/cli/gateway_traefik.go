@@ -37,7 +37,7 @@ func (c containerFiles) open(ctx context.Context, name string) (io.ReadCloser, e
 	at := name
 	for range maxLinks {
 		r, err := c.api.CopyFromContainer(ctx, c.task, client.CopyFromContainerOptions{SourcePath: at})
-		if errdefs.IsNotFound(err) { // which is also the answer if the container is gone
+		if errdefs.IsNotFound(err) { // either the file or the container is missing; a stat of / tells which
 			if _, err = c.api.ContainerStatPath(ctx, c.task, client.ContainerStatPathOptions{Path: "/"}); err == nil {
 				err = fs.ErrNotExist
 			}
@@ -89,7 +89,7 @@ func (c containerFiles) list(ctx context.Context, dir string) (names []string, e
 			return names, nil
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", dir, err)
-		case root == "":
+		case root == "": // the first entry is dir itself
 			root = path.Clean("/" + header.Name)
 		case header.Typeflag != tar.TypeDir:
 			name := path.Clean("/" + header.Name)
@@ -123,7 +123,8 @@ func (t traefikService) stopped() bool {
 	return r != nil && r.Replicas != nil && *r.Replicas == 0 || slices.Contains(cluster.ConstraintsOf(&t.Spec), takenOver)
 }
 
-// onOwnNodes reports whether the service has ports that only the nodes of its tasks answer at.
+// onOwnNodes reports whether the service is in the host's network or publishes ports in host mode, so that only the
+// nodes of its tasks answer at these ports.
 func (t traefikService) onOwnNodes() bool { return t.hostNetwork || cluster.HostPorts(&t.Spec) }
 
 // holds reports whether the service has a port of the gateway, or may have one in the network host.

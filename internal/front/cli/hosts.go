@@ -38,7 +38,7 @@ func (f *hostFlags) options(docker *command.DockerCli, args []string) hosts.Opti
 	daemon := docker.DockerEndpoint().Host
 	return hosts.Options{
 		Hosts: args, Packages: f.packages, Out: docker.Out(), Current: docker.Client(),
-		Chosen:  !strings.HasPrefix(daemon, "unix:") && !strings.HasPrefix(daemon, "npipe:"), // a local socket may be that of a stopped Docker Desktop
+		Chosen:  !strings.HasPrefix(daemon, "unix:") && !strings.HasPrefix(daemon, "npipe:"), // a local socket need not answer: it may be a stopped Docker Desktop's
 		Confirm: func(ctx context.Context) error { return f.confirm(ctx, docker) },
 	}
 }
@@ -61,7 +61,8 @@ func ignoreDryRun(err error) error {
 	return err
 }
 
-// borrowFlags adds flags of another command to cmd, which then sets them for both.
+// borrowFlags adds flags of another command to cmd, which then sets them for both. anySet reports whether the user has
+// given one of them.
 func borrowFlags(cmd, from *cobra.Command, names ...string) (anySet func() bool) {
 	for _, name := range names {
 		cmd.Flags().AddFlag(from.Flags().Lookup(name))

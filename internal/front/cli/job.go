@@ -211,7 +211,8 @@ func lastLine(ctx context.Context, api client.APIClient, task string) string {
 		return ""
 	}
 	var text bytes.Buffer
-	// A terminal's output has no frames. An error frame means that the log cannot be read.
+	// The output of a task with a TTY has no frames, so its first byte is no stream type, and it is used as it is. Any
+	// other error, such as an error frame, means that the log cannot be read.
 	if _, err := stdcopy.StdCopy(&text, &text, bytes.NewReader(raw)); err != nil && raw[0] > byte(stdcopy.Systemerr) {
 		text.Reset()
 		text.Write(raw)

@@ -31,6 +31,7 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet 
 	w := runWatch{name: j.Name, failed: map[string]bool{}}
 	if len(j.Runs) > 0 {
 		last := j.Runs[0]
+		// A run that is being retried has an Err, and does not count as running.
 		if j.Exclusive && last.State == string(swarm.TaskStateRunning) && last.Err == "" {
 			return fmt.Errorf("job %s is running: wait for it, or replace the run with 'skep service update --force %[1]s'", j.Name)
 		}

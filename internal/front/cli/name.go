@@ -65,7 +65,7 @@ func (inv Invocation) renamed(s string) string {
 	return s
 }
 
-// hints are the beginnings of texts of the library and the daemon that tell the user which command to run.
+// hints are the beginnings of texts of docker/cli and the daemon that tell the user which command to run.
 // Only there docker's name is replaced.
 var hints = []string{
 	"\n    docker swarm join --token ",
@@ -105,7 +105,7 @@ var printsHints = map[string]bool{
 var printsList = map[string]bool{"ls": true, "ps": true, "images": true, "services": true}
 
 // wrapOutput filters the output of the command that will run, if it prints hints, or prints text of other
-// hosts to a terminal. It buffers lists, which the library writes word by word. The caller must call end when
+// hosts to a terminal. It buffers lists, which docker/cli writes word by word. The caller must call end when
 // the command has returned.
 func (inv Invocation) wrapOutput(root *cobra.Command, args []string, docker *command.DockerCli) (end func(), err error) {
 	end = func() {}
@@ -124,13 +124,13 @@ func (inv Invocation) wrapOutput(root *cobra.Command, args []string, docker *com
 		docker.Out().SetIsTerminal(true)
 	case printsList[cmd.Name()] && !isTerminal:
 		all := bufio.NewWriterSize(inv.Stdout, 64<<10)
-		end = func() { _ = all.Flush() } // the library ignores errors, too
+		end = func() { _ = all.Flush() } // docker/cli ignores write errors too
 		err = command.WithOutputStream(all)(docker)
 	}
 	return end, err
 }
 
-// hintWriter filters each write separately: the library prints a hint with a single write.
+// hintWriter replaces docker's name in each write separately: docker/cli prints a hint with a single write.
 type hintWriter struct {
 	inv Invocation
 	w   io.Writer

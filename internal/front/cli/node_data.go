@@ -35,7 +35,8 @@ func warnOfData(ctx context.Context, docker command.Cli, node string) {
 	}
 }
 
-// moves returns the progress of a move from the node, or "". It returns an error if one has failed for stuckTime.
+// moves returns the progress or the failure of a move of volumes from the node, or "". It returns an error if an
+// automatic move has kept failing for stuckTime.
 func (d *drain) moves(ctx context.Context) (string, error) {
 	var all []cluster.TransferStatus
 	if err := getJSON(ctx, d.docker, "/skep/transfers", &all); errdefs.IsNotImplemented(err) {

@@ -84,7 +84,7 @@ func (d *drain) countTasks(ctx context.Context) (up int, err error) {
 		return 0, err
 	}
 	for _, t := range tasks.Items {
-		if c := t.Spec.ContainerSpec; c != nil && c.Image == gatewayImage { // the gateway stays
+		if c := t.Spec.ContainerSpec; c != nil && c.Image == gatewayImage { // the gateway keeps running on a drained node
 			continue
 		}
 		if alive(t.Status.State) {
@@ -160,7 +160,7 @@ func (d *drain) left(ctx context.Context) (string, error) {
 			return moving, err
 		}
 	}
-	if up > 0 && n.Node.Status.State != swarm.NodeStateDown { // a node that is down does not report that they have ended
+	if up > 0 && n.Node.Status.State != swarm.NodeStateDown { // a node that is down does not report that its tasks have ended
 		return fmt.Sprintf("waiting for %d tasks to leave the node", up), nil
 	}
 	if len(d.services) == 0 {
@@ -206,6 +206,7 @@ func lacksTasks(s swarm.Service) bool {
 // before it. It returns "" for other services.
 func (d *drain) lack(ctx context.Context, s swarm.Service) (string, error) {
 	_, watched := d.watches[s.ID]
+	// A replicated service that has lacked tasks is still checked when it has them all, since they may crash again.
 	if !lacksTasks(s) && (!watched || s.Spec.Mode.Replicated == nil) {
 		return "", nil
 	}

@@ -38,7 +38,7 @@ func addPluginsToHelp(root *cobra.Command, docker *command.DockerCli) {
 // command of that name. Otherwise it returns.
 func (inv Invocation) execPlugin(root *cobra.Command, args []string, docker *command.DockerCli, hosts []string) error {
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
-		return plugins.AddPluginCommandStubs(docker, root) // they complete their own arguments
+		return plugins.AddPluginCommandStubs(docker, root) // plugins complete their own arguments
 	}
 	if len(args) > 1 && args[0] == "help" {
 		args = args[1:]
@@ -60,7 +60,7 @@ func (inv Invocation) execPlugin(root *cobra.Command, args []string, docker *com
 	if len(hosts) > 0 {
 		found.Env = append(found.Env, "DOCKER_HOST="+hosts[0])
 	}
-	if runtime.GOOS == "windows" { // it cannot replace a process
+	if runtime.GOOS == "windows" { // Windows has no exec
 		found.Args = append([]string{found.Path}, inv.Args...)
 		if err := found.Run(); found.ProcessState == nil {
 			return err

@@ -139,7 +139,9 @@ func parsePorts(text string) (local, remote string, err error) {
 func (f *portForward) resolve(ctx context.Context) error {
 	api := f.docker.Client()
 	s, err := api.ServiceInspect(ctx, f.target, client.ServiceInspectOptions{})
-	if err != nil || s.Service.Spec.Name != f.target { // the id of a service may begin with the name of a container
+	// Unless the target is the name of a service, a task or container comes first: the id of a service may begin with
+	// the name of a container.
+	if err != nil || s.Service.Spec.Name != f.target {
 		if _, taskErr := api.TaskInspect(ctx, f.target, client.TaskInspectOptions{}); taskErr == nil {
 			return nil
 		}

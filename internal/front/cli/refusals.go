@@ -51,7 +51,7 @@ func markRefused(root *cobra.Command) {
 		}
 		cmd, rest, err := root.Find(words)
 		if err != nil || len(rest) > 0 {
-			continue // one that skep leaves out
+			continue // a command that skep omits
 		}
 		if !isFlag {
 			cmd.Short += mark

@@ -29,11 +29,13 @@ func (h *hostFlag) Set(value string) error {
 		return fmt.Errorf("write the host name without a scheme")
 	}
 	names := strings.Split(value, ",")
+	// NAME:ADDRESS and NAME=ADDRESS are entries for /etc/hosts, but NAME:PORT is not.
 	if strings.ContainsAny(value, ":=") && !slices.ContainsFunc(names, hasPort) {
 		return h.Value.Set(value)
 	}
 	for _, name := range names {
-		if _, err := labels.ParseHostPath(strings.TrimSpace(name)); err != nil && hasPort(name) { // managers refuse other invalid names
+		// Only an invalid name with a port is refused here. Managers refuse the other invalid names.
+		if _, err := labels.ParseHostPath(strings.TrimSpace(name)); err != nil && hasPort(name) {
 			return err
 		}
 		h.names = append(h.names, canonicalHost(name))

@@ -31,8 +31,8 @@ func endFailedWaits(docker *command.DockerCli, service *cobra.Command) {
 	}
 }
 
-// watchingClient is the client of such a command. The command reads a service before it writes it, and again and again
-// while it waits. One of those reads fails if the service will not serve.
+// watchingClient is the client of a command that waits for a service. The command reads a service before it writes it,
+// and again and again while it waits. One of those reads fails if the service will not serve.
 type watchingClient struct {
 	client.APIClient
 	out      io.Writer
@@ -87,12 +87,12 @@ func (c *watchingClient) ServiceInspect(ctx context.Context, ref string, opts cl
 	}
 	s := c.services[r.Service.ID]
 	if s == nil || !s.written {
-		c.services[r.Service.ID] = &watchedService{last: r.Service, before: stack.SnapshotOf(r.Service.Spec)} // the command edits the spec
+		c.services[r.Service.ID] = &watchedService{last: r.Service, before: stack.SnapshotOf(r.Service.Spec)} // a snapshot, since the command edits the spec
 		return r, nil
 	}
 	if s.checked.IsZero() {
 		s.after = stack.SnapshotOf(r.Service.Spec)
-		if s.rollsBack { // that rollback is no failure
+		if s.rollsBack { // the watch must not take the requested rollback for a failure
 			s.last = r.Service
 		}
 		s.watch = stack.WatchService(c.APIClient, s.last)
@@ -118,7 +118,8 @@ func paused(s swarm.Service) bool {
 	return u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused)
 }
 
-// result returns the error of the command. err is that of docker's.
+// result returns the final error of the command. err is what docker's command has returned. If that is nil, result
+// still waits until the services have settled, and checks that no other change has undone the update.
 func (c *watchingClient) result(ctx context.Context, err error) error {
 	for _, s := range c.services {
 		if s.checked.IsZero() || ctx.Err() != nil {
@@ -131,13 +132,13 @@ func (c *watchingClient) result(ctx context.Context, err error) error {
 			err = stack.Undone(s.before, s.after, s.last.Spec)
 			c.failed = c.failed || err != nil
 		}
-		if err != nil && paused(s.last) && s.last.JobStatus == nil { // the status has only the id of the task
+		if err != nil && paused(s.last) && s.last.JobStatus == nil { // the update status names only the failed task's id
 			if reason := s.watch.LastFailure(ctx, s.last); reason != "" {
 				err = fmt.Errorf("%w\n%s", err, reason)
 			}
 		}
 	}
-	if ctx.Err() != nil { // docker's command may take that for success
+	if ctx.Err() != nil { // docker's command may report success after an interrupt
 		fmt.Fprintln(c.out, "Interrupted. A change that the swarm has accepted goes on; 'skep service ps' shows how far it is.")
 		return context.Cause(ctx)
 	}
@@ -147,8 +148,8 @@ func (c *watchingClient) result(ctx context.Context, err error) error {
 	return err
 }
 
-// settle waits while a service is in trouble. Docker's command also ends during a rollback, and when an update
-// that ignores failures is complete.
+// settle waits while the watch reports trouble for a service. Docker's command also ends during a rollback, and when
+// an update that ignores failures is complete.
 func (c *watchingClient) settle(ctx context.Context, s *watchedService) error {
 	for {
 		if trouble, err := c.check(ctx, s); err != nil || trouble == "" {

@@ -43,8 +43,8 @@ func stub(name, short string, group bool) *cobra.Command {
 	return c
 }
 
-// Stubs returns the invocation with stubs for the commands that only the full program has. Of the
-// stack commands it has lists, and called as skep also more.
+// Stubs returns the invocation with stubs for the commands that only the full program has. The small program runs
+// some stack commands itself: those that lists returns and, if it is called as skep, also those that more returns.
 func (inv Invocation) Stubs(lists func(command.Cli) []*cobra.Command, more func(command.Cli, Call) []*cobra.Command) Invocation {
 	inv.stubs = true
 	inv.Build = func(command.Cli) *cobra.Command {
@@ -76,7 +76,7 @@ func (inv Invocation) Stubs(lists func(command.Cli) []*cobra.Command, more func(
 		return c
 	})
 	inv.stacks = func(docker command.Cli) *cobra.Command {
-		c := stub("stack", "Manage Swarm stacks", true) // docker's
+		c := stub("stack", "Manage Swarm stacks", true) // the text and annotations are those of docker's group
 		c.Annotations["version"], c.Annotations["swarm"] = "1.25", "manager"
 		own := lists(docker)
 		if inv.Name == NameSkep {
@@ -91,7 +91,8 @@ func (inv Invocation) Stubs(lists func(command.Cli) []*cobra.Command, more func(
 	return inv
 }
 
-// asksForHelp reports whether the full program has to answer, since a stub has no options.
+// asksForHelp reports whether args ask for help or completion, or have the flag --orchestrator. The full program has to
+// answer these, since a stub has no options.
 func asksForHelp(args []string) bool {
 	return args[0] == "help" || strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) || slices.Contains(args, "--help") || slices.Contains(args, "-h") ||
 		slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--orchestrator") }) // an old option of the group of stacks
@@ -111,7 +112,7 @@ func (inv Invocation) execIfStub(root *cobra.Command, args []string) error {
 	case args[0] == "help":
 		args = args[1:]
 	case strings.HasPrefix(args[0], cobra.ShellCompRequestCmd):
-		args = args[1:max(1, len(args)-1)] // the last one is not complete
+		args = args[1:max(1, len(args)-1)] // without the last word, which is being completed
 	}
 	cmd, _, err := root.Find(args)
 	if err != nil {

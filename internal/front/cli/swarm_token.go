@@ -16,6 +16,6 @@ func needsTokens(docker *command.DockerCli, joinToken *cobra.Command) {
 		if err == nil && r.Swarm.JoinTokens.Worker == "" {
 			return errors.New("the join tokens need the role admin for the whole swarm")
 		}
-		return run(cmd, args) // it reports other errors in its own words
+		return run(cmd, args) // docker's command reports other errors itself
 	}
 }

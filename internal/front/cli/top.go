@@ -36,6 +36,7 @@ events of the swarm or host, to watch and change them. Press ? for the keys.`
 	top.Args = cobra.NoArgs
 	top.RunE = func(cmd *cobra.Command, _ []string) error {
 		return inv.Page(cmd.Context(), docker, call, inv.Name, func(ctx context.Context, args ...string) *exec.Cmd {
+			// The last of inv.Args is "top". Those before it are the global options, which select the daemon.
 			c := exec.CommandContext(ctx, "/proc/self/exe", append(inv.Args[:len(inv.Args)-1:len(inv.Args)-1], args...)...)
 			c.Args[0] = os.Args[0] // the name decides what the program is
 			return c

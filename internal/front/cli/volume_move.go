@@ -47,7 +47,7 @@ The exit code is 1 if nothing has moved, and 2 if the data has moved but a task 
 			if err := callJSON(cmd.Context(), docker, "POST", "/skep/volumes/"+args[0]+"/move", req, &t); err != nil || detach {
 				return err
 			}
-			if t.Phase == cluster.TransferDone {
+			if t.Phase == cluster.TransferDone { // NODE has the volume now, so the request has cancelled a move
 				fmt.Fprintln(docker.Out(), sanitize.Text("The move is cancelled: "+volumeNames(t.Volumes)+" stays on "+t.From+"."))
 				return nil
 			}
@@ -144,6 +144,7 @@ func awaitTransfers(ctx context.Context, docker command.Cli, ids []string) (fail
 				failed = errors.Join(failed, err)
 				return true
 			}
+			// Print a new phase at once, and progress within a phase at most every two seconds.
 			if line := progressOf(t); line != last.line && (t.Phase != last.phase || time.Since(last.at) > 2*time.Second) {
 				fmt.Fprintln(docker.Err(), sanitize.Text(line))
 				last.phase, last.line, last.at = t.Phase, line, time.Now()

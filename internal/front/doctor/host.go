@@ -83,7 +83,7 @@ func (d *Doctor) kernel() (found []Finding) {
 	return found
 }
 
-// hasController reports whether cgroups have a controller.
+// hasController reports whether cgroups have a controller. If the list of cgroup v2 cannot be read, it reports true.
 func (d *Doctor) hasController(controller string) bool {
 	if !d.Host.Unified {
 		_, err := os.Stat(filepath.Join(d.Host.Cgroups, controller))
@@ -136,7 +136,7 @@ func (d *Doctor) mtu(info swarm.Info) []Finding {
 		return []Finding{{Level: Error, Text: fmt.Sprintf("the MTU of containers, %d, is too large: %s carries packets of up to %d bytes, and VXLAN adds %d", d.MTU, i.Name, i.MTU, vxlanOverhead),
 			Do: fmt.Sprintf("start the daemon with --mtu %d or less", i.MTU-vxlanOverhead)}}
 	}
-	if i.MTU < 1280+vxlanOverhead {
+	if i.MTU < 1280+vxlanOverhead { // 1280 is the minimum MTU of IPv6
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("the MTU of %s is only %d, which leaves overlay networks less than 1280 bytes", i.Name, i.MTU),
 			Do: "raise the MTU on all hosts and in the network between them"}}
 	}

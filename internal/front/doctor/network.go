@@ -224,9 +224,8 @@ func (l *networkTest) run(ctx context.Context, nodes []string, services bool) {
 // targets has the nodes to which each node sends packets. A node without any only receives.
 type targets map[string][]cluster.ProbeTarget
 
-// ring lets each node send to the following nodes in a ring of random order, with the smallest size and the largest (0).
-// In a large swarm, one
-// test does not include all pairs of nodes.
+// ring lets each node send to the following nodes in a ring of random order. The packets have the smallest size and
+// the largest, for which 0 stands. In a large swarm, one test does not include all pairs of nodes.
 func ring(nodes []string) targets {
 	nodes = slices.Clone(nodes)
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })

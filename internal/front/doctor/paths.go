@@ -140,7 +140,7 @@ func (ps paths) judge(port int, name func(string) string) (found []Finding) {
 	for w, p := range ps {
 		if back := ps[way{w.to, w.from, w.network}]; p.tcpError != "" && p.most > 0 && back != nil && back.most == 0 {
 			q := *p
-			q.tcpError, p = "", &q // the answers are lost, which the finding about the other direction reports
+			q.tcpError, p = "", &q // TCP fails only because the replies are lost, which is reported for the way back
 		}
 		remaining[w] = p
 	}
@@ -205,8 +205,8 @@ func (ps paths) withPassed(findings []Finding, nodes int) (all []Finding) {
 	return all
 }
 
-// dropEncrypted removes paths in encrypted networks, if the same nodes also have a path in an unencrypted
-// network.
+// dropEncrypted removes paths in encrypted networks if ps also has a path between the same nodes in an unencrypted
+// network. ps are the paths with one problem, which is so reported once for each pair of nodes.
 func (ps paths) dropEncrypted() {
 	pairs := map[way]bool{}
 	for w, p := range ps {

@@ -33,11 +33,11 @@ func judgeServices(probesByNode map[string][]cluster.ServiceProbe, services []sw
 	for node, probes := range probesByNode {
 		for _, p := range probes {
 			tested[p.Service] = true
-			if p.Name != "" {
+			if p.Name != "" { // why the name did not resolve
 				c := complaint{"names", fmt.Sprintf("the name %s does not resolve in the network %s: %s", p.Service, p.Network, p.Name)}
 				nodesOf[c] = append(nodesOf[c], name(node))
 			}
-			if p.Address != "" {
+			if p.Address != "" { // why the service did not answer
 				c := complaint{"services", fmt.Sprintf("%s does not answer in the network %s: %s", p.Service, p.Network, p.Address)}
 				nodesOf[c] = append(nodesOf[c], name(node))
 			}

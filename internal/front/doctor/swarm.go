@@ -36,7 +36,7 @@ func (d *Doctor) ports(ctx context.Context, info swarm.Info) (found []Finding) {
 		data = int(c.DataPathPort)
 	}
 	needs := fmt.Sprintf("TCP %d and %d, and UDP %d, %d and, for encrypted networks, %d and ESP", clusterPort, gossipPort, gossipPort, data, data+1)
-	tunnelled := d.Underlay != nil && d.Underlay() != "" // the tunnel has all traffic except that of the managers' port
+	tunnelled := d.Underlay != nil && d.Underlay() != "" // the underlay carries all traffic except that of the cluster port
 	if tunnelled {
 		needs = fmt.Sprintf("TCP and UDP %d", clusterPort)
 	}
@@ -87,7 +87,7 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 		return []Finding{{Level: OK, Text: "this host is not a manager"}}
 	}
 	if len(d.Health.Details(health.SwarmReplaced)) > 0 || len(d.Health.Details(health.Removed)) > 0 {
-		return nil // that condition is the finding: more managers or a new cluster would only make a second swarm
+		return nil // Examine reports that condition; the advice below would only make a second swarm
 	}
 	nodes, err := api.Nodes.List(ctx, control.Filters{"role": {string(swarm.NodeRoleManager): true}})
 	if err != nil {

@@ -53,7 +53,7 @@ func Add(ctx context.Context, o AddOptions) error {
 	if err == nil {
 		err = a.plan(ctx)
 	}
-	if err == nil && (a.manager == nil || a.managerHost != nil) {
+	if err == nil && (a.manager == nil || a.managerHost != nil) { // a new swarm, or that of a named host
 		var line string
 		line, a.writeContext, err = o.PlanContext(a.named[0].hostname, a.named[0].endpoint())
 		a.notes = append(a.notes, line)

@@ -52,7 +52,7 @@ type address struct {
 	isDefault bool // the link has a default route
 }
 
-// parseFacts reads the output of the step facts.
+// parseFacts reads the output of the step "facts" of remote.sh.
 func parseFacts(v values) facts {
 	f := facts{
 		system: v.first("system"), arch: v.first("machine"), kernel: v.first("kernel"), hostname: v.first("hostname"),
@@ -67,7 +67,7 @@ func parseFacts(v values) facts {
 	if certificate, err := x509.ParseCertificate(der); err == nil {
 		f.nodeID = certificate.Subject.CommonName
 	}
-	kilobytes, _ := strconv.ParseInt(v.first("free"), 10, 50)
+	kilobytes, _ := strconv.ParseInt(v.first("free"), 10, 50) // 50 bits, so that the shift cannot overflow
 	f.free = kilobytes << 10
 	for _, line := range v["address"] {
 		link, prefix, _ := strings.Cut(line, " ")

@@ -40,7 +40,7 @@ const (
 // host is a host that the client reaches through ssh.
 type host struct {
 	url     *url.URL
-	control string // the socket through which all commands share one login, or ""
+	control string // ssh's ControlPath: the socket through which all commands share one login, or ""
 	sudo    bool
 	user    string
 	sshPort string // as the host sees it
@@ -125,7 +125,7 @@ func (h *host) run(ctx context.Context, within time.Duration, stdin io.Reader, s
 		return nil, errors.New("this computer has no ssh: install OpenSSH's client")
 	case err != nil && cmd.ProcessState.ExitCode() == sshFailed:
 		return nil, fmt.Errorf("ssh has failed: %s", cmp.Or(reason, "the connection was lost"))
-	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // the shared login may keep the pipes
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // ssh's control master may keep the pipes open
 		return nil, errors.New(cmp.Or(reason, err.Error()))
 	}
 	printed := values{}
@@ -139,7 +139,7 @@ func (h *host) run(ctx context.Context, within time.Duration, stdin io.Reader, s
 
 // login logs in, and finds out how to become root.
 func (h *host) login(ctx context.Context) (err error) {
-	if runtime.GOOS != "windows" { // its ssh cannot share a login
+	if runtime.GOOS != "windows" { // ssh on Windows has no ControlMaster
 		dir, err := os.MkdirTemp("/tmp", "skep-ssh-") // the path of a socket must be short
 		if err != nil {
 			return err
@@ -183,6 +183,7 @@ func (c scriptConn) Write(p []byte) (int, error) {
 	return n, withoutCommand(err)
 }
 
+// withoutCommand rewrites the error of package commandconn about a command that has ended, keeping only its stderr.
 func withoutCommand(err error) error {
 	if err == nil || !strings.HasPrefix(err.Error(), "command [") {
 		return err
@@ -197,7 +198,7 @@ func (h *host) logout() {
 		h.api.Close()
 	}
 	if h.control != "" {
-		_ = exec.Command("ssh", h.sshArgs("-O", "exit")...).Run() // there is none if the login has failed
+		_ = exec.Command("ssh", h.sshArgs("-O", "exit")...).Run() // there is no control master if the login has failed
 		os.RemoveAll(filepath.Dir(h.control))
 	}
 }

@@ -28,6 +28,7 @@ func (a *adder) chooseAddresses(ctx context.Context) error {
 	}
 	first := a.members[slices.IndexFunc(a.members, func(m *member) bool { return m.manager })]
 	if first.node == nil {
+		// The swarm is new, and its first manager is also the first of the joining hosts.
 		if joining = joining[1:]; !chooseFirstAddress(ctx, first, joining) {
 			return fmt.Errorf("%s: it has no address of its own, or lacks the command ip", first)
 		}
@@ -74,7 +75,7 @@ func (a *adder) hasUnderlay() bool {
 	return a.Underlay != "" || a.swarm.Spec.Labels[labels.Underlay] != ""
 }
 
-// firewall runs an action of the step firewall.
+// firewall calls changeFirewall with the settings of the swarm. It does nothing for a member without a login.
 func (a *adder) firewall(ctx context.Context, m *member, action string, peers []netip.Addr) (values, error) {
 	if m.host == nil {
 		return nil, nil
@@ -160,7 +161,7 @@ func (a *adder) checkPorts(ctx context.Context) error {
 		for _, target := range args[1:] {
 			p, port := targets[target], target[len(targets[target].addr.String())+1:]
 			switch state := output.first(target); {
-			case state == "silent" || state == "refused" && p.node != nil: // a joining host does not listen yet
+			case state == "silent" || state == "refused" && p.node != nil: // a joining host may refuse, since it does not listen yet
 				return fmt.Errorf("it does not reach port %s/tcp of %s at %s: open it in the firewall before that host, "+
 					"or choose another network with --advertise-addr", port, p, p.addr)
 			case state == "open" && p.node == nil:

@@ -50,8 +50,9 @@ func (f *facts) checkFree() error {
 // safeManagers is the smallest number of managers that survives the loss of one.
 const safeManagers = 3
 
-// chooseRoles decides which of the joining hosts become managers. They do if that gives the swarm three, since two are less
-// safe than one. If role is not empty, all joining hosts get it. The first host of a swarm is always a manager.
+// chooseRoles decides which of the joining hosts become managers: as many as the swarm lacks to have three, or none if
+// there are too few, since two managers are less safe than one. If role is not empty, all joining hosts get it.
+// The first host of a swarm is always a manager.
 func chooseRoles(members []*member, role swarm.NodeRole) {
 	var joining []*member
 	managers := 0
@@ -132,7 +133,8 @@ func (m *member) steps(first bool) (steps []string) {
 	return steps
 }
 
-// needsAdmission reports whether a context for the host would not reach its daemon yet.
+// needsAdmission reports whether a context for a host that the user has named would not reach its daemon yet: the host
+// lacks the command docker, which a context runs, or the user is not root and may not use the daemon's socket.
 func (m *member) needsAdmission() bool {
 	return m.named && (m.docker == "" || m.sudo && !m.inGroup)
 }

@@ -189,6 +189,7 @@ func (r *release) packageFor(f *facts) (string, error) {
 	}
 	prefix := "skep_" + r.version + "_" + f.arch + "."
 	for _, kind := range kinds {
+		// A file in a folder must exist; one at a URL is assumed to.
 		if _, err := os.Stat(filepath.Join(r.from, prefix+kind)); r.sums[prefix+kind] != "" && (err == nil || r.isURL()) {
 			return prefix + kind, nil
 		}

@@ -122,7 +122,7 @@ func (s *session) readSwarm(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if got.Swarm.JoinTokens.Worker == "" { // only admins see them
+	if got.Swarm.JoinTokens.Worker == "" { // only admins see join tokens
 		return errs.Deniedf("this needs the role admin")
 	}
 	list, err := s.manager.NodeList(ctx, client.NodeListOptions{})
@@ -176,7 +176,7 @@ func (s *session) storeSSHAddress(ctx context.Context, h *host) error {
 		}
 		spec.Labels[labels.SSH] = h.url.String()
 		_, err = s.manager.NodeUpdate(ctx, got.Node.ID, client.NodeUpdateOptions{Version: got.Node.Version, Spec: spec})
-		if errdefs.IsInvalidArgument(err) { // a leader of 1.0.0 does not know the label
+		if errdefs.IsInvalidArgument(err) { // a leader with skep 1.0.0 refuses the label, which it does not know
 			return nil
 		}
 		return err
@@ -197,7 +197,7 @@ func (s *session) awaitNode(ctx context.Context, id string, h *host) error {
 	})
 }
 
-// checkReady returns an error unless a node is up and, if it is a manager, takes part in decisions.
+// checkReady returns an error unless a node is ready and, if it is a manager, is a reachable member of Raft.
 func checkReady(n *swarm.Node) error {
 	if n.Status.State != swarm.NodeStateReady {
 		return fmt.Errorf("node %s is %s", nameOf(n), n.Status.State)

@@ -192,7 +192,8 @@ func (u *upgrader) upgrade(ctx context.Context, m *member) error {
 	return err
 }
 
-// checkOtherManagers returns an error if the restart of a working manager would leave the swarm with fewer than it has now.
+// checkOtherManagers returns an error if m is a working manager and another manager is not, since restarting m could
+// then cost the quorum.
 func (u *upgrader) checkOtherManagers(ctx context.Context, m *member) error {
 	if !m.manager || checkReady(m.node) != nil {
 		return nil

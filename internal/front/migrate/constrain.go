@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/front/rawapi"
 )
 
-// A Docker that starts replaces all its tasks, and does not know where volumes are. A constraint leads a single replica
-// back to its data. Docker replaces no task for a change of constraints that its node meets.
+// When Docker starts again after an undo, it replaces all its tasks, and does not know which nodes have their volumes.
+// A constraint leads a single replica back to its data. A change of constraints replaces no task whose node meets them.
 
 // needsConstraint reports whether a service has a single replica that depends on a node of the migration.
 func (inv *inventory) needsConstraint(s *service) bool {
@@ -40,8 +40,8 @@ func (m *migration) constrain(ctx context.Context, manager *client.Client, selec
 	})
 }
 
-// awaitConstraints waits a moment until Docker has given up the tasks that it made before they had their constraint.
-// With the order start-first it keeps them; reportMoved finds those.
+// awaitConstraints waits a moment until Docker has given up the unassigned tasks that it created before their service
+// had its constraint. With the update order start-first, Docker keeps such tasks; reportMoved warns if they have moved.
 func (m *migration) awaitConstraints(ctx context.Context, manager *client.Client) {
 	_ = hosts.Await(ctx, 10*time.Second, func(ctx context.Context) error {
 		tasks, err := manager.TaskList(ctx, client.TaskListOptions{})

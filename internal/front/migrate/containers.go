@@ -58,7 +58,8 @@ func (n *node) containerOptions(c container.InspectResponse) client.ContainerCre
 		// The container's short id is dropped from its aliases, since it gets a new id.
 		aliases := only(e.Aliases, func(alias string) bool { return len(alias) != 12 || !strings.HasPrefix(c.ID, alias) })
 		endpoints[name] = &network.EndpointSettings{IPAMConfig: e.IPAMConfig, Links: e.Links, Aliases: aliases, DriverOpts: e.DriverOpts}
-		if !n.isLocal(name) { // Docker also shows an address here that it has chosen, and a task may have that by now
+		// In a swarm network, IPAMConfig also has an address that Docker has chosen, and a task may have that by now.
+		if !n.isLocal(name) {
 			endpoints[name].IPAMConfig = nil
 		}
 	}
@@ -67,7 +68,7 @@ func (n *node) containerOptions(c container.InspectResponse) client.ContainerCre
 			*mode = "container:" + n.containerName(other)
 		}
 	}
-	if host.NetworkMode.IsContainer() { // it has the host name of that container, and a request must not say so
+	if host.NetworkMode.IsContainer() { // it inherits the other container's host name, and a request must not set one
 		c.Config.Hostname, c.Config.Domainname = "", ""
 	}
 	for i, from := range host.VolumesFrom {

@@ -65,7 +65,8 @@ func (n *node) checkBinds(ctx context.Context) error {
 	list, err := n.Skep().ContainerList(ctx, client.ContainerListOptions{All: true})
 	for _, c := range list.Items {
 		for _, m := range c.Mounts {
-			isEndedTask := c.Labels[cluster.LabelTaskID] != "" && c.State != container.StateRunning // its service may be corrected
+			// An ended task does not count, since its service may have been corrected. A mount with a name is a volume.
+			isEndedTask := c.Labels[cluster.LabelTaskID] != "" && c.State != container.StateRunning
 			if m.Name == "" && !isEndedTask && strings.HasPrefix(m.Source+"/", n.Root+"/volumes/") {
 				err = errors.Join(err, fmt.Errorf("container %s mounts %s, which would become empty: give it the volumes by their names",
 					strings.TrimPrefix(cmp.Or(c.Names...), "/"), m.Source))

@@ -24,7 +24,7 @@ var remoteScript string
 type host struct {
 	*hosts.Login
 	docker *client.Client
-	facts  map[string][]string // of the step facts
+	facts  map[string][]string // the output of the step "facts" of remote.sh
 	phase  phase               // "" if no migration has begun
 }
 
@@ -138,7 +138,7 @@ func (m *migration) load(ctx context.Context, first *host) error {
 	return errors.Join(failed...)
 }
 
-// present returns the nodes that have a login.
+// present returns the nodes that the command is logged in to: all but those that it goes on without.
 func (m *migration) present() []*node {
 	return only(m.Nodes, func(n *node) bool { return n.host != nil })
 }

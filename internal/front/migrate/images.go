@@ -45,8 +45,9 @@ func (n *node) needsCopy(inv *inventory, img image.Summary) bool {
 		slices.ContainsFunc(n.movedContainers(), func(c container.InspectResponse) bool { return c.Image == img.ID })
 }
 
-// copyImages gives each skep the images that the Docker beside it has. An export loses the digest of the registry, so
-// those that services name by it are pulled.
+// copyImages gives skep on each host the images that Docker has there. An export loses the registry's digest, so an
+// image that a service names by its digest is pulled instead. If the pull fails, the image is copied, and m.Repinned
+// gets its new reference.
 func (m *migration) copyImages(ctx context.Context, state *dockerstate.State) error {
 	for _, s := range m.Services {
 		ref := s.container().Image
@@ -113,13 +114,14 @@ func repin(ctx context.Context, holders []*node, ref string) (string, error) {
 	var ids sync.Map // by node
 	err = each(holders, func(n *node) error {
 		img := *n.find(ref)
-		// A digest is found under the names of its repository, and Docker has none for what it has pulled by digest.
+		// skep finds NAME@DIGEST only if the image has a tag in that repository, and an image that Docker has pulled by
+		// digest has none.
 		migratedTag := fmt.Sprintf("%s:migrated-%.12s", reference.FamiliarName(named), strings.TrimPrefix(img.ID, "sha256:"))
 		id, err := n.copyImage(ctx, img, append(tagsOf(img), migratedTag))
 		ids.Store(n, id)
 		return err
 	})
-	id, _ := ids.Load(holders[0]) // a node whose export differs fetches this one from the others
+	id, _ := ids.Load(holders[0]) // a node whose copy has another digest fetches this one from the others
 	return fmt.Sprint(name, "@", id), err
 }
 

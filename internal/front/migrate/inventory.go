@@ -187,7 +187,8 @@ func (n *node) isLocal(name string) bool {
 
 func isPredefined(name string) bool { return name == "bridge" || name == "host" || name == "none" }
 
-// bridges returns the interfaces that Docker has made for its networks.
+// bridges returns the interfaces that Docker has made for its networks. The default network counts only if its bridge
+// is docker0, since another one is the user's own.
 func (n *node) bridges() (names []string) {
 	for _, w := range n.Networks {
 		name := cmp.Or(w.Options["com.docker.network.bridge.name"], "br-"+w.ID[:min(12, len(w.ID))])

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/rawapi"
 )
 
+// pathBorrowed is the route for borrowed volumes: those that skep uses in place, in Docker's data root.
 const pathBorrowed = "/skep/borrowed-volumes"
 
 // createLocal gives skep the plugins, networks and volumes of the host.
@@ -48,7 +49,7 @@ func (n *node) createVolume(ctx context.Context, v volume.Volume) error {
 func (n *node) call(ctx context.Context, method, path string, query url.Values, body any) error {
 	var text []byte
 	if body != nil {
-		text, _ = json.Marshal(body) // the types are plain
+		text, _ = json.Marshal(body) // callers pass only types that can be encoded
 	}
 	answer, err := rawapi.Do(ctx, n.Skep(), method, path, query, bytes.NewReader(text))
 	if err != nil {
@@ -78,11 +79,11 @@ func createNetworks(ctx context.Context, api *client.Client, networks []network.
 // networkOptions returns the request that creates a network as Docker has it.
 func networkOptions(w network.Network) client.NetworkCreateOptions {
 	o := client.NetworkCreateOptions{Driver: w.Driver, Scope: w.Scope, Attachable: w.Attachable, Ingress: w.Ingress, ConfigFrom: w.ConfigFrom.Network}
-	if o.ConfigFrom != "" { // the rest comes from there
+	if o.ConfigFrom != "" { // the other settings come from the config-only network
 		return o
 	}
 	o.IPAM, o.Internal, o.Labels, o.Options = &w.IPAM, w.Internal, w.Labels, maps.Clone(w.Options)
-	delete(o.Options, "com.docker.network.driver.overlay.vxlanid_list")
+	delete(o.Options, "com.docker.network.driver.overlay.vxlanid_list") // Docker has set it, not the user
 	if w.EnableIPv6 {
 		o.EnableIPv6 = &w.EnableIPv6
 	}

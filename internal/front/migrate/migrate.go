@@ -36,7 +36,7 @@ type Options struct {
 	Confirm func(context.Context) error
 }
 
-// phase is how far a host is. It is stored there before the work that it names begins.
+// phase is the progress of the migration on a host. It is stored on that host before the work that it names begins.
 type phase string
 
 const (

@@ -101,6 +101,7 @@ func (c *creator) createConfigs(ctx context.Context, state *dockerstate.State) e
 	})
 }
 
+// newID returns skep's id for Docker's id of a secret or config, or "".
 func (c *creator) newID(old string) string {
 	id, _ := c.ids.Load(old)
 	text, _ := id.(string)
@@ -110,10 +111,12 @@ func (c *creator) newID(old string) string {
 // idleConstraint keeps a global service from running.
 const idleConstraint = "node.labels.run-again==true"
 
-// isIdle reports whether the service must be kept from running. One with a schedule does not run when it is created.
+// isIdle reports whether the service has ended, and must be kept from running again in skep. A service with a schedule
+// needs no such care, since it does not run when it is created.
 func (s *service) isIdle() bool { return s.Ended && s.Spec.Labels[labels.Schedule] == "" }
 
-// assignedPort returns the published port of an entry of the spec, which Docker may have chosen.
+// assignedPort returns the published port of an entry of the spec. If the entry has none, it returns the one that
+// Docker has chosen: that of a matching port of the endpoint whose number no entry of the spec asks for.
 func (s *service) assignedPort(p swarm.PortConfig) uint32 {
 	for _, have := range s.Endpoint.Ports {
 		inSpec := slices.ContainsFunc(s.Spec.EndpointSpec.Ports, func(o swarm.PortConfig) bool { return o.PublishedPort == have.PublishedPort })
@@ -155,6 +158,7 @@ func (c *creator) specFor(s *service) swarm.ServiceSpec {
 	default:
 		placement.Constraints, task.Placement = append(placement.Constraints, idleConstraint), placement
 	}
+	// The daemon of the rehearsal has no plugins, so the spec must not name one as its log driver.
 	if d := task.LogDriver; c.rehearsal && d != nil && slices.ContainsFunc(c.Nodes, func(n *node) bool { return n.hasPlugin(d.Name) }) {
 		task.LogDriver = nil
 	}

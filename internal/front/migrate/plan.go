@@ -197,16 +197,18 @@ var movedSettings = strings.Fields(`default-address-pools default-runtime defaul
 
 // settings returns skep's daemon.json, and the keys of Docker's that it lacks.
 func (n *node) settings() (moved map[string]any, dropped []string) {
-	_ = json.Unmarshal(decoded(n.facts["settings"]), &moved) // Docker has started with it, or there is none
+	_ = json.Unmarshal(decoded(n.facts["settings"]), &moved) // the file is valid, since Docker has started, or missing
 	for _, key := range slices.Sorted(maps.Keys(moved)) {
+		// log-driver and log-opts are not copied if the default log driver is a plugin.
 		ofPlugin := strings.HasPrefix(key, "log-") && key != "log-level" && n.hasPlugin(n.info.LoggingDriver)
 		if !slices.Contains(movedSettings, key) || ofPlugin {
+			// labels are added below, and reviewHost reports the data root, so neither counts as dropped.
 			if delete(moved, key); key != "labels" && key != "data-root" {
 				dropped = append(dropped, key)
 			}
 		}
 	}
-	if len(n.info.Labels) > 0 { // also those of flags
+	if len(n.info.Labels) > 0 { // Docker's info also has the labels from the daemon's flags
 		moved = maps.Collect(maps.All(moved))
 		moved["labels"] = n.info.Labels
 	}

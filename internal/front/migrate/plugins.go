@@ -24,7 +24,7 @@ func (n *node) hasPlugin(name string) bool {
 }
 
 // copyPlugins creates Docker's plugins in skep, from their files, so that they have the same version and need no
-// registry. They stay disabled while Docker's run.
+// registry. The copies stay disabled as long as Docker's plugins run.
 func (n *node) copyPlugins(ctx context.Context) error {
 	for _, p := range only(n.Plugins, isMovable) {
 		if err := n.copyPlugin(ctx, p); err != nil {
@@ -34,6 +34,8 @@ func (n *node) copyPlugins(ctx context.Context) error {
 	return nil
 }
 
+// copyPlugin creates a plugin in skep, and gives it Docker's settings. An earlier copy is kept if it has the same
+// config, and replaced otherwise.
 func (n *node) copyPlugin(ctx context.Context, p plugin.Plugin) error {
 	config := p.Config
 	config.Rootfs, config.User = nil, plugin.User{} // Docker ignores the user
@@ -57,6 +59,7 @@ func (n *node) copyPlugin(ctx context.Context, p plugin.Plugin) error {
 func assignments(p plugin.Plugin, have plugin.Settings) (args []string) {
 	for _, e := range p.Config.Env {
 		for _, setting := range only(p.Settings.Env, func(s string) bool { return strings.HasPrefix(s, e.Name+"=") }) {
+			// A default value needs no assignment, unless an earlier copy has another value.
 			isDefault := e.Value != nil && setting == e.Name+"="+*e.Value && (have.Env == nil || slices.Contains(have.Env, setting))
 			if !isDefault && slices.Contains(e.Settable, "value") {
 				args = append(args, setting)
@@ -66,7 +69,7 @@ func assignments(p plugin.Plugin, have plugin.Settings) (args []string) {
 	if a := p.Config.Args; slices.Contains(a.Settable, "value") && (!slices.Equal(a.Value, p.Settings.Args) || len(have.Args) > 0) {
 		args = append(args, a.Name+"="+strings.Join(p.Settings.Args, " "))
 	}
-	for _, m := range p.Config.Mounts { // Docker sets and uses these, and may show older ones in Settings
+	for _, m := range p.Config.Mounts { // Docker sets and uses the mounts in Config; those in Settings may be older
 		if m.Source != nil && m.Name != "" && slices.Contains(m.Settable, "source") {
 			args = append(args, m.Name+".source="+*m.Source)
 		}

@@ -183,7 +183,7 @@ func (m *migration) readService(ctx context.Context, api *client.Client, id stri
 	s := &service{Service: got.Service}
 	s.PreviousSpec = nil
 	task := &s.Spec.TaskTemplate
-	if len(task.Networks) == 0 { // old clients put them beside the template, where today's types have no field
+	if len(task.Networks) == 0 { // old clients put networks in Spec.Networks, which today's types lack
 		var old struct {
 			Spec struct {
 				Networks []swarm.NetworkAttachmentConfig
@@ -297,7 +297,8 @@ func decoded(values []string) []byte {
 	return file
 }
 
-// readSkep finds out whether a skep that is installed has work of its own, which the way back would remove.
+// readSkep sets n.skepInUse if skep is installed and has containers or a swarm, which an undo would remove, or a
+// volume with the name of one of Docker's.
 func (n *node) readSkep(ctx context.Context) error {
 	if n.Version() == "" {
 		return nil

@@ -106,6 +106,7 @@ func Run(ctx context.Context, o Options) error {
 		}
 		return nil
 	}
+	// There is no automatic undo after an interruption, or if skep has served before this command.
 	if ctx.Err() != nil || served {
 		hint := "The switch is not complete, and services may be down. Go on with " + m.command("run")
 		if canUndo {
@@ -248,6 +249,7 @@ func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) er
 			return err
 		}
 		m.say("The swarm has all nodes.")
+		// The first switch sets the pins for all nodes, a later one only for those that join now or are absent.
 		if err := c.pin(ctx, func(n *node) bool { return isFirstSwitch || n.host == nil || slices.Contains(todo, n) }); err != nil {
 			return err
 		}

@@ -48,7 +48,8 @@ func (m *migration) stopDocker(ctx context.Context, nodes []*node) error {
 	})
 }
 
-// stopTasks stops Docker's tasks without replacements. If Docker has stopped on a host, its nodes are paused already.
+// stopTasks pauses Docker's nodes, so that no task is replaced, and then stops the tasks. If Docker has stopped on any
+// host, an earlier run has paused the nodes already.
 func (m *migration) stopTasks(ctx context.Context, nodes []*node) error {
 	if !slices.ContainsFunc(m.present(), func(n *node) bool { return n.facts["unit"] == nil }) { // docker.service runs everywhere
 		if err := m.setPaused(ctx, m.managers()[0].docker, true); err != nil {

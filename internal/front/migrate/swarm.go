@@ -17,8 +17,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// initOptions returns the request for a swarm with the settings of Docker's. It is locked only when it serves, since
-// the key would be lost in an interruption.
+// initOptions returns the request for a swarm with the settings of Docker's, but with a new CA and without autolock.
+// completeSwarm turns autolock on once the swarm serves, since the unlock key would be lost in an interruption.
 func (inv *inventory) initOptions() client.SwarmInitOptions {
 	spec := clone(inv.Swarm.Spec)
 	spec.CAConfig, spec.EncryptionConfig = swarm.CAConfig{NodeCertExpiry: spec.CAConfig.NodeCertExpiry}, swarm.EncryptionConfig{}
@@ -102,7 +102,7 @@ func (n *node) join(ctx context.Context, founder *node, tokens swarm.JoinTokens,
 	return got.Info.Swarm.NodeID, err
 }
 
-// restoreNodeSpec gives a ready node the spec that it had in Docker.
+// restoreNodeSpec gives a ready node the spec that it had in Docker. It leaves a node alone that already serves.
 func (c *creator) restoreNodeSpec(ctx context.Context, n *node) error {
 	got, err := c.api.NodeInspect(ctx, c.nodeIDs[n.ID], client.NodeInspectOptions{})
 	switch {

@@ -57,8 +57,8 @@ func (m *migration) planUndo(ctx context.Context) error {
 	return err
 }
 
-// goBack is the undo after a switch that has failed. It leaves out hosts that do not answer, unless their tasks could be
-// writing to volumes that others reach.
+// goBack is the undo after a switch that has failed. It goes on without hosts that do not answer. It returns an error
+// instead if their tasks could be writing to volumes that other hosts reach, or if no manager answers.
 func (m *migration) goBack(ctx context.Context) error {
 	errUnreachable := each(m.present(), func(n *node) error {
 		_, err := n.Run(ctx, apiTime, nil, remoteScript, "facts")
@@ -72,7 +72,7 @@ func (m *migration) goBack(ctx context.Context) error {
 			"using a shared volume. Start it, and go on with "+m.command("run")+" or "+m.command("undo")+
 			". If it is off and stays off, add --without and its name.")
 	}
-	m.Timeout = max(m.Timeout, DefaultTimeout) // a short one was meant for skep, and Docker needs longer to start its tasks
+	m.Timeout = max(m.Timeout, DefaultTimeout) // a short timeout was meant for skep; Docker needs longer to start its tasks
 	return m.undo(ctx)
 }
 
@@ -168,7 +168,7 @@ func (m *migration) clearSkep(ctx context.Context, n *node) error {
 	}
 	var errLeave error
 	left := make(chan struct{})
-	go func() { // at the same time, since both wait for processes to end
+	go func() { // leave the swarm while containers are removed, since both wait for processes to end
 		defer close(left)
 		var got client.SystemInfoResult
 		if got, errLeave = api.Info(ctx, client.InfoOptions{}); errLeave == nil && got.Info.Swarm.LocalNodeState != swarm.LocalNodeStateInactive {
@@ -214,7 +214,9 @@ func removeContainers(ctx context.Context, api *client.Client) error {
 		if err == nil {
 			_, err = api.ContainerRemove(ctx, c.ID, client.ContainerRemoveOptions{})
 		}
-		if errdefs.IsNotFound(err) || errdefs.IsConflict(err) { // the agent is removing it; a volume that stays in use is not returned to Docker
+		// The agent is removing the container too. Ignoring that is safe: if the container stays, its volumes are in
+		// use, and skep refuses to return them to Docker.
+		if errdefs.IsNotFound(err) || errdefs.IsConflict(err) {
 			return nil
 		}
 		return about("container", c.ID, err)
@@ -242,7 +244,7 @@ func (n *node) restartContainers(ctx context.Context) error {
 		err := hosts.Await(ctx, joinTime, func(ctx context.Context) (err error) {
 			if c.State.Running {
 				_, err = n.docker.ContainerStart(ctx, c.ID, client.ContainerStartOptions{})
-			} else if c.HostConfig.RestartPolicy.IsAlways() { // it was stopped before, and the daemon's start has started it
+			} else if c.HostConfig.RestartPolicy.IsAlways() { // it was stopped before the switch, but Docker starts it with the daemon
 				_, err = n.docker.ContainerStop(ctx, c.ID, client.ContainerStopOptions{})
 			}
 			return err

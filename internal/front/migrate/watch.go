@@ -16,7 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
-// steadyTime is how long tasks and containers must run to count. One without a health check runs until it crashes.
+// steadyTime is how long tasks and containers must run to count as serving. Without a health check, one that is about
+// to crash is also shown as running.
 const steadyTime = 5 * time.Second
 
 // watch finds out whether an engine serves all that Docker has served.
@@ -77,6 +78,7 @@ func (w *watch) checkServices(ctx context.Context) error {
 		ids[s.Spec.Name] = s.ID
 	}
 	for _, s := range w.Services {
+		// Only replicas that served in Docker count, and only those on nodes that are present.
 		wanted := len(only(s.Replicas, func(p replica) bool { n := w.node(p.Node); return p.Serves && n != nil && n.host != nil }))
 		running, reason := 0, "they are starting"
 		for _, t := range only(tasks.Items, func(t swarm.Task) bool { return t.ServiceID == ids[s.Spec.Name] }) {

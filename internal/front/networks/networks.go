@@ -57,7 +57,7 @@ func Predefined(name string) bool {
 	return name == network.NetworkBridge || name == network.NetworkHost || name == network.NetworkNone
 }
 
-// gateway is created on demand for the swarm's tasks, not by users.
+// gateway is the name of the bridge network that is created on demand for the swarm's tasks, not by users.
 const gateway = "docker_gwbridge"
 
 // List returns every network once. The swarm's data takes precedence, but the attached containers come from
@@ -99,8 +99,8 @@ func (n *Networks) List(ctx context.Context) (all []network.Inspect, swarmErr, e
 	return local, swarmErr, nil
 }
 
-// starting reports whether this node is or may be a manager. If it does not know the swarm's networks yet, it
-// will soon.
+// starting reports whether this node is a manager, or is pending and may become one. Callers ask after the swarm was
+// unavailable, which on such a node means that it is still starting and will know the swarm's networks soon.
 func (n *Networks) starting(ctx context.Context) bool {
 	m := n.SwarmInfo(ctx)
 	return m.LocalNodeState == swarm.LocalNodeStatePending || m.LocalNodeState == swarm.LocalNodeStateActive && m.ControlAvailable
@@ -153,7 +153,7 @@ func (n *Networks) find(ctx context.Context, ref string) (network.Inspect, error
 	if err != nil && !errdefs.IsNotFound(err) {
 		return local, err
 	}
-	if err == nil && local.Name != ref && local.ID != ref { // a name wins against the start of an id
+	if err == nil && local.Name != ref && local.ID != ref { // ref is only an ID prefix here; a swarm network of that name wins
 		if named, err := n.inspectSwarm(ctx, ref); err == nil && named.Name == ref {
 			return n.findInSwarm(ctx, named.ID)
 		}

@@ -94,7 +94,7 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	if err != nil || json.Unmarshal(raw, &answer) != nil || answer.Message == "" {
 		answer.Message = resp.Status
 	}
-	unknown := resp.StatusCode == http.StatusNotFound && answer.Message == "page not found"
+	unknown := resp.StatusCode == http.StatusNotFound && answer.Message == "page not found" // an unknown route, not a missing object
 	if unknown {
 		answer.Message = "this daemon does not know the command: it is not skep, or an older one"
 	}
@@ -112,9 +112,9 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	return nil, errors.New(message)
 }
 
-// addCustomHeaders adds those that docker's client sends because of $DOCKER_CUSTOM_HEADERS, such as a token.
+// addCustomHeaders adds the headers that docker's client sends because of $DOCKER_CUSTOM_HEADERS, such as a token.
 func addCustomHeaders(to http.Header) {
-	pairs, _ := csv.NewReader(strings.NewReader(os.Getenv("DOCKER_CUSTOM_HEADERS"))).Read() // docker's client reports an error
+	pairs, _ := csv.NewReader(strings.NewReader(os.Getenv("DOCKER_CUSTOM_HEADERS"))).Read() // docker's client reports a bad value
 	for _, pair := range pairs {
 		name, value, _ := strings.Cut(pair, "=")
 		to.Set(strings.TrimSpace(name), value)

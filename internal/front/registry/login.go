@@ -23,7 +23,7 @@ const user = "skep"
 func (r *registry) login(ctx context.Context, config *configfile.ConfigFile, at []string) error {
 	switch {
 	case r.inSwarm():
-		names, ca, err := r.access(ctx)
+		names, ca, err := r.access(ctx) // this host is a manager
 		if err != nil {
 			return err
 		}
@@ -33,7 +33,7 @@ func (r *registry) login(ctx context.Context, config *configfile.ConfigFile, at 
 		if len(at) == 0 {
 			at = names
 		}
-	case !r.worker():
+	case !r.worker(): // this host is in no swarm
 		return errs.Invalidf("this host's own registry asks for no password: other programs of the host reach it as they are")
 	case len(at) == 0:
 		at = []string{hostPort("localhost", containerPort)}

@@ -18,8 +18,8 @@ func (r *registry) ownHosts() []string {
 	return []string{"localhost", "127.0.0.1", r.info.Swarm.NodeAddr, r.info.Name}
 }
 
-// rejoined returns the new node of the registry's host, if its node with the id former is down or removed, or nil.
-// moved is set if the host has another address than the registry's certificate.
+// rejoined returns the node under which the registry's host has joined again, if its node with the id former is down
+// or removed. Otherwise it returns nil. moved is set if the host has another address than the registry's certificate.
 func (r *registry) rejoined(ctx context.Context, former string) (node *swarm.Node, moved bool, err error) {
 	names, _, err := r.access(ctx)
 	if errdefs.IsNotFound(err) || err == nil && (former == "" || len(names) < len(r.ownHosts())) {
@@ -28,6 +28,7 @@ func (r *registry) rejoined(ctx context.Context, former string) (node *swarm.Nod
 	if err != nil {
 		return nil, false, err
 	}
+	// The names begin with what ownHosts returned on the registry's host: the third is its address, the fourth its name.
 	addr, _, _ := net.SplitHostPort(names[2])
 	hostname, _, _ := net.SplitHostPort(names[3])
 	nodes, err := r.api.NodeList(ctx, client.NodeListOptions{})

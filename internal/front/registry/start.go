@@ -69,7 +69,8 @@ func (r *registry) start(ctx context.Context, port uint16, hosts []string, custo
 }
 
 // takeOver handles an existing registry service. If its host is this one under a former node id, the service is
-// continued here, unless it needs other names. If its node has left the swarm, it is removed. Any other is a conflict.
+// continued here, unless the host's address has changed or the user chose the port or names (custom). In these two
+// cases, and if its node has left the swarm, the service is removed. Any other service is a conflict.
 func (r *registry) takeOver(ctx context.Context, custom bool) (continued bool, err error) {
 	s, err := r.api.ServiceInspect(ctx, name, client.ServiceInspectOptions{})
 	if errdefs.IsNotFound(err) {
@@ -197,7 +198,7 @@ func (r *registry) startService(ctx context.Context, port uint16, hosts []string
 			},
 			Placement: &swarm.Placement{Constraints: []string{onNode + r.info.Swarm.NodeID}},
 		},
-		// The old task has the volume until it has ended.
+		// Stop first, since the old task uses the volume until it has ended.
 		UpdateConfig: &swarm.UpdateConfig{Order: swarm.UpdateOrderStopFirst, Parallelism: 1},
 		EndpointSpec: &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: network.TCP, TargetPort: containerPort, PublishedPort: uint32(port), PublishMode: swarm.PortConfigPublishModeIngress}}},
 	}})

@@ -61,6 +61,8 @@ func newApplier(have *State) *applier {
 	return a
 }
 
+// apply carries out the steps until one fails. If the swarm has refused that step, it removes the created objects,
+// unless ctx has ended or another try follows a temporary error.
 func (a *applier) apply(ctx context.Context, plan *Plan) error {
 	a.digestsResolved, a.handover = plan.digestsResolved, plan.handover
 	defer a.warnOfRoutes(ctx, plan)
@@ -213,6 +215,7 @@ func (a *applier) addUndo(err error, undo func(context.Context) error) {
 	}
 }
 
+// update updates a service, or the labels of a secret or config, whose data cannot change.
 func (a *applier) update(ctx context.Context, s Step) error {
 	switch s.Kind {
 	case KindSecret:
@@ -277,6 +280,7 @@ func (a *applier) remove(ctx context.Context, s Step) (err error) {
 	return nil
 }
 
+// auth returns the encoded registry credentials for the image of a service, or "" without --with-registry-auth.
 func (a *applier) auth(s *compose.Service) (string, error) {
 	if !a.sendAuth {
 		return "", nil
@@ -341,6 +345,8 @@ func configSpec(p *compose.Payload) swarm.ConfigSpec {
 
 const maxRevision = 1000<<10 - 1 // the maximum size of a config
 
+// revisionSpec returns the config that stores a revision. If the revision is too large, it is stored without Texts,
+// and if need be also without File.
 func revisionSpec(r *Revision) (swarm.ConfigSpec, error) {
 	data, err := json.Marshal(r)
 	short := *r

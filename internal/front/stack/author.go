@@ -11,7 +11,7 @@ import (
 
 // limitTo makes the managers check each step of a plan with no more rights than the author of a revision had. A limited
 // client can store anything as a revision, and an admin may be the one who applies it. revision is the id of its config,
-// or "" for no limit.
+// or "" for no limit. The managers learn of the limit from a label on each object that the plan writes.
 func (p *Plan) limitTo(revision string) {
 	if p.limit = revision; revision == "" {
 		return
@@ -102,7 +102,7 @@ func sharedLabels(last Revision, s *compose.Stack) map[string]string {
 	return shared
 }
 
-// withoutAuthor returns labels without the one that managers add.
+// withoutAuthor returns labels without the one in which managers record the client that has written an object.
 func withoutAuthor(of map[string]string) map[string]string {
 	of = maps.Clone(of)
 	delete(of, labels.Author)

@@ -32,7 +32,7 @@ type buildFlags struct {
 	node    string // --build-node
 
 	dryRun, quiet bool
-	commit        string // of the first source that was used
+	commit        string // git commit of the build context of the first service that is built
 }
 
 // unbuiltTag stands in a plan for the image that a deploy would build.
@@ -58,6 +58,7 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 	if err != nil {
 		return err
 	}
+	// Called only for its error, which says why this node cannot act as a manager.
 	if _, err := clusterID(ctx, api, info.Info.Swarm); err != nil {
 		return err
 	}
@@ -82,6 +83,8 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 	return nil
 }
 
+// buildImage sets the image of a service to one that is built on site, and limits the service to the architecture of
+// site. Without --build it reuses an earlier build of the same source, if that image is still available.
 func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *compose.Service, site buildSite, have *State) error {
 	named, err := reference.ParseNormalizedNamed(s.Build.Image)
 	if _, pinned := named.(reference.Digested); err != nil || pinned {
@@ -118,7 +121,7 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 		return err
 	}
 	name := reference.FamiliarString(reference.TagNameOnly(named))
-	if !s.Build.Named { // only for lists: no image has this tag
+	if !s.Build.Named { // the tag is only for display: no image has it, and nodes use the digest
 		name = fmt.Sprintf("%s:%.12s", reference.FamiliarName(named), strings.TrimPrefix(digest, "sha256:"))
 	}
 	task.ContainerSpec.Image = name + "@" + digest

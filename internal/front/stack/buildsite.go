@@ -29,6 +29,7 @@ func chooseSite(s *compose.Service, nodes []swarm.Node, self, named string) (sit
 	if err != nil {
 		return site, err
 	}
+	// The eligible nodes are those that could run the tasks, even if they are down now.
 	eligible := slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool {
 		facts := cluster.Node{ID: n.ID, Spec: &n.Spec, Description: &n.Description, Role: n.Spec.Role}
 		facts.Status.Addr = n.Status.Addr
@@ -38,6 +39,8 @@ func chooseSite(s *compose.Service, nodes []swarm.Node, self, named string) (sit
 	for _, n := range eligible {
 		count[archOf(n)]++
 	}
+	// A candidate is up, has a platform that the file allows, has the architecture of an eligible node if there is
+	// any, and is the named node if one is named.
 	candidates := slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool {
 		return n.Status.State != swarm.NodeStateReady || !platformAllowed(s.Build, n) || len(eligible) > 0 && count[archOf(n)] == 0 ||
 			named != "" && named != n.ID && named != n.Description.Hostname

@@ -22,7 +22,7 @@ type Call = func(ctx context.Context, docker command.Cli, method, path string, q
 const maxProposal = 3 << 20
 
 // check asks the managers to validate the whole plan before anything is created. Docker's managers cannot, and
-// report errors during the deployment.
+// report errors during the deployment. If the check passes and a host name moves between services, it sets p.handover.
 func (p *Plan) check(ctx context.Context, docker command.Cli, call Call, current *State) error {
 	proposal := p.proposal(current)
 	if len(proposal.Removed)+len(proposal.Networks)+len(proposal.Secrets)+len(proposal.Configs)+len(proposal.Services) == 0 {

@@ -98,8 +98,8 @@ func (c Client) Remove(ctx context.Context, stack string) error {
 	return nil
 }
 
-// Run carries the plan out and returns what there is to say about it. It does not wait until the
-// services run, except for those that others depend on.
+// Run carries the plan out and returns its warnings: the output without the lines that announce each step. It does
+// not wait until the services run, except for those that others depend on.
 func (d *Deployment) Run(ctx context.Context) (lines []string, err error) {
 	d.out.reset()
 	run := runFlags{detach: true, quiet: true}

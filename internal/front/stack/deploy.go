@@ -70,7 +70,7 @@ func (f *sourceFlags) load(ctx context.Context, docker command.Cli, stack string
 	}
 	done := make(chan result, 1)
 	go func() {
-		defer func() { // the file may be of a user of the dashboard
+		defer func() { // a file from a user of the dashboard must not crash the process
 			if p := recover(); p != nil {
 				done <- result{err: errs.Invalidf("the Compose file cannot be read: %v", p)}
 			}
@@ -314,7 +314,7 @@ func (f *sourceFlags) portable(want, versioned *compose.Stack) string {
 }
 
 // clusterID returns the id of the swarm. If the manager is starting or has no leader, the request
-// waits for a while, and its error says what is wrong.
+// to inspect the swarm waits for a while, and its error says what is wrong.
 func clusterID(ctx context.Context, api client.APIClient, info swarm.Info) (string, error) {
 	manager := info.ControlAvailable || slices.ContainsFunc(info.RemoteManagers, func(p swarm.Peer) bool { return p.NodeID == info.NodeID })
 	switch {
@@ -386,7 +386,7 @@ func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow fun
 	}
 }
 
-// After the loss of the leader, a deployment is tried again.
+// These limit the tries of a deployment after a temporary error, such as the loss of the leader.
 const (
 	maxTries  = 5
 	maxOutage = time.Minute // how long one try waits for managers

@@ -76,7 +76,7 @@ type export struct {
 	configDir string
 }
 
-// readExport reads the stack with the only name, or else the services with these names.
+// readExport reads a stack if names is just the name of one, and otherwise the services with these names.
 func readExport(ctx context.Context, api client.APIClient, names []string) (e *export, err error) {
 	e = &export{}
 	if e.stack, e.services, err = selectServices(ctx, api, names); err != nil {

@@ -71,7 +71,7 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 		}
 		switch {
 		case s.Verb == Keep || s.Kind == KindRevision:
-		case s.Verb == Remove && e.have.hidden: // a revision may need it
+		case s.Verb == Remove && e.have.hidden: // a revision that the client may not read may still need the object
 		case len(s.Changes) == 0:
 			note := fmt.Sprintf("%s %s: a deploy will %s it: %s", s.Kind, name, s.Verb, s.Why)
 			notes = append(notes, strings.TrimSuffix(note, ": ")+".")
@@ -105,7 +105,7 @@ func (e *export) plan(ctx context.Context, read Reader, file *writer.File, servi
 		return nil, err
 	}
 	have := *e.have
-	have.Services = slices.Concat(services, have.Services) // the first of a name counts
+	have.Services = slices.Concat(services, have.Services) // of two services with one name, the plan uses the first
 	want = withVersionNames(want, &have)
 	if err := pinImages(ctx, nil, nil, want, &have, resolveNever); err != nil {
 		return nil, err

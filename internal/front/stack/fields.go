@@ -25,8 +25,8 @@ import (
 // Default values, the order of lists and ids are left out, so that two specs with equal fields
 // create equal containers.
 
-// defaults has the swarm's default value for each field. In these fields, zero is a value and not
-// the default.
+// defaults has the swarm's default for the fields in which zero or false is a value and not the default. In all other
+// fields, zero is the default.
 var defaults = map[string]string{
 	"init":     "", // the setting of each host's daemon
 	"replicas": "1", "stop_grace_period": "10s", "endpoint_mode": "vip", "isolation": "default", "runtime": "container",
@@ -54,7 +54,7 @@ var names = strings.NewReplacer(
 
 // fields returns the fields of a spec. networks has the names of networks by id.
 func fields(s swarm.ServiceSpec, networks map[string]string) map[string]string {
-	raw, _ := json.Marshal(s) // which always has a JSON form
+	raw, _ := json.Marshal(s) // a spec can always be encoded
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	dec.UseNumber()
 	var tree map[string]any

@@ -133,8 +133,9 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 	return cmd
 }
 
-// planRevision plans the return to a revision. If number is 0, it is the newest revision or,
-// without newest, the last good one that differs from it.
+// planRevision plans the return to the revision with a number. If number is 0 and newest is set, it takes the newest
+// revision. If number is 0 and newest is not set, it takes the last one that differs from the newest and has neither
+// failed nor is unfinished.
 func planRevision(ctx context.Context, api client.APIClient, stack string, number int, newest bool) (*Plan, *State, error) {
 	have, err := read(ctx, api, stack)
 	if err != nil {

@@ -45,6 +45,8 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 	for _, s := range want.Services {
 		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, serviceNamed(have, s.Spec.Name)
 		unchanged := keepsImage(old, &s.Spec)
+		// No registry is asked about an image that is built, that the service already runs by its digest, that was
+		// asked about for another service, or that mode skips.
 		if s.Built || runsDigest(old, name) || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
 			continue
 		}
@@ -79,7 +81,8 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 }
 
 // keepsImage reports whether a service may keep the digest that it has. An image that a limited client has chosen is
-// not kept if the wanted spec would give it more rights.
+// not kept if the wanted spec would give it more rights: the host's network, a new mount, or anything else that the
+// client's rights forbid and that the old spec lacks.
 func keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
 	if runs(old, want.TaskTemplate.ContainerSpec.Image) {
 		return true
@@ -92,7 +95,7 @@ func keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
 		return true
 	}
 	onHost := slices.ContainsFunc(want.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == "host" })
-	newVolume := slices.ContainsFunc(want.TaskTemplate.ContainerSpec.Mounts, func(m mount.Mount) bool { // it may be a host path
+	newVolume := slices.ContainsFunc(want.TaskTemplate.ContainerSpec.Mounts, func(m mount.Mount) bool { // a volume that is new to the service may be a host path
 		return !slices.ContainsFunc(old.Spec.TaskTemplate.ContainerSpec.Mounts, func(x mount.Mount) bool { return x.Source == m.Source })
 	})
 	return !onHost && !newVolume &&
@@ -152,7 +155,7 @@ func resolveImage(ctx context.Context, api client.APIClient, cfg *configfile.Con
 		}
 		platform := swarm.Platform{OS: p.OS, Architecture: p.Architecture}
 		if strings.EqualFold(p.Architecture, "arm") {
-			platform.Architecture = "" // nodes say armv7l and the like
+			platform.Architecture = "" // match any, since nodes report armv7l and the like, never arm
 		}
 		if !slices.Contains(out.platforms, platform) {
 			out.platforms = append(out.platforms, platform)

@@ -27,7 +27,7 @@ const leaderEvery = 5 * time.Second
 // checkLeader updates w.leaderless. It leaves other errors to the next refresh.
 func (w *watcher) checkLeader(ctx context.Context) {
 	switch {
-	case w.leaderChecked.IsZero(): // the deployment has just written
+	case w.leaderChecked.IsZero(): // the first call: the deployment has just changed the swarm, so there was a leader
 	case time.Since(w.leaderChecked) < leaderEvery:
 		return
 	default:

@@ -62,7 +62,7 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 	for _, s := range services {
 		width = max(width, len(s.Spec.Name)-len(stack)+1) // with a dot and the task's number
 	}
-	colours, paint := []string{"36", "33", "32", "35", "34"}, painter(docker.Out())
+	colours, paint := []string{"36", "33", "32", "35", "34"}, painter(docker.Out()) // ANSI cyan, yellow, green, magenta, blue
 	logs := make([]*log, len(services))
 	for i, s := range services {
 		c := s.Spec.TaskTemplate.ContainerSpec
@@ -146,7 +146,7 @@ type log struct {
 	service swarm.Service
 	name    string
 	head    func(source string) string
-	raw     bool              // lines have no details
+	raw     bool              // the service has a TTY, so its lines have no details, such as the task's id
 	slots   map[string]string // by task id
 
 	// The times of the first and the last line that history has read, and of each task's last line.
@@ -173,7 +173,7 @@ func (l *log) inHistory(line logLine) bool {
 	return line.Stamp != "" && (line.Time.Before(l.first) || !line.Time.After(l.until[line.Task]))
 }
 
-// logLine is a line with the log that has it. It has no task if the service has no details.
+// logLine is a line with the log that has it. Its Task is empty if the log is raw.
 type logLine struct {
 	*log
 	loglines.Line

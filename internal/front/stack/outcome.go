@@ -39,7 +39,7 @@ func (r Revision) Summary() string {
 	return r.Note
 }
 
-// mark returns the label of a revision whose deployment has gone wrong, or "".
+// mark returns the outcome in the label of a revision whose deployment has failed or is unfinished, or "".
 func (r Revision) mark() string { return labels.Parse(r.labels).StackOutcome }
 
 // createRevision stores a revision as unfinished, which it stays if this client dies.
@@ -48,7 +48,7 @@ func (a *applier) createRevision(ctx context.Context, spec swarm.ConfigSpec) err
 	marked.Labels = maps.Clone(spec.Labels)
 	marked.Labels[labels.StackOutcome] = string(unfinished)
 	err := a.createConfig(ctx, marked)
-	if errdefs.IsInvalidArgument(err) { // managers of 1.0 do not know the label
+	if errdefs.IsInvalidArgument(err) { // managers of skep 1.0 refuse the label, which they do not know
 		return a.createConfig(ctx, spec)
 	}
 	return err

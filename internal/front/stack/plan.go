@@ -72,7 +72,7 @@ type Plan struct {
 	from            string // id of the revision that it goes back to, if a limited client has written that
 	limit           string // see limitTo
 	digestsResolved bool   // registries were asked for the digests of changed images
-	handover        bool   // the managers have found that no two services share a host name in the end
+	handover        bool   // a host name moves between services, and managers have found that none is shared in the end
 	resumed         bool   // an earlier try of the same deployment may have made changes
 }
 
@@ -98,7 +98,7 @@ func NewPlan(want *compose.Stack, have *State, prune bool) *Plan {
 	return newPlan(want, have, prune, time.Time{})
 }
 
-// newPlan is NewPlan that does not prune the services which were created before keepBefore.
+// newPlan is like NewPlan, but does not prune the services that were created before keepBefore.
 func newPlan(want *compose.Stack, have *State, prune bool, keepBefore time.Time) *Plan {
 	p := &Plan{Stack: want}
 	p.networks(have)
@@ -224,16 +224,18 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 		}
 		h := have.Services[at]
 		if p := h.Spec.Labels[labels.SchedulePaused]; p != "" && want.Spec.Labels[labels.Schedule] != "" && want.Spec.Labels[labels.SchedulePaused] == "" {
-			want = withLabel(want, labels.SchedulePaused, p) // `skep job resume` removes it
+			want = withLabel(want, labels.SchedulePaused, p) // a paused schedule stays paused until `skep job resume`
 		}
 		if labels.Parse(h.Spec.Labels).Middlewares.Private() && want.Spec.Labels[labels.Middlewares] == "" {
-			want = withLabel(want, labels.Middlewares, h.Spec.Labels[labels.Middlewares]) // a manager has set it
+			want = withLabel(want, labels.Middlewares, h.Spec.Labels[labels.Middlewares]) // keep the private group, which a manager has set
 		}
 		s := Step{Verb: Keep, Kind: KindService, Name: want.Spec.Name, ID: h.ID, Version: h.Version, Service: want, Warning: warning}
 		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
 		current, file := without(fields(h.Spec, have.NetworkNames), "force_update"), fields(want.Spec, have.NetworkNames)
+		// The number of replicas is not compared if the swarm sets it: with autoscaling, with a schedule of
+		// swarm-cronjob, or with a schedule of skep if the file has 0 replicas.
 		if has := func(label string) bool { return h.Spec.Labels[label] != "" && want.Spec.Labels[label] != "" }; has(labels.Scale) ||
-			has("swarm.cronjob.schedule") || has(labels.Schedule) && file["replicas"] == "0" { // the swarm sets the number
+			has("swarm.cronjob.schedule") || has(labels.Schedule) && file["replicas"] == "0" {
 			delete(current, "replicas")
 			delete(file, "replicas")
 		}
@@ -246,7 +248,7 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 			force++
 			s.Verb, s.Why = Update, "runs again: it has failed"
 		} else if u := h.UpdateStatus; u != nil && u.State == swarm.UpdateStatePaused && cluster.HookFailed(u.Message) && len(s.Changes) == 0 {
-			s.Verb, s.Why = Update, "the command of its update runs again: it has failed"
+			s.Verb, s.Why = Update, "the command of its update runs again: it has failed" // the command is a hook
 		}
 		if len(s.Changes) > 0 || s.Verb == Update {
 			s.Verb, changed[want.Name] = Update, true
@@ -263,7 +265,7 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 }
 
 // unlisted plans services that are not in the files. This comes first, because new services may use
-// their ports.
+// their ports. It returns the present and previous specs of those that stay.
 func (p *Plan) unlisted(have *State, prune bool, keepBefore time.Time) (after []swarm.ServiceSpec) {
 	for _, h := range have.Services {
 		switch {
@@ -393,14 +395,14 @@ func (p *Plan) note() string {
 }
 
 // removeUnused removes old versions of secrets or configs that no service, previous spec or
-// revision uses.
+// revision uses. It leaves those without the checksum label, which a deploy of skep has not written.
 func (p *Plan) removeUnused(kind Kind, have []Payload, after []swarm.ServiceSpec, history []*compose.Stack) {
 	needed := map[string]bool{}
 	for _, s := range after {
 		addReferences(s, needed)
 	}
 	for _, stack := range append(history, p.Stack) {
-		for _, s := range stack.Services { // the list lacks external ones
+		for _, s := range stack.Services { // stack.Secrets and stack.Configs lack the external ones
 			addReferences(s.Spec, needed)
 		}
 		for _, list := range [][]compose.Payload{stack.Secrets, stack.Configs} {

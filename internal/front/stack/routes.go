@@ -35,7 +35,7 @@ func takesHostName(want *swarm.ServiceSpec, have *State) bool {
 }
 
 // handOver creates or updates a service whose host names another one gives up later in the deployment. Docker's client
-// cannot send the parameter for that.
+// cannot send the query parameter handover, so this sends the request itself.
 func (a *applier) handOver(ctx context.Context, s Step, auth string) (id string, warnings []string, err error) {
 	path, query := "/services/create", url.Values{"handover": {"true"}}
 	if s.Verb == Update {
@@ -71,7 +71,9 @@ func (a *applier) warnAbout(s Step, warnings []string) {
 	}
 }
 
-// warnOfRoutes prints which routers of the stack refuse requests after the deployment.
+// warnOfRoutes prints which routers of the stack refuse requests after the deployment. If it gets no status from the
+// gateway, it prints the warnings that warnAbout has postponed. It skips services with a pre-update hook, whose specs
+// take effect later.
 func (a *applier) warnOfRoutes(ctx context.Context, plan *Plan) {
 	var routed []string
 	for _, s := range plan.Steps {

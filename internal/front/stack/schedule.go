@@ -10,6 +10,7 @@ import (
 )
 
 // scheduled reports whether a schedule starts the tasks of a service. A deploy neither starts them nor waits for them.
+// The labels of swarm-cronjob count as a schedule only if they enable it and the tasks are meant to end.
 func scheduled(spec *swarm.ServiceSpec) bool {
 	on, _ := strconv.ParseBool(spec.Labels["swarm.cronjob.enable"]) // an invalid value is false
 	p := spec.TaskTemplate.RestartPolicy

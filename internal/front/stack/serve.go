@@ -86,6 +86,7 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 	if u := s.UpdateStatus; u != nil && !st.Job {
 		switch u.State {
 		case swarm.UpdateStatePaused:
+			// A paused update is no failure if all tasks serve, unless a failed hook has paused it.
 			if st.Serving < st.Wanted || cluster.HookFailed(u.Message) {
 				message := u.Message
 				if st.FailedTask != nil {
@@ -95,6 +96,8 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 			}
 		case swarm.UpdateStateUpdating:
 			st.Probation = maxMonitor // the swarm may still pause it or roll it back
+			// The update waits for something that may never come: a node for its hook, ports or addresses, or data that
+			// cannot move. A hook that runs and a move of data, in the other branch, have no time limit.
 			if cluster.HookUnplaced(u.Message) || strings.HasPrefix(u.Message, cluster.WaitsForAllocation) ||
 				strings.HasPrefix(u.Message, cluster.DataCannotGo) {
 				st.Why, st.GiveUpAfter, st.FailedTask = "is "+u.Message, pendingTimeout, nil
@@ -131,12 +134,12 @@ func replicasOf(m swarm.ServiceMode) *uint64 {
 	return nil
 }
 
-// place adds the tasks of one place to the status.
+// place adds the tasks of one place to the status. failures is the number of tasks that have failed there.
 func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int) {
 	slices.SortFunc(tasks, func(a, b swarm.Task) int { return b.CreatedAt.Compare(a.CreatedAt) }) // the newest first
 	current := slices.IndexFunc(tasks, func(t swarm.Task) bool { return wanted(t) && !ended(t) })
 	lastFailed := slices.IndexFunc(tasks, func(t swarm.Task) bool { return endedUnexpectedly(s, t) })
-	if current >= 0 && lastFailed > current+1 { // another task has run since
+	if current >= 0 && lastFailed > current+1 { // another task has run between the failed one and the current one
 		lastFailed = -1
 	}
 	switch runs := current >= 0 && tasks[current].Status.State == swarm.TaskStateRunning; {
@@ -153,7 +156,7 @@ func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int
 		return
 	}
 	if current < 0 {
-		if tasks[0].Status.State == swarm.TaskStateComplete && lastFailed != 0 { // it has completed
+		if tasks[0].Status.State == swarm.TaskStateComplete && lastFailed != 0 { // the newest task has completed, and was meant to
 			st.Serving++
 			st.Started++
 		} else if lastFailed >= 0 {
@@ -164,7 +167,7 @@ func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int
 	t := tasks[current]
 	st.Now = string(t.Status.State)
 	if t.Status.State == swarm.TaskStateStarting && t.Status.ContainerStatus != nil && t.Status.ContainerStatus.PID != 0 {
-		st.Started++
+		st.Started++ // the container runs, but is not healthy yet
 	}
 	switch {
 	case lastFailed >= 0 && failures >= maxFailures:
@@ -180,10 +183,11 @@ func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int
 	}
 }
 
-// probation returns how long a running task must be watched to see that it outlives the failed one before it.
+// probation returns how long a running task must be watched to see that it outlives the failed one before it. It
+// returns 0 if that one has lived longer than crashTime, or if the running task has clearly done so.
 func probation(running, before swarm.Task) time.Duration {
 	lifetime := before.Status.Timestamp.Sub(before.CreatedAt)
-	if lifetime > crashTime || time.Since(running.Status.Timestamp) > 2*crashTime { // the client's clock may differ
+	if lifetime > crashTime || time.Since(running.Status.Timestamp) > 2*crashTime { // twice, since the client's clock may differ
 		return 0
 	}
 	return max(lifetime, 0) + steadyTime

@@ -34,6 +34,7 @@ func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble stri
 		st.Serving--
 		st.setWhy(tasks[completed], "has ended: "+reason(tasks[completed]), restartTimeout)
 	case replicasOf(s.Spec.Mode) == nil && st.Wanted == 0 && st.Why == "" && !scheduled(&s.Spec):
+		// A global service without any task would count as serving.
 		st.Wanted, st.Why, st.GiveUpAfter = 1, "has no task: no active node meets its constraints and platforms", pendingTimeout
 	case st.Job && st.FailedTask != nil && ended(*st.FailedTask) && limitsAttempts(policy):
 		st.GiveUpAfter = 0 // the swarm says when the job has failed

@@ -31,7 +31,8 @@ func (p *Plan) warnOfStorage(ctx context.Context, api client.APIClient) {
 			warnings = append(warnings, uncovered(image.Config.Volumes, c.Mounts))
 		}
 		for _, m := range c.Mounts {
-			if scopedBy(m) != p.Stack.Name || strings.Count(m.Source, "_") < 2 { // with one _ the name cannot be another stack's
+			// Only a volume that this stack has named can collide, and with one _ its name cannot be another stack's.
+			if scopedBy(m) != p.Stack.Name || strings.Count(m.Source, "_") < 2 {
 				continue
 			}
 			if !listed {

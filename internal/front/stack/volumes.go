@@ -42,8 +42,9 @@ func keepVolumes(want *compose.Service, have *State) (_ *compose.Service, warnin
 		"give it another name, or remove the service and the volume first"
 }
 
-// volumeInUse returns the driver options that the stack's services have for a volume of a wanted service. Those that a
-// client of another part of the swarm has put into the stack do not count, since they would choose where its data goes.
+// volumeInUse returns the driver options that the stack's services have for a volume of a wanted service, and whether
+// any of them mounts it. It skips other services that a client limited to another part of the swarm has put into the
+// stack, since that client could otherwise choose where the volume's data goes.
 func volumeInUse(have *State, want *swarm.ServiceSpec, name string) (*mount.Driver, bool) {
 	for _, s := range have.Services {
 		foreign := s.Spec.Name != want.Name && cluster.Squatter(s.Spec.Name, s.Spec.Labels, want.Labels) != nil

@@ -102,8 +102,8 @@ func newWatcher(api client.APIClient, stack string, was *State) *watcher {
 	return &watcher{api: api, stack: stack, was: was, failed: map[string]bool{}, failures: map[string]map[place]int{}, state: map[string]serviceStatus{}, since: map[string]time.Time{}}
 }
 
-// withoutOldRollback removes the status of a rollback that began before the deployment. If that has paused, it counts
-// as a paused update.
+// withoutOldRollback removes the status of a rollback that began before the deployment. If that rollback has paused,
+// it counts as a paused update.
 func (w *watcher) withoutOldRollback(s swarm.Service) swarm.Service {
 	u, old := s.UpdateStatus, serviceNamed(w.was, s.Spec.Name)
 	if !isRollback(u) || old == nil {
@@ -193,7 +193,8 @@ func (w *watcher) count(s swarm.Service, tasks []swarm.Task) {
 	}
 }
 
-// failure returns an error if a service will not run.
+// failure returns an error if a service will not run: its status has not changed for GiveUpAfter. For a task that
+// waits for a node, the limit grows by the stop grace period of tasks that are still stopping.
 func (w *watcher) failure(ctx context.Context, name string) error {
 	st := w.state[name]
 	if st.serves() || st.GiveUpAfter == 0 || st.GiveUpAfter != immediately && time.Since(w.since[name]) < st.GiveUpAfter {

@@ -173,7 +173,7 @@ func (m *model) loaded(msg loaded) tea.Cmd {
 	if msg.err == nil {
 		first := m.data == nil
 		if msg.of != m.view().scope {
-			msg.data.tasks = nil
+			msg.data.tasks = nil // they were read for another view
 		}
 		m.data = msg.data
 		if first && !m.data.info.Swarm.ControlAvailable {
@@ -223,7 +223,8 @@ func (m *model) open(v *view) tea.Cmd {
 	return m.loadNow()
 }
 
-// loadNow reads the data of a view that was just opened, without the pause after events.
+// loadNow reads the data of a view that was just opened, without waiting for the pause after the last read. If a read
+// is running, loaded starts the next one.
 func (m *model) loadNow() tea.Cmd {
 	m.data.tasks = nil
 	m.show()
@@ -233,7 +234,7 @@ func (m *model) loadNow() tea.Cmd {
 	return m.fetch()
 }
 
-// back returns to the view before.
+// back removes the filter of the current view or, if it has none, returns to the view before.
 func (m *model) back() tea.Cmd {
 	v := m.view()
 	if v.log != nil && v.log.filter != "" {

@@ -16,7 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/front/overview"
 )
 
-// cpu and memory return cells for the use of resources of the object with an id.
+// cpu and memory return cells for the use of resources of the object with an id. If it is not known, the cell is empty
+// and has the value -1, so that it sorts below all others.
 func (d *data) cpu(id string) cell {
 	a, known := d.used[id]
 	if !known {
@@ -180,6 +181,7 @@ func eventRows(all []events.Message) (rows []row) {
 		attrs := e.Actor.Attributes
 		var details []string
 		for _, key := range slices.Sorted(maps.Keys(attrs)) {
+			// Keys with a dot, such as those of most labels, are skipped. The name has its own column.
 			if key != "name" && !strings.Contains(key, ".") && attrs[key] != "" {
 				details = append(details, key+"="+attrs[key])
 			}

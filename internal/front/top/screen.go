@@ -180,7 +180,7 @@ func (m *model) keys() []string {
 // names are those of the views in the help.
 var names = map[kind]string{services: "services", nodes: "nodes", stacks: "stacks", containers: "containers", tasks: "tasks"}
 
-// filter returns what the shown lines contain.
+// filter returns the text by which the view's rows or log lines are filtered, or "".
 func (v *view) filter() string {
 	if v.log != nil {
 		return v.log.filter

@@ -104,14 +104,14 @@ func (s *source) explain(ctx context.Context, d *data) error {
 	return err
 }
 
-// usage reads the use of resources. Docker's daemon only has that of single containers.
+// usage adds the use of resources to used. Docker's daemon lacks the route, and only has the stats of single containers.
 func (s *source) usage(ctx context.Context, used map[string]amount) error {
 	body, err := s.call(ctx, "/skep/usage")
 	if errdefs.IsNotImplemented(err) {
 		return s.stats(ctx, used)
 	}
 	if err != nil {
-		return nil // a swarm without a leader
+		return nil // for example, the swarm has no leader; the page is shown without usage
 	}
 	defer body.Close()
 	var u cluster.Usage
@@ -154,7 +154,7 @@ func (s *source) stats(ctx context.Context, used map[string]amount) error {
 		group.Go(func() {
 			answer, err := s.api.ContainerStats(ctx, c.ID, client.ContainerStatsOptions{IncludePreviousSample: true})
 			if err != nil {
-				return // it has just ended
+				return // the container has just ended
 			}
 			defer answer.Body.Close()
 			var sample container.StatsResponse

@@ -8,7 +8,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// Styles. The terminal library leaves colours out if NO_COLOR is set; marks say the same.
+// Styles. The terminal library omits colours if NO_COLOR is set, so selected and bad rows are also marked with > and !.
 var (
 	bold     = ansi.Style{}.Bold()
 	faint    = ansi.Style{}.Faint()
@@ -130,7 +130,7 @@ func (t *table) sort() {
 
 const gap = 2
 
-// fit returns the widths of the columns in a screen. Long columns become narrower first.
+// fit returns the widths of the columns in a screen. The widest columns become narrower first, but not below 8 cells.
 func (t *table) fit(width int) []int {
 	widths := slices.Clone(t.widths)
 	for {

@@ -187,7 +187,7 @@ func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Clie
 	}
 	return client.New(ctx, "", client.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 		conn, err := api.DialHijack(ctx, "/grpc", "h2c", onNode(nil))
-		if err != nil && strings.HasSuffix(err.Error(), "received 403") { // the client drops the daemon's reason
+		if err != nil && strings.HasSuffix(err.Error(), "received 403") { // docker's client drops the daemon's reason
 			err = fmt.Errorf("building needs the role admin: %w", err)
 		}
 		return conn, err
@@ -316,7 +316,7 @@ func (o *buildOptions) attrs(docker command.Cli) (map[string]string, error) {
 		}
 	}
 	if o.noCache {
-		all["no-cache"] = ""
+		all["no-cache"] = "" // an empty list stands for all stages
 	}
 	args := docker.ConfigFile().ParseProxyConfig(docker.Client().DaemonHost(), opts.ConvertKVStringsToMapWithNil(o.args))
 	for k, v := range args {
@@ -359,7 +359,7 @@ func (o *buildOptions) exports() ([]client.ExportEntry, error) {
 		outputs = []string{"type=moby"}
 	}
 	for i, s := range outputs {
-		if s == "type=docker" { // the daemon stores it without an archive
+		if s == "type=docker" { // without a dest, the image goes into the daemon's store: the exporter "moby"
 			outputs[i] = "type=moby"
 		}
 	}
@@ -371,6 +371,7 @@ func (o *buildOptions) exports() ([]client.ExportEntry, error) {
 		all = append(all, client.ExportEntry{Type: "moby", Attrs: map[string]string{}})
 	}
 	for i := range all {
+		// The exporters local and tar write files, not an image that could have a name.
 		if _, named := all[i].Attrs["name"]; !named && len(o.tags) > 0 && all[i].Type != "local" && all[i].Type != "tar" {
 			all[i].Attrs["name"] = strings.Join(o.tags, ",")
 		}

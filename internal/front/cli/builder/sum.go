@@ -65,7 +65,7 @@ func sumFiles(ctx context.Context, h io.Writer, dir string, ignoreFiles ...strin
 	var ignored []string
 	for _, file := range ignoreFiles {
 		if text, err := os.ReadFile(file); err == nil {
-			ignored, _ = ignorefile.ReadAll(strings.NewReader(string(text))) // checkIgnored has read it
+			ignored, _ = ignorefile.ReadAll(strings.NewReader(string(text))) // checkIgnored has parsed it without an error
 			break
 		}
 	}

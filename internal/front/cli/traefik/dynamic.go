@@ -93,7 +93,7 @@ func (r *reader) readDynamic(file string) error {
 	if err != nil {
 		return err
 	}
-	if r.Spec != nil && len(data) <= MaxFile {
+	if r.Spec != nil && len(data) <= MaxFile { // only a service has variables; parseFile refuses a larger file
 		data = envTemplate.ReplaceAllFunc(data, func(t []byte) []byte { return []byte(r.env[string(envTemplate.FindSubmatch(t)[1])]) })
 	}
 	for i, line := range bytes.Split(data, []byte("\n")) {
@@ -121,13 +121,13 @@ func (r *reader) readDynamic(file string) error {
 		for name, router := range o.sections(protocol + ".routers") {
 			r.streams = append(r.streams, stream{protocol, name + fromFile, router.list("entrypoints")})
 		}
-		o.section(protocol)
+		o.section(protocol) // removes the other options of the protocol, so that they are not reported as ignored
 	}
 	for name := range o.sections("http.services") {
 		r.ignored = append(r.ignored, "http.services."+name)
 	}
 	r.readTLS(o)
-	if r.Origin != r.abs(file) { // one file may have both kinds of configuration
+	if r.Origin != r.abs(file) { // in the file of the static configuration, the other options are static ones
 		r.ignored = append(r.ignored, o.names("")...)
 	}
 	return nil
@@ -190,8 +190,9 @@ func (r *reader) addMiddleware(name string, o options) {
 	r.add(middlewares, name, o)
 }
 
-// addRouters adds the routers that were read. One whose servers are no tasks is added too and refuses its requests,
-// because a broader router would get them without its middlewares.
+// addRouters adds the routers that were read. A router whose servers are not tasks of the swarm is added too and refuses
+// its requests, because a broader router would otherwise get them without its middlewares. A router that leads to
+// Traefik itself is added only if it has a rule and redirects.
 func (r *reader) addRouters() {
 	gateway := route.Parse("", r.Labels)
 	for _, router := range r.routers {
@@ -284,6 +285,7 @@ func (r *reader) readOwnLabels() {
 		if service == "" && len(own) == 1 {
 			service = slices.Collect(maps.Keys(own))[0]
 		}
+		// A server with a URL is no task, so the router gets a service name that the gateway does not serve.
 		if servers, defined := own[service]; servers["loadbalancer.server.url"] != "" {
 			router["service"] = service + "@traefik"
 		} else if defined || service == "" {

@@ -98,7 +98,7 @@ func (r *reader) parseEntryPoint(name string, o options) *entryPoint {
 		e.published = published
 	}
 	elsewhere := func(p uint32) bool { return protocol == "udp" || p != uint32(r.HTTPPort) && p != uint32(r.HTTPSPort) }
-	if name != "traefik" && slices.ContainsFunc(published, elsewhere) {
+	if name != "traefik" && slices.ContainsFunc(published, elsewhere) { // "traefik" is the dashboard's entry point
 		r.Remaining = append(r.Remaining, name)
 	}
 	return e
@@ -130,7 +130,7 @@ func (r *reader) readPort(e *entryPoint, fallbackName string) route.Port {
 			}
 		}
 	}
-	e.options.section("http3") // the gateway always serves HTTP/3
+	e.options.section("http3") // not reported as ignored: the gateway always serves HTTP/3
 	return port
 }
 
@@ -167,6 +167,8 @@ func (r *reader) chooseHTTPS(all []*entryPoint) {
 		r.addRedirection(s.Plain.Names[0], "https", portText(r.HTTPSPort), options{})
 		fallthrough
 	case hasDefaults:
+		// Refuse if asDefault keeps such routers from both ports, from HTTPS while the ports have different
+		// middlewares, or from an HTTP port that does not redirect while HTTPS has no default TLS.
 		if !onPlain && !onSecure || !onSecure && !slices.Equal(s.Plain.Middlewares, s.Secure.Middlewares) ||
 			!onPlain && tls == nil && r.plain != nil && !r.redirected {
 			r.refuse("", "asDefault keeps routers that name no entry point from a port on which the gateway would serve them: "+

@@ -34,7 +34,7 @@ func (o options) take(key string) string {
 	return value
 }
 
-// boolean removes an option and returns its value, or otherwise if it is not set. An invalid value is false.
+// boolean removes an option and returns its value, or the argument otherwise if it is not set. An invalid value is false.
 func (o options) boolean(key string, otherwise bool) bool {
 	if _, has := o[key]; !has {
 		return otherwise
@@ -175,7 +175,7 @@ func (o options) flatten(key string, value any, depth int) error {
 
 func (o options) flattenTable(key string, table map[string]any, depth int) error {
 	if len(table) == 0 {
-		o[key] = "true"
+		o[key] = "true" // an empty table turns its section on
 	}
 	seen := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(table)) {

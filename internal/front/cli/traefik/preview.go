@@ -132,6 +132,8 @@ func (s *Setup) hides(spec *swarm.ServiceSpec) string {
 	if !s.visible(spec.Labels) {
 		return "Traefik ignores its labels"
 	}
+	// Traefik reaches a service through a common network, which may be the ingress network. In the host's network,
+	// it is assumed to reach all.
 	if !s.sharesNetwork(spec) && !s.hostNetwork && !(cluster.IngressPorts(spec) && cluster.IngressPorts(s.spec)) {
 		return "Traefik cannot reach it, because they have no network in common"
 	}
@@ -145,7 +147,8 @@ func (s *Setup) sharesNetwork(spec *swarm.ServiceSpec) bool {
 }
 
 // stopsServing reports whether Traefik stops serving one of the named entry points after a takeover. An empty list
-// stands for all entry points.
+// stands for all entry points, but those for UDP are not affected. A Traefik in the host's network stops altogether, so
+// its entry points on other ports count too.
 func (s *Setup) stopsServing(protocol string, names []string) bool {
 	return len(names) == 0 && protocol != "udp" || slices.ContainsFunc(names, func(name string) bool {
 		name = strings.ToLower(name)

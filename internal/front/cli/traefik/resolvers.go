@@ -67,7 +67,7 @@ func (r *reader) readResolvers(static options) {
 	}
 }
 
-// addWildcards removes a list of domains, and notes its wildcards.
+// addWildcards removes the list of domains under key from o, and adds its wildcards to r.Wildcards.
 func (r *reader) addWildcards(o options, key string) {
 	for _, domain := range o.sections(key) {
 		for _, name := range append(domain.list("main"), domain.list("sans")...) {

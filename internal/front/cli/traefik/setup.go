@@ -148,6 +148,8 @@ func (r *reader) refuse(flag, format string, args ...any) {
 	r.Refusals = append(r.Refusals, Refusal{Reason: fmt.Sprintf(format, args...), Flag: flag})
 }
 
+// abs returns a path relative to the working directory of Traefik's container as an absolute one. For ReadDynamic,
+// which has no container, it returns the path unchanged.
 func (r *reader) abs(name string) string {
 	if path.IsAbs(name) || r.Spec == nil {
 		return name

@@ -81,6 +81,7 @@ func (r *reader) parseFlags(words []string) (options, error) {
 			value = "true"
 		}
 		last := name[strings.LastIndex(name, ".")+1:]
+		// An option that is a list may be repeated.
 		if before, twice := o[name]; twice && slices.Contains([]string{"middlewares", "trustedips", "sans", "resolvers", "cacertificates"}, last) {
 			value = before + "," + value
 		}
@@ -104,7 +105,7 @@ func parseVariables(env map[string]string) options {
 		}
 		key := parts[0]
 		for i, part := range parts[1:] {
-			if parts[i] == "domains" {
+			if parts[i] == "domains" { // parts[i] is the previous part, so this one is an index
 				key += fmt.Sprintf("[%s]", part)
 			} else {
 				key += "." + part

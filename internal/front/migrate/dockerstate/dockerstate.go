@@ -143,8 +143,10 @@ func dataKeys(file []byte, unlockKey string) (keys [][]byte, err error) {
 	return keys, nil
 }
 
+// errNoKey is returned if none of the keys decrypts a record.
 var errNoKey = errors.New("no key opens it")
 
+// unseal decrypts a record of swarmkit with the first key that fits. A record that is not encrypted needs no key.
 func unseal(sealed []byte, keys [][]byte) ([]byte, error) {
 	var r api.MaybeEncryptedRecord
 	switch err := r.Unmarshal(sealed); {

@@ -40,7 +40,8 @@ func readLog(segments [][]byte) (log raftLog, err error) {
 	return log, nil
 }
 
-// read adds the records of a segment. Each follows eight bytes with its length and, in the last of them, its padding.
+// read adds the records of a segment. Each record follows a header of eight bytes, of which the first seven have the
+// length of the record and the last has that of its padding.
 func (l *raftLog) read(segment []byte) error {
 	var sum uint32
 	for len(segment) >= 8 {
@@ -96,7 +97,7 @@ func readSnapshot(file []byte) (s raftpb.Snapshot, err error) {
 	if err != nil {
 		return s, err
 	}
-	if len(data) == 0 || crc32.Checksum(data, castagnoli) != uint32(numbers[1]) {
+	if len(data) == 0 || crc32.Checksum(data, castagnoli) != uint32(numbers[1]) { // field 1 is the checksum
 		return s, errChecksum
 	}
 	return s, s.Unmarshal(data)

@@ -15,7 +15,7 @@ func checkAnchors(text []byte) error {
 	}
 	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
-		if documents.Decode(&doc) != nil { // compose-go words the errors
+		if documents.Decode(&doc) != nil { // the end, or invalid YAML, which compose-go reports
 			return nil
 		}
 		if alias := findCycle(&doc, map[*yaml.Node]bool{}); alias != nil {

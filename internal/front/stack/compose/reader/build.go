@@ -45,12 +45,13 @@ func (c converter) build(s types.ServiceConfig) *compose.Build {
 		out.Tags = append([]string{s.Image}, b.Tags...)
 	}
 	if s.Platform != "" {
+		// The field platform is reported as ignored, but it has an effect in a service that is built.
 		out.Platforms = []string{s.Platform}
 		c.Ignored = slices.DeleteFunc(c.Ignored, func(field string) bool { return field == "services."+s.Name+".platform" })
 	}
 	switch {
 	case out.Dockerfile == "Dockerfile":
-		out.Dockerfile = "" // compose-go's default; the file may also be in lower case
+		out.Dockerfile = "" // compose-go's default; without a name, the build also finds "dockerfile"
 	case out.Dockerfile != "" && !filepath.IsAbs(out.Dockerfile) && filepath.IsAbs(b.Context):
 		out.Dockerfile = filepath.Join(b.Context, out.Dockerfile)
 	}

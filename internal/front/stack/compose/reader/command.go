@@ -118,7 +118,7 @@ func commandArgs(command any) (args []string, err error) {
 // cappedBuffer refuses writes beyond a size.
 type cappedBuffer struct {
 	data []byte
-	room int
+	room int // bytes that still fit; negative once a write was refused
 }
 
 func (b *cappedBuffer) Write(p []byte) (int, error) {

@@ -86,7 +86,7 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 	if !src.Literal && validates(details) {
 		p.project, err = p.load(ctx, name, details, src, true)
 	}
-	if p.project == nil {
+	if p.project == nil { // not loaded above, or that has failed: load with compose-go's own validation and errors
 		p.project, err = p.load(ctx, name, details, src, false)
 	}
 	if err != nil {
@@ -102,7 +102,7 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 func (p *Project) load(ctx context.Context, name string, details types.ConfigDetails, src compose.Source, schemaValid bool) (*types.Project, error) {
 	sizes := sizesOf(details.Environment)
 	guard := &guard{asked: map[string]bool{}, seen: map[string]bool{}, read: map[string]bool{}, dirs: []string{details.WorkingDir}, checkEnvFile: func(file string) error {
-		defer clear(p.referred)
+		defer clear(p.referred) // notes about unset variables must not be attributed to this env file
 		return p.checkEnvFile(file, sizes)
 	}, literal: src.Literal, alone: src.Alone}
 	if src.Literal {
@@ -116,10 +116,10 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		loader.WithProfiles(src.Profiles),
 		loader.WithSupportedAttributes(honoured, p.report),
 		func(o *loader.Options) {
-			o.SetProjectName(cmp.Or(loader.NormalizeProjectName(name), "stack"), true) // Docker derives names from the stack's name instead
+			o.SetProjectName(cmp.Or(loader.NormalizeProjectName(name), "stack"), true) // objects are named after the stack, as in Docker, not after this
 			o.SkipNormalization, o.SkipInterpolation, o.SkipValidation = true, src.Literal, schemaValid
 			o.ResolvePaths = !src.Alone
-			o.SkipInclude = src.Alone                                  // compose-go reads some of its files without asking the guard
+			o.SkipInclude = src.Alone                                  // compose-go reads some files of an include without asking the guard
 			o.SkipResolveEnvironment, o.SkipResolveLabels = true, true // resolve does this after checking the files' sizes
 			o.ResourceLoaders = []loader.ResourceLoader{guard}
 			o.Interpolate.Substitute = (&budget{maxExpanded}).substitute

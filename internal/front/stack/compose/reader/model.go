@@ -72,8 +72,8 @@ func text(v any) string {
 	return fmt.Sprint(v)
 }
 
-// unlink removes links to services that are not in the files. Swarms have no links, so they only
-// affect the order.
+// unlink removes the entries of a service's field links that name services which are not in the files. Swarms have
+// no links, so a link only affects the order in which services are deployed.
 func (m model) unlink(service model) {
 	links, _ := service["links"].([]any)
 	links = slices.DeleteFunc(links, func(l any) bool {
@@ -123,6 +123,7 @@ func fixDriveLetter(v model) error {
 	if !regexp.MustCompile(`^[a-zA-Z]:/`).MatchString(spec) {
 		return nil
 	}
+	// A longer name is parsed as a volume. The prefix is dropped again below.
 	read, err := format.ParseVolume("volume-" + spec)
 	if err != nil {
 		return fmt.Errorf("volume %s: %w", spec, err)

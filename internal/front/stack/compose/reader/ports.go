@@ -113,7 +113,8 @@ func (c converter) hostNetworkPorts(service string, ports []types.ServicePortCon
 }
 
 // replaces reports whether a port replaces an earlier one. If there are several files, the later
-// file wins for the same published port, as in Docker.
+// file wins for the same published port, as in Docker: whatever the targets, and also if only one of the two is
+// published at all addresses. With one file, only a port with the same address and target replaces another.
 func (p *Project) replaces(port, before types.ServicePortConfig) bool {
 	if port.Published != before.Published || cmp.Or(port.Protocol, "tcp") != cmp.Or(before.Protocol, "tcp") {
 		return false

@@ -34,7 +34,8 @@ func (c converter) restartPolicy(s types.ServiceConfig, p *types.RestartPolicy, 
 	case container.RestartPolicyOnFailure:
 		out.Condition = swarm.RestartPolicyConditionOnFailure
 	case container.RestartPolicyDisabled, "":
-		if job && (s.Restart != "" || c.awaited(s.Name)) { // as in Compose, it runs once
+		// As in Compose, a job runs once if it has "restart: no", or if another service waits for its completion.
+		if job && (s.Restart != "" || c.awaited(s.Name)) {
 			out.Condition = swarm.RestartPolicyConditionNone
 			return out, nil
 		}

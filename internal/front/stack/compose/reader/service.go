@@ -38,6 +38,7 @@ func (c converter) service(s types.ServiceConfig) (out compose.Service, err erro
 	out.Spec.Labels[compose.LabelImage] = s.Image
 	out.Build = build
 	t := &out.Spec.TaskTemplate
+	// A service is a job if another one waits for its completion, or if it has a schedule and the file sets no mode.
 	if c.awaited(s.Name) || d.Mode == "" && out.Spec.Labels[labels.Schedule] != "" {
 		d.Mode = jobMode(d.Mode)
 	}
@@ -169,7 +170,7 @@ func (c converter) attachments(s types.ServiceConfig) (out []swarm.NetworkAttach
 func addresses(s types.ServiceConfig) (all []string) {
 	for _, key := range networkKeys(s) {
 		if at := s.Networks[key]; at != nil {
-			if a := cmp.Or(at.Ipv4Address, at.Ipv6Address); a != "" { // the other one can be derived from it
+			if a := cmp.Or(at.Ipv4Address, at.Ipv6Address); a != "" { // with both, the IPv6 address can be derived from the IPv4 address
 				all = append(all, a)
 			}
 		}

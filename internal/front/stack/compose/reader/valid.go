@@ -19,7 +19,7 @@ import (
 // That takes more CPU time than the rest of a stack command. validates compiles only what a file uses.
 
 // validates reports whether a single Compose file conforms to the JSON schema, so that compose-go need not
-// validate it. If it returns false, the file may still be valid: compose-go decides, and words the error.
+// validate it. If it returns false, the file may still be valid: compose-go decides, and reports the error.
 func validates(d types.ConfigDetails) bool {
 	if len(d.ConfigFiles) != 1 || bytes.Contains(d.ConfigFiles[0].Content, []byte("!reset")) {
 		return false
@@ -109,6 +109,7 @@ func (p schemaPart) copy(node any) any {
 	return node
 }
 
+// mapping copies one object of the schema, and adds the definitions that it refers to to p.definitions.
 func (p schemaPart) mapping(node map[string]any) map[string]any {
 	out := make(map[string]any, len(node))
 	for keyword, v := range node {
@@ -129,7 +130,7 @@ func (p schemaPart) mapping(node map[string]any) map[string]any {
 			to, _ := v.(string)
 			name := strings.TrimPrefix(to, "#/$defs/")
 			if definition, ok := p.from[name]; ok && p.definitions[name] == nil {
-				p.definitions[name] = true // it may refer to itself
+				p.definitions[name] = true // a placeholder, which ends the recursion if the definition refers to itself
 				p.definitions[name] = p.copy(definition)
 			}
 		default:

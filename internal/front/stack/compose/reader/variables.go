@@ -62,7 +62,7 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 	base := sizesOf(project.Environment)
 	for _, name := range slices.Sorted(maps.Keys(project.Services)) {
 		s, sizes := project.Services[name], maps.Clone(base)
-		s.PreStart = nil // a swarm ignores these, and compose-go would read their files
+		s.PreStart = nil // a swarm ignores pre_start hooks, and compose-go would read their files
 		s.Environment = s.Environment.Resolve(project.Environment.Resolve)
 		project.Services[name] = s
 		if p.alone && len(s.EnvFiles) > 0 {
@@ -118,7 +118,8 @@ func sizesOf(vars types.Mapping) sizes {
 }
 
 // checkEnvFile returns an error if an env file would be too large after its variables are replaced. It also
-// records the lines with references. It counts all references, even in quotes.
+// records the lines with references in p.referred, and the sizes of the file's variables in s. It counts all
+// references, even in quotes.
 func (p *Project) checkEnvFile(file string, s sizes) error {
 	if err := checkFile(file); err != nil {
 		return err

@@ -34,7 +34,7 @@ func (w *writer) mounts(service string, all []mount.Mount) (volumes []mapping, t
 			ignoredOptions.set("mode", o.Mode)
 		case mount.TypeCluster, mount.TypeImage:
 			w.note("service %s: Docker 20.10 has no mounts of the type %s, and refuses the file.", service, m.Type)
-			d := declaration{key: m.Source, name: m.Source} // Docker looks the source up, and the reader takes it as it is
+			d := declaration{key: m.Source, name: m.Source} // Docker needs the source declared under volumes; package reader does not
 			known := slices.ContainsFunc(w.declared["volumes"], func(x declaration) bool { return x.key == d.key })
 			if m.Type == mount.TypeCluster && !known && !notInKeys.MatchString(d.key) {
 				w.declared["volumes"] = append(w.declared["volumes"], d)

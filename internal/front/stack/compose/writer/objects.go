@@ -25,7 +25,8 @@ type declaration struct {
 	fields    mapping // nil if it is external
 }
 
-// written returns the fields with the object's name, unless a deploy derives that from the key.
+// written returns the fields with the object's name. It omits a name that a deploy derives from the key: STACK_KEY,
+// for an object that is not external.
 func (d declaration) written(stack string) mapping {
 	fields := d.fields
 	if fields == nil {
@@ -37,6 +38,7 @@ func (d declaration) written(stack string) mapping {
 	return append(mapping{{"name", d.name}}, fields...)
 }
 
+// notInKeys matches what a key cannot contain: the prefix of extensions, and characters that the schema refuses.
 var notInKeys = regexp.MustCompile(`^x-|[^a-zA-Z0-9._-]+`)
 
 // declare adds an object to a section, unless it is there, and returns its key.
@@ -48,7 +50,8 @@ func (w *writer) declare(section, name string, fields mapping) string {
 		}
 	}
 	key := notInKeys.ReplaceAllString(cmp.Or(strings.TrimPrefix(name, compose.Scoped(w.Name, "")), name), "_")
-	// The reader never creates the network with the key host.
+	// The key must be unique. Only an object named host may have the key host, since the reader never creates the
+	// network with that key.
 	for key == "host" && name != key || slices.ContainsFunc(all, func(d declaration) bool { return d.key == key }) {
 		key += "_"
 	}
@@ -61,7 +64,8 @@ func userDefined(name string) bool {
 	return !slices.Contains([]string{network.NetworkHost, network.NetworkBridge, network.NetworkNone}, name)
 }
 
-// network declares a network, and returns its key.
+// network declares a network, and returns its key. The network is external if it is not the stack's, or if it takes
+// its configuration from another network.
 func (w *writer) network(name string) string {
 	at := slices.IndexFunc(w.Networks, func(n network.Summary) bool { return n.Name == name })
 	if at < 0 || w.Networks[at].ConfigFrom.Network != "" {
@@ -69,6 +73,7 @@ func (w *writer) network(name string) string {
 	}
 	n := w.Networks[at]
 	options := maps.Clone(n.Options)
+	// The daemon sets these options, so they do not belong in the file.
 	for _, state := range []string{"com.docker.network.driver.overlay.vxlanid_list", "skep.waits", "skep.encrypted.kernel", "skep.encrypted.port"} {
 		delete(options, state)
 	}
@@ -102,9 +107,11 @@ func (w *writer) ipam(n network.Network) (docker, full mapping) {
 		}
 		pool := present(field{"subnet", c.Subnet}, field{"ip_range", c.IPRange}, field{"gateway", c.Gateway},
 			field{"aux_addresses", sorted(c.AuxAddress)})
-		if !c.Subnet.IsValid() { // the network waits for one
+		if !c.Subnet.IsValid() { // the network waits for a subnet
 			continue
 		}
+		// The swarm seems to have chosen a subnet from its pool that is the only one and has no other settings, if
+		// there is no IPAM driver and no service has a fixed address.
 		if len(pool) == 1 && len(n.IPAM.Config) == 1 && docker == nil && !hasFixedIP && w.Automatic(c.Subnet) {
 			w.note("network %s: the file skips the subnet %s, which is from the swarm's pool. Another swarm chooses its own.",
 				n.Name, c.Subnet)
@@ -122,7 +129,8 @@ func (w *writer) ipam(n network.Network) (docker, full mapping) {
 	return docker, full
 }
 
-// volume declares the named volume of a mount, and returns its key. Nodes also create external volumes.
+// volume declares the named volume of a mount, and returns its key. A volume without settings that is not the stack's is
+// declared as external. It need not exist before a deploy, since nodes also create external volumes.
 func (w *writer) volume(m mount.Mount) string {
 	o := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
 	driver := cmp.Or(o.DriverConfig, &mount.Driver{})
@@ -158,6 +166,7 @@ func (w *writer) config(name string) string {
 		fields.put("file", path.Join(w.ConfigDir, name))
 	case utf8.Valid(c.Data) && w.inlined+len(c.Data) <= maxInlined:
 		w.inlined += len(c.Data)
+		// Docker has no field content and sees an external config. For the reader, the extension overrides that.
 		fields = append(fields, field{"external", false}, field{"content", string(c.Data)})
 		fields = mapping{{"external", true}, {compose.Extension, fields}}
 	default:

@@ -104,7 +104,7 @@ func (w *writer) attachments(service string, all []swarm.NetworkAttachmentConfig
 		key, aliases, extra := w.network(name), a.Aliases, present(field{"driver_opts", sorted(a.DriverOpts)})
 		switch last := len(aliases) - 1; {
 		case !userDefined(name):
-		case last >= 0 && aliases[last] == service: // a deploy adds it
+		case last >= 0 && aliases[last] == service: // a deploy adds the service's name as the last alias
 			aliases = aliases[:last]
 		default:
 			extra.put("use_service_name_alias", false)

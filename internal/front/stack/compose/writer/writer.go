@@ -67,6 +67,7 @@ func Write(s Stack) (*File, error) {
 		all := map[string]mapping{}
 		for _, d := range w.declared[section] {
 			all[d.key] = d.written(s.Name)
+			// External objects must exist first, except volumes, which nodes create, and predefined networks.
 			if d.fields == nil && section != "volumes" && (section != "networks" || userDefined(d.name)) {
 				external = append(external, strings.TrimSuffix(section, "s")+" "+d.name)
 			}
@@ -128,7 +129,8 @@ func userLabels(all map[string]string) map[string]string {
 	return all
 }
 
-// paths returns the names of the fields in a mapping, and in the mappings below it.
+// paths returns the names of the fields in a mapping, and in the mappings below it. It does not descend into driver
+// options, whose keys are the user's and no fields.
 func paths(m mapping) (all []string) {
 	for _, f := range m {
 		inner, nested := f.value.(mapping)
