@@ -22,9 +22,9 @@ func Clear() error {
 	if err := errors.Join(unlinkContainers(runContainers, dockerContainers), unlinkSocket(dockerSocket, DefaultExecRoot)); err != nil {
 		return err
 	}
-	// The root file system and the network namespace of each running container are mounted there.
+	// The root file system and the network namespace of each running container are mounted below the exec root.
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(DefaultExecRoot))
-	isExecRoot := func(m *mountinfo.Info) bool { return m.Mountpoint == DefaultExecRoot } // see keepInMemory
+	isExecRoot := func(m *mountinfo.Info) bool { return m.Mountpoint == DefaultExecRoot } // the tmpfs of keepInMemory
 	if err != nil || slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return !isExecRoot(m) }) {
 		return err
 	}

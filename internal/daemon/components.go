@@ -184,7 +184,7 @@ func (r *components) openImages(c *Config, conf engine.Config, log *slog.Logger)
 	r.stores.Images = r.images
 }
 
-// networks returns the configuration of this host's networks.
+// networks returns the part of the configuration of this host's networks that comes from the daemon's settings.
 func (c *Config) networks() network.Config {
 	return network.Config{
 		Dir: filepath.Join(c.DataRoot, "network"), ExecDir: filepath.Join(c.ExecRoot, "network"),

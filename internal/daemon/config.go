@@ -216,6 +216,7 @@ func (c *Config) validateValues() error {
 // unless that is disabled. Without a CA, clients cannot be verified, so the API is only served at
 // addresses that the operator has set.
 func (c *Config) validateTLS() error {
+	// --tlsverify implies --tls. --tls with a CA implies --tlsverify, unless --tlsverify=false is set (anyClient).
 	if c.TLSVerify || c.TLS && c.TLSCA != "" && !c.anyClient {
 		c.TLS, c.TLSVerify = true, true
 	}
@@ -225,7 +226,7 @@ func (c *Config) validateTLS() error {
 	if c.TLSVerify && c.TLSCA == "" {
 		return errs.Invalidf("--tlsverify needs --tlscacert, to check clients against")
 	}
-	c.localTLS = c.localTLS && c.TLS
+	c.localTLS = c.localTLS && c.TLS // Validate has set localTLS if there is no --host
 	if c.localTLS && !c.TLSVerify && !c.anyClient {
 		c.localTLS = false
 		c.notices = append(c.notices, notice{setting: "tls",

@@ -11,7 +11,7 @@ import (
 
 // dockerContainers is the directory in which log collectors look for the containers of a host. It
 // is a link to runContainers, which is a link into the data root. If dockerd is installed later, it
-// must not write to that directory, so a drop-in of docker.service (package install) removes links
+// must not write to skep's data root, so a drop-in of docker.service (package install) removes links
 // to runContainers first.
 const (
 	dockerContainers = "/var/lib/docker/containers"
@@ -26,6 +26,7 @@ func linkContainers(dataDir, runLink, dockerLink string, log *slog.Logger) {
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		err = os.Symlink(dataDir, runLink)
 	}
+	// Docker was never here if neither its data root nor the program dockerd exists.
 	if _, errDockerDir := os.Lstat(filepath.Dir(dockerLink)); err == nil && errors.Is(errDockerDir, fs.ErrNotExist) {
 		if _, errLookup := exec.LookPath("dockerd"); errLookup == nil {
 			return

@@ -92,7 +92,7 @@ func newLog(c *Config, levelVar *slog.LevelVar, w io.Writer) *slog.Logger {
 // cases. After SIGHUP, l reads the settings again.
 func Run(ctx context.Context, c Config, l *live, log *slog.Logger) (err error) {
 	// A terminal that closes must not end the daemon. The signal is caught and not ignored,
-	// because containers would inherit that.
+	// because containers would inherit an ignored signal.
 	l.hangup = make(chan os.Signal, 1)
 	signal.Notify(l.hangup, syscall.SIGHUP)
 	defer signal.Stop(l.hangup)
@@ -156,7 +156,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook, UnlimitedLogs: c.unlimitedLogs()}
 	group, ctx := errgroup.WithContext(ctx)
 	host.Warnings = func() []string {
-		hostDoctor.ReportOverlaps(ctx)
+		hostDoctor.ReportOverlaps(ctx) // updates a condition that warnings then reads
 		return parts.warnings()
 	}
 	// Containers that are being stopped still need their names and networks.
@@ -191,7 +191,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	group.Go(func() error { return parts.share.Run(ctx) })
 	group.Go(func() error { return parts.disk.Run(ctx) })
 	group.Go(func() error { return swarmEvents(node, parts).Run(ctx) })
-	if os.Getenv("GOGC") == "" {
+	if os.Getenv("GOGC") == "" { // an operator's setting takes precedence
 		group.Go(func() error { return gctune.Tune(ctx) })
 	}
 	group.Go(func() error { return hostDoctor.Watch(ctx) })

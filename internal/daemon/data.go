@@ -13,7 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
-// newDataServer returns this host's part of moves and backups. restic is unpacked when it is first needed.
+// newDataServer returns the server that moves and backs up this host's volumes. restic is unpacked when it is first needed.
 func newDataServer(c *Config, r *components, log *slog.Logger) *dataserver.Server {
 	var (
 		mu      sync.Mutex

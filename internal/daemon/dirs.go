@@ -29,7 +29,7 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 		return nil, err
 	}
 	exposed, err = makeRoots(c, users)
-	if err == nil && format == 0 {
+	if err == nil && format == 0 { // the data root is new, or older than the format number
 		err = markIfNew(c.DataRoot)
 	}
 	if err == nil && format != dataFormat {
@@ -96,7 +96,7 @@ func pathExposure(dir string) string {
 		case !ok:
 		case st.Uid != 0:
 			return fmt.Sprintf("%s belonged to user %d when the daemon started", at, st.Uid)
-		case fi.Mode()&0o022 != 0 && (at == dir || fi.Mode()&os.ModeSticky == 0):
+		case fi.Mode()&0o022 != 0 && (at == dir || fi.Mode()&os.ModeSticky == 0): // writable by the group or others
 			return fmt.Sprintf("%s had the mode %04o when the daemon started", at, fi.Mode().Perm())
 		}
 		if at == filepath.Dir(at) {

@@ -105,13 +105,13 @@ func (c *Config) setFile(flags *pflag.FlagSet, file map[string]json.RawMessage) 
 	valid := c.validateValues() == nil // otherwise a flag or a variable is wrong, which Validate reports
 	for _, key := range slices.Sorted(maps.Keys(file)) {
 		s, _ := settingOf(key)
-		if s.flag == "" {
+		if s.flag == "" { // keys without a flag have no effect, and only get a notice
 			if values, err := fileValues("", file[key]); err == nil && len(values) > 0 {
 				c.notices = append(c.notices, notice{setting: key, note: s.note})
 			}
 			continue
 		}
-		if setByFlag[s.flag] && s.flag != "add-runtime" {
+		if setByFlag[s.flag] && s.flag != "add-runtime" { // flags take precedence, but runtimes are merged
 			continue
 		}
 		var values []string
@@ -124,7 +124,7 @@ func (c *Config) setFile(flags *pflag.FlagSet, file map[string]json.RawMessage) 
 		if err == nil {
 			err = setAll(flags, s.flag, values)
 		}
-		if err == nil && valid {
+		if err == nil && valid { // after each key, so that the error names the wrong one
 			err = c.validateValues()
 		}
 		if s.flag == "cdi-spec-dir" && len(values) == 0 && bytes.HasPrefix(file[key], []byte("[")) {

@@ -132,7 +132,7 @@ func load(fs *pflag.FlagSet, c *Config, getenv func(string) string) (err error) 
 	if err != nil {
 		return err
 	}
-	if err := checkRefused(fs, flagName); err != nil {
+	if err := checkRefused(fs, flagName); err != nil { // again, for the values from the environment
 		return err
 	}
 	if err := loadFile(fs, onCommandLine, c); err != nil {
@@ -143,7 +143,7 @@ func load(fs *pflag.FlagSet, c *Config, getenv func(string) string) (err error) 
 			continue
 		}
 		if s.flag == "feature" && c.applyFeatures(fs.Lookup(s.flag).Value.(*unsupportedValue).values) {
-			continue
+			continue // all features have taken effect, so there is no notice
 		}
 		switch s.support {
 		case idle:

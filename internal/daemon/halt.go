@@ -39,6 +39,7 @@ const jobTimeout = 30 * time.Minute
 
 // warnOfJobTimeout warns if the host may power off before its containers have stopped.
 func warnOfJobTimeout(within time.Duration, log *slog.Logger) {
+	// The directory exists only on a host that runs systemd; see sd_booted(3).
 	if _, err := os.Stat("/run/systemd/system"); err != nil || within <= jobTimeout {
 		return
 	}
@@ -57,6 +58,7 @@ func warnOfJobTimeout(within time.Duration, log *slog.Logger) {
 			continue
 		}
 		usec, _ := p.Value.Value().(uint64)
+		// systemd reports "no timeout" as the largest uint64, which min keeps from overflowing, or as 0.
 		if timeout := time.Duration(min(usec, math.MaxInt64/1000)) * time.Microsecond; timeout > 0 && timeout < within {
 			log.Warn("systemd ends the host before containers have had their time to end: raise JobTimeoutSec of the target, or lower --shutdown-timeout",
 				"target", target, "after", timeout, "shutdown-timeout", within)

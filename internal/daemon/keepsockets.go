@@ -24,7 +24,7 @@ type systemdSockets struct {
 	stored map[string]net.Listener // by storedName
 }
 
-// storedPrefix begins the names of stored sockets. Sockets of the unit have its name.
+// storedPrefix begins the names of stored sockets. Sockets of the socket unit are named after that unit.
 const storedPrefix = "skep-access-"
 
 // takeSockets returns the sockets from systemd. Reading them unsets the environment variables that say which

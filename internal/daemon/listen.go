@@ -78,10 +78,10 @@ const dockerSocket = "/run/docker.sock"
 
 // listenDocker serves Docker's socket if --docker-socket allows it, otherwise it returns nil. listeners
 // are the sockets that are already open. If systemd has opened one of them, Docker's path becomes a
-// link to it. A container that has the socket mounted can then also reach later daemons, and a
-// later installation of Docker replaces the link.
+// link to that socket, and the result is nil too. A container that has the socket mounted can then also reach later
+// daemons, and a later installation of Docker replaces the link.
 func listenDocker(c *Config, listeners []net.Listener, log *slog.Logger) (net.Listener, error) {
-	// A daemon with another exec root runs in addition to the host's daemon.
+	// With "auto", a daemon with another exec root leaves the path to the host's main daemon, beside which it runs.
 	if isServed(listeners, dockerSocket) || c.DockerSocket == "never" || c.DockerSocket == "auto" && c.ExecRoot != DefaultExecRoot {
 		return nil, nil
 	}
@@ -141,8 +141,8 @@ func linkSocket(path, to string) error {
 // containerdSocket is the default path of containerd clients.
 const containerdSocket = "/run/containerd/containerd.sock"
 
-// listenContainerd opens containerd's socket for root, if the host has no containerd and
-// --docker-socket allows it. Otherwise it returns nil.
+// listenContainerd opens containerd's socket for root, if the host has no containerd, --docker-socket allows it and this
+// is the host's main daemon, which has the default exec root. Otherwise it returns nil.
 func listenContainerd(c *Config, log *slog.Logger) net.Listener {
 	if c.DockerSocket == "never" || c.ExecRoot != DefaultExecRoot {
 		return nil
@@ -201,7 +201,7 @@ func listenUnix(path, group string, log *slog.Logger) (net.Listener, error) {
 		l.Close()
 		return nil, err
 	}
-	l.(*net.UnixListener).SetUnlinkOnClose(false)
+	l.(*net.UnixListener).SetUnlinkOnClose(false) // socketFile.Close removes the file, unless it was replaced
 	return socketFile{l, path, socketInfo}, nil
 }
 
@@ -221,7 +221,7 @@ func removeStaleSocket(path string) error {
 func shareSocket(path, group string, log *slog.Logger) error {
 	gid, err := groupID(group)
 	if err != nil {
-		if group != "docker" {
+		if group != "docker" { // only the default group may be missing; gid is then root's
 			return err
 		}
 		log.Debug("there is no group docker: only root can use the socket", "socket", path, "err", err)
@@ -272,7 +272,7 @@ func (c *Config) tls() (*tls.Config, error) {
 }
 
 func listenTCP(addr string, c *Config) (net.Listener, error) {
-	if _, _, err := net.SplitHostPort(addr); err != nil {
+	if _, _, err := net.SplitHostPort(addr); err != nil { // no port: use Docker's default
 		port := "2375"
 		if c.TLS {
 			port = "2376"

@@ -55,7 +55,7 @@ func (p *pages) authenticate(r *http.Request) (dashboard.Session, error) {
 }
 
 // client returns an API client that is connected to this daemon within the process. Its requests have the rights of
-// the peer, and the audit log has the peer's address for them. It stays open until ctx ends.
+// the peer, and the audit log has the peer's address for them. The client stays open at least until ctx ends.
 func (p *pages) client(ctx context.Context, peer access.Peer) (client.APIClient, error) {
 	key, err := json.Marshal(peer)
 	if err != nil {

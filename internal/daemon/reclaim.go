@@ -25,7 +25,7 @@ import (
 // rotateFile is in the data roots whose logs are rotated by default. Those of 1.0.0 lack it, and keep all lines.
 const rotateFile = "rotate-logs"
 
-// markIfNew creates rotateFile in a data root that no daemon has used yet.
+// markIfNew creates rotateFile in a data root that no daemon has used yet, which it tells by the missing engine id.
 func markIfNew(root string) error {
 	if _, err := os.Stat(filepath.Join(root, "engine-id")); !errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -76,7 +76,7 @@ func (r *components) beforeRemoval(log *slog.Logger) func(context.Context, recor
 		if err := image.NewSwarmStore(s.Images).Used(ctx, rec.ImageID, rec.State.Finished); err != nil {
 			log.Debug("cannot note the use of an image", "image", rec.ImageID, "err", err)
 		}
-		if !rec.Swarm {
+		if !rec.Swarm { // not the container of a task
 			return
 		}
 		r.disk.Wake()
@@ -85,7 +85,7 @@ func (r *components) beforeRemoval(log *slog.Logger) func(context.Context, recor
 			ServiceID: taskLabels[cluster.LabelServiceID], TaskID: taskLabels[cluster.LabelTaskID], Slot: cluster.SlotOfName(taskLabels[cluster.LabelTaskName]),
 			Created: rec.Created, Ended: rec.State.Finished,
 		}
-		if l.Ended.Before(l.Created) {
+		if l.Ended.Before(l.Created) { // Finished is zero for a container that has never run
 			l.Ended = l.Created
 		}
 		if err := s.Logs.Keep(l, s.Records.LogPath(rec.ID)); err != nil {

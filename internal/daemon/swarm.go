@@ -111,7 +111,7 @@ func remoteDigest(images *image.Store) follow.Registry {
 	}
 }
 
-// describe adds two items to a node's description: how the swarm's underlay is implemented, and the
+// describe adds engine labels to a node's description, for two things: how the swarm's underlay is implemented, and the
 // published ports that the node cannot serve.
 func describe(d api.NodeDescription, underlay string, takenPorts map[string]string) api.NodeDescription {
 	if underlay == "" && len(takenPorts) == 0 {

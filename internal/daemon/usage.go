@@ -23,7 +23,7 @@ func (u usage) Usage(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, 
 		return u.here.Usage(id, q)
 	}
 	c, err := awaitManager(u.node)
-	if err != nil {
+	if err != nil { // not a manager: it can answer only about itself
 		onlyThisHost := q.All() || len(q.Services)+len(q.Tasks) == 0 && len(q.Nodes) == 1 && q.Nodes[0] == id
 		if !onlyThisHost {
 			return cluster.Usage{}, err
@@ -34,7 +34,7 @@ func (u usage) Usage(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, 
 	if err != nil || !q.All() {
 		return out, err
 	}
-	here, err := u.here.Usage(id, q)
+	here, err := u.here.Usage(id, q) // the leader knows nodes and tasks, but not the containers of this host
 	out.Containers = here.Containers
 	return out, err
 }

@@ -93,7 +93,7 @@ func checkIdle(ctx context.Context, host string) error {
 	}
 	plugins, err := c.PluginList(ctx, client.PluginListOptions{})
 	for _, p := range plugins.Items {
-		if p.Enabled && p.PluginReference != "" { // the daemon runs it
+		if p.Enabled && p.PluginReference != "" { // a managed plugin, which the daemon runs
 			return errs.Conflictf("the plugin %[1]s runs on this host: stop it first (skep plugin disable %[1]s), or use --force", p.Name)
 		}
 	}

@@ -104,6 +104,7 @@ func (p Place) Install() error {
 	}
 	for _, f := range files {
 		to := filepath.Join(p.Root, f.path)
+		// Skip the user's files that exist, and the units that the operator has modified.
 		if _, err := os.Lstat(to); f.keepExisting && err == nil || f.path == service && keepService || f.path == socket && keepSocket {
 			continue
 		}
@@ -148,7 +149,7 @@ func (p Place) start(units []string) error {
 		return err
 	}
 	steps := [][]string{{"daemon-reload"}, append([]string{"enable", "--quiet"}, units...)}
-	if len(units) > 1 {
+	if len(units) > 1 { // the first is the socket unit
 		steps = append(steps, []string{"start", units[0]})
 	}
 	for _, args := range append(steps, []string{"restart", "skep.service"}) {

@@ -56,7 +56,7 @@ func (p Place) WritePackage() error {
 		return err
 	}
 	for _, f := range all {
-		if f.keepExisting || filepath.Dir(f.path) == filepath.Dir(skep) {
+		if f.keepExisting || filepath.Dir(f.path) == filepath.Dir(skep) { // the settings, and the programs
 			continue
 		}
 		if strings.Contains(f.path, "/systemd/") {
@@ -85,10 +85,10 @@ func (p Place) Replace() error {
 		return err
 	}
 	enabled := p.enabled("skep.socket", "skep.service")
-	for _, l := range append(lines, " "+manifest) {
+	for _, l := range append(lines, " "+manifest) { // a line without a checksum is removed in any case
 		_, path, _ := strings.Cut(l, " ")
 		if path == settings || path != manifest && inPackage(path) == path {
-			continue // the package has its own file there, or reads it
+			continue // the package's unit reads the settings, and the package has its own files at the other paths
 		}
 		if err := p.remove(l); err != nil {
 			return err
@@ -138,7 +138,7 @@ func (p Place) keepGroup() error {
 		return nil
 	}
 	if _, err := user.LookupGroup(group); err != nil {
-		return nil // the group has no members
+		return nil // the group does not exist, so no user loses access
 	}
 	to := filepath.Join(p.Root, socket+".d", "group.conf")
 	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {

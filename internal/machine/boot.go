@@ -23,7 +23,8 @@ import (
 // boot runs the first process of a machine (a hidden command). It returns when the machine is shut
 // down.
 func (f *Fleet) boot(m *Machine) error {
-	// The parent closes its end of the pipe when the network interface is connected.
+	// File descriptor 3 is a pipe from powerOn. The parent closes its end when the network interface is connected, and
+	// writes a byte if that has failed. So a successful read is the failure.
 	gate := os.NewFile(3, "gate")
 	if _, err := gate.Read(make([]byte, 1)); err == nil {
 		return errors.New("the network interface was not connected")
@@ -68,7 +69,7 @@ func (f *Fleet) configureNetwork(m *Machine) error {
 		// Without the bridge filter module, these files do not exist.
 		os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+key, []byte("0"), 0o644)
 	}
-	return netlink.RouteReplace(&netlink.Route{Gw: addrOf(f.Subnet, 1).AsSlice()})
+	return netlink.RouteReplace(&netlink.Route{Gw: addrOf(f.Subnet, 1).AsSlice()}) // the host's address on the bridge
 }
 
 // supervise restarts the daemon whenever it ends, until SIGTERM, and reaps orphaned processes.
@@ -103,7 +104,7 @@ func (f *Fleet) supervise(m *Machine) error {
 			if err := os.WriteFile(filepath.Join(execRoot, "host-goes-down"), nil, 0o600); err != nil {
 				fmt.Fprintln(os.Stderr, "containers will not be stopped in order:", err)
 			}
-			if daemon == 0 || syscall.Kill(daemon, syscall.SIGTERM) != nil {
+			if daemon == 0 || syscall.Kill(daemon, syscall.SIGTERM) != nil { // no daemon runs, so none is waited for
 				return nil
 			}
 		}

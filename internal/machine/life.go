@@ -58,7 +58,7 @@ func (f *Fleet) create(name string, opts CreateOptions) (*Machine, error) {
 	if err := writeJSON(filepath.Join(f.Root, "fleet.json"), f); err != nil {
 		return nil, err
 	}
-	n := firstHost
+	n := firstHost // becomes the last byte of the first free address
 	for used := true; used; {
 		used = false
 		for _, o := range ms {

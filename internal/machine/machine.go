@@ -186,7 +186,7 @@ func startTime(pid int) string {
 	// The name, in brackets, can have any characters, so parse after the last bracket.
 	s := string(b)
 	fields := strings.Fields(s[strings.LastIndexByte(s, ')')+1:])
-	if len(fields) < 20 || fields[0] == "Z" || fields[0] == "X" {
+	if len(fields) < 20 || fields[0] == "Z" || fields[0] == "X" { // the state is zombie or dead
 		return ""
 	}
 	return fields[19] // starttime, field 22 in proc_pid_stat(5)

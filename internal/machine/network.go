@@ -94,7 +94,7 @@ func freeSubnet() (netip.Prefix, error) {
 			}
 			a, _ := netip.AddrFromSlice(r.Dst.IP.To4())
 			ones, _ := r.Dst.Mask.Size()
-			taken = taken || ones > 0 && netip.PrefixFrom(a, ones).Overlaps(p)
+			taken = taken || ones > 0 && netip.PrefixFrom(a, ones).Overlaps(p) // the default route does not count
 		}
 		if !taken {
 			return p, nil

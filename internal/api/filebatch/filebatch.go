@@ -100,7 +100,7 @@ func (s batchedCall) SendMsg(m any) error { return s.batches.SendMsg(m) }
 func (s batchedCall) RecvMsg(m any) error { return s.batches.RecvMsg(m) }
 
 // Open starts a DiffCopy call to a client, in batches if the client supports them, or else with BuildKit's
-// protocol. The caller must call Flush after its last send.
+// protocol. The caller must call Flush after its last send. end closes the sending side of the stream.
 func Open(ctx context.Context, c session.Caller) (_ *Stream, end func() error, err error) {
 	for _, service := range []*grpc.ServiceDesc{filesV2, filesV1} {
 		method := session.MethodURL(service.ServiceName, service.Streams[0].StreamName)
@@ -175,7 +175,7 @@ func (s *Stream) SendMsg(m any) error {
 		return s.flush()
 	case s.timer == nil:
 		s.timer = time.AfterFunc(maxDelay, func() { _ = s.Flush() }) // the next SendMsg returns the error
-	case first:
+	case first: // the first packet of a batch starts the delay
 		s.timer.Reset(maxDelay)
 	}
 	return nil

@@ -67,7 +67,7 @@ func check(r io.ReaderAt, size int64) (State, error) {
 		return State{}, err
 	}
 	s := State{Tx: m.tx, MetaDamaged: otherDamaged}
-	if m.pages > uint64(size/m.pageSize) {
+	if m.pages > uint64(size/m.pageSize) { // the file is truncated
 		return s, fmt.Errorf("it has %d bytes, its pages need %d", size, m.pages*uint64(m.pageSize))
 	}
 	w := &walk{r: r, meta: m, seen: map[uint64]bool{0: true, 1: true}} // the meta pages
@@ -112,6 +112,8 @@ func newestMeta(r io.ReaderAt) (best meta, otherDamaged bool, err error) {
 	return best, found == 1, nil
 }
 
+// readMeta reads the meta page at a byte offset. ok is false if its magic number, version, checksum or page size is
+// wrong. The checksum is FNV-1a, in the last 8 bytes.
 func readMeta(r io.ReaderAt, at int64) (m meta, ok bool) {
 	b := make([]byte, headerSize+metaSize)
 	if _, err := r.ReadAt(b, at); err != nil {
@@ -138,13 +140,14 @@ type walk struct {
 
 // read returns a page with its overflow pages.
 func (w *walk) read(id uint64) ([]byte, error) {
-	if id < 2 || id >= w.pages {
+	if id < 2 || id >= w.pages { // 0 and 1 are the meta pages
 		return nil, fmt.Errorf("page %d is not in the file", id)
 	}
 	header := make([]byte, headerSize)
 	if _, err := w.r.ReadAt(header, int64(id)*w.pageSize); err != nil {
 		return nil, err
 	}
+	// A page header has the id (8 bytes), flags (2), the count of elements (2) and the number of overflow pages (4).
 	overflow := uint64(order.Uint32(header[12:]))
 	if got := order.Uint64(header); got != id || overflow >= w.pages-id || int64(overflow+1)*w.pageSize > maxSpan {
 		return nil, fmt.Errorf("page %d has an invalid header: id %d, %d overflow pages", id, got, overflow)
@@ -187,6 +190,8 @@ func (w *walk) elements(b, minKey []byte, depth int) error {
 		at := headerSize * (i + 1)
 		var key, value []byte
 		ok := false
+		// A branch element has pos, key size (4 bytes each) and the child's page id (8). A leaf element has flags, pos,
+		// key size and value size (4 each).
 		e := b[at:]
 		switch flags {
 		case flagBranch:
@@ -197,7 +202,7 @@ func (w *walk) elements(b, minKey []byte, depth int) error {
 		if !ok {
 			return fmt.Errorf("element %d does not fit", i)
 		}
-		if c := bytes.Compare(last, key); c > 0 || c == 0 && i > 0 {
+		if c := bytes.Compare(last, key); c > 0 || c == 0 && i > 0 { // keys ascend; only the first may equal minKey
 			return fmt.Errorf("element %d is out of order", i)
 		}
 		last = key

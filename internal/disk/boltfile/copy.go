@@ -23,7 +23,7 @@ func Backup(path string) error {
 	if err != nil || before.MetaDamaged {
 		return err // no copy of a damaged file; a transaction in progress may cause this too
 	}
-	if last, err := Check(path + copySuffix); err == nil && last == before {
+	if last, err := Check(path + copySuffix); err == nil && last == before { // the copy is up to date
 		return nil
 	}
 	tmp := path + copySuffix + ".new"
@@ -41,6 +41,7 @@ func Backup(path string) error {
 	if os.Rename(tmp, path+copySuffix) == nil {
 		return nil
 	}
+	// The rename fails if a directory is at the path of the copy.
 	return errors.Join(os.RemoveAll(path+copySuffix), os.Rename(tmp, path+copySuffix))
 }
 

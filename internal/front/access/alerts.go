@@ -11,6 +11,7 @@ func (r view) showAlerts(ctx context.Context, list cluster.AlertList) cluster.Al
 	if !r.id.Scoped() {
 		return list
 	}
+	// An alert or a mute is the client's by its service or, if it names one, by its stack.
 	owns := func(serviceID, stack string) bool {
 		return r.id.Owns(r.serviceLabels(ctx)[serviceID]) || stack != "" && r.id.Owns(map[string]string{cluster.LabelStack: stack})
 	}

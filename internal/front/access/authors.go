@@ -42,6 +42,7 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	slices.Sort(author.Added)
 	writers := earlierWriters(old, withoutAdded)
 	author.Earlier = otherThan(author, writers)
+	// Log records that the admin has set the log options, and Revoked that the admin has removed a reference.
 	author.Log = author.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
 	if !equal(old, spec) { // an unchanged spec does not replace the previous one, so Revoked still applies
 		author.Revoked = len(common(referencesOf(old), referencesOf(spec))) < len(referencesOf(old))
@@ -51,13 +52,15 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	// The admin becomes the author if the former one has all rights, or could not have set the new options itself.
 	if asAuthor.id == nil || asAuthor.id.Refuse(asAuthor.taskOptions(ctx, &withoutAdded.TaskTemplate).Without(asAuthor.taskOptions(ctx, &old.TaskTemplate))) != nil {
 		spec.Labels[labels.Author] = cluster.AuthorAdmin
+		// The plain value AuthorAdmin has no place for earlier writers, so they need a full record.
 		if len(writers) > 0 {
 			spec.Labels[labels.Author] = (&cluster.Author{Name: cluster.AnyAdmin, ClientRights: cluster.ClientRights{Role: admin}, Earlier: writers}).Label()
 		}
 	}
 }
 
-// referencesOf returns the volumes, paths, networks, secrets and configs of a service, and its share of connections.
+// referencesOf returns the volumes, paths, networks, secrets and configs of a service, and its label labels.Weight, by
+// which it takes a share of another service's connections. The strings are only for comparing two specs.
 func referencesOf(spec *swarm.ServiceSpec) []string {
 	secrets, configs := payloadsOf(spec)
 	all := append(secrets, configs...)
@@ -93,12 +96,14 @@ func (r serviceCheck) renewedAuthor(old *swarm.ServiceSpec) string {
 	return a.Label()
 }
 
-// becomeAuthor checks what the tasks of a service run, and records the client's rights for the nodes. If the client has
-// edited the spec, the parts that it has kept stay those of their writers.
+// becomeAuthor checks what the tasks of a service run, and records the client's rights for the nodes. edited means that
+// the client has read the spec and changed it, instead of making it from a file: the parts that it has kept then stay
+// those of their writers.
 func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.ServiceSpec, edited bool) (err error) {
 	a, oldAuthor, t := r.id.author(), cluster.AuthorOf(old.Labels), &spec.TaskTemplate
 	adminOnly := slices.Concat(confine.Labels(spec.Labels), r.taskOptions(ctx, t), r.localVolumes(ctx, mountsOf(spec)))
 	if t.LogDriver != nil {
+		// Log options are not checked if they are unchanged and an admin has set them, as the author or in a later edit.
 		a.Log = equal(old.TaskTemplate.LogDriver, t.LogDriver) && (!oldAuthor.Limited() || oldAuthor.Log)
 		if !a.Log {
 			adminOnly = append(adminOnly, confine.Log(t.LogDriver.Options, &r.id.ClientRights)...)
@@ -142,8 +147,8 @@ func sameMount(a, b mount.Mount) bool {
 	return a.Type == b.Type && a.Source == b.Source && equal(driverOf(a), driverOf(b))
 }
 
-// writerOf returns the client that wrote a mount which an old spec has too, perhaps at another target. It returns nil if that
-// client had all rights, or if the mount is new.
+// writerOf returns the client that wrote a mount which the spec old has too, perhaps at another target. It returns nil
+// if that client had all rights, or if the mount is new.
 func writerOf(old *swarm.ServiceSpec, m mount.Mount) (writer *cluster.Author) {
 	a := cluster.AuthorOf(old.Labels)
 	for _, x := range mountsOf(old) {
@@ -175,6 +180,7 @@ func earlierWriters(old, spec *swarm.ServiceSpec) (all []cluster.Writer) {
 			add(m.Target, writerOf(old, m))
 		}
 	}
+	// The label labels.Weight counts as kept while it takes connections of the same service.
 	if oldWeight, newWeight := labels.Parse(old.Labels).Weight, labels.Parse(spec.Labels).Weight; oldWeight != nil && newWeight != nil && oldWeight.Of == newWeight.Of {
 		add(labels.Weight, cluster.AuthorOf(old.Labels).WriterOf(labels.Weight))
 	}
@@ -186,8 +192,8 @@ func otherThan(a *cluster.Author, all []cluster.Writer) []cluster.Writer {
 	return slices.DeleteFunc(slices.Clone(all), func(w cluster.Writer) bool { return w.Name == a.Name })
 }
 
-// keepRevoked copies Revoked to a new spec while the update that has set it is not complete. That update may be waiting
-// for a hook, and then a rollback still leads to the spec before it.
+// keepRevoked copies cluster.Author.Revoked to a new spec while the update that has set the flag is not complete. That
+// update may be waiting for a hook, and then a rollback still leads to the spec that has the revoked reference.
 func keepRevoked(old *swarm.Service, spec *swarm.ServiceSpec) {
 	oldAuthor, a := cluster.AuthorOf(old.Spec.Labels), cluster.AuthorOf(spec.Labels)
 	if u := old.UpdateStatus; oldAuthor != nil && oldAuthor.Revoked && a != nil && u != nil && u.CompletedAt == nil {

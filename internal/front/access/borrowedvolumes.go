@@ -29,7 +29,8 @@ func (r containerCheck) refuseBorrowed(ctx context.Context, c *foundContainer, w
 	return err
 }
 
-// borrowedBy returns a borrowed volume of a task's container, or "". Of a task on another node only the names are known.
+// borrowedBy returns a borrowed volume of a task's container, or "". For a task on another node it checks the
+// volume names in the task's spec, since only that node knows the volumes themselves.
 func (r containerCheck) borrowedBy(ctx context.Context, c *foundContainer) (name string, err error) {
 	if !r.id.Scoped() {
 		return "", nil
@@ -46,7 +47,7 @@ func (r containerCheck) borrowedBy(ctx context.Context, c *foundContainer) (name
 			}
 		}
 	}
-	if labelsOf(&c.InspectResponse)[cluster.LabelTaskID] == "" {
+	if labelsOf(&c.InspectResponse)[cluster.LabelTaskID] == "" { // on another node, or not a task
 		return "", nil
 	}
 	for _, m := range c.Mounts {
@@ -89,12 +90,15 @@ func dropsConstraint(old, spec *swarm.ServiceSpec) bool {
 // would restore the stored labels, which nodes and gateways trust, whereas an update gets new ones.
 func (r serviceCheck) rollBackAsUpdate(req *http.Request, s *swarm.Service, body *swarm.ServiceSpec) bool {
 	author, mayChangeNode := cluster.AuthorOf(s.PreviousSpec.Labels), dropsConstraint(&s.Spec, s.PreviousSpec)
+	// regainsVolume is true for a named volume that another client has written into the previous spec, if the current
+	// spec lacks that access to it or the tasks could move to other nodes.
 	regainsVolume := func(m mount.Mount) bool {
 		if w := author.WriterOf(m.Target); !namesVolume(m) || w != nil && w.Name == r.id.Name {
 			return false
 		}
 		return mayChangeNode || !slices.ContainsFunc(mountsOf(&s.Spec), func(x mount.Mount) bool { return includes(x, m) })
 	}
+	// Middlewares without the label labels.Middlewares are not private. They count only if the rollback changes them.
 	sharesMiddlewares := r.id.Scoped() && s.PreviousSpec.Labels[labels.Middlewares] == "" && len(definitions(s.PreviousSpec)) > 0 &&
 		!maps.Equal(definitions(&s.Spec), definitions(s.PreviousSpec))
 	if !sharesMiddlewares && !slices.ContainsFunc(mountsOf(s.PreviousSpec), regainsVolume) {

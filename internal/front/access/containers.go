@@ -37,8 +37,8 @@ func (r containerCheck) checkRecreate(ctx context.Context, c *container.InspectR
 	return r.id.Refuse(found)
 }
 
-// rename checks a new name for a container. Only admin may rename that of a task, which the swarm would lose. In a
-// network of another part of the swarm the name is checked as an alias, since others look names up there.
+// rename checks a new name for a container. Only admin may rename the container of a task, since the swarm would lose
+// track of it. In a network of another part of the swarm the name is checked as an alias, since others look names up there.
 func (r containerCheck) rename(ctx context.Context, c *foundContainer, name string) error {
 	if c.isTask() {
 		if err := r.id.Refuse(confine.Named("renaming the container of a task")); err != nil {
@@ -76,6 +76,7 @@ func (r containerCheck) checkEnter(ctx context.Context, ref string) (id string, 
 	if err != nil {
 		return "", err
 	}
+	// On a manager, the secrets of a local task count too. A worker cannot look them up.
 	if control, unavailable := r.guard.Swarm(); unavailable == nil && labelsOf(&c.InspectResponse)[cluster.LabelTaskID] != "" {
 		if t, err := control.Tasks.Get(ctx, c.Config.Labels[cluster.LabelTaskID]); err == nil {
 			found = append(found, serviceCheck(r).secretsOf(ctx, t.Spec.ContainerSpec)...)
@@ -119,7 +120,7 @@ func (r containerCheck) containerOptions(ctx context.Context, c *container.Inspe
 	if name := labelsOf(c)[confine.LabelSecret]; name != "" {
 		adminOnly = confine.Named("the secret %s", name)
 	}
-	for _, m := range c.Mounts {
+	for _, m := range c.Mounts { // what is really mounted, whichever option has asked for it
 		switch {
 		case m.Type == mount.TypeBind && !isTaskFile(m.Source):
 			hc.Mounts = append(hc.Mounts, mount.Mount{Type: m.Type, Source: m.Source})
@@ -139,8 +140,9 @@ func (r containerCheck) containerOptions(ctx context.Context, c *container.Inspe
 	return append(confine.Processes(&hc, &r.id.ClientRights), adminOnly...), nil
 }
 
-// NodeRights returns the rights of the client for the node that a request about a task is forwarded to, or "". Only that node
-// knows the volumes of the container. The client's part of the swarm has been checked.
+// NodeRights returns the rights of the client for the node that a request about a task is forwarded to, since only that
+// node knows the volumes of the container. It returns "" if the client has all rights or the route does not enter the
+// container. Stacks and labels are left out, because this manager has checked that the task is the client's.
 func (r *Request) NodeRights() string {
 	if r.id == nil || RightOf(r.pattern).On != InsideContainer {
 		return ""
@@ -162,7 +164,8 @@ func ParseNodeRights(text string) (*Identity, error) {
 	return id, nil
 }
 
-// create checks a new container, and fills in what the engine must check.
+// create checks a new container, adds the labels that make it the client's, and stores in origin what the engine must
+// still check.
 func (r containerCheck) create(ctx context.Context, name string, v *container.CreateRequest, origin *confine.Origin) (err error) {
 	if v.Config == nil {
 		return nil // the handler refuses it
@@ -249,7 +252,8 @@ func (r containerCheck) checkEndpoint(ctx context.Context, n *network.Network, e
 	if err := r.id.Refuse(confine.Endpoint(ep)); err != nil {
 		return err
 	}
-	if ep == nil || n.Name != "" && !predefined(n.Name) { // "default" has no name
+	// Skip user-defined networks. For the network "default", findJoinable returns one without a name.
+	if ep == nil || n.Name != "" && !predefined(n.Name) {
 		return nil
 	}
 	return r.resolveLinks(ctx, ep.Links)
@@ -257,7 +261,7 @@ func (r containerCheck) checkEndpoint(ctx context.Context, n *network.Network, e
 
 // resolveLinks replaces the names in links by the ids of the client's containers.
 func (r containerCheck) resolveLinks(ctx context.Context, links []string) error {
-	if !r.id.Scoped() { // in a user's network the container may come later
+	if !r.id.Scoped() { // it may link to any container, and in a user-defined network that need not exist yet
 		return nil
 	}
 	for i, link := range links {
@@ -266,7 +270,7 @@ func (r containerCheck) resolveLinks(ctx context.Context, links []string) error 
 		if err != nil {
 			return err
 		}
-		for c.HostConfig != nil && c.HostConfig.NetworkMode.IsContainer() { // the link leads to the owner of the network
+		for c.HostConfig != nil && c.HostConfig.NetworkMode.IsContainer() { // the link leads to the owner of the network namespace
 			if c, err = r.container(ctx, c.HostConfig.NetworkMode.ConnectedContainer()); err != nil {
 				return errs.Deniedf("%s may not link to %.255s, which is in the network of a container of others", r.id.Name, name)
 			}
@@ -297,7 +301,7 @@ func (r containerCheck) checkVolumes(ctx context.Context, hc *container.HostConf
 		switch {
 		case errdefs.IsNotFound(err):
 			err = r.checkName(ctx, kindVolume, name)
-		case err == nil && !r.id.Owns(v.Labels):
+		case err == nil && !r.id.Owns(v.Labels): // refused in any case; an error about the name takes precedence
 			err = cmp.Or(r.checkName(ctx, kindVolume, name), confine.ForeignVolume(r.id.Name, name))
 		case err == nil:
 			err = r.id.Refuse(confine.Volume(&v, &r.id.ClientRights))
@@ -325,6 +329,7 @@ func (r containerCheck) findJoinable(ctx context.Context, ref string) (network.N
 		return n.Network, err
 	}
 	_, noManager := r.guard.Swarm()
+	// For a client of the whole swarm any unknown name is accepted, since it may join the networks of all stacks.
 	if !r.id.Scoped() || noManager != nil && r.id.SurelyNames(ref) {
 		return network.Network{ID: ref, Name: ref}, nil
 	}
@@ -354,7 +359,8 @@ func (r containerCheck) connect(req *http.Request, v *network.ConnectRequest) (e
 	return nil
 }
 
-// disconnect checks a container that is to leave a network. With force it need not exist.
+// disconnect checks a container that is to leave a network. A client of the whole swarm may name one that does not
+// exist, which a disconnect with force allows.
 func (r containerCheck) disconnect(ctx context.Context, v *network.DisconnectRequest) error {
 	id, err := r.checkEnter(ctx, v.Container)
 	if errdefs.IsNotFound(err) && !r.id.Scoped() {

@@ -79,7 +79,7 @@ func (o *ownEvents) sees(ctx context.Context, m events.Message) bool {
 	default:
 		return false
 	}
-	if m.Action == events.ActionRemove || m.Action == events.ActionDestroy {
+	if m.Action == events.ActionRemove || m.Action == events.ActionDestroy { // the object can no longer be looked up
 		mine := o.known[id]
 		delete(o.known, id)
 		return mine

@@ -117,7 +117,8 @@ func (r *Request) Limited() bool { return r.id != nil }
 // HidesData reports whether values that may be passwords are left out of answers.
 func (r *Request) HidesData() bool { return r.id.HidesData() }
 
-// Refuse returns an error if the client's role is not admin. what is the subject of the sentence.
+// Refuse returns an error if the client's role is not admin. what names the refused action in the error, such as
+// "importing an image".
 func (r *Request) Refuse(what string) error { return r.id.Refuse(confine.Named("%s", what)) }
 
 // RefuseElsewhere returns an error if the client's container is on another node. It is for requests that are not forwarded.
@@ -152,7 +153,8 @@ func (r *Request) Authorize(req *http.Request) error {
 		param = "name"
 	}
 	ref := req.PathValue(param)
-	// A client of the whole swarm may see every object. Only operate needs a check, for options that are for admin.
+	// A client of the whole swarm may see every object. Only routes that need the role operate are checked, since their
+	// object may have options that are for admin.
 	if ref == "" || !r.id.Scoped() && need.Role != operate {
 		return nil
 	}
@@ -181,7 +183,8 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 		}
 		return s.ID, err
 	case OnTask:
-		if _, _, former := cluster.ParseFormerTaskRef(ref); former && r.pattern == "GET /tasks/{id}" { // the answer only repeats it
+		// For a task that the managers no longer have, the answer only repeats the id and the slot in ref.
+		if _, _, former := cluster.ParseFormerTaskRef(ref); former && r.pattern == "GET /tasks/{id}" {
 			return ref, nil
 		}
 		t, err := r.task(ctx, ref)
@@ -201,7 +204,7 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 		s, err := r.secret(ctx, ref)
 		if err == nil && changes {
 			err = r.id.Refuse(secretOptions(&s.Spec))
-		} else if err != nil && !changes && r.givenPayloads(ctx)[s.ID] {
+		} else if err != nil && !changes && r.givenPayloads(ctx)[s.ID] { // not its own, but one of its services uses it
 			err = nil
 		}
 		return s.ID, err
@@ -209,7 +212,7 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 		c, err := r.config(ctx, ref)
 		if err == nil && changes {
 			err = r.id.Refuse(confine.Labels(c.Spec.Labels))
-		} else if err != nil && !changes && r.givenPayloads(ctx)[c.ID] {
+		} else if err != nil && !changes && r.givenPayloads(ctx)[c.ID] { // not its own, but one of its services uses it
 			err = nil
 		}
 		return c.ID, err
@@ -232,7 +235,7 @@ func (r *Request) findContainer(req *http.Request, ref string) (id string, err e
 	case strings.HasSuffix(r.pattern, "/rename"):
 		err = containerCheck{r.scope}.rename(ctx, &c, req.URL.Query().Get("name"))
 	case (strings.HasSuffix(r.pattern, "/start") || strings.HasSuffix(r.pattern, "/restart")) && c.isTask() && c.ended():
-		// The service may have lost what the container was created with.
+		// The container may have mounts or options that have been taken from its service since.
 		err = errs.Conflictf("container %s belongs to a task that does not run, and only its node starts it. "+
 			"To get new tasks: skep service update --force", c.ID)
 	case req.Method == http.MethodDelete:
@@ -250,7 +253,7 @@ func (r *Request) findVolume(req *http.Request, name string) (id string, err err
 	v, err := find(req.Context(), name)
 	switch {
 	case errdefs.IsNotFound(err) && !r.id.Scoped() && req.Method == http.MethodDelete:
-		return name, nil // with force that is no error
+		return name, nil // with force, the handler accepts a missing volume
 	case err != nil:
 		return "", err
 	case req.Method != http.MethodGet:

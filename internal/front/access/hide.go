@@ -76,7 +76,8 @@ func (r view) hideAssignments(instruction string) string {
 // password matches the option of a mount that has a password, and all after it, since a password may have commas.
 var password = regexp.MustCompile(`(?s)(\bpass\w*=|\buser(name)?=[^,%]*%).*`)
 
-// hideInOptions hides the passwords in the options of a volume. For a plugin any option may be one.
+// hideInOptions hides the passwords in the options of a volume. For a driver other than local it hides all values, since
+// any option of a plugin may be a password.
 func (r view) hideInOptions(driver string, options map[string]string) map[string]string {
 	if !r.id.HidesData() {
 		return options

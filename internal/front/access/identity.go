@@ -81,9 +81,9 @@ func (id *Identity) Owns(labels map[string]string) bool {
 	return id == nil || id.ClientRights.Owns(labels)
 }
 
-// Claim returns the labels of a new or changed object with the one by which it is in the client's part of the
-// swarm. It returns an error if the object has that label with another value, or if there are several to choose
-// from.
+// Claim returns the labels of a new or changed object, with the label added that puts the object into the client's part
+// of the swarm. It returns an error if the object has that label with another value, or if the client has several
+// stacks or labels to choose from.
 func (id *Identity) Claim(labels map[string]string) (map[string]string, error) {
 	if id.Owns(labels) {
 		return labels, nil
@@ -148,12 +148,12 @@ func (id *Identity) intersect(a *cluster.Author) (*Identity, error) {
 	switch {
 	case id.Unrestricted():
 		return both, nil
-	case a.Role == cluster.RoleAdmin:
+	case a.Role == cluster.RoleAdmin: // an admin may use any path and device, so those of the other side count
 		both.Role, both.HostPaths, both.Devices = id.Role, id.HostPaths, id.Devices
 	case id.Role != cluster.RoleAdmin:
 		both.HostPaths, both.Devices = common(id.HostPaths, a.HostPaths), common(id.Devices, a.Devices)
 	}
-	if !slices.Contains(strings.Split(a.Name, " and "), id.Name) {
+	if !slices.Contains(strings.Split(a.Name, " and "), id.Name) { // a may itself be a result of intersect
 		both.Name += " and " + id.Name
 	}
 	if !a.Scoped() {

@@ -67,8 +67,10 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	if (k == kindNetwork || k == kindVolume) && objectID.MatchString(name) {
 		return errs.Deniedf("%s may not use the name %s, which nodes could take for the id of another %s", r.id.Name, name, k)
 	}
+	// prefixed is the name as it is compared with the prefixes STACK_ below. A revision counts as STACK_.
 	prefixed, neededByDeploy := name, k == kindNetwork || k == kindVolume
 	if m := revisionName.FindStringSubmatch(name); m != nil && k == kindConfig {
+		// Allow a revision of one of the client's stacks. A name of maxName bytes may have only the start of the stack's.
 		if slices.ContainsFunc(r.id.Stacks, func(s string) bool { return s == m[1] || len(name) >= maxName && strings.HasPrefix(s, m[1]) }) {
 			return nil
 		}
@@ -90,11 +92,13 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	if err != nil {
 		return err
 	}
-	for _, other := range foreign { // DNS ignores the case
+	// The stack with the longest matching name owns the name. The comparison ignores the case, as DNS does.
+	for _, other := range foreign {
 		if len(other) > len(own) && strings.HasPrefix(strings.ToLower(prefixed), strings.ToLower(other)+"_") {
 			return r.refuseName(k, name, other)
 		}
 	}
+	// The name is in the namespace of a stack that does not exist yet; see the doc comment.
 	if other, _, _ := strings.Cut(name, "_"); neededByDeploy && own == "" && other != "" && len(r.id.Labels) == 0 {
 		return r.refuseName(k, name, other)
 	}
@@ -138,7 +142,8 @@ func (r *scope) refuseName(k kind, name, stack string) error {
 		r.id.Name, name, k, stack, choose)
 }
 
-// checkTaskName refuses a container that commands would take for a task of another part of the swarm, such as SERVICE.1.
+// checkTaskName refuses a container name that commands would take for a task of another part of the swarm, such as
+// SERVICE.1.
 func (r *scope) checkTaskName(ctx context.Context, name string) error {
 	service, _, dotted := strings.Cut(name, ".")
 	if !dotted {
@@ -228,8 +233,8 @@ func (r *scope) otherClients(ctx context.Context) ([]Identity, error) {
 	return r.clients, nil
 }
 
-// claim returns the labels of a new or changed object with the one by which it is the client's. It refuses labels that would
-// put the object into another part of the swarm as well, unless they are in old.
+// claim returns the labels of a new or changed object, with the label added that makes the object the client's. It
+// refuses labels that would put the object into another part of the swarm as well, unless they are in old.
 func (r *scope) claim(ctx context.Context, objectLabels, old map[string]string) (map[string]string, error) {
 	objectLabels, err := r.id.Claim(objectLabels)
 	if err != nil || !r.id.Scoped() {
@@ -249,11 +254,13 @@ func (r *scope) claim(ctx context.Context, objectLabels, old map[string]string) 
 			return nil, err
 		}
 		_, noManager := r.guard.Swarm() // a worker cannot tell whose the stack is
-		// A template could expand to any stack.
+		// Refuse a foreign stack, one whose name is in the namespace of a foreign stack, and a template, which could
+		// expand to any stack.
 		if noManager != nil || cluster.StackOf(stack+"_", foreign...) != "" || strings.Contains(stack, "{{") {
 			return nil, r.id.refuseLabel(cluster.LabelStack, stack)
 		}
 	}
+	// Refuse a label to which another client is limited, and a template that could expand to its value.
 	clients, err := r.otherClients(ctx)
 	for _, c := range clients {
 		for _, l := range c.Labels {

@@ -59,6 +59,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		}
 		return err
 	case *container.UpdateConfig:
+		// A client may change the restart policy only of a container that it could have created itself.
 		if v.RestartPolicy.Name != "" {
 			c, err := r.container(ctx, id)
 			if err = cmp.Or(err, containerCheck{r.scope}.checkRecreate(ctx, &c.InspectResponse)); err != nil {
@@ -115,7 +116,7 @@ func (r *Request) asAuthor(ctx context.Context, objectLabels map[string]string, 
 	return err
 }
 
-// asLimited is asAuthor for checks that do not apply to a client with all rights.
+// asLimited is like asAuthor, but skips check whenever it would be called with all rights.
 func (r *Request) asLimited(ctx context.Context, objectLabels map[string]string, check func(*Request) error) error {
 	return r.asAuthor(ctx, objectLabels, func(r *Request) error {
 		if r.id == nil {
@@ -144,7 +145,7 @@ func secretOptions(s *swarm.SecretSpec) confine.Options {
 }
 
 // keepAuthor returns an admin's new labels for a secret or config. The content cannot change, so its author stays, unless the
-// admin confirms it.
+// admin approves the content by setting labels.Author to cluster.AuthorAdmin.
 func keepAuthor(objectLabels, old map[string]string) map[string]string {
 	if cluster.AuthorOf(old) == nil || objectLabels[labels.Author] == cluster.AuthorAdmin {
 		return objectLabels
@@ -234,7 +235,8 @@ func (r *Request) checkNewNetwork(ctx context.Context, v *network.CreateRequest)
 	if err := r.id.Refuse(append(confine.NewNetwork(v), confine.NewNetwork(&effective)...)); err != nil {
 		return err
 	}
-	// The subnet of an overlay needs no check, since the host has no route into it.
+	// The subnet of an overlay needs no check, since the host has no route into it. That of a config-only network is
+	// checked whatever its driver, and an admin may use any subnet.
 	if effective.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin {
 		for _, c := range effective.IPAM.Config {
 			if err := r.checkSubnet(ctx, c.Subnet); err != nil {
@@ -246,7 +248,8 @@ func (r *Request) checkNewNetwork(ctx context.Context, v *network.CreateRequest)
 	return err
 }
 
-// checkSubnet refuses the subnet of a bridge if the host may need its addresses, because it would route them to the bridge.
+// checkSubnet refuses the subnet of a bridge if it is outside the address pools, overlaps a route or contains the address
+// of a node. The host may need such addresses, and would route them to the bridge.
 func (r *Request) checkSubnet(ctx context.Context, subnet netip.Prefix) error {
 	if !subnet.IsValid() || subnet.Addr().IsUnspecified() { // the host chooses it
 		return nil
@@ -281,6 +284,7 @@ func (r *Request) checkNewVolume(ctx context.Context, v *volume.CreateRequest) (
 	// Creating a volume returns the one that exists, and one of this host hides a cluster volume of its name.
 	for _, find := range []func(context.Context, string) (volume.Volume, error){r.guard.Volumes.Inspect, r.anyClusterVolume} {
 		switch existing, err := find(ctx, v.Name); {
+		// No volume has the name: the new one is anonymous, find has found none, or it has matched an id.
 		case v.Name == "" || errdefs.IsNotFound(err) || err == nil && existing.Name != v.Name:
 		case err != nil:
 			return err
@@ -323,6 +327,7 @@ func (r *Request) checkProposal(ctx context.Context, p *cluster.Proposal) error 
 	err := r.asLimited(ctx, withLabel(nil, labels.AuthorRevision, p.Revision), func(r *Request) error {
 		for i, ref := range p.Removed {
 			s, err := r.service(ctx, ref)
+			// Only a client of the whole swarm may remove a missing service: for others it may be a foreign one.
 			if err != nil && (r.id.Scoped() || !errdefs.IsNotFound(err)) {
 				return err
 			}

@@ -39,15 +39,16 @@ func (r serviceCheck) adminOnlyOptions(ctx context.Context, spec *swarm.ServiceS
 	return append(found, r.taskOptions(ctx, &t)...)
 }
 
-// beyondClient returns what the tasks of a service have that the client could not give them. What it has written itself does
-// not count, so that it can mend or remove a service after it has lost a right.
+// beyondClient returns the options that the tasks of a service have and that the client could not give them. A spec that
+// the client has written itself does not count, so that the client can mend or remove a service after it has lost a right.
 func (r serviceCheck) beyondClient(ctx context.Context, s *swarm.Service) confine.Options {
 	specs := []*swarm.ServiceSpec{&s.Spec}
-	if u := s.UpdateStatus; u != nil && u.CompletedAt == nil && s.PreviousSpec != nil { // it may still get tasks
+	if u := s.UpdateStatus; u != nil && u.CompletedAt == nil && s.PreviousSpec != nil { // the previous spec may still get tasks
 		specs = append(specs, s.PreviousSpec)
 	}
 	found := append(confine.Reserved("service", s.Spec.Name), r.olderTasks(ctx, s.ID, specs)...)
 	for _, spec := range specs {
+		// The spec counts if an admin or another client has written it, or if an admin has added mounts to it.
 		if a := cluster.AuthorOf(spec.Labels); a == nil || a.Name != r.id.Name || len(a.Added) > 0 {
 			found = slices.Concat(found, r.adminOnlyOptions(ctx, spec), r.localVolumes(ctx, mountsOf(spec)))
 		}

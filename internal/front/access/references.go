@@ -23,13 +23,14 @@ import (
 func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.ServiceSpec) error {
 	for i := range spec.TaskTemplate.Networks {
 		attachment := &spec.TaskTemplate.Networks[i]
+		// A network that the proposal creates has no id yet, and has been checked with the proposal.
 		if r.proposal != nil && slices.ContainsFunc(r.proposal.Networks, func(n network.CreateRequest) bool { return n.Name == attachment.Target }) {
 			continue
 		}
 		n, err := r.guard.Networks.Find(ctx, attachment.Target, "swarm")
 		oldIndex := slices.IndexFunc(old.TaskTemplate.Networks, func(x swarm.NetworkAttachmentConfig) bool { return x.Target == cmp.Or(n.ID, attachment.Target) })
 		switch {
-		case errdefs.IsNotFound(err) && oldIndex >= 0:
+		case errdefs.IsNotFound(err) && oldIndex >= 0: // the old spec has it too
 			continue
 		case errdefs.IsNotFound(err) && r.id.Scoped():
 			return r.notAmongOwn(kindNetwork, attachment.Target)
@@ -40,7 +41,8 @@ func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.Serv
 		case r.id.Owns(n.Labels) || predefined(n.Name): // allowed
 		case oldIndex < 0:
 			err = r.notAmongOwn(kindNetwork, attachment.Target)
-		// The service would wait for an address that a service of others has.
+		// From here on, the network is not the client's, but the old spec has it. With a new fixed address, the service
+		// could wait for one that a service of others has.
 		case spec.Labels[labels.IP] != "" && spec.Labels[labels.IP] != old.Labels[labels.IP]:
 			err = errs.Deniedf("%s may not set the label %s of a service in the network %s, which is not its own. An admin can add it: "+
 				"skep service update --label-add", r.id.Name, labels.IP, n.Name)
@@ -69,8 +71,9 @@ func (r serviceCheck) explainNotFound(k kind, ref string, err error) error {
 	return err
 }
 
-// checkAliases refuses new names in a network that the client shares with others, who may look them up. A deploy gives each
-// service its name without the stack. Nodes check the hostname, which is a template.
+// checkAliases refuses new names in a network that the client shares with others, who may look them up. It allows names
+// in the namespace of the client's stacks, and the service's name, also without its stack, since a deploy adds that as an
+// alias. The hostname is not checked here but by nodes, because it is a template.
 func (r serviceCheck) checkAliases(ctx context.Context, n *network.Network, service string, old, aliases []string) error {
 	short := strings.TrimPrefix(service, cluster.StackOf(service, r.id.Stacks...)+"_")
 	for _, alias := range aliases {
@@ -107,7 +110,8 @@ func payloadsOf(spec *swarm.ServiceSpec) (secrets, configs []string) {
 	return secrets, configs
 }
 
-// checkPayloads checks that the new secrets and configs of a service are the client's. The leader accepts only whole ids.
+// checkPayloads checks that the new secrets and configs of a service are the client's. References need not be
+// replaced by ids, because the leader accepts only whole ids.
 func (r serviceCheck) checkPayloads(ctx context.Context, old, spec *swarm.ServiceSpec) error {
 	if !r.id.Scoped() {
 		return nil
@@ -135,11 +139,12 @@ func (r serviceCheck) checkPayloads(ctx context.Context, old, spec *swarm.Servic
 	return nil
 }
 
-// checkShare checks the service whose connections a service takes a share of. It may be created later; the leader then
-// checks whose it is.
+// checkShare checks the target of the label labels.Weight: the service whose connections spec takes a share of. The target
+// may be created later; the leader then checks whose it is.
 func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSpec) error {
 	share, before := labels.Parse(spec.Labels).Weight, labels.Parse(old.Labels).Weight
 	withinOldShare := share != nil && before != nil && before.Of == share.Of && share.Percent <= before.Percent
+	// A share that does not grow needs no check, unless another program will get the connections.
 	if share == nil || withinOldShare && equal(programOf(old), programOf(spec)) {
 		return nil
 	}
@@ -150,7 +155,7 @@ func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSp
 		return cmp.Or(err, r.checkName(ctx, target, share.Of))
 	case r.id.Owns(all[i].Spec.Labels):
 		return r.id.Refuse(r.beyondClient(ctx, &all[i]))
-	case withinOldShare: // an admin has set it
+	case withinOldShare: // the target is not the client's, so an admin has set the share
 		return nil
 	case before != nil && before.Of == share.Of:
 		return errs.Deniedf("%s may not take more connections of the service %s, which is not its own. An admin can do this instead",
@@ -215,6 +220,7 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 			w := oldAuthor.WriterOf(x.Target)
 			return includes(x, m) && (!w.Scoped() || slices.Contains(w.Volumes, m.Source))
 		}
+		// A source with a template of labels never counts as granted, since the client can change the labels.
 		if readsLabels(m.Source) || !slices.ContainsFunc(mountsOf(old), wasGranted) {
 			return nil, err
 		}
@@ -245,8 +251,8 @@ func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, servic
 		return errs.Deniedf("%s may not use the volume %.255s in a service: the name must begin with that of its stack and _. "+
 			"An admin can add it: skep service update --mount-add", r.id.Name, m.Source)
 	}
-	granted := slices.Contains(r.id.Stacks, ownStack)
-	// Without a further underscore no other stack can own the name.
+	granted := slices.Contains(r.id.Stacks, ownStack) // false if ownStack is only the stack label of the service
+	// Without a further underscore or a template no other stack can own the name. A volume that exists is checked below.
 	if granted && !templated && !strings.Contains(literal[len(ownStack)+1:], "_") && !found {
 		return nil
 	}

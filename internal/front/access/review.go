@@ -44,13 +44,14 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 	}
 	for i := range all {
 		spec := &all[i].Spec
+		// Skip services that an admin has approved, and the jobs of hooks.
 		if spec.Labels[labels.Author] == cluster.AuthorAdmin || spec.Labels[labels.HookOf] != "" {
 			continue
 		}
 		a := cluster.AuthorOf(spec.Labels)
 		for n, r := range checks {
 			// Check the service only against its author or, if it has none, against each current client that could have
-			// written it.
+			// written it. r.id is nil for a client with all rights, which needs no check.
 			if r.id == nil || a != nil && !wrote(r.id, a) || a == nil && (n >= firstFormer || !r.mayHaveWritten(ctx, spec)) {
 				continue
 			}
@@ -63,7 +64,7 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 	return found, ctx.Err()
 }
 
-// wrote reports whether an author is a client, or a member of its group.
+// wrote reports whether the author a is the client id, or an OpenID user in that group, who is named "USER (GRANT)".
 func wrote(id *Identity, a *cluster.Author) bool {
 	return a.Name == id.Name || strings.HasSuffix(a.Name, " ("+id.Name+")")
 }
@@ -73,6 +74,7 @@ func wrote(id *Identity, a *cluster.Author) bool {
 func formerAuthors(all []swarm.Service, clients []Identity) (former []Identity) {
 	for i := range all {
 		a := cluster.AuthorOf(all[i].Spec.Labels)
+		// The name of a socket is its path. That of a user of several groups lists their grants with commas.
 		if a == nil || a.Name == cluster.AnyAdmin || strings.HasPrefix(a.Name, "/") || strings.Contains(a.Name, ", ") {
 			continue
 		}
@@ -97,10 +99,12 @@ func (r serviceCheck) checkAsNew(ctx context.Context, spec *swarm.ServiceSpec) e
 	}
 	old := cloneSpec(spec)
 	cs := cmp.Or(old.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
-	cs.Image = "" // the program then differs, so that check examines all of it
-	for key := range route.Labels(old.Labels) {
+	cs.Image = ""                               // the program then differs, so that check examines all of it
+	for key := range route.Labels(old.Labels) { // all routes are then new
 		delete(old.Labels, key)
 	}
+	// Without an author nothing records what an admin has given, so the log driver, the ports and the volumes of other
+	// stacks are checked as new too.
 	if cluster.AuthorOf(spec.Labels) == nil {
 		foreign, err := r.foreignStacks(ctx)
 		if err != nil {

@@ -22,6 +22,7 @@ import (
 // It does so without a gateway too, because the labels come into force when one is enabled.
 func (id *Identity) checkRoutes(old, spec *swarm.ServiceSpec, all []swarm.Service) error {
 	oldSharing, changed := old.Labels[labels.Middlewares], !sameRoutes(old, spec)
+	// The client may omit the label, send its old value, or send the value that it would get below.
 	if sent, has := spec.Labels[labels.Middlewares]; has && sent != oldSharing && sent != id.privateSharing(spec) {
 		return id.refuseSharing()
 	}
@@ -36,12 +37,13 @@ func (id *Identity) checkRoutes(old, spec *swarm.ServiceSpec, all []swarm.Servic
 	case !shared && id.Scoped():
 		setSharing(spec, id.privateSharing(spec))
 	}
-	name := cmp.Or(spec.Name, old.Name, "unnamed") // the host of a router without a rule; managers choose a missing one
+	name := cmp.Or(spec.Name, old.Name, "unnamed") // the host of a router without a rule; managers name an unnamed service
 	oldRoutes, newRoutes := route.Parse(name, old.Labels), route.Parse(name, spec.Labels)
 	if err := cmp.Or(id.checkHostOptions(old, spec), id.checkRules(oldRoutes, newRoutes), id.checkNames(oldRoutes, newRoutes, all)); err != nil {
 		return err
 	}
 	added, lost := id.foreignMiddlewares(oldRoutes, newRoutes, old.Name, all)
+	// A service that was not private stays so if it would lose a middleware of others, and its own are unchanged.
 	if added == "" && lost != "" && oldSharing == "" && keepsMiddlewares(old, spec, oldRoutes, newRoutes) {
 		setSharing(spec, "") // as a private service it would answer with status 503
 	} else if name := cmp.Or(added, lost); name != "" {
@@ -98,8 +100,8 @@ func sameRoutes(a, b *swarm.ServiceSpec) bool {
 	return maps.Equal(routes, route.Labels(b.Labels)) && (len(routes) == 0 || a.Labels[cluster.LabelStack] == b.Labels[cluster.LabelStack])
 }
 
-// checkRules refuses rules that match hosts which they do not name. A router that has one stays allowed as long as
-// it gets no more requests.
+// checkRules refuses rules that match hosts which they do not name. An existing router with such a rule stays allowed,
+// unless it is changed to match more requests than before.
 func (id *Identity) checkRules(oldRoutes, newRoutes *route.Config) error {
 	if !id.Scoped() && len(id.HostNames) == 0 {
 		return nil
@@ -117,13 +119,15 @@ func (id *Identity) checkRules(oldRoutes, newRoutes *route.Config) error {
 func hasRouter(c *route.Config, r route.Router) bool {
 	return slices.ContainsFunc(c.Routers, func(o route.Router) bool {
 		return o.Rule.String() == r.Rule.String() && o.Claim == r.Claim && r.Issuer == o.Issuer && r.Choice == o.Choice && o.Priority >= r.Priority &&
+			// o has all entry points of r. An empty list means all of them.
 			(len(o.EntryPoints) == 0 || len(r.EntryPoints) > 0 && len(namesBeyond(slices.Clone(r.EntryPoints), o.EntryPoints)) == 0) &&
-			(o.Refuse || !r.Refuse) // a matcher that is no longer understood matches everything
+			(o.Refuse || !r.Refuse) // r must not be newly refused: a matcher that is not understood matches everything
 	})
 }
 
-// newNames returns the host names that are new in tls.domains, and all names of new or widened routers. Those count
-// even if the service had the name before, because an admin may have given it only one path of the name.
+// newNames returns the host names that are new in tls.domains or in routers that are not served, and all names of new or
+// widened routers. The latter count even if the service had the name before, because an admin may have given it only
+// one path of the name.
 func newNames(oldRoutes, newRoutes *route.Config) []string {
 	changed := route.Config{Routers: slices.DeleteFunc(slices.Clone(newRoutes.Routers), func(r route.Router) bool { return hasRouter(oldRoutes, r) })}
 	unserved := namesBeyond(slices.Clone(newRoutes.Unserved), slices.Sorted(slices.Values(append(oldRoutes.Hosts(), oldRoutes.Unserved...))))
@@ -147,7 +151,8 @@ func (r *scope) checkListedNames(ctx context.Context, old, spec *swarm.ServiceSp
 	return err
 }
 
-// checkNames checks the new names of a service.
+// checkNames checks the new host names of a service. They must be among those of the client's grant or, if the grant
+// lists none, must not be those of a service in another part of the swarm.
 func (id *Identity) checkNames(oldRoutes, newRoutes *route.Config, all []swarm.Service) error {
 	added := newNames(oldRoutes, newRoutes)
 	if len(added) == 0 {
@@ -172,7 +177,7 @@ func (id *Identity) checkNames(oldRoutes, newRoutes *route.Config, all []swarm.S
 func newDomains(oldRoutes, newRoutes *route.Config) (names []string) {
 	known := oldRoutes.Domains()
 	for _, r := range newRoutes.Routers {
-		names = append(names, namesBeyond(slices.Clone(r.Unordered), known)...)
+		names = append(names, namesBeyond(slices.Clone(r.Unordered), known)...) // wildcards and the like
 		for _, name := range r.Domains {
 			if !slices.ContainsFunc(oldRoutes.Routers, func(o route.Router) bool {
 				return slices.Contains(o.Domains, name) && (r.Issuer == "" || r.Issuer == o.Issuer && r.Priority <= o.Priority)
@@ -230,8 +235,8 @@ func (id *Identity) foreignNames(all []swarm.Service) *hostNames {
 	return names
 }
 
-// has reports whether a name, or a name that a wildcard covers, is among them. A pattern that also matches an
-// arbitrary name of the same form is a catch-all, and owns nothing.
+// has reports whether name is in n, is covered by a wildcard in n, or is a wildcard that covers a name in n. A pattern
+// that also matches an arbitrary name of the same form is a catch-all, and owns nothing.
 func (n *hostNames) has(name string) bool {
 	if n.exact[name] || n.exact[wildcardFor(name)] || n.covering[name] {
 		return true
@@ -252,9 +257,9 @@ func wildcardFor(name string) string {
 	return "*." + domain
 }
 
-// foreignMiddlewares returns a middleware of another part of the swarm that a service begins to use, and one that it
-// has found until now and would no longer find. Private definitions are no reason to refuse: otherwise any client
-// could stop the deploy of a stack whose routers are created before its middlewares.
+// foreignMiddlewares returns in added a middleware of another part of the swarm that the service named self begins to
+// use, and in lost one that resolves for oldRoutes but not for newRoutes. Either may be "". Private definitions are no
+// reason to refuse: otherwise any client could stop the deploy of a stack whose routers are created before its middlewares.
 func (id *Identity) foreignMiddlewares(oldRoutes, newRoutes *route.Config, self string, all []swarm.Service) (added, lost string) {
 	names, usedBefore := newRoutes.Undefined(), oldRoutes.Undefined()
 	if len(names) == 0 {

@@ -15,8 +15,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// scope finds the objects of a client during one request. For one of another part of the swarm it returns the error of an
-// object that does not exist.
+// scope finds the objects of a client during one request. For an object of another part of the swarm it returns the error
+// of one that does not exist. Along with that error it returns the object, for callers that allow more.
 type scope struct {
 	guard   *Guard
 	id      *Identity // nil if the client has all rights
@@ -116,7 +116,8 @@ func (r *scope) task(ctx context.Context, ref string) (t swarm.Task, err error) 
 	return t, err
 }
 
-// foundContainer is a container of this host, or that of a task on another node. Of the latter only the id is known.
+// foundContainer is a container of this host, or that of a task on another node. For the latter, InspectResponse has
+// only the id.
 type foundContainer struct {
 	container.InspectResponse
 	task *swarm.Task // nil for a container of this host
@@ -135,7 +136,7 @@ func labelsOf(c *container.InspectResponse) map[string]string {
 func (r *scope) ownsContainer(ctx context.Context, containerLabels map[string]string) bool {
 	if id := containerLabels[cluster.LabelServiceID]; id != "" && r.id.Scoped() {
 		service, found := r.serviceLabels(ctx)[id]
-		if !found && r.guard.ServiceLabels != nil {
+		if !found && r.guard.ServiceLabels != nil { // a worker knows a service only by its tasks
 			service = r.guard.ServiceLabels(containerLabels[cluster.LabelTaskID])
 		}
 		if _, authored := service[labels.Author]; authored {
@@ -208,7 +209,7 @@ func (r *scope) usedNetworks(ctx context.Context) map[string]bool {
 			continue
 		}
 		for _, ep := range c.NetworkSettings.Networks {
-			if ep != nil && ep.EndpointID != "" { // otherwise the id may be from the request
+			if ep != nil && ep.EndpointID != "" { // without an endpoint, NetworkID may be what the client has sent
 				used[ep.NetworkID] = true
 			}
 		}
@@ -291,7 +292,7 @@ func (r *scope) givenPayloads(ctx context.Context) map[string]bool {
 	return ids
 }
 
-// image returns an error unless a container of the client has an image.
+// image returns an error unless one of the client's containers on this host was created from the image ref.
 func (r *scope) image(ctx context.Context, ref string) error {
 	id, err := r.guard.ImageID(ctx, ref)
 	if err == nil && !slices.ContainsFunc(r.containers(ctx), func(c container.Summary) bool { return c.ImageID == id }) {

@@ -24,10 +24,11 @@ type serviceCheck struct{ *scope }
 
 var errOutOfSequence = errors.New("rpc error: code = Unknown desc = update out of sequence")
 
-// write checks a request that creates or updates a service. It sets exactVersion if the check holds for this version only.
+// write checks a request that creates or updates a service. It sets exactVersion if the check holds only for the
+// version of the service that it has read.
 func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec, exactVersion *bool) (err error) {
 	ctx, id, query := req.Context(), req.PathValue("id"), req.URL.Query()
-	if r.id == nil && cluster.AuthorOf(spec.Labels) == nil {
+	if r.id == nil && cluster.AuthorOf(spec.Labels) == nil { // all rights, and no limited author to keep in the label
 		return nil
 	}
 	var old swarm.Service
@@ -36,7 +37,8 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec, exactVer
 		if old, err = r.service(ctx, id); err != nil {
 			return err
 		}
-		// The leader refuses an older version if the spec has changed since, so the spec that is checked is the one replaced.
+		// The update must replace the spec that is checked here. A newer version than old's could name a later spec. For
+		// an older version, the leader refuses the update if the spec has changed since.
 		if r.id != nil && version > old.Version.Index {
 			return errOutOfSequence
 		}
@@ -74,8 +76,9 @@ func showsHook(s swarm.Service) bool {
 
 // check checks a new version of a service. current is empty for a new service.
 //
-// What the service refers to already stays allowed. A client that changes what the tasks run becomes the author, and must be
-// able to create all of it. Services that it could not create it can only scale and restart.
+// Objects that the service already refers to stay allowed. A client that changes what the tasks run becomes the author,
+// and needs the rights for all of their options. A service that the client could not have created can only be scaled and
+// restarted by it.
 func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *swarm.ServiceSpec) (err error) {
 	old := &current.Spec
 	switch {
@@ -117,6 +120,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 			return explainBeyond(old.Name, err)
 		}
 	}
+	// An update keeps the author unless it changes what the tasks run, or lets them reach the volumes of other nodes.
 	if old.Name != "" && equal(programOf(old), programOf(spec)) && !dropsConstraint(old, spec) {
 		spec.Labels = withLabel(spec.Labels, labels.Author, r.renewedAuthor(old))
 		err = r.id.Refuse(confine.Labels(changedLabels(old.Labels, spec.Labels)))
@@ -184,8 +188,8 @@ func (r serviceCheck) taskOptions(ctx context.Context, t *swarm.TaskSpec) confin
 	return found
 }
 
-// localVolumes returns why only admin may mount the volumes as this host has them. Each node checks its own, but by then an
-// update has stopped a task.
+// localVolumes returns why only admin may mount the volumes as this host has them. Each node checks its own volumes
+// too, but only after an update has stopped a task.
 func (r serviceCheck) localVolumes(ctx context.Context, mounts []mount.Mount) (found confine.Options) {
 	for _, m := range mounts {
 		if m.Type != mount.TypeVolume || m.Source == "" {

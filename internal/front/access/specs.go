@@ -44,7 +44,7 @@ func programOf(spec *swarm.ServiceSpec) any {
 	t := withoutDefaults(spec).TaskTemplate
 	text, _ := json.Marshal(t.ContainerSpec) // it was decoded from JSON
 	relevantLabels := withLabel(withLabel(spec.Labels, labels.Author, ""), labels.Middlewares, "")
-	if !readsLabels(string(text)) {
+	if !readsLabels(string(text)) { // otherwise any label can change the container through a template
 		maps.DeleteFunc(relevantLabels, func(key, _ string) bool { return !hasPrefix(key, programLabels...) })
 	}
 	var generic []swarm.GenericResource
@@ -81,7 +81,8 @@ func withoutDefaults(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	}
 	if cs := t.ContainerSpec; cs != nil {
 		cs.Isolation = cmp.Or(cs.Isolation, container.IsolationDefault)
-		if p := cs.StopGracePeriod; p != nil && *p <= defaultStopGrace { // a longer one keeps tasks after the service has changed
+		// A period up to the default counts as none. A longer one matters: it keeps old tasks running after an update.
+		if p := cs.StopGracePeriod; p != nil && *p <= defaultStopGrace {
 			cs.StopGracePeriod = nil
 		}
 		name := func(variable string) string { return strings.SplitN(variable, "=", 2)[0] }
@@ -101,8 +102,8 @@ func withoutDefaults(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 // labelImage has the image of a service as its Compose file names it.
 const labelImage = "com.docker.stack.image"
 
-// dropFalseImageLabel removes a changed labelImage if the service has another image. The next deploy, which may be an admin's,
-// would keep that image if its file names the one in the label.
+// dropFalseImageLabel removes labelImage if the label or the image has changed and the two do not match. Otherwise the next
+// deploy, which may be an admin's, would keep the service's actual image if its file names the one in the label.
 func dropFalseImageLabel(old, spec *swarm.ServiceSpec) {
 	imageOf := func(s *swarm.ServiceSpec) string {
 		return cmp.Or(s.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Image

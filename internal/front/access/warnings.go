@@ -18,6 +18,7 @@ func (r view) ownWarnings(ctx context.Context, all []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // info also answers without a leader
 	defer cancel()
 	return filter(all, func(warning *string) bool {
+		// A warning about a service has either its name or, for failed pulls, its id.
 		name, _ := health.ServiceOf(*warning)
 		id := health.PullsOf(*warning)
 		if name == "" && id == "" {

@@ -72,7 +72,7 @@ func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic
 			continue
 		}
 		for _, u := range service.URLs {
-			if _, pattern, isRegexp := strings.Cut(u.URL, "://~"); isRegexp {
+			if _, pattern, isRegexp := strings.Cut(u.URL, "://~"); isRegexp { // "~" marks a host that is a regexp
 				all = append(all, automatic{Name: "Host names", Text: pattern})
 				continue
 			}

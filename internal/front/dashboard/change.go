@@ -100,12 +100,12 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), changeTime) // outlasts a disconnect
 		defer cancel()
 		notes, err := c.apply(ctx)
-		v.renew()
+		v.renew() // drops the cached lists, also after an error
 		if err != nil {
 			h.fail(w, v, err)
 			return
 		}
-		if r.Header.Get(headerPart) == "" {
+		if r.Header.Get(headerPart) == "" { // a browser without scripts
 			http.Redirect(w, r, pageAfterChange(c.URL, r), http.StatusSeeOther)
 			return
 		}
@@ -114,7 +114,8 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 	})
 }
 
-// pageAfterChange returns the page after a change that was made without scripts.
+// pageAfterChange returns the page to open after a change that was made without scripts: url or, if that is empty, the
+// path of the form without its last element, such as services/ID for services/ID/scale.
 func pageAfterChange(url string, r *http.Request) string {
 	if url != "" {
 		return url

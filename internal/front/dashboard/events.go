@@ -43,7 +43,8 @@ func showEvents(ctx context.Context, v *visit) (*view, error) {
 	query, newCount, lastActor := v.FormValue("q"), 0, ""
 	var rows []eventRow
 	for _, e := range slices.Backward(all) {
-		if isRedundant(e) || e.Type == taskEvent && e.Actor.ID == lastActor { // a task that has failed changes once more
+		// A task that has failed changes once more, so of consecutive events of a task only the newest is shown.
+		if isRedundant(e) || e.Type == taskEvent && e.Actor.ID == lastActor {
 			continue
 		}
 		lastActor = e.Actor.ID
@@ -120,6 +121,7 @@ func (s *source) pastEvents(ctx context.Context) (all []events.Message, err erro
 				all = append(all, e)
 			}
 		case err := <-r.Err:
+			// EOF is the normal end of the stream. After another error, the events that have arrived are still shown.
 			if len(all) > 0 || err == nil || strings.Contains(err.Error(), "EOF") {
 				err = nil
 			}

@@ -22,7 +22,8 @@ func routed(s swarm.Service) bool {
 	return route.Meant(s.Spec.Labels) || c != nil && route.Meant(c.Labels)
 }
 
-// addressOf returns a link to an address of a service. One that stands for many host names has no URL.
+// addressOf returns a link to an address of a service. The link has no URL if the host is a wildcard or a regular
+// expression, which "~" marks.
 func addressOf(u cluster.RoutedURL) link {
 	if _, pattern, isRegexp := strings.Cut(u.URL, "://~"); isRegexp {
 		return link{Text: pattern}

@@ -66,7 +66,8 @@ func scheduleOf(s swarm.Service) string {
 	return cmp.Or(s.Spec.Labels[labels.Schedule], s.Spec.Labels["swarm.cronjob.schedule"])
 }
 
-// jobsOf returns the jobs by id, if there is one among the services.
+// jobsOf returns the jobs of the swarm by id. It returns nil without a request if none of services is a job or has a
+// schedule.
 func jobsOf(ctx context.Context, s *source, services []swarm.Service) map[string]*job {
 	if !slices.ContainsFunc(services, func(s swarm.Service) bool { return compose.Job(&s.Spec) || scheduleOf(s) != "" }) {
 		return nil
@@ -91,7 +92,7 @@ func runJob(ctx context.Context, v *visit) (*change, error) {
 	if j.Exclusive && len(j.Runs) > 0 && j.Runs[0].State == swarm.TaskStateRunning && j.Runs[0].Err == "" {
 		return nil, errs.Conflictf("%s is running, and its runs must not overlap: wait until it has ended", spec.Name)
 	}
-	spec.TaskTemplate.ForceUpdate++
+	spec.TaskTemplate.ForceUpdate++ // a forced update starts a run
 	if r := spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 {
 		*r.Replicas = 1
 	}
@@ -107,7 +108,7 @@ func pauseJob(paused bool) func(context.Context, *visit) (*change, error) {
 		if err != nil {
 			return nil, err
 		}
-		if spec.Labels[labels.Schedule] == "" { // that of swarm-cronjob cannot be paused
+		if spec.Labels[labels.Schedule] == "" { // a schedule in swarm-cronjob's label cannot be paused
 			return nil, errs.Invalidf("%s has no label %s", spec.Name, labels.Schedule)
 		}
 		verb, outcome, note := "Resume", " follows its schedule again", "Runs that were left out are not made up for."

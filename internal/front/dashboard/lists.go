@@ -102,7 +102,7 @@ const maxNames = 5 // that joinNames lists
 
 // joinNames returns the first names of a list, and how many more there are.
 func joinNames(all []string) string {
-	if more := len(all) - maxNames; more > 1 {
+	if more := len(all) - maxNames; more > 1 { // a single further name is listed instead of "1 more"
 		all = append(slices.Clone(all[:maxNames]), fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(all, ", ")
@@ -120,7 +120,7 @@ func readNetworks(ctx context.Context, v *visit) (rows []tableRow, err error) {
 		return ids
 	})
 	if err != nil {
-		users = nil // of a host without a swarm
+		users = nil // a host without a swarm has no services, but its networks are still listed
 	}
 	for _, n := range all.Items {
 		rows = append(rows, tableRow{ID: n.ID, Name: n.Name, When: n.Created, Cells: []string{n.Driver, n.Scope, subnets(n.Network), joinNames(users[n.ID])}})

@@ -77,6 +77,7 @@ func (h *Handler) logs(w http.ResponseWriter, r *http.Request, v *visit) {
 	for err == nil {
 		select {
 		case l := <-lines:
+			// Skip lines that a reconnecting browser has already. Stamps have a fixed width, so they compare as strings.
 			if l.Stamp != "" && l.Stamp <= r.Header.Get("Last-Event-ID") {
 				continue
 			}
@@ -116,7 +117,7 @@ func (v *visit) openLog(ctx context.Context, after string) (*openedLog, error) {
 	if n, err := strconv.Atoi(v.FormValue("tail")); err == nil && n > 0 {
 		tail = strconv.Itoa(min(n, maxTail))
 	}
-	if v.FormValue("q") != "" || after != "" {
+	if v.FormValue("q") != "" || after != "" { // a search covers the whole log, and a reconnect all lines since after
 		tail = "all"
 	}
 	log := &openedLog{source: v.source, tasks: map[string]string{}}
@@ -168,7 +169,7 @@ func (l *openedLog) taskName(ctx context.Context, task string) string {
 	if len(l.tasks) > maxTail {
 		clear(l.tasks)
 	}
-	l.tasks[task] = task[:min(len(task), 12)]
+	l.tasks[task] = task[:min(len(task), 12)] // the short id, unless the list below has the task
 	if rows, err := l.source.tasksOf(ctx, "service", l.of); err == nil {
 		for _, t := range rows {
 			l.tasks[t.ID] = t.Name[strings.LastIndexByte(t.Name, '_')+1:]

@@ -243,7 +243,7 @@ func showJoin(ctx context.Context, v *visit) (*change, error) {
 		}
 	}
 	tokens := r.Swarm.JoinTokens
-	if tokens.Worker == "" {
+	if tokens.Worker == "" { // the API leaves the tokens out for limited clients
 		return nil, errs.Deniedf("adding a node needs the role admin for the whole swarm")
 	}
 	return &change{

@@ -121,7 +121,7 @@ func (h *Handler) show(w http.ResponseWriter, v *visit, shown *view, live bool) 
 	if c, err := v.Cookie("skep-theme"); err == nil && (c.Value == "light" || c.Value == "dark") {
 		f.Theme = c.Value
 	}
-	if v.source != nil {
+	if v.source != nil { // nil without a session
 		f.Host, f.Can = v.hostname(v.Context()), v.can(v.Context())
 	}
 	if h.Sessions != nil {
@@ -186,6 +186,7 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 	woken, leave := v.listen()
 	defer leave()
 	s := newStream(w)
+	// lastSum is the hash of the content that the browser has: from the last event, or else from the page as loaded.
 	lastSum := v.Header.Get("Last-Event-ID")
 	if lastSum == "" {
 		lastSum = v.FormValue("seen")

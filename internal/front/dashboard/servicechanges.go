@@ -40,7 +40,7 @@ func (v *visit) update(ctx context.Context, svc swarm.Service, o client.ServiceU
 	if err != nil {
 		return nil, err
 	}
-	restarts := o.Spec.TaskTemplate.ForceUpdate != svc.Spec.TaskTemplate.ForceUpdate // a counter, which is no setting
+	restarts := o.Spec.TaskTemplate.ForceUpdate != svc.Spec.TaskTemplate.ForceUpdate // a forced update changes no setting
 	if o.Rollback == "" && !restarts {
 		c.Differences = stack.Compare(svc.Spec, o.Spec, networks)
 	} else if o.Rollback != "" && svc.PreviousSpec != nil {
@@ -149,6 +149,7 @@ func editableOf(spec swarm.ServiceSpec, values bool) (e editable) {
 	}
 	e.Image, _, _ = strings.Cut(c.Image, "@")
 	for _, env := range c.Env {
+		// A value with a line break is always hidden, because the form has one variable on each line.
 		if name, value, ok := strings.Cut(env, "="); ok && (!values || strings.ContainsAny(value, "\r\n")) {
 			env = name + "=" + hidden
 		}

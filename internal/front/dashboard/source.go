@@ -22,8 +22,8 @@ const (
 	resubscribeDelay = 2 * time.Second  // to subscribe to events
 )
 
-// idleInterval returns the time until work is repeated although no event has asked for it. For cheap work that is
-// least. Otherwise it is long enough to keep the work below 0.25 % of a core, but at most a minute.
+// idleInterval returns the time until work is repeated although no event has asked for it. took is the duration of the
+// work. The result keeps the work below 0.25 % of a core, but is at most a minute, and never less than least.
 func idleInterval(least, took time.Duration) time.Duration {
 	return max(least, min(400*took, time.Minute))
 }
@@ -89,7 +89,8 @@ func cached[T any](ctx context.Context, s *source, key string, load func(context
 	}
 }
 
-// cachedList returns a cached list that has not expired. A list that is expensive to read expires later.
+// cachedList returns a cached list that has not expired. A list expires at the next change or after maxAge, but not
+// before costFactor times the time that it took to read.
 func (s *source) cachedList(key string) (any, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -232,6 +233,7 @@ func cachedInBackground[T any](s *source, key string, every time.Duration, load 
 	if time.Since(l.read) < idleInterval(every, l.took) {
 		return last
 	}
+	// DoChan starts the load unless one runs for this key. Its result is read from s.background by a later call.
 	s.flight.DoChan(key, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), apiTime)
 		defer cancel()

@@ -86,12 +86,13 @@ func taskTab(tab string) page {
 	}
 }
 
-// trace fills in the steps of the task. Other engines do not have them.
+// trace fills in the steps of the task. It ignores errors, since other engines than skep lack the route.
 func (t *taskView) trace(ctx context.Context, v *visit) {
 	type answer struct {
 		Steps   []traceStep
 		Missing string
 	}
+	// The key has the task's state (Word), so that a new state reads the steps again.
 	got, err := cached(ctx, v.source, "trace "+t.ID+t.Word, func(ctx context.Context) (a answer, err error) {
 		return a, v.get(ctx, "/tasks/"+url.PathEscape(t.ID)+"/trace", nil, &a)
 	})

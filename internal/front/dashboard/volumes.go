@@ -110,7 +110,7 @@ func showVolumes(ctx context.Context, v *visit) (*view, error) {
 			return matches(list.Query, o.Name, o.Node, o.Note, strings.Join(o.Services, " "))
 		})
 	}
-	listed := map[string]bool{}
+	listed := map[string]bool{} // the manager's own volumes that the table of all nodes has already
 	for _, o := range all {
 		listed[o.Name] = listed[o.Name] || o.NodeID == info.Swarm.NodeID
 	}

@@ -305,7 +305,7 @@ func (h *accessHandlers) localLog(w http.ResponseWriter, r *http.Request, since 
 // auditedOf returns the record of an event.
 func auditedOf(m events.Message) cluster.Audited {
 	a := m.Actor.Attributes
-	var status int
+	var status int // parsed from the decimal digits that audit.Log has published
 	for _, c := range a["status"] {
 		status = status*10 + int(c-'0')
 	}

@@ -20,8 +20,9 @@ import (
 func (s *Server) audit(r *http.Request, code int, err error) {
 	e := exchangeOf(r)
 	refused := code == http.StatusForbidden || code == http.StatusUnauthorized
-	changes := e.effect == writes && !strings.HasSuffix(e.pattern, "/resize")
-	// A forwarded request is recorded by the manager that forwards it.
+	changes := e.effect == writes && !strings.HasSuffix(e.pattern, "/resize") // terminal sizes are not recorded
+	// A forwarded request is recorded by the manager that forwards it. e.recorded is set if a stream was recorded when it
+	// began.
 	if s.Audit == nil || fromManager(r) || e.recorded || !changes && !refused {
 		return
 	}
@@ -94,7 +95,7 @@ func (s *Server) nameToRemove(r *http.Request, pattern string) string {
 	case on == access.OnNetwork:
 		n, _ := s.Networks.Find(ctx, ref, r.URL.Query().Get("scope"))
 		name = n.Name
-	case noManager != nil:
+	case noManager != nil: // only managers know the objects below
 	case on == access.OnService:
 		x, _ := c.Services.Get(ctx, ref, false)
 		name = x.Spec.Name

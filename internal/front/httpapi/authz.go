@@ -23,7 +23,7 @@ func (s *Server) withPlugins(serve handler) handler {
 		}
 		e := exchangeOf(r)
 		if authz.SendsRequestBody(r.URL.Path, r.Header) && r.ContentLength != 0 {
-			raw, err := e.readBody(r, max(e.maxJSON, spec))
+			raw, err := e.readBody(r, max(e.maxJSON, spec)) // spec is a size, for routes with a smaller limit or none
 			if err != nil {
 				return err
 			}

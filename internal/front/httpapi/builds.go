@@ -57,7 +57,7 @@ func (h *buildHandlers) build(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	stream := &progressStream{w: w}
 	err = h.builds.Build(r.Context(), q.Get("version"), q.Get("buildid"), req, func(m jsonstream.Message) error {
-		if !stream.started() { // the client may still be sending the context
+		if !stream.started() { // the client may still be sending the build context when the answer begins
 			if err := http.NewResponseController(w).EnableFullDuplex(); err != nil {
 				return err
 			}
@@ -79,13 +79,13 @@ func (h *buildHandlers) build(w http.ResponseWriter, r *http.Request) error {
 func endBody(w http.ResponseWriter, r *http.Request) {
 	ctl := http.NewResponseController(w)
 	ctl.SetReadDeadline(time.Now().Add(bodyTime))
-	// If the builder has closed the body, it is read completely. A deadline in the past would then
+	// A body that the builder has closed has been read completely too. A deadline in the past would then
 	// cancel the context of all later requests on this connection.
 	if _, err := io.CopyN(io.Discard, r.Body, maxIgnored); errors.Is(err, io.EOF) || errors.Is(err, http.ErrBodyReadAfterClose) {
 		ctl.SetReadDeadline(time.Time{})
 		return
 	}
-	ctl.SetReadDeadline(time.Unix(1, 0)) // there is more: close the connection after the answer
+	ctl.SetReadDeadline(time.Unix(1, 0)) // more remains: a past deadline closes the connection after the answer
 }
 
 // buildRequest parses the options of a build from the query and the headers.
@@ -105,7 +105,7 @@ func buildRequest(r *http.Request) (build.Request, error) {
 		}
 	}
 	req.ForceRemove = boolParam(q, "forcerm")
-	req.KeepContainers = q.Get("rm") != "" && !boolParam(q, "rm") && !req.ForceRemove
+	req.KeepContainers = q.Get("rm") != "" && !boolParam(q, "rm") && !req.ForceRemove // rm defaults to true
 	shm, err := intParam(q, "shmsize")
 	if err != nil {
 		return req, err
@@ -114,7 +114,7 @@ func buildRequest(r *http.Request) (build.Request, error) {
 		req.ShmSize = int64(*shm)
 	}
 	for _, name := range []string{"memory", "memswap", "cpushares", "cpuperiod", "cpuquota", "cpusetcpus", "cpusetmems"} {
-		if v := q.Get(name); v != "0" || strings.HasPrefix(name, "cpuset") { // 0 means no limit
+		if v := q.Get(name); v != "0" || strings.HasPrefix(name, "cpuset") { // 0 means no limit, but in a cpuset it is an index
 			req.Limits[name] = v
 		}
 	}

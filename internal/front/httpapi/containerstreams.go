@@ -121,7 +121,9 @@ func (h *streamHandlers) attach(w http.ResponseWriter, r *http.Request) error {
 	err = h.engine.Attach(ctx, id, opts)
 	if err != nil && conn.opened() && !errors.Is(err, ctx.Err()) {
 		h.log.Debug("attached client disconnected", "container", id, "err", err)
-		if errors.Is(err, engine.ErrSlow) && !tty { // otherwise the client would take the output for complete
+		// Tell a client that was dropped for reading too slowly, or it would take the output for complete. The stream of
+		// a terminal has no frames for errors.
+		if errors.Is(err, engine.ErrSlow) && !tty {
 			frame(conn, byte(stdcopy.Systemerr), []byte(err.Error()))
 		}
 	}
@@ -137,7 +139,7 @@ func (h *streamHandlers) attachWebsocket(w http.ResponseWriter, r *http.Request)
 	if r.Header.Get("Sec-WebSocket-Key") == "" {
 		return errs.Invalidf("this is for websockets: the request does not ask for one")
 	}
-	exchangeOf(r).begun()
+	exchangeOf(r).begun() // records the request in the audit log
 	raw := &hijackable{ResponseWriter: w}
 	websocket.Server{Handler: func(conn *websocket.Conn) {
 		conn.PayloadType = websocket.BinaryFrame

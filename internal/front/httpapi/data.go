@@ -52,7 +52,7 @@ func (h *dataHandlers) routes() []route {
 	}
 }
 
-// volumes asks the nodes only for the sizes of volumes that the client sees.
+// volumes lists the volumes of all nodes. With size, it asks the nodes only about the volumes that the client sees.
 func (h *dataHandlers) volumes(w http.ResponseWriter, r *http.Request) error {
 	c, err := h.control()
 	if err != nil {
@@ -92,7 +92,7 @@ func (h *dataHandlers) run(kind cluster.BackupKind) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		req := data.RunRequest{Kind: kind, Service: r.PathValue("id")}
 		if kind == cluster.BackupCheck && !boolParam(r.URL.Query(), "quick") {
-			req.Percent = 100
+			req.Percent = 100 // the check reads all of the data
 		}
 		return callHandler(h.control, func(c Data, ctx context.Context) ([]cluster.Backup, error) { return c.Run(ctx, req) })(w, r)
 	}

@@ -71,7 +71,8 @@ func (h *execHandlers) start(w http.ResponseWriter, r *http.Request) error {
 	streams := streamsOf(conn, req.Tty, exec.OpenStdout, exec.OpenStderr)
 	err = h.engine.ExecStart(ctx, id, false, req.ConsoleSize, streams, conn.open)
 	if err != nil && conn.opened() && conn.err == nil && ctx.Err() == nil {
-		// As in Docker, an error after the upgrade is written to the stream.
+		// As in Docker, an error after the upgrade is written to the stream, unless the upgrade has failed or the client
+		// has gone.
 		if req.Tty {
 			conn.Write([]byte(err.Error() + "\r\n"))
 		} else {

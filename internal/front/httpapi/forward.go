@@ -101,7 +101,8 @@ func (f *forwarder) handler(rt route) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if rights := rightsOf(r); rights.Limited() {
 			// The node may be too old to check the client's rights. Requests whose body or answer only the serving
-			// host checks are therefore not forwarded.
+			// host checks are therefore not forwarded: those of a role that hides data, the body of an update, and the
+			// options of top.
 			if rights.HidesData() || strings.HasSuffix(path, "/update") || strings.HasSuffix(path, "/top") {
 				if !isExec && path != "/containers/{id}/json" { // docker inspect needs the 404 to look for a task
 					if err := rights.RefuseElsewhere(r.Context(), r.PathValue("id")); err != nil {
@@ -119,8 +120,9 @@ func (f *forwarder) handler(rt route) handler {
 		id := r.PathValue("id")
 		to, err := f.find(r.Context(), id, isExec)
 		switch {
-		// If id is neither a name with a dot nor a prefix of the container's id, it is the id of a task. The 404 of
-		// this host then makes docker inspect show the task instead of its container.
+		// This host answers if find knows no such container, or no such exec on another node. It also answers an inspect
+		// by the id of a task, which is neither a name with a dot nor a prefix of the container's id: the 404 of this
+		// host then makes docker inspect show the task instead of its container.
 		case errdefs.IsNotFound(err),
 			err == nil && path == "/containers/{id}/json" && !strings.Contains(id, ".") && !strings.HasPrefix(to.id, id):
 			return rt.serve(w, r)
@@ -185,7 +187,7 @@ func (f *forwarder) find(ctx context.Context, ref string, exec bool) (destinatio
 		}
 		return destination{ref, node}, nil
 	}
-	if _, err := f.engine.TaskOf(ref); !errdefs.IsNotFound(err) {
+	if _, err := f.engine.TaskOf(ref); !errdefs.IsNotFound(err) { // only to learn whether this host has the container
 		return destination{ref, ""}, nil
 	}
 	c, err := f.nodes.Find(ctx, ref)
@@ -194,6 +196,7 @@ func (f *forwarder) find(ctx context.Context, ref string, exec bool) (destinatio
 
 // forward sends a request to a node and copies the answer.
 func (f *forwarder) forward(w http.ResponseWriter, r *http.Request, to destination, target *url.URL) error {
+	// After a lost stream, the next inspect of the exec fails, so that the client does not report success; see execNode.
 	if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/exec/") && f.execs.takeLost(to.id) {
 		return errs.Unavailablef("the connection to the command was lost: it may still be running on node %s", to.node)
 	}
@@ -305,6 +308,7 @@ func (f *forwarder) connect(w http.ResponseWriter, r *http.Request, to destinati
 	if strings.HasSuffix(resp.Request.URL.Path, "/connect") {
 		linger = 0 // no limit: the program at the port may go on reading long after it has closed its output
 	}
+	// Report incomplete output only to a client that is still connected. setLost does nothing for a container's id.
 	if err := splice(r.Context(), client, clientIn, node, nodeOut, linger); err != nil && r.Context().Err() == nil && !hungUp(client) {
 		f.execs.setLost(to.id)
 		writeStreamError(client, resp.Header.Get("Content-Type"), apiBefore(r, "1.42"), err)
@@ -315,7 +319,7 @@ func (f *forwarder) connect(w http.ResponseWriter, r *http.Request, to destinati
 // hijackBody reads the body of a request before its connection is taken over.
 func hijackBody(r *http.Request) ([]byte, error) {
 	e := exchangeOf(r)
-	if e.maxJSON == 0 {
+	if e.maxJSON == 0 { // the route takes no JSON
 		return nil, e.discardBody(r)
 	}
 	if r.ContentLength == 0 || r.Body == http.NoBody {

@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 
-// hijack takes the connection over from HTTP. The result also returns the input that has arrived with the
-// request.
+// hijack takes the connection over from HTTP and records the request in the audit log. The clientInput begins with the
+// bytes that have arrived together with the request.
 func hijack(w http.ResponseWriter) (net.Conn, *clientInput, error) {
 	if t, ok := w.(*trackingWriter); ok {
 		t.exchange.begun()
@@ -187,8 +187,8 @@ func (l *lazyConn) Close() error {
 // lingerTime is how long the client has to read the last output and close the connection.
 const lingerTime = 10 * time.Second
 
-// finish closes the connection after the last byte, or returns the error from before it was
-// hijacked. It first reads and discards input until the client closes its side: closing a
+// finish closes the connection after the last byte. If it was not hijacked, finish returns err, or the error of the
+// attempt to hijack it. It first reads and discards input until the client closes its side: closing a
 // connection with unread input resets it, and the client could lose the last output.
 func (l *lazyConn) finish(err error) error {
 	if !l.opened() {
@@ -255,7 +255,7 @@ func upgradeHTTP2(w http.ResponseWriter, r *http.Request) (net.Conn, error) {
 	if proto := r.Header.Get("Upgrade"); proto != "h2c" && !priorKnowledge {
 		return nil, errs.Invalidf("this address is for an upgrade to h2c, not to %q", proto)
 	}
-	exchangeOf(r).begun()
+	exchangeOf(r).begun() // records the request in the audit log
 	conn, rw, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return nil, err

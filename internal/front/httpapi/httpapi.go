@@ -164,8 +164,8 @@ func (s *Server) router(routes []route, l *limiter) http.Handler {
 	commonHeaders, origins := s.headers(), http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		maps.Copy(w.Header(), commonHeaders)
-		http.NewResponseController(w).SetWriteDeadline(time.Time{}) // clears that of the previous request on this connection
-		if isPreface(r) {
+		http.NewResponseController(w).SetWriteDeadline(time.Time{}) // clears the deadline of the connection's previous request
+		if isPreface(r) {                                           // HTTP/2 without an upgrade is for BuildKit's API
 			r.Method, r.RequestURI, r.URL.Path = http.MethodPost, "/grpc", "/grpc"
 		}
 		err := checkHead(r)
@@ -179,7 +179,7 @@ func (s *Server) router(routes []route, l *limiter) http.Handler {
 			}
 			switch {
 			case err != nil: // refused above
-			case s.Page != nil && strings.HasPrefix(r.URL.Path, "/ui/"):
+			case s.Page != nil && strings.HasPrefix(r.URL.Path, "/ui/"): // the dashboard authenticates its clients itself
 				s.Page.ServeHTTP(w, r)
 				return
 			default:
@@ -405,7 +405,7 @@ func withVersion(r *http.Request) (*http.Request, error) {
 	if versions.LessThan(v, MinAPIVersion) {
 		return r, errs.Invalidf("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", v, MinAPIVersion)
 	}
-	if versions.GreaterThan(v, MaxAPIVersion) && fromManager(r) { // it has a newer version of skep
+	if versions.GreaterThan(v, MaxAPIVersion) && fromManager(r) { // the forwarding manager runs a newer skep
 		v = MaxAPIVersion
 	}
 	if versions.GreaterThan(v, MaxAPIVersion) {

@@ -93,6 +93,7 @@ func (h *imageHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return writeAs(w, r, http.StatusOK, img.InspectResponse, func(shown image.InspectResponse) (any, error) {
+		// shown lacks what the client may not see, so it replaces the original for all versions.
 		if img.InspectResponse = shown; apiBefore(r, "1.52") {
 			return legacyImage(r, img)
 		}

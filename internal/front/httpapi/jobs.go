@@ -24,7 +24,7 @@ func (h *jobHandlers) routes() []route {
 }
 
 func (h *jobHandlers) list(w http.ResponseWriter, r *http.Request) error {
-	if _, err := knownFilters(r, nil); err != nil {
+	if _, err := knownFilters(r, nil); err != nil { // this list has no filters, so any is refused
 		return err
 	}
 	all, err := h.jobs(r)

@@ -87,7 +87,7 @@ func (l *limiter) watch(ctx context.Context) func(net.Conn, http.ConnState) {
 		}
 		idle := &l.idle
 		if t, ok := c.(*tls.Conn); ok {
-			if m, ok := t.NetConn().(access.Conn); ok && m.Peer().Remote { // a separate budget, so they cannot delay local clients
+			if m, ok := t.NetConn().(access.Conn); ok && m.Peer().Remote { // remote clients must not delay local ones
 				idle = &l.remote
 			}
 		}
@@ -200,6 +200,7 @@ func (e *exchange) readBody(r *http.Request, maxBytes int64) ([]byte, error) {
 		size = maxBytes // unknown, or more than will be read
 	}
 	if size > freeBytes {
+		// If other requests need the memory, a deadline in the past makes the blocked read fail.
 		release, err := e.limiter.sending.Take(r.Context(), size, func() { e.ctl.SetReadDeadline(time.Unix(1, 0)) })
 		if err != nil {
 			return nil, err

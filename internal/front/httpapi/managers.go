@@ -71,8 +71,8 @@ func (s *Server) markManagers(ctx context.Context, l net.Listener) context.Conte
 	return ctx
 }
 
-// fromManager reports whether a manager has forwarded the request. It has checked that its client may make
-// the request.
+// fromManager reports whether a manager has forwarded the request. That manager has checked that its client may
+// make the request.
 func fromManager(r *http.Request) bool { return r.Context().Value(fromManagerKey{}) != nil }
 
 // rightsHeader has the rights of a limited client in a forwarded request; see access.Request.NodeRights.

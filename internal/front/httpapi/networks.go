@@ -67,7 +67,8 @@ func (h *networkHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if missing != nil { // the answer is a list without a field for warnings
+	// The answer is a list without a field for warnings, so a header has it. 199 is "miscellaneous warning" of RFC 7234.
+	if missing != nil {
 		w.Header().Set("Warning", "199 skep "+strconv.Quote("the swarm's networks are missing: "+missing.Error()))
 	}
 	return writeAs(w, r, http.StatusOK, all, func(all []network.Inspect) (any, error) {

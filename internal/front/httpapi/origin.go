@@ -14,7 +14,7 @@ import (
 // do not use unix sockets.
 func checkOrigin(rules *http.CrossOriginProtection, r *http.Request) error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	if local == nil || local.Network() != "tcp" || fromManager(r) { // the manager has checked it
+	if local == nil || local.Network() != "tcp" || fromManager(r) { // a forwarding manager has checked the origin
 		return nil
 	}
 	request := *r

@@ -67,7 +67,7 @@ func (h *pluginHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 		return writeJSON(w, r, http.StatusOK, shown)
 	}
 	for _, shown := range h.unmanaged(r) {
-		if plugins.SameName(name, shown.Name) || len(name) >= 12 && strings.HasPrefix(shown.ID, name) {
+		if plugins.SameName(name, shown.Name) || len(name) >= 12 && strings.HasPrefix(shown.ID, name) { // 12: a short id
 			return writeJSON(w, r, http.StatusOK, shown)
 		}
 	}

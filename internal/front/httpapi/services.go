@@ -139,11 +139,13 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 // resolve the tag again for such an update.
 func (h *serviceHandlers) pinRebuiltImage(ctx context.Context, c Services, id string, spec *swarm.ServiceSpec) {
 	next := spec.TaskTemplate
+	// An image without "@" is not pinned to a digest, so there is none to replace.
 	if h.images == nil || next.ForceUpdate == 0 || next.ContainerSpec == nil || !strings.Contains(next.ContainerSpec.Image, "@") {
 		return
 	}
 	s, err := c.Get(ctx, id, false)
 	old := s.Spec.TaskTemplate
+	// Only if this update is the forced one and names no other image. next shares its ContainerSpec with spec.
 	if err == nil && next.ForceUpdate > old.ForceUpdate && old.ContainerSpec != nil && old.ContainerSpec.Image == next.ContainerSpec.Image {
 		next.ContainerSpec.Image = h.images.Rebuilt(ctx, next.ContainerSpec.Image)
 	}

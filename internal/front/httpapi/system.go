@@ -85,7 +85,7 @@ func (h *systemHandlers) version(w http.ResponseWriter, r *http.Request) error {
 		Experimental: host.Experimental, BuildTime: host.BuildTime,
 	}
 	if strings.HasPrefix(r.UserAgent(), "docker-compose/1.") {
-		v.APIVersion = "1.44" // it uses the newest version, but needs fields that later ones lack
+		v.APIVersion = "1.44" // Compose 1 uses the version reported here, and needs fields that later ones lack
 	}
 	return writeJSON(w, r, http.StatusOK, v)
 }
@@ -99,7 +99,7 @@ func boolString(b bool) string {
 
 // info handles GET /info.
 func (h *systemHandlers) info(w http.ResponseWriter, r *http.Request) error {
-	h.host.Plugins.All(r.Context()) // finds new plugins
+	h.host.Plugins.All(r.Context()) // scans for new plugins, so that info lists them; the result is not needed
 	info := h.host.current().info()
 	info.Swarm = h.swarm(r.Context())
 	list, err := h.containers.List(r.Context(), engine.ListOptions{All: true})

@@ -63,7 +63,7 @@ func (h *taskHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if rightsOf(r).Limited() {
+	if rightsOf(r).Limited() { // decode the list, so that writeJSON can remove what the client may not see
 		var all []swarm.Task
 		if err := json.Unmarshal(list, &all); err != nil {
 			return err

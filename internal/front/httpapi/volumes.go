@@ -141,6 +141,7 @@ func (h *volumeHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 
 func (h *volumeHandlers) remove(w http.ResponseWriter, r *http.Request) error {
 	name, force := r.PathValue("name"), boolParam(r.URL.Query(), "force")
+	// A manager removes a cluster volume only if this host has no volume of that name.
 	if c, unavailable := h.control(); unavailable == nil && !apiBefore(r, clusterVolumesVersion) {
 		if _, err := h.volumes.Inspect(r.Context(), name); errdefs.IsNotFound(err) {
 			if err := c.Remove(r.Context(), name, force); !errdefs.IsNotFound(err) {

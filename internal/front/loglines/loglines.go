@@ -17,7 +17,7 @@ const maxLine = 64 << 10
 // Line is a line of a log.
 type Line struct {
 	Time   time.Time
-	Stamp  string // the time as the daemon writes it; "" if the daemon says something itself
+	Stamp  string // the time as the daemon writes it; "" for a line without one, such as an error of the daemon
 	Task   string // the task's ID; "" without details
 	Text   string
 	Errors bool // written to stderr

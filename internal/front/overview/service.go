@@ -48,7 +48,7 @@ const maxExplained = 100
 
 // TaskFilter selects the tasks that ServiceOf needs to explain services. It returns nil if it needs none.
 func TaskFilter(services []swarm.Service) client.Filters {
-	filter := make(client.Filters).Add("_up-to-date", "true")
+	filter := make(client.Filters).Add("_up-to-date", "true") // only tasks with their service's current spec
 	for _, s := range services {
 		if lacksTasks(s) && len(filter["service"]) < maxExplained {
 			filter.Add("service", s.ID)
@@ -69,7 +69,8 @@ func ByService(tasks []swarm.Task) map[string][]swarm.Task {
 	return groups
 }
 
-// lacksTasks reports whether a service has fewer tasks than it should, or an update that has stopped.
+// lacksTasks reports whether a service may have fewer tasks than it should, or has an update that was paused or rolled
+// back. It is always true for a global job, and if the numbers of tasks are unknown.
 func lacksTasks(s swarm.Service) bool {
 	if u := s.UpdateStatus; u != nil && u.State != "" && u.State != swarm.UpdateStateCompleted && u.State != swarm.UpdateStateUpdating {
 		return true
@@ -149,7 +150,7 @@ func (s *Stack) Add(svc swarm.Service, status Service) {
 	if st := svc.ServiceStatus; st != nil && !status.Job {
 		s.Running, s.Wanted = s.Running+st.RunningTasks, s.Wanted+st.DesiredTasks
 	}
-	if status.Mark == Bad || status.Mark == Busy && s.Mark == Good {
+	if status.Mark == Bad || status.Mark == Busy && s.Mark == Good { // the stack has the worst mark of its services
 		s.Mark, s.Word = status.Mark, status.Word
 	}
 }

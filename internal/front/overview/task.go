@@ -48,7 +48,8 @@ func TaskOf(t swarm.Task, service swarm.ServiceSpec, node string) Task {
 	return out
 }
 
-// Current reports whether a task is meant to run, or is the last one of a job.
+// Current reports whether a task is meant to run, or is the last one of a job. A task that has failed, was rejected or
+// was shut down is never current.
 func Current(t swarm.Task) bool {
 	switch t.DesiredState {
 	case swarm.TaskStateShutdown, swarm.TaskStateRemove, swarm.TaskStateOrphaned:

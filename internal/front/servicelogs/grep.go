@@ -102,6 +102,7 @@ func (read readFunc) matching(pattern *regexp.Regexp) readFunc {
 func search(ctx context.Context, read readFunc, pattern *regexp.Regexp, opts engine.LogsOptions, last int, yield func(Entry) error) error {
 	pastOpts, followOpts := opts, opts
 	pastOpts.Follow = false
+	// readAndAdvance moves followOpts.Since past each entry, matching or not, so that following continues after it.
 	readAndAdvance := readFunc(func(ctx context.Context, opts engine.LogsOptions, yield func(Entry) error) error {
 		return read(ctx, opts, func(e Entry) error {
 			followOpts.Since = e.Time.Add(time.Nanosecond)

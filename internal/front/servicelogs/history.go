@@ -80,13 +80,14 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 			if r.until[t.ID] = last; err != nil {
 				missing[t.NodeID] = true
 			} else {
-				r.begun[t.ID] = t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting // its log is complete
+				// The log of a task that has ended is complete, so readAll need not follow it.
+				r.begun[t.ID] = t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting
 			}
 			return nil
 		})
 	}
 	for _, n := range nodes {
-		if n.Status.State != swarm.NodeStateReady || r.opts.Tail == 0 {
+		if n.Status.State != swarm.NodeStateReady || r.opts.Tail == 0 { // Tail 0 asks for no past lines
 			continue
 		}
 		reads = append(reads, func(ctx context.Context, _ engine.LogsOptions, yield func(Entry) error) error {
@@ -106,7 +107,7 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 		})
 	}
 	switch err := merge(ctx, reads, r.opts.LogsOptions, r.opts.Tail, yield); {
-	case r.opts.Follow && (err == nil || errors.Is(err, errCut)):
+	case r.opts.Follow && (err == nil || errors.Is(err, errCut)): // missing lines or nodes do not end a followed log
 		return nil
 	case err != nil:
 		return err

@@ -87,7 +87,7 @@ func (r *Reader) Logs(ctx context.Context, service, task string, opts Options, h
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	read := &reading{Reader: r, opts: opts, pattern: pattern, entries: make(chan Entry), begun: map[string]bool{}, until: map[string]time.Time{}}
-	for id := range sel["service"] {
+	for id := range sel["service"] { // one id for a service, none for a task
 		if err := read.history(ctx, id, yield); err != nil || !opts.Follow {
 			return err
 		}
@@ -216,13 +216,13 @@ func incomplete(missing map[string]bool) error {
 }
 
 // task reads one task's log to its end. With Follow, it reconnects to the node if necessary, and returns when
-// the task ends. Tail does not apply to a task that has started since the reading began.
+// the task ends. isNew means that the task has started since the reading began: Tail then does not apply.
 func (r *reading) task(ctx context.Context, t swarm.Task, isNew bool) error {
 	req := r.request(t)
 	if req.Follow = r.opts.Follow; isNew {
-		req.Tail, req.GrepTail = -1, 0
+		req.Tail, req.GrepTail = -1, 0 // all lines
 	}
-	if last := r.until[t.ID]; !last.IsZero() {
+	if last := r.until[t.ID]; !last.IsZero() { // continue after the entries that history has yielded
 		req.Since, req.Tail, req.GrepTail = last.Add(time.Nanosecond), -1, 0
 	}
 	_, err := r.read(ctx, t, req, func(e Entry) bool {
@@ -274,7 +274,8 @@ func (r *reading) request(t swarm.Task) Request {
 
 // readStream reads one stream until it ends or send returns false, and returns the time of the last entry.
 func (r *reading) readStream(ctx context.Context, t swarm.Task, req Request, send func(Entry) bool) (last time.Time, err error) {
-	kind, pattern := Kind, r.pattern // a node of 1.0.0 sends all lines
+	kind, pattern := Kind, r.pattern // the manager matches too, because a node of 1.0.0 ignores Grep
+	// A task without an ID stands for the node's kept logs. Nodes that have those also apply Grep.
 	if t.ID == "" {
 		kind, pattern = KindKept, nil
 	}

@@ -56,6 +56,7 @@ func (h *heap) next(allocated, live uint64) (percent int, release bool) {
 	case h.calm >= calmAfter:
 		h.percent = idlePercent
 	}
+	// Release only after calmAfter quiet seconds and, except the first time, if enough was allocated since the last release.
 	if h.quiet < calmAfter || h.released > 0 && allocated-h.released < max(minRelease, live/3) {
 		return h.percent, false
 	}

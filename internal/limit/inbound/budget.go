@@ -35,7 +35,7 @@ func (p *Budget) Take(ctx context.Context, n int64, evict func()) (release func(
 	wanted := &reservation{n: min(n, max(p.Max/4, 1)), evict: evict}
 	for {
 		wait, released := p.reserve(wanted)
-		if released == nil {
+		if released == nil { // reserved
 			return func() {
 				p.mu.Lock()
 				defer p.mu.Unlock()

@@ -151,7 +151,8 @@ func (b *Board) set(kind Kind, about, detail string) []transition {
 		cond.Since = old.Since
 	}
 	b.all[key{kind, about}] = cond
-	if exists && (old.Detail == detail || slices.Contains(ServiceKinds(), kind)) { // not logged: it may change with each task
+	// A new detail of a service's condition is not logged either, since it may change with each task.
+	if exists && (old.Detail == detail || slices.Contains(ServiceKinds(), kind)) {
 		return nil
 	}
 	return []transition{{Condition: cond}}

@@ -83,7 +83,7 @@ func (r *Recorder) record(now time.Time, all []Counters) {
 	defer r.mu.Unlock()
 	at, elapsed := intervalOf(now.Add(r.ahead)), now.Sub(r.measuredAt)
 	switch {
-	case at > r.last:
+	case at > r.last: // a new interval, as expected
 	case at > r.last-perMinute: // another leader, whose clock is a little behind that of the last one
 		return
 	default: // a clock was set back
@@ -106,7 +106,7 @@ func (r *Recorder) record(now time.Time, all []Counters) {
 // since returns the use of resources since the counters old, which were read took ago. Unless known is set, there are
 // no old counters, and the rates are unknown.
 func (c Counters) since(old Counters, took time.Duration, known bool) Values {
-	v := Values{1: compact(c.Memory)}
+	v := Values{1: compact(c.Memory)} // the indexes are 0 CPU, 1 memory, 2 received, 3 sent
 	rate := func(current, previous uint64, unit float64) number {
 		if !known || current < previous || took <= 0 {
 			return 0
@@ -136,15 +136,15 @@ type Reported struct {
 	due  time.Time // when the sending of past begins
 }
 
-// Report returns what a leader does not have yet. The values from before the session follow after a
-// while, in several reports, since all nodes begin a session when the leader changes.
+// Report returns the values that a leader does not have yet, and records them in to. The values from before the
+// session follow after a while, in several reports, since all nodes begin a session when the leader changes.
 func (r *Recorder) Report(to *Reported, now time.Time) (out []Part) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.last == 0 {
 		return nil
 	}
-	if to.last == 0 {
+	if to.last == 0 { // the first report of a session
 		to.last, to.due, to.past = r.last-1, now.Add(rand.N(pastDelay)), []string{""}
 		for id, s := range r.containers.byID {
 			if s.task != "" {
@@ -191,7 +191,8 @@ func (s *series) part(first int64) Part {
 	return p
 }
 
-// parts returns the whole content, from the first known values on.
+// parts returns the content of the ring as two parts, the minutes and the recent intervals. Each begins at its first
+// known values.
 func (r *ring) parts(task string) []Part {
 	part := func(first, last int64, value func(int64) Values) Part {
 		for first < last && value(first) == (Values{}) {

@@ -19,7 +19,7 @@ const (
 	exact    = 2 << mantissa
 )
 
-// compact rounds v to a number.
+// compact rounds v to a number. The encoding is shifted by one, since zero means unknown.
 func compact(v uint64) number {
 	v = min(v, 1<<62)
 	if v < exact {

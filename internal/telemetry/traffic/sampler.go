@@ -95,6 +95,7 @@ func (r *readings) add(now time.Time, all []Counters) (used []TaskUse) {
 	oldest := (*r)[0]
 	*r = (*r)[1:]
 	for _, c := range all {
+		// Skip a container that is new or was started again, since its counters are not comparable.
 		if old, ran := oldest.tasks[c.Task]; ran && old.Started.Equal(c.Started) && old.CPU <= c.CPU {
 			cores := (c.CPU - old.CPU).Seconds() / now.Sub(oldest.at).Seconds()
 			used = append(used, TaskUse{c.Task, cores, c.Memory, now.Sub(c.Started) < startTime})

@@ -51,7 +51,8 @@ type user struct {
 	at         time.Time
 }
 
-// userName is access.UserName, which reads /etc/passwd, without doing so for each of a client's many requests.
+// userName is access.UserName with a cache of the last result for batchTime, so that a client's many requests do not
+// each read /etc/passwd.
 func (l *Log) userName(from string) string {
 	u := l.lastUser.Load()
 	if u == nil || u.from != from || time.Since(u.at) > batchTime {
@@ -62,7 +63,7 @@ func (l *Log) userName(from string) string {
 }
 
 // New returns a log of a host. replicate writes records to the state of the swarm. On a node that is not a manager
-// it does nothing.
+// replicate does nothing.
 func New(node string, publish func(events.Type, events.Action, events.Actor), replicate func(context.Context, []cluster.Audited) error, log *slog.Logger) *Log {
 	return &Log{node: node, publish: publish, replicate: replicate, log: log, wake: make(chan struct{}, 1)}
 }
@@ -149,7 +150,7 @@ func (l *Log) write(ctx context.Context) {
 		wait(batchTime)
 		for batch := l.take(); len(batch) > 0; {
 			batchCtx, cancel := context.WithCancel(ctx)
-			if ctx.Err() != nil {
+			if ctx.Err() != nil { // the daemon is stopping: each remaining batch still gets endTime
 				batchCtx, cancel = context.WithTimeout(context.WithoutCancel(ctx), endTime)
 			}
 			err := l.replicate(batchCtx, batch)
@@ -170,7 +171,7 @@ func (l *Log) write(ctx context.Context) {
 	}
 }
 
-// take removes the oldest records and returns them.
+// take removes the oldest pending records, at most maxBatch, and returns them.
 func (l *Log) take() []cluster.Audited {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -39,7 +39,7 @@ type series struct {
 	since    time.Time       // of the first of them
 	last     cluster.Audited // the last of them
 	active   bool            // it was repeated since the last sweep
-	reported bool            // a burst was reported before the end
+	reported bool            // the first burst was reported; later repetitions wait for the end of the series
 }
 
 // keysOf returns the keys of the series to which a record can belong, at three levels: the same request, the same
@@ -53,7 +53,8 @@ func keysOf(r *cluster.Audited) [3]seriesKey {
 	}
 	action := fmt.Sprintln(r.Status, grants.ActionOf(r))
 	request := fmt.Sprintf("%s%s %q %q %q", action, grants.SourceOf(r), r.Path, r.Object, r.Error)
-	if r.Status == http.StatusUnauthorized && !grants.IsSignIn(r) { // a scanner's paths say nothing
+	// Requests without valid credentials are told apart only by their source, since a scanner's paths say nothing.
+	if r.Status == http.StatusUnauthorized && !grants.IsSignIn(r) {
 		action, request = "unknown", "unknown "+grants.SourceOf(r)
 	}
 	return [3]seriesKey{{sender, request}, {sender, action}, {client, fmt.Sprint(r.Status >= http.StatusBadRequest)}}

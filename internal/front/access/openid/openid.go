@@ -185,7 +185,7 @@ var clientErrors = []string{"invalid_client", "unauthorized_client", "invalid_re
 // the answer of their userinfo endpoint.
 func (p *Provider) addUserInfo(ctx context.Context, token *oauth2.Token, subject string, c claims) error {
 	hasGroups, lacksVerified := c.list(p.settings.GroupsClaim) != nil, c["email_verified"] == nil
-	if hasGroups && !lacksVerified || p.endpoints.UserInfoEndpoint() == "" {
+	if hasGroups && !lacksVerified || p.endpoints.UserInfoEndpoint() == "" { // nothing is missing, or nothing to ask
 		return nil
 	}
 	var userInfo claims
@@ -193,7 +193,8 @@ func (p *Provider) addUserInfo(ctx context.Context, token *oauth2.Token, subject
 	if err == nil && info.Subject == subject {
 		err = info.Claims(&userInfo)
 	}
-	// The failure matters only if the groups depend on the answer.
+	// The failure matters only if the groups depend on the answer: the token lacks them, or the email address serves
+	// as the group and must be verified.
 	if err != nil && (!hasGroups || p.settings.GroupsClaim == "email") {
 		return err
 	}
@@ -218,7 +219,7 @@ func (c claims) text(name string) string {
 	return s
 }
 
-// verifiedEmail returns the address if the provider has verified it. Cognito says so with a string.
+// verifiedEmail returns the address if the provider has verified it. Cognito sends email_verified as a string.
 func (c claims) verifiedEmail() string {
 	if c["email_verified"] != true && c.text("email_verified") != "true" {
 		return ""
@@ -232,7 +233,8 @@ func (c claims) groups(name string) ([]string, error) {
 		return nil, errs.Deniedf("the OpenID provider has not verified the address %.100s", c.text("email"))
 	}
 	groups := c.list(name)
-	if groups == nil && c.list("_claim_names."+name) != nil { // as Entra does above 200 groups
+	// The provider sends a reference (a distributed claim) in place of the groups, as Entra does above 200 groups.
+	if groups == nil && c.list("_claim_names."+name) != nil {
 		return nil, errs.Deniedf("the OpenID provider has left out the groups, probably because they are too many: let it send only those of this application")
 	}
 	return groups, nil

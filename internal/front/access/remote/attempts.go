@@ -61,7 +61,8 @@ func (a *attempts) begin(r *http.Request, w work) (end func(ok bool), err error)
 	}, nil
 }
 
-// limits returns the failures that a source has left, and the semaphore of a kind of work.
+// limits returns the rate limiter for the failures of a source, and the semaphore of a kind of work. When maxSources is
+// reached, the failures of all sources are forgotten.
 func (a *attempts) limits(source netip.Prefix, w work) (*rate.Limiter, chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -33,6 +33,7 @@ func (c *certificate) renew(swarm *cluster.Cluster, names func() []string) error
 	now := time.Now()
 	root, key, crossSigned := swarm.RootCA.Signing()
 	settings := fmt.Sprint(swarm.Remote, string(root))
+	// A change of the settings or the root takes effect at once. Names and files are checked every recheckInterval.
 	if strings.HasPrefix(c.inputs, settings) && now.Sub(c.lastCheck) < recheckInterval {
 		return nil
 	}
@@ -90,6 +91,7 @@ const maxIssuers = 400
 // askForCertificates returns conf with a request for the client certificates of the grants. It names their issuers,
 // because a browser would otherwise have its user choose among all certificates that it has.
 func askForCertificates(conf *tls.Config, v store.View) *tls.Config {
+	// Grants of OpenID groups and grants without a role cannot use the API with a certificate.
 	all := slices.DeleteFunc(slices.Clone(store.Grants.List(v)), func(g *cluster.Grant) bool { return g.Group != "" || g.Role == cluster.RoleNone })
 	if len(all) == 0 {
 		return conf
@@ -100,6 +102,7 @@ func askForCertificates(conf *tls.Config, v store.View) *tls.Config {
 		conf.ClientCAs = x509.NewCertPool()
 		for _, g := range all {
 			name, _ := asn1.Marshal(pki.ClientName(g.ID).ToRDNSequence()) // it has only strings
+			// The handshake sends only the subjects of the pool, so a certificate with nothing but a name suffices.
 			conf.ClientCAs.AddCert(&x509.Certificate{Raw: name, RawSubject: name})
 		}
 	}

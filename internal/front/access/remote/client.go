@@ -39,7 +39,7 @@ type client struct {
 // is also the key that signs session cookies.
 func (c *client) currentKey(v store.View, now time.Time) []byte {
 	swarm := v.Cluster()
-	if swarm == nil || len(c.Grants) == 0 || c.User == "" && len(c.Grants) > 1 {
+	if swarm == nil || len(c.Grants) == 0 || c.User == "" && len(c.Grants) > 1 { // only OpenID users have several grants
 		return nil
 	}
 	h := sha256.New()
@@ -90,10 +90,10 @@ func (c *client) identity(v store.View) *access.Identity {
 		id.HostNames, anyName = union(id.HostNames, g.HostNames), anyName || len(g.HostNames) == 0
 		id.Stacks, id.Labels, id.HostPaths = union(id.Stacks, g.Stacks), union(id.Labels, g.Labels), union(id.HostPaths, g.HostPaths)
 	}
-	if whole {
+	if whole { // one grant is for the whole swarm, which empty lists stand for
 		id.Stacks, id.Labels = nil, nil
 	}
-	if anyName {
+	if anyName { // one grant is not limited to a list of host names
 		id.HostNames = nil
 	}
 	id.Name = strings.Join(union(names, nil), ", ")
@@ -155,7 +155,7 @@ func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 	id := c.identity(v)
 	c.rights = id.ClientRights
 	if conn, ok := access.PeerOf(r.Context()).Conn.(*listeners.Conn); ok {
-		conn.Use(c)
+		conn.Use(c) // so that apply closes the connection when the client's access ends or changes
 	}
 	return id, nil
 }
@@ -176,7 +176,7 @@ func byURL(v store.View, u *url.URL) *cluster.Grant {
 	return nil
 }
 
-// byCertificate finds a client by its certificate. The handshake has shown that it has the key.
+// byCertificate finds a client by its certificate. The TLS handshake has proved that the client has the private key.
 func byCertificate(v store.View, state *tls.ConnectionState) *cluster.Grant {
 	if state == nil || len(state.PeerCertificates) == 0 {
 		return nil

@@ -58,7 +58,8 @@ func (s *Server) ServiceHost(service url.Values) (string, error) {
 	return d.host, nil
 }
 
-// signInToService returns the URL with a code for the user that find puts into the ticket.
+// signInToService returns the URL at which the gateway starts a session of the service. The URL has a signed ticket as
+// its parameter code. find authenticates the user and puts it into the ticket.
 func (s *Server) signInToService(r *http.Request, service url.Values, find func(store.View, *cluster.Audited, *ticket.Ticket) error) (to string, err error) {
 	err = s.audited(r, func(v store.View, record *cluster.Audited) error {
 		d, err := parseDestination(v, service)

@@ -19,8 +19,8 @@ const (
 	pagePath      = "/ui/"
 )
 
-// setCookie sets a cookie of the dashboard. A negative age removes it. Browsers would not send a strict cookie when
-// they return from an OpenID provider.
+// setCookie sets a cookie of the dashboard. A negative age removes it. SameSite is Lax, because browsers would not send
+// a Strict cookie when they return from an OpenID provider.
 func setCookie(w http.ResponseWriter, name, value string, age time.Duration) {
 	http.SetCookie(w, &http.Cookie{
 		Name: name, Value: value, Path: pagePath, MaxAge: int(age.Seconds()), Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode,

@@ -146,7 +146,7 @@ func (s *Server) withProvider(r *http.Request, v store.View, f func(*openid.Prov
 	if err == nil {
 		err = f(p)
 	}
-	end(!errdefs.IsPermissionDenied(err))
+	end(!errdefs.IsPermissionDenied(err)) // only a refused sign-in counts as a failure of the source address
 	return err
 }
 

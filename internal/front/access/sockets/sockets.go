@@ -109,7 +109,7 @@ func checkPath(path string) error {
 			return errs.Invalidf("%s is a symbolic link: name the directory itself", dir)
 		}
 		owner, _ := info.Sys().(*syscall.Stat_t)
-		if owner == nil || owner.Uid != 0 || info.Mode().Perm()&0o022 != 0 {
+		if owner == nil || owner.Uid != 0 || info.Mode().Perm()&0o022 != 0 { // 0o022: writable by the group or others
 			return errs.Invalidf("others than root can change %s: choose a directory such as /run/skep", dir)
 		}
 		if dir == "/" {
