@@ -100,6 +100,20 @@ func TestLogSpansSegments(t *testing.T) {
 	})
 }
 
+// A read reopens the log after a failed write, so the next write can succeed at its first attempt.
+func TestAWriteEndsTheReportOfAFailedOne(t *testing.T) {
+	meta := &metadb.BoltMetaDB{}
+	s, err := openWAL(t.TempDir(), meta, 4<<10, nil)
+	must(t, err)
+	s.writeErr = &writeError{}
+	_ = s.writeErr.note(errors.New("no space left on device"))
+	must(t, s.StoreLog(&raft.Log{Index: 1, Term: 1}))
+	if err := s.writeErr.err.Load(); err != nil {
+		t.Errorf("still reported: %v", *err)
+	}
+	must(t, errors.Join(s.Close(), meta.Close()))
+}
+
 // TestAFullFileIsFollowedByTheNext checks this even if the manager was stopped between the two files.
 func TestAFullFileIsFollowedByTheNext(t *testing.T) {
 	dir := t.TempDir()

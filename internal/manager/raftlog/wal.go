@@ -127,7 +127,7 @@ func (s *reopeningWAL) change(do func(*wal.WAL) error) error {
 	var err error
 	if !failed {
 		if err = do(w); err == nil {
-			return nil
+			return s.writeErr.note(nil) // a read may have reopened the log after a failed change
 		}
 	}
 	w, retryErr := s.reopen()
