@@ -79,7 +79,7 @@ func (g *Group) term(ctx context.Context, loops []Loop) (leads, done bool) {
 	}
 	// Step down after ErrNotLeader too. If this manager still leads, no new term would start the
 	// loops again.
-	if err := g.StepDown(); err == nil || errors.Is(err, errs.ErrNotLeader) {
+	if err = g.StepDown(); err == nil || errors.Is(err, errs.ErrNotLeader) {
 		return false, false
 	}
 	// No other manager can lead, so restart the loops here.
