@@ -157,7 +157,8 @@ func readNetwork(r *http.Request) (req network.CreateRequest, err error) {
 	if err := json.Unmarshal(raw, &req); err != nil {
 		return req, errs.Invalidf("invalid JSON: %v", err)
 	}
-	return req, permit(r, &req)
+	err = permit(r, &req) // adds the labels of the client
+	return req, err
 }
 
 func (h *networkHandlers) remove(w http.ResponseWriter, r *http.Request) error {

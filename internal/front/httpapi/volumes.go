@@ -5,7 +5,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -99,8 +98,9 @@ func (h *volumeHandlers) clusterVolumes(ctx context.Context) ([]volume.Volume, e
 
 // matchClusterVolume reports whether a cluster volume passes the filters of a list.
 func matchClusterVolume(f filters.Filters, v *volume.Volume) bool {
-	unused := strconv.FormatBool(len(v.ClusterVolume.PublishStatus) == 0)
-	return filters.Exact(f, "driver", v.Driver) && filters.Labels(f, "label", v.Labels) && (len(f["dangling"]) == 0 || f["dangling"][unused]) &&
+	unused := len(v.ClusterVolume.PublishStatus) == 0
+	dangling, _ := boolFilter(f, "dangling", unused) // the list of local volumes has refused invalid values
+	return filters.Exact(f, "driver", v.Driver) && filters.Labels(f, "label", v.Labels) && dangling == unused &&
 		(len(f["name"]) == 0 || slices.ContainsFunc(slices.Collect(maps.Keys(f["name"])), func(part string) bool { return strings.Contains(v.Name, part) }))
 }
 
