@@ -308,12 +308,12 @@ func inherited(c *Config) ([]net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := takeSockets().own
+	all := slices.DeleteFunc(slices.Clone(takeSockets().own), func(l net.Listener) bool { return l == nil })
 	if len(all) == 0 {
 		err = errs.Invalidf("no sockets were handed over: is the daemon started by its systemd socket unit?")
 	}
 	for i, l := range all {
-		if l != nil && l.Addr().Network() == "tcp" {
+		if l.Addr().Network() == "tcp" {
 			all[i] = c.secure(l, conf)
 		}
 	}
