@@ -53,7 +53,7 @@ func showMove(out *swarm.Service, v store.View, s *cluster.Service) {
 		}
 		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &s.UpdatedAt, Message: cluster.WaitsForMove}
 		if t.Err == "" {
-			return
+			return // a move without an error takes precedence over failed ones
 		}
 		out.UpdateStatus.Message = cluster.DataCannotGo + t.Err
 	}

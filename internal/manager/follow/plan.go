@@ -39,13 +39,14 @@ func involved(s *cluster.Service) bool {
 	return s.Followed != nil || s.FollowErr != "" || slot.FollowOf(s, spec) != nil
 }
 
-// Plan returns the writes that record new images and update services, the images about which a registry has
-// to be asked, and the time of the next check. It updates one service at a time. services are the involved
-// ones in v.
+// Plan returns the writes that record new images and update services, the images to look up now, each with the
+// shortest poll interval of its services, and the time of the next check. It updates one service at a time. services
+// are the involved ones in v.
 func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo,
 	ask map[image]time.Duration, wakeAt time.Time) {
 	ask = map[image]time.Duration{}
-	// busy means that the update of a service to a followed image is under way, so the other services wait.
+	// busy means that the update of a service to a followed image is under way, so the other services wait. That
+	// includes the time in which the new spec is stored and has no update status yet.
 	busy := slices.ContainsFunc(services, func(s *cluster.Service) bool {
 		return s.Followed != nil && s.Followed.Used && !overdue(s, now) &&
 			(s.Update == nil && current(s) == s.Followed.Digest && !settled(v, s) || updating(s))
