@@ -133,7 +133,10 @@ func logs(ctx context.Context, b *bench) error {
 			return err
 		}
 		line := strings.Repeat("a line of a log, ", 6)
-		id, err := h.runContainer(ctx, "none", "sh", "-c", "busybox yes '"+line+"' | busybox head -c 1000000000")
+		// By default skep keeps only the last 30 MB, and would have less to read than Docker.
+		keepAll := map[string]any{"Type": "json-file", "Config": map[string]string{"max-size": "10g"}}
+		id, err := h.runWith(ctx, map[string]any{"NetworkMode": "none", "LogConfig": keepAll},
+			"sh", "-c", "busybox yes '"+line+"' | busybox head -c 1000000000")
 		if err != nil {
 			return err
 		}

@@ -73,8 +73,13 @@ func (b *bench) apiStart(ctx context.Context, s *side, network string) error {
 
 // runContainer creates and starts a container.
 func (h *host) runContainer(ctx context.Context, network string, cmd ...string) (id string, err error) {
+	return h.runWith(ctx, map[string]any{"NetworkMode": network}, cmd...)
+}
+
+// runWith creates and starts a container with the given HostConfig.
+func (h *host) runWith(ctx context.Context, hostConfig map[string]any, cmd ...string) (id string, err error) {
 	var c struct{ ID string }
-	err = h.call(ctx, "POST", "/containers/create", map[string]any{"Image": imageName, "Cmd": cmd, "HostConfig": map[string]any{"NetworkMode": network}}, &c)
+	err = h.call(ctx, "POST", "/containers/create", map[string]any{"Image": imageName, "Cmd": cmd, "HostConfig": hostConfig}, &c)
 	if err != nil {
 		return "", err
 	}
