@@ -108,7 +108,7 @@ var lines = []line{
 	{text: "The same", name: "gateway", figures: []string{"gateway-tls-short-cpu"}, beside: "HAProxy", other: "gateway-tls-short-cpu-haproxy"},
 }
 
-// runsInTable are the runs of each measurement for the table. All together take about 40 minutes.
+// runsInTable are the runs of each measurement for the table. All together take about 50 minutes.
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
 	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, "data": 3,
