@@ -28,7 +28,8 @@ func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.Serv
 			continue
 		}
 		n, err := r.guard.Networks.Find(ctx, attachment.Target, "swarm")
-		oldIndex := slices.IndexFunc(old.TaskTemplate.Networks, func(x swarm.NetworkAttachmentConfig) bool { return x.Target == cmp.Or(n.ID, attachment.Target) })
+		oldIndex := slices.IndexFunc(old.TaskTemplate.Networks,
+			func(x swarm.NetworkAttachmentConfig) bool { return x.Target == cmp.Or(n.ID, attachment.Target) })
 		switch {
 		case errdefs.IsNotFound(err) && oldIndex >= 0: // the old spec has it too
 			continue
@@ -259,7 +260,8 @@ func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, servic
 	foreign, err := r.foreignStacks(ctx)
 	for _, other := range foreign { // the volume a_b_data is of the stack a_b, not of a
 		// The other stack has the better claim, and the name is in its space or a template could complete it to be.
-		if (len(other) > len(ownStack) || other == ownStack && !granted) && (strings.HasPrefix(literal, other+"_") || templated && strings.HasPrefix(other+"_", literal)) {
+		if (len(other) > len(ownStack) || other == ownStack && !granted) &&
+			(strings.HasPrefix(literal, other+"_") || templated && strings.HasPrefix(other+"_", literal)) {
 			return errs.Deniedf("%s may not use the volume %.255s in a service: the name can be that of another stack's volume. %s",
 				r.id.Name, m.Source, confine.Hint(r.id.Name, "--stack-add", other))
 		}

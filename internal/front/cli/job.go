@@ -58,7 +58,8 @@ func jobCommand(docker command.Cli) *cobra.Command {
 				return nil
 			},
 		},
-		subcommand("history", "Show the runs of a job", "Show the runs of a job that are still in the task history: when they started, how long they took, how they\nended and the last line that they wrote. `skep service logs` shows the rest.",
+		subcommand("history", "Show the runs of a job",
+			"Show the runs of a job that are still in the task history: when they started, how long they took, how they\nended and the last line that they wrote. `skep service logs` shows the rest.",
 			func(ctx context.Context, docker command.Cli, name string) error {
 				j, err := getJob(ctx, docker, name)
 				if err != nil {

@@ -37,7 +37,8 @@ func (s *source) automation(ctx context.Context, svc swarm.Service) (all []autom
 		}
 	}
 	add("Backups", labels.Backup, "%s", labels.BackupTarget, "to %s")
-	add("New images", labels.Follow, "checked every "+shortDuration(labels.Parse(serviceLabels).Follow), labels.FollowAge, "used after %s", labels.FollowWindow, "%s")
+	add("New images", labels.Follow, "checked every "+shortDuration(labels.Parse(serviceLabels).Follow), labels.FollowAge,
+		"used after %s", labels.FollowWindow, "%s")
 	add("Scale", labels.Scale, "%s tasks", labels.ScaleCPU, "at %s CPU", labels.ScaleMemory, "at %s memory",
 		labels.ScaleRequests, "at %s requests a second", labels.ScaleIdle, "none after %s without requests")
 	add("Before updates", labels.HookPre, "%s")

@@ -214,7 +214,8 @@ func removeNode(ctx context.Context, v *visit) (*change, error) {
 	}
 	name := cmp.Or(r.Node.Description.Hostname, r.Node.ID)
 	return &change{
-		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("node", "rm", name), Said: name + " is removed", URL: Path + "nodes",
+		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("node", "rm", name),
+		Said: name + " is removed", URL: Path + "nodes",
 		Notes: []string{"A host that comes back has to join again."},
 		apply: func(ctx context.Context) ([]string, error) {
 			_, err := v.API.NodeRemove(ctx, r.Node.ID, client.NodeRemoveOptions{})

@@ -232,7 +232,8 @@ func updateService(ctx context.Context, v *visit) (*change, error) {
 	}
 	words = append(words, flags...)
 	update, err := v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec, QueryRegistry: newImage}, &change{
-		Title: "Update " + svc.Spec.Name, Button: "Update", Commands: equivalentCommand(append(words, svc.Spec.Name)...), Said: svc.Spec.Name + " is being updated",
+		Title: "Update " + svc.Spec.Name, Button: "Update", Commands: equivalentCommand(append(words, svc.Spec.Name)...),
+		Said: svc.Spec.Name + " is being updated",
 	})
 	if err == nil && len(update.Differences) == 0 {
 		return nil, errs.Invalidf("nothing was changed in the form")
@@ -340,7 +341,8 @@ func (v *visit) ports(spec *swarm.ServiceSpec) (flags []string, err error) {
 		ports = append(ports, p)
 	}
 	for _, line := range slices.Sorted(maps.Keys(oldPorts)) {
-		flags = append([]string{"--publish-rm", strconv.Itoa(int(oldPorts[line].TargetPort)) + "/" + string(cmp.Or(oldPorts[line].Protocol, network.TCP))}, flags...)
+		flags = append([]string{"--publish-rm",
+			strconv.Itoa(int(oldPorts[line].TargetPort)) + "/" + string(cmp.Or(oldPorts[line].Protocol, network.TCP))}, flags...)
 	}
 	spec.EndpointSpec.Ports = ports
 	return flags, nil

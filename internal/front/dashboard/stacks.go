@@ -183,7 +183,8 @@ func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
 	if prune {
 		words = append(words, "--prune")
 	}
-	return withDeployment(plan, &change{Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...), Said: name + " is being deployed", URL: Path + "stacks/" + name}), nil
+	return withDeployment(plan, &change{Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...),
+		Said: name + " is being deployed", URL: Path + "stacks/" + name}), nil
 }
 
 func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) {
@@ -197,15 +198,17 @@ func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) 
 		return nil, err
 	}
 	return withDeployment(plan, &change{
-		Title: fmt.Sprintf("Roll back %s to revision %d", name, n), Button: "Roll back", Commands: equivalentCommand("stack", "rollback", name, strconv.Itoa(n)),
-		Said: name + " is being rolled back", URL: Path + "stacks/" + name,
+		Title: fmt.Sprintf("Roll back %s to revision %d", name, n), Button: "Roll back",
+		Commands: equivalentCommand("stack", "rollback", name, strconv.Itoa(n)),
+		Said:     name + " is being rolled back", URL: Path + "stacks/" + name,
 	}), nil
 }
 
 func (h *Handler) removeStack(_ context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
 	return &change{
-		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name), Said: name + " is removed", URL: Path + "stacks",
+		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name),
+		Said: name + " is removed", URL: Path + "stacks",
 		Notes: []string{"All its services, networks, secrets and configs go, and so does its history. Volumes stay."},
 		apply: func(ctx context.Context) ([]string, error) { return nil, h.stackClient(v).Remove(ctx, name) },
 	}, nil

@@ -32,7 +32,8 @@ func (s *Server) audit(r *http.Request, code int, err error) {
 
 // auditRecord returns the audit record of a request. object names what it concerns, and err may be nil.
 func auditRecord(r *http.Request, object string, code int, err error) cluster.Audited {
-	a := cluster.Audited{Time: time.Now().UTC(), From: access.PeerOf(r.Context()).From, Method: truncateForAudit(r.Method), Path: truncateForAudit(r.URL.Path), Object: truncateForAudit(object), Status: code}
+	a := cluster.Audited{Time: time.Now().UTC(), From: access.PeerOf(r.Context()).From, Method: truncateForAudit(r.Method),
+		Path: truncateForAudit(r.URL.Path), Object: truncateForAudit(object), Status: code}
 	if id := access.Of(r.Context()); id != nil {
 		a.Client = id.Name
 	}

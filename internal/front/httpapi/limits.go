@@ -218,7 +218,8 @@ func (e *exchange) readBody(r *http.Request, maxBytes int64) ([]byte, error) {
 		io.CopyN(io.Discard, r.Body, maxIgnored)
 		return nil, errs.Invalidf("invalid JSON: request body is larger than %d bytes", maxBytes)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, errs.Invalidf("invalid JSON: only %d bytes of the request body arrived within %v, or before other requests needed the memory", len(raw), timeout)
+		return nil, errs.Invalidf("invalid JSON: only %d bytes of the request body arrived within %v, or before other requests needed the memory",
+			len(raw), timeout)
 	case err != nil:
 		return nil, errs.Invalidf("invalid JSON: %v", err)
 	}

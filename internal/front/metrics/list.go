@@ -33,7 +33,8 @@ var (
 	snapshots     = &metric{"swarm_raft_snapshot_latency_seconds", histogram, nil, "Raft snapshot create latency."}
 	schedulingLag = &metric{"swarm_dispatcher_scheduling_delay_seconds", histogram, nil, "Scheduling delay is the time a task takes to go from NEW to RUNNING state."}
 
-	condition         = &metric{"skep_condition", gauge, []string{"condition", "level", "about"}, "1 for each problem of this host, as in the warnings of skep info"}
+	condition = &metric{"skep_condition", gauge, []string{"condition", "level", "about"},
+		"1 for each problem of this host, as in the warnings of skep info"}
 	certificateExpiry = &metric{"skep_node_certificate_expiry_timestamp_seconds", gauge, nil, "Expiry of this node's certificate, which is renewed before"}
 	managers          = &metric{"skep_managers", gauge, []string{"reachable"}, "Number of managers in the Raft group, as seen by this one"}
 	logIndex          = &metric{"skep_state_index", counter, nil, "Index of the last log entry that this manager has applied"}

@@ -312,7 +312,8 @@ func (a *applier) renewAuth(ctx context.Context, s Step) error {
 	if !confine.SameRegistry(image, s.Service.Spec.TaskTemplate.ContainerSpec.Image) {
 		return fmt.Errorf("service %s has got the image %s during the deploy, so it does not get the credentials", s.Name, image)
 	}
-	_, err = a.api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: current.Service.Version, Spec: current.Service.Spec, EncodedRegistryAuth: auth})
+	_, err = a.api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: current.Service.Version,
+		Spec: current.Service.Spec, EncodedRegistryAuth: auth})
 	return err
 }
 

@@ -459,7 +459,8 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 		for _, name := range servicesOf(plan) {
 			tasks += w.state[name].Serving
 		}
-		fmt.Fprintf(docker.Out(), "Stack %s %s: %s, %s%s\n", plan.Stack.Name, state, count(len(plan.Stack.Services), "service"), count(tasks, "task"), unchanged(plan))
+		fmt.Fprintf(docker.Out(), "Stack %s %s: %s, %s%s\n", plan.Stack.Name, state, count(len(plan.Stack.Services), "service"),
+			count(tasks, "task"), unchanged(plan))
 	}
 	return nil
 }

@@ -95,9 +95,10 @@ func keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
 		return true
 	}
 	onHost := slices.ContainsFunc(want.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == "host" })
-	newVolume := slices.ContainsFunc(want.TaskTemplate.ContainerSpec.Mounts, func(m mount.Mount) bool { // a volume that is new to the service may be a host path
-		return !slices.ContainsFunc(old.Spec.TaskTemplate.ContainerSpec.Mounts, func(x mount.Mount) bool { return x.Source == m.Source })
-	})
+	newVolume := slices.ContainsFunc(want.TaskTemplate.ContainerSpec.Mounts,
+		func(m mount.Mount) bool { // a volume that is new to the service may be a host path
+			return !slices.ContainsFunc(old.Spec.TaskTemplate.ContainerSpec.Mounts, func(x mount.Mount) bool { return x.Source == m.Source })
+		})
 	return !onHost && !newVolume &&
 		len(confine.Tasks(&want.TaskTemplate, &a.ClientRights).Without(confine.Tasks(&old.Spec.TaskTemplate, &a.ClientRights))) == 0
 }

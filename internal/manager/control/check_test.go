@@ -76,7 +76,8 @@ func TestMisspeltLabelsAreRefused(t *testing.T) {
 		t.Errorf("invalid boolean label: got %v, want the valid values listed", err)
 	}
 	if _, err := a.Secrets.Create(t.Context(),
-		swarm.SecretSpec{Annotations: swarm.Annotations{Name: "k", Labels: map[string]string{"skep.registri": "x"}}, Data: []byte("x")}); err == nil || !strings.Contains(err.Error(), "the nearest is skep.registry") {
+		swarm.SecretSpec{Annotations: swarm.Annotations{Name: "k", Labels: map[string]string{"skep.registri": "x"}}, Data: []byte("x")}); err == nil ||
+		!strings.Contains(err.Error(), "the nearest is skep.registry") {
 		t.Errorf("a secret: %v", err)
 	}
 	own := map[string]string{labels.Registry: "10.0.0.1:5000", labels.RegistryCA: "x"} // as skep registry start writes them

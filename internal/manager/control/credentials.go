@@ -21,7 +21,8 @@ func inheritedAuth(s *cluster.Service, spec *swarm.ServiceSpec, from string) str
 		return auth
 	}
 	oldContainer := cmp.Or(old, &swarm.ServiceSpec{}).TaskTemplate.ContainerSpec
-	if newContainer := spec.TaskTemplate.ContainerSpec; oldContainer == nil || newContainer == nil || !confine.SameRegistry(oldContainer.Image, newContainer.Image) {
+	if newContainer := spec.TaskTemplate.ContainerSpec; oldContainer == nil || newContainer == nil ||
+		!confine.SameRegistry(oldContainer.Image, newContainer.Image) {
 		return ""
 	}
 	return auth

@@ -59,7 +59,8 @@ func (d *draft) checkDashboardNames() {
 	domains, oldDomains := newRoutes.Domains(), oldRoutes.Domains()
 	for _, name := range names {
 		// Refuse a new route or a new certificate domain for the name, unless the old spec routed the name.
-		if !gateways.RoutesName(oldRoutes, name) && (gateways.RoutesName(newRoutes, name) || slices.Contains(domains, name) && !slices.Contains(oldDomains, name)) {
+		if !gateways.RoutesName(oldRoutes, name) &&
+			(gateways.RoutesName(newRoutes, name) || slices.Contains(domains, name) && !slices.Contains(oldDomains, name)) {
 			d.addConflict(invalid("the host name %s belongs to the dashboard (skep access enable): choose another one", name))
 		}
 	}

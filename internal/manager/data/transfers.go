@@ -112,9 +112,10 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	}
 	switch from := v.Node(t.From); {
 	case r.Source == cluster.FromExisting:
-		t.Volumes = slices.DeleteFunc(t.Volumes, func(x cluster.TransferVolume) bool { // skip volumes without a set-aside copy: a restore may have replaced only some
-			return suffix != "" && t.From == t.To && x.Name != o.Name && v.LocalVolume(x.Name+suffix).CopyOn(t.To) == nil
-		})
+		t.Volumes = slices.DeleteFunc(t.Volumes,
+			func(x cluster.TransferVolume) bool { // skip volumes without a set-aside copy: a restore may have replaced only some
+				return suffix != "" && t.From == t.To && x.Name != o.Name && v.LocalVolume(x.Name+suffix).CopyOn(t.To) == nil
+			})
 		for i, volume := range t.Volumes {
 			c := v.LocalVolume(volume.Name + suffix).CopyOn(t.To)
 			if c == nil && suffix != "" && volume.Name != o.Name { // an empty volume is not set aside

@@ -178,7 +178,8 @@ func mayProve(v store.View, serviceLabels map[string]string, name string) bool {
 		})
 	}
 	author := cluster.AuthorOf(serviceLabels)
-	if !author.Scoped() && !strings.HasPrefix(serviceLabels[labels.Middlewares], labels.MiddlewaresPrivate) || author.Scoped() && listsName(author.ClientRights) {
+	if !author.Scoped() && !strings.HasPrefix(serviceLabels[labels.Middlewares], labels.MiddlewaresPrivate) ||
+		author.Scoped() && listsName(author.ClientRights) {
 		return true
 	}
 	return slices.ContainsFunc(store.Grants.List(v), func(g *cluster.Grant) bool {

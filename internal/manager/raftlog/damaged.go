@@ -33,7 +33,8 @@ func (e *DamagedError) Unwrap() error { return e.Err }
 // damaged returns err as a *DamagedError, unless it is about the machine's resources, a read-only file
 // system or permissions, so that the log may be intact.
 func (l *Log) damaged(err error) error {
-	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES, syscall.EPERM} {
+	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EMFILE, syscall.ENFILE,
+		syscall.ENOMEM, syscall.EACCES, syscall.EPERM} {
 		if errors.Is(err, errno) {
 			return err
 		}

@@ -122,7 +122,8 @@ func New(cfg Config) (*Log, error) {
 	cfg.Limits = cfg.Limits.withDefaults()
 	l := &Log{
 		cfg: cfg, leadership: make(chan bool, 1),
-		proposals: newQueue(), closing: make(chan struct{}), down: make(chan struct{}), meta: &metadb.BoltMetaDB{}, writeErr: &writeError{health: cfg.Health, dir: cfg.Dir},
+		proposals: newQueue(), closing: make(chan struct{}), down: make(chan struct{}), meta: &metadb.BoltMetaDB{},
+		writeErr: &writeError{health: cfg.Health, dir: cfg.Dir},
 	}
 	l.gate, l.leaderWatch = newGate(l), &leaderWatch{log: l}
 	if err := l.open(); err != nil {

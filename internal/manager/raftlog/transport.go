@@ -92,7 +92,8 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddr
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	wrapped := &pipeline{AppendPipeline: p, repeat: t.repeat, patience: 2 * t.timeout, ioLock: keylock.NewMutex(), news: make(chan uint64, 1), cancel: cancel, ended: ctx.Done()}
+	wrapped := &pipeline{AppendPipeline: p, repeat: t.repeat, patience: 2 * t.timeout, ioLock: keylock.NewMutex(),
+		news: make(chan uint64, 1), cancel: cancel, ended: ctx.Done()}
 	t.mu.Lock()
 	t.pipelines[id] = wrapped
 	t.mu.Unlock()

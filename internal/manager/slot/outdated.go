@@ -31,7 +31,8 @@ func compareSpecs(cur, other *swarm.ServiceSpec) specChange {
 	if !sameEndpoint(cur.EndpointSpec, other.EndpointSpec) || cur.Labels[labels.SecretEnv] != other.Labels[labels.SecretEnv] ||
 		cluster.Shares(cur) != cluster.Shares(other) || // with skep.weight, tasks join the ingress network
 		cluster.DNSRR(cur) && cur.Labels[labels.IP] != other.Labels[labels.IP] || // with dnsrr, skep.ip is the address of the task
-		cluster.HostPorts(cur) && (cur.Labels[labels.PublishAddress] != other.Labels[labels.PublishAddress] || cur.Labels[labels.PublishSources] != other.Labels[labels.PublishSources]) {
+		cluster.HostPorts(cur) && (cur.Labels[labels.PublishAddress] != other.Labels[labels.PublishAddress] ||
+			cur.Labels[labels.PublishSources] != other.Labels[labels.PublishSources]) {
 		return specDifferent
 	}
 	if same(cur.TaskTemplate, other.TaskTemplate) {

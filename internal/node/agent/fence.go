@@ -77,6 +77,7 @@ func (f *fence) takeExpired(now time.Time) (ids []string) {
 func (a *Agent) stopFenced(ids []string) {
 	for _, id := range ids {
 		a.log.Warn("no manager is reachable: stopping the task because of its service's fence label", "task", id, "since", a.fence.lostAt)
-		a.send(id, taskUpdate{fenceErr: fmt.Sprintf("no manager has answered this node since %s (%s)", a.fence.lostAt.UTC().Format(time.TimeOnly), labels.Fence)})
+		a.send(id, taskUpdate{fenceErr: fmt.Sprintf("no manager has answered this node since %s (%s)",
+			a.fence.lostAt.UTC().Format(time.TimeOnly), labels.Fence)})
 	}
 }

@@ -57,7 +57,8 @@ func (r *stepRun) do(ctx context.Context, s step) outcome {
 	retry := s == stop || s == remove || ctx.Err() != nil || temporary(out.err) // whether an error is retried
 	// Unmount only if this step ends a task with volumes: by a permanent error, or by a terminal state. The step release
 	// unmounts them itself, and a task that was terminal before the step has none mounted.
-	if len(r.task.Volumes) == 0 || s == release || r.status.State.Terminal() || out.err != nil && retry || out.err == nil && !out.status(r.status).State.Terminal() {
+	if len(r.task.Volumes) == 0 || s == release || r.status.State.Terminal() || out.err != nil && retry ||
+		out.err == nil && !out.status(r.status).State.Terminal() {
 		return out
 	}
 	r.note(ctx, func(st *cluster.Status) { st.Serving = false })

@@ -129,7 +129,8 @@ type room struct{ bytes, files, maxBytes int64 }
 type fullError struct{ maxBytes int64 }
 
 func (e *fullError) Error() string {
-	return fmt.Sprintf("the build context takes more than %s, nine tenths of what is free on the disk: leave files out by .dockerignore", units.HumanSize(float64(e.maxBytes)))
+	return fmt.Sprintf("the build context takes more than %s, nine tenths of what is free on the disk: leave files out by .dockerignore",
+		units.HumanSize(float64(e.maxBytes)))
 }
 
 func roomIn(dir string) (*room, error) {

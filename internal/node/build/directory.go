@@ -129,7 +129,8 @@ func (d *directory) snapshotFrom(ctx context.Context, c session.Caller) (_ cache
 // requestMetadata returns the gRPC metadata that tells a BuildKit client which files to send.
 func (d *directory) requestMetadata() metadata.MD {
 	all := metadata.MD{"dir-name": {d.localID.Name}}
-	for k, v := range map[string][]string{"include-patterns": d.localID.IncludePatterns, "exclude-patterns": d.localID.ExcludePatterns, "followpaths": d.localID.FollowPaths} {
+	for k, v := range map[string][]string{"include-patterns": d.localID.IncludePatterns, "exclude-patterns": d.localID.ExcludePatterns,
+		"followpaths": d.localID.FollowPaths} {
 		if v != nil {
 			all[k] = v
 		}

@@ -118,7 +118,8 @@ func suffixOf(owner string, owners map[string]string) string {
 
 // firewallConfig returns the configuration of the host's firewall.
 func (id *identity) firewallConfig(ns netns.NsHandle, cfg Config) firewall.Config {
-	return firewall.Config{NS: ns, Owner: id.owner, Suffix: id.suffix, Off: cfg.NoRules, Off6: cfg.NoRules6, Passes: cfg.acceptMark, NoEgressHook: cfg.NoEgressHook, Bus: cfg.Bus, Health: cfg.Health, Log: cfg.Log}
+	return firewall.Config{NS: ns, Owner: id.owner, Suffix: id.suffix, Off: cfg.NoRules, Off6: cfg.NoRules6,
+		Passes: cfg.acceptMark, NoEgressHook: cfg.NoEgressHook, Bus: cfg.Bus, Health: cfg.Health, Log: cfg.Log}
 }
 
 func (id *identity) close() { _ = id.alive.Close() }

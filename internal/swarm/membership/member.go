@@ -187,7 +187,8 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 		m.cfg.Health.Set(health.DataPath, ownTunnel, err.Error())
 	}
 	run, before := st.run()
-	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(), DataAddr: st.dataAddr(), SupportedFormat: store.Format, Tunnel: tunnel}
+	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(),
+		DataAddr: st.dataAddr(), SupportedFormat: store.Format, Tunnel: tunnel}
 	h.PortOffset, h.ESP, h.WireGuard = m.cfg.DataPath()
 	h.HostSubnets = m.subnets.get(m.cfg)
 	if m.cfg.Disk != nil {

@@ -38,7 +38,8 @@ type mesh struct {
 func newMesh(ns netns.NsHandle, cfg Config, wire *wire) *mesh {
 	return &mesh{
 		cfg: cfg, ns: ns, wire: wire, table: firewall.MeshTable + cfg.Suffix,
-		ports:  &meshPorts{table: cfg.Ports, six: hostport.HasIPv6(ns), held: map[hostport.Key]bool{}, taken: map[hostport.Key]string{}, searchedAt: map[hostport.Key]time.Time{}, activity: newActivity(cfg.InUse)},
+		ports: &meshPorts{table: cfg.Ports, six: hostport.HasIPv6(ns), held: map[hostport.Key]bool{},
+			taken: map[hostport.Key]string{}, searchedAt: map[hostport.Key]time.Time{}, activity: newActivity(cfg.InUse)},
 		floats: floatingip.New(cfg.Links, ns, cfg.Log),
 	}
 }

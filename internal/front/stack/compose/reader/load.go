@@ -101,10 +101,11 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 // load reads the files with compose-go, which checks them against the schema unless schemaValid is set.
 func (p *Project) load(ctx context.Context, name string, details types.ConfigDetails, src compose.Source, schemaValid bool) (*types.Project, error) {
 	sizes := sizesOf(details.Environment)
-	guard := &guard{asked: map[string]bool{}, seen: map[string]bool{}, read: map[string]bool{}, dirs: []string{details.WorkingDir}, checkEnvFile: func(file string) error {
-		defer clear(p.referred) // notes about unset variables must not be attributed to this env file
-		return p.checkEnvFile(file, sizes)
-	}, literal: src.Literal, alone: src.Alone}
+	guard := &guard{asked: map[string]bool{}, seen: map[string]bool{}, read: map[string]bool{}, dirs: []string{details.WorkingDir},
+		checkEnvFile: func(file string) error {
+			defer clear(p.referred) // notes about unset variables must not be attributed to this env file
+			return p.checkEnvFile(file, sizes)
+		}, literal: src.Literal, alone: src.Alone}
 	if src.Literal {
 		for _, f := range details.ConfigFiles {
 			if err := guard.checkIncludes(f.Content); err != nil {

@@ -15,7 +15,8 @@ import (
 // stands for the swarm's default, which is to restart always.
 func (c converter) restartPolicy(s types.ServiceConfig, p *types.RestartPolicy, job bool) (*swarm.RestartPolicy, error) {
 	if p != nil {
-		return &swarm.RestartPolicy{Condition: swarm.RestartPolicyCondition(p.Condition), Delay: toDuration(p.Delay), MaxAttempts: p.MaxAttempts, Window: toDuration(p.Window)}, nil
+		return &swarm.RestartPolicy{Condition: swarm.RestartPolicyCondition(p.Condition), Delay: toDuration(p.Delay),
+			MaxAttempts: p.MaxAttempts, Window: toDuration(p.Window)}, nil
 	}
 	parsed, err := opts.ParseRestartPolicy(s.Restart)
 	if err != nil {
