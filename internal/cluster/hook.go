@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -89,6 +90,13 @@ func (s *Service) Written() (spec *swarm.ServiceSpec, auth string) {
 		return s.Hook.Next, s.Hook.NextAuth
 	}
 	return s.Spec, s.RegistryAuth
+}
+
+// Specs returns the specs that a service has or may get without a new write: the current one, the one that waits for a
+// hook, and the previous one.
+func (s *Service) Specs() []*swarm.ServiceSpec {
+	written, _ := s.Written()
+	return slices.Compact(slices.DeleteFunc([]*swarm.ServiceSpec{s.Spec, written, s.Previous}, func(spec *swarm.ServiceSpec) bool { return spec == nil }))
 }
 
 // Updating reports whether tasks are being replaced in an update or a rollback.

@@ -399,9 +399,8 @@ func (p *planner) hostPorts() map[port]bool {
 	}
 	p.onHosts = map[port]bool{}
 	for _, s := range p.v.Services() {
-		latestSpec, _ := s.Written()
-		for _, spec := range []*swarm.ServiceSpec{s.Spec, latestSpec, s.Previous} {
-			if spec == nil || spec.EndpointSpec == nil {
+		for _, spec := range s.Specs() {
+			if spec.EndpointSpec == nil {
 				continue
 			}
 			for _, pc := range spec.EndpointSpec.Ports {

@@ -98,12 +98,8 @@ func (d *draft) eachPayload(f func(noun string, o swarm.Annotations, createdAt t
 // The label skep.weight refers to a service by name, and another service may have had that name when the label was
 // checked.
 func (d *draft) checkShareOwners() {
-	for _, s := range d.v.Services() {
-		latestSpec, _ := s.Written()
-		for _, spec := range []*swarm.ServiceSpec{s.Spec, latestSpec, s.Previous} {
-			if spec == nil || !cluster.Shares(spec) {
-				continue
-			}
+	for _, s := range d.v.SharingServices() {
+		for _, spec := range s.Specs() {
 			if share := s.OptionsOf(spec).Weight; share == nil || share.Of != d.spec.Name {
 				continue
 			}

@@ -15,6 +15,7 @@ func (s *Store) Fork() *Store {
 	t := &x.tables
 	t.specs.own(x.gen)
 	t.unread.own(x.gen)
+	t.sharing.own(x.gen)
 	t.tasks.own(x.gen)
 	t.byService.own(x.gen)
 	t.byNode.own(x.gen)

@@ -27,7 +27,7 @@ type Noun[T any] struct {
 	settle       func(x *tx, c *Change, old, n *T) error // sets the fields that the store maintains
 	loaded       func(x *tx, o *T, text []byte) error    // handles an object from a snapshot
 	logged       func(t *tables, o *T) *T                // returns the object without observed state
-	recordChange func(t *tables, was, is *T)             // records a change for views; see ObjectChange
+	recordChange func(x *tx, was, is *T)                 // records a change for views; see ObjectChange
 }
 
 // Head contains what all objects have. Name is unique within the kind, or empty.
@@ -107,7 +107,7 @@ var (
 			return headOf(o.ID, &o.Meta, o.Spec, func(s *swarm.ServiceSpec) string { return s.Name })
 		},
 		Summarize: summarizeService, settle: (*tx).settleService, loaded: (*tx).loadedService,
-		recordChange: func(t *tables, was, is *cluster.Service) { t.serviceChanges.add(was, is) },
+		recordChange: (*tx).recordService,
 	}
 	Grants = &Noun[cluster.Grant]{
 		Kind: KindGrant, Name: "access", Taken: "access %s already exists",

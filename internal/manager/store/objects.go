@@ -91,7 +91,7 @@ func (o *objects[T]) put(x *tx, old, obj *T) {
 	o.all = &listing[T]{}
 	x.touch(o.noun.Kind)
 	if o.noun.recordChange != nil {
-		o.noun.recordChange(&x.tables, old, obj)
+		o.noun.recordChange(x, old, obj)
 	}
 	var was, is Head
 	if old != nil {

@@ -80,6 +80,7 @@ type tables struct {
 	byKind  [kindLimit]table
 	specs   index[*spec]
 	unread  index[unread]
+	sharing index[*cluster.Service] // by id; see SharingServices
 
 	tasks     index[byID]
 	allTasks  *listing[cluster.Task]
@@ -101,6 +102,7 @@ func newTables(rows []Row) *tables {
 	t := &tables{
 		specs:     newIndex(lessSpec),
 		unread:    newIndex(lessUnread),
+		sharing:   newIndex(func(a, b *cluster.Service) bool { return a.ID < b.ID }),
 		tasks:     newIndex(lessByID),
 		allTasks:  &listing[cluster.Task]{},
 		byService: newIndex(lessInService),
