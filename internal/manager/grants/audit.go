@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/klauspost/compress/snappy"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -62,7 +63,7 @@ func decodeRecords(b *cluster.AuditBatch) (records []cluster.Audited, err error)
 	if err != nil {
 		return nil, err
 	}
-	err = json.Unmarshal(text, &records)
+	err = jsonv2.Unmarshal(text, &records) // for speed: each trim decodes the whole log
 	return records, err
 }
 
