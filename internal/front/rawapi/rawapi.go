@@ -102,6 +102,10 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	switch {
 	case unknown || resp.StatusCode == http.StatusNotImplemented:
 		return nil, errs.NotImplementedf("%s", message)
+	case resp.StatusCode == http.StatusBadRequest:
+		return nil, errs.Invalidf("%s", message)
+	case resp.StatusCode == http.StatusConflict:
+		return nil, errs.Conflictf("%s", message)
 	case resp.StatusCode == http.StatusNotFound:
 		return nil, errs.NotFoundf("%s", message)
 	case resp.StatusCode == http.StatusForbidden:
