@@ -137,8 +137,11 @@ func TestSyslog(t *testing.T) {
 		}
 		b.end(patient)
 	}
-	if _, err := start(t, logger(t), Syslog, "syslog-address", "tcp+tls://"+secure.Addr().String()); err == nil || !strings.Contains(err.Error(), "certificate signed by unknown authority") {
-		t.Errorf("an unknown server: %v", err)
+	for _, opts := range [][]string{nil, {"syslog-tls-skip-verify", "false"}} {
+		_, err := start(t, logger(t), Syslog, append(opts, "syslog-address", "tcp+tls://"+secure.Addr().String())...)
+		if err == nil || !strings.Contains(err.Error(), "certificate signed by unknown authority") {
+			t.Errorf("an unknown server with the options %q: %v", opts, err)
+		}
 	}
 }
 

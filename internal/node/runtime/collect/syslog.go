@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -88,7 +89,10 @@ func syslogTLS(opts map[string]string) (*tls.Config, error) {
 			return nil, fmt.Errorf("%s: %s is not a file of at most %d MB", key, opts[key], maxPEM>>20)
 		}
 	}
-	_, unverified := opts["syslog-tls-skip-verify"] // the option's presence counts, whatever its value
+	value, unverified := opts["syslog-tls-skip-verify"]
+	if skip, err := strconv.ParseBool(value); err == nil { // any other value means true, as in Docker
+		unverified = skip
+	}
 	return tlsconfig.Client(tlsconfig.Options{
 		CAFile: opts["syslog-tls-ca-cert"], CertFile: opts["syslog-tls-cert"], KeyFile: opts["syslog-tls-key"],
 		InsecureSkipVerify: unverified,
