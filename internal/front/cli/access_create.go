@@ -111,7 +111,10 @@ func accessRotateCommand(cli command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rotate [OPTIONS] NAME", Short: "Replace the certificate and token of a remote client",
 		Long: `Replace the certificate and token of a remote client. The old ones are refused
-at once, and browsers that are signed in with this access are signed out.`,
+at once, and browsers that are signed in with this access are signed out.
+
+The new certificate replaces this user's Docker context NAME, even one for another
+swarm. To keep that context, use --no-context and --dir.`,
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var c credentials
