@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"golang.org/x/crypto/bcrypt"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // dockerHosts are servers with sshd and Debian's Docker. After a move, their command docker reaches skep.
@@ -25,6 +27,7 @@ type dockerHosts struct {
 
 // newDockerHosts starts Docker on servers. That of c has its data on another mount than skep.
 func newDockerHosts(t *testing.T, settings map[string]any, names ...string) *dockerHosts {
+	testenv.NeedRoot(t)
 	programs, err := filepath.EvalSymlinks(filepath.Join(repo(), ".cache/clients/docker-"+cmp.Or(os.Getenv("SKEP_DOCKER"), "bookworm")))
 	if err != nil {
 		t.Fatalf("%v: `make test` unpacks Docker", err)
