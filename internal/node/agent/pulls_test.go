@@ -5,6 +5,7 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +14,17 @@ import (
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
+
+// nameServer gets all lookups of the tests. While it is nil, they fail.
+var nameServer atomic.Pointer[net.UDPAddr]
+
+// TestMain replaces the resolver before any goroutine runs, because each dial reads that variable.
+func TestMain(m *testing.M) {
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return net.DialUDP("udp4", nil, nameServer.Load())
+	}}
+	m.Run()
+}
 
 func withImage(ref string) change {
 	return func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image = ref }
@@ -39,10 +51,8 @@ func TestASilentNameServerShowsInTheTask(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	defer func(r *net.Resolver) { net.DefaultResolver = r }(net.DefaultResolver)
-	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("udp4", silent.LocalAddr().String())
-	}}
+	nameServer.Store(silent.LocalAddr().(*net.UDPAddr))
+	defer nameServer.Store(nil)
 	a := agent.New(agent.Config{
 		Dir: filepath.Join(h.root, "agent"), RunDir: filepath.Join(h.root, "agent-run"), Runtime: h, Network: &agenttest.Network{},
 	})
