@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -149,7 +150,10 @@ func testLargeTransfer(t *testing.T, c *tcpConn) {
 
 // traffic counts packets: those to the port of WireGuard, ESP packets, and those that are plain VXLAN
 // or contain the secret.
-type traffic struct{ port, esp, clear int }
+type traffic struct {
+	port, esp, clear int
+	clearWith        []netip.Addr // sources and destinations of plain VXLAN
+}
 
 // capture captures packets on the hosts' link. The returned function stops it and returns the counts.
 func capture(t *testing.T, l *lab) func() traffic {
@@ -187,9 +191,9 @@ func capture(t *testing.T, l *lab) func() traffic {
 					continue
 				}
 			}
-			proto, udp := buf[14+9], 14+20
+			proto, udp, addrs := buf[14+9], 14+20, buf[14+12:14+20]
 			if binary.BigEndian.Uint16(buf[12:]) == unix.ETH_P_IPV6 {
-				proto, udp = buf[14+6], 14+40
+				proto, udp, addrs = buf[14+6], 14+40, buf[14+8:14+40]
 			}
 			port := binary.BigEndian.Uint16(buf[udp+2:])
 			switch {
@@ -199,6 +203,10 @@ func capture(t *testing.T, l *lab) func() traffic {
 				got.port++
 			case port == 4789 || port == 4793:
 				got.clear++
+				for raw := range slices.Chunk(addrs, len(addrs)/2) {
+					addr, _ := netip.AddrFromSlice(raw)
+					got.clearWith = append(got.clearWith, addr)
+				}
 			}
 			if bytes.Contains(buf[:n], secret[:20]) {
 				got.clear++

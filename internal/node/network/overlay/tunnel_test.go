@@ -194,7 +194,8 @@ func TestEachNodeIsReachedByOneMethod(t *testing.T) {
 			if err == nil {
 				_, err = io.ReadFull(c, make([]byte, len(secret)))
 			}
-			if got := wire(); err != nil || got.clear > 0 != slices.Contains(withESP, to) {
+			// Packets for the other host do not count: its earlier connections are still open.
+			if got := wire(); err != nil || slices.Contains(got.clearWith, p.data(to)) != slices.Contains(withESP, to) {
 				t.Errorf("hosts %v have IPsec, from 1 to %d: %+v, %v", withESP, to, got, err)
 			}
 			defer c.Close()
