@@ -152,7 +152,7 @@ func testLargeTransfer(t *testing.T, c *tcpConn) {
 // or contain the secret.
 type traffic struct {
 	port, esp, clear int
-	clearWith        []netip.Addr // sources and destinations of plain VXLAN
+	clearWith        []netip.Addr // sources and destinations of the clear ones
 }
 
 // capture captures packets on the hosts' link. The returned function stops it and returns the counts.
@@ -196,6 +196,7 @@ func capture(t *testing.T, l *lab) func() traffic {
 				proto, udp, addrs = buf[14+6], 14+40, buf[14+8:14+40]
 			}
 			port := binary.BigEndian.Uint16(buf[udp+2:])
+			before := got.clear
 			switch {
 			case proto == unix.IPPROTO_ESP:
 				got.esp++
@@ -203,13 +204,15 @@ func capture(t *testing.T, l *lab) func() traffic {
 				got.port++
 			case port == 4789 || port == 4793:
 				got.clear++
+			}
+			if bytes.Contains(buf[:n], secret[:20]) {
+				got.clear++
+			}
+			if got.clear > before {
 				for raw := range slices.Chunk(addrs, len(addrs)/2) {
 					addr, _ := netip.AddrFromSlice(raw)
 					got.clearWith = append(got.clearWith, addr)
 				}
-			}
-			if bytes.Contains(buf[:n], secret[:20]) {
-				got.clear++
 			}
 		}
 	})
