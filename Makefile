@@ -39,7 +39,7 @@ help: ## Show the targets
 build: deps runtime ## Build bin/skep, the command line, and bin/skepd, which has the daemon; GOARCH=arm64: into bin/arm64
 	@echo "building skepd and skep, which takes some minutes the first time" >&2
 	@go build -ldflags '$(LDFLAGS)' -o $(OUT)/skepd ./cmd/skep
-	@go build -ldflags '$(LDFLAGS)' -o $(OUT)/skep ./cmd/client
+	@scripts/build-client.sh -ldflags '$(LDFLAGS)' -o $(OUT)/skep
 	@ls -lh $(OUT)/skep $(OUT)/skepd | awk '{print "built " $$9 ", " $$5}'
 
 .PHONY: packages

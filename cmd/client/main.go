@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/front/cli"
 	"github.com/skep-dev/skep/internal/front/stack"
+	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/version"
 )
@@ -19,5 +20,5 @@ func main() {
 	os.Exit(cli.Run(context.Background(), cli.Invocation{
 		Name: cli.NameOf(os.Args[0]), Args: os.Args[1:],
 		Version: build.Version, Commit: build.Commit, Built: build.Time,
-	}.Stubs(stack.Lists, stack.WithoutFiles)))
+	}.Stubs(stack.Lists, stack.WithoutBuilds(reader.Read))))
 }

@@ -10,6 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -102,17 +104,64 @@ func TestStacksAreListedAlike(t *testing.T) {
 	}
 }
 
-// TestWithoutTheFullProgram: without skepd, the client runs the commands that it can, and otherwise names the
-// missing program.
-func TestWithoutTheFullProgram(t *testing.T) {
+// TestComposeFilesAreReadAlike: the patch of the small program's schema library changes no result.
+func TestComposeFilesAreReadAlike(t *testing.T) {
+	small, full := copyAlone(t), testenv.Program(t, "skepd")
+	t.Chdir(t.TempDir())
+	t.Setenv("DOCKER_CONFIG", t.TempDir())
+	t.Setenv("DOCKER_HOST", "unix://"+filepath.Join(t.TempDir(), "none.sock"))
+	for name, text := range map[string]string{
+		"good.yml":  "services: {web: {image: 'web:${TAG:-1}', ports: ['80'], devices: [/dev/null]}}",
+		"more.yml":  "services: {web: {deploy: {replicas: 2}}}",
+		"wrong.yml": "services: {web: {image: web, prots: ['80']}}",
+	} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for line, want := range map[string]string{
+		"config -c good.yml": "image: web:1", "config -c good.yml -c more.yml": "replicas: 2", "config -c wrong.yml": "prots",
+		"config --skip-interpolation -c good.yml": "${TAG:-1}", "config -c none.yml": "none.yml", "config": "--compose-file",
+		"config x": "accepts no arguments", "config --nosuch": "--nosuch", "export": "at least 1 argument", "export app": "none.sock",
+	} {
+		got := runAs(t, small, "skep", "stack "+line)
+		if diff := cmp.Diff(runAs(t, full, "skep", "stack "+line), got); diff != "" || !strings.Contains(got, want) {
+			t.Errorf("stack %s printed\n%s\nwant %q in it, and no difference (-full +small):\n%s", line, got, want, diff)
+		}
+	}
+}
+
+// TestNoSchemaIsCompiledAtTheStart: without its patch, the schema library makes 21,000 allocations in every command.
+func TestNoSchemaIsCompiledAtTheStart(t *testing.T) {
+	t.Setenv("GODEBUG", "inittrace=1")
+	trace := runAs(t, testenv.Program(t, "skep"), "skep", "--version")
+	found := regexp.MustCompile(`init github.com/santhosh-tekuri/jsonschema/v6 .* (\d+) allocs`).FindStringSubmatch(trace)
+	if found == nil {
+		t.Fatalf("the schema library is not in the trace:\n%s", trace)
+	}
+	if allocations, _ := strconv.Atoi(found[1]); allocations > 1000 {
+		t.Errorf("%s, want at most 1,000", found[0])
+	}
+}
+
+// copyAlone returns a copy of the small program that has no skepd beside it.
+func copyAlone(t *testing.T) string {
+	t.Helper()
 	program, err := os.ReadFile(testenv.Program(t, "skep"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	alone := filepath.Join(t.TempDir(), "skep")
-	if err := os.WriteFile(alone, program, 0o700); err != nil {
+	path := filepath.Join(t.TempDir(), "skep")
+	if err := os.WriteFile(path, program, 0o700); err != nil {
 		t.Fatal(err)
 	}
+	return path
+}
+
+// TestWithoutTheFullProgram: without skepd, the client runs the commands that it can, and otherwise names the
+// missing program.
+func TestWithoutTheFullProgram(t *testing.T) {
+	alone := copyAlone(t)
 	if got := runAs(t, alone, "skep", "context ls"); !strings.HasSuffix(got, "exit 0") {
 		t.Error(got)
 	}
@@ -137,7 +186,6 @@ func TestClientStaysSmall(t *testing.T) {
 	for name := range strings.Lines(string(out)) {
 		for _, heavy := range []string{
 			"github.com/moby/buildkit/", "github.com/containerd/containerd/", "github.com/hashicorp/", "github.com/google/nftables", "github.com/vishvananda/",
-			"github.com/santhosh-tekuri/jsonschema", "github.com/compose-spec/",
 			"github.com/skep-dev/skep/internal/node/", "github.com/skep-dev/skep/internal/manager/",
 		} {
 			if strings.HasPrefix(name, heavy) {

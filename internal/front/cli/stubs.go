@@ -15,7 +15,7 @@ import (
 )
 
 // Go initialises every linked package when a program starts. So the command line is also a separate program,
-// without the libraries of the daemon, of builds and of Compose files. Commands that need these are stubs
+// without the libraries of the daemon and of builds. Commands that need these are stubs
 // there: they appear in the help, and execute the full program.
 
 // FullProgram is the name of the program that has all commands. If it is called by this name, it is the daemon.

@@ -34,11 +34,8 @@ func extend(docker command.Cli, group *cobra.Command, read Reader, builder Build
 			complete = c.ValidArgsFunction
 		}
 	}
-	own := []*cobra.Command{
-		deployCommand(docker, read, builder, call), diffCommand(docker, read, builder, call), configCommand(docker, read),
-		exportCommand(docker, read),
-	}
-	for _, c := range append(own, WithoutFiles(docker, call)...) {
+	own := []*cobra.Command{deployCommand(docker, read, builder, call), diffCommand(docker, read, builder, call)}
+	for _, c := range append(own, WithoutBuilds(read)(docker, call)...) {
 		c.DisableFlagsInUseLine = true
 		if c.ValidArgsFunction == nil {
 			c.ValidArgsFunction = complete
@@ -47,9 +44,14 @@ func extend(docker command.Cli, group *cobra.Command, read Reader, builder Build
 	}
 }
 
-// WithoutFiles returns the commands that read no Compose file.
-func WithoutFiles(docker command.Cli, call Call) []*cobra.Command {
-	return []*cobra.Command{removeCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker, call)}
+// WithoutBuilds returns a function that makes the commands that need no Builder.
+func WithoutBuilds(read Reader) func(command.Cli, Call) []*cobra.Command {
+	return func(docker command.Cli, call Call) []*cobra.Command {
+		return []*cobra.Command{
+			configCommand(docker, read), exportCommand(docker, read), removeCommand(docker),
+			logsCommand(docker), historyCommand(docker), rollbackCommand(docker, call),
+		}
+	}
 }
 
 // checkName refuses invalid stack names. The name is the prefix of all names in the stack.
