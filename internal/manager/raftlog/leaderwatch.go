@@ -24,7 +24,8 @@ import (
 // It then makes Raft start an election at once, as in a transfer of leadership. Raft's rules
 // decide the result, so a mistake can only cause a change of leader.
 type leaderWatch struct {
-	log *Log
+	log   *Log
+	pacer pacer
 
 	lost string // the lost leader, until there is another one; only run uses it
 
@@ -35,7 +36,7 @@ type leaderWatch struct {
 }
 
 // silence is how long a leader may be silent before leaderWatch checks it. Raft sends heartbeats
-// every tenth to fifth of a tick.
+// at least every fifth of a tick.
 func (l *Log) silence() time.Duration { return l.cfg.Tick / 4 }
 
 func (w *leaderWatch) run(ctx context.Context) {
@@ -58,8 +59,8 @@ func (w *leaderWatch) run(ctx context.Context) {
 // check checks the leader once and returns the time until the next check.
 func (w *leaderWatch) check(ctx context.Context) time.Duration {
 	l := w.log
-	if l.raft.State() == raft.Leader {
-		return l.cfg.Tick
+	if next := w.pacer.beat(); l.raft.State() == raft.Leader { // a leader has nobody to watch, so the pacer uses this timer
+		return next
 	}
 	if l.raft.State() != raft.Follower || l.mark.get().Lost {
 		return l.silence()

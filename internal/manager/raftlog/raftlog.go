@@ -125,7 +125,7 @@ func New(cfg Config) (*Log, error) {
 		proposals: newQueue(), closing: make(chan struct{}), down: make(chan struct{}), meta: &metadb.BoltMetaDB{},
 		writeErr: &writeError{health: cfg.Health, dir: cfg.Dir},
 	}
-	l.gate, l.leaderWatch = newGate(l), &leaderWatch{log: l}
+	l.gate, l.leaderWatch = newGate(l), &leaderWatch{log: l, pacer: pacer{log: l}}
 	if err := l.open(); err != nil {
 		if l.wal != nil {
 			err = errors.Join(err, l.wal.Close())
