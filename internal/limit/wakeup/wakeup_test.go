@@ -6,6 +6,15 @@ import (
 	"time"
 )
 
+func TestShortWaitsAreNotRounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		if got := (<-After(100 * time.Millisecond)).Sub(start); got != 100*time.Millisecond {
+			t.Errorf("woken after %v, want 100ms", got)
+		}
+	})
+}
+
 func TestChecksThatStartApartWakeTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now() // a full second

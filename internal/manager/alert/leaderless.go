@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -35,7 +36,7 @@ func (l *Leaderless) Run(ctx context.Context) error {
 	var since, retryAt time.Time
 	for {
 		select {
-		case <-time.After(leaderPoll):
+		case <-wakeup.After(leaderPoll):
 		case <-ctx.Done():
 			return nil
 		}

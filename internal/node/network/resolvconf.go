@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/disk/faultfs"
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/node/network/dns"
 )
 
@@ -27,7 +28,7 @@ func (f *files) followHost(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(resolvConfInterval):
+		case <-wakeup.After(resolvConfInterval):
 		}
 		current := dns.ReadResolvConf(f.cfg.ResolvConf)
 		if len(current.Servers) == 0 || bytes.Equal(current.Text(), previous.Text()) {

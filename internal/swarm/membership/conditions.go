@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -56,12 +57,10 @@ func (m *member) reportNoLeader(ctx context.Context) error {
 func (mgr *manager) reportUnreachable(ctx context.Context) error {
 	board := mgr.m.cfg.Health
 	defer board.Replace(health.ManagerUnreachable, nil)
-	tick := time.NewTicker(mgr.m.ticks(1))
-	defer tick.Stop()
 	var reasons map[string]string // by node id
 	for {
 		select {
-		case <-tick.C:
+		case <-wakeup.After(mgr.m.ticks(1)):
 		case <-ctx.Done():
 			return nil
 		}

@@ -7,8 +7,8 @@ import (
 )
 
 // subnetsMaxAge is how long a node reports the same subnets without reading its routes again. They are cached because
-// the node builds its Hello for each acknowledgement of an assignment.
-const subnetsMaxAge = 2 * time.Second
+// the node builds its Hello for each heartbeat and each acknowledgement of an assignment.
+const subnetsMaxAge = 8 * time.Second
 
 // subnetCache has the last result of Config.HostSubnets.
 type subnetCache struct{ last atomic.Pointer[subnetsAt] }

@@ -242,12 +242,14 @@ func (r *Rules) Run(ctx context.Context) error {
 	})
 	g.Go(func() error {
 		for {
+			periodic := false
 			select {
 			case <-ctx.Done():
 				return nil
 			case <-wake:
 			case <-r.Others.Changed():
 			case <-wakeup.After(checkInterval):
+				periodic = true
 			}
 			if _, err := r.Check(); err != nil {
 				r.cfg.Health.Set(health.RulesGone, r.table(), err.Error())
@@ -255,6 +257,9 @@ func (r *Rules) Run(ctx context.Context) error {
 				r.cfg.Health.Clear(health.RulesGone, r.table())
 			}
 			r.AcceptInOtherFirewalls(ctx)
+			if periodic {
+				continue
+			}
 			select { // a program that changes rules all the time must not keep the daemon busy
 			case <-ctx.Done():
 			case <-time.After(checkInterval / 10):
