@@ -50,8 +50,8 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	asAuthor := serviceCheck{r.guard.Begin(&Identity{author.Name, author.ClientRights}, r.pattern).scope}
 	spec.Labels[labels.Author] = author.Label()
 	// The admin becomes the author if the former one has all rights, or could not have set the new options itself.
-	if asAuthor.id == nil || asAuthor.id.Refuse(asAuthor.taskOptions(ctx,
-		&withoutAdded.TaskTemplate).Without(asAuthor.taskOptions(ctx, &old.TaskTemplate))) != nil {
+	if asAuthor.id == nil ||
+		asAuthor.id.Refuse(asAuthor.taskOptions(ctx, &withoutAdded.TaskTemplate).Without(asAuthor.taskOptions(ctx, &old.TaskTemplate))) != nil {
 		spec.Labels[labels.Author] = cluster.AuthorAdmin
 		// The plain value AuthorAdmin has no place for earlier writers, so they need a full record.
 		if len(writers) > 0 {
@@ -182,8 +182,8 @@ func earlierWriters(old, spec *swarm.ServiceSpec) (all []cluster.Writer) {
 		}
 	}
 	// The label labels.Weight counts as kept while it takes connections of the same service.
-	if oldWeight, newWeight := labels.Parse(old.Labels).Weight, labels.Parse(spec.Labels).Weight; oldWeight != nil &&
-		newWeight != nil && oldWeight.Of == newWeight.Of {
+	oldWeight, newWeight := labels.Parse(old.Labels).Weight, labels.Parse(spec.Labels).Weight
+	if oldWeight != nil && newWeight != nil && oldWeight.Of == newWeight.Of {
 		add(labels.Weight, cluster.AuthorOf(old.Labels).WriterOf(labels.Weight))
 	}
 	return all

@@ -87,8 +87,8 @@ func From(c net.Conn) string {
 		return "unix"
 	}
 	var cred *unix.Ucred
-	if controlErr := raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); controlErr != nil ||
-		err != nil {
+	controlErr := raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	if controlErr != nil || err != nil {
 		return "unix"
 	}
 	return "uid " + strconv.FormatUint(uint64(cred.Uid), 10)

@@ -41,8 +41,8 @@ one narrows its access. The same holds for host names. To remove the last one, u
 				return err
 			}
 			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\nDevices: %s\n", change.Name, updated.Role,
-				updated.scope(), cmp.Or(strings.Join(updated.HostNames, ", "), "any"), cmp.Or(strings.Join(updated.HostPaths, ", "),
-					"none"), cmp.Or(strings.Join(updated.Devices, ", "), "none"))
+				updated.scope(), cmp.Or(strings.Join(updated.HostNames, ", "), "any"),
+				cmp.Or(strings.Join(updated.HostPaths, ", "), "none"), cmp.Or(strings.Join(updated.Devices, ", "), "none"))
 			return nil
 		},
 	}

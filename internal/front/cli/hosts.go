@@ -38,8 +38,8 @@ func (f *hostFlags) options(docker *command.DockerCli, args []string) hosts.Opti
 	daemon := docker.DockerEndpoint().Host
 	return hosts.Options{
 		Hosts: args, Packages: f.packages, Out: docker.Out(), Current: docker.Client(),
-		Chosen: !strings.HasPrefix(daemon, "unix:") &&
-			!strings.HasPrefix(daemon, "npipe:"), // a local socket need not answer: it may be a stopped Docker Desktop's
+		// A local socket need not answer: it may be a stopped Docker Desktop's.
+		Chosen:  !strings.HasPrefix(daemon, "unix:") && !strings.HasPrefix(daemon, "npipe:"),
 		Confirm: func(ctx context.Context) error { return f.confirm(ctx, docker) },
 	}
 }
