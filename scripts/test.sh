@@ -183,14 +183,16 @@ racing_swarms() {
 	return $code
 }
 
-# beside_nemesis FUNCTION…: calls functions in turn while TestNemesis runs, which mostly waits. The nemesis judges delays,
+# beside FIRST FUNCTION…: calls functions in turn while the function FIRST runs, which mostly waits. It judges delays,
 # so they have a lower priority. The pipe carries nothing: unlike &, it lets Ctrl-C reach both.
-beside_nemesis() {
-	gotest -count=1 -timeout 0 -run '^TestNemesis$' ./test/hosts >&3 | {
+beside() {
+	"$1" >&3 | {
 		renice -n 5 -p $BASHPID >/dev/null
-		for step; do "$step"; done
+		for step in "${@:2}"; do "$step"; done
 	}
 } 3>&1
+
+nemesis() { gotest -count=1 -timeout 0 -run '^TestNemesis$' ./test/hosts; }
 
 # one_test NAME PACKAGE: runs a test, and fails also if it is skipped or does not exist.
 one_test() {
@@ -242,7 +244,7 @@ all)
 	prepare
 	watch_machine
 	stage transcripts gotest -count=1 -timeout 20m ./test/transcripts
-	stage 'one host, nemesis' beside_nemesis one_host
+	stage 'one host, nemesis' beside nemesis one_host
 	stage 'several hosts' gotest -count=1 -timeout 40m -skip '^TestNemesis$' ./test/hosts
 	;;
 one)
@@ -257,8 +259,7 @@ long)
 	stage 'several hosts, -race' racing_swarms
 	stage 'reference application' reference_application
 	stage data data
-	stage disks disks
-	stage migration migration
-	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside_nemesis racing_host other_builds
+	stage 'disks, migration' beside migration disks
+	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside nemesis racing_host other_builds
 	;;
 esac
