@@ -227,8 +227,8 @@ func isNoise(e events.Message) bool {
 // if load fails.
 func cachedInBackground[T any](s *source, key string, every time.Duration, load func(context.Context) (T, error)) T {
 	s.mu.Lock()
+	defer s.mu.Unlock() // otherwise a load could end after the check, and DoChan would start another
 	l := s.background[key]
-	s.mu.Unlock()
 	last, _ := l.value.(T)
 	if time.Since(l.read) < idleInterval(every, l.took) {
 		return last
