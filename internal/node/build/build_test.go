@@ -260,6 +260,7 @@ func TestClassic(t *testing.T) {
 		t.Errorf("with triggers: %v\n%s", err, out)
 	}
 
+	r.awaitRelease()
 	du, err := r.DiskUsage(t.Context())
 	if err != nil || du.TotalCount < 5 || du.TotalSize == 0 {
 		t.Errorf("cache: %+v, %v", du, err)

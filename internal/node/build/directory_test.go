@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/buildkit/client"
 	"github.com/moby/buildkit/session"
+	"github.com/moby/moby/api/types/build"
 	"github.com/tonistiigi/fsutil"
 	"github.com/tonistiigi/fsutil/types"
 	"golang.org/x/sync/errgroup"
@@ -95,6 +96,7 @@ func TestDirectoriesAreKept(t *testing.T) {
 			if err := build(to); err != nil {
 				t.Fatal(err)
 			}
+			r.awaitRelease()
 			if d := cmp.Diff(outline(t, at("ä")), outline(t, to)); d != "" {
 				t.Fatalf("%s: %s", way, d)
 			}
@@ -108,61 +110,66 @@ func TestDirectoriesAreKept(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	du, err := r.DiskUsage(t.Context())
-	if err != nil {
-		t.Fatal(err)
+	if n := r.copies(); n != 2 {
+		t.Errorf("the daemon keeps %d copies, want one for each protocol", n)
 	}
-	copies := 0
-	for _, u := range du.Items {
+}
+
+// awaitRelease returns the records of the cache when none is in use. BuildKit releases them after it has answered,
+// and a build that comes before that makes its own copy of a changed directory.
+func (r *rig) awaitRelease() []build.CacheRecord {
+	r.t.Helper()
+	for tries := 0; ; tries++ {
+		du, err := r.DiskUsage(r.t.Context())
+		if err != nil || tries == 1000 {
+			r.t.Fatalf("%d records of the cache are in use: %v", du.ActiveCount, err)
+		}
+		if du.ActiveCount == 0 {
+			return du.Items
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// copies counts the copies of contexts that are larger than 1 MiB.
+func (r *rig) copies() (n int) {
+	r.t.Helper()
+	for _, u := range r.awaitRelease() {
 		if u.Description == "local source for context" && u.Size > 1<<20 {
-			copies++
+			n++
 		}
 	}
-	if copies != 2 { // one for each protocol
-		t.Errorf("the daemon keeps %d copies: %+v", copies, du.Items)
-	}
+	return n
 }
 
 // TestContextsOfClassicBuilds checks that builds of one Dockerfile share a copy, whatever their tags, and
 // that the number of copies is limited.
 func TestContextsOfClassicBuilds(t *testing.T) {
 	r := newRig(t)
-	copies := func() (n int) {
-		t.Helper()
-		du, err := r.DiskUsage(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, u := range du.Items {
-			if u.Description == "local source for context" && u.Size > 1<<20 {
-				n++
-			}
-		}
-		return n
-	}
 	build := func(of, run int) {
 		t.Helper()
 		body := pack(t, map[string]string{"Dockerfile": fmt.Sprintf("FROM scratch\nCOPY . /%d", of), "data": strings.Repeat(fmt.Sprint(of), 2<<20)})
 		if out, err := r.classic(Request{Tags: []string{fmt.Sprintf("c%d:%d", of, run)}, Body: body}); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
+		r.awaitRelease()
 	}
 	for run := range 3 {
 		build(0, run)
 		build(1, run)
 	}
-	if n := copies(); n != 2 {
+	if n := r.copies(); n != 2 {
 		t.Errorf("two contexts have %d copies", n)
 	}
 	most := len(r.contexts.all)
 	for of := range most + 3 {
 		build(of, 4)
 	}
-	if n := copies(); n != most {
+	if n := r.copies(); n != most {
 		t.Errorf("%d copies, want the maximum of %d", n, most)
 	}
-	if _, err := r.Prune(t.Context(), PruneOptions{All: true}); err != nil || copies() > 0 {
-		t.Errorf("%d copies are left, %v", copies(), err)
+	if _, err := r.Prune(t.Context(), PruneOptions{All: true}); err != nil || r.copies() > 0 {
+		t.Errorf("%d copies are left, %v", r.copies(), err)
 	}
 }
 

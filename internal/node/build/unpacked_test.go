@@ -46,6 +46,7 @@ func TestNothingIsUnpackedTwice(t *testing.T) {
 		t.Errorf("history: %+v, %v", steps, err)
 	}
 
+	r.awaitRelease()
 	if _, err := r.Prune(ctx, PruneOptions{All: true}); err != nil {
 		t.Fatal(err)
 	}
