@@ -22,7 +22,6 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/limit/wakeup"
 )
 
 // Port is the gossip port, TCP and UDP.
@@ -216,6 +215,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("gossip: %w", errors.Join(err, conf.Transport.Shutdown()))
 	}
+	ticker := time.NewTicker(rejoinInterval) // not wakeup.After, or after a partition all hosts would join in the same second
+	defer ticker.Stop()
 	for {
 		g.join(m)
 		select {
@@ -223,7 +224,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 			// Memberlist.Leave is not called: it takes longer than a daemon needs to restart, and a host that shuts down
 			// tells the leader itself.
 			return m.Shutdown()
-		case <-wakeup.After(rejoinInterval):
+		case <-ticker.C:
 		}
 	}
 }
