@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -25,6 +28,29 @@ func startTunnelled(l *lab, p *plan) {
 		ns, gw := h.container(fmt.Sprint("c", i+1))
 		h.attach("app", fmt.Sprint("t", i+1), ns, fmt.Sprint("10.0.1.1", i+1), "eth0", gw)
 		l.serve(ns, fmt.Sprint("t", i+1), ":80")
+	}
+}
+
+// sendTogether sends UDP packets of equal size to a link-local address in one system call.
+func (l *lab) sendTogether(ns, device, to string, port int, packets ...[]byte) {
+	l.t.Helper()
+	err := l.in(ns, func() error {
+		by, err := net.InterfaceByName(device)
+		if err != nil {
+			return err
+		}
+		fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(fd)
+		if err := unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_SEGMENT, len(packets[0])); err != nil {
+			return err
+		}
+		return unix.Sendto(fd, slices.Concat(packets...), 0, &unix.SockaddrInet6{Addr: netip.MustParseAddr(to).As16(), Port: port, ZoneId: uint32(by.Index)})
+	})
+	if err != nil {
+		l.t.Fatal(err)
 	}
 }
 
@@ -47,24 +73,13 @@ func TestTunnelAdmitsOnlyVXLANOfMembers(t *testing.T) {
 		return c
 	}
 	task, host := listen("skov-c2"), listen("skov-h2")
+	packet := func(of *plan, text string) []byte {
+		header := binary.BigEndian.AppendUint32([]byte{8, 0, 0, 0}, of.net.VNI<<8)
+		return append(header, bytes.Replace(forgedFrame, []byte("evil"), []byte(text), 1)...)
+	}
 	send := func(ns, device, to string, port int, text string) {
 		t.Helper()
-		err := l.in(ns, func() error {
-			by, err := net.InterfaceByName(device)
-			if err != nil {
-				return err
-			}
-			c, err := net.Dial("udp", fmt.Sprintf("[%s%%%d]:%d", to, by.Index, port))
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			_, err = c.Write(append([]byte{8, 0, 0, 0, 0, 0x10, 1, 0}, bytes.Replace(forgedFrame, []byte("evil"), []byte(text), 1)...))
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		l.sendTogether(ns, device, to, port, packet(app, text))
 	}
 	// first returns the end of the first packet that a socket has received.
 	first := func(c net.PacketConn) string {
@@ -78,17 +93,18 @@ func TestTunnelAdmitsOnlyVXLANOfMembers(t *testing.T) {
 	}
 	two := tunnelAddr("n2").String()
 	// arrived waits for a packet through the tunnel of a host, after which its earlier ones have been handled.
-	arrived := func(ns string) {
+	arrived := func(ns string, packets ...[]byte) {
 		t.Helper()
 		before := l.ip("skov-h2", "-s link show sk-wg")
-		send(ns, "sk-wg", two, 4789, "last")
+		l.sendTogether(ns, "sk-wg", two, 4789, packets...)
 		for start := time.Now(); l.ip("skov-h2", "-s link show sk-wg") == before; {
 			if time.Since(start) > patience {
 				t.Fatalf("nothing arrives from %s", ns)
 			}
 		}
 	}
-	arrived("skov-h3")
+	arrived("skov-h3", packet(app, "last"))
+	arrived("skov-h3", packet(other, "mine"), packet(app, "next")) // if they were merged, the firewall would see only the first
 	send("skov-h1", "sk-wg", two, 99, "port")
 	send("skov-h1", "sk-wg", two, 4789, "good")
 	if got := first(task); got != "good" {

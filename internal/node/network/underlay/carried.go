@@ -30,7 +30,7 @@ func newUserspace(ns netns.NsHandle, name string, mtu int, log *slog.Logger) (dr
 			return err
 		}
 		logf := func(format string, args ...any) { log.Debug(name + ": " + fmt.Sprintf(format, args...)) }
-		c.Device = wireguard.NewDevice(t, conn.NewDefaultBind(), &wireguard.Logger{Verbosef: wireguard.DiscardLogf, Errorf: logf})
+		c.Device = wireguard.NewDevice(vxlanTUN{t}, conn.NewDefaultBind(), &wireguard.Logger{Verbosef: wireguard.DiscardLogf, Errorf: logf})
 		return nil
 	})
 }
