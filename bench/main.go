@@ -54,7 +54,7 @@ func measurements() []measurement {
 		{"rest", "CPU seconds of three managers with ten services in 40 s of rest", 3, rest},
 		{"name", "a new service's name on another node", 7, name},
 		{"builds", "five steps cold and cached, a context of 10,000 files", 5, builds},
-		{"copies", "1 GB into a container and out of it, and exec", 5, copies},
+		{"copies", "1 GB into a container and out of it, and exec", 11, copies},
 		{"logs", "1 GB of logs written and read", 3, logs},
 		{"pulls", "an image of 200 MB pulled and unpacked", 5, pulls},
 		{"lists", "ps and image ls with 500 of each", 9, lists},
