@@ -382,6 +382,7 @@ services:
 	refused(t, "services: {a: {command: ls}}", "invalid image reference for service a: no image specified")
 	refused(t, "services: {a: {image: b, deploy: {replicas: many}}}", `services.a.deploy.replicas has a value of the wrong type: "many"`)
 	refused(t, "services: [oops", "yaml: line 1: did not find expected ',' or ']'")
+	refused(t, "services: [", "yaml: line 1: did not find expected node content")
 	refused(t, "services:\n  a:\n\t  image: b\n", "line 3 is indented with a tab")
 	refused(t, "services:\n  a:\n    image:\u00a0b\n    command:\u00a0c\n", "line 3 has a no-break space")
 	refused(t, "```yaml\nservices: {a: {image: b}}\n```", "line 1 is Markdown")
@@ -389,6 +390,28 @@ services:
 	refused(t, "web: {image: b}\ndb: {image: b}", "' are not allowed")
 	refused(t, "services:\n  a:\n    image: b\n    image: c\n", `yaml: line 4: mapping key "image" already defined at line 3`)
 	refused(t, "jobs: {a: {image: b}}\nservices: {a: {image: b}}", "jobs")
+}
+
+func TestUnknownKeyInASecondFile(t *testing.T) {
+	named := map[string]string{"c.yml": "services: {a: {image: b}}", "more.yml": "services: {a: {portz: 1}}"}
+	_, _, err := load(t, named, func(src *compose.Source) { src.Files = append(src.Files, "more.yml") })
+	if want := "more.yml: services.a Additional property portz is not allowed"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+// TestNullDeviceAsEnvFile: scripts name it so that .env is not read.
+func TestNullDeviceAsEnvFile(t *testing.T) {
+	dir := files(t, map[string]string{"c.yml": "services: {a: {image: 'b:${TAG:-default}'}}", ".env": "TAG=unwanted"})
+	p, err := Load(t.Context(), "app", compose.Source{Files: []string{filepath.Join(dir, "c.yml")}, EnvFiles: []string{os.DevNull}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := p.Stack("app")
+	if err != nil {
+		t.Fatal(err)
+	}
+	equal(t, "image", service(t, s, "a").Spec.TaskTemplate.ContainerSpec.Image, "b:default")
 }
 
 // Compose files may come from untrusted sources.

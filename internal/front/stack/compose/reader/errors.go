@@ -14,9 +14,10 @@ var wordings = []struct {
 	pattern, replacement string
 }{
 	{`^service "(.+)" has neither an image nor a build context specified$`, "invalid image reference for service $1: no image specified"},
-	{`^(\S+)\.([^.\s]+) false schema$`, "$1 Additional property $2 is not allowed"},
+	{`(\S+)\.([^.\s]+) false schema$`, "$1 Additional property $2 is not allowed"},
 	{`^error while interpolating (\S+): failed to cast to expected type: .*parsing (".*"): .*$`, "$1 has a value of the wrong type: $2"},
 	{`^error while interpolating include\S*: failed to cast to expected type: `, "include: "},
+	{`^yaml: while parsing [^:]* at (line \d+)[^:]*: `, "yaml: $1: "},
 	{`^yaml: while parsing [^:]*: `, "yaml: "},
 	{`(^|: ) ?additional properties '([^']+)' not allowed$`, "${1}at the top of the file: Additional property $2 is not allowed"},
 	{`(^|: ) ?additional properties ('.+') not allowed$`, "${1}at the top of the file: Additional properties $2 are not allowed"},

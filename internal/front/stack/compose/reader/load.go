@@ -293,7 +293,7 @@ func limited(name string, r io.Reader, limit int) ([]byte, error) {
 	return data, err
 }
 
-// checkFile returns an error if a file is too large or not a regular file, before a library reads it.
+// checkFile returns an error if a file is too large or may never end, before a library reads it.
 func checkFile(file string) error {
 	info, err := os.Stat(file)
 	switch {
@@ -301,7 +301,7 @@ func checkFile(file string) error {
 		return err
 	case info.IsDir():
 		return errs.Invalidf("%s is a folder", file)
-	case !info.Mode().IsRegular():
+	case !info.Mode().IsRegular() && file != os.DevNull:
 		return errs.Invalidf("%s is no plain file", file)
 	case info.Size() > maxFile:
 		return errs.Invalidf("%s is larger than 1 MiB", file)
