@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -158,7 +159,7 @@ func checkDriver(r *network.CreateRequest) error {
 	hasIPAM := r.IPAM != nil && (len(r.IPAM.Config) > 0 || cmp.Or(r.IPAM.Driver, ownIPAM) != ownIPAM)
 	switch r.Driver {
 	case "", "overlay":
-		return nil
+		return checkMTU(r.Options)
 	case "host", "null":
 		return errs.Deniedf("only one instance of %q network is allowed", r.Driver)
 	case "bridge":
@@ -174,6 +175,15 @@ func checkDriver(r *network.CreateRequest) error {
 	}
 	if r.Ingress {
 		return errs.Deniedf("Ingress network can only be global scope network")
+	}
+	return nil
+}
+
+// checkMTU returns an error for an MTU that no interface can have. Nodes ignore one that is not a positive number.
+func checkMTU(options map[string]string) error {
+	const option, least, most = "com.docker.network.driver.mtu", 68, 65535
+	if mtu, _ := strconv.Atoi(options[option]); mtu > 0 && (mtu < least || mtu > most) {
+		return invalid("%s must be between %d and %d, not %s", option, least, most, options[option])
 	}
 	return nil
 }

@@ -230,6 +230,12 @@ func TestNetworks(t *testing.T) {
 			t.Errorf("%s: %v, want %s", r.Name, err, want)
 		}
 	}
+	for mtu, valid := range map[string]bool{"0": true, "67": false, "68": true, "65535": true, "65536": false} {
+		r := network.CreateRequest{Name: "mtu" + mtu, Options: map[string]string{"com.docker.network.driver.mtu": mtu}}
+		if _, err := a.Networks.Create(t.Context(), r); (err == nil) != valid {
+			t.Errorf("MTU %s: %v", mtu, err)
+		}
+	}
 	spec := webSpec("web")
 	spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "att"}}
 	svc, err := a.Services.Create(t.Context(), spec, ServiceOptions{})
