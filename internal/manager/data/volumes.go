@@ -128,7 +128,8 @@ type removeReq struct {
 	Rights       *cluster.ClientRights
 }
 
-// RemoveVolume has a node remove one of its volumes. The node refuses if a container refers to it.
+// RemoveVolume has a node remove one of its volumes. The node refuses if a container refers to it. The volume of a
+// removed node is only forgotten.
 func (a *API) RemoveVolume(ctx context.Context, volume, node string, rights *cluster.ClientRights) error {
 	_, err := calls.Ask(ctx, a.calls, "data.remove", removeReq{volume, node, rights}, a.removeVolume)
 	return err
@@ -136,19 +137,48 @@ func (a *API) RemoveVolume(ctx context.Context, volume, node string, rights *clu
 
 func (a *API) removeVolume(ctx context.Context, r removeReq) (none, error) {
 	v := a.calls.Store.View()
-	n, err := findNode(v, r.Node)
-	if err != nil {
-		return none{}, err
-	}
 	o := v.LocalVolume(r.Volume)
-	switch c := o.CopyOn(n.ID); {
-	case c == nil || c.External || !confine.MayHandle(r.Rights, r.Volume, c.Labels):
-		return none{}, errs.NotFoundf("node %s has no volume %.255s; see 'skep volume ls --nodes'", n.Hostname(), r.Volume)
+	c, err := findCopy(v, r)
+	switch {
+	case err != nil:
+		return none{}, err
 	case o.Hold != nil || slices.ContainsFunc(store.Transfers.List(v), func(t *cluster.Transfer) bool { return t.Busy() && t.Needs(o.Name) }):
 		return none{}, errs.Conflictf("a move, restore or backup of volume %s is under way", o.Name)
+	case v.Node(c.NodeID) != nil:
+		_, err = a.Nodes.Call(ctx, v.Node(c.NodeID), datacall.Request{Op: datacall.Remove, Volumes: []cluster.TransferVolume{{Name: o.Name}}}, nil, nil)
+		return none{}, err
+	case isUsed(v, o.Name): // its task would start without the data
+		return none{}, errs.Conflictf("a service waits for volume %s: restore it, or start it empty with 'skep volume move --empty'", o.Name)
 	}
-	_, err = a.Nodes.Call(ctx, n, datacall.Request{Op: datacall.Remove, Volumes: []cluster.TransferVolume{{Name: o.Name}}}, nil, nil)
-	return none{}, err
+	return none{}, a.calls.Propose(ctx, placement.Forget(v, o.Name, c.NodeID))
+}
+
+// findCopy returns the copy that a request names: on a node of the swarm, or else on a removed one.
+func findCopy(v store.View, r removeReq) (*cluster.VolumeCopy, error) {
+	o := v.LocalVolume(r.Volume)
+	visible := func(c *cluster.VolumeCopy) bool {
+		return c != nil && !c.External && confine.MayHandle(r.Rights, r.Volume, c.Labels)
+	}
+	n, err := findNode(v, r.Node)
+	if err == nil {
+		if c := o.CopyOn(n.ID); visible(c) {
+			return c, nil
+		}
+		err = errs.NotFoundf("node %s has no volume %.255s; see 'skep volume ls --nodes'", n.Hostname(), r.Volume)
+	}
+	if o != nil && v.Node(o.Home) == nil { // of removed nodes, only the home keeps its copy
+		if c := o.CopyOn(o.Home); visible(c) && (c.NodeID == r.Node || c.Hostname == r.Node) {
+			return c, nil
+		}
+	}
+	return nil, err
+}
+
+// isUsed reports whether an active task mounts a volume.
+func isUsed(v store.View, volume string) bool {
+	return slices.ContainsFunc(withVolumes(v), func(s *cluster.Service) bool {
+		return slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.Active() && slot.UsesAny(v, t, volume) })
+	})
 }
 
 // sizeTimeout is how long a node may take to measure its volumes.

@@ -12,9 +12,6 @@ import (
 // Record returns the writes that store the volumes of a node.
 func Record(v store.View, n *cluster.Node, volumes []cluster.ReportedVolume) (todo reconcile.Todo) {
 	reported := map[string]bool{}
-	onNode := func(id string) func(cluster.VolumeCopy) bool {
-		return func(c cluster.VolumeCopy) bool { return c.NodeID == id }
-	}
 	for _, r := range volumes {
 		if !cluster.ValidVolumeName(r.Name) || reported[r.Name] {
 			continue
@@ -34,15 +31,23 @@ func Record(v store.View, n *cluster.Node, volumes []cluster.ReportedVolume) (to
 		todo.Add(store.PutVolume(o))
 	}
 	for _, old := range store.LocalVolumes.List(v) {
-		if reported[old.Name] || old.CopyOn(n.ID) == nil {
-			continue
+		if !reported[old.Name] && old.CopyOn(n.ID) != nil {
+			todo.Add(Forget(v, old.Name, n.ID))
 		}
-		o := v.EditVolume(old.Name)
-		o.Copies = slices.DeleteFunc(o.Copies, onNode(n.ID))
-		if o.Home == n.ID && o.Hold == nil { // a user has deleted the data
-			o.Home, o.Left, o.Kept = o.Left, "", false
-		}
-		todo.Add(store.PutVolume(o))
 	}
 	return todo
+}
+
+// Forget returns the write for a volume that is no longer on a node.
+func Forget(v store.View, volume, nodeID string) store.Change {
+	o := v.EditVolume(volume)
+	o.Copies = slices.DeleteFunc(o.Copies, onNode(nodeID))
+	if o.Home == nodeID && o.Hold == nil { // a user has deleted the data
+		o.Home, o.Left, o.Kept = o.Left, "", false
+	}
+	return store.PutVolume(o)
+}
+
+func onNode(id string) func(cluster.VolumeCopy) bool {
+	return func(c cluster.VolumeCopy) bool { return c.NodeID == id }
 }
