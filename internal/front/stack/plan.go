@@ -127,7 +127,7 @@ func (p *Plan) networks(have *State) {
 		}
 		s := Step{Verb: Keep, Kind: KindNetwork, Name: want.Name}
 		if other := differences(want, have.Networks[at]); len(other) > 0 {
-			s.Warning = "stays as it is: a network cannot be changed, and " + strings.Join(other, ", ") + " would be"
+			s.Warning = "stays as it is: a network cannot be changed, and the file differs in " + strings.Join(other, ", ")
 		}
 		p.add(s)
 	}

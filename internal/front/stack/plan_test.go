@@ -211,7 +211,7 @@ Stack app: 7 to create.
 	changed = strings.Replace(changed, "internal: true", "internal: false", 1)
 	changed = strings.Replace(changed, "replicas: 1", "replicas: 3", 1)
 	want = `  network   app_default
-  network   app_front  (stays as it is: a network cannot be changed, and internal would be)
+  network   app_front  (stays as it is: a network cannot be changed, and the file differs in internal)
 + secret    app_k-SUM
 + config    app_c-SUM
 - service   app_old
@@ -406,7 +406,7 @@ volumes: {data: {driver_opts: {type: nfs, device: "${DEVICE}"}}}
 	s := newSwarmed()
 	s.deploy(t, strings.Replace(files, "  new: {image: b, volumes: [\"data:/old\"]}\n", "", 1), false, "DEVICE=:/a")
 	plan := s.deploy(t, files, false, "DEVICE=:/b")
-	want := `  service   app_db  (volume app_data stays as it is: a volume cannot be changed, and its driver or options would be; give it another name, or remove the service and the volume first)
+	want := `  service   app_db  (volume app_data stays as it is: a volume cannot be changed, and the file differs in its driver or options; give it another name, or remove the service and the volume first)
 + service   app_new  (volume app_data stays as it is`
 	if !strings.Contains(told(plan), want) {
 		t.Errorf("got\n%swant\n%s", told(plan), want)
@@ -460,7 +460,7 @@ func TestEncryptingAnExistingNetworkIsReported(t *testing.T) {
 	s := newSwarmed()
 	s.deploy(t, "services: {a: {image: b}}", false)
 	p := s.deploy(t, "services: {a: {image: b}}\nnetworks: {default: {driver_opts: {encrypted: 'true'}}}", false)
-	if !strings.Contains(told(p), "a network cannot be changed, and its encryption would be") {
+	if !strings.Contains(told(p), "a network cannot be changed, and the file differs in its encryption") {
 		t.Errorf("the plan says:\n%s", told(p))
 	}
 }

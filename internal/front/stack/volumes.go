@@ -38,8 +38,8 @@ func keepVolumes(want *compose.Service, have *State) (_ *compose.Service, warnin
 	out, container := *want, *want.Spec.TaskTemplate.ContainerSpec
 	container.Mounts = mounts
 	out.Spec.TaskTemplate.ContainerSpec = &container
-	return &out, "volume " + strings.Join(unchangedVolumes, ", ") + " stays as it is: a volume cannot be changed, and its driver or options would be; " +
-		"give it another name, or remove the service and the volume first"
+	return &out, "volume " + strings.Join(unchangedVolumes, ", ") + " stays as it is: a volume cannot be changed, " +
+		"and the file differs in its driver or options; give it another name, or remove the service and the volume first"
 }
 
 // volumeInUse returns the driver options that the stack's services have for a volume of a wanted service, and whether
