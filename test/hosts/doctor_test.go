@@ -14,7 +14,7 @@ func TestNetworkDoctor(t *testing.T) {
 	f := newFleet(t, "m1", "w1", "w2")
 	f.swarm([]string{"m1"}, []string{"w1", "w2"})
 	f.says(`network app ignores "encrpyted"`, "m1", "network create -d overlay --opt encrpyted app")
-	f.do("m1", "network create -d overlay --opt encrypted secret")
+	f.says(`"14OO" is not a number`, "m1", "network create -d overlay --opt encrypted --opt com.docker.network.driver.mtu=14OO secret")
 	f.do("m1", "service create -d --name web --mode global --network app --network secret -p 8080:80 skep/whoami")
 	f.running("m1", "web", 3)
 	sh := func(machine, script string) {

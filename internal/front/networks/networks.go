@@ -231,22 +231,32 @@ func (n *Networks) Create(ctx context.Context, req network.CreateRequest) (netwo
 	return network.CreateResponse{ID: id, Warning: optionWarning(&req)}, err
 }
 
+const optionMTU = "com.docker.network.driver.mtu"
+
 // overlayOptions are the options that have an effect on an overlay network.
-var overlayOptions = []string{"encrypted", "com.docker.network.driver.mtu", "com.docker.network.enable_ipv6"}
+var overlayOptions = []string{"encrypted", optionMTU, "com.docker.network.enable_ipv6"}
 
 // optionWarning names the options of an overlay network that have no effect, or returns "". Docker accepts any option.
 func optionWarning(req *network.CreateRequest) string {
-	var unknown []string
+	if cmp.Or(req.Driver, overlay) != overlay {
+		return ""
+	}
+	var unknown, reasons []string
 	for _, key := range slices.Sorted(maps.Keys(req.Options)) {
 		if !slices.Contains(overlayOptions, key) {
 			unknown = append(unknown, strconv.Quote(key))
 		}
 	}
-	if len(unknown) == 0 || cmp.Or(req.Driver, overlay) != overlay {
-		return ""
+	if len(unknown) > 0 {
+		reasons = append(reasons, fmt.Sprintf("network %s ignores %s: the options of an overlay network are %s",
+			req.Name, strings.Join(unknown, ", "), strings.Join(overlayOptions, ", ")))
 	}
-	return fmt.Sprintf("network %s ignores %s: the options of an overlay network are %s",
-		req.Name, strings.Join(unknown, ", "), strings.Join(overlayOptions, ", "))
+	if text, given := req.Options[optionMTU]; given {
+		if mtu, err := strconv.Atoi(text); err != nil || mtu < 0 { // 0 asks for the default
+			reasons = append(reasons, fmt.Sprintf("network %s ignores %s: %q is not a number of bytes", req.Name, optionMTU, text))
+		}
+	}
+	return strings.Join(reasons, "; ")
 }
 
 // applyConfigFrom copies the settings of the config-only network that req.ConfigFrom names into req, a request

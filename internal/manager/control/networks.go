@@ -159,7 +159,7 @@ func checkDriver(r *network.CreateRequest) error {
 	hasIPAM := r.IPAM != nil && (len(r.IPAM.Config) > 0 || cmp.Or(r.IPAM.Driver, ownIPAM) != ownIPAM)
 	switch r.Driver {
 	case "", "overlay":
-		return checkMTU(r.Options)
+		return checkMTU(r)
 	case "host", "null":
 		return errs.Deniedf("only one instance of %q network is allowed", r.Driver)
 	case "bridge":
@@ -180,10 +180,14 @@ func checkDriver(r *network.CreateRequest) error {
 }
 
 // checkMTU returns an error for an MTU that no interface can have. Nodes ignore one that is not a positive number.
-func checkMTU(options map[string]string) error {
-	const option, least, most = "com.docker.network.driver.mtu", 68, 65535
-	if mtu, _ := strconv.Atoi(options[option]); mtu > 0 && (mtu < least || mtu > most) {
-		return invalid("%s must be between %d and %d, not %s", option, least, most, options[option])
+func checkMTU(r *network.CreateRequest) error {
+	const option, least, leastForIPv6, most = "com.docker.network.driver.mtu", 68, 1280, 65535
+	switch mtu, _ := strconv.Atoi(r.Options[option]); {
+	case mtu <= 0:
+	case mtu < least || mtu > most:
+		return invalid("%s must be between %d and %d, not %s", option, least, most, r.Options[option])
+	case mtu < leastForIPv6 && wantsIPv6(r):
+		return invalid("%s must be at least %d with IPv6, not %d", option, leastForIPv6, mtu)
 	}
 	return nil
 }

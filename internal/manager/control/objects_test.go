@@ -230,10 +230,13 @@ func TestNetworks(t *testing.T) {
 			t.Errorf("%s: %v, want %s", r.Name, err, want)
 		}
 	}
-	for mtu, valid := range map[string]bool{"0": true, "67": false, "68": true, "65535": true, "65536": false} {
-		r := network.CreateRequest{Name: "mtu" + mtu, Options: map[string]string{"com.docker.network.driver.mtu": mtu}}
-		if _, err := a.Networks.Create(t.Context(), r); (err == nil) != valid {
-			t.Errorf("MTU %s: %v", mtu, err)
+	for _, c := range []struct {
+		mtu         string
+		ipv6, valid bool
+	}{{"0", false, true}, {"67", false, false}, {"68", false, true}, {"65535", false, true}, {"65536", false, false}, {"1279", true, false}} {
+		r := network.CreateRequest{Name: "mtu" + c.mtu, EnableIPv6: &c.ipv6, Options: map[string]string{"com.docker.network.driver.mtu": c.mtu}}
+		if _, err := a.Networks.Create(t.Context(), r); c.valid != (err == nil) || err != nil && !strings.Contains(err.Error(), "mtu must be") {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 	spec := webSpec("web")

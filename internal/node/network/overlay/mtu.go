@@ -48,8 +48,7 @@ func (v *view) mtuOver(path int) int {
 	if !v.net.Encrypted {
 		return path - overhead(v.self.addr)
 	}
-	// If this node and all peers have an ESP key, only IPsec is used.
-	if len(v.net.ESP) > 0 && !slices.ContainsFunc(v.peers, func(p cluster.Peer) bool { return len(p.ESP) == 0 }) {
+	if v.allHaveIPsec() {
 		return path - overhead(v.self.addr) - espOverhead
 	}
 	room := path - wireGuardOverhead4
@@ -61,6 +60,11 @@ func (v *view) mtuOver(path int) int {
 		return max(mtu, minIPv6MTU)
 	}
 	return mtu
+}
+
+// allHaveIPsec reports whether this node and all peers have an ESP key, so that WireGuard is not used.
+func (v *view) allHaveIPsec() bool {
+	return len(v.net.ESP) > 0 && !slices.ContainsFunc(v.peers, func(p cluster.Peer) bool { return len(p.ESP) == 0 })
 }
 
 // least returns the smallest path MTU to the nodes of a network.

@@ -249,3 +249,15 @@ func TestMTUOfEncryptedNetworks(t *testing.T) {
 		}
 	}
 }
+
+func TestMTUThatTheTunnelCannotCarry(t *testing.T) {
+	l := newLab(t)
+	p := appPlan()
+	p.net.MTU = 64930
+	startTunnelled(l, p)
+	larger := *l.hosts[1].view("app")
+	larger.net.MTU++
+	if err := checkBuildable(&larger); err == nil || !strings.Contains(err.Error(), "MTU 64931") {
+		t.Errorf("one byte more: %v", err)
+	}
+}
