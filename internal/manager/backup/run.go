@@ -72,7 +72,8 @@ func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path stri
 	owner.Password = target.Passphrase
 	if restic.Code(err) == restic.CodeNoRepository {
 		if slices.Contains(Repositories(store.Backups.List(l.Store.View()), target.Name), path) {
-			return nil, fmt.Errorf("the repository %s is missing in the target %s. If it is lost, remove the target and add it again", path, target.Name)
+			return nil, fmt.Errorf("the repository %s is missing in the target %s. If that is a share, check that it is mounted. "+
+				"If the repository is lost, remove the target and add it again", path, target.Name)
 		}
 		if _, err := l.Restic.Open(target.Repository(cluster.SwarmRepository)).ID(ctx); err != nil { // the whole target may be missing, such as an unmounted share
 			return nil, err
