@@ -158,9 +158,7 @@ func departed(n *cluster.Node) bool {
 
 // lostNode returns the problem of a node that is down, or of a manager that is reported as unreachable.
 func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, delay time.Duration) (p problem, lost bool) {
-	unreachable := slices.IndexFunc(conditions, func(c health.Condition) bool {
-		return n.Manager != nil && c.Kind == health.ManagerUnreachable && c.About == n.Hostname()
-	})
+	unreachable := indexOfUnreachable(conditions, n)
 	neverJoined := n.Description == nil && n.Manager == nil // the answer to its join was lost
 	if !n.Down() && unreachable < 0 || departed(n) || neverJoined {
 		return p, false
@@ -178,19 +176,26 @@ func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, dela
 	}
 	if n.Manager != nil {
 		p.Title = "Manager " + name + " is down"
-		p.Reason += quorum(v, n)
+		p.Reason += quorum(v, conditions)
 		p.Advice = "Start the host or its daemon, and unlock it if the swarm has autolock. If it is gone for good, run " +
 			"'skep node demote " + name + "' and 'skep node rm --force " + name + "', and add another manager."
 	}
 	return p, true
 }
 
-// quorum returns a text that says how many managers are up apart from lost, and how many the swarm needs.
-func quorum(v store.View, lost *cluster.Node) string {
+// indexOfUnreachable returns the index of the condition that reports a manager as unreachable, or -1.
+func indexOfUnreachable(conditions []health.Condition, n *cluster.Node) int {
+	return slices.IndexFunc(conditions, func(c health.Condition) bool {
+		return n.Manager != nil && c.Kind == health.ManagerUnreachable && c.About == n.Hostname()
+	})
+}
+
+// quorum returns a text that says how many managers are up, and how many the swarm needs.
+func quorum(v store.View, conditions []health.Condition) string {
 	managers, up := 0, 0
 	for _, n := range v.Nodes() {
 		if n.Manager != nil {
-			if managers++; !n.Down() && n != lost {
+			if managers++; !n.Down() && indexOfUnreachable(conditions, n) < 0 {
 				up++
 			}
 		}
