@@ -64,7 +64,12 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 	if err != nil {
 		return err
 	}
-	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool { return !hasLog(t) })
+	inSwarm := map[string]bool{}
+	for _, n := range nodes {
+		inSwarm[n.ID] = true
+	}
+	// The log of a task that has ended on a removed node is gone for good, which is no failure of this request.
+	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool { return !hasLog(t) || hasEnded(t) && !inSwarm[t.NodeID] })
 	slices.SortFunc(tasks, func(a, b swarm.Task) int { return cmp.Compare(a.ID, b.ID) })
 	var (
 		reads []readFunc
@@ -81,7 +86,7 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 				missing[t.NodeID] = true
 			} else {
 				// The log of a task that has ended is complete, so readAll need not follow it.
-				r.begun[t.ID] = t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting
+				r.begun[t.ID] = hasEnded(t)
 			}
 			return nil
 		})

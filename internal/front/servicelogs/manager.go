@@ -202,6 +202,11 @@ func hasLog(t swarm.Task) bool {
 	return true
 }
 
+// hasEnded reports whether a task that has a log has stopped writing to it.
+func hasEnded(t swarm.Task) bool {
+	return t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting
+}
+
 // incomplete returns Docker's error for nodes that did not answer, or nil if there are none.
 func incomplete(missing map[string]bool) error {
 	if len(missing) == 0 {

@@ -204,7 +204,8 @@ func TestAllTasksOfAService(t *testing.T) {
 	f := &fakeSwarm{
 		tasks: func() []swarm.Task {
 			return []swarm.Task{task("t1", "n1", swarm.TaskStateRunning), task("t2", "n2", swarm.TaskStateFailed),
-				task("t3", "n1", swarm.TaskStateShutdown), task("t4", "", swarm.TaskStatePending), task("t5", "n9", swarm.TaskStateRunning)}
+				task("t3", "n1", swarm.TaskStateShutdown), task("t4", "", swarm.TaskStatePending), task("t5", "n9", swarm.TaskStateRunning),
+				task("t6", "removed", swarm.TaskStateShutdown)}
 		},
 		nodes: map[string]*fakeEngine{
 			"n1": {lines: map[string][]string{"t1": {"a", "b"}}}, // t3's container is gone
