@@ -58,7 +58,8 @@ func TestNetworkDoctor(t *testing.T) {
 	sh("w1", "nft delete table ip cut")
 	sh("w2", "ip link set eth0 mtu 1400")
 	// This link accepts 4 bytes more than its MTU, for a VLAN tag.
-	examined(1, "vxlan ok", "mtu error packets of more than 1354 bytes do not pass from m1, w1 to w2, but containers send up to 1450")
+	examined(1, "vxlan ok", "mtu error packets of more than 1354 bytes do not pass from m1, w1 to w2, but containers send up to 1450",
+		"mtu=1354, and the encrypted ones with 12")
 	warned("vxlan of w1", false)
 	warned("mtu of w2", true)
 	sh("w2", "ip link set eth0 mtu 1500")

@@ -152,11 +152,14 @@ func (ps paths) judge(port int, name func(string) string) (found []Finding) {
 				delete(remaining, w)
 			}
 		}
-		bad.dropEncrypted()
+		encrypted := bad.dropEncrypted()
 		for len(bad) > 0 {
 			node, ofNode := bad.worst()
 			f := Finding{About: t.about, Level: t.level, key: t.about + " of " + name(node)}
 			f.Text, f.Do = t.say(ofNode.where(node, name), ofNode.least())
+			if t.about == "mtu" && len(encrypted) > 0 { // they need more room for their headers
+				f.Do += fmt.Sprintf(", and the encrypted ones with %d", encrypted.least().most)
+			}
 			found = append(found, f)
 			for w := range ofNode {
 				delete(bad, w)
@@ -206,15 +209,22 @@ func (ps paths) withPassed(findings []Finding, nodes int) (all []Finding) {
 }
 
 // dropEncrypted removes paths in encrypted networks if ps also has a path between the same nodes in an unencrypted
-// network. ps are the paths with one problem, which is so reported once for each pair of nodes.
-func (ps paths) dropEncrypted() {
+// network. ps are the paths with one problem, which is so reported once for each pair of nodes. It returns the removed paths.
+func (ps paths) dropEncrypted() paths {
 	pairs := map[way]bool{}
 	for w, p := range ps {
 		if !p.encrypted {
 			pairs[way{w.from, w.to, ""}] = true
 		}
 	}
-	maps.DeleteFunc(ps, func(w way, p *path) bool { return p.encrypted && pairs[way{w.from, w.to, ""}] })
+	removed := paths{}
+	for w, p := range ps {
+		if p.encrypted && pairs[way{w.from, w.to, ""}] {
+			removed[w] = p
+			delete(ps, w)
+		}
+	}
+	return removed
 }
 
 // worst returns the node at which the most paths of ps begin or end, and these paths.

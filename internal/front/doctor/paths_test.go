@@ -103,6 +103,18 @@ func TestPathProblemsAreReportedOnce(t *testing.T) {
 	}
 }
 
+func TestAdviceHasTheMTUOfEncryptedNetworks(t *testing.T) {
+	c := &cable{mtu: 1450, passes: func(_, to string, size int, encrypted bool) bool {
+		return to != "d" || size <= 1162 || !encrypted && size <= 1250
+	}}
+	l := networkTest{nodes: c, paths: paths{}, failed: map[string]error{}, services: map[string][]cluster.ServiceProbe{}}
+	l.run(t.Context(), []string{"a", "b", "c", "d"}, false)
+	found := l.paths.judge(4789, func(id string) string { return id })
+	if want := "mtu=1250, and the encrypted ones with 116"; len(found) != 1 || !strings.Contains(found[0].Do, want) {
+		t.Errorf("found %+v, want %q", found, want)
+	}
+}
+
 // TestRing checks that in a large swarm each node sends to a limited number of nodes, and that every node
 // receives.
 func TestRing(t *testing.T) {
