@@ -109,6 +109,7 @@ func TestFailuresInTheBackgroundAreShown(t *testing.T) {
 // waitsWithoutALeader cuts the power of one of two managers while commands wait on the other.
 func waitsWithoutALeader(f *fleet, create, image string) {
 	const onM2 = " --constraint node.hostname==m2 "
+	f.do("m2", "gateway enable --no-acme")
 	f.do("m2", create+onM2+"--name long --schedule @yearly"+image+"sleep 1d")
 	_, job := f.begin("m2", "job run long")
 	_, service := f.begin("m2", "service create -q --no-resolve-image"+onM2+"--name slow --health-cmd false --health-start-period 1h"+image+"sleep 1d")
@@ -118,4 +119,5 @@ func waitsWithoutALeader(f *fleet, create, image string) {
 	f.endsWith(job, 1, "the swarm has no leader")
 	f.endsWith(service, 1, "the swarm has no leader")
 	f.refused(1, "no leader", "m2", "network doctor")
+	f.refused(2, "no leader", "m2", "gateway status")
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -12,9 +13,11 @@ import (
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/stack"
 	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
@@ -23,8 +26,8 @@ func gatewayStatusCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Show the gateways, and the URLs of services with their certificates", Args: dockercli.NoArgs,
 		Long: "Show the gateways, and the URLs of services with their certificates.\n\n" +
-			"It exits with 2 if a gateway, a certificate or the routes of a service fail, or if a\n" +
-			"service with routes should have a running task and has none.",
+			"It exits with 2 if a gateway, a certificate or the routes of a service fail, if a\n" +
+			"service with routes should have a running task and has none, or if the swarm has no leader.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			status, err := gatewayStatus(cmd.Context(), docker)
 			if err != nil {
@@ -34,6 +37,9 @@ func gatewayStatusCommand(docker command.Cli) *cobra.Command {
 				return errNoGateway
 			}
 			printGateway(docker.Out(), status, time.Now())
+			if _, err := stack.NodesWithLeader(cmd.Context(), docker.Client(), client.NodeListOptions{}); errors.Is(err, stack.ErrNoLeader) {
+				return dockercli.StatusError{StatusCode: 2, Status: "the swarm has no leader, so this status may be outdated; see 'skep info'"}
+			}
 			if failing(status) {
 				return dockercli.StatusError{StatusCode: 2}
 			}

@@ -10,13 +10,14 @@ import (
 	"github.com/moby/moby/client"
 )
 
-var errNoLeader = errors.New("the swarm has no leader: the change continues when more than half of the managers are up")
+// ErrNoLeader is the error of NodesWithLeader for a swarm without a leader.
+var ErrNoLeader = errors.New("the swarm has no leader: the change continues when more than half of the managers are up")
 
 // NodesWithLeader lists the nodes, and fails if none of them leads: then a change makes no progress.
 func NodesWithLeader(ctx context.Context, api client.APIClient, opts client.NodeListOptions) (client.NodeListResult, error) {
 	r, err := api.NodeList(ctx, opts)
 	if err == nil && !slices.ContainsFunc(r.Items, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader }) {
-		err = errNoLeader
+		err = ErrNoLeader
 	}
 	return r, err
 }
@@ -32,7 +33,7 @@ func (w *watcher) checkLeader(ctx context.Context) {
 		return
 	default:
 		_, err := NodesWithLeader(ctx, w.api, client.NodeListOptions{})
-		w.leaderless = errors.Is(err, errNoLeader)
+		w.leaderless = errors.Is(err, ErrNoLeader)
 	}
 	w.leaderChecked = time.Now()
 }

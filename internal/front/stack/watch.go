@@ -145,7 +145,7 @@ func (w *watcher) refresh(ctx context.Context) error {
 	for _, s := range services.Items {
 		st := w.status(s, byService[s.ID])
 		if w.leaderless && !st.serves() && st.GiveUpAfter != immediately {
-			st.Why, st.GiveUpAfter, st.FailedTask = "waits: "+errNoLeader.Error(), maxOutage, nil
+			st.Why, st.GiveUpAfter, st.FailedTask = "waits: "+ErrNoLeader.Error(), maxOutage, nil
 		}
 		w.record(s.Spec.Name, st)
 	}
