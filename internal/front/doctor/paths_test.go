@@ -110,6 +110,7 @@ func TestAdviceHasTheMTUOfEncryptedNetworks(t *testing.T) {
 	l := networkTest{nodes: c, paths: paths{}, failed: map[string]error{}, services: map[string][]cluster.ServiceProbe{}}
 	l.run(t.Context(), []string{"a", "b", "c", "d"}, false)
 	found := l.paths.judge(4789, func(id string) string { return id })
+	// The tries may end before the last digit of the second limit is known.
 	if want := "mtu=1250, and the encrypted ones with 116"; len(found) != 1 || !strings.Contains(found[0].Do, want) {
 		t.Errorf("found %+v, want %q", found, want)
 	}

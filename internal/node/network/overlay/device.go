@@ -106,7 +106,7 @@ func (o *Overlay) ensureDevice(v *view) error {
 // checkBuildable returns an error if a network is invalid, so that no attempt to build it can succeed.
 func checkBuildable(v *view) error {
 	switch most := tunnelMTU - overhead(tunnelNet.Addr()); {
-	case v.net.MTU > most && v.net.Encrypted && len(v.peers) > 0 && !v.allHaveIPsec():
+	case v.net.MTU > most && v.net.Encrypted && len(v.peers) > 0 && !v.allHaveIPsec(): // a node without peers needs no tunnel
 		return errs.Invalidf("network %s: its MTU %d is more than the %d that WireGuard can carry", v.net.Name, v.net.MTU, most)
 	case v.net.VNI == 0 || v.net.VNI >= 1<<24:
 		return errs.Invalidf("network %s: VXLAN id %d is out of range", v.net.Name, v.net.VNI)
