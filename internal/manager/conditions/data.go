@@ -1,13 +1,10 @@
 package conditions
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -51,87 +48,4 @@ func data(v store.View, s *cluster.Service) string {
 		}
 	}
 	return ""
-}
-
-// backups returns why the backups of a service cannot be relied on, and when that changes if the state does not.
-func backups(now time.Time, v store.View, s *cluster.Service) (detail string, again time.Time) {
-	schedule, name := s.Spec.Labels[labels.Backup], s.Options().BackupTarget
-	target := v.Target(name)
-	switch {
-	case schedule == "" || v.Recovery() != nil:
-		return "", again
-	case target == nil && name != "":
-		return fmt.Sprintf("it is not backed up: there is no target %.64s", name), again
-	case target == nil:
-		return "it is not backed up: the swarm has no target, which 'skep backup target add' names", again
-	case target.ReadOnly:
-		return "it is not backed up: the target " + target.Name + " is read-only", again
-	}
-	detail, again = runs(now, v, schedule, func(b *cluster.Backup) bool {
-		return b.OfService() && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt)
-	})
-	return cmp.Or(detail, maintenanceFailure(v, target, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))), again
-}
-
-// overdue is how long a run may wait, or last beyond the next time of its schedule.
-const overdue = time.Hour
-
-// runs returns how the last matching backup run has failed, or which one is overdue. again is when a run becomes
-// overdue, or zero. A failure lasts until a later run is done.
-func runs(now time.Time, v store.View, schedule string, match func(*cluster.Backup) bool) (detail string, again time.Time) {
-	all := store.Backups.List(v)
-	if b := slot.Failure(slot.LastBatch(all, func(b *cluster.Backup) bool { return match(b) && b.Over() })); b != nil {
-		return fmt.Sprintf("its backup of %s has failed: %s", b.Time().UTC().Format(cluster.BackupTime), b.Err), again
-	}
-	for _, b := range all {
-		if !match(b) || b.Over() {
-			continue
-		}
-		due, reason := b.Requested, cmp.Or(b.Err, "waits for other backups")
-		if b.State == cluster.BackupRunning {
-			due, reason = slot.NextBackup(schedule, b.Requested), "still runs"
-		}
-		if due = due.Add(overdue); !due.After(now) {
-			return fmt.Sprintf("its backup of %s is overdue: it %s", b.Requested.UTC().Format(cluster.BackupTime), reason), again
-		}
-		again = reconcile.Sooner(again, due)
-	}
-	return "", again
-}
-
-// maintenanceFailure returns how the last check or prune of a repository has failed.
-func maintenanceFailure(v store.View, target *cluster.BackupTarget, repository string) string {
-	for _, kind := range []cluster.BackupKind{cluster.BackupCheck, cluster.BackupPrune} {
-		batch := slot.LastBatch(store.Backups.List(v), func(b *cluster.Backup) bool {
-			return b.Kind == kind && b.Target == target.Name && b.Repository == repository && b.Over()
-		})
-		if b := slot.Failure(batch); b != nil {
-			return fmt.Sprintf("the %s of its backups has failed: %s", kind, b.Err)
-		}
-	}
-	return ""
-}
-
-// swarmBackups returns what is wrong with the backups of the swarm's state, by the names of targets.
-func swarmBackups(now time.Time, v store.View) (found map[string]string, again time.Time) {
-	found = map[string]string{}
-	for _, target := range store.BackupTargets.List(v) {
-		if target.ReadOnly || v.Recovery() != nil {
-			continue
-		}
-		detail, at := runs(now, v, target.Schedule, func(b *cluster.Backup) bool { return b.Kind == cluster.BackupSwarm && b.Target == target.Name })
-		if detail = cmp.Or(detail, maintenanceFailure(v, target, cluster.SwarmRepository)); detail != "" {
-			found[target.Name] = detail
-		}
-		again = reconcile.Sooner(again, at)
-	}
-	return found, again
-}
-
-// recovery returns the condition of a swarm that is being restored.
-func recovery(v store.View) map[string]string {
-	if r := v.Recovery(); r != nil {
-		return map[string]string{"the swarm": cmp.Or(r.Err, "no tasks are scheduled until that is done")}
-	}
-	return nil
 }
