@@ -1,22 +1,31 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
 
-// LocalVolume is what the swarm knows of the named volumes that nodes have under one name. Nodes report Copies.
-// Packages placement, schedule and backup write the other fields.
+// LocalVolume is the record of a volume on the disks of nodes. Nodes report Copies, which are all that they have under
+// its name. Packages placement, schedule and backup write the other fields.
 type LocalVolume struct {
 	Name string
 	Meta
+	// ID identifies the data through moves, restores and renames. It is also on the disk of Home, and in each backup.
+	// It is empty until Home has reported the volume.
+	ID     string       `json:",omitempty"`
 	Copies []VolumeCopy `json:",omitempty"`
 	// Home is the node whose copy tasks use. It stays when that node is removed.
 	Home string `json:",omitempty"`
-	// Service is the name of the last service that has used the volume on Home. Kept is set if --keep-data applies to
-	// that service.
+	// Copy is the VolumeCopy.ID of that copy. It is empty until Home has reported one.
+	Copy string `json:",omitempty"`
+	// Service is the name of the last service that has used the volume on Home.
 	Service string `json:",omitempty"`
-	Kept    bool   `json:",omitempty"`
+	// Kept means that all tasks with the volume run on Home, and only with Copy. It lasts until Service has the label
+	// skep.keep-data=false, or a user removes the volume.
+	Kept bool `json:",omitempty"`
+	// Replica is nil for a volume that specs refer to by its name.
+	Replica *ReplicaMount `json:",omitempty"`
 	// Left is the former Home, if a task has started elsewhere without the data.
 	Left string `json:",omitempty"`
 	// Awaited means that no task may use the volume before it has been restored.
@@ -24,13 +33,28 @@ type LocalVolume struct {
 	Hold    *Hold `json:",omitempty"`
 }
 
+// ReplicaMount is a mount of one replica whose data has no name in the spec: an anonymous volume, a VOLUME of the image,
+// or a directory of the node.
+type ReplicaMount struct {
+	Service string // name
+	Slot    int    // as in Task.Number
+	Target  string // path in the container
+	// Directory is the source of a bind mount. The volume is then empty, and only records which node has the directory.
+	Directory string `json:",omitempty"`
+}
+
 // VolumeCopy is a volume on one node.
 type VolumeCopy struct {
 	NodeID   string
 	Hostname string
-	// ID differs between two volumes that a node has had under the same name.
-	ID     string
-	Labels map[string]string `json:",omitempty"`
+	// ID differs between two volumes that a node has had under the same name, and between the source and the result of
+	// a move.
+	ID string
+	// VolumeID and Kept are LocalVolume.ID and Kept as the node has them on disk. VolumeID is empty until the leader has
+	// sent it.
+	VolumeID string            `json:",omitempty"`
+	Kept     bool              `json:",omitempty"`
+	Labels   map[string]string `json:",omitempty"`
 	// External means that the data is not on the node's disk: the volume has a plugin or mount options.
 	External bool `json:",omitempty"`
 }
@@ -51,6 +75,26 @@ func (o *LocalVolume) CopyOn(nodeID string) *VolumeCopy {
 		return &o.Copies[i]
 	}
 	return nil
+}
+
+// IDOn returns the id of the data that a node has under the volume's name, or "" if it has none. It differs between the
+// nodes of a global service. o may be nil.
+func (o *LocalVolume) IDOn(nodeID string) string {
+	if o != nil && o.Home == nodeID && o.ID != "" {
+		return o.ID
+	}
+	if c := o.CopyOn(nodeID); c != nil {
+		return cmp.Or(c.VolumeID, c.ID)
+	}
+	return ""
+}
+
+// Directory returns ReplicaMount.Directory, or "" for a volume that has data. o may be nil.
+func (o *LocalVolume) Directory() string {
+	if o == nil || o.Replica == nil {
+		return ""
+	}
+	return o.Replica.Directory
 }
 
 // External reports whether the data is on no node's disk. The copy on Home decides; without one, there must be copies

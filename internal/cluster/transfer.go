@@ -45,7 +45,9 @@ const (
 
 // TransferVolume is a volume of a Transfer.
 type TransferVolume struct {
-	Name     string
+	Name string
+	// ID is LocalVolume.ID. In a transfer it is the id that the volume gets; if it is empty, the volume gets a new one.
+	ID       string            `json:",omitempty"`
 	Original string            `json:",omitempty"` // its name in the backup, or after it was set aside
 	Labels   map[string]string `json:",omitempty"`
 }

@@ -174,7 +174,7 @@ func volumesOf(v store.View, s *cluster.Service, t *cluster.Task) (nodeID string
 		case c == nil: // the node has yet to report the volume
 			volumes = append(volumes, cluster.TransferVolume{Name: u.Name})
 		default:
-			volumes = append(volumes, cluster.TransferVolume{Name: u.Name, Labels: c.Labels})
+			volumes = append(volumes, cluster.TransferVolume{Name: u.Name, ID: u.Volume.IDOn(nodeID), Labels: c.Labels})
 		}
 	}
 	slices.SortFunc(volumes, func(a, b cluster.TransferVolume) int { return cmp.Compare(a.Name, b.Name) })

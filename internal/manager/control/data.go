@@ -32,7 +32,7 @@ func (d *draft) checkDataLabels() {
 	case o.BackupMethod == labels.BackupStop && o.BackupPause != 0:
 		d.add(invalid("the label %s limits a freeze, and has no effect with %s=%s", labels.BackupPause, labels.BackupMethod, labels.BackupStop))
 	}
-	for _, name := range []string{labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupPause, labels.BackupTarget} {
+	for _, name := range []string{labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupPause, labels.BackupTarget, labels.BackupTimeout} {
 		if _, has := d.spec.Labels[name]; has && d.spec.Labels[labels.Backup] == "" {
 			d.add(invalid("the label %s needs the label %s", name, labels.Backup))
 		}

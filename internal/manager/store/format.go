@@ -28,9 +28,12 @@ const (
 	// FormatFifth has the volumes of nodes, transfers, backups, alerts and plugins as objects. An earlier leader would
 	// ignore the labels skep.keep-data and skep.backup.
 	FormatFifth = 13
+	// FormatSixth has the ids of volumes, the volumes of replicas and the owners of backup targets. An earlier leader
+	// would start a task without its kept volume, and write to a target that another swarm has taken over.
+	FormatSixth = 14
 
 	// Format is the newest format that this version supports.
-	Format = FormatFifth
+	Format = FormatSixth
 )
 
 // Format returns the format of the state.

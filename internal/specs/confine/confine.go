@@ -119,7 +119,7 @@ func clip(s string) string {
 var allowedLabels = []string{
 	labels.Affinity, labels.Author, labels.Fence, labels.Follow, labels.FollowAge, labels.FollowWindow,
 	labels.Backup, labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupPause, labels.BackupTarget,
-	labels.HookPost, labels.HookPre, labels.HookTimeout, labels.KeepData,
+	labels.BackupTimeout, labels.HookPost, labels.HookPre, labels.HookTimeout, labels.KeepData, labels.ShareData,
 	labels.HTTPHost, labels.HTTPMaxBody, labels.HTTPPort, labels.HTTPRate, labels.HTTPScheme, labels.HTTPSources,
 	labels.HTTPSticky, labels.HTTPTLS, labels.IP, labels.LabelTemplates, labels.Middlewares,
 	labels.PublishAddress, labels.PublishProxy, labels.PublishSources, labels.Rebalance, labels.RestartBackoff,

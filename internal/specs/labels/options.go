@@ -25,6 +25,7 @@ type Options struct {
 	BackupMethod       string // BackupFreeze, BackupStop
 	BackupPause        time.Duration
 	BackupTarget       string
+	BackupTimeout      time.Duration
 	Devices            DeviceList
 	EnvTemplates       bool
 	Fence              time.Duration
@@ -76,6 +77,7 @@ type Options struct {
 	SchedulePaused     bool
 	ScheduleZone       string
 	SecretEnv          []SecretVar
+	ShareData          bool
 	StackOutcome       string // OutcomeFailed, OutcomeUnfinished
 	StackRevision      int
 	SSH                string

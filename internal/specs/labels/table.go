@@ -91,6 +91,14 @@ var table = []Label{
 		Flag:    "backup-target", Usage: "Target for the backups (default: the first one)",
 	},
 	{
+		Name: BackupTimeout, On: []Noun{Service}, Example: "12h",
+		parse:   func(o *Options, v string) error { return set(&o.BackupTimeout, v, longDuration) },
+		Values:  "Duration, 1m to 168h",
+		Default: "`6h`",
+		Help:    "The time after which a backup of the service is stopped and counts as failed.",
+		Flag:    "backup-timeout", Usage: "Time limit of one backup (default 6h)",
+	},
+	{
 		Name: Devices, On: []Noun{Task}, Example: "/dev/fuse",
 		parse:   func(o *Options, v string) error { return set(&o.Devices, v, devices) },
 		Values:  "List of devices as in `docker run --device`, or of CDI names (`VENDOR/CLASS=NAME`)",
@@ -485,6 +493,15 @@ var table = []Label{
 		Values:  "List of `VARIABLE=TARGET`, up to 256",
 		Default: "Secrets are files only",
 		Help:    "Gives the tasks the secret with this target as an environment variable as well, without trailing newlines. `inspect` does not show it, and workers do not write it to disk.",
+	},
+	{
+		Name: ShareData, On: []Noun{Service}, Example: "true",
+		parse:   func(o *Options, v string) error { return set(&o.ShareData, v, boolean) },
+		Values:  "`true`, `false`",
+		Default: "A replica that writes to a kept volume stops before its successor starts",
+		Help: "Declares that several tasks can write to the kept volumes of the service at the same time, as for uploaded " +
+			"files. The order `start-first` then applies, and more replicas get no warning. Do not set it for a database.",
+		Flag: "share-data", Usage: "Several tasks can safely write to the kept volumes at the same time (true, false)",
 	},
 	{
 		Name: SSH, On: []Noun{Node}, Example: "ssh://root@a",
