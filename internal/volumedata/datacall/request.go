@@ -37,6 +37,7 @@ const (
 const (
 	Sizes     Op = "sizes"      // of Volumes
 	Remove    Op = "remove"     // the only volume, unless a container refers to it
+	Mark      Op = "mark"       // stores the id of the only volume and Keep with it, if it has the id Copy
 	Find      Op = "find"       // fails unless Repository, a path, is there
 	Pull      Op = "pull"       // Image, unless the node has it
 	Identify  Op = "identify"   // returns the id of Image if it has not come from a registry
@@ -57,7 +58,9 @@ type Request struct {
 	Still    bool                     `json:",omitempty"`
 	Reason   string                   `json:",omitempty"`
 	Copy     string                   `json:",omitempty"`
+	Keep     bool                     `json:",omitempty"`
 	Suffix   string                   `json:",omitempty"` // of the names of volumes that are set aside
+	Size     int64                    `json:",omitempty"` // bytes that will arrive; 0 if unknown
 
 	Repository cluster.Repository `json:",omitzero"`
 	Snapshot   string             `json:",omitempty"`
