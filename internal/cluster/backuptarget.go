@@ -5,6 +5,9 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"regexp"
+	"time"
+
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // BackupTarget is a place for backups. It has one restic repository for the swarm's state, and one for each stack.
@@ -21,6 +24,18 @@ type BackupTarget struct {
 	Schedule, Check string
 	// ReadOnly means that the swarm only restores from it, since another swarm writes to it.
 	ReadOnly bool `json:",omitempty"`
+	// MinKeep is kept of every series of backups, whatever the labels of services say. If it is nil, Floor has a default.
+	MinKeep labels.Retention `json:",omitzero"`
+	// TakenOver is when this swarm took the target from another one. It is zero if it never has.
+	TakenOver time.Time `json:",omitzero"`
+}
+
+// Floor returns the least retention of the target. It is empty if an admin has switched it off.
+func (t *BackupTarget) Floor() labels.Retention {
+	if t.MinKeep == nil {
+		return labels.Retention{"daily": 7}
+	}
+	return t.MinKeep
 }
 
 // TargetAccess is the address of a target, with its credentials.
@@ -77,6 +92,7 @@ type TargetRequest struct {
 	Passphrase      string
 	Schedule, Check string
 	ReadOnly        bool
+	MinKeep         string `json:",omitempty"` // for labels.ParseRetention
 }
 
 // TargetStatus is a target as the API shows it, without credentials.
@@ -85,4 +101,5 @@ type TargetStatus struct {
 	Schedule, Check   string
 	HostKey           string `json:",omitempty"` // fingerprint
 	Default, ReadOnly bool
+	MinKeep           string
 }

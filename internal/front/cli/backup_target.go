@@ -118,6 +118,7 @@ func backupTargetCommand(docker command.Cli) *cobra.Command {
 	flags.add(add.Flags())
 	add.Flags().StringVar(&req.Schedule, "schedule", "@hourly", "Cron schedule for backups of the swarm's state, which also follow each backup of a service")
 	add.Flags().StringVar(&req.Check, "check", "@weekly", `Cron schedule for checking the backups and reading a tenth of their data, or "never"`)
+	add.Flags().StringVar(&req.MinKeep, "min-keep", "", `Backups to keep of every service, whatever its labels say, or "none" (default "daily=7")`)
 	cmd.AddCommand(add,
 		&cobra.Command{
 			Use: "ls", Aliases: []string{"list"}, Short: "List backup targets", Args: dockercli.NoArgs,

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/cronspec"
+	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
@@ -46,7 +47,7 @@ func (a *API) targets(context.Context, none) ([]cluster.TargetStatus, error) {
 func targetStatus(v store.View, t *cluster.BackupTarget) cluster.TargetStatus {
 	return cluster.TargetStatus{
 		Name: t.Name, URL: t.URL, Schedule: t.Schedule, Check: cmp.Or(t.Check, never), HostKey: restic.Fingerprint(t.HostKey),
-		ReadOnly: t.ReadOnly, Default: v.Target("") == nil || v.Target("").ID == t.ID,
+		MinKeep: t.Floor().String(), ReadOnly: t.ReadOnly, Default: v.Target("") == nil || v.Target("").ID == t.ID,
 	}
 }
 
@@ -65,6 +66,14 @@ func (a *API) putTarget(ctx context.Context, r cluster.TargetRequest) (status cl
 		return status, err
 	}
 	old := v.Target(t.Name)
+	if old != nil {
+		t.MinKeep, t.TakenOver = old.MinKeep, old.TakenOver
+	}
+	if r.MinKeep != "" {
+		if t.MinKeep, err = labels.ParseRetention(r.MinKeep); err != nil {
+			return status, errs.Invalidf("--min-keep: %v", err)
+		}
+	}
 	if old != nil && old.URL == t.URL {
 		t.HostKey = cmp.Or(t.HostKey, old.HostKey)
 	}
