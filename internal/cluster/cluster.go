@@ -52,6 +52,14 @@ type Cluster struct {
 	AuditFor time.Duration `json:",omitempty"`
 	// Recovery is nil unless the swarm is being restored from a backup target.
 	Recovery *Recovery `json:",omitempty"`
+	// BackupToken identifies the swarm in the marks of backup targets. Unlike ID, it differs in each restored copy. It is
+	// empty until the swarm first claims a target.
+	BackupToken string `json:",omitempty"`
+	// Drill means that the swarm is a restored copy that must not act for the original: it writes to no target, runs no
+	// schedule, follows no image, sends no alert and orders no certificate.
+	Drill bool `json:",omitempty"`
+	// UnloadedDumps has the ids of the dumps of services that a restore of the swarm has started empty, by service id.
+	UnloadedDumps map[string][]string `json:",omitempty"`
 	// SpecVersion is the Version of a user's last update, if managers have changed other fields
 	// since then. If it is zero, it is the same as Version. See UserVersion.
 	SpecVersion uint64 `json:",omitempty"`

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"time"
 )
 
@@ -9,13 +10,30 @@ type Recovery struct {
 	Target string // name
 	// Nodes are those that the swarm had.
 	Nodes []FormerNode
+	// Until is the time that the user has gone back to. If it is zero, the newest backups are restored.
+	Until time.Time `json:",omitzero"`
+	// Restores is the list that the user has confirmed. It is nil if skep 1.1 has begun the recovery.
+	Restores []PlannedRestore `json:",omitzero"`
+	// Lost has the volumes and images that are in no backup, and Directories the bind mounts, which are in none either.
+	Lost        []string
+	Directories []string `json:",omitempty"`
+	Warnings    []string `json:",omitempty"`
 	// Started means that the user waits for no more nodes.
 	Started bool   `json:",omitempty"`
 	Err     string `json:",omitempty"`
 }
 
+// PlannedRestore is a backup from which a Recovery restores volumes, or a dump that the user must load.
+type PlannedRestore struct {
+	Backup string // id
+	// Volumes have the names that they get. For a dump, they are those that start empty.
+	Volumes  []TransferVolume `json:",omitempty"`
+	Services []string         `json:",omitempty"` // as in Transfer
+}
+
 // FormerNode is a node of a swarm that was lost. A new node with its host name gets its labels and its volumes.
 type FormerNode struct {
+	ID       string `json:",omitempty"`
 	Hostname string
 	Manager  bool              `json:",omitempty"`
 	Labels   map[string]string `json:",omitempty"`
@@ -25,9 +43,13 @@ type FormerNode struct {
 type RecoveryRequest struct {
 	TargetAccess
 	Passphrase string
-	Snapshot   string `json:",omitempty"` // of the state; by default the newest
-	ReadOnly   bool   `json:",omitempty"` // of all targets afterwards
-	DryRun     bool   `json:",omitempty"`
+	// Snapshot is that of the state, by default the newest up to Until. If Until is zero, it also limits the volumes.
+	Snapshot string    `json:",omitempty"`
+	Until    time.Time `json:",omitzero"`
+	// Confirmed has the snapshots of the Backups of a plan. If it is not nil, exactly these are restored.
+	Confirmed []string `json:",omitzero"`
+	ReadOnly  bool     `json:",omitempty"` // makes the swarm a drill; see Cluster.Drill
+	DryRun    bool     `json:",omitempty"`
 
 	ListenAddr, AdvertiseAddr, DataPathAddr string
 }
@@ -40,7 +62,24 @@ type RecoveryPlan struct {
 	Stacks                     []string
 	Services, Secrets, Configs int
 	Images                     []string
-	// Backups has the newest backup of each replica, and Lost the volumes and images that are in none.
+	// Backups are those of Restores, each with only the volumes that are restored from it.
 	Backups []Backup
-	Lost    []string
+	Drill   bool `json:",omitempty"`
+	// TakesOver has the names of the targets that the restored swarm takes from the former one.
+	TakesOver []string `json:",omitempty"`
+}
+
+// RegistryService is the name of the service of `skep registry start`, and RegistryBackup the schedule that it gets.
+const (
+	RegistryService = "skep-registry"
+	RegistryBackup  = "@daily"
+)
+
+// InDrill reports whether the swarm is a drill. c may be nil.
+func (c *Cluster) InDrill() bool { return c != nil && c.Drill }
+
+// LoadDumpHint says how to go on with a replica that a restore of the swarm has started empty.
+func LoadDumpHint(service string, dump *Backup) string {
+	return fmt.Sprintf("load its dump with 'skep backup dump %.12s | skep exec -i %s.%s COMMAND', where COMMAND reads it, such as psql. "+
+		"Then run 'skep backup run %[2]s': its schedule makes no dump until then", dump.ID, service, dump.Slot)
 }
