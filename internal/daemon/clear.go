@@ -37,6 +37,7 @@ func Clear() error {
 	for _, pattern := range []string{"/sys/fs/cgroup/skep", "/sys/fs/cgroup/*/skep"} { // v2, v1
 		groups, _ := filepath.Glob(pattern)
 		for _, g := range groups {
+			_ = os.Remove(filepath.Join(g, backupCgroup)) // if it stays, the removal of g fails
 			if err := os.Remove(g); !errors.Is(err, fs.ErrNotExist) {
 				errs = append(errs, err)
 			}

@@ -1,25 +1,39 @@
 package daemon
 
 import (
+	"cmp"
 	"log/slog"
 	"os"
+	"path"
 	"path/filepath"
 	"sync"
 
 	"github.com/skep-dev/skep/internal/front/httpapi"
 	"github.com/skep-dev/skep/internal/node/dataserver"
+	"github.com/skep-dev/skep/internal/node/engine/cgroup"
 	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
+
+// backupCgroup is the cgroup of restic. It is beside those of the containers, since weights only count among siblings,
+// and since systemd cannot restart a unit whose cgroup has passed controllers on to children.
+const backupCgroup = "backup"
 
 // newDataServer returns the server that moves and backs up this host's volumes. restic is unpacked when it is first needed.
 func newDataServer(c *Config, r *components, log *slog.Logger) *dataserver.Server {
 	var (
 		mu      sync.Mutex
 		program string
+		warn    sync.Once
 	)
+	background := cgroup.New(r.host, path.Join(cmp.Or(c.CgroupParent, "/skep"), backupCgroup))
 	runner := &restic.Runner{
+		Background: func(pid int) {
+			if err := background.AddBackground(pid); err != nil {
+				warn.Do(func() { log.Warn("cannot lower the weight of backups, which may slow down services", "err", err) })
+			}
+		},
 		CacheDir: filepath.Join(c.DataRoot, "backup", "cache"), RunDir: filepath.Join(c.ExecRoot, "data", "restic"),
 		Program: func() (_ string, err error) {
 			mu.Lock()

@@ -27,7 +27,7 @@ const (
 func (f *fleet) resourceUsage(machine string) (h resourceUsage) {
 	f.t.Helper()
 	h.things = strings.Fields(f.inside(machine, `ip -o link | cut -d' ' -f2; cut -d' ' -f2 /proc/self/mounts | grep -v ^/run/netns
-		find /sys/fs/cgroup -type d -path "*/`+f.bridge()+"/"+machine+`/containers/*"
+		find /sys/fs/cgroup -type d -path "*/`+f.bridge()+"/"+machine+`/containers/*" ! -name backup
 		cat /proc/[0-9]*/comm 2>/dev/null | grep -E 'shim|runc|whoami'; true`))
 	use := strings.Fields(f.inside(machine, `p=$(cat /run/skep.pid); ls /proc/$p/fd | wc -l; sed -n 's/^RssAnon:\s*\([0-9]*\).*/\1/p' /proc/$p/status`))
 	if len(use) == 2 {

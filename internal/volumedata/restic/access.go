@@ -27,6 +27,8 @@ var (
 // IsPath reports whether a target is a directory of the hosts.
 func IsPath(a *cluster.TargetAccess) bool { return path.IsAbs(a.URL) }
 
+func isS3(a *cluster.TargetAccess) bool { return strings.HasPrefix(a.URL, "s3:") }
+
 func isSFTP(a *cluster.TargetAccess) bool { return strings.HasPrefix(a.URL, "sftp:") }
 
 // CheckAccess returns an error if the address of a target is not valid, or its credentials are not those for its kind.

@@ -24,6 +24,8 @@ type Runner struct {
 	Program func() (string, error)
 	// CacheDir has restic's caches, which are encrypted. RunDir has keys while restic runs, and should be in memory.
 	CacheDir, RunDir string
+	// Background lowers the share of CPU and I/O of a process. It may be nil.
+	Background func(pid int)
 }
 
 // Repo is a repository.
@@ -47,6 +49,8 @@ const (
 type Error struct {
 	Code int
 	Text string
+	// unreachable is why a request to the target failed for good, unless its file was missing or too short.
+	unreachable string
 }
 
 func (e *Error) Error() string { return e.Text }
@@ -59,14 +63,16 @@ func Code(err error) int {
 	return 0
 }
 
-// shortTimeout limits the commands that need only a few requests. restic would retry them for a quarter of an hour.
-const shortTimeout = 30 * time.Second
+const (
+	// shortTimeout limits the first contact with a target. restic would retry it for a quarter of an hour.
+	shortTimeout = 30 * time.Second
+	// initTimeout limits the creation of a repository, which takes over 500 round trips with SFTP.
+	initTimeout = 10 * time.Minute
+)
 
-// runShort runs a command, and gives up after shortTimeout.
+// runShort runs a command that needs only a few requests, and fails quickly if the target does.
 func (r *Repo) runShort(ctx context.Context, c command) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, shortTimeout, fmt.Errorf("the target has not answered within %s", shortTimeout))
-	defer cancel()
-	c.retries = 3
+	c.timeout = shortTimeout
 	return r.run(ctx, c)
 }
 
@@ -83,10 +89,10 @@ func decode[T any](ctx context.Context, run func(context.Context, command) error
 
 // Init creates the repository.
 func (r *Repo) Init(ctx context.Context) error {
-	return r.runShort(ctx, command{args: []string{"init"}})
+	return r.run(ctx, command{args: []string{"init", "-o", "sftp.connections=32"}, timeout: initTimeout, patient: true})
 }
 
-// ID returns the id of the repository.
+// ID returns the id of the repository. It does not wait for a target that fails.
 func (r *Repo) ID(ctx context.Context) (string, error) {
 	config, err := decode[struct{ ID string }](ctx, r.runShort, command{args: []string{"cat", "config", "--no-lock"}})
 	return config.ID, err
@@ -97,7 +103,7 @@ func (r *Repo) FindKey(ctx context.Context) error {
 	keys, err := decode[[]struct {
 		ID      string
 		Current bool
-	}](ctx, r.runShort, command{args: []string{"key", "list", "--no-lock"}})
+	}](ctx, r.run, command{args: []string{"key", "list", "--no-lock"}})
 	for _, key := range keys {
 		if key.Current {
 			r.KeyID = key.ID
@@ -108,7 +114,7 @@ func (r *Repo) FindKey(ctx context.Context) error {
 
 // AddKey lets another password open the repository.
 func (r *Repo) AddKey(ctx context.Context, password string) error {
-	return r.runShort(ctx, command{args: []string{"key", "add", "--user", "node", "--host", host}, write: func(w io.Writer) error {
+	return r.run(ctx, command{args: []string{"key", "add", "--user", "node", "--host", host}, write: func(w io.Writer) error {
 		_, err := io.WriteString(w, password+"\n")
 		return err
 	}})
@@ -223,13 +229,20 @@ func (r *Repo) Prune(ctx context.Context) error {
 // ErrDamaged is the error of a check that has found damage.
 var ErrDamaged = errors.New("the repository is damaged")
 
-// Check checks the structure of the repository, and reads a random part of the data.
+// Check checks the structure of the repository, and reads a random part of the data. restic reports a file that it
+// cannot fetch like a damaged one, so such a check is repeated once, and its error is not ErrDamaged.
 func (r *Repo) Check(ctx context.Context, percent int) error {
 	args := []string{"check", "--quiet", "--no-lock"}
 	if percent > 0 {
 		args = append(args, fmt.Sprintf("--read-data-subset=%d%%", percent))
 	}
 	err := r.run(ctx, command{args: args})
+	if unreachable(err) != "" {
+		err = r.run(ctx, command{args: args})
+	}
+	if cause := unreachable(err); cause != "" {
+		return fmt.Errorf("the repository could not be read (%.200s): check the connection to the target and its permissions", cause)
+	}
 	if err != nil && strings.Contains(err.Error(), "repository contains errors") {
 		cause, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "restic: "), "; ")
 		return fmt.Errorf("%w (%.200s)", ErrDamaged, cause)
@@ -237,7 +250,15 @@ func (r *Repo) Check(ctx context.Context, percent int) error {
 	return err
 }
 
+// unreachable returns why restic could not fetch a file from the target, or "".
+func unreachable(err error) string {
+	if e, is := errors.AsType[*Error](err); is {
+		return e.unreachable
+	}
+	return ""
+}
+
 // Unlock removes the locks that have not been renewed for half an hour, or every lock if all is set.
 func (r *Repo) Unlock(ctx context.Context, all bool) error {
-	return r.runShort(ctx, command{args: []string{"unlock", "--remove-all=" + strconv.FormatBool(all)}})
+	return r.run(ctx, command{args: []string{"unlock", "--remove-all=" + strconv.FormatBool(all)}})
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -28,9 +29,10 @@ type command struct {
 	dir    string
 	write  func(io.Writer) error // writes its standard input; may be nil
 	stdout io.Writer
-	// retries is how often a request may fail. If it is zero, restic retries for about a minute.
-	retries int
-	// patient means that restic may have to wait for the reader of its output.
+	// timeout limits a command for which a user waits. Such a command does not wait for a target to recover, and keeps
+	// the daemon's share of the CPU. If timeout is zero, the command runs for as long as it makes progress.
+	timeout time.Duration
+	// patient means that restic may read and write little for long, as when it waits for the reader of its output.
 	patient bool
 }
 
@@ -38,9 +40,33 @@ const (
 	// stallTimeout is how long restic may read and write nothing. patientTimeout is for when it waits for another program.
 	stallTimeout   = 3 * time.Minute
 	patientTimeout = 30 * time.Minute
+	// s3StallTimeout replaces stallTimeout for S3, and outlasts s3Attempts.
+	s3StallTimeout = 10 * time.Minute
 	// endTimeout is how long it may take to remove its lock when it is interrupted.
 	endTimeout = 5 * time.Second
 )
+
+// How often one request may fail. restic doubles its pause from a second to a minute, so these take about 3 seconds,
+// 30 seconds and 6 minutes. S3 gets the longest, since its providers throttle clients and expect them to come back.
+const (
+	shortAttempts = 3
+	attempts      = 6
+	s3Attempts    = 12
+)
+
+// limits returns how often a request of a command may fail, and how long the command may make no progress.
+func (r *Repo) limits(c command) (failures int, stall time.Duration) {
+	failures, stall = attempts, stallTimeout
+	if c.timeout > 0 {
+		failures = shortAttempts
+	} else if isS3(&r.TargetAccess) {
+		failures, stall = s3Attempts, s3StallTimeout
+	}
+	if c.patient || c.write != nil {
+		stall = patientTimeout
+	}
+	return failures, stall
+}
 
 func (r *Repo) run(ctx context.Context, c command) error {
 	program, err := r.runner.Program()
@@ -62,11 +88,15 @@ func (r *Repo) run(ctx context.Context, c command) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	log := &errorLog{limit: cmp.Or(c.retries, 6), giveUp: cancel, retries: map[string]int{}}
+	if c.timeout > 0 {
+		defer time.AfterFunc(c.timeout, func() { cancel(fmt.Errorf("the target has not answered within %s", c.timeout)) }).Stop()
+	}
+	failures, stall := r.limits(c)
+	log := &errorLog{limit: failures, giveUp: cancel, retries: map[string]int{}}
 	cmd := exec.CommandContext(ctx, program, append(args, c.args...)...)
 	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = append(env, c.env...), c.dir, c.stdout, &lines{each: log.add}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, endTimeout
-	err = execute(ctx, cancel, cmd, c)
+	err = r.runner.execute(ctx, cancel, cmd, c, stall)
 	r.learnHostKey(dir)
 	exit, exited := errors.AsType[*exec.ExitError](err)
 	switch cause := context.Cause(ctx); {
@@ -79,10 +109,13 @@ func (r *Repo) run(ctx context.Context, c command) error {
 	case !exited:
 		return fmt.Errorf("restic: %w", err)
 	}
-	if text := sshError(dir); text != "" && exit.ExitCode() == 1 {
-		return &Error{exit.ExitCode(), text}
+	failure := &Error{
+		Code: exit.ExitCode(), Text: "restic: " + r.redact(cmp.Or(log.text(), exit.Error())), unreachable: r.redact(log.unreachable),
 	}
-	return &Error{exit.ExitCode(), "restic: " + r.redact(cmp.Or(log.text(), exit.Error()))}
+	if text := sshError(dir); text != "" && failure.Code == 1 {
+		failure.Text = text
+	}
+	return failure
 }
 
 // mendCaches deletes the version files that a power cut or a full disk has left without a number, since restic refuses to
@@ -100,7 +133,7 @@ func (r *Runner) mendCaches() {
 
 // execute runs restic until it ends. It closes restic's standard input only if c.write succeeds, and otherwise
 // interrupts restic, which would store a truncated input as complete.
-func execute(ctx context.Context, cancel context.CancelCauseFunc, cmd *exec.Cmd, c command) (err error) {
+func (r *Runner) execute(ctx context.Context, cancel context.CancelCauseFunc, cmd *exec.Cmd, c command, stall time.Duration) (err error) {
 	var stdin io.WriteCloser
 	if c.write != nil {
 		if stdin, err = cmd.StdinPipe(); err != nil {
@@ -113,12 +146,15 @@ func execute(ctx context.Context, cancel context.CancelCauseFunc, cmd *exec.Cmd,
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	_ = unix.Setpriority(unix.PRIO_PGRP, cmd.Process.Pid, 10) // nice 10, so that services get the CPU first
-	limit := stallTimeout
-	if c.patient || c.write != nil {
-		limit = patientTimeout
+	// Services come first. restic has inherited the daemon's protection from the OOM killer, which would kill a
+	// database in its place. These fail only if restic has ended.
+	pid := cmd.Process.Pid
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0)
+	_ = unix.Setpriority(unix.PRIO_PGRP, pid, 10)
+	if r.Background != nil && c.timeout == 0 {
+		r.Background(pid)
 	}
-	go watchProgress(ctx, cancel, cmd.Process.Pid, limit)
+	go watchProgress(ctx, cancel, pid, stall)
 	if c.write != nil {
 		go func() { // ends with the pipe
 			in := &input{to: stdin}
@@ -182,7 +218,18 @@ type errorLog struct {
 	retries map[string]int // failures by request
 	limit   int            // failures of one request at which giveUp is called
 	giveUp  context.CancelCauseFunc
+
+	unreachable string // see Error
 }
+
+var (
+	// requestFailed matches the last failure of a request, and a file that was wrong only when it was first read.
+	requestFailed = regexp.MustCompile(`^(?:(?:Load|List|Stat)\(.*?\) failed:|check successful on second attempt, original error) (.*)`)
+	// badFile matches the answers of a working target about a file that is missing or truncated.
+	badFile = regexp.MustCompile(`does not exist|no such file|too.short|range is not satisfiable`)
+	// badCredentials matches the failures that waiting does not end.
+	badCredentials = regexp.MustCompile(`(?i)signature|access ?key|x509:`)
+)
 
 func (l *errorLog) add(line []byte) {
 	var message struct {
@@ -194,12 +241,21 @@ func (l *errorLog) add(line []byte) {
 		text = cmp.Or(message.Message, message.Error.Message)
 	}
 	text = strings.Join(strings.Fields(strings.TrimPrefix(text, "Fatal: ")), " ")
-	if request, rest, found := strings.Cut(text, " returned error, retrying after "); found {
+	if m := requestFailed.FindStringSubmatch(text); m != nil && !badFile.MatchString(m[1]) {
+		l.unreachable = cmp.Or(l.unreachable, m[1])
+	}
+	if request, _, found := strings.Cut(text, " operation successful after "); found {
+		delete(l.retries, request)
+	} else if request, rest, found := strings.Cut(text, " returned error, retrying after "); found {
 		_, l.retried, _ = strings.Cut(rest, ": ")
 		if strings.Contains(l.retried, "specified bucket does not exist") { // `restic init` creates the bucket
-			l.giveUp(&Error{CodeNoRepository, "there is no repository"})
+			l.giveUp(&Error{Code: CodeNoRepository, Text: "there is no repository"})
 		}
-		if l.retries[request]++; l.retries[request] >= l.limit || len(l.retries) > 10_000 {
+		limit := l.limit
+		if badCredentials.MatchString(l.retried) {
+			limit = shortAttempts
+		}
+		if l.retries[request]++; l.retries[request] >= limit || len(l.retries) > 10_000 {
 			l.giveUp(errors.New("the target keeps failing"))
 		}
 	} else if text != "" && !slices.Contains(l.first, text) {

@@ -1,6 +1,6 @@
 // Package cgroup reads what the kernel accounts for a container or the host, and kills the processes
-// that are left in a container's cgroups. It never creates a cgroup or sets a limit: runc does that.
-// engine and bundle call it.
+// that are left in a container's cgroups. runc creates those and sets their limits. The only cgroup
+// that this package creates is the one for background work.
 package cgroup
 
 import (
