@@ -37,7 +37,7 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 		if s.frozenFor != req.Backup {
 			return reply, errors.New("the still copy is gone: its daemon has restarted")
 		}
-		stored, err = s.Restic.Open(req.Repository).Backup(ctx, req.Tags, s.stills.Dir(), names)
+		stored, err = s.Restic.Open(req.Repository).Backup(ctx, req.Tags, s.stills.Dir(), names, "")
 	case datacall.Dump:
 		stored, reply.Output, err = s.dump(ctx, req)
 	default:

@@ -130,10 +130,17 @@ type Summary struct {
 	Added    int64  `json:"data_added_packed"`
 }
 
-// Backup stores directories of dir, which become the top of the snapshot. The last snapshot with the same tags says
-// which files need not be read.
-func (r *Repo) Backup(ctx context.Context, tags []string, dir string, names []string) (Summary, error) {
+// Backup stores directories of dir, which become the top of the snapshot. The snapshot parent says which files need not
+// be read. If it is empty or has vanished, the last snapshot with the same tags is used.
+func (r *Repo) Backup(ctx context.Context, tags []string, dir string, names []string, parent string) (Summary, error) {
 	c := command{args: append([]string{"backup", "--no-scan"}, names...), dir: dir} // no name begins with a dash
+	if parent != "" {
+		child := c
+		child.args = append(slices.Clip(c.args), "--parent="+parent)
+		if s, err := r.backup(ctx, tags, child); err == nil || !strings.Contains(err.Error(), "failed to load snapshot") {
+			return s, err
+		}
+	}
 	return r.backup(ctx, tags, c)
 }
 
