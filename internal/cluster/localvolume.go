@@ -2,6 +2,10 @@ package cluster
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"path"
+	"regexp"
 	"slices"
 	"time"
 )
@@ -26,7 +30,9 @@ type LocalVolume struct {
 	Kept bool `json:",omitempty"`
 	// Replica is nil for a volume that specs refer to by its name.
 	Replica *ReplicaMount `json:",omitempty"`
-	// Left is the former Home, if a task has started elsewhere without the data.
+	// Anchor describes the image and a named volume of the service of Replica. A renamed service is recognized by it.
+	Anchor string `json:",omitempty"`
+	// Left is the former Home, if a task has started elsewhere without the data. ID remains that of the data on Left.
 	Left string `json:",omitempty"`
 	// Awaited means that no task may use the volume before it has been restored.
 	Awaited bool  `json:",omitempty"`
@@ -41,6 +47,14 @@ type ReplicaMount struct {
 	Target  string // path in the container
 	// Directory is the source of a bind mount. The volume is then empty, and only records which node has the directory.
 	Directory string `json:",omitempty"`
+}
+
+var notInNames = regexp.MustCompile(`[^a-zA-Z0-9_.-]`)
+
+// VolumeName returns the name for a new volume of the mount.
+func (m ReplicaMount) VolumeName() string {
+	return fmt.Sprintf("%s.%d-%.32s-%.3x", m.Service, m.Slot, notInNames.ReplaceAllString(path.Base(m.Target), "_"),
+		sha256.Sum256([]byte(m.Target+"\x00"+m.Directory)))
 }
 
 // VolumeCopy is a volume on one node.
@@ -80,13 +94,29 @@ func (o *LocalVolume) CopyOn(nodeID string) *VolumeCopy {
 // IDOn returns the id of the data that a node has under the volume's name, or "" if it has none. It differs between the
 // nodes of a global service. o may be nil.
 func (o *LocalVolume) IDOn(nodeID string) string {
-	if o != nil && o.Home == nodeID && o.ID != "" {
+	switch c := o.CopyOn(nodeID); {
+	case o != nil && o.Home == nodeID && o.ID != "" && o.Left == "" && (c == nil || c.ID == o.Copy):
 		return o.ID
+	case c == nil:
+		return ""
+	default:
+		return cmp.Or(c.VolumeID, FirstVolumeID(o.Name, c.ID))
 	}
-	if c := o.CopyOn(nodeID); c != nil {
-		return cmp.Or(c.VolumeID, c.ID)
+}
+
+// FirstVolumeID returns the id that a copy has until it is given one. The volumes of a transfer have the same
+// VolumeCopy.ID, so the name is part of it.
+func FirstVolumeID(name, copyID string) string {
+	return fmt.Sprintf("%.12x", sha256.Sum256([]byte(name+"/"+copyID)))
+}
+
+// Missing reports whether the volume is kept, and Home has reported none of its name or another one. o may be nil.
+func (o *LocalVolume) Missing() bool {
+	if o == nil || !o.Kept || o.Copy == "" || o.Hold != nil || o.Awaited {
+		return false
 	}
-	return ""
+	c := o.CopyOn(o.Home)
+	return c == nil || c.ID != o.Copy
 }
 
 // Directory returns ReplicaMount.Directory, or "" for a volume that has data. o may be nil.
@@ -120,11 +150,16 @@ const MaxReportedVolumes = 4096
 type VolumeReport struct {
 	NodeID  string // set by the leader
 	Volumes []ReportedVolume
+	// Removed has the FirstVolumeID of each kept volume that a user has removed by its name since the last report.
+	Removed []string `json:",omitempty"`
 }
 
 // ReportedVolume is an entry of a VolumeReport; see VolumeCopy.
 type ReportedVolume struct {
 	Name, ID string
+	VolumeID string        `json:",omitempty"`
+	Kept     bool          `json:",omitempty"`
+	Replica  *ReplicaMount `json:",omitempty"`
 	Labels   map[string]string
 	External bool
 }
@@ -132,7 +167,10 @@ type ReportedVolume struct {
 // NodeVolume is a volume on one node, as GET /skep/volumes lists it.
 type NodeVolume struct {
 	Name, NodeID, Node string
-	Labels             map[string]string
+	ID                 string // see LocalVolume.IDOn
+	// Directory is set if the volume only stands for this directory of the node, which is neither moved nor backed up.
+	Directory string `json:",omitempty"`
+	Labels    map[string]string
 	// Size is in bytes. It is -1 if it was not asked for, or if the node has not answered.
 	Size     int64
 	Services []string // those with a task that has it, or else the last one
@@ -148,6 +186,7 @@ type NodeVolume struct {
 // Values of NodeVolume.OnDrain.
 const (
 	DrainMoves  = "moves"  // the data goes along
+	DrainStays  = "stays"  // the replica stays, since it writes to a directory of the node
 	DrainLeaves = "leaves" // the replica starts elsewhere without it
 )
 

@@ -14,21 +14,28 @@ import (
 
 // NamedVolumes returns the mounts of a spec whose data is a named volume on the node's disk, as far as the spec tells.
 func NamedVolumes(spec *swarm.ServiceSpec) (all []mount.Mount) {
+	for _, m := range MountsOf(spec) {
+		if OnNodeDisk(m) && m.Source != "" {
+			all = append(all, m)
+		}
+	}
+	return all
+}
+
+// OnNodeDisk reports whether a mount is a volume on the node's disk. With driver options, such as those for NFS, or with
+// a plugin, the data may be elsewhere.
+func OnNodeDisk(m mount.Mount) bool {
+	o := m.VolumeOptions
+	return m.Type == mount.TypeVolume && (o == nil || o.DriverConfig == nil ||
+		len(o.DriverConfig.Options) == 0 && slices.Contains([]string{"", "local", "default"}, o.DriverConfig.Name))
+}
+
+// MountsOf returns the mounts of a spec, which may be nil.
+func MountsOf(spec *swarm.ServiceSpec) []mount.Mount {
 	if spec == nil || spec.TaskTemplate.ContainerSpec == nil {
 		return nil
 	}
-	for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
-		if m.Type != mount.TypeVolume || m.Source == "" {
-			continue
-		}
-		// With driver options, such as those for NFS, or with a plugin, the data may be elsewhere.
-		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil &&
-			(len(o.DriverConfig.Options) > 0 || !slices.Contains([]string{"", "local", "default"}, o.DriverConfig.Name)) {
-			continue
-		}
-		all = append(all, m)
-	}
-	return all
+	return spec.TaskTemplate.ContainerSpec.Mounts
 }
 
 // VolumeName expands the source of a mount for a task. n may be nil. It returns "" if the name depends on a node that is

@@ -21,6 +21,8 @@ type Transfer struct {
 	Services []string `json:",omitempty"`
 	// Automatic means that a drain or a constraint has caused it.
 	Automatic bool `json:",omitempty"`
+	// DirectoriesCopied means that a user has said that To has the directories which the tasks write to.
+	DirectoriesCopied bool `json:",omitempty"`
 
 	Phase TransferPhase
 	Since time.Time // start of the phase
@@ -48,7 +50,8 @@ type TransferVolume struct {
 	Name string
 	// ID is LocalVolume.ID. In a transfer it is the id that the volume gets; if it is empty, the volume gets a new one.
 	ID       string            `json:",omitempty"`
-	Original string            `json:",omitempty"` // its name in the backup, or after it was set aside
+	Target   string            `json:",omitempty"` // in a backup, ReplicaMount.Target
+	Original string            `json:",omitempty"` // its name in the backup, after it was set aside, or before a rename
 	Labels   map[string]string `json:",omitempty"`
 }
 
@@ -88,7 +91,7 @@ const (
 // AsideMark begins the suffix that a transfer appends to the name of a volume which it sets aside.
 const AsideMark = ".replaced-"
 
-// Reinstalls reports whether the transfer restores volumes that were set aside. In such a transfer, a volume without an
+// Reinstalls reports whether the transfer restores volumes that were set aside, or renames one. In such a transfer, a volume without an
 // Original was empty at that time, and becomes empty again.
 func (t *Transfer) Reinstalls() bool {
 	return t.Source == FromExisting && slices.ContainsFunc(t.Volumes, func(v TransferVolume) bool { return v.Original != "" })
@@ -147,6 +150,8 @@ func (t *Transfer) Fail(reason string, now time.Time) *Transfer {
 type MoveRequest struct {
 	Node   string         // name or id; if it is empty, the scheduler selects one
 	Source TransferSource `json:",omitempty"` // FromNode if it is empty; not FromBackup
+	// Name is a new name for the volume, which stays on its node. Node and Source must then be empty.
+	Name string `json:",omitempty"`
 }
 
 // TransferStatus is a Transfer as the API shows it.

@@ -85,7 +85,30 @@ type WantedTask struct {
 	// Stopping means that the task should stop, but that Desired stays RUNNING until it has left the load balancers.
 	Stopping       bool `json:",omitempty"`
 	ServiceRemoved bool `json:",omitempty"`
-	StartsFirst    bool `json:",omitempty"` // by the current spec of its service
+	StartsFirst    bool `json:",omitempty"` // its service lets it run beside its predecessor
+
+	Data WantedData `json:",omitzero"`
+}
+
+// WantedData tells a node how to treat the data of a task.
+type WantedData struct {
+	// Volumes are the kept volumes of the task, and those of its replica.
+	Volumes []WantedLocalVolume `json:",omitempty"`
+	// Anonymous and Directories make the node create a volume with a ReplicaMount for each anonymous volume, and for each
+	// writable directory on its disk.
+	Anonymous   bool `json:",omitempty"`
+	Directories bool `json:",omitempty"`
+	// Predecessor is the id of the replica's last container, if that is on this node. Its anonymous volumes are taken over.
+	Predecessor string `json:",omitempty"`
+}
+
+// WantedLocalVolume is a LocalVolume of a task.
+type WantedLocalVolume struct {
+	Name string
+	// Copy is the VolumeCopy.ID without which the task must not start. If it is empty, a missing volume is created.
+	Copy string `json:",omitempty"`
+	// Target is ReplicaMount.Target. It is empty for a named volume.
+	Target string `json:",omitempty"`
 }
 
 // Provided is the content of a secret from a plugin.

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/skep-dev/skep/internal/node/volume"
+
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/registry"
@@ -51,7 +53,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 				Dir: filepath.Join(c.DataRoot, "agent"), RunDir: filepath.Join(c.ExecRoot, "agent"),
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull, MakeRoom: r.disk.Fetch}, Network: r.networks,
 				NodeID: nodeID, Describe: describeHost, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided,
-				Volumes: r.csiMounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
+				Volumes: r.csiMounts, LocalVolumes: volume.Keeper{Store: r.volumes}, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
 			})
 			r.agent.Store(a)
 			return a

@@ -110,7 +110,7 @@ var packages = []importRule{
 		"it reports on the gateway and stores its files; control checks the services"},
 	{"control", []string{"confine", "calls", "gateways", "cluster", "filters", "store", "slot", "raftlog", "pki"},
 		"it handles what users ask for, not where tasks run nor how managers communicate"},
-	{"assign", []string{"cluster", "store"}, "it computes from the state what a node needs; dispatch has the sessions"},
+	{"assign", []string{"cluster", "store", "slot"}, "it computes from the state what a node needs; dispatch has the sessions"},
 	{"clusterport", []string{"inbound", "pki"}, "it limits calls and does not interpret them"},
 	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "inbound", "store", "pki"},
 		"it connects managers and nodes; other packages handle the calls"},

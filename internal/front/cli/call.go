@@ -68,7 +68,7 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	}
 	for group, constructors := range map[string][]func(command.Cli) *cobra.Command{
 		"network": {networkDoctorCommand},
-		"volume":  {volumeMoveCommand},
+		"volume":  {volumeMoveCommand, volumeRenameCommand},
 		"swarm":   {backupCommand, restoreCommand},
 	} {
 		if g := child(root, group); g != nil {

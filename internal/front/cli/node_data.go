@@ -28,6 +28,9 @@ func warnOfData(ctx context.Context, docker command.Cli, node string) {
 		case v.NodeID != n.Node.ID:
 		case v.OnDrain == cluster.DrainMoves:
 			fmt.Fprintln(docker.Err(), sanitize.Text("Volume "+v.Name+" moves with "+services+", which runs here until the data is copied."))
+		case v.OnDrain == cluster.DrainStays:
+			fmt.Fprintln(docker.Err(), sanitize.Text("WARNING: "+services+" stays on "+v.Node+", because it writes to the directory "+v.Directory+
+				". To move it, copy the directory and run 'skep volume move --existing "+v.Name+" NODE'."))
 		case v.OnDrain == cluster.DrainLeaves:
 			fmt.Fprintln(docker.Err(), sanitize.Text("WARNING: "+services+" will be without the data of its volume "+v.Name+
 				" on any other node: that stays on "+v.Node+". 'skep service update --keep-data' before a drain takes the data along."))

@@ -61,6 +61,27 @@ The exit code is 1 if nothing has moved, and 2 if the data has moved but a task 
 	return cmd
 }
 
+// volumeRenameCommand returns `skep volume rename`.
+func volumeRenameCommand(docker command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use: "rename VOLUME NAME", Short: "Give a volume another name, with its data and its backups", Args: dockercli.ExactArgs(2),
+		Long: `Rename a volume on whichever node it is, for example after its stack was renamed. No service
+may use VOLUME. If a volume NAME exists, its tasks restart with the data of VOLUME, and it is
+kept as NAME.replaced-TIME.`,
+		Annotations: map[string]string{"swarm": "manager"},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !cluster.ValidVolumeName(args[0]) || !cluster.ValidVolumeName(args[1]) {
+				return fmt.Errorf("%q and %q must both be names of volumes", args[0], args[1])
+			}
+			var t cluster.TransferStatus
+			if err := callJSON(cmd.Context(), docker, "POST", "/skep/volumes/"+args[0]+"/move", cluster.MoveRequest{Name: args[1]}, &t); err != nil {
+				return err
+			}
+			return awaitTransfers(cmd.Context(), docker, []string{t.ID})
+		},
+	}
+}
+
 func volumeNames(volumes []cluster.TransferVolume) string {
 	return strings.Join((&cluster.Transfer{Volumes: volumes}).Names(), ", ")
 }

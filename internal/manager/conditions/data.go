@@ -15,10 +15,15 @@ func hasData(s *cluster.Service) bool {
 	return slot.HasVolumes(s) || s.Spec.Labels[labels.Backup] != ""
 }
 
-// data returns why a task runs without its data, or why its data does not move.
+// data returns why a task runs without its data, why its data does not move, or what else puts it at risk.
 func data(v store.View, s *cluster.Service) string {
-	if keep := s.Options().KeepData; keep != nil && !*keep {
+	if slot.KeepsNothing(s) {
 		return ""
+	}
+	for _, o := range store.LocalVolumes.List(v) {
+		if o.Service == s.Spec.Name && o.Missing() && v.Node(o.Home).Up() {
+			return slot.MissingReason(v, o, v.LastBackup(o.Name))
+		}
 	}
 	for _, t := range store.Transfers.List(v) {
 		stuck := t.Phase == cluster.TransferFailed && t.Automatic || t.Phase == cluster.TransferInstalling
@@ -46,6 +51,9 @@ func data(v store.View, s *cluster.Service) string {
 					slot.NodeName(v, u.Volume, t.NodeID), u.Name, slot.NodeName(v, u.Volume, other))
 			}
 		}
+	}
+	if r := s.Spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas > 1 {
+		return slot.ContentionWarning(v, s)
 	}
 	return ""
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -87,7 +88,7 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 	}
 	expiring, next := expiringSecrets(now, v)
 	byKind[health.Certificate], byKind[health.CertificateExpires] = failedOrders(v), expiring
-	for _, s := range l.withData.In(v) {
+	for _, s := range slot.WithReplicaVolumes(v, l.withData.In(v)) {
 		detail, at := backups(now, v, s)
 		for kind, detail := range (details{health.Data: data(v, s), health.Backup: detail}) {
 			if detail != "" {

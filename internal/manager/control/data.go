@@ -1,7 +1,11 @@
 package control
 
 import (
+	"fmt"
 	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -14,19 +18,21 @@ import (
 
 // checkDataLabels refuses labels about data that would have no effect.
 func (d *draft) checkDataLabels() {
-	o, hasNamedVolume := d.options(), len(cluster.NamedVolumes(d.spec)) > 0
+	o, mounts := d.options(), cluster.MountsOf(d.spec)
 	keeps, backsUp := o.KeepData != nil && *o.KeepData, o.Backup != ""
-	const needsVolume = "the label %s needs a named volume on the node's disk: bind mounts, anonymous volumes, and volumes " +
-		"with a plugin or mount options are not covered"
-	switch {
-	case (keeps || backsUp) && d.v.Format() < store.FormatFifth:
+	// A spec that mounts no data may have a VOLUME in its image.
+	hasVolume := slices.ContainsFunc(mounts, cluster.OnNodeDisk) || !slices.ContainsFunc(mounts, isData)
+	hasBind := slices.ContainsFunc(mounts, func(m mount.Mount) bool { return m.Type == mount.TypeBind })
+	const needsVolume = "the label %s needs a volume on the node's disk: %svolumes with a plugin or mount options are not covered"
+	switch unnamed := len(cluster.NamedVolumes(d.spec)) == 0 && (keeps || o.BackupCommand == nil); {
+	case (keeps || backsUp) && (d.v.Format() < store.FormatFifth || unnamed && d.v.Format() < store.FormatSixth):
 		d.add(errs.Unavailablef("the labels %s and %s need a newer skep on every manager", labels.KeepData, labels.Backup))
-	case keeps && !hasNamedVolume:
-		d.add(invalid(needsVolume, labels.KeepData))
+	case keeps && !hasVolume && !hasBind:
+		d.add(invalid(needsVolume, labels.KeepData, ""))
 	case keeps && (d.spec.Mode.Global != nil || d.spec.Mode.GlobalJob != nil):
 		d.add(invalid("the label %s is for replicated services: the tasks of a global one never change their node", labels.KeepData))
-	case backsUp && !hasNamedVolume && o.BackupCommand == nil:
-		d.add(invalid(needsVolume, labels.Backup))
+	case backsUp && !hasVolume && o.BackupCommand == nil:
+		d.add(invalid(needsVolume, labels.Backup, "bind mounts and "))
 	case o.BackupCommand != nil && (o.BackupMethod != "" || o.BackupPause != 0):
 		d.add(invalid("the label %s copies no volume, so %s and %s have no effect", labels.BackupCommand, labels.BackupMethod, labels.BackupPause))
 	case o.BackupMethod == labels.BackupStop && o.BackupPause != 0:
@@ -37,6 +43,39 @@ func (d *draft) checkDataLabels() {
 			d.add(invalid("the label %s needs the label %s", name, labels.Backup))
 		}
 	}
+}
+
+// isData reports whether tasks can store data in a mount.
+func isData(m mount.Mount) bool { return m.Type != mount.TypeTmpfs && !m.ReadOnly }
+
+// dataWarnings says how the kept volumes of a service change what its spec means, and what puts them at risk.
+func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
+	s := &cluster.Service{Spec: spec, Meta: cluster.Meta{CreatedAt: time.Now()}}
+	if old := v.ServiceByName(spec.Name); old != nil {
+		s.ID, s.Meta, s.JobIteration = old.ID, old.Meta, old.JobIteration
+	}
+	add := func(format string, args ...any) {
+		warnings = append(warnings, "service "+spec.Name+": "+fmt.Sprintf(format, args...))
+	}
+	startsFirst := cluster.StartsFirst(spec) || slot.UpdateOf(spec.RollbackConfig).Order == swarm.UpdateOrderStartFirst
+	if names := slot.Exclusive(s, slot.FirstUses(v, s)); len(names) > 0 && startsFirst {
+		add("the order start-first does not apply, since two tasks would write to the %s. The old task stops first. If that is "+
+			"safe to share, set the label %s=true", slot.Volumes(names), labels.ShareData)
+	}
+	if warning := slot.ContentionWarning(v, s); warning != "" {
+		add("%s", warning)
+	}
+	if twin, volume, _ := slot.Twin(v, s, v.Services()); twin != nil {
+		add("service %s runs the same program on the volume %s, which destroys a database. If this service replaces it, remove "+
+			"it. If both can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
+	}
+	for _, o := range v.ReplicaVolumes(spec.Name) {
+		if old := v.ServiceByName(spec.Name); o.Kept && o.Directory() == "" && !slot.Fits(spec, o.Replica) && (old == nil || slot.Fits(old.Spec, o.Replica)) {
+			add("the data at %s is in the volume %s, which the new mount there hides. To go on with that data, run "+
+				"'skep volume rename %[2]s NAME' with the name of the mounted volume", o.Replica.Target, o.Name)
+		}
+	}
+	return warnings
 }
 
 // showMove shows an update as running while an outdated task waits for its volumes to move to a node that meets the

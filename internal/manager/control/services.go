@@ -210,7 +210,7 @@ func (a *Services) update(ctx context.Context, r updateService) (resp swarm.Serv
 
 // labelWarnings returns the labels of a service that will not have the effect that users may expect.
 func labelWarnings(v store.View, spec *swarm.ServiceSpec) []string {
-	return slices.Concat(foreignWarnings(v, spec), gateways.Warnings(v, spec), scaleWarnings(v, spec))
+	return slices.Concat(foreignWarnings(v, spec), gateways.Warnings(v, spec), scaleWarnings(v, spec), dataWarnings(v, spec))
 }
 
 func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {

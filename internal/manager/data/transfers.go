@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -38,6 +39,9 @@ func (a *API) status(v store.View, t *cluster.Transfer) cluster.TransferStatus {
 		ID: t.ID, Source: t.Source, Volumes: t.Volumes, FromID: t.From, From: slot.NodeName(v, o, t.From), To: slot.NodeName(v, o, t.To),
 		Automatic: t.Automatic, Phase: t.Phase, Err: t.Err, SetAside: t.SetAside,
 	}
+	if v.Node(t.From) == nil && t.Source != cluster.FromNode { // nothing is set aside on a node that was removed
+		s.From = ""
+	}
 	s.Copied, s.Total = a.Progress(t.ID)
 	return s
 }
@@ -55,6 +59,9 @@ func (a *API) Move(ctx context.Context, volume string, req cluster.MoveRequest, 
 }
 
 func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatus, err error) {
+	if r.Name != "" && (r.Node != "" || r.Source != "") {
+		return status, errs.Invalidf("a volume that is renamed stays on its node, with its data")
+	}
 	r.Source = cmp.Or(r.Source, cluster.FromNode)
 	if r.Source != cluster.FromNode && r.Source != cluster.FromEmpty && r.Source != cluster.FromExisting {
 		return status, errs.Invalidf("the source of a move is %s, %s or %s", cluster.FromNode, cluster.FromEmpty, cluster.FromExisting)
@@ -97,6 +104,9 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	if o.External() {
 		return nil, errs.Invalidf("volume %s has a plugin or mount options, so its data is on no node's disk", o.Name)
 	}
+	if r.Name != "" {
+		return planRename(v, o, r)
+	}
 	suffix := ""
 	if at := strings.LastIndex(o.Name, cluster.AsideMark); at > 0 && r.Source == cluster.FromExisting { // restores a copy that was set aside
 		o, suffix = v.EditVolume(o.Name[:at]), o.Name[at:]
@@ -110,25 +120,26 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 		}
 		t.To = n.ID
 	}
+	isDirectory := func(x cluster.TransferVolume) bool { return v.LocalVolume(x.Name).Directory() != "" }
 	switch from := v.Node(t.From); {
+	// The user has put the directory on the node. The volumes of its tasks follow, if they can.
+	case o.Directory() != "" && r.Source != cluster.FromNode && t.To != t.From && !from.Down() && !o.Missing():
+		t.Source, t.DirectoriesCopied = cluster.FromNode, true
+	case o.Directory() != "" && r.Source != cluster.FromNode:
+		t.Source, t.Volumes = cluster.FromEmpty, slices.DeleteFunc(t.Volumes, func(x cluster.TransferVolume) bool { return !isDirectory(x) })
 	case r.Source == cluster.FromExisting:
-		t.Volumes = slices.DeleteFunc(t.Volumes,
-			func(x cluster.TransferVolume) bool { // skip volumes without a set-aside copy: a restore may have replaced only some
-				return suffix != "" && t.From == t.To && x.Name != o.Name && v.LocalVolume(x.Name+suffix).CopyOn(t.To) == nil
-			})
-		for i, volume := range t.Volumes {
-			c := v.LocalVolume(volume.Name + suffix).CopyOn(t.To)
-			if c == nil && suffix != "" && volume.Name != o.Name { // an empty volume is not set aside
-				continue
-			}
-			if c == nil || c.External {
-				return nil, errs.NotFoundf("node %s has no volume %s", slot.NodeName(v, o, t.To), volume.Name+suffix)
-			}
-			if t.Volumes[i].Labels = c.Labels; suffix != "" {
-				t.Volumes[i].Original = volume.Name + suffix
-			}
+		t.Volumes = slices.DeleteFunc(t.Volumes, isDirectory)
+		if err := chooseExisting(v, t, o, suffix); err != nil {
+			return nil, err
 		}
 	case r.Source == cluster.FromEmpty:
+		// The other volumes of its tasks are intact if only this one is missing on a node that is up.
+		t.Volumes = slices.DeleteFunc(t.Volumes, func(x cluster.TransferVolume) bool { return o.Missing() && !from.Down() && x.Name != o.Name })
+		for i := range t.Volumes {
+			t.Volumes[i].ID = ""
+		}
+	case o.Missing():
+		return nil, errs.Conflictf("volume %s cannot be moved: %s", o.Name, slot.MissingReason(v, o, v.LastBackup(o.Name)))
 	case t.From == "":
 		return nil, errs.Conflictf("%d nodes have a volume %s, each with its own data: choose the one that counts with "+
 			"'skep volume move --existing %[2]s NODE'", len(o.Copies), o.Name)
@@ -136,6 +147,62 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 		return nil, errs.Conflictf("volume %s is on node %s, which is lost. Bring it back, restore a backup with 'skep backup restore', "+
 			"or start empty with 'skep volume move --empty %[1]s NODE'", o.Name, slot.NodeName(v, o, t.From))
 	}
+	return t.In(cluster.TransferRequested, time.Now()), nil
+}
+
+// chooseExisting makes a transfer use the copies that its node has under the volumes' names with a suffix. o is the volume
+// that the user has named.
+func chooseExisting(v store.View, t *cluster.Transfer, o *cluster.LocalVolume, suffix string) error {
+	t.Volumes = slices.DeleteFunc(t.Volumes, func(x cluster.TransferVolume) bool { // a restore may have replaced only some volumes
+		return suffix != "" && t.From == t.To && x.Name != o.Name && v.LocalVolume(x.Name+suffix).CopyOn(t.To) == nil
+	})
+	for i := range t.Volumes {
+		volume := &t.Volumes[i]
+		source := v.LocalVolume(volume.Name + suffix)
+		c := source.CopyOn(t.To)
+		if volume.ID = source.IDOn(t.To); c == nil && suffix != "" && volume.Name != o.Name { // an empty volume is not set aside
+			continue
+		}
+		if c == nil || c.External {
+			return errs.NotFoundf("node %s has no volume %s", slot.NodeName(v, o, t.To), volume.Name+suffix)
+		}
+		if volume.Labels = c.Labels; suffix != "" {
+			volume.Original = volume.Name + suffix
+		}
+	}
+	return nil
+}
+
+// planRename returns the transfer that gives a volume another name. A volume of that name is set aside.
+func planRename(v store.View, o *cluster.LocalVolume, r moveReq) (*cluster.Transfer, error) {
+	home, replaced := slot.Home(v, o), v.LocalVolume(r.Name)
+	c, n := o.CopyOn(home), v.Node(home)
+	switch {
+	case !cluster.ValidVolumeName(r.Name) || r.Name == o.Name || strings.Contains(r.Name, cluster.AsideMark):
+		return nil, errs.Invalidf("%.255q is no valid new name of the volume", r.Name)
+	case c == nil || o.Missing() || o.Directory() != "" || !n.Up():
+		return nil, errs.Conflictf("volume %s must be on one node that is up; see 'skep volume ls --nodes'", o.Name)
+	case v.Format() < store.FormatSixth || n.SupportedFormat < store.FormatSixth:
+		return nil, errs.Unavailablef("renaming a volume needs a newer skep on its node and on every manager")
+	case r.Rights != nil && r.Rights.Scoped() && !r.Rights.SurelyNames(r.Name) && replaced == nil:
+		return nil, errs.Deniedf("the new name must be STACK_NAME, with the client's stack and no further _")
+	case isUsed(v, o.Name):
+		return nil, errs.Conflictf("a service uses volume %s: remove it, or scale it to 0", o.Name)
+	case slices.ContainsFunc(store.Transfers.List(v), func(t *cluster.Transfer) bool { return !t.Ended() && t.Needs(o.Name) }):
+		return nil, errs.Conflictf("a move or restore of volume %s is under way", o.Name)
+	}
+	if err := checkRights(v, &cluster.Transfer{Volumes: []cluster.TransferVolume{{Name: o.Name, Labels: c.Labels}}}, r.Rights); err != nil {
+		return nil, err
+	}
+	t := placement.Together(v, withVolumes(v), slot.Home(v, replaced), []string{r.Name})
+	volume := cluster.TransferVolume{Name: r.Name, ID: o.IDOn(home), Original: o.Name, Labels: maps.Clone(c.Labels)}
+	// The volume belongs to the stack whose volume it replaces, or else to that of its name.
+	if old := replaced.CopyOn(t.From); old != nil {
+		volume.Labels = old.Labels
+	} else if cluster.StackOf(r.Name, c.Labels[cluster.LabelStack]) == "" {
+		delete(volume.Labels, cluster.LabelStack)
+	}
+	t.ID, t.Source, t.To, t.Volumes = ident.New(), cluster.FromExisting, home, []cluster.TransferVolume{volume}
 	return t.In(cluster.TransferRequested, time.Now()), nil
 }
 
@@ -240,6 +307,11 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 		}
 		t.Volumes = append(t.Volumes, volume)
 	}
+	if r.As == "" {
+		for i, volume := range t.Volumes {
+			t.Volumes[i] = presentVolume(v, b, volume)
+		}
+	}
 	if r.Node != "" {
 		n, err := findNode(v, r.Node)
 		if err != nil {
@@ -260,10 +332,34 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 	case r.Rights != nil && r.Rights.Scoped() && !(&cluster.ClientRights{Stacks: r.Rights.Spaces(b.Labels)}).SurelyNames(r.As):
 		return nil, errs.Deniedf("the name of the new volume must be STACK_NAME, with the client's stack and no further _")
 	case v.LocalVolume(r.As) != nil:
-		return nil, errs.Conflictf("the swarm has a volume %s already", r.As)
+		return nil, errs.Conflictf("the swarm has a volume %s already. To replace it, restore under another name, and then run "+
+			"'skep volume rename NAME %[1]s'", r.As)
 	}
-	t.Volumes[0].Name = r.As
+	t.Volumes[0].Name, t.Volumes[0].ID = r.As, ""
 	return t.In(cluster.TransferRequested, time.Now()), nil
+}
+
+// presentVolume returns a volume of a backup with the name under which it is restored in place: that of the volume with its
+// id, or else that of the replica's volume at its path, or else its own.
+func presentVolume(v store.View, b *cluster.Backup, volume cluster.TransferVolume) cluster.TransferVolume {
+	all := store.LocalVolumes.List(v)
+	i := slices.IndexFunc(all, func(o *cluster.LocalVolume) bool { return o.ID != "" && o.ID == volume.ID })
+	if i < 0 {
+		i = slices.IndexFunc(all, func(o *cluster.LocalVolume) bool {
+			r := o.Replica
+			return r != nil && r.Directory == "" && r.Service == b.Service && strconv.Itoa(r.Slot) == b.Slot && r.Target == volume.Target
+		})
+	}
+	if i >= 0 && all[i].Name != volume.Name {
+		volume.Name = all[i].Name
+		if c := all[i].CopyOn(all[i].Home); c != nil {
+			volume.Labels = c.Labels
+		}
+	}
+	if volume.ID == "" { // the backup is older than ids
+		volume.ID = v.EditVolume(volume.Name).ID
+	}
+	return volume
 }
 
 // perNode reports whether the replicas of a service have different volumes of one name, each on its node.

@@ -29,7 +29,7 @@ func (a *API) report(ctx context.Context, r cluster.VolumeReport) (none, error) 
 	if err := checkFormat(v); err != nil {
 		return none{}, err
 	}
-	return none{}, reconcile.Apply(ctx, a.calls.Propose, placement.Record(v, n, r.Volumes))
+	return none{}, reconcile.Apply(ctx, a.calls.Propose, placement.Record(v, n, r))
 }
 
 // Volumes lists the named volumes on the disks of all nodes, without their sizes.
@@ -40,14 +40,16 @@ func (a *API) Volumes(ctx context.Context) ([]cluster.NodeVolume, error) {
 func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 	v := a.calls.Store.View()
 	users, onDrain := map[[2]string][]string{}, map[[2]string]string{} // by volume and node
-	for _, s := range withVolumes(v) {
+	for _, s := range slot.WithReplicaVolumes(v, withVolumes(v)) {
 		for _, t := range v.TasksOf(s.ID) {
 			for _, u := range slot.Uses(v, t) {
 				at := [2]string{u.Name, t.NodeID}
 				if !t.Active() || slices.Contains(users[at], s.Spec.Name) {
 					continue
 				}
-				if users[at] = append(users[at], s.Spec.Name); u.Keep {
+				if users[at] = append(users[at], s.Spec.Name); u.Keep && u.Volume.Directory() != "" {
+					onDrain[at] = cluster.DrainStays
+				} else if u.Keep {
 					onDrain[at] = cluster.DrainMoves
 				} else if u.Own && s.Options().KeepData == nil {
 					onDrain[at] = cmp.Or(onDrain[at], cluster.DrainLeaves)
@@ -57,22 +59,20 @@ func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 	}
 	list := []cluster.NodeVolume{}
 	for _, o := range store.LocalVolumes.List(v) {
-		for _, c := range o.Copies {
+		for _, c := range copies(o) {
 			if c.External {
 				continue
 			}
 			row := cluster.NodeVolume{
-				Name: o.Name, NodeID: c.NodeID, Node: slot.NodeName(v, o, c.NodeID), Labels: c.Labels, Size: -1,
+				Name: o.Name, ID: o.IDOn(c.NodeID), Directory: o.Directory(),
+				NodeID: c.NodeID, Node: slot.NodeName(v, o, c.NodeID), Labels: c.Labels, Size: -1,
 				Services: users[[2]string{o.Name, c.NodeID}], OnDrain: onDrain[[2]string{o.Name, c.NodeID}], Note: note(v, o, c.NodeID),
 			}
 			home := slot.Home(v, o) == c.NodeID
 			if row.Kept = o.Kept && home; len(row.Services) == 0 && home && o.Service != "" {
 				row.Services = []string{o.Service}
 			}
-			// A backup counts for the node that made it, and for the home unless it is of the copy that was left behind.
-			if b := v.LastBackup(o.Name); b != nil && (b.NodeID == c.NodeID || home && (o.Left == "" || o.Left != b.NodeID)) {
-				row.LastBackup = b.Started
-			} else if home {
+			if row.LastBackup = lastBackup(v, row); row.LastBackup.IsZero() && home && row.Directory == "" {
 				row.LastBackup = lastDump(v, o.Service)
 			}
 			list = append(list, row)
@@ -82,6 +82,28 @@ func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node))
 	})
 	return list, nil
+}
+
+// copies returns the copies of a volume, and one for its home if it is missing there.
+func copies(o *cluster.LocalVolume) []cluster.VolumeCopy {
+	if o.Missing() && o.CopyOn(o.Home) == nil {
+		return append(slices.Clip(o.Copies), cluster.VolumeCopy{NodeID: o.Home})
+	}
+	return o.Copies
+}
+
+// lastBackup returns the time of the last backup of the data that a node has. A backup without ids counts for the node
+// that made it.
+func lastBackup(v store.View, row cluster.NodeVolume) (last time.Time) {
+	for _, b := range store.Backups.List(v) {
+		has := slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool {
+			return x.ID == row.ID || x.ID == "" && x.Name == row.Name && b.NodeID == row.NodeID
+		})
+		if has && b.State == cluster.BackupDone && b.Started.After(last) {
+			last = b.Started
+		}
+	}
+	return last
 }
 
 func lastDump(v store.View, service string) (last time.Time) {
@@ -119,6 +141,12 @@ func note(v store.View, o *cluster.LocalVolume, nodeID string) string {
 		return "node is down"
 	case o.Left == nodeID:
 		return "left behind"
+	case o.Missing() && o.Home == nodeID && o.CopyOn(nodeID) == nil:
+		return "missing"
+	case o.Missing() && o.Home == nodeID:
+		return "replaced by another volume"
+	case o.Directory() != "":
+		return "ties its service to the directory " + o.Directory()
 	}
 	return ""
 }
@@ -129,7 +157,7 @@ type removeReq struct {
 }
 
 // RemoveVolume has a node remove one of its volumes. The node refuses if a container refers to it. The volume of a
-// removed node is only forgotten.
+// removed node is only forgotten, and so is a missing one.
 func (a *API) RemoveVolume(ctx context.Context, volume, node string, rights *cluster.ClientRights) error {
 	_, err := calls.Ask(ctx, a.calls, "data.remove", removeReq{volume, node, rights}, a.removeVolume)
 	return err
@@ -144,10 +172,10 @@ func (a *API) removeVolume(ctx context.Context, r removeReq) (none, error) {
 		return none{}, err
 	case o.Hold != nil || slices.ContainsFunc(store.Transfers.List(v), func(t *cluster.Transfer) bool { return t.Busy() && t.Needs(o.Name) }):
 		return none{}, errs.Conflictf("a move, restore or backup of volume %s is under way", o.Name)
-	case v.Node(c.NodeID) != nil:
+	case v.Node(c.NodeID) != nil && o.CopyOn(c.NodeID) != nil:
 		_, err = a.Nodes.Call(ctx, v.Node(c.NodeID), datacall.Request{Op: datacall.Remove, Volumes: []cluster.TransferVolume{{Name: o.Name}}}, nil, nil)
 		return none{}, err
-	case isUsed(v, o.Name): // its task would start without the data
+	case c.NodeID == o.Home && isUsed(v, o.Name): // its task would start without the data
 		return none{}, errs.Conflictf("a service waits for volume %s: restore it, or start it empty with 'skep volume move --empty'", o.Name)
 	}
 	return none{}, a.calls.Propose(ctx, placement.Forget(v, o.Name, c.NodeID))
@@ -155,20 +183,19 @@ func (a *API) removeVolume(ctx context.Context, r removeReq) (none, error) {
 
 // findCopy returns the copy that a request names: on a node of the swarm, or else on a removed one.
 func findCopy(v store.View, r removeReq) (*cluster.VolumeCopy, error) {
-	o := v.LocalVolume(r.Volume)
-	visible := func(c *cluster.VolumeCopy) bool {
-		return c != nil && !c.External && confine.MayHandle(r.Rights, r.Volume, c.Labels)
-	}
+	all := slices.DeleteFunc(slices.Clone(copies(v.EditVolume(r.Volume))), func(c cluster.VolumeCopy) bool {
+		return c.External || !confine.MayHandle(r.Rights, r.Volume, c.Labels)
+	})
 	n, err := findNode(v, r.Node)
 	if err == nil {
-		if c := o.CopyOn(n.ID); visible(c) {
-			return c, nil
+		if i := slices.IndexFunc(all, func(c cluster.VolumeCopy) bool { return c.NodeID == n.ID }); i >= 0 {
+			return &all[i], nil
 		}
 		err = errs.NotFoundf("node %s has no volume %.255s; see 'skep volume ls --nodes'", n.Hostname(), r.Volume)
 	}
-	if o != nil && v.Node(o.Home) == nil { // of removed nodes, only the home keeps its copy
-		if c := o.CopyOn(o.Home); visible(c) && (c.NodeID == r.Node || c.Hostname == r.Node) {
-			return c, nil
+	for _, c := range all {
+		if v.Node(c.NodeID) == nil && (c.NodeID == r.Node || c.Hostname == r.Node) {
+			return &c, nil
 		}
 	}
 	return nil, err
@@ -176,7 +203,7 @@ func findCopy(v store.View, r removeReq) (*cluster.VolumeCopy, error) {
 
 // isUsed reports whether an active task mounts a volume.
 func isUsed(v store.View, volume string) bool {
-	return slices.ContainsFunc(withVolumes(v), func(s *cluster.Service) bool {
+	return slices.ContainsFunc(slot.WithReplicaVolumes(v, withVolumes(v)), func(s *cluster.Service) bool {
 		return slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.Active() && slot.UsesAny(v, t, volume) })
 	})
 }

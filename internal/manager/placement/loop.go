@@ -58,7 +58,7 @@ func (l *Loop) Run(ctx context.Context) error {
 }
 
 // work returns the goroutines that should run beside the plan, by a key that identifies each: one for each transfer
-// that has begun and is busy, and one for each chore on a node that is up.
+// that has begun and is busy, and one for each chore and each outdated mark on a node that is up.
 func (l *Loop) work(v store.View) map[string]func(context.Context) {
 	work := map[string]func(context.Context){}
 	for _, t := range store.Transfers.List(v) {
@@ -71,7 +71,30 @@ func (l *Loop) work(v store.View) map[string]func(context.Context) {
 			}
 		}
 	}
+	for _, o := range store.LocalVolumes.List(v) {
+		n, c := v.Node(o.Home), o.CopyOn(o.Home)
+		if o.Copy == "" || o.Hold != nil || o.Awaited || !n.Up() || n.SupportedFormat < store.FormatSixth {
+			continue
+		}
+		if o.Missing() || c != nil && c.ID == o.Copy && (c.VolumeID != o.IDOn(n.ID) || c.Kept != o.Kept) {
+			work[fmt.Sprint(o.Name, " ", o.Version)] = func(ctx context.Context) { l.mark(ctx, n, o) }
+		}
+	}
 	return work
+}
+
+// mark has a node store the id of a volume, and whether it is kept. The loop repeats it until the node reports both, and
+// so also finds a missing volume whose disk has been mounted.
+func (l *Loop) mark(ctx context.Context, n *cluster.Node, o *cluster.LocalVolume) {
+	volume := cluster.TransferVolume{Name: o.Name, ID: o.IDOn(n.ID)}
+	if o.Missing() {
+		volume.ID = "" // the node keeps the id that it has
+	}
+	req := datacall.Request{Op: datacall.Mark, Volumes: []cluster.TransferVolume{volume}, Copy: o.Copy, Keep: o.Kept}
+	if _, err := l.Nodes.Call(ctx, n, req, nil, nil); err != nil && ctx.Err() == nil {
+		l.Log.Debug("cannot mark a volume, will retry", "volume", o.Name, "err", err)
+	}
+	reconcile.Sleep(ctx, retryAfter)
 }
 
 // suffix returns the suffix of the names of the volumes that a transfer sets aside.

@@ -246,6 +246,10 @@ func TestNewDataEndsTheChoiceBetweenCopies(t *testing.T) {
 			s.Spec = &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "db"}, Mode: s.Spec.Mode, TaskTemplate: s.Spec.TaskTemplate}
 			w.Write(store.Services.Update(&s), store.BackupTargets.Create(&cluster.BackupTarget{ID: "t", Name: "t"}),
 				store.Backups.Create(&cluster.Backup{ID: "backup", Target: "t"}))
+			synctest.Wait()
+			o := w.View().EditVolume("dbdata")
+			o.Kept = false
+			w.Write(store.PutVolume(o))
 			w.disks["b"].id = "b"
 			w.Start("db", 1, "b", cluster.StateRunning)
 			w.run(5 * time.Second)

@@ -31,6 +31,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 	if v.Format() < store.FormatFifth || v.Recovery() != nil {
 		return nil, time.Time{}
 	}
+	services = slot.WithReplicaVolumes(v, services)
 	p := &planner{now: now, v: v, services: services, newID: newID, written: map[string]bool{}}
 	for _, s := range services {
 		for _, t := range v.TasksOf(s.ID) {
@@ -71,72 +72,6 @@ func (p *planner) passed(from time.Time, wait time.Duration) bool {
 		p.again = reconcile.Sooner(p.again, end)
 	}
 	return !end.After(p.now)
-}
-
-// recordUse makes the node of a task the home of its own volumes, once it has them.
-func (p *planner) recordUse(s *cluster.Service, t *cluster.Task) {
-	if !t.Active() || !t.MayBeAlive() || p.v.Node(t.NodeID).Down() {
-		return
-	}
-	for _, u := range slot.Uses(p.v, t) {
-		old, c := u.Volume, u.Volume.CopyOn(t.NodeID)
-		// A node with an older skep reports no volumes, so the running task is the only sign of this one.
-		if old == nil && u.Keep && t.Status.State == cluster.StateRunning && !p.written[u.Name] && slot.Owns(s, u.Name, nil) {
-			p.put(&cluster.LocalVolume{Name: u.Name, Home: t.NodeID, Service: s.Spec.Name, Kept: true})
-		}
-		// Record only a volume that the node has reported, that is the replica's own or kept, that is neither held nor
-		// written in this pass, and that belongs to the service.
-		if c == nil || !u.Own && !u.Keep || old.Hold != nil || p.written[u.Name] || !slot.Owns(s, u.Name, c) {
-			continue
-		}
-		o := *old
-		switch home := slot.Home(p.v, old); {
-		case home == "" || home == t.NodeID:
-			// The recorded service stays while it also uses the volume on this node, unless only s keeps its data.
-			if other := p.v.ServiceByName(o.Service); o.Service != s.Spec.Name && other != nil && (o.Kept || !u.Keep) && p.usedOn(t.NodeID, u.Name, other.ID) {
-				o.Home = t.NodeID
-				break
-			}
-			o.Home, o.Service, o.Kept = t.NodeID, s.Spec.Name, u.Keep
-		// The home stays if s or the recorded service keeps its data, or if a task there still uses the volume.
-		case u.Keep, o.Kept && o.Service != s.Spec.Name, p.usedOn(home, u.Name, ""):
-			continue
-		default: // the task has started here without its data
-			o.Home, o.Left, o.Service, o.Kept = t.NodeID, home, s.Spec.Name, false
-		}
-		if o.Home != old.Home || o.Service != old.Service || o.Kept != old.Kept {
-			p.put(&o)
-		}
-	}
-}
-
-// usedOn reports whether a task that should run on a node has a volume. If serviceID is not empty, only its tasks count.
-func (p *planner) usedOn(nodeID, name, serviceID string) bool {
-	return !p.v.Node(nodeID).Down() && slices.ContainsFunc(p.v.TasksOn(nodeID), func(t *cluster.Task) bool {
-		return t.Active() && (serviceID == "" || t.ServiceID == serviceID) && slot.UsesAny(p.v, t, name)
-	})
-}
-
-// tidy ends a hold whose work has ended, and forgets what is gone. The copy on a removed home stays, since that host may
-// join again.
-func (p *planner) tidy(old *cluster.LocalVolume) {
-	if p.written[old.Name] {
-		return
-	}
-	o := p.v.EditVolume(old.Name)
-	o.Copies = slices.DeleteFunc(o.Copies, func(c cluster.VolumeCopy) bool { return c.NodeID != o.Home && p.v.Node(c.NodeID) == nil })
-	if o.CopyOn(o.Left) == nil || o.Left == o.Home {
-		o.Left = ""
-	}
-	if o.Hold != nil && !p.needsHold(o.Hold.By) {
-		o.Hold = nil
-	}
-	switch {
-	case len(o.Copies) == 0 && o.Hold == nil && !o.Awaited && (o.Home == "" || slot.Home(p.v, o) == ""):
-		p.todo.Add(store.LocalVolumes.Delete(old))
-	case len(o.Copies) != len(old.Copies) || o.Left != old.Left || o.Hold != old.Hold:
-		p.put(o)
-	}
 }
 
 // needsHold reports whether a transfer or a backup may still need its hold.
@@ -253,7 +188,8 @@ func (p *planner) beginMoves() {
 				continue
 			}
 			from, names := slot.Leaving(p.v, t)
-			if from == "" || !p.v.Node(from).Up() || p.written[names[0]] {
+			// A task that runs elsewhere on a copy of its own is no reason to move the volume.
+			if from == "" || !p.v.Node(from).Up() || p.written[names[0]] || t.MayBeAlive() && t.NodeID != from {
 				continue
 			}
 			move := Together(p.v, p.services, from, names)
@@ -294,7 +230,7 @@ func (p *planner) supersede(move *cluster.Transfer) (writes []store.Change, due 
 // services of these tasks. services are those with named volumes.
 func Together(v store.View, services []*cluster.Service, from string, names []string) *cluster.Transfer {
 	move := &cluster.Transfer{From: from}
-	names = slices.Clone(names)
+	names, services = slices.Clone(names), slot.WithReplicaVolumes(v, services)
 	// Repeat until no volume is added: each new one may belong to further tasks.
 	for known := 0; known < len(names); {
 		known = len(names)
@@ -309,7 +245,7 @@ func Together(v store.View, services []*cluster.Service, from string, names []st
 						move.Services = append(move.Services, s.ID)
 					}
 					if c := u.Volume.CopyOn(from); (u.Own || u.Keep) && c != nil && slot.Home(v, u.Volume) == from &&
-						slot.Owns(s, u.Name, c) && !slices.Contains(names, u.Name) {
+						!u.Volume.Missing() && slot.Owns(s, u.Name, c) && !slices.Contains(names, u.Name) {
 						names = append(names, u.Name)
 					}
 				}
@@ -318,7 +254,7 @@ func Together(v store.View, services []*cluster.Service, from string, names []st
 	}
 	slices.Sort(names)
 	for _, name := range names {
-		volume := cluster.TransferVolume{Name: name}
+		volume := cluster.TransferVolume{Name: name, ID: v.LocalVolume(name).IDOn(from)}
 		if c := v.LocalVolume(name).CopyOn(from); c != nil {
 			volume.Labels = c.Labels
 		}

@@ -31,7 +31,9 @@ func report(s *datatest.Swarm, node string, volumes ...string) {
 		name, id, _ := strings.Cut(text, ":")
 		list = append(list, cluster.ReportedVolume{Name: name, ID: id})
 	}
-	s.Settle(1, func() (reconcile.Todo, time.Time) { return Record(s.View(), s.View().Node(node), list), time.Time{} })
+	s.Settle(1, func() (reconcile.Todo, time.Time) {
+		return Record(s.View(), s.View().Node(node), cluster.VolumeReport{Volumes: list}), time.Time{}
+	})
 }
 
 func TestTheHomeOfAVolumeFollowsItsData(t *testing.T) {

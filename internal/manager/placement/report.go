@@ -1,7 +1,9 @@
 package placement
 
 import (
+	"cmp"
 	"maps"
+	"regexp"
 	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -10,40 +12,86 @@ import (
 )
 
 // Record returns the writes that store the volumes of a node.
-func Record(v store.View, n *cluster.Node, volumes []cluster.ReportedVolume) (todo reconcile.Todo) {
-	reported := map[string]bool{}
-	for _, r := range volumes {
-		if !cluster.ValidVolumeName(r.Name) || reported[r.Name] {
-			continue
+func Record(v store.View, n *cluster.Node, report cluster.VolumeReport) (todo reconcile.Todo) {
+	reported, removed := map[string]cluster.ReportedVolume{}, map[string]bool{}
+	for _, r := range report.Volumes {
+		if _, twice := reported[r.Name]; cluster.ValidVolumeName(r.Name) && !twice {
+			reported[r.Name] = r
 		}
-		reported[r.Name] = true
-		c := cluster.VolumeCopy{NodeID: n.ID, Hostname: n.Hostname(), ID: r.ID, Labels: cluster.OwnerLabels(r.Labels), External: r.External}
-		old := v.LocalVolume(r.Name).CopyOn(n.ID)
-		if old != nil && old.ID == c.ID && old.Hostname == c.Hostname && old.External == c.External && maps.Equal(old.Labels, c.Labels) {
-			continue
-		}
-		o := v.EditVolume(r.Name)
-		if home := o.CopyOn(o.Home); home != nil && home.ID == c.ID && v.Node(o.Home) == nil { // its host has joined again
-			o.Copies = slices.DeleteFunc(o.Copies, onNode(o.Home))
-			o.Home = n.ID
-		}
-		o.Copies = append(slices.DeleteFunc(o.Copies, onNode(n.ID)), c)
-		todo.Add(store.PutVolume(o))
 	}
-	for _, old := range store.LocalVolumes.List(v) {
-		if !reported[old.Name] && old.CopyOn(n.ID) != nil {
-			todo.Add(Forget(v, old.Name, n.ID))
+	for _, id := range report.Removed {
+		removed[id] = true
+	}
+	names := slices.Collect(maps.Keys(reported))
+	for _, o := range store.LocalVolumes.List(v) {
+		if o.CopyOn(n.ID) != nil || o.Home == n.ID {
+			names = append(names, o.Name)
+		}
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		old, o := v.EditVolume(name), v.EditVolume(name)
+		r, present := reported[name]
+		if c := o.CopyOn(n.ID); o.Home == n.ID && o.Hold == nil && !o.Awaited {
+			if c != nil && o.Kept && v.Format() >= store.FormatSixth {
+				o.Copy = cmp.Or(o.Copy, c.ID)
+			}
+			// Only the removal of a kept volume by its name gives it up. Otherwise it is missing.
+			if removed[cluster.FirstVolumeID(name, o.Copy)] || c != nil && !present && (!o.Kept || o.Copy == "") {
+				giveUp(o)
+			}
+		}
+		if present {
+			recordCopy(v, n, o, r)
+		} else {
+			o.Copies = slices.DeleteFunc(o.Copies, onNode(n.ID))
+		}
+		if o.Home != old.Home || o.Replica != old.Replica || !sameCopy(o.CopyOn(n.ID), old.CopyOn(n.ID)) {
+			todo.Add(store.PutVolume(o))
 		}
 	}
 	return todo
 }
 
-// Forget returns the write for a volume that is no longer on a node.
+// recordCopy puts a reported volume into its record.
+func recordCopy(v store.View, n *cluster.Node, o *cluster.LocalVolume, r cluster.ReportedVolume) {
+	c := cluster.VolumeCopy{
+		NodeID: n.ID, Hostname: n.Hostname(), ID: r.ID, Kept: r.Kept, Labels: cluster.OwnerLabels(r.Labels), External: r.External,
+	}
+	if volumeID.MatchString(r.VolumeID) { // it becomes a tag of snapshots
+		c.VolumeID = r.VolumeID
+	}
+	o.Copies = append(slices.DeleteFunc(o.Copies, onNode(n.ID)), c)
+	rejoin(v, o)
+	if o.Replica == nil && r.Replica != nil && runsReplica(v, n, r.Replica) {
+		o.Replica = r.Replica
+	}
+}
+
+var volumeID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
+
+// runsReplica reports whether a node has or had a task of a replica. Any other node could attract that replica with a volume.
+func runsReplica(v store.View, n *cluster.Node, r *cluster.ReplicaMount) bool {
+	s := v.ServiceByName(r.Service)
+	return s != nil && v.Format() >= store.FormatSixth && slices.ContainsFunc(v.TasksOn(n.ID), func(t *cluster.Task) bool {
+		return t.ServiceID == s.ID && t.Number() == r.Slot
+	})
+}
+
+func sameCopy(a, b *cluster.VolumeCopy) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.ID == b.ID && a.VolumeID == b.VolumeID && a.Kept == b.Kept && a.Hostname == b.Hostname && a.External == b.External &&
+		maps.Equal(a.Labels, b.Labels)
+}
+
+// Forget returns the write for a user's removal of a volume from a node that has left the swarm or has lost the volume.
 func Forget(v store.View, volume, nodeID string) store.Change {
 	o := v.EditVolume(volume)
 	o.Copies = slices.DeleteFunc(o.Copies, onNode(nodeID))
-	if o.Home == nodeID && o.Hold == nil { // a user has deleted the data
-		o.Home, o.Left, o.Kept = o.Left, "", false
+	if o.Home == nodeID {
+		giveUp(o)
 	}
 	return store.PutVolume(o)
 }

@@ -136,7 +136,11 @@ func (r *run) nodes() []string {
 func (r *run) check(ctx context.Context) error {
 	v := r.Store.View()
 	for _, volume := range r.t.Volumes {
-		switch c := v.LocalVolume(volume.Name).CopyOn(r.t.To); {
+		switch o, c := v.LocalVolume(volume.Name), v.LocalVolume(volume.Name).CopyOn(r.t.To); {
+		case o.Directory() != "" && r.t.Source == cluster.FromNode && !r.t.DirectoriesCopied:
+			return fmt.Errorf("service %s writes to the directory %s of node %s, which skep does not move. Stop the service, copy the "+
+				"directory, and run 'skep volume move --existing %s %s'", o.Replica.Service, o.Directory(), slot.NodeName(v, o, r.t.From),
+				o.Name, slot.NodeName(v, o, r.t.To))
 		case c == nil && r.t.Source == cluster.FromExisting && !r.t.Reinstalls():
 			return fmt.Errorf("node %s has no volume %s", slot.NodeName(v, nil, r.t.To), volume.Name)
 		case c == nil:
@@ -195,7 +199,21 @@ func (r *run) existing() (present, empty []cluster.TransferVolume) {
 // changesNothing reports whether the transfer only confirms the copy that the tasks already use, so that they need not
 // stop.
 func (r *run) changesNothing() bool {
-	return r.t.Source == cluster.FromExisting && r.t.From == r.t.To && !r.t.Reinstalls()
+	return r.t.Source == cluster.FromExisting && r.t.From == r.t.To && !r.t.Reinstalls() && len(r.strays()) == 0
+}
+
+// strays returns the other nodes on which tasks run that must be with the volumes, and have copies of their own.
+func (r *run) strays() (nodes []string) {
+	v := r.Store.View()
+	keeps := func(t *cluster.Task) bool {
+		return t.Active() && t.MayBeAlive() && slices.ContainsFunc(slot.Uses(v, t), func(u slot.Use) bool { return u.Keep && r.t.Has(u.Name) })
+	}
+	for _, n := range v.Nodes() {
+		if n.ID != r.t.From && n.ID != r.t.To && slices.ContainsFunc(v.TasksOn(n.ID), keeps) {
+			nodes = append(nodes, n.ID)
+		}
+	}
+	return nodes
 }
 
 // stopTasks holds the volumes, and waits until their tasks have stopped.
@@ -207,6 +225,7 @@ func (r *run) stopTasks(ctx context.Context) error {
 	if r.t.From != "" {
 		hold.Nodes = slices.Compact([]string{r.t.From, r.t.To})
 	}
+	hold.Nodes = append(hold.Nodes, r.strays()...)
 	if r.t.Source != cluster.FromBackup {
 		hold.Reason = "is being moved"
 	}
@@ -266,7 +285,8 @@ func (r *run) copyRest(ctx context.Context) error {
 func (r *run) commit(ctx context.Context) error {
 	return r.write(ctx, func(v store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
 		next, changes := t.In(cluster.TransferInstalling, time.Now()), settleEarlier(v, t)
-		for _, name := range t.Names() {
+		for _, volume := range t.Volumes {
+			name := volume.Name
 			o := v.EditVolume(name)
 			if t.Source != cluster.FromNode && t.From != t.To { // a move keeps its source until the services are healthy; see awaitHealth
 				next.Chores = slices.Concat(next.Chores, chores(v, cluster.ChoreSetAside, t.From, []string{name}))
@@ -279,10 +299,34 @@ func (r *run) commit(ctx context.Context) error {
 				o.Left = ""
 			}
 			o.Home, o.Awaited = t.To, false
+			if v.Format() >= store.FormatSixth {
+				changes = append(changes, identifyResult(v, t, volume, o)...)
+			}
 			changes = append(changes, store.PutVolume(o))
 		}
 		return next, changes, nil
 	})
+}
+
+// identifyResult gives o the ids of the data that a transfer puts in place. If that renames a volume, it returns the write
+// that frees the former name.
+func identifyResult(v store.View, t *cluster.Transfer, volume cluster.TransferVolume, o *cluster.LocalVolume) []store.Change {
+	if o.Copy = t.ID; t.Source != cluster.FromNode || o.Left == "" {
+		o.ID = volume.ID
+	}
+	if t.Source != cluster.FromExisting {
+		return nil
+	}
+	if c := o.CopyOn(t.To); c != nil && !t.Reinstalls() {
+		o.Copy = c.ID
+	}
+	if former := v.EditVolume(volume.Original); former.Home != "" {
+		o.Kept = o.Kept || former.Kept
+		giveUp(former)
+		former.Replica, former.Service = nil, ""
+		return []store.Change{store.PutVolume(former)}
+	}
+	return nil
 }
 
 // settleEarlier returns the writes that keep earlier transfers of the volumes from touching the new data. A source that

@@ -141,7 +141,7 @@ func (m *Memo) touch(tasks []*cluster.Task) {
 // touchMayLeave marks those services with tasks on a node for which mayLeaveNode is true.
 func (m *Memo) touchMayLeave(v store.View, n *cluster.Node) {
 	for _, t := range v.TasksOn(n.ID) {
-		if svc := v.Service(t.ServiceID); svc != nil && mayLeaveNode(svc) {
+		if svc := v.Service(t.ServiceID); svc != nil && (mayLeaveNode(svc) || len(v.ReplicaVolumes(svc.Spec.Name)) > 0) {
 			m.touched[svc.ID] = true
 		}
 	}

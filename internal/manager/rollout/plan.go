@@ -173,7 +173,7 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 		}
 		if hasNew {
 			r.noRoom = r.noRoom || stuck && len(d.wantedTasks) > 0
-			if newServes || stuck || r.cfg.Order == swarm.UpdateOrderStopFirst {
+			if newServes || stuck || slices.ContainsFunc(d.wantedTasks, r.stopsFirst) {
 				r.stop(d.wantedTasks)
 			}
 			continue
@@ -184,6 +184,11 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 		}
 	}
 	return dirty
+}
+
+// stopsFirst reports whether a task must stop before its successor starts.
+func (r *rollout) stopsFirst(t *cluster.Task) bool {
+	return r.cfg.Order != swarm.UpdateOrderStartFirst || !slot.MayOverlap(r.v, t)
 }
 
 // restarts reports whether the new spec starts a place whose task has ended. With a schedule only a forced update does,
@@ -324,7 +329,7 @@ func (r *rollout) replace(d outdatedPlace) {
 	desired := cluster.StateRunning
 	for _, t := range d.wantedTasks {
 		c := *t
-		if r.cfg.Order != swarm.UpdateOrderStartFirst || t.Status.State != cluster.StateRunning {
+		if r.stopsFirst(t) || t.Status.State != cluster.StateRunning {
 			c.Desired = cluster.StateShutdown
 		}
 		// The old task is written even if nothing changes in it. If package services replaces it

@@ -3,18 +3,29 @@ package schedule
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // A task with named volumes prefers the node that has them. If it keeps its data, no other node will do.
 
 const recovering = "the swarm is being restored: 'skep backup restore --all' goes on with it"
+
+// hasData reports whether volumes or directories may decide the node of a service's tasks.
+func (p *planner) hasData(of version, n *requirements) bool {
+	s := p.v.Service(of.service)
+	return n.named || s != nil && (slot.MayKeepData(p.v, s) || len(p.v.ReplicaVolumes(s.Spec.Name)) > 0)
+}
 
 // placeWithData places the tasks of a group whose volumes decide their node, or writes why they wait. It returns the
 // tasks that may run on any node.
@@ -23,11 +34,18 @@ func (p *planner) placeWithData(g *group, n *requirements) (rest []*cluster.Task
 		return nil
 	}
 	for _, t := range g.tasks {
+		if p.inherit(t) {
+			continue
+		}
 		uses := slot.Uses(p.v, t)
-		h, reason := (*host)(nil), p.volumesBlocked(uses)
+		for i, u := range uses { // an earlier task of this pass may have made it a kept volume
+			_, claimed := p.claims[u.Name]
+			uses[i].Keep = u.Keep || claimed && !slot.KeepsNothing(p.v.Service(t.ServiceID))
+		}
+		h, reason := (*host)(nil), cmp.Or(p.volumesBlocked(uses), p.otherWriter(t))
 		switch {
 		case reason != "":
-		case slices.ContainsFunc(uses, func(u slot.Use) bool { return u.Keep }):
+		case slices.ContainsFunc(uses, func(u slot.Use) bool { return u.Keep }) || slot.KeepsData(p.v, t):
 			if h, reason = p.homeHost(g.of, n, uses); h == nil && reason == "" {
 				p.placeFirst(g.of, n, t, uses)
 				continue
@@ -46,6 +64,36 @@ func (p *planner) placeWithData(g *group, n *requirements) (rest []*cluster.Task
 		}
 	}
 	return rest
+}
+
+// inherit passes the volumes of a former replica to that of a task, and reports whether there are any. The next pass then
+// places the task.
+func (p *planner) inherit(t *cluster.Task) bool {
+	var writes []store.Change
+	for _, o := range slot.Inherited(p.v, t) {
+		writes = append(writes, store.PutVolume(o))
+	}
+	if len(writes) > 0 {
+		p.todo.Add(writes...)
+	}
+	return len(writes) > 0
+}
+
+// otherWriter returns why a task must not start beside one that has its data, or "".
+func (p *planner) otherWriter(t *cluster.Task) string {
+	for _, old := range p.v.TasksAt(t.ServiceID, t.Key()) {
+		if p.v.Node(old.NodeID).Up() && slot.MayResume(p.v, old) {
+			return cluster.WaitsFor + "node " + p.v.Node(old.NodeID).Hostname() + ", which may still run the previous task"
+		}
+	}
+	if slot.Predecessor(p.v, t) != nil { // the two services have run together before
+		return ""
+	}
+	if twin, volume, exact := slot.Twin(p.v, p.v.Service(t.ServiceID), p.v.Services()); exact {
+		return fmt.Sprintf("service %s runs the same program on its volume %s. If this service replaces it, remove it. If both "+
+			"can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
+	}
+	return ""
 }
 
 // volumesBlocked returns why one of the volumes cannot be used now, or "".
@@ -80,6 +128,10 @@ func (p *planner) homeHost(of version, n *requirements, uses []slot.Use) (h *hos
 		case !u.Keep:
 		case at == "" && u.Volume != nil && len(u.Volume.Copies) > 1:
 			return nil, fmt.Sprintf("%d nodes have a volume %s: choose one with 'skep volume move --existing %[2]s NODE'", len(u.Volume.Copies), u.Name)
+		case at != "" && (p.hosts[at] == nil || p.hosts[at].node.Down()):
+			return nil, p.lostVolumeReason(u, at)
+		case u.Volume.Missing():
+			return nil, cmp.Or(p.beingRestored(u.Name), slot.MissingReason(p.v, u.Volume, p.v.LastBackup(u.Name)))
 		case home == "":
 			home, first = at, u
 		case at != "" && at != home:
@@ -90,10 +142,7 @@ func (p *planner) homeHost(of version, n *requirements, uses []slot.Use) (h *hos
 	if home == "" {
 		return nil, ""
 	}
-	if h = p.hosts[home]; h == nil || h.node.Down() {
-		return nil, p.lostVolumeReason(first, home)
-	}
-	if n.obstacleOn(h, p.running(of.service, h)) == none {
+	if h = p.hosts[home]; n.obstacleOn(h, p.running(of.service, h)) == none {
 		return h, ""
 	}
 	if t := p.transferOf(first.Name); t != nil && t.Busy() {
@@ -115,30 +164,95 @@ func (p *planner) transferOf(name string) (last *cluster.Transfer) {
 	return last
 }
 
+// beingRestored returns why a task waits whose volume is getting other data, or "".
+func (p *planner) beingRestored(name string) string {
+	if t := p.transferOf(name); t != nil && t.Busy() && t.Source != cluster.FromNode {
+		return cluster.WaitsFor + "volume " + name + ", which is being restored"
+	}
+	return ""
+}
+
 // lostVolumeReason returns why a task waits whose volume is on a node that is down or removed, and what users can do.
 func (p *planner) lostVolumeReason(u slot.Use, home string) string {
-	if t := p.transferOf(u.Name); t != nil && t.Busy() && t.Source != cluster.FromNode {
-		return cluster.WaitsFor + "volume " + u.Name + ", which is being restored"
+	if reason := p.beingRestored(u.Name); reason != "" {
+		return reason
 	}
-	state, restore := "is down", " (it has no backup)"
+	node, state := slot.NodeName(p.v, u.Volume, home), "is down"
 	if p.hosts[home] == nil {
 		state = "has left the swarm"
 	}
-	if b := p.v.LastBackup(u.Name); b != nil {
-		restore = fmt.Sprintf(", restore the backup of %s elsewhere with 'skep backup restore %.12s'", b.Started.UTC().Format(cluster.BackupTime), b.ID)
+	if dir := u.Volume.Directory(); dir != "" {
+		return fmt.Sprintf("its directory %s is on node %s, which %s. Bring the node back, or put the directory on another node and "+
+			"run 'skep volume move --existing %s NODE'", dir, node, state, u.Name)
 	}
 	return fmt.Sprintf("its volume %s is on node %s, which %s. Bring the node back%s, or start empty with 'skep volume move --empty %[1]s NODE'",
-		u.Name, slot.NodeName(p.v, u.Volume, home), state, restore)
+		u.Name, node, state, slot.RestoreAdvice(p.v.LastBackup(u.Name)))
 }
 
-// placeFirst places a task that keeps its data and has none yet.
+// placeFirst places a task that keeps its data and has no volume with a home.
 func (p *planner) placeFirst(of version, n *requirements, t *cluster.Task, uses []slot.Use) {
-	hosts := p.selectHosts(of, n, 1)
-	if len(hosts) == 0 {
+	h := p.nearData(t)
+	if h != nil && n.obstacleOn(h, p.running(of.service, h)) == none {
+		p.assume(h, of, n)
+	} else if hosts := p.selectHosts(of, n, 1); len(hosts) > 0 {
+		h = hosts[0]
+	} else {
 		p.unplacedGroups = append(p.unplacedGroups, group{of, []*cluster.Task{t}})
 		return
 	}
-	p.assignAndClaim(t, hosts[0], n, uses)
+	p.assignAndClaim(t, h, n, uses)
+}
+
+// nearData returns the host that probably has data of a task although it has not reported any, or nil. That is the host
+// of its predecessor if the service has just begun to keep its data, or of another service with the same storage.
+func (p *planner) nearData(t *cluster.Task) *host {
+	if last := slot.Predecessor(p.v, t); last != nil {
+		if slot.BeginsKeeping(p.v, last) {
+			return p.hosts[last.NodeID]
+		}
+		return nil
+	}
+	for _, key := range sharedStorage(p.v.Service(t.ServiceID)) {
+		if h := p.mounted[key]; h != nil {
+			return h
+		}
+		for _, s := range p.v.Services() {
+			if s.ID == t.ServiceID || !slices.Contains(sharedStorage(s), key) {
+				continue
+			}
+			for _, other := range p.v.TasksOf(s.ID) {
+				if other.Active() && other.Slot > 0 && other.NodeID != "" {
+					return p.hosts[other.NodeID]
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// sharedStorage returns keys for the storage that a service may share with others: its named volumes and, if it has one
+// replica, the directories that it writes to within its stack.
+func sharedStorage(s *cluster.Service) (keys []string) {
+	stack, r := s.Spec.Labels[cluster.LabelStack], s.Spec.Mode.Replicated
+	for _, m := range cluster.MountsOf(s.Spec) {
+		switch {
+		case m.Source == "" || strings.Contains(m.Source, "{{"):
+		case cluster.OnNodeDisk(m):
+			keys = append(keys, m.Source)
+		case m.Type == mount.TypeBind && !m.ReadOnly && stack != "" && r != nil && (r.Replicas == nil || *r.Replicas == 1):
+			keys = append(keys, stack+":"+path.Clean(m.Source))
+		}
+	}
+	return keys
+}
+
+// noteMounts records the host of a task that this pass assigns, for nearData.
+func (p *planner) noteMounts(t *cluster.Task, h *host) {
+	if s := p.v.Service(t.ServiceID); s != nil {
+		for _, key := range sharedStorage(s) {
+			p.mounted[key] = cmp.Or(p.mounted[key], h)
+		}
+	}
 }
 
 // claim is the home that a pass has given to a volume, and the index of the group of writes that does so.
@@ -151,6 +265,7 @@ type claim struct {
 // that follow it are one group of writes, so that a conflict cannot let a task start with such a volume elsewhere.
 func (p *planner) assignAndClaim(t *cluster.Task, h *host, n *requirements, uses []slot.Use) {
 	writes, group := p.assign(t, h, n), len(p.todo)
+	p.noteMounts(t, h)
 	for _, u := range uses {
 		if c, found := p.claims[u.Name]; found && u.Keep {
 			group = c.group
@@ -161,6 +276,9 @@ func (p *planner) assignAndClaim(t *cluster.Task, h *host, n *requirements, uses
 			continue
 		}
 		if o := p.v.EditVolume(u.Name); o.Home != h.node.ID || slot.Home(p.v, o) == "" {
+			if o.Home != h.node.ID { // the node reports its copy
+				o.ID, o.Copy = "", ""
+			}
 			o.Home, o.Kept, p.claims[u.Name] = h.node.ID, true, claim{h.node.ID, group}
 			writes = append(writes, store.PutVolume(o))
 		}
@@ -211,91 +329,4 @@ func (p *planner) soonFree(n *requirements, t *cluster.Task, h *host) bool {
 		}
 	}
 	return false
-}
-
-// placeTransfers selects the node of each requested transfer, or checks the one that the user has named.
-func (p *planner) placeTransfers() {
-	all := store.Transfers.List(p.v)
-	if !slices.ContainsFunc(all, func(t *cluster.Transfer) bool { return t.Phase == cluster.TransferRequested }) {
-		return
-	}
-	for _, t := range all { // the tasks of transfers that have begun will need room too
-		if h := p.hosts[t.To]; h != nil && t.Busy() && t.Phase != cluster.TransferRequested {
-			p.reserve(t, h)
-		}
-	}
-	for _, t := range all {
-		if t.Phase != cluster.TransferRequested {
-			continue
-		}
-		h, reason := p.destination(t)
-		if h == nil {
-			p.todo.Add(store.Transfers.Update(t.Fail(reason, p.now)))
-			continue
-		}
-		p.reserve(t, h)
-		next := t.In(cluster.TransferCopying, p.now)
-		next.To = h.node.ID
-		p.todo.Add(store.Transfers.Update(next))
-	}
-}
-
-// versionsOf returns the current versions of the services of a transfer.
-func (p *planner) versionsOf(t *cluster.Transfer) (all []version) {
-	for _, id := range t.Services {
-		if s := p.v.Service(id); s != nil {
-			all = append(all, version{s.ID, s.SpecVersion})
-		}
-	}
-	return all
-}
-
-// reserve counts one task of each of the transfer's services on its destination h, unless h is also its source.
-func (p *planner) reserve(t *cluster.Transfer, h *host) {
-	for _, of := range p.versionsOf(t) {
-		if t.From != h.node.ID {
-			p.assume(h, of, p.need(of, p.v))
-		}
-	}
-}
-
-// destination returns the best node for a transfer, or why there is none.
-func (p *planner) destination(t *cluster.Transfer) (best *host, reason string) {
-	if h := p.hosts[t.To]; h != nil && t.To == t.From && h.node.Up() {
-		return h, ""
-	}
-	var counts [obstacles]int
-	var bestRank ranked
-	need := &requirements{}
-	for _, h := range p.order {
-		// Skip other nodes than the one that the user has named, and the source of a move.
-		if t.To != "" && h.node.ID != t.To || t.Source == cluster.FromNode && h.node.ID == t.From {
-			continue
-		}
-		o, rank := (&requirements{reads: store.FormatFifth}).classObstacle(h.class), ranked{host: h}
-		if o == older {
-			o = olderData
-		}
-		for _, of := range p.versionsOf(t) {
-			rank.ofService += p.running(of.service, h)
-			if n := p.need(of, p.v); o == none {
-				o, need = n.obstacleOn(h, p.running(of.service, h)), n
-			}
-		}
-		switch counts[o]++; {
-		case o != none:
-		case h.node.Hostname() == t.Prefer:
-			return h, ""
-		case best != nil && best.diskFull() != h.diskFull():
-			if best.diskFull() {
-				best, bestRank = h, rank
-			}
-		case best == nil || better(rank, bestRank):
-			best, bestRank = h, rank
-		}
-	}
-	if best != nil {
-		return best, ""
-	}
-	return nil, "no suitable node (" + cmp.Or(explanation(counts, need), "there is no other node") + ")"
 }

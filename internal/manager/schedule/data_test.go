@@ -88,7 +88,7 @@ func TestTheReasonForALostNodeNamesTheLastBackup(t *testing.T) {
 	g.service("db", withData(1, true))
 	id := g.pending("db", 1)[0]
 	g.schedule()
-	if got := g.errOf(id); !strings.HasSuffix(got, "restore the backup of 1970-01-01 00:16:40 UTC elsewhere with 'skep backup restore good', "+
+	if got := g.errOf(id); !strings.HasSuffix(got, "restore the backup of 1970-01-01 00:16:40 UTC with 'skep backup restore good', "+
 		"or start empty with 'skep volume move --empty data NODE'") {
 		t.Error(got)
 	}

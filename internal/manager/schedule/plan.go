@@ -63,7 +63,8 @@ func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 	}
 	byAge(preassignedTasks)
 	slices.SortFunc(todo, func(a, b []store.Change) int { return strings.Compare(a[0].ID, b[0].ID) })
-	p := &planner{ledger: l, now: now, v: v, todo: todo, claims: map[string]claim{}, scratch: newScratch(waitingIn(groups))}
+	p := &planner{ledger: l, now: now, v: v, todo: todo, claims: map[string]claim{}, mounted: map[string]*host{},
+		scratch: newScratch(waitingIn(groups))}
 	p.todo = slices.Grow(p.todo, p.left)
 	l.tentative = slices.Grow(l.tentative, p.left)
 	for _, t := range preassignedTasks {
@@ -113,6 +114,8 @@ type planner struct {
 	todo reconcile.Todo
 	// claims has the homes that this pass has given to volumes, by name.
 	claims map[string]claim
+	// mounted has the host to which this pass has first assigned a task with a volume or directory; see sharedStorage.
+	mounted map[string]*host
 	// unplacedGroups has the tasks that found no node. One that was created for a node is a group of its own.
 	unplacedGroups []group
 	scratch
@@ -165,7 +168,7 @@ func (p *planner) confirm(t *cluster.Task) {
 	}
 	of := version{t.ServiceID, t.SpecVersion}
 	n := p.need(of, p.v)
-	if n.named {
+	if p.hasData(of, n) {
 		if reason := p.volumesBlocked(slot.Uses(p.v, t)); reason != "" {
 			p.explain(t, reason, n)
 			return
@@ -199,12 +202,15 @@ func (l *ledger) assume(h *host, of version, n *requirements) {
 // other tasks says why.
 func (p *planner) place(g *group) {
 	n := p.need(g.of, p.v)
-	if g.tasks = p.placePinned(g, n); n.named {
+	if g.tasks = p.placePinned(g, n); p.hasData(g.of, n) {
 		g.tasks = p.placeWithData(g, n)
 	}
 	hosts := p.selectHosts(g.of, n, len(g.tasks))
 	for i, h := range hosts {
 		p.todo = append(p.todo, p.assign(g.tasks[i], h, n))
+		if n.named {
+			p.noteMounts(g.tasks[i], h)
+		}
 	}
 	if left := g.tasks[len(hosts):]; len(left) > 0 {
 		p.unplacedGroups = append(p.unplacedGroups, group{g.of, left})

@@ -33,9 +33,11 @@ func (s *servicePlan) judge(t *cluster.Task) verdict {
 		return ended
 	case placed && n.Down(), slot.Held(s.v, t):
 		return stranded
+	case placed && t.MayBeAlive() && t.Status.State < cluster.StateReady && slot.LacksData(s.v, t): // its successor shows what to do
+		return stranded
 	case placed && slot.AwaitsMove(s.v, t):
 		return fine
-	case placed && n.Draining() && t.Status.State == cluster.StateRunning && s.startFirst():
+	case placed && n.Draining() && t.Status.State == cluster.StateRunning && s.startFirst(t):
 		return leaving
 	case placed && n.Draining():
 		return stranded
@@ -52,11 +54,17 @@ func (s *servicePlan) withdrawn(t *cluster.Task) bool {
 	return slices.ContainsFunc(t.Volumes, func(id string) bool { return store.Volumes.Get(s.v, id).Withdrawn() })
 }
 
-func (s *servicePlan) startFirst() bool { return cluster.StartsFirst(s.svc.Spec) }
+// startFirst reports whether the successor of a task starts before it stops.
+func (s *servicePlan) startFirst(t *cluster.Task) bool {
+	return cluster.StartsFirst(s.svc.Spec) && slot.MayOverlap(s.v, t)
+}
 
 // keep maintains a place that should have a task: it replaces ended or lost tasks, stops
 // duplicates and starts waiting tasks.
 func (s *servicePlan) keep(pl slot.Place) {
+	if s.resume(pl) {
+		return
+	}
 	var good, deadTasks, leavingTasks []*cluster.Task
 	verdicts := map[*cluster.Task]verdict{}
 	for _, t := range pl.Wanted() {
@@ -74,6 +82,29 @@ func (s *servicePlan) keep(pl slot.Place) {
 	s.replaceDrained(pl, good, deadTasks, leavingTasks)
 	s.stopDuplicates(good)
 	s.start(pl)
+}
+
+// resumeAfter is how long a node that was down has to report that a task has ended, before the task is resumed.
+const resumeAfter = 2 * time.Second
+
+// resume makes a task wanted again whose node has returned, and removes its successor. It reports whether it has done so.
+func (s *servicePlan) resume(pl slot.Place) bool {
+	for _, t := range pl.Tasks {
+		if t.Desired != cluster.StateShutdown || t.Status.State != cluster.StateRunning || !s.v.Node(t.NodeID).Up() || !slot.MayResume(s.v, t) {
+			continue
+		}
+		if at := reconcile.After(s.v.Node(t.NodeID).Status.Since, resumeAfter, s.now); at.After(s.now) {
+			s.wakeAt = reconcile.Sooner(s.wakeAt, at)
+			return false
+		}
+		group := []store.Change{s.desire(t, cluster.StateRunning)}
+		for _, next := range pl.Wanted() {
+			group = append(group, s.desire(next, cluster.StateRemove))
+		}
+		s.todo.Add(group...)
+		return true
+	}
+	return false
 }
 
 // replace stops deadTasks and creates a new one, unless another task covers the place or
@@ -213,7 +244,7 @@ func (s *servicePlan) stopDuplicates(good []*cluster.Task) {
 		return
 	}
 	best := slices.MinFunc(upToDate, func(a, b *cluster.Task) int { return int(b.Status.State) - int(a.Status.State) })
-	if newest := upToDate[len(upToDate)-1]; s.startFirst() && newest != best {
+	if newest := upToDate[len(upToDate)-1]; s.startFirst(best) && newest != best {
 		if newest.Status.Serving {
 			best = newest
 		} else if !s.hasNoNode(newest) {

@@ -145,8 +145,12 @@ func (s *servicePlan) firstSlot(want int) int {
 }
 
 // removalOrder orders places by which is removed first: those without a running task, then those on
-// nodes with the most tasks of the service.
+// nodes with the most tasks of the service. If replicas keep data of their own, the highest slots go first.
 func (s *servicePlan) removalOrder(usedPlaces []slot.Place) []slot.Place {
+	if slot.KeepsDataBySlot(s.v, s.svc) {
+		slices.Reverse(usedPlaces)
+		return usedPlaces
+	}
 	type candidate struct {
 		pl      slot.Place
 		running bool

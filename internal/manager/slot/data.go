@@ -1,11 +1,13 @@
 package slot
 
 import (
+	"path"
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/specs/confine"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -16,52 +18,117 @@ type DataView interface {
 	Service(id string) *cluster.Service
 	SpecOf(serviceID string, version uint64) *cluster.ServiceSpecVersion
 	TasksOn(nodeID string) []*cluster.Task
+	TasksAt(serviceID string, place cluster.SlotKey) []*cluster.Task
+	ServiceByName(name string) *cluster.Service
 	LocalVolume(name string) *cluster.LocalVolume
+	ReplicaVolumes(service string) []*cluster.LocalVolume
 }
 
-// Use is a named volume of a task, with its data on a node's disk.
+// Use is a volume of a task, with its data on a node's disk.
 type Use struct {
 	Name   string
 	Volume *cluster.LocalVolume // nil if no node has it yet
+	Target string
+	Writes bool
 	// Own means that no other replica of the service has a volume of this name.
 	Own bool
 	// Keep means that the task runs only where the volume is.
 	Keep bool
+	// Follows means that Keep is set only because another service has made the volume a kept one.
+	Follows bool
 }
 
-// HasVolumes reports whether the tasks of a service may have a Use.
+// HasVolumes reports whether the spec of a service has named volumes.
 func HasVolumes(s *cluster.Service) bool { return len(cluster.NamedVolumes(s.Spec)) > 0 }
 
-// Uses returns the volumes of a task. A name that depends on the node is left out until the task has one.
-func Uses(v DataView, t *cluster.Task) (all []Use) {
+// WithReplicaVolumes returns services, and the other services whose replicas have volumes without a name in the spec.
+func WithReplicaVolumes(v DataView, services []*cluster.Service) []*cluster.Service {
+	services = slices.Clip(services)
+	for _, o := range v.ReplicaVolumes("") {
+		if s := v.ServiceByName(o.Replica.Service); s != nil && !slices.Contains(services, s) {
+			services = append(services, s)
+		}
+	}
+	return services
+}
+
+// Uses returns the volumes of a task, the named ones first. A name that depends on the node is left out until the task
+// has one.
+func Uses(v DataView, t *cluster.Task) []Use {
 	s, version := v.Service(t.ServiceID), v.SpecOf(t.ServiceID, t.SpecVersion)
 	if s == nil || version == nil {
 		return nil
 	}
-	mounts := cluster.NamedVolumes(version.Spec)
-	if len(mounts) == 0 {
-		return nil
+	return uses(v, s, version.Spec, t)
+}
+
+// FirstUses returns the volumes that the first replica of a service has with its current spec. The service need not be in
+// the store.
+func FirstUses(v DataView, s *cluster.Service) []Use {
+	t := &cluster.Task{ServiceID: s.ID, Slot: 1, Iteration: s.JobIteration}
+	if s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
+		t.Slot = 0
 	}
-	o, nextSlot := s.Options(), *t
-	nextSlot.Slot++
-	for _, m := range mounts {
-		u := Use{Name: cluster.VolumeName(m.Source, s, t, v.Node(t.NodeID))}
-		if u.Volume = v.LocalVolume(u.Name); u.Name == "" || u.Volume.External() {
-			continue
-		}
-		// A volume can follow its task if the task has a slot and the name does not depend on the node.
-		portable := t.Slot > 0 && cluster.VolumeName(m.Source, s, t, nil) == u.Name
-		u.Own = portable && (single(s, o) || cluster.VolumeName(m.Source, s, &nextSlot, nil) != u.Name)
+	return uses(v, s, s.Spec, t)
+}
+
+func uses(v DataView, s *cluster.Service, spec *swarm.ServiceSpec, t *cluster.Task) (all []Use) {
+	o := s.Options()
+	add := func(u Use, portable bool) {
+		// The service's label decides. Without it, the swarm's default and the volume do.
 		if o.KeepData != nil {
 			u.Keep = *o.KeepData && portable
-		} else {
-			u.Keep = u.Own && keepsByDefault(v.Cluster())
+		} else if u.Keep = u.Keep && keepsByDefault(v.Cluster()); !u.Keep && portable && u.Volume != nil && u.Volume.Kept {
+			u.Keep, u.Follows = true, u.Volume.Service != s.Spec.Name
 		}
-		if !slices.ContainsFunc(all, func(x Use) bool { return x.Name == u.Name }) {
+		if i := slices.IndexFunc(all, func(x Use) bool { return x.Name == u.Name }); i >= 0 {
+			all[i].Writes = all[i].Writes || u.Writes
+		} else {
 			all = append(all, u)
 		}
 	}
+	for _, m := range cluster.NamedVolumes(spec) {
+		u := Use{Name: cluster.VolumeName(m.Source, s, t, v.Node(t.NodeID)), Target: path.Clean(m.Target), Writes: !m.ReadOnly}
+		if u.Volume = v.LocalVolume(u.Name); u.Name == "" || u.Volume.External() && !u.Volume.Missing() {
+			continue
+		}
+		// A volume can follow its task if the task has a slot and the name does not depend on the node.
+		portable, nextSlot := t.Slot > 0 && cluster.VolumeName(m.Source, s, t, nil) == u.Name, *t
+		nextSlot.Slot++
+		u.Own = portable && (single(s, o) || cluster.VolumeName(m.Source, s, &nextSlot, nil) != u.Name)
+		u.Keep = u.Own
+		add(u, portable)
+	}
+	named := all
+	for _, volume := range replicaVolumes(v, s, spec, t) {
+		u := Use{Name: volume.Name, Volume: volume, Target: volume.Replica.Target, Writes: true, Own: t.Slot > 0}
+		u.Keep = keepsData(v, s, t, named)
+		add(u, u.Own)
+	}
 	return all
+}
+
+// KeepsData reports whether the anonymous volumes and the directories of a task are kept.
+func KeepsData(v DataView, t *cluster.Task) bool {
+	s := v.Service(t.ServiceID)
+	return s != nil && keepsData(v, s, t, Uses(v, t))
+}
+
+func keepsData(v DataView, s *cluster.Service, t *cluster.Task, uses []Use) bool {
+	switch o := s.Options(); {
+	case t.Slot == 0 || s.HookOf != nil:
+		return false
+	case o.KeepData != nil:
+		return *o.KeepData
+	default:
+		return !cluster.Job(s.Spec) &&
+			(slices.ContainsFunc(uses, func(u Use) bool { return u.Own && u.Keep }) || single(s, o) && keepsByDefault(v.Cluster()))
+	}
+}
+
+// MayKeepData reports whether a label of a service or of the swarm makes KeepsData true for its replicas.
+func MayKeepData(v DataView, s *cluster.Service) bool {
+	return keepsData(v, s, &cluster.Task{Slot: 1}, nil)
 }
 
 // single reports whether a service has at most one replica.
@@ -80,110 +147,19 @@ func keepsByDefault(c *cluster.Cluster) bool {
 	if c == nil || c.Spec == nil {
 		return false
 	}
-	keep := labels.Parse(c.Spec.Labels).KeepData
-	return keep != nil && *keep
+	return c.Spec.Labels[labels.KeepData] != "" && keeps(labels.Parse(c.Spec.Labels))
+}
+
+func keeps(o *labels.Options) bool { return o.KeepData != nil && *o.KeepData }
+
+// KeepsNothing reports whether a service has the label skep.keep-data=false. s may be nil.
+func KeepsNothing(s *cluster.Service) bool {
+	return s != nil && s.Options().KeepData != nil && !*s.Options().KeepData
 }
 
 // UsesAny reports whether a task has one of the volumes.
 func UsesAny(v DataView, t *cluster.Task, names ...string) bool {
 	return slices.ContainsFunc(Uses(v, t), func(u Use) bool { return slices.Contains(names, u.Name) })
-}
-
-// Home returns the node that has the data of a volume, or "" if there is none or several have some. o may be nil.
-//
-// A node that has been chosen counts before it has reported the volume, unless it is certain that it has none.
-func Home(v DataView, o *cluster.LocalVolume) string {
-	switch {
-	case o == nil:
-		return ""
-	case o.Home == "" && len(o.Copies) == 1:
-		return o.Copies[0].NodeID
-	case o.Home == "" || o.CopyOn(o.Home) != nil || o.Hold != nil || !v.Node(o.Home).Up():
-		return o.Home
-	}
-	for _, t := range v.TasksOn(o.Home) {
-		if (t.MayBeAlive() || t.Status.ContainerID != "") && UsesAny(v, t, o.Name) {
-			return o.Home
-		}
-	}
-	if len(o.Copies) == 1 {
-		return o.Copies[0].NodeID
-	}
-	return ""
-}
-
-// NodeName returns the host name of a node that has or had a volume.
-func NodeName(v DataView, o *cluster.LocalVolume, nodeID string) string {
-	if n := v.Node(nodeID); n != nil {
-		return n.Hostname()
-	}
-	if c := o.CopyOn(nodeID); c != nil {
-		return c.Hostname
-	}
-	return nodeID
-}
-
-// Owns reports whether the labels of a service may move a volume or back it up. That is not so for a volume that
-// an admin has only lent to a limited client. c may be nil.
-func Owns(s *cluster.Service, name string, c *cluster.VolumeCopy) bool {
-	a := cluster.AuthorOf(s.Spec.Labels)
-	switch {
-	case s.HookOf != nil:
-		return false
-	case !a.Scoped():
-		return true
-	case c == nil:
-		return cluster.StackOf(name, a.Spaces(s.Spec.Labels)...) != ""
-	}
-	return confine.SeesVolume(&a.ClientRights, name, c.Labels)
-}
-
-// Held reports whether a task must stop because one of its volumes is being replaced or copied.
-func Held(v DataView, t *cluster.Task) bool {
-	return t.Status.State >= cluster.StateAssigned && slices.ContainsFunc(Uses(v, t), func(u Use) bool {
-		return u.Volume != nil && u.Volume.Hold != nil && slices.Contains(u.Volume.Hold.Nodes, t.NodeID)
-	})
-}
-
-// Stopped reports whether no task that may run on one of the nodes has one of the volumes. Nodes that are down do not count.
-func Stopped(v DataView, nodes, names []string) bool {
-	return !slices.ContainsFunc(nodes, func(id string) bool {
-		return !v.Node(id).Down() && slices.ContainsFunc(v.TasksOn(id), func(t *cluster.Task) bool { return t.MayBeAlive() && UsesAny(v, t, names...) })
-	})
-}
-
-// MustLeave reports whether the tasks of a service cannot stay on a node that is not down. That includes a node which
-// has not connected to a new leader yet.
-func MustLeave(s *cluster.Service, n *cluster.Node) bool {
-	if n.Down() {
-		return false
-	}
-	constraints, err := cluster.ParseConstraints(cluster.ConstraintsOf(s.Spec))
-	return n.Draining() || err == nil && !cluster.MatchAll(constraints, n)
-}
-
-// Leaving returns the volumes that must move before a task can run where its service should.
-func Leaving(v DataView, t *cluster.Task) (from string, names []string) {
-	s := v.Service(t.ServiceID)
-	for _, u := range Uses(v, t) {
-		if !u.Keep {
-			continue
-		}
-		home := Home(v, u.Volume)
-		if c := u.Volume.CopyOn(home); c != nil && (from == "" || from == home) && Owns(s, u.Name, c) && MustLeave(s, v.Node(home)) {
-			from, names = home, append(names, u.Name)
-		}
-	}
-	return from, names
-}
-
-// AwaitsMove reports whether a task goes on running on a node that it must leave, while its data is copied.
-func AwaitsMove(v DataView, t *cluster.Task) bool {
-	if t.Status.State != cluster.StateRunning {
-		return false
-	}
-	from, _ := Leaving(v, t)
-	return from == t.NodeID
 }
 
 // Volumes returns "volume A" or "volumes A, B".

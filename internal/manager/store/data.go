@@ -10,7 +10,12 @@ import (
 var (
 	LocalVolumes = &Noun[cluster.LocalVolume]{
 		Kind: KindLocalVolume, Name: "local volume", Taken: "volume %s already exists",
-		Head:      func(o *cluster.LocalVolume) Head { return Head{ID: o.Name, Meta: &o.Meta} },
+		Head: func(o *cluster.LocalVolume) Head {
+			if o.Replica == nil {
+				return Head{ID: o.Name, Meta: &o.Meta}
+			}
+			return Head{o.Name, o.Replica.Service + "/" + o.Name, &o.Meta} // the index of names serves ReplicaVolumes
+		},
 		Summarize: func(_ *cluster.LocalVolume, t *Summary) { t.Gone = true },
 	}
 	Transfers = &Noun[cluster.Transfer]{
@@ -33,6 +38,23 @@ var (
 // LocalVolume returns what the swarm knows of the nodes' volumes of a name, or nil.
 func (v View) LocalVolume(name string) *cluster.LocalVolume {
 	return LocalVolumes.in(v.tables).get(name)
+}
+
+// ReplicaVolumes returns the volumes with a ReplicaMount of the service of a name. If the name is empty, it returns those
+// of all services.
+func (v View) ReplicaVolumes(service string) (all []*cluster.LocalVolume) {
+	index := LocalVolumes.in(v.tables).byName.bt
+	if index.Len() == 0 {
+		return nil
+	}
+	index.AscendGreaterOrEqual(keyed[cluster.LocalVolume]{key: service + "/"}, func(k keyed[cluster.LocalVolume]) bool {
+		matches := service == "" || k.obj.Replica.Service == service
+		if matches {
+			all = append(all, k.obj)
+		}
+		return matches
+	})
+	return all
 }
 
 // EditVolume returns a copy of a volume's record, or a new one, to be written with PutVolume.

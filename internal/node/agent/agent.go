@@ -61,6 +61,8 @@ type Config struct {
 	Provided func(ctx context.Context, task, secret string) (cluster.Provided, error)
 	// Volumes mounts cluster volumes. If it is nil, tasks cannot use them.
 	Volumes Volumes
+	// LocalVolumes guards and keeps the data of tasks. If it is nil, cluster.WantedData has no effect.
+	LocalVolumes LocalVolumes
 	// Gateway serves the tasks of the gateway. If it is nil, they fail.
 	Gateway Gateway
 	Health  *health.Board

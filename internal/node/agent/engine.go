@@ -36,7 +36,7 @@ func (h Host) Image(ctx context.Context, ref string) (Image, error) {
 			return err
 		})
 	}
-	return Image{Env: img.Config.Config.Env, Labels: img.Config.Config.Labels, Shared: img.Shared}, err
+	return Image{Env: img.Config.Config.Env, Labels: img.Config.Config.Labels, Volumes: img.Config.Config.Volumes, Shared: img.Shared}, err
 }
 
 // Pull implements Runtime.
@@ -69,7 +69,7 @@ func (h Host) Inspect(ctx context.Context, ref string) (Container, error) {
 	if err != nil {
 		return Container{}, err
 	}
-	c := Container{ID: in.ID}
+	c := Container{ID: in.ID, Mounts: in.Mounts}
 	if in.Config != nil {
 		c.Labels = in.Config.Labels
 	}

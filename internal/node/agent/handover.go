@@ -18,7 +18,7 @@ import (
 // as two unrelated services.
 type handover struct {
 	mu      sync.Mutex
-	users   map[string]volumeUser // tasks with storage that have not ended, by ID; guarded by mu
+	users   map[string]volumeUser // tasks that have not ended, by ID; guarded by mu
 	changed chan struct{}         // closed at the next change of users, or nil; guarded by mu
 }
 
@@ -50,9 +50,6 @@ func storageOf(t *cluster.WantedTask, describe func() swarm.NodeDescription) (al
 
 // add records a task that has not ended.
 func (h *handover) add(u volumeUser) {
-	if len(u.storage) == 0 {
-		return
-	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.users == nil {
@@ -100,7 +97,7 @@ func (h *handover) obstacle(id string) (reason string, changed <-chan struct{}) 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	next, known := h.users[id]
-	if !known {
+	if !known || len(next.storage)+len(next.task.Data.Volumes) == 0 {
 		return "", nil
 	}
 	for oldID, old := range h.users {
@@ -136,6 +133,12 @@ func (u volumeUser) precedes(next volumeUser) bool {
 // sharedWith returns storage that both tasks have and u can write, or "". Bind mounts count only for services of
 // one name, because unrelated ones share sockets and files of the host.
 func (u volumeUser) sharedWith(next volumeUser) string {
+	for _, v := range next.task.Data.Volumes {
+		// The volume of a replica may be an anonymous one of its predecessor, which the managers have not told of.
+		if v.Target != "" && (u.task.ServiceName == next.task.ServiceName && u.task.Slot == next.task.Slot || slices.Contains(u.task.Data.Volumes, v)) {
+			return "volume " + v.Name
+		}
+	}
 	for _, a := range u.storage {
 		for _, b := range next.storage {
 			switch {

@@ -35,9 +35,10 @@ type Runtime interface {
 
 // Image is the part of an image's configuration that the agent uses.
 type Image struct {
-	Env    []string
-	Labels map[string]string
-	Shared bool // the image's name has come from another node, where it may mean another image by now
+	Env     []string
+	Labels  map[string]string
+	Volumes map[string]struct{}
+	Shared  bool // the image's name has come from another node, where it may mean another image by now
 }
 
 // Container is the part of a container's state that the agent uses.
@@ -59,6 +60,7 @@ type Container struct {
 	// MemoryLimit is in bytes. Zero means no limit.
 	MemoryLimit int64
 	Ports       network.PortMap // the actual bindings
+	Mounts      []container.MountPoint
 }
 
 // running reports whether the container has been started and has not ended.

@@ -191,6 +191,9 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 	if err != nil {
 		return outcome{err: err}
 	}
+	if err := r.prepareData(ctx, &req, img); err != nil {
+		return outcome{err: err}
+	}
 	if err := r.volumes(ctx, req.Request.HostConfig, req.Origin); err != nil {
 		return outcome{err: err}
 	}
@@ -379,6 +382,11 @@ func (r *stepRun) start(ctx context.Context) outcome {
 func (r *stepRun) watch(ctx context.Context) outcome {
 	rt := r.a.cfg.Runtime
 	c, err := rt.Inspect(ctx, r.ref())
+	if err == nil {
+		if err := r.adoptData(ctx, c); err != nil && ctx.Err() == nil { // the successor takes them over too
+			r.a.log.Warn("cannot keep the anonymous volumes of a task", "task", r.task.ID, "err", err)
+		}
+	}
 	servingPID := 0 // the PID of the process that may receive requests
 	if r.status.Serving {
 		servingPID = c.PID

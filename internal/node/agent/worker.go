@@ -110,6 +110,9 @@ func (w *worker) applyUpdate(update taskUpdate) {
 		return
 	}
 	wasGone := w.gone
+	if t := update.task; t != nil && w.task.Desired == cluster.StateShutdown && t.Desired < cluster.StateShutdown {
+		return // managers resume a task only if it has not begun to stop
+	}
 	w.gone = update.task == nil
 	switch {
 	case !w.gone && !reflect.DeepEqual(w.task, update.task): // a complete assignment repeats unchanged tasks
@@ -139,8 +142,9 @@ func (w *worker) perform(ctx context.Context, s step) {
 		case update := <-w.updates:
 			w.applyUpdate(update)
 			// Cancel the step if another one is due now. Also restart watch when the service's labels change, because it
-			// reads the unready grace period from its own copy of them.
-			if w.next() != s || s == watch && !maps.Equal(r.task.ServiceLabels, w.task.ServiceLabels) {
+			// reads the unready grace period from its own copy of them, and when it has data to adopt.
+			if w.next() != s || s == watch && (!maps.Equal(r.task.ServiceLabels, w.task.ServiceLabels) ||
+				r.task.Data.Anonymous != w.task.Data.Anonymous || r.task.Data.Directories != w.task.Data.Directories) {
 				cancel()
 			}
 		case note := <-r.notes:

@@ -2,13 +2,16 @@ package dataserver
 
 import (
 	"context"
+	"slices"
 	"time"
+
+	"github.com/skep-dev/skep/internal/node/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // Report sends the list of this node's volumes to the leader. Outside of a swarm it does nothing.
-type Report func(ctx context.Context, volumes []cluster.ReportedVolume) error
+type Report func(ctx context.Context, report cluster.VolumeReport) error
 
 const (
 	reportTimeout = 10 * time.Second
@@ -28,13 +31,18 @@ func (s *Server) Connected() {
 // report reports the volumes after each change, and deletes the still copies that are not needed.
 func (s *Server) report(ctx context.Context, send Report) {
 	for retry := minRetry; ; {
-		list, err := s.Volumes.Report()
+		report, err := s.keeper().Report()
 		if err == nil {
-			if len(list) > cluster.MaxReportedVolumes {
-				s.Log.Warn("this node has more volumes than the swarm keeps track of", "volumes", len(list), "limit", cluster.MaxReportedVolumes)
+			if n := len(report.Volumes); n > cluster.MaxReportedVolumes {
+				s.Log.Warn("this node has more volumes than the swarm keeps track of", "volumes", n, "limit", cluster.MaxReportedVolumes)
+				// Kept volumes go first, since they would count as missing.
+				slices.SortStableFunc(report.Volumes, func(a, b cluster.ReportedVolume) int { return rank(a) - rank(b) })
+				report.Volumes = report.Volumes[:cluster.MaxReportedVolumes]
 			}
 			attempt, cancel := context.WithTimeout(ctx, reportTimeout)
-			err = send(attempt, list[:min(len(list), cluster.MaxReportedVolumes)])
+			if err = send(attempt, report); err == nil {
+				s.keeper().Reported(report)
+			}
 			cancel()
 			s.sweep()
 		}
@@ -46,13 +54,20 @@ func (s *Server) report(ctx context.Context, send Report) {
 			wait, retry = retry, min(2*retry, maxRetry)
 		}
 		select {
-		case <-s.Volumes.Changed():
+		case <-s.keeper().Changed():
 		case <-s.connected:
 		case <-time.After(wait):
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+func rank(v cluster.ReportedVolume) int {
+	if v.Kept {
+		return 0
+	}
+	return 1
 }
 
 // sweep deletes unneeded still copies in the background, unless a backup step or another sweep is running.
@@ -71,3 +86,5 @@ func (s *Server) sweep() {
 		}
 	})
 }
+
+func (s *Server) keeper() volume.Keeper { return volume.Keeper{Store: s.Volumes} }

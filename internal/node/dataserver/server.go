@@ -113,6 +113,8 @@ func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader,
 		reply.Sizes, err = s.sizes(ctx, req.Volumes)
 	case req.Op == datacall.Remove && len(req.Volumes) == 1:
 		err = s.Volumes.Remove(ctx, req.Volumes[0].Name, false)
+	case req.Op == datacall.Mark && len(req.Volumes) == 1:
+		err = s.keeper().Mark(ctx, req.Volumes[0].Name, req.Copy, req.Volumes[0].ID, req.Keep)
 	case req.Op == datacall.Find:
 		err = restic.Find(req.Repository)
 	default:

@@ -62,10 +62,10 @@ func (s *Server) volumeStep(ctx context.Context, req datacall.Request, v cluster
 	case datacall.Seal:
 		return whenUnmounted(ctx, func() error { return s.Volumes.Seal(ctx, v.Name, req.Transfer, req.Reason) })
 	case datacall.Prepare:
-		return s.Volumes.Prepare(v.Name, req.Transfer, v.Labels)
+		return s.Volumes.Prepare(v, req.Transfer)
 	case datacall.Install, datacall.Reinstall:
 		if req.Op == datacall.Reinstall && v.Original != "" {
-			return s.Volumes.Reinstall(ctx, v.Original, v.Name, req.Transfer, req.Suffix)
+			return s.Volumes.Reinstall(ctx, v, req.Transfer, req.Suffix)
 		}
 		return s.Volumes.Install(ctx, v.Name, req.Transfer, req.Suffix)
 	case datacall.Reuse:

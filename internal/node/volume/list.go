@@ -51,7 +51,7 @@ func (r record) onDisk() bool { return r.Driver == "" && len(r.Options) == 0 }
 
 // Prune removes the unused volumes that match the filters (label, label! and all): the anonymous ones, or all
 // with all=true. As in Docker, its purpose is to reclaim disk space, so it keeps volumes whose data is not on
-// this host's disk, and those in keep.
+// this host's disk, those that the swarm keeps, and those in keep.
 func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool, keep []string) (volume.PruneReport, error) {
 	matches, err := s.filter(filters, "label", "label!", "all")
 	if err != nil {
@@ -70,7 +70,7 @@ func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool, k
 	}
 	prunable := func(r record) bool {
 		_, anonymous := r.Labels[Anonymous]
-		return (anonymous || includeNamed) && r.onDisk() && matches(r) && len(s.users(r.Name)) == 0 && !slices.Contains(keep, r.Name)
+		return (anonymous || includeNamed) && r.onDisk() && !r.Kept && matches(r) && len(s.users(r.Name)) == 0 && !slices.Contains(keep, r.Name)
 	}
 	report := volume.PruneReport{VolumesDeleted: []string{}}
 	for _, r := range records {
@@ -130,7 +130,7 @@ func (s *Store) Usage(ctx context.Context) (*volume.DiskUsage, error) {
 		u.TotalSize += size
 		if v.UsageData.RefCount > 0 {
 			u.ActiveCount++
-		} else {
+		} else if !r.Kept {
 			u.Reclaimable += size
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
@@ -31,6 +32,11 @@ type record struct {
 	// ID is set if the data has come from another node or from a backup; see record.id.
 	ID     string `json:",omitempty"`
 	Sealed *seal  `json:",omitempty"`
+
+	// VolumeID, Kept and Replica are those of the swarm's cluster.LocalVolume; see kept.go.
+	VolumeID string                `json:",omitempty"`
+	Kept     bool                  `json:",omitempty"`
+	Replica  *cluster.ReplicaMount `json:",omitempty"`
 
 	// Borrowed is the directory of another engine that has the data; see borrow.go.
 	Borrowed string `json:",omitempty"`
@@ -109,7 +115,9 @@ func (s *Store) read(name string) (record, error) {
 	if damage != nil {
 		s.log.Warn("a volume's damaged record was replaced by its copy", "volume", name, "err", damage)
 	}
-	r.Name = name
+	if r.Name != name { // it has been renamed
+		r.Name, r.Replica = name, nil
+	}
 	return r, nil
 }
 

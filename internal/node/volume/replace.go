@@ -43,25 +43,6 @@ func (r record) id() string {
 	return strconv.FormatInt(r.Created.UnixNano(), 36)
 }
 
-// Changed signals that Report may have changed. Signals are coalesced, and there must be only one reader.
-func (s *Store) Changed() <-chan struct{} { return s.changed }
-
-// Report lists the named volumes for the swarm.
-func (s *Store) Report() (list []cluster.ReportedVolume, err error) {
-	s.renaming.RLock()
-	all, warnings, err := s.all()
-	s.renaming.RUnlock()
-	if err == nil && len(warnings) > 0 { // the swarm would take a volume with an unreadable record for deleted
-		err = errors.New(warnings[0])
-	}
-	for _, r := range all {
-		if _, anonymous := r.Labels[Anonymous]; !anonymous && validName.MatchString(r.Name) {
-			list = append(list, cluster.ReportedVolume{Name: r.Name, ID: r.id(), Labels: cluster.OwnerLabels(r.Labels), External: !r.onDisk()})
-		}
-	}
-	return list, err
-}
-
 // Data describes a volume whose data is on this host's disk.
 type Data struct {
 	Path     string // a container may change what is below it
@@ -212,8 +193,9 @@ func (s *Store) Incoming(name, transfer string) string {
 	return filepath.Join(s.incomingDir(name, transfer), "_data")
 }
 
-// Prepare makes a volume of the data in Incoming, and writes it to disk.
-func (s *Store) Prepare(name, transfer string, labels map[string]string) error {
+// Prepare makes a volume of the data in Incoming, and writes it to disk. It is kept until Mark says otherwise.
+func (s *Store) Prepare(v cluster.TransferVolume, transfer string) error {
+	name := v.Name
 	data, err := os.Open(s.Incoming(name, transfer))
 	if err != nil {
 		return err
@@ -222,7 +204,7 @@ func (s *Store) Prepare(name, transfer string, labels map[string]string) error {
 	if err := unix.Syncfs(int(data.Fd())); err != nil {
 		return os.NewSyscallError("syncfs", err)
 	}
-	raw, err := json.MarshalIndent(record{Name: name, ID: transfer, Created: time.Now(), Labels: labels}, "", "  ")
+	raw, err := json.MarshalIndent(record{Name: name, ID: transfer, VolumeID: v.ID, Kept: true, Created: time.Now(), Labels: v.Labels}, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -235,14 +217,15 @@ func (s *Store) Install(ctx context.Context, name, transfer, suffix string) erro
 	return s.replace(ctx, name, transfer, suffix, s.incomingDir(name, transfer))
 }
 
-// Reinstall is Install for a volume that has been set aside.
-func (s *Store) Reinstall(ctx context.Context, aside, name, transfer, suffix string) error {
-	found := false
+// Reinstall is Install for the volume v.Original, which has been set aside or is being renamed. It gets the stack of v.
+func (s *Store) Reinstall(ctx context.Context, v cluster.TransferVolume, transfer, suffix string) error {
+	aside, name, found := v.Original, v.Name, false
 	err := s.edit(ctx, aside, func(r record) error {
-		r.ID, r.Sealed, found = transfer, nil, true
-		if err := s.checkUnmounted(aside); err != nil {
+		r.ID, r.VolumeID, r.Sealed, found = transfer, cmp.Or(v.ID, r.VolumeID), nil, true
+		if err := cmp.Or(r.checkOwned(), s.checkUnmounted(aside)); err != nil {
 			return err
 		}
+		r.setStack(v.Labels[cluster.LabelStack])
 		if err := s.save(r); err != nil {
 			return err
 		}

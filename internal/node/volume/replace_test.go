@@ -8,6 +8,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/volume"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // replacement is a store with the volume "data", whose file has the text "old".
@@ -82,7 +84,7 @@ func TestInstallOverwritesNothing(t *testing.T) {
 	if r.Install(ctx, "data", "x", ".aside") == nil {
 		t.Error("data that is not on disk yet is installed")
 	}
-	r.twice(func() error { return r.Prepare("data", "x", nil) })
+	r.twice(func() error { return r.Prepare(cluster.TransferVolume{Name: "data"}, "x") })
 	if r.Install(ctx, "data", "x", ".taken") == nil {
 		t.Error("the old volume is set aside under the name of another")
 	}

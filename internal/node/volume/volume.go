@@ -211,10 +211,7 @@ func withLabel(labels map[string]string, key string) map[string]string {
 // event publishes an event about a volume. For a named volume it also signals Changed.
 func (s *Store) event(action events.Action, r record, extraAttrs map[string]string) {
 	if _, anonymous := r.Labels[Anonymous]; !anonymous {
-		select {
-		case s.changed <- struct{}{}:
-		default:
-		}
+		Keeper{s}.signal()
 	}
 	attrs := map[string]string{"driver": r.driver()}
 	for k, v := range extraAttrs {
@@ -283,6 +280,23 @@ func (s *Store) Remove(ctx context.Context, name string, force bool) error {
 	return nil
 }
 
+// RemoveAnonymous is Remove for a volume that was created without a name. It spares one that a replica has taken over.
+func (s *Store) RemoveAnonymous(ctx context.Context, name string) error {
+	unlock, err := s.busy.Lock(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	r, err := s.read(name)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && (r.Replica != nil || r.Kept) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return s.remove(ctx, r, false)
+}
+
 // remove removes a volume unless it is in use. The caller holds the volume's lock.
 func (s *Store) remove(ctx context.Context, r record, force bool) error {
 	if ids := s.users(r.Name); len(ids) > 0 {
@@ -301,7 +315,9 @@ func (s *Store) remove(ctx context.Context, r record, force bool) error {
 		}
 		s.log.Warn("removing only the record of a volume; it may still exist in its plugin", "volume", r.Name, "driver", r.Driver, "err", err)
 	}
+	undo := Keeper{s}.noteRemoval(r)
 	if err := s.removeDir(r); err != nil {
+		undo()
 		return err
 	}
 	s.event(events.ActionDestroy, r, nil)

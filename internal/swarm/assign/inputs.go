@@ -47,11 +47,14 @@ type networkInputs struct {
 
 // taskInputs are the inputs of a task on its node.
 type taskInputs struct {
-	desired uint64 // cluster.Task.DesiredVersion
-	service uint64 // version of the service's spec
-	cluster uint64 // version of the swarm
-	auth    string // credentials for the registry
-	held    bool   // the node is not told to stop it yet
+	desired   uint64 // cluster.Task.DesiredVersion
+	service   uint64 // version of the service's spec
+	cluster   uint64 // version of the swarm
+	auth      string // credentials for the registry
+	held      bool   // the node is not told to stop it yet
+	resumes   bool   // see slot.MayResume
+	exclusive bool   // its data overrides the order start-first
+	data      string // cluster.WantedData
 }
 
 // gatewayInputs are the inputs of the gateway's own item.

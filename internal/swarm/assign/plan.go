@@ -19,6 +19,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -423,7 +424,17 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 		w.held[t.NodeID] = true
 	}
 	svc, c := w.v.Service(t.ServiceID), w.v.Cluster()
-	in := taskInputs{desired: t.DesiredVersion, held: held}
+	in := taskInputs{desired: t.DesiredVersion, held: held, resumes: t.Desired == cluster.StateShutdown && slot.MayResume(w.v, t)}
+	var data cluster.WantedData
+	if svc != nil && !t.Status.State.Terminal() && w.v.Format() >= store.FormatSixth {
+		if data = slot.DataOf(w.v, t); len(data.Volumes) > 0 || data.Anonymous {
+			in.data = fmt.Sprint(data)
+		}
+		in.exclusive = cluster.StartsFirst(svc.Spec) && !slot.MayOverlap(w.v, t)
+	}
+	if in.resumes { // that also ends with a change of its successor, which has no node
+		w.held[t.NodeID] = true
+	}
 	if svc != nil {
 		in.service, in.auth = svc.SpecVersion, svc.AuthOf(t.SpecVersion)
 	}
@@ -435,12 +446,13 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 		if svc != nil && w.v.RoutedIn(svc.Spec) != nil {
 			wt.TCPPorts = append(wt.TCPPorts, routedPorts(svc.Spec)...)
 		}
-		if held {
-			wt.Desired, wt.Stopping = cluster.StateRunning, true
+		wt.Data, wt.StartsFirst = data, wt.StartsFirst && !in.exclusive
+		if held || in.resumes {
+			wt.Desired, wt.Stopping = cluster.StateRunning, !in.resumes
 		}
 		return wt
 	}))
-	if cs := spec.Spec.TaskTemplate.ContainerSpec; cs != nil && t.Active() {
+	if cs := spec.Spec.TaskTemplate.ContainerSpec; cs != nil && (t.Active() || in.resumes) {
 		w.payloads(set, cs)
 		w.volumes(set, t)
 	}

@@ -57,6 +57,14 @@ func (p *Planner) since(v store.View) changed {
 			}
 		}
 	}
+	local, deletedLocal := store.Diff(store.LocalVolumes.List(p.last), store.LocalVolumes.List(v), func(o *cluster.LocalVolume) string { return o.Name })
+	for _, o := range append(local, deletedLocal...) {
+		for _, version := range []*cluster.LocalVolume{o, p.last.LocalVolume(o.Name)} {
+			if version != nil && v.Node(version.Home) != nil {
+				c.nodes[version.Home] = true
+			}
+		}
+	}
 	// A delayed stop can be released without a change in the store.
 	for id := range p.held {
 		c.nodes[id] = true

@@ -11,8 +11,8 @@ import (
 )
 
 // ReportVolumes tells the leader which named volumes this node has.
-func (c *Client) ReportVolumes(ctx context.Context, volumes []cluster.ReportedVolume) error {
-	return c.Call(ctx, "Volumes", &cluster.VolumeReport{Volumes: volumes}, new(empty))
+func (c *Client) ReportVolumes(ctx context.Context, report cluster.VolumeReport) error {
+	return c.Call(ctx, "Volumes", &report, new(empty))
 }
 
 // volumes passes the report of a node to package data.

@@ -342,9 +342,9 @@ func (n *Node) Storage(ctx context.Context, req cluster.StorageRequest) ([]clust
 }
 
 // ReportVolumes tells the leader which named volumes this node has. Outside of a swarm it does nothing.
-func (n *Node) ReportVolumes(ctx context.Context, volumes []cluster.ReportedVolume) error {
+func (n *Node) ReportVolumes(ctx context.Context, report cluster.VolumeReport) error {
 	if m := n.cur.Load(); m != nil {
-		return m.client.ReportVolumes(ctx, volumes)
+		return m.client.ReportVolumes(ctx, report)
 	}
 	return nil
 }

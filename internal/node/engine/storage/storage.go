@@ -39,7 +39,8 @@ type Volumes interface {
 	Mount(ctx context.Context, name, holder string) (path string, err error)
 	// Unmount goes on when ctx ends, but does not wait for a plugin any longer.
 	Unmount(ctx context.Context, name, holder string) error
-	Remove(ctx context.Context, name string, force bool) error
+	// RemoveAnonymous removes a volume that was created without a name, unless the swarm has taken it over.
+	RemoveAnonymous(ctx context.Context, name string) error
 	// Adopt replaces the holders of all volumes, after a restart of the daemon.
 	Adopt(ctx context.Context, holders map[string][]string) error
 }
@@ -100,7 +101,7 @@ func (s *Store) Delete(ctx context.Context, rec record.Record, volumes bool) err
 // but the removal of the container goes on.
 func (s *Store) removeVolume(ctx context.Context, m record.Mount) error {
 	remove := func() error {
-		if err := s.Volumes.Remove(ctx, m.Name, false); !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
+		if err := s.Volumes.RemoveAnonymous(ctx, m.Name); !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
 			return err
 		}
 		return nil

@@ -1,0 +1,153 @@
+package agent
+
+import (
+	"context"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/specs/confine"
+)
+
+// LocalVolumes are the volumes on the node's disk; volume.Keeper implements it.
+type LocalVolumes interface {
+	// Check returns errdefs.ErrUnavailable unless the node has the copy of a volume with an id.
+	Check(name, copyID string) error
+	// Attach returns the name of the volume for a mount of a replica, and creates it if necessary. known is its name if the
+	// managers have one, and previous is an anonymous volume that may be taken over. Both may be empty.
+	Attach(ctx context.Context, m cluster.ReplicaMount, known, previous string, labels map[string]string) (string, error)
+}
+
+// prepareData returns a temporary error if a kept volume of the task is not on this node. It gives the anonymous volumes
+// in the request for its container the names of the replica's volumes, and records its directories.
+func (r *stepRun) prepareData(ctx context.Context, req *engine.CreateRequest, img Image) error {
+	data, host := r.task.Data, req.Request.HostConfig
+	if r.a.cfg.LocalVolumes == nil {
+		return nil
+	}
+	for _, v := range data.Volumes {
+		if v.Copy == "" {
+			continue
+		}
+		if err := r.a.cfg.LocalVolumes.Check(v.Name, v.Copy); err != nil {
+			return err
+		}
+	}
+	var previous Container
+	if data.Predecessor != "" {
+		var err error
+		if previous, err = r.a.cfg.Runtime.Inspect(ctx, data.Predecessor); err != nil && !errdefs.IsNotFound(err) {
+			return err
+		}
+	}
+	mounts := slices.Clone(host.Mounts)
+	for _, target := range slices.Sorted(maps.Keys(img.Volumes)) {
+		at := func(m mount.Mount) bool { return path.Clean(m.Target) == path.Clean(target) }
+		if path.IsAbs(target) && !slices.ContainsFunc(slices.Concat(mounts, r.task.Spec.ContainerSpec.Mounts), at) {
+			mounts = append(mounts, mount.Mount{Type: mount.TypeVolume, Target: target})
+		}
+	}
+	for i, m := range mounts {
+		name, err := r.attach(ctx, m, req.Origin, previous.Mounts)
+		switch m.Source = name; {
+		case err != nil:
+			return err
+		case name == "" || m.Type != mount.TypeVolume:
+		case i < len(host.Mounts):
+			host.Mounts[i] = m
+		default:
+			host.Mounts = append(host.Mounts, m)
+		}
+	}
+	return nil
+}
+
+// adoptData makes the anonymous volumes of a container that was created before its service kept its data those of the
+// replica, and records its directories.
+func (r *stepRun) adoptData(ctx context.Context, c Container) error {
+	if r.a.cfg.LocalVolumes == nil || !r.task.Data.Anonymous {
+		return nil
+	}
+	node := r.a.cfg.Describe()
+	data := templateDataOf(r.task, &node)
+	specified, err := data.mounts(r.task.Spec.ContainerSpec.Mounts)
+	if err != nil {
+		return err
+	}
+	o := confine.Origin{Task: true, Labels: maps.Clone(c.Labels)}
+	if maps.Copy(o.Labels, r.task.ServiceLabels); r.task.Author != nil {
+		o.Author = new(data.author(*r.task.Author))
+	}
+	for _, point := range c.Mounts {
+		m := mount.Mount{Type: mount.TypeVolume, Target: point.Destination} // a VOLUME of the image
+		if i := slices.IndexFunc(specified, func(m mount.Mount) bool { return path.Clean(m.Target) == point.Destination }); i >= 0 {
+			m = specified[i]
+		}
+		// A volume that the managers know may have been removed or set aside, and must not be created again.
+		if m.Type == point.Type && r.knownVolume(point.Destination) == "" {
+			if _, err := r.attach(ctx, m, o, c.Mounts); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// knownVolume returns the name of the replica's volume at a path, or "".
+func (r *stepRun) knownVolume(target string) string {
+	for _, v := range r.task.Data.Volumes {
+		if v.Target == target {
+			return v.Name
+		}
+	}
+	return ""
+}
+
+// attach returns the name of the replica's volume for a mount, or "" if the mount needs none. previous are the mounts of a
+// container whose anonymous volumes may be taken over.
+func (r *stepRun) attach(ctx context.Context, m mount.Mount, origin confine.Origin, previous []container.MountPoint) (string, error) {
+	replica := cluster.ReplicaMount{Service: r.task.ServiceName, Slot: r.task.Slot, Target: path.Clean(m.Target)}
+	known, anonymous := r.knownVolume(replica.Target), ""
+	switch data := r.task.Data; {
+	case m.Source == "" && cluster.OnNodeDisk(m) && (data.Anonymous && !m.ReadOnly || known != ""):
+		if i := slices.IndexFunc(previous, func(p container.MountPoint) bool { return p.Destination == replica.Target }); i >= 0 {
+			anonymous = previous[i].Name
+		}
+	case m.Type == mount.TypeBind && !m.ReadOnly && data.Directories && isLocalDirectory(m.Source):
+		replica.Directory = path.Clean(m.Source)
+	default:
+		return "", nil
+	}
+	labels := map[string]string{}
+	if m.VolumeOptions != nil {
+		maps.Copy(labels, m.VolumeOptions.Labels)
+	}
+	if stack := r.task.ServiceLabels[cluster.LabelStack]; stack != "" {
+		labels[cluster.LabelStack] = stack
+	}
+	return r.a.cfg.LocalVolumes.Attach(ctx, replica, known, anonymous, origin.VolumeLabels("", labels))
+}
+
+// notOnDisk are the file systems of shares, of memory and of the kernel. FUSE counts as a share, as for GlusterFS and sshfs.
+var notOnDisk = []uint32{
+	unix.NFS_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.SMB_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC, unix.CEPH_SUPER_MAGIC, unix.FUSE_SUPER_MAGIC,
+	unix.V9FS_MAGIC, unix.AFS_SUPER_MAGIC, unix.AFS_FS_MAGIC, unix.OCFS2_SUPER_MAGIC, gfs2Magic, lustreMagic, gpfsMagic, beegfsMagic,
+	unix.TMPFS_MAGIC, unix.RAMFS_MAGIC, unix.PROC_SUPER_MAGIC, unix.SYSFS_MAGIC, unix.CGROUP_SUPER_MAGIC, unix.CGROUP2_SUPER_MAGIC,
+	unix.DEVPTS_SUPER_MAGIC, unix.DEBUGFS_MAGIC, unix.TRACEFS_MAGIC, unix.BPF_FS_MAGIC, unix.HUGETLBFS_MAGIC,
+}
+
+const gfs2Magic, lustreMagic, gpfsMagic, beegfsMagic = 0x01161970, 0x0bd00bd0, 0x47504653, 0x19830326
+
+// isLocalDirectory reports whether a path is a directory on a disk of this host. The final "/." fails for anything else, and
+// mounts a share that is mounted on demand.
+func isLocalDirectory(source string) bool {
+	var fs unix.Statfs_t
+	return unix.Statfs(source+"/.", &fs) == nil && !slices.Contains(notOnDisk, uint32(fs.Type))
+}

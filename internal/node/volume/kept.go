@@ -1,0 +1,177 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/disk/atomicfile"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// Keeper keeps the records of a Store in step with the swarm's. What protects a volume is on disk, so that it also holds
+// without a manager.
+type Keeper struct{ Store *Store }
+
+// Changed signals that Report may have changed. Signals are coalesced, and there must be only one reader.
+func (k Keeper) Changed() <-chan struct{} { return k.Store.changed }
+
+func (k Keeper) signal() {
+	select {
+	case k.Store.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Report lists the named volumes for the swarm, and the kept ones that users have removed.
+func (k Keeper) Report() (report cluster.VolumeReport, err error) {
+	k.Store.renaming.RLock()
+	all, warnings, err := k.Store.all()
+	k.Store.renaming.RUnlock()
+	if err == nil && len(warnings) > 0 { // the swarm would take a volume with an unreadable record for deleted
+		err = errors.New(warnings[0])
+	}
+	present := map[string]bool{}
+	for _, r := range all {
+		if _, anonymous := r.Labels[Anonymous]; !anonymous && validName.MatchString(r.Name) {
+			present[cluster.FirstVolumeID(r.Name, r.id())] = true
+			report.Volumes = append(report.Volumes, cluster.ReportedVolume{
+				Name: r.Name, ID: r.id(), VolumeID: r.VolumeID, Kept: r.Kept, Replica: r.Replica,
+				Labels: cluster.OwnerLabels(r.Labels), External: !r.onDisk(),
+			})
+		}
+	}
+	// A removal is noted before it begins, so the notes are read after the volumes.
+	notes, _ := os.ReadDir(k.removalsDir()) // it exists after the first removal
+	for _, note := range notes {
+		if !present[note.Name()] && len(report.Removed) < cluster.MaxReportedVolumes {
+			report.Removed = append(report.Removed, note.Name())
+		}
+	}
+	return report, err
+}
+
+// Reported forgets the removals of a report that the leader has stored.
+func (k Keeper) Reported(report cluster.VolumeReport) {
+	for _, name := range report.Removed {
+		_ = os.Remove(filepath.Join(k.removalsDir(), name)) // if it stays, it is reported again
+	}
+}
+
+func (k Keeper) removalsDir() string { return filepath.Join(k.Store.root, ".removed") }
+
+// noteRemoval notes that a user removes a volume, if it is kept. Without the note, as on a full disk, the swarm takes the
+// volume for missing, and its tasks wait.
+func (k Keeper) noteRemoval(r record) (undo func()) {
+	if !r.Kept {
+		return func() {}
+	}
+	note := filepath.Join(k.removalsDir(), cluster.FirstVolumeID(r.Name, r.id()))
+	if err := errors.Join(os.MkdirAll(k.removalsDir(), 0o700), os.WriteFile(note, nil, 0o600), atomicfile.SyncDir(k.removalsDir())); err != nil {
+		k.Store.log.Warn("cannot note the removal of a kept volume", "volume", r.Name, "err", err)
+	}
+	return func() { _ = os.Remove(note) }
+}
+
+// Check returns errdefs.ErrUnavailable unless this host has the copy of a volume with an id.
+func (k Keeper) Check(name, copyID string) error {
+	switch r, err := k.Store.read(name); {
+	case errors.Is(err, fs.ErrNotExist):
+		return errs.Unavailablef("%svolume %s, which is missing on this node", cluster.WaitsFor, name)
+	case err != nil:
+		return errs.Unavailablef("%v", err)
+	case r.id() != copyID:
+		return errs.Unavailablef("%svolume %s: this node has another one of that name", cluster.WaitsFor, name)
+	}
+	return nil
+}
+
+// Mark stores the id of a volume and whether it is kept, if this host has the copy with copyID. An empty id changes none.
+func (k Keeper) Mark(ctx context.Context, name, copyID, id string, kept bool) error {
+	err := k.Store.edit(ctx, name, func(r record) error {
+		if r.id() != copyID {
+			return nil
+		}
+		defer k.signal()
+		r.VolumeID, r.Kept = cmp.Or(id, r.VolumeID), kept
+		return k.Store.save(r)
+	})
+	return cmp.Or(err, k.Check(name, copyID))
+}
+
+// Attach returns the name of the volume for a mount of a replica. That is known if it is not empty, or else the volume that
+// this host has for the mount, or else the anonymous volume previous, or else a new one. A new volume gets labels.
+func (k Keeper) Attach(ctx context.Context, m cluster.ReplicaMount, known, previous string, labels map[string]string) (string, error) {
+	unlock, err := k.Store.busy.Lock(ctx, "/"+m.VolumeName()) // no volume has this name
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	name := known
+	if name == "" {
+		if name, err = k.nameFor(m, previous); err != nil {
+			return "", err
+		}
+	}
+	if unlock, err = k.Store.busy.Lock(ctx, name); err != nil {
+		return "", err
+	}
+	defer unlock()
+	r, err := k.Store.readLocal(name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		r = record{Name: name, Created: time.Now(), Labels: labels, Replica: &m}
+		defer k.Store.event(events.ActionCreate, r, nil)
+		return name, k.Store.write(r)
+	case err != nil || r.Replica != nil && *r.Replica == m:
+		return name, err
+	}
+	if _, anonymous := r.Labels[Anonymous]; anonymous {
+		delete(r.Labels, Anonymous)
+		maps.Copy(r.Labels, labels)
+	}
+	r.Replica = &m
+	defer k.signal()
+	return name, k.Store.save(r)
+}
+
+// nameFor is the part of Attach that selects a name.
+func (k Keeper) nameFor(m cluster.ReplicaMount, previous string) (string, error) {
+	all, _, err := k.Store.all()
+	if err != nil {
+		return "", err
+	}
+	for _, r := range all {
+		if r.Replica != nil && *r.Replica == m && !r.sealed() {
+			return r.Name, nil
+		}
+	}
+	if r, err := k.Store.read(previous); err == nil && r.onDisk() {
+		if _, anonymous := r.Labels[Anonymous]; anonymous {
+			return previous, nil
+		}
+	}
+	// The name may be taken by a volume that a renamed service still has.
+	name := m.VolumeName()
+	for slices.ContainsFunc(all, func(r record) bool { return r.Name == name }) {
+		name += "_"
+	}
+	return name, checkName(name)
+}
+
+// setStack sets the label of a volume's stack, or removes it if stack is empty.
+func (r *record) setStack(stack string) {
+	if delete(r.Labels, cluster.LabelStack); stack != "" {
+		r.Labels = withLabel(r.Labels, cluster.LabelStack)
+		r.Labels[cluster.LabelStack] = stack
+	}
+}
