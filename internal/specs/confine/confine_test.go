@@ -1,12 +1,14 @@
 package confine
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 func TestVolumeOptions(t *testing.T) {
@@ -52,6 +54,25 @@ func TestHintsAreSafeToPaste(t *testing.T) {
 	} {
 		if !strings.HasSuffix(got, want) {
 			t.Errorf("%s, want %s", got, want)
+		}
+	}
+}
+
+// adminLabels are the labels that are left out of allowedLabels on purpose.
+var adminLabels = slices.Concat(
+	[]string{labels.Devices, labels.IPC, labels.PID, labels.Privileged, labels.PublishFloat, labels.UTS}, // they reach the host
+	[]string{labels.AlertAfter, labels.Allow, labels.Pin, labels.SSH, labels.Underlay},                   // of the swarm and its nodes
+	// They mark what skep itself creates.
+	[]string{labels.EnvTemplates, labels.Gateway, labels.GatewayCert, labels.GatewayCredentials, labels.HookOf},
+	[]string{labels.Registry, labels.RegistryCA, labels.Whoami},
+	[]string{labels.AuthorRevision}, // package access removes it before the check
+)
+
+func TestEachLabelIsAllowedOrKeptForAdmins(t *testing.T) {
+	for _, l := range labels.All() {
+		refused := len(Labels(map[string]string{l.Name: l.Example})) > 0
+		if refused != slices.Contains(adminLabels, l.Name) {
+			t.Errorf("decide who may set %s: it must be either in allowedLabels or in adminLabels", l.Name)
 		}
 	}
 }
