@@ -2,6 +2,7 @@ package access
 
 import (
 	"slices"
+	"sync"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/confine"
@@ -17,8 +18,16 @@ func (r *Request) Rights() *cluster.ClientRights {
 
 // showData returns the client's part of a list of volumes, transfers or backups, or nil for another type.
 func (r view) showData(answer any) any {
+	var unavailable error // set if this node has just ceased to be a manager
+	stacks := sync.OnceValue(func() []string {
+		var c Swarm
+		if c, unavailable = r.guard.Swarm(); unavailable != nil {
+			return nil
+		}
+		return c.Stacks()
+	})
 	isVisible := func(name string, labels map[string]string) bool {
-		return confine.SeesVolume(&r.id.ClientRights, name, labels)
+		return confine.SeesVolume(&r.id.ClientRights, name, labels, stacks) && unavailable == nil
 	}
 	switch v := answer.(type) {
 	case []cluster.NodeVolume:

@@ -65,6 +65,8 @@ type Swarm struct {
 	Secrets  Payloads[swarm.Secret]
 	Configs  Payloads[swarm.Config]
 	Volumes  ClusterVolumes
+	// Stacks returns the stacks that may own a volume by its name.
+	Stacks func() []string
 }
 
 // Nodes lists the nodes of the swarm.

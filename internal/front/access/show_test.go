@@ -42,3 +42,12 @@ func TestRevisionsGetTheRightsThatBothHave(t *testing.T) {
 		}
 	}
 }
+
+func TestListsLeaveOutTheVolumesOfALongerStack(t *testing.T) {
+	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{Stacks: func() []string { return []string{"shop_prod"} }}, nil }}
+	r := g.Begin(&Identity{"shop", cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/volumes")
+	got, err := Show(t.Context(), r, []cluster.NodeVolume{{Name: "shop_prod_data"}, {Name: "shop_db_data"}})
+	if err != nil || len(got) != 1 || got[0].Name != "shop_db_data" {
+		t.Errorf("the client of shop sees %v, %v", got, err)
+	}
+}

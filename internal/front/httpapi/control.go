@@ -13,13 +13,14 @@ type Control struct {
 	Secrets   Secrets
 	Configs   Configs
 	Volumes   ClusterVolumes
+	Stacks    func() []string // see store.View.Stacks
 }
 
 // ControlOf returns the Control of a manager.
 func ControlOf(a *control.API) Control {
 	return Control{
 		Swarm: a.Swarm, Proposals: a.Proposals, Nodes: a.Nodes, Services: a.Services, Jobs: a.Jobs, Tasks: a.Tasks,
-		Secrets: a.Secrets, Configs: a.Configs, Volumes: a.Volumes,
+		Secrets: a.Secrets, Configs: a.Configs, Volumes: a.Volumes, Stacks: func() []string { return a.Store.View().Stacks() },
 	}
 }
 

@@ -34,7 +34,10 @@ func (s *Server) newGuard() *access.Guard {
 			return img.ID, err
 		},
 		Swarm: controlPart(s, func(c Control) access.Swarm {
-			return access.Swarm{Nodes: c.Nodes, Services: c.Services, Tasks: c.Tasks, Secrets: c.Secrets, Configs: c.Configs, Volumes: c.Volumes}
+			return access.Swarm{
+				Nodes: c.Nodes, Services: c.Services, Tasks: c.Tasks, Secrets: c.Secrets, Configs: c.Configs, Volumes: c.Volumes,
+				Stacks: c.Stacks,
+			}
 		}),
 		Clients: s.clients,
 		Volumes: s.Volumes, Networks: s.Networks, Pooled: s.Pooled, TaskFiles: s.TaskFiles,

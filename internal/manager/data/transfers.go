@@ -96,9 +96,9 @@ func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatu
 // planMove returns the transfer for a request.
 func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	o := v.LocalVolume(r.Volume)
-	mayHandle := func(c cluster.VolumeCopy) bool { return confine.MayHandle(r.Rights, r.Volume, c.Labels) }
+	mayHandle := func(c cluster.VolumeCopy) bool { return confine.MayHandle(r.Rights, r.Volume, c.Labels, v.Stacks) }
 	// The client must have rights to one of the copies, or to the name if there is no copy.
-	if o == nil || !slices.ContainsFunc(o.Copies, mayHandle) && (len(o.Copies) > 0 || !confine.MayHandle(r.Rights, r.Volume, nil)) {
+	if o == nil || !slices.ContainsFunc(o.Copies, mayHandle) && (len(o.Copies) > 0 || !confine.MayHandle(r.Rights, r.Volume, nil, v.Stacks)) {
 		return nil, errs.NotFoundf("no node has a volume %.255s; see 'skep volume ls --nodes'", r.Volume)
 	}
 	if o.External() {
@@ -209,8 +209,8 @@ func planRename(v store.View, o *cluster.LocalVolume, r moveReq) (*cluster.Trans
 // checkRights returns an error unless a client may touch the volumes of a transfer on all nodes.
 func checkRights(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) error {
 	for _, volume := range t.Volumes {
-		foreign := func(c cluster.VolumeCopy) bool { return !confine.MayHandle(rights, volume.Name, c.Labels) }
-		if !confine.MayHandle(rights, volume.Name, volume.Labels) || slices.ContainsFunc(v.EditVolume(volume.Name).Copies, foreign) {
+		foreign := func(c cluster.VolumeCopy) bool { return !confine.MayHandle(rights, volume.Name, c.Labels, v.Stacks) }
+		if !confine.MayHandle(rights, volume.Name, volume.Labels, v.Stacks) || slices.ContainsFunc(v.EditVolume(volume.Name).Copies, foreign) {
 			return errs.Deniedf("this also concerns the volume %s, which is not the client's on all nodes. An admin can do it instead", volume.Name)
 		}
 	}
@@ -302,7 +302,7 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 		if volume.Original = volume.Name; r.Volume != "" && r.Volume != volume.Name {
 			continue
 		}
-		if !confine.MayHandle(r.Rights, volume.Name, volume.Labels) {
+		if !confine.MayHandle(r.Rights, volume.Name, volume.Labels, v.Stacks) {
 			return nil, errs.Deniedf("the backup has the volume %s, which is not the client's. An admin can restore it instead", volume.Name)
 		}
 		t.Volumes = append(t.Volumes, volume)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/moby/moby/api/types/volume"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/confine"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -52,10 +54,12 @@ func Owns(s *cluster.Service, name string, c *cluster.VolumeCopy) bool {
 		return false
 	case !a.Scoped():
 		return true
+	case slices.Contains(a.Volumes, name) && !a.SurelyNames(name): // lent, and the name may be that of a longer stack
+		return c != nil && a.Owns(c.Labels)
 	case c == nil:
 		return cluster.StackOf(name, a.Spaces(s.Spec.Labels)...) != ""
 	}
-	return confine.SeesVolume(&a.ClientRights, name, c.Labels)
+	return confine.OwnsVolume(&a.ClientRights, &volume.Volume{Name: name, Labels: c.Labels})
 }
 
 // Held reports whether a task must stop because one of its volumes is being replaced or copied.

@@ -151,11 +151,9 @@ func (o Origin) MayBeLent(v *volume.Volume, container map[string]string) bool {
 	return o.Borrows(v) || stack != "" && stack != v.Labels[cluster.LabelStack]
 }
 
-// OwnsVolume reports whether services of a client may mount a volume: one with its label, or one without a stack and
-// an author whose name is in the namespace of one of its stacks.
+// OwnsVolume is SeesVolume for a node, which does not know the stacks of others.
 func OwnsVolume(r *cluster.ClientRights, v *volume.Volume) bool {
-	unowned := v.Labels[cluster.LabelStack] == "" && cluster.AuthorOf(v.Labels) == nil
-	return r.Owns(v.Labels) || unowned && cluster.StackOf(v.Name, r.Stacks...) != ""
+	return SeesVolume(r, v.Name, v.Labels, func() []string { return nil })
 }
 
 // ForeignVolume returns the error for a volume that is not a client's.
@@ -178,13 +176,20 @@ func SameRegistry(a, b string) bool {
 	return a == b || errA == nil && errB == nil && reference.Domain(x) == reference.Domain(y)
 }
 
-// SeesVolume reports whether a volume with this name and labels, on whichever node, is in a client's part of the swarm.
-// r is nil for a client with all rights.
-func SeesVolume(r *cluster.ClientRights, name string, volumeLabels map[string]string) bool {
-	return r == nil || OwnsVolume(r, &volume.Volume{Name: name, Labels: volumeLabels})
+// SeesVolume reports whether a volume is in a client's part of the swarm: it has the client's label, or it has neither
+// a stack nor an author, and the longest stack that its name begins with is the client's. r is nil for a client with all
+// rights, and stacks returns those of the swarm.
+func SeesVolume(r *cluster.ClientRights, name string, volumeLabels map[string]string, stacks func() []string) bool {
+	switch {
+	case r == nil || r.Owns(volumeLabels):
+		return true
+	case volumeLabels[cluster.LabelStack] != "" || cluster.AuthorOf(volumeLabels) != nil || cluster.StackOf(name, r.Stacks...) == "":
+		return false
+	}
+	return r.SurelyNames(name) || slices.Contains(r.Stacks, cluster.StackOf(name, slices.Concat(r.Stacks, stacks())...))
 }
 
-// MayHandle reports whether a client may move or restore a volume. The parameters are those of SeesVolume.
-func MayHandle(r *cluster.ClientRights, name string, volumeLabels map[string]string) bool {
-	return r == nil || SeesVolume(r, name, volumeLabels) && (r.Role == cluster.RoleAdmin || len(Reserved("volume", name)) == 0)
+// MayHandle reports whether a client may move, restore or remove a volume. The parameters are those of SeesVolume.
+func MayHandle(r *cluster.ClientRights, name string, volumeLabels map[string]string, stacks func() []string) bool {
+	return r == nil || SeesVolume(r, name, volumeLabels, stacks) && (r.Role == cluster.RoleAdmin || len(Reserved("volume", name)) == 0)
 }
