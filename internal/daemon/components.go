@@ -109,6 +109,9 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		LogDriver: c.LogDriver, LogOpts: c.LogOpts, Runtimes: programs,
 		Starts: r.starts, Health: r.health, Measured: r.measured, Log: log.With("component", "engine"),
 	}
+	if err := (spec.Daemon{Host: *host}).ReplaceAppArmor(); err != nil { // containers can still start with the old profile
+		r.health.Set(health.AppArmor, "docker-default", err.Error())
+	}
 	if conf.Defaults, err = defaults(c); err != nil {
 		return r, err
 	}

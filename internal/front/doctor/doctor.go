@@ -83,7 +83,7 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 		check         func() []Finding
 	}{
 		{"clock", "the clock is synchronized with a time server", []health.Kind{health.ClockJumped, health.ClockDiffers}, clock},
-		{"kernel", "the kernel has the features that containers and networks need", []health.Kind{health.BadDevice, health.EncryptionUnavailable}, d.kernel},
+		{"kernel", "the kernel has the features that containers and networks need", []health.Kind{health.AppArmor, health.BadDevice, health.EncryptionUnavailable}, d.kernel},
 		{"disk", "there is enough free disk space", []health.Kind{health.DiskFull, health.DiskFilling, health.LogRefused, health.Damaged}, d.disk},
 		{"logs", "", nil, d.logs},
 		{"ports", "the swarm's ports are available", []health.Kind{health.PortTaken, health.BridgeTaken}, func() []Finding { return d.ports(ctx, info) }},

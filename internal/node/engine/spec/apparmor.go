@@ -50,6 +50,15 @@ func (d Daemon) appArmor(option string, privileged bool) (string, error) {
 	return profile, nil
 }
 
+// ReplaceAppArmor loads the default profile in place of the one that an earlier daemon has loaded. The new rules also
+// apply to running containers.
+func (d Daemon) ReplaceAppArmor() error {
+	if !d.Host.AppArmor {
+		return nil
+	}
+	return profiles.InstallDefault(defaultAppArmor)
+}
+
 // DefaultAppArmor loads the default profile and returns its name, or "" on a host without AppArmor.
 func (d Daemon) DefaultAppArmor() (string, error) { return d.appArmor("", false) }
 
