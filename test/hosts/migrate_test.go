@@ -91,7 +91,7 @@ func (s *dockerSwarm) during(d *dockerHosts, command string, words ...string) {
 func (s *dockerSwarm) plan(d *dockerHosts) {
 	traces := d.traces(d.names...)
 	d.shows("skep migrate plan ssh://deploy@a", "3 nodes", "22 services and 1 stack", "5 secrets", "The way back is open until",
-		"Service once has ended", "The spec of service mesh gets the port 30000", "container plain has changed outside of volumes, such as /note")
+		"Services keep their data", "Service once has ended", "The spec of service mesh gets the port 30000", "container plain has changed outside of volumes, such as /note")
 	d.fails("skep migrate plan ssh://deploy@c", "c is not a working manager")
 	d.fails("skep migrate run"+d.packages+"ssh://deploy@a", "add --accept-loss", "Nothing was changed.")
 	d.fails("skep migrate undo ssh://deploy@a", "nothing to undo")
@@ -105,7 +105,7 @@ func (s *dockerSwarm) plan(d *dockerHosts) {
 }
 
 // movedFields matches the fields whose change the plan names, and those that an engine sets for itself.
-const movedFields = `^services/(once\.Spec\.Mode|mesh\.Spec\.EndpointSpec\.Ports\.\d\.PublishedPort|vanished\..*\.Image$)|skep\.ssh$|vxlanid_list$|` +
+const movedFields = `^services/(once\.Spec\.Mode|mesh\.Spec\.EndpointSpec\.Ports\.\d\.PublishedPort|vanished\..*\.Image$)|skep\.(ssh|keep-data)$|vxlanid_list$|` +
 	`^containers/(beside\.Config\.Hostname|(plain|beside)\.HostConfig\.Binds\.0|stopped\.HostConfig\.NetworkMode)$|` + restartedFields
 
 // restartedFields matches those that Docker changes when it restarts.
@@ -121,6 +121,12 @@ func (s *dockerSwarm) move(d *dockerHosts) {
 	d.on("a", "docker service update -d --constraint-rm node.hostname==a --constraint-add node.hostname==c private")
 	d.awaits("c", "docker ps --format {{.Image}} | grep -c private", "1")
 	d.refused(1, "still belongs to Docker", "a", "volume move kept b")
+	// keeper waits for c, although the other nodes have an empty volume of the same name.
+	d.do("a", "node update --availability pause c")
+	d.do("a", "service update --detach --force keeper")
+	d.prints("a", "service ps --no-trunc keeper", "its volume kept is on node c")
+	d.do("a", "node update --availability active c")
+	s.writes(d)
 	d.shows(s.run, "skep serves.")
 	d.on("c", "systemctl start docker.service; ! systemctl is-active --quiet docker.service")
 	if d.dockersFiles() != s.dockerAt {

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/hosts"
 	"github.com/skep-dev/skep/internal/front/migrate/dockerstate"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -127,7 +128,7 @@ func (s *service) assignedPort(p swarm.PortConfig) uint32 {
 	return p.PublishedPort
 }
 
-// specFor returns the spec of a service in skep. report.reviewSpec tells the user of each change.
+// specFor returns the spec of a service in skep. report.reviewSpec and reviewKeeping name each change.
 func (c *creator) specFor(s *service) swarm.ServiceSpec {
 	spec := clone(s.Spec)
 	task := &spec.TaskTemplate
@@ -157,6 +158,10 @@ func (c *creator) specFor(s *service) swarm.ServiceSpec {
 		spec.Mode.ReplicatedJob.TotalCompletions = new(uint64)
 	default:
 		placement.Constraints, task.Placement = append(placement.Constraints, idleConstraint), placement
+	}
+	if len(cluster.NamedVolumes(&spec)) > 0 && slices.Contains(c.keeping().labelled, spec.Name) {
+		spec.Labels = maps.Collect(maps.All(spec.Labels))
+		spec.Labels[labels.KeepData] = cmp.Or(spec.Labels[labels.KeepData], "true")
 	}
 	// The daemon of the rehearsal has no plugins, so the spec must not name one as its log driver.
 	if d := task.LogDriver; c.rehearsal && d != nil && slices.ContainsFunc(c.Nodes, func(n *node) bool { return n.hasPlugin(d.Name) }) {

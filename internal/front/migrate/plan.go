@@ -72,6 +72,7 @@ func (r *report) reviewSwarm(inv *inventory) {
 	add(&r.same, "%s and %s, with their registry credentials; replicas with mounts start on the nodes that they have now",
 		count(len(inv.Services), "service"), count(len(stacks), "stack"))
 	add(&r.same, "%s and %s", count(len(inv.Secrets), "secret"), count(len(inv.Configs), "config"))
+	r.reviewKeeping(inv.keeping())
 	add(&r.differs, "The CA, the join tokens and the virtual addresses are new. Services have no previous spec to roll back to.")
 	if inv.Swarm.Spec.EncryptionConfig.AutoLockManagers {
 		add(&r.differs, "The unlock key is new.")

@@ -7,6 +7,9 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
+
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 func decode[T any](t *testing.T, text string) (v T) {
@@ -90,6 +93,44 @@ func TestAPausedNodeWithTasksStopsTheMove(t *testing.T) {
 		r.reviewService(&inventory{Nodes: []*node{{ID: id, Spec: swarm.NodeSpec{Availability: swarm.NodeAvailabilityPause}}}}, s)
 		if len(r.blocks) != want {
 			t.Errorf("with %s paused: %q", id, r.blocks)
+		}
+	}
+}
+
+func TestDataIsKeptUnlessThatWouldLeadATaskToAnothersData(t *testing.T) {
+	type user struct{ name, volume, nodes string } // a replica on each of the nodes
+	for _, c := range []struct {
+		users          []user
+		byDefault      bool
+		says, labelled string
+	}{
+		{[]user{{"db", "rows", "a"}, {"dump", "rows", "a"}, {"web", "cache", "a b"}}, true, "Services keep their data", ""},
+		{[]user{{"db", "rows{{.Task.Slot}}", "a b"}, {"one", "nfs", "a"}, {"two", "nfs", "b"}}, true, "cannot move", ""},
+		{[]user{{"one", "data", "a"}, {"two", "data", "b"}, {"db", "rows", "a"}}, false, "under one name: data.", "db"},
+		{[]user{{"web", "files", "a b"}, {"worker", "files", "a"}}, false, "under one name: files.", ""},
+	} {
+		inv := decode[*inventory](t, `{"Swarm":{},"Nodes":[{"ID":"a"},{"ID":"b"}]}`)
+		for _, n := range inv.Nodes {
+			n.Volumes = []volume.Volume{{Name: "nfs", Driver: "local", Options: map[string]string{"type": "nfs"}}}
+		}
+		for _, u := range c.users {
+			s := decode[*service](t, `{"Spec":{"Name":"`+u.name+`","Mode":{"Replicated":{}},"TaskTemplate":{"ContainerSpec":{
+				"Mounts":[{"Type":"volume","Source":"`+u.volume+`"}]}}}}`)
+			for i, node := range strings.Fields(u.nodes) {
+				s.Replicas = append(s.Replicas, replica{Node: node, Slot: i + 1})
+			}
+			inv.Services = append(inv.Services, s)
+		}
+		r := &report{}
+		r.reviewSwarm(inv)
+		byDefault := inv.initOptions().Spec.Labels[labels.KeepData] == "true"
+		if byDefault != c.byDefault || !strings.Contains(strings.Join(r.differs, ""), c.says) {
+			t.Errorf("%v: kept by default: %t; the plan says %q", c.users, byDefault, r.differs)
+		}
+		for _, s := range inv.Services {
+			if got := (&creator{inventory: inv}).specFor(s).Labels; (got[labels.KeepData] == "true") != (s.Spec.Name == c.labelled) {
+				t.Errorf("%v: service %s has the labels %v", c.users, s.Spec.Name, got)
+			}
 		}
 	}
 }

@@ -17,11 +17,15 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// initOptions returns the request for a swarm with the settings of Docker's, but with a new CA and without autolock.
-// completeSwarm turns autolock on once the swarm serves, since the unlock key would be lost in an interruption.
+// initOptions returns the request for a swarm with the settings of Docker's, but with a new CA, kept data and no
+// autolock. completeSwarm turns autolock on once the swarm serves, since the unlock key would be lost in an interruption.
 func (inv *inventory) initOptions() client.SwarmInitOptions {
 	spec := clone(inv.Swarm.Spec)
 	spec.CAConfig, spec.EncryptionConfig = swarm.CAConfig{NodeCertExpiry: spec.CAConfig.NodeCertExpiry}, swarm.EncryptionConfig{}
+	if len(inv.keeping().split) == 0 {
+		spec.Labels = maps.Collect(maps.All(spec.Labels))
+		spec.Labels[labels.KeepData] = "true"
+	}
 	return client.SwarmInitOptions{
 		Spec: spec, DefaultAddrPool: inv.Swarm.DefaultAddrPool, SubnetSize: inv.Swarm.SubnetSize, DataPathPort: inv.Swarm.DataPathPort,
 	}
