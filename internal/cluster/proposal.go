@@ -26,3 +26,9 @@ type ProposedService struct {
 	ID   string `json:",omitempty"`
 	Spec swarm.ServiceSpec
 }
+
+// ProposalResult is the answer to a valid Proposal.
+type ProposalResult struct {
+	// MissingVolumes are the named volumes of the services that no node has. Their tasks would create them.
+	MissingVolumes []string `json:",omitempty"`
+}

@@ -56,7 +56,7 @@ var notes = map[string]string{
 	"GET /tasks/{id}/trace":             "skep only. Returns the steps of a task with their times, as `skep task trace` does.",
 	"POST /swarm/backup":                "skep only. Streams the state of the swarm, not encrypted: `skep swarm backup` encrypts it.",
 	"POST /swarm/restore":               "skep only. Creates a swarm from such a state, with this host as its only manager.",
-	"POST /swarm/check":                 "skep only. Validates networks, secrets, configs and services, and creates nothing.",
+	"POST /swarm/check":                 "skep only. Validates networks, secrets, configs and services, and creates nothing. `MissingVolumes` lists the named volumes that no node has.",
 	"GET /plugins/{name...}/json":       "Below the role `admin`, the values of variables and the arguments are hidden, also in the list.",
 	"POST /plugins/{name...}/enable":    "`timeout` is the time in seconds that the plugin has to listen on its socket.",
 	"GET /skep/plugins":                 "skep only. Returns the state of each [managed plugin](../plugins.md) on each node.",

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/manager/control"
 )
 
@@ -39,6 +40,7 @@ type Cluster interface {
 
 // Proposals checks changes of several objects.
 type Proposals interface {
+	MissingVolumes(p cluster.Proposal) []string
 	// Check validates the objects of a proposal and writes nothing.
 	Check(ctx context.Context, p cluster.Proposal) error
 }
@@ -194,7 +196,7 @@ func (h *swarmHandlers) recover(w http.ResponseWriter, r *http.Request) error {
 }
 
 // check validates networks, secrets, configs and services and creates none of them.
-func (h *swarmHandlers) check(_ http.ResponseWriter, r *http.Request) error {
+func (h *swarmHandlers) check(w http.ResponseWriter, r *http.Request) error {
 	var p cluster.Proposal
 	if err := readJSON(r, &p); err != nil {
 		return err
@@ -203,5 +205,9 @@ func (h *swarmHandlers) check(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return c.Check(r.Context(), p)
+	if err := c.Check(r.Context(), p); err != nil {
+		return err
+	}
+	// The client may mount these volumes, or the proposal would have been refused.
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: cluster.ProposalResult{MissingVolumes: c.MissingVolumes(p)}})
 }

@@ -4,15 +4,19 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
+	"slices"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
+	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
 // Call sends a request for which docker's client has no method, and returns the answer.
@@ -51,8 +55,35 @@ func (p *Plan) check(ctx context.Context, docker command.Cli, call Call, current
 	if err != nil {
 		return err
 	}
+	defer answer.Close()
 	p.handover = proposal.Handover
-	return answer.Close()
+	var result cluster.ProposalResult
+	if err := json.NewDecoder(io.LimitReader(answer, maxProposal)).Decode(&result); err != nil && !errors.Is(err, io.EOF) { // 1.1.0 sends no body
+		return err
+	}
+	p.warnOfMissing(ctx, docker.Client(), result.MissingVolumes)
+	return nil
+}
+
+// warnOfMissing adds a warning to each service that mounts one of the missing volumes as an external one.
+func (p *Plan) warnOfMissing(ctx context.Context, api client.APIClient, missing []string) {
+	for i := range p.Steps {
+		s := &p.Steps[i]
+		if s.Kind != KindService || s.Service == nil {
+			continue
+		}
+		for _, m := range cluster.NamedVolumes(&s.Service.Spec) {
+			isExternal := m.VolumeOptions == nil || m.VolumeOptions.Labels[compose.LabelStack] == ""
+			if !isExternal || !slices.Contains(missing, m.Source) {
+				continue
+			}
+			// This host may have created the volume a moment ago, or one of its plugins may have it.
+			if _, err := api.VolumeInspect(ctx, m.Source, client.VolumeInspectOptions{}); err != nil {
+				s.warn(fmt.Sprintf("no node has the external volume %s, so %s will be a new, empty volume: check its name", m.Source, m.Target))
+				p.missingVolumes = append(p.missingVolumes, fmt.Sprintf("service %s: %s", s.Name, m.Source))
+			}
+		}
+	}
 }
 
 // proposal returns the plan's changes as a request for POST /swarm/check.

@@ -49,7 +49,7 @@ func (f *sourceFlags) add(flags *pflag.FlagSet) {
 }
 
 func (f *sourceFlags) addPinning(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.strict, "strict", false, "Refuse Compose files with fields that a swarm does not support, instead of warning")
+	flags.BoolVar(&f.strict, "strict", false, "Refuse Compose files with fields that a swarm does not support, or with missing external volumes, instead of warning")
 	flags.StringVar(&f.resolve, "resolve-image", resolveAlways, fmt.Sprintf("Query the registry to resolve image digest and supported platforms (%q, %q, %q)", resolveAlways, resolveChanged, resolveNever))
 }
 
@@ -284,7 +284,11 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	if err := plan.checkPossible(); err != nil {
 		return nil, nil, err
 	}
-	return plan, have, plan.check(ctx, docker, f.call, have)
+	if err = plan.check(ctx, docker, f.call, have); err == nil && f.strict && len(plan.missingVolumes) > 0 {
+		err = errs.NotFoundf("no node has these external volumes; check their names, or create them with 'skep volume create':\n  %s",
+			strings.Join(plan.missingVolumes, "\n  "))
+	}
+	return plan, have, err
 }
 
 // portable returns the Compose files as one file, for the history of the stack. versioned is the stack with

@@ -63,17 +63,25 @@ type Step struct {
 	takesName bool // see takesHostName
 }
 
+// warn adds warnings to the step.
+func (s *Step) warn(warnings ...string) {
+	for _, w := range warnings {
+		s.Warning = strings.TrimPrefix(s.Warning+"; "+w, "; ")
+	}
+}
+
 // Plan has the steps that change the swarm to the wanted stack, in their order.
 type Plan struct {
 	Stack *compose.Stack
 	Steps []Step
 
-	revision        string // name of the config that stores Stack; see recordOutcome
-	from            string // id of the revision that it goes back to, if a limited client has written that
-	limit           string // see limitTo
-	digestsResolved bool   // registries were asked for the digests of changed images
-	handover        bool   // a host name moves between services, and managers have found that none is shared in the end
-	resumed         bool   // an earlier try of the same deployment may have made changes
+	revision        string   // name of the config that stores Stack; see recordOutcome
+	from            string   // id of the revision that it goes back to, if a limited client has written that
+	limit           string   // see limitTo
+	digestsResolved bool     // registries were asked for the digests of changed images
+	missingVolumes  []string // the external volumes that no node has, each with its service
+	handover        bool     // a host name moves between services, and managers have found that none is shared in the end
+	resumed         bool     // an earlier try of the same deployment may have made changes
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.
@@ -230,6 +238,7 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 			want = withLabel(want, labels.Middlewares, h.Spec.Labels[labels.Middlewares]) // keep the private group, which a manager has set
 		}
 		s := Step{Verb: Keep, Kind: KindService, Name: want.Spec.Name, ID: h.ID, Version: h.Version, Service: want, Warning: warning}
+		s.warn(labels.SwitchedOff(h.Spec.Labels, want.Spec.Labels)...)
 		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
 		current, file := without(fields(h.Spec, have.NetworkNames), "force_update"), fields(want.Spec, have.NetworkNames)
 		// The number of replicas is not compared if the swarm sets it: with autoscaling, with a schedule of

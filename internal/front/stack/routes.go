@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/registry"
@@ -60,9 +61,12 @@ func (a *applier) handOver(ctx context.Context, s Step, auth string) (id string,
 // they lack, or stop defining it.
 var unserved = regexp.MustCompile(`answers? with status 503`)
 
-// warnAbout prints the warnings about a service, except those that warnOfRoutes prints if they remain.
+// warnAbout prints the warnings about a service, except those of the plan, and those that warnOfRoutes prints if they remain.
 func (a *applier) warnAbout(s Step, warnings []string) {
 	for _, w := range warnings {
+		if strings.Contains(s.Warning, strings.TrimPrefix(w, "service "+s.Name+": ")) { // apply has printed it
+			continue
+		}
 		if unserved.MatchString(w) && s.Service.Spec.Labels[labels.HookPre] == "" { // with a hook, the spec takes effect later
 			a.postponed = append(a.postponed, w)
 		} else {

@@ -30,6 +30,25 @@ func (a *Proposals) Check(ctx context.Context, p cluster.Proposal) error {
 	return err
 }
 
+// MissingVolumes returns the named volumes of the proposed services that no node has reported. It returns none while a
+// node is too old to report its volumes.
+func (a *Proposals) MissingVolumes(p cluster.Proposal) (missing []string) {
+	v := a.store.View()
+	isOld := func(n *cluster.Node) bool { return n.Description != nil && n.SupportedFormat < store.FormatFifth }
+	if v.Format() < store.FormatFifth || slices.ContainsFunc(v.Nodes(), isOld) {
+		return nil
+	}
+	for _, s := range p.Services {
+		for _, m := range cluster.NamedVolumes(&s.Spec) {
+			if cluster.ValidVolumeName(m.Source) && v.LocalVolume(m.Source) == nil { // a name with a template is not valid
+				missing = append(missing, m.Source)
+			}
+		}
+	}
+	slices.Sort(missing)
+	return slices.Compact(missing)
+}
+
 // check applies the changes to a copy of the state.
 func (a *Proposals) check(_ context.Context, p cluster.Proposal) (none, error) {
 	fork := a.store.Fork()

@@ -24,3 +24,26 @@ func TestALoginNeedsManagersThatKnowIt(t *testing.T) {
 		}
 	}
 }
+
+func TestUpdatesAndRollbacksSayWhatTheySwitchOff(t *testing.T) {
+	for _, c := range []struct {
+		labels []string
+		says   string
+	}{
+		{[]string{"skep.http.host", "a.test", "skep.http.login", "alice"}, "its login is switched off"},
+		{[]string{"skep.backup", "@daily", "skep.backup.command", "true"}, "its backups are switched off"},
+	} {
+		api, with, without := swarmWithObjects(t, store.Format).apis["m1"], editedSpec(withLabels(c.labels...)), editedSpec(withLabels())
+		created, err := api.Services.Create(t.Context(), *with, ServiceOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		// The first rollback brings the labels back, and the second removes them again.
+		for i, opts := range []ServiceOptions{{}, {Rollback: "previous"}, {Rollback: "previous"}} {
+			got, err := api.Services.Update(t.Context(), created.ID, api.Store.View().Service(created.ID).Version, *without, opts)
+			if err != nil || strings.Contains(strings.Join(got.Warnings, ""), c.says) != (i != 1) {
+				t.Errorf("%v, change %d: %q, %v", c.labels, i, got.Warnings, err)
+			}
+		}
+	}
+}

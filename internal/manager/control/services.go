@@ -200,6 +200,10 @@ func (a *Services) update(ctx context.Context, r updateService) (resp swarm.Serv
 		}
 		latestSpec, _ := n.Written()
 		resp.Warnings = append(labelWarnings(v, latestSpec), findTakenPorts(v).warnings(portsOf(latestSpec))...)
+		formerSpec, _ := old.Written()
+		for _, w := range labels.SwitchedOff(formerSpec.Labels, latestSpec.Labels) {
+			resp.Warnings = append(resp.Warnings, "service "+latestSpec.Name+": "+w)
+		}
 		if n.Spec.Labels[labels.Scale] != "" && r.Opts.Rollback != "previous" && replicasOf(&r.Spec) != replicasOf(n.Spec) {
 			resp.Warnings = append(resp.Warnings, fmt.Sprintf("the service has %d replicas, because their number follows the load (%s)", replicasOf(n.Spec), labels.Scale))
 		}
