@@ -35,12 +35,14 @@ func ownCommands(docker *command.DockerCli) []*cobra.Command {
 func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	if node := child(root, "node"); node != nil {
 		drainWaits(docker, child(node, "update"))
+		checksData(docker, child(node, "rm"))
 		showsNodeWarnings(docker, child(node, "ls"))
 		node.AddCommand(nodeAddCommand(docker))
 	}
 	if swarm := child(root, "swarm"); swarm != nil {
 		takesUnderlay(docker, child(swarm, "init"))
 		takesSwarmLabels(docker, child(swarm, "update"))
+		checksData(docker, child(swarm, "leave"))
 		needsTokens(docker, child(swarm, "join-token"))
 		swarm.AddCommand(swarmUpgradeCommand(docker))
 	}

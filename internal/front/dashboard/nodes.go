@@ -213,10 +213,16 @@ func removeNode(ctx context.Context, v *visit) (*change, error) {
 		return nil, err
 	}
 	name := cmp.Or(r.Node.Description.Hostname, r.Node.ID)
+	var volumes []cluster.NodeVolume
+	_ = v.get(ctx, "/skep/volumes", nil, &volumes) // Docker has no such list
+	notes := cluster.KeptOn(volumes, r.Node.ID, r.Node.Status.State == swarm.NodeStateDown)
+	if len(notes) > 0 {
+		notes = append([]string{cluster.KeptHeading(name)}, notes...)
+	}
 	return &change{
 		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("node", "rm", name),
 		Said: name + " is removed", URL: Path + "nodes",
-		Notes: []string{"A host that comes back has to join again."},
+		Notes: append(notes, "A host that comes back has to join again."),
 		apply: func(ctx context.Context) ([]string, error) {
 			_, err := v.API.NodeRemove(ctx, r.Node.ID, client.NodeRemoveOptions{})
 			return nil, err
