@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -67,6 +68,11 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 func addWhatLabelNeeds(spec *swarm.ServiceSpec, label string) {
 	spec.Labels = map[string]string{}
 	switch strings.Split(label, ".")[1] {
+	case "backup":
+		spec.Labels[labels.Backup] = "@daily"
+		fallthrough
+	case "keep-data":
+		spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/data"}}
 	case "follow":
 		spec.Labels["skep.follow"] = "true"
 	case "gateway":
