@@ -18,11 +18,13 @@ func KeptOn(all []NodeVolume, nodeID string, down bool) (lines []string) {
 			continue
 		}
 		text, remedy := "Volume "+v.Name, "Move it first: skep volume move "+v.Name+" NODE"
+		if v.Directory != "" {
+			text, remedy = "Directory "+v.Directory, "Stop its service and copy it to another node, then run: skep volume move --existing "+v.Name+" NODE"
+		} else if down {
+			remedy = "Bring the node back, and move it: skep volume move " + v.Name + " NODE"
+		}
 		if len(v.Services) > 0 {
 			text += " of " + strings.Join(v.Services, ", ")
-		}
-		if down {
-			remedy = "Bring the node back, and move it: skep volume move " + v.Name + " NODE"
 		}
 		if v.LastBackup.IsZero() {
 			text += " has no backup. "

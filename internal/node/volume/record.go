@@ -222,6 +222,9 @@ func (s *Store) api(r record) volume.Volume {
 	if r.Driver == "" {
 		v.Mountpoint = s.dataOf(r)
 	}
+	if r.Kept {
+		v.Status = map[string]any{cluster.StatusKept: true}
+	}
 	created := r.Created
 	if at, err := time.Parse(time.RFC3339, r.described.CreatedAt); err == nil && !at.IsZero() {
 		created = at
