@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -17,14 +18,23 @@ type Backup struct {
 	// Service is a name, since backups outlive services. Labels are those by which clients own the service.
 	Service string            `json:",omitempty"`
 	Labels  map[string]string `json:",omitempty"`
+	// Owner is the name of the service to which the backup belongs now, or "" if there is none. It differs from Service
+	// after a rename. It is not stored: only the API's list has it.
+	Owner string `json:",omitempty"`
+	// Swarm is the id of the swarm that has made the snapshot. It is empty if that is this one.
+	Swarm string `json:",omitempty"`
 	// Slot tells the backups of one service apart: the number of the replica, or the host name for a global service.
 	Slot    string           `json:",omitempty"`
 	NodeID  string           `json:",omitempty"`
 	Node    string           `json:",omitempty"` // host name
 	Volumes []TransferVolume `json:",omitempty"`
-	Image   string           `json:",omitempty"` // name, for BackupImage
-	ImageID string           `json:",omitempty"`
-	Percent int              `json:",omitempty"` // of the data that a check reads
+	// Dumped are the volumes that the replica had during a dump. They are not in the snapshot.
+	Dumped []TransferVolume `json:",omitempty"`
+	// Uncovered describes the writable mounts of the replica that a backup of its volumes leaves out.
+	Uncovered []string `json:",omitempty"`
+	Image     string   `json:",omitempty"` // name, for BackupImage
+	ImageID   string   `json:",omitempty"`
+	Percent   int      `json:",omitempty"` // of the data that a check reads
 
 	State     BackupState
 	Attempts  int       `json:",omitempty"`
@@ -38,6 +48,22 @@ type Backup struct {
 	// Damaged means that this check or an earlier one has found damage, and that no check has since read all data
 	// without finding any.
 	Damaged bool `json:",omitempty"`
+
+	// Missing is the id of a snapshot that has disappeared from the repository. The backup then counts as failed, and stays
+	// listed until a user accepts the loss. Losses is the number of such backups that have made a check or prune fail.
+	Missing string `json:",omitempty"`
+	Losses  int    `json:",omitempty"`
+	// Suspect says why the snapshot may lack the service's data. It is empty for a good backup, and once a user has
+	// accepted it. Shrunk means that an earlier backup had much more data.
+	Suspect string `json:",omitempty"`
+	Shrunk  bool   `json:",omitempty"`
+	// Final means that a user has accepted that no backups follow this one.
+	Final bool `json:",omitempty"`
+
+	// Sizes has the bytes of each volume by name. It may be nil; a single volume has Size.
+	Sizes map[string]int64 `json:",omitempty"`
+	// Blank means that a dump is a compressed stream without content.
+	Blank bool `json:",omitempty"`
 
 	Snapshot string        `json:",omitempty"` // restic's id
 	Size     int64         `json:",omitempty"` // bytes in the snapshot
@@ -85,6 +111,28 @@ func (b *Backup) Time() time.Time {
 
 // OfService reports whether the run backs up a service.
 func (b *Backup) OfService() bool { return b.Kind == BackupVolumes || b.Kind == BackupDump }
+
+// Stored reports whether the backup has a snapshot that this swarm has made.
+func (b *Backup) Stored() bool { return b.Snapshot != "" && b.Swarm == "" }
+
+// Sources returns the volumes whose data the backup has, as files or as a dump.
+func (b *Backup) Sources() []TransferVolume {
+	if b.Kind == BackupDump {
+		return b.Dumped
+	}
+	return b.Volumes
+}
+
+// HasVolume reports whether the snapshot has the files of a volume. The names are compared only if one of the ids is
+// not known.
+func (b *Backup) HasVolume(name, id string) bool {
+	return slices.ContainsFunc(b.Volumes, func(x TransferVolume) bool {
+		if x.ID == "" || id == "" {
+			return x.Name == name
+		}
+		return x.ID == id
+	})
+}
 
 // maxOwnerLabels limits the bytes of the labels that are stored with each backup and each copy of a volume.
 const maxOwnerLabels = 4 << 10

@@ -99,7 +99,7 @@ var packages = []importRule{
 	{"plugincalls", []string{"calls", "cluster", "store"}, "it writes which plugins all nodes have, and the nodes install them"},
 	{"datacall", []string{"cluster"}, "managers and nodes both speak it, and it does not do the work"},
 	{"restic", []string{"cluster"}, "managers and nodes both run the program, and it decides nothing"},
-	{"dataserver", []string{"cluster", "datacall", "restic", "engine", "image", "imageref", "volume"}, "it does the steps that managers ask for"},
+	{"dataserver", []string{"cluster", "confine", "datacall", "restic", "engine", "image", "imageref", "volume"}, "it does the steps that managers ask for"},
 	{"leader", nil, "it starts and stops loops, whatever they do"},
 	{"raftlog", []string{"store", "atomicfile", "boltfile"}, "it replicates entries and does not interpret them"},
 	{"pki", []string{"atomicfile"}, "it issues and checks certificates; other packages decide who may join"},

@@ -100,10 +100,14 @@ func TestBackupMethods(t *testing.T) {
 	f.swarm([]string{"m1"}, nil)
 	f.load("busybox", "m1")
 	share := f.addShare("m1")
+	f.do("m1", "backup target add --min-keep none share")
 	for _, part := range []struct {
 		name string
 		run  func(*fleet)
-	}{{"dump", dumps}, {"stop", stopsForBackups}, {"freeze", limitsFreezes}, {"roles", func(f *fleet) { limitsBackups(f, share) }}} {
+	}{
+		{"dump", dumps}, {"stop", stopsForBackups}, {"freeze", limitsFreezes}, {"good", func(f *fleet) { keepsGoodBackups(f, share) }},
+		{"roles", func(f *fleet) { limitsBackups(f, share) }},
+	} {
 		t.Run(part.name, func(t *testing.T) { part.run(f.in(t)) })
 	}
 }
@@ -131,7 +135,52 @@ func dumps(f *fleet) {
 	if got := f.do("m1", "backup dump "+left[0].ID); got != "rows" {
 		f.t.Errorf("the dump has %q", got)
 	}
+	f.do("m1", "service update --detach dumped --backup-command", "sh -c 'no_such_dump | gzip'")
+	f.refused(1, "the backup has 0B, but had 5B", "m1", "backup run dumped")
+
+	f.do("m1", "service update --detach dumped --backup-command", "sh -c 'sleep 9999 | cat'")
+	f.do("m1", "backup run --detach dumped")
+	dumping := func() bool { return strings.Contains(f.do("m1", "exec dumped.1 ps"), "sleep 9999") }
+	f.soon("the dump command runs", dumping)
+	f.do("m1", "backup cancel dumped")
+	f.soon("the dump command and its children end", func() bool { return !dumping() })
 	f.do("m1", "service rm dumped")
+}
+
+// keepsGoodBackups renames a service, empties its volume, deletes its snapshots and switches its backups off.
+func keepsGoodBackups(f *fleet, share string) {
+	flags := "--label com.docker.stack.namespace=app --backup @yearly --backup-keep last=1 --mount src=app_data,dst=/data " +
+		"--mount type=bind,src=/tmp,dst=/uploads"
+	f.createIdle("m1", "app_old", flags)
+	f.do("m1", "exec app_old.1 sh -c", "seq 10000 >/data/rows")
+	if r := f.try("m1", "backup run app_old"); !strings.Contains(r.err, "not covered: the bind mount /tmp") {
+		f.t.Errorf("the backup says %+v", r)
+	}
+	f.do("m1", "service rm app_old")
+	f.createIdle("m1", "app_db", flags)
+	f.do("m1", "exec app_db.1 rm /data/rows")
+	f.refused(1, "volume app_data has 0B, but had 48.9kB", "m1", "backup run app_db")
+	f.warns("m1", true, "service app_db", "is suspect", "'skep backup accept app_db'")
+	f.do("m1", "backup prune")
+	f.do("m1", "backup restore app_db")
+	f.do("m1", "exec app_db.1 grep -q 10000 /data/rows")
+	f.warns("m1", false, "service app_db")
+
+	snapshots, _ := filepath.Glob(filepath.Join(share, "stacks", "app", "snapshots", "*"))
+	for _, path := range snapshots {
+		if err := os.Remove(path); err != nil {
+			f.t.Fatal(err)
+		}
+	}
+	f.refused(1, "have disappeared", "m1", "backup prune")
+	f.warns("m1", true, "service app_db", "have disappeared from the target share")
+	f.do("m1", "backup accept app_db")
+	f.warns("m1", false, "service app_db")
+
+	f.do("m1", "backup run app_db")
+	f.do("m1", "service update --detach --label-rm skep.backup --label-rm skep.backup.keep app_db")
+	f.warns("m1", true, "service app_db: its backups were switched off")
+	f.do("m1", "service rm app_db")
 }
 
 func stopsForBackups(f *fleet) {
@@ -178,11 +227,13 @@ func limitsBackups(f *fleet, share string) {
 	cafe.denied("has no volume", "volume rm --node m1 shop_old")
 	shop.do("volume rm --node m1 shop_old")
 	cafe.denied("not found", "backup run shop_db")
+	cafe.denied("not found", "backup cancel shop_db")
+	cafe.denied("not found", "backup accept shop_db")
 	cafe.denied("neither a service", "backup restore shop_db")
 	cafe.answers(404, "POST", "/skep/backups/"+id+"/restore", `{"As": "cafe_loot"}`)
 	cafe.denied("no node has a volume", "volume move --empty shop_data m1")
 	shop.denied("must be STACK_NAME", "backup restore --as cafe_planted shop_db")
-	for _, line := range []string{"backup target ls", "backup target rm share", "backup prune", "backup run"} {
+	for _, line := range []string{"backup target ls", "backup target rm share", "backup prune", "backup run", "backup cancel", "backup accept"} {
 		shop.denied("needs the role", line)
 	}
 	if seen := cafe.do("backup ls --all") + cafe.do("volume ls --nodes"); strings.Contains(seen, "shop") || !strings.Contains(seen, "cafe_data") {
@@ -204,6 +255,24 @@ func limitsBackups(f *fleet, share string) {
 	if got := shop.do("exec shop_db.1 cat /data/file"); got != "orders" {
 		f.t.Errorf("the file has %q", got)
 	}
+}
+
+// TestADumpCommandRunsOnlyWhereItsAuthorMayExec has a volume that only its worker knows to be a path of the host.
+func TestADumpCommandRunsOnlyWhereItsAuthorMayExec(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "m1", "w1")
+	f.swarm([]string{"m1"}, []string{"w1"})
+	f.load("busybox", "w1")
+	f.addShare("m1")
+	shop := f.tenant("m1", "shop")
+	f.do("m1", "access socket --role operate --stack shop "+shop.socket)
+	const stack = " --label com.docker.stack.namespace=shop "
+	f.inside("w1", "mkdir /run/hostonly")
+	f.do("w1", "volume create -o type=none -o o=bind -o device=/run/hostonly"+stack+"shop_host")
+	f.createIdle("m1", "shop_tool", stack+"--constraint node.role==worker --mount src=shop_host,dst=/host")
+	shop.do("service update --detach --backup @yearly shop_tool --backup-command", "touch /host/by-shop")
+	shop.denied("needs the role admin", "backup run shop_tool")
+	f.inside("w1", "test ! -e /run/hostonly/by-shop")
 }
 
 // TestLoseEveryServer deletes three hosts with the reference application, and brings it back from S3. Its images are in

@@ -30,6 +30,7 @@ func backupsCommand(docker command.Cli) *cobra.Command {
 	var detach, quick bool
 	run := &cobra.Command{
 		Use: "run [OPTIONS] [SERVICE]", Short: "Back up a service now, or all services and the swarm", Args: dockercli.RequiresMaxArgs(1),
+		Long: "Back up a service now, or all services and the swarm.\n\nThe exit code is 1 if a backup fails, or has less than half the data of the last good one.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := "/skep/backups/run"
 			if len(args) > 0 {
@@ -40,8 +41,8 @@ func backupsCommand(docker command.Cli) *cobra.Command {
 	}
 	check := &cobra.Command{
 		Use: "check [OPTIONS]", Short: "Verify the integrity of all backups", Args: dockercli.NoArgs,
-		Long: "Read all backups and verify their integrity. The command also finds backups of the current\n" +
-			"services that an earlier swarm has left in a target.",
+		Long: "Read all backups and verify their integrity. The command also lists the backups that the\n" +
+			"repositories of the current services have and the swarm does not know, also those of other swarms.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return startRuns(cmd.Context(), docker, fmt.Sprint("/skep/backups/check?quick=", quick), detach)
 		},
@@ -56,7 +57,8 @@ func backupsCommand(docker command.Cli) *cobra.Command {
 	for _, c := range []*cobra.Command{run, check, prune} {
 		c.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the result")
 	}
-	cmd.AddCommand(run, check, prune, backupListCommand(docker), backupRestoreCommand(docker), backupDumpCommand(docker), backupTargetCommand(docker))
+	cmd.AddCommand(run, check, prune, backupCancelCommand(docker), backupAcceptCommand(docker))
+	cmd.AddCommand(backupListCommand(docker), backupRestoreCommand(docker), backupDumpCommand(docker), backupTargetCommand(docker))
 	for _, c := range cmd.Commands() {
 		c.DisableFlagsInUseLine, c.ValidArgsFunction = true, cobra.NoFileCompletions
 	}
@@ -107,6 +109,7 @@ func startRuns(ctx context.Context, docker command.Cli, path string, detach bool
 				failed = errors.Join(failed, errors.New(sanitize.Text(strings.TrimSuffix(subject(request)+": "+b.Err+": "+b.Output, ": "))))
 			case b.State == cluster.BackupDone:
 				fmt.Fprintln(docker.Out(), sanitize.Text(subject(b)+": "+summary(b)))
+				failed = errors.Join(failed, reportGaps(docker.Err(), b))
 			case b.Err != shownErrs[b.ID] && b.Err != "":
 				fmt.Fprintln(docker.Err(), sanitize.Text(subject(b)+": "+b.Err))
 				shownErrs[b.ID] = b.Err
@@ -116,6 +119,21 @@ func startRuns(ctx context.Context, docker command.Cli, path string, detach bool
 		return len(unfinished) == 0, nil
 	})
 	return errors.Join(failed, err)
+}
+
+// reportGaps prints what a backup that is done may lack. If it has shrunk, that is returned as an error instead.
+func reportGaps(out io.Writer, b cluster.Backup) error {
+	if len(b.Uncovered) > 0 {
+		fmt.Fprintln(out, sanitize.Text(subject(b)+": not covered: "+strings.Join(b.Uncovered, ", ")))
+	}
+	accept := "'skep backup accept " + b.Service + "'"
+	if b.Shrunk {
+		return errors.New(sanitize.Text(subject(b) + ": " + b.Suspect + ". Earlier backups are kept. If this is right, run " + accept))
+	}
+	if b.Suspect != "" {
+		fmt.Fprintln(out, sanitize.Text("WARNING: "+subject(b)+": "+b.Suspect+". If this is right, run "+accept))
+	}
+	return nil
 }
 
 // summary describes a run that is done.
@@ -144,7 +162,7 @@ func backupListCommand(docker command.Cli) *cobra.Command {
 				return err
 			}
 			all = slices.DeleteFunc(all, func(b cluster.Backup) bool {
-				return !b.OfService() && !everything || len(args) > 0 && b.Service != args[0]
+				return !b.OfService() && !everything || len(args) > 0 && b.Service != args[0] && b.Owner != args[0]
 			})
 			if format != "" {
 				return printLines(docker.Out(), all)
@@ -161,7 +179,7 @@ func printBackups(out io.Writer, all []cluster.Backup) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "ID\tOF\tVOLUMES\tTIME (UTC)\tSIZE\tTARGET\tSNAPSHOT\tSTATE")
 	for _, b := range all {
-		size, volumes, state := "-", cmp.Or(volumeNames(b.Volumes), "-"), strings.TrimSuffix(string(b.State)+": "+b.Err, ": ")
+		size, volumes, state := "-", cmp.Or(volumeNames(b.Volumes), "-"), backupState(b)
 		if b.Snapshot != "" {
 			size = humanSize(b.Size)
 		}
@@ -172,6 +190,21 @@ func printBackups(out io.Writer, all []cluster.Backup) error {
 			cmp.Or(b.Snapshot, "-"), state)
 	}
 	return w.Flush()
+}
+
+// backupState returns the state of a run, with all that limits its use.
+func backupState(b cluster.Backup) string {
+	state := strings.TrimSuffix(string(b.State)+": "+b.Err, ": ")
+	if b.Suspect != "" && b.Snapshot != "" {
+		state = "suspect: " + b.Suspect
+	}
+	if b.Swarm != "" {
+		state += fmt.Sprintf(" by another swarm (%.12s)", b.Swarm)
+	}
+	if len(b.Uncovered) > 0 && b.Snapshot != "" {
+		state += "; not covered: " + strings.Join(b.Uncovered, ", ")
+	}
+	return sanitize.Text(state)
 }
 
 func backupDumpCommand(docker command.Cli) *cobra.Command {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,10 +18,11 @@ import (
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
-const restoreHelp = `Restore the newest backup of a service, or the backup with the given ID. The backup is
+const restoreHelp = `Restore the newest good backup of a service, or the backup with the given ID. The backup is
 downloaded and verified while the tasks run. Then they restart with the restored volumes.
 The previous volumes are kept as NAME.replaced-TIME. If the node with the volumes is lost,
-they are restored on another node.
+they are restored on another node. A backup that has shrunk, or that another swarm has
+made, is restored only by its ID.
 
 With --all, restore a whole swarm from the target at URL, on a host that is in no swarm.
 The command prints its plan first, and waits for the other hosts to join. After an
@@ -83,12 +85,16 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 	if err != nil {
 		return err
 	}
-	chosen, err := chooseBackups(all, serviceOrID, req.Volume, until)
+	chosen, skipped, err := chooseBackups(all, serviceOrID, req.Volume, until)
 	if err != nil {
 		return err
 	}
 	if len(chosen) > 1 && req.As+req.Node != "" {
 		return fmt.Errorf("%s has backups of %d replicas: for --as and --node, name one by its id", serviceOrID, len(chosen))
+	}
+	if len(skipped) > 0 {
+		b := skipped[0]
+		fmt.Fprintf(docker.Err(), "Skipping the newer backup %.12s, since %s. To restore it, name its id.\n", b.ID, sanitize.Text(b.Suspect))
 	}
 	var failed error
 	for i, b := range chosen { // one after the other, since the volumes of replicas may have the same name
@@ -96,6 +102,9 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 		err := callJSON(ctx, docker, "POST", "/skep/backups/"+b.ID+"/restore", req, &t)
 		if err == nil {
 			fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", sanitize.Text(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
+			if state := backupState(b); state != string(cluster.BackupDone) {
+				fmt.Fprintf(docker.Err(), "WARNING: this backup is %s.\n", state)
+			}
 		}
 		// Even with --detach, only the last restore is left to run in the background.
 		if err == nil && (!detach || i < len(chosen)-1) {
@@ -126,29 +135,33 @@ func parseUntil(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, nil
 }
 
-// chooseBackups returns the newest backup of each replica of a service up to a time, or the one with an id. all has the
-// oldest first. If volume is not empty, only backups with it count. An id may be shortened to four characters.
-func chooseBackups(all []cluster.Backup, serviceOrID, volume string, until time.Time) (chosen []cluster.Backup, err error) {
-	if !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.Service == serviceOrID }) {
-		chosen = slices.DeleteFunc(all, func(b cluster.Backup) bool {
-			return !b.OfService() || len(serviceOrID) < 4 || !strings.HasPrefix(b.ID, serviceOrID)
-		})
-		switch {
-		case len(chosen) != 1:
-			return nil, fmt.Errorf("%s is neither a service with backups nor the id of one; see 'skep backup ls'", serviceOrID)
-		case !until.IsZero():
-			return nil, errors.New("--time goes with a service, not with the id of a backup")
-		}
-		return chosen, nil
+// chooseBackups returns the newest good backup of each replica of a service up to a time, or the one with an id. skipped
+// are newer ones that have shrunk. all has the oldest first. If volume is not empty, only backups with it count.
+func chooseBackups(all []cluster.Backup, serviceOrID, volume string, until time.Time) (chosen, skipped []cluster.Backup, err error) {
+	service := serviceOrID
+	if !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.Service == service || b.Owner == service }) {
+		chosen, err = chooseByID(all, serviceOrID, until)
+		return chosen, nil, err
 	}
+	// Backups go by the name in them only if none belongs to the service, as when it has been removed.
+	owns := slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.Owner == service && b.Snapshot != "" })
+	var hint string
 	for _, b := range slices.Backward(all) {
 		// Replicas whose volumes have the same names may have changed nodes between backups, so of their backups only
 		// those of the newest request count.
 		covered := func(x cluster.Backup) bool {
 			return x.Slot == b.Slot || !x.Requested.Equal(b.Requested) && volumeNames(x.Volumes) == volumeNames(b.Volumes)
 		}
-		if b.Service == serviceOrID && b.Snapshot != "" && (until.IsZero() || !b.Started.After(until)) && !slices.ContainsFunc(chosen, covered) &&
-			(volume == "" || (&cluster.Transfer{Volumes: b.Volumes}).Has(volume)) {
+		switch {
+		case b.Owner != service && (owns || b.Service != service), b.Snapshot == "", !until.IsZero() && b.Started.After(until):
+		case volume != "" && !b.HasVolume(volume, ""), slices.ContainsFunc(chosen, covered):
+		case b.Swarm != "":
+			hint = cmp.Or(hint, fmt.Sprintf(". Backup %.12s is of another swarm: to restore it, name its id", b.ID))
+		case b.Owner != service && b.Owner != "":
+			hint = cmp.Or(hint, ". Its volumes now belong to the service "+b.Owner)
+		case b.Shrunk:
+			skipped, hint = append(skipped, b), cmp.Or(hint, fmt.Sprintf(". Backup %.12s has shrunk: to restore it, name its id", b.ID))
+		default:
 			chosen = append(chosen, b)
 		}
 	}
@@ -160,7 +173,19 @@ func chooseBackups(all []cluster.Backup, serviceOrID, volume string, until time.
 		if !until.IsZero() {
 			which += " up to " + until.UTC().Format(cluster.BackupTime)
 		}
-		return nil, fmt.Errorf("%s has no %s; see 'skep backup ls %[1]s'", serviceOrID, which)
+		return nil, nil, fmt.Errorf("%s has no %s%s; see 'skep backup ls %[1]s'", service, which, hint)
+	}
+	return chosen, skipped, nil
+}
+
+// chooseByID returns the backup with an id, which may be shortened to four characters.
+func chooseByID(all []cluster.Backup, id string, until time.Time) ([]cluster.Backup, error) {
+	chosen := slices.DeleteFunc(all, func(b cluster.Backup) bool { return !b.OfService() || len(id) < 4 || !strings.HasPrefix(b.ID, id) })
+	switch {
+	case len(chosen) != 1:
+		return nil, fmt.Errorf("%s is neither a service with backups nor the id of one; see 'skep backup ls'", id)
+	case !until.IsZero():
+		return nil, errors.New("--time goes with a service, not with the id of a backup")
 	}
 	return chosen, nil
 }

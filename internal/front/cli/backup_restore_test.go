@@ -48,13 +48,39 @@ func TestARestoreTakesTheNewestBackupOfEachReplica(t *testing.T) {
 		{ref: "old1", until: time.Unix(2, 0)},
 		{ref: "new"},
 	} {
-		chosen, err := chooseBackups(slices.Clone(all), c.ref, c.volume, c.until)
+		chosen, _, err := chooseBackups(slices.Clone(all), c.ref, c.volume, c.until)
 		var got []string
 		for _, b := range chosen {
 			got = append(got, b.ID[:4])
 		}
 		if strings.Join(got, " ") != c.want || (err != nil) != (c.want == "") {
 			t.Errorf("%+v: %v, %v", c, got, err)
+		}
+	}
+}
+
+func TestARestoreByNameTakesOnlyAGoodBackupOfTheServicesOwnData(t *testing.T) {
+	all := []cluster.Backup{
+		{ID: "renamed", Service: "db", Owner: "postgres"},
+		{ID: "shrunk", Service: "postgres", Owner: "postgres", Shrunk: true},
+		{ID: "staging", Service: "postgres", Swarm: "other"},
+		{ID: "foreign", Service: "web", Swarm: "other"},
+		{ID: "removed", Service: "gone"},
+	}
+	for i := range all {
+		all[i].Kind, all[i].Snapshot = cluster.BackupVolumes, all[i].ID
+	}
+	for ref, want := range map[string]string{
+		"postgres": "renamed, not shrunk", "shrunk": "shrunk", "staging": "staging", "gone": "removed",
+		"db": "now belong to the service postgres", "web": "foreign is of another swarm",
+	} {
+		chosen, skipped, err := chooseBackups(slices.Clone(all), ref, "", time.Time{})
+		var got []string
+		for _, b := range slices.Concat(chosen, skipped) {
+			got = append(got, b.ID)
+		}
+		if strings.Join(got, ", not ") != want && (err == nil || !strings.Contains(want, " ") || !strings.Contains(err.Error(), want)) {
+			t.Errorf("%s: %v, %v; want %s", ref, got, err, want)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,17 +57,27 @@ func restoreBackup(ctx context.Context, v *visit) (*change, error) {
 	if err := v.get(ctx, "/skep/volumes", nil, &volumes); err != nil {
 		return nil, err
 	}
-	users := []string{b.Service}
+	users := []string{cmp.Or(b.Owner, b.Service)}
 	for _, o := range volumes {
 		if (&cluster.Transfer{Volumes: b.Volumes}).Has(o.Name) {
 			users = append(users, o.Services...)
 		}
 	}
 	slices.Sort(users)
+	origin := "on " + b.Node
+	if b.Swarm != "" {
+		origin = "by another swarm"
+	} else if b.Node == "" {
+		origin = "for " + b.Subject()
+	}
+	loss := "The service loses what it has written since."
+	if b.Suspect != "" {
+		loss += " The backup is suspect: " + b.Suspect + "."
+	}
 	return &change{
 		Title: "Restore " + b.Subject(), Button: "Restore", Danger: true, Commands: equivalentCommand("backup", "restore", b.ID),
-		Warning: fmt.Sprintf("This overwrites the data in %s with the backup that was made on %s at %s. "+
-			"The service loses what it has written since.", volumeNames(b.Volumes), b.Node, b.Time().UTC().Format(cluster.BackupTime)),
+		Warning: fmt.Sprintf("This overwrites the data in %s with the backup that was made %s at %s. %s",
+			volumeNames(b.Volumes), origin, b.Time().UTC().Format(cluster.BackupTime), loss),
 		Notes: []string{
 			"The backup is fetched and verified first. Then the tasks that use the data stop, and start with the restored data: those of " +
 				joinNames(slices.Compact(users)) + ".",

@@ -35,7 +35,26 @@ func (b backupRow) Subject() string {
 
 // Mark returns the condition of the run.
 func (b backupRow) Mark() overview.Mark {
+	if b.Suspect != "" {
+		return overview.Bad
+	}
 	return cmp.Or(map[cluster.BackupState]overview.Mark{cluster.BackupDone: overview.Good, cluster.BackupFailed: overview.Bad}[b.State], overview.Busy)
+}
+
+// Word returns the state of the run.
+func (b backupRow) Word() string {
+	if b.Suspect != "" && b.Snapshot != "" {
+		return "suspect"
+	}
+	return string(b.State)
+}
+
+// Gaps lists the mounts that the snapshot leaves out.
+func (b backupRow) Gaps() string {
+	if b.Snapshot == "" {
+		return ""
+	}
+	return strings.Join(b.Uncovered, ", ")
 }
 
 // At returns the time of the run.
@@ -52,8 +71,8 @@ func volumeNames(volumes []cluster.TransferVolume) string {
 // scheduledBackup is a service that is backed up.
 type scheduledBackup struct {
 	ID, Name, Schedule string
-	Last               time.Time // of the newest backup that is complete
-	Err                string    // of the newest backup that has failed since
+	Last               time.Time // of the newest good backup
+	Err                string    // what is wrong with the newest backup since; it completes "The last backup "
 }
 
 // backupList is the page of backups.
@@ -94,13 +113,17 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 	}
 	lastDone, failure := map[string]time.Time{}, map[string]string{}
 	for _, b := range slices.Backward(backups) {
-		if b.State == cluster.BackupDone && lastDone[b.Service].IsZero() {
-			lastDone[b.Service] = b.Time()
-		} else if b.State == cluster.BackupFailed && lastDone[b.Service].IsZero() {
-			failure[b.Service] = cmp.Or(failure[b.Service], b.Err)
+		switch service := cmp.Or(b.Owner, b.Service); {
+		case b.Swarm != "" || !lastDone[service].IsZero():
+		case b.State == cluster.BackupFailed:
+			failure[service] = cmp.Or(failure[service], "has failed: "+b.Err)
+		case b.Suspect != "":
+			failure[service] = cmp.Or(failure[service], "is suspect: "+b.Suspect)
+		case b.State == cluster.BackupDone:
+			lastDone[service] = b.Time()
 		}
 		row, listed := backupRow{b}, list.All || b.OfService() || b.State == cluster.BackupFailed
-		if listed && matches(list.Query, row.Subject(), volumeNames(b.Volumes), string(b.State), b.Target, b.ID) {
+		if listed && matches(list.Query, row.Subject(), b.Owner, volumeNames(b.Volumes), row.Word(), b.Target, b.ID) {
 			list.Rows = append(list.Rows, row)
 		}
 	}

@@ -22,6 +22,8 @@ type Data interface {
 	RemoveTarget(ctx context.Context, name string) error
 	Backups(ctx context.Context) ([]cluster.Backup, error)
 	Run(ctx context.Context, r data.RunRequest) ([]cluster.Backup, error)
+	Cancel(ctx context.Context, service string) ([]cluster.Backup, error)
+	Accept(ctx context.Context, service string) ([]cluster.Backup, error)
 	Restore(ctx context.Context, id string, req cluster.RestoreRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error)
 	Dump(ctx context.Context, id string, rights *cluster.ClientRights, w io.Writer) error
 	Recovery(ctx context.Context) (cluster.RecoveryPlan, error)
@@ -40,6 +42,10 @@ func (h *dataHandlers) routes() []route {
 		{"GET /skep/backups", reads, listing, 0, callHandler(h.control, Data.Backups)},
 		{"POST /skep/services/{id}/backup", writes, slow, 0, h.run(cluster.BackupVolumes)},
 		{"POST /skep/backups/run", writes, slow, 0, h.run(cluster.BackupSwarm)},
+		{"POST /skep/services/{id}/backup/cancel", writes, slow, 0, h.ofService(Data.Cancel)},
+		{"POST /skep/backups/cancel", writes, slow, 0, h.ofService(Data.Cancel)},
+		{"POST /skep/services/{id}/backup/accept", writes, slow, 0, h.ofService(Data.Accept)},
+		{"POST /skep/backups/accept", writes, slow, 0, h.ofService(Data.Accept)},
 		{"POST /skep/backups/check", writes, slow, 0, h.run(cluster.BackupCheck)},
 		{"POST /skep/backups/prune", writes, slow, 0, h.run(cluster.BackupPrune)},
 		{"POST /skep/backups/{id}/restore", writes, slow, tiny, h.restore},
@@ -95,6 +101,13 @@ func (h *dataHandlers) run(kind cluster.BackupKind) handler {
 			req.Percent = 100 // the check reads all of the data
 		}
 		return callHandler(h.control, func(c Data, ctx context.Context) ([]cluster.Backup, error) { return c.Run(ctx, req) })(w, r)
+	}
+}
+
+// ofService returns the handler for a call that takes the service in the path, or "" if the path has none.
+func (h *dataHandlers) ofService(call func(Data, context.Context, string) ([]cluster.Backup, error)) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		return callHandler(h.control, func(c Data, ctx context.Context) ([]cluster.Backup, error) { return call(c, ctx, r.PathValue("id")) })(w, r)
 	}
 }
 

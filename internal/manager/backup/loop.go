@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -31,7 +32,7 @@ type Loop struct {
 	keys sync.Map // cluster.Repository.KeyID of the repositories that are known to work, by target id and path
 }
 
-// maxAttempts is how often a run starts if leaders are lost during it. The run may be the cause.
+// maxAttempts is how often a run starts if leaders are lost or its data moves during it. The run may be the cause.
 const maxAttempts = 3
 
 // Run plans and writes until ctx ends or this manager stops leading (errs.ErrNotLeader).
@@ -44,7 +45,10 @@ func (l *Loop) Run(ctx context.Context) error {
 	services := reconcile.ServiceSet{Has: Wanted}
 	return reconcile.Loop{
 		Name: "backup", Store: l.Store, Log: l.Log, Propose: l.Propose, Wake: workers.Ended,
-		Kinds: []store.Kind{store.KindService, store.KindNode, store.KindCluster, store.KindTransfer, store.KindBackupTarget, store.KindBackup},
+		Kinds: []store.Kind{
+			store.KindService, store.KindNode, store.KindCluster, store.KindTransfer, store.KindBackupTarget, store.KindBackup,
+			store.KindLocalVolume,
+		},
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v, work := l.Store.View(), map[string]func(context.Context){}
 			for _, b := range store.Backups.List(v) {
@@ -80,6 +84,24 @@ func (l *Loop) edit(ctx context.Context, f func(store.View) []store.Change) erro
 	return reconcile.Edit(ctx, l.Store, l.Propose, func(v store.View) ([]store.Change, error) { return f(v), nil })
 }
 
+// Cancel returns the matching runs that wait or run as failed, and the writes for that. The loop then stops their work.
+func Cancel(v store.View, now time.Time, match func(*cluster.Backup) bool) (cancelled []*cluster.Backup, changes []store.Change) {
+	for _, old := range store.Backups.List(v) {
+		if b := *old; !b.Over() && match(old) {
+			b.State, b.Ended, b.Err = cluster.BackupFailed, now.UTC(), "it was cancelled"
+			cancelled, changes = append(cancelled, &b), append(changes, store.Backups.Update(&b))
+		}
+	}
+	return cancelled, changes
+}
+
+// movedDuring reports whether a transfer has taken the volumes of a run away since its start, or is doing so.
+func movedDuring(v store.View, b *cluster.Backup) bool {
+	return slices.ContainsFunc(store.Transfers.List(v), func(t *cluster.Transfer) bool {
+		return touches(t, b) && t.Phase != cluster.TransferRequested && t.Phase != cluster.TransferCopying && !t.Since.Before(b.Started)
+	})
+}
+
 // drive executes a run and records its result.
 func (l *Loop) drive(ctx context.Context, id string) {
 	v := l.Store.View()
@@ -93,6 +115,10 @@ func (l *Loop) drive(ctx context.Context, id string) {
 		r.b.State, r.b.Err = cluster.BackupFailed, datacall.Clip(err.Error())
 	}
 	r.b.Ended = time.Now().UTC()
+	if r.b.State == cluster.BackupFailed && r.b.Attempts < maxAttempts && movedDuring(l.Store.View(), backup) {
+		r.b = *backup
+		r.b.State = cluster.BackupPending
+	}
 	// If the cause of a failure is that this manager has stopped leading, the write fails, and the next leader repeats
 	// the run.
 	err := l.edit(ctx, func(v store.View) []store.Change {
@@ -106,6 +132,10 @@ func (l *Loop) drive(ctx context.Context, id string) {
 		reconcile.Sleep(ctx, time.Minute) // the run still counts as running, so the loop would start it again at once
 	case r.b.Err != "":
 		log.Warn("backup has failed", "err", r.b.Err)
+	case r.b.Suspect != "":
+		log.Warn("backup may lack data", "reason", r.b.Suspect)
+	case r.b.State == cluster.BackupPending:
+		log.Info("backup starts again, since its data has moved")
 	default:
 		log.Debug("backup is done")
 	}

@@ -1,16 +1,21 @@
 // Package backup makes the backups of services, of the swarm's state and of images that no registry has. It checks and
 // prunes their repositories, and brings a lost swarm back from them. The leader runs it.
 //
-// Each run is a cluster.Backup. The plan requests those that are due, and starts them so that a repository and a node
-// have one at a time. They then run beside it; see run.go.
+// Each run is a cluster.Backup. The plan requests those that are due, and starts them so that a repository has one at a
+// time, and a node one backup of volumes. They then run beside it; see run.go.
 package backup
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
+	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
@@ -30,10 +35,16 @@ const (
 	// Of the runs without a snapshot, the last keepRuns of each series stay for keepFor, and the very last one longer.
 	keepRuns = 3
 	keepFor  = 35 * 24 * time.Hour
+	// statePatience is how long a backup of the state waits for those of services.
+	statePatience = 10 * time.Minute
+	// startPatience is how long a backup waits for the tasks to start after a move or restore.
+	startPatience = 2 * time.Minute
+	// maxDumps is how many dumps run on a node at a time.
+	maxDumps = 4
 )
 
 // Wanted reports whether a service has backups.
-func Wanted(s *cluster.Service) bool { return s.Spec.Labels[labels.Backup] != "" }
+func Wanted(s *cluster.Service) bool { return slot.HasBackups(s) }
 
 // Plan returns the writes and the time of the next check. services are those that are Wanted.
 func Plan(now time.Time, v store.View, services []*cluster.Service, newID func() string) (reconcile.Todo, time.Time) {
@@ -41,10 +52,16 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 		return nil, time.Time{}
 	}
 	p := &planner{now: now, v: v, all: store.Backups.List(v), newID: newID}
-	p.past = slices.DeleteFunc(slices.Clone(p.all), func(b *cluster.Backup) bool { return b.Over() && b.Requested.Sub(now) > reconcile.ClockSkew })
+	p.past = slices.DeleteFunc(slices.Clone(p.all), func(b *cluster.Backup) bool {
+		return b.Swarm != "" || b.Over() && b.Requested.Sub(now) > reconcile.ClockSkew
+	})
 	for _, s := range services {
 		batch := slot.LastBatch(p.past, func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name })
-		if target := TargetOf(v, s); target != nil && !target.ReadOnly && p.due(s.Spec.Labels[labels.Backup], s.CreatedAt, batch) {
+		target := TargetOf(v, s)
+		if target == nil || target.ReadOnly || AwaitsDump(v, s) != nil {
+			continue
+		}
+		if p.due(s.Spec.Labels[labels.Backup], s.CreatedAt, batch) || p.restoredSince(batch) {
 			p.request(OfService(v, s, target)...)
 		}
 	}
@@ -55,6 +72,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 	}
 	p.start()
 	p.forget()
+	p.identify()
 	return p.todo, p.again
 }
 
@@ -62,7 +80,7 @@ type planner struct {
 	now   time.Time
 	v     store.View
 	all   []*cluster.Backup
-	past  []*cluster.Backup // without those that a wrong clock has put into the future
+	past  []*cluster.Backup // without those of other swarms, and those that a wrong clock has put into the future
 	newID func() string
 	todo  reconcile.Todo
 	again time.Time // of the next check; zero if none is needed
@@ -91,6 +109,36 @@ func (p *planner) due(schedule string, start time.Time, batch []*cluster.Backup)
 		p.again = reconcile.Sooner(p.again, at)
 	}
 	return !at.IsZero() && !at.After(p.now)
+}
+
+// restoredSince reports whether a batch is over, and a volume of which it has a suspect backup has been restored since.
+// The next backup then shows whether the data is back.
+func (p *planner) restoredSince(batch []*cluster.Backup) bool {
+	restored := func(b *cluster.Backup) bool {
+		return b.Suspect != "" && slices.ContainsFunc(store.Transfers.List(p.v), func(t *cluster.Transfer) bool {
+			return (t.Source == cluster.FromBackup || t.Source == cluster.FromExisting) && t.Phase == cluster.TransferDone &&
+				t.Since.After(b.Requested) && t.Since.Before(p.now) && touches(t, b)
+		})
+	}
+	return slices.ContainsFunc(batch, restored) && !slices.ContainsFunc(batch, func(b *cluster.Backup) bool { return !b.Over() })
+}
+
+// touches reports whether a transfer has one of the volumes from which a backup is made.
+func touches(t *cluster.Transfer, b *cluster.Backup) bool {
+	return slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool { return t.Has(x.Name) })
+}
+
+// identify adds the ids of their volumes to the backups that lack them.
+func (p *planner) identify() {
+	if p.v.Format() < store.FormatSixth { // the ids are not settled
+		return
+	}
+	owners := slot.NewOwners(p.v)
+	for _, old := range p.all {
+		if b := withIDs(p.v, owners, old); b != nil && p.v.Target(b.Target) != nil {
+			p.todo.Add(store.Backups.Update(b))
+		}
+	}
 }
 
 func (p *planner) request(runs ...*cluster.Backup) { p.todo.Add(Request(runs, p.now, p.newID)...) }
@@ -124,6 +172,9 @@ func OfService(v store.View, s *cluster.Service, target *cluster.BackupTarget) (
 		b.Slot, b.NodeID = slotOf(v, t), t.NodeID
 		if b.Kind == cluster.BackupVolumes {
 			b.NodeID, b.Volumes = volumesOf(v, s, t)
+			b.Uncovered = uncovered(v, s, t, b.Volumes)
+		} else {
+			b.Dumped = dumpedOf(v, s, t)
 		}
 		same := func(x *cluster.Backup) bool {
 			return x.NodeID == b.NodeID && slices.EqualFunc(x.Volumes, b.Volumes, func(a, b cluster.TransferVolume) bool { return a.Name == b.Name })
@@ -162,7 +213,7 @@ func slotOf(v store.View, t *cluster.Task) string {
 
 // volumesOf returns the node with the data of a replica, and the service's own volumes there.
 func volumesOf(v store.View, s *cluster.Service, t *cluster.Task) (nodeID string, volumes []cluster.TransferVolume) {
-	uses := slot.Uses(v, t)
+	uses := slices.DeleteFunc(slot.Uses(v, t), func(u slot.Use) bool { return u.Volume.Directory() != "" })
 	nodeID = t.NodeID
 	if t.Slot > 0 && !t.MayBeAlive() && len(uses) > 0 {
 		nodeID = cmp.Or(slot.Home(v, uses[0].Volume), nodeID)
@@ -174,12 +225,54 @@ func volumesOf(v store.View, s *cluster.Service, t *cluster.Task) (nodeID string
 		case c == nil: // the node has yet to report the volume
 			volumes = append(volumes, cluster.TransferVolume{Name: u.Name})
 		default:
-			volumes = append(volumes, cluster.TransferVolume{Name: u.Name, ID: u.Volume.IDOn(nodeID), Labels: c.Labels})
+			x := cluster.TransferVolume{Name: u.Name, ID: u.Volume.IDOn(nodeID), Labels: c.Labels}
+			if u.Volume.Replica != nil {
+				x.Target = u.Target
+			}
+			volumes = append(volumes, x)
 		}
 	}
 	slices.SortFunc(volumes, func(a, b cluster.TransferVolume) int { return cmp.Compare(a.Name, b.Name) })
 	return nodeID, volumes
 }
+
+// dumpedOf returns the names and ids of the volumes of a replica.
+func dumpedOf(v store.View, s *cluster.Service, t *cluster.Task) []cluster.TransferVolume {
+	_, volumes := volumesOf(v, s, t)
+	for i := range volumes {
+		volumes[i].Labels = nil
+	}
+	return volumes
+}
+
+// maxUncovered is how many mounts a backup names as not covered.
+const maxUncovered = 10
+
+// uncovered describes the writable mounts of a replica that may have data and are not among volumes.
+func uncovered(v store.View, s *cluster.Service, t *cluster.Task, volumes []cluster.TransferVolume) (found []string) {
+	version := v.SpecOf(s.ID, t.SpecVersion)
+	if version == nil || version.Spec.TaskTemplate.ContainerSpec == nil {
+		return nil
+	}
+	for _, m := range version.Spec.TaskTemplate.ContainerSpec.Mounts {
+		name := cluster.VolumeName(m.Source, s, t, v.Node(t.NodeID))
+		covers := func(x cluster.TransferVolume) bool { return x.Name == name || x.Target == path.Clean(m.Target) }
+		switch {
+		case m.ReadOnly:
+		case m.Type == mount.TypeBind && !noData.MatchString(path.Clean(m.Source)):
+			found = append(found, fmt.Sprintf("the bind mount %.200s", m.Source))
+		case m.Type == mount.TypeCluster, m.Type == mount.TypeVolume && !slices.ContainsFunc(volumes, covers):
+			found = append(found, fmt.Sprintf("the volume %.200s", cmp.Or(name, m.Source, "at "+m.Target)))
+		}
+	}
+	if len(found) > maxUncovered {
+		found = append(found[:maxUncovered], fmt.Sprintf("%d more", len(found)-maxUncovered))
+	}
+	return found
+}
+
+// noData matches the paths of a host that have sockets, devices or the time zone.
+var noData = regexp.MustCompile(`^/(dev|proc|sys|run|var/run|etc/localtime|etc/timezone)(/|$)|\.sock$`)
 
 // maintain requests the backups of the swarm's state, and the checks and prunes of a target.
 func (p *planner) maintain(target *cluster.BackupTarget) {
@@ -207,11 +300,11 @@ func (p *planner) maintain(target *cluster.BackupTarget) {
 	}
 }
 
-// Repositories returns the repositories of a target that have snapshots, sorted.
+// Repositories returns the repositories of a target that have snapshots or should have some, sorted.
 func Repositories(all []*cluster.Backup, target string) []string {
 	found := map[string]bool{}
 	for _, b := range all {
-		if b.Target == target && b.Snapshot != "" {
+		if b.Target == target && b.Snapshot+b.Missing != "" {
 			found[b.Repository] = true
 		}
 	}
@@ -231,23 +324,30 @@ func PossibleRepositories(v store.View, target *cluster.BackupTarget) []string {
 	return slices.Compact(all)
 }
 
-// resources returns what a run uses exclusively: its repository, and the host on which restic runs. All checks and
-// prunes count as one host, and any other run without a node counts as a host of its own.
-func resources(b *cluster.Backup) [2]string {
-	host := b.NodeID
-	if b.Kind == cluster.BackupCheck || b.Kind == cluster.BackupPrune {
-		host = "maintenance"
+// host returns the key of the runs that take turns with b, and how many of them may run at a time. Dumps do not wait for
+// the backups of volumes, since a command may never end.
+func (p *planner) host(b *cluster.Backup) (key string, limit int) {
+	switch n := p.v.Node(b.NodeID); {
+	case b.Kind == cluster.BackupCheck || b.Kind == cluster.BackupPrune:
+		return "maintenance", 1
+	case b.Kind == cluster.BackupDump && n != nil && n.SupportedFormat >= store.FormatSixth: // an older node has one lock for both
+		return "dumps on " + b.NodeID, maxDumps
 	}
-	return [2]string{b.Target + "/" + b.Repository, cmp.Or(host, b.ID)}
+	return cmp.Or(b.NodeID, b.ID), 1
 }
 
 // start starts the runs that wait, the oldest first.
 func (p *planner) start() {
-	busy := map[string]bool{}
+	running := map[string]int{} // by repository and by host
+	count := func(b *cluster.Backup) {
+		host, _ := p.host(b)
+		running[host]++
+		running[b.Target+"/"+b.Repository]++
+	}
 	var waiting []*cluster.Backup
 	for _, b := range p.all {
-		if n := resources(b); b.State == cluster.BackupRunning {
-			busy[n[0]], busy[n[1]] = true, true
+		if b.State == cluster.BackupRunning {
+			count(b)
 		} else if b.State == cluster.BackupPending {
 			waiting = append(waiting, b)
 		}
@@ -256,9 +356,9 @@ func (p *planner) start() {
 	for _, old := range waiting {
 		b := *old
 		reason := p.locate(&b)
-		switch n := resources(&b); {
-		case reason == "" && !busy[n[0]] && !busy[n[1]] && !p.awaitsServices(&b):
-			busy[n[0]], busy[n[1]] = true, true
+		switch host, limit := p.host(&b); {
+		case reason == "" && running[b.Target+"/"+b.Repository] == 0 && running[host] < limit && !p.awaitsServices(&b):
+			count(&b)
 			b.State, b.Started, b.Err, b.Attempts = cluster.BackupRunning, p.now.UTC(), "", b.Attempts+1
 		case reason != old.Err:
 			b.Err = reason
@@ -274,7 +374,7 @@ func (p *planner) locate(b *cluster.Backup) (reason string) {
 	if s, target := p.v.ServiceByName(b.Service), p.v.Target(b.Target); s != nil && target != nil && b.OfService() {
 		for _, current := range OfService(p.v, s, target) {
 			if current.Slot == b.Slot && current.Kind == b.Kind && current.Repository == b.Repository {
-				b.NodeID, b.Volumes = current.NodeID, current.Volumes
+				b.NodeID, b.Volumes, b.Dumped, b.Uncovered = current.NodeID, current.Volumes, current.Dumped, current.Uncovered
 			}
 		}
 	}
@@ -287,18 +387,46 @@ func (p *planner) locate(b *cluster.Backup) (reason string) {
 	for _, t := range store.Transfers.List(p.v) {
 		restoredBackup := store.Backups.Get(p.v, t.Backup)
 		prunesSource := b.Kind == cluster.BackupPrune && restoredBackup != nil && restoredBackup.Repository == b.Repository
-		if t.Busy() && (prunesSource || slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool { return t.Has(x.Name) })) {
+		if t.Busy() && prunesSource || p.awaitsTransfer(b, t) {
 			return cluster.WaitsFor + "the move or restore of " + slot.Volumes(t.Names())
 		}
 	}
 	return ""
 }
 
-// awaitsServices reports whether a backup of the state should follow backups of services that are under way.
+// awaitsTransfer reports whether a backup of a service must wait until a transfer has brought its data and its task to
+// their node. A dump can be made while the data is copied.
+func (p *planner) awaitsTransfer(b *cluster.Backup, t *cluster.Transfer) bool {
+	s := p.v.ServiceByName(b.Service)
+	// Between two nodes, a replica may seem to have no volumes.
+	if !touches(t, b) && (s == nil || len(b.Sources()) > 0 || !slices.Contains(t.Services, s.ID)) {
+		return false
+	}
+	switch t.Phase {
+	case cluster.TransferRequested, cluster.TransferCopying:
+		return b.Kind == cluster.BackupVolumes
+	case cluster.TransferStarting:
+		return p.within(t.Since, startPatience)
+	}
+	return t.Busy()
+}
+
+// awaitsServices reports whether a backup of the state should follow backups of services that are under way. If it does
+// not wait for one, it is repeated after it.
 func (p *planner) awaitsServices(state *cluster.Backup) bool {
 	return state.Kind == cluster.BackupSwarm && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
-		return b.OfService() && b.Target == state.Target && !b.Over() && b.Err == "" && !b.Requested.After(state.Requested)
+		return b.OfService() && b.Target == state.Target && !b.Over() && b.Err == "" && !b.Requested.After(state.Requested) &&
+			p.within(b.Requested, statePatience)
 	})
+}
+
+// within reports whether less than d has passed since start. If so, it moves p.again up to the end of that time.
+func (p *planner) within(start time.Time, d time.Duration) bool {
+	end := reconcile.After(start, d, p.now)
+	if end.After(p.now) {
+		p.again = reconcile.Sooner(p.again, end)
+	}
+	return end.After(p.now)
 }
 
 // forget deletes old runs without a snapshot, and those of removed targets.
@@ -313,7 +441,7 @@ func (p *planner) forget() {
 		switch key := (series{b.Kind, b.Target, b.Repository, b.Service + b.Image, b.Slot}); {
 		case p.v.Target(b.Target) == nil && b.Over():
 			p.todo.Add(store.Backups.Delete(b))
-		case b.Over() && b.Snapshot == "":
+		case b.Over() && b.Snapshot+b.Missing == "":
 			// See keepRuns for the first two limits. The runs of a removed service stay for an hour.
 			if newer[key]++; newer[key] > keepRuns || newer[key] > 1 && p.now.Sub(b.Ended) > keepFor ||
 				b.OfService() && p.v.ServiceByName(b.Service) == nil && p.now.Sub(b.Ended) > time.Hour {

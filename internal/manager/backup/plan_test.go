@@ -10,12 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/data/datatest"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
-	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 const nightly = labels.Backup + "=0 3 * * *"
@@ -145,25 +147,86 @@ func TestARecoveryRestoresTheNewestBackupOfEachLostVolume(t *testing.T) {
 	})
 }
 
-func TestASnapshotWithForgedTagsIsNotListed(t *testing.T) {
+func TestAnEndlessDumpHoldsUpNeitherOtherStacksNorTheState(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.AddDatabase("shop_db", "a", labels.Backup+"=0 2 * * *", labels.BackupCommand+"=yes")
+		g.AddDatabase("bank_db", "a", nightly)
+		g.want(0, "", "swarm")
+		dump := g.after(2 * time.Hour)[0]
+		g.Write(Request([]*cluster.Backup{{Kind: cluster.BackupSwarm, Target: "s3", Repository: cluster.SwarmRepository}}, time.Now(), g.NewID)...)
+		if runs := g.after(time.Minute); len(runs) != 1 {
+			g.t.Errorf("%d runs, although the state follows a backup that has just begun", len(runs))
+		}
+		if runs := g.after(statePatience); len(runs) != 2 {
+			g.t.Error("the state waits for the dump")
+		}
+		if !slices.ContainsFunc(g.after(time.Hour), func(b *cluster.Backup) bool { return b.Service == "bank_db" }) {
+			g.t.Error("the other stack waits for the dump")
+		}
+		cancelled, changes := Cancel(g.View(), time.Now(), func(b *cluster.Backup) bool { return b.Service == "shop_db" })
+		if g.Write(changes...); len(cancelled) != 1 || slices.ContainsFunc(g.after(0), func(b *cluster.Backup) bool { return b.ID == dump.ID }) {
+			g.t.Error("the dump was not cancelled")
+		}
+	})
+}
+
+func TestABackupWaitsUntilAMoveHasStartedTheTask(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.AddDatabase("db", "a", nightly)
+		g.want(0, "", "swarm")
+		run := g.after(3 * time.Hour)[0]
+		move := &cluster.Transfer{ID: "move", Volumes: []cluster.TransferVolume{{Name: "dbdata"}}, Services: []string{"db"}}
+		g.Write(store.Transfers.Create(move.In(cluster.TransferStarting, time.Now())))
+		if !movedDuring(g.View(), run) {
+			g.t.Error("a run that fails now would not be repeated")
+		}
+		g.Write(Interrupted(g.View(), time.Now())...)
+		g.want(time.Second, "", "")
+		g.want(startPatience, cluster.BackupDone, "db swarm")
+	})
+}
+
+func TestASuspectBackupIsRepeatedAfterARestore(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.AddDatabase("db", "a", nightly)
+		g.want(0, "", "swarm")
+		run := *g.after(3 * time.Hour)[0]
+		run.Suspect = "it is empty"
+		g.end(run, cluster.BackupDone)
+		g.want(time.Minute, "", "swarm")
+		restore := &cluster.Transfer{ID: "restore", Source: cluster.FromBackup, Volumes: run.Volumes}
+		g.Write(store.Transfers.Create(restore.In(cluster.TransferDone, time.Now())))
+		g.want(time.Second, cluster.BackupDone, "db swarm")
+	})
+}
+
+func TestABackupNamesTheMountsThatItLeavesOut(t *testing.T) {
 	s := datatest.New(t, "a")
-	s.AddDatabase("bank_db", "a")
-	author := cluster.Author{Name: "ann", ClientRights: cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}}
-	s.AddService("shop_db", 1, []string{"shop_data", "lent"}, labels.Author+"="+author.Label())
-	const genuine = "kind=volumes service=shop_db slot=1 volume=shop_data"
-	listed := func(tags string, age time.Duration) bool {
-		return backupOf(s.View(), &restic.Snapshot{ID: "x", Time: time.Now().Add(-age), Tags: strings.Fields(tags)}, "stacks/shop") != nil
+	spec := datatest.Mounts("data", "nfs")
+	spec.Mounts[1].VolumeOptions = &mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"type": "nfs"}}}
+	spec.Mounts = append(spec.Mounts, mount.Mount{Type: mount.TypeBind, Source: "/srv/uploads", Target: "/uploads"},
+		mount.Mount{Type: mount.TypeBind, Source: "/srv/config", Target: "/config", ReadOnly: true},
+		mount.Mount{Type: mount.TypeBind, Source: "/var/run/docker.sock", Target: "/socket"}, mount.Mount{Type: mount.TypeTmpfs, Target: "/tmp"})
+	s.Write(store.PutVolume(datatest.Volume("data", "a", "a")), store.Services.Create(&cluster.Service{ID: "db", Spec: &swarm.ServiceSpec{
+		Annotations: swarm.Annotations{Name: "db"}, TaskTemplate: swarm.TaskSpec{ContainerSpec: spec},
+	}}))
+	s.Start("db", 1, "a", cluster.StateRunning)
+	got := OfService(s.View(), s.View().Service("db"), &cluster.BackupTarget{})[0].Uncovered
+	if !slices.Equal(got, []string{"the volume nfs", "the bind mount /srv/uploads"}) {
+		t.Errorf("not covered: %q", got)
 	}
-	if !listed(genuine, time.Hour) || listed(genuine, -time.Hour) {
-		t.Error("a snapshot with the right tags must be listed, unless it is from the future")
-	}
-	for _, tags := range []string{
-		"kind=volumes service=bank_db slot=1 volume=bank_dbdata", "kind=dump service=bank_db slot=1", "kind=dump service=shop_gone slot=1",
-		genuine + " volume=bank_dbdata", genuine + " volume=shop_other", genuine + " volume=lent", genuine + " service=bank_db",
-		"kind=volumes service=shop_db slot=1", "kind=swarm swarm=swarm", "kind=image service=shop_db image=db",
-	} {
-		if listed(tags, time.Hour) {
-			t.Errorf("%s is listed", tags)
+}
+
+func TestAKeptVolumeThatIsAnotherOneIsNotBackedUp(t *testing.T) {
+	s := datatest.New(t, "a")
+	s.AddDatabase("db", "a", nightly, labels.KeepData+"=true")
+	for id, wantErr := range map[string]bool{"a": false, "lost": true} {
+		o := s.View().EditVolume("dbdata")
+		o.Kept, o.Copy = true, id
+		s.Write(store.PutVolume(o))
+		db := s.View().Service("db")
+		if err := (&run{b: cluster.Backup{Slot: "1"}}).checkData(s.View(), db, db.Options()); (err != nil) != wantErr {
+			t.Errorf("with the copy %s: %v", id, err)
 		}
 	}
 }

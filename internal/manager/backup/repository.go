@@ -1,22 +1,18 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
-
-// keepUnusedImage is how long the backup of an image stays after it was made, if no service has the image.
-const keepUnusedImage = 35 * 24 * time.Hour
 
 // check checks a repository, and that it has every snapshot that is listed. If the last check found damage, it reads
 // all data, since a sample cannot show that the damage is repaired.
@@ -38,50 +34,55 @@ func (r *run) check(ctx context.Context) error {
 		return err
 	}
 	r.b.Damaged = false
-	if missing > 0 {
-		return fmt.Errorf("%d backups have disappeared from the repository, and are not listed any more", missing)
-	}
-	return nil
+	return r.reportMissing(missing)
 }
 
-// prune applies the retention of the services that are Wanted. The backups of other services stay.
+// reportMissing returns the error of a check or prune that has found backups without their snapshots, or nil.
+func (r *run) reportMissing(missing int) error {
+	if r.b.Losses = missing; missing == 0 {
+		return nil
+	}
+	return fmt.Errorf("the snapshots of %d backups have disappeared. Nothing is deleted from this repository until they are back "+
+		"or you accept the loss; 'skep info' names the command", missing)
+}
+
+// prune deletes the backups that have expired, and their data. It deletes nothing while snapshots are missing, since
+// their data may still be there.
 func (r *run) prune(ctx context.Context) error {
-	v := r.Store.View()
-	swarmTag := "swarm=" + v.Cluster().ID
-	retentionByTags := map[string]labels.Retention{}
-	var unusedIDs []string
-	if r.b.Repository == cluster.SwarmRepository {
-		retentionByTags[swarmTag+",kind=swarm"] = labels.Retention{"last": 10, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
-		retentionByTags[swarmTag+",kind=image"] = labels.Retention{"last": 2}
-		for _, b := range store.Backups.List(v) {
-			usesImage := func(s *cluster.Service) bool { return imageOf(s) == b.Image }
-			if b.Kind == cluster.BackupImage && b.Snapshot != "" && b.Target == r.b.Target &&
-				time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), usesImage) {
-				unusedIDs = append(unusedIDs, b.Snapshot)
-			}
-		}
-	}
-	for _, s := range v.Services() {
-		if Wanted(s) && cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) == r.b.Repository {
-			retentionByTags[swarmTag+",service="+s.Spec.Name] = s.Options().Retention()
-		}
-	}
-	err := r.withLockRetry(ctx, func() error {
-		for _, tags := range slices.Sorted(maps.Keys(retentionByTags)) {
-			if err := r.repo.Retain(ctx, tags, retentionByTags[tags]); err != nil {
-				return err
-			}
-		}
-		if len(unusedIDs) == 0 {
-			return nil
-		}
-		return r.repo.Forget(ctx, unusedIDs...)
-	})
-	if _, syncErr := r.sync(ctx, r.repo, r.target); err == nil {
-		err = syncErr
-	}
+	snapshots, err := r.repo.Snapshots(ctx)
 	if err != nil {
 		return err
 	}
+	if missing, err := r.record(ctx, r.target, r.b.Repository, snapshots); err != nil || missing > 0 {
+		return cmp.Or(err, r.reportMissing(missing))
+	}
+	if ids := toForget(time.Now(), r.Store.View(), r.target, r.b.Repository, snapshots); len(ids) > 0 {
+		err := r.withLockRetry(ctx, func() error { return r.repo.Forget(ctx, ids...) })
+		if _, syncErr := r.sync(ctx, r.repo, r.target); err != nil || syncErr != nil {
+			return cmp.Or(err, syncErr)
+		}
+	}
 	return r.withLockRetry(ctx, func() error { return r.repo.Prune(ctx) })
+}
+
+// maxForget is how many snapshots one prune removes, so that their ids fit on a command line.
+const maxForget = 10_000
+
+// toForget returns the ids of the snapshots that a prune removes.
+func toForget(now time.Time, v store.View, target *cluster.BackupTarget, repository string, snapshots []restic.Snapshot) (ids []string) {
+	all := List(v, target.Name, repository, snapshots)
+	expired := Expired(now, v, target, all)
+	for _, s := range snapshots { // the images of interrupted runs are not listed, and nothing restores them
+		b := backupOf(v, &s, repository)
+		if repository == cluster.SwarmRepository && b.Kind == cluster.BackupImage && b.Stored() && now.Sub(b.Ended) > grace &&
+			!slices.ContainsFunc(all, func(x *cluster.Backup) bool { return x.Snapshot == s.ID }) {
+			expired = append(expired, b)
+		}
+	}
+	for _, b := range expired {
+		if !b.Started.Before(target.TakenOver) || now.Sub(target.TakenOver) > grace {
+			ids = append(ids, b.Snapshot)
+		}
+	}
+	return ids[:min(len(ids), maxForget)]
 }

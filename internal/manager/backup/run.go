@@ -33,6 +33,8 @@ func (r *run) do(ctx context.Context) (err error) {
 	if r.target.ReadOnly && r.b.Kind != cluster.BackupCheck {
 		return errors.New("its target is read-only")
 	}
+	ctx, cancel := r.withTimeout(ctx)
+	defer cancel()
 	defer func() {
 		if err != nil {
 			r.keys.Delete(r.target.ID + r.b.Repository)
@@ -54,20 +56,21 @@ func (r *run) do(ctx context.Context) (err error) {
 	return fmt.Errorf("runs of the kind %q need a newer skep on the leader", r.b.Kind)
 }
 
-// tags returns the tags of the snapshot of a run. Snapshots with equal tags form one series for retention and for
-// incremental backups.
-func tags(v store.View, b *cluster.Backup) []string {
-	all := []string{"swarm=" + v.Cluster().ID, "kind=" + string(b.Kind)}
-	if b.OfService() {
-		all = append(all, "service="+b.Service, "slot="+strings.ReplaceAll(b.Slot, ",", "_"))
+// Time limits of runs. That of a service is the default of labels.BackupTimeout.
+const (
+	stateTimeout       = 6 * time.Hour
+	maintenanceTimeout = 24 * time.Hour
+)
+
+// withTimeout returns a context that ends with the time limit of the run.
+func (r *run) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	limit, hint := maintenanceTimeout, ""
+	if s := r.Store.View().ServiceByName(r.b.Service); s != nil && r.b.OfService() {
+		limit, hint = cmp.Or(s.Options().BackupTimeout, labels.DefaultBackupTimeout), ": raise "+labels.BackupTimeout+" if it needs longer"
+	} else if r.b.Kind == cluster.BackupSwarm {
+		limit = stateTimeout
 	}
-	for _, volume := range b.Volumes {
-		all = append(all, "volume="+volume.Name)
-	}
-	if b.Image != "" {
-		all = append(all, "image="+b.Image)
-	}
-	return all
+	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("it was stopped after %s%s", limit, hint))
 }
 
 // call runs a step on the node of the backup.
@@ -85,11 +88,18 @@ var snapshotID = regexp.MustCompile(`^[0-9a-f]{64}$`)
 func (r *run) backUpService(ctx context.Context) (err error) {
 	v := r.Store.View()
 	s, n := v.ServiceByName(r.b.Service), v.Node(r.b.NodeID)
-	switch {
-	case s == nil || cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) != r.b.Repository:
+	if s == nil || cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) != r.b.Repository {
 		return errors.New("the service has been removed")
+	}
+	o := s.Options()
+	switch dataErr := r.checkData(v, s, o); {
 	case r.b.NodeID == "" && r.b.Kind == cluster.BackupDump:
 		return errNoTask
+	case dataErr != nil:
+		return dataErr
+	case r.b.Kind == cluster.BackupVolumes && len(r.b.Volumes) == 0 && len(r.b.Uncovered) > 0:
+		return fmt.Errorf("no node has a volume that belongs to the service, and backups do not cover %s. Use a volume, or %s",
+			strings.Join(r.b.Uncovered, ", "), labels.BackupCommand)
 	case r.b.Kind == cluster.BackupVolumes && len(r.b.Volumes) == 0:
 		return errors.New("no node has a volume that belongs to the service")
 	case n.Down():
@@ -97,15 +107,15 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 	case n.SupportedFormat < store.FormatFifth:
 		return fmt.Errorf("node %s runs an older skep", r.b.Node)
 	}
-	o := s.Options()
-	if err := r.checkData(v, s, o); err != nil {
-		return err
-	}
 	req := datacall.Request{Op: datacall.Upload, Repository: r.repo.Repository, Tags: tags(v, &r.b)}
 	if r.b.Kind == cluster.BackupDump {
 		req.Op, req.Command = datacall.Dump, o.BackupCommand
+		if a := cluster.AuthorOf(s.Spec.Labels); a.Limited() {
+			req.Author = &cluster.Author{Name: a.Name, ClientRights: a.ClientRights}
+		}
 		req.Container, err = r.container(v, s)
 	} else {
+		req.Parent = r.parent(v)
 		err = r.makeStillCopy(ctx, o)
 	}
 	if err != nil {
@@ -118,20 +128,59 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 		}
 		if r.b.Output = datacall.Clip(reply.Output); err == nil {
 			r.b.Snapshot, r.b.Size, r.b.Added = reply.Snapshot, reply.Size, reply.Changed
+			r.b.Sizes, r.b.Blank = r.sizes(reply), reply.Blank
+			judge(&r.b, store.Backups.List(r.Store.View()))
 		}
 		return err
 	})
 }
 
-// checkData returns an error if the replica has started without its data. Retention would otherwise replace the
-// backups of the real data by new ones without it.
+// parent returns the last snapshot of the run's volumes in its repository, or "". restic would look for one with the
+// same tags, and so read all files again after a rename.
+func (r *run) parent(v store.View) string {
+	last := newestGood(store.Backups.List(v), &r.b, func(old *cluster.Backup) bool {
+		return old.Target == r.b.Target && old.Repository == r.b.Repository && sharesVolume(old, &r.b)
+	})
+	if last == nil {
+		return ""
+	}
+	return last.Snapshot
+}
+
+// sizes returns the sizes that a node has reported for the volumes of the run, or nil unless it has named all.
+func (r *run) sizes(reply datacall.Reply) map[string]int64 {
+	sizes := map[string]int64{}
+	for _, name := range r.names() {
+		size, found := reply.Sizes[name]
+		if !found {
+			return nil
+		}
+		sizes[name] = size
+	}
+	if len(sizes) < 2 {
+		return nil
+	}
+	return sizes
+}
+
+// checkData returns an error if the replica has started without its data, or if a kept volume is not the one that it
+// should be. The newest backup would otherwise lack the data.
 func (r *run) checkData(v store.View, s *cluster.Service, o *labels.Options) error {
 	for _, t := range replicas(v, s) {
 		if slotOf(v, t) != r.b.Slot || o.KeepData != nil && !*o.KeepData {
 			continue
 		}
 		for _, u := range slot.Uses(v, t) {
-			if u.Own && u.Volume != nil && u.Volume.Left != "" {
+			if u.Volume == nil || u.Volume.Directory() != "" {
+				continue
+			}
+			switch {
+			case u.Volume.Awaited:
+				return fmt.Errorf("its volume %s has not been restored yet", u.Name)
+			case u.Volume.Missing():
+				return fmt.Errorf("its volume %s is missing on node %s, or is another one: see 'skep service ps %s'",
+					u.Name, slot.NodeName(v, u.Volume, u.Volume.Home), s.Spec.Name)
+			case u.Own && u.Volume.Left != "":
 				return fmt.Errorf("its volume %s has left data behind on node %s: choose the copy that counts with "+
 					"'skep volume move --existing %[1]s NODE'", u.Name, slot.NodeName(v, u.Volume, u.Volume.Left))
 			}

@@ -50,6 +50,8 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "backup.target.remove", calls.Writes, a.removeTarget)
 		calls.Register(t, "backups", calls.Reads, a.backups)
 		calls.Register(t, "backup.run", calls.Writes, a.run)
+		calls.Register(t, "backup.cancel", calls.Writes, a.cancel)
+		calls.Register(t, "backup.accept", calls.Writes, a.accept)
 		calls.Register(t, "backup.restore", calls.Writes, a.restore)
 		calls.Register(t, "recovery", calls.Reads, a.recovery)
 		calls.Register(t, "recovery.start", calls.Writes, a.startRecovery)

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/backup"
 	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
@@ -25,7 +26,13 @@ func (a *API) Backups(ctx context.Context) ([]cluster.Backup, error) {
 }
 
 func (a *API) backups(context.Context, none) ([]cluster.Backup, error) {
-	list := values(store.Backups.List(a.calls.Store.View()))
+	v := a.calls.Store.View()
+	list, owners := values(store.Backups.List(v)), slot.NewOwners(v)
+	for i := range list {
+		if s := owners.Of(&list[i]); s != nil {
+			list[i].Owner = s.Spec.Name
+		}
+	}
 	slices.SortStableFunc(list, func(a, b cluster.Backup) int { return a.Time().Compare(b.Time()) })
 	return list, nil
 }
@@ -117,6 +124,9 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 			}
 		}
 		changes := backup.Request(newRuns, time.Now(), ident.New)
+		if s, _ := findService(v, r.Service); s != nil && r.Kind == cluster.BackupVolumes { // a request by name confirms its data
+			changes = append(changes, backup.ConfirmDump(v, s)...)
+		}
 		if list = values(runs); len(changes) == 0 {
 			return nil, errWaiting
 		}
@@ -139,19 +149,16 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 	case v.Target("") == nil:
 		return nil, errs.Conflictf("the swarm has no backup target: an admin adds one with 'skep backup target add'")
 	case r.Kind == cluster.BackupVolumes:
-		s := v.Service(r.Service)
-		if s == nil {
-			s = v.ServiceByName(r.Service)
-		}
-		if s == nil {
-			return nil, errs.NotFoundf("service %.255s not found", r.Service)
+		s, err := findService(v, r.Service)
+		if err != nil {
+			return nil, err
 		}
 		return runsOfService(v, s)
 	}
 	for _, s := range v.Services() {
 		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) {
 			serviceRuns, err := runsOfService(v, s)
-			if err != nil { // the other services are still backed up
+			if err = cmp.Or(err, backup.AwaitsDump(v, s)); err != nil { // the other services are still backed up
 				serviceRuns = []*cluster.Backup{{Kind: cluster.BackupVolumes, Service: s.Spec.Name, State: cluster.BackupFailed, Err: err.Error()}}
 			}
 			runs = append(runs, serviceRuns...)
@@ -176,10 +183,61 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 	return runs, nil
 }
 
+// findService returns the service with an id or a name.
+func findService(v store.View, ref string) (*cluster.Service, error) {
+	if s := cmp.Or(v.Service(ref), v.ServiceByName(ref)); s != nil {
+		return s, nil
+	}
+	return nil, errs.NotFoundf("service %.255s not found", ref)
+}
+
+// Cancel ends the backups of a service that wait or run, and returns them. If service is empty, it ends all runs.
+func (a *API) Cancel(ctx context.Context, service string) ([]cluster.Backup, error) {
+	return calls.Ask(ctx, a.calls, "backup.cancel", service, a.cancel)
+}
+
+func (a *API) cancel(ctx context.Context, service string) (list []cluster.Backup, err error) {
+	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		s, err := findService(v, service)
+		if err != nil && service != "" {
+			return nil, err
+		}
+		cancelled, changes := backup.Cancel(v, time.Now(), func(b *cluster.Backup) bool { return s == nil || b.Service == s.Spec.Name })
+		if list = values(cancelled); len(list) == 0 {
+			return nil, errs.Conflictf("no backup waits or runs")
+		}
+		return changes, nil
+	})
+	return list, err
+}
+
+// Accept ends the slot.Concerns of a service, and returns those backups. If service is empty, it accepts the
+// loss of the backups that belong to no service.
+func (a *API) Accept(ctx context.Context, service string) ([]cluster.Backup, error) {
+	return calls.Ask(ctx, a.calls, "backup.accept", service, a.accept)
+}
+
+func (a *API) accept(ctx context.Context, service string) (list []cluster.Backup, err error) {
+	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		s, err := findService(v, service)
+		if err != nil && service != "" {
+			return nil, err
+		}
+		accepted, changes := backup.Accept(v, s)
+		if list = values(accepted); len(list) == 0 && s == nil {
+			return nil, errs.Conflictf("no backups of the swarm's state or of removed services have disappeared. For a service, name it")
+		} else if len(list) == 0 {
+			return nil, errs.Conflictf("the backups of service %s have nothing to accept", s.Spec.Name)
+		}
+		return changes, nil
+	})
+	return list, err
+}
+
 func runsOfService(v store.View, s *cluster.Service) ([]*cluster.Backup, error) {
 	target, count := backup.TargetOf(v, s), 0
 	for _, b := range store.Backups.List(v) {
-		if b.Service == s.Spec.Name {
+		if b.Service == s.Spec.Name && b.Swarm == "" {
 			count++
 		}
 	}

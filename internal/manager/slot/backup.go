@@ -22,9 +22,11 @@ func LastBatch(all []*cluster.Backup, match func(*cluster.Backup) bool) (batch [
 	return batch
 }
 
-// Failure returns a run of a batch that has failed, or nil.
+// Failure returns a run of a batch that has failed, or nil. A check or prune that has only found snapshots to be missing
+// does not count, since those backups report that themselves.
 func Failure(batch []*cluster.Backup) *cluster.Backup {
-	if i := slices.IndexFunc(batch, func(b *cluster.Backup) bool { return b.State == cluster.BackupFailed }); i >= 0 {
+	failed := func(b *cluster.Backup) bool { return b.State == cluster.BackupFailed && b.Losses == 0 }
+	if i := slices.IndexFunc(batch, failed); i >= 0 {
 		return batch[i]
 	}
 	return nil

@@ -112,11 +112,24 @@ func (v View) Target(name string) (target *cluster.BackupTarget) {
 	return target
 }
 
-// LastBackup returns the newest complete backup of a volume, or nil.
-func (v View) LastBackup(volume string) (last *cluster.Backup) {
-	has := func(x cluster.TransferVolume) bool { return x.Name == volume }
+// LastBackup returns the newest good backup of the data that a volume has on its home, or nil.
+func (v View) LastBackup(volume string) *cluster.Backup {
+	o, home := v.LocalVolume(volume), ""
+	if o != nil && o.Home != "" {
+		home = o.Home
+	} else if o != nil && len(o.Copies) == 1 {
+		home = o.Copies[0].NodeID
+	}
+	return v.LastBackupOn(volume, home)
+}
+
+// LastBackupOn returns the newest good backup of the data that a node has under the name of a volume, or nil. If that
+// data has no id, every backup with the name counts.
+func (v View) LastBackupOn(volume, nodeID string) (last *cluster.Backup) {
+	id := v.LocalVolume(volume).IDOn(nodeID)
 	for _, b := range Backups.in(v.tables).list() {
-		if b.State == cluster.BackupDone && slices.ContainsFunc(b.Volumes, has) && (last == nil || b.Started.After(last.Started)) {
+		good := b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk
+		if good && b.HasVolume(volume, id) && (last == nil || b.Started.After(last.Started)) {
 			last = b
 		}
 	}

@@ -37,9 +37,9 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 		if s.frozenFor != req.Backup {
 			return reply, errors.New("the still copy is gone: its daemon has restarted")
 		}
-		stored, err = s.Restic.Open(req.Repository).Backup(ctx, req.Tags, s.stills.Dir(), names, "")
+		stored, err = s.Restic.Open(req.Repository).Backup(ctx, req.Tags, s.stills.Dir(), names, req.Parent)
 	case datacall.Dump:
-		stored, reply.Output, err = s.dump(ctx, req)
+		return s.dumpStep(ctx, req)
 	default:
 		err = unknown(req.Op)
 	}

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
@@ -132,7 +133,11 @@ func (e *Engine) ExecStart(ctx context.Context, id string, detach bool, size *[2
 	if detach {
 		return nil
 	}
-	return x.serve(ctx, rec, pipes, s.Stdin, done)
+	err = x.serve(ctx, rec, pipes, s.Stdin, done)
+	if s.Kill && !x.hasExited() {
+		x.kill(rec)
+	}
+	return err
 }
 
 func (x *execution) process() process { return process{shim: x.shim, container: x.c.ID, exec: x.id} }
@@ -289,6 +294,18 @@ func (e *Engine) ExecResize(ctx context.Context, id string, height, width uint32
 		return errs.Conflictf("cannot resize a stopped exec %s", id)
 	}
 	return process.resize(e.deps.detached(ctx), height, width)
+}
+
+// kill kills a process that was launched, with its children. They are in the session that runc has created for it.
+func (x *execution) kill(rec record.Record) {
+	d := x.c.deps
+	ctx, cancel := context.WithTimeout(d.detached(d.ctx), killTime)
+	defer cancel()
+	d.bundles.Cgroup(rec).KillSession(ctx, x.pid)
+	if d.ctx.Err() == nil {
+		_ = x.process().kill(d.ctx, syscall.SIGKILL, false) // another runtime may create no session
+		_, _ = x.process().wait(ctx)
+	}
 }
 
 // ExecInspect returns the state of an exec.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -145,7 +144,7 @@ func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBu
 	defer pipes.Close()
 	resp, err := x.process().wait(ctx)
 	if ctx.Err() != nil {
-		h.kill(rec, x)
+		x.kill(rec) // also when the engine closes, since the next engine does not know the check
 	}
 	_ = x.process().delete(engineCtx)
 	if err != nil {
@@ -154,19 +153,6 @@ func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBu
 	pipes.Drain()
 	<-pipes.Delivered()
 	return int(resp.ExitStatus), nil
-}
-
-// kill kills a check with its children, which are in the session that runc has created for the check. It does so also
-// when the engine closes, since the next engine does not know the check.
-func (h healthCheck) kill(rec record.Record, x *execution) {
-	d := h.run.c.deps
-	ctx, cancel := context.WithTimeout(d.detached(d.ctx), killTime)
-	defer cancel()
-	d.bundles.Cgroup(rec).KillSession(ctx, x.pid)
-	if d.ctx.Err() == nil {
-		_ = x.process().kill(d.ctx, syscall.SIGKILL, false) // another runtime may create no session
-		_, _ = x.process().wait(ctx)
-	}
 }
 
 // handle records a result, and publishes a change of the health. Only a change is written to disk:

@@ -64,6 +64,8 @@ type Streams struct {
 	Stdin  io.ReadCloser
 	Stdout io.Writer
 	Stderr io.Writer // unused with a terminal
+	// Kill means that an exec and its children are killed when the client goes. Otherwise they keep running.
+	Kill bool
 }
 
 // AttachOptions are the options of attach. Ready, if set, is called when the streams are

@@ -18,6 +18,9 @@ const (
 	DefaultPause = 30 * time.Second
 )
 
+// DefaultBackupTimeout is the default of BackupTimeout.
+const DefaultBackupTimeout = 6 * time.Hour
+
 // Retention is the number of backups to keep, by the periods of restic's options --keep-….
 type Retention map[string]int
 

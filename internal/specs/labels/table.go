@@ -63,7 +63,7 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.BackupKeep, v, retention) },
 		Values:  "List of `last=N`, `hourly=N`, `daily=N`, `weekly=N`, `monthly=N` and `yearly=N`",
 		Default: "`" + DefaultKeep + "`",
-		Help:    "Keeps the last N backups, and the newest one of each of the last N hours, days and so on that have one. The others are deleted once a day.",
+		Help:    "Keeps the last N backups, and the newest one of each of the last N hours, days and so on that have one. The others are deleted once a day, unless the least retention of the target keeps them.",
 		Flag:    "backup-keep", Usage: "Backups to keep (default \"" + DefaultKeep + "\")",
 	},
 	{

@@ -64,10 +64,13 @@ type Request struct {
 
 	Repository cluster.Repository `json:",omitzero"`
 	Snapshot   string             `json:",omitempty"`
+	Parent     string             `json:",omitempty"` // the snapshot that says which files Upload need not read
 	Tags       []string           `json:",omitempty"`
 	Pause      time.Duration      `json:",omitempty"`
 	Container  string             `json:",omitempty"`
 	Command    []string           `json:",omitempty"`
+	// Author is the limited client whose Command it is. If it is nil, the command may run in any container.
+	Author *cluster.Author `json:",omitempty"`
 
 	Image string `json:",omitempty"`
 	Auth  string `json:",omitempty"` // in the format of the API's header
@@ -80,6 +83,8 @@ type Reply struct {
 	Code int `json:",omitempty"`
 	// Output is the end of the standard error of a failed dump.
 	Output string `json:",omitempty"`
+	// Blank means that a dump is a compressed stream without content.
+	Blank bool `json:",omitempty"`
 
 	Labels   map[string]string `json:",omitempty"` // of the volume that was sent
 	Size     int64             `json:",omitempty"` // of the volume or the snapshot

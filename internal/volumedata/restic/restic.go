@@ -8,14 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Runner runs restic on this host.
@@ -216,16 +214,6 @@ func (r *Repo) Snapshots(ctx context.Context) ([]Snapshot, error) {
 // Forget removes snapshots. Their data stays until Prune.
 func (r *Repo) Forget(ctx context.Context, snapshots ...string) error {
 	return r.run(ctx, command{args: append([]string{"forget", "--quiet"}, snapshots...)})
-}
-
-// Retain applies the retention policy keep to the snapshots that have all of tags, a list with commas, and removes those
-// that it does not cover. Snapshots that differ in a tag count separately.
-func (r *Repo) Retain(ctx context.Context, tags string, keep labels.Retention) error {
-	args := []string{"forget", "--quiet", "--tag", tags, "--group-by", "tags"}
-	for _, period := range slices.Sorted(maps.Keys(keep)) {
-		args = append(args, "--keep-"+period, strconv.Itoa(keep[period]))
-	}
-	return r.run(ctx, command{args: args})
 }
 
 // Prune deletes the data that no snapshot has.

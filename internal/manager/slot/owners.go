@@ -1,0 +1,153 @@
+package slot
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// OwnerView is the part of store.View that Owners needs.
+type OwnerView interface {
+	DataView
+	Services() []*cluster.Service
+	ServiceByName(name string) *cluster.Service
+	TasksOf(serviceID string) []*cluster.Task
+}
+
+// Owners finds the services to which backups belong in one state. It goes by the ids of volumes, and so follows renames.
+type Owners struct {
+	v       OwnerView
+	volumes map[string][]cluster.TransferVolume // by service id, as far as they were asked for
+	users   map[string][]*cluster.Service       // by volume id; nil until it is needed
+}
+
+// NewOwners returns the Owners of a state.
+func NewOwners(v OwnerView) *Owners {
+	return &Owners{v: v, volumes: map[string][]cluster.TransferVolume{}}
+}
+
+// Volumes returns the names and ids of the volumes that a service mounts and owns. A name may have several ids, one for
+// each node, and has an empty one if no node has the volume.
+func (o *Owners) Volumes(s *cluster.Service) []cluster.TransferVolume {
+	all, known := o.volumes[s.ID]
+	if known {
+		return all
+	}
+	// The first task stands for a service that is scaled to zero.
+	for _, t := range append([]*cluster.Task{{ServiceID: s.ID, SpecVersion: s.SpecVersion, Slot: 1}}, o.v.TasksOf(s.ID)...) {
+		if !t.Active() && t.SpecVersion != s.SpecVersion {
+			continue
+		}
+		for _, u := range Uses(o.v, t) {
+			for _, nodeID := range []string{t.NodeID, Home(o.v, u.Volume)} {
+				x := cluster.TransferVolume{Name: u.Name, ID: u.Volume.IDOn(nodeID)}
+				listed := slices.ContainsFunc(all, func(y cluster.TransferVolume) bool { return y.Name == x.Name && y.ID == x.ID })
+				if !listed && Owns(s, u.Name, u.Volume.CopyOn(nodeID)) {
+					all = append(all, x)
+				}
+			}
+		}
+	}
+	o.volumes[s.ID] = all
+	return all
+}
+
+// Mounts reports whether a service mounts one of the volumes from which a backup was made.
+func (o *Owners) Mounts(s *cluster.Service, b *cluster.Backup) bool {
+	return slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool {
+		return x.ID != "" && slices.ContainsFunc(o.Volumes(s), func(y cluster.TransferVolume) bool { return y.ID == x.ID })
+	})
+}
+
+// Users returns the services that mount the volume with an id.
+func (o *Owners) Users(volumeID string) []*cluster.Service {
+	if o.users == nil {
+		o.users = map[string][]*cluster.Service{}
+		for _, s := range o.v.Services() {
+			for _, x := range o.Volumes(s) {
+				if x.ID != "" {
+					o.users[x.ID] = append(o.users[x.ID], s)
+				}
+			}
+		}
+	}
+	return o.users[volumeID]
+}
+
+// Of returns the service to which a backup belongs, or nil. That is the one that has made it, unless only others mount
+// its volumes now; of those, one with backups comes first. The backup of another swarm belongs to no service.
+func (o *Owners) Of(b *cluster.Backup) *cluster.Service {
+	if !b.OfService() || b.Swarm != "" {
+		return nil
+	}
+	maker := o.v.ServiceByName(b.Service)
+	if maker != nil && o.Mounts(maker, b) {
+		return maker
+	}
+	var users []*cluster.Service
+	for _, x := range b.Sources() {
+		users = append(users, o.Users(x.ID)...)
+	}
+	slices.SortFunc(users, func(a, b *cluster.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
+	switch i := slices.IndexFunc(users, HasBackups); {
+	case len(users) > 0:
+		return users[max(i, 0)]
+	case maker != nil && cluster.RepositoryOf(b.Service, maker.Spec.Labels) == b.Repository:
+		return maker
+	}
+	return nil
+}
+
+// Backups returns those of all that belong to a service, the oldest first.
+func (o *Owners) Backups(s *cluster.Service, all []*cluster.Backup) (found []*cluster.Backup) {
+	for _, b := range all {
+		if (b.Service == s.Spec.Name || o.Mounts(s, b)) && o.Of(b) == s {
+			found = append(found, b)
+		}
+	}
+	slices.SortStableFunc(found, func(a, b *cluster.Backup) int { return a.Time().Compare(b.Time()) })
+	return found
+}
+
+// HasBackups reports whether a service has a schedule for backups.
+func HasBackups(s *cluster.Service) bool { return s.Spec.Labels[labels.Backup] != "" }
+
+// Concerns are the backups of a service about which a user must decide. `skep backup accept` ends them.
+type Concerns struct {
+	// Missing are those whose snapshots have disappeared.
+	Missing []*cluster.Backup
+	// Suspect are those that are suspect, and the newest of their replica.
+	Suspect []*cluster.Backup
+	// Last is the newest backup of a volume that the service still uses, if it is no longer backed up. It may be nil.
+	Last *cluster.Backup
+}
+
+// Concerns returns the Concerns of a service among all backups. If s is nil, they are those of the backups that belong to
+// no service.
+func (o *Owners) Concerns(s *cluster.Service, all []*cluster.Backup) (c Concerns) {
+	if s == nil {
+		c.Missing = slices.DeleteFunc(slices.Clone(all), func(b *cluster.Backup) bool { return b.Missing == "" || o.Of(b) != nil })
+		return c
+	}
+	backedUp := func(x cluster.TransferVolume) bool { return slices.ContainsFunc(o.Users(x.ID), HasBackups) }
+	slots := map[string]bool{}
+	for _, b := range slices.Backward(o.Backups(s, all)) {
+		if b.Missing != "" {
+			c.Missing = append(c.Missing, b)
+		}
+		if !b.Stored() || slots[b.Slot] {
+			continue
+		}
+		if b.Suspect != "" && HasBackups(s) {
+			c.Suspect = append(c.Suspect, b)
+		}
+		if len(slots) == 0 && !HasBackups(s) && !b.Final && o.Mounts(s, b) && slices.ContainsFunc(o.v.TasksOf(s.ID), (*cluster.Task).Active) &&
+			slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool { return !backedUp(x) }) {
+			c.Last = b
+		}
+		slots[b.Slot] = true
+	}
+	return c
+}
