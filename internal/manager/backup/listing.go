@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -28,7 +29,9 @@ func tags(v store.View, b *cluster.Backup) []string {
 		all = append(all, "service="+b.Service, "slot="+strings.ReplaceAll(b.Slot, ",", "_"))
 	}
 	for _, volume := range b.Volumes {
-		all = append(all, "volume="+volume.Name)
+		if all = append(all, "volume="+volume.Name); volume.Target != "" { // a tag cannot have a comma
+			all = append(all, "volume-path="+volume.Name+":"+url.PathEscape(volume.Target))
+		}
 	}
 	for _, volume := range b.Sources() {
 		if volume.ID != "" {
@@ -92,7 +95,13 @@ func backupOf(v store.View, s *restic.Snapshot, repository string) *cluster.Back
 		b.Swarm = cmp.Or(tag("swarm"), "unknown")
 	}
 	for _, name := range s.Tag("volume") {
-		b.Volumes = append(b.Volumes, cluster.TransferVolume{Name: name})
+		volume := cluster.TransferVolume{Name: name}
+		for _, pair := range s.Tag("volume-path") {
+			if escaped, found := strings.CutPrefix(pair, name+":"); found && len(escaped) <= 4096 {
+				volume.Target, _ = url.PathUnescape(escaped)
+			}
+		}
+		b.Volumes = append(b.Volumes, volume)
 	}
 	for _, pair := range s.Tag("volume-id") {
 		name, id, _ := strings.Cut(pair, ":")

@@ -1,13 +1,17 @@
 package backup
 
 import (
+	"reflect"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/data/datatest"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 // genuine are the tags that skep 1.1 gives a snapshot of shop_db.
@@ -48,6 +52,26 @@ func TestBackupsWithoutIDsGetThoseOfTheirVolumes(t *testing.T) {
 		a.after(0)
 		a.backUp(time.Minute, "new", 100)
 		a.prune("new")
+	})
+}
+
+func TestTheTagsOfASnapshotDescribeItsVolumes(t *testing.T) {
+	v := datatest.New(t).View()
+	b := &cluster.Backup{Kind: cluster.BackupVolumes, Volumes: []cluster.TransferVolume{{Name: "a", ID: "1"}, {Name: "ab", ID: "2", Target: "/x, y"}}}
+	got := backupOf(v, &restic.Snapshot{Tags: strings.Split(strings.Join(tags(v, b), ","), ",")}, shopRepo)
+	if !reflect.DeepEqual(got.Volumes, b.Volumes) {
+		t.Errorf("the volumes are %+v", got.Volumes)
+	}
+}
+
+func TestTheLastBackupOfAReplacedVolumeIsThatOfItsData(t *testing.T) {
+	withArchive(t, "last=1", noFloor, func(a *archive) {
+		a.backUp(day, "good", 100)
+		o := a.View().EditVolume("shop_dbdata")
+		o.Kept, o.Copies[0].ID = true, "another"
+		if a.Write(store.PutVolume(o)); a.View().LastBackup(o.Name) == nil {
+			a.t.Error("it has no backup")
+		}
 	})
 }
 

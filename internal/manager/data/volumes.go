@@ -99,7 +99,7 @@ func lastBackup(v store.View, row cluster.NodeVolume) (last time.Time) {
 		has := slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool {
 			return x.ID == row.ID || x.ID == "" && x.Name == row.Name && b.NodeID == row.NodeID
 		})
-		if has && b.State == cluster.BackupDone && b.Started.After(last) {
+		if has && b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk && b.Started.After(last) {
 			last = b.Started
 		}
 	}
@@ -108,7 +108,7 @@ func lastBackup(v store.View, row cluster.NodeVolume) (last time.Time) {
 
 func lastDump(v store.View, service string) (last time.Time) {
 	for _, b := range store.Backups.List(v) {
-		if b.Kind == cluster.BackupDump && b.Service == service && b.Snapshot != "" && b.Started.After(last) {
+		if b.Kind == cluster.BackupDump && b.Service == service && b.Stored() && !b.Shrunk && b.Started.After(last) {
 			last = b.Started
 		}
 	}

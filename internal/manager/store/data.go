@@ -112,21 +112,14 @@ func (v View) Target(name string) (target *cluster.BackupTarget) {
 	return target
 }
 
-// LastBackup returns the newest good backup of the data that a volume has on its home, or nil.
-func (v View) LastBackup(volume string) *cluster.Backup {
-	o, home := v.LocalVolume(volume), ""
-	if o != nil && o.Home != "" {
-		home = o.Home
-	} else if o != nil && len(o.Copies) == 1 {
-		home = o.Copies[0].NodeID
+// LastBackup returns the newest good backup of the data that a volume has or should have, or nil. If that data has no id,
+// every backup with the name counts.
+func (v View) LastBackup(volume string) (last *cluster.Backup) {
+	o := v.EditVolume(volume)
+	id := o.ID
+	if id == "" && len(o.Copies) == 1 {
+		id = o.IDOn(o.Copies[0].NodeID)
 	}
-	return v.LastBackupOn(volume, home)
-}
-
-// LastBackupOn returns the newest good backup of the data that a node has under the name of a volume, or nil. If that
-// data has no id, every backup with the name counts.
-func (v View) LastBackupOn(volume, nodeID string) (last *cluster.Backup) {
-	id := v.LocalVolume(volume).IDOn(nodeID)
 	for _, b := range Backups.in(v.tables).list() {
 		good := b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk
 		if good && b.HasVolume(volume, id) && (last == nil || b.Started.After(last.Started)) {
