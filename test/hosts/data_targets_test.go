@@ -100,7 +100,7 @@ func TestBackupMethods(t *testing.T) {
 	f.swarm([]string{"m1"}, nil)
 	f.load("busybox", "m1")
 	share := f.addShare("m1")
-	f.do("m1", "backup target add --min-keep none share")
+	f.do("m1", "backup target add --min-keep none"+f.passphraseFlag()+" share "+share)
 	for _, part := range []struct {
 		name string
 		run  func(*fleet)
