@@ -4,6 +4,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"regexp"
 	"time"
 
@@ -20,15 +21,41 @@ type BackupTarget struct {
 	Passphrase string
 	// Secret is derived from Passphrase. The passwords that nodes get are derived from it.
 	Secret []byte
+	// Retired has the other passphrases that may open repositories. It is empty unless a change of Passphrase is unfinished.
+	Retired []string `json:",omitempty"`
 	// Schedule is that of the swarm's state, and Check that of checks. Check may be empty.
 	Schedule, Check string
-	// ReadOnly means that the swarm only restores from it, since another swarm writes to it.
+	// ReadOnly means that the swarm only restores from it.
 	ReadOnly bool `json:",omitempty"`
+	// Displaced means that it is ReadOnly because another swarm owns it, and not because a user has asked for that.
+	Displaced bool `json:",omitempty"`
+	// Owner is the last mark that the swarm has found in the target, or has decided to write there.
+	Owner OwnerMark `json:",omitzero"`
 	// MinKeep is kept of every series of backups, whatever the labels of services say. If it is nil, Floor has a default.
 	MinKeep labels.Retention `json:",omitzero"`
 	// TakenOver is when this swarm took the target from another one. It is zero if it never has.
 	TakenOver time.Time `json:",omitzero"`
 }
+
+// OwnerMark names the swarm that may write to a target. Of the marks in a target, the one with the highest Serial counts.
+// Serial is 0 if no swarm has claimed the target.
+type OwnerMark struct {
+	Serial  int
+	Token   string // Cluster.BackupToken
+	Manager string // host name of a manager of that swarm; may be empty
+	Since   time.Time
+}
+
+// String describes the owner to users of another swarm.
+func (m OwnerMark) String() string {
+	if m.Manager == "" {
+		return "another swarm"
+	}
+	return fmt.Sprintf("another swarm (manager %s, since %s)", m.Manager, m.Since.UTC().Format(BackupTime))
+}
+
+// TakeOverCommand returns the command that makes a swarm the owner of a target.
+func TakeOverCommand(target string) string { return "skep backup target add --take-over " + target }
 
 // Floor returns the least retention of the target. It is empty if an admin has switched it off.
 func (t *BackupTarget) Floor() labels.Retention {
@@ -85,14 +112,22 @@ func RepositoryOf(service string, serviceLabels map[string]string) string {
 	return "stacks/" + stack
 }
 
-// TargetRequest is the body of POST /skep/backups/targets.
+// NoValue removes the Region or CACert of an existing target.
+const NoValue = "none"
+
+// TargetRequest is the body of POST /skep/backup-targets. For an existing target, a field with the zero value keeps its
+// setting. Credentials are kept only if the URL is.
 type TargetRequest struct {
 	Name string
 	TargetAccess
 	Passphrase      string
 	Schedule, Check string
-	ReadOnly        bool
+	ReadOnly        *bool  `json:",omitempty"`
 	MinKeep         string `json:",omitempty"` // for labels.ParseRetention
+	// TakeOver makes the swarm the owner of the target, and ends a drill.
+	TakeOver bool `json:",omitempty"`
+	// NewPassphrase replaces the stored passphrase, and Passphrase if that is another.
+	NewPassphrase string `json:",omitempty"`
 }
 
 // TargetStatus is a target as the API shows it, without credentials.
@@ -102,4 +137,8 @@ type TargetStatus struct {
 	HostKey           string `json:",omitempty"` // fingerprint
 	Default, ReadOnly bool
 	MinKeep           string
+	// Owner describes the swarm that keeps this one from writing. It is empty if there is none.
+	Owner string `json:",omitempty"`
+	// Rekeyed lists the repositories that have NewPassphrase, in the answer to a request with one.
+	Rekeyed []string `json:",omitempty"`
 }

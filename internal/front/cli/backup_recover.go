@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
@@ -24,13 +25,16 @@ type recovery struct {
 	docker command.Cli
 	target targetFlags
 	req    cluster.RecoveryRequest
+	before string // --time
 	nodes  int
 	yes    bool
 }
 
 func (r *recovery) addFlags(f *pflag.FlagSet) {
 	r.target.add(f)
-	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --all: ID of the restic snapshot with the swarm's state (default: the newest)")
+	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --all: ID of the restic snapshot with the swarm's state (default: the newest); no newer volume is restored")
+	f.BoolVar(&r.req.ReadOnly, "drill", false, "With --all: only test the restore; the swarm makes no backups, runs no schedules and sends no alerts")
+	f.BoolVar(&r.req.ReadOnly, "read-only", false, "With --all: the same as --drill")
 	f.BoolVar(&r.req.DryRun, "dry-run", false, "With --all: only list what would be restored")
 	f.BoolVarP(&r.yes, "yes", "y", false, "With --all: do not ask for confirmation")
 	f.IntVar(&r.nodes, "nodes", 0, "With --all: number of nodes to wait for (default: as many as the swarm had)")
@@ -56,6 +60,9 @@ func (r *recovery) run(ctx context.Context, args []string) error {
 			}
 			return fmt.Errorf("--all needs a host that is in no swarm, or a manager of one whose restore is unfinished: %w", err)
 		}
+		if err := r.checkOptions(plan); err != nil {
+			return err
+		}
 		printPlan(r.docker.Out(), plan)
 	case len(args) == 0:
 		return errors.New("--all needs the URL of the target")
@@ -70,18 +77,36 @@ func (r *recovery) run(ctx context.Context, args []string) error {
 	if err := r.awaitNodes(ctx, plan); err != nil {
 		return err
 	}
-	return r.restoreData(ctx)
+	return r.restoreData(ctx, plan)
+}
+
+// checkOptions returns an error if the options ask for another restore than the unfinished one.
+func (r *recovery) checkOptions(plan cluster.RecoveryPlan) error {
+	if r.req.ReadOnly && !plan.Drill && len(plan.TakesOver) > 0 || r.before != "" && plan.Until.IsZero() {
+		return errors.New("the unfinished restore of this swarm was begun without --drill or --time: go on without them, " +
+			"or run 'skep swarm leave --force' and begin again")
+	}
+	return nil
 }
 
 // createSwarm lists what the target has and, unless this is a dry run, makes this host the manager of that swarm.
 func (r *recovery) createSwarm(ctx context.Context, url string) (plan cluster.RecoveryPlan, err error) {
 	req := r.req
-	req.DryRun, req.ReadOnly = true, r.target.readOnly
-	if req.TargetAccess, req.Passphrase, err = r.target.read(r.docker, url, false); err != nil {
+	req.DryRun = true
+	if req.Until, err = parseUntil(r.before, time.Now()); err != nil {
+		return plan, err
+	}
+	if req.TargetAccess, req.Passphrase, err = r.target.read(url); err == nil && req.Passphrase == "" {
+		req.Passphrase, err = askPassphrase(r.docker, false)
+	}
+	if err != nil {
 		return plan, err
 	}
 	if err := callJSON(ctx, r.docker, "POST", "/skep/recovery", req, &plan); err != nil {
 		return plan, err
+	}
+	if req.ReadOnly && !plan.Drill || !req.Until.IsZero() && plan.Until.IsZero() {
+		return plan, errors.New("nothing was changed: --drill and --time need a newer daemon on this host")
 	}
 	if printPlan(r.docker.Out(), plan); r.req.DryRun {
 		return plan, nil
@@ -90,12 +115,15 @@ func (r *recovery) createSwarm(ctx context.Context, url string) (plan cluster.Re
 		if !r.docker.In().IsTerminal() {
 			return plan, errors.New("nothing was changed: there is no terminal to confirm this, so use --yes")
 		}
-		fmt.Fprint(r.docker.Err(), "Restore this? If the old swarm still runs, use --read-only. [y/N] ")
+		fmt.Fprint(r.docker.Err(), "Restore this? [y/N] ")
 		if answer, _ := bufio.NewReader(r.docker.In()).ReadString('\n'); !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
 			return plan, errors.New("nothing was changed")
 		}
 	}
-	req.DryRun, req.Snapshot = false, plan.Snapshot
+	req.DryRun, req.Snapshot, req.Until, req.Confirmed = false, plan.Snapshot, plan.Until, []string{}
+	for _, b := range plan.Backups {
+		req.Confirmed = append(req.Confirmed, b.Snapshot)
+	}
 	return plan, callJSON(ctx, r.docker, "POST", "/skep/recovery", req, nil)
 }
 
@@ -127,7 +155,19 @@ func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
 		}
 	}
 	if len(plan.Lost) > 0 {
-		fmt.Fprintf(out, "No backup: %s (as of that state; later backups of volumes are found and restored)\n", strings.Join(plan.Lost, ", "))
+		fmt.Fprintf(out, "No backup: %s\n", strings.Join(plan.Lost, ", "))
+	}
+	for _, dir := range plan.Directories {
+		fmt.Fprintf(out, "No backup: directory %s\n", dir)
+	}
+	for _, warning := range plan.Warnings {
+		fmt.Fprintf(out, "Warning:   %s\n", warning)
+	}
+	if plan.Drill {
+		fmt.Fprintln(out, "Drill:     no backups, schedules, image updates, alerts or certificate orders. The services do run.")
+	} else if len(plan.TakesOver) > 0 {
+		fmt.Fprintf(out, "Take-over: %s. If the former swarm still runs, its backups stop. To only test the restore, use --drill.\n",
+			strings.Join(plan.TakesOver, ", "))
 	}
 }
 
@@ -168,7 +208,7 @@ func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) er
 }
 
 // restoreData lets the swarm restore images and volumes, and waits for that.
-func (r *recovery) restoreData(ctx context.Context) error {
+func (r *recovery) restoreData(ctx context.Context, confirmed cluster.RecoveryPlan) error {
 	if err := callJSON(ctx, r.docker, "POST", "/skep/recovery/start", nil, nil); err != nil {
 		return err
 	}
@@ -187,10 +227,11 @@ func (r *recovery) restoreData(ctx context.Context) error {
 	if err == nil {
 		ids, err = r.restoreIDs(ctx, false)
 	}
-	if err == nil {
-		err = awaitTransfers(ctx, r.docker, ids)
-	}
 	if err != nil {
+		return err
+	}
+	defer printNextSteps(r.docker.Out(), confirmed) // also if a volume cannot be restored
+	if err := awaitTransfers(ctx, r.docker, ids); err != nil {
 		return err
 	}
 	fmt.Fprintln(r.docker.Out(), "The swarm is restored. 'skep service ls' shows its services as they start.")
@@ -198,6 +239,22 @@ func (r *recovery) restoreData(ctx context.Context) error {
 		fmt.Fprintln(r.docker.Out(), "Its managers are locked after a restart: note the key that 'skep swarm unlock-key' prints.")
 	}
 	return nil
+}
+
+// printNextSteps says what a restore has left for the user to do.
+func printNextSteps(out io.Writer, plan cluster.RecoveryPlan) {
+	out = plainWriter{out}
+	if plan.Drill {
+		fmt.Fprintf(out, "This swarm is a drill. To make it the real one, run '%s'.\n", cluster.TakeOverCommand(plan.Target))
+	}
+	for _, dir := range plan.Directories {
+		fmt.Fprintf(out, "A task waits for the directory %s.\n", dir)
+	}
+	for _, b := range plan.Backups {
+		if b.Kind == cluster.BackupDump {
+			fmt.Fprintf(out, "Service %s starts empty: %s.\n", b.Service, cluster.LoadDumpHint(b.Service, &b))
+		}
+	}
 }
 
 // restoreIDs returns the ids of the transfers that restore volumes. With onlyUnfinished it skips those that have ended.

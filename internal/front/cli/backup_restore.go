@@ -26,7 +26,8 @@ made, is restored only by its ID.
 
 With --all, restore a whole swarm from the target at URL, on a host that is in no swarm.
 The command prints its plan first, and waits for the other hosts to join. After an
-interruption, run it again without URL.
+interruption, run it again without URL. The restored swarm takes the target over. With
+--drill it does not write to the target, run schedules or send alerts.
 
 The exit code is 1 if a restore fails, and 2 if the data is restored but a task fails.`
 
@@ -39,7 +40,6 @@ func backupRestoreCommand(docker command.Cli) *cobra.Command {
 		swarmRecovery recovery
 	)
 	serviceFlags, swarmFlags := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
-	serviceFlags.StringVar(&before, "time", "", `Restore the newest backup up to this time in UTC ("2026-03-01 12:00"), or at least this old ("24h")`)
 	serviceFlags.StringVar(&req.Node, "node", "", "Restore onto this node, where the tasks then run")
 	serviceFlags.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup")
 	serviceFlags.StringVar(&req.As, "as", "", "Restore into a new volume of this name, without changing the service")
@@ -62,7 +62,7 @@ func backupRestoreCommand(docker command.Cli) *cobra.Command {
 			case err != nil:
 				return err
 			case all:
-				swarmRecovery.docker = docker
+				swarmRecovery.docker, swarmRecovery.before = docker, before
 				return swarmRecovery.run(cmd.Context(), args)
 			case len(args) == 0 || args[0] == "":
 				return errors.New("name a service or the id of a backup; see 'skep backup ls'")
@@ -71,6 +71,7 @@ func backupRestoreCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "Restore the whole swarm")
+	cmd.Flags().StringVar(&before, "time", "", `Restore the newest backup up to this time in UTC ("2026-03-01 12:00"), or at least this old ("24h")`)
 	cmd.Flags().AddFlagSet(serviceFlags)
 	cmd.Flags().AddFlagSet(swarmFlags)
 	return cmd

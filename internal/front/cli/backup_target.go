@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -21,7 +23,6 @@ import (
 type targetFlags struct {
 	access                                cluster.TargetAccess
 	secretKey, caCert, sshKey, passphrase string // files
-	readOnly                              bool
 }
 
 func (t *targetFlags) add(f *pflag.FlagSet) {
@@ -32,30 +33,33 @@ func (t *targetFlags) add(f *pflag.FlagSet) {
 	f.StringVar(&t.caCert, "ca-cert", "", "S3: file with the certificate of a private CA")
 	f.StringVar(&t.sshKey, "ssh-key", "", "SFTP: file with a private key without a passphrase")
 	f.StringVar(&t.access.HostKey, "host-key", "", "SFTP: public host key of the server (default: trust on first use)")
-	f.BoolVar(&t.readOnly, "read-only", false, "Never write to the target; use this if another swarm writes to it")
 }
 
-// read returns the access to a target and its passphrase. If confirm is set, it asks for the passphrase twice.
-func (t *targetFlags) read(docker command.Cli, url string, confirm bool) (access cluster.TargetAccess, phrase string, err error) {
+// read returns the access to a target, and its passphrase if a file has it.
+func (t *targetFlags) read(url string) (access cluster.TargetAccess, phrase string, err error) {
 	access = t.access
 	access.URL = url
 	for _, x := range []struct {
 		file string
 		to   *string
 	}{{t.secretKey, &access.SecretKey}, {t.caCert, &access.CACert}, {t.sshKey, &access.SSHKey}, {t.passphrase, &phrase}} {
-		if x.file == "" {
+		if x.file == "" || x.to == &access.CACert && x.file == cluster.NoValue {
+			*x.to = x.file
 			continue
 		}
 		if *x.to, err = readCredential(x.file); err != nil {
 			return access, "", err
 		}
 	}
-	if phrase == "" && !docker.In().IsTerminal() {
-		return access, "", errors.New("there is no terminal to ask for the passphrase: use --passphrase-file")
-	} else if phrase == "" {
-		phrase, err = passphrase(docker, "", confirm)
+	return access, phrase, nil
+}
+
+// askPassphrase asks for the passphrase of a target, and twice if confirm is set.
+func askPassphrase(docker command.Cli, confirm bool) (string, error) {
+	if !docker.In().IsTerminal() {
+		return "", errors.New("there is no terminal to ask for the passphrase: use --passphrase-file")
 	}
-	return access, phrase, err
+	return passphrase(docker, "", confirm)
 }
 
 // readCredential reads a file as restic reads one with a password: without a byte order mark and the space around.
@@ -80,7 +84,7 @@ func readCredential(file string) (string, error) {
 
 const maxCredential = 32 << 10
 
-const targetHelp = `Add a backup target, or change the credentials and schedules of one. URL is one of:
+const targetHelp = `Add a backup target, or change the one with that name. URL is one of:
 
   s3:https://HOST/BUCKET[/PREFIX]
   sftp:USER@HOST:/PATH or sftp://USER@HOST:PORT//PATH
@@ -88,38 +92,18 @@ const targetHelp = `Add a backup target, or change the credentials and schedules
 
 The command tests the target before it saves it. From then on, the swarm's state and the
 images that are in no registry are backed up there. Keep the passphrase and the credentials
-outside of the swarm: nothing can be restored without them.`
+outside of the swarm: nothing can be restored without them.
+
+For an existing target, the URL and the options that you omit stay as they are. To drop one,
+use --read-only=false, --region none or --ca-cert none.
+
+One swarm writes to a target. Another swarm can only read it, until it uses --take-over.`
 
 // backupTargetCommand returns `skep backup target`.
 func backupTargetCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{Use: "target", Short: "Manage backup targets: S3 buckets, SFTP servers and shared directories",
 		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err())}
-	var flags targetFlags
-	var req cluster.TargetRequest
-	add := &cobra.Command{
-		Use: "add [OPTIONS] NAME URL", Short: "Add or update a backup target", Long: targetHelp, Args: dockercli.ExactArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			req.Name, req.ReadOnly = args[0], flags.readOnly
-			const askTwice = true // for the passphrase
-			if req.TargetAccess, req.Passphrase, err = flags.read(docker, args[1], askTwice); err != nil {
-				return err
-			}
-			var t cluster.TargetStatus
-			if err := callJSON(cmd.Context(), docker, "POST", "/skep/backup-targets", req, &t); err != nil {
-				return err
-			}
-			if t.HostKey != "" && req.HostKey == "" {
-				fmt.Fprintln(docker.Err(), sanitize.Text("The server's key is "+t.HostKey+". No other is accepted from now on."))
-			}
-			fmt.Fprintln(docker.Out(), t.Name)
-			return nil
-		},
-	}
-	flags.add(add.Flags())
-	add.Flags().StringVar(&req.Schedule, "schedule", "@hourly", "Cron schedule for backups of the swarm's state, which also follow each backup of a service")
-	add.Flags().StringVar(&req.Check, "check", "@weekly", `Cron schedule for checking the backups and reading a tenth of their data, or "never"`)
-	add.Flags().StringVar(&req.MinKeep, "min-keep", "", `Backups to keep of every service, whatever its labels say, or "none" (default "daily=7")`)
-	cmd.AddCommand(add,
+	cmd.AddCommand(targetAddCommand(docker),
 		&cobra.Command{
 			Use: "ls", Aliases: []string{"list"}, Short: "List backup targets", Args: dockercli.NoArgs,
 			RunE: func(cmd *cobra.Command, _ []string) error {
@@ -147,17 +131,109 @@ func backupTargetCommand(docker command.Cli) *cobra.Command {
 	return cmd
 }
 
+// targetAddCommand returns `skep backup target add`.
+func targetAddCommand(docker command.Cli) *cobra.Command {
+	var (
+		flags         targetFlags
+		req           cluster.TargetRequest
+		readOnly      bool
+		newPassphrase string // file
+	)
+	cmd := &cobra.Command{
+		Use: "add [OPTIONS] NAME [URL]", Short: "Add or update a backup target", Long: targetHelp, Args: dockercli.RequiresRangeArgs(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if req.Name = args[0]; cmd.Flags().Changed("read-only") {
+				req.ReadOnly = &readOnly
+			}
+			for name, value := range map[string]*string{"schedule": &req.Schedule, "check": &req.Check} {
+				if !cmd.Flags().Changed(name) {
+					*value = "" // the leader has the default, or keeps the target's
+				}
+			}
+			if req.TargetAccess, req.Passphrase, err = flags.read(strings.Join(args[1:], "")); err != nil {
+				return err
+			}
+			if newPassphrase != "" {
+				if req.NewPassphrase, err = readCredential(newPassphrase); err != nil {
+					return err
+				}
+			}
+			return putTarget(cmd.Context(), docker, req)
+		},
+	}
+	f := cmd.Flags()
+	flags.add(f)
+	f.BoolVar(&readOnly, "read-only", false, "Never write to the target")
+	f.BoolVar(&req.TakeOver, "take-over", false, "Write to a target of another swarm, which then stops; this also ends a drill")
+	f.StringVar(&newPassphrase, "new-passphrase-file", "", "Change the passphrase of all backups in the target to the one in a file")
+	f.StringVar(&req.Schedule, "schedule", "@hourly", "Cron schedule for backups of the swarm's state, which also follow each backup of a service")
+	f.StringVar(&req.Check, "check", "@weekly", `Cron schedule for checking the backups and reading a tenth of their data, or "never"`)
+	f.StringVar(&req.MinKeep, "min-keep", "", `Backups to keep of every service, whatever its labels say, or "none" (default "daily=7")`)
+	return cmd
+}
+
+// putTarget sends a request for a target, and says what has become of it. It asks for the passphrase of a new one.
+func putTarget(ctx context.Context, docker command.Cli, req cluster.TargetRequest) (err error) {
+	var all []cluster.TargetStatus
+	if err := getJSON(ctx, docker, "/skep/backup-targets", &all); err != nil {
+		return err
+	}
+	var old, t cluster.TargetStatus
+	if i := slices.IndexFunc(all, func(t cluster.TargetStatus) bool { return t.Name == req.Name }); i >= 0 {
+		old = all[i]
+	}
+	// skep 1.1 reports no MinKeep. It needs the passphrase every time, and would ignore the newer options.
+	const tooOld = "--take-over, --min-keep and --new-passphrase-file need a newer skep on the managers"
+	hasNewOptions := req.TakeOver || req.MinKeep+req.NewPassphrase != ""
+	if hasNewOptions && len(all) > 0 && all[0].MinKeep == "" {
+		return errors.New(tooOld)
+	}
+	if req.Passphrase == "" && req.URL != "" && old.MinKeep == "" {
+		const askTwice = true
+		if req.Passphrase, err = askPassphrase(docker, askTwice); err != nil {
+			return err
+		}
+	}
+	if err := callJSON(ctx, docker, "POST", "/skep/backup-targets", req, &t); err != nil {
+		return err
+	}
+	notes := plainWriter{docker.Err()}
+	if t.HostKey != old.HostKey && t.HostKey != "" && req.HostKey == "" {
+		fmt.Fprintf(notes, "The server's key is %s. No other is accepted from now on.\n", t.HostKey)
+	}
+	switch {
+	case hasNewOptions && t.MinKeep == "":
+		return errors.New("the target was added, but " + tooOld)
+	case t.Owner != "":
+		fmt.Fprintf(notes, "The target belongs to %s, so this swarm only reads it and makes no backups there.\n"+
+			"To write to it instead of that swarm, run '%s'.\n", t.Owner, cluster.TakeOverCommand(t.Name))
+	case req.TakeOver:
+		fmt.Fprintln(notes, "This swarm owns the target now. A former owner stops at its next backup.")
+	case t.ReadOnly && req.ReadOnly == nil:
+		fmt.Fprintln(notes, "The target stays read-only. To change that, use --read-only=false.")
+	}
+	if req.NewPassphrase != "" {
+		fmt.Fprintf(notes, "The passphrase is changed in: %s.\n", strings.Join(t.Rekeyed, ", "))
+	}
+	fmt.Fprintln(docker.Out(), t.Name)
+	return nil
+}
+
 func printTargets(out io.Writer, all []cluster.TargetStatus) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(w, "NAME\tURL\tSTATE SCHEDULE\tCHECK")
+	fmt.Fprintln(w, "NAME\tURL\tSTATE SCHEDULE\tCHECK\tMIN KEEP\tOWNER")
 	for _, t := range all {
+		owner := "this swarm"
+		if t.ReadOnly {
+			t.Schedule, t.Check, t.MinKeep, owner = "read-only", "-", "-", "-"
+		}
+		if t.Owner != "" {
+			owner = sanitize.Text(t.Owner) + "; to write to it, run '" + cluster.TakeOverCommand(t.Name) + "'"
+		}
 		if t.Default {
 			t.Name += " (default)"
 		}
-		if t.ReadOnly {
-			t.Schedule, t.Check = "read-only", "-"
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", t.Name, t.URL, t.Schedule, t.Check)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", t.Name, t.URL, t.Schedule, t.Check, t.MinKeep, owner)
 	}
 	return w.Flush()
 }

@@ -28,7 +28,9 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 be in a swarm, and replaces the manager that made the backup.
 
 Nodes that know an address of this host as a manager's reconnect automatically. The
-others must leave the swarm and join again; the join tokens stay the same.`,
+others must leave the swarm and join again; the join tokens stay the same.
+
+The restored swarm takes over the backup targets, so the former one stops writing to them.`,
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			in := io.ReadCloser(docker.In())

@@ -14,12 +14,13 @@ import (
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 const (
-	name          = "skep-registry" // of the service or container, the volume and the secret
+	name          = cluster.RegistryService // of the service or container, the volume and the secret
 	accessSecret  = "skep-registry-access"
 	image         = "skep/registry:latest"
 	containerPort = 5000

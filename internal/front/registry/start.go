@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/xi2/xz"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/embedded"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -186,8 +187,8 @@ func (r *registry) startService(ctx context.Context, port uint16, hosts []string
 		return err
 	}
 	one := uint64(1)
-	_, err = r.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: swarm.ServiceSpec{
-		Annotations: swarm.Annotations{Name: name},
+	spec := swarm.ServiceSpec{
+		Annotations: swarm.Annotations{Name: name, Labels: map[string]string{labels.Backup: cluster.RegistryBackup}},
 		Mode:        swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &one}},
 		TaskTemplate: swarm.TaskSpec{
 			ContainerSpec: &swarm.ContainerSpec{
@@ -201,7 +202,12 @@ func (r *registry) startService(ctx context.Context, port uint16, hosts []string
 		// Stop first, since the old task uses the volume until it has ended.
 		UpdateConfig: &swarm.UpdateConfig{Order: swarm.UpdateOrderStopFirst, Parallelism: 1},
 		EndpointSpec: &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: network.TCP, TargetPort: containerPort, PublishedPort: uint32(port), PublishMode: swarm.PortConfigPublishModeIngress}}},
-	}})
+	}
+	_, err = r.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+	if err != nil && strings.Contains(err.Error(), labels.Backup) { // a manager is too old for backups
+		spec.Labels = nil
+		_, err = r.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+	}
 	return err
 }
 

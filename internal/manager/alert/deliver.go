@@ -67,7 +67,7 @@ type outbox struct {
 }
 
 func (o *outbox) run(ctx context.Context) {
-	changed, stop := o.Store.Watch(store.KindAlert, store.KindReceiver)
+	changed, stop := o.Store.Watch(store.KindAlert, store.KindReceiver, store.KindCluster)
 	defer stop()
 	var last *cluster.Receiver // the receiver as it was when next was set
 	var next time.Time         // the earliest time for the next message
@@ -81,7 +81,7 @@ func (o *outbox) run(ctx context.Context) {
 			last, next, retry = r, time.Time{}, firstRetry
 		}
 		var due <-chan time.Time
-		if a := o.pick(v, r); a == nil && r.Type != cluster.ReceiverHeartbeat {
+		if a := o.pick(v, r); a == nil && r.Type != cluster.ReceiverHeartbeat || v.Cluster().InDrill() {
 			clear(o.failedAt)
 		} else if wait := time.Until(next); wait > 0 {
 			due = time.After(wait)

@@ -56,6 +56,9 @@ func (l *Leaderless) Run(ctx context.Context) error {
 			retryAt = now.Add(time.Minute)
 			continue
 		}
+		if v.Cluster().InDrill() {
+			continue
+		}
 		delay := delayOf(v)
 		if managers < 3 { // one or two managers lose their quorum whenever one of them reboots
 			delay = tolerant.delay(delay)

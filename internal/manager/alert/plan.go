@@ -45,7 +45,7 @@ type pass struct {
 
 // plan returns the writes that bring the alerts up to date with the present problems.
 func (p *planner) plan(now time.Time, v store.View, problems []problem) (todo reconcile.Todo) {
-	if v.Format() < store.FormatFifth || v.Recovery() != nil {
+	if v.Format() < store.FormatFifth || v.Recovery() != nil || v.Cluster().InDrill() {
 		return nil
 	}
 	x := &pass{p, now, v, delayOf(v), map[string]bool{}, map[string]*cluster.Alert{}}

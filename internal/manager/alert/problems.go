@@ -103,6 +103,8 @@ var rules = map[health.Kind]rule{
 		"See 'skep backup ls NAME'. 'skep backup run NAME' tries again."},
 	health.SwarmBackup: {"swarm-backup", happened, "The swarm is not backed up to target NAME",
 		"See 'skep backup ls --all'. 'skep backup run' tries again."},
+	health.TargetOwner: {"target-owner", happened, "Backups to target NAME have stopped: another swarm owns it",
+		"To write to it from this swarm, run 'skep backup target add --take-over NAME'. To only read it, use --read-only instead."},
 	health.SwarmPlugin: {"plugin", normal, "Plugin NAME does not work on some nodes", "See 'skep plugin ls --nodes'."},
 	health.Receiver: {kindReceiver, tolerant, "Alerts do not reach receiver NAME",
 		"See 'skep alert receivers', and try it with 'skep alert test NAME'."},

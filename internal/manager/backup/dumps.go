@@ -1,35 +1,15 @@
 package backup
 
 import (
-	"errors"
 	"maps"
-	"strings"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// AwaitsDump returns an error if a restore of the swarm has started a service empty, and no user has confirmed since that
-// its dump is loaded. Dumps of the empty service would expire the one that it needs.
-func AwaitsDump(v store.View, s *cluster.Service) error {
-	if v.Cluster() == nil || len(v.Cluster().UnloadedDumps[s.ID]) == 0 {
-		return nil
-	}
-	var hints []string
-	for _, id := range v.Cluster().UnloadedDumps[s.ID] {
-		if b := store.Backups.Get(v, id); b != nil {
-			hints = append(hints, cluster.LoadDumpHint(s.Spec.Name, b))
-		}
-	}
-	if len(hints) == 0 {
-		hints = []string{"load a dump, and then run 'skep backup run " + s.Spec.Name + "'"}
-	}
-	return errors.New("it started empty when the swarm was restored: " + strings.Join(hints, "; "))
-}
-
-// ConfirmDump returns the writes that end AwaitsDump.
+// ConfirmDump returns the writes that end store.AwaitsDump.
 func ConfirmDump(v store.View, s *cluster.Service) []store.Change {
-	if AwaitsDump(v, s) == nil {
+	if store.AwaitsDump(v, s) == nil {
 		return nil
 	}
 	c := *v.Cluster()

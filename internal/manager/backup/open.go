@@ -5,15 +5,21 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
-// open returns a repository that its password opens. It creates the repository of a new stack, and adds the key for
-// that password if it is missing. The repository of the swarm's state is returned without a check.
+// open returns a repository that its password opens. Unless the target is read-only, it checks that the swarm owns it,
+// creates the repository of a new stack, and adds the key for that password if it is missing.
 func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path string) (*restic.Repo, error) {
+	if !target.ReadOnly {
+		if err := l.owner().Check(ctx, target.Name); err != nil {
+			return nil, err
+		}
+	}
 	repo := l.Restic.Open(target.Repository(path))
 	if key, known := l.keys.Load(target.ID + path); known || path == cluster.SwarmRepository {
 		repo.KeyID, _ = key.(string)
@@ -31,7 +37,7 @@ func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path stri
 			return nil, fmt.Errorf("the repository %s is missing in the target %s. If that is a share, check that it is mounted. "+
 				"If the repository is lost, remove the target and add it again", path, target.Name)
 		}
-		if _, err := l.Restic.Open(target.Repository(cluster.SwarmRepository)).ID(ctx); err != nil { // the whole target may be missing, such as an unmounted share
+		if _, err := l.Restic.Open(target.Repository(cluster.SwarmRepository)).ID(ctx); err != nil { // the whole target may be missing
 			return nil, err
 		}
 		if err := owner.Init(ctx); err != nil {
@@ -43,7 +49,10 @@ func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path stri
 			err = repo.FindKey(ctx)
 		}
 	}
-	if err != nil {
+	if restic.Code(err) == restic.CodeWrongPassword {
+		return nil, fmt.Errorf("the repository %s has another passphrase: run 'skep backup target add --passphrase-file FORMER "+
+			"--new-passphrase-file CURRENT %s'", path, target.Name)
+	} else if err != nil {
 		return nil, err
 	}
 	l.keys.Store(target.ID+path, repo.KeyID)
@@ -51,6 +60,9 @@ func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path stri
 }
 
 var lockHolder = regexp.MustCompile(`locked (?:exclusively )?by PID \d+ on (\S+) by`)
+
+// formerOwnerRuns is how long after a take-over the former owner may still be in a run, on hosts with the same names.
+const formerOwnerRuns = 24 * time.Hour
 
 // withLockRetry calls do. If the repository is locked, it removes stale locks, such as power cuts leave, and calls do
 // again. The swarm uses a repository for one run at a time, so a lock of one of its nodes is always stale. A lock of
@@ -60,9 +72,15 @@ func (r *run) withLockRetry(ctx context.Context, do func() error) error {
 	if restic.Code(err) != restic.CodeLocked {
 		return err
 	}
+	if r.target.ReadOnly {
+		return err
+	}
+	if err := r.owner().Check(ctx, r.target.Name); err != nil {
+		return err
+	}
 	holder := lockHolder.FindStringSubmatch(err.Error())
 	inSwarm := holder != nil && slices.ContainsFunc(r.Store.View().Nodes(), func(n *cluster.Node) bool { return n.Hostname() == holder[1] })
-	if err := r.repo.Unlock(ctx, inSwarm); err != nil {
+	if err := r.repo.Unlock(ctx, inSwarm && time.Since(r.target.TakenOver) > formerOwnerRuns); err != nil {
 		return err
 	}
 	return do()

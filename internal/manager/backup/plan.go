@@ -58,7 +58,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 	for _, s := range services {
 		batch := slot.LastBatch(p.past, func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name })
 		target := TargetOf(v, s)
-		if target == nil || target.ReadOnly || AwaitsDump(v, s) != nil {
+		if target == nil || target.ReadOnly || store.AwaitsDump(v, s) != nil {
 			continue
 		}
 		if p.due(s.Spec.Labels[labels.Backup], s.CreatedAt, batch) || p.restoredSince(batch) {

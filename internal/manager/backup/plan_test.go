@@ -122,31 +122,6 @@ func TestARepositoryAndANodeHaveOneRunAtATime(t *testing.T) {
 	}
 }
 
-func TestARecoveryRestoresTheNewestBackupOfEachLostVolume(t *testing.T) {
-	simulate(t, func(g stage) {
-		g.AddDatabase("db", "a", nightly)
-		g.AddDatabase("survivor", "b", nightly)
-		g.AddDatabase("cache", "a")
-		for _, state := range []cluster.BackupState{cluster.BackupDone, cluster.BackupDone, cluster.BackupFailed} {
-			for runs := g.after(24 * time.Hour); len(runs) > 0; runs = g.after(0) {
-				g.end(*runs[0], state)
-			}
-		}
-		g.Write(store.Nodes.Delete(g.View().Node("a")))
-		if plan := PlanRecovery(g.View()); len(plan.Backups) != 2 || !slices.Equal(plan.Lost, []string{"cachedata"}) {
-			g.t.Errorf("the plan has %d backups, and loses %v", len(plan.Backups), plan.Lost)
-		}
-		g.Write(Restores(g.View(), time.Now(), g.NewID)...)
-		v := g.View()
-		if all := store.Transfers.List(v); len(all) != 1 || all[0].Backup != v.LastBackup("dbdata").ID || all[0].Prefer != "a" {
-			g.t.Errorf("%d restores, want one of the last complete backup of db", len(all))
-		}
-		if !v.LocalVolume("dbdata").Awaited || v.LocalVolume("survivordata").Awaited {
-			g.t.Error("tasks must wait for the volumes that are restored, and for no others")
-		}
-	})
-}
-
 func TestAnEndlessDumpHoldsUpNeitherOtherStacksNorTheState(t *testing.T) {
 	simulate(t, func(g stage) {
 		g.AddDatabase("shop_db", "a", labels.Backup+"=0 2 * * *", labels.BackupCommand+"=yes")

@@ -10,81 +10,68 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
-	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
-// PlanRecovery returns what can be brought back of a state.
+// PlanRecovery describes the recovery of a swarm that has one.
 func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
-	if r := v.Recovery(); r != nil {
-		plan.Recovery = *r
-	} else {
-		for _, n := range v.Nodes() {
-			plan.Nodes = append(plan.Nodes, cluster.FormerNode{Hostname: n.Hostname(), Manager: n.Manager != nil, Labels: n.Spec.Labels})
-		}
-		slices.SortFunc(plan.Nodes, func(a, b cluster.FormerNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
-	}
+	plan.Recovery, plan.Drill = chosen(v), v.Cluster().Drill
 	plan.Services, plan.Secrets, plan.Configs = len(v.Services()), len(store.Secrets.List(v)), len(store.Configs.List(v))
-	stacks, lost := map[string]bool{}, map[string]bool{}
-	for _, b := range newest(v) {
-		plan.Backups = append(plan.Backups, *b)
+	for _, restore := range plan.Restores {
+		b := store.Backups.Get(v, restore.Backup)
+		if b == nil {
+			continue
+		}
+		shown := *b
+		if b.Kind == cluster.BackupVolumes {
+			shown.Volumes = restore.Volumes
+		}
+		if maker := v.ServiceByName(b.Service); len(restore.Services) > 0 && (maker == nil || !slices.Contains(restore.Services, maker.ID)) {
+			if s := v.Service(restore.Services[0]); s != nil { // it was renamed
+				shown.Service = s.Spec.Name
+			}
+		}
+		plan.Backups = append(plan.Backups, shown)
 	}
+	stacks := map[string]bool{}
 	for _, s := range v.Services() {
 		if stack := s.Spec.Labels[cluster.LabelStack]; stack != "" {
 			stacks[stack] = true
 		}
-		for _, t := range replicas(v, s) {
-			for _, u := range slot.Uses(v, t) {
-				if v.LastBackup(u.Name) == nil {
-					lost[u.Name] = true
-				}
-			}
-		}
 	}
+	plan.Stacks = slices.Sorted(maps.Keys(stacks))
 	for _, b := range images(v) {
 		plan.Images = append(plan.Images, b.Image)
 	}
-	for _, b := range store.Backups.List(v) {
-		if b.Kind == cluster.BackupImage && b.State == cluster.BackupFailed && !slices.Contains(plan.Images, b.Image) {
-			lost["image "+b.Image] = true
+	for _, t := range store.BackupTargets.List(v) {
+		if !t.ReadOnly {
+			plan.TakesOver = append(plan.TakesOver, t.Name)
 		}
 	}
-	plan.Stacks, plan.Lost = slices.Sorted(maps.Keys(stacks)), slices.Sorted(maps.Keys(lost))
 	return plan
 }
 
-// newest returns the backups from which services get their data back: the last one of each volume, for each node if
-// replicas have one name for different volumes, and the last dump of each replica.
-func newest(v store.View) (all []*cluster.Backup) {
-	coverage := map[[2]string]bool{}
-	byAge := slices.SortedStableFunc(slices.Values(store.Backups.List(v)), func(a, b *cluster.Backup) int { return b.Started.Compare(a.Started) })
-	for _, b := range byAge {
-		s := v.ServiceByName(b.Service)
-		if b.Snapshot == "" || s == nil || !b.OfService() || cluster.RepositoryOf(b.Service, s.Spec.Labels) != b.Repository {
-			continue
-		}
-		// A backup is skipped if a newer one covers its replica or one of its volumes. "/" keeps the key of the replica
-		// apart from the names of volumes.
-		keys := [][2]string{{"/" + b.Service, b.Slot}}
-		for _, volume := range b.Volumes {
-			if o := v.LocalVolume(volume.Name); o != nil && o.Home != "" {
-				keys = append(keys, [2]string{volume.Name})
-			} else if b.Node != "" {
-				keys = append(keys, [2]string{volume.Name, b.Node})
-			}
-		}
-		if !slices.ContainsFunc(keys, func(key [2]string) bool { return coverage[key] }) {
-			all = append(all, b)
-			for _, key := range keys {
-				coverage[key] = true
-			}
+// chosen returns the swarm's recovery. If skep 1.1 has begun it, the backups are chosen now.
+func chosen(v store.View) cluster.Recovery {
+	r := *v.Recovery()
+	if r.Restores == nil {
+		Choose(v, &r, time.Time{}, nil)
+	}
+	return r
+}
+
+// LostImages returns the images of services that had a backup or a failed one in the state before, and have none in v.
+func LostImages(before, v store.View) (lost []string) {
+	for _, b := range store.Backups.List(before) {
+		used := func(s *cluster.Service) bool { return imageOf(s) == b.Image }
+		stored := func(x *cluster.Backup) bool { return x.Image == b.Image }
+		if b.Kind == cluster.BackupImage && slices.ContainsFunc(v.Services(), used) && !slices.ContainsFunc(images(v), stored) {
+			lost = append(lost, "image "+b.Image)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *cluster.Backup) int {
-		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Slot, b.Slot))
-	})
-	return all
+	slices.Sort(lost)
+	return slices.Compact(lost)
 }
 
 // images returns the newest backup of each image that a service has.
@@ -112,11 +99,10 @@ func (l *Loop) recover(ctx context.Context) {
 		if v.Recovery() == nil {
 			return nil
 		}
-		c := *v.Cluster()
-		if c.Recovery = nil; err == nil {
-			return append(Restores(v, time.Now(), l.NewID), store.PutCluster(&c))
+		if err == nil {
+			return Restores(v, time.Now(), l.NewID)
 		}
-		r := *v.Recovery()
+		c, r := *v.Cluster(), *v.Recovery()
 		r.Started, r.Err, c.Recovery = false, datacall.Clip(err.Error()), &r
 		return []store.Change{store.PutCluster(&c)}
 	})
@@ -126,7 +112,7 @@ func (l *Loop) recover(ctx context.Context) {
 }
 
 func (l *Loop) prepareNodes(ctx context.Context) error {
-	if err := l.edit(ctx, relabel); err != nil {
+	if err := l.edit(ctx, func(v store.View) []store.Change { return append(relabel(v), moveRegistry(v)...) }); err != nil {
 		return err
 	}
 	v := l.Store.View()
@@ -134,9 +120,9 @@ func (l *Loop) prepareNodes(ctx context.Context) error {
 	if target == nil {
 		return fmt.Errorf("the target %s has been removed: add it again", v.Recovery().Target)
 	}
-	for _, path := range PossibleRepositories(v, target) { // there may be backups that are newer than the state
-		if _, err := l.sync(ctx, l.Restic.Open(target.Repository(path)), target); err != nil {
-			l.Log.Warn("cannot list the backups of a repository", "repository", path, "err", err) // its restores will report the error
+	if !target.ReadOnly { // from now on, the former swarm must not prune what is being restored
+		if err := l.owner().Check(ctx, target.Name); err != nil {
+			l.Log.Warn("cannot take the target over; each backup tries again", "target", target.Name, "err", err) // it may be full
 		}
 	}
 	repo := l.Restic.Open(target.Repository(cluster.SwarmRepository))
@@ -171,41 +157,80 @@ func relabel(v store.View) (changes []store.Change) {
 	return changes
 }
 
-// Restores returns the writes that restore the newest backups, and keep tasks from starting without them. A volume whose
-// host has survived and joined again stays as it is. A service with a dump starts empty.
+// moveRegistry returns the write that ties the swarm's registry to the node with the name of its former one, or else to
+// a manager. Its constraint names a node by its id.
+func moveRegistry(v store.View) []store.Change {
+	old := v.ServiceByName(cluster.RegistryService)
+	if old == nil {
+		return nil
+	}
+	for _, former := range v.Recovery().Nodes {
+		at := slices.Index(cluster.ConstraintsOf(old.Spec), "node.id=="+former.ID)
+		to := slices.IndexFunc(v.Nodes(), func(n *cluster.Node) bool { return n.Hostname() == former.Hostname && !n.Down() })
+		if to < 0 {
+			to = slices.IndexFunc(v.Nodes(), func(n *cluster.Node) bool { return n.Manager != nil && !n.Down() })
+		}
+		if at < 0 || to < 0 {
+			continue
+		}
+		s, spec, placement := *old, *old.Spec, *old.Spec.TaskTemplate.Placement
+		placement.Constraints = slices.Clone(placement.Constraints)
+		placement.Constraints[at] = "node.id==" + v.Nodes()[to].ID
+		spec.TaskTemplate.Placement, s.Spec = &placement, &spec
+		return []store.Change{store.Services.Update(&s)}
+	}
+	return nil
+}
+
+// Restores returns the writes that end a recovery: they restore its backups, and keep tasks from starting without them.
+// A service with a dump starts empty. A volume whose host has survived and joined again stays as it is, unless the user
+// has gone back in time.
 func Restores(v store.View, now time.Time, newID func() string) (changes []store.Change) {
-	volumes := map[string]*cluster.LocalVolume{}
-	for _, b := range newest(v) {
-		s := v.ServiceByName(b.Service)
-		t := &cluster.Transfer{ID: newID(), Source: cluster.FromBackup, Backup: b.ID, Prefer: b.Node, Services: []string{s.ID}}
-		for _, volume := range b.Volumes {
-			// Restore the volume unless its home is a node of the swarm and has a copy.
-			if o := v.EditVolume(volume.Name); o.CopyOn(o.Home) == nil || v.Node(o.Home) == nil {
-				if c := o.CopyOn(o.Home); c != nil {
-					t.Prefer = c.Hostname
-				}
-				o.Awaited, volumes[o.Name] = true, o
-				volume.Original = volume.Name
-				t.Volumes = append(t.Volumes, volume)
+	r, c := chosen(v), *v.Cluster()
+	c.Recovery, c.UnloadedDumps = nil, map[string][]string{}
+	for id, dumps := range v.Cluster().UnloadedDumps { // of an earlier recovery
+		if v.Service(id) != nil && !slices.ContainsFunc(r.Restores, func(x cluster.PlannedRestore) bool { return slices.Contains(x.Services, id) }) {
+			c.UnloadedDumps[id] = dumps
+		}
+	}
+	awaited, empty := map[string]bool{}, map[string]bool{}
+	for _, restore := range r.Restores {
+		b := store.Backups.Get(v, restore.Backup) // nil if its target was removed; the transfer then fails with that reason
+		isDump, survivors := b != nil && b.Kind == cluster.BackupDump, 0
+		t := &cluster.Transfer{ID: newID(), Source: cluster.FromBackup, Backup: restore.Backup}
+		t.Services = slices.DeleteFunc(slices.Clone(restore.Services), func(id string) bool { return v.Service(id) == nil })
+		for _, volume := range restore.Volumes {
+			o := v.EditVolume(volume.Name)
+			survived := o.CopyOn(o.Home) != nil && v.Node(o.Home) != nil && !o.Missing()
+			switch {
+			case survived && r.Until.IsZero():
+				survivors++
+				continue
+			case isDump:
+				empty[o.Name] = o.Version > 0 && !slices.ContainsFunc(o.Copies, func(c cluster.VolumeCopy) bool { return v.Node(c.NodeID) != nil })
+				continue
+			case survived:
+				t.From = o.Home
 			}
+			awaited[o.Name], t.Volumes = true, append(t.Volumes, volume)
+			t.Prefer = cmp.Or(t.Prefer, hostOf(v, cmp.Or(b, &cluster.Backup{}), volume))
 		}
 		if len(t.Volumes) > 0 {
 			changes = append(changes, store.Transfers.Create(t.In(cluster.TransferRequested, now)))
 		}
-		if b.Kind != cluster.BackupDump {
-			continue
-		}
-		for _, task := range replicas(v, s) {
-			for _, u := range slot.Uses(v, task) {
-				if u.Volume != nil && volumes[u.Name] == nil && v.Node(u.Volume.Home) == nil {
-					volumes[u.Name] = v.EditVolume(u.Name)
-					volumes[u.Name].Home = ""
-				}
-			}
+		if isDump && len(t.Services) > 0 && (survivors == 0 || survivors < len(restore.Volumes)) {
+			c.UnloadedDumps[t.Services[0]] = append(c.UnloadedDumps[t.Services[0]], b.ID)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(volumes)) {
-		changes = append(changes, store.PutVolume(volumes[name]))
+	for _, name := range slices.Sorted(maps.Keys(awaited)) {
+		o := v.EditVolume(name)
+		o.Awaited = true
+		changes = append(changes, store.PutVolume(o))
 	}
-	return changes
+	for _, name := range slices.Sorted(maps.Keys(empty)) {
+		if empty[name] {
+			changes = append(changes, store.LocalVolumes.Delete(v.LocalVolume(name)))
+		}
+	}
+	return append(changes, store.PutCluster(&c))
 }

@@ -98,7 +98,12 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 		wakeAt = reconcile.Sooner(wakeAt, at)
 	}
 	ofTargets, at := swarmBackups(now, v)
+	maps.Copy(ofTargets, unfinishedPassphrases(v))
+	maps.Copy(byKind[health.Data], unloadedDumps(v))
+	maps.DeleteFunc(byKind[health.Backup], func(service, _ string) bool { return !expectsBackups(v, service) })
 	l.Health.Replace(health.SwarmBackup, ofTargets)
+	l.Health.Replace(health.TargetOwner, displacedTargets(v))
+	l.Health.Replace(health.Drill, drill(v))
 	l.Health.Replace(health.Recovery, recovery(v))
 	l.Health.Replace(health.Receiver, failingReceivers(v))
 	l.Health.Replace(health.SwarmPlugin, failingPlugins(v))

@@ -56,7 +56,7 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 			return p.now.Add(time.Minute) // that program may be removed
 		}
 	}
-	if s == nil || s.Paused {
+	if s == nil || s.Paused || p.v.Cluster().InDrill() {
 		p.suspend(svc, svc.CronjobZone)
 		return time.Time{}
 	}

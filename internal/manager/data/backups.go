@@ -158,7 +158,7 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 	for _, s := range v.Services() {
 		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) {
 			serviceRuns, err := runsOfService(v, s)
-			if err = cmp.Or(err, backup.AwaitsDump(v, s)); err != nil { // the other services are still backed up
+			if err = cmp.Or(err, store.AwaitsDump(v, s)); err != nil { // the other services are still backed up
 				serviceRuns = []*cluster.Backup{{Kind: cluster.BackupVolumes, Service: s.Spec.Name, State: cluster.BackupFailed, Err: err.Error()}}
 			}
 			runs = append(runs, serviceRuns...)

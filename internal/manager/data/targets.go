@@ -8,13 +8,16 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/backup"
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/cronspec"
@@ -45,59 +48,162 @@ func (a *API) targets(context.Context, none) ([]cluster.TargetStatus, error) {
 }
 
 func targetStatus(v store.View, t *cluster.BackupTarget) cluster.TargetStatus {
-	return cluster.TargetStatus{
+	status := cluster.TargetStatus{
 		Name: t.Name, URL: t.URL, Schedule: t.Schedule, Check: cmp.Or(t.Check, never), HostKey: restic.Fingerprint(t.HostKey),
 		MinKeep: t.Floor().String(), ReadOnly: t.ReadOnly, Default: v.Target("") == nil || v.Target("").ID == t.ID,
 	}
+	if t.Displaced {
+		status.Owner = t.Owner.String()
+	}
+	return status
 }
 
-// PutTarget adds a target after it has tried it, or changes the one of that name.
+// PutTarget adds a target after it has tried it, or changes the one of that name. A target of another swarm becomes
+// read-only, unless the request takes it over.
 func (a *API) PutTarget(ctx context.Context, r cluster.TargetRequest) (cluster.TargetStatus, error) {
 	return calls.Ask(ctx, a.calls, "backup.target.put", r, a.putTarget)
 }
 
 func (a *API) putTarget(ctx context.Context, r cluster.TargetRequest) (status cluster.TargetStatus, err error) {
-	t := &cluster.BackupTarget{
-		ID: ident.New(), Name: r.Name, TargetAccess: r.TargetAccess, Passphrase: r.Passphrase, ReadOnly: r.ReadOnly,
-		Schedule: cmp.Or(r.Schedule, "@hourly"), Check: cmp.Or(r.Check, "@weekly"),
-	}
 	v := a.calls.Store.View()
-	if err := cmp.Or(checkFormat(v), checkTarget(t)); err != nil {
+	t, err := requestedTarget(v, r)
+	if err != nil {
 		return status, err
 	}
-	old := v.Target(t.Name)
+	old := store.BackupTargets.Named(v, t.Name)
+	repo, id, err := a.tryTarget(ctx, t, old == nil && !t.ReadOnly && (r.TakeOver || !v.Cluster().InDrill()))
+	if err != nil {
+		return status, err
+	}
+	if old != nil && !isTarget(old, t, id) {
+		return status, errs.Conflictf("the target %s exists with other backups: remove it first", t.Name)
+	}
+	snapshots, err := repo.Snapshots(ctx)
+	if err != nil {
+		return status, errs.Invalidf("%s: %s", t.URL, datacall.Clip(err.Error()))
+	}
+	if err := a.edit(ctx, func(v store.View) ([]store.Change, error) { return storeTarget(v, *t, old, r.TakeOver, snapshots) }); err != nil {
+		return status, err
+	}
+	var rekeyed []string
+	if r.NewPassphrase != "" {
+		rekeyed, err = a.changePassphrase(ctx, t.Name, r.Passphrase, r.NewPassphrase)
+	} else if stored := a.calls.Store.View().Target(t.Name); stored != nil && !stored.ReadOnly && (old == nil || old.ReadOnly || r.TakeOver) {
+		if err = a.owner().Check(ctx, t.Name); err != nil {
+			err = fmt.Errorf("the target is saved, but skep cannot write to it yet: %w", err)
+		}
+	}
+	v = a.calls.Store.View()
+	status = targetStatus(v, cmp.Or(v.Target(t.Name), t))
+	status.Rekeyed = rekeyed
+	return status, err
+}
+
+func (a *API) owner() backup.Ownership {
+	return backup.Ownership{Store: a.calls.Store, Restic: a.Restic, Edit: func(ctx context.Context, f func(store.View) []store.Change) error {
+		if len(f(a.calls.Store.View())) == 0 {
+			return nil
+		}
+		return a.edit(ctx, func(v store.View) ([]store.Change, error) { return f(v), nil })
+	}}
+}
+
+// requestedTarget returns the target that a request asks for. Its ReadOnly is the user's wish, whoever owns the target.
+func requestedTarget(v store.View, r cluster.TargetRequest) (_ *cluster.BackupTarget, err error) {
+	t := cluster.BackupTarget{ID: ident.New(), Name: r.Name, Schedule: "@hourly", Check: "@weekly"}
+	old := store.BackupTargets.Named(v, r.Name)
 	if old != nil {
-		t.MinKeep, t.TakenOver = old.MinKeep, old.TakenOver
+		t = *old
+		t.Check, t.ReadOnly = cmp.Or(t.Check, never), t.ReadOnly && !t.Displaced && !r.TakeOver
+	}
+	if r.URL != "" && strings.TrimRight(r.URL, "/") != t.URL {
+		t.TargetAccess = cluster.TargetAccess{URL: r.URL}
+	}
+	t.AccessKey, t.SecretKey, t.Region = cmp.Or(r.AccessKey, t.AccessKey), cmp.Or(r.SecretKey, t.SecretKey), cmp.Or(r.Region, t.Region)
+	t.CACert, t.SSHKey, t.HostKey = cmp.Or(r.CACert, t.CACert), cmp.Or(r.SSHKey, t.SSHKey), cmp.Or(r.HostKey, t.HostKey)
+	for _, optional := range []*string{&t.Region, &t.CACert} {
+		if *optional == cluster.NoValue {
+			*optional = ""
+		}
+	}
+	t.Schedule, t.Check = cmp.Or(r.Schedule, t.Schedule), cmp.Or(r.Check, t.Check)
+	if r.NewPassphrase == "" {
+		t.Passphrase = cmp.Or(r.Passphrase, t.Passphrase)
+	}
+	if r.ReadOnly != nil {
+		t.ReadOnly = *r.ReadOnly
 	}
 	if r.MinKeep != "" {
 		if t.MinKeep, err = labels.ParseRetention(r.MinKeep); err != nil {
-			return status, errs.Invalidf("--min-keep: %v", err)
+			return nil, errs.Invalidf("--min-keep: %v", err)
 		}
 	}
-	if old != nil && old.URL == t.URL {
-		t.HostKey = cmp.Or(t.HostKey, old.HostKey)
+	switch {
+	case old == nil && (r.URL == "" || r.NewPassphrase != ""):
+		return nil, errs.NotFoundf("backup target %.255s not found: to add it, give its URL and its current passphrase", r.Name)
+	case r.TakeOver && t.ReadOnly:
+		return nil, errs.Invalidf("--take-over cannot be used with --read-only")
+	case (r.TakeOver || r.MinKeep+r.NewPassphrase != "") && v.Format() < store.FormatSixth:
+		return nil, errs.Unavailablef("--take-over, --min-keep and --new-passphrase-file need a newer skep on every manager")
+	case r.NewPassphrase != "":
+		err = checkPassphrase(r.NewPassphrase)
 	}
-	if err := a.tryTarget(ctx, t, old == nil && !t.ReadOnly); err != nil {
-		return status, err
+	return &t, cmp.Or(checkFormat(v), err, checkTarget(&t))
+}
+
+// storeTarget returns the writes that store a requested target, and decides whether the swarm writes to it. old is the
+// version that the request is based on, or nil. snapshots are those of its repository with the state.
+func storeTarget(v store.View, t cluster.BackupTarget, old *cluster.BackupTarget, takeOver bool, snapshots []restic.Snapshot) ([]store.Change, error) {
+	all, c := store.BackupTargets.List(v), *v.Cluster()
+	if i := slices.IndexFunc(all, func(x *cluster.BackupTarget) bool { return x.Name != t.Name && bytes.Equal(x.Secret, t.Secret) }); i >= 0 {
+		return nil, errs.Conflictf("this is the target %s", all[i].Name)
 	}
-	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
-		for _, other := range store.BackupTargets.List(v) {
-			if same := bytes.Equal(other.Secret, t.Secret); same && other.Name != t.Name {
-				return nil, errs.Conflictf("this is the target %s", other.Name)
-			} else if !same && other.Name == t.Name {
-				return nil, errs.Conflictf("the target %s exists with other backups: remove it first", t.Name)
-			}
+	switch current := v.Target(t.Name); {
+	case (current == nil) != (old == nil) || current != nil && current.Version != old.Version:
+		return nil, errs.Conflictf("the target %s has changed meanwhile: try again", t.Name)
+	case old == nil && len(all) >= maxTargets:
+		return nil, errs.Conflictf("a swarm can have %d backup targets", maxTargets)
+	}
+	found, writes := backup.OwnerIn(snapshots), old != nil && !old.ReadOnly
+	foreign := found.Token != c.BackupToken && (!writes || found.Serial >= t.Owner.Serial)
+	if found.Serial == 0 { // it is new, or its swarm runs skep 1.1
+		foreign = c.Drill || t.Displaced || !writes && !slices.Contains([]string{"", c.ID}, lastWriter(snapshots))
+	}
+	var changes []store.Change
+	switch {
+	case takeOver && foreign:
+		backup.Claim(&c, &t, found, time.Now())
+		t.TakenOver = time.Now().UTC()
+		fallthrough
+	case takeOver:
+		c.Drill, t.Displaced = false, false
+		changes = append(changes, store.PutCluster(&c))
+	case foreign && !t.ReadOnly:
+		t.ReadOnly, t.Displaced, t.Owner = true, true, found
+	default:
+		t.Displaced = false
+	}
+	if old == nil {
+		return append(changes, store.BackupTargets.Create(&t)), nil
+	}
+	return append(changes, store.BackupTargets.Update(&t)), nil
+}
+
+// lastWriter returns the id of the swarm with the newest state among snapshots, or "".
+func lastWriter(snapshots []restic.Snapshot) string {
+	for _, s := range slices.Backward(snapshots) {
+		if isState(s) {
+			return swarmOf(s)
 		}
-		if old := v.Target(t.Name); old != nil {
-			t.ID, t.Meta = old.ID, old.Meta
-			return []store.Change{store.BackupTargets.Update(t)}, nil
-		}
-		if len(store.BackupTargets.List(v)) >= maxTargets {
-			return nil, errs.Conflictf("a swarm can have %d backup targets", maxTargets)
-		}
-		return []store.Change{store.BackupTargets.Create(t)}, nil
-	})
-	return targetStatus(a.calls.Store.View(), t), err
+	}
+	return ""
+}
+
+func checkPassphrase(phrase string) error {
+	if utf8.RuneCountInString(phrase) < minPassphrase || strings.ContainsFunc(phrase, unicode.IsControl) || strings.TrimSpace(phrase) != phrase {
+		return errs.Invalidf("the passphrase must be one line of at least %d characters, without spaces at its ends", minPassphrase)
+	}
+	return nil
 }
 
 // checkTarget validates a new target, and brings it into the form in which it is stored.
@@ -105,9 +211,8 @@ func checkTarget(t *cluster.BackupTarget) error {
 	if !cluster.ValidVolumeName(t.Name) || len(t.Name) > 64 {
 		return errs.Invalidf("the name of a target has 2 to 64 letters, digits, _, . and -")
 	}
-	if utf8.RuneCountInString(t.Passphrase) < minPassphrase || strings.ContainsFunc(t.Passphrase, unicode.IsControl) ||
-		strings.TrimSpace(t.Passphrase) != t.Passphrase {
-		return errs.Invalidf("the passphrase must be one line of at least %d characters, without spaces at its ends", minPassphrase)
+	if err := checkPassphrase(t.Passphrase); err != nil {
+		return err
 	}
 	if _, err := cronspec.Parse(t.Schedule, ""); err != nil {
 		return errs.Invalidf("--schedule: %v", err)
@@ -120,15 +225,13 @@ func checkTarget(t *cluster.BackupTarget) error {
 	return restic.CheckAccess(&t.TargetAccess)
 }
 
-// tryTarget opens a target, and initializes an empty one if create is set. If the target is a path, it checks that all
-// nodes that are up have it.
-func (a *API) tryTarget(ctx context.Context, t *cluster.BackupTarget, create bool) error {
+// tryTarget is like openTarget. If the target is a path, it also checks that all nodes that are up have it.
+func (a *API) tryTarget(ctx context.Context, t *cluster.BackupTarget, create bool) (repo *restic.Repo, id string, err error) {
 	if st, err := os.Stat(t.URL); restic.IsPath(&t.TargetAccess) && (err != nil || !st.IsDir()) {
-		return errs.Invalidf("the leader has no directory %s: a path must be a share that is mounted on all nodes", t.URL)
+		return nil, "", errs.Invalidf("the leader has no directory %s: a path must be a share that is mounted on all nodes", t.URL)
 	}
-	repo, err := openTarget(ctx, a.Restic, t, create)
-	if err != nil || !restic.IsPath(&t.TargetAccess) {
-		return err
+	if repo, id, err = openTarget(ctx, a.Restic, t, create); err != nil || !restic.IsPath(&t.TargetAccess) {
+		return repo, id, err
 	}
 	for _, n := range a.calls.Store.View().Nodes() {
 		if !n.Up() || n.SupportedFormat < store.FormatFifth {
@@ -136,16 +239,17 @@ func (a *API) tryTarget(ctx context.Context, t *cluster.BackupTarget, create boo
 		}
 		req := datacall.Request{Op: datacall.Find, Repository: cluster.Repository{TargetAccess: repo.TargetAccess, Path: repo.Path}}
 		if _, err := a.Nodes.Call(ctx, n, req, nil, nil); err != nil {
-			return errs.Invalidf("a path must be a share that is mounted on all nodes: %v", err)
+			return nil, "", errs.Invalidf("a path must be a share that is mounted on all nodes: %v", err)
 		}
 	}
-	return nil
+	return repo, id, nil
 }
 
-// openTarget opens the repository with the state, and sets the target's Secret and HostKey.
-func openTarget(ctx context.Context, runner *restic.Runner, t *cluster.BackupTarget, create bool) (*restic.Repo, error) {
-	repo := runner.Open(t.Repository(cluster.SwarmRepository))
-	id, err := repo.ID(ctx)
+// openTarget returns the repository with the state and its id, and sets the target's Secret and HostKey. It initializes
+// an empty target if create is set.
+func openTarget(ctx context.Context, runner *restic.Runner, t *cluster.BackupTarget, create bool) (repo *restic.Repo, id string, err error) {
+	repo = runner.Open(t.Repository(cluster.SwarmRepository))
+	id, err = repo.ID(ctx)
 	if restic.Code(err) == restic.CodeNoRepository && create {
 		if err = repo.Init(ctx); err == nil {
 			id, err = repo.ID(ctx)
@@ -153,18 +257,33 @@ func openTarget(ctx context.Context, runner *restic.Runner, t *cluster.BackupTar
 	}
 	switch {
 	case restic.Code(err) == restic.CodeNoRepository:
-		return nil, errs.Invalidf("%s has no backups of skep", t.URL)
+		return nil, "", errs.Invalidf("%s has no backups of skep", t.URL)
 	case restic.Code(err) == restic.CodeWrongPassword:
-		return nil, errs.Invalidf("%s has backups with another passphrase", t.URL)
+		return nil, "", errs.Invalidf("%s has backups with another passphrase", t.URL)
 	case err != nil:
-		return nil, errs.Invalidf("%s: %s", t.URL, datacall.Clip(err.Error()))
+		return nil, "", errs.Invalidf("%s: %s", t.URL, datacall.Clip(err.Error()))
 	}
-	// Nodes get passwords that are derived from Secret. PBKDF2 makes it expensive to guess the passphrase from them.
-	if t.Secret, err = pbkdf2.Key(sha256.New, t.Passphrase, []byte(id), 600_000, 32); err != nil {
-		return nil, fmt.Errorf("deriving a key: %w", err)
+	t.Secret, t.HostKey = deriveSecret(t.Passphrase, id), repo.HostKey
+	return repo, id, nil
+}
+
+// deriveSecret returns BackupTarget.Secret for the id of the repository with the state. PBKDF2 makes it expensive to guess
+// the passphrase from the passwords that nodes get.
+func deriveSecret(passphrase, id string) []byte {
+	secret, err := pbkdf2.Key(sha256.New, passphrase, []byte(id), 600_000, 32)
+	if err != nil {
+		panic(err) // only for an invalid length
 	}
-	t.HostKey = repo.HostKey
-	return repo, nil
+	return secret
+}
+
+// isTarget reports whether a stored target is the one that was opened, also if its passphrase has been changed since. id
+// is that of the repository with the state.
+func isTarget(stored, opened *cluster.BackupTarget, id string) bool {
+	if stored.Passphrase == opened.Passphrase {
+		return bytes.Equal(stored.Secret, opened.Secret)
+	}
+	return bytes.Equal(stored.Secret, deriveSecret(stored.Passphrase, id))
 }
 
 // RemoveTarget forgets a target. Its backups stay there.

@@ -39,7 +39,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	wake, stop := l.Store.Watch(store.KindService)
+	wake, stop := l.Store.Watch(store.KindService, store.KindCluster)
 	defer stop()
 	answers, services := map[image]answer{}, reconcile.ServiceSet{Has: involved}
 	for {

@@ -44,6 +44,9 @@ func involved(s *cluster.Service) bool {
 // are the involved ones in v.
 func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo,
 	ask map[image]time.Duration, wakeAt time.Time) {
+	if v.Cluster().InDrill() {
+		return nil, nil, time.Time{}
+	}
 	ask = map[image]time.Duration{}
 	// busy means that the update of a service to a followed image is under way, so the other services wait. That
 	// includes the time in which the new spec is stored and has no update status yet.

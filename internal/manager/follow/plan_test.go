@@ -203,3 +203,13 @@ func TestARollbackOfATagWithoutADigestLeavesTheNewImage(t *testing.T) {
 	w.run(5 * time.Hour)
 	w.has("web", "nginx:1@"+first)
 }
+
+func TestADrillFollowsNoImage(t *testing.T) {
+	w := newWorld(t)
+	w.create("web", "nginx:1@"+second)
+	c := *w.st.View().Cluster()
+	c.Drill = true
+	w.write(store.PutCluster(&c))
+	w.run(3 * time.Hour)
+	w.has("web", "nginx:1@"+second)
+}

@@ -106,6 +106,10 @@ func storageChanges(v store.View, r cluster.StorageRequest, now time.Time) ([]st
 			return []store.Change{store.GatewayFiles.Delete(f)}, nil
 		}
 	case cluster.StorageLock:
+		// Each order, and each change of the account, needs a lock. The queue after those of the CA only writes statuses.
+		if v.Cluster().InDrill() && r.Key != status.QueueLock(status.Queues) {
+			return nil, errs.Conflictf("the swarm is a drill, and orders no certificates")
+		}
 		return acquireLock(v, r.Key, r.Holder, now)
 	case cluster.StorageUnlock:
 		if l := store.GatewayLocks.Get(v, r.Key); l != nil && l.Holder == r.Holder {

@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/gateway/feed"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
@@ -48,5 +49,15 @@ func TestGatewayStorage(t *testing.T) {
 	}
 	if files := filesBelow(v, "a/"); len(files) != 2 || files[0].Version <= files[1].Version {
 		t.Errorf("%d files below a/, or the last write has not the highest version", len(files))
+	}
+}
+
+func TestADrillGivesNoLockForOrders(t *testing.T) {
+	s := newState(t)
+	c := *s.View().Cluster()
+	c.Drill = true
+	s.apply(store.PutCluster(&c))
+	if _, err := storageChanges(s.View(), cluster.StorageRequest{Op: cluster.StorageLock, Key: status.QueueLock(0), Holder: "a"}, time.Now()); err == nil {
+		t.Error("a gateway got the lock")
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/backup"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -143,6 +144,7 @@ func checkComplete(v store.View) error {
 
 // Restore creates a swarm from a backup, with this host as its only manager. It only uses the
 // addresses in req. Other nodes reconnect if they find a manager at an address that they know.
+// The swarm takes over the backup targets that the state owns.
 func (n *Node) Restore(ctx context.Context, r io.Reader, req api.InitRequest) (nodeID string, err error) {
 	if err := n.checkNoSwarm(); err != nil { // before reading a large backup
 		return "", err
@@ -150,6 +152,12 @@ func (n *Node) Restore(ctx context.Context, r io.Reader, req api.InitRequest) (n
 	st, note, err := readBackup(r)
 	if err != nil {
 		return "", err
+	}
+	v, now := st.View(), time.Now()
+	c := *v.Cluster()
+	changes := backup.Succeed(v, &c, now)
+	if err := st.Apply(v.Index()+1, store.Entry{At: now, Changes: append(changes, store.PutCluster(&c))}); err != nil {
+		return "", errs.Invalidf("the backup cannot be restored: %v", err)
 	}
 	err = n.do(ctx, func(run context.Context) error {
 		nodeID, err = n.restore(run, st, note, req)

@@ -31,13 +31,12 @@ func (n *Node) Recover(ctx context.Context, req cluster.RecoveryRequest) (plan c
 	if err != nil {
 		return plan, err
 	}
-	v, now := st.View(), time.Now()
-	c := *v.Cluster()
-	plan, changes, err := lostSwarm.Begin(v, &c)
-	if err != nil || req.DryRun {
+	if plan, err = lostSwarm.Prepare(ctx, st); err != nil || req.DryRun {
 		return plan, err
 	}
-	changes = append(changes, control.ForgetNodes(v, &c, now)...)
+	v, now := st.View(), time.Now()
+	c := *v.Cluster()
+	changes := control.ForgetNodes(v, &c, now)
 	if err := st.Apply(v.Index()+1, store.Entry{At: now, Changes: append(changes, store.PutCluster(&c))}); err != nil {
 		return plan, errs.Invalidf("the backup cannot be restored: %v", err)
 	}

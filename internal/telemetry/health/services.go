@@ -40,6 +40,12 @@ var (
 var (
 	// SwarmBackup is about a backup target. The detail is as for Backup.
 	SwarmBackup = Kind{"swarm-backup", slog.LevelWarn, aboutTarget + "%[1]s: %[2]s; see 'skep backup ls --all'"}
+	// TargetOwner is about a backup target that this swarm should write to. The detail describes its owner.
+	TargetOwner = Kind{"target-owner", slog.LevelWarn, aboutTarget + "%[1]s is not backed up, nor is any service there: the target " +
+		"belongs to %[2]s; to write to it from this swarm, run 'skep backup target add --take-over %[1]s', or to only read it, use --read-only"}
+	// Drill is about the swarm. The detail is the command that ends the drill.
+	Drill = Kind{"drill", slog.LevelWarn, "%[1]s is a drill: it makes no backups, runs no schedules, follows no images, sends no alerts " +
+		"and orders no certificates; to make it the real swarm, run '%[2]s'"}
 	// Receiver is about a receiver of alerts. Its error is for admins only.
 	Receiver = Kind{"alert-receiver", slog.LevelWarn, aboutReceiver + "%[1]s: %[2]s; see 'skep alert receivers'"}
 	// SwarmPlugin is about a managed plugin. The detail lists nodes.
@@ -87,7 +93,7 @@ func ServiceOf(warning string) (name, text string) {
 func (b *Board) DropServices() {
 	b.change(func() []transition {
 		maps.DeleteFunc(b.all, func(k key, _ Condition) bool {
-			return slices.Contains(ServiceKinds(), k.kind) || slices.Contains([]Kind{SwarmBackup, Recovery, Receiver, SwarmPlugin}, k.kind)
+			return slices.Contains(ServiceKinds(), k.kind) || slices.Contains([]Kind{SwarmBackup, TargetOwner, Drill, Recovery, Receiver, SwarmPlugin}, k.kind)
 		})
 		return nil
 	})

@@ -1,0 +1,26 @@
+package store
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// AwaitsDump returns an error if a restore of the swarm has started a service empty, and no user has confirmed since that
+// its dump is loaded. Dumps of the empty service would expire the one that it needs.
+func AwaitsDump(v View, s *cluster.Service) error {
+	if v.Cluster() == nil || len(v.Cluster().UnloadedDumps[s.ID]) == 0 {
+		return nil
+	}
+	var hints []string
+	for _, id := range v.Cluster().UnloadedDumps[s.ID] {
+		if b := Backups.Get(v, id); b != nil {
+			hints = append(hints, cluster.LoadDumpHint(s.Spec.Name, b))
+		}
+	}
+	if len(hints) == 0 {
+		hints = []string{"load a dump, and then run 'skep backup run " + s.Spec.Name + "'"}
+	}
+	return errors.New("it started empty when the swarm was restored: " + strings.Join(hints, "; "))
+}
