@@ -21,8 +21,8 @@ import (
 )
 
 // populate runs the scripts in testdata/stored for a release, with that release's command line. They write
-// their files to dir.
-func (f *fleet) populate(bin, commit, dir string, ca *authority) {
+// their files to dir, and get the further variables in vars.
+func (f *fleet) populate(bin, commit, dir string, ca *authority, vars []string) {
 	f.t.Helper()
 	if err := os.Symlink(bin, filepath.Join(dir, "skep")); err != nil {
 		f.t.Fatal(err)
@@ -38,7 +38,7 @@ func (f *fleet) populate(bin, commit, dir string, ca *authority) {
 		if _, err := os.Stat(script); err != nil {
 			continue // the release has no script of its own
 		}
-		if r := f.exec(env, "bash", "-x", script); r.exit != 0 {
+		if r := f.exec(append(env, vars...), "bash", "-x", script); r.exit != 0 {
 			f.t.Fatalf("%s: exit %d\n%s%s", script, r.exit, r.out, r.err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -46,8 +47,18 @@ func upgrade(t *testing.T, commit, bin string) {
 	f.do("m1", "service create --detach --name web --replicas 3 --publish 8080:80 skep/whoami")
 	f.running("m1", "web", 3)
 	dir, ca := t.TempDir(), f.newAuthority("m1", 0)
-	f.populate(bin, commit, dir, ca)
+	var data *storedData
+	var vars []string
+	if all := releases(t); slices.Index(all, commit) > slices.Index(all, release100) {
+		data = f.newStoredData()
+		vars = data.env(f)
+	}
+	f.populate(bin, commit, dir, ca, vars)
 	f.settle("m1")
+	checkData := func() {}
+	if data != nil {
+		checkData = data.remember(f)
+	}
 	var checks []func()
 	var l *ledger
 	if _, err := os.Stat(filepath.Join(dir, "operator")); err == nil { // the release has grants, and all else of 1.0.0
@@ -107,6 +118,7 @@ func upgrade(t *testing.T, commit, bin string) {
 		l.checkVolumeUsers(f, 1)
 	}
 	f.checkStillUsable()
+	checkData()
 	if commit[:7] == "0adf334" {
 		f.staysEditable()
 	}
