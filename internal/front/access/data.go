@@ -1,8 +1,11 @@
 package access
 
 import (
+	"context"
 	"slices"
 	"sync"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/confine"
@@ -17,7 +20,7 @@ func (r *Request) Rights() *cluster.ClientRights {
 }
 
 // showData returns the client's part of a list of volumes, transfers or backups, or nil for another type.
-func (r view) showData(answer any) any {
+func (r view) showData(ctx context.Context, answer any) any {
 	var unavailable error // set if this node has just ceased to be a manager
 	stacks := sync.OnceValue(func() []string {
 		var c Swarm
@@ -40,6 +43,12 @@ func (r view) showData(answer any) any {
 		return each(filter(v, func(b *cluster.Backup) bool { return r.id.Owns(b.Labels) }), func(b cluster.Backup) cluster.Backup {
 			if !r.id.Role.Includes(cluster.RoleLogs) {
 				b.Output = ""
+			}
+			if r.id.Scoped() && b.Owner != "" && b.Owner != b.Service { // its volumes may have gone to another stack
+				services, _ := r.allServices(ctx) // after an error the client owns none
+				if !slices.ContainsFunc(services, func(s swarm.Service) bool { return s.Spec.Name == b.Owner && r.id.Owns(s.Spec.Labels) }) {
+					b.Owner = ""
+				}
 			}
 			return b
 		})

@@ -121,7 +121,7 @@ func (r view) showList(ctx context.Context, answer any) any {
 			return slices.ContainsFunc(mine, func(c container.Summary) bool { return c.ImageID == i.ID })
 		})
 	}
-	return r.showData(answer)
+	return r.showData(ctx, answer)
 }
 
 // filter returns a new list with the objects for which mine returns true.

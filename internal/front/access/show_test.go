@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -49,5 +50,18 @@ func TestListsLeaveOutTheVolumesOfALongerStack(t *testing.T) {
 	got, err := Show(t.Context(), r, []cluster.NodeVolume{{Name: "shop_prod_data"}, {Name: "shop_db_data"}})
 	if err != nil || len(got) != 1 || got[0].Name != "shop_db_data" {
 		t.Errorf("the client of shop sees %v, %v", got, err)
+	}
+}
+
+func TestBackupsDoNotNameTheServicesOfOthers(t *testing.T) {
+	shop := map[string]string{cluster.LabelStack: "shop"}
+	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{}, nil }}
+	r := g.Begin(&Identity{"shop", cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/backups")
+	r.services = []swarm.Service{{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "shop_new", Labels: shop}}}}
+	for owner, want := range map[string]string{"shop_db": "shop_db", "shop_new": "shop_new", "shop_prod_db": ""} {
+		got, err := Show(t.Context(), r, []cluster.Backup{{Service: "shop_db", Owner: owner, Labels: shop}})
+		if err != nil || len(got) != 1 || got[0].Owner != want {
+			t.Errorf("with the owner %s: %+v, %v", owner, got, err)
+		}
 	}
 }
