@@ -164,18 +164,17 @@ func (r *tutorial) loseServer(l *laptop) {
 	}
 }
 
-// TestSwarmUpgrade makes a locked swarm of the newest release through sudo, and upgrades it while a service runs.
+// TestSwarmUpgrade makes a locked swarm of 1.0.0 through sudo, and upgrades it while a service runs.
 func TestSwarmUpgrade(t *testing.T) {
 	t.Parallel()
-	all := releases(t)
-	old := release(t, all[len(all)-1])
+	old := release(t, release100)
 	l := newServers(t, "a", "b", "c", "d")
 	packages, version := l.publishThis()
 	l.skep("machine", "ssh", "d", "sh", "-c", "ln -s "+skepBin()+" "+skepBin()+"d /usr/local/bin; systemctl restart skep")
 	l.prints("d", "swarm init", "Swarm initialized")
-	l.shows("skep node add --role manager"+l.publish("old", "1.1.0", old, old)+"ssh://deploy@a ssh://deploy@b", "The swarm is ready.")
+	l.shows("skep node add --role manager"+l.publish("old", "1.0.0", old, old)+"ssh://deploy@a ssh://deploy@b", "The swarm is ready.")
 	l.inside("c", old+" install")
-	l.prints("c", "version", "1.1.0")
+	l.prints("c", "version", "1.0.0")
 	l.do("a", "gateway enable --no-acme")
 	l.do("a", "service create -d --no-resolve-image --name web --mode global skep/whoami")
 	l.fails("skep node add ssh://deploy@c ssh://root@d", "d: it is in another swarm", "Nothing was changed.")
@@ -189,7 +188,7 @@ func TestSwarmUpgrade(t *testing.T) {
 	upgrade += " ssh://deploy@c"
 	l.inside("a", ": >/run/skep.broken")
 	l.fails(upgrade, "b: runs skep "+version, "node a: installing", "Job for skep.service failed", "The upgrade has stopped.")
-	l.prints("c", "version -f {{.Server.Version}}", "1.1.0")
+	l.prints("c", "version -f {{.Server.Version}}", "1.0.0")
 	l.inside("a", "rm /run/skep.broken")
 	l.shows(upgrade+" --dry-run", "A backup is made first")
 	l.interrupt(upgrade, "a: runs skep")
