@@ -21,7 +21,8 @@ type Backup struct {
 	// Owner is the name of the service to which the backup belongs now, or "" if there is none. It differs from Service
 	// after a rename. It is not stored: only the API's list has it.
 	Owner string `json:",omitempty"`
-	// Swarm is the id of the swarm that has made the snapshot. It is empty if that is this one.
+	// Swarm is the id of the swarm that has made the snapshot. It is empty if that is this one, and not a
+	// restored copy of it.
 	Swarm string `json:",omitempty"`
 	// Slot tells the backups of one service apart: the number of the replica, or the host name for a global service.
 	Slot    string           `json:",omitempty"`

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"regexp"
 	"time"
 
@@ -141,4 +142,19 @@ type TargetStatus struct {
 	Owner string `json:",omitempty"`
 	// Rekeyed lists the repositories that have NewPassphrase, in the answer to a request with one.
 	Rekeyed []string `json:",omitempty"`
+}
+
+// BecomeCopy makes the swarm a restored copy of itself, which needs a BackupToken of its own.
+func (c *Cluster) BecomeCopy(now time.Time) {
+	if c.BackupToken != "" {
+		ancestors := map[string]time.Time{c.BackupToken: now.UTC()}
+		maps.Copy(ancestors, c.Ancestors)
+		c.BackupToken, c.Ancestors = "", ancestors
+	}
+}
+
+// Wrote reports whether a snapshot with the swarm's id is part of its history, and not of that of a restored copy, which
+// has the same ids. token is the BackupToken of its writer, and is empty if that had none.
+func (c *Cluster) Wrote(token string, at time.Time) bool {
+	return token == "" || token == c.BackupToken || !at.After(c.Ancestors[token])
 }

@@ -55,6 +55,8 @@ type Cluster struct {
 	// BackupToken identifies the swarm in the marks of backup targets. Unlike ID, it differs in each restored copy. It is
 	// empty until the swarm first claims a target.
 	BackupToken string `json:",omitempty"`
+	// Ancestors has the BackupToken of each swarm from which this one was restored, with the time of that restore.
+	Ancestors map[string]time.Time `json:",omitempty"`
 	// Drill means that the swarm is a restored copy that must not act for the original: it writes to no target, runs no
 	// schedule, follows no image, sends no alert and orders no certificate.
 	Drill bool `json:",omitempty"`

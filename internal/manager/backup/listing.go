@@ -25,6 +25,9 @@ const maxUnlisted = 5000
 // tags returns the tags of the snapshot of a run. With them, it can be listed again without the store.
 func tags(v store.View, b *cluster.Backup) []string {
 	all := []string{"swarm=" + v.Cluster().ID, "kind=" + string(b.Kind)}
+	if token := v.Cluster().BackupToken; token != "" {
+		all = append(all, "writer="+token)
+	}
 	if b.OfService() {
 		all = append(all, "service="+b.Service, "slot="+strings.ReplaceAll(b.Slot, ",", "_"))
 	}
@@ -91,7 +94,7 @@ func backupOf(v store.View, s *restic.Snapshot, repository string) *cluster.Back
 		Added: s.Summary.Added, Requested: s.Time.UTC(), Started: s.Time.UTC(), Ended: s.Time.UTC(), Service: tag("service"), Slot: tag("slot"),
 		Image: tag("image"),
 	}
-	if tag("swarm") != v.Cluster().ID {
+	if tag("swarm") != v.Cluster().ID || !v.Cluster().Wrote(tag("writer"), s.Time) {
 		b.Swarm = cmp.Or(tag("swarm"), "unknown")
 	}
 	for _, name := range s.Tag("volume") {

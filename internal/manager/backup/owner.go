@@ -56,7 +56,7 @@ func Claim(c *cluster.Cluster, t *cluster.BackupTarget, found cluster.OwnerMark,
 // Succeed returns the writes by which a swarm that is restored from the state in v takes over the targets of that state.
 // It changes c, which the caller stores. A swarm that has taken over a target since that state may keep it.
 func Succeed(v store.View, c *cluster.Cluster, now time.Time) (changes []store.Change) {
-	c.BackupToken = ""
+	c.BecomeCopy(now)
 	for _, old := range store.BackupTargets.List(v) {
 		if t := *old; !t.ReadOnly {
 			Claim(c, &t, cluster.OwnerMark{Serial: max(t.Owner.Serial, 1)}, now) // the former swarm may have claimed it since

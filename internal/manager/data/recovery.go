@@ -182,7 +182,8 @@ func (s *LostSwarm) list(ctx context.Context, t *cluster.BackupTarget, path stri
 // are those that were found, by target.
 func (s *LostSwarm) succeed(v store.View, r *cluster.Recovery, marks map[string]cluster.OwnerMark) (changes []store.Change) {
 	c, now := *v.Cluster(), time.Now()
-	c.Recovery, c.Drill, c.BackupToken = r, s.request.ReadOnly, ""
+	c.BecomeCopy(now)
+	c.Recovery, c.Drill = r, s.request.ReadOnly
 	for _, old := range store.BackupTargets.List(v) {
 		t := *old
 		switch {
