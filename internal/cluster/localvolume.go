@@ -7,6 +7,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -30,7 +31,8 @@ type LocalVolume struct {
 	Kept bool `json:",omitempty"`
 	// Replica is nil for a volume that specs refer to by its name.
 	Replica *ReplicaMount `json:",omitempty"`
-	// Anchor describes the image and a named volume of the service of Replica. A renamed service is recognized by it.
+	// Anchor is "IMAGE VOLUME:PATH", for the first named volume of the service of Replica. A renamed service is recognized
+	// by it, and the two volumes move together.
 	Anchor string `json:",omitempty"`
 	// Left is the former Home, if a task has started elsewhere without the data. ID remains that of the data on Left.
 	Left string `json:",omitempty"`
@@ -69,6 +71,8 @@ type VolumeCopy struct {
 	VolumeID string            `json:",omitempty"`
 	Kept     bool              `json:",omitempty"`
 	Labels   map[string]string `json:",omitempty"`
+	// SealedBy is the id of the transfer that kept containers from mounting it at the time of the report, or "".
+	SealedBy string `json:",omitempty"`
 	// External means that the data is not on the node's disk: the volume has a plugin or mount options.
 	External bool `json:",omitempty"`
 }
@@ -119,6 +123,9 @@ func (o *LocalVolume) Missing() bool {
 	return c == nil || c.ID != o.Copy
 }
 
+// AnchoredAt reports whether Anchor describes the volume of a name.
+func (o *LocalVolume) AnchoredAt(name string) bool { return strings.Contains(o.Anchor, " "+name+":") }
+
 // Directory returns ReplicaMount.Directory, or "" for a volume that has data. o may be nil.
 func (o *LocalVolume) Directory() string {
 	if o == nil || o.Replica == nil {
@@ -159,6 +166,7 @@ type ReportedVolume struct {
 	Name, ID string
 	VolumeID string        `json:",omitempty"`
 	Kept     bool          `json:",omitempty"`
+	SealedBy string        `json:",omitempty"`
 	Replica  *ReplicaMount `json:",omitempty"`
 	Labels   map[string]string
 	External bool

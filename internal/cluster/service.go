@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -46,4 +47,16 @@ func DNSRR(spec *swarm.ServiceSpec) bool {
 // Job reports whether a service is a job, whose tasks end when they are done.
 func Job(spec *swarm.ServiceSpec) bool {
 	return spec != nil && (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil)
+}
+
+// ImageName returns the image of a spec without its tag and digest.
+func ImageName(spec *swarm.ServiceSpec) string {
+	if spec.TaskTemplate.ContainerSpec == nil {
+		return ""
+	}
+	name, _, _ := strings.Cut(spec.TaskTemplate.ContainerSpec.Image, "@")
+	if at := strings.LastIndexAny(name, ":/"); at >= 0 && name[at] == ':' {
+		return name[:at]
+	}
+	return name
 }

@@ -30,7 +30,7 @@ func addLabelFlags(service *cobra.Command) {
 				usage += `; "" removes it`
 			}
 			cmd.Flags().String(f.Flag, "", usage)
-			if f.Name == labels.Follow || f.Name == labels.KeepData { // these flags may be given without a value
+			if f.Name == labels.Follow || f.Name == labels.KeepData || f.Name == labels.ShareData { // these flags may be given without a value
 				cmd.Flags().Lookup(f.Flag).NoOptDefVal = "true"
 			}
 		}

@@ -37,7 +37,7 @@ const (
 	keepFor  = 35 * 24 * time.Hour
 	// statePatience is how long a backup of the state waits for those of services.
 	statePatience = 10 * time.Minute
-	// startPatience is how long a backup waits for the tasks to start after a move or restore.
+	// startPatience is how long a backup waits for the tasks to start.
 	startPatience = 2 * time.Minute
 	// maxDumps is how many dumps run on a node at a time.
 	maxDumps = 4
@@ -376,6 +376,13 @@ func (p *planner) locate(b *cluster.Backup) (reason string) {
 			if current.Slot == b.Slot && current.Kind == b.Kind && current.Repository == b.Repository {
 				b.NodeID, b.Volumes, b.Dumped, b.Uncovered = current.NodeID, current.Volumes, current.Dumped, current.Uncovered
 			}
+		}
+		// The anonymous volumes of a replica may be unknown until its task has a container.
+		if slices.ContainsFunc(replicas(p.v, s), func(t *cluster.Task) bool {
+			return slotOf(p.v, t) == b.Slot && t.ID != "" && t.Active() && t.Status.State < cluster.StateReady && t.Status.Err == ""
+		}) && p.within(b.Requested, startPatience) {
+			p.again = reconcile.Sooner(p.again, p.now.Add(time.Second)) // tasks do not wake this loop
+			return cluster.WaitsFor + "its task"
 		}
 	}
 	if n := p.v.Node(b.NodeID); n != nil {

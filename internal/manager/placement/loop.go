@@ -58,7 +58,7 @@ func (l *Loop) Run(ctx context.Context) error {
 }
 
 // work returns the goroutines that should run beside the plan, by a key that identifies each: one for each transfer
-// that has begun and is busy, and one for each chore and each outdated mark on a node that is up.
+// that has begun and is busy, and one for each chore and each repair on a node that is up.
 func (l *Loop) work(v store.View) map[string]func(context.Context) {
 	work := map[string]func(context.Context){}
 	for _, t := range store.Transfers.List(v) {
@@ -76,23 +76,35 @@ func (l *Loop) work(v store.View) map[string]func(context.Context) {
 		if o.Copy == "" || o.Hold != nil || o.Awaited || !n.Up() || n.SupportedFormat < store.FormatSixth {
 			continue
 		}
-		if o.Missing() || c != nil && c.ID == o.Copy && (c.VolumeID != o.IDOn(n.ID) || c.Kept != o.Kept) {
-			work[fmt.Sprint(o.Name, " ", o.Version)] = func(ctx context.Context) { l.mark(ctx, n, o) }
+		if req := repair(v, o, c); req.Op != "" {
+			work[fmt.Sprint(o.Name, " ", o.Version)] = func(ctx context.Context) { l.callOnce(ctx, n, req) }
 		}
 	}
 	return work
 }
 
-// mark has a node store the id of a volume, and whether it is kept. The loop repeats it until the node reports both, and
-// so also finds a missing volume whose disk has been mounted.
-func (l *Loop) mark(ctx context.Context, n *cluster.Node, o *cluster.LocalVolume) {
-	volume := cluster.TransferVolume{Name: o.Name, ID: o.IDOn(n.ID)}
-	if o.Missing() {
-		volume.ID = "" // the node keeps the id that it has
+// repair returns the request that makes the copy c on a volume's home match its record. Op is empty if it does. c may be
+// nil.
+func repair(v store.View, o *cluster.LocalVolume, c *cluster.VolumeCopy) datacall.Request {
+	req := datacall.Request{Volumes: []cluster.TransferVolume{{Name: o.Name}}, Copy: o.Copy, Keep: o.Kept}
+	switch {
+	case o.Missing(): // this finds it when its disk has been mounted
+		req.Op = datacall.Mark
+	case c == nil || c.ID != o.Copy:
+	case c.VolumeID != o.IDOn(o.Home) || c.Kept != o.Kept:
+		req.Op, req.Volumes[0].ID = datacall.Mark, o.IDOn(o.Home)
+	case c.SealedBy != "": // the chores of a failed move go with a node that is removed, and its host may join again
+		if t := store.Transfers.Get(v, c.SealedBy); t == nil || t.Phase == cluster.TransferFailed {
+			req.Op, req.Transfer = datacall.Cancel, c.SealedBy
+		}
 	}
-	req := datacall.Request{Op: datacall.Mark, Volumes: []cluster.TransferVolume{volume}, Copy: o.Copy, Keep: o.Kept}
+	return req
+}
+
+// callOnce makes a call and waits. The loop repeats it until the node's report shows its effect.
+func (l *Loop) callOnce(ctx context.Context, n *cluster.Node, req datacall.Request) {
 	if _, err := l.Nodes.Call(ctx, n, req, nil, nil); err != nil && ctx.Err() == nil {
-		l.Log.Debug("cannot mark a volume, will retry", "volume", o.Name, "err", err)
+		l.Log.Debug("cannot update a volume on its node, will retry", "volume", req.Volumes[0].Name, "err", err)
 	}
 	reconcile.Sleep(ctx, retryAfter)
 }

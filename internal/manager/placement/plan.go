@@ -234,6 +234,11 @@ func Together(v store.View, services []*cluster.Service, from string, names []st
 	// Repeat until no volume is added: each new one may belong to further tasks.
 	for known := 0; known < len(names); {
 		known = len(names)
+		for _, o := range v.ReplicaVolumes("") { // also if their service is removed or has no replica now
+			if o.Home == from && !o.Missing() && !slices.Contains(names, o.Name) && slices.ContainsFunc(names, o.AnchoredAt) {
+				names = append(names, o.Name)
+			}
+		}
 		for _, s := range services {
 			for _, t := range v.TasksOf(s.ID) {
 				// Only active replicas count that are on the node or have none yet. Tasks of global services never move.

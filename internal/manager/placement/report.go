@@ -58,8 +58,11 @@ func recordCopy(v store.View, n *cluster.Node, o *cluster.LocalVolume, r cluster
 	c := cluster.VolumeCopy{
 		NodeID: n.ID, Hostname: n.Hostname(), ID: r.ID, Kept: r.Kept, Labels: cluster.OwnerLabels(r.Labels), External: r.External,
 	}
-	if volumeID.MatchString(r.VolumeID) { // it becomes a tag of snapshots
+	if validID.MatchString(r.VolumeID) { // it becomes a tag of snapshots
 		c.VolumeID = r.VolumeID
+	}
+	if validID.MatchString(r.SealedBy) {
+		c.SealedBy = r.SealedBy
 	}
 	o.Copies = append(slices.DeleteFunc(o.Copies, onNode(n.ID)), c)
 	rejoin(v, o)
@@ -68,7 +71,7 @@ func recordCopy(v store.View, n *cluster.Node, o *cluster.LocalVolume, r cluster
 	}
 }
 
-var volumeID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
+var validID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
 
 // runsReplica reports whether a node has or had a task of a replica. Any other node could attract that replica with a volume.
 func runsReplica(v store.View, n *cluster.Node, r *cluster.ReplicaMount) bool {
@@ -82,8 +85,8 @@ func sameCopy(a, b *cluster.VolumeCopy) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return a.ID == b.ID && a.VolumeID == b.VolumeID && a.Kept == b.Kept && a.Hostname == b.Hostname && a.External == b.External &&
-		maps.Equal(a.Labels, b.Labels)
+	return a.ID == b.ID && a.VolumeID == b.VolumeID && a.Kept == b.Kept && a.SealedBy == b.SealedBy && a.Hostname == b.Hostname &&
+		a.External == b.External && maps.Equal(a.Labels, b.Labels)
 }
 
 // Forget returns the write for a user's removal of a volume from a node that has left the swarm or has lost the volume.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -308,8 +309,8 @@ func (r *run) commit(ctx context.Context) error {
 	})
 }
 
-// identifyResult gives o the ids of the data that a transfer puts in place. If that renames a volume, it returns the write
-// that frees the former name.
+// identifyResult gives o the ids of the data that a transfer puts in place. If that renames a volume, it returns the writes
+// that free the former name.
 func identifyResult(v store.View, t *cluster.Transfer, volume cluster.TransferVolume, o *cluster.LocalVolume) []store.Change {
 	if o.Copy = t.ID; t.Source != cluster.FromNode || o.Left == "" {
 		o.ID = volume.ID
@@ -320,13 +321,22 @@ func identifyResult(v store.View, t *cluster.Transfer, volume cluster.TransferVo
 	if c := o.CopyOn(t.To); c != nil && !t.Reinstalls() {
 		o.Copy = c.ID
 	}
-	if former := v.EditVolume(volume.Original); former.Home != "" {
-		o.Kept = o.Kept || former.Kept
-		giveUp(former)
-		former.Replica, former.Service = nil, ""
-		return []store.Change{store.PutVolume(former)}
+	former := v.EditVolume(volume.Original)
+	if former.Home == "" {
+		return nil
 	}
-	return nil
+	o.Kept = o.Kept || former.Kept
+	giveUp(former)
+	former.Replica, former.Service = nil, ""
+	changes := []store.Change{store.PutVolume(former)}
+	for _, x := range v.ReplicaVolumes("") { // the service under its new name inherits these too
+		if x.AnchoredAt(former.Name) && x.Name != o.Name && x.Name != former.Name {
+			anchored := *x
+			anchored.Anchor = strings.Replace(x.Anchor, " "+former.Name+":", " "+o.Name+":", 1)
+			changes = append(changes, store.PutVolume(&anchored))
+		}
+	}
+	return changes
 }
 
 // settleEarlier returns the writes that keep earlier transfers of the volumes from touching the new data. A source that

@@ -53,22 +53,10 @@ func Fits(spec *swarm.ServiceSpec, r *cluster.ReplicaMount) bool {
 func Anchor(v DataView, t *cluster.Task) string {
 	for _, u := range Uses(v, t) {
 		if u.Own && u.Writes && (u.Volume == nil || u.Volume.Replica == nil) {
-			return ImageName(v.SpecOf(t.ServiceID, t.SpecVersion).Spec) + " " + u.Name + ":" + u.Target
+			return cluster.ImageName(v.SpecOf(t.ServiceID, t.SpecVersion).Spec) + " " + u.Name + ":" + u.Target
 		}
 	}
 	return ""
-}
-
-// ImageName returns the image of a spec without its tag and digest.
-func ImageName(spec *swarm.ServiceSpec) string {
-	if spec.TaskTemplate.ContainerSpec == nil {
-		return ""
-	}
-	name, _, _ := strings.Cut(spec.TaskTemplate.ContainerSpec.Image, "@")
-	if at := strings.LastIndexAny(name, ":/"); at >= 0 && name[at] == ':' {
-		return name[:at]
-	}
-	return name
 }
 
 // Inherited returns the volumes that pass to the replica of a task, as they must be written: those of the service before

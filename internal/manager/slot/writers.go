@@ -69,7 +69,7 @@ func Twin(v DataView, s *cluster.Service, services []*cluster.Service) (twin *cl
 	for _, other := range services {
 		b := other.Spec.TaskTemplate.ContainerSpec
 		if s.CreatedAt.Sub(other.CreatedAt) < oneDeploy || !runs(other) ||
-			ImageName(other.Spec) != ImageName(s.Spec) || !slices.Equal(a.Command, b.Command) || !slices.Equal(a.Args, b.Args) {
+			cluster.ImageName(other.Spec) != cluster.ImageName(s.Spec) || !slices.Equal(a.Command, b.Command) || !slices.Equal(a.Args, b.Args) {
 			continue
 		}
 		for _, u := range FirstUses(v, other) {

@@ -45,7 +45,7 @@ func (k Keeper) Report() (report cluster.VolumeReport, err error) {
 		if _, anonymous := r.Labels[Anonymous]; !anonymous && validName.MatchString(r.Name) {
 			present[cluster.FirstVolumeID(r.Name, r.id())] = true
 			report.Volumes = append(report.Volumes, cluster.ReportedVolume{
-				Name: r.Name, ID: r.id(), VolumeID: r.VolumeID, Kept: r.Kept, Replica: r.Replica,
+				Name: r.Name, ID: r.id(), VolumeID: r.VolumeID, Kept: r.Kept, SealedBy: r.sealer(), Replica: r.Replica,
 				Labels: cluster.OwnerLabels(r.Labels), External: !r.onDisk(),
 			})
 		}
@@ -82,8 +82,14 @@ func (k Keeper) noteRemoval(r record) (undo func()) {
 	return func() { _ = os.Remove(note) }
 }
 
-// Check returns errdefs.ErrUnavailable unless this host has the copy of a volume with an id.
-func (k Keeper) Check(name, copyID string) error {
+// Check returns errdefs.ErrUnavailable unless this host has the copy of a volume with an id. The swarm then gets a report,
+// since the volume may have vanished unnoticed.
+func (k Keeper) Check(name, copyID string) (err error) {
+	defer func() {
+		if err != nil {
+			k.signal()
+		}
+	}()
 	switch r, err := k.Store.read(name); {
 	case errors.Is(err, fs.ErrNotExist):
 		return errs.Unavailablef("%svolume %s, which is missing on this node", cluster.WaitsFor, name)
@@ -97,7 +103,7 @@ func (k Keeper) Check(name, copyID string) error {
 
 // Mark stores the id of a volume and whether it is kept, if this host has the copy with copyID. An empty id changes none.
 func (k Keeper) Mark(ctx context.Context, name, copyID, id string, kept bool) error {
-	err := k.Store.edit(ctx, name, func(r record) error {
+	return k.Store.edit(ctx, name, func(r record) error {
 		if r.id() != copyID {
 			return nil
 		}
@@ -105,7 +111,6 @@ func (k Keeper) Mark(ctx context.Context, name, copyID, id string, kept bool) er
 		r.VolumeID, r.Kept = cmp.Or(id, r.VolumeID), kept
 		return k.Store.save(r)
 	})
-	return cmp.Or(err, k.Check(name, copyID))
 }
 
 // Attach returns the name of the volume for a mount of a replica. That is known if it is not empty, or else the volume that

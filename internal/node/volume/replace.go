@@ -33,6 +33,14 @@ type seal struct {
 
 func (r record) sealed() bool { return r.Sealed != nil && r.Sealed.Name == r.Name }
 
+// sealer returns the transfer that has sealed the volume, or "".
+func (r record) sealer() string {
+	if !r.sealed() {
+		return ""
+	}
+	return r.Sealed.Transfer
+}
+
 func (r record) sealedBy(transfer string) bool { return r.sealed() && r.Sealed.Transfer == transfer }
 
 // id distinguishes the volume from other volumes that this host has had under its name.
@@ -59,11 +67,7 @@ func (s *Store) Data(name string) (Data, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return Data{}, errs.NotFoundf("it has no volume %s", name)
 	}
-	d := Data{Path: s.dataOf(r), ID: r.id(), Labels: r.Labels, Immovable: r.checkOwned()}
-	if r.sealed() {
-		d.SealedBy = r.Sealed.Transfer
-	}
-	return d, err
+	return Data{Path: s.dataOf(r), ID: r.id(), Labels: r.Labels, SealedBy: r.sealer(), Immovable: r.checkOwned()}, err
 }
 
 func (s *Store) readLocal(name string) (record, error) {
@@ -128,6 +132,7 @@ func (s *Store) Unseal(ctx context.Context, name, transfer string) error {
 		if r.Sealed = r.Sealed.Before; transfer == "" {
 			r.Sealed = nil
 		}
+		defer Keeper{s}.signal()
 		return s.save(r)
 	})
 }
