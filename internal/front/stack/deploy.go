@@ -2,6 +2,7 @@ package stack
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -281,7 +282,7 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	plan.limitTo(f.revision)
 	plan.digestsResolved = f.resolve != resolveNever
 	plan.warnOfStorage(ctx, api)
-	if err := plan.checkPossible(); err != nil {
+	if err := cmp.Or(plan.checkPossible(), plan.checkRenames(ctx, docker, f.call, have)); err != nil {
 		return nil, nil, err
 	}
 	if err = plan.check(ctx, docker, f.call, have); err == nil && f.strict && len(plan.missingVolumes) > 0 {

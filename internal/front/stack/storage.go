@@ -12,7 +12,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // warnOfStorage adds warnings to the services that the plan writes, if their data may not be where users expect it.
@@ -27,8 +29,12 @@ func (p *Plan) warnOfStorage(ctx context.Context, api client.APIClient) {
 		}
 		c := s.Service.Spec.TaskTemplate.ContainerSpec
 		warnings := []string{s.Warning}
+		var imageVolumes map[string]struct{}
 		if image, err := api.ImageInspect(ctx, c.Image); err == nil && image.Config != nil {
-			warnings = append(warnings, uncovered(image.Config.Volumes, c.Mounts))
+			imageVolumes = image.Config.Volumes
+		}
+		if lost := uncovered(imageVolumes, c.Mounts); lost != "" && !keepsAnonymous(ctx, api, &s.Service.Spec) {
+			warnings = append(warnings, lost)
 		}
 		for _, m := range c.Mounts {
 			// Only a volume that this stack has named can collide, and with one _ its name cannot be another stack's.
@@ -45,15 +51,32 @@ func (p *Plan) warnOfStorage(ctx context.Context, api client.APIClient) {
 	}
 }
 
-// uncovered returns a warning if an image has volumes without a mount, or "".
+// uncovered returns a warning if a task gets anonymous volumes, by its mounts or by the volumes of its image, or "".
 func uncovered(volumes map[string]struct{}, mounts []mount.Mount) string {
+	const lost = ", so data there is lost when a task is replaced, unless the service has the label " + labels.KeepData + "=true"
 	paths := slices.DeleteFunc(slices.Sorted(maps.Keys(volumes)), func(dir string) bool {
 		return slices.ContainsFunc(mounts, func(m mount.Mount) bool { return path.Clean(m.Target) == path.Join("/", dir) })
 	})
-	if len(paths) == 0 {
-		return ""
+	if len(paths) > 0 {
+		return "no mount covers the image's VOLUME " + strings.Join(paths, ", ") + lost
 	}
-	return fmt.Sprintf("no mount covers the image's VOLUME %s, so data there is lost when a task is replaced", strings.Join(paths, ", "))
+	for _, m := range mounts {
+		if cluster.OnNodeDisk(m) && m.Source == "" {
+			return "the volume at " + m.Target + " has no name" + lost
+		}
+	}
+	return ""
+}
+
+// keepsAnonymous reports whether the anonymous volumes of a service outlast its tasks, or its labels say that they need not.
+func keepsAnonymous(ctx context.Context, api client.APIClient, spec *swarm.ServiceSpec) bool {
+	if o := labels.Parse(spec.Labels); o.KeepData != nil || o.Backup != "" {
+		return true
+	}
+	r := spec.Mode.Replicated
+	s, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
+	byDefault := labels.Parse(s.Swarm.Spec.Labels).KeepData
+	return err == nil && byDefault != nil && *byDefault && r != nil && (r.Replicas == nil || *r.Replicas <= 1)
 }
 
 // scopedBy returns the stack that has given a volume its name, or "".
