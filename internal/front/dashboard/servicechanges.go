@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/skep-dev/skep/internal/specs/labels"
+
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -74,10 +76,16 @@ func scaleService(ctx context.Context, v *visit) (*change, error) {
 	default:
 		return nil, errs.Invalidf("the service %s has a task on each node: constraints say on which", svc.Spec.Name)
 	}
-	return v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, &change{
+	c := &change{
 		Title: "Scale " + svc.Spec.Name, Button: "Scale", Commands: equivalentCommand("service", "scale", fmt.Sprintf("%s=%d", svc.Spec.Name, n)),
 		Said: fmt.Sprintf("%s is being scaled to %d", svc.Spec.Name, n),
-	})
+	}
+	if volumes := v.contendedVolumes(ctx, &spec); volumes != "" {
+		c.Warning = fmt.Sprintf("Can %d replicas safely write to %s at the same time? That destroys a database. The label %s=true "+
+			"declares it safe.", n, volumes, labels.ShareData)
+		c.Button, c.Danger = "Scale anyway", true
+	}
+	return v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, c)
 }
 
 func restartService(ctx context.Context, v *visit) (*change, error) {

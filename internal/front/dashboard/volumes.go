@@ -8,6 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/specs/labels"
+
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -144,7 +148,7 @@ func (s *source) drainedVolumes(ctx context.Context, nodeID, onDrain string) str
 	var volumes []string
 	for _, o := range all {
 		if o.NodeID == nodeID && o.OnDrain == onDrain {
-			volumes = append(volumes, o.Name+" ("+joinNames(o.Services)+")")
+			volumes = append(volumes, cmp.Or(o.Directory, o.Name)+" ("+joinNames(o.Services)+")")
 		}
 	}
 	return strings.Join(volumes, ", ")
@@ -152,10 +156,30 @@ func (s *source) drainedVolumes(ctx context.Context, nodeID, onDrain string) str
 
 // drainWarning says which data a drain would leave on a node. It returns "" if there is none.
 func (s *source) drainWarning(ctx context.Context, nodeID string) string {
-	volumes := s.drainedVolumes(ctx, nodeID, cluster.DrainLeaves)
-	if volumes == "" {
+	var warnings []string
+	if volumes := s.drainedVolumes(ctx, nodeID, cluster.DrainLeaves); volumes != "" {
+		warnings = append(warnings, "A drain leaves the data of these volumes behind, and their services start elsewhere without it: "+
+			volumes+". 'skep service update --keep-data' before the drain takes the data along.")
+	}
+	if directories := s.drainedVolumes(ctx, nodeID, cluster.DrainStays); directories != "" {
+		warnings = append(warnings, "A drain does not move these directories, so their services stay: "+directories+".")
+	}
+	return strings.Join(warnings, " ")
+}
+
+// contendedVolumes lists the kept volumes to which several replicas of a spec would write, unless it declares that safe.
+func (s *source) contendedVolumes(ctx context.Context, spec *swarm.ServiceSpec) string {
+	o, r := labels.Parse(spec.Labels), spec.Mode.Replicated
+	if r == nil || r.Replicas == nil || *r.Replicas < 2 || o.ShareData || o.KeepData != nil && !*o.KeepData {
 		return ""
 	}
-	return "A drain leaves the data of these volumes behind, and their services start elsewhere without it: " + volumes +
-		". 'skep service update --keep-data' before the drain takes the data along."
+	all, _ := s.nodeVolumes(ctx) // the label alone keeps a volume too
+	var names []string
+	for _, m := range cluster.NamedVolumes(spec) {
+		kept := o.KeepData != nil || slices.ContainsFunc(all, func(v cluster.NodeVolume) bool { return v.Name == m.Source && v.Kept })
+		if kept && !m.ReadOnly && !strings.Contains(m.Source, ".Task.") {
+			names = append(names, m.Source)
+		}
+	}
+	return strings.Join(names, ", ")
 }

@@ -78,6 +78,20 @@ func TestADrainNamesTheDataThatItLeavesBehind(t *testing.T) {
 	contains(t, plan, "without it: uploads (shop_web).", "move with their services: orders (shop_db).")
 }
 
+func TestASecondWriterOnAKeptVolumeIsAQuestion(t *testing.T) {
+	for mount, asks := range map[string]bool{`"Source":"orders"`: true, `"Source":"orders","ReadOnly":true`: false, `"Source":"uploads"`: false} {
+		d := swarmWithVolumes()
+		d.answers["/services/s1"] = `{"ID":"s1","Spec":{"Name":"shop_db","Mode":{"Replicated":{"Replicas":1}},
+			"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Type":"volume","Target":"/data",` + mount + `}]}}}}`
+		b := open(t, d)
+		b.get("/ui/volumes")
+		_, plan := b.send("/ui/services/s1/scale", url.Values{"replicas": {"2"}})
+		if contains(t, plan, "Scale shop_db"); strings.Contains(plan, "Can 2 replicas safely write to") != asks {
+			t.Errorf("with %s the page asks: %t", mount, !asks)
+		}
+	}
+}
+
 func TestConditionsOfDataAreShown(t *testing.T) {
 	d := swarmOfTwo()
 	d.answers["/info"] = `{"Name":"manager1","Warnings":["WARNING: service shop_web: it runs without its data",
