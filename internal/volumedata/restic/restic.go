@@ -22,6 +22,8 @@ type Runner struct {
 	Program func() (string, error)
 	// CacheDir has restic's caches, which are encrypted. RunDir has keys while restic runs, and should be in memory.
 	CacheDir, RunDir string
+	// Substitute runs in place of the program, if it is not nil. Simulations set it.
+	Substitute func(ctx context.Context, repo cluster.Repository, args []string, in func(io.Writer) error, out io.Writer) error
 	// Background lowers the share of CPU and I/O of a process. It may be nil.
 	Background func(pid int)
 }

@@ -69,6 +69,9 @@ func (r *Repo) limits(c command) (failures int, stall time.Duration) {
 }
 
 func (r *Repo) run(ctx context.Context, c command) error {
+	if r.runner.Substitute != nil {
+		return r.runner.Substitute(ctx, r.Repository, c.args, c.write, c.stdout)
+	}
 	program, err := r.runner.Program()
 	if err != nil {
 		return err

@@ -1,0 +1,65 @@
+package durability
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/data"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/node/agent"
+	"github.com/skep-dev/skep/internal/node/dataserver"
+	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// This file has the wiring that packages daemon and membership do for a real host.
+
+func withVolumes(volumes *volume.Store, c agent.Config) agent.Config {
+	c.LocalVolumes = volume.Keeper{Store: volumes}
+	return c
+}
+
+func withMounts(c agent.Container, mounts []container.MountPoint) agent.Container {
+	c.Mounts = mounts
+	return c
+}
+
+func imageWithVolume() agent.Image { return agent.Image{Volumes: map[string]struct{}{imageVolume: {}}} }
+
+func reporter(send func(context.Context, cluster.VolumeReport) error) dataserver.Report { return send }
+
+func removeAnonymous(volumes *volume.Store, name string) {
+	_ = volumes.RemoveAnonymous(context.Background(), name) // another container may have it
+}
+
+func withoutFloor(t *cluster.BackupTarget) *cluster.BackupTarget {
+	t.MinKeep = labels.Retention{}
+	return t
+}
+
+func renameRequest(name string) cluster.MoveRequest { return cluster.MoveRequest{Name: name} }
+
+// recoverState returns the state from which `backup restore --all` starts a swarm, and its plan.
+func (w *world) recoverState(drill bool) (st *store.Store, plan cluster.RecoveryPlan, err error) {
+	ctx := context.Background()
+	lost, err := data.FindSwarm(ctx, w.bucket.runner(nil), cluster.RecoveryRequest{TargetAccess: targetAccess, Passphrase: passphrase, ReadOnly: drill})
+	if err != nil {
+		return nil, plan, err
+	}
+	var state bytes.Buffer
+	st = store.New()
+	w.must(lost.Write(ctx, &state))
+	w.must(st.Restore(&state))
+	if plan, err = lost.Prepare(ctx, st); err != nil {
+		return nil, plan, err
+	}
+	v := st.View()
+	c := *v.Cluster()
+	changes := control.ForgetNodes(v, &c, time.Now())
+	return st, plan, st.Apply(v.Index()+1, store.Entry{At: time.Now(), Changes: append(changes, store.PutCluster(&c))})
+}
