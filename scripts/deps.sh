@@ -63,6 +63,7 @@ if [ "${1:-}" = test ]; then
 	want knot /usr/sbin/knotd
 	want openssh-server /usr/sbin/sshd
 	want openssh-sftp-server /usr/lib/openssh/sftp-server
+	want sshfs sshfs
 	want openssh-client ssh
 	want xfsprogs /sbin/mkfs.xfs
 	want rsync rsync

@@ -221,7 +221,7 @@ reference_application() {
 
 # data takes databases through twenty backups and moves, and cuts the power at every step.
 data() {
-	SKEP_LONG=1 gotest -count=1 -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|PowerCutsLoseNoData)$' ./test/hosts
+	SKEP_LONG=1 gotest -count=1 -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|OrdinaryCommandsKeepEveryRow|PowerCutsLoseNoData)$' ./test/hosts
 }
 
 disks() { SKEP_LONG=1 gotest -count=1 -timeout 60m -run '^TestDisksNeverFill$' ./test/hosts; }
