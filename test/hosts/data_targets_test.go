@@ -257,13 +257,33 @@ func limitsBackups(f *fleet, share string) {
 	}
 }
 
-// TestADumpCommandRunsOnlyWhereItsAuthorMayExec has a volume that only its worker knows to be a path of the host.
-func TestADumpCommandRunsOnlyWhereItsAuthorMayExec(t *testing.T) {
+// TestBackupsOnAWorker covers what needs a node other than the leader.
+func TestBackupsOnAWorker(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1")
 	f.swarm([]string{"m1"}, []string{"w1"})
-	f.load("busybox", "w1")
+	f.load("busybox", "m1", "w1")
 	f.addShare("m1")
+	t.Run("author", func(t *testing.T) { checksDumpsLikeExec(f.in(t)) })
+	t.Run("drain", func(t *testing.T) { followsADrain(f.in(t)) })
+}
+
+// followsADrain drains a node while one backup runs there and another waits.
+func followsADrain(f *fleet) {
+	f.do("m1", "node update --availability pause m1")
+	f.createIdle("m1", "db", "--keep-data --backup @yearly --mount src=data,dst=/data")
+	f.do("m1", "node update --availability active m1")
+	f.do("m1", "exec db.1 sh -c", "echo rows >/data/file")
+	f.do("m1", "backup run --detach db") // it creates the repository first, which takes seconds
+	f.do("m1", "node update --availability drain w1")
+	f.do("m1", "backup run db")
+	if list := f.do("m1", "backup ls db"); strings.Contains(list, "failed") {
+		f.t.Errorf("the backups are:\n%s", list)
+	}
+}
+
+// checksDumpsLikeExec has a volume that only its worker knows to be a path of the host.
+func checksDumpsLikeExec(f *fleet) {
 	shop := f.tenant("m1", "shop")
 	f.do("m1", "access socket --role operate --stack shop "+shop.socket)
 	const stack = " --label com.docker.stack.namespace=shop "
@@ -273,6 +293,7 @@ func TestADumpCommandRunsOnlyWhereItsAuthorMayExec(t *testing.T) {
 	shop.do("service update --detach --backup @yearly shop_tool --backup-command", "touch /host/by-shop")
 	shop.denied("needs the role admin", "backup run shop_tool")
 	f.inside("w1", "test ! -e /run/hostonly/by-shop")
+	f.do("m1", "service rm shop_tool")
 }
 
 // TestLoseEveryServer deletes three hosts with the reference application, and brings it back from S3. Its images are in

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -204,6 +205,19 @@ func TestAKeptVolumeThatIsAnotherOneIsNotBackedUp(t *testing.T) {
 			t.Errorf("with the copy %s: %v", id, err)
 		}
 	}
+}
+
+func TestARunEndsAtItsTimeLimit(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.AddDatabase("db", "a", nightly, labels.BackupTimeout+"=5m")
+		r := &run{Loop: &Loop{Store: g.Store}, b: cluster.Backup{Kind: cluster.BackupDump, Service: "db"}}
+		ctx, cancel := r.withTimeout(g.t.Context())
+		defer cancel()
+		began := time.Now()
+		if <-ctx.Done(); time.Since(began) != 5*time.Minute || !strings.Contains(context.Cause(ctx).Error(), labels.BackupTimeout) {
+			g.t.Errorf("after %s: %v", time.Since(began), context.Cause(ctx))
+		}
+	})
 }
 
 func TestARunFromTheFutureDoesNotDisturbTheSchedule(t *testing.T) {
