@@ -37,9 +37,11 @@ type DiskDetails struct {
 	BuildCache int64 // without the layers of images
 	Containers int64 // what they have written to their own file systems
 	Volumes    int64
-	Logs       int64 // of containers
-	KeptLogs   int64 // of tasks whose containers are gone
-	// Reclaimable is the part of Images and BuildCache that the node removes when the disk is short.
+	// StillCopies are the copies of volumes that backups read, without the data that they share with the volumes.
+	StillCopies int64
+	Logs        int64 // of containers
+	KeptLogs    int64 // of tasks whose containers are gone
+	// Reclaimable is the part of Images, BuildCache and StillCopies that the node removes when the disk is short.
 	Reclaimable int64
 }
 

@@ -197,9 +197,9 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	group.Go(func() error { return hostDoctor.Watch(ctx) })
 	api := &httpapi.Server{
 		Host: host, Log: log.With("component", "httpapi"),
-		Events: parts.events, Engine: parts.engine, Images: parts.images, Builds: parts.builds, Volumes: parts.volumes, Networks: allNetworks(node, parts),
-		SwarmImages: parts.share,
-		Pooled:      parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
+		Events: parts.events, Engine: parts.engine, Images: parts.images, Volumes: parts.volumes, Networks: allNetworks(node, parts),
+		SwarmImages: parts.share, Builds: caches{parts.builds, parts.data.StillCopies()},
+		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Data: swarmData(node), Doctor: hostDoctor, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), ManagedPlugins: parts.plugins, SwarmPlugins: swarmPlugins{node},

@@ -2,16 +2,22 @@ package daemon
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"os"
 	"path"
 	"path/filepath"
+	"reflect"
 	"sync"
 
+	apibuild "github.com/moby/moby/api/types/build"
+
 	"github.com/skep-dev/skep/internal/front/httpapi"
+	"github.com/skep-dev/skep/internal/node/build"
 	"github.com/skep-dev/skep/internal/node/dataserver"
 	"github.com/skep-dev/skep/internal/node/engine/cgroup"
 	"github.com/skep-dev/skep/internal/node/runtime"
+	"github.com/skep-dev/skep/internal/node/volume/still"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
@@ -47,10 +53,36 @@ func newDataServer(c *Config, r *components, log *slog.Logger) *dataserver.Serve
 	if err := os.RemoveAll(runner.RunDir); err != nil {
 		log.Warn("cannot delete the keys of an interrupted backup", "err", err)
 	}
-	return dataserver.New(dataserver.Config{
+	server := dataserver.New(dataserver.Config{
 		VolumeRoot: filepath.Join(c.DataRoot, "volumes"), RunDir: filepath.Join(c.ExecRoot, "data"),
 		Volumes: r.volumes, Engine: r.engine, Images: r.images, Pull: r.share.Pull, Restic: runner, Log: log,
 	})
+	r.stores.Stills = server.StillCopies()
+	return server
+}
+
+// caches is the builder, whose prune also removes still copies. It is the only request of `system prune` for caches, also
+// with the docker command.
+type caches struct {
+	*build.Builder
+	stills *still.Copies
+}
+
+// Prune prunes the build cache and, unless opts has a filter or a limit, the still copies that no backup is using.
+func (c caches) Prune(ctx context.Context, opts build.PruneOptions) (apibuild.CachePruneReport, error) {
+	report, err := c.Builder.Prune(ctx, opts)
+	if err != nil || !reflect.DeepEqual(opts, build.PruneOptions{All: opts.All}) {
+		return report, err
+	}
+	for _, item := range c.stills.List(ctx, false) {
+		if dropped, err := c.stills.Drop(item.Name); err != nil {
+			return report, err
+		} else if dropped {
+			report.CachesDeleted = append(report.CachesDeleted, "still copy of volume "+item.Name)
+			report.SpaceReclaimed += uint64(item.Space)
+		}
+	}
+	return report, nil
 }
 
 // swarmData returns a function that returns the calls about volumes and backups, if node is a manager.

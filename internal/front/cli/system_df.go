@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"text/tabwriter"
 
 	dockercli "github.com/docker/cli/cli"
@@ -43,13 +44,13 @@ func showsDisks(docker command.Cli, df *cobra.Command) {
 
 func printDisks(out io.Writer, all []cluster.NodeDisk) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(w, "NODE\tSIZE\tFREE\tIMAGES\tBUILD CACHE\tCONTAINERS\tVOLUMES\tLOGS\tKEPT LOGS\tRECLAIMABLE")
+	fmt.Fprintln(w, "NODE\tSIZE\tFREE\tIMAGES\tBUILD CACHE\tCONTAINERS\tVOLUMES\tSTILL COPIES\tLOGS\tKEPT LOGS\tRECLAIMABLE")
 	for _, n := range all {
 		row := sanitize.Text(n.Hostname)
 		if d := n.Details; d == nil {
-			row += "\t-\t-\t-\t-\t-\t-\t-\t-\t-"
+			row += strings.Repeat("\t-", 10)
 		} else {
-			for _, size := range []int64{n.Size, n.Free, d.Images, d.BuildCache, d.Containers, d.Volumes, d.Logs, d.KeptLogs, d.Reclaimable} {
+			for _, size := range []int64{n.Size, n.Free, d.Images, d.BuildCache, d.Containers, d.Volumes, d.StillCopies, d.Logs, d.KeptLogs, d.Reclaimable} {
 				row += "\t" + humanSize(size)
 			}
 		}

@@ -23,18 +23,9 @@ const (
 )
 
 func (r *run) copyWhileRunning(ctx context.Context) error {
-	var sizing sync.WaitGroup
-	defer sizing.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	sizes := datacall.Request{Op: datacall.Sizes, Volumes: slices.Clone(r.t.Volumes)}
-	from := r.Store.View().Node(r.t.From)
-	sizing.Go(func() {
-		reply, _ := r.Nodes.Call(ctx, from, sizes, nil, nil) // the size is only for display
-		for _, size := range reply.Sizes {
-			r.progress.total.Add(size)
-		}
-	})
+	// An older node cannot measure. The receiver then only stops when its disk runs short.
+	reply, _ := r.Nodes.Call(ctx, r.Store.View().Node(r.t.From), datacall.Request{Op: datacall.Measure, Volumes: r.t.Volumes}, nil, nil)
+	r.progress.total.Store(reply.Size)
 	for before := int64(math.MaxInt64); r.passes < maxPasses; {
 		changed, err := r.pass(ctx, false)
 		if err != nil || changed < smallPass || changed > before/2 {
@@ -51,7 +42,11 @@ func (r *run) pass(ctx context.Context, sealed bool) (changed int64, err error) 
 	t := *r.t
 	t.Volumes = slices.Clone(t.Volumes)
 	for i := range t.Volumes {
-		reply, err := r.relay(ctx, datacall.Request{Transfer: t.ID, Volumes: t.Volumes[i : i+1], Pass: r.passes, Still: sealed})
+		req := datacall.Request{Transfer: t.ID, Volumes: t.Volumes[i : i+1], Pass: r.passes, Still: sealed}
+		if r.passes == 0 && i == 0 {
+			req.Size = r.progress.total.Load()
+		}
+		reply, err := r.relay(ctx, req)
 		if err != nil {
 			return 0, err
 		}

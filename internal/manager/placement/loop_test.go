@@ -73,7 +73,7 @@ func (w *world) connect(_ context.Context, node, _ string) (net.Conn, error) {
 			}
 		}
 		w.mu.Lock()
-		if req.Op != datacall.Sizes {
+		if req.Op != datacall.Measure {
 			w.calls++
 		}
 		err = w.onCall(node, req.Op, func() error { return w.step(node, req, &content) })
@@ -188,7 +188,7 @@ func TestAMoveLeavesOneWholeCopyWhicheverStepFails(t *testing.T) {
 			t.Run(fmt.Sprint(name, " step ", step), func(t *testing.T) {
 				simulate(t, func(w *world) {
 					w.onCall = func(_ string, op datacall.Op, do func() error) error {
-						if w.calls == step && op != datacall.Sizes {
+						if w.calls == step && op != datacall.Measure {
 							return fault(w, do)
 						}
 						return do()

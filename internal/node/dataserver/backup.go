@@ -1,17 +1,22 @@
 package dataserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-dev/skep/internal/disk/faultfs"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/engine/rootfs"
+	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
-	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 // backupStep does one step of a cluster.Backup.
@@ -24,31 +29,118 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 	for _, v := range req.Volumes {
 		names = append(names, v.Name)
 	}
-	var stored restic.Summary
+	switch direct := s.direct == req.Backup; {
+	case direct && req.Op == datacall.Freeze:
+		return reply, nil
+	case direct && req.Op == datacall.Upload:
+		return s.uploadDirectly(ctx, req, names)
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	s.interrupt.Store(&cancel)
+	s.stills.Hold(names, time.Time{})
 	switch req.Op {
 	case datacall.Stage:
-		s.frozenFor, err = "", s.stage(ctx, names)
+		s.frozenFor, s.direct = "", ""
+		var direct bool
+		if direct, err = s.roomForCopies(ctx, names); direct {
+			s.direct = req.Backup
+		} else if err == nil {
+			err = s.stage(ctx, names)
+		}
 	case datacall.Freeze:
 		s.frozenFor = ""
 		if reply.Pause, err = s.freeze(ctx, names, req.Pause); err == nil {
 			s.frozenFor = req.Backup
 		}
 	case datacall.Upload:
-		if s.frozenFor != req.Backup {
-			return reply, errors.New("the still copy is gone: its daemon has restarted")
-		}
-		stored, err = s.Restic.Open(req.Repository).Backup(ctx, req.Tags, s.stills.Dir(), names, req.Parent)
-	case datacall.Dump:
-		return s.dumpStep(ctx, req)
+		reply, err = s.uploadCopies(ctx, cancel, req, names)
 	default:
 		err = unknown(req.Op)
 	}
-	if err != nil && req.Op == datacall.Stage { // the disk may be full
+
+	needed := errors.Is(context.Cause(ctx), errRoomNeeded)
+	if needed && err != nil {
+		err = errRoomNeeded
+	}
+	if err != nil && (req.Op == datacall.Stage || needed) || s.direct == req.Backup { // the disk is short
 		for _, name := range names {
 			err = errors.Join(err, s.stills.Remove(name))
 		}
 	}
-	reply.Snapshot, reply.Size, reply.Changed = stored.Snapshot, stored.Size, stored.Added
+	if err != nil || req.Op == datacall.Upload {
+		names = nil
+	}
+	s.stills.Hold(names, time.Now().Add(nextStepWait))
+	return reply, err
+}
+
+// nextStepWait is how long still copies are held for the next step of their backup, which a lost leader never requests.
+const nextStepWait = 10 * time.Minute
+
+// upload stores the directories of the volumes in s.stills.Dir.
+func (s *Server) upload(ctx context.Context, req datacall.Request, names []string) (datacall.Reply, error) {
+	stored, err := s.Restic.Open(req.Repository).Backup(ctx, req.Tags, s.stills.Dir(), names, req.Parent)
+	reply := datacall.Reply{Snapshot: stored.Snapshot, Size: stored.Size, Changed: stored.Added}
+	if err == nil && len(names) > 1 {
+		reply.Sizes = map[string]int64{}
+		for _, name := range names {
+			reply.Sizes[name] = faultfs.TreeSize(filepath.Join(s.stills.Dir(), name))
+		}
+	}
+	return reply, err
+}
+
+// uploadCopies stores the still copies. It gives up if services meanwhile use half of the space that was left for them.
+func (s *Server) uploadCopies(ctx context.Context, cancel context.CancelCauseFunc, req datacall.Request, names []string) (datacall.Reply, error) {
+	if s.frozenFor != req.Backup || slices.ContainsFunc(names, func(name string) bool { return !s.stills.Complete(name) }) {
+		return datacall.Reply{}, errors.New("the still copy is gone: its daemon has restarted, or needed the disk space")
+	}
+	if d, err := s.disk(); err == nil && d.room() >= 0 {
+		defer s.watchDisk(ctx, 250*time.Millisecond, func(d disk) {
+			if d.free < d.floor/2 {
+				cancel(errRoomNeeded)
+			}
+		})()
+	}
+	return s.upload(ctx, req, names)
+}
+
+// readerTimeout is how long a container waits for restic to stop reading its volume. restic has been killed by then.
+const readerTimeout = 10 * time.Second
+
+// uploadDirectly stores volumes that no container uses. One that starts meanwhile ends restic before it gets its volume,
+// so that restic never reads what a container can change.
+func (s *Server) uploadDirectly(ctx context.Context, req datacall.Request, names []string) (reply datacall.Reply, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	ended := make(chan struct{})
+	defer close(ended)
+	sources := map[string]string{}
+	for _, name := range names {
+		used := fmt.Errorf("volume %s was used during its backup, and the disk has too little space for a still copy: "+
+			"keep its services scaled to 0 until the backup has ended", name)
+		data, release, err := volume.Lender{Store: s.Volumes}.Lend(ctx, name, func() {
+			cancel(used)
+			select {
+			case <-ended:
+			case <-time.After(readerTimeout):
+			}
+		})
+		if errdefs.IsUnavailable(err) {
+			return reply, used
+		} else if err != nil {
+			return reply, cmp.Or(context.Cause(ctx), err)
+		}
+		defer release()
+		sources[name] = data.Path
+	}
+	// The volumes appear where their copies would be, so that snapshots are the same either way.
+	err = rootfs.Beside(s.stills.Dir(), sources, func() (err error) {
+		reply, err = s.upload(ctx, req, names)
+		return err
+	})
 	return reply, err
 }
 

@@ -1,15 +1,14 @@
 package dataserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-
-	"github.com/docker/go-units"
-	"golang.org/x/sys/unix"
+	"time"
 
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
@@ -17,8 +16,6 @@ import (
 // fetch restores volumes of a snapshot as the incoming data of a transfer. Each write to out is the number of bytes
 // restored so far.
 func (s *Server) fetch(ctx context.Context, req datacall.Request, out io.Writer) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	dir := filepath.Join(s.Volumes.TransferDir(req.Transfer), "restored")
 	if err := errors.Join(os.RemoveAll(s.Volumes.TransferDir(req.Transfer)), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
@@ -27,14 +24,8 @@ func (s *Server) fetch(ctx context.Context, req datacall.Request, out io.Writer)
 	for _, v := range req.Volumes {
 		names = append(names, v.Original)
 	}
-	err := s.Restic.Open(req.Repository).Restore(ctx, req.Snapshot, names, dir, func(bytes int64) {
-		fmt.Fprint(out, bytes)
-		if err := checkRoom(dir); err != nil {
-			cancel(err)
-		}
-	})
-	if err != nil {
-		return err
+	if err := s.restore(ctx, req, names, dir, out); err != nil {
+		return errors.Join(err, os.RemoveAll(dir)) // at once, since the disk may be short
 	}
 	for _, v := range req.Volumes {
 		from, to := filepath.Join(dir, v.Original), s.Volumes.Incoming(v.Name, req.Transfer)
@@ -48,14 +39,30 @@ func (s *Server) fetch(ctx context.Context, req datacall.Request, out io.Writer)
 	return syncFS(dir)
 }
 
-// checkRoom returns an error if the disk of dir, which running services share, has less than 5 % and less than 1 GiB free.
-func checkRoom(dir string) error {
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return os.NewSyscallError("statfs", err)
+// restore writes volumes of a snapshot into dir, if they fit. It stops when the disk runs short all the same.
+func (s *Server) restore(ctx context.Context, req datacall.Request, names []string, dir string, out io.Writer) error {
+	repo := s.Restic.Open(req.Repository)
+	d, err := s.disk()
+	if err != nil {
+		return err
 	}
-	if free := st.Bavail * uint64(st.Bsize); free < min(st.Blocks*uint64(st.Bsize)/20, 1<<30) {
-		return fmt.Errorf("the disk has only %s left", units.BytesSize(float64(free)))
+	need, err := repo.Space(ctx, req.Snapshot, names, d.room())
+	if err != nil {
+		return err
 	}
-	return nil
+	const advice = "The current data stays until the restore is complete. Free some space, or restore to another node with --node"
+	if err := s.roomForTransfer(ctx, "the restore", need, advice); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer s.watchDisk(ctx, 20*time.Millisecond, func(d disk) {
+		if d.room() >= 0 {
+			return
+		}
+		if d, err := s.makeRoom(ctx, 0, true); err != nil || d.room() < 0 {
+			cancel(cmp.Or(err, fmt.Errorf("the restore was stopped, since less than %s of the disk was free. %s", size(d.floor), advice)))
+		}
+	})()
+	return repo.Restore(ctx, req.Snapshot, names, dir, func(bytes int64) { fmt.Fprint(out, bytes) })
 }

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"sync"
+	"sync/atomic"
 
 	"github.com/moby/moby/api/types/registry"
 
@@ -50,10 +51,14 @@ type Server struct {
 	connected chan struct{} // capacity 1
 	transfers keylock.Keyed // a step of a former leader ends before that of the next one begins
 
-	backingUp keylock.Mutex // guards stills and frozenFor; one restic at a time also limits the memory
+	backingUp keylock.Mutex // guards direct, frozenFor and changes of stills; one restic at a time also limits the memory
 	stills    still.Copies
 	sweeps    sync.WaitGroup
 	frozenFor string // the backup for which the still copies are complete
+	direct    string // the backup that reads its volumes in place of still copies
+
+	// interrupt cancels the last step of a backup that has held still copies.
+	interrupt atomic.Pointer[context.CancelCauseFunc]
 }
 
 // New returns a Server. It does no I/O.
@@ -65,6 +70,9 @@ func New(cfg Config) *Server {
 		stills:    still.Copies{Root: filepath.Join(cfg.VolumeRoot, ".still"), RunDir: filepath.Join(cfg.RunDir, "still"), Point: point},
 	}
 }
+
+// StillCopies returns the copies of volumes that backups read.
+func (s *Server) StillCopies() *still.Copies { return &s.stills }
 
 // Accept takes a connection of a manager.
 func (s *Server) Accept(conn net.Conn) {
@@ -107,10 +115,14 @@ func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader,
 	switch {
 	case validID.MatchString(req.Transfer) && len(req.Volumes) > 0:
 		reply, err = s.transferStep(ctx, req, in, out)
+	case validID.MatchString(req.Backup) && req.Op == datacall.Dump:
+		reply, err = s.dumpStep(ctx, req)
 	case validID.MatchString(req.Backup):
 		reply, err = s.backupStep(ctx, req)
 	case req.Op == datacall.Sizes:
 		reply.Sizes, err = s.sizes(ctx, req.Volumes)
+	case req.Op == datacall.Measure:
+		reply.Size, err = s.measure(ctx, req.Volumes)
 	case req.Op == datacall.Remove && len(req.Volumes) == 1:
 		err = s.Volumes.Remove(ctx, req.Volumes[0].Name, false)
 	case req.Op == datacall.Mark && len(req.Volumes) == 1:

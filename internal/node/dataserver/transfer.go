@@ -140,6 +140,14 @@ func (s *Server) makeIncoming(name, id string) error {
 // directory.
 func (s *Server) receive(ctx context.Context, req datacall.Request, in io.Reader) error {
 	name := req.Volumes[0].Name
+	if req.Size > 0 { // the transfer begins, perhaps not for the first time
+		if err := os.RemoveAll(s.Volumes.TransferDir(req.Transfer)); err != nil {
+			return err
+		}
+		if err := s.roomForTransfer(ctx, "the move", req.Size, "Free some space there, or choose another node"); err != nil {
+			return err
+		}
+	}
 	if req.Pass == 0 {
 		if err := s.makeIncoming(name, req.Transfer); err != nil {
 			return err

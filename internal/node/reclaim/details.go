@@ -37,6 +37,9 @@ func (s *Stores) Details(ctx context.Context) (*cluster.DiskDetails, error) {
 		d.Containers += c.SizeRw
 		d.Logs += keptlog.SizeOf(s.Records.LogPath(c.ID))
 	}
+	for _, c := range s.Stills.List(ctx, true) {
+		d.StillCopies += c.Space
+	}
 	for _, l := range s.Logs.List() {
 		d.KeptLogs += l.Size
 	}

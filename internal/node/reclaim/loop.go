@@ -40,7 +40,8 @@ type Inventory interface {
 // Config configures a Reclaimer.
 type Config struct {
 	Dir string // the data root
-	// Threshold is the percentage of the disk above which the node removes items. If it is zero, only kept logs are removed.
+	// Threshold is the percentage of the disk above which the node removes items. If it is zero, only still copies and
+	// kept logs are removed.
 	Threshold int
 	Measure   func(dir string) (Usage, error)
 	Inventory Inventory
@@ -200,7 +201,7 @@ func (r *Reclaimer) pass(ctx context.Context, m marks, u Usage) Usage {
 	}
 	if len(counts) > 0 {
 		r.cfg.Log.Info("disk cleared", "images", counts[Image], "cache", counts[BuildCache], "unpacked", counts[Layers],
-			"containers", counts[Container], "logs", counts[KeptLog], "free", u.Free)
+			"copies", counts[StillCopy], "containers", counts[Container], "logs", counts[KeptLog], "free", u.Free)
 	}
 	return u
 }

@@ -47,6 +47,7 @@ type Kind string
 const (
 	Image      Kind = "image" // that the swarm has fetched or built, and no longer needs
 	BuildCache Kind = "build cache"
+	StillCopy  Kind = "still copy"      // of a volume; its next backup makes it again
 	Layers     Kind = "unpacked layers" // of an image that only a rollback needs; its next task unpacks them again
 	Container  Kind = "container"       // of a task that has ended
 	KeptLog    Kind = "kept log"
@@ -72,6 +73,7 @@ func plan(u Usage, m marks, items []Item) []Item {
 		goal  float64
 	}{
 		{[]Kind{Image, BuildCache}, m.low},
+		{[]Kind{StillCopy}, min(m.high, m.full)},
 		{[]Kind{Layers}, m.high},
 		{[]Kind{Container}, m.high},
 		{[]Kind{KeptLog}, m.full},
@@ -98,7 +100,7 @@ func plan(u Usage, m marks, items []Item) []Item {
 // reclaimable returns the bytes of the items that only take time to get again.
 func reclaimable(items []Item) (size int64) {
 	for _, i := range items {
-		if i.Kind == Image || i.Kind == BuildCache || i.Kind == Layers {
+		if i.Kind == Image || i.Kind == BuildCache || i.Kind == StillCopy || i.Kind == Layers {
 			size += i.Size
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/keptlog"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/node/volume/still"
 	"github.com/skep-dev/skep/internal/specs/imageref"
 )
 
@@ -37,6 +38,7 @@ type Stores struct {
 	Engine  *engine.Engine
 	Records *record.Store
 	Volumes *volume.Store
+	Stills  *still.Copies
 	Logs    *keptlog.Store
 	// Needed returns those of the digests and tags that services and their rollbacks need. It asks the leader.
 	Needed func(ctx context.Context, refs []string) ([]string, error)
@@ -123,6 +125,9 @@ func (s *Stores) Items(ctx context.Context) ([]Item, error) {
 			items = append(items, Item{Kind: Container, ID: rec.ID, LastUsed: rec.State.Finished})
 		}
 	}
+	for _, c := range s.Stills.List(ctx, false) {
+		items = append(items, Item{Kind: StillCopy, ID: c.Name, Size: c.Space, LastUsed: c.LastUsed})
+	}
 	for _, l := range s.Logs.List() {
 		items = append(items, Item{Kind: KeptLog, ID: l.TaskID, Size: l.Size, LastUsed: l.Ended})
 	}
@@ -173,6 +178,8 @@ func (s *Stores) Remove(ctx context.Context, items []Item) error {
 			err = image.NewSwarmStore(s.Images).RemoveLayers(ctx, i.ID)
 		case Container:
 			err = s.Engine.Remove(ctx, i.ID, engine.RemoveOptions{})
+		case StillCopy:
+			_, err = s.Stills.Drop(i.ID)
 		case KeptLog:
 			err = s.Logs.Remove(i.ID)
 		case BuildCache: // items come oldest first, so the last one sets the age

@@ -65,6 +65,7 @@ func (s *Store) Mount(ctx context.Context, name, holder string) (path string, er
 	if r.sealed() {
 		return "", errs.Unavailablef("volume %s on this node must not be used: %s", name, r.Sealed.Reason)
 	}
+	s.readers.stop(name)
 	if r.Driver != "" {
 		path, err = s.mountPluginVolume(ctx, r, holder)
 	} else {

@@ -169,6 +169,7 @@ func (s *Store) SetAside(ctx context.Context, name, id, suffix string) error {
 
 // setAside renames a volume, or deletes it if it is empty. The caller holds its lock.
 func (s *Store) setAside(r record, suffix string) error {
+	s.readers.stop(r.Name)
 	if err := cmp.Or(r.checkOwned(), s.checkUnmounted(r.Name)); err != nil {
 		return err
 	}
@@ -230,6 +231,7 @@ func (s *Store) Reinstall(ctx context.Context, v cluster.TransferVolume, transfe
 		if err := cmp.Or(r.checkOwned(), s.checkUnmounted(aside)); err != nil {
 			return err
 		}
+		s.readers.stop(aside)
 		r.setStack(v.Labels[cluster.LabelStack])
 		if err := s.save(r); err != nil {
 			return err

@@ -66,6 +66,8 @@ type Store struct {
 	using holderSet
 	busy  keylock.Keyed // locked by name while a volume changes
 
+	readers readerSet // see Lender
+
 	renaming sync.RWMutex  // held while a volume takes the place of another, so that Report sees one of them
 	changed  chan struct{} // capacity 1
 }
@@ -343,6 +345,7 @@ func (s *Store) checkMounts(r record) error {
 
 // removeDir removes a volume's directory, with its record and any local data.
 func (s *Store) removeDir(r record) error {
+	s.readers.stop(r.Name)
 	if err := os.RemoveAll(r.Path); err != nil { // first, since only the record knows this path
 		return err
 	}

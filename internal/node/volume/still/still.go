@@ -10,12 +10,16 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skep-dev/skep/internal/node/volume/transfer"
 )
 
-// Copies are the still copies of a host. They are not safe for concurrent use.
+// Copies are the still copies of a host. Hold, Update, Remove and Sweep are for one goroutine at a time. The other
+// methods may be called at any time.
 type Copies struct {
 	// Root is on the file system of the volumes.
 	Root string
@@ -23,6 +27,75 @@ type Copies struct {
 	RunDir string
 	// Point is an empty directory; see transfer.Pass.
 	Point string
+
+	dropping sync.Mutex // held by Drop, so that Hold waits for it
+	hold     atomic.Pointer[hold]
+}
+
+// hold names the copies that a backup uses.
+type hold struct {
+	names []string
+	until time.Time // if it is zero, the hold does not expire
+}
+
+// Hold keeps Drop from the copies of names, and ends the former hold. If until is not zero, the hold ends then.
+func (c *Copies) Hold(names []string, until time.Time) {
+	c.dropping.Lock()
+	defer c.dropping.Unlock()
+	c.hold.Store(&hold{names, until})
+}
+
+func (c *Copies) held(name string) bool {
+	h := c.hold.Load()
+	return h != nil && slices.Contains(h.names, name) && (h.until.IsZero() || time.Now().Before(h.until))
+}
+
+// Copy describes the copy of a volume.
+type Copy struct {
+	Name     string
+	Space    int64 // see transfer.Stats
+	LastUsed time.Time
+	Held     bool
+}
+
+// List returns the copies, the least recently used first. It skips those that are held, unless all is set.
+func (c *Copies) List(ctx context.Context, all bool) (list []Copy) {
+	entries, _ := os.ReadDir(c.Dir()) // the first copy creates it
+	for _, e := range entries {
+		item := Copy{Name: e.Name(), Held: c.held(e.Name())}
+		if item.Held && !all {
+			continue
+		}
+		dest, _, mark := c.files(item.Name)
+		if st, err := os.Stat(mark); err == nil {
+			item.LastUsed = st.ModTime()
+		}
+		text, _ := os.ReadFile(mark)
+		if _, err := fmt.Sscan(string(text), &item.Space); err != nil { // it is incomplete, or from an older skep
+			item.Space, _ = transfer.Measure(ctx, c.Point, dest, transfer.CanReflink(c.Root, dest)) // it may just be removed
+		}
+		list = append(list, item)
+	}
+	slices.SortStableFunc(list, func(a, b Copy) int { return a.LastUsed.Compare(b.LastUsed) })
+	return list
+}
+
+// Complete reports whether the last Update of a copy has succeeded, and the copy is still there.
+func (c *Copies) Complete(name string) bool {
+	_, _, mark := c.files(name)
+	_, err := os.Stat(mark)
+	return err == nil
+}
+
+// Drop deletes the copy of a volume unless it is held, and reports whether it has.
+func (c *Copies) Drop(name string) (bool, error) {
+	c.dropping.Lock()
+	defer c.dropping.Unlock()
+	if c.held(name) {
+		return false, nil
+	}
+	err := c.Remove(name)
+	return err == nil, err
 }
 
 // Dir returns the directory that has a copy under the name of each volume.
@@ -52,7 +125,7 @@ func (c *Copies) Update(ctx context.Context, name, source string, frozen bool) (
 	if err := os.Rename(pass.After, manifest); err != nil {
 		return stats, err
 	}
-	return stats, os.WriteFile(mark, nil, 0o600)
+	return stats, os.WriteFile(mark, fmt.Append(nil, stats.Space), 0o600)
 }
 
 // Remove deletes the copy of a volume.

@@ -78,6 +78,9 @@ func (w *walker) record(b block) {
 	if b.kind != holeBlock {
 		w.stats.Size += b.length
 	}
+	if b.kind == dataBlock {
+		w.stats.Space += onDisk(b.length)
+	}
 }
 
 // scan handles the first size bytes of the file. It returns their number, which is smaller if the file shrank.

@@ -238,7 +238,7 @@ func (d *destination) reserve(n int64) error {
 		if err := unix.Fstatfs(d.dirs[0], &fs); err != nil {
 			return os.NewSyscallError("statfs", err)
 		}
-		free, floor := int64(fs.Bavail)*int64(fs.Frsize), min(int64(fs.Blocks)*int64(fs.Frsize)/20, 1<<30)
+		free, floor := int64(fs.Bavail)*int64(fs.Frsize), Floor(&fs)
 		if free-n < floor {
 			return errs.Unavailablef("not enough disk space: %s is free and %s must stay free",
 				units.BytesSize(float64(free)), units.BytesSize(float64(floor)))

@@ -48,6 +48,7 @@ type Stats struct {
 	Files   int64 // names in the whole tree, of all types
 	Size    int64 // bytes of data in the whole tree, without holes and further hard links
 	Changed int64 // bytes of data sent or written; reflinks do not count
+	Space   int64 // estimate of the disk space that the destination does not share with the source
 }
 
 // Send writes the changes since Before to w, for Receive. It does not wait for a blocked Write when it fails or

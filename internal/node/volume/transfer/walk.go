@@ -179,14 +179,8 @@ func markVanished(err error) error {
 
 // visit handles a file of any type. It returns errVanished only before it has emitted or recorded anything.
 func (w *walker) visit(f *file) (err error) {
-	if len(w.path) > maxDepth {
-		return errs.Invalidf("directories are nested more than %d deep", maxDepth)
-	}
-	if f.stat, err = stat(f.dir, f.name); err != nil {
-		return markVanished(err)
-	}
-	if w.isMountPoint(f.stat) {
-		return errs.Invalidf("it is a mount point; unmount it first")
+	if err := w.status(f); err != nil {
+		return err
 	}
 	if fileType(f.stat.Mode) == unix.S_IFDIR {
 		return w.directory(f)
@@ -213,6 +207,20 @@ func (w *walker) visit(f *file) (err error) {
 		w.links[id] = firstLink{strings.Join(w.path, "/"), created}
 	}
 	return err
+}
+
+// status reads the status of a file, and refuses what cannot be copied.
+func (w *walker) status(f *file) (err error) {
+	if len(w.path) > maxDepth {
+		return errs.Invalidf("directories are nested more than %d deep", maxDepth)
+	}
+	if f.stat, err = stat(f.dir, f.name); err != nil {
+		return markVanished(err)
+	}
+	if w.isMountPoint(f.stat) {
+		return errs.Invalidf("it is a mount point; unmount it first")
+	}
+	return nil
 }
 
 func device(st unix.Statx_t) uint64 { return unix.Mkdev(st.Dev_major, st.Dev_minor) }
@@ -285,6 +293,7 @@ func (w *walker) directory(f *file) error {
 	}
 	defer unix.Close(fd)
 	w.after.entry(e)
+	w.stats.Space += diskBlock
 	if f.old.typ != unix.S_IFDIR {
 		if err := w.replace(f, operation{code: opMkdir}); err != nil {
 			return err
