@@ -9,6 +9,10 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // LocalVolume is the record of a volume on the disks of nodes. Nodes report Copies, which are all that they have under
@@ -32,7 +36,7 @@ type LocalVolume struct {
 	// Replica is nil for a volume that specs refer to by its name.
 	Replica *ReplicaMount `json:",omitempty"`
 	// Anchor is "IMAGE VOLUME:PATH", for the first named volume of the service of Replica. A renamed service is recognized
-	// by it, and the two volumes move together.
+	// by it, and the two volumes move together. It is "IMAGE" if the service has no named volume.
 	Anchor string `json:",omitempty"`
 	// Left is the former Home, if a task has started elsewhere without the data. ID remains that of the data on Left.
 	Left string `json:",omitempty"`
@@ -202,4 +206,21 @@ const (
 type BorrowedVolume struct {
 	Name, Path string
 	Labels     map[string]string
+}
+
+// SharingQuestion returns what to ask a user before several replicas of a spec write to a kept volume. It returns "" if
+// they would not, or if the spec declares that safe.
+func SharingQuestion(spec *swarm.ServiceSpec, all []NodeVolume) string {
+	o, r := labels.Parse(spec.Labels), spec.Mode.Replicated
+	if r == nil || r.Replicas == nil || *r.Replicas < 2 || o.ShareData || o.KeepData != nil && !*o.KeepData {
+		return ""
+	}
+	for _, m := range NamedVolumes(spec) {
+		kept := o.KeepData != nil || slices.ContainsFunc(all, func(v NodeVolume) bool { return v.Name == m.Source && v.Kept })
+		if kept && !m.ReadOnly && !strings.Contains(m.Source, ".Task.") {
+			return fmt.Sprintf("Can %d replicas safely write to %s at the same time? That destroys a database. The label %s=true "+
+				"declares it safe.", *r.Replicas, m.Source, labels.ShareData)
+		}
+	}
+	return ""
 }

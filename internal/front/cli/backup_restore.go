@@ -97,6 +97,8 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 		b := skipped[0]
 		fmt.Fprintf(docker.Err(), "Skipping the newer backup %.12s, since %s. To restore it, name its id.\n", b.ID, sanitize.Text(b.Suspect))
 	}
+	var volumes []cluster.NodeVolume
+	_ = getJSON(ctx, docker, "/skep/volumes", &volumes) // only for warnings
 	var failed error
 	for i, b := range chosen { // one after the other, since the volumes of replicas may have the same name
 		var t cluster.TransferStatus
@@ -105,6 +107,11 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 			fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", sanitize.Text(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
 			if state := backupState(b); state != string(cluster.BackupDone) {
 				fmt.Fprintf(docker.Err(), "WARNING: this backup is %s.\n", state)
+			}
+			for _, x := range t.Volumes {
+				if warning := usersWarning(volumes, x.Name, cmp.Or(b.Owner, b.Service)); warning != "" && req.As == "" {
+					fmt.Fprintln(docker.Err(), "WARNING: "+sanitize.Text(warning))
+				}
 			}
 		}
 		// Even with --detach, only the last restore is left to run in the background.
@@ -116,6 +123,25 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 		}
 	}
 	return failed
+}
+
+// usersWarning says so if the restore of a volume concerns other services than the given one, or not that one.
+func usersWarning(all []cluster.NodeVolume, name, service string) string {
+	var users, mounted []string
+	for _, v := range all {
+		if v.OnDrain != "" && v.Name == name {
+			users = append(users, v.Services...)
+		} else if v.OnDrain != "" && slices.Contains(v.Services, service) {
+			mounted = append(mounted, v.Name)
+		}
+	}
+	if len(users) == 0 && len(mounted) > 0 {
+		return fmt.Sprintf("%s does not mount the volume %s, but %s. 'skep volume rename' puts it there.", service, name, strings.Join(mounted, ", "))
+	}
+	if users = slices.DeleteFunc(users, func(s string) bool { return s == service }); len(users) > 0 {
+		return fmt.Sprintf("the volume %s also goes back in time for %s.", name, strings.Join(users, ", "))
+	}
+	return ""
 }
 
 // parseUntil parses --time. The result is the end of the day, minute or second that it names, or zero if it is empty.

@@ -1,17 +1,22 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/stack"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -38,22 +43,42 @@ func showScaling(docker command.Cli, ps *cobra.Command) {
 }
 
 // refuseScaled makes docker's `service scale` refuse services whose number of replicas follows the load. It would report
-// a number that the swarm does not apply.
+// a number that the swarm does not apply. On a terminal it asks before a second replica writes to a kept volume.
 func refuseScaled(docker command.Cli, scale *cobra.Command) {
 	run := scale.RunE
 	scale.RunE = func(cmd *cobra.Command, args []string) error {
 		var others []string
 		var refused error
 		for _, arg := range args {
-			name, _, _ := strings.Cut(arg, "=")
+			name, number, _ := strings.Cut(arg, "=")
 			s, err := docker.Client().ServiceInspect(cmd.Context(), name, client.ServiceInspectOptions{})
 			if limits := s.Service.Spec.Labels[labels.Scale]; err == nil && limits != "" {
 				refused = errors.Join(refused, fmt.Errorf("%s: its number of replicas follows the load (%s); change the "+
 					"limits with 'skep service update --scale MIN..MAX %[1]s'", name, limits))
 				continue
 			}
+			if err := confirmSharing(cmd.Context(), docker, s.Service.Spec, number); err != nil {
+				return err
+			}
 			others = append(others, arg)
 		}
 		return errors.Join(run(cmd, others), refused)
 	}
+}
+
+// confirmSharing asks a user at a terminal before a service with at most one replica gets more on its kept volume.
+func confirmSharing(ctx context.Context, docker command.Cli, spec swarm.ServiceSpec, number string) error {
+	n, err := strconv.ParseUint(number, 10, 64)
+	if r := spec.Mode.Replicated; err != nil || r == nil || r.Replicas != nil && *r.Replicas > 1 || !docker.In().IsTerminal() || !docker.Out().IsTerminal() {
+		return nil
+	}
+	spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
+	var volumes []cluster.NodeVolume
+	_ = getJSON(ctx, docker, "/skep/volumes", &volumes) // the label alone keeps a volume too
+	question := cluster.SharingQuestion(&spec, volumes)
+	if question == "" {
+		return nil
+	}
+	fmt.Fprintln(docker.Err(), "WARNING: "+sanitize.Text(question))
+	return stack.Confirm(ctx, docker)
 }

@@ -11,13 +11,12 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/specs/labels"
-
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/stack"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
@@ -80,9 +79,8 @@ func scaleService(ctx context.Context, v *visit) (*change, error) {
 		Title: "Scale " + svc.Spec.Name, Button: "Scale", Commands: equivalentCommand("service", "scale", fmt.Sprintf("%s=%d", svc.Spec.Name, n)),
 		Said: fmt.Sprintf("%s is being scaled to %d", svc.Spec.Name, n),
 	}
-	if volumes := v.contendedVolumes(ctx, &spec); volumes != "" {
-		c.Warning = fmt.Sprintf("Can %d replicas safely write to %s at the same time? That destroys a database. The label %s=true "+
-			"declares it safe.", n, volumes, labels.ShareData)
+	volumes, _ := v.nodeVolumes(ctx) // the label alone keeps a volume too
+	if c.Warning = cluster.SharingQuestion(&spec, volumes); c.Warning != "" {
 		c.Button, c.Danger = "Scale anyway", true
 	}
 	return v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, c)

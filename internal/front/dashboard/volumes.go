@@ -8,10 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
-	"github.com/skep-dev/skep/internal/specs/labels"
-
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -165,21 +161,4 @@ func (s *source) drainWarning(ctx context.Context, nodeID string) string {
 		warnings = append(warnings, "A drain does not move these directories, so their services stay: "+directories+".")
 	}
 	return strings.Join(warnings, " ")
-}
-
-// contendedVolumes lists the kept volumes to which several replicas of a spec would write, unless it declares that safe.
-func (s *source) contendedVolumes(ctx context.Context, spec *swarm.ServiceSpec) string {
-	o, r := labels.Parse(spec.Labels), spec.Mode.Replicated
-	if r == nil || r.Replicas == nil || *r.Replicas < 2 || o.ShareData || o.KeepData != nil && !*o.KeepData {
-		return ""
-	}
-	all, _ := s.nodeVolumes(ctx) // the label alone keeps a volume too
-	var names []string
-	for _, m := range cluster.NamedVolumes(spec) {
-		kept := o.KeepData != nil || slices.ContainsFunc(all, func(v cluster.NodeVolume) bool { return v.Name == m.Source && v.Kept })
-		if kept && !m.ReadOnly && !strings.Contains(m.Source, ".Task.") {
-			names = append(names, m.Source)
-		}
-	}
-	return strings.Join(names, ", ")
 }

@@ -49,7 +49,7 @@ func Choose(v store.View, r *cluster.Recovery, made time.Time, confirmed []strin
 	for _, b := range dumps {
 		c.addDump(b)
 	}
-	c.findLost()
+	c.findLost(candidates)
 	slices.SortStableFunc(r.Restores, func(x, y cluster.PlannedRestore) int {
 		a, b := store.Backups.Get(v, x.Backup), store.Backups.Get(v, y.Backup)
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Slot, b.Slot))
@@ -233,11 +233,16 @@ func (c *choice) warn(b *cluster.Backup, text string) {
 	}
 }
 
-// findLost lists the volumes for which no backup was chosen.
-func (c *choice) findLost() {
+// findLost lists the volumes for which no backup was chosen, and names a backup of what such a volume has replaced.
+func (c *choice) findLost(candidates []*cluster.Backup) {
 	for _, name := range slices.Sorted(maps.Keys(c.users)) {
 		if c.chosen[part{volume: name}] == nil {
 			c.r.Lost = append(c.r.Lost, name)
+			replaced := func(b *cluster.Backup) bool { return b.HasVolume(name, "") && !b.HasVolume(name, c.v.EditVolume(name).ID) }
+			if i := slices.IndexFunc(candidates, replaced); i >= 0 {
+				c.r.Warnings = append(c.r.Warnings, fmt.Sprintf("the backup of %s has an earlier volume of the name %s. To go on with that "+
+					"data, run 'skep backup restore %.12s' afterwards", candidates[i].Started.UTC().Format(cluster.BackupTime), name, candidates[i].ID))
+			}
 		} else if o := c.v.LocalVolume(name); o != nil && onEachNode(o) {
 			for _, x := range o.Copies {
 				if c.chosen[part{volume: name, host: x.Hostname}] == nil {

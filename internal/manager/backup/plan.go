@@ -111,13 +111,17 @@ func (p *planner) due(schedule string, start time.Time, batch []*cluster.Backup)
 	return !at.IsZero() && !at.After(p.now)
 }
 
-// restoredSince reports whether a batch is over, and a volume of which it has a suspect backup has been restored since.
-// The next backup then shows whether the data is back.
+// restoredSince reports whether a batch is over, and a transfer has since put other data in place of one of its volumes.
+// That is data of another id, which has no backup yet, or any data after a suspect backup: the next one shows whether it
+// is back.
 func (p *planner) restoredSince(batch []*cluster.Backup) bool {
 	restored := func(b *cluster.Backup) bool {
-		return b.Suspect != "" && slices.ContainsFunc(store.Transfers.List(p.v), func(t *cluster.Transfer) bool {
+		other := func(x cluster.TransferVolume) bool {
+			return x.ID != "" && b.HasVolume(x.Name, "") && !b.HasVolume(x.Name, x.ID)
+		}
+		return slices.ContainsFunc(store.Transfers.List(p.v), func(t *cluster.Transfer) bool {
 			return (t.Source == cluster.FromBackup || t.Source == cluster.FromExisting) && t.Phase == cluster.TransferDone &&
-				t.Since.After(b.Requested) && t.Since.Before(p.now) && touches(t, b)
+				t.Since.After(b.Requested) && t.Since.Before(p.now) && (b.Suspect != "" && touches(t, b) || slices.ContainsFunc(t.Volumes, other))
 		})
 	}
 	return slices.ContainsFunc(batch, restored) && !slices.ContainsFunc(batch, func(b *cluster.Backup) bool { return !b.Over() })

@@ -176,6 +176,24 @@ func TestASuspectBackupIsRepeatedAfterARestore(t *testing.T) {
 	})
 }
 
+func TestDataThatReplacesAVolumeIsBackedUpAtOnce(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.AddDatabase("db", "a", nightly)
+		g.want(0, "", "swarm")
+		run := *g.after(3 * time.Hour)[0]
+		g.end(run, cluster.BackupDone)
+		g.want(time.Minute, "", "swarm")
+		put := func(id string) {
+			t := &cluster.Transfer{ID: id, Source: cluster.FromExisting, Volumes: []cluster.TransferVolume{{Name: run.Volumes[0].Name, ID: id}}}
+			g.Write(store.Transfers.Create(t.In(cluster.TransferDone, time.Now())))
+		}
+		put(run.Volumes[0].ID)
+		g.want(time.Second, "", "")
+		put("other")
+		g.want(time.Second, cluster.BackupDone, "db swarm")
+	})
+}
+
 func TestABackupNamesTheMountsThatItLeavesOut(t *testing.T) {
 	s := datatest.New(t, "a")
 	spec := datatest.Mounts("data", "nfs")

@@ -47,7 +47,7 @@ func TestARecoveryChoosesBackupsByVolume(t *testing.T) {
 		"without a service":        {backups: backups{stored("gone", 1, "kept:k")}, want: "gone@1 kept"},
 		"parts of two":             {backups: backups{stored("db", 1, "dbdata:a", "kept:k"), stored("db", 2, "dbdata:a")}, want: "db@2 dbdata db@1 kept"},
 		"not data that was dumped": {backups: backups{stored("db", 1, "dbdata:a"), stored("db", 2)}, want: "db@2"},
-		"not data given up":        {backups: backups{stored("db", 1, "dbdata:former")}},
+		"not data given up":        {backups: backups{stored("db", 1, "dbdata:former")}, warnings: 1},
 		"newer than the state":     {backups: backups{stored("db", 11, "dbdata:later")}, want: "db@11 dbdata"},
 		"not another swarm's":      {backups: backups{stored("db", 1, "dbdata:a"), foreign}, want: "db@1 dbdata"},
 		"not a shrunken one":       {backups: backups{stored("db", 1, "dbdata:a"), shrunk}, want: "db@1 dbdata", warnings: 1},

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
-
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -51,7 +50,8 @@ func isData(m mount.Mount) bool { return m.Type != mount.TypeTmpfs && !m.ReadOnl
 // dataWarnings says how the kept volumes of a service change what its spec means, and what puts them at risk.
 func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	s := &cluster.Service{Spec: spec, Meta: cluster.Meta{CreatedAt: time.Now()}}
-	if old := v.ServiceByName(spec.Name); old != nil {
+	old := v.ServiceByName(spec.Name)
+	if old != nil {
 		s.ID, s.Meta, s.JobIteration = old.ID, old.Meta, old.JobIteration
 	}
 	add := func(format string, args ...any) {
@@ -69,8 +69,24 @@ func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 		add("service %s runs the same program on the volume %s, which destroys a database. If this service replaces it, remove "+
 			"it. If both can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
 	}
+	if old == nil {
+		for _, o := range slot.Abandoned(v, s) {
+			next := cluster.ReplicaMount{Service: spec.Name, Slot: o.Replica.Slot, Target: o.Replica.Target}
+			add("%s starts empty. If it should have the data of the removed service %s, run 'skep volume rename %s %s' once "+
+				"the task runs", next.Target, o.Replica.Service, o.Name, next.VolumeName())
+		}
+	} else {
+		mounts := func(name string) bool {
+			return slices.ContainsFunc(slot.FirstUses(v, s), func(u slot.Use) bool { return u.Name == name })
+		}
+		for _, u := range slot.FirstUses(v, old) {
+			if u.Keep && u.Writes && u.Volume != nil && u.Volume.Replica == nil && !mounts(u.Name) {
+				add("it no longer mounts the kept volume %s, which has its data of %s. The volume stays", u.Name, u.Target)
+			}
+		}
+	}
 	for _, o := range v.ReplicaVolumes(spec.Name) {
-		if old := v.ServiceByName(spec.Name); o.Kept && o.Directory() == "" && !slot.Fits(spec, o.Replica) && (old == nil || slot.Fits(old.Spec, o.Replica)) {
+		if o.Kept && o.Directory() == "" && !slot.Fits(spec, o.Replica) && (old == nil || slot.Fits(old.Spec, o.Replica)) {
 			add("the data at %s is in the volume %s, which the new mount there hides. To go on with that data, run "+
 				"'skep volume rename %[2]s NAME' with the name of the mounted volume", o.Replica.Target, o.Name)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/data/datatest"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
@@ -56,6 +57,31 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 		_, err := swarmIn(t, format).apis["m1"].Services.Create(t.Context(), spec, ServiceOptions{})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: error %v, want %q", c.labels, err, c.want)
+		}
+	}
+}
+
+func TestASpecThatLeavesKeptDataBehindGetsAWarning(t *testing.T) {
+	s := datatest.New(t, "a")
+	s.AddDatabase("db", "a", "skep.keep-data=true")
+	left := datatest.Volume("left", "a", "a")
+	left.Kept, left.Anchor, left.Replica = true, "redis", &cluster.ReplicaMount{Service: "shop_cache", Slot: 1, Target: "/data"}
+	s.Write(store.PutVolume(left))
+	for _, c := range []struct{ name, stack, image, volume, want string }{
+		{name: "db", volume: "dbdata"},
+		{name: "db", volume: "other", want: "no longer mounts the kept volume dbdata"},
+		{name: "shop_redis", stack: "shop", image: "redis:7", want: "skep volume rename left shop_redis.1-data-"},
+		{name: "store_cache", stack: "store", image: "redis", want: "removed service shop_cache"},
+		{name: "shop_cache", stack: "shop", image: "redis"},
+		{name: "shop_web", stack: "shop", image: "nginx"},
+		{name: "blog_redis", stack: "blog", image: "redis"},
+	} {
+		spec := webSpec(c.name)
+		spec.Labels = map[string]string{cluster.LabelStack: c.stack, "skep.keep-data": "true"}
+		spec.TaskTemplate.ContainerSpec = datatest.Mounts(strings.Fields(c.volume)...)
+		spec.TaskTemplate.ContainerSpec.Image = c.image
+		if got := strings.Join(dataWarnings(s.View(), &spec), "\n"); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%+v: warnings %q", c, got)
 		}
 	}
 }

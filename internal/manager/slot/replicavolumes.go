@@ -49,21 +49,22 @@ func Fits(spec *swarm.ServiceSpec, r *cluster.ReplicaMount) bool {
 	return r.Directory == ""
 }
 
-// Anchor returns LocalVolume.Anchor for the volumes of a task, or "" if it has no named volume of its own.
+// Anchor returns LocalVolume.Anchor for the volumes of a task.
 func Anchor(v DataView, t *cluster.Task) string {
+	image := cluster.ImageName(v.SpecOf(t.ServiceID, t.SpecVersion).Spec)
 	for _, u := range Uses(v, t) {
 		if u.Own && u.Writes && (u.Volume == nil || u.Volume.Replica == nil) {
-			return cluster.ImageName(v.SpecOf(t.ServiceID, t.SpecVersion).Spec) + " " + u.Name + ":" + u.Target
+			return image + " " + u.Name + ":" + u.Target
 		}
 	}
-	return ""
+	return image
 }
 
 // Inherited returns the volumes that pass to the replica of a task, as they must be written: those of the service before
 // it was renamed, and those of another slot if the service has one replica.
 func Inherited(v DataView, t *cluster.Task) (all []*cluster.LocalVolume) {
 	s := v.Service(t.ServiceID)
-	if s == nil || t.Slot == 0 || cluster.Job(s.Spec) || KeepsNothing(s) || Predecessor(v, t) != nil {
+	if s == nil || v.SpecOf(s.ID, t.SpecVersion) == nil || t.Slot == 0 || cluster.Job(s.Spec) || KeepsNothing(s) || Predecessor(v, t) != nil {
 		return nil
 	}
 	anchor, taken := Anchor(v, t), map[string]bool{}
@@ -74,7 +75,8 @@ func Inherited(v DataView, t *cluster.Task) (all []*cluster.LocalVolume) {
 	slices.SortStableFunc(candidates, func(a, b *cluster.LocalVolume) int { return cmp.Compare(a.Replica.Slot, b.Replica.Slot) })
 	for _, old := range candidates {
 		r := *old.Replica
-		renamed := anchor != "" && old.Anchor == anchor && v.ServiceByName(r.Service) == nil
+		// The image alone does not tell a renamed service from another one; see Abandoned.
+		renamed := strings.Contains(anchor, " ") && old.Anchor == anchor && v.ServiceByName(r.Service) == nil
 		renumbered := r.Service == s.Spec.Name && r.Slot > 0 && single(s, s.Options())
 		if (renamed || renumbered) && !taken[r.Target] && Fits(s.Spec, &r) && ownsReplicaVolume(s, old) {
 			o := *old
@@ -84,6 +86,18 @@ func Inherited(v DataView, t *cluster.Task) (all []*cluster.LocalVolume) {
 		}
 	}
 	return all
+}
+
+// Abandoned returns the kept volumes that a new service may have had under another name, although it does not inherit
+// them: those of a removed service without named volumes that had the same image, and the same stack or name in its stack.
+func Abandoned(v DataView, s *cluster.Service) []*cluster.LocalVolume {
+	stack := s.Spec.Labels[cluster.LabelStack]
+	return slices.DeleteFunc(v.ReplicaVolumes(""), func(o *cluster.LocalVolume) bool {
+		r := o.Replica
+		related := stack == "" || strings.HasPrefix(r.Service, stack+"_") || strings.HasSuffix(r.Service, strings.TrimPrefix(s.Spec.Name, stack))
+		return !o.Kept || r.Directory != "" || o.Anchor != cluster.ImageName(s.Spec) || !related || r.Service == s.Spec.Name ||
+			v.ServiceByName(r.Service) != nil || !Fits(s.Spec, r) || !ownsReplicaVolume(s, o)
+	})
 }
 
 // Predecessor returns the last earlier task of a replica that has had a container, or nil.
