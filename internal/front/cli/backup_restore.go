@@ -108,6 +108,9 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 			if state := backupState(b); state != string(cluster.BackupDone) {
 				fmt.Fprintf(docker.Err(), "WARNING: this backup is %s.\n", state)
 			}
+			if len(t.Volumes) < len(b.Volumes) && req.Volume == "" {
+				fmt.Fprintf(docker.Err(), "Only what the lost node had is restored: %s.\n", sanitize.Text(volumeNames(t.Volumes)))
+			}
 			for _, x := range t.Volumes {
 				if warning := usersWarning(volumes, x.Name, cmp.Or(b.Owner, b.Service)); warning != "" && req.As == "" {
 					fmt.Fprintln(docker.Err(), "WARNING: "+sanitize.Text(warning))

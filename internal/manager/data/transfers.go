@@ -373,6 +373,7 @@ func perNode(v store.View, service, name string) bool {
 // planInPlace makes a restore replace the volumes that tasks use. It stays on their node, unless that is lost or the user
 // has named another.
 func planInPlace(v store.View, b *cluster.Backup, t *cluster.Transfer) error {
+	joinSurvivors(v, t)
 	o := v.LocalVolume(t.Volumes[0].Name)
 	// Replace the copy on the backup's node if the volume has no home, or if each node has its own data.
 	if t.From = slot.Home(v, o); o.CopyOn(b.NodeID) != nil && (t.From == "" || perNode(v, b.Service, o.Name)) {
@@ -386,4 +387,26 @@ func planInPlace(v store.View, b *cluster.Backup, t *cluster.Transfer) error {
 		return errs.Conflictf("the %s must stay together: restore in place, then use 'skep volume move'", slot.Volumes(together.Names()))
 	}
 	return nil
+}
+
+// joinSurvivors limits a restore to what a lost node had, if its tasks have other kept volumes on a node that is up, and
+// sends it there. That is so after the restore of another service with which they share a volume.
+func joinSurvivors(v store.View, t *cluster.Transfer) {
+	survives := func(o *cluster.LocalVolume) bool {
+		return o != nil && o.Kept && !o.Missing() && !o.Awaited && !v.Node(o.Home).Down()
+	}
+	lost := slices.DeleteFunc(slices.Clone(t.Volumes), func(x cluster.TransferVolume) bool { return survives(v.LocalVolume(x.Name)) })
+	if len(lost) == 0 || !v.Node(slot.Home(v, v.LocalVolume(lost[0].Name))).Down() || v.EditVolume(lost[0].Name).Home == "" {
+		return
+	}
+	for _, s := range slot.WithReplicaVolumes(v, withVolumes(v)) {
+		for _, task := range v.TasksOf(s.ID) {
+			uses := slot.Uses(v, task)
+			i := slices.IndexFunc(uses, func(u slot.Use) bool { return u.Keep && survives(u.Volume) })
+			if i >= 0 && task.Active() && slot.UsesAny(v, task, lost[0].Name) {
+				t.Volumes, t.To = lost, cmp.Or(t.To, uses[i].Volume.Home)
+				return
+			}
+		}
+	}
 }

@@ -118,6 +118,21 @@ func TestARestoreReplacesTheVolumeOfItsOwnReplica(t *testing.T) {
 	}
 }
 
+func TestARestoreAfterALossLeavesASharedVolumeThatIsInUseAgain(t *testing.T) {
+	l := newLeader(t)
+	l.AddService("thumbs", 1, []string{"thumbs", "uploads"}, "skep.keep-data=true")
+	l.Start("thumbs", 1, "", cluster.StatePending)
+	l.SetNode("b", swarm.NodeStateDown, swarm.NodeAvailabilityActive)
+	lost, shared := datatest.Volume("thumbs", "b", "b"), datatest.Volume("uploads", "a", "a", "b")
+	lost.Kept, shared.Kept = true, true
+	l.Write(store.PutVolume(lost), store.PutVolume(shared))
+	l.addBackup("both", "thumbs", "b", "thumbs", "uploads")
+	got, err := l.api.Restore(t.Context(), "both", cluster.RestoreRequest{}, nil)
+	if err != nil || got.To != "a" || len(got.Volumes) != 1 || got.Volumes[0].Name != "thumbs" {
+		t.Errorf("it restores %v on %q, %v; want only thumbs on a", got.Volumes, got.To, err)
+	}
+}
+
 func TestOnlyATransferThatIsStuckCanBeReplaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		state           swarm.NodeState

@@ -292,7 +292,10 @@ func (r *run) commit(ctx context.Context) error {
 			if t.Source != cluster.FromNode && t.From != t.To { // a move keeps its source until the services are healthy; see awaitHealth
 				next.Chores = slices.Concat(next.Chores, chores(v, cluster.ChoreSetAside, t.From, []string{name}))
 			}
-			// Also set aside the copy that a task has left behind on a third node.
+			// Also set aside the copy in use on a third node, and the one that a task has left behind on such a node.
+			if t.Source != cluster.FromNode && o.Kept && o.Home != t.To && o.Home != t.From {
+				next.Chores = slices.Concat(next.Chores, chores(v, cluster.ChoreSetAside, o.Home, []string{name}))
+			}
 			if t.Source != cluster.FromNode && o.Left != t.To && o.Left != t.From {
 				next.Chores = slices.Concat(next.Chores, chores(v, cluster.ChoreSetAside, o.Left, []string{name}))
 			}
