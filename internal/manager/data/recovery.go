@@ -48,6 +48,7 @@ func FindSwarm(ctx context.Context, runner *restic.Runner, r cluster.RecoveryReq
 	if err != nil {
 		return nil, err
 	}
+	owner := backup.OwnerIn(all)
 	all = slices.DeleteFunc(all, func(x restic.Snapshot) bool { return !isState(x) })
 	newest := map[string]restic.Snapshot{} // by swarm
 	for _, x := range all {
@@ -57,7 +58,11 @@ func FindSwarm(ctx context.Context, runner *restic.Runner, r cluster.RecoveryReq
 	}
 	var choices []string
 	for _, x := range newest {
-		choices = append(choices, fmt.Sprintf("%s (--snapshot %.8s)", x.Time.UTC().Format(cluster.BackupTime), x.ID))
+		whose := ""
+		if slices.Contains(x.Tag("writer"), owner.Token) {
+			whose = ", of the target's owner, with the manager " + owner.Manager
+		}
+		choices = append(choices, fmt.Sprintf("%s (--snapshot %.8s%s)", x.Time.UTC().Format(cluster.BackupTime), x.ID, whose))
 	}
 	switch slices.Sort(choices); {
 	case len(all) == 0:

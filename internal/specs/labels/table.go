@@ -47,7 +47,7 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.Backup, v, schedule) },
 		Values:  "As for `skep.schedule`, in UTC unless it begins with `CRON_TZ=ZONE`",
 		Default: "No backups",
-		Help:    "Backs up the named volumes of the service at these times, on whichever node they are.",
+		Help:    "Backs up the volumes of the service at these times, on whichever node they are. Bind mounts are not covered.",
 		Flag:    "backup", Usage: "Back up the volumes on this cron schedule (e.g., \"0 3 * * *\")",
 	},
 	{
@@ -298,8 +298,8 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.KeepData, v, optionalBoolean) },
 		Values:  "`true`, `false`",
 		Default: "Tasks prefer the node with their volumes, unless the swarm has the label",
-		Help: "Runs tasks only on the node that has their named volumes, and moves these when a drain or a constraint " +
-			"requires it. On the swarm it is the default for services whose replicas have volumes of their own. " +
+		Help: "Runs tasks only on the node that has their volumes, also anonymous ones, and moves these when a drain or a constraint " +
+			"requires it. A writable bind mount of a local directory ties a task to its node. On the swarm it is the default for services whose replicas have volumes of their own. " +
 			"`false` on a service also ends the warning about data that was left behind.",
 		Flag: "keep-data", Usage: "Run tasks only on the node with their volumes, and move the volumes if the tasks must move (true, false)",
 	},
