@@ -32,7 +32,7 @@ type recovery struct {
 
 func (r *recovery) addFlags(f *pflag.FlagSet) {
 	r.target.add(f)
-	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --all: ID of the restic snapshot with the swarm's state (default: the newest); no newer volume is restored")
+	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --all: ID of the restic snapshot with the swarm's state (default: the newest); with an older one, no newer volume is restored")
 	f.BoolVar(&r.req.ReadOnly, "drill", false, "With --all: only test the restore; the swarm makes no backups, runs no schedules and sends no alerts")
 	f.BoolVar(&r.req.ReadOnly, "read-only", false, "With --all: the same as --drill")
 	f.BoolVar(&r.req.DryRun, "dry-run", false, "With --all: only list what would be restored")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
@@ -69,7 +70,7 @@ func keptHere(ctx context.Context, docker command.Cli) []string {
 	}
 	var lines []string
 	for _, v := range local.Items {
-		if v.Status[cluster.StatusKept] == true {
+		if v.Status[cluster.StatusKept] == true && !strings.Contains(v.Name, cluster.AsideMark) {
 			lines = append(lines, "Volume "+v.Name+": move it first, on a manager: skep volume move "+v.Name+" NODE")
 		}
 	}

@@ -74,9 +74,11 @@ func FindSwarm(ctx context.Context, runner *restic.Runner, r cluster.RecoveryReq
 	case len(choices) > 1:
 		return nil, errs.Conflictf("%s has the backups of %d swarms. Their newest are of %s", s.target.URL, len(choices), strings.Join(choices, ", "))
 	}
-	// A snapshot limits the volumes too, unless it only confirms a plan. Clients of skep 1.1 do that with the newest state.
-	confirms := r.Confirmed != nil || !r.DryRun && s.snapshot.ID == all[len(all)-1].ID
-	if r.Snapshot != "" && r.Until.IsZero() && !confirms {
+	// A snapshot limits the volumes too, unless it only confirms a plan, or is the newest of its swarm and so only chooses that.
+	older := slices.ContainsFunc(all, func(x restic.Snapshot) bool {
+		return swarmOf(x) == swarmOf(s.snapshot) && x.Time.After(s.snapshot.Time)
+	})
+	if r.Snapshot != "" && r.Until.IsZero() && r.Confirmed == nil && older {
 		s.request.Until = s.snapshot.Time.UTC()
 	}
 	return s, nil
