@@ -36,6 +36,7 @@ func (p *Plan) warnOfStorage(ctx context.Context, api client.APIClient) {
 		if lost := uncovered(imageVolumes, c.Mounts); lost != "" && !keepsAnonymous(ctx, api, &s.Service.Spec) {
 			warnings = append(warnings, lost)
 		}
+		warnings = append(warnings, roamingSocket(&s.Service.Spec))
 		for _, m := range c.Mounts {
 			// Only a volume that this stack has named can collide, and with one _ its name cannot be another stack's.
 			if scopedBy(m) != p.Stack.Name || strings.Count(m.Source, "_") < 2 {
@@ -66,6 +67,17 @@ func uncovered(volumes map[string]struct{}, mounts []mount.Mount) string {
 		}
 	}
 	return ""
+}
+
+// roamingSocket returns a warning if a service that can run on any node mounts the engine's socket, or "".
+func roamingSocket(spec *swarm.ServiceSpec) string {
+	p := spec.TaskTemplate.Placement
+	if spec.Mode.Replicated == nil || p != nil && len(p.Constraints) > 0 || !slices.ContainsFunc(cluster.MountsOf(spec), func(m mount.Mount) bool {
+		return m.Type == mount.TypeBind && slices.Contains([]string{"docker.sock", "skep.sock"}, path.Base(m.Source))
+	}) {
+		return ""
+	}
+	return "the engine's socket shows only the containers of the node on which the task happens to run: choose one with a constraint"
 }
 
 // keepsAnonymous reports whether the anonymous volumes of a service outlast its tasks, or its labels say that they need not.

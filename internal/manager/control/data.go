@@ -83,6 +83,12 @@ func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 			if u.Keep && u.Writes && u.Volume != nil && u.Volume.Replica == nil && !mounts(u.Name) {
 				add("it no longer mounts the kept volume %s, which has its data of %s. The volume stays", u.Name, u.Target)
 			}
+			// The only replica has had the volume, and further ones will have others of that name.
+			if u.Own && u.Volume != nil && u.Volume.Home != "" && s.Options().KeepData == nil && len(v.Nodes()) > 1 &&
+				slices.ContainsFunc(slot.FirstUses(v, s), func(x slot.Use) bool { return x.Name == u.Name && !x.Own && !x.Keep }) {
+				add("replicas on other nodes get an empty volume %s. The label %s=true keeps all with the data, and false ends this warning",
+					u.Name, labels.KeepData)
+			}
 		}
 	}
 	for _, o := range v.ReplicaVolumes(spec.Name) {

@@ -85,3 +85,15 @@ func TestASpecThatLeavesKeptDataBehindGetsAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestASecondReplicaWithAnEmptyVolumeGetsAWarning(t *testing.T) {
+	s := datatest.New(t, "a", "b")
+	s.AddDatabase("web", "a")
+	for replicas, want := range map[uint64]int{1: 0, 3: 1} {
+		spec := *s.View().Service("web").Spec
+		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
+		if got := dataWarnings(s.View(), &spec); len(got) != want {
+			t.Errorf("%d replicas: warnings %q", replicas, got)
+		}
+	}
+}
