@@ -98,7 +98,9 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 		wakeAt = reconcile.Sooner(wakeAt, at)
 	}
 	ofTargets, at := swarmBackups(now, v)
-	maps.Copy(ofTargets, unfinishedPassphrases(v))
+	unfinished, due := unfinishedPassphrases(now, v)
+	wakeAt = reconcile.Sooner(wakeAt, due)
+	maps.Copy(ofTargets, unfinished)
 	maps.Copy(byKind[health.Data], unloadedDumps(v))
 	maps.DeleteFunc(byKind[health.Backup], func(service, _ string) bool { return !expectsBackups(v, service) })
 	l.Health.Replace(health.SwarmBackup, ofTargets)

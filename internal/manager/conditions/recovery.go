@@ -2,8 +2,10 @@ package conditions
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -40,15 +42,23 @@ func displacedTargets(v store.View) map[string]string {
 	return found
 }
 
-// unfinishedPassphrases returns the targets whose passphrase is being changed, by name.
-func unfinishedPassphrases(v store.View) map[string]string {
-	found := map[string]string{}
+// passphraseChange is how long the change of a passphrase may be unfinished before that is a condition.
+const passphraseChange = 15 * time.Minute
+
+// unfinishedPassphrases returns the targets whose change of the passphrase has stopped, by name, and when that changes if
+// the state does not.
+func unfinishedPassphrases(now time.Time, v store.View) (found map[string]string, again time.Time) {
+	found = map[string]string{}
 	for _, t := range store.BackupTargets.List(v) {
-		if len(t.Retired) > 0 && !t.ReadOnly {
+		switch due := t.UpdatedAt.Add(passphraseChange); {
+		case len(t.Retired) == 0 || t.ReadOnly:
+		case due.After(now):
+			again = reconcile.Sooner(again, due)
+		default:
 			found[t.Name] = "the change of its passphrase is unfinished: keep both, and repeat 'skep backup target add --new-passphrase-file'"
 		}
 	}
-	return found
+	return found, again
 }
 
 // unloadedDumps returns the services that a restore of the swarm has started empty, by name.

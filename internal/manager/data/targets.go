@@ -172,6 +172,12 @@ func storeTarget(v store.View, t cluster.BackupTarget, old *cluster.BackupTarget
 	var changes []store.Change
 	switch {
 	case takeOver && foreign:
+		for _, b := range store.Backups.List(v) { // the runs that have failed for lack of the target are due again at once
+			if b.Target == t.Name && b.State == cluster.BackupFailed && b.Kind != cluster.BackupCheck && b.Snapshot+b.Missing == "" &&
+				b.Losses == 0 && found.Serial > 0 && b.Ended.After(found.Since) {
+				changes = append(changes, store.Backups.Delete(b))
+			}
+		}
 		backup.Claim(&c, &t, found, time.Now())
 		t.TakenOver = time.Now().UTC()
 		fallthrough
