@@ -189,7 +189,9 @@ type NodeVolume struct {
 	// OnDrain says what a drain of the node does to a replica with the volume. It is empty if there is none, or it does not matter.
 	OnDrain string
 	// Kept means that the data moves with its service.
-	Kept       bool
+	Kept bool
+	// Lost means that the volume is kept, and that its node is down or removed, or does not have it.
+	Lost       bool      `json:",omitempty"`
 	LastBackup time.Time `json:",omitzero"`
 	// Note says why the copy is not simply in use, such as "node is down". It may be empty.
 	Note string

@@ -33,7 +33,11 @@ func TestPowerCutsLoseNoData(t *testing.T) {
 	f := newFleet(t, append(serverDisks(t, "ext4"), "m1", "m2", "m3", "w1", "w2")...)
 	f.swarm(powerManagers, []string{"w1", "w2"})
 	f.load("busybox", "w1", "w2")
-	dir := t.TempDir()
+	dir, err := os.MkdirTemp("/dev/shm", "skep-test-") // a directory on a disk would tie the service to its node
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
 	p := powerCuts{f, filepath.Join(dir, "acknowledged"), f.addShare("m1")}
 	f.do("m1", "service create --detach --no-resolve-image --name counter --keep-data --backup @yearly --constraint node.role==worker "+
 		"--restart-delay 100ms --mount src=data,dst=/data --mount type=bind,src="+dir+",dst=/test busybox sh -c", counter)

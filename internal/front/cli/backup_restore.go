@@ -86,9 +86,20 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 	if err != nil {
 		return err
 	}
+	var volumes []cluster.NodeVolume
+	if err := getJSON(ctx, docker, "/skep/volumes", &volumes); err != nil {
+		return err
+	}
+	if until.IsZero() {
+		all = withoutReplaced(all, serviceOrID, volumes)
+	}
 	chosen, skipped, err := chooseBackups(all, serviceOrID, req.Volume, until)
 	if err != nil {
 		return err
+	}
+	if lost := ofLostVolumes(chosen, volumes); len(lost) > 0 && len(lost) < len(chosen) && until.IsZero() {
+		chosen = lost
+		fmt.Fprintln(docker.Err(), "Only the replicas that have lost their data are restored.")
 	}
 	if len(chosen) > 1 && req.As+req.Node != "" {
 		return fmt.Errorf("%s has backups of %d replicas: for --as and --node, name one by its id", serviceOrID, len(chosen))
@@ -97,8 +108,6 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 		b := skipped[0]
 		fmt.Fprintf(docker.Err(), "Skipping the newer backup %.12s, since %s. To restore it, name its id.\n", b.ID, sanitize.Text(b.Suspect))
 	}
-	var volumes []cluster.NodeVolume
-	_ = getJSON(ctx, docker, "/skep/volumes", &volumes) // only for warnings
 	var failed error
 	for i, b := range chosen { // one after the other, since the volumes of replicas may have the same name
 		var t cluster.TransferStatus
@@ -106,13 +115,14 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 		if err == nil {
 			fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", sanitize.Text(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
 			if state := backupState(b); state != string(cluster.BackupDone) {
-				fmt.Fprintf(docker.Err(), "WARNING: this backup is %s.\n", state)
+				fmt.Fprintf(docker.Err(), "WARNING: this backup is %s.\n", strings.Replace(state, "done; not covered:", "without", 1))
 			}
 			if len(t.Volumes) < len(b.Volumes) && req.Volume == "" {
-				fmt.Fprintf(docker.Err(), "Only what the lost node had is restored: %s.\n", sanitize.Text(volumeNames(t.Volumes)))
+				fmt.Fprintf(docker.Err(), "Only what the lost node had is restored: %s. The other volumes are in use, perhaps with older data: "+
+					"to restore them too, run 'skep backup restore %.12s' afterwards.\n", sanitize.Text(volumeNames(t.Volumes)), b.ID)
 			}
 			for _, x := range t.Volumes {
-				if warning := usersWarning(volumes, x.Name, cmp.Or(b.Owner, b.Service)); warning != "" && req.As == "" {
+				if warning := usersWarning(volumes, x.Name, cmp.Or(b.Owner, b.Service)); warning != "" && req.As == "" && len(chosen) == 1 {
 					fmt.Fprintln(docker.Err(), "WARNING: "+sanitize.Text(warning))
 				}
 			}
@@ -128,11 +138,36 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 	return failed
 }
 
+// withoutReplaced drops a service's backups of volumes that others have replaced, if these have backups of their own.
+func withoutReplaced(all []cluster.Backup, service string, volumes []cluster.NodeVolume) []cluster.Backup {
+	current := func(b cluster.Backup) bool {
+		return slices.ContainsFunc(volumes, func(v cluster.NodeVolume) bool {
+			return v.ID != "" && slices.Contains(v.Services, service) && slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool { return x.ID == v.ID })
+		})
+	}
+	good := map[string]bool{} // by slot
+	for _, b := range all {
+		if b.Owner == service && b.Stored() && b.Suspect == "" && current(b) {
+			good[b.Slot] = true
+		}
+	}
+	return slices.DeleteFunc(all, func(b cluster.Backup) bool {
+		return b.Owner == service && len(b.Volumes) > 0 && good[b.Slot] && !current(b)
+	})
+}
+
+// ofLostVolumes returns the backups that have a volume which is lost.
+func ofLostVolumes(all []cluster.Backup, volumes []cluster.NodeVolume) []cluster.Backup {
+	return slices.DeleteFunc(slices.Clone(all), func(b cluster.Backup) bool {
+		return !slices.ContainsFunc(volumes, func(v cluster.NodeVolume) bool { return v.Lost && b.HasVolume(v.Name, v.ID) })
+	})
+}
+
 // usersWarning says so if the restore of a volume concerns other services than the given one, or not that one.
 func usersWarning(all []cluster.NodeVolume, name, service string) string {
 	var users, mounted []string
 	for _, v := range all {
-		if v.OnDrain != "" && v.Name == name {
+		if (v.OnDrain != "" || v.Lost) && v.Name == name {
 			users = append(users, v.Services...)
 		} else if v.OnDrain != "" && slices.Contains(v.Services, service) {
 			mounted = append(mounted, v.Name)

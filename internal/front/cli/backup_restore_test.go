@@ -84,3 +84,20 @@ func TestARestoreByNameTakesOnlyAGoodBackupOfTheServicesOwnData(t *testing.T) {
 		}
 	}
 }
+
+func TestARestoreByNameGoesByTheVolumesInUse(t *testing.T) {
+	of := func(id, slot, volume string) cluster.Backup {
+		return cluster.Backup{
+			ID: id, Snapshot: id, Kind: cluster.BackupVolumes, State: cluster.BackupDone, Owner: "kv", Slot: slot,
+			Volumes: []cluster.TransferVolume{{Name: "data" + slot, ID: volume}},
+		}
+	}
+	volumes := []cluster.NodeVolume{{Name: "data1", ID: "a", Services: []string{"kv"}}, {Name: "data2", ID: "b", Services: []string{"kv"}, Lost: true}}
+	all := withoutReplaced([]cluster.Backup{of("first", "1", "a"), of("discarded", "1", "x"), of("second", "2", "b"), of("only", "3", "y")}, "kv", volumes)
+	if len(all) != 3 || all[1].ID != "second" {
+		t.Errorf("without those of replaced volumes: %v", all)
+	}
+	if lost := ofLostVolumes(all, volumes); len(lost) != 1 || lost[0].ID != "second" {
+		t.Errorf("of lost volumes: %v", lost)
+	}
+}

@@ -72,6 +72,7 @@ func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 			if row.Kept = o.Kept && home; len(row.Services) == 0 && home && o.Service != "" {
 				row.Services = []string{o.Service}
 			}
+			row.Lost = row.Kept && (o.Missing() || v.Node(c.NodeID).Down())
 			if row.LastBackup = lastBackup(v, row); row.LastBackup.IsZero() && home && row.Directory == "" {
 				row.LastBackup = lastDump(v, o.Service)
 			}

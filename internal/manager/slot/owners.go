@@ -77,7 +77,8 @@ func (o *Owners) Users(volumeID string) []*cluster.Service {
 }
 
 // Of returns the service to which a backup belongs, or nil. That is the one that has made it, unless only others mount
-// its volumes now; of those, one with backups comes first. The backup of another swarm belongs to no service.
+// its volumes now; of those, the one with most of them, and then one with backups. The backup of another swarm belongs to
+// no service.
 func (o *Owners) Of(b *cluster.Backup) *cluster.Service {
 	if !b.OfService() || b.Swarm != "" {
 		return nil
@@ -90,8 +91,14 @@ func (o *Owners) Of(b *cluster.Backup) *cluster.Service {
 	for _, x := range b.Sources() {
 		users = append(users, o.Users(x.ID)...)
 	}
-	slices.SortFunc(users, func(a, b *cluster.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
-	switch i := slices.IndexFunc(users, HasBackups); {
+	mounted := map[*cluster.Service]int{}
+	for _, s := range users {
+		mounted[s]++
+	}
+	slices.SortFunc(users, func(a, b *cluster.Service) int {
+		return cmp.Or(cmp.Compare(mounted[b], mounted[a]), cmp.Compare(a.Spec.Name, b.Spec.Name))
+	})
+	switch i := slices.IndexFunc(users, func(s *cluster.Service) bool { return HasBackups(s) && mounted[s] == mounted[users[0]] }); {
 	case len(users) > 0:
 		return users[max(i, 0)]
 	case maker != nil && cluster.RepositoryOf(b.Service, maker.Spec.Labels) == b.Repository:

@@ -61,13 +61,13 @@ func Anchor(v DataView, t *cluster.Task) string {
 }
 
 // Inherited returns the volumes that pass to the replica of a task, as they must be written: those of the service before
-// it was renamed, and those of another slot if the service has one replica.
+// it was renamed, those of another slot if the service has one replica, and its directories at another path.
 func Inherited(v DataView, t *cluster.Task) (all []*cluster.LocalVolume) {
 	s := v.Service(t.ServiceID)
-	if s == nil || v.SpecOf(s.ID, t.SpecVersion) == nil || t.Slot == 0 || cluster.Job(s.Spec) || KeepsNothing(s) || Predecessor(v, t) != nil {
+	if s == nil || t.SpecVersion != s.SpecVersion || t.Slot == 0 || cluster.Job(s.Spec) || KeepsNothing(s) {
 		return nil
 	}
-	anchor, taken := Anchor(v, t), map[string]bool{}
+	anchor, first, taken := Anchor(v, t), Predecessor(v, t) == nil, map[string]bool{}
 	for _, u := range Uses(v, t) {
 		taken[u.Target] = true
 	}
@@ -75,10 +75,13 @@ func Inherited(v DataView, t *cluster.Task) (all []*cluster.LocalVolume) {
 	slices.SortStableFunc(candidates, func(a, b *cluster.LocalVolume) int { return cmp.Compare(a.Replica.Slot, b.Replica.Slot) })
 	for _, old := range candidates {
 		r := *old.Replica
-		// The image alone does not tell a renamed service from another one; see Abandoned.
-		renamed := strings.Contains(anchor, " ") && old.Anchor == anchor && v.ServiceByName(r.Service) == nil
-		renumbered := r.Service == s.Spec.Name && r.Slot > 0 && single(s, s.Options())
-		if (renamed || renumbered) && !taken[r.Target] && Fits(s.Spec, &r) && ownsReplicaVolume(s, old) {
+		// The image alone does not tell a renamed service from another one, but does with a volume or directory. See Abandoned.
+		image, volume, _ := strings.Cut(old.Anchor, " ")
+		alike := volume != "" && old.Anchor == anchor || r.Directory != "" && image == cluster.ImageName(s.Spec) && KeepsData(v, t)
+		renamed := first && alike && v.ServiceByName(r.Service) == nil
+		renumbered := first && r.Service == s.Spec.Name && r.Slot > 0 && single(s, s.Options())
+		remounted := r.Service == s.Spec.Name && r.Slot == t.Number() && !Fits(s.Spec, &r)
+		if r.Target = targetIn(s.Spec, r); (renamed || renumbered || remounted) && !taken[r.Target] && Fits(s.Spec, &r) && ownsReplicaVolume(s, old) {
 			o := *old
 			r.Service, r.Slot, taken[r.Target] = s.Spec.Name, t.Number(), true
 			o.Replica, o.Service = &r, s.Spec.Name
@@ -86,6 +89,16 @@ func Inherited(v DataView, t *cluster.Task) (all []*cluster.LocalVolume) {
 		}
 	}
 	return all
+}
+
+// targetIn returns the path at which a spec has a mount. That of a directory may have changed.
+func targetIn(spec *swarm.ServiceSpec, r cluster.ReplicaMount) string {
+	for _, m := range cluster.MountsOf(spec) {
+		if r.Directory != "" && m.Type == mount.TypeBind && !m.ReadOnly && path.Clean(m.Source) == r.Directory && !Fits(spec, &r) {
+			return path.Clean(m.Target)
+		}
+	}
+	return r.Target
 }
 
 // Abandoned returns the kept volumes that a new service may have had under another name, although it does not inherit
