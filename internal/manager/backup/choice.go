@@ -238,7 +238,9 @@ func (c *choice) findLost(candidates []*cluster.Backup) {
 	for _, name := range slices.Sorted(maps.Keys(c.users)) {
 		if c.chosen[part{volume: name}] == nil {
 			c.r.Lost = append(c.r.Lost, name)
-			replaced := func(b *cluster.Backup) bool { return b.HasVolume(name, "") && !b.HasVolume(name, c.v.EditVolume(name).ID) }
+			replaced := func(b *cluster.Backup) bool {
+				return b.HasVolume(name, "") && !b.HasVolume(name, c.v.EditVolume(name).ID)
+			}
 			if i := slices.IndexFunc(candidates, replaced); i >= 0 {
 				c.r.Warnings = append(c.r.Warnings, fmt.Sprintf("the backup of %s has an earlier volume of the name %s. To go on with that "+
 					"data, run 'skep backup restore %.12s' afterwards", candidates[i].Started.UTC().Format(cluster.BackupTime), name, candidates[i].ID))

@@ -5,9 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-dev/skep/internal/node/volume"
-
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/node/volume"
 )
 
 // Report sends the list of this node's volumes to the leader. Outside of a swarm it does nothing.
