@@ -66,6 +66,9 @@ func (c halfCloser) CloseWrite() error { return c.Close() }
 func (w *world) connect(_ context.Context, node, _ string) (net.Conn, error) {
 	near, far := net.Pipe()
 	go datacall.Serve(w.t.Context(), far, func(_ context.Context, req datacall.Request, in io.Reader, out io.Writer) (reply datacall.Reply, err error) {
+		if req.Op == datacall.Mark { // no step of a transfer
+			return reply, nil
+		}
 		content := 0
 		if req.Op == datacall.Receive {
 			if _, err := fmt.Fscan(in, &content); err != nil {
