@@ -387,3 +387,15 @@ func TestCDICanBeTurnedOff(t *testing.T) {
 		}
 	}
 }
+
+func TestASocketWithoutAGroupIsPrivate(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "s")
+	l, err := listenUnix(path, rootOnly, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if st, err := os.Stat(path); err != nil || st.Mode().Perm() != 0o600 {
+		t.Errorf("the socket is %v, %v", st, err)
+	}
+}
