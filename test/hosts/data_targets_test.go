@@ -41,15 +41,14 @@ func TestBadBackupTargets(t *testing.T) {
 	f.do("m1", "exec db.1 sh -c", "head -c 4000000 /dev/urandom >/data/good")
 	f.do("m1", "backup run")
 
-	// Slow: the freeze is over before the target is used.
+	// Slow: the task is not frozen while the leader waits for the mark of the target's owner.
 	sshd := strings.TrimSpace(f.inside("nas", "cat /run/sshd.pid"))
 	f.inside("nas", "kill -STOP "+sshd)
 	for range 4 {
 		f.do("m1", "backup run --detach db")
 	}
 	f.eventually("restic waits for the target", func() string {
-		return f.inside("m1", "grep -qs -e --no-scan /proc/[0-9]*/cmdline --exclude /proc/$$/cmdline && ls "+
-			f.data("m1")+"/volumes/.still/volumes/data/good >/dev/null || echo not yet")
+		return f.inside("m1", "grep -qs -e '--no-loc[k]' /proc/[0-9]*/cmdline || echo not yet")
 	})
 	f.do("m1", "exec db.1 true")
 	f.inside("nas", "kill -CONT "+sshd)

@@ -105,7 +105,7 @@ func TestRemovalIsRecordedFirst(t *testing.T) {
 	r.must(c.remove(r.deps.namespaced(t.Context()), RemoveOptions{Volumes: true}))
 }
 
-// failingVolumes is a volume store whose Remove fails. Unmount reads the container's record from disk.
+// failingVolumes is a volume store whose RemoveAnonymous fails. Unmount reads the container's record from disk.
 type failingVolumes struct {
 	storage.Volumes
 	seen record.Record
@@ -124,7 +124,7 @@ func (f *failingVolumes) path() string {
 	return filepath.Dir(filepath.Dir(v.Mountpoint)) + "/x"
 }
 
-func (f *failingVolumes) Remove(context.Context, string, bool) error {
+func (f *failingVolumes) RemoveAnonymous(context.Context, string) error {
 	return errors.New("it is stuck")
 }
 
