@@ -3,8 +3,13 @@ package health
 import "log/slog"
 
 // chooseSwarm is the remedy for two swarms with one identity.
-const chooseSwarm = "Services may run twice. Choose the swarm to keep; on the managers of the other one run 'skep swarm backup' " +
-	"if you need its state, then 'skep swarm leave --force', and join its nodes again"
+const chooseSwarm = "Services may run twice. Choose the swarm to keep; on the managers of the other one save its state with " +
+	"'skep swarm backup', then run 'skep swarm leave --force', and join its nodes again"
+
+// NoLeaderRemedy is the advice for a manager without a leader. It does not offer to force a new cluster: no manager can
+// tell lost peers from a broken network, and in the second case that makes two swarms.
+const NoLeaderRemedy = "run 'skep doctor' on each manager: start those that are down, and repair the network between the others. " +
+	"Only if half of them or more are permanently lost, see 'Recover from a lost majority' in docs/maintenance.md"
 
 // The kinds of conditions about the managers of a swarm.
 var (
@@ -30,5 +35,5 @@ var (
 	// KeptLog is about a directory with the files of a replaced manager. The detail is the directory they were in.
 	KeptLog = Kind{"kept-log", slog.LevelWarn,
 		"%[1]s has the state and the secrets from before the swarm was restored or recreated with --force-new-cluster, when this node was a manager; " +
-			"delete it, or, to return to that state, stop the daemon and move it to %[2]s"}
+			"move it to a safe place to end this warning, or, to return to that state, stop the daemon and move it to %[2]s"}
 )
