@@ -17,6 +17,9 @@ const (
 	// startPause is the first wait if the authority could not connect to a node. The gateway that starts first may order
 	// before the others listen.
 	startPause = 30 * time.Second
+	// connectionAttempts is the number of failures after which the wait grows even if the authority could not connect.
+	// It picks one of a name's addresses, so a dead server fails orders at random.
+	connectionAttempts = 24
 	// disagreementPause spaces the writes of nodes that disagree about a name, as they do while the gateway is
 	// updated to another directory.
 	disagreementPause = time.Minute
@@ -141,13 +144,17 @@ func (h host) failed(err error, now time.Time, initial time.Duration) status.Sta
 			s.Error += "; for a private name, use the DNS challenge (skep gateway enable --dns), " + localHint
 		}
 	}
-	backoff := func(base time.Duration) time.Duration { return min(base<<min(max(s.Failures-1, 0), 20), maxBackoff) }
-	wait := backoff(initial)
+	backoff := func(base time.Duration, after int) time.Duration {
+		return min(base<<min(max(s.Failures-after, 0), 20), maxBackoff)
+	}
+	wait := backoff(initial, 1)
 	switch r, _ := errors.AsType[refusal](err); {
 	case r.retryAfter > 0:
-		wait = max(r.retryAfter, backoff(time.Second))
+		wait = max(r.retryAfter, backoff(time.Second, 1))
 	case s.Failures == 1 && !h.byDNS && notListening(r.problem): // the other gateways may still be starting
 		wait = min(wait, startPause)
+	case !h.byDNS && r.problem.Type == acme.ProblemTypeConnection:
+		wait = backoff(initial, connectionAttempts)
 	}
 	s.NextAttempt = now.Add(wait).UTC()
 	return s

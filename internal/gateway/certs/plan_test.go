@@ -65,10 +65,22 @@ func TestPrivateNamesAreOrderedFromPrivateAuthoritiesOnly(t *testing.T) {
 
 func TestAnOrderIsRepeatedSoonIfANodeDidNotListenYet(t *testing.T) {
 	h, now := host{name: "a.example.com", source: status.SourceACME}, time.Now()
-	for _, want := range []time.Duration{startPause, 30 * time.Minute} {
+	for _, want := range []time.Duration{startPause, 15 * time.Minute} {
 		h.status = h.failed(refusal{problem: acme.Problem{Type: acme.ProblemTypeConnection, Detail: "connection refused"}}, now, 15*time.Minute)
 		if got := h.status.NextAttempt.Sub(now); got != want {
 			t.Errorf("wait after failure %d: %v, want %v", h.status.Failures, got, want)
+		}
+	}
+}
+
+func TestADeadServerDoesNotLengthenTheWaitForHours(t *testing.T) {
+	h, now := acmeHost(shop), time.Now()
+	dead := refusal{problem: acme.Problem{Type: acme.ProblemTypeConnection, Detail: "no route to host"}}
+	want := map[int]time.Duration{2: 15 * time.Minute, 24: 15 * time.Minute, 25: 30 * time.Minute, 40: maxBackoff}
+	for n := 1; n <= 40; n++ {
+		h.status = h.failed(dead, now, 15*time.Minute)
+		if got := h.status.NextAttempt.Sub(now); want[n] != 0 && got != want[n] {
+			t.Errorf("wait after failure %d: %v, want %v", n, got, want[n])
 		}
 	}
 }
