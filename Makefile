@@ -10,6 +10,9 @@ BUILDKIT := $(shell sed -n 's|^\tgithub.com/moby/buildkit ||p' go.mod)
 LDFLAGS := -s -w -X github.com/skep-dev/skep/internal/version.number=$(VERSION) -X github.com/skep-dev/skep/internal/version.commit=$(COMMIT) -X github.com/skep-dev/skep/internal/version.built=$(BUILT) -X github.com/moby/buildkit/version.Version=$(BUILDKIT)
 # SIGNING_KEY is the SSH key that signs packages, with its public half in SIGNING_KEY.pub. The programs then trust that key.
 ifdef SIGNING_KEY
+# dash and zsh do not expand the tilde in SIGNING_KEY=~/FILE.
+override SIGNING_KEY := $(patsubst ~/%,$(HOME)/%,$(SIGNING_KEY))
+export SIGNING_KEY
 LDFLAGS += -X github.com/skep-dev/skep/internal/front/hosts.releaseKey=$(or $(word 2,$(file <$(SIGNING_KEY).pub)),$(error $(SIGNING_KEY).pub is no SSH public key))
 endif
 IMAGES  ?= nginx busybox fuse3 redis-7.0 redis-8.0 cron haproxy mysql php postgres sqlite registry visualizer wordpress
@@ -105,7 +108,7 @@ sim: runtime ## The control plane on a fake clock, through faults: SEEDS=1000, o
 	@SEED=$(SEED) SEEDS=$(SEEDS) scripts/sim.sh
 
 .PHONY: test-vm
-test-vm: build images ## Stock Debian guests in QEMU, as root: one alone (PART=one), three as a swarm (PART=swarm), two with encrypted networks (PART=crypt), one with Docker beside us (PART=ipvs), Debian 11 with its kernel 5.10 (PART=old), one for arm64 (PART=arm64), three through `node add` (PART=add), two from Docker and back (PART=migrate), the .deb in Debian 11 to 13 (PART=package)
+test-vm: build images ## Stock Debian guests in QEMU, as root: one alone (PART=one), three as a swarm (PART=swarm), two with encrypted networks (PART=crypt), one with Docker beside us (PART=ipvs), Debian 11 with its kernel 5.10 (PART=old), one for arm64 (PART=arm64), three through `node add` (PART=add), PostgreSQL on Debian 13 from this clone (PART=clone), two from Docker and back (PART=migrate), the .deb in Debian 11 to 13 (PART=package)
 	@scripts/deps.sh vm
 	@test/vm/$(or $(PART),one).sh
 
