@@ -21,7 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/testenv"
 )
 
-// cloudSubnet is the most usual private network of clouds, and also the first subnet of a swarm's default pool.
+// cloudSubnet is the most usual private network of clouds.
 const cloudSubnet = "10.0.0.0/24"
 
 // cloudVariable is set in the process that inCloud starts.
@@ -81,16 +81,24 @@ func newCloudFleet(t *testing.T, names ...string) *fleet {
 		return newFleet(t, names...)
 	}
 	f := newFleet(t)
+	f.setSubnet(cloudSubnet)
+	f.skep("machine", append([]string{"create"}, names...)...)
+	return f
+}
+
+// setSubnet chooses the subnet of a fleet that has no machines yet, and returns the name of its bridge.
+func (f *fleet) setSubnet(subnet string) (bridge string) {
+	t := f.t
+	t.Helper()
 	stored, err := machine.OpenFleet(f.root)
 	if err != nil {
 		t.Fatal(err)
 	}
-	stored.Subnet = netip.MustParsePrefix(cloudSubnet)
+	stored.Subnet = netip.MustParsePrefix(subnet)
 	text, err := json.Marshal(stored)
 	if err = errors.Join(err, os.MkdirAll(f.root, 0o711)); err != nil {
 		t.Fatal(err)
 	}
 	writeFile(t, filepath.Join(f.root, "fleet.json"), string(text))
-	f.skep("machine", append([]string{"create"}, names...)...)
-	return f
+	return stored.Bridge
 }

@@ -21,13 +21,21 @@ type laptop struct {
 	*fleet
 	home string
 	vars []string
+
+	limited []string // the servers with `ufw limit`
 }
 
 // newServers returns machines that run sshd and have no skep, and a laptop whose key they accept for root, for deploy,
 // who may use sudo, and for guest.
 func newServers(t *testing.T, names ...string) *laptop {
 	t.Helper()
-	f := newFleet(t)
+	return newFleet(t).newLaptop(names...)
+}
+
+// newLaptop is newServers for an existing fleet.
+func (f *fleet) newLaptop(names ...string) *laptop {
+	t := f.t
+	t.Helper()
 	l := &laptop{fleet: f, home: t.TempDir()}
 	l.vars = []string{
 		"PATH=" + l.home + "/bin:" + filepath.Dir(skepBin()) + ":" + os.Getenv("PATH"), "HOME=" + l.home,
@@ -69,7 +77,7 @@ func (l *laptop) createServer(name string) {
 	l.skep("machine", "create", name, "--daemon", filepath.Join(repo(), "test/hosts/testdata/server/init"))
 }
 
-func (l *laptop) in(t *testing.T) *laptop { return &laptop{l.fleet.in(t), l.home, l.vars} }
+func (l *laptop) in(t *testing.T) *laptop { return &laptop{l.fleet.in(t), l.home, l.vars, l.limited} }
 
 func (l *laptop) step(name string, run func(*laptop)) {
 	if !l.t.Run(name, func(t *testing.T) { run(l.in(t)) }) {
@@ -80,6 +88,7 @@ func (l *laptop) step(name string, run func(*laptop)) {
 // run runs commands in the home directory.
 func (l *laptop) run(script string) result {
 	l.t.Helper()
+	l.resetLoginLimits()
 	r := l.exec(l.vars, "bash", "-ec", "cd "+l.home+"\n"+script)
 	l.commands.add("laptop $ "+script, r)
 	return r
@@ -115,6 +124,7 @@ func (l *laptop) fails(script string, words ...string) {
 // interrupt runs a command, and presses Ctrl-C when it prints a line with the words.
 func (l *laptop) interrupt(command, words string) {
 	l.t.Helper()
+	l.resetLoginLimits()
 	cmd := exec.Command("bash", "-c", "cd "+l.home+"\n"+command+" 2>&1")
 	cmd.Env, cmd.SysProcAttr = append(os.Environ(), l.vars...), &syscall.SysProcAttr{Setpgid: true}
 	out, err := cmd.StdoutPipe()

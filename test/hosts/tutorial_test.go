@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // tutorial is the state of a reader of docs/tutorial.md.
@@ -15,31 +16,38 @@ type tutorial struct {
 	blocks   []block // that are left
 	words    *strings.Replacer
 	packages string // flags
+	mirror   string // URL of the packages
 }
 
-// TestTutorial types the tutorial and the guide for CI, against three servers with sshd and without skep.
+// TestTutorial types the tutorial and the guide for CI, against three servers without skep in a cloud's network.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
-	l := newServers(t, "a", "b", "c")
-	l.inside("c", "ufw allow 22 && ufw --force enable")
-	ca := l.newAuthority("a", 0)
+	inCloud(t, typeTutorial)
+}
+
+func typeTutorial(t *testing.T) {
+	l := newCloudServers(t)
+	ca := l.newAuthority("c", 0)
 	r := &tutorial{blocks: blocksOf(t, "docs/tutorial.md")}
 	r.packages, _ = l.publishThis()
 	mirror := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(l.home, "dist"))))
 	defer mirror.Close()
-	l.skep("machine", "create", "nas")
+	r.mirror = mirror.URL
 	url, key := l.startSFTP("nas")
+	url = strings.Replace(url, l.ip("nas"), "nas.example.com", 1)
 	r.words = strings.NewReplacer(
-		"node add ", "node add --packages "+mirror.URL+" --key ../release.pub "+ca.flags+" ",
+		"node add ", "node add "+ca.flags+" ",
 		"../backup_key", key, "sftp:backup@nas.example.com:/srv/backups", url+t.TempDir(),
 	)
 	writeFile(t, filepath.Join(l.home, "issuer.pem"), string(ca.IssuedPEM))
 	writeFile(t, filepath.Join(l.home, ".curlrc"),
-		fmt.Sprintf("silent\nshow-error\nfail\nnoproxy *\ncacert %s/issuer.pem\nresolve shop.example.com:443:%s\n", l.home, l.ip("a")))
+		fmt.Sprintf("silent\nshow-error\nfail\nnoproxy *\ncacert %s/issuer.pem\nresolve shop.example.com:443:%s\n", l.home, l.ip("c")))
 
+	l.step("servers", checkServers)
 	l.step("refusals", r.refuse)
 	l.step("node add", r.addNodes)
 	l.step("deploy", r.deploy)
+	l.step("names", resolveNames)
 	l.step("CI", deployFromCI)
 	l.step("lost server", r.loseServer)
 }
@@ -58,34 +66,43 @@ func (r *tutorial) next(l *laptop) string {
 	return "cd shop\n" + strings.TrimSpace(r.words.Replace(text))
 }
 
+// checkServers shows that the servers have the obstacles that the other steps must overcome.
+func checkServers(l *laptop) {
+	l.shows("ssh root@a 'echo $SSH_CLIENT; ip route get "+cloudNameServer+"; ip route get "+l.ip("c")+"'",
+		"Welcome to the server\n"+cloudLaptop, cloudNameServer+" via 10.0.1.1", l.ip("c")+" via 10.0.1.1")
+	l.fails("for try in {1..9}; do : </dev/tcp/"+l.ip("c")+"/22; done", "Connection refused")
+}
+
 func (r *tutorial) refuse(l *laptop) {
 	l.sh(`for bad in unsigned forged changed; do cp -rl dist $bad; done
 		rm unsigned/SHA256SUMS.sig
 		sed -i 's/^./0/; 1s/^/\n/' forged/SHA256SUMS
 		for f in changed/*.tar.gz; do rm $f; echo other >$f; done
 		cp ssh_config ssh_config.good`)
+	l.inside("b", "ufw allow 23/tcp")
 	before := l.traces("a", "b", "c")
 	const all = " ssh://root@a ssh://root@b ssh://root@c"
-	add := "skep node add" + r.packages
+	const add = "skep node add "
+	signed := add + r.packages
 	for _, c := range []struct{ prepare, command, words string }{
-		{"", add + "--key stranger.pub root@a", "is bad: it is made by the key"},
-		{"", add + "--packages unsigned root@a", "the packages are not signed"},
-		{"", add + "--packages forged root@a", "is bad: it is not one of this SHA256SUMS"},
-		{"", add + "--packages changed root@a", "does not have the checksum that was signed"},
+		{"", signed + "--key stranger.pub root@a", "is bad: it is made by the key"},
+		{"", signed + "--packages unsigned root@a", "the packages are not signed"},
+		{"", signed + "--packages forged root@a", "is bad: it is not one of this SHA256SUMS"},
+		{"", signed + "--packages changed root@a", "does not have the checksum that was signed"},
 		{"", add + "ssh://root@a ssh://guest@b", "b: guest cannot become root"},
 		{"", add + "ssh://root@a ssh://root@b:23", "Connection refused"},
 		{"", add + "ssh://root@a ssh://deploy@a", "both have the host name a"},
 		{"sed -i 's,/user$,/stranger,' ssh_config", add + all, "Permission denied"},
 		{"sed -i 's,known_hosts$,none,' ssh_config", add + all, "Host key verification failed"},
-		{"ssh root@b iptables -A INPUT -p tcp --dport 2377 -j DROP", add + all, "does not reach port 2377/tcp of b"},
+		{"ssh root@b iptables -I INPUT -p tcp --dport 2377 -j DROP", add + all, "does not reach port 2377/tcp of b"},
 	} {
 		l.sh(c.prepare)
 		l.fails(c.command, c.words, "Nothing was changed.")
 		l.sh("cp ssh_config.good ssh_config")
 	}
-	l.inside("b", "iptables -F INPUT")
+	l.inside("b", "iptables -D INPUT -p tcp --dport 2377 -j DROP")
 	l.fails(add+"--acme-ca release.pub"+all, "must have certificates in PEM")
-	l.shows(add+"--dry-run"+all, "open ports in ufw, join")
+	l.shows(signed+"--dry-run --packages "+r.mirror+all, "The packages are signed by", "open ports in ufw, join")
 	if after := l.traces("a", "b", "c"); after != before {
 		l.t.Errorf("the servers have changed from\n%s\nto\n%s", before, after)
 	}
@@ -123,7 +140,11 @@ func (r *tutorial) deploy(l *laptop) {
 	deploy := r.next(l)
 	l.interrupt(deploy, "Building web on a")
 	l.interrupt(deploy, "Creating service shop_db")
+	before := l.logins("a", "b", "c")
 	l.shows(deploy, "Stack shop serves: 2 services, 4 tasks")
+	if n := l.logins("a", "b", "c") - before; n != 1 {
+		l.t.Errorf("the deploy logged in %d times, want once", n)
+	}
 	l.shows(r.next(l), "Hello, visitor 1\n")
 	l.shows("skep inspect -f {{.HostConfig.LogConfig}} shop_web.1", "max-size:10m")
 
@@ -132,6 +153,23 @@ func (r *tutorial) deploy(l *laptop) {
 	l.sh("for h in a b c; do skep -H ssh://root@$h system prune -af; done")
 	l.shows(deploy, "nothing had to change")
 	l.shows(r.next(l), "Hello, visitor 3\n")
+}
+
+// resolveNames asks the cloud's name server from each host, and from each task of web.
+func resolveNames(l *laptop) {
+	for i, name := range []string{"a", "b", "c"} {
+		l.shows("ssh root@"+name+" getent hosts nas.example.com", l.ip("nas"))
+		l.shows(fmt.Sprintf("skep exec shop_web.%d nslookup -type=a nas.example.com", i+1), l.ip("nas"))
+	}
+}
+
+// dockerUsesContext runs Docker's own client, which cannot skip what a .bashrc prints.
+func dockerUsesContext(l *laptop, servers ...string) {
+	for _, name := range servers {
+		l.inside(name, "mv "+bashrc+" "+bashrc+".off")
+		defer l.inside(name, "mv "+bashrc+".off "+bashrc)
+	}
+	l.shows("docker --version; docker service ls", "Docker version", "shop_web")
 }
 
 func deployFromCI(l *laptop) {
@@ -147,16 +185,25 @@ func deployFromCI(l *laptop) {
 	l.fails(strings.Replace(job, "IMAGE="+image, "IMAGE=web\n", 1)+" --build", "building needs the role admin")
 }
 
+// loseServer cuts the power of a, which has the database and is the context's server.
 func (r *tutorial) loseServer(l *laptop) {
-	if l.tasks("a", "shop_db")[0].node == "a" { // the test's name leads there
-		l.sh("skep volume move shop_data c")
+	if l.tasks("a", "shop_db")[0].node != "a" {
+		l.sh("skep volume move shop_data a")
 	}
 	l.shows(r.next(l), "stays with its service")
-	lost := l.running("a", "shop_db", 1)[0].node
-	l.skep("machine", "kill", lost)
-	l.prints("a", "service ps --no-trunc shop_db", "skep backup restore")
+	l.load("redis-8.0", "b", "c")
+	l.shows("skep info -f 'on {{.Name}}.'", "on a.")
+	dockerUsesContext(l, "a")
+
+	l.skep("machine", "kill", "a")
+	killed := time.Now()
+	l.shows("skep service ls", "shop_web")
+	l.t.Logf("the next command ended %.1f s after the context's server was killed", time.Since(killed).Seconds())
+	dockerUsesContext(l, "b", "c")
+
+	l.prints("b", "service ps --no-trunc shop_db", "skep backup restore")
 	l.shows(r.next(l), "Down")
-	l.running("a", "shop_web", 3)
+	l.running("b", "shop_web", 3)
 	l.shows(r.next(l), "Hello, visitor 4\n")
 	if len(r.blocks) > 0 {
 		l.t.Errorf("%s was not typed", r.blocks[0].at)

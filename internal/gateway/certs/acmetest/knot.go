@@ -25,10 +25,16 @@ const (
 // records of each zone besides SOA and NS, in the format of zone files.
 func StartKnot(t testing.TB, ip string, zones map[string]string) string {
 	t.Helper()
+	return StartKnotAt(t, ip, "0", zones)
+}
+
+// StartKnotAt is StartKnot with a port. If that is "0", a free one is used.
+func StartKnotAt(t testing.TB, ip, port string, zones map[string]string) string {
+	t.Helper()
 	if _, err := os.Stat(knotd); err != nil {
 		t.Skip("SKIPPED: knot is not installed")
 	}
-	free, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
+	free, err := net.Listen("tcp", net.JoinHostPort(ip, port))
 	if err != nil {
 		t.Fatal(err)
 	}
