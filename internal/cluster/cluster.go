@@ -152,8 +152,8 @@ type Node struct {
 	WireGuard []byte `json:",omitempty"`
 	// Tunnel is the node's WireGuard endpoint if the swarm has an underlay.
 	Tunnel Tunnel `json:",omitzero"`
-	// HostSubnets are the host's own addresses, their subnets and its routes, as far as they overlap the swarm's
-	// address pools. Automatic subnets avoid them. Nodes of 1.0.0 report none.
+	// HostSubnets are the host's own addresses, their subnets, its routes and its name servers, as far as they
+	// overlap the swarm's address pools. Automatic subnets avoid them. Nodes of 1.0.0 report none.
 	HostSubnets []netip.Prefix `json:",omitempty"`
 	// Disk is what the node has last said of its disk. Nodes of 1.0.0 say nothing.
 	Disk DiskState `json:",omitzero"`

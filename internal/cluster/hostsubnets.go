@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 const (
@@ -43,16 +45,56 @@ func (c *Cluster) InPools(host []netip.Prefix) []netip.Prefix {
 	}))
 }
 
-// ChooseSubnet returns the first subnet of pools with the given prefix length that overlaps neither used nor the
+// AvoidedSubnets returns the subnets of the label skep.avoid-subnets. c may be nil.
+func (c *Cluster) AvoidedSubnets() []netip.Prefix {
+	if c == nil || c.Spec == nil {
+		return nil
+	}
+	return CleanHostSubnets(labels.Parse(c.Spec.Labels).AvoidSubnets)
+}
+
+// searchOrder returns the ranges in which a free subnet is looked for. DefaultPool is not searched from its start,
+// where clouds have name servers and subnets that a host reaches by its default route, and so cannot report.
+// docs/design/host-networks.md says why 10.236.0.0/15 is first.
+func searchOrder(pools []netip.Prefix) []netip.Prefix {
+	i := slices.Index(pools, DefaultPool())
+	if i < 0 {
+		return pools
+	}
+	prefix := netip.MustParsePrefix
+	return slices.Insert(slices.Clone(pools), i, prefix("10.236.0.0/15"), prefix("10.192.0.0/10"), prefix("10.64.0.0/10"))
+}
+
+// ChooseSubnet returns a subnet of pools with the given prefix length that overlaps neither used nor the
 // subnets of hosts, or the zero Prefix. If the subnets of hosts leave none free, they are disregarded, the widest
 // first: a pool may be a part of a host's subnet that is reserved for the swarm.
 func ChooseSubnet(pools []netip.Prefix, bits int, used, hosts []netip.Prefix) netip.Prefix {
+	return chooseLargest(pools, bits, bits, used, hosts)
+}
+
+// ChooseIngressSubnet is like ChooseSubnet, but returns up to a /20 in place of a subnet of the default size, since
+// all services share the ingress network. It grows to at most a sixteenth of the largest pool.
+func ChooseIngressSubnet(pools []netip.Prefix, bits int, used, hosts []netip.Prefix) netip.Prefix {
+	minBits := bits
+	if bits == DefaultSubnetBits {
+		for _, pool := range pools {
+			minBits = min(minBits, max(ingressBits, pool.Bits()+4))
+		}
+	}
+	return chooseLargest(pools, minBits, bits, used, hosts)
+}
+
+// chooseLargest implements ChooseSubnet for a range of prefix lengths. It prefers a small subnet to an overlap.
+func chooseLargest(pools []netip.Prefix, minBits, maxBits int, used, hosts []netip.Prefix) netip.Prefix {
+	pools = searchOrder(pools)
 	hosts = slices.Compact(slices.SortedFunc(slices.Values(hosts), widestFirst))
 	for {
 		taken := slices.Concat(used, hosts)
-		for _, pool := range pools {
-			if sub := FreeSubnet(pool, bits, taken); sub.IsValid() {
-				return sub
+		for bits := minBits; bits <= maxBits; bits++ {
+			for _, pool := range pools {
+				if sub := FreeSubnet(pool, bits, taken); sub.IsValid() {
+					return sub
+				}
 			}
 		}
 		if len(hosts) == 0 {
@@ -82,5 +124,23 @@ func (o Overlap) Text(host string, ingress bool) string {
 	if ingress {
 		effect = "published ports and connections to other machines in that range may fail there"
 	}
-	return fmt.Sprintf("its subnet %s overlaps %s, an address or route of %s, so %s", o.Network, o.Host, host, effect)
+	return fmt.Sprintf("its subnet %s overlaps %s, an address, route or name server of %s, so %s", o.Network, o.Host, host, effect)
+}
+
+// RenumberRequest asks for another subnet for the ingress network.
+type RenumberRequest struct {
+	// Subnet is the new IPv4 subnet. If it is zero, the swarm chooses one.
+	Subnet netip.Prefix `json:",omitzero"`
+	// DryRun only returns what would be done.
+	DryRun bool `json:",omitempty"`
+}
+
+// Renumbering is the answer to a RenumberRequest.
+type Renumbering struct {
+	// From and To are the old and the new subnet. They are equal if nothing needs to change.
+	From, To netip.Prefix
+	// Services has the names of the services with tasks in the ingress network, sorted.
+	Services []string
+	// Pending has the names of those whose tasks do not all serve in the subnet From, with the reason if one is known.
+	Pending map[string]string `json:",omitempty"`
 }

@@ -116,6 +116,7 @@ func DefaultPool() netip.Prefix { return netip.PrefixFrom(netip.AddrFrom4([4]byt
 const (
 	DefaultSubnetBits  = 24
 	defaultSubnetBits6 = 64
+	ingressBits        = 20
 )
 
 // AddressPools returns the ranges that the swarm's subnets are cut from, and the default length of a subnet's prefix.

@@ -15,8 +15,8 @@ func TestDataPathOnAUsersNetwork(t *testing.T) {
 	lan := func(machine, name, addr string) {
 		f.inside(machine, fmt.Sprintf("ip link add %s type bridge && ip addr add %s dev %[1]s && ip link set %[1]s up", name, addr))
 	}
-	lan("m1", "lan0", "10.0.0.100/24")
-	lan("w1", "lan0", "10.0.2.100/24")
+	lan("m1", "lan0", "10.236.0.100/24")
+	lan("w1", "lan0", "10.236.1.100/24")
 	f.load("busybox", "w1")
 	f.swarm([]string{"m1"}, []string{"w1"})
 	f.do("m1", "network create -d overlay --attachable n")
@@ -27,7 +27,7 @@ func TestDataPathOnAUsersNetwork(t *testing.T) {
 	t.Run("automatic subnets avoid the hosts", func(t *testing.T) {
 		f := f.in(t)
 		got := strings.Fields(f.do("m1", "network inspect ingress n -f", "{{(index .IPAM.Config 0).Subnet}}"))
-		if fmt.Sprint(got) != "[10.0.1.0/24 10.0.3.0/24]" {
+		if fmt.Sprint(got) != "[10.236.16.0/20 10.236.2.0/24]" {
 			t.Fatalf("subnets of ingress and n: %v", got)
 		}
 		for _, m := range []string{"m1", "w1"} {
@@ -35,7 +35,7 @@ func TestDataPathOnAUsersNetwork(t *testing.T) {
 				t.Errorf("info on %s:\n%s%s", m, r.out, r.err)
 			}
 		}
-		lan("w1", "lan1", "10.0.3.200/25")
+		lan("w1", "lan1", "10.236.2.200/25")
 		defer f.inside("w1", "ip link del lan1")
 		for _, c := range [][3]string{
 			{"w1", "info", "this host"}, {"w1", "doctor", "this host"}, {"m1", "info", "node w1"}, {"m1", "doctor", "node w1"},
@@ -44,7 +44,7 @@ func TestDataPathOnAUsersNetwork(t *testing.T) {
 			f.eventually(c[1]+" on "+c[0], func() string {
 				r := f.try(c[0], c[1])
 				text := strings.Join(strings.Fields(r.out+r.err), " ")
-				if strings.Contains(text, "10.0.3.0/24 overlaps 10.0.3.128/25, an address or route of "+c[2]) && strings.Contains(text, "--default-addr-pool") {
+				if strings.Contains(text, "10.236.2.0/24 overlaps 10.236.2.128/25, an address, route or name server of "+c[2]) && strings.Contains(text, "another --subnet") {
 					return ""
 				}
 				return text
@@ -97,7 +97,7 @@ func TestDataPathOnAUsersNetwork(t *testing.T) {
 		})
 		f.skep("machine", "kill", "m1")
 		f.eventually("the task on w1 alone", reached(1))
-		if out := f.do("w1", "exec client nslookup -type=a tasks.who."); strings.Count(out, "Address: 10.0.") != 1 {
+		if out := f.do("w1", "exec client nslookup -type=a tasks.who."); strings.Count(out, "Address: 10.236.") != 1 {
 			t.Errorf("tasks.who:\n%s", out)
 		}
 		if r := f.try("w1", "info"); !strings.Contains(r.out+r.err, f.ip("m1")+" does not answer") {

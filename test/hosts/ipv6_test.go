@@ -97,7 +97,7 @@ func TestIPv6OnlySwarm(t *testing.T) {
 			})
 		}
 	}
-	published("a published port, by a relay,", "10.0.0.")
+	published("a published port, by a relay,", "10.236.0.")
 	// With a custom ingress network that has IPv6, client addresses are preserved.
 	f.do("manager1", "service update --detach --publish-rm 8080:80 web")
 	f.eventually("the first ingress network is gone", func() string { // the command asks for confirmation

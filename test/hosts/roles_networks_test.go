@@ -66,7 +66,7 @@ func localNetworks(f *fleet, shop, _ tenant) {
 		f.file("services: {web: {image: 'busybox:1', networks: [unseen]}}\nnetworks: {unseen: {external: true}}")+" shop")
 
 	f.do("m1", createQuiet+inShop+"--name shop_fixed --replicas 0 --network bank_ov"+sleeping)
-	shop.denied("may not set the label skep.ip", "service update -d --label-add skep.ip=10.0.1.200 shop_fixed")
+	shop.denied("may not set the label skep.ip", "service update -d --label-add skep.ip=10.236.16.200 shop_fixed")
 
 	short := f.do("m1", "network inspect bank_net --format {{.ID}}")[:8]
 	if id := shop.do("network create -d overlay " + short); id != f.do("m1", "network inspect --format {{.ID}} "+short) {

@@ -46,7 +46,7 @@ var rules = []rule{
 	{"release", regexp.MustCompile(`\n (?:containerd|runc|init) version: (.*)`), false},
 	{"folder", regexp.MustCompile(`Docker Root Dir: (.*)`), false},
 	{"name", regexp.MustCompile(`\b([a-z]+_[a-z]+)(?:\.\d| +(?:replicated|global)|","Ports")`), true},
-	{"address", regexp.MustCompile(`"Addr": ?"10\.0\.\d+\.(\d+)/24"`), false}, // depends on how many addresses nodes and tasks took before
+	{"address", regexp.MustCompile(`"Addr": ?"10\.236\.\d+\.(\d+)/2[04]"`), false}, // depends on how many addresses nodes and tasks took before
 	{"mac", regexp.MustCompile(`\b[0-9a-f]{2}(?::[0-9a-f]{2}){5}\b`), false},
 }
 

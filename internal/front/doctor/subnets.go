@@ -9,11 +9,11 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// overlaps returns a text for each network whose subnet overlaps an address or route of a node, by "network NAME". It
+// overlaps returns a finding for each network whose subnet overlaps a node's HostSubnets, by "network NAME". It
 // skips the node with the id except.
-func overlaps(api *control.API, except string) map[string]string {
+func overlaps(api *control.API, except string) map[string]Finding {
 	v := api.Store.View()
-	found := map[string]string{}
+	found := map[string]Finding{}
 	for _, network := range v.Networks() {
 		var hosts []string
 		var text func(host string, ingress bool) string
@@ -24,7 +24,9 @@ func overlaps(api *control.API, except string) map[string]string {
 			}
 		}
 		if slices.Sort(hosts); len(hosts) > 0 && !network.PendingDelete {
-			found["network "+network.Spec.Name] = text("node "+list(hosts), network.Spec.Ingress)
+			found["network "+network.Spec.Name] = Finding{About: "subnets", Level: Warning,
+				Text: text("node "+list(hosts), network.Spec.Ingress),
+				Do:   health.OverlapRemedy(network.Spec.Name, network.Spec.Ingress)}
 		}
 	}
 	return found
@@ -34,16 +36,20 @@ func overlaps(api *control.API, except string) map[string]string {
 func overlapFindings(api *control.API) (found []Finding) {
 	all := overlaps(api, "")
 	for _, about := range slices.Sorted(maps.Keys(all)) {
-		found = append(found, Finding{About: "subnets", Level: Warning, Text: about + ": " + all[about], Do: health.SubnetOverlapRemedy})
+		f := all[about]
+		f.Text = about + ": " + f.Text
+		found = append(found, f)
 	}
 	return found
 }
 
 // ReportOverlaps updates the condition health.NodeOverlap, which only managers have.
 func (d *Doctor) ReportOverlaps(ctx context.Context) {
-	var found map[string]string
+	found := map[string]string{}
 	if api, err := d.Member.Control(); err == nil {
-		found = overlaps(api, d.Member.Info(ctx).NodeID) // this node reports its own as health.SubnetOverlap
+		for about, f := range overlaps(api, d.Member.Info(ctx).NodeID) { // this node reports its own as health.SubnetOverlap
+			found[about] = f.Text + "; " + f.Do
+		}
 	}
 	d.Health.Replace(health.NodeOverlap, found)
 }

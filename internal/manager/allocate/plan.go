@@ -87,10 +87,7 @@ func (p *planner) networks() {
 		}
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 	})
-	var usedSubnets []netip.Prefix
-	for _, n := range p.v.Networks() {
-		usedSubnets = append(usedSubnets, prefixes(n)...)
-	}
+	usedSubnets := p.v.UsedSubnets()
 	vnis := maps.Clone(p.vnis)
 	for _, n := range wait {
 		c := *n

@@ -178,7 +178,7 @@ func (g *stage) node(id string) {
 func TestNetworksGetTheirSubnetsInOrder(t *testing.T) {
 	g := newStage(t)
 	g.network("a")
-	g.network("b", subnet("10.0.2.0/24"))
+	g.network("b", subnet("10.236.17.0/24"))
 	g.network("c")
 	g.network("z", ingress)
 	g.network("local", func(s *swarm.NetworkSpec) { s.DriverConfiguration = &swarm.Driver{Name: "host"} })
@@ -194,10 +194,10 @@ func TestNetworksGetTheirSubnetsInOrder(t *testing.T) {
 		}
 	}
 	want := map[string]row{
-		"z": {"10.0.0.0/24", "10.0.0.1", 4096}, // the ingress network first
-		"a": {"10.0.1.0/24", "10.0.1.1", 4097},
-		"b": {"10.0.2.0/24", "10.0.2.1", 4098},
-		"c": {"10.0.3.0/24", "10.0.3.1", 4099},
+		"z": {"10.236.0.0/20", "10.236.0.1", 4096}, // the ingress network first
+		"a": {"10.236.16.0/24", "10.236.16.1", 4097},
+		"b": {"10.236.17.0/24", "10.236.17.1", 4098},
+		"c": {"10.236.18.0/24", "10.236.18.1", 4099},
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("want - got +:\n%s", d)
@@ -252,7 +252,7 @@ func TestServicesGetAddressesAndPorts(t *testing.T) {
 	v := g.s.View()
 	web := v.Service("web")
 	wantVIPs := []cluster.VIP{
-		{NetworkID: "in", Addr: netip.MustParseAddr("10.0.0.2")}, {NetworkID: "back", Addr: netip.MustParseAddr("10.0.1.2")},
+		{NetworkID: "in", Addr: netip.MustParseAddr("10.236.0.2")}, {NetworkID: "back", Addr: netip.MustParseAddr("10.236.16.2")},
 	}
 	wantPorts := []swarm.PortConfig{
 		{TargetPort: 80, PublishedPort: 8080, Protocol: "tcp", PublishMode: "ingress"},
@@ -289,7 +289,7 @@ func TestServicesGetAddressesAndPorts(t *testing.T) {
 			t.Errorf("the task of %s is %s", s, st.State)
 		}
 	}
-	want := map[string][]string{"web": {"10.0.0.3", "10.0.1.3"}, "rr": {"10.0.1.4"}, "host": nil, "plain": {"host"}}
+	want := map[string][]string{"web": {"10.236.0.3", "10.236.16.3"}, "rr": {"10.236.16.4"}, "host": nil, "plain": {"host"}}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("addresses of tasks, want - got +:\n%s", d)
 	}
@@ -353,8 +353,8 @@ func TestReadyNodesHaveAnIngressAddress(t *testing.T) {
 	g.apply(store.Nodes.Create(&cluster.Node{ID: "n3", Spec: &swarm.NodeSpec{}, Status: cluster.NodeStatus{State: swarm.NodeStateDown}}))
 	g.settle()
 	v := g.s.View()
-	if a, b := v.Node("n1").Addrs["in"], v.Node("n2").Addrs["in"]; a.String() != "10.0.0.2" || b.String() != "10.0.0.3" {
-		t.Errorf("ingress addresses = %s and %s, want 10.0.0.2 and 10.0.0.3", a, b)
+	if a, b := v.Node("n1").Addrs["in"], v.Node("n2").Addrs["in"]; a.String() != "10.236.0.2" || b.String() != "10.236.0.3" {
+		t.Errorf("ingress addresses = %s and %s, want 10.236.0.2 and 10.236.0.3", a, b)
 	}
 	if a := v.Node("n3").Addrs; len(a) != 0 {
 		t.Errorf("the down node has addresses %v, want none", a)
@@ -505,17 +505,17 @@ func TestPlainContainersAreAttached(t *testing.T) {
 		g.settle()
 	}
 	attach("a", "")
-	attach("b", "10.0.0.77")
-	attach("c", "10.0.0.77")
+	attach("b", "10.236.0.77")
+	attach("c", "10.236.0.77")
 	attach("d", "10.1.0.1")
-	attach("e", "10.0.0.255")
-	if got := []string{g.addrs("a")[0], g.addrs("b")[0]}; !slices.Equal(got, []string{"10.0.0.2", "10.0.0.77"}) {
+	attach("e", "10.236.0.255")
+	if got := []string{g.addrs("a")[0], g.addrs("b")[0]}; !slices.Equal(got, []string{"10.236.0.2", "10.236.0.77"}) {
 		t.Errorf("%v", got)
 	}
 	for id, want := range map[string]string{
-		"c": "Address already in use: 10.0.0.77 in network back (10.0.0.0/24)",
+		"c": "Address already in use: 10.236.0.77 in network back (10.236.0.0/24)",
 		"d": "network back: no configured subnet contains IP address 10.1.0.1",
-		"e": "network back: no configured subnet contains IP address 10.0.0.255", // not assignable
+		"e": "network back: no configured subnet contains IP address 10.236.0.255", // not assignable
 	} {
 		if got := g.s.View().Task(id).Status.Err; got != want {
 			t.Errorf("%s: %q", id, got)

@@ -51,8 +51,11 @@ func (p *planner) subnets(n *cluster.Network, usedSubnets []netip.Prefix) error 
 	for _, sub := range slices.Concat(ipv4, ipv6) {
 		usedSubnets = append(usedSubnets, sub.Prefix)
 	}
+	// Each IPv4 address needs an IPv6 address, so a small IPv6 subnet keeps the ingress network at the default size.
+	isSmall := func(p netip.Prefix) bool { return p.Bits() > 116 }
+	large := n.Spec.Ingress && !isSmall(ipv6.IPv6().Prefix) && !slices.ContainsFunc(sizes, isSmall)
 	for _, size := range sizes {
-		sub, err := p.freeSubnet(size, usedSubnets)
+		sub, err := p.freeSubnet(size, large, usedSubnets)
 		if err != nil {
 			return err
 		}
@@ -101,16 +104,15 @@ func gateways(all cluster.Subnets) error {
 	return nil
 }
 
-// freeSubnet returns the first free subnet of the swarm's address pools that has the family
-// and the prefix length of size. If that length is 0, the pools' default length is used. It skips the
-// addresses and routes of the nodes.
-func (p *planner) freeSubnet(size netip.Prefix, usedSubnets []netip.Prefix) (netip.Prefix, error) {
+// freeSubnet returns a free subnet of the swarm's address pools that has the family and the prefix length of size. If
+// that length is 0, the pools' default length is used, or with large that of ingress networks.
+func (p *planner) freeSubnet(size netip.Prefix, large bool, usedSubnets []netip.Prefix) (netip.Prefix, error) {
 	pools, bits := p.v.Cluster().AddressPools(size.Addr().Is6())
-	var hosts []netip.Prefix
-	for _, n := range p.v.Nodes() {
-		hosts = append(hosts, n.HostSubnets...)
+	choose := cluster.ChooseSubnet
+	if large && size.Bits() == 0 {
+		choose = cluster.ChooseIngressSubnet
 	}
-	if sub := cluster.ChooseSubnet(pools, cmp.Or(size.Bits(), bits), usedSubnets, hosts); sub.IsValid() {
+	if sub := choose(pools, cmp.Or(size.Bits(), bits), usedSubnets, p.v.HostSubnets()); sub.IsValid() {
 		return sub, nil
 	}
 	family := "IPv4"

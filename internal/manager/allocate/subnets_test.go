@@ -160,10 +160,12 @@ func TestAutomaticSubnetsAvoidTheHosts(t *testing.T) {
 		nodes [][]netip.Prefix
 		want  string
 	}{
-		"hosts elsewhere":        {nil, [][]netip.Prefix{parse("192.168.1.0/24", "10.77.0.0/24")}, "10.0.0.0/24"},
-		"subnets of two nodes":   {nil, [][]netip.Prefix{parse("10.0.0.0/24"), parse("10.0.1.128/25")}, "10.0.2.0/24"},
-		"a cloud's route":        {nil, [][]netip.Prefix{parse("10.0.0.2/32", "10.0.0.0/16")}, "10.1.0.0/24"},
-		"routes of a VPN":        {nil, [][]netip.Prefix{parse("0.0.0.0/1", "10.0.0.0/8", "10.0.0.2/32")}, "10.0.1.0/24"},
+		"hosts elsewhere":        {nil, [][]netip.Prefix{parse("192.168.1.0/24", "10.0.1.0/24")}, "10.236.0.0/24"},
+		"Docker's pool by name":  {parse("10.0.0.0/8"), nil, "10.236.0.0/24"},
+		"subnets of two nodes":   {nil, [][]netip.Prefix{parse("10.236.0.0/24"), parse("10.236.1.128/25")}, "10.236.2.0/24"},
+		"a cloud's route":        {nil, [][]netip.Prefix{parse("10.224.0.0/12")}, "10.192.0.0/24"},
+		"the upper half":         {nil, [][]netip.Prefix{parse("10.128.0.0/9")}, "10.64.0.0/24"},
+		"routes of a VPN":        {nil, [][]netip.Prefix{parse("0.0.0.0/1", "10.0.0.0/8", "10.236.0.2/32")}, "10.236.1.0/24"},
 		"a pool within the LAN":  {parse("10.0.0.0/20"), [][]netip.Prefix{parse("10.0.0.0/16", "10.0.0.2/32")}, "10.0.1.0/24"},
 		"a second pool":          {parse("10.0.0.0/20", "10.9.0.0/16"), [][]netip.Prefix{parse("10.0.0.0/16")}, "10.9.0.0/24"},
 		"a host in every subnet": {parse("10.0.0.0/24"), [][]netip.Prefix{parse("10.0.0.2/32")}, "10.0.0.0/24"},
@@ -179,6 +181,37 @@ func TestAutomaticSubnetsAvoidTheHosts(t *testing.T) {
 		g.settle()
 		if got := g.s.View().Network("a").Subnet.String(); got != c.want {
 			t.Errorf("%s: subnet %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestIngressNetworkIsAsLargeAsThePoolAllows(t *testing.T) {
+	for _, c := range []struct {
+		pool, avoid, ipv6, want string
+		bits                    uint32
+	}{
+		{pool: "10.0.0.0/8", want: "10.236.0.0/20"},
+		{pool: "10.0.0.0/8", avoid: "10.0.0.0/8, 10.236.0.2,10.236.16.0/24", want: "10.236.32.0/20"},
+		{pool: "10.0.0.0/8", ipv6: "fd00::/120", want: "10.236.0.0/24"},
+		{pool: "10.20.0.0/16", want: "10.20.0.0/20"},
+		{pool: "10.20.0.0/16", bits: 26, want: "10.20.0.0/26"},
+		{pool: "10.20.0.0/16", avoid: "10.16.0.0/12,10.20.0.2", want: "10.20.16.0/20"},
+		{pool: "10.20.0.0/18", want: "10.20.0.0/22"},
+		{pool: "10.20.0.0/23", want: "10.20.0.0/24"},
+	} {
+		g := newStage(t)
+		swarmObject := *g.s.View().Cluster()
+		swarmObject.DefaultAddrPool, swarmObject.SubnetSize = []netip.Prefix{netip.MustParsePrefix(c.pool)}, c.bits
+		swarmObject.Spec = &swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{"skep.avoid-subnets": c.avoid}}}
+		g.apply(store.PutCluster(&swarmObject))
+		if c.ipv6 != "" {
+			g.network("in", ingress, subnet(c.ipv6))
+		} else {
+			g.network("in", ingress)
+		}
+		g.settle()
+		if got := g.s.View().Network("in").Subnet.String(); got != c.want {
+			t.Errorf("%+v: subnet %s", c, got)
 		}
 	}
 }

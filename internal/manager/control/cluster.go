@@ -234,6 +234,7 @@ func specViolations(s swarm.Spec) (found violations) {
 	found.add(err)
 	found.add(labels.Parse(s.Labels).Err(labels.KeepData))
 	found.add(labels.Parse(s.Labels).Err(labels.AlertAfter))
+	found.add(labels.Parse(s.Labels).Err(labels.AvoidSubnets))
 	if p := s.Dispatcher.HeartbeatPeriod; p < 0 {
 		found.add(invalid("heartbeat time period cannot be a negative duration"))
 	} else if p > time.Hour {

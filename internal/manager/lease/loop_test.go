@@ -136,7 +136,7 @@ func addrs(v store.View, of string) (all []string) {
 // TestPluginAssignsAddresses checks that the subnet, the gateway, virtual IPs and task addresses come from
 // the plugin, also beyond the initial stock, and that all of them are released.
 func TestPluginAssignsAddresses(t *testing.T) {
-	g := newSwarm(t, "10.0.0.0/24", "10.70.0.0/24")
+	g := newSwarm(t, "10.236.0.0/24", "10.70.0.0/24")
 	g.apply(store.Networks.Create(&cluster.Network{ID: "own", Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "own"}}}))
 	g.until("the swarm's own network has a subnet", func(v store.View) bool { return v.Network("own").Subnet.IsValid() })
 	g.network("far", nil) // the plugin's first offer is the other network's
@@ -148,7 +148,7 @@ func TestPluginAssignsAddresses(t *testing.T) {
 		t.Errorf("%+v", far)
 	}
 	given := g.phone.Given()
-	if spaces, _ := g.phone.Asked(); spaces[0] != "everywhere" || slices.Contains(given, "10.0.0.0/24") {
+	if spaces, _ := g.phone.Asked(); spaces[0] != "everywhere" || slices.Contains(given, "10.236.0.0/24") {
 		t.Errorf("asked for in %v, given %v", spaces, given)
 	}
 	all := append(addrs(v, "web"), v.Service("web").VIPs[0].Addr.String())

@@ -100,7 +100,7 @@ func (m *Manager) connect() (err error) {
 		flows: keylock.NewBatcher(endMatching(conntrack.On(m.host))), ipv6: hostport.HasIPv6(m.host), next: firstEphemeral}
 	m.overlay, err = overlay.New(overlay.Config{Log: log, Health: cfg.Health, Dir: filepath.Join(cfg.ExecDir, "overlay"), DataAddr: m.dataAddr, NodeID: cfg.NodeID,
 		LocalBridges: localBridges(cfg.Bridge), Suffix: m.id.suffix, NoRules: cfg.NoRules, NoEgressHook: cfg.NoEgressHook, Ports: published.sockets,
-		InUse: cfg.InUse, Links: m.links})
+		InUse: cfg.InUse, Links: m.links, NameServers: cfg.nameServers})
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,15 @@ import (
 // directly. The resolver reads it with each query.
 const resolvConfInterval = 5 * time.Second
 
+// nameServers returns the servers that the host and its containers query, including those behind a local stub.
+func (c *Config) nameServers() []netip.Addr {
+	servers := slices.Concat(c.ForwardDNS, dns.ReadResolvConf(c.ResolvConf).Servers)
+	for _, path := range []string{"/run/systemd/resolve/resolv.conf", "/run/NetworkManager/no-stub-resolv.conf"} {
+		servers = append(servers, dns.ReadResolvConf(path).Servers...)
+	}
+	return servers
+}
+
 // followHost copies changes of the host's DNS servers and search domains to running containers until
 // ctx ends.
 func (f *files) followHost(ctx context.Context) error {

@@ -185,7 +185,7 @@ func (m *Manager) DataPath() (portOffset uint16, esp, wireGuard []byte) {
 	return m.overlay.PortOffset(), m.overlay.ESP(), m.overlay.WireGuardKey()
 }
 
-// HostSubnets returns the addresses and routes of this host; see cluster.Node.
+// HostSubnets returns the addresses, routes and name servers of this host; see cluster.Node.
 func (m *Manager) HostSubnets() ([]netip.Prefix, error) { return m.overlay.HostSubnets() }
 
 // EgressHook reports whether the kernel's nftables has an egress hook. Without it, published ports of

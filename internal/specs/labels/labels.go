@@ -20,6 +20,7 @@ const (
 	Allow              = "skep.allow"
 	Author             = "skep.author"
 	AuthorRevision     = "skep.author.revision"
+	AvoidSubnets       = "skep.avoid-subnets"
 	Backup             = "skep.backup"
 	BackupCommand      = "skep.backup.command"
 	BackupKeep         = "skep.backup.keep"

@@ -19,7 +19,8 @@ type Options struct {
 	Allow              []string // AllowPrivileged, AllowDevices, AllowHost
 	Author             string   // see cluster.AuthorOf
 	AuthorRevision     string   // id of a config
-	Backup             string   // valid for package cronspec
+	AvoidSubnets       []netip.Prefix
+	Backup             string // valid for package cronspec
 	BackupCommand      []string
 	BackupKeep         Retention
 	BackupMethod       string // BackupFreeze, BackupStop

@@ -43,6 +43,13 @@ var table = []Label{
 		Help:    "Sent by `skep stack rollback`, and not stored: limits a request to the rights of the client that wrote this revision.",
 	},
 	{
+		Name: AvoidSubnets, On: []Noun{Swarm}, Example: "10.0.0.0/16,10.236.0.2",
+		parse:   func(o *Options, v string) error { return set(&o.AvoidSubnets, v, avoidedSubnets) },
+		Values:  "List of up to 512 subnets and addresses",
+		Default: "Only the addresses, routes and name servers of nodes are avoided",
+		Help:    "Keeps the automatic subnets of new networks out of these ranges, as if a node had routes to them. `skep node add` and `skep migrate` set it for hosts that have not joined yet.",
+	},
+	{
 		Name: Backup, On: []Noun{Service}, Example: "0 3 * * *",
 		parse:   func(o *Options, v string) error { return set(&o.Backup, v, schedule) },
 		Values:  "As for `skep.schedule`, in UTC unless it begins with `CRON_TZ=ZONE`",

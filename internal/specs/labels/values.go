@@ -160,10 +160,14 @@ const (
 
 // list returns a parser for entries that are separated by commas.
 func list[T any](parse func(string) (T, bool)) func(string) ([]T, error) {
+	return listUpTo(maxEntries, parse)
+}
+
+func listUpTo[T any](limit int, parse func(string) (T, bool)) func(string) ([]T, error) {
 	return func(s string) (all []T, err error) {
 		entries := strings.Split(s, ",")
-		if len(entries) > maxEntries {
-			return nil, fmt.Errorf("%d entries are more than %d", len(entries), maxEntries)
+		if len(entries) > limit {
+			return nil, fmt.Errorf("%d entries are more than %d", len(entries), limit)
 		}
 		for _, entry := range entries {
 			v, ok := parse(strings.TrimSpace(entry))
@@ -378,6 +382,10 @@ func sources(s string) (out []netip.Prefix, err error) {
 	}
 	return out, err
 }
+
+// avoidedSubnets parses the value of AvoidSubnets. Unlike sources, it keeps a subnet that another one contains: a
+// host's address is still avoided when its whole network cannot be.
+func avoidedSubnets(s string) ([]netip.Prefix, error) { return listUpTo(512, source)(s) }
 
 func source(s string) (netip.Prefix, bool) {
 	if a, err := netip.ParseAddr(s); err == nil && a.Zone() == "" {

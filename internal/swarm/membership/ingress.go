@@ -26,9 +26,11 @@ func ingressSubnet(host Host, req api.InitRequest, own ...netip.Prefix) netip.Pr
 			usedSubnets = append(usedSubnets, i.Subnets...)
 		}
 	}
-	c := cluster.Cluster{DefaultAddrPool: req.DefaultAddrPool, SubnetSize: req.SubnetSize}
+	c := cluster.Cluster{Spec: &req.Spec, DefaultAddrPool: req.DefaultAddrPool, SubnetSize: req.SubnetSize}
 	pools, bits := c.AddressPools(false) // IPv4
-	if sub := cluster.ChooseSubnet(pools, bits, usedSubnets, own); sub != cluster.ChooseSubnet(pools, bits, nil, own) {
+	own = append(c.AvoidedSubnets(), own...)
+	sub := cluster.ChooseIngressSubnet(pools, bits, usedSubnets, own)
+	if sub != cluster.ChooseIngressSubnet(pools, bits, nil, own) {
 		return sub
 	}
 	return netip.Prefix{}

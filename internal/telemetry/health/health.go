@@ -32,6 +32,8 @@ var (
 	PortTaken = Kind{"port-taken", slog.LevelError, "published port %[1]s is in use on this node, which does not serve it: %[2]s holds it"}
 	// FirewallDrops is about a rule of the host's firewall. The detail is skep's interface.
 	FirewallDrops = Kind{"firewall-drops", slog.LevelWarn, "the host's firewall drops packets of containers by %[1]s; add rules there that accept traffic from and to %[2]s"}
+	// ForwardingOff is about a kernel setting that keeps the host from forwarding packets. The detail says why it stays.
+	ForwardingOff = Kind{"forwarding-off", slog.LevelWarn, "%[1]s is 0, so published ports and outgoing connections of containers fail (%[2]s); run 'sysctl -w %[1]s=1'"}
 	// FirewallShut is about a firewall that skep cannot configure to accept packets.
 	FirewallShut = Kind{"firewall-shut", slog.LevelWarn, "%[1]s may drop containers' packets: %[2]s"}
 	// RulesGone is about one of skep's firewall tables.

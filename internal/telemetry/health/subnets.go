@@ -2,14 +2,19 @@ package health
 
 import "log/slog"
 
-// These are about a network of the swarm in whose subnet a host has addresses or routes. The detail is the text of
-// a cluster.Overlap.
+// These are about a network of the swarm in whose subnet a host has addresses, routes or name servers. The detail is
+// the text of a cluster.Overlap, followed by its OverlapRemedy.
 var (
 	// SubnetOverlap is for this host.
-	SubnetOverlap = Kind{"subnet-overlap", slog.LevelWarn, "%[1]s: %[2]s; " + SubnetOverlapRemedy}
+	SubnetOverlap = Kind{"subnet-overlap", slog.LevelWarn, "%[1]s: %[2]s"}
 	// NodeOverlap is for other nodes. Managers report it.
-	NodeOverlap = Kind{"node-subnet-overlap", slog.LevelWarn, "%[1]s: %[2]s; " + SubnetOverlapRemedy}
+	NodeOverlap = Kind{"node-subnet-overlap", slog.LevelWarn, "%[1]s: %[2]s"}
 )
 
-// SubnetOverlapRemedy says how to end an overlap.
-const SubnetOverlapRemedy = "remove the network and create it again with another --subnet, or create the swarm with a --default-addr-pool that no host uses"
+// OverlapRemedy says how to end an overlap of a network.
+func OverlapRemedy(network string, ingress bool) string {
+	if ingress {
+		return "run 'skep network renumber " + network + "' on a manager"
+	}
+	return "remove the network and create it again, with another --subnet or none"
+}

@@ -3,6 +3,7 @@ package overlay
 import (
 	"net/netip"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -10,10 +11,11 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// HostSubnets returns the host's addresses, their subnets and the destinations of its routes, without those of
-// swarm networks. See cluster.Node.HostSubnets.
+// HostSubnets returns the host's addresses, their subnets, its name servers and the destinations of its routes, without
+// those of swarm networks. See cluster.Node.HostSubnets.
 func (o *Overlay) HostSubnets() ([]netip.Prefix, error) {
-	routes, err := o.links.RouteList(nil, unix.AF_UNSPEC)
+	// Read all tables, since VPNs such as Tailscale have their own.
+	routes, err := o.links.RouteListFiltered(unix.AF_UNSPEC, &netlink.Route{}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +38,14 @@ func (o *Overlay) HostSubnets() ([]netip.Prefix, error) {
 		}
 	}
 	for _, r := range routes {
-		add(r.LinkIndex, link.ToPrefix(r.Dst))
+		if r.Table == unix.RT_TABLE_MAIN || r.Type == unix.RTN_UNICAST {
+			add(r.LinkIndex, link.ToPrefix(r.Dst))
+		}
+	}
+	if o.cfg.NameServers != nil {
+		for _, a := range o.cfg.NameServers() {
+			add(0, netip.PrefixFrom(a, a.BitLen()))
+		}
 	}
 	for _, a := range addrs {
 		p := link.ToPrefix(a.IPNet)
@@ -56,8 +65,9 @@ func (o *Overlay) ReportOverlaps() {
 			return
 		}
 		for _, v := range views {
-			if overlap, ok := v.subnets.Overlap(host); ok {
-				found["network "+v.net.Name] = overlap.Text("this host", v.net.Ingress)
+			if overlap, ok := v.subnets.Overlap(host); ok && !v.net.Removed {
+				found["network "+v.net.Name] = overlap.Text("this host", v.net.Ingress) + "; " +
+					health.OverlapRemedy(v.net.Name, v.net.Ingress)
 			}
 		}
 	}

@@ -59,6 +59,8 @@ type Config struct {
 	// NodeID returns this node's id. If it is nil or returns "", the node is distinguished from
 	// others by its address alone, and they do not reach it by WireGuard.
 	NodeID func() string
+	// NameServers returns the host's name servers. It may be nil.
+	NameServers func() []netip.Addr
 	// LocalBridges are the host's own bridges, including the tasks' gateway bridge. Their addresses repeat on
 	// every node, so their traffic into the mesh is masqueraded with the node's ingress address. A name that
 	// ends in * is a prefix.
