@@ -34,7 +34,7 @@ func addFlags(fs *pflag.FlagSet, c *Config) {
 		"Pool for the subnets of networks, as base=CIDR,size=N (default: 172.17.0.0/16 to 172.31.0.0/16, then 192.168.0.0/16 in /20s)")
 	fs.Var(textOf(&c.BridgeIP, netip.ParsePrefix), "bip", "Address and subnet of the default bridge, as CIDR (default: a free subnet of the address pools)")
 	fs.StringVarP(&c.Bridge, "bridge", "b", "", "Existing bridge to use for the default network; 'none' for no default network")
-	fs.IntVar(&c.MTU, "mtu", 0, "MTU of containers' networks (0: the host's)")
+	fs.IntVar(&c.MTU, "mtu", 0, "MTU of bridge networks (0: that of the default route, up to 1500)")
 	fs.Var(textOf(&c.FixedCIDR, netip.ParsePrefix), "fixed-cidr", "Part of the default bridge's subnet from which containers get addresses (CIDR)")
 	fs.Var(textOf(&c.Gateway, netip.ParseAddr), "default-gateway", "Default gateway of containers on the default bridge (default: the host)")
 	fs.Var(textOf(&c.Gateway6, netip.ParseAddr), "default-gateway-v6", "IPv6 default gateway of containers on the default bridge (default: the host)")

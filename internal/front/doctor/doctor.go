@@ -91,7 +91,7 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 		{"firewall", "no firewall is known to drop the packets of containers",
 			[]health.Kind{health.FirewallDrops, health.FirewallShut, health.RulesGone, health.DataPath}, nothing},
 		{"network", "no problem is known; 'skep network doctor' on a manager tests the swarm's networks",
-			[]health.Kind{health.SubnetOverlap, health.NodeOverlap, health.Path, health.HostDead, health.ResolverRestart}, nothing},
+			[]health.Kind{health.SubnetOverlap, health.NodeOverlap, health.Path, health.HostDead, health.ResolverRestart, health.ForwardingOff}, nothing},
 		{"certificate", "this host has no expired or expiring node certificate", nil,
 			func() []Finding { return certificate(d.Member.Certificate(), time.Now()) }},
 		{"managers", "all managers are reachable", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced, health.Removed},

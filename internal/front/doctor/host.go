@@ -132,9 +132,9 @@ func (d *Doctor) mtu(info swarm.Info) []Finding {
 	if i == nil {
 		return nil
 	}
-	if d.MTU > i.MTU-vxlanOverhead {
-		return []Finding{{Level: Error, Text: fmt.Sprintf("the MTU of containers, %d, is too large: %s carries packets of up to %d bytes, and VXLAN adds %d", d.MTU, i.Name, i.MTU, vxlanOverhead),
-			Do: fmt.Sprintf("start the daemon with --mtu %d or less", i.MTU-vxlanOverhead)}}
+	if d.MTU > i.MTU { // it is for bridges; overlay networks derive their own
+		return []Finding{{Level: Error, Text: fmt.Sprintf("the MTU of containers, %d, is too large: %s carries packets of up to %d bytes", d.MTU, i.Name, i.MTU),
+			Do: fmt.Sprintf("start the daemon with --mtu %d or less", i.MTU)}}
 	}
 	if i.MTU < 1280+vxlanOverhead { // 1280 is the minimum MTU of IPv6
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("the MTU of %s is only %d, which leaves overlay networks less than 1280 bytes", i.Name, i.MTU),

@@ -56,7 +56,7 @@ type Config struct {
 	// family, Docker's ranges are used for IPv4, and one derived from HostID for IPv6.
 	AddressPools []pool.Pool
 	HostID       string
-	MTU          int // of networks that do not set it; 0 is 1500
+	MTU          int // of networks that do not set it; if it is 0, that of the host's default route is used
 	// NoICC, NoMasquerade and PublishIP are settings of the network "bridge". Options are the default options
 	// of new networks.
 	NoICC        bool
@@ -151,9 +151,6 @@ func (c *Config) Validate() error {
 	}
 	if !pool.Has(c.AddressPools, true) { // no IPv6 pool
 		c.AddressPools = append(slices.Clone(c.AddressPools), pool.Own(c.HostID))
-	}
-	if c.MTU == 0 {
-		c.MTU = 1500
 	}
 	if c.Prepared == 0 {
 		c.Prepared = 4

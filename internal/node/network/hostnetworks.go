@@ -152,6 +152,27 @@ func (n *hostNetworks) ensureInterface(r *hostnet.Network) (existed bool, err er
 	return false, nil
 }
 
+// fitMTU determines the default MTU, and lowers the stored bridges that set none to it. A bridge whose containers
+// can reach each other keeps its MTU while it has any, since they must agree. Only New calls it.
+func (n *hostNetworks) fitMTU() (err error) {
+	if n.cfg.MTU == 0 {
+		if n.cfg.MTU, err = n.links.DefaultMTU(); err != nil {
+			return fmt.Errorf("MTU of the default route: %w", err)
+		}
+	}
+	for _, r := range n.store.networks {
+		if r.Driver != hostnet.DriverBridge || r.Options[hostnet.OptMTU] != "" || r.MTU <= n.cfg.MTU ||
+			r.ICC && n.store.inUseLocked(r.ID) {
+			continue
+		}
+		r.MTU = n.cfg.MTU
+		if err := n.store.networkFiles.Put(r.ID, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // chooseSubnets checks r against all other networks and chooses the subnets and gateways that it
 // lacks.
 func (n *hostNetworks) chooseSubnets(r *hostnet.Network) error {

@@ -131,6 +131,9 @@ func (m *Manager) restore() error {
 	if _, err := m.links.KeepBridged(); err != nil { // sets bridge-nf-call-iptables and its siblings to 0
 		return err
 	}
+	if err := m.networks.fitMTU(); err != nil {
+		return err
+	}
 	if err := m.networks.addPredefined(); err != nil {
 		return err
 	}
@@ -171,6 +174,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
 		m.kernel.spaces.Run, m.firewall.Run, m.overlay.Run, m.claims.Run, m.watchFirewall, m.kernel.files.followHost,
+		m.watchForwarding,
 	} {
 		g.Go(func() error { return run(ctx) })
 	}

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -34,6 +35,7 @@ type Host struct {
 	removal *keylock.Batcher[string]
 	// NoForwarding makes Forward do nothing.
 	NoForwarding bool
+	needsIPv6    atomic.Bool // Forward was called for IPv6
 }
 
 // On returns the Host of ns, which must stay open as long as the Host is used. New interfaces get the
@@ -246,6 +248,9 @@ var noBridged = map[string]string{
 // Forward enables IP forwarding for a family and returns the settings that it changed. A host that forwards
 // IPv6 ignores router advertisements unless accept_ra is 2, so it would lose its default route.
 func (l *Host) Forward(ipv6 bool) (changed []string, err error) {
+	if ipv6 {
+		l.needsIPv6.Store(true)
+	}
 	if l.NoForwarding {
 		return nil, nil
 	}
@@ -271,6 +276,21 @@ func (l *Host) Forward(ipv6 bool) (changed []string, err error) {
 		return nil, err
 	}
 	return namespace.SetAll(l.ns, map[string]string{"net/ipv6/conf/all/forwarding": "1"})
+}
+
+// ForwardingOff returns the forwarding settings that are needed and disabled. The value is true for that of IPv6.
+func (l *Host) ForwardingOff() map[string]bool {
+	off := map[string]bool{}
+	_ = namespace.Do(l.ns, func() error { // a setting that cannot be read is not known to be disabled
+		for key, ipv6 := range map[string]bool{"net.ipv4.ip_forward": false, "net.ipv6.conf.all.forwarding": true} {
+			value, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(key, ".", "/"))
+			if string(value) == "0\n" && (!ipv6 || l.needsIPv6.Load()) {
+				off[key] = ipv6
+			}
+		}
+		return nil
+	})
+	return off
 }
 
 // KeepBridged keeps bridged frames out of the IP hooks and returns the settings that it changed.

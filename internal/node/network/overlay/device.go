@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 
@@ -38,7 +39,8 @@ type device struct {
 	inner  int // the VXLAN device in the WireGuard tunnel; 0 if tunnel is 0
 	tunnel int // index of the host's WireGuard interface; 0 if the network does not use it
 	mtu    int
-	hidden bool // see placement.hides
+	hidden bool           // see placement.hides
+	addrs  []netip.Prefix // of the bridge
 	// remote says where the kernel sends frames for the addresses of other nodes; nil: not known.
 	remote map[netip.Addr]netip.AddrPort
 	// probed has the inner device's entries for the devices of other nodes, by MAC address; see Probe.
@@ -80,8 +82,9 @@ func (o *Overlay) ensureDevice(v *view) error {
 		d = nil
 	}
 	// Make the device if there is none, after a complete set of items (o.sweep), if IPsec has become available, or if the
-	// network needs another WireGuard interface than before, or none.
-	if d == nil || o.sweep || d.vxlan == 0 && o.esp.carries(v) || d.tunnel != o.tunnelFor(v) {
+	// network needs another WireGuard interface than before, or none, or if the node has another address in it.
+	if d == nil || o.sweep || d.vxlan == 0 && o.esp.carries(v) || d.tunnel != o.tunnelFor(v) ||
+		!slices.Equal(d.addrs, d.wantedAddrs(v)) {
 		if d, err = o.makeDevice(v, mtu); err != nil {
 			return fmt.Errorf("network %s: %w", v.net.Name, err)
 		}
@@ -126,6 +129,7 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 	if d.hidden, err = o.place.hides(v); err != nil {
 		return nil, err
 	}
+	d.addrs = d.wantedAddrs(v)
 	br, err := d.ensureBridge(v)
 	if err != nil {
 		return nil, err
@@ -156,24 +160,23 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 			return nil, err
 		}
 	}
-	if v.net.Ingress && v.net.NodeAddr.IsValid() {
-		own := v.prefixesOf(v.net.NodeAddr)
-		if d.hidden {
-			own = nil
-		}
-		if err := d.setAddrs(br, own); err != nil {
+	if len(d.addrs) > 0 {
+		if err := addOnLinkRoutes(o.links.Handle, br.Attrs().Index, v, v.net.NodeAddr); err != nil {
 			return nil, err
-		}
-		if !d.hidden {
-			if err := addOnLinkRoutes(o.links.Handle, br.Attrs().Index, v, v.net.NodeAddr); err != nil {
-				return nil, err
-			}
 		}
 	}
 	if err := o.replug(v.net.ID, br, mtu); err != nil {
 		return nil, err
 	}
 	return d, nil
+}
+
+// wantedAddrs returns the host's addresses in a network. It has some only in the ingress network.
+func (d *device) wantedAddrs(v *view) []netip.Prefix {
+	if !v.net.Ingress || !v.net.NodeAddr.IsValid() || d.hidden {
+		return nil
+	}
+	return v.prefixesOf(v.net.NodeAddr)
 }
 
 // deviceMAC returns the MAC address of the network's VXLAN device on the node that receives VXLAN at the given address
@@ -190,7 +193,7 @@ func reportSubnetConflict(report *health.Board, views map[string]*view, devices 
 	const about = "published ports of services"
 	for id, v := range views {
 		if d := devices[id]; d != nil && d.hidden {
-			report.Set(health.DataPath, about, fmt.Sprintf("this node does not serve them, because another swarm's node in the same network namespace has an ingress network with the subnet %s too: recreate the ingress network of one of the swarms with another subnet", v.net.Subnet))
+			report.Set(health.DataPath, about, fmt.Sprintf("this node does not serve them, because another swarm's node in the same network namespace has an ingress network with the subnet %s too: run 'skep network renumber %s --subnet SUBNET' in one of the swarms", v.net.Subnet, v.net.Name))
 			return
 		}
 	}
@@ -250,7 +253,7 @@ func (o *Overlay) setMTU(networkID string, d *device, mtu int) error {
 	return nil
 }
 
-// complete reports whether all interfaces of the device are there. d may be nil.
+// complete reports whether all interfaces and addresses of the device are there. d may be nil.
 func (d *device) complete() bool {
 	if d == nil {
 		return false
@@ -261,7 +264,7 @@ func (d *device) complete() bool {
 			return false
 		}
 	}
-	return true
+	return d.hasAddrs()
 }
 
 // checkHidden marks an ingress network to be made again if a subnet conflict with another swarm's node in this network

@@ -73,11 +73,12 @@ func (d *device) ensureBridge(v *view) (netlink.Link, error) {
 		if err := d.checkOwner(l); err != nil {
 			return nil, err
 		}
+		// Delete before adding: with the first address of a subnet, the kernel also deletes the later ones.
+		if err := d.removeOtherAddrs(l); err != nil {
+			return nil, err
+		}
 	}
-	b := link.Bridge{Name: name, MTU: d.mtu, MAC: mac, Alias: d.alias}
-	if v.net.Ingress && v.net.NodeAddr.IsValid() && !d.hidden {
-		b.Addrs = v.prefixesOf(v.net.NodeAddr)
-	}
+	b := link.Bridge{Name: name, MTU: d.mtu, MAC: mac, Alias: d.alias, Addrs: d.addrs}
 	if _, err := d.links.Bridge(b); err != nil {
 		return nil, err
 	}
@@ -152,29 +153,30 @@ func (d *device) setAliasAndMTU(l netlink.Link) error {
 	return nil
 }
 
-// setAddrs makes these the bridge's only addresses, apart from link-local ones.
-func (d *device) setAddrs(br netlink.Link, want []netip.Prefix) error {
+// removeOtherAddrs removes the bridge's addresses that are not in d.addrs, apart from link-local ones.
+func (d *device) removeOtherAddrs(br netlink.Link) error {
 	have, err := d.links.AddrList(br, unix.AF_UNSPEC)
 	if err != nil {
 		return err
 	}
-	present := map[string]bool{}
-	for _, a := range have {
-		wanted := slices.ContainsFunc(want, func(p netip.Prefix) bool { return link.ToIPNet(p).String() == a.IPNet.String() })
-		if present[a.IPNet.String()] = wanted; wanted || a.IP.IsLinkLocalUnicast() {
+	for _, a := range slices.Backward(have) { // secondary addresses first
+		if slices.Contains(d.addrs, link.ToPrefix(a.IPNet)) || a.IP.IsLinkLocalUnicast() {
 			continue
 		}
 		if err := d.links.AddrDel(br, &a); err != nil {
 			return err
 		}
 	}
-	for _, p := range want {
-		if present[link.ToIPNet(p).String()] {
-			continue
-		}
-		if err := d.links.AddrAdd(br, link.Address(p)); err != nil {
-			return err
-		}
-	}
 	return nil
+}
+
+// hasAddrs reports whether the bridge has all of d.addrs.
+func (d *device) hasAddrs() bool {
+	if len(d.addrs) == 0 {
+		return true
+	}
+	have, err := d.links.AddrList(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: d.bridge}}, unix.AF_UNSPEC)
+	return err == nil && !slices.ContainsFunc(d.addrs, func(want netip.Prefix) bool {
+		return !slices.ContainsFunc(have, func(a netlink.Addr) bool { return link.ToPrefix(a.IPNet) == want })
+	})
 }
