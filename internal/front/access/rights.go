@@ -182,6 +182,8 @@ var rights = map[string]Right{
 	"GET /skep/backup-targets":               {admin, Whole},
 	"POST /skep/backup-targets":              {admin, Whole},
 	"DELETE /skep/backup-targets/{name}":     {admin, Whole},
+	"GET /skep/ingress":                      {admin, Whole},
+	"POST /skep/ingress/renumber":            {admin, Whole},
 	"GET /skep/recovery":                     {admin, Whole},
 	"POST /skep/recovery":                    {admin, Whole},
 	"POST /skep/recovery/start":              {admin, Whole},

@@ -69,7 +69,7 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 		showWaitingJobs(docker, child(service, "ls"))
 	}
 	for group, constructors := range map[string][]func(command.Cli) *cobra.Command{
-		"network": {networkDoctorCommand},
+		"network": {networkDoctorCommand, networkRenumberCommand},
 		"volume":  {volumeMoveCommand, volumeRenameCommand},
 		"swarm":   {backupCommand, restoreCommand},
 	} {

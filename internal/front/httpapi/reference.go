@@ -56,6 +56,8 @@ var notes = map[string]string{
 	"GET /tasks/{id}/trace":             "skep only. Returns the steps of a task with their times, as `skep task trace` does.",
 	"POST /swarm/backup":                "skep only. Streams the state of the swarm, not encrypted: `skep swarm backup` encrypts it.",
 	"POST /swarm/restore":               "skep only. Creates a swarm from such a state, with this host as its only manager.",
+	"GET /skep/ingress":                 "skep only. Returns the subnet of the ingress network, its `Services`, and those that are `Pending`.",
+	"POST /skep/ingress/renumber":       "skep only. Gives the ingress network the `Subnet`, or a free one, and restarts its tasks. `DryRun` changes nothing.",
 	"POST /swarm/check":                 "skep only. Validates networks, secrets, configs and services, and creates nothing. `MissingVolumes` lists the named volumes that no node has.",
 	"GET /plugins/{name...}/json":       "Below the role `admin`, the values of variables and the arguments are hidden, also in the list.",
 	"POST /plugins/{name...}/enable":    "`timeout` is the time in seconds that the plugin has to listen on its socket.",

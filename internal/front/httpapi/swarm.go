@@ -36,6 +36,8 @@ type Cluster interface {
 	Get(ctx context.Context) (swarm.Swarm, error)
 	Update(ctx context.Context, version uint64, spec swarm.Spec, flags UpdateFlags) error
 	UnlockKey(ctx context.Context) (string, error)
+	Ingress(ctx context.Context) (cluster.Renumbering, error)
+	RenumberIngress(ctx context.Context, r cluster.RenumberRequest) (cluster.Renumbering, error)
 }
 
 // Proposals checks changes of several objects.
@@ -65,6 +67,8 @@ func (h *swarmHandlers) routes() []route {
 		{"POST /swarm/restore", writes, streaming, 0, h.restore},
 		{"POST /skep/recovery", writes, slow, spec, h.recover},
 		{"POST /swarm/check", reads, slow, huge, h.check},
+		{"GET /skep/ingress", reads, quick, 0, callHandler(h.control, Cluster.Ingress)},
+		{"POST /skep/ingress/renumber", writes, slow, tiny, h.renumberIngress},
 	}
 }
 
@@ -210,4 +214,20 @@ func (h *swarmHandlers) check(w http.ResponseWriter, r *http.Request) error {
 	}
 	// The client may mount these volumes, or the proposal would have been refused.
 	return writeJSON(w, r, http.StatusOK, access.Public{Value: cluster.ProposalResult{MissingVolumes: c.MissingVolumes(p)}})
+}
+
+func (h *swarmHandlers) renumberIngress(w http.ResponseWriter, r *http.Request) error {
+	var req cluster.RenumberRequest
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	result, err := c.RenumberIngress(r.Context(), req)
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, result)
 }

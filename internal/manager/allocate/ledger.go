@@ -24,7 +24,8 @@ type ledger struct {
 	nets           map[string]*netHold
 	services       map[string]*hold // by id
 	serviceChanges reconcile.ServiceChanges
-	fresh          map[string]*cluster.Service // services whose current spec is not allocated yet
+	fresh          map[string]*cluster.Service // services that need ports or virtual IPs
+	ingressID      string                      // as of the last pass
 	nodes          map[string]*hold
 	tasks          map[string]*hold
 	waiting        map[string]*cluster.Task // tasks without addresses
@@ -98,9 +99,12 @@ func (l *ledger) followServices(v store.View) {
 		delete(l.services, s.ID)
 		delete(l.fresh, s.ID)
 	}
+	if id := v.IngressID(); id != l.ingressID { // any service may have a virtual IP in the former one
+		l.ingressID, updates = id, v.Services()
+	}
 	for _, s := range updates {
 		delete(l.fresh, s.ID)
-		if s.Allocated != s.SpecVersion {
+		if s.Allocated != s.SpecVersion || v.HasStaleVIP(s) {
 			l.fresh[s.ID] = s
 		}
 		h := l.services[s.ID]

@@ -137,7 +137,7 @@ func freeVNI(vnis map[uint32]string) uint32 {
 	return 0
 }
 
-// services assigns ports and virtual IPs to services with a new spec.
+// services assigns ports and virtual IPs to services with a new spec or a renumbered network.
 func (p *planner) services() {
 	var wait []*cluster.Service
 	for _, s := range p.fresh {
@@ -167,7 +167,7 @@ func (p *planner) services() {
 				}
 			}
 		}
-		if c.Allocated != s.Allocated || c.AllocErr != s.AllocErr {
+		if c.Allocated != s.Allocated || c.AllocErr != s.AllocErr || !slices.Equal(c.VIPs, s.VIPs) {
 			p.todo.Add(store.Services.Update(&c))
 		}
 	}
@@ -187,7 +187,9 @@ func (p *planner) service(s *cluster.Service) (ready bool, err error) {
 	}
 	oldVIPs := map[string]netip.Addr{}
 	for _, vip := range s.VIPs {
-		oldVIPs[vip.NetworkID] = vip.Addr
+		if !p.v.StaleAddr(vip.NetworkID, vip.Addr) {
+			oldVIPs[vip.NetworkID] = vip.Addr
+		}
 	}
 	options := s.Options()
 	if err := options.Err(labels.IP); err != nil {
@@ -310,7 +312,11 @@ func exhausted(n *cluster.Network) error {
 	default: // as the network's AllocErr, this makes package lease request more; the count changes with each answer
 		return fmt.Errorf("network %s: more addresses are needed than the %d that the plugin %s has given", n.Spec.Name, len(n.Leased.Addrs), n.Plugin())
 	}
-	return fmt.Errorf("could not find an available IP: network %s (%s) has no free address left", n.Spec.Name, n.Subnet)
+	err := fmt.Errorf("could not find an available IP: network %s (%s) has no free address left", n.Spec.Name, n.Subnet)
+	if n.Spec.Ingress {
+		return fmt.Errorf("%w; 'skep network renumber %s' can give it a larger subnet", err, n.Spec.Name)
+	}
+	return err
 }
 
 // awaitsPlugin reports whether err only means that the plugin has not answered yet.
@@ -411,13 +417,13 @@ func (p *planner) hostPorts() map[port]bool {
 }
 
 // nodes assigns an address in the ingress network to every ready node, and removes addresses in
-// deleted networks.
+// removed or renumbered networks.
 func (p *planner) nodes() {
 	for _, n := range p.v.Nodes() {
 		lacksIngress := p.ingress != nil && n.Status.State == swarm.NodeStateReady && !n.Addrs[p.ingress.ID].IsValid()
 		staleAddrs := 0
-		for id := range n.Addrs {
-			if p.v.Network(id) == nil {
+		for id, a := range n.Addrs {
+			if p.v.StaleAddr(id, a) {
 				staleAddrs++
 			}
 		}
@@ -426,7 +432,7 @@ func (p *planner) nodes() {
 		}
 		c := *n
 		c.Addrs = maps.Clone(n.Addrs)
-		maps.DeleteFunc(c.Addrs, func(id string, _ netip.Addr) bool { return p.v.Network(id) == nil })
+		maps.DeleteFunc(c.Addrs, p.v.StaleAddr)
 		if lacksIngress {
 			if a, ok := p.give(p.ingress.ID); ok {
 				if c.Addrs == nil {

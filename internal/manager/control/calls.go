@@ -36,6 +36,8 @@ func (a *API) register() {
 	calls.Register(t, "network", calls.Reads, a.Networks.get)
 	calls.Register(t, "network.create", calls.Writes, a.Networks.create)
 	calls.Register(t, "network.remove", calls.Writes, a.Networks.remove)
+	calls.Register(t, "ingress", calls.LeaderOnly, a.Swarm.ingress)
+	calls.Register(t, "ingress.renumber", calls.Writes, a.Swarm.renumberIngress)
 
 	calls.Register(t, "volumes", calls.ReadsObserved, a.Volumes.list)
 	calls.Register(t, "volume", calls.ReadsObserved, a.Volumes.get)

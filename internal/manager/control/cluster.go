@@ -393,8 +393,9 @@ func Restored(v store.View, formerID string, f Founding, now time.Time) []store.
 	spec.Role = swarm.NodeRoleManager
 	return append(out, store.Nodes.Create(&cluster.Node{
 		ID: f.NodeID, Spec: &spec, Role: swarm.NodeRoleManager, Description: f.Description,
-		Manager: &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
-		Status:  cluster.NodeStatus{State: swarm.NodeStateUnknown},
+		HostSubnets: v.Cluster().InPools(f.HostSubnets),
+		Manager:     &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
+		Status:      cluster.NodeStatus{State: swarm.NodeStateUnknown},
 	}))
 }
 

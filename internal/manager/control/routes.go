@@ -196,7 +196,7 @@ func (d *draft) checkGateway() {
 	// An update that stops tasks first would otherwise leave services without any.
 	if all, used := gateways.Addresses(d.v, ingress); d.self == nil && demand > all-used {
 		d.addConflict(precondition("the tasks of services with routes need %d addresses in the ingress network, which has %d left (%s): "+
-			"create it again with a larger --subnet", demand, all-used, ingress.Subnet))
+			"run 'skep network renumber %s', if necessary with a larger --subnet", demand, all-used, ingress.Subnet, ingress.Spec.Name))
 	}
 }
 

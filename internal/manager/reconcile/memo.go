@@ -17,6 +17,7 @@ import (
 type Memo struct {
 	cluster  *cluster.Cluster
 	gateway  string // see Begin
+	ingress  string // id of the ingress network
 	nodes    map[string]*cluster.Node
 	changed  map[string]bool // nodes that have changed since the last pass
 	tasks    Changes
@@ -44,8 +45,8 @@ func NewMemo() *Memo {
 }
 
 // Begin starts a pass. After a change of a node it checks the services with tasks there and those
-// that depend on all nodes. After a change of the cluster object, and when the gateway is enabled
-// or disabled, it checks all services.
+// that depend on all nodes. After a change of the cluster object or the ingress network, and when the gateway is
+// enabled or disabled, it checks all services.
 func (m *Memo) Begin(v store.View) {
 	if m == nil {
 		return
@@ -62,8 +63,8 @@ func (m *Memo) Begin(v store.View) {
 	if g := v.Gateway(); g != nil {
 		gateway = g.Spec.Name + " " + cluster.AwaitedService(g.Spec)
 	}
-	m.every = v.Cluster() != m.cluster || gateway != m.gateway
-	m.cluster, m.gateway = v.Cluster(), gateway
+	m.every = v.Cluster() != m.cluster || gateway != m.gateway || v.IngressID() != m.ingress
+	m.cluster, m.gateway, m.ingress = v.Cluster(), gateway, v.IngressID()
 }
 
 func (m *Memo) followServices(v store.View) {

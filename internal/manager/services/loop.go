@@ -22,7 +22,8 @@ func (l *Loop) Run(ctx context.Context) error {
 	memo := reconcile.NewMemo()
 	return reconcile.Loop{
 		Name: "services", Store: l.Store, Log: l.Log,
-		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindVolume, store.KindLocalVolume, store.KindCluster},
+		Kinds: []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindVolume, store.KindLocalVolume, store.KindCluster,
+			store.KindNetwork},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			todo, wakeAt := Plan(now, l.Store.View(), memo)

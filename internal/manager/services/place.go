@@ -16,7 +16,7 @@ type verdict int
 const (
 	fine     verdict = iota
 	ended            // it has ended
-	stranded         // its node is down, removed, drained or has rebooted, or its volume is held, so it must be replaced
+	stranded         // its node is down, removed, drained or has rebooted, its volume is held or its network renumbered
 	leaving          // its node is drained, but it stays until its replacement serves
 	misfit           // its node does not meet the requirements any more
 )
@@ -37,6 +37,8 @@ func (s *servicePlan) judge(t *cluster.Task) verdict {
 		return stranded
 	case placed && slot.AwaitsMove(s.v, t):
 		return fine
+	case s.v.HasStaleAddr(t) && (!cluster.Job(s.svc.Spec) || t.Status.State < cluster.StateRunning): // a job may finish
+		return stranded
 	case placed && n.Draining() && t.Status.State == cluster.StateRunning && s.startFirst(t):
 		return leaving
 	case placed && n.Draining():

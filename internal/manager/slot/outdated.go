@@ -59,6 +59,7 @@ type view interface {
 	SpecOf(serviceID string, version uint64) *cluster.ServiceSpecVersion
 	Node(id string) *cluster.Node
 	RoutedIn(spec *swarm.ServiceSpec) *cluster.Network
+	HasStaleAddr(t *cluster.Task) bool
 }
 
 // NewOutdated returns an Outdated for the tasks of a service.
@@ -69,7 +70,7 @@ func NewOutdated(svc *cluster.Service, v view) Outdated {
 // Has reports whether a task must be replaced: its spec differs from the current one in more than
 // constraints that its node meets, or the gateway cannot reach it.
 func (o Outdated) Has(t *cluster.Task) bool {
-	if o.routedIn != nil && t.Lacks(o.routedIn.ID) {
+	if o.routedIn != nil && t.Lacks(o.routedIn.ID) && !o.v.HasStaleAddr(t) { // renumbering is not an update
 		return true
 	}
 	c, known := o.changes[t.SpecVersion]

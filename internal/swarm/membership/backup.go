@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"time"
 
 	api "github.com/moby/moby/api/types/swarm"
@@ -209,8 +210,10 @@ func (n *Node) restoreIdentity(st *store.Store, note backupNote, addrs addresses
 	nodeState := &state{NodeID: ident.New(), addresses: addrs, Managers: dispatch.Managers(st.View())}
 	nodeState.replaceManagers()
 	f := control.Founding{ClusterID: c.ID, NodeID: nodeState.NodeID, Addr: addr, Description: &desc, Spec: *c.Spec, UnlockKey: c.UnlockKey}
-	changes := store.Entry{At: now, Changes: markReplaced(control.Restored(st.View(), note.Node, f, now))}
-	if err := st.Apply(st.View().Index()+1, changes); err != nil {
+	if f.HostSubnets, err = n.cfg.HostSubnets(); err != nil {
+		return nil, fmt.Errorf("routes of this host: %w", err)
+	}
+	if err := installFounder(st, note.Node, f, now); err != nil {
 		return nil, errs.Invalidf("the backup cannot be restored: %v", err)
 	}
 	lis, err := n.cfg.Listen(addrs.Listen.String())
@@ -224,6 +227,21 @@ func (n *Node) restoreIdentity(st *store.Store, note backupNote, addrs addresses
 	initial := st.Freeze()
 	m.boot = &boot{lis: lis, state: &initial, founded: make(chan struct{})}
 	return m, nil
+}
+
+// installFounder makes this host the only manager in a restored state, and adapts the automatic subnets to it. They
+// stay if other nodes can return with running tasks, because this host has the address of a former manager.
+func installFounder(st *store.Store, formerID string, f control.Founding, now time.Time) error {
+	apply := func(changes []store.Change) error {
+		return st.Apply(st.View().Index()+1, store.Entry{At: now, Changes: changes})
+	}
+	v := st.View()
+	hadAddr := func(n *cluster.Node) bool { return n.Manager != nil && n.Manager.Addr == f.Addr }
+	nodesReturn := len(v.Nodes()) > 1 && slices.ContainsFunc(v.Nodes(), hadAddr)
+	if err := apply(markReplaced(control.Restored(v, formerID, f, now))); err != nil || nodesReturn {
+		return err
+	}
+	return apply(control.RenumberRestored(st.View()))
 }
 
 // rootOf returns the root CA of a swarm with its key.
