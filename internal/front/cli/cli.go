@@ -22,6 +22,7 @@ import (
 	"github.com/sirupsen/logrus"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/front/sshconn"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
@@ -77,11 +78,13 @@ func (signalled) Error() string { return "" }
 func (inv Invocation) Run(ctx context.Context) int {
 	ctx, stop := notifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	ctx, logout := sshconn.WithLogins(ctx)
+	defer logout()
 	err := inv.run(ctx)
 	if err == nil || errdefs.IsCanceled(err) && !errors.As(err, &signalled{}) {
 		return 0
 	}
-	if msg := err.Error(); msg != "" {
+	if msg := withoutSSHHost(err.Error()); msg != "" {
 		if _, isTerminal := term.GetFdInfo(inv.Stderr); isTerminal {
 			msg = sanitize.Text(msg)
 		}
@@ -149,6 +152,11 @@ func (inv Invocation) run(ctx context.Context) error {
 	if err := top.Initialize(inv.selectDaemon(cmd, opts)); err != nil {
 		return err
 	}
+	endSSH, err := useSSH(ctx, docker, cmd, args)
+	if err != nil {
+		return err
+	}
+	defer endSSH()
 	if err := inv.execPlugin(cmd, args, docker, opts.Hosts); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -19,6 +20,7 @@ import (
 type hostFlags struct {
 	packages    hosts.Packages
 	dryRun, yes bool
+	newContext  string // the context that the command writes, or ""
 }
 
 // errDryRun ends a command after its plan.
@@ -35,12 +37,18 @@ func (f *hostFlags) add(cmd *cobra.Command) {
 
 func (f *hostFlags) options(docker *command.DockerCli, args []string) hosts.Options {
 	f.packages.Version = cliversion.Version
-	daemon := docker.DockerEndpoint().Host
+	current, _ := readSwarmContext(docker, docker.CurrentContext())
 	return hosts.Options{
-		Hosts: args, Packages: f.packages, Out: docker.Out(), Current: docker.Client(),
+		Hosts: args, Packages: f.packages, Out: docker.Out(), Current: docker.Client, Addresses: current.Addresses,
 		// A local socket need not answer: it may be a stopped Docker Desktop's.
-		Chosen:  !strings.HasPrefix(daemon, "unix:") && !strings.HasPrefix(daemon, "npipe:"),
+		Chosen:  !strings.HasPrefix(current.Endpoint, "unix:") && !strings.HasPrefix(current.Endpoint, "npipe:"),
 		Confirm: func(ctx context.Context) error { return f.confirm(ctx, docker) },
+		Remember: func(ctx context.Context, manager client.APIClient, addresses map[string]string) error {
+			if f.newContext == "" && manager.DaemonHost() != sshHost { // the swarm is not that of the current context
+				return nil
+			}
+			return rememberSwarm(ctx, docker, cmp.Or(f.newContext, docker.CurrentContext()), manager, addresses)
+		},
 	}
 }
 

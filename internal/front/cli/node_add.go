@@ -6,15 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	dockercontext "github.com/docker/cli/cli/context/docker"
-	"github.com/docker/cli/cli/context/store"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
@@ -28,8 +24,8 @@ import (
 const nodeAddHelp = `Install skep on hosts through ssh, and join them to the swarm of the current context. If
 there is none, they join the swarm of the first host, which is created if necessary.
 
-The command logs in as root, or as a user who may use sudo without a password. It
-checks the hosts and prints a plan first. Run it again to complete what is missing.
+The command logs in as root, or as a user who may use sudo. It checks the hosts
+and prints a plan first. Run it again to complete what is missing.
 It refuses hosts that are in another swarm.
 
 With --email it also enables the gateway, which orders certificates from Let's Encrypt,
@@ -78,7 +74,8 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 			o.Also = "The gateway is enabled on ports 80 and 443. If it is already, it gets the given options."
 		}
 		o.PlanContext = func(hostname, endpoint string) (string, func() error, error) {
-			return planContext(docker, cmp.Or(name, "skep-"+hostname), endpoint)
+			common.newContext = cmp.Or(name, "skep-"+hostname)
+			return planContext(docker, common.newContext, endpoint)
 		}
 		o.Finish = func(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) error {
 			if err := command.WithAPIClient(manager)(docker); err != nil {
@@ -123,39 +120,6 @@ func applyGatewayFlags(flags *pflag.FlagSet, s *cluster.GatewaySettings) (change
 		}
 	}
 	return changed, s.Validate()
-}
-
-// planContext returns a line about a context, and a function that writes it and makes it the current one.
-func planContext(docker *command.DockerCli, name, endpoint string) (line string, write func() error, err error) {
-	if err := store.ValidateContextName(name); err != nil || name == command.DefaultContextName {
-		return "", nil, fmt.Errorf("a context cannot be named %q: choose another name with --name", name)
-	}
-	old, err := docker.ContextStore().GetMetadata(name)
-	exists := err == nil
-	if at, _ := dockercontext.EndpointFromContext(old); exists && at.Host != endpoint {
-		return "", nil, fmt.Errorf("the context %s leads to %s: choose another name with --name", name, at.Host)
-	} else if !exists && !errdefs.IsNotFound(err) {
-		return "", nil, err
-	}
-	line = fmt.Sprintf("The context %s, for %s, becomes the current one of skep and docker.", name, endpoint)
-	for _, variable := range []string{"DOCKER_HOST", "DOCKER_CONTEXT"} {
-		if os.Getenv(variable) != "" {
-			line += " Unset " + variable + " to use it."
-		}
-	}
-	return line, func() error {
-		if !exists {
-			err := docker.ContextStore().CreateOrUpdate(store.Metadata{
-				Name: name, Metadata: command.DockerContext{Description: "skep swarm"},
-				Endpoints: map[string]any{dockercontext.DockerEndpoint: dockercontext.EndpointMeta{Host: endpoint}},
-			})
-			if err != nil {
-				return err
-			}
-		}
-		docker.ConfigFile().CurrentContext = name
-		return docker.ConfigFile().Save()
-	}, nil
 }
 
 // Nodes that have just joined need a moment until they reach each other.

@@ -22,6 +22,7 @@ import (
 func checksData(docker command.Cli, c *cobra.Command) {
 	run := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
+		_, _ = docker.Client().Ping(cmd.Context(), client.PingOptions{}) // waits for a login; run reports its failure
 		// A swarm without a leader must not hold up the command, so errors yield no warning.
 		ctx, cancel := context.WithTimeout(cmd.Context(), 3*time.Second)
 		defer cancel()

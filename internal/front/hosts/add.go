@@ -83,15 +83,6 @@ func Add(ctx context.Context, o AddOptions) error {
 	return o.Finish(ctx, a.manager, daemons)
 }
 
-// endpoint returns the address of the host for a context. A context's client runs the command docker on the host; if
-// that is Docker's own, the address must name skep's socket.
-func (h *host) endpoint() string {
-	if h.docker == "other" {
-		return h.url.String() + "/run/skep/skep.sock"
-	}
-	return h.url.String()
-}
-
 // joining returns the members that are not nodes of the swarm yet.
 func (a *adder) joining() []*member {
 	return slices.DeleteFunc(slices.Clone(a.members), func(m *member) bool { return m.node != nil })
@@ -150,6 +141,10 @@ func (a *adder) listMembers(ctx context.Context) error {
 		at := slices.IndexFunc(a.nodes, func(n swarm.Node) bool { return n.ID == h.swarm.NodeID })
 		duplicate := slices.IndexFunc(a.named[:i], func(other *host) bool { return other.hostname == h.hostname })
 		nameTaken := slices.ContainsFunc(a.nodes, func(n swarm.Node) bool { return nameOf(&n) == h.hostname && checkReady(&n) == nil })
+		if h.talkative {
+			a.notes = append(a.notes, fmt.Sprintf("The login shell of %s prints text. skep skips it, but docker and its plugins cannot: "+
+				"for them, make ~/.bashrc there print only in interactive shells.", h))
+		}
 		switch err := h.checkFree(); {
 		case duplicate >= 0:
 			failed = append(failed, fmt.Errorf("%s and %s both have the host name %s: name each host once, and rename one if they are two",
@@ -244,6 +239,7 @@ func (a *adder) apply(ctx context.Context) error {
 		}
 		if m.needsAdmission() {
 			_, err := m.step(ctx, "admit", m.user)
+			m.root.Expire()
 			return err
 		}
 		return nil

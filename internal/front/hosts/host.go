@@ -3,103 +3,66 @@
 package hosts
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	_ "embed"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/url"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
-	"runtime"
 	"strings"
 	"time"
 
-	"github.com/docker/cli/cli/connhelper/commandconn"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/front/sshconn"
 )
 
 //go:embed remote.sh
 var remoteScript string
 
 const (
-	stepTime    = 5 * time.Minute // includes the user's answers to ssh
-	installTime = time.Hour       // includes the upload
-	maxOutput   = 1 << 20
-	sshFailed   = 255 // exit code of ssh itself
+	stepTime    = 5 * time.Minute
+	installTime = time.Hour // includes the upload
 )
 
 // host is a host that the client reaches through ssh.
 type host struct {
-	url     *url.URL
-	control string // ssh's ControlPath: the socket through which all commands share one login, or ""
-	sudo    bool
-	user    string
-	sshPort string // as the host sees it
-	api     *client.Client
+	url       *url.URL      // as the user has named it
+	address   string        // url without the user's aliases
+	root      sshconn.Login // runs scripts as root
+	sudo      bool
+	user      string
+	talkative bool   // the login shell prints text
+	sshAddr   string // the address and the port of the login, as the host sees them
+	sshPort   string
+	api       *client.Client
 	facts
 }
 
-var sshName = regexp.MustCompile(`^[a-zA-Z0-9_:][a-zA-Z0-9_.:@-]*$`)
-
-// parseHost parses [ssh://][USER@]HOST[:PORT].
+// parseHost parses [ssh://][USER@]HOST[:PORT], also in the form that endpoint returns.
 func parseHost(arg string) (*host, error) {
-	text := arg
-	if !strings.Contains(text, "://") {
-		text = "ssh://" + text
+	u, err := sshconn.Parse(strings.TrimSuffix(arg, sshconn.Socket))
+	if err == nil && u.Path != "" {
+		err = errs.Invalidf("%q is not a host: write it without %s", arg, u.Path)
 	}
-	u, err := url.Parse(strings.TrimSuffix(text, "/"))
-	if err == nil {
-		if _, hasPassword := u.User.Password(); hasPassword {
-			return nil, errs.Invalidf("%s: ssh takes no password in a URL; use a key", u.Redacted())
-		}
-	}
-	if err != nil || u.Scheme != "ssh" || u.Path+u.RawQuery+u.Fragment != "" || !sshName.MatchString(u.Hostname()) ||
-		u.User != nil && !sshName.MatchString(u.User.Username()) {
-		return nil, errs.Invalidf("%q is not a host: write ssh://USER@HOST or ssh://USER@HOST:PORT", arg)
-	}
-	return &host{url: u}, nil
+	return &host{url: u}, err
 }
 
 // String returns the host as the user has named it.
 func (h *host) String() string { return h.url.Hostname() }
 
-// sshArgs returns the arguments of ssh before the command.
-func (h *host) sshArgs(options ...string) []string {
-	args := append([]string{"-T", "-o", "ConnectTimeout=15", "-o", "ServerAliveInterval=15"}, options...)
-	if h.control != "" {
-		args = append(args, "-o", "ControlMaster=auto", "-o", "ControlPersist=300", "-S", h.control)
+// endpoint returns the address of the host for a context. Docker's client runs the command docker on the host; if
+// that is Docker's own, the address must name skep's socket.
+func (h *host) endpoint() string {
+	if h.docker == "other" {
+		return h.url.String() + sshconn.Socket
 	}
-	if h.url.User != nil {
-		args = append(args, "-l", h.url.User.Username())
-	}
-	if port := h.url.Port(); port != "" {
-		args = append(args, "-p", port)
-	}
-	return append(args, "--", h.url.Hostname())
+	return h.url.String()
 }
 
-// commandLine returns the text for the login shell that runs a script with arguments.
-func (h *host) commandLine(script string, args ...string) string {
-	words := append([]string{"sh", "-c", script, "skep"}, args...)
-	if h.sudo {
-		words = append([]string{"sudo", "-n"}, words...)
-	}
-	for i, w := range words {
-		words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
-	}
-	return strings.Join(words, " ")
-}
-
-// values are the lines NAME=VALUE that a step prints. Other lines, such as those of a login script, are skipped.
+// values are the lines NAME=VALUE that a step prints. Other lines are skipped.
 type values map[string][]string
 
 func (v values) first(name string) string { return cmp.Or(v[name]...) }
@@ -111,102 +74,49 @@ func (h *host) step(ctx context.Context, args ...string) (values, error) {
 
 // run runs a script on the host through ssh, with sudo if needed, and returns the values that it prints. stdin may be nil.
 func (h *host) run(ctx context.Context, within time.Duration, stdin io.Reader, script string, args ...string) (values, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, within, fmt.Errorf("no answer within %v", within))
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "ssh", append(h.sshArgs(), h.commandLine(script, args...))...)
-	var out, stderr limitedBuffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdin, &out, &stderr, time.Second
-	err := cmd.Run()
-	reason := sanitize.Strip(strings.TrimSpace(stderr.data.String()))
-	switch {
-	case ctx.Err() != nil:
-		return nil, context.Cause(ctx)
-	case errors.Is(err, exec.ErrNotFound):
-		return nil, errors.New("this computer has no ssh: install OpenSSH's client")
-	case err != nil && cmd.ProcessState.ExitCode() == sshFailed:
-		return nil, fmt.Errorf("ssh has failed: %s", cmp.Or(reason, "the connection was lost"))
-	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // ssh's control master may keep the pipes open
-		return nil, errors.New(cmp.Or(reason, err.Error()))
+	out, err := h.root.Run(ctx, within, stdin, script, args...)
+	if err != nil {
+		return nil, err
 	}
+	return parseValues(out.Script), nil
+}
+
+func parseValues(output string) values {
 	printed := values{}
-	for line := range strings.Lines(sanitize.Strip(out.data.String())) {
+	for line := range strings.Lines(output) {
 		if name, value, found := strings.Cut(strings.TrimSpace(line), "="); found {
 			printed[name] = append(printed[name], value)
 		}
 	}
-	return printed, nil
+	return printed
 }
 
 // login logs in, and finds out how to become root.
 func (h *host) login(ctx context.Context) (err error) {
-	if runtime.GOOS != "windows" { // ssh on Windows has no ControlMaster
-		dir, err := os.MkdirTemp("/tmp", "skep-ssh-") // the path of a socket must be short
-		if err != nil {
-			return err
-		}
-		h.control = filepath.Join(dir, "control")
+	if h.root, err = sshconn.Open(ctx, h.url, sshconn.ConnectTime); err != nil {
+		return err
 	}
-	account, err := h.run(ctx, stepTime, nil, `echo "uid=$(id -u)"; echo "user=$(id -un)"; echo "port=${SSH_CONNECTION##* }"`)
+	out, err := h.root.Run(ctx, stepTime, nil, `set -- $SSH_CONNECTION; printf '%s\n' "uid=$(id -u)" "user=$(id -un)" "addr=$3" "port=$4"`)
 	if err != nil {
 		return err
 	}
-	h.user, h.sshPort, h.sudo = account.first("user"), cmp.Or(account.first("port"), "22"), account.first("uid") != "0"
+	account := parseValues(out.Script)
+	h.user, h.sudo, h.talkative = account.first("user"), account.first("uid") != "0", out.Shell != ""
+	h.sshAddr, h.sshPort = account.first("addr"), cmp.Or(account.first("port"), "22")
+	h.address = sshconn.Resolve(ctx, h.url).String()
 	if h.sudo {
-		if _, err := h.run(ctx, stepTime, nil, "true"); err != nil {
-			return fmt.Errorf("%s cannot become root (%w): log in as root, or allow sudo without a password", h.user, err)
+		if h.root, err = h.root.Sudo(ctx); err != nil {
+			return fmt.Errorf("%s cannot become root: %w", h.user, err)
 		}
 	}
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return h.dial(ctx, remoteScript, "dial") }
+	dial := func(context.Context, string, string) (net.Conn, error) { return h.root.Dial(remoteScript, "dial") }
 	h.api, err = client.New(client.WithHost("http://"+h.url.Host), client.WithDialContext(dial))
 	return err
 }
 
-// dial starts a script, and returns its standard input and output.
-func (h *host) dial(ctx context.Context, script string, args ...string) (net.Conn, error) {
-	conn, err := commandconn.New(ctx, "ssh", append(h.sshArgs(), h.commandLine(script, args...))...)
-	if err != nil {
-		return nil, err
-	}
-	return scriptConn{conn}, nil
-}
-
-// scriptConn is a connection whose errors have what ssh has printed, but not its command line with the whole script.
-type scriptConn struct{ net.Conn }
-
-func (c scriptConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	return n, withoutCommand(err)
-}
-
-func (c scriptConn) Write(p []byte) (int, error) {
-	n, err := c.Conn.Write(p)
-	return n, withoutCommand(err)
-}
-
-// withoutCommand rewrites the error of package commandconn about a command that has ended, keeping only its stderr.
-func withoutCommand(err error) error {
-	if err == nil || !strings.HasPrefix(err.Error(), "command [") {
-		return err
-	}
-	_, stderr, _ := strings.Cut(err.Error(), "stderr=")
-	return fmt.Errorf("ssh has ended: %s", cmp.Or(sanitize.Strip(strings.TrimSpace(stderr)), "the connection was lost"))
-}
-
-// logout ends the shared login.
-func (h *host) logout() {
+// close closes the connections to the daemon.
+func (h *host) close() {
 	if h.api != nil {
 		h.api.Close()
 	}
-	if h.control != "" {
-		_ = exec.Command("ssh", h.sshArgs("-O", "exit")...).Run() // there is no control master if the login has failed
-		os.RemoveAll(filepath.Dir(h.control))
-	}
-}
-
-// limitedBuffer drops what follows the first maxOutput bytes.
-type limitedBuffer struct{ data bytes.Buffer }
-
-func (b *limitedBuffer) Write(p []byte) (int, error) {
-	b.data.Write(p[:min(len(p), maxOutput-b.data.Len())])
-	return len(p), nil
 }

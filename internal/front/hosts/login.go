@@ -24,17 +24,23 @@ func Open(ctx context.Context, address string) (*Login, error) {
 		err = h.inspect(ctx)
 	}
 	if err != nil {
-		h.logout()
+		h.close()
 		return nil, err
 	}
 	return &Login{h}, nil
 }
 
-// Close logs out.
-func (l *Login) Close() { l.host.logout() }
+// Close closes the connections to the daemon.
+func (l *Login) Close() { l.host.close() }
 
 // URL returns the address of the login.
 func (l *Login) URL() url.URL { return *l.host.url }
+
+// Address returns the value for the label skep.ssh.
+func (l *Login) Address() string { return l.host.address }
+
+// Endpoint returns the address for a context.
+func (l *Login) Endpoint() string { return l.host.endpoint() }
 
 // Skep returns a client of skep's daemon, which need not be installed yet.
 func (l *Login) Skep() *client.Client { return l.host.api }
@@ -59,8 +65,8 @@ func (l *Login) Run(ctx context.Context, within time.Duration, stdin io.Reader, 
 }
 
 // Dial starts a script, and returns its standard input and output.
-func (l *Login) Dial(ctx context.Context, script string, args ...string) (net.Conn, error) {
-	return l.host.dial(ctx, script, args...)
+func (l *Login) Dial(_ context.Context, script string, args ...string) (net.Conn, error) {
+	return l.host.root.Dial(script, args...)
 }
 
 // OpenPorts opens the swarm's ports for peers in ufw or firewalld. dataPort is the port of VXLAN, or 0 for the default.

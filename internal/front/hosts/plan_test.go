@@ -2,8 +2,6 @@ package hosts
 
 import (
 	"fmt"
-	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 
@@ -57,35 +55,4 @@ func TestAPrivateNetworkIsPreferred(t *testing.T) {
 			t.Errorf("%s: got %v, want %s", c.own, got, c.want)
 		}
 	}
-}
-
-func TestArgumentsStayTextInTheLoginShell(t *testing.T) {
-	args := []string{"it's", `"$(false)"`, "a b\n`c`; *", "", `\`}
-	out, err := exec.Command("sh", "-c", new(host).commandLine(`printf '%s\0' "$@"`, args...)).Output()
-	if got := strings.Split(strings.TrimSuffix(string(out), "\x00"), "\x00"); err != nil || !slices.Equal(got, args) {
-		t.Errorf("got %q, %v", got, err)
-	}
-}
-
-// FuzzParseHost checks that no host becomes an option or a shell word of ssh, and that a stored one is read back alike.
-func FuzzParseHost(f *testing.F) {
-	for _, seed := range []string{
-		"ssh://root@a:22", "a", "me@corp@b", "ssh://[fd00::1]", "-oProxyCommand=x", "ssh://-l@a", "a;b", "ssh://a%20b", "u:p@a", "a/x",
-	} {
-		f.Add(seed)
-	}
-	f.Fuzz(func(t *testing.T, arg string) {
-		h, err := parseHost(arg)
-		if err != nil {
-			return
-		}
-		for _, word := range []string{h.url.Hostname(), h.url.User.Username()} {
-			if strings.HasPrefix(word, "-") || strings.ContainsAny(word, " \t\n;$`'\"|&") {
-				t.Errorf("%q has the word %q", arg, word)
-			}
-		}
-		if again, err := parseHost(h.url.String()); err != nil || !slices.Equal(again.sshArgs(), h.sshArgs()) {
-			t.Errorf("%q is stored as %s: %v", arg, h.url, err)
-		}
-	})
 }

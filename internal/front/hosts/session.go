@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/sshconn"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -27,10 +29,15 @@ const maxParallel = 8
 type Options struct {
 	Hosts    []string
 	Packages Packages
-	// Current is the daemon of the current context, or nil. Chosen means that it is on another computer, and must answer.
-	Current client.APIClient
+	// Current returns the daemon of the current context, and may be nil. Chosen means that the daemon is on another
+	// computer, and must answer.
+	Current func() client.APIClient
 	Chosen  bool
-	Out     io.Writer
+	// Addresses are the user's own names for hosts, by the ids of their nodes. They take precedence over labels.
+	Addresses map[string]string
+	// Remember stores such names, and the managers, in the context of the swarm.
+	Remember func(ctx context.Context, manager client.APIClient, addresses map[string]string) error
+	Out      io.Writer
 	// Also says what else the command will do. It is printed with the plan.
 	Also string
 	// Confirm is called after the plan was printed. Its error ends the command.
@@ -91,15 +98,15 @@ func (s *session) useCurrent(ctx context.Context) error {
 	if s.Current == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, apiTime)
+	ctx, cancel := context.WithTimeout(ctx, 2*sshconn.ConnectTime)
 	defer cancel()
-	version, err := s.Current.ServerVersion(ctx, client.ServerVersionOptions{})
-	if err == nil && !strings.Contains(strings.ToLower(version.Platform.Name), "skep") {
+	server, err := s.Current().ServerVersion(ctx, client.ServerVersionOptions{})
+	if err == nil && !strings.Contains(strings.ToLower(server.Platform.Name), "skep") {
 		return nil
 	}
 	var info client.SystemInfoResult
 	if err == nil {
-		info, err = s.Current.Info(ctx, client.InfoOptions{})
+		info, err = s.Current().Info(ctx, client.InfoOptions{})
 	}
 	const choose = "name a manager as the first host. For a new swarm, `skep node add` has --new-swarm"
 	switch state := info.Info.Swarm; {
@@ -108,7 +115,7 @@ func (s *session) useCurrent(ctx context.Context) error {
 	case state.LocalNodeState == swarm.LocalNodeStateLocked:
 		return errors.New("the manager of the current context is locked: run `skep swarm unlock`, or name another as the first host")
 	case state.ControlAvailable:
-		s.manager = s.Current
+		s.manager = s.Current()
 	case err == nil && state.LocalNodeState != swarm.LocalNodeStateInactive:
 		return fmt.Errorf("the daemon of the current context is in a swarm, but not a working manager: %s", choose)
 	}
@@ -136,26 +143,30 @@ func (s *session) readSwarm(ctx context.Context) error {
 
 func nameOf(n *swarm.Node) string { return sanitize.Strip(n.Description.Hostname) }
 
-// hostOf returns the host of a node: one that the user has named, or else the one in its label. If its daemon does not
-// answer or is locked, it is recognised by its certificate.
+// hostOf returns the host of a node: one that the user has named, now or earlier, or else the one in its label. If its
+// daemon does not answer or is locked, it is recognised by its certificate.
 func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
 	isNode := func(h *host) bool { return cmp.Or(h.swarm.NodeID, h.nodeID) == n.ID }
 	if i := slices.IndexFunc(s.named, isNode); i >= 0 {
 		return s.named[i], nil
 	}
-	if n.Spec.Labels[labels.SSH] == "" {
+	address := cmp.Or(s.Addresses[n.ID], n.Spec.Labels[labels.SSH])
+	if address == "" {
 		return nil, errors.New("its SSH address is not known: add it to the command, as ssh://USER@HOST")
 	}
-	h, err := parseHost(n.Spec.Labels[labels.SSH])
+	h, err := parseHost(address)
 	if err != nil {
 		return nil, err
+	}
+	if s.Addresses[n.ID] == "" {
+		h.url = sshconn.PreferAlias(ctx, h.url, nameOf(n))
 	}
 	s.others = append(s.others, h)
 	if err = h.login(ctx); err == nil {
 		err = h.inspect(ctx)
 	}
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w\nIf you log in to it in another way, name it once: skep node add ssh://USER@HOST", h.url, err)
 	}
 	if !isNode(h) {
 		return nil, fmt.Errorf("%s is another host: add the right one to the command", h.url)
@@ -163,24 +174,40 @@ func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
 	return h, nil
 }
 
-// storeSSHAddress stores the SSH address of a host in a label of its node.
+// storeSSHAddress stores the SSH address of a host in a label of its node, unless that has one. The user's own name
+// for the host goes into the context.
 func (s *session) storeSSHAddress(ctx context.Context, h *host) error {
-	return Await(ctx, daemonTime, func(ctx context.Context) error {
-		got, err := s.manager.NodeInspect(ctx, h.swarm.NodeID, client.NodeInspectOptions{})
-		spec := got.Node.Spec
-		if err != nil || spec.Labels[labels.SSH] == h.url.String() {
+	err := s.updateNode(ctx, h.swarm.NodeID, func(spec *swarm.NodeSpec) {
+		if old := spec.Labels[labels.SSH]; old == "" || old == h.url.String() { // 1.1.0 stored aliases
+			spec.Labels[labels.SSH] = h.address
+		}
+	})
+	if err != nil && !errdefs.IsInvalidArgument(err) { // a leader with skep 1.0.0 refuses the label, which it does not know
+		return err
+	}
+	return s.Remember(ctx, s.manager, map[string]string{h.swarm.NodeID: h.endpoint()})
+}
+
+// updateNode changes the role or the labels of a node. It tries again unless the swarm finds the change invalid.
+func (s *session) updateNode(ctx context.Context, id string, change func(*swarm.NodeSpec)) (refusal error) {
+	err := Await(ctx, daemonTime, func(ctx context.Context) error {
+		got, err := s.manager.NodeInspect(ctx, id, client.NodeInspectOptions{})
+		if err != nil {
 			return err
 		}
-		if spec.Labels == nil {
-			spec.Labels = map[string]string{}
-		}
-		spec.Labels[labels.SSH] = h.url.String()
-		_, err = s.manager.NodeUpdate(ctx, got.Node.ID, client.NodeUpdateOptions{Version: got.Node.Version, Spec: spec})
-		if errdefs.IsInvalidArgument(err) { // a leader with skep 1.0.0 refuses the label, which it does not know
+		old, spec := got.Node.Spec, got.Node.Spec
+		spec.Labels = map[string]string{}
+		maps.Copy(spec.Labels, old.Labels)
+		if change(&spec); spec.Role == old.Role && maps.Equal(spec.Labels, old.Labels) {
 			return nil
+		}
+		_, err = s.manager.NodeUpdate(ctx, id, client.NodeUpdateOptions{Version: got.Node.Version, Spec: spec})
+		if errdefs.IsInvalidArgument(err) {
+			refusal, err = err, nil
 		}
 		return err
 	})
+	return cmp.Or(err, refusal)
 }
 
 // awaitNode waits until a node is ready with the version of its host's daemon.
@@ -218,7 +245,7 @@ func (s *session) openRelease(ctx context.Context) (err error) {
 
 func (s *session) close() {
 	for _, h := range slices.Concat(s.named, s.others) {
-		h.logout()
+		h.close()
 	}
 	if s.release != nil {
 		s.release.close()

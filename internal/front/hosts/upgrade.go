@@ -65,7 +65,7 @@ func Upgrade(ctx context.Context, o UpgradeOptions) error {
 		err = u.replaceGateways(ctx, o.ReplaceGateways)
 	}
 	if err != nil {
-		return withHint(ctx, err, "The upgrade has stopped. Mend that, and run the same command again to go on.")
+		return withHint(ctx, err, "The upgrade has stopped. Fix that, and run the same command again to go on.")
 	}
 	u.say("All nodes run skep %s.", u.release.version)
 	return nil
@@ -159,7 +159,12 @@ func (u *upgrader) apply(ctx context.Context) error {
 			return fmt.Errorf("node %s: %w", nameOf(m.node), err)
 		}
 	}
-	return each(ctx, u.named, func(h *host) error { return u.storeSSHAddress(ctx, h) })
+	for _, m := range u.members {
+		if err := u.storeSSHAddress(ctx, m.host); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // upgrade upgrades a node unless it has the release, and waits until it is ready.

@@ -457,10 +457,7 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 	}
 	result = served
 	if !f.quiet {
-		tasks, state := 0, "serves"
-		if !a.checkSites(ctx, plan) {
-			state = "runs, but not all of its sites work"
-		}
+		tasks, state := 0, a.checkSites(ctx, plan)
 		for _, name := range servicesOf(plan) {
 			tasks += w.state[name].Serving
 		}

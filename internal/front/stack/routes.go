@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -104,9 +105,9 @@ func (a *applier) warnOfRoutes(ctx context.Context, plan *Plan) {
 // listenTime is how long running tasks get to open their ports.
 const listenTime = 5 * time.Second
 
-// checkSites reports whether the gateway knows of no failure of the stack's services, and otherwise prints their problems.
+// checkSites prints the failures of the stack's services that the gateway knows of, and returns the state of the stack.
 // It cannot tell a wrong port from a program that starts slowly, so the deployment does not fail.
-func (a *applier) checkSites(ctx context.Context, plan *Plan) bool {
+func (a *applier) checkSites(ctx context.Context, plan *Plan) (state string) {
 	var routed, problems []string
 	for _, s := range plan.Stack.Services {
 		if route.Meant(s.Spec.Labels) {
@@ -114,10 +115,10 @@ func (a *applier) checkSites(ctx context.Context, plan *Plan) bool {
 		}
 	}
 	if len(routed) == 0 {
-		return true
+		return "serves"
 	}
 	end := time.Now().Add(listenTime)
-	_ = poll(ctx, time.Second, func() (bool, error) { // an error leaves the last answer
+	err := poll(ctx, time.Second, func() (bool, error) { // an error leaves the last answer
 		status, err := a.gatewayStatus(ctx, url.Values{"probe": routed})
 		if err != nil || !status.Enabled {
 			return true, err
@@ -132,9 +133,14 @@ func (a *applier) checkSites(ctx context.Context, plan *Plan) bool {
 		}
 		return len(problems) == 0 || time.Now().After(end), nil
 	})
-	fine := len(problems) == 0
+	switch state = "serves"; {
+	case len(problems) > 0:
+		state = "runs, but not all of its sites work"
+	case err != nil && !errdefs.IsNotImplemented(err): // Docker has no gateway
+		state, problems = "runs, but its sites were not checked", []string{"checking the sites: " + err.Error()}
+	}
 	a.warn(slices.DeleteFunc(problems, unserved.MatchString)) // warnOfRoutes has printed those
-	return fine
+	return state
 }
 
 func (a *applier) gatewayStatus(ctx context.Context, query url.Values) (status cluster.GatewayStatus, err error) {

@@ -1,0 +1,5 @@
+package sshconn
+
+import "syscall"
+
+func detached() *syscall.SysProcAttr { return nil }
