@@ -43,6 +43,7 @@ build: deps runtime ## Build bin/skep, the command line, and bin/skepd, which ha
 	@echo "building skepd and skep, which takes some minutes the first time" >&2
 	@go build -ldflags '$(LDFLAGS)' -o $(OUT)/skepd ./cmd/skep
 	@scripts/build-client.sh -ldflags '$(LDFLAGS)' -o $(OUT)/skep
+	@echo $(COMMIT) >$(OUT)/commit
 	@ls -lh $(OUT)/skep $(OUT)/skepd | awk '{print "built " $$9 ", " $$5}'
 
 .PHONY: packages

@@ -33,6 +33,6 @@ done
 for pid in "${packing[@]}"; do wait "$pid"; done
 # shellcheck disable=SC2086 # a list
 LDFLAGS=$ldflags scripts/package-desktop.sh "$dist" $desktop
-scripts/checksums.sh "$dist" "$VERSION"
+scripts/checksums.sh "$dist" "$VERSION" "$(cat "$programs/commit")"
 cd "$dist"
 du -h --apparent-size "skep_${VERSION}_"*

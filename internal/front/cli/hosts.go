@@ -28,7 +28,8 @@ var errDryRun = errors.New("dry run")
 
 func (f *hostFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.packages.From, "packages", "", "Directory or URL with the packages, SHA256SUMS and SHA256SUMS.sig (default: the published release)")
+	flags.StringVar(&f.packages.From, "packages", "",
+		"Directory or URL with the packages, SHA256SUMS and SHA256SUMS.sig (default: this build's programs, or its published release)")
 	flags.StringVar(&f.packages.KeyFile, "key", "", "File with the SSH public key that has signed the packages (default: skep's release key)")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "Check the hosts, print the plan and change nothing")
 	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not ask for confirmation on a terminal")

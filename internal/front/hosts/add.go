@@ -110,9 +110,9 @@ func (a *adder) plan(ctx context.Context) error {
 		}
 	}
 	if a.manager == nil {
-		version := a.members[0].version
-		if a.members[0].install != "" {
-			version = a.release.version
+		version := a.members[0].build.Version
+		if a.members[0].install != nil {
+			version = a.release.Version
 		}
 		note := "The new swarm keeps data with its service, and rotates the logs of tasks."
 		if !keepsData(version) {
@@ -184,28 +184,25 @@ func (a *adder) choosePackages(ctx context.Context) error {
 	}
 	a.Packages.Version = cmp.Or(swarmVersion, a.Packages.Version)
 	for _, m := range a.joining() {
-		if m.version != "" && !m.interrupted {
+		if m.build.Version != "" && !m.interrupted {
 			continue
 		}
-		if err := m.checkInstallable(); err != nil {
-			return fmt.Errorf("%s: %w", m, err)
-		}
 		err := a.openRelease(ctx)
-		if err == nil {
-			m.install, err = a.release.packageFor(&m.facts)
-		}
-		if err == nil {
-			err = a.release.fetch(ctx, m.install)
-		}
 		if err != nil {
 			return err
+		}
+		if m.install, err = a.release.choose(ctx, &m.facts); err != nil {
+			return fmt.Errorf("%s: %w", m, err)
 		}
 	}
 	if a.release == nil {
 		return nil
 	}
-	a.notes = append(a.notes, fmt.Sprintf("The packages are signed by %s.", a.release.signer))
-	if swarmVersion != "" && swarmVersion != a.release.version {
+	if a.release.signer == "" && semver.Compare("v"+a.release.Version, "v"+swarmVersion) < 0 {
+		return fmt.Errorf("the swarm runs skep %s, which is newer than this one. In the clone, run: git pull && make build", swarmVersion)
+	}
+	a.notes = append(a.notes, a.release.origin())
+	if swarmVersion != "" && swarmVersion != a.release.Version {
 		a.notes = append(a.notes, fmt.Sprintf("The leader runs skep %s: see `skep swarm upgrade`.", swarmVersion))
 	}
 	return nil
@@ -231,11 +228,11 @@ func (a *adder) printPlan() {
 // apply installs the packages at the same time, and then adds the hosts one by one.
 func (a *adder) apply(ctx context.Context) error {
 	err := each(ctx, a.members, func(m *member) error {
-		if m.install != "" {
+		if m.install != nil {
 			if err := a.release.install(ctx, m.host, m.install); err != nil {
 				return err
 			}
-			a.say("%s: skep %s is installed", m, m.version)
+			a.say("%s: skep %s is installed", m, m.build.Version)
 		}
 		if m.needsAdmission() {
 			_, err := m.step(ctx, "admit", m.user)
@@ -278,7 +275,7 @@ func (a *adder) create(ctx context.Context, m *member) error {
 	ctx, cancel := context.WithTimeout(ctx, daemonTime)
 	defer cancel()
 	spec := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{}}}
-	if keepsData(m.version) {
+	if keepsData(m.build.Version) {
 		spec.Labels[labels.KeepData] = "true"
 	}
 	spec.TaskDefaults.LogDriver = &swarm.Driver{Name: "json-file", Options: map[string]string{"max-size": "10m", "max-file": "3"}}

@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/base64"
@@ -16,6 +17,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/version"
 )
 
 const (
@@ -32,6 +34,7 @@ type facts struct {
 	systemd                        bool
 	packager                       string // "deb", "rpm" or ""
 	installed                      string // the kind of package that skep has come from, or ""
+	programSum                     string // of the skepd that an archive has installed
 	interrupted                    bool   // an installation has not ended
 	swarmState, dockerSwarm        bool   // the disk has a membership in a swarm of skep, or of Docker
 	nodeID                         string // in the certificate on the disk, which a locked or stopped daemon also has
@@ -40,8 +43,9 @@ type facts struct {
 	firewall                       string // "ufw", "firewalld" or ""
 	addresses                      []address
 
-	version string     // of the daemon; "" if it does not answer
-	swarm   swarm.Info // of the daemon
+	build     version.Build // of the daemon; zero if it does not answer
+	daemonErr error         // why an installed daemon does not answer
+	swarm     swarm.Info    // of the daemon
 }
 
 // address is an address of a host.
@@ -58,6 +62,7 @@ func parseFacts(v values) facts {
 		systemd: v["systemd"] != nil, packager: v.first("packager"), installed: v.first("installed"),
 		interrupted: v["interrupted"] != nil, swarmState: v["swarm"] != nil, dockerSwarm: v["docker-swarm"] != nil,
 		docker: v.first("docker"), inGroup: v["in-group"] != nil, firewall: v.first("firewall"),
+		programSum: v.first("sum"),
 	}
 	if name, known := map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[f.arch]; known {
 		f.arch = name
@@ -85,20 +90,27 @@ func (h *host) inspect(ctx context.Context) error {
 		return err
 	}
 	if h.facts = parseFacts(v); v["program"] != nil {
-		_ = h.askDaemon(ctx) // if the daemon does not answer, version stays empty and skep is installed again
+		h.daemonErr = h.askDaemon(ctx)
 	}
 	return context.Cause(ctx)
 }
 
-// askDaemon updates h.version and h.swarm from the daemon's info.
+// askDaemon updates h.build and h.swarm.
 func (h *host) askDaemon(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTime)
 	defer cancel()
 	r, err := h.api.Info(ctx, client.InfoOptions{})
-	if err == nil {
-		h.version, h.swarm = sanitize.Strip(r.Info.ServerVersion), r.Info.Swarm
+	if err != nil {
+		return err
 	}
-	return err
+	server, err := h.api.ServerVersion(ctx, client.ServerVersionOptions{})
+	if err != nil || len(server.Components) == 0 {
+		return cmp.Or(err, errors.New("the daemon does not say its version"))
+	}
+	engine := server.Components[0].Details
+	h.build = version.Build{Version: sanitize.Strip(server.Version), Commit: sanitize.Strip(engine["GitCommit"]), Time: engine["BuildTime"]}
+	h.swarm = r.Info.Swarm
+	return nil
 }
 
 // checkInstallable returns an error if skep cannot be installed.
@@ -108,6 +120,8 @@ func (f *facts) checkInstallable() error {
 	switch {
 	case f.system != "Linux" || major < 5 || major == 5 && minor < 4:
 		return fmt.Errorf("it runs %s %s, and skep needs Linux 5.4 or newer", f.system, f.kernel)
+	case f.arch != "amd64" && f.arch != "arm64":
+		return fmt.Errorf("its processor is %s, and skep needs amd64 or arm64", f.arch)
 	case !f.systemd:
 		return errors.New("it does not run systemd: install skep and start its daemon yourself, and then run this again")
 	case f.free < minFree:

@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -50,7 +51,7 @@ func (l *Login) Version() string {
 	if l.host.interrupted {
 		return ""
 	}
-	return l.host.version
+	return l.host.build.Version
 }
 
 // Free returns the free bytes in /var/lib.
@@ -75,8 +76,20 @@ func (l *Login) OpenPorts(ctx context.Context, dataPort uint32, peers []netip.Ad
 	return err
 }
 
-// Install verifies the packages for all hosts, and then installs them at the same time.
+// Check returns an error unless there is something to install for all hosts.
+func (p Packages) Check(ctx context.Context, on []*Login) error {
+	return p.forEach(ctx, on, func(*release, *member) error { return nil })
+}
+
+// Install is Check, and then installs skep on all hosts at the same time.
 func (p Packages) Install(ctx context.Context, on []*Login) error {
+	return p.forEach(ctx, on, func(r *release, m *member) error { return r.install(ctx, m.host, m.install) })
+}
+
+func (p Packages) forEach(ctx context.Context, on []*Login, do func(*release, *member) error) error {
+	if len(on) == 0 {
+		return nil
+	}
 	r, err := p.open(ctx)
 	if err != nil {
 		return err
@@ -85,13 +98,10 @@ func (p Packages) Install(ctx context.Context, on []*Login) error {
 	var members []*member
 	for _, l := range on {
 		m := &member{host: l.host}
-		if m.install, err = r.packageFor(&m.facts); err == nil {
-			err = r.fetch(ctx, m.install)
-		}
-		if err != nil {
-			return err
+		if m.install, err = r.choose(ctx, &m.facts); err != nil {
+			return fmt.Errorf("%s: %w", m, err)
 		}
 		members = append(members, m)
 	}
-	return each(ctx, members, func(m *member) error { return r.install(ctx, m.host, m.install) })
+	return each(ctx, members, func(m *member) error { return do(r, m) })
 }

@@ -19,7 +19,7 @@ type member struct {
 	manager bool
 	named   bool // by the user
 
-	install string       // the package that it gets, or ""
+	install *payload     // nil if it keeps what it has
 	openFor []netip.Addr // the nodes for which its firewall lacks rules
 }
 
@@ -39,9 +39,9 @@ func (f *facts) checkFree() error {
 		return errors.New("it is in a swarm of Docker: `skep migrate` moves that")
 	case f.swarm.LocalNodeState == swarm.LocalNodeStateLocked:
 		return errors.New("it is a manager that is locked: run `skep swarm unlock` there")
-	case f.version != "" && f.swarm.LocalNodeState != swarm.LocalNodeStateInactive:
+	case f.build.Version != "" && f.swarm.LocalNodeState != swarm.LocalNodeStateInactive:
 		return errors.New("it is in another swarm, or was removed from this one. If that is over, run `skep swarm leave --force` there")
-	case f.version == "" && f.swarmState:
+	case f.build.Version == "" && f.swarmState:
 		return errors.New("it has the state of a swarm in /var/lib/skep, and no daemon answers: start that, or delete the directory")
 	}
 	return nil
@@ -113,8 +113,8 @@ func selectAddress(own []address, selector string) (netip.Addr, error) {
 
 // steps describes what happens to a member. first means that it is the first of the swarm.
 func (m *member) steps(first bool) (steps []string) {
-	if m.install != "" {
-		steps = append(steps, "install "+m.install)
+	if m.install != nil {
+		steps = append(steps, "install "+m.install.name)
 	}
 	if len(m.openFor) > 0 {
 		steps = append(steps, "open ports in "+m.firewall)

@@ -18,6 +18,7 @@ facts() {
 	if has apt-get; then echo packager=deb; elif has rpm; then echo packager=rpm; fi
 	if [ -e /usr/local/lib/skep/installed ]; then
 		echo installed=tar.gz
+		sed -n 's|^\(.*\) /usr/local/bin/skepd$|sum=\1|p' /usr/local/lib/skep/installed
 	elif dpkg -S /usr/bin/skepd >/dev/null 2>&1; then
 		echo installed=deb
 	elif rpm -qf /usr/bin/skepd >/dev/null 2>&1; then
@@ -133,7 +134,7 @@ unpack() {
 		set -- install -y -q --reinstall -o DPkg::Lock::Timeout=300 -o Acquire::Retries=0 ./package.deb
 		apt-get "$@" || apt-get --no-install-recommends "$@" # the host may not reach its mirror
 		;;
-	rpm) rpm -U --replacepkgs package.rpm ;;
+	rpm) rpm -U --replacepkgs --replacefiles --nosignature package.rpm ;; # the client has verified it
 	tar.gz) tar --strip-components=1 --no-same-owner -xzf package.tar.gz && ./skep install ;;
 	esac || return 1
 	systemctl is-active --quiet skep.service || systemctl enable --now skep.service

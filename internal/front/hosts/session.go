@@ -217,7 +217,7 @@ func (s *session) awaitNode(ctx context.Context, id string, h *host) error {
 		if err != nil {
 			return err
 		}
-		if got.Node.Description.Engine.EngineVersion != h.version {
+		if got.Node.Description.Engine.EngineVersion != h.build.Version {
 			return errors.New("its daemon has not reached the managers; see `skep doctor` there")
 		}
 		return checkReady(&got.Node)
@@ -235,7 +235,7 @@ func checkReady(n *swarm.Node) error {
 	return nil
 }
 
-// openRelease reads the signed checksums, once.
+// openRelease finds the release, once.
 func (s *session) openRelease(ctx context.Context) (err error) {
 	if s.release == nil {
 		s.release, err = s.Packages.open(ctx)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"text/tabwriter"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -48,7 +49,7 @@ func Upgrade(ctx context.Context, o UpgradeOptions) error {
 		return withHint(ctx, err, unchanged)
 	}
 	backup := "A backup is made first."
-	if o.Backup == nil || !slices.ContainsFunc(u.members, func(m *member) bool { return m.install != "" }) {
+	if o.Backup == nil || !slices.ContainsFunc(u.members, func(m *member) bool { return m.install != nil }) {
 		o.Backup, backup = nil, "No backup is made."
 	}
 	u.printPlan(backup)
@@ -67,7 +68,7 @@ func Upgrade(ctx context.Context, o UpgradeOptions) error {
 	if err != nil {
 		return withHint(ctx, err, "The upgrade has stopped. Fix that, and run the same command again to go on.")
 	}
-	u.say("All nodes run skep %s.", u.release.version)
+	u.say("All nodes run skep %s.", describe(u.release.Build))
 	return nil
 }
 
@@ -110,19 +111,13 @@ func (u *upgrader) planNode(ctx context.Context, m *member) (err error) {
 		}
 		return err
 	}
-	switch order := semver.Compare("v"+m.version, "v"+u.release.version); {
-	case order > 0:
-		return fmt.Errorf("it runs skep %s, and the packages are of the older %s", m.version, u.release.version)
-	case order == 0 && !m.interrupted:
-		return nil
+	if semver.Compare("v"+m.build.Version, "v"+u.release.Version) > 0 {
+		return fmt.Errorf("it runs skep %s, and would get the older %s", m.build.Version, u.release.Version)
 	}
-	if err := m.checkInstallable(); err != nil {
-		return err
+	if !u.release.runsOn(&m.facts) {
+		m.install, err = u.release.choose(ctx, &m.facts)
 	}
-	if m.install, err = u.release.packageFor(&m.facts); err != nil {
-		return err
-	}
-	return u.release.fetch(ctx, m.install)
+	return err
 }
 
 // upgradeOrder returns the rank of a node among the upgrades: first the managers that have the release or are not
@@ -131,7 +126,7 @@ func (m *member) upgradeOrder() int {
 	switch {
 	case !m.manager:
 		return 3
-	case m.install == "" || checkReady(m.node) != nil:
+	case m.install == nil || checkReady(m.node) != nil:
 		return 0
 	case m.node.ManagerStatus.Leader:
 		return 2
@@ -144,13 +139,17 @@ func (u *upgrader) printPlan(backup string) {
 	fmt.Fprintln(table, "NODE\tROLE\tVERSION\tTO DO")
 	for _, m := range u.members {
 		todo := "nothing"
-		if m.install != "" {
-			todo = "install " + m.install
+		if m.install != nil {
+			todo = "install " + m.install.name
+			theirs, _ := time.Parse(time.RFC3339, m.build.Time)
+			if ours, err := time.Parse(time.RFC3339, u.release.Time); err == nil && ours.Before(theirs) {
+				todo += ", which is an OLDER commit"
+			}
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", nameOf(m.node), m.node.Spec.Role, cmp.Or(m.version, "no answer"), todo)
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", nameOf(m.node), m.node.Spec.Role, cmp.Or(describe(m.build), "no answer"), todo)
 	}
 	table.Flush()
-	u.say("\nThe packages are signed by %s.\n%s If the swarm has gateways, they are replaced last.\n", u.release.signer, backup)
+	u.say("\n%s\n%s If the swarm has gateways, they are replaced last.\n", u.release.origin(), backup)
 }
 
 func (u *upgrader) apply(ctx context.Context) error {
@@ -169,7 +168,7 @@ func (u *upgrader) apply(ctx context.Context) error {
 
 // upgrade upgrades a node unless it has the release, and waits until it is ready.
 func (u *upgrader) upgrade(ctx context.Context, m *member) error {
-	if m.install != "" {
+	if m.install != nil {
 		if err := u.checkOtherManagers(ctx, m); err != nil {
 			return err
 		}
@@ -191,8 +190,8 @@ func (u *upgrader) upgrade(ctx context.Context, m *member) error {
 	if err == nil {
 		err = u.awaitNode(ctx, m.node.ID, m.host)
 	}
-	if err == nil && m.install != "" {
-		u.say("%s: runs skep %s", nameOf(m.node), m.version)
+	if err == nil && m.install != nil {
+		u.say("%s: runs skep %s", nameOf(m.node), describe(m.build))
 	}
 	return err
 }

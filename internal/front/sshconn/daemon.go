@@ -53,7 +53,7 @@ func Connect(ctx context.Context, u *url.URL, socket string, answerTime time.Dur
 	d := &Daemon{login: l, commandLine: l.commandLine(dialScript, socket), idle: make(chan net.Conn, 1)}
 	if err = d.ping(ctx, answerTime); errors.Is(err, errNotRun) { // a restricted login may admit only what docker sends
 		if d.commandLine = "docker system dial-stdio"; u.Path != "" {
-			d.commandLine = "docker " + quote("--host=unix://"+u.Path) + " system dial-stdio"
+			d.commandLine = "docker " + Quote("--host=unix://"+u.Path) + " system dial-stdio"
 		}
 		err = d.ping(ctx, answerTime)
 	}

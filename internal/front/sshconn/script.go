@@ -25,8 +25,8 @@ const (
 // errNotRun means that a login ended before the marker.
 var errNotRun = errors.New("the login did not run the command")
 
-// quote returns words as text for sh, csh and fish. For csh they must have no newline.
-func quote(words ...string) string {
+// Quote returns words as text for sh, csh and fish. For csh they must have no newline.
+func Quote(words ...string) string {
 	escape := strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`, `!`, `'\!'`)
 	quoted := make([]string, len(words))
 	for i, w := range words {
@@ -37,9 +37,9 @@ func quote(words ...string) string {
 
 // commandLine returns one line for the login shell, which has sh print the marker and run a script with arguments.
 func (l Login) commandLine(script string, args ...string) string {
-	script = "echo " + marker + "set -- " + quote(args...) + "\n" + script
+	script = "echo " + marker + "set -- " + Quote(args...) + "\n" + script
 	script = strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(script)
-	return quote(slices.Concat(l.sudo, []string{"sh", "-c", `eval "$(printf %b "$1")"`, "skep", script})...)
+	return Quote(slices.Concat(l.sudo, []string{"sh", "-c", `eval "$(printf %b "$1")"`, "skep", script})...)
 }
 
 // Output is the standard output of a login, without control characters.
