@@ -35,6 +35,7 @@ func ownCommands(docker *command.DockerCli) []*cobra.Command {
 func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	if node := child(root, "node"); node != nil {
 		drainWaits(docker, child(node, "update"))
+		closesFirewalls(docker, child(node, "rm"))
 		checksData(docker, child(node, "rm"))
 		showsNodeWarnings(docker, child(node, "ls"))
 		node.AddCommand(nodeAddCommand(docker))

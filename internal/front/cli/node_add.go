@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
@@ -18,6 +20,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/hosts"
+	"github.com/skep-dev/skep/internal/front/stack"
 	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
@@ -38,40 +41,46 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 		o        hosts.AddOptions
 		name     string
 		newSwarm bool
+		pools    []string
 	)
 	cmd := &cobra.Command{
 		Use: "add [OPTIONS] ssh://USER@HOST [ssh://USER@HOST...]", Short: "Install skep on hosts and add them to a swarm",
 		Long: nodeAddHelp, Args: dockercli.RequiresMinArgs(1),
-		Example: "skep node add --email ops@example.com ssh://root@a ssh://root@b ssh://root@c",
+		Example: "skep node add --email YOUR-ADDRESS ssh://root@a ssh://root@b ssh://root@c",
 	}
 	common.add(cmd)
 	f := cmd.Flags()
 	f.StringVar((*string)(&o.Role), "role", "",
-		`Role of the hosts that join, "manager" or "worker" (default: manager if the swarm then has three, otherwise worker)`)
+		`Role of the hosts, "manager" or "worker" (default: manager if the swarm then has three, otherwise worker)`)
 	f.StringVar(&o.Advertise, "advertise-addr", "", "Interface or subnet through which the hosts reach each other (default: a private network)")
-	f.StringVar(&o.Underlay, "underlay", "", `Encrypted tunnel for all traffic between the hosts of a new swarm ("wireguard")`)
+	f.StringVar(&o.Underlay, "underlay", "",
+		`Encrypted tunnel between the hosts of a new swarm, "wireguard" or "none" (default: wireguard with public addresses)`)
+	f.StringSliceVar(&pools, "default-addr-pool", nil, "Address ranges for the networks of a new swarm, in CIDR format")
 	f.StringVar(&name, "name", "", "Name of the context for the swarm (default: skep-HOST, after the first host)")
 	f.BoolVar(&newSwarm, "new-swarm", false, "Do not join the swarm of the current context")
 	enable := gatewayEnableCommand(docker)
 	wantsGateway := borrowFlags(cmd, enable, "email", "acme-directory", "acme-ca")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !slices.Contains([]swarm.NodeRole{"", swarm.NodeRoleManager, swarm.NodeRoleWorker}, o.Role) {
-			return fmt.Errorf("--role: %q is neither manager nor worker", o.Role)
-		}
-		if o.Underlay != "" && o.Underlay != "wireguard" {
-			return fmt.Errorf("--underlay: %q is not wireguard", o.Underlay)
+		if err := parseChoices(&o.Choices, pools); err != nil {
+			return err
 		}
 		if o.Options = common.options(docker, args); newSwarm {
 			o.Current = nil
 		}
 		o.NewContext = name != "" && name != docker.CurrentContext()
 		if wantsGateway() {
-			settings := cluster.GatewaySettings{Format: cluster.GatewayFormat, HTTPPort: 80, HTTPSPort: 443, Routing: route.Defaults()}
-			if _, err := applyGatewayFlags(f, &settings); err != nil { // refuse invalid flags before any host is changed
-				return err
-			}
 			o.Also = "The gateway is enabled on ports 80 and 443. If it is already, it gets the given options."
+		}
+		o.Check = func(ctx context.Context, manager client.APIClient) error {
+			if !wantsGateway() {
+				return nil
+			}
+			return checkGatewayFlags(ctx, docker, manager, f)
+		}
+		o.JoinLocal = func(ctx context.Context) bool { // scripts on a first server rely on joining it
+			return common.yes || !docker.In().IsTerminal() ||
+				stack.Ask(ctx, docker, "This computer runs a swarm of one node. Add the hosts to it, instead of making a new swarm?") == nil
 		}
 		o.PlanContext = func(hostname, endpoint string) (string, func() error, error) {
 			common.newContext = cmp.Or(name, "skep-"+hostname)
@@ -81,10 +90,8 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 			if err := command.WithAPIClient(manager)(docker); err != nil {
 				return err
 			}
-			if wantsGateway() {
-				if err := ensureGateway(ctx, docker, manager, enable); err != nil {
-					return fmt.Errorf("the hosts are in the swarm, but the gateway does not run: %w", err)
-				}
+			if err := ensureGateway(ctx, docker, manager, enable, wantsGateway()); err != nil {
+				return fmt.Errorf("the hosts are in the swarm, but the gateway does not run: %w", err)
 			}
 			return runDoctors(ctx, docker, manager, daemons)
 		}
@@ -93,9 +100,46 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 	return cmd
 }
 
-// ensureGateway runs `gateway enable` unless that would change no setting, and waits until all gateways run.
-func ensureGateway(ctx context.Context, docker *command.DockerCli, manager client.APIClient, enable *cobra.Command) error {
+// parseChoices validates the flags in c, and adds the address pools.
+func parseChoices(c *hosts.Choices, pools []string) error {
+	if !slices.Contains([]swarm.NodeRole{"", swarm.NodeRoleManager, swarm.NodeRoleWorker}, c.Role) {
+		return fmt.Errorf("--role: %q is neither manager nor worker", c.Role)
+	}
+	if !slices.Contains([]string{"", cluster.UnderlayWireGuard, "none"}, c.Underlay) {
+		return fmt.Errorf("--underlay: %q is neither wireguard nor none", c.Underlay)
+	}
+	for _, text := range pools {
+		pool, err := netip.ParsePrefix(text)
+		if err != nil || pool.Addr().Is4() && pool.Bits() > cluster.DefaultSubnetBits {
+			return fmt.Errorf("--default-addr-pool: %q is not a range of at least 256 addresses, such as 10.200.0.0/16", text)
+		}
+		c.Pools = append(c.Pools, pool.Masked())
+	}
+	return nil
+}
+
+// checkGatewayFlags refuses invalid flags before any host is changed. manager is nil for a new swarm.
+func checkGatewayFlags(ctx context.Context, docker *command.DockerCli, manager client.APIClient, flags *pflag.FlagSet) error {
+	settings := cluster.GatewaySettings{Format: cluster.GatewayFormat, HTTPPort: 80, HTTPSPort: 443, Routing: route.Defaults()}
+	settings.Directory, _ = flags.GetString("acme-directory")
+	if manager != nil && command.WithAPIClient(manager)(docker) == nil {
+		if status, _ := gatewayStatus(ctx, docker); status.Enabled { // `gateway enable` reports an error later
+			settings.Directory = status.Settings.Directory
+		}
+	}
+	if _, err := applyGatewayFlags(flags, &settings); err != nil {
+		return err
+	}
+	return nil
+}
+
+// ensureGateway runs `gateway enable` if that is wanted and would change something. If the swarm has a gateway, it
+// waits until that runs on all nodes.
+func ensureGateway(ctx context.Context, docker *command.DockerCli, manager client.APIClient, enable *cobra.Command, wanted bool) error {
 	status, err := gatewayStatus(ctx, docker)
+	if !wanted && !status.Enabled && (err == nil || errdefs.IsNotImplemented(err)) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}

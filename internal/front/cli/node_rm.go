@@ -13,8 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/hosts"
 	"github.com/skep-dev/skep/internal/front/stack"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // checksData makes docker's `node rm` or `swarm leave` warn of the kept volumes that the swarm loses. On a terminal it
@@ -43,6 +45,25 @@ func checksData(docker command.Cli, c *cobra.Command) {
 			}
 		}
 		return run(cmd, args)
+	}
+}
+
+// closesFirewalls makes `node rm` take the removed nodes out of the firewalls that `node add` has opened. A failure is
+// a warning, since the nodes are removed.
+func closesFirewalls(docker *command.DockerCli, rm *cobra.Command) {
+	run := rm.RunE
+	rm.RunE = func(cmd *cobra.Command, args []string) error {
+		before, _ := docker.Client().NodeList(cmd.Context(), client.NodeListOptions{}) // run then fails too
+		err := run(cmd, args)
+		mayHaveRemoved := err == nil || len(args) > 1
+		if mayHaveRemoved && slices.ContainsFunc(before.Items, func(n swarm.Node) bool { return n.Spec.Labels[labels.SSH] != "" }) {
+			o := new(hostFlags).options(docker, nil)
+			o.Out = docker.Err()
+			if err := hosts.CloseFirewalls(cmd.Context(), o, before.Items, docker.Client().DaemonHost() == sshHost); err != nil {
+				fmt.Fprintln(docker.Err(), "WARNING:", err)
+			}
+		}
+		return err
 	}
 }
 

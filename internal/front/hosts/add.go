@@ -21,9 +21,11 @@ import (
 // AddOptions are the options of Add.
 type AddOptions struct {
 	Options
-	Role      swarm.NodeRole // of all joining hosts; if it is empty, Add chooses
-	Advertise string         // an interface or a subnet; if it is empty, Add chooses
-	Underlay  string         // of a new swarm
+	Choices
+	// JoinLocal decides whether the hosts join a swarm that has only this computer, and may have been a trial.
+	JoinLocal func(context.Context) bool
+	// Check is called before the plan is printed. manager is nil for a new swarm.
+	Check func(ctx context.Context, manager client.APIClient) error
 	// NewContext means that the user has named a context other than the current one.
 	NewContext bool
 	// PlanContext returns a line about the context for a manager, and a function that writes it. It is not called if the
@@ -33,11 +35,18 @@ type AddOptions struct {
 	Finish func(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) error
 }
 
+// Choices are what the user has decided about the hosts and the swarm. Add decides what is zero.
+type Choices struct {
+	Role      swarm.NodeRole // of the named hosts
+	Advertise string         // an interface or a subnet
+	Underlay  string         // of a new swarm: "wireguard" or "none"
+	Pools     []netip.Prefix // of a new swarm
+}
+
 // adder adds hosts to a swarm.
 type adder struct {
 	*session
-	Role                swarm.NodeRole
-	Advertise, Underlay string
+	Choices
 
 	members      []*member // the nodes of the swarm, and then the joining hosts
 	notes        []string
@@ -47,9 +56,20 @@ type adder struct {
 // Add makes hosts nodes of a swarm, which it creates if there is none. It does only what is missing, so it completes what
 // was interrupted.
 func Add(ctx context.Context, o AddOptions) error {
-	a := &adder{session: &session{Options: o.Options}, Role: o.Role, Advertise: o.Advertise, Underlay: o.Underlay}
+	a := &adder{session: &session{Options: o.Options}, Choices: o.Choices}
 	defer a.close()
 	err := a.open(ctx)
+	if err == nil && a.isLocalTrial() {
+		if o.JoinLocal(ctx) {
+			a.say("The hosts join the swarm of this computer. For a swarm of their own, add --new-swarm.\n")
+		} else {
+			a.Current = nil
+			err = a.findSwarm(ctx)
+		}
+	}
+	if err == nil {
+		err = o.Check(ctx, a.manager)
+	}
 	if err == nil {
 		err = a.plan(ctx)
 	}
@@ -60,7 +80,7 @@ func Add(ctx context.Context, o AddOptions) error {
 	} else if err == nil && o.NewContext {
 		err = errors.New("--name: the hosts would join the swarm of the current context, so no other is written. For a new swarm, add --new-swarm")
 	} else {
-		a.notes = append(a.notes, "This is the swarm of the current context, so no context is written.")
+		a.note("This is the swarm of the current context, so no context is written.")
 	}
 	if err != nil {
 		return withHint(ctx, err, unchanged)
@@ -83,6 +103,17 @@ func Add(ctx context.Context, o AddOptions) error {
 	return o.Finish(ctx, a.manager, daemons)
 }
 
+// isLocalTrial reports whether the swarm has only this computer, which Add has not set up and the user has not named.
+func (a *adder) isLocalTrial() bool {
+	return !a.Chosen && len(a.nodes) == 1 && a.nodes[0].Spec.Labels[labels.SSH] == "" &&
+		!slices.ContainsFunc(a.named, func(h *host) bool { return h.swarm.NodeID == a.nodes[0].ID })
+}
+
+// note adds a line to the plan.
+func (a *adder) note(format string, args ...any) {
+	a.notes = append(a.notes, sanitize.Strip(fmt.Sprintf(format, args...)))
+}
+
 // joining returns the members that are not nodes of the swarm yet.
 func (a *adder) joining() []*member {
 	return slices.DeleteFunc(slices.Clone(a.members), func(m *member) bool { return m.node != nil })
@@ -90,12 +121,16 @@ func (a *adder) joining() []*member {
 
 // plan decides what to do, and verifies the packages. It changes nothing.
 func (a *adder) plan(ctx context.Context) error {
-	if a.manager != nil && a.Underlay != "" && a.swarm.Spec.Labels[labels.Underlay] != a.Underlay {
+	if a.manager != nil && a.Underlay != "" && cmp.Or(a.swarm.Spec.Labels[labels.Underlay], "none") != a.Underlay {
 		return errors.New("--underlay is for a new swarm: one that is there keeps what it has")
+	}
+	if a.manager != nil && slices.ContainsFunc(a.Pools, func(p netip.Prefix) bool { return !slices.Contains(a.swarm.DefaultAddrPool, p) }) {
+		return errors.New("--default-addr-pool is for a new swarm: one that is there keeps what it has")
 	}
 	if err := a.listMembers(ctx); err != nil {
 		return err
 	}
+	a.planReplacements(ctx)
 	chooseRoles(a.members, a.Role)
 	if err := a.choosePackages(ctx); err != nil {
 		return err
@@ -108,6 +143,9 @@ func (a *adder) plan(ctx context.Context) error {
 		if m.manager {
 			managers++
 		}
+		if m.named && isManager(m.node) && a.Role == swarm.NodeRoleWorker {
+			a.note("%s stays a manager: `skep node demote` changes that.", m)
+		}
 	}
 	if a.manager == nil {
 		version := a.members[0].build.Version
@@ -119,12 +157,12 @@ func (a *adder) plan(ctx context.Context) error {
 			note = "skep " + version + " does not keep data with its service. After an upgrade, run `skep swarm update --keep-data`."
 		}
 		a.notes = append(a.notes, note)
-		if !isPrivate(a.members[0].addr) && !a.hasUnderlay() {
-			a.notes = append(a.notes, "The addresses are public, and containers talk without encryption. To encrypt all, add --underlay wireguard.")
-		}
+	} else if err := a.checkIngress(ctx); err != nil {
+		return err
 	}
+	a.planEncryption()
 	if len(a.joining()) > 0 && managers < safeManagers && len(a.members) >= safeManagers {
-		a.notes = append(a.notes, "The swarm needs three managers to survive the loss of one: see `skep node promote`.")
+		a.note("The swarm needs three managers to survive the loss of one: see `skep node promote`.")
 	}
 	return a.planFirewalls(ctx)
 }
@@ -142,8 +180,8 @@ func (a *adder) listMembers(ctx context.Context) error {
 		duplicate := slices.IndexFunc(a.named[:i], func(other *host) bool { return other.hostname == h.hostname })
 		nameTaken := slices.ContainsFunc(a.nodes, func(n swarm.Node) bool { return nameOf(&n) == h.hostname && checkReady(&n) == nil })
 		if h.talkative {
-			a.notes = append(a.notes, fmt.Sprintf("The login shell of %s prints text. skep skips it, but docker and its plugins cannot: "+
-				"for them, make ~/.bashrc there print only in interactive shells.", h))
+			a.note("The login shell of %s prints text. skep skips it, but docker and its plugins cannot: "+
+				"for them, make ~/.bashrc there print only in interactive shells.", h)
 		}
 		switch err := h.checkFree(); {
 		case duplicate >= 0:
@@ -168,7 +206,7 @@ func (a *adder) listMembers(ctx context.Context) error {
 		}
 		var err error
 		if m.host, err = a.hostOf(ctx, m.node); err != nil {
-			a.notes = append(a.notes, fmt.Sprintf("The firewall of %s is left as it is: %v", m, err))
+			a.note("The firewall of %s is left as it is: %v", m, err)
 		}
 	}
 	return context.Cause(ctx)
@@ -203,7 +241,7 @@ func (a *adder) choosePackages(ctx context.Context) error {
 	}
 	a.notes = append(a.notes, a.release.origin())
 	if swarmVersion != "" && swarmVersion != a.release.Version {
-		a.notes = append(a.notes, fmt.Sprintf("The leader runs skep %s: see `skep swarm upgrade`.", swarmVersion))
+		a.note("The leader runs skep %s: see `skep swarm upgrade`.", swarmVersion)
 	}
 	return nil
 }
@@ -223,103 +261,4 @@ func (a *adder) printPlan() {
 		a.say("\n%s", strings.Join(notes, "\n"))
 	}
 	a.say("")
-}
-
-// apply installs the packages at the same time, and then adds the hosts one by one.
-func (a *adder) apply(ctx context.Context) error {
-	err := each(ctx, a.members, func(m *member) error {
-		if m.install != nil {
-			if err := a.release.install(ctx, m.host, m.install); err != nil {
-				return err
-			}
-			a.say("%s: skep %s is installed", m, m.build.Version)
-		}
-		if m.needsAdmission() {
-			_, err := m.step(ctx, "admit", m.user)
-			m.root.Expire()
-			return err
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if a.manager == nil {
-		if err := a.create(ctx, a.members[0]); err != nil {
-			return fmt.Errorf("%s: %w", a.members[0], err)
-		}
-	}
-	if a.writeContext != nil {
-		if err := a.writeContext(); err != nil {
-			return err
-		}
-	}
-	for _, m := range a.members {
-		if !m.named {
-			continue
-		}
-		if err := a.join(ctx, m); err != nil {
-			return fmt.Errorf("%s: %w", m, err)
-		}
-	}
-	return nil
-}
-
-const listenAddr = "0.0.0.0:" + clusterPort
-
-// keepsData reports whether a version of skep can keep data with its service.
-func keepsData(version string) bool { return semver.Compare("v"+version, "v1.1.0") >= 0 }
-
-// create creates the swarm. The safe defaults are part of the same request, so that no interruption loses them.
-func (a *adder) create(ctx context.Context, m *member) error {
-	ctx, cancel := context.WithTimeout(ctx, daemonTime)
-	defer cancel()
-	spec := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{}}}
-	if keepsData(m.build.Version) {
-		spec.Labels[labels.KeepData] = "true"
-	}
-	spec.TaskDefaults.LogDriver = &swarm.Driver{Name: "json-file", Options: map[string]string{"max-size": "10m", "max-file": "3"}}
-	if a.Underlay != "" {
-		spec.Labels[labels.Underlay] = a.Underlay
-	}
-	if _, err := m.api.SwarmInit(ctx, client.SwarmInitOptions{ListenAddr: listenAddr, AdvertiseAddr: m.addr.String(), Spec: spec}); err != nil {
-		return err
-	}
-	a.say("%s: the swarm is created", m)
-	a.manager = m.api
-	return m.askDaemon(ctx)
-}
-
-// join makes a host join the swarm unless it is a node already, and waits until its node is ready.
-func (a *adder) join(ctx context.Context, m *member) error {
-	joins := m.swarm.NodeID == ""
-	if joins {
-		ctx, cancel := context.WithTimeout(ctx, daemonTime)
-		defer cancel()
-		if err := a.readSwarm(ctx); err != nil { // hosts that have joined meanwhile may be managers
-			return err
-		}
-		opts := client.SwarmJoinOptions{ListenAddr: listenAddr, AdvertiseAddr: m.addr.String(), JoinToken: a.swarm.JoinTokens.Worker}
-		if m.manager {
-			opts.JoinToken = a.swarm.JoinTokens.Manager
-		}
-		for _, n := range a.nodes {
-			if n.ManagerStatus != nil && checkReady(&n) == nil {
-				opts.RemoteAddrs = append(opts.RemoteAddrs, n.ManagerStatus.Addr)
-			}
-		}
-		if _, err := m.api.SwarmJoin(ctx, opts); err != nil {
-			return err
-		}
-		if err := m.askDaemon(ctx); err != nil {
-			return err
-		}
-	}
-	if err := a.awaitNode(ctx, m.swarm.NodeID, m.host); err != nil {
-		return err
-	}
-	if joins {
-		a.say("%s: has joined", m)
-	}
-	return a.storeSSHAddress(ctx, m.host)
 }

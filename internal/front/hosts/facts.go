@@ -13,9 +13,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/version"
 )
@@ -32,15 +34,18 @@ type facts struct {
 	system, arch, kernel, hostname string
 	free                           int64
 	systemd                        bool
-	packager                       string // "deb", "rpm" or ""
-	installed                      string // the kind of package that skep has come from, or ""
-	programSum                     string // of the skepd that an archive has installed
-	interrupted                    bool   // an installation has not ended
-	swarmState, dockerSwarm        bool   // the disk has a membership in a swarm of skep, or of Docker
-	nodeID                         string // in the certificate on the disk, which a locked or stopped daemon also has
-	docker                         string // "skep" or "other" if the host has a command docker
-	inGroup                        bool   // the user may use the daemon's socket
-	firewall                       string // "ufw", "firewalld" or ""
+	packager                       string         // "deb", "rpm" or ""
+	installed                      string         // the kind of package that skep has come from, or ""
+	programSum                     string         // of the skepd that an archive has installed
+	interrupted                    bool           // an installation has not ended
+	swarmState, dockerSwarm        bool           // the disk has a membership in a swarm of skep, or of Docker
+	nodeID                         string         // in the certificate on the disk, which a locked or stopped daemon also has
+	docker                         string         // "skep" or "other" if the host has a command docker
+	inGroup                        bool           // the user may use the daemon's socket
+	firewall                       string         // "ufw", "firewalld" or ""
+	blocking                       string         // without these, the last rule of iptables that drops incoming packets
+	routes                         []netip.Prefix // of IPv4, except to containers
+	resolvers                      []netip.Addr
 	addresses                      []address
 
 	build     version.Build // of the daemon; zero if it does not answer
@@ -62,7 +67,7 @@ func parseFacts(v values) facts {
 		systemd: v["systemd"] != nil, packager: v.first("packager"), installed: v.first("installed"),
 		interrupted: v["interrupted"] != nil, swarmState: v["swarm"] != nil, dockerSwarm: v["docker-swarm"] != nil,
 		docker: v.first("docker"), inGroup: v["in-group"] != nil, firewall: v.first("firewall"),
-		programSum: v.first("sum"),
+		programSum: v.first("sum"), blocking: v.first("blocking"),
 	}
 	if name, known := map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[f.arch]; known {
 		f.arch = name
@@ -80,7 +85,43 @@ func parseFacts(v values) facts {
 			f.addresses = append(f.addresses, address{a, link, slices.Contains(v["default"], link)})
 		}
 	}
+	for _, line := range v["route"] {
+		link, text, _ := strings.Cut(line, " ")
+		if !strings.Contains(text, "/") {
+			text += "/32"
+		}
+		if p, err := netip.ParsePrefix(text); err == nil && !hasAnyPrefix(link, ownLinks) {
+			f.routes = append(f.routes, p)
+		}
+	}
+	for _, text := range v["resolver"] {
+		if a, err := netip.ParseAddr(text); err == nil && !a.IsLoopback() {
+			f.resolvers = append(f.resolvers, a)
+		}
+	}
 	return f
+}
+
+// vitalAddresses returns the host's own addresses and those of its name servers.
+func (f *facts) vitalAddresses() []netip.Addr {
+	all := slices.Clone(f.resolvers)
+	for _, a := range f.addresses {
+		if !hasAnyPrefix(a.link, ownLinks) {
+			all = append(all, a.Addr)
+		}
+	}
+	return all
+}
+
+// subnets returns the ranges of IPv4 that the host uses, and that the swarm must leave alone.
+func (f *facts) subnets() []netip.Prefix {
+	all := slices.Clone(f.routes)
+	for _, a := range f.vitalAddresses() {
+		if a.Is4() {
+			all = append(all, netip.PrefixFrom(a, 32))
+		}
+	}
+	return cluster.CleanHostSubnets(all)
 }
 
 // inspect reads the facts of the host.

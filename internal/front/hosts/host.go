@@ -35,8 +35,7 @@ type host struct {
 	sudo      bool
 	user      string
 	talkative bool   // the login shell prints text
-	sshAddr   string // the address and the port of the login, as the host sees them
-	sshPort   string
+	sshPort   string // as the host sees it
 	api       *client.Client
 	facts
 }
@@ -96,13 +95,13 @@ func (h *host) login(ctx context.Context) (err error) {
 	if h.root, err = sshconn.Open(ctx, h.url, sshconn.ConnectTime); err != nil {
 		return err
 	}
-	out, err := h.root.Run(ctx, stepTime, nil, `set -- $SSH_CONNECTION; printf '%s\n' "uid=$(id -u)" "user=$(id -un)" "addr=$3" "port=$4"`)
+	out, err := h.root.Run(ctx, stepTime, nil, `printf '%s\n' "uid=$(id -u)" "user=$(id -un)" "port=${SSH_CONNECTION##* }"`)
 	if err != nil {
 		return err
 	}
 	account := parseValues(out.Script)
 	h.user, h.sudo, h.talkative = account.first("user"), account.first("uid") != "0", out.Shell != ""
-	h.sshAddr, h.sshPort = account.first("addr"), cmp.Or(account.first("port"), "22")
+	h.sshPort = cmp.Or(account.first("port"), "22")
 	h.address = sshconn.Resolve(ctx, h.url).String()
 	if h.sudo {
 		if h.root, err = h.root.Sudo(ctx); err != nil {

@@ -43,6 +43,9 @@ func (l *Login) Address() string { return l.host.address }
 // Endpoint returns the address for a context.
 func (l *Login) Endpoint() string { return l.host.endpoint() }
 
+// Subnets returns the routes, addresses and name servers of the host.
+func (l *Login) Subnets() []netip.Prefix { return l.host.subnets() }
+
 // Skep returns a client of skep's daemon, which need not be installed yet.
 func (l *Login) Skep() *client.Client { return l.host.api }
 

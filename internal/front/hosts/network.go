@@ -1,13 +1,18 @@
 package hosts
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -26,7 +31,7 @@ func (a *adder) chooseAddresses(ctx context.Context) error {
 			return err
 		})
 	}
-	first := a.members[slices.IndexFunc(a.members, func(m *member) bool { return m.manager })]
+	first := a.members[max(0, slices.IndexFunc(a.members, func(m *member) bool { return isManager(m.node) }))]
 	if first.node == nil {
 		// The swarm is new, and its first manager is also the first of the joining hosts.
 		if joining = joining[1:]; !chooseFirstAddress(ctx, first, joining) {
@@ -36,7 +41,7 @@ func (a *adder) chooseAddresses(ctx context.Context) error {
 	return each(ctx, joining, func(m *member) error {
 		route, err := m.step(ctx, "route", first.addr.String())
 		if m.addr, _ = netip.ParseAddr(route.first("source")); !m.addr.IsValid() {
-			return errors.Join(fmt.Errorf("it has no route to %s at %s", first, first.addr), err)
+			return errors.Join(fmt.Errorf("it has no route to %s at %s. %s", first, first.addr, a.remedy(ctx, m, first)), err)
 		}
 		return nil
 	})
@@ -72,122 +77,52 @@ func chooseFirstAddress(ctx context.Context, first *member, others []*member) (f
 }
 
 func (a *adder) hasUnderlay() bool {
-	return a.Underlay != "" || a.swarm.Spec.Labels[labels.Underlay] != ""
+	return a.Underlay == cluster.UnderlayWireGuard || a.swarm.Spec.Labels[labels.Underlay] != ""
 }
 
-// firewall calls changeFirewall with the settings of the swarm. It does nothing for a member without a login.
-func (a *adder) firewall(ctx context.Context, m *member, action string, peers []netip.Addr) (values, error) {
-	if m.host == nil {
-		return nil, nil
+// planEncryption gives a new swarm with public addresses an underlay, unless the user has decided.
+func (a *adder) planEncryption() {
+	public := slices.ContainsFunc(a.members, func(m *member) bool { return m.addr.IsValid() && !isPrivate(m.addr) })
+	switch {
+	case !public || a.hasUnderlay():
+	case a.manager == nil && a.Underlay == "":
+		a.Underlay = cluster.UnderlayWireGuard
+		a.note("The addresses are public, so WireGuard encrypts all traffic between the hosts, at port 2377/udp. --underlay none turns that off.")
+	default:
+		a.note("WARNING: the addresses are public, and this swarm encrypts only the networks that have the option `encrypted`.")
 	}
-	return m.changeFirewall(ctx, action, a.swarm.DataPathPort, a.hasUnderlay(), peers)
 }
 
-// changeFirewall runs the action "check", "open" or "close" on the host's rules that admit peers to the swarm's ports.
-// dataPort is the port of VXLAN, or 0 for the default. If underlay is set, the cluster port is included for UDP too.
-func (h *host) changeFirewall(ctx context.Context, action string, dataPort uint32, underlay bool, peers []netip.Addr) (values, error) {
-	if h.firewall == "" || len(peers) == 0 {
-		return nil, nil
-	}
-	data := cmp.Or(dataPort, defaultDataPort)
-	udp := fmt.Sprintf("%d,%d,%d,%s", data, data+1, data+4, gossipPort) // VXLAN, WireGuard, VXLAN in IPsec, gossip
-	if underlay {
-		udp = clusterPort + "," + udp
-	}
-	args := []string{"firewall", h.firewall, action, clusterPort + "," + gossipPort, udp}
-	for _, p := range peers {
-		args = append(args, p.String())
-	}
-	output, err := h.step(ctx, args...)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", h.firewall, err)
-	}
-	return output, nil
-}
-
-// planFirewalls finds the rules that are missing. Hosts that the user has not named only get rules for joining hosts.
-func (a *adder) planFirewalls(ctx context.Context) error {
-	return each(ctx, a.members, func(m *member) error {
-		var peers []netip.Addr
-		for _, p := range a.members {
-			if p.addr.IsValid() && p.addr != m.addr && (m.named || p.node == nil) {
-				peers = append(peers, p.addr)
-			}
-		}
-		output, err := a.firewall(ctx, m, "check", peers)
-		m.openFor = slices.DeleteFunc(peers, func(p netip.Addr) bool { return !slices.Contains(output["missing"], p.String()) })
+// checkIngress returns an error if the ingress network would take an address that a joining host needs.
+func (a *adder) checkIngress(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, apiTime)
+	defer cancel()
+	list, err := a.manager.NetworkList(ctx, client.NetworkListOptions{})
+	i := slices.IndexFunc(list.Items, func(n network.Summary) bool { return n.Ingress && len(n.IPAM.Config) > 0 })
+	if i < 0 {
 		return err
-	})
-}
-
-// openPorts adds the rules and tries the ports. If one is closed, it removes the rules again.
-func (a *adder) openPorts(ctx context.Context) error {
-	apply := func(action string) error {
-		return each(ctx, a.members, func(m *member) error {
-			_, err := a.firewall(ctx, m, action, m.openFor)
-			return err
-		})
 	}
-	err := apply("open")
-	if err == nil {
-		err = a.checkPorts(ctx)
-	}
-	if err == nil {
+	ingress := list.Items[i]
+	return each(ctx, a.joining(), func(m *member) error {
+		subnet, vital := ingress.IPAM.Config[0].Subnet, m.vitalAddresses()
+		if j := slices.IndexFunc(vital, subnet.Contains); j >= 0 {
+			return fmt.Errorf("its address or name server %s is in %s, the swarm's ingress network. First run: skep network renumber %s",
+				vital[j], subnet, sanitize.Strip(ingress.Name))
+		}
 		return nil
-	}
-	if errClose := apply("close"); errClose != nil {
-		return withHint(ctx, err, fmt.Sprintf("New firewall rules are left: %v", errClose))
-	}
-	return withHint(ctx, err, unchanged)
-}
-
-// checkPorts tries the TCP ports between the joining hosts and all that are up. `network doctor` tries UDP later.
-func (a *adder) checkPorts(ctx context.Context) error {
-	return each(ctx, a.members, func(m *member) error {
-		targets, args := map[string]*member{}, []string{"probe"}
-		for _, p := range a.members {
-			// Skip m itself, an m without a login, two hosts that are both nodes already, and a node that is not ready.
-			if p == m || m.host == nil || m.node != nil && p.node != nil || p.node != nil && checkReady(p.node) != nil {
-				continue
-			}
-			for _, port := range a.tcpPorts(p) {
-				targets[p.addr.String()+"/"+port], args = p, append(args, p.addr.String()+"/"+port)
-			}
-		}
-		if len(targets) == 0 {
-			return nil
-		}
-		output, err := m.step(ctx, args...)
-		for _, target := range args[1:] {
-			p, port := targets[target], target[len(targets[target].addr.String())+1:]
-			switch state := output.first(target); {
-			case state == "silent" || state == "refused" && p.node != nil: // a joining host may refuse, since it does not listen yet
-				return fmt.Errorf("it does not reach port %s/tcp of %s at %s: open it in the firewall before that host, "+
-					"or choose another network with --advertise-addr", port, p, p.addr)
-			case state == "open" && p.node == nil:
-				return fmt.Errorf("another program listens on port %s of %s", port, p)
-			}
-		}
-		return err
 	})
 }
 
-// tcpPorts returns the ports at which other hosts connect to a member.
-func (a *adder) tcpPorts(m *member) (ports []string) {
-	if m.manager {
-		ports = append(ports, managerPort(m))
+// hostSubnets returns the value of the label skep.avoid-subnets for a new swarm, whose first networks exist before the
+// other hosts join.
+func (a *adder) hostSubnets() string {
+	var all []netip.Prefix
+	for _, m := range a.members {
+		all = append(all, m.subnets()...)
 	}
-	if !a.hasUnderlay() {
-		ports = append(ports, gossipPort)
+	var texts []string
+	for _, p := range (&cluster.Cluster{DefaultAddrPool: a.Pools}).InPools(all) {
+		texts = append(texts, p.String())
 	}
-	return ports
-}
-
-func managerPort(m *member) string {
-	if m.node != nil && m.node.ManagerStatus != nil {
-		if at, err := netip.ParseAddrPort(m.node.ManagerStatus.Addr); err == nil {
-			return fmt.Sprint(at.Port())
-		}
-	}
-	return clusterPort
+	return strings.Join(texts, ",")
 }

@@ -9,6 +9,9 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // member is a host that is in the swarm, or will be.
@@ -19,8 +22,9 @@ type member struct {
 	manager bool
 	named   bool // by the user
 
-	install *payload     // nil if it keeps what it has
-	openFor []netip.Addr // the nodes for which its firewall lacks rules
+	replaces *swarm.Node  // the node that the host was before it was reinstalled, or nil
+	install  *payload     // nil if it keeps what it has
+	openFor  []netip.Addr // the nodes for which its firewall lacks rules
 }
 
 // String returns the name for messages.
@@ -39,54 +43,88 @@ func (f *facts) checkFree() error {
 		return errors.New("it is in a swarm of Docker: `skep migrate` moves that")
 	case f.swarm.LocalNodeState == swarm.LocalNodeStateLocked:
 		return errors.New("it is a manager that is locked: run `skep swarm unlock` there")
-	case f.build.Version != "" && f.swarm.LocalNodeState != swarm.LocalNodeStateInactive:
-		return errors.New("it is in another swarm, or was removed from this one. If that is over, run `skep swarm leave --force` there")
 	case f.build.Version == "" && f.swarmState:
-		return errors.New("it has the state of a swarm in /var/lib/skep, and no daemon answers: start that, or delete the directory")
+		return fmt.Errorf("it has the state of a swarm, and its daemon does not answer (%w). Run `systemctl start skep` there, "+
+			"and see `journalctl -u skep`", cmp.Or(f.daemonErr, errors.New("skep is not installed")))
+	case f.build.Version == "" || f.swarm.LocalNodeState == swarm.LocalNodeStateInactive:
+		return nil
+	case f.swarm.Error != "":
+		return fmt.Errorf("it is in another swarm, or was removed from this one. It says: %s", sanitize.Strip(f.swarm.Error))
+	case f.swarm.ControlAvailable:
+		return errors.New("it is in another swarm, as a manager. To add hosts to that one, name this host first and add --new-swarm")
 	}
-	return nil
+	return errors.New("it is in another swarm, or was removed from this one. `skep swarm leave` there stops its tasks and frees it")
+}
+
+// isReinstalled reports whether a node with the host's name is what the host was before it lost its state.
+func (h *host) isReinstalled(n *swarm.Node) bool {
+	return n.Status.State == swarm.NodeStateDown && (n.Spec.Labels[labels.SSH] == h.address ||
+		slices.ContainsFunc(h.addresses, func(a address) bool { return a.String() == n.Status.Addr }))
 }
 
 // safeManagers is the smallest number of managers that survives the loss of one.
 const safeManagers = 3
 
-// chooseRoles decides which of the joining hosts become managers: as many as the swarm lacks to have three, or none if
-// there are too few, since two managers are less safe than one. If role is not empty, all joining hosts get it.
-// The first host of a swarm is always a manager.
+// chooseRoles decides which members are managers. The swarm gets as many as it lacks to have three, or none if there are
+// too few candidates, since two managers are less safe than one. Candidates are the joining hosts, and the worker of a
+// swarm that gets its third node. If role is not empty, the named hosts get it instead, but no manager is demoted.
 func chooseRoles(members []*member, role swarm.NodeRole) {
-	var joining []*member
-	managers := 0
+	var joining, workers []*member
+	missing, nodes := safeManagers, 0
 	for i, m := range members {
+		if m.node != nil || m.replaces != nil {
+			nodes++
+		}
 		switch {
-		case m.node == nil && i > 0:
-			joining = append(joining, m)
-		case m.node == nil || m.node.Spec.Role == swarm.NodeRoleManager:
+		case m.node == nil && i == 0, isManager(m.node), role == "" && isManager(m.replaces), role == swarm.NodeRoleManager && m.named:
 			m.manager = true
-			managers++
+			missing--
+		case m.node == nil:
+			joining = append(joining, m)
+		case m.host != nil && checkReady(m.node) == nil:
+			workers = append(workers, m)
 		}
 	}
-	missing := safeManagers - managers
-	for i, m := range joining {
-		m.manager = role == swarm.NodeRoleManager || role == "" && i < missing && missing <= len(joining)
+	if nodes >= safeManagers {
+		workers = nil
+	}
+	if candidates := slices.Concat(joining, workers); role == "" && missing > 0 && missing <= len(candidates) {
+		for _, m := range candidates[:missing] {
+			m.manager = true
+		}
 	}
 }
 
+func isManager(n *swarm.Node) bool { return n != nil && n.Spec.Role == swarm.NodeRoleManager }
+
+// isPromoted reports whether a worker of the swarm becomes a manager.
+func (m *member) isPromoted() bool { return m.manager && m.node != nil && !isManager(m.node) }
+
 // ownLinks are the beginnings of the names of interfaces that only lead to the host's own containers and guests.
-var ownLinks = []string{"docker", "br-", "skep", "veth", "virbr", "cni", "podman", "lxdbr", "lxcbr"}
+var ownLinks = []string{"docker", "br-", "skep", "sk-", "veth", "virbr", "cni", "podman", "lxdbr", "lxcbr"}
+
+// vpnLinks are those of tunnels.
+var vpnLinks = []string{"wg", "tun", "tap", "tailscale", "zt", "ppp"}
+
+func hasAnyPrefix(name string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+}
 
 // candidates returns the addresses of a host that others may reach, the best first: those of a private network, above all
-// one without the default route, and then IPv4. An address that another host has too is behind NAT.
+// one without the default route, and then IPv4. An address that another host has too is behind NAT. A host that is
+// alone takes a VPN last, since nothing shows that later hosts will be in it.
 func candidates(own []address, others [][]address) (list []address) {
 	for _, a := range own {
 		shared := slices.ContainsFunc(slices.Concat(others...), func(b address) bool { return a.Addr == b.Addr })
-		if !shared && !slices.ContainsFunc(ownLinks, func(prefix string) bool { return strings.HasPrefix(a.link, prefix) }) {
+		if !shared && !hasAnyPrefix(a.link, ownLinks) {
 			list = append(list, a)
 		}
 	}
 	rank := func(a address) (n int) {
 		// The criteria are the bits of n, the most important first. The last prefers the link with the default route
 		// for a public address, and another link for a private one.
-		for _, worse := range []bool{!isPrivate(a.Addr), a.Is6(), !a.IsPrivate(), a.isDefault == isPrivate(a.Addr)} {
+		loneVPN := len(others) == 0 && hasAnyPrefix(a.link, vpnLinks)
+		for _, worse := range []bool{loneVPN, !isPrivate(a.Addr), a.Is6(), !a.IsPrivate(), a.isDefault == isPrivate(a.Addr)} {
 			if n *= 2; worse {
 				n++
 			}
@@ -126,6 +164,11 @@ func (m *member) steps(first bool) (steps []string) {
 		steps = append(steps, "create the swarm")
 	case m.node == nil:
 		steps = append(steps, "join")
+	case m.isPromoted():
+		steps = append(steps, "become a manager")
+	}
+	if m.replaces != nil {
+		steps = append(steps, "replace its former node")
 	}
 	if m.needsAdmission() && m.sudo {
 		steps = append(steps, "let "+m.user+" use the daemon")

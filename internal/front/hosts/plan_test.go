@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -11,14 +12,16 @@ import (
 func TestHostsBecomeManagersOnlyIfThatMakesThree(t *testing.T) {
 	// Capital letters are nodes of the swarm, and the others join.
 	for _, c := range []struct{ given, role, want string }{
-		{"?", "", "m"}, {"??", "", "mw"}, {"?????", "", "mmmww"}, {"M?", "", "Mw"}, {"MW?", "", "MWw"}, {"MM??", "", "MMmw"},
+		{"?", "", "m"}, {"??", "", "mw"}, {"?????", "", "mmmww"}, {"M?", "", "Mw"}, {"MW?", "", "MMm"}, {"MM??", "", "MMmw"},
 		{"WM??", "", "WMmm"}, {"MMM?", "", "MMMw"}, {"???", "worker", "mww"}, {"MMM?", "manager", "MMMm"},
+		{"MW?", "worker", "MWw"}, {"MWW?", "", "MWWw"}, {"MWW", "", "MWW"}, {"MW", "", "MW"},
 	} {
 		var members []*member
 		for _, letter := range c.given {
-			m := &member{}
+			m := &member{host: &host{}, named: letter == '?'}
 			if letter != '?' {
 				m.node = &swarm.Node{Spec: swarm.NodeSpec{Role: map[rune]swarm.NodeRole{'M': "manager", 'W': "worker"}[letter]}}
+				m.node.Status.State = swarm.NodeStateReady
 			}
 			members = append(members, m)
 		}
@@ -54,5 +57,22 @@ func TestAPrivateNetworkIsPreferred(t *testing.T) {
 		if fmt.Sprint(got) != c.want {
 			t.Errorf("%s: got %v, want %s", c.own, got, c.want)
 		}
+	}
+}
+func TestANewSwarmAvoidsWhatItsHostsUse(t *testing.T) {
+	f := parseFacts(values{
+		"address": {"eth0 10.1.0.3/32", "sk-001000 10.236.0.2/20"}, "resolver": {"127.0.0.53", "10.236.0.9"},
+		"route": {"eth0 10.1.0.0/16", "eth0 10.2.0.1", "sk-001000 10.236.0.0/20", "wg0 10.0.0.0/8"},
+	})
+	a := &adder{members: []*member{{host: &host{facts: f}}}}
+	if got, want := a.hostSubnets(), "10.1.0.0/16,10.1.0.3/32,10.2.0.1/32,10.236.0.9/32"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestASilentDaemonIsReportedWithItsReason(t *testing.T) {
+	f := &facts{swarmState: true, daemonErr: errors.New("the reason")}
+	if text := fmt.Sprint(f.checkFree()); !strings.Contains(text, "the reason") || strings.Contains(text, "delete") {
+		t.Error(text)
 	}
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# remote.sh STEP ARGUMENT…: all that `skep node add` and `skep swarm upgrade` run on a host, as root. The client
+# remote.sh STEP ARGUMENT…: all that `skep node add`, `node rm` and `swarm upgrade` run on a host, as root. The client
 # sends this text with each step; values only ever come as arguments.
 set -eu
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
@@ -41,9 +41,13 @@ facts() {
 		echo firewall=ufw
 	elif has firewall-cmd && firewall-cmd -q --state 2>/dev/null; then
 		echo firewall=firewalld
+	elif has iptables; then
+		iptables -S INPUT 2>/dev/null | grep -E ' (DROP|REJECT)' | sed -n '$s/^/blocking=/p'
 	fi
+	cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null | awk '$1 == "nameserver" {print "resolver=" $2}'
 	has ip || return 0
 	ip -o addr show up scope global | awk '{print "address=" $2 " " $4}'
+	ip -4 route show | sed -n 's/^\([0-9][^ ]*\) .*dev \([^ ]*\).*/route=\2 \1/p'
 	{ ip -4 route show default && ip -6 route show default; } | sed -n 's/.* dev \([^ ]*\).*/default=\1/p'
 }
 

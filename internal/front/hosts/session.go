@@ -59,7 +59,7 @@ type session struct {
 	printing sync.Mutex
 }
 
-// open logs in to the hosts and finds the swarm: that of the current context, or else that of the first host.
+// open logs in to the hosts and finds the swarm.
 func (s *session) open(ctx context.Context) error {
 	for _, arg := range s.Hosts {
 		h, err := parseHost(arg)
@@ -82,6 +82,12 @@ func (s *session) open(ctx context.Context) error {
 	if err := each(ctx, s.named, func(h *host) error { return h.inspect(ctx) }); err != nil {
 		return err
 	}
+	return s.findSwarm(ctx)
+}
+
+// findSwarm reads the swarm of the current context, or else that of the first host, if there is one.
+func (s *session) findSwarm(ctx context.Context) error {
+	s.manager, s.swarm, s.nodes = nil, swarm.Swarm{}, nil
 	errCurrent := s.useCurrent(ctx)
 	if s.manager == nil && len(s.named) > 0 && s.named[0].swarm.ControlAvailable {
 		s.managerHost, s.manager = s.named[0], s.named[0].api

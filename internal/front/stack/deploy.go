@@ -487,7 +487,12 @@ func Confirm(ctx context.Context, docker command.Cli) error {
 	if !docker.In().IsTerminal() {
 		return errors.New("--confirm asks on a terminal, and there is none: nothing was changed")
 	}
-	fmt.Fprint(docker.Out(), "Carry it out? [y/N] ")
+	return Ask(ctx, docker, "Continue?")
+}
+
+// Ask asks a question on the terminal, and returns an error unless the answer is yes.
+func Ask(ctx context.Context, docker command.Cli, question string) error {
+	fmt.Fprint(docker.Out(), question+" [y/N] ")
 	answer := make(chan string, 1)
 	go func() {
 		line, _ := bufio.NewReader(io.LimitReader(docker.In(), 1<<10)).ReadString('\n')

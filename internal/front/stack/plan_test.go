@@ -406,7 +406,7 @@ volumes: {data: {driver_opts: {type: nfs, device: "${DEVICE}"}}}
 	s := newSwarmed()
 	s.deploy(t, strings.Replace(files, "  new: {image: b, volumes: [\"data:/old\"]}\n", "", 1), false, "DEVICE=:/a")
 	plan := s.deploy(t, files, false, "DEVICE=:/b")
-	want := `  service   app_db  (volume app_data stays as it is: a volume cannot be changed, and the file differs in its driver or options; give it another name, or remove the service and the volume first)
+	want := `  service   app_db  (volume app_data stays as it is: a volume cannot be changed, and the file differs in its driver or options; for a new, empty volume, give it another name)
 + service   app_new  (volume app_data stays as it is`
 	if !strings.Contains(told(plan), want) {
 		t.Errorf("got\n%swant\n%s", told(plan), want)

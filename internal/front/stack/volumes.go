@@ -39,7 +39,7 @@ func keepVolumes(want *compose.Service, have *State) (_ *compose.Service, warnin
 	container.Mounts = mounts
 	out.Spec.TaskTemplate.ContainerSpec = &container
 	return &out, "volume " + strings.Join(unchangedVolumes, ", ") + " stays as it is: a volume cannot be changed, " +
-		"and the file differs in its driver or options; give it another name, or remove the service and the volume first"
+		"and the file differs in its driver or options; for a new, empty volume, give it another name"
 }
 
 // volumeInUse returns the driver options that the stack's services have for a volume of a wanted service, and whether
