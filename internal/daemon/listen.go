@@ -184,7 +184,8 @@ func listenUnix(path, group string, log *slog.Logger) (net.Listener, error) {
 	if err := removeStaleSocket(path); err != nil {
 		return nil, err
 	}
-	// The file gets the mode that the socket has before bind. A umask would also hit what other goroutines create meanwhile.
+	// The file gets the mode that the socket has before bind. A umask would also apply to the files that other goroutines
+	// create meanwhile, and stay with the processes that they start.
 	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var chmodErr error
 		err := c.Control(func(fd uintptr) { chmodErr = syscall.Fchmod(int(fd), 0o600) })

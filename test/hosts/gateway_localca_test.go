@@ -59,9 +59,7 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 	})
 	f.step("a worker cannot read or change the root", func(f *fleet) { f.checkRootIsGuarded("worker1", root) })
 	upgradeNode(f, "worker1")
-	if r := f.againIfGatewayStalls(func() result { return f.try("manager1", "gateway enable") }, "manager1", "worker1"); r.exit != 0 {
-		t.Fatal(r.err)
-	}
+	f.do("manager1", "gateway enable")
 	f.step("new gateways get certificates from the same root", func(f *fleet) {
 		f.do("manager1", "service update -d --host-add third.internal wiki")
 		f.certificate("worker1", "third.internal", root)
@@ -88,22 +86,6 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 			f.t.Error("the root or the key of wiki.internal is the same")
 		}
 	})
-}
-
-// againIfGatewayStalls runs a command that replaces the gateways of 1.0.0. The first new one very rarely does not start, for
-// an unknown reason. It then prints what may show the cause, and repeats the command once, as the manual says. The first
-// machine is a manager.
-func (f *fleet) againIfGatewayStalls(run func() result, machines ...string) result {
-	f.t.Helper()
-	r := run()
-	if !strings.Contains(r.err, "the gateway does not run yet") {
-		return r
-	}
-	f.t.Log(r.err, f.try(machines[0], "service ps --no-trunc skep-gateway"), f.try(machines[0], "service logs skep-gateway"))
-	for _, m := range machines {
-		f.t.Log(m, f.try(m, "ps -a"), f.inside(m, "ps axl; ss -lnp; cat /proc/net/tcp6; true"))
-	}
-	return run()
 }
 
 func errorText(err error) string {

@@ -99,6 +99,10 @@ func (s *Server) listen() error {
 	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
 		return err
 	}
+	// Daemons before 1.2 could create it with the mode 0600, which keeps out a container without capabilities.
+	if err := os.Chmod(s.cfg.Dir, 0o700); err != nil {
+		return err
+	}
 	// The path may be too long for the address of a socket, so the directory is named by its descriptor.
 	dir, err := os.Open(s.cfg.Dir)
 	if err != nil {

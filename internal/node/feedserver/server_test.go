@@ -3,6 +3,7 @@ package feedserver
 import (
 	"context"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -82,5 +83,17 @@ func TestErrorsOfTheStorageKeepTheirKind(t *testing.T) {
 	locked, large := c.Lock(t.Context(), "a", "b"), c.Put(t.Context(), "a", make([]byte, feed.MaxFile+1))
 	if !errdefs.IsNotFound(missing) || !errdefs.IsUnavailable(unlisted) || !errdefs.IsConflict(locked) || !errdefs.IsInvalidArgument(large) {
 		t.Errorf("get: %v; list: %v; lock: %v; put: %v", missing, unlisted, locked, large)
+	}
+}
+
+func TestTheModeOfAnExistingDirectoryIsCorrected(t *testing.T) {
+	s, _ := newServer(t)
+	s.Close()
+	if err := os.Chmod(s.cfg.Dir, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.Apply(true, []cluster.Item{gatewayItem})
+	if info, err := os.Stat(s.cfg.Dir); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("the directory is %v, %v", info, err)
 	}
 }

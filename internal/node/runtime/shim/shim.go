@@ -51,6 +51,8 @@ func Main(args []string) int {
 }
 
 func run(namespace string) error {
+	// runc creates mount points under this umask, and execs inherit it.
+	unix.Umask(0o022)
 	debug.SetGCPercent(40) // trades CPU time for a smaller heap
 	goruntime.GOMAXPROCS(2)
 	_ = log.SetLevel("warn")
