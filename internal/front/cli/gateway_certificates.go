@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -100,6 +101,11 @@ func (o *certificateOptions) apply(ctx context.Context, docker command.Cli, s *c
 			set()
 		}
 	}
+	if flags.Changed("email") { // a stored address must not block other changes, or an upgrade
+		if err := checkEmail(s.Email, s.Directory); err != nil {
+			return err
+		}
+	}
 	if o.caFile != "" {
 		var err error
 		if s.DirectoryCA, err = readDirectoryCA(o.caFile); err != nil {
@@ -107,6 +113,16 @@ func (o *certificateOptions) apply(ctx context.Context, docker command.Cli, s *c
 		}
 	}
 	return markCredentials(ctx, docker.Client(), s.Secrets())
+}
+
+// checkEmail returns an error if directory is one of Let's Encrypt, and email is in a domain that it refuses.
+func checkEmail(email, directory string) error {
+	_, domain, _ := strings.Cut(strings.ToLower(email), "@")
+	isExample := slices.Contains([]string{"example.com", "example.net", "example.org"}, domain)
+	if u, err := url.Parse(directory); isExample && err == nil && strings.HasSuffix(u.Hostname(), ".letsencrypt.org") {
+		return fmt.Errorf("--email: Let's Encrypt refuses addresses at %s: use your own address", domain)
+	}
+	return nil
 }
 
 func domainNames(values []string) (names []string) {
