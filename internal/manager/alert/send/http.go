@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"mime"
 	"net/http"
 	"net/url"
@@ -70,6 +71,18 @@ func post(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 { // the error omits the body, in which servers repeat the URL's secret path
 		return fmt.Errorf("the server answers with %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+	}
+	if r.Type == cluster.ReceiverHeartbeat {
+		return checkHeartbeatAnswer(resp.Body)
+	}
+	return nil
+}
+
+// checkHeartbeatAnswer returns an error for the body with which healthchecks.io answers an unknown URL, with status 200.
+func checkHeartbeatAnswer(body io.Reader) error {
+	text, _ := io.ReadAll(io.LimitReader(body, 64)) // without a body, the status counts
+	if string(bytes.TrimSpace(text)) == "OK (not found)" {
+		return errors.New("the monitoring service has no check with this URL")
 	}
 	return nil
 }

@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"time"
 	"unicode"
@@ -51,10 +53,14 @@ func Deliver(ctx context.Context, r *cluster.ReceiverSpec, m Message) error {
 		deliver = mailTo
 	}
 	err := deliver(ctx, r, &m)
-	if deadline, _ := ctx.Deadline(); err != nil && !time.Now().Before(deadline) {
-		return fmt.Errorf("no answer within %v", timeout)
+	if deadline, _ := ctx.Deadline(); err == nil || time.Now().Before(deadline) {
+		return err
 	}
-	return err
+	if op, is := errors.AsType[*net.OpError](err); is && op.Op == "dial" && r.Type == cluster.ReceiverMail {
+		return fmt.Errorf("no answer within %v; many hosting providers block outgoing mail ports: ask yours to open it, "+
+			"or use another port of the mail server, such as 2525", timeout)
+	}
+	return fmt.Errorf("no answer within %v", timeout)
 }
 
 // key identifies the message, also when it is repeated.

@@ -1,6 +1,7 @@
 package send
 
 import (
+	"context"
 	"encoding/json"
 	"io"
 	"mime"
@@ -95,6 +96,30 @@ func TestOptionsThatCannotBeHonouredAreRefused(t *testing.T) {
 	} {
 		if err := Check(&r); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)
+		}
+	}
+}
+
+func TestAHeartbeatToAnUnknownCheckFails(t *testing.T) {
+	for body, fails := range map[string]bool{"": false, "OK": false, "OK (not found)": true} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }))
+		r := &cluster.ReceiverSpec{Type: cluster.ReceiverHeartbeat, URL: server.URL}
+		if err := Deliver(t.Context(), r, Message{}); (err != nil) != fails {
+			t.Errorf("answer %q: %v", body, err)
+		}
+		server.Close()
+	}
+}
+
+func TestAConnectionForMailThatTimesOutSuggestsABlockedPort(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	for _, r := range []cluster.ReceiverSpec{
+		{Type: cluster.ReceiverMail, URL: "smtp://127.0.0.1:0"}, {Type: cluster.ReceiverSlack, URL: "http://127.0.0.1:0"},
+	} {
+		err := Deliver(ctx, &r, Message{})
+		if err == nil || strings.Contains(err.Error(), "block outgoing mail ports") != (r.Type == cluster.ReceiverMail) {
+			t.Errorf("%s: %v", r.Type, err)
 		}
 	}
 }
