@@ -19,6 +19,9 @@ import (
 // socketPath is the directory in which a plugin creates its socket.
 const socketPath = "/run/docker/plugins"
 
+// dockerPluginDir exists on every host with Docker, so plugins such as vieux/sshfs mount it for their state.
+const dockerPluginDir = "/var/lib/docker/plugins"
+
 // request returns the container of a plugin. As in Docker, it has no seccomp or AppArmor profile, and any network type
 // but host gives it only a loopback interface.
 func (p *instance) request(rec record) (container.CreateRequest, error) {
@@ -103,6 +106,7 @@ func convertMount(m api.Mount) (mount.Mount, error) {
 	out := mount.Mount{Type: mount.TypeBind, Target: m.Destination, BindOptions: options}
 	if m.Source != nil {
 		out.Source = *m.Source
+		options.CreateMountpoint = path.Clean(out.Source) == dockerPluginDir
 	}
 	for _, o := range m.Options {
 		switch {
