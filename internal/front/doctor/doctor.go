@@ -93,7 +93,7 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 		{"network", "no problem is known; 'skep network doctor' on a manager tests the swarm's networks",
 			[]health.Kind{health.SubnetOverlap, health.NodeOverlap, health.Path, health.HostDead, health.ResolverRestart, health.ForwardingOff}, nothing},
 		{"certificate", "this host has no expired or expiring node certificate", nil,
-			func() []Finding { return certificate(d.Member.Certificate(), time.Now()) }},
+			func() []Finding { return certificate(d.Member.Certificate(), time.Now(), info) }},
 		{"managers", "all managers are reachable", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced, health.Removed},
 			func() []Finding { return d.quorum(ctx, info) }},
 		{"services", "", append(health.ServiceKinds(), health.TaskPullsFail), nothing},

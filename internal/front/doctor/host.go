@@ -99,6 +99,8 @@ const (
 	minFreeBytes   = 1 << 30
 )
 
+const diskRemedy = "see what takes the space with 'skep system df', or make the disk larger"
+
 func (d *Doctor) disk() []Finding {
 	var st unix.Statfs_t
 	if unix.Statfs(d.DataRoot, &st) != nil || st.Blocks == 0 {
@@ -107,11 +109,11 @@ func (d *Doctor) disk() []Finding {
 	left := st.Bavail * uint64(st.Bsize)
 	if st.Bavail*100 < st.Blocks*minFreePercent || left < minFreeBytes {
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d MB free", d.DataRoot, left>>20),
-			Do: "remove unused data with 'skep system prune', or make the disk larger"}}
+			Do: diskRemedy}}
 	}
 	if st.Files > 0 && st.Ffree*100 < st.Files*minFreePercent {
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d free inodes", d.DataRoot, st.Ffree),
-			Do: "remove unused data with 'skep system prune'"}}
+			Do: diskRemedy}}
 	}
 	return nil
 }
@@ -144,8 +146,13 @@ func (d *Doctor) mtu(info swarm.Info) []Finding {
 }
 
 // certificate reports a problem if the node's certificate has expired or was not renewed in time.
-func certificate(expiry, now time.Time) []Finding {
-	const help = "check that this node reaches a manager and that its clock is correct; otherwise run 'skep swarm leave' and join again"
+func certificate(expiry, now time.Time, info swarm.Info) []Finding {
+	help := "check that this node reaches a manager and that its clock is correct"
+	isManager := info.ControlAvailable ||
+		slices.ContainsFunc(info.RemoteManagers, func(p swarm.Peer) bool { return p.NodeID == info.NodeID })
+	if now.After(expiry) && !isManager { // a manager that leaves deletes its copy of the swarm's state
+		help += "; if both are so, run 'skep swarm leave' and join again"
+	}
 	switch {
 	case expiry.IsZero():
 		return nil

@@ -87,7 +87,7 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 		return []Finding{{Level: OK, Text: "this host is not a manager"}}
 	}
 	if len(d.Health.Details(health.SwarmReplaced)) > 0 || len(d.Health.Details(health.Removed)) > 0 {
-		return nil // Examine reports that condition; the advice below would only make a second swarm
+		return nil // Examine reports that condition, with its own advice
 	}
 	nodes, err := api.Nodes.List(ctx, control.Filters{"role": {string(swarm.NodeRoleManager): true}})
 	if err != nil {
@@ -127,13 +127,16 @@ func judge(all, up int, trouble string) []Finding {
 	switch {
 	case trouble != "" && up == 0:
 		return []Finding{{Level: Error, Text: fmt.Sprintf("there are %d managers, of which %d must answer, and the swarm has no leader: %s", all, need, trouble),
-			Do: "start the other managers; if they are permanently lost, run 'skep swarm init --force-new-cluster' on this one"}}
-	case trouble != "" || up < need:
+			Do: health.NoLeaderRemedy}}
+	case up < need:
 		return []Finding{{Level: Error, Text: fmt.Sprintf("%d of %d managers answer, and %d are needed for any change: %s", up, all, need, trouble),
-			Do: "start the other managers; if they are permanently lost, run 'skep swarm init --force-new-cluster' on this one"}}
+			Do: health.NoLeaderRemedy}}
+	case trouble != "":
+		return []Finding{{Level: Error, Text: fmt.Sprintf("%d of %d managers answer, but this one does not work: %s", up, all, trouble),
+			Do: "check that this host can write to its disk and reaches the leader; do not stop another manager until then"}}
 	case up < all:
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("%d of %d managers answer, and the quorum is %d", up, all, need),
-			Do: "start the other managers, or remove them with 'skep node demote' and then 'skep node rm'"}}
+			Do: "start the other managers; if they are permanently lost, remove them with 'skep node demote' and then 'skep node rm'"}}
 	case all == 1:
 		return []Finding{{Level: Warning, Text: "there is one manager: while it is down the swarm cannot be changed, and its disk has the only copy of the swarm's state", Do: add + ", and make backups with 'skep swarm backup'"}}
 	case all%2 == 0:

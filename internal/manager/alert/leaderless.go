@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 const leaderPoll = 5 * time.Second
@@ -21,6 +23,8 @@ type Leaderless struct {
 	HasLeader func() (has bool, managers int)
 	// DiskError returns why this manager cannot write its log, or nil.
 	DiskError func() error
+	// Health has the conditions of this host. It may be nil.
+	Health *health.Board
 	// View returns the newest state that this manager has.
 	View func() (store.View, error)
 	// Alert is the current alert, at first the one saved before a restart, or nil. Save stores it on this host's disk.
@@ -75,13 +79,21 @@ func (l *Leaderless) Run(ctx context.Context) error {
 	}
 }
 
-// NoLeader returns the problem of a manager without a leader.
-func NoLeader(manager string, since time.Time) cluster.Problem {
+// NoLeader returns the problem of a manager without a leader. conditions are those of its host.
+func NoLeader(manager string, since time.Time, conditions []health.Condition) cluster.Problem {
+	var unreachable []string
+	for _, c := range conditions {
+		if c.Kind == health.ManagerUnreachable {
+			unreachable = append(unreachable, c.About)
+		}
+	}
+	reason := "it is cut off from the leader, or too few managers are up to elect one. Tasks keep running"
+	if len(unreachable) > 0 {
+		reason = "it gets no answer from " + strings.Join(unreachable, ", ") + ": " + reason
+	}
 	return cluster.Problem{
 		Kind: kindNoLeader, Name: manager, Since: since, Title: "Manager " + manager + " finds no leader of the swarm",
-		Reason: "more than half of the managers are down or cut off from it. Tasks keep running, but none is replaced",
-		Advice: "Start the other managers, or restore the network between them. If they are gone for good, run " +
-			"'skep swarm init --force-new-cluster' on one that is left.",
+		Reason: clip(reason, maxReason), Advice: "To find the cause, " + health.NoLeaderRemedy + ".",
 	}
 }
 
@@ -89,10 +101,10 @@ func NoLeader(manager string, since time.Time) cluster.Problem {
 // reopens the alert if it has ended.
 func (l *Leaderless) begin(v store.View, since, now time.Time) {
 	if l.Alert == nil {
-		l.Alert = &cluster.Alert{ID: l.NewID(), Problem: NoLeader(l.Sender.Manager, since)}
+		l.Alert = &cluster.Alert{ID: l.NewID(), Problem: NoLeader(l.Sender.Manager, since, l.Health.List())}
 		if err := l.DiskError(); err != nil {
 			l.Alert.Reason = clip("it cannot write to its disk: "+err.Error(), maxReason)
-			l.Alert.Advice = "Delete a file on that host, or enlarge its disk. The manager goes on by itself when it can write."
+			l.Alert.Advice = "Check whether that host's disk is full or read-only. The manager continues when it can write."
 		}
 	}
 	for _, r := range store.Receivers.List(v) {

@@ -168,7 +168,7 @@ func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, dela
 	name := n.Hostname()
 	p.delay, p.Problem = max(delay, minNodeDelay), cluster.Problem{
 		Kind: kindNode, Name: name, NodeID: n.ID, Title: "Node " + name + " is down", Reason: n.Status.Message, Since: n.Status.Since,
-		Advice: "Start the host or its daemon. If it is gone for good, run 'skep node rm --force " + name + "'.",
+		Advice: "Start the host or its daemon. If it is gone for good, run 'skep node rm " + name + "'.",
 	}
 	switch {
 	case !n.Down():
@@ -180,7 +180,7 @@ func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, dela
 		p.Title = "Manager " + name + " is down"
 		p.Reason += quorum(v, conditions)
 		p.Advice = "Start the host or its daemon, and unlock it if the swarm has autolock. If it is gone for good, run " +
-			"'skep node demote " + name + "' and 'skep node rm --force " + name + "', and add another manager."
+			"'skep node demote " + name + "' and 'skep node rm " + name + "', and add another manager."
 	}
 	return p, true
 }

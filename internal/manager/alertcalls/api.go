@@ -58,7 +58,7 @@ func (a *API) alerts(context.Context, none) (cluster.AlertList, error) {
 	conditions := a.health.List()
 	list := alert.List(time.Now(), a.calls.Store.View(), conditions)
 	if i := slices.IndexFunc(conditions, func(c health.Condition) bool { return c.Kind == health.NoLeader }); i >= 0 {
-		problem := alert.NoLeader(a.sender.Manager, conditions[i].Since)
+		problem := alert.NoLeader(a.sender.Manager, conditions[i].Since, conditions)
 		list.Alerts = slices.Insert(list.Alerts, 0, cluster.AlertStatus{Problem: problem, State: cluster.AlertFiring})
 	}
 	return list, nil

@@ -146,9 +146,9 @@ func (r *run) check(ctx context.Context) error {
 			return fmt.Errorf("node %s has no volume %s", slot.NodeName(v, nil, r.t.To), volume.Name)
 		case c == nil:
 		case c.External:
-			return fmt.Errorf("node %s has a volume %s with a plugin or mount options: remove it", c.Hostname, volume.Name)
+			return fmt.Errorf("node %s has a volume %s with a plugin or mount options: choose another node", c.Hostname, volume.Name)
 		case c.Labels[cluster.LabelStack] != "" && c.Labels[cluster.LabelStack] != volume.Labels[cluster.LabelStack] && r.t.From != r.t.To:
-			return fmt.Errorf("node %s has a volume %s of another stack: remove it", c.Hostname, volume.Name)
+			return fmt.Errorf("node %s has a volume %s of another stack: choose another node", c.Hostname, volume.Name)
 		}
 	}
 	// No pull is needed in advance if the tasks stay on their node, or if that node is not up.

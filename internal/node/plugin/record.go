@@ -85,7 +85,8 @@ func (s *Store) load(ctx context.Context) error {
 		case err != nil:
 			damaged = true
 			s.cfg.Health.Set(health.Damaged, "the record of the plugin in "+dir,
-				"save what you need from there, remove the directory, restart the daemon and install the plugin again: "+err.Error())
+				"move the directory to a safe place, since it may have the plugin's volumes, "+
+					"then restart the daemon and install the plugin again: "+err.Error())
 		default:
 			s.plugins[rec.Name] = newInstance(s, rec)
 		}

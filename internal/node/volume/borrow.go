@@ -57,7 +57,8 @@ func (b Borrower) Borrow(ctx context.Context, v cluster.BorrowedVolume) error {
 	defer unlock()
 	switch old, err := b.Store.read(v.Name); {
 	case err == nil && old.Borrowed != v.Path:
-		return errs.Conflictf("skep has a volume %s of its own: remove it", v.Name)
+		return errs.Conflictf("skep has a volume %s of its own, which may hold other data: see 'skep volume inspect %[1]s', "+
+			"and save that data before you free the name", v.Name)
 	case !errors.Is(err, fs.ErrNotExist): // err is nil if the volume is borrowed already
 		return err
 	}

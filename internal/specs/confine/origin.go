@@ -127,7 +127,7 @@ func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 	// Only a standalone container of a client of the whole swarm may mount a squatter's volume.
 	if squatter := cluster.Squatter(v.Name, v.Labels, o.Labels); squatter != nil && (o.Task || a.Scoped()) {
 		return errs.Deniedf("the volume %s on this node was created by %s, who is limited to another part of the swarm and "+
-			"could read it: remove the volume, or choose another name", v.Name, clip(squatter.Name))
+			"could read it: choose another name", v.Name, clip(squatter.Name))
 	}
 	if a.Scoped() && !slices.Contains(a.Volumes, v.Name) && !OwnsVolume(&a.ClientRights, v) {
 		return ForeignVolume(a.Name, v.Name)

@@ -29,7 +29,7 @@ func (mgr *manager) alertLeaderless(ctx context.Context) error {
 			leader, _ := mgr.raft.Leader()
 			return leader != "" || m.removed.Load(), len(mgr.raft.Members()) // the swarm of a removed manager needs no help
 		},
-		DiskError: mgr.raft.WriteError,
+		DiskError: mgr.raft.WriteError, Health: m.cfg.Health,
 		View: func() (store.View, error) {
 			if mgr.raft.Complete() == nil {
 				onDisk = nil

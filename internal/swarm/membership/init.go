@@ -236,7 +236,7 @@ func (n *Node) takeOver(run context.Context, cur *member, addrs addresses) (stri
 	n.begin(run, m)
 	if err := n.awaitFirstEntry(run, m); err != nil {
 		if damaged := new(raftlog.DamagedError); errors.As(err, &damaged) {
-			err = withRepairHint(damaged)
+			err = withRepairHint(n.cfg.Dir, damaged)
 			m.failure.Store(&err)
 		}
 		return "", err

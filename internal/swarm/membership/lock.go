@@ -56,7 +56,7 @@ func (n *Node) Unlock(ctx context.Context, text string) error {
 			return errWrongKey
 		}
 		if err != nil {
-			return withRepairHint(err)
+			return withRepairHint(n.cfg.Dir, err)
 		}
 		l.end()
 		n.begin(run, m)

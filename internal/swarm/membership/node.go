@@ -176,7 +176,7 @@ func (n *Node) Run(ctx context.Context) error {
 	switch {
 	case err != nil:
 		n.cfg.Health.Set(health.Damaged, ownMembership, "containers keep running: "+err.Error())
-		err = withRepairHint(err)
+		err = withRepairHint(n.cfg.Dir, err)
 		n.damage.Store(&err)
 	case m != nil:
 		n.begin(ctx, m)

@@ -6,24 +6,42 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// withRepairHint adds to err how the user can repair the membership.
-func withRepairHint(err error) error {
-	return errs.Unavailablef("The swarm state of this node is damaged: %v. Restore it from a backup and restart the daemon, or use \"docker swarm leave --force\" and join again.", err)
+// withRepairHint adds to err how the user can repair the membership in dir.
+func withRepairHint(dir string, err error) error {
+	advice := "Use \"docker swarm leave --force\" and join again. Named volumes stay."
+	if _, logErr := os.Lstat(filepath.Join(dir, dirRaft)); !errors.Is(logErr, fs.ErrNotExist) {
+		advice = dir + " may have the only copy of the swarm's services and secrets, so first copy it to a safe place. " +
+			"Then restore its files from a backup and restart the daemon. If other managers have a leader, or you have a " +
+			"backup of the swarm, you can instead use \"docker swarm leave --force\", and then join or restore the swarm."
+	}
+	return errs.Unavailablef("The swarm state of this node is damaged: %v. %s", err, advice)
 }
 
 // withLogRepairHint adds to err how the user can repair the Raft log of a manager that has no leader to copy it from.
-func withLogRepairHint(err error) error {
-	return errs.Unavailablef("This manager cannot work: %v. Restore its files from a backup and restart the daemon, use \"docker swarm init --force-new-cluster\" to continue with the remaining state, or \"docker swarm leave --force\" to leave the swarm.", err)
+// Only the sole manager is told to continue with a damaged log, since any other manager may have a complete one.
+func (m *member) withLogRepairHint(err error) error {
+	st, _, _ := m.snapshot()
+	advice := "It gets a new log when the other managers have a leader. Start them, or restore its files from a backup " +
+		"and restart the daemon. If too few are left to elect one, follow 'Recover from a lost majority' in " +
+		"docs/maintenance.md on a manager whose log is intact."
+	if !slices.ContainsFunc(st.Managers, func(other dispatch.Manager) bool { return other.NodeID != st.NodeID }) {
+		advice = "It is the only manager, so first copy " + m.cfg.Dir + " to a safe place. Then restore its files from a backup " +
+			"and restart the daemon, use \"docker swarm init --force-new-cluster\" to continue with the remaining state, " +
+			"or \"docker swarm leave --force\" to delete the swarm."
+	}
+	return errs.Unavailablef("This manager cannot work: %v. %s", err, advice)
 }
 
 // onDisk returns the membership on disk, or nil if there is none. If it is locked, onDisk starts to wait for the unlock
@@ -70,7 +88,7 @@ func (n *Node) unusableError() error {
 			return nil // the manager part is running
 		}
 		if err := mgr.raft.MissingEntries(); err != nil {
-			return withLogRepairHint(err)
+			return m.withLogRepairHint(err)
 		}
 		return mgr.writeError()
 	}
@@ -117,7 +135,7 @@ func (m *member) handleDamagedLog(ctx context.Context, err error) bool {
 	subject := "this manager's log in " + damaged.Dir
 	m.cfg.Health.Set(health.Damaged, subject, damaged.Err.Error())
 	defer m.cfg.Health.Clear(health.Damaged, subject)
-	err = withLogRepairHint(err)
+	err = m.withLogRepairHint(err)
 	m.failure.Store(&err)
 	defer m.failure.Store(nil)
 	poll := time.NewTicker(leaderPollInterval)

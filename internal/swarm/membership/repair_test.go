@@ -120,7 +120,7 @@ func TestDamagedLogsWaitForALeader(t *testing.T) {
 	for _, h := range hosts[1:] {
 		eventually(t, "the manager reports the damage", func() (bool, any) {
 			info := h.Info(t.Context())
-			return strings.Contains(info.Error, "docker swarm leave --force"), info
+			return strings.Contains(info.Error, "when the other managers have a leader") && !strings.Contains(info.Error, "--force"), info
 		})
 		if _, err := os.Stat(filepath.Join(h.dir, dirRaft+".torn")); err == nil {
 			t.Error("the damaged log was moved aside although no leader can replace it")
@@ -154,7 +154,7 @@ func TestOnlyManagerReportsDamage(t *testing.T) {
 				info := h.Info(t.Context())
 				return info.LocalNodeState == api.LocalNodeStateError && strings.Contains(info.Error, "docker swarm leave --force"), info
 			})
-			if _, err := h.Control(); err == nil || !strings.Contains(err.Error(), "docker swarm leave --force") {
+			if _, err := h.Control(); err == nil || !strings.Contains(err.Error(), "to a safe place") {
 				t.Errorf("a swarm command: %v", err)
 			}
 			if err := h.Leave(t.Context(), false); err == nil {
