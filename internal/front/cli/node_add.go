@@ -130,7 +130,7 @@ func checkGatewayFlags(ctx context.Context, docker *command.DockerCli, manager c
 	if _, err := applyGatewayFlags(flags, &settings); err != nil {
 		return err
 	}
-	return nil
+	return checkEmail(settings.Email, settings.Directory)
 }
 
 // ensureGateway runs `gateway enable` if that is wanted and would change something. If the swarm has a gateway, it
