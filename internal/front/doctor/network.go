@@ -177,6 +177,12 @@ func (d *Doctor) examinePaths(ctx context.Context, sw *control.Swarm, nodes []sw
 			Do: "read its daemon's log, and upgrade it if it runs an older version of skep"})
 	}
 	pathFindings := printable(l.paths.judge(int(cmp.Or(c.DataPathPort, dataPort)), name))
+	for i, f := range pathFindings {
+		if (f.About == "underlay" || f.About == "vxlan") && d.Underlay != nil && d.Underlay() != "" {
+			pathFindings[i].Do = fmt.Sprintf("check that the hosts are up, that firewalls between them allow UDP port %d, and that their own "+
+				"admit the swarm's ports on the interface skep-wg; 'skep node add' with their names does that for ufw and firewalld", clusterPort)
+		}
+	}
 	return append(found, l.paths.withPassed(pathFindings, len(up))...), l.services, nil
 }
 

@@ -3,10 +3,13 @@ package hosts
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // firewall calls changeFirewall with the settings of the swarm. It does nothing for a member without a login.
@@ -47,6 +50,9 @@ func (h *host) changeFirewall(ctx context.Context, action string, dataPort uint3
 // planFirewalls finds the rules that are missing. Hosts that the user has not named only get rules for joining hosts.
 func (a *adder) planFirewalls(ctx context.Context) error {
 	return each(ctx, a.members, func(m *member) error {
+		if m.host != nil && m.dropsIPv6 && a.hasUnderlay() {
+			return errors.New("its ufw drops all of IPv6, which the encrypted tunnel uses inside: set IPV6=yes in /etc/default/ufw, and run `ufw reload`")
+		}
 		var peers []netip.Addr
 		for _, p := range a.members {
 			if p.addr.IsValid() && p.addr != m.addr && (m.named || p.node == nil) {
@@ -78,6 +84,22 @@ func (a *adder) openPorts(ctx context.Context) error {
 		return withHint(ctx, err, fmt.Sprintf("New firewall rules are left: %v", errClose))
 	}
 	return withHint(ctx, err, unchanged)
+}
+
+// openTunnel admits the addresses inside the underlay to the swarm's ports, since decrypted packets pass the firewall
+// again. The daemon drops packets with these addresses on all other interfaces.
+func (a *adder) openTunnel(ctx context.Context) error {
+	if err := a.readSwarm(ctx); err != nil || !a.hasUnderlay() {
+		return err
+	}
+	tcp, udp := swarmPorts(a.swarm.DataPathPort, false)
+	inside := cluster.TunnelNet(cluster.TunnelAddr(a.swarm.ID, ""))
+	return each(ctx, a.members, func(m *member) (err error) {
+		if m.host != nil && m.firewall != "" {
+			_, err = m.step(ctx, "firewall", m.firewall, "open", tcp, udp, inside.String())
+		}
+		return err
+	})
 }
 
 // checkPorts tries the TCP ports between the joining hosts and all that are up. `network doctor` tries UDP later.

@@ -40,6 +40,9 @@ func (a *adder) apply(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := a.openTunnel(ctx); err != nil {
+		return err
+	}
 	for _, m := range a.members {
 		if err := a.admit(ctx, m); err != nil {
 			return fmt.Errorf("%s: %w", m, err)

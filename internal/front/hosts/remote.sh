@@ -39,6 +39,7 @@ facts() {
 	if [ -S $socket ] && id -nG "$1" | tr ' ' '\n' | grep -qx "$(stat -c %G $socket)"; then echo in-group=yes; fi
 	if has ufw && ufw status 2>/dev/null | grep -q '^Status: active'; then
 		echo firewall=ufw
+		! grep -qis '^IPV6="*no' /etc/default/ufw || echo drops-ipv6=yes
 	elif has firewall-cmd && firewall-cmd -q --state 2>/dev/null; then
 		echo firewall=firewalld
 	elif has iptables; then
@@ -93,7 +94,10 @@ ufw_rules() {
 
 # firewalld_rules ACTION TCP UDP PEER: in the zone of the interface that leads to the peer, now and for good.
 firewalld_rules() {
-	link=$(ip route get "$4" | sed -n 's/.* dev \([^ ]*\).*/\1/p')
+	case $4 in
+	*/*) link=skep-wg ;; # the addresses inside the underlay
+	*) link=$(ip route get "$4" | sed -n 's/.* dev \([^ ]*\).*/\1/p') ;;
+	esac
 	zone=$(firewall-cmd --get-zone-of-interface="$link" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
 	case $4 in
 	*:*) from="rule family=ipv6 source address=$4" ;;
