@@ -75,3 +75,38 @@ func TestDaemonSettingsApplyToAnExistingDefaultBridge(t *testing.T) {
 		}
 	}
 }
+
+func TestBridgesGetTheMTUOfTheDefaultRoute(t *testing.T) {
+	h := newTestHost(t)
+	h.network(network.CreateRequest{Name: "old"})
+	h.network(network.CreateRequest{Name: "busy"})
+	h.network(network.CreateRequest{Name: "chosen", Options: map[string]string{hostnet.OptMTU: "1500"}})
+	h.join("running", nil, "busy")
+	h.stop()
+	h.in("ip link set up0 mtu 1450")
+	h.start()
+	h.network(network.CreateRequest{Name: "new"})
+	for name, want := range map[string]string{"bridge": "1450", "old": "1450", "new": "1450", "busy": "1500", "chosen": "1500"} {
+		if got := h.inAt(h.join("in-"+name, nil, name).NetNS, "ip link show eth0"); !strings.Contains(got, "mtu "+want) {
+			t.Errorf("network %s, want MTU %s: %s", name, want, got)
+		}
+	}
+}
+
+func TestDisabledForwardingIsRestoredOrReported(t *testing.T) {
+	const setting = "/proc/sys/net/ipv4/ip_forward"
+	h := newTestHost(t)
+	h.in("echo 0 >" + setting + "; timeout 60 sh -c 'until grep -q 1 " + setting + "; do sleep 0.1; done'")
+	h.stop()
+	h.tune = func(c *Config) { c.NoForwarding = true }
+	h.in("echo 0 >" + setting)
+	h.start()
+	h.restoreForwarding()
+	reported := false
+	for _, c := range h.board.List() {
+		reported = reported || strings.Contains(c.Text(), "net.ipv4.ip_forward is 0")
+	}
+	if got := strings.TrimSpace(h.in("cat " + setting)); got != "0" || !reported {
+		t.Errorf("with --ip-forward=false, the setting is %s, and the conditions are %v", got, h.board.List())
+	}
+}

@@ -542,3 +542,29 @@ func testConflict(t *testing.T, l *lab, p *plan) {
 	}
 	has("map[]")
 }
+
+func TestNodeKeepsItsIngressAddress(t *testing.T) {
+	l := newLab(t)
+	p := startMesh(l)
+	check := func(when string) {
+		t.Helper()
+		if got := l.ip("skov-h3", "-4 -br addr show sk-001000"); !strings.Contains(got, "10.0.9.4/24") || strings.Contains(got, "10.0.9.3/") {
+			t.Errorf("%s: %s", when, got)
+		}
+	}
+	for _, name := range []string{"all", "sk-001000"} {
+		l.write("skov-h3", "/proc/sys/net/ipv4/conf/"+name+"/promote_secondaries", "0")
+	}
+	l.hosts[3].restart()
+	p.nodeAddrs[3] = "10.0.9.4"
+	l.assign(p)
+	check("after a rejoin")
+	l.ip("skov-h3", "addr flush dev sk-001000")
+	if err := l.hosts[3].Repair(t.Context(), false); err != nil {
+		t.Fatal(err)
+	}
+	check("after a flush")
+	if _, err := l.ask("skov-cl2", "tcp", "10.99.0.3:8080"); err != nil {
+		t.Error(err)
+	}
+}
