@@ -60,8 +60,8 @@ func TestHintsAreSafeToPaste(t *testing.T) {
 
 // adminLabels are the labels that are left out of allowedLabels on purpose.
 var adminLabels = slices.Concat(
-	[]string{labels.Devices, labels.IPC, labels.PID, labels.Privileged, labels.PublishFloat, labels.UTS}, // they reach the host
-	[]string{labels.AlertAfter, labels.Allow, labels.Pin, labels.SSH, labels.Underlay},                   // of the swarm and its nodes
+	[]string{labels.Devices, labels.IPC, labels.PID, labels.Privileged, labels.PublishFloat, labels.UTS},    // they reach the host
+	[]string{labels.AlertAfter, labels.Allow, labels.AvoidSubnets, labels.Pin, labels.SSH, labels.Underlay}, // of the swarm and its nodes
 	// They mark what skep itself creates.
 	[]string{labels.EnvTemplates, labels.Gateway, labels.GatewayCert, labels.GatewayCredentials, labels.HookOf},
 	[]string{labels.Registry, labels.RegistryCA, labels.Whoami},
