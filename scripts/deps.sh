@@ -69,6 +69,7 @@ if [ "${1:-}" = test ]; then
 	want rsync rsync
 	want sudo sudo
 	want tcsh tcsh
+	want systemd /lib/systemd/systemd
 	want attr getfattr
 	# The tests run it in namespaces of their own; this machine is to keep its firewall.
 	if [ -d /run/systemd/system ] && ! command -v firewalld >/dev/null 2>&1; then

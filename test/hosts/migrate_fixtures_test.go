@@ -21,26 +21,40 @@ import (
 type dockerHosts struct {
 	*laptop
 	names    []string
-	packages string // flags
 	registry string // HOST:PORT on the first
 }
 
-// newDockerHosts starts Docker on servers. That of c has its data on another mount than skep.
+// routedNetwork gives a server the private network of Hetzner's cloud: all packets go through the router.
+const routedNetwork = `ip addr flush dev eth0; ip addr add %s/32 dev eth0; ip link set eth0 mtu 1450
+ip route add 10.0.0.1 dev eth0; ip route add 10.0.0.0/16 via 10.0.0.1; ip route add default via 10.0.0.1
+for link in all eth0; do echo 0 >/proc/sys/net/ipv4/conf/$link/accept_redirects; done`
+
+// newDockerHosts starts Docker on servers, inside inCloud. That of c has its data on another mount than skep.
 func newDockerHosts(t *testing.T, settings map[string]any, names ...string) *dockerHosts {
 	testenv.NeedRoot(t)
 	programs, err := filepath.EvalSymlinks(filepath.Join(repo(), ".cache/clients/docker-"+cmp.Or(os.Getenv("SKEP_DOCKER"), "bookworm")))
 	if err != nil {
 		t.Fatalf("%v: `make test` unpacks Docker", err)
 	}
-	d := &dockerHosts{laptop: newServers(t, names...), names: names}
+	f := newFleet(t)
+	bridge := f.setSubnet(cloudSubnet)
+	d := &dockerHosts{laptop: f.newLaptop(names...), names: names}
+	d.sh("ip link set " + bridge + " mtu 1450")
 	d.registry = d.ip(names[0]) + ":5000"
-	d.packages, _ = d.publishThis()
+	if store := os.Getenv("SKEP_DOCKER_STORE"); store != "" {
+		settings["features"] = map[string]bool{"containerd-snapshotter": store == "containerd"}
+	}
 	settings["dns"] = []string{d.ip(names[0])} // none listens there; Docker would turn to public ones
 	for _, name := range names {
 		settings["data-root"], settings["labels"], settings["insecure-registries"] = d.dockerRoot(name), []string{"rack=" + name}, []string{d.registry}
 		text, _ := json.Marshal(settings)
-		d.inside(name, fmt.Sprintf(`mkdir -p /etc/docker; ln -s %s /etc/docker/programs; echo '%s' >/etc/docker/daemon.json
-			systemctl start docker.service || { tail /var/lib/docker.log >&2; exit 1; }`, programs, text))
+		d.on(name, "echo '"+fmt.Sprintf(routedNetwork, d.ip(name))+"' >/etc/network.sh; sh -e /etc/network.sh")
+		d.on(name, fmt.Sprintf(`mkdir -p /etc/docker; ln -s %s /etc/docker/programs; echo '%s' >/etc/docker/daemon.json
+			%s/test/hosts/testdata/server/systemd
+			systemctl start docker.service || { tail /var/lib/docker.log >&2; exit 1; }`, programs, text, repo()))
+		if got := d.on(name, "docker info -f {{.DriverStatus}}"); strings.Contains(got, "containerd") != (os.Getenv("SKEP_DOCKER_STORE") == "containerd") {
+			t.Fatalf("Docker has the wrong image store: %s", got)
+		}
 		d.loadIn(name, "busybox")
 	}
 	return d
@@ -54,7 +68,7 @@ func (d *dockerHosts) dockerRoot(name string) string {
 }
 
 func (d *dockerHosts) step(name string, run func(*dockerHosts)) {
-	d.laptop.step(name, func(l *laptop) { run(&dockerHosts{l, d.names, d.packages, d.registry}) })
+	d.laptop.step(name, func(l *laptop) { run(&dockerHosts{l, d.names, d.registry}) })
 }
 
 // on runs commands on a server.

@@ -20,8 +20,13 @@ type dockerSwarm struct {
 // TestMigrateSwarm moves a locked swarm of Docker with twenty services and three containers to skep, back, and again.
 func TestMigrateSwarm(t *testing.T) {
 	t.Parallel()
+	inCloud(t, migrateSwarm)
+}
+
+func migrateSwarm(t *testing.T) {
 	d := newDockerHosts(t, map[string]any{}, "a", "b", "c")
-	s := &dockerSwarm{ledger: &ledger{manager: "a"}, run: "skep migrate run --accept-loss" + d.packages + "ssh://deploy@a"}
+	packages, _ := d.publishThis()
+	s := &dockerSwarm{ledger: &ledger{manager: "a"}, run: "skep migrate run --accept-loss" + packages + "ssh://deploy@a"}
 	d.step("Docker", s.create)
 	d.step("plan", s.plan)
 	d.step("run", s.move)
@@ -35,7 +40,7 @@ func TestMigrateSwarm(t *testing.T) {
 }
 
 func (s *dockerSwarm) create(d *dockerHosts) {
-	d.on("a", "docker swarm init --autolock --advertise-addr eth0 --default-addr-pool 10.60.0.0/16")
+	d.on("a", "docker swarm init --autolock --advertise-addr eth0")
 	for name, role := range map[string]string{"b": "manager", "c": "worker"} {
 		d.on(name, "docker swarm join --token "+d.on("a", "docker swarm join-token -q "+role)+" "+d.ip("a"))
 	}
@@ -51,6 +56,7 @@ func (s *dockerSwarm) create(d *dockerHosts) {
 	d.awaits("a", "docker service update -d --constraint-rm node.hostname==c keeper", "keeper")
 	d.on("a", "docker volume create kept; rm -r "+registry+"/docker/registry/v2/repositories/vanished")
 	d.on("b", "docker volume create kept")
+	d.on("a", "docker run --rm -v stray:/v busybox touch /v/file")
 	d.on("a", "docker exec plain sh -c 'echo hello >/v/index.html; touch /note'; echo last | docker secret create last -")
 	s.writes(d)
 	s.before = d.description()
@@ -91,30 +97,33 @@ func (s *dockerSwarm) during(d *dockerHosts, command string, words ...string) {
 func (s *dockerSwarm) plan(d *dockerHosts) {
 	traces := d.traces(d.names...)
 	d.shows("skep migrate plan ssh://deploy@a", "3 nodes", "22 services and 1 stack", "5 secrets", "The way back is open until",
+		"new subnet in place of 10.0.0.0/24", "Network inner keeps 10.0.", "`skep stack deploy` of ledger replaces its secrets",
 		"Services keep their data", "Service once has ended", "The spec of service mesh gets the port 30000", "container plain has changed outside of volumes, such as /note")
 	d.fails("skep migrate plan ssh://deploy@c", "c is not a working manager")
-	d.fails("skep migrate run"+d.packages+"ssh://deploy@a", "add --accept-loss", "Nothing was changed.")
+	d.fails("skep migrate run ssh://deploy@a", "add --accept-loss", "Nothing was changed.")
 	d.fails("skep migrate undo ssh://deploy@a", "nothing to undo")
 	if d.traces(d.names...) != traces {
 		d.t.Error("the servers have changed")
 	}
 	d.on("a", "docker service create -d --no-resolve-image --replicas 0 --name odd --stop-signal SIGODD busybox")
-	d.fails(s.run, "skep refuses a part of the swarm", "service odd: ", "Docker still serves")
+	d.fails(s.run, "vanished:1@sha256:", "cannot be pulled", "skep refuses a part of the swarm", "service odd: ", "Docker still serves")
 	d.on("a", "docker service rm odd")
 	d.compare(s.before, restartedFields)
 }
 
 // movedFields matches the fields whose change the plan names, and those that an engine sets for itself.
 const movedFields = `^services/(once\.Spec\.Mode|mesh\.Spec\.EndpointSpec\.Ports\.\d\.PublishedPort|vanished\..*\.Image$)|skep\.(ssh|keep-data)$|vxlanid_list$|` +
+	`^networks/ingress\.IPAM\.Config|skep\.avoid-subnets$|` +
 	`^containers/(beside\.Config\.Hostname|(plain|beside)\.HostConfig\.Binds\.0|stopped\.HostConfig\.NetworkMode)$|` + restartedFields
 
 // restartedFields matches those that Docker changes when it restarts.
 const restartedFields = `^networks/lan\.IPAM\.Config\.0\.Gateway$|\.Networks\.back\.IPAMConfig|\.Status\.Addr$`
 
 func (s *dockerSwarm) move(d *dockerHosts) {
-	s.during(d, s.run, "vanished:1@sha256:", "cannot be pulled", "SWMKEY-1-", "skep serves.")
+	s.during(d, s.run, "SWMKEY-1-", "skep serves.")
 	s.dockerAt = d.dockersFiles()
 	d.compare(s.before, movedFields)
+	d.awaits("a", "docker network inspect -f '{{(index .IPAM.Config 0).Subnet}}' ingress", "10.236.0.0/20")
 	d.awaits("a", "docker exec secrets.1 cat /run/secrets/two | od -An -c | xargs", "s e c r e t 2 n 0 377")
 	d.awaits("c", "curl -sS --noproxy '*' -o /dev/null -w '%{http_code}' "+d.ip("b")+":8081/passwd", "200")
 	d.awaits("c", "cd /var/lib/docker/volumes; cat once/_data/runs; ls slow/_data", "run\nclean")
@@ -136,7 +145,8 @@ func (s *dockerSwarm) move(d *dockerHosts) {
 
 func (s *dockerSwarm) undo(d *dockerHosts) {
 	d.fails("skep migrate undo --unlock-key-file user.pub ssh://deploy@a", "the unlock key is missing or wrong", "Nothing was changed.")
-	s.during(d, "skep migrate undo ssh://deploy@a", "Docker serves.")
+	d.on("a", "docker service create -d --no-resolve-image --replicas 0 --name late busybox")
+	s.during(d, "skep migrate undo ssh://deploy@a", "Service late was created after the move", "Service private was updated", "Docker serves.")
 	d.compare(s.before, restartedFields)
 	d.awaits("a", "docker version -f '{{.Server.Platform.Name}}' | grep -c skep", "0")
 }
@@ -189,10 +199,12 @@ func (s *dockerSwarm) finish(d *dockerHosts) {
 	d.on("c", "docker create --name peek -v /var/lib/docker/volumes/kept/_data:/v busybox true")
 	d.fails("skep migrate finish ssh://deploy@a", "container peek mounts", "Nothing was changed.")
 	d.on("c", "docker rm peek; mount --bind /var/lib/docker/volumes/once/_data /var/lib/docker/volumes/once/_data")
-	d.interrupt("skep migrate finish ssh://deploy@a", "The way back is closed")
+	d.on("a", "docker volume rm stray") // its data stays with Docker
+	d.interrupt("skep migrate finish ssh://deploy@a", "can no longer be undone")
 	d.fails("skep migrate undo ssh://deploy@a", "there is no way back")
 	s.losesNoRequest(d.fleet, []string{"a"}, func() {
-		d.shows("skep migrate finish ssh://deploy@a", "b: you can purge Docker's packages", "delete all but: skep-volumes, volumes")
+		d.shows("skep migrate finish ssh://deploy@a", "a: Purging", "the changed files of container plain", "/volumes/stray\n", "b: you can purge",
+			"c: Do not purge", "skep uses skep-volumes, volumes there")
 	})
 	for _, name := range d.names {
 		d.on(name, "find "+d.dockerRoot(name)+" -mindepth 1 -maxdepth 1 ! -name '*volumes' -exec rm -rf {} +")
@@ -215,13 +227,17 @@ func TestMigrateLateNode(t *testing.T) {
 		t.Skip("SKIPPED: it takes minutes: make test-long")
 	}
 	t.Parallel()
+	inCloud(t, migrateLateNode)
+}
+
+func migrateLateNode(t *testing.T) {
 	d := newDockerHosts(t, map[string]any{}, "a", "c")
-	d.on("a", "docker swarm init --autolock --advertise-addr eth0")
+	d.on("a", "docker swarm init --autolock --advertise-addr eth0 --default-addr-pool 10.60.0.0/16")
 	d.on("c", "docker swarm join --token "+d.on("a", "docker swarm join-token -q worker")+" "+d.ip("a"))
 	d.on("a", "docker service create -q --no-resolve-image --name keeper --stop-signal KILL --constraint node.hostname==c "+
 		"--mount src=kept,dst=/v busybox sh -c 'echo start >>/v/starts; sync /v/starts /v; sleep 1d'")
 	d.on("a", "ip link add vx-001388-abcde type vxlan id 5000 dstport 4789; ip link add vx-own type vxlan id 5001 dstport 4789")
-	run, finish := "skep migrate run"+d.packages+"ssh://root@a", "skep migrate finish ssh://root@a"
+	run, finish := "skep migrate run ssh://root@a", "skep migrate finish ssh://root@a"
 	d.interrupt(run, "Docker has stopped")
 	d.skep("machine", "kill", "c")
 	d.sh(run + " --without c")
@@ -235,7 +251,7 @@ func TestMigrateLateNode(t *testing.T) {
 	d.fails(finish, "c does not run skep yet")
 	d.fails("skep migrate undo ssh://root@a", "there is no way back")
 	d.shows(run, "Everything serves again", "migrate finish")
-	d.shows(finish, "c: you can")
+	d.shows(finish, "c: Do not purge")
 	d.awaits("a", "docker exec keeper.1 cat /v/starts | head -2", "start\nstart")
 	d.shows(finish, "This migration is finished.")
 }
@@ -243,6 +259,10 @@ func TestMigrateLateNode(t *testing.T) {
 // TestMigrateHost moves a host outside of a swarm, with a plugin and with containers that outlive their daemon.
 func TestMigrateHost(t *testing.T) {
 	t.Parallel()
+	inCloud(t, migrateHost)
+}
+
+func migrateHost(t *testing.T) {
 	var pluginID string
 	t.Cleanup(func() { // after the machine is gone. Docker makes a plugin's cgroup at the top of the hierarchy
 		if len(pluginID) == 64 {
@@ -272,7 +292,7 @@ func TestMigrateHost(t *testing.T) {
 		d.awaits("a", "docker exec client wget -qO- store; curl -sS --noproxy '*' "+d.ip("a")+":8082", want+"\n"+want)
 	}
 	before := d.description()
-	d.shows("skep migrate run --accept-loss"+d.packages+"root@a", "live-restore of daemon.json are not copied", "that plugin own:latest keeps", "skep serves.")
+	d.shows("skep migrate run --accept-loss root@a", "live-restore of daemon.json are not copied", "that plugin own:latest keeps", "skep serves.")
 	d.awaits("a", "docker plugin inspect -f '{{.Settings.Env}} {{(index .Config.Env 0).Value}}' own", "[TOKEN=mine FIXED=1] default")
 	d.awaits("a", "docker volume inspect -f {{.Driver}} shelf", "own:latest")
 	d.awaits("a", "grep -c '^1 mine .* started$' "+kit.shared+"/talk", "2")

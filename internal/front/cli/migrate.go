@@ -1,14 +1,19 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"path/filepath"
+	"slices"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/config"
 	cliversion "github.com/docker/cli/cli/version"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/front/migrate"
@@ -31,9 +36,27 @@ After an interruption, run it again to continue, or run "skep migrate undo".`
 // migrateCommand returns `skep migrate`.
 func migrateCommand(docker *command.DockerCli) *cobra.Command {
 	var (
-		common hostFlags
-		o      migrate.Options
+		common      hostFlags
+		o           migrate.Options
+		contextName string
 	)
+	o.PlanContext = func(hostname, endpoint string) (string, migrate.ContextWriter, error) {
+		name := cmp.Or(contextName, "skep-"+hostname)
+		line, write, err := planContext(docker, name, endpoint)
+		if err != nil && contextName == "" { // a name that the user did not choose must not stop a migration
+			line, err = fmt.Sprintf("No context is written: %v.", err), nil
+		}
+		return line, func(ctx context.Context, manager client.APIClient, endpoints map[string]string) error {
+			if write == nil {
+				return nil
+			}
+			if err := write(); err != nil || len(endpoints) == 0 {
+				return err
+			}
+			return rememberSwarm(ctx, docker, name, manager, endpoints)
+		}, err
+	}
+	o.RemoveContexts = func(endpoints []string) error { return removeContexts(docker, endpoints) }
 	subcommand := func(name, short string, do func(context.Context, migrate.Options) error) *cobra.Command {
 		return &cobra.Command{
 			Use: name + " [OPTIONS] ssh://USER@MANAGER [ssh://USER@HOST...]", Short: short, Args: dockercli.RequiresMinArgs(1),
@@ -60,6 +83,8 @@ func migrateCommand(docker *command.DockerCli) *cobra.Command {
 	f.DurationVar(&o.Timeout, "timeout", migrate.DefaultTimeout, "Maximum time to wait until the services are ready")
 	f.StringSliceVar(&o.Without, "without", nil, "Skip this node; its host must be powered off")
 	f.StringVar(&o.KeyFile, "unlock-key-file", "", "File with Docker's unlock key (default: the one that the first run has written)")
+	f.StringVar(&contextName, "name", "", "Name of the context for the swarm (default: skep-HOST, after the first host)")
+	borrowFlags(plan, run, "packages", "key")
 	borrowFlags(undo, run, "yes", "timeout", "without", "unlock-key-file")
 	borrowFlags(finish, run, "yes", "without")
 
@@ -67,4 +92,28 @@ func migrateCommand(docker *command.DockerCli) *cobra.Command {
 		RunE: command.ShowHelp(docker.Err())}
 	cmd.AddCommand(plan, run, undo, finish)
 	return cmd
+}
+
+// removeContexts removes the contexts that planContext wrote for the endpoints.
+func removeContexts(docker *command.DockerCli, endpoints []string) error {
+	all, err := docker.ContextStore().List()
+	for _, c := range all {
+		known, isSwarm := readSwarmContext(docker, c.Name)
+		hosts := append(slices.Collect(maps.Values(known.Addresses)), known.Endpoint)
+		if !isSwarm || !slices.ContainsFunc(hosts, func(host string) bool { return slices.Contains(endpoints, host) }) {
+			continue
+		}
+		if file := docker.ConfigFile(); file.CurrentContext == c.Name {
+			file.CurrentContext = ""
+			if err := file.Save(); err != nil {
+				return err
+			}
+			fmt.Fprintln(docker.Out(), `The current context is now "default".`)
+		}
+		if err := docker.ContextStore().Remove(c.Name); err != nil {
+			return err
+		}
+		fmt.Fprintf(docker.Out(), "Removed the context %s, which led to skep.\n", c.Name)
+	}
+	return err
 }

@@ -1,10 +1,14 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"maps"
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -12,24 +16,70 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
-// startContainers creates the containers that skep lacks, and starts those that Docker ran. The oldest comes first, so
-// that the containers to which one refers exist before it.
-func (n *node) startContainers(ctx context.Context) error {
+// createContainers creates the containers that skep lacks. The oldest comes first, so that the containers to which one
+// refers exist before it.
+func (n *node) createContainers(ctx context.Context) error {
 	for _, c := range n.movedContainers() {
 		_, err := n.Skep().ContainerInspect(ctx, nameOf(c), client.ContainerInspectOptions{})
 		if errdefs.IsNotFound(err) {
-			_, err = n.Skep().ContainerCreate(ctx, n.containerOptions(c))
-		}
-		if err == nil && c.State.Running {
-			_, err = n.Skep().ContainerStart(ctx, nameOf(c), client.ContainerStartOptions{})
+			o := n.containerOptions(c)
+			if old := o.Config.Labels[composeImage]; old != "" { // Compose replaces a container if its image has another id
+				img, _ := n.Skep().ImageInspect(ctx, c.Image) // ContainerCreate reports a missing image
+				o.Config.Labels[composeImage] = cmp.Or(img.ID, old)
+			}
+			_, err = n.Skep().ContainerCreate(ctx, o)
 		}
 		if err != nil {
 			return about("container", nameOf(c), err)
 		}
 	}
 	return nil
+}
+
+// restoreContainers gives Docker the local networks and containers that it had, since a unit may have removed them, and
+// starts those that ran. It goes on after errors.
+func (n *node) restoreContainers(ctx context.Context, timeout time.Duration) error {
+	failed := createNetworks(ctx, n.docker, n.movedNetworks())
+	var retryTime time.Duration
+	if n.ID != "" { // overlay networks work only once the swarm is back
+		retryTime = joinTime
+	}
+	failed = errors.Join(failed, hosts.Await(ctx, retryTime, func(context.Context) (err error) {
+		for _, c := range n.movedContainers() {
+			err = errors.Join(err, about("container", nameOf(c), n.restoreContainer(ctx, c)))
+		}
+		return err
+	}))
+	return errors.Join(failed, n.startContainers(ctx, n.docker, timeout, retryTime))
+}
+
+// restoreContainer creates a container in Docker unless one has its name.
+func (n *node) restoreContainer(ctx context.Context, c container.InspectResponse) error {
+	o := n.containerOptions(c)
+	endpoints := maps.Clone(o.NetworkingConfig.EndpointsConfig)
+	got, err := n.docker.ContainerInspect(ctx, o.Name, client.ContainerInspectOptions{})
+	if errdefs.IsNotFound(err) {
+		// Before version 25, Docker creates a container with one network only.
+		maps.DeleteFunc(o.NetworkingConfig.EndpointsConfig, func(name string, _ *network.EndpointSettings) bool {
+			return name != string(o.HostConfig.NetworkMode)
+		})
+		if _, err = n.docker.ContainerCreate(ctx, o); err == nil {
+			got, err = n.docker.ContainerInspect(ctx, o.Name, client.ContainerInspectOptions{})
+		}
+	}
+	for name, e := range endpoints {
+		if now := got.Container; err == nil && now.ID != c.ID && now.NetworkSettings != nil && now.NetworkSettings.Networks[name] == nil {
+			_, err = n.docker.NetworkConnect(ctx, name, client.NetworkConnectOptions{Container: o.Name, EndpointConfig: e})
+		}
+	}
+	if err == nil && !c.State.Running && c.HostConfig.RestartPolicy.IsAlways() { // Docker starts it with the daemon
+		_, err = n.docker.ContainerStop(ctx, o.Name, client.ContainerStopOptions{})
+	}
+	return err
 }
 
 // pinChangedImages replaces the image name of a container by the image's id, unless the name is a tag that still refers

@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"os"
 	"path"
-	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/container"
@@ -82,7 +81,7 @@ func (m *migration) finish(ctx context.Context) error {
 	if err := enterPhase(ctx, m.present(), finishing); err != nil {
 		return err
 	}
-	m.say("The way back is closed. What the plan has listed as lost is still in Docker's directories.")
+	m.say("The migration can no longer be undone. Moving the volumes.")
 	err := each(m.present(), func(n *node) error {
 		return n.call(ctx, "POST", pathBorrowed+"/take-over", url.Values{"fallback": {path.Join(n.Root, "skep-volumes")}}, nil)
 	})
@@ -90,15 +89,11 @@ func (m *migration) finish(ctx context.Context) error {
 		return err
 	}
 	for _, n := range m.present() {
-		needed, err := n.pathsInUse(ctx)
+		left, err := n.readLeftovers(ctx)
 		if err != nil {
 			return about("node", n.Name, err)
 		}
-		if len(needed) == 0 {
-			m.say("%s: you can purge Docker's packages, and delete %s.", n.Name, n.Root)
-		} else {
-			m.say("%s: you can remove Docker's packages, but do not purge them. In %s, delete all but: %s", n.Name, n.Root, strings.Join(needed, ", "))
-		}
+		m.say("%s: %s", n.Name, left.advice(n.Root))
 	}
 	if err := enterPhase(ctx, m.present(), finished); err != nil {
 		return err
@@ -114,37 +109,4 @@ func (m *migration) finish(ctx context.Context) error {
 		_ = os.Remove(m.keyPath()) // the file is missing if the migration began on another computer
 	}
 	return each(m.managers(), func(n *node) error { _, err := n.step(ctx, "forget"); return err })
-}
-
-// pathsInUse returns the entries of Docker's data root that skep's volumes, containers and plugins use.
-func (n *node) pathsInUse(ctx context.Context) (names []string, err error) {
-	volumes, errVolumes := n.Skep().VolumeList(ctx, client.VolumeListOptions{})
-	containers, errContainers := n.Skep().ContainerList(ctx, client.ContainerListOptions{All: true})
-	plugins, errPlugins := n.Skep().PluginList(ctx, client.PluginListOptions{})
-	use := func(source string) {
-		if below, found := strings.CutPrefix(source, n.Root+"/"); found && below != "" {
-			name, _, _ := strings.Cut(below, "/")
-			names = append(names, name)
-		}
-	}
-	for _, v := range volumes.Items {
-		use(v.Mountpoint)
-		use(v.Options["device"])
-	}
-	for _, c := range containers.Items {
-		for _, m := range c.Mounts {
-			if m.Name == "" { // skip volumes, whose Source is the path that they had when they were mounted
-				use(m.Source)
-			}
-		}
-	}
-	for _, p := range plugins.Items {
-		for _, m := range p.Settings.Mounts {
-			if m.Source != nil {
-				use(*m.Source)
-			}
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names), errors.Join(errVolumes, errContainers, errPlugins)
 }

@@ -26,13 +26,22 @@ type host struct {
 	docker *client.Client
 	facts  map[string][]string // the output of the step "facts" of remote.sh
 	phase  phase               // "" if no migration has begun
+
+	units        []unit   // those that use Docker, as of the last readUnits
+	startedUnits []string // set by releaseUnits
+	unstarted    []string // the ids of the containers that the last startContainers gave up
+}
+
+func sshURL(address string) string {
+	if strings.Contains(address, "://") {
+		return address
+	}
+	return "ssh://" + address
 }
 
 // login returns the login for an address, which it opens once.
 func (m *migration) login(ctx context.Context, address string) (*host, error) {
-	if !strings.Contains(address, "://") {
-		address = "ssh://" + address
-	}
+	address = sshURL(address)
 	if h := m.logins[address]; h != nil {
 		return h, nil
 	}

@@ -28,21 +28,37 @@ func tagsOf(img image.Summary) []string {
 	return only(img.RepoTags, func(tag string) bool { return tag != "<none>:<none>" && !strings.Contains(tag, "@") })
 }
 
-// movedImages returns the images of services and containers, and those that have a name and are in no registry.
+// movedImages returns the images of services and containers, and those that may be in no registry.
 func (n *node) movedImages(inv *inventory) []image.Summary {
 	return only(n.images, func(img image.Summary) bool {
 		return n.needsCopy(inv, img) || slices.ContainsFunc(inv.Services, func(s *service) bool { return isNamed(img, s.container().Image) })
 	})
 }
 
-// needsCopy reports whether an image must be copied from Docker: it has a tag and is in no registry, a service names it
+// needsCopy reports whether an image must be copied from Docker: it may be in no registry, a service names it
 // without a digest, or a container uses it.
 func (n *node) needsCopy(inv *inventory, img image.Summary) bool {
 	byTag := func(s *service) bool {
 		return !strings.Contains(s.container().Image, "@") && isNamed(img, s.container().Image)
 	}
-	return len(img.RepoDigests) == 0 && len(tagsOf(img)) > 0 || slices.ContainsFunc(inv.Services, byTag) ||
-		slices.ContainsFunc(n.movedContainers(), func(c container.InspectResponse) bool { return c.Image == img.ID })
+	return n.hasLocalTag(img) || slices.ContainsFunc(inv.Services, byTag) ||
+		slices.ContainsFunc(n.Containers, func(c container.InspectResponse) bool { return c.Image == img.ID })
+}
+
+// hasLocalTag reports whether an image has a tag that is not known to be from a registry. With containerd's image store
+// none is, since it gives a digest to every name.
+func (n *node) hasLocalTag(img image.Summary) bool {
+	isContainerd := slices.Contains(n.info.DriverStatus, [2]string{"driver-type", "io.containerd.snapshotter.v1"})
+	return slices.ContainsFunc(tagsOf(img), func(tag string) bool {
+		repository := tag[:max(0, strings.LastIndex(tag, ":"))]
+		return isContainerd || !slices.ContainsFunc(img.RepoDigests, func(d string) bool { return strings.HasPrefix(d, repository+"@") })
+	})
+}
+
+func (r *report) reviewImages(inv *inventory, n *node) {
+	if left := len(n.images) - len(n.movedImages(inv)); left > 0 {
+		add(&r.differs, "%s: skep does not get %s without a tag or from a registry.", n.Name, count(left, "unused image"))
+	}
 }
 
 // copyImages gives skep on each host the images that Docker has there. An export loses the registry's digest, so an
@@ -63,7 +79,7 @@ func (m *migration) copyImages(ctx context.Context, state *dockerstate.State) er
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			m.say("%s cannot be pulled, so the service gets Docker's copy, with a new digest.\n%v", ref, err)
+			m.say("%s cannot be pulled, so the service gets Docker's copy, whose digest may differ.\n%v", ref, err)
 			if m.Repinned[ref], err = repin(ctx, holders, ref); err != nil {
 				return about("service", s.Spec.Name, err)
 			}

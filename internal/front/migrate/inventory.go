@@ -3,6 +3,7 @@ package migrate
 import (
 	"cmp"
 	"encoding/json"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -46,6 +47,10 @@ type node struct {
 	Volumes                         []volume.Volume
 	Containers                      []container.InspectResponse // without those of tasks, the oldest first
 	Plugins                         []plugin.Plugin
+	HostSubnets                     []netip.Prefix // its routes and name servers
+	// Unmoved describes the files outside of volumes that only Docker's data root has. It is nil in the inventories of
+	// skep 1.1, which did not record them.
+	Unmoved []string
 
 	*host   `json:"-"` // nil if the command goes on without it
 	details `json:"-"`

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/volume"
@@ -31,6 +32,17 @@ func (n *node) createLocal(ctx context.Context) error {
 		return err
 	}
 	return inParallel(n.movedVolumes(), func(v volume.Volume) error { return about("volume", v.Name, n.createVolume(ctx, v)) })
+}
+
+// startLocal starts the containers and units of the host with skep.
+func (n *node) startLocal(ctx context.Context, timeout time.Duration) error {
+	if err := n.createContainers(ctx); err != nil {
+		return err
+	}
+	if err := n.startContainers(ctx, n.Skep(), timeout, 0); err != nil {
+		return err
+	}
+	return n.releaseUnits(ctx)
 }
 
 func (n *node) createVolume(ctx context.Context, v volume.Volume) error {

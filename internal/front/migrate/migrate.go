@@ -34,6 +34,10 @@ type Options struct {
 	Out             io.Writer
 	// Confirm is called before anything is changed. Its error ends the command.
 	Confirm func(context.Context) error
+	// PlanContext returns a line about the context for the swarm, and a function that writes it.
+	PlanContext func(hostname, endpoint string) (line string, write ContextWriter, err error)
+	// RemoveContexts removes the contexts that skep wrote for these endpoints.
+	RemoveContexts func(endpoints []string) error
 }
 
 // phase is the progress of the migration on a host. It is stored on that host before the work that it names begins.
@@ -53,8 +57,9 @@ const (
 type migration struct {
 	Options
 	*inventory
-	logins    map[string]*host // by address
-	unlockKey string           // Docker's
+	logins        map[string]*host // by address
+	unlockKey     string           // Docker's
+	contextWriter ContextWriter    // set by confirmRun
 
 	printing sync.Mutex
 }

@@ -11,7 +11,6 @@ import (
 	"sync"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
@@ -32,11 +31,7 @@ type creator struct {
 
 // createAll creates networks, secrets, configs and services.
 func (c *creator) createAll(ctx context.Context, state *dockerstate.State) error {
-	err := c.removeOtherIngress(ctx)
-	if err == nil {
-		err = createNetworks(ctx, c.api, c.Networks)
-	}
-	if err = errors.Join(err, c.createSecrets(ctx, state), c.createConfigs(ctx, state)); err != nil {
+	if err := errors.Join(c.createSwarmNetworks(ctx), c.createSecrets(ctx, state), c.createConfigs(ctx, state)); err != nil {
 		return err
 	}
 	// Pinned services, such as databases, come first, so that fewer of their clients fail at their start.
@@ -52,26 +47,6 @@ func (c *creator) createAll(ctx context.Context, state *dockerstate.State) error
 		_, err := c.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: c.specFor(s), EncodedRegistryAuth: state.Credentials[s.ID]})
 		return about("service", s.Spec.Name, err)
 	})
-}
-
-// removeOtherIngress removes the ingress network of a new swarm, unless it is like Docker's.
-func (c *creator) removeOtherIngress(ctx context.Context) error {
-	have, err := c.api.NetworkList(ctx, client.NetworkListOptions{})
-	for _, own := range only(have.Items, func(w network.Summary) bool { return w.Ingress }) {
-		same := func(w network.Network) bool {
-			sameSubnet := func(a, b network.IPAMConfig) bool { return a.Subnet == b.Subnet }
-			for key, value := range networkOptions(w).Options {
-				if have, set := own.Options[key]; !set || have != value {
-					return false
-				}
-			}
-			return w.Ingress && w.Name == own.Name && slices.EqualFunc(w.IPAM.Config, own.IPAM.Config, sameSubnet)
-		}
-		if !slices.ContainsFunc(c.Networks, same) {
-			_, err = c.api.NetworkRemove(ctx, own.ID, client.NetworkRemoveOptions{})
-		}
-	}
-	return err
 }
 
 func (c *creator) createSecrets(ctx context.Context, state *dockerstate.State) error {

@@ -43,13 +43,17 @@ func review(inv *inventory) *report {
 		networks += len(only(n.movedNetworks(), func(w network.Network) bool { return w.Name != "docker_gwbridge" }))
 		r.reviewHost(n)
 		r.reviewContainers(n)
+		r.reviewUnits(n)
+		r.reviewImages(inv, n)
 	}
+	networks += len(only(inv.Networks, func(w network.Network) bool { return !inv.isRenumbered(w) }))
 	if inv.Swarm != nil {
 		r.reviewSwarm(inv)
 	}
-	add(&r.same, "%s, %s with the same subnets, and %s", count(containers, "container"), count(networks+len(inv.Networks), "network"),
+	add(&r.same, "%s, %s with the same subnets, and %s", count(containers, "container"), count(networks, "network"),
 		count(plugins, "plugin"))
 	add(&r.same, "%s, used in place", count(volumes, "volume"))
+	r.reviewSubnets(inv)
 	add(&r.differs, "All ids are new, and logs begin anew. The default bridge is skep0, with another subnet than docker0.")
 	return r
 }
@@ -72,6 +76,11 @@ func (r *report) reviewSwarm(inv *inventory) {
 	add(&r.same, "%s and %s, with their registry credentials; replicas with mounts start on the nodes that they have now",
 		count(len(inv.Services), "service"), count(len(stacks), "stack"))
 	add(&r.same, "%s and %s", count(len(inv.Secrets), "secret"), count(len(inv.Configs), "config"))
+	for _, s := range inv.Secrets {
+		if stack := s.Spec.Labels[cluster.LabelStack]; stack != "" {
+			add(&r.differs, "The first `skep stack deploy` of %s replaces its secrets, and restarts the services that use them.", stack)
+		}
+	}
 	r.reviewKeeping(inv.keeping())
 	add(&r.differs, "The CA, the join tokens and the virtual addresses are new. Services have no previous spec to roll back to.")
 	if inv.Swarm.Spec.EncryptionConfig.AutoLockManagers {

@@ -20,6 +20,11 @@ func decode[T any](t *testing.T, text string) (v T) {
 	return v
 }
 
+// says reports whether a list has the words, or is empty if there are none.
+func says(list []string, want string) bool {
+	return strings.Contains(strings.Join(list, ""), want) && (want == "") == (len(list) == 0)
+}
+
 func running(slot int) swarm.Task {
 	return swarm.Task{Slot: slot, NodeID: "n1", DesiredState: swarm.TaskStateRunning, Status: swarm.TaskStatus{State: swarm.TaskStateRunning}}
 }
@@ -49,9 +54,6 @@ func TestServicesThatWouldLoseDataOrRunAgain(t *testing.T) {
 		inv, r := &inventory{Nodes: []*node{{ID: "n1"}}}, &report{}
 		r.reviewService(inv, s)
 		moved, _ := json.Marshal((&creator{inventory: inv}).specFor(s))
-		says := func(list []string, want string) bool {
-			return strings.Contains(strings.Join(list, ""), want) && (want == "") == (len(list) == 0)
-		}
 		if !says(r.blocks, c.blocks) || !says(r.differs, c.differs) || !strings.Contains(string(moved), c.moved) {
 			t.Errorf("%s: %+v, and the spec %s", c.spec, r, moved)
 		}

@@ -15,8 +15,16 @@ import (
 	"github.com/skep-dev/skep/internal/front/migrate/dockerstate"
 )
 
-// needsPackage reports whether the host lacks a skep that can borrow volumes.
-func (n *node) needsPackage() bool { return semver.Compare("v"+n.Version(), "v1.1.0") < 0 }
+// needsPackage reports whether the host lacks a skep that knows labels.AvoidSubnets.
+func (n *node) needsPackage() bool { return semver.Compare("v"+n.Version(), "v1.2.0") < 0 }
+
+// toInstall returns the logins of the hosts that need a package.
+func (m *migration) toInstall() (logins []*hosts.Login) {
+	for _, n := range only(m.Nodes, (*node).needsPackage) {
+		logins = append(logins, n.Login)
+	}
+	return logins
+}
 
 // prepare installs skep beside Docker, and gives it Docker's settings, images and plugins.
 func (m *migration) prepare(ctx context.Context, state *dockerstate.State) error {
@@ -29,11 +37,7 @@ func (m *migration) prepare(ctx context.Context, state *dockerstate.State) error
 	if err != nil {
 		return err
 	}
-	var logins []*hosts.Login
-	for _, n := range only(m.Nodes, (*node).needsPackage) {
-		logins = append(logins, n.Login)
-	}
-	if len(logins) > 0 {
+	if logins := m.toInstall(); len(logins) > 0 {
 		if err := m.Packages.Install(ctx, logins); err != nil {
 			return err
 		}

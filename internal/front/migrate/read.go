@@ -86,7 +86,7 @@ func (m *migration) readHost(ctx context.Context, address string) (*node, error)
 	i := got.Info
 	return &node{
 		ID: i.Swarm.NodeID, Name: i.Name, URL: h.address(), Addr: i.Swarm.NodeAddr, Root: i.DockerRootDir, LiveRestore: i.LiveRestoreEnabled,
-		host: h, details: details{info: i},
+		HostSubnets: h.Subnets(), host: h, details: details{info: i},
 	}, err
 }
 
@@ -225,7 +225,7 @@ func (n *node) read(ctx context.Context) error {
 	}
 	n.Volumes = only(volumes.Items, func(v volume.Volume) bool { return v.ClusterVolume == nil })
 	n.hasClusterVolumes, n.Plugins, n.images = len(n.Volumes) < len(volumes.Items), plugins.Items, images.Items
-	return errors.Join(n.readContainers(ctx), n.readMembership(ctx), n.readSkep(ctx))
+	return errors.Join(n.readContainers(ctx), n.readUnits(ctx), n.readMembership(ctx), n.readSkep(ctx))
 }
 
 func (n *node) readContainers(ctx context.Context) error {
@@ -267,6 +267,7 @@ func (n *node) readContainers(ctx context.Context) error {
 	n.pinChangedImages()
 	output, err := n.step(ctx, stepArgs...)
 	n.filled = output["filled"]
+	n.Unmoved = n.unmovedFiles()
 	return err
 }
 
@@ -310,7 +311,8 @@ func (n *node) readSkep(ctx context.Context) error {
 	}
 	for _, v := range only(own.Items, onDisk) {
 		if slices.ContainsFunc(n.Volumes, func(other volume.Volume) bool { return other.Name == v.Name }) {
-			n.skepInUse = "skep and Docker both have a volume " + v.Name + ": remove the one that you do not need"
+			n.skepInUse = fmt.Sprintf("skep and Docker both have a volume %s, and only one can keep that name. Their data may differ: "+
+				"skep's is in %s", v.Name, v.Mountpoint)
 		}
 	}
 	return cmp.Or(errInfo, errVolumes)

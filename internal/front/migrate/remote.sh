@@ -5,7 +5,7 @@ set -eu
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 records=/var/lib/skep-migration
 docker_socket=/run/docker.sock skep_socket=/run/skep/skep.sock rehearsal=/run/skep-rehearsal
-units='docker.socket docker.service'
+system=/etc/systemd/system
 
 has() { command -v "$1" >/dev/null 2>&1; }
 skep() { command skep --host unix://$skep_socket "$@"; }
@@ -37,6 +37,20 @@ filled() {
 	done
 }
 
+# leftovers ROOT: prints the entries of Docker's data root that are not empty, and the volumes that still have files.
+leftovers() {
+	[ -d "$1" ] || return 0
+	find "$1/" -mindepth 1 -maxdepth 1 ! -empty -printf 'entry=%f\n'
+	filled "$1"/volumes/*/_data
+}
+
+# units PATTERN…: prints the properties of units.
+units() {
+	shown=$(systemctl show --all -p Id,ActiveState,SubState,InvocationID,Requires,Requisite,BindsTo,PartOf,Wants \
+		-p TriggeredBy,ExecStartPre,ExecStart,ExecStop,ExecStopPost -- "$@")
+	printf '%s\n' "$shown" | sed 's/^/unit=/'
+}
+
 # state ROOT: writes a manager's files to standard output. They may change meanwhile; the reader checks what it gets.
 state() { tar -C "$1/swarm" -cf - certificates/swarm-node.key raft | gzip -1; }
 
@@ -50,7 +64,10 @@ save() {
 	mv "$records/$1.$$" "$records/$1"
 	sync $records /var/lib
 }
-phase() { echo "$1" | save phase; }
+phase() {
+	[ "$1" != ready ] || rm -f $records/units # of an earlier migration
+	echo "$1" | save phase
+}
 inventory() { cat $records/inventory; }
 forget() { rm -f $records/inventory*; }
 
@@ -96,6 +113,50 @@ alone() {
 	flock 9
 }
 
+# drop_in UNIT NAME REASON SETTING
+drop_in() {
+	mkdir -p "$system/$1.d"
+	printf '# Written by skep migrate: %s\n[Unit]\n%s\n' "$3" "$4" >"$system/$1.d/$2.conf"
+	sync "$system/$1.d/$2.conf" "$system/$1.d" $system
+}
+
+# remove_drop_ins NAME
+remove_drop_ins() {
+	for file in "$system"/*.d/"$1.conf"; do
+		[ ! -e "$file" ] || { rm "$file" && sync "${file%/*}"; }
+	done
+}
+
+# block UNIT NAME REASON: keeps a unit from starting. It writes a drop-in, since a unit in /etc cannot be masked.
+block() { drop_in "$@" 'ConditionPathExists=!/'; }
+
+# hold_units UNIT…: records which are active, and keeps all from starting.
+hold_units() {
+	alone
+	for unit; do
+		! systemctl is-active --quiet -- "$unit" || { cat $records/units 2>/dev/null || true; printf '%s\n' "$unit"; } | sort -u | save units
+		block "$unit" skep-hold 'it must not start before skep migrate run or undo is complete.'
+		drop_in "$unit" skep-order "skep serves Docker's socket." After=skep.service
+	done
+	systemctl daemon-reload
+}
+
+# stop_units UNIT…: stops these alone. Units that require them would run their ExecStop, which may remove containers.
+stop_units() { systemctl stop --job-mode=ignore-requirements -- "$@"; }
+
+# release_units: ends the hold, and starts and prints the units that were active and still exist.
+release_units() {
+	alone
+	remove_drop_ins skep-hold
+	systemctl daemon-reload
+	[ ! -e $records/units ] || while read -r unit; do
+		[ "$(systemctl show --value -p LoadState -- "$unit")" = loaded ] || continue
+		systemctl reset-failed -- "$unit" 2>/dev/null || true
+		systemctl start --no-block -- "$unit" 9>&- || true # the client watches its state
+		printf 'started=%s\n' "$unit"
+	done <$records/units
+}
+
 # stop_tasks SERVICE=SECONDS…: gives tasks their grace period. A Docker that stops would kill them after ten seconds.
 stop_tasks() {
 	alone
@@ -112,18 +173,14 @@ stop_docker() {
 	alone
 	root=$1 port=$2 live_restore=$3
 	shift 3
-	for unit in $units; do # a drop-in, since a unit in /etc cannot be masked
-		file=/etc/systemd/system/$unit.d/skep-migration.conf
-		mkdir -p "${file%/*}"
-		printf '# Written by skep migrate: Docker must not start while skep has its volumes.\n[Unit]\nConditionPathExists=!%s\n' "$file" >"$file"
-		sync "$file" "${file%/*}" /etc/systemd/system
-	done
+	for unit in docker.socket docker.service; do block $unit skep-migration 'Docker must not start while skep has its volumes.'; done
+	drop_in docker.service skep-order 'units that start after Docker need skep.' After=skep.service
 	systemctl daemon-reload
 	if [ "$live_restore" = true ] && systemctl is-active --quiet docker.service; then # they would outlive their daemon
 		docker ps --quiet | xargs -r -P 0 -n 1 docker --host unix://$docker_socket stop
 	fi
-	systemctl stop docker.socket 2>/dev/null || true # not every installation has one
-	systemctl stop docker.service
+	stop_units docker.socket 2>/dev/null || true # not every installation has one
+	stop_units docker.service
 	[ "$live_restore" != true ] || end_plugins "$root"
 	await_containers "$root"
 	[ -e $records/cleared ] || clear_network "$port" "$@" # only once, since skep's bridges get the same names
@@ -138,6 +195,9 @@ clear_network() {
 	clear_namespaces
 	for iptables in iptables ip6tables; do
 		! has $iptables || clear_rules $iptables "$port" "$@"
+	done
+	for family in ip ip6; do # of Docker's nftables backend
+		! nft list table $family docker-bridges >/dev/null 2>&1 || nft delete table $family docker-bridges
 	done
 	ip xfrm state deleteall reqid 0xd0c4e3 2>/dev/null || true # Docker's number for encrypted networks
 	for bridge; do
@@ -194,6 +254,7 @@ clear_rules() {
 		done
 	done
 	for bridge; do
+		delete_rules raw PREROUTING "! -i $bridge -j DROP"
 		delete_rules nat POSTROUTING "-o $bridge "
 		delete_rules filter FORWARD "-[io] $bridge "
 	done
@@ -208,9 +269,10 @@ delete_rules() {
 
 start_docker() {
 	alone
-	for unit in $units; do rm -f "/etc/systemd/system/$unit.d/skep-migration.conf"; done
+	remove_drop_ins skep-migration
+	remove_drop_ins skep-order
 	rm -f $records/cleared
-	sync /etc/systemd/system $records
+	sync $records
 	systemctl daemon-reload
 	systemctl is-active --quiet docker.service || systemctl is-active --quiet docker.socket || rm -f $docker_socket
 	# skep serves this socket if containerd is not in its PATH, and Docker would take it for containerd.

@@ -23,6 +23,9 @@ func Plan(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
+	if err := m.checkPackages(ctx); err != nil { // no error of the plan, since Run may be given other packages
+		add(&r.differs, "`skep migrate run` cannot install skep yet: %v", err)
+	}
 	m.printPlan(r)
 	return r.check(true) // losses alone are no error, since Run can accept them
 }
@@ -45,6 +48,13 @@ func (m *migration) plan(ctx context.Context) (*report, *dockerstate.State, erro
 		}
 	}
 	return r, state, nil
+}
+
+func (m *migration) checkPackages(ctx context.Context) error {
+	if logins := m.toInstall(); len(logins) > 0 {
+		return m.Packages.Check(ctx, logins)
+	}
+	return nil
 }
 
 // check returns an error if the migration must not begin.
@@ -98,11 +108,13 @@ func Run(ctx context.Context, o Options) error {
 	if err = m.switchOver(ctx, state); err == nil {
 		m.say("\nskep serves. Docker is stopped, and does not start at boot.\n"+
 			"Your volumes are still in Docker's directory: do not delete that or purge Docker before %s.", m.command("finish"))
-		if !canUndo {
-			return nil
+		if canUndo {
+			if m.say("%s returns to Docker.", m.command("undo")); m.Swarm != nil {
+				m.say("That works until %s.", m.undoDeadline().Format(dateLayout))
+			}
 		}
-		if m.say("%s returns to Docker.", m.command("undo")); m.Swarm != nil {
-			m.say("That works until %s.", m.undoDeadline().Format(dateLayout))
+		if err := m.writeContext(ctx); err != nil {
+			return fmt.Errorf("skep serves, but its context was not written: %w", err)
 		}
 		return nil
 	}
@@ -150,7 +162,7 @@ func (m *migration) resume(ctx context.Context) (*dockerstate.State, error) {
 		}
 	}
 	m.say("The switch to skep has begun earlier, and goes on.")
-	return state, m.Confirm(ctx)
+	return state, m.confirmRun(ctx)
 }
 
 // begin does all that can be done while Docker serves.
@@ -161,12 +173,12 @@ func (m *migration) begin(ctx context.Context) (*dockerstate.State, error) {
 	r, state, err := m.plan(ctx)
 	if err == nil {
 		m.printPlan(r)
-		err = r.check(m.AcceptLoss)
+		err = errors.Join(r.check(m.AcceptLoss), m.checkPackages(ctx))
 	}
 	if err != nil {
 		return nil, withHint(ctx, err, unchanged)
 	}
-	if err := m.Confirm(ctx); err != nil {
+	if err := m.confirmRun(ctx); err != nil {
 		return nil, err
 	}
 	if err = m.prepare(ctx, state); err == nil {
@@ -227,7 +239,7 @@ const switchTime = 15 * time.Minute
 
 // switchOver stops Docker on all hosts, and only then starts anything with skep. Each step skips what is done.
 func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) error {
-	ctx, cancel := context.WithTimeout(ctx, switchTime+m.longestGrace()+m.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, switchTime+m.longestGrace()+2*m.Timeout)
 	defer cancel()
 	todo, began := only(m.present(), func(n *node) bool { return !n.serves() }), time.Now()
 	isFirstSwitch := !m.hasServed() // otherwise a node joins late, and the user may have changed the swarm
@@ -259,7 +271,7 @@ func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) er
 			}
 		}
 	}
-	if err := each(todo, func(n *node) error { return n.startContainers(ctx) }); err != nil {
+	if err := each(todo, func(n *node) error { return n.startLocal(ctx, m.Timeout) }); err != nil {
 		return err
 	}
 	m.say("Waiting until everything serves.")

@@ -35,6 +35,9 @@ func (m *migration) stopDocker(ctx context.Context, nodes []*node) error {
 	if err := enterPhase(ctx, nodes, switching); err != nil {
 		return err
 	}
+	if err := each(nodes, func(n *node) error { return n.holdUnits(ctx) }); err != nil {
+		return err
+	}
 	port := uint32(defaultDataPort)
 	if m.Swarm != nil {
 		port = cmp.Or(m.Swarm.DataPathPort, port)

@@ -22,8 +22,11 @@ import (
 func (inv *inventory) initOptions() client.SwarmInitOptions {
 	spec := clone(inv.Swarm.Spec)
 	spec.CAConfig, spec.EncryptionConfig = swarm.CAConfig{NodeCertExpiry: spec.CAConfig.NodeCertExpiry}, swarm.EncryptionConfig{}
+	spec.Labels = maps.Collect(maps.All(spec.Labels))
+	if avoided := hostSubnets(inv.Nodes...); len(avoided) > 0 {
+		spec.Labels[labels.AvoidSubnets] = joinPrefixes(avoided, ",")
+	}
 	if len(inv.keeping().split) == 0 {
-		spec.Labels = maps.Collect(maps.All(spec.Labels))
 		spec.Labels[labels.KeepData] = "true"
 	}
 	return client.SwarmInitOptions{
@@ -117,7 +120,7 @@ func (c *creator) restoreNodeSpec(ctx context.Context, n *node) error {
 	}
 	spec := n.Spec
 	spec.Labels = maps.Collect(maps.All(spec.Labels))
-	spec.Labels[labels.SSH] = n.URL
+	spec.Labels[labels.SSH] = n.Address()
 	_, err = c.api.NodeUpdate(ctx, got.Node.ID, client.NodeUpdateOptions{Version: got.Node.Version, Spec: spec})
 	return err
 }

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
@@ -25,10 +27,41 @@ func Undo(ctx context.Context, o Options) error {
 		return withHint(ctx, err, unchanged)
 	}
 	m.say("skep leaves its swarm and removes all its containers. Docker starts with the services that it had, and the data as it is now.")
+	m.reportDropped(ctx)
 	if err := m.Confirm(ctx); err != nil {
 		return err
 	}
 	return m.undo(ctx)
+}
+
+// reportDropped names what was created or changed in skep, and Docker will not have. It skips a daemon that does not
+// answer, since that may be the reason for the undo.
+func (m *migration) reportDropped(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, apiTime)
+	defer cancel()
+	for _, n := range only(m.present(), (*node).serves) {
+		list, _ := n.Skep().ContainerList(ctx, client.ContainerListOptions{All: true})
+		for _, c := range list.Items {
+			isSame := func(old container.InspectResponse) bool { return slices.Contains(c.Names, old.Name) }
+			if c.Labels[cluster.LabelTaskID] == "" && !slices.ContainsFunc(n.Containers, isSame) {
+				m.say("%s: container %s was created after the move, and is removed.", n.Name, strings.TrimPrefix(cmp.Or(c.Names...), "/"))
+			}
+		}
+	}
+	if m.Swarm == nil || !m.hasServed() {
+		return
+	}
+	list, err := m.managers()[0].Skep().ServiceList(ctx, client.ServiceListOptions{})
+	if err != nil {
+		m.say("Services that were created after the move are removed. They cannot be listed: %v", err)
+	}
+	for _, s := range list.Items {
+		if !slices.ContainsFunc(m.Services, func(old *service) bool { return old.Spec.Name == s.Spec.Name }) {
+			m.say("Service %s was created after the move, and is removed.", s.Spec.Name)
+		} else if s.PreviousSpec != nil {
+			m.say("Service %s was updated after the move, and gets its old spec.", s.Spec.Name)
+		}
+	}
 }
 
 // planUndo returns an error if Docker could not start again.
@@ -76,17 +109,22 @@ func (m *migration) goBack(ctx context.Context) error {
 	return m.undo(ctx)
 }
 
-// undo returns to Docker, and waits until it serves. Each step can be repeated.
+// undo returns to Docker, and waits until it serves. Each step can be repeated. A container or unit that does not start
+// is reported, and does not keep the migration open.
 func (m *migration) undo(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, switchTime+m.longestGrace()+m.Timeout)
+	limited, cancel := context.WithTimeout(ctx, switchTime+m.longestGrace()+2*m.Timeout)
 	defer cancel()
 	todo := only(m.present(), func(n *node) bool { return n.phase != undone })
 	w := &watch{inventory: m.inventory, nodes: todo, engine: func(n *node) *client.Client { return n.docker }}
 	if m.Swarm != nil {
 		w.manager = m.managers()[0].docker
 	}
-	var errNotServing error
+	var errRestore, errNotServing error
 	err := m.switchBack(limited, w.manager, todo)
+	if err == nil {
+		errRestore = each(todo, func(n *node) error { return n.restoreContainers(limited, m.Timeout) })
+		err = each(todo, func(n *node) error { return n.releaseUnits(ctx) })
+	}
 	if err == nil {
 		m.say("Waiting until Docker serves.")
 		if _, errNotServing = w.await(limited, m.Timeout); errNotServing == nil && m.Swarm != nil {
@@ -95,13 +133,17 @@ func (m *migration) undo(ctx context.Context) error {
 		}
 	}
 	if err == nil {
-		err = m.endUndo(limited, todo)
+		err = m.endUndo(ctx, todo)
 	}
 	switch {
 	case err != nil:
 		return withHint(ctx, err, "The way back is not complete, and services may be down. Go on with "+m.command("undo")+".")
-	case errNotServing != nil:
-		return withHint(ctx, errNotServing, "Docker runs on the hosts. Services with one replica and a mount keep a constraint for the node with their data.")
+	case errNotServing != nil || errRestore != nil:
+		hint := "The migration is undone, and Docker runs on the hosts. Use the docker command to start what is listed above."
+		if errNotServing != nil && slices.ContainsFunc(m.Services, m.needsConstraint) {
+			hint += "\nServices with one replica and a mount keep a constraint for the node with their data."
+		}
+		return withHint(ctx, errors.Join(errRestore, errNotServing), hint)
 	}
 	m.say("Docker serves.")
 	return nil
@@ -113,31 +155,30 @@ func (m *migration) switchBack(ctx context.Context, manager *client.Client, todo
 		return err
 	}
 	m.say("Stopping skep's tasks and containers.")
+	if err := each(todo, func(n *node) error { return n.holdUnits(ctx) }); err != nil {
+		return err
+	}
 	m.pauseNodes(ctx)
 	if err := each(todo, func(n *node) error { return m.clearSkep(ctx, n) }); err != nil {
 		return err
 	}
 	m.say("Starting Docker.")
-	if err := each(todo, func(n *node) error { return m.startDocker(ctx, n) }); err != nil {
+	if err := each(todo, func(n *node) error { return m.startDocker(ctx, n) }); err != nil || manager == nil {
 		return err
 	}
-	if manager != nil {
-		if err := m.constrain(ctx, manager, func(n *node) bool { return n.host == nil || slices.Contains(todo, n) }); err != nil {
-			return err
-		}
-		m.awaitConstraints(ctx, manager)
-		if err := m.setPaused(ctx, manager, false); err != nil {
-			return err
-		}
+	if err := m.constrain(ctx, manager, func(n *node) bool { return n.host == nil || slices.Contains(todo, n) }); err != nil {
+		return err
 	}
-	return each(todo, func(n *node) error { return n.restartContainers(ctx) })
+	m.awaitConstraints(ctx, manager)
+	return m.setPaused(ctx, manager, false)
 }
 
-// endUndo removes the inventory, unless a host is left to undo.
+// endUndo removes the context, and the inventory unless a host is left to undo.
 func (m *migration) endUndo(ctx context.Context, todo []*node) error {
 	if err := enterPhase(ctx, todo, undone); err != nil {
 		return err
 	}
+	m.removeContexts()
 	if absent := only(m.Nodes, func(n *node) bool { return n.host == nil }); len(absent) > 0 {
 		for _, n := range absent {
 			m.say("%s was left out, and replicas with data there wait for it. When it is back, run %s again.", n.Name, m.command("undo"))
@@ -235,23 +276,4 @@ func (m *migration) startDocker(ctx context.Context, n *node) error {
 		}
 		return err
 	})
-}
-
-// restartContainers starts the containers of Docker that ran before the switch. It retries, since a container in an
-// overlay network starts only once the swarm is back.
-func (n *node) restartContainers(ctx context.Context) error {
-	for _, c := range n.movedContainers() {
-		err := hosts.Await(ctx, joinTime, func(ctx context.Context) (err error) {
-			if c.State.Running {
-				_, err = n.docker.ContainerStart(ctx, c.ID, client.ContainerStartOptions{})
-			} else if c.HostConfig.RestartPolicy.IsAlways() { // it was stopped before the switch, but Docker starts it with the daemon
-				_, err = n.docker.ContainerStop(ctx, c.ID, client.ContainerStopOptions{})
-			}
-			return err
-		})
-		if err != nil {
-			return about("container", nameOf(c), err)
-		}
-	}
-	return nil
 }

@@ -20,25 +20,30 @@ import (
 // to crash is also shown as running.
 const steadyTime = 5 * time.Second
 
-// watch finds out whether an engine serves all that Docker has served.
+// restartDelay is how long a container must be down before its first restart. A unit may be about to replace it.
+const restartDelay = 2 * time.Second
+
+// watch finds out whether an engine serves all that Docker has served. It restarts containers that fail, since they
+// may have started before something that they need.
 type watch struct {
 	*inventory
 	nodes   []*node // whose containers count
 	engine  func(*node) *client.Client
 	manager *client.Client // nil if services do not count
 
-	firstSeen map[string]time.Time // by task, or by start of a container
+	firstSeen map[string]time.Time // by task, by start of a unit, and by start or exit of a container
 	newest    time.Time            // the latest firstSeen among those that the last check has found steady
+	restarts  map[string]int       // by container
 }
 
 // await waits until everything serves, and returns since when it does.
 func (w *watch) await(ctx context.Context, timeout time.Duration) (time.Time, error) {
-	w.firstSeen = map[string]time.Time{}
+	w.firstSeen, w.restarts = map[string]time.Time{}, map[string]int{}
 	err := hosts.Await(ctx, timeout, func(ctx context.Context) error {
 		w.newest = time.Time{}
 		err := w.checkServices(ctx)
 		for _, n := range w.nodes {
-			err = errors.Join(err, about("node", n.Name, w.checkContainers(ctx, n)))
+			err = errors.Join(err, about("node", n.Name, errors.Join(w.checkContainers(ctx, n), w.checkUnits(ctx, n))))
 		}
 		return err
 	})
@@ -111,24 +116,57 @@ func (w *watch) runningTasks(ctx context.Context) (map[string]bool, error) {
 }
 
 func (w *watch) checkContainers(ctx context.Context, n *node) (failed error) {
-	for _, before := range n.movedContainers() {
-		if !before.State.Running || before.State.Restarting {
+	for _, before := range n.runningContainers() {
+		if before.State.Restarting || slices.Contains(n.unstarted, before.ID) {
 			continue
 		}
 		got, err := w.engine(n).ContainerInspect(ctx, nameOf(before), client.ContainerInspectOptions{})
-		wasHealthy := before.State.Health != nil && before.State.Health.Status == container.Healthy
 		switch state := got.Container.State; {
 		case err != nil:
 		case state == nil:
 			err = errors.New("it has no state")
 		case !state.Running || state.Restarting:
 			err = fmt.Errorf("it is %s, with exit code %d %s", state.Status, state.ExitCode, state.Error)
-		case wasHealthy && state.Health != nil && state.Health.Status != container.Healthy:
+			err = errors.Join(err, w.restart(ctx, n, got.Container))
+		case isHealthy(before.State) && state.Health != nil && !isHealthy(state):
 			err = fmt.Errorf("it is %s", state.Health.Status)
 		case !w.isSteady(got.Container.ID + state.StartedAt):
-			err = fmt.Errorf("it has just started, after %s", count(got.Container.RestartCount, "restart"))
+			err = fmt.Errorf("it has just started, after %s", count(got.Container.RestartCount+w.restarts[got.Container.ID], "restart"))
 		}
 		failed = errors.Join(failed, about("container", nameOf(before), err))
 	}
 	return failed
+}
+
+// restart starts a container that failed, after a delay that doubles each time.
+func (w *watch) restart(ctx context.Context, n *node, c container.InspectResponse) error {
+	exit := c.ID + " exit " + c.State.FinishedAt
+	w.firstSeen[exit] = cmp.Or(w.firstSeen[exit], time.Now())
+	if c.State.Status != container.StateExited || c.State.ExitCode == 0 || time.Since(w.firstSeen[exit]) < restartDelay<<w.restarts[c.ID] {
+		return nil
+	}
+	w.restarts[c.ID]++
+	_, err := w.engine(n).ContainerStart(ctx, c.ID, client.ContainerStartOptions{})
+	return err
+}
+
+func (w *watch) checkUnits(ctx context.Context, n *node) error {
+	if len(n.startedUnits) == 0 {
+		return nil
+	}
+	output, err := n.step(ctx, append([]string{"units"}, n.startedUnits...)...)
+	for _, u := range parseUnits(output["unit"]) {
+		state := u["ActiveState"]
+		if state == "inactive" && u["TriggeredBy"] != "" { // a timer or socket starts it when it is needed
+			continue
+		}
+		if state == "active" {
+			if w.isSteady(n.Name + u.name() + u["InvocationID"]) {
+				continue
+			}
+			state = "starting"
+		}
+		err = errors.Join(err, fmt.Errorf("unit %s is %s: see `journalctl -u %[1]s`", u.name(), state))
+	}
+	return err
 }

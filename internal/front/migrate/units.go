@@ -1,0 +1,111 @@
+package migrate
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// unit is a systemd service: the properties that the step "units" prints, by name.
+type unit map[string]string
+
+var (
+	dockerCommand = regexp.MustCompile(`(\]=|bin/|[;&|] |-c |exec )docker(-compose)? `)
+	dockerRun     = regexp.MustCompile(`docker (container )?run `)
+	namedOrBrief  = regexp.MustCompile(` --(name|rm)\b`)
+	volumeRemoval = regexp.MustCompile(`compose [^;&|]*\bdown [^;&|]*\B(-v|--volumes)\b`)
+)
+
+// parseUnits parses the lines of `systemctl show`, in which an empty one separates units.
+func parseUnits(lines []string) (units []unit) {
+	for block := range strings.SplitSeq(strings.Join(lines, "\n"), "\n\n") {
+		u := unit{}
+		for line := range strings.Lines(block) {
+			name, value, _ := strings.Cut(line, "=")
+			u[name] = strings.TrimSpace(u[name] + " " + value) // each command has a line of its own
+		}
+		if u.name() != "" {
+			units = append(units, u)
+		}
+	}
+	return units
+}
+
+func (u unit) name() string { return u["Id"] }
+
+func (u unit) commands() string {
+	return u["ExecStartPre"] + u["ExecStart"] + u["ExecStop"] + u["ExecStopPost"]
+}
+
+// dependsOnDocker reports whether one of the properties lists a unit of Docker.
+func (u unit) dependsOnDocker(properties ...string) bool {
+	return slices.ContainsFunc(properties, func(property string) bool {
+		others := strings.Fields(u[property])
+		return slices.Contains(others, "docker.service") || slices.Contains(others, "docker.socket")
+	})
+}
+
+func (u unit) usesDocker() bool {
+	return u.name() != "docker.service" && u.name() != "skep.service" &&
+		(u.dependsOnDocker("Requires", "Requisite", "BindsTo", "PartOf", "Wants") || dockerCommand.MatchString(u.commands()))
+}
+
+// needsRestart reports whether the unit has a process, which would lose its connection to the engine. A unit without
+// one stays active through the switch, since stopping it usually removes its containers.
+func (u unit) needsRestart() bool { return u["SubState"] == "running" }
+
+func unitNames(units []unit) (names []string) {
+	for _, u := range units {
+		names = append(names, u.name())
+	}
+	slices.Sort(names)
+	return names
+}
+
+// readUnits sets n.units to the services that use Docker's socket.
+func (n *node) readUnits(ctx context.Context) error {
+	output, err := n.step(ctx, "units", "*.service")
+	n.units = only(parseUnits(output["unit"]), unit.usesDocker)
+	return err
+}
+
+// holdUnits stops the units that need a restart, and keeps all from starting until releaseUnits, also after a reboot.
+// Otherwise they could create empty volumes in an engine that does not have the real ones.
+func (n *node) holdUnits(ctx context.Context) error {
+	err := n.readUnits(ctx)
+	if err == nil && len(n.units) > 0 {
+		_, err = n.step(ctx, append([]string{"hold_units"}, unitNames(n.units)...)...)
+	}
+	if running := unitNames(only(n.units, unit.needsRestart)); err == nil && len(running) > 0 {
+		_, err = n.step(ctx, append([]string{"stop_units"}, running...)...)
+	}
+	return err
+}
+
+// releaseUnits starts the units that holdUnits found active, without waiting for them.
+func (n *node) releaseUnits(ctx context.Context) error {
+	output, err := n.step(ctx, "release_units")
+	n.startedUnits = output["started"]
+	return err
+}
+
+func (r *report) reviewUnits(n *node) {
+	for _, u := range n.units {
+		switch {
+		case u.dependsOnDocker("BindsTo", "Requisite"):
+			add(&r.blocks, "%s: unit %s cannot run while Docker is stopped: change its BindsTo= or Requisite= to Requires=, "+
+				"and run `systemctl daemon-reload`.", n.Name, u.name())
+		case !u.needsRestart():
+			add(&r.differs, "%s: unit %s uses skep from now on, also at boot. It is not restarted.", n.Name, u.name())
+		case volumeRemoval.MatchString(u.commands()):
+			add(&r.blocks, "%s: unit %s must be restarted, and that would delete volumes: take -v or --volumes out of its `down`, "+
+				"and run `systemctl daemon-reload`.", n.Name, u.name())
+		case dockerRun.MatchString(u["ExecStart"]) && !namedOrBrief.MatchString(u["ExecStart"]):
+			add(&r.blocks, "%s: unit %s would start a second copy of its container: add --rm or --name to its `docker run`, "+
+				"and restart it.", n.Name, u.name())
+		default:
+			add(&r.differs, "%s: unit %s is restarted, and uses skep from then on, also at boot.", n.Name, u.name())
+		}
+	}
+}
