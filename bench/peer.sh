@@ -11,7 +11,7 @@ dir=$1 suite=${3:-trixie}
 packages=(docker.io docker-cli docker-buildx etcd-server haproxy) programs=(ctr docker dockerd etcd haproxy)
 [ "${2:-}" != proxies ] || packages=(haproxy nginx wrk) programs=(haproxy nginx wrk)
 [ "${2:-}" != docker ] || packages=(docker.io) programs=(docker dockerd)
-[ "${2:-}/$suite" != docker/trixie ] || packages+=(docker-cli)
+[ "${2:-}" != docker ] || [ "$suite" = bookworm ] || packages+=(docker-cli)
 
 echo "Fetching ${packages[*]} from Debian's packages" >&2
 rm -rf "$dir"

@@ -135,11 +135,16 @@ prepare() {
 
 unpack_docker() { bench/peer.sh "$(realpath -m ".cache/clients/docker-$1")" docker "$1"; }
 
-# migration moves the Docker of Debian 12 and of Debian 13, with all interruptions.
+# migration moves the Docker of Debian 12 and of Debian 13 with all interruptions, and that of Debian testing with each
+# of its image stores.
 migration() {
 	unpack_docker trixie
-	for suite in bookworm trixie; do SKEP_LONG=1 SKEP_DOCKER=$suite gotest -count=1 -timeout 40m -run '^TestMigrate' ./test/hosts; done
+	unpack_docker forky
+	for suite in bookworm trixie; do SKEP_LONG=1 SKEP_DOCKER=$suite migrate_tests; done
+	for store in classic containerd; do SKEP_DOCKER=forky SKEP_DOCKER_STORE=$store migrate_tests; done
 }
+
+migrate_tests() { gotest -count=1 -timeout 40m -run '^TestMigrate' ./test/hosts; }
 
 # set_up installs Debian's packages. It also links the parts of .cache that take minutes to build, and do not change
 # with the sources of skep, to a directory that all clones of the user share.
