@@ -29,7 +29,8 @@ func typeTutorial(t *testing.T) {
 	l := newCloudServers(t)
 	ca := l.newAuthority("c", 0)
 	r := &tutorial{blocks: blocksOf(t, "docs/tutorial.md")}
-	r.packages, _ = l.publishThis()
+	// These packages are only downloaded and verified. TestSwarmUpgrade installs signed ones.
+	r.packages = l.publish("dist", strings.TrimSpace(l.sh("cat "+repo()+"/VERSION")), "/bin/true", "/bin/true")
 	mirror := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(l.home, "dist"))))
 	defer mirror.Close()
 	r.mirror = mirror.URL
@@ -94,7 +95,7 @@ func (r *tutorial) refuse(l *laptop) {
 		{"", add + "ssh://root@a ssh://deploy@a", "both have the host name a"},
 		{"sed -i 's,/user$,/stranger,' ssh_config", add + all, "Permission denied"},
 		{"sed -i 's,known_hosts$,none,' ssh_config", add + all, "Host key verification failed"},
-		{"ssh root@b iptables -I INPUT -p tcp --dport 2377 -j DROP", add + all, "does not reach port 2377/tcp of b"},
+		{"ssh root@b iptables -I INPUT -p tcp --dport 2377 -j DROP", add + "root@b root@a", "does not reach port 2377/tcp of b"},
 	} {
 		l.sh(c.prepare)
 		l.fails(c.command, c.words, "Nothing was changed.")
@@ -110,8 +111,9 @@ func (r *tutorial) refuse(l *laptop) {
 
 func (r *tutorial) addNodes(l *laptop) {
 	add := r.next(l)
-	// The connections are lost in the middle of the uploads.
-	l.sh(`cp bin/ssh ssh.good; sed -i '1a case "$*" in *"'"'install_package'"'"*) head -c 99999 | '$PWD'/ssh.good "$@"; exit;; esac' bin/ssh`)
+	// The connections are lost in the middle of the uploads. The name of a step comes before the text of remote.sh.
+	l.sh(`cp bin/ssh ssh.good
+		sed -i '1a case "$*" in *install_package*"# remote.sh"*) head -c 99999 | '$PWD'/ssh.good "$@"; exit;; esac' bin/ssh`)
 	l.fails(add, "has not arrived whole", "Run the same command again")
 	l.sh("cp ssh.good bin/ssh")
 	for _, at := range []string{"is installed", "the swarm is created", "b: has joined", "c: has joined"} {
@@ -176,6 +178,7 @@ func deployFromCI(l *laptop) {
 	blocks := blocksOf(l.t, "docs/ci.md")
 	typed := strings.NewReplacer("swarm.example.com", l.ip("a"))
 	l.sh(typed.Replace(blocks[0].text))
+	l.sh("ssh root@a ufw allow 2376/tcp")
 	l.sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep
 		sed -i 's/^    build: web$/    image: ${IMAGE}\n&\n    environment: [FROM=ci]/' job/compose.yaml`)
 	image := l.sh("skep service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_web")
