@@ -27,9 +27,11 @@ func (n *node) createContainers(ctx context.Context) error {
 		_, err := n.Skep().ContainerInspect(ctx, nameOf(c), client.ContainerInspectOptions{})
 		if errdefs.IsNotFound(err) {
 			o := n.containerOptions(c)
-			if old := o.Config.Labels[composeImage]; old != "" { // Compose replaces a container if its image has another id
+			// Compose replaces a container unless this label matches its image. The id of an image may change when it is
+			// copied. The digest of a platform's manifest, which Compose prefers, does not.
+			if o.Config.Labels[composeImage] == c.Image {
 				img, _ := n.Skep().ImageInspect(ctx, c.Image) // ContainerCreate reports a missing image
-				o.Config.Labels[composeImage] = cmp.Or(img.ID, old)
+				o.Config.Labels[composeImage] = cmp.Or(img.ID, c.Image)
 			}
 			_, err = n.Skep().ContainerCreate(ctx, o)
 		}
