@@ -38,8 +38,8 @@ func networkRenumberCommand(docker command.Cli) *cobra.Command {
 small. Services keep their ports and host names. All their tasks in that network restart at
 once, and do not answer until they are ready again.
 
-The managers finish the change if the command is interrupted. The exit code is 1 if nothing
-was changed, and 2 if a service is not ready after five minutes.`,
+The managers finish the change if the command is interrupted. The exit code is 2 if a service
+is not ready after five minutes.`,
 		Annotations: map[string]string{"swarm": "manager"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.subnet.UnmarshalText([]byte(subnet)); err != nil {
@@ -94,7 +94,7 @@ func renumber(ctx context.Context, docker command.Cli, name string, o renumberOp
 
 // awaitIngress waits until all services serve in the new subnet. It outlasts errors, such as a change of the leader.
 func awaitIngress(ctx context.Context, docker command.Cli, plan cluster.Renumbering) error {
-	deadline, shown := time.After(renumberWait), ""
+	deadline, shown := time.After(renumberWait), map[string]bool{}
 	for {
 		var status cluster.Renumbering
 		err := getJSON(ctx, docker, "/skep/ingress", &status)
@@ -114,15 +114,16 @@ func awaitIngress(ctx context.Context, docker command.Cli, plan cluster.Renumber
 			fmt.Fprintf(docker.Out(), "All services are ready in %s.\n", status.From)
 			return nil
 		}
-		if text := sanitize.Text(err.Error()); text != shown && ctx.Err() == nil {
-			shown = text
+		text := sanitize.Text(err.Error())
+		if !shown[text] && ctx.Err() == nil {
+			shown[text] = true
 			fmt.Fprintln(docker.Out(), "Waiting:", text)
 		}
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-deadline:
-			return dockercli.StatusError{StatusCode: 2, Status: "not ready: " + shown + "; 'skep service ps SERVICE' shows the tasks"}
+			return dockercli.StatusError{StatusCode: 2, Status: "not ready: " + text + "; 'skep service ps SERVICE' shows the tasks"}
 		case <-time.After(500 * time.Millisecond):
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/gateways"
+	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -66,8 +67,12 @@ func ingressStatus(v store.View) (cluster.Renumbering, error) {
 			continue
 		}
 		out.Services = append(out.Services, s.Spec.Name)
-		for _, t := range v.TasksOf(s.ID) {
-			if t.Desired <= cluster.StateRunning && (!t.Status.Serving || v.HasStaleAddr(t) || v.HasStaleVIP(s)) {
+		for _, replica := range slot.Places(v.TasksOf(s.ID)) {
+			t := replica.Tasks[len(replica.Tasks)-1]
+			// The restart policy may leave a task that failed in the new subnet without a successor.
+			failed := (t.Status.State == cluster.StateFailed || t.Status.State == cluster.StateRejected) &&
+				t.Desired != cluster.StateRemove && t.AddrIn(ingress.ID).IsValid()
+			if failed || t.Desired <= cluster.StateRunning && (!t.Status.Serving || v.HasStaleAddr(t) || v.HasStaleVIP(s)) {
 				out.Pending[s.Spec.Name] = cmp.Or(out.Pending[s.Spec.Name], t.Status.Err, s.AllocErr)
 			}
 		}

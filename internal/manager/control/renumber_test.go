@@ -96,3 +96,20 @@ func TestRestoreMovesOnlyAutomaticSubnets(t *testing.T) {
 		}
 	}
 }
+
+func TestIngressIsNotReadyAfterATaskFailedForGood(t *testing.T) {
+	s := newSwarm(t)
+	s.setIngress(t, "10.236.0.0/20")
+	spec := &swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}}
+	spec.Name = "web"
+	s.propose(t, store.Services.Create(&cluster.Service{ID: "web", Spec: spec}))
+	v := s.store.View()
+	s.propose(t, store.CreateTask(&cluster.Task{
+		ID: "t", ServiceID: "web", SpecVersion: v.Service("web").SpecVersion, Slot: 1,
+		Desired: cluster.StateShutdown, Status: cluster.Status{State: cluster.StateFailed, Err: "exit 1"},
+		Networks: []cluster.Attachment{{NetworkID: v.IngressID(), Addr: netip.MustParseAddr("10.236.0.5")}},
+	}))
+	if got, err := s.apis["m2"].Swarm.Ingress(t.Context()); err != nil || got.Pending["web"] != "exit 1" {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
