@@ -47,6 +47,7 @@ var rules = []rule{
 	{"folder", regexp.MustCompile(`Docker Root Dir: (.*)`), false},
 	{"name", regexp.MustCompile(`\b([a-z]+_[a-z]+)(?:\.\d| +(?:replicated|global)|","Ports")`), true},
 	{"address", regexp.MustCompile(`"Addr": ?"10\.236\.\d+\.(\d+)/2[04]"`), false}, // depends on how many addresses nodes and tasks took before
+	{"address", regexp.MustCompile(`Address: 10\.236\.\d+\.(\d+)`), false},
 	{"mac", regexp.MustCompile(`\b[0-9a-f]{2}(?::[0-9a-f]{2}){5}\b`), false},
 }
 
