@@ -104,19 +104,31 @@ func nextIngressSubnet(v store.View, n *cluster.Network, requested netip.Prefix)
 
 // checkIngressSubnet refuses a subnet that is in use, or that would cut a node off.
 func checkIngressSubnet(v store.View, subnet netip.Prefix) error {
-	if a := subnet.Addr(); !a.Is4() || !a.IsGlobalUnicast() || subnet != subnet.Masked() || subnet.Bits() < 8 || subnet.Bits() > 29 {
+	if a := subnet.Addr(); !a.Is4() || !a.IsGlobalUnicast() || subnet.Bits() < 8 || subnet.Bits() > 29 {
 		return errs.Invalidf("%s is not an IPv4 subnet with a prefix of 8 to 29 bits", subnet)
 	}
+	if subnet != subnet.Masked() {
+		return errs.Invalidf("%s is an address: its subnet is %s", subnet, subnet.Masked())
+	}
+	pools, bits := v.Cluster().AddressPools(false)
+	inPool := slices.ContainsFunc(pools, func(pool netip.Prefix) bool { return within(subnet, pool) })
+	for _, bridges := range []string{"172.16.0.0/12", "192.168.0.0/16"} {
+		if !inPool && subnet.Overlaps(netip.MustParsePrefix(bridges)) { // nodes report only their subnets in the pools
+			return errs.Conflictf("%s overlaps %s, where hosts have their bridges: choose a part of 10.0.0.0/8", subnet, bridges)
+		}
+	}
+	// A wider route is accepted only if the pools have no room beside it: they may be a part that is reserved for the swarm.
+	free := cluster.ChooseSubnet(pools, bits, nil, v.HostSubnets())
+	hasRoom := free.IsValid() && riskOf(v, free) != overlapsHost
 	for _, n := range v.Networks() {
 		if overlap, ok := n.Subnets().Overlap([]netip.Prefix{subnet}); ok {
 			return errs.Conflictf("%s overlaps %s of the network %s", subnet, overlap.Network, n.Spec.Name)
 		}
 	}
 	for _, n := range v.Nodes() {
-		// A wider route is accepted, since the subnet may be a part of it that is reserved for the swarm.
-		covered := slices.ContainsFunc(n.HostSubnets, func(p netip.Prefix) bool { return within(p, subnet) })
+		covered := slices.ContainsFunc(n.HostSubnets, func(p netip.Prefix) bool { return within(p, subnet) || hasRoom && p.Overlaps(subnet) })
 		if addr, _ := netip.ParseAddr(n.Status.Addr); covered || subnet.Contains(addr) || subnet.Contains(n.DataAddr) {
-			return errs.Conflictf("%s contains an address, route or name server of node %s", subnet, n.Hostname())
+			return errs.Conflictf("%s overlaps an address, route or name server of node %s", subnet, n.Hostname())
 		}
 	}
 	return nil
