@@ -157,7 +157,7 @@ func (a *adder) plan(ctx context.Context) error {
 			note = "skep " + version + " does not keep data with its service. After an upgrade, run `skep swarm update --keep-data`."
 		}
 		a.notes = append(a.notes, note)
-	} else if err := a.checkIngress(ctx); err != nil {
+	} else if err := a.checkSubnets(ctx); err != nil {
 		return err
 	}
 	a.planEncryption()
@@ -175,18 +175,18 @@ func (a *adder) listMembers(ctx context.Context) error {
 		a.members = append(a.members, m)
 	}
 	var failed []error
+	var talkative []string
 	for i, h := range a.named {
 		at := slices.IndexFunc(a.nodes, func(n swarm.Node) bool { return n.ID == h.swarm.NodeID })
 		duplicate := slices.IndexFunc(a.named[:i], func(other *host) bool { return other.hostname == h.hostname })
 		nameTaken := slices.ContainsFunc(a.nodes, func(n swarm.Node) bool { return nameOf(&n) == h.hostname && checkReady(&n) == nil })
 		if h.talkative {
-			a.note("The login shell of %s prints text. skep skips it, but docker and its plugins cannot: "+
-				"for them, make ~/.bashrc there print only in interactive shells.", h)
+			talkative = append(talkative, h.String())
 		}
 		switch err := h.checkFree(); {
 		case duplicate >= 0:
 			failed = append(failed, fmt.Errorf("%s and %s both have the host name %s: name each host once, and rename one if they are two",
-				a.named[duplicate], h, h.hostname))
+				a.named[duplicate].url, h.url, h.hostname))
 		case at >= 0:
 			a.members[at].host, a.members[at].named = h, true
 		case err != nil:
@@ -196,6 +196,10 @@ func (a *adder) listMembers(ctx context.Context) error {
 		default:
 			a.members = append(a.members, &member{host: h, named: true})
 		}
+	}
+	if len(talkative) > 0 {
+		a.note("The login shell prints text on %s. skep skips it, but docker and its plugins cannot: "+
+			"for them, make ~/.bashrc print only in interactive shells.", strings.Join(talkative, ", "))
 	}
 	if len(failed) > 0 || len(a.joining()) == 0 {
 		return errors.Join(failed...)
@@ -242,6 +246,8 @@ func (a *adder) choosePackages(ctx context.Context) error {
 	a.notes = append(a.notes, a.release.origin())
 	if swarmVersion != "" && swarmVersion != a.release.Version {
 		a.note("The leader runs skep %s: see `skep swarm upgrade`.", swarmVersion)
+	} else if slices.ContainsFunc(a.members, func(m *member) bool { return m.host != nil && m.install == nil && !a.release.sameBuild(m.build) }) {
+		a.note("Other nodes run another build of skep: see `skep swarm upgrade`.")
 	}
 	return nil
 }

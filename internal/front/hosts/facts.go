@@ -45,6 +45,7 @@ type facts struct {
 	firewall                       string         // "ufw", "firewalld" or ""
 	blocking                       string         // without these, the last rule of iptables that drops incoming packets
 	dropsIPv6                      bool           // ufw is set up without IPv6
+	dropsOutgoing                  bool           // by the default policy of ufw
 	routes                         []netip.Prefix // of IPv4, except to containers
 	resolvers                      []netip.Addr
 	addresses                      []address
@@ -69,6 +70,7 @@ func parseFacts(v values) facts {
 		interrupted: v["interrupted"] != nil, swarmState: v["swarm"] != nil, dockerSwarm: v["docker-swarm"] != nil,
 		docker: v.first("docker"), inGroup: v["in-group"] != nil, firewall: v.first("firewall"),
 		programSum: v.first("sum"), blocking: v.first("blocking"), dropsIPv6: v["drops-ipv6"] != nil,
+		dropsOutgoing: v["drops-outgoing"] != nil,
 	}
 	if name, known := map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[f.arch]; known {
 		f.arch = name

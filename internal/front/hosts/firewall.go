@@ -146,6 +146,13 @@ func (a *adder) remedy(ctx context.Context, from, to *member) string {
 			}
 		}
 	}
+	if from.dropsOutgoing {
+		commands := "`ufw allow out to ADDRESS` there for each other node"
+		if a.hasUnderlay() {
+			commands += ", and `ufw allow out on skep-wg`"
+		}
+		return fmt.Sprintf("The ufw of %s denies outgoing connections by default: run %s. Also check the firewall in front of %s", from, commands, to)
+	}
 	if to.host == nil || to.blocking == "" {
 		return "Open the port in the firewall in front of that host, or choose another network with --advertise-addr"
 	}

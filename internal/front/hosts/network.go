@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -93,24 +92,29 @@ func (a *adder) planEncryption() {
 	}
 }
 
-// checkIngress returns an error if the ingress network would take an address that a joining host needs.
-func (a *adder) checkIngress(ctx context.Context) error {
+// checkSubnets notes the swarm's networks that overlap those of joining hosts. It returns an error if the ingress network
+// would take an address that such a host needs.
+func (a *adder) checkSubnets(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTime)
 	defer cancel()
-	list, err := a.manager.NetworkList(ctx, client.NetworkListOptions{})
-	i := slices.IndexFunc(list.Items, func(n network.Summary) bool { return n.Ingress && len(n.IPAM.Config) > 0 })
-	if i < 0 {
-		return err
-	}
-	ingress := list.Items[i]
-	return each(ctx, a.joining(), func(m *member) error {
-		subnet, vital := ingress.IPAM.Config[0].Subnet, m.vitalAddresses()
-		if j := slices.IndexFunc(vital, subnet.Contains); j >= 0 {
-			return fmt.Errorf("its address or name server %s is in %s, the swarm's ingress network. First run: skep network renumber %s",
-				vital[j], subnet, sanitize.Strip(ingress.Name))
+	list, err := a.manager.NetworkList(ctx, client.NetworkListOptions{Filters: make(client.Filters).Add("driver", "overlay")})
+	for _, n := range list.Items {
+		var subnets cluster.Subnets
+		for _, c := range n.IPAM.Config {
+			subnets = append(subnets, cluster.Subnet{Prefix: c.Subnet})
 		}
-		return nil
-	})
+		for _, m := range a.joining() {
+			vital := m.vitalAddresses()
+			if i := slices.IndexFunc(vital, subnets.Contains); i >= 0 && n.Ingress {
+				return fmt.Errorf("%s: its address or name server %s is in the swarm's ingress network. First run: skep network renumber %s",
+					m, vital[i], sanitize.Strip(n.Name))
+			}
+			if overlap, found := subnets.Overlap(m.subnets()); found {
+				a.note("WARNING: network %s: %s.", n.Name, overlap.Text(m.String(), n.Ingress))
+			}
+		}
+	}
+	return err
 }
 
 // hostSubnets returns the value of the label skep.avoid-subnets for a new swarm, whose first networks exist before the

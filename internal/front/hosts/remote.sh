@@ -39,6 +39,7 @@ facts() {
 	if [ -S $socket ] && id -nG "$1" | tr ' ' '\n' | grep -qx "$(stat -c %G $socket)"; then echo in-group=yes; fi
 	if has ufw && ufw status 2>/dev/null | grep -q '^Status: active'; then
 		echo firewall=ufw
+		! grep -qsE '^DEFAULT_OUTPUT_POLICY="*(DROP|REJECT)' /etc/default/ufw || echo drops-outgoing=yes
 		! grep -qis '^IPV6="*no' /etc/default/ufw || echo drops-ipv6=yes
 	elif has firewall-cmd && firewall-cmd -q --state 2>/dev/null; then
 		echo firewall=firewalld

@@ -29,14 +29,15 @@ func (a *adder) planReplacements(ctx context.Context) {
 			continue
 		}
 		m.replaces, a.members = old, slices.Delete(a.members, i, i+1)
-		a.note("%s was reinstalled. It takes the role and the labels of its former node %s, which is removed.", m, old.ID)
+		a.note("%s was in the swarm before. It takes the role and the labels of its former node %s, which is removed.", m, old.ID)
 		volumes, err := a.listVolumes(ctx)
 		if err != nil {
 			a.note("WARNING: the volumes of that node are not known: %v", err)
 		}
 		for _, v := range volumes {
 			if v.NodeID == old.ID && v.Kept {
-				a.note("WARNING: that node had the volume %s. Its services wait for the data, and `skep service ps` says how to restore it.", v.Name)
+				a.note("WARNING: that node had the volume %s. If it is no longer on the disk, its services wait, and "+
+					"`skep service ps` says how to restore it.", v.Name)
 			}
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -75,8 +76,9 @@ func (d *Daemon) ping(ctx context.Context, within time.Duration) error {
 	resp, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxOutput)), &http.Request{Method: http.MethodHead})
 	if !stop() || err != nil {
 		conn.Close()
-		if err != nil && strings.Contains(err.Error(), "dial unix") { // docker's client replaces errors with these words
-			err = errors.New("its daemon does not run")
+		if _, reason, found := strings.Cut(fmt.Sprint(err), "dial unix "); found {
+			// Docker's client would replace an error that has "dial unix" or "connection refused".
+			err = errors.New("socket " + strings.Replace(reason, "connect: connection refused", "the daemon does not run", 1))
 		}
 		return cmp.Or(context.Cause(ctx), err)
 	}

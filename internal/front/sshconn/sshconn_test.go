@@ -90,6 +90,15 @@ func TestLoginsThatAreRestrictedToDockerReachTheDaemon(t *testing.T) {
 	}
 }
 
+func TestTheReasonOfAFailedConnectionIsKept(t *testing.T) {
+	ctx, logout := WithLogins(t.Context())
+	defer logout()
+	l := withShell(t, "sh", `[ "$last" != a ] || exit 0; echo dial unix /x: connect: permission denied >&2; exit 1`)
+	if _, err := Connect(ctx, l.url, "", time.Minute); !strings.Contains(fmt.Sprint(err), "permission denied") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // FuzzParse checks that no host becomes an option or a shell word of ssh, and that a stored one is read back alike.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{

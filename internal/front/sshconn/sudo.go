@@ -21,6 +21,9 @@ func (l Login) Sudo(ctx context.Context) (Login, error) {
 	}
 	l.sudo = []string{"sudo", "-n"}
 	_, err := l.Run(ctx, loginTime, nil, "true")
+	if err != nil && strings.Contains(err.Error(), "tty") { // the word is in most translations
+		return l, fmt.Errorf("%w. Log in as root, or add `Defaults:USER !requiretty` to sudoers", err)
+	}
 	if _, isTerminal := term.GetFdInfo(os.Stdin); err != nil && !isTerminal {
 		return l, fmt.Errorf("%w. Without a terminal, log in as root or allow sudo without a password", err)
 	}
