@@ -26,11 +26,11 @@ func (m *migration) confirmRun(ctx context.Context) error {
 	return m.Confirm(ctx)
 }
 
-func (m *migration) writeContext(ctx context.Context) error {
+func (w ContextWriter) write(ctx context.Context, manager *node, nodes []*node) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTime)
 	defer cancel()
 	endpoints := map[string]string{}
-	for _, n := range m.present() {
+	for _, n := range nodes {
 		got, err := n.Skep().Info(ctx, client.InfoOptions{})
 		if err != nil {
 			return about("node", n.Name, err)
@@ -39,16 +39,12 @@ func (m *migration) writeContext(ctx context.Context) error {
 			endpoints[id] = n.Endpoint()
 		}
 	}
-	return m.contextWriter(ctx, m.managers()[0].Skep(), endpoints)
+	return w(ctx, manager.Skep(), endpoints)
 }
 
-// removeContexts keeps the user's next deploy from reaching a skep that no longer has the volumes.
-func (m *migration) removeContexts() {
-	var endpoints []string
-	for _, n := range m.present() {
+func endpointsOf(nodes []*node) (endpoints []string) {
+	for _, n := range nodes {
 		endpoints = append(endpoints, n.Endpoint())
 	}
-	if err := m.RemoveContexts(endpoints); err != nil {
-		m.say("Your context may still lead to skep, which now runs nothing: %v", err)
-	}
+	return endpoints
 }

@@ -89,7 +89,7 @@ func (m *migration) finish(ctx context.Context) error {
 		return err
 	}
 	for _, n := range m.present() {
-		left, err := n.readLeftovers(ctx)
+		left, err := readLeftovers(ctx, n)
 		if err != nil {
 			return about("node", n.Name, err)
 		}

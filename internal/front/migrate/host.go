@@ -27,9 +27,8 @@ type host struct {
 	facts  map[string][]string // the output of the step "facts" of remote.sh
 	phase  phase               // "" if no migration has begun
 
-	units        []unit   // those that use Docker, as of the last readUnits
-	startedUnits []string // set by releaseUnits
-	unstarted    []string // the ids of the containers that the last startContainers gave up
+	systemd   systemd
+	unstarted []string // the ids of the containers that the last startContainers gave up
 }
 
 func sshURL(address string) string {
@@ -50,6 +49,7 @@ func (m *migration) login(ctx context.Context, address string) (*host, error) {
 		return nil, fmt.Errorf("%s: %w", address, err)
 	}
 	h := &host{Login: l}
+	h.systemd.host = h
 	if h.docker, err = h.client("dial"); err == nil {
 		h.facts, err = h.step(ctx, "facts")
 	}

@@ -24,7 +24,7 @@ var dockerEntries = strings.Fields(`aufs btrfs builder buildkit containerd conta
 	network nuke-graph-directory.sh overlay overlay2 plugins rootfs runtimes swarm tmp trust vfs volumes zfs`)
 
 // unmovedFiles returns the value of n.Unmoved.
-func (n *node) unmovedFiles() []string {
+func unmovedFiles(n *node) []string {
 	list := []string{}
 	for _, c := range n.movedContainers() {
 		if len(n.changes[c.ID]) > 0 {
@@ -40,12 +40,12 @@ func (n *node) unmovedFiles() []string {
 }
 
 // readLeftovers examines the host after skep took its volumes.
-func (n *node) readLeftovers(ctx context.Context) (leftovers, error) {
-	errUnits := n.readUnits(ctx)
+func readLeftovers(ctx context.Context, n *node) (leftovers, error) {
+	errUnits := n.systemd.readUnits(ctx)
 	needed, errPaths := n.pathsInUse(ctx)
 	volumes, errVolumes := n.Skep().VolumeList(ctx, client.VolumeListOptions{})
 	output, errFiles := n.step(ctx, "leftovers", n.Root)
-	l := leftovers{units: unitNames(n.units), needed: needed, unmoved: slices.Clone(n.Unmoved)}
+	l := leftovers{units: unitNames(n.systemd.units), needed: needed, unmoved: slices.Clone(n.Unmoved)}
 	if n.Unmoved == nil {
 		l.unmoved = []string{"whatever the plan listed as lost"}
 	}

@@ -42,7 +42,7 @@ func (n *node) startLocal(ctx context.Context, timeout time.Duration) error {
 	if err := n.startContainers(ctx, n.Skep(), timeout, 0); err != nil {
 		return err
 	}
-	return n.releaseUnits(ctx)
+	return n.systemd.releaseUnits(ctx)
 }
 
 func (n *node) createVolume(ctx context.Context, v volume.Volume) error {

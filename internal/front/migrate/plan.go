@@ -46,7 +46,7 @@ func review(inv *inventory) *report {
 		r.reviewUnits(n)
 		r.reviewImages(inv, n)
 	}
-	networks += len(only(inv.Networks, func(w network.Network) bool { return !inv.isRenumbered(w) }))
+	networks += len(only(inv.Networks, func(w network.Network) bool { return !isRenumbered(inv, w) }))
 	if inv.Swarm != nil {
 		r.reviewSwarm(inv)
 	}

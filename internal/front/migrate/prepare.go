@@ -19,11 +19,18 @@ import (
 func (n *node) needsPackage() bool { return semver.Compare("v"+n.Version(), "v1.2.0") < 0 }
 
 // toInstall returns the logins of the hosts that need a package.
-func (m *migration) toInstall() (logins []*hosts.Login) {
-	for _, n := range only(m.Nodes, (*node).needsPackage) {
+func toInstall(nodes []*node) (logins []*hosts.Login) {
+	for _, n := range only(nodes, (*node).needsPackage) {
 		logins = append(logins, n.Login)
 	}
 	return logins
+}
+
+func checkPackages(ctx context.Context, packages hosts.Packages, nodes []*node) error {
+	if logins := toInstall(nodes); len(logins) > 0 {
+		return packages.Check(ctx, logins)
+	}
+	return nil
 }
 
 // prepare installs skep beside Docker, and gives it Docker's settings, images and plugins.
@@ -37,7 +44,7 @@ func (m *migration) prepare(ctx context.Context, state *dockerstate.State) error
 	if err != nil {
 		return err
 	}
-	if logins := m.toInstall(); len(logins) > 0 {
+	if logins := toInstall(m.Nodes); len(logins) > 0 {
 		if err := m.Packages.Install(ctx, logins); err != nil {
 			return err
 		}

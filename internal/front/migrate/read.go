@@ -225,7 +225,7 @@ func (n *node) read(ctx context.Context) error {
 	}
 	n.Volumes = only(volumes.Items, func(v volume.Volume) bool { return v.ClusterVolume == nil })
 	n.hasClusterVolumes, n.Plugins, n.images = len(n.Volumes) < len(volumes.Items), plugins.Items, images.Items
-	return errors.Join(n.readContainers(ctx), n.readUnits(ctx), n.readMembership(ctx), n.readSkep(ctx))
+	return errors.Join(n.readContainers(ctx), n.systemd.readUnits(ctx), n.readMembership(ctx), n.readSkep(ctx))
 }
 
 func (n *node) readContainers(ctx context.Context) error {
@@ -267,7 +267,7 @@ func (n *node) readContainers(ctx context.Context) error {
 	n.pinChangedImages()
 	output, err := n.step(ctx, stepArgs...)
 	n.filled = output["filled"]
-	n.Unmoved = n.unmovedFiles()
+	n.Unmoved = unmovedFiles(n)
 	return err
 }
 

@@ -29,7 +29,7 @@ func TestThePlanSaysWhatHappensToUnits(t *testing.T) {
 	} {
 		shown := "Id=docker.service\nRequires=docker.socket\n\n" + c.properties + "Id=app.service"
 		r := &report{}
-		r.reviewUnits(&node{host: &host{units: only(parseUnits(strings.Split(shown, "\n")), unit.usesDocker)}})
+		r.reviewUnits(&node{host: &host{systemd: systemd{units: only(parseUnits(strings.Split(shown, "\n")), unit.usesDocker)}}})
 		if !says(r.differs, c.differs) || !says(r.blocks, c.blocks) {
 			t.Errorf("%s%+v", c.properties, r)
 		}

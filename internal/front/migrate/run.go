@@ -23,7 +23,7 @@ func Plan(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	if err := m.checkPackages(ctx); err != nil { // no error of the plan, since Run may be given other packages
+	if err := checkPackages(ctx, m.Packages, m.Nodes); err != nil { // no error of the plan, since Run may be given other packages
 		add(&r.differs, "`skep migrate run` cannot install skep yet: %v", err)
 	}
 	m.printPlan(r)
@@ -48,13 +48,6 @@ func (m *migration) plan(ctx context.Context) (*report, *dockerstate.State, erro
 		}
 	}
 	return r, state, nil
-}
-
-func (m *migration) checkPackages(ctx context.Context) error {
-	if logins := m.toInstall(); len(logins) > 0 {
-		return m.Packages.Check(ctx, logins)
-	}
-	return nil
 }
 
 // check returns an error if the migration must not begin.
@@ -113,7 +106,7 @@ func Run(ctx context.Context, o Options) error {
 				m.say("That works until %s.", m.undoDeadline().Format(dateLayout))
 			}
 		}
-		if err := m.writeContext(ctx); err != nil {
+		if err := m.contextWriter.write(ctx, m.managers()[0], m.present()); err != nil {
 			return fmt.Errorf("skep serves, but its context was not written: %w", err)
 		}
 		return nil
@@ -173,7 +166,7 @@ func (m *migration) begin(ctx context.Context) (*dockerstate.State, error) {
 	r, state, err := m.plan(ctx)
 	if err == nil {
 		m.printPlan(r)
-		err = errors.Join(r.check(m.AcceptLoss), m.checkPackages(ctx))
+		err = errors.Join(r.check(m.AcceptLoss), checkPackages(ctx, m.Packages, m.Nodes))
 	}
 	if err != nil {
 		return nil, withHint(ctx, err, unchanged)

@@ -35,7 +35,7 @@ func (m *migration) stopDocker(ctx context.Context, nodes []*node) error {
 	if err := enterPhase(ctx, nodes, switching); err != nil {
 		return err
 	}
-	if err := each(nodes, func(n *node) error { return n.holdUnits(ctx) }); err != nil {
+	if err := each(nodes, func(n *node) error { return n.systemd.holdUnits(ctx) }); err != nil {
 		return err
 	}
 	port := uint32(defaultDataPort)

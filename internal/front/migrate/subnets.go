@@ -44,7 +44,7 @@ func joinPrefixes(prefixes []netip.Prefix, separator string) string {
 
 // isRenumbered reports whether w is an ingress network that gets a new subnet, because skep's hosts have a route into it
 // and Docker's do not. Only a subnet that the operator chose outside of the pools, and that no host uses, is kept.
-func (inv *inventory) isRenumbered(w network.Network) bool {
+func isRenumbered(inv *inventory, w network.Network) bool {
 	pools := inv.Swarm.DefaultAddrPool
 	if len(pools) == 0 {
 		pools = []netip.Prefix{cluster.DefaultPool()}
@@ -57,7 +57,7 @@ func (c *creator) createSwarmNetworks(ctx context.Context) error {
 	ingress := only(c.Networks, func(w network.Network) bool { return w.Ingress })
 	others := only(c.Networks, func(w network.Network) bool { return !w.Ingress })
 	for i, w := range ingress {
-		if c.isRenumbered(w) {
+		if isRenumbered(c.inventory, w) {
 			ingress[i].IPAM.Config = nil
 		}
 	}
@@ -95,7 +95,7 @@ func (r *report) reviewSubnets(inv *inventory) {
 		}
 	}
 	for _, w := range inv.Networks {
-		if inv.isRenumbered(w) {
+		if isRenumbered(inv, w) {
 			add(&r.differs, "The ingress network gets a new subnet in place of %s, clear of the hosts' routes and name servers.",
 				joinPrefixes(subnetsOf(w), ", "))
 		} else if w.Driver == "overlay" {

@@ -123,7 +123,7 @@ func (m *migration) undo(ctx context.Context) error {
 	err := m.switchBack(limited, w.manager, todo)
 	if err == nil {
 		errRestore = each(todo, func(n *node) error { return n.restoreContainers(limited, m.Timeout) })
-		err = each(todo, func(n *node) error { return n.releaseUnits(ctx) })
+		err = each(todo, func(n *node) error { return n.systemd.releaseUnits(ctx) })
 	}
 	if err == nil {
 		m.say("Waiting until Docker serves.")
@@ -155,7 +155,7 @@ func (m *migration) switchBack(ctx context.Context, manager *client.Client, todo
 		return err
 	}
 	m.say("Stopping skep's tasks and containers.")
-	if err := each(todo, func(n *node) error { return n.holdUnits(ctx) }); err != nil {
+	if err := each(todo, func(n *node) error { return n.systemd.holdUnits(ctx) }); err != nil {
 		return err
 	}
 	m.pauseNodes(ctx)
@@ -178,7 +178,9 @@ func (m *migration) endUndo(ctx context.Context, todo []*node) error {
 	if err := enterPhase(ctx, todo, undone); err != nil {
 		return err
 	}
-	m.removeContexts()
+	if err := m.RemoveContexts(endpointsOf(m.present())); err != nil {
+		m.say("Your context may still lead to skep, which no longer has your volumes: %v", err)
+	}
 	if absent := only(m.Nodes, func(n *node) bool { return n.host == nil }); len(absent) > 0 {
 		for _, n := range absent {
 			m.say("%s was left out, and replicas with data there wait for it. When it is back, run %s again.", n.Name, m.command("undo"))

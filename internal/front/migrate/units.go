@@ -63,35 +63,42 @@ func unitNames(units []unit) (names []string) {
 	return names
 }
 
-// readUnits sets n.units to the services that use Docker's socket.
-func (n *node) readUnits(ctx context.Context) error {
-	output, err := n.step(ctx, "units", "*.service")
-	n.units = only(parseUnits(output["unit"]), unit.usesDocker)
+// systemd controls the units of a host that use Docker.
+type systemd struct {
+	host    *host
+	units   []unit   // as of the last readUnits
+	started []string // set by releaseUnits
+}
+
+// readUnits sets s.units to the services that use Docker's socket.
+func (s *systemd) readUnits(ctx context.Context) error {
+	output, err := s.host.step(ctx, "units", "*.service")
+	s.units = only(parseUnits(output["unit"]), unit.usesDocker)
 	return err
 }
 
 // holdUnits stops the units that need a restart, and keeps all from starting until releaseUnits, also after a reboot.
 // Otherwise they could create empty volumes in an engine that does not have the real ones.
-func (n *node) holdUnits(ctx context.Context) error {
-	err := n.readUnits(ctx)
-	if err == nil && len(n.units) > 0 {
-		_, err = n.step(ctx, append([]string{"hold_units"}, unitNames(n.units)...)...)
+func (s *systemd) holdUnits(ctx context.Context) error {
+	err := s.readUnits(ctx)
+	if err == nil && len(s.units) > 0 {
+		_, err = s.host.step(ctx, append([]string{"hold_units"}, unitNames(s.units)...)...)
 	}
-	if running := unitNames(only(n.units, unit.needsRestart)); err == nil && len(running) > 0 {
-		_, err = n.step(ctx, append([]string{"stop_units"}, running...)...)
+	if running := unitNames(only(s.units, unit.needsRestart)); err == nil && len(running) > 0 {
+		_, err = s.host.step(ctx, append([]string{"stop_units"}, running...)...)
 	}
 	return err
 }
 
 // releaseUnits starts the units that holdUnits found active, without waiting for them.
-func (n *node) releaseUnits(ctx context.Context) error {
-	output, err := n.step(ctx, "release_units")
-	n.startedUnits = output["started"]
+func (s *systemd) releaseUnits(ctx context.Context) error {
+	output, err := s.host.step(ctx, "release_units")
+	s.started = output["started"]
 	return err
 }
 
 func (r *report) reviewUnits(n *node) {
-	for _, u := range n.units {
+	for _, u := range n.systemd.units {
 		switch {
 		case u.dependsOnDocker("BindsTo", "Requisite"):
 			add(&r.blocks, "%s: unit %s cannot run while Docker is stopped: change its BindsTo= or Requisite= to Requires=, "+

@@ -151,10 +151,10 @@ func (w *watch) restart(ctx context.Context, n *node, c container.InspectRespons
 }
 
 func (w *watch) checkUnits(ctx context.Context, n *node) error {
-	if len(n.startedUnits) == 0 {
+	if len(n.systemd.started) == 0 {
 		return nil
 	}
-	output, err := n.step(ctx, append([]string{"units"}, n.startedUnits...)...)
+	output, err := n.step(ctx, append([]string{"units"}, n.systemd.started...)...)
 	for _, u := range parseUnits(output["unit"]) {
 		state := u["ActiveState"]
 		if state == "inactive" && u["TriggeredBy"] != "" { // a timer or socket starts it when it is needed
