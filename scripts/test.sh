@@ -224,6 +224,8 @@ reference_application() {
 	SKEP_LONG=1 gotest -count=1 -timeout 30m -run '^TestLedger' ./test/hosts
 }
 
+endpoints() { SKEP_CHANGES=100 gotest -count=1 -timeout 30m -run '^TestNoStaleEndpoints$' ./test/hosts; }
+
 # data takes databases through twenty backups and moves, and cuts the power at every step.
 data() {
 	SKEP_LONG=1 gotest -count=1 -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|OrdinaryCommandsKeepEveryRow|PowerCutsLoseNoData)$' ./test/hosts
@@ -263,6 +265,7 @@ long)
 	watch_machine
 	stage 'several hosts, -race' racing_swarms
 	stage 'reference application' reference_application
+	stage endpoints endpoints
 	stage data data
 	stage 'disks, migration' beside migration disks
 	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside nemesis racing_host other_builds

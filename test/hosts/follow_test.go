@@ -22,7 +22,7 @@ import (
 
 const (
 	followNet   = "follow"
-	followShare = 40 // the default; a full run makes 200 changes
+	followShare = 20 // the default; a full run makes 200 changes
 )
 
 // TestNoStaleEndpoints checks that DNS names, virtual IPs and the routing mesh follow the replicated state.
