@@ -44,7 +44,7 @@ func TestDataPathOnAUsersNetwork(t *testing.T) {
 			f.eventually(c[1]+" on "+c[0], func() string {
 				r := f.try(c[0], c[1])
 				text := strings.Join(strings.Fields(r.out+r.err), " ")
-				if strings.Contains(text, "10.236.2.0/24 overlaps 10.236.2.128/25, an address, route or name server of "+c[2]) && strings.Contains(text, "another --subnet") {
+				if strings.Contains(text, "10.236.2.0/24 overlaps 10.236.2.128/25, an address, route or name server of "+c[2]) && strings.Contains(text, "a new network") {
 					return ""
 				}
 				return text

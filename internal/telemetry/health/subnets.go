@@ -16,5 +16,5 @@ func OverlapRemedy(network string, ingress bool) string {
 	if ingress {
 		return "run 'skep network renumber " + network + "' on a manager"
 	}
-	return "remove the network and create it again, with another --subnet or none"
+	return "if its containers need those machines, move their services to a new network, as by renaming it in the stack's file"
 }
