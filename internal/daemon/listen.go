@@ -151,6 +151,11 @@ func listenContainerd(c *Config, log *slog.Logger) net.Listener {
 	if _, err := exec.LookPath("containerd"); err == nil {
 		return nil // containerd may only be stopped for a moment
 	}
+	for _, dir := range []string{"/etc", "/lib"} {
+		if info, err := os.Stat(dir + "/systemd/system/docker.service"); err == nil && info.Mode().IsRegular() { // not masked
+			return nil // a Docker with a containerd of its own would use this socket in its place
+		}
+	}
 	l, err := listenUnix(containerdSocket, rootOnly, log)
 	if errdefs.IsConflict(err) {
 		return nil
