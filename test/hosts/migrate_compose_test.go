@@ -57,7 +57,8 @@ func startProjects(d *dockerHosts) {
 }
 
 func moveProjects(d *dockerHosts) {
-	d.shows("skep migrate run root@a", "unit shop.service uses skep from now on", "unit blog.service is restarted", "skep serves.")
+	d.shows("skep migrate run deploy@a", "unit wrapped.service is restarted",
+		"unit shop.service uses skep from now on", "unit blog.service is restarted", "skep serves.")
 	projectsServe(d, "skep")
 	d.shows("unset SKEP_HOST; skep context show; skep run --rm --pull never unused:1 echo copied", "skep-a", "copied")
 	d.on("a", "! nft list table ip docker-bridges")
@@ -69,8 +70,10 @@ func moveProjects(d *dockerHosts) {
 
 // returnProjects shows that an undo ends although a container cannot start. Docker has lost those of blog to its unit.
 func returnProjects(d *dockerHosts) {
-	d.on("a", "rmdir /etc/picky; docker create --name late busybox true")
-	d.fails("skep migrate undo root@a", "container late was created after the move", "container picky: ", "The migration is undone")
+	d.on("a", "rmdir /etc/picky; docker create --name late busybox true; "+
+		"echo 'services: {app: {environment: [V=2]}}' | docker compose -f /etc/project/compose.yml -f - -p shop up -d")
+	d.fails("skep migrate undo deploy@a", "container late was created after the move", "shop-app-1 was changed after the move",
+		"container picky: ", "The migration is undone")
 	projectsServe(d, "Docker")
 	d.awaits("a", "docker inspect -f {{.State.Status}} hasty; find /etc/systemd/system -name 'skep-*.conf'", "running")
 	d.shows("unset SKEP_HOST; skep context show", "default")
@@ -91,4 +94,5 @@ func rebootProjects(d *dockerHosts) {
 	d.shows("skep migrate finish root@a", "Keep Docker's packages", "blog.service, shop.service")
 	reboot()
 	projectsServe(d, "skep")
+	d.on("a", "! test -e /run/containerd/containerd.sock") // Docker would take it for containerd's
 }

@@ -113,6 +113,13 @@ func (h *host) login(ctx context.Context) (err error) {
 	return err
 }
 
+// admitUser lets a context of the login's user reach the daemon.
+func (h *host) admitUser(ctx context.Context) error {
+	_, err := h.step(ctx, "admit", h.user)
+	h.root.Expire()
+	return err
+}
+
 // close closes the connections to the daemon.
 func (h *host) close() {
 	if h.api != nil {

@@ -21,9 +21,7 @@ func (a *adder) apply(ctx context.Context) error {
 			a.say("%s: skep %s is installed", m, m.build.Version)
 		}
 		if m.needsAdmission() {
-			_, err := m.step(ctx, "admit", m.user)
-			m.root.Expire()
-			return err
+			return m.admitUser(ctx)
 		}
 		return nil
 	})

@@ -79,6 +79,14 @@ func (l *Login) OpenPorts(ctx context.Context, dataPort uint32, peers []netip.Ad
 	return err
 }
 
+// AdmitUser adds the user of a login to the group of the daemon's socket, which a context needs.
+func AdmitUser(ctx context.Context, l *Login) error {
+	if !l.host.sudo || l.host.inGroup {
+		return nil
+	}
+	return l.host.admitUser(ctx)
+}
+
 // Check returns an error unless there is something to install for all hosts.
 func (p Packages) Check(ctx context.Context, on []*Login) error {
 	return p.forEach(ctx, on, func(*release, *member) error { return nil })

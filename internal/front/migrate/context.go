@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
 // ContextWriter writes the context for skep. endpoints has those of the nodes by their ids, and is empty without a swarm.
@@ -21,7 +23,7 @@ func (m *migration) confirmRun(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.say("%s", line)
+	m.say("%s A user with sudo joins the group of skep's socket.", line)
 	m.contextWriter = write
 	return m.Confirm(ctx)
 }
@@ -32,6 +34,9 @@ func (w ContextWriter) write(ctx context.Context, manager *node, nodes []*node) 
 	endpoints := map[string]string{}
 	for _, n := range nodes {
 		got, err := n.Skep().Info(ctx, client.InfoOptions{})
+		if err == nil {
+			err = hosts.AdmitUser(ctx, n.Login)
+		}
 		if err != nil {
 			return about("node", n.Name, err)
 		}

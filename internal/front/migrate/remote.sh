@@ -48,7 +48,20 @@ leftovers() {
 units() {
 	shown=$(systemctl show --all -p Id,ActiveState,SubState,InvocationID,Requires,Requisite,BindsTo,PartOf,Wants \
 		-p TriggeredBy,ExecStartPre,ExecStart,ExecStop,ExecStopPost -- "$@")
-	printf '%s\n' "$shown" | sed 's/^/unit=/'
+	set -f
+	printf '%s\n' "$shown" | while IFS= read -r line; do
+		printf 'unit=%s\n' "$line"
+		case $line in
+		Exec*) for word in ${line#*"argv[]="}; do script_lines "${line%%=*}" "$word"; done ;;
+		esac
+	done
+}
+
+# script_lines PROPERTY WORD: if the word names a script, prints its lines about Docker as further commands of a unit.
+script_lines() {
+	[ -f "$2" ] || return 0
+	[ "${2##*.}" = sh ] || head -c 2 -- "$2" | grep -q '#!' || return 0
+	head -c 65536 -- "$2" | sed -n "/^[[:space:]]*#/d; /docker/s/^[[:space:]]*/unit=$1=; /p" | awk 1
 }
 
 # state ROOT: writes a manager's files to standard output. They may change meanwhile; the reader checks what it gets.

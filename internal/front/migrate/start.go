@@ -18,6 +18,7 @@ const (
 	composeService   = "com.docker.compose.service"
 	composeOneOff    = "com.docker.compose.oneoff"
 	composeImage     = "com.docker.compose.image"
+	composeHash      = "com.docker.compose.config-hash"
 	composeDependsOn = "com.docker.compose.depends_on" // SERVICE[:CONDITION[:RESTART]],…
 )
 

@@ -26,7 +26,8 @@ func Undo(ctx context.Context, o Options) error {
 	if err := m.planUndo(ctx); err != nil {
 		return withHint(ctx, err, unchanged)
 	}
-	m.say("skep leaves its swarm and removes all its containers. Docker starts with the services that it had, and the data as it is now.")
+	m.say("skep leaves its swarm and removes all its containers. Docker starts with the services, containers and images that it had,\n" +
+		"and the data as it is now.")
 	m.reportDropped(ctx)
 	if err := m.Confirm(ctx); err != nil {
 		return err
@@ -42,13 +43,18 @@ func (m *migration) reportDropped(ctx context.Context) {
 	for _, n := range only(m.present(), (*node).serves) {
 		list, _ := n.Skep().ContainerList(ctx, client.ContainerListOptions{All: true})
 		for _, c := range list.Items {
-			isSame := func(old container.InspectResponse) bool { return slices.Contains(c.Names, old.Name) }
-			if c.Labels[cluster.LabelTaskID] == "" && !slices.ContainsFunc(n.Containers, isSame) {
-				m.say("%s: container %s was created after the move, and is removed.", n.Name, strings.TrimPrefix(cmp.Or(c.Names...), "/"))
+			name := strings.TrimPrefix(cmp.Or(c.Names...), "/")
+			i := slices.IndexFunc(n.Containers, func(old container.InspectResponse) bool { return slices.Contains(c.Names, old.Name) })
+			switch {
+			case c.Labels[cluster.LabelTaskID] != "":
+			case i < 0:
+				m.say("%s: container %s was created after the move, and is removed.", n.Name, name)
+			case c.Labels[composeHash] != n.Containers[i].Config.Labels[composeHash]:
+				m.say("%s: container %s was changed after the move, and gets its old settings.", n.Name, name)
 			}
 		}
 	}
-	if m.Swarm == nil || !m.hasServed() {
+	if m.Swarm == nil || !m.managers()[0].serves() {
 		return
 	}
 	list, err := m.managers()[0].Skep().ServiceList(ctx, client.ServiceListOptions{})
@@ -236,10 +242,9 @@ func (m *migration) clearSkep(ctx context.Context, n *node) error {
 	own, err := api.VolumeList(ctx, client.VolumeListOptions{})
 	var names []string
 	for _, v := range only(own.Items, onDisk) {
-		if !isAnonymous(v.Name) {
-			names = append(names, v.Name)
-		}
+		names = append(names, v.Name)
 	}
+	slices.SortStableFunc(names, func(a, b string) int { return len(a) - len(b) }) // anonymous ones last
 	if len(names) > 0 {
 		m.say("%s: these volumes were made in skep, and stay there: %s", n.Name, strings.Join(names, ", "))
 	}

@@ -11,7 +11,7 @@ import (
 type unit map[string]string
 
 var (
-	dockerCommand = regexp.MustCompile(`(\]=|bin/|[;&|] |-c |exec )docker(-compose)? `)
+	dockerCommand = regexp.MustCompile(`(\]=|bin/|[;&|] |-c |exec |sudo )docker(-compose)? `)
 	dockerRun     = regexp.MustCompile(`docker (container )?run `)
 	namedOrBrief  = regexp.MustCompile(` --(name|rm)\b`)
 	volumeRemoval = regexp.MustCompile(`compose [^;&|]*\bdown [^;&|]*\B(-v|--volumes)\b`)
@@ -35,7 +35,7 @@ func parseUnits(lines []string) (units []unit) {
 func (u unit) name() string { return u["Id"] }
 
 func (u unit) commands() string {
-	return u["ExecStartPre"] + u["ExecStart"] + u["ExecStop"] + u["ExecStopPost"]
+	return strings.Join([]string{u["ExecStartPre"], u["ExecStart"], u["ExecStop"], u["ExecStopPost"]}, " ")
 }
 
 // dependsOnDocker reports whether one of the properties lists a unit of Docker.

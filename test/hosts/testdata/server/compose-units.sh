@@ -33,5 +33,8 @@ unit() {
 }
 unit shop -d Type=oneshot RemainAfterExit=yes
 unit blog '' Restart=always
+# Only its script shows that this unit uses Docker.
+printf '%s\n' '#!/bin/sh' '  docker version' 'exec sleep 1d' >/etc/project/start
+printf '%s\n' '[Service]' 'ExecStart=/bin/sh /etc/project/start' >/etc/systemd/system/wrapped.service
 systemctl daemon-reload
-systemctl start shop.service blog.service
+systemctl start shop.service blog.service wrapped.service
