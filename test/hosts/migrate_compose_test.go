@@ -77,6 +77,7 @@ func returnProjects(d *dockerHosts) {
 	projectsServe(d, "Docker")
 	d.awaits("a", "docker inspect -f {{.State.Status}} hasty; find /etc/systemd/system -name 'skep-*.conf'", "running")
 	d.shows("unset SKEP_HOST; skep context show", "default")
+	d.shows("skep -H ssh://root@a version -f {{.Server.Platform.Name}}", "skep") // both engines run
 	d.on("a", "docker rm -f picky hasty")
 }
 

@@ -131,7 +131,7 @@ func (r *tutorial) addNodes(l *laptop) {
 	l.sh(add + " --email second@example.com")
 	l.shows("skep service inspect skep-gateway", "second@example.com")
 	l.sh("skep service update -d --constraint-add node.hostname==none skep-gateway")
-	l.fails(add+" --email second@example.com", "the gateway does not run")
+	l.fails("skep node add ssh://root@c", "the gateway does not run")
 	l.sh("skep gateway enable --constraint ''")
 }
 
