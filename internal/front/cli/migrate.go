@@ -24,7 +24,7 @@ const (
 
 The first argument must be a manager. The other nodes are reached at their swarm
 addresses, as the same user. List any node that needs another address or user. Log in as
-root, or as a user who may use sudo without a password.`
+root, or as a user who may use sudo.`
 
 	migrateRunHelp = `Install skep beside Docker, and copy images and plugins while Docker serves. Then stop
 Docker on all hosts, start everything with skep, and wait until it serves. Volumes are
