@@ -13,7 +13,7 @@ ifdef SIGNING_KEY
 # dash and zsh do not expand the tilde in SIGNING_KEY=~/FILE.
 override SIGNING_KEY := $(patsubst ~/%,$(HOME)/%,$(SIGNING_KEY))
 export SIGNING_KEY
-LDFLAGS += -X github.com/skep-dev/skep/internal/front/hosts.releaseKey=$(or $(word 2,$(file <$(SIGNING_KEY).pub)),$(error $(SIGNING_KEY).pub is no SSH public key))
+LDFLAGS += -X github.com/skep-dev/skep/internal/client/hosts.releaseKey=$(or $(word 2,$(file <$(SIGNING_KEY).pub)),$(error $(SIGNING_KEY).pub is no SSH public key))
 endif
 IMAGES  ?= nginx busybox fuse3 redis-7.0 redis-8.0 cron haproxy mysql php postgres sqlite registry visualizer wordpress
 FLEET   ?= /var/lib/skep-machines
@@ -39,12 +39,9 @@ help: ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: build
-build: deps runtime ## Build bin/skep, the command line, and bin/skepd, which has the daemon; GOARCH=arm64: into bin/arm64
-	@echo "building skepd and skep, which takes some minutes the first time" >&2
-	@go build -ldflags '$(LDFLAGS)' -o $(OUT)/skepd ./cmd/skep
-	@scripts/build-client.sh -ldflags '$(LDFLAGS)' -o $(OUT)/skep
+build: ## Build bin/skep, the command line, and bin/skepd, which has the daemon; GOARCH=arm64: into bin/arm64
+	@OUT=$(OUT) GO_LDFLAGS='$(LDFLAGS)' scripts/build.sh programs
 	@echo $(COMMIT) >$(OUT)/commit
-	@ls -lh $(OUT)/skep $(OUT)/skepd | awk '{print "built " $$9 ", " $$5}'
 
 .PHONY: packages
 packages: ## Build .deb, .rpm, .tar.gz, the image skep/skep and the desktop clients into dist/: ARCHS="amd64 arm64" DESKTOP=…
@@ -56,21 +53,24 @@ release: ## The signed packages of a release: SIGNING_KEY=FILE; fails if the pro
 	@$(MAKE) --no-print-directory vuln
 	@$(MAKE) --no-print-directory packages
 
+.PHONY: check-tag
+check-tag: ## Check that a tag fits VERSION and the changelog: TAG=v1.2.0
+	@scripts/publish.sh check
+
+.PHONY: publish
+publish: ## Make the release of a tag and publish it on GitHub: TAG=v1.2.0 SIGNING_KEY=FILE
+	@DIST=$(DIST) scripts/publish.sh
+
 .PHONY: deps
 deps: ## Install the packages a build needs, if they are missing
 	@scripts/deps.sh
 
 .PHONY: runtime
-runtime: deps ## Build the runtime parts that are embedded: shim, runc, restic, whoami, registry, gateway, licences
-	@scripts/toolchain.sh check
-	@scripts/build-runtime.sh
-	@scripts/build-restic.sh
-	@scripts/build-whoami.sh
-	@scripts/build-servers.sh
-	@scripts/build-licenses.sh
+runtime: ## Build the runtime parts that are embedded: shim, runc, restic, whoami, registry, gateway, licences
+	@scripts/build.sh runtime
 
 .PHONY: demo
-demo: build ## Start a swarm of five hosts here, with a service on it
+demo: ## Build skep, and start a swarm of five hosts here with a service on it, as root
 	@SKEP_MACHINES=$(FLEET) scripts/demo.sh
 
 .PHONY: demo-down
@@ -97,7 +97,7 @@ test: ## What CI runs, as root: check, then every feature on real containers and
 	@scripts/test.sh all
 
 .PHONY: test-one
-test-one: ## One test as root, after building what is stale: T=TestStack, in PKG=./test/hosts
+test-one: ## One test of any package, after building what it needs: T=TestStack
 	@scripts/test.sh one
 
 .PHONY: test-long
@@ -114,17 +114,17 @@ test-vm: build images ## Stock Debian guests in QEMU, as root: one alone (PART=o
 	@test/vm/$(or $(PART),one).sh
 
 .PHONY: nemesis
-nemesis: build ## Nightly: break a swarm's hosts while it is used, as root: TIME=30m; SKEP_SEED replays a run
-	@SKEP_NEMESIS=$(or $(TIME),30m) go test -v -count=1 -timeout 0 -run '^TestNemesis$$' ./test/hosts
+nemesis: build ## Break a swarm's hosts while it is used, as root: TIME=30m; SKEP_SEED replays a run
+	@SKEP_NEMESIS=$(or $(TIME),30m) go test -v -count=1 -timeout 0 -run '^TestNemesis$$' ./test/hosts/nemesis
 
 .PHONY: transcripts
 transcripts: build images ## Docker's transcripts and every flag, typed at several hosts
 	@go test -count=1 -timeout 40m ./test/transcripts/...
 
 .PHONY: dockerfiles
-dockerfiles: build images ## What BuildKit's own daemon makes of the tests' Dockerfiles, written down anew
+dockerfiles: build images ## What BuildKit's own daemon makes of the tests' Dockerfiles, recorded again
 	@scripts/buildkit.sh .cache/buildkit
-	@go test -count=1 -run '^TestDockerfiles$$' ./test/hosts -buildkit $(CURDIR)/.cache/buildkit
+	@go test -count=1 -run '^TestDockerfiles$$' ./test/hosts/builds -buildkit $(CURDIR)/.cache/buildkit
 
 .PHONY: images
 images: build ## Build the images of real software that the tests use, as root
@@ -132,7 +132,7 @@ images: build ## Build the images of real software that the tests use, as root
 	@images/build.sh $(IMAGES)
 
 .PHONY: bench
-bench: ## Measure and write the tables of docs/benchmarks.md and the README; NAME=scheduler measures one, NAME=list lists them
+bench: ## Measure and write the tables of docs/reference/benchmarks.md and the README; NAME=scheduler measures one, NAME=list lists them
 	@bench/run.sh $(NAME)
 
 .PHONY: vuln

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -62,14 +61,10 @@ func commands(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	if err := write(b.work, "stack.yml", "services: {web: {image: "+imageName+", ports: ['80']}}\n"); err != nil {
-		return err
-	}
 	return b.each(ctx, func(_ int, s *side) error {
 		for _, c := range []struct{ name, line, want string }{
 			{"version", "version", "Server:"},
 			{"stack-ls", "stack ls", "SERVICES"},
-			{"stack-config", "stack config -c " + filepath.Join(b.work, "stack.yml"), "services:"},
 			{"ps", "ps", "CONTAINER ID"},
 			{"ps-500", "ps -a", "Created"},
 			{"service-ls-1k", "service ls", "service0999"},

@@ -347,10 +347,14 @@ func write(dir, name, content string) error {
 
 // linkBuildx puts Docker's builder into the configuration of its command line, which looks for it there.
 func (b *bench) linkBuildx() error {
+	return b.linkPlugin(filepath.Join(b.work, "peer", "bin", "docker-buildx"))
+}
+
+// linkPlugin does the same for any plugin.
+func (b *bench) linkPlugin(program string) error {
 	if b.peer == nil || b.peer.daemon == "" {
 		return nil
 	}
-	plugins := filepath.Join(b.peer.root, "config", "cli-plugins")
-	return errors.Join(os.MkdirAll(plugins, 0o755), os.RemoveAll(filepath.Join(plugins, "docker-buildx")),
-		os.Symlink(filepath.Join(b.work, "peer", "bin", "docker-buildx"), filepath.Join(plugins, "docker-buildx")))
+	link := filepath.Join(b.peer.root, "config", "cli-plugins", filepath.Base(program))
+	return errors.Join(os.MkdirAll(filepath.Dir(link), 0o755), os.RemoveAll(link), os.Symlink(program, link))
 }

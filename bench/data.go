@@ -276,7 +276,12 @@ func (h *host) daemonMemory() (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	status, err := os.ReadFile(filepath.Join(root, "proc", strings.TrimSpace(string(pid)), "status"))
+	return anonymousMemory(filepath.Join(root, "proc", strings.TrimSpace(string(pid))))
+}
+
+// anonymousMemory returns the anonymous memory in MB of the process with that directory in /proc.
+func anonymousMemory(process string) (float64, error) {
+	status, err := os.ReadFile(filepath.Join(process, "status"))
 	if err != nil {
 		return 0, err
 	}

@@ -16,9 +16,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
 	"github.com/skep-dev/skep/internal/gateway/proxy"
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 const (

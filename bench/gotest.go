@@ -33,7 +33,7 @@ func scheduler(ctx context.Context, b *bench) error {
 			{"scheduler-1k-nodes-100k-tasks", "1k_nodes,_1k_services_of_100"},
 			{"scheduler-10k-nodes-1M-tasks", "10k_nodes,_10k_services_of_100"},
 		} {
-			out, err := gotest(ctx, "-run", "^$", "-bench", "^BenchmarkPlan$/^"+c.bench+"$", "-cpu", "1", "./internal/manager/schedule")
+			out, err := gotest(ctx, "-run", "^$", "-bench", "^BenchmarkPlan$/^"+c.bench+"$", "-cpu", "1", "./internal/manager/services/schedule")
 			if err != nil {
 				return err
 			}

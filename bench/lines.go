@@ -1,6 +1,6 @@
 package main
 
-// line is a line of the table in docs/benchmarks.md.
+// line is a line of the table in docs/reference/benchmarks.md.
 type line struct {
 	text    string
 	name    string   // the measurement; empty: text is the title of the lines that follow
@@ -25,7 +25,6 @@ var lines = []line{
 	{text: "Build of five steps, and again from the cache", name: "builds", figures: []string{"build-cold", "build-cached"}},
 	{text: "Build with 10,000 new files, and again", name: "builds", figures: []string{"build-10k-files", "build-10k-files-again"}},
 	{text: "CPU time of the commands `version`, `ps` and `run -d`", name: "commands", figures: []string{"version", "ps", "run-d"}},
-	{text: "CPU time of `stack config`", name: "commands", figures: []string{"stack-config"}},
 	{text: "The API does not answer while the daemon restarts", name: "restart", figures: []string{"restart-silent"}},
 
 	{text: "Services"},
@@ -60,6 +59,15 @@ var lines = []line{
 	{text: "A changed line until three nodes serve it", name: "deploy", figures: []string{"deploy-changed-line"}},
 	{text: "An image of 100 MB runs on a second node", name: "deploy", figures: []string{"deploy-second-node"}},
 	{text: "The first of ten nodes sends it", name: "deploy", figures: []string{"deploy-first-holder-sends"}},
+
+	{text: "Compose projects"},
+	{text: "20 services are up, and the command has ended", name: "compose", figures: []string{"compose-up", "compose-command"}},
+	{text: "All requests of an unchanged deploy with a folder of 900 MB", name: "compose", figures: []string{"compose-sent-unchanged-900MB"},
+		beside: "with 10 MB:", other: "compose-sent-unchanged-10MB"},
+	{text: "Peak memory of the client that uploads this folder", name: "compose", figures: []string{"compose-memory-client-900MB"},
+		beside: "with 10 MB:", other: "compose-memory-client-10MB"},
+	{text: "Peak memory of the daemon", name: "compose", figures: []string{"compose-memory-daemon-900MB"},
+		beside: "with 10 MB:", other: "compose-memory-daemon-10MB"},
 
 	{text: "A volume of 1 GB"},
 	{text: "Moved to another worker, until its service runs there", name: "data", figures: []string{"data-move"}},
@@ -112,5 +120,5 @@ var lines = []line{
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
 	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, "data": 3,
-	"installation": 3, "copies": 5, "deploy": 5, // and one of the others
+	"installation": 3, "copies": 5, "deploy": 5, "compose": 5, // and one of the others
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# run.sh [NAME]: runs one measurement, or all that the table in docs/benchmarks.md needs and writes
+# run.sh [NAME]: runs one measurement, or all that the table in docs/reference/benchmarks.md needs and writes
 # that table and the README's; `list` lists them. Called by `make bench`.
 #
 # The peers are Docker, etcd, HAProxy and nginx from the packages of Debian 13 and Traefik from conda-forge,
@@ -54,6 +54,7 @@ scripts/pack-image.sh "$root" "$work/image.tar" 2026-01-01T00:00:00Z "$(dpkg --p
 if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway && $name != data ]] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
 	bench/peer.sh "$work/peer"
 fi
+[[ -n ${PEER:-} || -n $name && $name != compose ]] || scripts/build-clients.sh
 if [ -z "$name" ] || [ "$name" = gateway ]; then
 	bench/peer.sh "$work/proxies" proxies
 	# Debian has no Traefik.

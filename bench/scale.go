@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -63,7 +62,7 @@ func scale(ctx context.Context, b *bench) error {
 	if os.Getenv("SIZES") != "" {
 		return nil
 	}
-	return drawGrowth(filepath.Join("docs", "scale.svg"), all)
+	return drawGrowth("docs/reference/scale.svg", all)
 }
 
 // drawGrowth plots the cost of each step relative to the smallest swarm, on logarithmic axes. The dashed line

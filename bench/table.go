@@ -45,7 +45,7 @@ func table(ctx context.Context, out io.Writer) error {
 	if len(errs) > 0 || os.Getenv("PEER") != "" {
 		return errors.Join(errs...)
 	}
-	return errors.Join(replaceTable("docs/benchmarks.md", all), replaceTable("README.md", headlines))
+	return errors.Join(replaceTable("docs/reference/benchmarks.md", all), replaceTable("README.md", headlines))
 }
 
 // markdown returns the table of all lines whose measurements have run, and that of the headlines.

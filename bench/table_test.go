@@ -38,7 +38,7 @@ func TestTheReadmeHasTheFiguresOfTheTable(t *testing.T) {
 		}
 		return string(generatedTable.Find(text))
 	}
-	all, headlines := table("../docs/benchmarks.md"), table("../README.md")
+	all, headlines := table("../docs/reference/benchmarks.md"), table("../README.md")
 	for _, l := range lines {
 		_, cells, _ := strings.Cut(headlines, "\n| "+l.text+" |")
 		cells, _, _ = strings.Cut(cells, "\n")

@@ -7,7 +7,7 @@ set -eu
 cd "$(dirname "$0")/.."
 embed=internal/licenses/bin
 key=$(cat go.mod third_party/*/go.mod scripts/build-licenses.sh internal/licenses/collect/*.go \
-	internal/front/dashboard/libraries/LICENSE.* LICENSE | sha256sum | cut -c1-12)-$(go env GOVERSION)
+	internal/client/dashboard/libraries/LICENSE.* LICENSE | sha256sum | cut -c1-12)-$(go env GOVERSION)
 if [ -s "$embed/licenses.gz" ] && [ "$(cat "$embed/key" 2>/dev/null)" = "$key" ]; then
 	exit 0
 fi
@@ -39,7 +39,7 @@ modules() {
 	done
 	# runc is linked with the two libraries; tini is the init of --init.
 	for library in xterm uPlot; do # of the dashboard
-		printf '%s\t%s\n' "$library" "$PWD/internal/front/dashboard/libraries/LICENSE.$library"
+		printf '%s\t%s\n' "$library" "$PWD/internal/client/dashboard/libraries/LICENSE.$library"
 	done
 	for package in libseccomp-dev libc6-dev tini; do
 		printf '%s (Debian)\t%s\n' "$package" "/usr/share/doc/$package/copyright"

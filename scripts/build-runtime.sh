@@ -26,7 +26,7 @@ build() {
 }
 
 # runc is built from a copy of its pinned module with our patch on it (see
-# docs/design/containers.md), with runc's own requirements.
+# docs/internals/design/containers.md), with runc's own requirements.
 build_runc() {
 	src=$PWD/.cache/runc-$arch
 	patch=$PWD/third_party/runc/seccomp-program.patch

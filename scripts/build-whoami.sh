@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 embed=internal/embedded/$(go env GOARCH)/whoami
-version=$(cat cmd/whoami/main.go internal/whoami/server/server.go scripts/build-whoami.sh scripts/pack-image.sh | sha256sum | cut -c1-12)
+version=$(cat cmd/whoami/main.go internal/node/image/whoami/server/server.go scripts/build-whoami.sh scripts/pack-image.sh | sha256sum | cut -c1-12)
 version="$version-$(go env GOVERSION)-$(go env GOARCH)"
 if [ -s "$embed/whoami.tar.gz" ] && [ "$(cat "$embed/version" 2>/dev/null)" = "$version" ]; then
 	exit 0

@@ -1,9 +1,9 @@
 #!/bin/sh
-# Copies the libraries of the dashboard from npm to internal/front/dashboard/libraries, where they
+# Copies the libraries of the dashboard from npm to internal/client/dashboard/libraries, where they
 # are part of the repository: a build needs no npm. package.json there names their versions, and
 # package-lock.json their hashes. Run it after changing a version.
 set -eu
-cd "$(dirname "$0")/../internal/front/dashboard/libraries"
+cd "$(dirname "$0")/../internal/client/dashboard/libraries"
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 cp package.json package-lock.json "$tmp"

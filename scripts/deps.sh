@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the Debian packages that a build needs; with "check", "test" or "vm" also those of these targets,
-# with "packages" those of `make packages`, with "amd64" or "arm64" the compiler for another
+# Installs the Debian packages that a build needs; with "demo", "check", "test", "vm", "packages" or
+# "publish" also those of these targets, with "amd64" or "arm64" the compiler for another
 # machine of that architecture. Does nothing, and needs no network, if they are there. With
 # INSTALL=no it only names them.
 set -eu
@@ -15,6 +15,7 @@ want_static() { # want_static PACKAGE COMMAND: containers have no libraries for 
 }
 
 want gcc gcc
+want git git # it applies the patch of runc
 want libc6-dev /usr/include/stdio.h
 want libseccomp-dev /usr/include/seccomp.h
 want pkg-config pkg-config
@@ -31,13 +32,14 @@ arm64)
 	want libc6-dev-arm64-cross /usr/aarch64-linux-gnu/lib/libc.a
 	;;
 esac
+[ "${1:-}" != demo ] || want curl curl
+[ "${1:-}" != publish ] || want gh gh
 if [ "${1:-}" = packages ]; then
 	want_static busybox-static busybox
 	want binutils ar
 	want openssh-client ssh-keygen
 fi
 if [ "${1:-}" = check ] || [ "${1:-}" = test ]; then
-	want git git
 	want shellcheck shellcheck
 	want nodejs node
 	want npm npm
@@ -69,8 +71,11 @@ if [ "${1:-}" = test ]; then
 	want rsync rsync
 	want sudo sudo
 	want tcsh tcsh
+	want zsh zsh
+	want fish fish
 	want systemd /lib/systemd/systemd
 	want attr getfattr
+	want e2fsprogs /sbin/mkfs.ext4
 	# The tests run it in namespaces of their own; this machine is to keep its firewall.
 	if [ -d /run/systemd/system ] && ! command -v firewalld >/dev/null 2>&1; then
 		systemctl mask firewalld.service

@@ -1,7 +1,15 @@
 #!/usr/bin/env bash
-# lint.sh format|scripts|javascript: checks the files of one language that git does not ignore, also new ones.
+# lint.sh format|scripts|javascript|workflows: checks the files of one language that git does not ignore, also new ones.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+# Without a clone, as in an unpacked archive, an empty repository lets git list the files.
+if [ ! -e .git ]; then
+	GIT_DIR=$(mktemp -d)
+	trap 'rm -rf "$GIT_DIR"' EXIT
+	export GIT_DIR GIT_WORK_TREE=$PWD
+	git init -q
+fi
 
 # files PATTERN… prints the files that match.
 files() {
@@ -42,4 +50,9 @@ javascript() {
 		xargs -d '\n' "$NODE_PATH/.bin/eslint" --max-warnings 0 --config test/tools/eslint.config.cjs
 }
 
-"$1"
+workflows() { "$(go -C test/tools tool -n actionlint)" .github/workflows/*.yml; }
+
+case ${1:-} in
+format | scripts | javascript | workflows) "$1" ;;
+*) echo "usage: $0 format|scripts|javascript|workflows" >&2 && exit 2 ;;
+esac

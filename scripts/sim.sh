@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Plays the control plane through faults (docs/testing.md). SEED=n plays that seed
+# Plays the control plane through faults (docs/internals/testing.md). SEED=n plays that seed
 # of each simulation again and tells what happened; SEEDS=n plays so many, one in
 # twenty of them with whole hosts.
 set -euo pipefail

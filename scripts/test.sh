@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # test.sh quick|check|all|one|long: runs the stages of a target of the Makefile, the cheapest first, until one fails.
-# It ends with the slowest tests and the time of each stage. docs/testing.md describes the targets.
+# It ends with the slowest tests, the time of each stage and the tests that were skipped. docs/internals/testing.md
+# describes the targets.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -9,12 +10,26 @@ refuse() {
 	exit 1
 }
 
+need_root() { [ "$(id -u)" = 0 ] || refuse "These tests run containers and need root. 'make quick' and 'make check' do not."; }
+
+# need_everything refuses a machine on which tests would be skipped for what no target can install.
+need_everything() {
+	local commit
+	command -v micromamba >/dev/null || refuse "This run allows no skipped test, and micromamba is not installed. See CONTRIBUTING.md."
+	while read -r commit; do
+		git cat-file -e "$commit^{commit}" 2>/dev/null ||
+			refuse "This run allows no skipped test, and the git history lacks the release $commit. Use a full clone."
+	done <test/hosts/fixtures/releases/testdata/commits
+}
+
 case $1 in
-all | one | long) [ "$(id -u)" = 0 ] || refuse "These tests run containers and need root. 'make quick' and 'make check' do not." ;;&
+all | long) need_root ;;&
+long) export SKEP_STRICT=1 ;;&
+all | long) [ -z "${SKEP_STRICT:-}" ] || need_everything ;;
 one) [ -n "${T:-}" ] || refuse "Name a test: make test-one T=TestStack" ;;
 esac
 
-work=$(mktemp -d)
+work=$(mktemp -d) running=start began=0
 trap finish EXIT
 trap 'exit 130' INT TERM
 export GORACE=atexit_sleep_ms=0 # or each program with the race detector waits a second at its end
@@ -49,6 +64,7 @@ finish() {
 			printf '\nNothing left on the machine.\n'
 		fi
 	fi
+	[ $code != 0 ] || skipped || code=1
 	rm -rf "$work"
 	exit $code
 }
@@ -64,13 +80,24 @@ slowest() {
 	}'
 }
 
+# skipped prints the tests that no stage has run, with their reasons.
+skipped() {
+	compgen -G "$work/*.json" >/dev/null || return 0
+	echo
+	cat "$work"/*.json | go run ./test/skips
+}
+
 gotestsum() { "$(go -C test/tools tool -n gotestsum)" "$@"; }
 
 # gotest ARGUMENT…: go test, which prints a line for each package and the output of failed tests.
 gotest() {
 	gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped \
-		--jsonfile-timing-events "$(mktemp "$work/XXXX.json")" -- "$@"
+		--jsonfile "$(mktemp "$work/XXXX.json")" -- "$@"
 }
+
+# on_hosts ARGUMENT…: go test for the packages below test/hosts. All start at once, since the harness limits how many of
+# their tests run.
+on_hosts() { gotest -count=1 -p 32 "$@" ./test/hosts/...; }
 
 # submake TARGET…: make, without its messages about directories.
 submake() { make --no-print-directory "$@"; }
@@ -90,6 +117,7 @@ lint() {
 	stage format scripts/lint.sh format
 	stage shellcheck scripts/lint.sh scripts
 	stage JavaScript scripts/lint.sh javascript
+	stage workflows scripts/lint.sh workflows
 	stage vet vet
 	stage staticcheck staticcheck
 }
@@ -108,7 +136,7 @@ unit() {
 # root_packages prints the packages whose tests need root or the built programs, and one host only.
 root_packages() {
 	go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... |
-		awk '/internal\/testenv|\/namespacetest/ && $1 !~ /test\/(hosts|transcripts)$/ {print $1}'
+		awk '/internal\/testenv|\/namespacetest/ && $1 !~ /test\/(hosts|transcripts)(\/|$)/ {print $1}'
 }
 
 one_host() {
@@ -127,7 +155,7 @@ racing_host() {
 # prepare builds what the tests on real parts use, unless it is up to date.
 prepare() {
 	stage programs submake build
-	stage images submake images
+	stage images submake --assume-old=build images
 	stage clients scripts/build-clients.sh
 	stage 'programs of conda-forge' scripts/conda-programs.sh
 	stage "Debian 12's Docker" unpack_docker bookworm
@@ -144,7 +172,7 @@ migration() {
 	for store in classic containerd; do SKEP_DOCKER=forky SKEP_DOCKER_STORE=$store migrate_tests; done
 }
 
-migrate_tests() { gotest -count=1 -timeout 40m -run '^TestMigrate' ./test/hosts; }
+migrate_tests() { gotest -count=1 -timeout 40m -run '^TestMigrate' ./test/hosts/migration; }
 
 # set_up installs Debian's packages. It also links the parts of .cache that take minutes to build, and do not change
 # with the sources of skep, to a directory that all clones of the user share.
@@ -176,7 +204,7 @@ racing_swarms() {
 	cp bin/skep "$dir"
 	CGO_ENABLED=1 go build -race -o "$dir/skepd" ./cmd/skep
 	SKEP_BIN=$dir/skep GORACE="$GORACE exitcode=0 log_path=$work/race" \
-		gotest -count=1 -timeout 30m -parallel 3 -run "^Test($tests)\$" ./test/hosts || code=$?
+		on_hosts -timeout 30m -parallel 3 -run "^Test($tests)\$" || code=$?
 	# A report begins with the two accesses, each with its stack, innermost function first.
 	find "$work" -name 'race.*' -exec cat {} + | awk -v known="$known" '
 		/^WARNING: DATA RACE/ {report = ""; ours = 1}
@@ -197,15 +225,36 @@ beside() {
 	}
 } 3>&1
 
-nemesis() { gotest -count=1 -timeout 0 -run '^TestNemesis$' ./test/hosts; }
+nemesis() { gotest -count=1 -timeout 0 -run '^TestNemesis$' ./test/hosts/nemesis; }
 
-# one_test NAME PACKAGE: runs a test, and fails also if it is skipped or does not exist.
+# packages_of NAME prints the directories that have a test of that name, which may be followed by /SUBTEST. If $PKG
+# is set, it looks only in and below that directory.
+packages_of() {
+	local below=${PKG:-bench cmd internal test}
+	# shellcheck disable=SC2086 # a list
+	grep -rlE --include='*_test.go' --exclude-dir=testdata "^func (${1%%/*})\(" ${below%/...} |
+		xargs -r dirname | sort -u | sed -E 's|^(\./)?|./|'
+}
+
+# one_test NAME DIRECTORY…: runs a test, and fails also if it is skipped or does not exist.
 one_test() {
-	go test -v -count=1 -timeout 60m -run "^${1//\//\$/^}\$" "$2" | tee "$work/output"
-	if ! grep -qE -e "--- PASS: (${1// /_}) " "$work/output"; then
-		echo "No test $1 has run in $2. PKG=./DIRECTORY names another package." >&2
-		return 1
+	local dir
+	for dir in "${@:2}"; do
+		go -C "$dir" test -v -count=1 -timeout 60m -run "^${1//\//\$/^}\$" . | tee -a "$work/output"
+	done
+	grep -qE -e "--- PASS: (${1// /_}) " "$work/output" || refuse "No test $1 has run in ${*:2}."
+}
+
+# one runs the test $T in each package that has it. It builds programs and images only for tests on real parts.
+one() {
+	local dirs
+	mapfile -t dirs < <(packages_of "$T")
+	[ ${#dirs[@]} != 0 ] || refuse "No package has a test $T."
+	if [[ ${dirs[*]} != ./bench* ]] && go list -deps -test "${dirs[@]}" | grep '/internal/testenv$' >/dev/null && [ "$(id -u)" = 0 ]; then
+		set_up
+		prepare
 	fi
+	stage "$T" one_test "$T" "${dirs[@]}"
 }
 
 # other_builds tests the embedded programs of the other architecture, the desktop clients, `go install`, and the upgrades from all releases.
@@ -216,22 +265,26 @@ other_builds() {
 	gotest -count=1 ./internal/embedded
 	GOOS=darwin go vet ./cmd/desktop
 	GOOS=windows go vet ./cmd/desktop
-	SKEP_LONG=1 gotest -count=1 -timeout 40m -run '^Test(Upgrade|GoInstall)$' ./test/hosts
+	SKEP_LONG=1 on_hosts -timeout 40m -run '^Test(Upgrade|GoInstall)$'
 }
 
 # reference_application takes the reference application through the full numbers of restarts and updates.
 reference_application() {
-	SKEP_LONG=1 gotest -count=1 -timeout 30m -run '^TestLedger' ./test/hosts
+	SKEP_LONG=1 on_hosts -timeout 30m -run '^TestLedger'
 }
 
-endpoints() { SKEP_CHANGES=100 gotest -count=1 -timeout 30m -run '^TestNoStaleEndpoints$' ./test/hosts; }
+endpoints() { SKEP_CHANGES=100 on_hosts -timeout 30m -run '^TestNoStaleEndpoints$'; }
 
 # data takes databases through twenty backups and moves, and cuts the power at every step.
 data() {
-	SKEP_LONG=1 gotest -count=1 -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|OrdinaryCommandsKeepEveryRow|PowerCutsLoseNoData)$' ./test/hosts
+	SKEP_LONG=1 on_hosts -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|OrdinaryCommandsKeepEveryRow|PowerCutsLoseNoData)$'
 }
 
-disks() { SKEP_LONG=1 gotest -count=1 -timeout 60m -run '^TestDisksNeverFill$' ./test/hosts; }
+disks() { SKEP_LONG=1 on_hosts -timeout 60m -run '^TestDisksNeverFill$'; }
+
+incidents() { SKEP_LONG=1 gotest -count=1 -timeout 30m -parallel 8 ./test/hosts/incidents; }
+
+applications() { SKEP_LONG=1 on_hosts -timeout 30m -run '^TestComposeApplications$'; }
 
 case $1 in
 quick)
@@ -252,13 +305,9 @@ all)
 	watch_machine
 	stage transcripts gotest -count=1 -timeout 20m ./test/transcripts
 	stage 'one host, nemesis' beside nemesis one_host
-	stage 'several hosts' gotest -count=1 -timeout 40m -skip '^TestNemesis$' ./test/hosts
+	stage 'several hosts' on_hosts -timeout 65m -skip '^TestNemesis$'
 	;;
-one)
-	set_up
-	prepare
-	stage "$T" one_test "$T" "${PKG:-./test/hosts}"
-	;;
+one) one ;;
 long)
 	set_up
 	prepare
@@ -266,7 +315,9 @@ long)
 	stage 'several hosts, -race' racing_swarms
 	stage 'reference application' reference_application
 	stage endpoints endpoints
+	stage incidents incidents
 	stage data data
+	stage 'Compose applications' applications
 	stage 'disks, migration' beside migration disks
 	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside nemesis racing_host other_builds
 	;;

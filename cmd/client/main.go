@@ -7,9 +7,8 @@ import (
 	"context"
 	"os"
 
-	"github.com/skep-dev/skep/internal/front/cli"
-	"github.com/skep-dev/skep/internal/front/stack"
-	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/client/cli"
+	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/version"
 )
@@ -20,5 +19,5 @@ func main() {
 	os.Exit(cli.Run(context.Background(), cli.Invocation{
 		Name: cli.NameOf(os.Args[0]), Args: os.Args[1:],
 		Version: build.Version, Commit: build.Commit, Built: build.Time,
-	}.Stubs(stack.Lists, stack.WithoutBuilds(reader.Read))))
+	}.Stubs(stack.Lists, stack.WithoutFiles)))
 }

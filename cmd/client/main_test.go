@@ -10,8 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -104,9 +102,9 @@ func TestStacksAreListedAlike(t *testing.T) {
 	}
 }
 
-// TestComposeFilesAreReadAlike: the patch of the small program's schema library changes no result.
+// TestComposeFilesAreReadAlike: the small program passes the commands that read Compose files to the full one.
 func TestComposeFilesAreReadAlike(t *testing.T) {
-	small, full := copyAlone(t), testenv.Program(t, "skepd")
+	small, full := testenv.Program(t, "skep"), testenv.Program(t, "skepd")
 	t.Chdir(t.TempDir())
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	t.Setenv("DOCKER_HOST", "unix://"+filepath.Join(t.TempDir(), "none.sock"))
@@ -128,19 +126,6 @@ func TestComposeFilesAreReadAlike(t *testing.T) {
 		if diff := cmp.Diff(runAs(t, full, "skep", "stack "+line), got); diff != "" || !strings.Contains(got, want) {
 			t.Errorf("stack %s printed\n%s\nwant %q in it, and no difference (-full +small):\n%s", line, got, want, diff)
 		}
-	}
-}
-
-// TestNoSchemaIsCompiledAtTheStart: without its patch, the schema library makes 21,000 allocations in every command.
-func TestNoSchemaIsCompiledAtTheStart(t *testing.T) {
-	t.Setenv("GODEBUG", "inittrace=1")
-	trace := runAs(t, testenv.Program(t, "skep"), "skep", "--version")
-	found := regexp.MustCompile(`init github.com/santhosh-tekuri/jsonschema/v6 .* (\d+) allocs`).FindStringSubmatch(trace)
-	if found == nil {
-		t.Fatalf("the schema library is not in the trace:\n%s", trace)
-	}
-	if allocations, _ := strconv.Atoi(found[1]); allocations > 1000 {
-		t.Errorf("%s, want at most 1,000", found[0])
 	}
 }
 
@@ -187,6 +172,7 @@ func TestClientStaysSmall(t *testing.T) {
 		for _, heavy := range []string{
 			"github.com/moby/buildkit/", "github.com/containerd/containerd/", "github.com/hashicorp/", "github.com/google/nftables", "github.com/vishvananda/",
 			"github.com/skep-dev/skep/internal/node/", "github.com/skep-dev/skep/internal/manager/",
+			"github.com/compose-spec/", "github.com/santhosh-tekuri/jsonschema/",
 		} {
 			if strings.HasPrefix(name, heavy) {
 				t.Errorf("the client links %s, want it left out", name)

@@ -7,15 +7,15 @@ import (
 	"os"
 	"strings"
 
-	_ "github.com/docker/cli/cli/command/stack" // docker's group, which stack.Extend changes
+	_ "github.com/docker/cli/cli/command/stack" // docker's group, which gets skep's commands
 	"github.com/spf13/cobra"
 
-	"github.com/skep-dev/skep/internal/front/cli"
-	"github.com/skep-dev/skep/internal/front/cli/builder"
-	"github.com/skep-dev/skep/internal/front/dashboard"
-	"github.com/skep-dev/skep/internal/front/stack"
-	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
-	"github.com/skep-dev/skep/internal/front/top"
+	"github.com/skep-dev/skep/internal/client/cli"
+	"github.com/skep-dev/skep/internal/client/cli/builder"
+	"github.com/skep-dev/skep/internal/client/dashboard"
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/client/top"
 	"github.com/skep-dev/skep/internal/licenses"
 	"github.com/skep-dev/skep/internal/version"
 )
@@ -26,7 +26,7 @@ func main() {
 		Name: cli.NameOf(strings.TrimSuffix(os.Args[0], ".exe")), Args: os.Args[1:],
 		Version: build.Version, Commit: build.Commit, Built: build.Time,
 		Extra:  []func() *cobra.Command{licenses.Command},
-		Stacks: stack.Extend(reader.Read, builder.ForStacks{}),
+		Stacks: stack.Commands(reader.Read, builder.ForStacks{}),
 		Build:  builder.Command, Dashboard: dashboard.Command(reader.Read), Page: top.Run,
 	}))
 }

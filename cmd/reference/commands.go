@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/skep-dev/skep/internal/front/cli"
+	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 )
 
 // command is a command that docker does not have.
@@ -119,7 +119,7 @@ type refusal struct {
 // refusals groups the refused commands and flags by reason.
 func refusals() (all []*refusal) {
 	byReason := map[string]*refusal{}
-	for _, r := range cli.Refused() {
+	for _, r := range dockerlib.Refused() {
 		if byReason[r.Why] == nil {
 			byReason[r.Why] = &refusal{Reason: r.Why}
 			all = append(all, byReason[r.Why])

@@ -10,14 +10,17 @@ import (
 	"path/filepath"
 	"strings"
 	"text/template"
+	"time"
 
 	"github.com/skep-dev/skep/internal/api/fieldsupport"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
+	"github.com/skep-dev/skep/internal/apiserver/metrics"
+	"github.com/skep-dev/skep/internal/client/cli"
+	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/commandtree"
 	"github.com/skep-dev/skep/internal/daemon"
-	"github.com/skep-dev/skep/internal/front/cli"
-	"github.com/skep-dev/skep/internal/front/httpapi"
-	"github.com/skep-dev/skep/internal/front/metrics"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // dir has the generated pages, below the root of the repository.
@@ -53,12 +56,14 @@ type tables struct {
 	Commands           []command
 	Flags              []*addedFlag
 	Refused            []*refusal
+	Problems           []health.Rule
+	ComposeFields      []reader.Fields
 }
 
 // render returns every page by its file's name.
 func render() (map[string][]byte, error) {
 	t := tables{
-		Settings: daemon.Settings(), Labels: labels.All(),
+		Settings: daemon.Settings(), Labels: labels.All(), ComposeFields: reader.FieldTable(), Problems: health.Rules(),
 		Limits: httpapi.Limits(), MinAPI: httpapi.MinAPIVersion, MaxAPI: httpapi.MaxAPIVersion,
 		Metrics: metrics.Metrics(), Container: fieldsupport.Container(), Service: fieldsupport.Service(), Refused: refusals(),
 	}
@@ -80,7 +85,7 @@ func render() (map[string][]byte, error) {
 
 	all, err := template.New("").Funcs(template.FuncMap{
 		"cell": cell, "join": strings.Join, "noun": noun, "word": placeholder, "usage": usage,
-		"settingDefault": settingDefault, "settingUsage": settingUsage,
+		"settingDefault": settingDefault, "settingUsage": settingUsage, "delay": delay,
 	}).ParseFS(templates, "pages/*.md")
 	if err != nil {
 		return nil, err
@@ -99,6 +104,15 @@ func render() (map[string][]byte, error) {
 // cell formats a text for a table cell.
 func cell(text string) string {
 	return strings.ReplaceAll(strings.Join(strings.Fields(text), " "), "|", `\|`)
+}
+
+// delay returns how long a problem lasts before it is sent, unless the swarm sets another time.
+func delay(r health.Rule) string {
+	d := max(r.Delay.Of(health.DefaultDelay), r.MinDelay)
+	if d < time.Minute {
+		return fmt.Sprintf("%g s", d.Seconds())
+	}
+	return fmt.Sprintf("%g min", d.Minutes())
 }
 
 // noun returns the kind of object that a label applies to, without the article and the flag that sets it.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gateway/certs"
-	"github.com/skep-dev/skep/internal/gateway/feed"
 	"github.com/skep-dev/skep/internal/gateway/proxy"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 // runGateway serves the routes that the daemon of the node provides, until ctx ends and the open requests are

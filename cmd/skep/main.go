@@ -10,8 +10,8 @@ import (
 	"runtime"
 	"slices"
 
+	"github.com/skep-dev/skep/internal/client/cli"
 	"github.com/skep-dev/skep/internal/commandtree"
-	"github.com/skep-dev/skep/internal/front/cli"
 	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/version"
 )

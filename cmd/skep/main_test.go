@@ -184,7 +184,7 @@ func (h *host) importBusybox(t *testing.T) {
 	t.Helper()
 	program, err := os.ReadFile("/bin/busybox")
 	if err != nil {
-		t.Skip("SKIPPED: busybox-static is not installed: ", err)
+		testenv.Missing(t, "busybox-static is not installed: %v", err)
 	}
 	var layer bytes.Buffer
 	w := tar.NewWriter(&layer)

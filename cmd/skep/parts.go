@@ -1,12 +1,12 @@
 package main
 
 import (
+	"github.com/skep-dev/skep/internal/node/image/whoami"
+	"github.com/skep-dev/skep/internal/node/image/whoami/server"
 	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/node/runtime/logger"
 	"github.com/skep-dev/skep/internal/node/runtime/pid1"
 	"github.com/skep-dev/skep/internal/node/runtime/shim"
-	"github.com/skep-dev/skep/internal/whoami"
-	"github.com/skep-dev/skep/internal/whoami/server"
 )
 
 // parts maps the names of the runtime's programs, and of the one in skep/whoami, to their main functions. A

@@ -1,34 +1,16 @@
 package cluster
 
 import (
-	"cmp"
 	"time"
 )
 
-// Problem is something that is wrong with a service, a node or the swarm, in words for its operator.
-type Problem struct {
-	Kind string // see docs/alerts.md
-	// Name is that of the service, the node, the backup target or the receiver.
-	Name      string
-	ServiceID string `json:",omitempty"`
-	Stack     string `json:",omitempty"`
-	NodeID    string `json:",omitempty"`
-	Title     string
-	Reason    string
-	Advice    string // what to do
-	Since     time.Time
-}
-
-// Key identifies a problem for as long as it lasts.
-func (p *Problem) Key() string { return p.Kind + "/" + cmp.Or(p.ServiceID, p.NodeID, p.Name) }
-
-// Alert is a problem that has lasted long enough to be reported. Package alert writes it.
+// Alert is a problem that has lasted long enough to be reported. Package notify writes it.
 type Alert struct {
 	ID string
 	Meta
 	Problem
 	Ended time.Time `json:",omitzero"`
-	// Cause is the id of the alert of a lost node that stands for this one.
+	// Cause is the id of the alert that stands for this one.
 	Cause string `json:",omitempty"`
 	// Deliveries has the delivery state for each receiver that gets this alert, by the receiver's id.
 	Deliveries map[string]Delivery `json:",omitempty"`
@@ -144,8 +126,9 @@ type AlertStatus struct {
 	Problem
 	State AlertState
 	Ended time.Time `json:",omitzero"`
-	// Cause is the name of the lost node whose alert stands for this one.
-	Cause string `json:",omitempty"`
+	// Cause is the Name, and CauseKind the Kind, of the alert that stands for this one.
+	Cause     string `json:",omitempty"`
+	CauseKind string `json:",omitempty"`
 }
 
 // AlertList is the answer of GET /skep/alerts. Resolved alerts come last, the newest first.

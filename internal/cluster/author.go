@@ -185,3 +185,10 @@ func Squatter(name string, object, service map[string]string) *Author {
 
 // MayMount reports whether containers may mount a path of a host.
 func (r *ClientRights) MayMount(path string) bool { return slices.Contains(r.HostPaths, path) }
+
+// HostnameSpoofs reports whether a task's expanded hostname could be taken for a name of another stack, or for one
+// outside the swarm, in a network that its author does not own. That takes an author who is limited to a part of the
+// swarm, and a hostname with a dot (a domain) or an underscore (STACK_NAME) that is not clearly of the author's stacks.
+func (a *Author) HostnameSpoofs(hostname string, networkLabels map[string]string) bool {
+	return a.Scoped() && !a.Owns(networkLabels) && strings.ContainsAny(hostname, "._") && !a.SurelyNames(hostname)
+}

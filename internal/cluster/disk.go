@@ -16,6 +16,8 @@ const KindDisk = "disk"
 type DiskQuery struct {
 	// Details asks for NodeDisk.Details, for which the node reads all directories of its volumes.
 	Details bool
+	// Paths asks for NodeDisk.Exists.
+	Paths []string `cbor:",omitempty"`
 }
 
 // NodeDisk describes the file system with a node's data. GET /skep/disks returns one for each node. Sizes are in bytes.
@@ -29,6 +31,8 @@ type NodeDisk struct {
 	Free int64
 	// Details is nil unless the request has details=1.
 	Details *DiskDetails `json:",omitempty"`
+	// Exists says for each of DiskQuery.Paths whether the node has it. A node of 1.1 leaves it empty.
+	Exists []bool `json:",omitempty"`
 }
 
 // DiskDetails says what takes the space on a node.

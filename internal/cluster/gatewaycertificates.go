@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // CertificateSettings are the part of the GatewaySettings about ordering certificates.

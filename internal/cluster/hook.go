@@ -14,6 +14,8 @@ type Hook struct {
 	// credentials. Until then all loops work with the old spec. Next is nil for a command after an update.
 	Next     *swarm.ServiceSpec `json:",omitempty"`
 	NextAuth string             `json:",omitempty"`
+	// Initial means that the service is new, and gets no tasks until the command has succeeded. Next equals its spec.
+	Initial bool `json:",omitempty"`
 	// PostDue means that the post-update command of the previous update has not started yet.
 	PostDue bool `json:",omitempty"`
 	Since   time.Time
@@ -27,6 +29,9 @@ type Hook struct {
 
 // Before reports whether an update waits for the command. h may be nil.
 func (h *Hook) Before() bool { return h != nil && h.Next != nil }
+
+// BeforeFirstTask reports whether a new service waits for the command. h may be nil.
+func (h *Hook) BeforeFirstTask() bool { return h != nil && h.Initial }
 
 // Cancel returns the hook that is left if the update that waits for h is given up: the post-update command of the
 // previous update if that is still due, and otherwise nil. It does not change h.
@@ -77,10 +82,12 @@ func HookUnplaced(message string) bool {
 // HookWaits reports whether the message of an update status is from Hook.Waiting.
 func HookWaits(message string) bool { return strings.HasPrefix(message, hookWaits) }
 
-// HookJob marks a service that runs the Hook of another one.
+// HookJob marks a service that runs the Hook or a one-off command of another one.
 type HookJob struct {
 	Service string // id
 	Timeout time.Duration
+	// Renewed is when the attached client of a one-off command last renewed it. It is zero for all other jobs.
+	Renewed time.Time `json:",omitzero"`
 }
 
 // Written returns the spec that was written last, and its registry credentials. It differs from Spec while an

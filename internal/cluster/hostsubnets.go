@@ -55,7 +55,7 @@ func (c *Cluster) AvoidedSubnets() []netip.Prefix {
 
 // searchOrder returns the ranges in which a free subnet is looked for. DefaultPool is not searched from its start,
 // where clouds have name servers and subnets that a host reaches by its default route, and so cannot report.
-// docs/design/host-networks.md says why 10.236.0.0/15 is first.
+// docs/internals/design/host-networks.md says why 10.236.0.0/15 is first.
 func searchOrder(pools []netip.Prefix) []netip.Prefix {
 	i := slices.Index(pools, DefaultPool())
 	if i < 0 {

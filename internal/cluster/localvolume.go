@@ -16,7 +16,7 @@ import (
 )
 
 // LocalVolume is the record of a volume on the disks of nodes. Nodes report Copies, which are all that they have under
-// its name. Packages placement, schedule and backup write the other fields.
+// its name. Packages moves, schedule and backup write the other fields.
 type LocalVolume struct {
 	Name string
 	Meta

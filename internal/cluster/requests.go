@@ -23,3 +23,13 @@ type RequestSummary struct {
 	// of the gateway's histogram, or the last bound negated if the requests took longer than that.
 	Median, P95, P99 time.Duration
 }
+
+// RequestCounts are the requests by which a site is judged. Failed is the part of Requests that got a status of 5xx or
+// no answer. Gateways limit what each client adds, so the counts are lower than those of a RequestSummary.
+type RequestCounts struct{ Requests, Failed uint64 }
+
+// Add adds other to c.
+func (c *RequestCounts) Add(other RequestCounts) {
+	c.Requests += other.Requests
+	c.Failed += other.Failed
+}

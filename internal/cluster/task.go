@@ -94,6 +94,10 @@ type Status struct {
 // `service ps` does not show Message.
 const WaitsFor = "waits for "
 
+// LastCheck precedes the output of the health check at the end of the Message of an unhealthy task. The API shows it in the
+// task's error, to clients that may read logs. It is not in Err, because events and alerts quote that.
+const LastCheck = "; last check: "
+
 // Outcome returns the state of the task without regard to its volumes.
 func (s Status) Outcome() State {
 	if s.Ended != 0 {

@@ -44,7 +44,19 @@ func VolumeName(source string, s *Service, t *Task, n *Node) string {
 	if !strings.Contains(source, "{{") {
 		return source
 	}
-	const unknown = "\x00" // a name that contains it fails ValidVolumeName below
+	if name := ExpandForTask(source, s, t, n); ValidVolumeName(name) {
+		return name
+	}
+	return ""
+}
+
+// ExpandForTask expands a template as the node of a task does. It returns "" if that fails, or if n is nil and the result
+// depends on the node.
+func ExpandForTask(source string, s *Service, t *Task, n *Node) string {
+	if !strings.Contains(source, "{{") {
+		return source
+	}
+	const unknown = "\x00"
 	var data template.Task
 	data.Service.ID, data.Service.Name, data.Service.Labels = s.ID, s.Spec.Name, s.Spec.Labels
 	data.Node.ID, data.Node.Hostname, data.Task.ID, data.Task.Name = unknown, unknown, unknown, unknown
@@ -62,7 +74,7 @@ func VolumeName(source string, s *Service, t *Task, n *Node) string {
 		return ""
 	}
 	name, err := parsed.Expand(&data)
-	if err != nil || !ValidVolumeName(name) {
+	if err != nil || strings.Contains(name, unknown) {
 		return ""
 	}
 	return name

@@ -6,7 +6,7 @@ import (
 )
 
 // Transfer gives volumes that belong together new data on one node: a move or a restore. Package schedule selects and
-// checks the node, and package placement does the rest.
+// checks the node, and package moves does the rest.
 type Transfer struct {
 	ID string
 	Meta

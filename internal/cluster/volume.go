@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 )
 
-// Volume is a cluster volume of a CSI plugin. Users write Spec. Package volumes writes the other
+// Volume is a cluster volume of a CSI plugin. Users write Spec. Package clustervolumes writes the other
 // fields.
 type Volume struct {
 	ID string

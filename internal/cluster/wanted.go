@@ -187,6 +187,13 @@ type Endpoint struct {
 	Names     []string // DNS names: task name, container name, and aliases of a container outside of services
 	// Serving means that load balancers send new connections to it.
 	Serving bool
+	// Unready means that the task should serve but does not. The names of its service lead the task to itself.
+	Unready bool `json:",omitempty"`
+	// Fallback means that the task has started but is not healthy yet, and gets the connections to its service while no task
+	// serves. It is only set for services of stacks, and not in the ingress network.
+	Fallback bool `json:",omitempty"`
+	// Hostname is a DNS name of the task, unless it is another name in the network.
+	Hostname string `json:",omitempty"`
 	// PortOffset is that of its node.
 	PortOffset uint16 `json:",omitempty"`
 	// RoutedPorts are the TCP ports to which the gateway sends requests. They are only set in the ingress network.

@@ -3,18 +3,18 @@
 package commandtree
 
 import (
-	_ "github.com/docker/cli/cli/command/stack" // docker's group, which stack.Extend changes
+	_ "github.com/docker/cli/cli/command/stack" // docker's group, which gets skep's commands
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/client/cli"
+	"github.com/skep-dev/skep/internal/client/cli/builder"
+	"github.com/skep-dev/skep/internal/client/dashboard"
+	"github.com/skep-dev/skep/internal/client/registry"
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/client/top"
 	"github.com/skep-dev/skep/internal/daemon"
-	"github.com/skep-dev/skep/internal/front/cli"
-	"github.com/skep-dev/skep/internal/front/cli/builder"
-	"github.com/skep-dev/skep/internal/front/dashboard"
-	"github.com/skep-dev/skep/internal/front/registry"
-	"github.com/skep-dev/skep/internal/front/stack"
-	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
-	"github.com/skep-dev/skep/internal/front/top"
-	"github.com/skep-dev/skep/internal/install"
+	"github.com/skep-dev/skep/internal/daemon/install"
 	"github.com/skep-dev/skep/internal/licenses"
 	"github.com/skep-dev/skep/internal/machine"
 )
@@ -26,7 +26,7 @@ func All(name string) cli.Invocation {
 		Extra: []func() *cobra.Command{daemon.Command, machine.Command, install.InstallCommand, licenses.Command,
 			func() *cobra.Command { return install.UninstallCommand(cli.DefaultHost, daemon.Clear) },
 			func() *cobra.Command { return install.PackageCommand(daemon.Clear) }},
-		Stacks:   stack.Extend(reader.Read, builder.ForStacks{}),
+		Stacks:   stack.Commands(reader.Read, builder.ForStacks{}),
 		Registry: registry.Command, Dashboard: dashboard.Command(reader.Read), Build: builder.Command, Page: top.Run,
 	}
 }

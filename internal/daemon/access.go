@@ -10,14 +10,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skep-dev/skep/internal/apiserver/access/audit"
+	"github.com/skep-dev/skep/internal/apiserver/access/authz"
+	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
+	"github.com/skep-dev/skep/internal/apiserver/access/remote"
+	"github.com/skep-dev/skep/internal/apiserver/access/sockets"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/front/access/audit"
-	"github.com/skep-dev/skep/internal/front/access/authz"
-	"github.com/skep-dev/skep/internal/front/access/listeners"
-	"github.com/skep-dev/skep/internal/front/access/remote"
-	"github.com/skep-dev/skep/internal/front/access/sockets"
-	"github.com/skep-dev/skep/internal/front/httpapi"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 

@@ -1,7 +1,7 @@
 package daemon
 
 import (
-	"github.com/skep-dev/skep/internal/front/httpapi"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 

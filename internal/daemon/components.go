@@ -17,8 +17,6 @@ import (
 	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/build"
-	"github.com/skep-dev/skep/internal/node/csi"
-	"github.com/skep-dev/skep/internal/node/dataserver"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
@@ -26,17 +24,19 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/image/share"
+	"github.com/skep-dev/skep/internal/node/image/whoami"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/node/network/pool"
 	"github.com/skep-dev/skep/internal/node/plugin"
 	"github.com/skep-dev/skep/internal/node/reclaim"
 	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/node/volume/csi"
+	"github.com/skep-dev/skep/internal/node/volume/dataserver"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
-	"github.com/skep-dev/skep/internal/whoami"
 )
 
 // components are the parts of the daemon that run containers on this host.
@@ -71,14 +71,12 @@ type components struct {
 	csiMounts    *csi.Mounts
 }
 
-// warnings returns the host's current problems for `info`. It checks the firewall and devices
-// again, because users may just have fixed them.
-func (r *components) warnings() []string {
+// recheck updates the conditions about the firewall, devices and plugins, because users may just have fixed them.
+func (r *components) recheck() {
 	r.networks.LookAtFirewall()
 	_, bad := r.host.Devices()
 	r.health.Replace(health.BadDevice, bad)
 	r.reportPlugins()
-	return r.health.Warnings()
 }
 
 // close closes the components in the reverse order of their creation.
@@ -175,7 +173,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 func (r *components) openImages(c *Config, conf engine.Config, log *slog.Logger) {
 	r.images = image.New(image.Config{
 		Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,
-		IngestDir: conf.Layers.IngestDir, Built: func(id string) { r.stores.Hold(id); r.disk.Wake() },
+		IngestDir: conf.Layers.IngestDir, Built: func(id string) { r.stores.Hold(id); r.disk.Wake() }, Held: r.stores.Held,
 		Needed:   func(ctx context.Context, refs []string) ([]string, error) { return r.share.Needed(ctx, refs) },
 		Insecure: c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image, feedserver.Image},
 		Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages,

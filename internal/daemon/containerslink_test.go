@@ -70,7 +70,7 @@ func TestDockerFindsNoLink(t *testing.T) {
 // beforeDocker runs the command that `skep install` makes systemd run before dockerd, with other paths.
 func beforeDocker(t *testing.T, run, at string) {
 	t.Helper()
-	unit, err := os.ReadFile("../install/docker.conf")
+	unit, err := os.ReadFile("install/docker.conf")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,21 +12,22 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
-	"time"
 
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/front/doctor"
-	"github.com/skep-dev/skep/internal/front/httpapi"
+	"github.com/skep-dev/skep/internal/apiserver/doctor"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/gctune"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
+	"github.com/skep-dev/skep/internal/node/image/whoami"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/version"
-	"github.com/skep-dev/skep/internal/whoami"
 )
 
 // Command returns `skep daemon`.
@@ -152,12 +153,13 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	c := l.current.Load()
 	managers := httpapi.NewManagerListener()
 	node := swarmNode(l, host, parts, managers, log)
-	hostDoctor := &doctor.Doctor{Host: parts.host, Health: parts.health, DataRoot: c.DataRoot, MTU: c.MTU, Member: node,
+	hostDoctor := &doctor.Doctor{Host: parts.host, Health: parts.health, MTU: c.MTU, Member: node,
 		Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook, UnlimitedLogs: c.unlimitedLogs()}
 	group, ctx := errgroup.WithContext(ctx)
-	host.Warnings = func() []string {
-		hostDoctor.ReportOverlaps(ctx) // updates a condition that warnings then reads
-		return parts.warnings()
+	host.Problems = func(ctx context.Context) []cluster.ProblemStatus {
+		hostDoctor.ReportOverlaps(ctx)
+		parts.recheck()
+		return node.Problems(ctx)
 	}
 	// Containers that are being stopped still need their names and networks.
 	untilHalted, endNetworks := context.WithCancel(context.WithoutCancel(ctx))
@@ -202,7 +204,8 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Data: swarmData(node), Doctor: hostDoctor, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
-		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), ManagedPlugins: parts.plugins, SwarmPlugins: swarmPlugins{node},
+		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), Stacks: swarmStacks(node),
+		ManagedPlugins: parts.plugins, SwarmPlugins: swarmPlugins{node},
 		Borrowed: volume.Borrower{Store: parts.volumes},
 	}
 	limited := newClients(c, &host, node, parts, log)
@@ -228,10 +231,8 @@ func feedWatchdog(ctx context.Context, ping func(context.Context)) error {
 	for {
 		ping(ctx)
 		systemd.SdNotify(false, systemd.SdNotifyWatchdog)
-		select {
-		case <-ctx.Done():
+		if poll.Sleep(ctx, timeout/4) != nil {
 			return nil
-		case <-time.After(timeout / 4):
 		}
 	}
 }

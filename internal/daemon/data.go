@@ -12,11 +12,11 @@ import (
 
 	apibuild "github.com/moby/moby/api/types/build"
 
-	"github.com/skep-dev/skep/internal/front/httpapi"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/node/build"
-	"github.com/skep-dev/skep/internal/node/dataserver"
 	"github.com/skep-dev/skep/internal/node/engine/cgroup"
 	"github.com/skep-dev/skep/internal/node/runtime"
+	"github.com/skep-dev/skep/internal/node/volume/dataserver"
 	"github.com/skep-dev/skep/internal/node/volume/still"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/volumedata/restic"

@@ -73,5 +73,5 @@ func (s swarmDisks) ask(ctx context.Context, n *cluster.Node, q cluster.DiskQuer
 		return d, err
 	}
 	err = json.Unmarshal(raw, &d)
-	return cluster.NodeDisk{Size: d.Size, Free: d.Free, Details: d.Details}, err
+	return cluster.NodeDisk{Size: d.Size, Free: d.Free, Details: d.Details, Exists: d.Exists}, err
 }

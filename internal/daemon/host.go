@@ -15,10 +15,10 @@ import (
 	"github.com/google/uuid"
 	"github.com/moby/moby/api/types/system"
 
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
-	"github.com/skep-dev/skep/internal/front/httpapi"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/version"
 )
 
@@ -36,7 +36,7 @@ func hostFacts(c *Config, log *slog.Logger) (httpapi.Host, error) {
 		log.Warn("SELinux is not enabled on this host: containers run without labels")
 	}
 	info.SELinux = info.SELinux && c.SELinux
-	info.CDIDirs, info.Generic, info.Plugins = c.CDIDirs, generic, plugins.New(plugins.DockerDirs())
+	info.CDIDirs, info.Generic, info.Plugins = c.CDIDirs, generic, pluginclient.New(pluginclient.DockerDirs())
 	id, err := engineID(filepath.Join(c.DataRoot, "engine-id"))
 	if err != nil {
 		return httpapi.Host{}, err

@@ -19,7 +19,7 @@ func TestExecRootIsInMemory(t *testing.T) {
 	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	if is, err := inMemory(dir); is || err != nil {
-		t.Skipf("SKIPPED: the directory for temporary files is in memory itself (%v)", err)
+		t.Skipf("the directory for temporary files is in memory itself (%v)", err)
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	var log bytes.Buffer

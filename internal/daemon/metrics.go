@@ -6,8 +6,9 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/skep-dev/skep/internal/front/httpapi"
-	"github.com/skep-dev/skep/internal/front/metrics"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
+	"github.com/skep-dev/skep/internal/apiserver/metrics"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -24,6 +25,13 @@ func serveMetrics(ctx context.Context, addr string, host httpapi.Host, r *compon
 		Facts: metrics.Facts{
 			Version: host.Version, Commit: host.GitCommit, Architecture: host.Machine, Driver: host.Snapshotter, Kernel: host.Kernel,
 			OS: host.OS, OSVersion: host.OSVersion, ID: host.ID, CPUs: host.CPUs, Memory: host.Memory,
+		},
+		Problems: func(ctx context.Context) ([]cluster.ProblemStatus, error) {
+			api, err := node.Alerts()
+			if err != nil {
+				return nil, err
+			}
+			return api.Problems(ctx)
 		},
 		Measured: r.measured, Health: r.health, Containers: r.engine, Events: r.events, Member: node, Log: log.With("component", "metrics"),
 	}

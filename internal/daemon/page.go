@@ -13,11 +13,11 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/front/access"
-	"github.com/skep-dev/skep/internal/front/access/listeners"
-	"github.com/skep-dev/skep/internal/front/access/remote"
-	"github.com/skep-dev/skep/internal/front/dashboard"
-	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/apiserver/access"
+	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
+	"github.com/skep-dev/skep/internal/apiserver/access/remote"
+	"github.com/skep-dev/skep/internal/client/dashboard"
+	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 )
 
 // pages has the API clients of the dashboard. Each has the rights of a user that has signed in.

@@ -10,13 +10,13 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/node/csi"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/plugin"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
+	"github.com/skep-dev/skep/internal/node/volume/csi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -55,7 +55,7 @@ func (r *components) usersOfPlugin(records *record.Store, name string) (currentU
 		currentUsers = append(currentUsers, "task "+task)
 	}
 	for _, rec := range records.All() {
-		if rec.State.Running() && plugins.SameName(rec.HostConfig.LogConfig.Type, name) {
+		if rec.State.Running() && pluginclient.SameName(rec.HostConfig.LogConfig.Type, name) {
 			currentUsers = append(currentUsers, "container "+rec.Name)
 		}
 	}
@@ -65,7 +65,7 @@ func (r *components) usersOfPlugin(records *record.Store, name string) (currentU
 // reportPlugins updates the conditions of this host's managed plugins.
 func (r *components) reportPlugins() {
 	problems := map[string]string{}
-	if spec.IsLogPlugin(r.logDriver) && !r.host.Plugins.Installed(r.logDriver, plugins.Log) {
+	if spec.IsLogPlugin(r.logDriver) && !r.host.Plugins.Installed(r.logDriver, pluginclient.Log) {
 		problems[r.logDriver] = "it is the default log driver and is not installed, so containers need --log-driver"
 	}
 	for _, p := range r.swarmPlugins.Reports() {

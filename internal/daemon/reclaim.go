@@ -124,6 +124,10 @@ func serveDisk(dir string, stores *reclaim.Stores) dispatch.StreamHandler {
 			return err
 		}
 		d := cluster.NodeDisk{Size: u.Size, Free: u.Free}
+		for _, path := range q.Paths {
+			_, err := os.Stat(path)
+			d.Exists = append(d.Exists, err == nil)
+		}
 		if q.Details {
 			if err := reading.LockContext(ctx); err != nil {
 				return err

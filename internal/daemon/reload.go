@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/spf13/pflag"
 
-	"github.com/skep-dev/skep/internal/front/httpapi"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 )
 
 // live has the settings of a running daemon. SIGHUP reads them again and applies those that are

@@ -20,16 +20,16 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	api "github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/apiserver/doctor"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
+	"github.com/skep-dev/skep/internal/apiserver/networks"
+	"github.com/skep-dev/skep/internal/apiserver/servicelogs"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/front/doctor"
-	"github.com/skep-dev/skep/internal/front/httpapi"
-	"github.com/skep-dev/skep/internal/front/networks"
-	"github.com/skep-dev/skep/internal/front/servicelogs"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/follow"
-	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/manager/swarmevents"
+	"github.com/skep-dev/skep/internal/manager/services/follow"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/state/swarmevents"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
@@ -54,6 +54,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull, MakeRoom: r.disk.Fetch}, Network: r.networks,
 				NodeID: nodeID, Describe: describeHost, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided,
 				Volumes: r.csiMounts, LocalVolumes: volume.Keeper{Store: r.volumes}, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
+				PortOwner: r.networks.PortOwner,
 			})
 			r.agent.Store(a)
 			return a

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/plugincalls"
+	"github.com/skep-dev/skep/internal/manager/plugins"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -26,7 +26,7 @@ const (
 // swarmPlugins implements httpapi.SwarmPlugins while node is a manager.
 type swarmPlugins struct{ node *membership.Node }
 
-func (s swarmPlugins) calls() (*plugincalls.API, error) {
+func (s swarmPlugins) calls() (*plugins.API, error) {
 	if _, err := awaitManager(s.node); err != nil {
 		return nil, err
 	}

@@ -14,6 +14,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // machines are the ELF machines of the architectures that have a directory.
@@ -29,7 +31,7 @@ func TestProgramsAreForTheirArchitecture(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(files) == 0 {
-				t.Skipf("SKIPPED: nothing was built for %s: GOARCH=%[1]s make runtime", arch)
+				t.Skipf("nothing was built for %s: GOARCH=%[1]s make runtime", arch)
 			}
 			for _, name := range files {
 				checked := check(t, name, unzip(t, os.DirFS("."), name), arch, machine)
@@ -45,7 +47,7 @@ func TestProgramsAreForTheirArchitecture(t *testing.T) {
 func TestAProgramEmbedsItsOwnArchitecture(t *testing.T) {
 	for name, files := range map[string]fs.FS{"runc.gz": Runtime(), "whoami.tar.gz": Whoami()} {
 		if _, err := fs.Stat(files, name); errors.Is(err, fs.ErrNotExist) {
-			t.Skipf("SKIPPED: this was built without %s: make runtime", name)
+			testenv.Missing(t, "this was built without %s: make runtime", name)
 		}
 		if !check(t, name, unzip(t, files, name), runtime.GOARCH, machines[runtime.GOARCH]) {
 			t.Errorf("%s has no program", name)

@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"github.com/xi2/xz"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func TestResticIsStaticAndForThisArchitecture(t *testing.T) {
 	packed, err := Restic().Open("restic.xz")
 	if err != nil {
-		t.Skipf("SKIPPED: %v: make runtime", err)
+		testenv.Missing(t, "%v: make runtime", err)
 	}
 	defer packed.Close()
 	if !check(t, "restic", unxz(t, packed), runtime.GOARCH, machines[runtime.GOARCH]) {
@@ -23,7 +25,7 @@ func TestImagesWithASharedLayerAreCompleteArchives(t *testing.T) {
 	for _, name := range []string{Registry, Gateway} {
 		archive, _, err := Image(name)
 		if err != nil {
-			t.Skipf("SKIPPED: %v", err)
+			t.Skipf("%v", err)
 		}
 		if !check(t, name+".tar", unxz(t, archive), runtime.GOARCH, machines[runtime.GOARCH]) {
 			t.Errorf("%s has no program", name)

@@ -14,6 +14,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // Kind is the interface name of IPAM plugins.
@@ -107,7 +108,7 @@ func (d Driver) Allocate(ctx context.Context, space string, s Subnet) (Subnet, [
 	given, err := netip.ParsePrefix(resp.Pool)
 	// The answer must be a proper subnet of the requested family and, if one was requested, that subnet.
 	if err != nil || given != given.Masked() || given.Bits() == 0 || given.Addr().Is6() != s.IPv6 || s.Prefix.IsValid() && given != s.Prefix {
-		return s, leases, errs.Invalidf("plugin %q gives %q for a subnet", d.Name, clip(resp.Pool))
+		return s, leases, errs.Invalidf("plugin %q gives %q for a subnet", d.Name, cmp.Or(sanitize.Cut(resp.Pool, 50), "nothing"))
 	}
 	s.Prefix, s.Pool = given, resp.PoolID
 	if gw, err := netip.ParsePrefix(resp.Data[optGateway]); err == nil && !s.Gateway.IsValid() && given.Contains(gw.Addr()) {
@@ -170,7 +171,7 @@ func (d Driver) address(ctx context.Context, s Subnet, wanted netip.Addr, option
 	if a := given.Addr(); err == nil && s.Prefix.Contains(a) && (!wanted.IsValid() || a == wanted) {
 		return a, nil
 	}
-	err = errs.Invalidf("plugin %q gives %q for an address of %s", d.Name, clip(resp.Address), s.Prefix)
+	err = errs.Invalidf("plugin %q gives %q for an address of %s", d.Name, cmp.Or(sanitize.Cut(resp.Address, 50), "nothing"), s.Prefix)
 	if given.IsValid() {
 		err = errors.Join(err, d.release(ctx, Lease{s.Pool, given.Addr()}))
 	}
@@ -205,6 +206,3 @@ func stringOrEmpty[T interface {
 	}
 	return a.String()
 }
-
-// clip shortens an invalid value from a plugin for an error message.
-func clip(s string) string { return cmp.Or(s[:min(len(s), 50)], "nothing") }

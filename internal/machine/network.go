@@ -106,10 +106,8 @@ func freeSubnet() (netip.Prefix, error) {
 // plug creates a machine's veth pair: one end is a port of the bridge, the other is eth0 in the
 // network namespace of the machine's first process.
 func (f *Fleet) plug(m *Machine, pid int) error {
-	if old, err := netlink.LinkByName(m.Link); err == nil {
-		if err := netlink.LinkDel(old); err != nil {
-			return err
-		}
+	if err := unplug(m); err != nil {
+		return err
 	}
 	br, err := netlink.LinkByName(f.Bridge)
 	if err != nil {
@@ -132,13 +130,17 @@ func (f *Fleet) plug(m *Machine, pid int) error {
 	return netlink.LinkSetUp(link)
 }
 
-// unplug deletes a machine's veth pair.
+// unplug deletes a machine's veth pair. The kernel also deletes it, with the namespace, at any time after the machine's
+// last process has ended.
 func unplug(m *Machine) error {
 	link, err := netlink.LinkByName(m.Link)
 	if err != nil {
-		return nil // it was deleted with the namespace
+		return nil // it is gone, or goes with the namespace
 	}
-	return netlink.LinkDel(link)
+	if err := netlink.LinkDel(link); !errors.Is(err, unix.ENODEV) {
+		return err
+	}
+	return nil
 }
 
 // removeNetwork removes the fleet's bridge and tables from the host.

@@ -1,5 +1,5 @@
-// Package sanitize filters control characters out of untrusted text. Names, labels and errors come from other clients
-// and hosts, and a terminal would interpret the escape sequences in them.
+// Package sanitize shortens untrusted text and filters its control characters. Names, labels and errors come from other
+// clients and hosts, and a terminal would interpret the escape sequences in them.
 package sanitize
 
 import (
@@ -25,3 +25,17 @@ func replaceControls(s string, replacement rune, allowed string) string {
 		return r
 	}, s)
 }
+
+// Cut returns at most the first n bytes of s, as valid UTF-8.
+func Cut(s string, n int) string { return strings.ToValidUTF8(s[:min(len(s), n)], "") }
+
+// Shorten returns s if it has at most n bytes, and otherwise that many with an ellipsis.
+func Shorten(s string, n int) string {
+	if len(s) <= n {
+		return s
+	}
+	return Cut(s, n) + "…"
+}
+
+// Summary returns at most the first n bytes of s as one line, with one space between words.
+func Summary(s string, n int) string { return strings.Join(strings.Fields(Cut(s, n)), " ") }

@@ -14,3 +14,16 @@ func TestControlCharactersAreFiltered(t *testing.T) {
 		}
 	}
 }
+
+func TestLongTextIsCutBetweenCharacters(t *testing.T) {
+	for _, c := range []struct{ name, got, want string }{
+		{"Cut", Cut("aüb", 2), "a"},
+		{"Shorten", Shorten("aüb", 3), "aü…"},
+		{"Shorten of what fits", Shorten("aüb", 4), "aüb"},
+		{"Summary", Summary(" a\r\n\tbü", 7), "a b"},
+	} {
+		if c.got != c.want {
+			t.Errorf("%s: %q, want %q", c.name, c.got, c.want)
+		}
+	}
+}

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // checkContainers fails the test if two containers have the same address, host port or slot. Unlike Invariants, it

@@ -8,7 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -102,7 +103,10 @@ func TestNoTaskIsReplacedAfterAFailedCommand(t *testing.T) {
 		s.Scale(h.id, 3)
 		h.deploy("3", labels.HookPre, "ok", labels.HookTimeout, "2m")
 		s.Until(3*time.Minute, "the time limit ends the command", h.failed("within 2m0s"))
-		s.Until(time.Minute, "its job is removed", func(v store.View) bool { return len(v.Services()) == 1 })
+		s.Until(time.Minute, "its task is stopped, and stays for its log", func(v store.View) bool {
+			tasks := v.TasksOf(v.Service(h.id).Hook.Job)
+			return len(v.Services()) == 2 && len(tasks) == 1 && tasks[0].Status.State.Terminal()
+		})
 		h.deploy("4", labels.HookPre, "once 1s")
 		s.Until(time.Minute, "the next update succeeds", h.done("4"))
 	})
@@ -185,5 +189,64 @@ func TestACommandThatFailsDuringARollbackIsRolledBackToo(t *testing.T) {
 			return svc.Hook == nil && h.runs(v, "") == 3 && svc.Update.State == swarm.UpdateStateRollbackCompleted &&
 				strings.Contains(svc.Update.Message, "the pre-update command has failed")
 		})
+	})
+}
+
+func TestNoTaskStartsBeforeTheFirstCommandHasSucceeded(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, _ []string) {
+		spec := Replicated("web", "ok", 3)
+		spec.UpdateConfig = &swarm.UpdateConfig{FailureAction: swarm.UpdateFailureActionRollback}
+		spec.Labels = map[string]string{labels.HookPre: "crash 5s", labels.HookOnCreate: "true"}
+		h := hookedService{s, s.Create(spec)}
+		noTask := func(v store.View) bool { return len(v.TasksOf(h.id)) == 0 }
+		s.Until(time.Minute, "the command fails", h.failed("the pre-update command has failed"))
+		s.Stays(time.Hour, "no task exists", noTask)
+		h.deploy("2", labels.HookPre, "once 30s", labels.HookOnCreate, "true")
+		s.Stays(25*time.Second, "no task exists", noTask)
+		s.Until(time.Minute, "the service runs", h.done("2"))
+	})
+}
+
+// runOneOff starts a command that does not end by itself, and returns the id of its job.
+func (h hookedService) runOneOff(mode string) string {
+	job := &cluster.Service{
+		ID: h.NewID(), Spec: slot.CommandSpec(h.id, h.View().Service(h.id).Spec, []string{"ok"}),
+		HookOf: &cluster.HookJob{Service: h.id, Timeout: cluster.OneOffTimeout},
+	}
+	job.Run(time.Now())
+	if job.Spec.Name, job.Spec.Labels[labels.OneOff] = mode, mode; mode == labels.OneOffAttached {
+		job.HookOf.Renewed = job.JobStarted
+	}
+	h.Must(store.Services.Create(job))
+	h.Until(time.Minute, "the command runs", func(v store.View) bool { return hookedService{id: job.ID}.runs(v, "") == 1 })
+	return job.ID
+}
+
+func TestAOneOffCommandOutlivesAnUpdateAndIsNeverRepeated(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, _ []string) {
+		h := newHooked(s, swarm.UpdateFailureActionPause)
+		job := h.runOneOff(labels.OneOffDetached)
+		h.deploy("2", labels.HookPre, "once 1s")
+		s.Until(2*time.Minute, "the update is complete", func(v store.View) bool { return h.runs(v, "2") == 3 })
+		task := s.View().TasksOf(job)[0]
+		if !task.Active() {
+			t.Fatal("the update has stopped the command")
+		}
+		s.Fleet.Availability(task.NodeID, swarm.NodeAvailabilityDrain)
+		s.Until(time.Minute, "the drain stops it", func(v store.View) bool { return !v.Task(task.ID).MayBeAlive() })
+		s.Stays(23*time.Hour, "it has one task", func(v store.View) bool { return len(v.TasksOf(job)) == 1 })
+		s.Until(time.Hour, "its job is removed", func(v store.View) bool { return v.Service(job) == nil })
+	})
+}
+
+func TestAOneOffCommandEndsAMinuteAfterItsClient(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
+		s.Fleet.Change(nodes[0], func(n *cluster.Node) { n.SupportedFormat = store.Format })
+		job := newHooked(s, swarm.UpdateFailureActionPause).runOneOff(labels.OneOffAttached)
+		s.StopLeader()
+		time.Sleep(time.Hour)
+		s.StartLeader()
+		s.Stays(55*time.Second, "the client has time to find the new leader", func(v store.View) bool { return v.Service(job) != nil })
+		s.Until(10*time.Second, "the job is removed", func(v store.View) bool { return v.Service(job) == nil })
 	})
 }

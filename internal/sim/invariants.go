@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Invariants returns an error if the state violates one of the rules that always apply.
@@ -127,7 +127,7 @@ func hostPorts(v store.View) error {
 	owners := map[string]string{}
 	for _, t := range v.Tasks() {
 		sv := v.SpecOf(t.ServiceID, t.SpecVersion)
-		if !t.MayBeAlive() || sv == nil || sv.Spec.EndpointSpec == nil {
+		if !t.MayBeAlive() || t.Status.State <= cluster.StateReady && t.Desired != cluster.StateRunning || sv == nil || sv.Spec.EndpointSpec == nil {
 			continue
 		}
 		for _, p := range sv.Spec.EndpointSpec.Ports {

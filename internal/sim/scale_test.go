@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 var thousands = flag.Int("thousands", 2, "how many thousand tasks the scale test runs, on a tenth as many nodes")

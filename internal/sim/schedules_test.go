@@ -8,7 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -243,5 +244,13 @@ func TestAnUpdateIsTriedOnAServiceThatIsScaledToZero(t *testing.T) {
 			})
 			s.Remove(web)
 		}
+	})
+}
+
+func TestAnOverlappingRunThatTimesOutStaysInTheHistory(t *testing.T) {
+	simulate(t, 2, func(s *Swarm, _ []string) {
+		id := s.Create(scheduled(Job("hangs", "ok", 1, 1), "* * * * *", labels.ScheduleOverlap, labels.OverlapAllow, labels.JobTimeout, "70s"))
+		time.Sleep(untilNext(time.Minute) + 100*time.Second)
+		s.Stays(time.Minute, "a run has failed", func(v store.View) bool { return slices.ContainsFunc(v.TasksOf(id), slot.TimedOut) })
 	})
 }

@@ -19,14 +19,14 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/allocate"
-	"github.com/skep-dev/skep/internal/manager/cron"
-	"github.com/skep-dev/skep/internal/manager/gc"
-	"github.com/skep-dev/skep/internal/manager/hooks"
-	"github.com/skep-dev/skep/internal/manager/rollout"
-	"github.com/skep-dev/skep/internal/manager/schedule"
-	"github.com/skep-dev/skep/internal/manager/services"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/networks/allocate"
+	"github.com/skep-dev/skep/internal/manager/services/cron"
+	"github.com/skep-dev/skep/internal/manager/services/gc"
+	"github.com/skep-dev/skep/internal/manager/services/hooks"
+	"github.com/skep-dev/skep/internal/manager/services/replicas"
+	"github.com/skep-dev/skep/internal/manager/services/rollout"
+	"github.com/skep-dev/skep/internal/manager/services/schedule"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Swarm is a swarm in the simulation.
@@ -228,7 +228,7 @@ func (s *Swarm) StartLeader() {
 	log := slog.New(slog.NewTextHandler(testWriter{s.T}, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	for _, run := range []func(context.Context) error{
 		(&allocate.Loop{Store: s.Store, Propose: propose("allocate"), Log: log}).Run,
-		(&services.Loop{Store: s.Store, Propose: propose("services"), NewID: newRandom("services").NewID, Log: log}).Run,
+		(&replicas.Loop{Store: s.Store, Propose: propose("services"), NewID: newRandom("services").NewID, Log: log}).Run,
 		(&schedule.Loop{Store: s.Store, Propose: propose("schedule"), NewID: newRandom("schedule").NewID, Log: log}).Run,
 		(&rollout.Loop{Store: s.Store, Propose: propose("rollout"), NewID: newRandom("rollout").NewID, Log: log}).Run,
 		(&cron.Loop{Store: s.Store, Propose: propose("cron"), Log: log}).Run,

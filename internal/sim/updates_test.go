@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -175,14 +175,14 @@ func TestAnUpdatePausesAtTheFirstFailureAndStaysPaused(t *testing.T) {
 		if !ok || s.View().Task(id) == nil || s.View().Task(id).Status.State != cluster.StateRejected {
 			t.Errorf("the message is %q", u.Message)
 		}
-		s.Stays(time.Minute, "paused, two old ones running", func(v store.View) bool {
+		s.Stays(time.Minute, "paused, the old ones running", func(v store.View) bool {
 			old := 0
 			for _, task := range v.TasksOf(web) {
 				if task.SpecVersion != v.Service(web).SpecVersion && task.Desired == cluster.StateRunning {
 					old++
 				}
 			}
-			return updateState(v, web) == swarm.UpdateStatePaused && old == 2
+			return updateState(v, web) == swarm.UpdateStatePaused && old == 3
 		})
 		s.Update(web, image("ok v3"))
 		s.Until(60*time.Second, "the next update finishes", func(v store.View) bool {

@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // These functions write to the store as package control does for users.
@@ -52,9 +52,7 @@ func GlobalJob(name, part string) swarm.ServiceSpec {
 func (s *Swarm) Create(spec swarm.ServiceSpec) string {
 	s.T.Helper()
 	svc := &cluster.Service{ID: s.NewID(), Spec: &spec}
-	if slot.ScheduleIn(&spec) == nil {
-		svc.Run(time.Now())
-	}
+	slot.Create(svc, time.Now())
 	s.Must(store.Services.Create(svc))
 	return svc.ID
 }
@@ -66,7 +64,9 @@ func (s *Swarm) Update(id string, change func(*swarm.ServiceSpec)) {
 		written, auth := svc.Written()
 		spec := clone(*written)
 		change(&spec)
+		old := *svc
 		slot.Update(svc, &spec, auth, time.Now())
+		slot.KeepRollbackTarget(svc, &old, s.View(), time.Now())
 	})
 }
 

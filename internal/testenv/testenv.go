@@ -11,11 +11,21 @@ import (
 	"testing"
 )
 
+// Missing skips a test because the machine lacks something that can be installed, such as a package or the git history.
+// If SKEP_STRICT is set, as in `make test-long` and the workflows, the test fails instead.
+func Missing(t testing.TB, format string, args ...any) {
+	t.Helper()
+	if os.Getenv("SKEP_STRICT") != "" {
+		t.Fatalf("SKEP_STRICT allows no skip: "+format, args...)
+	}
+	t.Skipf(format, args...)
+}
+
 // NeedRoot skips a test that needs root, for example to run containers or to create mounts and namespaces.
 func NeedRoot(t testing.TB) {
 	t.Helper()
 	if testing.Short() || os.Getuid() != 0 {
-		t.Skip("SKIPPED: needs root, and no -short")
+		t.Skip("needs root, and no -short")
 	}
 }
 
@@ -23,7 +33,7 @@ func NeedRoot(t testing.TB) {
 func Program(t testing.TB, name string) string {
 	t.Helper()
 	if testing.Short() {
-		t.Skipf("SKIPPED: needs bin/%s, and no -short", name)
+		t.Skipf("needs bin/%s, and no -short", name)
 	}
 	mod, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
@@ -31,7 +41,7 @@ func Program(t testing.TB, name string) string {
 	}
 	path := filepath.Join(filepath.Dir(strings.TrimSpace(string(mod))), "bin", name)
 	if _, err := os.Stat(path); err != nil {
-		t.Skipf("SKIPPED: %v: run `make build` first", err)
+		Missing(t, "%v: run `make build` first", err)
 	}
 	return path
 }

@@ -18,8 +18,8 @@ import (
 func source(t *testing.T) (*token.FileSet, map[string][]*ast.File) {
 	t.Helper()
 	set, all := token.NewFileSet(), map[string][]*ast.File{}
-	for _, root := range []string{"internal", "cmd", "bench"} {
-		err := filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
+	for _, dir := range []string{"internal", "cmd", "bench"} {
+		err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() || !strings.HasSuffix(p, ".go") || strings.HasSuffix(p, "_test.go") {
 				return err
 			}
@@ -40,6 +40,7 @@ func source(t *testing.T) (*token.FileSet, map[string][]*ast.File) {
 
 // TestFilesAndFunctionsAreShort allows files of 600 lines and functions of 80.
 func TestFilesAndFunctionsAreShort(t *testing.T) {
+	t.Chdir(root)
 	set, all := source(t)
 	for _, files := range all {
 		for _, f := range files {
@@ -71,9 +72,10 @@ var walkers = []string{"internal/node/engine/cgroup/cgroup.go", "internal/node/e
 // TestContainersFilesAreReadInViews allows calls that walk or copy a directory by path only in
 // rootfs, whose views no symbolic link leads out of.
 func TestContainersFilesAreReadInViews(t *testing.T) {
+	t.Chdir(root)
 	set, all := source(t)
 	for pkg, files := range all {
-		if r := nameOf(pkg); r != "engine" && r != "volume" || pkg == "internal/node/engine/rootfs" {
+		if r := nameOf(pkg); r != "node/engine" && r != "node/volume" || pkg == "internal/node/engine/rootfs" {
 			continue
 		}
 		for _, f := range files {
@@ -94,6 +96,7 @@ func TestContainersFilesAreReadInViews(t *testing.T) {
 // TestHabits refuses code that runs before main, waits that cannot be cancelled, exits outside
 // of programs, and notes about work that is left.
 func TestHabits(t *testing.T) {
+	t.Chdir(root)
 	set, all := source(t)
 	for pkg, files := range all {
 		for _, f := range files {
@@ -119,8 +122,12 @@ func TestHabits(t *testing.T) {
 						if !slices.Contains(sleepers, name) && nameOf(pkg) != "sim" {
 							t.Errorf("%s: wait for a condition, or for a timer and a context", set.Position(n.Pos()))
 						}
+					case "command.WithAPIClient", "command.WithAPIClientOptions":
+						if nameOf(pkg) != "client/cli/dockerlib" {
+							t.Errorf("%s: only dockerlib changes the client of docker/cli", set.Position(n.Pos()))
+						}
 					case "os.Exit":
-						if f.Name.Name != "main" && nameOf(pkg) != "cli" {
+						if f.Name.Name != "main" && !strings.HasPrefix(nameOf(pkg), "client/cli") {
 							t.Errorf("%s: return an error: only programs exit", set.Position(n.Pos()))
 						}
 					}
@@ -134,6 +141,7 @@ func TestHabits(t *testing.T) {
 // TestTestsDoNotSleep allows time.Sleep in tests only in loops that poll for a condition, and in
 // packages that use the fake clock of testing/synctest.
 func TestTestsDoNotSleep(t *testing.T) {
+	t.Chdir(root)
 	set, tests, faked := token.NewFileSet(), map[string][]*ast.File{}, map[string]bool{}
 	err := filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || !strings.HasSuffix(p, "_test.go") {
@@ -153,7 +161,7 @@ func TestTestsDoNotSleep(t *testing.T) {
 		t.Fatalf("tests of %d packages, %v", len(tests), err)
 	}
 	for pkg, files := range tests {
-		if faked[pkg] || pkg == "test/hosts" { // a fault on real hosts lasts a while
+		if faked[pkg] || strings.HasPrefix(pkg, "test/hosts/") { // a fault on real hosts lasts a while
 			continue
 		}
 		for _, f := range files {
@@ -182,6 +190,7 @@ func TestTestsDoNotSleep(t *testing.T) {
 // TestTheVersionIsThreeNumbers: programs such as cAdvisor expect the version of an engine to be
 // three numbers, the first of them at least 1.
 func TestTheVersionIsThreeNumbers(t *testing.T) {
+	t.Chdir(root)
 	text, err := os.ReadFile("VERSION")
 	if err != nil {
 		t.Fatal(err)
@@ -193,6 +202,7 @@ func TestTheVersionIsThreeNumbers(t *testing.T) {
 
 // TestMessagesSayCA refuses the word "authority" in strings. The name of the local CA keeps it, since clients have its root.
 func TestMessagesSayCA(t *testing.T) {
+	t.Chdir(root)
 	set, all := source(t)
 	word := regexp.MustCompile(`(?i) authorit(y|ies)\b`)
 	for _, files := range all {

@@ -15,16 +15,16 @@ import (
 
 const module = "github.com/skep-dev/skep/"
 
-// layers are the folders of internal that hold packages of one layer or kind. The packages beside
-// them are used by several layers, or put the program together.
-var layers = []string{"front", "manager", "swarm", "node", "api", "specs", "volumedata", "disk", "limit", "telemetry"}
-
 // basic lists the packages that every other one may import.
-var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch",
-	"labels", "cronspec", "embedded", "route", "testenv", "socketfile", "sanitize", "wakeup"}
+var basic = []string{"errs", "ident", "limit/keylock", "disk/faultfs", "specs/template", "telemetry/health",
+	"pki/unlockkey", "telemetry/counters", "api/filebatch",
+	"specs/labels", "specs/cronspec", "embedded", "specs/route", "testenv", "disk/socketfile", "sanitize", "limit/wakeup",
+	"limit/poll", "client/english"}
 
-var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
-	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup", "images", "alert"}
+var loops = []string{"manager/services/replicas", "manager/services/rollout", "manager/networks/allocate", "manager/networks/lease", "manager/services/schedule",
+	"manager/services/gc", "manager/networks/ipfailover", "manager/carotation", "manager/volumes/clustervolumes", "manager/services/cron",
+	"manager/services/hooks", "manager/services/follow", "manager/services/autoscale", "manager/gateways/localca", "manager/alerts/conditions", "manager/volumes/moves",
+	"manager/volumes/backup", "manager/images", "manager/alerts/notify"}
 
 type importRule struct {
 	name string
@@ -33,147 +33,221 @@ type importRule struct {
 }
 
 // packages says which other packages below internal each one may import, and why no more.
-// A name stands for a package with those below it, "*" for all packages. Add a new package
-// here first.
+// A path stands for a package with those below it that have no rule of their own, "*" for all
+// packages. Add a new package here first.
 var packages = []importRule{
 	{"errs", nil, "it only defines kinds of errors"},
 	{"ident", nil, "it only makes ids"},
 	{"sanitize", nil, "it only filters text"},
-	{"keylock", nil, "it orders work, whatever the work is"},
-	{"faultfs", nil, "it has helpers for files, whatever they contain"},
-	{"socketfile", nil, "it connects to sockets, whatever listens on them"},
-	{"health", nil, "it stores problems that other packages report"},
+	{"limit/keylock", nil, "it orders work, whatever the work is"},
+	{"disk/faultfs", nil, "it has helpers for files, whatever they contain"},
+	{"disk/socketfile", nil, "it connects to sockets, whatever listens on them"},
+	{"telemetry/health", nil, "it stores problems that other packages report"},
 	{"ipam", nil, "it calls address plugins and stores no networks"},
-	{"counters", nil, "it counts what other packages report"},
-	{"filebatch", nil, "it encodes what clients and builds send each other"},
-	{"template", nil, "it expands templates with the values that it is given"},
-	{"wakeup", nil, "it only makes timers"},
-	{"gctune", nil, "it only sets limits of the garbage collector"},
-	{"eventbus", []string{"filters"}, "it delivers events that other packages make"},
-	{"cronspec", nil, "it computes times, whatever happens at them"},
-	{"labels", nil, "it has the names of labels, not the objects that have them"},
-	{"route", nil, "it compiles labels, wherever they are stored; the gateway serves the routes"},
-	{"gateway", []string{"inbound", "promtext", "version"}, "it is a program of its own, which uses the socket of its node only"},
+	{"telemetry/counters", nil, "it counts what other packages report"},
+	{"api/filebatch", nil, "it encodes what clients and builds send each other"},
+	{"specs/template", nil, "it expands templates with the values that it is given"},
+	{"limit/wakeup", nil, "it only makes timers"},
+	{"limit/poll", nil, "it waits, whatever for"},
+	{"client/english", nil, "it only forms phrases"},
+	{"limit/gctune", nil, "it only sets limits of the garbage collector"},
+	{"api/eventbus", []string{"api/filters"}, "it delivers events that other packages make"},
+	{"specs/cronspec", nil, "it computes times, whatever happens at them"},
+	{"specs/labels", nil, "it has the names of labels, not the objects that have them"},
+	{"specs/route", nil, "it compiles labels, wherever they are stored; the gateway serves the routes"},
+	{"gatewayapi/feed", nil, "it defines what a gateway and its node exchange"},
+	{"gatewayapi/certstatus", nil, "it defines the files that gateways and managers both use"},
+	{"dns01", nil, "it calls DNS providers, whatever the records are for"},
+	{"gateway", []string{"gatewayapi/feed", "gatewayapi/certstatus", "dns01", "limit/inbound", "telemetry/promtext",
+		"version"}, "it is a program of its own, which uses the socket of its node only"},
 	{"embedded", nil, "it holds the files that a build embeds"},
-	{"logmerge", nil, "it merges lines by time; other packages read the logs"},
-	{"fieldsupport", nil, "it only lists fields of the API"},
-	{"history", []string{"cluster"}, "it stores what other packages measure"},
-	{"promtext", nil, "it encodes metrics that other packages collect"},
-	{"traffic", nil, "it adds up what other packages report"},
+	{"api/readiness", []string{"cluster"}, "managers and commands both apply its rules, to objects that they have read"},
+	{"api/logmerge", nil, "it merges lines by time; other packages read the logs"},
+	{"api/fieldsupport", nil, "it only lists fields of the API"},
+	{"telemetry/history", []string{"cluster"}, "it stores what other packages measure"},
+	{"telemetry/promtext", nil, "it encodes metrics that other packages collect"},
+	{"telemetry/traffic", nil, "it adds up what other packages report"},
 	{"cluster", nil, "all packages use its types, so it may import basic packages only"},
-	{"imageref", []string{"cluster"}, "managers and nodes compare references alike, so it looks nothing up"},
-	{"confine", []string{"cluster"}, "managers and nodes apply the same rules, so it looks nothing up"},
+	{"cluster/imageref", []string{"cluster"}, "managers and nodes compare references alike, so it looks nothing up"},
+	{"cluster/confine", []string{"cluster"}, "managers and nodes apply the same rules, so it looks nothing up"},
 	{"version", nil, "it only has the version of the build"},
 	{"licenses", nil, "it prints texts that the build collects"},
-	{"unlockkey", nil, "it encrypts what it is given; other packages store it"},
-	{"atomicfile", nil, "it writes files safely, whatever they contain"},
-	{"boltfile", nil, "it checks and copies databases, whatever they contain"},
-	{"inbound", nil, "it limits connections and messages, whatever they contain"},
-	{"filters", nil, "it parses filters; the packages that list objects apply them"},
-	{"runtime", nil, "the shim and the logger are programs of their own that must stay small"},
-	{"store", []string{"cluster"}, "it holds the objects; other packages decide how they change"},
-	{"slot", []string{"cluster", "confine"}, "it interprets specs and tasks, wherever they are stored"},
-	{"reconcile", []string{"cluster", "store"}, "it drives the loops, whatever they do"},
-	{"services", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
-	{"rollout", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
-	{"allocate", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
-	{"lease", []string{"cluster", "ipam", "store", "reconcile"}, "a control loop is a plan over the store; this one also calls address plugins"},
-	{"schedule", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
-	{"cron", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
-	{"hooks", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store; this one reads logs by a function"},
-	{"autoscale", []string{"cluster", "store", "slot", "reconcile", "traffic"}, "a control loop is a plan over the store; this one also gets what tasks use"},
-	{"follow", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store; this one asks registries by an interface"},
-	{"conditions", []string{"cluster", "gateway", "store", "slot", "reconcile"}, "it reads the store on every manager, and writes only to the board of its host"},
-	{"gc", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
-	{"ipfailover", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one asks hosts by an interface"},
-	{"carotation", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store"},
-	{"localca", []string{"cluster", "store", "reconcile", "gateway"}, "a control loop is a plan over the store; this one writes files that gateways read"},
-	{"volumes", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one calls CSI plugins by an interface"},
-	{"placement", []string{"cluster", "store", "slot", "reconcile", "datacall"}, "a control loop is a plan over the store; this one has nodes copy volumes"},
-	{"backup", []string{"cluster", "store", "slot", "reconcile", "datacall", "restic"}, "a control loop is a plan over the store; this one runs restic"},
-	{"data", []string{"calls", "cluster", "confine", "store", "slot", "reconcile", "placement", "backup", "datacall", "restic"},
+	{"pki/unlockkey", nil, "it encrypts what it is given; other packages store it"},
+	{"disk/atomicfile", nil, "it writes files safely, whatever they contain"},
+	{"disk/boltfile", nil, "it checks and copies databases, whatever they contain"},
+	{"limit/inbound", nil, "it limits connections and messages, whatever they contain"},
+	{"api/filters", nil, "it parses filters; the packages that list objects apply them"},
+	{"node/runtime", nil, "the shim and the logger are programs of their own that must stay small"},
+	{"manager/state/store", []string{"cluster"}, "it holds the objects; other packages decide how they change"},
+	{"manager/services/slot", []string{"cluster", "cluster/confine"}, "it interprets specs and tasks, wherever they are stored"},
+	{"manager/state/reconcile", []string{"cluster", "manager/state/store"}, "it drives the loops, whatever they do"},
+	{"manager/services/replicas", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"a control loop is a plan over the store"},
+	{"manager/services/rollout", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"a control loop is a plan over the store"},
+	{"manager/networks/allocate", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"a control loop is a plan over the store"},
+	{"manager/networks/lease", []string{"cluster", "ipam", "manager/state/store", "manager/state/reconcile"},
+		"a control loop is a plan over the store; this one also calls address plugins"},
+	{"manager/services/schedule", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"a control loop is a plan over the store"},
+	{"manager/services/cron", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"a control loop is a plan over the store"},
+	{"manager/services/hooks", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"a control loop is a plan over the store; this one reads logs by a function"},
+	{"manager/services/autoscale", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile", "telemetry/traffic"},
+		"a control loop is a plan over the store; this one also gets what tasks use"},
+	{"manager/services/follow", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"a control loop is a plan over the store; this one asks registries by an interface"},
+	{"manager/alerts/conditions", []string{"cluster", "gatewayapi/certstatus", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"it reads the store on every manager, and writes only to the board of its host"},
+	{"manager/services/gc", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
+		"a control loop is a plan over the store"},
+	{"manager/networks/ipfailover", []string{"cluster", "manager/state/store", "manager/state/reconcile"},
+		"a control loop is a plan over the store; this one asks hosts by an interface"},
+	{"manager/carotation", []string{"cluster", "manager/state/store", "manager/state/reconcile"}, "a control loop is a plan over the store"},
+	{"manager/gateways/localca", []string{"cluster", "manager/state/store", "manager/state/reconcile", "gatewayapi/feed", "gatewayapi/certstatus"},
+		"a control loop is a plan over the store; this one writes files that gateways read"},
+	{"manager/volumes/clustervolumes", []string{"cluster", "manager/state/store", "manager/state/reconcile"},
+		"a control loop is a plan over the store; this one calls CSI plugins by an interface"},
+	{"manager/volumes/moves", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile", "volumedata/datacall"},
+		"a control loop is a plan over the store; this one has nodes copy volumes"},
+	{"manager/volumes/backup", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile", "volumedata/datacall",
+		"volumedata/restic"}, "a control loop is a plan over the store; this one runs restic"},
+	{"manager/volumes", []string{"manager/state/calls", "cluster", "cluster/confine", "manager/state/store", "manager/services/slot",
+		"manager/state/reconcile", "manager/volumes/moves", "manager/volumes/backup", "volumedata/datacall", "volumedata/restic"},
 		"it writes requests for moves and backups, which the loops carry out"},
-	{"images", []string{"cluster", "imageref", "store", "reconcile"}, "a control loop is a plan over the store; this one asks nodes which images they have"},
-	{"alert", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one reads conditions and sends messages"},
-	{"alertcalls", []string{"alert", "calls", "cluster", "store"}, "it writes receivers and mutes, and alert sends the messages"},
-	{"plugincalls", []string{"calls", "cluster", "store"}, "it writes which plugins all nodes have, and the nodes install them"},
-	{"datacall", []string{"cluster"}, "managers and nodes both speak it, and it does not do the work"},
-	{"restic", []string{"cluster"}, "managers and nodes both run the program, and it decides nothing"},
-	{"dataserver", []string{"cluster", "confine", "datacall", "restic", "engine", "image", "imageref", "volume"}, "it does the steps that managers ask for"},
-	{"leader", nil, "it starts and stops loops, whatever they do"},
-	{"raftlog", []string{"store", "atomicfile", "boltfile"}, "it replicates entries and does not interpret them"},
-	{"pki", []string{"atomicfile"}, "it issues and checks certificates; other packages decide who may join"},
-	{"gossip", []string{"inbound"}, "it detects failures and carries no other state"},
-	{"calls", []string{"store", "raftlog"}, "it decides which manager answers a call, whatever the call does"},
-	{"grants", []string{"calls", "cluster", "store", "pki"}, "it stores rights and the audit log; access enforces the rights"},
-	{"gateways", []string{"calls", "cluster", "gateway", "grants", "store", "slot"},
+	{"manager/images", []string{"cluster", "cluster/imageref", "manager/state/store", "manager/state/reconcile"},
+		"a control loop is a plan over the store; this one asks nodes which images they have"},
+	{"manager/alerts/problems", []string{"cluster", "manager/state/store", "manager/services/slot"}, "it only lists what is wrong"},
+	{"manager/alerts/notify", []string{"manager/alerts/problems", "manager/services/slot",
+		"manager/alerts/send", "cluster", "manager/state/store", "manager/state/reconcile"},
+		"a control loop is a plan over the store; this one reads conditions and sends messages"},
+	{"manager/alerts/send", []string{"cluster"}, "it delivers one message, whatever it says"},
+	{"manager/alerts", []string{"manager/alerts/problems", "manager/alerts/notify", "manager/alerts/send", "manager/state/calls", "cluster", "manager/state/store"},
+		"it writes receivers and mutes, and alert sends the messages"},
+	{"manager/stacks", []string{"api/readiness", "manager/state/calls", "cluster", "manager/state/store", "manager/state/reconcile", "manager/services/slot"},
+		"it judges deploys; control checks the services, and gateways counts their requests"},
+	{"manager/plugins", []string{"manager/state/calls", "cluster", "manager/state/store"},
+		"it writes which plugins all nodes have, and the nodes install them"},
+	{"volumedata/datacall", []string{"cluster"}, "managers and nodes both speak it, and it does not do the work"},
+	{"volumedata/restic", []string{"cluster"}, "managers and nodes both run the program, and it decides nothing"},
+	{"node/volume/dataserver", []string{"cluster", "cluster/confine", "volumedata/datacall", "volumedata/restic", "node/engine",
+		"node/image", "cluster/imageref", "node/volume"}, "it does the steps that managers ask for"},
+	{"manager/state/leader", nil, "it starts and stops loops, whatever they do"},
+	{"manager/state/raftlog", []string{"manager/state/store", "disk/atomicfile", "disk/boltfile"},
+		"it replicates entries and does not interpret them"},
+	{"pki", []string{"disk/atomicfile"}, "it issues and checks certificates; other packages decide who may join"},
+	{"swarm/gossip", []string{"limit/inbound"}, "it detects failures and carries no other state"},
+	{"manager/state/calls", []string{"manager/state/store", "manager/state/raftlog"}, "it decides which manager answers a call, whatever the call does"},
+	{"manager/grants", []string{"manager/state/calls", "cluster", "manager/state/store", "pki"},
+		"it stores rights and the audit log; access enforces the rights"},
+	{"manager/gateways", []string{"manager/state/calls", "cluster", "gatewayapi/feed", "gatewayapi/certstatus", "dns01",
+		"manager/grants", "manager/state/store", "manager/services/slot"},
 		"it reports on the gateway and stores its files; control checks the services"},
-	{"control", []string{"confine", "calls", "gateways", "cluster", "filters", "store", "slot", "raftlog", "pki"},
+	{"manager/control", []string{"cluster/confine", "manager/state/calls", "manager/gateways", "cluster", "api/filters",
+		"manager/state/store", "manager/services/slot", "manager/state/raftlog", "pki"},
 		"it handles what users ask for, not where tasks run nor how managers communicate"},
-	{"assign", []string{"cluster", "store", "slot"}, "it computes from the state what a node needs; dispatch has the sessions"},
-	{"clusterport", []string{"inbound", "pki"}, "it limits calls and does not interpret them"},
-	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "inbound", "store", "pki"},
+	{"manager/assign", []string{"cluster", "manager/state/store", "manager/services/slot"},
+		"it computes from the state what a node needs; dispatch has the sessions"},
+	{"swarm/clusterport", []string{"limit/inbound", "pki"}, "it limits calls and does not interpret them"},
+	{"swarm/dispatch", []string{"telemetry/traffic", "manager/assign", "swarm/clusterport", "cluster", "telemetry/history",
+		"limit/inbound", "manager/state/store", "pki"},
 		"it connects managers and nodes; other packages handle the calls"},
-	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "inbound", "store", "raftlog", "pki", "gossip", "control",
-		"gateways", "grants", "data", "alertcalls", "plugincalls", "restic", "dispatch", "leader", "atomicfile"}, loops...),
+	{"swarm/membership", append([]string{"telemetry/traffic", "cluster", "telemetry/history", "swarm/clusterport",
+		"limit/inbound", "manager/state/store", "manager/state/raftlog", "pki", "swarm/gossip", "manager/control",
+		"manager/gateways", "manager/grants", "manager/volumes", "manager/alerts", "manager/alerts/problems", "manager/alerts/send", "manager/plugins",
+		"manager/stacks", "volumedata/restic", "swarm/dispatch", "manager/state/leader", "disk/atomicfile"}, loops...),
 		"it connects the parts of a swarm; the work of a node is given to it as an Agent"},
-	{"hostinfo", nil, "it reports what a host supports"},
-	{"image", []string{"cluster", "filters", "imageref", "inbound"}, "it stores the images of one host, and asks the leader through a function"},
-	{"build", []string{"boltfile", "cluster", "image", "network"}, "it makes images and does not run containers of users"},
-	{"volume", []string{"atomicfile", "cluster", "engine", "filters", "hostinfo"}, "it stores the volumes of one host; of engine it uses the views"},
-	{"network", []string{"cluster", "atomicfile", "ipam", "hostinfo"}, "it sets up the networks that it is told to"},
-	{"csi", []string{"cluster", "atomicfile", "engine", "hostinfo"}, "it calls plugins as it is told to; of engine it uses the pins"},
-	{"plugin", []string{"atomicfile", "cluster", "engine", "hostinfo", "image"}, "it runs managed plugins, and other packages call them"},
-	{"engine", []string{"confine", "eventbus", "cluster", "history", "traffic", "atomicfile", "boltfile", "filters", "runtime", "image", "network", "hostinfo"}, "it runs containers and does not know the swarm"},
-	{"agent", []string{"confine", "eventbus", "cluster", "engine", "image"}, "it gets tasks from a dispatch.Client and does not call managers itself"},
-	{"keptlog", nil, "it keeps files, and does not read them"},
-	{"reclaim", []string{"build", "cluster", "engine", "image", "imageref", "keptlog", "volume"},
+	{"node/hostinfo", []string{"node/plugin/pluginclient"}, "it reports what a host supports"},
+	{"node/plugin/pluginclient", nil, "it calls plugins, whatever they do"},
+	{"node/plugin/plugintest", nil, "it has plugins for tests"},
+	{"node/image", []string{"cluster", "api/filters", "cluster/imageref", "limit/inbound"},
+		"it stores the images of one host, and asks the leader through a function"},
+	{"node/build", []string{"disk/boltfile", "cluster", "node/image", "node/network"},
+		"it makes images and does not run containers of users"},
+	{"node/volume", []string{"disk/atomicfile", "cluster", "node/engine", "api/filters", "node/hostinfo", "node/plugin/pluginclient"},
+		"it stores the volumes of one host; of engine it uses the views"},
+	{"node/network", []string{"cluster", "disk/atomicfile", "ipam", "node/hostinfo", "node/plugin/pluginclient"},
+		"it sets up the networks that it is told to"},
+	{"node/volume/csi", []string{"cluster", "disk/atomicfile", "node/engine", "node/hostinfo", "node/plugin/pluginclient"},
+		"it calls plugins as it is told to; of engine it uses the pins"},
+	{"node/plugin", []string{"disk/atomicfile", "cluster", "node/engine", "node/hostinfo", "node/plugin/pluginclient", "node/image"},
+		"it runs managed plugins, and other packages call them"},
+	{"node/engine", []string{"cluster/confine", "api/eventbus", "cluster", "telemetry/history", "telemetry/traffic",
+		"disk/atomicfile", "disk/boltfile", "api/filters", "node/runtime", "node/image", "node/network", "node/hostinfo", "node/plugin/pluginclient"},
+		"it runs containers and does not know the swarm"},
+	{"node/agent", []string{"cluster/confine", "api/eventbus", "cluster", "node/engine", "node/image"},
+		"it gets tasks from a dispatch.Client and does not call managers itself"},
+	{"node/keptlog", nil, "it keeps files, and does not read them"},
+	{"node/reclaim", []string{"node/build", "cluster", "node/engine", "node/image", "cluster/imageref", "node/keptlog", "node/volume"},
 		"it clears the stores of one host, and asks the leader through a function"},
-	{"feedserver", []string{"cluster", "gateway", "image", "traffic"}, "it passes on what the agent gets, and calls the leader through a function"},
-	{"whoami", []string{"cluster", "image", "runtime"}, "it only contains an image"},
-	{"servicelogs", []string{"cluster", "engine", "keptlog", "logmerge"}, "it gets HTTP and the connections between nodes from daemon"},
-	{"swarmevents", []string{"eventbus", "cluster", "store"}, "it makes events of changes in the state"},
-	{"networks", nil, "it lists the networks of host and swarm by interfaces"},
-	{"doctor", []string{"cluster", "control", "hostinfo"}, "it checks and changes nothing"},
-	{"access", []string{"confine", "control", "filters", "atomicfile", "cluster", "grants", "eventbus", "pki", "store"}, "it decides about requests that httpapi parses"},
-	{"httpapi", []string{"access", "doctor", "build", "eventbus", "cluster", "inbound", "filters", "engine", "image", "hostinfo",
-		"control", "data", "grants", "networks", "plugin", "servicelogs"},
+	{"node/feedserver", []string{"cluster", "gatewayapi/feed", "node/image", "telemetry/traffic"},
+		"it passes on what the agent gets, and calls the leader through a function"},
+	{"node/image/whoami", []string{"cluster", "node/image", "node/runtime"}, "it only contains an image"},
+	{"apiserver/servicelogs", []string{"cluster", "node/engine", "node/keptlog", "api/logmerge"},
+		"it gets HTTP and the connections between nodes from daemon"},
+	{"manager/state/swarmevents", []string{"api/eventbus", "cluster", "manager/state/store"}, "it makes events of changes in the state"},
+	{"apiserver/networks", nil, "it lists the networks of host and swarm by interfaces"},
+	{"apiserver/doctor", []string{"cluster", "manager/alerts/problems", "manager/control", "node/hostinfo"}, "it checks and changes nothing"},
+	{"apiserver/access", []string{"cluster/confine", "manager/control", "api/filters", "disk/atomicfile", "cluster",
+		"manager/grants", "api/eventbus", "pki", "manager/state/store"}, "it decides about requests that httpapi parses"},
+	{"apiserver/httpapi", []string{"apiserver/access", "apiserver/doctor", "node/build", "api/eventbus", "cluster", "limit/inbound",
+		"api/filters", "cluster/imageref", "node/engine", "node/image", "node/hostinfo", "node/plugin/pluginclient",
+		"manager/control", "manager/volumes", "manager/grants", "apiserver/networks", "node/plugin", "apiserver/servicelogs"},
 		"it translates requests and answers; the membership in a swarm is behind an interface"},
-	{"metrics", []string{"cluster", "promtext", "store", "control", "engine"}, "it reads what other packages have"},
-	{"rawapi", nil, "it sends requests and does not know the routes"},
-	{"loglines", []string{"rawapi"}, "it searches and splits logs, whatever shows them"},
-	{"sshconn", nil, "it reaches hosts and daemons, whatever runs there"},
-	{"hosts", []string{"cluster", "rawapi", "sshconn", "version"}, "it uses ssh and the Engine API only"},
-	{"migrate", []string{"cluster", "hosts", "rawapi", "stack"}, "it uses ssh and the Engine APIs of Docker and skep only"},
-	{"cli", []string{"cluster", "gctune", "hosts", "loglines", "migrate", "rawapi", "sshconn", "stack"},
+	{"apiserver/metrics", []string{"cluster", "telemetry/promtext", "manager/state/store", "manager/control", "node/engine"},
+		"it reads what other packages have"},
+	{"client/rawapi", nil, "it sends requests and does not know the routes"},
+	{"client/loglines", []string{"client/display", "client/rawapi"}, "it searches and splits logs, whatever shows them"},
+	{"client/sshconn", nil, "it reaches hosts and daemons, whatever runs there"},
+	{"client/hosts", []string{"cluster", "client/rawapi", "client/sshconn", "version"}, "it uses ssh and the Engine API only"},
+	{"client/migrate", []string{"cluster", "client/hosts", "client/rawapi", "client/stack"},
+		"it uses ssh and the Engine APIs of Docker and skep only"},
+	{"client/display", nil, "it only formats values"},
+	{"client/gatewayclient", []string{"cluster", "client/display", "client/loglines", "client/rawapi"},
+		"commands and the takeover share it, so it knows neither"},
+	{"client/cli", []string{"cluster", "limit/gctune", "client/cli/dockerlib", "client/display", "client/gatewayclient",
+		"client/hosts", "client/loglines", "client/migrate", "client/migrate/takeover", "client/migrate/traefik",
+		"client/overview", "client/rawapi", "client/sshconn", "client/stack"},
 		"the command line uses the Engine API only, so that every client can do the same"},
-	{"overview", []string{"cluster", "stack"}, "it interprets answers of the Engine API, which top and the dashboard request"},
-	{"dashboard", []string{"cluster", "overview", "rawapi", "loglines", "stack"},
+	{"client/cli/dockerlib", []string{"client/display", "client/stack"}, "it adapts docker/cli, and the groups of commands use it"},
+	{"client/migrate/traefik", []string{"cluster"}, "it converts a configuration, and needs no swarm"},
+	{"client/migrate/takeover", []string{"cluster", "client/display", "client/gatewayclient", "client/migrate/traefik",
+		"client/stack"}, "it uses the Engine API only, and gets the flags from its command"},
+	{"client/overview", []string{"cluster", "client/stack"},
+		"it interprets answers of the Engine API, which status, top and the dashboard request"},
+	{"client/dashboard", []string{"cluster", "client/overview", "client/rawapi", "client/loglines", "client/stack"},
 		"it uses the Engine API only, so that the same page comes from a laptop and from a manager"},
-	{"stack", []string{"confine", "cluster", "loglines", "logmerge", "rawapi"}, "it uses the Engine API only and stores its data in the swarm"},
-	{"registry", []string{"cluster"}, "it uses the Engine API only; managers tell the nodes of the registry"},
-	{"top", []string{"cluster", "overview"}, "it uses the Engine API and the command line only"},
-	{"install", []string{"atomicfile"}, "it installs the program and uses the daemon through its API"},
+	{"client/stack", []string{"api/readiness", "cluster/imageref", "cluster/confine", "cluster", "client/loglines", "api/logmerge", "client/rawapi", "client/display"},
+		"it uses the Engine API only and stores its data in the swarm"},
+	{"client/registry", []string{"cluster"}, "it uses the Engine API only; managers tell the nodes of the registry"},
+	{"client/top", []string{"cluster", "client/overview"}, "it uses the Engine API and the command line only"},
+	{"daemon/install", []string{"disk/atomicfile"}, "it installs the program and uses the daemon through its API"},
 	{"machine", []string{"cluster"}, "it starts the daemon as a program"},
 	{"daemon", []string{"*"}, "it connects the parts of the daemon"},
-	{"commandtree", []string{"cli", "daemon", "dashboard", "install", "licenses", "machine", "registry", "stack", "top"},
+	{"commandtree", []string{"client/cli", "daemon", "client/dashboard", "daemon/install", "licenses", "machine", "client/registry",
+		"client/stack", "client/top"},
 		"it connects the parts of the command line"},
 	{"testenv", nil, "it only skips tests"},
 	{"sim", []string{"*"}, "it is for tests"},
 }
 
 // indirect lists packages that must not reach others, not even through packages between them.
-// "node/" is every package of that layer.
+// "node/" is every package in that folder.
 var indirect = []struct {
 	from   []string
 	banned []string
 	why    string
 }{
 	{loops, loops, "loops share the store only, so that each can be planned, tested and restarted alone"},
-	{loops, []string{"raftlog", "leader", "calls", "control", "gateways", "grants", "data", "alertcalls", "plugincalls", "swarm/"}, "a loop is a plan over the store"},
-	{[]string{"node/"}, []string{"manager/", "swarm/", "front/"}, "a node acts on what it is told and never reads the replicated state"},
-	{[]string{"manager/", "swarm/"}, []string{"node/", "front/"}, "a manager must work without an engine"},
-	{[]string{"httpapi"}, []string{"membership", "dispatch", "gossip", "agent", "leader"}, "the API uses interfaces, so that it also serves a daemon without a swarm"},
+	{loops, []string{"manager/state/raftlog", "manager/state/leader", "manager/state/calls", "manager/control", "manager/gateways",
+		"manager/grants", "manager/volumes", "manager/alerts", "manager/plugins", "swarm/"}, "a loop is a plan over the store"},
+	{[]string{"node/"}, []string{"manager/", "swarm/", "apiserver/", "client/"},
+		"a node acts on what it is told and never reads the replicated state"},
+	{[]string{"manager/", "swarm/"}, []string{"node/", "apiserver/", "client/"}, "a manager must work without an engine"},
+	{[]string{"apiserver/httpapi"}, []string{"swarm/membership", "swarm/dispatch", "swarm/gossip", "node/agent", "manager/state/leader"},
+		"the API uses interfaces, so that it also serves a daemon without a swarm"},
 }
 
 // libraries lists modules of others that only some packages may import, by the beginnings of
@@ -195,13 +269,15 @@ var libraries = []struct {
 	{[]string{"github.com/containerd/continuity/", "github.com/moby/go-archive", "github.com/containerd/containerd/v2/pkg/archive"},
 		[]string{"internal/node/engine/rootfs/", "internal/node/image/", "internal/node/build/"},
 		"they follow paths, which a running container can redirect to files of the host: use a rootfs.View"},
-	{[]string{"github.com/compose-spec/"}, []string{"internal/front/stack/compose/"},
+	{[]string{"github.com/docker/cli/cli-plugins/"}, []string{"internal/client/cli/dockerlib/"},
+		"only dockerlib depends on how docker/cli is built"},
+	{[]string{"github.com/compose-spec/"}, []string{"internal/client/stack/compose/"},
 		"only compose translates Compose files to services"},
-	{[]string{"github.com/coreos/go-oidc/", "golang.org/x/oauth2"}, []string{"internal/front/access/openid/"}, "only openid calls OpenID providers"},
+	{[]string{"github.com/coreos/go-oidc/", "golang.org/x/oauth2"}, []string{"internal/apiserver/access/openid/"}, "only openid calls OpenID providers"},
 	{[]string{"github.com/mholt/acmez"}, []string{"internal/gateway/certs/"}, "only certs calls certificate authorities"},
 	{[]string{"github.com/quic-go/"}, []string{"internal/gateway/proxy/"}, "the daemon and the command line stay without it"},
-	{[]string{"github.com/container-storage-interface/"}, []string{"internal/node/csi/"}, "only csi calls CSI plugins"},
-	{[]string{"github.com/hashicorp/raft"}, []string{"internal/manager/raftlog/"}, "other packages propose changes without knowing the log"},
+	{[]string{"github.com/container-storage-interface/"}, []string{"internal/node/volume/csi/"}, "only csi calls CSI plugins"},
+	{[]string{"github.com/hashicorp/raft"}, []string{"internal/manager/state/raftlog/"}, "other packages propose changes without knowing the log"},
 }
 
 // pure lists what plans and the store must not import, and why.
@@ -244,34 +320,34 @@ func imports(t *testing.T, keep func(file string) bool) map[string][]string {
 	return all
 }
 
-// split returns the layer of a package, such as "node/", and the name by which the lists have
-// it: that of the folder below its layer or below internal. Both are "" for other modules.
-func split(pkg string) (layer, name string) {
-	at := strings.Split(pkg, "/")
-	if at[0] != "internal" || len(at) < 2 {
-		return "", ""
-	}
-	if pkg == "internal/gateway/route" { // managers and clients compile routes too
-		return "", "route"
-	}
-	if slices.Contains(layers, at[1]) && len(at) > 2 {
-		return at[1] + "/", at[2]
-	}
-	return "", at[1]
-}
-
+// nameOf returns the path by which the lists have a package: that of the nearest rule at or above it, or else its
+// own. It returns "" for packages outside of internal.
 func nameOf(pkg string) string {
-	_, name := split(pkg)
+	name, ok := strings.CutPrefix(pkg, "internal/")
+	if !ok {
+		return ""
+	}
+	for dir := name; dir != "."; dir = path.Dir(dir) {
+		if slices.ContainsFunc(packages, func(r importRule) bool { return r.name == dir }) {
+			return dir
+		}
+	}
 	return name
 }
 
-// among reports whether a list has a package or its layer.
+// among reports whether a list has a package or its top folder.
 func among(list []string, pkg string) bool {
-	layer, name := split(pkg)
-	return slices.Contains(list, name) || layer != "" && slices.Contains(list, layer)
+	return slices.Contains(list, nameOf(pkg)) || slices.Contains(list, folderOf(pkg)+"/")
+}
+
+// folderOf returns the folder directly below internal that has a package.
+func folderOf(pkg string) string {
+	folder, _, _ := strings.Cut(nameOf(pkg), "/")
+	return folder
 }
 
 func TestIndirectImports(t *testing.T) {
+	t.Chdir(root)
 	all := imports(t, func(string) bool { return true })
 	if len(all) < 5 {
 		t.Fatalf("found only %d packages: the walk is broken", len(all))
@@ -304,6 +380,7 @@ func TestIndirectImports(t *testing.T) {
 }
 
 func TestImports(t *testing.T) {
+	t.Chdir(root)
 	all := imports(t, func(string) bool { return true })
 	seen := map[string]bool{}
 	for pkg, is := range all {
@@ -319,7 +396,7 @@ func TestImports(t *testing.T) {
 			if to != "" && to != from && !slices.Contains(may, to) && !slices.Contains(may, "*") {
 				t.Errorf("%s must not import %s: %s. The list is in imports_test.go", pkg, i, packages[at].why)
 			}
-			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "cli") && from != "commandtree" && from != to {
+			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "client/cli") && from != "commandtree" && from != to {
 				t.Errorf("%s imports %s, which only programs and tests may import", pkg, i)
 			}
 		}
@@ -332,6 +409,7 @@ func TestImports(t *testing.T) {
 }
 
 func TestLibraries(t *testing.T) {
+	t.Chdir(root)
 	begins := func(name string, with []string) bool {
 		return slices.ContainsFunc(with, func(w string) bool { return strings.HasPrefix(name, w) })
 	}
@@ -347,6 +425,7 @@ func TestLibraries(t *testing.T) {
 }
 
 func TestClusterImportsOnlyTheAPITypes(t *testing.T) {
+	t.Chdir(root)
 	for _, i := range imports(t, func(string) bool { return true })["internal/cluster"] {
 		std := !strings.Contains(strings.SplitN(i, "/", 2)[0], ".")
 		if !std && !strings.HasPrefix(i, "github.com/moby/moby/api/types/") && !slices.Contains(basic, nameOf(i)) {
@@ -356,8 +435,9 @@ func TestClusterImportsOnlyTheAPITypes(t *testing.T) {
 }
 
 func TestPlansAndStoreArePure(t *testing.T) {
+	t.Chdir(root)
 	for pkg, is := range imports(t, func(f string) bool {
-		return path.Base(f) == "plan.go" || strings.HasPrefix(filepath.ToSlash(f), "internal/manager/store/")
+		return path.Base(f) == "plan.go" || strings.HasPrefix(filepath.ToSlash(f), "internal/manager/state/store/")
 	}) {
 		for _, i := range is {
 			if why, bad := pure[i]; bad {
@@ -382,7 +462,7 @@ func pureFiles(t *testing.T) (files []string) {
 	t.Helper()
 	err := filepath.WalkDir("internal", func(p string, d fs.DirEntry, err error) error {
 		if err == nil && !strings.HasSuffix(p, "_test.go") && strings.HasSuffix(p, ".go") &&
-			(filepath.Base(p) == "plan.go" || strings.HasPrefix(p, "internal/manager/store/")) {
+			(filepath.Base(p) == "plan.go" || strings.HasPrefix(p, "internal/manager/state/store/")) {
 			files = append(files, p)
 		}
 		return err

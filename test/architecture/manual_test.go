@@ -19,8 +19,9 @@ var (
 
 // TestLinksOfTheManual checks that each link within the repository leads to a file, and to a heading in it.
 func TestLinksOfTheManual(t *testing.T) {
+	t.Chdir(root)
 	checked := 0
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md", "examples/*.md", "examples/*/*.md"} {
 		pages, _ := filepath.Glob(pattern) // the patterns are valid
 		for _, page := range pages {
 			for _, m := range link.FindAllStringSubmatch(inlineCode.ReplaceAllString(prose(t, page), ""), -1) {

@@ -15,6 +15,7 @@ var tooLarge = map[string]int{"internal/node/image.Store": 70}
 
 // TestMethodsOfATypeAreFew also counts the methods of embedded types, as far as this module declares them.
 func TestMethodsOfATypeAreFew(t *testing.T) {
+	t.Chdir(root)
 	_, all := source(t)
 	d := declarations{methods: map[string][]string{}, embeds: map[string][]string{}}
 	for pkg, files := range all {

@@ -10,6 +10,7 @@ import (
 
 // TestABuildStopsWithAnOlderGo gives the script that builds ask a Go of each version.
 func TestABuildStopsWithAnOlderGo(t *testing.T) {
+	t.Chdir(root)
 	mod, err := os.ReadFile("go.mod")
 	if err != nil {
 		t.Fatal(err)

@@ -163,7 +163,7 @@ func debian(t *testing.T) string {
 	testenv.NeedRoot(t)
 	tar := filepath.Join(repository, ".cache/images/debian.tar")
 	if _, err := os.Stat(tar); errors.Is(err, fs.ErrNotExist) {
-		t.Skip("SKIPPED: .cache/images/debian.tar is not there; run `make images` first")
+		testenv.Missing(t, ".cache/images/debian.tar is not there; run `make images` first")
 	}
 	root := t.TempDir()
 	run(t, "tar", "-xpf", tar, "-C", root, "--numeric-owner", "--exclude=./dev/*")

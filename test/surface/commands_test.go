@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/client/cli"
 	program "github.com/skep-dev/skep/internal/commandtree"
-	"github.com/skep-dev/skep/internal/front/cli"
 )
 
 // commands returns the commands and flags of the program.

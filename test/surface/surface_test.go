@@ -84,9 +84,9 @@ func TestWhatWasReleasedIsStillThere(t *testing.T) {
 // offered returns the list of this build, sorted.
 func offered(t *testing.T) []string {
 	t.Helper()
-	all := slices.Concat(commands(t), api(t, "internal/front/httpapi"), exits(t, "test/transcripts/testdata"),
-		labelled(), keys(t, "internal/daemon"), metrics(t, "internal/front/metrics"), stackFields(t, "internal/front/stack/compose/reader"),
-		variables(t, "internal/front", "internal/daemon", "internal/machine"))
+	all := slices.Concat(commands(t), api(t, "internal/apiserver/httpapi"), exits(t, "test/transcripts/testdata"),
+		labelled(), keys(t, "internal/daemon"), metrics(t, "internal/apiserver/metrics"), stackFields(t, "internal/client/stack/compose/reader"),
+		variables(t, "internal/client", "internal/apiserver", "internal/daemon", "internal/machine"))
 	slices.Sort(all)
 	return slices.Compact(all)
 }

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	composereader "github.com/skep-dev/skep/internal/client/stack/compose/reader"
+
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -204,7 +206,14 @@ func litType(lit *ast.CompositeLit, ok bool) (string, bool) {
 // stackFields returns the fields of Compose files that a stack honours.
 func stackFields(t *testing.T, dir string) (lines []string) {
 	t.Helper()
-	for _, f := range parse(t, dir) {
+	for _, row := range composereader.FieldTable() {
+		if row.Treatment != composereader.Ignored && row.Treatment != composereader.Refused {
+			for _, field := range row.Paths() {
+				lines = append(lines, "stack "+string(field))
+			}
+		}
+	}
+	for _, f := range parse(t, dir) { // the fields below x-skep
 		ast.Inspect(f, func(n ast.Node) bool {
 			call, ok := n.(*ast.CallExpr)
 			if !ok || len(call.Args) != 1 {

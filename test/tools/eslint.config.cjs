@@ -18,5 +18,5 @@ module.exports = [
   },
   { files: ["test/**"], languageOptions: { sourceType: "commonjs", globals: globals.node } },
   // These also have functions that run in the browser.
-  { files: ["test/hosts/testdata/dashboard/**"], languageOptions: { globals: globals.browser } },
+  { files: ["test/hosts/fixtures/chromium/testdata/**"], languageOptions: { globals: globals.browser } },
 ];

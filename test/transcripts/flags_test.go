@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/front/cli"
+	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 )
 
 // group holds the flags of one command. Each flag is tested by running line with the flag and its
@@ -44,7 +44,7 @@ func (c flagCase) met(b block) bool {
 }
 
 // TestFlags runs every flag of every swarm command. Each either works, or is refused by name and
-// listed in cli.Refused.
+// listed in dockerlib.Refused.
 func TestFlags(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("testdata/flags")
@@ -130,19 +130,19 @@ func (f *fleet) tryFlag(t *testing.T, g group, c flagCase, without block) block 
 func checkRefused(t *testing.T, refused map[string]bool) {
 	t.Helper()
 	listed := map[string]bool{}
-	for _, r := range cli.Refused() {
+	for _, r := range dockerlib.Refused() {
 		if regexp.MustCompile(`^(swarm|node|service|network|secret|config) `).MatchString(r.Name) {
 			listed[r.Name] = true
 		}
 	}
 	for name := range refused {
 		if !listed[name] {
-			t.Errorf("cli.Refused does not have %s, which is refused", name)
+			t.Errorf("dockerlib.Refused does not have %s, which is refused", name)
 		}
 	}
 	for name := range listed {
 		if !refused[name] {
-			t.Errorf("cli.Refused has %s, which no test finds refused", name)
+			t.Errorf("dockerlib.Refused has %s, which no test finds refused", name)
 		}
 	}
 }

@@ -2,7 +2,7 @@
 // for word, with transcripts.
 //
 // The transcripts in testdata were made from those of Docker itself and differ only where
-// docs/coming-from-docker.md says so. `go test -update` rewrites them with skep's current output;
+// docs/reference/differences.md says so. `go test -update` rewrites them with skep's current output;
 // review the diff before committing it.
 package transcripts
 

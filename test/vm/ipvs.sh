@@ -3,7 +3,7 @@
 # benchmark in one stock Debian guest, where both engines have hosts in namespaces, and prints its
 # tables. `make test-vm PART=ipvs` calls this. MANY is the number of services besides the measured
 # one, HOSTS the number of hosts of each engine, and RUNS the number of samples of each figure.
-# docs/benchmarks.md explains how emulation affects them.
+# docs/reference/benchmarks.md explains how emulation affects them.
 . "$(dirname "$0")/checks.sh"
 
 bring() {

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Tests in one stock Debian guest what this machine's kernel and init cannot. Each line of its
-# output is a check and its result; see docs/testing.md. `make test-vm PART=one` calls this.
+# output is a check and its result; see docs/internals/testing.md. `make test-vm PART=one` calls this.
 . "$(dirname "$0")/checks.sh"
 
 reachable() { # reachable WHEN: a published port answers, and a container gets out
@@ -15,12 +15,12 @@ gateway() { # gateway FIREWALL: the gateway, which listens on the host, answers 
 	on 1 'skep swarm leave --force' >/dev/null
 }
 
-# The single-machine swarm of docs/getting-started.md, run verbatim.
+# The single-machine swarm of docs/start/try-it-locally.md, run verbatim.
 readme() {
 	install 1
 	check "what install says to try" 1 on 1 "$(on 1 ./skep install | sed -n 's/.*Try: //p')"
 	on 1 'docker rm -f $(docker ps -aq)' >/dev/null
-	sed -n '/^## Try a swarm/,/^## Make/{/^```sh$/,/^```$/{/^```/!p}}' docs/getting-started.md >.cache/vm/run/manual.sh
+	sed -n '/^## Try a swarm/,/^## Deploy/{/^```sh$/,/^```$/{/^```/!p}}' docs/start/try-it-locally.md >.cache/vm/run/manual.sh
 	$vm put 1 .cache/vm/run/manual.sh /root/manual.sh
 	check "a swarm on one machine" 1 on 1 'bash -ex manual.sh'
 	on 1 'skep machine rm -f --all'

@@ -11,7 +11,7 @@ if [ -z "${SUITE:-}" ]; then
 fi
 . "$(dirname "$0")/checks.sh"
 version=$(cat VERSION)
-release=$(tail -1 test/hosts/testdata/releases) # the commit of the last release
+release=$(tail -1 test/hosts/fixtures/releases/testdata/commits) # the commit of the last release
 old=.cache/releases/skep-$release.deb
 
 packages() {

@@ -15,19 +15,20 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // account returns the swarm's account at the CA, and sends the CA a changed email address. It registers an account if
 // there is none, if the external account binding has changed, or if the stored account's URL is lostURL. lostURL is
 // empty, or the URL of an account that the CA no longer knows.
 func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostURL string) (acme.Account, error) {
-	usable := func(s status.Account) bool {
+	usable := func(s certstatus.Account) bool {
 		return s.URL != "" && s.URL != lostURL && (a.cfg.Binding == "" || a.cfg.Binding == s.Binding)
 	}
 	// An empty Email needs no update: acmez cannot send an empty list of contacts, so the CA keeps the last address.
-	emailCurrent := func(s status.Account) bool { return a.cfg.Email == "" || strings.EqualFold(s.Email, a.cfg.Email) }
+	emailCurrent := func(s certstatus.Account) bool { return a.cfg.Email == "" || strings.EqualFold(s.Email, a.cfg.Email) }
 	stored, err := a.loadAccount(ctx)
 	if err != nil || usable(stored) && emailCurrent(stored) {
 		return acmeAccount(stored), err
@@ -45,7 +46,7 @@ func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostUR
 		update := acmeAccount(stored)
 		update.Contact, stored.Email = a.contact(), a.cfg.Email
 		if _, err = client.UpdateAccount(ctx, update); isProblem(err, acme.ProblemTypeAccountDoesNotExist) {
-			stored, err = status.Account{}, nil // a new account is registered below
+			stored, err = certstatus.Account{}, nil // a new account is registered below
 		}
 	}
 	if err == nil && !usable(stored) {
@@ -58,7 +59,7 @@ func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostUR
 	if err != nil {
 		return acme.Account{}, err
 	}
-	return acmeAccount(stored), a.storage.retry(ctx, func(ctx context.Context) error { return a.storage.put(ctx, status.AccountKey(a.id), data) })
+	return acmeAccount(stored), a.storage.retry(ctx, func(ctx context.Context) error { return a.storage.put(ctx, certstatus.AccountKey(a.id), data) })
 }
 
 // syncAccount applies changed settings to an existing account, which would otherwise wait for the next order.
@@ -81,12 +82,12 @@ func (a *acmeAuthority) contact() []string {
 }
 
 // acmeAccount converts a stored account to the type of the ACME library.
-func acmeAccount(s status.Account) acme.Account {
+func acmeAccount(s certstatus.Account) acme.Account {
 	key, _ := x509.ParseECPrivateKey(s.Key) // the key was checked when the account was loaded
 	return acme.Account{Status: acme.StatusValid, Location: s.URL, PrivateKey: key}
 }
 
-func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s status.Account, err error) {
+func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s certstatus.Account, err error) {
 	key, err := newKey()
 	if err != nil {
 		return s, err
@@ -97,8 +98,8 @@ func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s st
 	}
 	account := acme.Account{Contact: a.contact(), TermsOfServiceAgreed: true, PrivateKey: key}
 	if a.cfg.Binding != "" {
-		var b status.Binding
-		if err := a.storage.ask(ctx, status.CallBinding, status.Request{}, &b); err != nil {
+		var b certstatus.Binding
+		if err := a.storage.ask(ctx, certstatus.CallBinding, certstatus.Request{}, &b); err != nil {
 			return s, err
 		}
 		if b.Directory != a.cfg.Directory || b.KeyID != a.cfg.Binding {
@@ -117,7 +118,7 @@ func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s st
 		return s, fmt.Errorf("new account: %w", err)
 	}
 	der, err := x509.MarshalECPrivateKey(key)
-	return status.Account{URL: account.Location, Key: der, Email: a.cfg.Email, Binding: a.cfg.Binding}, err
+	return certstatus.Account{URL: account.Location, Key: der, Email: a.cfg.Email, Binding: a.cfg.Binding}, err
 }
 
 // lockAccount waits for two locks: a.accountLock, which excludes the other queues of this node, and then the account's
@@ -129,13 +130,13 @@ func (a *acmeAuthority) lockAccount(ctx context.Context) (unlock func(), err err
 		return nil, ctx.Err()
 	}
 	for {
-		if l, err := a.storage.tryLock(ctx, status.AccountLock); err == nil {
+		if l, err := a.storage.tryLock(ctx, certstatus.AccountLock); err == nil {
 			return func() {
 				l.release(ctx)
 				<-a.accountLock
 			}, nil
 		}
-		if !sleep(ctx, a.storage.timing.retry/4) {
+		if poll.Sleep(ctx, a.storage.timing.retry/4) != nil {
 			<-a.accountLock
 			return nil, ctx.Err()
 		}
@@ -143,13 +144,13 @@ func (a *acmeAuthority) lockAccount(ctx context.Context) (unlock func(), err err
 }
 
 // loadAccount returns the stored account. It is zero if the file is missing or damaged.
-func (a *acmeAuthority) loadAccount(ctx context.Context) (s status.Account, err error) {
-	data, err := a.load(ctx, status.AccountKey(a.id))
+func (a *acmeAuthority) loadAccount(ctx context.Context) (s certstatus.Account, err error) {
+	data, err := a.load(ctx, certstatus.AccountKey(a.id))
 	if err != nil || json.Unmarshal(data, &s) != nil {
-		return status.Account{}, err
+		return certstatus.Account{}, err
 	}
 	if _, err := x509.ParseECPrivateKey(s.Key); err != nil {
-		return status.Account{}, nil
+		return certstatus.Account{}, nil
 	}
 	return s, nil
 }
@@ -175,7 +176,7 @@ var (
 // formerAccount returns the account that skep 1.0.0 has registered, or the zero Account. That version had one for each
 // email address, in acme/DIRECTORY/users/ADDRESS/USER.json and .key. An account with the configured address is
 // preferred, and otherwise the one that was written last.
-func (a *acmeAuthority) formerAccount(ctx context.Context) (found status.Account, err error) {
+func (a *acmeAuthority) formerAccount(ctx context.Context) (found certstatus.Account, err error) {
 	var files []feed.File
 	err = a.storage.retry(ctx, func(ctx context.Context) (err error) {
 		files, err = a.storage.list(ctx, "acme/", 0)
@@ -202,7 +203,7 @@ func (a *acmeAuthority) formerAccount(ctx context.Context) (found status.Account
 		}
 		email := strings.TrimPrefix(strings.Join(account.Contact, ","), "mailto:")
 		if found.URL == "" || strings.EqualFold(email, a.cfg.Email) {
-			found = status.Account{URL: account.Location, Key: block.Bytes, Email: email}
+			found = certstatus.Account{URL: account.Location, Key: block.Bytes, Email: email}
 		}
 	}
 	return found, err

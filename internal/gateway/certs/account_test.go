@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-func (s *swarm) account() (a status.Account) {
-	_ = json.Unmarshal(s.storage.file(status.AccountKey(status.AuthorityID(s.ca.Directory))).Data, &a)
+func (s *swarm) account() (a certstatus.Account) {
+	_ = json.Unmarshal(s.storage.file(certstatus.AccountKey(certstatus.AuthorityID(s.ca.Directory))).Data, &a)
 	return a
 }
 
@@ -30,7 +30,7 @@ func TestAccountOfAnEarlierVersionIsKeptAndGetsTheNewAddress(t *testing.T) {
 	folder := "acme/" + strings.NewReplacer("https://", "", ":", "", "/", "-").Replace(s.ca.Directory) + "/users/ops@example.com/ops"
 	put(t, s.storage, folder+".json", map[string]any{"status": "valid", "contact": []string{"mailto:ops@example.com"}, "location": account.URL})
 	_ = s.storage.Put(t.Context(), folder+".key", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: account.Key}))
-	_ = s.storage.Delete(t.Context(), status.AccountKey(first.acme.id))
+	_ = s.storage.Delete(t.Context(), certstatus.AccountKey(first.acme.id))
 
 	s.start(func(c *Config) { c.Email = "new@example.com" })
 	eventually(t, "the account is stored again", func() bool { return s.account().URL != "" })
@@ -50,8 +50,8 @@ func TestExternalAccountAndProfile(t *testing.T) {
 	eventually(t, "the status names the option", func() bool { return strings.Contains(s.status(shop).Error, "--acme-eab-id") })
 	unbound.stop()
 	n := s.start(func(c *Config) {
-		c.Binding, c.Profile, c.Leader = "kid", "shortlived", leaderFunc(func(_ status.Request, answer any) error {
-			*answer.(*status.Binding) = status.Binding{Directory: s.ca.Directory, KeyID: "kid", Key: key}
+		c.Binding, c.Profile, c.Leader = "kid", "shortlived", leaderFunc(func(_ certstatus.Request, answer any) error {
+			*answer.(*certstatus.Binding) = certstatus.Binding{Directory: s.ca.Directory, KeyID: "kid", Key: key}
 			return nil
 		})
 	})

@@ -17,7 +17,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -35,7 +35,7 @@ const (
 // acmeAuthority orders certificates from one ACME directory.
 type acmeAuthority struct {
 	cfg       Config
-	id        string // see status.AuthorityID
+	id        string // see certstatus.AuthorityID
 	public    bool   // the CA certifies public names only
 	storage   *storage
 	transport *http.Transport
@@ -51,7 +51,7 @@ func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
 		return nil, errs.Invalidf("ACME directory %q: must be an https:// URL", cfg.Directory)
 	}
 	return &acmeAuthority{
-		cfg: cfg, id: status.AuthorityID(cfg.Directory), public: labels.PublicAuthority(u.Hostname()), storage: s, accountLock: make(chan struct{}, 1),
+		cfg: cfg, id: certstatus.AuthorityID(cfg.Directory), public: labels.PublicAuthority(u.Hostname()), storage: s, accountLock: make(chan struct{}, 1),
 		transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: cfg.Roots}, ForceAttemptHTTP2: true, IdleConnTimeout: 30 * time.Second,
 		},

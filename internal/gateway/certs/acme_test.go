@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -32,7 +32,7 @@ func TestOneOrderServesAllNodes(t *testing.T) {
 		}
 	}
 	leaf := agree(t, shop, nil, nodes...)
-	if st := s.waitIssued(shop); !st.Expires.Equal(leaf.NotAfter) || !st.Renews.Before(st.Expires) || st.Source != status.SourceACME {
+	if st := s.waitIssued(shop); !st.Expires.Equal(leaf.NotAfter) || !st.Renews.Before(st.Expires) || st.Source != certstatus.SourceACME {
 		t.Errorf("status is %+v", st)
 	}
 	if left := s.storage.keys(challengePrefix); len(left) > 0 {
@@ -88,7 +88,7 @@ func TestUnknownTokensShareListings(t *testing.T) {
 		wg.Go(func() { request(fmt.Sprintf("%043d", i)) })
 	}
 	wg.Wait()
-	for _, token := range []string{"", "short", "../" + status.RootPrivateKey, strings.Repeat("a", 1000)} {
+	for _, token := range []string{"", "short", "../" + certstatus.RootPrivateKey, strings.Repeat("a", 1000)} {
 		request(token)
 	}
 	if lists, gets := s.storage.count("list"), s.storage.count("get"); lists > 50 || gets > 1 { // the one is for the account
@@ -135,10 +135,10 @@ func TestFailedOrdersAreRepeatedAfterGrowingWaits(t *testing.T) {
 	s := newSwarm(t, 0)
 	s.timing.backoff = 100 * time.Millisecond
 	s.noDNS.Store(true)
-	var written []status.Status
+	var written []certstatus.Status
 	s.storage.watchers = append(s.storage.watchers, func(version uint64) {
-		if f := s.storage.files[status.Key(shop)]; f.Version == version {
-			st, _ := status.Parse(f.Data)
+		if f := s.storage.files[certstatus.Key(shop)]; f.Version == version {
+			st, _ := certstatus.Parse(f.Data)
 			if n := len(written); n > 0 && f.Modified.Before(written[n-1].NextAttempt) {
 				t.Errorf("failure %d came before the end of the wait", st.Failures)
 			}
@@ -165,8 +165,8 @@ func TestFailedOrdersAreRepeatedAfterGrowingWaits(t *testing.T) {
 func TestWaitSurvivesRestartsUntilTheStatusIsRemoved(t *testing.T) {
 	t.Parallel()
 	for name, remove := range map[string]func(*memory) error{
-		"deleted": func(s *memory) error { return s.Delete(context.Background(), status.Key(shop)) },
-		"emptied": func(s *memory) error { return s.Put(context.Background(), status.Key(shop), nil) },
+		"deleted": func(s *memory) error { return s.Delete(context.Background(), certstatus.Key(shop)) },
+		"emptied": func(s *memory) error { return s.Put(context.Background(), certstatus.Key(shop), nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -206,8 +206,8 @@ func TestOutageOfTheStorageCostsNoBackoff(t *testing.T) {
 		{"storing the account", "put", "acme/", 1},
 		{"storing the challenge", "put", challengePrefix, 1},
 		{"reading the challenge", "get", challengePrefix, 2},
-		{"storing the certificate", "put", status.CertificatePrefix, 1},
-		{"storing the status", "put", status.Prefix, 1},
+		{"storing the certificate", "put", certstatus.CertificatePrefix, 1},
+		{"storing the status", "put", certstatus.Prefix, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -276,7 +276,7 @@ func TestAccountThatTheAuthorityHasLostIsReplaced(t *testing.T) {
 	s.waitIssued(shop)
 	lost := s.account()
 	lost.URL += "lost"
-	put(t, s.storage, status.AccountKey(n.acme.id), lost)
+	put(t, s.storage, certstatus.AccountKey(n.acme.id), lost)
 	manage(labels.TLSACME, []string{"blog.example.com"}, n)
 	s.waitIssued("blog.example.com")
 	if s.ca.Accounts() < 2 {
@@ -361,7 +361,7 @@ func TestManyNames(t *testing.T) {
 	for last := 0; last < count; {
 		eventually(t, "more names are issued", func() bool {
 			before := last
-			last = len(s.storage.keys(status.Prefix))
+			last = len(s.storage.keys(certstatus.Prefix))
 			return last > before
 		})
 	}
@@ -376,7 +376,7 @@ func TestManyNames(t *testing.T) {
 		}
 		t.Logf("%d names on 3 nodes: %s, calls %v, %d entries listed, %d files of %d bytes",
 			count, time.Since(start).Round(time.Millisecond), s.storage.calls, s.storage.listed, len(s.storage.files), size)
-		if n := s.ca.Accounts(); n != 1 || mostParallel > status.Queues {
+		if n := s.ca.Accounts(); n != 1 || mostParallel > certstatus.Queues {
 			t.Errorf("%d accounts, %d parallel orders", n, mostParallel)
 		}
 		if limit := len(nodes) * s.storage.calls["put"]; s.storage.listed > limit {

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 // certificate is a chain with its private key. It is immutable.
@@ -39,7 +39,7 @@ func parsePEM(data []byte) (*certificate, error) {
 }
 
 func parseCertificateFile(authority string, data []byte) (*certificate, error) {
-	var file status.Certificate
+	var file certstatus.Certificate
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func newCertificate(h host, key *ecdsa.PrivateKey, chain []byte, now time.Time) 
 		return nil, nil, fmt.Errorf("the new certificate expired at %s: check the clock of the node", c.Leaf.NotAfter)
 	}
 	c.authority, c.renewAt = h.authority, now.Add(c.Leaf.NotAfter.Sub(now)/3*2).UTC()
-	file, err := json.Marshal(status.Certificate{PEM: string(data), RenewAt: c.renewAt})
+	file, err := json.Marshal(certstatus.Certificate{PEM: string(data), RenewAt: c.renewAt})
 	return c, file, err
 }
 

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -103,7 +103,7 @@ func (m *Manager) certificate(name string, hello *tls.ClientHelloInfo) (*tls.Cer
 	exact, wildcards := m.mirror.stored(name)
 	// Fall back to a certificate of another CA. A name that is not managed gets only an imported one or a wildcard.
 	c := latest(now, slices.Concat(exact, wildcards), func(c *certificate) bool {
-		return c.authority != status.SourceLocal && (managed || c.authority == status.Imported || slices.Contains(wildcards, c))
+		return c.authority != certstatus.SourceLocal && (managed || c.authority == certstatus.Imported || slices.Contains(wildcards, c))
 	})
 	// A managed name then falls back to a certificate of the local CA, or to its own expired one, so that a change of
 	// the CA interrupts nothing.
@@ -146,15 +146,15 @@ func (m *Manager) host(name string, now time.Time) (host, bool) {
 	m.mu.RLock()
 	own, source, wildcardSource := m.own, m.names[name], m.names[wildcardOf(name)]
 	m.mu.RUnlock()
-	h := host{name: name, source: status.SourceLocal, authority: m.authorityID(source)}
+	h := host{name: name, source: certstatus.SourceLocal, authority: m.authorityID(source)}
 	if source == labels.TLSACME {
-		h.source, h.directory = status.SourceACME, m.directory
+		h.source, h.directory = certstatus.SourceACME, m.directory
 		// With a profile, a public CA may certify a public IP address too.
 		h.publicOnly = m.acme != nil && m.acme.public && !(m.acme.cfg.Profile != "" && publicAddress(name))
 	}
 	m.mirror.fill(&h)
 	if c := own.find(name, nil, now); c != nil {
-		h.source, h.directory, h.cert, h.renewAt = status.SourceSecret, "", c, time.Time{}
+		h.source, h.directory, h.cert, h.renewAt = certstatus.SourceSecret, "", c, time.Time{}
 		return h, source != ""
 	}
 	exact, wildcards := m.mirror.stored(name)
@@ -178,14 +178,14 @@ func publicAddress(name string) bool {
 // the stored certificates of the name and of the wildcard that covers it. wildcardManaged means that the gateway renews
 // that wildcard.
 func (h *host) substitute(exact, wildcards []*certificate, wildcardManaged bool, now time.Time) {
-	local := h.source == status.SourceLocal
+	local := h.source == certstatus.SourceLocal
 	if !local && h.cert != nil && now.Before(h.renewAt) { // the name's own certificate from ACME is not due yet
 		return
 	}
 	c := latest(now, slices.Concat(exact, wildcards), func(c *certificate) bool {
 		// A wildcard must be from an ACME CA, and from the name's own CA unless the name uses the local one.
-		wildcard := c.authority != status.SourceLocal && slices.Contains(wildcards, c)
-		return c.authority == status.Imported || wildcard && (local || c.authority == h.authority)
+		wildcard := c.authority != certstatus.SourceLocal && slices.Contains(wildcards, c)
+		return c.authority == certstatus.Imported || wildcard && (local || c.authority == h.authority)
 	})
 	switch {
 	case c == nil:

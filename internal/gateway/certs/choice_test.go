@@ -6,28 +6,28 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // store writes a certificate whose common name is that of its authority.
 func (s *swarm) store(authority, name string, renewAt time.Time) {
-	file := status.Certificate{PEM: string(secret(s.t, authority, 48*time.Hour, name).PEM), RenewAt: renewAt}
-	put(s.t, s.storage, status.CertificateKey(authority, name), file)
+	file := certstatus.Certificate{PEM: string(secret(s.t, authority, 48*time.Hour, name).PEM), RenewAt: renewAt}
+	put(s.t, s.storage, certstatus.CertificateKey(authority, name), file)
 }
 
 func TestImportedCertificatesAreServedUntilTheyAreDue(t *testing.T) {
 	t.Parallel()
 	s := newSwarm(t, 0)
-	s.store(status.Imported, shop, tomorrow())
-	s.store(status.Imported, "*.example.org", tomorrow())
-	s.store(status.Imported, "due.example.com", time.Now())
+	s.store(certstatus.Imported, shop, tomorrow())
+	s.store(certstatus.Imported, "*.example.org", tomorrow())
+	s.store(certstatus.Imported, "due.example.com", time.Now())
 	s.issueLocal("wiki.example.org", tomorrow())
 	n := s.start()
 	n.Manage(map[string]string{shop: labels.TLSACME, "a.example.org": labels.TLSACME, "due.example.com": labels.TLSACME, "wiki.example.org": labels.TLSLocal})
 	eventually(t, "the certificate that is due is replaced", func() bool { return n.handshake(t, "due.example.com", s.ca.Issued) == nil })
 	for _, name := range []string{shop, "a.example.org", "wiki.example.org"} {
-		if st := s.waitIssued(name); st.Issuer != status.Imported || n.leaf(name).Subject.CommonName != status.Imported {
+		if st := s.waitIssued(name); st.Issuer != certstatus.Imported || n.leaf(name).Subject.CommonName != certstatus.Imported {
 			t.Errorf("%s has the status %+v", name, st)
 		}
 	}

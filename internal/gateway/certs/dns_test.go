@@ -8,15 +8,15 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // leaderFunc is a feed.Leader.
-type leaderFunc func(r status.Request, answer any) error
+type leaderFunc func(r certstatus.Request, answer any) error
 
 func (f leaderFunc) Call(_ context.Context, _ string, request, answer any) error {
-	return f(request.(status.Request), answer)
+	return f(request.(certstatus.Request), answer)
 }
 
 // newDNSSwarm returns a swarm whose names below .test use Knot, its address, and an option for nodes with a TSIG key.
@@ -25,20 +25,20 @@ func newDNSSwarm(t *testing.T) (*swarm, string, func(key string) func(*Config)) 
 	s := newSwarm(t, 0, func(c *acmetest.Config) { c.NameServer = server })
 	return s, server, func(key string) func(*Config) {
 		return func(c *Config) {
-			c.DNS, c.Leader = true, leaderFunc(func(r status.Request, answer any) (err error) {
+			c.DNS, c.Leader = true, leaderFunc(func(r certstatus.Request, answer any) (err error) {
 				s.storage.locked(func() {
-					if s.storage.locks[status.QueueLock(status.QueueOf(r.Name))] != r.Holder {
+					if s.storage.locks[certstatus.QueueLock(certstatus.QueueOf(r.Name))] != r.Holder {
 						t.Errorf("%s asks for %s without the lock", r.Holder, r.Name)
 					}
 				})
-				dns := status.DNS{Provider: status.ProviderRFC2136, Server: server, Credentials: key, Resolvers: []string{server}, Timeout: time.Minute}
+				dns := certstatus.DNS{Provider: certstatus.ProviderRFC2136, Server: server, Credentials: key, Resolvers: []string{server}, Timeout: time.Minute}
 				switch {
 				case strings.HasSuffix(r.Name, ".invalid"):
 					return errs.NotImplementedf("the leader is too old")
 				case !strings.HasSuffix(r.Name, ".test"):
-					dns = status.DNS{Reason: "it is outside"}
+					dns = certstatus.DNS{Reason: "it is outside"}
 				}
-				*answer.(*status.DNS) = dns
+				*answer.(*certstatus.DNS) = dns
 				return nil
 			})
 		}

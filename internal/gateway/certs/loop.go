@@ -11,7 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 const (
@@ -37,7 +38,7 @@ type queue struct {
 }
 
 type report struct {
-	status status.Status
+	status certstatus.Status
 	at     time.Time
 }
 
@@ -57,13 +58,13 @@ func (q *queue) run(ctx context.Context) {
 		steps, next := q.due(time.Now())
 		if len(steps) > 0 {
 			// Changes do not end this pause, or each write would make all nodes compete for the lock.
-			sleep(ctx, q.work(ctx, steps))
+			_ = poll.Sleep(ctx, q.work(ctx, steps))
 			continue
 		}
 		q.pause, q.lockPause, q.unreachableSince = 0, 0, time.Time{}
 		select {
 		case <-changed:
-			sleep(ctx, q.m.timing.list) // merges a burst of changes
+			_ = poll.Sleep(ctx, q.m.timing.list) // merges a burst of changes
 		case <-time.After(time.Until(next)):
 		case <-ctx.Done():
 		}
@@ -98,7 +99,7 @@ func (q *queue) plan(name string, now time.Time) (step, time.Time) {
 	h, managed := q.m.host(name, now)
 	// The name may have been removed or moved to another queue since it was listed. The source "secret" does not
 	// determine a queue, so such a name stays in the one that listed it.
-	if !managed || h.source != status.SourceSecret && queueOf(name, h.source) != q.index {
+	if !managed || h.source != certstatus.SourceSecret && queueOf(name, h.source) != q.index {
 		return step{}, time.Time{}
 	}
 	act, at := h.plan(now)
@@ -116,7 +117,7 @@ func (q *queue) work(ctx context.Context, steps []step) time.Duration {
 	if probeErr != nil && !slices.ContainsFunc(steps, needsReport) {
 		return q.unreachablePause()
 	}
-	l, err := q.m.storage.tryLock(ctx, status.QueueLock(q.index))
+	l, err := q.m.storage.tryLock(ctx, certstatus.QueueLock(q.index))
 	if err != nil {
 		q.lockPause = min(max(2*q.lockPause, q.m.timing.retry), 8*q.m.timing.retry)
 		return q.lockPause
@@ -197,7 +198,7 @@ func (q *queue) issue(ctx context.Context, l *lock, h host) error {
 	q.unreachableSince = time.Time{}
 	if err == nil {
 		q.m.mirror.add(h.name, cert)
-		key := status.CertificateKey(h.authority, h.name)
+		key := certstatus.CertificateKey(h.authority, h.name)
 		err = q.m.storage.retry(ctx, func(ctx context.Context) error { return q.m.storage.put(ctx, key, file) })
 	}
 	if err == nil {
@@ -216,7 +217,7 @@ func (q *queue) issue(ctx context.Context, l *lock, h host) error {
 	r, _ := errors.AsType[refusal](err)
 	err = q.write(ctx, s)
 	// A limit of the account, such as Let's Encrypt's 300 orders in three hours, would refuse the next names too.
-	sleep(ctx, min(r.retryAfter, 5*q.m.timing.retry))
+	_ = poll.Sleep(ctx, min(r.retryAfter, 5*q.m.timing.retry))
 	return err
 }
 
@@ -239,9 +240,9 @@ func (q *queue) obtain(ctx context.Context, h *host) (*certificate, []byte, erro
 
 // chooseChallenge returns the solver for the DNS challenge of a name, or nil for the HTTP challenge.
 func (q *queue) chooseChallenge(ctx context.Context, h *host) (*dnsSolver, error) {
-	dns := status.DNS{Reason: "the gateway has no --dns"}
+	dns := certstatus.DNS{Reason: "the gateway has no --dns"}
 	if h.byDNS = q.m.acme.cfg.DNS; h.byDNS {
-		if err := q.m.storage.ask(ctx, status.CallDNS, status.Request{Name: h.name}, &dns); err != nil {
+		if err := q.m.storage.ask(ctx, certstatus.CallDNS, certstatus.Request{Name: h.name}, &dns); err != nil {
 			return nil, dnsError{err}
 		}
 		if dns.Provider != "" {
@@ -255,12 +256,12 @@ func (q *queue) chooseChallenge(ctx context.Context, h *host) (*dnsSolver, error
 	return nil, nil
 }
 
-func (q *queue) write(ctx context.Context, s status.Status) error {
+func (q *queue) write(ctx context.Context, s certstatus.Status) error {
 	data, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	err = q.m.storage.retry(ctx, func(ctx context.Context) error { return q.m.storage.put(ctx, status.Key(s.Name), data) })
+	err = q.m.storage.retry(ctx, func(ctx context.Context) error { return q.m.storage.put(ctx, certstatus.Key(s.Name), data) })
 	if err == nil {
 		q.reported[s.Name] = report{s, time.Now()}
 	}

@@ -20,13 +20,13 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // localQueue is the index of the queue of the local authority.
-const localQueue = status.Queues
+const localQueue = certstatus.Queues
 
 // Config configures a Manager.
 type Config struct {
@@ -180,7 +180,7 @@ func queueOf(name, source string) int {
 	if source == labels.TLSLocal {
 		return localQueue
 	}
-	return status.QueueOf(name)
+	return certstatus.QueueOf(name)
 }
 
 // SetOwn replaces the certificates from secrets. They take precedence, and the names they cover are not ordered.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -83,8 +83,8 @@ func TestBadSecretsAreLoggedByName(t *testing.T) {
 
 // issueLocal writes a certificate of the local authority, as the leader does.
 func (s *swarm) issueLocal(name string, renewAt time.Time) {
-	file := status.Certificate{PEM: string(secret(s.t, "local", 48*time.Hour, name).PEM), RenewAt: renewAt}
-	put(s.t, s.storage, status.CertificateKey(status.SourceLocal, name), file)
+	file := certstatus.Certificate{PEM: string(secret(s.t, "local", 48*time.Hour, name).PEM), RenewAt: renewAt}
+	put(s.t, s.storage, certstatus.CertificateKey(certstatus.SourceLocal, name), file)
 }
 
 func tomorrow() time.Time { return time.Now().Add(24 * time.Hour) }
@@ -109,7 +109,7 @@ func TestLocalCertificatesComeFromTheLeader(t *testing.T) {
 	}
 	s.issueLocal("wiki", tomorrow())
 	s.waitIssued("wiki")
-	if keys := s.storage.keys(status.RootPrefix); len(keys) > 0 {
+	if keys := s.storage.keys(certstatus.RootPrefix); len(keys) > 0 {
 		t.Errorf("a gateway wrote %q", keys)
 	}
 	s.wantOrders(0)
@@ -145,7 +145,7 @@ func TestInvalidCertificateFileIsReplaced(t *testing.T) {
 	t.Parallel()
 	s := newSwarm(t, 0)
 	n := s.start()
-	put(t, s.storage, status.CertificateKey(n.acme.id, shop), "garbage")
+	put(t, s.storage, certstatus.CertificateKey(n.acme.id, shop), "garbage")
 	manageShop(n)
 	s.waitIssued(shop)
 }
@@ -194,14 +194,14 @@ func TestUnusedFilesAreDeleted(t *testing.T) {
 	manage(labels.TLSLocal, []string{"kept", "removed"}, n)
 	s.issueLocal("kept", tomorrow())
 	s.issueLocal("removed", tomorrow())
-	put(t, s.storage, status.RootKey, "root")
+	put(t, s.storage, certstatus.RootKey, "root")
 	s.waitIssued("kept")
 	s.waitIssued("removed")
 	manage(labels.TLSLocal, []string{"kept"}, n)
 	put(t, s.storage, challengePrefix+"abandoned", challenge{})
-	put(t, s.storage, status.Key("failed"), status.Status{Failures: 9, NextAttempt: time.Now().Add(maxBackoff)})
+	put(t, s.storage, certstatus.Key("failed"), certstatus.Status{Failures: 9, NextAttempt: time.Now().Add(maxBackoff)})
 
-	needed := []string{"certificates/local/kept", status.RootKey, "status/kept"}
+	needed := []string{"certificates/local/kept", certstatus.RootKey, "status/kept"}
 	for _, tc := range []struct {
 		after time.Duration
 		also  []string

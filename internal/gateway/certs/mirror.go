@@ -12,8 +12,9 @@ import (
 	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 const (
@@ -41,7 +42,7 @@ type mirror struct {
 }
 
 type storedStatus struct {
-	status.Status
+	certstatus.Status
 	modified time.Time
 }
 
@@ -95,7 +96,7 @@ func (m *mirror) run(ctx context.Context) {
 	hourly, recheck := time.NewTicker(time.Hour), time.NewTicker(m.storage.timing.recheck)
 	defer hourly.Stop()
 	defer recheck.Stop()
-	for sleep(ctx, m.storage.timing.list) {
+	for poll.Sleep(ctx, m.storage.timing.list) == nil {
 		select {
 		case <-ctx.Done():
 		case <-m.wake:
@@ -128,7 +129,7 @@ func (m *mirror) update(ctx context.Context, all bool) {
 		if !failed {
 			m.log.Warn("certificate storage is unavailable; the loaded certificates are still served", "err", err)
 		}
-		sleep(ctx, m.storage.timing.retry/4)
+		_ = poll.Sleep(ctx, m.storage.timing.retry/4)
 	}
 	if done != nil {
 		close(done)
@@ -174,7 +175,7 @@ func (m *mirror) read(ctx context.Context, prefix string, all bool) error {
 
 func mirrored(key string) bool {
 	folder, _ := splitKey(key)
-	return slices.Contains([]string{status.CertificatePrefix, status.Prefix, challengePrefix, renewalPrefix}, folder)
+	return slices.Contains([]string{certstatus.CertificatePrefix, certstatus.Prefix, challengePrefix, renewalPrefix}, folder)
 }
 
 // splitKey splits a key after its first slash.
@@ -195,11 +196,11 @@ func (m *mirror) recheck(ctx context.Context) {
 	}
 	m.mu.RUnlock()
 	if len(failed) > maxRechecks {
-		_ = m.read(ctx, status.Prefix, true)
+		_ = m.read(ctx, certstatus.Prefix, true)
 		return
 	}
 	for _, name := range failed {
-		_ = m.load(ctx, status.Key(name))
+		_ = m.load(ctx, certstatus.Key(name))
 	}
 }
 
@@ -223,14 +224,14 @@ func (m *mirror) load(ctx context.Context, key string) error {
 func (m *mirror) apply(key string, file feed.File) (err error) {
 	var set func()
 	switch folder, name := splitKey(key); folder {
-	case status.CertificatePrefix:
+	case certstatus.CertificatePrefix:
 		authority, name, _ := strings.Cut(name, "/")
 		var c *certificate
 		c, err = parseCertificateFile(authority, file.Data)
 		set = func() { m.certs[name] = append(withoutAuthority(m.certs[name], authority), c) }
-	case status.Prefix:
-		var s status.Status
-		s, err = status.Parse(file.Data)
+	case certstatus.Prefix:
+		var s certstatus.Status
+		s, err = certstatus.Parse(file.Data)
 		set = func() { m.statuses[name] = storedStatus{s, file.Modified} }
 	case challengePrefix:
 		c := challenge{seen: time.Now()}
@@ -266,12 +267,12 @@ func (m *mirror) drop(key string, version uint64) {
 		delete(m.versions, key)
 	}
 	switch folder, name := splitKey(key); folder {
-	case status.CertificatePrefix:
+	case certstatus.CertificatePrefix:
 		authority, name, _ := strings.Cut(name, "/")
 		if m.certs[name] = withoutAuthority(m.certs[name], authority); len(m.certs[name]) == 0 {
 			delete(m.certs, name)
 		}
-	case status.Prefix:
+	case certstatus.Prefix:
 		delete(m.statuses, name)
 	case challengePrefix:
 		delete(m.challenges, name)

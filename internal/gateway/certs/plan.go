@@ -8,7 +8,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -28,7 +28,7 @@ const (
 // host is what a node knows about a managed name.
 type host struct {
 	name       string
-	source     string // one of package status
+	source     string // one of package certstatus
 	authority  string
 	directory  string
 	publicOnly bool // the directory certifies public names only
@@ -37,7 +37,7 @@ type host struct {
 
 	cert           *certificate // nil if there is none from source
 	renewAt        time.Time
-	status         status.Status
+	status         certstatus.Status
 	statusModified time.Time
 
 	// byDNS means that the last order used the DNS challenge. If the gateway has one, notByDNS says why it did not.
@@ -63,7 +63,7 @@ const (
 func (h host) plan(now time.Time) (action, time.Time) {
 	next := h.renewAt
 	switch {
-	case h.source == status.SourceSecret:
+	case h.source == certstatus.SourceSecret:
 		next = h.cert.Leaf.NotAfter
 	case h.obstacle() != "" || h.awaitsWildcard: // no order, but the status may be outdated
 	case h.cert == nil || !now.Before(h.renewAt):
@@ -110,7 +110,7 @@ const localHint = "set the label " + labels.HTTPTLS + "=" + labels.TLSLocal + " 
 // obstacle returns why no certificate can be ordered for the name, or "".
 func (h host) obstacle() string {
 	switch {
-	case h.source != status.SourceACME:
+	case h.source != certstatus.SourceACME:
 		return ""
 	case h.directory == "":
 		return "the gateway has no ACME directory: configure one, " + localHint
@@ -121,12 +121,12 @@ func (h host) obstacle() string {
 }
 
 // describe returns the status of the name if no order has failed.
-func (h host) describe(now time.Time) status.Status {
-	s := status.Status{Name: h.name, Source: h.source, Directory: h.directory, Error: h.obstacle()}
+func (h host) describe(now time.Time) certstatus.Status {
+	s := certstatus.Status{Name: h.name, Source: h.source, Directory: h.directory, Error: h.obstacle()}
 	if h.cert != nil {
 		s.Secret, s.Issuer, s.Expires, s.Renews = h.cert.secret, h.cert.issuer, h.cert.Leaf.NotAfter, h.renewAt
 	}
-	if h.source == status.SourceSecret && h.cert.expired(now) {
+	if h.source == certstatus.SourceSecret && h.cert.expired(now) {
 		s.Error = "the certificate has expired: replace the secret"
 	}
 	return s
@@ -134,7 +134,7 @@ func (h host) describe(now time.Time) status.Status {
 
 // failed returns the status after a failed order. The wait begins at initial and doubles with each failure, unless the
 // authority names one. This keeps within the authority's rate limits, which count all clients of a domain together.
-func (h host) failed(err error, now time.Time, initial time.Duration) status.Status {
+func (h host) failed(err error, now time.Time, initial time.Duration) certstatus.Status {
 	s := h.describe(now)
 	s.Error, s.Failures = shorten(err.Error()), h.failures()+1
 	if _, isDNSError := errors.AsType[dnsError](err); !isDNSError && !h.byDNS {
@@ -167,9 +167,9 @@ func notListening(p acme.Problem) bool {
 }
 
 // unreachable returns the status of a name that no node could order.
-func (h host) unreachable(err error, node string, now time.Time) status.Status {
+func (h host) unreachable(err error, node string, now time.Time) certstatus.Status {
 	s := h.describe(now)
-	if s.Error = err.Error(); h.source == status.SourceACME {
+	if s.Error = err.Error(); h.source == certstatus.SourceACME {
 		s.Error = shorten("no node can reach the CA; " + node + ": " + s.Error)
 	}
 	s.Unreachable, s.Failures = true, h.failures()

@@ -8,12 +8,12 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 func acmeHost(name string) host {
-	return host{name: name, source: status.SourceACME, directory: "https://acme.test/dir"}
+	return host{name: name, source: certstatus.SourceACME, directory: "https://acme.test/dir"}
 }
 
 func TestWaitsDoubleUpToADay(t *testing.T) {
@@ -64,7 +64,7 @@ func TestPrivateNamesAreOrderedFromPrivateAuthoritiesOnly(t *testing.T) {
 }
 
 func TestAnOrderIsRepeatedSoonIfANodeDidNotListenYet(t *testing.T) {
-	h, now := host{name: "a.example.com", source: status.SourceACME}, time.Now()
+	h, now := host{name: "a.example.com", source: certstatus.SourceACME}, time.Now()
 	for _, want := range []time.Duration{startPause, 15 * time.Minute} {
 		h.status = h.failed(refusal{problem: acme.Problem{Type: acme.ProblemTypeConnection, Detail: "connection refused"}}, now, 15*time.Minute)
 		if got := h.status.NextAttempt.Sub(now); got != want {

@@ -10,8 +10,9 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/dns01"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/dns01"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // finalCleanupTimeout is the time for removing a DNS record when the gateway stops.
@@ -50,14 +51,14 @@ type dnsError struct{ cause error }
 
 func (e dnsError) Error() string { return "DNS challenge: " + e.cause.Error() }
 
-func (m *Manager) newDNSSolver(name string, dns status.DNS) (s *dnsSolver, err error) {
+func (m *Manager) newDNSSolver(name string, dns certstatus.DNS) (s *dnsSolver, err error) {
 	s = &dnsSolver{m: m, timeout: dns.Timeout}
 	switch dns.Provider {
-	case status.ProviderRFC2136:
+	case certstatus.ProviderRFC2136:
 		s.provider, err = dns01.NewRFC2136(dns.Server, dns.Credentials)
-	case status.ProviderCloudflare:
+	case certstatus.ProviderCloudflare:
 		s.provider, err = dns01.NewCloudflare(dns.Server, dns.Credentials)
-	case status.ProviderImage:
+	case certstatus.ProviderImage:
 		s.provider = imageProvider{m.storage, name, dns.Timeout}
 	default:
 		err = fmt.Errorf("this gateway does not know the provider %q", dns.Provider)
@@ -111,28 +112,28 @@ type imageProvider struct {
 }
 
 func (p imageProvider) Present(ctx context.Context, fqdn, value string) error {
-	return p.run(ctx, status.Job{Action: status.JobPresent, FQDN: fqdn, Value: value})
+	return p.run(ctx, certstatus.Job{Action: certstatus.JobPresent, FQDN: fqdn, Value: value})
 }
 
 func (p imageProvider) CleanUp(ctx context.Context, fqdn, value string) error {
-	err := p.run(ctx, status.Job{Action: status.JobCleanup, FQDN: fqdn, Value: value})
+	err := p.run(ctx, certstatus.Job{Action: certstatus.JobCleanup, FQDN: fqdn, Value: value})
 	// A request without a Job makes the leader remove the job that has just run.
-	return errors.Join(err, p.storage.ask(ctx, status.CallDNSJob, status.Request{Name: p.name}, nil))
+	return errors.Join(err, p.storage.ask(ctx, certstatus.CallDNSJob, certstatus.Request{Name: p.name}, nil))
 }
 
-func (p imageProvider) run(ctx context.Context, job status.Job) error {
+func (p imageProvider) run(ctx context.Context, job certstatus.Job) error {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
 	for {
-		var state status.JobState
-		switch err := p.storage.ask(ctx, status.CallDNSJob, status.Request{Name: p.name, Job: job}, &state); {
+		var state certstatus.JobState
+		switch err := p.storage.ask(ctx, certstatus.CallDNSJob, certstatus.Request{Name: p.name, Job: job}, &state); {
 		case err != nil:
 			return err
 		case state.Ended && state.Message == "":
 			return nil
 		case state.Ended:
 			return fmt.Errorf("the job %q has failed: %s", job.Action, state.Message)
-		case !sleep(ctx, p.storage.timing.retry/4):
+		case poll.Sleep(ctx, p.storage.timing.retry/4) != nil:
 			return fmt.Errorf("the job %q has not ended within %s (--dns-timeout): %s", job.Action, p.timeout, cmp.Or(state.Message, "it has no task"))
 		}
 	}

@@ -8,11 +8,12 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
-// Keys in the storage, besides those of package status.
+// Keys in the storage, besides those of package certstatus.
 const (
 	challengePrefix = "challenges/" // + host name
 	renewalPrefix   = "renewals/"   // + host name
@@ -79,7 +80,7 @@ func (s *storage) delete(ctx context.Context, key string) error {
 
 // ask runs a call of the leader as the holder of a lock. It retries while the leader is unavailable. Other errors do
 // not count as outages, so that they appear in the status of the name.
-func (s *storage) ask(ctx context.Context, name string, request status.Request, answer any) (err error) {
+func (s *storage) ask(ctx context.Context, name string, request certstatus.Request, answer any) (err error) {
 	request.Holder = s.node
 	// The leader's error reaches the caller through err. retry and call see only the errors that are outages.
 	_ = s.retry(ctx, func(ctx context.Context) error {
@@ -98,7 +99,7 @@ func (s *storage) ask(ctx context.Context, name string, request status.Request, 
 func (s *storage) retry(ctx context.Context, f func(context.Context) error) error {
 	for {
 		// The pause is short, so that a lock's holder writes before another node can take the expired lock.
-		if err := f(context.WithoutCancel(ctx)); !isOutage(err) || !sleep(ctx, s.timing.retry/8) {
+		if err := f(context.WithoutCancel(ctx)); !isOutage(err) || poll.Sleep(ctx, s.timing.retry/8) != nil {
 			return err
 		}
 	}
@@ -121,7 +122,7 @@ func (s *storage) tryLock(ctx context.Context, name string) (*lock, error) {
 	}
 	ctx, l.stop = context.WithCancel(ctx)
 	l.renewer.Go(func() {
-		for sleep(ctx, s.timing.renewLock) && !l.lost.Load() {
+		for poll.Sleep(ctx, s.timing.renewLock) == nil && !l.lost.Load() {
 			// A renewal is not cancelled, because it could then take effect after the release.
 			_ = l.renew(context.WithoutCancel(ctx))
 		}

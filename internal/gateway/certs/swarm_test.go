@@ -20,8 +20,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -282,8 +282,8 @@ const shop = "shop.example.com"
 
 func manageShop(nodes ...*node) { manage(labels.TLSACME, []string{shop}, nodes...) }
 
-func (s *swarm) status(name string) status.Status {
-	st, err := status.Parse(s.storage.file(status.Key(name)).Data)
+func (s *swarm) status(name string) certstatus.Status {
+	st, err := certstatus.Parse(s.storage.file(certstatus.Key(name)).Data)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -344,7 +344,7 @@ func (s *swarm) wantOrders(want int) {
 }
 
 // waitIssued waits until the status of a name has a certificate and no error.
-func (s *swarm) waitIssued(name string) (st status.Status) {
+func (s *swarm) waitIssued(name string) (st certstatus.Status) {
 	s.t.Helper()
 	eventually(s.t, "the status of "+name+" has a certificate", func() bool {
 		st = s.status(name)

@@ -12,8 +12,9 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // keepUnused is the age below which no status or challenge is deleted. No order takes that long.
@@ -28,7 +29,7 @@ type renewal struct {
 
 // runSweeps sweeps whenever no node has done so for timing.sweep. By default it checks that every ten minutes.
 func (m *Manager) runSweeps(ctx context.Context) {
-	for sleep(ctx, m.timing.sweep/36) {
+	for poll.Sleep(ctx, m.timing.sweep/36) == nil {
 		if err := m.sweepIfDue(ctx); err != nil && ctx.Err() == nil && !errdefs.IsConflict(err) {
 			m.log.Debug("sweep of the certificate storage is postponed", "err", err)
 		}
@@ -86,21 +87,21 @@ func (m *Manager) collectGarbage(ctx context.Context, now time.Time) error {
 func (m *Manager) isGarbage(f feed.File, now time.Time) bool {
 	old := now.Sub(f.Modified) > keepUnused
 	switch folder, name := splitKey(f.Key); folder {
-	case status.CertificatePrefix:
+	case certstatus.CertificatePrefix:
 		authority, name, _ := strings.Cut(name, "/")
-		if h, managed := m.host(name, now); managed && h.authority == authority && h.source != status.SourceSecret {
+		if h, managed := m.host(name, now); managed && h.authority == authority && h.source != certstatus.SourceSecret {
 			return false
 		}
 		stored := host{name: name, authority: authority}
 		m.mirror.fill(&stored)
 		return stored.cert == nil || stored.cert.expired(now)
-	case status.Prefix:
+	case certstatus.Prefix:
 		h, managed := m.host(name, now)
 		return !managed && old && now.After(h.status.NextAttempt)
 	case renewalPrefix:
 		h, managed := m.host(name, now)
 		// The two times are equal if the file has no effect, as when it is about a certificate that has been replaced.
-		return !managed || h.cert == nil || h.source == status.SourceSecret || h.renewAt.Equal(h.cert.renewAt)
+		return !managed || h.cert == nil || h.source == certstatus.SourceSecret || h.renewAt.Equal(h.cert.renewAt)
 	case challengePrefix:
 		return old
 	}

@@ -1,10 +1,6 @@
 package certs
 
-import (
-	"context"
-	"sync"
-	"time"
-)
+import "sync"
 
 // signal wakes any number of goroutines.
 type signal struct {
@@ -29,13 +25,4 @@ func (s *signal) notify() {
 		close(s.ch)
 		s.ch = nil
 	}
-}
-
-// sleep waits for d and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

@@ -20,9 +20,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 const (
@@ -49,16 +50,18 @@ type backend struct {
 	transport *http.Transport // HTTP/1.1, or what TLS negotiates
 	h2c       *http.Transport
 
-	open       atomic.Int64 // requests between acquire and release
-	avoidUntil atomic.Int64 // in Unix nanoseconds; 0 after a success
-	reached    atomic.Bool  // it has accepted a connection at some time
-	refused    atomic.Bool  // its last failure was a refused connection
-	unhealthy  atomic.Bool
-	checkErr   atomic.Pointer[string] // of the last health check that failed
-	retired    atomic.Bool
-	stopChecks context.CancelFunc
-	finish     func()        // closes the idle connections and the channel drained, once
-	drained    chan struct{} // closed when the backend is retired and has no requests
+	open        atomic.Int64 // requests between acquire and release
+	avoidUntil  atomic.Int64 // in Unix nanoseconds; 0 after a success
+	reached     atomic.Bool  // it has accepted a connection at some time
+	refused     atomic.Bool  // its last failure was a refused connection
+	unhealthy   atomic.Bool
+	checkErr    atomic.Pointer[string] // of the last health check that failed
+	silentSince atomic.Int64           // when it got the first request after its last answer, in Unix nanoseconds; 0 if it got none
+	hung        atomic.Bool            // it has not answered checkHung either
+	retired     atomic.Bool
+	stopChecks  context.CancelFunc
+	finish      func()        // closes the idle connections and the channel drained, once
+	drained     chan struct{} // closed when the backend is retired and has no requests
 }
 
 func newBackend(task feed.Backend, upstream *route.Upstream, log *slog.Logger) *backend {
@@ -203,7 +206,7 @@ func (b *backend) send(req *http.Request, h2c bool) (*http.Response, error) {
 
 // checkHealth probes the task until ctx ends, keeps b.unhealthy up to date and logs its changes.
 func (b *backend) checkHealth(ctx context.Context) {
-	for alive := true; alive; alive = pause(ctx, b.healthInterval()) {
+	for alive := true; alive; alive = poll.Sleep(ctx, b.healthInterval()) == nil {
 		err := b.probe(ctx)
 		if err != nil {
 			b.checkErr.Store(new(err.Error()))

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // removeDashboardCookies removes the cookies of the dashboard and of logins from the header of a request.

@@ -8,7 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gateway/answers"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // statusClientGone is nginx's status for a request whose client has left.
@@ -17,11 +18,12 @@ const statusClientGone = 499
 // exchange is a request and its response.
 type exchange struct {
 	route.Request
-	g      *Gateway
-	w      http.ResponseWriter
-	began  time.Time
-	router *router
-	pool   *pool // the one of router.pools that was chosen for this request
+	g       *Gateway
+	w       http.ResponseWriter
+	began   time.Time
+	router  *router
+	pool    *pool           // the one of router.pools that was chosen for this request
+	attempt answers.Request // the last one at a task
 
 	secure  bool         // the client uses HTTPS, to the gateway or to a trusted proxy
 	upgrade string       // the protocol that the client asks for

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 // fixture is a running gateway, with a fake daemon and fake certificates.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // maxRepeats bounds how often an idempotent request is sent again, because it may be what makes tasks fail.
@@ -70,6 +70,9 @@ func (x *exchange) forward() {
 			} else {
 				x.fail(status)
 			}
+			if x.status == http.StatusBadGateway {
+				x.pool.service.tally.Answer(&x.attempt, x.status, time.Now())
+			}
 		}
 		return
 	}
@@ -93,7 +96,7 @@ func (x *exchange) statusOf(dialFailed bool) int {
 // If try returns an error, nothing has been written to the client.
 func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 	defer b.release()
-	resp, err := x.roundTrip(b)
+	resp, err := x.countedRoundTrip(b)
 	if x.Context().Err() == nil {
 		b.observe(err)
 	}

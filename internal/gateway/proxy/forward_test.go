@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 const rawOK = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

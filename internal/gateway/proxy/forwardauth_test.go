@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 // verify answers with the status in the header Want, or admits the user ann. It returns the request's headers as Saw-….

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 func trusting(networks ...string) func(*Gateway) {

@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // DrainTime is how long Run lets open requests continue after its context has ended.
@@ -66,6 +66,7 @@ type bounds struct {
 	idle        time.Duration // of a client's connection
 	handshakes  time.Duration // for TCP handshakes to complete before a listener closes
 	lastCall    time.Duration // for the last request of a keep-alive connection in a drain
+	hang        time.Duration // for the answer of a silent task to the gateway's own request
 	drain       time.Duration
 }
 
@@ -95,7 +96,7 @@ func New(config Config) *Gateway {
 		config: config, log: cmp.Or(config.Log, slog.New(slog.DiscardHandler)),
 		listening: make(chan struct{}), reportNow: make(chan struct{}, 1),
 		bounds: bounds{
-			wait: 30 * time.Second, waiting: 4096, allWaiting: 16384, header: 10 * time.Second, idle: 3 * time.Minute,
+			wait: 30 * time.Second, waiting: 4096, allWaiting: 16384, header: 10 * time.Second, idle: 3 * time.Minute, hang: 4 * time.Second,
 			connections: 50_000, stall: time.Minute, handshakes: 300 * time.Millisecond, lastCall: 3 * time.Second, drain: DrainTime,
 		},
 	}
@@ -175,16 +176,6 @@ func (g *Gateway) report(ctx context.Context) {
 
 // callTimeout bounds a call to the daemon.
 const callTimeout = 5 * time.Second
-
-// pause waits for d, and reports whether ctx is still alive.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
 
 // signal wakes the receiver of a channel with capacity 1.
 func signal(c chan<- struct{}) {

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/limit/inbound"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // address returns the address that a strategy chooses. If there is none, it returns the zero address, which no

@@ -10,7 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // The headers that describe the user to a task.
@@ -95,7 +96,7 @@ func (x *exchange) endWithSession(key sessionKey) {
 	go func() {
 		defer cancel()
 		defer closeTunnel()
-		for pause(ctx, watchInterval) {
+		for poll.Sleep(ctx, watchInterval) == nil {
 			// A check that the rate limit has refused says nothing about the session.
 			if answer, err := g.sessions.check(g.config.Leader, key, client); answer.User.ID == "" && !errors.Is(err, errTooManyCalls) {
 				return

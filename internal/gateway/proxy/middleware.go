@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // step is a middleware with its state. It changes the exchange or answers it.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 func TestCORSAnswersPreflightsAndMarksResponses(t *testing.T) {

@@ -8,7 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 const (
@@ -19,8 +20,9 @@ const (
 
 // reportOutages tells the leader about the ports at which no task works, until ctx ends.
 func (g *Gateway) reportOutages(ctx context.Context) {
-	for reported := false; g.config.Leader != nil && pause(ctx, outageInterval); {
-		outages := g.findOutages(ctx)
+	for reported := false; g.config.Leader != nil && poll.Sleep(ctx, outageInterval) == nil; {
+		outages := append(g.findOutages(ctx), g.findHung(ctx)...)
+		outages = outages[:min(len(outages), feed.MaxOutages)]
 		if len(outages) == 0 && !reported { // one empty report is sent, to clear the previous outages
 			continue
 		}
@@ -60,8 +62,7 @@ func (g *Gateway) findOutages(ctx context.Context) (outages []feed.Outage) {
 		})
 	}
 	group.Wait()
-	outages = append(outages, authOutages(t)...)
-	return outages[:min(len(outages), feed.MaxOutages)]
+	return append(outages, authOutages(t)...)
 }
 
 // authOutages returns the services with a forwardauth whose last call to a server outside the swarm has failed.

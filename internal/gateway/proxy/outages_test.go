@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 func TestOutagesAreFoundWithoutARequest(t *testing.T) {

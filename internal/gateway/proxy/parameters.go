@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // match is the router for a request.

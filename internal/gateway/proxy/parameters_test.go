@@ -3,7 +3,7 @@ package proxy
 import (
 	"testing"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 func TestPathParametersCannotPassAMiddleware(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // cleanURL removes dot segments and empty segments from the path of u, and returns the decoded path for rules. It

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // pool balances the requests for an upstream over the tasks of its service.
@@ -68,12 +68,12 @@ func (p *pool) replace(next *members, retired []*backend) []*backend {
 	return retired
 }
 
-// pick returns the backend with the given cookie, or else the next one in turn. It returns one that has failed
-// recently only if there is no other, and nil if none is healthy.
+// pick returns the backend with the given cookie, or else the next one in turn. It returns one that hangs or has
+// failed recently only if there is no other, and nil if none is healthy.
 func (p *pool) pick(m *members, cookie string) *backend {
 	if cookie != "" {
 		for _, b := range m.backends {
-			if b.cookie == cookie && !b.unhealthy.Load() && !b.avoided() {
+			if b.cookie == cookie && b.preferred() {
 				return b
 			}
 		}
@@ -84,7 +84,7 @@ func (p *pool) pick(m *members, cookie string) *backend {
 	for i := range n {
 		switch b := m.backends[(start+i)%n]; {
 		case b.unhealthy.Load():
-		case !b.avoided():
+		case b.preferred():
 			p.next.Add(i) // move past the skipped backends, or b would get their turns too
 			return b
 		case fallback == nil || b.avoidUntil.Load() < fallback.avoidUntil.Load():
@@ -106,7 +106,7 @@ func (x *exchange) choosePool() *pool {
 		cookie := x.stickyValue(&p.upstream.Sticky)
 		for _, b := range p.members.Load().backends {
 			switch {
-			case b.unhealthy.Load() || b.avoided():
+			case !b.preferred():
 			case b.cookie == cookie:
 				return p
 			default:

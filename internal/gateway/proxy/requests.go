@@ -5,14 +5,15 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 const requestsInterval = 10 * time.Second
 
 // reportRequests tells the leader about the requests that have ended, until ctx ends. An idle gateway sends nothing.
 func (g *Gateway) reportRequests(ctx context.Context) {
-	for g.config.Leader != nil && pause(ctx, requestsInterval) {
+	for g.config.Leader != nil && poll.Sleep(ctx, requestsInterval) == nil {
 		for _, report := range g.requestReports() {
 			call, cancel := context.WithTimeout(ctx, callTimeout)
 			err := g.config.Leader.Call(call, feed.CallRequests, report, nil)
@@ -29,6 +30,7 @@ func (g *Gateway) reportRequests(ctx context.Context) {
 func (g *Gateway) requestReports() (reports []feed.RequestReport) {
 	for _, s := range g.table.Load().services {
 		added := s.stats.since(&s.reportedStats)
+		added.Good, added.Failed, added.Doubtful = s.tally.Report(time.Now())
 		if added == (feed.Requests{}) {
 			continue
 		}

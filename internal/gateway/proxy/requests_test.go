@@ -7,7 +7,8 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gateway/answers"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 func TestEachRequestIsReportedOnce(t *testing.T) {
@@ -39,7 +40,7 @@ func TestEachRequestIsReportedOnce(t *testing.T) {
 func TestReportsOfManyBusyServicesFitIntoCalls(t *testing.T) {
 	g, all := New(Config{}), &table{}
 	for i := range 2*feed.MaxReported + 1 {
-		s := &service{id: fmt.Sprintf("%025d", i)}
+		s := &service{id: fmt.Sprintf("%025d", i), tally: answers.NewTally()}
 		for i := range s.stats.buckets {
 			s.stats.buckets[i].Store(math.MaxUint32)
 			s.stats.classes[i%5].Store(math.MaxUint32)

@@ -12,6 +12,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
+
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 const maxRequestHeader = 64 << 10
@@ -116,7 +118,7 @@ func (g *Gateway) drain(server *http.Server, listeners []*net.TCPListener) {
 		}
 	}
 	g.draining.Store(true)
-	pause(ctx, g.bounds.handshakes)
+	_ = poll.Sleep(ctx, g.bounds.handshakes)
 	for _, l := range listeners {
 		l.Close()
 	}
@@ -130,7 +132,7 @@ func (g *Gateway) drain(server *http.Server, listeners []*net.TCPListener) {
 }
 
 func awaitZero(ctx context.Context, n *atomic.Int64) {
-	for n.Load() > 0 && pause(ctx, 10*time.Millisecond) {
+	for n.Load() > 0 && poll.Sleep(ctx, 10*time.Millisecond) == nil {
 	}
 }
 
@@ -142,7 +144,7 @@ func (g *Gateway) serveHTTP3(ctx context.Context, address string) {
 		g.log.Info("HTTP/3 waits for its port", "err", err)
 	}
 	for ; err != nil; socket, err = net.ListenPacket("udp", address) {
-		if !pause(ctx, 250*time.Millisecond) {
+		if poll.Sleep(ctx, 250*time.Millisecond) != nil {
 			return
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 func TestListensAfterACompleteUpdateAndOutlastsTheDaemon(t *testing.T) {

@@ -6,14 +6,16 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gateway/answers"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // service is the state of a service, which outlasts its updates.
 type service struct {
 	id      string
 	stats   stats
+	tally   *answers.Tally
 	counted atomic.Bool   // its replicas depend on the requests, so its load is reported
 	began   atomic.Uint64 // requests that passed the middlewares
 	open    atomic.Int64  // those of them that have not ended

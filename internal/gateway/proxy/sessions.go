@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/limit/inbound"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // Times of sessions. An open request ends within recheckTime + watchInterval + callTimeout after its user has lost

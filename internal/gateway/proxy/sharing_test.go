@@ -3,7 +3,7 @@ package proxy
 import (
 	"testing"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 func TestRoutersFollowChangesOfSharing(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // table finds the router for a request. It does not change. In its lists the highest priority comes first, and

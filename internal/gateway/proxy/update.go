@@ -9,8 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/gateway/answers"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // removalTime bounds the wait for the requests at a removed backend. The daemon has stopped waiting by then, and
@@ -56,7 +58,7 @@ func (u *updater) watch(ctx context.Context) {
 		if delay == shortest && ctx.Err() == nil { // warn only about the first of a series of failures
 			u.g.log.Warn("no connection to the daemon, the routes stay as they are", "err", err)
 		}
-		if !pause(ctx, delay) {
+		if poll.Sleep(ctx, delay) != nil {
 			break
 		}
 	}
@@ -80,7 +82,7 @@ func (u *updater) apply(update feed.Update) {
 	for _, spec := range update.Services {
 		delete(gone, spec.ID)
 		if u.services[spec.ID] == nil {
-			u.services[spec.ID] = &service{id: spec.ID}
+			u.services[spec.ID] = &service{id: spec.ID, tally: answers.NewTally()}
 		}
 		s := u.services[spec.ID]
 		relabelled = relabelled || spec.Port != s.spec.Port || spec.Name != s.spec.Name || !maps.Equal(spec.Labels, s.spec.Labels)

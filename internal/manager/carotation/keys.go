@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Lifetime and number of the keys for encrypted networks. All nodes have a new key for a whole

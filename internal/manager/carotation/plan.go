@@ -6,7 +6,7 @@ import (
 	"bytes"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Plan returns the cluster object with the new root CA, or nil while a node still has a

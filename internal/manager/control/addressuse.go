@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // inUse returns how many addresses of each subnet are in use, and how many can still be assigned

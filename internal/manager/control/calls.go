@@ -1,6 +1,6 @@
 package control
 
-import "github.com/skep-dev/skep/internal/manager/calls"
+import "github.com/skep-dev/skep/internal/manager/state/calls"
 
 // register lists the calls that managers forward to the leader. Managers of different versions call
 // each other, so a call keeps its name and the JSON of its request and its answer.
@@ -22,6 +22,8 @@ func (a *API) register() {
 	calls.Register(t, "service.update", calls.Writes, a.Services.update)
 	calls.Register(t, "service.remove", calls.Writes, a.Services.remove)
 
+	calls.Register(t, "service.run", calls.Writes, a.Services.run)
+	calls.Register(t, "service.renew", calls.Writes, a.Services.renew)
 	calls.Register(t, "service.pushed", calls.Writes, a.Services.pushed)
 	calls.Register(t, "service.scaling", calls.Reads, a.Services.scaling)
 	calls.Register(t, "jobs", calls.ReadsObserved, a.Jobs.list)

@@ -11,9 +11,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -54,6 +54,7 @@ func (a *Proposals) check(_ context.Context, p cluster.Proposal) (none, error) {
 	fork := a.store.Fork()
 	trial := New(fork, trialRaft{fork}, nil, slog.New(slog.DiscardHandler))
 	trial.Services.Rules = *a.rules
+	trial.Services.Rules.proposed = true
 	// Nothing runs on the copy, so waits must end at once.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -12,11 +12,11 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
+	"github.com/skep-dev/skep/internal/pki/unlockkey"
 	"github.com/skep-dev/skep/internal/specs/labels"
-	"github.com/skep-dev/skep/internal/swarm/pki"
-	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 )
 
 // maxDuration limits durations, because longer ones overflow.

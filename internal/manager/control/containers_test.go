@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // TestContainerReferenceResolvesToTask covers the references that users type for a container on any node.

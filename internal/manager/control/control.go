@@ -14,9 +14,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Raft is this manager's member of the Raft group; see raftlog.Log.

@@ -7,15 +7,16 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // This file converts stored objects into types of the Engine API.
@@ -153,7 +154,7 @@ func desiredAPI(t *cluster.Task) swarm.TaskState {
 	if t.Iteration > 0 && t.Desired == cluster.StateRunning {
 		return swarm.TaskStateComplete
 	}
-	return t.Desired.API()
+	return max(t.Desired, cluster.StateReady).API() // Docker's clients do not know slot.Standby
 }
 
 // bareTaskAPI returns a task without its spec and networks, which it shares with other tasks.
@@ -170,12 +171,13 @@ func bareTaskAPI(v store.View, t *cluster.Task) swarm.Task {
 			PortStatus: swarm.PortStatus{Ports: t.Status.Ports},
 		},
 	}
+	out.Status.Message, _, _ = strings.Cut(out.Status.Message, cluster.LastCheck) // taskErr shows the rest
 	if t.Iteration > 0 {
 		out.JobIteration = runAPI(t.Iteration)
 	}
 	// A container that has not started is left out, because scripts use its id for exec. Clients expect a starting
 	// task to have a container id, so the task is shown as ready until its container has started.
-	if st := t.Status; st.ContainerID != "" && (st.PID != 0 || st.State >= cluster.StateRunning) {
+	if st := t.Status; st.ContainerID != "" && (st.PID != 0 || st.State >= cluster.StateRunning || awaitsClient(v, t)) {
 		out.Status.ContainerStatus = &swarm.ContainerStatus{
 			ContainerID: t.Status.ContainerID, PID: t.Status.PID, ExitCode: t.Status.ExitCode,
 		}

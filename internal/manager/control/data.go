@@ -10,8 +10,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -36,6 +36,11 @@ func (d *draft) checkDataLabels() {
 		d.add(invalid("the label %s copies no volume, so %s and %s have no effect", labels.BackupCommand, labels.BackupMethod, labels.BackupPause))
 	case o.BackupMethod == labels.BackupStop && o.BackupPause != 0:
 		d.add(invalid("the label %s limits a freeze, and has no effect with %s=%s", labels.BackupPause, labels.BackupMethod, labels.BackupStop))
+	}
+	if o.OneNode != "" && d.spec.Labels[cluster.LabelStack] == "" {
+		d.add(invalid("the label %s is for the services of a stack", labels.OneNode))
+	} else if o.OneNode != "" && d.v.Format() < store.FormatSixth {
+		d.add(errs.Unavailablef("the label %s needs a newer skep on every manager", labels.OneNode))
 	}
 	for _, name := range []string{labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupPause, labels.BackupTarget, labels.BackupTimeout} {
 		if _, has := d.spec.Labels[name]; has && d.spec.Labels[labels.Backup] == "" {

@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/data/datatest"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 )
 
 func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
@@ -43,7 +43,7 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 		{labels: "backup=@daily backup.keep=last=0", want: "skep.backup.keep"},
 	} {
 		spec, format := webSpec("db"), uint32(store.Format)
-		spec.Labels, spec.TaskTemplate.ContainerSpec = map[string]string{}, datatest.Mounts("data")
+		spec.Labels, spec.TaskTemplate.ContainerSpec = map[string]string{}, volumetest.Mounts("data")
 		for label := range strings.FieldsSeq(c.labels) {
 			key, value, _ := strings.Cut(label, "=")
 			spec.Labels["skep."+key] = value
@@ -62,9 +62,9 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 }
 
 func TestASpecThatLeavesKeptDataBehindGetsAWarning(t *testing.T) {
-	s := datatest.New(t, "a")
+	s := volumetest.New(t, "a")
 	s.AddDatabase("db", "a", "skep.keep-data=true")
-	left := datatest.Volume("left", "a", "a")
+	left := volumetest.Volume("left", "a", "a")
 	left.Kept, left.Anchor, left.Replica = true, "redis", &cluster.ReplicaMount{Service: "shop_cache", Slot: 1, Target: "/data"}
 	s.Write(store.PutVolume(left))
 	for _, c := range []struct{ name, stack, image, volume, want string }{
@@ -78,7 +78,7 @@ func TestASpecThatLeavesKeptDataBehindGetsAWarning(t *testing.T) {
 	} {
 		spec := webSpec(c.name)
 		spec.Labels = map[string]string{cluster.LabelStack: c.stack, "skep.keep-data": "true"}
-		spec.TaskTemplate.ContainerSpec = datatest.Mounts(strings.Fields(c.volume)...)
+		spec.TaskTemplate.ContainerSpec = volumetest.Mounts(strings.Fields(c.volume)...)
 		spec.TaskTemplate.ContainerSpec.Image = c.image
 		if got := strings.Join(dataWarnings(s.View(), &spec), "\n"); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: warnings %q", c, got)
@@ -87,7 +87,7 @@ func TestASpecThatLeavesKeptDataBehindGetsAWarning(t *testing.T) {
 }
 
 func TestASecondReplicaWithAnEmptyVolumeGetsAWarning(t *testing.T) {
-	s := datatest.New(t, "a", "b")
+	s := volumetest.New(t, "a", "b")
 	s.AddDatabase("web", "a")
 	for replicas, want := range map[uint64]int{1: 0, 3: 1} {
 		spec := *s.View().Service("web").Spec

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // TestEveryFilterMatches checks that each filter of the swarm's lists finds the one matching object, and

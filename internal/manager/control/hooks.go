@@ -8,9 +8,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -18,6 +18,10 @@ import (
 func (d *draft) checkHooks() {
 	o := d.options()
 	switch {
+	case o.HookOnCreate && o.HookPre == nil:
+		d.add(invalid("the label %s has no effect without %s (--pre-update)", labels.HookOnCreate, labels.HookPre))
+	case o.HookOnCreate && d.v.Format() < store.FormatSeventh:
+		d.add(errs.Unavailablef("the label %s needs a newer skep on every manager", labels.HookOnCreate))
 	case o.HookPre == nil && o.HookPost == nil:
 		if o.HookTimeout > 0 {
 			d.add(invalid("the label %s has no effect without %s (--pre-update) or %s (--post-update)", labels.HookTimeout, labels.HookPre, labels.HookPost))
@@ -32,7 +36,7 @@ func (d *draft) checkHooks() {
 // showHook describes a service as if its update included the command before or after it.
 func showHook(out *swarm.Service, v store.View, s *cluster.Service) {
 	h := s.Hook
-	if h.Before() {
+	if h.Before() && !h.Initial {
 		out.Spec, out.PreviousSpec = *slot.WithScale(h.Next, s.Spec), s.Spec
 	}
 	switch {
@@ -60,22 +64,6 @@ func unassignedReason(v store.View, job string) string {
 // An automatic rollback can still restore it.
 func (a *Services) BehindHooks(ctx context.Context) ([]swarm.Service, error) {
 	return calls.Ask(ctx, a.calls, "services", listServices{BehindHooks: true}, a.list)
-}
-
-// hookJobs returns the jobs of a service's commands. It finds them by name, and searches all services only if a job
-// may not have its usual one. Package hooks removes any other job when its service is gone.
-func hookJobs(v store.View, s *cluster.Service) (jobs []*cluster.Service) {
-	for _, name := range []string{s.Spec.Name + "-pre-update", s.Spec.Name + "-post-update"} {
-		job := v.ServiceByName(name)
-		// The job may have another name if this one is too long or belongs to another service, or during a hook.
-		if len(name) > maxNameLen || s.Hook != nil || job != nil && (job.HookOf == nil || job.HookOf.Service != s.ID) {
-			return slot.HookJobs(v.Services(), s)
-		}
-		if job != nil {
-			jobs = append(jobs, job)
-		}
-	}
-	return jobs
 }
 
 // waitsForHook reports whether a task does not count as up to date yet. Clients consider an update complete when

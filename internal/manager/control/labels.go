@@ -3,8 +3,9 @@ package control
 import (
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -27,7 +28,11 @@ func (d *draft) checkOwnLabels() {
 	if _, has := d.spec.Labels[labels.HTTPLogin]; has && d.v.Format() < store.FormatFourth {
 		d.add(errs.Unavailablef("the label %s (--http-login) needs a newer skep on every manager: an older one would admit all clients", labels.HTTPLogin))
 	}
+	if cluster.UsesProjectFiles(d.spec) && d.v.Format() < store.FormatSeventh {
+		d.add(errs.Unavailablef("the files and folders of a Compose project need skep 1.2 or later on every manager"))
+	}
 	d.checkDataLabels()
+	checkWatch(d)
 }
 
 func containerLabels(s *swarm.ServiceSpec) map[string]string {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 func TestALoginNeedsManagersThatKnowIt(t *testing.T) {

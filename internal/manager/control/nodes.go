@@ -9,9 +9,9 @@ import (
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -22,6 +22,9 @@ type removeNode struct {
 
 // Nodes implements the calls about nodes.
 type Nodes struct {
+	// DiskErrors returns why nodes cannot write to their disks, by node id. It may be nil.
+	DiskErrors func() map[string]string
+
 	calls *calls.Table
 	store *store.Store
 	raft  Raft
@@ -47,7 +50,7 @@ func (a *Nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
 			return nil, errs.Invalidf("Invalid membership filter: '%s'", m)
 		}
 	}
-	members, leads := a.members(), a.raft.IsLeader()
+	members, leads, disks := a.members(), a.raft.IsLeader(), a.diskErrors()
 	var out []swarm.Node
 	for _, n := range a.store.View().Nodes() {
 		var engine map[string]string
@@ -56,7 +59,7 @@ func (a *Nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
 		}
 		if filters.Prefixed(f, "id", n.ID) && filters.Prefixed(f, "name", hostname(n), n.Spec.Name) && filters.Exact(f, "role", string(n.Spec.Role)) &&
 			filters.Exact(f, "membership", "accepted") && filters.Labels(f, "label", engine) && filters.Labels(f, "node.label", n.Spec.Labels) {
-			out = append(out, showNode(n, members, leads))
+			out = append(out, showNode(n, members, leads, disks[n.ID]))
 		}
 	}
 	return out, nil
@@ -64,8 +67,14 @@ func (a *Nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
 
 // showNode returns a node for clients. A manager that does not lead only answers if it reaches no leader, and then cannot
 // confirm that other hosts are up.
-func showNode(n *cluster.Node, members map[string]raftlog.Member, leads bool) swarm.Node {
+func showNode(n *cluster.Node, members map[string]raftlog.Member, leads bool, diskError string) swarm.Node {
 	out := nodeAPI(n, members)
+	if diskError != "" && !n.Down() {
+		out.Status.Message = diskError
+		if m := out.ManagerStatus; m != nil && !m.Leader { // it does not count towards the quorum
+			m.Reachability = swarm.ReachabilityUnreachable
+		}
+	}
 	if leads {
 		return out
 	}
@@ -97,6 +106,13 @@ func (a *Nodes) members() map[string]raftlog.Member {
 	return out
 }
 
+func (a *Nodes) diskErrors() map[string]string {
+	if a.DiskErrors == nil {
+		return nil
+	}
+	return a.DiskErrors()
+}
+
 // Get returns a node.
 func (a *Nodes) Get(ctx context.Context, ref string) (swarm.Node, error) {
 	return calls.Ask(ctx, a.calls, "node", refReq{ref}, a.get)
@@ -107,7 +123,7 @@ func (a *Nodes) get(_ context.Context, r refReq) (swarm.Node, error) {
 	if err != nil {
 		return swarm.Node{}, err
 	}
-	return showNode(n, a.members(), a.raft.IsLeader()), nil
+	return showNode(n, a.members(), a.raft.IsLeader(), a.diskErrors()[n.ID]), nil
 }
 
 // Update changes the spec of a node. It does not demote a manager if the group would lose its

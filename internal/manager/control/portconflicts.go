@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // takenPorts has, by published port, messages about nodes on which another program uses the port.
@@ -80,6 +80,9 @@ func (t takenPorts) taskErr(v store.View, task *cluster.Task) string {
 	task = task.Seen()
 	if reason := awaitedTask(v, task); reason != "" {
 		return reason
+	}
+	if _, output, found := strings.Cut(task.Status.Message, cluster.LastCheck); found {
+		return task.Status.Err + cluster.LastCheck + output
 	}
 	if len(t) == 0 || task.Status.Err != "" || task.Desired != cluster.StateRunning || task.Status.State != cluster.StateRunning {
 		return task.Status.Err

@@ -5,12 +5,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/gateways"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -23,7 +24,7 @@ func (d *draft) resolveNetworks() {
 	t := &d.spec.TaskTemplate
 	t.Networks = slices.Clone(t.Networks)
 	for i := range t.Networks {
-		if n, err := findNetwork(d.v, t.Networks[i].Target); err == nil {
+		if n, err := findNetwork(d.v, t.Networks[i].Target); err == nil && !isNone(t.Networks[i]) {
 			t.Networks[i].Target = n.ID
 		}
 	}
@@ -33,6 +34,10 @@ func (d *draft) resolveNetworks() {
 func (d *draft) checkAttachments() {
 	seen := map[string]bool{}
 	for _, at := range d.spec.TaskTemplate.Networks {
+		if isNone(at) {
+			d.checkNone(at)
+			continue
+		}
 		n, err := findNetwork(d.v, at.Target)
 		if err != nil {
 			continue
@@ -46,6 +51,21 @@ func (d *draft) checkAttachments() {
 		}
 		seen[n.ID] = true
 		d.checkHostNetworkPorts(n)
+	}
+}
+
+// isNone reports whether an attachment is to the network none, for which the swarm has no object.
+func isNone(at swarm.NetworkAttachmentConfig) bool { return at.Target == network.NetworkNone }
+
+// checkNone refuses what tasks cannot have with only a loopback interface.
+func (d *draft) checkNone(at swarm.NetworkAttachmentConfig) {
+	switch {
+	case len(d.spec.TaskTemplate.Networks) > 1:
+		d.add(invalid(`the network "none" cannot be combined with other networks`))
+	case len(portsOf(d.spec)) > 0 || cluster.Shares(d.spec):
+		d.add(invalid(`tasks in the network "none" get no connections: remove the published ports and the label %s`, labels.Weight))
+	case len(at.Aliases)+len(at.DriverOpts) > 0:
+		d.add(invalid(`the network "none" takes no aliases or options`))
 	}
 }
 

@@ -3,7 +3,7 @@ package control
 import (
 	"fmt"
 
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Remark is a problem of a node, and what users can do about it.

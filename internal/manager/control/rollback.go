@@ -4,14 +4,16 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Rules checks the specs of services, for the calls of users and for the loops that roll updates back.
 type Rules struct {
 	// CheckTask returns the errors with which every node would reject a task. If it is nil, there are none.
 	CheckTask func(*swarm.TaskSpec) []error
+
+	proposed bool // the specs are those of a Proposal, whose deploy has not begun
 }
 
 // CheckRollback returns the error that an update of a service to its previous spec would get. The service must have one.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/swarm/pki"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
 )
 
 // minRootLife is the shortest remaining validity of a root CA from a user.

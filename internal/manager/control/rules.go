@@ -15,7 +15,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -322,8 +322,9 @@ var serviceRules = []rule{
 	{"rights on nodes", (*draft).checkPermissions},
 	{"networks exist", func(d *draft) {
 		for _, at := range d.spec.TaskTemplate.Networks {
-			_, err := findNetwork(d.v, at.Target)
-			d.addConflict(err)
+			if _, err := findNetwork(d.v, at.Target); !isNone(at) {
+				d.addConflict(err)
+			}
 		}
 	}},
 	{"network attachments", (*draft).checkAttachments},

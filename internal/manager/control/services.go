@@ -14,10 +14,10 @@ import (
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/gateways"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -159,9 +159,7 @@ func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCr
 	}
 	setScaledReplicas(&spec, nil)
 	s := &cluster.Service{ID: ident.New(), Spec: &spec, RegistryAuth: r.Opts.RegistryAuth}
-	if slot.ScheduleIn(&spec) == nil {
-		s.Run(time.Now())
-	}
+	slot.Create(s, time.Now())
 	if err := a.calls.Propose(ctx, store.Services.Create(s)); err != nil {
 		return swarm.ServiceCreateResponse{}, err
 	}
@@ -180,6 +178,9 @@ func (a *Services) update(ctx context.Context, r updateService) (resp swarm.Serv
 		old, err := findService(v, r.Ref)
 		if err != nil {
 			return nil, err
+		}
+		if old.OneOff() {
+			return nil, invalid("service %s is a one-off command, which cannot be changed or repeated", old.Spec.Name)
 		}
 		// SpecVersion does not cover a spec that waits for its hook, so the version must then match exactly.
 		if (old.Hook.Before() || r.Opts.ExactVersion) && r.Version != old.Version {
@@ -231,7 +232,7 @@ func rollBack(rules Rules, v store.View, n *cluster.Service, r updateService) er
 		return outOfSequence()
 	}
 	now := time.Now()
-	if n.Hook.Before() { // no task has been replaced
+	if n.Hook.Before() && !n.Hook.Initial { // no task has been replaced
 		if n.Hook = n.Hook.Cancel(); n.Hook == nil && !n.Updating() {
 			n.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: &now, CompletedAt: &now, Message: "rollback completed"}
 		}
@@ -274,7 +275,7 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 		auth = inheritedAuth(n, &spec, r.Opts.AuthFrom)
 	}
 	setScaledReplicas(&spec, n.Spec)
-	if equalJSON(&spec, n.Spec) {
+	if equalJSON(&spec, n.Spec) && !n.Hook.BeforeFirstTask() {
 		n.RegistryAuth = auth
 		if n.Hook.Before() {
 			n.Hook = n.Hook.Cancel()
@@ -284,6 +285,7 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 		return nil
 	}
 	slot.Update(n, &spec, auth, time.Now())
+	slot.KeepRollbackTarget(n, v.Service(n.ID), v, time.Now())
 	return nil
 }
 
@@ -328,8 +330,10 @@ func (a *Services) remove(ctx context.Context, r refReq) (none, error) {
 		if s, err = findService(v, r.Ref); err != nil {
 			return nil, err
 		}
-		for _, job := range hookJobs(v, s) { // the jobs use the service's networks and secrets
-			changes = append(changes, store.Services.Delete(job))
+		for _, job := range v.Services() {
+			if job.HookOf != nil && job.HookOf.Service == s.ID { // it uses the service's networks and secrets
+				changes = append(changes, store.Services.Delete(job))
+			}
 		}
 		return append(changes, store.Services.Delete(s)), nil
 	})

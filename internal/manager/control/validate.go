@@ -13,8 +13,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -49,9 +49,14 @@ func (d *draft) checkSecretEnv() {
 	}
 }
 
-// checkSchedule refuses a schedule for a service whose tasks never end, and labels without a schedule.
+// checkSchedule refuses a schedule for a service whose tasks never end, and labels without their schedule or job.
 func (d *draft) checkSchedule() {
 	o := d.options()
+	if o.JobTimeout > 0 && !cluster.Job(d.spec) {
+		d.add(invalid("the label %s (--job-timeout) needs a job: --mode replicated-job or global-job", labels.JobTimeout))
+	} else if o.JobTimeout > 0 && d.v.Format() < store.FormatSeventh {
+		d.add(errs.Unavailablef("the label %s needs a newer skep on every manager", labels.JobTimeout))
+	}
 	if o.Schedule == "" {
 		for _, name := range []string{labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused, labels.ScheduleZone} {
 			if _, set := d.spec.Labels[name]; set && d.spec.Labels[labels.Schedule] == "" {

@@ -11,12 +11,12 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// Volumes implements the calls about cluster volumes. Package volumes then calls their CSI
+// Volumes implements the calls about cluster volumes. Package clustervolumes then calls their CSI
 // plugins.
 type Volumes struct {
 	calls *calls.Table

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 func clusterVolume(name string, change ...func(*volume.CreateRequest)) volume.CreateRequest {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // slowStop is how long a replacement waits for the old task before it says so.
@@ -13,7 +13,7 @@ const slowStop = 3 * time.Second
 
 // awaitedTask returns a message about the old task that a replacement waits for, or "".
 func awaitedTask(v store.View, t *cluster.Task) string {
-	if t.Desired != cluster.StateReady || t.Status.State != cluster.StateReady || time.Since(t.CreatedAt) < slowStop {
+	if t.Desired > cluster.StateReady || t.Status.State != cluster.StateReady || time.Since(t.CreatedAt) < slowStop {
 		return ""
 	}
 	for _, old := range v.TasksAt(t.ServiceID, t.Key()) {

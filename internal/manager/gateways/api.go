@@ -5,7 +5,9 @@ package gateways
 import (
 	"context"
 
-	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
 )
 
 // API implements the calls about the gateway on one manager. An exported method asks the leader if necessary, and an
@@ -18,18 +20,21 @@ type API struct {
 	raft     calls.Raft
 	outages  outages
 	requests requests
+	ring     ring
+	changed  chan struct{} // capacity 1
 }
 
 // New adds the calls about the gateway to the table of a manager.
 func New(t *calls.Table, raft calls.Raft) *API {
 	return calls.Add(t, func(t *calls.Table) *API {
-		a := &API{calls: t, raft: raft}
+		a := &API{calls: t, raft: raft, ring: ring{byNode: map[string]checkReport{}}, changed: make(chan struct{}, 1)}
 		calls.Register(t, "gateway", calls.ReadsObserved, a.status)
 		calls.Register(t, "gateway.ca", calls.Reads, a.authority)
 		calls.Register(t, "gateway.retry", calls.Writes, a.retry)
 		calls.Register(t, "gateway.purge", calls.Writes, a.purge)
 		calls.Register(t, "gateway.read", calls.LeaderOnly, a.read)
 		calls.Register(t, "gateway.write", calls.Writes, a.write)
+		calls.Register(t, cluster.GatewayCalls+feed.CallChecks, calls.LeaderOnly, a.checks)
 		a.registerBackends(t)
 		a.registerRequests(t)
 		a.registerCertificates(t)

@@ -14,11 +14,11 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // outages holds the last report of each gateway. Only the leader's memory has them, because gateways repeat them.
@@ -35,6 +35,7 @@ type outageReport struct {
 func (a *API) registerBackends(t *calls.Table) {
 	calls.Register(t, cluster.GatewayCalls+feed.CallOutages, calls.LeaderOnly,
 		func(_ context.Context, call cluster.GatewayCall[[]feed.Outage]) (none, error) {
+			defer a.signal()
 			return none{}, a.outages.put(call.Node, call.Body, time.Now())
 		})
 }
@@ -68,22 +69,10 @@ func (o *outages) of(service string, now time.Time) map[string][]feed.Outage {
 	return found
 }
 
-// Outages returns a problem for each service that gateways cannot serve, by its name. Only the leader knows any.
-func (a *API) Outages(v store.View) map[string]string {
-	found := map[string]string{}
-	for id := range v.Routes() {
-		s := v.Service(id)
-		if problems := a.backendProblems(v, s); len(problems) > 0 {
-			found[s.Spec.Name] = problems[0]
-		}
-	}
-	return found
-}
-
 // backendProblems returns why gateways cannot send requests to the tasks of a service, once for each port. It skips
 // reports about a port or a task that the service no longer has. The outage of a forwardauth server has neither, and
-// is never skipped.
-func (a *API) backendProblems(v store.View, s *cluster.Service) []string {
+// is never skipped. What isolated nodes cannot reach is a problem of their gateways instead.
+func (a *API) backendProblems(v store.View, s *cluster.Service, isolated map[string]bool) []string {
 	byNode, byPort := a.outages.of(s.ID, time.Now()), map[uint16]string{}
 	for _, id := range slices.Sorted(maps.Keys(byNode)) {
 		node, routing := v.Node(id), v.Routes()[s.ID]
@@ -93,7 +82,7 @@ func (a *API) backendProblems(v store.View, s *cluster.Service) []string {
 		for _, o := range byNode[id] {
 			used := slices.ContainsFunc(routing.Upstreams, func(u route.Upstream) bool { return u.Port == o.Port })
 			running := slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.ID == o.Task && t.Active() })
-			if (o.Auth || used && running) && byPort[o.Port] == "" {
+			if (o.Auth || used && running) && byPort[o.Port] == "" && !(isolated[id] && o.Unreachable()) {
 				byPort[o.Port] = describeOutage(o, node.Description.Hostname)
 			}
 		}
@@ -141,5 +130,5 @@ func describeOutage(o feed.Outage, node string) string {
 		return fmt.Sprintf("its tasks refuse connections on port %d: unless they are still starting, name their port with --http-port "+
 			"(label %s or loadbalancer.server.port), and have them listen on 0.0.0.0", o.Port, labels.HTTPPort)
 	}
-	return fmt.Sprintf("its tasks do not answer the gateway of node %s on port %d: check the network between the nodes with `skep doctor`", node, o.Port)
+	return fmt.Sprintf("its tasks do not answer the gateway of node %s on port %d: check the network between the nodes with `skep network doctor`", node, o.Port)
 }

@@ -11,9 +11,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // ownCertificate is a certificate from a secret.
@@ -39,8 +39,8 @@ func ownCertificates(v store.View) (all []ownCertificate) {
 // certificateOf returns what the gateways have recorded about the certificate of a host name. They record nothing
 // about names for which only a secret can have one.
 func certificateOf(v store.View, host string, own []ownCertificate) *cluster.CertificateStatus {
-	if f := store.GatewayFiles.Get(v, status.Key(host)); f != nil {
-		if s, err := status.Parse(f.Data); err == nil && len(f.Data) > 0 {
+	if f := store.GatewayFiles.Get(v, certstatus.Key(host)); f != nil {
+		if s, err := certstatus.Parse(f.Data); err == nil && len(f.Data) > 0 {
 			return &cluster.CertificateStatus{Issuer: s.Issuer, Secret: s.Secret, Expires: s.Expires, Error: s.Error, NextAttempt: s.NextAttempt}
 		}
 	}
@@ -55,8 +55,8 @@ func certificateOf(v store.View, host string, own []ownCertificate) *cluster.Cer
 // certificateOverview returns the account, and the wildcards that the gateway orders.
 func certificateOverview(v store.View, own []ownCertificate) (out cluster.CertificateOverview) {
 	s := certificateSettings(v)
-	var account status.Account
-	if f := store.GatewayFiles.Get(v, status.AccountKey(status.AuthorityID(s.Directory))); f != nil && json.Unmarshal(f.Data, &account) == nil {
+	var account certstatus.Account
+	if f := store.GatewayFiles.Get(v, certstatus.AccountKey(certstatus.AuthorityID(s.Directory))); f != nil && json.Unmarshal(f.Data, &account) == nil {
 		out.Account = account.URL
 	}
 	names := s.DNS.Wildcards
@@ -77,7 +77,7 @@ func (a *API) CA(ctx context.Context) (string, error) {
 }
 
 func (a *API) authority(context.Context, none) (string, error) {
-	f := store.GatewayFiles.Get(a.calls.Store.View(), status.RootKey)
+	f := store.GatewayFiles.Get(a.calls.Store.View(), certstatus.RootKey)
 	if f == nil {
 		return "", errs.NotFoundf("the local CA does not exist yet: " +
 			"it is created for the first service with --http-tls local while the gateway is enabled")
@@ -93,12 +93,12 @@ func (a *API) RetryCertificates(ctx context.Context, names []string) ([]string, 
 
 func (a *API) retry(ctx context.Context, names []string) ([]string, error) {
 	retriedNames := []string{}
-	for _, f := range filesBelow(a.calls.Store.View(), status.Prefix) {
-		name := strings.TrimPrefix(f.ID, status.Prefix)
-		if s, err := status.Parse(f.Data); err != nil || s.Error == "" || len(names) > 0 && !slices.Contains(names, name) {
+	for _, f := range filesBelow(a.calls.Store.View(), certstatus.Prefix) {
+		name := strings.TrimPrefix(f.ID, certstatus.Prefix)
+		if s, err := certstatus.Parse(f.Data); err != nil || s.Error == "" || len(names) > 0 && !slices.Contains(names, name) {
 			continue
 		}
-		// An empty status ends the wait at once; see status.Key.
+		// An empty status ends the wait at once; see certstatus.Key.
 		if _, err := a.write(ctx, cluster.StorageRequest{Op: cluster.StoragePut, Key: f.ID}); err != nil {
 			return nil, err
 		}
@@ -123,7 +123,7 @@ func (a *API) purge(ctx context.Context, _ none) (none, error) {
 
 func (a *API) registerCertificates(t *calls.Table) {
 	calls.Register(t, "gateway.import", calls.Writes, a.importCertificates)
-	calls.Register(t, cluster.GatewayCalls+status.CallBinding, calls.LeaderOnly, a.binding)
-	calls.Register(t, cluster.GatewayCalls+status.CallDNS, calls.LeaderOnly, a.dns)
-	calls.Register(t, cluster.GatewayCalls+status.CallDNSJob, calls.Writes, a.dnsJob)
+	calls.Register(t, cluster.GatewayCalls+certstatus.CallBinding, calls.LeaderOnly, a.binding)
+	calls.Register(t, cluster.GatewayCalls+certstatus.CallDNS, calls.LeaderOnly, a.dns)
+	calls.Register(t, cluster.GatewayCalls+certstatus.CallDNSJob, calls.Writes, a.dnsJob)
 }

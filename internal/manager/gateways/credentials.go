@@ -12,10 +12,10 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/dns01"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/dns01"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -23,7 +23,7 @@ import (
 const maxCredentials = 4096
 
 // lockedCall is a call that only the holder of a lock may make; see checkHolder.
-type lockedCall = cluster.GatewayCall[status.Request]
+type lockedCall = cluster.GatewayCall[certstatus.Request]
 
 // certificateSettings returns the settings of the gateway. They are zero if there is none.
 func certificateSettings(v store.View) (s cluster.CertificateSettings) {
@@ -92,14 +92,14 @@ func dnsCredentials(v store.View, s cluster.DNSSettings) (string, error) {
 		return "", nil
 	}
 	secret, err := credentials(v, s.Secret)
-	if err != nil || s.Provider == status.ProviderImage {
+	if err != nil || s.Provider == certstatus.ProviderImage {
 		return "", err
 	}
 	text := string(secret.Spec.Data)
 	switch {
 	case len(text) > maxCredentials:
 		err = fmt.Errorf("it has more than %d bytes", maxCredentials)
-	case s.Provider == status.ProviderRFC2136:
+	case s.Provider == certstatus.ProviderRFC2136:
 		_, err = dns01.NewRFC2136(s.Server, text)
 	default:
 		_, err = dns01.NewCloudflare(s.Server, text)
@@ -118,19 +118,19 @@ func checkHolder(v store.View, c lockedCall, name string) error {
 	return nil
 }
 
-func (a *API) binding(_ context.Context, c lockedCall) (b status.Binding, err error) {
+func (a *API) binding(_ context.Context, c lockedCall) (b certstatus.Binding, err error) {
 	v := a.calls.Store.View()
 	s := certificateSettings(v)
-	if err := checkHolder(v, c, status.AccountLock); err != nil || s.EABSecret == "" {
+	if err := checkHolder(v, c, certstatus.AccountLock); err != nil || s.EABSecret == "" {
 		return b, err
 	}
 	key, err := bindingKey(v, s)
-	return status.Binding{Directory: s.Directory, KeyID: s.EABKeyID, Key: key}, err
+	return certstatus.Binding{Directory: s.Directory, KeyID: s.EABKeyID, Key: key}, err
 }
 
-func (a *API) dns(_ context.Context, c lockedCall) (out status.DNS, err error) {
+func (a *API) dns(_ context.Context, c lockedCall) (out certstatus.DNS, err error) {
 	v, name := a.calls.Store.View(), c.Body.Name
-	if err := checkHolder(v, c, status.QueueLock(status.QueueOf(name))); err != nil {
+	if err := checkHolder(v, c, certstatus.QueueLock(certstatus.QueueOf(name))); err != nil {
 		return out, err
 	}
 	s := certificateSettings(v).DNS
@@ -138,7 +138,7 @@ func (a *API) dns(_ context.Context, c lockedCall) (out status.DNS, err error) {
 		return out, nil
 	}
 	text, err := dnsCredentials(v, s)
-	return status.DNS{Provider: s.Provider, Server: s.Server, Credentials: text, Resolvers: s.Resolvers, Timeout: s.Wait()}, err
+	return certstatus.DNS{Provider: s.Provider, Server: s.Server, Credentials: text, Resolvers: s.Resolvers, Timeout: s.Wait()}, err
 }
 
 // dnsObstacle returns why the credentials for DNS are not used for a name, or "".

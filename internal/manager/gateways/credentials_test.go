@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -29,8 +29,8 @@ func withDNS(t *testing.T, dns cluster.DNSSettings) (*state, *API) {
 	certificates := cluster.CertificateSettings{Directory: "https://ca.test", DNS: dns}
 	env, _ := json.Marshal(cluster.GatewaySettings{HTTPPort: 80, HTTPSPort: 443, CertificateSettings: certificates})
 	s.addLabelled(cluster.GatewayService, map[string]string{labels.Gateway: "true"}, cluster.GatewayEnv+"="+string(env))
-	for i := range status.Queues {
-		s.apply(store.GatewayLocks.Create(&cluster.GatewayLock{ID: status.QueueLock(i), Holder: cluster.LockHolder("n1", "g"), Expires: time.Now().Add(time.Hour)}))
+	for i := range certstatus.Queues {
+		s.apply(store.GatewayLocks.Create(&cluster.GatewayLock{ID: certstatus.QueueLock(i), Holder: cluster.LockHolder("n1", "g"), Expires: time.Now().Add(time.Hour)}))
 	}
 	return s, leaderOf(s)
 }
@@ -49,12 +49,12 @@ func TestCredentialsGoToTheHolderForNamesThatTheirWritersOwn(t *testing.T) {
 		"admin.a.test": "", "*.w.a.test": "", "www.listed.a.test": "",
 		"www.free.a.test": "limited client", "nota.test": "--dns-zone", "mail.a.test": "no service", "192.0.2.1": "address",
 	} {
-		got, err := a.dns(t.Context(), lockedCall{Node: "n1", Body: status.Request{Holder: "g", Name: name}})
+		got, err := a.dns(t.Context(), lockedCall{Node: "n1", Body: certstatus.Request{Holder: "g", Name: name}})
 		if err != nil || (got.Credentials == "token") != (reason == "") || !strings.Contains(got.Reason, reason) {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 	}
-	other := lockedCall{Node: "n2", Body: status.Request{Holder: "g", Name: "admin.a.test"}}
+	other := lockedCall{Node: "n2", Body: certstatus.Request{Holder: "g", Name: "admin.a.test"}}
 	_, dnsErr := a.dns(t.Context(), other)
 	_, jobErr := a.dnsJob(t.Context(), other)
 	if _, err := a.binding(t.Context(), other); !errdefs.IsConflict(err) || !errdefs.IsConflict(dnsErr) || !errdefs.IsConflict(jobErr) {
@@ -64,14 +64,14 @@ func TestCredentialsGoToTheHolderForNamesThatTheirWritersOwn(t *testing.T) {
 
 func TestQueueHasOneJobAtATime(t *testing.T) {
 	s, a := withDNS(t, cluster.DNSSettings{Provider: cluster.DNSImage, Image: "dns:1", Wildcards: []string{"*.a.test"}})
-	present := status.Job{Action: status.JobPresent, FQDN: "_acme-challenge.a.test.", Value: strings.Repeat("v", 43)}
+	present := certstatus.Job{Action: certstatus.JobPresent, FQDN: "_acme-challenge.a.test.", Value: strings.Repeat("v", 43)}
 	cleanup, bad := present, present
-	cleanup.Action, bad.FQDN = status.JobCleanup, "--help"
+	cleanup.Action, bad.FQDN = certstatus.JobCleanup, "--help"
 	for _, step := range []struct {
-		job  status.Job
+		job  certstatus.Job
 		want string
-	}{{present, "present"}, {present, "present"}, {cleanup, "cleanup"}, {status.Job{}, ""}, {bad, ""}} {
-		_, err := a.dnsJob(t.Context(), lockedCall{Node: "n1", Body: status.Request{Holder: "g", Name: "*.a.test", Job: step.job}})
+	}{{present, "present"}, {present, "present"}, {cleanup, "cleanup"}, {certstatus.Job{}, ""}, {bad, ""}} {
+		_, err := a.dnsJob(t.Context(), lockedCall{Node: "n1", Body: certstatus.Request{Holder: "g", Name: "*.a.test", Job: step.job}})
 		got := ""
 		for _, service := range s.View().Services() {
 			if !cluster.IsGateway(service.Spec) {

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/skep-dev/skep/internal/gateway/route"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // RoutesName reports whether a rule of c matches a host name, by Host or by HostRegexp. A HostRegexp that also matches

@@ -14,9 +14,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -36,9 +36,9 @@ var (
 
 // dnsJob makes the requested job the only one of its queue, and returns its state. The next holder of the queue thereby
 // removes what a gateway that died has left.
-func (a *API) dnsJob(ctx context.Context, c lockedCall) (state status.JobState, err error) {
-	v, job, queue := a.calls.Store.View(), c.Body.Job, status.QueueOf(c.Body.Name)
-	if err := checkHolder(v, c, status.QueueLock(queue)); err != nil {
+func (a *API) dnsJob(ctx context.Context, c lockedCall) (state certstatus.JobState, err error) {
+	v, job, queue := a.calls.Store.View(), c.Body.Job, certstatus.QueueOf(c.Body.Name)
+	if err := checkHolder(v, c, certstatus.QueueLock(queue)); err != nil {
 		return state, err
 	}
 	prefix := fmt.Sprintf("%s%d-", dnsJobPrefix, queue)
@@ -54,7 +54,7 @@ func (a *API) dnsJob(ctx context.Context, c lockedCall) (state status.JobState, 
 			changes = append(changes, store.Services.Delete(s))
 		}
 	}
-	if job != (status.Job{}) {
+	if job != (certstatus.Job{}) {
 		spec, err := dnsJobSpec(v, c)
 		if err != nil {
 			return state, err
@@ -73,10 +73,10 @@ func (a *API) dnsJob(ctx context.Context, c lockedCall) (state status.JobState, 
 // dnsJobSpec returns a job that runs the provider's image once, on the node that orders.
 func dnsJobSpec(v store.View, c lockedCall) (*swarm.ServiceSpec, error) {
 	s, job := certificateSettings(v).DNS, c.Body.Job
-	if reason := dnsObstacle(v, s, c.Body.Name); reason != "" || s.Provider != status.ProviderImage {
+	if reason := dnsObstacle(v, s, c.Body.Name); reason != "" || s.Provider != certstatus.ProviderImage {
 		return nil, errs.Invalidf("no job is started: %s", cmp.Or(reason, "the gateway has no image for DNS"))
 	}
-	if job.Action != status.JobPresent && job.Action != status.JobCleanup || !validFQDN.MatchString(job.FQDN) || !validValue.MatchString(job.Value) {
+	if job.Action != certstatus.JobPresent && job.Action != certstatus.JobCleanup || !validFQDN.MatchString(job.FQDN) || !validValue.MatchString(job.Value) {
 		return nil, errs.Invalidf("%.300q is no record of a DNS challenge", job)
 	}
 	run := &swarm.ContainerSpec{
@@ -103,16 +103,16 @@ func dnsJobSpec(v store.View, c lockedCall) (*swarm.ServiceSpec, error) {
 	}, nil
 }
 
-func (a *API) jobState(ctx context.Context, v store.View, job *cluster.Service) (state status.JobState) {
+func (a *API) jobState(ctx context.Context, v store.View, job *cluster.Service) (state certstatus.JobState) {
 	for _, t := range v.TasksOf(job.ID) {
 		state.Message = cmp.Or(t.Status.Err, t.Status.Message)
 		if !t.EndedByItself() {
 			continue
 		}
 		if t.Status.State == cluster.StateComplete {
-			return status.JobState{Ended: true}
+			return certstatus.JobState{Ended: true}
 		}
-		return status.JobState{Ended: true, Message: strings.TrimSpace(cmp.Or(state.Message, "it was stopped") + "\n" + a.lastLines(ctx, v, job, t.ID))}
+		return certstatus.JobState{Ended: true, Message: strings.TrimSpace(cmp.Or(state.Message, "it was stopped") + "\n" + a.lastLines(ctx, v, job, t.ID))}
 	}
 	return state
 }

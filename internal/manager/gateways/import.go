@@ -12,10 +12,10 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -44,7 +44,7 @@ func (a *API) importCertificates(ctx context.Context, r cluster.CertificateImpor
 				if skipReason = c.obstacle(v, name, time.Now()); skipReason != "" {
 					return nil, nil
 				}
-				return putFile(v, status.CertificateKey(status.Imported, name), c.file)
+				return putFile(v, certstatus.CertificateKey(certstatus.Imported, name), c.file)
 			})
 			switch {
 			case err != nil:
@@ -78,7 +78,7 @@ func parseImported(text string) (c imported, err error) {
 		}
 	}
 	lifetime := c.leaf.NotAfter.Sub(c.leaf.NotBefore)
-	c.file, err = json.Marshal(status.Certificate{PEM: text, RenewAt: c.leaf.NotAfter.Add(-lifetime / 3).UTC()})
+	c.file, err = json.Marshal(certstatus.Certificate{PEM: text, RenewAt: c.leaf.NotAfter.Add(-lifetime / 3).UTC()})
 	if len(c.names) == 0 || len(c.names) > maxImportedNames || len(c.file) > feed.MaxFile {
 		return c, fmt.Errorf("it must have 1 to %d DNS names as subject alternative names, and at most %d KB", maxImportedNames, feed.MaxFile>>10)
 	}
@@ -90,7 +90,7 @@ func (c imported) obstacle(v store.View, name string, now time.Time) string {
 	if now.After(c.leaf.NotAfter) || now.Before(c.leaf.NotBefore) {
 		return fmt.Sprintf("its certificate is valid only from %s to %s", c.leaf.NotBefore.Format(time.DateOnly), c.leaf.NotAfter.Format(time.DateOnly))
 	}
-	if old := storedLeaf(v, status.CertificateKey(status.Imported, name)); old != nil && old.NotAfter.After(c.leaf.NotAfter) {
+	if old := storedLeaf(v, certstatus.CertificateKey(certstatus.Imported, name)); old != nil && old.NotAfter.After(c.leaf.NotAfter) {
 		return "a certificate that expires later has been imported"
 	}
 	return ""
@@ -98,7 +98,7 @@ func (c imported) obstacle(v store.View, name string, now time.Time) string {
 
 // storedLeaf returns the certificate in a file of the gateways, or nil.
 func storedLeaf(v store.View, key string) *x509.Certificate {
-	var file status.Certificate
+	var file certstatus.Certificate
 	if f := store.GatewayFiles.Get(v, key); f == nil || json.Unmarshal(f.Data, &file) != nil {
 		return nil
 	}

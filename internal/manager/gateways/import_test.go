@@ -13,9 +13,9 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // onlyManager is the Raft group of a swarm with one manager.
@@ -61,7 +61,7 @@ func TestImportKeepsTheLaterCertificate(t *testing.T) {
 	if err != nil || !slices.Equal(got.Names, []string{"a.test", "*.a.test", "b.test"}) || len(got.Skipped) != 2 {
 		t.Fatalf("the import returns %+v, %v", got, err)
 	}
-	if leaf := storedLeaf(s.View(), status.CertificateKey(status.Imported, "a.test")); !slices.Contains(leaf.DNSNames, "*.a.test") {
+	if leaf := storedLeaf(s.View(), certstatus.CertificateKey(certstatus.Imported, "a.test")); !slices.Contains(leaf.DNSNames, "*.a.test") {
 		t.Errorf("a.test has the certificate for %q", leaf.DNSNames)
 	}
 	for _, bad := range []string{"garbage", selfSigned(t, 80), selfSigned(t, 80, "../x")} {

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Unattached returns the number of tasks of a service that must be replaced before a gateway can reach them.

@@ -14,11 +14,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/gateway/route"
-	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/grants/ticket"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 func (a *API) registerLogin(t *calls.Table) {
@@ -110,7 +110,7 @@ func loginProblems(v store.View, spec *swarm.ServiceSpec, o *labels.Options) (pr
 	}
 	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	if c.Remote.Port == 0 {
-		add("its users sign in at the dashboard, so it answers with status 503 until you run `skep access enable --name NAME`")
+		add("its login answers with status 503 until you run `skep access enable --name NAME`, since users sign in at the dashboard")
 	}
 	for _, entry := range principals {
 		if problem := entryProblem(v, entry); problem != "" {

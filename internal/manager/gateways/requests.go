@@ -1,7 +1,9 @@
 package gateways
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -9,9 +11,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // requests adds up the reports of the gateways in the leader's memory. A service takes about 100 bytes for each minute
@@ -19,6 +21,7 @@ import (
 type requests struct {
 	mu         sync.Mutex
 	byService  map[string][]minute // the oldest first
+	sites      map[string]*Site    // by service id
 	lastReport map[string]uint64   // its ID, by node
 	lastPrune  time.Time           // the minute of the last pruning
 }
@@ -31,7 +34,13 @@ type minute struct {
 func (a *API) registerRequests(t *calls.Table) {
 	calls.Register(t, cluster.GatewayCalls+feed.CallRequests, calls.LeaderOnly,
 		func(_ context.Context, call cluster.GatewayCall[feed.RequestReport]) (none, error) {
-			return none{}, a.requests.add(a.calls.Store.View(), call.Node, call.Body, time.Now())
+			err := a.requests.add(a.calls.Store.View(), call.Node, call.Body, time.Now())
+			for _, counts := range call.Body.Services {
+				if counts.Failed > 0 {
+					a.signal()
+				}
+			}
+			return none{}, err
 		})
 }
 
@@ -44,7 +53,7 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.byService == nil {
-		r.byService, r.lastReport = map[string][]minute{}, map[string]uint64{}
+		r.byService, r.sites, r.lastReport = map[string][]minute{}, map[string]*Site{}, map[string]uint64{}
 	}
 	if r.lastReport[node] == report.ID { // a repeated call
 		return nil
@@ -56,6 +65,13 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 	for id, counts := range report.Services {
 		if routes[id] == nil {
 			continue
+		}
+		if r.sites[id] == nil {
+			r.sites[id] = &Site{}
+		}
+		r.sites[id].Add(now, cluster.RequestCounts{Requests: uint64(counts.Good) + uint64(counts.Failed), Failed: uint64(counts.Failed)})
+		if counts.Doubtful > 0 {
+			r.sites[id].addDoubtful(now, uint64(counts.Doubtful), hasBaseline(v, v.Service(id)))
 		}
 		minutes := r.byService[id]
 		if len(minutes) == 0 || !minutes[len(minutes)-1].start.Equal(start) {
@@ -73,10 +89,17 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 	return nil
 }
 
+// hasBaseline reports whether a service is in a watched deploy, and gave good answers before that.
+func hasBaseline(v store.View, s *cluster.Service) bool {
+	stack := store.Stacks.Get(v, s.Spec.Labels[cluster.LabelStack])
+	return stack != nil && stack.Open != nil && sample{RequestCounts: stack.Open.Before[s.Spec.Name].Baseline}.hasGood()
+}
+
 // prune drops old minutes, and the services and nodes that are gone. The caller holds the lock.
 func (r *requests) prune(v store.View, now time.Time) {
 	r.lastPrune = now
 	maps.DeleteFunc(r.lastReport, func(node string, _ uint64) bool { return v.Node(node) == nil })
+	maps.DeleteFunc(r.sites, func(id string, _ *Site) bool { return v.Service(id) == nil })
 	for id, minutes := range r.byService {
 		r.byService[id] = slices.DeleteFunc(minutes, func(m minute) bool { return !m.within(cluster.RequestHistory, now) })
 		if len(r.byService[id]) == 0 || v.Service(id) == nil {
@@ -101,6 +124,38 @@ func (r *requests) of(service string, now time.Time) *cluster.ServiceRequests {
 		return nil
 	}
 	return &cluster.ServiceRequests{Recent: summarize(minutes, cluster.RecentRequests, now), Hour: hour}
+}
+
+// Counts returns the requests of a service that gateways have reported after from and not after to, each up to ten
+// seconds after it ended. Only the leader knows any, for cluster.RequestHistory.
+func (a *API) Counts(serviceID string, from, to time.Time) cluster.RequestCounts {
+	a.requests.mu.Lock()
+	defer a.requests.mu.Unlock()
+	return cmp.Or(a.requests.sites[serviceID], &Site{}).Counts(from, to)
+}
+
+// failure says how the requests of a service fail, or returns "". alerted is what an open alert says, which holds for a new
+// leader until it sees a good answer.
+func (r *requests) failure(s *cluster.Service, alerted string, now time.Time) string {
+	if s.Spec.Mode.Global == nil && scaledToZero(s.Spec) && cluster.IdleTime(s.Options()) == 0 {
+		return ""
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	site := cmp.Or(r.sites[s.ID], &Site{})
+	if c, failing := site.Failing(now); failing {
+		return fmt.Sprintf("%d%% of its recent requests got a status of 5xx or no answer", 100*c.Failed/c.Requests)
+	}
+	if slices.ContainsFunc(site.samples, sample.hasGood) {
+		return ""
+	}
+	return alerted
+}
+
+func (r *requests) forgetSites() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	clear(r.sites)
 }
 
 // summarize adds up the minutes of the period before now.

@@ -13,10 +13,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/gateway/route"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/slot"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 type statusReq struct {
@@ -32,14 +32,13 @@ func (a *API) Status(ctx context.Context, probe ...string) (cluster.GatewayStatu
 func (a *API) status(ctx context.Context, r statusReq) (cluster.GatewayStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	v := a.calls.Store.View()
+	v, now := a.calls.Store.View(), time.Now()
+	isolated := a.isolatedGateways(v, now)
 	out := cluster.GatewayStatus{Nodes: []cluster.GatewayNode{}, Services: []cluster.RoutedService{}, CountsRequests: true}
 	if g := v.Gateway(); g != nil {
 		out.Enabled = true
 		out.Settings, _ = cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
-		for _, n := range v.Nodes() {
-			out.Nodes = append(out.Nodes, gatewayOn(v, g, n))
-		}
+		out.Nodes = append(out.Nodes, a.gatewayNodes(v, isolated, now)...)
 	}
 	if n := v.Ingress(); n != nil {
 		out.Addresses, out.UsedAddresses = Addresses(v, n)
@@ -47,19 +46,19 @@ func (a *API) status(ctx context.Context, r statusReq) (cluster.GatewayStatus, e
 	own, routes, dashboard := ownCertificates(v), v.Routes(), sync.OnceValue(func() []string { return DashboardNames(v) })
 	for _, s := range v.Services() {
 		routing := cmp.Or(routes[s.ID], &route.Service{})
-		outages := a.backendProblems(v, s)
+		outages := a.backendProblems(v, s, isolated)
 		if out.Enabled && len(outages) == 0 && slices.Contains(r.Probe, s.Spec.Name) {
 			outages = refusedPorts(ctx, v, s, routing)
 		}
 		failures := slices.Concat(outages, loginProblems(v, s.Spec, s.Options()))
-		if out.Enabled && len(routing.Routes) > 0 && lacksTasks(v, s) {
-			failures = append(failures, "it has no running task that takes requests: see `skep service ps "+s.Spec.Name+"`")
+		if out.Enabled && lacksTasks(v, s, routing) {
+			failures = append(failures, noTask(s))
 		}
 		problems := slices.Concat(routing.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), failures)
 		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
 			service := routedService(v, s, routing, own)
 			service.Problems, service.Failing = problems, len(failures) > 0 || routing.Refusal() != ""
-			service.Requests = a.requests.of(s.ID, time.Now())
+			service.Requests = a.requests.of(s.ID, now)
 			out.Services = append(out.Services, service)
 		}
 	}
@@ -137,13 +136,17 @@ func backends(v store.View, s *cluster.Service) (all []netip.Addr) {
 }
 
 // lacksTasks reports whether a service should have a task that gets requests, and has none. An idle service that a request
-// has woken counts only if a task has failed or cannot be placed.
-func lacksTasks(v store.View, s *cluster.Service) bool {
-	if s.Spec.Mode.Global == nil && scaledToZero(s.Spec) || len(backends(v, s)) > 0 {
+// has woken counts only if a task has failed or cannot be placed. Routers that only redirect need no task.
+func lacksTasks(v store.View, s *cluster.Service, routing *route.Service) bool {
+	if len(routing.Upstreams) == 0 || s.Spec.Mode.Global == nil && scaledToZero(s.Spec) || len(backends(v, s)) > 0 {
 		return false
 	}
 	return cluster.IdleTime(s.Options()) == 0 ||
 		slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.EndedByItself() || t.Status.Err != "" })
+}
+
+func noTask(s *cluster.Service) string {
+	return "it has no running task that takes requests: see `skep service ps " + s.Spec.Name + "`"
 }
 
 // wildcardFor returns a name that a HostRegexp matches and a wildcard in a secret covers, or "".

@@ -13,10 +13,10 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/manager/calls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Limits of the gateway's storage, besides those of package feed.
@@ -39,7 +39,7 @@ func filesBelow(v store.View, prefix string) []*cluster.GatewayFile {
 // gatewayMayRead reports whether gateways may read a file. Keys are not cleaned like paths, so one such as
 // x/../local/root.key cannot reach the private key of the root.
 func gatewayMayRead(key string) bool {
-	return key == status.RootKey || !strings.HasPrefix(key, status.RootPrefix)
+	return key == certstatus.RootKey || !strings.HasPrefix(key, certstatus.RootPrefix)
 }
 
 // rootDenied returns the error for a file of the local CA's root. It must not be "not found", after which a gateway
@@ -95,7 +95,7 @@ func storageChanges(v store.View, r cluster.StorageRequest, now time.Time) ([]st
 	if r.Key == "" || !utf8.ValidString(r.Key) || max(len(r.Key), len(r.Holder)) > maxGatewayKey || len(r.Data) > feed.MaxFile {
 		return nil, errs.Invalidf("a key must have 1 to %d bytes, and a file at most %d", maxGatewayKey, feed.MaxFile)
 	}
-	if strings.HasPrefix(r.Key, status.RootPrefix) {
+	if strings.HasPrefix(r.Key, certstatus.RootPrefix) {
 		return nil, rootDenied(r.Key)
 	}
 	switch r.Op {
@@ -107,7 +107,7 @@ func storageChanges(v store.View, r cluster.StorageRequest, now time.Time) ([]st
 		}
 	case cluster.StorageLock:
 		// Each order, and each change of the account, needs a lock. The queue after those of the CA only writes statuses.
-		if v.Cluster().InDrill() && r.Key != status.QueueLock(status.Queues) {
+		if v.Cluster().InDrill() && r.Key != certstatus.QueueLock(certstatus.Queues) {
 			return nil, errs.Conflictf("the swarm is a drill, and orders no certificates")
 		}
 		return acquireLock(v, r.Key, r.Holder, now)

@@ -7,9 +7,9 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 func TestGatewayStorage(t *testing.T) {
@@ -57,7 +57,7 @@ func TestADrillGivesNoLockForOrders(t *testing.T) {
 	c := *s.View().Cluster()
 	c.Drill = true
 	s.apply(store.PutCluster(&c))
-	if _, err := storageChanges(s.View(), cluster.StorageRequest{Op: cluster.StorageLock, Key: status.QueueLock(0), Holder: "a"}, time.Now()); err == nil {
+	if _, err := storageChanges(s.View(), cluster.StorageRequest{Op: cluster.StorageLock, Key: certstatus.QueueLock(0), Holder: "a"}, time.Now()); err == nil {
 		t.Error("a gateway got the lock")
 	}
 }

@@ -2,7 +2,7 @@
 // log of what clients did. Package access enforces the rights.
 package grants
 
-import "github.com/skep-dev/skep/internal/manager/calls"
+import "github.com/skep-dev/skep/internal/manager/state/calls"
 
 // API implements the calls about access on one manager. An exported method asks the leader if necessary, and an
 // unexported one does the work there. All are safe for concurrent use.

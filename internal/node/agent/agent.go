@@ -63,6 +63,8 @@ type Config struct {
 	Volumes Volumes
 	// LocalVolumes guards and keeps the data of tasks. If it is nil, cluster.WantedData has no effect.
 	LocalVolumes LocalVolumes
+	// PortOwner names the program that listens on a TCP port of the host, or returns "". If it is nil, none is named.
+	PortOwner func(port uint16) string
 	// Gateway serves the tasks of the gateway. If it is nil, they fail.
 	Gateway Gateway
 	Health  *health.Board
@@ -158,6 +160,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		a.trail.load(r.Task.ID, r.Steps)
 	}
 	a.spawn(ctx, records)
+	a.wg.Go(func() { a.reportPaused(ctx) })
 	defer a.cfg.Health.Replace(health.TaskPullsFail, nil)
 	for {
 		var retry <-chan time.Time

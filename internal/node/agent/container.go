@@ -88,7 +88,7 @@ func config(t *cluster.WantedTask, img Image, f *templateData) (*container.Confi
 	c := &container.Config{
 		Image: cs.Image, Env: env, Hostname: hostname, Labels: containerLabels, User: cs.User, WorkingDir: cs.Dir,
 		Tty: cs.TTY, OpenStdin: cs.OpenStdin, StopSignal: cs.StopSignal, StopTimeout: grace(t), Healthcheck: cs.Healthcheck,
-		Cmd: cs.Args,
+		Cmd: cs.Args, StdinOnce: startedByClient(t),
 	}
 	if len(cs.Command) > 0 {
 		c.Entrypoint = cs.Command
@@ -276,7 +276,7 @@ func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork, 
 		n := nets[at.NetworkID]
 		name := n.ID
 		ep := &network.EndpointSettings{Aliases: at.Aliases, DriverOpts: driverOpts(t.Spec.Networks, at.NetworkID)}
-		if hostnameSpoofs(n, t.Author, hostname) { // then the hostname is not a DNS name in this network
+		if t.Author.HostnameSpoofs(hostname, n.Labels) { // then the hostname is not a DNS name in this network
 			opts := map[string]string{}
 			maps.Copy(opts, ep.DriverOpts)
 			opts[cluster.OptNoHostname], ep.DriverOpts = "true", opts

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/node/engine"
-	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // LocalVolumes are the volumes on the node's disk; volume.Keeper implements it.

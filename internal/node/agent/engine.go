@@ -77,7 +77,11 @@ func (h Host) Inspect(ctx context.Context, ref string) (Container, error) {
 		c.State, c.PID, c.ExitCode, c.Err, c.OOM = s.Status, s.Pid, s.ExitCode, s.Error, s.OOMKilled
 		if s.Health != nil && s.Health.Status != container.NoHealthcheck {
 			c.Health = s.Health.Status
+			if log := s.Health.Log; len(log) > 0 {
+				c.LastCheck = log[len(log)-1]
+			}
 		}
+		c.Started, _ = time.Parse(time.RFC3339Nano, s.StartedAt)
 	}
 	c.Halted = !c.running() && h.Engine.Halted(in.ID)
 	if in.HostConfig != nil {

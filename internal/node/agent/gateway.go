@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // gatewayPoll is the interval at which the sockets of a starting gateway are checked.
@@ -46,6 +47,25 @@ func (r *stepRun) awaitGateway(ctx context.Context, c Container) (Container, err
 		}
 	}
 	return c, err
+}
+
+// takenGatewayPort names the program that holds a port of a gateway which has failed to start, or returns "".
+func (r *stepRun) takenGatewayPort(c Container) string {
+	if !r.task.IsGateway() || r.status.State >= cluster.StateRunning || c.ExitCode != 1 || r.a.cfg.PortOwner == nil {
+		return ""
+	}
+	for id, st := range r.a.Statuses() {
+		if st.Serving && r.a.ServiceLabels(id)[labels.Gateway] != "" { // its predecessor shares the ports
+			return ""
+		}
+	}
+	settings, _ := cluster.GatewaySettingsIn(r.task.Spec) // checked when they were written
+	for _, port := range []uint16{settings.HTTPPort, settings.HTTPSPort} {
+		if owner := r.a.cfg.PortOwner(port); owner != "" {
+			return fmt.Sprintf("port %d is in use by %s", port, owner)
+		}
+	}
+	return ""
 }
 
 // listensItself reports whether a process has a listening TCP socket for each of the ports.

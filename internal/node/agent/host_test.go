@@ -43,7 +43,7 @@ func newHost(t testing.TB) *host {
 	testenv.NeedRoot(t)
 	busybox, err := exec.LookPath("busybox")
 	if err != nil {
-		t.Skip("SKIPPED: a container needs Debian's busybox-static")
+		testenv.Missing(t, "a container needs Debian's busybox-static")
 	}
 	root, err := os.MkdirTemp("", "skep-agent-")
 	if err != nil {

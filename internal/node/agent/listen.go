@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 const (
@@ -50,15 +52,7 @@ func awaitAccepted(ctx context.Context, pid int) {
 func await(ctx context.Context, timeout time.Duration, done func() bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !done() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-	}
+	_ = poll.Until(ctx, 5*time.Millisecond, func() (bool, error) { return done(), nil })
 }
 
 // Columns and states in /proc/net/tcp; see proc(5).

@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/node/engine"
-	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // origin checks the container of a task against the rights of the spec's author, now that its templates are expanded. It
@@ -71,13 +71,6 @@ func checkClusterVolume(v *cluster.WantedVolume, source string, o confine.Origin
 	}
 	isGranted := o.Author != nil && slices.Contains(o.Author.Volumes, source)
 	return o.CheckVolume(&volume.Volume{Name: name, Driver: v.Driver, Labels: v.Labels}, isGranted)
-}
-
-// hostnameSpoofs reports whether a task's expanded hostname could be taken for a name of another stack, or for one
-// outside the swarm, in a network that its author does not own. That takes an author who is limited to a part of the
-// swarm, and a hostname with a dot (a domain) or an underscore (STACK_NAME) that is not clearly of the author's stacks.
-func hostnameSpoofs(n *cluster.WantedNetwork, a *cluster.Author, hostname string) bool {
-	return a.Scoped() && !a.Owns(n.Labels) && strings.ContainsAny(hostname, "._") && !a.SurelyNames(hostname)
 }
 
 // notePayloads adds to the request's origin the task's secrets and configs that other limited clients have written,

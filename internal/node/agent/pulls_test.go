@@ -12,7 +12,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
-	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // nameServer gets all lookups of the tests. While it is nil, they fail.
@@ -86,7 +85,7 @@ func TestAFailedPullOfAnImageThatTheNodeHasSetsACondition(t *testing.T) {
 			bubble(t, func(t *testing.T, n *node) {
 				warns := func(want string) {
 					t.Helper()
-					if got := strings.Join(n.health.Warnings(), "\n"); health.PullsOf(got) != want || want == "" && got != "" {
+					if got := strings.Join(n.health.Warnings(), "\n"); !strings.Contains(got, "service "+want+" ") && want != "" || want == "" && got != "" {
 						t.Errorf("warnings = %q, want one about %q", got, want)
 					}
 				}

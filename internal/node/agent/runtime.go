@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/jsonstream"
@@ -50,11 +51,13 @@ type Container struct {
 	// Only Changed sets it.
 	Gone bool
 	// Health is empty without a health check.
-	Health   container.HealthStatus
-	PID      int
-	ExitCode int
-	Err      string // why it could not be started, or how it was lost
-	OOM      bool   // the OOM killer has killed one of its processes
+	Health    container.HealthStatus
+	LastCheck *container.HealthcheckResult // nil before the first health check
+	Started   time.Time
+	PID       int
+	ExitCode  int
+	Err       string // why it could not be started, or how it was lost
+	OOM       bool   // the OOM killer has killed one of its processes
 	// Halted means that the host's shutdown has stopped the container, or came before its start.
 	Halted bool
 	// MemoryLimit is in bytes. Zero means no limit.

@@ -14,16 +14,15 @@ import (
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/jsonstream"
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/image"
-	"github.com/skep-dev/skep/internal/specs/confine"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -90,6 +89,9 @@ func (r *stepRun) work(ctx context.Context, s step) outcome {
 	case start:
 		return r.start(ctx)
 	case watch:
+		if r.task.IsGateway() {
+			return r.watchGateway(ctx)
+		}
 		return r.watch(ctx)
 	case stop:
 		return r.stop(ctx)
@@ -180,11 +182,9 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 	if err != nil {
 		return outcome{err: err}
 	}
-	for _, m := range req.Request.HostConfig.Mounts {
-		if m.Type == mount.TypeImage {
-			if _, err := r.image(ctx, m.Source); err != nil {
-				return outcome{err: err}
-			}
+	for _, ref := range cluster.MountedImages(req.Request.HostConfig.Mounts) {
+		if _, err := r.image(ctx, ref); err != nil {
+			return outcome{err: err}
 		}
 	}
 	files, env, err := r.a.payloads(ctx, r.task)
@@ -243,7 +243,7 @@ func (r *stepRun) networks() (map[string]*cluster.WantedNetwork, error) {
 const pullStallTimeout = 5 * time.Minute
 
 // image returns an image that the task needs, and pulls it if it is missing. A tag that is present is pulled again
-// only with registry credentials, or if it has come from another node: see docs/design/images-and-builds.md.
+// only with registry credentials, or if it has come from another node: see docs/internals/design/images-and-builds.md.
 func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 	img, lookupErr := r.a.cfg.Runtime.Image(ctx, ref)
 	switch {
@@ -318,7 +318,7 @@ func (r *stepRun) pull(ctx context.Context, ref string) error {
 // until the container listens on the ports that its service publishes.
 func (r *stepRun) start(ctx context.Context) outcome {
 	rt := r.a.cfg.Runtime
-	c, err := rt.Inspect(ctx, r.ref())
+	c, err := r.awaitClient(ctx)
 	if err != nil {
 		return outcome{err: err}
 	}
@@ -348,7 +348,7 @@ func (r *stepRun) start(ctx context.Context) outcome {
 	for {
 		switch {
 		case !c.running():
-			return r.ended(c, "")
+			return r.ended(c)
 		case c.serving():
 			if r.task.IsGateway() {
 				if c, err = r.awaitGateway(ctx, c); err != nil {
@@ -396,7 +396,7 @@ func (r *stepRun) watch(ctx context.Context) outcome {
 		case err != nil:
 			return outcome{err: err}
 		case !c.running():
-			return r.ended(c, "")
+			return r.ended(c)
 		case c.Health == container.Unhealthy:
 			expired := false
 			if c, expired, err = r.unready(ctx, c); expired {
@@ -448,7 +448,8 @@ func (r *stepRun) observe(st *cluster.Status, c Container) {
 	st.ContainerID, st.PID, st.Ports = c.ID, c.PID, boundPorts(r.task.HostPorts, c.Ports)
 }
 
-func (r *stepRun) ended(c Container, cause string) outcome {
+func (r *stepRun) ended(c Container) outcome {
+	cause := r.takenGatewayPort(c)
 	return outcome{status: func(st cluster.Status) cluster.Status {
 		st.ContainerID = c.ID
 		return ended(st, c, cause)
@@ -457,11 +458,15 @@ func (r *stepRun) ended(c Container, cause string) outcome {
 
 // unhealthy stops a container that fails its health check, and fails the task.
 func (r *stepRun) unhealthy(ctx context.Context) outcome {
+	before, err := r.a.cfg.Runtime.Inspect(ctx, r.ref()) // later checks fail because of the stop
+	if err != nil {
+		return outcome{err: err}
+	}
 	c, err := r.halt(ctx)
 	if err != nil {
 		return outcome{err: err}
 	}
-	return r.ended(c, "unhealthy container")
+	return outcome{status: func(st cluster.Status) cluster.Status { return endedUnhealthy(st, before, c) }}
 }
 
 // halt stops the container within its grace period and returns its final state.

@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // Volumes mounts cluster volumes for tasks; *csi.Mounts implements it. Both methods have timeouts and are

@@ -124,7 +124,7 @@ func busybox(t testing.TB) io.Reader {
 	t.Helper()
 	program, err := os.ReadFile("/bin/busybox")
 	if err != nil {
-		t.Skipf("SKIPPED: busybox-static is not installed: %v", err)
+		testenv.Missing(t, "busybox-static is not installed: %v", err)
 	}
 	entries := []tar.Header{{Name: "bin/", Typeflag: tar.TypeDir, Mode: 0o755}, {Name: "tmp/", Typeflag: tar.TypeDir, Mode: 0o1777}}
 	for _, name := range strings.Fields("sh sleep cat echo true ls id ip stat touch") {
@@ -575,5 +575,32 @@ func TestClassicCacheFromNeedsALocalImage(t *testing.T) {
 		if err != nil || strings.Contains(out, "\n42\n") == c.cached {
 			t.Errorf("with %v, cached should be %t: %v\n%s", c.from, c.cached, err, out)
 		}
+	}
+}
+
+func TestCopyKeepsTypesOwnersModesTimesAndLinks(t *testing.T) {
+	const dockerfile = `FROM busybox AS made
+WORKDIR /tree/deep
+RUN set -e; echo text >file; busybox ln file ../hard; busybox ln -s ../../outside link; busybox mkfifo -m 640 pipe; \
+	busybox mknod -m 666 null c 1 3; busybox chown 12:34 . file; busybox chown -h 56:78 link; busybox chmod 2750 .; \
+	busybox chmod 4511 file; touch -d @1000 file
+FROM busybox
+COPY --from=made /tree /copy
+RUN cd /copy; stat -c '%n %A %u:%g' deep deep/*; stat -c '%n %h links, from %Y' hard; stat -c '%n %t,%T' deep/null; \
+	busybox readlink deep/link; cat hard
+`
+	out, err := newRig(t).classic(Request{Body: pack(t, map[string]string{"Dockerfile": dockerfile})})
+	const want = `deep drwxr-s--- 12:34
+deep/file -r-s--x--x 12:34
+deep/link lrwxrwxrwx 56:78
+deep/null crw-rw-rw- 0:0
+deep/pipe prw-r----- 0:0
+hard 2 links, from 1000
+deep/null 1,3
+../../outside
+text
+`
+	if err != nil || !strings.Contains(out, want) {
+		t.Errorf("%v\n%s\nwant\n%s", err, out, want)
 	}
 }

@@ -10,12 +10,14 @@ import (
 	"github.com/moby/buildkit/cache"
 	"github.com/moby/buildkit/executor"
 	resourcestypes "github.com/moby/buildkit/executor/resources/types"
+	"github.com/moby/buildkit/frontend"
 	gatewayapi "github.com/moby/buildkit/frontend/gateway/pb"
 	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/solver"
 	"github.com/moby/buildkit/solver/llbsolver/linuxresources"
 	"github.com/moby/buildkit/solver/llbsolver/ops"
 	"github.com/moby/buildkit/solver/pb"
+	"github.com/moby/buildkit/worker"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
@@ -93,6 +95,17 @@ func (w *stepWatcher) close() {
 	for _, r := range w.runs {
 		r.release()
 	}
+}
+
+// ResolveOp returns the operation that executes a step: recordedExec for RUN, unless it uses BuildKit's proxy network
+// (o.Network), and otherwise BuildKit's own.
+func (w *builtWorker) ResolveOp(v solver.Vertex, s frontend.FrontendLLBBridge, sessions *session.Manager, o worker.ProxyOpt) (solver.Op, error) {
+	if def, ok := v.Sys().(*pb.Op); ok && !o.Network {
+		if exec, ok := def.Op.(*pb.Op_Exec); ok {
+			return w.recordedExec(v, exec, def.Platform, sessions)
+		}
+	}
+	return w.Worker.ResolveOp(v, s, sessions, o)
 }
 
 // recordedExec returns the operation of a RUN instruction. It is BuildKit's, and reports its

@@ -15,6 +15,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine/bundle"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/shims"
@@ -227,9 +228,7 @@ func (r *run) killUnrecorded() bool {
 			_, _ = r.process().wait(waitCtx) // release logs errors
 			return ctx.Err() == nil
 		}
-		select {
-		case <-time.After(askInterval):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, askInterval) != nil {
 			return false
 		}
 	}

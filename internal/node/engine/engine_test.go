@@ -20,8 +20,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/layers"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/testenv"
@@ -113,7 +113,7 @@ func (r *rig) pluginDir() string { return filepath.Join(r.cfg.DataRoot, "plugins
 
 func (r *rig) openVolumes() (*volume.Store, error) {
 	return volume.New(volume.Config{
-		Root: filepath.Join(r.cfg.DataRoot, "volumes"), Log: r.cfg.Log, Holders: r.usersOf, Plugins: plugins.New(plugins.Dirs{Sockets: r.pluginDir()}),
+		Root: filepath.Join(r.cfg.DataRoot, "volumes"), Log: r.cfg.Log, Holders: r.usersOf, Plugins: pluginclient.New(pluginclient.Dirs{Sockets: r.pluginDir()}),
 	})
 }
 
@@ -283,7 +283,7 @@ func busyboxRoot(t testing.TB) io.Reader {
 	t.Helper()
 	program, err := os.ReadFile("/bin/busybox")
 	if err != nil {
-		t.Skipf("SKIPPED: busybox-static is not installed: %v", err)
+		testenv.Missing(t, "busybox-static is not installed: %v", err)
 	}
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)

@@ -19,8 +19,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/plugin/plugintest"
 )
 
 // TestPluginVolumes checks all ways to request a plugin's volume, and that the plugin is notified of each

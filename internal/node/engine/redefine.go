@@ -5,9 +5,9 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
-	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // Redefine replaces the options of a container that does not run, and keeps its image and the files that it has

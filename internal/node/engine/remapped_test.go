@@ -28,7 +28,7 @@ var remappedTests = []string{
 func TestRemapped(t *testing.T) {
 	testenv.NeedRoot(t)
 	if p := newRig(t).Programs(); !p.MapsUsers() {
-		t.Skipf("SKIPPED: the host's runc %s cannot map users; run scripts/build-runtime.sh for one that can", p.RuncVersion)
+		t.Skipf("the host's runc %s cannot map users; run scripts/build-runtime.sh for one that can", p.RuncVersion)
 	}
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^("+strings.Join(remappedTests, "|")+")$", "-test.v")
 	cmd.Env = append(os.Environ(), remapped+"=1")

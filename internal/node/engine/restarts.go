@@ -6,6 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 )
 
@@ -57,9 +58,7 @@ func (r *restarter) schedule(delay time.Duration) {
 	}
 	ctx := r.arm()
 	c.deps.work.Go(func() {
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, delay) != nil {
 			return
 		}
 		if c.awaitRelease(ctx) != nil { // first, so that no start slot is occupied while it waits

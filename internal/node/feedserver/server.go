@@ -1,6 +1,6 @@
 // Package feedserver is the node's side of the gateway: it prepares its container, and serves the routes,
-// certificates and files that managers provide on a unix socket that only this container gets. On a node without a
-// gateway it does nothing.
+// certificates and files that managers provide on a unix socket that only this container gets. It also checks the
+// gateways of other nodes. On a node without a gateway it does nothing.
 package feedserver
 
 import (
@@ -40,6 +40,8 @@ type Server struct {
 	cfg    Config
 	ioLock keylock.Mutex // held while the socket is opened or closed
 	http   *http.Server  // nil without a gateway; guarded by ioLock
+
+	reached reachedPorts // outlasts the restarts of this node's gateway
 
 	mu     sync.Mutex
 	routes *routes // nil without a gateway
@@ -124,7 +126,10 @@ func (s *Server) listen() error {
 		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn),
 	}
 	s.http = server
+	checking, stopChecks := context.WithCancel(context.Background())
+	go s.checkPeers(checking)
 	go func() {
+		defer stopChecks()
 		if err := server.Serve(netutil.LimitListener(l, maxConns)); !errors.Is(err, http.ErrServerClosed) {
 			s.cfg.Log.Error("the socket for the gateway has failed", "err", err)
 		}

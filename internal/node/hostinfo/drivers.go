@@ -5,7 +5,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // The kinds of drivers, as named in the API.
@@ -56,10 +56,10 @@ func (h Host) Drivers(kind string) []string {
 	all := Drivers(kind)
 	switch kind {
 	case Volume:
-		all = append(all, h.Plugins.Names(plugins.Volume)...)
+		all = append(all, h.Plugins.Names(pluginclient.Volume)...)
 	case Log:
 		all = slices.DeleteFunc(all, func(name string) bool { return name == LogJournald && !h.Journal })
-		for _, m := range h.Plugins.Running(plugins.Log) {
+		for _, m := range h.Plugins.Running(pluginclient.Log) {
 			all = append(all, m.Name)
 		}
 	}

@@ -22,7 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/disk/faultfs"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // Host describes what this machine and the daemon's own privileges allow.
@@ -56,7 +56,7 @@ type Host struct {
 	CDIDirs []string
 	Generic []swarm.GenericResource
 	// Plugins has the external drivers, which can change while the daemon runs.
-	Plugins *plugins.Registry
+	Plugins *pluginclient.Registry
 }
 
 // cgroups is where the hierarchies are mounted.

@@ -13,7 +13,7 @@ import (
 func TestRangesOfAGroup(t *testing.T) {
 	g, err := user.LookupGid(1)
 	if err != nil {
-		t.Skip("SKIPPED: this host has no group with gid 1")
+		t.Skip("this host has no group with gid 1")
 	}
 	subuid, subgid := filepath.Join(t.TempDir(), "subuid"), filepath.Join(t.TempDir(), "subgid")
 	if err := os.WriteFile(subuid, []byte("root:100000:10\n"), 0o600); err != nil {

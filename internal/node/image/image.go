@@ -45,8 +45,10 @@ type Config struct {
 	// Needed returns those of the digests and tags that the swarm needs. Prune does not remove their images, unless a
 	// registry has them.
 	Needed func(ctx context.Context, refs []string) ([]string, error)
-	// Built is called with the id of an image that is built for the swarm, before the image gets a name.
+	// Built is called with the id of an image that is built or uploaded for the swarm, before the image gets a name.
 	Built func(id string)
+	// Held returns the ids given to Built whose deploys may still be running. Prune does not remove shipped files among them.
+	Held func() []string
 	// IngestDir has the blobs that the content store is writing. It is empty for a containerd of its own.
 	IngestDir string
 	// Publish is called for each event of an image.
@@ -79,6 +81,7 @@ type Store struct {
 	bundled     []string // Config.Keep
 	needed      func(context.Context, []string) ([]string, error)
 	built       func(string)
+	held        func() []string
 	ingestDir   string
 	publish     func(events.Type, events.Action, events.Actor)
 	inUse       func(string) (string, bool)
@@ -97,7 +100,7 @@ func New(cfg Config) *Store {
 	s := &Store{
 		client: cfg.Client, ns: cfg.Namespace, snapshotter: cfg.Snapshotter,
 		bundled: cfg.Keep, publish: cfg.Publish, inUse: cfg.InUse, users: cfg.Users, log: cfg.Log, metrics: cfg.Measured,
-		needed: cfg.Needed, built: cfg.Built, ingestDir: cfg.IngestDir,
+		needed: cfg.Needed, built: cfg.Built, held: cfg.Held, ingestDir: cfg.IngestDir,
 		nameLock: keylock.NewMutex(), fetching: map[digest.Digest]chan struct{}{},
 	}
 	if s.downloads = cfg.Downloads; s.downloads == 0 {
@@ -111,6 +114,9 @@ func New(cfg Config) *Store {
 	}
 	if s.inUse == nil {
 		s.inUse = func(string) (string, bool) { return "", false }
+	}
+	if s.held == nil {
+		s.held = func() []string { return nil }
 	}
 	if s.users == nil {
 		s.users = func() map[string][]string { return nil }
@@ -137,8 +143,6 @@ type Image struct {
 	ChainID string
 	// Manifest describes the manifest for this host's platform.
 	Manifest ocispec.Descriptor
-	// RepoDigest is name@sha256:…, or "" if the image was found by its id.
-	RepoDigest string
 	// Shared means that the name has come from another node, where it may mean another image by now.
 	Shared bool
 }

@@ -57,7 +57,7 @@ func (s *Store) List(ctx context.Context, opts ListOptions) ([]image.Summary, er
 	list := []image.Summary{}
 	for _, e := range sorted(all) {
 		tags, digests, ok := selectNames(e)
-		if !ok {
+		if !ok || !opts.All && e.filesOf() != "" {
 			continue
 		}
 		sum := image.Summary{

@@ -411,7 +411,6 @@ func (s *Store) ResolveFor(ctx context.Context, ref string, platform *ocispec.Pl
 	img.Config.Config = f.config.Config.ImageConfig
 	if f.name != nil {
 		img.Name, img.Shared = reference.FamiliarString(f.name), isShared(rec)
-		img.RepoDigest = reference.FamiliarName(f.name) + "@" + rec.Target.Digest.String()
 	}
 	return img, nil
 }

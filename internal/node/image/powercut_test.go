@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/node/engine/layers"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func runProgram(t *testing.T, name string, args ...string) {
@@ -21,7 +22,7 @@ func mountDisk(t *testing.T, disk string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	if out, err := exec.Command("mount", "-o", "loop", disk, dir).CombinedOutput(); err != nil {
-		t.Skipf("SKIPPED: cannot mount a loop device: %v: %s", err, out)
+		t.Skipf("cannot mount a loop device: %v: %s", err, out)
 	}
 	t.Cleanup(func() { runProgram(t, "umount", "--lazy", dir) })
 	return dir
@@ -31,7 +32,7 @@ func mountDisk(t *testing.T, disk string) (dir string) {
 func TestLayersSurviveAPowerCut(t *testing.T) {
 	needRoot(t)
 	if _, err := exec.LookPath("mkfs.ext4"); err != nil {
-		t.Skip("SKIPPED: it needs Debian's e2fsprogs package")
+		testenv.Missing(t, "it needs Debian's e2fsprogs package")
 	}
 	disk := filepath.Join(t.TempDir(), "disk")
 	runProgram(t, "mkfs.ext4", "-q", disk, "32M")

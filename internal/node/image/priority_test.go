@@ -17,7 +17,7 @@ func TestUnpackingRunsAtLowPriority(t *testing.T) {
 	}
 	before := niceness()
 	if before >= 10 {
-		t.Skipf("SKIPPED: the test itself runs with niceness %d", before)
+		t.Skipf("the test itself runs with niceness %d", before)
 	}
 	var during int
 	if err := atLowPriority(func() error { during = niceness(); return nil }); err != nil {

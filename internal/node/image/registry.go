@@ -30,6 +30,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -76,6 +77,9 @@ func (r *Registries) resolver(auth *registry.AuthConfig, tracker docker.StatusTr
 // hosts returns the hosts of a registry: first the mirrors of its directory in certs.d or of the
 // daemon's settings, then the registry itself. Only the registry receives the credentials.
 func (r *Registries) hosts(host string, auth *registry.AuthConfig) ([]docker.RegistryHost, error) {
+	if host == cluster.FilesRegistry {
+		return nil, errs.Invalidf("%s is no registry: its images are files that stack deploy has shipped", host)
+	}
 	configured := hostconfig.HostOptions{HostDir: hostconfig.HostDirFromRoot(r.certs)}
 	trust, err := r.trust(host)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 const (
@@ -57,10 +58,8 @@ func (x Exchange) CopyBlob(ctx context.Context, w io.Writer, id, blob digest.Dig
 		if !arriving && time.Since(began) > arrivalGrace {
 			return errs.NotFoundf("it does not have %s", blob)
 		}
-		select {
-		case <-time.After(relayPoll):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := poll.Sleep(ctx, relayPoll); err != nil {
+			return err
 		}
 	}
 }

@@ -182,6 +182,9 @@ func (s *Store) Prune(ctx context.Context, all bool, selected func(labels map[st
 		if slices.ContainsFunc(e.refs(), func(n reference.Named) bool { return slices.Contains(s.bundled, reference.FamiliarString(n)) }) {
 			return false
 		}
+		if e.filesOf() != "" && slices.Contains(s.held(), e.id.String()) {
+			return false
+		}
 		c, _ := s.inUse(e.id.String())
 		return c == ""
 	}

@@ -14,12 +14,12 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/network/dns"
 	"github.com/skep-dev/skep/internal/node/network/firewall"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/pool"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -104,7 +104,7 @@ type Config struct {
 	// InUse is described in overlay.Config. It may be nil.
 	InUse func(service string)
 	// Plugins are the IPAM plugins, if there are any.
-	Plugins *plugins.Registry
+	Plugins *pluginclient.Registry
 	// Publish, if it is set, is called for each network that is created or removed.
 	Publish  func(events.Type, events.Action, events.Actor)
 	Health   *health.Board

@@ -12,9 +12,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
+	"github.com/skep-dev/skep/internal/node/plugin/plugintest"
 )
 
 // newLeasingHost returns a host with an IPAM plugin "phone".
@@ -24,7 +24,7 @@ func newLeasingHost(t *testing.T, free ...string) (*testHost, *plugintest.Addres
 	phone := plugintest.NewIPAM(t, dir, "phone", free...)
 	h := newHostIn(t, world, hostAddr)
 	h.stop()
-	h.tune = func(c *Config) { c.Plugins = plugins.New(plugins.Dirs{Sockets: dir}) }
+	h.tune = func(c *Config) { c.Plugins = pluginclient.New(pluginclient.Dirs{Sockets: dir}) }
 	h.start()
 	return h, phone
 }

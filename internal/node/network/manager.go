@@ -18,6 +18,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/network/claims"
 	"github.com/skep-dev/skep/internal/node/network/conntrack"
 	"github.com/skep-dev/skep/internal/node/network/dns"
@@ -230,10 +231,8 @@ const firewallInterval = time.Minute
 func (m *Manager) watchFirewall(ctx context.Context) error {
 	for {
 		m.LookAtFirewall()
-		select {
-		case <-ctx.Done():
+		if poll.Sleep(ctx, firewallInterval) != nil {
 			return nil
-		case <-time.After(firewallInterval):
 		}
 	}
 }

@@ -306,6 +306,12 @@ func (p *ports) bindAll(container string, r portRequest, port uint16) (got []bin
 	return got, binding{}, nil
 }
 
+// PortOwner names the program that listens on a TCP port of the host, or returns "".
+func (m *Manager) PortOwner(port uint16) string {
+	key := hostport.Key{Addr: netip.IPv4Unspecified(), Proto: unix.IPPROTO_TCP, Port: port}
+	return hostport.New(m.host, m.cfg.NoRules, nil).Owners([]hostport.Key{key})[key]
+}
+
 // owner returns the name of a container in errors about conflicts with its ports.
 func owner(container string) string { return "container " + container[:min(12, len(container))] }
 

@@ -250,7 +250,7 @@ func TestPortConflicts(t *testing.T) {
 	h.join("fourth", map[string]string{"80/tcp": "8080"}, "bridge")
 }
 
-// testMetadata: the rule in docs/operations.md blocks a cloud metadata service for containers, but not
+// testMetadata: the rule in docs/operate/networks.md blocks a cloud metadata service for containers, but not
 // for the host.
 func testMetadata(t *testing.T, h *testHost, sb *Sandbox) {
 	const service = "198.51.100.9"
@@ -265,12 +265,12 @@ func testMetadata(t *testing.T, h *testHost, sb *Sandbox) {
 // metadataRule returns that rule from the manual.
 func metadataRule(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/operations.md")
+	page, err := os.ReadFile("../../../docs/operate/networks.md")
 	must(t, err)
 	_, rule, _ := strings.Cut(string(page), "```\ntable ip skep-user")
 	rule, _, found := strings.Cut(rule, "```")
 	if !found {
-		t.Fatal("docs/operations.md has no rule")
+		t.Fatal("docs/operate/networks.md has no rule")
 	}
 	return "table ip skep-user" + rule
 }

@@ -8,7 +8,7 @@ import (
 	api "github.com/moby/moby/api/types/plugin"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // kindsOf returns the interfaces of a plugin, or an error that names the first one that is not supported.
@@ -16,11 +16,11 @@ func kindsOf(c *api.Config) (kinds []string, err error) {
 	for _, t := range c.Interface.Types {
 		switch strings.ToLower(t.Prefix + "." + t.Capability) {
 		case "docker.volumedriver":
-			kinds = append(kinds, plugins.Volume)
+			kinds = append(kinds, pluginclient.Volume)
 		case "docker.logdriver":
-			kinds = append(kinds, plugins.Log)
+			kinds = append(kinds, pluginclient.Log)
 		case "docker.csinode", "docker.csicontroller":
-			kinds = append(kinds, plugins.CSI)
+			kinds = append(kinds, pluginclient.CSI)
 		default:
 			return nil, errs.NotImplementedf("managed plugins of the type %s are not supported, only those for volumes, logs and CSI", t)
 		}
@@ -41,7 +41,7 @@ func validate(c *api.Config) error {
 	switch {
 	case socket == "" || socket == "." || socket == ".." || strings.ContainsAny(socket, "/\x00"):
 		return errs.Invalidf("the plugin's socket %q is not the name of a file", socket)
-	case scheme != "" && scheme != "moby.plugins.http/v1" && !slices.Equal(kinds, []string{plugins.CSI}):
+	case scheme != "" && scheme != "moby.plugins.http/v1" && !slices.Equal(kinds, []string{pluginclient.CSI}):
 		return errs.NotImplementedf("the plugin's protocol %q is not supported", scheme)
 	case !slices.Contains([]string{"", "none", "null", "bridge", "host"}, c.Network.Type):
 		return errs.NotImplementedf("the plugin's network type %q is not supported", c.Network.Type)

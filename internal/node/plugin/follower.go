@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // Delays between attempts to apply a revision.
@@ -82,9 +83,7 @@ func (f *Follower) run(ctx context.Context, j *job) {
 			f.Store.cfg.Log.Warn("cannot apply a plugin of the swarm, retrying", "plugin", j.Name, "err", err)
 			delay, retry = retry, min(2*retry, maxRetryDelay)
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, delay) != nil {
 			return
 		}
 		if !f.InSwarm() {

@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // Source is a plugin in a registry, with the privileges that a client grants it.
@@ -148,7 +148,7 @@ func (s *Store) create(ctx context.Context, name string, action events.Action, f
 
 // newRecord returns the record of a new plugin, if its name is free. The caller has locked the name.
 func (s *Store) newRecord(name string) (record, error) {
-	switch short := plugins.ShortName(name); {
+	switch short := pluginclient.ShortName(name); {
 	case s.named(name) != nil:
 		return record{}, errs.Conflictf("plugin %s already exists", name)
 	case !spec.IsLogPlugin(short): // a built-in log driver; that covers the volume driver local too

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // instance is an installed plugin.
@@ -65,7 +65,7 @@ func (p *instance) socket() string {
 // setStatus tells the Registry of a new status, and wakes the callers that wait for a start. Calls do not overlap.
 func (p *instance) setStatus(st status) {
 	config := p.record().Config
-	m := plugins.Managed{Name: p.name, Socket: p.socket(), LogDir: p.logDir(), HostMount: p.mountDir(), Starting: st.starting}
+	m := pluginclient.Managed{Name: p.name, Socket: p.socket(), LogDir: p.logDir(), HostMount: p.mountDir(), Starting: st.starting}
 	m.Kinds, _ = kindsOf(&config) // it was valid when it was installed
 	if config.PropagatedMount != "" {
 		m.Mount = path.Clean(config.PropagatedMount)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // socketPath is the directory in which a plugin creates its socket.
@@ -73,8 +73,8 @@ func (p *instance) addOwnMounts(hc *container.HostConfig, c *api.Config) {
 		})
 	}
 	bind(p.socketDir(), socketPath, false, "")
-	if kinds, _ := kindsOf(c); slices.Contains(kinds, plugins.Log) {
-		bind(p.logDir(), plugins.LogPath, true, "")
+	if kinds, _ := kindsOf(c); slices.Contains(kinds, pluginclient.Log) {
+		bind(p.logDir(), pluginclient.LogPath, true, "")
 	}
 	if c.PropagatedMount != "" {
 		bind(p.mountDir(), path.Clean(c.PropagatedMount), false, mount.PropagationRShared)

@@ -1,6 +1,6 @@
 // Package plugin installs and runs managed plugins for volumes, logs and CSI. Their containers belong to an engine of
 // their own, so no request about containers can reach them. The package never calls a plugin's driver: it puts the
-// plugins into a plugins.Registry, where volume, csi and engine find them.
+// plugins into a pluginclient.Registry, where volume, csi and engine find them.
 package plugin
 
 import (
@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/engine"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -30,7 +30,7 @@ type Config struct {
 	// Engine has the host, the layers and the cgroup of the plugins' engine. The Store sets its other fields.
 	Engine   engine.Config
 	Files    image.Plugins
-	Registry *plugins.Registry
+	Registry *pluginclient.Registry
 	// Users returns what needs a plugin now, and the volumes that will need it later.
 	Users func(name string) (now, later []string)
 	// Changed is called when the state of a plugin has changed. It must not block.

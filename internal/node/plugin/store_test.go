@@ -16,8 +16,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/node/engine"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/testenv"
 )
@@ -34,7 +34,7 @@ func newConfig(t *testing.T) Config {
 	images := image.New(image.Config{Client: layers.Client, Namespace: layers.Namespace, Snapshotter: layers.Snapshotter})
 	return Config{
 		Dir: filepath.Join(root, "plugins"), RunDir: filepath.Join(root, "run"), Engine: engine.Config{Layers: layers},
-		Files: image.Plugins{Store: images, Owner: root}, Registry: plugins.New(plugins.Dirs{}),
+		Files: image.Plugins{Store: images, Owner: root}, Registry: pluginclient.New(pluginclient.Dirs{}),
 		Users: func(string) (now, later []string) { return nil, nil }, Changed: func() {},
 		Publish: func(events.Type, events.Action, events.Actor) {}, Health: health.New(log), Log: log,
 	}

@@ -15,8 +15,10 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/skep-dev/skep/internal/disk/socketfile"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const (
@@ -63,9 +65,7 @@ func (s *supervisor) run(ctx context.Context) {
 		wasRunning := s.currentStatus().running
 		if s.failures, s.lastErr = s.failures+1, err; s.failures > 1 || !wasRunning {
 			s.setStatus(status{err: err})
-			select {
-			case <-time.After(min(firstDelay<<min(max(s.failures-2, 0), 10), maxDelay)):
-			case <-ctx.Done():
+			if poll.Sleep(ctx, min(firstDelay<<min(max(s.failures-2, 0), 10), maxDelay)) != nil {
 				return
 			}
 		}
@@ -186,7 +186,7 @@ func (s *supervisor) answers(ctx context.Context) bool {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
 	hello := "POST /Plugin.Activate HTTP/1.1\r\nHost: plugin\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-	if kinds, _ := kindsOf(new(s.record().Config)); slices.Contains(kinds, plugins.CSI) {
+	if kinds, _ := kindsOf(new(s.record().Config)); slices.Contains(kinds, pluginclient.CSI) {
 		hello = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00" // the preface, and empty settings
 	}
 	if _, err = io.WriteString(conn, hello); err == nil {
@@ -219,7 +219,7 @@ func (s *supervisor) lastLines(ctx context.Context, e *engine.Engine, since time
 }
 
 func clipLine(l engine.LogEntry) string {
-	return strings.ToValidUTF8(strings.TrimSpace(string(l.Line[:min(len(l.Line), maxLine)])), "")
+	return strings.TrimSpace(sanitize.Cut(string(l.Line), maxLine))
 }
 
 // detailedError is an error with the plugin's last lines of output, or the engine's error. They may contain the plugin's

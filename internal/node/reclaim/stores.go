@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/node/build"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/record"
@@ -20,7 +21,6 @@ import (
 	"github.com/skep-dev/skep/internal/node/keptlog"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/node/volume/still"
-	"github.com/skep-dev/skep/internal/specs/imageref"
 )
 
 const (
@@ -68,7 +68,7 @@ func (s *Stores) needed(ctx context.Context, refs []string) ([]string, error) {
 	return needed, err
 }
 
-// Hold keeps an image that a deploy has just built until a service needs it, at most for holdTime.
+// Hold keeps an image that a deploy has just built or uploaded until a service needs it, at most for holdTime.
 func (s *Stores) Hold(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,8 +78,8 @@ func (s *Stores) Hold(id string) {
 	s.held[id] = time.Now()
 }
 
-// heldImages returns the ids of the images that Hold keeps.
-func (s *Stores) heldImages() []string {
+// Held returns the ids of the images that Hold keeps.
+func (s *Stores) Held() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.held, func(_ string, since time.Time) bool { return time.Since(since) > holdTime })
@@ -89,7 +89,7 @@ func (s *Stores) heldImages() []string {
 // Refresh renews the reserve, and releases the held images that a service needs by now.
 func (s *Stores) Refresh(ctx context.Context) {
 	createReserve(s.Dir)
-	needed, _ := s.needed(ctx, s.heldImages()) // after an error they stay held
+	needed, _ := s.needed(ctx, s.Held()) // after an error they stay held
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range needed {
@@ -143,7 +143,7 @@ func (s *Stores) images(ctx context.Context, wanted []string) (items []Item, err
 	for i, ref := range wanted {
 		wanted[i] = imageref.Full(ref)
 	}
-	held := s.heldImages() // read before the leader is asked: Refresh may end a hold meanwhile
+	held := s.Held() // read before the leader is asked: Refresh may end a hold meanwhile
 	unused = slices.DeleteFunc(unused, func(i image.SwarmImage) bool { return i.Among(held) || i.Among(wanted) })
 	var refs []string
 	for _, i := range unused {

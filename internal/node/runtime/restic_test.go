@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/embedded"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func TestABuildWithoutResticUsesTheHosts(t *testing.T) {
@@ -34,7 +35,7 @@ func TestABuildWithoutResticUsesTheHosts(t *testing.T) {
 // TestUnpackRestic checks that the pinned restic is written once, and that other versions are removed.
 func TestUnpackRestic(t *testing.T) {
 	if _, err := fs.Stat(embedded.Restic(), "restic.xz"); err != nil {
-		t.Skipf("SKIPPED: %v: run scripts/build-restic.sh first", err)
+		testenv.Missing(t, "%v: run scripts/build-restic.sh first", err)
 	}
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "old", "restic"), 0o700); err != nil {

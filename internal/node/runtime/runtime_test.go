@@ -11,6 +11,7 @@ import (
 	"testing/fstest"
 
 	"github.com/skep-dev/skep/internal/embedded"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func TestRuncVersionIsThePinnedOne(t *testing.T) {
@@ -112,7 +113,7 @@ func TestMissingProgramsAreCopiesOfSelf(t *testing.T) {
 func TestUnpackReplacesPartialFiles(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := fs.Stat(embedded.Runtime(), "runc.gz"); err != nil {
-		t.Skipf("SKIPPED: %v: run scripts/build-runtime.sh first", err)
+		testenv.Missing(t, "%v: run scripts/build-runtime.sh first", err)
 	}
 	p, err := Unpack(dir)
 	if err != nil {

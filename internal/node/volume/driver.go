@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // driver is a client for a volume plugin, with the calls of Docker's VolumeDriver protocol. An error of type
-// plugins.Refused is the plugin's response; any other means that it did not respond properly.
-type driver struct{ *plugins.Plugin }
+// pluginclient.Refused is the plugin's response; any other means that it did not respond properly.
+type driver struct{ *pluginclient.Plugin }
 
 // pluginVolume is a volume as its plugin describes it.
 type pluginVolume struct {
@@ -53,7 +53,7 @@ func (d driver) mount(ctx context.Context, name, holder string) (path string, er
 	err = d.Call(ctx, "VolumeDriver.Mount", createTimeout, driverRequest{Name: name, ID: holder}, &answer)
 	if err == nil && !validMountpoint(answer.Mountpoint) {
 		_ = d.unmount(ctx, name, holder)
-		return "", plugins.Refused("VolumeDriver.Mount: the plugin returned no valid mount point")
+		return "", pluginclient.Refused("VolumeDriver.Mount: the plugin returned no valid mount point")
 	}
 	return answer.Mountpoint, err
 }
@@ -103,7 +103,7 @@ func (d driver) has(ctx context.Context, name string) (bool, error) {
 		return v != nil, err
 	}
 	all, err := d.list(ctx)
-	if err != nil { // not wrapped: as a plugins.Refused it would make even a forced removal fail
+	if err != nil { // not wrapped: as a pluginclient.Refused it would make even a forced removal fail
 		return false, errs.Unavailablef("plugin %q cannot tell whether it has the volume: %v", d.Name, err)
 	}
 	_, listed := all[name]
@@ -143,6 +143,6 @@ const (
 
 // answered reports whether the plugin responded to a call that returned err.
 func answered(err error) bool {
-	refused := plugins.Refused("")
+	refused := pluginclient.Refused("")
 	return err == nil || errors.As(err, &refused)
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // filter converts the API's filters to a predicate. The values of one key are alternatives, except those of
@@ -53,7 +53,7 @@ func (s *Store) predicate(key, v string) (func(record) bool, error) {
 		}
 		return func(r record) bool { return (len(s.users(r.Name)) == 0) == want }, nil
 	case "driver":
-		return func(r record) bool { return plugins.SameName(v, r.driver()) }, nil
+		return func(r record) bool { return pluginclient.SameName(v, r.driver()) }, nil
 	}
 	// The key is "name": a regular expression or, if it is not a valid one, a substring.
 	re, err := regexp.Compile(v)

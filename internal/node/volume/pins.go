@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // pins binds what managed plugins have mounted to paths of the daemon, one for each volume and holder. A plugin could
@@ -31,7 +31,7 @@ func (p pins) add(ctx context.Context, d driver, name, holder, inPlugin string) 
 	if err != nil {
 		p.remove(name, holder)
 		_ = d.unmount(ctx, name, holder)
-		return "", plugins.Refused("VolumeDriver.Mount: " + err.Error())
+		return "", pluginclient.Refused("VolumeDriver.Mount: " + err.Error())
 	}
 	return p.path(name, holder), nil
 }

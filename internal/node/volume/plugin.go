@@ -10,14 +10,14 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // The code below handles the volumes of plugins. A plugin may hang, answer wrongly or be gone, so only
 // requests for its own volumes wait for it.
 
 func (s *Store) driver(ctx context.Context, name string) (driver, error) {
-	p, err := s.plugins.Get(ctx, name, plugins.Volume)
+	p, err := s.plugins.Get(ctx, name, pluginclient.Volume)
 	if err != nil {
 		return driver{}, fmt.Errorf("error looking up volume plugin %s: %w", name, err)
 	}
@@ -61,7 +61,7 @@ func (s *Store) probe(ctx context.Context, r *record) (found bool) {
 	if checkPluginVolumeName(r.Name) != nil {
 		return false
 	}
-	all := s.plugins.Of(ctx, plugins.Volume)
+	all := s.plugins.Of(ctx, pluginclient.Volume)
 	answers := make([]*pluginVolume, len(all))
 	var calls sync.WaitGroup
 	for i, p := range all {
@@ -124,7 +124,7 @@ func (s *Store) listPlugins(ctx context.Context) map[string]listed {
 			mu.Unlock()
 			continue
 		}
-		if !slices.Contains(p.Kinds(), plugins.Volume) {
+		if !slices.Contains(p.Kinds(), pluginclient.Volume) {
 			continue
 		}
 		calls.Go(func() {
@@ -152,7 +152,7 @@ func merge(recorded []record, listings map[string]listed) (all []record, warning
 		known[r.Name] = true
 		if r.Driver != "" {
 			for name := range listings { // a managed plugin may have replaced one on the host, or the reverse
-				if plugins.SameName(name, r.Driver) {
+				if pluginclient.SameName(name, r.Driver) {
 					r.Driver = name
 				}
 			}
@@ -261,7 +261,7 @@ func (s *Store) releasePluginVolume(ctx context.Context, name, holder string) er
 func (s *Store) OfPlugin(plugin string) (all, mounted []string) {
 	records, _, _ := s.all() // an unreadable record names no plugin
 	for _, r := range records {
-		if r.Driver == "" || !plugins.SameName(r.Driver, plugin) {
+		if r.Driver == "" || !pluginclient.SameName(r.Driver, plugin) {
 			continue
 		}
 		if all = append(all, r.Name); len(s.using.of(r.Name)) > 0 {

@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/volume"
 
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
+	"github.com/skep-dev/skep/internal/node/plugin/plugintest"
 )
 
 // pluginFixture is a Store with a directory for plugin sockets.
@@ -35,7 +35,7 @@ func newPluginFixture(t *testing.T) *pluginFixture {
 func (h *pluginFixture) restart() {
 	h.t.Helper()
 	var err error
-	h.Store, err = New(Config{Root: h.root, Plugins: plugins.New(plugins.Dirs{Sockets: h.socks}), Holders: func(name string) []string { return h.held[name] }})
+	h.Store, err = New(Config{Root: h.root, Plugins: pluginclient.New(pluginclient.Dirs{Sockets: h.socks}), Holders: func(name string) []string { return h.held[name] }})
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -358,7 +358,7 @@ func TestInvalidPluginResponses(t *testing.T) {
 		return `{"Err": "no room"}`, method == "VolumeDriver.Create"
 	})
 	_, err := h.Create(t.Context(), volume.CreateRequest{Name: "more", Driver: "comb"})
-	if refused := plugins.Refused(""); !errors.As(err, &refused) || err.Error() != "create more: no room" {
+	if refused := pluginclient.Refused(""); !errors.As(err, &refused) || err.Error() != "create more: no room" {
 		t.Errorf("%v", err)
 	}
 }

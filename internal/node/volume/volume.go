@@ -26,7 +26,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -45,7 +45,7 @@ type Config struct {
 	// tracks those that have it mounted.
 	Holders func(name string) []string
 	// Plugins provides the volume plugins. If it is nil, there are none.
-	Plugins *plugins.Registry
+	Plugins *pluginclient.Registry
 	// Publish receives volume events. It has the signature of the method of *engine.Engine.
 	Publish func(typ events.Type, action events.Action, actor events.Actor)
 	Health  *health.Board
@@ -58,7 +58,7 @@ type Store struct {
 	root    string
 	pins    pins
 	holders func(string) []string
-	plugins *plugins.Registry
+	plugins *pluginclient.Registry
 	publish func(events.Type, events.Action, events.Actor)
 	health  *health.Board
 	log     *slog.Logger
@@ -181,7 +181,7 @@ func (s *Store) getOrCreate(ctx context.Context, req volume.CreateRequest) (reco
 // checkMatches returns an error if an existing volume differs from the request. A request without a driver
 // and options matches any volume.
 func (r record) checkMatches(req volume.CreateRequest) error {
-	if req.Driver != "" && !plugins.SameName(req.Driver, r.driver()) {
+	if req.Driver != "" && !pluginclient.SameName(req.Driver, r.driver()) {
 		return errs.Conflictf("driver '%s' already has volume '%s': volume name must be unique", r.driver(), r.Name)
 	}
 	if len(req.DriverOpts) > 0 && !maps.Equal(req.DriverOpts, r.Options) {

@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/alert"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/alerts/notify"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 func TestOnlyReceiversWithLogsGetThem(t *testing.T) {
@@ -128,11 +128,11 @@ func TestAManagerWithoutALeaderSaysSoAcrossARestart(t *testing.T) {
 		run := func(leader bool, d time.Duration) {
 			ctx, cancel := context.WithTimeout(w.t.Context(), d)
 			defer cancel()
-			_ = (&alert.Leaderless{
+			_ = (&notify.Leaderless{
 				HasLeader: func() (bool, int) { return leader, 3 }, View: func() (store.View, error) { return w.View(), nil },
 				DiskError: func() error { return errors.New("no space left") },
 				Alert:     saved, Save: func(a *cluster.Alert) { saved = a }, NewID: w.NewID,
-				Sender: &alert.Sender{Manager: "a", Send: w.receive}, Log: slog.New(slog.DiscardHandler),
+				Sender: &notify.Sender{Manager: "a", Send: w.receive}, Log: slog.New(slog.DiscardHandler),
 			}).Run(ctx)
 		}
 		w.addReceiver("shop", "shop")

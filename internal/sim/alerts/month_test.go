@@ -17,11 +17,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/alert"
-	"github.com/skep-dev/skep/internal/manager/alert/send"
-	"github.com/skep-dev/skep/internal/manager/conditions"
-	"github.com/skep-dev/skep/internal/manager/data/datatest"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/alerts/conditions"
+	"github.com/skep-dev/skep/internal/manager/alerts/notify"
+	"github.com/skep-dev/skep/internal/manager/alerts/problems"
+	"github.com/skep-dev/skep/internal/manager/alerts/send"
+	"github.com/skep-dev/skep/internal/manager/gateways"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -29,9 +32,12 @@ const day = 24 * time.Hour
 
 // world is a swarm with the nodes a and b, the service shop_db on b and the service web on a.
 type world struct {
-	*datatest.Swarm
-	t    *testing.T
-	rand *rand.Rand
+	*volumetest.Swarm
+	t       *testing.T
+	rand    *rand.Rand
+	source  problems.Source
+	calls   *calls.Table
+	reports health.Reports
 	// answer is how a receiver answers a message. Unless it returns an error, the receiver has taken the message.
 	answer func(ctx context.Context, receiver string) error
 
@@ -44,7 +50,7 @@ type world struct {
 
 func simulate(t *testing.T, seed uint64, play func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{Swarm: datatest.New(t, "a", "b"), t: t, rand: rand.New(rand.NewPCG(seed, 0))}
+		w := &world{Swarm: volumetest.New(t, "a", "b"), t: t, rand: rand.New(rand.NewPCG(seed, 0))}
 		w.got, w.lastTerm, w.answer = map[string][]send.Message{}, map[string]int{}, func(context.Context, string) error { return nil }
 		for name, node := range map[string]string{"shop_db": "b", "web": "a"} {
 			w.AddService(name, 1, nil)
@@ -53,8 +59,13 @@ func simulate(t *testing.T, seed uint64, play func(*world)) {
 		w.addReceiver("all")
 		log := slog.New(slog.DiscardHandler)
 		board := health.New(log)
-		go (&conditions.Loop{Store: w.Store, Complete: func() error { return nil }, Health: board}).Run(t.Context())
-		sender := &alert.Sender{Send: w.receive, Tail: func(_ context.Context, task string) string { return "  | panic in " + task }}
+		w.source = problems.Source{Health: board, Reports: func() (map[string][]health.Condition, bool) { return w.reports.All(), true }}
+		w.calls = calls.New(w.Store, leader{}, nil)
+		sites := gateways.New(w.calls, leader{})
+		go (&conditions.Loop{
+			Store: w.Store, Complete: func() error { return nil }, Health: board, Gateways: sites.Conditions, GatewaysChanged: sites.Changed(),
+		}).Run(t.Context())
+		sender := &notify.Sender{Send: w.receive, Tail: func(_ context.Context, task string) string { return "  | panic in " + task }}
 		go func() {
 			for t.Context().Err() == nil {
 				ctx, depose := context.WithCancel(t.Context())
@@ -69,9 +80,9 @@ func simulate(t *testing.T, seed uint64, play func(*world)) {
 				}
 				var loops sync.WaitGroup
 				loops.Go(func() {
-					_ = (&alert.Loop{Store: w.Store, Propose: propose, NewID: w.NewID, Health: board, Log: log}).Run(ctx)
+					_ = (&notify.Loop{Store: w.Store, Propose: propose, NewID: w.NewID, Problems: w.source, Log: log}).Run(ctx)
 				})
-				loops.Go(func() { _ = (&alert.Deliverer{Store: w.Store, Propose: propose, Sender: sender, Log: log}).Run(ctx) })
+				loops.Go(func() { _ = (&notify.Deliverer{Store: w.Store, Propose: propose, Sender: sender, Log: log}).Run(ctx) })
 				loops.Wait()
 			}
 		}()

@@ -13,8 +13,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/data"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -260,7 +260,7 @@ func (w *world) bringBack(h *host) {
 
 // run requests backups, a check or a prune in a swarm, and waits for them.
 func (w *world) run(s *site, kind cluster.BackupKind) error {
-	runs, err := s.data.Run(background, data.RunRequest{Kind: kind})
+	runs, err := s.data.Run(background, volumes.RunRequest{Kind: kind})
 	await(time.Minute, func() bool {
 		w.pass(0)
 		return !slices.ContainsFunc(runs, func(b cluster.Backup) bool {

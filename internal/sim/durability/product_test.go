@@ -9,11 +9,11 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/data"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/node/agent"
-	"github.com/skep-dev/skep/internal/node/dataserver"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/node/volume/dataserver"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -47,7 +47,7 @@ func renameRequest(name string) cluster.MoveRequest { return cluster.MoveRequest
 // recoverState returns the state from which `backup restore --all` starts a swarm, and its plan.
 func (w *world) recoverState(drill bool) (st *store.Store, plan cluster.RecoveryPlan, err error) {
 	ctx := context.Background()
-	lost, err := data.FindSwarm(ctx, w.bucket.runner(nil), cluster.RecoveryRequest{TargetAccess: targetAccess, Passphrase: passphrase, ReadOnly: drill})
+	lost, err := volumes.FindSwarm(ctx, w.bucket.runner(nil), cluster.RecoveryRequest{TargetAccess: targetAccess, Passphrase: passphrase, ReadOnly: drill})
 	if err != nil {
 		return nil, plan, err
 	}

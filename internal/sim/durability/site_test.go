@@ -14,22 +14,22 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/allocate"
-	"github.com/skep-dev/skep/internal/manager/backup"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/data"
-	"github.com/skep-dev/skep/internal/manager/gc"
-	"github.com/skep-dev/skep/internal/manager/placement"
-	"github.com/skep-dev/skep/internal/manager/rollout"
-	"github.com/skep-dev/skep/internal/manager/schedule"
-	"github.com/skep-dev/skep/internal/manager/services"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/networks/allocate"
+	"github.com/skep-dev/skep/internal/manager/services/gc"
+	"github.com/skep-dev/skep/internal/manager/services/replicas"
+	"github.com/skep-dev/skep/internal/manager/services/rollout"
+	"github.com/skep-dev/skep/internal/manager/services/schedule"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/manager/volumes/backup"
+	"github.com/skep-dev/skep/internal/manager/volumes/moves"
 )
 
 // site is a swarm: a store with the real calls and loops of a leader, and its hosts.
@@ -39,7 +39,7 @@ type site struct {
 	dir          string
 	store        *store.Store
 	control      *control.API
-	data         *data.API
+	data         *volumes.API
 	depose       func()
 
 	mu    sync.Mutex // guards hosts, and orders the entries
@@ -58,7 +58,7 @@ var (
 func (w *world) newSite(st *store.Store, hosts ...string) *site {
 	s := &site{world: w, dir: filepath.Join(w.dir, w.newID()), store: st}
 	s.control = control.New(st, s, nil, discard)
-	s.data = data.New(s.control.Calls, data.Config{Nodes: s.dial, Restic: w.bucket.runner(s), Progress: func(string) (_, _ int64) { return }})
+	s.data = volumes.New(s.control.Calls, volumes.Config{Nodes: s.dial, Restic: w.bucket.runner(s), Progress: func(string) (_, _ int64) { return }})
 	s.elect()
 	w.t.Cleanup(s.destroy)
 	for _, name := range hosts {
@@ -125,11 +125,11 @@ func (s *site) elect() {
 	s.depose = func() { cancel(); loops.Wait() }
 	for _, run := range []func(context.Context) error{
 		(&allocate.Loop{Store: st, Propose: propose, Log: discard}).Run,
-		(&services.Loop{Store: st, Propose: propose, NewID: newID, Log: discard}).Run,
+		(&replicas.Loop{Store: st, Propose: propose, NewID: newID, Log: discard}).Run,
 		(&schedule.Loop{Store: st, Propose: propose, NewID: newID, Log: discard}).Run,
 		(&rollout.Loop{Store: st, Propose: propose, NewID: newID, Log: discard}).Run,
 		(&gc.Loop{Store: st, Propose: propose, Log: discard}).Run,
-		(&placement.Loop{Store: st, Propose: propose, NewID: newID, Nodes: s.dial, Log: discard}).Run,
+		(&moves.Loop{Store: st, Propose: propose, NewID: newID, Nodes: s.dial, Log: discard}).Run,
 		(&backup.Loop{Store: st, Propose: propose, NewID: newID, Nodes: s.dial, Restic: s.world.bucket.runner(s), Log: discard,
 			WriteState: func(_ context.Context, w io.Writer) error { return st.Snapshot(w) }}).Run,
 	} {

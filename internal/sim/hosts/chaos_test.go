@@ -19,8 +19,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 var (

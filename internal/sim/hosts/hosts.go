@@ -94,13 +94,14 @@ func diskDir(t testing.TB) string {
 	return dir
 }
 
-// Interfaces implements membership.Host.
-func (h *Host) Interfaces() ([]membership.Interface, error) {
-	return []membership.Interface{{Name: "eth0", Addrs: []netip.Addr{h.ip}}}, nil
+// nic is the only network interface of a host. It implements membership.Host.
+type nic struct{ ip netip.Addr }
+
+func (n nic) Interfaces() ([]membership.Interface, error) {
+	return []membership.Interface{{Name: "eth0", Addrs: []netip.Addr{n.ip}}}, nil
 }
 
-// IsLocal implements membership.Host.
-func (h *Host) IsLocal(a netip.Addr) bool { return a == h.ip }
+func (n nic) IsLocal(a netip.Addr) bool { return a == n.ip }
 
 // Start starts the daemon.
 func (h *Host) Start() {
@@ -116,7 +117,7 @@ func (h *Host) Start() {
 				Runtime: h.Containers, Network: &agenttest.Network{}, Log: log,
 			})}
 		},
-		Host: h, Listen: h.lan.listen, Gossip: h.transport,
+		Host: nic{h.ip}, Listen: h.lan.listen, Gossip: h.transport,
 		Dial:    func(ctx context.Context, addr string) (net.Conn, error) { return h.lan.dial(ctx, h.ip, addr) },
 		Answers: func(_ context.Context, host netip.AddrPort) bool { return h.lan.answers(h.ip, host.Addr()) },
 	})

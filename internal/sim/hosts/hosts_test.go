@@ -14,7 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 )
 
 func service(name string, replicas uint64) api.ServiceSpec {

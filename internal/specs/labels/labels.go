@@ -38,6 +38,7 @@ const (
 	GatewayCert        = "skep.gateway.certificate"
 	GatewayCredentials = "skep.gateway.credentials"
 	HookOf             = "skep.hook.of"
+	HookOnCreate       = "skep.hook.on-create"
 	HookPost           = "skep.hook.post-update"
 	HookPre            = "skep.hook.pre-update"
 	HookTimeout        = "skep.hook.timeout"
@@ -53,9 +54,12 @@ const (
 	HTTPTLS            = "skep.http.tls"
 	IP                 = "skep.ip"
 	IPC                = "skep.ipc"
+	JobTimeout         = "skep.job.timeout"
 	KeepData           = "skep.keep-data"
 	LabelTemplates     = "skep.labels.templates"
 	Middlewares        = "skep.middlewares"
+	OneNode            = "skep.one-node"
+	OneOff             = "skep.one-off"
 	PID                = "skep.pid"
 	Pin                = "skep.pin"
 	Privileged         = "skep.privileged"
@@ -87,6 +91,7 @@ const (
 	UTS                = "skep.uts"
 	Underlay           = "skep.underlay"
 	UnreadyGrace       = "skep.unready.grace"
+	UpdateWatch        = "skep.update.watch"
 	Weight             = "skep.weight"
 	Whoami             = "skep.whoami"
 )
@@ -195,4 +200,10 @@ func nearest(on Noun, name string) (best Label, similar bool) {
 const (
 	OutcomeFailed     = "failed"
 	OutcomeUnfinished = "unfinished"
+)
+
+// Values of OneOff.
+const (
+	OneOffAttached = "attached"
+	OneOffDetached = "detached"
 )

@@ -36,7 +36,8 @@ type Options struct {
 	Gateway            bool
 	GatewayCert        bool
 	GatewayCredentials bool
-	HookOf             string   // id of a service
+	HookOf             string // id of a service
+	HookOnCreate       bool
 	HookPost           []string // command and arguments
 	HookPre            []string
 	HookTimeout        time.Duration
@@ -52,9 +53,12 @@ type Options struct {
 	HTTPTLS            string // TLSACME, TLSLocal, TLSOff
 	IP                 []netip.Addr
 	IPC                bool
+	JobTimeout         time.Duration
 	KeepData           *bool
 	LabelTemplates     bool
 	Middlewares        Sharing
+	OneNode            string // the name of a group, or ""
+	OneOff             string // OneOffAttached, OneOffDetached
 	PID                bool
 	Pin                map[string]string // ids of nodes by SERVICE.SLOT
 	Privileged         bool
@@ -86,6 +90,7 @@ type Options struct {
 	UTS                bool
 	Underlay           bool // WireGuard
 	UnreadyGrace       time.Duration
+	UpdateWatch        time.Duration
 	Weight             *Share
 	Whoami             string
 

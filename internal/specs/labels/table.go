@@ -1,11 +1,19 @@
 package labels
 
-import "math"
+import (
+	"math"
+	"slices"
+	"strings"
+)
 
 // table has one row for each label: its name, type, check, default and texts. The type is that of the field
 // of Options. The reference, docs/reference/labels.md, and the flags of `skep service` are made from it. It is
 // sorted by name.
-var table = []Label{
+var table = slices.SortedFunc(slices.Values(slices.Concat(generalRows, httpRows)), func(a, b Label) int {
+	return strings.Compare(a.Name, b.Name)
+})
+
+var generalRows = []Label{
 	{
 		Name: Affinity, On: []Noun{Service}, Example: "source",
 		parse:   func(o *Options, v string) error { return set(&o.Affinity, v, word("source")) },
@@ -32,7 +40,7 @@ var table = []Label{
 		Name: Author, On: []Noun{Service, Secret, Config, Network, Volume}, Example: "admin",
 		parse:   func(o *Options, v string) error { return set(&o.Author, v, text) },
 		Values:  "The name and the rights of a client in JSON, or `admin`",
-		Default: "A client with all rights wrote it, or skep 1.0.0 stored it",
+		Default: "It counts as written by a client with all rights",
 		Help:    "Set by managers for a limited client: nodes run a service with no more than these rights, and no other stack adopts the object. An admin who removes it, or sets `admin`, becomes the author.",
 	},
 	{
@@ -176,7 +184,15 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.HookOf, v, text) },
 		Values:  "Id of a service",
 		Default: "",
-		Help:    "Set by the leader on the job that runs the command before or after an update. The job belongs to the clients of that service.",
+		Help:    "Set by the leader on the job that runs a hook or a one-off command of a service. The job belongs to the clients of that service.",
+	},
+	{
+		Name: HookOnCreate, On: []Noun{Service}, Example: "true",
+		parse:   func(o *Options, v string) error { return set(&o.HookOnCreate, v, boolean) },
+		Values:  "`true`, `false`",
+		Default: "`false`",
+		Help:    "Also runs the command of `skep.hook.pre-update` when the service is created. No task starts until it has succeeded.",
+		Flag:    "hook-on-create", Usage: "Also run the command of --pre-update before the first task of a new service (true, false)",
 	},
 	{
 		Name: HookPost, On: []Noun{Service}, Example: "./warm-cache",
@@ -204,88 +220,6 @@ var table = []Label{
 		Flag:    "hook-timeout", Usage: "Time limit of --pre-update and --post-update (default 10m)",
 	},
 	{
-		Name: HTTPHost, On: []Noun{Service}, Example: "shop.example.com",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPHost, v, hostPaths) },
-		Values:  "List of `NAME` or `NAME/PATH`",
-		Default: "The gateway does not serve the service",
-		Help:    "Makes the gateway send requests for these host names to the service, on ports 80 and 443 of every node. With a path, only requests below it.",
-		Flag:    "host",
-	},
-	{
-		Name: HTTPLogin, On: []Noun{Service}, Example: "alice,group:staff",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPLogin, v, list(loginEntry)) },
-		Values:  "List of users (`skep access create`), and of `group:NAME` for groups of the OpenID provider",
-		Default: "No sign-in",
-		Help:    "Makes the gateway admit only these users, after they have signed in. Tasks get the user in the header `X-Skep-User`.",
-		Flag:    "http-login", Usage: "Users and groups that the gateway admits after they have signed in (e.g., alice,group:staff)",
-	},
-	{
-		Name: HTTPMaxBody, On: []Noun{Service}, Example: "10m",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPMaxBody, v, size) },
-		Values:  "Size, such as `512k` or `10m`",
-		Default: "No limit",
-		Help:    "Refuses larger bodies of requests with status 413.",
-		Flag:    "http-max-body", Usage: "Largest body of a request that the gateway accepts (e.g., 10m)",
-	},
-	{
-		Name: HTTPPort, On: []Noun{Service}, Example: "8080",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPPort, v, number(1, 65535)) },
-		Values:  "1 to 65535",
-		Default: "The target of the first published TCP port, or 80",
-		Help:    "The port of the tasks to which the gateway sends requests.",
-		Flag:    "http-port", Usage: "Port of the tasks to which the gateway sends requests (default: the target of the first published TCP port, or 80)",
-	},
-	{
-		Name: HTTPRate, On: []Noun{Service}, Example: "100",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPRate, v, number(1, 1_000_000)) },
-		Values:  "1 to 1000000",
-		Default: "No limit",
-		Help:    "The number of requests per second that each node accepts from one client address. More get status 429.",
-		Flag:    "http-rate", Usage: "Requests per second that the gateway of a node accepts from one client",
-	},
-	{
-		Name: HTTPRawPath, On: []Noun{Service}, Example: "true",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPRawPath, v, boolean) },
-		Values:  "`true`, `false`",
-		Default: "`false`",
-		Help:    "Gives the tasks the path as the client sent it, with empty segments and encoded slashes.",
-		Flag:    "http-raw-path", Usage: "Pass on the path of a request as it was sent (true)",
-	},
-	{
-		Name: HTTPScheme, On: []Noun{Service}, Example: "h2c",
-		parse: func(o *Options, v string) error {
-			return set(&o.HTTPScheme, v, oneOf(SchemeHTTP, SchemeHTTPS, SchemeH2C))
-		},
-		Values:  "`http`, `https`, `h2c`",
-		Default: "`http`; gRPC requests use `h2c`",
-		Help:    "The protocol between the gateway and the tasks. `h2c` is HTTP/2 without TLS. Certificates of tasks are not verified.",
-		Flag:    "http-scheme", Usage: "Protocol between the gateway and the tasks: http, https, h2c (default http)",
-	},
-	{
-		Name: HTTPSources, On: []Noun{Service}, Example: "10.0.0.0/8",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPSources, v, sources) },
-		Values:  "List of networks or addresses",
-		Default: "All clients",
-		Help:    "Refuses requests from other addresses with status 403.",
-		Flag:    "http-sources", Usage: "Subnets from which the gateway accepts requests (e.g., 10.0.0.0/8)",
-	},
-	{
-		Name: HTTPSticky, On: []Noun{Service}, Example: "true",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPSticky, v, boolean) },
-		Values:  "`true`, `false`",
-		Default: "`false`",
-		Help:    "Sends all requests of a browser to the same task, by a cookie, while that task serves.",
-		Flag:    "http-sticky", Usage: "Send all requests of a browser to the same task (true)",
-	},
-	{
-		Name: HTTPTLS, On: []Noun{Service}, Example: "local",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPTLS, v, oneOf(TLSACME, TLSLocal, TLSOff)) },
-		Values:  "`acme`, `local`, `off`",
-		Default: "`acme`",
-		Help:    "Where certificates for the host names come from if no secret has one: from the ACME CA of the gateway, or from the local CA of the swarm. `off` serves plain HTTP only.",
-		Flag:    "http-tls", Usage: "Source of certificates for the host names: acme, local, off (default acme)",
-	},
-	{
 		Name: IP, On: []Noun{Service}, Example: "10.0.1.50",
 		parse:   func(o *Options, v string) error { return set(&o.IP, v, list(address)) },
 		Values:  "List of addresses, one for each network",
@@ -299,6 +233,14 @@ var table = []Label{
 		Values:  "`host`",
 		Default: "An IPC namespace of its own",
 		Help:    "Runs the tasks in the IPC namespace of the host.",
+	},
+	{
+		Name: JobTimeout, On: []Noun{Service}, Example: "2h",
+		parse:   func(o *Options, v string) error { return set(&o.JobTimeout, v, longDuration) },
+		Values:  "Duration, 1m to 168h",
+		Default: "No limit; a run that takes far longer than usual is reported",
+		Help:    "The time after which a run of a job, with all its tasks and retries, is stopped and counts as failed.",
+		Flag:    "job-timeout", Usage: "Time limit of one run of a job",
 	},
 	{
 		Name: KeepData, On: []Noun{Service, Swarm}, Example: "true",
@@ -323,6 +265,22 @@ var table = []Label{
 		Values:  "`shared`, `private:GROUP`",
 		Default: "Services without the label find each other's middlewares",
 		Help:    "With `shared`, the routers of all services find the middlewares of this one. skep sets `private` when a client that is limited to stacks or labels writes routes: the service finds only shared middlewares and those of its stack or group, and its own are found only there.",
+	},
+	{
+		Name: OneNode, On: []Noun{Service}, Example: "true",
+		parse:   func(o *Options, v string) error { return set(&o.OneNode, v, groupName) },
+		Values:  "`true`, `false`, or the name of a group: letters, digits, `_`, `.` and `-`",
+		Default: "`false`",
+		Help: "Runs all services of a stack that have the same value on one node, and moves their kept volumes together. " +
+			"Global services ignore it. " +
+			"`x-skep: {one_node: true}` at the top of a Compose file sets it on each service.",
+	},
+	{
+		Name: OneOff, On: []Noun{Service}, Example: OneOffDetached,
+		parse:   func(o *Options, v string) error { return set(&o.OneOff, v, oneOf(OneOffAttached, OneOffDetached)) },
+		Values:  "`attached`, `detached`",
+		Default: "",
+		Help:    "Set by the leader on the job of `skep service run`. With `attached`, the client starts the container.",
 	},
 	{
 		Name: PID, On: []Noun{Task}, Example: "host",
@@ -554,6 +512,14 @@ var table = []Label{
 		Default: "An unhealthy task is replaced at once",
 		Help:    "Gives an unhealthy task this long to recover. It has no new connections meanwhile. A task that was never healthy is replaced at once.",
 		Flag:    "unready-grace", Usage: "How long an unhealthy task may take to recover, without new connections, before it is replaced (e.g., 1m)",
+	},
+	{
+		Name: UpdateWatch, On: []Noun{Service}, Example: "5m",
+		parse:   func(o *Options, v string) error { return set(&o.UpdateWatch, v, duration) },
+		Values:  "Duration, 1m to 1h",
+		Default: "A deploy is not watched",
+		Help: "After `skep stack deploy`, compares the service's failed requests with the hour before for this long, and rolls " +
+			"the stack back if the deploy fails.",
 	},
 	{
 		Name: UTS, On: []Noun{Task}, Example: "host",

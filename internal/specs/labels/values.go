@@ -53,6 +53,19 @@ func boolean(s string) (bool, error) {
 	return false, badValue(s)
 }
 
+var group = regexp.MustCompile(`^[a-zA-Z0-9_.-]{1,255}$`)
+
+// groupName parses the name of a group. It returns "" for false.
+func groupName(s string) (string, error) {
+	switch {
+	case strings.EqualFold(s, "false"):
+		return "", nil
+	case !group.MatchString(s):
+		return "", badValue(s)
+	}
+	return s, nil
+}
+
 // duration parses a duration from a second to a day.
 func duration(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)

@@ -22,7 +22,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/limit/inbound"
-	"github.com/skep-dev/skep/internal/swarm/pki"
+	"github.com/skep-dev/skep/internal/pki"
 )
 
 // Limits of connections. A node has a session, a few calls and, on managers, connections for Raft.

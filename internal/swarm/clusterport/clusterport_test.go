@@ -11,7 +11,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/swarm/pki"
+	"github.com/skep-dev/skep/internal/pki"
 )
 
 // TestRecheckClosesRaftConnectionOfDemotedManager: a demoted manager loses the connection that it

@@ -19,7 +19,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/inbound"
-	"github.com/skep-dev/skep/internal/swarm/pki"
+	"github.com/skep-dev/skep/internal/pki"
 )
 
 // connBuffer is the size of a connection's read buffer.

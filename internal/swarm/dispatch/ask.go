@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // redirecter is a reply that may contain the address of the leader instead of a result.

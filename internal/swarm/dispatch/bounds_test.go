@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // TestHugeHello: a huge description from one worker does not prevent writes for other

@@ -16,9 +16,9 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // Timeouts of calls.
@@ -424,6 +424,16 @@ func (s *Server) forward(ctx context.Context, _ clusterport.Caller, in *forwardR
 	}
 	b, err := s.Control(ctx, in.Method, in.Body)
 	return &forwardReply{Body: b, Err: clusterport.ToWire(err)}, nil
+}
+
+// HasLeader reports whether the manager at addr leads or follows a leader. It forwards a call without a name, which a
+// follower redirects and a leader does not know.
+func (s *Server) HasLeader(ctx context.Context, addr string) bool {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	rep := new(forwardReply)
+	err := s.peers.Call(ctx, addr, "Forward", &forwardRequest{}, rep)
+	return err == nil && (rep.Redirect != "" || errdefs.IsNotImplemented(clusterport.FromWire(rep.Err)))
 }
 
 // electionWait limits how long a call waits for a leader. electionPoll is the interval of the

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/grpc"
 
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 

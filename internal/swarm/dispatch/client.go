@@ -19,9 +19,9 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/swarm/assign"
+	"github.com/skep-dev/skep/internal/manager/assign"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )

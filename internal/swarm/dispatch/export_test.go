@@ -7,8 +7,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // Row is a row of the port's table, for the hostile client.

@@ -1,8 +1,6 @@
 package dispatch
 
 import (
-	"strings"
-
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -19,9 +17,9 @@ const (
 	partsPerMessage = 100
 )
 
-// clip returns at most maxText bytes of s as valid UTF-8 without control characters.
-func clip(s string) string {
-	return sanitize.Text(strings.ToValidUTF8(s[:min(len(s), maxText)], ""))
+// printable returns at most maxText bytes of s as valid UTF-8 without control characters.
+func printable(s string) string {
+	return sanitize.Text(sanitize.Cut(s, maxText))
 }
 
 // makePrintable replaces the control characters in a node's description, because clients print its texts.
@@ -52,14 +50,14 @@ func makePrintable(d *swarm.NodeDescription) {
 
 // fitDisk shortens the warning about a disk to one printable line.
 func fitDisk(d cluster.DiskState) cluster.DiskState {
-	d.Warning = strings.Join(strings.Fields(clip(d.Warning[:min(len(d.Warning), cluster.MaxDiskWarning)])), " ")
+	d.Warning = sanitize.Summary(printable(d.Warning), cluster.MaxDiskWarning)
 	return d
 }
 
 // truncateStatus shortens a status to what managers accept. If there are too many ports, their
 // names are removed, not the ports.
 func truncateStatus(st *cluster.Status) {
-	st.Message, st.Err = clip(st.Message), clip(st.Err)
+	st.Message, st.Err = printable(st.Message), printable(st.Err)
 	if statusSize(st) <= maxStatusSize {
 		return
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // checkReadsFormat returns an error if a manager that reads formats up to supported cannot read the replicated state.

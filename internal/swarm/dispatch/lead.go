@@ -15,9 +15,10 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/swarm/assign"
-	"github.com/skep-dev/skep/internal/swarm/pki"
+	"github.com/skep-dev/skep/internal/manager/assign"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 )
 
@@ -69,6 +70,7 @@ type lead struct {
 	checkAt    time.Time     // no deadline is earlier
 	raising    bool          // a change of the state's format is being proposed
 	usage      *history.Swarm
+	reports    health.Reports
 }
 
 // liveness is what the leader knows about the connection of a node.
@@ -431,9 +433,10 @@ func (l *lead) checkTunnel(sess *session, hello *Hello) error {
 }
 
 // registration returns the change to the record of a node when it connects or sends a new Hello. It also stores a valid
-// PortOffset in sess.
+// PortOffset in sess, and the node's conditions.
 func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit {
 	keepsFields := l.keepsFields()
+	l.reports.Put(sess.node, hello.Conditions, now)
 	subnets := l.srv.Store.View().Cluster().InPools(hello.HostSubnets)
 	if cluster.ValidPortOffset(hello.PortOffset) {
 		sess.offset.Store(uint32(hello.PortOffset))

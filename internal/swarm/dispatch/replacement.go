@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // replacedRequest announces that the caller has replaced the swarm by a restore or a forced new cluster.

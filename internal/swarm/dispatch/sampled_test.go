@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 

@@ -24,14 +24,14 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/gctune"
-	"github.com/skep-dev/skep/internal/manager/allocate"
-	"github.com/skep-dev/skep/internal/manager/gc"
-	"github.com/skep-dev/skep/internal/manager/rollout"
-	"github.com/skep-dev/skep/internal/manager/schedule"
-	"github.com/skep-dev/skep/internal/manager/services"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/networks/allocate"
+	"github.com/skep-dev/skep/internal/manager/services/gc"
+	"github.com/skep-dev/skep/internal/manager/services/replicas"
+	"github.com/skep-dev/skep/internal/manager/services/rollout"
+	"github.com/skep-dev/skep/internal/manager/services/schedule"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 var (
@@ -109,7 +109,7 @@ func newScale(t *testing.T, nodes int) *scale {
 	s.lead(s.srv)
 	for _, loop := range []func(context.Context) error{
 		(&allocate.Loop{Store: s.store, Propose: s.Propose, Log: s.log}).Run,
-		(&services.Loop{Store: s.store, Propose: s.Propose, NewID: ident.New, Log: s.log}).Run,
+		(&replicas.Loop{Store: s.store, Propose: s.Propose, NewID: ident.New, Log: s.log}).Run,
 		(&schedule.Loop{Store: s.store, Propose: s.Propose, Log: s.log}).Run,
 		(&rollout.Loop{Store: s.store, Propose: s.Propose, NewID: ident.New, Log: s.log}).Run,
 		(&gc.Loop{Store: s.store, Propose: s.Propose, Log: s.log}).Run,

@@ -14,10 +14,10 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/swarm/assign"
+	"github.com/skep-dev/skep/internal/manager/assign"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // Limits of a session.
@@ -403,7 +403,7 @@ func checkStatus(st *cluster.Status) error {
 	if st.Ended != 0 && (st.Ended.API() == "" || !st.Ended.Terminal() || st.Ended > cluster.StateRejected || st.State.Terminal()) {
 		return errs.Invalidf("no task in state %d can have ended in %d", st.State, st.Ended)
 	}
-	st.Message, st.Err = clip(st.Message), clip(st.Err)
+	st.Message, st.Err = printable(st.Message), printable(st.Err)
 	if len(st.ContainerID) > 128 || len(st.Ports) > 1<<12 {
 		return errs.Invalidf("the status is too long")
 	}

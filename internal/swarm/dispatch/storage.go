@@ -10,7 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/swarm/assign"
+	"github.com/skep-dev/skep/internal/manager/assign"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 

@@ -162,7 +162,7 @@ func (s *Server) serveReverse(caller clusterport.Caller, stream grpc.ServerStrea
 	}
 	s.mu.Unlock()
 	if w == nil || w.node != caller.NodeID {
-		return errs.NotFoundf("unknown stream %q", clip(f.Stream))
+		return errs.NotFoundf("unknown stream %q", printable(f.Stream))
 	}
 	r := &reverse{stream: stream, first: f, over: make(chan struct{})}
 	w.got <- r

@@ -6,7 +6,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
@@ -20,6 +21,14 @@ func (s *Server) Usage(q cluster.UsageQuery) (cluster.Usage, error) {
 	// Usage comes with heartbeats, whose interval has jitter, so a fifth is added to the period.
 	period := l.period()
 	return l.usage.Usage(time.Now(), period+period/5, q), nil
+}
+
+// Conditions returns what the nodes have reported by their ids, or nil if this manager does not lead.
+func (s *Server) Conditions() map[string][]health.Condition {
+	if l := s.lead.Load(); l != nil {
+		return l.reports.All()
+	}
+	return nil
 }
 
 // addUsage stores the resource usage of a node and its tasks.

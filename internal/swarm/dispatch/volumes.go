@@ -15,7 +15,7 @@ func (c *Client) ReportVolumes(ctx context.Context, report cluster.VolumeReport)
 	return c.Call(ctx, "Volumes", &report, new(empty))
 }
 
-// volumes passes the report of a node to package data.
+// volumes passes the report of a node to package volumes.
 func (s *Server) volumes(ctx context.Context, caller clusterport.Caller, in *cluster.VolumeReport) (*empty, error) {
 	_, leader, err := s.leadingSoon(ctx)
 	if err != nil || leader != "" {

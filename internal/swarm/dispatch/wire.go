@@ -8,8 +8,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/swarm/assign"
+	"github.com/skep-dev/skep/internal/manager/assign"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
@@ -48,6 +49,8 @@ type Hello struct {
 	HostSubnets []netip.Prefix `cbor:",omitempty"`
 	// Disk is described in cluster.Node.
 	Disk cluster.DiskState `cbor:",omitempty"`
+	// Conditions is the node's health.Report.
+	Conditions []health.Condition `cbor:",omitempty"`
 	// Tunnel is the node's WireGuard endpoint if the swarm has an underlay.
 	Tunnel cluster.Tunnel
 	// From is the local address of the connection. If the leader sees another address, the node is

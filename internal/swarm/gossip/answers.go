@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // A host must answer within half a second. Time in which this host was too busy to check does not
@@ -43,9 +45,7 @@ func HostAnswers(ctx context.Context, addr netip.Addr, port uint16) bool {
 			sockets = append(sockets, fd)
 		}
 		began := time.Now()
-		select {
-		case <-time.After(checkInterval):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, checkInterval) != nil {
 			return true
 		}
 		if slices.ContainsFunc(sockets, answered) {

@@ -2,16 +2,18 @@ package membership
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/manager/alert"
-	"github.com/skep-dev/skep/internal/manager/alertcalls"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/alerts"
+	"github.com/skep-dev/skep/internal/manager/alerts/notify"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // Alerts returns the calls about alerts. Its errors are those of Control.
-func (n *Node) Alerts() (*alertcalls.API, error) {
+func (n *Node) Alerts() (*alerts.API, error) {
 	mgr, err := n.manager()
 	if err != nil {
 		return nil, err
@@ -24,10 +26,11 @@ func (mgr *manager) alertLeaderless(ctx context.Context) error {
 	m := mgr.m
 	st, _, _ := m.snapshot()
 	var onDisk *store.Store // it does not change without a leader
-	return (&alert.Leaderless{
+	return (&notify.Leaderless{
 		HasLeader: func() (bool, int) {
 			leader, _ := mgr.raft.Leader()
-			return leader != "" || m.removed.Load(), len(mgr.raft.Members()) // the swarm of a removed manager needs no help
+			// The swarm of a removed manager needs no help, and a leader elsewhere reports this manager itself.
+			return leader != "" || m.removed.Load() || mgr.othersHaveLeader(ctx), len(mgr.raft.Members())
 		},
 		DiskError: mgr.raft.WriteError, Health: m.cfg.Health,
 		View: func() (store.View, error) {
@@ -49,4 +52,19 @@ func (mgr *manager) alertLeaderless(ctx context.Context) error {
 		Alert: st.Leaderless, Save: func(a *cluster.Alert) { m.update(func(s *state) { s.Leaderless = a }) },
 		NewID: ident.New, Sender: mgr.sender, Log: m.cfg.Log,
 	}).Run(ctx)
+}
+
+// othersHaveLeader reports whether another manager leads or follows a leader.
+func (mgr *manager) othersHaveLeader(ctx context.Context) bool {
+	var found atomic.Bool
+	var calls sync.WaitGroup
+	for _, peer := range mgr.raft.Members() {
+		calls.Go(func() {
+			if peer.ID != mgr.m.id.Peer().NodeID && mgr.server.HasLeader(ctx, peer.Addr) {
+				found.Store(true)
+			}
+		})
+	}
+	calls.Wait()
+	return found.Load()
 }

@@ -17,11 +17,11 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/manager/backup"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes/backup"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // A backup consists of a magic number, the length of a backupNote as a varint, the note as JSON, and a

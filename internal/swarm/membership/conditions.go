@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/limit/wakeup"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 

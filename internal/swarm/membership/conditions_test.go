@@ -10,7 +10,7 @@ import (
 // conditions returns the subjects of the host's conditions of a kind.
 func (h *host) conditions(kind string) (about []string) {
 	for _, c := range h.health.List() {
-		if c.Kind.Name == kind {
+		if string(c.Kind) == kind {
 			about = append(about, c.About)
 		}
 	}

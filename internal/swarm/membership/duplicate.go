@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 

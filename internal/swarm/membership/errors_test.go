@@ -17,7 +17,7 @@ import (
 	"github.com/containerd/errdefs"
 	api "github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/swarm/pki"
+	"github.com/skep-dev/skep/internal/pki"
 )
 
 // inNoSwarm checks that a failed attempt has left nothing behind.

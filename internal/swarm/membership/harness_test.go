@@ -33,6 +33,7 @@ type host struct {
 	ip   string
 	dir  string
 	stop func()
+	tick time.Duration // of Raft, from the next start
 
 	health *health.Board
 
@@ -48,7 +49,7 @@ type host struct {
 func newHost(t *testing.T, network string, n int) *host {
 	t.Helper()
 	h := &host{
-		t: t, name: fmt.Sprintf("host%d", n), ip: fmt.Sprintf("127.%s.%d", network, n),
+		t: t, tick: 250 * time.Millisecond, name: fmt.Sprintf("host%d", n), ip: fmt.Sprintf("127.%s.%d", network, n),
 		dir: filepath.Join(t.TempDir(), "swarm"), conns: map[net.Conn]bool{},
 		tasks: map[string]cluster.Status{}, wants: map[string]cluster.State{},
 	}
@@ -78,7 +79,7 @@ func (h *host) start() {
 		Streams: map[string]dispatch.StreamHandler{"name": func(_ context.Context, _ func(any) error, send func([]byte) error) error {
 			return send([]byte(h.name))
 		}},
-		Host: h, Listen: h.listen, Dial: h.dial, Tick: 250 * time.Millisecond, Health: h.health, Log: log,
+		Host: h, Listen: h.listen, Dial: h.dial, Tick: h.tick, Health: h.health, Log: log,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)

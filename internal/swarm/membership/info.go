@@ -9,9 +9,9 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/data"
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/grants"
+	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 )
 
@@ -44,7 +44,7 @@ func (n *Node) Gateways() (*gateways.API, error) {
 }
 
 // Data returns the calls about the data of volumes. Its errors are those of Control.
-func (n *Node) Data() (*data.API, error) {
+func (n *Node) Data() (*volumes.API, error) {
 	mgr, err := n.manager()
 	if err != nil {
 		return nil, err
@@ -108,8 +108,8 @@ func isClosed(ch <-chan struct{}) bool {
 func (mgr *manager) info(ctx context.Context, info *api.Info) {
 	info.ControlAvailable = true
 	if id, _ := mgr.raft.Leader(); id == "" {
-		if info.Error = dispatch.ErrNoLeader.Error(); mgr.m.removed.Load() {
-			info.Error = errRemoved.Error()
+		if info.Error = mgr.noLeaderError().Error(); mgr.writeError() != nil {
+			info.LocalNodeState = api.LocalNodeStateError
 		}
 		return
 	}

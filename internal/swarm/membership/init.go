@@ -15,10 +15,10 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // foundWait limits how long a new swarm may take to elect its leader.

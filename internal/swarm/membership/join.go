@@ -16,8 +16,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // Timeouts of a join.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/swarm/unlockkey"
+	"github.com/skep-dev/skep/internal/pki/unlockkey"
 )
 
 // locked is a manager that needs the unlock key. Its tasks keep running.

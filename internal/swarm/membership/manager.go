@@ -20,38 +20,40 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/inbound"
-	"github.com/skep-dev/skep/internal/manager/alert"
-	"github.com/skep-dev/skep/internal/manager/alert/send"
-	"github.com/skep-dev/skep/internal/manager/alertcalls"
-	"github.com/skep-dev/skep/internal/manager/allocate"
-	"github.com/skep-dev/skep/internal/manager/autoscale"
-	"github.com/skep-dev/skep/internal/manager/backup"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/manager/alerts"
+	"github.com/skep-dev/skep/internal/manager/alerts/conditions"
+	"github.com/skep-dev/skep/internal/manager/alerts/notify"
+	"github.com/skep-dev/skep/internal/manager/alerts/send"
 	"github.com/skep-dev/skep/internal/manager/carotation"
-	"github.com/skep-dev/skep/internal/manager/conditions"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/cron"
-	"github.com/skep-dev/skep/internal/manager/data"
-	"github.com/skep-dev/skep/internal/manager/follow"
 	"github.com/skep-dev/skep/internal/manager/gateways"
-	"github.com/skep-dev/skep/internal/manager/gc"
+	"github.com/skep-dev/skep/internal/manager/gateways/localca"
 	"github.com/skep-dev/skep/internal/manager/grants"
-	"github.com/skep-dev/skep/internal/manager/hooks"
 	"github.com/skep-dev/skep/internal/manager/images"
-	"github.com/skep-dev/skep/internal/manager/ipfailover"
-	"github.com/skep-dev/skep/internal/manager/leader"
-	"github.com/skep-dev/skep/internal/manager/lease"
-	"github.com/skep-dev/skep/internal/manager/localca"
-	"github.com/skep-dev/skep/internal/manager/placement"
-	"github.com/skep-dev/skep/internal/manager/plugincalls"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
-	"github.com/skep-dev/skep/internal/manager/rollout"
-	"github.com/skep-dev/skep/internal/manager/schedule"
-	"github.com/skep-dev/skep/internal/manager/services"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/networks/allocate"
+	"github.com/skep-dev/skep/internal/manager/networks/ipfailover"
+	"github.com/skep-dev/skep/internal/manager/networks/lease"
+	"github.com/skep-dev/skep/internal/manager/plugins"
+	"github.com/skep-dev/skep/internal/manager/services/autoscale"
+	"github.com/skep-dev/skep/internal/manager/services/cron"
+	"github.com/skep-dev/skep/internal/manager/services/follow"
+	"github.com/skep-dev/skep/internal/manager/services/gc"
+	"github.com/skep-dev/skep/internal/manager/services/hooks"
+	"github.com/skep-dev/skep/internal/manager/services/replicas"
+	"github.com/skep-dev/skep/internal/manager/services/rollout"
+	"github.com/skep-dev/skep/internal/manager/services/schedule"
+	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/state/leader"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/manager/volumes/backup"
+	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
+	"github.com/skep-dev/skep/internal/manager/volumes/moves"
+	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // demotedGrace is how long a demoted manager keeps its Raft connections.
@@ -74,23 +76,24 @@ type manager struct {
 	m *member
 	// founding means that this manager creates the swarm. It is not set if the manager was demoted
 	// and promoted later.
-	founding  bool
-	store     *store.Store
-	raft      *raftlog.Log
-	keys      *raftlog.Keys // of Raft
-	opened    chan struct{} // closed when raft is set
-	port      *clusterport.Port
-	server    *dispatch.Server
-	control   *control.API
-	grants    *grants.API
-	gateways  *gateways.API
-	data      *data.API
-	placement *placement.Loop
-	images    *images.Tracker
-	alerts    *alertcalls.API
-	plugins   *plugincalls.API
-	sender    *alert.Sender
-	load      *autoscale.Load
+	founding bool
+	store    *store.Store
+	raft     *raftlog.Log
+	keys     *raftlog.Keys // of Raft
+	opened   chan struct{} // closed when raft is set
+	port     *clusterport.Port
+	server   *dispatch.Server
+	control  *control.API
+	grants   *grants.API
+	gateways *gateways.API
+	data     *volumes.API
+	moves    *moves.Loop
+	images   *images.Tracker
+	alerts   *alerts.API
+	plugins  *plugins.API
+	stacks   *stacks.API
+	sender   *notify.Sender
+	load     *autoscale.Load
 	// noSwarmErr receives the error if a manager that becomes the only one finds no swarm in its log.
 	noSwarmErr chan error
 	// replacedBy receives the manager that announces to have replaced this swarm; capacity 1.
@@ -213,14 +216,16 @@ func (m *member) newManager() (*manager, error) {
 	}
 	mgr.control = control.New(mgr.store, mgr.raft, mgr, m.cfg.Log)
 	mgr.control.Swarm.Identity, mgr.control.Usage.Source = m.id, mgr.server.Usage
+	mgr.control.Nodes.DiskErrors = mgr.diskErrors
 	mgr.control.Services.Rules.CheckTask = m.cfg.CheckTask
 	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
 	mgr.gateways.Tail = m.cfg.Tail
-	mgr.placement = &placement.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
-	mgr.data = data.New(mgr.control.Calls, data.Config{Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.placement.Progress})
-	mgr.sender = &alert.Sender{Manager: m.cfg.Describe().Hostname, Send: send.Deliver, Tail: m.cfg.Tail}
-	mgr.alerts = alertcalls.New(mgr.control.Calls, m.cfg.Health, mgr.sender)
-	mgr.plugins = plugincalls.New(mgr.control.Calls)
+	mgr.moves = &moves.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
+	mgr.data = volumes.New(mgr.control.Calls, volumes.Config{Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.moves.Progress})
+	mgr.sender = &notify.Sender{Manager: m.cfg.Describe().Hostname, Send: send.Deliver, Tail: m.cfg.Tail}
+	mgr.alerts = alerts.New(mgr.control.Calls, mgr.problems(), mgr.sender)
+	mgr.plugins = plugins.New(mgr.control.Calls)
+	mgr.stacks = stacks.New(mgr.control.Calls, mgr.gateways.Counts)
 	return mgr, nil
 }
 
@@ -324,9 +329,7 @@ func recheckAfterChanges(ctx context.Context, changed <-chan struct{}, complete 
 			return
 		}
 		for due := false; !due; due = complete() == nil {
-			select {
-			case <-time.After(demotedGrace):
-			case <-ctx.Done():
+			if poll.Sleep(ctx, demotedGrace) != nil {
 				return
 			}
 		}
@@ -398,7 +401,9 @@ func (mgr *manager) run(ctx context.Context) error {
 	g.Go(func() error { return mgr.reportFormerManagers(ctx) })
 	g.Go(func() error { return mgr.reportReplaced(ctx) })
 	g.Go(func() error {
-		return (&conditions.Loop{Store: mgr.store, Complete: mgr.raft.Complete, Health: m.cfg.Health, Outages: mgr.gateways.Outages}).Run(ctx)
+		return (&conditions.Loop{
+			Store: mgr.store, Complete: mgr.raft.Complete, Health: m.cfg.Health, Gateways: mgr.gateways.Conditions, GatewaysChanged: mgr.gateways.Changed(),
+		}).Run(ctx)
 	})
 	g.Go(func() error {
 		select {
@@ -420,7 +425,7 @@ func (mgr *manager) loops() []leader.Loop {
 		mgr.server.Lead,
 		(&allocate.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&lease.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Plugins, Log: log}).Run,
-		(&services.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
+		(&replicas.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&rollout.Loop{Store: st, Propose: propose, NewID: ident.New, CheckRollback: mgr.control.Services.Rules.CheckRollback, Log: log}).Run,
 		(&schedule.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&autoscale.Loop{Store: st, Propose: propose, Load: mgr.load, Log: log}).Run,
@@ -430,13 +435,14 @@ func (mgr *manager) loops() []leader.Loop {
 			CheckRollback: mgr.control.Services.Rules.CheckRollback, Log: log}).Run,
 		(&gc.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&ipfailover.Loop{Store: st, Propose: propose, Answers: mgr.m.probe, Log: log}).Run,
-		(&volumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,
-		mgr.placement.Run,
+		(&clustervolumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,
+		mgr.moves.Run,
 		mgr.images.Run,
+		mgr.stackLoop().Run,
 		(&backup.Loop{Store: st, Propose: propose, NewID: ident.New, Nodes: mgr.server.Connect,
 			Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, Log: log}).Run,
-		(&alert.Loop{Store: st, Propose: propose, NewID: ident.New, Health: mgr.m.cfg.Health, Log: log}).Run,
-		(&alert.Deliverer{Store: st, Propose: propose, Sender: mgr.sender, Log: log}).Run,
+		(&notify.Loop{Store: st, Propose: propose, NewID: ident.New, Problems: mgr.problems(), Log: log}).Run,
+		(&notify.Deliverer{Store: st, Propose: propose, Sender: mgr.sender, Log: log}).Run,
 		(&carotation.Loop{Store: st, Propose: propose, Issuer: pki.PublicKey, Token: newToken, GossipKey: mgr.server.GossipKey, Log: log}).Run,
 		(&localca.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&roles{store: st, raft: mgr.raft, log: log}).Run,

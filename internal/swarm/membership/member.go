@@ -18,11 +18,11 @@ import (
 
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/keylock"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/pki"
+	"github.com/skep-dev/skep/internal/pki/unlockkey"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/gossip"
-	"github.com/skep-dev/skep/internal/swarm/pki"
-	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -190,7 +190,7 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(),
 		DataAddr: st.dataAddr(), SupportedFormat: store.Format, Tunnel: tunnel}
 	h.PortOffset, h.ESP, h.WireGuard = m.cfg.DataPath()
-	h.HostSubnets = m.subnets.get(m.cfg)
+	h.HostSubnets, h.Conditions = m.subnets.get(m.cfg), health.Report(m.cfg.Health.List())
 	if m.cfg.Disk != nil {
 		h.Disk = m.cfg.Disk()
 	}

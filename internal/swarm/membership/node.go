@@ -18,9 +18,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/follow"
-	"github.com/skep-dev/skep/internal/manager/hooks"
-	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/manager/services/follow"
+	"github.com/skep-dev/skep/internal/manager/services/hooks"
+	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/gossip"
@@ -70,7 +70,7 @@ type Config struct {
 	// WantPlugins is called with the managed plugins that every node has. It must not block. Optional.
 	WantPlugins func([]cluster.WantedPlugin)
 	// Volumes calls CSI plugins for cluster volumes. Optional.
-	Volumes volumes.Plugins
+	Volumes clustervolumes.Plugins
 	// Registry is asked for new versions of the images that services follow. Optional.
 	Registry follow.Registry
 	// Tail reads the logs of commands around updates that have failed. Optional.

@@ -10,17 +10,17 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/data"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
 )
 
 // Recover creates a swarm from the state in a backup target, with this host as its only node. The swarm places no task
-// until data.API.StartRecovery. With DryRun it only returns the plan.
+// until volumes.API.StartRecovery. With DryRun it only returns the plan.
 func (n *Node) Recover(ctx context.Context, req cluster.RecoveryRequest) (plan cluster.RecoveryPlan, err error) {
 	if err := n.checkNoSwarm(); err != nil && !req.DryRun {
 		return plan, err
 	}
-	lostSwarm, err := data.FindSwarm(ctx, n.cfg.Restic, req)
+	lostSwarm, err := volumes.FindSwarm(ctx, n.cfg.Restic, req)
 	if err != nil {
 		return plan, err
 	}

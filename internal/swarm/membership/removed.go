@@ -1,12 +1,12 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
 
 	"github.com/containerd/errdefs"
-	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -25,7 +25,7 @@ func (m *member) noteRemoval(err error) {
 	switch {
 	case err == nil:
 		m.removed.Store(false)
-	case m.id.Peer().Role == api.NodeRoleManager && errdefs.IsPermissionDenied(err) &&
+	case errdefs.IsPermissionDenied(err) &&
 		strings.Contains(err.Error(), m.id.Peer().NodeID+" was removed from the swarm"): // all versions of skep send this text
 		m.removed.Store(true)
 	}
@@ -34,8 +34,16 @@ func (m *member) noteRemoval(err error) {
 // Forward implements calls.Forwarder.
 func (mgr *manager) Forward(ctx context.Context, name string, writes bool, body []byte) ([]byte, error) {
 	out, err := mgr.server.Forward(ctx, name, writes, body)
-	if errors.Is(err, dispatch.ErrNoLeader) && mgr.m.removed.Load() {
-		return nil, errRemoved
+	if errors.Is(err, dispatch.ErrNoLeader) {
+		return nil, mgr.noLeaderError()
 	}
 	return out, err
+}
+
+// noLeaderError returns why this manager has no leader.
+func (mgr *manager) noLeaderError() error {
+	if mgr.m.removed.Load() {
+		return errRemoved
+	}
+	return cmp.Or(mgr.writeError(), dispatch.ErrNoLeader)
 }

@@ -12,9 +12,9 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/pki/unlockkey"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
-	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -35,7 +35,7 @@ func (m *member) withLogRepairHint(err error) error {
 	st, _, _ := m.snapshot()
 	advice := "It gets a new log when the other managers have a leader. Start them, or restore its files from a backup " +
 		"and restart the daemon. If too few are left to elect one, follow 'Recover from a lost majority' in " +
-		"docs/maintenance.md on a manager whose log is intact."
+		"docs/operate/disaster-recovery.md on a manager whose log is intact."
 	if !slices.ContainsFunc(st.Managers, func(other dispatch.Manager) bool { return other.NodeID != st.NodeID }) {
 		advice = "It is the only manager, so first copy " + m.cfg.Dir + " to a safe place. Then restore its files from a backup " +
 			"and restart the daemon, use \"docker swarm init --force-new-cluster\" to continue with the remaining state, " +
@@ -90,7 +90,6 @@ func (n *Node) unusableError() error {
 		if err := mgr.raft.MissingEntries(); err != nil {
 			return m.withLogRepairHint(err)
 		}
-		return mgr.writeError()
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 
 	api "github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // spoil flips 64 bytes in the middle of each file that matches a pattern. If the pattern begins with "!",

@@ -8,7 +8,8 @@ import (
 
 	api "github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -62,9 +63,7 @@ func (mgr *manager) reportFormerManagers(ctx context.Context) error {
 	m := mgr.m
 	defer m.cfg.Health.Replace(health.FormerManager, nil)
 	for st, _, _ := m.snapshot(); len(st.Former) > 0; st, _, _ = m.snapshot() {
-		select {
-		case <-time.After(m.ticks(announceTicks)):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, m.ticks(announceTicks)) != nil {
 			return nil
 		}
 		leader, _ := mgr.raft.Leader()

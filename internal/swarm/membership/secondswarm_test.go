@@ -9,7 +9,8 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 func createSecret(name string) func(store.View) store.Change {
@@ -32,6 +33,7 @@ func splitSwarm(t *testing.T, network string) (forced *host, old []*host) {
 	m2.stop() // a manager that finds it before it finds a leader of its own becomes a worker
 	old = []*host{m1, m3}
 	for _, h := range old {
+		h.tick = raftlog.DefaultTick // a short stall must not cause an election, in which they would find the new swarm
 		h.start()
 	}
 	write(t, old, createSecret("old"))

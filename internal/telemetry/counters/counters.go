@@ -1,4 +1,4 @@
-// Package counters counts events in the daemon and measures their duration. front/metrics exports the
+// Package counters counts events in the daemon and measures their duration. apiserver/metrics exports the
 // sums. daemon creates the Set and passes it on.
 package counters
 

@@ -45,12 +45,6 @@ func TestBoard(t *testing.T) {
 	if told := strings.Count(log.String(), "condition="); told != 9 || strings.Count(log.String(), "over: ") != 4 {
 		t.Errorf("%d conditions were logged, want 9 with 4 cleared:\n%s", told, &log)
 	}
-	for i := range 2 * maxWarnings {
-		b.Set(Damaged, strings.Repeat("x", i), "")
-	}
-	if n := len(b.Warnings()); n != maxWarnings+1 {
-		t.Errorf("info shows %d", n)
-	}
 }
 
 // TestNilBoardDiscardsEverything checks that callers need no nil checks.

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -19,12 +20,13 @@ const (
 	hostClock = "this host's clock"
 )
 
-// Watch monitors what no other component owns: the free space on the file system of dir, and the clock. It
+// Watch monitors what no other component owns: the file system of dir, and the clock. It
 // returns when ctx ends.
 func (b *Board) Watch(ctx context.Context, dir string) error {
 	var clock clock
 	for {
 		b.checkDisk(dir)
+		b.checkWritable(dir)
 		if by := clock.jump(readClock(unix.CLOCK_REALTIME), readClock(unix.CLOCK_BOOTTIME)); by != 0 {
 			b.Set(ClockJumped, hostClock, "was set "+formatShift(by, "forward", "back")+" at "+time.Now().Format(time.DateTime))
 			clock.warnUntil = time.Now().Add(jumpWarningTime)
@@ -55,6 +57,16 @@ func (b *Board) checkDisk(dir string) {
 		return
 	}
 	b.Clear(DiskFull, dir)
+}
+
+// checkWritable sets DiskReadOnly. After an error, ext4 and XFS refuse writes although their mount flags allow them, so it
+// attempts a change that has no effect: it removes an attribute that does not exist.
+func (b *Board) checkWritable(dir string) {
+	if err := unix.Removexattr(dir, "user.skep.absent"); errors.Is(err, unix.EROFS) || errors.Is(err, unix.EIO) {
+		b.Set(DiskReadOnly, dir, err.Error())
+	} else {
+		b.Clear(DiskReadOnly, dir)
+	}
 }
 
 // shortage describes what a file system is running out of, or returns "". The threshold is less than 1% free

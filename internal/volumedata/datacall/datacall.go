@@ -56,6 +56,9 @@ func (connect Connect) Call(ctx context.Context, n *cluster.Node, req Request, i
 			err = fmt.Errorf("node %s: %s", n.Hostname(), Clip(strings.ReplaceAll(err.Error(), "node "+n.ID, "it")))
 		}
 	}()
+	if err := ctx.Err(); err != nil { // the request could be sent before the connection is closed
+		return reply, err
+	}
 	conn, err := connect(ctx, n.ID, Kind)
 	if err != nil {
 		return reply, err

@@ -92,3 +92,16 @@ func FuzzFrames(f *testing.F) {
 		}
 	})
 }
+
+// A request of a former leader could otherwise undo a step of the next one.
+func TestACancelledCallSendsNothing(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	connect := Connect(func(context.Context, string, string) (net.Conn, error) {
+		t.Error("it has connected")
+		return nil, net.ErrClosed
+	})
+	if _, err := connect.Call(ctx, &cluster.Node{}, Request{Op: Cancel}, nil, nil); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // command is one run of restic.
@@ -186,9 +188,7 @@ func (in *input) Write(p []byte) (int, error) {
 // watchProgress cancels a process that has read and written hardly anything for limit.
 func watchProgress(ctx context.Context, cancel context.CancelCauseFunc, pid int, limit time.Duration) {
 	for last := int64(0); ; {
-		select {
-		case <-time.After(limit):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, limit) != nil {
 			return
 		}
 		var read, written int64

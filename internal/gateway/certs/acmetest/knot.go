@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TSIGKey is the key with which the zones of StartKnot can be changed, as NAME:BASE64.
@@ -32,7 +34,7 @@ func StartKnot(t testing.TB, ip string, zones map[string]string) string {
 func StartKnotAt(t testing.TB, ip, port string, zones map[string]string) string {
 	t.Helper()
 	if _, err := os.Stat(knotd); err != nil {
-		t.Skip("SKIPPED: knot is not installed")
+		testenv.Missing(t, "knot is not installed")
 	}
 	free, err := net.Listen("tcp", net.JoinHostPort(ip, port))
 	if err != nil {

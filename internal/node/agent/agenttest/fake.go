@@ -17,6 +17,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/engine"
 )
@@ -160,10 +161,8 @@ func (r *Runtime) begin(ctx context.Context, op, what string) error {
 	d, err := r.delay[op], r.failing[op]
 	r.mu.Unlock()
 	if d > 0 {
-		select {
-		case <-time.After(d):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := poll.Sleep(ctx, d); err != nil {
+			return err
 		}
 	}
 	if err != nil {
@@ -311,10 +310,8 @@ func (r *Runtime) Stop(ctx context.Context, ref string, timeout *int) error {
 			grace = time.Duration(*timeout) * time.Second
 		}
 		code = 137 // 128 + SIGKILL
-		select {
-		case <-time.After(grace):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := poll.Sleep(ctx, grace); err != nil {
+			return err
 		}
 	}
 	r.Exit(c.name, code)
@@ -419,3 +416,8 @@ func (n *Network) LeaveSwarm(ctx context.Context) error {
 
 // Connected implements agent.Network.
 func (n *Network) Connected(bool) {}
+
+// SetState sets the state of a container, as `pause` and `unpause` do.
+func (r *Runtime) SetState(name string, state container.ContainerState) {
+	r.change(func() { r.byName[name].State = state })
+}

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
@@ -152,9 +153,7 @@ func (g Cgroup) drain(ctx context.Context, kill func(pid int) bool) (left int) {
 		if left == 0 {
 			return 0
 		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, 10*time.Millisecond) != nil {
 			return left
 		}
 	}

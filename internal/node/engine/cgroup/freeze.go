@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"syscall"
 	"time"
+
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // freezer returns the file that freezes the cgroup, and the words that freeze and thaw it.
@@ -42,10 +44,8 @@ func (g Cgroup) Freeze(ctx context.Context) error {
 		if g.unified && bytes.Contains(g.File("", "cgroup.events"), []byte("frozen 1")) || bytes.HasPrefix(read(file), []byte("FROZEN")) {
 			return nil
 		}
-		select {
-		case <-time.After(time.Millisecond):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := poll.Sleep(ctx, time.Millisecond); err != nil {
+			return err
 		}
 	}
 }

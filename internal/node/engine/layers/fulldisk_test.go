@@ -28,7 +28,7 @@ func TestAFullDiskDoesNotChangeTheSnapshotter(t *testing.T) {
 		return s.Snapshotter
 	}
 	if open() != Overlay {
-		t.Skip("SKIPPED: this kernel has no overlayfs on tmpfs")
+		t.Skip("this kernel has no overlayfs on tmpfs")
 	}
 	for i := 0; os.WriteFile(filepath.Join(root, fmt.Sprint(i)), nil, 0o600) == nil; i++ {
 	}

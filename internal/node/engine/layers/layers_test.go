@@ -51,7 +51,7 @@ func TestLeftoverMountsAreUnmounted(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s.Snapshotter != Overlay {
-			t.Skip("SKIPPED: overlayfs cannot be used here")
+			t.Skip("overlayfs cannot be used here")
 		}
 		sn, ctx := s.Client.SnapshotService(s.Snapshotter), namespaces.WithNamespace(t.Context(), "skep")
 		for _, key := range []string{"a", "b"} { // a mount of one layer alone is a bind

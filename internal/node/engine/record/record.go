@@ -87,9 +87,9 @@ type Mount struct {
 	Lent bool `json:",omitempty"`
 }
 
-// Sealed reports whether a mount must never become writable for the container: an image, or a lent volume that is
+// Sealed reports whether a mount must never become writable for the container: an image or a lent volume that is
 // mounted read-only.
-func (m Mount) Sealed() bool { return m.Type == mount.TypeImage || m.Lent && !m.RW }
+func (m Mount) Sealed() bool { return !m.RW && (m.Type == mount.TypeImage || m.Lent) }
 
 // OfPlugin reports whether the mount is a volume of a plugin.
 func (m Mount) OfPlugin() bool {

@@ -289,7 +289,7 @@ func TestRelabel(t *testing.T) {
 	makeTree(t, source, "d/f", "l -> "+host)
 	const label = "system_u:object_r:container_file_t:s0"
 	if err := Relabel(point, source, label); errors.Is(err, unix.ENOTSUP) {
-		t.Skip("SKIPPED: the file system keeps no labels")
+		t.Skip("the file system keeps no labels")
 	} else if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // Shim is one shim process. If it does not answer, its containers may still run. They have ended only when
@@ -111,9 +112,7 @@ func (s *Shim) dial(ctx context.Context) (net.Conn, error) {
 			close(s.Gone)
 			return nil, errGone
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, retryInterval) != nil {
 			return nil, ctx.Err()
 		}
 	}

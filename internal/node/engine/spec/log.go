@@ -14,12 +14,12 @@ import (
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/node/runtime/collect"
-	"github.com/skep-dev/skep/internal/specs/confine"
 	"github.com/skep-dev/skep/internal/specs/template"
 )
 
@@ -36,12 +36,12 @@ func (d Daemon) logConfig(lc *container.LogConfig) error {
 	lc.Config = map[string]string{}
 	for k, v := range d.LogOpts {
 		// The daemon's cache-* options apply to every driver.
-		if plugins.SameName(lc.Type, d.LogDriver) || strings.HasPrefix(k, "cache-") {
+		if pluginclient.SameName(lc.Type, d.LogDriver) || strings.HasPrefix(k, "cache-") {
 			lc.Config[k] = v
 		}
 	}
 	maps.Copy(lc.Config, own)
-	if IsLogPlugin(lc.Type) && d.Host.Plugins.Installed(lc.Type, plugins.Log) {
+	if IsLogPlugin(lc.Type) && d.Host.Plugins.Installed(lc.Type, pluginclient.Log) {
 		return validatePluginLog(lc.Config)
 	}
 	return ValidateLog(lc.Type, lc.Config)

@@ -8,7 +8,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/node/runtime/collect"
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
 )
@@ -43,14 +43,14 @@ func (d Daemon) LogPlugin(ctx context.Context, rec record.Record) (*collect.Plug
 	if !IsLogPlugin(lc.Type) {
 		return nil, nil
 	}
-	m, err := d.Host.Plugins.Managed(ctx, lc.Type, plugins.Log)
+	m, err := d.Host.Plugins.Managed(ctx, lc.Type, pluginclient.Log)
 	switch {
 	case err != nil:
 		return nil, errs.Unavailablef("%s%v", stdio.LoggerErrorPrefix, err)
 	case m == nil:
 		return nil, errs.Invalidf("%splugin %q not found", stdio.LoggerErrorPrefix, lc.Type)
 	}
-	return &collect.Plugin{Socket: m.Socket, Dir: m.LogDir, Path: plugins.LogPath, Info: collect.PluginInfo{
+	return &collect.Plugin{Socket: m.Socket, Dir: m.LogDir, Path: pluginclient.LogPath, Info: collect.PluginInfo{
 		Config: lc.Config, ContainerID: rec.ID, ContainerName: "/" + rec.Name, ContainerEntrypoint: rec.Path, ContainerArgs: rec.Args,
 		ContainerImageID: rec.ImageID, ContainerImageName: rec.ImageName, ContainerCreated: rec.Created,
 		ContainerEnv: rec.Config.Env, ContainerLabels: rec.Config.Labels, DaemonName: "docker",

@@ -17,12 +17,13 @@ import (
 	"github.com/moby/moby/api/types/volume"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
-	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // CreateMounts decides a container's mounts from --volumes-from, -v, --mount, --tmpfs and
@@ -58,10 +59,11 @@ func (s *Store) CreateMounts(ctx context.Context, rec *record.Record, origin con
 			byDestination[dst] = m
 		}
 	}
-	for _, dst := range slices.Sorted(maps.Keys(byDestination)) {
+	targets := slices.Sorted(maps.Keys(byDestination))
+	for _, dst := range targets {
 		m := byDestination[dst]
 		_, inherited := shared[dst]
-		err := s.createMount(ctx, *rec, &m, origin, inherited)
+		err := s.createMount(ctx, *rec, &m, origin, inherited, targets)
 		rec.Mounts = append(rec.Mounts, m) // after an error too, so that Delete finds it
 		if err != nil {
 			return err
@@ -106,7 +108,7 @@ func (s *Store) volumesFrom(others []string) (map[string]record.Mount, error) {
 
 // createMount creates what a mount refers to: a volume, filled from the image; a snapshot of a mounted image; or the
 // source of a bind. shared is set for a mount that --volumes-from took from another container.
-func (s *Store) createMount(ctx context.Context, rec record.Record, m *record.Mount, origin confine.Origin, shared bool) error {
+func (s *Store) createMount(ctx context.Context, rec record.Record, m *record.Mount, origin confine.Origin, shared bool, targets []string) error {
 	switch m.Type {
 	case mount.TypeBind:
 		if err := s.setPropagation(m); err != nil {
@@ -114,7 +116,7 @@ func (s *Store) createMount(ctx context.Context, rec record.Record, m *record.Mo
 		}
 		return createSource(*m)
 	case mount.TypeImage:
-		return s.keepImage(ctx, rec, m)
+		return s.keepImage(ctx, rec, m, origin, targets)
 	case mount.TypeVolume:
 		return s.createVolume(ctx, rec, m, origin, shared)
 	}
@@ -127,8 +129,9 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 		return errs.Unavailablef("volume %s: this engine has no volumes", m.Name)
 	}
 	req := volume.CreateRequest{Name: m.Name, Driver: m.Driver}
+	var seeds map[string]string
 	if o := m.Spec.VolumeOptions; o != nil {
-		req.Labels = o.Labels
+		req.Labels, seeds = splitSeeds(o.Labels)
 		if o.DriverConfig != nil {
 			req.Driver, req.DriverOpts = cmp.Or(o.DriverConfig.Name, req.Driver), o.DriverConfig.Options
 		}
@@ -158,6 +161,10 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 	if m.Mode == "" {
 		m.Mode = "z" // as Docker shows it
 	}
+	// Like the bind that it replaces, a project's folder is not filled from the container's image.
+	if (len(seeds) > 0 || req.Labels[cluster.LabelFolder] != "") && !shared && !origin.Borrows(&v) {
+		return s.prepareFolder(ctx, rec, m, seeds, origin)
+	}
 	// Besides nocopy, a read-only mount of another stack's volume is not filled: that would let an image write to a
 	// volume that its client may only read.
 	if o := m.Spec.VolumeOptions; o != nil && o.NoCopy || !m.RW && origin.Borrows(&v) {
@@ -168,7 +175,7 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 
 // keepImage keeps the layers of an image that a container mounts: they exist as long as the
 // container does, even if the image is removed.
-func (s *Store) keepImage(ctx context.Context, rec record.Record, m *record.Mount) error {
+func (s *Store) keepImage(ctx context.Context, rec record.Record, m *record.Mount, origin confine.Origin, targets []string) error {
 	img, err := s.FindImage(ctx, m.Spec.Source)
 	if errdefs.IsNotFound(err) { // the docker command would pull the container's own image
 		return errs.Invalidf("mount %s: %s", m.Destination, err)
@@ -176,7 +183,15 @@ func (s *Store) keepImage(ctx context.Context, rec record.Record, m *record.Moun
 	if err != nil {
 		return err
 	}
+	for _, o := range origin.OfMount(m.Destination) {
+		if err := o.CheckFiles(img.Config.Config.Labels); err != nil {
+			return err
+		}
+	}
 	m.Name, m.Source, m.Spec.Source = cmp.Or(m.Name, m.Spec.Source), img.ID, img.ID
+	if isShipped(*m) {
+		return s.keepShipped(ctx, rec, m, img, targets)
+	}
 	return s.Layers.View(ctx, s.DataRoot, imageKey(rec.ID, len(rec.Mounts)), img.ChainID)
 }
 
@@ -215,6 +230,7 @@ func (s *Store) fillVolume(ctx context.Context, rec record.Record, m *record.Mou
 func (s *Store) Mount(ctx context.Context, rec *record.Record) ([]specs.Mount, error) {
 	rec.Mounts = slices.Clone(rec.Mounts)
 	var list []specs.Mount
+	sources := make([]string, len(rec.Mounts))
 	for i, m := range rec.Mounts {
 		if m.Type == mount.TypeTmpfs {
 			list = append(list, spec.Tmpfs(m))
@@ -224,6 +240,7 @@ func (s *Store) Mount(ctx context.Context, rec *record.Record) ([]specs.Mount, e
 		if m.Source, err = s.source(ctx, rec, i); err != nil {
 			return nil, err
 		}
+		sources[i] = m.Source
 		if err := s.relabel(*rec, m); err != nil {
 			return nil, err
 		}
@@ -242,7 +259,7 @@ func (s *Store) Mount(ctx context.Context, rec *record.Record) ([]specs.Mount, e
 		}
 		list = append(list, b)
 	}
-	return list, nil
+	return list, makeMountPoints(rec.Mounts, sources)
 }
 
 // source returns the host's path of what mount n of a container is bound to.

@@ -20,6 +20,9 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
@@ -27,7 +30,6 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/image"
-	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // Volumes is the volume store. All methods but Create are idempotent.
@@ -64,6 +66,9 @@ type Store struct {
 // Create creates the layer of a new container and decides its mounts, which it adds to the
 // record. After an error, Delete removes what was created.
 func (s *Store) Create(ctx context.Context, rec *record.Record, origin confine.Origin) error {
+	if _, shipped := rec.Config.Labels[cluster.LabelFilesOf]; shipped { // the label is the image's
+		return errs.Invalidf("the image %s has the files of a stack, and can only be mounted", rec.ImageName)
+	}
 	if err := s.Layers.CreateLayer(ctx, s.DataRoot, rec.ID, rec.ChainID); err != nil {
 		return fmt.Errorf("snapshot of image %s: %w", rec.ImageName, err)
 	}

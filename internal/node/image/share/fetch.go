@@ -16,8 +16,9 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/imageref"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/image"
-	"github.com/skep-dev/skep/internal/specs/imageref"
 )
 
 const (
@@ -52,6 +53,12 @@ func (s *Service) pull(ctx context.Context, ref string, auth *registry.AuthConfi
 	}
 
 	found := f.source(ctx, nil)
+	if cluster.IsFiles(f.ref) {
+		if found.Image.Digest == "" {
+			return errors.New("no node that is up has these files: deploy the stack from its project's folder")
+		}
+		return f.fromPeers(ctx, found)
+	}
 	// An image that no registry is known to have comes from other nodes first, unless ref is a tag in a named registry.
 	if found.Image.Local && !registryFirst(f.ref) {
 		return f.orRegistry(ctx, f.fromPeers(ctx, found), fromRegistry)
@@ -158,10 +165,8 @@ func (f fetch) trySources(ctx context.Context, next cluster.ImageAnswer, try fun
 		if failures++; failures == maxRounds {
 			return err
 		}
-		select {
-		case <-time.After(firstPause << (failures - 1)):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := poll.Sleep(ctx, firstPause<<(failures-1)); err != nil {
+			return err
 		}
 	}
 }

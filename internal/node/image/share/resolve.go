@@ -11,7 +11,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/specs/imageref"
+	"github.com/skep-dev/skep/internal/cluster/imageref"
 )
 
 // Digest returns the image that a service of this manager would run: one that was built or loaded on a manager, or else

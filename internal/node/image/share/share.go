@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/inbound"
+	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
@@ -39,6 +40,7 @@ type Service struct {
 	exchange image.Exchange
 	listener *listener
 	conns    inbound.ConnLimit
+	uploads  keylock.Keyed // held, by stack, while a limited client uploads files
 }
 
 // New returns a Service. Run serves other nodes.

@@ -20,8 +20,9 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ipam"
 	"github.com/skep-dev/skep/internal/limit/keylock"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/network/jsondir"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 )
 
 // Swarm attaches containers that are not tasks to the swarm's attachable networks.
@@ -62,8 +63,8 @@ const (
 // Config configures a Store.
 type Config struct {
 	Dir     jsondir.Dir
-	Swarm   Swarm             // nil if this host attaches no containers to swarm networks
-	Plugins *plugins.Registry // nil if there are no IPAM plugins
+	Swarm   Swarm                  // nil if this host attaches no containers to swarm networks
+	Plugins *pluginclient.Registry // nil if there are no IPAM plugins
 	Log     *slog.Logger
 }
 
@@ -216,10 +217,8 @@ func (s *Store) Run(ctx context.Context) error {
 				unreachable[plugin[id]] = true
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if poll.Sleep(ctx, retryInterval) != nil {
 			return nil
-		case <-time.After(retryInterval):
 		}
 	}
 }

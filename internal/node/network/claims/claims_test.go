@@ -17,10 +17,10 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
-	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
 	"github.com/skep-dev/skep/internal/node/network/jsondir"
 	"github.com/skep-dev/skep/internal/node/network/pool"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
+	"github.com/skep-dev/skep/internal/node/plugin/plugintest"
 )
 
 // swarm attaches containers to one network. It does not answer while down is set.
@@ -105,7 +105,7 @@ func TestReplayIsRepeatedAfterAFailure(t *testing.T) {
 		log := slog.New(slog.DiscardHandler)
 		sockets := t.TempDir()
 		plugin, fails := unreliablePlugin(t, filepath.Join(sockets, "ipam.sock"), unanswered)
-		cfg := Config{Dir: jsondir.Dir{Path: t.TempDir(), Log: log}, Plugins: plugins.New(plugins.Dirs{Sockets: sockets}), Log: log}
+		cfg := Config{Dir: jsondir.Dir{Path: t.TempDir(), Log: log}, Plugins: pluginclient.New(pluginclient.Dirs{Sockets: sockets}), Log: log}
 		n := &Network{ID: "net", Name: "net", Plugin: "ipam", Subnets: []pool.Subnet{{
 			Prefix: netip.MustParsePrefix("10.1.0.0/24"), Gateway: netip.MustParseAddr("10.1.0.1"), Aux: map[string]netip.Addr{"router": netip.MustParseAddr(reserved)},
 		}}}

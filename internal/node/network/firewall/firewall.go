@@ -28,7 +28,7 @@ import (
 
 // Names of the tables. The rules of skep-bridge are restored when another program deletes them.
 // skep-user belongs to the operator, and the daemon only creates it. A packet that it drops is dropped,
-// and one that it accepts still passes the other chains: see docs/design/firewalls.md.
+// and one that it accepts still passes the other chains: see docs/internals/design/firewalls.md.
 const (
 	Table     = "skep-bridge"
 	MeshTable = "skep-mesh"

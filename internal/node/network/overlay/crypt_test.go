@@ -56,7 +56,7 @@ func TestEncrypted(t *testing.T) {
 				if i >= variant.esp {
 					h.withoutESP()
 				} else if p.esp[i+1] = h.ESP(); p.esp[i+1] == nil {
-					t.Skip("NOT TESTED: this kernel has no ESP; see make test-vm PART=crypt")
+					t.Skip("this kernel has no ESP; see make test-vm PART=crypt")
 				}
 			}
 			testEncrypted(t, l, p, variant.esp)

@@ -270,7 +270,8 @@ func testOutward(t *testing.T, l *lab) {
 // Both work, also while they are open at once.
 func testSamePort(t *testing.T, l *lab) {
 	for range 5 {
-		first := l.connect("skov-cl1", "10.99.0.1:8080")
+		// bind chooses a port that no socket has. connect may choose that of a closed one, which cannot be bound again.
+		first := l.connectFrom("skov-cl1", &net.TCPAddr{IP: net.IPv4(10, 99, 0, 100)}, "10.99.0.1:8080")
 		second := l.connectFrom("skov-cl1", first.LocalAddr(), "10.99.0.3:8080")
 		for _, k := range []*tcpConn{second, first, second} {
 			if err := k.echo(); err != nil {

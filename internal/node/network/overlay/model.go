@@ -97,9 +97,9 @@ type view struct {
 	targets     map[string]*target            // by service id
 	ipv6Targets map[string]*target            // the same for IPv6, if the network has it
 	names       map[string]name
-	pointers    map[netip.Addr]string    // names for reverse lookups, by address
-	owners      map[netip.Addr]string    // the services of tasks, by address
-	open        map[netip.Addr]openPorts // of this node's tasks, in the ingress network
+	pointers    map[netip.Addr]string            // names for reverse lookups, by address
+	owners      map[netip.Addr]*cluster.Endpoint // tasks, by address
+	open        map[netip.Addr]openPorts         // of this node's tasks, in the ingress network
 	// gone are addresses that were removed recently, oldest first. Connections to them are rejected, so that
 	// clients do not wait for a timeout.
 	gone []netip.Addr
@@ -109,7 +109,7 @@ type view struct {
 type target struct {
 	svc      *cluster.VirtualService
 	own      []netip.Addr // serving tasks of the service, sorted
-	backends []netip.Addr // own, and tasks of services that share its connections
+	backends []netip.Addr // own, and tasks of services that share its connections; without any, its fallback tasks
 	slots    []netip.Addr // backends repeated by their weights; empty if all have the same
 }
 
@@ -142,7 +142,7 @@ func (n *netItems) view(old *view, self ownNode) *view {
 		}
 	}
 	slices.SortFunc(v.peers, func(a, b cluster.Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })
-	serving := map[string][]netip.Addr{}
+	serving, fallbacks := map[string][]netip.Addr{}, map[string][]netip.Addr{}
 	for _, e := range n.endpoints {
 		if !e.Addr.Is4() {
 			continue
@@ -153,6 +153,8 @@ func (n *netItems) view(old *view, self ownNode) *view {
 		}
 		if e.Serving && e.ServiceID != "" {
 			serving[e.ServiceID] = append(serving[e.ServiceID], e.Addr)
+		} else if e.Fallback {
+			fallbacks[e.ServiceID] = append(fallbacks[e.ServiceID], e.Addr)
 		}
 	}
 	if v.net.Encrypted {
@@ -170,6 +172,9 @@ func (n *netItems) view(old *view, self ownNode) *view {
 		slices.SortFunc(t.own, netip.Addr.Compare)
 		t.own = slices.Compact(t.own)
 		t.balance(canaries[s.Name], serving)
+		if len(t.backends) == 0 {
+			t.backends = slices.Compact(slices.SortedFunc(slices.Values(fallbacks[s.ServiceID]), netip.Addr.Compare))
+		}
 		if old != nil {
 			if was := old.targets[s.ServiceID]; was != nil && was.equal(t) {
 				t = was

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // name is the DNS record of a name in a network.
@@ -16,12 +18,12 @@ type name struct {
 	services []string
 }
 
-// indexNames fills names, pointers and owners. Names of services take precedence over aliases, and aliases over
-// names of single containers.
+// indexNames fills names, pointers and owners. Names of services take precedence over aliases and names of
+// single containers, and those over hostnames.
 func (v *view) indexNames() {
 	v.names = map[string]name{}
 	v.pointers = map[netip.Addr]string{}
-	v.owners = map[netip.Addr]string{}
+	v.owners = map[netip.Addr]*cluster.Endpoint{}
 	add := func(n string, to name) {
 		n = strings.ToLower(n)
 		if _, taken := v.names[n]; !taken && n != "" {
@@ -46,7 +48,7 @@ func (v *view) indexNames() {
 	}
 	for _, e := range v.endpoints {
 		if e.ServiceID != "" {
-			v.owners[e.Addr] = e.ServiceID
+			v.owners[e.Addr] = e
 		}
 		for _, n := range e.Names {
 			v.addShared(n, name{addrs: []netip.Addr{e.Addr}})
@@ -55,6 +57,22 @@ func (v *view) indexNames() {
 			v.pointers[e.Addr] = e.Names[0]
 		}
 	}
+	// Of the tasks that share a hostname, those that serve answer, or else those that start, or else those that stop.
+	v.addHostnames(func(e *cluster.Endpoint) bool { return e.Serving })
+	v.addHostnames(func(e *cluster.Endpoint) bool { return e.Unready })
+	v.addHostnames(func(*cluster.Endpoint) bool { return true })
+}
+
+// addHostnames adds the hostnames of the matching tasks, except names that exist already.
+func (v *view) addHostnames(match func(*cluster.Endpoint) bool) {
+	added := map[string]name{}
+	for _, e := range v.endpoints {
+		n := strings.ToLower(e.Hostname)
+		if _, taken := v.names[n]; n != "" && !taken && match(e) {
+			added[n] = name{addrs: append(added[n].addrs, e.Addr), shuffle: true}
+		}
+	}
+	maps.Copy(v.names, added)
 }
 
 // addShared adds an alias. As in Docker, several services or containers can share an alias, but not the
@@ -89,12 +107,16 @@ func (v *view) isServiceName(n string) bool {
 	return false
 }
 
-// name returns the record of the service's name: its virtual IP or, without one, its serving tasks.
+// name returns the record of the service's name: its virtual IP or, without one, its serving or fallback tasks.
 func (t *target) name() name {
 	if t.svc.VIP.IsValid() {
 		return name{addrs: []netip.Addr{t.svc.VIP}}
 	}
-	return t.tasks()
+	n := t.tasks()
+	if len(t.slots) == 0 { // no other service shares its connections
+		n.addrs = t.backends
+	}
+	return n
 }
 
 // tasks returns the record of tasks.NAME.
@@ -117,17 +139,29 @@ func (o *Overlay) Lookup(networkID, n string, asker netip.Addr) ([]netip.Addr, b
 		return nil, false
 	}
 	addrs := slices.Clone(found.addrs)
-	// A task of one of these services finds its own address even while it does not serve.
-	if len(found.services) > 0 && !slices.Contains(addrs, asker) && slices.Contains(found.services, v.owners[asker]) {
-		addrs = append(addrs, asker)
-	}
 	if found.shuffle {
 		rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
+	}
+	if e := v.owners[asker]; e != nil && !e.Serving {
+		addrs = v.withSelf(addrs, found, e)
 	}
 	for _, a := range slices.Clone(addrs) {
 		addrs = append(addrs, v.inBoth(a)[1:]...) // the IPv6 address that belongs to a, if there is one
 	}
 	return addrs, true
+}
+
+// withSelf returns the addresses of a name for a task that does not serve. If it is a name of the task's service, the task
+// comes first and replaces the virtual IP, so that its health check reaches itself and not another task.
+func (v *view) withSelf(addrs []netip.Addr, n name, e *cluster.Endpoint) []netip.Addr {
+	var vip netip.Addr
+	if t := v.targets[e.ServiceID]; t != nil && e.Unready {
+		vip = t.svc.VIP
+	}
+	if !slices.Contains(addrs, vip) && !slices.Contains(n.services, e.ServiceID) {
+		return addrs
+	}
+	return slices.Insert(slices.DeleteFunc(addrs, func(a netip.Addr) bool { return a == vip || a == e.Addr }), 0, e.Addr)
 }
 
 // LookupAddr returns the name of an address in a network: that of the service for a virtual IP, otherwise the

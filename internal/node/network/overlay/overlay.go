@@ -97,7 +97,7 @@ type Overlay struct {
 	isolation *isolation
 	names     *savedNames
 
-	probing keylock.Mutex // held during Probe
+	probing chan struct{} // has an element for each running Probe
 	// ioLock is held while the host's part of the data path changes.
 	ioLock keylock.Mutex
 	// The following belong to the holder of ioLock.
@@ -157,7 +157,7 @@ func New(cfg Config) (*Overlay, error) {
 	}
 	o := &Overlay{
 		cfg: cfg, log: cfg.Log, ns: ns, links: cfg.Links, place: place, names: names, wire: wire,
-		probing:   keylock.NewMutex(),
+		probing:   make(chan struct{}, maxRunning),
 		ioLock:    keylock.NewMutex(),
 		dirty:     map[string]bool{},
 		mtus:      &pathMTUs{links: cfg.Links, known: map[netip.Addr]int{}},

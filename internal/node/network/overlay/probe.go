@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/probe"
@@ -29,6 +30,7 @@ const (
 	probeListens = probeRounds*probePause + time.Second
 	// maxEncrypted is the number of encrypted networks to test. They all use the same UDP port.
 	maxEncrypted = 4
+	maxRunning   = 3                     // at a time, so that the leader's own test does not refuse that of a user
 	maxHeard     = 4 * cluster.MaxProbed // limits the paths that one probe records
 	gossipPort   = 7946                  // TCP, on which each node listens
 	dialTime     = 2 * time.Second
@@ -53,9 +55,9 @@ func (o *Overlay) Probe(ctx context.Context, req cluster.Probe) (cluster.Probed,
 	}
 	select {
 	case o.probing <- struct{}{}:
-		defer o.probing.Unlock()
+		defer func() { <-o.probing }()
 	default:
-		return cluster.Probed{}, errs.Unavailablef("another manager is trying its networks at this moment")
+		return cluster.Probed{}, errs.Unavailablef("other managers are testing its networks at this moment")
 	}
 	networks, err := o.testNetworks()
 	defer func() {
@@ -144,9 +146,7 @@ func send(ctx context.Context, networks []*testNetwork, req cluster.Probe) (sent
 				}
 			}
 		}
-		select {
-		case <-time.After(probePause):
-		case <-ctx.Done():
+		if poll.Sleep(ctx, probePause) != nil {
 			return sent
 		}
 	}

@@ -117,7 +117,7 @@ func TestOrphansAreReaped(t *testing.T) {
 func TestTheCommandHasTheTerminal(t *testing.T) {
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
-		t.Skip("SKIPPED: no terminal: ", err)
+		t.Skip("no terminal: ", err)
 	}
 	defer master.Close()
 	if err := unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0); err != nil {

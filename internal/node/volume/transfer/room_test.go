@@ -27,5 +27,9 @@ func TestMeasureForetellsTheSpaceOfACopy(t *testing.T) {
 		if copied := p.pass(true).Space; space != want || copied != want {
 			p.Errorf("measured %d, copied %d, want %d", space, copied, want)
 		}
+		check(p, os.Chmod(p.at("large"), 0o600)) // the next pass reads it again, and finds the same data
+		if again := p.pass(true).Space; again != want {
+			p.Errorf("the unchanged copy takes %d, want %d", again, want)
+		}
 	}, "copy ext4", "send xfs", "copy xfs", "copy btrfs")
 }

@@ -75,13 +75,17 @@ func (p Pass) Copy(ctx context.Context, dest string) (Stats, error) {
 }
 
 func (p Pass) copy(ctx context.Context, dest string, minAge time.Duration) (Stats, error) {
+	// A range that is unchanged counts as cloned without an attempt, so support for reflinks must be known beforehand.
+	reflinks := CanReflink(dest, p.Source)
 	return p.run(ctx, &walker{minAge: minAge}, func(w *walker) error {
 		d, err := openDestination(ctx)
 		if err != nil {
 			return err
 		}
 		defer d.close()
-		w.emit, w.cloner = d.apply, d
+		if w.emit = d.apply; reflinks {
+			w.cloner = d
+		}
 		return w.walk()
 	}, destBind(dest))
 }

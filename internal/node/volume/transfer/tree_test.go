@@ -49,7 +49,7 @@ func mount(t *testing.T, fstype string, options ...string) string {
 		check(t, unix.Mount("tmpfs", dir, "tmpfs", 0, strings.Join(options, ",")))
 	default:
 		if _, err := exec.LookPath("mkfs." + fstype); err != nil {
-			t.Skipf("needs mkfs.%s", fstype)
+			testenv.Missing(t, "needs mkfs.%s", fstype)
 		}
 		image := filepath.Join(t.TempDir(), "image")
 		check(t, os.WriteFile(image, nil, 0o600), os.Truncate(image, 512<<20))

@@ -1,0 +1,7 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # shares variables with build.sh
+# prometheus: the server, which stores its samples in /prometheus.
+fetch bookworm prometheus
+put /usr/bin/prometheus
+tags="prometheus:latest"
+config='{"Entrypoint":["/usr/bin/prometheus"],"Volumes":{"/prometheus":{}},
+"Cmd":["--config.file=/etc/prometheus/prometheus.yml","--storage.tsdb.path=/prometheus"]}'

@@ -1,0 +1,57 @@
+package access
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
+)
+
+// Rights returns the rights of a limited client for the checks that only the leader can make, or nil; see OnData.
+func (r *Request) Rights() *cluster.ClientRights {
+	if r.id == nil {
+		return nil
+	}
+	return &r.id.ClientRights
+}
+
+// showData returns the client's part of a list of volumes, transfers or backups, or nil for another type.
+func (r view) showData(ctx context.Context, answer any) any {
+	var unavailable error // set if this node has just ceased to be a manager
+	stacks := sync.OnceValue(func() []string {
+		var c Swarm
+		if c, unavailable = r.guard.Swarm(); unavailable != nil {
+			return nil
+		}
+		return c.Stacks()
+	})
+	isVisible := func(name string, labels map[string]string) bool {
+		return confine.SeesVolume(&r.id.ClientRights, name, labels, stacks) && unavailable == nil
+	}
+	switch v := answer.(type) {
+	case []cluster.NodeVolume:
+		return filter(v, func(x *cluster.NodeVolume) bool { return isVisible(x.Name, x.Labels) })
+	case []cluster.TransferStatus:
+		return filter(v, func(t *cluster.TransferStatus) bool {
+			return !slices.ContainsFunc(t.Volumes, func(x cluster.TransferVolume) bool { return !isVisible(x.Name, x.Labels) })
+		})
+	case []cluster.Backup:
+		return each(filter(v, func(b *cluster.Backup) bool { return r.id.Owns(b.Labels) }), func(b cluster.Backup) cluster.Backup {
+			if !r.id.Role.Includes(cluster.RoleLogs) {
+				b.Output = ""
+			}
+			if r.id.Scoped() && b.Owner != "" && b.Owner != b.Service { // its volumes may have gone to another stack
+				services, _ := r.allServices(ctx) // after an error the client owns none
+				if !slices.ContainsFunc(services, func(s swarm.Service) bool { return s.Spec.Name == b.Owner && r.id.Owns(s.Spec.Labels) }) {
+					b.Owner = ""
+				}
+			}
+			return b
+		})
+	}
+	return nil
+}

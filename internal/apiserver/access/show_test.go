@@ -1,0 +1,77 @@
+package access
+
+import (
+	"net/http/httptest"
+	"testing"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+func TestUnknownTypesAreRefusedInBothDirections(t *testing.T) {
+	type unknown struct{ Password string }
+	limited := &Identity{Name: "ci", ClientRights: cluster.ClientRights{Role: operate}}
+	for id, refused := range map[*Identity]bool{nil: false, limited: true} {
+		r := new(Guard).Begin(id, "POST /new")
+		if err := r.Permit(httptest.NewRequest("POST", "/new", nil), &unknown{}); errdefs.IsPermissionDenied(err) != refused {
+			t.Errorf("a body of %v: %v", id, err)
+		}
+		if got, err := Show(t.Context(), r, unknown{"x"}); errdefs.IsPermissionDenied(err) != refused || (got.Password == "") != refused {
+			t.Errorf("an answer for %v: %v, %v", id, got, err)
+		}
+	}
+}
+
+func TestRevisionsGetTheRightsThatBothHave(t *testing.T) {
+	rights := func(role cluster.Role, stacks []string, paths ...string) cluster.ClientRights {
+		return cluster.ClientRights{Role: role, Stacks: stacks, HostPaths: paths}
+	}
+	shop, both := []string{"shop"}, []string{"shop", "bank"}
+	for _, c := range []struct{ client, author, want cluster.ClientRights }{
+		{rights(admin, nil), rights(operate, shop, "/a"), rights(operate, shop, "/a")},
+		{rights(operate, nil), rights(operate, shop, "/a"), rights(operate, shop)},
+		{rights(operate, shop, "/a", "/b"), rights(operate, both, "/b"), rights(operate, shop, "/b")},
+		{rights(operate, shop, "/a"), rights(admin, both), rights(operate, shop, "/a")},
+		{rights(admin, shop), rights(operate, nil, "/a"), rights(operate, shop, "/a")},
+		{rights(operate, shop), cluster.ClientRights{Role: operate, Labels: []string{"a=b"}}, cluster.ClientRights{}}, // refused
+	} {
+		got, err := (&Identity{"client", c.client}).intersect(&cluster.Author{Name: "author", ClientRights: c.author})
+		if (err != nil) != (c.want.Role == "") || err == nil && !got.Equal(c.want) {
+			t.Errorf("%v and %v: %v, %v", c.client, c.author, got, err)
+		}
+	}
+}
+
+func TestListsLeaveOutTheVolumesOfALongerStack(t *testing.T) {
+	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{Stacks: func() []string { return []string{"shop_prod"} }}, nil }}
+	r := g.Begin(&Identity{"shop", cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/volumes")
+	got, err := Show(t.Context(), r, []cluster.NodeVolume{{Name: "shop_prod_data"}, {Name: "shop_db_data"}})
+	if err != nil || len(got) != 1 || got[0].Name != "shop_db_data" {
+		t.Errorf("the client of shop sees %v, %v", got, err)
+	}
+}
+
+func TestBackupsDoNotNameTheServicesOfOthers(t *testing.T) {
+	shop := map[string]string{cluster.LabelStack: "shop"}
+	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{}, nil }}
+	r := g.Begin(&Identity{"shop", cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/backups")
+	r.services = []swarm.Service{{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "shop_new", Labels: shop}}}}
+	for owner, want := range map[string]string{"shop_db": "shop_db", "shop_new": "shop_new", "shop_prod_db": ""} {
+		got, err := Show(t.Context(), r, []cluster.Backup{{Service: "shop_db", Owner: owner, Labels: shop}})
+		if err != nil || len(got) != 1 || got[0].Owner != want {
+			t.Errorf("with the owner %s: %+v, %v", owner, got, err)
+		}
+	}
+}
+
+func TestTheOutputOfAHealthCheckCountsAsALog(t *testing.T) {
+	task := swarm.Task{Status: swarm.TaskStatus{Err: "unhealthy" + cluster.LastCheck + "wrong password x"}}
+	for role, want := range map[cluster.Role]string{cluster.RoleRead: "unhealthy", logs: task.Status.Err} {
+		r := new(Guard).Begin(&Identity{"ci", cluster.ClientRights{Role: role}}, "GET /tasks/{id}")
+		if got, err := Show(t.Context(), r, task); err != nil || got.Status.Err != want {
+			t.Errorf("role %s: %q, %v", role, got.Status.Err, err)
+		}
+	}
+}

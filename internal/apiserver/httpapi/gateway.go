@@ -1,0 +1,95 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/skep-dev/skep/internal/apiserver/access"
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// Gateway contains the state of the swarm's gateway and its certificates. *gateways.API implements it.
+type Gateway interface {
+	Status(ctx context.Context, probe ...string) (cluster.GatewayStatus, error)
+	CA(ctx context.Context) (pem string, err error)
+	RetryCertificates(ctx context.Context, names []string) (retried []string, err error)
+	ImportCertificates(ctx context.Context, r cluster.CertificateImport) (cluster.ImportedCertificates, error)
+	RemoveCertificates(ctx context.Context) error
+}
+
+// gatewayHandlers serves the gateway. It is enabled and disabled through the routes of services.
+type gatewayHandlers struct{ control func() (Gateway, error) }
+
+func (h *gatewayHandlers) routes() []route {
+	return []route{
+		{"GET /skep/gateway", reads, slow, 0, h.status},
+		{"GET /skep/gateway/ca", reads, quick, 0, h.authority},
+		{"POST /skep/gateway/retry", writes, slow, 0, h.retry},
+		{"POST /skep/gateway/certificates", writes, slow, huge, h.importCertificates},
+		{"DELETE /skep/gateway/certificates", writes, slow, 0, h.removeCertificates},
+	}
+}
+
+func (h *gatewayHandlers) status(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	status, err := c.Status(r.Context(), r.URL.Query()["probe"]...)
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, status)
+}
+
+func (h *gatewayHandlers) authority(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	pem, err := c.CA(r.Context())
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: map[string]string{"Certificate": pem}})
+}
+
+func (h *gatewayHandlers) retry(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	names, err := c.RetryCertificates(r.Context(), r.URL.Query()["name"])
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: map[string][]string{"Names": names}})
+}
+
+func (h *gatewayHandlers) importCertificates(w http.ResponseWriter, r *http.Request) error {
+	var req cluster.CertificateImport
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	imported, err := c.ImportCertificates(r.Context(), req)
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: imported})
+}
+
+func (h *gatewayHandlers) removeCertificates(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	if err := c.RemoveCertificates(r.Context()); err != nil {
+		return err
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}

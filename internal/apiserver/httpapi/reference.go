@@ -1,0 +1,145 @@
+package httpapi
+
+import (
+	"fmt"
+
+	"github.com/skep-dev/skep/internal/apiserver/access"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// Route describes a route for the reference.
+type Route struct {
+	Pattern string // as http.ServeMux has it, without the version
+	Access  string // read or write
+	Role    string // the least role that may use it
+	Scoped  string // whether clients that are limited to a part of the swarm may use it
+	Class   string // decides which limits apply: quick, list, slow, stream
+	MaxJSON string // the largest JSON body; "" if none is read
+	Note    string // the difference from Docker; "" if there is none
+}
+
+// notes has the routes that Docker does not have, and those that answer with an error.
+var notes = map[string]string{
+	"GET /skep/access":                      "skep only. Lists who has limited access to the API: `skep access ls`.",
+	"POST /skep/access/create":              "skep only. Creates access over the network and returns its secrets once.",
+	"POST /skep/access/update":              "skep only. Changes the rights of the access or socket in `Name`, and returns them.",
+	"POST /skep/access/{id}/rotate":         "skep only. Replaces the secrets.",
+	"POST /skep/access/{id}/password":       "skep only. Sets the password for the dashboard. An empty one removes it.",
+	"POST /skep/access/oidc":                "skep only. Sets or removes the OpenID provider of the dashboard.",
+	"DELETE /skep/access/{id}":              "skep only.",
+	"POST /skep/access/remote":              "skep only. Says whether and how managers serve the API on the network.",
+	"POST /skep/access/sockets/create":      "skep only. Creates a unix socket on this host whose clients have limited rights.",
+	"DELETE /skep/access/sockets/{name...}": "skep only.",
+	"GET /skep/access/self":                 "skep only. Returns the role and the limits of the client itself.",
+	"GET /skep/access/log":                  "skep only. Streams the audit log as lines of JSON.",
+	"GET /doctor":                           "skep only. Checks this host and its part in the swarm, as `skep doctor` does.",
+	"GET /doctor/network":                   "skep only. Checks the networks between all nodes, as `skep network doctor` does.",
+	"POST /skep/images/pushed": "skep only. `image=NAME[:TAG]`: services that " +
+		"[follow](../apps/git-and-ci.md#update-right-after-a-push) the image look for a new version now. `token=TOKEN` authenticates the role " +
+		"`webhook`; `operate` includes that role.",
+	"POST /skep/services/{id}/run": "skep only. Creates the job of a [one-off command](deploys.md#one-off-commands). " +
+		"Without `Detach`, the client attaches to its container and starts it.",
+	"POST /skep/services/{id}/renew":         "skep only. Lets the job of an attached one-off command run for another minute.",
+	"POST /skep/revisions/{id}/deploy":       "skep only. Reports a step of the deploy of a stack's revision, which the managers then judge.",
+	"GET /skep/stacks":                       "skep only. Lists the stacks that have revisions, with the outcomes of their deploys. It also answers without a leader.",
+	"GET /skep/problems":                     "skep only. Lists [what is wrong](problems.md#the-list-in-the-api) with the swarm. It also answers without a leader.",
+	"GET /skep/alerts":                       "skep only. Lists the present problems, the [alerts](problems.md) of the last week and the mutes.",
+	"POST /skep/alerts/mute":                 "skep only. Mutes `Target` for `For` nanoseconds; 0 ends the mute.",
+	"GET /skep/alert-receivers":              "skep only. Lists the receivers of alerts, without their URLs.",
+	"POST /skep/alert-receivers":             "skep only. Adds a receiver, or replaces the settings of the one with that name.",
+	"POST /skep/alert-receivers/{name}/test": "skep only. Sends a test message. `Err` in the answer is its result.",
+	"DELETE /skep/alert-receivers/{name}":    "skep only.",
+	"GET /skep/jobs":                         "skep only. Lists jobs and scheduled services with their runs, as `skep job ls` does.",
+	"GET /skep/jobs/{id}":                    "skep only. Returns one of them, as `skep job history` does.",
+	"GET /skep/services/{id}/scaling":        "skep only. Returns the last ten changes of the number of replicas with the load, with their reasons.",
+	"GET /skep/gateway": "skep only. Returns the gateway's settings, its state on each node, " +
+		"and the URLs of services with their certificates, as `skep gateway status` does. " +
+		"For each service named in `probe`, the leader first tries the ports of its routes.",
+	"GET /skep/gateway/ca":              "skep only. Returns the root certificate of the gateway's local CA.",
+	"POST /skep/gateway/retry":          "skep only. Ends the wait after failed orders of certificates: for each `name`, or for all.",
+	"POST /skep/gateway/certificates":   "skep only. Stores certificates that another ACME client has ordered, which the gateway then serves and renews.",
+	"DELETE /skep/gateway/certificates": "skep only. Deletes the certificates, accounts and local CA of a gateway that is disabled.",
+	"GET /tasks/{id}/trace":             "skep only. Returns the steps of a task with their times, as `skep task trace` does.",
+	"POST /swarm/backup":                "skep only. Streams the state of the swarm, not encrypted: `skep swarm backup` encrypts it.",
+	"POST /swarm/restore":               "skep only. Creates a swarm from such a state, with this host as its only manager.",
+	"GET /skep/ingress":                 "skep only. Returns the subnet of the ingress network, its `Services`, and those that are `Pending`.",
+	"POST /skep/ingress/renumber":       "skep only. Gives the ingress network the `Subnet`, or a free one, and restarts its tasks. `DryRun` changes nothing.",
+	"POST /swarm/check":                 "skep only. Validates networks, secrets, configs and services, and creates nothing. `MissingVolumes` lists the named volumes that no node has.",
+	"GET /plugins/{name...}/json":       "Below the role `admin`, the values of variables and the arguments are hidden, also in the list.",
+	"POST /plugins/{name...}/enable":    "`timeout` is the time in seconds that the plugin has to listen on its socket.",
+	"GET /skep/plugins":                 "skep only. Returns the state of each [managed plugin](../operate/plugins.md) on each node.",
+	"POST /skep/plugins":                "skep only. Changes a plugin on all nodes. `Action` is `install`, `upgrade`, `set`, `enable`, `disable` or `remove`.",
+	"GET /skep/usage": "skep only. Returns the CPU, memory and network traffic of nodes, tasks and containers in the last hour. " +
+		"See [resource usage](metrics.md#resource-usage).",
+	"GET /skep/services/{id}/logs": "skep only. Is `GET /services/{id}/logs` with the lines that match the regular expression `grep`. " +
+		"A manager that cannot search answers 404.",
+	"GET /skep/tasks/{id}/logs": "skep only. The same for a task.",
+	"POST /skep/borrowed-volumes": "skep only. Creates the volume `Name` with `Labels`, whose data stays in the directory `Path` of the host. " +
+		"`skep migrate` uses these three routes.",
+	"DELETE /skep/borrowed-volumes": "skep only. Removes all such volumes of the host, and leaves their data.",
+	"POST /skep/borrowed-volumes/take-over": "skep only. Renames their directories into the data root, or into the directory `fallback` " +
+		"if they are on another file system. They are ordinary volumes then.",
+	"GET /skep/files/{name}": "skep only. Answers 204 if the swarm has the stack's shipped files whose tar has the digest `layer` " +
+		"and `size` bytes, and otherwise 404.",
+	"PUT /skep/files/{name}": "skep only. Stores a tar with the digest `layer` and `size` bytes as shipped files of the stack.",
+	"POST /skep/paths": "skep only. Returns for each of `Paths` the host names of the nodes on which it exists, " +
+		"and under an empty key the nodes that did not answer.",
+	"GET /skep/disks": "skep only. Returns the size and free space of each node's disk, or why the node has not answered. " +
+		"`details=1` adds what takes the space, as `skep system df --nodes` does.",
+	"POST /skep/containers/{id}/connect": "skep only. Connects to the TCP port `port` in the container, as `skep port-forward` does.",
+
+	"GET /containers/{id}/checkpoints":  "Answers 501: there are no checkpoints.",
+	"POST /containers/{id}/checkpoints": "Answers 501: there are no checkpoints.",
+
+	"DELETE /containers/{id}/checkpoints/{checkpoint}": "Answers 501: there are no checkpoints.",
+}
+
+// Routes returns every route of the API. An error names a note without a route.
+func Routes() (all []Route, err error) {
+	noted := 0
+	for _, r := range (&Server{}).routes() {
+		note, has := notes[r.pattern]
+		if has {
+			noted++
+		}
+		need := access.RightOf(r.pattern)
+		all = append(all, Route{r.pattern, r.effect.String(), string(need.Role), need.On.String(), r.class.String(), size(r.maxJSON), note})
+	}
+	if noted != len(notes) {
+		err = errs.Invalidf("%d of %d notes are about a route", noted, len(notes))
+	}
+	return all, err
+}
+
+// Limit is a bound of the API for the reference.
+type Limit struct{ What, Value string }
+
+// Limits returns the limits that hold for all routes.
+func Limits() []Limit {
+	return []Limit{
+		{"Path of a request", size(maxPath)},
+		{"Request line and headers together", size(maxHead)},
+		{"Values in filters", fmt.Sprint(maxFilters)},
+		{"Values in a JSON body", fmt.Sprint(maxValues)},
+		{"Time to send the headers", fmt.Sprintf("%.0f s", headTime.Seconds())},
+		{"Time to send a JSON body, or to read an answer", fmt.Sprintf("%.0f s, and 1 s more for each 64 KB", bodyTime.Seconds())},
+		{"Idle connections", fmt.Sprintf("%d; then the oldest is closed", maxIdle)},
+		{"Memory for request bodies that are not complete", size(newLimiter().sending.Max) + "; then the slowest client is dropped"},
+		{"Memory for answers that clients have not read", size(newLimiter().unread.Max) + "; then the slowest client is dropped"},
+		{"Open quick requests", fmt.Sprint(maxOpen[quick])},
+		{"Open lists", fmt.Sprintf("%d; of each list %d are processed at a time", maxOpen[listing], listsAtOnce)},
+		{"Open slow requests", fmt.Sprint(maxOpen[slow])},
+		{"Open streams", fmt.Sprint(maxOpen[streaming])},
+	}
+}
+
+// size formats a number of bytes; 0 is "".
+func size(n int64) string {
+	switch {
+	case n == 0:
+		return ""
+	case n%(1<<20) == 0:
+		return fmt.Sprint(n>>20, " MB")
+	}
+	return fmt.Sprint(n>>10, " KB")
+}

@@ -1,0 +1,97 @@
+package accesscmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"text/tabwriter"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/client/rawapi"
+)
+
+// accessList is the answer to GET /skep/access.
+type accessList struct {
+	Remote *struct {
+		Port  int
+		Hosts []string
+		OIDC  *provider
+	}
+	Grants []struct {
+		Name, Group string
+		HasPassword bool
+		rights
+		Expires time.Time
+	}
+	Sockets []struct {
+		Path string
+		rights
+	}
+}
+
+func listCommand(docker command.Cli) *cobra.Command {
+	format := "table"
+	cmd := &cobra.Command{
+		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List clients, groups and sockets with their roles", Args: dockercli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			switch format {
+			case "json":
+				var raw json.RawMessage
+				if err := rawapi.GetJSON(cmd.Context(), docker.Client(), "/skep/access", &raw); err != nil {
+					return err
+				}
+				_, err := fmt.Fprintf(docker.Out(), "%s\n", bytes.TrimSpace(raw))
+				return err
+			case "table":
+			default:
+				return fmt.Errorf("--format: %q is neither table nor json", format)
+			}
+			var l accessList
+			if err := rawapi.GetJSON(cmd.Context(), docker.Client(), "/skep/access", &l); err != nil {
+				return err
+			}
+			return l.print(docker.Out())
+		},
+	}
+	cmd.Flags().StringVar(&format, "format", format, `Output format: "table" or "json"`)
+	return cmd
+}
+
+func (l *accessList) print(w io.Writer) error {
+	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
+	fmt.Fprintln(t, "NAME\tBY\tROLE\tFOR\tEXPIRES\tHOST NAMES\tPATHS AND DEVICES")
+	for _, g := range l.Grants {
+		until := "never"
+		if !g.Expires.IsZero() {
+			until = g.Expires.Local().Format(time.DateTime)
+			if time.Now().After(g.Expires) {
+				until = "expired"
+			}
+		}
+		by := "network"
+		if g.Group != "" {
+			by = "group " + g.Group
+		} else if g.HasPassword {
+			by = "network, password"
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", g.Name, by, g.Role, g.scope(), until, g.lists())
+	}
+	for _, s := range l.Sockets {
+		fmt.Fprintf(t, "%s\tsocket\t%s\t%s\tnever\t%s\n", s.Path, s.Role, s.scope(), s.lists())
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	if l.Remote != nil && l.Remote.OIDC != nil {
+		fmt.Fprintf(w, "\nGroups are those of the OpenID provider %s.\n", l.Remote.OIDC.Issuer)
+	}
+	if l.Remote != nil && l.Remote.Port == 0 && len(l.Grants) > 0 {
+		fmt.Fprintln(w, "\nAccess over the network is off: 'skep access enable' turns it on.")
+	}
+	return nil
+}

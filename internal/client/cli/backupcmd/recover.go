@@ -1,0 +1,273 @@
+package backupcmd
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/client/cli/transferwait"
+	"github.com/skep-dev/skep/internal/client/display"
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+// recovery is `skep backup restore --all`.
+type recovery struct {
+	docker command.Cli
+	target targetFlags
+	req    cluster.RecoveryRequest
+	before string // --time
+	nodes  int
+	yes    bool
+}
+
+func (r *recovery) addFlags(f *pflag.FlagSet) {
+	r.target.add(f)
+	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --all: ID of the restic snapshot with the swarm's state (default: the newest); with an older one, no newer volume is restored")
+	f.BoolVar(&r.req.ReadOnly, "drill", false, "With --all: only test the restore; the swarm makes no backups, runs no schedules and sends no alerts")
+	f.BoolVar(&r.req.ReadOnly, "read-only", false, "With --all: the same as --drill")
+	f.BoolVar(&r.req.DryRun, "dry-run", false, "With --all: only list what would be restored")
+	f.BoolVarP(&r.yes, "yes", "y", false, "With --all: do not ask for confirmation")
+	f.IntVar(&r.nodes, "nodes", 0, "With --all: number of nodes to wait for (default: as many as the swarm had)")
+	f.StringVar(&r.req.ListenAddr, "listen-addr", "0.0.0.0:2377", "With --all: listen address (format: \"<ip|interface>[:port]\")")
+	f.StringVar(&r.req.AdvertiseAddr, "advertise-addr", "", "With --all: advertised address (format: \"<ip|interface>[:port]\")")
+	f.StringVar(&r.req.DataPathAddr, "data-path-addr", "", "With --all: address or interface for data path traffic")
+}
+
+func (r *recovery) run(ctx context.Context, args []string) error {
+	if r.nodes < 0 {
+		return errors.New("--nodes must be 1 or more")
+	}
+	var plan cluster.RecoveryPlan
+	info, err := r.docker.Client().Info(ctx, client.InfoOptions{})
+	switch inSwarm := info.Info.Swarm.LocalNodeState != swarm.LocalNodeStateInactive; {
+	case err != nil:
+		return err
+	// A host in a swarm continues that swarm's unfinished recovery, except for a dry run with the URL of a target.
+	case inSwarm && (!r.req.DryRun || len(args) == 0):
+		if err := rawapi.GetJSON(ctx, r.docker.Client(), "/skep/recovery", &plan); err != nil {
+			if ids, _ := r.restoreIDs(ctx, true); len(ids) > 0 && !r.req.DryRun { // the recovery has ended, but volumes are still being restored
+				return transferwait.Await(ctx, r.docker, ids)
+			}
+			return fmt.Errorf("--all needs a host that is in no swarm, or a manager of one whose restore is unfinished: %w", err)
+		}
+		if err := r.checkOptions(plan); err != nil {
+			return err
+		}
+		printPlan(r.docker.Out(), plan)
+	case len(args) == 0:
+		return errors.New("--all needs the URL of the target")
+	default:
+		if plan, err = r.createSwarm(ctx, args[0]); err != nil {
+			return err
+		}
+	}
+	if r.req.DryRun {
+		return nil
+	}
+	if err := r.awaitNodes(ctx, plan); err != nil {
+		return err
+	}
+	return r.restoreData(ctx, plan)
+}
+
+// checkOptions returns an error if the options ask for another restore than the unfinished one.
+func (r *recovery) checkOptions(plan cluster.RecoveryPlan) error {
+	if r.req.ReadOnly && !plan.Drill && len(plan.TakesOver) > 0 || r.before != "" && plan.Until.IsZero() {
+		return errors.New("the unfinished restore of this swarm was begun without --drill or --time: go on without them, " +
+			"or run 'skep swarm leave --force' and begin again")
+	}
+	return nil
+}
+
+// createSwarm lists what the target has and, unless this is a dry run, makes this host the manager of that swarm.
+func (r *recovery) createSwarm(ctx context.Context, url string) (plan cluster.RecoveryPlan, err error) {
+	req := r.req
+	req.DryRun = true
+	if req.Until, err = parseUntil(r.before, time.Now()); err != nil {
+		return plan, err
+	}
+	if req.TargetAccess, req.Passphrase, err = r.target.read(url); err == nil && req.Passphrase == "" {
+		req.Passphrase, err = askPassphrase(r.docker, false)
+	}
+	if err != nil {
+		return plan, err
+	}
+	if err := rawapi.CallJSON(ctx, r.docker.Client(), "POST", "/skep/recovery", req, &plan); err != nil {
+		return plan, err
+	}
+	if req.ReadOnly && !plan.Drill || !req.Until.IsZero() && plan.Until.IsZero() {
+		return plan, errors.New("nothing was changed: --drill and --time need a newer daemon on this host")
+	}
+	if printPlan(r.docker.Out(), plan); r.req.DryRun {
+		return plan, nil
+	}
+	if !r.yes {
+		if !r.docker.In().IsTerminal() {
+			return plan, errors.New("nothing was changed: there is no terminal to confirm this, so use --yes")
+		}
+		fmt.Fprint(r.docker.Err(), "Restore this? [y/N] ")
+		if answer, _ := bufio.NewReader(r.docker.In()).ReadString('\n'); !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
+			return plan, errors.New("nothing was changed")
+		}
+	}
+	req.DryRun, req.Snapshot, req.Until, req.Confirmed = false, plan.Snapshot, plan.Until, []string{}
+	for _, b := range plan.Backups {
+		req.Confirmed = append(req.Confirmed, b.Snapshot)
+	}
+	return plan, rawapi.CallJSON(ctx, r.docker.Client(), "POST", "/skep/recovery", req, nil)
+}
+
+func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
+	out = display.PlainWriter{Writer: out}
+	var nodes []string
+	for _, n := range plan.Nodes {
+		if nodes = append(nodes, n.Hostname); n.Manager {
+			nodes[len(nodes)-1] += " (manager)"
+		}
+	}
+	if !plan.Made.IsZero() {
+		fmt.Fprintf(out, "State:     of %s, snapshot %.8s\n", plan.Made.UTC().Format(cluster.BackupTime), plan.Snapshot)
+	}
+	fmt.Fprintf(out, "Objects:   %d services, %d secrets and %d configs, with networks, certificates and access\n", plan.Services, plan.Secrets, plan.Configs)
+	for _, x := range []struct {
+		what string
+		list []string
+	}{{"Stacks:", plan.Stacks}, {"Nodes:", nodes}, {"Images:", plan.Images}} {
+		if len(x.list) > 0 {
+			fmt.Fprintf(out, "%-10s %s\n", x.what, strings.Join(x.list, ", "))
+		}
+	}
+	for _, b := range plan.Backups {
+		if startTime := b.Started.UTC().Format(cluster.BackupTime); b.Kind == cluster.BackupDump {
+			fmt.Fprintf(out, "Dump:      %s starts empty; load its dump of %s with 'skep backup dump %.12s'\n", subject(b), startTime, b.ID)
+		} else {
+			fmt.Fprintf(out, "Volumes:   %s of %s, %s, from the backup of %s\n", transferwait.VolumeNames(b.Volumes), subject(b), display.Size(b.Size), startTime)
+		}
+	}
+	if len(plan.Lost) > 0 {
+		fmt.Fprintf(out, "No backup: %s\n", strings.Join(plan.Lost, ", "))
+	}
+	for _, dir := range plan.Directories {
+		fmt.Fprintf(out, "No backup: directory %s\n", dir)
+	}
+	for _, warning := range plan.Warnings {
+		fmt.Fprintf(out, "Warning:   %s\n", warning)
+	}
+	if plan.Drill {
+		fmt.Fprintln(out, "Drill:     no backups, schedules, image updates, alerts or certificate orders. The services do run.")
+	} else if len(plan.TakesOver) > 0 {
+		fmt.Fprintf(out, "Take-over: %s. If the former swarm still runs, its backups stop. To only test the restore, use --drill.\n",
+			strings.Join(plan.TakesOver, ", "))
+	}
+}
+
+// awaitNodes says how the other hosts join, and waits for them.
+func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) error {
+	api, want, lastCount := r.docker.Client(), r.nodes, -1
+	if want == 0 {
+		want = len(plan.Nodes)
+	}
+	err := transferwait.Poll(ctx, func() (bool, error) {
+		nodes, err := api.NodeList(ctx, client.NodeListOptions{})
+		if err != nil {
+			return false, err
+		}
+		ready := slices.DeleteFunc(slices.Clone(nodes.Items), func(n swarm.Node) bool { return n.Status.State != swarm.NodeStateReady })
+		// Return if enough nodes are ready, or if there is no new number to print.
+		if len(ready) >= want || len(ready) == lastCount || len(ready) == 0 {
+			return len(ready) >= want, nil
+		}
+		if lastCount < 0 { // the first time, say how to join
+			s, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
+			leader := slices.IndexFunc(nodes.Items, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader })
+			if err != nil || leader < 0 {
+				return false, err
+			}
+			fmt.Fprintf(r.docker.Out(), "\nJoin the other hosts now, under their former host names:\n  manager: skep swarm join --token %s %s\n"+
+				"  worker:  skep swarm join --token %s %[2]s\nWith fewer hosts, press Ctrl-C and run 'skep backup restore --all --nodes NUMBER'.\n\n",
+				s.Swarm.JoinTokens.Manager, nodes.Items[leader].ManagerStatus.Addr, s.Swarm.JoinTokens.Worker)
+		}
+		lastCount = len(ready)
+		fmt.Fprintf(r.docker.Err(), "%d of %d nodes are there\n", lastCount, want)
+		return false, nil
+	})
+	if ctx.Err() != nil {
+		return errors.New("the swarm waits, and runs nothing: 'skep backup restore --all' goes on with it")
+	}
+	return err
+}
+
+// restoreData lets the swarm restore images and volumes, and waits for that.
+func (r *recovery) restoreData(ctx context.Context, confirmed cluster.RecoveryPlan) error {
+	if err := rawapi.CallJSON(ctx, r.docker.Client(), "POST", "/skep/recovery/start", nil, nil); err != nil {
+		return err
+	}
+	fmt.Fprintln(r.docker.Err(), "restoring labels and images")
+	err := transferwait.Poll(ctx, func() (bool, error) {
+		var plan cluster.RecoveryPlan
+		err := rawapi.GetJSON(ctx, r.docker.Client(), "/skep/recovery", &plan)
+		if err == nil && plan.Err != "" {
+			err = errors.New(sanitize.Text(plan.Err) + ". Then run 'skep backup restore --all' again")
+		} else if errdefs.IsNotFound(err) { // the recovery has ended
+			return true, nil
+		}
+		return false, err
+	})
+	var ids []string
+	if err == nil {
+		ids, err = r.restoreIDs(ctx, false)
+	}
+	if err != nil {
+		return err
+	}
+	defer printNextSteps(r.docker.Out(), confirmed) // also if a volume cannot be restored
+	if err := transferwait.Await(ctx, r.docker, ids); err != nil {
+		return err
+	}
+	fmt.Fprintln(r.docker.Out(), "The swarm is restored. 'skep service ls' shows its services as they start.")
+	if s, err := r.docker.Client().SwarmInspect(ctx, client.SwarmInspectOptions{}); err == nil && s.Swarm.Spec.EncryptionConfig.AutoLockManagers {
+		fmt.Fprintln(r.docker.Out(), "Its managers are locked after a restart: note the key that 'skep swarm unlock-key' prints.")
+	}
+	return nil
+}
+
+// printNextSteps says what a restore has left for the user to do.
+func printNextSteps(out io.Writer, plan cluster.RecoveryPlan) {
+	out = display.PlainWriter{Writer: out}
+	if plan.Drill {
+		fmt.Fprintf(out, "This swarm is a drill. To make it the real one, run '%s'.\n", cluster.TakeOverCommand(plan.Target))
+	}
+	for _, dir := range plan.Directories {
+		fmt.Fprintf(out, "A task waits for the directory %s.\n", dir)
+	}
+	for _, b := range plan.Backups {
+		if b.Kind == cluster.BackupDump {
+			fmt.Fprintf(out, "Service %s starts empty: %s.\n", b.Service, cluster.LoadDumpHint(b.Service, &b))
+		}
+	}
+}
+
+// restoreIDs returns the ids of the transfers that restore volumes. With onlyUnfinished it skips those that have ended.
+func (r *recovery) restoreIDs(ctx context.Context, onlyUnfinished bool) (ids []string, err error) {
+	var all []cluster.TransferStatus
+	err = rawapi.GetJSON(ctx, r.docker.Client(), "/skep/transfers", &all)
+	for _, t := range all {
+		if t.Source == cluster.FromBackup && (!onlyUnfinished || t.Phase != cluster.TransferDone && t.Phase != cluster.TransferFailed) {
+			ids = append(ids, t.ID)
+		}
+	}
+	return ids, err
+}

@@ -1,0 +1,206 @@
+package gatewaycmd
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/client/cli/statuscmd"
+	"github.com/skep-dev/skep/internal/client/gatewayclient"
+	"github.com/skep-dev/skep/internal/client/migrate/takeover"
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+const enableHelp = `Start the gateway on every node, and wait until it runs. If it is enabled already,
+change the given options, keep the others, and replace the gateways one by one with
+those of the installed version of skep. No request is lost.
+
+Certificates are ordered from Let's Encrypt, whose terms of service you thereby accept,
+unless --acme-directory or --no-acme says something else.
+
+If a Traefik service has the ports, show what the gateway would serve in its place.
+With --take-over, take its ports, settings, CA and certificates.`
+
+// enableOptions are the flags of `skep gateway enable`.
+type enableOptions struct {
+	cluster.GatewaySettings
+	certificates         certificateOptions
+	routing              routingOptions
+	takeover             takeover.Options
+	proxies, constraints []string
+}
+
+// EnableCommand returns `skep gateway enable`.
+func EnableCommand(docker command.Cli) *cobra.Command {
+	var o enableOptions
+	cmd := &cobra.Command{
+		Use: "enable [OPTIONS]", Short: "Start the gateway on every node, or change its options", Long: enableHelp, Args: dockercli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return o.enable(cmd.Context(), docker, cmd.Flags()) },
+	}
+	o.certificates.add(cmd)
+	f := cmd.Flags()
+	o.routing.add(f)
+	f.BoolVar(&o.takeover.Wanted, "take-over", false, "Replace a running Traefik service, and take over its ports, settings and certificates")
+	f.StringVar(&o.takeover.Service, "traefik", "", "Traefik service to take over from, if there are several")
+	f.BoolVar(&o.takeover.Force, "force", false, "Continue even if the gateway would serve routes differently from Traefik, or from before")
+	f.BoolVar(&o.takeover.DryRun, "dry-run", false, "Print what --take-over would do, and change nothing")
+	f.Uint16Var(&o.HTTPPort, "http-port", 80, "Port for HTTP")
+	f.Uint16Var(&o.HTTPSPort, "https-port", 443, "Port for HTTPS")
+	f.StringSliceVar(&o.proxies, "trusted-proxies", nil, "Subnets (CIDR) of load balancers whose X-Forwarded headers are trusted")
+	f.StringVar(&o.Metrics, "metrics", "", "Address at which each gateway serves Prometheus metrics (e.g., 127.0.0.1:9180)")
+	f.BoolVar(&o.AccessLog, "access-log", false, "Log each request; see: skep service logs "+cluster.GatewayService)
+	f.StringArrayVar(&o.constraints, "constraint", nil, `Run the gateway only on nodes that meet this constraint; "" removes them`)
+	return cmd
+}
+
+func (o *enableOptions) enable(ctx context.Context, docker command.Cli, flags *pflag.FlagSet) error {
+	if err := o.routing.readFiles(docker.Err(), flags); err != nil {
+		return err
+	}
+	before, err := gatewayclient.Status(ctx, docker)
+	if err != nil {
+		return err
+	}
+	settings := o.GatewaySettings
+	settings.Directory, settings.Routing = letsEncrypt, route.Defaults()
+	if before.Enabled {
+		settings = before.Settings
+	}
+	settings.Format = cluster.GatewayFormat
+	o.applyPorts(&settings, flags)
+	t := o.takeoverOptions(docker, flags)
+	if done, err := t.Run(ctx, docker, settings); done {
+		return err
+	}
+	if err := o.configure(ctx, docker, &settings, flags); err != nil {
+		return err
+	}
+	if err := t.CheckRoutes(ctx, docker, before.Settings, settings); err != nil {
+		return err
+	}
+	if err := o.write(ctx, docker, before.Enabled, settings, flags, func(spec *swarm.ServiceSpec) { o.routing.applyLabels(spec.Labels) }); err != nil {
+		return err
+	}
+	for _, s := range before.Services {
+		if s.Unattached > 0 && !before.Enabled {
+			fmt.Fprintf(docker.Out(), "Service %s gets a rolling update, so that the gateway can reach its tasks.\n", s.Name)
+		}
+	}
+	after, err := gatewayclient.Await(ctx, docker, 0)
+	if err != nil {
+		statuscmd.Warn(ctx, docker.Err(), docker.Client(), statuscmd.OfInfrastructure)
+		return err
+	}
+	gatewayclient.Print(docker.Out(), after, time.Now())
+	return nil
+}
+
+// takeoverOptions returns the options of a takeover, with the other flags of the command.
+func (o *enableOptions) takeoverOptions(docker command.Cli, flags *pflag.FlagSet) *takeover.Options {
+	t := o.takeover
+	t.HTTPPort, t.HTTPSPort, t.Directory = o.HTTPPort, o.HTTPSPort, o.certificates.Directory
+	t.Changed, t.ApplyLabels = flags.Changed, o.routing.applyLabels
+	t.Configure = func(ctx context.Context, s *cluster.GatewaySettings) error { return o.configure(ctx, docker, s, flags) }
+	t.Write = func(ctx context.Context, exists bool, s cluster.GatewaySettings, change func(*swarm.ServiceSpec)) error {
+		return o.write(ctx, docker, exists, s, flags, change)
+	}
+	return &t
+}
+
+// write creates the gateway's service, or updates it if it exists. change edits the spec after the settings and flags.
+func (o *enableOptions) write(ctx context.Context, docker command.Cli, exists bool, settings cluster.GatewaySettings, flags *pflag.FlagSet,
+	change func(*swarm.ServiceSpec),
+) error {
+	env, err := json.Marshal(settings)
+	if err != nil {
+		return err
+	}
+	configure := func(spec *swarm.ServiceSpec) {
+		c := spec.TaskTemplate.ContainerSpec
+		c.Env = slices.DeleteFunc(c.Env, func(v string) bool { return strings.HasPrefix(v, cluster.GatewayEnv+"=") })
+		c.Env = append(c.Env, cluster.GatewayEnv+"="+string(env))
+		if flags.Changed("constraint") {
+			spec.TaskTemplate.Placement = &swarm.Placement{Constraints: slices.DeleteFunc(o.constraints, func(c string) bool { return c == "" })}
+		}
+		spec.TaskTemplate.ForceUpdate++ // replace the gateways even if no setting has changed
+		change(spec)
+	}
+	if exists {
+		err = stack.UpdateService(ctx, docker.Client(), cluster.GatewayService, configure)
+		return err
+	}
+	spec := gatewaySpec()
+	configure(&spec)
+	_, err = docker.Client().ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+	return err
+}
+
+// applyPorts changes the ports for which flags were given.
+func (o *enableOptions) applyPorts(s *cluster.GatewaySettings, flags *pflag.FlagSet) {
+	if flags.Changed("http-port") {
+		s.HTTPPort = o.HTTPPort
+	}
+	if flags.Changed("https-port") {
+		s.HTTPSPort = o.HTTPSPort
+	}
+}
+
+// configure changes the settings for which flags were given, except the ports.
+func (o *enableOptions) configure(ctx context.Context, docker command.Cli, s *cluster.GatewaySettings, flags *pflag.FlagSet) error {
+	if err := o.certificates.apply(ctx, docker, &s.CertificateSettings, flags); err != nil {
+		return err
+	}
+	for name, set := range map[string]func(){
+		"metrics": func() { s.Metrics = o.Metrics }, "access-log": func() { s.AccessLog = o.AccessLog },
+		"trusted-proxies": func() { s.TrustedProxies, s.Routing.Plain.Direct, s.Routing.Secure.Direct = nil, false, false },
+	} {
+		if flags.Changed(name) {
+			set()
+		}
+	}
+	o.routing.apply(&s.Routing, flags)
+	for _, text := range o.proxies {
+		network, err := netip.ParsePrefix(text)
+		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
+			network, err = netip.PrefixFrom(addr, addr.BitLen()), nil
+		}
+		if err != nil {
+			return fmt.Errorf("--trusted-proxies: %q is neither an address nor a network", text)
+		}
+		s.TrustedProxies = append(s.TrustedProxies, network.Masked())
+	}
+	return s.Validate()
+}
+
+// gatewaySpec returns the service of the gateway without its settings. Nodes add the mounts that it needs.
+func gatewaySpec() swarm.ServiceSpec {
+	grace, delay := 40*time.Second, time.Second
+	update := &swarm.UpdateConfig{Parallelism: 1, Order: swarm.UpdateOrderStartFirst, Monitor: time.Second}
+	return swarm.ServiceSpec{
+		Annotations: swarm.Annotations{Name: cluster.GatewayService, Labels: map[string]string{labels.Gateway: "true", labels.RestartBackoff: "30s"}},
+		Mode:        swarm.ServiceMode{Global: &swarm.GlobalService{}},
+		TaskTemplate: swarm.TaskSpec{
+			ContainerSpec: &swarm.ContainerSpec{
+				Image: gatewayclient.Image, ReadOnly: true, StopGracePeriod: &grace, Env: []string{"SKEP_NODE={{.Node.Hostname}}"},
+				CapabilityDrop: []string{"ALL"}, CapabilityAdd: []string{"CAP_NET_BIND_SERVICE"}, Privileges: &swarm.Privileges{NoNewPrivileges: true},
+			},
+			Networks:      []swarm.NetworkAttachmentConfig{{Target: "host"}},
+			RestartPolicy: &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionAny, Delay: &delay},
+		},
+		UpdateConfig: update, RollbackConfig: update,
+	}
+}

@@ -1,0 +1,107 @@
+package servicecmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// docker's flags --host, --host-add and --host-rm are for entries in /etc/hosts. With skep a value without an
+// address is a host name for the gateway, which is sent as the label skep.http.host.
+
+// hostFlag is such a flag while the command line is parsed.
+type hostFlag struct {
+	pflag.Value // docker's
+	names       []string
+	isRemoval   bool // the flag is --host-rm, whose names docker's flag gets too
+}
+
+// Set implements pflag.Value.
+func (h *hostFlag) Set(value string) error {
+	if strings.Contains(value, "://") {
+		return fmt.Errorf("write the host name without a scheme")
+	}
+	names := strings.Split(value, ",")
+	// NAME:ADDRESS and NAME=ADDRESS are entries for /etc/hosts, but NAME:PORT is not.
+	if strings.ContainsAny(value, ":=") && !slices.ContainsFunc(names, hasPort) {
+		return h.Value.Set(value)
+	}
+	for _, name := range names {
+		// Only an invalid name with a port is refused here. Managers refuse the other invalid names.
+		if _, err := labels.ParseHostPath(strings.TrimSpace(name)); err != nil && hasPort(name) {
+			return err
+		}
+		h.names = append(h.names, canonicalHost(name))
+	}
+	if h.isRemoval {
+		return h.Value.Set(value)
+	}
+	return nil
+}
+
+// hasPort reports whether an entry is NAME:PORT, with or without a path.
+func hasPort(entry string) bool {
+	host, _, _ := strings.Cut(entry, "/")
+	_, port, _ := strings.Cut(host, ":")
+	return labels.IsPort(port)
+}
+
+// canonicalHost returns a valid entry in the form that all versions of managers accept, and any other as it is.
+func canonicalHost(entry string) string {
+	if h, err := labels.ParseHostPath(strings.TrimSpace(entry)); err == nil {
+		return h.String()
+	}
+	return entry
+}
+
+// takeHostNames makes the flags of `service create` and `service update` accept host names.
+func takeHostNames(docker *command.DockerCli, service *cobra.Command) {
+	for name, flags := range map[string][]string{"create": {"host"}, "update": {"host-add", "host-rm"}} {
+		cmd, added, removed := dockerlib.Child(service, name), &hostFlag{}, &hostFlag{isRemoval: true}
+		for i, flag := range flags {
+			h := []*hostFlag{added, removed}[i]
+			h.Value = dockerlib.InterceptFlag(cmd, flag, h)
+			cmd.Flags().Lookup(flag).Usage += ", or a host name at which the gateway serves the service (shop.example.com)"
+		}
+		dockerlib.Wrap(cmd, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
+			if len(added.names)+len(removed.names) > 0 {
+				dockerlib.EditSpecs(docker, func(s *swarm.ServiceSpec) { setHostNames(s, added.names, removed.names) })
+			}
+			return run(cmd, args)
+		})
+	}
+}
+
+// setHostNames changes the host names in the label of a service.
+func setHostNames(s *swarm.ServiceSpec, add, remove []string) {
+	has := func(list []string, name string) bool {
+		return slices.ContainsFunc(list, func(other string) bool { return strings.EqualFold(canonicalHost(other), canonicalHost(name)) })
+	}
+	var names []string
+	for name := range strings.SplitSeq(s.Labels[labels.HTTPHost], ",") {
+		if name = strings.TrimSpace(name); name != "" && !has(remove, name) {
+			names = append(names, name)
+		}
+	}
+	for _, name := range add {
+		if !has(names, name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		delete(s.Labels, labels.HTTPHost)
+		return
+	}
+	if s.Labels == nil {
+		s.Labels = map[string]string{}
+	}
+	s.Labels[labels.HTTPHost] = strings.Join(names, ",")
+}

@@ -1,0 +1,35 @@
+// Package servicecmd has what skep adds to docker's `service`: flags for its labels and host names, and notes
+// about scaling and schedules, and `run`. It also lets `exec`, `logs` and `cp` take a service.
+package servicecmd
+
+import (
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
+	"github.com/skep-dev/skep/internal/client/loglines"
+)
+
+// Extend adds skep's flags and commands to docker's group.
+func Extend(docker *command.DockerCli, group *cobra.Command) {
+	addLabelFlags(group)
+	dockerlib.Add(group, runCommand(docker))
+	takesGrep(docker, dockerlib.Child(group, "logs"))
+	takeHostNames(docker, group)
+	dockerlib.EndFailedWaits(docker, group)
+	showScaling(docker, dockerlib.Child(group, "ps"))
+	refuseScaled(docker, dockerlib.Child(group, "scale"))
+	explainReplicas(docker, dockerlib.Child(group, "ls"))
+}
+
+// takesGrep adds the flag --grep to docker's `service logs`.
+func takesGrep(docker *command.DockerCli, logs *cobra.Command) {
+	pattern := logs.Flags().String("grep", "", loglines.GrepUsage)
+	dockerlib.Wrap(logs, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
+		if *pattern != "" {
+			searcher := loglines.Searcher{APIClient: docker.Client(), Pattern: *pattern}
+			dockerlib.UseClient(docker, searcher)
+		}
+		return run(cmd, args)
+	})
+}

@@ -1,0 +1,118 @@
+package statuscmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/go-units"
+
+	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+// These limits keep the output on one screen.
+const (
+	maxRows      = 3
+	maxIncidents = 5
+)
+
+type printer struct {
+	out io.Writer
+	all bool // ignore the limits
+}
+
+// line prints a line. The texts may come from users and tasks, so their control characters are replaced.
+func (p printer) line(format string, texts ...any) {
+	for i, text := range texts {
+		texts[i] = sanitize.Line(fmt.Sprint(text))
+	}
+	fmt.Fprintf(p.out, format+"\n", texts...)
+}
+
+// printFirst calls show for the first n elements, and prints the number of the others.
+func printFirst[T any](p printer, list []T, n int, indent string, show func(T)) {
+	for i, element := range list {
+		if i == n && !p.all {
+			p.line("%sand %s more: skep status --all", indent, len(list)-n)
+			return
+		}
+		show(element)
+	}
+}
+
+func (p printer) report(r report) {
+	w := tabwriter.NewWriter(p.out, 0, 0, 3, ' ', 0)
+	table := printer{w, p.all}
+	table.section("Nodes", r.Nodes)
+	table.section("Stacks", r.Stacks)
+	table.section("Services", r.Services)
+	table.section("Sites", r.Sites)
+	if table.section("Backups", r.Backups); len(r.Backups) == 0 && len(r.Unknown) == 0 {
+		table.line("Backups\tnone")
+	}
+	w.Flush()
+	p.line("")
+
+	problems := overview.Problems{List: r.Problems}
+	incidents := problems.WithoutNotes().Incidents()
+	printFirst(p, incidents, maxIncidents, "", p.incident)
+	notes := problems.Filter(func(n *cluster.ProblemStatus) bool { return n.Severity == cluster.SeverityNote })
+	printFirst(p, notes.List, maxRows, "      ", func(n cluster.ProblemStatus) {
+		if p.line("Note: %s", n.Title); p.all {
+			p.line("      %s", n.Warning)
+		}
+	})
+	printFirst(p, r.Mutes, maxRows, "      ", func(m cluster.Mute) {
+		p.line("Note: Alerts of %s are muted for %s", cmp.Or(m.Target, "the whole swarm"), age(time.Until(m.Until)))
+	})
+	if r.Receivers != nil && *r.Receivers == 0 {
+		p.line("Note: No receiver is told of problems. An admin adds one with: skep alert add")
+	}
+	for _, text := range r.Unknown {
+		p.line("Unknown: %s", text)
+	}
+	switch r.State {
+	case overview.Good:
+		p.line("Nothing is wrong.")
+	case overview.Bad:
+		p.line("%s.", english.Count(len(incidents), "problem"))
+	}
+}
+
+// section prints sorted items. Of a long list it prints the first that need a look, and counts the others by state.
+func (p printer) section(title string, items []item) {
+	counts, oldest := map[overview.Mark]int{}, map[overview.Mark]string{}
+	for i, it := range items {
+		if p.all || len(items) <= maxRows || i < maxRows && (it.State == overview.Bad || it.State == overview.Busy) {
+			p.line("%s\t%s\t%s\t%s", title, it.State, it.Name, it.Detail)
+			title = ""
+		} else if counts[it.State]++; !it.Last.IsZero() {
+			oldest[it.State] = cmp.Or(oldest[it.State], "the oldest "+it.Detail)
+		}
+	}
+	for _, state := range states() {
+		if n := counts[state]; n > 0 {
+			p.line("%s\t%s\t%s of %s\t%s", title, state, n, len(items), oldest[state])
+			title = ""
+		}
+	}
+}
+
+func (p printer) incident(in overview.Incident) {
+	p.line("%s: %s (for %s)", strings.ToUpper(string(in.Severity)), in.Title, age(time.Since(in.Since)))
+	p.line("  Reason:     %s", in.Reason)
+	printFirst(p, in.Consequences, maxRows, "              ", func(c cluster.ProblemStatus) {
+		if p.line("  Leads to:   %s", c.Title); p.all {
+			p.line("              %s", c.Reason)
+		}
+	})
+	p.line("  What to do: %s\n", in.Advice)
+}
+
+func age(d time.Duration) string { return strings.ToLower(units.HumanDuration(d)) }

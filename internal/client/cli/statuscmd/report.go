@@ -1,0 +1,232 @@
+package statuscmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/fvbommel/sortorder"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+// unknown is the state of what cannot be judged.
+const unknown overview.Mark = "unknown"
+
+// report is the output of `skep status --format json`. docs/operate/status.md describes it.
+type report struct {
+	State                                   overview.Mark
+	Nodes, Stacks, Services, Sites, Backups []item
+	Problems                                []cluster.ProblemStatus
+	Receivers                               *int // nil if the number is unknown
+	Mutes                                   []cluster.Mute
+	Unknown                                 []string
+}
+
+// item is a node, a stack, a service without a stack, a site, or what is backed up.
+type item struct {
+	Name   string
+	State  overview.Mark
+	Detail string
+	Last   time.Time `json:",omitzero"` // of the newest good backup
+	// Revision and Outcome describe the last deploy of a stack.
+	Revision int             `json:",omitempty"`
+	Outcome  cluster.Outcome `json:",omitempty"`
+}
+
+// answers is what the daemon has answered.
+type answers struct {
+	problems overview.Problems
+	nodes    []swarm.Node
+	services []swarm.Service
+	stacks   []cluster.StackStatus
+	gateway  cluster.GatewayStatus
+	backups  []cluster.Backup
+	alerts   *cluster.AlertList
+	failures []string // of the requests that got no answer
+}
+
+// fetch sends all requests at once, since each waits for an election if there is no leader. Only the problems are required.
+func fetch(ctx context.Context, api client.APIClient) (*answers, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	a := &answers{}
+	requests := []struct {
+		name, path string
+		answer     any
+	}{
+		{"nodes", "/nodes", &a.nodes}, {"services", "/services?status=true", &a.services}, {"sites", "/skep/gateway", &a.gateway},
+		{"backups", "/skep/backups", &a.backups}, {"receivers", "/skep/alerts", &a.alerts}, {"deploys", "/skep/stacks", &a.stacks},
+	}
+	failures := make([]error, len(requests))
+	var group sync.WaitGroup
+	for i, r := range requests {
+		group.Go(func() { failures[i] = rawapi.GetJSON(ctx, api, r.path, r.answer) })
+	}
+	var err error
+	if a.problems, err = Problems(ctx, api); err != nil || a.leaderless() {
+		defer time.AfterFunc(detailTime, cancel).Stop()
+	}
+	group.Wait()
+	for i, failure := range failures {
+		if errdefs.IsCanceled(failure) || errdefs.IsDeadlineExceeded(failure) {
+			a.failures = append(a.failures, requests[i].name+": no answer in time")
+		} else if failure != nil && (a.problems.Complete || !errdefs.IsNotImplemented(failure)) {
+			a.failures = append(a.failures, requests[i].name+": "+failure.Error())
+		}
+	}
+	return a, err
+}
+
+func (a *answers) leaderless() bool { return a.problems.OfKind(health.NoLeader).Wrong() }
+
+func (a *answers) report(now time.Time) report {
+	r := report{
+		State: overview.Good, Sites: a.siteItems(), Backups: a.backupItems(now), Mutes: []cluster.Mute{},
+		Problems: append([]cluster.ProblemStatus{}, a.problems.List...), Unknown: append([]string{}, a.failures...),
+	}
+	for _, n := range a.nodes {
+		node := overview.NodeOf(n, a.problems)
+		r.Nodes = append(r.Nodes, item{Name: node.Name, State: node.Mark, Detail: node.Role + ", " + node.Word})
+	}
+	r.Stacks, r.Services = a.stackItems()
+	for _, items := range []*[]item{&r.Nodes, &r.Stacks, &r.Services, &r.Sites, &r.Backups} {
+		*items = a.arrange(*items)
+	}
+	if a.alerts != nil {
+		r.Receivers, r.Mutes = &a.alerts.Receivers, append(r.Mutes, a.alerts.Mutes...)
+	}
+	if a.leaderless() {
+		r.Unknown = append(r.Unknown, "the present state: without a leader, this manager shows what it knew last")
+	} else if !a.problems.Complete {
+		r.Unknown = append(r.Unknown, "faults of hosts, networks and sites: a manager runs skep 1.1; run 'skep swarm upgrade', "+
+			"or 'skep doctor', 'skep network doctor' and 'skep gateway status'")
+	}
+	if a.problems.Wrong() {
+		r.State = overview.Bad
+	} else if len(r.Unknown) > 0 {
+		r.State = unknown
+	}
+	return r
+}
+
+// states returns the states of items, those that need a look first.
+func states() []overview.Mark {
+	return []overview.Mark{overview.Bad, overview.Busy, unknown, overview.Good, overview.Off}
+}
+
+// arrange sorts items by state, age and name. If the list of problems is incomplete, none counts as well.
+func (a *answers) arrange(items []item) []item {
+	out := make([]item, len(items))
+	for i, it := range items {
+		if out[i] = it; !a.problems.Complete && it.State != overview.Bad {
+			out[i].State = unknown
+		}
+	}
+	slices.SortFunc(out, func(x, y item) int {
+		byState := slices.Index(states(), x.State) - slices.Index(states(), y.State)
+		return cmp.Or(byState, x.Last.Compare(y.Last), sortorder.NaturalCompare(x.Name, y.Name))
+	})
+	return out
+}
+
+// stackItems returns the stacks, and the services that are in none.
+func (a *answers) stackItems() (stacks, services []item) {
+	byName := map[string]overview.Stack{}
+	for _, svc := range a.services {
+		s, name := overview.ServiceOf(svc, nil, a.problems), svc.Spec.Labels[cluster.LabelStack]
+		if name == "" {
+			services = append(services, item{Name: svc.Spec.Name, State: s.Mark, Detail: s.Tasks + " tasks, " + s.Word})
+			continue
+		}
+		stack := byName[name]
+		stack.Add(svc, s)
+		byName[name] = stack
+	}
+	deploys := map[string]cluster.Deploy{}
+	for _, s := range a.stacks {
+		deploys[s.Name] = s.Deploy
+	}
+	for name, s := range byName {
+		it := item{Name: name, State: s.Mark, Detail: fmt.Sprintf("%s, %d/%d tasks", english.Count(s.Services, "service"), s.Running, s.Wanted)}
+		if it.Revision, it.Outcome = deploys[name].Revision, deploys[name].Outcome; it.Revision > 0 {
+			it.Detail += strings.TrimSpace(fmt.Sprintf(", revision %d %s", it.Revision, it.Outcome))
+		}
+		if it.State == overview.Good && it.Outcome.Pending() {
+			it.State = overview.Busy
+		}
+		stacks = append(stacks, it)
+	}
+	return stacks, services
+}
+
+// siteItems returns an item for each service with addresses, under the first of them.
+func (a *answers) siteItems() (all []item) {
+	for _, s := range a.gateway.Services {
+		if len(s.URLs) == 0 {
+			continue
+		}
+		site := overview.SiteOf(s, a.gateway.Enabled, a.problems)
+		if a.problems.OfService(s.ID, "").OfKind(health.Certificate).Wrong() {
+			site.Mark, site.Word = overview.Bad, "gets no certificate"
+		}
+		it := item{Name: s.URLs[0].URL, State: site.Mark, Detail: s.Name + ", " + site.Word}
+		if r := s.Requests; r != nil && r.Recent.Count > 0 && (it.State != overview.Bad || r.Recent.ServerErrors > 0) {
+			it.Detail += fmt.Sprintf(", %d of %d recent answers were 5xx", r.Recent.ServerErrors, r.Recent.Count)
+			if it.State == overview.Good && 2*r.Recent.ServerErrors > r.Recent.Count { // no problem, but worth a line
+				it.State = overview.Busy
+			}
+		}
+		all = append(all, it)
+	}
+	return all
+}
+
+// backupItems returns the last backups of the swarm's state and of the services that ask for backups.
+func (a *answers) backupItems(now time.Time) (all []item) {
+	if a.backups == nil && len(a.failures) > 0 {
+		return nil
+	}
+	const state = "swarm state" // no service has this name
+	last := map[string]time.Time{}
+	for _, b := range a.backups {
+		name := b.Owner
+		if b.Kind == cluster.BackupSwarm {
+			name = state
+		}
+		if b.State == cluster.BackupDone && b.Stored() && b.Suspect == "" && b.Time().After(last[name]) {
+			last[name] = b.Time()
+		}
+	}
+	add := func(name string, problems overview.Problems) {
+		it := item{Name: name, State: overview.Busy, Detail: "none yet", Last: last[name]}
+		if !it.Last.IsZero() {
+			it.State, it.Detail = overview.Good, age(now.Sub(it.Last))+" ago"
+		}
+		if problems.Wrong() {
+			it.State = overview.Bad
+		}
+		all = append(all, it)
+	}
+	if problems := a.problems.OfKind(health.SwarmBackup, health.TargetOwner); problems.Wrong() || !last[state].IsZero() {
+		add(state, problems)
+	}
+	for _, s := range a.services {
+		if s.Spec.Labels[labels.Backup] != "" {
+			add(s.Spec.Name, a.problems.OfService(s.ID, "").OfKind(health.Backup))
+		}
+	}
+	return all
+}

@@ -1,0 +1,103 @@
+// Package statuscmd has `skep status`, and shows the swarm's problems for other commands.
+package statuscmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+const (
+	answerTime = 20 * time.Second
+	detailTime = 2 * time.Second // for an answer that a command can do without
+)
+
+// Command returns `skep status`.
+func Command(docker command.Cli) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "status [OPTIONS]", Short: "Show whether the swarm and its sites work",
+		Long: `Show the nodes, stacks, sites and last backups of the swarm, and each problem with its cause
+and what to do. Run it on any manager. It also answers without a leader.
+
+The exit code is 0 if nothing is wrong, 2 if something is, and 1 if the command cannot tell.`,
+		Args: dockercli.NoArgs, ValidArgsFunction: cobra.NoFileCompletions, DisableFlagsInUseLine: true,
+	}
+	all := cmd.Flags().BoolP("all", "a", false, "List everything instead of summing up long lists")
+	format := cmd.Flags().String("format", "table", `Output format: "table" or "json"`)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *format != "table" && *format != "json" {
+			return fmt.Errorf("--format: %q is neither table nor json", *format)
+		}
+		a, err := fetch(cmd.Context(), docker.Client())
+		if err != nil {
+			return explainNoAnswer(cmd.Context(), docker, err)
+		}
+		r := a.report(time.Now())
+		if *format == "table" {
+			printer{docker.Out(), *all}.report(r)
+		} else if err := json.NewEncoder(docker.Out()).Encode(r); err != nil {
+			return err
+		}
+		switch r.State {
+		case overview.Bad:
+			return dockercli.StatusError{StatusCode: 2}
+		case unknown:
+			return dockercli.StatusError{StatusCode: 1}
+		}
+		return nil
+	}
+	return cmd
+}
+
+// explainNoAnswer prints the warnings of a host that has no list of problems, and returns an error that says where to ask.
+func explainNoAnswer(ctx context.Context, docker command.Cli, err error) error {
+	ctx, cancel := context.WithTimeout(ctx, answerTime/4)
+	defer cancel()
+	host, _ := docker.Client().Info(ctx, client.InfoOptions{}) // after an error, err is all that is known
+	for _, w := range host.Info.Warnings {
+		fmt.Fprintln(docker.Err(), sanitize.Line(w))
+	}
+	switch s := host.Info.Swarm; {
+	case s.LocalNodeState == swarm.LocalNodeStateInactive:
+		return errors.New("this host is in no swarm: 'skep doctor' checks the host, and 'skep swarm init' starts a swarm")
+	case s.LocalNodeState == swarm.LocalNodeStateActive && !s.ControlAvailable && len(s.RemoteManagers) > 0:
+		return fmt.Errorf("this node is a worker: run 'skep status' on a manager, such as the one at %s, or 'skep doctor' to check this host",
+			sanitize.Line(s.RemoteManagers[0].Addr))
+	}
+	return fmt.Errorf("the status is unknown: %w", err)
+}
+
+// Problems returns the problems of the swarm.
+func Problems(ctx context.Context, api client.APIClient) (overview.Problems, error) {
+	return overview.ReadProblems(ctx, func(ctx context.Context, path string, answer any) error {
+		return rawapi.GetJSON(ctx, api, path, answer)
+	})
+}
+
+// Warn prints a line for each error or warning of the swarm that keep selects. It prints nothing without a quick answer.
+func Warn(ctx context.Context, out io.Writer, api client.APIClient, keep func(*cluster.ProblemStatus) bool) {
+	ctx, cancel := context.WithTimeout(ctx, detailTime)
+	defer cancel()
+	all, _ := Problems(ctx, api)
+	p := printer{out: out}
+	printFirst(p, all.WithoutNotes().Filter(keep).Incidents(), maxIncidents, "", func(in overview.Incident) {
+		p.line("WARNING: %s: %s", in.Title, in.Reason)
+	})
+}
+
+// OfInfrastructure reports whether a problem is about nodes or the whole swarm, so that it can hold up any command that waits.
+func OfInfrastructure(p *cluster.ProblemStatus) bool { return p.ServiceID == "" && p.Stack == "" }

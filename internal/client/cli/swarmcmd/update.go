@@ -1,0 +1,46 @@
+package swarmcmd
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// takesSwarmLabels adds flags to docker's `swarm update` that set labels of the swarm.
+func takesSwarmLabels(docker *command.DockerCli, update *cobra.Command) {
+	f := update.Flags()
+	f.Bool("keep-data", false, "Make --keep-data the default for services whose replicas have their own volumes")
+	f.Duration("alert-after", 2*time.Minute, "How long a problem must last before an alert is sent, and be gone before the alert is resolved")
+	dockerlib.Wrap(update, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
+		set := map[string]string{}
+		for name, label := range map[string]string{"keep-data": labels.KeepData, "alert-after": labels.AlertAfter} {
+			if f.Changed(name) {
+				set[label] = f.Lookup(name).Value.String()
+			}
+		}
+		if len(set) > 0 {
+			dockerlib.UseClient(docker, swarmLabeler{docker.Client(), set})
+		}
+		return run(cmd, args)
+	})
+}
+
+// swarmLabeler is a client that sets labels of the swarm.
+type swarmLabeler struct {
+	client.APIClient
+	set map[string]string
+}
+
+// SwarmUpdate implements client.APIClient.
+func (l swarmLabeler) SwarmUpdate(ctx context.Context, opts client.SwarmUpdateOptions) (client.SwarmUpdateResult, error) {
+	opts.Spec.Labels = maps.Collect(maps.All(opts.Spec.Labels))
+	maps.Copy(opts.Spec.Labels, l.set)
+	return l.APIClient.SwarmUpdate(ctx, opts)
+}

@@ -1,0 +1,124 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+const (
+	pathAlerts    = "/skep/alerts"
+	pathReceivers = "/skep/alert-receivers"
+)
+
+// alertRow is an alert in a list.
+type alertRow struct {
+	cluster.AlertStatus
+	Mark   overview.Mark
+	URL    string // of the service, node or stack; it may be empty
+	Target string // to name in a mute request; empty if the alert can only be muted with the whole swarm
+}
+
+func newAlertRow(a cluster.AlertStatus) alertRow {
+	row := alertRow{AlertStatus: a, Mark: cmp.Or(map[cluster.AlertState]overview.Mark{
+		cluster.AlertFiring: overview.Bad, cluster.AlertMuted: overview.Off, cluster.AlertResolved: overview.Good,
+	}[a.State], overview.Busy)}
+	if a.ServiceID != "" {
+		row.URL, row.Target = Path+"services/"+a.ServiceID, "service/"+a.Name
+	} else if a.NodeID != "" {
+		row.URL, row.Target = Path+"nodes/"+a.NodeID, "node/"+a.Name
+	} else if a.Stack != "" {
+		row.URL, row.Target = Path+"stacks/"+url.PathEscape(a.Stack), "stack/"+a.Stack
+	}
+	return row
+}
+
+// alertList is the page of alerts.
+type alertList struct {
+	Open, Resolved []alertRow
+	Mutes          []cluster.Mute
+	NoReceiver     bool
+	Receivers      []cluster.ReceiverStatus // only for admins
+	Query          string
+	Truncated      bool
+}
+
+func showAlerts(ctx context.Context, v *visit) (*view, error) {
+	answer, err := read[cluster.AlertList](ctx, v.source, pathAlerts)
+	if err != nil {
+		return nil, err
+	}
+	list := alertList{Mutes: answer.Mutes, NoReceiver: answer.Receivers == 0, Query: v.FormValue("q")}
+	if v.can(ctx).Administer {
+		if list.Receivers, err = read[[]cluster.ReceiverStatus](ctx, v.source, pathReceivers); err != nil {
+			return nil, err
+		}
+	}
+	for _, a := range answer.Alerts {
+		switch {
+		case !matches(list.Query, a.Title, a.Reason, a.Kind, string(a.State)):
+		case a.State == cluster.AlertResolved:
+			list.Resolved = append(list.Resolved, newAlertRow(a))
+		default:
+			list.Open = append(list.Open, newAlertRow(a))
+		}
+	}
+	slices.SortStableFunc(list.Open, func(a, b alertRow) int { return badFirst(a.Mark, b.Mark) })
+	list.Open, list.Truncated = firstRows(list.Open)
+	list.Resolved, _ = firstRows(list.Resolved)
+	return listView("alerts", "Alerts", list.Query, list), nil
+}
+
+// muteAlerts begins a mute, or ends it if the form has no duration.
+func muteAlerts(_ context.Context, v *visit) (*change, error) {
+	req := cluster.MuteRequest{Target: v.PostFormValue("target")}
+	name, argument := cmp.Or(req.Target, "the whole swarm"), cmp.Or(req.Target, "--all")
+	c := &change{Title: "Unmute " + name, Button: "Unmute", Commands: equivalentCommand("alert", "unmute", argument), Said: "The mute has ended"}
+	if text := v.PostFormValue("for"); text != "" {
+		var err error
+		if req.For, err = time.ParseDuration(text); err != nil || req.For <= 0 {
+			return nil, errs.Invalidf("a mute lasts for a time such as 8h, not %q", text)
+		}
+		c = &change{
+			Title: "Mute " + name + " for " + shortDuration(req.For), Button: "Mute", Commands: equivalentCommand("alert", "mute", "--for", text, argument),
+			Notes: []string{"Its alerts are held back. What is still wrong afterwards is sent then."}, Said: "The alerts are muted",
+		}
+	}
+	c.apply = func(ctx context.Context) ([]string, error) {
+		return nil, v.call(ctx, "POST", pathAlerts+"/mute", nil, req, nil)
+	}
+	return c, nil
+}
+
+func testReceiver(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Test " + name, Button: "Send", Commands: equivalentCommand("alert", "test", name), Said: name + " has taken the test",
+		Notes: []string{"The receiver gets a message that says that it is a test."},
+		apply: func(ctx context.Context) ([]string, error) {
+			var status cluster.ReceiverStatus
+			err := v.call(ctx, "POST", pathReceivers+"/"+url.PathEscape(name)+"/test", nil, nil, &status)
+			if err == nil && status.Err != "" {
+				err = errs.Conflictf("%s has not taken the test: %s", name, status.Err)
+			}
+			return nil, err
+		},
+	}, nil
+}
+
+func removeReceiver(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("alert", "rm", name), Said: name + " is removed",
+		Notes: []string{"It gets no more messages. To add it again you need its URL, which the swarm does not show."},
+		apply: func(ctx context.Context) ([]string, error) {
+			return nil, v.call(ctx, "DELETE", pathReceivers+"/"+url.PathEscape(name), nil, nil, nil)
+		},
+	}, nil
+}

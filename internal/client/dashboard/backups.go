@@ -1,0 +1,137 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+const pathBackups = "/skep/backups"
+
+// backupRow is a run of restic in a list.
+type backupRow struct{ cluster.Backup }
+
+// Subject says what the run is about.
+func (b backupRow) Subject() string {
+	switch {
+	case b.Kind == cluster.BackupSwarm:
+		return "The swarm's state"
+	case b.Kind == cluster.BackupImage:
+		return "Image " + b.Image
+	case !b.OfService():
+		return string(b.Kind) + " of " + b.Repository
+	case b.Slot != "1" && b.Slot != "":
+		return b.Service + "." + b.Slot
+	}
+	return b.Service
+}
+
+// Mark returns the condition of the run.
+func (b backupRow) Mark() overview.Mark {
+	if b.Suspect != "" {
+		return overview.Bad
+	}
+	return cmp.Or(map[cluster.BackupState]overview.Mark{cluster.BackupDone: overview.Good, cluster.BackupFailed: overview.Bad}[b.State], overview.Busy)
+}
+
+// Word returns the state of the run.
+func (b backupRow) Word() string {
+	if b.Suspect != "" && b.Snapshot != "" {
+		return "suspect"
+	}
+	return string(b.State)
+}
+
+// Gaps lists the mounts that the snapshot leaves out.
+func (b backupRow) Gaps() string {
+	if b.Snapshot == "" {
+		return ""
+	}
+	return strings.Join(b.Uncovered, ", ")
+}
+
+// At returns the time of the run.
+func (b backupRow) At() time.Time { return b.Time() }
+
+// Restorable reports whether the run has stored volumes.
+func (b backupRow) Restorable() bool { return b.Kind == cluster.BackupVolumes && b.Snapshot != "" }
+
+// volumeNames lists the names of volumes.
+func volumeNames(volumes []cluster.TransferVolume) string {
+	return strings.Join((&cluster.Transfer{Volumes: volumes}).Names(), ", ")
+}
+
+// scheduledBackup is a service that is backed up.
+type scheduledBackup struct {
+	ID, Name, Schedule string
+	Last               time.Time // of the newest good backup
+	Err                string    // what is wrong with the newest backup since; it completes "The last backup "
+}
+
+// backupList is the page of backups.
+type backupList struct {
+	Targets   []cluster.TargetStatus // only for admins
+	NoTarget  bool
+	Restores  []cluster.TransferStatus // the newest first
+	Services  []scheduledBackup
+	Rows      []backupRow // the newest first
+	All       bool        // Rows also has the runs that are of no service and have not failed
+	Query     string
+	Truncated bool
+}
+
+const maxRestores = 5 // that the page shows
+
+func showBackups(ctx context.Context, v *visit) (*view, error) {
+	backups, err := read[[]cluster.Backup](ctx, v.source, pathBackups)
+	if err != nil {
+		return nil, err
+	}
+	transfers, errTransfers := read[[]cluster.TransferStatus](ctx, v.source, "/skep/transfers")
+	services, errServices := v.services(ctx)
+	if err := errors.Join(errTransfers, errServices); err != nil {
+		return nil, err
+	}
+	list := backupList{Query: v.FormValue("q"), All: v.FormValue("all") != ""}
+	if v.can(ctx).Administer {
+		if list.Targets, err = read[[]cluster.TargetStatus](ctx, v.source, "/skep/backup-targets"); err != nil {
+			return nil, err
+		}
+		list.NoTarget = len(list.Targets) == 0
+	}
+	for _, t := range slices.Backward(transfers) {
+		if t.Source == cluster.FromBackup && len(list.Restores) < maxRestores {
+			list.Restores = append(list.Restores, t)
+		}
+	}
+	lastDone, failure := map[string]time.Time{}, map[string]string{}
+	for _, b := range slices.Backward(backups) {
+		switch service := cmp.Or(b.Owner, b.Service); {
+		case b.Swarm != "" || !lastDone[service].IsZero():
+		case b.State == cluster.BackupFailed:
+			failure[service] = cmp.Or(failure[service], "has failed: "+b.Err)
+		case b.Suspect != "":
+			failure[service] = cmp.Or(failure[service], "is suspect: "+b.Suspect)
+		case b.State == cluster.BackupDone:
+			lastDone[service] = b.Time()
+		}
+		row, listed := backupRow{b}, list.All || b.OfService() || b.State == cluster.BackupFailed
+		if listed && matches(list.Query, row.Subject(), b.Owner, volumeNames(b.Volumes), row.Word(), b.Target, b.ID) {
+			list.Rows = append(list.Rows, row)
+		}
+	}
+	for _, s := range services {
+		if name, schedule := s.Spec.Name, s.Spec.Labels[labels.Backup]; schedule != "" && matches(list.Query, name) {
+			list.Services = append(list.Services, scheduledBackup{s.ID, name, schedule, lastDone[name], failure[name]})
+		}
+	}
+	list.Rows, list.Truncated = firstRows(list.Rows)
+	return listView("backups", "Backups", list.Query, list), nil
+}

@@ -1,0 +1,152 @@
+package dashboard
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// change is what a form asks for. The page shows it first, and makes it when the user agrees.
+type change struct {
+	Title       string
+	Commands    []labelled // command lines that make the same change
+	Differences []stack.Change
+	Steps       []step // of a stack
+	Notes       []string
+	Warning     string // stands out from the notes
+	Button      string // that makes the change
+	Danger      bool   // it cannot be undone
+	Said        string // the message to show after the change is made
+	URL         string // of the page to open afterwards; if it is empty, the current page stays
+
+	// apply makes the change and returns further notes for the user, such as warnings. If it is nil, there is
+	// nothing to change.
+	apply func(context.Context) ([]string, error)
+}
+
+// labelled is a command line with what it is for.
+type labelled struct{ Label, Command string }
+
+// equivalentCommand returns the value of change.Commands for a change that one skep command with these arguments makes.
+func equivalentCommand(words ...string) []labelled {
+	return []labelled{{Command: commandLine(words...)}}
+}
+
+// step is a part of a stack that changes.
+type step struct {
+	Sign, Verb, Kind, Name, Note string
+	Differences                  []stack.Change
+}
+
+// CanApply reports whether there is something to change.
+func (c *change) CanApply() bool { return c.apply != nil }
+
+// stamp returns a hash of the preview. The confirmation sends it back, so that only the change that the user has seen
+// is applied.
+func (c *change) stamp() string {
+	data, _ := json.Marshal([]any{c.Title, c.Warning, c.Commands, c.Differences, c.Steps}) // strings always marshal
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:12])
+}
+
+// planned is the data of the template that previews a change.
+type planned struct {
+	*change
+	Action string
+	Fields []field
+	Stamp  string
+	Differ bool // the user has confirmed a preview that is out of date
+}
+
+// field is a field of the form that is sent again with the user's consent.
+type field struct{ Name, Value string }
+
+// changeTime is the time that a change may take. A stack waits for services that others depend on.
+const changeTime = 10 * time.Minute
+
+// change returns the handler of a form. The first POST gets a preview of what plan returns; a POST whose field apply
+// has the stamp of that preview applies the change.
+func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) http.HandlerFunc {
+	return h.signedIn(func(w http.ResponseWriter, r *http.Request, v *visit) {
+		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+		if err := r.ParseForm(); err != nil {
+			h.fail(w, v, errs.Invalidf("the form cannot be read: %v", err))
+			return
+		}
+		if err := h.checkToken(r); err != nil {
+			h.fail(w, v, err)
+			return
+		}
+		c, err := plan(r.Context(), v)
+		if err != nil {
+			h.fail(w, v, err)
+			return
+		}
+		stamp, confirmed := c.stamp(), r.PostFormValue("apply")
+		if c.apply == nil || confirmed != stamp {
+			h.showChange(w, v, planned{change: c, Action: r.URL.Path, Fields: fieldsOf(r), Stamp: stamp, Differ: confirmed != ""})
+			return
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), changeTime) // outlasts a disconnect
+		defer cancel()
+		notes, err := c.apply(ctx)
+		v.renew() // drops the cached lists, also after an error
+		if err != nil {
+			h.fail(w, v, err)
+			return
+		}
+		if r.Header.Get(headerPart) == "" { // a browser without scripts
+			http.Redirect(w, r, pageAfterChange(c.URL, r), http.StatusSeeOther)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(map[string]any{"text": c.Said, "notes": notes, "url": c.URL}) // the browser may have gone
+	})
+}
+
+// pageAfterChange returns the page to open after a change that was made without scripts: url or, if that is empty, the
+// path of the form without its last element, such as services/ID for services/ID/scale.
+func pageAfterChange(url string, r *http.Request) string {
+	if url != "" {
+		return url
+	}
+	return strings.TrimSuffix(r.URL.Path, r.URL.Path[strings.LastIndexByte(r.URL.Path, '/'):])
+}
+
+// fieldsOf returns the posted fields that the confirmation must send again: all but the token and the stamp.
+func fieldsOf(r *http.Request) (out []field) {
+	for _, name := range slices.Sorted(maps.Keys(r.PostForm)) {
+		if name == fieldToken || name == "apply" {
+			continue
+		}
+		for _, value := range r.PostForm[name] {
+			out = append(out, field{name, value})
+		}
+	}
+	return out
+}
+
+// showChange shows what a change does: in a dialog, or as a page to browsers without scripts.
+func (h *Handler) showChange(w http.ResponseWriter, v *visit, p planned) {
+	if v.Header.Get(headerPart) == "" {
+		h.show(w, v, &view{Title: p.Title, Template: "change", Data: p, Search: everything}, false)
+		return
+	}
+	var out bytes.Buffer
+	if err := h.template("change").Execute(&out, content{p, v.token}); err != nil {
+		h.fail(w, v, err)
+		return
+	}
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	_, _ = out.WriteTo(w) // the browser may have gone
+}

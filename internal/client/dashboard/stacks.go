@@ -1,0 +1,242 @@
+package dashboard
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// stackRow is a stack in a list.
+type stackRow struct {
+	overview.Stack
+	Name    string
+	Updated time.Time
+}
+
+// stacks returns the stacks with the services that each has.
+func (s *source) stacks(ctx context.Context) (names []string, services map[string][]swarm.Service, err error) {
+	all, err := s.services(ctx)
+	services = map[string][]swarm.Service{}
+	for _, svc := range all {
+		if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" {
+			if services[ns] == nil {
+				names = append(names, ns)
+			}
+			services[ns] = append(services[ns], svc)
+		}
+	}
+	slices.SortFunc(names, compareNatural)
+	return names, services, err
+}
+
+func (v *visit) stackLinks(ctx context.Context) (out []link, err error) {
+	names, _, err := v.stacks(ctx)
+	for _, n := range names {
+		out = append(out, link{n, Path + "stacks/" + n})
+	}
+	return out, err
+}
+
+func showStacks(ctx context.Context, v *visit) (*view, error) {
+	names, services, err := v.stacks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	query := v.FormValue("q")
+	var rows []stackRow
+	for _, name := range names {
+		serviceRows, err := v.rows(ctx, services[name])
+		if err != nil {
+			return nil, err
+		}
+		row := stackRow{Name: name}
+		for i, s := range services[name] {
+			row.Add(s, serviceRows[i].Service)
+			if s.UpdatedAt.After(row.Updated) {
+				row.Updated = s.UpdatedAt
+			}
+		}
+		if matches(query, row.Name, row.Word) {
+			rows = append(rows, row)
+		}
+	}
+	return listView("stacks", "Stacks", query, map[string]any{"Rows": rows, "Total": len(names), "Query": query}), nil
+}
+
+// stackView is the page of a stack. Its tabs share it.
+type stackView struct {
+	Name      string
+	Tab       string
+	Rows      []serviceRow
+	Usage     bool
+	Revisions []revisionRow
+	Texts     []compose.Text // the files as they were written, if File was made of them
+	Resolved  bool           // the user has asked for the resolved form
+	Editable  bool           // File is shown in the form, instead of Texts
+	File      string
+	Number    int  // of the revision that the file is from
+	Old       bool // it is not the newest
+	// Author is the limited client that has written that revision, or "". Revision is its id.
+	Author, Revision string
+}
+
+// revisionRow is a revision in the history of a stack.
+type revisionRow struct {
+	stack.Revision
+	Services int
+	Newest   bool
+}
+
+func (h *Handler) stackTab(tab string) page {
+	return func(ctx context.Context, v *visit) (*view, error) {
+		name := v.PathValue("name")
+		_, services, err := v.stacks(ctx)
+		if err != nil {
+			return nil, err
+		}
+		shown := &stackView{Name: name, Tab: tab, Editable: true}
+		if tab == "" {
+			if len(services[name]) == 0 {
+				return nil, errs.NotFoundf("nothing found in stack: %s", name)
+			}
+			if shown.Rows, err = v.rows(ctx, services[name]); err != nil {
+				return nil, err
+			}
+			addLastLines(v.source, shown.Rows)
+			for _, r := range shown.Rows {
+				shown.Usage = shown.Usage || r.Usage != nil
+			}
+		} else if err := shown.history(ctx, v, h.stackClient(v)); err != nil {
+			return nil, err
+		}
+		return &view{Title: name, Section: "stacks", Template: "stack", Data: shown, Search: everything}, nil
+	}
+}
+
+// history fills in the revisions and the file of one of them: of the newest, unless the request
+// names another.
+func (s *stackView) history(ctx context.Context, v *visit, stacks stack.Client) error {
+	all, err := cached(ctx, v.source, "revisions "+s.Name, func(ctx context.Context) ([]stack.Revision, error) {
+		return stacks.Revisions(ctx, s.Name)
+	})
+	if err != nil {
+		return err
+	}
+	wanted, _ := strconv.Atoi(v.FormValue("revision")) // 0 is the newest
+	for i, r := range all {
+		s.Revisions = append(s.Revisions, revisionRow{r, len(r.Stack.Services), i == 0})
+		if r.Number == wanted || wanted == 0 && i == 0 {
+			s.File, s.Number, s.Old, s.Author, s.Revision = r.File, r.Number, i > 0, r.Author, r.ID
+			s.Texts, s.Resolved = r.Texts, v.FormValue("resolved") != ""
+			s.Editable = s.Resolved || len(r.Texts) == 0
+			if s.Tab == "file" && !s.Editable && selfContained(ctx, v, stacks, r) {
+				s.File, s.Editable = r.Texts[0].Content, true
+			}
+		}
+	}
+	return nil
+}
+
+// selfContained reports whether the text of a revision can be deployed as it was written.
+func selfContained(ctx context.Context, v *visit, stacks stack.Client, r stack.Revision) bool {
+	ok, _ := cached(ctx, v.source, "self-contained "+r.ID, func(ctx context.Context) (bool, error) {
+		return stacks.SelfContained(ctx, r), nil
+	})
+	return ok
+}
+
+// showDeploy is the page for a new stack.
+func showDeploy(context.Context, *visit) (*view, error) {
+	return &view{Title: "Deploy a stack", Section: "stacks", Template: "deploy", Search: everything}, nil
+}
+
+func (h *Handler) stackClient(v *visit) stack.Client {
+	return stack.Client{API: v.API, Config: h.Registries, Read: h.Compose}
+}
+
+func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	if name == "" {
+		name = strings.TrimSpace(v.PostFormValue("name"))
+	}
+	prune := v.PostFormValue("prune") != ""
+	file := strings.ReplaceAll(v.PostFormValue("file"), "\r\n", "\n")
+	revision := v.PostFormValue("from")
+	if v.PostFormValue("own") != "" { // deploy with the user's own rights, not those of the revision's author
+		revision = ""
+	}
+	plan, err := h.stackClient(v).Deploy(ctx, name, file, revision, prune)
+	if err != nil {
+		return nil, err
+	}
+	words := []string{"stack", "deploy", "--compose-file", "compose.yaml"}
+	if prune {
+		words = append(words, "--prune")
+	}
+	return withDeployment(plan, &change{Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...),
+		Said: name + " is being deployed", URL: Path + "stacks/" + name}), nil
+}
+
+func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	n, err := strconv.Atoi(v.PostFormValue("revision"))
+	if err != nil || n < 1 {
+		return nil, errs.Invalidf("the form names no revision")
+	}
+	plan, err := h.stackClient(v).Rollback(ctx, name, n)
+	if err != nil {
+		return nil, err
+	}
+	return withDeployment(plan, &change{
+		Title: fmt.Sprintf("Roll back %s to revision %d", name, n), Button: "Roll back",
+		Commands: equivalentCommand("stack", "rollback", name, strconv.Itoa(n)),
+		Said:     name + " is being rolled back", URL: Path + "stacks/" + name,
+	}), nil
+}
+
+func (h *Handler) removeStack(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name),
+		Said: name + " is removed", URL: Path + "stacks",
+		Notes: []string{"All its services, networks, secrets and configs go, and so does its history. Volumes stay."},
+		apply: func(ctx context.Context) ([]string, error) { return nil, h.stackClient(v).Remove(ctx, name) },
+	}, nil
+}
+
+// withDeployment fills in what a deployment changes.
+func withDeployment(d *stack.Deployment, c *change) *change {
+	signs := map[stack.Verb]string{stack.Create: "+", stack.Update: "~", stack.Remove: "−", stack.Keep: ""}
+	unchangedCount := 0
+	for _, s := range d.Steps {
+		if s.Kind == stack.KindRevision {
+			continue
+		}
+		if s.Verb == stack.Keep && s.Warning == "" {
+			unchangedCount++
+			continue
+		}
+		note := strings.Join(slices.DeleteFunc([]string{s.Why, s.Warning}, func(s string) bool { return s == "" }), "; ")
+		c.Steps = append(c.Steps, step{Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: note, Differences: s.Changes})
+	}
+	c.Notes = append(c.Notes, d.Notes...)
+	if unchangedCount > 0 {
+		c.Notes = append(c.Notes, fmt.Sprintf("Unchanged parts of the stack: %d", unchangedCount))
+	}
+	if d.Changes() {
+		c.apply = d.Run
+	} else {
+		c.Notes = []string{"Nothing would change."}
+	}
+	return c
+}

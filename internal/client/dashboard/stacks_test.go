@@ -1,0 +1,63 @@
+package dashboard
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// deployed returns the revision that the command line stores for a file.
+func deployed(t *testing.T, text string, environ ...string) stack.Revision {
+	t.Helper()
+	files, err := reader.Read(t.Context(), "shop", compose.Source{Files: []string{"-"}, Stdin: strings.NewReader(text), Environ: environ})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want, err := files.Stack("shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	resolved, err := files.Portable(want, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return stack.Revision{Number: 1, Stack: want, File: string(resolved), Texts: files.Texts()}
+}
+
+func openRevision(t *testing.T, r stack.Revision) *browser {
+	t.Helper()
+	config := swarm.Config{ID: "r1"}
+	config.Spec.Labels = map[string]string{compose.LabelStack: "shop", labels.StackRevision: "1"}
+	config.Spec.Data, _ = json.Marshal(r)
+	list, _ := json.Marshal([]swarm.Config{config})
+	d := swarmOfTwo()
+	d.answers["/configs"] = string(list)
+	return open(t, d)
+}
+
+func TestAStackHasItsFileAsItWasWritten(t *testing.T) {
+	const file = "# the <shop>\nservices:\n  web:\n    image: nginx\n    environment: ['WORD=${WORD:-none}']\n" +
+		"    deploy: {resources: {limits: {memory: 128M}}}\n"
+	_, page := openRevision(t, deployed(t, file)).get("/ui/stacks/shop/file")
+	contains(t, page, "<textarea", "# the &lt;shop&gt;", "128M")
+
+	// A deploy of this text from the page would lose the variable.
+	r := deployed(t, file, "WORD=swordfish")
+	b := openRevision(t, r)
+	_, page = b.get("/ui/stacks/shop/file")
+	contains(t, page, "# the &lt;shop&gt;", "${WORD:-none}")
+	omits(t, page, "<textarea", "swordfish")
+	_, page = b.get("/ui/stacks/shop/file?resolved=1")
+	contains(t, page, "<textarea", "swordfish")
+
+	r.Texts = nil // as 1.0.0 stores it
+	_, page = openRevision(t, r).get("/ui/stacks/shop/file")
+	contains(t, page, "<textarea", "134217728")
+}

@@ -1,0 +1,152 @@
+package gatewayclient
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/client/display"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// describeRouting returns the settings for Traefik's labels as the flags of `gateway enable`.
+func describeRouting(s route.Settings) string {
+	var flags []string
+	for _, f := range []struct {
+		name   string
+		values []string
+	}{
+		{"expose", []string{s.Expose}}, {"serve-label", s.Constraints}, {"https", []string{s.HTTPS}}, {"default-tls", []string{s.Issuer}},
+		{"http-entrypoints", s.Plain.Names}, {"https-entrypoints", s.Secure.Names}, {"http-middlewares", s.Plain.Middlewares},
+		{"https-middlewares", s.Secure.Middlewares}, {"ignore-tls-options", s.TLSOptions}, {"allow-lists", []string{s.AllowLists}},
+	} {
+		if value := strings.Join(f.values, ","); value != "" {
+			flags = append(flags, "--"+f.name+" "+value)
+		}
+	}
+	return cmp.Or(strings.Join(flags, " "), "as in skep 1.0.0")
+}
+
+// Print prints a status as `skep gateway status` shows it.
+func Print(out io.Writer, status cluster.GatewayStatus, now time.Time) {
+	s, running := status.Settings, 0
+	var notes []string
+	for _, n := range status.Nodes {
+		switch n.State {
+		case cluster.GatewayRunning:
+			running++
+		case cluster.GatewayFailed:
+			notes = append(notes, fmt.Sprintf("Node %s: failed: %s; see: skep service logs %s", n.Name, n.Message, cluster.GatewayService))
+		default:
+			notes = append(notes, strings.TrimSuffix(fmt.Sprintf("Node %s: %s: %s", n.Name, n.State, n.Message), ": "))
+		}
+	}
+	fmt.Fprintf(out, "Gateway:      running on %d of %d nodes, ports %d and %d\n", running, len(status.Nodes), s.HTTPPort, s.HTTPSPort)
+	printCertificates(out, s.CertificateSettings, status.Certificates)
+	fmt.Fprintf(out, "Routers:      %s\n", sanitize.Line(describeRouting(s.Routing)))
+	if s.Format < cluster.GatewayFormat {
+		notes = append(notes, "Gateways of skep 1.0.0 may still run, which can skip the password of a router with TLS: replace them with `skep gateway enable`")
+	}
+	fmt.Fprintf(out, "Addresses:    %d of %d in the ingress network are in use; each task with routes takes one\n\n", status.UsedAddresses, status.Addresses)
+	if len(status.Services) == 0 {
+		fmt.Fprintln(out, "No service has a host name yet. Give one to a service with: skep service update --host-add shop.example.com SERVICE")
+	} else {
+		notes = append(notes, printURLs(out, status, now)...)
+	}
+	if len(notes) > 0 {
+		fmt.Fprintln(out)
+	}
+	for _, note := range notes {
+		fmt.Fprintln(out, sanitize.Line(note))
+	}
+}
+
+// printURLs prints the table of URLs, and returns the problems of services and certificates.
+func printURLs(out io.Writer, status cluster.GatewayStatus, now time.Time) (notes []string) {
+	w := display.Table(out, "URL\tSERVICE\tTASKS\tCERTIFICATE\tEXPIRES")
+	defer w.Flush()
+	for _, s := range status.Services {
+		tasks := strconv.Itoa(s.Serving)
+		if s.Idle {
+			tasks = "0 (idle)"
+		}
+		for _, u := range s.URLs {
+			issuer, expires := describeCertificate(u.Certificate)
+			if expires == "" && strings.HasPrefix(u.URL, "https://~") { // ~ marks a HostRegexp, which has no certificate of its own
+				issuer = "depends on the name"
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", sanitize.Line(withPort(u.URL, status.Settings)), s.Name, tasks, sanitize.Line(issuer), expires)
+			if c := u.Certificate; c != nil && c.Error != "" {
+				note := fmt.Sprintf("%s: no new certificate: %s", u.URL, c.Error)
+				if c.NextAttempt.After(now) {
+					note += fmt.Sprintf("; next attempt in %s, or now with: skep gateway retry", display.Duration(c.NextAttempt.Sub(now).Truncate(time.Second)))
+				}
+				notes = append(notes, note)
+			}
+		}
+		if s.Unattached > 0 {
+			notes = append(notes, fmt.Sprintf("Service %s: %d tasks get no requests until its update has replaced them", s.Name, s.Unattached))
+		}
+		for _, p := range s.Problems {
+			notes = append(notes, fmt.Sprintf("Service %s: %s", s.Name, p))
+		}
+		for _, p := range s.Unsafe {
+			notes = append(notes, fmt.Sprintf("Service %s: unsafe: %s", s.Name, p))
+		}
+	}
+	return notes
+}
+
+func describeCertificate(c *cluster.CertificateStatus) (issuer, expires string) {
+	switch {
+	case c == nil:
+		return "", ""
+	case c.Expires.IsZero() && c.Error != "":
+		return "failed", ""
+	case c.Expires.IsZero():
+		return "none yet", ""
+	case c.Secret != "":
+		return "secret " + c.Secret, c.Expires.Local().Format(time.DateOnly)
+	}
+	return c.Issuer, c.Expires.Local().Format(time.DateOnly)
+}
+
+// withPort adds the port of the gateway to a URL, unless it is the default one.
+func withPort(url string, s cluster.GatewaySettings) string {
+	scheme, rest, _ := strings.Cut(url, "://")
+	port, usual := s.HTTPPort, uint16(80)
+	if scheme == "https" {
+		port, usual = s.HTTPSPort, 443
+	}
+	if port == usual || strings.HasPrefix(rest, "~") { // ~ marks a HostRegexp, to which no port can be added
+		return url
+	}
+	host, _, _ := strings.Cut(rest, "/")
+	return fmt.Sprintf("%s://%s:%d%s", scheme, host, port, rest[len(host):])
+}
+
+// printCertificates prints the lines of `gateway status` about orders.
+func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.CertificateOverview) {
+	fmt.Fprintf(out, "Certificates: %s\n", sanitize.Line(cmp.Or(s.Directory, "from secrets and the local CA only")))
+	if o.Account != "" {
+		fmt.Fprintf(out, "Account:      %s\n", sanitize.Line(o.Account))
+	}
+	if s.DNS.Provider != "" {
+		fmt.Fprintf(out, "DNS:          %s, for %s\n", sanitize.Line(cmp.Or(s.DNS.Image, s.DNS.Provider)), cmp.Or(strings.Join(s.DNS.Zones, ", "), "all names"))
+	}
+	for _, w := range o.Wildcards {
+		text, expires := describeCertificate(&w.Certificate)
+		if expires != "" {
+			text += ", expires " + expires
+		}
+		if w.Certificate.Error != "" {
+			text += ": no new certificate: " + w.Certificate.Error + "; then run: skep gateway retry"
+		}
+		fmt.Fprintf(out, "Wildcard:     %s\n", sanitize.Line(w.Name+": "+text))
+	}
+}

@@ -1,0 +1,188 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distribution/reference"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// Builder builds the images of services.
+type Builder interface {
+	// Build builds an image and returns its digest. If node is empty, the daemon of docker builds it.
+	Build(ctx context.Context, docker command.Cli, b *compose.Build, node string, quiet bool) (digest string, err error)
+	// Sum returns a checksum of what a build reads on this computer, or "" if the build also has other inputs.
+	Sum(ctx context.Context, b *compose.Build) (string, error)
+	// Includes returns those of the files that are part of the build's context.
+	Includes(b *compose.Build, files []string) ([]string, error)
+}
+
+// buildFlags are the flags about builds.
+type buildFlags struct {
+	builder Builder
+	all     bool   // --build
+	node    string // --build-node
+
+	dryRun, quiet bool
+	commit        string // git commit of the build context of the first service that is built
+}
+
+// unbuiltTag stands in a plan for the image that a deploy would build.
+const unbuiltTag = ":to-be-built"
+
+// buildImages gives the services that are built their images. A source that a revision has built already is not built again.
+func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *compose.Stack, facts *swarmFacts, resolve string) error {
+	var todo []*compose.Service
+	for i := range want.Services {
+		switch s := &want.Services[i]; {
+		case s.Build == nil:
+		case !s.Build.Named || f.all || needsBuild(ctx, docker, s, facts, resolve):
+			todo = append(todo, s)
+		default:
+			fmt.Fprintf(docker.Err(), "Service %s runs the image %s. To build it first, add --build.\n", s.Name, s.Build.Image)
+		}
+	}
+	for _, s := range todo {
+		site, err := chooseSite(s, facts.Nodes, facts.self, f.node)
+		if err == nil {
+			err = f.buildImage(ctx, docker, s, site, facts, want.SecretFiles)
+		}
+		if err != nil {
+			return fmt.Errorf("service %s: %w", s.Name, err)
+		}
+		for i := range want.Services { // those that only name the image
+			if other := &want.Services[i]; other.Build == nil && withTag(other.Spec.Labels[compose.LabelImage]) == withTag(s.Build.Image) {
+				from, to := s.Spec.TaskTemplate, other.Spec.TaskTemplate
+				to.ContainerSpec.Image, to.Placement.Platforms, other.Built = from.ContainerSpec.Image, from.Placement.Platforms, true
+			}
+		}
+	}
+	if len(todo) > 0 {
+		f.commit = gitCommit(ctx, todo[0].Build.Context)
+	}
+	return nil
+}
+
+// needsBuild reports whether a service with both build and image runs its build: the file prefers that, an earlier deploy
+// has built it, or neither the manager nor a registry has the image.
+func needsBuild(ctx context.Context, docker command.Cli, s *compose.Service, facts *swarmFacts, resolve string) bool {
+	b := s.Build
+	if facts.Limited || !hasSource(b) || strings.Contains(b.Image, "@") {
+		return false
+	}
+	if b.Preferred || slices.ContainsFunc(facts.Deployed, func(d compose.Service) bool { return d.Built && d.Spec.Labels[compose.LabelImage] == b.Image }) {
+		return true
+	}
+	// An image that the service has run must not be replaced because its registry is down.
+	if old := serviceNamed(facts.state, s.Spec.Name); old != nil && old.Spec.Labels[compose.LabelImage] == b.Image {
+		tasks, err := docker.Client().TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", old.ID)})
+		if err != nil || len(tasks.Items) == 0 || slices.ContainsFunc(tasks.Items, func(t swarm.Task) bool {
+			return t.Status.ContainerStatus != nil && t.Status.ContainerStatus.ContainerID != ""
+		}) {
+			return false
+		}
+	}
+	_, err := docker.Client().ImageInspect(ctx, b.Image)
+	return err != nil && resolve != resolveNever && !resolveImage(ctx, docker.Client(), docker.ConfigFile(), b.Image).known
+}
+
+// hasSource reports whether a build has its Dockerfile. Files are often deployed without the rest of their project.
+func hasSource(b *compose.Build) bool {
+	return b.Inline != "" || !filepath.IsAbs(b.Context) || slices.ContainsFunc([]string{"Dockerfile", "dockerfile"}, func(name string) bool {
+		_, err := os.Stat(cmp.Or(b.Dockerfile, filepath.Join(b.Context, name)))
+		return err == nil
+	})
+}
+
+// buildImage sets the image of a service to one that is built on site, and limits the service to the architecture of
+// site. Without --build it reuses an earlier build of the same source, if that image is still available.
+func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *compose.Service, site buildSite, facts *swarmFacts, secretFiles []string) error {
+	named, err := reference.ParseNormalizedNamed(s.Build.Image)
+	if _, pinned := named.(reference.Digested); err != nil || pinned {
+		return errs.Invalidf("a build cannot be named %s", s.Build.Image)
+	}
+	sum, err := f.builder.Sum(ctx, s.Build)
+	if err != nil {
+		return err
+	}
+	if len(site.excluded) > 0 {
+		fmt.Fprintf(docker.Err(), "Service %s is built for %s, and will not run on %s.\n", s.Name, site.arch, strings.Join(site.excluded, ", "))
+	}
+	task := &s.Spec.TaskTemplate
+	task.Placement.Platforms, s.Built = []swarm.Platform{{OS: "linux", Architecture: site.arch}}, true
+	if sum != "" {
+		s.Source = site.arch + ":" + sum
+	}
+	if image := facts.state.builtFrom(s); image != "" && !f.all {
+		if _, err := docker.Client().DistributionInspect(ctx, image, client.DistributionInspectOptions{}); err == nil {
+			task.ContainerSpec.Image = image
+			return nil
+		}
+	}
+	exposed, err := f.builder.Includes(s.Build, secretFiles)
+	if err != nil {
+		return err
+	}
+	for _, file := range exposed {
+		fmt.Fprintf(docker.Err(), "service %s: its build context has %s, which COPY can put into the image: list it in .dockerignore\n", s.Name, file)
+	}
+	if f.dryRun {
+		task.ContainerSpec.Image = reference.FamiliarName(named) + unbuiltTag
+		return nil
+	}
+	if facts.Limited {
+		return errs.Deniedf("building needs the role admin: build it elsewhere, push it, and name it under image")
+	}
+	fmt.Fprintf(docker.Out(), "Building %s on %s\n", s.Name, site.hostname)
+	digest, err := f.builder.Build(ctx, docker, s.Build, site.nodeID, f.quiet)
+	if err != nil {
+		return err
+	}
+	name := reference.FamiliarString(reference.TagNameOnly(named))
+	if !s.Build.Named { // the tag is only for display: no image has it, and nodes use the digest
+		name = fmt.Sprintf("%s:%.12s", reference.FamiliarName(named), strings.TrimPrefix(digest, "sha256:"))
+	}
+	task.ContainerSpec.Image = name + "@" + digest
+	return nil
+}
+
+// builtFrom returns the image that was last built from the source of a service, or "". Revisions of limited clients do not
+// count, since they could claim any image.
+func (s *State) builtFrom(want *compose.Service) string {
+	for _, r := range slices.Backward(s.Revisions) {
+		for _, old := range r.Stack.Services {
+			if r.Author == "" && want.Source != "" && old.Source == want.Source {
+				return old.Spec.TaskTemplate.ContainerSpec.Image
+			}
+		}
+	}
+	return ""
+}
+
+// gitCommit returns the commit that a directory has, with "-dirty" if files differ from it, or "".
+func gitCommit(ctx context.Context, dir string) string {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	commit, err := exec.CommandContext(ctx, "git", "-C", dir, "rev-parse", "--short", "HEAD").Output()
+	if err != nil {
+		return ""
+	}
+	changes, err := exec.CommandContext(ctx, "git", "-C", dir, "--no-optional-locks", "status", "--porcelain", ".").Output()
+	if err != nil || len(changes) > 0 {
+		return strings.TrimSpace(string(commit)) + "-dirty"
+	}
+	return strings.TrimSpace(string(commit))
+}

@@ -1,0 +1,148 @@
+package bundle
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// Scan computes the checksum of a file or folder from its names, contents, modes and links. skip has slash-separated paths
+// in the folder that are not shipped; a skipped directory stays as an empty one.
+func Scan(ctx context.Context, path string, skip []string) (*Bundle, error) {
+	resolved, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return nil, err
+	}
+	b := &Bundle{path: resolved, skip: slices.Clone(skip)}
+	switch info, err := os.Stat(resolved); {
+	case err != nil:
+		return nil, err
+	case info.Mode().IsRegular():
+		b.file = SingleFile
+	case !info.IsDir():
+		return nil, errs.Invalidf("%s cannot be shipped: it is neither a file nor a folder", path)
+	}
+	entries := 0
+	err = b.walk(ctx, func(file string, h *tar.Header) error {
+		if entries++; h.Typeflag != tar.TypeDir {
+			b.Files++
+		}
+		switch b.Size += h.Size; {
+		case b.Size > cluster.MaxFilesSize:
+			return errs.Invalidf("%s cannot be shipped: it is larger than 1 GB. Put it into an image or a volume", path)
+		case entries > cluster.MaxFiles:
+			return errs.Invalidf("%s cannot be shipped: it has more than %d files. Put it into an image or a volume", path, cluster.MaxFiles)
+		case strings.Contains(h.Name, "/.wh."):
+			return errs.Invalidf("%s cannot be shipped: names that begin with .wh. are reserved in images", file)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if b.layer, b.layerSize, err = b.write(ctx, io.Discard); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// walk calls visit with each entry of the layer, in sorted order.
+func (b *Bundle) walk(ctx context.Context, visit func(file string, h *tar.Header) error) error {
+	if b.file != "" {
+		if err := visit("", &tar.Header{Name: cluster.FilesDir, Typeflag: tar.TypeDir, Mode: 0o755}); err != nil {
+			return err
+		}
+	}
+	return filepath.WalkDir(b.path, func(file string, entry fs.DirEntry, err error) error {
+		rel, relErr := filepath.Rel(b.path, file)
+		if err := errors.Join(err, relErr, ctx.Err()); err != nil {
+			return err
+		}
+		rel = filepath.ToSlash(rel)
+		h := &tar.Header{Name: path.Join(cluster.FilesDir, b.file, rel), Typeflag: tar.TypeDir, Mode: 0o755}
+		if slices.Contains(b.skip, rel) {
+			if !entry.IsDir() {
+				return nil
+			}
+			if err := visit(file, h); err != nil {
+				return err
+			}
+			return fs.SkipDir
+		}
+		info, err := entry.Info()
+		if err != nil {
+			return err
+		}
+		if runtime.GOOS != "windows" { // which has no modes, so that any file may be a script
+			h.Mode = int64(info.Mode().Perm())
+		}
+		if info.Mode()&fs.ModeSticky != 0 {
+			h.Mode |= 0o1000
+		}
+		switch {
+		case info.Mode()&(fs.ModeSocket|fs.ModeNamedPipe|fs.ModeDevice) != 0:
+			return nil
+		case info.Mode()&fs.ModeSymlink != 0:
+			target, err := os.Readlink(file)
+			if err != nil {
+				return err
+			}
+			h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, filepath.ToSlash(target), 0o777
+		case !info.IsDir():
+			h.Typeflag, h.Size = tar.TypeReg, info.Size()
+		}
+		return visit(file, h)
+	})
+}
+
+// write writes the layer, and returns its digest and size.
+func (b *Bundle) write(ctx context.Context, w io.Writer) (digest.Digest, int64, error) {
+	var size byteCounter
+	sum, buffer := digest.SHA256.Digester(), make([]byte, 64<<10)
+	archive := tar.NewWriter(io.MultiWriter(w, sum.Hash(), &size))
+	err := b.walk(ctx, func(file string, h *tar.Header) error {
+		h.Format = tar.FormatGNU
+		if err := archive.WriteHeader(h); err != nil || h.Size == 0 {
+			return err
+		}
+		f, err := os.Open(file)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		n, err := io.CopyBuffer(archive, io.LimitReader(f, h.Size), buffer)
+		if err == nil && n < h.Size {
+			return errChanged(file)
+		}
+		return err
+	})
+	if err == nil {
+		err = archive.Close()
+	}
+	return sum.Digest(), int64(size), err
+}
+
+func errChanged(file string) error {
+	return fmt.Errorf("%s changed during the deploy: stop the program that writes to it, and deploy again", file)
+}
+
+type byteCounter int64
+
+func (c *byteCounter) Write(p []byte) (int, error) {
+	*c += byteCounter(len(p))
+	return len(p), nil
+}

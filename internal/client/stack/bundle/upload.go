@@ -1,0 +1,70 @@
+package bundle
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// Upload sends the bundle unless the swarm has it. The swarm keeps it for an hour, and then while a service or a revision
+// of the stack needs it.
+func Upload(ctx context.Context, api client.APIClient, stack string, b *Bundle) (sent bool, err error) {
+	route := fmt.Sprintf("/skep/files/%s?layer=%s&size=%d", stack, b.layer, b.layerSize)
+	switch answer, err := rawapi.Do(ctx, api, http.MethodGet, route, nil, nil); {
+	case err == nil:
+		return false, answer.Close()
+	case errdefs.IsNotImplemented(err):
+		return false, errs.NotImplementedf("%s cannot be shipped: the daemon is not skep 1.2 or later", b.path)
+	case !errdefs.IsNotFound(err):
+		return false, err
+	}
+	r, w := io.Pipe()
+	written := make(chan error, 1)
+	go func() {
+		buffered := bufio.NewWriterSize(w, 64<<10)
+		layer, _, err := b.write(ctx, buffered)
+		if err == nil && layer != b.layer {
+			err = errChanged(b.path)
+		}
+		if err == nil {
+			err = buffered.Flush()
+		}
+		w.CloseWithError(err)
+		written <- err
+	}()
+	answer, err := rawapi.Do(ctx, api, http.MethodPut, route, nil, r)
+	r.Close()
+	switch writeErr := <-written; {
+	case err == nil:
+		return true, answer.Close()
+	case writeErr != nil && !errors.Is(writeErr, io.ErrClosedPipe):
+		return false, writeErr
+	}
+	return false, fmt.Errorf("uploading %s: %w", b.path, err)
+}
+
+// NodesWith returns the host names of the nodes on which each absolute path exists, and under the key "" those that did not
+// answer. A limited client gets nothing, and an older daemon gives errors.ErrUnsupported.
+func NodesWith(ctx context.Context, api client.APIClient, paths []string) (map[string][]string, error) {
+	if len(paths) == 0 {
+		return nil, nil
+	}
+	var nodes map[string][]string
+	err := rawapi.CallJSON(ctx, api, http.MethodPost, "/skep/paths", struct{ Paths []string }{paths}, &nodes)
+	switch {
+	case errdefs.IsPermissionDenied(err):
+		return nil, nil
+	case errdefs.IsNotImplemented(err):
+		return nil, errors.ErrUnsupported
+	}
+	return nodes, err
+}

@@ -1,0 +1,174 @@
+package stack
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/config/configfile"
+	"github.com/docker/cli/cli/streams"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+)
+
+// Client deploys stacks for other programs than the command line, such as the dashboard.
+type Client struct {
+	API    client.APIClient
+	Config *configfile.ConfigFile // has the credentials of registries; it may be nil
+	Read   Reader
+}
+
+// Deployment is a plan that can be carried out.
+type Deployment struct {
+	*Plan
+	Notes []string // what the user should know of the file
+
+	out  *output
+	plan func(context.Context) (*Plan, *State, error)
+}
+
+// Revisions returns the revisions of a stack, the newest first.
+func (c Client) Revisions(ctx context.Context, stack string) ([]Revision, error) {
+	have, err := read(ctx, c.API, stack)
+	if err != nil {
+		return nil, err
+	}
+	if err := have.checkHistory(stack); err != nil {
+		return nil, err
+	}
+	have.readDeploys(ctx, c.API, stack)
+	slices.Reverse(have.Revisions)
+	return have.Revisions, nil
+}
+
+// Deploy plans the deployment of a Compose file, which may refer to no other files. With prune,
+// services and networks that it does not have are removed. If the file comes from a limited
+// client's revision, revision is its id, and the deployment has no more rights than that client.
+func (c Client) Deploy(ctx context.Context, stack, file, revision string, prune bool) (*Deployment, error) {
+	out := &output{client: c, in: file}
+	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, resolve: resolveAlways, call: out.call, reader: c.Read, text: file}
+	src.revision = revision
+	want, err := src.want(ctx, out, stack)
+	if err != nil {
+		return nil, err
+	}
+	return out.deployment(ctx, func(ctx context.Context) (*Plan, *State, error) { return src.plan(ctx, out, want, prune) })
+}
+
+// SelfContained reports whether a revision has one text that Deploy understands as it was meant. That is not so if the
+// text needs variables, other files or a build.
+func (c Client) SelfContained(ctx context.Context, r Revision) bool {
+	if len(r.Texts) != 1 {
+		return false
+	}
+	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, reader: c.Read}
+	files, err := src.load(ctx, &output{client: c, in: r.Texts[0].Content}, r.Stack.Name)
+	if err != nil {
+		return false
+	}
+	resolved, err := files.Portable(&compose.Stack{Name: r.Stack.Name}, nil)
+	return err == nil && string(resolved) == r.File
+}
+
+// Rollback plans the return to a revision.
+func (c Client) Rollback(ctx context.Context, stack string, revision int) (*Deployment, error) {
+	out := &output{client: c}
+	return out.deployment(ctx, func(ctx context.Context) (*Plan, *State, error) {
+		plan, have, err := planRevision(ctx, c.API, stack, revision, false)
+		if err != nil {
+			return nil, nil, err
+		}
+		plan.limitTo(plan.from)
+		return plan, have, plan.check(ctx, out, out.call, have)
+	})
+}
+
+// Remove removes all that a stack has. It does not wait until its tasks have ended.
+func (c Client) Remove(ctx context.Context, stack string) error {
+	out := &output{client: c}
+	if err := removeStack(ctx, out, stack, true /* detach */); err != nil {
+		return fmt.Errorf("%w: %s", err, strings.Join(out.lines(), "; "))
+	}
+	return nil
+}
+
+// Run carries the plan out and returns its warnings: the output without the lines that announce each step. It does
+// not wait until the services run, except for those that others depend on.
+func (d *Deployment) Run(ctx context.Context) (lines []string, err error) {
+	d.out.reset()
+	run := runFlags{detach: true, quiet: true}
+	err = run.carryOut(ctx, d.out, d.plan)
+	for _, line := range d.out.lines() {
+		if !strings.HasPrefix(line, "Creating ") && !strings.HasPrefix(line, "Updating ") && !strings.HasPrefix(line, "Removing ") &&
+			!slices.Contains(lines, line) {
+			lines = append(lines, line)
+		}
+	}
+	return lines, err
+}
+
+// output is the part of docker's command line that a deployment uses. It keeps what is printed.
+type output struct {
+	command.Cli // nil, since nothing else is used
+	client      Client
+	in          string
+	text        bytes.Buffer
+}
+
+// deployment makes a plan now. The first try of Run uses that plan, and later tries make new ones.
+func (o *output) deployment(ctx context.Context, planNow func(context.Context) (*Plan, *State, error)) (*Deployment, error) {
+	plan, have, err := planNow(ctx)
+	if err != nil {
+		return nil, err
+	}
+	first := true
+	return &Deployment{Plan: plan, Notes: o.lines(), out: o, plan: func(ctx context.Context) (*Plan, *State, error) {
+		if first {
+			first = false
+			return plan, have, nil
+		}
+		return planNow(ctx)
+	}}, nil
+}
+
+func (o *output) lines() (all []string) {
+	for line := range strings.Lines(o.text.String()) {
+		if line = strings.TrimSpace(line); line != "" {
+			all = append(all, line)
+		}
+	}
+	return all
+}
+
+func (o *output) reset() { o.text.Reset() }
+
+func (o *output) call(ctx context.Context, _ command.Cli, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
+	return rawapi.Do(ctx, o.client.API, method, path, query, body)
+}
+
+// Client implements command.Cli.
+func (o *output) Client() client.APIClient { return o.client.API }
+
+// In implements command.Cli.
+func (o *output) In() *streams.In { return streams.NewIn(io.NopCloser(strings.NewReader(o.in))) }
+
+// Out implements command.Cli.
+func (o *output) Out() *streams.Out { return streams.NewOut(&o.text) }
+
+// Err implements command.Cli.
+func (o *output) Err() *streams.Out { return streams.NewOut(&o.text) }
+
+// ConfigFile implements command.Cli.
+func (o *output) ConfigFile() *configfile.ConfigFile {
+	if o.client.Config == nil {
+		return configfile.New("")
+	}
+	return o.client.Config
+}

@@ -1,0 +1,147 @@
+// Package compose defines the wanted state of a stack, with types of the Engine API. Package reader
+// creates it from Compose files, and the stack commands compare it with the swarm. This package
+// does not import the Compose library, so that commands without Compose files start quickly.
+package compose
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+const (
+	// LabelStack is Docker's label on all objects of a stack. It has the stack's name.
+	LabelStack = "com.docker.stack.namespace"
+	// LabelImage is Docker's label on a service. It has the image's name as in the file.
+	LabelImage = "com.docker.stack.image"
+	// Extension is the field of a service, network or config for those of its fields that Docker's schema refuses.
+	Extension = "x-skep"
+)
+
+// Stack is the wanted state of a stack. It refers to other objects by name.
+type Stack struct {
+	Name     string
+	Networks []network.CreateRequest `json:",omitempty"`
+	Secrets  []Payload               `json:",omitempty"`
+	Configs  []Payload               `json:",omitempty"`
+	Services []Service               `json:",omitempty"` // each after the services that it depends on
+	// Uploads has the number of files of each uploaded path, by its name.
+	Uploads map[string]int `json:",omitempty"`
+
+	// The other fields are not stored in revisions. Package translate reads the first three.
+	Paths      []Path `json:"-"` // each after those that contain it
+	OneNode    bool   `json:"-"`
+	ForCompose bool   `json:"-"` // its files are written for Compose, not for a swarm
+	// SecretFiles are the absolute paths of .env and the files of secrets.
+	SecretFiles []string `json:"-"`
+	// Translations has the lines for the plan that say how an object differs from the files, by its kind and name.
+	Translations map[[2]string][]string `json:"-"`
+}
+
+// Explain adds a line to Translations.
+func (s *Stack) Explain(kind, name, format string, args ...any) {
+	if s.Translations == nil {
+		s.Translations = map[[2]string][]string{}
+	}
+	if key, line := [2]string{kind, name}, fmt.Sprintf(format, args...); !slices.Contains(s.Translations[key], line) {
+		s.Translations[key] = append(s.Translations[key], line)
+	}
+}
+
+// Payload is a secret or config of the stack.
+type Payload struct {
+	Name       string
+	Labels     map[string]string `json:",omitempty"`
+	Driver     *swarm.Driver     `json:",omitempty"`
+	Templating *swarm.Driver     `json:",omitempty"`
+	Data       []byte            `json:"-"` // not stored in revisions
+	Sum        string            // checksum of the content
+}
+
+// Service is a service of the stack, with its dependencies.
+type Service struct {
+	Name  string // as in the file
+	Spec  swarm.ServiceSpec
+	After []After `json:",omitempty"`
+
+	Build *Build `json:"-"` // nil unless the file says how to build its image
+	// Built means that its image is the result of Build. Source is the checksum of what was built, if there is one.
+	Built  bool   `json:",omitempty"`
+	Source string `json:",omitempty"`
+	// OneShot means that its program is expected to end, and is not started again after the exit code 0.
+	OneShot bool `json:",omitempty"`
+	// KeepsData means that it has the label skep.keep-data because its files are meant for one host.
+	KeepsData bool `json:",omitempty"`
+
+	// These say what the files ask for and Spec lacks, until package translate has decided on them.
+	Aliases []string          `json:"-"` // from container_name and links
+	Rights  map[string]string `json:"-"` // container labels, such as skep.privileged for the field privileged
+	MayEnd  bool              `json:"-"` // it looks like a one-shot service, and has no restart policy
+}
+
+// After is a dependency on another service of the stack.
+type After struct {
+	Service   string
+	Healthy   bool // wait until it is healthy, not only started
+	Completed bool `json:",omitempty"` // wait until it has completed
+	Restart   bool // restart the service when the dependency changes
+	Optional  bool // continue if the dependency fails
+}
+
+// Job reports whether a spec describes a job, whose tasks are meant to end.
+func Job(spec *swarm.ServiceSpec) bool {
+	return spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
+}
+
+// Scoped returns the name that an object of a stack has in the swarm.
+func Scoped(stack, name string) string { return stack + "_" + name }
+
+// ObjectName returns the name of a service or network without dots, which a swarm refuses there.
+func ObjectName(name string) string { return strings.ReplaceAll(name, ".", "-") }
+
+// ServiceName returns the name that a service of a stack has in the swarm.
+func ServiceName(stack, service string) string { return ObjectName(Scoped(stack, service)) }
+
+// InlineProfile reports whether the value of the security option seccomp is a profile in JSON, and not its path.
+func InlineProfile(value string) bool { return strings.HasPrefix(strings.TrimSpace(value), "{") }
+
+// Files has the merged content of a stack's Compose files.
+type Files interface {
+	// Name returns the name that Compose gives the project. For files that were named, it returns "" instead of the name
+	// of their folder, so that a forgotten argument does not create a second stack.
+	Name() string
+	// Stack converts the files to a stack with the given name.
+	Stack(name string) (*Stack, error)
+	// YAML returns them as one Compose file.
+	YAML() ([]byte, error)
+	// Portable returns them as one Compose file that refers to no others. It has the content of
+	// configs, but secrets as external ones. names has the names that secrets and configs have in
+	// the swarm, by the ones of Stack. The built images and the mounts of paths are those of deployed.
+	Portable(deployed *Stack, names map[string]string) ([]byte, error)
+	// Texts returns the given files as they were written, without those that they include or extend.
+	Texts() []Text
+	// Remarks returns the fields that a swarm cannot honour, such as "services.web.devices", and
+	// notes for the user.
+	Remarks() (ignored, notes []string)
+}
+
+// Text is a Compose file as it was written. Its variables are not replaced.
+type Text struct {
+	Name    string // without the directory; "-" is the standard input
+	Content string
+}
+
+// Source selects Compose files and their variables.
+type Source struct {
+	Files    []string  // "-" is Stdin; without any, they are found as Compose finds them
+	EnvFiles []string  // instead of the .env beside the first file
+	Profiles []string  // the profiles that are active
+	Environ  []string  // of the caller: KEY=VALUE
+	Stdin    io.Reader // read if a file is "-"
+	Literal  bool      // do not replace variables
+	Alone    bool      // the files must not refer to other files, since they come from another computer
+}

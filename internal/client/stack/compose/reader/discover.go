@@ -1,0 +1,78 @@
+package reader
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/cli"
+	"github.com/compose-spec/compose-go/v2/consts"
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+)
+
+// discover returns src with the files that Compose reads if none is named: those of COMPOSE_FILE, or else the default
+// file and its override in the working directory or the nearest one above it.
+func (p *Project) discover(src compose.Source) (compose.Source, error) {
+	dir, err := os.Getwd()
+	if err != nil {
+		return src, err
+	}
+	vars, err := p.environment(src, dir)
+	if err != nil {
+		return src, err
+	}
+	p.discovered, src.Environ = true, vars.Values()
+	if list := vars[consts.ComposeFilePath]; list != "" {
+		src.Files = strings.Split(list, cmp.Or(vars[consts.ComposePathSeparator], string(os.PathListSeparator)))
+		return src, nil
+	}
+	for {
+		if found := existing(dir, cli.DefaultFileNames); len(found) > 0 {
+			overrides := existing(dir, cli.DefaultOverrideFileNames)
+			src.Files = slices.Concat(found[:1], overrides[:min(1, len(overrides))])
+			for _, file := range slices.Concat(found, overrides) {
+				if !slices.Contains(src.Files, file) {
+					p.note("%s is not read, because Compose prefers another file in its folder", filepath.Base(file))
+				}
+			}
+			return src, nil
+		}
+		if dir == filepath.Dir(dir) {
+			return src, errors.New("no compose.yaml in this folder or above it: specify a Compose file (with --compose-file)")
+		}
+		dir = filepath.Dir(dir)
+	}
+}
+
+// noteSkippedOverride names the override file that Compose would have read with the only given file.
+func (p *Project) noteSkippedOverride(files []string) {
+	if len(files) != 1 || !slices.Contains(cli.DefaultFileNames, filepath.Base(files[0])) {
+		return
+	}
+	if found := existing(filepath.Dir(files[0]), cli.DefaultOverrideFileNames); len(found) > 0 {
+		p.note("%s is not read, because -c is given: add -c %[1]s to use it", found[0])
+	}
+}
+
+// existing returns the paths of those names that exist in a directory.
+func existing(dir string, names []string) (paths []string) {
+	for _, name := range names {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			paths = append(paths, filepath.Join(dir, name))
+		}
+	}
+	return paths
+}
+
+// activeProfiles returns the profiles of the flags, or else those of COMPOSE_PROFILES.
+func activeProfiles(src compose.Source, vars types.Mapping) []string {
+	if len(src.Profiles) > 0 {
+		return src.Profiles
+	}
+	return strings.Fields(strings.ReplaceAll(vars[consts.ComposeProfiles], ",", " "))
+}

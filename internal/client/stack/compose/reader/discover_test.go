@@ -1,0 +1,35 @@
+package reader
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+)
+
+func TestProjectIsFoundAsComposeFindsIt(t *testing.T) {
+	for _, c := range []struct{ dir, name, dotEnv, shell, file, want, note string }{
+		{want: "myshop: a extra"},
+		{dir: "sub", dotEnv: "COMPOSE_PROFILES=x, y", want: "myshop: a b extra"},
+		{shell: "COMPOSE_PROFILES=y", dotEnv: "COMPOSE_PROFILES=x", want: "myshop: a b extra"},
+		{name: "name: ${N}\n", dotEnv: "N=named", want: "named: a extra"},
+		{name: "name: named\n", dotEnv: "COMPOSE_PROJECT_NAME=set", want: "set: a extra"},
+		{dotEnv: "COMPOSE_FILE=compose.yaml:sub/prod.yml", want: "myshop: a prod"},
+		{file: "compose.yaml", want: ": a", note: "compose.override.yaml is not read, because -c is given: add -c compose.override.yaml to use it"},
+	} {
+		t.Chdir(filepath.Join(files(t, map[string]string{
+			"My Shop/compose.yaml":          c.name + "services: {a: {image: i}, b: {image: i, profiles: [y]}}",
+			"My Shop/compose.override.yaml": "services: {extra: {image: i}}",
+			"My Shop/sub/prod.yml":          "services: {prod: {image: i}}",
+			"My Shop/.env":                  c.dotEnv,
+		}), "My Shop", c.dir))
+		p, err := Load(t.Context(), "", compose.Source{Files: strings.Fields(c.file), Environ: strings.Fields(c.shell)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		equal(t, "project", p.Name()+": "+strings.Join(p.project.ServiceNames(), " "), c.want)
+		equal(t, "notes", strings.Join(p.Notes, "\n"), c.note)
+	}
+	refused(t, "services: {a: {image: i, profiles: [web]}}", "choose web with --profile")
+}

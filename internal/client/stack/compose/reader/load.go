@@ -1,0 +1,249 @@
+// Package reader converts Compose files for a swarm. It decides what each field of a Compose file
+// means there, and limits what is read. It never talks to a daemon. The stack commands call it.
+package reader
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/compose-spec/compose-go/v2/consts"
+	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/docker/go-units"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// These limits apply because Compose files may come from untrusted sources.
+const (
+	maxFile     = 1 << 20 // bytes of a Compose file or env file
+	maxFiles    = 200     // including those that are included or extended
+	maxServices = 1000
+)
+
+// Project has the merged content of the files.
+type Project struct {
+	project *types.Project
+	named   map[string]bool // "networks.x" is set if network x has a name field
+	given   int             // number of given files, without includes
+	texts   []compose.Text  // of the given files
+	literal bool            // variables are not replaced
+	alone   bool            // the files must not refer to other files
+	Ignored []string        // fields that a swarm does not support, such as "services.web.devices"
+	Notes   []string        // notes for the user
+
+	discovered bool     // the files were not named
+	warnings   []string // about Ignored; only a deploy adds them to Notes
+	rooted     rootedSources
+
+	referred map[string]string // where env files refer to variables, by the variables' names
+	outputs  map[string][]byte // of the commands of secrets that have run
+}
+
+// Read is Load with the signature that the stack commands need.
+func Read(ctx context.Context, name string, src compose.Source) (compose.Files, error) {
+	p, err := Load(ctx, name, src)
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// Remarks returns Ignored and Notes.
+func (p *Project) Remarks() (ignored, notes []string) { return p.Ignored, p.Notes }
+
+// Texts implements compose.Files.
+func (p *Project) Texts() []compose.Text { return p.texts }
+
+// Name implements compose.Files.
+func (p *Project) Name() string {
+	if !p.discovered && p.project.Name == unnamed {
+		return ""
+	}
+	return p.project.Name
+}
+
+// unnamed stands for a missing name, since compose-go needs one.
+const unnamed = "stack"
+
+// Load reads the files of a stack. If name is empty, the project has the name that Compose gives it.
+func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err error) {
+	p := &Project{named: map[string]bool{}, referred: map[string]string{}, outputs: map[string][]byte{},
+		rooted: rootedSources{}, alone: src.Alone}
+	acceptCommands()
+	restore := p.listen()
+	defer restore()
+	if len(src.Files) > 0 {
+		p.noteSkippedOverride(src.Files)
+	} else if src, err = p.discover(src); err != nil {
+		return nil, err
+	}
+	details, err := p.details(src)
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range details.ConfigFiles {
+		if err := checkAnchors(f.Content); err != nil {
+			return nil, err
+		}
+		p.texts = append(p.texts, compose.Text{Name: filepath.Base(f.Filename), Content: string(f.Content)})
+	}
+	p.given, p.literal = len(details.ConfigFiles), src.Literal
+	if p.project, err = p.load(ctx, name, details, src); err != nil {
+		return nil, errs.Invalidf("%s", plain(err, details))
+	}
+	if n := len(p.project.Services); n > maxServices {
+		return nil, errs.Invalidf("the files describe %d services: a stack may have %d", n, maxServices)
+	}
+	p.copyVolumesFrom()
+	return p, nil
+}
+
+// load reads the files with compose-go, which checks them against the schema.
+func (p *Project) load(ctx context.Context, name string, details types.ConfigDetails, src compose.Source) (*types.Project, error) {
+	sizes := sizesOf(details.Environment)
+	guard := &guard{asked: map[string]bool{}, seen: map[string]bool{}, read: map[string]bool{}, dirs: []string{details.WorkingDir},
+		checkEnvFile: func(file string) error {
+			defer clear(p.referred) // notes about unset variables must not be attributed to this env file
+			return p.checkEnvFile(file, sizes)
+		}, literal: src.Literal, alone: src.Alone}
+	if src.Literal {
+		for _, f := range details.ConfigFiles {
+			if err := guard.checkIncludes(f.Content); err != nil {
+				return nil, err
+			}
+		}
+	}
+	name = cmp.Or(name, details.Environment[consts.ComposeProjectName])
+	folder := ""
+	if p.discovered {
+		folder = filepath.Base(details.WorkingDir)
+	}
+	fallback := cmp.Or(loader.NormalizeProjectName(cmp.Or(name, folder)), unnamed)
+	options := []func(*loader.Options){
+		loader.WithProfiles(activeProfiles(src, details.Environment)),
+		loader.WithSupportedAttributes(supportedFields(), p.report),
+		func(o *loader.Options) {
+			o.SetProjectName(fallback, name != "" || src.Literal)
+			o.SkipNormalization, o.SkipInterpolation = true, src.Literal
+			o.ResolvePaths = !src.Alone
+			o.SkipInclude = src.Alone                                  // compose-go reads some files of an include without asking the guard
+			o.SkipResolveEnvironment, o.SkipResolveLabels = true, true // resolve does this after checking the files' sizes
+			o.ResourceLoaders = []loader.ResourceLoader{guard}
+			o.Interpolate.Substitute = (&budget{maxExpanded}).substitute
+			o.Interpolate.TypeCastMapping = guard.casts(o.Interpolate.TypeCastMapping)
+			p.rooted.record(o.Interpolate.TypeCastMapping)
+		},
+	}
+	loaded, err := loader.LoadModelWithContext(ctx, details, options...)
+	if err != nil {
+		return nil, err
+	}
+	if included, _ := loaded["include"].([]any); src.Alone && len(included) > 0 {
+		return nil, errRefersTo("in include")
+	}
+	delete(loaded, "include")
+	merged := model(loaded)
+	for _, kind := range []string{"networks", "volumes", "secrets", "configs"} {
+		for key, v := range merged.section(kind) {
+			m, _ := v.(map[string]any)
+			p.named[kind+"."+key] = m["name"] != nil
+		}
+	}
+	if err := p.adaptModel(merged); err != nil {
+		return nil, err
+	}
+	opts := loader.ToOptions(&details, options)
+	// compose-go has put the name that it chose into this variable.
+	name = cmp.Or(loader.NormalizeProjectName(details.Environment[consts.ComposeProjectName]), fallback)
+	opts.SetProjectName(name, true)
+	merged["name"] = name
+	if merged, err = loader.Normalize(merged, details.Environment); err != nil {
+		return nil, err
+	}
+	project, err := loader.ModelToProject(merged, opts, details)
+	if err != nil {
+		return nil, err
+	}
+	dropCommandVariables(project)
+	for name, s := range project.Services {
+		s.Ports = p.withoutReplaced(s.Ports)
+		project.Services[name] = s
+	}
+	if src.Literal {
+		return project, nil
+	}
+	return p.resolve(project)
+}
+
+// details reads the given files and their variables.
+func (p *Project) details(src compose.Source) (d types.ConfigDetails, err error) {
+	if len(src.Files) > maxFiles {
+		return d, errs.Invalidf("%d Compose files are given: the maximum is %d", len(src.Files), maxFiles)
+	}
+	first := src.Files[0]
+	if first == "-" { // relative paths are relative to the working directory
+		first = "stdin" // a name in the working directory
+	}
+	if first, err = filepath.Abs(first); err != nil {
+		return d, err
+	}
+	d.WorkingDir = filepath.Dir(first)
+	for _, file := range src.Files {
+		f := types.ConfigFile{Filename: file}
+		if file == "-" {
+			f.Content, err = limited("standard input", src.Stdin, maxFile)
+		} else if f.Content, err = read(file, maxFile); err == nil {
+			f.Filename, err = filepath.Abs(file)
+		}
+		if err != nil {
+			return d, err
+		}
+		if len(bytes.TrimSpace(f.Content)) == 0 {
+			return d, errs.Invalidf("%s is empty: a Compose file has services", file)
+		}
+		d.ConfigFiles = append(d.ConfigFiles, f)
+	}
+	d.Environment, err = p.environment(src, d.WorkingDir)
+	return d, err
+}
+
+// read reads a file and returns an error if it is larger than limit.
+func read(file string, limit int) ([]byte, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return limited(file, f, limit)
+}
+
+// limited reads all of r, and returns an error if it has more than limit bytes. name is for that error.
+func limited(name string, r io.Reader, limit int) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
+	if err == nil && len(data) > limit {
+		err = errs.Invalidf("%s is larger than %s", name, units.BytesSize(float64(limit)))
+	}
+	return data, err
+}
+
+// checkFile returns an error if a file is too large or may never end, before a library reads it.
+func checkFile(file string) error {
+	info, err := os.Stat(file)
+	switch {
+	case err != nil:
+		return err
+	case info.IsDir():
+		return errs.Invalidf("%s is a folder", file)
+	case !info.Mode().IsRegular() && file != os.DevNull:
+		return errs.Invalidf("%s is no plain file", file)
+	case info.Size() > maxFile:
+		return errs.Invalidf("%s is larger than 1 MiB", file)
+	}
+	return nil
+}

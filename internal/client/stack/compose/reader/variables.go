@@ -1,0 +1,177 @@
+package reader
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/dotenv"
+	"github.com/compose-spec/compose-go/v2/template"
+	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/docker/cli/pkg/kvfile"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// Variables can refer to each other, so a small file could expand to more than the memory. These
+// constants limit the result and the work.
+const (
+	maxExpanded = 16 << 20 // bytes that variables may add to the Compose files, or to one env file
+	maxScanned  = 1 << 30  // length of a text times its number of references, since each reference needs another search
+)
+
+// environment returns the caller's variables and, for names that are not set there, those of the
+// env files.
+func (p *Project) environment(src compose.Source, dir string) (types.Mapping, error) {
+	vars := types.NewMapping(src.Environ)
+	if src.Alone {
+		return vars, nil
+	}
+	files := src.EnvFiles
+	if len(files) == 0 {
+		beside := filepath.Join(dir, dotenv.DotEnv)
+		if info, err := os.Stat(beside); err != nil || info.IsDir() {
+			return vars, nil
+		}
+		files = []string{beside}
+	}
+	sizes := sizesOf(vars)
+	defer clear(p.referred)
+	for _, f := range files {
+		if err := p.checkEnvFile(f, sizes); err != nil {
+			return nil, err
+		}
+	}
+	fromFiles, err := dotenv.GetEnvFromFile(vars, files)
+	if err != nil {
+		return nil, errs.Invalidf("%v", err)
+	}
+	return vars.Merge(fromFiles), nil
+}
+
+// resolve adds the content of the services' env files and label files.
+func (p *Project) resolve(project *types.Project) (*types.Project, error) {
+	base := sizesOf(project.Environment)
+	for _, name := range slices.Sorted(maps.Keys(project.Services)) {
+		s, sizes := project.Services[name], maps.Clone(base)
+		s.PreStart = nil // a swarm ignores pre_start hooks, and compose-go would read their files
+		s.Environment = s.Environment.Resolve(project.Environment.Resolve)
+		project.Services[name] = s
+		if p.alone && len(s.EnvFiles) > 0 {
+			return nil, fmt.Errorf("service %s: env_file: %w", name, errRefersTo(s.EnvFiles[0].Path))
+		}
+		if p.alone && len(s.LabelFiles) > 0 {
+			return nil, fmt.Errorf("service %s: label_file: %w", name, errRefersTo(s.LabelFiles[0]))
+		}
+		for _, f := range s.EnvFiles {
+			if _, err := os.Stat(f.Path); !bool(f.Required) && errors.Is(err, os.ErrNotExist) {
+				continue
+			}
+			if err := p.checkEnvFile(f.Path, sizes); err != nil {
+				return nil, fmt.Errorf("service %s: env_file: %w", name, err)
+			}
+		}
+		for _, f := range s.LabelFiles {
+			if err := p.checkEnvFile(f, sizes); err != nil {
+				return nil, fmt.Errorf("service %s: label_file: %w", name, err)
+			}
+		}
+	}
+	if p.alone { // skip both steps below, so that no field can make compose-go read a file
+		return project, nil
+	}
+	dotenv.RegisterFormat("raw", rawVariables)
+	project, err := project.WithServicesEnvironmentResolved(true)
+	if err != nil {
+		return nil, err
+	}
+	return project.WithServicesLabelsResolved(true)
+}
+
+// rawVariables parses an env file with format: raw. Only the first = of a line has a meaning.
+func rawVariables(r io.Reader, _ string, vars map[string]string, lookup func(string) (string, bool)) error {
+	all, err := kvfile.ParseFromReader(r, lookup)
+	for _, line := range all {
+		key, value, _ := strings.Cut(line, "=")
+		vars[key] = value
+	}
+	return err
+}
+
+// sizes has the maximum length of each variable.
+type sizes map[string]int
+
+func sizesOf(vars types.Mapping) sizes {
+	s := sizes{}
+	for name, value := range vars {
+		s[name] = len(value)
+	}
+	return s
+}
+
+// checkEnvFile returns an error if an env file would be too large after its variables are replaced. It also
+// records the lines with references in p.referred, and the sizes of the file's variables in s. It counts all
+// references, even in quotes.
+func (p *Project) checkEnvFile(file string, s sizes) error {
+	if err := checkFile(file); err != nil {
+		return err
+	}
+	data, err := read(file, maxFile)
+	if err != nil {
+		return err
+	}
+	if text := bytes.TrimSpace(data); bytes.Contains(text, []byte("\r")) && !bytes.Contains(text, []byte("\n")) {
+		return errs.Invalidf("%s: its lines end with a carriage return alone: save it with line feeds", file)
+	}
+	assignment, reference := regexp.MustCompile(`^\s*(?:export\s+)?([\w.\-\[\]]+)\s*[=:]`), regexp.MustCompile(`\$\{?(\w+)`)
+	key, total, scanned, number := "", 0, 0, 0
+	for line := range strings.Lines(string(data)) {
+		number++
+		size := len(line)
+		if m := assignment.FindStringSubmatch(line); m != nil {
+			key = m[1]
+		} else {
+			size += s[key] // a value with several lines
+		}
+		references := reference.FindAllStringSubmatch(line, -1)
+		for _, r := range references {
+			p.referred[r[1]] = fmt.Sprintf("%s: line %d", file, number)
+			size = min(size+s[r[1]], maxExpanded+1)
+		}
+		scanned += len(references) * len(line)
+		if total += size; total > maxExpanded || scanned > maxScanned {
+			return errs.Invalidf("%s: line %d: with the variables that it refers to the file has more than %d MiB", file, number, maxExpanded>>20)
+		}
+		s[key] = max(s[key], size)
+	}
+	return nil
+}
+
+// budget limits the bytes that variables add to the Compose files.
+type budget struct{ left int }
+
+// substitute replaces the variables in a value.
+func (b *budget) substitute(text string, lookup template.Mapping) (string, error) {
+	if strings.Count(text, "$")*len(text) > maxScanned {
+		return "", errs.Invalidf("a value of %d bytes has too many variables", len(text))
+	}
+	out, err := template.Substitute(text, func(name string) (string, bool) {
+		value, set := lookup(name)
+		if b.left -= len(value); b.left < 0 {
+			return "", set
+		}
+		return value, set
+	})
+	if b.left < 0 {
+		return "", errs.Invalidf("with their variables the files have more than %d MiB", maxExpanded>>20)
+	}
+	return out, err
+}

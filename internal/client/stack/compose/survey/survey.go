@@ -1,0 +1,166 @@
+// Package survey describes what a mounted path of a project contains on this computer. Package translate uses that to
+// tell configuration from data.
+package survey
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Kind is the type of a path.
+type Kind int
+
+// The kinds of paths.
+const (
+	Missing Kind = iota
+	File
+	Folder
+	Special // a socket, pipe or device
+)
+
+// Content describes a path. Its counts skip placeholders such as .gitkeep.
+type Content struct {
+	Kind  Kind
+	Files int
+	Size  int64
+	// Folders are the names of the folders directly in it.
+	Folders []string
+	// Database is a file that databases create, or "". Unreadable is one that the user may not read, or "". The survey
+	// ends at either.
+	Database, Unreadable string
+	// Text means that all files have names that are usual for configuration or source code.
+	Text bool
+	// Tracked means that git tracks one of the files, and Ignored that it ignores all.
+	Tracked, Ignored bool
+}
+
+var (
+	placeholder = regexp.MustCompile(`(?i)^(\.git(keep|ignore)|\.keep|\.empty|\.placeholder|\.ds_store|thumbs\.db|readme(\.md|\.txt)?)$`)
+	database    = regexp.MustCompile(`^(PG_VERSION|ibdata1|aria_log_control|WiredTiger|MANIFEST-\d+|queries\.active|node\.lock)$|` +
+		`\.(rdb|aof|sqlite3?|duckdb|mdb|mdf|ibd|bolt|db-wal)$`)
+	text = regexp.MustCompile(`(?i)(\.(conf|cfg|cnf|config|ini|env|ya?ml|toml|json|xml|hcl|properties|template|tmpl|rules|pem|crt|key|` +
+		`sh|sql|py|rb|php|lua|go|[jt]sx?|html?|css|svg|ico|txt|md)|(caddy|docker|make|core)file|\.ht(access|passwd))$`)
+)
+
+// FileName reports whether a path ends with a name that is usual for a file, and not for a folder.
+func FileName(path string) bool {
+	name := filepath.Base(path)
+	return name != ".config" && (text.MatchString(name) || DatabaseName(name))
+}
+
+// DatabaseName reports whether a path ends with a name that is usual for the file of a database.
+func DatabaseName(path string) bool {
+	return database.MatchString(filepath.Base(path)) || filepath.Ext(path) == ".db"
+}
+
+// Read surveys a path. skip has the paths below it that do not count, relative and with slashes.
+func Read(ctx context.Context, path string, skip []string) (c Content, err error) {
+	root, err := filepath.EvalSymlinks(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return c, nil
+	case errors.Is(err, fs.ErrPermission):
+		return Content{Kind: Folder, Files: 1, Unreadable: path}, nil
+	case err != nil:
+		return c, err
+	}
+	info, err := os.Stat(root)
+	if err != nil {
+		return c, err
+	}
+	if c.Kind, c.Text = Folder, true; info.Mode().IsRegular() {
+		c.Kind = File
+	} else if !info.IsDir() {
+		return Content{Kind: Special}, nil
+	}
+	err = filepath.WalkDir(root, func(file string, entry fs.DirEntry, err error) error {
+		rel, _ := filepath.Rel(root, file)
+		switch skipped := slices.Contains(skip, filepath.ToSlash(rel)); {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil:
+			c.Files, c.Unreadable = c.Files+1, file
+			return fs.SkipAll
+		case skipped && entry.IsDir():
+			return fs.SkipDir
+		case entry.IsDir() && file != root && rel == entry.Name():
+			c.Folders = append(c.Folders, rel)
+			return nil
+		case skipped || entry.IsDir() || file != root && placeholder.MatchString(entry.Name()):
+			return nil
+		}
+		return c.add(ctx, file, entry)
+	})
+	if err == nil && c.Files > 0 {
+		c.Tracked, _ = gitLists(ctx, root, skip, "--cached")
+		if !c.Tracked {
+			untracked, inRepository := gitLists(ctx, root, skip, "--others", "--exclude-standard")
+			c.Ignored = inRepository && !untracked && !isRepository(root)
+		}
+	}
+	return c, err
+}
+
+// add counts a file. It returns fs.SkipAll for a database, unless git tracks that: it is then part of the source.
+func (c *Content) add(ctx context.Context, file string, entry fs.DirEntry) error {
+	info, err := entry.Info()
+	if err != nil {
+		return err
+	}
+	c.Files, c.Size = c.Files+1, c.Size+info.Size()
+	if !info.Mode().IsRegular() {
+		return nil
+	}
+	c.Text = c.Text && (text.MatchString(entry.Name()) || info.Mode()&0o100 != 0)
+	if database.MatchString(entry.Name()) || (c.Kind == File || filepath.Ext(file) == ".db") && isDatabase(file) {
+		if tracked, _ := gitLists(ctx, file, nil, "--cached"); !tracked {
+			c.Database = file
+			return fs.SkipAll
+		}
+	}
+	return nil
+}
+
+// isDatabase reports whether a file is one of SQLite, or is named *.db and is not text, as DNS zones are.
+func isDatabase(file string) bool {
+	f, err := os.Open(file)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	head, _ := io.ReadAll(io.LimitReader(f, 512))
+	return strings.HasPrefix(string(head), "SQLite format 3\x00") || filepath.Ext(file) == ".db" && slices.Contains(head, 0)
+}
+
+func isRepository(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, ".git"))
+	return err == nil
+}
+
+// gitLists reports whether `git ls-files` lists a file at or below path that is no placeholder. answered is false outside
+// a repository, and without git.
+func gitLists(ctx context.Context, path string, skip []string, flags ...string) (listed, answered bool) {
+	dir, name := filepath.Split(path)
+	if isRepository(path) {
+		dir, name = path, "."
+	}
+	args := slices.Concat([]string{"-C", dir, "-c", "core.fsmonitor=false", "ls-files", "-z"}, flags, []string{"--", ":(literal)" + name})
+	for _, below := range skip {
+		args = append(args, ":(literal,exclude)"+name+"/"+below)
+	}
+	out, err := exec.CommandContext(ctx, "git", args...).Output()
+	for file := range strings.SplitSeq(string(out), "\x00") {
+		if file != "" && (file == name || !placeholder.MatchString(filepath.Base(file))) {
+			return true, true
+		}
+	}
+	return false, err == nil
+}

@@ -1,0 +1,105 @@
+package stack
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	apiversions "github.com/moby/moby/client/pkg/versions"
+
+	"github.com/skep-dev/skep/internal/client/stack/bundle"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// swarmFacts is what a deploy reads of the swarm before it translates a project and builds its images.
+type swarmFacts struct {
+	translate.Facts
+	state     *State
+	clusterID string
+	self      string // id of the manager that the client talks to
+}
+
+func readFacts(ctx context.Context, docker command.Cli, call Call, want *compose.Stack) (*swarmFacts, error) {
+	api := docker.Client()
+	info, err := api.Info(ctx, client.InfoOptions{})
+	if err != nil {
+		return nil, err
+	}
+	f := &swarmFacts{self: info.Info.Swarm.NodeID}
+	if f.clusterID, err = clusterID(ctx, api, info.Info.Swarm); err != nil {
+		return nil, err
+	}
+	if f.state, err = read(ctx, api, want.Name); err != nil {
+		return nil, err
+	}
+	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	inspected, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
+	if err != nil {
+		return nil, err
+	}
+	f.Services, f.Nodes, f.Limited = f.state.Services, nodes.Items, inspected.Swarm.JoinTokens.Worker == "" // only admins see tokens
+	f.KeepData = labels.Parse(inspected.Swarm.Spec.Labels).KeepData
+	for _, r := range f.state.Revisions {
+		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.mark() == labels.OutcomeFailed
+	}
+	if f.Legacy = slices.ContainsFunc(f.Nodes, legacyManager); f.Legacy || len(want.Paths) == 0 {
+		return f, nil
+	}
+	var paths []string
+	for _, p := range want.Paths {
+		if source := filepath.ToSlash(p.Source); path.IsAbs(source) && !f.Limited { // a path with a drive is on no node
+			paths = append(paths, source)
+		}
+	}
+	for _, s := range f.Services {
+		for _, m := range cluster.MountsOf(&s.Spec) {
+			if m.Type == mount.TypeBind && path.IsAbs(m.Source) && !f.Limited {
+				paths = append(paths, path.Clean(m.Source))
+			}
+		}
+	}
+	slices.Sort(paths)
+	if f.NodesWith, err = bundle.NodesWith(ctx, api, slices.Compact(paths)); err != nil {
+		return nil, err
+	}
+	f.Unasked = f.NodesWith[""]
+	f.Volumes, err = nodeVolumes(ctx, docker, call)
+	return f, err
+}
+
+// legacyManager reports whether a node is a manager with skep 1.1 or older, or with Docker, whose versions begin at 17.
+func legacyManager(n swarm.Node) bool {
+	v := n.Description.Engine.EngineVersion
+	return n.ManagerStatus != nil && n.Status.State == swarm.NodeStateReady && v != "" &&
+		(apiversions.LessThan(v, "1.2") || apiversions.GreaterThanOrEqualTo(v, "17"))
+}
+
+// maxVolumeList is the size of the list of all nodes' volumes that is read at most.
+const maxVolumeList = 64 << 20
+
+// nodeVolumes returns the volumes of all nodes.
+func nodeVolumes(ctx context.Context, docker command.Cli, call Call) (volumes []cluster.NodeVolume, err error) {
+	answer, err := call(ctx, docker, "GET", "/skep/volumes", nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer answer.Close()
+	if err := json.NewDecoder(io.LimitReader(answer, maxVolumeList)).Decode(&volumes); err != nil {
+		return nil, fmt.Errorf("the volumes of the nodes: %w", err)
+	}
+	return volumes, nil
+}

@@ -1,0 +1,219 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/command/formatter"
+	flagshelp "github.com/docker/cli/cli/flags"
+	"github.com/docker/go-units"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+func historyCommand(docker command.Cli) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use: "history [OPTIONS] STACK", Short: "List the revisions of a stack", Args: dockercli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkName(args[0]); err != nil {
+				return err
+			}
+			all, err := Client{API: docker.Client()}.Revisions(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			return writeHistory(docker, all, format)
+		},
+	}
+	cmd.Flags().StringVar(&format, "format", "", flagshelp.FormatHelp)
+	return cmd
+}
+
+const (
+	historyTable formatter.Format = "table {{.Revision}}\t{{.Deployed}}\t{{.Services}}\t{{.Changes}}"
+	commitsTable formatter.Format = "table {{.Revision}}\t{{.Deployed}}\t{{.Services}}\t{{.Commit}}\t{{.Changes}}"
+)
+
+func writeHistory(docker command.Cli, all []Revision, format string) error {
+	f := formatter.Format(format)
+	if f == "" || f == formatter.TableFormatKey {
+		f = historyTable
+		if slices.ContainsFunc(all, func(r Revision) bool { return r.Commit != "" }) {
+			f = commitsTable
+		}
+		if slices.ContainsFunc(all, func(r Revision) bool { return r.Result() != "" }) {
+			f += "\t{{.Result}}"
+		}
+	}
+	head := &revisionLine{HeaderContext: formatter.HeaderContext{Header: formatter.SubHeaderContext{
+		"Revision": "REVISION", "Deployed": "DEPLOYED", "Services": "SERVICES", "Commit": "COMMIT", "Changes": "CHANGES", "Result": "RESULT",
+	}}}
+	out := formatter.Context{Output: docker.Out(), Format: f}
+	return out.Write(head, func(line func(formatter.SubContext) error) error {
+		for _, r := range all {
+			if err := line(&revisionLine{r: r}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// revisionLine has the fields of a revision for templates of --format, as methods.
+type revisionLine struct {
+	formatter.HeaderContext
+	r Revision
+}
+
+// MarshalJSON writes the line's fields.
+func (l *revisionLine) MarshalJSON() ([]byte, error) { return formatter.MarshalJSON(l) }
+
+// Revision returns the revision's number.
+func (l *revisionLine) Revision() string { return strconv.Itoa(l.r.Number) }
+
+// Deployed returns the revision's age.
+func (l *revisionLine) Deployed() string {
+	return units.HumanDuration(time.Since(l.r.Made)) + " ago"
+}
+
+// Services returns the number of services.
+func (l *revisionLine) Services() string { return strconv.Itoa(len(l.r.Stack.Services)) }
+
+// Commit returns the git commit of the source that was built.
+func (l *revisionLine) Commit() string { return l.r.Commit }
+
+// Changes returns the description of the changes.
+func (l *revisionLine) Changes() string { return l.r.Summary() }
+
+// Result returns why the deploy failed, or what its watch found.
+func (l *revisionLine) Result() string { return l.r.Result() }
+
+func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
+	var run runFlags
+	var ownRights bool
+	cmd := &cobra.Command{
+		Use: "rollback [OPTIONS] STACK [REVISION]", Short: "Roll back a stack to an earlier revision",
+		Long: "Roll back a stack to an earlier revision. The default is the newest revision before the\n" +
+			"last one, skipping those that failed, are unfinished or equal the last one.\n\n" +
+			"Later revisions stay in the history. The exit codes are those of 'skep stack deploy'.",
+		Args: dockercli.RequiresRangeArgs(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkName(args[0]); err != nil {
+				return err
+			}
+			number := 0
+			if len(args) == 2 {
+				n, err := strconv.Atoi(args[1])
+				if err != nil || n < 1 {
+					return errs.Invalidf("invalid revision: %q: 'skep stack history %s' lists them by number", args[1], args[0])
+				}
+				number = n
+			}
+			return run.carryOut(cmd.Context(), docker, func(ctx context.Context) (*Plan, *State, error) {
+				plan, have, err := planRevision(ctx, docker.Client(), args[0], number, false)
+				if err != nil {
+					return nil, nil, err
+				}
+				if !ownRights {
+					plan.limitTo(plan.from)
+				} else if plan.from != "" {
+					plan.distrust(have)
+				}
+				return plan, have, plan.check(ctx, docker, call, have)
+			})
+		},
+	}
+	run.add(cmd.Flags())
+	cmd.Flags().BoolVar(&ownRights, "own-rights", false, "Apply a limited client's revision with your rights instead of its own; check it with --dry-run first")
+	return cmd
+}
+
+// planRevision plans the return to the revision with a number. If number is 0 and newest is set, it takes the newest
+// revision. If number is 0 and newest is not set, it takes the last one that differs from the newest and has neither
+// failed nor is unfinished.
+func planRevision(ctx context.Context, api client.APIClient, stack string, number int, newest bool) (*Plan, *State, error) {
+	have, err := read(ctx, api, stack)
+	if err != nil {
+		return nil, nil, err
+	}
+	have.readDeploys(ctx, api, stack)
+	r, err := have.revision(stack, number, newest)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := checkExternal(ctx, api, r.Stack); err != nil {
+		return nil, nil, err
+	}
+	plan := have.planReturn(r)
+	for _, s := range plan.Steps {
+		switch {
+		case s.Verb == Create && (s.Kind == KindSecret || s.Kind == KindConfig):
+			return nil, nil, errs.NotFoundf("revision %d needs the %s %s, which has been removed: deploy its Compose files again", r.Number, s.Kind, s.Name)
+		case s.Revision != nil:
+			s.Revision.Note = "back to " + strconv.Itoa(r.Number)
+		}
+	}
+	plan.keepSource(r.File, r.Texts, r.Commit)
+	if r.Author != "" {
+		plan.from = r.ID
+	}
+	return plan, have, cmp.Or(plan.checkPossible(), plan.checkUploads(ctx, api))
+}
+
+// planReturn plans the return to a revision. It removes the services that have come since, but not those of other files
+// that ran beside the revision.
+func (s *State) planReturn(r *Revision) *Plan {
+	return newPlan(r.Stack, s, true, r.Made)
+}
+
+// rollbackTarget returns the index of the newest revision that served and differs from the last one. If there is none, it
+// takes one that was superseded without a sign of failure. Otherwise it returns -1.
+func (s *State) rollbackTarget() int {
+	unproven := -1
+	for i, r := range slices.Backward(s.Revisions) {
+		switch {
+		case s.deployed(r.Stack):
+		case r.mark() == "":
+			return i
+		case r.mark() == string(unfinished) && r.Deploy.Outcome == cluster.OutcomeSuperseded && r.Deploy.Reason == "":
+			unproven = max(unproven, i)
+		}
+	}
+	if slices.ContainsFunc(s.Revisions, func(r Revision) bool { return r.Deploy.RolledBackTo != 0 }) { // that undid the superseded ones too
+		return -1
+	}
+	return unproven
+}
+
+// revision returns the revision that number and newest select; see planRevision.
+func (s *State) revision(stack string, number int, newest bool) (*Revision, error) {
+	if err := s.checkHistory(stack); err != nil {
+		return nil, err
+	}
+	at := slices.IndexFunc(s.Revisions, func(r Revision) bool { return r.Number == number })
+	if number == 0 && newest {
+		at = len(s.Revisions) - 1
+	} else if number == 0 {
+		at = s.rollbackTarget()
+	}
+	switch {
+	case at >= 0:
+		return &s.Revisions[at], nil
+	case number == 0 && len(s.Revisions) == 1:
+		return nil, errs.NotFoundf("stack %s has one revision only: there is none before it", stack)
+	case number == 0 && len(s.Revisions) > 1:
+		return nil, errs.NotFoundf("all earlier revisions of stack %s have failed, are unfinished or equal the last: name one to deploy it anyway", stack)
+	case number == 0:
+		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
+	}
+	return nil, errs.NotFoundf("stack %s has no revision %d: 'skep stack history %s' lists them", stack, number, stack)
+}

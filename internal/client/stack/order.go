@@ -1,0 +1,104 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// A deploy writes each service as soon as those that it depends on are ready. One that waits holds back no other, since
+// the service that it waits for may need that other one.
+
+// dependencyInterval is shorter than pollInterval, because the delays add up along a chain of dependencies.
+const dependencyInterval = 100 * time.Millisecond
+
+func (s Step) writesService() bool {
+	return s.Kind == KindService && (s.Verb == Create || s.Verb == Update)
+}
+
+// precedes reports whether s must be carried out before a later step: that one depends on it, or may take a port, an
+// address or a host name that s gives up.
+func (s Step) precedes(later Step) bool {
+	return s.writesService() && (slices.ContainsFunc(later.Service.After, func(a compose.After) bool { return a.Service == s.Service.Name }) ||
+		slices.ContainsFunc(s.Changes, func(c Change) bool {
+			return c.From != "none" && (strings.HasPrefix(c.Field, "ports.") || strings.HasPrefix(c.Field, "deploy.labels."))
+		}) && (later.takesName || later.Service.Spec.Labels[labels.IP] != "" ||
+			later.Service.Spec.EndpointSpec != nil && len(later.Service.Spec.EndpointSpec.Ports) > 0))
+}
+
+// awaitNext waits until one of the remaining steps, of which the first writes a service, can be carried out. It returns
+// its index.
+func (w *watcher) awaitNext(ctx context.Context, steps []Step, progress *progress) (next int, err error) {
+	err = poll.Until(ctx, dependencyInterval, func() (bool, error) {
+		var awaited []string
+		fresh := false
+		for i, s := range steps {
+			if !s.writesService() || slices.ContainsFunc(steps[:i], func(earlier Step) bool { return earlier.precedes(s) }) {
+				continue
+			}
+			if len(s.Service.After) > 0 && !fresh {
+				if err := w.refresh(ctx); err != nil {
+					return false, err
+				}
+				fresh = true
+			}
+			missing, err := w.missingDependencies(ctx, s.Service)
+			if err != nil || len(missing) == 0 {
+				next = i
+				return true, err
+			}
+			awaited = append(awaited, missing...)
+		}
+		slices.Sort(awaited)
+		progress.show(w, slices.Compact(awaited))
+		return false, nil
+	})
+	return next, err
+}
+
+// missingDependencies returns the services that s still waits for, or an error if one that it needs has failed.
+func (w *watcher) missingDependencies(ctx context.Context, s *compose.Service) (names []string, _ error) {
+	for _, a := range s.After {
+		name := compose.ServiceName(w.stack, a.Service)
+		if w.satisfies(name, a) {
+			continue
+		}
+		if err := w.failure(ctx, name); err == nil {
+			names = append(names, name)
+		} else if !a.Optional {
+			return nil, fmt.Errorf("service %s waits for %s (depends_on): %w", s.Spec.Name, a.Service, err)
+		}
+	}
+	return names, nil
+}
+
+// satisfies reports whether a service meets the condition of a dependency on it.
+func (w *watcher) satisfies(name string, a compose.After) bool {
+	st := w.State[name]
+	// A new service that has started and crashed may need its dependent, as a proxy needs the name of its upstream.
+	crashedFirst := w.Was[name] == nil && st.FailedTask != nil && st.FailedTask.Status.State == swarm.TaskStateFailed && !st.Job
+	switch {
+	case a.Completed:
+		return st.Serves() && st.Wanted > 0
+	case !a.Healthy && st.Wanted > 0 && (st.Started >= st.Wanted || crashedFirst):
+		return true
+	}
+	// Without a health check, a service counts as healthy if it keeps running for a while.
+	return w.Ready(name, !hasHealthCheck(serviceNamed(w.current, name)))
+}
+
+func hasHealthCheck(s *swarm.Service) bool {
+	if s == nil || s.Spec.TaskTemplate.ContainerSpec == nil {
+		return false
+	}
+	h := s.Spec.TaskTemplate.ContainerSpec.Healthcheck
+	return h != nil && len(h.Test) > 0 && h.Test[0] != "NONE"
+}

@@ -1,0 +1,492 @@
+package stack
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// Verb is the action of a step.
+type Verb string
+
+// The verbs of a plan.
+const (
+	Create Verb = "create"
+	Update Verb = "update"
+	Remove Verb = "remove"
+	Keep   Verb = "keep"
+)
+
+// Kind is the kind of object that a step changes.
+type Kind string
+
+// The kinds of objects in a stack, in the order of their creation.
+const (
+	KindNetwork  Kind = "network"
+	KindSecret   Kind = "secret"
+	KindConfig   Kind = "config"
+	KindService  Kind = "service"
+	KindRevision Kind = "revision"
+)
+
+// Step is an action on one object, with all that it needs.
+type Step struct {
+	Verb    Verb
+	Kind    Kind
+	Name    string
+	Changes []Change // of an update
+	Why     string   // explains an action that the changes do not explain
+	Warning string   // a difference between the files and the result
+
+	ID       string
+	Version  swarm.Version
+	Network  *network.CreateRequest
+	Payload  *compose.Payload
+	Service  *compose.Service
+	Revision *Revision
+
+	claimed   bool // the service has claims (see claims), so managers check it even if it is unchanged
+	takesName bool // see takesHostName
+}
+
+// warn adds warnings to the step.
+func (s *Step) warn(warnings ...string) {
+	for _, w := range warnings {
+		s.Warning = strings.TrimPrefix(s.Warning+"; "+w, "; ")
+	}
+}
+
+// Plan has the steps that change the swarm to the wanted stack, in their order.
+type Plan struct {
+	Stack *compose.Stack
+	Steps []Step
+
+	revision        string   // name of the config that stores Stack
+	from            string   // id of the revision that it goes back to, if a limited client has written that
+	limit           string   // see limitTo
+	digestsResolved bool     // registries were asked for the digests of changed images
+	missingVolumes  []string // the external volumes that no node has, each with its service
+	handover        bool     // a host name moves between services, and managers have found that none is shared in the end
+	uploads         []upload // the files that Stack mounts
+	watched         bool     // the managers roll the deployment back if it fails; see labels.UpdateWatch
+	resumed         bool     // an earlier try of the same deployment may have made changes
+}
+
+// Changes reports whether the plan changes the stack. A new revision does not count.
+func (p *Plan) Changes() bool {
+	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Verb != Keep && s.Kind != KindRevision })
+}
+
+// equal reports whether both plans have the same steps.
+func (p *Plan) equal(other *Plan) bool {
+	return slices.EqualFunc(p.Steps, other.Steps, func(a, b Step) bool {
+		return a.Verb == b.Verb && a.Name == b.Name && a.Kind == b.Kind && a.ID == b.ID && slices.Equal(a.Changes, b.Changes)
+	})
+}
+
+// maxRevisions is the number of revisions that are kept for a stack.
+const maxRevisions = 10
+
+// NewPlan compares the wanted stack with the present one. If prune is set, it removes services and
+// networks that are no longer in the stack. It sends no requests. After a plan is applied, the next
+// one is empty.
+func NewPlan(want *compose.Stack, have *State, prune bool) *Plan {
+	return newPlan(want, have, prune, time.Time{})
+}
+
+// newPlan is like NewPlan, but does not prune the services that were created before keepBefore.
+func newPlan(want *compose.Stack, have *State, prune bool, keepBefore time.Time) *Plan {
+	p := &Plan{Stack: want}
+	p.networks(have)
+	p.payloads(KindSecret, want.Secrets, have.Secrets)
+	p.payloads(KindConfig, want.Configs, have.Configs)
+	firstServiceStep := len(p.Steps)
+	after := append(p.services(have, prune, keepBefore), have.oneOffs...)
+	p.watched = keepBefore.IsZero() && // a rollback is not rolled back
+		slices.ContainsFunc(want.Services, func(s compose.Service) bool { return s.Spec.Labels[labels.UpdateWatch] != "" })
+	if p.watched { // pruned services may come back
+		for _, s := range have.Services {
+			after = append(after, s.Spec)
+		}
+	}
+	if prune {
+		p.pruneNetworks(have, after)
+	}
+	history := p.revisions(have, firstServiceStep)
+	p.removeUnused(KindSecret, have.Secrets, after, history)
+	p.removeUnused(KindConfig, have.Configs, after, history)
+	return p
+}
+
+func (p *Plan) add(s Step) { p.Steps = append(p.Steps, s) }
+
+func (p *Plan) networks(have *State) {
+	for i := range p.Stack.Networks {
+		want := &p.Stack.Networks[i]
+		at := slices.IndexFunc(have.Networks, func(n network.Summary) bool { return n.Name == want.Name })
+		if at < 0 {
+			p.add(Step{Verb: Create, Kind: KindNetwork, Name: want.Name, Network: want})
+			continue
+		}
+		s := Step{Verb: Keep, Kind: KindNetwork, Name: want.Name}
+		if other := differences(want, have.Networks[at]); len(other) > 0 {
+			s.Warning = "stays as it is: a network cannot be changed, and the file differs in " + strings.Join(other, ", ")
+		}
+		p.add(s)
+	}
+}
+
+// differences returns the settings of a network that differ from the wanted ones.
+func differences(want *network.CreateRequest, have network.Summary) (out []string) {
+	_, wantEncrypted := want.Options["encrypted"]
+	_, isEncrypted := have.Options["encrypted"]
+	for name, differs := range map[string]bool{
+		"driver": want.Driver != have.Driver, "internal": want.Internal != have.Internal, "attachable": want.Attachable != have.Attachable,
+		"its encryption": wantEncrypted != isEncrypted,
+	} {
+		if differs {
+			out = append(out, name)
+		}
+	}
+	for _, key := range slices.Concat(slices.Collect(maps.Keys(want.Options)), slices.Collect(maps.Keys(have.Options))) {
+		state := strings.HasPrefix(key, "skep.") || key == "com.docker.network.driver.overlay.vxlanid_list" // set by the daemon
+		if !state && key != "encrypted" && want.Options[key] != have.Options[key] {
+			out = append(out, "its option "+key)
+		}
+	}
+	if want.IPAM != nil {
+		for _, c := range want.IPAM.Config {
+			if !slices.ContainsFunc(have.IPAM.Config, func(h network.IPAMConfig) bool { return fits(h.Subnet, c.Subnet) }) {
+				out = append(out, "its subnet "+c.Subnet.String())
+			}
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// fits reports whether a network has the wanted subnet. An unspecified address matches any subnet
+// of that size: 0.0.0.0/24, for example.
+func fits(subnet, want netip.Prefix) bool {
+	if want.Addr().IsUnspecified() {
+		return subnet.Addr().Is6() == want.Addr().Is6() && (want.Bits() == 0 || subnet.Bits() == want.Bits())
+	}
+	return !want.IsValid() || subnet == want
+}
+
+// payloads plans secrets or configs. Their names depend on their content, so existing ones have the
+// right content.
+func (p *Plan) payloads(kind Kind, want []compose.Payload, have []Payload) {
+	for i := range want {
+		w := &want[i]
+		at := slices.IndexFunc(have, func(h Payload) bool { return h.Name == w.Name })
+		if at < 0 {
+			p.add(Step{Verb: Create, Kind: kind, Name: w.Name, Payload: w})
+			continue
+		}
+		h := have[at]
+		current := maps.Clone(h.Labels)
+		dropClaims(current, w.Labels, h.claims, "")
+		if c := changes(current, w.Labels); slices.ContainsFunc(c, func(c Change) bool { return c.Field != labelSum }) {
+			p.add(Step{Verb: Update, Kind: kind, Name: w.Name, Changes: c, Payload: w, ID: h.ID, Version: h.Version})
+			continue
+		}
+		p.add(Step{Verb: Keep, Kind: kind, Name: w.Name})
+	}
+}
+
+// labelsWithSum returns the labels of a secret or config, including the checksum of its content.
+func labelsWithSum(p *compose.Payload) map[string]string {
+	out := map[string]string{} // a stored revision may have no labels
+	maps.Copy(out, p.Labels)
+	out[labelSum] = p.Sum
+	return out
+}
+
+// withLabel returns a copy of a service with a label that files do not have.
+func withLabel(s *compose.Service, name, value string) *compose.Service {
+	out := *s
+	out.Spec.Labels = maps.Clone(s.Spec.Labels)
+	out.Spec.Labels[name] = value
+	return &out
+}
+
+// services plans the services. It returns the specs that the swarm has afterwards, including
+// previous specs, to which a service can be rolled back.
+func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []swarm.ServiceSpec) {
+	after = p.unlisted(have, prune, keepBefore)
+	changed := map[string]bool{} // by their names in the file
+	for i := range p.Stack.Services {
+		want, warning := keepVolumes(&p.Stack.Services[i], have)
+		after = append(after, want.Spec)
+		at := slices.IndexFunc(have.Services, func(s swarm.Service) bool { return s.Spec.Name == want.Spec.Name })
+		if at < 0 {
+			changed[want.Name] = true
+			p.add(Step{Verb: Create, Kind: KindService, Name: want.Spec.Name, Service: want, Warning: warning, takesName: takesHostName(&want.Spec, have)})
+			continue
+		}
+		h := have.Services[at]
+		if p := h.Spec.Labels[labels.SchedulePaused]; p != "" && want.Spec.Labels[labels.Schedule] != "" && want.Spec.Labels[labels.SchedulePaused] == "" {
+			want = withLabel(want, labels.SchedulePaused, p) // a paused schedule stays paused until `skep job resume`
+		}
+		if labels.Parse(h.Spec.Labels).Middlewares.Private() && want.Spec.Labels[labels.Middlewares] == "" {
+			want = withLabel(want, labels.Middlewares, h.Spec.Labels[labels.Middlewares]) // keep the private group, which a manager has set
+		}
+		s := Step{Verb: Keep, Kind: KindService, Name: want.Spec.Name, ID: h.ID, Version: h.Version, Service: want, Warning: warning}
+		s.warn(labels.SwitchedOff(h.Spec.Labels, want.Spec.Labels)...)
+		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
+		current, file := without(fields(h.Spec, have.NetworkNames), "force_update"), fields(want.Spec, have.NetworkNames)
+		// The number of replicas is not compared if the swarm sets it: with autoscaling, with a schedule of
+		// swarm-cronjob, or with a schedule of skep if the file has 0 replicas.
+		if has := func(label string) bool { return h.Spec.Labels[label] != "" && want.Spec.Labels[label] != "" }; has(labels.Scale) ||
+			has("swarm.cronjob.schedule") || has(labels.Schedule) && file["replicas"] == "0" {
+			delete(current, "replicas")
+			delete(file, "replicas")
+		}
+		s.claimed = dropClaims(current, file, claims(h.Spec.Labels), "deploy.labels.", "labels.")
+		s.Changes = changes(current, file)
+		if on := restartsWith(want, changed); on != "" && len(s.Changes) == 0 {
+			force++
+			s.Verb, s.Why = Update, "restarts with "+on
+		} else if have.FailedJobs[h.ID] && len(s.Changes) == 0 {
+			force++
+			s.Verb, s.Why = Update, "runs again: it has failed"
+		} else if have.Ended[h.ID] && !s.changesTasks() && (!want.OneShot || p.hasDependent(want.Name)) {
+			force++
+			s.Verb, s.Why = Update, "starts again: it has ended"
+		} else if u := h.UpdateStatus; u != nil && u.State == swarm.UpdateStatePaused && cluster.HookFailed(u.Message) && len(s.Changes) == 0 {
+			s.Verb, s.Why = Update, "the command of its update runs again: it has failed" // the command is a hook
+		}
+		if len(s.Changes) > 0 || s.Verb == Update {
+			s.Verb, changed[want.Name] = Update, true
+			after = append(after, h.Spec)
+			if u := h.UpdateStatus; u != nil && u.CompletedAt == nil && h.PreviousSpec != nil { // it may stay the target of a rollback
+				after = append(after, *h.PreviousSpec)
+			}
+			next := *want
+			next.Spec.TaskTemplate.ForceUpdate = force
+			s.Service, s.takesName = &next, takesHostName(&next.Spec, have)
+		} else if h.PreviousSpec != nil {
+			after = append(after, *h.PreviousSpec)
+		}
+		p.add(s)
+	}
+	p.rerunAwaited(have)
+	return after
+}
+
+// changesTasks reports whether a step creates a service, or changes more of one than its labels and its number of replicas.
+func (s Step) changesTasks() bool {
+	return s.Verb == Create || slices.ContainsFunc(s.Changes, func(c Change) bool {
+		return c.Field != "replicas" && !strings.HasPrefix(c.Field, "deploy.labels.")
+	})
+}
+
+// hasDependent reports whether another service of the stack depends on the named one.
+func (p *Plan) hasDependent(name string) bool {
+	return slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {
+		return slices.ContainsFunc(s.After, func(a compose.After) bool { return a.Service == name })
+	})
+}
+
+// rerunAwaited runs an unchanged job again if a service that waits for its completion changes, or is such a job too.
+func (p *Plan) rerunAwaited(have *State) {
+	awaitedBy := map[string]string{}
+	for i, s := range slices.Backward(p.Steps) { // dependents first
+		if s.Service == nil {
+			continue
+		}
+		if by := awaitedBy[s.Service.Name]; by != "" && s.Verb == Keep && !readiness.Scheduled(&s.Service.Spec) {
+			s.Verb, s.Why, s.Service = Update, "runs again before "+by, new(*s.Service)
+			s.Service.Spec.TaskTemplate.ForceUpdate = serviceNamed(have, s.Name).Spec.TaskTemplate.ForceUpdate + 1
+			p.Steps[i] = s
+		} else if !s.changesTasks() || s.Verb == Create && have.deployed(p.Stack) { // an interrupted first deploy has run the job
+			continue
+		}
+		for _, a := range s.Service.After {
+			if a.Completed {
+				awaitedBy[a.Service] = s.Service.Name
+			}
+		}
+	}
+}
+
+// unlisted plans services that are not in the files. This comes first, because new services may use
+// their ports. It returns the present and previous specs of those that stay.
+func (p *Plan) unlisted(have *State, prune bool, keepBefore time.Time) (after []swarm.ServiceSpec) {
+	for _, h := range have.Services {
+		switch {
+		case slices.ContainsFunc(p.Stack.Services, func(w compose.Service) bool { return w.Spec.Name == h.Spec.Name }):
+			continue
+		case prune && !h.CreatedAt.Before(keepBefore):
+			p.add(Step{Verb: Remove, Kind: KindService, Name: h.Spec.Name, ID: h.ID})
+			continue
+		}
+		after = append(after, h.Spec)
+		if h.PreviousSpec != nil {
+			after = append(after, *h.PreviousSpec)
+		}
+		reason := "is in none of the files: --prune removes it"
+		if prune {
+			reason = "is not in that revision, but ran beside it"
+		}
+		p.add(Step{Verb: Keep, Kind: KindService, Name: h.Spec.Name, Why: reason})
+	}
+	return after
+}
+
+func without(f map[string]string, key string) map[string]string {
+	delete(f, key)
+	return f
+}
+
+// restartsWith returns the name of a changed service with which s must be restarted, or "".
+func restartsWith(s *compose.Service, changed map[string]bool) string {
+	for _, a := range s.After {
+		if a.Restart && changed[a.Service] {
+			return a.Service
+		}
+	}
+	return ""
+}
+
+func (p *Plan) pruneNetworks(have *State, after []swarm.ServiceSpec) {
+	for _, n := range have.Networks {
+		wanted := slices.ContainsFunc(p.Stack.Networks, func(w network.CreateRequest) bool { return w.Name == n.Name }) ||
+			slices.ContainsFunc(after, func(s swarm.ServiceSpec) bool {
+				return slices.ContainsFunc(s.TaskTemplate.Networks, func(a swarm.NetworkAttachmentConfig) bool { return a.Target == n.ID || a.Target == n.Name })
+			})
+		if !wanted {
+			p.add(Step{Verb: Remove, Kind: KindNetwork, Name: n.Name, ID: n.ID})
+		}
+	}
+}
+
+// revisions adds a revision if the stack has changed, removes the oldest ones and returns those
+// that stay. The revision is created before services change, so that users can also roll back from
+// one that does not start.
+func (p *Plan) revisions(have *State, firstServiceStep int) (history []*compose.Stack) {
+	old, next := have.Revisions, 1
+	if n := len(old); n > 0 {
+		next = old[n-1].Number + 1
+	}
+	if !have.deployed(p.Stack) {
+		r := &Revision{Number: next, Note: p.note(), Stack: p.Stack}
+		if len(old) > 0 {
+			r.labels = sharedLabels(old[len(old)-1], p.Stack)
+		}
+		p.Steps = slices.Insert(p.Steps, firstServiceStep, Step{Verb: Create, Kind: KindRevision, Name: cluster.RevisionName(p.Stack.Name, next), Revision: r})
+		history, p.revision = append(history, p.Stack), cluster.RevisionName(p.Stack.Name, next)
+	} else {
+		p.revision = cluster.RevisionName(p.Stack.Name, next-1)
+	}
+	excess, lastGood := len(old)+len(history)-maxRevisions, -1
+	for i, r := range old {
+		if r.mark() == "" {
+			lastGood = i
+		}
+	}
+	for i, r := range old {
+		if excess <= 0 || i == lastGood { // it outlasts any number of failures
+			history = append(history, r.Stack)
+			continue
+		}
+		excess--
+		p.add(Step{Verb: Remove, Kind: KindRevision, Name: cluster.RevisionName(p.Stack.Name, r.Number), ID: r.ID, Why: "the oldest"})
+	}
+	return history
+}
+
+// keepSource adds the Compose files and the git commit to the new revision, if there is one.
+func (p *Plan) keepSource(file string, texts []compose.Text, commit string) {
+	if len(texts) == 1 && texts[0].Content == file {
+		texts = nil
+	}
+	for _, s := range p.Steps {
+		if s.Revision != nil {
+			s.Revision.File, s.Revision.Texts, s.Revision.Commit = file, texts, commit
+		}
+	}
+}
+
+func equalStacks(a, b *compose.Stack) bool {
+	x, errA := json.Marshal(a)
+	y, errB := json.Marshal(b)
+	return errA == nil && errB == nil && bytes.Equal(x, y)
+}
+
+const maxNoted = 4 // fields of a service that a note lists
+
+// note describes the changes in one line.
+func (p *Plan) note() string {
+	var words []string
+	for _, s := range p.Steps {
+		name := strings.TrimPrefix(s.Name, p.Stack.Name+"_")
+		switch {
+		case s.Kind != KindService || s.Verb == Keep:
+		case s.Verb == Update:
+			var f []string
+			for _, c := range s.Changes {
+				f = append(f, c.Field)
+			}
+			if omitted := len(f) - maxNoted; omitted > 1 {
+				f = append(f[:maxNoted], fmt.Sprintf("%d more", omitted))
+			}
+			words = append(words, name+": "+cmp.Or(strings.Join(f, ", "), s.Why))
+		case s.Verb == Create:
+			words = append(words, name+" is new")
+		case s.Verb == Remove:
+			words = append(words, name+" removed")
+		}
+	}
+	return strings.Join(words, "; ")
+}
+
+// removeUnused removes old versions of secrets or configs that no service, previous spec or
+// revision uses. It leaves those without the checksum label, which a deploy of skep has not written.
+func (p *Plan) removeUnused(kind Kind, have []Payload, after []swarm.ServiceSpec, history []*compose.Stack) {
+	needed := map[string]bool{}
+	for _, s := range after {
+		addReferences(s, needed)
+	}
+	for _, stack := range append(history, p.Stack) {
+		for _, s := range stack.Services { // stack.Secrets and stack.Configs lack the external ones
+			addReferences(s.Spec, needed)
+		}
+		for _, list := range [][]compose.Payload{stack.Secrets, stack.Configs} {
+			for _, w := range list {
+				needed[w.Name] = true
+			}
+		}
+	}
+	for _, h := range have {
+		if h.Labels[labelSum] != "" && !needed[h.Name] {
+			p.add(Step{Verb: Remove, Kind: kind, Name: h.Name, ID: h.ID, Why: "an old version that nothing uses"})
+		}
+	}
+}
+
+func addReferences(s swarm.ServiceSpec, needed map[string]bool) {
+	if c := s.TaskTemplate.ContainerSpec; c != nil {
+		for _, ref := range c.Secrets {
+			needed[ref.SecretName] = true
+		}
+		for _, ref := range c.Configs {
+			needed[ref.ConfigName] = true
+		}
+	}
+}

@@ -1,0 +1,164 @@
+package stack
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+func removeCommand(docker command.Cli) *cobra.Command {
+	var detach, volumes, yes bool
+	cmd := &cobra.Command{
+		Use: "rm [OPTIONS] STACK [STACK...]", Aliases: []string{"remove", "down"}, Short: "Remove one or more stacks",
+		Args: dockercli.RequiresMinArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			for _, name := range args {
+				if err := checkName(name); err != nil {
+					return err
+				}
+			}
+			if volumes {
+				return removeWithVolumes(cmd.Context(), docker, args, detach, yes)
+			}
+			var errs []error
+			for _, name := range args {
+				errs = append(errs, removeStack(cmd.Context(), docker, name, detach))
+			}
+			return errors.Join(errs...)
+		},
+	}
+	cmd.Flags().BoolVarP(&detach, "detach", "d", true, "Do not wait for stack removal")
+	cmd.Flags().BoolVarP(&volumes, "volumes", "v", false, "Also remove the volumes of the stack on all nodes, after listing them and asking")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
+	return cmd
+}
+
+// removeStack removes all objects of a stack: services first, because they use the others.
+func removeStack(ctx context.Context, docker command.Cli, name string, detach bool) error {
+	api := docker.Client()
+	have, err := read(ctx, api, name)
+	if err != nil {
+		return err
+	}
+	if have.empty() {
+		fmt.Fprintln(docker.Err(), "Nothing found in stack:", name)
+		return nil
+	}
+	if err := checkRemoval(ctx, api, have); err != nil {
+		return err
+	}
+	var failed bool
+	for _, s := range removal(have) {
+		a := applier{api: api, out: docker.Out(), err: docker.Err()}
+		if err := a.remove(ctx, s); err != nil {
+			failed = true
+			fmt.Fprintln(docker.Err(), err)
+		}
+	}
+	if failed {
+		return errors.New("failed to remove some resources from stack: " + name)
+	}
+	if detach {
+		return nil
+	}
+	return awaitStopped(ctx, api, have)
+}
+
+// attachedContainer names the container and its node if err says that a container outside of services uses a
+// network. Otherwise it returns "".
+func attachedContainer(ctx context.Context, api client.APIClient, err error) string {
+	_, id, found := strings.Cut(err.Error(), "is in use by task ")
+	if !found {
+		return ""
+	}
+	r, err := api.TaskInspect(ctx, id, client.TaskInspectOptions{})
+	if err != nil || r.Task.Spec.NetworkAttachmentSpec == nil {
+		return ""
+	}
+	id, node := r.Task.Spec.NetworkAttachmentSpec.ContainerID, r.Task.NodeID
+	name := id[:min(len(id), 12)]
+	if c, err := api.ContainerInspect(ctx, id, client.ContainerInspectOptions{}); err == nil { // only its node knows the name
+		name = strings.TrimPrefix(c.Container.Name, "/")
+	}
+	if n, err := api.NodeInspect(ctx, node, client.NodeInspectOptions{}); err == nil {
+		node = cmp.Or(n.Node.Description.Hostname, node)
+	}
+	return sanitize.Text(fmt.Sprintf(": that is the container %s on node %s; remove or disconnect it", name, node))
+}
+
+// checkRemoval returns an error if the client may not remove one of the services, so that the others and the history stay too.
+func checkRemoval(ctx context.Context, api client.APIClient, have *State) error {
+	var p cluster.Proposal
+	for _, s := range have.Services {
+		p.Removed = append(p.Removed, s.ID)
+	}
+	body, err := json.Marshal(p)
+	if err != nil {
+		return err
+	}
+	answer, err := rawapi.Do(ctx, api, "POST", "/swarm/check", nil, bytes.NewReader(body))
+	if err == nil {
+		return answer.Close()
+	}
+	if errdefs.IsPermissionDenied(err) {
+		return err
+	}
+	return nil // Docker has no such route, and the removal reports other errors itself
+}
+
+func removal(have *State) (steps []Step) {
+	slices.SortFunc(have.Services, func(a, b swarm.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
+	slices.SortFunc(have.Networks, func(a, b network.Summary) int { return cmp.Compare(a.Name, b.Name) })
+	for _, s := range have.Services {
+		steps = append(steps, Step{Verb: Remove, Kind: KindService, Name: s.Spec.Name, ID: s.ID})
+	}
+	for _, p := range have.Secrets {
+		steps = append(steps, Step{Verb: Remove, Kind: KindSecret, Name: p.Name, ID: p.ID})
+	}
+	for _, p := range have.Configs {
+		steps = append(steps, Step{Verb: Remove, Kind: KindConfig, Name: p.Name, ID: p.ID})
+	}
+	for _, r := range have.Revisions {
+		steps = append(steps, Step{Verb: Remove, Kind: KindRevision, ID: r.ID})
+	}
+	for _, n := range have.Networks {
+		steps = append(steps, Step{Verb: Remove, Kind: KindNetwork, Name: n.Name, ID: n.ID})
+	}
+	return steps
+}
+
+// awaitStopped waits until the containers of removed services have stopped.
+func awaitStopped(ctx context.Context, api client.APIClient, was *State) error {
+	if len(was.Services) == 0 {
+		return nil
+	}
+	return poll.Until(ctx, 250*time.Millisecond, func() (bool, error) {
+		all, err := api.TaskList(ctx, client.TaskListOptions{})
+		if err != nil {
+			return false, err
+		}
+		return !slices.ContainsFunc(all.Items, func(t swarm.Task) bool {
+			return !readiness.Ended(t) && slices.ContainsFunc(was.Services, func(s swarm.Service) bool { return s.ID == t.ServiceID })
+		}), nil
+	})
+}

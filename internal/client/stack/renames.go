@@ -1,0 +1,95 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// checkRenames looks for the kept volumes of a service, volume or stack that the files seem to have renamed. It refuses a
+// plan that would run a service under both names, and warns of a new volume beside the unused data of a former one.
+func (p *Plan) checkRenames(ctx context.Context, docker command.Cli, call Call, have *State) error {
+	writesVolumes := func(s Step) bool {
+		return s.Kind == KindService && (s.Verb == Create || s.Verb == Update) && len(cluster.NamedVolumes(&s.Service.Spec)) > 0
+	}
+	if !slices.ContainsFunc(p.Steps, writesVolumes) {
+		return nil
+	}
+	volumes, err := nodeVolumes(ctx, docker, call)
+	if err != nil { // Docker has no such list, and the check of the plan reports other causes
+		return nil
+	}
+	for i := range p.Steps {
+		if s := &p.Steps[i]; writesVolumes(*s) {
+			if err := p.checkRenamed(s, have, volumes); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkRenamed is checkRenames for one service.
+func (p *Plan) checkRenamed(s *Step, have *State, volumes []cluster.NodeVolume) error {
+	spec := &s.Service.Spec
+	for _, m := range cluster.NamedVolumes(spec) {
+		named := slices.DeleteFunc(slices.Clone(volumes), func(v cluster.NodeVolume) bool { return v.Name != m.Source })
+		if len(named) == 0 {
+			if former := p.formerVolume(s.Name, m, have, volumes); former != "" {
+				start := "empty"
+				if len(cluster.MountedImages([]mount.Mount{m})) > 0 {
+					start = "with its seed"
+				}
+				s.warn(fmt.Sprintf("the volume %s is new and starts %s. If it should have the data of %s, run "+
+					"'skep volume rename %[3]s %[1]s'", m.Source, start, former))
+			}
+			continue
+		}
+		if s.Verb != Create || labels.Parse(spec.Labels).ShareData || !slices.ContainsFunc(named, func(v cluster.NodeVolume) bool { return v.Kept }) {
+			continue
+		}
+		for _, old := range have.Services {
+			stays := slices.ContainsFunc(p.Steps, func(x Step) bool { return x.Name == old.Spec.Name && x.Verb == Keep && x.Service == nil })
+			inFiles := slices.ContainsFunc(p.Stack.Services, func(x compose.Service) bool { return x.Spec.Name == old.Spec.Name })
+			if stays && !inFiles && writesAlike(&old.Spec, spec, m) {
+				return errs.Conflictf("service %s would write to the volume %s beside %s, which is in none of the files. If you have renamed it, "+
+					"deploy with --prune. If both can safely write there, set the label %s=true", s.Name, m.Source, old.Spec.Name, labels.ShareData)
+			}
+		}
+	}
+	return nil
+}
+
+// writesAlike reports whether old runs the image of spec, and both write to the volume of m at its path.
+func writesAlike(old, spec *swarm.ServiceSpec, m mount.Mount) bool {
+	r := old.Mode.Replicated
+	return !m.ReadOnly && r != nil && (r.Replicas == nil || *r.Replicas > 0) && cluster.ImageName(old) == cluster.ImageName(spec) &&
+		slices.ContainsFunc(cluster.NamedVolumes(old), func(x mount.Mount) bool { return x.Source == m.Source && x.Target == m.Target && !x.ReadOnly })
+}
+
+// formerVolume returns the kept volume that a service's new one probably replaces, or "": the one that the service has at
+// that path so far, or an unused one that another stack had under the same name.
+func (p *Plan) formerVolume(service string, m mount.Mount, have *State, volumes []cluster.NodeVolume) string {
+	var present []mount.Mount
+	if i := slices.IndexFunc(have.Services, func(s swarm.Service) bool { return s.Spec.Name == service }); i >= 0 {
+		present = cluster.NamedVolumes(&have.Services[i].Spec)
+	}
+	key, scoped := strings.CutPrefix(m.Source, compose.Scoped(p.Stack.Name, ""))
+	for _, v := range volumes {
+		mounted := slices.ContainsFunc(present, func(x mount.Mount) bool { return x.Source == v.Name && x.Target == m.Target })
+		if v.Kept && (mounted || scoped && v.OnDrain == "" && v.Name == compose.Scoped(v.Labels[compose.LabelStack], key)) {
+			return v.Name
+		}
+	}
+	return ""
+}

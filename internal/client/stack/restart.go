@@ -1,0 +1,138 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+const restartLong = `Restart the services of a stack
+
+Each service replaces its tasks as in an update, after those that it depends on.
+Services that have ended start again. Jobs and finished one-shot services run
+only if they are named.
+
+The exit code is 0 if the services are ready, 1 if the restart was refused, and
+2 if they were restarted but are not ready.`
+
+func restartCommand(docker command.Cli) *cobra.Command {
+	var run runFlags
+	cmd := &cobra.Command{
+		Use: "restart [OPTIONS] STACK [SERVICE...]", Short: "Restart the services of a stack", Long: restartLong,
+		Args: dockercli.RequiresMinArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkName(args[0]); err != nil {
+				return err
+			}
+			return notServing(run.restart(cmd.Context(), docker, args[0], args[1:]))
+		},
+	}
+	cmd.Flags().BoolVarP(&run.detach, "detach", "d", false, "Wait only for the services that others depend on")
+	cmd.Flags().BoolVarP(&run.quiet, "quiet", "q", false, "Suppress progress output")
+	cmd.Flags().DurationVar(&run.timeout, "timeout", readiness.DefaultTimeout, "Maximum time to wait until the services are ready; 0 for no limit")
+	return cmd
+}
+
+// restart forces an update of services. It stores no revision, and a deploy does not compare the changed field.
+func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string, named []string) error {
+	ctx, cancel := f.withTimeout(ctx)
+	defer cancel()
+	have, err := read(ctx, docker.Client(), stack)
+	if err != nil {
+		return err
+	}
+	steps, err := planRestart(have, stack, named)
+	if err != nil {
+		return err
+	}
+	w := newWatcher(docker.Client(), stack, have)
+	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
+	var names []string
+	for len(steps) > 0 {
+		i, err := w.awaitNext(ctx, steps, show)
+		if show.clear(); err != nil {
+			return err
+		}
+		name := steps[i].Name
+		fmt.Fprintln(docker.Out(), "Restarting service", name)
+		if err := UpdateService(ctx, docker.Client(), name, func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ForceUpdate++ }); err != nil {
+			return fmt.Errorf("service %s: %w", name, err)
+		}
+		names, steps = append(names, name), slices.Delete(steps, i, i+1)
+	}
+	if f.detach {
+		return nil
+	}
+	if err = w.awaitServing(ctx, names, true, show); err == nil && !f.quiet {
+		fmt.Fprintf(docker.Out(), "Stack %s: %s restarted\n", stack, english.Count(len(names), "service"))
+	}
+	return err
+}
+
+// planRestart returns steps for the named services or, without names, for all but the jobs. They have the order of the
+// last deploy, and depend only on each other.
+func planRestart(have *State, stack string, named []string) (steps []Step, err error) {
+	if len(have.Services) == 0 {
+		return nil, errs.NotFoundf("nothing found in stack: %s", stack)
+	}
+	selected := map[string]bool{}
+	for _, name := range named {
+		if scoped := compose.ServiceName(stack, name); serviceNamed(have, scoped) != nil {
+			name = scoped
+		} else if serviceNamed(have, name) == nil {
+			return nil, errs.NotFoundf("stack %s has no service %s", stack, name)
+		}
+		selected[name] = true
+	}
+	var candidates []compose.Service
+	if n := len(have.Revisions); n > 0 {
+		candidates = slices.Clone(have.Revisions[n-1].Stack.Services)
+	}
+	for _, s := range have.Services {
+		candidates = append(candidates, compose.Service{Spec: s.Spec}) // for those that the revision lacks
+		if len(named) == 0 && !compose.Job(&s.Spec) && !readiness.Scheduled(&s.Spec) && !(have.Ended[s.ID] && have.oneShot(s.Spec.Name)) {
+			selected[s.Spec.Name] = true
+		}
+	}
+	planned, passed := map[string]bool{}, map[string][]compose.After{} // passed has the dependencies of the other services
+	for _, s := range candidates {
+		var after []compose.After
+		for _, a := range s.After {
+			if planned[compose.ServiceName(stack, a.Service)] {
+				after = append(after, a)
+			}
+			for _, indirect := range passed[a.Service] {
+				if !slices.Contains(after, indirect) {
+					after = append(after, indirect)
+				}
+			}
+		}
+		if s.After = after; !selected[s.Spec.Name] {
+			passed[s.Name] = after
+		} else if !planned[s.Spec.Name] {
+			steps = append(steps, Step{Verb: Update, Kind: KindService, Name: s.Spec.Name, Service: &s})
+			planned[s.Spec.Name] = true
+		}
+	}
+	return steps, nil
+}
+
+// oneShot reports whether the last revision that has a service has it as a one-shot.
+func (s *State) oneShot(name string) bool {
+	for _, r := range slices.Backward(s.Revisions) {
+		if i := slices.IndexFunc(r.Stack.Services, func(x compose.Service) bool { return x.Spec.Name == name }); i >= 0 {
+			return r.Stack.Services[i].OneShot
+		}
+	}
+	return false
+}

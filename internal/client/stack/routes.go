@@ -1,0 +1,155 @@
+package stack
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// maxAnswer bounds the answers about routes.
+const maxAnswer = 16 << 20
+
+// takesHostName reports whether a spec has a host name that another service of the stack has until now.
+func takesHostName(want *swarm.ServiceSpec, have *State) bool {
+	wanted := labels.Parse(want.Labels).HTTPHost
+	return len(wanted) > 0 && slices.ContainsFunc(have.Services, func(s swarm.Service) bool {
+		return s.Spec.Name != want.Name && s.Spec.Labels[labels.HTTPHost] != "" &&
+			slices.ContainsFunc(labels.Parse(s.Spec.Labels).HTTPHost, func(claim labels.HostPath) bool { return slices.Contains(wanted, claim) })
+	})
+}
+
+// handOver creates or updates a service whose host names another one gives up later in the deployment. Docker's client
+// cannot send the query parameter handover, so this sends the request itself.
+func (a *applier) handOver(ctx context.Context, s Step, auth string) (id string, warnings []string, err error) {
+	path, query := "/services/create", url.Values{"handover": {"true"}}
+	if s.Verb == Update {
+		path = "/services/" + s.ID + "/update"
+		query.Set("version", strconv.FormatUint(s.Version.Index, 10))
+	}
+	spec, err := json.Marshal(a.spec(s.Service))
+	if err != nil {
+		return "", nil, err
+	}
+	body, err := rawapi.DoWithHeader(ctx, a.api, "POST", path, query, http.Header{registry.AuthHeader: {auth}}, bytes.NewReader(spec))
+	if err != nil {
+		return "", nil, err
+	}
+	defer body.Close()
+	var answer swarm.ServiceCreateResponse
+	err = json.NewDecoder(io.LimitReader(body, maxAnswer)).Decode(&answer)
+	return answer.ID, answer.Warnings, err
+}
+
+// unserved matches the warnings about routers that refuse requests. Another service of the deployment may define what
+// they lack, or stop defining it.
+var unserved = regexp.MustCompile(`answers? with status 503`)
+
+// warnAbout prints the warnings about a service, except those of the plan, and those that warnOfRoutes prints if they remain.
+func (a *applier) warnAbout(s Step, warnings []string) {
+	for _, w := range warnings {
+		if strings.Contains(s.Warning, strings.TrimPrefix(w, "service "+s.Name+": ")) { // apply has printed it
+			continue
+		}
+		if unserved.MatchString(w) && s.Service.Spec.Labels[labels.HookPre] == "" { // with a hook, the spec takes effect later
+			a.postponed = append(a.postponed, w)
+		} else {
+			a.warn([]string{w})
+		}
+	}
+}
+
+// warnOfRoutes prints which routers of the stack refuse requests after the deployment. If it gets no status from the
+// gateway, it prints the warnings that warnAbout has postponed. It skips services with a pre-update hook, whose specs
+// take effect later.
+func (a *applier) warnOfRoutes(ctx context.Context, plan *Plan) {
+	var routed []string
+	for _, s := range plan.Steps {
+		if s.Service != nil && route.Meant(s.Service.Spec.Labels) && s.Service.Spec.Labels[labels.HookPre] == "" {
+			routed = append(routed, s.Name)
+		}
+	}
+	if len(routed) > 0 {
+		if status, err := a.gatewayStatus(ctx, nil); err == nil && status.Enabled {
+			a.postponed = nil
+			for _, s := range status.Services {
+				for _, problem := range s.Problems {
+					if slices.Contains(routed, s.Name) && unserved.MatchString(problem) {
+						a.postponed = append(a.postponed, fmt.Sprintf("service %s: %s", s.Name, problem))
+					}
+				}
+			}
+		}
+	}
+	a.warn(a.postponed)
+	a.postponed = nil
+}
+
+// listenTime is how long running tasks get to open their ports.
+const listenTime = 5 * time.Second
+
+// checkSites prints the failures of the stack's services that the gateway knows of, and returns the state of the stack.
+// It cannot tell a wrong port from a program that starts slowly, so the deployment does not fail.
+func (a *applier) checkSites(ctx context.Context, plan *Plan) (state string) {
+	var routed, problems []string
+	for _, s := range plan.Stack.Services {
+		if route.Meant(s.Spec.Labels) {
+			routed = append(routed, s.Spec.Name)
+		}
+	}
+	if len(routed) == 0 {
+		return "serves"
+	}
+	end := time.Now().Add(listenTime)
+	err := poll.Until(ctx, time.Second, func() (bool, error) { // an error leaves the last answer
+		status, err := a.gatewayStatus(ctx, url.Values{"probe": routed})
+		if err != nil || !status.Enabled {
+			return true, err
+		}
+		problems = nil
+		for _, s := range status.Services {
+			if s.Failing && slices.Contains(routed, s.Name) {
+				for _, problem := range s.Problems {
+					problems = append(problems, fmt.Sprintf("service %s: %s", s.Name, problem))
+				}
+			}
+		}
+		return len(problems) == 0 || time.Now().After(end), nil
+	})
+	switch state = "serves"; {
+	case len(problems) > 0:
+		state = "runs, but not all of its sites work"
+	case err != nil && !errdefs.IsNotImplemented(err): // Docker has no gateway
+		state, problems = "runs, but its sites were not checked", []string{"checking the sites: " + err.Error()}
+	}
+	a.warn(slices.DeleteFunc(problems, unserved.MatchString)) // warnOfRoutes has printed those
+	return state
+}
+
+func (a *applier) gatewayStatus(ctx context.Context, query url.Values) (status cluster.GatewayStatus, err error) {
+	body, err := rawapi.Do(ctx, a.api, "GET", "/skep/gateway", query, nil)
+	if err != nil {
+		return status, err
+	}
+	defer body.Close()
+	err = json.NewDecoder(io.LimitReader(body, maxAnswer)).Decode(&status)
+	return status, err
+}

@@ -1,0 +1,239 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+// sourceFlags are the flags that select and interpret Compose files.
+type sourceFlags struct {
+	compose.Source
+	strict  bool
+	resolve string
+	call    Call
+	reader  Reader
+	files   compose.Files // once they are read
+	text    string        // of the only file, if it refers to no others
+
+	builds  buildFlags
+	facts   *swarmFacts // once the files are read
+	uploads []upload
+
+	revision string // id of the revision that text is from, or ""; see Plan.limitTo
+}
+
+// Reader reads the Compose files of a stack.
+type Reader func(ctx context.Context, stack string, src compose.Source) (compose.Files, error)
+
+func (f *sourceFlags) add(flags *pflag.FlagSet) {
+	flags.StringSliceVarP(&f.Files, "compose-file", "c", nil, `Path to a Compose file, or "-" to read from stdin (default: those that Compose finds)`)
+	flags.StringSliceVar(&f.EnvFiles, "env-file", nil, "File with variables for the Compose files (default: .env next to the first Compose file)")
+	flags.StringSliceVar(&f.Profiles, "profile", nil, "Enable a profile of the Compose files")
+}
+
+func (f *sourceFlags) addPinning(flags *pflag.FlagSet) {
+	flags.BoolVar(&f.strict, "strict", false, "Refuse Compose files with fields that a swarm does not support, or with missing external volumes, instead of warning")
+	flags.StringVar(&f.resolve, "resolve-image", resolveAlways, fmt.Sprintf("Query the registry to resolve image digest and supported platforms (%q, %q, %q)", resolveAlways, resolveChanged, resolveNever))
+}
+
+func (f *sourceFlags) addBuilding(flags *pflag.FlagSet) {
+	flags.BoolVar(&f.builds.all, "build", false, "Also build services that have both build and image, and those whose source is unchanged")
+	flags.StringVar(&f.builds.node, "build-node", "", "Node to build on (default: the manager, or a node with the platform of the tasks)")
+}
+
+// load reads the Compose files. It returns as soon as ctx ends, although the reader ignores ctx.
+func (f *sourceFlags) load(ctx context.Context, docker command.Cli, stack string) (compose.Files, error) {
+	f.Stdin = docker.In()
+	if !f.Alone {
+		f.Environ = os.Environ()
+	}
+	type result struct {
+		project compose.Files
+		err     error
+	}
+	done := make(chan result, 1)
+	go func() {
+		defer func() { // a file from a user of the dashboard must not crash the process
+			if p := recover(); p != nil {
+				done <- result{err: errs.Invalidf("the Compose file cannot be read: %v", p)}
+			}
+		}()
+		p, err := f.reader(ctx, stack, f.Source)
+		done <- result{p, err}
+	}()
+	select {
+	case r := <-done:
+		return r.project, r.err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// printNotes prints the reader's notes about the files.
+func printNotes(docker command.Cli, p compose.Files) {
+	_, notes := p.Remarks()
+	for _, n := range notes {
+		fmt.Fprintln(docker.Err(), n)
+	}
+}
+
+// translate gives a stack its meaning in the swarm, and prints the warnings. With --strict it refuses ignored fields.
+func (f *sourceFlags) translate(ctx context.Context, docker command.Cli, want *compose.Stack) error {
+	files := &projectFiles{ctx: ctx, stack: want.Name, alone: f.Alone}
+	f.facts.Computer = files
+	result, err := translate.Stack(want, f.facts.Facts)
+	if err != nil {
+		return err
+	}
+	f.uploads = files.uploads
+	for _, w := range append(result.Warnings, files.count(want, f.facts.state)...) {
+		fmt.Fprintln(docker.Err(), sanitize.Text(w))
+	}
+	ignored, _ := f.files.Remarks()
+	if ignored = slices.Concat(ignored, result.Ignored); f.strict && len(ignored) > 0 {
+		slices.Sort(ignored)
+		return errs.Invalidf("a swarm cannot honour these fields of the Compose files:\n  %s", strings.Join(ignored, "\n  "))
+	}
+	return nil
+}
+
+var stackName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?$`)
+
+// want reads the files, builds their images and returns the wanted stack. Errors in files are reported
+// before any request to the swarm. If name is empty, the stack has the name of the project.
+func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string) (*compose.Stack, error) {
+	if !slices.Contains([]string{resolveAlways, resolveChanged, resolveNever}, f.resolve) {
+		return nil, fmt.Errorf("invalid option %s for flag --resolve-image", f.resolve)
+	}
+	project, err := f.load(ctx, docker, name)
+	if err != nil {
+		return nil, err
+	}
+	if f.files = project; name == "" && !f.Alone {
+		if name = project.Name(); name == "" {
+			return nil, errs.Invalidf("the stack has no name: give it as the last argument, or set name in the Compose file")
+		}
+	}
+	if !stackName.MatchString(name) {
+		return nil, errs.Invalidf("invalid stack name: %q: name must be valid as a DNS name component", name)
+	}
+	want, err := project.Stack(name)
+	printNotes(docker, project)
+	if err != nil {
+		return nil, err
+	}
+	if f.facts, err = readFacts(ctx, docker, f.call, want); err != nil {
+		return nil, err
+	}
+	if err := f.translate(ctx, docker, want); err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(want.Services, func(s compose.Service) bool { return s.Build != nil }) { // refuse before the builds take their time
+		if err := cmp.Or(checkExternal(ctx, docker.Client(), want), NewPlan(want, f.facts.state, false).checkPossible()); err != nil {
+			return nil, err
+		}
+	}
+	return want, f.builds.buildImages(ctx, docker, want, f.facts, f.resolve)
+}
+
+// plan compares the wanted stack with the present one.
+func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compose.Stack, prune bool) (*Plan, *State, error) {
+	api := docker.Client()
+	if err := checkExternal(ctx, api, want); err != nil {
+		return nil, nil, err
+	}
+	have, err := read(ctx, api, want.Name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := setSums(want, f.facts.clusterID); err != nil {
+		return nil, nil, err
+	}
+	versioned := withVersionNames(want, have)
+	stop := func() {}
+	if !f.Alone { // the dashboard shows the output only afterwards
+		stop = Announce(docker.Err(), "Waiting for the registries of the images (--resolve-image never skips this)")
+	}
+	err = pinImages(ctx, api, docker.ConfigFile(), versioned, have, f.resolve)
+	if stop(); err != nil {
+		return nil, nil, err
+	}
+	plan := NewPlan(versioned, have, prune)
+	plan.keepSource(f.portable(want, versioned), f.files.Texts(), f.builds.commit)
+	plan.limitTo(f.revision)
+	plan.digestsResolved, plan.uploads = f.resolve != resolveNever, f.uploads
+	plan.warnOfStorage(ctx, api)
+	if err := cmp.Or(plan.checkPossible(), plan.checkRenames(ctx, docker, f.call, have)); err != nil {
+		return nil, nil, err
+	}
+	if err = plan.check(ctx, docker, f.call, have); err == nil && f.strict && len(plan.missingVolumes) > 0 {
+		err = errs.NotFoundf("no node has these external volumes; check their names, or create them with 'skep volume create':\n  %s",
+			strings.Join(plan.missingVolumes, "\n  "))
+	}
+	return plan, have, err
+}
+
+// portable returns the Compose files as one file, for the history of the stack. versioned is the stack with
+// the names that its secrets and configs have in the swarm.
+func (f *sourceFlags) portable(want, versioned *compose.Stack) string {
+	if f.text != "" {
+		return f.text
+	}
+	names := map[string]string{}
+	for i, p := range want.Secrets {
+		names[p.Name] = versioned.Secrets[i].Name
+	}
+	for i, p := range want.Configs {
+		names[p.Name] = versioned.Configs[i].Name
+	}
+	text, err := f.files.Portable(want, names)
+	if err != nil { // a file was removed since it was read
+		return ""
+	}
+	return string(text)
+}
+
+// clusterID returns the id of the swarm. If the manager is starting or has no leader, the request
+// to inspect the swarm waits for a while, and its error says what is wrong.
+func clusterID(ctx context.Context, api client.APIClient, info swarm.Info) (string, error) {
+	manager := info.ControlAvailable || slices.ContainsFunc(info.RemoteManagers, func(p swarm.Peer) bool { return p.NodeID == info.NodeID })
+	switch {
+	case info.ControlAvailable && info.Cluster != nil:
+		return info.Cluster.ID, nil
+	case !manager && (info.LocalNodeState == swarm.LocalNodeStateInactive || info.LocalNodeState == swarm.LocalNodeStateActive):
+		return "", errors.New(`this node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again`)
+	}
+	got, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
+	return got.Swarm.ID, err
+}
+
+// checkPossible returns an error for changes that the swarm would refuse in the middle of the
+// deployment.
+func (p *Plan) checkPossible() error {
+	for _, s := range p.Steps {
+		if s.Kind == KindNetwork && s.Verb == Create && slices.Contains([]string{"macvlan", "ipvlan", "host", "null", "none"}, s.Network.Driver) {
+			return errs.Invalidf("network %s: the driver %s makes a network of one host, which services cannot use: leave it out, and it is an overlay network", s.Name, s.Network.Driver)
+		}
+		if s.Kind == KindService && s.Verb == Update && slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Field == "mode" }) {
+			return errs.Invalidf("service %s: service mode change is not allowed: remove the service first, with 'skep service rm %[1]s'. "+
+				"Its volumes stay. A service is a job if another awaits it with service_completed_successfully", s.Name)
+		}
+	}
+	return nil
+}

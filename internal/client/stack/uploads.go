@@ -1,0 +1,114 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/client/stack/bundle"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/client/stack/compose/survey"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+// projectFiles reads the mounted paths of a project for one translation, and records what the deploy must upload.
+type projectFiles struct {
+	ctx     context.Context
+	stack   string
+	alone   bool // the Compose file is from another computer, so nothing of this one is read
+	uploads []upload
+}
+
+// upload is a file or folder that services mount.
+type upload struct {
+	*bundle.Bundle
+	name string
+	skip []string
+}
+
+// Survey implements translate.Computer.
+func (f *projectFiles) Survey(p compose.Path, skip []string) (survey.Content, error) {
+	if f.alone {
+		return survey.Content{}, nil
+	}
+	return survey.Read(f.ctx, p.Source, skip)
+}
+
+// Pack implements translate.Computer.
+func (f *projectFiles) Pack(p compose.Path, skip []string, m mount.Mount) (mount.Mount, error) {
+	if f.alone {
+		return m, errs.Invalidf("it is on another computer")
+	}
+	at := slices.IndexFunc(f.uploads, func(u upload) bool { return u.name == p.Name && slices.Equal(u.skip, skip) })
+	if at < 0 {
+		b, err := bundle.Scan(f.ctx, p.Source, skip)
+		if err != nil {
+			return m, err
+		}
+		at, f.uploads = len(f.uploads), append(f.uploads, upload{b, p.Name, skip})
+	}
+	if m.Type == mount.TypeVolume {
+		return bundle.Seed(f.uploads[at].Bundle, f.stack, m), nil
+	}
+	return f.uploads[at].Mount(f.stack, m.Target, m.ReadOnly), nil
+}
+
+// upload sends the files that the swarm does not have.
+func (p *Plan) upload(ctx context.Context, docker command.Cli) error {
+	for _, u := range p.uploads {
+		line := sanitize.Text(fmt.Sprintf("Uploading %s (%s)", u.name, units.HumanSize(float64(u.Size))))
+		if sent, err := bundle.Upload(ctx, docker.Client(), p.Stack.Name, u.Bundle); err != nil {
+			return err
+		} else if sent {
+			fmt.Fprintln(docker.Out(), line)
+		}
+	}
+	return nil
+}
+
+// count sets the field Uploads of a stack, and returns a warning for each path that has lost files. Another clone of a
+// project lacks those that git ignores.
+func (f *projectFiles) count(want *compose.Stack, have *State) (warnings []string) {
+	want.Uploads = map[string]int{}
+	for _, u := range f.uploads {
+		want.Uploads[u.name] = max(want.Uploads[u.name], u.Files)
+	}
+	for _, name := range slices.Sorted(maps.Keys(want.Uploads)) {
+		if n := len(have.Revisions); n > 0 && have.Revisions[n-1].Stack.Uploads[name] > want.Uploads[name] {
+			warnings = append(warnings, fmt.Sprintf("%s has %s, and had %d at the last deploy: its services lose the others",
+				name, english.Count(want.Uploads[name], "file"), have.Revisions[n-1].Stack.Uploads[name]))
+		}
+	}
+	return warnings
+}
+
+// checkUploads returns an error if the plan of a revision gives a service files that the swarm has lost, as it has those
+// of earlier revisions after a restore.
+func (p *Plan) checkUploads(ctx context.Context, api client.APIClient) error {
+	for _, s := range p.Steps {
+		if !s.writesService() {
+			continue
+		}
+		for _, m := range cluster.MountsOf(&s.Service.Spec) {
+			if !bundle.Shipped(m) {
+				continue
+			}
+			// The daemon asks the nodes first, and then refuses to ask a registry for files.
+			if _, err := api.DistributionInspect(ctx, m.Source, client.DistributionInspectOptions{}); errdefs.IsInvalidArgument(err) {
+				return errs.NotFoundf("no node that is up has the files that this revision mounts at %s in service %s: "+
+					"deploy them from the project's folder", m.Target, s.Name)
+			}
+		}
+	}
+	return nil
+}

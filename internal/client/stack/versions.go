@@ -1,0 +1,96 @@
+package stack
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/crypto/scrypt"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+)
+
+// The content of secrets and configs cannot change, so new content needs a new object: a version.
+// The first version has the plain name, as in Docker, and later ones have the checksum of their
+// content as a suffix. Services refer to a version, so a change only updates the services that use
+// it.
+
+const (
+	maxName  = 64 // of a secret or config
+	sumBytes = 6
+)
+
+// setSums sets the checksums of secrets and configs. The checksum of a secret can be read by users
+// who cannot read the secret. So it is expensive to compute and depends on the swarm and the name,
+// which makes guessing the content impractical.
+func setSums(want *compose.Stack, swarmID string) error {
+	for i, p := range want.Secrets {
+		sum, err := scrypt.Key(p.Data, []byte(swarmID+"/"+p.Name), 1<<14, 8, 1, sumBytes)
+		if err != nil {
+			return err
+		}
+		want.Secrets[i].Sum = hex.EncodeToString(sum)
+	}
+	for i, p := range want.Configs {
+		want.Configs[i].Sum = configSum(p.Data)
+	}
+	return nil
+}
+
+func configSum(data []byte) string {
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:sumBytes])
+}
+
+// withVersionNames returns the stack with the names of versions instead of the plain ones. Existing
+// versions keep their names.
+func withVersionNames(want *compose.Stack, have *State) *compose.Stack {
+	out := *want
+	var secrets, configs map[string]string
+	out.Secrets, secrets = versions(want.Secrets, have.Secrets)
+	out.Configs, configs = versions(want.Configs, have.Configs)
+	out.Services = slices.Clone(want.Services)
+	for i, s := range out.Services {
+		c := *s.Spec.TaskTemplate.ContainerSpec
+		c.Secrets, c.Configs = slices.Clone(c.Secrets), slices.Clone(c.Configs)
+		for j, ref := range c.Secrets {
+			if name := secrets[ref.SecretName]; name != "" {
+				c.Secrets[j] = &swarm.SecretReference{File: ref.File, SecretName: name}
+			}
+		}
+		for j, ref := range c.Configs {
+			if name := configs[ref.ConfigName]; name != "" {
+				c.Configs[j] = &swarm.ConfigReference{File: ref.File, ConfigName: name}
+			}
+		}
+		out.Services[i].Spec.TaskTemplate.ContainerSpec = &c
+	}
+	return &out
+}
+
+func versions(want []compose.Payload, have []Payload) (out []compose.Payload, byName map[string]string) {
+	byName = map[string]string{}
+	for _, p := range want {
+		name := versionName(p, have)
+		byName[p.Name] = name
+		p.Name = name
+		out = append(out, p)
+	}
+	return out, byName
+}
+
+// versionName returns the name of the secret or config with this content, whether it exists or not.
+func versionName(p compose.Payload, have []Payload) string {
+	long, taken := p.Name[:min(len(p.Name), maxName-1-len(p.Sum))]+"-"+p.Sum, false
+	for _, h := range have {
+		if h.Sum == p.Sum && (h.Name == p.Name || h.Name == long) {
+			return h.Name
+		}
+		taken = taken || h.Name == p.Name
+	}
+	if taken {
+		return long
+	}
+	return p.Name
+}

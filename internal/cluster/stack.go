@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// Stack is the managers' record of a stack that `skep stack` deploys. It exists as long as the stack has a revision.
+type Stack struct {
+	Name string
+	Meta
+	// Deploys has the last deploy of each revision, the newest last. Clients before 1.2 leave none.
+	Deploys []Deploy
+	// Open is what managers need to judge the last of Deploys. It is nil once that has served or failed.
+	Open *OpenDeploy `json:",omitempty"`
+}
+
+// Outcome says how far a deploy is, or how it ended.
+type Outcome string
+
+// The outcomes.
+const (
+	OutcomeDeploying  Outcome = "deploying"
+	OutcomeWatching   Outcome = "watching" // it serves, and its requests are compared with those before it
+	OutcomeServed     Outcome = "served"
+	OutcomeFailed     Outcome = "failed"
+	OutcomeUnfinished Outcome = "unfinished" // its client stopped before it had written all services
+	OutcomeSuperseded Outcome = "superseded" // the stack was changed again before the deploy was judged
+)
+
+// Pending reports whether managers are still judging the deploy.
+func (o Outcome) Pending() bool { return o == OutcomeDeploying || o == OutcomeWatching }
+
+// Deploy is an attempt to make a revision of a stack serve.
+type Deploy struct {
+	Revision int
+	ConfigID string // of the config that stores the revision
+	Outcome  Outcome
+	// Reason says why the deploy failed, what it waits for, or what its watch found. It may have several lines.
+	Reason string `json:",omitempty"`
+	// Service is the name of the service whose tasks Reason is about, and TaskID is one of them.
+	Service, TaskID string    `json:",omitempty"`
+	Started, Ended  time.Time `json:",omitzero"`
+	// RolledBackTo is the revision that managers restored after the failure, as the next revision. It is 0 if they did not.
+	RolledBackTo int `json:",omitempty"`
+}
+
+// OpenDeploy is the state of a deploy that a new leader needs.
+type OpenDeploy struct {
+	Services, Changed []string      // see DeployReport
+	Rights            *ClientRights `json:",omitempty"` // of the client; nil for all rights
+	// Renewed is when the client last reported that it is writing services. It is zero once it has written all.
+	Renewed time.Time `json:",omitzero"`
+	// Blocked is the reason of DeployBlocked, if the client has reported that.
+	Blocked string `json:",omitempty"`
+	// Before has the services as they were before the deploy, by name. It is nil unless the deploy is watched.
+	Before map[string]FormerService `json:",omitzero"`
+	// Fallback is the revision of Before. It is 0 if that revision did not serve.
+	Fallback int `json:",omitempty"`
+}
+
+// FormerService is a service before a watched deploy. If Spec is nil, the service did not exist.
+type FormerService struct {
+	Spec         *swarm.ServiceSpec `json:",omitempty"`
+	RegistryAuth string             `json:",omitempty"`
+	Baseline     RequestCounts      // in the hour before the deploy
+}
+
+// Last returns the newest deploy, or a zero one. s may be nil.
+func (s *Stack) Last() Deploy {
+	if s == nil || len(s.Deploys) == 0 {
+		return Deploy{}
+	}
+	return s.Deploys[len(s.Deploys)-1]
+}
+
+// Failure returns the newest deploy if it failed or is unfinished, or else the one that it has rolled back. s may be nil.
+func (s *Stack) Failure() (d Deploy, found bool) {
+	if d = s.Last(); d.Outcome == OutcomeFailed || d.Outcome == OutcomeUnfinished {
+		return d, true
+	}
+	if s == nil {
+		return d, false
+	}
+	// A rollback starts at the moment of the failure, unlike a later deploy of its revision.
+	at := slices.IndexFunc(s.Deploys, func(x Deploy) bool { return x.RolledBackTo != 0 && x.Ended.Equal(d.Started) })
+	if at < 0 {
+		return d, false
+	}
+	return s.Deploys[at], true
+}
+
+// StackStatus is an item of GET /skep/stacks.
+type StackStatus struct {
+	Name     string
+	Deploy            // of the current revision
+	LastGood int      // the newest revision that served, or 0
+	History  []Deploy // of all revisions, the current one last
+}
+
+// DeployStep is what the client of a deploy reports.
+type DeployStep string
+
+// The steps.
+const (
+	DeployBegin   DeployStep = "begin"   // before it writes the first service
+	DeployRenew   DeployStep = "renew"   // several times in each DeployLease
+	DeployApplied DeployStep = "applied" // it has written all services
+	DeployBlocked DeployStep = "blocked" // it cannot write a service, because a dependency does not start
+)
+
+// DeployLease is the time without a report after which a deploy that is not applied counts as unfinished.
+const DeployLease = time.Minute
+
+// DeployReport is the body of POST /skep/revisions/{id}/deploy.
+type DeployReport struct {
+	Step DeployStep
+	// Services must serve, and Changed are created, updated or removed. Both have names, and belong to DeployBegin.
+	Services, Changed []string `json:",omitempty"`
+	// Watch means that the label skep.update.watch applies to this deploy.
+	Watch  bool   `json:",omitempty"`
+	Reason string `json:",omitempty"` // of DeployBlocked
+}
+
+// RevisionName returns the name of the config that stores a revision.
+func RevisionName(stack string, number int) string {
+	const maxName = 64
+	end := ".revision." + strconv.Itoa(number)
+	return stack[:min(len(stack), maxName-len(end))] + end
+}

@@ -1,0 +1,27 @@
+package feed
+
+// CallRequests is the call of the Leader by which a gateway sends a RequestReport.
+const CallRequests = "requests"
+
+// MaxReported is the maximum number of services in a RequestReport.
+const MaxReported = 200
+
+// RequestReport has the requests that have ended since the last report, by the id of their service.
+type RequestReport struct {
+	ID       uint64 // random, so that the leader counts a repeated call once
+	Services map[string]Requests
+}
+
+// DurationBounds are the upper bounds of the histogram of durations, in seconds. Gateways and leaders of different
+// versions must agree on them.
+var DurationBounds = [...]float64{0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30}
+
+// Requests counts requests by the class of their status and by their duration.
+type Requests struct {
+	Classes   [5]uint32                       // 1xx to 5xx
+	Durations [len(DurationBounds) + 1]uint32 // the last counts those above all bounds
+	// Good and Failed are the requests by which the site is judged. Gateways before 1.2 report none.
+	Good, Failed uint16 `json:",omitempty"`
+	// Doubtful are further failures, which a single client may have provoked.
+	Doubtful uint16 `json:",omitempty"`
+}

@@ -1,0 +1,69 @@
+// Package alerts answers the calls about alerts: what is wrong, mutes and receivers. Package notify sends the alerts.
+package alerts
+
+import (
+	"context"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/alerts/notify"
+	"github.com/skep-dev/skep/internal/manager/alerts/problems"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
+// the work there. All are safe for concurrent use.
+type API struct {
+	calls  *calls.Table
+	source problems.Source
+	sender *notify.Sender
+}
+
+// New adds the calls to the table of a manager.
+func New(t *calls.Table, source problems.Source, sender *notify.Sender) *API {
+	return calls.Add(t, func(t *calls.Table) *API {
+		a := &API{t, source, sender}
+		calls.Register(t, "alerts", calls.ReadsObserved, a.alerts)
+		calls.Register(t, "problems", calls.ReadsObserved, a.problems)
+		calls.Register(t, "alert.mute", calls.Writes, a.mute)
+		calls.Register(t, "alert.receivers", calls.Reads, a.receivers)
+		calls.Register(t, "alert.receiver.put", calls.Writes, a.putReceiver)
+		calls.Register(t, "alert.receiver.remove", calls.Writes, a.removeReceiver)
+		calls.Register(t, "alert.receiver.test", calls.Writes, a.testReceiver)
+		return a
+	})
+}
+
+// none is an empty request or answer.
+type none struct{}
+
+// edit is like calls.Table.Edit, but fails if the format of the state is too old for alerts.
+func (a *API) edit(ctx context.Context, f func(store.View) ([]store.Change, error)) error {
+	return a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		if v.Format() < store.FormatFifth {
+			return nil, errs.Unavailablef("alerts need a newer skep on every manager")
+		}
+		return f(v)
+	})
+}
+
+// Alerts lists the present problems, the alerts of the last days and the mutes. It also answers without a leader.
+func (a *API) Alerts(ctx context.Context) (cluster.AlertList, error) {
+	return calls.Ask(ctx, a.calls, "alerts", none{}, a.alerts)
+}
+
+func (a *API) alerts(context.Context, none) (cluster.AlertList, error) {
+	now, v := time.Now(), a.calls.Store.View()
+	return notify.List(now, v, a.source.List(now, v)), nil
+}
+
+// Problems lists what is wrong with the swarm. Without a leader, it lists that and what this manager knows.
+func (a *API) Problems(ctx context.Context) ([]cluster.ProblemStatus, error) {
+	return calls.Ask(ctx, a.calls, "problems", none{}, a.problems)
+}
+
+func (a *API) problems(context.Context, none) ([]cluster.ProblemStatus, error) {
+	return a.source.List(time.Now(), a.calls.Store.View()), nil
+}

@@ -1,0 +1,133 @@
+package conditions
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// backups returns why the backups of a service cannot be relied on, and when that changes if the state does not.
+func backups(now time.Time, v store.View, s *cluster.Service) (detail string, again time.Time) {
+	if v.Recovery() != nil {
+		return "", again
+	}
+	detail, again = scheduledBackups(now, v, s)
+	return joinDetails(detail, concerns(v, s)), again
+}
+
+// joinDetails joins those details that are not empty.
+func joinDetails(details ...string) string {
+	return strings.Join(slices.DeleteFunc(details, func(d string) bool { return d == "" }), "; ")
+}
+
+// concerns returns what a user must decide about the backups of a service, or "".
+func concerns(v store.View, s *cluster.Service) string {
+	c, accept := slot.NewOwners(v).Concerns(s, store.Backups.List(v)), "'skep backup accept "+s.Spec.Name+"'"
+	var missing, suspect, off string
+	if len(c.Missing) > 0 {
+		missing = fmt.Sprintf("%d of its backups have disappeared from the target %s. Find out what deletes them, then run %s",
+			len(c.Missing), c.Missing[0].Target, accept)
+	}
+	if len(c.Suspect) > 0 {
+		b, remedy := c.Suspect[0], "Check that the data is where the backup looks for it"
+		if b.Shrunk {
+			remedy = "Earlier backups are kept. Restore one"
+		}
+		suspect = fmt.Sprintf("its backup of %s is suspect: %s. %s, or run %s if this is right",
+			b.Started.UTC().Format(cluster.BackupTime), b.Suspect, remedy, accept)
+	}
+	if c.Last != nil {
+		off = fmt.Sprintf("its backups were switched off, and the last one is of %s. Give it the label %s again, or run %s",
+			c.Last.Started.UTC().Format(cluster.BackupTime), labels.Backup, accept)
+	}
+	return joinDetails(missing, suspect, off)
+}
+
+// scheduledBackups returns why the runs of a service's schedule fail or are overdue; see backups.
+func scheduledBackups(now time.Time, v store.View, s *cluster.Service) (detail string, again time.Time) {
+	schedule, name := s.Spec.Labels[labels.Backup], s.Options().BackupTarget
+	target := v.Target(name)
+	switch {
+	case schedule == "":
+		return "", again
+	case target == nil && name != "":
+		return fmt.Sprintf("it is not backed up: there is no target %.64s", name), again
+	case target == nil:
+		return "it is not backed up: the swarm has no target, which 'skep backup target add' names", again
+	case target.ReadOnly:
+		return "it is not backed up: the target " + target.Name + " is read-only", again
+	}
+	detail, again = runs(now, v, schedule, func(b *cluster.Backup) bool {
+		return b.OfService() && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt)
+	})
+	return cmp.Or(detail, maintenanceFailure(v, target, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))), again
+}
+
+// overdue is how long a run may wait, or last beyond the next time of its schedule.
+const overdue = time.Hour
+
+// runs returns how the last matching backup run has failed, or which one is overdue. again is when a run becomes
+// overdue, or zero. A failure lasts until a later run is done.
+func runs(now time.Time, v store.View, schedule string, match func(*cluster.Backup) bool) (detail string, again time.Time) {
+	all := store.Backups.List(v)
+	// Backups whose snapshots have disappeared are reported as such.
+	batch := slot.LastBatch(all, func(b *cluster.Backup) bool { return match(b) && b.Over() && b.Swarm == "" })
+	if b := slot.Failure(batch); b != nil && b.Missing == "" {
+		return fmt.Sprintf("its backup of %s has failed: %s", b.Time().UTC().Format(cluster.BackupTime), b.Err), again
+	}
+	for _, b := range all {
+		if !match(b) || b.Over() {
+			continue
+		}
+		due, reason := b.Requested, cmp.Or(b.Err, "waits for other backups")
+		if b.State == cluster.BackupRunning {
+			due, reason = slot.NextBackup(schedule, b.Requested), "still runs"
+		}
+		if due = due.Add(overdue); !due.After(now) {
+			return fmt.Sprintf("its backup of %s is overdue: it %s", b.Requested.UTC().Format(cluster.BackupTime), reason), again
+		}
+		again = reconcile.Sooner(again, due)
+	}
+	return "", again
+}
+
+// maintenanceFailure returns how the last check or prune of a repository has failed.
+func maintenanceFailure(v store.View, target *cluster.BackupTarget, repository string) string {
+	for _, kind := range []cluster.BackupKind{cluster.BackupCheck, cluster.BackupPrune} {
+		batch := slot.LastBatch(store.Backups.List(v), func(b *cluster.Backup) bool {
+			return b.Kind == kind && b.Target == target.Name && b.Repository == repository && b.Over()
+		})
+		if b := slot.Failure(batch); b != nil {
+			return fmt.Sprintf("the %s of its backups has failed: %s", kind, b.Err)
+		}
+	}
+	return ""
+}
+
+// swarmBackups returns what is wrong with the backups of the swarm's state, by the names of targets.
+func swarmBackups(now time.Time, v store.View) (found map[string]string, again time.Time) {
+	found = map[string]string{}
+	missing := map[string]string{}
+	for _, b := range slot.NewOwners(v).Concerns(nil, store.Backups.List(v)).Missing {
+		missing[b.Target] = "backups have disappeared from the repository " + b.Repository + ". Find out what deletes them, then run 'skep backup accept'"
+	}
+	for _, target := range store.BackupTargets.List(v) {
+		if target.ReadOnly || v.Recovery() != nil {
+			continue
+		}
+		detail, at := runs(now, v, target.Schedule, func(b *cluster.Backup) bool { return b.Kind == cluster.BackupSwarm && b.Target == target.Name })
+		if detail = joinDetails(cmp.Or(detail, maintenanceFailure(v, target, cluster.SwarmRepository)), missing[target.Name]); detail != "" {
+			found[target.Name] = detail
+		}
+		again = reconcile.Sooner(again, at)
+	}
+	return found, again
+}

@@ -1,0 +1,60 @@
+package conditions
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// hasData reports whether a service has named volumes, backups or a group, and so can have a condition about them.
+func hasData(s *cluster.Service) bool {
+	return slot.HasVolumes(s) || s.Spec.Labels[labels.Backup] != "" || slot.InGroup(s)
+}
+
+// data returns why a task runs without its data, why its data does not move, or what else puts it at risk.
+func data(v store.View, s *cluster.Service) string {
+	if slot.KeepsNothing(s) {
+		return apart(v, s)
+	}
+	for _, o := range store.LocalVolumes.List(v) {
+		if o.Service == s.Spec.Name && o.Missing() && v.Node(o.Home).Up() {
+			return slot.MissingReason(v, o, v.LastBackup(o.Name))
+		}
+	}
+	for _, t := range store.Transfers.List(v) {
+		stuck := t.Phase == cluster.TransferFailed && t.Automatic || t.Phase == cluster.TransferInstalling
+		if stuck && t.Err != "" && slices.Contains(t.Services, s.ID) {
+			return fmt.Sprintf("its %s cannot be moved or restored, which is tried again: %s", slot.Volumes(t.Names()), t.Err)
+		}
+	}
+	for _, t := range v.TasksOf(s.ID) {
+		if !t.Active() || !t.MayBeAlive() {
+			continue
+		}
+		for _, u := range slot.Uses(v, t) {
+			// Skip volumes that no node has yet, that replicas share without keeping them, or that a transfer or backup
+			// holds, and all volumes of a hook's job.
+			if u.Volume == nil || !u.Own && !u.Keep || u.Volume.Hold != nil || s.HookOf != nil {
+				continue
+			}
+			other := u.Volume.Home
+			if other == t.NodeID {
+				other = u.Volume.Left
+			}
+			if u.Volume.CopyOn(other) != nil {
+				return fmt.Sprintf("it runs on node %s without the data that its volume %s has on node %s. "+
+					"Choose the copy that counts with 'skep volume move --existing %[2]s NODE'",
+					slot.NodeName(v, u.Volume, t.NodeID), u.Name, slot.NodeName(v, u.Volume, other))
+			}
+		}
+	}
+	if r := s.Spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas > 1 {
+		return cmp.Or(apart(v, s), slot.ContentionWarning(v, s))
+	}
+	return apart(v, s)
+}

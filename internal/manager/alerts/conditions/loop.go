@@ -1,0 +1,140 @@
+package conditions
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+// minInterval is the shortest time between two passes, so that many changes are handled together.
+const minInterval = time.Second
+
+// outagePoll is the time between two passes at most while there is a gateway, since its outages are not in the store.
+const outagePoll = 10 * time.Second
+
+// Loop keeps the conditions of services on a manager's board.
+type Loop struct {
+	Store *store.Store
+	// Complete returns an error while the store lacks entries of this manager's log, as after a start.
+	Complete func() error
+	Health   *health.Board
+	// Gateways returns the conditions of gateways and sites, and GatewaysChanged signals news of them. Both may be nil.
+	Gateways        func(store.View) map[health.Kind]map[string]string
+	GatewaysChanged <-chan struct{}
+
+	withData reconcile.ServiceSet
+}
+
+// Run sets and clears conditions until ctx ends.
+func (l *Loop) Run(ctx context.Context) error {
+	defer l.Health.DropServices()
+	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode, store.KindSecret, store.KindGatewayFile, store.KindCluster,
+		store.KindLocalVolume, store.KindTransfer, store.KindBackupTarget, store.KindBackup, store.KindReceiver)
+	defer stop()
+	l.withData = reconcile.ServiceSet{Has: hasData}
+	memo, failing := reconcile.NewMemo(), map[string]details{}
+	for {
+		var due <-chan time.Time
+		if l.Complete() != nil {
+			due = time.After(minInterval)
+		} else if wakeAt := l.pass(memo, failing); !wakeAt.IsZero() {
+			due = time.After(time.Until(wakeAt))
+		}
+		if poll.Sleep(ctx, minInterval) != nil {
+			return nil
+		}
+		select {
+		case <-wake:
+		case <-l.GatewaysChanged:
+		case <-due:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// pass updates failing, which has the conditions by service id, and the board. It returns the time of the next pass.
+func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time {
+	now, v := time.Now(), l.Store.View()
+	memo.Begin(v)
+	wakeAt := memo.Services(now, v, &reconcile.Todo{}, func(s *cluster.Service, tasks []*cluster.Task) (wakeAt time.Time) {
+		failing[s.ID], wakeAt = plan(now, v, s, tasks)
+		return wakeAt
+	})
+	byKind := map[health.Kind]map[string]string{}
+	for _, kind := range serviceKinds() {
+		byKind[kind] = map[string]string{}
+	}
+	for id, found := range failing {
+		s := v.Service(id)
+		if s == nil || found == nil {
+			delete(failing, id)
+			continue
+		}
+		for kind, detail := range found {
+			byKind[kind][s.Spec.Name] = detail
+		}
+	}
+	byKind[health.Routes], byKind[health.UnsafeRoutes] = routes(v)
+	if l.Gateways != nil && v.Gateway() != nil {
+		l.addGateways(v, byKind)
+		wakeAt = reconcile.Sooner(wakeAt, now.Add(outagePoll))
+	}
+	expiring, next := expiringSecrets(now, v)
+	byKind[health.Certificate], byKind[health.CertificateExpires] = failedOrders(v), expiring
+	for _, s := range slot.WithReplicaVolumes(v, l.withData.In(v)) {
+		detail, at := backups(now, v, s)
+		for kind, detail := range (details{health.Data: data(v, s), health.Backup: detail}) {
+			if detail != "" {
+				byKind[kind][s.Spec.Name] = detail
+			}
+		}
+		wakeAt = reconcile.Sooner(wakeAt, at)
+	}
+	ofTargets, at := swarmBackups(now, v)
+	unfinished, due := unfinishedPassphrases(now, v)
+	wakeAt = reconcile.Sooner(wakeAt, due)
+	maps.Copy(ofTargets, unfinished)
+	maps.Copy(byKind[health.Data], unloadedDumps(v))
+	maps.DeleteFunc(byKind[health.Backup], func(service, _ string) bool { return !expectsBackups(v, service) })
+	l.Health.Replace(health.Gateway, byKind[health.Gateway])
+	l.Health.Replace(health.SwarmBackup, ofTargets)
+	l.Health.Replace(health.TargetOwner, displacedTargets(v))
+	l.Health.Replace(health.Drill, drill(v))
+	l.Health.Replace(health.Recovery, recovery(v))
+	l.Health.Replace(health.Receiver, failingReceivers(v))
+	l.Health.Replace(health.SwarmPlugin, failingPlugins(v))
+	wakeAt = reconcile.Sooner(wakeAt, at)
+	for _, kind := range serviceKinds() {
+		l.Health.Replace(kind, byKind[kind])
+	}
+	return reconcile.Sooner(wakeAt, next)
+}
+
+// failingReceivers returns the receivers of alerts that have not taken their last message, by name.
+func failingReceivers(v store.View) map[string]string {
+	found := map[string]string{}
+	for _, r := range store.Receivers.List(v) {
+		if r.Err != "" {
+			found[r.Name] = "the last message has failed"
+		}
+	}
+	return found
+}
+
+// serviceKinds returns the kinds of conditions of services.
+func serviceKinds() (kinds []health.Kind) {
+	for _, r := range health.Rules() {
+		if r.Scope == health.Service {
+			kinds = append(kinds, r.Kind)
+		}
+	}
+	return kinds
+}

@@ -1,0 +1,109 @@
+package notify
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/alerts/send"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+const (
+	maxAffected = 20
+	tailTime    = 5 * time.Second
+)
+
+// Sender writes messages and sends them.
+type Sender struct {
+	Manager string // host name of this manager
+	// Send sends one message; see send.Deliver.
+	Send func(context.Context, *cluster.ReceiverSpec, send.Message) error
+	// Tail returns the last lines of a task's log. It may be nil.
+	Tail func(ctx context.Context, taskID string) string
+}
+
+// Test sends a message that says that the receiver works.
+func (s *Sender) Test(ctx context.Context, v store.View, r *cluster.Receiver, id string) error {
+	m := s.message(v, &cluster.Alert{ID: id, Problem: cluster.Problem{
+		Kind: "test", Name: r.Name, Title: "Alerts reach receiver " + r.Name, Reason: "this message was asked for with 'skep alert test'", Since: time.Now(),
+	}}, send.Test)
+	return s.Send(ctx, &r.ReceiverSpec, m)
+}
+
+func (s *Sender) message(v store.View, a *cluster.Alert, event send.Event) send.Message {
+	m := send.Message{Event: event, ID: a.ID, Problem: a.Problem, Manager: s.Manager}
+	if c := v.Cluster(); c != nil {
+		m.Swarm = c.ID
+	}
+	if event == send.Resolved {
+		m.Ended, m.Advice = a.Ended, ""
+		m.Removed = a.ServiceID != "" && v.Service(a.ServiceID) == nil || a.NodeID != "" && v.Node(a.NodeID) == nil
+	}
+	return m
+}
+
+// sendNext sends a receiver the next message of an alert.
+func (s *Sender) sendNext(ctx context.Context, v store.View, r *cluster.Receiver, a *cluster.Alert) error {
+	if a.Deliveries[r.ID] == cluster.DeliveryTold {
+		return s.Send(ctx, &r.ReceiverSpec, s.message(v, a, send.Resolved))
+	}
+	m := s.message(v, a, send.Firing)
+	for _, other := range store.Alerts.List(v) {
+		if other.Cause == a.ID && receives(r, &other.Problem) || siblings(a, other) {
+			m.Affected = append(m.Affected, other.Title+": "+sanitize.Shorten(other.Reason, 200))
+			if other.Kind == health.Site.Alert() || other.Kind == health.Routes.Alert() { // a phone may show only the title
+				m.Title = a.Title + ", and visitors are affected"
+			}
+		}
+	}
+	slices.Sort(m.Affected)
+	if len(m.Affected) > maxAffected {
+		m.Affected = append(m.Affected[:maxAffected], "and more: see 'skep alert ls'")
+	}
+	if r.Logs && a.Open() {
+		m.Log = s.lastLines(ctx, v, a)
+	}
+	return s.Send(ctx, &r.ReceiverSpec, m)
+}
+
+// lastLines returns the end of the log of what has failed, if there is one.
+func (s *Sender) lastLines(ctx context.Context, v store.View, a *cluster.Alert) (lines []string) {
+	var text string
+	switch service := v.Service(a.ServiceID); {
+	case service == nil:
+	case a.Kind == health.Hook.Alert() && service.Hook != nil:
+		_, text, _ = strings.Cut(service.Hook.Failure, "\n")
+	case a.Kind == health.Hook.Alert() && service.Update != nil:
+		_, text, _ = strings.Cut(service.Update.Message, "\n")
+	case s.Tail != nil && slices.Contains([]string{health.Replicas.Alert(), health.Update.Alert(), health.Schedule.Alert()}, a.Kind):
+		if t := lastCrash(v, a); t != nil {
+			ctx, cancel := context.WithTimeout(ctx, tailTime)
+			defer cancel()
+			text = s.Tail(ctx, t.ID)
+		}
+	}
+	for line := range strings.Lines(text) {
+		lines = append(lines, strings.TrimPrefix(strings.TrimSuffix(line, "\n"), "  | "))
+	}
+	return lines
+}
+
+// lastCrash returns the last task of the alert's service that has failed since shortly before the problem, or nil. If
+// the service lacks replicas, an exit with code 0 counts too.
+func lastCrash(v store.View, a *cluster.Alert) (last *cluster.Task) {
+	for _, t := range v.TasksOf(a.ServiceID) {
+		t = t.Seen()
+		crashed := t.Status.State == cluster.StateFailed || slot.TimedOut(t) ||
+			t.Status.State == cluster.StateComplete && a.Kind == health.Replicas.Alert()
+		if crashed && t.Status.At.After(a.Since.Add(-5*time.Minute)) && (last == nil || t.Status.At.After(last.Status.At)) {
+			last = t
+		}
+	}
+	return last
+}

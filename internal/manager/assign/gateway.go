@@ -1,0 +1,96 @@
+package assign
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// allGateways is the key of the items for all nodes with a task of the gateway.
+const allGateways = "gateways"
+
+// RunsGateway reports whether a node has a task of the gateway that has not ended. Only such nodes get the keys
+// of certificates.
+func RunsGateway(v store.View, node string) bool {
+	g := v.Gateway()
+	return g != nil && slices.ContainsFunc(v.TasksOn(node), func(t *cluster.Task) bool { return t.ServiceID == g.ID && t.MayBeAlive() })
+}
+
+func (w *planning) runsGateway(node string) bool {
+	return w.nets[allGateways] != nil && RunsGateway(w.v, node)
+}
+
+// gateway computes the items for the nodes with a task of the gateway.
+func (w *planning) gateway() {
+	g := w.v.Gateway()
+	if g == nil {
+		delete(w.nets, allGateways)
+		return
+	}
+	ingress := w.v.Ingress()
+	// Routes list the addresses of tasks in the ingress network, so they also change with that network.
+	routes := w.todo.routes || ingress != nil && w.todo.nets[ingress.ID]
+	if !routes && !w.todo.files {
+		return
+	}
+	set := w.set(w.nets, allGateways)
+	in := gatewayInputs{service: g.SpecVersion}
+	for _, f := range store.GatewayFiles.List(w.v) {
+		in.storage = max(in.storage, f.Version)
+	}
+	put(set, key{cluster.ItemGateway, cluster.GatewayService}, in, w.body(func() any {
+		settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
+		return &cluster.WantedGateway{Ports: settings.Ports(), StorageVersion: in.storage}
+	}))
+	if !routes {
+		return
+	}
+	compiled := w.v.Routes()
+	for _, s := range w.v.Services() {
+		if compiled[s.ID] != nil && route.Relevant(s.Spec.Labels) {
+			w.route(set, s, compiled[s.ID], ingress)
+		}
+	}
+	for _, s := range store.Secrets.List(w.v) {
+		if s.GatewayCertificate() {
+			put(set, key{cluster.ItemCertificate, s.ID}, objectInputs{s.Version}, w.body(func() any { return s }))
+		}
+	}
+	set.sweep()
+}
+
+// route adds a service with its serving tasks. ingress may be nil.
+func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Service, ingress *cluster.Network) {
+	var backends []cluster.Backend
+	var ids strings.Builder
+	for _, t := range w.v.TasksOf(s.ID) {
+		if node := w.v.Node(t.NodeID); ingress != nil && node != nil && serves(t, node) && t.AddrIn(ingress.ID).IsValid() {
+			backends = append(backends, cluster.Backend{Task: t.ID, Addr: t.AddrIn(ingress.ID)})
+			ids.WriteString(t.ID)
+		}
+	}
+	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled}, w.body(func() any {
+		o := s.Options()
+		r := &cluster.Route{
+			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(), Port: cluster.DefaultHTTPPort(s.Spec),
+			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0,
+		}
+		if !compiled.Restricted { // a gateway of 1.0.0, which reads the labels, may still run after an upgrade
+			r.Labels = route.GatewayLabels(s.Spec.Labels)
+		}
+		return r
+	}))
+}
+
+// routedPorts returns the ports to which the gateway sends the requests of a service.
+func routedPorts(spec *swarm.ServiceSpec) (ports []uint32) {
+	for _, port := range route.Parse(spec.Name, spec.Labels).Ports(cluster.DefaultHTTPPort(spec)) {
+		ports = append(ports, uint32(port))
+	}
+	return ports
+}

@@ -1,0 +1,61 @@
+package control
+
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// checkWatch refuses the label skep.update.watch where no deploy of a stack would honour it.
+func checkWatch(d *draft) {
+	const label = labels.UpdateWatch
+	watch := d.options().UpdateWatch
+	if watch == 0 || d.rollback {
+		return
+	}
+	stack := store.Stacks.Get(d.v, d.spec.Labels[cluster.LabelStack])
+	deploying := d.proposed || stack != nil && stack.Open != nil && !stack.Open.Renewed.IsZero() && stack.Last().Outcome.Pending()
+	unchanged := false
+	if d.self != nil {
+		written, _ := d.self.Written()
+		unchanged = written.Labels[label] != "" && slot.SameRelease(written, d.spec) || d.self.Spec.Labels[label] != "" && slot.SameRelease(d.self.Spec, d.spec)
+	}
+	switch {
+	case d.v.Format() < store.FormatSeventh:
+		d.add(errs.Unavailablef("the label %s needs skep 1.2 or later on every manager", label))
+	case watch < time.Minute || watch > cluster.RequestHistory:
+		d.add(invalid("the label %s must be between 1m and 1h", label))
+	case !route.Meant(d.spec.Labels):
+		d.add(invalid("the label %s has no effect without a host name (%s): it judges the gateway's requests", label, labels.HTTPHost))
+	case d.spec.Labels[labels.Follow] != "":
+		d.add(invalid("the label %s cannot be combined with %s, whose updates are not deploys", label, labels.Follow))
+	case !deploying && !unchanged:
+		d.addConflict(invalid("the label %s works only with 'skep stack deploy' 1.2 or later: deploy the stack, or remove the label", label))
+	}
+}
+
+// CheckRestore returns the error that a service would get for returning to an earlier spec. s is nil if it was removed.
+func (a *Services) CheckRestore(v store.View, s *cluster.Service, spec swarm.ServiceSpec) error {
+	return draft{Rules: a.Rules, v: v, spec: &spec, self: s, rollback: true}.settle()
+}
+
+// ShowService returns a service as the Engine API does.
+func ShowService(v store.View, s *cluster.Service) swarm.Service { return serviceAPI(v, s, false) }
+
+// ShowTasks returns the tasks of a service as the Engine API does: those of its present spec, or all.
+func ShowTasks(v store.View, serviceID string, present bool) (tasks []swarm.Task) {
+	conflicts := findTakenPorts(v)
+	for _, t := range v.TasksOf(serviceID) {
+		if !present || taskMatches(v, Filters{"up-to-date": {"true": true}}, t) {
+			tasks = append(tasks, showTask(v, t, conflicts))
+		}
+	}
+	return tasks
+}

@@ -1,0 +1,44 @@
+package slot
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// CommandSpec returns the spec of a job that runs a command once, like a task of the service. It has no ports and no
+// aliases, so that it gets none of the service's connections.
+func CommandSpec(serviceID string, service *swarm.ServiceSpec, command []string) *swarm.ServiceSpec {
+	one := uint64(1)
+	spec := &swarm.ServiceSpec{
+		TaskTemplate: service.TaskTemplate,
+		Mode:         swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &one, TotalCompletions: &one}},
+		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
+	}
+	spec.Labels = map[string]string{labels.HookOf: serviceID} // not the stack's label, or a deploy would remove the job
+	for _, name := range []string{labels.SecretEnv, labels.Author, labels.KeepData} {
+		if value := service.Labels[name]; value != "" {
+			spec.Labels[name] = value
+		}
+	}
+	t, c := &spec.TaskTemplate, *service.TaskTemplate.ContainerSpec
+	if a := cluster.AuthorOf(service.Labels); a.Scoped() { // its volumes belong to the same part of the swarm
+		c.Labels = maps.Collect(maps.All(c.Labels))
+		maps.Copy(c.Labels, a.Selected(service.Labels))
+		if stack := service.Labels[cluster.LabelStack]; stack != "" {
+			c.Labels[cluster.LabelStack] = stack
+		}
+	}
+	c.Args, c.Healthcheck = command, &container.HealthConfig{Test: []string{"NONE"}}
+	t.ContainerSpec, t.RestartPolicy = &c, &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+	t.Networks = slices.Clone(t.Networks)
+	for i := range t.Networks {
+		t.Networks[i].Aliases = nil
+	}
+	return spec
+}

@@ -1,0 +1,62 @@
+// Package stacks keeps the records of stacks. A client writes the objects of a deploy and reports its steps. The leader
+// decides whether the deploy worked, and rolls back a watched one that did not.
+package stacks
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
+// the work there. All are safe for concurrent use.
+type API struct {
+	calls  *calls.Table
+	counts Counts
+}
+
+// New adds the calls to the table of a manager.
+func New(t *calls.Table, counts Counts) *API {
+	return calls.Add(t, func(t *calls.Table) *API {
+		a := &API{t, counts}
+		calls.Register(t, "stacks", calls.Reads, a.list)
+		calls.Register(t, "stack.report", calls.Writes, a.report)
+		return a
+	})
+}
+
+// List lists the stacks that have revisions. rights is nil unless the client is limited. It also answers without a leader.
+func (a *API) List(ctx context.Context, rights *cluster.ClientRights) ([]cluster.StackStatus, error) {
+	return calls.Ask(ctx, a.calls, "stacks", rights, a.list)
+}
+
+func (a *API) list(_ context.Context, rights *cluster.ClientRights) ([]cluster.StackStatus, error) {
+	v := a.calls.Store.View()
+	all, byStack := []cluster.StackStatus{}, revisions(v)
+	for _, name := range slices.Sorted(maps.Keys(byStack)) {
+		st := cluster.StackStatus{Name: name}
+		for _, c := range byStack[name] {
+			if !owns(rights, c.Spec.Labels) {
+				continue
+			}
+			st.Deploy = deployOf(store.Stacks.Get(v, name), c)
+			st.History = append(st.History, st.Deploy)
+			if c.Spec.Labels[labels.StackOutcome] == "" {
+				st.LastGood = st.Revision
+			}
+		}
+		if len(st.History) > 0 {
+			all = append(all, st)
+		}
+	}
+	return all, nil
+}
+
+func owns(rights *cluster.ClientRights, object map[string]string) bool {
+	return rights == nil || rights.Owns(object)
+}

@@ -1,0 +1,118 @@
+package stacks
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// record is a copy of a stack that a call or a pass of the loop changes.
+type record struct {
+	cluster.Stack
+	now       time.Time
+	v         store.View
+	revisions []*cluster.Config // the newest last
+	others    []store.Change    // are written with it
+}
+
+// newRecord returns the record of a stack, without the deploys of revisions that are gone.
+func newRecord(now time.Time, v store.View, name string, revisions []*cluster.Config) *record {
+	x := &record{Stack: *cmp.Or(store.Stacks.Get(v, name), &cluster.Stack{Name: name}), now: now.UTC(), v: v, revisions: revisions}
+	gone := func(d cluster.Deploy) bool { return !slices.Contains(revisions, store.Configs.Get(v, d.ConfigID)) }
+	if gone(x.Last()) {
+		x.Open = nil
+	} else if x.Open != nil {
+		x.Open = new(*x.Open)
+	}
+	x.Deploys = slices.DeleteFunc(slices.Clone(x.Deploys), gone)
+	return x
+}
+
+func (x *record) changes() []store.Change {
+	if store.Stacks.Get(x.v, x.Name) == nil {
+		return append(x.others, store.Stacks.Create(&x.Stack))
+	}
+	return append(x.others, store.Stacks.Update(&x.Stack))
+}
+
+func (x *record) newest() *cluster.Config { return x.revisions[len(x.revisions)-1] }
+
+func (x *record) deploy() *cluster.Deploy { return &x.Deploys[len(x.Deploys)-1] }
+
+// service returns a service of the stack, or nil if there is none that the client of the open deploy owns.
+func (x *record) service(name string) *cluster.Service {
+	s := x.v.ServiceByName(name)
+	if s == nil || s.Spec.Labels[cluster.LabelStack] != x.Name || s.HookOf != nil || !owns(x.Open.Rights, s.Spec.Labels) {
+		return nil
+	}
+	return s
+}
+
+// start adds a deploy of a revision in place of an earlier one.
+func (x *record) start(revision *cluster.Config, open *cluster.OpenDeploy) {
+	x.Deploys = slices.DeleteFunc(x.Deploys, func(d cluster.Deploy) bool { return d.ConfigID == revision.ID })
+	x.Deploys = append(x.Deploys, cluster.Deploy{Revision: numberOf(revision), ConfigID: revision.ID, Outcome: cluster.OutcomeDeploying, Started: x.now})
+	x.Open = open
+}
+
+// set sets the outcome of the last deploy.
+func (x *record) set(o cluster.Outcome, reason string) {
+	d := x.deploy()
+	d.Outcome, d.Reason, d.Service, d.TaskID, d.Ended = o, clean(reason), "", "", time.Time{}
+	if !o.Pending() {
+		d.Ended = x.now
+	}
+	switch o {
+	case cluster.OutcomeServed:
+		x.Open = nil
+		x.mark("")
+	case cluster.OutcomeFailed:
+		x.Open = nil
+		x.mark(labels.OutcomeFailed)
+	}
+}
+
+// supersede ends the last deploy if it is pending. It keeps a reason only if something was wrong.
+func (x *record) supersede() {
+	switch d := x.Last(); {
+	case !d.Outcome.Pending():
+	case x.Open.Blocked != "":
+		x.set(cluster.OutcomeFailed, x.Open.Blocked)
+	case !x.Open.Renewed.IsZero():
+		x.set(cluster.OutcomeSuperseded, "not all services were written")
+	case d.Outcome == cluster.OutcomeWatching:
+		x.set(cluster.OutcomeSuperseded, "")
+	default:
+		x.set(cluster.OutcomeSuperseded, d.Reason)
+	}
+}
+
+// mark sets or removes the label by which clients of all versions tell the revisions that served from the others.
+func (x *record) mark(value string) {
+	c := *store.Configs.Get(x.v, x.Last().ConfigID)
+	if c.Spec.Labels[labels.StackOutcome] == value {
+		return
+	}
+	c.Spec = new(*c.Spec)
+	c.Spec.Labels = maps.Clone(c.Spec.Labels)
+	if c.Spec.Labels[labels.StackOutcome] = value; value == "" {
+		delete(c.Spec.Labels, labels.StackOutcome)
+	}
+	x.others = append(x.others, store.Configs.Update(&c))
+}
+
+func clean(reason string) string { return sanitize.Shorten(sanitize.Text(reason), 4000) }
+
+func sameJSON(a, b any) bool {
+	x, errA := json.Marshal(a)
+	y, errB := json.Marshal(b)
+	return errA == nil && errB == nil && bytes.Equal(x, y)
+}

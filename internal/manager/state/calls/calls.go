@@ -1,0 +1,276 @@
+// Package calls runs the reads and writes of a manager's clients on the manager that can answer them: this one, or
+// the leader. Managers of different versions call each other, so a call keeps its name and the JSON of its request
+// and its answer.
+package calls
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// Raft is this manager's member of the Raft group; see raftlog.Log.
+type Raft interface {
+	// IsLeader reports whether this manager leads, as far as it knows.
+	IsLeader() bool
+	// VerifyLeader returns nil if this manager leads and its store has everything that was confirmed
+	// before the call.
+	VerifyLeader(ctx context.Context) error
+	// Complete returns nil if the store can be read without a leader. OnDisk returns the state
+	// with all entries in this manager's log.
+	Complete() error
+	OnDisk() (store.Frozen, error)
+	// Propose writes all changes or none; see raftlog.Log.Propose.
+	Propose(ctx context.Context, changes ...store.Change) error
+}
+
+// Forwarder sends a call to the leader. During an election it waits for a while and then returns
+// errdefs.ErrUnavailable. Errors keep their kinds and texts. A call that writes is not repeated if
+// the leader is lost before it answers.
+type Forwarder interface {
+	Forward(ctx context.Context, method string, writes bool, body []byte) ([]byte, error)
+}
+
+// Table has the calls of one manager. All are registered before the first one runs.
+type Table struct {
+	Store *store.Store
+
+	raft Raft
+	// Forwarder reaches the leader.
+	Forwarder Forwarder
+	calls     map[string]call // by name
+	parts     []func(*Table)  // register the calls; see Add
+	disk      onDisk
+}
+
+// ErrNoCluster is the error of a call that finds the store empty.
+var ErrNoCluster = errs.Unavailablef("this manager does not have the swarm's state yet")
+
+// maxForwarded limits the size of a forwarded call.
+const maxForwarded = 4 << 20
+
+// New returns the table of a manager.
+func New(st *store.Store, raft Raft, forward Forwarder) *Table {
+	t := &Table{Store: st, raft: raft, Forwarder: forward, calls: map[string]call{}}
+	t.disk.ioLock = keylock.NewMutex()
+	Register(t, "swarm.index", LeaderOnly, t.index)
+	return t
+}
+
+// Add returns build(t), which registers the calls of a package. build runs again with another table when reads are
+// answered from the state on disk.
+func Add[T any](t *Table, build func(*Table) T) T {
+	t.parts = append(t.parts, func(other *Table) { build(other) })
+	return build(t)
+}
+
+// Kinds returns the kind of each call by its name.
+func (t *Table) Kinds() map[string]Kind {
+	all := map[string]Kind{}
+	for name, c := range t.calls {
+		all[name] = c.Kind
+	}
+	return all
+}
+
+// Kind says which managers can answer a call.
+type Kind struct {
+	// Writes changes the state. The call is not repeated if the leader was lost before it
+	// answered.
+	Writes bool
+	// Replicated reads only replicated state. Followers can answer it when they have everything
+	// that the leader has.
+	Replicated bool
+	// StaleOK means that any manager can answer the call while there is no leader.
+	StaleOK bool
+}
+
+// Kinds of calls.
+var (
+	Writes        = Kind{Writes: true}
+	ReadsObserved = Kind{StaleOK: true}                   // reads what the leader observes
+	Reads         = Kind{StaleOK: true, Replicated: true} // reads what is in the log
+	LeaderOnly    = Kind{}                                // needs the leader
+)
+
+// call is a call that managers forward to the leader.
+type call struct {
+	Kind
+	answer func(ctx context.Context, body []byte) ([]byte, error)
+}
+
+// Register registers f as a call.
+func Register[Req, Resp any](t *Table, name string, k Kind, f func(context.Context, Req) (Resp, error)) {
+	t.calls[name] = call{k, func(ctx context.Context, body []byte) ([]byte, error) {
+		var req Req
+		if err := json.Unmarshal(body, &req); err != nil {
+			return nil, errs.Invalidf("%s: %v", name, err)
+		}
+		resp, err := f(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		if raw, is := any(resp).(json.RawMessage); is {
+			return raw, nil
+		}
+		return json.Marshal(resp)
+	}}
+}
+
+// Handle handles a call from another manager. It returns errs.ErrNotLeader if this manager does
+// not lead.
+func (t *Table) Handle(ctx context.Context, name string, body []byte) ([]byte, error) {
+	c, known := t.calls[name]
+	if !known {
+		return nil, errs.NotImplementedf("unknown call %q: does this manager run an older version of skep?", name)
+	}
+	if len(body) > maxForwarded {
+		return nil, errs.Invalidf("%s: a call of %d bytes is too long", name, len(body))
+	}
+	// A write needs no confirmation: its entry is only committed if this manager still leads.
+	if !t.raft.IsLeader() || !c.Writes && t.raft.VerifyLeader(ctx) != nil {
+		return nil, errs.ErrNotLeader
+	}
+	return c.answer(ctx, body)
+}
+
+// Ask runs a call of this manager's clients here or on the leader, depending on its kind.
+func Ask[Req, Resp any](ctx context.Context, t *Table, name string, req Req, f func(context.Context, Req) (Resp, error)) (Resp, error) {
+	k := t.calls[name].Kind
+	if t.raft.IsLeader() && (k.Writes || t.raft.VerifyLeader(ctx) == nil) {
+		if resp, err := f(ctx, req); !errors.Is(err, errs.ErrNotLeader) {
+			return resp, err
+		}
+	}
+	var resp Resp
+	var err error
+	if k.Replicated {
+		var caughtUp bool
+		if caughtUp, err = t.Follow(ctx, followWait); caughtUp {
+			return f(ctx, req)
+		}
+	}
+	if !noLeader(err) { // if Follow has found no leader, forwarding would only wait as long again
+		resp, err = forward[Req, Resp](ctx, t, name, k.Writes, req)
+	}
+	if !k.StaleOK || !noLeader(err) {
+		return resp, err
+	}
+	if err := t.raft.Complete(); err != nil {
+		return fromDisk[Req, Resp](ctx, t, name, req)
+	}
+	return f(ctx, req)
+}
+
+// noLeader reports whether err means that a manager could reach no leader.
+func noLeader(err error) bool {
+	return errdefs.IsUnavailable(err) && !errors.Is(err, errs.ErrDemoted) || errdefs.IsDeadlineExceeded(err)
+}
+
+// diskCacheTime is how long the state from disk is used before it is read again. Without a leader it
+// does not change.
+const diskCacheTime = 5 * time.Second
+
+// onDisk caches the state with all entries in this manager's log.
+type onDisk struct {
+	ioLock keylock.Mutex // held while reading
+	state  *Table
+	until  time.Time
+}
+
+// fromDisk answers a read on a manager that has not heard from a leader since its start. Its store
+// is as old as the last snapshot, but its log is newer.
+func fromDisk[Req, Resp any](ctx context.Context, t *Table, name string, req Req) (resp Resp, err error) {
+	if err := t.disk.ioLock.LockContext(ctx); err != nil {
+		return resp, err
+	}
+	defer t.disk.ioLock.Unlock()
+	if now := time.Now(); !now.Before(t.disk.until) {
+		t.disk.state = nil
+		state, err := t.raft.OnDisk()
+		if err != nil {
+			return resp, err
+		}
+		st, err := state.Thaw()
+		if err != nil {
+			return resp, err
+		}
+		t.disk.state, t.disk.until = New(st, t.raft, t.Forwarder), now.Add(diskCacheTime)
+		for _, build := range t.parts {
+			build(t.disk.state)
+		}
+	}
+	body, err := json.Marshal(req)
+	if err != nil {
+		return resp, err
+	}
+	out, err := t.disk.state.calls[name].answer(ctx, body)
+	if err != nil {
+		return resp, err
+	}
+	return decode[Resp](name, out)
+}
+
+// decode decodes the answer of a call.
+func decode[Resp any](name string, out []byte) (resp Resp, err error) {
+	if raw, is := any(&resp).(*json.RawMessage); is {
+		*raw = out
+		return resp, nil
+	}
+	if err := json.Unmarshal(out, &resp); err != nil {
+		return resp, fmt.Errorf("%s: the answer: %w", name, err)
+	}
+	return resp, nil
+}
+
+func forward[Req, Resp any](ctx context.Context, t *Table, name string, writes bool, req Req) (Resp, error) {
+	var resp Resp
+	body, err := json.Marshal(req)
+	if err != nil {
+		return resp, fmt.Errorf("%s: %w", name, err)
+	}
+	out, err := t.Forwarder.Forward(ctx, name, writes, body)
+	if err != nil {
+		return resp, err
+	}
+	return decode[Resp](name, out)
+}
+
+// Timeouts and intervals of followers.
+const (
+	followWait    = 500 * time.Millisecond // to catch up with the leader, which can answer instead
+	minFollowPoll = time.Millisecond       // between two checks of the store; doubles up to maxFollowPoll
+	maxFollowPoll = 50 * time.Millisecond
+)
+
+// index returns the number of the leader's last entry.
+func (t *Table) index(context.Context, struct{}) (uint64, error) { return t.Store.View().Index(), nil }
+
+// Follow waits until this manager's store has everything that was confirmed before the call. It
+// returns false after the timeout, and an error if no leader answers.
+func (t *Table) Follow(ctx context.Context, within time.Duration) (bool, error) {
+	index, err := Ask(ctx, t, "swarm.index", struct{}{}, t.index)
+	if err != nil {
+		return false, err
+	}
+	end := time.Now().Add(within)
+	for poll := minFollowPoll; t.Store.View().Index() < index; poll = min(2*poll, maxFollowPoll) {
+		if time.Now().Add(poll).After(end) {
+			return false, nil
+		}
+		select {
+		case <-time.After(poll):
+		case <-ctx.Done():
+			return false, ctx.Err()
+		}
+	}
+	return true, nil
+}

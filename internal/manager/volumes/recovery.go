@@ -1,0 +1,243 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes/backup"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
+)
+
+// LostSwarm is a backup of a swarm's state in a target. It is for a host that is in no swarm, and writes nothing to the
+// target.
+type LostSwarm struct {
+	request  cluster.RecoveryRequest // Until is the limit for volumes
+	runner   *restic.Runner
+	target   cluster.BackupTarget
+	repo     *restic.Repo
+	repoID   string
+	snapshot restic.Snapshot
+}
+
+func isState(s restic.Snapshot) bool {
+	return slices.Contains(s.Tag("kind"), string(cluster.BackupSwarm))
+}
+
+func swarmOf(s restic.Snapshot) string { return strings.Join(s.Tag("swarm"), ",") }
+
+// FindSwarm opens a target and finds the state in it.
+func FindSwarm(ctx context.Context, runner *restic.Runner, r cluster.RecoveryRequest) (s *LostSwarm, err error) {
+	s = &LostSwarm{request: r, runner: runner, target: cluster.BackupTarget{TargetAccess: r.TargetAccess, Passphrase: r.Passphrase}}
+	if err := restic.CheckAccess(&s.target.TargetAccess); err != nil {
+		return nil, err
+	}
+	if s.repo, s.repoID, err = openTarget(ctx, runner, &s.target, false); err != nil {
+		return nil, err
+	}
+	all, err := s.repo.Snapshots(ctx)
+	if err != nil {
+		return nil, err
+	}
+	owner := backup.OwnerIn(all)
+	all = slices.DeleteFunc(all, func(x restic.Snapshot) bool { return !isState(x) })
+	newest := map[string]restic.Snapshot{} // by swarm
+	for _, x := range all {
+		if strings.HasPrefix(x.ID, r.Snapshot) && (r.Snapshot != "" || r.Until.IsZero() || !x.Time.After(r.Until)) {
+			newest[swarmOf(x)], s.snapshot = x, x
+		}
+	}
+	var choices []string
+	for _, x := range newest {
+		whose := ""
+		if slices.Contains(x.Tag("writer"), owner.Token) {
+			whose = ", of the target's owner, with the manager " + owner.Manager
+		}
+		choices = append(choices, fmt.Sprintf("%s (--snapshot %.8s%s)", x.Time.UTC().Format(cluster.BackupTime), x.ID, whose))
+	}
+	switch slices.Sort(choices); {
+	case len(all) == 0:
+		return nil, errs.NotFoundf("%s has no backup of a swarm's state", s.target.URL)
+	case len(choices) == 0 && r.Snapshot != "":
+		return nil, errs.NotFoundf("%s has no state with the snapshot %.64s", s.target.URL, r.Snapshot)
+	case len(choices) == 0:
+		return nil, errs.NotFoundf("%s has no state up to that time: its oldest is of %s", s.target.URL, all[0].Time.UTC().Format(cluster.BackupTime))
+	case len(choices) > 1:
+		return nil, errs.Conflictf("%s has the backups of %d swarms. Their newest are of %s", s.target.URL, len(choices), strings.Join(choices, ", "))
+	}
+	// A snapshot limits the volumes too, unless it only confirms a plan, or is the newest of its swarm and so only chooses that.
+	older := slices.ContainsFunc(all, func(x restic.Snapshot) bool {
+		return swarmOf(x) == swarmOf(s.snapshot) && x.Time.After(s.snapshot.Time)
+	})
+	if r.Snapshot != "" && r.Until.IsZero() && r.Confirmed == nil && older {
+		s.request.Until = s.snapshot.Time.UTC()
+	}
+	return s, nil
+}
+
+// Write writes the state as `skep swarm restore` reads it.
+func (s *LostSwarm) Write(ctx context.Context, w io.Writer) error {
+	return s.repo.Dump(ctx, s.snapshot.ID, backup.StateFile, w)
+}
+
+// Prepare turns the state in st into that of a swarm which waits for its recovery, and returns what that brings back.
+// No one else may write to st.
+func (s *LostSwarm) Prepare(ctx context.Context, st *store.Store) (plan cluster.RecoveryPlan, err error) {
+	apply := func(changes ...store.Change) {
+		if err == nil && len(changes) > 0 {
+			if err = st.Apply(st.View().Index()+1, store.Entry{At: time.Now(), Changes: changes}); err != nil {
+				err = errs.Invalidf("the backup cannot be restored: %v", err)
+			}
+		}
+	}
+	state := st.View()
+	r, changes, err := s.begin(state)
+	if apply(changes...); err != nil {
+		return plan, err
+	}
+	marks := map[string]cluster.OwnerMark{} // by target
+	for _, t := range store.BackupTargets.List(st.View()) {
+		for _, path := range repositories(st.View(), t) {
+			snapshots, listErr := s.list(ctx, t, path)
+			if listErr != nil { // one damaged repository must not keep the others from being restored
+				r.Warnings = append(r.Warnings, fmt.Sprintf("%s/%s cannot be read, so its backups are listed as of the state: %s",
+					t.Name, path, datacall.Clip(listErr.Error())))
+				if path == cluster.SwarmRepository {
+					break
+				}
+				continue
+			}
+			if path == cluster.SwarmRepository {
+				marks[t.Name] = backup.OwnerIn(snapshots)
+			}
+			todo, _ := backup.Sync(time.Now(), st.View(), t, path, backup.List(st.View(), t.Name, path, snapshots))
+			apply(slices.Concat(todo...)...)
+		}
+	}
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return plan, err
+	}
+	v := st.View()
+	backup.Choose(v, &r, s.snapshot.Time, s.request.Confirmed)
+	r.Lost = append(r.Lost, backup.LostImages(state, v)...)
+	if s.request.Confirmed != nil && len(r.Restores) != len(s.request.Confirmed) {
+		return plan, errs.Conflictf("the backups in the target have changed since they were listed: run the command again")
+	}
+	if apply(s.succeed(v, &r, marks)...); err != nil {
+		return plan, err
+	}
+	plan = backup.PlanRecovery(st.View())
+	plan.Snapshot, plan.Made = s.snapshot.ID, s.snapshot.Time
+	return plan, nil
+}
+
+// begin returns the recovery of a state without its backups, and the writes that store it, give the target the access of
+// the request, and drop the work that was under way.
+func (s *LostSwarm) begin(v store.View) (r cluster.Recovery, changes []store.Change, err error) {
+	targets := store.BackupTargets.List(v)
+	i := slices.IndexFunc(targets, func(t *cluster.BackupTarget) bool { return isTarget(t, &s.target, s.repoID) })
+	if i < 0 {
+		return r, nil, errs.Invalidf("the state in %s does not know this target", s.target.URL)
+	}
+	t := *targets[i]
+	if t.Passphrase != s.target.Passphrase { // it was changed after this state, or the change is unfinished
+		t.Retired = nil
+	}
+	t.TargetAccess, t.Passphrase, t.Secret = s.target.TargetAccess, s.target.Passphrase, s.target.Secret
+	r = cluster.Recovery{Target: t.Name, Until: s.request.Until}
+	for _, n := range v.Nodes() {
+		r.Nodes = append(r.Nodes, cluster.FormerNode{ID: n.ID, Hostname: n.Hostname(), Manager: n.Manager != nil, Labels: n.Spec.Labels})
+	}
+	slices.SortFunc(r.Nodes, func(a, b cluster.FormerNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
+	for _, t := range store.Transfers.List(v) {
+		changes = append(changes, store.Transfers.Delete(t))
+	}
+	for _, b := range store.Backups.List(v) {
+		if !b.Over() {
+			changes = append(changes, store.Backups.Delete(b))
+		}
+	}
+	c := *v.Cluster()
+	c.Recovery = new(r)
+	return r, append(changes, store.BackupTargets.Update(&t), store.PutCluster(&c)), nil
+}
+
+// repositories returns those that a target may have, that of the state first.
+func repositories(v store.View, t *cluster.BackupTarget) []string {
+	return append([]string{cluster.SwarmRepository}, without(backup.PossibleRepositories(v, t), cluster.SwarmRepository)...)
+}
+
+// list returns the snapshots of a repository. Only that of the state must exist.
+func (s *LostSwarm) list(ctx context.Context, t *cluster.BackupTarget, path string) ([]restic.Snapshot, error) {
+	snapshots, err := s.runner.Open(t.Repository(path)).Snapshots(ctx)
+	if path != cluster.SwarmRepository && restic.Code(err) == restic.CodeNoRepository {
+		return nil, nil
+	}
+	return snapshots, err
+}
+
+// succeed returns the writes that store a recovery, and make the swarm the owner of the state's targets or a drill. marks
+// are those that were found, by target.
+func (s *LostSwarm) succeed(v store.View, r *cluster.Recovery, marks map[string]cluster.OwnerMark) (changes []store.Change) {
+	c, now := *v.Cluster(), time.Now()
+	c.BecomeCopy(now)
+	c.Recovery, c.Drill = r, s.request.ReadOnly
+	for _, old := range store.BackupTargets.List(v) {
+		t := *old
+		switch {
+		case t.ReadOnly:
+			continue
+		case c.Drill:
+			t.ReadOnly, t.Displaced, t.Owner = true, true, cmp.Or(marks[t.Name], t.Owner)
+		default:
+			backup.Claim(&c, &t, marks[t.Name], now)
+			t.TakenOver = now.UTC()
+		}
+		changes = append(changes, store.BackupTargets.Update(&t))
+	}
+	if c.Drill {
+		changes = append(changes, backup.DropRuns(v)...)
+	}
+	return append(changes, store.PutCluster(&c))
+}
+
+// Recovery returns what the restore of the swarm brings back. It returns errdefs.ErrNotFound if there is none.
+func (a *API) Recovery(ctx context.Context) (cluster.RecoveryPlan, error) {
+	return calls.Ask(ctx, a.calls, "recovery", none{}, a.recovery)
+}
+
+var errNoRecovery = errs.NotFoundf("this swarm is not being restored")
+
+func (a *API) recovery(context.Context, none) (cluster.RecoveryPlan, error) {
+	v := a.calls.Store.View()
+	if v.Recovery() == nil {
+		return cluster.RecoveryPlan{}, errNoRecovery
+	}
+	return backup.PlanRecovery(v), nil
+}
+
+// StartRecovery restores images and volumes on the nodes that have joined.
+func (a *API) StartRecovery(ctx context.Context) error {
+	_, err := calls.Ask(ctx, a.calls, "recovery.start", none{}, a.startRecovery)
+	return err
+}
+
+func (a *API) startRecovery(ctx context.Context, _ none) (none, error) {
+	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		if v.Recovery() == nil {
+			return nil, errNoRecovery
+		}
+		c, r := *v.Cluster(), *v.Recovery()
+		r.Started, r.Err, c.Recovery = true, "", &r
+		return []store.Change{store.PutCluster(&c)}, nil
+	})
+}

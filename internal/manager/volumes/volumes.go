@@ -1,0 +1,245 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes/moves"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+)
+
+// report stores the volumes of a node. Package dispatch calls it on the leader.
+func (a *API) report(ctx context.Context, r cluster.VolumeReport) (none, error) {
+	v := a.calls.Store.View()
+	n := v.Node(r.NodeID)
+	if n == nil {
+		return none{}, errs.NotFoundf("node %s not found", r.NodeID)
+	}
+	if err := checkFormat(v); err != nil {
+		return none{}, err
+	}
+	return none{}, reconcile.Apply(ctx, a.calls.Propose, moves.Record(v, n, r))
+}
+
+// Volumes lists the named volumes on the disks of all nodes, without their sizes.
+func (a *API) Volumes(ctx context.Context) ([]cluster.NodeVolume, error) {
+	return calls.Ask(ctx, a.calls, "data.volumes", none{}, a.volumes)
+}
+
+func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
+	v := a.calls.Store.View()
+	users, onDrain := map[[2]string][]string{}, map[[2]string]string{} // by volume and node
+	for _, s := range slot.WithReplicaVolumes(v, withVolumes(v)) {
+		for _, t := range v.TasksOf(s.ID) {
+			for _, u := range slot.Uses(v, t) {
+				at := [2]string{u.Name, t.NodeID}
+				if !t.Active() || slices.Contains(users[at], s.Spec.Name) {
+					continue
+				}
+				if users[at] = append(users[at], s.Spec.Name); u.Keep && u.Volume.Directory() != "" {
+					onDrain[at] = cluster.DrainStays
+				} else if u.Keep {
+					onDrain[at] = cluster.DrainMoves
+				} else if u.Own && s.Options().KeepData == nil {
+					onDrain[at] = cmp.Or(onDrain[at], cluster.DrainLeaves)
+				}
+			}
+		}
+	}
+	list := []cluster.NodeVolume{}
+	for _, o := range store.LocalVolumes.List(v) {
+		for _, c := range copies(o) {
+			if c.External {
+				continue
+			}
+			row := cluster.NodeVolume{
+				Name: o.Name, ID: o.IDOn(c.NodeID), Directory: o.Directory(),
+				NodeID: c.NodeID, Node: slot.NodeName(v, o, c.NodeID), Labels: c.Labels, Size: -1,
+				Services: users[[2]string{o.Name, c.NodeID}], OnDrain: onDrain[[2]string{o.Name, c.NodeID}], Note: note(v, o, c.NodeID),
+			}
+			home := slot.Home(v, o) == c.NodeID
+			if row.Kept = o.Kept && home; len(row.Services) == 0 && home && o.Service != "" {
+				row.Services = []string{o.Service}
+			}
+			row.Lost = row.Kept && (o.Missing() || v.Node(c.NodeID).Down())
+			if row.LastBackup = lastBackup(v, row); row.LastBackup.IsZero() && home && row.Directory == "" {
+				row.LastBackup = lastDump(v, o.Service)
+			}
+			list = append(list, row)
+		}
+	}
+	slices.SortFunc(list, func(a, b cluster.NodeVolume) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node))
+	})
+	return list, nil
+}
+
+// copies returns the copies of a volume, and one for its home if it is missing there.
+func copies(o *cluster.LocalVolume) []cluster.VolumeCopy {
+	if o.Missing() && o.CopyOn(o.Home) == nil {
+		return append(slices.Clip(o.Copies), cluster.VolumeCopy{NodeID: o.Home})
+	}
+	return o.Copies
+}
+
+// lastBackup returns the time of the last backup of the data that a node has. A backup without ids counts for the node
+// that made it.
+func lastBackup(v store.View, row cluster.NodeVolume) (last time.Time) {
+	for _, b := range store.Backups.List(v) {
+		has := slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool {
+			return x.ID == row.ID || x.ID == "" && x.Name == row.Name && b.NodeID == row.NodeID
+		})
+		if has && b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk && b.Started.After(last) {
+			last = b.Started
+		}
+	}
+	return last
+}
+
+func lastDump(v store.View, service string) (last time.Time) {
+	for _, b := range store.Backups.List(v) {
+		if b.Kind == cluster.BackupDump && b.Service == service && b.Stored() && !b.Shrunk && b.Started.After(last) {
+			last = b.Started
+		}
+	}
+	return last
+}
+
+// note says what is special about the copy of a volume on a node.
+func note(v store.View, o *cluster.LocalVolume, nodeID string) string {
+	for _, t := range store.Transfers.List(v) {
+		outdated := func(c cluster.Chore) bool {
+			return c.NodeID == nodeID && c.Volume == o.Name && c.Op != cluster.ChoreCancel
+		}
+		switch {
+		case !t.Has(o.Name):
+		case slices.ContainsFunc(t.Chores, outdated),
+			t.From == nodeID && t.To != nodeID && (t.Phase == cluster.TransferInstalling || t.Phase == cluster.TransferStarting):
+			return "outdated"
+		case t.Busy() && t.From == nodeID && t.Source == cluster.FromBackup:
+			return "being restored"
+		case t.Busy() && t.From == nodeID:
+			return "moving"
+		}
+	}
+	switch n := v.Node(nodeID); {
+	case o.Awaited && o.Home == nodeID:
+		return "waits for its restore"
+	case n == nil:
+		return "node was removed"
+	case n.Down():
+		return "node is down"
+	case o.Left == nodeID:
+		return "left behind"
+	case o.Missing() && o.Home == nodeID && o.CopyOn(nodeID) == nil:
+		return "missing"
+	case o.Missing() && o.Home == nodeID:
+		return "replaced by another volume"
+	case o.Directory() != "":
+		return "ties its service to the directory " + o.Directory()
+	}
+	return ""
+}
+
+type removeReq struct {
+	Volume, Node string
+	Rights       *cluster.ClientRights
+}
+
+// RemoveVolume has a node remove one of its volumes. The node refuses if a container refers to it. The volume of a
+// removed node is only forgotten, and so is a missing one.
+func (a *API) RemoveVolume(ctx context.Context, volume, node string, rights *cluster.ClientRights) error {
+	_, err := calls.Ask(ctx, a.calls, "data.remove", removeReq{volume, node, rights}, a.removeVolume)
+	return err
+}
+
+func (a *API) removeVolume(ctx context.Context, r removeReq) (none, error) {
+	v := a.calls.Store.View()
+	o := v.LocalVolume(r.Volume)
+	c, err := findCopy(v, r)
+	switch {
+	case err != nil:
+		return none{}, err
+	case o.Hold != nil || slices.ContainsFunc(store.Transfers.List(v), func(t *cluster.Transfer) bool { return t.Busy() && t.Needs(o.Name) }):
+		return none{}, errs.Conflictf("a move, restore or backup of volume %s is under way", o.Name)
+	case v.Node(c.NodeID) != nil && o.CopyOn(c.NodeID) != nil:
+		_, err = a.Nodes.Call(ctx, v.Node(c.NodeID), datacall.Request{Op: datacall.Remove, Volumes: []cluster.TransferVolume{{Name: o.Name}}}, nil, nil)
+		return none{}, err
+	case c.NodeID == o.Home && isUsed(v, o.Name): // its task would start without the data
+		return none{}, errs.Conflictf("a service waits for volume %s: restore it, or start it empty with 'skep volume move --empty'", o.Name)
+	}
+	return none{}, a.calls.Propose(ctx, moves.Forget(v, o.Name, c.NodeID))
+}
+
+// findCopy returns the copy that a request names: on a node of the swarm, or else on a removed one.
+func findCopy(v store.View, r removeReq) (*cluster.VolumeCopy, error) {
+	all := slices.DeleteFunc(slices.Clone(copies(v.EditVolume(r.Volume))), func(c cluster.VolumeCopy) bool {
+		return c.External || !confine.MayHandle(r.Rights, r.Volume, c.Labels, v.Stacks)
+	})
+	n, err := findNode(v, r.Node)
+	if err == nil {
+		if i := slices.IndexFunc(all, func(c cluster.VolumeCopy) bool { return c.NodeID == n.ID }); i >= 0 {
+			return &all[i], nil
+		}
+		err = errs.NotFoundf("node %s has no volume %.255s; see 'skep volume ls --nodes'", n.Hostname(), r.Volume)
+	}
+	for _, c := range all {
+		if v.Node(c.NodeID) == nil && (c.NodeID == r.Node || c.Hostname == r.Node) {
+			return &c, nil
+		}
+	}
+	return nil, err
+}
+
+// isUsed reports whether an active task mounts a volume.
+func isUsed(v store.View, volume string) bool {
+	return slices.ContainsFunc(slot.WithReplicaVolumes(v, withVolumes(v)), func(s *cluster.Service) bool {
+		return slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.Active() && slot.UsesAny(v, t, volume) })
+	})
+}
+
+// sizeTimeout is how long a node may take to measure its volumes.
+const sizeTimeout = 20 * time.Second
+
+// AddSizes asks the nodes for the sizes of volumes.
+func (a *API) AddSizes(ctx context.Context, list []cluster.NodeVolume) {
+	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
+	defer cancel()
+	rows := map[string][]*cluster.NodeVolume{}
+	for i := range list {
+		rows[list[i].NodeID] = append(rows[list[i].NodeID], &list[i])
+	}
+	var requests errgroup.Group
+	requests.SetLimit(32)
+	for id, rows := range rows {
+		req := datacall.Request{Op: datacall.Sizes}
+		for _, row := range rows {
+			req.Volumes = append(req.Volumes, cluster.TransferVolume{Name: row.Name})
+		}
+		n := a.calls.Store.View().Node(id)
+		if n.Down() {
+			continue
+		}
+		requests.Go(func() error {
+			reply, _ := a.Nodes.Call(ctx, n, req, nil, nil) // after an error the sizes stay unknown
+			for _, row := range rows {
+				if size, known := reply.Sizes[row.Name]; known {
+					row.Size = size
+				}
+			}
+			return nil
+		})
+	}
+	_ = requests.Wait()
+}

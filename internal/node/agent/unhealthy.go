@@ -1,0 +1,33 @@
+package agent
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+// maxCheckOutput limits the output of a health check in the status of a task.
+const maxCheckOutput = 300
+
+// endedUnhealthy returns the status of a task that was stopped for failing its health check. before and after are its
+// container before and after the stop.
+func endedUnhealthy(st cluster.Status, before, after Container) cluster.Status {
+	cause, check := "unhealthy container", before.LastCheck
+	if check != nil && st.State < cluster.StateRunning {
+		cause += fmt.Sprintf(": stopped after %s without passing its health check; healthcheck.start_period (--health-start-period) gives it more time",
+			check.End.Sub(before.Started).Round(time.Second))
+	}
+	st.ContainerID = after.ID
+	if st = ended(st, after, cause); check != nil && st.State == cluster.StateFailed {
+		output := strings.Join(strings.Fields(sanitize.Line(check.Output)), " ")
+		if extra := len(output) - maxCheckOutput; extra > 0 { // programs print the error last
+			output = "…" + strings.ToValidUTF8(output[extra:], "")
+		}
+		st.Message += cluster.LastCheck + cmp.Or(output, fmt.Sprintf("exit code %d, no output", check.ExitCode))
+	}
+	return st
+}

@@ -1,0 +1,145 @@
+package rootfs
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/containerd/containerd/v2/core/mount"
+	continuity "github.com/containerd/continuity/fs"
+	"golang.org/x/sys/unix"
+)
+
+// The functions in this file prepare the shipped files of a Compose project, and the volumes that replace its folders.
+
+// sourceDir is the place of the shipped files in a view.
+const sourceDir = "/source"
+
+// Stamp sets the times of the files in a directory of an unpacked layer to the present, unless they have a time.
+func Stamp(point string, layer []mount.Mount, dir string) error {
+	if len(layer) != 1 || layer[0].Type != "bind" {
+		return nil
+	}
+	if info, err := os.Lstat(filepath.Join(layer[0].Source, dir)); err != nil || info.ModTime().Unix() != 0 {
+		return err
+	}
+	now := unix.NsecToTimespec(time.Now().UnixNano())
+	return viewOf(point, Bind{Source: layer[0].Source, Subpath: dir, Target: sourceDir}).Enter(func() error {
+		return walkTopLast(sourceDir, func(path string, _ fs.FileInfo) error {
+			return unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{now, now}, unix.AT_SYMLINK_NOFOLLOW)
+		})
+	})
+}
+
+// Shareable reports whether a read-only mount needs no copy of root's files: the user can read them all, and they include
+// the mount points, which are relative paths.
+func Shareable(point string, files Bind, user Owner, mountPoints []string) (shareable bool, err error) {
+	if user.UID == 0 && len(mountPoints) == 0 {
+		return true, nil
+	}
+	files.Target, shareable = sourceDir, true
+	err = viewOf(point, files).Enter(func() error {
+		for _, p := range mountPoints {
+			shareable = shareable && exists(filepath.Join(sourceDir, p))
+		}
+		if !shareable || user.UID == 0 {
+			return nil
+		}
+		return walkTopLast(sourceDir, func(_ string, info fs.FileInfo) error {
+			forAll := (info.Mode() & 0o500 >> 6) * 0o111 // the owner's rights to read and execute
+			shareable = shareable && info.Mode()&forAll == forAll
+			return nil
+		})
+	})
+	return shareable, err
+}
+
+// CopyFor copies an image to an empty layer, and makes a user the owner of the copy.
+func CopyFor(point string, layer, image []mount.Mount, user Owner) error {
+	from, to := Bind{Layers: image, Target: sourceDir, ReadOnly: true}, Bind{Layers: layer, Target: volumeDir}
+	return viewOf(point, from, to).Enter(func() error {
+		if err := continuity.CopyDir(volumeDir, sourceDir); err != nil {
+			return err
+		}
+		return walkTopLast(volumeDir, user.takeFromRoot)
+	})
+}
+
+// MakeMountPoint creates a missing file or directory below dir, on which source can be mounted. An empty source stands for
+// a directory.
+func MakeMountPoint(dir, name, source string) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	if _, err := root.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
+		return nil // it exists, or is behind a link out of dir, which runc resolves in the container
+	}
+	if info, err := os.Stat(source); err != nil || info.IsDir() {
+		return root.MkdirAll(name, 0o755)
+	}
+	if err := root.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+		return err
+	}
+	return root.WriteFile(name, nil, 0o644)
+}
+
+// MakeSubpath creates the subpath of a volume as a directory, unless it exists.
+func MakeSubpath(point string, volume Bind) error {
+	if fd, err := volume.openSubpath(); err == nil {
+		return unix.Close(fd)
+	}
+	return viewOf(point, Bind{Source: volume.Source, Target: volumeDir}).Enter(func() error {
+		return os.MkdirAll(filepath.Join(volumeDir, volume.Subpath), 0o755)
+	})
+}
+
+// MakeWritable gives a volume, or its subpath, to a user if it belongs to root or is empty. With recursive, the user also
+// gets root's files in it.
+func MakeWritable(point string, volume Bind, user Owner, recursive bool) error {
+	volume.Target = volumeDir
+	return viewOf(point, volume).Enter(func() error {
+		info, err := os.Lstat(volumeDir)
+		switch {
+		case err != nil || uidOf(info) == user.UID:
+			return err
+		case uidOf(info) == 0 && recursive:
+			return walkTopLast(volumeDir, user.takeFromRoot)
+		case uidOf(info) != 0 && info.IsDir() && isUnfilled(): // the former owner may still need to write
+			return errors.Join(os.Chmod(volumeDir, 0o777), os.Lchown(volumeDir, user.UID, user.GID))
+		}
+		return user.takeFromRoot(volumeDir, info)
+	})
+}
+
+// takeFromRoot makes o the owner of a file that belongs to root.
+func (o Owner) takeFromRoot(path string, info fs.FileInfo) error {
+	if uidOf(info) != 0 {
+		return nil
+	}
+	return os.Lchown(path, o.UID, o.GID)
+}
+
+func uidOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
+
+// walkTopLast visits all below top, and then top, which therefore shows whether an interrupted walk must be repeated.
+func walkTopLast(top string, visit func(string, fs.FileInfo) error) error {
+	info, err := os.Lstat(top)
+	if err != nil {
+		return err
+	}
+	err = filepath.Walk(top, func(path string, info fs.FileInfo, err error) error {
+		if err == nil && path != top {
+			err = visit(path, info)
+		}
+		return ignoreGone(err)
+	})
+	if err != nil {
+		return err
+	}
+	return visit(top, info)
+}

@@ -1,0 +1,108 @@
+package image
+
+import (
+	"archive/tar"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"path"
+	"strings"
+
+	"github.com/containerd/containerd/v2/core/images"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/imageref"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// filesOf returns the stack whose shipped files the image has, or "".
+func (p *part) filesOf() string { return p.config.Config.Labels[cluster.LabelFilesOf] }
+
+// AddFiles stores the layer of shipped files as an image of the swarm, and holds it for its deploy.
+func (x SwarmStore) AddFiles(ctx context.Context, f imageref.Files, layer io.Reader) error {
+	s := x.store
+	ctx, done, err := s.client.WithLease(s.withNamespace(ForSwarm(ctx)))
+	if err != nil {
+		return err
+	}
+	defer done(context.WithoutCancel(ctx))
+	if _, err := s.blobs.write(ctx, ocispec.MediaTypeImageLayer, func(w io.Writer) error {
+		return checkFiles(f, io.TeeReader(layer, w))
+	}); err != nil {
+		return err
+	}
+	config, manifest, index := f.Documents()
+	_, configErr := s.blobs.writeJSON(ctx, ocispec.MediaTypeImageConfig, json.RawMessage(config))
+	_, manifestErr := s.blobs.writeJSON(ctx, ocispec.MediaTypeImageManifest, json.RawMessage(manifest))
+	target, err := s.blobs.writeJSON(ctx, ocispec.MediaTypeImageIndex, json.RawMessage(index))
+	if err := errors.Join(configErr, manifestErr, err); err != nil {
+		return err
+	}
+	if err := s.blobs.labelChildren(ctx, target, false); err != nil {
+		return err
+	}
+	if err := s.nameLock.LockContext(ctx); err != nil {
+		return err
+	}
+	defer s.nameLock.Unlock()
+	s.built(target.Digest.String())
+	return s.setRecord(ctx, images.Image{Name: imageref.Full(f.Ref()), Target: target, Labels: sharedLabels()})
+}
+
+// checkFiles reads a layer, and returns an error unless it is that of f and within the limits for shipped files.
+func checkFiles(f imageref.Files, layer io.Reader) error {
+	sum, rest := digest.SHA256.Digester(), &io.LimitedReader{R: layer, N: f.Size}
+	archive := tar.NewReader(io.TeeReader(rest, sum.Hash()))
+	room := min(f.Size, cluster.MaxFilesSize) // sparse files could unpack to more than the archive
+	for range cluster.MaxFiles + 1 {
+		h, err := archive.Next()
+		switch {
+		case errors.Is(err, io.EOF) && (rest.N > 0 || sum.Digest() != f.Layer):
+			return errs.Invalidf("the files do not match their checksum")
+		case errors.Is(err, io.EOF):
+			return nil
+		case errors.Is(err, tar.ErrHeader) || errors.Is(err, io.ErrUnexpectedEOF):
+			return errs.Invalidf("the archive is damaged: %v", err)
+		case err != nil:
+			return err
+		case h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeDir && h.Typeflag != tar.TypeSymlink,
+			path.Clean(h.Name) != h.Name, !strings.HasPrefix(h.Name+"/", cluster.FilesDir+"/"):
+			return errs.Invalidf("%.200q is not a file, directory or link in %s", h.Name, cluster.FilesDir)
+		case h.Size < 0 || h.Size > room:
+			return errs.Invalidf("the files are larger than 1 GB or than their archive")
+		}
+		room -= h.Size
+	}
+	return errs.Invalidf("the archive has more than %d files", cluster.MaxFiles)
+}
+
+// HoldFiles reports whether this host has shipped files, and if so holds them for a deploy.
+func (x SwarmStore) HoldFiles(ctx context.Context, f imageref.Files) (bool, error) {
+	if err := x.store.nameLock.LockContext(ctx); err != nil {
+		return false, err
+	}
+	defer x.store.nameLock.Unlock()
+	img, err := x.store.index.findID(x.store.withNamespace(ctx), f.ID().String())
+	if err != nil || !img.complete {
+		return false, ignoreNotFound(err)
+	}
+	x.store.built(img.id.String())
+	return true, nil
+}
+
+// HeldFiles returns the number and the size of a stack's uploads that wait for their deploy.
+func (x SwarmStore) HeldFiles(ctx context.Context, stack string) (count int, size int64, err error) {
+	all, err := x.store.index.entries(x.store.withNamespace(ctx))
+	for _, id := range x.store.held() {
+		if e := all[digest.Digest(id)]; e != nil && e.filesOf() == stack {
+			count++
+			for _, n := range e.blobs {
+				size += n
+			}
+		}
+	}
+	return count, size, err
+}

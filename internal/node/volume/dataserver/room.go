@@ -1,0 +1,211 @@
+package dataserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/docker/go-units"
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/node/volume/still"
+	"github.com/skep-dev/skep/internal/node/volume/transfer"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// errRoomNeeded ends a backup whose still copy is in the way.
+var errRoomNeeded = errors.New("the still copy was deleted, since services, a restore or a move needed its disk space")
+
+// disk describes the file system of the volumes, in bytes.
+type disk struct {
+	free  int64
+	floor int64 // see transfer.Floor
+	// copies is the space of still copies that makeRoom could have freed and has not, since it would not be enough.
+	copies int64
+}
+
+// room returns the bytes that may be used. It is negative if the disk is short already.
+func (d disk) room() int64 { return d.free - d.floor }
+
+// tooSmall returns the error for something that does not fit.
+func (d disk) tooSmall(what string, need int64, advice string) error {
+	return fmt.Errorf("not enough disk space: %s needs %s, but only %s is available and %s of that must stay free for services. %s",
+		what, size(need), size(d.free+d.copies), size(d.floor), advice)
+}
+
+func size(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
+
+func (s *Server) disk() (disk, error) {
+	var fs unix.Statfs_t
+	err := unix.Statfs(s.VolumeRoot, &fs)
+	return disk{free: int64(fs.Bavail) * int64(fs.Frsize), floor: transfer.Floor(&fs)}, os.NewSyscallError("statfs", err)
+}
+
+// compresses reports whether the file system of the volumes compresses files, so that only writing tells whether they fit.
+func (s *Server) compresses() bool {
+	root, _ := filepath.EvalSymlinks(s.VolumeRoot)
+	mounts, _ := mountinfo.GetMounts(mountinfo.ParentsFilter(root))
+	if len(mounts) == 0 {
+		return false
+	}
+	slices.SortStableFunc(mounts, func(a, b *mountinfo.Info) int { return len(a.Mountpoint) - len(b.Mountpoint) })
+	m := mounts[len(mounts)-1]
+	return m.FSType == "zfs" || m.FSType == "btrfs" && strings.Contains(m.VFSOptions, "compress")
+}
+
+// watchDisk calls check at intervals, until ctx ends or the returned function is called.
+func (s *Server) watchDisk(ctx context.Context, interval time.Duration, check func(disk)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for tick := time.Tick(interval); ; {
+			select {
+			case <-tick:
+			case <-ctx.Done():
+				return
+			}
+			if d, err := s.disk(); err == nil {
+				check(d)
+			}
+		}
+	})
+	return func() { cancel(); watching.Wait() }
+}
+
+// makeRoom deletes still copies, the least recently used first, until need bytes fit, and returns the disk after that. If
+// urgent is set, it also ends a backup to delete its copies. It deletes nothing if that would not be enough.
+func (s *Server) makeRoom(ctx context.Context, need int64, urgent bool) (disk, error) {
+	d, err := s.disk()
+	if err != nil || need <= d.room() {
+		return d, err
+	}
+	copies := s.stills.List(ctx, urgent)
+	for _, c := range copies {
+		d.copies += c.Space
+	}
+	// A copy of reflinks takes more than its Space as its volume changes, by an unknown amount.
+	if need > d.room()+d.copies && !transfer.CanReflink(s.VolumeRoot, s.VolumeRoot) {
+		return d, nil
+	}
+	d.copies = 0
+	for _, held := range []bool{false, true} {
+		for _, c := range copies {
+			if c.Held != held || held && need > d.room()+heldSpace(copies) {
+				continue
+			}
+			if err := s.dropCopy(ctx, c); err != nil {
+				return d, err
+			}
+			// The file system may count the blocks as free only after it has committed their removal.
+			if err := syncFS(s.VolumeRoot); err != nil {
+				return d, err
+			}
+			if d, err = s.disk(); err != nil || need <= d.room() {
+				return d, err
+			}
+		}
+	}
+	return d, nil
+}
+
+func heldSpace(copies []still.Copy) (space int64) {
+	for _, c := range copies {
+		if c.Held {
+			space += c.Space
+		}
+	}
+	return space
+}
+
+// dropCopy deletes a still copy. If it is held, the backup that uses it fails.
+func (s *Server) dropCopy(ctx context.Context, c still.Copy) error {
+	if c.Held {
+		for !s.backingUp.TryLock() { // the next step may get the lock first
+			(*s.interrupt.Load())(errRoomNeeded)
+			if err := poll.Sleep(ctx, 10*time.Millisecond); err != nil {
+				return err
+			}
+		}
+		defer s.backingUp.Unlock()
+		s.stills.Hold(nil, time.Time{})
+	}
+	_, err := s.stills.Drop(c.Name)
+	return err
+}
+
+// roomForTransfer makes room for the data of a restore or a move, or returns an error with advice.
+func (s *Server) roomForTransfer(ctx context.Context, what string, need int64, advice string) error {
+	d, err := s.makeRoom(ctx, need, true)
+	if err == nil && need > d.room() && !s.compresses() {
+		return d.tooSmall(what, need, advice)
+	}
+	return err
+}
+
+// roomForCopies makes room for the still copies of volumes, which are held. It returns true if the volumes should be read
+// directly: no container uses them, and copies would take more than half of the room. Smaller volumes are copied all the
+// same, so that a container that starts does not end their backup.
+func (s *Server) roomForCopies(ctx context.Context, names []string) (direct bool, err error) {
+	if err := os.MkdirAll(s.stills.Dir(), 0o700); err != nil {
+		return false, err
+	}
+	var need, have int64
+	for _, name := range names {
+		data, err := s.Volumes.Data(name)
+		if err != nil {
+			return false, err
+		}
+		space, err := transfer.Measure(ctx, s.point, data.Path, transfer.CanReflink(s.stills.Dir(), data.Path))
+		if err != nil {
+			return false, fmt.Errorf("volume %s: %w", name, err)
+		}
+		need += space
+	}
+	for _, c := range s.stills.List(ctx, true) {
+		if slices.Contains(names, c.Name) {
+			have += c.Space
+		}
+	}
+	d, err := s.disk()
+	if err != nil {
+		return false, err
+	}
+	if !slices.ContainsFunc(names, volume.Lender{Store: s.Volumes}.Mounted) && need > (d.room()+have)/2 {
+		return true, nil
+	}
+	if need <= have {
+		return false, nil
+	}
+	if d, err = s.makeRoom(ctx, need-have, false); err == nil && need-have > d.room() && !s.compresses() {
+		d.copies += have
+		err = d.tooSmall("a still copy of "+strings.Join(names, ", "), need, "Free some space, back it up while its services are "+
+			"scaled to 0, or store a dump with "+labels.BackupCommand)
+	}
+	return false, err
+}
+
+// measure returns the disk space that volumes need on another node.
+func (s *Server) measure(ctx context.Context, volumes []cluster.TransferVolume) (total int64, err error) {
+	for _, v := range volumes {
+		data, err := s.Volumes.Data(v.Name)
+		if err != nil {
+			return 0, err
+		}
+		space, err := transfer.Measure(ctx, s.point, data.Path, false)
+		if err != nil {
+			return 0, err
+		}
+		total += space
+	}
+	return total, nil
+}

@@ -1,0 +1,183 @@
+package alerts
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gateway/answers"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// leader is the Raft of a manager that always leads.
+type leader struct{ calls.Raft }
+
+func (leader) IsLeader() bool                     { return true }
+func (leader) VerifyLeader(context.Context) error { return nil }
+
+// site is a service with a host name, as the gateway of node a sees it.
+type site struct{ *answers.Tally }
+
+func (w *world) addSite(name string, replicas uint64) site {
+	if w.View().Gateway() == nil {
+		w.AddService(cluster.GatewayService, 0, nil, labels.Gateway+"=true")
+		w.Write(store.Networks.Create(&cluster.Network{ID: "ingress", Spec: &swarm.NetworkSpec{Ingress: true}, Subnet: netip.MustParsePrefix("10.0.0.0/24")}))
+	}
+	w.AddService(name, replicas, nil, labels.HTTPHost+"="+strings.ReplaceAll(name, "_", ".")+".test")
+	if replicas > 0 {
+		w.Write(store.CreateTask(&cluster.Task{
+			ID: name, ServiceID: name, SpecVersion: w.View().Service(name).SpecVersion, Slot: 1, NodeID: "a", Desired: cluster.StateRunning,
+			Networks: []cluster.Attachment{{NetworkID: "ingress", Addr: netip.MustParseAddr("10.0.0.2")}},
+		}), store.SetStatus(name, cluster.Status{State: cluster.StateStarting}))
+		time.Sleep(5 * time.Minute) // a slow first start
+		w.Write(store.SetStatus(name, cluster.Status{State: cluster.StateRunning, Serving: true}))
+	}
+	s := site{answers.NewTally()}
+	w.every(10*time.Second, func(i int) {
+		if good, failed, doubtful := s.Report(time.Now()); good+failed+doubtful > 0 {
+			report := feed.RequestReport{ID: uint64(time.Now().Unix())<<8 + uint64(name[0]), Services: map[string]feed.Requests{
+				name: {Good: good, Failed: failed, Doubtful: doubtful},
+			}}
+			body, _ := json.Marshal(cluster.GatewayCall[feed.RequestReport]{Node: "a", Body: report})
+			if _, err := w.calls.Handle(w.t.Context(), cluster.GatewayCalls+feed.CallRequests, body); err != nil {
+				w.t.Error(err)
+			}
+		}
+	})
+	return s
+}
+
+// every calls do with the number of the round, after each pause.
+func (w *world) every(pause time.Duration, do func(i int)) {
+	done := make(chan struct{})
+	w.t.Cleanup(func() { <-done })
+	go func() {
+		defer close(done)
+		for i := 0; w.t.Context().Err() == nil; i++ {
+			time.Sleep(pause)
+			do(i)
+		}
+	}()
+}
+
+const givesUp = 0 // in place of a status
+
+func (s site) get(client int, path string, wait time.Duration, status int) {
+	r := &answers.Request{Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(client)}), Method: "GET", Path: path, Sent: time.Now()}
+	s.Expect(r)
+	if time.Sleep(wait); status == givesUp {
+		s.Abandon(r, time.Now())
+	} else {
+		s.Answer(r, status, time.Now())
+	}
+}
+
+func TestAQuietWeekOfSitesSendsNothing(t *testing.T) {
+	simulate(t, 1, func(w *world) {
+		blog, chat, lonely := w.addSite("blog", 1), w.addSite("chat", 1), w.addSite("lonely", 1)
+		w.addSite("zero", 0)
+		w.every(time.Minute, func(i int) { blog.get(10+i%50, "/", 0, 200) })
+		w.every(7*time.Minute, func(i int) { blog.get(10+i%50, "/", 200*time.Millisecond, givesUp) })
+		w.every(30*time.Second, func(i int) {
+			for range 5 {
+				blog.get(1, "/", 0, 500) // with a header that the program cannot read
+				lonely.get(1, fmt.Sprint("/crash/", i%7), 0, 500)
+			}
+		})
+		for client := range 4 {
+			w.every(0, func(i int) {
+				chat.get(client, "/poll", []time.Duration{time.Minute, 0, 0, 0, 5 * time.Minute}[i%5], 200)
+			})
+			w.every(0, func(int) { chat.get(client, "/wait", 2*time.Minute, givesUp) })
+			w.every(time.Hour, func(int) { chat.get(client, "/stream", 0, 200) }) // only its header is judged
+		}
+		for start := time.Now(); time.Since(start) < 7*day; time.Sleep(6 * time.Hour) {
+			w.routine()
+		}
+		w.expect("all")
+	})
+}
+
+func TestAFailingSiteIsReportedUntilItAnswers(t *testing.T) {
+	for name, visit := range map[string]func(s site, i int){
+		"root":                func(s site, _ int) { s.get(1, "/", 2*time.Second, 500) },
+		"a page that worked":  func(s site, _ int) { s.get(1, "/cart", 2*time.Second, 502) },
+		"a monitor gives up":  func(s site, _ int) { s.get(1, "/cart", 2*time.Second, givesUp) },
+		"pages with ids hang": func(s site, i int) { s.get(1, fmt.Sprint("/article/", 100+i), 8*time.Second, givesUp) },
+		"every other":         func(s site, i int) { s.get(1, "/", 2*time.Second, 200+i%2*300) },
+		"few visitors":        func(s site, i int) { s.get(i, "/", 2*time.Hour, 500) },
+		"new pages":           func(s site, i int) { s.get(i, fmt.Sprint("/", i), time.Minute, 500) },
+		"still open": func(s site, _ int) {
+			s.Expect(&answers.Request{Method: "GET", Path: "/", Sent: time.Now()})
+			time.Sleep(2 * time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, func(w *world) {
+				s := w.addSite("blog", 1)
+				works := func() {
+					for i := range 10 {
+						s.get(1, fmt.Sprint("/article/", i), 0, 200)
+						s.get(1, "/cart", 0, 200)
+						time.Sleep(2 * time.Second)
+					}
+				}
+				works()
+				for i := range 12 {
+					visit(s, i)
+				}
+				if name != "every other" && len(w.source.Health.Details("site")) == 0 {
+					t.Error("no condition after 12 requests")
+				}
+				time.Sleep(2 * time.Hour)
+				w.expect("all", "firing site blog")
+				works()
+				time.Sleep(5 * time.Minute)
+				w.expect("all", "resolved site blog")
+			})
+		})
+	}
+}
+
+func TestASiteWhoseTaskHasExitedIsReported(t *testing.T) {
+	simulate(t, 1, func(w *world) {
+		w.addSite("blog", 1)
+		w.Write(store.SetStatus("blog", cluster.Status{State: cluster.StateComplete, At: time.Now()}))
+		time.Sleep(3 * time.Minute)
+		w.expect("all", "firing routes blog")
+	})
+}
+
+func TestFailuresOfOneClientCountIfTheGoodAnswersHaveEnded(t *testing.T) {
+	simulate(t, 1, func(w *world) {
+		proxied, visited := w.addSite("proxied", 1), w.addSite("visited", 1)
+		for i := range 180 {
+			proxied.get(1, fmt.Sprint("/order/", i), 2*time.Second, 200+i/90*300)
+			visited.get(1, fmt.Sprint("/order/", i), 0, 200+i/90*300)
+			visited.get(2, "/", 0, 200)
+		}
+		w.expect("all", "firing site proxied")
+	})
+}
+
+func TestAWatchedSiteIsJudgedAfterARestart(t *testing.T) {
+	simulate(t, 1, func(w *world) {
+		s := w.addSite("shop_web", 1)
+		before := map[string]cluster.FormerService{"shop_web": {Baseline: cluster.RequestCounts{Requests: 100}}}
+		w.Write(store.Stacks.Create(&cluster.Stack{Name: "shop", Open: &cluster.OpenDeploy{Before: before}}))
+		for range 90 {
+			s.get(1, "/buy", 2*time.Second, 500)
+		}
+		w.expect("all", "firing site shop_web")
+	})
+}

@@ -1,0 +1,116 @@
+package health
+
+// The kinds about one host. Each comment gives About; then Detail.
+const (
+	DiskFilling   Kind = "disk-filling"    // a directory; cluster.DiskState.Warning
+	DiskFull      Kind = "disk-full"       // a directory; the remaining space
+	DiskReadOnly  Kind = "disk-read-only"  // a directory; the error of a write
+	LogRefused    Kind = "log-refused"     // a manager's Raft log; the error of a write
+	Damaged       Kind = "damaged"         // a file, or the object that it stored; what to do
+	ClockJumped   Kind = "clock-jumped"    // the clock; how it was set
+	ClockDiffers  Kind = "clock-differs"   // the clock; the difference
+	AppArmor      Kind = "apparmor"        // the default profile; the error of loading it
+	BadDevice     Kind = "bad-device"      // a CDI file; its error
+	Setting       Kind = "setting"         // a setting that is ignored; the reason
+	OpenAPI       Kind = "open-api"        // an address of the API; the missing protection
+	Exposed       Kind = "exposed"         // a directory of the daemon; the users
+	Plugin        Kind = "plugin"          // a managed plugin; its state, without settings or output
+	TaskPullsFail Kind = "task-pulls-fail" // a service's id; the registry
+	TaskPaused    Kind = "task-paused"     // a service's id; the task's container
+)
+
+var hostRules = []Rule{
+	{
+		Kind: DiskFilling, Scope: Host, Check: "disk", Alert: "disk",
+		Causes: []Kind{DiskFull}, // which is found first if the disk fills at once
+		Title:  "The disk of node NAME is filling",
+		Remedy: "See 'skep system df --nodes', and remove data or enlarge the disk.",
+		text:   "%[2]s; 'skep system df --nodes' shows what uses the space",
+	},
+	{
+		Kind: DiskFull, Scope: Host, Check: "disk", Alert: "disk", Severe: true,
+		Title:  "The disk of node NAME is full",
+		Remedy: "See 'skep system df --nodes', and remove data or enlarge the disk.",
+		text:   "the disk of %[1]s is almost full: %[2]s",
+	},
+	{
+		Kind: DiskReadOnly, Scope: Host, Check: "disk", Severe: true,
+		Title:  "The disk of node NAME is read-only",
+		Remedy: "Look for disk errors with 'dmesg' on NAME, repair the file system and restart the host.",
+		text:   "the disk of %[1]s refuses writes: %[2]s",
+	},
+	{
+		Kind: LogRefused, Scope: Host, Check: "disk", Severe: true,
+		Causes: []Kind{DiskReadOnly, DiskFull, DiskFilling},
+		Title:  "Manager NAME cannot write to its disk",
+		Remedy: "Check whether the disk of NAME is full or read-only. Do not stop another manager until it works.",
+		text:   "the disk refuses writes of %[1]s; this manager cannot help to form a quorum until writes succeed: %[2]s",
+	},
+	{
+		Kind: Damaged, Scope: Host, Check: "disk", Severe: true, Private: true,
+		Title:  "A file of skep on node NAME is damaged",
+		Remedy: "Run 'skep doctor' on NAME.",
+		text:   "%[1]s is damaged: %[2]s",
+	},
+	{
+		Kind: ClockJumped, Scope: Host, Check: "clock",
+		Title:  "The clock of node NAME was set",
+		Silent: "It is over, and usually a correction.",
+		text:   "%[1]s %[2]s; timestamps from before and after are not comparable",
+	},
+	{
+		Kind: ClockDiffers, Scope: Host, Check: "clock", Delay: Patient,
+		Title:  "The clock of node NAME differs from the leader's",
+		Remedy: "Run 'timedatectl set-ntp true' on all nodes.",
+		text:   "%[1]s %[2]s the leader's; synchronize both with the same time server",
+	},
+	{
+		Kind: AppArmor, Scope: Host, Check: "kernel",
+		Title:  "Node NAME cannot load the AppArmor profile",
+		Silent: "It follows from how the host was set up, and interrupts nothing.",
+		text: "the AppArmor profile %[1]s could not be loaded, so containers may have outdated rules; restart skep when this is" +
+			" fixed: %[2]s",
+	},
+	{
+		Kind: BadDevice, Scope: Host, Check: "kernel",
+		Title:  "A CDI file of node NAME has an error",
+		Silent: "A task that needs the device fails, and that is sent.",
+		text:   "CDI: Error associated with spec file %[1]s: %[2]s",
+	},
+	{
+		Kind: Setting, Scope: Host,
+		Title:  "A setting of node NAME has no effect",
+		Silent: "It follows from how the host was set up, and interrupts nothing.",
+		text:   "the setting %[1]s has no effect: %[2]s",
+	},
+	{
+		Kind: OpenAPI, Scope: Host,
+		Title:  "Node NAME serves the API without protection",
+		Silent: "It follows from how the host was set up, and interrupts nothing.",
+		text:   "the API is served at %[1]s without %[2]s: any client that reaches the address has root access to this host",
+	},
+	{
+		Kind: Exposed, Scope: Host,
+		Title:  "Users other than root can change files of skep on node NAME",
+		Silent: "It follows from how the host was set up, and interrupts nothing.",
+		text:   "users other than root could change the contents of %[1]s, including keys and programs that run as root: %[2]s",
+	},
+	{
+		Kind: Plugin, Scope: Local,
+		Title:  "A plugin fails on node NAME",
+		Silent: "`swarm-plugin` is sent.",
+		text:   "plugin %[1]s: %[2]s",
+	},
+	{
+		Kind: TaskPullsFail, Scope: Task, Check: "services",
+		Title:  "A node cannot pull the image of service NAME",
+		Silent: "The task runs with the image that the node has.",
+		text:   "the pull of the image of service %[1]s from %[2]s has failed, so this node runs its own copy, which may be old",
+	},
+	{
+		Kind: TaskPaused, Scope: Task, Check: "services", Severe: true,
+		Title:  "A task of service NAME is paused",
+		Remedy: "Run 'skep unpause' with the name of the container.",
+		text:   "container %[2]s is paused, so it answers no request",
+	},
+}

@@ -1,0 +1,85 @@
+package health
+
+// The kinds about services and stacks. Each comment gives Detail, and About if that is not a service's name.
+const (
+	Deploy   Kind = "deploy"           // a stack's name; how its last deploy failed
+	Replicas Kind = "service-replicas" // why a replica does not run
+	Update   Kind = "service-update"   // why the update was paused or rolled back
+	Hook     Kind = "service-hook"     // the failure of the command
+	Schedule Kind = "service-schedule" // why the last run failed, waits, is overdue or was skipped
+	Follow   Kind = "service-follow"   // the error of the registry or of the update
+	Scale    Kind = "service-scale"    // why the tasks cannot follow the load
+	Data     Kind = "service-data"     // why a task lacks its data, or the data cannot move
+	Backup   Kind = "service-backup"   // what is wrong with the backups
+)
+
+var serviceRules = []Rule{
+	{
+		Kind: Deploy, Scope: Stack, Check: "services", Delay: Prompt,
+		Causes: []Kind{Update, Hook},
+		Title:  "The deploy of stack NAME failed",
+		Remedy: "See 'skep stack history NAME'. Correct the cause and deploy again, or run 'skep stack rollback NAME'.",
+		text:   "stack %[1]s: %[2]s",
+	},
+	{
+		Kind: Replicas, Scope: Service, Check: "services", Alert: "replicas",
+		Causes: []Kind{NodeDown, DiskReadOnly, DiskFull, DiskFilling, PortTaken, DataPath, Path, TaskPaused, Update, Deploy},
+		Title:  "Service NAME lacks replicas",
+		When: "A replica has no node for 30 seconds, does not start for 10 minutes, keeps failing, or is not restarted. While " +
+			"its volume is moved, restored or backed up, skep waits five times as long.",
+		Remedy: "See 'skep service ps --no-trunc NAME' and 'skep service logs NAME'.",
+		text:   "service %[1]s: %[2]s; see 'skep service ps %[1]s'",
+	},
+	{
+		Kind: Update, Scope: Service, Check: "services", Alert: "update", Delay: Prompt,
+		Title:  "The update of service NAME has failed",
+		When:   "It ends with the next update, or a day after a rollback.",
+		Remedy: "See 'skep service ps --no-trunc NAME', correct the cause and deploy again.",
+		text:   "service %[1]s: %[2]s; see 'skep service ps %[1]s'",
+	},
+	{
+		Kind: Hook, Scope: Service, Check: "services", Alert: "hook", Delay: Prompt,
+		Title:  "A command of the update of service NAME has failed",
+		When:   "It ends with the next update, or a day after a rollback.",
+		Remedy: "Correct the cause and deploy again.",
+		text:   "service %[1]s: %[2]s; the next update or deploy tries again",
+	},
+	{
+		Kind: Schedule, Scope: Service, Check: "services", Alert: "job", Delay: Prompt,
+		Causes: []Kind{NodeDown, DiskReadOnly, DiskFull, DiskFilling},
+		Title:  "Job NAME has failed or has not run",
+		When:   "Also a run that takes far longer than usual. It ends when a run completes, or the schedule is paused. A job without a schedule waits like a replica.",
+		Remedy: "See 'skep job history NAME'. 'skep job run --replace NAME' starts a new run.",
+		text:   "service %[1]s: %[2]s; see 'skep job history %[1]s'",
+	},
+	{
+		Kind: Follow, Scope: Service, Check: "services", Alert: "follow", Delay: Patient,
+		Causes: []Kind{NodeDown},
+		Title:  "Service NAME does not follow its image",
+		When:   "The registry fails, or the update to a new image was paused or rolled back.",
+		Remedy: "Check the image and the credentials of its registry, and see 'skep service ps --no-trunc NAME'.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: Scale, Scope: Service, Check: "services", Alert: "scale", Delay: Patient,
+		Causes: []Kind{NodeDown},
+		Title:  "Service NAME cannot scale",
+		Remedy: "See 'skep service ps NAME'. It may need another node.",
+		text:   "service %[1]s: it cannot scale with the load: %[2]s",
+	},
+	{
+		Kind: Data, Scope: Service, Check: "services", Alert: "data",
+		Causes: []Kind{NodeDown, DiskReadOnly, DiskFull, DiskFilling},
+		Title:  "Service NAME is not where its data is",
+		Remedy: "See 'skep volume ls --nodes'.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: Backup, Scope: Service, Check: "services", Alert: "backup", Delay: Prompt,
+		Causes: []Kind{NodeDown, DiskReadOnly, DiskFull, DiskFilling},
+		Title:  "Service NAME is not backed up",
+		When:   "A backup or its check failed, or is overdue.",
+		Remedy: "See 'skep backup ls NAME'. 'skep backup run NAME' tries again.",
+		text:   "service %[1]s: %[2]s; see 'skep backup ls %[1]s'",
+	},
+}

@@ -1,0 +1,80 @@
+package health
+
+import "time"
+
+// The kinds about the gateway and its sites. Each comment gives Detail, and About if that is not a service's name.
+const (
+	Gateway            Kind = "gateway"                     // a node's id; why its gateway does not work
+	Routes             Kind = "service-routes"              // why the gateway cannot serve a route
+	Site               Kind = "site"                        // how many requests fail
+	TaskHangs          Kind = "task-hangs"                  // the task and its node
+	UnsafeRoutes       Kind = "service-routes-unsafe"       // what a new gateway would refuse
+	Certificate        Kind = "service-certificate"         // a host name, and why its order failed
+	CertificateExpires Kind = "service-certificate-expires" // the secrets; the service is the gateway's
+)
+
+var siteRules = []Rule{
+	{
+		Kind: Gateway, Scope: Node, Check: "services", Severe: true, MinDelay: causeTime,
+		Causes: []Kind{NodeDown, DiskReadOnly, DiskFull, DiskFilling, PortTaken, RulesGone, DataPath, Path},
+		Title:  "The gateway of node NAME does not answer",
+		When:   "Its task fails, it reaches no tasks, or other nodes can no longer connect to one of its ports.",
+		Remedy: "See 'skep gateway status'. Check that the firewalls of NAME allow the gateway's ports.",
+		text:   "the gateway of node %[1]s does not work: %[2]s",
+	},
+	{
+		Kind: Routes, Scope: Service, Check: "services", Alert: "routes", MinDelay: causeTime + 5*time.Second, // Replicas takes causeTime
+		Causes: outageCauses(),
+		Title:  "The gateway cannot serve service NAME",
+		When:   "Its labels are refused, it has no task, or its port or its forwardauth server does not answer.",
+		Remedy: "See 'skep gateway status'.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: Site, Scope: Service, Check: "services", Severe: true, MinDelay: causeTime,
+		Causes: append(outageCauses(), Routes),
+		Title:  "Requests to service NAME fail",
+		When:   "A fifth of its recent requests got a status of 5xx or no answer. It ends with good answers.",
+		Remedy: "See 'skep service logs NAME'. If a deploy caused it and is still in place, roll that back.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: TaskHangs, Scope: Service, Check: "services", MinDelay: DefaultDelay, // a health check may replace it first
+		Causes: append(outageCauses(), Site),
+		Title:  "A task of service NAME hangs",
+		When:   "It answers no request, so the gateway uses the other tasks.",
+		Remedy: "Replace it with 'skep service update --force NAME'. With a health check, skep does that itself.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: UnsafeRoutes, Scope: Service, Check: "services",
+		Title:  "The gateway serves service NAME in an unsafe way",
+		Silent: "An upgraded gateway serves it as before, until its labels or `gateway enable` say what is meant.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: Certificate, Scope: Service, Check: "services", Alert: "certificate", Delay: Patient,
+		Causes: []Kind{NodeDown, Gateway},
+		Title:  "Service NAME gets no certificate",
+		Remedy: "See 'skep gateway status'. Correct the cause, often a DNS record or a closed port, and run 'skep gateway retry'.",
+		text:   "service %[1]s: no new certificate for %[2]s; see 'skep gateway status'",
+	},
+	{
+		Kind: CertificateExpires, Scope: Service, Check: "services", Alert: "certificate-expires",
+		Title:  "A certificate of the gateway expires",
+		When:   "A certificate in a secret expires within 14 days.",
+		Remedy: "Add a secret with a new certificate, or remove the old one.",
+		text:   "service %[1]s: %[2]s: add a secret with a new certificate, or remove the old secret",
+	},
+}
+
+// causeTime is how long the cause of failing requests may take to be found.
+const causeTime = 30 * time.Second
+
+// outageCauses returns the kinds that can keep a site from answering.
+func outageCauses() []Kind {
+	return []Kind{
+		NodeDown, DiskReadOnly, DiskFull, DiskFilling, TaskPaused,
+		Path, DataPath, RulesGone, ForwardingOff, EncryptionUnavailable, Update, Deploy, Replicas,
+	}
+}

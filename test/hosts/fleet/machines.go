@@ -1,0 +1,96 @@
+package fleet
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/machine"
+)
+
+// Record returns what `skep machine` has stored of a machine. Tests need it too often to start that command.
+func (f *Fleet) Record(name string) *machine.Machine {
+	f.T.Helper()
+	all, err := machine.OpenFleet(f.Root)
+	if err != nil {
+		f.T.Fatal(err)
+	}
+	m, err := all.Get(name)
+	if err != nil {
+		f.T.Fatal(err)
+	}
+	return m
+}
+
+// IP returns a machine's address.
+func (f *Fleet) IP(machine string) string { return f.Record(machine).Addr.String() }
+
+// OwnAddr returns the address from which the test reaches a machine.
+func (f *Fleet) OwnAddr(machine string) string {
+	c, err := net.Dial("udp", net.JoinHostPort(f.IP(machine), "9")) // sends nothing
+	if err != nil {
+		f.T.Fatal(err)
+	}
+	defer c.Close()
+	return c.LocalAddr().(*net.UDPAddr).IP.String()
+}
+
+// Socket returns the path of the socket of a machine's engine.
+func (f *Fleet) Socket(machine string) string { return filepath.Join(f.Root, machine, "skep.sock") }
+
+// PID returns the PID of a machine's init process.
+func (f *Fleet) PID(machine string) int {
+	f.T.Helper()
+	pid := f.Record(machine).Pid
+	if pid == 0 {
+		f.T.Fatalf("%s has no first process", machine)
+	}
+	return pid
+}
+
+// Bridge returns the name of the fleet's bridge on the host, which is also the name of its cgroups.
+func (f *Fleet) Bridge() string {
+	f.T.Helper()
+	var fleet struct{ Bridge string }
+	raw, err := os.ReadFile(filepath.Join(f.Root, "fleet.json"))
+	if err = errors.Join(err, json.Unmarshal(raw, &fleet)); err != nil || fleet.Bridge == "" {
+		f.T.Fatalf("the fleet's bridge: %v in %s", err, raw)
+	}
+	return fleet.Bridge
+}
+
+// DataRoot returns a machine's data root, as the machine sees it.
+func (f *Fleet) DataRoot(machine string) string { return filepath.Join(f.Root, machine, "data") }
+
+// Disk returns a path by which the test reaches a machine's data root, which may be mounted only inside the machine.
+func (f *Fleet) Disk(machine string) string {
+	return filepath.Join("/proc", fmt.Sprint(f.PID(machine)), "root", f.DataRoot(machine))
+}
+
+// Inside runs a shell command in a machine; it must succeed.
+func (f *Fleet) Inside(machine, line string) string {
+	f.T.Helper()
+	return f.Skep("machine", "ssh", machine, line)
+}
+
+// Background runs a shell command in a machine until that is removed, and returns its PID there.
+func (f *Fleet) Background(machine, command string) string {
+	f.T.Helper()
+	return strings.TrimSpace(f.Inside(machine, "setsid "+command+" </dev/null >/run/background.log 2>&1 & echo $!"))
+}
+
+// Load loads an image from .cache/images on the machines.
+func (f *Fleet) Load(image string, machines ...string) {
+	f.T.Helper()
+	tar := filepath.Join(Repo(), ".cache", "images", image+".tar")
+	if _, err := os.Stat(tar); err != nil {
+		f.T.Fatalf("%v: run `make images` first", err)
+	}
+	for _, m := range machines {
+		f.Do(m, "load -q -i "+tar)
+	}
+}

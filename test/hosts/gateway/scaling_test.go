@@ -1,0 +1,165 @@
+package gateway
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+// TestScalingWithRequests scales services to zero and back, and by the requests that the gateways count.
+func TestScalingWithRequests(t *testing.T) {
+	fleet.Parallel(t)
+	f := fleet.New(t, "manager1", "worker1", "worker2")
+	f.Swarm([]string{"manager1"}, []string{"worker1", "worker2"})
+	f.Do("manager1", "gateway enable --no-acme")
+	f.Refused(1, "nothing could start the service", "manager1", "service create -d --scale 0..1 -p 53:53/udp skep/whoami")
+	f.Do("manager1", "service create -d --name named --scale 0..1 --scale-idle 1s --host named.example.com --http-tls off skep/whoami")
+	f.Says("port 80/udp (ingress mode) neither starts it", "manager1", "service create -d --name port --scale 0..1 --scale-idle 1s -p 8080:80 -p 8080:80/udp skep/whoami")
+	urls := map[string]string{"named": "http://named.example.com/", "port": "http://port.example.com:8080/"}
+
+	gatewayStep(f, "the first request waits", func(f *fleet.Fleet) {
+		for _, m := range []string{"manager1", "worker2"} {
+			for service, url := range urls {
+				atZero(f, service)
+				c, began := webclient.New(f.IP(m), nil, false, false), time.Now()
+				if err := webclient.FromTask(webclient.Request(c, http.MethodPost, url)); err != nil {
+					f.T.Fatalf("%s at %s: %v", url, m, err)
+				}
+				took := time.Since(began)
+				f.T.Logf("%s at %s: answered after %v; the container's own start took %v", url, m, took.Round(time.Millisecond), ownStart(f, service))
+			}
+		}
+		f.Prints("manager1", "service ps port", "port: scaled from 1 to 0 replicas", "no requests or connections for 1s", "a request or connection waits")
+	})
+	gatewayStep(f, "open connections keep it running", func(f *fleet.Fleet) {
+		atZero(f, "port")
+		for _, way := range []string{"relayed", "redirected"} {
+			conn, err := net.Dial("tcp", net.JoinHostPort(f.IP("worker1"), "8080"))
+			if err != nil {
+				f.T.Fatal(err)
+			}
+			fmt.Fprint(conn, "GET /slow?d=5s HTTP/1.0\r\n\r\n")
+			if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || resp.StatusCode != http.StatusOK || replicas(f, "port") != 1 {
+				f.T.Errorf("a %s connection: %v, %v, %d replicas", way, resp, err, replicas(f, "port"))
+			}
+			conn.Close()
+		}
+	})
+	gatewayStep(f, "no request is lost on the way to zero", func(f *fleet.Fleet) {
+		var clients sync.WaitGroup
+		for service, url := range urls {
+			c := webclient.New(f.IP("worker1"), nil, false, false)
+			clients.Go(func() {
+				for _, delay := range []time.Duration{0, 0, 20 * time.Millisecond} {
+					for replicas(f, service) > 0 {
+						time.Sleep(5 * time.Millisecond)
+					}
+					time.Sleep(delay)
+					if err := webclient.FromTask(webclient.Request(c, http.MethodPost, url)); err != nil {
+						f.T.Errorf("%s: %v", url, err)
+					}
+				}
+			})
+		}
+		clients.Wait()
+	})
+	gatewayStep(f, "a load that doubles", func(f *fleet.Fleet) {
+		f.Do("manager1", "service create -d --name busy --scale 1..8 --scale-requests 20 --host busy.example.com --http-tls off skep/whoami")
+		webclient.Served(f, "worker1", "http://busy.example.com/", nil, http.StatusOK)
+		for i, m := range []string{"worker1", "worker2"} {
+			defer steadyLoad(f, m, "http://busy.example.com/", 39)()
+			began := time.Now()
+			f.Running("manager1", "busy", 2*(i+1))
+			f.T.Logf("%d tasks run %v after the load rose to %d requests a second", 2*(i+1), time.Since(began).Round(100*time.Millisecond), 39*(i+1))
+		}
+		f.Prints("manager1", "service ps busy", "to 4 replicas", "requests per second, the target is 20")
+		f.Prints("manager1", "events --since 0 --filter service=busy --until "+strconv.FormatInt(time.Now().Unix(), 10), "requests per second")
+	})
+}
+
+// TestScalingWithCPU doubles the CPU time that busy tasks get.
+func TestScalingWithCPU(t *testing.T) {
+	fleet.Parallel(t)
+	f := fleet.New(t, "manager1")
+	f.Swarm([]string{"manager1"}, nil)
+	f.Load("busybox", "manager1")
+	f.Do("manager1", "service create -d --no-resolve-image --name busy --scale 2..4 --scale-cpu 110% --reserve-cpu 0.02 --limit-cpu 0.02 "+
+		"--stop-grace-period 0s busybox sh -c", "sleep 30; echo busy; while :; do :; done")
+	f.Running("manager1", "busy", 2)
+	containers := strings.Fields(f.Do("manager1", "ps -q"))
+	for _, id := range containers {
+		f.Prints("manager1", "logs "+id, "busy")
+	}
+	f.Do("manager1", "update --cpus 0.04", containers...)
+	began := time.Now()
+	f.Running("manager1", "busy", 4)
+	t.Logf("4 tasks run %v after the load rose", time.Since(began).Round(100*time.Millisecond))
+	f.Prints("manager1", "service ps busy", "to 4 replicas", "of their reserved CPU on average, the target is 110%")
+}
+
+// replicas returns the number of replicas in the spec of a service, or -1 if it cannot be read.
+func replicas(f *fleet.Fleet, service string) int {
+	var s swarm.Service
+	if err := f.Call("manager1", "GET", "/services/"+service, nil, &s); err != nil {
+		return -1
+	}
+	return int(*s.Spec.Mode.Replicated.Replicas)
+}
+
+// atZero waits until a service has no replicas and its tasks are gone.
+func atZero(f *fleet.Fleet, service string) {
+	f.T.Helper()
+	f.Eventually(service+" has no tasks", func() string {
+		if n := replicas(f, service); n != 0 {
+			return fmt.Sprint(n, " replicas")
+		}
+		return f.Do("manager1", "service ps -q "+service)
+	})
+}
+
+// ownStart returns the time that the node of a service's only task took from receiving it until it listened.
+func ownStart(f *fleet.Fleet, service string) time.Duration {
+	var trace struct{ Steps []cluster.Step }
+	if err := f.Call("manager1", "GET", "/tasks/"+f.Running("manager1", service, 1)[0].ID+"/trace", nil, &trace); err != nil {
+		f.T.Fatal(err)
+	}
+	steps := slices.DeleteFunc(trace.Steps, func(s cluster.Step) bool { return !s.Node })
+	if len(steps) == 0 {
+		f.T.Fatal("the trace has no steps of the node")
+	}
+	return steps[len(steps)-1].At.Sub(steps[0].At).Round(time.Millisecond)
+}
+
+// steadyLoad sends a number of requests a second to a machine until stop is called.
+func steadyLoad(f *fleet.Fleet, machine, url string, perSecond int) (stop func()) {
+	c, done := webclient.New(f.IP(machine), nil, true, false), make(chan struct{})
+	var requests sync.WaitGroup
+	requests.Go(func() {
+		for tick := time.Tick(time.Second / time.Duration(perSecond)); ; {
+			select {
+			case <-done:
+				return
+			case <-tick:
+			}
+			requests.Go(func() {
+				if err := webclient.FromTask(webclient.Request(c, http.MethodGet, url)); err != nil {
+					f.T.Error(err)
+				}
+			})
+		}
+	})
+	return func() { close(done); requests.Wait(); c.CloseIdleConnections() }
+}

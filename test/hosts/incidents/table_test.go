@@ -1,0 +1,92 @@
+package incidents
+
+import "time"
+
+// incident is a row of the table.
+type incident struct {
+	name string
+	// swarm names the swarm of the row. The rows of "services" run side by side, and those of the others in turn.
+	swarm string
+	quick bool // it also runs without SKEP_LONG
+	// app is the row's own stack. If it is nil, the row uses the shop of its swarm.
+	app *app
+	// cause begins the incident, and repair ends it after its message. A row without repair leaves it to the end of the swarm.
+	cause, repair step
+	// message matches "KIND: TITLE: REASON: ADVICE" of the only message. If it is empty, the incident heals and sends none.
+	message string
+	delay   time.Duration // of a kind that waits longer than alertAfter because visitors are served
+	served  bool          // the site serves all visitors in spite of the message
+	check   step          // runs after the message
+}
+
+const (
+	services = "services"
+	single   = "single" // has one node
+)
+
+// The leader is m1 at first, and the database runs on m3.
+var incidents = []incident{
+	{name: "01-deploy-crashes", swarm: services, quick: true, app: &app{replicas: 2},
+		cause: deploy("1", "crash"), message: `^update: .*exit \(3\)`, served: true},
+	{name: "02-deploy-crashes-with-rollback", swarm: services,
+		app:   &app{replicas: 2, service: healthCheck, deploy: "update_config: {failure_action: rollback}"},
+		cause: deploy("1", "crash"), message: `^update: .*exit \(3\)`, served: true},
+	{name: "03-mistyped-tag", swarm: services, quick: true, app: &app{},
+		cause: deploy("typo", "none"), message: `^update: .*shop:typo`, served: true},
+	{name: "04-deploy-answers-500", swarm: services, quick: true, app: &app{},
+		cause: deploy("1", "error"), message: `^(site|deploy): .*(500|5xx)`},
+	{name: "05-deploy-closes-connections", swarm: services, app: &app{},
+		cause: deploy("1", "close"), message: `^(site|deploy): .*(502|answer)`},
+	{name: "06-replica-hangs", swarm: services, app: &app{replicas: 2},
+		cause: fault("hang"), message: `^task-hangs: .*answers no requests`, delay: 2 * time.Minute, served: true},
+	{name: "07-replica-hangs-with-check", swarm: services, app: &app{replicas: 2, service: healthCheck}, cause: fault("hang")},
+	{name: "08-listener-dies", swarm: services, quick: true, app: &app{}, cause: fault("deaf"), message: `^routes: .*port 80`},
+	{name: "09-out-of-memory", swarm: services, app: &app{},
+		cause: create("--limit-memory 32M --restart-delay 1s", "leak"), message: `^replicas: .*memory`},
+	{name: "10-restart-limit", swarm: services, app: &app{},
+		cause: create("--restart-max-attempts 1 --restart-delay 1s", "crash"), message: `^replicas: .*not restarted.*exit \(3\)`},
+	{name: "11-exit-0", swarm: services, quick: true, app: &app{deploy: "restart_policy: {condition: on-failure}"},
+		cause: fault("exit"), message: `^(routes|replicas): .*(no running task|not restarted)`},
+	{name: "12-job-fails", swarm: services, quick: true, app: &app{}, cause: job("", "crash"), message: `^job: .*exit \(3\)`},
+	{name: "13-job-hangs", swarm: services, app: &app{},
+		cause: steps(job("--job-timeout 1m", "hang"), lasts(time.Minute)), message: `^job: .*not ended within 1m`},
+	{name: "14-prune-without-registry", swarm: "healing", app: &app{tag: "2", deploy: "placement: {constraints: [node.hostname==m2]}"},
+		cause: pruneAndMove},
+	{name: "15-database-paused", swarm: services, app: &shop,
+		cause: pauseDatabase, message: `^task-paused: .*_db is paused`},
+	{name: "16-vxlan-blocked", swarm: "paths", cause: drop("m3", "ip saddr $m2 udp dport 4789"), repair: undrop("m3"),
+		message: `^path: .*VXLAN.* from m2 to m3.*allow UDP port 4789`, check: doctorsSay("VXLAN")},
+	{name: "17-large-packets-dropped", swarm: "paths", cause: drop("m3", "udp dport 4789 meta length gt 1300"), repair: undrop("m3"),
+		message: `^path: .*more than 12\d\d bytes.* to m3.*MTU`},
+	{name: "18-leader-cut-off", swarm: "nodes", cause: drop("m3", "ip saddr $leader"), repair: undrop("m3"),
+		message: `^node: The connection between node m3 and the leader m[12] fails.*firewalls`},
+	{name: "19-firewall-flushed", swarm: "healing", cause: shell("nft flush ruleset", "m1", "m2", "m3")},
+	{name: "20-forwarding-reset", swarm: "healing", cause: shell("echo 0 >/proc/sys/net/ipv4/ip_forward", "m2")},
+	{name: "20-forwarding-stays-off", swarm: single, cause: shell("echo 0 >/proc/sys/net/ipv4/ip_forward", "m1"),
+		repair:  shell("echo 1 >/proc/sys/net/ipv4/ip_forward", "m1"),
+		message: `^forwarding-off: Node m1 .*ip_forward`, check: doctorsSay("ip_forward")},
+	{name: "21-links-bounced", swarm: "healing", cause: shell(bounceLinks, "m2")},
+	{name: "22-gateway-killed", swarm: "gateways", cause: signalGateway("m3", "KILL")},
+	{name: "23-gateway-hangs", swarm: "gateways", cause: signalGateway("m1", "STOP")},
+	{name: "24-port-443-closed", swarm: "gateways", cause: drop("m2", "iifname eth0 tcp dport 443"), repair: undrop("m2"),
+		message: `^gateway: The gateway of node m2 .*443.*firewall`},
+	{name: "25-port-80-taken", swarm: "gateways", cause: takePort, message: `^gateway: .*node m2.*80.*busybox`},
+	{name: "26-disk-full", swarm: "full", cause: onDisk("m2", fillDisk), repair: onDisk("m2", "rm -r fill"),
+		message: `^disk: The disk of node m2 `, served: true},
+	{name: "27-inodes-full", swarm: "full", cause: onDisk("m2", fillInodes), repair: onDisk("m2", "rm -r fill"),
+		message: `^disk: The disk of node m2 .*inodes`, served: true},
+	{name: "26-disk-of-leader-full", swarm: "full", cause: onDisk("m1", fillDisk), message: `^disk: The disk of node m1 `, served: true},
+	{name: "28-disk-of-database-read-only", swarm: "readonly", cause: onDisk("m3", abortDisk), repair: powerCycle("m3"),
+		message: `^disk-read-only: The disk of node m3 .*dmesg`},
+	{name: "29-disk-of-manager-read-only", swarm: "readonly", cause: onDisk("m2", abortDisk), repair: powerCycle("m2"),
+		message: `^disk-read-only: The disk of node m2 `, served: true, check: diskIsNamed},
+	{name: "29-disk-of-leader-read-only", swarm: "readonly", cause: onDisk("m1", abortDisk),
+		message: `^disk-read-only: The disk of node m1 `, served: true},
+	{name: "29-disk-of-only-manager-read-only", swarm: single, cause: onDisk("m1", abortDisk),
+		message: `^no-leader: Manager m1 .*cannot write to its disk`},
+	{name: "30-node-frozen-briefly", swarm: "healing", cause: steps(freeze(true), lasts(5*time.Second), freeze(false))},
+	{name: "31-node-frozen", swarm: "nodes", cause: freeze(true), repair: freeze(false), message: `^node: Manager m3 is down`},
+	{name: "32-power-lost", swarm: "nodes", cause: steps(job("", "hang"), jobRuns, powerCycle("m1", "m2", "m3")),
+		message: `^job: Job shop_extra `, served: true},
+	{name: "33-rejoin-after-unclean-leave", swarm: "healing", cause: rejoin},
+}

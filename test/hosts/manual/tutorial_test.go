@@ -1,0 +1,256 @@
+package manual
+
+import (
+	"fmt"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
+	"github.com/skep-dev/skep/test/hosts/fixtures/cloud"
+	"github.com/skep-dev/skep/test/hosts/fixtures/sshservers"
+	"github.com/skep-dev/skep/test/hosts/fixtures/testca"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+// tutorial is the state of a reader of docs/start/tutorial.md.
+type tutorial struct {
+	blocks   []block // that are left
+	words    *strings.Replacer
+	packages string // flags
+	mirror   string // URL of the packages
+}
+
+// TestTutorial types the tutorial and the guide for CI, against three servers without skep in a cloud's network.
+func TestTutorial(t *testing.T) {
+	fleet.ParallelLong(t)
+	cloud.Run(t, typeTutorial)
+}
+
+func typeTutorial(t *testing.T) {
+	l := newCloudServers(t)
+	ca := testca.Start(l.Fleet, "c", 0)
+	r := &tutorial{blocks: blocksOf(t, "docs/start/tutorial.md")}
+	// These packages are only downloaded and verified. TestSwarmUpgrade installs signed ones.
+	r.packages = l.Publish("dist", strings.TrimSpace(l.Sh("cat "+fleet.Repo()+"/VERSION")), "/bin/true", "/bin/true")
+	mirror := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(l.Home, "dist"))))
+	defer mirror.Close()
+	r.mirror = mirror.URL
+	url, key := backups.StartSFTP(l.Fleet, "nas")
+	url = strings.Replace(url, l.IP("nas"), "nas.example.com", 1)
+	r.words = strings.NewReplacer(
+		"node add ", "node add "+ca.Flags+" ",
+		"../backup_key", key, "sftp:backup@nas.example.com:/srv/backups", url+t.TempDir(),
+	)
+	fleet.WriteFile(t, filepath.Join(l.Home, "issuer.pem"), string(ca.IssuedPEM))
+	fleet.WriteFile(t, filepath.Join(l.Home, ".curlrc"),
+		fmt.Sprintf("silent\nshow-error\nfail\nnoproxy *\ncacert %s/issuer.pem\nresolve shop.example.com:443:%s\n", l.Home, l.IP("c")))
+
+	l.Step("servers", checkServers)
+	l.Step("refusals", r.refuse)
+	l.Step("node add", r.addNodes)
+	l.Step("deploy", r.deploy)
+	l.Step("names", resolveNames)
+	l.Step("CI", deployFromCI)
+	l.Step("lost server", r.loseServer)
+}
+
+// next returns the next commands of the tutorial, after it has copied the files before them from examples/shop.
+func (r *tutorial) next(l *sshservers.Laptop) string {
+	for ; r.blocks[0].file != ""; r.blocks = r.blocks[1:] {
+		path := filepath.Join(l.Home, "shop", r.blocks[0].file)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			l.T.Fatal(err)
+		}
+		fleet.WriteFile(l.T, path, shopFile(l.T, r.blocks[0].file))
+	}
+	text := r.blocks[0].text
+	r.blocks = r.blocks[1:]
+	return "cd shop\n" + strings.TrimSpace(r.words.Replace(text))
+}
+
+// checkServers shows that the servers have the obstacles that the other steps must overcome.
+func checkServers(l *sshservers.Laptop) {
+	l.Shows("ssh root@a 'echo $SSH_CLIENT; ip route get "+cloudNameServer+"; ip route get "+l.IP("c")+"'",
+		"Welcome to the server\n"+cloudLaptop, cloudNameServer+" via 10.0.1.1", l.IP("c")+" via 10.0.1.1")
+	l.Fails("for try in {1..9}; do : </dev/tcp/"+l.IP("c")+"/22; done", "Connection refused")
+}
+
+func (r *tutorial) refuse(l *sshservers.Laptop) {
+	l.Sh(`for bad in unsigned forged changed; do cp -rl dist $bad; done
+		rm unsigned/SHA256SUMS.sig
+		sed -i 's/^./0/; 1s/^/\n/' forged/SHA256SUMS
+		for f in changed/*.tar.gz; do rm $f; echo other >$f; done
+		cp ssh_config ssh_config.good`)
+	l.Inside("b", "ufw allow 23/tcp")
+	before := l.Traces("a", "b", "c")
+	const all = " ssh://root@a ssh://root@b ssh://root@c"
+	const add = "skep node add "
+	signed := add + r.packages
+	for _, c := range []struct{ prepare, command, words string }{
+		{"", signed + "--key stranger.pub root@a", "is bad: it is made by the key"},
+		{"", signed + "--packages unsigned root@a", "the packages are not signed"},
+		{"", signed + "--packages forged root@a", "is bad: it is not one of this SHA256SUMS"},
+		{"", signed + "--packages changed root@a", "does not have the checksum that was signed"},
+		{"", add + "ssh://root@a ssh://guest@b", "b: guest cannot become root"},
+		{"", add + "ssh://root@a ssh://root@b:23", "Connection refused"},
+		{"", add + "ssh://root@a ssh://deploy@a", "both have the host name a"},
+		{"sed -i 's,/user$,/stranger,' ssh_config", add + all, "Permission denied"},
+		{"sed -i 's,known_hosts$,none,' ssh_config", add + all, "Host key verification failed"},
+		{"ssh root@b iptables -I INPUT -p tcp --dport 2377 -j DROP", add + "root@b root@a", "does not reach port 2377/tcp of b"},
+	} {
+		l.Sh(c.prepare)
+		l.Fails(c.command, c.words, "Nothing was changed.")
+		l.Sh("cp ssh_config.good ssh_config")
+	}
+	l.Inside("b", "iptables -D INPUT -p tcp --dport 2377 -j DROP")
+	l.Fails(add+"--acme-ca release.pub"+all, "must have certificates in PEM")
+	l.Shows(signed+"--dry-run --packages "+r.mirror+all, "The packages are signed by", "open ports in ufw, join")
+	if after := l.Traces("a", "b", "c"); after != before {
+		l.T.Errorf("the servers have changed from\n%s\nto\n%s", before, after)
+	}
+}
+
+func (r *tutorial) addNodes(l *sshservers.Laptop) {
+	add := r.next(l)
+	// The connections are lost in the middle of the uploads. The name of a step comes before the text of remote.sh.
+	l.Sh(`cp bin/ssh ssh.good
+		sed -i '1a case "$*" in *install_package*"# remote.sh"*) head -c 99999 | '$PWD'/ssh.good "$@"; exit;; esac' bin/ssh`)
+	l.Fails(add, "has not arrived whole", "Run the same command again")
+	l.Sh("cp ssh.good bin/ssh")
+	for _, at := range []string{"is installed", "the swarm is created", "b: has joined", "c: has joined"} {
+		l.Interrupt(add, at)
+	}
+	l.Shows(add, "The swarm is ready.")
+	l.Shows("skep node ls --format '{{.Hostname}} {{.Status}} {{.ManagerStatus}}'", "a Ready Leader\nb Ready Reachable\nc Ready Reachable\n")
+
+	const versions = "skep node inspect -f {{.Version}} a b c; skep service inspect -f {{.Version}} skep-gateway"
+	before := l.Traces("a", "b", "c") + l.Sh(versions)
+	if out := l.Sh(add); strings.Count(out, "nothing\n") != 3 || before != l.Traces("a", "b", "c")+l.Sh(versions) {
+		l.T.Errorf("a second run has changed something:\n%s", out)
+	}
+	l.Fails(add+" --name other", "--name: the hosts would join the swarm of the current context")
+	l.Sh(add + " --email second@example.com")
+	l.Shows("skep service inspect skep-gateway", "second@example.com")
+	l.Sh("skep service update -d --constraint-add node.hostname==none skep-gateway")
+	l.Fails("skep node add ssh://root@c", "the gateway does not run")
+	l.Sh("skep gateway enable --constraint ''")
+}
+
+func (r *tutorial) deploy(l *sshservers.Laptop) {
+	l.Load("busybox", "a") // there is no Docker Hub
+	l.Load("redis-8.0", "a")
+	l.Sh(r.next(l))
+	deploy := r.next(l)
+	l.Interrupt(deploy, "Building web on a")
+	l.Interrupt(deploy, "Creating service shop_db")
+	before := logins(l, "a", "b", "c")
+	l.Shows(deploy, "Stack shop serves: 2 services, 4 tasks")
+	if n := logins(l, "a", "b", "c") - before; n != 1 {
+		l.T.Errorf("the deploy logged in %d times, want once", n)
+	}
+	l.Shows(r.next(l), "Hello, visitor 1\n")
+	l.Shows("skep inspect -f {{.HostConfig.LogConfig}} shop_web.1", "max-size:10m")
+
+	first := l.Sh("git -C shop rev-parse --short HEAD")
+	l.Shows(r.next(l), "Welcome, visitor 2\n", strings.TrimSpace(first)+" ", "web: image")
+	l.Sh("for h in a b c; do skep -H ssh://root@$h system prune -af; done")
+	l.Shows(deploy, "nothing had to change")
+	l.Shows(r.next(l), "Hello, visitor 3\n")
+}
+
+// resolveNames asks the cloud's name server from each host, and from each task of web.
+func resolveNames(l *sshservers.Laptop) {
+	for i, name := range []string{"a", "b", "c"} {
+		l.Shows("ssh root@"+name+" getent hosts nas.example.com", l.IP("nas"))
+		l.Shows(fmt.Sprintf("skep exec shop_web.%d nslookup -type=a nas.example.com", i+1), l.IP("nas"))
+	}
+}
+
+// dockerUsesContext runs Docker's own client, which cannot skip what a .bashrc prints.
+func dockerUsesContext(l *sshservers.Laptop, servers ...string) {
+	for _, name := range servers {
+		l.Inside(name, "mv "+bashrc+" "+bashrc+".off")
+		defer l.Inside(name, "mv "+bashrc+".off "+bashrc)
+	}
+	l.Shows("docker --version; docker service ls", "Docker version", "shop_web")
+}
+
+func deployFromCI(l *sshservers.Laptop) {
+	blocks := blocksOf(l.T, "docs/apps/git-and-ci.md")
+	typed := strings.NewReplacer("swarm.example.com", l.IP("a"))
+	l.Sh(typed.Replace(blocksOf(l.T, "docs/operate/team.md")[0].text)) // serves the API
+	l.Sh(typed.Replace(blocks[0].text))
+	l.Sh("ssh root@a ufw allow 2376/tcp")
+	l.Sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep
+		sed -i 's/^    build: web$/    image: ${IMAGE}\n&\n    environment: [FROM=ci]/' job/compose.yaml`)
+	image := l.Sh("skep service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_web")
+	job := "export SKEP_TOKEN=$(cat shop-ci/token) IMAGE=" + image + "cd job\n" + strings.TrimSpace(typed.Replace(blocks[1].text))
+	l.Shows(job, "Updating service shop_web", "Stack shop serves")
+	l.Fails(strings.TrimSuffix(job, "shop")+"bank", "shop-ci")
+	l.Fails(strings.Replace(job, "IMAGE="+image, "IMAGE=web\n", 1)+" --build", "building needs the role admin")
+}
+
+// loseServer cuts the power of a, which has the database and is the context's server.
+func (r *tutorial) loseServer(l *sshservers.Laptop) {
+	if l.Tasks("a", "shop_db")[0].Node != "a" {
+		l.Sh("skep volume move shop_data a")
+	}
+	l.Shows(r.next(l), "stays with its service")
+	l.Load("redis-8.0", "b", "c")
+	l.Shows("skep info -f 'on {{.Name}}.'", "on a.")
+	dockerUsesContext(l, "a")
+
+	l.Skep("machine", "kill", "a")
+	killed := time.Now()
+	l.Shows("skep service ls", "shop_web")
+	l.T.Logf("the next command ended %.1f s after the context's server was killed", time.Since(killed).Seconds())
+	dockerUsesContext(l, "b", "c")
+
+	l.Prints("b", "service ps --no-trunc shop_db", "skep backup restore")
+	l.Shows(r.next(l), "is down")
+	l.Running("b", "shop_web", 3)
+	l.Shows(r.next(l), "Hello, visitor 4\n")
+	if len(r.blocks) > 0 {
+		l.T.Errorf("%s was not typed", r.blocks[0].at)
+	}
+}
+
+// shopFile returns a file of the tutorial's application.
+func shopFile(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(fleet.Repo(), "examples/shop", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// TestTutorialShowsTheExample fails if the files on the tutorial's page are not those of examples/shop.
+func TestTutorialShowsTheExample(t *testing.T) {
+	// The page shows all files but the README, and the password that its reader creates.
+	accounted := map[string]bool{"README.md": true, "db_password": true}
+	for _, b := range blocksOf(t, "docs/start/tutorial.md") {
+		if b.file == "" {
+			continue
+		}
+		accounted[b.file] = true
+		if text := shopFile(t, b.file); text != b.text {
+			t.Errorf("%s shows\n%s\nbut examples/shop/%s has\n%s", b.at, b.text, b.file, text)
+		}
+	}
+	err := fs.WalkDir(os.DirFS(filepath.Join(fleet.Repo(), "examples/shop")), ".", func(name string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() && !accounted[name] {
+			t.Errorf("the tutorial does not show examples/shop/%s", name)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,159 @@
+package nodes
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
+	"github.com/skep-dev/skep/test/hosts/fixtures/workload"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+// TestNodeFailures covers a daemon restart, a one-way partition and a worker's power cut.
+func TestNodeFailures(t *testing.T) {
+	fleet.Parallel(t)
+	f := fleet.New(t, "manager1", "worker1", "worker2")
+	f.Swarm([]string{"manager1"}, []string{"worker1", "worker2"})
+	f.Do("manager1", "service create --detach --name web --replicas 6 --publish 8080:80 skep/whoami")
+	f.Running("manager1", "web", 6)
+
+	t.Run("daemon", func(t *testing.T) { daemonRestarts(f.In(t)) })
+	t.Run("one way", func(t *testing.T) { oneWayPartition(f.In(t)) })
+	t.Run("worker", func(t *testing.T) { workerLost(f.In(t)) })
+	t.Run("rebalance", func(t *testing.T) { rebalanced(f.In(t)) })
+}
+
+// daemonRestarts kills the daemons of a worker and a manager. Their tasks must keep running.
+func daemonRestarts(f *fleet.Fleet) {
+	before := f.Running("manager1", "web", 6)
+	for _, m := range []string{"worker1", "manager1"} {
+		pids := f.Exec(nil, fleet.SkepBin(), "machine", "ssh", m, "pgrep -x whoami | sort").Out
+		f.Exec(nil, fleet.SkepBin(), "machine", "ssh", m, "kill -9 $(cat /run/skep.pid)")
+		f.Eventually(m+"'s daemon is back and its node ready", func() string {
+			ls := f.Try("manager1", "node ls", "--format", "{{.Hostname}} {{.Status}}")
+			if ps := f.Try(m, "ps -q"); ps.Exit == 0 && strings.Count(ls.Out, "Ready") == 3 {
+				return ""
+			}
+			return "nodes: " + ls.Out + ls.Err
+		})
+		after := f.Running("manager1", "web", 6)
+		if fmt.Sprint(ids(before)) != fmt.Sprint(ids(after)) {
+			f.T.Errorf("after %s's daemon restarted the tasks are\n%v\nthey were\n%v", m, after, before)
+		}
+		if now := f.Exec(nil, fleet.SkepBin(), "machine", "ssh", m, "pgrep -x whoami | sort").Out; now != pids {
+			f.T.Errorf("%s: processes were %q and are %q", m, pids, now)
+		}
+	}
+}
+
+func ids(ts []fleet.Task) map[string]string {
+	m := map[string]string{}
+	for _, x := range ts {
+		m[x.ID] = x.Node
+	}
+	return m
+}
+
+// oneWayPartition drops a worker's packets to its manager, then those in the other direction. The fenced task
+// stops on that worker while its other tasks keep running. Once the link is restored, no task runs twice.
+func oneWayPartition(f *fleet.Fleet) {
+	f.Do("manager1", "service create --detach --name once --label skep.fence=2s --constraint node.role==worker skep/whoami")
+	all := func() string {
+		return f.Do("worker1", "ps --format {{.Names}}") + "\n" + f.Do("worker2", "ps --format {{.Names}}") + "\n" + f.Do("manager1", "ps --format {{.Names}}")
+	}
+	for _, deaf := range []bool{false, true} {
+		w := f.Running("manager1", "once", 1)[0].Node
+		at, lost := w, f.IP("manager1")
+		if deaf {
+			at, lost = "manager1", f.IP(w)
+		}
+		web := strings.Count(f.Do(w, "ps --format {{.Names}}"), "web.")
+		f.Inside(at, "ip route add blackhole "+lost)
+		f.Eventually("the fenced task runs on the other worker alone", func() string {
+			now := f.Do(w, "ps --format {{.Names}}")
+			if strings.Contains(now, "once.") || strings.Count(now, "web.") != web {
+				return now
+			}
+			if ts := f.Tasks("manager1", "once", "desired-state=running"); len(ts) != 1 || ts[0].Node == w || !strings.HasPrefix(ts[0].State, "Running") {
+				return fmt.Sprint(ts)
+			}
+			return ""
+		})
+		f.Inside(at, "ip route del blackhole "+lost)
+		f.Eventually("nothing runs twice", func() string {
+			if now := all(); strings.Count(now, "web.") != 6 || strings.Count(now, "once.") != 1 {
+				return now
+			}
+			return ""
+		})
+	}
+	f.Do("manager1", "service rm once")
+}
+
+// workerLost cuts a worker's power and brings it back.
+func workerLost(f *fleet.Fleet) {
+	f.Skep("machine", "kill", "worker2")
+	f.Eventually("its tasks run elsewhere", func() string {
+		up := 0
+		for _, x := range f.Tasks("manager1", "web", "desired-state=running") {
+			if x.Node != "worker2" && strings.HasPrefix(x.State, "Running") {
+				up++
+			}
+		}
+		if up == 6 {
+			return ""
+		}
+		return f.Do("manager1", "service ps web") + f.Do("manager1", "node ls")
+	})
+	f.Skep("machine", "start", "worker2")
+	f.Eventually("it comes back as a ready node", func() string {
+		ls := f.Do("manager1", "node ls", "--format", "{{.Hostname}} {{.Status}}")
+		if strings.Contains(ls, "worker2 Ready") {
+			return ""
+		}
+		return ls
+	})
+	if n := fleet.PerNode(f.Running("manager1", "web", 6))["worker2"]; n != 0 {
+		f.T.Errorf("%d tasks were moved back by themselves", n)
+	}
+	f.Eventually("no old container runs on it", func() string { return f.Do("worker2", "ps -q") })
+	f.Eventually("it serves the published port", func() string { // a node is ready before it has its assignments
+		if _, err := webclient.Ask(f, "tcp", "worker2", 8080); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+}
+
+// rebalanced rebalances tasks onto the worker that was lost. No request may fail.
+func rebalanced(f *fleet.Fleet) {
+	f.Refused(1, "skep.rebalance", "manager1", "service update --detach --label-add skep.rebalance=all web")
+	l := load8080(f, "manager1", "worker1", "worker2")
+	defer l.End()
+	f.Do("manager1", "service update --detach --label-add skep.rebalance=1 --update-order start-first web")
+	f.Eventually("each node has two tasks", func() string {
+		n := fleet.PerNode(f.Running("manager1", "web", 6))
+		if n["manager1"] == 2 && n["worker1"] == 2 && n["worker2"] == 2 {
+			return ""
+		}
+		return fmt.Sprint(n)
+	})
+	f.Do("manager1", "service update --detach --label-rm skep.rebalance --update-order stop-first web")
+	l.End()
+	if l.Lost > 0 || l.Asked < 100 {
+		f.T.Errorf("%d of %d requests were lost; the last: %v", l.Lost, l.Asked, l.Last)
+	}
+}
+
+// load8080 starts a client that opens a new connection for each request.
+func load8080(f *fleet.Fleet, machines ...string) *workload.Counter {
+	var addrs []string
+	for _, m := range machines {
+		addrs = append(addrs, f.IP(m))
+	}
+	return workload.Repeat(addrs, func(addr string) error {
+		_, err := webclient.AskWithin(webclient.GaveUp, "tcp", addr, 8080)
+		return err
+	})
+}

@@ -1,0 +1,10 @@
+// Package services tests services, jobs and their tasks.
+package services
+
+import (
+	"testing"
+
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+func TestMain(m *testing.M) { fleet.Main(m) }

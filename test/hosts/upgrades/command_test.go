@@ -1,0 +1,69 @@
+package upgrades
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/skep-dev/skep/test/hosts/fixtures/releases"
+	"github.com/skep-dev/skep/test/hosts/fixtures/sshservers"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+// TestSwarmUpgrade makes a locked swarm of 1.0.0 through sudo, and upgrades it while a service runs.
+func TestSwarmUpgrade(t *testing.T) {
+	fleet.ParallelLong(t)
+	old := releases.Build(t, releases.V100)
+	l := sshservers.New(t, "a", "b", "c", "d")
+	packages, version := l.PublishThis()
+	l.Skep("machine", "ssh", "d", "sh", "-c", "ln -s "+fleet.SkepBin()+" "+fleet.SkepBin()+"d /usr/local/bin; systemctl restart skep")
+	l.Prints("d", "swarm init", "Swarm initialized")
+	l.Shows("skep node add --role manager"+l.Publish("old", "1.0.0", old, old)+"ssh://deploy@a ssh://deploy@b", "The swarm is ready.")
+	l.Inside("c", old+" install")
+	l.Prints("c", "version", "1.0.0")
+	l.Do("a", "gateway enable --no-acme")
+	l.Do("a", "service create -d --no-resolve-image --name web --mode global skep/whoami")
+	l.Fails("skep node add ssh://deploy@c ssh://root@d", "d: it is in another swarm", "Nothing was changed.")
+	l.Do("c", "swarm join --token "+l.Do("a", "swarm join-token -q worker")+" "+l.IP("a"))
+	l.Do("a", "swarm update --autolock")
+	tasks := l.Running("a", "web", 3)
+	gateways := l.Running("a", "skep-gateway", 3)
+
+	upgrade := "skep swarm upgrade --recipient \"$(cat user.pub)\"" + packages + "ssh://deploy@a ssh://deploy@b"
+	l.Fails(upgrade, "node c: its SSH address is not known", "Nothing was changed.")
+	upgrade += " ssh://deploy@c"
+	l.Inside("a", ": >/run/skep.broken")
+	l.Fails(upgrade, "b: runs skep "+version, "node a: installing", "Job for skep.service failed", "The upgrade has stopped.")
+	l.Prints("c", "version -f {{.Server.Version}}", "1.0.0")
+	l.Inside("a", "rm /run/skep.broken")
+	l.Shows(upgrade+" --dry-run", "A backup is made first")
+	l.Interrupt(upgrade, "a: runs skep")
+	l.Shows(upgrade, "All nodes run skep "+version)
+	l.Shows("ls *.age", "skep-swarm-")
+	l.Says(strings.Repeat(version+"\n", 3), "a", "node ls --format {{.EngineVersion}}")
+	if now := l.Running("a", "web", 3); !sameTasks(now, tasks) || sameTasks(l.Running("a", "skep-gateway", 3), gateways) {
+		l.T.Errorf("the tasks %v have become %v, or the gateways were not replaced", tasks, now)
+	}
+
+	l.Do("d", "swarm leave --force")
+	l.Inside("d", "hostname c")
+	l.Fails("skep node add ssh://deploy@d", "has the host name c already", "Nothing was changed.")
+	l.Inside("d", "hostname d")
+	l.Shows("skep node add ssh://deploy@d", "d: has joined")
+	l.Shows("skep node ls --format '{{.Hostname}} {{.ManagerStatus}}'", "d Reachable")
+
+	// An upgrade that is interrupted can leave a manager locked.
+	l.Inside("d", "systemctl restart skep")
+	l.Prints("d", "info", "Swarm: locked")
+	l.Fails("skep node add ssh://deploy@d", "it is a manager that is locked")
+	const certificate = "/var/lib/skep/swarm/certificates/swarm-node.crt"
+	l.Inside("d", "mv "+certificate+" /run/own.crt") // a locked host with the same name does not get the key
+	l.Fails("skep swarm upgrade"+packages, "is another host")
+	l.Inside("d", "mv /run/own.crt "+certificate)
+	l.Shows("skep swarm upgrade"+packages, "No backup is made", "All nodes run skep")
+	l.Says("Swarm: active", "d", "info")
+}
+
+func sameTasks(a, b []fleet.Task) bool {
+	return slices.EqualFunc(a, b, func(x, y fleet.Task) bool { return x.ID == y.ID })
+}
