@@ -8,7 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Stack is the managers' record of a stack that `skep stack` deploys. It exists as long as the stack has a revision.
+// Stack is the managers' record of a stack that `skep stack` deploys. It exists as long as the stack has a revision or
+// a seal.
 type Stack struct {
 	Name string
 	Meta
@@ -16,6 +17,11 @@ type Stack struct {
 	Deploys []Deploy
 	// Open is what managers need to judge the last of Deploys. It is nil once that has served or failed.
 	Open *OpenDeploy `json:",omitempty"`
+	// Seal is nil unless the stack is sealed.
+	Seal *Seal `json:",omitempty"`
+	// Images are those that a sealed stack has built or may pull, by their digests, and those that it ran when it was
+	// sealed. These are full references if they had no digest.
+	Images []string `json:",omitempty"`
 }
 
 // Outcome says how far a deploy is, or how it ended.

@@ -202,6 +202,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Events: parts.events, Engine: parts.engine, Images: parts.images, Volumes: parts.volumes, Networks: allNetworks(node, parts),
 		SwarmImages: parts.share, Builds: caches{parts.builds, parts.data.StillCopies()},
 		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
+		Seals:  swarmSeals(node),
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Data: swarmData(node), Doctor: hostDoctor, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), Stacks: swarmStacks(node),

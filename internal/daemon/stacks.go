@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -12,5 +13,15 @@ func swarmStacks(node *membership.Node) func() (httpapi.Stacks, error) {
 			return nil, err
 		}
 		return node.Stacks()
+	}
+}
+
+// swarmSeals returns a function that returns the seals that node knows.
+func swarmSeals(node *membership.Node) func() cluster.Seals {
+	return func() cluster.Seals {
+		if stacks, err := node.Stacks(); err == nil {
+			return stacks.LocalSeals()
+		}
+		return nil
 	}
 }

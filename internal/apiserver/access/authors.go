@@ -47,7 +47,7 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	if !equal(old, spec) { // an unchanged spec does not replace the previous one, so Revoked still applies
 		author.Revoked = len(common(referencesOf(old), referencesOf(spec))) < len(referencesOf(old))
 	}
-	asAuthor := serviceCheck{r.guard.Begin(&Identity{author.Name, author.ClientRights}, r.pattern).scope}
+	asAuthor := serviceCheck{r.guard.Begin(&Identity{Name: author.Name, ClientRights: author.ClientRights}, r.pattern).scope}
 	spec.Labels[labels.Author] = author.Label()
 	// The admin becomes the author if the former one has all rights, or could not have set the new options itself.
 	if asAuthor.id == nil ||

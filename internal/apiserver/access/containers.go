@@ -148,7 +148,7 @@ func (r *Request) NodeRights() string {
 		return ""
 	}
 	rights := cluster.ClientRights{Role: r.id.Role, HostPaths: r.id.HostPaths, Devices: r.id.Devices}
-	text, _ := json.Marshal(Identity{r.id.Name, rights}) // it has only strings
+	text, _ := json.Marshal(Identity{Name: r.id.Name, ClientRights: rights}) // it has only strings
 	return string(text)
 }
 

@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -39,6 +40,8 @@ type Guard struct {
 	ServiceLabels func(task string) map[string]string
 	// GatewayPorts returns the ports of the gateway, if this node should have one.
 	GatewayPorts func() []swarm.PortConfig
+	// Seals returns the seals that this node knows. It may be nil.
+	Seals func() cluster.Seals
 	// TaskFiles are the directories with files that the swarm gives to tasks.
 	TaskFiles []string
 
@@ -109,6 +112,8 @@ type Request struct {
 func (g *Guard) Begin(id *Identity, pattern string) *Request {
 	if id.Unrestricted() {
 		id = nil
+	} else if g.Seals != nil && g.Seals().Confine(&id.ClientRights) {
+		id = id.inSeal()
 	}
 	return &Request{scope: &scope{guard: g, id: id, pattern: pattern}}
 }
@@ -147,6 +152,13 @@ func (r *Request) Authorize(req *http.Request) error {
 		return nil
 	}
 	need := RightOf(r.pattern)
+	if r.id.Sealed() && !need.Sealed {
+		return r.id.refuseInSeal(r.pattern)
+	} else if r.id.Sealed() && need.On != NoObject {
+		if _, err := r.guard.Swarm(); err != nil {
+			return fmt.Errorf("%s is a client of a sealed stack, and must connect to a manager: %w", r.id.Name, err)
+		}
+	}
 	if err := r.id.Check(r.pattern, need.Role, need.On == Whole); err != nil {
 		return err
 	}

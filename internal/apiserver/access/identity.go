@@ -18,6 +18,20 @@ import (
 type Identity struct {
 	Name string // of the access, or the path of a socket
 	cluster.ClientRights
+
+	sealed bool // see Sealed
+}
+
+// Sealed reports whether all stacks of a client are sealed. Guard.Begin finds that out.
+func (id *Identity) Sealed() bool { return id != nil && id.sealed }
+
+// inSeal returns the client as one of sealed stacks. The leader refuses a grant with more rights, but knows no sockets.
+func (id Identity) inSeal() *Identity {
+	if id.Role == admin {
+		id.Role = operate
+	}
+	id.HostPaths, id.Devices, id.sealed = nil, nil, true
+	return &id
 }
 
 // Unrestricted reports whether a client may do everything.
@@ -37,6 +51,9 @@ func (id *Identity) Check(request string, need cluster.Role, whole bool) error {
 	if need == cluster.RoleWebhook { // suggest operate, which includes it: with webhook the client would lose its other rights
 		need = cluster.RoleOperate
 	}
+	if id.sealed && (whole || need == admin) {
+		return id.refuseInSeal(request)
+	}
 	where := ""
 	if whole {
 		where = " for the whole swarm"
@@ -53,7 +70,16 @@ func (id *Identity) Refuse(found confine.Options) error {
 	if id == nil {
 		return nil
 	}
+	if id.sealed && len(found) > 0 {
+		return errs.Deniedf("a sealed stack cannot have %s, whoever deploys it", found)
+	}
 	return found.Refuse(id.Name, id.Role)
+}
+
+// refuseInSeal returns the error for a request that no client of a sealed stack may send.
+func (id *Identity) refuseInSeal(request string) error {
+	return errs.Deniedf("%s is a client of the sealed stack %s, and %s is outside of it. An admin can do this instead",
+		id.Name, strings.Join(id.Stacks, " and "), request)
 }
 
 // describeScope returns " for the stack A and …" for error messages, or "" if the client is not limited to a part of
@@ -144,7 +170,7 @@ func (id *Identity) author() *cluster.Author {
 // has all rights, the result is named "AUTHOR and CLIENT", which matches neither: each could have written the object,
 // so it must not gain rights from the other.
 func (id *Identity) intersect(a *cluster.Author) (*Identity, error) {
-	both := &Identity{a.Name, a.ClientRights}
+	both := &Identity{Name: a.Name, ClientRights: a.ClientRights}
 	switch {
 	case id.Unrestricted():
 		return both, nil

@@ -30,9 +30,6 @@ const (
 	kindConfig    kind = "config"
 )
 
-// revisionName matches the name of the config that stores a revision of a stack.
-var revisionName = regexp.MustCompile(`^(.+)\.revision\.[0-9]+$`)
-
 var (
 	// objectID matches the id of an object of the swarm or of a host.
 	objectID = regexp.MustCompile(`^([0-9a-z]{25}|[0-9a-f]{64})$`)
@@ -54,6 +51,9 @@ const maxName = 64
 // stack does not exist yet, since it would block the stack's first deploy.
 func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	name = strings.TrimPrefix(name, "/")
+	if r.id.Sealed() { // the leader checks it
+		return nil
+	}
 	found := confine.Reserved(string(k), name)
 	if k == kindNetwork && name == network.NetworkDefault { // requests for the default bridge would find it
 		found = confine.Named("the network name %s", name)
@@ -69,15 +69,15 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	}
 	// prefixed is the name as it is compared with the prefixes STACK_ below. A revision counts as STACK_.
 	prefixed, neededByDeploy := name, k == kindNetwork || k == kindVolume
-	if m := revisionName.FindStringSubmatch(name); m != nil && k == kindConfig {
+	if stack, is := cluster.StackOfRevision(name); is && k == kindConfig {
 		// Allow a revision of one of the client's stacks. A name of maxName bytes may have only the start of the stack's.
-		if slices.ContainsFunc(r.id.Stacks, func(s string) bool { return s == m[1] || len(name) >= maxName && strings.HasPrefix(s, m[1]) }) {
+		if slices.ContainsFunc(r.id.Stacks, func(s string) bool { return s == stack || len(name) >= maxName && strings.HasPrefix(s, stack) }) {
 			return nil
 		}
 		if len(r.id.Labels) == 0 {
-			return r.refuseName(k, name, m[1])
+			return r.refuseName(k, name, stack)
 		}
-		prefixed = m[1] + "_"
+		prefixed = stack + "_"
 	}
 	if k == kindContainer {
 		if err := r.checkTaskName(ctx, name); err != nil {

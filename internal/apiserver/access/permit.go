@@ -220,6 +220,9 @@ func (r *Request) checkNewNetwork(ctx context.Context, v *network.CreateRequest)
 	if err := r.id.checkLabelNames(labels.Network, v.Labels, nil); err != nil {
 		return err
 	}
+	if r.id.Sealed() && v.Driver != "overlay" { // the leader does not see the networks of hosts
+		return r.Refuse("a network whose driver is not overlay")
+	}
 	effective := *v
 	if v.ConfigFrom != nil && v.ConfigFrom.Network != "" {
 		config, err := r.network(ctx, v.ConfigFrom.Network, "", true)

@@ -79,7 +79,7 @@ func formerAuthors(all []swarm.Service, clients []Identity) (former []Identity) 
 			continue
 		}
 		if is := func(c Identity) bool { return wrote(&c, a) }; !slices.ContainsFunc(clients, is) && !slices.ContainsFunc(former, is) {
-			former = append(former, Identity{a.Name, cluster.ClientRights{Role: operate, Stacks: a.Stacks, Labels: a.Labels}})
+			former = append(former, Identity{Name: a.Name, ClientRights: cluster.ClientRights{Role: operate, Stacks: a.Stacks, Labels: a.Labels}})
 		}
 	}
 	return former

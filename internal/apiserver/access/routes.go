@@ -103,7 +103,7 @@ func sameRoutes(a, b *swarm.ServiceSpec) bool {
 // checkRules refuses rules that match hosts which they do not name. An existing router with such a rule stays allowed,
 // unless it is changed to match more requests than before.
 func (id *Identity) checkRules(oldRoutes, newRoutes *route.Config) error {
-	if !id.Scoped() && len(id.HostNames) == 0 {
+	if (!id.Scoped() || id.Sealed()) && len(id.HostNames) == 0 {
 		return nil
 	}
 	for _, r := range newRoutes.Routers {
@@ -137,13 +137,13 @@ func newNames(oldRoutes, newRoutes *route.Config) []string {
 // checkListedNames refuses new host names that the grant of another part of the swarm lists. It applies to clients
 // whose own grant lists none.
 func (r *scope) checkListedNames(ctx context.Context, old, spec *swarm.ServiceSpec) error {
-	if !r.id.Scoped() || len(r.id.HostNames) > 0 || sameRoutes(old, spec) {
+	if !r.id.Scoped() || r.id.Sealed() || len(r.id.HostNames) > 0 || sameRoutes(old, spec) {
 		return nil
 	}
 	others, err := r.otherClients(ctx)
 	service := cmp.Or(spec.Name, old.Name, "unnamed")
 	for _, name := range newNames(route.Parse(service, old.Labels), route.Parse(service, spec.Labels)) {
-		if slices.ContainsFunc(others, func(c Identity) bool { return !c.Owns(spec.Labels) && c.hasHostName(name) }) {
+		if slices.ContainsFunc(others, func(c Identity) bool { return !c.Owns(spec.Labels) && cluster.CoversHostName(c.HostNames, name) }) {
 			return errs.Deniedf("%s may not use the host name %s, which the grant of another client lists. %s (only the listed names are "+
 				"allowed then, so list its others too)", r.id.Name, name, confine.Hint(r.id.Name, "--host-name-add", name))
 		}
@@ -155,10 +155,10 @@ func (r *scope) checkListedNames(ctx context.Context, old, spec *swarm.ServiceSp
 // lists none, must not be those of a service in another part of the swarm.
 func (id *Identity) checkNames(oldRoutes, newRoutes *route.Config, all []swarm.Service) error {
 	added := newNames(oldRoutes, newRoutes)
-	if len(added) == 0 {
+	if len(added) == 0 || id.Sealed() && len(id.HostNames) == 0 { // the leader checks the names of a sealed stack
 		return nil
 	}
-	isRefused, reason := func(name string) bool { return !id.hasHostName(name) }, "is not among its host names"
+	isRefused, reason := func(name string) bool { return !cluster.CoversHostName(id.HostNames, name) }, "is not among its host names"
 	if len(id.HostNames) == 0 {
 		isRefused, reason = id.foreignNames(all).has, "belongs to another part of the swarm"
 	}
@@ -194,14 +194,6 @@ func namesBeyond(names, known []string) []string {
 	return slices.DeleteFunc(names, func(name string) bool {
 		_, found := slices.BinarySearch(known, name)
 		return found
-	})
-}
-
-// hasHostName reports whether HostNames covers a name or a wildcard.
-func (id *Identity) hasHostName(name string) bool {
-	return slices.ContainsFunc(id.HostNames, func(granted string) bool {
-		granted = strings.ToLower(strings.TrimSuffix(granted, "."))
-		return name == granted || strings.HasPrefix(granted, "*.") && strings.HasSuffix(name, granted[1:])
 	})
 }
 
@@ -313,21 +305,10 @@ func (id *Identity) checkHostOptions(old, spec *swarm.ServiceSpec) error {
 	}
 	options := definitions(spec)
 	for _, name := range slices.Sorted(maps.Keys(options)) {
-		if value := options[name]; value != old.Labels[name] && reachesHost(strings.ToLower(name), strings.TrimSpace(value)) {
+		if value := options[name]; value != old.Labels[name] && route.ReachesHost(name, value) {
 			return errs.Deniedf("%s may not use the label %s, which reaches a host: an admin can define the middleware and share it with "+
 				"`skep service update --label-add %s=%s SERVICE`", id.Name, name, labels.Middlewares, labels.MiddlewaresShared)
 		}
 	}
 	return nil
-}
-
-var fileOption = regexp.MustCompile(`\.(usersfile|tls\.(ca|cert|key))$`)
-
-// reachesHost reports whether an option of a middleware names a file instead of containing PEM, or is the address of a
-// forwardauth that is not a service.
-func reachesHost(option, value string) bool {
-	if fileOption.MatchString(option) {
-		return !strings.HasPrefix(value, "-----BEGIN ")
-	}
-	return strings.HasSuffix(option, ".forwardauth.address") && route.AuthService(value) == ""
 }

@@ -134,12 +134,14 @@ func labelsOf(c *container.InspectResponse) map[string]string {
 // labels of the service take precedence, since it may have been given to another client. If a limited client has written
 // the service, only its labels count.
 func (r *scope) ownsContainer(ctx context.Context, containerLabels map[string]string) bool {
-	if id := containerLabels[cluster.LabelServiceID]; id != "" && r.id.Scoped() {
+	if id := containerLabels[cluster.LabelServiceID]; id == "" && r.id.Sealed() {
+		return false // a sealed stack has only tasks
+	} else if id != "" && r.id.Scoped() {
 		service, found := r.serviceLabels(ctx)[id]
 		if !found && r.guard.ServiceLabels != nil { // a worker knows a service only by its tasks
 			service = r.guard.ServiceLabels(containerLabels[cluster.LabelTaskID])
 		}
-		if _, authored := service[labels.Author]; authored {
+		if _, authored := service[labels.Author]; authored || r.id.Sealed() {
 			return r.id.Owns(service)
 		}
 		containerLabels = merged(containerLabels, service)

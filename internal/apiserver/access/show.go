@@ -92,6 +92,8 @@ func (r view) showList(ctx context.Context, answer any) any {
 		return each(r.ownTasks(ctx, v), r.hideInTask)
 	case []control.Job:
 		return filter(v, func(j *control.Job) bool { return r.id.Owns(r.serviceLabels(ctx)[j.ID]) })
+	case []cluster.SealStatus:
+		return filter(v, func(s *cluster.SealStatus) bool { return r.id.Owns(map[string]string{cluster.LabelStack: s.Stack}) })
 	case []cluster.ProblemStatus:
 		return r.showProblems(ctx, v)
 	case cluster.AlertList:

@@ -37,7 +37,7 @@ func TestRevisionsGetTheRightsThatBothHave(t *testing.T) {
 		{rights(admin, shop), rights(operate, nil, "/a"), rights(operate, shop, "/a")},
 		{rights(operate, shop), cluster.ClientRights{Role: operate, Labels: []string{"a=b"}}, cluster.ClientRights{}}, // refused
 	} {
-		got, err := (&Identity{"client", c.client}).intersect(&cluster.Author{Name: "author", ClientRights: c.author})
+		got, err := (&Identity{Name: "client", ClientRights: c.client}).intersect(&cluster.Author{Name: "author", ClientRights: c.author})
 		if (err != nil) != (c.want.Role == "") || err == nil && !got.Equal(c.want) {
 			t.Errorf("%v and %v: %v, %v", c.client, c.author, got, err)
 		}
@@ -46,7 +46,7 @@ func TestRevisionsGetTheRightsThatBothHave(t *testing.T) {
 
 func TestListsLeaveOutTheVolumesOfALongerStack(t *testing.T) {
 	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{Stacks: func() []string { return []string{"shop_prod"} }}, nil }}
-	r := g.Begin(&Identity{"shop", cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/volumes")
+	r := g.Begin(&Identity{Name: "shop", ClientRights: cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/volumes")
 	got, err := Show(t.Context(), r, []cluster.NodeVolume{{Name: "shop_prod_data"}, {Name: "shop_db_data"}})
 	if err != nil || len(got) != 1 || got[0].Name != "shop_db_data" {
 		t.Errorf("the client of shop sees %v, %v", got, err)
@@ -56,7 +56,7 @@ func TestListsLeaveOutTheVolumesOfALongerStack(t *testing.T) {
 func TestBackupsDoNotNameTheServicesOfOthers(t *testing.T) {
 	shop := map[string]string{cluster.LabelStack: "shop"}
 	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{}, nil }}
-	r := g.Begin(&Identity{"shop", cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/backups")
+	r := g.Begin(&Identity{Name: "shop", ClientRights: cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/backups")
 	r.services = []swarm.Service{{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "shop_new", Labels: shop}}}}
 	for owner, want := range map[string]string{"shop_db": "shop_db", "shop_new": "shop_new", "shop_prod_db": ""} {
 		got, err := Show(t.Context(), r, []cluster.Backup{{Service: "shop_db", Owner: owner, Labels: shop}})
@@ -69,7 +69,7 @@ func TestBackupsDoNotNameTheServicesOfOthers(t *testing.T) {
 func TestTheOutputOfAHealthCheckCountsAsALog(t *testing.T) {
 	task := swarm.Task{Status: swarm.TaskStatus{Err: "unhealthy" + cluster.LastCheck + "wrong password x"}}
 	for role, want := range map[cluster.Role]string{cluster.RoleRead: "unhealthy", logs: task.Status.Err} {
-		r := new(Guard).Begin(&Identity{"ci", cluster.ClientRights{Role: role}}, "GET /tasks/{id}")
+		r := new(Guard).Begin(&Identity{Name: "ci", ClientRights: cluster.ClientRights{Role: role}}, "GET /tasks/{id}")
 		if got, err := Show(t.Context(), r, task); err != nil || got.Status.Err != want {
 			t.Errorf("role %s: %q, %v", role, got.Status.Err, err)
 		}

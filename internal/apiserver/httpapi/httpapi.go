@@ -81,6 +81,8 @@ type Server struct {
 	ServiceLabels func(task string) map[string]string
 	// GatewayPorts returns the ports of the gateway, if this node should have one.
 	GatewayPorts func() []swarm.PortConfig
+	// Seals returns the seals that this node knows.
+	Seals func() cluster.Seals
 	// TaskFiles are the directories with files that the swarm gives to tasks.
 	TaskFiles []string
 	// Authenticate returns the client of a request from the network. If it is nil, there are none.

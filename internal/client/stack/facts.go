@@ -43,6 +43,9 @@ func readFacts(ctx context.Context, docker command.Cli, call Call, want *compose
 	if f.state, err = read(ctx, api, want.Name); err != nil {
 		return nil, err
 	}
+	if f.Seal, err = readSeal(ctx, api, want.Name); err != nil {
+		return nil, err
+	}
 	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
 		return nil, err
@@ -56,7 +59,7 @@ func readFacts(ctx context.Context, docker command.Cli, call Call, want *compose
 	for _, r := range f.state.Revisions {
 		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.mark() == labels.OutcomeFailed
 	}
-	if f.Legacy = slices.ContainsFunc(f.Nodes, legacyManager); f.Legacy || len(want.Paths) == 0 {
+	if f.Legacy = slices.ContainsFunc(f.Nodes, legacyManager); f.Legacy || !translate.NeedsVolumes(want) {
 		return f, nil
 	}
 	var paths []string

@@ -25,7 +25,10 @@ func Commands(read Reader, builder Builder) func(docker command.Cli, call Call) 
 
 // WithoutFiles returns the commands that read no Compose files.
 func WithoutFiles(docker command.Cli, call Call) []*cobra.Command {
-	return []*cobra.Command{removeCommand(docker), restartCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker, call)}
+	return []*cobra.Command{
+		removeCommand(docker), restartCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker, call),
+		sealCommand(docker), unsealCommand(docker),
+	}
 }
 
 // checkName refuses invalid stack names. The name is the prefix of all names in the stack.

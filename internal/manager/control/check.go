@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -150,5 +151,8 @@ func (trialRaft) CheckRemove(context.Context, string) error { return nil }
 func (s trialRaft) OnDisk() (store.Frozen, error) { return s.Freeze(), nil }
 
 func (s trialRaft) Propose(_ context.Context, changes ...store.Change) error {
+	if err := seal.CheckProposed(s.Store, changes); err != nil {
+		return err
+	}
 	return s.Apply(s.View().Index()+1, store.Entry{Changes: changes})
 }

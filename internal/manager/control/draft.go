@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -41,6 +42,7 @@ func (d draft) settle() error {
 	if err := normalize(spec); err != nil {
 		return err
 	}
+	spec.Labels = seal.ServiceLabels(d.v.Seals(), spec)
 	found := check(spec, false)
 	if self == nil || len(found) == 0 {
 		return found.first()

@@ -5,6 +5,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
@@ -19,5 +20,8 @@ type Rules struct {
 // CheckRollback returns the error that an update of a service to its previous spec would get. The service must have one.
 func (r Rules) CheckRollback(v store.View, s *cluster.Service) error {
 	spec := *slot.WithScale(s.Previous, s.Spec)
-	return draft{Rules: r, v: v, spec: &spec, self: s, rollback: true}.settle()
+	if err := (draft{Rules: r, v: v, spec: &spec, self: s, rollback: true}).settle(); err != nil {
+		return err
+	}
+	return seal.CheckSpec(v, s, slot.WithScale(s.Previous, s.Spec))
 }

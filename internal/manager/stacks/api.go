@@ -1,5 +1,6 @@
 // Package stacks keeps the records of stacks. A client writes the objects of a deploy and reports its steps. The leader
-// decides whether the deploy worked, and rolls back a watched one that did not.
+// decides whether the deploy worked, and rolls back a watched one that did not. An admin can seal a stack;
+// package seal has the rules.
 package stacks
 
 import (
@@ -26,6 +27,9 @@ func New(t *calls.Table, counts Counts) *API {
 		a := &API{t, counts}
 		calls.Register(t, "stacks", calls.Reads, a.list)
 		calls.Register(t, "stack.report", calls.Writes, a.report)
+		calls.Register(t, "seals", calls.ReadsObserved, a.seals)
+		calls.Register(t, "stack.seal", calls.Writes, a.seal)
+		calls.Register(t, "stack.unseal", calls.Writes, a.unseal)
 		return a
 	})
 }

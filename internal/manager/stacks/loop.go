@@ -24,7 +24,7 @@ const (
 	failureAge = 24 * time.Hour
 )
 
-// Loop judges deploys, and removes the records of stacks that are gone.
+// Loop judges deploys, stops the tasks that a sealed stack had before its seal, and removes the records of stacks that are gone.
 type Loop struct {
 	Store   *store.Store
 	Propose reconcile.Propose
@@ -57,8 +57,15 @@ func (l *Loop) pass(ctx context.Context, now time.Time) (todo reconcile.Todo, ag
 	byStack, failures, judges := revisions(v), map[string]string{}, map[string]*judge{}
 	for _, s := range store.Stacks.List(v) {
 		x := newRecord(now, v, s.Name, byStack[s.Name])
+		if s.Seal != nil {
+			again = reconcile.Sooner(again, stopUnsealed(now, v, s, &todo))
+		}
 		if len(x.revisions) == 0 {
-			todo.Add(store.Stacks.Delete(s))
+			if s.Seal == nil {
+				todo.Add(store.Stacks.Delete(s))
+			} else if len(s.Deploys) > 0 {
+				todo.Add(x.changes()...)
+			}
 			continue
 		}
 		// If the last deploy is not that of the newest revision, an older client has deployed since.

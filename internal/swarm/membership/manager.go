@@ -44,6 +44,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/rollout"
 	"github.com/skep-dev/skep/internal/manager/services/schedule"
 	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/leader"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -255,7 +256,7 @@ func (mgr *manager) openLog(st state) error {
 	}
 	mgr.raft, err = raftlog.New(raftlog.Config{
 		ID: st.NodeID, Addr: st.Advertise.String(), Dir: filepath.Join(m.cfg.Dir, dirRaft), Keys: keys, Store: mgr.store,
-		Listener: mgr.port.Raft(),
+		Listener: mgr.port.Raft(), Admit: seal.NewGate(mgr.store).Admit,
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			return clusterport.DialRaft(ctx, m.cfg.Dial, m.id, addr, mgr.allowRaft)
 		},

@@ -26,8 +26,8 @@ import (
 const (
 	firstVNI  = 4096
 	lastVNI   = 1<<24 - 1
-	firstPort = 30000
-	lastPort  = 32767
+	firstPort = cluster.FirstDynamicPort
+	lastPort  = cluster.LastDynamicPort
 )
 
 // Plan returns the writes that assign missing addresses and ports, and the tasks that are ready

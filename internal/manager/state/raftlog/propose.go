@@ -112,12 +112,19 @@ func (q *queue) close() []*proposal {
 
 // Propose writes changes as one entry. It returns after a majority has the entry and this
 // manager's store has applied it. Errors are ErrNotLeader if nothing was written, ErrLost, those
-// of store.Apply, and those of ctx, after which the write may still succeed.
+// of Config.Admit and store.Apply, and those of ctx, after which the write may still succeed.
 func (l *Log) Propose(ctx context.Context, changes ...store.Change) error {
 	if !l.IsLeader() {
 		return errs.ErrNotLeader
 	}
 	defer l.cfg.Measured.Observe(counters.Writes, "", time.Now())
+	if l.cfg.Admit == nil {
+		return l.write(ctx, changes)
+	}
+	return l.cfg.Admit(ctx, changes, func(ctx context.Context) error { return l.write(ctx, changes) })
+}
+
+func (l *Log) write(ctx context.Context, changes []store.Change) error {
 	entry, err := l.cfg.Store.Encode(store.Entry{At: time.Now(), Changes: changes})
 	if err != nil {
 		return err

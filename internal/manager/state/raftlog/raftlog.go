@@ -40,6 +40,9 @@ type Config struct {
 	Measured *counters.Set
 	Log      *slog.Logger
 
+	// Admit is called for each proposal, and calls write unless it refuses the changes. If it is nil, all are written.
+	Admit func(ctx context.Context, changes []store.Change, write func(context.Context) error) error
+
 	// Answers reports whether the host of a manager answers. It may take half a second and must
 	// return when ctx ends. If it is nil, that is unknown.
 	Answers func(ctx context.Context, addr string) bool

@@ -32,7 +32,8 @@ const (
 	// would start a task without its kept volume, and write to a target that another swarm has taken over.
 	FormatSixth = 14
 	// FormatSeventh has the shipped files of Compose projects. An earlier leader would not back them up, and would place
-	// their tasks on nodes that mount them read-only and leave volumes without their seeds. It also has the records of stacks.
+	// their tasks on nodes that mount them read-only and leave volumes without their seeds. It also has the records of stacks,
+	// with their seals.
 	FormatSeventh = 15
 
 	// Format is the newest format that this version supports.

@@ -14,11 +14,42 @@ var Stacks = &Noun[cluster.Stack]{
 	Summarize: func(_ *cluster.Stack, t *Summary) { t.Gone = true },
 }
 
-// Stacks returns the stacks that may own a volume by its name: those with a grant, an object, a volume or a backup.
+// Seals returns the seals of the swarm, or nil if there is none.
+func (v View) Seals() (all cluster.Seals) {
+	for _, s := range Stacks.List(v) {
+		if s.Seal != nil {
+			if all == nil {
+				all = cluster.Seals{}
+			}
+			all[s.Name] = s.Seal
+		}
+	}
+	return all
+}
+
+// SealedStackOf returns the record of the sealed stack that a service is in, or nil. The job of a hook or of a one-off
+// command is in the stack of its service.
+func (v View) SealedStackOf(s *cluster.Service) *cluster.Stack {
+	if s != nil && s.HookOf != nil {
+		s = v.Service(s.HookOf.Service)
+	}
+	if s == nil {
+		return nil
+	}
+	if record := Stacks.Get(v, s.Spec.Labels[cluster.LabelStack]); record != nil && record.Seal != nil {
+		return record
+	}
+	return nil
+}
+
+// Stacks returns the stacks that may own a volume by its name: those with a seal, a grant, an object, a volume or a backup.
 // Volumes outlive their stack, so it includes each stack that the name of a volume's removed service could belong to.
 func (v View) Stacks() []string {
 	stacks := map[string]bool{}
 	add := func(labels map[string]string) { stacks[labels[cluster.LabelStack]] = true }
+	for stack := range v.Seals() {
+		stacks[stack] = true
+	}
 	for _, g := range Grants.List(v) {
 		for _, stack := range g.Stacks {
 			stacks[stack] = stacks[stack] || g.Role.Includes(cluster.RoleOperate)

@@ -42,6 +42,9 @@ func Expired(now time.Time, v store.View, target *cluster.BackupTarget, all []*c
 			}
 		default:
 			floor := target.Floor()
+			if len(floor) == 0 && v.Seals()[newest.Labels[cluster.LabelStack]] != nil {
+				floor = new(cluster.BackupTarget).Floor() // a sealed stack always has one
+			}
 			retain(kept, good, owners.Of(newest).Options().Retention())
 			retain(kept, good, floor)
 			retainFirsts(kept, good, max(floor["daily"], floor["last"]-1))

@@ -27,6 +27,7 @@ type Facts struct {
 	KeepData *bool             // the swarm's label skep.keep-data, or nil
 	Nodes    []swarm.Node
 	Volumes  []cluster.NodeVolume
+	Seal     *cluster.Seal // nil unless the stack is sealed
 	// Limited means that the client is no admin, so that it does not learn which paths the nodes have.
 	Limited bool
 	// Legacy means that the manager runs Docker or skep 1.1. Mounts and placement then stay as the files have them.
@@ -65,8 +66,14 @@ type translator struct {
 // whether a path has configuration or data.
 func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 	t := &translator{Facts: facts, stack: stack, constrained: map[string]bool{}}
+	if t.Seal != nil {
+		t.fitSeal()
+	}
 	for i := range stack.Services {
 		s := &stack.Services[i]
+		if err := t.prefixVolumes(s); err != nil {
+			return t.Result, err
+		}
 		t.constrained[s.Name] = len(s.Spec.TaskTemplate.Placement.Constraints) > 0
 		t.addAliases(s)
 		t.grantRights(s)
@@ -163,6 +170,9 @@ func (t *translator) grantRights(s *compose.Service) {
 		})
 		switch {
 		case own[label] != "":
+		case t.Seal != nil:
+			t.Ignored = append(t.Ignored, "services."+s.Name+"."+field)
+			t.warn("service %s: %s is ignored, because the stack is sealed: %s", s.Name, field, right.consequence)
 		case allowed || old != nil && old.TaskTemplate.ContainerSpec.Labels[label] != "":
 			own[label] = s.Rights[label]
 			t.explain(s, "%s: the label %s", field, label)

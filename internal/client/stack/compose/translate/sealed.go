@@ -1,0 +1,104 @@
+package translate
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// fitSeal changes what a sealed stack cannot have and its services do not need: names without the stack's prefix, fixed
+// subnets and random ports. The managers refuse the rest.
+func (t *translator) fitSeal() {
+	networks := map[string]string{}
+	for i := range t.stack.Networks {
+		n := &t.stack.Networks[i]
+		t.addPrefix("network", &n.Name, networks)
+		if n.IPAM != nil && len(n.IPAM.Config) > 0 {
+			n.IPAM.Config = nil
+			t.warn("network %s gets an automatic subnet, because the stack is sealed", n.Name)
+		}
+	}
+	secrets, configs := map[string]string{}, map[string]string{}
+	for i := range t.stack.Secrets {
+		t.addPrefix("secret", &t.stack.Secrets[i].Name, secrets)
+	}
+	for i := range t.stack.Configs {
+		t.addPrefix("config", &t.stack.Configs[i].Name, configs)
+	}
+	for i := range t.stack.Services {
+		s := &t.stack.Services[i]
+		task := &s.Spec.TaskTemplate
+		for j, at := range task.Networks {
+			task.Networks[j].Target = cmp.Or(networks[at.Target], at.Target)
+		}
+		for _, ref := range task.ContainerSpec.Secrets {
+			ref.SecretName = cmp.Or(secrets[ref.SecretName], ref.SecretName)
+		}
+		for _, ref := range task.ContainerSpec.Configs {
+			ref.ConfigName = cmp.Or(configs[ref.ConfigName], ref.ConfigName)
+		}
+		if e := s.Spec.EndpointSpec; e != nil {
+			e.Ports = slices.DeleteFunc(e.Ports, func(p swarm.PortConfig) bool {
+				if p.PublishedPort == 0 {
+					t.warn("service %s: port %d is not published, because a sealed stack has no random ports", s.Name, p.TargetPort)
+				}
+				return p.PublishedPort == 0
+			})
+		}
+	}
+}
+
+// addPrefix gives an object a name of the stack, and records the change in renamed.
+func (t *translator) addPrefix(kind string, name *string, renamed map[string]string) {
+	if old := *name; !strings.HasPrefix(old, t.stack.Name+"_") {
+		*name = compose.Scoped(t.stack.Name, old)
+		renamed[old] = *name
+		t.stack.Explain(kind, *name, "name: %s gets the prefix of the sealed stack", old)
+	}
+}
+
+// prefixVolumes gives the volumes of a sealed stack its prefix. They keep it after the seal is removed, since they have
+// the data.
+func (t *translator) prefixVolumes(s *compose.Service) error {
+	exists := func(name string) bool {
+		return slices.ContainsFunc(t.Volumes, func(v cluster.NodeVolume) bool {
+			return v.Name == name && v.Labels[compose.LabelStack] == t.stack.Name
+		})
+	}
+	mounts := s.Spec.TaskTemplate.ContainerSpec.Mounts
+	for i, m := range mounts {
+		if !lacksPrefix(t.stack, m) {
+			continue
+		}
+		switch name := compose.Scoped(t.stack.Name, m.Source); {
+		case t.Seal == nil && (exists(m.Source) || !exists(name)):
+		case t.Seal != nil && exists(m.Source) && !exists(name):
+			return errs.Conflictf("service %s: a sealed stack cannot use the volume %s; to keep its data, run 'skep volume rename %[2]s %s'",
+				s.Name, m.Source, name)
+		default:
+			mounts[i].Source = name
+			t.explain(s, "volume %s: named %s, as a sealed stack needs", m.Source, name)
+		}
+	}
+	return nil
+}
+
+// lacksPrefix reports whether a mount is a volume that a stack creates under a name without its prefix.
+func lacksPrefix(stack *compose.Stack, m mount.Mount) bool {
+	return m.Type == mount.TypeVolume && m.Source != "" && m.VolumeOptions != nil && m.VolumeOptions.Labels[compose.LabelStack] == stack.Name &&
+		!strings.HasPrefix(m.Source, stack.Name+"_") && !strings.HasPrefix(m.Source, "{{")
+}
+
+// NeedsVolumes reports whether the translation of a stack reads Facts.Volumes.
+func NeedsVolumes(stack *compose.Stack) bool {
+	return len(stack.Paths) > 0 || slices.ContainsFunc(stack.Services, func(s compose.Service) bool {
+		return slices.ContainsFunc(cluster.MountsOf(&s.Spec), func(m mount.Mount) bool { return lacksPrefix(stack, m) })
+	})
+}

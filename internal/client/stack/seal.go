@@ -1,0 +1,215 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/containerd/errdefs"
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/opts"
+	"github.com/docker/go-units"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+const sealLong = `Seal a stack, change its seal, or list the sealed stacks
+
+Nothing in a sealed stack can reach a host, a private address or another stack,
+whoever deploys it. Its clients can build and deploy it, and do its daily work.
+The stack need not exist yet. If it does, its tasks are replaced as in an update.
+
+If anything does not fit the seal, the command lists it and changes nothing.
+Run again, it adds to the seal. Without a stack, it lists all seals.
+
+The exit code is 0 if the stack is sealed and ready, 1 if nothing was changed,
+and 2 if it was sealed but its new tasks are not ready.`
+
+// sealLists are the flags that add to the lists of a seal, or remove from them.
+type sealLists struct{ hostNames, ports, addresses, registries, images []string }
+
+func (l *sealLists) add(flags *pflag.FlagSet, suffix, verb string) {
+	flags.StringSliceVar(&l.hostNames, "host-name"+suffix, nil, verb+" a host name for its routes, or *.DOMAIN")
+	flags.StringSliceVar(&l.ports, "port"+suffix, nil, verb+" a port that it may publish")
+	flags.StringSliceVar(&l.addresses, "address"+suffix, nil, verb+" a private address or network that it may reach")
+	flags.StringSliceVar(&l.registries, "registry"+suffix, nil, verb+" a registry at a private address, as HOST[:PORT]")
+	flags.StringSliceVar(&l.images, "image"+suffix, nil, verb+" an image of the nodes that it may use without pulling it")
+}
+
+func (l *sealLists) parse() (cluster.SealLists, error) {
+	out := cluster.SealLists{Registries: l.registries, Images: l.images}
+	for _, name := range l.hostNames {
+		out.HostNames = append(out.HostNames, strings.ToLower(strings.TrimSuffix(name, ".")))
+	}
+	for _, text := range l.ports {
+		p, err := strconv.ParseUint(text, 10, 16)
+		if err != nil {
+			return out, errs.Invalidf("invalid port %q: write a number, which stands for all protocols", text)
+		}
+		out.Ports = append(out.Ports, uint16(p))
+	}
+	for _, text := range l.addresses {
+		p, err := netip.ParsePrefix(text)
+		if a, addrErr := netip.ParseAddr(text); addrErr == nil {
+			p, err = a.Prefix(a.BitLen())
+		}
+		if err != nil {
+			return out, errs.Invalidf("invalid address %q: write one such as 10.0.5.7, or a network such as 10.0.5.0/24", text)
+		}
+		out.Addresses = append(out.Addresses, p)
+	}
+	return out, nil
+}
+
+func sealCommand(docker command.Cli) *cobra.Command {
+	var (
+		run         runFlags
+		add, remove sealLists
+		memory      opts.MemBytes
+		cpus        opts.NanoCPUs
+	)
+	cmd := &cobra.Command{
+		Use: "seal [OPTIONS] [STACK]", Short: "Seal a stack, so that it cannot reach hosts or other stacks", Long: sealLong, Args: optionalStack,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return listSeals(cmd, docker)
+			}
+			if cmd.Flags().Changed("memory") && memory <= 0 || cmd.Flags().Changed("cpus") && cpus <= 0 {
+				return errs.Invalidf("--memory and --cpus must be more than 0: a sealed stack always has limits")
+			}
+			req := cluster.SealRequest{Memory: memory.Value(), NanoCPUs: cpus.Value(), DryRun: run.dryRun}
+			var addErr, removeErr error
+			req.Add, addErr = add.parse()
+			req.Remove, removeErr = remove.parse()
+			if err := cmp.Or(addErr, removeErr); err != nil {
+				return err
+			}
+			return run.changeSeal(cmd.Context(), docker, args[0], "POST", req, func(st cluster.SealStatus) {
+				if run.dryRun {
+					fmt.Fprintf(docker.Out(), "Stack %s fits this seal. Nothing was changed.\n", st.Stack)
+				} else {
+					fmt.Fprintf(docker.Out(), "Stack %s is sealed.\n", st.Stack)
+				}
+				printSeal(docker.Out(), st)
+			})
+		},
+	}
+	add.add(cmd.Flags(), "", "Add")
+	remove.add(cmd.Flags(), "-rm", "Remove")
+	cmd.Flags().Var(&memory, "memory", "Memory for its tasks and builds on each node (default 3/4 of the smallest node)")
+	cmd.Flags().Var(&cpus, "cpus", "CPUs for its tasks and builds on each node (default 3/4 of the smallest node)")
+	cmd.Flags().BoolVar(&run.dryRun, "dry-run", false, "List what does not fit, and change nothing")
+	run.addWaiting(cmd.Flags())
+	return cmd
+}
+
+func unsealCommand(docker command.Cli) *cobra.Command {
+	var run runFlags
+	cmd := &cobra.Command{
+		Use: "unseal [OPTIONS] STACK", Short: "Remove the seal of a stack", Args: dockercli.ExactArgs(1),
+		Long: "Remove the seal of a stack\n\nIts tasks are replaced as in an update. Its clients keep their roles, but can no\nlonger build.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkName(args[0]); err != nil {
+				return err
+			}
+			return run.changeSeal(cmd.Context(), docker, args[0], "DELETE", nil, func(st cluster.SealStatus) {
+				fmt.Fprintf(docker.Out(), "Stack %s is no longer sealed.\n", st.Stack)
+			})
+		},
+	}
+	run.addWaiting(cmd.Flags())
+	return cmd
+}
+
+func (f *runFlags) addWaiting(flags *pflag.FlagSet) {
+	flags.BoolVarP(&f.detach, "detach", "d", false, "Exit immediately instead of waiting for the new tasks")
+	flags.BoolVarP(&f.quiet, "quiet", "q", false, "Suppress progress output")
+	flags.DurationVar(&f.timeout, "timeout", readiness.DefaultTimeout, "Maximum time to wait until the services are ready; 0 for no limit")
+}
+
+// changeSeal sends a change of a seal, calls report with the answer, and waits until the tasks are replaced.
+func (f *runFlags) changeSeal(ctx context.Context, docker command.Cli, stack, method string, body any, report func(cluster.SealStatus)) error {
+	ctx, cancel := f.withTimeout(ctx)
+	defer cancel()
+	have, err := read(ctx, docker.Client(), stack)
+	if err != nil {
+		return err
+	}
+	var st cluster.SealStatus
+	if err := rawapi.CallJSON(ctx, docker.Client(), method, "/skep/stacks/"+url.PathEscape(stack)+"/seal", body, &st); err != nil {
+		return err
+	}
+	if report(st); len(st.Replacing) == 0 || f.dryRun {
+		return nil
+	}
+	if fmt.Fprintf(docker.Out(), "Replacing the tasks of %s\n", strings.Join(st.Replacing, ", ")); f.detach {
+		return nil
+	}
+	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
+	return notServing(newWatcher(docker.Client(), stack, have).awaitServing(ctx, st.Replacing, true, show))
+}
+
+func listSeals(cmd *cobra.Command, docker command.Cli) error {
+	changed := false
+	cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed })
+	if changed {
+		return errors.New("name the stack to seal")
+	}
+	var all []cluster.SealStatus
+	if err := rawapi.GetJSON(cmd.Context(), docker.Client(), "/skep/seals", &all); err != nil {
+		return err
+	}
+	if len(all) == 0 {
+		fmt.Fprintln(docker.Out(), "No stack is sealed.")
+	}
+	for _, st := range all {
+		fmt.Fprintln(docker.Out(), st.Stack)
+		if printSeal(docker.Out(), st); len(st.Replacing) > 0 {
+			fmt.Fprintf(docker.Out(), "  Tasks from before the seal still run in %s.\n", strings.Join(st.Replacing, ", "))
+		}
+	}
+	return nil
+}
+
+func printSeal(out io.Writer, st cluster.SealStatus) {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	row := func(name string, list any) {
+		if text := strings.Trim(fmt.Sprint(list), "[]"); text != "" {
+			fmt.Fprintf(w, "  %s:\t%s\n", name, text)
+		}
+	}
+	row("Host names", st.HostNames)
+	row("Ports", st.Ports)
+	row("Private addresses", st.Addresses)
+	row("Private registries", st.Registries)
+	row("Images of the nodes", st.Images)
+	fmt.Fprintf(w, "  On each node:\t%s of memory, %g CPUs\n", units.BytesSize(float64(st.Memory)), float64(st.NanoCPUs)/1e9)
+	w.Flush()
+}
+
+// readSeal returns the seal of a stack, or nil if it has none or the managers are older than 1.2.
+func readSeal(ctx context.Context, api client.APIClient, stack string) (*cluster.Seal, error) {
+	var all []cluster.SealStatus
+	err := rawapi.GetJSON(ctx, api, "/skep/seals", &all)
+	if at := slices.IndexFunc(all, func(s cluster.SealStatus) bool { return s.Stack == stack }); at >= 0 {
+		return &all[at].Seal, nil
+	} else if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
+		return nil, nil
+	}
+	return nil, err
+}

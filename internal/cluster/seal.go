@@ -1,0 +1,150 @@
+package cluster
+
+import (
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/go-units"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// Seal is the boundary of a sealed stack: what it has beyond its own names. docs/operate/security.md has the rules.
+type Seal struct {
+	SealLists
+	// Memory and NanoCPUs limit what its tasks and builds use together on each node, and what its tasks reserve in the
+	// whole swarm.
+	Memory, NanoCPUs int64
+	// Since is when the stack was sealed. Tasks that were created earlier do not have the limits.
+	Since time.Time
+}
+
+// SealLists are the settings of a seal that are lists.
+type SealLists struct {
+	// HostNames are the names that its routes may have; "*.example.com" stands for all names below example.com.
+	HostNames []string `json:",omitempty"`
+	// Ports are the ports that it may publish in the routing mesh.
+	Ports []uint16 `json:",omitempty"`
+	// Addresses are the private addresses that its tasks and builds may reach.
+	Addresses []netip.Prefix `json:",omitempty"`
+	// Registries are the registries at private addresses that it may pull from, as HOST or HOST:PORT.
+	Registries []string `json:",omitempty"`
+	// Images are references that it may use as they are found on a node.
+	Images []string `json:",omitempty"`
+}
+
+// Limits of every sealed stack.
+const (
+	SealedProcesses = 8192 // and threads, on each node
+	// SealGrace is how long a task from before the seal may wait for its replacement.
+	SealGrace = 15 * time.Minute
+
+	minSealMemory, minSealCPUs = 32 << 20, 1e8
+	maxSealItems               = 100 // in each list
+)
+
+// FirstDynamicPort and LastDynamicPort are the range from which the swarm assigns published ports.
+const FirstDynamicPort, LastDynamicPort = 30000, 32767
+
+var (
+	sealedName   = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,39}$`)
+	revisionName = regexp.MustCompile(`^(.+)\.revision\.[0-9]+$`)
+	registryHost = regexp.MustCompile(`^([a-z0-9.-]{1,253}|\[[0-9a-f:]{2,39}\])(:[0-9]{1,5})?$`)
+)
+
+// Validate returns an error if a stack cannot have the seal.
+func (s *Seal) Validate(stack string) error {
+	switch {
+	case !sealedName.MatchString(stack):
+		return errs.Invalidf("the stack %.255q cannot be sealed: its name must have at most 40 lower-case letters, digits and hyphens", stack)
+	case s.Memory < minSealMemory:
+		return errs.Invalidf("a sealed stack needs at least %s of memory", units.BytesSize(minSealMemory))
+	case s.NanoCPUs < minSealCPUs:
+		return errs.Invalidf("a sealed stack needs at least %g CPUs", minSealCPUs/1e9)
+	case max(len(s.HostNames), len(s.Ports), len(s.Addresses), len(s.Registries), len(s.Images)) > maxSealItems:
+		return errs.Invalidf("each list of a seal has at most %d items", maxSealItems)
+	}
+	for _, n := range s.HostNames {
+		if !labels.ValidHost(strings.TrimPrefix(n, "*.")) {
+			return errs.Invalidf("invalid host name %.255q: write a DNS name in lower case, such as shop.example.com or *.example.com", n)
+		}
+	}
+	for _, p := range s.Ports {
+		if p == 0 || slices.Contains(ReservedPorts(), p) {
+			return errs.Invalidf("a sealed stack cannot have the port %d", p)
+		} else if p >= FirstDynamicPort && p <= LastDynamicPort {
+			return errs.Invalidf("a sealed stack cannot have the port %d: the swarm assigns %d to %d to any service", p, FirstDynamicPort, LastDynamicPort)
+		}
+	}
+	for _, a := range s.Addresses {
+		if !a.IsValid() || a != a.Masked() {
+			return errs.Invalidf("invalid network %s: write an address, or a network such as 10.0.5.0/24", a)
+		}
+	}
+	for _, r := range s.Registries {
+		if !registryHost.MatchString(r) {
+			return errs.Invalidf("invalid registry %.255q: write HOST or HOST:PORT", r)
+		}
+	}
+	return nil
+}
+
+// HasHostName reports whether HostNames covers a name or a wildcard.
+func (s *Seal) HasHostName(name string) bool { return CoversHostName(s.HostNames, name) }
+
+// CoversHostName reports whether one of the names or wildcards in a list covers a name or a wildcard.
+func CoversHostName(list []string, name string) bool {
+	return slices.ContainsFunc(list, func(listed string) bool {
+		listed = strings.ToLower(strings.TrimSuffix(listed, "."))
+		return name == listed || strings.HasPrefix(listed, "*.") && strings.HasSuffix(name, listed[1:])
+	})
+}
+
+// Seals has the seals of a swarm by the names of their stacks.
+type Seals map[string]*Seal
+
+// OwnerOf returns the sealed stack that owns the name of an object, or "". A sealed stack owns STACK_… and its revisions.
+// The case is ignored, as DNS does.
+func (all Seals) OwnerOf(name string) string {
+	stack, _, found := strings.Cut(strings.ToLower(name), "_")
+	if !found {
+		stack, found = StackOfRevision(stack)
+	}
+	if found && all[stack] != nil {
+		return stack
+	}
+	return ""
+}
+
+// Confine reports whether rights are only for sealed stacks.
+func (all Seals) Confine(r *ClientRights) bool {
+	return len(r.Stacks) > 0 && len(r.Labels) == 0 && !slices.ContainsFunc(r.Stacks, func(s string) bool { return all[s] == nil })
+}
+
+// StackOfRevision reverses RevisionName. The name of the stack may have been shortened.
+func StackOfRevision(name string) (stack string, isRevision bool) {
+	if m := revisionName.FindStringSubmatch(name); m != nil {
+		return m[1], true
+	}
+	return "", false
+}
+
+// SealRequest is the body of POST /skep/stacks/{name}/seal. It seals a stack, or changes its seal.
+type SealRequest struct {
+	Add, Remove SealLists
+	// If Memory or NanoCPUs is zero, it stays as it is. A new seal then gets three quarters of the smallest node.
+	Memory, NanoCPUs int64 `json:",omitempty"`
+	DryRun           bool  `json:",omitempty"`
+}
+
+// SealStatus is an item of GET /skep/seals, and the answer to a change of a seal.
+type SealStatus struct {
+	Stack string
+	Seal
+	// Replacing has the names of the services with tasks that do not have the limits yet, or still have them.
+	Replacing []string `json:",omitempty"`
+}

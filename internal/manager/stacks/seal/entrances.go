@@ -1,0 +1,119 @@
+package seal
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// ports checks the published ports of a spec.
+func (s subject) ports(spec *swarm.ServiceSpec) {
+	if s.stack != "" {
+		s.privileges(confine.ServicePorts(&swarm.ServiceSpec{}, spec))
+	}
+	for _, p := range cmp.Or(spec.EndpointSpec, &swarm.EndpointSpec{}).Ports {
+		owner := s.ownerOf(func(o *cluster.Seal) bool { return slices.Contains(o.Ports, uint16(p.PublishedPort)) })
+		switch {
+		case s.stack == "" && owner != "":
+			s.refuseFor(owner, Entrances, "is outside of the stack, and publishes its port %d", p.PublishedPort)
+		case s.stack == "":
+		case cluster.HostPort(p):
+			s.refuse(Entrances, "publishes a port in host mode")
+		case p.PublishedPort == 0:
+			s.refuse(Entrances, "publishes its port %d at a random one", p.TargetPort)
+		case owner != s.stack:
+			s.refuse(Entrances, "publishes the port %d, which an admin must add: skep stack seal %s --port %[1]d", p.PublishedPort, s.stack)
+		}
+	}
+}
+
+// ownerOf returns the first stack whose seal has something, or "".
+func (a *audit) ownerOf(has func(*cluster.Seal) bool) (first string) {
+	for stack, seal := range a.seals {
+		if (first == "" || stack < first) && has(seal) {
+			first = stack
+		}
+	}
+	return first
+}
+
+// sharedUpstreams returns the names of Traefik's services that an admin has shared.
+func sharedUpstreams(all []*cluster.Service) map[string]bool {
+	names := map[string]bool{}
+	for _, s := range all {
+		if s.Spec.Labels[labels.Middlewares] == labels.MiddlewaresShared || cluster.IsGateway(s.Spec) {
+			for name := range route.Parse(s.Spec.Name, s.Spec.Labels).Upstreams {
+				names[name] = true
+			}
+		}
+	}
+	return names
+}
+
+// routes checks the host names and middlewares of a spec. The gateway keeps private middlewares within their stack.
+func (s subject) routes(spec *swarm.ServiceSpec, sharedUpstreams map[string]bool) {
+	c := route.Parse(spec.Name, spec.Labels)
+	for _, name := range slices.Concat(c.Hosts(), c.Domains(), c.Unserved) {
+		if owner := s.ownerOf(func(o *cluster.Seal) bool { return o.HasHostName(name) }); s.stack == "" && owner != "" {
+			s.refuseFor(owner, Entrances, "is outside of the stack, and has its host name %s", name)
+		} else if owner != s.stack && labels.ValidHost(strings.TrimPrefix(name, "*.")) { // an admin may paste the command
+			s.refuse(Entrances, "has the host name %s, which an admin must add: skep stack seal %s --host-name '%[1]s'", name, s.stack)
+		} else if owner != s.stack {
+			s.refuse(Entrances, "has the host name %q", name)
+		}
+	}
+	for _, label := range slices.Sorted(maps.Keys(spec.Labels)) {
+		value := spec.Labels[label]
+		if s.stack != "" && route.ReachesHost(label, value) {
+			s.refuse(Privileges, "has the label %s, which names a file or an address: an admin can share such a middleware", label)
+		} else if server := route.AuthService(strings.TrimSpace(value)); route.IsAuthAddress(label) {
+			if owner := s.seals.OwnerOf(server); s.stack != "" && owner != s.stack {
+				s.refuse(Border, "must name a service of the stack in the label %s, as %s_NAME", label, s.stack)
+			} else {
+				s.refer(owner, "service", server)
+			}
+		}
+	}
+	if s.stack == "" {
+		return
+	}
+	if route.Relevant(spec.Labels) && spec.Labels[labels.Middlewares] != labels.MiddlewaresPrivate+s.stack {
+		s.refuse(Border, "must not have the label %s=%s", labels.Middlewares, spec.Labels[labels.Middlewares])
+	}
+	for _, r := range c.Routers {
+		if _, only := r.Rule.Hosts(); !only {
+			s.refuse(Entrances, "has the router %s, whose rule must name its hosts with Host(…)", r.Name)
+		}
+		if r.Upstream == nil && sharedUpstreams[r.Service] {
+			s.refuse(Border, "has the router %s, which sends its requests to %s outside of the stack", r.Name, r.Service)
+		}
+	}
+}
+
+// overlaps checks that no two seals have the same host name or port.
+func (a *audit) overlaps() {
+	stacks := slices.Sorted(maps.Keys(a.seals))
+	for i, stack := range stacks {
+		for _, other := range stacks[:i] {
+			s, mine, theirs := subject{a, "the seal of " + stack, stack}, a.seals[stack], a.seals[other]
+			for _, name := range slices.Concat(mine.HostNames, theirs.HostNames) {
+				if mine.HasHostName(name) && theirs.HasHostName(name) {
+					s.refuse(Entrances, "and that of %s both have the host name %s", other, name)
+				}
+			}
+			for _, p := range mine.Ports {
+				if slices.Contains(theirs.Ports, p) {
+					s.refuse(Entrances, "and that of %s both have the port %d", other, p)
+				}
+			}
+		}
+	}
+}

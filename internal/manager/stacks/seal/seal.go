@@ -1,0 +1,178 @@
+// Package seal has the rules of sealed stacks that managers enforce. They are a function of the state alone, so they
+// bind every client and every loop. Nodes enforce the rules about addresses and resources.
+package seal
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// Rule is the number of a rule in docs/operate/security.md.
+type Rule int
+
+// The rules that managers enforce.
+const (
+	Names      Rule = 2
+	Objects    Rule = 3
+	Privileges Rule = 4
+	Border     Rule = 5
+	Entrances  Rule = 6 // host names and ports
+	Clients    Rule = 7
+	Images     Rule = 8
+	Limits     Rule = 10
+)
+
+// Violation is an object that breaks a rule of a sealed stack. The object may be outside of the stack.
+type Violation struct {
+	Stack  string
+	Rule   Rule
+	Object string // its kind and name
+	Reason string // completes a sentence that begins with Object
+}
+
+// String returns the violation on one line.
+func (x Violation) String() string {
+	return sanitize.Summary(sanitize.Text(x.Object+" "+x.Reason), 600) + fmt.Sprintf(" (rule %d)", x.Rule)
+}
+
+// Violations returns all that does not fit the sealed stacks of a swarm.
+func Violations(v store.View) []Violation { return violations(v, v.Services()) }
+
+// violations is like Violations, for a swarm with other services.
+func violations(v store.View, services []*cluster.Service) []Violation {
+	a := &audit{v: v, seals: v.Seals(), usage: map[string]*usage{}}
+	if len(a.seals) == 0 {
+		return nil
+	}
+	for stack := range a.seals {
+		a.usage[stack] = &usage{}
+	}
+	a.services(services)
+	a.networks()
+	a.payloads()
+	a.volumes()
+	a.grants()
+	a.overlaps()
+	a.limits()
+	return a.found
+}
+
+// audit is one pass over a swarm.
+type audit struct {
+	v     store.View
+	seals cluster.Seals
+	usage map[string]*usage // by stack
+	found []Violation
+}
+
+// subject is an object under audit.
+type subject struct {
+	*audit
+	object string // its kind and name
+	stack  string // the sealed stack that it is in, or ""
+}
+
+// refuse adds a violation of a rule of the subject's own stack.
+func (s subject) refuse(r Rule, format string, args ...any) { s.refuseFor(s.stack, r, format, args...) }
+
+// refuseFor adds a violation of a rule of any stack.
+func (s subject) refuseFor(stack string, r Rule, format string, args ...any) {
+	s.found = append(s.found, Violation{stack, r, s.object, fmt.Sprintf(format, args...)})
+}
+
+// enter returns the subject for an object. It checks that its name and its label agree about its stack.
+func (a *audit) enter(kind string, o swarm.Annotations) subject {
+	s, label := subject{audit: a, object: kind + " " + o.Name}, o.Labels[cluster.LabelStack]
+	if a.seals[label] != nil {
+		s.stack = label
+	}
+	of, isRevision := cluster.StackOfRevision(o.Name)
+	switch owner := a.seals.OwnerOf(o.Name); {
+	case s.stack == "" && owner != "":
+		s.refuseFor(owner, Names, "has a name of the stack, but not its label %s=%s", cluster.LabelStack, owner)
+	case s.stack == "" && a.seals.OwnerOf(label) != "":
+		s.refuseFor(a.seals.OwnerOf(label), Names, "is in the stack %s, whose objects have names of the sealed one", label)
+	case s.stack != "" && !strings.HasPrefix(o.Name, s.stack+"_") && !(kind == "config" && isRevision && of == s.stack):
+		s.refuse(Names, "needs a name that begins with %s_", s.stack)
+	}
+	return s
+}
+
+// refer checks a reference to an object, given the sealed stack that owns it, if any.
+func (s subject) refer(owner, kind, name string) {
+	switch {
+	case owner == s.stack:
+	case s.stack != "":
+		s.refuse(Border, "uses the %s %s, which is outside of the stack", kind, name)
+	default:
+		s.refuseFor(owner, Border, "is outside of the stack, and uses its %s %s", kind, name)
+	}
+}
+
+// ServiceLabels returns the labels with which a spec is stored. The routes of a sealed stack are private, whoever writes them.
+func ServiceLabels(all cluster.Seals, spec *swarm.ServiceSpec) map[string]string {
+	stack := spec.Labels[cluster.LabelStack]
+	if all[stack] == nil || !route.Relevant(spec.Labels) || spec.Labels[labels.Middlewares] != "" {
+		return spec.Labels
+	}
+	with := maps.Clone(spec.Labels)
+	with[labels.Middlewares] = labels.MiddlewaresPrivate + stack
+	return with
+}
+
+// CheckSpec returns the error that a service would get for a spec. s is nil for a new service.
+func CheckSpec(v store.View, s *cluster.Service, spec *swarm.ServiceSpec) error {
+	services := slices.DeleteFunc(slices.Clone(v.Services()), func(o *cluster.Service) bool { return s != nil && o.ID == s.ID })
+	return Refusal(Beyond(v, violations(v, append(services, &cluster.Service{Spec: spec}))))
+}
+
+// Beyond returns the violations that a swarm does not have yet. It can have some without a write, as when a new node adds
+// a task to a global service, and those must not block other writes.
+func Beyond(v store.View, found []Violation) []Violation {
+	if len(found) == 0 {
+		return nil
+	}
+	known := map[Violation]bool{}
+	for _, x := range Violations(v) {
+		known[x] = true
+	}
+	return slices.DeleteFunc(found, func(x Violation) bool {
+		skip := known[x]
+		known[x] = true
+		return skip
+	})
+}
+
+// Refusal returns the error for a write that would cause violations, or nil if there are none.
+func Refusal(found []Violation) error {
+	switch len(found) {
+	case 0:
+		return nil
+	case 1:
+		return errs.Invalidf("the stack %s is sealed: %s", found[0].Stack, found[0])
+	}
+	return errs.Invalidf("the stack %s is sealed:%s", found[0].Stack, List(found))
+}
+
+// List returns violations as indented lines, each after a line break.
+func List(found []Violation) (text string) {
+	const maxLines = 100
+	for _, x := range found[:min(len(found), maxLines)] {
+		text += "\n  " + x.String()
+	}
+	if len(found) > maxLines {
+		text += fmt.Sprintf("\n  and %d more", len(found)-maxLines)
+	}
+	return text
+}

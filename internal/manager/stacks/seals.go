@@ -1,0 +1,282 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// LocalSeals returns the seals in this manager's own state.
+func (a *API) LocalSeals() cluster.Seals { return a.calls.Store.View().Seals() }
+
+// Seals lists the sealed stacks.
+func (a *API) Seals(ctx context.Context) ([]cluster.SealStatus, error) {
+	return calls.Ask(ctx, a.calls, "seals", struct{}{}, a.seals)
+}
+
+func (a *API) seals(context.Context, struct{}) ([]cluster.SealStatus, error) {
+	v, all := a.calls.Store.View(), []cluster.SealStatus{}
+	for _, s := range store.Stacks.List(v) {
+		if s.Seal == nil {
+			continue
+		}
+		st := cluster.SealStatus{Stack: s.Name, Seal: *s.Seal}
+		for _, t := range tasksBefore(v, s) {
+			st.Replacing = append(st.Replacing, v.Service(t.ServiceID).Spec.Name)
+		}
+		st.Replacing = slices.Compact(st.Replacing)
+		all = append(all, st)
+	}
+	return all, nil
+}
+
+type sealCall struct {
+	cluster.SealRequest
+	Stack string
+}
+
+// Seal seals a stack, which need not exist yet, or changes its seal. A new seal replaces the stack's tasks as an update
+// does. If anything does not fit, the error lists it and nothing changes.
+func (a *API) Seal(ctx context.Context, stack string, r cluster.SealRequest) (cluster.SealStatus, error) {
+	return calls.Ask(ctx, a.calls, "stack.seal", sealCall{r, stack}, a.seal)
+}
+
+func (a *API) seal(ctx context.Context, r sealCall) (st cluster.SealStatus, err error) {
+	plan := func(store.View) ([]store.Change, error) {
+		var changes []store.Change
+		st, changes, err = planSeal(a.calls.Store.Fork(), r, time.Now().UTC())
+		return changes, err
+	}
+	if r.DryRun {
+		_, err = plan(store.View{})
+		return st, err
+	}
+	err = a.calls.Edit(ctx, plan)
+	return st, err
+}
+
+// planSeal returns the changes that seal a stack. It applies them to fork.
+func planSeal(fork *store.Store, r sealCall, now time.Time) (st cluster.SealStatus, changes []store.Change, err error) {
+	v := fork.View()
+	if err := checkVersions(v); err != nil {
+		return st, nil, err
+	}
+	x := &record{Stack: *cmp.Or(store.Stacks.Get(v, r.Stack), &cluster.Stack{Name: r.Stack}), v: v}
+	first := x.Seal == nil
+	if x.Seal, err = changedSeal(cmp.Or(x.Seal, defaultSeal(v, now)), r.SealRequest); err != nil {
+		return st, nil, err
+	} else if err := x.Seal.Validate(r.Stack); err != nil {
+		return st, nil, err
+	}
+	st = cluster.SealStatus{Stack: r.Stack, Seal: *x.Seal}
+	if first {
+		x.Images = imagesOf(v, r.Stack)
+		x.others, st.Replacing = replaceTasks(v, r.Stack, cluster.Seals{r.Stack: x.Seal}, now)
+	}
+	if err := fork.Apply(v.Index()+1, store.Entry{Changes: x.changes()}); err != nil {
+		return st, nil, err
+	}
+	found := seal.Beyond(v, seal.Violations(fork.View()))
+	if first {
+		found = append(found, unsettled(v, fork.View(), r.Stack)...)
+	}
+	if len(found) > 0 {
+		return st, nil, errs.Invalidf("nothing was changed, because this does not fit the seal of the stack %s:%s", r.Stack, seal.List(found))
+	}
+	return st, x.changes(), nil
+}
+
+// checkVersions returns an error if a node would not enforce seals.
+func checkVersions(v store.View) error {
+	var old []string
+	for _, n := range v.Nodes() {
+		if n.Description != nil && n.SupportedFormat < store.FormatSeventh {
+			old = append(old, n.Hostname())
+		}
+	}
+	if len(old) > 0 {
+		return errs.Conflictf("sealed stacks need skep 1.2 or later on every node: upgrade or remove %s", strings.Join(old, ", "))
+	} else if v.Format() < store.FormatSeventh {
+		return errs.Unavailablef("sealed stacks need skep 1.2 or later on every manager")
+	}
+	return nil
+}
+
+// defaultSeal returns a seal that leaves a quarter of the smallest node to others.
+func defaultSeal(v store.View, now time.Time) *cluster.Seal {
+	var memory, cpus []int64
+	for _, n := range v.Nodes() {
+		if d := n.Description; d != nil && d.Resources.MemoryBytes > 0 && d.Resources.NanoCPUs > 0 {
+			memory, cpus = append(memory, d.Resources.MemoryBytes), append(cpus, d.Resources.NanoCPUs)
+		}
+	}
+	if len(memory) == 0 {
+		return &cluster.Seal{Since: now}
+	}
+	const mebibyte = 1 << 20
+	return &cluster.Seal{Memory: slices.Min(memory) / 4 * 3 / mebibyte * mebibyte, NanoCPUs: slices.Min(cpus) / 4 * 3, Since: now}
+}
+
+func changedSeal(old *cluster.Seal, r cluster.SealRequest) (*cluster.Seal, error) {
+	s := *old
+	s.Memory, s.NanoCPUs = cmp.Or(r.Memory, s.Memory), cmp.Or(r.NanoCPUs, s.NanoCPUs)
+	return &s, cmp.Or(
+		changeList(&s.HostNames, r.Add.HostNames, r.Remove.HostNames), changeList(&s.Ports, r.Add.Ports, r.Remove.Ports),
+		changeList(&s.Addresses, r.Add.Addresses, r.Remove.Addresses), changeList(&s.Registries, r.Add.Registries, r.Remove.Registries),
+		changeList(&s.Images, r.Add.Images, r.Remove.Images))
+}
+
+func changeList[T comparable](list *[]T, add, remove []T) error {
+	const maxChanges = 1000
+	if len(add)+len(remove) > maxChanges {
+		return errs.Invalidf("a list of a seal cannot have %d changes", len(add)+len(remove))
+	}
+	for _, item := range remove {
+		if !slices.Contains(*list, item) {
+			return errs.NotFoundf("the seal does not have %.255v", item)
+		}
+	}
+	*list = slices.DeleteFunc(slices.Clone(*list), func(item T) bool { return slices.Contains(remove, item) })
+	for _, item := range add {
+		if !slices.Contains(*list, item) {
+			*list = append(*list, item)
+		}
+	}
+	return nil
+}
+
+func servicesOf(v store.View, stack string) []*cluster.Service {
+	return slices.DeleteFunc(slices.Clone(v.Services()), func(s *cluster.Service) bool { return s.Spec.Labels[cluster.LabelStack] != stack })
+}
+
+// imagesOf returns the images that the services of a stack have, or can roll back to.
+func imagesOf(v store.View, stack string) []string {
+	images := map[string]bool{}
+	for _, s := range servicesOf(v, stack) {
+		for _, spec := range s.Specs() {
+			images[seal.ImageKey(cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Image)] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(images))
+}
+
+// replaceTasks returns the updates that give the services of a stack new tasks and the labels for its seal, and the
+// names of those with tasks. No hook runs, and no job or service that has ended runs again.
+func replaceTasks(v store.View, stack string, seals cluster.Seals, now time.Time) (changes []store.Change, names []string) {
+	for _, s := range servicesOf(v, stack) {
+		n, spec := *s, *s.Spec
+		spec.Labels = seal.ServiceLabels(seals, &spec)
+		if !cluster.Job(&spec) && slot.ScheduleIn(&spec) == nil && slices.ContainsFunc(v.TasksOf(s.ID), (*cluster.Task).Active) {
+			spec.TaskTemplate.ForceUpdate++
+			names = append(names, spec.Name)
+		} else if maps.Equal(spec.Labels, s.Spec.Labels) {
+			continue
+		}
+		slot.Release(&n, &spec, s.RegistryAuth, now)
+		n.Hook = s.Hook
+		changes = append(changes, store.Services.Update(&n))
+	}
+	slices.Sort(names)
+	return changes, names
+}
+
+// unsettled returns what a new seal would interrupt or leave behind: updates, tasks with older specs, and routes that
+// depend on a middleware or a service across the border.
+func unsettled(before, after store.View, stack string) (found []seal.Violation) {
+	add := func(r seal.Rule, s *cluster.Service, reason string) {
+		found = append(found, seal.Violation{Stack: stack, Rule: r, Object: "service " + s.Spec.Name, Reason: reason})
+	}
+	for _, s := range before.Services() {
+		if record := after.SealedStackOf(s); record == nil || record.Name != stack {
+			continue
+		}
+		if s.Hook.Before() || s.Update != nil && s.Update.State == swarm.UpdateStatePaused {
+			add(seal.Objects, s, "has an update that has not ended: wait for it, or roll it back")
+		}
+		checked := map[uint64]bool{s.SpecVersion: true}
+		for _, t := range before.TasksOf(s.ID) {
+			if t.MayBeAlive() && !checked[t.SpecVersion] {
+				checked[t.SpecVersion] = true
+				found = append(found, seal.OlderTask(after, s, before.SpecOf(s.ID, t.SpecVersion).Spec)...)
+			}
+		}
+	}
+	refuses := func(s *route.Service) bool {
+		return s != nil && slices.ContainsFunc(s.Routes, func(r route.Route) bool { return r.Refuse })
+	}
+	was, is := before.Routes(), after.Routes()
+	for _, s := range after.Services() {
+		if refuses(is[s.ID]) && !refuses(was[s.ID]) {
+			add(seal.Border, s, "would stop serving: "+is[s.ID].Refusal())
+		}
+	}
+	return found
+}
+
+// Unseal removes the seal of a stack, and replaces its tasks as an update does.
+func (a *API) Unseal(ctx context.Context, stack string) (cluster.SealStatus, error) {
+	return calls.Ask(ctx, a.calls, "stack.unseal", stack, a.unseal)
+}
+
+func (a *API) unseal(ctx context.Context, stack string) (st cluster.SealStatus, err error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		seals := v.Seals()
+		if seals[stack] == nil {
+			return nil, errs.NotFoundf("the stack %.255s is not sealed", stack)
+		}
+		st = cluster.SealStatus{Stack: stack, Seal: *seals[stack]}
+		for _, g := range store.Grants.List(v) { // it would no longer be confined in its other stacks
+			if slices.Contains(g.Stacks, stack) && g.Role.Includes(cluster.RoleOperate) && len(g.Stacks) > 1 {
+				return nil, errs.Conflictf("the access %s is also for another sealed stack: first run 'skep access update %[1]s --stack-rm %s'", g.Name, stack)
+			}
+		}
+		x := &record{Stack: *store.Stacks.Get(v, stack), v: v}
+		x.Seal, x.Images = nil, nil
+		x.others, st.Replacing = replaceTasks(v, stack, nil, time.Now().UTC())
+		return x.changes(), nil
+	})
+	return st, err
+}
+
+// tasksBefore returns the tasks of a sealed stack that should run and are older than its seal, by service.
+func tasksBefore(v store.View, s *cluster.Stack) (tasks []*cluster.Task) {
+	for _, svc := range v.Services() {
+		if v.SealedStackOf(svc) != s {
+			continue
+		}
+		for _, t := range v.TasksOf(svc.ID) {
+			if t.Active() && t.CreatedAt.Before(s.Seal.Since) {
+				tasks = append(tasks, t)
+			}
+		}
+	}
+	return tasks
+}
+
+// stopUnsealed stops the tasks that no update has replaced within cluster.SealGrace. Otherwise a client could keep one by
+// making its update fail. It returns when to look again.
+func stopUnsealed(now time.Time, v store.View, s *cluster.Stack, todo *reconcile.Todo) (again time.Time) {
+	if end := reconcile.After(s.Seal.Since, cluster.SealGrace, now); now.Before(end) {
+		return end
+	}
+	for _, t := range tasksBefore(v, s) {
+		stopped := *t
+		stopped.Desired = cluster.StateShutdown
+		todo.Add(store.UpdateTask(&stopped))
+	}
+	return time.Time{}
+}
