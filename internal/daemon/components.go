@@ -15,6 +15,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/api/eventbus"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/build"
 	"github.com/skep-dev/skep/internal/node/engine"
@@ -163,6 +164,9 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		CgroupParent: cmp.Or(c.CgroupParent, "/skep"), Runc: r.engine.Programs().Runc, AppArmor: spec.Daemon{Host: *host}.DefaultAppArmor,
 		Images: r.images, Networks: r.networks, Network: cmp.Or(conf.Defaults.Network, "bridge"), Keep: r.keepStep, Log: log.With("component", "build"),
 		PrivateCgroups: conf.Defaults.Cgroupns.IsPrivate(),
+		SealedBase: func(rights cluster.ImageRights) build.BaseImages {
+			return image.Sealed{Store: r.images, Rights: rights}
+		},
 	})
 	r.closers = append(r.closers, r.builds.Close)
 	r.stores.Engine, r.stores.Volumes, r.stores.Builds = r.engine, r.volumes, r.builds

@@ -28,11 +28,13 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/services/follow"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/state/swarmevents"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/image/share"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -86,6 +88,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		WantPlugins:      r.swarmPlugins.Want,
 		Volumes:          r.csi,
 		Registry:         remoteDigest(r.images),
+		SealedRegistry:   sealedDigest(r.share),
 		Tail:             func(ctx context.Context, task string) string { return taskLogs{r.link.node.Load()}.tail(ctx, task) },
 		CheckTask:        agent.CheckTask,
 		DefaultAdvertise: c.DefaultAdvertiseAddr,
@@ -102,17 +105,32 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 // remoteDigest returns the follow.Registry of an image store.
 func remoteDigest(images *image.Store) follow.Registry {
 	return func(ctx context.Context, ref, header string) (string, error) {
-		var auth *registry.AuthConfig
-		if header != "" {
-			decoded, err := authconfig.Decode(header)
-			if err != nil {
-				return "", err
-			}
-			auth = decoded
+		auth, err := decodeAuth(header)
+		if err != nil {
+			return "", err
 		}
 		digest, err := images.RemoteDigest(ctx, ref, auth)
 		return digest.String(), err
 	}
+}
+
+// sealedDigest returns the seal.Registry of a node.
+func sealedDigest(images *share.Service) seal.Registry {
+	return func(ctx context.Context, rights cluster.ImageRights, ref, header string) (string, error) {
+		auth, err := decodeAuth(header)
+		if err != nil {
+			return "", err
+		}
+		return images.SealedDigest(ctx, rights, ref, auth)
+	}
+}
+
+// decodeAuth returns the credentials in the API's header, or nil if it is empty.
+func decodeAuth(header string) (*registry.AuthConfig, error) {
+	if header == "" {
+		return nil, nil
+	}
+	return authconfig.Decode(header)
 }
 
 // describe adds engine labels to a node's description, for two things: how the swarm's underlay is implemented, and the

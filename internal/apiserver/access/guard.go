@@ -151,6 +151,9 @@ func (r *Request) Authorize(req *http.Request) error {
 	if r.id == nil {
 		return nil
 	}
+	if err := r.id.refuseImageSupply(r.pattern); err != nil {
+		return err
+	}
 	need := RightOf(r.pattern)
 	if r.id.Sealed() && !need.Sealed {
 		return r.id.refuseInSeal(r.pattern)

@@ -116,7 +116,7 @@ var rights = map[string]Right{
 	"POST /images/{name...}/tag":         {admin, Whole, closed},
 	"POST /images/{name...}/push":        {operate, Whole, closed},
 	"DELETE /images/{name...}":           {operate, Whole, closed},
-	"POST /auth":                         {operate, Whole, closed}, // not to the swarm's registry; see httpapi.withoutNodeRights
+	"POST /auth":                         {operate, NoObject, open}, // not to the swarm's registry; see httpapi.withoutNodeRights
 
 	// Builds can ask for the host's network and for privileges, and BuildKit's own API says so where only
 	// BuildKit reads it.
@@ -162,6 +162,8 @@ var rights = map[string]Right{
 	"GET /skep/files/{name}": {operate, OnFiles, open},
 	"PUT /skep/files/{name}": {operate, OnFiles, open},
 	"POST /skep/paths":       {admin, Whole, closed},
+
+	"POST /skep/stacks/{name}/build": {operate, OnFiles, open}, // see Request.PermitImages
 
 	"POST /skep/images/pushed": {cluster.RoleWebhook, Whole, closed},
 	"GET /skep/jobs":           {read, OnList, open},

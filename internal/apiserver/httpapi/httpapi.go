@@ -34,6 +34,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/authz"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	imagestore "github.com/skep-dev/skep/internal/node/image"
 )
 
 // The Engine API versions served.
@@ -319,6 +320,9 @@ func (s *Server) wrap(rt *route, l *limiter) http.Handler {
 					return err
 				}
 				e.rights = s.guard.Begin(id, rt.pattern)
+				if e.rights.Scoped() {
+					r = r.WithContext(imagestore.WithoutPrefixes(r.Context()))
+				}
 				if err := e.rights.Authorize(r); err != nil {
 					return err
 				}

@@ -86,11 +86,12 @@ func clientOf(r *http.Request) (*access.Identity, error) {
 	return access.Of(r.Context()), nil
 }
 
-// taskRoutes returns the routes that managers may forward to: those of BuildKit, and those of containers and execs,
+// taskRoutes returns the routes that managers may forward to: those of builds, and those of containers and execs,
 // limited to the containers of tasks.
 func (s *Server) taskRoutes() []route {
 	builds := buildHandlers{s.Builds, s.Log}
 	all := slices.DeleteFunc(builds.routes(), func(rt route) bool { return !isBuildKit(rt) })
+	all = append(all, (&sealedBuildHandlers{builds: s.Builds}).nodeRoutes()...)
 	for _, rt := range s.containerRoutes() {
 		serve := rt.serve
 		check := s.checkTask

@@ -82,6 +82,10 @@ var notes = map[string]string{
 	"GET /skep/files/{name}": "skep only. Answers 204 if the swarm has the stack's shipped files whose tar has the digest `layer` " +
 		"and `size` bytes, and otherwise 404.",
 	"PUT /skep/files/{name}": "skep only. Stores a tar with the digest `layer` and `size` bytes as shipped files of the stack.",
+	"POST /skep/stacks/{name}/build": "skep only. Builds an image for a sealed stack, which may then run it. The body is a line of JSON with the text " +
+		"`Dockerfile`, and `Target`, `Args`, `Labels`, `Secrets`, `NoCache`, `Pull` and `Auth`, followed by the context as a tar. " +
+		"The answer has lines with BuildKit's `Status`, and ends with `Image` or `Error`.",
+	"GET /distribution/{name...}/json": "`stack=NAME` answers with the image that this sealed stack would get.",
 	"POST /skep/paths": "skep only. Returns for each of `Paths` the host names of the nodes on which it exists, " +
 		"and under an empty key the nodes that did not answer.",
 	"GET /skep/disks": "skep only. Returns the size and free space of each node's disk, or why the node has not answered. " +

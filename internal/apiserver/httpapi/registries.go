@@ -10,8 +10,10 @@ import (
 	"github.com/moby/moby/api/types/registry"
 
 	"github.com/skep-dev/skep/internal/api/filters"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/node/image"
 )
 
 // Registries is the part of the image store that calls registries.
@@ -25,6 +27,8 @@ type Registries interface {
 type SwarmImages interface {
 	// Digest is Registries.Digest, but also finds these images.
 	Digest(ctx context.Context, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error)
+	// InspectSealed is Digest for a sealed stack.
+	InspectSealed(ctx context.Context, r cluster.ImageRights, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error)
 	// Rebuilt returns a pinned reference with the digest that its tag has now.
 	Rebuilt(ctx context.Context, ref string) string
 	HasFiles(ctx context.Context, f imageref.Files) (bool, error)
@@ -36,6 +40,7 @@ type registryHandlers struct {
 	registries Registries
 	swarm      SwarmImages // may be nil
 	isManager  func() bool
+	stacks     func() (Stacks, error)
 }
 
 func (h *registryHandlers) routes() []route {
@@ -49,11 +54,17 @@ func (h *registryHandlers) routes() []route {
 func (h *registryHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := withLookupLimit(r.Context(), maxLookup)
 	defer cancel()
-	digest := h.registries.Digest
-	if h.swarm != nil && h.isManager() {
-		digest = h.swarm.Digest
+	var d registry.DistributionInspect
+	sealed, err := h.sealedRights(r)
+	switch {
+	case err != nil:
+	case sealed != nil:
+		d, err = h.inspectSealed(ctx, r, *sealed)
+	case h.swarm != nil && h.isManager():
+		d, err = h.swarm.Digest(ctx, r.PathValue("name"), authHeader(r))
+	default:
+		d, err = h.registries.Digest(ctx, r.PathValue("name"), authHeader(r))
 	}
-	d, err := digest(ctx, r.PathValue("name"), authHeader(r))
 	if err != nil {
 		// The limit for name servers has ended the request, not the client.
 		if r.Context().Err() == nil && ctx.Err() != nil {
@@ -70,7 +81,13 @@ func (h *registryHandlers) login(w http.ResponseWriter, r *http.Request) error {
 	if err := readJSON(r, &auth); err != nil {
 		return err
 	}
-	resp, err := h.registries.Login(withoutNodeRights(r), auth)
+	ctx := withoutNodeRights(r)
+	if sealed, err := h.sealedRights(r); err != nil {
+		return err
+	} else if sealed != nil {
+		ctx = image.ForSealed(ctx, *sealed)
+	}
+	resp, err := h.registries.Login(ctx, auth)
 	if err != nil {
 		return err
 	}

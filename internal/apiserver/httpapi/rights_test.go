@@ -210,6 +210,7 @@ var objects = map[access.Target]string{
 func requestFor(pattern string, on access.Target, stack string) *http.Request {
 	method, path, _ := strings.Cut(pattern, " ")
 	path = strings.Replace(path, "/skep/files/{name}", "/skep/files/"+stack, 1)
+	path = strings.Replace(path, "/skep/stacks/{name}/build", "/skep/stacks/"+stack+"/build", 1)
 	for _, param := range []string{"{id}", "{name}", "{name...}", "{checkpoint}"} {
 		path = strings.ReplaceAll(path, param, stack+"-"+objects[on])
 	}

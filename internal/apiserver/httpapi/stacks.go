@@ -14,6 +14,8 @@ type Stacks interface {
 	Seals(ctx context.Context) ([]cluster.SealStatus, error)
 	Seal(ctx context.Context, stack string, r cluster.SealRequest) (cluster.SealStatus, error)
 	Unseal(ctx context.Context, stack string) (cluster.SealStatus, error)
+	ImageRights(ctx context.Context, stack string) (cluster.ImageRights, error)
+	Built(ctx context.Context, stack, digest string) error
 }
 
 // stackHandlers serves stacks and their deploys.

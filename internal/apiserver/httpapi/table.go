@@ -68,7 +68,7 @@ func (s *Server) hostRoutes() []route {
 	plugins := pluginHandlers{&s.Host, s.ManagedPlugins}
 	managed := managedPluginHandlers{s.ManagedPlugins}
 	images := imageHandlers{s.Images}
-	registries := registryHandlers{s.Images, s.SwarmImages, func() bool { return s.Control != nil && isManager(s.Control()) }}
+	registries := registryHandlers{s.Images, s.SwarmImages, func() bool { return s.Control != nil && isManager(s.Control()) }, s.Stacks}
 	builds := buildHandlers{s.Builds, s.Log}
 	volumes := volumeHandlers{s.Volumes, controlPart(s, func(c Control) ClusterVolumes { return c.Volumes }), s.memberInfo}
 	borrowed := borrowedHandlers{s.Borrowed}
@@ -102,13 +102,14 @@ func (s *Server) clusterRoutes() []route {
 	data := dataHandlers{s.Data}
 	alerts := alertHandlers{s.Alerts}
 	stacks := stackHandlers{s.Stacks}
+	builds := sealedBuildHandlers{s.Builds, s.Stacks, s.newForwarder().transport}
 	plugins := swarmPluginHandlers{s.SwarmPlugins, s.ManagedPlugins}
 	disks := diskHandlers{s.Disks}
 	projects := projectHandlers{controlPart(s, func(Control) SwarmImages { return s.SwarmImages }), s.Disks}
 	tasks := taskHandlers{controlPart(s, func(c Control) Tasks { return c.Tasks }), s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),
-		disks.routes(), projects.routes(), alerts.routes(), stacks.routes(), plugins.routes(),
+		disks.routes(), projects.routes(), alerts.routes(), stacks.routes(), builds.routes(), plugins.routes(),
 		secretRoutes(controlPart(s, func(c Control) Secrets { return c.Secrets })),
 		configRoutes(controlPart(s, func(c Control) Configs { return c.Configs })),
 	)

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/client/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -63,6 +64,11 @@ func (r *registry) refuseWorker() error {
 func (r *registry) access(ctx context.Context) (names []string, ca string, err error) {
 	s, err := r.api.SecretInspect(ctx, accessSecret, client.SecretInspectOptions{})
 	if errdefs.IsNotFound(err) {
+		var self cluster.ClientRights
+		if rawapi.GetJSON(ctx, r.api, "/skep/access/self", &self) == nil && self.Scoped() { // it does not see the secret
+			return nil, "", errs.Deniedf("the swarm's registry is outside of your stacks. A sealed stack needs none, because 'skep stack deploy' " +
+				"builds its images. An admin can seal a stack: skep stack seal STACK")
+		}
 		return nil, "", noRegistryError()
 	}
 	if err != nil {

@@ -24,6 +24,8 @@ import (
 type Builder interface {
 	// Build builds an image and returns its digest. If node is empty, the daemon of docker builds it.
 	Build(ctx context.Context, docker command.Cli, b *compose.Build, node string, quiet bool) (digest string, err error)
+	// BuildSealed is Build for a sealed stack.
+	BuildSealed(ctx context.Context, docker command.Cli, stack string, b *compose.Build, node string, quiet bool) (digest string, err error)
 	// Sum returns a checksum of what a build reads on this computer, or "" if the build also has other inputs.
 	Sum(ctx context.Context, b *compose.Build) (string, error)
 	// Includes returns those of the files that are part of the build's context.
@@ -37,6 +39,7 @@ type buildFlags struct {
 	node    string // --build-node
 
 	dryRun, quiet bool
+	diff          bool   // the plan is only shown, to a client that need not be able to deploy
 	commit        string // git commit of the build context of the first service that is built
 }
 
@@ -53,6 +56,11 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 			todo = append(todo, s)
 		default:
 			fmt.Fprintf(docker.Err(), "Service %s runs the image %s. To build it first, add --build.\n", s.Name, s.Build.Image)
+		}
+	}
+	for _, s := range todo {
+		if err := checkSealedBuild(s.Build); err != nil && facts.Seal != nil {
+			return fmt.Errorf("service %s: %w", s.Name, err)
 		}
 	}
 	for _, s := range todo {
@@ -80,7 +88,7 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 // has built it, or neither the manager nor a registry has the image.
 func needsBuild(ctx context.Context, docker command.Cli, s *compose.Service, facts *swarmFacts, resolve string) bool {
 	b := s.Build
-	if facts.Limited || !hasSource(b) || strings.Contains(b.Image, "@") {
+	if facts.Limited && facts.Seal == nil || !hasSource(b) || strings.Contains(b.Image, "@") {
 		return false
 	}
 	if b.Preferred || slices.ContainsFunc(facts.Deployed, func(d compose.Service) bool { return d.Built && d.Spec.Labels[compose.LabelImage] == b.Image }) {
@@ -94,6 +102,9 @@ func needsBuild(ctx context.Context, docker command.Cli, s *compose.Service, fac
 		}) {
 			return false
 		}
+	}
+	if facts.Seal != nil {
+		return resolveSealed(ctx, docker, facts.stack, b.Image, false).refusal != nil
 	}
 	_, err := docker.Client().ImageInspect(ctx, b.Image)
 	return err != nil && resolve != resolveNever && !resolveImage(ctx, docker.Client(), docker.ConfigFile(), b.Image).known
@@ -126,11 +137,12 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 	if sum != "" {
 		s.Source = site.arch + ":" + sum
 	}
-	if image := facts.state.builtFrom(s); image != "" && !f.all {
-		if _, err := docker.Client().DistributionInspect(ctx, image, client.DistributionInspectOptions{}); err == nil {
-			task.ContainerSpec.Image = image
-			return nil
-		}
+	if image := facts.state.builtFrom(s, facts.Seal != nil); image != "" && !f.all && available(ctx, docker.Client(), facts, image) {
+		task.ContainerSpec.Image = image
+		return nil
+	}
+	if facts.Limited && facts.Seal == nil && !f.diff {
+		return errs.Deniedf("building needs the role admin, unless the stack is sealed. An admin can seal it: skep stack seal %s", facts.stack)
 	}
 	exposed, err := f.builder.Includes(s.Build, secretFiles)
 	if err != nil {
@@ -143,11 +155,13 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 		task.ContainerSpec.Image = reference.FamiliarName(named) + unbuiltTag
 		return nil
 	}
-	if facts.Limited {
-		return errs.Deniedf("building needs the role admin: build it elsewhere, push it, and name it under image")
-	}
 	fmt.Fprintf(docker.Out(), "Building %s on %s\n", s.Name, site.hostname)
-	digest, err := f.builder.Build(ctx, docker, s.Build, site.nodeID, f.quiet)
+	var digest string
+	if facts.Seal != nil {
+		digest, err = f.builder.BuildSealed(ctx, docker, facts.stack, s.Build, site.nodeID, f.quiet)
+	} else {
+		digest, err = f.builder.Build(ctx, docker, s.Build, site.nodeID, f.quiet)
+	}
 	if err != nil {
 		return err
 	}
@@ -159,12 +173,22 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 	return nil
 }
 
-// builtFrom returns the image that was last built from the source of a service, or "". Revisions of limited clients do not
-// count, since they could claim any image.
-func (s *State) builtFrom(want *compose.Service) string {
+// available reports whether the stack can still run an image that it has built.
+func available(ctx context.Context, api client.APIClient, facts *swarmFacts, image string) bool {
+	if facts.Seal != nil {
+		_, err := inspectSealed(ctx, api, facts.stack, image, "")
+		return err == nil
+	}
+	_, err := api.DistributionInspect(ctx, image, client.DistributionInspectOptions{})
+	return err == nil
+}
+
+// builtFrom returns the image that was last built from the source of a service, or "". Revisions of limited clients could
+// claim any image, so they count only in a sealed stack, whose record decides what may run.
+func (s *State) builtFrom(want *compose.Service, sealed bool) string {
 	for _, r := range slices.Backward(s.Revisions) {
 		for _, old := range r.Stack.Services {
-			if r.Author == "" && want.Source != "" && old.Source == want.Source {
+			if (r.Author == "" || sealed) && want.Source != "" && old.Source == want.Source {
 				return old.Spec.TaskTemplate.ContainerSpec.Image
 			}
 		}

@@ -44,7 +44,7 @@ func TestALimitedClientCannotSupplyTheImageOfASource(t *testing.T) {
 		return Revision{Author: author, Stack: &compose.Stack{Services: []compose.Service{s}}}
 	}
 	have := State{Revisions: []Revision{revision("", "old"), revision("", "built"), revision("ci", "claimed")}}
-	if got := have.builtFrom(&compose.Service{Source: "sum"}); got != "built" {
+	if got := have.builtFrom(&compose.Service{Source: "sum"}, false); got != "built" {
 		t.Errorf("got the image %q", got)
 	}
 }

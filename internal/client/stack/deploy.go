@@ -74,7 +74,7 @@ func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) 
 		Use: "deploy [OPTIONS] [STACK]", Aliases: []string{"up"}, Short: "Deploy a new stack or update an existing stack", Long: deployLong,
 		Args: optionalStack,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			src.builds.dryRun, src.builds.quiet = run.dryRun, run.quiet
+			src.builds.dryRun, src.builds.quiet, src.withholdsAuth = run.dryRun, run.quiet, !run.sendAuth
 			want, err := src.want(cmd.Context(), docker, cmp.Or(args...))
 			if err != nil {
 				return err
@@ -93,7 +93,7 @@ func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) 
 }
 
 func diffCommand(docker command.Cli, read Reader, builder Builder, call Call) *cobra.Command {
-	src := sourceFlags{call: call, reader: read, builds: buildFlags{builder: builder, dryRun: true}}
+	src := sourceFlags{call: call, reader: read, builds: buildFlags{builder: builder, dryRun: true, diff: true}}
 	var prune, exitCode bool
 	cmd := &cobra.Command{
 		Use: "diff [OPTIONS] [STACK]", Short: "Show what a deploy would change",

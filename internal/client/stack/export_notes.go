@@ -107,7 +107,7 @@ func (e *export) plan(ctx context.Context, read Reader, file *writer.File, servi
 	have := *e.have
 	have.Services = slices.Concat(services, have.Services) // of two services with one name, the plan uses the first
 	want = withVersionNames(want, &have)
-	if err := pinImages(ctx, nil, nil, want, &have, resolveNever); err != nil {
+	if err := pinImages(ctx, nil, want, &have, resolveNever); err != nil {
 		return nil, err
 	}
 	return NewPlan(want, &have, false), nil

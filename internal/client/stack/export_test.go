@@ -96,7 +96,10 @@ func TestTheExportOfDockersServicesChangesNothing(t *testing.T) {
 	wantNotes(t, notes, "create these first: network back, config app_page, secret k, secret app_token.")
 	for _, mode := range []string{resolveAlways, resolveChanged, resolveNever} {
 		want := stackOf(t, text)
-		if err := pinImages(t.Context(), otherPlatforms{}, configfile.New(""), want, e.have, mode); err != nil {
+		resolve := func(ctx context.Context, image string) resolvedImage {
+			return resolveImage(ctx, otherPlatforms{}, configfile.New(""), image)
+		}
+		if err := pinImages(t.Context(), resolve, want, e.have, mode); err != nil {
 			t.Fatal(err)
 		}
 		if p := NewPlan(want, e.have, false); p.Changes() {

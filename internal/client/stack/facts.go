@@ -25,6 +25,7 @@ import (
 // swarmFacts is what a deploy reads of the swarm before it translates a project and builds its images.
 type swarmFacts struct {
 	translate.Facts
+	stack     string
 	state     *State
 	clusterID string
 	self      string // id of the manager that the client talks to
@@ -36,7 +37,7 @@ func readFacts(ctx context.Context, docker command.Cli, call Call, want *compose
 	if err != nil {
 		return nil, err
 	}
-	f := &swarmFacts{self: info.Info.Swarm.NodeID}
+	f := &swarmFacts{stack: want.Name, self: info.Info.Swarm.NodeID}
 	if f.clusterID, err = clusterID(ctx, api, info.Info.Swarm); err != nil {
 		return nil, err
 	}

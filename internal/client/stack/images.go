@@ -10,6 +10,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/config/configfile"
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
@@ -33,12 +34,14 @@ type resolvedImage struct {
 	image     string // with its digest; without an answer, as in the file
 	platforms []swarm.Platform
 	known     bool // the registry has answered
+	// refusal says why a sealed stack cannot get the image, unless a service has it already.
+	refusal error
 }
 
 // pinImages adds to each image the digest that its registry returns, so that a plan shows what will
 // run. If the registry does not answer, or mode skips it, the service keeps its present image,
 // unless the file names another one.
-func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.ConfigFile, want *compose.Stack, have *State, mode string) error {
+func pinImages(ctx context.Context, resolve func(context.Context, string) resolvedImage, want *compose.Stack, have *State, mode string) error {
 	found := map[string]*resolvedImage{}
 	ask, askCtx := errgroup.WithContext(ctx)
 	ask.SetLimit(maxRequests)
@@ -53,7 +56,7 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 		p := &resolvedImage{}
 		found[name] = p
 		ask.Go(func() error {
-			*p = resolveImage(askCtx, api, cfg, name)
+			*p = resolve(askCtx, name)
 			return nil
 		})
 	}
@@ -66,6 +69,8 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 		p := found[t.ContainerSpec.Image]
 		switch {
 		case s.Built:
+		case p != nil && p.refusal != nil && !runs(old, p.image) && (p.known || !keepsImage(old, &s.Spec)):
+			return fmt.Errorf("service %s: %w", s.Name, p.refusal)
 		case p != nil && p.known && !runsDigest(old, t.ContainerSpec.Image):
 			t.ContainerSpec.Image, t.Placement.Platforms = p.image, p.platforms
 		case keepsImage(old, &s.Spec):
@@ -132,15 +137,21 @@ func withTag(image string) string {
 
 func resolveImage(ctx context.Context, api client.APIClient, cfg *configfile.ConfigFile, image string) resolvedImage {
 	out := resolvedImage{image: withTag(image)}
-	ref, err := reference.ParseNormalizedNamed(out.image)
-	if err != nil {
-		return out
-	}
 	auth, err := command.RetrieveAuthTokenFromImage(cfg, image)
 	if err != nil {
 		return out
 	}
 	r, err := api.DistributionInspect(ctx, out.image, client.DistributionInspectOptions{EncodedRegistryAuth: auth})
+	if err != nil {
+		return out
+	}
+	return resolvedAs(image, r.DistributionInspect)
+}
+
+// resolvedAs returns an image with the digest and the platforms that the daemon has found.
+func resolvedAs(image string, r registry.DistributionInspect) resolvedImage {
+	out := resolvedImage{image: withTag(image)}
+	ref, err := reference.ParseNormalizedNamed(out.image)
 	if err != nil {
 		return out
 	}

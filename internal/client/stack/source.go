@@ -31,6 +31,8 @@ type sourceFlags struct {
 	files   compose.Files // once they are read
 	text    string        // of the only file, if it refers to no others
 
+	withholdsAuth bool // the deploy has no --with-registry-auth
+
 	builds  buildFlags
 	facts   *swarmFacts // once the files are read
 	uploads []upload
@@ -170,7 +172,16 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	if !f.Alone { // the dashboard shows the output only afterwards
 		stop = Announce(docker.Err(), "Waiting for the registries of the images (--resolve-image never skips this)")
 	}
-	err = pinImages(ctx, api, docker.ConfigFile(), versioned, have, f.resolve)
+	mode := f.resolve
+	if f.facts.Seal != nil && mode == resolveNever { // the managers would ask about a new image, in the middle of the deploy
+		mode = resolveChanged
+	}
+	err = pinImages(ctx, func(ctx context.Context, image string) resolvedImage {
+		if f.facts.Seal != nil {
+			return resolveSealed(ctx, docker, want.Name, image, f.withholdsAuth)
+		}
+		return resolveImage(ctx, api, docker.ConfigFile(), image)
+	}, versioned, have, mode)
 	if stop(); err != nil {
 		return nil, nil, err
 	}

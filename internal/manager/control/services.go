@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -56,6 +57,8 @@ type updateService struct {
 // Services implements the calls about services.
 type Services struct {
 	Rules Rules
+	// Registry admits images to sealed stacks. If it is nil, they get no new ones.
+	Registry seal.Registry
 
 	calls *calls.Table
 	store *store.Store
@@ -149,8 +152,11 @@ func (a *Services) Create(ctx context.Context, spec swarm.ServiceSpec, opts Serv
 }
 
 func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCreateResponse, error) {
-	v := a.store.View()
 	spec := r.Spec
+	if err := a.admitImage(ctx, &spec, nil, r.Opts.RegistryAuth); err != nil {
+		return swarm.ServiceCreateResponse{}, err
+	}
+	v := a.store.View()
 	if spec.Name == "" {
 		spec.Name = randomName(v)
 	}
@@ -174,6 +180,11 @@ func (a *Services) Update(ctx context.Context, ref string, version uint64, spec 
 }
 
 func (a *Services) update(ctx context.Context, r updateService) (resp swarm.ServiceUpdateResponse, err error) {
+	if old, err := findService(a.store.View(), r.Ref); err == nil && r.Opts.Rollback != "previous" {
+		if err := a.admitImage(ctx, &r.Spec, old, r.Opts.RegistryAuth); err != nil {
+			return resp, err
+		}
+	}
 	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		old, err := findService(v, r.Ref)
 		if err != nil {
@@ -271,7 +282,8 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 		return outOfSequence()
 	}
 	auth := r.Opts.RegistryAuth
-	if auth == "" {
+	// In a sealed stack, skep.follow would admit the images of any repository that the stored credentials can read.
+	if auth == "" && (v.SealedStackOf(n) == nil || !changesRepository(n, &spec, r.Opts.AuthFrom)) {
 		auth = inheritedAuth(n, &spec, r.Opts.AuthFrom)
 	}
 	setScaledReplicas(&spec, n.Spec)

@@ -30,6 +30,8 @@ func New(t *calls.Table, counts Counts) *API {
 		calls.Register(t, "seals", calls.ReadsObserved, a.seals)
 		calls.Register(t, "stack.seal", calls.Writes, a.seal)
 		calls.Register(t, "stack.unseal", calls.Writes, a.unseal)
+		calls.Register(t, "stack.images", calls.Reads, a.imageRights)
+		calls.Register(t, "stack.built", calls.Writes, a.built)
 		return a
 	})
 }

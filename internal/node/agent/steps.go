@@ -245,6 +245,9 @@ const pullStallTimeout = 5 * time.Minute
 // image returns an image that the task needs, and pulls it if it is missing. A tag that is present is pulled again
 // only with registry credentials, or if it has come from another node: see docs/internals/design/images-and-builds.md.
 func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
+	if r.task.Author.Scoped() {
+		ctx = image.WithoutPrefixes(ctx)
+	}
 	img, lookupErr := r.a.cfg.Runtime.Image(ctx, ref)
 	switch {
 	case lookupErr != nil && !errdefs.IsNotFound(lookupErr):

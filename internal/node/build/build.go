@@ -16,7 +16,11 @@ import (
 	containerd "github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network"
 )
 
@@ -34,6 +38,11 @@ type Images interface {
 	PublishCreated(id string)
 	// SetParent records the parent of an image.
 	SetParent(ctx context.Context, id string) error
+}
+
+// BaseImages gets the base images of a sealed stack. image.Sealed implements it.
+type BaseImages interface {
+	Base(ctx context.Context, ref string, platform ocispec.Platform, auth *registry.AuthConfig, pull bool) (_ digest.Digest, config []byte, err error)
 }
 
 // Networks is the part of the network manager that builds need. Leave is idempotent.
@@ -56,6 +65,8 @@ type Config struct {
 	AppArmor func() (string, error)
 	Images   Images
 	Networks Networks
+	// SealedBase returns the images that a sealed stack may build on.
+	SealedBase func(cluster.ImageRights) BaseImages
 	// Keep creates the container that a classic build leaves behind for a RUN instruction. If it
 	// is nil, builds leave none.
 	Keep func(context.Context, StepContainer) error

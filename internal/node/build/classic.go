@@ -138,18 +138,23 @@ func (b *Builder) solveOpt(r *Request) (client.SolveOpt, error) {
 
 // context unpacks the build context into a new directory, which the caller removes.
 func (b *Builder) context(ctx context.Context, r *Request) (string, error) {
+	dir, err := b.tempDir()
+	if err != nil {
+		return "", err
+	}
+	if err = unpack(ctx, dir, r.Body, nil); err != nil {
+		return "", errors.Join(err, os.RemoveAll(dir))
+	}
+	return dir, nil
+}
+
+// tempDir creates a directory for the files of a build.
+func (b *Builder) tempDir() (string, error) {
 	parent := filepath.Join(b.cfg.Root, contextsDir)
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return "", err
 	}
-	dir, err := os.MkdirTemp(parent, "")
-	if err != nil {
-		return "", err
-	}
-	if err = unpack(ctx, dir, r.Body); err != nil {
-		return "", errors.Join(err, os.RemoveAll(dir))
-	}
-	return dir, nil
+	return os.MkdirTemp(parent, "")
 }
 
 // follow returns a console that reports the build by the steps of its Dockerfile.

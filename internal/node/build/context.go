@@ -34,8 +34,8 @@ import (
 const maxDockerfile = 4 << 20
 
 // unpack extracts a build context, which is a tar, to dir. Names and links in the tar cannot lead
-// out of dir.
-func unpack(ctx context.Context, dir string, body io.Reader) error {
+// out of dir. If check is not nil, it can change or refuse each file.
+func unpack(ctx context.Context, dir string, body io.Reader, check func(*tar.Header) error) error {
 	plain, err := image.Decompress(body)
 	if err != nil {
 		return errs.Invalidf("the build context is no tar archive: %v", err)
@@ -46,7 +46,14 @@ func unpack(ctx context.Context, dir string, body io.Reader) error {
 		return err
 	}
 	_, err = archive.Apply(ctx, dir, plain,
-		archive.WithFilter(room.admit),
+		archive.WithFilter(func(h *tar.Header) (bool, error) {
+			if check != nil {
+				if err := check(h); err != nil {
+					return false, err
+				}
+			}
+			return room.admit(h)
+		}),
 		archive.WithConvertWhiteout(func(*tar.Header, string) (bool, error) { return true, nil })) // whiteouts are normal files here
 	if err == nil { // detect clients that disconnect after the last file
 		err = errors.Join(drain(plain), drain(body))

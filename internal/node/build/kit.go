@@ -150,6 +150,7 @@ func newController(ctx context.Context, cfg Config, w *builtWorker, sessions *se
 		Frontends: map[string]frontend.Frontend{
 			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), dockerfile.Build),
 			"gateway.v0":    gatewayFrontend,
+			sealedFrontend:  forwarder.NewGatewayForwarder(workers.Infos(), w.sealed.frontend),
 		},
 		CacheManager: solver.NewCacheManager(ctx, "local", store, worker.NewCacheResultStorage(workers)), CacheStore: store,
 		ResolveCacheExporterFuncs: map[string]remotecache.ResolveCacheExporterFunc{

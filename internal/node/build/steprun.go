@@ -119,6 +119,13 @@ func (w *builtWorker) recordedExec(v solver.Vertex, exec *pb.Op_Exec, platform *
 	if platform != nil {
 		r.run.platform = platform.Spec()
 	}
+	if stack := stackOf(exec.Exec); stack != "" {
+		b, err := w.sealed.of(stack)
+		if err != nil {
+			return nil, err
+		}
+		return ops.NewExecOp(v, exec, platform, w.CacheMgr, b.steps, sm, sealedExecutor{w.WorkerOpt.Executor, stack}, w.Worker, nil, false)
+	}
 	return ops.NewExecOp(v, exec, platform, recordingCache{w.CacheMgr, r}, w.ParallelismSem, sm, recordingExecutor{w.WorkerOpt.Executor, r}, w.Worker, limits, false)
 }
 

@@ -37,6 +37,7 @@ type builtWorker struct {
 	*base.Worker
 	images Images
 	runs   stepRuns
+	sealed sealedBuilds
 }
 
 func newBuiltWorker(w *base.Worker, images Images, from *uploads) (*builtWorker, error) {

@@ -73,7 +73,7 @@ func (n names) Update(ctx context.Context, img images.Image, _ ...string) (image
 
 // Hosts returns the hosts of a registry, mirrors first. The caller adds credentials.
 func (s *Store) Hosts(host string) ([]docker.RegistryHost, error) {
-	hosts, err := s.hosts(host, nil)
+	hosts, err := s.hosts(context.Background(), host, nil)
 	for _, h := range hosts {
 		if t, ok := h.Client.Transport.(limitedTransport); ok {
 			t.caller = "" // the user is not known here, so rate limits go by each request's credentials

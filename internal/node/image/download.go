@@ -34,8 +34,8 @@ type retrier struct {
 	progress Progress      // is called concurrently
 }
 
-func newRetrier(r *Registries, named reference.Named, auth *registry.AuthConfig, progress Progress) retrier {
-	return retrier{r.resolver(auth, nil).(remotes.ResolverWithOptions), named, r.firstPause, progress}
+func newRetrier(ctx context.Context, r *Registries, named reference.Named, auth *registry.AuthConfig, progress Progress) retrier {
+	return retrier{r.resolver(ctx, auth, nil).(remotes.ResolverWithOptions), named, r.firstPause, progress}
 }
 
 // Resolve implements remotes.Resolver. It retries only after a status of 500 or above, so not if the registry cannot be

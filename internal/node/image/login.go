@@ -32,7 +32,7 @@ func (r *Registries) Login(ctx context.Context, auth registry.AuthConfig) (regis
 	if err := checkMayWrite(ctx, r, host); err != nil {
 		return out, err
 	}
-	hosts, err := r.hosts(host, &auth)
+	hosts, err := r.hosts(ctx, host, &auth)
 	if err != nil {
 		return out, err
 	}
@@ -177,7 +177,7 @@ func (r *Registries) Search(ctx context.Context, term string, limit int, auth *r
 		}
 		term = rest
 	}
-	hosts, err := r.hosts(host, auth)
+	hosts, err := r.hosts(ctx, host, auth)
 	if err != nil {
 		return nil, err
 	}

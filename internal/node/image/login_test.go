@@ -113,7 +113,7 @@ func TestCertsOfARegistry(t *testing.T) {
 	s.settings.Store(&registrySettings{}) // loopback is not treated as insecure
 	host := "example.com:" + port
 	client := func(host string) (*http.Client, string) {
-		hosts, err := s.hosts(host, nil)
+		hosts, err := s.hosts(t.Context(), host, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -160,7 +160,7 @@ func TestTrust(t *testing.T) {
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	get := func(server string) error {
 		_, host, _ := strings.Cut(server, "://")
-		hosts, err := s.hosts(host, nil)
+		hosts, err := s.hosts(t.Context(), host, nil)
 		if err != nil {
 			return err
 		}

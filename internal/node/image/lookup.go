@@ -196,6 +196,14 @@ type found struct {
 	name   reference.Named
 }
 
+type wholeIDs struct{}
+
+// WithoutPrefixes returns a context in which no image is found by a prefix of its id. A client that does not see all
+// images could otherwise find each by guessing one digit.
+func WithoutPrefixes(ctx context.Context) context.Context {
+	return context.WithValue(ctx, wholeIDs{}, true)
+}
+
 // find looks for an image by its whole id, then by name, then by a prefix of its id.
 func (x *index) find(ctx context.Context, ref string) (found, error) {
 	if len(strings.TrimPrefix(ref, "sha256:")) == 64 && hexID(ref) {
@@ -274,7 +282,7 @@ func (x *index) findID(ctx context.Context, ref string) (found, error) {
 		if e.manifest.Config.Digest.Encoded() == prefix {
 			return found{entry: e}, nil
 		}
-		if strings.HasPrefix(e.id.Encoded(), prefix) {
+		if strings.HasPrefix(e.id.Encoded(), prefix) && ctx.Value(wholeIDs{}) == nil {
 			if hit != nil {
 				return found{}, errs.NotFoundf("ambiguous image id prefix: %s", ref)
 			}

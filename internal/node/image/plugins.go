@@ -72,7 +72,7 @@ func (p Plugins) Resolve(ctx context.Context, named reference.Named, auth *regis
 }
 
 func (p Plugins) resolve(ctx context.Context, named reference.Named, auth *registry.AuthConfig) (*RemotePlugin, error) {
-	r := newRetrier(p.Store.Registries, named, auth, nil)
+	r := newRetrier(ctx, p.Store.Registries, named, auth, nil)
 	full, desc, err := r.Resolve(ctx, named.String())
 	if err != nil {
 		return nil, err
@@ -215,7 +215,7 @@ func (p Plugins) Push(ctx context.Context, named reference.Named, files PluginFi
 	stop := watch(ctx, func(context.Context) { up.report() })
 	m := files.Manifest
 	err := p.Store.client.Push(ctx, named.String(), m,
-		containerd.WithResolver(p.Store.resolver(auth, up)), containerd.WithImageHandlerWrapper(up.wrap))
+		containerd.WithResolver(p.Store.resolver(ctx, auth, up)), containerd.WithImageHandlerWrapper(up.wrap))
 	if stop(); err != nil {
 		return errorOf("push", err, named)
 	}

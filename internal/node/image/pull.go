@@ -56,7 +56,7 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 	}
 	progress, stop := serialize(progress)
 	defer stop()
-	r := newRetrier(s.Registries, named, auth, progress)
+	r := newRetrier(ctx, s.Registries, named, auth, progress)
 	_, desc, err := r.Resolve(ctx, named.String())
 	if err != nil {
 		return registryError(err, named)

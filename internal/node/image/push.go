@@ -101,7 +101,7 @@ func (s *Store) push(ctx context.Context, named reference.Named, platform *ocisp
 	for try := 1; ; try++ {
 		up = &upload{StatusTrackLocker: docker.NewInMemoryTracker(), progress: progress, shown: map[string]string{}}
 		stop := watch(ctx, func(context.Context) { up.report() })
-		err = s.client.Push(ctx, named.String(), target, containerd.WithResolver(s.resolver(auth, up)), containerd.WithImageHandlerWrapper(up.wrap))
+		err = s.client.Push(ctx, named.String(), target, containerd.WithResolver(s.resolver(ctx, auth, up)), containerd.WithImageHandlerWrapper(up.wrap))
 		stop()
 		if !isDigestMismatch(err) || try == pushTries {
 			break

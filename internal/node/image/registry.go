@@ -68,15 +68,19 @@ func (r *Registries) SetRegistries(insecure, mirrors []string) {
 
 // resolver returns a resolver with a client's credentials. The tracker receives the progress of
 // uploads and may be nil.
-func (r *Registries) resolver(auth *registry.AuthConfig, tracker docker.StatusTracker) remotes.Resolver {
-	return docker.NewResolver(docker.ResolverOptions{Tracker: tracker, Hosts: func(host string) ([]docker.RegistryHost, error) {
-		return r.hosts(host, auth)
+func (r *Registries) resolver(ctx context.Context, auth *registry.AuthConfig, tracker docker.StatusTracker) remotes.Resolver {
+	resolver := docker.NewResolver(docker.ResolverOptions{Tracker: tracker, Hosts: func(host string) ([]docker.RegistryHost, error) {
+		return r.hosts(ctx, host, auth)
 	}})
+	if borderOf(ctx) != nil {
+		return registryOnly{resolver.(remotes.ResolverWithOptions)}
+	}
+	return resolver
 }
 
 // hosts returns the hosts of a registry: first the mirrors of its directory in certs.d or of the
-// daemon's settings, then the registry itself. Only the registry receives the credentials.
-func (r *Registries) hosts(host string, auth *registry.AuthConfig) ([]docker.RegistryHost, error) {
+// daemon's settings, then the registry itself. Only the registry receives the credentials. They keep to the border of ctx.
+func (r *Registries) hosts(ctx context.Context, host string, auth *registry.AuthConfig) ([]docker.RegistryHost, error) {
 	if host == cluster.FilesRegistry {
 		return nil, errs.Invalidf("%s is no registry: its images are files that stack deploy has shipped", host)
 	}
@@ -105,7 +109,11 @@ func (r *Registries) hosts(host string, auth *registry.AuthConfig) ([]docker.Reg
 		if i == len(hosts)-1 && auth != nil {
 			user, _, _ = credentials(auth) // an error is reported when they are used
 		}
-		r.configureClient(&hosts[i], trust != nil, caller(hosts[i].Host, user))
+		b := borderOf(ctx)
+		open := b != nil && (i < len(hosts)-1 || b.lists(host)) // an admin has chosen the mirrors
+		if err := r.configureClient(&hosts[i], trust != nil, caller(hosts[i].Host, user), b, open); err != nil {
+			return nil, err
+		}
 		client := docker.WithAuthClient(hosts[i].Client)
 		switch {
 		case i < len(hosts)-1 || auth == nil:
@@ -156,17 +164,29 @@ func parseMirror(mirror string) (*url.URL, error) {
 
 // configureClient limits the size of a host's responses and the rate of requests. If the registry is insecure
 // and the swarm has no certificates for it (hasCerts), its certificate is not verified, and plain HTTP is the fallback.
-func (r *Registries) configureClient(h *docker.RegistryHost, hasCerts bool, caller string) {
+// b is nil unless the requests are for a sealed stack; see border.guard.
+func (r *Registries) configureClient(h *docker.RegistryHost, hasCerts bool, caller string, b *border, open bool) error {
 	transport := h.Client.Transport
-	if t, plain := transport.(*http.Transport); plain && !hasCerts && r.isInsecure(h.Host) {
+	t, plain := transport.(*http.Transport)
+	fallback := plain && !hasCerts && r.isInsecure(h.Host)
+	if fallback {
 		t = t.Clone()
 		if t.TLSClientConfig == nil {
 			t.TLSClientConfig = &tls.Config{}
 		}
 		t.TLSClientConfig.InsecureSkipVerify = true
-		transport = docker.NewHTTPFallback(t)
+		transport = t
+	}
+	if b != nil && !plain {
+		return errs.Deniedf("the settings of %s in certs.d cannot be used for a sealed stack", h.Host)
+	} else if b != nil {
+		transport = b.guard(h, t, open)
+	}
+	if fallback {
+		transport = docker.NewHTTPFallback(transport)
 	}
 	h.Client = &http.Client{Transport: limitedTransport{stallTransport{transport, r.stallTime}, &r.limits, caller}}
+	return nil
 }
 
 // credentials returns the user and the secret in auth. An identity token is a secret without a user.
@@ -224,7 +244,7 @@ func (s *Store) RemoteDigest(ctx context.Context, ref string, auth *registry.Aut
 		own, err := s.shippedDigest(ctx, named)
 		return own.Descriptor.Digest, err
 	}
-	_, desc, err := s.resolver(auth, nil).Resolve(ctx, named.String())
+	_, desc, err := s.resolver(ctx, auth, nil).Resolve(ctx, named.String())
 	if err != nil {
 		return "", registryError(err, named)
 	}
@@ -243,7 +263,7 @@ func (s *Store) Digest(ctx context.Context, ref string, auth *registry.AuthConfi
 	if slices.Contains(s.bundled, reference.FamiliarString(named)) {
 		return s.shippedDigest(ctx, named)
 	}
-	r := s.resolver(auth, nil)
+	r := s.resolver(ctx, auth, nil)
 	full, desc, err := r.Resolve(ctx, named.String())
 	if err != nil {
 		return out, registryError(err, named)

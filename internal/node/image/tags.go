@@ -51,7 +51,7 @@ const maxTags = 10000
 
 // tags lists the tags of a repository, page by page.
 func (r *Registries) tags(ctx context.Context, named reference.Named, auth *registry.AuthConfig) ([]string, error) {
-	hosts, err := r.hosts(reference.Domain(named), auth)
+	hosts, err := r.hosts(ctx, reference.Domain(named), auth)
 	if err != nil {
 		return nil, err
 	}

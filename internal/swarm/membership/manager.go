@@ -219,6 +219,7 @@ func (m *member) newManager() (*manager, error) {
 	mgr.control.Swarm.Identity, mgr.control.Usage.Source = m.id, mgr.server.Usage
 	mgr.control.Nodes.DiskErrors = mgr.diskErrors
 	mgr.control.Services.Rules.CheckTask = m.cfg.CheckTask
+	mgr.control.Services.Registry = m.cfg.SealedRegistry
 	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
 	mgr.gateways.Tail = m.cfg.Tail
 	mgr.moves = &moves.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
@@ -431,7 +432,7 @@ func (mgr *manager) loops() []leader.Loop {
 		(&schedule.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&autoscale.Loop{Store: st, Propose: propose, Load: mgr.load, Log: log}).Run,
 		(&cron.Loop{Store: st, Propose: propose, Log: log}).Run,
-		(&follow.Loop{Store: st, Propose: propose, Registry: mgr.m.cfg.Registry, Log: log}).Run,
+		(&follow.Loop{Store: st, Propose: propose, Registry: mgr.m.cfg.Registry, Sealed: mgr.m.cfg.SealedRegistry, Log: log}).Run,
 		(&hooks.Loop{Store: st, Propose: propose, NewID: ident.New, Tail: mgr.m.cfg.Tail,
 			CheckRollback: mgr.control.Services.Rules.CheckRollback, Log: log}).Run,
 		(&gc.Loop{Store: st, Propose: propose, Log: log}).Run,

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/follow"
 	"github.com/skep-dev/skep/internal/manager/services/hooks"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -73,6 +74,8 @@ type Config struct {
 	Volumes clustervolumes.Plugins
 	// Registry is asked for new versions of the images that services follow. Optional.
 	Registry follow.Registry
+	// SealedRegistry is asked about the new images of sealed stacks. Optional.
+	SealedRegistry seal.Registry
 	// Tail reads the logs of commands around updates that have failed. Optional.
 	Tail hooks.Tail
 	// Restic runs restic for the backups of the swarm. Without it, the swarm must have no backup target.

@@ -105,6 +105,7 @@ var elsewhere = map[string]string{
 	"POST /swarm/join":                                 "needs another host: TestNodes",
 	"POST /swarm/unlock":                               "needs a locked manager: TestTasksOutliveALock",
 	"POST /swarm/backup":                               "changes nothing",
+	"POST /skep/stacks/{name}/build":                   "makes images",
 	"PUT /skep/files/{name}":                           "makes images",
 	"POST /skep/paths":                                 "changes nothing",
 	"POST /swarm/check":                                "changes nothing",

@@ -158,7 +158,9 @@ func (o *buildOptions) build(ctx context.Context, docker command.Cli, from strin
 		displayErr <- err
 	}()
 	res, err := kit.Solve(ctx, nil, opt, statuses)
-	err = errors.Join(err, <-displayErr)
+	if err = errors.Join(err, <-displayErr); err != nil && strings.Contains(err.Error(), errNotAdmin.Error()) { // gRPC keeps only the text
+		return nil, errNotAdmin
+	}
 	if !o.quiet && o.progress != string(progressui.RawJSONMode) {
 		printWarnings(docker.Err(), warnings)
 	}
@@ -175,6 +177,9 @@ func imageID(result map[string]string) string {
 	return cmp.Or(result[exptypes.ExporterImageDigestKey], result[exptypes.ExporterImageConfigDigestKey])
 }
 
+var errNotAdmin = errors.New("building needs the role admin, except in a sealed stack: there, skep stack deploy builds for each of its clients. " +
+	"An admin can seal a stack: skep stack seal STACK")
+
 // dialKit connects to BuildKit through the daemon. If node is not empty, it is the BuildKit of that node.
 func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Client, error) {
 	api := docker.Client()
@@ -188,7 +193,7 @@ func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Clie
 	return client.New(ctx, "", client.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 		conn, err := api.DialHijack(ctx, "/grpc", "h2c", onNode(nil))
 		if err != nil && strings.HasSuffix(err.Error(), "received 403") { // docker's client drops the daemon's reason
-			err = fmt.Errorf("building needs the role admin: %w", err)
+			err = errNotAdmin
 		}
 		return conn, err
 	}), client.WithSessionDialer(func(ctx context.Context, proto string, meta map[string][]string) (net.Conn, error) {

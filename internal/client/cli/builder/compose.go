@@ -1,7 +1,6 @@
 package builder
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,11 +61,7 @@ func (ForStacks) Includes(b *compose.Build, files []string) ([]string, error) {
 	if remoteContext.MatchString(b.Context) {
 		return nil, nil
 	}
-	ignoreFiles := []string{cmp.Or(b.Dockerfile, defaultDockerfile(b.Context)) + ".dockerignore", filepath.Join(b.Context, ".dockerignore")}
-	if b.Inline != "" {
-		ignoreFiles = ignoreFiles[1:]
-	}
-	patterns, err := readIgnored(ignoreFiles...)
+	patterns, err := ignorePatterns(b)
 	if err != nil {
 		return nil, err
 	}

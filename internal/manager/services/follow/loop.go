@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -20,7 +21,8 @@ type Registry func(ctx context.Context, ref, auth string) (digest string, err er
 type Loop struct {
 	Store    *store.Store
 	Propose  reconcile.Propose
-	Registry Registry // nil if images cannot be followed
+	Registry Registry      // nil if images cannot be followed
+	Sealed   seal.Registry // is asked instead for the services of sealed stacks
 	Log      *slog.Logger
 }
 
@@ -86,12 +88,24 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
+func (l *Loop) lookUp(ctx context.Context, img image) (digest string, err error) {
+	if img.stack == "" {
+		return l.Registry(ctx, img.ref, img.auth)
+	}
+	v := l.Store.View()
+	stack := store.Stacks.Get(v, img.stack)
+	if stack == nil || stack.Seal == nil || l.Sealed == nil {
+		return "", fmt.Errorf("the seal of the stack %s is not known", img.stack)
+	}
+	return l.Sealed(ctx, seal.ImageRights(v, stack), img.ref, img.auth)
+}
+
 // ask asks a registry about an image. every is the usual interval of requests; after a failure, the interval of the last
 // answer doubles.
 func (l *Loop) ask(ctx context.Context, img image, every time.Duration, last answer) answer {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	digest, err := l.Registry(ctx, img.ref, img.auth)
+	digest, err := l.lookUp(ctx, img)
 	if err != nil {
 		return answer{err: fmt.Sprintf("%.*s", maxErr, err), at: time.Now(), every: min(maxBackoff, max(every, 2*last.every))}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -23,6 +24,8 @@ import (
 type image struct {
 	ref  string // with a tag, without a digest
 	auth string // credentials, in the format of the API's header
+	// stack is the sealed stack with whose rights the registry is asked, or "".
+	stack string
 }
 
 // answer is what a registry has last said about an image.
@@ -92,7 +95,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			continue
 		}
 		if f == nil || f.Digest != a.digest {
-			todo.Add(record(s, a.digest, now))
+			todo.Add(admitted(v, s, a.digest, record(s, a.digest, now))...)
 			continue
 		}
 		// Each digest is tried only once (Used), and no update starts while another is under way.
@@ -107,7 +110,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			ask[img] = min(o.Every, cmp.Or(ask[img], o.Every))
 			continue
 		}
-		todo.Add(update(v, s, img.ref+"@"+a.digest, now))
+		todo.Add(admitted(v, s, a.digest, update(v, s, img.ref+"@"+a.digest, now))...)
 		busy = true
 	}
 	return todo, ask, wakeAt
@@ -125,8 +128,19 @@ func followed(v store.View, s *cluster.Service) (o *labels.Following, img image,
 	if o.Program != "" && slot.Running(v.Services(), o.Program) != nil {
 		return nil, img, false
 	}
-	ref := Tag(c.Image)
-	return o, image{ref, auth}, ref != ""
+	img = image{ref: Tag(c.Image), auth: auth}
+	if stack := v.SealedStackOf(s); stack != nil {
+		img.stack = stack.Name
+	}
+	return o, img, img.ref != ""
+}
+
+// admitted returns a write of a service, together with the one that lets its sealed stack run a digest.
+func admitted(v store.View, s *cluster.Service, digest string, write store.Change) []store.Change {
+	if stack := v.SealedStackOf(s); stack != nil {
+		return append(seal.AddImage(v, stack, digest), write)
+	}
+	return []store.Change{write}
 }
 
 // Tag returns an image reference without its digest, or "" if it has no tag but a digest.

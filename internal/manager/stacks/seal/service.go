@@ -135,12 +135,7 @@ func (s subject) container(t *swarm.TaskSpec) {
 }
 
 // ImageKey returns how cluster.Stack.Images has an image: as its digest or, without one, as a full reference.
-func ImageKey(image string) string {
-	if _, digest, pinned := strings.Cut(image, "@"); pinned {
-		return digest
-	}
-	return cmp.Or(imageref.Full(image), image)
-}
+func ImageKey(image string) string { return imageref.Key(image) }
 
 // MayRun reports whether a sealed stack may run an image.
 func MayRun(s *cluster.Stack, image string) bool {

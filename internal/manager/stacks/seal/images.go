@@ -1,0 +1,89 @@
+package seal
+
+import (
+	"context"
+	"net/netip"
+	"regexp"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/imageref"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// Registry returns the digest of an image that a sealed stack can pull. auth has the credentials in the format of the
+// API's header.
+type Registry func(ctx context.Context, rights cluster.ImageRights, ref, auth string) (digest string, err error)
+
+// ImageRights returns the rights of a sealed stack.
+func ImageRights(v store.View, s *cluster.Stack) cluster.ImageRights {
+	r := cluster.ImageRights{Stack: s.Name, Admitted: s.Images, Registries: s.Seal.Registries, Listed: []string{imageref.Key(cluster.ShippedImage)}}
+	for _, ref := range s.Seal.Images {
+		r.Listed = append(r.Listed, imageref.Key(ref))
+	}
+	for _, n := range v.Nodes() {
+		if addr, err := netip.ParseAddr(n.Status.Addr); err == nil {
+			r.Nodes = append(r.Nodes, addr)
+		}
+		if d := n.Description; d != nil && !slices.Contains(r.Architectures, d.Platform.Architecture) {
+			r.Architectures = append(r.Architectures, d.Platform.Architecture)
+		}
+	}
+	return r
+}
+
+// maxImages is the length of Stack.Images. It leaves room for ten revisions in which all services have other images.
+const maxImages = 12 * maxServices
+
+var digests = regexp.MustCompile(`sha256:[0-9a-f]{64}`)
+
+// AddImage returns the write that lets a sealed stack run an image, or none if it may already. If the record is full,
+// the oldest image that neither a service nor a revision has is dropped, or else the oldest that no service has.
+func AddImage(v store.View, s *cluster.Stack, digest string) []store.Change {
+	if slices.Contains(s.Images, digest) {
+		return nil
+	}
+	n := *s
+	if n.Images = slices.Clone(s.Images); len(n.Images) >= maxImages {
+		ofServices, ofRevisions := usedImages(v, s)
+		n.Images = dropOldest(n.Images, func(key string) bool { return !ofServices[key] && !ofRevisions[key] })
+		n.Images = dropOldest(n.Images, func(key string) bool { return !ofServices[key] })
+	}
+	n.Images = append(n.Images, digest)
+	return []store.Change{store.Stacks.Update(&n)}
+}
+
+// dropOldest removes unused images until there is room for one more.
+func dropOldest(images []string, unused func(string) bool) []string {
+	excess := len(images) + 1 - maxImages
+	return slices.DeleteFunc(images, func(key string) bool {
+		if excess <= 0 || !unused(key) {
+			return false
+		}
+		excess--
+		return true
+	})
+}
+
+// usedImages returns the images in the specs of a stack's services, and the digests in its revisions.
+func usedImages(v store.View, s *cluster.Stack) (ofServices, ofRevisions map[string]bool) {
+	ofServices, ofRevisions = map[string]bool{}, map[string]bool{}
+	for _, svc := range v.Services() {
+		if record := v.SealedStackOf(svc); record == nil || record.Name != s.Name {
+			continue
+		}
+		for _, spec := range svc.Specs() {
+			if c := spec.TaskTemplate.ContainerSpec; c != nil {
+				ofServices[imageref.Key(c.Image)] = true
+			}
+		}
+	}
+	for _, c := range store.Configs.List(v) {
+		if stack, _ := cluster.StackOfRevision(c.Spec.Name); stack == s.Name {
+			for _, digest := range digests.FindAll(c.Spec.Data, -1) {
+				ofRevisions[string(digest)] = true
+			}
+		}
+	}
+	return ofServices, ofRevisions
+}
