@@ -155,6 +155,8 @@ type Node struct {
 	// HostSubnets are the host's own addresses, their subnets, its routes and its name servers, as far as they
 	// overlap the swarm's address pools. Automatic subnets avoid them. Nodes of 1.0.0 report none.
 	HostSubnets []netip.Prefix `json:",omitempty"`
+	// PublicAddrs are the addresses of the host's interfaces that are not private. Sealed stacks do not reach them.
+	PublicAddrs []netip.Addr `json:",omitempty"`
 	// Disk is what the node has last said of its disk. Nodes of 1.0.0 say nothing.
 	Disk DiskState `json:",omitzero"`
 	// Addrs has the node's own address in the ingress network, by network id. The allocator writes

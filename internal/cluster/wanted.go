@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"maps"
 	"net/netip"
 	"time"
 
@@ -39,7 +40,13 @@ const (
 	ItemGateway     ItemKind = 13 // id: GatewayService
 	ItemRoute       ItemKind = 14 // id: service
 	ItemCertificate ItemKind = 15 // a secret with a certificate for the gateway; id: secret
+	// The next kinds are for all nodes of a swarm that has a sealed stack.
+	ItemSeal   ItemKind = 16 // id: stack
+	ItemBorder ItemKind = 17 // id: BorderID
 )
+
+// BorderID is the id of the only item of the kind ItemBorder.
+const BorderID = "nodes"
 
 // Item is an object for a node. If no field is set, the node deletes it.
 type Item struct {
@@ -56,6 +63,27 @@ type Item struct {
 	Volume   *WantedVolume
 	Gateway  *WantedGateway
 	Route    *Route
+	Seal     *Seal
+	Border   *Border
+}
+
+// With returns the seals after the changes among items. It does not change all.
+func (all Seals) With(items []Item) Seals {
+	shared := true
+	for _, it := range items {
+		if it.Kind != ItemSeal {
+			continue
+		}
+		if shared {
+			own := Seals{}
+			maps.Copy(own, all)
+			all, shared = own, false
+		}
+		if all[it.ID] = it.Seal; it.Seal == nil {
+			delete(all, it.ID)
+		}
+	}
+	return all
 }
 
 // WantedTask contains everything that a node needs to run a task.
@@ -78,6 +106,7 @@ type WantedTask struct {
 	LogDriver     *swarm.Driver           // default of the swarm if the spec has none
 	SecretEnv     []labels.SecretVar      // secrets that are also environment variables
 	Author        *Author                 `json:",omitempty"` // of Spec; nil if it had all rights
+	Seal          string                  `json:",omitempty"` // its stack, if that is sealed
 	// RegistryAuth has the credentials for the image, in the format of the API's header. It may be
 	// empty.
 	RegistryAuth string

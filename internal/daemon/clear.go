@@ -12,6 +12,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-dev/skep/internal/node/engine/cgroup"
 	"github.com/skep-dev/skep/internal/node/network"
 )
 
@@ -37,7 +38,11 @@ func Clear() error {
 	for _, pattern := range []string{"/sys/fs/cgroup/skep", "/sys/fs/cgroup/*/skep"} { // v2, v1
 		groups, _ := filepath.Glob(pattern)
 		for _, g := range groups {
-			_ = os.Remove(filepath.Join(g, backupCgroup)) // if it stays, the removal of g fails
+			ofSealed, _ := filepath.Glob(cgroup.SealedPath(g, "*"))
+			ofBuilds, _ := filepath.Glob(cgroup.SealedPath(g, "*/*"))
+			for _, child := range slices.Concat(ofBuilds, ofSealed, []string{filepath.Join(g, backupCgroup)}) {
+				_ = os.Remove(child) // if it stays, the removal of g fails
+			}
 			if err := os.Remove(g); !errors.Is(err, fs.ErrNotExist) {
 				errs = append(errs, err)
 			}

@@ -30,6 +30,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/plugin"
 	"github.com/skep-dev/skep/internal/node/reclaim"
 	"github.com/skep-dev/skep/internal/node/runtime"
+	"github.com/skep-dev/skep/internal/node/sealed"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/node/volume/csi"
 	"github.com/skep-dev/skep/internal/node/volume/dataserver"
@@ -55,6 +56,7 @@ type components struct {
 	builds   *build.Builder
 	volumes  *volume.Store
 	networks *network.Manager
+	sealed   *sealed.Stacks
 	stores   *reclaim.Stores
 	disk     *reclaim.Reclaimer
 	link     *link
@@ -136,7 +138,12 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	if err := r.openPlugins(ctx, c, conf, log.With("component", "plugin")); err != nil {
 		return r, err
 	}
+	r.sealed = sealed.Open(sealed.Config{
+		File: filepath.Join(c.DataRoot, "seals.json"), Host: host, CgroupParent: cmp.Or(c.CgroupParent, "/skep"), Containers: conf.Records.All,
+		Health: r.health, Log: log.With("component", "sealed"),
+	})
 	nets := c.networks()
+	nets.Boundary, conf.HoldSealed = r.sealed.Boundary, r.sealed.Hold
 	nets.HostID, nets.Users, nets.DataAddr, nets.NodeID, nets.Swarm = id, host.Users, r.link.DataAddr, r.link.NodeID, r.link
 	nets.Plugins, nets.Publish, nets.Health, nets.Measured, nets.Log = host.Plugins, r.events.Publish, r.health, r.measured, log.With("component", "network")
 	nets.ResolverSockets = r.resolverSockets(c)

@@ -165,6 +165,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	untilHalted, endNetworks := context.WithCancel(context.WithoutCancel(ctx))
 	swarmCtx, endSwarm := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error { return parts.networks.Run(untilHalted) })
+	group.Go(func() error { return parts.sealed.Run(untilHalted) })
 	group.Go(func() error { return feedWatchdog(untilHalted, parts.ping) })
 	group.Go(func() error { return parts.health.Watch(ctx, c.DataRoot) })
 	group.Go(func() error { return parts.usage.Run(ctx) })
@@ -202,7 +203,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Events: parts.events, Engine: parts.engine, Images: parts.images, Volumes: parts.volumes, Networks: allNetworks(node, parts),
 		SwarmImages: parts.share, Builds: caches{parts.builds, parts.data.StillCopies()},
 		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
-		Seals:  swarmSeals(node),
+		Seals:  swarmSeals(node, parts.sealed),
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Data: swarmData(node), Doctor: hostDoctor, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), Stacks: swarmStacks(node),

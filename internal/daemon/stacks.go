@@ -3,6 +3,7 @@ package daemon
 import (
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/node/sealed"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -16,12 +17,13 @@ func swarmStacks(node *membership.Node) func() (httpapi.Stacks, error) {
 	}
 }
 
-// swarmSeals returns a function that returns the seals that node knows.
-func swarmSeals(node *membership.Node) func() cluster.Seals {
+// swarmSeals returns a function that returns the seals that node knows. A worker, and a manager that is starting, have
+// those that the node was last sent.
+func swarmSeals(node *membership.Node, sent *sealed.Stacks) func() cluster.Seals {
 	return func() cluster.Seals {
 		if stacks, err := node.Stacks(); err == nil {
 			return stacks.LocalSeals()
 		}
-		return nil
+		return sent.Seals()
 	}
 }

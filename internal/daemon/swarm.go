@@ -54,7 +54,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull, MakeRoom: r.disk.Fetch}, Network: r.networks,
 				NodeID: nodeID, Describe: describeHost, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided,
 				Volumes: r.csiMounts, LocalVolumes: volume.Keeper{Store: r.volumes}, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
-				PortOwner: r.networks.PortOwner,
+				PortOwner: r.networks.PortOwner, Sealed: r.sealed,
 			})
 			r.agent.Store(a)
 			return a
@@ -68,6 +68,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Underlay:    r.networks.OpenUnderlay,
 		DataPath:    r.networks.DataPath,
 		HostSubnets: r.networks.HostSubnets,
+		PublicAddrs: r.networks.PublicAddrs,
 		Disk:        r.disk.State,
 		Streams: map[string]dispatch.StreamHandler{
 			cluster.KindImages:    r.share.Answer,

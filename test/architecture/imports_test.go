@@ -177,6 +177,8 @@ var packages = []importRule{
 	{"node/engine", []string{"cluster/confine", "api/eventbus", "cluster", "telemetry/history", "telemetry/traffic",
 		"disk/atomicfile", "disk/boltfile", "api/filters", "node/runtime", "node/image", "node/network", "node/hostinfo", "node/plugin/pluginclient"},
 		"it runs containers and does not know the swarm"},
+	{"node/sealed", []string{"cluster", "disk/atomicfile", "node/engine", "node/hostinfo"},
+		"it keeps the seals and their cgroups, and others get them through functions"},
 	{"node/agent", []string{"cluster/confine", "api/eventbus", "cluster", "node/engine", "node/image"},
 		"it gets tasks from a dispatch.Client and does not call managers itself"},
 	{"node/keptlog", nil, "it keeps files, and does not read them"},

@@ -26,6 +26,8 @@ type Origin struct {
 	Networks map[string]string
 	// Payloads are the secrets and configs that other limited clients than the author have written.
 	Payloads []Payload
+	// Sealing is set for tasks. It applies to all mounts, whoever has added them.
+	Sealing Sealing
 }
 
 // Payload is a secret or config of a limited client. A service with more rights must not use it, since it may be a program.
@@ -43,12 +45,17 @@ func (p Payload) Refusal() error {
 // ImageLabels returns the labels that a container gets from its image. An image of a limited client cannot make its
 // container look like a task, or like a part of another stack.
 func (o Origin) ImageLabels(all map[string]string) map[string]string {
-	if o.Author == nil {
+	if all = o.Sealing.ImageLabels(all); o.Author == nil {
 		return all
 	}
+	return withoutIdentity(all, o.Author.Scoped())
+}
+
+// withoutIdentity returns labels without those of a task and, if ofStack is set, without that of a stack.
+func withoutIdentity(all map[string]string, ofStack bool) map[string]string {
 	all = maps.Clone(all)
 	maps.DeleteFunc(all, func(key, _ string) bool {
-		return strings.HasPrefix(key, swarmPrefix) || key == cluster.LabelStack && o.Author.Scoped()
+		return strings.HasPrefix(key, swarmPrefix) || key == cluster.LabelStack && ofStack
 	})
 	return all
 }

@@ -34,6 +34,12 @@ func SealedTasks(t *swarm.TaskSpec) Options {
 		found.add(len(at.DriverOpts) > 0, "options for a network's driver")
 	}
 	c := cmp.Or(t.ContainerSpec, &swarm.ContainerSpec{})
+	for _, name := range c.CapabilityAdd { // a packet socket would bypass the rules of the container's namespace
+		found.add(strings.TrimPrefix(strings.ToUpper(name), "CAP_") == "NET_RAW", "the capability %s", name)
+	}
+	for _, a := range cmp.Or(c.DNSConfig, &swarm.DNSConfig{}).Nameservers {
+		found.add(a.IsLoopback(), "the name server %s, which is the host's", a)
+	}
 	for _, u := range c.Ulimits {
 		found.add(u != nil && (u.Name == "rtprio" || u.Name == "nice"), "a ulimit that raises its priority")
 	}

@@ -58,6 +58,7 @@ type taskInputs struct {
 	resumes   bool   // see slot.MayResume
 	exclusive bool   // its data overrides the order start-first
 	data      string // cluster.WantedData
+	seal      string // its sealed stack
 }
 
 // gatewayInputs are the inputs of the gateway's own item.
@@ -72,3 +73,9 @@ type routeInputs struct {
 	backends string // ids of the serving tasks, whose addresses never change
 	compiled *route.Service
 }
+
+// sealInputs are the inputs of a seal, which is replaced and never changed.
+type sealInputs struct{ seal *cluster.Seal }
+
+// borderInputs are a cluster.Border as text.
+type borderInputs string

@@ -46,6 +46,10 @@ func decode(it *cluster.Item, from []byte, body func([]byte, any) error) error {
 		v = allocate(&it.Gateway)
 	case cluster.ItemRoute:
 		v = allocate(&it.Route)
+	case cluster.ItemSeal:
+		v = allocate(&it.Seal)
+	case cluster.ItemBorder:
+		v = allocate(&it.Border)
 	default:
 		return nil // from another version
 	}

@@ -43,7 +43,7 @@ type Planner struct {
 	encode         func(any) ([]byte, error)
 	pass           uint64
 	last           store.View          // of the last pass
-	nets           map[string]*itemSet // by network, allHosts or allGateways: items for all of its nodes
+	nets           map[string]*itemSet // by network, allHosts, allGateways or allSeals: items for all of its nodes
 	nodes          map[string]*itemSet // by node: items for this node only
 	nodesByNetwork map[string]map[string]bool
 	networksByNode map[string][]string // sorted
@@ -70,9 +70,10 @@ func (p *Planner) Plan(v store.View, hold func(*cluster.Task) bool) error {
 			w.registries = append(w.registries, s)
 		}
 	}
-	// These two keys are not networks. hosts and gateway compute their items.
+	// These keys are not networks. hosts, gateway and seals compute their items.
 	delete(w.todo.nets, allHosts)
 	delete(w.todo.nets, allGateways)
+	delete(w.todo.nets, allSeals)
 	for id := range w.todo.nets {
 		w.members(id)
 	}
@@ -83,6 +84,9 @@ func (p *Planner) Plan(v store.View, hold func(*cluster.Task) bool) error {
 		w.hosts()
 	}
 	w.gateway()
+	if w.todo.seals {
+		w.seals()
+	}
 	for _, id := range slices.Sorted(maps.Keys(w.todo.nodes)) {
 		w.node(id, hold)
 	}
@@ -346,6 +350,9 @@ func (w *planning) node(id string, hold func(*cluster.Task) bool) {
 	if w.nets[allHosts] != nil {
 		networks = append(networks, allHosts)
 	}
+	if w.nets[allSeals] != nil {
+		networks = append(networks, allSeals)
+	}
 	if w.runsGateway(node.ID) {
 		networks = append(networks, allGateways)
 	}
@@ -470,12 +477,15 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	if c != nil {
 		in.cluster = c.Version
 	}
+	if w.nets[allSeals] != nil {
+		in.seal = w.v.SealedStackOfTasks(spec)
+	}
 	put(set, key{cluster.ItemTask, t.ID}, in, w.body(func() any {
 		wt := wantedTask(t, spec, svc, c)
 		if svc != nil && w.v.RoutedIn(svc.Spec) != nil {
 			wt.TCPPorts = append(wt.TCPPorts, routedPorts(svc.Spec)...)
 		}
-		wt.Data, wt.StartsFirst = data, wt.StartsFirst && !in.exclusive
+		wt.Data, wt.StartsFirst, wt.Seal = data, wt.StartsFirst && !in.exclusive, in.seal
 		if held || in.resumes {
 			wt.Desired, wt.Stopping = cluster.StateRunning, !in.resumes
 		}

@@ -1,6 +1,8 @@
 package assign
 
 import (
+	"cmp"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -11,6 +13,7 @@ type changed struct {
 	hosts       bool // an attribute of any node
 	routes      bool // any service, or a secret for the gateway
 	files       bool // the files of the gateway
+	seals       bool // a seal, or what cluster.Border is computed from
 }
 
 // since returns what must be computed again. With 100,000 tasks, most of the time of a complete
@@ -20,19 +23,25 @@ func (p *Planner) since(v store.View) changed {
 	tasks, tasksKnown := v.TasksSince(p.last)
 	services, servicesKnown := v.ServicesSince(p.last)
 	// Everything is computed again if the store cannot list the changes, or a change may concern every node.
-	if !tasksKnown || !servicesKnown || v.Cluster() != p.last.Cluster() || p.affectsAllNodes(v) {
+	if !tasksKnown || !servicesKnown || v.Cluster() != p.last.Cluster() || p.affectsAllNodes(v) || sealsDiffer(p.last, v) {
 		c.markAll(p, v)
 		return c
 	}
 	c.routes = len(services) > 0
 	written, deleted := store.Diff(store.GatewayFiles.List(p.last), store.GatewayFiles.List(v), func(f *cluster.GatewayFile) string { return f.ID })
 	c.files = len(written)+len(deleted) > 0
+	gateway := v.Gateway()
+	c.seals = gateway != p.last.Gateway()
 	for _, m := range tasks {
 		c.task(m.Old)
 		c.task(m.New)
+		if t := cmp.Or(m.New, m.Old); t != nil && gateway != nil && t.ServiceID == gateway.ID {
+			c.seals = true
+		}
 	}
 	nodes, deletedNodes := store.Diff(p.last.Nodes(), v.Nodes(), func(n *cluster.Node) string { return n.ID })
 	c.hosts = len(nodes)+len(deletedNodes) > 0
+	c.seals = c.seals || c.hosts
 	for _, n := range append(nodes, deletedNodes...) {
 		c.nodes[n.ID] = true
 		for _, id := range p.networksByNode[n.ID] {
@@ -98,7 +107,7 @@ func (p *Planner) affectsAllNodes(v store.View) bool {
 // markAll marks all networks and nodes as changed: those in v, and those that only the planner still has, so that
 // their items are removed.
 func (c *changed) markAll(p *Planner, v store.View) {
-	c.hosts, c.routes, c.files = true, true, true
+	c.hosts, c.routes, c.files, c.seals = true, true, true, true
 	for _, n := range v.Networks() {
 		c.nets[n.ID] = true
 	}

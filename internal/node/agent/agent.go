@@ -67,8 +67,10 @@ type Config struct {
 	PortOwner func(port uint16) string
 	// Gateway serves the tasks of the gateway. If it is nil, they fail.
 	Gateway Gateway
-	Health  *health.Board
-	Log     *slog.Logger
+	// Sealed stores the seals across restarts. If it is nil, only the agent knows them.
+	Sealed Sealed
+	Health *health.Board
+	Log    *slog.Logger
 }
 
 // retryAfter is the delay before a retry after a temporary error.
@@ -107,6 +109,7 @@ type Agent struct {
 	services map[string]map[string]string      // the labels of each task's service, by task ID; guarded by mu
 	images   map[string]string                 // the image of each task, by task ID; guarded by mu
 	provided map[providedKey][]byte            // cached values of plugins' secrets; guarded by mu
+	seals    cluster.Seals                     // replaced, never changed; guarded by mu
 	netErr   error                             // the last error of Network.Apply; guarded by mu
 }
 
@@ -133,8 +136,12 @@ func New(cfg Config) *Agent {
 	if cfg.Describe == nil {
 		cfg.Describe = func() swarm.NodeDescription { return swarm.NodeDescription{} }
 	}
+	var seals cluster.Seals
+	if cfg.Sealed != nil {
+		seals = cfg.Sealed.Seals()
+	}
 	return &Agent{
-		cfg: cfg, log: cfg.Log,
+		cfg: cfg, log: cfg.Log, seals: seals,
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
 		connected: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
 		pullFailures: pullFailures{changed: make(chan struct{}, 1), registries: map[string]string{}},
@@ -216,6 +223,7 @@ func (a *Agent) Changed() <-chan struct{} { return a.changed }
 // apply applies an assignment. Networks come first, so that they exist when a task starts, and so that a task
 // has left the load balancers before it is stopped.
 func (a *Agent) apply(ctx context.Context, as assignment) error {
+	a.applySeals(as.complete, as.items)
 	forNetwork := a.storeItems(as)
 	a.updateRegistries()
 	err := a.cfg.Network.Apply(ctx, as.complete, forNetwork)
@@ -290,6 +298,9 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 			} else {
 				a.volumes[it.ID] = it.Volume
 			}
+			continue
+		case cluster.ItemSeal, cluster.ItemBorder: // the network reads them from Config.Sealed, but must know when
+			forNetwork = append(forNetwork, it)
 			continue
 		case cluster.ItemPeer, cluster.ItemEndpoint, cluster.ItemService, cluster.ItemHost, cluster.ItemGuarded, cluster.ItemProxied, cluster.ItemGateway:
 			// Stored below. Guarded and proxied items are services, in it.Service.
@@ -546,5 +557,7 @@ func (a *Agent) Leave(ctx context.Context) error {
 			return a.erase(id)
 		})
 	}
-	return errors.Join(g.Wait(), a.cfg.Network.LeaveSwarm(ctx), os.RemoveAll(a.cfg.RunDir))
+	err = g.Wait()
+	a.applySeals(true, nil)
+	return errors.Join(err, a.cfg.Network.LeaveSwarm(ctx), os.RemoveAll(a.cfg.RunDir))
 }

@@ -132,7 +132,7 @@ func (r *stepRun) attach(ctx context.Context, m mount.Mount, origin confine.Orig
 	if stack := r.task.ServiceLabels[cluster.LabelStack]; stack != "" {
 		labels[cluster.LabelStack] = stack
 	}
-	return r.a.cfg.LocalVolumes.Attach(ctx, replica, known, anonymous, origin.VolumeLabels("", labels))
+	return r.a.cfg.LocalVolumes.Attach(ctx, replica, known, anonymous, r.sealing().VolumeLabels(origin.VolumeLabels("", labels)))
 }
 
 // notOnDisk are the file systems of shares, of memory and of the kernel. FUSE counts as a share, as for GlusterFS and sshfs.

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -179,6 +180,9 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 	}
 	node := r.a.cfg.Describe()
 	req, err := request(r.task, img, nets, &node)
+	if err == nil {
+		err = seal(r.task, &req, nets, r.sealing())
+	}
 	if err != nil {
 		return outcome{err: err}
 	}
@@ -324,6 +328,9 @@ func (r *stepRun) start(ctx context.Context) outcome {
 	}
 	// Start only a container that has never run. If the host's shutdown came first (Halted), the task ends below.
 	if c.State == container.StateCreated && !c.Halted {
+		if err := r.checkSealed(c); err != nil {
+			return outcome{err: err}
+		}
 		if _, err := r.networks(); err != nil { // only to check that the networks are set up
 			return outcome{err: err}
 		}
@@ -449,7 +456,7 @@ func (r *stepRun) observe(st *cluster.Status, c Container) {
 }
 
 func (r *stepRun) ended(c Container) outcome {
-	cause := r.takenGatewayPort(c)
+	cause := cmp.Or(r.takenGatewayPort(c), r.outOfSealedMemory(c))
 	return outcome{status: func(st cluster.Status) cluster.Status {
 		st.ContainerID = c.ID
 		return ended(st, c, cause)

@@ -65,6 +65,9 @@ type Config struct {
 	Images   Images
 	Volumes  storage.Volumes    // if nil, containers with volumes are refused
 	Networks endpoints.Networks // if nil, there are only the networks none and host
+	// HoldSealed creates the cgroup of a sealed stack, and keeps it until release is called. If it is nil, the containers
+	// of such stacks do not start.
+	HoldSealed func(stack string) (parent string, release func(), err error)
 	// BeforeRemoval is called for a container that has ended, before its files are removed. It may be nil.
 	BeforeRemoval func(context.Context, record.Record)
 	// LogDriver and LogOpts are the defaults of containers. If empty, the driver is "json-file".

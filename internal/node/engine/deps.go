@@ -48,6 +48,7 @@ type deps struct {
 	forget        func(id string) // removes a container from the engine's index
 	find          func(ref string) (*Container, error)
 	beforeRemoval func(context.Context, record.Record) // Config.BeforeRemoval
+	holdSealed    func(string) (string, func(), error) // Config.HoldSealed
 }
 
 // errClosing is returned to clients whose command is not finished when the daemon ends.
@@ -75,6 +76,19 @@ func (d *deps) runDetached(ctx context.Context, do func(context.Context) error) 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// holdCgroupParent makes sure that the cgroup of a container's sealed stack has its limits until release is called.
+// runc would create a missing one without them.
+func (d *deps) holdCgroupParent(rec *record.Record) (release func(), err error) {
+	switch {
+	case rec.Seal == "":
+		return func() {}, nil
+	case d.holdSealed == nil:
+		return nil, errs.NotImplementedf("this engine cannot run the containers of a sealed stack")
+	}
+	_, release, err = d.holdSealed(rec.Seal)
+	return release, err
 }
 
 // erase removes all that a container has on disk, and with removeVolumes its anonymous volumes. The record goes last:

@@ -109,6 +109,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 func (e *Engine) connect() {
 	d, cfg := e.deps, e.cfg
 	e.SetRuntimes(cfg.Runtimes)
+	d.holdSealed = cfg.HoldSealed
 	d.spec = &spec.Daemon{
 		Host: *cfg.Host, Defaults: cfg.Defaults, CgroupParent: cfg.CgroupParent, Snapshotter: cfg.Layers.Snapshotter,
 		LogDriver: cfg.LogDriver, LogOpts: cfg.LogOpts, Init: e.programs.Init, Runc: e.programs.Runc,

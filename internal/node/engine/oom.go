@@ -22,7 +22,7 @@ func (e *Engine) watchMemory() {
 		}
 		for _, c := range e.all() {
 			c.Mu.Lock()
-			r, limited := c.run, c.Rec.State.Running() && c.Rec.HostConfig.Memory > 0
+			r, limited := c.run, c.Rec.State.Running() && (c.Rec.HostConfig.Memory > 0 || c.Rec.Seal != "")
 			c.Mu.Unlock()
 			if r != nil && limited {
 				r.checkOOM()

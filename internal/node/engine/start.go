@@ -97,6 +97,11 @@ func (c *Container) start(ctx context.Context) error {
 // returns both the error and the run, which has to be cleaned up once the shim answers.
 func (c *Container) launch(ctx context.Context, rec *record.Record) (r *run, err error) {
 	d := c.deps
+	release, err := d.holdCgroupParent(rec)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	rec.RunDir = d.bundles.Dir(rec.ID) // the exec root may have changed since the last run
 	c.Mu.Lock()
 	c.Rec.RunDir = rec.RunDir

@@ -37,6 +37,7 @@ type kernel struct {
 	resolver *dns.Resolver
 	files    *files
 	legacy   *legacyLinks
+	borders  *borders
 }
 
 // replace turns the sandbox of a running container into the reserved record next, or creates it for a container that
@@ -145,6 +146,8 @@ func (k *kernel) plan(s *sandbox) planned {
 // run executes one step of a plan.
 func (k *kernel) run(ctx context.Context, st step, old, next *sandbox) error {
 	switch st.action {
+	case installBorder:
+		return k.borders.install(ctx, next)
 	case closeResolver:
 		k.resolver.Close(old.ContainerID)
 	case withdrawPorts:

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/network/dns"
@@ -101,6 +102,9 @@ type Config struct {
 	// Disconnect disconnects a running container from a network, also in the engine's record. If it is nil,
 	// containers stay connected when the host leaves its swarm.
 	Disconnect func(ctx context.Context, container, network string) error
+	// Boundary returns the seal of a stack and the addresses of the nodes, or nil for what is not known. If it is nil,
+	// there are no sandboxes of sealed stacks.
+	Boundary func(stack string) (*cluster.Seal, *cluster.Border)
 	// InUse is described in overlay.Config. It may be nil.
 	InUse func(service string)
 	// Plugins are the IPAM plugins, if there are any.

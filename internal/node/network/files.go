@@ -240,6 +240,9 @@ func firstOf[T any](lists ...[]T) []T {
 // needsResolver reports whether the daemon answers DNS queries inside the sandbox: in networks with
 // names, and if the host's DNS servers listen on its loopback interface, which containers do not reach.
 func (f *files) needsResolver(s *sandbox) bool {
+	if s.Seal != "" { // it may not reach the host's DNS servers itself
+		return true
+	}
 	connected := false
 	for _, ep := range s.Endpoints {
 		switch ep.Kind {

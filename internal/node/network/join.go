@@ -95,6 +95,9 @@ func (m *Manager) Connect(ctx context.Context, containerID string, er EndpointRe
 	if old == nil {
 		return nil, errs.NotFoundf("container %s has no network namespace", containerID)
 	}
+	if old.Seal != "" {
+		return nil, errs.Deniedf("a container of the sealed stack %s cannot be connected to another network: update its service instead", old.Seal)
+	}
 	if er, err = m.networks.assign(ctx, old, er, true); err != nil { // true: only attachable swarm networks
 		return nil, err
 	}

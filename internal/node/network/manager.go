@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/node/network/border"
 	"github.com/skep-dev/skep/internal/node/network/claims"
 	"github.com/skep-dev/skep/internal/node/network/conntrack"
 	"github.com/skep-dev/skep/internal/node/network/dns"
@@ -111,6 +112,7 @@ func (m *Manager) connect() (err error) {
 	m.kernel = &kernel{store: m.store, claims: m.claims, spaces: namespace.NewPool(filepath.Join(cfg.ExecDir, "netns"), cfg.Prepared, cfg.Users),
 		links: m.links, firewall: m.firewall, overlay: m.overlay, ports: published, resolver: dns.New(names{cfg, m.store, m.overlay}, m.host, log),
 		files: &files{cfg: cfg, log: log, store: m.store}, legacy: &legacyLinks{store: m.store, firewall: m.firewall}}
+	m.kernel.borders = &borders{cfg: cfg, store: m.store, links: m.links, writing: keylock.NewMutex(), written: map[string]*border.Rules{}}
 	m.kernel.resolver.Store = cfg.ResolverSockets
 	return nil
 }
@@ -175,7 +177,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
 		m.kernel.spaces.Run, m.firewall.Run, m.overlay.Run, m.claims.Run, m.watchFirewall, m.kernel.files.followHost,
-		m.watchForwarding,
+		m.watchForwarding, m.kernel.borders.run,
 	} {
 		g.Go(func() error { return run(ctx) })
 	}

@@ -227,7 +227,9 @@ func (n names) Upstreams(container string) dns.Upstreams {
 	up := dns.Upstreams{Options: dns.ParseOptions(firstOf(s.DNSOptions, n.cfg.DNSOptions, host.Options))}
 	for _, a := range s.DNS {
 		server := dns.Upstream{Addr: a, NetNS: s.NetNS}
-		if a.IsLoopback() {
+		if a.IsLoopback() && s.Seal != "" {
+			continue
+		} else if a.IsLoopback() {
 			server.NetNS = "" // a loopback address is the host's
 		}
 		if server.NetNS != "" || !isolated {

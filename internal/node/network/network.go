@@ -42,6 +42,9 @@ type SandboxRequest struct {
 	// Guarded is set for a container without CAP_NET_ADMIN. The firewall drops packets that it sends
 	// from other addresses than its own.
 	Guarded bool
+	// Seal names the sealed stack whose rules limit what the container reaches. The container must have neither
+	// CAP_NET_ADMIN nor CAP_NET_RAW.
+	Seal string
 	// Plain is set for a container that is not a task. In networks of the swarm, its addresses are
 	// requests, and those of a task are already assigned.
 	Plain bool

@@ -25,6 +25,7 @@ type step struct {
 type action string
 
 const (
+	installBorder   action = "install border"
 	closeResolver   action = "close resolver"
 	withdrawPorts   action = "withdraw ports"
 	guardSources    action = "guard sources"
@@ -48,6 +49,7 @@ const (
 //
 // What old alone has is deleted first, then what next adds is created. Within that, the order is:
 //
+//   - The rules of a sealed stack are there before any interface.
 //   - The resolver closes first, since it waits for queries that still need the networks.
 //   - Ports are withdrawn before their endpoint is detached, and published last: no rule leads to an
 //     address that is not there.
@@ -80,6 +82,9 @@ func planSandbox(old, next planned) (stages [][]step) {
 		withdrawn, published = old.targets, next.targets
 	}
 
+	if starts && next.Seal != "" {
+		addStage(step{action: installBorder})
+	}
 	if old.Resolver && !next.Resolver {
 		addStage(step{action: closeResolver})
 	}

@@ -36,6 +36,7 @@ type sandbox struct {
 	Resolver    bool // the daemon answers DNS queries inside, at 127.0.0.11
 	Guarded     bool // see SandboxRequest
 	NoIPv6      bool
+	Seal        string `json:",omitempty"` // see SandboxRequest
 
 	// served is set if this process has the sandbox's sockets: those of its published ports and its
 	// resolver. After a restart of the daemon nothing has them until Adopt.
@@ -68,7 +69,7 @@ func newSandbox(req SandboxRequest) (*sandbox, error) {
 		return nil, errs.Invalidf("invalid container id %q", req.ContainerID)
 	}
 	return &sandbox{ContainerID: req.ContainerID, Name: req.ContainerName, Hostname: req.Hostname, Domainname: req.Domainname, Dir: req.Dir,
-		Guarded: req.Guarded, NoIPv6: req.NoIPv6, Published: req.Ports, Clients: req.Clients, Exposed: req.Exposed,
+		Guarded: req.Guarded, Seal: req.Seal, NoIPv6: req.NoIPv6, Published: req.Ports, Clients: req.Clients, Exposed: req.Exposed,
 		DNS: req.DNS, DNSSearch: req.DNSSearch, DNSOptions: req.DNSOptions, ExtraHosts: req.ExtraHosts, sysctls: req.Sysctls}, nil
 }
 

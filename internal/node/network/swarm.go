@@ -15,9 +15,12 @@ import (
 )
 
 // Apply updates the host to the swarm's networks: items of the kinds host, network, peer, endpoint
-// and service; it ignores others. If complete is set, items are all of them, otherwise those that
+// and service, and the seals in Config.Boundary. If complete is set, items are all of them, otherwise those that
 // changed. When it returns, packets take the new paths. It is idempotent.
 func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item) error {
+	if complete || slices.ContainsFunc(items, func(it cluster.Item) bool { return it.Kind == cluster.ItemSeal || it.Kind == cluster.ItemBorder }) {
+		m.kernel.borders.update(ctx)
+	}
 	if err := errors.Join(m.learnSelf(items), m.underlay.Apply(complete, items)); err != nil {
 		return err
 	}
@@ -187,6 +190,11 @@ func (m *Manager) DataPath() (portOffset uint16, esp, wireGuard []byte) {
 
 // HostSubnets returns the addresses, routes and name servers of this host; see cluster.Node.
 func (m *Manager) HostSubnets() ([]netip.Prefix, error) { return m.overlay.HostSubnets() }
+
+// PublicAddrs returns the public addresses that this host had a few seconds ago; see cluster.Node.
+func (m *Manager) PublicAddrs() []netip.Addr {
+	return cluster.PublicAddrs(m.kernel.borders.publicAddrs())
+}
 
 // EgressHook reports whether the kernel's nftables has an egress hook. Without it, published ports of
 // services need eBPF (package egress).

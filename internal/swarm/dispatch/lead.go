@@ -438,6 +438,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 	keepsFields := l.keepsFields()
 	l.reports.Put(sess.node, hello.Conditions, now)
 	subnets := l.srv.Store.View().Cluster().InPools(hello.HostSubnets)
+	public := cluster.PublicAddrs(hello.PublicAddrs)
 	if cluster.ValidPortOffset(hello.PortOffset) {
 		sess.offset.Store(uint32(hello.PortOffset))
 	}
@@ -452,7 +453,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		certChanged := keepsFields && noteCertificate(n, sess)
 		if keepsFields {
 			n.PortOffset, n.HostSubnets, n.Disk = uint16(sess.offset.Load()), subnets, fitDisk(hello.Disk)
-			n.WireGuard = validKey(hello.WireGuard)
+			n.WireGuard, n.PublicAddrs = validKey(hello.WireGuard), public
 		}
 		if !n.DataAddr.IsValid() {
 			n.DataAddr = addr
@@ -463,7 +464,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		}
 		return certChanged || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr ||
 			n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status || n.Disk != old.Disk ||
-			!bytes.Equal(n.ESP, old.ESP) || !bytes.Equal(n.WireGuard, old.WireGuard) ||
+			!bytes.Equal(n.ESP, old.ESP) || !bytes.Equal(n.WireGuard, old.WireGuard) || !slices.Equal(n.PublicAddrs, old.PublicAddrs) ||
 			!slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
 	}
 }

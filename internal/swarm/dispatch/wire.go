@@ -47,6 +47,8 @@ type Hello struct {
 	PortOffset uint16 `cbor:",omitempty"`
 	// HostSubnets is described in cluster.Node. The leader selects those in the address pools.
 	HostSubnets []netip.Prefix `cbor:",omitempty"`
+	// PublicAddrs is described in cluster.Node.
+	PublicAddrs []netip.Addr `cbor:",omitempty"`
 	// Disk is described in cluster.Node.
 	Disk cluster.DiskState `cbor:",omitempty"`
 	// Conditions is the node's health.Report.

@@ -191,6 +191,9 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 		DataAddr: st.dataAddr(), SupportedFormat: store.Format, Tunnel: tunnel}
 	h.PortOffset, h.ESP, h.WireGuard = m.cfg.DataPath()
 	h.HostSubnets, h.Conditions = m.subnets.get(m.cfg), health.Report(m.cfg.Health.List())
+	if m.cfg.PublicAddrs != nil {
+		h.PublicAddrs = m.cfg.PublicAddrs()
+	}
 	if m.cfg.Disk != nil {
 		h.Disk = m.cfg.Disk()
 	}

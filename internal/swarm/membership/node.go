@@ -57,6 +57,8 @@ type Config struct {
 	DataPath func() (portOffset uint16, esp, wireGuard []byte)
 	// HostSubnets returns the addresses and routes of this host; see cluster.Node. Optional.
 	HostSubnets func() ([]netip.Prefix, error)
+	// PublicAddrs returns the public addresses of this host without I/O; see cluster.Node. Optional.
+	PublicAddrs func() []netip.Addr
 	// Disk returns the state of this host's disk. Optional.
 	Disk func() cluster.DiskState
 	// Streams handles requests from managers, by kind ("logs"). Optional.

@@ -17,6 +17,8 @@ const (
 	Plugin        Kind = "plugin"          // a managed plugin; its state, without settings or output
 	TaskPullsFail Kind = "task-pulls-fail" // a service's id; the registry
 	TaskPaused    Kind = "task-paused"     // a service's id; the task's container
+	SealIntruder  Kind = "seal-intruder"   // a container's name; the sealed stack
+	SealLimits    Kind = "seal-limits"     // a sealed stack; the error of setting its limits
 )
 
 var hostRules = []Rule{
@@ -112,5 +114,17 @@ var hostRules = []Rule{
 		Title:  "A task of service NAME is paused",
 		Remedy: "Run 'skep unpause' with the name of the container.",
 		text:   "container %[2]s is paused, so it answers no request",
+	},
+	{
+		Kind: SealIntruder, Scope: Host, Private: true,
+		Title:  "A plain container on node NAME has the label or a volume of a sealed stack",
+		Remedy: "Remove the container on NAME with 'skep rm --force'.",
+		text:   "container %[1]s is no task, but has the label or a volume of the sealed stack %[2]s; the seal does not limit it",
+	},
+	{
+		Kind: SealLimits, Scope: Host, Private: true,
+		Title:  "Node NAME cannot set the limits of a sealed stack",
+		Remedy: "If the stack uses more memory than its seal allows, stop some of its tasks or raise the limit with 'skep stack seal --memory'.",
+		text:   "the limits of the sealed stack %[1]s cannot be set, so no task of it starts on this node: %[2]s",
 	},
 }

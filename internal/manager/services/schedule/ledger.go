@@ -367,6 +367,9 @@ func (l *ledger) need(of version, v store.View) *requirements {
 		n = needOf(spec)
 		l.needs[of] = n
 	}
+	if v.SealedStackOf(v.Service(of.service)) != nil { // a job keeps its version when its stack is sealed
+		n.reads = store.FormatSeventh
+	}
 	return n
 }
 

@@ -132,7 +132,7 @@ const (
 	platform
 	forbidden
 	older
-	olderData // for transfers and shipped files
+	olderData // for transfers, shipped files and seals
 	portTaken
 	replicas
 	volumes

@@ -1,6 +1,6 @@
 // Package cgroup reads what the kernel accounts for a container or the host, and kills the processes
-// that are left in a container's cgroups. runc creates those and sets their limits. The only cgroup
-// that this package creates is the one for background work.
+// that are left in a container's cgroups. runc creates those and sets their limits. This package
+// creates only the cgroups for background work and for sealed stacks.
 package cgroup
 
 import (
@@ -96,14 +96,19 @@ func (g Cgroup) OOMKills(killerDisabled bool) uint64 {
 	return kills
 }
 
+// tops returns the cgroup's directory in each hierarchy.
+func (g Cgroup) tops() []string {
+	if g.unified {
+		return []string{filepath.Join(g.root, g.path)}
+	}
+	tops, _ := filepath.Glob(filepath.Join(g.root, "*", g.path)) // the pattern is valid
+	return tops
+}
+
 // Dirs returns the directories of the cgroup and of all cgroups below it, children before
 // their parents.
 func (g Cgroup) Dirs() (dirs []string) {
-	tops := []string{filepath.Join(g.root, g.path)}
-	if !g.unified {
-		tops, _ = filepath.Glob(filepath.Join(g.root, "*", g.path))
-	}
-	for _, top := range tops {
+	for _, top := range g.tops() {
 		_ = filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
 			if err == nil && d.IsDir() {
 				dirs = append(dirs, path)

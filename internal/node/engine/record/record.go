@@ -40,6 +40,7 @@ type Record struct {
 	RunDir     string // its bundle, below the daemon's ExecRoot
 	EnvFile    string `json:",omitempty"` // a file of secret variables, which the record does not have
 	RemoteLog  bool   `json:",omitempty"` // its logger must not connect to the host; see confine.Origin.LimitsLog
+	Seal       string `json:",omitempty"` // the sealed stack whose cgroup and network rules it has
 	State      State
 	Restarts   int
 	Sandbox    Sandbox

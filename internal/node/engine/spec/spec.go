@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/skep-dev/skep/internal/node/engine/cgroup"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
@@ -127,6 +128,9 @@ func (d Daemon) Cgroup(rec record.Record) string {
 	if parent == "" {
 		parent = d.CgroupParent
 	}
+	if rec.Seal != "" {
+		parent = cgroup.SealedPath(d.CgroupParent, rec.Seal)
+	}
 	return path.Join("/", parent, rec.ID)
 }
 
@@ -158,13 +162,13 @@ func namespaces(hc *container.HostConfig, with Start) []specs.LinuxNamespace {
 // mounts returns the system's file systems, the three files in /etc, and the container's own mounts.
 func (d Daemon) mounts(hc *container.HostConfig, with Start, sec security) []specs.Mount {
 	access := func(rw bool) string { return map[bool]string{true: "rw", false: "ro"}[rw] }
-	sys, cgroup := access(hc.Privileged), access(hc.Privileged || sec.writableCgrps)
+	sys, cgroups := access(hc.Privileged), access(hc.Privileged || sec.writableCgrps)
 	list := []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc", Options: []string{"nosuid", "noexec", "nodev"}},
 		{Destination: "/dev", Type: "tmpfs", Source: "tmpfs", Options: []string{"nosuid", "strictatime", "mode=755", "size=65536k"}},
 		{Destination: "/dev/pts", Type: "devpts", Source: "devpts", Options: []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"}},
 		{Destination: "/sys", Type: "sysfs", Source: "sysfs", Options: []string{"nosuid", "noexec", "nodev", sys}},
-		{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: []string{cgroup, "nosuid", "noexec", "nodev"}},
+		{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: []string{cgroups, "nosuid", "noexec", "nodev"}},
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: []string{"nosuid", "noexec", "nodev"}},
 	}
 	binds := slices.Clone(with.Binds)

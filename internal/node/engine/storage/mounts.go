@@ -140,6 +140,7 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 	if len(origins) > 0 {
 		req.Labels = origins[0].VolumeLabels(m.Name, req.Labels)
 	}
+	req.Labels = origin.Sealing.VolumeLabels(req.Labels)
 	if m.Anonymous {
 		req.Labels = maps.Clone(req.Labels)
 		if req.Labels == nil {
@@ -152,6 +153,9 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 		return err
 	}
 	m.Name, m.Driver, m.Source = v.Name, v.Driver, v.Mountpoint
+	if err := origin.Sealing.CheckVolume(&v); err != nil {
+		return err
+	}
 	for _, o := range origins { // the volume is held, so it stays the one that is checked
 		if err := o.CheckVolume(&v, shared || m.Anonymous); err != nil {
 			return err
@@ -181,6 +185,9 @@ func (s *Store) keepImage(ctx context.Context, rec record.Record, m *record.Moun
 		return errs.Invalidf("mount %s: %s", m.Destination, err)
 	}
 	if err != nil {
+		return err
+	}
+	if err := origin.Sealing.CheckFiles(img.Config.Config.Labels); err != nil {
 		return err
 	}
 	for _, o := range origin.OfMount(m.Destination) {

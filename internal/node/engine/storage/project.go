@@ -152,7 +152,7 @@ func (s *Store) seed(ctx context.Context, rec record.Record, dir rootfs.Bind, re
 	if err != nil {
 		return err
 	}
-	if err := origin.CheckFiles(img.Config.Config.Labels); err != nil {
+	if err := cmp.Or(origin.Sealing.CheckFiles(img.Config.Config.Labels), origin.CheckFiles(img.Config.Config.Labels)); err != nil {
 		return err
 	}
 	if err := rootfs.MakeSubpath(s.viewPoint(), dir); err != nil {

@@ -114,6 +114,14 @@ func NotToHost() Exprs {
 	}
 }
 
+// NotFromHost matches packets from an address that the host does not have.
+func NotFromHost() Exprs {
+	return Exprs{
+		&expr.Fib{Register: 1, FlagSADDR: true, ResultADDRTYPE: true},
+		neq(binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)),
+	}
+}
+
 // Transport matches packets of a transport protocol.
 func Transport(p uint8) Exprs { return Exprs{meta(expr.MetaKeyL4PROTO), eq([]byte{p})} }
 

@@ -1,0 +1,68 @@
+package assign
+
+import (
+	"fmt"
+	"net/netip"
+	"reflect"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// allSeals is the key in Planner.nets of the items about sealed stacks. Every node gets them, if there is such a stack.
+const allSeals = "seals"
+
+// sealsDiffer reports whether a seal was added, changed or removed. Most changes of a stack's record leave it alone.
+func sealsDiffer(old, current store.View) bool {
+	written, deleted := store.Diff(store.Stacks.List(old), store.Stacks.List(current), func(s *cluster.Stack) string { return s.Name })
+	sealIn := func(v store.View, stack string) *cluster.Seal {
+		if s := store.Stacks.Get(v, stack); s != nil {
+			return s.Seal
+		}
+		return nil
+	}
+	for _, s := range append(written, deleted...) {
+		if !reflect.DeepEqual(sealIn(old, s.Name), sealIn(current, s.Name)) {
+			return true
+		}
+	}
+	return false
+}
+
+// seals computes the items about sealed stacks.
+func (w *planning) seals() {
+	all := w.v.Seals()
+	if len(all) == 0 {
+		delete(w.nets, allSeals)
+		return
+	}
+	set := w.set(w.nets, allSeals)
+	for stack, seal := range all {
+		put(set, key{cluster.ItemSeal, stack}, sealInputs{seal}, w.body(func() any { return seal }))
+	}
+	b := border(w.v)
+	put(set, key{cluster.ItemBorder, cluster.BorderID}, borderInputs(fmt.Sprint(*b)), w.body(func() any { return b }))
+	set.sweep()
+}
+
+// border returns the addresses of the nodes. On a node without the gateway, another program may have the gateway's ports.
+func border(v store.View) *cluster.Border {
+	var b cluster.Border
+	hasGateway := map[string]bool{}
+	if g := v.Gateway(); g != nil {
+		settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
+		b.GatewayPorts = settings.Ports()
+		for _, t := range v.TasksOf(g.ID) {
+			hasGateway[t.NodeID] = hasGateway[t.NodeID] || t.MayBeAlive() && t.Status.State >= cluster.StateRunning
+		}
+	}
+	var nodes, gateways []netip.Addr
+	for _, n := range v.Nodes() {
+		nodes = append(nodes, n.KnownAddrs()...)
+		if hasGateway[n.ID] {
+			gateways = append(gateways, n.KnownAddrs()...)
+		}
+	}
+	b.Nodes, b.Gateways = cluster.SortedAddrs(nodes), cluster.SortedAddrs(gateways)
+	return &b
+}
