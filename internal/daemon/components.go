@@ -171,6 +171,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		CgroupParent: cmp.Or(c.CgroupParent, "/skep"), Runc: r.engine.Programs().Runc, AppArmor: spec.Daemon{Host: *host}.DefaultAppArmor,
 		Images: r.images, Networks: r.networks, Network: cmp.Or(conf.Defaults.Network, "bridge"), Keep: r.keepStep, Log: log.With("component", "build"),
 		PrivateCgroups: conf.Defaults.Cgroupns.IsPrivate(),
+		SealedCgroup:   r.sealed.Hold,
 		SealedBase: func(rights cluster.ImageRights) build.BaseImages {
 			return image.Sealed{Store: r.images, Rights: rights}
 		},

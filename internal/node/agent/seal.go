@@ -15,6 +15,7 @@ import (
 type Sealed interface {
 	Apply(complete bool, items []cluster.Item)
 	Seals() cluster.Seals
+	Boundary(stack string) (*cluster.Seal, *cluster.Border)
 }
 
 // applySeals stores the seals among items.
@@ -35,6 +36,18 @@ func (r *stepRun) sealing() confine.Sealing {
 	r.a.mu.Lock()
 	defer r.a.mu.Unlock()
 	return confine.Sealing{Stack: r.task.Seal, Seals: r.a.seals}
+}
+
+// imageRights returns where the node may connect to pull the image of a sealed task.
+func (r *stepRun) imageRights() cluster.ImageRights {
+	rights := cluster.ImageRights{Stack: r.task.Seal}
+	if r.a.cfg.Sealed == nil {
+		return rights
+	}
+	if s, border := r.a.cfg.Sealed.Boundary(r.task.Seal); s != nil && border != nil {
+		rights.Registries, rights.Nodes = s.Registries, border.Nodes
+	}
+	return rights
 }
 
 // seal checks the request for a task's container against the seals, and puts the container of a sealed task into its stack.

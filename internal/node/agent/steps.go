@@ -299,6 +299,9 @@ func (r *stepRun) pull(ctx context.Context, ref string) error {
 	if r.task.Author.Limited() {
 		ctx = image.KeepLocal(ctx) // a limited client's pull must not replace a tag that was made on this host
 	}
+	if r.task.Seal != "" {
+		ctx = image.ForSealedTask(ctx, r.imageRights())
+	}
 	pullCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stallTimer := time.AfterFunc(pullStallTimeout, func() {

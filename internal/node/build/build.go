@@ -67,6 +67,8 @@ type Config struct {
 	Networks Networks
 	// SealedBase returns the images that a sealed stack may build on.
 	SealedBase func(cluster.ImageRights) BaseImages
+	// SealedCgroup returns the cgroup of a sealed stack. The error is errdefs.ErrConflict if the node lacks the seal.
+	SealedCgroup func(stack string) (parent string, release func(), err error)
 	// Keep creates the container that a classic build leaves behind for a RUN instruction. If it
 	// is nil, builds leave none.
 	Keep func(context.Context, StepContainer) error

@@ -519,7 +519,7 @@ func TestCompressedContexts(t *testing.T) {
 			t.Fatal(err)
 		}
 		dir := t.TempDir()
-		if err := unpack(t.Context(), dir, bytes.NewReader(packed)); err != nil {
+		if err := unpack(t.Context(), dir, bytes.NewReader(packed), nil); err != nil {
 			t.Errorf("%s: %v", name, err)
 		} else if data, err := os.ReadFile(filepath.Join(dir, "manifest.json")); !bytes.Contains(data, []byte("packed:1")) {
 			t.Errorf("%s: manifest.json is %q, %v", name, data, err)

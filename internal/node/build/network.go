@@ -69,11 +69,12 @@ func (o networkProvider) New(ctx context.Context, hostname string, opts bknet.Na
 	}
 	id := ident.New()
 	p := &netNamespace{id: id, dir: filepath.Join(o.cfg.Root, networksDir, id), networks: o.cfg.Networks}
+	p.seal, _ = ctx.Value(sealKey{}).(string)
 	if err := os.MkdirAll(p.dir, 0o711); err != nil {
 		return nil, err
 	}
 	box, err := o.cfg.Networks.Join(ctx, network.SandboxRequest{
-		ContainerID: id, ContainerName: "build-" + id[:12], Hostname: hostname, Dir: p.dir, Plain: true, Guarded: true,
+		ContainerID: id, ContainerName: "build-" + id[:12], Hostname: hostname, Dir: p.dir, Plain: true, Guarded: true, Seal: p.seal,
 		Endpoints: []network.EndpointRequest{{Network: name}},
 	})
 	if err != nil {
@@ -86,11 +87,15 @@ func (o networkProvider) New(ctx context.Context, hostname string, opts bknet.Na
 // netNamespace is one container's network namespace.
 type netNamespace struct {
 	id, dir, path string
+	seal          string // the step's sealed stack, or ""
 	networks      Networks
 }
 
 // Set puts the namespace and its network's resolv.conf into a container's spec.
 func (p *netNamespace) Set(s *specs.Spec) error {
+	if p.seal != "" {
+		dropNetRaw(s.Process.Capabilities)
+	}
 	for i := range s.Linux.Namespaces {
 		if s.Linux.Namespaces[i].Type == specs.NetworkNamespace {
 			s.Linux.Namespaces[i].Path = p.path

@@ -38,6 +38,7 @@ type sealedBuild struct {
 	cluster.BuildRequest
 	rights cluster.ImageRights
 	images BaseImages
+	cgroup string // the parent of its steps
 	// steps limits the RUN instructions that run at once. With the worker's own limit, they could block all other builds.
 	steps *semaphore.Weighted
 }
@@ -79,6 +80,11 @@ func (b *Builder) Sealed(ctx context.Context, rights cluster.ImageRights, body i
 	if s.BuildRequest, err = readSealedRequest(in); err != nil {
 		return "", err
 	}
+	var release func()
+	if s.cgroup, release, err = b.holdCgroup(ctx, rights.Stack); err != nil {
+		return "", err
+	}
+	defer release()
 	dir, err := b.tempDir()
 	if err != nil {
 		return "", err

@@ -124,7 +124,7 @@ func (w *builtWorker) recordedExec(v solver.Vertex, exec *pb.Op_Exec, platform *
 		if err != nil {
 			return nil, err
 		}
-		return ops.NewExecOp(v, exec, platform, w.CacheMgr, b.steps, sm, sealedExecutor{w.WorkerOpt.Executor, stack}, w.Worker, nil, false)
+		return ops.NewExecOp(v, exec, platform, w.CacheMgr, b.steps, sm, sealedExecutor{w.WorkerOpt.Executor, b}, w.Worker, nil, false)
 	}
 	return ops.NewExecOp(v, exec, platform, recordingCache{w.CacheMgr, r}, w.ParallelismSem, sm, recordingExecutor{w.WorkerOpt.Executor, r}, w.Worker, limits, false)
 }

@@ -46,23 +46,9 @@ func borderOf(ctx context.Context) *border {
 	return b
 }
 
-// nonPublic are the networks outside of the internet that package netip has no method for.
-var nonPublic = []netip.Prefix{
-	netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("100.64.0.0/10"), netip.MustParsePrefix("192.0.0.0/24"),
-	netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("240.0.0.0/4"),
-	netip.MustParsePrefix("168.63.129.16/32"), // Azure's service for its hosts
-	netip.MustParsePrefix("::/96"), netip.MustParsePrefix("64:ff9b:1::/48"), netip.MustParsePrefix("2002::/16"), netip.MustParsePrefix("fec0::/10"),
-}
-
-var nat64 = netip.MustParsePrefix("64:ff9b::/96")
-
 // public reports whether an address is in the internet, and is not a node's.
 func (b *border) public(addr netip.Addr) bool {
-	if addr = addr.Unmap().WithZone(""); nat64.Contains(addr) {
-		addr = netip.AddrFrom4([4]byte(addr.AsSlice()[12:]))
-	}
-	if !addr.IsGlobalUnicast() || addr.IsPrivate() || slices.Contains(b.Nodes, addr) ||
-		slices.ContainsFunc(nonPublic, func(p netip.Prefix) bool { return p.Contains(addr) }) {
+	if addr = addr.Unmap().WithZone(""); !cluster.IsPublicAddr(addr) || slices.Contains(b.Nodes, addr) {
 		return false
 	}
 	own, err := net.InterfaceAddrs()

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
@@ -92,6 +93,11 @@ func (r *Registries) hosts(ctx context.Context, host string, auth *registry.Auth
 	if trust != nil {
 		configured.DefaultTLS, configured.DefaultScheme = trust, "https"
 	}
+	inner := map[*http.Client]*http.Transport{} // before containerd adds its fallback to HTTP
+	configured.UpdateClient = func(c *http.Client) error {
+		inner[c], _ = c.Transport.(*http.Transport)
+		return nil
+	}
 	hosts, err := hostconfig.ConfigureHosts(context.Background(), configured)(host)
 	if err != nil {
 		return nil, errs.Invalidf("%s: %v", filepath.Join(r.certs, host), err)
@@ -109,11 +115,13 @@ func (r *Registries) hosts(ctx context.Context, host string, auth *registry.Auth
 		if i == len(hosts)-1 && auth != nil {
 			user, _, _ = credentials(auth) // an error is reported when they are used
 		}
-		b := borderOf(ctx)
-		open := b != nil && (i < len(hosts)-1 || b.lists(host)) // an admin has chosen the mirrors
-		if err := r.configureClient(&hosts[i], trust != nil, caller(hosts[i].Host, user), b, open); err != nil {
-			return nil, err
+		var guard func(*http.Transport) http.RoundTripper
+		if b, h := borderOf(ctx), &hosts[i]; b != nil {
+			guard = func(t *http.Transport) http.RoundTripper {
+				return b.guard(h, cmp.Or(t, inner[h.Client]), i < len(hosts)-1 || b.lists(host)) // an admin has chosen the mirrors
+			}
 		}
+		r.configureClient(&hosts[i], trust != nil, caller(hosts[i].Host, user), guard)
 		client := docker.WithAuthClient(hosts[i].Client)
 		switch {
 		case i < len(hosts)-1 || auth == nil:
@@ -164,8 +172,8 @@ func parseMirror(mirror string) (*url.URL, error) {
 
 // configureClient limits the size of a host's responses and the rate of requests. If the registry is insecure
 // and the swarm has no certificates for it (hasCerts), its certificate is not verified, and plain HTTP is the fallback.
-// b is nil unless the requests are for a sealed stack; see border.guard.
-func (r *Registries) configureClient(h *docker.RegistryHost, hasCerts bool, caller string, b *border, open bool) error {
+// guard is nil unless the requests are for a sealed stack. It gets nil for a transport with containerd's own fallback.
+func (r *Registries) configureClient(h *docker.RegistryHost, hasCerts bool, caller string, guard func(*http.Transport) http.RoundTripper) {
 	transport := h.Client.Transport
 	t, plain := transport.(*http.Transport)
 	fallback := plain && !hasCerts && r.isInsecure(h.Host)
@@ -177,16 +185,13 @@ func (r *Registries) configureClient(h *docker.RegistryHost, hasCerts bool, call
 		t.TLSClientConfig.InsecureSkipVerify = true
 		transport = t
 	}
-	if b != nil && !plain {
-		return errs.Deniedf("the settings of %s in certs.d cannot be used for a sealed stack", h.Host)
-	} else if b != nil {
-		transport = b.guard(h, t, open)
+	if guard != nil {
+		transport, fallback = guard(t), fallback || !plain
 	}
 	if fallback {
 		transport = docker.NewHTTPFallback(transport)
 	}
 	h.Client = &http.Client{Transport: limitedTransport{stallTransport{transport, r.stallTime}, &r.limits, caller}}
-	return nil
 }
 
 // credentials returns the user and the secret in auth. An identity token is a secret without a user.

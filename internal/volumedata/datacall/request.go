@@ -74,6 +74,8 @@ type Request struct {
 
 	Image string `json:",omitempty"`
 	Auth  string `json:",omitempty"` // in the format of the API's header
+	// Sealed limits the pull for a sealed stack. It is nil for other services.
+	Sealed *cluster.ImageRights `json:",omitempty"`
 }
 
 // Reply is the end of a call.

@@ -213,3 +213,19 @@ func TestADrillFollowsNoImage(t *testing.T) {
 	w.run(3 * time.Hour)
 	w.has("web", "nginx:1@"+second)
 }
+
+func TestASealedStackGetsTheDigestThatItFollows(t *testing.T) {
+	w := newWorld(t)
+	w.write(store.Stacks.Create(&cluster.Stack{Name: "shop", Seal: &cluster.Seal{}, Images: []string{first}}))
+	w.create("shop_web", "nginx:1@"+first, cluster.LabelStack, "shop")
+	w.create("other", "nginx:1@"+first)
+	if n := w.run(time.Minute); n != 2 {
+		t.Errorf("the registry got %d requests, want one with the rights of the stack and one without", n)
+	}
+	w.digest = second
+	w.run(2 * time.Hour)
+	w.has("shop_web", "nginx:1@"+second)
+	if got := store.Stacks.Get(w.st.View(), "shop").Images; len(got) != 2 || got[1] != second {
+		t.Errorf("the stack has the images %v", got)
+	}
+}

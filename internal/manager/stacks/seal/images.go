@@ -2,7 +2,6 @@ package seal
 
 import (
 	"context"
-	"net/netip"
 	"regexp"
 	"slices"
 
@@ -22,9 +21,7 @@ func ImageRights(v store.View, s *cluster.Stack) cluster.ImageRights {
 		r.Listed = append(r.Listed, imageref.Key(ref))
 	}
 	for _, n := range v.Nodes() {
-		if addr, err := netip.ParseAddr(n.Status.Addr); err == nil {
-			r.Nodes = append(r.Nodes, addr)
-		}
+		r.Nodes = append(r.Nodes, cluster.SortedAddrs(n.KnownAddrs())...)
 		if d := n.Description; d != nil && !slices.Contains(r.Architectures, d.Platform.Architecture) {
 			r.Architectures = append(r.Architectures, d.Platform.Architecture)
 		}

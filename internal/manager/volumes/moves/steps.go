@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
@@ -158,6 +159,10 @@ func (r *run) check(ctx context.Context) error {
 	for _, id := range r.t.Services {
 		if s := v.Service(id); s != nil && s.Spec.TaskTemplate.ContainerSpec != nil {
 			req := datacall.Request{Op: datacall.Pull, Image: s.Spec.TaskTemplate.ContainerSpec.Image, Auth: s.RegistryAuth}
+			if stack := v.SealedStackOf(s); stack != nil {
+				req.Sealed = new(seal.ImageRights(v, stack))
+				req.Sealed.Admitted = nil // the node does not need them
+			}
 			if _, err := r.Nodes.Call(ctx, v.Node(r.t.To), req, nil, nil); err != nil {
 				return err
 			}

@@ -22,6 +22,9 @@ func noProgress(jsonstream.Message) {}
 func (s *Server) imageStep(ctx context.Context, req datacall.Request, in io.Reader, out io.Writer) (reply datacall.Reply, err error) {
 	switch req.Op {
 	case datacall.Pull:
+		if req.Sealed != nil {
+			ctx = image.ForSealedTask(ctx, *req.Sealed)
+		}
 		err = s.pull(ctx, req.Image, req.Auth)
 	case datacall.Identify:
 		reply.ImageID, err = image.LocalID(ctx, s.Images, req.Image)
