@@ -38,6 +38,7 @@ type sealedBuild struct {
 	cluster.BuildRequest
 	rights cluster.ImageRights
 	images BaseImages
+	report *statusReport
 	cgroup string // the parent of its steps
 	// steps limits the RUN instructions that run at once. With the worker's own limit, they could block all other builds.
 	steps *semaphore.Weighted
@@ -76,6 +77,8 @@ func (b *Builder) Sealed(ctx context.Context, rights cluster.ImageRights, body i
 	defer cancel()
 
 	s := &sealedBuild{rights: rights, images: b.cfg.SealedBase(rights), steps: semaphore.NewWeighted(int64(runtime.NumCPU()))}
+	s.report = &statusReport{progress: progress}
+	defer s.report.close()
 	in := bufio.NewReader(body)
 	if s.BuildRequest, err = readSealedRequest(in); err != nil {
 		return "", err
@@ -97,7 +100,7 @@ func (b *Builder) Sealed(ctx context.Context, rights cluster.ImageRights, body i
 	opt.OCIStores = map[string]content.Store{baseStore: k.worker.ContentStore()}
 	k.worker.sealed.running.Store(rights.Stack, s)
 	defer k.worker.sealed.running.Delete(rights.Stack)
-	res, err := k.solve(ctx, opt, showJSON(progress))
+	res, err := k.solve(ctx, opt, s.report.show)
 	switch {
 	case err == nil:
 		return builtImageID(res.ExporterResponse), nil
@@ -206,22 +209,4 @@ func (c *sealedContext) admit(h *tar.Header) error {
 			units.BytesSize(cluster.MaxContextSize), cluster.MaxContextFiles)
 	}
 	return nil
-}
-
-// showJSON reports a build as BuildKit's statuses, each with a bounded part of the logs.
-func showJSON(progress func(json.RawMessage) error) func(context.Context, chan *client.SolveStatus) error {
-	return func(_ context.Context, statuses chan *client.SolveStatus) error {
-		for status := range statuses {
-			for _, part := range status.Marshal() {
-				raw, err := json.Marshal(client.NewSolveStatus(part))
-				if err == nil && len(raw) < cluster.MaxBuildRequest-64 {
-					err = progress(raw)
-				}
-				if err != nil {
-					return err
-				}
-			}
-		}
-		return nil
-	}
 }

@@ -65,8 +65,9 @@ func (g *sealedGateway) ResolveImageConfig(ctx context.Context, ref string, opt 
 		platform = *opt.ImageOpt.Platform
 	}
 	auth := (&Request{Auth: g.build.Auth}).credentials(reference.Domain(named))
+	end := g.build.report.step("[internal] load the image " + ref)
 	id, config, err := g.build.images.Base(ctx, ref, platform, &auth, g.build.Pull)
-	if err != nil {
+	if end(err); err != nil {
 		return "", "", nil, err
 	}
 	g.mu.Lock()

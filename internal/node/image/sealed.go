@@ -101,7 +101,11 @@ func fetchDocuments(ctx context.Context, f remotes.Fetcher, root ocispec.Descrip
 // counts only if the stack may run it. pull prefers the registry even then.
 func (x Sealed) Base(ctx context.Context, ref string, platform ocispec.Platform, auth *registry.AuthConfig, pull bool) (digest.Digest, []byte, error) {
 	ctx = x.Store.withNamespace(ctx)
-	name, id, pinned := strings.Cut(ref, "@")
+	named, err := reference.ParseNormalizedNamed(ref)
+	if err != nil {
+		return "", nil, errs.Invalidf("%v", err)
+	}
+	_, id, pinned := strings.Cut(ref, "@")
 	if imageref.Allowed(x.Rights, ref) && (!pull || pinned || imageref.IsShipped(ref)) {
 		if !pinned {
 			id = ref
@@ -114,7 +118,7 @@ func (x Sealed) Base(ctx context.Context, ref string, platform ocispec.Platform,
 	if err != nil {
 		return "", nil, err
 	}
-	if err := x.Store.Pull(ForSealed(ForSwarm(KeepLocal(ctx)), x.Rights), name+"@"+d.String(), &platform, auth, nil); err != nil {
+	if err := x.Store.Pull(ForSealed(ForSwarm(KeepLocal(ctx)), x.Rights), named.Name()+"@"+d.String(), &platform, auth, nil); err != nil {
 		return "", nil, err
 	}
 	return x.local(ctx, d.String(), platform)

@@ -71,6 +71,9 @@ func (s buildsSwarm) ci(exit int, words, line string) string {
 	if s.LogCommand("ci $ "+line, r); r.Exit != exit || !strings.Contains(r.Out+r.Err, words) {
 		s.T.Errorf("ci $ %s: exit %d, want %d and %q in:\n%s%s", line, r.Exit, exit, words, r.Out, r.Err)
 	}
+	if exit == 0 && r.Exit != 0 {
+		s.T.FailNow()
+	}
 	return r.Out + r.Err
 }
 

@@ -183,21 +183,21 @@ var errNotAdmin = errors.New("building needs the role admin, except in a sealed 
 // dialKit connects to BuildKit through the daemon. If node is not empty, it is the BuildKit of that node.
 func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Client, error) {
 	api := docker.Client()
-	onNode := func(meta map[string][]string) map[string][]string {
+	dial := func(ctx context.Context, path, proto string, meta map[string][]string) (net.Conn, error) {
 		all := map[string][]string{}
 		if maps.Copy(all, meta); node != "" {
 			all[cluster.BuildNodeHeader] = []string{node}
 		}
-		return all
-	}
-	return client.New(ctx, "", client.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-		conn, err := api.DialHijack(ctx, "/grpc", "h2c", onNode(nil))
+		conn, err := api.DialHijack(ctx, path, proto, all)
 		if err != nil && strings.HasSuffix(err.Error(), "received 403") { // docker's client drops the daemon's reason
 			err = errNotAdmin
 		}
 		return conn, err
+	}
+	return client.New(ctx, "", client.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		return dial(ctx, "/grpc", "h2c", nil)
 	}), client.WithSessionDialer(func(ctx context.Context, proto string, meta map[string][]string) (net.Conn, error) {
-		return api.DialHijack(ctx, "/session", proto, onNode(meta))
+		return dial(ctx, "/session", proto, meta)
 	}))
 }
 
