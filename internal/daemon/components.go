@@ -138,22 +138,10 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	if err := r.openPlugins(ctx, c, conf, log.With("component", "plugin")); err != nil {
 		return r, err
 	}
-	r.sealed = sealed.Open(sealed.Config{
-		File: filepath.Join(c.DataRoot, "seals.json"), Host: host, CgroupParent: cmp.Or(c.CgroupParent, "/skep"), Containers: conf.Records.All,
-		Health: r.health, Log: log.With("component", "sealed"),
-	})
-	nets := c.networks()
-	nets.Boundary, conf.HoldSealed = r.sealed.Boundary, r.sealed.Hold
-	nets.HostID, nets.Users, nets.DataAddr, nets.NodeID, nets.Swarm = id, host.Users, r.link.DataAddr, r.link.NodeID, r.link
-	nets.Plugins, nets.Publish, nets.Health, nets.Measured, nets.Log = host.Plugins, r.events.Publish, r.health, r.measured, log.With("component", "network")
-	nets.ResolverSockets = r.resolverSockets(c)
-	nets.InUse = func(service string) { r.traffic.Add(traffic.Load{Service: service}) }
-	nets.Disconnect = func(ctx context.Context, container, network string) error {
-		return r.engine.DisconnectNetwork(ctx, container, network, true) // force
-	}
-	if r.networks, err = network.New(nets); err != nil {
+	if err := r.openNetworks(c, id, conf.Records, log); err != nil {
 		return r, err
 	}
+	conf.HoldSealed = r.sealed.Hold
 	conf.Events, conf.Images, conf.Volumes, conf.Networks = r.events, r.images, r.volumes, r.networks
 	if r.engine, err = engine.New(ctx, conf); err != nil {
 		return r, err
@@ -174,6 +162,24 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	r.closers = append(r.closers, r.builds.Close)
 	r.stores.Engine, r.stores.Volumes, r.stores.Builds = r.engine, r.volumes, r.builds
 	return r, nil
+}
+
+// openNetworks reads the seals, and creates the network manager, which needs them for running containers.
+func (r *components) openNetworks(c *Config, id string, records *record.Store, log *slog.Logger) (err error) {
+	r.sealed = sealed.Open(sealed.Config{
+		File: filepath.Join(c.DataRoot, "seals.json"), Host: r.host, CgroupParent: cmp.Or(c.CgroupParent, "/skep"), Containers: records.All,
+		Health: r.health, Log: log.With("component", "sealed"),
+	})
+	nets := c.networks()
+	nets.HostID, nets.Users, nets.DataAddr, nets.NodeID, nets.Swarm = id, r.host.Users, r.link.DataAddr, r.link.NodeID, r.link
+	nets.Plugins, nets.Publish, nets.Health, nets.Measured, nets.Log = r.host.Plugins, r.events.Publish, r.health, r.measured, log.With("component", "network")
+	nets.ResolverSockets, nets.Boundary = r.resolverSockets(c), r.sealed.Boundary
+	nets.InUse = func(service string) { r.traffic.Add(traffic.Load{Service: service}) }
+	nets.Disconnect = func(ctx context.Context, container, network string) error {
+		return r.engine.DisconnectNetwork(ctx, container, network, true) // force
+	}
+	r.networks, err = network.New(nets)
+	return err
 }
 
 // openImages creates the image store, and the service that shares its images with other nodes.

@@ -478,7 +478,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 		in.cluster = c.Version
 	}
 	if w.nets[allSeals] != nil {
-		in.seal = w.v.SealedStackOfTasks(spec)
+		in.seal = sealedStackOf(w.v, spec)
 	}
 	put(set, key{cluster.ItemTask, t.ID}, in, w.body(func() any {
 		wt := wantedTask(t, spec, svc, c)

@@ -29,6 +29,19 @@ func sealsDiffer(old, current store.View) bool {
 	return false
 }
 
+// sealedStackOf returns the name of the sealed stack of the tasks with a spec, or "". If their service or that of their
+// hook was removed, the name in the spec decides.
+func sealedStackOf(v store.View, spec *cluster.ServiceSpecVersion) string {
+	s := v.Service(spec.ServiceID)
+	if record := v.SealedStackOf(s); record != nil {
+		return record.Name
+	}
+	if s == nil || s.HookOf != nil && v.Service(s.HookOf.Service) == nil {
+		return v.Seals().OwnerOf(spec.Spec.Name)
+	}
+	return ""
+}
+
 // seals computes the items about sealed stacks.
 func (w *planning) seals() {
 	all := w.v.Seals()

@@ -63,6 +63,9 @@ func (e *Engine) ExecCreate(ctx context.Context, ref string, req container.ExecC
 	if len(req.Cmd) == 0 {
 		return "", errs.Invalidf("No exec command specified")
 	}
+	if req.Privileged && rec.Seal != "" { // it could remove the rules in the container's network namespace
+		return "", errs.Deniedf("a process in the sealed stack %s cannot be privileged", rec.Seal)
+	}
 	if _, err := streams.DetachKeys(req.DetachKeys); err != nil {
 		return "", err
 	}

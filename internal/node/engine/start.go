@@ -68,7 +68,12 @@ func (c *Container) start(ctx context.Context) error {
 	if err := c.copies.awaitWriters(ctx, copyStall); err != nil {
 		return err
 	}
-	r, err := c.launch(ctx, &rec)
+	var r *run
+	release, err := d.holdCgroupParent(&rec)
+	if err == nil {
+		r, err = c.launch(ctx, &rec)
+		release()
+	}
 	if err != nil {
 		c.startFailed(rec, err)
 		if r != nil {
@@ -97,11 +102,6 @@ func (c *Container) start(ctx context.Context) error {
 // returns both the error and the run, which has to be cleaned up once the shim answers.
 func (c *Container) launch(ctx context.Context, rec *record.Record) (r *run, err error) {
 	d := c.deps
-	release, err := d.holdCgroupParent(rec)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
 	rec.RunDir = d.bundles.Dir(rec.ID) // the exec root may have changed since the last run
 	c.Mu.Lock()
 	c.Rec.RunDir = rec.RunDir

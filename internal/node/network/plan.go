@@ -88,17 +88,7 @@ func planSandbox(old, next planned) (stages [][]step) {
 	if old.Resolver && !next.Resolver {
 		addStage(step{action: closeResolver})
 	}
-	var steps []step
-	if len(withdrawn) > 0 || !starts && len(gone)+len(added) > 0 {
-		steps = append(steps, step{action: withdrawPorts, ports: withdrawn})
-	}
-	if !maps.EqualFunc(old.sources(), next.sources(), slices.Equal) {
-		steps = append(steps, step{action: guardSources})
-	}
-	for _, ep := range gone {
-		steps = append(steps, step{action: detach, endpoint: ep})
-	}
-	created := attachments(added)
+	steps, created := removals(old.sandbox, next.sandbox, withdrawn), attachments(added)
 	switch {
 	case ends:
 		addStage(steps...)
@@ -147,6 +137,21 @@ func planSandbox(old, next planned) (stages [][]step) {
 		addStage(step{action: releasePorts})
 	}
 	return stages
+}
+
+// removals returns the steps that come before new endpoints are attached.
+func removals(old, next *sandbox, withdrawn firewall.Ports) (steps []step) {
+	gone := old.without(next)
+	if len(withdrawn) > 0 || old.exists() && len(gone)+len(next.without(old)) > 0 {
+		steps = append(steps, step{action: withdrawPorts, ports: withdrawn})
+	}
+	if !maps.EqualFunc(old.sources(), next.sources(), slices.Equal) {
+		steps = append(steps, step{action: guardSources})
+	}
+	for _, ep := range gone {
+		steps = append(steps, step{action: detach, endpoint: ep})
+	}
+	return steps
 }
 
 // attachments returns the steps that attach endpoints, those in overlay networks last.

@@ -117,7 +117,7 @@ func (l *lead) run(ctx context.Context, g *errgroup.Group) error {
 	// Configs are not watched: they exist before tasks refer to them, and their content never
 	// changes.
 	changed, stop := l.srv.Store.Watch(store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindNetwork, store.KindSecret,
-		store.KindVolume, store.KindLocalVolume, store.KindGatewayFile, store.KindPlugin)
+		store.KindVolume, store.KindLocalVolume, store.KindGatewayFile, store.KindPlugin, store.KindStack)
 	defer stop()
 	for l.srv.Store.View().Cluster() == nil { // until a new swarm is in the log, it would refuse its first node
 		select {

@@ -21,3 +21,14 @@ func TestShippedFilesAvoidOlderNodes(t *testing.T) {
 	g.schedule()
 	g.want("web", map[string]int{"b": 2})
 }
+
+func TestSealedTasksAvoidOlderNodes(t *testing.T) {
+	g := newStage(t)
+	g.node("a", func(n *cluster.Node) { n.SupportedFormat = store.FormatSixth })
+	g.node("b", func(n *cluster.Node) { n.SupportedFormat = store.FormatSeventh })
+	g.apply(store.Stacks.Create(&cluster.Stack{Name: "shop", Seal: &cluster.Seal{}}))
+	g.service("web", func(s *swarm.ServiceSpec) { s.Labels = map[string]string{cluster.LabelStack: "shop"} })
+	g.pending("web", 2)
+	g.schedule()
+	g.want("web", map[string]int{"b": 2})
+}

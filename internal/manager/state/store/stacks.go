@@ -42,19 +42,6 @@ func (v View) SealedStackOf(s *cluster.Service) *cluster.Stack {
 	return nil
 }
 
-// SealedStackOfTasks returns the name of the sealed stack of the tasks with a spec, or "". If their service or that of
-// their hook was removed, the name in the spec decides.
-func (v View) SealedStackOfTasks(spec *cluster.ServiceSpecVersion) string {
-	s := v.Service(spec.ServiceID)
-	if record := v.SealedStackOf(s); record != nil {
-		return record.Name
-	}
-	if s == nil || s.HookOf != nil && v.Service(s.HookOf.Service) == nil {
-		return v.Seals().OwnerOf(spec.Spec.Name)
-	}
-	return ""
-}
-
 // Stacks returns the stacks that may own a volume by its name: those with a seal, a grant, an object, a volume or a backup.
 // Volumes outlive their stack, so it includes each stack that the name of a volume's removed service could belong to.
 func (v View) Stacks() []string {
