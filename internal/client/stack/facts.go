@@ -56,6 +56,7 @@ func readFacts(ctx context.Context, docker command.Cli, call Call, want *compose
 		return nil, err
 	}
 	f.Services, f.Nodes, f.Limited = f.state.Services, nodes.Items, inspected.Swarm.JoinTokens.Worker == "" // only admins see tokens
+	f.Limited = f.Limited || f.Seal != nil
 	f.KeepData = labels.Parse(inspected.Swarm.Spec.Labels).KeepData
 	for _, r := range f.state.Revisions {
 		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.mark() == labels.OutcomeFailed

@@ -28,7 +28,7 @@ type Facts struct {
 	Nodes    []swarm.Node
 	Volumes  []cluster.NodeVolume
 	Seal     *cluster.Seal // nil unless the stack is sealed
-	// Limited means that the client is no admin, so that it does not learn which paths the nodes have.
+	// Limited means that the client is no admin or that the stack is sealed, so that the nodes' paths are not asked for.
 	Limited bool
 	// Legacy means that the manager runs Docker or skep 1.1. Mounts and placement then stay as the files have them.
 	Legacy bool
