@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -337,6 +338,32 @@ func TestLoopsDoNotMakeUsersStale(t *testing.T) {
 	}
 	if _, err := a.Services.Update(t.Context(), "web", 1<<40, webSpec("web"), ServiceOptions{}); err == nil {
 		t.Error("an update with a future version was accepted")
+	}
+}
+
+func TestAPortIsFreeOnceItsServiceHasGivenItUp(t *testing.T) {
+	s := newSwarm(t)
+	services := s.apis["m1"].Services
+	fixed, dynamic := swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}, swarm.PortConfig{TargetPort: 81}
+	created, err := services.Create(t.Context(), published(webSpec("old"), fixed, dynamic), ServiceOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	allocated := *s.store.View().Service(created.ID)
+	allocated.Ports, allocated.Allocated = slices.Clone(allocated.Spec.EndpointSpec.Ports), allocated.SpecVersion
+	allocated.Ports[1].PublishedPort = 30000
+	s.propose(t, store.Services.Update(&allocated))
+	version := s.store.View().Service(created.ID).Version
+	if _, err := services.Update(t.Context(), "old", version, published(webSpec("old"), dynamic), ServiceOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	// The allocator has not run since.
+	if _, err := services.Create(t.Context(), published(webSpec("new"), fixed), ServiceOptions{}); err != nil {
+		t.Errorf("the port that was given up: %v", err)
+	}
+	kept := swarm.PortConfig{TargetPort: 80, PublishedPort: 30000}
+	if _, err := services.Create(t.Context(), published(webSpec("other"), kept), ServiceOptions{}); err == nil {
+		t.Error("the port that the service keeps was accepted")
 	}
 }
 

@@ -183,11 +183,22 @@ func (d *draft) checkPortConflicts() {
 		if d.self != nil && s.ID == d.self.ID {
 			continue
 		}
-		d.checkPortsOf(publishing, s, s.Spec, s.Ports)
+		d.checkPortsOf(publishing, s, s.Spec, keptPorts(s))
 		if s.Hook.Before() {
 			d.checkPortsOf(publishing, s, s.Hook.Next, nil)
 		}
 	}
+}
+
+// keptPorts returns the ports that a service was given, without those that the allocator is about to take back because its
+// new spec does not have them.
+func keptPorts(s *cluster.Service) []swarm.PortConfig {
+	if s.Allocated == s.SpecVersion || s.AllocErr != "" {
+		return s.Ports
+	}
+	return slices.DeleteFunc(slices.Clone(s.Ports), func(given swarm.PortConfig) bool {
+		return !slices.ContainsFunc(portsOf(s.Spec), func(p swarm.PortConfig) bool { return p.PublishedPort == 0 && p.TargetPort == given.TargetPort })
+	})
 }
 
 // checkPortsOf compares the ports with those in a spec of another service, and with those that it was given.
