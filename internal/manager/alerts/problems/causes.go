@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -111,7 +112,15 @@ func mayNeed(v store.View, id, otherID string) bool {
 	}
 	other, c := v.Service(otherID), cmp.Or(v.Service(id).Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
 	name := strings.TrimPrefix(other.Spec.Name, other.Spec.Labels[cluster.LabelStack]+"_")
-	return slices.ContainsFunc(slices.Concat(c.Env, c.Command, c.Args), func(text string) bool { return strings.Contains(text, name) })
+	return slices.ContainsFunc(slices.Concat(c.Env, c.Command, c.Args), func(text string) bool {
+		return hasName(text, name) || hasName(text, other.Spec.Name)
+	})
+}
+
+// hasName reports whether a text has a host name as a whole word: "postgres://db:5432" has db, and "feedback" does not.
+func hasName(text, name string) bool {
+	separates := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-' }
+	return slices.Contains(strings.FieldsFunc(text, separates), name)
 }
 
 // connected reports whether two services are the same or are in one stack. Without a stack, a common network counts.
