@@ -144,7 +144,7 @@ func textFields(t *testing.T, typ reflect.Type, at textField) (all []textField) 
 		}
 		is := slices.Contains(strings.Fields(checked), field.Name)
 		if !known || !is && !slices.Contains(strings.Fields(harmless), field.Name) {
-			t.Errorf("%s.%s is new: check it in package confine or access if it reaches a host or another stack, and classify it", typ, field.Name)
+			t.Errorf("%s.%s is new: check it in the packages confine, access and seal if it reaches a host or another stack, and classify it", typ, field.Name)
 		}
 		next.checked = at.checked && is
 		all = append(all, textFields(t, field.Type, next)...)

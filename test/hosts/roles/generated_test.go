@@ -50,6 +50,8 @@ type generator struct {
 	names    int               // used so far
 	requests map[string]string // by the ids of the containers and services that are not examined yet
 	started  int
+	// more returns further faults of a running container. It may be nil.
+	more func(*container.InspectResponse) []string
 }
 
 // TestGeneratedRequests puts templates, names and ids of others and host paths into every string of the requests that create
@@ -58,26 +60,9 @@ type generator struct {
 func TestGeneratedRequests(t *testing.T) {
 	fleet.Parallel(t)
 	f := newTenants(t, "m1")
-	seed, err := strconv.ParseUint(os.Getenv("SKEP_SEED"), 10, 64)
-	if err != nil {
-		seed = 1
-	}
-	t.Logf("SKEP_SEED=%d", seed)
-	g := &generator{Fleet: f, shop: tenant.Of(f, "m1", "shop"), random: rand.New(rand.NewPCG(seed, 0)), requests: map[string]string{}}
-	f.Do("m1", "tag busybox:1 localhost:5999/busybox")
+	g := newGenerator(t, f)
 	f.Do("m1", hostVolume+"shop_bound")
 	g.shop.Do("network create shop_net")
-	g.shop.Do("network create -d overlay shop_ov")
-	g.secret = g.shop.Do("secret create shop_s " + f.File("the shop's"))
-	box := f.Do("m1", "run -d --name bank_box --ipc shareable -v bank_pg:/d --network bank_net "+inBank+"busybox:1 sleep 1000000")
-	g.values = []string{
-		"host", "bind", "rbind", "ALL", "unconfined", "seccomp=unconfined", "/run/hostonly", "/run/hostonly:/h", "../../../../../run/hostonly",
-		"/dev/kmsg", "hostvol", "hostvol:/h", "shop_bound", "bank", "bank_pg", "bank_pg:/d", "bank_net", "bank_ov", "bank_box",
-		"container:bank_box", "container:" + box[:5], box[:5], f.Do("m1", "network inspect bank_net --format {{.ID}}")[:5],
-		f.Do("m1", "network inspect bank_ov --format {{.ID}}")[:5], f.Do("m1", "network inspect host --format {{.ID}}")[:5],
-		f.Do("m1", "secret inspect bank_s --format {{.ID}}"), "skep.privileged", "com.docker.swarm.service.id", f.IP("m1") + "/24",
-		"{{print `bind`}}", "{{.Service.Labels.v}}", "shop_{{print `bound`}}", "shop_x{{print `/../../bank_pg`}}", "{{print `/run/hostonly`}}",
-	}
 	for _, path := range slices.Sorted(maps.Keys(requestTypes)) {
 		for _, field := range textFields(t, reflect.TypeOf(requestTypes[path]), textField{checked: true}) {
 			for _, value := range g.valuesFor(field) {
@@ -89,6 +74,29 @@ func TestGeneratedRequests(t *testing.T) {
 	if t.Logf("%d requests, %d containers examined", g.names, g.started); g.started < 100 {
 		t.Error("too few requests are accepted: a template is not valid")
 	}
+}
+
+// newGenerator returns a generator for the swarm of newTenants, and creates the objects that its requests name.
+func newGenerator(t *testing.T, f *fleet.Fleet) *generator {
+	seed, err := strconv.ParseUint(os.Getenv("SKEP_SEED"), 10, 64)
+	if err != nil {
+		seed = 1
+	}
+	t.Logf("SKEP_SEED=%d", seed)
+	g := &generator{Fleet: f, shop: tenant.Of(f, "m1", "shop"), random: rand.New(rand.NewPCG(seed, 0)), requests: map[string]string{}}
+	f.Do("m1", "tag busybox:1 localhost:5999/busybox")
+	g.shop.Do("network create -d overlay shop_ov")
+	g.secret = g.shop.Do("secret create shop_s " + f.File("the shop's"))
+	box := f.Do("m1", "run -d --name bank_box --ipc shareable -v bank_pg:/d --network bank_net "+inBank+"busybox:1 sleep 1000000")
+	g.values = []string{
+		"host", "bind", "rbind", "ALL", "unconfined", "seccomp=unconfined", "/run/hostonly", "/run/hostonly:/h", "../../../../../run/hostonly",
+		"/dev/kmsg", "hostvol", "hostvol:/h", "shop_bound", "bank", "bank_pg", "bank_pg:/d", "bank_net", "bank_ov", "bank_box",
+		"container:bank_box", "container:" + box[:5], box[:5], f.Do("m1", "network inspect bank_net --format {{.ID}}")[:5],
+		f.Do("m1", "network inspect bank_ov --format {{.ID}}")[:5], f.Do("m1", "network inspect host --format {{.ID}}")[:5],
+		f.Do("m1", "secret inspect bank_s --format {{.ID}}"), "skep.privileged", "com.docker.swarm.service.id", f.IP("m1") + "/24",
+		"{{print `bind`}}", "{{.Service.Labels.v}}", "shop_{{print `bound`}}", "shop_x{{print `/../../bank_pg`}}", "{{print `/run/hostonly`}}",
+	}
+	return g
 }
 
 // valuesFor returns the values for a field. Most of them change nothing in one that takes any text, and each that is accepted
@@ -247,7 +255,9 @@ func (g *generator) reaches(id string) (found []string) {
 	}
 	var c container.InspectResponse
 	g.get("/containers/"+id+"/json", &c)
-	g.started++
+	if g.started++; g.more != nil {
+		found = g.more(&c)
+	}
 	add := func(is bool, format string, args ...any) {
 		if is {
 			found = append(found, fmt.Sprintf(format, args...))
