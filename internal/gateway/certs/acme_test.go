@@ -299,8 +299,11 @@ func (d *dying) unlessDead(f func() error) error {
 
 func (d *dying) Put(ctx context.Context, key string, data []byte) error {
 	return d.unlessDead(func() error {
-		defer d.dead.Store(strings.HasPrefix(key, challengePrefix))
-		return d.Storage.Put(ctx, key, data)
+		if err := d.Storage.Put(ctx, key, data); err != nil || !strings.HasPrefix(key, challengePrefix) {
+			return err
+		}
+		d.dead.Store(true)
+		return errs.Unavailablef("dead") // or it could still have the CA validate the name, and the next order would need no challenge
 	})
 }
 
