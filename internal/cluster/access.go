@@ -151,6 +151,16 @@ type RemoteAPI struct {
 	KeyFile  string `json:",omitempty"`
 }
 
+// CheckDashboardName returns an error if the gateway's name for the dashboard is one at which clients of the API expect
+// another certificate. name may be empty.
+func (r RemoteAPI) CheckDashboardName(name string) error {
+	if name != "" && slices.ContainsFunc(r.Names, func(n string) bool { return strings.EqualFold(n, name) }) {
+		return errs.Conflictf("%s cannot be both a name of 'skep access enable' and the gateway's --dashboard-name, because contexts "+
+			"do not trust the gateway's certificates: give the dashboard a name of its own", name)
+	}
+	return nil
+}
+
 // OIDC is the OpenID Connect provider through which users sign in to the dashboard.
 type OIDC struct {
 	// ID is new each time the settings are stored, so that earlier sessions end.

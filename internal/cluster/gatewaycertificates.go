@@ -27,6 +27,17 @@ type CertificateSettings struct {
 	EABKeyID  string      `json:",omitempty"`
 	EABSecret string      `json:",omitempty"`
 	DNS       DNSSettings `json:",omitzero"`
+	// Dashboard is the host name at which browsers open the dashboard. The gateway orders its certificate, and the
+	// managers serve it.
+	Dashboard string `json:",omitempty"`
+}
+
+// UnroutedNames returns the host names and wildcards that are ordered whether or not a route has them.
+func (s CertificateSettings) UnroutedNames() []string {
+	if s.Dashboard == "" {
+		return s.DNS.Wildcards
+	}
+	return append(slices.Clip(s.DNS.Wildcards), s.Dashboard)
 }
 
 // Secrets returns the names of the secrets that the settings use.
@@ -143,8 +154,11 @@ func (s CertificateSettings) validate() error {
 	if (s.EABKeyID == "") != (s.EABSecret == "") || len(s.EABKeyID) > 255 || len(s.Profile) > 255 {
 		return errs.Invalidf("--acme-eab-id and --acme-eab-secret need each other, and an id or a profile has at most 255 bytes")
 	}
-	if s.Directory == "" && s.Profile+s.EABKeyID+s.DNS.Provider != "" {
-		return errs.Invalidf("--dns, --acme-profile and --acme-eab-id have no effect with --no-acme")
+	if s.Directory == "" && s.Profile+s.EABKeyID+s.DNS.Provider+s.Dashboard != "" {
+		return errs.Invalidf("--dns, --acme-profile, --acme-eab-id and --dashboard-name have no effect with --no-acme")
+	}
+	if s.Dashboard != "" && (!labels.ValidHost(s.Dashboard) || net.ParseIP(s.Dashboard) != nil) {
+		return errs.Invalidf("--dashboard-name: %.255q is no DNS name", s.Dashboard)
 	}
 	return s.DNS.validate()
 }
@@ -168,9 +182,10 @@ type CertificateStatus struct {
 type CertificateOverview struct {
 	Account   string           `json:",omitempty"` // URL at the ACME authority
 	Wildcards []WildcardStatus `json:",omitempty"` // sorted
+	Dashboard *WildcardStatus  `json:",omitempty"`
 }
 
-// WildcardStatus is a wildcard that the gateway orders.
+// WildcardStatus is a wildcard, or the name of the dashboard, that the gateway orders.
 type WildcardStatus struct {
 	Name        string
 	Certificate CertificateStatus

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -17,6 +18,8 @@ type RightsChange struct {
 	// be removed, because that gives the client more rights.
 	WholeSwarm  bool `json:",omitempty"`
 	AnyHostName bool `json:",omitempty"`
+	// Expires is the new end of a grant, which Apply leaves to its caller. The zero time means never.
+	Expires *time.Time `json:",omitempty"`
 }
 
 // RightsLists has entries of the lists in ClientRights.
@@ -64,6 +67,11 @@ func (c RightsChange) String() string {
 	}
 	if c.AnyHostName {
 		flags = append(flags, "--any-host-name")
+	}
+	if c.Expires != nil && c.Expires.IsZero() {
+		flags = append(flags, "--expires 0")
+	} else if c.Expires != nil {
+		flags = append(flags, "--expires "+c.Expires.UTC().Format(time.RFC3339))
 	}
 	for _, l := range c.lists(&ClientRights{}) {
 		for _, entry := range l.add {

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/sockets"
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
@@ -54,7 +55,8 @@ func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *compone
 		},
 		remote: &remote.Server{
 			Group: group, Audit: records.Record, Log: log.With("component", "access"),
-			Names: func() []string { return remote.Names(host.Hostname) },
+			DashboardCertificate: gateways.DashboardCertificate,
+			Names:                func() []string { return remote.Names(host.Hostname) },
 			State: func() (*store.Store, error) {
 				m, err := node.Control()
 				if err != nil {

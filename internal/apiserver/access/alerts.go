@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -23,28 +24,49 @@ func (r view) showAlerts(ctx context.Context, list cluster.AlertList) cluster.Al
 	return list
 }
 
-// showProblems returns the problems of a client's services and stacks, and those of nodes and the swarm that name no others.
+// showProblems returns the problems of a client's services and stacks, and those of nodes and the swarm without the names of
+// other objects.
 func (r view) showProblems(ctx context.Context, all []cluster.ProblemStatus) []cluster.ProblemStatus {
 	if !r.id.Scoped() {
 		return all
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // info also answers without a leader
 	defer cancel()
-	shown := map[string]bool{}
-	all = filter(all, func(p *cluster.ProblemStatus) bool {
-		if rule := health.Kind(p.Condition).Rule(); p.ServiceID == "" && p.Stack == "" {
-			shown[p.Key()] = rule.Kind != "" && !rule.Private
-		} else {
-			shown[p.Key()] = r.ownsSubject(ctx, p.ServiceID, p.Stack)
+	shown := []cluster.ProblemStatus{}
+	keys, listed := map[string]string{}, map[string]bool{} // keys leads from the key of a problem to that of what is shown
+	for _, p := range all {
+		key := p.Key()
+		switch rule := health.Kind(p.Condition).Rule(); {
+		case p.ServiceID != "" || p.Stack != "":
+			if !r.ownsSubject(ctx, p.ServiceID, p.Stack) {
+				continue
+			}
+		case rule.Kind == "" || rule.Private:
+			continue
+		case !rule.Public:
+			if p = onlyTitle(p, rule); listed[p.Condition+" "+p.Key()] {
+				keys[key] = p.Key()
+				continue
+			}
 		}
-		return shown[p.Key()]
-	})
-	for i, p := range all {
-		if !shown[p.Cause] {
-			all[i].Cause = ""
-		}
+		keys[key], listed[p.Condition+" "+p.Key()], shown = p.Key(), true, append(shown, p)
 	}
-	return all
+	for i := range shown {
+		shown[i].Cause = keys[shown[i].Cause]
+	}
+	return shown
+}
+
+// forAdmins replaces a reason that may name the objects of any stack.
+const forAdmins = "the details are shown only to clients of the whole swarm"
+
+// onlyTitle returns the problem of a node or the swarm without the texts that may name a network, port or service.
+func onlyTitle(p cluster.ProblemStatus, rule health.Rule) cluster.ProblemStatus {
+	if !strings.Contains(rule.Title, "NAME") && p.NodeID == "" { // the name may be that of a network
+		p.Name = ""
+	}
+	p.About, p.Reason, p.Advice, p.Warning = "", forAdmins, "Tell an admin.", p.Title
+	return p
 }
 
 // ownsSubject reports whether a problem or a mute is the client's, by its stack or its service.

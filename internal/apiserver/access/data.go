@@ -29,8 +29,9 @@ func (r view) showData(ctx context.Context, answer any) any {
 		}
 		return c.Stacks()
 	})
+	seals := r.guard.seals()
 	isVisible := func(name string, labels map[string]string) bool {
-		return confine.SeesVolume(&r.id.ClientRights, name, labels, stacks) && unavailable == nil
+		return confine.SeesVolume(&r.id.ClientRights, name, labels, seals, stacks) && unavailable == nil
 	}
 	switch v := answer.(type) {
 	case []cluster.NodeVolume:

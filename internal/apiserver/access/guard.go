@@ -118,6 +118,14 @@ func (g *Guard) Begin(id *Identity, pattern string) *Request {
 	return &Request{scope: &scope{guard: g, id: id, pattern: pattern}}
 }
 
+// seals returns the seals that this node knows.
+func (g *Guard) seals() cluster.Seals {
+	if g.Seals == nil {
+		return nil
+	}
+	return g.Seals()
+}
+
 // Limited reports whether the client lacks any right.
 func (r *Request) Limited() bool { return r.id != nil }
 
@@ -133,6 +141,9 @@ func (r *Request) RefuseElsewhere(ctx context.Context, ref string) error {
 	c, err := r.container(ctx, ref)
 	if err != nil || c.task == nil { // missing, which the handler reports, or on this host
 		return nil
+	}
+	if r.id.Sealed() { // its clients cannot use a socket on a worker
+		return errs.Deniedf("%s does not reach the container, which is on the node %s: use the commands for its service", r.pattern, c.task.NodeID)
 	}
 	return errs.Deniedf("%s needs the role admin for the whole swarm, because the container is on the node %s: %s has the role %s%s. "+
 		"Use the commands for its service, or have an admin run `skep access socket` on that node",

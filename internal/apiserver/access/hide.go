@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
 )
 
 // hidden replaces a value that the client may not see.
@@ -93,6 +94,30 @@ func (r view) hideInOptions(driver string, options map[string]string) map[string
 	return options
 }
 
+// hideInLogOptions hides the values of the options that only a log plugin has, since any of them may be a password. The
+// driver's name does not tell: if it is empty, each node chooses.
+func (r view) hideInLogOptions(options map[string]string) map[string]string {
+	options = maps.Clone(options)
+	for key := range options {
+		if r.id.HidesData() && !confine.BuiltInLogOption(key) {
+			options[key] = hidden
+		}
+	}
+	return options
+}
+
+func (r view) hideInLogDriver(d *swarm.Driver) *swarm.Driver {
+	if d == nil || !r.id.HidesData() {
+		return d
+	}
+	return &swarm.Driver{Name: d.Name, Options: r.hideInLogOptions(d.Options)}
+}
+
+func (r view) hideInCluster(c swarm.ClusterInfo) swarm.ClusterInfo {
+	c.Spec.TaskDefaults.LogDriver = r.hideInLogDriver(c.Spec.TaskDefaults.LogDriver)
+	return c
+}
+
 func (r view) hideInVolume(v volume.Volume) volume.Volume {
 	v.Options = r.hideInOptions(v.Driver, v.Options)
 	if v.ClusterVolume == nil || !r.id.HidesData() {
@@ -131,6 +156,7 @@ func (r view) hideInContainer(c container.InspectResponse) container.InspectResp
 	}
 	if r.id.HidesData() && c.HostConfig != nil {
 		hc := *c.HostConfig
+		hc.LogConfig.Config = r.hideInLogOptions(hc.LogConfig.Config)
 		hc.Mounts, c.HostConfig = each(hc.Mounts, r.hideInMount), &hc
 	}
 	if !r.id.Role.Includes(logs) && c.State != nil && c.State.Health != nil {
@@ -146,6 +172,7 @@ func (r view) hideInContainer(c container.InspectResponse) container.InspectResp
 }
 
 func (r view) hideInTaskSpec(t swarm.TaskSpec) swarm.TaskSpec {
+	t.LogDriver = r.hideInLogDriver(t.LogDriver)
 	if r.id.HidesData() && t.ContainerSpec != nil {
 		cs := *t.ContainerSpec
 		cs.Env, cs.Mounts, t.ContainerSpec = withoutValues(cs.Env), each(cs.Mounts, r.hideInMount), &cs

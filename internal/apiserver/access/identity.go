@@ -59,8 +59,8 @@ func (id *Identity) Check(request string, need cluster.Role, whole bool) error {
 		where = " for the whole swarm"
 	}
 	hint := confine.Hint(id.Name, "--role", string(need))
-	if whole && id.Scoped() {
-		hint = "An admin can create an access without --stack and --label: skep access create NAME --role " + string(need)
+	if need == admin || whole && id.Scoped() { // such a grant would give far more than the request needs
+		hint = adviceFor(request)
 	}
 	return errs.Deniedf("%s needs the role %s%s: %s has the role %s%s. %s", request, need, where, id.Name, id.Role, id.describeScope(), hint)
 }
@@ -78,8 +78,8 @@ func (id *Identity) Refuse(found confine.Options) error {
 
 // refuseInSeal returns the error for a request that no client of a sealed stack may send.
 func (id *Identity) refuseInSeal(request string) error {
-	return errs.Deniedf("%s is a client of the sealed stack %s, and %s is outside of it. An admin can do this instead",
-		id.Name, strings.Join(id.Stacks, " and "), request)
+	return errs.Deniedf("%s is a client of the sealed stack %s, and %s is outside of it. %s",
+		id.Name, strings.Join(id.Stacks, " and "), request, adviceFor(request))
 }
 
 // describeScope returns " for the stack A and …" for error messages, or "" if the client is not limited to a part of
@@ -155,7 +155,9 @@ func (id *Identity) withStackLabel(name string, labels map[string]string) map[st
 // refuseLabel returns the error for a label by which an object would belong to another part of the swarm.
 func (id *Identity) refuseLabel(key, value string) error {
 	hint := confine.Hint(id.Name, "--label-add", key+"="+value)
-	if key == cluster.LabelStack {
+	if id.sealed {
+		hint = askAdmin
+	} else if key == cluster.LabelStack {
 		hint = confine.Hint(id.Name, "--stack-add", value)
 	}
 	return errs.Deniedf("%s may not use the label %s=%.255s: its role is%s. %s", id.Name, key, value, id.describeScope(), hint)

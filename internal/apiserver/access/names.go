@@ -135,7 +135,7 @@ func (r *scope) refuseName(k kind, name, stack string) error {
 	if len(r.id.Stacks) > 0 && cluster.StackOf(name, r.id.Stacks...) == "" {
 		choose = "choose a name that begins with " + r.id.Stacks[0] + "_"
 	}
-	if stackName.MatchString(stack) {
+	if stackName.MatchString(stack) && r.guard.seals()[stack] == nil {
 		choose += fmt.Sprintf(", unless that stack is to be yours. %s", confine.Hint(r.id.Name, "--stack-add", stack))
 	}
 	return errs.Deniedf("%s may not use the name %.255q for a %s, because it is in the space of the stack %.255q: %s",
@@ -158,8 +158,8 @@ func (r *scope) checkTaskName(ctx context.Context, name string) error {
 	return err
 }
 
-// foreignStacks returns the stacks that are not the client's: those of other grants, and those with an object that it does
-// not own. A node that is not a manager knows only some.
+// foreignStacks returns the stacks that are not the client's: the sealed ones, those of other grants, and those with an
+// object that it does not own. A node that is not a manager knows only some.
 func (r *scope) foreignStacks(ctx context.Context) ([]string, error) {
 	if r.foreign != nil {
 		return r.foreign, nil
@@ -169,6 +169,9 @@ func (r *scope) foreignStacks(ctx context.Context) ([]string, error) {
 		if !r.id.Owns(objectLabels) {
 			stacks[objectLabels[cluster.LabelStack]] = true
 		}
+	}
+	for stack := range r.guard.seals() {
+		addIfForeign(map[string]string{cluster.LabelStack: stack})
 	}
 	clients, err := r.otherClients(ctx)
 	if err != nil {

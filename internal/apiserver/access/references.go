@@ -251,6 +251,15 @@ func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, servic
 	}
 	literal = strings.TrimSpace(literal) // as "{{-" does
 	ownStack := cluster.StackOf(literal, r.id.Spaces(serviceLabels)...)
+	if r.id.Sealed() { // nobody can lend it a volume, and all names STACK_… are its own
+		if ownStack == "" {
+			return errs.Deniedf("%s may not use the volume %.255s: in a sealed stack its name must begin with STACK_", r.id.Name, m.Source)
+		}
+		return nil
+	}
+	if owner := r.guard.seals().OwnerOf(literal); owner != "" && !slices.Contains(r.id.Stacks, owner) {
+		return errs.Deniedf("%s may not use the volume %.255s, which belongs to the sealed stack %s", r.id.Name, m.Source, owner)
+	}
 	if ownStack == "" {
 		return errs.Deniedf("%s may not use the volume %.255s in a service: the name must begin with that of its stack and _. "+
 			"An admin can add it: skep service update --mount-add", r.id.Name, m.Source)

@@ -64,6 +64,23 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 	return found, ctx.Err()
 }
 
+// Trusted returns the names of the grants, and of the sockets of this host, that can write and that no seal confines.
+// It returns none unless a stack is sealed.
+func (g *Guard) Trusted(ctx context.Context) (names []string, err error) {
+	seals := g.seals()
+	if len(seals) == 0 {
+		return nil, nil
+	}
+	clients, err := g.Clients(ctx)
+	for _, c := range clients {
+		if c.Role.Includes(operate) && !seals.Confine(&c.ClientRights) {
+			names = append(names, c.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, err
+}
+
 // wrote reports whether the author a is the client id, or an OpenID user in that group, who is named "USER (GRANT)".
 func wrote(id *Identity, a *cluster.Author) bool {
 	return a.Name == id.Name || strings.HasSuffix(a.Name, " ("+id.Name+")")

@@ -39,6 +39,7 @@ const (
 	OnData  // the volumes, backups and mutes of all nodes, which the leader checks; see Request.Rights
 	OnImage // images belong to no stack: those of the client's containers
 	OnFiles // the shipped files of a stack; see Request.PermitFiles
+	OnOwn   // it concerns all objects, and the leader limits it to the client's; see Request.Rights
 )
 
 // String says whether a client that is limited to a part of the swarm may use a route.
@@ -163,7 +164,7 @@ var rights = map[string]Right{
 	"PUT /skep/files/{name}": {operate, OnFiles, open},
 	"POST /skep/paths":       {admin, Whole, closed},
 
-	"POST /skep/images/pushed": {cluster.RoleWebhook, Whole, closed},
+	"POST /skep/images/pushed": {cluster.RoleWebhook, OnOwn, open},
 	"GET /skep/jobs":           {read, OnList, open},
 	"GET /skep/jobs/{id}":      {read, OnService, open},
 
@@ -172,7 +173,8 @@ var rights = map[string]Right{
 	"POST /skep/services/{id}/renew":    {operate, OnService, open},
 	"GET /skep/gateway":                 {read, OnList, open},
 	"GET /skep/gateway/ca":              {read, NoObject, open},
-	"POST /skep/gateway/retry":          {operate, Whole, closed},
+	"POST /skep/gateway/retry":          {operate, OnOwn, open},
+	"POST /skep/gateway/rotate":         {admin, Whole, closed},
 	"POST /skep/gateway/certificates":   {admin, Whole, closed},
 	"DELETE /skep/gateway/certificates": {admin, Whole, closed},
 
@@ -184,7 +186,7 @@ var rights = map[string]Right{
 	"POST /skep/services/{id}/backup":        {operate, OnService, open},
 	"POST /skep/backups/{id}/restore":        {operate, OnData, open},
 	"GET /skep/backups/{id}/dump":            {operate, OnData, open},
-	"POST /skep/backups/run":                 {operate, Whole, closed},
+	"POST /skep/backups/run":                 {operate, OnOwn, open},
 	"POST /skep/backups/check":               {operate, Whole, closed},
 	"POST /skep/backups/prune":               {admin, Whole, closed},
 	"POST /skep/services/{id}/backup/cancel": {operate, OnService, open},

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -227,10 +228,18 @@ func (r *scope) volume(ctx context.Context, name string) (volume.Volume, error) 
 	if errdefs.IsNotFound(err) {
 		return r.clusterVolume(ctx, name)
 	}
-	if err == nil && !r.id.Owns(v.Labels) {
+	if err == nil && !r.ownsVolume(&v) {
 		err = noVolume(name)
 	}
 	return v, err
+}
+
+// ownsVolume reports whether a volume of this host is the client's, by a seal or else by its labels.
+func (r *scope) ownsVolume(v *volume.Volume) bool {
+	if owner := confine.SealOfVolume(r.guard.seals(), v.Name, v.Labels); owner != "" && r.id.Scoped() {
+		return slices.Contains(r.id.Stacks, owner)
+	}
+	return r.id.Owns(v.Labels)
 }
 
 func (r *scope) clusterVolume(ctx context.Context, name string) (volume.Volume, error) {

@@ -41,7 +41,7 @@ type view struct{ *scope }
 
 func (r view) show(ctx context.Context, answer any) (any, error) {
 	switch v := answer.(type) {
-	case Public, system.Info, system.VersionResponse, []swarm.Node, swarm.Node, cluster.Usage, []cluster.NodeDisk:
+	case Public, system.VersionResponse, []swarm.Node, swarm.Node, cluster.Usage, []cluster.NodeDisk:
 		// They describe the host and the swarm.
 	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,
@@ -59,10 +59,15 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 	case plugin.ListResponse:
 		return plugin.ListResponse(each(v, hideInPlugin)), nil
 	case swarm.Swarm:
-		v.JoinTokens = swarm.JoinTokens{}
+		v.JoinTokens, v.ClusterInfo = swarm.JoinTokens{}, r.hideInCluster(v.ClusterInfo)
+		return v, nil
+	case system.Info:
+		if c := v.Swarm.Cluster; c != nil {
+			v.Swarm.Cluster = new(r.hideInCluster(*c))
+		}
 		return v, nil
 	case volume.Volume: // creating a volume returns one that exists
-		if !r.id.Owns(v.Labels) {
+		if !r.ownsVolume(&v) {
 			return nil, noVolume(v.Name)
 		}
 		return r.hideInVolume(v), nil
@@ -101,6 +106,12 @@ func (r view) showList(ctx context.Context, answer any) any {
 	case cluster.GatewayStatus:
 		if r.id.Scoped() { // the errors of wildcards may quote a provider
 			v.Certificates = cluster.CertificateOverview{}
+			v.Nodes = each(v.Nodes, func(n cluster.GatewayNode) cluster.GatewayNode {
+				if n.State == cluster.GatewayFailed { // the reason may name the objects of any stack
+					n.Message = forAdmins
+				}
+				return n
+			})
 		}
 		v.Services = filter(v.Services, func(s *cluster.RoutedService) bool { return r.id.Owns(r.serviceLabels(ctx)[s.ID]) })
 		return v
@@ -113,7 +124,7 @@ func (r view) showList(ctx context.Context, answer any) any {
 	case []network.Inspect:
 		return r.showNetworks(ctx, v)
 	case volume.ListResponse:
-		v.Volumes = each(filter(v.Volumes, func(x *volume.Volume) bool { return r.id.Owns(x.Labels) }), r.hideInVolume)
+		v.Volumes = each(filter(v.Volumes, r.ownsVolume), r.hideInVolume)
 		return v
 	case []image.Summary:
 		if !r.id.Scoped() {

@@ -1,13 +1,19 @@
 package access
 
 import (
+	"encoding/json"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/system"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/alerts/problems"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 func TestUnknownTypesAreRefusedInBothDirections(t *testing.T) {
@@ -73,5 +79,46 @@ func TestTheOutputOfAHealthCheckCountsAsALog(t *testing.T) {
 		if got, err := Show(t.Context(), r, task); err != nil || got.Status.Err != want {
 			t.Errorf("role %s: %q, %v", role, got.Status.Err, err)
 		}
+	}
+}
+
+func TestReadersDoNotSeeTheOptionsOfALogPlugin(t *testing.T) {
+	driver := &swarm.Driver{Options: map[string]string{"loki-url": "https://u:hunter2@h", "max-size": "7m"}}
+	task := swarm.TaskSpec{LogDriver: driver}
+	defaults := swarm.ClusterInfo{Spec: swarm.Spec{TaskDefaults: swarm.TaskDefaults{LogDriver: driver}}}
+	for _, answer := range []any{
+		swarm.Service{Spec: swarm.ServiceSpec{TaskTemplate: task}, PreviousSpec: &swarm.ServiceSpec{TaskTemplate: task}},
+		[]swarm.Task{{Spec: task}}, swarm.Swarm{ClusterInfo: defaults}, system.Info{Swarm: swarm.Info{Cluster: &defaults}},
+		container.InspectResponse{HostConfig: &container.HostConfig{LogConfig: container.LogConfig{Config: driver.Options}}},
+	} {
+		for _, role := range []cluster.Role{read, logs, operate} { // operate is last, to show that the original is unchanged
+			shown, err := Show(t.Context(), new(Guard).Begin(&Identity{ClientRights: cluster.ClientRights{Role: role}}, ""), answer)
+			text, _ := json.Marshal(shown)
+			if err != nil || strings.Contains(string(text), "hunter2") != (role == operate) || !strings.Contains(string(text), "7m") {
+				t.Errorf("%s sees %s, %v", role, text, err)
+			}
+		}
+	}
+}
+
+func TestTheProblemsOfNodesDoNotNameOtherStacks(t *testing.T) {
+	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{}, nil }}
+	r := g.Begin(&Identity{Name: "shop", ClientRights: cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/problems")
+	describe := func(kind health.Kind, about, name, node string) cluster.ProblemStatus {
+		p := problems.Describe(health.Condition{Kind: kind, About: about, Detail: "bank_web"}, name)
+		p.NodeID = node
+		return p
+	}
+	all := []cluster.ProblemStatus{
+		describe(health.PortTaken, "bank 1", "w1", "n1"), describe(health.PortTaken, "bank 2", "w1", "n1"),
+		describe(health.SubnetOverlap, "bank_net", "w1", "n1"), describe(health.Gateway, "w1", "w1", "n1"),
+		describe(health.Path, "bank_net", "bank_net", ""), {Problem: cluster.Problem{Stack: "shop", Reason: "own"}},
+	}
+	all[5].Cause = all[1].Key()
+	got, err := Show(t.Context(), r, all)
+	text, _ := json.Marshal(got)
+	if err != nil || len(got) != 5 || strings.Contains(string(text), "bank") || got[0].Title != all[0].Title ||
+		got[4].Reason != "own" || got[4].Cause != got[0].Key() {
+		t.Errorf("the client of shop sees %s, %v", text, err)
 	}
 }

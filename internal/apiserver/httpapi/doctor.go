@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
@@ -37,7 +38,26 @@ func (h *doctorHandlers) examine(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, r, http.StatusOK, access.Public{Value: append(h.doctor.Examine(r.Context(), problems), h.examineRights(r.Context())...)})
+	found := append(h.doctor.Examine(r.Context(), problems), h.examineRights(r.Context())...)
+	if !rightsOf(r).Limited() { // only admins may list the grants
+		found = append(found, h.examineTrust(r.Context())...)
+	}
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: found})
+}
+
+// examineTrust names the clients from which seals do not protect. That is no fault, so the finding is no warning.
+func (h *doctorHandlers) examineTrust(ctx context.Context) []doctor.Finding {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	names, err := h.guard.Trusted(ctx)
+	if err != nil || len(names) == 0 { // examineRights reports that the clients cannot be listed
+		return nil
+	}
+	return []doctor.Finding{{
+		About: "access", Level: doctor.OK,
+		Text: "note: these clients can write and no seal confines them, so they must be trusted: " + strings.Join(names, ", "),
+		Do:   "for those that only deploy a stack, seal it: skep stack seal STACK",
+	}}
 }
 
 // examineRights names the services that their authors could not create today.

@@ -12,7 +12,8 @@ import (
 type Gateway interface {
 	Status(ctx context.Context, probe ...string) (cluster.GatewayStatus, error)
 	CA(ctx context.Context) (pem string, err error)
-	RetryCertificates(ctx context.Context, names []string) (retried []string, err error)
+	RetryCertificates(ctx context.Context, names []string, rights *cluster.ClientRights) (retried []string, err error)
+	RotateKeys(ctx context.Context, localCA bool) (names []string, err error)
 	ImportCertificates(ctx context.Context, r cluster.CertificateImport) (cluster.ImportedCertificates, error)
 	RemoveCertificates(ctx context.Context) error
 }
@@ -25,6 +26,7 @@ func (h *gatewayHandlers) routes() []route {
 		{"GET /skep/gateway", reads, slow, 0, h.status},
 		{"GET /skep/gateway/ca", reads, quick, 0, h.authority},
 		{"POST /skep/gateway/retry", writes, slow, 0, h.retry},
+		{"POST /skep/gateway/rotate", writes, slow, 0, h.rotate},
 		{"POST /skep/gateway/certificates", writes, slow, huge, h.importCertificates},
 		{"DELETE /skep/gateway/certificates", writes, slow, 0, h.removeCertificates},
 	}
@@ -59,11 +61,23 @@ func (h *gatewayHandlers) retry(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	names, err := c.RetryCertificates(r.Context(), r.URL.Query()["name"])
+	names, err := c.RetryCertificates(r.Context(), r.URL.Query()["name"], rightsOf(r).Rights())
 	if err != nil {
 		return err
 	}
 	return writeJSON(w, r, http.StatusOK, access.Public{Value: map[string][]string{"Names": names}})
+}
+
+func (h *gatewayHandlers) rotate(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	names, err := c.RotateKeys(r.Context(), boolParam(r.URL.Query(), "local-ca"))
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, map[string][]string{"Names": names})
 }
 
 func (h *gatewayHandlers) importCertificates(w http.ResponseWriter, r *http.Request) error {

@@ -20,9 +20,10 @@ type Route struct {
 
 // notes has the routes that Docker does not have, and those that answer with an error.
 var notes = map[string]string{
-	"GET /skep/access":                      "skep only. Lists who has limited access to the API: `skep access ls`.",
-	"POST /skep/access/create":              "skep only. Creates access over the network and returns its secrets once.",
-	"POST /skep/access/update":              "skep only. Changes the rights of the access or socket in `Name`, and returns them.",
+	"GET /skep/access":         "skep only. Lists who has limited access to the API: `skep access ls`.",
+	"POST /skep/access/create": "skep only. Creates access over the network and returns its secrets once.",
+	"POST /skep/access/update": "skep only. Changes the rights of the access or socket in `Name`, and returns them. " +
+		"`Expires` sets the end of an access.",
 	"POST /skep/access/{id}/rotate":         "skep only. Replaces the secrets.",
 	"POST /skep/access/{id}/password":       "skep only. Sets the password for the dashboard. An empty one removes it.",
 	"POST /skep/access/oidc":                "skep only. Sets or removes the OpenID provider of the dashboard.",
@@ -56,7 +57,8 @@ var notes = map[string]string{
 		"and the URLs of services with their certificates, as `skep gateway status` does. " +
 		"For each service named in `probe`, the leader first tries the ports of its routes.",
 	"GET /skep/gateway/ca":              "skep only. Returns the root certificate of the gateway's local CA.",
-	"POST /skep/gateway/retry":          "skep only. Ends the wait after failed orders of certificates: for each `name`, or for all.",
+	"POST /skep/gateway/retry":          "skep only. Ends the wait after failed orders of certificates: for each `name`, or for all of the client.",
+	"POST /skep/gateway/rotate":         "skep only. Renews all certificates with new keys and a new ACME account. `local-ca=1` also replaces the local CA.",
 	"POST /skep/gateway/certificates":   "skep only. Stores certificates that another ACME client has ordered, which the gateway then serves and renews.",
 	"DELETE /skep/gateway/certificates": "skep only. Deletes the certificates, accounts and local CA of a gateway that is disabled.",
 	"GET /tasks/{id}/trace":             "skep only. Returns the steps of a task with their times, as `skep task trace` does.",

@@ -29,7 +29,7 @@ type Services interface {
 	Run(ctx context.Context, ref string, req cluster.RunRequest) (cluster.RunResponse, error)
 	Renew(ctx context.Context, ref string) error
 	ScaleSteps(ctx context.Context, ref string) ([]cluster.ScaleStep, error)
-	ImagePushed(ctx context.Context, image string) (services []string, err error)
+	ImagePushed(ctx context.Context, image string, rights *cluster.ClientRights) (services []string, err error)
 }
 
 // serviceHandlers serves the services of the swarm.
@@ -209,7 +209,7 @@ func (h *serviceHandlers) imagePushed(w http.ResponseWriter, r *http.Request) er
 	if err != nil {
 		return err
 	}
-	names, err := c.ImagePushed(r.Context(), image)
+	names, err := c.ImagePushed(r.Context(), image, rightsOf(r).Rights())
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -37,6 +38,15 @@ func (s *source) stacks(ctx context.Context) (names []string, services map[strin
 	}
 	slices.SortFunc(names, compareNatural)
 	return names, services, err
+}
+
+// isSealed reports whether a stack is known to be sealed. Managers before 1.2 answer with an error.
+func (s *source) isSealed(ctx context.Context, stack string) bool {
+	all, _ := cached(ctx, s, "seals", func(ctx context.Context) (all []cluster.SealStatus, err error) {
+		err = s.get(ctx, "/skep/seals", nil, &all)
+		return all, err
+	})
+	return slices.ContainsFunc(all, func(x cluster.SealStatus) bool { return x.Stack == stack })
 }
 
 func (v *visit) stackLinks(ctx context.Context) (out []link, err error) {
@@ -79,6 +89,7 @@ type stackView struct {
 	Tab       string
 	Rows      []serviceRow
 	Usage     bool
+	Sealed    bool
 	Revisions []revisionRow
 	Texts     []compose.Text // the files as they were written, if File was made of them
 	Resolved  bool           // the user has asked for the resolved form
@@ -104,7 +115,7 @@ func (h *Handler) stackTab(tab string) page {
 		if err != nil {
 			return nil, err
 		}
-		shown := &stackView{Name: name, Tab: tab, Editable: true}
+		shown := &stackView{Name: name, Tab: tab, Editable: true, Sealed: v.isSealed(ctx, name)}
 		if tab == "" {
 			if len(services[name]) == 0 {
 				return nil, errs.NotFoundf("nothing found in stack: %s", name)

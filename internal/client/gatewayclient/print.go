@@ -139,7 +139,7 @@ func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.C
 	if s.DNS.Provider != "" {
 		fmt.Fprintf(out, "DNS:          %s, for %s\n", sanitize.Line(cmp.Or(s.DNS.Image, s.DNS.Provider)), cmp.Or(strings.Join(s.DNS.Zones, ", "), "all names"))
 	}
-	for _, w := range o.Wildcards {
+	printName := func(label string, w cluster.WildcardStatus) {
 		text, expires := describeCertificate(&w.Certificate)
 		if expires != "" {
 			text += ", expires " + expires
@@ -147,6 +147,12 @@ func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.C
 		if w.Certificate.Error != "" {
 			text += ": no new certificate: " + w.Certificate.Error + "; then run: skep gateway retry"
 		}
-		fmt.Fprintf(out, "Wildcard:     %s\n", sanitize.Line(w.Name+": "+text))
+		fmt.Fprintf(out, "%-13s %s\n", label, sanitize.Line(w.Name+": "+text))
+	}
+	for _, w := range o.Wildcards {
+		printName("Wildcard:", w)
+	}
+	if o.Dashboard != nil {
+		printName("Dashboard:", *o.Dashboard)
 	}
 }

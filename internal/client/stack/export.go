@@ -151,7 +151,7 @@ func (e *export) file(ctx context.Context, read Reader) (text []byte, notes []st
 	if err := saveConfigs(e.configDir, file.Configs); err != nil {
 		return nil, nil, err
 	}
-	notes = slices.Concat(notes, e.deployNotes(ctx, read, file, services), e.sourceNotes(services), file.Notes)
+	notes = slices.Concat(notes, authorNotes(services), e.deployNotes(ctx, read, file, services), e.sourceNotes(services), file.Notes)
 	for i, n := range notes {
 		notes[i] = strings.Map(printable, n)
 		text = fmt.Appendf(text, "# %s\n", notes[i])

@@ -113,6 +113,29 @@ func (e *export) plan(ctx context.Context, read Reader, file *writer.File, servi
 	return NewPlan(want, &have, false), nil
 }
 
+// authorNotes names the limited clients that have written services. A file has no authors, so its deploy can make a part
+// run that nodes refuse to them.
+func authorNotes(services []swarm.Service) (notes []string) {
+	for _, s := range services {
+		a := cluster.AuthorOf(s.Spec.Labels)
+		if a == nil {
+			continue
+		}
+		var names []string
+		if a.Limited() || a.Scoped() {
+			names = append(names, a.Name)
+		}
+		for _, w := range a.Earlier {
+			names = append(names, w.Name)
+		}
+		if len(names) > 0 {
+			notes = append(notes, fmt.Sprintf("service %s: written by %s, with limited rights. A deploy of this file runs it with the rights "+
+				"of whoever deploys, so check it first, also what its volumes are on each node.", s.Spec.Name, strings.Join(names, " and ")))
+		}
+	}
+	return notes
+}
+
 // sourceNotes returns what the specs do not have of the files that were deployed, and names the images without digests.
 func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 	var deployed []compose.Service

@@ -20,6 +20,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // exportOf returns the export of the stack app with these services, and the networks app_default and app_host.
@@ -222,5 +223,19 @@ func TestTheExtensionHasOnlyItsOwnFields(t *testing.T) {
 	}
 	if want := []string{"services.web.env_file", "services.web.healthcheck.retries"}; !slices.Equal(p.Ignored, want) {
 		t.Errorf("%q are ignored, want %q", p.Ignored, want)
+	}
+}
+
+func TestAnExportNamesLimitedAuthorsAndKeepsHiddenLogOptionsOut(t *testing.T) {
+	author := &cluster.Author{Name: "alice", ClientRights: cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"app"}}}
+	text, notes := exported(t, exportOf(swarm.ServiceSpec{
+		Annotations: swarm.Annotations{Name: "app_web", Labels: map[string]string{compose.LabelStack: "app", "skep.author": author.Label()}},
+		TaskTemplate: swarm.TaskSpec{
+			ContainerSpec: &swarm.ContainerSpec{Image: "web"},
+			LogDriver:     &swarm.Driver{Name: "loki", Options: map[string]string{"loki-url": "<hidden>"}},
+		},
+	}))
+	if !strings.HasPrefix(notes[0], "service app_web: written by alice") || !strings.Contains(text, "the value was hidden from the export") {
+		t.Errorf("the file is\n%s", text)
 	}
 }

@@ -56,7 +56,7 @@ func (o Options) String() string {
 	return strings.Join(names, ", ")
 }
 
-// Refuse returns an error if a client uses options that its role does not allow. The error says how an admin allows them.
+// Refuse returns an error if a client uses options that its role does not allow. If a flag allows them, the error names it.
 func (o Options) Refuse(client string, role cluster.Role) error {
 	if len(o) == 0 || role == cluster.RoleAdmin {
 		return nil
@@ -65,7 +65,7 @@ func (o Options) Refuse(client string, role cluster.Role) error {
 	if slices.ContainsFunc(o, func(x Option) bool { return x.Name != o[0].Name }) {
 		subject = "each of " + subject
 	}
-	hint := "An admin can do this instead, or give all rights on the hosts: " + updateCommand(client, "--role", string(cluster.RoleAdmin))
+	hint := "An admin can do this instead"
 	if !slices.ContainsFunc(o, func(x Option) bool { return x.Flag == "" }) { // flags can allow all of them
 		var flags []string
 		for _, x := range slices.Compact(slices.Clone(o[:min(len(o), 10)])) {

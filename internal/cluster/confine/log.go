@@ -17,6 +17,17 @@ var logOptions = strings.Fields(`mode max-buffer-size max-size max-file compress
 	fluentd-async fluentd-async-reconnect-interval fluentd-buffer-limit fluentd-max-retries fluentd-read-timeout
 	fluentd-request-ack fluentd-retry-wait fluentd-sub-second-precision fluentd-write-timeout`)
 
+// logAddresses and logFiles are the other options of skep's own log drivers.
+var (
+	logAddresses = []string{"syslog-address", "gelf-address", "fluentd-address"}
+	logFiles     = []string{"syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key"}
+)
+
+// BuiltInLogOption reports whether one of skep's own log drivers has an option.
+func BuiltInLogOption(key string) bool {
+	return slices.Contains(logOptions, key) || slices.Contains(logAddresses, key) || slices.Contains(logFiles, key)
+}
+
 // CollectorPorts are the standard ports of syslog, GELF and Fluentd. Everyone may send logs to them on the host's loopback,
 // as these drivers do without an address.
 func CollectorPorts() []string { return []string{"514", "601", "6514", "12201", "24224"} }
@@ -24,10 +35,10 @@ func CollectorPorts() []string { return []string{"514", "601", "6514", "12201", 
 // Log returns the options of a log driver that make the daemon read a file of the host or connect to the host.
 func Log(options map[string]string, r *cluster.ClientRights) (found Options) {
 	for _, key := range slices.Sorted(maps.Keys(options)) {
-		switch value := options[key]; key {
-		case "syslog-address", "gelf-address", "fluentd-address":
+		switch value := options[key]; {
+		case slices.Contains(logAddresses, key):
 			found.add(!allowedCollector(value), "the log option %s=%s", key, value)
-		case "syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key":
+		case slices.Contains(logFiles, key):
 			if value != "" && !r.MayMount(value) {
 				found = append(found, Option{"the log option " + key + "=" + value, "--host-path-add", value})
 			}

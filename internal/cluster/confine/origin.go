@@ -153,7 +153,7 @@ func (o Origin) MayBeLent(v *volume.Volume, container map[string]string) bool {
 
 // OwnsVolume is SeesVolume for a node, which does not know the stacks of others.
 func OwnsVolume(r *cluster.ClientRights, v *volume.Volume) bool {
-	return SeesVolume(r, v.Name, v.Labels, func() []string { return nil })
+	return SeesVolume(r, v.Name, v.Labels, nil, func() []string { return nil })
 }
 
 // ForeignVolume returns the error for a volume that is not a client's.
@@ -176,12 +176,26 @@ func SameRegistry(a, b string) bool {
 	return a == b || errA == nil && errB == nil && reference.Domain(x) == reference.Domain(y)
 }
 
-// SeesVolume reports whether a volume is in a client's part of the swarm: it has the client's label, or it has neither
-// a stack nor an author, and the longest stack that its name begins with is the client's. r is nil for a client with all
-// rights, and stacks returns those of the swarm.
-func SeesVolume(r *cluster.ClientRights, name string, volumeLabels map[string]string, stacks func() []string) bool {
-	switch {
-	case r == nil || r.Owns(volumeLabels):
+// SealOfVolume returns the sealed stack that owns a volume by its name or else, as for an anonymous one, by its label.
+// It returns "" if none does.
+func SealOfVolume(seals cluster.Seals, name string, volumeLabels map[string]string) string {
+	owner := cmp.Or(seals.OwnerOf(name), volumeLabels[cluster.LabelStack])
+	if seals[owner] == nil {
+		return ""
+	}
+	return owner
+}
+
+// SeesVolume reports whether a volume is in a client's part of the swarm. That of a sealed stack is only in that stack.
+// Another one has the client's label, or it has neither a stack nor an author, and the longest stack that its name begins
+// with is the client's. r is nil for a client with all rights, and stacks returns those of the swarm.
+func SeesVolume(r *cluster.ClientRights, name string, volumeLabels map[string]string, seals cluster.Seals, stacks func() []string) bool {
+	switch owner := SealOfVolume(seals, name, volumeLabels); {
+	case r == nil || !r.Scoped():
+		return true
+	case owner != "":
+		return slices.Contains(r.Stacks, owner)
+	case r.Owns(volumeLabels):
 		return true
 	case volumeLabels[cluster.LabelStack] != "" || cluster.AuthorOf(volumeLabels) != nil || cluster.StackOf(name, r.Stacks...) == "":
 		return false
@@ -190,8 +204,8 @@ func SeesVolume(r *cluster.ClientRights, name string, volumeLabels map[string]st
 }
 
 // MayHandle reports whether a client may move, restore or remove a volume. The parameters are those of SeesVolume.
-func MayHandle(r *cluster.ClientRights, name string, volumeLabels map[string]string, stacks func() []string) bool {
-	return r == nil || SeesVolume(r, name, volumeLabels, stacks) && (r.Role == cluster.RoleAdmin || len(Reserved("volume", name)) == 0)
+func MayHandle(r *cluster.ClientRights, name string, volumeLabels map[string]string, seals cluster.Seals, stacks func() []string) bool {
+	return r == nil || SeesVolume(r, name, volumeLabels, seals, stacks) && (r.Role == cluster.RoleAdmin || len(Reserved("volume", name)) == 0)
 }
 
 // CheckFiles returns an error if the labels of an image say that it has the shipped files of a stack that is not the

@@ -48,7 +48,7 @@ func newDNSSwarm(t *testing.T) (*swarm, string, func(key string) func(*Config)) 
 func TestWildcardsAndPrivateNamesAreOrderedByDNS(t *testing.T) {
 	t.Parallel()
 	s, server, withKey := newDNSSwarm(t)
-	wildcard := func(c *Config) { c.Wildcards = []string{"*.b.test"} }
+	wildcard := func(c *Config) { c.Unrouted = []string{"*.b.test"} }
 	nodes := []*node{s.start(withKey(acmetest.TSIGKey), wildcard), s.start(withKey(acmetest.TSIGKey), wildcard)}
 	names := []string{"x.b.test", "y.b.test", "b.test", "far.a.test", shop}
 	manage(labels.TLSACME, names, nodes...)

@@ -45,8 +45,8 @@ type Config struct {
 	Binding string
 	// DNS means that the leader is asked before each order whether to use the DNS challenge.
 	DNS bool
-	// Wildcards are ordered although no route has them.
-	Wildcards []string
+	// Unrouted are the names and wildcards that are ordered although no route has them.
+	Unrouted []string
 	// Roots verify the TLS certificate of Directory. If Roots is nil, those of the system are used.
 	Roots *x509.CertPool
 	// If Log is nil, nothing is logged.
@@ -87,7 +87,7 @@ type Manager struct {
 	log       *slog.Logger
 	timing    timing
 	directory string
-	wildcards []string
+	unrouted  []string
 	storage   *storage
 	mirror    *mirror
 	acme      *acmeAuthority // nil without a directory
@@ -110,7 +110,7 @@ func newManager(cfg Config, t timing) (*Manager, error) {
 		return nil, errs.Invalidf("certificates need a storage and the name of the node")
 	}
 	log := cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).With("component", "certs", "node", cfg.Node)
-	m := &Manager{log: log, timing: t, directory: cfg.Directory, wildcards: cfg.Wildcards, changed: &signal{}, placeholder: sync.OnceValues(newPlaceholder)}
+	m := &Manager{log: log, timing: t, directory: cfg.Directory, unrouted: cfg.Unrouted, changed: &signal{}, placeholder: sync.OnceValues(newPlaceholder)}
 	m.storage = &storage{shared: cfg.Storage, leader: cfg.Leader, node: cfg.Node, timing: t}
 	m.mirror = newMirror(m.storage, log, m.changed)
 	if cfg.Directory != "" {
@@ -146,7 +146,7 @@ func (m *Manager) Run(ctx context.Context) error {
 // If an update also changes the certificates from secrets, call SetOwn first, or their names may be ordered.
 func (m *Manager) Manage(names map[string]string) {
 	names = maps.Collect(maps.All(names))
-	for _, name := range m.wildcards {
+	for _, name := range m.unrouted {
 		names[name] = labels.TLSACME
 	}
 	m.mu.RLock()

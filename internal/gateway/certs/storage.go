@@ -16,8 +16,8 @@ import (
 // Keys in the storage, besides those of package certstatus.
 const (
 	challengePrefix = "challenges/" // + host name
-	renewalPrefix   = "renewals/"   // + host name
-	sweptKey        = "swept"       // an empty file that each sweep writes
+	renewalPrefix   = certstatus.RenewalPrefix
+	sweptKey        = "swept" // an empty file that each sweep writes
 )
 
 const (

@@ -39,7 +39,7 @@ type Account struct {
 }
 
 // AccountKey returns the key of the Account at an authority.
-func AccountKey(authority string) string { return "acme/" + authority + "/account" }
+func AccountKey(authority string) string { return AccountPrefix + authority + "/account" }
 
 // The leader's calls for the holder of a lock. Each takes a Request.
 const (

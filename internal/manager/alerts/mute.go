@@ -15,7 +15,9 @@ import (
 
 const (
 	longestMute = 90 * 24 * time.Hour
-	maxMutes    = 1000
+	// longestSealedMute is for the clients of a sealed stack. A lost token must not hide a loss of data for long.
+	longestSealedMute = 24 * time.Hour
+	maxMutes          = 1000
 )
 
 // muteCall is a request with the rights of its client. Rights is nil unless the client is limited.
@@ -34,6 +36,10 @@ func (a *API) mute(ctx context.Context, req muteCall) (m cluster.Mute, err error
 		return m, errs.Invalidf("a mute lasts at most %d days", longestMute/(24*time.Hour))
 	}
 	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		if req.For > longestSealedMute && req.Rights != nil && v.Seals().Confine(req.Rights) {
+			return nil, errs.Deniedf("the client of a sealed stack can mute alerts for %.0f hours at a time. An admin can mute them for longer",
+				longestSealedMute.Hours())
+		}
 		found, err := findTarget(v, req.Target, cmp.Or(req.Rights, &cluster.ClientRights{}))
 		if err != nil {
 			return nil, err

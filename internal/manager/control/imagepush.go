@@ -13,12 +13,18 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
-type imagePushed struct{ Image string }
+type imagePushed struct {
+	Image  string
+	Rights *cluster.ClientRights `json:",omitempty"`
+}
 
 // ImagePushed makes the services that follow an image look for a new version now. Without a tag, image means
-// all tags of the repository. It returns the names of the services.
-func (a *Services) ImagePushed(ctx context.Context, image string) ([]string, error) {
-	return calls.Ask(ctx, a.calls, "service.pushed", imagePushed{image}, a.pushed)
+// all tags of the repository. It returns the names of the services. Unless rights is nil, only the client's count.
+func (a *Services) ImagePushed(ctx context.Context, image string, rights *cluster.ClientRights) ([]string, error) {
+	if rights != nil && rights.Scoped() { // a leader before 1.2 would ignore the rights
+		return calls.Ask(ctx, a.calls, "service.pushed.own", imagePushed{image, rights}, a.pushed)
+	}
+	return calls.Ask(ctx, a.calls, "service.pushed", imagePushed{Image: image}, a.pushed)
 }
 
 func (a *Services) pushed(ctx context.Context, r imagePushed) (names []string, err error) {
@@ -29,7 +35,7 @@ func (a *Services) pushed(ctx context.Context, r imagePushed) (names []string, e
 	tag, tagged := image.(reference.Tagged)
 	follows := func(s *cluster.Service) bool {
 		c := s.Spec.TaskTemplate.ContainerSpec
-		if c == nil || slot.FollowOf(s, s.Spec) == nil {
+		if c == nil || slot.FollowOf(s, s.Spec) == nil || r.Rights != nil && !r.Rights.Owns(s.Spec.Labels) {
 			return false
 		}
 		serviceImage, err := reference.ParseNormalizedNamed(c.Image)

@@ -176,6 +176,11 @@ func (d *draft) checkGateway() {
 	if d.v.Format() < store.FormatThird {
 		d.add(errs.Unavailablef("the gateway needs a newer skep on every manager"))
 	}
+	if settings.Dashboard != "" && d.v.Format() < store.FormatSeventh {
+		d.add(errs.Unavailablef("--dashboard-name needs a newer skep on every manager"))
+	} else if c := d.v.Cluster(); c != nil {
+		d.add(c.Remote.CheckDashboardName(settings.Dashboard))
+	}
 	for _, s := range d.v.Services() {
 		latestSpec, _ := s.Written()
 		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec), portsOf(latestSpec))); shared &&

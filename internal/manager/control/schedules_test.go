@@ -22,9 +22,13 @@ func TestAPushReachesServicesWithTheLabelsOfOtherUpdaters(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, err := a.Services.ImagePushed(t.Context(), "localhost:5999/app")
+	got, err := a.Services.ImagePushed(t.Context(), "localhost:5999/app", nil)
 	if slices.Sort(got); err != nil || !slices.Equal(got, []string{"own", "shepherd"}) {
 		t.Errorf("got %v, %v", got, err)
+	}
+	got, err = a.Services.ImagePushed(t.Context(), "localhost:5999/app", &cluster.ClientRights{Labels: []string{"shepherd.enable=true"}})
+	if err != nil || !slices.Equal(got, []string{"shepherd"}) {
+		t.Errorf("a limited client reaches %v, %v", got, err)
 	}
 }
 

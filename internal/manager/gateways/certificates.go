@@ -52,12 +52,15 @@ func certificateOf(v store.View, host string, own []ownCertificate) *cluster.Cer
 	return &cluster.CertificateStatus{}
 }
 
-// certificateOverview returns the account, and the wildcards that the gateway orders.
+// certificateOverview returns the account, and the certificates that belong to no service.
 func certificateOverview(v store.View, own []ownCertificate) (out cluster.CertificateOverview) {
 	s := certificateSettings(v)
 	var account certstatus.Account
 	if f := store.GatewayFiles.Get(v, certstatus.AccountKey(certstatus.AuthorityID(s.Directory))); f != nil && json.Unmarshal(f.Data, &account) == nil {
 		out.Account = account.URL
+	}
+	if s.Dashboard != "" {
+		out.Dashboard = &cluster.WildcardStatus{Name: s.Dashboard, Certificate: *certificateOf(v, s.Dashboard, own)}
 	}
 	names := s.DNS.Wildcards
 	for _, routing := range v.Routes() {
@@ -86,9 +89,32 @@ func (a *API) authority(context.Context, none) (string, error) {
 }
 
 // RetryCertificates ends the wait after failed orders, for the given host names or, without any, for all. It
-// returns the names that were waiting.
-func (a *API) RetryCertificates(ctx context.Context, names []string) ([]string, error) {
+// returns the names that were waiting. Unless rights is nil, only the names of the client's services count.
+func (a *API) RetryCertificates(ctx context.Context, names []string, rights *cluster.ClientRights) ([]string, error) {
+	if rights != nil && rights.Scoped() {
+		return calls.Ask(ctx, a.calls, "gateway.retry.own", ownRetry{names, *rights}, a.retryOwn)
+	}
 	return calls.Ask(ctx, a.calls, "gateway.retry", names, a.retry)
+}
+
+type ownRetry struct {
+	Names  []string
+	Rights cluster.ClientRights
+}
+
+func (a *API) retryOwn(ctx context.Context, r ownRetry) ([]string, error) {
+	v, own := a.calls.Store.View(), []string{}
+	for id, routing := range v.Routes() {
+		for name := range routing.Certificates {
+			if r.Rights.Owns(v.Service(id).Spec.Labels) && (len(r.Names) == 0 || slices.Contains(r.Names, name)) {
+				own = append(own, name)
+			}
+		}
+	}
+	if len(own) == 0 { // for retry, no names mean all
+		return own, nil
+	}
+	return a.retry(ctx, own)
 }
 
 func (a *API) retry(ctx context.Context, names []string) ([]string, error) {
@@ -122,6 +148,8 @@ func (a *API) purge(ctx context.Context, _ none) (none, error) {
 }
 
 func (a *API) registerCertificates(t *calls.Table) {
+	calls.Register(t, "gateway.retry.own", calls.Writes, a.retryOwn)
+	calls.Register(t, "gateway.rotate", calls.Writes, a.rotate)
 	calls.Register(t, "gateway.import", calls.Writes, a.importCertificates)
 	calls.Register(t, cluster.GatewayCalls+certstatus.CallBinding, calls.LeaderOnly, a.binding)
 	calls.Register(t, cluster.GatewayCalls+certstatus.CallDNS, calls.LeaderOnly, a.dns)

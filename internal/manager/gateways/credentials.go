@@ -151,7 +151,7 @@ func dnsObstacle(v store.View, s cluster.DNSSettings, name string) string {
 		return "the gateway has no --dns"
 	case !s.Covers(name):
 		return "the name is in no --dns-zone of the gateway"
-	case slices.Contains(s.Wildcards, name):
+	case slices.Contains(s.Wildcards, name) || name == certificateSettings(v).Dashboard:
 		return ""
 	}
 	reason := "no service has the name"

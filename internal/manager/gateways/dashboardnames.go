@@ -30,8 +30,8 @@ func RoutesName(c *route.Config, name string) bool {
 	return slices.Contains(c.Hosts(), name)
 }
 
-// DashboardNames returns the names of `skep access enable` and of its certificate file, sorted and in lower case.
-// It leaves out wildcards, which usually cover the names of services too.
+// DashboardNames returns the names of `skep access enable` and of its certificate file, and the gateway's name for the
+// dashboard, sorted and in lower case. It leaves out wildcards, which usually cover the names of services too.
 func DashboardNames(v store.View) (names []string) {
 	c := v.Cluster()
 	if c == nil || c.Remote.Port == 0 {
@@ -41,6 +41,9 @@ func DashboardNames(v store.View) (names []string) {
 		if !strings.HasPrefix(name, "*") {
 			names = append(names, strings.ToLower(strings.TrimSuffix(name, ".")))
 		}
+	}
+	if name := certificateSettings(v).Dashboard; name != "" {
+		names = append(names, name)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)

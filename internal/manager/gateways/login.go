@@ -47,8 +47,12 @@ func checkSession(v store.View, c route.SessionCheck, now time.Time) route.Login
 	return route.LoginAnswer{Page: "https://" + strings.TrimSuffix(address, ":443") + route.LoginPage}
 }
 
-// dashboardHost returns the first name of `skep access enable`, a name of its certificate, or the address of a manager.
+// dashboardHost returns the gateway's name for the dashboard, the first name of `skep access enable`, a name of its
+// certificate, or the address of a manager.
 func dashboardHost(v store.View) string {
+	if name := certificateSettings(v).Dashboard; name != "" {
+		return name
+	}
 	for _, name := range slices.Concat(v.Cluster().Remote.Names, DashboardNames(v)) {
 		if !strings.HasPrefix(name, "*") {
 			return name

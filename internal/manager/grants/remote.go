@@ -89,7 +89,7 @@ func (a *API) setRemote(ctx context.Context, r RemoteChange) (none, error) {
 		c := *v.Cluster()
 		c.SpecVersion = c.UserVersion()
 		if r.API != nil {
-			if err := checkRemote(*r.API, &c); err != nil {
+			if err := cmp.Or(checkRemote(*r.API, &c), r.API.CheckDashboardName(dashboardName(v))); err != nil {
 				return nil, err
 			}
 			c.Remote = *r.API
@@ -130,6 +130,16 @@ func (a *API) setOIDC(ctx context.Context, r oidcReq) (none, error) {
 		c.SpecVersion, c.OIDC = c.UserVersion(), r.Provider
 		return []store.Change{store.PutCluster(&c)}, nil
 	})
+}
+
+// dashboardName returns the gateway's name for the dashboard, or "".
+func dashboardName(v store.View) string {
+	g := v.Gateway()
+	if g == nil {
+		return ""
+	}
+	settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
+	return settings.Dashboard
 }
 
 func checkRemote(r cluster.RemoteAPI, c *cluster.Cluster) error {

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -15,7 +17,7 @@ type updateReq struct {
 	Change cluster.RightsChange
 }
 
-// UpdateGrant changes the rights of a grant and returns the new ones. Its secrets and sessions stay valid.
+// UpdateGrant changes the rights or the end of a grant, and returns the new rights. Its secrets and sessions stay valid.
 func (a *API) UpdateGrant(ctx context.Context, name string, c cluster.RightsChange) (cluster.ClientRights, error) {
 	rights, err := calls.Ask(ctx, a.calls, "grant.update", updateReq{name, c}, a.update)
 	return rights, needsUpgrade(err, "'skep access update'")
@@ -31,6 +33,14 @@ func (a *API) update(ctx context.Context, r updateReq) (rights cluster.ClientRig
 			return nil, err
 		}
 		g := *old // written even if it is the same, which shows that this manager still leads
+		if end, now := r.Change.Expires, time.Now(); end != nil {
+			if old.Expired(now) { // nobody guards the secrets of an access that has ended
+				return nil, errs.Conflictf("access %s has expired: remove it, and create it again", old.Name)
+			}
+			if g.Expires = *end; g.Expired(now) {
+				return nil, errs.Invalidf("--expires: %s is in the past", end.UTC().Format(time.RFC3339))
+			}
+		}
 		g.ClientRights, g.Sessions = rights, &cluster.GrantSessions{Version: SessionVersion(old), Secrets: secretsOf(old)}
 		return []store.Change{store.Grants.Update(&g)}, checkGroupRole(&g)
 	})

@@ -3,6 +3,7 @@ package grants
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 
@@ -43,5 +44,28 @@ func TestAnUpdateIsRefusedByAnOlderLeader(t *testing.T) {
 	_, err := g.apis["m2"].UpdateGrant(t.Context(), "shop", cluster.RightsChange{Role: cluster.RoleRead})
 	if !errdefs.IsNotImplemented(err) || !strings.Contains(err.Error(), "upgrade the managers") {
 		t.Error(err)
+	}
+}
+
+func TestTheEndOfAGrantChangesUntilItHasExpired(t *testing.T) {
+	g, ctx := withPort(t), t.Context()
+	a, stored := g.apis["m2"], func() *cluster.Grant { return store.Grants.Named(g.store.View(), "shop") }
+	_, err := a.CreateGrant(ctx, withHostNames())
+	must(t, err)
+	version, past := SessionVersion(stored()), time.Now().Add(-time.Hour)
+	for _, end := range []time.Time{time.Now().Add(time.Hour), {}} {
+		_, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Expires: &end})
+		if err != nil || !stored().Expires.Equal(end) || SessionVersion(stored()) != version {
+			t.Errorf("for the end %v the grant is %+v: %v", end, stored(), err)
+		}
+	}
+	if _, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Expires: &past}); !errdefs.IsInvalidArgument(err) {
+		t.Errorf("an end in the past: %v", err)
+	}
+	expired := *stored()
+	expired.Expires = past
+	must(t, a.calls.Propose(ctx, store.Grants.Update(&expired)))
+	if _, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Expires: &time.Time{}}); !errdefs.IsConflict(err) {
+		t.Errorf("an expired grant: %v", err)
 	}
 }

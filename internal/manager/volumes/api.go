@@ -32,14 +32,15 @@ type Config struct {
 // the work there. All are safe for concurrent use.
 type API struct {
 	Config
-	calls   *calls.Table
-	dumping keylock.Mutex // one restic at a time limits the memory
+	calls *calls.Table
+	// dumping limits the memory to one restic for each sealed stack, whose client may stop reading, and one for all others.
+	dumping keylock.Keyed
 }
 
 // New adds the calls to the table of a manager.
 func New(t *calls.Table, cfg Config) *API {
 	return calls.Add(t, func(t *calls.Table) *API {
-		a := &API{cfg, t, keylock.NewMutex()}
+		a := &API{Config: cfg, calls: t}
 		calls.Register(t, "data.report", calls.Writes, a.report)
 		calls.Register(t, "data.volumes", calls.ReadsObserved, a.volumes)
 		calls.Register(t, "data.move", calls.Writes, a.move)
@@ -50,6 +51,7 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "backup.target.remove", calls.Writes, a.removeTarget)
 		calls.Register(t, "backups", calls.Reads, a.backups)
 		calls.Register(t, "backup.run", calls.Writes, a.run)
+		calls.Register(t, "backup.run.own", calls.Writes, a.run)
 		calls.Register(t, "backup.cancel", calls.Writes, a.cancel)
 		calls.Register(t, "backup.accept", calls.Writes, a.accept)
 		calls.Register(t, "backup.restore", calls.Writes, a.restore)

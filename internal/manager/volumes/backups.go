@@ -77,10 +77,15 @@ func (a *API) Dump(ctx context.Context, id string, rights *cluster.ClientRights,
 	if err != nil {
 		return err
 	}
-	if err := a.dumping.LockContext(ctx); err != nil {
+	queue := ""
+	if rights != nil && v.Seals().Confine(rights) {
+		queue = b.Labels[cluster.LabelStack]
+	}
+	unlock, err := a.dumping.Lock(ctx, queue)
+	if err != nil {
 		return err
 	}
-	defer a.dumping.Unlock()
+	defer unlock()
 	return a.Restic.Open(v.Target(b.Target).Repository(b.Repository)).Dump(ctx, b.Snapshot, datacall.DumpFile, w)
 }
 
@@ -90,6 +95,12 @@ type RunRequest struct {
 	Kind    cluster.BackupKind
 	Service string // name or id
 	Percent int    // of the data that a check reads
+	// If Rights are those for a part of the swarm, BackupSwarm stands for the services in that part.
+	Rights *cluster.ClientRights `json:",omitempty"`
+}
+
+func (r RunRequest) ofPart() bool {
+	return r.Kind == cluster.BackupSwarm && r.Rights != nil && r.Rights.Scoped()
 }
 
 // maxBackups is how many backups a service may have before more can be requested.
@@ -99,6 +110,9 @@ const maxBackups = 2000
 // for a backup of the swarm's state. In a request for all services, a service that cannot have a run gets a failed one
 // without an id.
 func (a *API) Run(ctx context.Context, r RunRequest) ([]cluster.Backup, error) {
+	if r.ofPart() { // a leader before 1.2 would ignore the rights
+		return calls.Ask(ctx, a.calls, "backup.run.own", r, a.run)
+	}
 	return calls.Ask(ctx, a.calls, "backup.run", r, a.run)
 }
 
@@ -156,13 +170,21 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 		return runsOfService(v, s)
 	}
 	for _, s := range v.Services() {
-		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) {
+		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) && (!r.ofPart() || r.Rights.Owns(s.Spec.Labels)) {
 			serviceRuns, err := runsOfService(v, s)
 			if err = cmp.Or(err, store.AwaitsDump(v, s)); err != nil { // the other services are still backed up
-				serviceRuns = []*cluster.Backup{{Kind: cluster.BackupVolumes, Service: s.Spec.Name, State: cluster.BackupFailed, Err: err.Error()}}
+				serviceRuns = []*cluster.Backup{{
+					Kind: cluster.BackupVolumes, Service: s.Spec.Name, Labels: cluster.OwnerLabels(s.Spec.Labels),
+					State: cluster.BackupFailed, Err: err.Error(),
+				}}
 			}
 			runs = append(runs, serviceRuns...)
 		}
+	}
+	if r.ofPart() && len(runs) == 0 {
+		return nil, errs.Conflictf("none of your services has backups: give one the label %s, or use 'skep service update --backup'", labels.Backup)
+	} else if r.ofPart() { // the loop backs up the state after them
+		return runs, nil
 	}
 	for _, target := range store.BackupTargets.List(v) {
 		paths := []string{cluster.SwarmRepository}

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -65,5 +66,55 @@ func TestAVolumeWithoutLabelsBelongsToTheStackWithTheLongestName(t *testing.T) {
 	s := &cluster.Service{Spec: &swarm.ServiceSpec{Annotations: swarm.Annotations{Labels: map[string]string{"skep.author": author.Label()}}}}
 	if slot.Owns(s, name, &cluster.VolumeCopy{}) || slot.Owns(s, name, nil) {
 		t.Error("a lent volume counts as the service's")
+	}
+}
+
+func TestASealedStackOwnsAllVolumesWithItsPrefix(t *testing.T) {
+	const name = "shop_pg_data"
+	shop := &cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}
+	red := &cluster.ClientRights{Role: cluster.RoleOperate, Labels: []string{"team=red"}}
+	for action, do := range map[string]func(*API, *cluster.ClientRights) error{
+		"move": func(a *API, r *cluster.ClientRights) error {
+			_, err := a.Move(t.Context(), name, cluster.MoveRequest{Node: "b"}, r)
+			return err
+		},
+		"restore as": func(a *API, r *cluster.ClientRights) error {
+			_, err := a.Restore(t.Context(), "old", cluster.RestoreRequest{As: "shop_pg_copy"}, r)
+			return err
+		},
+		"name a new volume": func(a *API, r *cluster.ClientRights) error {
+			return checkNewName(a.calls.Store.View(), r, map[string]string{cluster.LabelStack: "shop"}, "shop_new")
+		},
+		"remove": func(a *API, r *cluster.ClientRights) error {
+			_, err := findCopy(a.calls.Store.View(), removeReq{Volume: name, Node: "a", Rights: r})
+			return err
+		},
+	} {
+		for _, rights := range []*cluster.ClientRights{shop, red} {
+			l, o := newLeader(t), volumetest.Volume(name, "a", "a")
+			o.Copies[0].Labels = map[string]string{"team": "red"}
+			l.Write(store.PutVolume(o), store.Stacks.Create(&cluster.Stack{Name: "shop", Seal: &cluster.Seal{}}))
+			l.AddService("shop_app", 1, nil, "team=red")
+			l.addBackup("old", "shop_app", "a", name)
+			if err := do(l.api, rights); (err == nil) != (rights == shop) {
+				t.Errorf("%s with %s: %v", action, rights.Flags(), err)
+			}
+		}
+	}
+}
+
+func TestASealedStackHasFewRestoresAtATime(t *testing.T) {
+	l, shop := newLeader(t), &cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}
+	l.Write(store.PutVolume(volumetest.Volume("shop_data", "a", "a")), store.Stacks.Create(&cluster.Stack{Name: "shop", Seal: &cluster.Seal{}}))
+	l.AddService("shop_app", 1, nil)
+	l.addBackup("old", "shop_app", "a", "shop_data")
+	for i := range maxSealedBusy + 1 {
+		_, err := l.api.Restore(t.Context(), "old", cluster.RestoreRequest{As: fmt.Sprint("shop_copy", i)}, shop)
+		if (err == nil) != (i < maxSealedBusy) {
+			t.Errorf("restore %d: %v", i+1, err)
+		}
+	}
+	if _, err := l.api.Restore(t.Context(), "old", cluster.RestoreRequest{As: "shop_admin"}, nil); err != nil {
+		t.Errorf("an admin's restore: %v", err)
 	}
 }

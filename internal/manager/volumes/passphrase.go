@@ -29,11 +29,13 @@ const (
 // The new passphrase is added everywhere before it is stored, and the others are removed only after that. So the stored
 // passphrase opens all repositories at any time, and a repetition finishes what was interrupted.
 func (a *API) changePassphrase(ctx context.Context, name, former, phrase string) (paths []string, err error) {
-	// Two changes would remove each other's keys, and a dump would lose its key.
-	if err := a.dumping.LockContext(ctx); err != nil {
+	// Two changes would remove each other's keys, and a dump would lose its key. That of a sealed stack is not waited for,
+	// since its client could hold it for ever: it fails if it starts while the keys change.
+	unlock, err := a.dumping.Lock(ctx, "")
+	if err != nil {
 		return nil, err
 	}
-	defer a.dumping.Unlock()
+	defer unlock()
 	if err := a.owner().Check(ctx, name); err != nil {
 		return nil, err
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
@@ -96,9 +95,9 @@ func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatu
 // planMove returns the transfer for a request.
 func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	o := v.LocalVolume(r.Volume)
-	mayHandle := func(c cluster.VolumeCopy) bool { return confine.MayHandle(r.Rights, r.Volume, c.Labels, v.Stacks) }
+	isOwn := func(c cluster.VolumeCopy) bool { return mayHandle(v, r.Rights, r.Volume, c.Labels) }
 	// The client must have rights to one of the copies, or to the name if there is no copy.
-	if o == nil || !slices.ContainsFunc(o.Copies, mayHandle) && (len(o.Copies) > 0 || !confine.MayHandle(r.Rights, r.Volume, nil, v.Stacks)) {
+	if o == nil || !slices.ContainsFunc(o.Copies, isOwn) && (len(o.Copies) > 0 || !mayHandle(v, r.Rights, r.Volume, nil)) {
 		return nil, errs.NotFoundf("no node has a volume %.255s; see 'skep volume ls --nodes'", r.Volume)
 	}
 	if o.External() {
@@ -181,15 +180,15 @@ func chooseExisting(v store.View, t *cluster.Transfer, o *cluster.LocalVolume, s
 func planRename(v store.View, o *cluster.LocalVolume, r moveReq) (*cluster.Transfer, error) {
 	home, replaced := slot.Home(v, o), v.LocalVolume(r.Name)
 	c, n := o.CopyOn(home), v.Node(home)
-	switch {
+	switch nameErr := checkNewName(v, r.Rights, nil, r.Name); {
 	case !cluster.ValidVolumeName(r.Name) || r.Name == o.Name || strings.Contains(r.Name, cluster.AsideMark):
 		return nil, errs.Invalidf("%.255q is no valid new name of the volume", r.Name)
 	case c == nil || o.Missing() || o.Directory() != "" || !n.Up():
 		return nil, errs.Conflictf("volume %s must be on one node that is up; see 'skep volume ls --nodes'", o.Name)
 	case v.Format() < store.FormatSixth || n.SupportedFormat < store.FormatSixth:
 		return nil, errs.Unavailablef("renaming a volume needs a newer skep on its node and on every manager")
-	case r.Rights != nil && r.Rights.Scoped() && !r.Rights.SurelyNames(r.Name) && replaced == nil:
-		return nil, errs.Deniedf("the new name must be STACK_NAME, with the client's stack and no further _")
+	case nameErr != nil && replaced == nil:
+		return nil, nameErr
 	case isUsed(v, o.Name):
 		return nil, errs.Conflictf("a service uses volume %s: remove it, or scale it to 0", o.Name)
 	case slices.ContainsFunc(store.Transfers.List(v), func(t *cluster.Transfer) bool { return !t.Ended() && t.Needs(o.Name) }):
@@ -210,23 +209,12 @@ func planRename(v store.View, o *cluster.LocalVolume, r moveReq) (*cluster.Trans
 	return t.In(cluster.TransferRequested, time.Now()), nil
 }
 
-// checkRights returns an error unless a client may touch the volumes of a transfer on all nodes.
-func checkRights(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) error {
-	for _, volume := range t.Volumes {
-		foreign := func(c cluster.VolumeCopy) bool { return !confine.MayHandle(rights, volume.Name, c.Labels, v.Stacks) }
-		if !confine.MayHandle(rights, volume.Name, volume.Labels, v.Stacks) || slices.ContainsFunc(v.EditVolume(volume.Name).Copies, foreign) {
-			return errs.Deniedf("this also concerns the volume %s, which is not the client's on all nodes. An admin can do it instead", volume.Name)
-		}
-	}
-	return nil
-}
-
 // begin returns the writes that add a transfer, if the client may touch its volumes and no other transfer has them.
 func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (changes []store.Change, err error) {
 	if v.Recovery() != nil {
 		return nil, errRecovering
 	}
-	if err := checkRights(v, t, rights); err != nil {
+	if err := cmp.Or(checkRights(v, t, rights), checkShare(v, t, rights)); err != nil {
 		return nil, err
 	}
 	awaitedNames := map[string]bool{}
@@ -306,7 +294,7 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 		if volume.Original = volume.Name; r.Volume != "" && r.Volume != volume.Name {
 			continue
 		}
-		if !confine.MayHandle(r.Rights, volume.Name, volume.Labels, v.Stacks) {
+		if !mayHandle(v, r.Rights, volume.Name, volume.Labels) {
 			return nil, errs.Deniedf("the backup has the volume %s, which is not the client's. An admin can restore it instead", volume.Name)
 		}
 		t.Volumes = append(t.Volumes, volume)
@@ -323,7 +311,7 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 		}
 		t.To = n.ID
 	}
-	switch {
+	switch nameErr := checkNewName(v, r.Rights, b.Labels, r.As); {
 	case len(t.Volumes) == 0:
 		return nil, errs.NotFoundf("the backup has no volume %.255s", r.Volume)
 	case r.As == "":
@@ -333,8 +321,8 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 		return nil, errs.Invalidf("the backup has the %s: choose one with --volume", slot.Volumes(t.Names()))
 	case !cluster.ValidVolumeName(r.As):
 		return nil, errs.Invalidf("%.255q is no valid name of a volume", r.As)
-	case r.Rights != nil && r.Rights.Scoped() && !(&cluster.ClientRights{Stacks: r.Rights.Spaces(b.Labels)}).SurelyNames(r.As):
-		return nil, errs.Deniedf("the name of the new volume must be STACK_NAME, with the client's stack and no further _")
+	case nameErr != nil:
+		return nil, nameErr
 	case v.LocalVolume(r.As) != nil:
 		return nil, errs.Conflictf("the swarm has a volume %s already. To replace it, restore under another name, and then run "+
 			"'skep volume rename NAME %[1]s'", r.As)

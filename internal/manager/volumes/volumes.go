@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
@@ -185,7 +184,7 @@ func (a *API) removeVolume(ctx context.Context, r removeReq) (none, error) {
 // findCopy returns the copy that a request names: on a node of the swarm, or else on a removed one.
 func findCopy(v store.View, r removeReq) (*cluster.VolumeCopy, error) {
 	all := slices.DeleteFunc(slices.Clone(copies(v.EditVolume(r.Volume))), func(c cluster.VolumeCopy) bool {
-		return c.External || !confine.MayHandle(r.Rights, r.Volume, c.Labels, v.Stacks)
+		return c.External || !mayHandle(v, r.Rights, r.Volume, c.Labels)
 	})
 	n, err := findNode(v, r.Node)
 	if err == nil {

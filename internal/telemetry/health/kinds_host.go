@@ -21,14 +21,14 @@ const (
 
 var hostRules = []Rule{
 	{
-		Kind: DiskFilling, Scope: Host, Check: "disk", Alert: "disk",
+		Kind: DiskFilling, Scope: Host, Check: "disk", Alert: "disk", Public: true,
 		Causes: []Kind{DiskFull}, // which is found first if the disk fills at once
 		Title:  "The disk of node NAME is filling",
 		Remedy: "See 'skep system df --nodes', and remove data or enlarge the disk.",
 		text:   "%[2]s; 'skep system df --nodes' shows what uses the space",
 	},
 	{
-		Kind: DiskFull, Scope: Host, Check: "disk", Alert: "disk", Severe: true,
+		Kind: DiskFull, Scope: Host, Check: "disk", Alert: "disk", Severe: true, Public: true,
 		Title:  "The disk of node NAME is full",
 		Remedy: "See 'skep system df --nodes', and remove data or enlarge the disk.",
 		text:   "the disk of %[1]s is almost full: %[2]s",
@@ -53,13 +53,13 @@ var hostRules = []Rule{
 		text:   "%[1]s is damaged: %[2]s",
 	},
 	{
-		Kind: ClockJumped, Scope: Host, Check: "clock",
+		Kind: ClockJumped, Scope: Host, Check: "clock", Public: true,
 		Title:  "The clock of node NAME was set",
 		Silent: "It is over, and usually a correction.",
 		text:   "%[1]s %[2]s; timestamps from before and after are not comparable",
 	},
 	{
-		Kind: ClockDiffers, Scope: Host, Check: "clock", Delay: Patient,
+		Kind: ClockDiffers, Scope: Host, Check: "clock", Delay: Patient, Public: true,
 		Title:  "The clock of node NAME differs from the leader's",
 		Remedy: "Run 'timedatectl set-ntp true' on all nodes.",
 		text:   "%[1]s %[2]s the leader's; synchronize both with the same time server",

@@ -24,7 +24,7 @@ const (
 
 var swarmRules = []Rule{
 	{
-		Kind: NodeDown, Scope: Node, Check: "nodes", Severe: true, MinDelay: 45 * time.Second,
+		Kind: NodeDown, Scope: Node, Check: "nodes", Severe: true, MinDelay: 45 * time.Second, Public: true,
 		Causes: []Kind{DiskReadOnly, LogRefused}, // such a manager stops answering the others
 		Title:  "Node NAME is down",
 		When: "After a clean shutdown, skep waits five times as long. Nodes that have left, and drained workers, may be down. " +
@@ -33,7 +33,7 @@ var swarmRules = []Rule{
 		text:   "node %[1]s is down: %[2]s",
 	},
 	{
-		Kind: NoLeader, Scope: Local, Severe: true,
+		Kind: NoLeader, Scope: Local, Severe: true, Public: true,
 		Title:  "Manager NAME finds no leader of the swarm",
 		When:   "Each manager sends it, unless another one has a leader. With one or two managers, skep waits five times as long.",
 		Remedy: "To find the cause, " + NoLeaderRemedy + ".",
@@ -41,19 +41,19 @@ var swarmRules = []Rule{
 			"half of the managers must be up and reachable: %[2]s",
 	},
 	{
-		Kind: ManagerUnreachable, Scope: Local,
+		Kind: ManagerUnreachable, Scope: Local, Public: true,
 		Title:  "Manager NAME does not reach another manager",
 		Silent: "`node` or `no-leader` is sent.",
 		text:   "manager %[1]s is unreachable (%[2]s); start it, or demote it if it is permanently lost",
 	},
 	{
-		Kind: HostDead, Scope: Local, Check: "network",
+		Kind: HostDead, Scope: Local, Check: "network", Public: true,
 		Title:  "A node does not answer, and no leader replaces its tasks",
 		Silent: "`no-leader` is sent.",
 		text:   "node %[1]s at %[2]s does not answer, and no leader has replaced its tasks: this node sends them no connections",
 	},
 	{
-		Kind: Removed, Scope: Local, Check: "managers", Severe: true,
+		Kind: Removed, Scope: Local, Check: "managers", Severe: true, Public: true,
 		Title:  "Node NAME was removed from the swarm",
 		Silent: "The swarm no longer has this node.",
 		text: "%[1]s was removed from the swarm; run 'skep swarm leave --force' here and join again if you need it, but do not " +
@@ -103,7 +103,7 @@ var swarmRules = []Rule{
 			"--read-only",
 	},
 	{
-		Kind: Drill, Scope: Swarm, Check: "swarm",
+		Kind: Drill, Scope: Swarm, Check: "swarm", Public: true,
 		Title:  "The swarm is a drill",
 		Silent: "A drill sends nothing.",
 		text: "%[1]s is a drill: it makes no backups, runs no schedules, follows no images, sends no alerts and orders no " +

@@ -20,6 +20,9 @@ type Rule struct {
 	Severe bool
 	// Private means that the texts may name objects of any stack, so that clients of one stack do not see them.
 	Private bool
+	// Public means that the texts name no object of a stack, so that such clients see them. Of a problem of a node or the
+	// swarm that is neither, they see only the title.
+	Public bool
 
 	// Alert is the code in alerts. If it is empty, Kind is.
 	Alert string

@@ -230,8 +230,11 @@ func limitsBackups(f *fleet.Fleet, share string) {
 	cafe.Answers(404, "POST", "/skep/backups/"+id+"/restore", `{"As": "cafe_loot"}`)
 	cafe.Denied("no node has a volume", "volume move --empty shop_data m1")
 	shop.Denied("must be STACK_NAME", "backup restore --as cafe_planted shop_db")
-	for _, line := range []string{"backup target ls", "backup target rm share", "backup prune", "backup run", "backup cancel", "backup accept"} {
+	for _, line := range []string{"backup target ls", "backup target rm share", "backup prune", "backup cancel", "backup accept"} {
 		shop.Denied("needs the role", line)
+	}
+	if out := shop.Do("backup run"); !strings.Contains(out, "shop_db: backup") || strings.Contains(out, "cafe") || strings.Contains(out, "state") {
+		f.T.Errorf("shop has backed up:\n%s", out)
 	}
 	if seen := cafe.Do("backup ls --all") + cafe.Do("volume ls --nodes"); strings.Contains(seen, "shop") || !strings.Contains(seen, "cafe_data") {
 		f.T.Errorf("cafe sees:\n%s", seen)

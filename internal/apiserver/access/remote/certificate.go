@@ -85,6 +85,33 @@ func (c *certificate) load(r cluster.RemoteAPI, settings string, now time.Time) 
 	return nil
 }
 
+// browserCertificate is the certificate that the gateway has for the name of the dashboard.
+type browserCertificate struct {
+	current atomic.Pointer[namedCertificate]
+	index   uint64 // of the state that current is from
+}
+
+type namedCertificate struct {
+	name string
+	cert *tls.Certificate // nil until it is issued
+}
+
+func (b *browserCertificate) update(v store.View, lookUp func(store.View, time.Time) (string, *tls.Certificate)) {
+	if lookUp != nil && v.Index() != b.index {
+		name, cert := lookUp(v, time.Now())
+		b.current.Store(&namedCertificate{name, cert})
+		b.index = v.Index()
+	}
+}
+
+// find returns the certificate if a client asks for its name, and otherwise nil.
+func (b *browserCertificate) find(hello *tls.ClientHelloInfo) *tls.Certificate {
+	if c := b.current.Load(); c != nil && strings.EqualFold(hello.ServerName, c.name) {
+		return c.cert
+	}
+	return nil
+}
+
 // maxIssuers keeps the request for a client certificate below the 32 KB that Java accepts.
 const maxIssuers = 400
 

@@ -4,6 +4,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -27,6 +28,8 @@ type Server struct {
 	Group *listeners.Group
 	// Names returns the names and addresses of this host.
 	Names func() []string
+	// DashboardCertificate returns the gateway's name for the dashboard and its certificate. It may be nil.
+	DashboardCertificate func(v store.View, now time.Time) (string, *tls.Certificate)
 	// Audit records attempts to sign in.
 	Audit func(cluster.Audited)
 	Log   *slog.Logger
@@ -35,6 +38,7 @@ type Server struct {
 	providers openid.Cache
 
 	certificate certificate
+	forBrowsers browserCertificate
 	port        uint16
 	member      *listeners.Member // nil while the port is closed
 	lastErr     string            // the last error, which is logged once
@@ -90,6 +94,7 @@ func (s *Server) apply(v store.View) {
 	if c == nil || c.Remote.Port == 0 {
 		return
 	}
+	s.forBrowsers.update(v, s.DashboardCertificate)
 	err := s.certificate.renew(c, s.Names)
 	if err == nil && s.member == nil {
 		err = s.open(c.Remote.Port)
@@ -117,7 +122,9 @@ func (s *Server) open(port uint16) error {
 	}
 	conf := &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"},
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.certificate.current.Load(), nil },
+		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return cmp.Or(s.forBrowsers.find(hello), s.certificate.current.Load()), nil
+		},
 	}
 	conf.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		st, err := s.State()

@@ -162,6 +162,9 @@ func (s *Sockets) Update(path string, c cluster.RightsChange) (cluster.ClientRig
 	if !found {
 		return cluster.ClientRights{}, errs.NotFoundf("socket %s not found", path)
 	}
+	if c.Expires != nil {
+		return cluster.ClientRights{}, errs.Invalidf("--expires: a socket does not expire; remove it with 'skep access rm'")
+	}
 	rights, err := c.Apply(s.all[at].ClientRights)
 	if err != nil || rights.Equal(s.all[at].ClientRights) {
 		return rights, err

@@ -2,9 +2,11 @@ package accesscmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -15,6 +17,7 @@ import (
 )
 
 func updateCommand(docker command.Cli) *cobra.Command {
+	var expires time.Duration
 	var change struct {
 		Name string
 		cluster.RightsChange
@@ -36,6 +39,13 @@ one narrows its access. The same holds for host names. To remove the last one, u
 			if cmd.Flags().Changed("role") && change.Role == "" {
 				return errors.New("--role: the name is empty")
 			}
+			if expires < 0 {
+				return fmt.Errorf("--expires: %v is in the past", expires)
+			} else if expires > 0 {
+				change.Expires = new(time.Now().Add(expires))
+			} else if cmd.Flags().Changed("expires") {
+				change.Expires = &time.Time{}
+			}
 			change.Name = args[0]
 			var updated rights
 			if err := rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", "/skep/access/update", change, &updated); err != nil {
@@ -44,7 +54,10 @@ one narrows its access. The same holds for host names. To remove the last one, u
 			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\nDevices: %s\n", change.Name, updated.Role,
 				updated.scope(), cmp.Or(strings.Join(updated.HostNames, ", "), "any"),
 				cmp.Or(strings.Join(updated.HostPaths, ", "), "none"), cmp.Or(strings.Join(updated.Devices, ", "), "none"))
-			return nil
+			if change.Expires == nil {
+				return nil
+			}
+			return confirmEnd(cmd.Context(), docker, change.Name, *change.Expires)
 		},
 	}
 	f := cmd.Flags()
@@ -61,5 +74,25 @@ one narrows its access. The same holds for host names. To remove the last one, u
 	f.StringSliceVar(&change.Remove.Devices, "device-rm", nil, "Remove an allowed kind of CDI devices")
 	f.BoolVar(&change.WholeSwarm, "whole-swarm", false, "Remove all stacks and labels, so that the role applies to the whole swarm")
 	f.BoolVar(&change.AnyHostName, "any-host-name", false, "Remove all host names, so that routes may have any name that no other client has")
+	f.DurationVar(&expires, "expires", 0, "Revoke the access after this time from now, such as 720h; 0 means never")
 	return cmd
+}
+
+// confirmEnd prints the new end of a grant. It returns an error if a manager before 1.2 has ignored it.
+func confirmEnd(ctx context.Context, docker command.Cli, name string, end time.Time) error {
+	var l accessList
+	if err := rawapi.GetJSON(ctx, docker.Client(), "/skep/access", &l); err != nil {
+		return err
+	}
+	for _, g := range l.Grants {
+		if g.Name == name && !g.Expires.Equal(end) {
+			return errors.New("--expires had no effect: it needs a newer skep on the managers")
+		}
+	}
+	text := "never"
+	if !end.IsZero() {
+		text = end.Local().Format(time.DateTime)
+	}
+	fmt.Fprintln(docker.Out(), "Expires:", text)
+	return nil
 }

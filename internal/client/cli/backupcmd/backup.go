@@ -32,7 +32,8 @@ func Command(docker command.Cli) *cobra.Command {
 	var detach, quick bool
 	run := &cobra.Command{
 		Use: "run [OPTIONS] [SERVICE]", Short: "Back up a service now, or all services and the swarm", Args: dockercli.RequiresMaxArgs(1),
-		Long: "Back up a service now, or all services and the swarm.\n\nThe exit code is 1 if a backup fails, or has less than half the data of the last good one.",
+		Long: "Back up a service now, or all services and the swarm. A client that is limited to stacks\nor labels backs up all of its own services.\n\n" +
+			"The exit code is 1 if a backup fails, or has less than half the data of the last good one.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := "/skep/backups/run"
 			if len(args) > 0 {

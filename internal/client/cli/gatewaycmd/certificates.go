@@ -48,7 +48,9 @@ func (o *certificateOptions) add(cmd *cobra.Command) {
 	f.StringSliceVar(&o.DNS.Zones, "dns-zone", nil, "Use the DNS challenge only for these domains and the names below them")
 	f.DurationVar(&o.DNS.Timeout, "dns-timeout", cluster.DNSSettings{}.Wait(), "Maximum time to wait for a challenge record to reach the name servers")
 	f.StringSliceVar(&o.DNS.Wildcards, "wildcard", nil, "Order these wildcard certificates (*.DOMAIN) instead of certificates for the names that they cover")
-	for _, name := range []string{"acme-directory", "acme-ca", "acme-profile", "acme-eab-id", "dns"} {
+	f.StringVar(&o.Dashboard, "dashboard-name", "",
+		`Order a certificate for this name, at which browsers then open the dashboard and sign in; "" turns it off`)
+	for _, name := range []string{"acme-directory", "acme-ca", "acme-profile", "acme-eab-id", "dns", "dashboard-name"} {
 		cmd.MarkFlagsMutuallyExclusive("no-acme", name)
 	}
 }
@@ -88,7 +90,7 @@ func (o *certificateOptions) apply(ctx context.Context, docker command.Cli, s *c
 		"acme-eab-secret": func() { s.EABSecret = o.EABSecret }, "dns-secret": func() { s.DNS.Secret = o.DNS.Secret },
 		"dns-server": func() { s.DNS.Server = o.DNS.Server }, "dns-resolver": func() { s.DNS.Resolvers = o.DNS.Resolvers },
 		"dns-zone": func() { s.DNS.Zones = domainNames(o.DNS.Zones) }, "wildcard": func() { s.DNS.Wildcards = domainNames(o.DNS.Wildcards) },
-		"dns-timeout": func() { s.DNS.Timeout = o.DNS.Timeout },
+		"dns-timeout": func() { s.DNS.Timeout = o.DNS.Timeout }, "dashboard-name": func() { s.Dashboard = domainNames([]string{o.Dashboard})[0] },
 	} {
 		if flags.Changed(name) {
 			set()

@@ -45,7 +45,7 @@ func Command(docker command.Cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return disableGateway(cmd.Context(), docker, purge) },
 	}
 	disable.Flags().BoolVar(&purge, "remove-certificates", false, "Also delete the certificates, the ACME account and the local CA")
-	dockerlib.Add(cmd, EnableCommand(docker), disable, statusCommand(docker), importCommand(docker),
+	dockerlib.Add(cmd, EnableCommand(docker), disable, statusCommand(docker), importCommand(docker), rotateCommand(docker),
 		&cobra.Command{
 			Use: "ca", Short: "Print the root certificate of the swarm's local CA", Args: dockercli.NoArgs,
 			Long: "Print the certificate that clients must trust for services with --http-tls local.",

@@ -18,7 +18,7 @@ import (
 // expiryNotice is how long before its end a certificate in a secret is reported, unless a third of its lifetime is shorter.
 const expiryNotice = 14 * 24 * time.Hour
 
-// failedOrders returns why services get no new certificate, by their names. Wildcards of the settings count for the
+// failedOrders returns why services get no new certificate, by their names. The names of the settings count for the
 // gateway's service.
 func failedOrders(v store.View) map[string]string {
 	found, g := map[string]string{}, v.Gateway()
@@ -26,7 +26,7 @@ func failedOrders(v store.View) map[string]string {
 		return found
 	}
 	settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
-	names := map[string][]string{g.Spec.Name: settings.DNS.Wildcards}
+	names := map[string][]string{g.Spec.Name: settings.UnroutedNames()}
 	for id, routing := range v.Routes() {
 		service := v.Service(id).Spec.Name
 		names[service] = append(names[service], slices.Sorted(maps.Keys(routing.Certificates))...)

@@ -46,7 +46,7 @@ func (p *planner) plan(v store.View, now time.Time) (todo reconcile.Todo, err er
 	}
 	root, err := tls.X509KeyPair(file.Data, file.Data)
 	if err != nil { // it is not replaced unasked, because clients trust it
-		return nil, fmt.Errorf("its root is damaged; `skep gateway disable --remove-certificates` deletes it: %w", err)
+		return nil, fmt.Errorf("its root is damaged; `skep gateway rotate --local-ca` replaces it: %w", err)
 	}
 	public := certificatePEM(root.Leaf.Raw)
 	if f := store.GatewayFiles.Get(v, certstatus.RootKey); f == nil || !bytes.Equal(f.Data, public) {

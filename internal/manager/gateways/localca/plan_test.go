@@ -164,7 +164,7 @@ func TestDamagedRootIsReportedAndNotReplaced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for want, data := range map[string][]byte{"--remove-certificates": []byte("x"), "does not verify": notCA} {
+	for want, data := range map[string][]byte{"--local-ca": []byte("x"), "does not verify": notCA} {
 		w := newWorld(t)
 		w.local("a")
 		w.put(certstatus.RootPrivateKey, data)

@@ -340,28 +340,47 @@ func (p *planner) host(b *cluster.Backup) (key string, limit int) {
 	return cmp.Or(b.NodeID, b.ID), 1
 }
 
-// start starts the runs that wait, the oldest first.
+// start starts the runs that wait, the oldest first. A sealed stack has one run at a time, and goes to the end of the
+// queue after each.
 func (p *planner) start() {
-	running := map[string]int{} // by repository and by host
+	seals := p.v.Seals()
+	isSealed := func(b *cluster.Backup) bool { return b.OfService() && seals[b.Labels[cluster.LabelStack]] != nil }
+	running := map[string]int{} // by target and repository, by host, and by the repository of a sealed stack
 	count := func(b *cluster.Backup) {
 		host, _ := p.host(b)
 		running[host]++
 		running[b.Target+"/"+b.Repository]++
+		if isSealed(b) {
+			running["sealed "+b.Repository]++
+		}
 	}
 	var waiting []*cluster.Backup
+	lastEnd := map[string]time.Time{} // by the repository of a sealed stack
 	for _, b := range p.all {
+		if isSealed(b) && b.Over() && b.Ended.After(lastEnd[b.Repository]) && !b.Ended.After(p.now) {
+			lastEnd[b.Repository] = b.Ended
+		}
 		if b.State == cluster.BackupRunning {
 			count(b)
 		} else if b.State == cluster.BackupPending {
 			waiting = append(waiting, b)
 		}
 	}
-	slices.SortStableFunc(waiting, func(a, b *cluster.Backup) int { return a.Requested.Compare(b.Requested) })
+	queued := func(b *cluster.Backup) time.Time {
+		if end := lastEnd[b.Repository]; isSealed(b) && end.After(b.Requested) {
+			return end
+		}
+		return b.Requested
+	}
+	slices.SortStableFunc(waiting, func(a, b *cluster.Backup) int {
+		return cmp.Or(queued(a).Compare(queued(b)), a.Requested.Compare(b.Requested))
+	})
 	for _, old := range waiting {
 		b := *old
 		reason := p.locate(&b)
+		free := running[b.Target+"/"+b.Repository] == 0 && (!isSealed(&b) || running["sealed "+b.Repository] == 0)
 		switch host, limit := p.host(&b); {
-		case reason == "" && running[b.Target+"/"+b.Repository] == 0 && running[host] < limit && !p.awaitsServices(&b):
+		case reason == "" && free && running[host] < limit && !p.awaitsServices(&b):
 			count(&b)
 			b.State, b.Started, b.Err, b.Attempts = cluster.BackupRunning, p.now.UTC(), "", b.Attempts+1
 		case reason != old.Err:

@@ -146,6 +146,23 @@ func TestAnEndlessDumpHoldsUpNeitherOtherStacksNorTheState(t *testing.T) {
 	})
 }
 
+func TestASealedStackGoesToTheEndOfTheQueueAfterEachBackup(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.Write(store.Stacks.Create(&cluster.Stack{Name: "shop", Seal: &cluster.Seal{}}))
+		g.AddDatabase("shop_a", "a", labels.Backup+"=0 2 * * *")
+		g.AddDatabase("shop_b", "a", labels.Backup+"=30 2 * * *")
+		g.AddDatabase("bank_db", "a", nightly)
+		g.want(0, "", "swarm")
+		first := g.after(2 * time.Hour)[0]
+		g.after(30 * time.Minute)
+		g.after(30 * time.Minute)
+		g.end(*first, cluster.BackupDone)
+		if !slices.ContainsFunc(g.after(time.Second), func(b *cluster.Backup) bool { return b.Service == "bank_db" }) {
+			g.t.Error("the other stack waits for a second backup of the sealed one")
+		}
+	})
+}
+
 func TestABackupWaitsUntilAMoveHasStartedTheTask(t *testing.T) {
 	simulate(t, func(g stage) {
 		g.AddDatabase("db", "a", nightly)

@@ -134,10 +134,7 @@ func (w *writer) ipam(n network.Network) (docker, full mapping) {
 func (w *writer) volume(m mount.Mount) string {
 	o := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
 	driver := cmp.Or(o.DriverConfig, &mount.Driver{})
-	var options mapping
-	for _, key := range slices.Sorted(maps.Keys(driver.Options)) {
-		options.put(key, w.visible(m.Source, key, driver.Options[key]))
-	}
+	options := w.visibleOptions(m.Source, driver.Options)
 	fields := present(field{"driver", driver.Name}, field{"driver_opts", options}, field{"labels", pairs(userLabels(o.Labels))})
 	if fields == nil && o.Labels[compose.LabelStack] == w.Name {
 		fields = mapping{}

@@ -55,7 +55,7 @@ func (w *writer) service(key string, spec swarm.ServiceSpec) mapping {
 		field{"dns", unique(dns.Nameservers)}, field{"dns_search", unique(dns.Search)}, field{"extra_hosts", hosts(c.Hosts)},
 		field{"cap_add", unique(c.CapabilityAdd)}, field{"cap_drop", unique(c.CapabilityDrop)}, field{"security_opt", security},
 		field{"sysctls", pairs(c.Sysctls)}, field{"ulimits", ulimits(c.Ulimits)},
-		field{"logging", present(field{"driver", logging.Name}, field{"options", sorted(logging.Options)})},
+		field{"logging", present(field{"driver", logging.Name}, field{"options", w.visibleOptions(key+" logging", logging.Options)})},
 		field{"deploy", deploy(spec)}, field{compose.Extension, extension},
 	)
 }

@@ -104,6 +104,14 @@ func (w *writer) note(format string, args ...any) {
 // hidden is what the API shows instead of a value, or of its end, that the client's role may not see.
 const hidden = "<hidden>"
 
+// visibleOptions returns the sorted options of a driver, with variables for the hidden values.
+func (w *writer) visibleOptions(owner string, all map[string]string) (options mapping) {
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		options.put(key, w.visible(owner, key, all[key]))
+	}
+	return options
+}
+
 // visible returns a value, or a variable without a default if the value is hidden.
 func (w *writer) visible(owner, key, value string) any {
 	if !strings.HasSuffix(value, hidden) {

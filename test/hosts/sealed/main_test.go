@@ -1,0 +1,10 @@
+// Package sealed tests access to the API, and what clients with limited roles can and cannot do.
+package sealed
+
+import (
+	"testing"
+
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+func TestMain(m *testing.M) { fleet.Main(m) }
