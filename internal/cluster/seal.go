@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/go-units"
-
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -62,7 +60,7 @@ func (s *Seal) Validate(stack string) error {
 	case !sealedName.MatchString(stack):
 		return errs.Invalidf("the stack %.255q cannot be sealed: its name must have at most 40 lower-case letters, digits and hyphens", stack)
 	case s.Memory < minSealMemory:
-		return errs.Invalidf("a sealed stack needs at least %s of memory", units.BytesSize(minSealMemory))
+		return errs.Invalidf("a sealed stack needs at least %d MiB of memory", minSealMemory>>20)
 	case s.NanoCPUs < minSealCPUs:
 		return errs.Invalidf("a sealed stack needs at least %g CPUs", minSealCPUs/1e9)
 	case max(len(s.HostNames), len(s.Ports), len(s.Addresses), len(s.Registries), len(s.Images)) > maxSealItems:

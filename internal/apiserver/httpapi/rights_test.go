@@ -276,7 +276,8 @@ func TestRights(t *testing.T) {
 						if stacks != nil && stack == own && need.On != access.NoObject && strings.Contains(body, foreign) {
 							t.Errorf("shows another stack: %s", what)
 						}
-						if need.On == access.OnList && role.Includes(need.Role) && pattern != "GET /events" && !strings.Contains(body, own) {
+						empty := pattern == "GET /events" || pattern == "GET /skep/seals"
+						if need.On == access.OnList && role.Includes(need.Role) && !empty && !strings.Contains(body, own) {
 							t.Errorf("lacks the client's objects: %s", what)
 						}
 						if !role.Includes(operate) && (strings.Contains(body, "hunter2") || strings.Contains(body, "aHVudGVyMg")) {
@@ -288,6 +289,32 @@ func TestRights(t *testing.T) {
 					}
 				}
 			}
+		}
+	})
+}
+
+// TestRightsInASeal sends a request to every route as the client of a sealed stack, whose socket claims the role admin.
+func TestRightsInASeal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := twoStacks(t)
+		s.Seals = func() cluster.Seals { return cluster.Seals{own: {}, foreign: {}} }
+		h := s.Handler()
+		id := &access.Identity{Name: "test", ClientRights: cluster.ClientRights{Role: admin, Stacks: []string{own}}}
+		for pattern, need := range access.Rights() {
+			if need.Sealed && (need.On == access.Whole || need.Role == admin) {
+				t.Errorf("%s is open to the clients of sealed stacks, and is for admins or the whole swarm", pattern)
+			}
+			code, body := answer(t, h, requestFor(pattern, need.On, own), id)
+			if !need.Sealed && code != http.StatusForbidden || need.On != access.NoObject && strings.Contains(body, foreign) {
+				t.Errorf("%s: %d %.300s", pattern, code, body)
+			}
+		}
+		if code, body := answer(t, h, requestFor("GET /containers/{id}/json", access.OnContainer, own), id); code != http.StatusNotFound {
+			t.Errorf("a container that is no task: %d %.300s", code, body)
+		}
+		seals, err := access.Show(t.Context(), s.guard.Begin(id, "GET /skep/seals"), []cluster.SealStatus{{Stack: foreign}, {Stack: own}})
+		if err != nil || len(seals) != 1 || seals[0].Stack != own {
+			t.Errorf("the client sees the seals %v: %v", seals, err)
 		}
 	})
 }

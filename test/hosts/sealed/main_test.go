@@ -1,4 +1,4 @@
-// Package sealed tests access to the API, and what clients with limited roles can and cannot do.
+// Package sealed tests sealed stacks: their border, their builds and the daily work of their clients.
 package sealed
 
 import (
