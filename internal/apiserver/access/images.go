@@ -7,19 +7,25 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Scoped reports whether the client is limited to a part of the swarm.
-func (r *Request) Scoped() bool { return r.id.Scoped() }
+// Images has the rights of a request's client that concern images.
+type Images struct{ id *Identity }
+
+// ImagesOf returns the Images of a request.
+func ImagesOf(r *Request) Images { return Images{r.id} }
+
+// SeesAll reports whether the client can list all images of a host.
+func (r Images) SeesAll() bool { return !r.id.Scoped() }
 
 // SealedStacks returns the stacks of a sealed stack's client, and nil for other clients.
-func (r *Request) SealedStacks() []string {
+func (r Images) SealedStacks() []string {
 	if !r.id.Sealed() {
 		return nil
 	}
 	return r.id.Stacks
 }
 
-// PermitImages returns an error unless the client may build and look up images for a sealed stack.
-func (r *Request) PermitImages(stack string) error {
+// Permit returns an error unless the client may build and look up images for a sealed stack.
+func (r Images) Permit(stack string) error {
 	if !r.id.Scoped() || slices.Contains(r.id.Stacks, stack) {
 		return nil
 	}

@@ -164,7 +164,7 @@ var rights = map[string]Right{
 	"PUT /skep/files/{name}": {operate, OnFiles, open},
 	"POST /skep/paths":       {admin, Whole, closed},
 
-	"POST /skep/stacks/{name}/build": {operate, OnFiles, open}, // see Request.PermitImages
+	"POST /skep/stacks/{name}/build": {operate, OnFiles, open}, // see Images.Permit
 
 	"POST /skep/images/pushed": {cluster.RoleWebhook, OnOwn, open},
 	"GET /skep/jobs":           {read, OnList, open},

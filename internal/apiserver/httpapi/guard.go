@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
 )
@@ -104,8 +105,11 @@ func writeAs[T any](w http.ResponseWriter, r *http.Request, code int, v T, conve
 	return encodeJSON(w, code, out)
 }
 
-// withoutNodeRights returns a context in which a client below admin cannot write to the swarm's registry with the
+// withoutNodeRights returns a context in which a limited client cannot write to the swarm's registry with the
 // credentials of this node, because services of admins run the images of that registry.
 func withoutNodeRights(r *http.Request) context.Context {
+	if !access.ImagesOf(rightsOf(r)).SeesAll() {
+		return image.WithoutNodeRights(r.Context(), errs.Deniedf("the swarm's registry is outside of your part of the swarm"))
+	}
 	return image.WithoutNodeRights(r.Context(), rightsOf(r).Refuse("writing to the swarm's registry"))
 }

@@ -320,7 +320,7 @@ func (s *Server) wrap(rt *route, l *limiter) http.Handler {
 					return err
 				}
 				e.rights = s.guard.Begin(id, rt.pattern)
-				if e.rights.Scoped() {
+				if !access.ImagesOf(e.rights).SeesAll() {
 					r = r.WithContext(imagestore.WithoutPrefixes(r.Context()))
 				}
 				if err := e.rights.Authorize(r); err != nil {

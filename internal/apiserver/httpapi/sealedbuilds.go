@@ -11,6 +11,7 @@ import (
 
 	"github.com/moby/moby/api/types/common"
 
+	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -36,7 +37,7 @@ func (h *sealedBuildHandlers) nodeRoutes() []route {
 // build builds an image here or on another node, and lets the stack run it.
 func (h *sealedBuildHandlers) build(w http.ResponseWriter, r *http.Request) error {
 	ctx, stack := r.Context(), r.PathValue("name")
-	if err := rightsOf(r).PermitImages(stack); err != nil {
+	if err := access.ImagesOf(rightsOf(r)).Permit(stack); err != nil {
 		return err
 	}
 	stacks, err := h.stacks()

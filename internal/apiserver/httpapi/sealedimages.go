@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 )
@@ -16,9 +17,9 @@ import (
 // sealedRights returns the rights with which a request reaches registries: those of the sealed stack in its query, or of
 // all stacks of a sealed client. They are nil for other requests.
 func (h *registryHandlers) sealedRights(r *http.Request) (*cluster.ImageRights, error) {
-	names := rightsOf(r).SealedStacks()
+	names := access.ImagesOf(rightsOf(r)).SealedStacks()
 	if stack := r.URL.Query().Get("stack"); stack != "" {
-		if err := rightsOf(r).PermitImages(stack); err != nil {
+		if err := access.ImagesOf(rightsOf(r)).Permit(stack); err != nil {
 			return nil, err
 		}
 		names = []string{stack}
@@ -49,7 +50,7 @@ func (h *registryHandlers) inspectSealed(ctx context.Context, r *http.Request, r
 	ref := r.PathValue("name")
 	if cluster.IsFiles(ref) { // a rollback asks whether its files still exist
 		stack, _, _ := strings.Cut(strings.TrimPrefix(ref, cluster.FilesRepository+":"), "@")
-		if err := rightsOf(r).PermitImages(stack); err != nil {
+		if err := access.ImagesOf(rightsOf(r)).Permit(stack); err != nil {
 			return registry.DistributionInspect{}, err
 		}
 		d, err := h.swarm.Digest(ctx, cluster.FilesRepository+"@"+imageref.Key(ref), nil)

@@ -130,7 +130,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if rightsOf(r).SealedStacks() == nil { // the tags of managers are outside of a sealed stack
+	if access.ImagesOf(rightsOf(r)).SealedStacks() == nil { // the tags of managers are outside of a sealed stack
 		h.pinRebuiltImage(r.Context(), c, r.PathValue("id"), &spec)
 	}
 	resp, err := c.Update(r.Context(), r.PathValue("id"), version, spec, opts)
