@@ -30,6 +30,7 @@ func TestNodesEnforceASeal(t *testing.T) {
 		step("listed address", borderShop.openAddress)
 		step("memory", borderShop.exceedMemory)
 		step("restart and flush", borderShop.restartAndFlush)
+		step("power cut", borderShop.cutPower)
 		step("removal", borderShop.remove)
 	})
 }
@@ -148,6 +149,20 @@ func (s borderShop) restartAndFlush() {
 	s.await("w1", s.web, true, local...)
 	s.Refused(137, "", "w1", "exec "+s.web+" "+borderAllocate)
 	s.Skep("machine", "heal")
+}
+
+func (s borderShop) cutPower() {
+	s.Skep("machine", "kill", "w1")
+	s.Skep("machine", "start", "w1")
+	s.Eventually("the first connection of a new task", func() string {
+		web := strings.TrimSpace(s.Try("w1", "ps -q --filter label=com.docker.swarm.service.name=shop_web").Out)
+		if web == "" || web == s.web {
+			return "the container is " + web
+		} else if r := s.Try("w1", "exec "+web+" cat /first"); !strings.Contains(r.Out, "refused") {
+			return "its result is " + r.Out + r.Err
+		}
+		return ""
+	})
 }
 
 func (s borderShop) remove() {
