@@ -46,7 +46,8 @@ func TestNodesFollowSealsAndNoOtherChangeOfAStack(t *testing.T) {
 		return store.Stacks.Update(&s)
 	}
 	spec := &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "shop_web", Labels: map[string]string{cluster.LabelStack: "shop"}}}
-	step(nil, store.Nodes.Create(&cluster.Node{ID: "a", DataAddr: netip.MustParseAddr("10.0.0.1")}), store.Services.Create(&cluster.Service{ID: "web", Spec: spec}))
+	step(nil, store.Nodes.Create(&cluster.Node{ID: "a", DataAddr: netip.MustParseAddr("10.0.0.1")}),
+		store.Services.Create(&cluster.Service{ID: "web", Spec: spec}))
 	step([]string{"task in "}, store.CreateTask(&cluster.Task{
 		ID: "t", ServiceID: "web", SpecVersion: 1, NodeID: "a", Desired: cluster.StateRunning, Status: cluster.Status{State: cluster.StateAssigned},
 	}))
