@@ -68,7 +68,12 @@ func (c *Container) start(ctx context.Context) error {
 	if err := c.copies.awaitWriters(ctx, copyStall); err != nil {
 		return err
 	}
-	r, err := c.launch(ctx, &rec)
+	var r *run
+	release, err := d.holdCgroupParent(&rec)
+	if err == nil {
+		r, err = c.launch(ctx, &rec)
+		release()
+	}
 	if err != nil {
 		c.startFailed(rec, err)
 		if r != nil {

@@ -25,6 +25,7 @@ type step struct {
 type action string
 
 const (
+	installBorder   action = "install border"
 	closeResolver   action = "close resolver"
 	withdrawPorts   action = "withdraw ports"
 	guardSources    action = "guard sources"
@@ -48,6 +49,7 @@ const (
 //
 // What old alone has is deleted first, then what next adds is created. Within that, the order is:
 //
+//   - The rules of a sealed stack are there before any interface.
 //   - The resolver closes first, since it waits for queries that still need the networks.
 //   - Ports are withdrawn before their endpoint is detached, and published last: no rule leads to an
 //     address that is not there.
@@ -80,20 +82,13 @@ func planSandbox(old, next planned) (stages [][]step) {
 		withdrawn, published = old.targets, next.targets
 	}
 
+	if starts && next.Seal != "" {
+		addStage(step{action: installBorder})
+	}
 	if old.Resolver && !next.Resolver {
 		addStage(step{action: closeResolver})
 	}
-	var steps []step
-	if len(withdrawn) > 0 || !starts && len(gone)+len(added) > 0 {
-		steps = append(steps, step{action: withdrawPorts, ports: withdrawn})
-	}
-	if !maps.EqualFunc(old.sources(), next.sources(), slices.Equal) {
-		steps = append(steps, step{action: guardSources})
-	}
-	for _, ep := range gone {
-		steps = append(steps, step{action: detach, endpoint: ep})
-	}
-	created := attachments(added)
+	steps, created := removals(old.sandbox, next.sandbox, withdrawn), attachments(added)
 	switch {
 	case ends:
 		addStage(steps...)
@@ -142,6 +137,21 @@ func planSandbox(old, next planned) (stages [][]step) {
 		addStage(step{action: releasePorts})
 	}
 	return stages
+}
+
+// removals returns the steps that come before new endpoints are attached.
+func removals(old, next *sandbox, withdrawn firewall.Ports) (steps []step) {
+	gone := old.without(next)
+	if len(withdrawn) > 0 || old.exists() && len(gone)+len(next.without(old)) > 0 {
+		steps = append(steps, step{action: withdrawPorts, ports: withdrawn})
+	}
+	if !maps.EqualFunc(old.sources(), next.sources(), slices.Equal) {
+		steps = append(steps, step{action: guardSources})
+	}
+	for _, ep := range gone {
+		steps = append(steps, step{action: detach, endpoint: ep})
+	}
+	return steps
 }
 
 // attachments returns the steps that attach endpoints, those in overlay networks last.
