@@ -33,6 +33,22 @@ func TestTheOptionsOfASealedBuildAreChecked(t *testing.T) {
 	}
 }
 
+func TestVariablesOfASealedBuildAreBounded(t *testing.T) {
+	const tooLarge, from = "variables that expand", "FROM base\nENV a=0123456789\n"
+	doubling := strings.Repeat("ENV a=$a$a\n", 40)
+	usual := strings.Repeat("ARG v=1.2.3\nENV PATH=/opt/$v/bin:$HOME/bin:$PATH W=${v//./-}\nRUN echo $PATH ${W%-*}\n", 50)
+	for text, words := range map[string]string{
+		from + usual:    "",
+		from + doubling: tooLarge,
+		from + "ARG" + strings.Repeat(" a=${a}${a}", 40):         tooLarge,
+		from + strings.Repeat("ENV a=${a//?/$a}\n", 5):           tooLarge,
+		from + "ARG k=a\n" + strings.Repeat("ENV $k=$a$a\n", 40): tooLarge,
+	} {
+		refusedWith(t, text, checkExpansion(text, nil, nil), words)
+	}
+	refusedWith(t, "triggers", checkExpansion("FROM base", []string{"a=x"}, strings.Split(doubling, "\n")), tooLarge)
+}
+
 func TestASealedContextIsBounded(t *testing.T) {
 	refusedWith(t, "a device", new(sealedContext).admit(&tar.Header{Typeflag: tar.TypeBlock}), "is not a file")
 	refusedWith(t, "a large file", new(sealedContext).admit(&tar.Header{Typeflag: tar.TypeReg, Size: cluster.MaxContextSize + 1}), "at most")

@@ -2,6 +2,7 @@ package build
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
 	"sync"
@@ -31,7 +32,14 @@ func (s *sealedBuilds) frontend(ctx context.Context, c gateway.Client) (*gateway
 	if err != nil {
 		return nil, err
 	}
-	return dockerfile.Build(ctx, &sealedGateway{Client: c, build: b, session: c.BuildOpts().SessionID, bases: map[string]bool{}})
+	g := &sealedGateway{Client: c, build: b, session: c.BuildOpts().SessionID, bases: map[string]bool{}}
+	for name, value := range b.Args {
+		g.variables = append(g.variables, name+"="+value)
+	}
+	if err := checkExpansion(b.Dockerfile, g.variables, nil); err != nil {
+		return nil, err
+	}
+	return dockerfile.Build(ctx, g)
 }
 
 // sealedGateway stands between the Dockerfile frontend and BuildKit's solver. It checks the operations that a Dockerfile
@@ -44,6 +52,8 @@ type sealedGateway struct {
 	mu       sync.Mutex
 	bases    map[string]bool // the digests that ResolveImageConfig has returned
 	resolved int             // the number of its calls
+	// variables and triggers are the arguments of checkExpansion, with those of the bases so far.
+	variables, triggers []string
 }
 
 // ResolveImageConfig gets a base image with the stack's rights. BuildKit itself would use any image of the host, and the
@@ -70,10 +80,17 @@ func (g *sealedGateway) ResolveImageConfig(ctx context.Context, ref string, opt 
 	if end(err); err != nil {
 		return "", "", nil, err
 	}
+	var base struct {
+		Config struct{ Env, OnBuild []string }
+	}
+	if err := json.Unmarshal(config, &base); err != nil {
+		return "", "", nil, fmt.Errorf("image %s: %w", ref, err)
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.bases[id.String()] = true
-	return ref, id, config, nil
+	g.variables, g.triggers = append(g.variables, base.Config.Env...), append(g.triggers, base.Config.OnBuild...)
+	return ref, id, config, checkExpansion(g.build.Dockerfile, g.variables, g.triggers)
 }
 
 // ResolveSourceMetadata refuses a source that the daemon would download.
