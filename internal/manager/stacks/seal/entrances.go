@@ -85,9 +85,6 @@ func (s subject) routes(spec *swarm.ServiceSpec, sharedUpstreams map[string]bool
 	if s.stack == "" {
 		return
 	}
-	if route.Relevant(spec.Labels) && spec.Labels[labels.Middlewares] != labels.MiddlewaresPrivate+s.stack {
-		s.refuse(Border, "must not have the label %s=%s", labels.Middlewares, spec.Labels[labels.Middlewares])
-	}
 	for _, r := range c.Routers {
 		if _, only := r.Rule.Hosts(); !only {
 			s.refuse(Entrances, "has the router %s, whose rule must name its hosts with Host(…)", r.Name)

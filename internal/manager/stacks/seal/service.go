@@ -97,6 +97,9 @@ func (s subject) options(svc *cluster.Service, spec *swarm.ServiceSpec) {
 		delete(own, labels.OneOff)
 	}
 	s.privileges(confine.Labels(own))
+	if sharing := own[labels.Middlewares]; (sharing != "" || route.Relevant(own)) && sharing != labels.MiddlewaresPrivate+s.stack {
+		s.refuse(Border, "must not have the label %s=%s", labels.Middlewares, sharing)
+	}
 	if _, fixed := own[labels.IP]; fixed {
 		s.refuse(Objects, "has a fixed address (%s)", labels.IP)
 	}
