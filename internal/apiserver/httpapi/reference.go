@@ -20,6 +20,10 @@ type Route struct {
 
 // notes has the routes that Docker does not have, and those that answer with an error.
 var notes = map[string]string{
+	"GET /skep/seals":                 "skep only. Lists the sealed stacks.",
+	"POST /skep/stacks/{name}/seal":   "skep only. Seals a stack or changes its seal: `skep stack seal`.",
+	"DELETE /skep/stacks/{name}/seal": "skep only. Removes the seal of a stack.",
+
 	"GET /skep/access":         "skep only. Lists who has limited access to the API: `skep access ls`.",
 	"POST /skep/access/create": "skep only. Creates access over the network and returns its secrets once.",
 	"POST /skep/access/update": "skep only. Changes the rights of the access or socket in `Name`, and returns them. " +

@@ -185,15 +185,13 @@ func deployFromCI(l *sshservers.Laptop) {
 	blocks := blocksOf(l.T, "docs/apps/git-and-ci.md")
 	typed := strings.NewReplacer("swarm.example.com", l.IP("a"))
 	l.Sh(typed.Replace(blocksOf(l.T, "docs/operate/team.md")[0].text)) // serves the API
-	l.Sh(typed.Replace(blocks[0].text))
+	// There is no Docker Hub, so the stack gets the images of the nodes.
+	l.Sh(strings.Replace(typed.Replace(blocks[0].text), "stack seal shop", "stack seal shop --image busybox --image redis:8.0", 1))
 	l.Sh("ssh root@a ufw allow 2376/tcp")
-	l.Sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep
-		sed -i 's/^    build: web$/    image: ${IMAGE}\n&\n    environment: [FROM=ci]/' job/compose.yaml`)
-	image := l.Sh("skep service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_web")
-	job := "export SKEP_TOKEN=$(cat shop-ci/token) IMAGE=" + image + "cd job\n" + strings.TrimSpace(typed.Replace(blocks[1].text))
-	l.Shows(job, "Updating service shop_web", "Stack shop serves")
-	l.Fails(strings.TrimSuffix(job, "shop")+"bank", "shop-ci")
-	l.Fails(strings.Replace(job, "IMAGE="+image, "IMAGE=web\n", 1)+" --build", "building needs the role admin")
+	l.Sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep; echo 'RUN echo ci >/built-by' >>job/web/Dockerfile`)
+	job := "export SKEP_TOKEN=$(cat shop-ci/token)\ncd job\n" + strings.TrimSpace(typed.Replace(blocks[1].text))
+	l.Shows(job, "Building web", "Updating service shop_web", "Stack shop serves")
+	l.Fails(strings.TrimSuffix(job, "shop")+"bank", "bank")
 }
 
 // loseServer cuts the power of a, which has the database and is the context's server.

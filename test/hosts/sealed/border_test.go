@@ -27,6 +27,7 @@ func TestNodesEnforceASeal(t *testing.T) {
 		}
 		s.deploy()
 		step("network", borderShop.checkNetwork)
+		step("build", borderShop.checkBuild)
 		step("listed address", borderShop.openAddress)
 		step("memory", borderShop.exceedMemory)
 		step("restart and flush", borderShop.restartAndFlush)
@@ -87,6 +88,18 @@ func (s borderShop) checkNetwork() {
 	s.Refused(1, "cannot be privileged", "w1", "exec --privileged "+s.web+" true")
 	s.Refused(1, "sealed stack shop", "w1", "network connect bridge "+s.web)
 	s.Says(`"com.docker.stack.namespace":"shop"`, "w1", "volume inspect shop_data -f", "{{json .Labels}}")
+}
+
+// checkBuild runs the probes in a step of a build on m1. The step fails, so that no service is created.
+func (s borderShop) checkBuild() {
+	dir := s.T.TempDir()
+	fleet.WriteFile(s.T, filepath.Join(dir, "probes.sh"), borderScript(s.probes))
+	fleet.WriteFile(s.T, filepath.Join(dir, "Dockerfile"), "FROM busybox:1\nCOPY probes.sh /\nRUN sh /probes.sh; exit 7\n")
+	fleet.WriteFile(s.T, filepath.Join(dir, "compose.yaml"), "services:\n  probe:\n    build: .\n")
+	r := s.Try("m1", "stack deploy -c "+filepath.Join(dir, "compose.yaml")+" shop")
+	if complaint := borderComplaint(s.probes, r.Out+r.Err, true); complaint != "" {
+		s.T.Error(complaint)
+	}
 }
 
 func (s borderShop) openAddress() {
