@@ -50,7 +50,9 @@ func (d *draft) checkDataLabels() {
 }
 
 // isData reports whether tasks can store data in a mount.
-func isData(m mount.Mount) bool { return m.Type != mount.TypeTmpfs && !m.ReadOnly }
+func isData(m mount.Mount) bool {
+	return m.Type != mount.TypeTmpfs && m.Type != mount.TypeImage && !m.ReadOnly
+}
 
 // dataWarnings says how the kept volumes of a service change what its spec means, and what puts them at risk.
 func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {

@@ -33,6 +33,9 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 		{labels: "keep-data=true", older: true, want: "a newer skep on every manager"},
 		{labels: "backup=@daily", older: true, want: "a newer skep on every manager"},
 		{labels: "keep-data=true", change: bind},
+		{labels: "keep-data=true", change: func(s *swarm.ServiceSpec) { // a project's folder, beside a VOLUME of the image
+			s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeImage, Source: "busybox", Target: "/etc/app"}}
+		}},
 		{labels: "keep-data=true", change: nfs, want: "needs a volume on the node's disk"},
 		{labels: "backup=@daily", change: bind, want: "bind mounts and volumes with a plugin"},
 		{labels: "backup=@daily", change: nfs, want: "needs a volume on the node's disk"},
