@@ -38,7 +38,8 @@ type SealLists struct {
 // Limits of every sealed stack.
 const (
 	SealedProcesses = 8192 // and threads, on each node
-	// SealGrace is how long a task from before the seal may wait for its replacement.
+	SealedVolumes   = 500  // on each node
+	// SealGrace is how long a task from before the seal may wait for its replacement, and how long any task may take to stop.
 	SealGrace = 15 * time.Minute
 
 	minSealMemory, minSealCPUs = 32 << 20, 1e8

@@ -132,6 +132,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	r.volumes, err = volume.New(volume.Config{
 		Root: filepath.Join(c.DataRoot, "volumes"), RunDir: filepath.Join(c.ExecRoot, "volumes"), Holders: conf.Records.UsersOfVolume,
 		Plugins: host.Plugins, Publish: r.events.Publish, Health: r.health, Log: log.With("component", "volume"),
+		Sealed: func(stack string) bool { return r.sealed.Seals()[stack] != nil }, // opened before any volume is created
 	})
 	if err != nil {
 		return r, err

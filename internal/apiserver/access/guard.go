@@ -151,7 +151,11 @@ func (r *Request) RefuseElsewhere(ctx context.Context, ref string) error {
 }
 
 // Origin returns what the engine must check of the container that Permit has accepted.
-func (r *Request) Origin() confine.Origin { return r.origin }
+func (r *Request) Origin() confine.Origin {
+	o := r.origin
+	o.Sealing.Seals = r.guard.seals()
+	return o
+}
 
 // ExactVersion reports whether the update that Permit has accepted must fail if the service has changed in any way since.
 func (r *Request) ExactVersion() bool { return r.exactVersion }

@@ -51,8 +51,10 @@ const maxName = 64
 // stack does not exist yet, since it would block the stack's first deploy.
 func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	name = strings.TrimPrefix(name, "/")
-	if r.id.Sealed() { // the leader checks it
+	if r.id.Sealed() && slices.Contains(r.id.Stacks, r.guard.seals().OwnerOf(name)) {
 		return nil
+	} else if r.id.Sealed() { // the leader would first say whether another object has the name
+		return errs.Deniedf("the stack %s is sealed: the name of the %s %.255q must begin with %[1]s_ (rule 2)", r.id.Stacks[0], k, name)
 	}
 	found := confine.Reserved(string(k), name)
 	if k == kindNetwork && name == network.NetworkDefault { // requests for the default bridge would find it

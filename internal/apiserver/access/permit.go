@@ -36,6 +36,10 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.checkNewNetwork(ctx, v) })
 	case *cluster.Proposal:
 		return r.checkProposal(ctx, v)
+	case *container.CreateRequest:
+		if err := r.checkOutsideSeals(ctx, v); err != nil {
+			return err
+		}
 	}
 	if r.id == nil {
 		return nil

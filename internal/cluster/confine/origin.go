@@ -26,7 +26,7 @@ type Origin struct {
 	Networks map[string]string
 	// Payloads are the secrets and configs that other limited clients than the author have written.
 	Payloads []Payload
-	// Sealing is set for tasks. It applies to all mounts, whoever has added them.
+	// Sealing applies to all mounts, whoever has added them.
 	Sealing Sealing
 }
 

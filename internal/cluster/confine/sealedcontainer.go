@@ -18,7 +18,7 @@ import (
 // LabelSeal is set by nodes on the container of a sealed task. Its value is the stack.
 const LabelSeal = swarmPrefix + "task.seal"
 
-// Sealing checks the container of a task against the seals of the swarm, whoever has written its spec. The zero Sealing
+// Sealing checks a container against the seals of the swarm, whoever has written its spec. The zero Sealing
 // allows everything.
 type Sealing struct {
 	Stack string // the sealed stack of the task, or ""

@@ -486,6 +486,9 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 			wt.TCPPorts = append(wt.TCPPorts, routedPorts(svc.Spec)...)
 		}
 		wt.Data, wt.StartsFirst, wt.Seal = data, wt.StartsFirst && !in.exclusive, in.seal
+		if in.seal != "" {
+			wt.Spec = withSealedGrace(wt.Spec)
+		}
 		if held || in.resumes {
 			wt.Desired, wt.Stopping = cluster.StateRunning, !in.resumes
 		}

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"reflect"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -40,6 +42,16 @@ func sealedStackOf(v store.View, spec *cluster.ServiceSpecVersion) string {
 		return v.Seals().OwnerOf(spec.Spec.Name)
 	}
 	return ""
+}
+
+// withSealedGrace returns a template whose stop grace period fits a seal. That of a task from before the seal may not.
+func withSealedGrace(t *swarm.TaskSpec) *swarm.TaskSpec {
+	if c := t.ContainerSpec; c == nil || c.StopGracePeriod == nil || *c.StopGracePeriod <= cluster.SealGrace {
+		return t
+	}
+	template, container := *t, *t.ContainerSpec
+	template.ContainerSpec, container.StopGracePeriod = &container, new(cluster.SealGrace)
+	return &template
 }
 
 // seals computes the items about sealed stacks.

@@ -44,6 +44,11 @@ func (d draft) settle() error {
 	}
 	spec.Labels = seal.ServiceLabels(d.v.Seals(), spec)
 	found := check(spec, false)
+	if len(found) > 0 {
+		if err := seal.CheckEntrances(d.v, spec); err != nil {
+			return err
+		}
+	}
 	if self == nil || len(found) == 0 {
 		return found.first()
 	}

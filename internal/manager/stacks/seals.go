@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
@@ -56,6 +57,13 @@ func (a *API) Seal(ctx context.Context, stack string, r cluster.SealRequest) (cl
 }
 
 func (a *API) seal(ctx context.Context, r sealCall) (st cluster.SealStatus, err error) {
+	// A task that is stopping does not get the limits. It is usually left from a deploy, and ends in a moment.
+	waitCtx, cancel := context.WithTimeout(ctx, stopWait)
+	defer cancel()
+	_ = poll.Until(waitCtx, minInterval, func() (bool, error) { // planSeal lists those that remain
+		v := a.calls.Store.View()
+		return v.Seals()[r.Stack] != nil || len(stopping(v, r.Stack)) == 0, nil
+	})
 	plan := func(store.View) ([]store.Change, error) {
 		var changes []store.Change
 		st, changes, err = planSeal(a.calls.Store.Fork(), r, time.Now().UTC())
@@ -67,6 +75,22 @@ func (a *API) seal(ctx context.Context, r sealCall) (st cluster.SealStatus, err 
 	}
 	err = a.calls.Edit(ctx, plan)
 	return st, err
+}
+
+const stopWait = 12 * time.Second
+
+// stopping returns the names of the services, also removed ones, with a task that is stopping and may be of a stack.
+func stopping(v store.View, stack string) (names []string) {
+	for _, n := range v.Nodes() {
+		for _, t := range v.TasksOn(n.ID) {
+			version := v.SpecOf(t.ServiceID, t.SpecVersion)
+			if version != nil && n.Up() && t.Desired > cluster.StateRunning && t.MayBeAlive() &&
+				(version.Spec.Labels[cluster.LabelStack] == stack || strings.HasPrefix(version.Spec.Name, stack+"_")) {
+				names = append(names, version.Spec.Name)
+			}
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
 // planSeal returns the changes that seal a stack. It applies them to fork.
@@ -187,7 +211,11 @@ func replaceTasks(v store.View, stack string, seals cluster.Seals, now time.Time
 			continue
 		}
 		slot.Release(&n, &spec, s.RegistryAuth, now)
-		n.Hook = s.Hook
+		if n.Hook = s.Hook; n.Previous != nil && !maps.Equal(n.Previous.Labels, seal.ServiceLabels(seals, n.Previous)) {
+			previous := *n.Previous // so that a rollback fits the seal
+			previous.Labels = seal.ServiceLabels(seals, &previous)
+			n.Previous = &previous
+		}
 		changes = append(changes, store.Services.Update(&n))
 	}
 	slices.Sort(names)
@@ -214,6 +242,9 @@ func unsettled(before, after store.View, stack string) (found []seal.Violation) 
 				found = append(found, seal.OlderTask(after, s, before.SpecOf(s.ID, t.SpecVersion).Spec)...)
 			}
 		}
+	}
+	for _, name := range stopping(before, stack) {
+		found = append(found, seal.Violation{Stack: stack, Rule: seal.Objects, Object: "service " + name, Reason: "has a task that is still stopping"})
 	}
 	refuses := func(s *route.Service) bool {
 		return s != nil && slices.ContainsFunc(s.Routes, func(r route.Route) bool { return r.Refuse })
@@ -252,14 +283,14 @@ func (a *API) unseal(ctx context.Context, stack string) (st cluster.SealStatus, 
 	return st, err
 }
 
-// tasksBefore returns the tasks of a sealed stack that should run and are older than its seal, by service.
+// tasksBefore returns the tasks of a sealed stack that have not ended and are older than its seal, by service.
 func tasksBefore(v store.View, s *cluster.Stack) (tasks []*cluster.Task) {
 	for _, svc := range v.Services() {
 		if v.SealedStackOf(svc) != s {
 			continue
 		}
 		for _, t := range v.TasksOf(svc.ID) {
-			if t.Active() && t.CreatedAt.Before(s.Seal.Since) {
+			if (t.Active() || t.MayBeAlive()) && t.CreatedAt.Before(s.Seal.Since) {
 				tasks = append(tasks, t)
 			}
 		}
@@ -274,9 +305,10 @@ func stopUnsealed(now time.Time, v store.View, s *cluster.Stack, todo *reconcile
 		return end
 	}
 	for _, t := range tasksBefore(v, s) {
-		stopped := *t
-		stopped.Desired = cluster.StateShutdown
-		todo.Add(store.UpdateTask(&stopped))
+		if stopped := *t; t.Active() {
+			stopped.Desired = cluster.StateShutdown
+			todo.Add(store.UpdateTask(&stopped))
+		}
 	}
 	return time.Time{}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/template"
 )
 
@@ -20,7 +21,11 @@ type templateData struct {
 	// expanded caches the results by template. Expanding one again gives the same text, so that the mount that is
 	// checked is the one that is used.
 	expanded map[string]string
+	size     int // of the results
 }
+
+// maxExpanded is above what the kernel passes to a process as its environment.
+const maxExpanded = 16 << 20
 
 func templateDataOf(t *cluster.WantedTask, node *swarm.NodeDescription) *templateData {
 	var f template.Task
@@ -31,7 +36,7 @@ func templateDataOf(t *cluster.WantedTask, node *swarm.NodeDescription) *templat
 	if t.Slot > 0 {
 		f.Task.Slot = strconv.Itoa(t.Slot)
 	}
-	return &templateData{f, map[string]string{}}
+	return &templateData{task: f, expanded: map[string]string{}}
 }
 
 func (f *templateData) expand(s string) (string, error) {
@@ -46,6 +51,9 @@ func (f *templateData) expand(s string) (string, error) {
 		return "", err
 	}
 	out, err := t.Expand(&f.task)
+	if f.size += len(out); f.size > maxExpanded {
+		return "", errs.Invalidf("the templates of a task may expand to %d MiB in all", maxExpanded>>20)
+	}
 	if err == nil {
 		f.expanded[s] = out
 	}

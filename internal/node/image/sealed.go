@@ -36,11 +36,15 @@ const (
 // send the manifests and configurations for the swarm's nodes: a client's own registry could name those of another
 // stack, which nodes would then find in their stores.
 func (x Sealed) Prove(ctx context.Context, ref string, auth *registry.AuthConfig) (digest.Digest, error) {
-	var wanted []ocispec.Platform
+	return x.prove(ctx, ref, auth, x.nodePlatforms())
+}
+
+func (x Sealed) nodePlatforms() []ocispec.Platform {
+	all := []ocispec.Platform{platforms.DefaultSpec()}
 	for _, arch := range x.Rights.Architectures {
-		wanted = append(wanted, ocispec.Platform{OS: "linux", Architecture: arch})
+		all = append(all, ocispec.Platform{OS: "linux", Architecture: arch})
 	}
-	return x.prove(ctx, ref, auth, append(wanted, platforms.DefaultSpec()))
+	return all
 }
 
 func (x Sealed) prove(ctx context.Context, ref string, auth *registry.AuthConfig, wanted []ocispec.Platform) (digest.Digest, error) {
@@ -104,6 +108,9 @@ func (x Sealed) Base(ctx context.Context, ref string, platform ocispec.Platform,
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {
 		return "", nil, errs.Invalidf("%v", err)
+	}
+	if !slices.ContainsFunc(x.nodePlatforms(), func(p ocispec.Platform) bool { return platforms.Only(p).Match(platform) }) {
+		x.Rights.Admitted = nil // their parts for this platform were not proven
 	}
 	_, id, pinned := strings.Cut(ref, "@")
 	if imageref.Allowed(x.Rights, ref) && (!pull || pinned || imageref.IsShipped(ref)) {

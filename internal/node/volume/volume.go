@@ -22,6 +22,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/sys/mountinfo"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/keylock"
@@ -46,6 +47,8 @@ type Config struct {
 	Holders func(name string) []string
 	// Plugins provides the volume plugins. If it is nil, there are none.
 	Plugins *pluginclient.Registry
+	// Sealed reports whether a stack is sealed, which limits the number of its volumes. It may be nil.
+	Sealed func(stack string) bool
 	// Publish receives volume events. It has the signature of the method of *engine.Engine.
 	Publish func(typ events.Type, action events.Action, actor events.Actor)
 	Health  *health.Board
@@ -58,6 +61,7 @@ type Store struct {
 	root    string
 	pins    pins
 	holders func(string) []string
+	sealed  func(string) bool
 	plugins *pluginclient.Registry
 	publish func(events.Type, events.Action, events.Actor)
 	health  *health.Board
@@ -75,7 +79,7 @@ type Store struct {
 // New opens the volumes under cfg.Root and finishes interrupted removals.
 func New(cfg Config) (*Store, error) {
 	s := &Store{
-		root: cfg.Root, holders: cfg.Holders, plugins: cfg.Plugins, publish: cfg.Publish,
+		root: cfg.Root, holders: cfg.Holders, sealed: cfg.Sealed, plugins: cfg.Plugins, publish: cfg.Publish,
 		health: cfg.Health, log: cfg.Log, changed: make(chan struct{}, 1),
 	}
 	if s.holders == nil {
@@ -167,6 +171,9 @@ func (s *Store) getOrCreate(ctx context.Context, req volume.CreateRequest) (reco
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return r, err
 	}
+	if err := s.checkCount(req.Labels[cluster.LabelStack]); err != nil {
+		return r, err
+	}
 	r = record{Name: req.Name, Created: time.Now(), Labels: req.Labels, Options: req.DriverOpts}
 	if err := s.chooseDriver(ctx, &r, req.Driver); err != nil {
 		return r, err
@@ -176,6 +183,18 @@ func (s *Store) getOrCreate(ctx context.Context, req volume.CreateRequest) (reco
 	}
 	s.event(events.ActionCreate, r, nil)
 	return r, nil
+}
+
+// checkCount returns an error if a stack is sealed and has all the volumes that it may have.
+func (s *Store) checkCount(stack string) error {
+	if s.sealed == nil || !s.sealed(stack) {
+		return nil
+	}
+	all, _, err := s.all()
+	if all = slices.DeleteFunc(all, func(r record) bool { return r.Labels[cluster.LabelStack] != stack }); len(all) >= cluster.SealedVolumes {
+		return errs.Conflictf("the sealed stack %s has %d volumes on this node, and may not have more", stack, len(all))
+	}
+	return err
 }
 
 // checkMatches returns an error if an existing volume differs from the request. A request without a driver

@@ -186,6 +186,14 @@ func TestASealBindsAdmins(t *testing.T) {
 			{"bank", 6, labelled(labels.HTTPHost, "c.shop.test")},
 			{"bank", 6, publishes(api.PortConfig{TargetPort: 80, PublishedPort: 8080, Protocol: "udp"})},
 			{"shop", 8, in(func(c *cont) { c.Image = "bank_web@sha256:" + strings.Repeat("b", 64) })},
+			{"shop", 10, in(func(c *cont) { c.StopGracePeriod = new(time.Hour) })},
+			{"shop", 10, in(func(c *cont) {
+				for i := range 101 {
+					ref := *s.secrets["shop"]
+					ref.File = &api.SecretReferenceFileTarget{Name: fmt.Sprint("key", i), UID: "0", GID: "0"}
+					c.Secrets = append(c.Secrets, &ref)
+				}
+			})},
 			{"shop", 10, func(x *spec) { x.Mode.Replicated.Replicas = new(uint64(501)) }},
 			{"shop", 10, func(x *spec) { reserves(400 << 20)(x); labelled(labels.Scale, "1..3", labels.ScaleMemory, "50%")(x) }},
 		} {
@@ -197,6 +205,10 @@ func TestASealBindsAdmins(t *testing.T) {
 			}
 		}
 
+		s.must(s.create(member("bank_site", 0, labelled(labels.HTTPHost, "taken.test"))))
+		if err := s.create(member("shop_site", 0, labelled(labels.HTTPHost, "taken.test"))); err == nil || strings.Contains(err.Error(), "bank") {
+			t.Errorf("the host name of another stack: %v, want an error that does not name it", err)
+		}
 		subnet := &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.9.0.0/24")}}}
 		_, err := s.API().Networks.Create(t.Context(), network.CreateRequest{Name: "shop_fixed", Driver: "overlay", IPAM: subnet, Labels: inStack("shop")})
 		s.refused("a subnet", err, "(rule 3)")
@@ -263,5 +275,28 @@ func TestWritesAtOnceCannotExceedASeal(t *testing.T) {
 		if n := len(s.API().Store.View().Services()); n != 3 {
 			t.Errorf("%d services reserve 300 MiB each of 1 GiB, want 3", n)
 		}
+	})
+}
+
+func TestAStackOverItsLimitCanShrink(t *testing.T) {
+	withShop(t, func(t *testing.T, s *shop) {
+		s.must(s.seal())
+		global := func(x *spec) { x.Mode = api.ServiceMode{Global: &api.GlobalService{}} }
+		s.must(s.create(member("shop_agent", 0, global, reserves(600<<20))))
+		s.must(s.create(member("shop_web", 2, reserves(100<<20))))
+		w := newHost(t, s.LAN, s.monitor, 2) // its task takes the stack over the limit
+		s.Hosts = append(s.Hosts, w)
+		s.join(w, api.NodeRoleWorker)
+		s.must(s.update(member("shop_web", 1, reserves(100<<20)), control.ServiceOptions{}))
+		s.refused("growing", s.update(member("shop_web", 2, reserves(100<<20)), control.ServiceOptions{}), "(rule 10)")
+	})
+}
+
+func TestARoutedServiceRollsBackAfterItsSeal(t *testing.T) {
+	withShop(t, func(t *testing.T, s *shop) {
+		web := member("shop_web", 0, labelled(labels.HTTPHost, "shop.test"))
+		s.must(s.create(web))
+		s.must(s.seal())
+		s.must(s.update(web, control.ServiceOptions{Rollback: "previous"}))
 	})
 }

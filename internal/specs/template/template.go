@@ -17,7 +17,7 @@ import (
 // Limits of templates. maxText allows for configs, which are the longest.
 const (
 	maxText   = 1 << 20
-	maxResult = 4 << 20
+	MaxResult = 4 << 20  // bytes that a template expands to
 	maxValue  = 64 << 10 // bytes in the result of a function
 	maxArgs   = 64       // arguments of a call
 	maxLooped = 256      // parse nodes inside of loops
@@ -80,8 +80,8 @@ func (t *Template) Expand(data any) (string, error) {
 type limitedBuilder struct{ strings.Builder }
 
 func (l *limitedBuilder) Write(p []byte) (int, error) {
-	if l.Len()+len(p) > maxResult {
-		return 0, errs.Invalidf("the expansion is longer than %d bytes", maxResult)
+	if l.Len()+len(p) > MaxResult {
+		return 0, errs.Invalidf("the expansion is longer than %d bytes", MaxResult)
 	}
 	return l.Builder.Write(p)
 }

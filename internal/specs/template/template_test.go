@@ -128,7 +128,7 @@ func FuzzFill(f *testing.F) {
 			return
 		}
 		_ = tmpl.Check()
-		if out, err := tmpl.Expand(facts()); err == nil && len(out) > maxResult {
+		if out, err := tmpl.Expand(facts()); err == nil && len(out) > MaxResult {
 			t.Errorf("%d bytes from %q", len(out), s)
 		}
 	})

@@ -185,7 +185,7 @@ func deployFromCI(l *sshservers.Laptop) {
 	blocks := blocksOf(l.T, "docs/apps/git-and-ci.md")
 	typed := strings.NewReplacer("swarm.example.com", l.IP("a"))
 	l.Sh(typed.Replace(blocksOf(l.T, "docs/operate/team.md")[0].text)) // serves the API
-	l.Load("busybox", "a") // there is no Docker Hub, so the stack gets the images of the nodes
+	l.Load("busybox", "a")                                             // there is no Docker Hub, so the stack gets the images of the nodes
 	l.Sh(strings.Replace(typed.Replace(blocks[0].text), "stack seal shop", "stack seal shop --image busybox --image redis:8.0", 1))
 	l.Sh("ssh root@a ufw allow 2376/tcp")
 	l.Sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep; echo 'RUN echo ci >/built-by' >>job/web/Dockerfile`)

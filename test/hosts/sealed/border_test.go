@@ -85,6 +85,9 @@ func (s borderShop) checkNetwork() {
 		}
 	}
 	s.Refused(1, "Operation not permitted", "w1", "exec "+s.web+" arping -c 1 -I eth0 "+borderInternet) // it needs a packet socket
+	for _, flag := range []string{"--network container:" + s.web, "--label com.docker.stack.namespace=shop", "-v shop_data:/data"} {
+		s.Refused(1, "sealed", "w1", "create "+flag+" busybox:1")
+	}
 	s.Refused(1, "cannot be privileged", "w1", "exec --privileged "+s.web+" true")
 	s.Refused(1, "sealed stack shop", "w1", "network connect bridge "+s.web)
 	s.Says(`"com.docker.stack.namespace":"shop"`, "w1", "volume inspect shop_data -f", "{{json .Labels}}")

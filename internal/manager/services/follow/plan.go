@@ -7,7 +7,6 @@ package follow
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/distribution/reference"
@@ -52,11 +51,14 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 	}
 	ask = map[image]time.Duration{}
 	// busy means that the update of a service to a followed image is under way, so the other services wait. That
-	// includes the time in which the new spec is stored and has no update status yet.
-	busy := slices.ContainsFunc(services, func(s *cluster.Service) bool {
-		return s.Followed != nil && s.Followed.Used && !overdue(s, now) &&
-			(s.Update == nil && current(s) == s.Followed.Digest && !settled(v, s) || updating(s))
-	})
+	// includes the time in which the new spec is stored and has no update status yet. Each sealed stack has its own turn.
+	busy := map[*cluster.Stack]bool{}
+	for _, s := range services {
+		if s.Followed != nil && s.Followed.Used && !overdue(s, now) &&
+			(s.Update == nil && current(s) == s.Followed.Digest && !settled(v, s) || updating(s)) {
+			busy[v.SealedStackOf(s)] = true
+		}
+	}
 	for _, s := range services {
 		o, img, follows := followed(v, s)
 		if !follows {
@@ -99,7 +101,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			continue
 		}
 		// Each digest is tried only once (Used), and no update starts while another is under way.
-		if f.Used || current(s) == a.digest || busy || updating(s) {
+		if f.Used || current(s) == a.digest || busy[v.SealedStackOf(s)] || updating(s) {
 			continue
 		}
 		if wait := max(o.Age-now.Sub(f.Since), o.Window.Wait(now)); wait > 0 {
@@ -111,7 +113,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			continue
 		}
 		todo.Add(admitted(v, s, a.digest, update(v, s, img.ref+"@"+a.digest, now))...)
-		busy = true
+		busy[v.SealedStackOf(s)] = true
 	}
 	return todo, ask, wakeAt
 }

@@ -10,9 +10,22 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
+
+// CheckEntrances returns an error if a spec of a sealed stack has a host name or port that its seal lacks. Unlike the error
+// for a conflict, it does not tell which service has it.
+func CheckEntrances(v store.View, spec *swarm.ServiceSpec) error {
+	s := subject{&audit{v: v, seals: v.Seals()}, "service " + spec.Name, spec.Labels[cluster.LabelStack]}
+	if s.seals[s.stack] == nil {
+		return nil
+	}
+	s.ports(spec)
+	s.routes(spec, nil)
+	return Refusal(s.found)
+}
 
 // ports checks the published ports of a spec.
 func (s subject) ports(spec *swarm.ServiceSpec) {

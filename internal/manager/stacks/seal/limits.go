@@ -3,13 +3,18 @@ package seal
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // The objects that a sealed stack may have. They are in the memory of every manager.
@@ -18,16 +23,17 @@ const (
 	maxTasks    = 500
 	maxNetworks = 20
 	maxPayloads = 500 // secrets, configs and revisions
-	maxVolumes  = 500
-	maxMounts   = 100      // of a service
-	maxBytes    = 32 << 20 // of payloads and specs
+	maxMounts   = 100 // with secrets and configs, of a service
+	// maxGiven limits the secrets and configs of all tasks together. Nodes keep a copy for each task in memory, outside of
+	// the stack's cgroup.
+	maxGiven = 64 << 20
+	maxBytes = 32 << 20 // of payloads and specs
 )
 
 // usage is what a sealed stack has.
 type usage struct {
-	services, networks, payloads, volumes, bytes int
-	tasks, memory, nanoCPUs                      float64   // cannot overflow
-	newVolumes                                   []subject // the services with a volume that does not exist yet
+	services, networks, payloads, bytes int
+	tasks, memory, nanoCPUs, given      float64 // cannot overflow
 }
 
 // countService adds a service to the usage of its stack, with the most tasks that it can get without a user's write. The
@@ -40,7 +46,7 @@ func (a *audit) countService(s *cluster.Service) {
 	if u == nil {
 		return
 	}
-	var tasks, memory, nanoCPUs float64
+	var tasks, memory, nanoCPUs, given float64
 	for _, spec := range activeSpecs(s) {
 		all, atOnce := uint64(len(a.v.Nodes())), uint64(len(a.v.Nodes()))
 		if m := spec.Mode.Replicated; m != nil {
@@ -51,12 +57,33 @@ func (a *audit) countService(s *cluster.Service) {
 			all = max(atOnce, *cmp.Or(m.TotalCompletions, &atOnce))
 		}
 		r := cluster.ReservationsOf(spec)
-		tasks = max(tasks, float64(all))
+		tasks, given = max(tasks, float64(all)), max(given, float64(atOnce)*float64(a.givenBytes(spec)))
 		memory, nanoCPUs = max(memory, float64(atOnce)*float64(r.MemoryBytes)), max(nanoCPUs, float64(atOnce)*float64(r.NanoCPUs))
 	}
 	written, _ := s.Written()
-	u.services, u.bytes = u.services+1, u.bytes+sizeOf(written)
+	u.services, u.bytes, u.given = u.services+1, u.bytes+sizeOf(written), u.given+given
 	u.tasks, u.memory, u.nanoCPUs = u.tasks+tasks, u.memory+memory, u.nanoCPUs+nanoCPUs
+}
+
+// givenBytes returns the most that the secrets and configs of a task can have.
+func (a *audit) givenBytes(spec *swarm.ServiceSpec) (n int) {
+	add := func(data []byte, templating *swarm.Driver) {
+		if n += len(data); templating != nil {
+			n += template.MaxResult
+		}
+	}
+	c := cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+	for _, ref := range c.Secrets {
+		if o := store.Secrets.Get(a.v, cmp.Or(ref, &swarm.SecretReference{}).SecretID); o != nil {
+			add(o.Spec.Data, o.Spec.Templating)
+		}
+	}
+	for _, ref := range c.Configs {
+		if o := store.Configs.Get(a.v, cmp.Or(ref, &swarm.ConfigReference{}).ConfigID); o != nil {
+			add(o.Spec.Data, o.Spec.Templating)
+		}
+	}
+	return n
 }
 
 func sizeOf(v any) int {
@@ -66,29 +93,21 @@ func sizeOf(v any) int {
 
 func (a *audit) limits() {
 	for _, stack := range slices.Sorted(maps.Keys(a.seals)) {
-		s, u, seal := subject{a, "the stack", stack}, a.usage[stack], a.seals[stack]
-		count := func(n, limit float64, what string) {
+		u, seal := a.usage[stack], a.seals[stack]
+		check := func(n, limit float64, show func(float64) string, what, advice string) {
 			if n > limit {
-				s.refuse(Limits, "would have %.0f %s, and may have %.0f", n, what, limit)
+				reason := fmt.Sprintf("would have %s %s, and may have %s%s", show(n), what, show(limit), advice)
+				a.found = append(a.found, Violation{Stack: stack, Rule: Limits, Object: "the stack", Reason: reason, limit: what, excess: n - limit})
 			}
 		}
-		count(float64(u.services), maxServices, "services and one-off commands")
-		count(u.tasks, maxTasks, "tasks")
-		count(float64(u.networks), maxNetworks, "networks")
-		count(float64(u.payloads), maxPayloads, "secrets, configs and revisions")
-		count(float64(u.bytes), maxBytes, "bytes in secrets, configs, revisions and specs")
-		if u.memory > float64(seal.Memory) {
-			s.refuse(Limits, "would reserve %s of memory, and may have %s: reserve less, or have an admin raise --memory of its seal",
-				units.BytesSize(u.memory), units.BytesSize(float64(seal.Memory)))
-		}
-		if u.nanoCPUs > float64(seal.NanoCPUs) {
-			s.refuse(Limits, "would reserve %g CPUs, and may have %g: reserve less, or have an admin raise --cpus of its seal",
-				u.nanoCPUs/1e9, float64(seal.NanoCPUs)/1e9)
-		}
-		if u.volumes >= maxVolumes {
-			for _, service := range u.newVolumes {
-				service.refuse(Limits, "needs a new volume, and the stack may have %d", maxVolumes)
-			}
-		}
+		number := func(n float64) string { return strconv.FormatFloat(n, 'f', -1, 64) }
+		check(float64(u.services), maxServices, number, "services and one-off commands", "")
+		check(u.tasks, maxTasks, number, "tasks", "")
+		check(float64(u.networks), maxNetworks, number, "networks", "")
+		check(float64(u.payloads), maxPayloads, number, "secrets, configs and revisions", "")
+		check(float64(u.bytes), maxBytes, units.BytesSize, "in secrets, configs, revisions and specs", "")
+		check(u.given, maxGiven, units.BytesSize, "of secrets and configs in its tasks", "")
+		check(u.memory, float64(seal.Memory), units.BytesSize, "of memory reserved", ": reserve less, or have an admin raise --memory of its seal")
+		check(u.nanoCPUs/1e9, float64(seal.NanoCPUs)/1e9, number, "CPUs reserved", ": reserve less, or have an admin raise --cpus of its seal")
 	}
 }

@@ -81,7 +81,6 @@ func (a *audit) volumes() {
 		if s.stack == "" {
 			continue
 		}
-		a.usage[s.stack].volumes++
 		for _, c := range o.Copies {
 			if stack := cmp.Or(c.Labels[cluster.LabelStack], s.stack); stack != s.stack {
 				s.refuse(Names, "on %s has a name of the stack, but belongs to %s: see 'skep volume rename'", c.Hostname, stack)

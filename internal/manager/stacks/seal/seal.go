@@ -39,6 +39,18 @@ type Violation struct {
 	Rule   Rule
 	Object string // its kind and name
 	Reason string // completes a sentence that begins with Object
+
+	// limit is set for an amount that is too large by excess. Reason then changes with the amount.
+	limit  string
+	excess float64
+}
+
+// key returns what identifies a violation for as long as it lasts.
+func (x Violation) key() Violation {
+	if x.limit != "" {
+		x.Reason, x.excess = "", 0
+	}
+	return x
 }
 
 // String returns the violation on one line.
@@ -88,7 +100,7 @@ func (s subject) refuse(r Rule, format string, args ...any) { s.refuseFor(s.stac
 
 // refuseFor adds a violation of a rule of any stack.
 func (s subject) refuseFor(stack string, r Rule, format string, args ...any) {
-	s.found = append(s.found, Violation{stack, r, s.object, fmt.Sprintf(format, args...)})
+	s.found = append(s.found, Violation{Stack: stack, Rule: r, Object: s.object, Reason: fmt.Sprintf(format, args...)})
 }
 
 // enter returns the subject for an object. It checks that its name and its label agree about its stack.
@@ -137,20 +149,20 @@ func CheckSpec(v store.View, s *cluster.Service, spec *swarm.ServiceSpec) error 
 	return Refusal(Beyond(v, violations(v, append(services, &cluster.Service{Spec: spec}))))
 }
 
-// Beyond returns the violations that a swarm does not have yet. It can have some without a write, as when a new node adds
+// Beyond returns the violations that a swarm does not have yet, or has by less. It can have some without a write, as when a new node adds
 // a task to a global service, and those must not block other writes.
 func Beyond(v store.View, found []Violation) []Violation {
 	if len(found) == 0 {
 		return nil
 	}
-	known := map[Violation]bool{}
+	known := map[Violation]float64{}
 	for _, x := range Violations(v) {
-		known[x] = true
+		known[x.key()] = x.excess
 	}
 	return slices.DeleteFunc(found, func(x Violation) bool {
-		skip := known[x]
-		known[x] = true
-		return skip
+		excess, isKnown := known[x.key()]
+		known[x.key()] = x.excess // a second one of the same is left out too
+		return isKnown && x.excess <= excess
 	})
 }
 

@@ -103,6 +103,9 @@ func (s subject) options(svc *cluster.Service, spec *swarm.ServiceSpec) {
 	if _, fixed := own[labels.IP]; fixed {
 		s.refuse(Objects, "has a fixed address (%s)", labels.IP)
 	}
+	if p := cluster.StopGracePeriod(spec, spec); p != nil && *p > cluster.SealGrace {
+		s.refuse(Limits, "has a stop grace period of more than %.0f minutes", cluster.SealGrace.Minutes())
+	}
 	if labels.Parse(own).BackupTimeout > labels.DefaultBackupTimeout {
 		s.refuse(Limits, "has a %s of more than %.0f hours", labels.BackupTimeout, labels.DefaultBackupTimeout.Hours())
 	}
@@ -124,15 +127,12 @@ func (s subject) container(t *swarm.TaskSpec) {
 	if !MayRun(store.Stacks.Get(s.v, s.stack), c.Image) {
 		s.refuse(Images, "has the image %s, which the stack has neither built nor pulled", c.Image)
 	}
-	if len(c.Mounts) > maxMounts {
-		s.refuse(Limits, "has more than %d mounts", maxMounts)
+	if len(c.Mounts)+len(c.Secrets)+len(c.Configs) > maxMounts {
+		s.refuse(Limits, "has more than %d mounts, secrets and configs", maxMounts)
 	}
 	for _, m := range c.Mounts {
 		if m.VolumeOptions != nil && cmp.Or(m.VolumeOptions.Labels[cluster.LabelStack], s.stack) != s.stack {
 			s.refuse(Names, "gives the volume at %s the label of another stack", m.Target)
-		}
-		if m.Type == mount.TypeVolume && s.v.LocalVolume(m.Source) == nil {
-			s.usage[s.stack].newVolumes = append(s.usage[s.stack].newVolumes, s)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func MayRun(s *cluster.Stack, image string) bool {
 // OlderTask returns what does not fit the sealed stack of a service in one of its earlier specs, which a task may still have.
 func OlderTask(v store.View, svc *cluster.Service, spec *swarm.ServiceSpec) []Violation {
 	stack := v.SealedStackOf(svc).Name
-	a := &audit{v: v, seals: v.Seals(), usage: map[string]*usage{stack: {}}}
+	a := &audit{v: v, seals: v.Seals()}
 	s := subject{a, "an older task of service " + svc.Spec.Name, stack}
 	s.references(svc, spec)
 	s.container(&spec.TaskTemplate)
