@@ -237,7 +237,8 @@ func TestSealListsWhatDoesNotFitAndChangesNothing(t *testing.T) {
 
 		s.must(s.API().Services.Remove(t.Context(), "bank_spy"))
 		s.must(s.update(member("shop_web", 0), control.ServiceOptions{}))
-		Until(t, time.Minute, "the stack fits", func() bool { return s.seal() == nil })
+		time.Sleep(time.Minute) // without a task, the seal leaves the previous spec alone
+		s.must(s.seal())
 		s.refused("the way back to the host path", s.update(member("shop_web", 0), control.ServiceOptions{Rollback: "previous"}), "(rule 4)")
 		_, err := s.stacks().Unseal(t.Context(), "shop")
 		s.must(err)
