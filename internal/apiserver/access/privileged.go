@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // The methods in this file tell whether an existing service has more rights than the client.
@@ -25,7 +26,7 @@ func (r serviceCheck) adminOnlyOptions(ctx context.Context, spec *swarm.ServiceS
 	t.Resources = nil
 	for _, m := range cmp.Or(t.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
 		// A task that is still waiting would expand the template in the source with the client's new labels.
-		if readsLabels(m.Source) && r.id.Scoped() && cluster.StackOf(m.Source, r.id.Spaces(spec.Labels)...) == "" {
+		if !template.Plain(m.Source) && r.id.Scoped() && cluster.StackOf(m.Source, r.id.Spaces(spec.Labels)...) == "" {
 			found = append(found, confine.Named("the mount of %s", m.Source)...)
 		}
 		// Remove what 1.0.0 allowed, like the resources above.

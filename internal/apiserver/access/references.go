@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // The methods in this file check the objects that a service refers to.
@@ -225,7 +226,7 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 			return includes(x, m) && (!w.Scoped() || slices.Contains(w.Volumes, m.Source))
 		}
 		// A source with a template of labels never counts as granted, since the client can change the labels.
-		if readsLabels(m.Source) || !slices.ContainsFunc(mountsOf(old), wasGranted) {
+		if !template.Plain(m.Source) || !slices.ContainsFunc(mountsOf(old), wasGranted) {
 			return nil, err
 		}
 		grantedVolumes = append(grantedVolumes, m.Source)

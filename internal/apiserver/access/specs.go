@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // The functions in this file tell two parts of a spec from the rest: the program, which is what its tasks run, and the pacing,
@@ -44,7 +44,7 @@ func programOf(spec *swarm.ServiceSpec) any {
 	t := withoutDefaults(spec).TaskTemplate
 	text, _ := json.Marshal(t.ContainerSpec) // it was decoded from JSON
 	relevantLabels := withLabel(withLabel(spec.Labels, labels.Author, ""), labels.Middlewares, "")
-	if !readsLabels(string(text)) { // otherwise any label can change the container through a template
+	if template.Plain(string(text)) { // otherwise any label can change the container through a template
 		maps.DeleteFunc(relevantLabels, func(key, _ string) bool { return !hasPrefix(key, programLabels...) })
 	}
 	var generic []swarm.GenericResource
@@ -128,14 +128,6 @@ func changedLabels(old, updated map[string]string) map[string]string {
 		return had == has && before == after
 	})
 	return changed
-}
-
-// plainPlaceholder matches the templates whose values no client chooses.
-var plainPlaceholder = regexp.MustCompile(`\{\{ *\.(Service\.(ID|Name)|Node\.(ID|Hostname|Platform\.\w+)|Task\.(ID|Name|Slot)) *\}\}`)
-
-// readsLabels reports whether the templates in a text may depend on the labels of the service.
-func readsLabels(text string) bool {
-	return strings.Contains(plainPlaceholder.ReplaceAllString(text, ""), "{{")
 }
 
 func mountsOf(spec *swarm.ServiceSpec) []mount.Mount {

@@ -8,7 +8,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
-	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
@@ -44,11 +43,7 @@ func checkWatch(d *draft) {
 
 // CheckRestore returns the error that a service would get for returning to an earlier spec. s is nil if it was removed.
 func (a *Services) CheckRestore(v store.View, s *cluster.Service, spec swarm.ServiceSpec) error {
-	stored := spec
-	if err := (draft{Rules: a.Rules, v: v, spec: &spec, self: s, rollback: true}).settle(); err != nil {
-		return err
-	}
-	return seal.CheckSpec(v, s, &stored)
+	return draft{Rules: a.Rules, v: v, spec: &spec, self: s, rollback: true}.settle()
 }
 
 // ShowService returns a service as the Engine API does.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -96,7 +97,7 @@ func (r *rollback) check(j *judge, x *record, restored []*cluster.Service) error
 	if !store.Fits(size) {
 		return errors.New("it is too large for one write")
 	}
-	return nil
+	return seal.Check(j.Store, r.changes)
 }
 
 // restore returns s with its former spec. As in `service rollback`, no hook runs, and a failure pauses the update.

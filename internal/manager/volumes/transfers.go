@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/moves"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Transfers lists the moves and restores of the last day, the oldest first.
@@ -205,6 +206,7 @@ func planRename(v store.View, o *cluster.LocalVolume, r moveReq) (*cluster.Trans
 	} else if cluster.StackOf(r.Name, c.Labels[cluster.LabelStack]) == "" {
 		delete(volume.Labels, cluster.LabelStack)
 	}
+	volume.Labels = labelsAcrossSeals(v.Seals(), r.Name, volume.Labels)
 	t.ID, t.Source, t.To, t.Volumes = ident.New(), cluster.FromExisting, home, []cluster.TransferVolume{volume}
 	return t.In(cluster.TransferRequested, time.Now()), nil
 }
@@ -327,8 +329,24 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 		return nil, errs.Conflictf("the swarm has a volume %s already. To replace it, restore under another name, and then run "+
 			"'skep volume rename NAME %[1]s'", r.As)
 	}
-	t.Volumes[0].Name, t.Volumes[0].ID = r.As, ""
+	restored := &t.Volumes[0]
+	restored.Name, restored.ID, restored.Labels = r.As, "", labelsAcrossSeals(v.Seals(), r.As, restored.Labels)
 	return t.In(cluster.TransferRequested, time.Now()), nil
+}
+
+// labelsAcrossSeals returns the labels of a volume that gets a new name. If that takes it into or out of a sealed stack, it
+// loses its former owner.
+func labelsAcrossSeals(seals cluster.Seals, name string, old map[string]string) map[string]string {
+	from, to := old[cluster.LabelStack], seals.OwnerOf(name)
+	if from == to || to == "" && seals[from] == nil {
+		return old
+	}
+	all := maps.Collect(maps.All(old))
+	delete(all, labels.Author)
+	if all[cluster.LabelStack] = to; to == "" {
+		delete(all, cluster.LabelStack)
+	}
+	return all
 }
 
 // presentVolume returns a volume of a backup with the name under which it is restored in place: that of the volume with its

@@ -109,6 +109,7 @@ type Agent struct {
 	services map[string]map[string]string      // the labels of each task's service, by task ID; guarded by mu
 	images   map[string]string                 // the image of each task, by task ID; guarded by mu
 	provided map[providedKey][]byte            // cached values of plugins' secrets; guarded by mu
+	charges  map[string]payloadCharge          // by task; guarded by mu
 	seals    cluster.Seals                     // replaced, never changed; guarded by mu
 	netErr   error                             // the last error of Network.Apply; guarded by mu
 }
@@ -141,7 +142,7 @@ func New(cfg Config) *Agent {
 		seals = cfg.Sealed.Seals()
 	}
 	return &Agent{
-		cfg: cfg, log: cfg.Log, seals: seals,
+		cfg: cfg, log: cfg.Log, seals: seals, charges: map[string]payloadCharge{},
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
 		connected: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
 		pullFailures: pullFailures{changed: make(chan struct{}, 1), registries: map[string]string{}},
@@ -487,6 +488,7 @@ func (a *Agent) forget(id string) {
 	delete(a.statuses, id)
 	delete(a.services, id)
 	delete(a.images, id)
+	delete(a.charges, id)
 	a.mu.Unlock()
 	a.trail.end(id)
 	a.signal()

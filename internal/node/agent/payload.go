@@ -50,6 +50,9 @@ func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []m
 	if err != nil {
 		return nil, "", err
 	}
+	if err := a.chargePayloads(t, files, vars); err != nil {
+		return nil, "", err
+	}
 	dir := a.payloadDir(t.ID)
 	if err := os.RemoveAll(dir); err != nil { // left by an interrupted attempt
 		return nil, "", err

@@ -31,6 +31,39 @@ func (a *Agent) applySeals(complete bool, items []cluster.Item) {
 	a.seals = a.seals.With(items)
 }
 
+// maxSealedPayloads limits the secrets and configs of a sealed stack's tasks on a node, with those that have ended. They
+// are in memory, outside of its cgroup.
+const maxSealedPayloads = 128 << 20
+
+// payloadCharge is what the secrets and configs of a task take of maxSealedPayloads.
+type payloadCharge struct {
+	stack string
+	bytes int
+}
+
+// chargePayloads records the payloads of a sealed task, or returns an error if its stack has no room for them.
+func (a *Agent) chargePayloads(t *cluster.WantedTask, files []payload, variables []byte) error {
+	if t.Seal == "" {
+		return nil
+	}
+	own, others := len(variables), 0
+	for _, f := range files {
+		own += len(f.data)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for id, c := range a.charges {
+		if id != t.ID && c.stack == t.Seal {
+			others += c.bytes
+		}
+	}
+	if own+others > maxSealedPayloads {
+		return errs.Conflictf("the tasks of the sealed stack %s may have %d MiB of secrets and configs on a node", t.Seal, maxSealedPayloads>>20)
+	}
+	a.charges[t.ID] = payloadCharge{t.Seal, own}
+	return nil
+}
+
 // sealing returns the checks of the seals for the task.
 func (r *stepRun) sealing() confine.Sealing {
 	r.a.mu.Lock()

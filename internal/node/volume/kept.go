@@ -134,6 +134,9 @@ func (k Keeper) Attach(ctx context.Context, m cluster.ReplicaMount, known, previ
 	r, err := k.Store.readLocal(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
+		if err := k.Store.checkCount(labels[cluster.LabelStack]); err != nil {
+			return "", err
+		}
 		r = record{Name: name, Created: time.Now(), Labels: labels, Replica: &m}
 		defer k.Store.event(events.ActionCreate, r, nil)
 		return name, k.Store.write(r)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -167,5 +168,24 @@ func TestARollbackByHandFailsTheWatch(t *testing.T) {
 		w.must(w.control.Services.Update(w.t.Context(), s.ID, s.Version, *s.Spec, control.ServiceOptions{Rollback: "previous"}))
 		time.Sleep(time.Minute)
 		w.expect(2, cluster.OutcomeFailed, "rolled back during the watch")
+	})
+}
+
+func TestAReleaseIsNotUndoneAgainstItsSeal(t *testing.T) {
+	simulate(t, "a network", func(w *world) {
+		fits := web("web:2", watched)
+		fits.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "shop_net"}}
+		w.must(w.control.Networks.Create(w.t.Context(), network.CreateRequest{
+			Name: "shop_net", Driver: "overlay", Labels: map[string]string{cluster.LabelStack: "shop"},
+		}))
+		w.deploy(web("web:1"))
+		w.perMinute.Store(60)
+		w.deploy(fits)
+		record := *store.Stacks.Get(w.View(), "shop")
+		record.Seal = &cluster.Seal{Memory: 1 << 30, NanoCPUs: 1e9, SealLists: cluster.SealLists{HostNames: []string{"shop.test"}, Images: []string{"web:1", "web:2"}}}
+		w.Write(store.Stacks.Update(&record))
+		w.failingPercent.Store(30)
+		time.Sleep(4 * time.Minute)
+		w.expect(2, cluster.OutcomeFailed, "the stack was not rolled back: the stack shop is sealed")
 	})
 }

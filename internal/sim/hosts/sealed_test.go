@@ -186,6 +186,12 @@ func TestASealBindsAdmins(t *testing.T) {
 			{"bank", 6, labelled(labels.HTTPHost, "c.shop.test")},
 			{"bank", 6, publishes(api.PortConfig{TargetPort: 80, PublishedPort: 8080, Protocol: "udp"})},
 			{"shop", 8, in(func(c *cont) { c.Image = "bank_web@sha256:" + strings.Repeat("b", 64) })},
+			{"shop", 10, mounts(mount.Mount{Type: "volume", Source: "shop_{{range .Service.Labels}}x{{end}}"})},
+			{"shop", 10, func(x *spec) {
+				x.Mode = api.ServiceMode{ReplicatedJob: &api.ReplicatedJob{}}
+				labelled(labels.Schedule, "@hourly", labels.ScheduleOverlap, labels.OverlapAllow)(x)
+			}},
+			{"shop", 10, func(x *spec) { reserves(2 << 30)(x); labelled(labels.HookPre, "migrate")(x) }},
 			{"shop", 10, in(func(c *cont) { c.StopGracePeriod = new(time.Hour) })},
 			{"shop", 10, in(func(c *cont) {
 				for i := range 101 {

@@ -56,6 +56,16 @@ func (g *Gate) Admit(ctx context.Context, changes []store.Change, write func(con
 	return write(ctx)
 }
 
+// Check returns the refusal that Admit would return for changes, or nil. It ignores the errors of the store, such as that
+// for an outdated change.
+func Check(st *store.Store, changes []store.Change) error {
+	if !concernsSeals(st.View(), changes) {
+		return nil
+	}
+	found, _ := caused(st, changes) // the write itself then fails
+	return Refusal(found)
+}
+
 // CheckProposed returns the error that Admit would return for changes, apart from that for an image. The images of a
 // deploy that is only planned need not exist yet.
 func CheckProposed(st *store.Store, changes []store.Change) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/template"
@@ -50,11 +51,14 @@ func (a *audit) countService(s *cluster.Service) {
 	for _, spec := range activeSpecs(s) {
 		all, atOnce := uint64(len(a.v.Nodes())), uint64(len(a.v.Nodes()))
 		if m := spec.Mode.Replicated; m != nil {
-			all = max(*cmp.Or(m.Replicas, new(uint64(1))), labels.Parse(spec.Labels).Scale.Highest)
+			all = max(*cmp.Or(m.Replicas, new(uint64(1))), labels.Parse(spec.Labels).Scale.Highest, cmp.Or(slot.ScheduleIn(spec), &slot.Schedule{}).Replicas)
 			atOnce = all
 		} else if m := spec.Mode.ReplicatedJob; m != nil {
 			atOnce = *cmp.Or(m.MaxConcurrent, new(uint64(1)))
 			all = max(atOnce, *cmp.Or(m.TotalCompletions, &atOnce))
+		}
+		if spec.Labels[labels.HookPre]+spec.Labels[labels.HookPost] != "" || slot.ScheduleIn(spec) != nil {
+			atOnce = max(atOnce, 1) // it runs also without replicas
 		}
 		r := cluster.ReservationsOf(spec)
 		tasks, given = max(tasks, float64(all)), max(given, float64(atOnce)*float64(a.givenBytes(spec)))

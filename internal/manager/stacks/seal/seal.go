@@ -143,9 +143,9 @@ func ServiceLabels(all cluster.Seals, spec *swarm.ServiceSpec) map[string]string
 	return with
 }
 
-// CheckSpec returns the error that a service would get for a spec. s is nil for a new service.
+// CheckSpec returns the error that a service would get for a spec.
 func CheckSpec(v store.View, s *cluster.Service, spec *swarm.ServiceSpec) error {
-	services := slices.DeleteFunc(slices.Clone(v.Services()), func(o *cluster.Service) bool { return s != nil && o.ID == s.ID })
+	services := slices.DeleteFunc(slices.Clone(v.Services()), func(o *cluster.Service) bool { return o.ID == s.ID })
 	return Refusal(Beyond(v, violations(v, append(services, &cluster.Service{Spec: spec}))))
 }
 

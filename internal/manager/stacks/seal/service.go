@@ -13,9 +13,11 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // services checks all services, in sealed stacks and outside.
@@ -65,11 +67,15 @@ func (s subject) references(svc *cluster.Service, spec *swarm.ServiceSpec) {
 		}
 	}
 	for _, m := range c.Mounts {
-		// A template may follow the stack's prefix, or be the service's name. The node checks the result again.
-		name := cmp.Or(cluster.VolumeName(m.Source, &cluster.Service{ID: svc.ID, Spec: spec}, &cluster.Task{Slot: 1}, nil), m.Source)
-		if m.Type == mount.TypeVolume && m.Source != "" {
-			refer("volume", name)
+		if m.Type != mount.TypeVolume || m.Source == "" {
+			continue
 		}
+		// Templates are not expanded, which could take long. The node checks the result.
+		owner := s.seals.OwnerOf(template.WithServiceName(m.Source, cmp.Or(s.v.Service(spec.Labels[labels.HookOf]), svc).Spec.Name))
+		if o := s.v.LocalVolume(m.Source); svc.OneOff() && o != nil && len(o.Copies) > 0 { // it may be a replica's anonymous volume
+			owner = confine.SealOfVolume(s.seals, m.Source, o.Copies[0].Labels)
+		}
+		s.refer(owner, "volume", m.Source)
 	}
 	for _, image := range cluster.MountedImages(c.Mounts) {
 		of, _, _ := strings.Cut(strings.TrimPrefix(image, cluster.FilesRepository+":"), "@")
@@ -103,6 +109,9 @@ func (s subject) options(svc *cluster.Service, spec *swarm.ServiceSpec) {
 	if _, fixed := own[labels.IP]; fixed {
 		s.refuse(Objects, "has a fixed address (%s)", labels.IP)
 	}
+	if schedule := slot.ScheduleIn(spec); schedule != nil && schedule.Overlap == labels.OverlapAllow {
+		s.refuse(Limits, "has runs that may overlap without a limit: set %s to forbid or replace", labels.ScheduleOverlap)
+	}
 	if p := cluster.StopGracePeriod(spec, spec); p != nil && *p > cluster.SealGrace {
 		s.refuse(Limits, "has a stop grace period of more than %.0f minutes", cluster.SealGrace.Minutes())
 	}
@@ -129,6 +138,9 @@ func (s subject) container(t *swarm.TaskSpec) {
 	}
 	if len(c.Mounts)+len(c.Secrets)+len(c.Configs) > maxMounts {
 		s.refuse(Limits, "has more than %d mounts, secrets and configs", maxMounts)
+	}
+	if !template.Plain(c.Hostname) || slices.ContainsFunc(c.Mounts, func(m mount.Mount) bool { return !template.Plain(m.Source) }) {
+		s.refuse(Limits, "has a template in its hostname or a mount that is more than a name, an id or a slot") // the leader expands these
 	}
 	for _, m := range c.Mounts {
 		if m.VolumeOptions != nil && cmp.Or(m.VolumeOptions.Labels[cluster.LabelStack], s.stack) != s.stack {
