@@ -54,7 +54,7 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	if r.id.Sealed() && slices.Contains(r.id.Stacks, r.guard.seals().OwnerOf(name)) {
 		return nil
 	} else if r.id.Sealed() { // the leader would first say whether another object has the name
-		return errs.Deniedf("the stack %s is sealed: the name of the %s %.255q must begin with %[1]s_ (rule 2)", r.id.Stacks[0], k, name)
+		return errs.Deniedf("in a sealed stack, the name of the %s %.255q must begin with %s_ (rule 2)", k, name, strings.Join(r.id.Stacks, "_ or "))
 	}
 	found := confine.Reserved(string(k), name)
 	if k == kindNetwork && name == network.NetworkDefault { // requests for the default bridge would find it
@@ -301,6 +301,11 @@ func (r *scope) claimVolumes(ctx context.Context, mounts []mount.Mount, ownerLab
 // other part of the swarm adopts the object, and no privileged service uses its data. A client of the whole swarm is
 // named only in secrets and configs.
 func (r *scope) claimNew(ctx context.Context, k kind, name string, objectLabels map[string]string) (map[string]string, error) {
+	if r.id.Sealed() { // its name says whose it is, so no label would help
+		if err := r.checkName(ctx, k, name); err != nil {
+			return nil, err
+		}
+	}
 	objectLabels, err := r.claim(ctx, r.id.withStackLabel(name, objectLabels), nil)
 	if err == nil {
 		err = r.checkName(ctx, k, name)

@@ -37,7 +37,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	case *cluster.Proposal:
 		return r.checkProposal(ctx, v)
 	case *container.CreateRequest:
-		if err := r.checkOutsideSeals(ctx, v); err != nil {
+		if err := (containerCheck{r.scope}).checkOutsideSeals(ctx, v); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // checkOutsideSeals refuses a plain container of any client that has the label of a sealed stack, or joins a namespace of
 // one of its tasks. The engine checks the volumes, and the leader the networks.
-func (r *scope) checkOutsideSeals(ctx context.Context, v *container.CreateRequest) error {
+func (r containerCheck) checkOutsideSeals(ctx context.Context, v *container.CreateRequest) error {
 	seals := r.guard.seals()
 	if len(seals) == 0 {
 		return nil

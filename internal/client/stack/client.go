@@ -85,6 +85,9 @@ func (c Client) Rollback(ctx context.Context, stack string, revision int) (*Depl
 		if err != nil {
 			return nil, nil, err
 		}
+		if err := plan.checkSealedBuilds(ctx, c.API); err != nil {
+			return nil, nil, err
+		}
 		plan.limitTo(plan.from)
 		return plan, have, plan.check(ctx, out, out.call, have)
 	})

@@ -123,6 +123,9 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 				if err != nil {
 					return nil, nil, err
 				}
+				if err := plan.checkSealedBuilds(ctx, docker.Client()); err != nil {
+					return nil, nil, err
+				}
 				if !ownRights {
 					plan.limitTo(plan.from)
 				} else if plan.from != "" {

@@ -128,7 +128,8 @@ func unsealCommand(docker command.Cli) *cobra.Command {
 				return err
 			}
 			return run.changeSeal(cmd.Context(), docker, args[0], "DELETE", nil, func(st cluster.SealStatus) {
-				fmt.Fprintf(docker.Out(), "Stack %s is no longer sealed.\n", st.Stack)
+				fmt.Fprintf(docker.Out(), "Stack %s is no longer sealed. A new seal will not remember these settings:\n", st.Stack)
+				printSeal(docker.Out(), st)
 			})
 		},
 	}

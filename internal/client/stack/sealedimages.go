@@ -61,6 +61,24 @@ func inspectSealed(ctx context.Context, api client.APIClient, stack, image, auth
 	return d, json.NewDecoder(io.LimitReader(answer, maxProposal)).Decode(&d)
 }
 
+// checkSealedBuilds returns an error if the rollback of a sealed stack needs a built image that the stack no longer has.
+func (p *Plan) checkSealedBuilds(ctx context.Context, api client.APIClient) error {
+	seal, err := readSeal(ctx, api, p.Stack.Name)
+	if seal == nil {
+		return err
+	}
+	for _, s := range p.Steps {
+		if !s.writesService() || !s.Service.Built || s.Verb == Update && !s.imageChanges() {
+			continue
+		}
+		if _, err := inspectSealed(ctx, api, p.Stack.Name, s.Service.Spec.TaskTemplate.ContainerSpec.Image, ""); err != nil {
+			return errs.NotFoundf("the image that this revision built for service %s is not available to the stack: deploy its files, "+
+				"which builds it again", s.Name)
+		}
+	}
+	return nil
+}
+
 // resolveSealed is resolveImage for a sealed stack. withholdsAuth means that the managers will not get the client's login.
 func resolveSealed(ctx context.Context, docker command.Cli, stack, image string, withholdsAuth bool) resolvedImage {
 	refuse := func(format string, args ...any) error {
@@ -70,7 +88,8 @@ func resolveSealed(ctx context.Context, docker command.Cli, stack, image string,
 	d, err := inspectSealed(ctx, docker.Client(), stack, withTag(image), auth)
 	switch {
 	case err != nil:
-		return resolvedImage{image: withTag(image), refusal: refuse(": %s", strings.TrimPrefix(err.Error(), "Error response from daemon: "))}
+		return resolvedImage{image: withTag(image), refusal: refuse(": %s\nIf only the nodes have that image, an admin can allow it with --image "+
+			"of 'skep stack seal'.", strings.TrimPrefix(err.Error(), "Error response from daemon: "))}
 	case d.Descriptor.Digest == "":
 		return resolvedImage{image: withTag(image)}
 	}

@@ -3,6 +3,7 @@ package stacks
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -171,7 +172,7 @@ func changeList[T comparable](list *[]T, add, remove []T) error {
 	}
 	for _, item := range remove {
 		if !slices.Contains(*list, item) {
-			return errs.NotFoundf("the seal does not have %.255v", item)
+			return errs.NotFoundf("the seal does not have %.255s", fmt.Sprint(item))
 		}
 	}
 	*list = slices.DeleteFunc(slices.Clone(*list), func(item T) bool { return slices.Contains(remove, item) })
@@ -272,7 +273,8 @@ func (a *API) unseal(ctx context.Context, stack string) (st cluster.SealStatus, 
 		st = cluster.SealStatus{Stack: stack, Seal: *seals[stack]}
 		for _, g := range store.Grants.List(v) { // it would no longer be confined in its other stacks
 			if slices.Contains(g.Stacks, stack) && g.Role.Includes(cluster.RoleOperate) && len(g.Stacks) > 1 {
-				return nil, errs.Conflictf("the access %s is also for another sealed stack: first run 'skep access update %[1]s --stack-rm %s'", g.Name, stack)
+				return nil, errs.Conflictf("the access %s is also for another sealed stack, and cannot have both kinds: create another access for %s, "+
+					"and run 'skep access update %[1]s --stack-rm %[2]s'", g.Name, stack)
 			}
 		}
 		x := &record{Stack: *store.Stacks.Get(v, stack), v: v}

@@ -39,7 +39,7 @@ func checkNewName(v store.View, rights *cluster.ClientRights, serviceLabels map[
 	case owner != "" && slices.Contains(rights.Stacks, owner):
 		return nil
 	case owner != "" || seals.Confine(rights):
-		return errs.Deniedf("the new name must be STACK_NAME, with the client's stack")
+		return errs.Deniedf("the new name must begin with the client's stack and _")
 	case !(&cluster.ClientRights{Stacks: rights.Spaces(serviceLabels)}).SurelyNames(name):
 		return errs.Deniedf("the new name must be STACK_NAME, with the client's stack and no further _")
 	}

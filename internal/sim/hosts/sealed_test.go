@@ -211,12 +211,14 @@ func TestASealBindsAdmins(t *testing.T) {
 			}
 		}
 
+		_, err := s.stacks().Seal(t.Context(), "shop", cluster.SealRequest{Remove: cluster.SealLists{Ports: []uint16{1234}}})
+		s.refused("a port that the seal lacks", err, "does not have 1234")
 		s.must(s.create(member("bank_site", 0, labelled(labels.HTTPHost, "taken.test"))))
 		if err := s.create(member("shop_site", 0, labelled(labels.HTTPHost, "taken.test"))); err == nil || strings.Contains(err.Error(), "bank") {
 			t.Errorf("the host name of another stack: %v, want an error that does not name it", err)
 		}
 		subnet := &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.9.0.0/24")}}}
-		_, err := s.API().Networks.Create(t.Context(), network.CreateRequest{Name: "shop_fixed", Driver: "overlay", IPAM: subnet, Labels: inStack("shop")})
+		_, err = s.API().Networks.Create(t.Context(), network.CreateRequest{Name: "shop_fixed", Driver: "overlay", IPAM: subnet, Labels: inStack("shop")})
 		s.refused("a subnet", err, "(rule 3)")
 		_, err = s.API().Configs.Create(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: "shop.revision.7"}, Data: []byte("x")})
 		s.refused("a revision without the label", err, "(rule 2)")

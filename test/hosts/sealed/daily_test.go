@@ -110,7 +110,7 @@ func dailyBackups(shop dailyClient) {
 	shop.Fleet.Eventually("the copy is listed", func() string {
 		return fleet.Wants(1, strings.Count(shop.Do("volume ls --nodes"), "shop_pg_copy"), "copies")
 	})
-	shop.refused("must be STACK_NAME", "backup restore --as bank_copy shop_db")
+	shop.refused("must begin with the client's stack", "backup restore --as bank_copy shop_db")
 }
 
 func dailyRefusals(shop dailyClient) {

@@ -52,7 +52,7 @@ one narrows its access. The same holds for host names. To remove the last one, u
 				return err
 			}
 			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\nDevices: %s\n", change.Name, updated.Role,
-				updated.scope(), cmp.Or(strings.Join(updated.HostNames, ", "), "any"),
+				updated.scope(), cmp.Or(strings.Join(updated.HostNames, ", "), "not limited by this access"),
 				cmp.Or(strings.Join(updated.HostPaths, ", "), "none"), cmp.Or(strings.Join(updated.Devices, ", "), "none"))
 			if change.Expires == nil {
 				return nil

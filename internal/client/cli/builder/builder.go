@@ -177,8 +177,8 @@ func imageID(result map[string]string) string {
 	return cmp.Or(result[exptypes.ExporterImageDigestKey], result[exptypes.ExporterImageConfigDigestKey])
 }
 
-var errNotAdmin = errors.New("building needs the role admin, except in a sealed stack: there, skep stack deploy builds for each of its clients. " +
-	"An admin can seal a stack: skep stack seal STACK")
+var errNotAdmin = errors.New("building needs the role admin, except by 'skep stack deploy' of a sealed stack. " +
+	"If yours is not sealed yet, an admin can seal it: skep stack seal STACK")
 
 // dialKit connects to BuildKit through the daemon. If node is not empty, it is the BuildKit of that node.
 func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Client, error) {

@@ -161,5 +161,8 @@ func followSealed(ctx context.Context, docker command.Cli, answer io.Reader, qui
 			statuses <- &status
 		}
 	}
+	if ctx.Err() != nil {
+		return "", context.Cause(ctx)
+	}
 	return "", fmt.Errorf("the connection was lost during the build: %w", cmp.Or(lines.Err(), io.ErrUnexpectedEOF))
 }

@@ -108,8 +108,16 @@ func (s subject) routes(spec *swarm.ServiceSpec, sharedUpstreams map[string]bool
 	}
 }
 
-// overlaps checks that no two seals have the same host name or port.
+// overlaps checks that no two seals have the same host name or port, and that none has a port of the gateway.
 func (a *audit) overlaps() {
+	if g := a.v.Gateway(); g != nil {
+		settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
+		for _, p := range settings.Ports() {
+			if stack := a.ownerOf(func(o *cluster.Seal) bool { return slices.Contains(o.Ports, uint16(p.PublishedPort)) }); stack != "" {
+				subject{a, "the seal of " + stack, stack}.refuse(Entrances, "and the gateway both have the port %d: use a host name instead", p.PublishedPort)
+			}
+		}
+	}
 	stacks := slices.Sorted(maps.Keys(a.seals))
 	for i, stack := range stacks {
 		for _, other := range stacks[:i] {

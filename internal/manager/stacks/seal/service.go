@@ -75,7 +75,12 @@ func (s subject) references(svc *cluster.Service, spec *swarm.ServiceSpec) {
 		if o := s.v.LocalVolume(m.Source); svc.OneOff() && o != nil && len(o.Copies) > 0 { // it may be a replica's anonymous volume
 			owner = confine.SealOfVolume(s.seals, m.Source, o.Copies[0].Labels)
 		}
-		s.refer(owner, "volume", m.Source)
+		if s.stack != "" && owner == "" && s.v.LocalVolume(m.Source) != nil {
+			s.refuse(Border, "uses the volume %s, which is outside of the stack. To keep its data, an admin scales the service to 0 and runs "+
+				"'skep volume rename %[1]s %s_%[1]s'; then deploy the file with that name", m.Source, s.stack)
+		} else {
+			s.refer(owner, "volume", m.Source)
+		}
 	}
 	for _, image := range cluster.MountedImages(c.Mounts) {
 		of, _, _ := strings.Cut(strings.TrimPrefix(image, cluster.FilesRepository+":"), "@")

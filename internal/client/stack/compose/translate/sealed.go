@@ -84,7 +84,7 @@ func (t *translator) prefixVolumes(s *compose.Service) error {
 				s.Name, m.Source, name)
 		default:
 			mounts[i].Source = name
-			t.explain(s, "volume %s: named %s, as a sealed stack needs", m.Source, name)
+			t.explain(s, "volume %s: named %s, the name that a seal gives it", m.Source, name)
 		}
 	}
 	return nil
