@@ -183,7 +183,7 @@ var packages = []importRule{
 		"it runs containers and does not know the swarm"},
 	{"node/sealed", []string{"cluster", "disk/atomicfile", "node/engine", "node/hostinfo"},
 		"it keeps the seals and their cgroups, and others get them through functions"},
-	{"node/agent", []string{"cluster/confine", "api/eventbus", "cluster", "node/engine", "node/image"},
+	{"node/agent", []string{"cluster/confine", "api/eventbus", "cluster", "cluster/imageref", "node/engine", "node/image"},
 		"it gets tasks from a dispatch.Client and does not call managers itself"},
 	{"node/keptlog", nil, "it keeps files, and does not read them"},
 	{"node/reclaim", []string{"node/build", "cluster", "node/engine", "node/image", "cluster/imageref", "node/keptlog", "node/volume"},

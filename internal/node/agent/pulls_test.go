@@ -101,3 +101,13 @@ func TestAFailedPullOfAnImageThatTheNodeHasSetsACondition(t *testing.T) {
 		})
 	}
 }
+
+func TestAShippedImageIsNotPulled(t *testing.T) {
+	bubble(t, func(t *testing.T, n *node) {
+		n.rt.AddImage(cluster.ShippedImage, agent.Image{})
+		n.rt.Delay("pull", time.Minute)
+		n.assign(true, task("t1", cluster.StateRunning, withImage(cluster.ShippedImage), func(w *cluster.WantedTask) { w.RegistryAuth = "e30=" }))
+		n.after(5 * time.Second)
+		n.is("t1", cluster.StateRunning, true, "")
+	})
+}

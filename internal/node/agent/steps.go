@@ -21,6 +21,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/image"
@@ -258,6 +259,8 @@ func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 		return img, lookupErr
 	// Use the local image if there is no reason to pull its tag again, or if ref has a digest ("@"), which cannot change.
 	case lookupErr == nil && (r.task.RegistryAuth == "" && !img.Shared || strings.Contains(ref, "@")):
+		return img, nil
+	case lookupErr == nil && imageref.IsShipped(imageref.Full(ref)): // no registry has it
 		return img, nil
 	case r.task.RegistryAuth == redactedAuth: // the task was loaded from disk, where credentials are not stored
 		return img, errs.Unavailablef("pulling %s waits until a manager sends the registry credentials", ref)
