@@ -119,6 +119,9 @@ func (x Sealed) Base(ctx context.Context, ref string, platform ocispec.Platform,
 		}
 		if d, config, err := x.local(ctx, id, platform); !errdefs.IsNotFound(err) {
 			return d, config, err
+		} else if !pinned && slices.Contains(x.Rights.Listed, imageref.Key(ref)) { // a registry may have another image of that name
+			return "", nil, errs.NotFoundf("the seal allows the nodes' own image %s, which this node does not have: "+
+				"an admin must load it here, or build on another node with --build-node", ref)
 		}
 	}
 	d, err := x.prove(ctx, ref, auth, []ocispec.Platform{platform})

@@ -242,6 +242,8 @@ func buildsForeignImages(s buildsSwarm) {
 	// An image that an admin has listed
 	s.Do("m1", "stack seal bank --image "+local)
 	s.Do("m1", strings.ReplaceAll(create, "shop", "bank")+"listed "+local)
+	s.Do("m1", "stack seal bank --image "+s.hub+"/absent:1")
+	s.Refused(1, "an admin must load it here", "m1", strings.TrimSuffix(s.build("FROM "+s.hub+"/absent:1\n"), "shop")+"bank")
 }
 
 func buildsDockerfiles(s buildsSwarm) {

@@ -162,7 +162,7 @@ func followSealed(ctx context.Context, docker command.Cli, answer io.Reader, qui
 		}
 	}
 	if ctx.Err() != nil {
-		return "", context.Cause(ctx)
+		return "", fmt.Errorf("the build was interrupted, and the stack was not changed%.0w", context.Cause(ctx)) // the cause only sets the exit code
 	}
 	return "", fmt.Errorf("the connection was lost during the build: %w", cmp.Or(lines.Err(), io.ErrUnexpectedEOF))
 }

@@ -43,7 +43,7 @@ func (s subject) ports(spec *swarm.ServiceSpec) {
 		case p.PublishedPort == 0:
 			s.refuse(Entrances, "publishes its port %d at a random one", p.TargetPort)
 		case owner != s.stack:
-			s.refuse(Entrances, "publishes the port %d, which an admin must add: skep stack seal %s --port %[1]d", p.PublishedPort, s.stack)
+			s.refuse(Entrances, "publishes the port %d, which the seal must have. An admin adds it with: skep stack seal %s --port %[1]d", p.PublishedPort, s.stack)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func (s subject) routes(spec *swarm.ServiceSpec, sharedUpstreams map[string]bool
 		if owner := s.ownerOf(func(o *cluster.Seal) bool { return o.HasHostName(name) }); s.stack == "" && owner != "" {
 			s.refuseFor(owner, Entrances, "is outside of the stack, and has its host name %s", name)
 		} else if owner != s.stack && labels.ValidHost(strings.TrimPrefix(name, "*.")) { // an admin may paste the command
-			s.refuse(Entrances, "has the host name %s, which an admin must add: skep stack seal %s --host-name '%[1]s'", name, s.stack)
+			s.refuse(Entrances, "has the host name %s, which the seal must have. An admin adds it with: skep stack seal %s --host-name '%[1]s'", name, s.stack)
 		} else if owner != s.stack {
 			s.refuse(Entrances, "has the host name %q", name)
 		}

@@ -127,7 +127,11 @@ func (s subject) options(svc *cluster.Service, spec *swarm.ServiceSpec) {
 
 func (s subject) privileges(found confine.Options) {
 	for _, o := range found {
-		s.refuse(Privileges, "has %s", o.Name)
+		if o.Flag == "--host-path-add" {
+			s.refuse(Privileges, "has %s: use a volume, or have 'skep stack deploy' upload it (x-skep.paths)", o.Name)
+		} else {
+			s.refuse(Privileges, "has %s", o.Name)
+		}
 	}
 }
 
