@@ -188,7 +188,9 @@ func deployFromCI(l *sshservers.Laptop) {
 	l.Load("busybox", "a")                                             // there is no Docker Hub, so the stack gets the images of the nodes
 	l.Sh(strings.Replace(typed.Replace(blocks[0].text), "stack seal shop", "stack seal shop --image busybox --image redis:8.0", 1))
 	l.Sh("ssh root@a ufw allow 2376/tcp")
-	l.Sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep; echo 'RUN echo ci >/built-by' >>job/web/Dockerfile`)
+	l.Sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep
+		sed -i s/Welcome/Hello/ job/web/index.cgi # as after the rollback
+		echo 'RUN echo ci >/built-by' >>job/web/Dockerfile`)
 	job := "export SKEP_TOKEN=$(cat shop-ci/token)\ncd job\n" + strings.TrimSpace(typed.Replace(blocks[1].text))
 	l.Shows(job, "Building web", "Updating service shop_web", "Stack shop serves")
 	l.Fails(strings.TrimSuffix(job, "shop")+"bank", "bank")
