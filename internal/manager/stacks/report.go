@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
@@ -33,7 +35,7 @@ func (a *API) report(ctx context.Context, r reportCall) (d cluster.Deploy, err e
 	if len(names) > maxServices || slices.ContainsFunc(names, func(name string) bool { return len(name) > maxName }) {
 		return d, errs.Invalidf("a deploy can name %d services, with %d bytes each", maxServices, maxName)
 	}
-	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+	err = a.editRecord(ctx, func(v store.View) ([]store.Change, error) {
 		c := cmp.Or(store.Configs.Get(v, r.Config), store.Configs.Named(v, r.Config))
 		if c == nil {
 			return nil, errs.NotFoundf("config %.255s not found", r.Config)
@@ -51,6 +53,14 @@ func (a *API) report(ctx context.Context, r reportCall) (d cluster.Deploy, err e
 		return x.changes(), err
 	})
 	return d, err
+}
+
+// editRecord is calls.Edit for a function that creates a stack's record if there is none. Another write may be first.
+func (a *API) editRecord(ctx context.Context, f func(store.View) ([]store.Change, error)) error {
+	if err := a.calls.Edit(ctx, f); !errdefs.IsAlreadyExists(err) {
+		return err
+	}
+	return a.calls.Edit(ctx, f)
 }
 
 // report applies a step of the deploy of the revision c.

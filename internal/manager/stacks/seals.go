@@ -74,7 +74,7 @@ func (a *API) seal(ctx context.Context, r sealCall) (st cluster.SealStatus, err 
 		_, err = plan(store.View{})
 		return st, err
 	}
-	err = a.calls.Edit(ctx, plan)
+	err = a.editRecord(ctx, plan)
 	return st, err
 }
 

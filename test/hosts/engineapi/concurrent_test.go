@@ -73,6 +73,7 @@ var elsewhere = map[string]string{
 	"POST /containers/{id}/attach":                     "a stream of its client's own",
 	"POST /skep/images/pushed":                         "it changes nothing but when images are looked up: TestRegistry",
 	"POST /skep/gateway/retry":                         "it only ends waits: TestGateway",
+	"POST /skep/gateway/rotate":                        "each call makes all certificates due: TestSitesAndDashboardGetNewKeys",
 	"POST /skep/gateway/certificates":                  "the certificate that expires last wins: TestImportKeepsTheLaterCertificate",
 	"DELETE /skep/gateway/certificates":                "it is idempotent: TestGateway",
 	"POST /skep/containers/{id}/connect":               "a stream of its client's own",
@@ -321,6 +322,17 @@ var plays = map[string]func(*crowd){
 	"POST /configs/create":       createCase("/configs", payload),
 	"POST /configs/{id}/update":  updateCase("/configs", payload),
 	"DELETE /configs/{id}":       removeCase("/configs", payload),
+
+	"POST /skep/stacks/{name}/seal": func(c *crowd) {
+		c.each(200, c.together("POST", "/skep/stacks/NAME/seal", `{"Add":{"HostNames":["NAME-EACH.test"]}}`))
+		c.holds(`.test"`, c.n, "/skep/seals")
+		c.must("DELETE", "/skep/stacks/NAME/seal", "")
+	},
+	"DELETE /skep/stacks/{name}/seal": func(c *crowd) {
+		c.must("POST", "/skep/stacks/NAME/seal", "{}")
+		c.one(c.together("DELETE", "/skep/stacks/NAME/seal", ""))
+		c.holds(c.name, 0, "/skep/seals")
+	},
 }
 
 const (
