@@ -38,7 +38,8 @@ func (f *runFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.confirm, "confirm", false, "Print what will change and ask for confirmation")
 	flags.BoolVarP(&f.detach, "detach", "d", false, "Exit immediately instead of waiting for the stack services to converge")
 	flags.BoolVarP(&f.quiet, "quiet", "q", false, "Suppress progress output")
-	flags.DurationVar(&f.timeout, "timeout", readiness.DefaultTimeout, "Maximum time to wait until the stack is ready, not counting skep.update.watch; 0 for no limit")
+	flags.DurationVar(&f.timeout, "timeout", readiness.DefaultTimeout,
+		"Maximum time to wait until the stack is ready, not counting skep.update.watch; 0 for no limit")
 	flags.BoolVar(&f.sendAuth, "with-registry-auth", false, "Send registry authentication details to Swarm agents")
 }
 

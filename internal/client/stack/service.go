@@ -32,7 +32,8 @@ func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble stri
 	trouble = st.Why
 	completed := slices.IndexFunc(tasks, func(t swarm.Task) bool { return readiness.FinishedForGood(t, tasks) })
 	switch policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{}); {
-	case !st.Job && completed >= 0 && st.Why == "" && !readiness.Scheduled(&s.Spec): // a deployment accepts a completed task, but docker's commands would wait forever
+	case !st.Job && completed >= 0 && st.Why == "" && !readiness.Scheduled(&s.Spec):
+		// A deployment accepts a completed task, but docker's commands would wait forever.
 		st.Serving--
 		st.SetWhy(tasks[completed], "has ended: "+readiness.Reason(tasks[completed]), readiness.RestartTimeout)
 	case readiness.ReplicasOf(s.Spec.Mode) == nil && st.Wanted == 0 && st.Why == "" && !readiness.Scheduled(&s.Spec):

@@ -50,8 +50,10 @@ func (f *sourceFlags) add(flags *pflag.FlagSet) {
 }
 
 func (f *sourceFlags) addPinning(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.strict, "strict", false, "Refuse Compose files with fields that a swarm does not support, or with missing external volumes, instead of warning")
-	flags.StringVar(&f.resolve, "resolve-image", resolveAlways, fmt.Sprintf("Query the registry to resolve image digest and supported platforms (%q, %q, %q)", resolveAlways, resolveChanged, resolveNever))
+	flags.BoolVar(&f.strict, "strict", false,
+		"Refuse Compose files with fields that a swarm does not support, or with missing external volumes, instead of warning")
+	flags.StringVar(&f.resolve, "resolve-image", resolveAlways,
+		fmt.Sprintf("Query the registry to resolve image digest and supported platforms (%q, %q, %q)", resolveAlways, resolveChanged, resolveNever))
 }
 
 func (f *sourceFlags) addBuilding(flags *pflag.FlagSet) {
@@ -239,7 +241,8 @@ func clusterID(ctx context.Context, api client.APIClient, info swarm.Info) (stri
 func (p *Plan) checkPossible() error {
 	for _, s := range p.Steps {
 		if s.Kind == KindNetwork && s.Verb == Create && slices.Contains([]string{"macvlan", "ipvlan", "host", "null", "none"}, s.Network.Driver) {
-			return errs.Invalidf("network %s: the driver %s makes a network of one host, which services cannot use: leave it out, and it is an overlay network", s.Name, s.Network.Driver)
+			return errs.Invalidf("network %s: the driver %s makes a network of one host, which services cannot use: "+
+				"leave it out, and it is an overlay network", s.Name, s.Network.Driver)
 		}
 		if s.Kind == KindService && s.Verb == Update && slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Field == "mode" }) {
 			return errs.Invalidf("service %s: service mode change is not allowed: remove the service first, with 'skep service rm %[1]s'. "+

@@ -72,9 +72,10 @@ func uncovered(volumes map[string]struct{}, mounts []mount.Mount) string {
 // roamingSocket returns a warning if a service that can run on any node mounts the engine's socket, or "".
 func roamingSocket(spec *swarm.ServiceSpec) string {
 	p := spec.TaskTemplate.Placement
-	if spec.Mode.Replicated == nil || spec.Labels[labels.OneNode] == "true" || p != nil && len(p.Constraints) > 0 || !slices.ContainsFunc(cluster.MountsOf(spec), func(m mount.Mount) bool {
-		return m.Type == mount.TypeBind && slices.Contains([]string{"docker.sock", "skep.sock"}, path.Base(m.Source))
-	}) {
+	if spec.Mode.Replicated == nil || spec.Labels[labels.OneNode] == "true" || p != nil && len(p.Constraints) > 0 ||
+		!slices.ContainsFunc(cluster.MountsOf(spec), func(m mount.Mount) bool {
+			return m.Type == mount.TypeBind && slices.Contains([]string{"docker.sock", "skep.sock"}, path.Base(m.Source))
+		}) {
 		return ""
 	}
 	return "the engine's socket shows only the containers of the node on which the task happens to run: choose one with a constraint, " +

@@ -81,7 +81,8 @@ func (m *model) summary() string {
 				down++
 			}
 		}
-		parts = append(parts, english.Count(len(d.nodes), "node")+map[bool]string{true: fmt.Sprintf(" (%d not ready)", down)}[down > 0], english.Count(len(d.services), "service"))
+		parts = append(parts, english.Count(len(d.nodes), "node")+map[bool]string{true: fmt.Sprintf(" (%d not ready)", down)}[down > 0],
+			english.Count(len(d.services), "service"))
 	} else {
 		parts = append(parts, english.Count(d.info.ContainersRunning, "running container"))
 		for _, c := range d.containers {

@@ -39,7 +39,8 @@ type Payload struct {
 // Refusal returns the error for a service with more rights.
 func (p Payload) Refusal() error {
 	return errs.Deniedf("the %s was written by %s, who has fewer rights than this service: give the service a new one, or have "+
-		"an admin accept it with the label %s=%s on the service, in a stack file under deploy.labels", p.Name, printable(p.Author.Name), labels.Author, cluster.AuthorAdmin)
+		"an admin accept it with the label %s=%s on the service, in a stack file under deploy.labels",
+		p.Name, printable(p.Author.Name), labels.Author, cluster.AuthorAdmin)
 }
 
 // ImageLabels returns the labels that a container gets from its image. An image of a limited client cannot make its

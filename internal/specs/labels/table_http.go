@@ -81,7 +81,8 @@ var httpRows = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.HTTPTLS, v, oneOf(TLSACME, TLSLocal, TLSOff)) },
 		Values:  "`acme`, `local`, `off`",
 		Default: "`acme`",
-		Help:    "Where certificates for the host names come from if no secret has one: from the ACME CA of the gateway, or from the local CA of the swarm. `off` serves plain HTTP only.",
-		Flag:    "http-tls", Usage: "Source of certificates for the host names: acme, local, off (default acme)",
+		Help: "Where certificates for the host names come from if no secret has one: " +
+			"from the ACME CA of the gateway, or from the local CA of the swarm. `off` serves plain HTTP only.",
+		Flag: "http-tls", Usage: "Source of certificates for the host names: acme, local, off (default acme)",
 	},
 }

@@ -48,7 +48,8 @@ var serviceRules = []Rule{
 		Kind: Schedule, Scope: Service, Check: "services", Alert: "job", Delay: Prompt,
 		Causes: []Kind{NodeDown, DiskReadOnly, DiskFull, DiskFilling},
 		Title:  "Job NAME has failed or has not run",
-		When:   "Also a run that takes far longer than usual. It ends when a run completes, or the schedule is paused. A job without a schedule waits like a replica.",
+		When: "Also a run that takes far longer than usual. It ends when a run completes, or the schedule is paused. " +
+			"A job without a schedule waits like a replica.",
 		Remedy: "See 'skep job history NAME'. 'skep job run --replace NAME' starts a new run.",
 		text:   "service %[1]s: %[2]s; see 'skep job history %[1]s'",
 	},

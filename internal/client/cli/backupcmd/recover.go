@@ -154,7 +154,8 @@ func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
 		if startTime := b.Started.UTC().Format(cluster.BackupTime); b.Kind == cluster.BackupDump {
 			fmt.Fprintf(out, "Dump:      %s starts empty; load its dump of %s with 'skep backup dump %.12s'\n", subject(b), startTime, b.ID)
 		} else {
-			fmt.Fprintf(out, "Volumes:   %s of %s, %s, from the backup of %s\n", transferwait.VolumeNames(b.Volumes), subject(b), display.Size(b.Size), startTime)
+			fmt.Fprintf(out, "Volumes:   %s of %s, %s, from the backup of %s\n",
+				transferwait.VolumeNames(b.Volumes), subject(b), display.Size(b.Size), startTime)
 		}
 	}
 	if len(plan.Lost) > 0 {

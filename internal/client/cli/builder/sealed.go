@@ -95,7 +95,9 @@ func sealedRequest(docker command.Cli, b *compose.Build) (cluster.BuildRequest, 
 		fmt.Fprintf(docker.Err(), "The build has no registry logins: %v\n", err)
 	}
 	for host, a := range logins {
-		req.Auth[host] = registry.AuthConfig{Username: a.Username, Password: a.Password, Auth: a.Auth, IdentityToken: a.IdentityToken, RegistryToken: a.RegistryToken}
+		req.Auth[host] = registry.AuthConfig{
+			Username: a.Username, Password: a.Password, Auth: a.Auth, IdentityToken: a.IdentityToken, RegistryToken: a.RegistryToken,
+		}
 	}
 	return req, nil
 }
