@@ -161,3 +161,21 @@ func TestAServiceIsRemovedWithTheJobsOfItsHooks(t *testing.T) {
 		}
 	}
 }
+
+func TestARunOfAJobKeepsTheTargetOfItsRollback(t *testing.T) {
+	s := newSwarm(t)
+	job := func(version string, runs uint64) swarm.ServiceSpec {
+		spec := webSpec("job")
+		spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}
+		spec.TaskTemplate.ContainerSpec.Args, spec.TaskTemplate.ForceUpdate = []string{version}, runs
+		return spec
+	}
+	s.create(t, job("v0", 0))
+	told(t, "update", s.write(t, job("v1", 0), ""), "")
+	told(t, "forced update", s.write(t, job("v2", 1), ""), "")
+	told(t, "run", s.write(t, job("v2", 2), ""), "")
+	told(t, "rollback", s.write(t, job("v2", 2), "previous"), "")
+	if got := s.store.View().ServiceByName("job").Spec.TaskTemplate.ContainerSpec.Args[0]; got != "v1" {
+		t.Errorf("after the rollback the job has %s, want v1", got)
+	}
+}

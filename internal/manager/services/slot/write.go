@@ -1,6 +1,8 @@
 package slot
 
 import (
+	"bytes"
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -68,9 +70,27 @@ func Release(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.
 		s.Spec, s.RegistryAuth = spec, auth
 		return
 	}
-	s.Previous, s.PreviousAuth = pinned(s, spec), s.RegistryAuth
+	if s.Previous == nil || !onlyStartsRun(s, spec) {
+		s.Previous, s.PreviousAuth = pinned(s, spec), s.RegistryAuth
+	}
 	s.Spec, s.RegistryAuth, s.Update = spec, auth, nil
 	wakeForUpdate(s, now)
+}
+
+// onlyStartsRun reports whether a spec starts a run of a job or a scheduled service, and changes nothing else. Like a
+// scheduled run, that keeps the target of a rollback.
+func onlyStartsRun(s *cluster.Service, spec *swarm.ServiceSpec) bool {
+	if !cluster.Job(s.Spec) && ScheduleOf(s) == nil || spec.TaskTemplate.ForceUpdate <= s.Spec.TaskTemplate.ForceUpdate {
+		return false
+	}
+	rest := *spec
+	rest.TaskTemplate.ForceUpdate = s.Spec.TaskTemplate.ForceUpdate
+	if noReplicas(s.Spec) { // a run needs a replica
+		rest.Mode = s.Spec.Mode
+	}
+	x, errX := json.Marshal(rest)
+	y, errY := json.Marshal(s.Spec)
+	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
 // joinsUpdate reports whether a spec that replaces no task arrives during an update that may still be rolled back.
