@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 func TestAManagerInTroubleIsNotToldToForceANewCluster(t *testing.T) {
@@ -25,6 +27,15 @@ func TestOnlyAWorkerWithAnExpiredCertificateIsToldToLeave(t *testing.T) {
 			if strings.Contains(f.Do, "swarm leave") != (node == "worker" && left < 0) {
 				t.Errorf("%s with %v left: %s", node, left, f.Do)
 			}
+		}
+	}
+}
+
+func TestABackupIsASecondCopyOfTheState(t *testing.T) {
+	for state, only := range map[cluster.BackupState]bool{cluster.BackupDone: false, cluster.BackupFailed: true} {
+		f := oneManager([]*cluster.Backup{{Kind: cluster.BackupSwarm, State: state}})
+		if strings.Contains(f.Text, "only copy") != only || strings.Contains(f.Do, "backup") != only {
+			t.Errorf("with a backup that is %s: %+v", state, f)
 		}
 	}
 }

@@ -11,8 +11,10 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -107,6 +109,9 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 		}
 	}
 	found := judge(all, up, info.Error)
+	if all == 1 && found[0].Level == Warning {
+		found[0] = oneManager(store.Backups.List(api.Store.View()))
+	}
 	for _, r := range api.Nodes.Remarks() {
 		found = append(found, Finding{Level: Warning, Text: r.Text, Do: r.Do})
 	}
@@ -123,7 +128,6 @@ func hasLeader(nodes []swarm.Node) bool {
 // or "".
 func judge(all, up int, trouble string) []Finding {
 	need := all/2 + 1
-	const add = "add managers with 'skep node promote' (an odd number: three tolerate the loss of one)"
 	switch {
 	case trouble != "" && up == 0:
 		return []Finding{{Level: Error, Text: fmt.Sprintf("there are %d managers, of which %d must answer, and the swarm has no leader: %s", all, need, trouble),
@@ -138,9 +142,23 @@ func judge(all, up int, trouble string) []Finding {
 		return []Finding{{Level: Warning, Text: fmt.Sprintf("%d of %d managers answer, and the quorum is %d", up, all, need),
 			Do: "start the other managers or repair their disks; if they are permanently lost, remove them with 'skep node demote' and then 'skep node rm'"}}
 	case all == 1:
-		return []Finding{{Level: Warning, Text: "there is one manager: while it is down the swarm cannot be changed, and its disk has the only copy of the swarm's state", Do: add + ", and make backups with 'skep swarm backup'"}}
+		return []Finding{oneManager(nil)}
 	case all%2 == 0:
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("there are %d managers, which tolerate no more failures than %d managers would", all, all-1), Do: add}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("there are %d managers, which tolerate no more failures than %d managers would", all, all-1), Do: addManagers}}
 	}
 	return nil
+}
+
+const addManagers = "add managers with 'skep node promote' (an odd number: three tolerate the loss of one)"
+
+// oneManager returns the warning for a swarm with a single manager.
+func oneManager(backups []*cluster.Backup) Finding {
+	f := Finding{Level: Warning, Text: "there is one manager: while it is down the swarm cannot be changed", Do: addManagers}
+	if !slices.ContainsFunc(backups, func(b *cluster.Backup) bool {
+		return b.Kind == cluster.BackupSwarm && b.State == cluster.BackupDone && b.Swarm == ""
+	}) {
+		f.Text += ", and its disk has the only copy of the swarm's state"
+		f.Do += ", and add a backup target or make backups with 'skep swarm backup'"
+	}
+	return f
 }
