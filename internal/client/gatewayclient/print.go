@@ -132,7 +132,7 @@ func withPort(url string, s cluster.GatewaySettings) string {
 
 // printCertificates prints the lines of `gateway status` about orders.
 func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.CertificateOverview) {
-	fmt.Fprintf(out, "Certificates: %s\n", sanitize.Line(cmp.Or(s.Directory, "from secrets and the local CA only")))
+	fmt.Fprintf(out, "Certificates: %s\n", sanitize.Line(cmp.Or(s.Directory, "from secrets, or from the local CA with the label skep.http.tls=local")))
 	if o.Account != "" {
 		fmt.Fprintf(out, "Account:      %s\n", sanitize.Line(o.Account))
 	}

@@ -56,7 +56,7 @@ var siteRules = []Rule{
 		Kind: Certificate, Scope: Service, Check: "services", Alert: "certificate", Delay: Patient,
 		Causes: []Kind{NodeDown, Gateway},
 		Title:  "Service NAME gets no certificate",
-		Remedy: "See 'skep gateway status'. Correct the cause, often a DNS record or a closed port, and run 'skep gateway retry'.",
+		Remedy: "Correct the cause that 'skep gateway status' names, and run 'skep gateway retry'.",
 		text:   "service %[1]s: no new certificate for %[2]s; see 'skep gateway status'",
 	},
 	{
