@@ -23,12 +23,17 @@ type Client struct {
 	API    client.APIClient
 	Config *configfile.ConfigFile // has the credentials of registries; it may be nil
 	Read   Reader
+	// KeepImages makes Deploy ask registries only about the images that the file changes.
+	KeepImages bool
 }
 
 // Deployment is a plan that can be carried out.
 type Deployment struct {
 	*Plan
-	Notes []string // what the user should know of the file
+	Notes  []string // what the user should know of the file
+	Exists bool     // the stack has services already
+	// Overwritten lists the changes since the last deploy that the plan undoes.
+	Overwritten []string
 
 	out  *output
 	plan func(context.Context) (*Plan, *State, error)
@@ -52,14 +57,23 @@ func (c Client) Revisions(ctx context.Context, stack string) ([]Revision, error)
 // services and networks that it does not have are removed. If the file comes from a limited
 // client's revision, revision is its id, and the deployment has no more rights than that client.
 func (c Client) Deploy(ctx context.Context, stack, file, revision string, prune bool) (*Deployment, error) {
-	out := &output{client: c, in: file}
-	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, resolve: resolveAlways, call: out.call, reader: c.Read, text: file}
+	src, out := c.pasted(file)
 	src.revision = revision
 	want, err := src.want(ctx, out, stack)
 	if err != nil {
 		return nil, err
 	}
 	return out.deployment(ctx, func(ctx context.Context) (*Plan, *State, error) { return src.plan(ctx, out, want, prune) })
+}
+
+// pasted returns the source of a Compose file that may refer to no other files.
+func (c Client) pasted(file string) (*sourceFlags, *output) {
+	out := &output{client: c, in: file}
+	src := &sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, resolve: resolveAlways, call: out.call, reader: c.Read, text: file}
+	if c.KeepImages {
+		src.resolve = resolveChanged
+	}
+	return src, out
 }
 
 // SelfContained reports whether a revision has one text that Deploy understands as it was meant. That is not so if the
@@ -132,13 +146,15 @@ func (o *output) deployment(ctx context.Context, planNow func(context.Context) (
 		return nil, err
 	}
 	first := true
-	return &Deployment{Plan: plan, Notes: o.lines(), out: o, plan: func(ctx context.Context) (*Plan, *State, error) {
+	d := &Deployment{Plan: plan, Notes: o.lines(), Exists: len(have.Services) > 0, Overwritten: plan.overwritten(have), out: o}
+	d.plan = func(ctx context.Context) (*Plan, *State, error) {
 		if first {
 			first = false
 			return plan, have, nil
 		}
 		return planNow(ctx)
-	}}, nil
+	}
+	return d, nil
 }
 
 func (o *output) lines() (all []string) {

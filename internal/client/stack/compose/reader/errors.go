@@ -22,7 +22,7 @@ var wordings = []struct {
 	{`(^|: ) ?additional properties '([^']+)' not allowed$`, "${1}at the top of the file: Additional property $2 is not allowed"},
 	{`(^|: ) ?additional properties ('.+') not allowed$`, "${1}at the top of the file: Additional properties $2 are not allowed"},
 	{`construct errors:\n\s*`, ""},
-	{`line \d+: (line \d+: )`, "$1"},
+	{`line \d+: (line \d+(, column \d+)?: )`, "$1"},
 	{`must be a array`, "must be an array"},
 }
 
