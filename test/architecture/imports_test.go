@@ -223,7 +223,7 @@ var packages = []importRule{
 		"client/stack"}, "it uses the Engine API only, and gets the flags from its command"},
 	{"client/overview", []string{"cluster", "client/stack"},
 		"it interprets answers of the Engine API, which status, top and the dashboard request"},
-	{"client/dashboard", []string{"cluster", "client/overview", "client/rawapi", "client/loglines", "client/stack"},
+	{"client/dashboard", []string{"api/logmerge", "cluster", "client/overview", "client/rawapi", "client/loglines", "client/stack"},
 		"it uses the Engine API only, so that the same page comes from a laptop and from a manager"},
 	{"client/stack", []string{"api/readiness", "cluster/imageref", "cluster/confine", "cluster", "client/loglines", "api/logmerge", "client/rawapi", "client/display"},
 		"it uses the Engine API only and stores its data in the swarm"},

@@ -2,11 +2,13 @@ package dashboard
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // abilities says what a client may use. They only decide what the page offers and requests: the API enforces rights.
@@ -44,4 +46,12 @@ func (a abilities) Missing() string {
 		}
 	}
 	return strings.Join(words, " ")
+}
+
+// require returns an error if Missing has a word.
+func (a abilities) require(word string) error {
+	if slices.Contains(strings.Fields(a.Missing()), word) {
+		return errs.Deniedf("your role does not allow this")
+	}
+	return nil
 }

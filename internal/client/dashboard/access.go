@@ -2,11 +2,15 @@ package dashboard
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // accessAnswer is the answer of GET /skep/access.
@@ -70,4 +74,62 @@ func showAccess(ctx context.Context, v *visit) (*view, error) {
 	query := v.FormValue("q")
 	rows = slices.DeleteFunc(rows, func(c clientRow) bool { return !matches(query, c.Name, c.By, string(c.Role), c.Scope(), c.Extras()) })
 	return listView("access", "Access", query, map[string]any{"Rows": rows, "Remote": answer.Remote, "Query": query}), nil
+}
+
+var clientForm = form{
+	Title: "Add a client", Action: "access/add", About: "A client is a colleague or a program with limited access.",
+	Inputs: []input{
+		{Name: "name", Label: "Name", Required: true, Half: true},
+		{Name: "role", Label: "Role", Options: []string{"read", "logs", "operate", "admin"}, Half: true},
+		{Name: "stacks", Label: "Only these stacks", Example: "the whole swarm", Half: true},
+		{Name: "expires", Label: "Expires after", Example: "never, or 720h", Half: true},
+		{Name: "password", Label: "Password for the dashboard", Kind: kindPassword, Hint: "Without one, the client signs in with its token."},
+	},
+}
+
+func addClient(_ context.Context, v *visit) (*change, error) {
+	var req struct {
+		Name string
+		cluster.ClientRights
+		Expires time.Time `json:",omitzero"`
+	}
+	req.Name, req.Role, req.Stacks = v.text("name"), cluster.Role(v.text("role")), wordsOf(v.text("stacks"))
+	if text := v.text("expires"); text != "" {
+		d, err := time.ParseDuration(text)
+		if err != nil || d <= 0 {
+			return nil, errs.Invalidf("access expires after a time such as 720h, not %q", text)
+		}
+		req.Expires = time.Now().Add(d)
+	}
+	c := &change{
+		Title: "Add the client " + req.Name, Button: "Add", Said: req.Name + " was added", URL: Path + "access",
+		Notes: []string{fmt.Sprintf("It gets the role %s for %s.", req.Role, clientRow{ClientRights: req.ClientRights}.Scope())},
+		Commands: equivalentCommand(slices.Concat([]string{"access", "create", "--no-context", "--role", string(req.Role)},
+			option("--stack", req.Stacks...), option("--expires", v.text("expires")), []string{req.Name})...),
+	}
+	c.apply = func(ctx context.Context) ([]string, error) {
+		var added struct{ Token string }
+		err := v.call(ctx, "POST", "/skep/access/create", nil, req, &added)
+		if at, password := "/skep/access/"+url.PathEscape(req.Name), v.content("password"); err == nil && password != "" {
+			if err = v.call(ctx, "POST", at+"/password", nil, map[string]string{"Password": password}, nil); err != nil {
+				err = errors.Join(err, v.call(ctx, "DELETE", at, nil, nil, nil)) // so that the form can be sent again
+			}
+		}
+		c.results = []labelled{{"Its token, which is not shown again:", added.Token}}
+		return nil, err
+	}
+	return c, req.Validate()
+}
+
+func removeClient(_ context.Context, v *visit) (*change, error) {
+	name := v.text("name")
+	path := "/skep/access/" + url.PathEscape(name)
+	if strings.HasPrefix(name, "/") {
+		path = "/skep/access/sockets" + (&url.URL{Path: name}).EscapedPath()
+	}
+	return &change{
+		Title: "Remove the client " + name, Button: "Remove", Danger: true, Said: name + " was removed",
+		Notes:    []string{"It loses its access at once. What it has deployed stays."},
+		Commands: equivalentCommand("access", "rm", name), apply: v.request("DELETE", path, nil),
+	}, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/skep-dev/skep/internal/client/overview"
@@ -96,29 +97,17 @@ func muteAlerts(_ context.Context, v *visit) (*change, error) {
 	return c, nil
 }
 
-func testReceiver(_ context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	return &change{
-		Title: "Test " + name, Button: "Send", Commands: equivalentCommand("alert", "test", name), Said: name + " has taken the test",
-		Notes: []string{"The receiver gets a message that says that it is a test."},
-		apply: func(ctx context.Context) ([]string, error) {
-			var status cluster.ReceiverStatus
-			err := v.call(ctx, "POST", pathReceivers+"/"+url.PathEscape(name)+"/test", nil, nil, &status)
-			if err == nil && status.Err != "" {
-				err = errs.Conflictf("%s has not taken the test: %s", name, status.Err)
-			}
-			return nil, err
-		},
-	}, nil
-}
+const countAlertsEvery = 15 * time.Second
 
-func removeReceiver(_ context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	return &change{
-		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("alert", "rm", name), Said: name + " is removed",
-		Notes: []string{"It gets no more messages. To add it again you need its URL, which the swarm does not show."},
-		apply: func(ctx context.Context) ([]string, error) {
-			return nil, v.call(ctx, "DELETE", pathReceivers+"/"+url.PathEscape(name), nil, nil, nil)
-		},
-	}, nil
+// firingAlerts returns the last known number of firing alerts, or "" for none.
+func firingAlerts(s *source) string {
+	return cachedInBackground(s, "firing alerts", countAlertsEvery, func(ctx context.Context) (string, error) {
+		var list cluster.AlertList
+		err := s.get(ctx, pathAlerts, nil, &list)
+		firing := slices.DeleteFunc(list.Alerts, func(a cluster.AlertStatus) bool { return a.State != cluster.AlertFiring })
+		if len(firing) == 0 {
+			return "", err
+		}
+		return strconv.Itoa(len(firing)), err
+	})
 }

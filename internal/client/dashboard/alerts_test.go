@@ -18,7 +18,7 @@ func swarmWithAlerts() *daemon {
 func TestAlertsAreListedAndMuted(t *testing.T) {
 	d := swarmWithAlerts()
 	b := open(t, d)
-	_, page := b.get("/ui/alerts")
+	page := b.await("/ui/alerts", `"Firing alerts">1<`)
 	contains(t, page, "&lt;exit 3&gt;", `value="service/shop_web"`, "1 resolved", `value="stack/blog"`)
 	omits(t, page, `value="node/worker1"`)
 	b.confirm("/ui/alerts/mute", url.Values{"target": {"service/shop_web"}, "for": {"1h"}})

@@ -56,3 +56,8 @@ func readDetails[T any](ctx context.Context, s *source, path string) (T, error) 
 	defer cancel()
 	return read[T](ctx, s, path)
 }
+
+// request returns a value for change.apply that sends one request.
+func (s *source) request(method, path string, body any) func(context.Context) ([]string, error) {
+	return func(ctx context.Context) ([]string, error) { return nil, s.call(ctx, method, path, nil, body, nil) }
+}

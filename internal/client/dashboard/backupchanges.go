@@ -81,7 +81,7 @@ func restoreBackup(ctx context.Context, v *visit) (*change, error) {
 		Notes: []string{
 			"The backup is fetched and verified first. Then the tasks that use the data stop, and start with the restored data: those of " +
 				joinNames(slices.Compact(users)) + ".",
-			"The present data is kept under another name until you remove it.",
+			"The present data is kept under another name until you remove it under Volumes.",
 		},
 		Said: b.Subject() + " is being restored",
 		apply: func(ctx context.Context) ([]string, error) {

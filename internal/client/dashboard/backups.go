@@ -101,7 +101,7 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 	}
 	list := backupList{Query: v.FormValue("q"), All: v.FormValue("all") != ""}
 	if v.can(ctx).Administer {
-		if list.Targets, err = read[[]cluster.TargetStatus](ctx, v.source, "/skep/backup-targets"); err != nil {
+		if list.Targets, err = read[[]cluster.TargetStatus](ctx, v.source, pathTargets); err != nil {
 			return nil, err
 		}
 		list.NoTarget = len(list.Targets) == 0

@@ -29,6 +29,8 @@ type change struct {
 	Said        string // the message to show after the change is made
 	URL         string // of the page to open afterwards; if it is empty, the current page stays
 
+	// results are set by apply. They are shown once, for the user to copy.
+	results []labelled
 	// apply makes the change and returns further notes for the user, such as warnings. If it is nil, there is
 	// nothing to change.
 	apply func(context.Context) ([]string, error)
@@ -45,6 +47,7 @@ func equivalentCommand(words ...string) []labelled {
 // step is a part of a stack that changes.
 type step struct {
 	Sign, Verb, Kind, Name, Note string
+	Details                      []string
 	Differences                  []stack.Change
 }
 
@@ -65,6 +68,7 @@ type planned struct {
 	Action string
 	Fields []field
 	Stamp  string
+	Done   bool // the change was made, and Commands has its results
 	Differ bool // the user has confirmed a preview that is out of date
 }
 
@@ -103,6 +107,10 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 		v.renew() // drops the cached lists, also after an error
 		if err != nil {
 			h.fail(w, v, err)
+			return
+		}
+		if len(c.results) > 0 {
+			h.showChange(w, v, planned{change: &change{Title: c.Said, Notes: notes, Commands: c.results, URL: c.URL}, Done: true})
 			return
 		}
 		if r.Header.Get(headerPart) == "" { // a browser without scripts

@@ -12,7 +12,11 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/errs"
 )
+
+// Docker's labels on the container of a task.
+const labelTask, labelNode = "com.docker.swarm.task.id", "com.docker.swarm.node.id"
 
 // tasksElsewhere returns the running tasks of other nodes than the manager that answers. The API lists only that
 // manager's containers and images, so these tasks stand in for the containers and images of the other nodes.
@@ -93,10 +97,13 @@ func readContainers(ctx context.Context, v *visit) (rows []tableRow, err error) 
 func containerRow(c container.Summary, node string) tableRow {
 	row := tableRow{
 		ID: c.ID, Name: c.ID[:min(12, len(c.ID))], Mark: overview.Off, When: time.Unix(c.Created, 0),
-		Cells: []string{node, c.Status, overview.ShortImage(c.Image)},
+		Cells: []string{node, string(c.State), overview.ShortImage(c.Image)},
 	}
 	if len(c.Names) > 0 {
 		row.Name = strings.TrimPrefix(c.Names[0], "/")
+	}
+	if task := c.Labels[labelTask]; task != "" { // as the tasks of other nodes are named
+		row.Name = strings.Replace(strings.TrimSuffix(row.Name, "."+task), "."+cmp.Or(c.Labels[labelNode], task), "."+node, 1)
 	}
 	row.URL = Path + "containers/" + c.ID
 	row.Links = []link{{"Logs", row.URL + "/logs"}}
@@ -118,7 +125,7 @@ func containerTab(tab string) page {
 		name := strings.TrimPrefix(c.Name, "/")
 		shown := map[string]any{"ID": c.ID, "Name": name, "Tab": tab, "Mark": overview.Off, "State": "", "Image": ""}
 		if c.Config != nil {
-			shown["Image"] = overview.ShortImage(c.Config.Image)
+			shown["Image"], shown["Task"] = overview.ShortImage(c.Config.Image), c.Config.Labels[labelTask]
 		}
 		if c.State != nil {
 			shown["State"] = c.State.Status
@@ -128,4 +135,30 @@ func containerTab(tab string) page {
 		}
 		return &view{Title: name, Section: "containers", Template: "container", Data: shown, Search: everything}, nil
 	}
+}
+
+// changeContainer starts, stops or removes a container.
+func changeContainer(ctx context.Context, v *visit) (*change, error) {
+	r, err := v.API.ContainerInspect(ctx, v.PathValue("id"), client.ContainerInspectOptions{})
+	if err != nil {
+		return nil, err
+	}
+	name, path, verb := strings.TrimPrefix(r.Container.Name, "/"), "/containers/"+r.Container.ID, v.PathValue("verb")
+	c := &change{Commands: equivalentCommand(verb, name), apply: v.request("POST", path+"/"+verb, nil)}
+	switch verb {
+	case "start":
+		c.Button, c.Said = "Start", name+" was started"
+	case "stop":
+		c.Button, c.Said = "Stop", name+" was stopped"
+		if hc := r.Container.HostConfig; hc != nil && hc.AutoRemove {
+			c.Warning, c.Danger = "It was started with --rm, so it is also removed, with its anonymous volumes.", true
+		}
+	case "rm":
+		c.Button, c.Said, c.Danger, c.URL = "Remove", name+" was removed", true, Path+"containers"
+		c.Notes, c.apply = []string{"Its log and the files that it wrote outside of volumes are deleted."}, v.request("DELETE", path, nil)
+	default:
+		return nil, errs.NotFoundf("there is no such page")
+	}
+	c.Title = c.Button + " " + name
+	return c, nil
 }

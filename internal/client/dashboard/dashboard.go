@@ -84,12 +84,17 @@ func (h *Handler) routes() {
 	for pattern, p := range map[string]page{
 		"services": showServices, "services/{id}": showService, "services/{id}/logs": showServiceLogs, "services/{id}/settings": showSettings,
 		"stacks": showStacks, "stacks/{name}": h.stackTab(""), "stacks/{name}/file": h.stackTab("file"), "stacks/{name}/history": h.stackTab("history"),
-		"deploy": showDeploy, "nodes": showNodes, "nodes/{id}": showNode,
+		"deploy": formPage("stacks", "change", deployForm), "nodes": showNodes, "nodes/{id}": showNode,
 		"tasks": showTasks, "tasks/{id}": taskTab(""), "tasks/{id}/logs": taskTab("logs"), "tasks/{id}/terminal": taskTab("terminal"),
 		"containers/{id}": containerTab("logs"), "containers/{id}/logs": containerTab("logs"), "containers/{id}/terminal": containerTab("terminal"),
 		"volumes": showVolumes, "events": showEvents, "search": find,
 		"hostnames": showHostNames, "requests": showRequests, "backups": showBackups, "access": showAccess, "audit": showAudit,
-		"alerts": showAlerts,
+		"alerts": showAlerts, "stacks/{name}/logs": h.stackTab("logs"),
+		"alerts/receivers/add": formPage("alerts", "administer", receiverForm),
+		"backups/targets/add":  formPage("backups", "administer", targetForm),
+		"access/add":           formPage("access", "administer", clientForm),
+		"secrets/add":          formPage("secrets", "change", payloadForm("secret")),
+		"configs/add":          formPage("configs", "change", payloadForm("config")),
 	} {
 		h.mux.HandleFunc("GET "+Path+pattern, h.page(p))
 	}
@@ -97,19 +102,24 @@ func (h *Handler) routes() {
 		h.mux.HandleFunc("GET "+Path+section, h.page(listPage(section, l.table, l.read)))
 	}
 	for pattern, c := range map[string]func(context.Context, *visit) (*change, error){
-		"services/{id}/scale": scaleService, "services/{id}/update": updateService, "services/{id}/restart": restartService,
+		"services/{id}/scale": scaleService, "services/{id}/update": h.updateService, "services/{id}/restart": restartService,
 		"services/{id}/rollback": rollbackService, "services/{id}/remove": removeService,
 		"nodes/{id}/availability": setAvailability, "nodes/{id}/role": setRole, "nodes/{id}/labels": setLabels, "nodes/{id}/remove": removeNode,
 		"services/{id}/run": runJob, "services/{id}/pause": pauseJob(true), "services/{id}/resume": pauseJob(false),
 		"services/{id}/backup": backUpService, "backups/run": backUpSwarm, "backups/{id}/restore": restoreBackup,
 		"alerts/mute": muteAlerts, "alerts/receivers/{name}/test": testReceiver, "alerts/receivers/{name}/remove": removeReceiver,
 		"nodes-join": showJoin, "hostnames/retry": retryCertificate,
+		"alerts/receivers/add": addReceiver, "backups/targets/add": addTarget, "backups/targets/{name}/remove": removeTarget,
+		"access/add": addClient, "access/remove": removeClient, "volumes/remove": removeVolume, "containers/{id}/{verb}": changeContainer,
+		"secrets/add": addPayload("secret"), "secrets/{name}/remove": removePayload("secret"),
+		"configs/add": addPayload("config"), "configs/{name}/remove": removePayload("config"),
 		"deploy": h.deployStack, "stacks/{name}/deploy": h.deployStack, "stacks/{name}/rollback": h.rollbackStack, "stacks/{name}/remove": h.removeStack,
 	} {
 		h.mux.HandleFunc("POST "+Path+pattern, h.change(c))
 	}
 	for pattern, serve := range map[string]func(http.ResponseWriter, *http.Request, *visit){
-		"logs": h.logs, "usage": h.usage, "tasks/{task}/shell": h.terminal, "containers/{container}/shell": h.terminal,
+		"logs": h.logs, "logs/download": h.downloadLogs, "usage": h.usage,
+		"tasks/{task}/shell": h.terminal, "containers/{container}/shell": h.terminal,
 	} {
 		h.mux.HandleFunc("GET "+Path+pattern, h.signedIn(serve))
 	}

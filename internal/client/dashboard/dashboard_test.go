@@ -106,7 +106,7 @@ func TestHiddenValuesStay(t *testing.T) {
 	b := open(t, d)
 	_, page := b.get("/ui/services/s1/settings")
 	contains(t, page, "DB_PASSWORD=(hidden)")
-	form := url.Values{"image": {"nginx:2"}, "env": {"COLOUR=blue\r\nDB_PASSWORD=(hidden)\r\n"}}
+	form := filled(page, "image", "nginx:2", "env", "COLOUR=blue\r\nDB_PASSWORD=(hidden)\r\n")
 	_, plan := b.send("/ui/services/s1/update", form)
 	contains(t, plan, "skep service update --image nginx:2 --env-add COLOUR=blue shop_web")
 	form.Set("apply", stamp.FindStringSubmatch(plan)[1])
@@ -220,7 +220,7 @@ func TestPorts(t *testing.T) {
 		"443:443 host": "--publish-add mode=host,target=443,published=443,protocol=tcp", "": "", "http": "error", "99999:80": "error",
 	} {
 		v := &visit{Request: &http.Request{PostForm: url.Values{"ports": {line}}}}
-		got, err := v.ports(&swarm.ServiceSpec{})
+		got, err := applyPorts(v, &swarm.EndpointSpec{})
 		if text := strings.Join(got, " "); err == nil && text != flags || err != nil && flags != "error" {
 			t.Errorf("%q: %q, %v", line, text, err)
 		}

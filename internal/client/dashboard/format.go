@@ -7,6 +7,7 @@ import (
 	"html/template"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 // functions are those of the templates.
 var functions = template.FuncMap{
 	"static":  func(name string) string { return Path + "static/" + version() + "/" + name },
+	"cron":    scheduleText,
 	"icon":    icon,
 	"when":    when,
 	"bytes":   bytesText,
@@ -59,13 +61,17 @@ func when(t time.Time) template.HTML {
 var shellSafe = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./-]+$`)
 
 // commandLine returns a command that a shell reads as these words.
-func commandLine(words ...string) string {
+func commandLine(words ...string) string { return "skep " + shellLine(words) }
+
+// shellLine quotes and joins words.
+func shellLine(words []string) string {
+	words = slices.Clone(words)
 	for i, w := range words {
 		if !shellSafe.MatchString(w) {
 			words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
 		}
 	}
-	return "skep " + strings.Join(words, " ")
+	return strings.Join(words, " ")
 }
 
 // The CSRF token proves that a change was sent by a page of ours: a form has it, and so has a cookie,

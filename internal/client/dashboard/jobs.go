@@ -3,8 +3,11 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -126,4 +129,28 @@ func pauseJob(paused bool) func(context.Context, *visit) (*change, error) {
 		}
 		return c, err
 	}
+}
+
+// commonSchedule matches the cron schedules for a time of each day, or of one day of the week.
+var commonSchedule = regexp.MustCompile(`^(\d\d?) (\d\d?) \* \* ([0-7*])$`)
+
+// scheduleText returns a cron schedule with its meaning, if it has one of the common forms.
+func scheduleText(cron string) string {
+	minute, rest, _ := strings.Cut(cron, " ")
+	step, hasStep := strings.CutPrefix(minute, "*/")
+	n, err := strconv.Atoi(step)
+	switch m := commonSchedule.FindStringSubmatch(cron); {
+	case m != nil && m[3] == "*":
+		return fmt.Sprintf("daily at %s:%02d (%s)", m[2], n, cron)
+	case m != nil:
+		return fmt.Sprintf("%ss at %s:%02d (%s)", time.Weekday(m[3][0]-'0')%7, m[2], n, cron)
+	case rest != "* * * *":
+	case minute == "*":
+		return "every minute (" + cron + ")"
+	case err == nil && !hasStep:
+		return fmt.Sprintf("hourly at :%02d (%s)", n, cron)
+	case n > 1 && 60%n == 0:
+		return fmt.Sprintf("every %d minutes (%s)", n, cron)
+	}
+	return cron
 }

@@ -45,3 +45,14 @@ func TestAScheduledJobHasItsRunsAndCanBeRunAndPaused(t *testing.T) {
 		t.Errorf("a second run beside an exclusive one: status %d: %s", code, answer)
 	}
 }
+
+func TestCommonSchedulesAreExplained(t *testing.T) {
+	for cron, want := range map[string]string{
+		"5 3 * * *": "daily at 3:05", "0 22 * * 7": "Sundays at 22:00", "*/15 * * * *": "every 15 minutes", "7 * * * *": "hourly at :07",
+		"*/45 * * * *": "*/45 * * * *", "0 3 1 * *": "0 3 1 * *", "@daily": "@daily",
+	} {
+		if got := strings.TrimSuffix(scheduleText(cron), " ("+cron+")"); got != want {
+			t.Errorf("scheduleText(%q) = %q, want %q", cron, got, want)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // table is a list of objects that have no pages of their own.
@@ -23,6 +25,8 @@ type table struct {
 	Total        int
 	Query        string
 	Empty        string
+	Add          link // to the form for a new object; it may be zero
+	Actions      bool // rows may have Links or Remove
 }
 
 // tableRow is an object in a table.
@@ -31,6 +35,7 @@ type tableRow struct {
 	Mark          overview.Mark
 	Cells         []string // one for each column
 	Links         []link
+	Remove        string // the action of the form that removes it, or ""
 	When          time.Time
 }
 
@@ -152,7 +157,7 @@ func readSecrets(ctx context.Context, v *visit) (rows []tableRow, err error) {
 		return ids
 	})
 	for _, s := range all.Items {
-		rows = append(rows, tableRow{ID: s.ID, Name: s.Spec.Name, When: s.CreatedAt, Cells: []string{joinNames(users[s.ID])}})
+		rows = append(rows, payloadRow("secrets", s.ID, s.Spec.Name, s.CreatedAt, users[s.ID]))
 	}
 	return rows, err
 }
@@ -171,9 +176,19 @@ func readConfigs(ctx context.Context, v *visit) (rows []tableRow, err error) {
 		return ids
 	})
 	for _, c := range all.Items {
-		rows = append(rows, tableRow{ID: c.ID, Name: c.Spec.Name, When: c.CreatedAt, Cells: []string{joinNames(users[c.ID])}})
+		if c.Spec.Labels[labels.StackRevision] == "" { // the history of its stack has a revision
+			rows = append(rows, payloadRow("configs", c.ID, c.Spec.Name, c.CreatedAt, users[c.ID]))
+		}
 	}
 	return rows, err
+}
+
+func payloadRow(section, id, name string, created time.Time, services []string) tableRow {
+	row := tableRow{ID: id, Name: name, When: created, Cells: []string{joinNames(services)}}
+	if len(services) == 0 {
+		row.Remove = Path + section + "/" + url.PathEscape(name) + "/remove"
+	}
+	return row
 }
 
 func readVolumes(ctx context.Context, v *visit) (rows []tableRow, err error) {

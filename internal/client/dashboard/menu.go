@@ -36,11 +36,17 @@ var lists = map[string]struct {
 	read func(context.Context, *visit) ([]tableRow, error)
 }{
 	"networks": {table{Title: "Networks", Columns: []string{"Driver", "Scope", "Subnet", "Services"}, Empty: "No networks."}, readNetworks},
-	"secrets":  {table{Title: "Secrets", About: "What they hold is never shown.", Columns: []string{"Services"}, Empty: "No secrets."}, readSecrets},
-	"configs":  {table{Title: "Configs", About: "What they hold is not shown.", Columns: []string{"Services"}, Empty: "No configs."}, readConfigs},
+	"secrets": {table{
+		Title: "Secrets", About: "Their content is never shown.", Columns: []string{"Services"}, Empty: "No secrets.",
+		Add: link{"Add a secret", Path + "secrets/add"}, Actions: true,
+	}, readSecrets},
+	"configs": {table{
+		Title: "Configs", About: "Their content is not shown.", Columns: []string{"Services"}, Empty: "No configs.",
+		Add: link{"Add a config", Path + "configs/add"}, Actions: true,
+	}, readConfigs},
 	"containers": {table{
 		Title: "Containers", About: "(those of this manager, and of tasks on other nodes)",
-		Columns: []string{"Node", "State", "Image"}, Empty: "No containers.",
+		Columns: []string{"Node", "State", "Image"}, Empty: "No containers.", Actions: true,
 	}, readContainers},
 	"images": {table{
 		Title: "Images", About: "(those of this manager, and of tasks on other nodes)", Columns: []string{"Nodes", "ID", "Size"}, Empty: "No images.",

@@ -61,7 +61,8 @@ type nodeView struct {
 	Availability     swarm.NodeAvailability
 	Manager          bool
 	Down             bool
-	Left             int // tasks that still run on a drained node
+	Left             int  // tasks that still run on a drained node
+	Gateway          bool // it runs here, and stays in a drain
 	DrainWarning     string
 	Labels           string
 	Platform         string
@@ -86,7 +87,9 @@ func showNode(ctx context.Context, v *visit) (*view, error) {
 		shown.DrainWarning = v.drainWarning(ctx, n.ID)
 	}
 	for _, t := range tasks {
-		if t.Running || t.Current && t.Mark == overview.Busy {
+		if withTag(t.Image) == cluster.GatewayImage+":latest" {
+			shown.Gateway = shown.Gateway || t.Running
+		} else if t.Running || t.Current && t.Mark == overview.Busy {
 			shown.Left++
 		}
 		if t.Current || t.Running {
@@ -191,12 +194,12 @@ func setLabels(ctx context.Context, v *visit) (*change, error) {
 	return v.updateNode(ctx, func(spec *swarm.NodeSpec, name string) (*change, error) {
 		from := labelLines(spec.Labels)
 		spec.Labels = map[string]string{}
-		for _, line := range v.lines("labels") {
+		for _, line := range linesOf(v.content("labels")) {
 			key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 			spec.Labels[key] = value
 		}
 		to := labelLines(spec.Labels)
-		flags := listFlags("--label", from, to, func(l string) string { key, _, _ := strings.Cut(l, "="); return key })
+		flags := compareLists(from, to, keyOf).flags("--label")
 		if len(flags) == 0 {
 			return nil, errs.Invalidf("the labels are as they were")
 		}

@@ -1,6 +1,11 @@
 package dashboard
 
-import "testing"
+import (
+	"strings"
+	"testing"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
 
 func TestNodesHaveTheirDisks(t *testing.T) {
 	d := swarmOfTwo()
@@ -24,4 +29,14 @@ func TestContainersAndImagesIncludeThoseOfTasksOnOtherNodes(t *testing.T) {
 	omits(t, page, "/ui/tasks/t1")
 	_, page = b.get("/ui/images")
 	contains(t, page, ">manager1, worker1<", ">redis:7<", ">worker1<")
+}
+
+func TestADrainEndsWhileTheGatewayStays(t *testing.T) {
+	for image, want := range map[string]string{"nginx": "Draining: 1 task", cluster.GatewayImage + ":latest": "Drained: only the gateway"} {
+		d := swarmOfTwo()
+		d.answers["/nodes"] = strings.Replace(d.answers["/nodes"], "active", "drain", 1)
+		d.answers["/tasks"] = `[{"ID":"t1","NodeID":"n1","Status":{"State":"running"},"Spec":{"ContainerSpec":{"Image":"` + image + `"}}}]`
+		_, page := open(t, d).get("/ui/nodes/n1")
+		contains(t, page, want)
+	}
 }

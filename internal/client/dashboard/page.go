@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"html/template"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
@@ -37,7 +38,8 @@ type view struct {
 	Template string // of the main part
 	Data     any
 	Search   search
-	Status   int // of the answer; 0 is 200
+	Status   int    // of the answer; 0 is 200
+	Alerts   string // the number of firing alerts, for the menu; empty if there are none
 }
 
 // search is what the search field does on a page.
@@ -101,7 +103,10 @@ func (h *Handler) main(v *visit, shown *view) (html []byte, sum string, err erro
 	if err := h.template(shown.Template).Execute(&out, content{shown.Data, v.token}); err != nil {
 		return nil, "", err
 	}
-	hash := sha256.Sum256(append(out.Bytes(), shown.Title...))
+	if v.source != nil { // nil without a session
+		shown.Alerts = firingAlerts(v.source)
+	}
+	hash := sha256.Sum256(append(out.Bytes(), shown.Title+shown.Alerts...))
 	return out.Bytes(), hex.EncodeToString(hash[:8]), nil
 }
 
@@ -160,15 +165,11 @@ func errorView(err error, code int) *view {
 	return &view{Title: http.StatusText(code), Template: "error", Data: text, Status: code, Search: everything}
 }
 
+// errorPrefixes match what Docker's API and client put in front of a message.
+var errorPrefixes = regexp.MustCompile(`Error response from daemon: |rpc error: code = \w+ desc = `)
+
 // message returns the text of an error for users.
-func message(err error) string {
-	const prefix = "Error response from daemon: "
-	text := err.Error()
-	if len(text) > len(prefix) && text[:len(prefix)] == prefix {
-		text = text[len(prefix):]
-	}
-	return text
-}
+func message(err error) string { return errorPrefixes.ReplaceAllString(err.Error(), "") }
 
 const (
 	minRenderInterval  = 300 * time.Millisecond // between two renderings of a page
@@ -208,7 +209,7 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 			return
 		}
 		if sum != lastSum {
-			err = s.send(sum, map[string]string{"title": shown.Title, "main": string(html)})
+			err = s.send(sum, map[string]string{"title": shown.Title, "alerts": shown.Alerts, "main": string(html)})
 			lastSum = sum
 		} else {
 			err = s.beat()

@@ -23,8 +23,8 @@ type serviceView struct {
 	Volumes   []nodeVolumeRow
 	Automatic []automatic
 	Settings  map[string]string
-	Values    bool // the values of environment variables are shown
-	Edit      editable
+	Values    bool  // the values of environment variables are shown
+	Edit      *form // nil if the client may not change the service
 	Version   uint64
 	CanScale  bool
 	Replicas  uint64
@@ -110,7 +110,10 @@ func showSettings(ctx context.Context, v *visit) (*view, error) {
 		return nil, err
 	}
 	shown.Values = v.FormValue("values") != ""
-	shown.Settings, shown.Edit = stack.Settings(svc.Spec, networks), editableOf(svc.Spec, shown.Values)
+	shown.Settings = stack.Settings(svc.Spec, networks)
+	if svc.Spec.TaskTemplate.ContainerSpec != nil && v.can(ctx).Change {
+		shown.Edit = settingsForm(svc, shown.Values)
+	}
 	for field := range shown.Settings {
 		if strings.HasPrefix(field, "environment.") && !shown.Values {
 			shown.Settings[field] = hidden

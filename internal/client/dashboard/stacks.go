@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -108,6 +109,19 @@ type revisionRow struct {
 	Newest   bool
 }
 
+// Mark returns the condition of the revision's last deploy.
+func (r revisionRow) Mark() overview.Mark {
+	switch o := r.Deploy.Outcome; {
+	case o == cluster.OutcomeFailed:
+		return overview.Bad
+	case o == cluster.OutcomeServed:
+		return overview.Good
+	case o.Pending():
+		return overview.Busy
+	}
+	return overview.Off
+}
+
 func (h *Handler) stackTab(tab string) page {
 	return func(ctx context.Context, v *visit) (*view, error) {
 		name := v.PathValue("name")
@@ -116,7 +130,7 @@ func (h *Handler) stackTab(tab string) page {
 			return nil, err
 		}
 		shown := &stackView{Name: name, Tab: tab, Editable: true, Sealed: v.isSealed(ctx, name)}
-		if tab == "" {
+		if tab == "" || tab == "logs" {
 			if len(services[name]) == 0 {
 				return nil, errs.NotFoundf("nothing found in stack: %s", name)
 			}
@@ -166,9 +180,24 @@ func selfContained(ctx context.Context, v *visit, stacks stack.Client, r stack.R
 	return ok
 }
 
-// showDeploy is the page for a new stack.
-func showDeploy(context.Context, *visit) (*view, error) {
-	return &view{Title: "Deploy a stack", Section: "stacks", Template: "deploy", Search: everything}, nil
+var deployForm = form{Title: "Deploy a stack", Action: "deploy", Inputs: []input{
+	{Name: "name", Label: "Name", Required: true}, {Name: "file", Label: "Compose file", Kind: kindEditor, Required: true},
+}}
+
+// Form returns the form that deploys the file.
+func (s *stackView) Form() form {
+	f := form{Action: "stacks/" + url.PathEscape(s.Name) + "/deploy", Inputs: []input{
+		{Name: "file", Label: "Compose file", Kind: kindEditor, Value: s.File},
+		{Name: "prune", Label: "Remove services that the file does not have", Kind: kindCheckbox, Value: "yes"},
+		{Name: "resolve", Label: "Update images whose tags have moved", Kind: kindCheckbox},
+	}}
+	if s.Author != "" {
+		f.Inputs = append(f.Inputs, input{Name: "from", Kind: kindHidden, Value: s.Revision}, input{
+			Name: "own", Label: "Deploy with my own rights", Kind: kindCheckbox,
+			Hint: s.Author + " wrote this file. Otherwise it gets no more rights than they had.",
+		})
+	}
+	return f
 }
 
 func (h *Handler) stackClient(v *visit) stack.Client {
@@ -186,7 +215,9 @@ func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
 	if v.PostFormValue("own") != "" { // deploy with the user's own rights, not those of the revision's author
 		revision = ""
 	}
-	plan, err := h.stackClient(v).Deploy(ctx, name, file, revision, prune)
+	stacks := h.stackClient(v)
+	stacks.KeepImages = v.text("resolve") == ""
+	plan, err := stacks.Deploy(ctx, name, file, revision, prune)
 	if err != nil {
 		return nil, err
 	}
@@ -194,8 +225,18 @@ func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
 	if prune {
 		words = append(words, "--prune")
 	}
-	return withDeployment(plan, &change{Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...),
-		Said: name + " is being deployed", URL: Path + "stacks/" + name}), nil
+	if stacks.KeepImages && plan.Exists {
+		words = append(words, "--resolve-image", "changed")
+	}
+	c := &change{
+		Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...),
+		Said: name + " is being deployed", URL: Path + "stacks/" + name,
+	}
+	if v.PathValue("name") == "" && plan.Exists {
+		c.Warning = "The stack " + name + " exists already, and this changes it. For a new stack, choose another name."
+		c.Button, c.Danger = "Change the existing stack", true
+	}
+	return withDeployment(plan, c), nil
 }
 
 func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) {
@@ -215,10 +256,15 @@ func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) 
 	}), nil
 }
 
-func (h *Handler) removeStack(_ context.Context, v *visit) (*change, error) {
+func (h *Handler) removeStack(ctx context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
+	_, services, err := v.stacks(ctx)
+	if err != nil {
+		return nil, err
+	}
 	return &change{
-		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name),
+		Warning: outageWarning(ctx, v.source, services[name]...),
+		Title:   "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name),
 		Said: name + " is removed", URL: Path + "stacks",
 		Notes: []string{"All its services, networks, secrets and configs go, and so does its history. Volumes stay."},
 		apply: func(ctx context.Context) ([]string, error) { return nil, h.stackClient(v).Remove(ctx, name) },
@@ -238,7 +284,16 @@ func withDeployment(d *stack.Deployment, c *change) *change {
 			continue
 		}
 		note := strings.Join(slices.DeleteFunc([]string{s.Why, s.Warning}, func(s string) bool { return s == "" }), "; ")
-		c.Steps = append(c.Steps, step{Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: note, Differences: s.Changes})
+		details := d.Stack.Translations[[2]string{string(s.Kind), s.Name}]
+		if s.Verb == stack.Create && s.Service != nil {
+			details = append(summaryOf(s.Service.Spec), details...)
+		}
+		c.Steps = append(c.Steps, step{
+			Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: note, Details: details, Differences: s.Changes,
+		})
+	}
+	if len(d.Overwritten) > 0 {
+		c.Warning = strings.TrimSpace(c.Warning + "\nThis undoes changes that were made outside of the file: " + joinNames(d.Overwritten) + ".")
 	}
 	c.Notes = append(c.Notes, d.Notes...)
 	if unchangedCount > 0 {
@@ -250,4 +305,19 @@ func withDeployment(d *stack.Deployment, c *change) *change {
 		c.Notes = []string{"Nothing would change."}
 	}
 	return c
+}
+
+// summaryOf returns the main settings of a new service.
+func summaryOf(spec swarm.ServiceSpec) []string {
+	withDefaults(&spec)
+	lines := []string{"Image: " + overview.ShortImage(spec.TaskTemplate.ContainerSpec.Image)}
+	if ports := portLines(spec.EndpointSpec.Ports); len(ports) > 0 {
+		lines = append(lines, "Published ports: "+joinNames(ports))
+	}
+	for _, in := range labelInputs {
+		if value := spec.Labels[in.Name]; value != "" {
+			lines = append(lines, in.Label+": "+value)
+		}
+	}
+	return lines
 }

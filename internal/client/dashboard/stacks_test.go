@@ -33,13 +33,21 @@ func deployed(t *testing.T, text string, environ ...string) stack.Revision {
 
 func openRevision(t *testing.T, r stack.Revision) *browser {
 	t.Helper()
+	return open(t, swarmWithRevision(r, ""))
+}
+
+// swarmWithRevision has a revision of the stack shop. author is its label, and is empty for an admin.
+func swarmWithRevision(r stack.Revision, author string) *daemon {
 	config := swarm.Config{ID: "r1"}
 	config.Spec.Labels = map[string]string{compose.LabelStack: "shop", labels.StackRevision: "1"}
+	if author != "" {
+		config.Spec.Labels[labels.Author] = author
+	}
 	config.Spec.Data, _ = json.Marshal(r)
 	list, _ := json.Marshal([]swarm.Config{config})
 	d := swarmOfTwo()
 	d.answers["/configs"] = string(list)
-	return open(t, d)
+	return d
 }
 
 func TestAStackHasItsFileAsItWasWritten(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 const sizesEvery = time.Minute // each node walks its volumes for them
@@ -161,4 +162,30 @@ func (s *source) drainWarning(ctx context.Context, nodeID string) string {
 		warnings = append(warnings, "A drain does not move these directories, so their services stay: "+directories+".")
 	}
 	return strings.Join(warnings, " ")
+}
+
+func removeVolume(ctx context.Context, v *visit) (*change, error) {
+	var all []cluster.NodeVolume
+	if err := v.get(ctx, "/skep/volumes", nil, &all); err != nil {
+		return nil, err
+	}
+	at := slices.IndexFunc(all, func(o cluster.NodeVolume) bool { return volumeID(o) == v.text("id") })
+	if at < 0 {
+		return nil, errs.NotFoundf("the volume no longer exists")
+	}
+	o, backup := all[at], "It has no backup."
+	if !o.LastBackup.IsZero() {
+		backup = "Its last backup is from " + o.LastBackup.UTC().Format(cluster.BackupTime) + "."
+	}
+	c := &change{
+		Title: "Remove the volume " + o.Name, Button: "Remove", Danger: true, Said: o.Name + " was removed",
+		Warning: "This deletes its data on " + o.Node + ". " + backup, Commands: equivalentCommand("volume", "rm", "--node", o.Node, o.Name),
+		apply: func(ctx context.Context) ([]string, error) {
+			return nil, v.call(ctx, "DELETE", "/skep/volumes/"+url.PathEscape(o.Name), url.Values{"node": {o.NodeID}}, nil, nil)
+		},
+	}
+	if len(o.Services) > 0 {
+		c.Warning += " It was last used by " + joinNames(o.Services) + "."
+	}
+	return c, nil
 }

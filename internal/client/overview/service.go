@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -121,6 +122,8 @@ func ServiceOf(svc swarm.Service, tasks []swarm.Task, problems Problems) Service
 	switch {
 	case own.Wrong(), s.Why != "" && !problems.Complete:
 		s.Mark, s.Word = Bad, needsAttention
+	case svc.Spec.Labels[labels.SchedulePaused] == "true" && st.RunningTasks == 0:
+		s.Mark, s.Word = Off, "paused"
 	case s.Job && svc.JobStatus != nil && svc.JobStatus.LastExecution.IsZero():
 		s.Mark, s.Word = Off, "has not run yet"
 	case s.Job && have == want && st.RunningTasks == 0:

@@ -42,8 +42,22 @@ document.addEventListener("click", (e) => {
 	refresh();
 });
 
+// A chosen file fills a text field.
+document.addEventListener("change", async (e) => {
+	const input = /** @type {HTMLInputElement} */ (e.target);
+	const file = input.files?.[0];
+	if (!file || !input.dataset.fills) return;
+	if (file.size > 1 << 20) return say(`${file.name} is larger than 1 MiB`);
+	try {
+		const text = new TextDecoder("utf-8", { fatal: true }).decode(await file.arrayBuffer());
+		/** @type {HTMLTextAreaElement} */ ($(input.dataset.fills)).value = text;
+	} catch {
+		say(`${file.name} is not a text file`);
+	}
+});
+
 /** Modules by the attribute that asks for them. @type {Record<string, string>} */
-const modules = { "data-log": "./log.js", "data-terminal": "./terminal.js", "data-usage": "./usage.js" };
+const modules = { "data-log": "./log.js", "data-terminal": "./terminal.js", "data-usage": "./usage.js", "data-gutter": "./gutter.js" };
 
 /** Starts what the main part has and did not have before. */
 async function start() {

@@ -4,12 +4,14 @@ import { refresh } from "./live.js";
 const said = /** @type {HTMLElement} */ (document.getElementById("said"));
 const dialog = /** @type {HTMLDialogElement} */ (document.getElementById("dialog"));
 let timer = 0;
+/** The form whose change the dialog shows. @type {HTMLFormElement | undefined} */
+let origin;
 
 /** Shows a short message. @param {string} text */
 export function say(text) {
 	said.textContent = text;
 	clearTimeout(timer);
-	timer = setTimeout(() => (said.textContent = ""), 5000);
+	timer = setTimeout(() => (said.textContent = ""), Math.max(5000, 80 * text.length));
 }
 
 export function changes() {
@@ -33,6 +35,7 @@ export function changes() {
  */
 async function send(form, button) {
 	const body = new URLSearchParams(/** @type {any} */ (new FormData(form, button)));
+	if (!dialog.contains(form)) origin = form;
 	if (button) button.disabled = true;
 	try {
 		const answer = await fetch(form.action, { method: "POST", body, headers: { "Skep-Part": "1" } });
@@ -46,6 +49,7 @@ async function send(form, button) {
 				return;
 			}
 			say(all);
+			origin?.reset();
 			refresh();
 			return;
 		}

@@ -42,6 +42,7 @@ export function follow(then) {
 /** Gets the page anew, as after a change. */
 export function refresh() {
 	if (seen === undefined) return location.reload();
+	seen = ""; // a form that was being edited has missed updates
 	close();
 	open();
 }
@@ -69,6 +70,7 @@ function open() {
 		next.innerHTML = got.main;
 		localTimes(next);
 		morph(main, next);
+		document.getElementById("firing")?.replaceChildren(got.alerts);
 		document.title = document.title.replace(/^.*? · /, () => `${got.title} · `);
 		changed();
 	};
@@ -107,6 +109,7 @@ export function morph(from, to) {
 
 /** @param {Element} have @param {Element} want */
 function update(have, want) {
+	if (have.matches("form.edit") && edited(have)) return; // its hidden fields belong to what the user began with
 	if (have.hasAttribute("data-own")) {
 		// A module fills it. It is another one if it is about something else.
 		if (have.getAttribute("data-own") !== want.getAttribute("data-own")) have.replaceWith(want);
@@ -118,7 +121,15 @@ function update(have, want) {
 	for (const { name, value } of want.attributes) {
 		if (have.getAttribute(name) !== value) have.setAttribute(name, value);
 	}
-	if (have.tagName !== "TEXTAREA") morph(have, want);
+	morph(have, want);
+	if (have.matches("form.edit")) /** @type {HTMLFormElement} */ (have).reset(); // also fields that were typed in and restored
+}
+
+/** Reports whether the user has changed a field of a form. @param {Element} form */
+function edited(form) {
+	const fields = [...form.querySelectorAll(/** @type {"input"} */ ("input, textarea"))];
+	return fields.some((f) => f.value !== f.defaultValue || f.checked !== f.defaultChecked) ||
+		[...form.querySelectorAll("option")].some((o) => o.selected !== o.defaultSelected && o.index > 0);
 }
 
 const units = /** @type {const} */ ([["d", 86400], ["h", 3600], ["min", 60], ["s", 1]]);

@@ -13,6 +13,8 @@ export default function (element) {
 	const errors = /** @type {HTMLInputElement} */ (form.elements.namedItem("errors"));
 	const wrap = /** @type {HTMLInputElement} */ (form.elements.namedItem("wrap"));
 	const button = /** @type {HTMLButtonElement} */ (form.elements.namedItem("follow"));
+	const download = /** @type {HTMLAnchorElement} */ (form.querySelector("a[download]"));
+	const range = [...form.querySelectorAll(/** @type {"input"} */ ("[type=datetime-local]"))];
 	let following = true;
 	let width = 0;
 	/** @type {EventSource | undefined} */
@@ -31,6 +33,8 @@ export default function (element) {
 		count.textContent = find.value ? "Searching…" : "";
 		const query = new URLSearchParams(element.dataset.log);
 		if (find.value) query.set("q", find.value);
+		for (const end of range) if (end.value) query.set(end.name, new Date(end.value).toISOString());
+		download.href = `/ui/logs/download?${query}`;
 		source = new EventSource(`/ui/logs?${query}`);
 		source.onmessage = (e) => add(JSON.parse(e.data));
 		source.addEventListener("fail", (e) => {
@@ -50,7 +54,6 @@ export default function (element) {
 
 	/** @param {Line[]} batch */
 	function add(batch) {
-		const part = document.createDocumentFragment();
 		const query = find.value.toLowerCase();
 		for (const line of batch) {
 			const p = document.createElement("p");
@@ -74,9 +77,12 @@ export default function (element) {
 				p.append(who);
 			}
 			p.append(marked(line.text, query));
-			part.append(p);
+			// The services of a stack send their earlier lines at the same time. Stamps compare as strings.
+			p.dataset.at = line.at ?? "";
+			let before = lines.lastElementChild;
+			while (line.at && before && (before.getAttribute("data-at") ?? "") > line.at) before = before.previousElementSibling;
+			lines.insertBefore(p, before ? before.nextSibling : lines.firstChild);
 		}
-		lines.append(part);
 		while (lines.childElementCount > most) lines.firstElementChild?.remove();
 		count.textContent = shown();
 		if (following) lines.scrollTop = lines.scrollHeight;
@@ -87,6 +93,7 @@ export default function (element) {
 		clearTimeout(timer);
 		timer = setTimeout(open, 250);
 	});
+	for (const end of range) end.addEventListener("change", open);
 	form.addEventListener("submit", (e) => e.preventDefault());
 	errors.addEventListener("change", () => {
 		for (const p of lines.children) /** @type {HTMLElement} */ (p).hidden = errors.checked && p.className !== "err";
