@@ -1,6 +1,7 @@
 package sockets
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -84,10 +85,15 @@ func TestSocketsOutliveTheDaemon(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer open.Close()
+	// An answer shows that the connection was accepted. The kernel resets those that still wait.
+	fmt.Fprint(open, "HEAD / HTTP/1.1\r\nHost: socket\r\n\r\n")
+	if _, err := http.ReadResponse(bufio.NewReader(open), &http.Request{Method: "HEAD"}); err != nil {
+		t.Fatal(err)
+	}
 	if err := s.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.ReadAll(open); err != nil && err != io.EOF {
+	if _, err := io.ReadAll(open); err != nil {
 		t.Errorf("an open connection: %v", err)
 	}
 	if got := get(path); got != "no answer" || len(s.List()) > 0 {
