@@ -9,7 +9,7 @@ import (
 )
 
 // Stack is the managers' record of a stack that `skep stack` deploys. It exists as long as the stack has a revision or
-// a seal.
+// is Configured.
 type Stack struct {
 	Name string
 	Meta
@@ -22,6 +22,26 @@ type Stack struct {
 	// Images are those that a sealed stack has built or may pull, by their digests, and those that it ran when it was
 	// sealed. These are full references if they had no digest.
 	Images []string `json:",omitempty"`
+
+	Values, PreviewValues StackValues `json:",omitzero"`
+	// AgeKey and PreviewAgeKey are set when the stack first follows git. They stay, since files are encrypted for them.
+	AgeKey, PreviewAgeKey string `json:",omitempty"`
+	// At most one of Follow and Preview is set.
+	Follow  *StackFollow  `json:",omitempty"`
+	Preview *StackPreview `json:",omitempty"`
+	// Head is the commit that its branch had at the last poll. Runs has the newest last.
+	Head string   `json:",omitempty"`
+	Runs []GitRun `json:",omitempty"`
+	// Expires is when the stack is removed with its volumes. If it is zero, the stack stays.
+	Expires time.Time `json:",omitzero"`
+	// Removing means that this removal, or that of a preview, has begun. RemovalErr is the error of its last attempt.
+	Removing   bool   `json:",omitempty"`
+	RemovalErr string `json:",omitempty"`
+}
+
+// Configured reports whether the record has settings that outlive the stack's services.
+func (s *Stack) Configured() bool {
+	return s.Seal != nil || s.AgeKey != "" || !s.Expires.IsZero() || !s.Values.IsZero() || !s.PreviewValues.IsZero()
 }
 
 // Outcome says how far a deploy is, or how it ended.
@@ -102,9 +122,10 @@ func (s *Stack) Failure() (d Deploy, found bool) {
 // StackStatus is an item of GET /skep/stacks.
 type StackStatus struct {
 	Name     string
-	Deploy            // of the current revision
-	LastGood int      // the newest revision that served, or 0
-	History  []Deploy // of all revisions, the current one last
+	Deploy             // of the current revision
+	LastGood int       // the newest revision that served, or 0
+	History  []Deploy  // of all revisions, the current one last
+	Expires  time.Time `json:",omitzero"`
 }
 
 // DeployStep is what the client of a deploy reports.

@@ -1,0 +1,173 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+)
+
+// FollowSpec says which commits are deployed to a stack.
+type FollowSpec struct {
+	URL string
+	// If Branch is empty, it becomes the repository's default branch at the first poll that succeeds.
+	Branch string `json:",omitempty"`
+	// Path is a folder or a Compose file in the repository. If it is empty, the project is at the top.
+	Path string `json:",omitempty"`
+	// PushersAreAdmins allows following a stack that is not sealed. Its deploys then have all rights.
+	PushersAreAdmins bool   `json:",omitempty"`
+	CA               string `json:",omitempty"` // PEM certificates that are trusted besides those of the host
+	// Forge is "github", "gitea" or "gitlab", which get commit statuses if there is a token, or "none". ForgeURL is the
+	// address of its web pages. If they are empty, they follow from URL where that is possible.
+	Forge, ForgeURL string      `json:",omitempty"`
+	Previews        PreviewSpec `json:",omitzero"`
+}
+
+// PreviewSpec says which branches get a stack of their own.
+type PreviewSpec struct {
+	Branches []string // patterns in which * stands for any text; without any, there are no previews
+	Domain   string   // each preview has a host name directly below it
+	Login    string   // who may visit them, as in the label skep.http.login
+	Limit    int      // If Limit is zero, it is 3.
+	Memory   int64    // of each on a node. If it is zero, it is 1 GiB.
+}
+
+// GitAccess is what reads a repository.
+type GitAccess struct {
+	URL       string
+	CA, Token string `json:",omitempty"`
+	// DeployKey is the seed of an Ed25519 key, and HostKey the server's key in the wire format of SSH.
+	DeployKey, HostKey []byte `json:",omitempty"`
+}
+
+// StackFollow is the git source of a stack.
+type StackFollow struct {
+	FollowSpec
+	Token, WebhookToken string
+	DeployKey, HostKey  []byte // see GitAccess
+	// Changed is when the fields above were last set. A poll that began with others is dropped.
+	Changed time.Time
+	PollResult
+}
+
+// PollResult is what the last poll of a repository found.
+type PollResult struct {
+	Polled bool   // a poll has ended since the settings were changed
+	Err    string `json:",omitempty"`
+	// Skipped says, for at most 20 branches, why each has no preview.
+	Skipped []string `json:",omitempty"`
+}
+
+// Access returns what reads the repository.
+func (f *StackFollow) Access() GitAccess {
+	return GitAccess{URL: f.URL, CA: f.CA, Token: f.Token, DeployKey: f.DeployKey, HostKey: f.HostKey}
+}
+
+// StackPreview marks the stack of a branch.
+type StackPreview struct {
+	Of, Branch      string // Of is the followed stack
+	HostName, Login string
+}
+
+// OutcomeQueued is the outcome of a GitRun that has not begun.
+const OutcomeQueued Outcome = "queued"
+
+// GitRun is the clone, build and deploy of one commit.
+type GitRun struct {
+	ID             string
+	Commit, Branch string
+	// Author and Subject are empty until the commit is cloned.
+	Author, Subject string  `json:",omitempty"`
+	Outcome         Outcome // queued, deploying, served, failed or superseded
+	Reason          string  `json:",omitempty"`
+	// Revision is the one that the commit became, and RolledBackTo the one that was restored after it. Each may be 0.
+	Revision, RolledBackTo int       `json:",omitempty"`
+	Queued, Started, Ended time.Time `json:",omitzero"`
+	Attempts               int       `json:",omitempty"` // each new leader begins it again
+	// Reported is the last outcome that was sent to the forge, and StatusErr says why that failed.
+	Reported  Outcome `json:",omitempty"`
+	StatusErr string  `json:",omitempty"`
+}
+
+// Open reports whether the run has yet to end.
+func (r GitRun) Open() bool { return r.Outcome == OutcomeQueued || r.Outcome == OutcomeDeploying }
+
+// FailedRun returns the newest run that has served or failed, and whether it failed. s may be nil.
+func (s *Stack) FailedRun() (GitRun, bool) {
+	if s != nil {
+		for _, r := range slices.Backward(s.Runs) {
+			if r.Outcome == OutcomeServed || r.Outcome == OutcomeFailed {
+				return r, r.Outcome == OutcomeFailed
+			}
+		}
+	}
+	return GitRun{}, false
+}
+
+// RunLog is the end of the output of a GitRun. GET /skep/stacks/{name}/runs/{run}/log returns it to the role logs, also
+// while it grows.
+type RunLog struct {
+	ID string // of the run
+	Meta
+	Text    []byte
+	Dropped int `json:",omitempty"` // bytes in front of Text
+}
+
+// FollowRequest is the body of POST /skep/stacks/{name}/follow, with which an admin sets or replaces a stack's git
+// source. DELETE on that path removes it, and the previews.
+type FollowRequest struct {
+	FollowSpec
+	// Token reads the repository by HTTPS and sets commit statuses. If it is nil, the one for the same server stays.
+	Token *string `json:",omitempty"`
+	// HostKey is the fingerprint of an SSH server's key, as SHA256:…. If it is empty, the one for the same server stays.
+	HostKey string `json:",omitempty"`
+}
+
+// FollowAnswer is the answer to a FollowRequest.
+type FollowAnswer struct {
+	// If UnknownHostKey is set, nothing was changed. The user must check this fingerprint of Server, and send it as HostKey.
+	UnknownHostKey, Server string `json:",omitempty"`
+	GitStatus
+}
+
+// GitStatus is an item of GET /skep/follows: a stack that follows git, did so, or is a preview. The clients of a stack
+// also see its previews. With the role operate, POST /skep/stacks/{name}/poll asks the repository now, and
+// POST /skep/stacks/{name}/redeploy runs the newest commit again and returns the GitRun.
+type GitStatus struct {
+	Stack   string
+	Follow  *FollowStatus `json:",omitempty"`
+	Preview *StackPreview `json:",omitempty"`
+	Runs    []GitRun      // the newest last
+}
+
+// FollowStatus is a StackFollow without its secrets.
+type FollowStatus struct {
+	FollowSpec
+	PollResult
+	// DeployKey is a line for authorized_keys, and HostKey a fingerprint. Both are empty unless URL is one of SSH.
+	DeployKey, HostKey string `json:",omitempty"`
+	// WebhookURL is empty for limited clients, and if the managers do not serve the API with HTTPS.
+	WebhookURL string `json:",omitempty"`
+	// StatusTo is the kind of forge that gets commit statuses, or "".
+	StatusTo                          string `json:",omitempty"`
+	AgeRecipient, PreviewAgeRecipient string
+}
+
+// StackJob is the work of a container that has the rights of one stack.
+type StackJob struct {
+	Stack  string
+	Sealed bool // otherwise the job has all rights
+	// Remove means that the stack is removed with its volumes. The other fields are then zero.
+	Remove               bool
+	Access               GitAccess
+	Branch, Commit, Path string
+	// Interrupted means that an earlier run may have left a deploy that does not serve.
+	Interrupted bool
+}
+
+// JobReport is what a StackJob has found so far.
+type JobReport struct {
+	Author, Subject        string
+	Revision, RolledBackTo int
+	Moved                  bool // the branch is no longer at the commit, so nothing was done
+	Ended                  bool
+	Err                    string
+}

@@ -1,0 +1,126 @@
+package cluster
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// StackValues are what each deploy of a stack adds to its Compose files.
+type StackValues struct {
+	// Variables count as lines of the project's .env, and win over those.
+	Variables map[string]string `json:",omitempty"`
+	// Secrets has the content of secrets by their keys in the Compose files, whatever source the files name.
+	Secrets map[string][]byte `json:",omitempty"`
+	// Logins has USER:PASSWORD by registry. Only deploys from git use them.
+	Logins map[string][]byte `json:",omitempty"`
+	Site   StackSite         `json:",omitzero"`
+	// Backup is the schedule of the services that write to a volume and have no schedule of their own.
+	Backup string `json:",omitempty"`
+}
+
+// StackSite gives a service of a stack a host name. If Service or Port is zero, the deploy chooses it by the ports in the files.
+type StackSite struct {
+	HostName string
+	Service  string `json:",omitempty"` // as in the files
+	Port     uint16 `json:",omitempty"`
+}
+
+// IsZero reports whether nothing is set.
+func (v StackValues) IsZero() bool {
+	return len(v.Variables)+len(v.Secrets)+len(v.Logins) == 0 && v.Site == StackSite{} && v.Backup == ""
+}
+
+// DeployInput is the answer of GET /skep/stacks/{name}/values, which needs the role operate. With ?previews=1 it has the
+// values of the stack's previews. Without ?reveal=1, secrets and logins have no content, and AgeKey is empty.
+type DeployInput struct {
+	StackValues
+	AgeKey  string        `json:",omitempty"` // decrypts the project's files *.age
+	Preview *StackPreview `json:",omitempty"`
+	Expires time.Time     `json:",omitzero"`
+}
+
+// ValuesChange is the body of POST /skep/stacks/{name}/values. The stack need not exist, and only an admin changes the
+// values of one that is not sealed. They apply from the next deploy.
+type ValuesChange struct {
+	Previews bool `json:",omitempty"` // change the values of the stack's previews, not its own
+	// In these maps, null removes an item.
+	Variables       map[string]*string `json:",omitempty"`
+	Secrets, Logins map[string]*[]byte `json:",omitempty"`
+	// If Site or Backup is nil, it stays as it is. A zero value removes it.
+	Site   *StackSite `json:",omitempty"`
+	Backup *string    `json:",omitempty"`
+}
+
+// MaxStackValues limits the bytes of a stack's values with their names.
+const MaxStackValues = 128 << 10
+
+var valueName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.:/-]{0,254}$`)
+
+// Apply returns v with the change.
+func (c ValuesChange) Apply(v StackValues) (_ StackValues, err error) {
+	size := 0
+	if v.Variables, err = changeValues("variable", v.Variables, c.Variables, &size); err != nil {
+		return v, err
+	} else if v.Secrets, err = changeValues("secret", v.Secrets, c.Secrets, &size); err != nil {
+		return v, err
+	} else if v.Logins, err = changeValues("login", v.Logins, c.Logins, &size); err != nil {
+		return v, err
+	}
+	if c.Site != nil {
+		v.Site = *c.Site
+	}
+	if c.Backup != nil {
+		v.Backup = *c.Backup
+	}
+	switch {
+	case size+len(v.Site.Service)+len(v.Backup) > MaxStackValues:
+		return v, errs.Invalidf("the variables and secrets of a stack may have %d KiB together", MaxStackValues>>10)
+	case c.Previews && (c.Site != nil || c.Backup != nil):
+		return v, errs.Invalidf("previews get their host names from their branches, and have no backups")
+	case v.Site != StackSite{} && !labels.ValidHost(v.Site.HostName):
+		return v, errs.Invalidf("invalid host name %.255q: write a DNS name in lower case, such as shop.example.com", v.Site.HostName)
+	case v.Backup != "":
+		return v, labels.Check(labels.Service, map[string]string{labels.Backup: v.Backup}, nil)
+	}
+	return v, nil
+}
+
+// changeValues returns a copy of old with changes, and adds its bytes to size.
+func changeValues[T string | []byte](noun string, old map[string]T, changes map[string]*T, size *int) (map[string]T, error) {
+	all := map[string]T{}
+	maps.Copy(all, old)
+	for _, name := range slices.Sorted(maps.Keys(changes)) {
+		_, exists := all[name]
+		switch value := changes[name]; {
+		case value == nil && !exists:
+			return nil, errs.NotFoundf("the stack has no %s %.255q", noun, name)
+		case value == nil:
+			delete(all, name)
+		case !valueName.MatchString(name):
+			return nil, errs.Invalidf("invalid name of a %s: %.255q", noun, name)
+		case noun != "variable" && len(*value) == 0:
+			return nil, errs.Invalidf("the %s %s is empty", noun, name)
+		case noun == "variable" && strings.Contains(string(*value), "\x00"):
+			return nil, errs.Invalidf("the variable %s has a zero byte", name)
+		default:
+			all[name] = *value
+		}
+	}
+	for name, value := range all {
+		*size += len(name) + len(value)
+	}
+	return all, nil
+}
+
+// ExpiryRequest is the body of POST /skep/stacks/{name}/expiry. Only a stack without services and volumes, or one that
+// expires already, can get an expiry.
+type ExpiryRequest struct {
+	After  time.Duration // If After is zero, the stack no longer expires.
+	DryRun bool          `json:",omitempty"`
+}
