@@ -2,10 +2,12 @@ package dashboard
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"maps"
 	"net/http"
 	"slices"
@@ -50,6 +52,19 @@ type step struct {
 	Details                      []string
 	Differences                  []stack.Change
 }
+
+// warn adds a line to the warning.
+func (c *change) warn(line string) { c.Warning = strings.TrimSpace(c.Warning + "\n" + line) }
+
+// compare adds a field to the differences if its values differ.
+func (c *change) compare(field, from, to string) {
+	if from != to {
+		c.Differences = append(c.Differences, stack.Change{Field: field, From: cmp.Or(from, "none"), To: cmp.Or(to, "none")})
+	}
+}
+
+// errAskAgain means that apply has added a field to the posted form, and that the user must confirm the new preview.
+var errAskAgain = errors.New("the change needs another confirmation")
 
 // CanApply reports whether there is something to change.
 func (c *change) CanApply() bool { return c.apply != nil }
@@ -105,6 +120,12 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 		defer cancel()
 		notes, err := c.apply(ctx)
 		v.renew() // drops the cached lists, also after an error
+		if errors.Is(err, errAskAgain) {
+			if c, err = plan(r.Context(), v); err == nil {
+				h.showChange(w, v, planned{change: c, Action: r.URL.Path, Fields: fieldsOf(r), Stamp: c.stamp()})
+				return
+			}
+		}
 		if err != nil {
 			h.fail(w, v, err)
 			return

@@ -84,12 +84,14 @@ func (h *Handler) routes() {
 	for pattern, p := range map[string]page{
 		"services": showServices, "services/{id}": showService, "services/{id}/logs": showServiceLogs, "services/{id}/settings": showSettings,
 		"stacks": showStacks, "stacks/{name}": h.stackTab(""), "stacks/{name}/file": h.stackTab("file"), "stacks/{name}/history": h.stackTab("history"),
-		"deploy": formPage("stacks", "change", deployForm), "nodes": showNodes, "nodes/{id}": showNode,
+		"deploy": showDeploy, "nodes": showNodes, "nodes/{id}": showNode,
 		"tasks": showTasks, "tasks/{id}": taskTab(""), "tasks/{id}/logs": taskTab("logs"), "tasks/{id}/terminal": taskTab("terminal"),
 		"containers/{id}": containerTab("logs"), "containers/{id}/logs": containerTab("logs"), "containers/{id}/terminal": containerTab("terminal"),
 		"volumes": showVolumes, "events": showEvents, "search": find,
 		"hostnames": showHostNames, "requests": showRequests, "backups": showBackups, "access": showAccess, "audit": showAudit,
 		"alerts": showAlerts, "stacks/{name}/logs": h.stackTab("logs"),
+		"stacks/{name}/values": h.stackTab("values"), "stacks/{name}/git": h.stackTab("git"), "stacks/{name}/runs/{run}/logs": showRun,
+		"follow": formPage("stacks", "administer", newFollowForm()), "stacks/{name}/follow": showSource,
 		"alerts/receivers/add": formPage("alerts", "administer", receiverForm),
 		"backups/targets/add":  formPage("backups", "administer", targetForm),
 		"access/add":           formPage("access", "administer", clientForm),
@@ -114,6 +116,8 @@ func (h *Handler) routes() {
 		"secrets/add": addPayload("secret"), "secrets/{name}/remove": removePayload("secret"),
 		"configs/add": addPayload("config"), "configs/{name}/remove": removePayload("config"),
 		"deploy": h.deployStack, "stacks/{name}/deploy": h.deployStack, "stacks/{name}/rollback": h.rollbackStack, "stacks/{name}/remove": h.removeStack,
+		"follow": followStack, "stacks/{name}/follow": followStack, "stacks/{name}/unfollow": unfollowStack,
+		"stacks/{name}/poll": pollStack, "stacks/{name}/redeploy": redeployStack, "stacks/{name}/values": setValues,
 	} {
 		h.mux.HandleFunc("POST "+Path+pattern, h.change(c))
 	}

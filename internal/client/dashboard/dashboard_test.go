@@ -47,6 +47,7 @@ func TestEveryPageOpens(t *testing.T) {
 	paths := []string{
 		"services/s1", "services/s1/logs", "services/s1/settings", "stacks/shop", "stacks/shop/file", "stacks/shop/history", "deploy", "nodes/n1",
 		"tasks/t1", "tasks/t1/logs", "tasks/t1/terminal", "containers/c1/logs", "containers/c1/terminal", "search?q=web",
+		"stacks/shop/logs", "stacks/shop/git", "stacks/shop/values",
 	}
 	for _, s := range menu {
 		if s.Name != "events" { // which waits for the end of the daemon's answer

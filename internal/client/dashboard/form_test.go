@@ -44,7 +44,8 @@ func TestFormsSendTheirRequests(t *testing.T) {
 }
 
 func TestARoleGetsOnlyItsForms(t *testing.T) {
-	paths := []string{"deploy", "secrets/add", "configs/add", "access/add", "alerts/receivers/add", "backups/targets/add"}
+	paths := []string{"deploy", "secrets/add", "configs/add", "access/add", "alerts/receivers/add", "backups/targets/add",
+		"follow", "stacks/shop/follow", "stacks/shop/values"}
 	for role, allowed := range map[string]int{"logs": 0, "operate": 3, "admin": len(paths)} {
 		d := swarmOfTwo()
 		d.answers["/skep/access/self"] = `{"Role":"` + role + `"}`

@@ -125,7 +125,7 @@ func pauseJob(paused bool) func(context.Context, *visit) (*change, error) {
 			Said: spec.Name + outcome,
 		})
 		if err == nil {
-			c.Notes = []string{note} // replaces the note that the next deploy reverts the change: a deploy keeps a pause
+			c.Warning, c.Notes = "", []string{note} // replaces the note that the next deploy reverts the change: a deploy keeps a pause
 		}
 		return c, err
 	}

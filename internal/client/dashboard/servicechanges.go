@@ -43,7 +43,7 @@ func (v *visit) update(ctx context.Context, svc swarm.Service, o client.ServiceU
 		c.Differences = stack.Compare(svc.Spec, *svc.PreviousSpec, networks)
 		c.Differences = slices.DeleteFunc(c.Differences, func(d stack.Change) bool { return d.Field == "force_update" })
 	}
-	if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && !restarts {
+	if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && !restarts && !warnOfNextCommit(ctx, v.source, ns, c) {
 		c.Notes = append(c.Notes, fmt.Sprintf("The next deploy of the stack %s sets it back, unless its file says the same.", ns))
 	}
 	o.Version, o.RegistryAuthFrom = svc.Version, swarm.RegistryAuthFromSpec

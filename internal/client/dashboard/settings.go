@@ -319,7 +319,7 @@ func (h *Handler) updateService(ctx context.Context, v *visit) (*change, error) 
 	} else if len(c.Differences) == 0 {
 		return nil, errs.Invalidf("nothing was changed in the form")
 	}
-	if name := spec.Labels[compose.LabelStack]; name != "" {
+	if name := spec.Labels[compose.LabelStack]; name != "" && !gitStatusOf(ctx, v.source, name).Active() {
 		d, err := h.stackClient(v).Edit(ctx, name, spec.Name, func(s *swarm.ServiceSpec) error {
 			_, err := applySettings(v, s)
 			return err

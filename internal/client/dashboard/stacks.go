@@ -2,13 +2,11 @@ package dashboard
 
 import (
 	"context"
-	"fmt"
-	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/client/overview"
@@ -23,6 +21,7 @@ type stackRow struct {
 	overview.Stack
 	Name    string
 	Updated time.Time
+	Git     gitStatus
 }
 
 // stacks returns the stacks with the services that each has.
@@ -41,13 +40,15 @@ func (s *source) stacks(ctx context.Context) (names []string, services map[strin
 	return names, services, err
 }
 
-// isSealed reports whether a stack is known to be sealed. Managers before 1.2 answer with an error.
-func (s *source) isSealed(ctx context.Context, stack string) bool {
-	all, _ := cached(ctx, s, "seals", func(ctx context.Context) (all []cluster.SealStatus, err error) {
-		err = s.get(ctx, "/skep/seals", nil, &all)
-		return all, err
-	})
-	return slices.ContainsFunc(all, func(x cluster.SealStatus) bool { return x.Stack == stack })
+const pathSeals = "/skep/seals"
+
+// seal returns the seal of a stack, or nil if none is known. Managers before 1.2 answer with an error.
+func (s *source) seal(ctx context.Context, name string) *cluster.Seal {
+	all, _ := read[[]cluster.SealStatus](ctx, s, pathSeals)
+	if at := slices.IndexFunc(all, func(x cluster.SealStatus) bool { return x.Stack == name }); at >= 0 {
+		return &all[at].Seal
+	}
+	return nil
 }
 
 func (v *visit) stackLinks(ctx context.Context) (out []link, err error) {
@@ -65,17 +66,30 @@ func showStacks(ctx context.Context, v *visit) (*view, error) {
 	}
 	query := v.FormValue("q")
 	var rows []stackRow
+	followed := gitStatuses(ctx, v.source)
+	for _, g := range followed {
+		if g.Active() && services[g.Stack] == nil {
+			names = append(names, g.Stack)
+		}
+	}
+	slices.SortFunc(names, compareNatural)
 	for _, name := range names {
 		serviceRows, err := v.rows(ctx, services[name])
 		if err != nil {
 			return nil, err
 		}
-		row := stackRow{Name: name}
+		row := stackRow{Name: name, Git: findGitStatus(followed, name)}
+		row.Mark, row.Word = overview.Off, "not deployed yet"
 		for i, s := range services[name] {
 			row.Add(s, serviceRows[i].Service)
 			if s.UpdatedAt.After(row.Updated) {
 				row.Updated = s.UpdatedAt
 			}
+		}
+		if f, run := row.Git.Follow, row.Git.Newest(); f != nil && f.Err != "" {
+			row.Mark, row.Word = overview.Bad, "repository cannot be read"
+		} else if row.Git.Active() && run != nil && run.Outcome == cluster.OutcomeFailed {
+			row.Mark, row.Word = overview.Bad, "deploy failed"
 		}
 		if matches(query, row.Name, row.Word) {
 			rows = append(rows, row)
@@ -100,6 +114,16 @@ type stackView struct {
 	Old       bool // it is not the newest
 	// Author is the limited client that has written that revision, or "". Revision is its id.
 	Author, Revision string
+
+	Status    cluster.StackStatus
+	Addresses []link
+	Git       gitStatus
+	Previews  []gitStatus
+
+	Edit                 *form // of the values
+	OfPreviews, Revealed bool  // Edit is for the previews; it has the values of variables
+
+	Admin, CanSetValues, CanRedeploy bool
 }
 
 // revisionRow is a revision in the history of a stack.
@@ -109,19 +133,6 @@ type revisionRow struct {
 	Newest   bool
 }
 
-// Mark returns the condition of the revision's last deploy.
-func (r revisionRow) Mark() overview.Mark {
-	switch o := r.Deploy.Outcome; {
-	case o == cluster.OutcomeFailed:
-		return overview.Bad
-	case o == cluster.OutcomeServed:
-		return overview.Good
-	case o.Pending():
-		return overview.Busy
-	}
-	return overview.Off
-}
-
 func (h *Handler) stackTab(tab string) page {
 	return func(ctx context.Context, v *visit) (*view, error) {
 		name := v.PathValue("name")
@@ -129,23 +140,47 @@ func (h *Handler) stackTab(tab string) page {
 		if err != nil {
 			return nil, err
 		}
-		shown := &stackView{Name: name, Tab: tab, Editable: true, Sealed: v.isSealed(ctx, name)}
-		if tab == "" || tab == "logs" {
-			if len(services[name]) == 0 {
+		shown := newStackView(ctx, v, name, tab, services[name])
+		switch tab {
+		case "file", "history":
+			if err = shown.history(ctx, v, h.stackClient(v)); errdefs.IsNotFound(err) && shown.Git.Active() {
+				err = nil // no commit was deployed yet
+			}
+		case "values":
+			err = shown.readValues(ctx, v)
+		case "git":
+			var all []gitStatus
+			all, err = read[[]gitStatus](ctx, v.source, pathFollows)
+			shown.Previews = previewsOf(all, name)
+		case "":
+			if len(services[name]) == 0 && shown.Git.Stack == "" {
 				return nil, errs.NotFoundf("nothing found in stack: %s", name)
 			}
-			if shown.Rows, err = v.rows(ctx, services[name]); err != nil {
-				return nil, err
-			}
+			shown.Rows, err = v.rows(ctx, services[name])
 			addLastLines(v.source, shown.Rows)
-			for _, r := range shown.Rows {
-				shown.Usage = shown.Usage || r.Usage != nil
-			}
-		} else if err := shown.history(ctx, v, h.stackClient(v)); err != nil {
-			return nil, err
+			shown.Usage = slices.ContainsFunc(shown.Rows, func(r serviceRow) bool { return r.Usage != nil })
 		}
-		return &view{Title: name, Section: "stacks", Template: "stack", Data: shown, Search: everything}, nil
+		return &view{Title: name, Section: "stacks", Template: "stack", Data: shown, Search: everything}, err
 	}
+}
+
+// newStackView reads what all tabs of a stack show.
+func newStackView(ctx context.Context, v *visit, name, tab string, services []swarm.Service) *stackView {
+	can := v.can(ctx)
+	s := &stackView{Name: name, Tab: tab, Editable: true, Sealed: v.seal(ctx, name) != nil, Admin: can.Administer}
+	s.Git = gitStatusOf(ctx, v.source, name)
+	trusted := can.Administer || can.Change && s.Sealed
+	s.CanSetValues, s.CanRedeploy = trusted && s.Git.Preview == nil, trusted && s.Git.Active()
+	all, _ := readDetails[[]cluster.StackStatus](ctx, v.source, "/skep/stacks") // managers before 1.2 lack the route
+	if at := slices.IndexFunc(all, func(x cluster.StackStatus) bool { return x.Name == name }); at >= 0 {
+		s.Status = all[at]
+	}
+	addresses := addressesOf(ctx, v.source, services)
+	for _, svc := range services {
+		s.Addresses = append(s.Addresses, addresses[svc.ID]...)
+	}
+	s.Addresses = serviceRow{Addresses: s.Addresses}.FirstAddresses()
+	return s
 }
 
 // history fills in the revisions and the file of one of them: of the newest, unless the request
@@ -178,146 +213,4 @@ func selfContained(ctx context.Context, v *visit, stacks stack.Client, r stack.R
 		return stacks.SelfContained(ctx, r), nil
 	})
 	return ok
-}
-
-var deployForm = form{Title: "Deploy a stack", Action: "deploy", Inputs: []input{
-	{Name: "name", Label: "Name", Required: true}, {Name: "file", Label: "Compose file", Kind: kindEditor, Required: true},
-}}
-
-// Form returns the form that deploys the file.
-func (s *stackView) Form() form {
-	f := form{Action: "stacks/" + url.PathEscape(s.Name) + "/deploy", Inputs: []input{
-		{Name: "file", Label: "Compose file", Kind: kindEditor, Value: s.File},
-		{Name: "prune", Label: "Remove services that the file does not have", Kind: kindCheckbox, Value: "yes"},
-		{Name: "resolve", Label: "Update images whose tags have moved", Kind: kindCheckbox},
-	}}
-	if s.Author != "" {
-		f.Inputs = append(f.Inputs, input{Name: "from", Kind: kindHidden, Value: s.Revision}, input{
-			Name: "own", Label: "Deploy with my own rights", Kind: kindCheckbox,
-			Hint: s.Author + " wrote this file. Otherwise it gets no more rights than they had.",
-		})
-	}
-	return f
-}
-
-func (h *Handler) stackClient(v *visit) stack.Client {
-	return stack.Client{API: v.API, Config: h.Registries, Read: h.Compose}
-}
-
-func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	if name == "" {
-		name = strings.TrimSpace(v.PostFormValue("name"))
-	}
-	prune := v.PostFormValue("prune") != ""
-	file := strings.ReplaceAll(v.PostFormValue("file"), "\r\n", "\n")
-	revision := v.PostFormValue("from")
-	if v.PostFormValue("own") != "" { // deploy with the user's own rights, not those of the revision's author
-		revision = ""
-	}
-	stacks := h.stackClient(v)
-	stacks.KeepImages = v.text("resolve") == ""
-	plan, err := stacks.Deploy(ctx, name, file, revision, prune)
-	if err != nil {
-		return nil, err
-	}
-	words := []string{"stack", "deploy", "--compose-file", "compose.yaml"}
-	if prune {
-		words = append(words, "--prune")
-	}
-	if stacks.KeepImages && plan.Exists {
-		words = append(words, "--resolve-image", "changed")
-	}
-	c := &change{
-		Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...),
-		Said: name + " is being deployed", URL: Path + "stacks/" + name,
-	}
-	if v.PathValue("name") == "" && plan.Exists {
-		c.Warning = "The stack " + name + " exists already, and this changes it. For a new stack, choose another name."
-		c.Button, c.Danger = "Change the existing stack", true
-	}
-	return withDeployment(plan, c), nil
-}
-
-func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	n, err := strconv.Atoi(v.PostFormValue("revision"))
-	if err != nil || n < 1 {
-		return nil, errs.Invalidf("the form names no revision")
-	}
-	plan, err := h.stackClient(v).Rollback(ctx, name, n)
-	if err != nil {
-		return nil, err
-	}
-	return withDeployment(plan, &change{
-		Title: fmt.Sprintf("Roll back %s to revision %d", name, n), Button: "Roll back",
-		Commands: equivalentCommand("stack", "rollback", name, strconv.Itoa(n)),
-		Said:     name + " is being rolled back", URL: Path + "stacks/" + name,
-	}), nil
-}
-
-func (h *Handler) removeStack(ctx context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	_, services, err := v.stacks(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return &change{
-		Warning: outageWarning(ctx, v.source, services[name]...),
-		Title:   "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name),
-		Said: name + " is removed", URL: Path + "stacks",
-		Notes: []string{"All its services, networks, secrets and configs go, and so does its history. Volumes stay."},
-		apply: func(ctx context.Context) ([]string, error) { return nil, h.stackClient(v).Remove(ctx, name) },
-	}, nil
-}
-
-// withDeployment fills in what a deployment changes.
-func withDeployment(d *stack.Deployment, c *change) *change {
-	signs := map[stack.Verb]string{stack.Create: "+", stack.Update: "~", stack.Remove: "−", stack.Keep: ""}
-	unchangedCount := 0
-	for _, s := range d.Steps {
-		if s.Kind == stack.KindRevision {
-			continue
-		}
-		if s.Verb == stack.Keep && s.Warning == "" {
-			unchangedCount++
-			continue
-		}
-		note := strings.Join(slices.DeleteFunc([]string{s.Why, s.Warning}, func(s string) bool { return s == "" }), "; ")
-		details := d.Stack.Translations[[2]string{string(s.Kind), s.Name}]
-		if s.Verb == stack.Create && s.Service != nil {
-			details = append(summaryOf(s.Service.Spec), details...)
-		}
-		c.Steps = append(c.Steps, step{
-			Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: note, Details: details, Differences: s.Changes,
-		})
-	}
-	if len(d.Overwritten) > 0 {
-		c.Warning = strings.TrimSpace(c.Warning + "\nThis undoes changes that were made outside of the file: " + joinNames(d.Overwritten) + ".")
-	}
-	c.Notes = append(c.Notes, d.Notes...)
-	if unchangedCount > 0 {
-		c.Notes = append(c.Notes, fmt.Sprintf("Unchanged parts of the stack: %d", unchangedCount))
-	}
-	if d.Changes() {
-		c.apply = d.Run
-	} else {
-		c.Notes = []string{"Nothing would change."}
-	}
-	return c
-}
-
-// summaryOf returns the main settings of a new service.
-func summaryOf(spec swarm.ServiceSpec) []string {
-	withDefaults(&spec)
-	lines := []string{"Image: " + overview.ShortImage(spec.TaskTemplate.ContainerSpec.Image)}
-	if ports := portLines(spec.EndpointSpec.Ports); len(ports) > 0 {
-		lines = append(lines, "Published ports: "+joinNames(ports))
-	}
-	for _, in := range labelInputs {
-		if value := spec.Labels[in.Name]; value != "" {
-			lines = append(lines, in.Label+": "+value)
-		}
-	}
-	return lines
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/rawapi"
 	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // Client deploys stacks for other programs than the command line, such as the dashboard.
@@ -25,6 +26,8 @@ type Client struct {
 	Read   Reader
 	// KeepImages makes Deploy ask registries only about the images that the file changes.
 	KeepImages bool
+	// Values changes the stack's stored values for the plan of Deploy. The caller stores it.
+	Values cluster.ValuesChange
 }
 
 // Deployment is a plan that can be carried out.
@@ -114,6 +117,11 @@ func (c Client) Remove(ctx context.Context, stack string) error {
 		return fmt.Errorf("%w: %s", err, strings.Join(out.lines(), "; "))
 	}
 	return nil
+}
+
+// ParseSealLists parses the lists of a seal, which are written as in the flags of `stack seal`.
+func ParseSealLists(hostNames, ports, addresses, registries, images []string) (cluster.SealLists, error) {
+	return (&sealLists{hostNames, ports, addresses, registries, images}).parse()
 }
 
 // Run carries the plan out and returns its warnings: the output without the lines that announce each step. It does

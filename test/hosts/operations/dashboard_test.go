@@ -47,7 +47,7 @@ func TestDashboard(t *testing.T) {
 	f.Do("m1", "secret create motto "+motto)
 	f.Do("m1", "config create motto "+motto)
 	socket := "unix://" + f.Socket("m1")
-	chromium.RunScript(f, "dashboard.js", "PAGE="+command.Dashboard(f, "DOCKER_HOST="+socket))
+	chromium.RunScript(f, "dashboard.js", "SOCKET="+socket, "PAGE="+command.Dashboard(f, "DOCKER_HOST="+socket))
 
 	// Through ssh://. The script does what ssh would have the other host do.
 	dir := t.TempDir()

@@ -1,0 +1,138 @@
+package dashboard
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+const pathFollows = "/skep/follows"
+
+// gitStatus is a stack's git source with its runs. It is zero for a stack that never had one.
+type gitStatus struct{ cluster.GitStatus }
+
+// gitStatuses returns the stacks that follow git, and their previews. Managers before 1.2 have none.
+func gitStatuses(ctx context.Context, s *source) []gitStatus {
+	all, _ := readDetails[[]gitStatus](ctx, s, pathFollows) // the tab Git shows the error
+	return all
+}
+
+func gitStatusOf(ctx context.Context, s *source, name string) gitStatus {
+	return findGitStatus(gitStatuses(ctx, s), name)
+}
+
+func findGitStatus(all []gitStatus, name string) gitStatus {
+	if at := slices.IndexFunc(all, func(g gitStatus) bool { return g.Stack == name }); at >= 0 {
+		return all[at]
+	}
+	return gitStatus{}
+}
+
+// previewsOf returns the previews of a stack.
+func previewsOf(all []gitStatus, name string) []gitStatus {
+	return slices.DeleteFunc(slices.Clone(all), func(g gitStatus) bool { return g.Preview == nil || g.Preview.Of != name })
+}
+
+// Active reports whether commits are deployed to the stack.
+func (g gitStatus) Active() bool { return g.Follow != nil || g.Preview != nil }
+
+// History returns the runs, the newest first.
+func (g gitStatus) History() []cluster.GitRun {
+	runs := slices.Clone(g.Runs)
+	slices.Reverse(runs)
+	return runs
+}
+
+// Newest returns the newest run, or nil.
+func (g gitStatus) Newest() *cluster.GitRun {
+	if len(g.Runs) == 0 {
+		return nil
+	}
+	return &g.Runs[len(g.Runs)-1]
+}
+
+// markOf returns the condition of a deploy or a run.
+func markOf(o cluster.Outcome) string {
+	switch {
+	case o == cluster.OutcomeFailed:
+		return string(overview.Bad)
+	case o == cluster.OutcomeServed:
+		return string(overview.Good)
+	case o.Pending(), o == cluster.OutcomeQueued:
+		return string(overview.Busy)
+	}
+	return string(overview.Off)
+}
+
+// warnOfNextCommit adds a warning to a change by hand if the stack follows git, and reports whether it does.
+func warnOfNextCommit(ctx context.Context, s *source, name string, c *change) bool {
+	active := gitStatusOf(ctx, s, name).Active()
+	if active {
+		c.warn("The stack " + name + " follows git, so the next commit undoes this. To keep it, change the repository or the stack's Values.")
+	}
+	return active
+}
+
+// showRun is the page with the log of a run.
+func showRun(ctx context.Context, v *visit) (*view, error) {
+	name, id := v.PathValue("name"), v.PathValue("run")
+	log, err := read[cluster.RunLog](ctx, v.source, stackRoute(name, "runs/"+url.PathEscape(id)+"/log"))
+	if err != nil {
+		return nil, err
+	}
+	lines := strings.Split(string(log.Text), "\n")
+	for i := range lines {
+		lines[i] = plain(lines[i])
+	}
+	data := map[string]any{"Stack": name, "Log": strings.Join(lines, "\n"), "Dropped": int64(log.Dropped)}
+	for _, r := range gitStatusOf(ctx, v.source, name).Runs {
+		if r.ID == id {
+			data["Run"] = r
+		}
+	}
+	return &view{Title: "A run of " + name, Section: "stacks", Template: "git-log", Data: data, Search: everything}, nil
+}
+
+func pollStack(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Check the repository of " + name, Button: "Check now", Said: "The repository is being checked",
+		Notes: []string{"If there is a new commit, it is deployed."}, apply: v.request("POST", stackRoute(name, "poll"), nil),
+	}, nil
+}
+
+func redeployStack(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Deploy " + name + " again", Button: "Deploy again", Said: name + " is being deployed",
+		Notes: []string{"The newest commit is deployed with the stack's current values. That undoes changes by hand, and rollbacks."},
+		apply: v.request("POST", stackRoute(name, "redeploy"), nil),
+	}, nil
+}
+
+func unfollowStack(ctx context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	c := &change{
+		Title: "Unfollow the repository of " + name, Button: "Unfollow", Danger: true, Said: name + " no longer follows git", URL: Path + "stacks",
+		Notes:    []string{"Its services keep running, and its values and its seal stay. Its deploy key and its webhook stop working."},
+		Commands: equivalentCommand("stack", "unfollow", name), apply: v.request("DELETE", stackRoute(name, "follow"), nil),
+	}
+	all, err := read[[]gitStatus](ctx, v.source, pathFollows)
+	warnOfPreviews(previewsOf(all, name), c)
+	return c, err
+}
+
+// warnOfPreviews adds a warning to a change that removes previews.
+func warnOfPreviews(previews []gitStatus, c *change) {
+	var names []string
+	for _, p := range previews {
+		names = append(names, p.Stack)
+	}
+	if len(names) > 0 {
+		c.warn("These previews are removed with their volumes: " + joinNames(names) + ".")
+	}
+}

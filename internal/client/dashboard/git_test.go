@@ -1,0 +1,70 @@
+package dashboard
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+)
+
+func swarmThatFollows() *daemon {
+	d := swarmOfTwo()
+	d.answers[pathSeals] = `[{"Stack":"shop","Images":["busybox"]}]`
+	d.answers[pathFollows] = `[{"Stack":"shop","Follow":{"URL":"git@git.test:shop","Branch":"<b>main","DeployKey":"ssh-ed25519 AAAA",
+		"Previews":{"Branches":["*"],"Limit":7}},"Runs":[{"ID":"r1","Commit":"c0ffee","Author":"<b>Ann","Subject":"<b>Fix","Outcome":"failed"}]},
+		{"Stack":"shop-new","Preview":{"Of":"shop","Branch":"<b>new","HostName":"new.shop.test"}}]`
+	d.answers["/skep/stacks/shop/values"] = `{"Variables":{"A":"swordfish","B":""},"Secrets":{"key":null,"old":null}}`
+	return d
+}
+
+func TestAStackShowsWhatItFollows(t *testing.T) {
+	d := swarmThatFollows()
+	d.answers["/skep/stacks"] = `[{"Name":"shop","Expires":"2030-01-01T00:00:00Z"}]`
+	d.answers["/skep/stacks/shop/runs/r1/log"] = `{"Text":"PGI+"}` // <b>
+	b := open(t, d)
+	page := b.await("/ui/stacks/shop/git", "2030-01-01") + b.await("/ui/stacks/shop/git", "ssh-ed25519 AAAA")
+	contains(t, page, "&lt;b&gt;main", "&lt;b&gt;Ann", "&lt;b&gt;Fix", "&lt;b&gt;new", "c0ffee", ">failed<", "https://new.shop.test")
+	omits(t, page+b.await("/ui/stacks", "preview of shop")+b.await("/ui/stacks/shop/runs/r1/logs", ">&lt;b&gt;</pre>"), "<b>")
+	_, plan := b.send("/ui/stacks/shop/unfollow", url.Values{})
+	contains(t, plan, "removed with their volumes: shop-new")
+	_, plan = b.send("/ui/services/s1/update", url.Values{"memory": {"64M"}})
+	contains(t, plan, "the next commit undoes this")
+}
+
+func TestOnlyEditedValuesAreSent(t *testing.T) {
+	d := swarmThatFollows()
+	b := open(t, d)
+	page := b.await("/ui/stacks/shop/values", "redeploy")
+	omits(t, page, "swordfish")
+	b.confirm("/ui/stacks/shop/values", filled(page, "variables", "A=(hidden)\nB=2", "secrets", "key=(hidden)", "host", "Shop.test"))
+	contains(t, d.sent(t, "POST /skep/stacks/shop/values"), `{"Variables":{"B":"2"},"Secrets":{"old":null},"Site":{"HostName":"shop.test"}}`)
+	contains(t, d.sent(t, "POST /skep/stacks/shop/seal"), "shop.test")
+	d.sent(t, "POST /skep/stacks/shop/redeploy")
+}
+
+func TestAChangeOfTheSourceKeepsTheOtherSettings(t *testing.T) {
+	d := swarmThatFollows()
+	b := open(t, d)
+	_, page := b.get("/ui/stacks/shop/follow")
+	b.confirm("/ui/stacks/shop/follow", filled(page, "branch", "next", "images", "nginx"))
+	contains(t, d.sent(t, "POST /skep/stacks/shop/follow"), `"Branch":"next"`, `"Limit":7`)
+	omits(t, d.sent(t, "POST /skep/stacks/shop/follow"), "Token")
+	contains(t, d.sent(t, "POST /skep/stacks/shop/seal"), `{"Add":{"Images":["nginx"]},"Remove":{"Images":["busybox"]}}`)
+}
+
+func TestAnUnknownHostKeyIsConfirmedFirst(t *testing.T) {
+	for name, isNew := range map[string]bool{"blog": true, "shop": false} {
+		d, follow := swarmThatFollows(), "POST "+stackRoute(name, "follow")
+		d.answers[follow] = `{"UnknownHostKey":"SHA256:abc"}`
+		b := open(t, d)
+		_, page := b.get("/ui/follow")
+		_, question := b.confirm("/ui/follow", filled(page, "name", name, "url", "git@other.test:blog", "secrets", "key=x"))
+		contains(t, question, "with the key SHA256:abc")
+		omits(t, d.sent(t, follow), "SHA256")
+		changes := strings.Join(d.changed(), "\n")
+		if strings.Contains(changes, "DELETE") != isNew || strings.Contains(changes, `"key":null`) != isNew {
+			t.Errorf("%s: only a new stack loses its seal and its values:\n%s", name, changes)
+		}
+		b.confirm("/ui/follow", filled(question))
+		contains(t, d.sent(t, follow), "SHA256:abc")
+	}
+}

@@ -1,0 +1,195 @@
+package dashboard
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// showDeploy is the page for a new stack from a Compose file.
+func showDeploy(ctx context.Context, v *visit) (*view, error) {
+	f := form{Title: "Deploy a Compose file", Action: "deploy", Inputs: []input{
+		{Name: "name", Label: "Name", Example: "shop", Required: true},
+		{Name: "file", Label: "Compose file", Kind: kindEditor, Required: true, Example: "services:\n  web:\n    image: nginx"},
+	}}
+	// Other clients set values only for sealed stacks.
+	if seals, _ := read[[]cluster.SealStatus](ctx, v.source, pathSeals); len(seals) > 0 || v.can(ctx).Administer {
+		f.addSiteInputs(cluster.StackValues{})
+		f.addValueInputs(cluster.StackValues{}, false, false)
+	}
+	return formPage("stacks", "change", f)(ctx, v)
+}
+
+// Form returns the form that deploys the file.
+func (s *stackView) Form() form {
+	f := form{Action: "stacks/" + url.PathEscape(s.Name) + "/deploy", Inputs: []input{
+		{Name: "file", Label: "Compose file", Kind: kindEditor, Value: s.File},
+		{Name: "prune", Label: "Remove services that the file does not have", Kind: kindCheckbox, Value: "yes"},
+		{Name: "resolve", Label: "Update images whose tags have moved", Kind: kindCheckbox},
+	}}
+	if s.Author != "" {
+		f.Inputs = append(f.Inputs, input{Name: "from", Kind: kindHidden, Value: s.Revision}, input{
+			Name: "own", Label: "Deploy with my own rights", Kind: kindCheckbox,
+			Hint: s.Author + " wrote this file. Otherwise it gets no more rights than they had.",
+		})
+	}
+	return f
+}
+
+func (h *Handler) stackClient(v *visit) stack.Client {
+	return stack.Client{API: v.API, Config: h.Registries, Read: h.Compose}
+}
+
+func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	if name == "" {
+		name = strings.TrimSpace(v.PostFormValue("name"))
+	}
+	prune := v.PostFormValue("prune") != ""
+	file := strings.ReplaceAll(v.PostFormValue("file"), "\r\n", "\n")
+	revision := v.PostFormValue("from")
+	if v.PostFormValue("own") != "" { // deploy with the user's own rights, not those of the revision's author
+		revision = ""
+	}
+	values, err := editOfValues(ctx, v, name)
+	if err != nil {
+		return nil, err
+	}
+	stacks := h.stackClient(v)
+	stacks.KeepImages, stacks.Values = v.text("resolve") == "", values.ValuesChange
+	plan, err := stacks.Deploy(ctx, name, file, revision, prune)
+	if err != nil {
+		return nil, err
+	}
+	words := []string{"stack", "deploy", "--compose-file", "compose.yaml"}
+	if prune {
+		words = append(words, "--prune")
+	}
+	if stacks.KeepImages && plan.Exists {
+		words = append(words, "--resolve-image", "changed")
+	}
+	c := &change{
+		Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...),
+		Said: name + " is being deployed", URL: Path + "stacks/" + name,
+	}
+	if v.PathValue("name") == "" && plan.Exists {
+		warnOfTakenName(name, c)
+	}
+	warnOfNextCommit(ctx, v.source, name, c)
+	if withDeployment(plan, c).CanApply() && len(values.steps) > 0 {
+		values.describe(ctx, v.source, c)
+		c.Commands = nil // no single command does the same
+		c.apply = func(ctx context.Context) ([]string, error) {
+			if err := values.store(ctx, v.source); err != nil {
+				return nil, err
+			}
+			return plan.Run(ctx)
+		}
+	}
+	return c, nil
+}
+
+// warnOfTakenName adds a warning to the form for a new stack.
+func warnOfTakenName(name string, c *change) {
+	c.warn("The stack " + name + " exists already, and this changes it. For a new stack, choose another name.")
+	c.Button, c.Danger = "Change the existing stack", true
+}
+
+func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	n, err := strconv.Atoi(v.PostFormValue("revision"))
+	if err != nil || n < 1 {
+		return nil, errs.Invalidf("the form names no revision")
+	}
+	plan, err := h.stackClient(v).Rollback(ctx, name, n)
+	if err != nil {
+		return nil, err
+	}
+	c := withDeployment(plan, &change{
+		Title: fmt.Sprintf("Roll back %s to revision %d", name, n), Button: "Roll back",
+		Commands: equivalentCommand("stack", "rollback", name, strconv.Itoa(n)),
+		Said:     name + " is being rolled back", URL: Path + "stacks/" + name,
+	})
+	warnOfNextCommit(ctx, v.source, name, c)
+	return c, nil
+}
+
+func (h *Handler) removeStack(ctx context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	_, services, err := v.stacks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := &change{
+		Warning: outageWarning(ctx, v.source, services[name]...),
+		Title:   "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name),
+		Said: name + " is removed", URL: Path + "stacks",
+		Notes: []string{"All its services, networks, secrets and configs go, and so does its history. Its volumes, values and seal stay."},
+		apply: func(ctx context.Context) ([]string, error) { return nil, h.stackClient(v).Remove(ctx, name) },
+	}
+	if gitStatusOf(ctx, v.source, name).Active() {
+		c.warn("It follows git, so the next commit deploys it again. To stop that, unfollow the repository or delete the branch.")
+	}
+	return c, nil
+}
+
+// withDeployment fills in what a deployment changes.
+func withDeployment(d *stack.Deployment, c *change) *change {
+	signs := map[stack.Verb]string{stack.Create: "+", stack.Update: "~", stack.Remove: "−", stack.Keep: ""}
+	unchangedCount := 0
+	for _, s := range d.Steps {
+		if s.Kind == stack.KindRevision {
+			continue
+		}
+		if s.Verb == stack.Keep && s.Warning == "" {
+			unchangedCount++
+			continue
+		}
+		note := strings.Join(slices.DeleteFunc([]string{s.Why, s.Warning}, func(s string) bool { return s == "" }), "; ")
+		details := d.Stack.Translations[[2]string{string(s.Kind), s.Name}]
+		if s.Verb == stack.Create && s.Service != nil {
+			details = append(summaryOf(s.Service.Spec), details...)
+		}
+		c.Steps = append(c.Steps, step{
+			Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: note, Details: details, Differences: s.Changes,
+		})
+	}
+	if len(d.Overwritten) > 0 {
+		c.warn("This undoes changes that were made outside of the file: " + joinNames(d.Overwritten) + ".")
+	}
+	c.Notes = append(c.Notes, d.Notes...)
+	if unchangedCount > 0 {
+		c.Notes = append(c.Notes, fmt.Sprintf("Unchanged parts of the stack: %d", unchangedCount))
+	}
+	if d.Changes() {
+		c.apply = d.Run
+	} else {
+		c.Notes = []string{"Nothing would change."}
+	}
+	return c
+}
+
+// summaryOf returns the main settings of a new service.
+func summaryOf(spec swarm.ServiceSpec) []string {
+	withDefaults(&spec)
+	lines := []string{"Image: " + overview.ShortImage(spec.TaskTemplate.ContainerSpec.Image)}
+	if ports := portLines(spec.EndpointSpec.Ports); len(ports) > 0 {
+		lines = append(lines, "Published ports: "+joinNames(ports))
+	}
+	for _, in := range labelInputs {
+		if value := spec.Labels[in.Name]; value != "" {
+			lines = append(lines, in.Label+": "+value)
+		}
+	}
+	return lines
+}
