@@ -14,7 +14,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -110,7 +109,7 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 	}
 	found := judge(all, up, info.Error)
 	if all == 1 && found[0].Level == Warning {
-		found[0] = oneManager(store.Backups.List(api.Store.View()))
+		found[0] = oneManager(api.Swarm.LocalBackups())
 	}
 	for _, r := range api.Nodes.Remarks() {
 		found = append(found, Finding{Level: Warning, Text: r.Text, Do: r.Do})

@@ -61,7 +61,7 @@ func (f *form) addSourceInputs(spec cluster.FollowSpec, seal cluster.SealLists) 
 		{Name: "host-key", Label: "Fingerprint of the SSH server", Example: "SHA256:…", Hint: "Without it, you are asked to confirm it.", Half: true},
 		{Name: "preview-branches", Label: "Branches with previews", Value: strings.Join(spec.Previews.Branches, " "), Example: "feature/*", Half: true},
 		{Name: "preview-domain", Label: "Domain of the previews", Value: spec.Previews.Domain, Example: "preview.example.com", Half: true},
-		{Name: "preview-login", Label: "Who may visit previews", Value: spec.Previews.Login, Example: "as in skep.http.login", Half: true},
+		{Name: "preview-login", Label: "Who may visit previews", Value: spec.Previews.Login, Example: "USER,group:NAME", Half: true},
 	}...)
 	f.Advanced = append(f.Advanced, withShown([]input{
 		{Name: "host-names", Label: "Host names that the file may use", Value: joinWords(seal.HostNames), Example: "*.example.com", Half: true},

@@ -142,7 +142,7 @@ func (c Client) editFile(ctx context.Context, r Revision, service string, edit E
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if differ := Compare(want[name], got[name], nil); len(differ) > 0 {
-			return "", fmt.Errorf("a deploy would set %s of %s to %s", differ[0].Field, name, differ[0].To)
+			return "", fmt.Errorf("with the stack's values, a deploy would set %s of %s to %s", differ[0].Field, name, differ[0].To)
 		}
 	}
 	return file, nil

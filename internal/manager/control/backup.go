@@ -6,6 +6,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -35,3 +36,6 @@ func (a *Swarm) Backup(ctx context.Context) (state store.Frozen, err error) {
 	}
 	return state, nil
 }
+
+// LocalBackups returns the backups that this manager's own state lists.
+func (a *Swarm) LocalBackups() []*cluster.Backup { return store.Backups.List(a.store.View()) }
