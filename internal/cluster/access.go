@@ -24,7 +24,7 @@ const (
 	RoleLogs    Role = "logs"    // the output of containers as well
 	RoleOperate Role = "operate" // changes, except those that give access to a host
 	RoleAdmin   Role = "admin"   // everything
-	// RoleWebhook may only report pushed images, so that its token can stand in a URL. Only RoleOperate and RoleAdmin include it.
+	// RoleWebhook may only report pushes, so that its token can stand in a URL. Only RoleOperate and RoleAdmin include it.
 	RoleWebhook Role = "webhook"
 	// RoleNone has no access to the API and the dashboard. It is for users who only sign in to services.
 	RoleNone Role = "none"

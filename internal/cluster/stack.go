@@ -158,3 +158,15 @@ func RevisionName(stack string, number int) string {
 	end := ".revision." + strconv.Itoa(number)
 	return stack[:min(len(stack), maxName-len(end))] + end
 }
+
+// StackCall is a client's request about a stack. Rights is nil unless the client is limited.
+type StackCall[T any] struct {
+	Stack  string
+	Rights *ClientRights
+	Body   T
+}
+
+// HasStack reports whether rights are for all of a stack. If r is nil, they are.
+func (r *ClientRights) HasStack(name string) bool {
+	return r == nil || r.Owns(map[string]string{LabelStack: name})
+}

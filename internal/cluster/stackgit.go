@@ -50,8 +50,9 @@ type StackFollow struct {
 
 // PollResult is what the last poll of a repository found.
 type PollResult struct {
-	Polled bool   // a poll has ended since the settings were changed
-	Err    string `json:",omitempty"`
+	Polled     bool   // a poll has ended since the settings were changed
+	Err        string `json:",omitempty"`
+	KeyRefused bool   `json:",omitempty"` // Err may end when the repository gets the deploy key
 	// Skipped says, for at most 20 branches, why each has no preview.
 	Skipped []string `json:",omitempty"`
 }
@@ -82,6 +83,8 @@ type GitRun struct {
 	Revision, RolledBackTo int       `json:",omitempty"`
 	Queued, Started, Ended time.Time `json:",omitzero"`
 	Attempts               int       `json:",omitempty"` // each new leader begins it again
+	// Unreachable means that it failed to download the commit. It is repeated when polls have failed too and work again.
+	Unreachable bool `json:",omitempty"`
 	// Reported is the last outcome that was sent to the forge, and StatusErr says why that failed.
 	Reported  Outcome `json:",omitempty"`
 	StatusErr string  `json:",omitempty"`
@@ -168,6 +171,7 @@ type JobReport struct {
 	Author, Subject        string
 	Revision, RolledBackTo int
 	Moved                  bool // the branch is no longer at the commit, so nothing was done
+	Unreachable            bool // see GitRun
 	Ended                  bool
 	Err                    string
 }

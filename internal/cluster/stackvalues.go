@@ -43,7 +43,11 @@ type DeployInput struct {
 	AgeKey  string        `json:",omitempty"` // decrypts the project's files *.age
 	Preview *StackPreview `json:",omitempty"`
 	Expires time.Time     `json:",omitzero"`
+	Follows bool          `json:",omitempty"` // the stack has a git source
 }
+
+// ValuesQuery has the parameters of a request for a DeployInput.
+type ValuesQuery struct{ Previews, Reveal bool }
 
 // ValuesChange is the body of POST /skep/stacks/{name}/values. The stack need not exist, and only an admin changes the
 // values of one that is not sealed. They apply from the next deploy.
@@ -83,7 +87,7 @@ func (c ValuesChange) Apply(v StackValues) (_ StackValues, err error) {
 		return v, errs.Invalidf("the variables and secrets of a stack may have %d KiB together", MaxStackValues>>10)
 	case c.Previews && (c.Site != nil || c.Backup != nil):
 		return v, errs.Invalidf("previews get their host names from their branches, and have no backups")
-	case v.Site != StackSite{} && !labels.ValidHost(v.Site.HostName):
+	case v.Site.HostName != "" && !labels.ValidHost(v.Site.HostName):
 		return v, errs.Invalidf("invalid host name %.255q: write a DNS name in lower case, such as shop.example.com", v.Site.HostName)
 	case v.Backup != "":
 		return v, labels.Check(labels.Service, map[string]string{labels.Backup: v.Backup}, nil)

@@ -12,7 +12,7 @@ var layers = [][]string{
 	{"daemon", "machine"},
 	{"client", "apiserver", "swarm"},
 	{"manager", "node", "gateway"},
-	{"api", "gatewayapi", "volumedata", "telemetry", "pki", "dns01", "ipam"},
+	{"api", "gatewayapi", "volumedata", "telemetry", "pki", "dns01", "git", "ipam"},
 	{"cluster"},
 	{"specs"},
 	{"disk", "limit", "embedded", "licenses"},

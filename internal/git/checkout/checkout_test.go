@@ -1,0 +1,102 @@
+package checkout
+
+import (
+	"errors"
+	"net/http"
+	"net/http/cgi"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/git"
+)
+
+// serve runs a script in the new repository app, commits, and serves it and its siblings with git's own server.
+func serve(t *testing.T, script string) (remote git.Remote, commit string) {
+	t.Helper()
+	dir := t.TempDir()
+	cmd := exec.Command("sh", "-ec", `
+		git config --global user.name team; git config --global user.email team@example.com; git config --global protocol.file.allow always
+		repo() { git init -q -b main ~/$1; cd ~/$1; }
+		commit() { git add -A; git commit -qm "$1"; }
+		repo app; `+script+`
+		commit subject`)
+	cmd.Env = []string{"HOME=" + dir, "PATH=" + os.Getenv("PATH")}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatal(err, string(out))
+	}
+	program, _ := exec.LookPath("git")
+	backend := &cgi.Handler{Path: program, Args: []string{"http-backend"}, Env: []string{"GIT_PROJECT_ROOT=" + dir, "GIT_HTTP_EXPORT_ALL=1"}}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, token, _ := r.BasicAuth(); token != "token" {
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		backend.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	remote, _ = git.NewRemote(cluster.GitAccess{URL: server.URL + "/app", Token: "token"})
+	branches, err := git.List(t.Context(), remote.Access)
+	if err != nil || branches.Default != "main" {
+		t.Fatal(branches, err)
+	}
+	return remote, branches.Commits["main"]
+}
+
+var small = Limits{Bytes: 1 << 20, Entries: 20, Submodules: 2}
+
+func TestACommitHasItsModesLinksAndSubmodules(t *testing.T) {
+	remote, commit := serve(t, `
+		(repo inner; echo inner >file; commit inner)
+		(repo lib; git submodule -q add ../inner; echo pinned >file; commit pinned)
+		git submodule -q add ../lib vendor/lib
+		(cd ~/lib; echo newer >file; commit newer)
+		echo run >run; chmod +x run; ln -s run link; touch empty`)
+	dir := t.TempDir()
+	if c, err := Branch(t.Context(), remote, "main", commit, dir, small); err != nil || c != (Commit{"team", "subject"}) {
+		t.Fatal(c, err)
+	}
+	for name, want := range map[string]string{"vendor/lib/file": "pinned\n", "vendor/lib/inner/file": "inner\n", "link": "run\n", "empty": ""} {
+		if got, err := os.ReadFile(filepath.Join(dir, name)); string(got) != want || err != nil {
+			t.Errorf("%s has %q, %v", name, got, err)
+		}
+	}
+	if info, err := os.Stat(filepath.Join(dir, "run")); err != nil || info.Mode()&0o100 == 0 {
+		t.Errorf("run is not executable: %v", err)
+	}
+	if _, err := Branch(t.Context(), remote, "main", strings.Repeat("1", 40), t.TempDir(), small); !errors.Is(err, ErrMoved) {
+		t.Errorf("another commit: %v", err)
+	}
+}
+
+func TestRefusedCommits(t *testing.T) {
+	const lib = "(repo lib; touch file; commit lib); git submodule -q add ../lib; git config -f .gitmodules submodule.lib.url "
+	for script, reason := range map[string]string{
+		"echo " + lfsPointer + "v1 >video":    "video is stored in Git LFS",
+		"head -c 2000000 /dev/zero >zeros":    "may have 1MiB",
+		"head -c 2000000 /dev/urandom >noise": "may have 1MiB",
+		"touch $(seq 21)":                     "20 files",
+		lib + "https://127.0.0.2/lib":         "the address is private",
+		lib + "file:///srv/lib":               "invalid URL",
+	} {
+		remote, commit := serve(t, script)
+		_, err := Branch(t.Context(), remote, "main", commit, t.TempDir(), small)
+		if err == nil || !strings.Contains(err.Error(), reason) || errors.Is(err, ErrDownload) {
+			t.Errorf("%s: want %q, got %v", script, reason, err)
+		}
+	}
+}
+
+func TestCredentialsStayOnTheirHost(t *testing.T) {
+	parent, _ := git.NewRemote(cluster.GitAccess{URL: "git@example.com:team/shop.git", Token: "token"})
+	for address, own := range map[string]bool{"../lib.git": true, "https://example.com/team/lib.git": true, "git@example.org:team/lib.git": false} {
+		all, err := remotesFor(parent, address)
+		if err != nil || (all[0].Access.Token != "") != own || all[0].PublicOnly == own || own && all[0].URL.Path != "team/lib.git" {
+			t.Errorf("%s: %+v, %v", address, all, err)
+		}
+	}
+}

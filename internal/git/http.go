@@ -1,0 +1,84 @@
+package git
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// HTTPClient returns a client that trusts the remote's CA. It follows redirects only on the same server, since requests
+// have a token.
+func (r Remote) HTTPClient() *http.Client {
+	t := &http.Transport{DialContext: r.dialer().DialContext, DisableKeepAlives: true, MaxResponseHeaderBytes: 1 << 20}
+	if !r.PublicOnly { // a proxy would hide the address
+		t.Proxy = http.ProxyFromEnvironment
+	}
+	if r.Access.CA != "" {
+		roots, _ := x509.SystemCertPool() // nil if the host has none
+		t.TLSClientConfig = &tls.Config{RootCAs: cmp.Or(roots, x509.NewCertPool())}
+		t.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(r.Access.CA))
+	}
+	return &http.Client{Transport: t, CheckRedirect: func(req *http.Request, via []*http.Request) error {
+		if first := via[0]; len(via) > 5 || req.URL.Scheme != first.URL.Scheme || req.URL.Host != first.URL.Host || req.Method != first.Method {
+			return fmt.Errorf("the server redirects to %s://%s%.200s: correct the URL", req.URL.Scheme, req.URL.Host, req.URL.Path)
+		}
+		return nil
+	}}
+}
+
+func (r Remote) openHTTP(ctx context.Context) (exchange, error) {
+	base := r.URL.Origin() + (&url.URL{Path: r.URL.Path}).EscapedPath()
+	list, err := r.request(ctx, http.MethodGet, base+"/info/refs?service=git-upload-pack", nil)
+	if err != nil {
+		return exchange{}, err
+	}
+	base = r.URL.Origin() + strings.TrimSuffix(list.Request.URL.EscapedPath(), "/info/refs") // it may have been renamed
+	return exchange{list.Body, func(request []byte) (io.Reader, error) {
+		resp, err := r.request(ctx, http.MethodPost, base+"/git-upload-pack", request)
+		if err != nil {
+			return nil, err
+		}
+		return resp.Body, nil
+	}}, nil
+}
+
+// request returns an answer of git's smart HTTP protocol. Its body is closed when ctx ends.
+func (r Remote) request(ctx context.Context, method, target string, body []byte) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	if req.Header.Set("User-Agent", "git/2 (skep)"); body != nil {
+		req.Header.Set("Content-Type", "application/x-git-upload-pack-request")
+	}
+	if r.Access.Token != "" {
+		req.SetBasicAuth(cmp.Or(r.URL.User, "x-access-token"), r.Access.Token)
+	}
+	resp, err := r.HTTPClient().Do(req)
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		return nil, errors.New("the server's certificate is from an unknown CA: name its file with --ca")
+	} else if err != nil {
+		return nil, errors.Unwrap(err) // without the URL
+	}
+	context.AfterFunc(ctx, func() { resp.Body.Close() })
+	refused := resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusNotFound
+	switch {
+	case refused && r.Access.Token == "":
+		return nil, fmt.Errorf("the server answers %.60s: check the URL; a private repository needs a token (--token-file)", resp.Status)
+	case refused:
+		return nil, fmt.Errorf("the server answers %.60s: check the URL, and that the token may read the repository", resp.Status)
+	case resp.StatusCode != http.StatusOK:
+		return nil, fmt.Errorf("the server answers %.60s", resp.Status)
+	case !strings.HasPrefix(resp.Header.Get("Content-Type"), "application/x-git-upload-pack-"):
+		return nil, errors.New("the URL is that of a web page: use the one that 'git clone' takes")
+	}
+	return resp, nil
+}
