@@ -87,6 +87,8 @@ func (h *host) startRegistry(ctx context.Context, dir, addr, tls string) error {
 	})
 }
 
+const pageDockerfile = "FROM " + imageName + "\nCOPY index.html /www/\nCMD [\"busybox\", \"httpd\", \"-f\", \"-h\", \"/www\"]\n"
+
 const pageStack = `
 services:
   web:
@@ -106,9 +108,8 @@ func (b *bench) changedLines(ctx context.Context, dir string) error {
 		if s.daemon != "" {
 			how, commands = "image: "+image, append([][]string{{"build", "-t", image, source}, {"push", image}}, commands...)
 		}
-		dockerfile := "FROM " + imageName + "\nCOPY index.html /www/\nCMD [\"busybox\", \"httpd\", \"-f\", \"-h\", \"/www\"]\n"
 		if err := errors.Join(os.MkdirAll(source, 0o755), os.WriteFile(file, fmt.Appendf(nil, pageStack, how), 0o644),
-			os.WriteFile(filepath.Join(source, "Dockerfile"), []byte(dockerfile), 0o644),
+			os.WriteFile(filepath.Join(source, "Dockerfile"), []byte(pageDockerfile), 0o644),
 			os.WriteFile(filepath.Join(source, "index.html"), []byte(page), 0o644)); err != nil {
 			return 0, err
 		}

@@ -57,6 +57,8 @@ var lines = []line{
 
 	{text: "Without a registry"},
 	{text: "A changed line until three nodes serve it", name: "deploy", figures: []string{"deploy-changed-line"}},
+	{text: "A push until the new page is served", name: "push", figures: []string{"push-to-page"}},
+	{text: "50 followed stacks start in two polls", name: "push", figures: []string{"push-idle-containers"}},
 	{text: "An image of 100 MB runs on a second node", name: "deploy", figures: []string{"deploy-second-node"}},
 	{text: "The first of ten nodes sends it", name: "deploy", figures: []string{"deploy-first-holder-sends"}},
 
@@ -120,5 +122,5 @@ var lines = []line{
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
 	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, "data": 3,
-	"installation": 3, "copies": 5, "deploy": 5, "compose": 5, // and one of the others
+	"installation": 3, "copies": 5, "deploy": 5, "compose": 5, "push": 7, // and one of the others
 }

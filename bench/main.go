@@ -66,6 +66,7 @@ func measurements() []measurement {
 		{"restart", "the API's silence while the daemon restarts", 7, restart},
 		{"data", "a volume of 1 GB: a move beside rsync, its downtime and memory, and backups beside plain restic", 3, data},
 		{"deploy", "a changed line until three nodes serve it; an image of 100 MB to a second node beside a registry, and to ten", 5, deploy},
+		{"push", "a push until the new page is served, beside stack deploy; the containers that 50 idle followed stacks start", 7, push},
 		{"ipvs", "virtual addresses and published ports, with one service and with many; needs IPVS: make test-vm PART=ipvs", 3, ipvs},
 		{"update-ipvs", "requests lost while a service changes, beside Docker; likewise", 3, updateIPVS},
 	}

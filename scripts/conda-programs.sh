@@ -19,6 +19,8 @@ rm -rf "$out"
 # shellcheck disable=SC2086 # a word for each program
 micromamba create -y -q -p "$out" --override-channels -c conda-forge $programs >&2
 micromamba create -y -q -p "$out/older" --override-channels -c conda-forge rclone=1.72.1 >&2 # to upgrade from
+micromamba create -y -q -p "$out/forge" --no-deps --override-channels -c conda-forge gitea=1.25.5 >&2 # with the git of the machine
+ln -s ../forge/bin/gitea "$out/bin/gitea"
 
 for program in $images; do
 	name=${program%=*} root=$out/root

@@ -284,6 +284,8 @@ disks() { SKEP_LONG=1 on_hosts -timeout 60m -run '^TestDisksNeverFill$'; }
 
 incidents() { SKEP_LONG=1 gotest -count=1 -timeout 30m -parallel 8 ./test/hosts/incidents; }
 
+pushes() { SKEP_LONG=1 gotest -count=1 -timeout 30m ./test/hosts/gitdeploys; }
+
 applications() { SKEP_LONG=1 on_hosts -timeout 30m -run '^TestComposeApplications$'; }
 
 case $1 in
@@ -318,6 +320,7 @@ long)
 	stage incidents incidents
 	stage data data
 	stage 'Compose applications' applications
+	stage 'deploys from git' pushes
 	stage 'disks, migration' beside migration disks
 	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside nemesis racing_host other_builds
 	;;

@@ -26,7 +26,7 @@ func main() {
 		Name: cli.NameOf(strings.TrimSuffix(os.Args[0], ".exe")), Args: os.Args[1:],
 		Version: build.Version, Commit: build.Commit, Built: build.Time,
 		Extra:  []func() *cobra.Command{licenses.Command},
-		Stacks: stack.Commands(reader.Read, builder.ForStacks{}),
+		Stacks: stack.Commands(reader.Read, reader.ReadEnv, builder.ForStacks{}),
 		Build:  builder.Command, Dashboard: dashboard.Command(reader.Read), Page: top.Run,
 	}))
 }

@@ -26,7 +26,7 @@ func All(name string) cli.Invocation {
 		Extra: []func() *cobra.Command{daemon.Command, machine.Command, install.InstallCommand, licenses.Command,
 			func() *cobra.Command { return install.UninstallCommand(cli.DefaultHost, daemon.Clear) },
 			func() *cobra.Command { return install.PackageCommand(daemon.Clear) }},
-		Stacks:   stack.Commands(reader.Read, builder.ForStacks{}),
+		Stacks:   stack.Commands(reader.Read, reader.ReadEnv, builder.ForStacks{}),
 		Registry: registry.Command, Dashboard: dashboard.Command(reader.Read), Build: builder.Command, Page: top.Run,
 	}
 }

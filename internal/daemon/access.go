@@ -31,7 +31,7 @@ type clients struct {
 }
 
 func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *components, log *slog.Logger) *clients {
-	group := listeners.New(log)
+	group := r.apiListeners
 	records := audit.New(host.Hostname, r.events.Publish, func(ctx context.Context, batch []cluster.Audited) error {
 		m, err := node.Grants()
 		switch {

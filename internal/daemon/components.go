@@ -15,6 +15,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/api/eventbus"
+	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/build"
@@ -66,6 +67,7 @@ type components struct {
 	founded  chan struct{}               // signals swarmevents that this node has created a swarm
 	closers  []func() error
 
+	apiListeners *listeners.Group // of the clients that are not at the daemon's own sockets
 	plugins      *plugin.Store
 	swarmPlugins *plugin.Follower
 	redescribe   chan struct{} // signals that the state of a plugin has changed
@@ -94,7 +96,10 @@ func (r *components) close() error {
 // open creates the components. The records of containers come first, because the image store and
 // the volume store need them to find out what is in use.
 func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *slog.Logger) (_ *components, err error) {
-	r := &components{host: host, health: health.New(log), measured: &counters.Set{}, traffic: traffic.NewNode(), events: eventbus.New(), link: &link{}, starts: engine.NewStarts(), founded: make(chan struct{}, 1)}
+	r := &components{
+		host: host, health: health.New(log), measured: &counters.Set{}, traffic: traffic.NewNode(), events: eventbus.New(),
+		link: &link{}, starts: engine.NewStarts(), founded: make(chan struct{}, 1), apiListeners: listeners.New(log),
+	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.close())

@@ -17,6 +17,16 @@ func swarmStacks(node *membership.Node) func() (httpapi.Stacks, error) {
 	}
 }
 
+// swarmGitDeploys does the same for stacks that follow git.
+func swarmGitDeploys(node *membership.Node) func() (httpapi.GitDeploys, error) {
+	return func() (httpapi.GitDeploys, error) {
+		if _, err := awaitManager(node); err != nil {
+			return nil, err
+		}
+		return membership.GitDeploys(node)
+	}
+}
+
 // swarmSeals returns a function that returns the seals that node knows. A worker, and a manager that is starting, have
 // those that the node was last sent.
 func swarmSeals(node *membership.Node, sent *sealed.Stacks) func() cluster.Seals {

@@ -91,6 +91,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Registry:         remoteDigest(r.images),
 		SealedRegistry:   sealedDigest(r.share),
 		Tail:             func(ctx context.Context, task string) string { return taskLogs{r.link.node.Load()}.tail(ctx, task) },
+		RunJob:           stackJobs{r, c.ExecRoot}.run,
 		CheckTask:        agent.CheckTask,
 		DefaultAdvertise: c.DefaultAdvertiseAddr,
 		Health:           r.health,

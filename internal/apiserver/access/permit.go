@@ -49,6 +49,8 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		return nil
 	case *cluster.MoveRequest, *cluster.RestoreRequest, *cluster.MuteRequest, *cluster.DeployReport: // see OnData
 		return nil
+	case *cluster.ValuesChange, *cluster.ExpiryRequest: // see OnOwn
+		return nil
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil
 	case *container.CreateRequest:

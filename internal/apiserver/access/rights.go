@@ -210,6 +210,16 @@ var rights = map[string]Right{
 	"DELETE /skep/stacks/{name}/seal":  {admin, Whole, closed},
 	"GET /skep/stacks":                 {read, OnList, open},
 
+	"GET /skep/stacks/{name}/values":         {operate, OnOwn, open},
+	"POST /skep/stacks/{name}/values":        {operate, OnOwn, open},
+	"POST /skep/stacks/{name}/expiry":        {operate, OnOwn, open},
+	"GET /skep/follows":                      {read, OnOwn, open},
+	"POST /skep/stacks/{name}/follow":        {admin, Whole, closed},
+	"DELETE /skep/stacks/{name}/follow":      {admin, Whole, closed},
+	"POST /skep/stacks/{name}/poll":          {cluster.RoleWebhook, OnOwn, open},
+	"POST /skep/stacks/{name}/redeploy":      {operate, OnOwn, open},
+	"GET /skep/stacks/{name}/runs/{run}/log": {logs, OnOwn, open},
+
 	"GET /skep/problems":                     {read, OnList, open},
 	"GET /skep/alerts":                       {read, OnList, open},
 	"POST /skep/alerts/mute":                 {operate, OnData, open},

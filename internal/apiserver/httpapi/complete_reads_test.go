@@ -32,6 +32,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
@@ -49,6 +50,7 @@ type reader struct {
 	data    *volumes.API
 	alerts  *alerts.API
 	stacks  *stacks.API
+	git     *gitdeploy.API
 	health  *health.Board
 	store   *store.Store
 	has     int  // entries of the log
@@ -147,6 +149,7 @@ func newReader(leader *reader, entries *[][]byte) *reader {
 	m.api = control.New(m.store, m, m, slog.New(slog.DiscardHandler))
 	m.grants, m.gateway = grants.New(m.api.Calls), gateways.New(m.api.Calls, m)
 	m.data = volumes.New(m.api.Calls, volumes.Config{Progress: func(string) (int64, int64) { return 0, 0 }})
+	m.git = gitdeploy.New(m.api.Calls, &gitdeploy.Loop{Store: m.store, NewID: func() string { return "run" }})
 	m.stacks = stacks.New(m.api.Calls, nil)
 	m.health = health.New(slog.New(slog.DiscardHandler))
 	m.alerts = alerts.New(m.api.Calls, problems.Source{
@@ -198,6 +201,7 @@ func (m *reader) server() *Server {
 		Gateway:        func() (Gateway, error) { return m.gateway, m.start },
 		Data:           func() (Data, error) { return m.data, m.start },
 		Stacks:         func() (Stacks, error) { return m.stacks, m.start },
+		GitDeploys:     func() (GitDeploys, error) { return m.git, m.start },
 		Alerts:         func() (Alerts, error) { return m.alerts, m.start },
 		ManagedPlugins: noPlugins{}, SwarmPlugins: noPlugins{},
 		Grants: func() (Grants, error) { return m.grants, m.start },

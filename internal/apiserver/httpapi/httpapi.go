@@ -61,8 +61,9 @@ type Server struct {
 	Data func() (Data, error)
 	// Alerts returns the calls about alerts, or an error if this node is not a manager.
 	Alerts func() (Alerts, error)
-	// Stacks does the same for stacks.
-	Stacks func() (Stacks, error)
+	// Stacks and GitDeploys do the same for stacks.
+	Stacks     func() (Stacks, error)
+	GitDeploys func() (GitDeploys, error)
 	// ManagedPlugins are those of this host, and SwarmPlugins those of all nodes.
 	ManagedPlugins ManagedPlugins
 	SwarmPlugins   SwarmPlugins

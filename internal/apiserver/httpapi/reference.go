@@ -24,6 +24,17 @@ var notes = map[string]string{
 	"POST /skep/stacks/{name}/seal":   "skep only. Seals a stack or changes its seal: `skep stack seal`.",
 	"DELETE /skep/stacks/{name}/seal": "skep only. Removes the seal of a stack.",
 
+	"GET /skep/stacks/{name}/values":  "skep only. What `skep stack set` has stored. `reveal=1` adds the secrets; `previews=1` selects those of previews.",
+	"POST /skep/stacks/{name}/values": "skep only. Changes them. Without a seal it needs admin.",
+	"POST /skep/stacks/{name}/expiry": "skep only. `skep stack deploy --expires`. Without a seal it needs admin.",
+	"GET /skep/follows":               "skep only. Lists the stacks that follow git and their previews, with their commits.",
+
+	"POST /skep/stacks/{name}/follow":        "skep only. Sets the git source of a stack: `skep stack follow`.",
+	"DELETE /skep/stacks/{name}/follow":      "skep only. Removes it, and the previews. `keys=1` also deletes the age keys.",
+	"POST /skep/stacks/{name}/poll":          "skep only. The webhook: asks the repository now, and ignores the body. `token=TOKEN` authenticates it.",
+	"POST /skep/stacks/{name}/redeploy":      "skep only. Deploys the newest commit again. Without a seal it needs admin.",
+	"GET /skep/stacks/{name}/runs/{run}/log": "skep only. The log of a commit's build and deploy.",
+
 	"GET /skep/access":         "skep only. Lists who has limited access to the API: `skep access ls`.",
 	"POST /skep/access/create": "skep only. Creates access over the network and returns its secrets once.",
 	"POST /skep/access/update": "skep only. Changes the rights of the access or socket in `Name`, and returns them. " +

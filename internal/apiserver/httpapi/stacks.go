@@ -3,7 +3,9 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"time"
 
+	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
@@ -16,6 +18,9 @@ type Stacks interface {
 	Unseal(ctx context.Context, stack string) (cluster.SealStatus, error)
 	ImageRights(ctx context.Context, stack string) (cluster.ImageRights, error)
 	Built(ctx context.Context, stack, digest string) error
+	Values(context.Context, cluster.StackCall[cluster.ValuesQuery]) (cluster.DeployInput, error)
+	SetValues(context.Context, cluster.StackCall[cluster.ValuesChange]) (struct{}, error)
+	SetExpiry(context.Context, cluster.StackCall[cluster.ExpiryRequest]) (time.Time, error)
 }
 
 // stackHandlers serves stacks and their deploys.
@@ -28,7 +33,36 @@ func (h *stackHandlers) routes() []route {
 		{"GET /skep/seals", reads, listing, 0, callHandler(h.control, Stacks.Seals)},
 		{"POST /skep/stacks/{name}/seal", writes, slow, spec, h.seal},
 		{"DELETE /skep/stacks/{name}/seal", writes, slow, 0, h.unseal},
+		{"GET /skep/stacks/{name}/values", reads, slow, 0, stackCall(h.control, Stacks.Values, valuesQuery)},
+		{"POST /skep/stacks/{name}/values", writes, slow, huge, stackCall(h.control, Stacks.SetValues, jsonBody)},
+		{"POST /skep/stacks/{name}/expiry", writes, slow, tiny, stackCall(h.control, Stacks.SetExpiry, jsonBody)},
 	}
+}
+
+// stackCall returns the handler of a call about the stack in the path. The manager applies the client's rights.
+func stackCall[C, In, Out any](control func() (C, error), call func(C, context.Context, cluster.StackCall[In]) (Out, error),
+	read func(*http.Request) (In, error),
+) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		body, err := read(r)
+		if err != nil {
+			return err
+		}
+		return callHandler(control, func(c C, ctx context.Context) (access.Public, error) {
+			out, err := call(c, ctx, cluster.StackCall[In]{Stack: r.PathValue("name"), Rights: rightsOf(r).Rights(), Body: body})
+			return access.Public{Value: out}, err
+		})(w, r)
+	}
+}
+
+func jsonBody[T any](r *http.Request) (body T, err error) {
+	err = readJSON(r, &body)
+	return body, err
+}
+
+func valuesQuery(r *http.Request) (cluster.ValuesQuery, error) {
+	q := r.URL.Query()
+	return cluster.ValuesQuery{Previews: q.Get("previews") == "1", Reveal: q.Get("reveal") == "1"}, nil
 }
 
 func (h *stackHandlers) list(w http.ResponseWriter, r *http.Request) error {

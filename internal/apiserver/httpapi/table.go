@@ -109,7 +109,7 @@ func (s *Server) clusterRoutes() []route {
 	tasks := taskHandlers{controlPart(s, func(c Control) Tasks { return c.Tasks }), s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),
-		disks.routes(), projects.routes(), alerts.routes(), stacks.routes(), builds.routes(), plugins.routes(),
+		disks.routes(), projects.routes(), alerts.routes(), stacks.routes(), gitDeployRoutes(s.GitDeploys), builds.routes(), plugins.routes(),
 		secretRoutes(controlPart(s, func(c Control) Secrets { return c.Secrets })),
 		configRoutes(controlPart(s, func(c Control) Configs { return c.Configs })),
 	)

@@ -78,7 +78,7 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 			}
 		}
 	}
-	if len(todo) > 0 {
+	if len(todo) > 0 && f.commit == "" {
 		f.commit = gitCommit(ctx, todo[0].Build.Context)
 	}
 	return nil

@@ -89,6 +89,7 @@ func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) 
 	src.addPinning(cmd.Flags())
 	src.addBuilding(cmd.Flags())
 	run.add(cmd.Flags())
+	cmd.Flags().StringVar(&src.expires, "expires", "", `Remove a new stack with its volumes after this time, such as 72h or 3d; "never" keeps it`)
 	cmd.Flags().BoolVar(&run.prune, "prune", false, "Prune services and networks that are no longer referenced")
 	return cmd
 }
@@ -169,6 +170,9 @@ func (f *runFlags) carryOut(unlimited context.Context, docker command.Cli, planN
 		}
 		ctx, cancel = f.withTimeout(unlimited)
 		defer cancel()
+	}
+	if err := plan.setExpiry(ctx, docker); err != nil {
+		return err
 	}
 	for try := 1; ; try++ {
 		err := f.apply(ctx, unlimited, docker, plan, have, try == maxTries)

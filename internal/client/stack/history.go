@@ -3,10 +3,12 @@ package stack
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
 
+	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/command/formatter"
@@ -21,13 +23,36 @@ import (
 
 func historyCommand(docker command.Cli) *cobra.Command {
 	var format string
+	var commits, log bool
 	cmd := &cobra.Command{
-		Use: "history [OPTIONS] STACK", Short: "List the revisions of a stack", Args: dockercli.ExactArgs(1),
+		Use: "history [OPTIONS] STACK [COMMIT]", Short: "List the revisions and commits of a stack",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if log {
+				return dockercli.RequiresRangeArgs(1, 2)(cmd, args)
+			}
+			return dockercli.ExactArgs(1)(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkName(args[0]); err != nil {
 				return err
 			}
+			statuses, err := gitStatuses(cmd.Context(), docker.Client())
+			git := findStatus(statuses, args[0])
+			switch {
+			case err != nil && (log || commits):
+				return err
+			case log:
+				return writeRunLog(cmd.Context(), docker, git, cmp.Or(args[1:]...))
+			case commits:
+				return writeRuns(docker.Out(), git.Runs, format)
+			}
 			all, err := Client{API: docker.Client()}.Revisions(cmd.Context(), args[0])
+			if len(git.Runs) > 0 && format == "" {
+				if writeErr := writeRuns(docker.Out(), git.Runs, ""); writeErr != nil || errdefs.IsNotFound(err) {
+					return writeErr
+				}
+				fmt.Fprintln(docker.Out())
+			}
 			if err != nil {
 				return err
 			}
@@ -35,6 +60,8 @@ func historyCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&format, "format", "", flagshelp.FormatHelp)
+	cmd.Flags().BoolVar(&commits, "commits", false, "List only the commits of a stack that follows git")
+	cmd.Flags().BoolVar(&log, "log", false, "Print the log of the build and deploy of COMMIT, or of the newest one")
 	return cmd
 }
 
@@ -118,26 +145,31 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 				}
 				number = n
 			}
-			return run.carryOut(cmd.Context(), docker, func(ctx context.Context) (*Plan, *State, error) {
-				plan, have, err := planRevision(ctx, docker.Client(), args[0], number, false)
-				if err != nil {
-					return nil, nil, err
-				}
-				if err := plan.checkSealedBuilds(ctx, docker.Client()); err != nil {
-					return nil, nil, err
-				}
-				if !ownRights {
-					plan.limitTo(plan.from)
-				} else if plan.from != "" {
-					plan.distrust(have)
-				}
-				return plan, have, plan.check(ctx, docker, call, have)
-			})
+			return run.rollBack(cmd.Context(), docker, call, args[0], number, ownRights)
 		},
 	}
 	run.add(cmd.Flags())
 	cmd.Flags().BoolVar(&ownRights, "own-rights", false, "Apply a limited client's revision with your rights instead of its own; check it with --dry-run first")
 	return cmd
+}
+
+// rollBack deploys a revision again; see planRevision for number.
+func (f *runFlags) rollBack(ctx context.Context, docker command.Cli, call Call, stack string, number int, ownRights bool) error {
+	return f.carryOut(ctx, docker, func(ctx context.Context) (*Plan, *State, error) {
+		plan, have, err := planRevision(ctx, docker.Client(), stack, number, false)
+		if err != nil {
+			return nil, nil, err
+		}
+		if err := plan.checkSealedBuilds(ctx, docker.Client()); err != nil {
+			return nil, nil, err
+		}
+		if !ownRights {
+			plan.limitTo(plan.from)
+		} else if plan.from != "" {
+			plan.distrust(have)
+		}
+		return plan, have, plan.check(ctx, docker, call, have)
+	})
 }
 
 // planRevision plans the return to the revision with a number. If number is 0 and newest is set, it takes the newest

@@ -84,6 +84,8 @@ type Plan struct {
 	uploads         []upload // the files that Stack mounts
 	watched         bool     // the managers roll the deployment back if it fails; see labels.UpdateWatch
 	resumed         bool     // an earlier try of the same deployment may have made changes
+
+	expiry *cluster.ExpiryRequest // nil unless it changes
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.

@@ -37,6 +37,7 @@ func removeCommand(docker command.Cli) *cobra.Command {
 					return err
 				}
 			}
+			noteFollowed(cmd.Context(), docker, args)
 			if volumes {
 				return removeWithVolumes(cmd.Context(), docker, args, detach, yes)
 			}
@@ -51,6 +52,18 @@ func removeCommand(docker command.Cli) *cobra.Command {
 	cmd.Flags().BoolVarP(&volumes, "volumes", "v", false, "Also remove the volumes of the stack on all nodes, after listing them and asking")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
 	return cmd
+}
+
+// noteFollowed names the stacks that a commit would bring back.
+func noteFollowed(ctx context.Context, docker command.Cli, stacks []string) {
+	all, _ := gitStatuses(ctx, docker.Client()) // the removal reports what is wrong with the managers
+	for _, name := range stacks {
+		if st := findStatus(all, name); st.Follow != nil {
+			fmt.Fprintf(docker.Err(), "Stack %s follows git, and its next commit deploys it again. To stop that: skep stack unfollow %[1]s\n", name)
+		} else if st.Preview != nil {
+			fmt.Fprintf(docker.Err(), "Stack %s is a preview, and its next commit deploys it again. To stop that, delete its branch.\n", name)
+		}
+	}
 }
 
 // removeStack removes all objects of a stack: services first, because they use the others.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
@@ -32,6 +33,10 @@ type sourceFlags struct {
 	text    string        // of the only file, if it refers to no others
 
 	withholdsAuth bool // the deploy has no --with-registry-auth
+
+	storedErr error                  // see loadStored
+	expires   string                 // --expires
+	expiry    *cluster.ExpiryRequest // nil unless the deploy changes it
 
 	builds  buildFlags
 	facts   *swarmFacts // once the files are read
@@ -63,8 +68,10 @@ func (f *sourceFlags) addBuilding(flags *pflag.FlagSet) {
 
 // load reads the Compose files. It returns as soon as ctx ends, although the reader ignores ctx.
 func (f *sourceFlags) load(ctx context.Context, docker command.Cli, stack string) (compose.Files, error) {
-	f.Stdin = docker.In()
-	if !f.Alone {
+	if f.Stdin == nil {
+		f.Stdin = docker.In()
+	}
+	if !f.Alone && !f.Cloned {
 		f.Environ = os.Environ()
 	}
 	type result struct {
@@ -99,8 +106,8 @@ func printNotes(docker command.Cli, p compose.Files) {
 
 // translate gives a stack its meaning in the swarm, and prints the warnings. With --strict it refuses ignored fields.
 func (f *sourceFlags) translate(ctx context.Context, docker command.Cli, want *compose.Stack) error {
-	files := &projectFiles{ctx: ctx, stack: want.Name, alone: f.Alone}
-	f.facts.Computer = files
+	files := &projectFiles{ctx: ctx, stack: want.Name, alone: f.Alone, cloned: f.Cloned}
+	f.facts.Computer, f.facts.Stored = files, f.Stored
 	result, err := translate.Stack(want, f.facts.Facts)
 	if err != nil {
 		return err
@@ -120,12 +127,12 @@ func (f *sourceFlags) translate(ctx context.Context, docker command.Cli, want *c
 var stackName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?$`)
 
 // want reads the files, builds their images and returns the wanted stack. Errors in files are reported
-// before any request to the swarm. If name is empty, the stack has the name of the project.
+// before those of the swarm. If name is empty, the stack has the name of the project.
 func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string) (*compose.Stack, error) {
 	if !slices.Contains([]string{resolveAlways, resolveChanged, resolveNever}, f.resolve) {
 		return nil, fmt.Errorf("invalid option %s for flag --resolve-image", f.resolve)
 	}
-	project, err := f.load(ctx, docker, name)
+	project, err := f.loadStored(ctx, docker, name)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +149,10 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 	if err != nil {
 		return nil, err
 	}
-	if f.facts, err = readFacts(ctx, docker, f.call, want); err != nil {
+	if f.facts, err = readFacts(ctx, docker, f.call, want); err != nil || f.storedErr != nil {
+		return nil, cmp.Or(err, f.storedErr)
+	}
+	if err := f.planExpiry(ctx, docker, name); err != nil {
 		return nil, err
 	}
 	if err := f.translate(ctx, docker, want); err != nil {
@@ -190,7 +200,7 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	plan := NewPlan(versioned, have, prune)
 	plan.keepSource(f.portable(want, versioned), f.files.Texts(), f.builds.commit)
 	plan.limitTo(f.revision)
-	plan.digestsResolved, plan.uploads = f.resolve != resolveNever, f.uploads
+	plan.digestsResolved, plan.uploads, plan.expiry = f.resolve != resolveNever, f.uploads, f.expiry
 	plan.warnOfStorage(ctx, api)
 	if err := cmp.Or(plan.checkPossible(), plan.checkRenames(ctx, docker, f.call, have)); err != nil {
 		return nil, nil, err

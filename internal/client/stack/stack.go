@@ -16,10 +16,10 @@ import (
 
 // Commands returns a function that makes skep's commands for docker's group of stacks. The commands that list stacks,
 // services and tasks stay docker's.
-func Commands(read Reader, builder Builder) func(docker command.Cli, call Call) []*cobra.Command {
+func Commands(read Reader, readEnv EnvReader, builder Builder) func(docker command.Cli, call Call) []*cobra.Command {
 	return func(docker command.Cli, call Call) []*cobra.Command {
 		return append(WithoutFiles(docker, call), deployCommand(docker, read, builder, call),
-			diffCommand(docker, read, builder, call), configCommand(docker, read), exportCommand(docker, read))
+			diffCommand(docker, read, builder, call), configCommand(docker, read), exportCommand(docker, read), setCommand(docker, readEnv))
 	}
 }
 
@@ -27,7 +27,7 @@ func Commands(read Reader, builder Builder) func(docker command.Cli, call Call) 
 func WithoutFiles(docker command.Cli, call Call) []*cobra.Command {
 	return []*cobra.Command{
 		removeCommand(docker), restartCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker, call),
-		sealCommand(docker), unsealCommand(docker),
+		sealCommand(docker), unsealCommand(docker), followCommand(docker), unfollowCommand(docker), redeployCommand(docker),
 	}
 }
 

@@ -26,6 +26,7 @@ type projectFiles struct {
 	ctx     context.Context
 	stack   string
 	alone   bool // the Compose file is from another computer, so nothing of this one is read
+	cloned  bool // see compose.Source
 	uploads []upload
 }
 
@@ -41,7 +42,7 @@ func (f *projectFiles) Survey(p compose.Path, skip []string) (survey.Content, er
 	if f.alone {
 		return survey.Content{}, nil
 	}
-	return survey.Read(f.ctx, p.Source, skip)
+	return survey.Read(f.ctx, p.Source, skip, f.cloned)
 }
 
 // Pack implements translate.Computer.

@@ -75,16 +75,23 @@ func (r *reporter) send(ctx context.Context, report cluster.DeployReport) (d clu
 
 // deploysOf returns the last deploy of each revision of a stack, by the id of its config.
 func deploysOf(ctx context.Context, api client.APIClient, stack string) (map[string]cluster.Deploy, error) {
-	var all []cluster.StackStatus
-	err := rawapi.GetJSON(ctx, api, "/skep/stacks", &all)
+	st, err := statusOf(ctx, api, stack)
 	deploys := map[string]cluster.Deploy{}
-	if at := slices.IndexFunc(all, func(s cluster.StackStatus) bool { return s.Name == stack }); at >= 0 {
-		for _, d := range all[at].History {
-			d.Reason = sanitize.Text(d.Reason)
-			deploys[d.ConfigID] = d
-		}
+	for _, d := range st.History {
+		d.Reason = sanitize.Text(d.Reason)
+		deploys[d.ConfigID] = d
 	}
 	return deploys, err
+}
+
+// statusOf returns the deploys of a stack. They are zero if it has no revision.
+func statusOf(ctx context.Context, api client.APIClient, stack string) (cluster.StackStatus, error) {
+	var all []cluster.StackStatus
+	err := rawapi.GetJSON(ctx, api, "/skep/stacks", &all)
+	if at := slices.IndexFunc(all, func(s cluster.StackStatus) bool { return s.Name == stack }); at >= 0 {
+		return all[at], err
+	}
+	return cluster.StackStatus{}, err
 }
 
 // awaitVerdict shows the progress of a deployment while the managers give it the outcome from. It returns a zero Deploy if

@@ -32,6 +32,9 @@ func New(t *calls.Table, counts Counts) *API {
 		calls.Register(t, "stack.unseal", calls.Writes, a.unseal)
 		calls.Register(t, "stack.images", calls.Reads, a.imageRights)
 		calls.Register(t, "stack.built", calls.Writes, a.built)
+		calls.Register(t, "stack.values", calls.Reads, a.values)
+		calls.Register(t, "stack.set", calls.Writes, a.setValues)
+		calls.Register(t, "stack.expiry", calls.Writes, a.setExpiry)
 		return a
 	})
 }
@@ -46,6 +49,9 @@ func (a *API) list(_ context.Context, rights *cluster.ClientRights) ([]cluster.S
 	all, byStack := []cluster.StackStatus{}, revisions(v)
 	for _, name := range slices.Sorted(maps.Keys(byStack)) {
 		st := cluster.StackStatus{Name: name}
+		if s := store.Stacks.Get(v, name); s != nil {
+			st.Expires = s.Expires
+		}
 		for _, c := range byStack[name] {
 			if !owns(rights, c.Spec.Labels) {
 				continue

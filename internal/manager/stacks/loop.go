@@ -61,9 +61,12 @@ func (l *Loop) pass(ctx context.Context, now time.Time) (todo reconcile.Todo, ag
 			again = reconcile.Sooner(again, stopUnsealed(now, v, s, &todo))
 		}
 		if len(x.revisions) == 0 {
-			if s.Seal == nil {
+			if !s.Configured() {
 				todo.Add(store.Stacks.Delete(s))
 			} else if len(s.Deploys) > 0 {
+				if !s.Removing { // a user has removed it, and the next stack of this name must not expire
+					x.Expires = time.Time{}
+				}
 				todo.Add(x.changes()...)
 			}
 			continue

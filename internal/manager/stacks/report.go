@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
@@ -35,7 +33,7 @@ func (a *API) report(ctx context.Context, r reportCall) (d cluster.Deploy, err e
 	if len(names) > maxServices || slices.ContainsFunc(names, func(name string) bool { return len(name) > maxName }) {
 		return d, errs.Invalidf("a deploy can name %d services, with %d bytes each", maxServices, maxName)
 	}
-	err = a.editRecord(ctx, func(v store.View) ([]store.Change, error) {
+	err = editRecord(ctx, a.calls, func(v store.View) ([]store.Change, error) {
 		c := cmp.Or(store.Configs.Get(v, r.Config), store.Configs.Named(v, r.Config))
 		if c == nil {
 			return nil, errs.NotFoundf("config %.255s not found", r.Config)
@@ -45,6 +43,8 @@ func (a *API) report(ctx context.Context, r reportCall) (d cluster.Deploy, err e
 		switch {
 		case !slices.Contains(x.revisions, c):
 			return nil, errs.Invalidf("the config %s is not a revision of a stack", c.Spec.Name)
+		case x.Removing:
+			return nil, errRemoving(&x.Stack)
 		case v.Format() < store.FormatSeventh:
 			return nil, errs.NotImplementedf("judging deploys needs skep 1.2 or later on every manager")
 		}
@@ -53,14 +53,6 @@ func (a *API) report(ctx context.Context, r reportCall) (d cluster.Deploy, err e
 		return x.changes(), err
 	})
 	return d, err
-}
-
-// editRecord is calls.Edit for a function that creates a stack's record if there is none. Another write may be first.
-func (a *API) editRecord(ctx context.Context, f func(store.View) ([]store.Change, error)) error {
-	if err := a.calls.Edit(ctx, f); !errdefs.IsAlreadyExists(err) {
-		return err
-	}
-	return a.calls.Edit(ctx, f)
 }
 
 // report applies a step of the deploy of the revision c.

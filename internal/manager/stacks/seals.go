@@ -74,7 +74,7 @@ func (a *API) seal(ctx context.Context, r sealCall) (st cluster.SealStatus, err 
 		_, err = plan(store.View{})
 		return st, err
 	}
-	err = a.editRecord(ctx, plan)
+	err = editRecord(ctx, a.calls, plan)
 	return st, err
 }
 
@@ -97,21 +97,28 @@ func stopping(v store.View, stack string) (names []string) {
 // planSeal returns the changes that seal a stack. It applies them to fork.
 func planSeal(fork *store.Store, r sealCall, now time.Time) (st cluster.SealStatus, changes []store.Change, err error) {
 	v := fork.View()
-	if err := checkVersions(v); err != nil {
+	if err := CheckVersions(v); err != nil {
 		return st, nil, err
 	}
 	x := &record{Stack: *cmp.Or(store.Stacks.Get(v, r.Stack), &cluster.Stack{Name: r.Stack}), v: v}
+	if x.Preview != nil {
+		return st, nil, errs.Conflictf("the stack %s is a preview, and gets its seal from the settings of %s", x.Name, x.Preview.Of)
+	}
 	first := x.Seal == nil
-	if x.Seal, err = changedSeal(cmp.Or(x.Seal, defaultSeal(v, now)), r.SealRequest); err != nil {
+	if x.Seal, err = changedSeal(cmp.Or(x.Seal, DefaultSeal(v)), r.SealRequest); err != nil {
 		return st, nil, err
 	} else if err := x.Seal.Validate(r.Stack); err != nil {
 		return st, nil, err
 	}
-	st = cluster.SealStatus{Stack: r.Stack, Seal: *x.Seal}
 	if first {
-		x.Images = imagesOf(v, r.Stack)
+		x.Seal.Since, x.Images = now, imagesOf(v, r.Stack)
 		x.others, st.Replacing = replaceTasks(v, r.Stack, cluster.Seals{r.Stack: x.Seal}, now)
 	}
+	if x.Follow != nil {
+		x.Follow = new(*x.Follow)
+		x.Follow.PushersAreAdmins = false
+	}
+	st.Stack, st.Seal = r.Stack, *x.Seal
 	if err := fork.Apply(v.Index()+1, store.Entry{Changes: x.changes()}); err != nil {
 		return st, nil, err
 	}
@@ -125,8 +132,8 @@ func planSeal(fork *store.Store, r sealCall, now time.Time) (st cluster.SealStat
 	return st, x.changes(), nil
 }
 
-// checkVersions returns an error if a node would not enforce seals.
-func checkVersions(v store.View) error {
+// CheckVersions returns an error if a node would not enforce seals.
+func CheckVersions(v store.View) error {
 	var old []string
 	for _, n := range v.Nodes() {
 		if n.Description != nil && n.SupportedFormat < store.FormatSeventh {
@@ -141,8 +148,8 @@ func checkVersions(v store.View) error {
 	return nil
 }
 
-// defaultSeal returns a seal that leaves a quarter of the smallest node to others.
-func defaultSeal(v store.View, now time.Time) *cluster.Seal {
+// DefaultSeal returns a seal that leaves a quarter of the smallest node to others.
+func DefaultSeal(v store.View) *cluster.Seal {
 	var memory, cpus []int64
 	for _, n := range v.Nodes() {
 		if d := n.Description; d != nil && d.Resources.MemoryBytes > 0 && d.Resources.NanoCPUs > 0 {
@@ -150,10 +157,10 @@ func defaultSeal(v store.View, now time.Time) *cluster.Seal {
 		}
 	}
 	if len(memory) == 0 {
-		return &cluster.Seal{Since: now}
+		return &cluster.Seal{}
 	}
 	const mebibyte = 1 << 20
-	return &cluster.Seal{Memory: slices.Min(memory) / 4 * 3 / mebibyte * mebibyte, NanoCPUs: slices.Min(cpus) / 4 * 3, Since: now}
+	return &cluster.Seal{Memory: slices.Min(memory) / 4 * 3 / mebibyte * mebibyte, NanoCPUs: slices.Min(cpus) / 4 * 3}
 }
 
 func changedSeal(old *cluster.Seal, r cluster.SealRequest) (*cluster.Seal, error) {
@@ -278,6 +285,11 @@ func (a *API) unseal(ctx context.Context, stack string) (st cluster.SealStatus, 
 			}
 		}
 		x := &record{Stack: *store.Stacks.Get(v, stack), v: v}
+		if x.Preview != nil {
+			return nil, errs.Conflictf("the stack %s is a preview, which is always sealed", stack)
+		} else if x.Follow != nil {
+			return nil, errs.Conflictf("the stack %s follows git, so everyone who can push would be root: run 'skep stack unfollow %[1]s' first", stack)
+		}
 		x.Seal, x.Images = nil, nil
 		x.others, st.Replacing = replaceTasks(v, stack, nil, time.Now().UTC())
 		return x.changes(), nil

@@ -43,7 +43,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/replicas"
 	"github.com/skep-dev/skep/internal/manager/services/rollout"
 	"github.com/skep-dev/skep/internal/manager/services/schedule"
-	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/leader"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
@@ -92,7 +91,7 @@ type manager struct {
 	images   *images.Tracker
 	alerts   *alerts.API
 	plugins  *plugins.API
-	stacks   *stacks.API
+	stacks   stackParts
 	sender   *notify.Sender
 	load     *autoscale.Load
 	// noSwarmErr receives the error if a manager that becomes the only one finds no swarm in its log.
@@ -227,7 +226,7 @@ func (m *member) newManager() (*manager, error) {
 	mgr.sender = &notify.Sender{Manager: m.cfg.Describe().Hostname, Send: send.Deliver, Tail: m.cfg.Tail}
 	mgr.alerts = alerts.New(mgr.control.Calls, mgr.problems(), mgr.sender)
 	mgr.plugins = plugins.New(mgr.control.Calls)
-	mgr.stacks = stacks.New(mgr.control.Calls, mgr.gateways.Counts)
+	mgr.stacks = mgr.newStackParts()
 	return mgr, nil
 }
 
@@ -441,6 +440,7 @@ func (mgr *manager) loops() []leader.Loop {
 		mgr.moves.Run,
 		mgr.images.Run,
 		mgr.stackLoop().Run,
+		mgr.stacks.gitLoop.Run,
 		(&backup.Loop{Store: st, Propose: propose, NewID: ident.New, Nodes: mgr.server.Connect,
 			Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, Log: log}).Run,
 		(&notify.Loop{Store: st, Propose: propose, NewID: ident.New, Problems: mgr.problems(), Log: log}).Run,

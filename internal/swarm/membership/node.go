@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/follow"
 	"github.com/skep-dev/skep/internal/manager/services/hooks"
+	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
@@ -78,6 +79,8 @@ type Config struct {
 	Registry follow.Registry
 	// SealedRegistry is asked about the new images of sealed stacks. Optional.
 	SealedRegistry seal.Registry
+	// RunJob runs the jobs of stacks that follow git or expire. It is only needed if there are such.
+	RunJob gitdeploy.RunJob
 	// Tail reads the logs of commands around updates that have failed. Optional.
 	Tail hooks.Tail
 	// Restic runs restic for the backups of the swarm. Without it, the swarm must have no backup target.

@@ -3,10 +3,37 @@ package membership
 import (
 	"net"
 
+	"github.com/skep-dev/skep/internal/git"
+	"github.com/skep-dev/skep/internal/git/forge"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
 )
+
+// stackParts are the parts of a manager that concern stacks.
+type stackParts struct {
+	api     *stacks.API
+	git     *gitdeploy.API
+	gitLoop *gitdeploy.Loop
+}
+
+func (mgr *manager) newStackParts() stackParts {
+	loop := &gitdeploy.Loop{
+		Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, List: git.List, SendStatus: forge.Send, RunJob: mgr.m.cfg.RunJob,
+		Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
+	}
+	return stackParts{stacks.New(mgr.control.Calls, mgr.gateways.Counts), gitdeploy.New(mgr.control.Calls, loop), loop}
+}
+
+// GitDeploys returns the calls of a node about stacks that follow git. Its errors are those of Node.Control.
+func GitDeploys(n *Node) (*gitdeploy.API, error) {
+	mgr, err := n.manager()
+	if err != nil {
+		return nil, err
+	}
+	return mgr.stacks.git, nil
+}
 
 // Stacks returns the calls about stacks. Its errors are those of Control.
 func (n *Node) Stacks() (*stacks.API, error) {
@@ -14,7 +41,7 @@ func (n *Node) Stacks() (*stacks.API, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mgr.stacks, nil
+	return mgr.stacks.api, nil
 }
 
 func (mgr *manager) stackLoop() *stacks.Loop {

@@ -13,10 +13,43 @@ const (
 	Backup   Kind = "service-backup"   // what is wrong with the backups
 )
 
+// The conditions of stacks that follow git or expire. Each is about a stack's name, and has the error.
+const (
+	Commit       Kind = "commit"
+	Repository   Kind = "repository"
+	CommitStatus Kind = "commit-status"
+	StackRemoval Kind = "stack-removal"
+)
+
 var serviceRules = []Rule{
 	{
+		Kind: Commit, Scope: Stack, Check: "services", Delay: Prompt,
+		Title:  "A commit to stack NAME was not deployed",
+		When:   "It ends when a commit is deployed, or the stack no longer follows git.",
+		Remedy: "See 'skep stack history --log NAME'. Push a correction, or run 'skep stack redeploy NAME' if the cause was elsewhere.",
+		text:   "stack %[1]s: %[2]s",
+	},
+	{
+		Kind: Repository, Scope: Stack, Check: "services", Delay: Patient,
+		Title:  "The repository of stack NAME cannot be read",
+		Remedy: "The stack keeps running, but gets no new commits. 'skep stack follow NAME' shows and changes its settings.",
+		text:   "stack %[1]s: its repository cannot be read: %[2]s",
+	},
+	{
+		Kind: CommitStatus, Scope: Stack, Check: "services", Silent: "The deploy does not depend on it.",
+		Title:  "The forge did not get the status of a commit to stack NAME",
+		Remedy: "Correct --token-file, --forge or --forge-url with 'skep stack follow NAME'.",
+		text:   "stack %[1]s: commit status: %[2]s",
+	},
+	{
+		Kind: StackRemoval, Scope: Stack, Check: "services", Delay: Patient,
+		Title:  "Stack NAME has expired or lost its branch, and cannot be removed",
+		Remedy: "The leader tries again each minute. If a node with its volumes is gone for good, run 'skep node rm'.",
+		text:   "stack %[1]s cannot be removed: %[2]s",
+	},
+	{
 		Kind: Deploy, Scope: Stack, Check: "services", Delay: Prompt,
-		Causes: []Kind{Update, Hook},
+		Causes: []Kind{Commit, Update, Hook},
 		Title:  "The deploy of stack NAME failed",
 		Remedy: "See 'skep stack history NAME'. Correct the cause and deploy again, or run 'skep stack rollback NAME'.",
 		text:   "stack %[1]s: %[2]s",

@@ -23,6 +23,8 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
+const closedRepository = `{"URL":"git://127.0.0.1:1/shop","PushersAreAdmins":true}`
+
 // TestConcurrentWrites sends each mutating API call from two, then ten, concurrent clients to the same
 // object, and looks for lost or duplicated results. It reads the routes from docs/reference/api.md,
 // so a new route fails here until it has a case. SKEP_SEED replays a run.
@@ -69,6 +71,8 @@ func TestConcurrentWrites(t *testing.T) {
 
 // elsewhere lists the routes that are not tested here, with the reason or the test that covers them.
 var elsewhere = map[string]string{
+	"POST /skep/stacks/{name}/redeploy": "queues a run as a push does: TestTheNewestCommitWins",
+
 	"PUT /volumes/{name}":                              "needs a CSI plugin: TestClusterVolumes",
 	"POST /containers/{id}/attach":                     "a stream of its client's own",
 	"POST /skep/images/pushed":                         "it changes nothing but when images are looked up: TestRegistry",
@@ -327,6 +331,28 @@ var plays = map[string]func(*crowd){
 		c.each(200, c.together("POST", "/skep/stacks/NAME/seal", `{"Add":{"HostNames":["NAME-EACH.test"]}}`))
 		c.holds(`.test"`, c.n, "/skep/seals")
 		c.must("DELETE", "/skep/stacks/NAME/seal", "")
+	},
+	"POST /skep/stacks/{name}/values": func(c *crowd) {
+		c.each(200, c.together("POST", "/skep/stacks/NAME/values", `{"Variables":{"VEACH":"stored"}}`))
+		c.holds("stored", c.n, "/skep/stacks/NAME/values")
+	},
+	"POST /skep/stacks/{name}/expiry": func(c *crowd) {
+		c.each(200, c.together("POST", "/skep/stacks/NAME/expiry", `{"After":3600000000000}`))
+		c.holds("Expires", 1, "/skep/stacks/NAME/values")
+	},
+	"POST /skep/stacks/{name}/follow": func(c *crowd) {
+		c.each(200, c.together("POST", "/skep/stacks/NAME/follow", closedRepository))
+		c.holds(`"`+c.name+`"`, 1, "/skep/follows")
+		c.must("DELETE", "/skep/stacks/NAME/follow", "")
+	},
+	"DELETE /skep/stacks/{name}/follow": func(c *crowd) {
+		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
+		c.one(c.together("DELETE", "/skep/stacks/NAME/follow", ""))
+	},
+	"POST /skep/stacks/{name}/poll": func(c *crowd) {
+		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
+		c.each(200, c.together("POST", "/skep/stacks/NAME/poll", ""))
+		c.must("DELETE", "/skep/stacks/NAME/follow", "")
 	},
 	"DELETE /skep/stacks/{name}/seal": func(c *crowd) {
 		c.must("POST", "/skep/stacks/NAME/seal", "{}")

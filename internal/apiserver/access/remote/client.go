@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -135,6 +136,9 @@ func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 		return nil, err
 	}
 	v, now := st.View(), time.Now()
+	if id := stackWebhook(v, r.URL); id != nil {
+		return id, nil
+	}
 	var g *cluster.Grant
 	if token, found := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "); found {
 		g = byToken(v, token)
@@ -174,6 +178,16 @@ func byURL(v store.View, u *url.URL) *cluster.Grant {
 		return g
 	}
 	return nil
+}
+
+// stackWebhook returns the client of a URL that asks for a poll of a stack's repository and has its token, or nil.
+func stackWebhook(v store.View, u *url.URL) *access.Identity {
+	s := store.Stacks.Get(v, path.Base(path.Dir(u.Path)))
+	if s == nil || s.Follow == nil || u.Path != "/skep/stacks/"+s.Name+"/poll" ||
+		!hmac.Equal([]byte(u.Query().Get("token")), []byte(s.Follow.WebhookToken)) {
+		return nil
+	}
+	return &access.Identity{Name: "webhook:" + s.Name, ClientRights: cluster.ClientRights{Role: cluster.RoleWebhook, Stacks: []string{s.Name}}}
 }
 
 // byCertificate finds a client by its certificate. The TLS handshake has proved that the client has the private key.

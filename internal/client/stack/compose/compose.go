@@ -11,6 +11,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 const (
@@ -144,4 +146,7 @@ type Source struct {
 	Stdin    io.Reader // read if a file is "-"
 	Literal  bool      // do not replace variables
 	Alone    bool      // the files must not refer to other files, since they come from another computer
+	Cloned   bool      // the working directory has only the files of a commit
+
+	Stored cluster.DeployInput // what the swarm adds
 }

@@ -76,6 +76,14 @@ func (s *Sender) sendNext(ctx context.Context, v store.View, r *cluster.Receiver
 func (s *Sender) lastLines(ctx context.Context, v store.View, a *cluster.Alert) (lines []string) {
 	var text string
 	switch service := v.Service(a.ServiceID); {
+	case a.Kind == health.Commit.Alert():
+		run, _ := store.Stacks.Get(v, a.Stack).FailedRun()
+		if log := store.RunLogs.Get(v, run.ID); log != nil {
+			all := slices.Collect(strings.Lines(string(log.Text)))
+			for _, line := range all[max(0, len(all)-20):] {
+				text += strings.TrimRight(sanitize.Line(sanitize.Cut(line, 300)), " ") + "\n"
+			}
+		}
 	case service == nil:
 	case a.Kind == health.Hook.Alert() && service.Hook != nil:
 		_, text, _ = strings.Cut(service.Hook.Failure, "\n")

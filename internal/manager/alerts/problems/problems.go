@@ -181,9 +181,15 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 		if p.Undone { // another rollback would drop a good release
 			p.Advice = "The stack needs no further rollback. Correct the cause and deploy again; a deploy of the old files also ends this problem."
 		}
+		if run, failed := store.Stacks.Get(v, name).FailedRun(); failed && p.Is(health.Commit) {
+			p.Attempt = run.Ended
+		}
 	}
 	if s != nil {
 		p.setService(v, s, usual)
+	}
+	if stack := store.Stacks.Get(v, p.Stack); stack != nil && stack.Preview != nil && !p.Is(health.StackRemoval) {
+		p.Severity = cluster.SeverityNote // a branch is unfinished work
 	}
 	return p, true
 }

@@ -38,6 +38,7 @@ func (a *audit) services(all []*cluster.Service) {
 			}
 			if s.stack != "" {
 				s.options(svc, spec)
+				s.preview(spec)
 				s.container(&spec.TaskTemplate)
 			}
 		}
@@ -122,6 +123,20 @@ func (s subject) options(svc *cluster.Service, spec *swarm.ServiceSpec) {
 	}
 	if labels.Parse(own).BackupTimeout > labels.DefaultBackupTimeout {
 		s.refuse(Limits, "has a %s of more than %.0f hours", labels.BackupTimeout, labels.DefaultBackupTimeout.Hours())
+	}
+}
+
+// preview checks a spec in the stack of a branch.
+func (s subject) preview(spec *swarm.ServiceSpec) {
+	p := store.Stacks.Get(s.v, s.stack).Preview
+	if p == nil {
+		return
+	}
+	if len(route.Parse(spec.Name, spec.Labels).Routers) > 0 && spec.Labels[labels.HTTPLogin] != p.Login {
+		s.refuse(Entrances, "is in a preview, and needs the label %s=%s", labels.HTTPLogin, p.Login)
+	}
+	if schedule := slot.ScheduleIn(spec); schedule != nil && !schedule.Paused || spec.Labels[labels.Backup] != "" {
+		s.refuse(Limits, "is in a preview, which runs no schedules or backups")
 	}
 }
 

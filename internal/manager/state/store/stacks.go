@@ -14,6 +14,13 @@ var Stacks = &Noun[cluster.Stack]{
 	Summarize: func(_ *cluster.Stack, t *Summary) { t.Gone = true },
 }
 
+// RunLogs has the output of the runs in Stacks, whose records are written far more often.
+var RunLogs = &Noun[cluster.RunLog]{
+	Kind: KindRunLog, Name: "log", Taken: "log %s already exists",
+	Head:      func(o *cluster.RunLog) Head { return Head{ID: o.ID, Meta: &o.Meta} },
+	Summarize: func(_ *cluster.RunLog, t *Summary) { t.Gone = true },
+}
+
 // Seals returns the seals of the swarm, or nil if there is none.
 func (v View) Seals() (all cluster.Seals) {
 	for _, s := range Stacks.List(v) {

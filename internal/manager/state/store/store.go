@@ -41,6 +41,7 @@ const (
 
 	KindPlugin Kind = 20 // since FormatFifth
 	KindStack  Kind = 21 // since FormatSeventh
+	KindRunLog Kind = 22
 
 	kindLimit = 32 // all kinds are below it
 )

@@ -81,7 +81,7 @@ func (p *Project) secretFiles() (files []string) {
 		return nil
 	}
 	for _, key := range slices.Sorted(maps.Keys(p.project.Secrets)) {
-		if file := p.project.Secrets[key].File; file != "" {
+		if file := p.project.Secrets[key].File; file != "" && !strings.HasSuffix(file, ageSuffix) {
 			files = append(files, file)
 		}
 	}
@@ -230,6 +230,9 @@ func payloads[T types.SecretConfig | types.ConfigObjConfig](c converter, noun st
 			c.note("%s %s is skipped, since no service uses it: %v", noun, key, err)
 			continue
 		} else if err != nil {
+			if noun == "secret" {
+				err = c.adviseSet(err, c.stack, "--secret "+key+"=FILE")
+			}
 			return nil, errs.Invalidf("%s %s: %v", noun, key, err)
 		}
 		out = append(out, p)
@@ -256,6 +259,8 @@ func (p *Project) content(o types.FileObjectConfig, limit int) (data []byte, err
 		data, err = p.commandOutput(command, limit)
 	case o.File != "" && p.alone:
 		return nil, errRefersTo(o.File)
+	case strings.HasSuffix(o.File, ageSuffix) && p.stored.AgeKey != "":
+		data, err = p.decrypt(o.File, limit)
 	case o.File != "":
 		data, err = read(o.File, limit)
 	case o.Environment != "" && o.Content == "":

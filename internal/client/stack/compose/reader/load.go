@@ -16,6 +16,7 @@ import (
 	"github.com/docker/go-units"
 
 	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -40,6 +41,10 @@ type Project struct {
 	discovered bool     // the files were not named
 	warnings   []string // about Ignored; only a deploy adds them to Notes
 	rooted     rootedSources
+
+	cloned    bool // see compose.Source
+	stored    cluster.DeployInput
+	variables types.Mapping // see stackVariables
 
 	referred map[string]string // where env files refer to variables, by the variables' names
 	outputs  map[string][]byte // of the commands of secrets that have run
@@ -74,7 +79,7 @@ const unnamed = "stack"
 // Load reads the files of a stack. If name is empty, the project has the name that Compose gives it.
 func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err error) {
 	p := &Project{named: map[string]bool{}, referred: map[string]string{}, outputs: map[string][]byte{},
-		rooted: rootedSources{}, alone: src.Alone}
+		rooted: rootedSources{}, alone: src.Alone, cloned: src.Cloned, stored: src.Stored}
 	acceptCommands()
 	restore := p.listen()
 	defer restore()
@@ -101,6 +106,7 @@ func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err
 		return nil, errs.Invalidf("the files describe %d services: a stack may have %d", n, maxServices)
 	}
 	p.copyVolumesFrom()
+	p.useStoredSecrets()
 	return p, nil
 }
 

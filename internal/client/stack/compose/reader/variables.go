@@ -28,10 +28,17 @@ const (
 	maxScanned  = 1 << 30  // length of a text times its number of references, since each reference needs another search
 )
 
-// environment returns the caller's variables and, for names that are not set there, those of the
-// env files.
-func (p *Project) environment(src compose.Source, dir string) (types.Mapping, error) {
-	vars := types.NewMapping(src.Environ)
+// environment returns the caller's variables and, for names that are not set there, those of the stack and
+// then those of the env files.
+func (p *Project) environment(src compose.Source, dir string) (_ types.Mapping, err error) {
+	defer clear(p.referred)
+	if p.variables, err = p.stackVariables(dir); err != nil {
+		return nil, err
+	}
+	vars := types.NewMapping(src.Environ).Merge(p.variables)
+	if host := p.stored.Site.HostName; host != "" {
+		vars.Merge(types.Mapping{"SKEP_HOST": host})
+	}
 	if src.Alone {
 		return vars, nil
 	}
@@ -44,7 +51,6 @@ func (p *Project) environment(src compose.Source, dir string) (types.Mapping, er
 		files = []string{beside}
 	}
 	sizes := sizesOf(vars)
-	defer clear(p.referred)
 	for _, f := range files {
 		if err := p.checkEnvFile(f, sizes); err != nil {
 			return nil, err
@@ -57,6 +63,11 @@ func (p *Project) environment(src compose.Source, dir string) (types.Mapping, er
 	return vars.Merge(fromFiles), nil
 }
 
+// ReadEnv reads a file of variables as Compose reads .env.
+func ReadEnv(file string) (map[string]string, error) {
+	return (&Project{referred: map[string]string{}}).environment(compose.Source{EnvFiles: []string{file}}, "")
+}
+
 // resolve adds the content of the services' env files and label files.
 func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 	base := sizesOf(project.Environment)
@@ -64,6 +75,7 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 		s, sizes := project.Services[name], maps.Clone(base)
 		s.PreStart = nil // a swarm ignores pre_start hooks, and compose-go would read their files
 		s.Environment = s.Environment.Resolve(project.Environment.Resolve)
+		p.addStackVariables(&s, project.WorkingDir)
 		project.Services[name] = s
 		if p.alone && len(s.EnvFiles) > 0 {
 			return nil, fmt.Errorf("service %s: env_file: %w", name, errRefersTo(s.EnvFiles[0].Path))
@@ -76,6 +88,9 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 				continue
 			}
 			if err := p.checkEnvFile(f.Path, sizes); err != nil {
+				if f.Path == filepath.Join(project.WorkingDir, dotenv.DotEnv) {
+					err = p.adviseSet(err, project.Name, "--env-file .env")
+				}
 				return nil, fmt.Errorf("service %s: env_file: %w", name, err)
 			}
 		}
@@ -128,6 +143,11 @@ func (p *Project) checkEnvFile(file string, s sizes) error {
 	if err != nil {
 		return err
 	}
+	return p.checkEnvText(file, data, s)
+}
+
+// checkEnvText is checkEnvFile for the file's content.
+func (p *Project) checkEnvText(file string, data []byte, s sizes) error {
 	if text := bytes.TrimSpace(data); bytes.Contains(text, []byte("\r")) && !bytes.Contains(text, []byte("\n")) {
 		return errs.Invalidf("%s: its lines end with a carriage return alone: save it with line feeds", file)
 	}

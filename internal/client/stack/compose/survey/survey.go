@@ -62,7 +62,8 @@ func DatabaseName(path string) bool {
 }
 
 // Read surveys a path. skip has the paths below it that do not count, relative and with slashes.
-func Read(ctx context.Context, path string, skip []string) (c Content, err error) {
+// If cloned is set, all files are from git.
+func Read(ctx context.Context, path string, skip []string, cloned bool) (c Content, err error) {
 	root, err := filepath.EvalSymlinks(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -97,9 +98,9 @@ func Read(ctx context.Context, path string, skip []string) (c Content, err error
 		case skipped || entry.IsDir() || file != root && placeholder.MatchString(entry.Name()):
 			return nil
 		}
-		return c.add(ctx, file, entry)
+		return c.add(ctx, file, entry, cloned)
 	})
-	if err == nil && c.Files > 0 {
+	if c.Tracked = cloned && c.Files > 0; err == nil && c.Files > 0 && !cloned {
 		c.Tracked, _ = gitLists(ctx, root, skip, "--cached")
 		if !c.Tracked {
 			untracked, inRepository := gitLists(ctx, root, skip, "--others", "--exclude-standard")
@@ -110,7 +111,7 @@ func Read(ctx context.Context, path string, skip []string) (c Content, err error
 }
 
 // add counts a file. It returns fs.SkipAll for a database, unless git tracks that: it is then part of the source.
-func (c *Content) add(ctx context.Context, file string, entry fs.DirEntry) error {
+func (c *Content) add(ctx context.Context, file string, entry fs.DirEntry, cloned bool) error {
 	info, err := entry.Info()
 	if err != nil {
 		return err
@@ -121,7 +122,7 @@ func (c *Content) add(ctx context.Context, file string, entry fs.DirEntry) error
 	}
 	c.Text = c.Text && (text.MatchString(entry.Name()) || info.Mode()&0o100 != 0)
 	if database.MatchString(entry.Name()) || (c.Kind == File || filepath.Ext(file) == ".db") && isDatabase(file) {
-		if tracked, _ := gitLists(ctx, file, nil, "--cached"); !tracked {
+		if tracked, _ := gitLists(ctx, file, nil, "--cached"); !tracked && !cloned {
 			c.Database = file
 			return fs.SkipAll
 		}

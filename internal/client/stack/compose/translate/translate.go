@@ -28,6 +28,7 @@ type Facts struct {
 	Nodes    []swarm.Node
 	Volumes  []cluster.NodeVolume
 	Seal     *cluster.Seal // nil unless the stack is sealed
+	Stored   cluster.DeployInput
 	// Limited means that the client is no admin or that the stack is sealed, so that the nodes' paths are not asked for.
 	Limited bool
 	// Legacy means that the manager runs Docker or skep 1.1. Mounts and placement then stay as the files have them.
@@ -66,6 +67,9 @@ type translator struct {
 // whether a path has configuration or data.
 func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 	t := &translator{Facts: facts, stack: stack, constrained: map[string]bool{}}
+	if err := t.applyStored(); err != nil {
+		return t.Result, err
+	}
 	if t.Seal != nil {
 		t.fitSeal()
 	}
@@ -100,8 +104,42 @@ func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 		}
 		t.keepData(&stack.Services[i])
 	}
+	t.addBackups()
 	t.keepTogether()
 	return t.Result, nil
+}
+
+// applyStored gives the stack its host name, and makes it a preview if it is one.
+func (t *translator) applyStored() error {
+	if t.Stored.Preview == nil {
+		return t.addSite()
+	}
+	t.renameHosts()
+	err := t.addSite()
+	for i := range t.stack.Services {
+		t.fitPreview(&t.stack.Services[i])
+	}
+	return err
+}
+
+// addBackups gives the stack's schedule to the services that write to a volume and have none.
+func (t *translator) addBackups() {
+	if t.Stored.Backup == "" {
+		return
+	}
+	covered := false
+	for i := range t.stack.Services {
+		s := &t.stack.Services[i]
+		writes := slices.ContainsFunc(cluster.MountsOf(&s.Spec), func(m mount.Mount) bool { return m.Type == mount.TypeVolume && !m.ReadOnly })
+		if s.Spec.Labels[labels.Backup] == "" && writes {
+			s.Spec.Labels[labels.Backup] = t.Stored.Backup
+			t.explain(s, "backups of the stack: %s", t.Stored.Backup)
+		}
+		covered = covered || s.Spec.Labels[labels.Backup] != ""
+	}
+	if !covered {
+		t.warn("nothing is backed up, because the files give no service a volume")
+	}
 }
 
 func (t *translator) warn(format string, args ...any) {

@@ -1,0 +1,32 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// GitDeploys has the stacks that follow git. *gitdeploy.API implements it.
+type GitDeploys interface {
+	List(context.Context, cluster.StackCall[struct{}]) ([]cluster.GitStatus, error)
+	Follow(context.Context, cluster.StackCall[cluster.FollowRequest]) (cluster.FollowAnswer, error)
+	Unfollow(context.Context, cluster.StackCall[bool]) (struct{}, error)
+	Poll(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
+	Redeploy(context.Context, cluster.StackCall[struct{}]) (cluster.GitRun, error)
+	Log(context.Context, cluster.StackCall[string]) (cluster.RunLog, error)
+}
+
+func gitDeployRoutes(control func() (GitDeploys, error)) []route {
+	nothing := func(*http.Request) (_ struct{}, _ error) { return }
+	keys := func(r *http.Request) (bool, error) { return r.URL.Query().Get("keys") == "1", nil }
+	run := func(r *http.Request) (string, error) { return r.PathValue("run"), nil }
+	return []route{
+		{"GET /skep/follows", reads, listing, 0, stackCall(control, GitDeploys.List, nothing)},
+		{"POST /skep/stacks/{name}/follow", writes, slow, spec, stackCall(control, GitDeploys.Follow, jsonBody)},
+		{"DELETE /skep/stacks/{name}/follow", writes, slow, 0, stackCall(control, GitDeploys.Unfollow, keys)},
+		{"POST /skep/stacks/{name}/poll", writes, slow, 0, stackCall(control, GitDeploys.Poll, nothing)},
+		{"POST /skep/stacks/{name}/redeploy", writes, slow, 0, stackCall(control, GitDeploys.Redeploy, nothing)},
+		{"GET /skep/stacks/{name}/runs/{run}/log", reads, slow, 0, stackCall(control, GitDeploys.Log, run)},
+	}
+}

@@ -1,0 +1,104 @@
+package reader
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+	"filippo.io/age/armor"
+	"github.com/compose-spec/compose-go/v2/dotenv"
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+const ageSuffix = ".age"
+
+// stackVariables returns the variables of the swarm's record and, for other names, those of .env.age in dir.
+func (p *Project) stackVariables(dir string) (types.Mapping, error) {
+	vars, file := types.Mapping{}.Merge(p.stored.Variables), filepath.Join(dir, dotenv.DotEnv+ageSuffix)
+	if p.alone || p.stored.AgeKey == "" {
+		return vars, nil
+	}
+	text, err := p.decrypt(file, maxFile)
+	if errors.Is(err, os.ErrNotExist) {
+		return vars, nil
+	} else if err = cmp.Or(err, p.checkEnvText(file, text, sizes{})); err != nil {
+		return nil, err
+	}
+	decrypted, err := dotenv.Parse(bytes.NewReader(text))
+	if err != nil { // its text would show a line
+		return nil, errs.Invalidf("%s must have lines of the form NAME=VALUE", file)
+	}
+	return vars.Merge(decrypted), nil
+}
+
+// decrypt reads the file NAME.age with the stack's key. A preview reads NAME.preview.age instead.
+func (p *Project) decrypt(file string, limit int) ([]byte, error) {
+	key, err := age.ParseX25519Identity(p.stored.AgeKey)
+	if err != nil {
+		return nil, err
+	}
+	if p.stored.Preview != nil {
+		file = strings.TrimSuffix(strings.TrimSuffix(file, ageSuffix), ".preview") + ".preview" + ageSuffix
+	}
+	data, err := read(file, 2*limit)
+	if err != nil {
+		return nil, err
+	}
+	var r io.Reader = bytes.NewReader(data)
+	if text := bytes.TrimLeft(data, "\ufeff \r\n"); bytes.HasPrefix(text, []byte(armor.Header)) {
+		r = armor.NewReader(bytes.NewReader(text))
+	}
+	if r, err = age.Decrypt(r, key); err != nil { // its text would show a file that is not encrypted
+		return nil, errs.Invalidf("%s is not encrypted for this stack: use 'age -a -r %s'", file, key.Recipient())
+	}
+	return limited(file, r, limit)
+}
+
+// addStackVariables gives the stack's variables to a service whose env_file is the project's .env, which may then be missing.
+func (p *Project) addStackVariables(s *types.ServiceConfig, dir string) {
+	isDotEnv := func(f types.EnvFile) bool {
+		return f.Path == filepath.Join(dir, dotenv.DotEnv) || p.alone && filepath.Clean(f.Path) == dotenv.DotEnv
+	}
+	if len(p.variables) == 0 || !slices.ContainsFunc(s.EnvFiles, isDotEnv) {
+		return
+	}
+	s.Environment = p.variables.ToMappingWithEquals().OverrideBy(s.Environment)
+	if p.alone || len(existing(dir, []string{dotenv.DotEnv})) == 0 {
+		s.EnvFiles = slices.DeleteFunc(s.EnvFiles, isDotEnv)
+	}
+}
+
+// useStoredSecrets replaces the sources of the secrets whose content the swarm's record has.
+func (p *Project) useStoredSecrets() {
+	for _, key := range slices.Sorted(maps.Keys(p.stored.Secrets)) {
+		s, declared := p.project.Secrets[key]
+		if !declared {
+			p.note("the stack's secret %s is not used: the Compose files have no secret of that name", key)
+			continue
+		}
+		if s.External {
+			p.named["secrets."+key] = false
+		}
+		p.project.Secrets[key] = types.SecretConfig{Name: s.Name, Labels: s.Labels, TemplateDriver: s.TemplateDriver, Content: string(p.stored.Secrets[key])}
+	}
+}
+
+// adviseSet adds a command to the error for something that a commit lacks. argument is that of `stack set`.
+func (p *Project) adviseSet(err error, stack, argument string) error {
+	if !p.cloned {
+		return err
+	} else if p.stored.Preview != nil {
+		stack = "--previews " + p.stored.Preview.Of
+	}
+	return fmt.Errorf("%w. To keep it in the swarm: skep stack set %s %s", err, stack, argument)
+}

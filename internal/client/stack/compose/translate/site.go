@@ -1,0 +1,101 @@
+package translate
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// webPorts are the usual ports of HTTP servers, the most likely first.
+var webPorts = []uint32{80, 8080, 3000, 8000, 5000, 4000}
+
+func hostsOf(s *compose.Service) []string { return route.Parse(s.Spec.Name, s.Spec.Labels).Hosts() }
+
+// targetPorts returns the TCP ports of a service's tasks that the files publish.
+func targetPorts(s *compose.Service) (ports []uint32) {
+	for _, p := range cmp.Or(s.Spec.EndpointSpec, &swarm.EndpointSpec{}).Ports {
+		if cmp.Or(p.Protocol, network.TCP) == network.TCP {
+			ports = append(ports, p.TargetPort)
+		}
+	}
+	return ports
+}
+
+// webPort returns the target port of a service that is usual for HTTP, or 0.
+func webPort(s *compose.Service) uint32 {
+	if at := slices.IndexFunc(webPorts, func(p uint32) bool { return slices.Contains(targetPorts(s), p) }); at >= 0 {
+		return webPorts[at]
+	}
+	return 0
+}
+
+// addSite gives one service the stack's host name, unless the files have that name. The gateway replaces its published port.
+func (t *translator) addSite() error {
+	site := t.Stored.Site
+	if site.HostName == "" || site.Service == "" && site.Port == 0 &&
+		slices.ContainsFunc(t.stack.Services, func(s compose.Service) bool { return slices.Contains(hostsOf(&s), site.HostName) }) {
+		return nil
+	}
+	s, err := t.siteService()
+	if err != nil {
+		return err
+	}
+	written, _ := strconv.ParseUint(s.Spec.Labels[labels.HTTPPort], 10, 16)
+	port := cmp.Or(uint32(site.Port), uint32(written), webPort(s), cmp.Or(targetPorts(s)...), 80)
+	if s.Spec.Labels[labels.HTTPPort] = strconv.Itoa(int(port)); !slices.Contains(hostsOf(s), site.HostName) {
+		s.Spec.Labels[labels.HTTPHost] = site.HostName
+	}
+	t.explain(s, "host name of the stack: %s, to its port %d", site.HostName, port)
+	if e := s.Spec.EndpointSpec; slices.Contains(targetPorts(s), port) {
+		e.Ports = slices.DeleteFunc(e.Ports, func(p swarm.PortConfig) bool { return p.TargetPort == port && p.Protocol != network.UDP })
+		t.explain(s, "port %d: served by the gateway, and not published", port)
+	}
+	return nil
+}
+
+// siteService returns the service for the stack's host name. It does not choose between equals, since one may be private.
+func (t *translator) siteService() (*compose.Service, error) {
+	site := t.Stored.Site
+	signs := []func(*compose.Service) bool{
+		func(s *compose.Service) bool { return s.Spec.Labels[labels.HTTPHost] != "" },
+		func(s *compose.Service) bool { // it has the name now
+			return t.running(s) != nil && t.running(s).Labels[labels.HTTPHost] == site.HostName
+		},
+		func(s *compose.Service) bool { return slices.Contains(targetPorts(s), uint32(site.Port)) },
+		func(s *compose.Service) bool { return len(targetPorts(s)) > 0 },
+		func(*compose.Service) bool { return true },
+	}
+	if site.Service != "" {
+		signs = append(signs[:0], func(s *compose.Service) bool { return s.Name == site.Service || s.Spec.Name == site.Service })
+	}
+	for _, has := range signs {
+		var found []*compose.Service
+		for i := range t.stack.Services {
+			if has(&t.stack.Services[i]) {
+				found = append(found, &t.stack.Services[i])
+			}
+		}
+		if len(found) == 1 {
+			return found[0], nil
+		}
+	}
+	var names []string
+	for _, s := range t.stack.Services {
+		names = append(names, s.Name)
+	}
+	stack := t.stack.Name
+	if t.Stored.Preview != nil {
+		stack = t.Stored.Preview.Of
+	}
+	return nil, errs.Invalidf("name the service for the host name %s, one of %s: skep stack set %s --http-service SERVICE[:PORT]",
+		site.HostName, strings.Join(names, ", "), stack)
+}

@@ -1,0 +1,63 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+const timeLayout = "2006-01-02 15:04 MST"
+
+// parseExpiry parses the value of --expires. It returns 0 for "never".
+func parseExpiry(text string) (time.Duration, error) {
+	d, _ := time.ParseDuration(text)
+	if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
+		d = time.Duration(days) * 24 * time.Hour
+	}
+	if d <= 0 && text != "never" {
+		return 0, errs.Invalidf("invalid --expires %q: write a time such as 72h or 3d, or never", text)
+	}
+	return d, nil
+}
+
+// planExpiry checks --expires, and sets f.expiry if the deploy must change the stack's expiry.
+func (f *sourceFlags) planExpiry(ctx context.Context, docker command.Cli, stack string) error {
+	switch at := f.Stored.Expires; {
+	case f.expires != "":
+	case at.IsZero():
+		return nil
+	case len(f.facts.state.Revisions) > 0:
+		fmt.Fprintf(docker.Err(), "Stack %s will be removed with its volumes at %s. To keep it, deploy it with --expires never.\n",
+			stack, at.Local().Format(timeLayout))
+		return nil
+	default: // it is left from a deploy that never began
+		f.expires = "never"
+	}
+	after, err := parseExpiry(f.expires)
+	if err != nil {
+		return err
+	}
+	f.expiry = &cluster.ExpiryRequest{After: after}
+	return rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(stack, "expiry"), cluster.ExpiryRequest{After: after, DryRun: true}, nil)
+}
+
+// setExpiry changes the expiry of the stack if the plan says so.
+func (p *Plan) setExpiry(ctx context.Context, docker command.Cli) error {
+	if p.expiry == nil {
+		return nil
+	}
+	var at time.Time
+	err := rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(p.Stack.Name, "expiry"), p.expiry, &at)
+	if err == nil && !at.IsZero() {
+		fmt.Fprintf(docker.Out(), "Stack %s will be removed with its volumes at %s.\n", p.Stack.Name, at.Local().Format(timeLayout))
+	}
+	return err
+}

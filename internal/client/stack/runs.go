@@ -1,0 +1,210 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/client/display"
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+const (
+	// While a user adds the deploy key, the repository is asked more often. `ufw limit` allows six logins in 30 seconds.
+	keyPollInterval = 10 * time.Second
+	maxKeyWait      = 10 * time.Minute
+)
+
+func gitStatuses(ctx context.Context, api client.APIClient) (all []cluster.GitStatus, err error) {
+	err = rawapi.GetJSON(ctx, api, "/skep/follows", &all)
+	return all, err
+}
+
+// findStatus returns the status of a stack, or a zero one.
+func findStatus(all []cluster.GitStatus, stack string) cluster.GitStatus {
+	if at := slices.IndexFunc(all, func(st cluster.GitStatus) bool { return st.Stack == stack }); at >= 0 {
+		return all[at]
+	}
+	return cluster.GitStatus{Stack: stack}
+}
+
+// newestRun returns the last run of a stack, or a zero one.
+func newestRun(st cluster.GitStatus) cluster.GitRun {
+	if len(st.Runs) == 0 {
+		return cluster.GitRun{}
+	}
+	return st.Runs[len(st.Runs)-1]
+}
+
+func redeployCommand(docker command.Cli) *cobra.Command {
+	w := runWaiter{docker: docker}
+	cmd := &cobra.Command{
+		Use: "redeploy [OPTIONS] STACK", Short: "Deploy the newest commit of a stack again", Args: dockercli.ExactArgs(1),
+		Long: "Deploy the newest commit of a stack that follows git again\n\n" +
+			"This applies what 'skep stack set' has changed, and undoes changes and rollbacks\nby hand. The exit code is 2 if the commit is not deployed.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			w.stack = args[0]
+			if err := cmp.Or(checkName(w.stack), rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", pathOf(w.stack, "redeploy"), nil, nil)); err != nil {
+				return err
+			}
+			return w.await(cmd.Context(), cluster.GitStatus{})
+		},
+	}
+	w.addFlags(cmd.Flags())
+	return cmd
+}
+
+// runWaiter waits for the newest commit of a stack.
+type runWaiter struct {
+	runFlags
+	docker command.Cli
+	stack  string
+
+	pollErr string    // the last one that was printed
+	asked   time.Time // for a poll
+	logOf   string    // the run and attempt of printed
+	printed int       // bytes of the log
+}
+
+func (w *runWaiter) addFlags(flags *pflag.FlagSet) {
+	flags.BoolVarP(&w.detach, "detach", "d", false, "Exit immediately instead of waiting for the deploy")
+	flags.BoolVarP(&w.quiet, "quiet", "q", false, "Do not print the log of the deploy")
+	flags.DurationVar(&w.timeout, "timeout", 0, "Maximum time to wait; 0 for no limit")
+}
+
+// await prints the log of the newest run until that has ended. before is the stack's status before the command.
+func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
+	if w.detach {
+		return nil
+	}
+	ctx, cancel := w.withTimeout(ctx)
+	defer cancel()
+	var run cluster.GitRun
+	began, answered := time.Now(), time.Now()
+	err := poll.Until(ctx, pollInterval, func() (bool, error) {
+		all, err := gitStatuses(ctx, w.docker.Client())
+		if temporary(err) && time.Since(answered) < maxOutage {
+			return false, nil
+		}
+		st := findStatus(all, w.stack)
+		switch run, answered = newestRun(st), time.Now(); {
+		case err != nil:
+			return false, err
+		case st.Follow == nil && st.Preview == nil:
+			return false, errors.New("the stack no longer follows git")
+		case st.Follow != nil && !st.Follow.Polled:
+			return false, nil
+		case st.Follow != nil && st.Follow.Err != "" && !run.Open():
+			return false, w.awaitKey(ctx, st.Follow, began)
+		case run != newestRun(before):
+			w.printLog(ctx, run)
+		}
+		w.pollErr = ""
+		return run.Outcome == cluster.OutcomeServed || run.Outcome == cluster.OutcomeFailed, nil
+	})
+	switch {
+	case errors.Is(err, errTimeout):
+		err = errors.New(cmp.Or(w.pollErr, "the deploy has not ended") + "\nThe swarm goes on: see 'skep stack history " + w.stack + "'.")
+	case err != nil && ctx.Err() != nil:
+		return err
+	case err == nil && run.Outcome == cluster.OutcomeServed && run == newestRun(before):
+		fmt.Fprintln(w.docker.Out(), "There is no new commit.")
+		return nil
+	case err == nil && run.Outcome == cluster.OutcomeServed:
+		fmt.Fprintf(w.docker.Out(), "Commit %.7s is deployed.\n", run.Commit)
+		return nil
+	case err == nil && w.printed > 0: // the log ends with the reason
+		err = fmt.Errorf("commit %.7s failed: push a correction, or run 'skep stack redeploy %s'", run.Commit, w.stack)
+	case err == nil:
+		err = fmt.Errorf("commit %.7s failed: %s", run.Commit, run.Reason)
+	}
+	return dockercli.StatusError{StatusCode: ExitNotServing, Status: sanitize.Text(err.Error())}
+}
+
+// awaitKey handles a failed poll. It returns an error unless the user may be about to add the deploy key.
+func (w *runWaiter) awaitKey(ctx context.Context, f *cluster.FollowStatus, began time.Time) error {
+	if !f.KeyRefused || time.Since(began) > maxKeyWait {
+		return fmt.Errorf("the repository cannot be read: %s\nThe swarm asks again each minute; 'skep stack follow %s' changes the settings", f.Err, w.stack)
+	}
+	if f.Err != w.pollErr {
+		fmt.Fprintln(w.docker.Err(), "Waiting:", sanitize.Line(f.Err))
+		w.pollErr, w.asked = f.Err, time.Now()
+	} else if time.Since(w.asked) > keyPollInterval {
+		w.asked = time.Now()
+		_ = rawapi.CallJSON(ctx, w.docker.Client(), "POST", pathOf(w.stack, "poll"), nil, nil) // the leader also polls by itself
+	}
+	return nil
+}
+
+// printLog prints the lines that the log of a run has gained.
+func (w *runWaiter) printLog(ctx context.Context, run cluster.GitRun) {
+	var log cluster.RunLog
+	if w.quiet || run.Attempts == 0 || rawapi.GetJSON(ctx, w.docker.Client(), pathOf(w.stack, "runs/"+run.ID+"/log"), &log) != nil {
+		return
+	}
+	if key := fmt.Sprint(run.ID, run.Attempts); key != w.logOf {
+		w.logOf, w.printed = key, 0
+	}
+	if from, to := max(0, w.printed-log.Dropped), strings.LastIndex(string(log.Text), "\n")+1; from < to {
+		fmt.Fprint(w.docker.Out(), sanitize.Text(string(log.Text[from:to])))
+		w.printed = log.Dropped + to
+	}
+}
+
+// writeRunLog prints the log of the newest run whose commit begins with prefix.
+func writeRunLog(ctx context.Context, docker command.Cli, st cluster.GitStatus, prefix string) error {
+	for _, run := range slices.Backward(st.Runs) {
+		if !strings.HasPrefix(run.Commit, prefix) || run.Outcome == cluster.OutcomeQueued {
+			continue
+		}
+		var log cluster.RunLog
+		if err := rawapi.GetJSON(ctx, docker.Client(), pathOf(st.Stack, "runs/"+run.ID+"/log"), &log); err != nil {
+			return err
+		} else if log.Dropped > 0 {
+			fmt.Fprintf(docker.Err(), "The first %s of the log were dropped.\n", display.Size(int64(log.Dropped)))
+		}
+		_, err := fmt.Fprint(docker.Out(), sanitize.Text(string(log.Text)))
+		return err
+	}
+	return errs.NotFoundf("the stack %s has no log of such a commit: 'skep stack history --commits %[1]s' lists them", st.Stack)
+}
+
+// writeRuns lists the runs of a stack, the newest first.
+func writeRuns(out io.Writer, runs []cluster.GitRun, format string) error {
+	slices.Reverse(runs)
+	if err := checkJSONFlag(format); err != nil {
+		return err
+	} else if format == "json" {
+		return display.JSONLines(out, runs)
+	}
+	w := display.Table(out, "COMMIT\tFOUND\tAUTHOR\tSUBJECT\tREVISION\tOUTCOME")
+	for _, r := range runs {
+		outcome := string(r.Outcome)
+		if r.RolledBackTo != 0 {
+			outcome += ", back to " + strconv.Itoa(r.RolledBackTo)
+		}
+		if r.Reason != "" {
+			outcome += ": " + display.Cell(sanitize.Summary(r.Reason, 400))
+		}
+		fmt.Fprintf(w, "%.7s\t%s ago\t%s\t%s\t%s\t%s\n", r.Commit, units.HumanDuration(time.Since(r.Queued)), display.Cell(r.Author),
+			display.Cell(r.Subject), strings.TrimPrefix(strconv.Itoa(r.Revision), "0"), outcome)
+	}
+	return w.Flush()
+}

@@ -1,0 +1,64 @@
+package stack
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// pathOf returns the path of a route about a stack.
+func pathOf(stack, route string) string { return "/skep/stacks/" + url.PathEscape(stack) + "/" + route }
+
+// readStored returns what the swarm adds to the files of a stack. That is nothing with managers before 1.2, and for
+// clients that cannot deploy.
+func readStored(ctx context.Context, api client.APIClient, stack string) (in cluster.DeployInput, err error) {
+	if stackName.MatchString(stack) {
+		err = rawapi.GetJSON(ctx, api, pathOf(stack, "values?reveal=1"), &in)
+	}
+	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) || errdefs.IsPermissionDenied(err) {
+		return in, nil
+	}
+	return in, err
+}
+
+// loadStored is load with what the swarm adds. If the files name the stack, they may be read twice. An error of the
+// swarm is kept in storedErr, so that errors in the files are reported first.
+func (f *sourceFlags) loadStored(ctx context.Context, docker command.Cli, stack string) (files compose.Files, err error) {
+	name := stack
+	if name == "" {
+		input := &bytes.Buffer{}
+		f.Stdin = io.TeeReader(docker.In(), input)
+		if files, err = f.load(ctx, docker, ""); err != nil {
+			return nil, err
+		}
+		name, f.Stdin = files.Name(), input
+	}
+	f.Stored, f.storedErr = readStored(ctx, docker.Client(), name)
+	if files != nil && f.Stored.IsZero() && f.Stored.AgeKey == "" {
+		return files, nil
+	}
+	if !f.Cloned { // another client may have set them, and must not choose files of this computer
+		maps.DeleteFunc(f.Stored.Variables, func(name, _ string) bool { return strings.HasPrefix(name, "COMPOSE_") && name != "COMPOSE_PROFILES" })
+	}
+	if names := slices.AppendSeq(slices.Collect(maps.Keys(f.Stored.Variables)), maps.Keys(f.Stored.Secrets)); len(names) > 0 && !f.Alone {
+		slices.Sort(names)
+		fmt.Fprintln(docker.Err(), "Values of the stack:", strings.Join(names, ", "))
+	}
+	if f.Stored.Follows && !f.Cloned && !f.builds.diff {
+		fmt.Fprintf(docker.Err(), "Stack %s follows git: the next commit replaces this deploy.\n", name)
+	}
+	return f.load(ctx, docker, stack)
+}

@@ -1,0 +1,71 @@
+package stack
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// withStored returns the labels, variables, ports and secrets that a commit gets with stored values, or the error.
+func withStored(t *testing.T, in cluster.DeployInput, files ...string) (text string) {
+	p := newProject(t, files...)
+	p.facts.Stored = in
+	plan, err := p.plan(compose.Source{Stored: in, Cloned: true})
+	if err != nil {
+		return err.Error()
+	}
+	for _, s := range plan.Stack.Services {
+		for label, value := range s.Spec.Labels {
+			text += fmt.Sprintf("%s %s=%s\n", s.Name, label, value)
+		}
+		text += fmt.Sprintf("%s %v\n%[1]s ports=%[3]d\n", s.Name, s.Spec.TaskTemplate.ContainerSpec.Env, len(s.Spec.EndpointSpec.Ports))
+	}
+	for _, s := range plan.Stack.Secrets {
+		text += fmt.Sprintf("%s=%s\n", s.Name, s.Data)
+	}
+	return text
+}
+
+// checkWords checks that a text has each of the words, and lacks those that begin with "!".
+func checkWords(t *testing.T, text string, all ...string) {
+	t.Helper()
+	for _, words := range all {
+		if words, absent := strings.CutPrefix(words, "!"); strings.Contains(text, words) == absent {
+			t.Errorf("%q should be absent: %t, in:\n%s", words, absent, text)
+		}
+	}
+}
+
+func TestStoredValuesCompleteAProject(t *testing.T) {
+	const file = `compose.yaml=
+services:
+  web: {image: web, ports: ["80:3000"], env_file: .env, environment: {B: file, URL: $SKEP_HOST}, secrets: [key, outer]}
+  db: {image: db, volumes: ["./data:/data"], environment: [A]}
+secrets: {key: {file: missing}, outer: {external: true}}`
+	in := cluster.DeployInput{StackValues: cluster.StackValues{
+		Variables: map[string]string{"A": "pa$word", "B": "stack"}, Secrets: map[string][]byte{"key": []byte("one"), "outer": []byte("two")},
+		Site: cluster.StackSite{HostName: "shop.test"}, Backup: "@daily",
+	}}
+	checkWords(t, withStored(t, in, file), "web [A=pa$word B=file URL=shop.test]", "db [A=pa$word]", "app_key=one", "app_outer=two",
+		"web skep.http.host=shop.test", "web skep.http.port=3000", "web ports=0", "db skep.backup=@daily", "!web skep.backup")
+	checkWords(t, withStored(t, in, file, ".env=A=development\nC=committed"), "web [A=pa$word B=file C=committed ")
+	checkWords(t, withStored(t, cluster.DeployInput{}, file), "skep stack set app --env-file")
+	checkWords(t, withStored(t, in, strings.Replace(file, "image: db", "image: adminer, ports: ['8080:8080']", 1)), "--http-service")
+}
+
+func TestAPreviewHasItsOwnNamesAndNoSchedules(t *testing.T) {
+	const file = `compose.yaml=
+services:
+  web: {image: web, ports: ["80:3000"], deploy: {labels: {skep.http.host: "shop.test,www.shop.test/a", skep.http.login: all}}}
+  api: {image: api, deploy: {labels: {traefik.enable: "true", traefik.http.routers.api.rule: 'Host("api.other.test")',
+    traefik.http.services.api.loadbalancer.server.port: "80"}}}
+  db: {image: db, ports: ["5432:5432"], deploy: {labels: {skep.backup: "@daily", skep.backup.method: stop}}}
+  mail: {image: mail, deploy: {mode: replicated-job, labels: {skep.schedule: "@hourly"}}}`
+	in := cluster.DeployInput{Preview: &cluster.StackPreview{HostName: "p.test", Login: "editor"}}
+	in.Site.HostName = "p.test"
+	checkWords(t, withStored(t, in, file), "web skep.http.host=p.test,www.p.test/a", "web skep.http.port=3000", "web skep.http.login=editor",
+		`Host("api-other-test.p.test")`, "api skep.http.login=editor", "mail skep.schedule.paused=true", "!skep.backup", "!ports=1")
+}

@@ -1,0 +1,108 @@
+// Package stackjob is the program in the container that deploys a commit or removes an expired stack. It reads a
+// cluster.StackJob from its standard input, and writes cluster.JobReport to its standard output and its log to stderr.
+package stackjob
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/flags"
+
+	"github.com/skep-dev/skep/internal/client/cli/builder"
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/git"
+	"github.com/skep-dev/skep/internal/git/checkout"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+const (
+	// Program is the name under which skep runs Main.
+	Program = "skep-stack-job"
+	// Socket is where the container has the API.
+	Socket = root + socket
+
+	// root becomes the root directory before a Compose file is read. The other paths are below it.
+	root, socket, repository = "/job", "/api.sock", "/repository"
+
+	cloneTime = 10 * time.Minute
+)
+
+// Main runs a job and returns the exit code.
+func Main([]string) int {
+	var job cluster.StackJob
+	var report cluster.JobReport
+	out := json.NewEncoder(os.Stdout)
+	err := json.NewDecoder(os.Stdin).Decode(&job)
+	if err == nil {
+		err = run(context.Background(), job, &report, out)
+	}
+	if report.Ended = true; err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		report.Err = sanitize.Cut(stack.WithoutLog(err), 8000)
+	}
+	if out.Encode(report) != nil || err != nil {
+		return 1
+	}
+	return 0
+}
+
+func run(ctx context.Context, job cluster.StackJob, report *cluster.JobReport, out *json.Encoder) error {
+	for _, dir := range []string{"/tmp", root + "/tmp", root + "/dev", root + repository} {
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return err
+		}
+	}
+	var cloneErr error
+	if !job.Remove {
+		if cloneErr = cmp.Or(clone(ctx, job, report), out.Encode(report)); report.Moved {
+			return nil
+		}
+	}
+	// From here on, no path or link in a Compose file leads to /proc, the host's files or the daemon's variables.
+	os.Clearenv()
+	err := cmp.Or(syscall.Chroot(root), os.Chdir(repository), os.WriteFile(os.DevNull, nil, 0o644), os.Setenv("HOME", "/home"))
+	if err != nil {
+		return err
+	}
+	docker, err := command.NewDockerCli(command.WithCombinedStreams(os.Stderr))
+	if err != nil {
+		return err
+	} else if err := docker.Initialize(&flags.ClientOptions{Hosts: []string{"unix://" + socket}}); err != nil {
+		return err
+	}
+	j := stack.Job{StackJob: job, Docker: docker, Read: reader.Read, Builder: builder.ForStacks{}, Report: report}
+	switch {
+	case job.Remove:
+		return j.RemoveStack(ctx)
+	case cloneErr != nil:
+		return j.Restore(ctx, cloneErr)
+	}
+	return j.Deploy(ctx)
+}
+
+func clone(ctx context.Context, job cluster.StackJob, report *cluster.JobReport) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, cloneTime, fmt.Errorf("it did not end within %.0f minutes", cloneTime.Minutes()))
+	defer cancel()
+	remote, err := git.NewRemote(job.Access)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(os.Stderr, "Cloning commit %.7s of %s\n", job.Commit, job.Branch)
+	limits := checkout.Limits{Bytes: 1 << 30, Entries: 200_000, Submodules: 100}
+	c, err := checkout.Branch(ctx, remote, job.Branch, job.Commit, root+repository, limits)
+	report.Author, report.Subject = sanitize.Cut(c.Author, 1000), sanitize.Cut(c.Subject, 1000)
+	report.Moved, report.Unreachable = errors.Is(err, checkout.ErrMoved), errors.Is(err, checkout.ErrDownload)
+	if err != nil {
+		return fmt.Errorf("clone: %w", err)
+	}
+	return nil
+}

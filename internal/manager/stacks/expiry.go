@@ -1,0 +1,69 @@
+package stacks
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+const maxExpiry = 366 * 24 * time.Hour
+
+// SetExpiry sets or removes the time at which a stack is removed with its volumes, and returns it.
+func (a *API) SetExpiry(ctx context.Context, c cluster.StackCall[cluster.ExpiryRequest]) (time.Time, error) {
+	return calls.Ask(ctx, a.calls, "stack.expiry", c, a.setExpiry)
+}
+
+func (a *API) setExpiry(ctx context.Context, c cluster.StackCall[cluster.ExpiryRequest]) (at time.Time, err error) {
+	if c.Body.After != 0 {
+		at = time.Now().UTC().Add(c.Body.After)
+	}
+	set := func(v store.View, s *cluster.Stack) error {
+		switch err := checkClient(c.Rights, s, "change its expiry"); {
+		case err != nil:
+			return err
+		case s.Removing:
+			return errRemoving(s)
+		case c.Body.After == 0:
+		case c.Body.After < time.Second || c.Body.After > maxExpiry:
+			return errs.Invalidf("a stack can expire in a second at the earliest, and in a year at the latest")
+		case s.Follow != nil || s.Preview != nil:
+			return errs.Conflictf("the stack %s follows git, and cannot expire", s.Name)
+		case (s.Expires.IsZero() || len(s.Deploys) == 0) && Occupied(v, s.Name):
+			return errs.Conflictf("only a new stack can expire, because its volumes are then deleted, and %s has services, "+
+				"networks or volumes: choose another name", s.Name)
+		}
+		s.Expires = at
+		return nil
+	}
+	if !c.Body.DryRun {
+		return at, Edit(ctx, a.calls, c.Stack, set)
+	}
+	s, err := RecordOf(a.calls.Store.View(), c.Stack)
+	if err != nil {
+		return at, err
+	}
+	return at, set(a.calls.Store.View(), s)
+}
+
+func errRemoving(s *cluster.Stack) error {
+	return errs.Conflictf("the stack %s is being removed with its volumes: wait for that, or choose another name", s.Name)
+}
+
+// Occupied reports whether a service, a network or a volume has the label of a stack, or a volume has its prefix.
+func Occupied(v store.View, stack string) bool {
+	return len(servicesOf(v, stack)) > 0 ||
+		slices.ContainsFunc(store.Networks.List(v), func(n *cluster.Network) bool {
+			return !n.PendingDelete && n.Spec.Labels[cluster.LabelStack] == stack
+		}) ||
+		slices.ContainsFunc(store.LocalVolumes.List(v), func(o *cluster.LocalVolume) bool {
+			return slices.ContainsFunc(o.Copies, func(c cluster.VolumeCopy) bool {
+				return c.Labels[cluster.LabelStack] == stack || strings.HasPrefix(o.Name, stack+"_")
+			})
+		})
+}

@@ -1,0 +1,129 @@
+// Package gitdeploy deploys the commits of stacks that follow git, keeps their previews, and removes stacks that have
+// expired. The leader only lists branches. A job with the stack's rights reads the repository and changes the stack.
+package gitdeploy
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
+// the work there. All are safe for concurrent use.
+type API struct {
+	calls *calls.Table
+	loop  *Loop
+}
+
+// New adds the calls to the table of a manager.
+func New(t *calls.Table, loop *Loop) *API {
+	return calls.Add(t, func(t *calls.Table) *API {
+		a := &API{t, loop}
+		calls.Register(t, "git.list", calls.Reads, a.list)
+		calls.Register(t, "git.follow", calls.Writes, a.follow)
+		calls.Register(t, "git.unfollow", calls.Writes, a.unfollow)
+		calls.Register(t, "git.poll", calls.LeaderOnly, a.poll)
+		calls.Register(t, "git.redeploy", calls.Writes, a.redeploy)
+		calls.Register(t, "git.log", calls.ReadsObserved, a.log)
+		return a
+	})
+}
+
+type none = struct{}
+
+// visible reports whether a client has a stack, or the one that it is a preview of. rights is nil for all rights.
+func visible(rights *cluster.ClientRights, s *cluster.Stack) bool {
+	return rights.HasStack(s.Name) || s.Preview != nil && rights.HasStack(s.Preview.Of)
+}
+
+// sourceOf returns the git source of a stack or of its preview, or nil.
+func sourceOf(v store.View, s *cluster.Stack) *cluster.StackFollow {
+	if s != nil && s.Preview != nil {
+		s = store.Stacks.Get(v, s.Preview.Of)
+	}
+	return cmp.Or(s, &cluster.Stack{}).Follow
+}
+
+// followed returns a copy of a client's stack that has a git source.
+func followed(v store.View, c cluster.StackCall[none]) (*cluster.Stack, error) {
+	s := store.Stacks.Get(v, c.Stack)
+	if sourceOf(v, s) == nil || !visible(c.Rights, s) || s.Removing {
+		return nil, errs.NotFoundf("the stack %.255s follows no repository", c.Stack)
+	}
+	return new(*s), nil
+}
+
+// List lists the stacks that have a git source or runs.
+func (a *API) List(ctx context.Context, c cluster.StackCall[none]) ([]cluster.GitStatus, error) {
+	return calls.Ask(ctx, a.calls, "git.list", c, a.list)
+}
+
+func (a *API) list(_ context.Context, c cluster.StackCall[none]) ([]cluster.GitStatus, error) {
+	v, all := a.calls.Store.View(), []cluster.GitStatus{}
+	for _, s := range store.Stacks.List(v) {
+		if (s.Follow != nil || len(s.Runs) > 0) && visible(c.Rights, s) {
+			all = append(all, statusOf(v, s, c.Rights))
+		}
+	}
+	return all, nil
+}
+
+// Poll has the leader ask the repository of a stack now.
+func (a *API) Poll(ctx context.Context, c cluster.StackCall[none]) (none, error) {
+	return calls.Ask(ctx, a.calls, "git.poll", c, a.poll)
+}
+
+func (a *API) poll(_ context.Context, c cluster.StackCall[none]) (none, error) {
+	s, err := followed(a.calls.Store.View(), c)
+	if err == nil {
+		a.loop.pollNow(s.Name)
+	}
+	return none{}, err
+}
+
+// Redeploy queues another run of the newest known commit.
+func (a *API) Redeploy(ctx context.Context, c cluster.StackCall[none]) (cluster.GitRun, error) {
+	return calls.Ask(ctx, a.calls, "git.redeploy", c, a.redeploy)
+}
+
+func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (run cluster.GitRun, err error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		s, err := followed(v, c)
+		switch {
+		case err != nil:
+			return nil, err
+		case s.Seal == nil && c.Rights != nil:
+			return nil, errs.Deniedf("the stack %s is not sealed, so its commits are deployed with all rights: ask an admin", s.Name)
+		case suspended(v):
+			return nil, errSuspended
+		case s.Head == "":
+			return nil, errs.Conflictf("no commit of the stack %s is known yet: see 'skep stack follow %[1]s'", s.Name)
+		}
+		run = queue(s, s.Runs[len(s.Runs)-1].Branch, s.Head, a.loop.NewID(), time.Now().UTC())
+		return []store.Change{store.Stacks.Update(s)}, nil
+	})
+	return run, err
+}
+
+// Log returns the output of the run whose id is the call's body.
+func (a *API) Log(ctx context.Context, c cluster.StackCall[string]) (cluster.RunLog, error) {
+	return calls.Ask(ctx, a.calls, "git.log", c, a.log)
+}
+
+func (a *API) log(_ context.Context, c cluster.StackCall[string]) (cluster.RunLog, error) {
+	live, runs := a.loop.logs.Load(c.Body) // before the view: a log is stored before it is dropped here
+	v := a.calls.Store.View()
+	s := store.Stacks.Get(v, c.Stack)
+	if s == nil || !visible(c.Rights, s) || !slices.ContainsFunc(s.Runs, func(r cluster.GitRun) bool { return r.ID == c.Body }) {
+		return cluster.RunLog{}, errs.NotFoundf("the stack %.255s has no run %.64s", c.Stack, c.Body)
+	} else if runs {
+		return *live.(*logTail).snapshot(), nil
+	}
+	return *cmp.Or(store.RunLogs.Get(v, c.Body), &cluster.RunLog{ID: c.Body}), nil
+}

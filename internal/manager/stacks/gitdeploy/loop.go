@@ -1,0 +1,206 @@
+package gitdeploy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/git"
+	"github.com/skep-dev/skep/internal/git/forge"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+const (
+	pollEvery   = time.Minute
+	minPollGap  = time.Second // however often a webhook is called
+	requestTime = 30 * time.Second
+	serverPolls = 4 // at a time; sshd refuses more than ten logins at once
+	statusTries = 3
+)
+
+// RunJob runs a job on this host, and stops it when ctx ends. It calls report with each of the job's reports.
+type RunJob func(ctx context.Context, job cluster.StackJob, log io.Writer, report func(cluster.JobReport)) error
+
+// Loop polls repositories, runs jobs and sends commit statuses.
+type Loop struct {
+	Store   *store.Store
+	Propose reconcile.Propose
+	NewID   func() string
+	// List and SendStatus are those of the packages git and forge.
+	List       func(context.Context, cluster.GitAccess) (git.Branches, error)
+	SendStatus func(context.Context, *cluster.StackFollow, forge.Status) error
+	RunJob     RunJob
+	Health     *health.Board
+	Log        *slog.Logger
+
+	wakes   sync.Map // a chan none that asks for a poll, by stack
+	servers sync.Map // a chan none with an item for each running poll, by HOST:PORT
+	logs    sync.Map // the *logTail of each running job, by run
+}
+
+// Run runs the loop until ctx ends or this manager stops leading.
+func (l *Loop) Run(ctx context.Context) error {
+	workers := reconcile.NewWorkers()
+	defer workers.Close()
+	defer l.report(nil)
+	return reconcile.Loop{
+		Name: "gitdeploy", Store: l.Store, Kinds: []store.Kind{store.KindStack, store.KindCluster}, Wake: workers.Ended, Propose: l.Propose, Log: l.Log,
+		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
+			v := l.Store.View()
+			if suspended(v) {
+				return nil, time.Time{}
+			}
+			workers.Sync(ctx, l.work(v))
+			l.report(store.Stacks.List(v))
+			return plan(v, now)
+		},
+	}.Run(ctx)
+}
+
+func (l *Loop) report(all []*cluster.Stack) {
+	for kind, details := range conditionsOf(all) {
+		l.Health.Replace(kind, details)
+	}
+}
+
+// work returns the goroutines that should run. A stack has one job at a time.
+func (l *Loop) work(v store.View) map[string]func(context.Context) {
+	work := map[string]func(context.Context){}
+	for _, s := range store.Stacks.List(v) {
+		if s.Follow != nil {
+			work["poll "+s.Name+" "+s.Follow.Changed.String()] = func(ctx context.Context) { l.keepPolling(ctx, s.Name, s.Follow) }
+		}
+		if at := slices.IndexFunc(s.Runs, func(r cluster.GitRun) bool { return r.Outcome == cluster.OutcomeDeploying }); at >= 0 {
+			work["job "+s.Name] = func(ctx context.Context) { l.deploy(ctx, s.Name, s.Runs[at].ID) }
+		} else if s.Removing {
+			work["job "+s.Name] = func(ctx context.Context) { l.remove(ctx, s.Name) }
+		}
+		if _, due := unreported(v, s); due {
+			work["status "+s.Name] = func(ctx context.Context) { l.sendStatus(ctx, s.Name) }
+		}
+	}
+	return work
+}
+
+func channelIn(all *sync.Map, key string, capacity int) chan none {
+	c, _ := all.LoadOrStore(key, make(chan none, capacity))
+	return c.(chan none)
+}
+
+// pollNow ends the wait for the next poll of a stack's source.
+func (l *Loop) pollNow(name string) {
+	if s := store.Stacks.Get(l.Store.View(), name); s != nil && s.Preview != nil {
+		name = s.Preview.Of
+	}
+	select {
+	case channelIn(&l.wakes, name, 1) <- none{}:
+	default:
+	}
+}
+
+func (l *Loop) keepPolling(ctx context.Context, stack string, f *cluster.StackFollow) {
+	for ctx.Err() == nil {
+		p := poll{newID: l.NewID, fits: func(c store.Change) error { return seal.Check(l.Store, []store.Change{c}) }}
+		p.Branches, p.err = l.list(ctx, f)
+		p.now = time.Now().UTC()
+		l.edit(ctx, stack, func(v store.View, s *cluster.Stack) []store.Change {
+			if s.Follow == nil || !s.Follow.Changed.Equal(f.Changed) {
+				return nil
+			}
+			return p.plan(v, s)
+		})
+		if reconcile.Sleep(ctx, minPollGap) {
+			select {
+			case <-channelIn(&l.wakes, stack, 1):
+			case <-time.After(pollEvery - minPollGap):
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+func (l *Loop) list(ctx context.Context, f *cluster.StackFollow) (git.Branches, error) {
+	u, _ := git.ParseURL(f.URL) // checked when it was stored
+	running := channelIn(&l.servers, u.Server(), serverPolls)
+	select {
+	case running <- none{}:
+		defer func() { <-running }()
+	case <-ctx.Done():
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, requestTime, errors.New("the server does not answer"))
+	defer cancel()
+	return l.List(ctx, f.Access())
+}
+
+// edit writes the changes that f returns for a copy of a stack, and reports whether that worked.
+func (l *Loop) edit(ctx context.Context, stack string, f func(store.View, *cluster.Stack) []store.Change) (written bool) {
+	err := reconcile.Edit(ctx, l.Store, l.Propose, func(v store.View) (changes []store.Change, _ error) {
+		if s := store.Stacks.Get(v, stack); s != nil {
+			changes = f(v, new(*s))
+		}
+		written = len(changes) > 0
+		return changes, nil
+	})
+	if err != nil && reconcile.Sleep(ctx, time.Second) { // the work starts again as soon as it returns
+		l.Log.Warn("cannot write the record of a stack", "stack", stack, "err", err)
+	}
+	return written && err == nil
+}
+
+// editRun lets f change a run, and writes it with other changes unless f returns false.
+func (l *Loop) editRun(ctx context.Context, stack, id string, f func(*cluster.GitRun) bool, with ...store.Change) bool {
+	return l.edit(ctx, stack, func(_ store.View, s *cluster.Stack) []store.Change {
+		s.Runs = slices.Clone(s.Runs)
+		if at := slices.IndexFunc(s.Runs, func(r cluster.GitRun) bool { return r.ID == id }); at < 0 || !f(&s.Runs[at]) {
+			return nil
+		}
+		return append(with, store.Stacks.Update(s))
+	})
+}
+
+// unreported returns the oldest run whose outcome the forge has yet to get. s may be nil.
+func unreported(v store.View, s *cluster.Stack) (_ cluster.GitRun, found bool) {
+	if f := sourceOf(v, s); f != nil && forge.Kind(f) != "" {
+		for _, r := range s.Runs {
+			if r.Outcome != cluster.OutcomeQueued && r.Reported != r.Outcome {
+				return r, true
+			}
+		}
+	}
+	return cluster.GitRun{}, false
+}
+
+func (l *Loop) sendStatus(ctx context.Context, stack string) {
+	v := l.Store.View()
+	s := store.Stacks.Get(v, stack)
+	run, found := unreported(v, s)
+	if !found {
+		return
+	}
+	status, failure := forge.Status{Stack: stack, Commit: run.Commit, Outcome: run.Outcome}, ""
+	if s.Preview != nil {
+		status.Link = "https://" + s.Preview.HostName
+	}
+	for try := 0; try < statusTries && reconcile.Sleep(ctx, time.Duration(try)*5*time.Second); try++ {
+		sendCtx, cancel := context.WithTimeout(ctx, requestTime)
+		err := l.SendStatus(sendCtx, sourceOf(v, s), status)
+		cancel()
+		if failure = ""; err == nil {
+			break
+		}
+		failure = sanitize.Shorten(sanitize.Line(err.Error()), 500)
+	}
+	l.editRun(ctx, stack, run.ID, func(r *cluster.GitRun) bool {
+		r.Reported, r.StatusErr = run.Outcome, failure
+		return true
+	})
+}

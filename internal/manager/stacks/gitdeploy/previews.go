@@ -1,0 +1,141 @@
+package gitdeploy
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+const (
+	defaultPreviews, maxPreviews = 3, 50
+	defaultPreviewMemory         = 1 << 30
+	maxPatterns, maxSkipped      = 20, 20
+)
+
+// checkPreviews returns an error if a stack cannot have such previews, and fills in their defaults.
+func checkPreviews(v store.View, s *cluster.Stack, p *cluster.PreviewSpec) error {
+	if len(p.Branches) == 0 {
+		if p.Domain+p.Login != "" || p.Limit != 0 || p.Memory != 0 {
+			return errs.Invalidf("name the branches of the previews, as in --previews 'feature/*'")
+		}
+		return nil
+	}
+	p.Limit, p.Memory = cmp.Or(p.Limit, defaultPreviews), cmp.Or(p.Memory, defaultPreviewMemory)
+	p.Domain = strings.ToLower(strings.TrimPrefix(p.Domain, "*."))
+	invalid := func(pattern string) bool {
+		_, err := path.Match(pattern, "")
+		return err != nil || pattern == "" || len(pattern) > maxName
+	}
+	switch {
+	case len(p.Branches) > maxPatterns || slices.ContainsFunc(p.Branches, invalid):
+		return errs.Invalidf("previews take up to %d patterns of branches, such as 'feature/*'", maxPatterns)
+	case p.Limit < 1 || p.Limit > maxPreviews:
+		return errs.Invalidf("a stack can have 1 to %d previews", maxPreviews)
+	case p.Login == "" || !labels.ValidHost(p.Domain) || len(p.Domain) > 150:
+		return errs.Invalidf("previews need a domain and a login, as in --preview-domain preview.example.com --preview-login USER,group:NAME")
+	case v.Cluster().Remote.Port == 0:
+		return errs.Conflictf("visitors of previews sign in on the managers: run 'skep access enable' first")
+	}
+	example := previewOf(v, s, *p, "x")
+	for stack, seal := range v.Seals() {
+		if seal.HasHostName("*." + p.Domain) {
+			return errs.Conflictf("the seal of %s has all names below %s: choose another domain for the previews", stack, p.Domain)
+		}
+	}
+	return cmp.Or(labels.Check(labels.Service, map[string]string{labels.HTTPLogin: p.Login}, nil), stacks.CheckVersions(v),
+		example.Seal.Validate(example.Name))
+}
+
+// previewed reports whether a branch should have a preview.
+func previewed(f *cluster.StackFollow, branch string) bool {
+	flat := func(s string) string { return strings.ReplaceAll(s, "/", " ") } // so that * also matches slashes
+	return branch != f.Branch && len(branch) <= maxName && utf8.ValidString(branch) &&
+		slices.ContainsFunc(f.Previews.Branches, func(pattern string) bool {
+			matches, _ := path.Match(flat(pattern), flat(branch))
+			return matches
+		})
+}
+
+var notInSlugs = regexp.MustCompile(`[^a-z0-9]+`)
+
+// previewName returns the name of a branch's stack. Its hash tells apart the names that have the same slug.
+func previewName(stack, branch string) string {
+	slug := notInSlugs.ReplaceAllString(strings.ToLower(stack+"-"+path.Base(branch)), "-")
+	return fmt.Sprintf("%s-%.3x", strings.Trim(slug[:min(len(slug), 23)], "-"), sha256.Sum256([]byte(stack+"\x00"+branch)))
+}
+
+// previewOf returns the record for a branch. Of production's seal it has only the images and registries, and so none of
+// the private addresses at which production's databases may be.
+func previewOf(v store.View, of *cluster.Stack, spec cluster.PreviewSpec, branch string) *cluster.Stack {
+	name, limits := previewName(of.Name, branch), cmp.Or(of.Seal, stacks.DefaultSeal(v))
+	host := name + "." + spec.Domain
+	return &cluster.Stack{
+		Name: name, Preview: &cluster.StackPreview{Of: of.Name, Branch: branch, HostName: host, Login: spec.Login},
+		Seal: &cluster.Seal{
+			SealLists: cluster.SealLists{HostNames: []string{host, "*." + host}, Registries: limits.Registries, Images: limits.Images},
+			Memory:    spec.Memory, NanoCPUs: limits.NanoCPUs,
+		},
+	}
+}
+
+// planPreviews returns the changes that give each branch its preview, and why some have none. Existing previews come first.
+func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Change, skipped []string) {
+	f, has := of.Follow, map[string]bool{}
+	room := f.Previews.Limit
+	for _, old := range store.Stacks.List(v) {
+		if old.Preview == nil || old.Preview.Of != of.Name {
+			continue
+		}
+		s, branch := *old, old.Preview.Branch
+		want := previewOf(v, of, f.Previews, branch)
+		has[branch] = true
+		// A preview with another host name or login is made again, since its services would not fit.
+		if s.Removing = s.Removing || p.Commits[branch] == "" || !previewed(f, branch) || *want.Preview != *s.Preview || room == 0; !s.Removing {
+			if room--; p.due(&s, p.Commits[branch]) {
+				queue(&s, branch, p.Commits[branch], p.newID(), p.now)
+			}
+			if !reflect.DeepEqual(want.Seal, s.Seal) && p.fits(store.Stacks.Update(withSeal(s, want.Seal))) == nil {
+				s.Seal = want.Seal
+			}
+		}
+		if !reflect.DeepEqual(&s, old) {
+			changes = append(changes, store.Stacks.Update(&s))
+		}
+	}
+	for _, branch := range slices.Sorted(maps.Keys(p.Commits)) {
+		if has[branch] || !previewed(f, branch) || len(skipped) == maxSkipped {
+			continue
+		}
+		s := previewOf(v, of, f.Previews, branch)
+		queue(s, branch, p.Commits[branch], p.newID(), p.now)
+		planned := slices.ContainsFunc(changes, func(c store.Change) bool { return c.ID == s.Name })
+		if room == 0 {
+			skipped = append(skipped, fmt.Sprintf("%s: the limit of previews is %d", branch, f.Previews.Limit))
+		} else if planned || store.Stacks.Get(v, s.Name) != nil || stacks.Occupied(v, s.Name) {
+			skipped = append(skipped, fmt.Sprintf("%s: another stack has the name %s", branch, s.Name))
+		} else if err := cmp.Or(stacks.CheckVersions(v), p.fits(store.Stacks.Create(s))); err != nil {
+			skipped = append(skipped, fmt.Sprintf("%s: %.300v", branch, err))
+		} else {
+			room, changes = room-1, append(changes, store.Stacks.Create(s))
+		}
+	}
+	return changes, skipped
+}
+
+func withSeal(s cluster.Stack, seal *cluster.Seal) *cluster.Stack {
+	s.Seal = seal
+	return &s
+}

@@ -1,0 +1,68 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// Values returns what a deploy of a stack adds to its files. Another client's stack looks like one without values.
+func (a *API) Values(ctx context.Context, c cluster.StackCall[cluster.ValuesQuery]) (cluster.DeployInput, error) {
+	return calls.Ask(ctx, a.calls, "stack.values", c, a.values)
+}
+
+func (a *API) values(_ context.Context, c cluster.StackCall[cluster.ValuesQuery]) (in cluster.DeployInput, _ error) {
+	v := a.calls.Store.View()
+	s := store.Stacks.Get(v, c.Stack)
+	if s == nil || !c.Rights.HasStack(c.Stack) {
+		return in, nil
+	}
+	in = cluster.DeployInput{StackValues: s.Values, AgeKey: s.AgeKey, Preview: s.Preview, Expires: s.Expires, Follows: s.Follow != nil}
+	if s.Preview != nil {
+		of := cmp.Or(store.Stacks.Get(v, s.Preview.Of), &cluster.Stack{})
+		in.StackValues, in.AgeKey, in.Site = of.PreviewValues, of.PreviewAgeKey, of.Values.Site
+		in.Site.HostName = s.Preview.HostName
+	} else if c.Body.Previews {
+		in.StackValues, in.AgeKey = s.PreviewValues, s.PreviewAgeKey
+	}
+	if !c.Body.Reveal {
+		in.Secrets, in.Logins, in.AgeKey = onlyNames(in.Secrets), onlyNames(in.Logins), ""
+	}
+	return in, nil
+}
+
+func onlyNames(all map[string][]byte) map[string][]byte {
+	names := map[string][]byte{}
+	for name := range all {
+		names[name] = nil
+	}
+	return names
+}
+
+// SetValues changes the values of a stack or of its previews.
+func (a *API) SetValues(ctx context.Context, c cluster.StackCall[cluster.ValuesChange]) (struct{}, error) {
+	return calls.Ask(ctx, a.calls, "stack.set", c, a.setValues)
+}
+
+func (a *API) setValues(ctx context.Context, c cluster.StackCall[cluster.ValuesChange]) (struct{}, error) {
+	return struct{}{}, Edit(ctx, a.calls, c.Stack, func(_ store.View, s *cluster.Stack) (err error) {
+		if err := checkClient(c.Rights, s, "set its values"); err != nil {
+			return err
+		}
+		switch site := cmp.Or(c.Body.Site, &cluster.StackSite{}); {
+		case s.Preview != nil:
+			return errs.Conflictf("the stack %s is a preview: use 'skep stack set --previews %s'", s.Name, s.Preview.Of)
+		case c.Body.Previews:
+			s.PreviewValues, err = c.Body.Apply(s.PreviewValues)
+		default:
+			if s.Values, err = c.Body.Apply(s.Values); err == nil && site.HostName != "" && s.Seal != nil && !s.Seal.HasHostName(site.HostName) {
+				err = errs.Invalidf("the seal must have the host name. An admin adds it with: skep stack seal %s --host-name %s", s.Name, site.HostName)
+			}
+		}
+		return err
+	})
+}

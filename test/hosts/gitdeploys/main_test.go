@@ -1,0 +1,140 @@
+// Package gitdeploys tests stacks that follow git, their previews, and stacks that expire.
+package gitdeploys
+
+import (
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"filippo.io/age"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+func TestMain(m *testing.M) { fleet.Main(m) }
+
+const project = `
+services:
+  web:
+    build: .
+    stop_signal: SIGKILL
+    ports: ["8080:80"]
+    env_file: .env
+    secrets: [token]
+    volumes: ["data:/data"]
+    deploy:
+      update_config: {monitor: 100ms}
+      labels: {skep.http.tls: local}
+secrets:
+  token: {file: token.age}
+volumes: {data: {}}
+`
+
+const dockerfile = `FROM busybox:1
+COPY --chmod=755 page /www/cgi-bin/index.cgi
+CMD ["busybox", "httpd", "-f", "-h", "/www"]
+`
+
+// page returns a CGI program that answers with a status and a text.
+func page(status, text string) string {
+	return fmt.Sprintf("#!/bin/sh\nprintf 'Status: %s\\r\\n\\r\\n%s'\n", status, text)
+}
+
+// site is a swarm with a gateway and the sealed stack shop.
+type site struct {
+	*fleet.Fleet
+	manager string // that commands go to
+	roots   *x509.CertPool
+}
+
+func newSite(t *testing.T, managers ...string) *site {
+	s := &site{Fleet: fleet.New(t, managers...), manager: managers[len(managers)-1], roots: x509.NewCertPool()}
+	s.Swarm(managers, nil)
+	s.Load("busybox", managers...)
+	s.do("gateway enable --no-acme")
+	s.do("access enable --name " + s.IP(s.manager))
+	s.do("stack seal shop --host-name shop.test --image busybox:1 --address 10.99.0.7")
+	s.do("stack set shop --host-name shop.test MODE=production")
+	return s
+}
+
+func (s *site) do(line string, more ...string) string {
+	s.T.Helper()
+	return s.Do(s.manager, line, more...)
+}
+
+// await waits until a stack or preview meets a condition.
+func (s *site) await(what string, meets func(cluster.GitStatus) bool) (found cluster.GitStatus) {
+	s.T.Helper()
+	s.Eventually(what, func() string {
+		var all []cluster.GitStatus
+		err := s.Call(s.manager, "GET", "/skep/follows", nil, &all)
+		at := slices.IndexFunc(all, meets)
+		if at < 0 {
+			return fmt.Sprintf("%+v, %v", all, err)
+		}
+		found = all[at]
+		return ""
+	})
+	return found
+}
+
+func (s *site) status() cluster.GitStatus {
+	return s.await("shop", func(st cluster.GitStatus) bool { return st.Stack == "shop" })
+}
+
+func newest(st cluster.GitStatus) cluster.GitRun {
+	return slices.Concat([]cluster.GitRun{{}}, st.Runs)[len(st.Runs)]
+}
+
+// ends waits until the newest run of a stack is that of a commit, and checks how it has ended.
+func (s *site) ends(commit string, outcome cluster.Outcome, reason string) cluster.GitStatus {
+	s.T.Helper()
+	st := s.await("the end of "+commit, func(st cluster.GitStatus) bool { return newest(st).Commit == commit && !newest(st).Open() })
+	if run := newest(st); run.Outcome != outcome || !strings.Contains(run.Reason, reason) {
+		s.T.Fatalf("want %s and %q, got %+v\n%s", outcome, reason, run, s.do("stack history --log "+st.Stack))
+	}
+	return st
+}
+
+// serves waits until production answers with a text.
+func (s *site) serves(text string) {
+	s.T.Helper()
+	s.roots.AppendCertsFromPEM([]byte(s.do("gateway ca")))
+	s.Eventually("the page "+text, func() string {
+		if a := webclient.Served(s.Fleet, s.manager, "https://shop.test/", s.roots, 200); a.Text != text {
+			return "it is " + a.Text
+		}
+		return ""
+	})
+}
+
+// lacks waits until the output of a command no longer has a text.
+func (s *site) lacks(line, text string) {
+	s.T.Helper()
+	s.Eventually(line+" without "+text, func() string {
+		if out := s.do(line); strings.Contains(out, text) {
+			return out
+		}
+		return ""
+	})
+}
+
+func encrypt(t *testing.T, recipient, text string) string {
+	r, err := age.ParseX25519Recipient(recipient)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	w, err := age.Encrypt(&out, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprint(w, text)
+	w.Close()
+	return out.String()
+}

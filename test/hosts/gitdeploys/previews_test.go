@@ -1,0 +1,91 @@
+package gitdeploys
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/test/hosts/fixtures/gitea"
+	"github.com/skep-dev/skep/test/hosts/fixtures/tenant"
+	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+// TestPreviews follows a branch from its first push to its deletion, and has it ask for what production has.
+func TestPreviews(t *testing.T) {
+	fleet.Parallel(t)
+	s := newSite(t, "m1")
+	forge := gitea.Start(s.Fleet, "m1")
+	repo := forge.NewRepo("shop")
+	s.do("access create editor --role none")
+	s.do("stack set --previews shop MODE=preview")
+	s.Refused(2, "the repository is empty", "m1", "stack follow shop "+repo.HTTPS+" --ca "+forge.CAFile+" --token-file "+forge.TokenFile+
+		" --previews feature/* --preview-domain preview.test --preview-login editor --preview-limit 1")
+	source := s.status().Follow
+	repo.AddWebhook(source.WebhookURL)
+	live, trial := encrypt(t, source.AgeRecipient, "live"), encrypt(t, source.PreviewAgeRecipient, "trial")
+	s.ends(repo.Push("first", "compose.yaml", project, "Dockerfile", dockerfile, "page", page("200 OK", "first"),
+		"token.age", live, "token.preview.age", trial, ".env.age", encrypt(t, source.AgeRecipient, "KEY=key\n")), cluster.OutcomeServed, "")
+	const show = "echo $MODE $KEY $(cat /run/secrets/token) $(ls /data)"
+	s.do("exec shop_web touch /data/orders")
+	s.serves("first")
+
+	const branch = "feature/$(id);<b>"
+	repo.Git("switch", "-q", "-c", branch)
+	preview := s.ends(repo.Push("try", "page", page("200 OK", "try")), cluster.OutcomeServed, "")
+	s.OutputIs("preview trial", "m1", "exec "+preview.Stack+"_web sh -c", show)
+	webclient.Served(s.Fleet, "m1", "https://"+preview.Preview.HostName+"/", s.roots, 401)
+	s.Refused(1, "is in a preview", "m1", "service update -d --label-rm skep.http.login "+preview.Stack+"_web")
+	s.Says(branch, "m1", "stack follow")
+
+	for _, c := range []struct{ old, new, reason string }{
+		{"{data: {}}", "{data: {external: true, name: shop_data}}", "shop_data"},
+		{"{file: token.age}", "{external: true, name: shop_token}", "shop_token"},
+		{"{file: token.age}", "{file: copy.age}", "not encrypted for this stack"},
+		{"{file: token.age}", "{file: ../../../proc/self/environ}", "no such file"},
+		{"{file: token.age}", "{x-command: id}", "x-command"},
+	} {
+		s.ends(repo.Push(c.new, "compose.yaml", strings.Replace(project, c.old, c.new, 1), "copy.preview.age", live), cluster.OutcomeFailed, c.reason)
+	}
+	checkRoles(s, preview.Stack)
+
+	repo.Git("switch", "-q", "-c", "feature/second", "main")
+	second := repo.Push("second")
+	s.Prints("m1", "stack follow shop", "feature/second: the limit of previews is 1")
+	forge.Stop()
+	s.Refused(2, "cannot be read", "m1", "stack follow shop --preview-limit 1")
+	forge.Resume()
+	s.OutputIs("preview trial", "m1", "exec "+preview.Stack+"_web sh -c", show)
+
+	repo.Git("push", "-q", "origin", ":"+branch)
+	s.ends(second, cluster.OutcomeServed, "")
+	s.lacks("volume ls", preview.Stack)
+	s.Says("Removing preview", "m1", "stack unfollow shop")
+	for _, list := range []string{"stack seal", "volume ls", "service ls", "network ls", "secret ls", "config ls", "ps -a"} {
+		s.lacks(list, "shop-")
+	}
+	s.OutputIs("production key live orders", "m1", "exec shop_web sh -c", show)
+}
+
+func checkRoles(s *site, preview string) {
+	client := func(name, rights string) tenant.Client {
+		c := tenant.Of(s.Fleet, "m1", name)
+		s.do("access socket " + rights + " " + c.Socket)
+		return c
+	}
+	own, reader, other := client("own", "--role operate --stack shop"), client("reader", "--role read"), client("other", "--role operate --stack "+preview)
+	own.Do("stack set shop NEW=1")
+	own.Do("stack history --log " + preview)
+	own.Answers(403, "DELETE", "/skep/stacks/shop/follow", "")
+	reader.Denied("role logs", "stack history --log shop")
+	reader.Denied("role operate", "stack set shop")
+	other.Denied("outside", "stack set shop MODE=x")
+	other.Denied("follows no repository", "stack redeploy shop")
+	other.Answers(404, "GET", "/skep/stacks/shop/runs/"+newest(s.status()).ID+"/log", "")
+	if got := other.Answers(200, "GET", "/skep/stacks/shop/values?reveal=1", ""); strings.TrimSpace(got) != "{}" {
+		s.T.Errorf("a preview reads production's values: %s", got)
+	}
+	if got := own.Do("stack follow shop"); strings.Contains(got, "token=") {
+		s.T.Errorf("a limited client sees the webhook: %s", got)
+	}
+}
