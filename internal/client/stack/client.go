@@ -73,6 +73,7 @@ func (c Client) Deploy(ctx context.Context, stack, file, revision string, prune 
 func (c Client) pasted(file string) (*sourceFlags, *output) {
 	out := &output{client: c, in: file}
 	src := &sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, resolve: resolveAlways, call: out.call, reader: c.Read, text: file}
+	src.values = c.Values
 	if c.KeepImages {
 		src.resolve = resolveChanged
 	}
@@ -80,13 +81,13 @@ func (c Client) pasted(file string) (*sourceFlags, *output) {
 }
 
 // SelfContained reports whether a revision has one text that Deploy understands as it was meant. That is not so if the
-// text needs variables, other files or a build.
+// text needs variables that the stack does not store, other files or a build.
 func (c Client) SelfContained(ctx context.Context, r Revision) bool {
 	if len(r.Texts) != 1 {
 		return false
 	}
 	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, reader: c.Read}
-	files, err := src.load(ctx, &output{client: c, in: r.Texts[0].Content}, r.Stack.Name)
+	files, err := src.loadStored(ctx, &output{client: c, in: r.Texts[0].Content}, r.Stack.Name)
 	if err != nil {
 		return false
 	}

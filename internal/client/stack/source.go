@@ -35,6 +35,7 @@ type sourceFlags struct {
 	withholdsAuth bool // the deploy has no --with-registry-auth
 
 	storedErr error                  // see loadStored
+	values    cluster.ValuesChange   // see Client.Values
 	expires   string                 // --expires
 	expiry    *cluster.ExpiryRequest // nil unless the deploy changes it
 

@@ -47,6 +47,9 @@ func (f *sourceFlags) loadStored(ctx context.Context, docker command.Cli, stack 
 		name, f.Stdin = files.Name(), input
 	}
 	f.Stored, f.storedErr = readStored(ctx, docker.Client(), name)
+	if f.Stored.StackValues, err = f.values.Apply(f.Stored.StackValues); err != nil {
+		return nil, err
+	}
 	if files != nil && f.Stored.IsZero() && f.Stored.AgeKey == "" {
 		return files, nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
 	"github.com/skep-dev/skep/test/hosts/fixtures/chromium"
 	"github.com/skep-dev/skep/test/hosts/fixtures/command"
+	"github.com/skep-dev/skep/test/hosts/fixtures/gitea"
 	"github.com/skep-dev/skep/test/hosts/fixtures/inbox"
 	"github.com/skep-dev/skep/test/hosts/fixtures/testca"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
@@ -87,6 +88,29 @@ func browseUpkeep(f *fleet.Fleet, socket string) {
 	}
 	f.Running("m1", stack+"_orders", 1)
 	chromium.RunScript(f, "upkeep.js", "PAGE="+command.Dashboard(f, "DOCKER_HOST="+socket), "READER="+command.Dashboard(f, "DOCKER_HOST=unix://"+reader), "DNS="+dns)
+}
+
+// TestDashboardSetsApplicationsUp gets from a swarm with a gateway to two sites in a browser: one from a private
+// repository, and one from an uploaded file.
+func TestDashboardSetsApplicationsUp(t *testing.T) {
+	fleet.Parallel(t)
+	f := fleet.New(t, "m1")
+	f.Swarm([]string{"m1"}, nil)
+	server := gitea.Start(f, "m1")
+	f.Load("busybox", "m1")
+	f.Do("m1", "tag busybox localhost:5999/busybox") // a registry that refuses at once
+	f.Do("m1", "gateway enable "+testca.Start(f, "m1", 0).Flags)
+	f.Do("m1", "dashboard enable")
+	const branch = "<i>live</i>"
+	repo := server.NewRepo("shop")
+	repo.Git("checkout", "-q", "-b", branch)
+	repo.Push("<b>Open</b> the shop",
+		"Dockerfile", "FROM busybox\nCMD echo $WORD $(cat /run/secrets/key) >/index.html; exec httpd -f\n",
+		"compose.yaml", "services: {web: {build: ., environment: [WORD], secrets: [key], stop_grace_period: 0s}}\nsecrets: {key: {file: key.txt}}\n")
+	chromium.RunScript(f, "setup.js", "PAGE="+command.Dashboard(f, "DOCKER_HOST=unix://"+f.Socket("m1")),
+		"REPOSITORY="+repo.SSH, "BRANCH="+branch, "HOST_KEY="+server.HostKey, "KEYS="+server.URL+"/api/v1"+repo.API+"/keys", "TOKEN="+server.Token,
+		"SHARE="+t.TempDir(), "INBOX="+inbox.Start(f, "m1").URL+"/works/hook",
+		"NAMES=MAP *.example.com "+f.IP("m1")+", MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost")
 }
 
 // TestDashboardSignIn signs in to the page that managers serve: by password, by token and through an OpenID provider.

@@ -3,6 +3,7 @@ package reader
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -230,7 +231,9 @@ func payloads[T types.SecretConfig | types.ConfigObjConfig](c converter, noun st
 			c.note("%s %s is skipped, since no service uses it: %v", noun, key, err)
 			continue
 		} else if err != nil {
-			if noun == "secret" {
+			if noun == "secret" && c.alone && o.File != "" {
+				err = fmt.Errorf("its file %s is on another computer: enter %s=CONTENT under the Secrets of the stack", o.File, key)
+			} else if noun == "secret" {
 				err = c.adviseSet(err, c.stack, "--secret "+key+"=FILE")
 			}
 			return nil, errs.Invalidf("%s %s: %v", noun, key, err)
