@@ -1,6 +1,7 @@
 package main
 
 import (
+	"github.com/skep-dev/skep/internal/client/cli/builder"
 	"github.com/skep-dev/skep/internal/client/stackjob"
 	"github.com/skep-dev/skep/internal/node/image/whoami"
 	"github.com/skep-dev/skep/internal/node/image/whoami/server"
@@ -18,5 +19,5 @@ var parts = map[string]func(args []string) int{
 	runtime.LoggerFile: func([]string) int { return logger.Main() },
 	runtime.InitFile:   pid1.Main,
 	whoami.Program:     server.Main,
-	stackjob.Program:   stackjob.Main,
+	stackjob.Program:   func([]string) int { return stackjob.Main(builder.ForStacks{}) },
 }

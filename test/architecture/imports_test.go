@@ -231,7 +231,7 @@ var packages = []importRule{
 		"it uses the Engine API only, so that the same page comes from a laptop and from a manager"},
 	{"client/stack", []string{"api/readiness", "cluster/imageref", "cluster/confine", "cluster", "client/loglines", "api/logmerge", "client/rawapi", "client/display"},
 		"it uses the Engine API only and stores its data in the swarm"},
-	{"client/stackjob", []string{"cluster", "git", "client/stack", "client/cli"}, "it has a repository and the Engine API only"},
+	{"client/stackjob", []string{"cluster", "git", "client/stack"}, "it has a repository and the Engine API only"},
 	{"client/registry", []string{"cluster", "client/rawapi"}, "it uses the Engine API only; managers tell the nodes of the registry"},
 	{"client/top", []string{"cluster", "client/overview"}, "it uses the Engine API and the command line only"},
 	{"daemon/install", []string{"disk/atomicfile"}, "it installs the program and uses the daemon through its API"},

@@ -369,5 +369,10 @@ func fill(t *testing.T, m *reader) map[string]string {
 		newest["volumes"], newest["backups"] = vol.Name, name("b").Name
 		ok(m.Propose(ctx, store.Backups.Create(&cluster.Backup{ID: newest["backups"], Kind: cluster.BackupDump, State: cluster.BackupFailed})))
 	}
+	shop := &cluster.Stack{Name: "shop", Values: cluster.StackValues{Backup: "@daily"}, Runs: []cluster.GitRun{{ID: "{run}"}}}
+	if err := m.Propose(t.Context(), store.Stacks.Create(shop), store.RunLogs.Create(&cluster.RunLog{ID: "{run}", Text: []byte("log")})); err != nil {
+		t.Fatal(err)
+	}
+	newest["stacks"] = shop.Name
 	return newest
 }

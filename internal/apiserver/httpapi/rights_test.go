@@ -36,7 +36,8 @@ func TestEveryRouteHasARight(t *testing.T) {
 	for _, rt := range (&Server{}).routes() {
 		known[rt.pattern] = true
 		need, found := access.Rights()[rt.pattern]
-		webhook := rt.pattern == "POST /skep/images/pushed" && need.Role == cluster.RoleWebhook // only operate and admin include it
+		reportsPush := rt.pattern == "POST /skep/images/pushed" || rt.pattern == "POST /skep/stacks/{name}/poll"
+		webhook := reportsPush && need.Role == cluster.RoleWebhook // only operate and admin include it
 		if !found {
 			t.Errorf("%s has no row in access/rights.go: say which role may use it", rt.pattern)
 		}

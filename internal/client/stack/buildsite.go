@@ -37,7 +37,8 @@ func chooseSite(s *compose.Service, nodes []swarm.Node, self, named string) (sit
 	// A candidate is up, has a platform that the file allows, has the architecture of an eligible node if there is
 	// any, and is the named node if one is named.
 	candidates := slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool {
-		return n.Status.State != swarm.NodeStateReady || !platformAllowed(s.Build, n) || len(eligible) > 0 && count[archOf(n)] == 0 ||
+		up := n.Status.State == swarm.NodeStateReady || n.ID == self && n.Status.State == swarm.NodeStateUnknown // as after an election
+		return !up || !platformAllowed(s.Build, n) || len(eligible) > 0 && count[archOf(n)] == 0 ||
 			named != "" && named != n.ID && named != n.Description.Hostname
 	})
 	switch {

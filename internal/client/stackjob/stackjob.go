@@ -15,7 +15,6 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/flags"
 
-	"github.com/skep-dev/skep/internal/client/cli/builder"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -37,13 +36,13 @@ const (
 )
 
 // Main runs a job and returns the exit code.
-func Main([]string) int {
+func Main(builder stack.Builder) int {
 	var job cluster.StackJob
 	var report cluster.JobReport
 	out := json.NewEncoder(os.Stdout)
 	err := json.NewDecoder(os.Stdin).Decode(&job)
 	if err == nil {
-		err = run(context.Background(), job, &report, out)
+		err = run(context.Background(), builder, job, &report, out)
 	}
 	if report.Ended = true; err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -55,7 +54,7 @@ func Main([]string) int {
 	return 0
 }
 
-func run(ctx context.Context, job cluster.StackJob, report *cluster.JobReport, out *json.Encoder) error {
+func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, report *cluster.JobReport, out *json.Encoder) error {
 	for _, dir := range []string{"/tmp", root + "/tmp", root + "/dev", root + repository} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
@@ -79,7 +78,7 @@ func run(ctx context.Context, job cluster.StackJob, report *cluster.JobReport, o
 	} else if err := docker.Initialize(&flags.ClientOptions{Hosts: []string{"unix://" + socket}}); err != nil {
 		return err
 	}
-	j := stack.Job{StackJob: job, Docker: docker, Read: reader.Read, Builder: builder.ForStacks{}, Report: report}
+	j := stack.Job{StackJob: job, Docker: docker, Read: reader.Read, Builder: builder, Report: report}
 	switch {
 	case job.Remove:
 		return j.RemoveStack(ctx)

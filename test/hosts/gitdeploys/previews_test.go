@@ -32,7 +32,7 @@ func TestPreviews(t *testing.T) {
 
 	const branch = "feature/$(id);<b>"
 	repo.Git("switch", "-q", "-c", branch)
-	preview := s.ends(repo.Push("try", "page", page("200 OK", "try")), cluster.OutcomeServed, "")
+	preview := s.ends(repo.Push("try", "Dockerfile", dockerfile+"VOLUME /cache\n"), cluster.OutcomeServed, "")
 	s.OutputIs("preview trial", "m1", "exec "+preview.Stack+"_web sh -c", show)
 	webclient.Served(s.Fleet, "m1", "https://"+preview.Preview.HostName+"/", s.roots, 401)
 	s.Refused(1, "is in a preview", "m1", "service update -d --label-rm skep.http.login "+preview.Stack+"_web")

@@ -33,6 +33,7 @@ func (e supersededError) Error() string { return string(e) }
 
 // deploy makes an attempt at a run, and stores its outcome. If ctx ends first, the next leader makes another.
 func (l *Loop) deploy(ctx context.Context, stack, id string) {
+	l.awaitNodes(ctx)
 	var run cluster.GitRun
 	if !l.editRun(ctx, stack, id, func(r *cluster.GitRun) bool { r.Attempts++; run = *r; return r.Open() }) {
 		return
@@ -69,6 +70,16 @@ func (l *Loop) deploy(ctx context.Context, stack, id string) {
 		r.Revision, r.RolledBackTo, r.Unreachable = report.Revision, report.RolledBackTo, report.Unreachable
 		return true
 	}, store.RunLogs.Create(log.snapshot()))
+}
+
+// awaitNodes gives the nodes time to report to a new leader. Until then, a job could only build on the leader.
+func (l *Loop) awaitNodes(ctx context.Context) {
+	reconcile.Sleep(ctx, time.Until(l.elected.Add(time.Second))) // it marks them as unknown in another loop
+	ctx, cancel := context.WithDeadline(ctx, l.elected.Add(time.Minute))
+	defer cancel()
+	_ = reconcile.Await(ctx, l.Store, func(v store.View) (bool, error) { // after the deadline, the job says what is missing
+		return !slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool { return !n.Up() && !n.Down() }), nil
+	}, store.KindNode)
 }
 
 // forgetHead has the next poll queue its commit, which may again be the one of a run that found the branch elsewhere.
@@ -131,6 +142,7 @@ func (l *Loop) runJob(ctx context.Context, job cluster.StackJob, log io.Writer, 
 
 // remove makes an attempt to remove a stack with its volumes. The seal and the values of an expired stack stay.
 func (l *Loop) remove(ctx context.Context, stack string) {
+	l.awaitNodes(ctx)
 	s := store.Stacks.Get(l.Store.View(), stack)
 	if s == nil || !s.Removing {
 		return

@@ -42,6 +42,7 @@ type Loop struct {
 	Health     *health.Board
 	Log        *slog.Logger
 
+	elected time.Time
 	wakes   sync.Map // a chan none that asks for a poll, by stack
 	servers sync.Map // a chan none with an item for each running poll, by HOST:PORT
 	logs    sync.Map // the *logTail of each running job, by run
@@ -49,6 +50,7 @@ type Loop struct {
 
 // Run runs the loop until ctx ends or this manager stops leading.
 func (l *Loop) Run(ctx context.Context) error {
+	l.elected = time.Now()
 	workers := reconcile.NewWorkers()
 	defer workers.Close()
 	defer l.report(nil)

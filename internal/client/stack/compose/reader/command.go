@@ -60,7 +60,7 @@ func dropCommandVariables(project *types.Project) {
 // commandOutput runs the command of a secret once, on this computer and without a shell. It returns the output without
 // its last line break.
 func (p *Project) commandOutput(command any, limit int) ([]byte, error) {
-	if p.cloned {
+	if p.stored.cloned {
 		return nil, errs.Invalidf("%s is not run in a deploy from git", commandField)
 	} else if p.alone {
 		return nil, errs.Invalidf("%s is run only by `skep stack deploy`, on your computer: use an external secret here", commandField)

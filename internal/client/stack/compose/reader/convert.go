@@ -231,7 +231,7 @@ func payloads[T types.SecretConfig | types.ConfigObjConfig](c converter, noun st
 			continue
 		} else if err != nil {
 			if noun == "secret" {
-				err = c.adviseSet(err, c.stack, "--secret "+key+"=FILE")
+				err = c.stored.adviseSet(err, c.stack, "--secret "+key+"=FILE")
 			}
 			return nil, errs.Invalidf("%s %s: %v", noun, key, err)
 		}
@@ -260,7 +260,7 @@ func (p *Project) content(o types.FileObjectConfig, limit int) (data []byte, err
 	case o.File != "" && p.alone:
 		return nil, errRefersTo(o.File)
 	case strings.HasSuffix(o.File, ageSuffix) && p.stored.AgeKey != "":
-		data, err = p.decrypt(o.File, limit)
+		data, err = p.stored.decrypt(o.File, limit)
 	case o.File != "":
 		data, err = read(o.File, limit)
 	case o.Environment != "" && o.Content == "":

@@ -16,7 +16,6 @@ import (
 	"github.com/docker/go-units"
 
 	"github.com/skep-dev/skep/internal/client/stack/compose"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -42,9 +41,7 @@ type Project struct {
 	warnings   []string // about Ignored; only a deploy adds them to Notes
 	rooted     rootedSources
 
-	cloned    bool // see compose.Source
-	stored    cluster.DeployInput
-	variables types.Mapping // see stackVariables
+	stored storedValues
 
 	referred map[string]string // where env files refer to variables, by the variables' names
 	outputs  map[string][]byte // of the commands of secrets that have run
@@ -79,7 +76,7 @@ const unnamed = "stack"
 // Load reads the files of a stack. If name is empty, the project has the name that Compose gives it.
 func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err error) {
 	p := &Project{named: map[string]bool{}, referred: map[string]string{}, outputs: map[string][]byte{},
-		rooted: rootedSources{}, alone: src.Alone, cloned: src.Cloned, stored: src.Stored}
+		rooted: rootedSources{}, alone: src.Alone, stored: storedValues{DeployInput: src.Stored, alone: src.Alone, cloned: src.Cloned}}
 	acceptCommands()
 	restore := p.listen()
 	defer restore()
@@ -106,7 +103,7 @@ func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err
 		return nil, errs.Invalidf("the files describe %d services: a stack may have %d", n, maxServices)
 	}
 	p.copyVolumesFrom()
-	p.useStoredSecrets()
+	p.stored.replaceSecrets(p)
 	return p, nil
 }
 

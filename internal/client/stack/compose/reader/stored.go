@@ -17,21 +17,29 @@ import (
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
 const ageSuffix = ".age"
 
-// stackVariables returns the variables of the swarm's record and, for other names, those of .env.age in dir.
-func (p *Project) stackVariables(dir string) (types.Mapping, error) {
-	vars, file := types.Mapping{}.Merge(p.stored.Variables), filepath.Join(dir, dotenv.DotEnv+ageSuffix)
-	if p.alone || p.stored.AgeKey == "" {
+// storedValues adds the values of the swarm's record, and of files *.age, to a project.
+type storedValues struct {
+	cluster.DeployInput
+	alone, cloned bool          // see compose.Source
+	merged        types.Mapping // the last result of variables
+}
+
+// variables returns the variables of the swarm's record and, for other names, those of .env.age in dir.
+func (v *storedValues) variables(dir string) (types.Mapping, error) {
+	vars, file := types.Mapping{}.Merge(v.Variables), filepath.Join(dir, dotenv.DotEnv+ageSuffix)
+	if v.alone || v.AgeKey == "" {
 		return vars, nil
 	}
-	text, err := p.decrypt(file, maxFile)
+	text, err := v.decrypt(file, maxFile)
 	if errors.Is(err, os.ErrNotExist) {
 		return vars, nil
-	} else if err = cmp.Or(err, p.checkEnvText(file, text, sizes{})); err != nil {
+	} else if err = cmp.Or(err, sizes{}.add(file, text, map[string]string{})); err != nil {
 		return nil, err
 	}
 	decrypted, err := dotenv.Parse(bytes.NewReader(text))
@@ -42,12 +50,12 @@ func (p *Project) stackVariables(dir string) (types.Mapping, error) {
 }
 
 // decrypt reads the file NAME.age with the stack's key. A preview reads NAME.preview.age instead.
-func (p *Project) decrypt(file string, limit int) ([]byte, error) {
-	key, err := age.ParseX25519Identity(p.stored.AgeKey)
+func (v *storedValues) decrypt(file string, limit int) ([]byte, error) {
+	key, err := age.ParseX25519Identity(v.AgeKey)
 	if err != nil {
 		return nil, err
 	}
-	if p.stored.Preview != nil {
+	if v.Preview != nil {
 		file = strings.TrimSuffix(strings.TrimSuffix(file, ageSuffix), ".preview") + ".preview" + ageSuffix
 	}
 	data, err := read(file, 2*limit)
@@ -64,23 +72,23 @@ func (p *Project) decrypt(file string, limit int) ([]byte, error) {
 	return limited(file, r, limit)
 }
 
-// addStackVariables gives the stack's variables to a service whose env_file is the project's .env, which may then be missing.
-func (p *Project) addStackVariables(s *types.ServiceConfig, dir string) {
+// addToService gives the stack's variables to a service whose env_file is the project's .env, which may then be missing.
+func (v *storedValues) addToService(s *types.ServiceConfig, dir string) {
 	isDotEnv := func(f types.EnvFile) bool {
-		return f.Path == filepath.Join(dir, dotenv.DotEnv) || p.alone && filepath.Clean(f.Path) == dotenv.DotEnv
+		return f.Path == filepath.Join(dir, dotenv.DotEnv) || v.alone && filepath.Clean(f.Path) == dotenv.DotEnv
 	}
-	if len(p.variables) == 0 || !slices.ContainsFunc(s.EnvFiles, isDotEnv) {
+	if len(v.merged) == 0 || !slices.ContainsFunc(s.EnvFiles, isDotEnv) {
 		return
 	}
-	s.Environment = p.variables.ToMappingWithEquals().OverrideBy(s.Environment)
-	if p.alone || len(existing(dir, []string{dotenv.DotEnv})) == 0 {
+	s.Environment = v.merged.ToMappingWithEquals().OverrideBy(s.Environment)
+	if v.alone || len(existing(dir, []string{dotenv.DotEnv})) == 0 {
 		s.EnvFiles = slices.DeleteFunc(s.EnvFiles, isDotEnv)
 	}
 }
 
-// useStoredSecrets replaces the sources of the secrets whose content the swarm's record has.
-func (p *Project) useStoredSecrets() {
-	for _, key := range slices.Sorted(maps.Keys(p.stored.Secrets)) {
+// replaceSecrets replaces the sources of the secrets whose content the swarm's record has.
+func (v *storedValues) replaceSecrets(p *Project) {
+	for _, key := range slices.Sorted(maps.Keys(v.Secrets)) {
 		s, declared := p.project.Secrets[key]
 		if !declared {
 			p.note("the stack's secret %s is not used: the Compose files have no secret of that name", key)
@@ -89,16 +97,16 @@ func (p *Project) useStoredSecrets() {
 		if s.External {
 			p.named["secrets."+key] = false
 		}
-		p.project.Secrets[key] = types.SecretConfig{Name: s.Name, Labels: s.Labels, TemplateDriver: s.TemplateDriver, Content: string(p.stored.Secrets[key])}
+		p.project.Secrets[key] = types.SecretConfig{Name: s.Name, Labels: s.Labels, TemplateDriver: s.TemplateDriver, Content: string(v.Secrets[key])}
 	}
 }
 
 // adviseSet adds a command to the error for something that a commit lacks. argument is that of `stack set`.
-func (p *Project) adviseSet(err error, stack, argument string) error {
-	if !p.cloned {
+func (v *storedValues) adviseSet(err error, stack, argument string) error {
+	if !v.cloned {
 		return err
-	} else if p.stored.Preview != nil {
-		stack = "--previews " + p.stored.Preview.Of
+	} else if v.Preview != nil {
+		stack = "--previews " + v.Preview.Of
 	}
 	return fmt.Errorf("%w. To keep it in the swarm: skep stack set %s %s", err, stack, argument)
 }

@@ -32,10 +32,10 @@ const (
 // then those of the env files.
 func (p *Project) environment(src compose.Source, dir string) (_ types.Mapping, err error) {
 	defer clear(p.referred)
-	if p.variables, err = p.stackVariables(dir); err != nil {
+	if p.stored.merged, err = p.stored.variables(dir); err != nil {
 		return nil, err
 	}
-	vars := types.NewMapping(src.Environ).Merge(p.variables)
+	vars := types.NewMapping(src.Environ).Merge(p.stored.merged)
 	if host := p.stored.Site.HostName; host != "" {
 		vars.Merge(types.Mapping{"SKEP_HOST": host})
 	}
@@ -75,7 +75,7 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 		s, sizes := project.Services[name], maps.Clone(base)
 		s.PreStart = nil // a swarm ignores pre_start hooks, and compose-go would read their files
 		s.Environment = s.Environment.Resolve(project.Environment.Resolve)
-		p.addStackVariables(&s, project.WorkingDir)
+		p.stored.addToService(&s, project.WorkingDir)
 		project.Services[name] = s
 		if p.alone && len(s.EnvFiles) > 0 {
 			return nil, fmt.Errorf("service %s: env_file: %w", name, errRefersTo(s.EnvFiles[0].Path))
@@ -89,7 +89,7 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 			}
 			if err := p.checkEnvFile(f.Path, sizes); err != nil {
 				if f.Path == filepath.Join(project.WorkingDir, dotenv.DotEnv) {
-					err = p.adviseSet(err, project.Name, "--env-file .env")
+					err = p.stored.adviseSet(err, project.Name, "--env-file .env")
 				}
 				return nil, fmt.Errorf("service %s: env_file: %w", name, err)
 			}
@@ -143,11 +143,11 @@ func (p *Project) checkEnvFile(file string, s sizes) error {
 	if err != nil {
 		return err
 	}
-	return p.checkEnvText(file, data, s)
+	return s.add(file, data, p.referred)
 }
 
-// checkEnvText is checkEnvFile for the file's content.
-func (p *Project) checkEnvText(file string, data []byte, s sizes) error {
+// add does the work of checkEnvFile for the file's content.
+func (s sizes) add(file string, data []byte, referred map[string]string) error {
 	if text := bytes.TrimSpace(data); bytes.Contains(text, []byte("\r")) && !bytes.Contains(text, []byte("\n")) {
 		return errs.Invalidf("%s: its lines end with a carriage return alone: save it with line feeds", file)
 	}
@@ -163,7 +163,7 @@ func (p *Project) checkEnvText(file string, data []byte, s sizes) error {
 		}
 		references := reference.FindAllStringSubmatch(line, -1)
 		for _, r := range references {
-			p.referred[r[1]] = fmt.Sprintf("%s: line %d", file, number)
+			referred[r[1]] = fmt.Sprintf("%s: line %d", file, number)
 			size = min(size+s[r[1]], maxExpanded+1)
 		}
 		scanned += len(references) * len(line)
