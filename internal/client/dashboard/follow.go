@@ -123,7 +123,7 @@ func editOfSource(v *visit, old cluster.FollowSpec, c *change) cluster.FollowReq
 		c.warn("Previews whose branches no longer match are removed with their volumes.")
 	}
 	if req.HostKey != "" {
-		c.warn("The SSH server is trusted with the key " + req.HostKey + ". Continue only if its operator publishes this fingerprint.")
+		c.warn("This trusts the SSH server with the key " + req.HostKey + ". Continue only if its operator publishes this fingerprint.")
 		c.Button = "Trust and deploy"
 	}
 	return req

@@ -15,14 +15,10 @@ const pathFollows = "/skep/follows"
 // gitStatus is a stack's git source with its runs. It is zero for a stack that never had one.
 type gitStatus struct{ cluster.GitStatus }
 
-// gitStatuses returns the stacks that follow git, and their previews. Managers before 1.2 have none.
-func gitStatuses(ctx context.Context, s *source) []gitStatus {
-	all, _ := readDetails[[]gitStatus](ctx, s, pathFollows) // the tab Git shows the error
-	return all
-}
-
+// gitStatusOf returns the status of a stack. It is zero with managers before 1.2.
 func gitStatusOf(ctx context.Context, s *source, name string) gitStatus {
-	return findGitStatus(gitStatuses(ctx, s), name)
+	all, _ := read[[]gitStatus](ctx, s, pathFollows) // the tab Git shows the error
+	return findGitStatus(all, name)
 }
 
 func findGitStatus(all []gitStatus, name string) gitStatus {

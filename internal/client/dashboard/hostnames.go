@@ -41,6 +41,11 @@ func addressesOf(ctx context.Context, s *source, services []swarm.Service) map[s
 		return nil
 	}
 	gateway, _ := readDetails[cluster.GatewayStatus](ctx, s, pathGateway) // the page of host names shows the error
+	return addressesAt(gateway)
+}
+
+// addressesAt returns the addresses of all services, by their ids.
+func addressesAt(gateway cluster.GatewayStatus) map[string][]link {
 	if !gateway.Enabled {
 		return nil
 	}

@@ -145,7 +145,8 @@ func outageWarning(ctx context.Context, s *source, gone ...swarm.Service) string
 		gone, _ = s.services(ctx) // the warning holds without the list
 	}
 	var sites []string
-	addresses := addressesOf(ctx, s, gone)
+	gateway, _ := read[cluster.GatewayStatus](ctx, s, pathGateway) // Docker has no gateway
+	addresses := addressesAt(gateway)
 	for _, svc := range gone {
 		for _, a := range addresses[svc.ID] {
 			sites = append(sites, a.Text)

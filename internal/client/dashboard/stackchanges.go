@@ -158,7 +158,7 @@ func withDeployment(d *stack.Deployment, c *change) *change {
 		note := strings.Join(slices.DeleteFunc([]string{s.Why, s.Warning}, func(s string) bool { return s == "" }), "; ")
 		details := d.Stack.Translations[[2]string{string(s.Kind), s.Name}]
 		if s.Verb == stack.Create && s.Service != nil {
-			details = append(summaryOf(s.Service.Spec), details...)
+			details = append(summaryOf(s.Service.Spec, strings.Join(details, "\n")), details...)
 		}
 		c.Steps = append(c.Steps, step{
 			Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: note, Details: details, Differences: s.Changes,
@@ -179,15 +179,15 @@ func withDeployment(d *stack.Deployment, c *change) *change {
 	return c
 }
 
-// summaryOf returns the main settings of a new service.
-func summaryOf(spec swarm.ServiceSpec) []string {
+// summaryOf returns the main settings of a new service, without the labels whose values another text has already.
+func summaryOf(spec swarm.ServiceSpec, other string) []string {
 	withDefaults(&spec)
 	lines := []string{"Image: " + overview.ShortImage(spec.TaskTemplate.ContainerSpec.Image)}
 	if ports := portLines(spec.EndpointSpec.Ports); len(ports) > 0 {
 		lines = append(lines, "Published ports: "+joinNames(ports))
 	}
 	for _, in := range labelInputs {
-		if value := spec.Labels[in.Name]; value != "" {
+		if value := spec.Labels[in.Name]; !strings.Contains(other, value) {
 			lines = append(lines, in.Label+": "+value)
 		}
 	}

@@ -66,7 +66,7 @@ func showStacks(ctx context.Context, v *visit) (*view, error) {
 	}
 	query := v.FormValue("q")
 	var rows []stackRow
-	followed := gitStatuses(ctx, v.source)
+	followed, _ := readDetails[[]gitStatus](ctx, v.source, pathFollows) // the tab Git shows the error
 	for _, g := range followed {
 		if g.Active() && services[g.Stack] == nil {
 			names = append(names, g.Stack)

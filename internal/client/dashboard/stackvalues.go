@@ -27,7 +27,7 @@ func (f *form) addSiteInputs(values cluster.StackValues) {
 	f.Inputs = append(f.Inputs, withShown([]input{
 		{Name: "host", Label: "Host name", Value: values.Site.HostName, Example: "shop.example.com", Half: true,
 			Hint: "Its DNS record must lead to the swarm."},
-		{Name: "backup", Label: "Backups", Value: values.Backup, Example: "@daily, or 0 3 * * *", Half: true,
+		{Name: "backup", Label: "Backups", Value: values.Backup, Example: "none, @daily or 0 3 * * *", Half: true,
 			Hint: "A schedule for the services that write to volumes."},
 	})...)
 	f.Advanced = append(f.Advanced, withShown([]input{
@@ -91,6 +91,9 @@ func editOfValues(ctx context.Context, v *visit, name string) (*valuesEdit, erro
 		e.addStep("host name", e.Site.HostName, host != "")
 	}
 	if schedule, ok := v.edited("backup"); ok {
+		if schedule == "none" {
+			schedule = ""
+		}
 		e.Backup = &schedule
 		e.addStep("backups", scheduleText(schedule), schedule != "")
 	}

@@ -94,6 +94,12 @@ export function morph(from, to) {
 			from.insertBefore(want, at);
 			continue;
 		}
+		// Moving a form takes the focus from it, so those in front of it go instead.
+		while (at && at !== have && have.nodeName === "FORM") {
+			const next = at.nextSibling;
+			at.remove();
+			at = next;
+		}
 		if (have === at) at = at.nextSibling;
 		else from.insertBefore(have, at);
 		if (have.isEqualNode(want)) continue;
