@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -10,7 +11,7 @@ type FollowSpec struct {
 	URL string
 	// If Branch is empty, it becomes the repository's default branch at the first poll that succeeds.
 	Branch string `json:",omitempty"`
-	// Path is a folder or a Compose file in the repository. If it is empty, the project is at the top.
+	// Path is a folder in the repository, or Compose files with commas between them. If it is empty, the project is at the top.
 	Path string `json:",omitempty"`
 	// PushersAreAdmins allows following a stack that is not sealed. Its deploys then have all rights.
 	PushersAreAdmins bool   `json:",omitempty"`
@@ -50,7 +51,7 @@ type StackFollow struct {
 
 // PollResult is what the last poll of a repository found.
 type PollResult struct {
-	Polled     bool   // a poll has ended since the settings were changed
+	Polled     bool   // a poll has ended since the settings were changed or a redeploy was asked for
 	Err        string `json:",omitempty"`
 	KeyRefused bool   `json:",omitempty"` // Err may end when the repository gets the deploy key
 	// Skipped says, for at most 20 branches, why each has no preview.
@@ -93,6 +94,11 @@ type GitRun struct {
 // Open reports whether the run has yet to end.
 func (r GitRun) Open() bool { return r.Outcome == OutcomeQueued || r.Outcome == OutcomeDeploying }
 
+// ReasonLine returns Reason on one line.
+func (r GitRun) ReasonLine() string {
+	return strings.Join(strings.Fields(strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(r.Reason)), " ")
+}
+
 // FailedRun returns the newest run that has served or failed, and whether it failed. s may be nil.
 func (s *Stack) FailedRun() (GitRun, bool) {
 	if s != nil {
@@ -133,12 +139,15 @@ type FollowAnswer struct {
 
 // GitStatus is an item of GET /skep/follows: a stack that follows git, did so, or is a preview. The clients of a stack
 // also see its previews. With the role operate, POST /skep/stacks/{name}/poll asks the repository now, and
-// POST /skep/stacks/{name}/redeploy runs the newest commit again and returns the GitRun.
+// POST /skep/stacks/{name}/redeploy also deploys its commit if that is not new.
 type GitStatus struct {
 	Stack   string
 	Follow  *FollowStatus `json:",omitempty"`
 	Preview *StackPreview `json:",omitempty"`
 	Runs    []GitRun      // the newest last
+	// Due means that the next poll adds a run. Revision is the current one, or 0.
+	Due      bool `json:",omitempty"`
+	Revision int  `json:",omitempty"`
 }
 
 // FollowStatus is a StackFollow without its secrets.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/cronspec"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -44,6 +45,7 @@ type DeployInput struct {
 	Preview *StackPreview `json:",omitempty"`
 	Expires time.Time     `json:",omitzero"`
 	Follows bool          `json:",omitempty"` // the stack has a git source
+	LocalCA bool          `json:",omitempty"` // the gateway has no ACME CA, or prefers the local one
 }
 
 // ValuesQuery has the parameters of a request for a DeployInput.
@@ -90,7 +92,9 @@ func (c ValuesChange) Apply(v StackValues) (_ StackValues, err error) {
 	case v.Site.HostName != "" && !labels.ValidHost(v.Site.HostName):
 		return v, errs.Invalidf("invalid host name %.255q: write a DNS name in lower case, such as shop.example.com", v.Site.HostName)
 	case v.Backup != "":
-		return v, labels.Check(labels.Service, map[string]string{labels.Backup: v.Backup}, nil)
+		if _, err := cronspec.Parse(v.Backup, ""); err != nil {
+			return v, errs.Invalidf("invalid schedule of backups: %.200v; write one such as @daily or '0 3 * * *'", err)
+		}
 	}
 	return v, nil
 }

@@ -13,7 +13,7 @@ type GitDeploys interface {
 	Follow(context.Context, cluster.StackCall[cluster.FollowRequest]) (cluster.FollowAnswer, error)
 	Unfollow(context.Context, cluster.StackCall[bool]) (struct{}, error)
 	Poll(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
-	Redeploy(context.Context, cluster.StackCall[struct{}]) (cluster.GitRun, error)
+	Redeploy(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
 	Log(context.Context, cluster.StackCall[string]) (cluster.RunLog, error)
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os/exec"
+	"path"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -40,6 +41,8 @@ type followFlags struct {
 	runWaiter
 	spec                               cluster.FollowSpec
 	tokenFile, caFile, hostKey, format string
+	paths                              []string
+	yes                                bool
 }
 
 func followCommand(docker command.Cli) *cobra.Command {
@@ -50,7 +53,7 @@ func followCommand(docker command.Cli) *cobra.Command {
 	}
 	flags, previews := cmd.Flags(), &f.spec.Previews
 	flags.StringVar(&f.spec.Branch, "branch", "", "Branch to deploy (default: that of the repository)")
-	flags.StringVar(&f.spec.Path, "path", "", "Folder or Compose file in the repository (default: its top)")
+	flags.StringSliceVar(&f.paths, "path", nil, "Folder, or Compose files, in the repository (default: its top)")
 	flags.BoolVar(&f.spec.PushersAreAdmins, "pushers-are-admins", false, "Follow without a seal, which makes everyone who can push root on all nodes")
 	flags.StringVar(&f.hostKey, "host-key", "", "Fingerprint of the SSH server's key (default: the one in your known_hosts, or ask)")
 	flags.StringVar(&f.tokenFile, "token-file", "", `File with a token for HTTPS and commit statuses; "-" is stdin, and "" removes it`)
@@ -62,6 +65,7 @@ func followCommand(docker command.Cli) *cobra.Command {
 	flags.StringVar(&previews.Login, "preview-login", "", "Users and group:NAME that may visit previews")
 	flags.IntVar(&previews.Limit, "preview-limit", 0, "Number of previews (default 3)")
 	flags.Var((*opts.MemBytes)(&previews.Memory), "preview-memory", "Memory for the tasks and builds of a preview on each node (default 1g)")
+	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not ask before another repository replaces the stack's services")
 	addJSONFlag(flags, &f.format)
 	f.addFlags(flags)
 	return cmd
@@ -95,6 +99,9 @@ func (f *followFlags) run(ctx context.Context, flags *pflag.FlagSet, args []stri
 		printFollow(f.docker.Out(), old, all)
 		return nil
 	}
+	if err := f.confirmReplacement(ctx, old, req.URL); err != nil {
+		return err
+	}
 	var answer cluster.FollowAnswer
 	err = rawapi.CallJSON(ctx, f.docker.Client(), "POST", pathOf(f.stack, "follow"), req, &answer)
 	if err == nil && answer.UnknownHostKey != "" {
@@ -107,6 +114,21 @@ func (f *followFlags) run(ctx context.Context, flags *pflag.FlagSet, args []stri
 	}
 	printFollow(f.docker.Out(), answer.GitStatus, nil)
 	return f.await(ctx, old)
+}
+
+// confirmReplacement asks before a deployed stack follows a repository with another name, since that may be a slip.
+func (f *followFlags) confirmReplacement(ctx context.Context, old cluster.GitStatus, url string) error {
+	name := func(url string) string {
+		return strings.TrimSuffix(path.Base(strings.ReplaceAll(url, ":", "/")), ".git")
+	}
+	if f.yes || old.Follow == nil || old.Revision == 0 || name(old.Follow.URL) == name(url) {
+		return nil
+	}
+	text := fmt.Sprintf("stack %s follows %s, and the other repository would replace its services", f.stack, sanitize.Line(old.Follow.URL))
+	if !f.docker.In().IsTerminal() {
+		return errs.Conflictf("nothing was changed: the %s; confirm that with --yes", text)
+	}
+	return Ask(ctx, f.docker, "The "+text+". Continue?")
 }
 
 // request returns the settings of a stack with those of the flags, and whether any flag has one.
@@ -128,7 +150,7 @@ func (f *followFlags) request(flags *pflag.FlagSet, old cluster.FollowSpec) (r c
 	}
 	for name, set := range map[string]func(){
 		"branch":             func() { r.Branch = f.spec.Branch },
-		"path":               func() { r.Path = f.spec.Path },
+		"path":               func() { r.Path = strings.Join(f.paths, ",") },
 		"pushers-are-admins": func() { r.PushersAreAdmins = f.spec.PushersAreAdmins },
 		"host-key":           func() { r.HostKey = f.hostKey },
 		"token-file":         func() { r.Token = new(read(f.tokenFile)) },
@@ -180,7 +202,7 @@ func (f *followFlags) list(all []cluster.GitStatus) error {
 		} else if run.Branch, source = st.Follow.Branch, st.Follow.URL; st.Follow.Err != "" {
 			source += " (cannot be read)"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%.7s\t%s\t%s\n", st.Stack, display.Cell(run.Branch), run.Commit, run.Outcome, sanitize.Line(source))
+		fmt.Fprintf(w, "%s\t%s\t%.7s\t%s\t%s\n", st.Stack, display.Cell(run.Branch), run.Commit, stateOf(st), sanitize.Line(source))
 	}
 	return w.Flush()
 }
@@ -195,6 +217,9 @@ func printFollow(out io.Writer, st cluster.GitStatus, others []cluster.GitStatus
 		}
 	}
 	fmt.Fprintf(out, "Stack %s follows %s.\n", st.Stack, sanitize.Line(cmp.Or(f.Branch, "the default branch")+" of "+f.URL))
+	if run := newestRun(st); run.Commit != "" && !st.Due {
+		row("Newest commit", fmt.Sprintf("%.7s, %s", run.Commit, stateOf(st)))
+	}
 	row("Path", f.Path)
 	row("Deploy key (read-only)", f.DeployKey)
 	row("Host key", f.HostKey)
@@ -207,7 +232,7 @@ func printFollow(out io.Writer, st cluster.GitStatus, others []cluster.GitStatus
 	}
 	for _, other := range others {
 		if p := other.Preview; p != nil && p.Of == st.Stack {
-			row("Preview", fmt.Sprintf("%s: https://%s (%s)", p.Branch, p.HostName, newestRun(other).Outcome))
+			row("Preview", fmt.Sprintf("%s: https://%s (%s)", p.Branch, p.HostName, stateOf(other)))
 		}
 	}
 	for _, line := range f.Skipped {

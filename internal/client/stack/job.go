@@ -70,11 +70,16 @@ func (j Job) Deploy(ctx context.Context) error {
 func (j Job) deploy(ctx context.Context) (plan *Plan, err error) {
 	src := sourceFlags{call: j.call(), reader: j.Read, resolve: resolveAlways, builds: buildFlags{builder: j.Builder, commit: j.Commit[:7]}}
 	src.Cloned, src.Environ = true, []string{"SKEP_COMMIT=" + j.Commit, "SKEP_BRANCH=" + j.Branch}
-	dir := filepath.Clean(j.Path)
+	paths := strings.Split(j.Path, ",")
+	dir := filepath.Clean(paths[0])
 	if info, err := os.Stat(dir); err != nil {
 		return nil, errs.NotFoundf("the commit has no file or folder %s", dir)
-	} else if !info.IsDir() {
-		dir, src.Files = filepath.Dir(dir), []string{"./" + filepath.Base(dir)}
+	} else if !info.IsDir() || len(paths) > 1 {
+		for _, file := range paths {
+			file, _ = filepath.Abs(file) // the working directory exists
+			src.Files = append(src.Files, file)
+		}
+		dir = filepath.Dir(dir)
 	}
 	if err := cmp.Or(os.Chdir(dir), j.logIn(ctx)); err != nil {
 		return nil, err

@@ -53,6 +53,17 @@ func newestRun(st cluster.GitStatus) cluster.GitRun {
 	return st.Runs[len(st.Runs)-1]
 }
 
+// stateOf describes the newest run of a stack, and says if its revision no longer runs.
+func stateOf(st cluster.GitStatus) string {
+	switch run := newestRun(st); {
+	case run.Outcome != cluster.OutcomeServed || run.Revision == st.Revision:
+		return string(run.Outcome)
+	case st.Revision == 0:
+		return "removed by hand"
+	}
+	return fmt.Sprintf("replaced by hand (revision %d)", st.Revision)
+}
+
 func redeployCommand(docker command.Cli) *cobra.Command {
 	w := runWaiter{docker: docker}
 	cmd := &cobra.Command{
@@ -97,6 +108,7 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 	ctx, cancel := w.withTimeout(ctx)
 	defer cancel()
 	var run cluster.GitRun
+	endedBefore := func() bool { return run.ID == newestRun(before).ID && !newestRun(before).Open() }
 	began, answered := time.Now(), time.Now()
 	err := poll.Until(ctx, pollInterval, func() (bool, error) {
 		all, err := gitStatuses(ctx, w.docker.Client())
@@ -104,6 +116,9 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 			return false, nil
 		}
 		st := findStatus(all, w.stack)
+		if st.Preview != nil {
+			st.Follow = findStatus(all, st.Preview.Of).Follow // nil for a client of the preview alone
+		}
 		switch run, answered = newestRun(st), time.Now(); {
 		case err != nil:
 			return false, err
@@ -113,7 +128,9 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 			return false, nil
 		case st.Follow != nil && st.Follow.Err != "" && !run.Open():
 			return false, w.awaitKey(ctx, st.Follow, began)
-		case run != newestRun(before):
+		case st.Due:
+			return false, nil
+		case !endedBefore():
 			w.printLog(ctx, run)
 		}
 		w.pollErr = ""
@@ -124,7 +141,7 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 		err = errors.New(cmp.Or(w.pollErr, "the deploy has not ended") + "\nThe swarm goes on: see 'skep stack history " + w.stack + "'.")
 	case err != nil && ctx.Err() != nil:
 		return err
-	case err == nil && run.Outcome == cluster.OutcomeServed && run == newestRun(before):
+	case err == nil && run.Outcome == cluster.OutcomeServed && endedBefore():
 		fmt.Fprintln(w.docker.Out(), "There is no new commit.")
 		return nil
 	case err == nil && run.Outcome == cluster.OutcomeServed:
@@ -201,7 +218,7 @@ func writeRuns(out io.Writer, runs []cluster.GitRun, format string) error {
 			outcome += ", back to " + strconv.Itoa(r.RolledBackTo)
 		}
 		if r.Reason != "" {
-			outcome += ": " + display.Cell(sanitize.Summary(r.Reason, 400))
+			outcome += ": " + display.Cell(r.ReasonLine())
 		}
 		fmt.Fprintf(w, "%.7s\t%s ago\t%s\t%s\t%s\t%s\n", r.Commit, units.HumanDuration(time.Since(r.Queued)), display.Cell(r.Author),
 			display.Cell(r.Subject), strings.TrimPrefix(strconv.Itoa(r.Revision), "0"), outcome)

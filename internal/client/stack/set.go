@@ -198,7 +198,7 @@ func printValues(out io.Writer, v cluster.StackValues, format string) error {
 	}
 	w := display.Table(out, "KIND\tNAME\tVALUE")
 	for _, name := range slices.Sorted(maps.Keys(v.Variables)) {
-		fmt.Fprintf(w, "variable\t%s\t%s\n", name, display.Cell(v.Variables[name]))
+		fmt.Fprintf(w, "variable\t%s\t%s\n", name, display.Cell(strings.ReplaceAll(v.Variables[name], "\n", `\n`)))
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.Secrets)) {
 		fmt.Fprintf(w, "secret\t%s\t(hidden)\n", name)

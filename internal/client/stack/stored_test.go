@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/age"
+
 	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -68,4 +70,29 @@ services:
 	in.Site.HostName = "p.test"
 	checkWords(t, withStored(t, in, file), "web skep.http.host=p.test,www.p.test/a", "web skep.http.port=3000", "web skep.http.login=editor",
 		`Host("api-other-test.p.test")`, "api skep.http.login=editor", "mail skep.schedule.paused=true", "!skep.backup", "!ports=1")
+}
+
+func TestTheGatewayReplacesOnlyItsPort(t *testing.T) {
+	in := cluster.DeployInput{LocalCA: true}
+	in.Site = cluster.StackSite{HostName: "shop.test", Port: 8080}
+	const file = `compose.yaml=services: {web: {image: web, ports: ["127.0.0.1:8080:80"%s]}}`
+	checkWords(t, withStored(t, in, fmt.Sprintf(file, "")), "skep.http.port=80\n", "skep.http.tls=local", "ports=0", "!skep.publish")
+	checkWords(t, withStored(t, in, fmt.Sprintf(file, `, "127.0.0.1:9000:9000"`)), "ports=1", "skep.publish.address=127.0.0.1", "!8080")
+	if _, err := (cluster.ValuesChange{Backup: new("daily")}).Apply(in.StackValues); err == nil {
+		t.Error("an invalid schedule is stored")
+	}
+}
+
+func TestAnEncryptedFileStandsInForAMissingOne(t *testing.T) {
+	key, _ := age.GenerateX25519Identity()
+	var text strings.Builder
+	w, _ := age.Encrypt(&text, key.Recipient())
+	fmt.Fprint(w, "\ufeffA=secret\r\nB=secret\r\n")
+	w.Close()
+	files := []string{"app.env.age=" + text.String(), "later.env=B=later",
+		"compose.yaml={services: {web: {image: web, env_file: [app.env, later.env]}}, secrets: {all: {file: app.env}}}"}
+	in := cluster.DeployInput{AgeKey: key.String()}
+	checkWords(t, withStored(t, in, files...), "web [A=secret B=later]", "app_all=\ufeffA=secret")
+	in.Preview = &cluster.StackPreview{}
+	checkWords(t, withStored(t, in, files...), "commit it encrypted as app.env.preview.age")
 }

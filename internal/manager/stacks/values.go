@@ -8,6 +8,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Values returns what a deploy of a stack adds to its files. Another client's stack looks like one without values.
@@ -17,8 +18,8 @@ func (a *API) Values(ctx context.Context, c cluster.StackCall[cluster.ValuesQuer
 
 func (a *API) values(_ context.Context, c cluster.StackCall[cluster.ValuesQuery]) (in cluster.DeployInput, _ error) {
 	v := a.calls.Store.View()
-	s := store.Stacks.Get(v, c.Stack)
-	if s == nil || !c.Rights.HasStack(c.Stack) {
+	s := cmp.Or(store.Stacks.Get(v, c.Stack), &cluster.Stack{})
+	if !c.Rights.HasStack(c.Stack) {
 		return in, nil
 	}
 	in = cluster.DeployInput{StackValues: s.Values, AgeKey: s.AgeKey, Preview: s.Preview, Expires: s.Expires, Follows: s.Follow != nil}
@@ -28,6 +29,10 @@ func (a *API) values(_ context.Context, c cluster.StackCall[cluster.ValuesQuery]
 		in.Site.HostName = s.Preview.HostName
 	} else if c.Body.Previews {
 		in.StackValues, in.AgeKey = s.PreviewValues, s.PreviewAgeKey
+	}
+	if g := v.Gateway(); g != nil {
+		settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
+		in.LocalCA = settings.Directory == "" || settings.Routing.Issuer == labels.TLSLocal
 	}
 	if !c.Body.Reveal {
 		in.Secrets, in.Logins, in.AgeKey = onlyNames(in.Secrets), onlyNames(in.Logins), ""

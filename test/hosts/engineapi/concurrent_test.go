@@ -71,8 +71,6 @@ func TestConcurrentWrites(t *testing.T) {
 
 // elsewhere lists the routes that are not tested here, with the reason or the test that covers them.
 var elsewhere = map[string]string{
-	"POST /skep/stacks/{name}/redeploy": "queues a run as a push does: TestTheNewestCommitWins",
-
 	"PUT /volumes/{name}":                              "needs a CSI plugin: TestClusterVolumes",
 	"POST /containers/{id}/attach":                     "a stream of its client's own",
 	"POST /skep/images/pushed":                         "it changes nothing but when images are looked up: TestRegistry",
@@ -348,6 +346,11 @@ var plays = map[string]func(*crowd){
 	"DELETE /skep/stacks/{name}/follow": func(c *crowd) {
 		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
 		c.one(c.together("DELETE", "/skep/stacks/NAME/follow", ""))
+	},
+	"POST /skep/stacks/{name}/redeploy": func(c *crowd) {
+		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
+		c.each(200, c.together("POST", "/skep/stacks/NAME/redeploy", ""))
+		c.must("DELETE", "/skep/stacks/NAME/follow", "")
 	},
 	"POST /skep/stacks/{name}/poll": func(c *crowd) {
 		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)

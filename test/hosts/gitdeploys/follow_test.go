@@ -85,10 +85,10 @@ func (p *pusher) goodCommits() {
 	}
 	seen := map[string]bool{}
 	for _, run := range p.ends(commit, cluster.OutcomeServed, "").Runs {
-		if seen[run.Commit] || run.Outcome == cluster.OutcomeFailed {
+		if seen[run.Commit] && run.Author != "" || run.Outcome == cluster.OutcomeFailed {
 			p.T.Errorf("a commit ran twice or failed: %+v", run)
 		}
-		seen[run.Commit] = true
+		seen[run.Commit] = run.Author != "" // it was cloned
 	}
 	p.serves("quick 9")
 
@@ -99,6 +99,7 @@ func (p *pusher) goodCommits() {
 
 	p.do("stack rollback shop")
 	p.Says("There is no new commit", p.manager, "stack follow shop --branch main") // waits for a poll
+	p.Says("replaced by hand", p.manager, "stack follow")
 	p.serves("quick 9")
 }
 

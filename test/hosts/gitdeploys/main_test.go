@@ -22,13 +22,12 @@ services:
   web:
     build: .
     stop_signal: SIGKILL
-    ports: ["8080:80"]
+    ports: ["127.0.0.1:8080:80"]
     env_file: .env
     secrets: [token]
     volumes: ["data:/data"]
     deploy:
       update_config: {monitor: 100ms}
-      labels: {skep.http.tls: local}
 secrets:
   token: {file: token.age}
 volumes: {data: {}}

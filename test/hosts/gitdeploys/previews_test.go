@@ -20,14 +20,16 @@ func TestPreviews(t *testing.T) {
 	s.do("access create editor --role none")
 	s.do("stack set --previews shop MODE=preview")
 	s.Refused(2, "the repository is empty", "m1", "stack follow shop "+repo.HTTPS+" --ca "+forge.CAFile+" --token-file "+forge.TokenFile+
-		" --previews feature/* --preview-domain preview.test --preview-login editor --preview-limit 1")
+		" --previews feature/* --preview-domain preview.test --preview-login editor --preview-limit 1 --path compose.yaml --path more.yaml")
 	source := s.status().Follow
 	repo.AddWebhook(source.WebhookURL)
 	live, trial := encrypt(t, source.AgeRecipient, "live"), encrypt(t, source.PreviewAgeRecipient, "trial")
 	s.ends(repo.Push("first", "compose.yaml", project, "Dockerfile", dockerfile, "page", page("200 OK", "first"),
+		"more.yaml", "services: {web: {environment: {MORE: more}}}",
 		"token.age", live, "token.preview.age", trial, ".env.age", encrypt(t, source.AgeRecipient, "KEY=key\n")), cluster.OutcomeServed, "")
 	const show = "echo $MODE $KEY $(cat /run/secrets/token) $(ls /data)"
 	s.do("exec shop_web touch /data/orders")
+	s.OutputIs("more", "m1", "exec shop_web sh -c", "echo $MORE")
 	s.serves("first")
 
 	const branch = "feature/$(id);<b>"
@@ -37,6 +39,14 @@ func TestPreviews(t *testing.T) {
 	webclient.Served(s.Fleet, "m1", "https://"+preview.Preview.HostName+"/", s.roots, 401)
 	s.Refused(1, "is in a preview", "m1", "service update -d --label-rm skep.http.login "+preview.Stack+"_web")
 	s.Says(branch, "m1", "stack follow")
+
+	s.do("exec " + preview.Stack + "_web touch /data/draft")
+	s.do("stack follow shop --preview-login editor,group:staff --preview-domain other.test")
+	s.Says("editor,group:staff", "m1", "service inspect "+preview.Stack+"_web")
+	s.Says("is deployed", "m1", "stack redeploy "+preview.Stack)
+	webclient.Served(s.Fleet, "m1", "https://"+preview.Stack+".other.test/", s.roots, 401)
+	s.do("exec " + preview.Stack + "_web rm /data/draft")
+	s.Refused(1, "--yes", "m1", "stack follow shop "+forge.URL+"/team/blog")
 
 	for _, c := range []struct{ old, new, reason string }{
 		{"{data: {}}", "{data: {external: true, name: shop_data}}", "shop_data"},

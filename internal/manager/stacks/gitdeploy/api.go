@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -87,13 +86,13 @@ func (a *API) poll(_ context.Context, c cluster.StackCall[none]) (none, error) {
 	return none{}, err
 }
 
-// Redeploy queues another run of the newest known commit.
-func (a *API) Redeploy(ctx context.Context, c cluster.StackCall[none]) (cluster.GitRun, error) {
+// Redeploy has the leader ask the repository now, and deploy its commit even if that is not new.
+func (a *API) Redeploy(ctx context.Context, c cluster.StackCall[none]) (none, error) {
 	return calls.Ask(ctx, a.calls, "git.redeploy", c, a.redeploy)
 }
 
-func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (run cluster.GitRun, err error) {
-	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, error) {
+	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		s, err := followed(v, c)
 		switch {
 		case err != nil:
@@ -102,13 +101,17 @@ func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (run clus
 			return nil, errs.Deniedf("the stack %s is not sealed, so its commits are deployed with all rights: ask an admin", s.Name)
 		case suspended(v):
 			return nil, errSuspended
-		case s.Head == "":
-			return nil, errs.Conflictf("no commit of the stack %s is known yet: see 'skep stack follow %[1]s'", s.Name)
 		}
-		run = queue(s, s.Runs[len(s.Runs)-1].Branch, s.Head, a.loop.NewID(), time.Now().UTC())
+		if s.Head = ""; s.Follow != nil {
+			s.Follow = new(*s.Follow)
+			s.Follow.Polled = false
+		}
 		return []store.Change{store.Stacks.Update(s)}, nil
 	})
-	return run, err
+	if err != nil {
+		return none{}, err
+	}
+	return a.poll(ctx, c)
 }
 
 // Log returns the output of the run whose id is the call's body.

@@ -80,6 +80,9 @@ func setSource(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
 	if r.Token != nil || old.Host != u.Host {
 		f.Token = *cmp.Or(r.Token, new(""))
 	}
+	if old.Host != u.Host && r.ForgeURL == f.ForgeURL { // the former forge must not get the new one's token
+		r.ForgeURL = ""
+	}
 	r.Branch, r.PushersAreAdmins = strings.TrimPrefix(r.Branch, "refs/heads/"), s.Seal == nil
 	if _, failed := s.FailedRun(); failed || f.Branch != r.Branch || f.Path != r.Path {
 		s.Head = "" // the next poll deploys its commit, even if that is not new
@@ -122,7 +125,7 @@ func checkRequest(u git.URL, r cluster.FollowRequest) error {
 	switch base, err := url.Parse(r.ForgeURL); {
 	case max(len(r.Branch), len(r.Path), len(r.ForgeURL)) > maxName:
 		return errs.Invalidf("a branch, a path and the URL of a forge may each have %d bytes", maxName)
-	case !filepath.IsLocal(path.Clean(r.Path)):
+	case slices.ContainsFunc(strings.Split(r.Path, ","), func(p string) bool { return !filepath.IsLocal(path.Clean(p)) }):
 		return errs.Invalidf("invalid path %q: write one inside the repository, such as deploy/compose.yaml", r.Path)
 	case !slices.Contains([]string{"", forge.GitHub, forge.GitLab, forge.Gitea, forge.None}, r.Forge):
 		return errs.Invalidf("unknown forge %.32q: write github, gitlab, gitea (also for Forgejo) or none", r.Forge)

@@ -113,7 +113,12 @@ func (l *Loop) attempt(ctx context.Context, stack string, run cluster.GitRun, lo
 	watcher.Go(func() {
 		stop(reconcile.Await(ctx, l.Store, func(v store.View) (bool, error) {
 			s := store.Stacks.Get(v, stack)
-			if reason := obsolete(v, s, run.ID); reason != "" && !writing(s, time.Now()) {
+			if s == nil {
+				return true, supersededError("the stack is gone")
+			}
+			// If no other run follows, one that has changed the stack must end, since it may have to roll back.
+			final := !s.Removing && lastRun(s).ID == run.ID && s.Last().Started.After(run.Started)
+			if reason := obsolete(v, s, run.ID); reason != "" && !final && !writing(s, time.Now()) {
 				return true, supersededError(reason)
 			}
 			return false, nil

@@ -238,3 +238,21 @@ func TestAPreviewTakesOverNoStack(t *testing.T) {
 		w.expect("b")
 	})
 }
+
+func TestUnfollowingLetsADeployEndButNoBuild(t *testing.T) {
+	for changed, want := range map[bool]cluster.Outcome{true: cluster.OutcomeFailed, false: cluster.OutcomeSuperseded} {
+		simulate(t, func(w *world) {
+			w.push("main=bad")
+			w.edit(w.t.Context(), "shop", func(_ store.View, s *cluster.Stack) []store.Change {
+				if s.Follow = nil; changed {
+					s.Deploys = []cluster.Deploy{{Started: time.Now()}}
+				}
+				return []store.Change{store.Stacks.Update(s)}
+			})
+			w.expect("bad")
+			if run := lastRun(store.Stacks.Get(w.Store.View(), "shop")); run.Outcome != want {
+				t.Errorf("want %s, got %+v", want, run)
+			}
+		})
+	}
+}

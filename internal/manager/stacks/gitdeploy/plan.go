@@ -33,7 +33,7 @@ func suspended(v store.View) bool {
 var errSuspended = errs.Conflictf("the swarm is a drill or is being restored, and deploys no commits")
 
 // queue adds a run to a copy of a stack, in place of one that has not begun.
-func queue(s *cluster.Stack, branch, commit, id string, now time.Time) cluster.GitRun {
+func queue(s *cluster.Stack, branch, commit, id string, now time.Time) {
 	run := cluster.GitRun{ID: id, Commit: commit, Branch: branch, Outcome: cluster.OutcomeQueued, Queued: now}
 	runs := slices.DeleteFunc(slices.Clone(s.Runs), func(r cluster.GitRun) bool { return r.Outcome == cluster.OutcomeQueued })
 	if len(runs) >= maxRuns { // a series of quick pushes must not displace the commits that were deployed
@@ -41,7 +41,6 @@ func queue(s *cluster.Stack, branch, commit, id string, now time.Time) cluster.G
 		runs = slices.Delete(runs, at, at+1)
 	}
 	s.Head, s.Runs = commit, append(runs, run)
-	return run
 }
 
 // poll is the answer of a repository.

@@ -35,6 +35,7 @@ func checkPreviews(v store.View, s *cluster.Stack, p *cluster.PreviewSpec) error
 	}
 	p.Limit, p.Memory = cmp.Or(p.Limit, defaultPreviews), cmp.Or(p.Memory, defaultPreviewMemory)
 	p.Domain = strings.ToLower(strings.TrimPrefix(p.Domain, "*."))
+	users := labels.Parse(map[string]string{labels.HTTPLogin: p.Login}).HTTPLogin
 	invalid := func(pattern string) bool {
 		_, err := path.Match(pattern, "")
 		return err != nil || pattern == "" || len(pattern) > maxName
@@ -44,7 +45,7 @@ func checkPreviews(v store.View, s *cluster.Stack, p *cluster.PreviewSpec) error
 		return errs.Invalidf("previews take up to %d patterns of branches, such as 'feature/*'", maxPatterns)
 	case p.Limit < 1 || p.Limit > maxPreviews:
 		return errs.Invalidf("a stack can have 1 to %d previews", maxPreviews)
-	case p.Login == "" || !labels.ValidHost(p.Domain) || len(p.Domain) > 150:
+	case len(users) == 0 || !labels.ValidHost(p.Domain) || len(p.Domain) > 150:
 		return errs.Invalidf("previews need a domain and a login, as in --preview-domain preview.example.com --preview-login USER,group:NAME")
 	case v.Cluster().Remote.Port == 0:
 		return errs.Conflictf("visitors of previews sign in on the managers: run 'skep access enable' first")
@@ -55,8 +56,12 @@ func checkPreviews(v store.View, s *cluster.Stack, p *cluster.PreviewSpec) error
 			return errs.Conflictf("the seal of %s has all names below %s: choose another domain for the previews", stack, p.Domain)
 		}
 	}
-	return cmp.Or(labels.Check(labels.Service, map[string]string{labels.HTTPLogin: p.Login}, nil), stacks.CheckVersions(v),
-		example.Seal.Validate(example.Name))
+	for _, user := range users {
+		if !strings.HasPrefix(user, labels.LoginGroup) && store.Grants.Named(v, user) == nil {
+			return errs.NotFoundf("the login of the previews names %s, which is no user: create it with 'skep access create %[1]s --role none'", user)
+		}
+	}
+	return cmp.Or(stacks.CheckVersions(v), example.Seal.Validate(example.Name))
 }
 
 // previewed reports whether a branch should have a preview.
@@ -100,16 +105,9 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 			continue
 		}
 		s, branch := *old, old.Preview.Branch
-		want := previewOf(v, of, f.Previews, branch)
 		has[branch] = true
-		// A preview with another host name or login is made again, since its services would not fit.
-		if s.Removing = s.Removing || p.Commits[branch] == "" || !previewed(f, branch) || *want.Preview != *s.Preview || room == 0; !s.Removing {
-			if room--; p.due(&s, p.Commits[branch]) {
-				queue(&s, branch, p.Commits[branch], p.newID(), p.now)
-			}
-			if !reflect.DeepEqual(want.Seal, s.Seal) && p.fits(store.Stacks.Update(withSeal(s, want.Seal))) == nil {
-				s.Seal = want.Seal
-			}
+		if s.Removing = s.Removing || p.Commits[branch] == "" || !previewed(f, branch) || room == 0; !s.Removing {
+			room, changes = room-1, append(changes, p.updatePreview(v, &s, previewOf(v, of, f.Previews, branch))...)
 		}
 		if !reflect.DeepEqual(&s, old) {
 			changes = append(changes, store.Stacks.Update(&s))
@@ -135,7 +133,33 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 	return changes, skipped
 }
 
-func withSeal(s cluster.Stack, seal *cluster.Seal) *cluster.Stack {
-	s.Seal = seal
-	return &s
+// updatePreview gives a copy of a preview the settings of want and the commit of its branch. It returns the changes of
+// services that get another login, which must not wait for a deploy that may fail.
+func (p poll) updatePreview(v store.View, s, want *cluster.Stack) (changes []store.Change) {
+	if commit := p.Commits[s.Preview.Branch]; p.due(s, commit) || *want.Preview != *s.Preview {
+		queue(s, s.Preview.Branch, commit, p.newID(), p.now)
+	}
+	// Its services have their former host names until they are deployed.
+	both := *want.Seal
+	both.HostNames = slices.Compact(slices.Sorted(slices.Values(slices.Concat(both.HostNames, s.Seal.HostNames))))
+	for _, seal := range []*cluster.Seal{want.Seal, &both} {
+		next := *s
+		if next.Seal = seal; reflect.DeepEqual(seal, s.Seal) {
+			break
+		} else if p.fits(store.Stacks.Update(&next)) == nil {
+			s.Seal = seal
+			break
+		}
+	}
+	for _, old := range v.Services() {
+		if own := old.Spec.Labels; s.Preview.Login != want.Preview.Login && own[cluster.LabelStack] == s.Name && own[labels.HTTPLogin] != "" {
+			next := *old
+			next.Spec, next.Hook = new(*old.Spec), nil // an update that waits for its hook has the former login
+			next.Spec.Labels = maps.Clone(own)
+			next.Spec.Labels[labels.HTTPLogin] = want.Preview.Login
+			changes = append(changes, store.Services.Update(&next))
+		}
+	}
+	s.Preview = want.Preview
+	return changes
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/forge"
 	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // statusOf returns what a client sees of a stack's git source.
 func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) cluster.GitStatus {
-	st, f := cluster.GitStatus{Stack: s.Name, Preview: s.Preview, Runs: s.Runs}, s.Follow
+	st := cluster.GitStatus{Stack: s.Name, Preview: s.Preview, Runs: s.Runs, Due: s.Head == "" && sourceOf(v, s) != nil, Revision: s.Last().Revision}
+	f := s.Follow
 	if f == nil {
 		return st
 	}
@@ -70,7 +70,7 @@ func conditionsOf(all []*cluster.Stack) map[health.Kind]map[string]string {
 			found[health.StackRemoval][s.Name] = s.RemovalErr
 		}
 		if r, failed := s.FailedRun(); failed && (s.Follow != nil || s.Preview != nil) {
-			found[health.Commit][s.Name] = sanitize.Summary(fmt.Sprintf("commit %.7s: %s", r.Commit, r.Reason), maxReason)
+			found[health.Commit][s.Name] = fmt.Sprintf("commit %.7s: %s", r.Commit, r.ReasonLine())
 		}
 		if s.Follow == nil {
 			continue

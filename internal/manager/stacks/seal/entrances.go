@@ -43,8 +43,8 @@ func (s subject) ports(spec *swarm.ServiceSpec) {
 		case p.PublishedPort == 0:
 			s.refuse(Entrances, "publishes its port %d at a random one", p.TargetPort)
 		case owner != s.stack:
-			s.refuse(Entrances, "publishes the port %d, which the seal must have. An admin adds it with: skep stack seal %s --port %[1]d",
-				p.PublishedPort, s.stack)
+			s.refuse(Entrances, "publishes the port %d, which the seal must have. Remove it if only the stack's services or the gateway "+
+				"need it. Otherwise an admin opens it with: skep stack seal %s --port %[1]d", p.PublishedPort, s.stack)
 		}
 	}
 }

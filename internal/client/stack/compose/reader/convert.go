@@ -82,7 +82,7 @@ func (p *Project) secretFiles() (files []string) {
 		return nil
 	}
 	for _, key := range slices.Sorted(maps.Keys(p.project.Secrets)) {
-		if file := p.project.Secrets[key].File; file != "" && !strings.HasSuffix(file, ageSuffix) {
+		if file := p.project.Secrets[key].File; file != "" && !p.stored.encrypted(file) {
 			files = append(files, file)
 		}
 	}
@@ -234,7 +234,7 @@ func payloads[T types.SecretConfig | types.ConfigObjConfig](c converter, noun st
 			if noun == "secret" && c.alone && o.File != "" {
 				err = fmt.Errorf("its file %s is on another computer: enter %s=CONTENT under the Secrets of the stack", o.File, key)
 			} else if noun == "secret" {
-				err = c.stored.adviseSet(err, c.stack, "--secret "+key+"=FILE")
+				err = c.stored.advise(err, c.stack, o.File, "--secret "+key+"=FILE")
 			}
 			return nil, errs.Invalidf("%s %s: %v", noun, key, err)
 		}
@@ -262,7 +262,7 @@ func (p *Project) content(o types.FileObjectConfig, limit int) (data []byte, err
 		data, err = p.commandOutput(command, limit)
 	case o.File != "" && p.alone:
 		return nil, errRefersTo(o.File)
-	case strings.HasSuffix(o.File, ageSuffix) && p.stored.AgeKey != "":
+	case p.stored.encrypted(o.File):
 		data, err = p.stored.decrypt(o.File, limit)
 	case o.File != "":
 		data, err = read(o.File, limit)

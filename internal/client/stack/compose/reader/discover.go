@@ -43,7 +43,7 @@ func (p *Project) discover(src compose.Source) (compose.Source, error) {
 			return src, nil
 		}
 		if src.Cloned { // a file above belongs to another project
-			return src, errors.New("the commit has no compose.yaml in this folder: name another folder or a file with 'skep stack follow --path'")
+			return src, errors.New("the commit has no compose.yaml in this folder: add one, or name another folder or file with 'skep stack follow --path'")
 		} else if dir == filepath.Dir(dir) {
 			return src, errors.New("no compose.yaml in this folder or above it: specify a Compose file (with --compose-file)")
 		}

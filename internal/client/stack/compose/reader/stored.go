@@ -36,28 +36,61 @@ func (v *storedValues) variables(dir string) (types.Mapping, error) {
 	if v.alone || v.AgeKey == "" {
 		return vars, nil
 	}
-	text, err := v.decrypt(file, maxFile)
+	decrypted, err := v.decryptEnv(file)
 	if errors.Is(err, os.ErrNotExist) {
 		return vars, nil
-	} else if err = cmp.Or(err, sizes{}.add(file, text, map[string]string{})); err != nil {
+	}
+	return vars.Merge(decrypted), err
+}
+
+// decryptEnv reads an encrypted file of variables.
+func (v *storedValues) decryptEnv(file string) (map[string]string, error) {
+	text, err := v.decrypt(file, maxFile)
+	if err = cmp.Or(err, sizes{}.add(file, text, map[string]string{})); err != nil {
 		return nil, err
 	}
 	decrypted, err := dotenv.Parse(bytes.NewReader(text))
 	if err != nil { // its text would show a line
 		return nil, errs.Invalidf("%s must have lines of the form NAME=VALUE", file)
 	}
-	return vars.Merge(decrypted), nil
+	return decrypted, nil
 }
 
-// decrypt reads the file NAME.age with the stack's key. A preview reads NAME.preview.age instead.
+// ageFile returns the encrypted form of the file NAME or NAME.age. For a preview that is NAME.preview.age.
+func (v *storedValues) ageFile(file string) string {
+	if file = strings.TrimSuffix(file, ageSuffix); v.Preview != nil {
+		file = strings.TrimSuffix(file, ".preview") + ".preview"
+	}
+	return file + ageSuffix
+}
+
+// encrypted reports whether a file is read from its ageFile: because it is named *.age, or only that exists.
+func (v *storedValues) encrypted(file string) bool {
+	return file != "" && !v.alone && v.AgeKey != "" &&
+		(strings.HasSuffix(file, ageSuffix) || len(existing("", []string{file})) == 0 && len(existing("", []string{v.ageFile(file)})) > 0)
+}
+
+// useEncryptedEnvFiles has compose-go read the encrypted env files of a service, through its global table of formats.
+func (v *storedValues) useEncryptedEnvFiles(s *types.ServiceConfig) {
+	for i, f := range s.EnvFiles {
+		if v.encrypted(f.Path) {
+			s.EnvFiles[i].Path, s.EnvFiles[i].Format = v.ageFile(f.Path), "age"
+			dotenv.RegisterFormat("age", func(_ io.Reader, file string, vars map[string]string, _ func(string) (string, bool)) error {
+				decrypted, err := v.decryptEnv(file)
+				maps.Copy(vars, decrypted)
+				return err
+			})
+		}
+	}
+}
+
+// decrypt reads the ageFile of a file with the stack's key.
 func (v *storedValues) decrypt(file string, limit int) ([]byte, error) {
 	key, err := age.ParseX25519Identity(v.AgeKey)
 	if err != nil {
 		return nil, err
 	}
-	if v.Preview != nil {
-		file = strings.TrimSuffix(strings.TrimSuffix(file, ageSuffix), ".preview") + ".preview" + ageSuffix
-	}
+	file = v.ageFile(file)
 	data, err := read(file, 2*limit)
 	if err != nil {
 		return nil, err
@@ -101,12 +134,20 @@ func (v *storedValues) replaceSecrets(p *Project) {
 	}
 }
 
-// adviseSet adds a command to the error for something that a commit lacks. argument is that of `stack set`.
-func (v *storedValues) adviseSet(err error, stack, argument string) error {
-	if !v.cloned {
-		return err
-	} else if v.Preview != nil {
+// advise says how to supply a file that a commit lacks. argument is that of `stack set`. It and file may be empty.
+func (v *storedValues) advise(err error, stack, file, argument string) error {
+	var ways []string
+	if v.Preview != nil {
 		stack = "--previews " + v.Preview.Of
 	}
-	return fmt.Errorf("%w. To keep it in the swarm: skep stack set %s %s", err, stack, argument)
+	if file != "" && errors.Is(err, os.ErrNotExist) {
+		ways = append(ways, "commit it encrypted as "+filepath.Base(v.ageFile(file)))
+	}
+	if argument != "" {
+		ways = append(ways, "store it with: skep stack set "+stack+" "+argument)
+	}
+	if !v.cloned || len(ways) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w; %s", err, strings.Join(ways, ", or "))
 }

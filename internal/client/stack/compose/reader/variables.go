@@ -76,6 +76,7 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 		s.PreStart = nil // a swarm ignores pre_start hooks, and compose-go would read their files
 		s.Environment = s.Environment.Resolve(project.Environment.Resolve)
 		p.stored.addToService(&s, project.WorkingDir)
+		p.stored.useEncryptedEnvFiles(&s)
 		project.Services[name] = s
 		if p.alone && len(s.EnvFiles) > 0 {
 			return nil, fmt.Errorf("service %s: env_file: %w", name, errRefersTo(s.EnvFiles[0].Path))
@@ -88,10 +89,11 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 				continue
 			}
 			if err := p.checkEnvFile(f.Path, sizes); err != nil {
+				argument := ""
 				if f.Path == filepath.Join(project.WorkingDir, dotenv.DotEnv) {
-					err = p.stored.adviseSet(err, project.Name, "--env-file .env")
+					argument = "--env-file FILE"
 				}
-				return nil, fmt.Errorf("service %s: env_file: %w", name, err)
+				return nil, fmt.Errorf("service %s: env_file: %w", name, p.stored.advise(err, project.Name, f.Path, argument))
 			}
 		}
 		for _, f := range s.LabelFiles {

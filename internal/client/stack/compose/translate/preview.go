@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
@@ -52,12 +54,13 @@ func (t *translator) fitPreview(s *compose.Service) {
 	own := s.Spec.Labels
 	if len(hostsOf(s)) > 0 {
 		own[labels.HTTPLogin] = t.Stored.Preview.Login
+		t.chooseIssuer(s)
 	}
 	if ports := targetPorts(s); len(ports) > 0 && own[labels.HTTPHost] != "" && own[labels.HTTPPort] == "" {
 		own[labels.HTTPPort] = strconv.Itoa(int(ports[0])) // the gateway's default, which goes with the ports
 	}
 	if e := s.Spec.EndpointSpec; e != nil && len(e.Ports) > 0 {
-		e.Ports = nil
+		unpublish(s, func(swarm.PortConfig) bool { return true })
 		t.warn("service %s: a preview publishes no ports", s.Name)
 	}
 	if _, isCronjob := labels.ParseCronjob(own); isCronjob || own[labels.Schedule] != "" {
@@ -65,6 +68,6 @@ func (t *translator) fitPreview(s *compose.Service) {
 		t.warn("service %s: its schedule is paused in a preview", s.Name)
 	}
 	maps.DeleteFunc(own, func(label, _ string) bool {
-		return strings.HasPrefix(label, labels.Backup) || strings.HasPrefix(label, "skep.publish.") || strings.HasPrefix(label, "swarm.cronjob.")
+		return strings.HasPrefix(label, labels.Backup) || strings.HasPrefix(label, "swarm.cronjob.")
 	})
 }

@@ -2,6 +2,8 @@ package translate
 
 import (
 	"cmp"
+	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -51,15 +53,44 @@ func (t *translator) addSite() error {
 	}
 	written, _ := strconv.ParseUint(s.Spec.Labels[labels.HTTPPort], 10, 16)
 	port := cmp.Or(uint32(site.Port), uint32(written), webPort(s), cmp.Or(targetPorts(s)...), 80)
+	for _, p := range cmp.Or(s.Spec.EndpointSpec, &swarm.EndpointSpec{}).Ports {
+		if site.Port != 0 && p.PublishedPort == port && !slices.Contains(targetPorts(s), port) { // the user named the left side of 8080:80
+			port = p.TargetPort
+		}
+	}
 	if s.Spec.Labels[labels.HTTPPort] = strconv.Itoa(int(port)); !slices.Contains(hostsOf(s), site.HostName) {
 		s.Spec.Labels[labels.HTTPHost] = site.HostName
+		t.chooseIssuer(s)
 	}
 	t.explain(s, "host name of the stack: %s, to its port %d", site.HostName, port)
-	if e := s.Spec.EndpointSpec; slices.Contains(targetPorts(s), port) {
-		e.Ports = slices.DeleteFunc(e.Ports, func(p swarm.PortConfig) bool { return p.TargetPort == port && p.Protocol != network.UDP })
+	if own := s.Spec.Labels; slices.Contains(targetPorts(s), port) {
+		if sources := own[labels.PublishSources]; sources != "" { // the gateway must admit no more clients than the port did
+			own[labels.HTTPSources] = cmp.Or(own[labels.HTTPSources], sources)
+		}
+		unpublish(s, func(p swarm.PortConfig) bool { return p.TargetPort == port && p.Protocol != network.UDP })
 		t.explain(s, "port %d: served by the gateway, and not published", port)
 	}
 	return nil
+}
+
+// chooseIssuer gives a host name that the files do not have a certificate of the local CA, if the gateway orders none.
+func (t *translator) chooseIssuer(s *compose.Service) {
+	if t.Stored.LocalCA && s.Spec.Labels[labels.HTTPHost] != "" && s.Spec.Labels[labels.HTTPTLS] == "" {
+		s.Spec.Labels[labels.HTTPTLS] = labels.TLSLocal
+	}
+}
+
+// unpublish removes published ports of a service, with what its labels say about them.
+func unpublish(s *compose.Service, drop func(swarm.PortConfig) bool) {
+	e, own := s.Spec.EndpointSpec, s.Spec.Labels
+	addresses := slices.DeleteFunc(strings.Split(own[labels.PublishAddress], ","), func(entry string) bool {
+		at, err := netip.ParseAddrPort(strings.TrimSuffix(strings.TrimSpace(entry), "/tcp"))
+		return err == nil && slices.ContainsFunc(e.Ports, func(p swarm.PortConfig) bool { return drop(p) && p.PublishedPort == uint32(at.Port()) })
+	})
+	own[labels.PublishAddress], e.Ports = strings.Join(addresses, ","), slices.DeleteFunc(e.Ports, drop)
+	maps.DeleteFunc(own, func(label, value string) bool {
+		return strings.HasPrefix(label, "skep.publish.") && (value == "" || len(e.Ports) == 0)
+	})
 }
 
 // siteService returns the service for the stack's host name. It does not choose between equals, since one may be private.

@@ -130,7 +130,7 @@ func (t *translator) addBackups() {
 	covered := false
 	for i := range t.stack.Services {
 		s := &t.stack.Services[i]
-		writes := slices.ContainsFunc(cluster.MountsOf(&s.Spec), func(m mount.Mount) bool { return m.Type == mount.TypeVolume && !m.ReadOnly })
+		writes := slices.ContainsFunc(cluster.MountsOf(&s.Spec), func(m mount.Mount) bool { return cluster.OnNodeDisk(m) && !m.ReadOnly })
 		if s.Spec.Labels[labels.Backup] == "" && writes {
 			s.Spec.Labels[labels.Backup] = t.Stored.Backup
 			t.explain(s, "backups of the stack: %s", t.Stored.Backup)
