@@ -143,7 +143,8 @@ func judge(all, up int, trouble string) []Finding {
 	case all == 1:
 		return []Finding{oneManager(nil)}
 	case all%2 == 0:
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("there are %d managers, which tolerate no more failures than %d managers would", all, all-1), Do: addManagers}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("there are %d managers, which tolerate no more failures than %d managers would", all, all-1),
+			Do: addManagers}}
 	}
 	return nil
 }

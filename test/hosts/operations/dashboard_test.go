@@ -87,6 +87,12 @@ func browseUpkeep(f *fleet.Fleet, socket string) {
 		webclient.Served(f, "m1", "https://www"+domain+path, ca.Issued, status)
 	}
 	f.Running("m1", stack+"_orders", 1)
+	f.Eventually("the warning that the script acknowledges has its final text", func() string {
+		if out := f.Exec(nil, fleet.SkepBin(), "-H", socket, "doctor").Out; !strings.Contains(out, "one manager") || strings.Contains(out, "only copy") {
+			return "doctor says: " + out
+		}
+		return ""
+	})
 	chromium.RunScript(f, "upkeep.js", "PAGE="+command.Dashboard(f, "DOCKER_HOST="+socket), "READER="+command.Dashboard(f, "DOCKER_HOST=unix://"+reader), "DNS="+dns)
 }
 
