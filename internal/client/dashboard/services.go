@@ -17,6 +17,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // serviceRow is a service in a list.
@@ -71,6 +72,9 @@ func (s *source) explainingTasks(ctx context.Context, services []swarm.Service) 
 
 // ports lists the published ports of a service. host is an address of the swarm.
 func ports(svc swarm.Service, host string) (out []port) {
+	if svc.Spec.Labels[labels.PublishAddress] != "" { // host need not be one of these
+		host = ""
+	}
 	for _, p := range svc.Endpoint.Ports {
 		text := fmt.Sprintf("%d→%d", p.PublishedPort, p.TargetPort)
 		if p.Protocol != network.TCP {

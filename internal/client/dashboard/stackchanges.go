@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // showDeploy is the page for a new stack from a Compose file.
@@ -185,6 +186,9 @@ func summaryOf(spec swarm.ServiceSpec, other string) []string {
 	lines := []string{"Image: " + overview.ShortImage(spec.TaskTemplate.ContainerSpec.Image)}
 	if ports := portLines(spec.EndpointSpec.Ports); len(ports) > 0 {
 		lines = append(lines, "Published ports: "+joinNames(ports))
+	}
+	if at := spec.Labels[labels.PublishAddress]; at != "" {
+		lines = append(lines, "Only at: "+at)
 	}
 	for _, in := range labelInputs {
 		if value := spec.Labels[in.Name]; !strings.Contains(other, value) {

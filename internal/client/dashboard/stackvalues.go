@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,7 +41,7 @@ func (f *form) addSiteInputs(values cluster.StackValues) {
 func (f *form) addValueInputs(values cluster.StackValues, reveal, git bool) {
 	f.Inputs = append(f.Inputs, withShown([]input{
 		{Name: "variables", Label: "Variables", Kind: kindLines, Value: pairsText(pairsOf(values.Variables), reveal), Half: true,
-			Example: "NAME=value, one a line", Hint: "For ${NAME} in the file. Quotes count as part of a value."},
+			Example: "NAME=value, one a line", Hint: "For ${NAME} in the file. You can paste a .env; a $ in it stays as it is."},
 		{Name: "secrets", Label: "Secrets", Kind: kindLines, Value: pairsText(pairsOf(values.Secrets), false), Half: true,
 			Example: "name=content, one a line", Hint: "By their names under secrets: in the file. They are not shown again."},
 	})...)
@@ -117,6 +118,11 @@ func editPairs[T string | []byte](v *visit, e *valuesEdit, noun string, changes 
 	}
 	for _, line := range list.added {
 		key, value, found := strings.Cut(line, "=")
+		if noun == "variable" {
+			if key, value = strings.TrimPrefix(strings.TrimSpace(key), "export "), envValue(value); strings.HasPrefix(key, "#") {
+				continue
+			}
+		}
 		if !found {
 			return errs.Invalidf("write each %s on one line, as NAME=VALUE", noun)
 		}
@@ -124,6 +130,18 @@ func editPairs[T string | []byte](v *visit, e *valuesEdit, noun string, changes 
 		e.addStep(noun, key, true)
 	}
 	return err
+}
+
+var quotedValue = regexp.MustCompile(`^\s*(?:"((?:[^"\\]|\\.)*)"|'([^']*)')\s*(?:#.*)?$`)
+
+// envValue returns the value of a line of .env without its quotes and its comment. Compose's parser would also replace
+// the $ of a password.
+func envValue(text string) string {
+	if m := quotedValue.FindStringSubmatch(text); m != nil {
+		return strings.NewReplacer(`\n`, "\n", `\"`, `"`, `\\`, `\`).Replace(m[1]) + m[2]
+	}
+	text, _, _ = strings.Cut(text, " #")
+	return strings.TrimSpace(text)
 }
 
 func (e *valuesEdit) addStep(kind, name string, set bool) {

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/client/display"
+	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -65,7 +66,7 @@ func followCommand(docker command.Cli) *cobra.Command {
 	flags.StringVar(&previews.Login, "preview-login", "", "Users and group:NAME that may visit previews")
 	flags.IntVar(&previews.Limit, "preview-limit", 0, "Number of previews (default 3)")
 	flags.Var((*opts.MemBytes)(&previews.Memory), "preview-memory", "Memory for the tasks and builds of a preview on each node (default 1g)")
-	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not ask before another repository replaces the stack's services")
+	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not ask before a repository replaces the stack's services")
 	addJSONFlag(flags, &f.format)
 	f.addFlags(flags)
 	return cmd
@@ -116,15 +117,19 @@ func (f *followFlags) run(ctx context.Context, flags *pflag.FlagSet, args []stri
 	return f.await(ctx, old)
 }
 
-// confirmReplacement asks before a deployed stack follows a repository with another name, since that may be a slip.
+// confirmReplacement asks before a deployed stack follows its first repository or one with another name, since that may be a slip.
 func (f *followFlags) confirmReplacement(ctx context.Context, old cluster.GitStatus, url string) error {
 	name := func(url string) string {
 		return strings.TrimSuffix(path.Base(strings.ReplaceAll(url, ":", "/")), ".git")
 	}
-	if f.yes || old.Follow == nil || old.Revision == 0 || name(old.Follow.URL) == name(url) {
+	if f.yes || old.Follow != nil && name(old.Follow.URL) == name(url) {
 		return nil
 	}
-	text := fmt.Sprintf("stack %s follows %s, and the other repository would replace its services", f.stack, sanitize.Line(old.Follow.URL))
+	have, err := read(ctx, f.docker.Client(), f.stack)
+	if err != nil || len(have.Services) == 0 {
+		return err
+	}
+	text := fmt.Sprintf("stack %s has %s, which those of the repository would replace", f.stack, english.Count(len(have.Services), "service"))
 	if !f.docker.In().IsTerminal() {
 		return errs.Conflictf("nothing was changed: the %s; confirm that with --yes", text)
 	}

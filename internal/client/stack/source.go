@@ -108,7 +108,7 @@ func printNotes(docker command.Cli, p compose.Files) {
 // translate gives a stack its meaning in the swarm, and prints the warnings. With --strict it refuses ignored fields.
 func (f *sourceFlags) translate(ctx context.Context, docker command.Cli, want *compose.Stack) error {
 	files := &projectFiles{ctx: ctx, stack: want.Name, alone: f.Alone, cloned: f.Cloned}
-	f.facts.Computer, f.facts.Stored = files, f.Stored
+	f.facts.Computer, f.facts.Stored, f.facts.Pasted, f.facts.Cloned = files, f.Stored, f.Alone, f.Cloned
 	result, err := translate.Stack(want, f.facts.Facts)
 	if err != nil {
 		return err

@@ -96,3 +96,26 @@ func TestAnEncryptedFileStandsInForAMissingOne(t *testing.T) {
 	in.Preview = &cluster.StackPreview{}
 	checkWords(t, withStored(t, in, files...), "commit it encrypted as app.env.preview.age")
 }
+
+func TestFoldersOfACommit(t *testing.T) {
+	p := newProject(t, "storage/logs/.gitkeep", "public/.gitkeep", `prod.yaml=
+services:
+  web: {image: web, expose: [3000], volumes: ["./storage:/storage", "./public:/www", "/etc/localtime:/etc/localtime:ro"]}
+  db: {image: db, volumes: ["data:/data"]}
+volumes: {data: {}}`)
+	p.facts.Cloned, p.facts.KeepData, p.facts.Seal = true, nil, &cluster.Seal{}
+	p.facts.Stored.Site = cluster.StackSite{HostName: "shop.test", Service: "web"}
+	src := compose.Source{Files: []string{"prod.yaml"}, Cloned: true}
+	plan, err := p.plan(src)
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkWords(t, fmt.Sprint(plan.Stack.Translations, p.warnings), "app_storage, which starts with these files", "port 3000", "TZ", "!localtime")
+	if !plan.Stack.Services[0].KeepsData {
+		t.Error("the volume of db is not kept")
+	}
+	p.swarm.do(p, plan)
+	p.write("public/index.html")
+	_, err = p.plan(src)
+	checkWords(t, fmt.Sprint(err), "./public", "would not reach the kept volume")
+}

@@ -72,7 +72,7 @@ func (p *project) plan(src compose.Source) (*Plan, error) {
 		return nil, err
 	}
 	facts := p.facts
-	computer := &projectFiles{ctx: p.Context(), stack: "app", alone: src.Alone}
+	computer := &projectFiles{ctx: p.Context(), stack: "app", alone: src.Alone, cloned: src.Cloned}
 	facts.Services, facts.Computer = p.swarm.Services, computer
 	if all := p.swarm.Revisions; len(all) > 0 {
 		facts.Deployed = all[len(all)-1].Stack.Services

@@ -24,6 +24,7 @@ func TestAnExpiredStackGoesWithItsOwnVolumes(t *testing.T) {
 	s.do(deploy + " live")
 	s.Refused(1, "only a new stack", "m1", deploy+" --expires 1s live")
 	s.Prints("m1", "volume ls --nodes", "live_data")
+	s.Refused(1, "--yes", "m1", "stack follow --pushers-are-admins live git://127.0.0.1:1/other")
 	s.do("stack rm live")
 	s.Refused(1, "only a new stack", "m1", deploy+" --expires 1s live")
 

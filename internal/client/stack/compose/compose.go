@@ -83,6 +83,7 @@ type Service struct {
 	Aliases []string          `json:"-"` // from container_name and links
 	Rights  map[string]string `json:"-"` // container labels, such as skep.privileged for the field privileged
 	MayEnd  bool              `json:"-"` // it looks like a one-shot service, and has no restart policy
+	Expose  []string          `json:"-"`
 }
 
 // After is a dependency on another service of the stack.

@@ -160,6 +160,9 @@ func (x *pass) begin(found []problems.Found) {
 	for _, p := range found {
 		switch a := x.open[p.Key()]; {
 		case a == nil && p.Cause == "" && due[p.Key()] && x.present[p.Key()]:
+			if p.Is(health.Commit) && p.Attempt.After(p.Since) { // the message is about the latest failure, which needs no second one
+				p.Since = p.Attempt
+			}
 			x.openAlert(p, x.forerunner(p, found))
 		case a != nil && p.Attempt.After(a.Since.Add(boardLag)) && x.now.Sub(p.Attempt) >= max(p.Delay, boardLag):
 			// A later update has failed too. End this alert without a message; the next pass opens another in its place.

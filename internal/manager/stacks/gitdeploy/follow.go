@@ -83,7 +83,7 @@ func setSource(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
 	if old.Host != u.Host && r.ForgeURL == f.ForgeURL { // the former forge must not get the new one's token
 		r.ForgeURL = ""
 	}
-	r.Branch, r.PushersAreAdmins = strings.TrimPrefix(r.Branch, "refs/heads/"), s.Seal == nil
+	r.Branch = strings.TrimPrefix(r.Branch, "refs/heads/")
 	if _, failed := s.FailedRun(); failed || f.Branch != r.Branch || f.Path != r.Path {
 		s.Head = "" // the next poll deploys its commit, even if that is not new
 	}
@@ -113,6 +113,8 @@ func checkStack(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
 		return errs.Conflictf("the stack %s is a preview of %s", s.Name, s.Preview.Of)
 	case !s.Expires.IsZero():
 		return errs.Conflictf("the stack %s expires: deploy it with --expires never first", s.Name)
+	case s.Seal != nil && r.PushersAreAdmins:
+		return errs.Conflictf("the stack %s is sealed, which binds admins too: leave out --pushers-are-admins, or unfollow and unseal it first", s.Name)
 	case s.Seal == nil && !r.PushersAreAdmins:
 		return errs.Conflictf("the stack %s is not sealed, so everyone who can push would be root on all nodes: "+
 			"run 'skep stack seal %[1]s' first, or accept that with --pushers-are-admins", s.Name)

@@ -138,7 +138,7 @@ func obsolete(v store.View, s *cluster.Stack, runID string) string {
 	case f == nil, s.Removing, s.Seal == nil && !f.PushersAreAdmins:
 		return "the stack no longer follows the branch"
 	case lastRun(s).ID != runID:
-		return fmt.Sprintf("commit %.7s is newer", lastRun(s).Commit)
+		return fmt.Sprintf("a later run deploys %.7s", lastRun(s).Commit)
 	}
 	return ""
 }

@@ -67,7 +67,7 @@ func (p *Project) Stack(name string) (*compose.Stack, error) {
 		if other := keys[s.Spec.Name]; other != "" {
 			return nil, errs.Invalidf("the services %s and %s would both be named %s: rename one", other, key, s.Spec.Name)
 		}
-		s.Aliases, keys[s.Spec.Name] = aliases[key], key
+		s.Aliases, s.Expose, keys[s.Spec.Name] = aliases[key], p.project.Services[key].Expose, key
 		out.Services = append(out.Services, s)
 	}
 	for _, warning := range slices.Sorted(slices.Values(p.warnings)) {

@@ -62,7 +62,7 @@ func (c converter) mount(v types.ServiceVolumeConfig) (mount.Mount, error) {
 		}
 	case mount.TypeBind:
 		if c.alone && !strings.HasPrefix(v.Source, "/") {
-			return m, errRefersTo(v.Source)
+			return m, fmt.Errorf("%w. If it is a folder for data, use a named volume in its place", errRefersTo(v.Source))
 		}
 		if v.Bind != nil && v.Bind.Propagation != "" {
 			m.BindOptions = &mount.BindOptions{Propagation: mount.Propagation(v.Bind.Propagation)}

@@ -100,7 +100,7 @@ func Read(ctx context.Context, path string, skip []string, cloned bool) (c Conte
 		}
 		return c.add(ctx, file, entry, cloned)
 	})
-	if c.Tracked = cloned && c.Files > 0; err == nil && c.Files > 0 && !cloned {
+	if c.Tracked = cloned; err == nil && c.Files > 0 && !cloned {
 		c.Tracked, _ = gitLists(ctx, root, skip, "--cached")
 		if !c.Tracked {
 			untracked, inRepository := gitLists(ctx, root, skip, "--others", "--exclude-standard")

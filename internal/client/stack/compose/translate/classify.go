@@ -74,6 +74,8 @@ func classifyFolder(p *hostPath, inner []*hostPath) (_ compose.PathMode, doubt s
 	data, config := p.named(dataPath), p.named(configPath)
 	database := c.Database != "" || c.Unreadable != ""
 	switch {
+	case c.Files == 0 && writable && c.Tracked && len(c.Folders) > 0 && len(inner) == 0: // the program expects these folders
+		return compose.AsSeed, ""
 	case c.Files == 0 && (writable || slices.ContainsFunc(inner, (*hostPath).isVolume)):
 		return compose.AsVolume, ""
 	case c.Ignored && writable && (database || !config && (data || !c.Text)):

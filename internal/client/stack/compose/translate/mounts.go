@@ -147,6 +147,8 @@ func (t *translator) volumeMount(p *hostPath, u use) (mount.Mount, error) {
 			return m, errs.Invalidf("the volume of a single file cannot start empty: create the file, and choose seed")
 		}
 		m.VolumeOptions.Subpath = bundle.SingleFile
+	case p.content.Files > 0 && !p.chosen && t.Cloned: // a warning would only be in the log
+		return m, errs.Invalidf("the commit has files there, which would not reach %s: choose files or volume in x-skep.paths", where)
 	case p.content.Files > 0 && !p.chosen:
 		t.warn("%s is %s: its files on this computer are not uploaded. x-skep.paths can confirm that (volume) or change it (seed, files)",
 			p.Name, where)

@@ -71,10 +71,11 @@ func (t *translator) keepData(s *compose.Service) {
 	several := r != nil && *r.Replicas > 1
 	shared := slices.DeleteFunc(cluster.NamedVolumes(&s.Spec), func(m mount.Mount) bool { return strings.Contains(m.Source, "{{") })
 	uncovered := several && len(shared) > 0 || t.KeepData == nil && !several && (r != nil || len(shared) > 0)
+	byDefault := t.stack.ForCompose || (t.Pasted || t.Cloned) && !several && len(shared) > 0
 	switch {
 	case slices.ContainsFunc(cluster.MountsOf(&s.Spec), func(m mount.Mount) bool { return folderOf(m) != "" || created(m) && !m.ReadOnly }):
 		s.Spec.Labels[labels.KeepData] = "true"
-	case t.deployed(s).KeepsData && (!several || len(shared) > 0), uncovered && (t.stack.OneNode || t.stack.ForCompose && old == nil):
+	case t.deployed(s).KeepsData && (!several || len(shared) > 0), uncovered && (t.stack.OneNode || byDefault && old == nil):
 		s.Spec.Labels[labels.KeepData], s.KeepsData = "true", true
 	case several && uncovered && old == nil:
 		t.warn("service %s: unless the volume %s is kept, each node has its own. The label %s=true gives all replicas the same one",

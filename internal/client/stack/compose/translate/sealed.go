@@ -14,8 +14,9 @@ import (
 )
 
 // fitSeal changes what a sealed stack cannot have and its services do not need: names without the stack's prefix, fixed
-// subnets and random ports. The managers refuse the rest.
+// subnets, random ports and the host's time zone. The managers refuse the rest.
 func (t *translator) fitSeal() {
+	t.stack.Paths = slices.DeleteFunc(t.stack.Paths, func(p compose.Path) bool { return isTimeZone(p.Name) })
 	networks := map[string]string{}
 	for i := range t.stack.Networks {
 		n := &t.stack.Networks[i]
@@ -35,6 +36,12 @@ func (t *translator) fitSeal() {
 	for i := range t.stack.Services {
 		s := &t.stack.Services[i]
 		task := &s.Spec.TaskTemplate
+		task.ContainerSpec.Mounts = slices.DeleteFunc(task.ContainerSpec.Mounts, func(m mount.Mount) bool {
+			if isTimeZone(m.Source) {
+				t.warn("service %s does not get the host's time zone, because the stack is sealed: set the variable TZ", s.Name)
+			}
+			return isTimeZone(m.Source)
+		})
 		for j, at := range task.Networks {
 			task.Networks[j].Target = cmp.Or(networks[at.Target], at.Target)
 		}
@@ -54,6 +61,8 @@ func (t *translator) fitSeal() {
 		}
 	}
 }
+
+func isTimeZone(path string) bool { return path == "/etc/localtime" || path == "/etc/timezone" }
 
 // addPrefix gives an object a name of the stack, and records the change in renamed.
 func (t *translator) addPrefix(kind string, name *string, renamed map[string]string) {

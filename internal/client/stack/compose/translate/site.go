@@ -52,7 +52,12 @@ func (t *translator) addSite() error {
 		return err
 	}
 	written, _ := strconv.ParseUint(s.Spec.Labels[labels.HTTPPort], 10, 16)
-	port := cmp.Or(uint32(site.Port), uint32(written), webPort(s), cmp.Or(targetPorts(s)...), 80)
+	exposed, _ := strconv.ParseUint(strings.TrimSuffix(cmp.Or(s.Expose...), "/tcp"), 10, 16)
+	port := cmp.Or(uint32(site.Port), uint32(written), webPort(s), cmp.Or(targetPorts(s)...), uint32(exposed))
+	if port == 0 {
+		port = 80
+		t.warn("service %s: its file names no port, so %s leads to port 80. The field expose can name another", s.Name, site.HostName)
+	}
 	for _, p := range cmp.Or(s.Spec.EndpointSpec, &swarm.EndpointSpec{}).Ports {
 		if site.Port != 0 && p.PublishedPort == port && !slices.Contains(targetPorts(s), port) { // the user named the left side of 8080:80
 			port = p.TargetPort
@@ -127,6 +132,10 @@ func (t *translator) siteService() (*compose.Service, error) {
 	if t.Stored.Preview != nil {
 		stack = t.Stored.Preview.Of
 	}
-	return nil, errs.Invalidf("name the service for the host name %s, one of %s: skep stack set %s --http-service SERVICE[:PORT]",
-		site.HostName, strings.Join(names, ", "), stack)
+	reason := "the files do not say which service is"
+	if site.Service != "" {
+		reason = "the files lack the service " + site.Service + ", which is"
+	}
+	return nil, errs.Invalidf("%s behind the host name %s. Name one of %s in the dashboard's advanced values, or with: "+
+		"skep stack set %s --http-service SERVICE[:PORT]", reason, site.HostName, strings.Join(names, ", "), stack)
 }

@@ -29,6 +29,8 @@ type Facts struct {
 	Volumes  []cluster.NodeVolume
 	Seal     *cluster.Seal // nil unless the stack is sealed
 	Stored   cluster.DeployInput
+	// Pasted and Cloned say that the files are from the dashboard, or from a commit.
+	Pasted, Cloned bool
 	// Limited means that the client is no admin or that the stack is sealed, so that the nodes' paths are not asked for.
 	Limited bool
 	// Legacy means that the manager runs Docker or skep 1.1. Mounts and placement then stay as the files have them.

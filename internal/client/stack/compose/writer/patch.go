@@ -139,6 +139,11 @@ func detach(doc, target *yaml.Node) error {
 		if n.Tag == mergeTag { // the encoder would print the tag
 			n.Tag = ""
 		}
+		for _, c := range n.Content {
+			if n.Style == yaml.FlowStyle && c.Tag == "!!null" { // the encoder would print an empty one as ''
+				c.Value = "null"
+			}
+		}
 	})
 	return nil
 }

@@ -27,6 +27,7 @@ func TestPatchChangesOnlyWhatDiffers(t *testing.T) {
 			"services: {web: {environment: &e {A: old}}, db: {environment: *e}}",
 			`services: {web: {environment: {A: "$$1"}}, db: {environment: {A: old}}}`,
 		},
+		"null":    {"{services: {web: {environment: {A: old}}}, volumes: {data: }}", `{services: {web: {environment: {A: "$$1"}}}, volumes: {data: null}}`},
 		"endless": {"services: {web: &w {a: *w, b: *w}}", ""},
 		"missing": {"services: [web]", ""},
 	} {
