@@ -109,7 +109,8 @@ func (p *pushes) idle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	out, err := p.shell("$0 events --until $(($(date +%s) + 130)) --filter type=container --filter event=create --format {{.Action}}")
+	out, err := p.shell(`$0 events --since $(date +%s.%N) --until $(($(date +%s) + 130)) \
+		--filter type=container --filter event=create --format {{.Action}}`)
 	p.record(p.ours, "push-idle-containers", "containers", float64(len(strings.Fields(out))))
 	return err
 }

@@ -35,7 +35,8 @@ func TestOnlyEditedValuesAreSent(t *testing.T) {
 	b := open(t, d)
 	page := b.await("/ui/stacks/shop/values", "redeploy")
 	omits(t, page, "swordfish")
-	b.confirm("/ui/stacks/shop/values", filled(page, "variables", "A=(hidden)\n# a comment\nexport B=\"2\" # two", "secrets", "key=(hidden)", "host", "Shop.test"))
+	const variables = "A=(hidden)\n# a comment\nexport B=\"2\" # two"
+	b.confirm("/ui/stacks/shop/values", filled(page, "variables", variables, "secrets", "key=(hidden)", "host", "Shop.test"))
 	contains(t, d.sent(t, "POST /skep/stacks/shop/values"), `{"Variables":{"B":"2"},"Secrets":{"old":null},"Site":{"HostName":"shop.test"}}`)
 	contains(t, d.sent(t, "POST /skep/stacks/shop/seal"), "shop.test")
 	d.sent(t, "POST /skep/stacks/shop/redeploy")
