@@ -71,7 +71,10 @@ func (j stackJobs) removeLeftover(ctx context.Context, name string) error {
 	if c, err := j.engine.Inspect(ctx, name, false); err != nil || c.Path != "/"+stackjob.Program {
 		return nil
 	}
-	return j.engine.Remove(ctx, name, engine.RemoveOptions{Force: true})
+	if err := j.engine.Remove(ctx, name, engine.RemoveOptions{Force: true}); !errdefs.IsNotFound(err) { // it may remove itself
+		return err
+	}
+	return nil
 }
 
 // listen serves the API at a new socket, with the rights of a job.

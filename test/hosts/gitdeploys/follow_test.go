@@ -151,3 +151,20 @@ func (p *pusher) loseAccess() {
 	p.lacks("info", "its repository")
 	p.serves("slow")
 }
+
+func TestACommitOutlastsAReboot(t *testing.T) {
+	fleet.Parallel(t)
+	s := newSite(t, "m1")
+	forge := gitea.Start(s.Fleet, "m1")
+	repo := forge.NewRepo("shop")
+	repo.Push("slow", "compose.yaml", "services: {web: {build: .}}", "Dockerfile", "FROM busybox:1\nRUN echo waiting $((6*7)); sleep 3600\n")
+	s.do("stack follow -d shop " + repo.HTTPS + " --ca " + forge.CAFile + " --token-file " + forge.TokenFile)
+	s.Prints("m1", "stack history --log shop", "waiting 42")
+	s.Skep("machine", "stop", "m1")
+	s.Skep("machine", "start", "m1")
+	st := s.await("another attempt", func(st cluster.GitStatus) bool { return newest(st).Attempts > 1 || !newest(st).Open() })
+	if !newest(st).Open() {
+		t.Fatalf("the shutdown has ended the run: %+v", newest(st))
+	}
+	s.Prints("m1", "stack history --log shop", "waiting 42")
+}
