@@ -129,7 +129,7 @@ func TestEncryptedNetwork(t *testing.T) {
 			w.task(net+"1", net, "w1", net, byte(10*i+1))
 			w.task(net+"2", net, "w2", net, byte(10*i+2))
 		}
-		settle(time.Second)
+		settle(10 * time.Second) // the leader records the keys at its next tick, and sends them with the pass after that
 		secret, open := n1.item(cluster.ItemNetwork, "secret").Network, n1.item(cluster.ItemNetwork, "clear").Network
 		if !bytes.Equal(secret.ESP, espOf("w1")) || len(secret.Keys) != 1 || len(secret.HostKeys) != 1 || bytes.Equal(secret.Keys[0].Key, secret.HostKeys[0].Key) {
 			t.Errorf("encrypted: %+v", secret)
