@@ -37,9 +37,8 @@ var serviceRules = []Rule{
 	},
 	{
 		Kind: CommitStatus, Scope: Stack, Check: "services", Silent: "The deploy does not depend on it.",
-		Title:  "The forge did not get the status of a commit to stack NAME",
-		Remedy: "Correct --token-file, --forge or --forge-url with 'skep stack follow NAME'.",
-		text:   "stack %[1]s: commit status: %[2]s",
+		Title: "The forge did not get the status of a commit to stack NAME",
+		text:  "stack %[1]s: commit status: %[2]s; see --token-file, --forge and --forge-url of 'skep stack follow'",
 	},
 	{
 		Kind: StackRemoval, Scope: Stack, Check: "services", Delay: Patient,
