@@ -24,6 +24,9 @@ type dockerSwarm struct {
 
 // TestMigrateSwarm moves a locked swarm of Docker with twenty services and three containers to skep, back, and again.
 func TestMigrateSwarm(t *testing.T) {
+	if os.Getenv("SKEP_LONG")+os.Getenv("SKEP_DOCKER") == "" {
+		t.Skip("takes many minutes: make test-long runs it")
+	}
 	fleet.ParallelLong(t)
 	cloud.Run(t, migrateSwarm)
 }
