@@ -51,8 +51,19 @@ func BeginsKeeping(v DataView, t *cluster.Task) bool {
 	return s != nil && version != nil && keeps(s.Options()) && !keeps(version.Options())
 }
 
-// oneDeploy is the time within which services count as created together, and so as meant to run side by side.
+// oneDeploy is the time within which services count as created together without a record of their deploy.
 const oneDeploy = 5 * time.Second
+
+// createdAfter reports whether s was created after other, and not by the same deploy. Services of one deploy are meant to
+// run side by side, however long it waits between them.
+func createdAfter(v DataView, s, other *cluster.Service) bool {
+	stack := s.Spec.Labels[cluster.LabelStack]
+	record := v.Stack(stack)
+	together := record != nil && other.Spec.Labels[cluster.LabelStack] == stack && slices.ContainsFunc(record.Deploys, func(d cluster.Deploy) bool {
+		return !other.CreatedAt.Before(d.Started) && (d.Ended.IsZero() || !s.CreatedAt.After(d.Ended))
+	})
+	return !together && s.CreatedAt.Sub(other.CreatedAt) >= oneDeploy
+}
 
 // Twin returns an older one of services that runs the same image and command as s and writes to one of its kept volumes
 // at the same path, and that volume. That is usually s itself under its former name. exact means that the variables
@@ -69,7 +80,7 @@ func Twin(v DataView, s *cluster.Service, services []*cluster.Service) (twin *cl
 	a := s.Spec.TaskTemplate.ContainerSpec
 	for _, other := range services {
 		b := other.Spec.TaskTemplate.ContainerSpec
-		if s.CreatedAt.Sub(other.CreatedAt) < oneDeploy || !runs(other) ||
+		if !runs(other) || !createdAfter(v, s, other) ||
 			cluster.ImageName(other.Spec) != cluster.ImageName(s.Spec) || !slices.Equal(a.Command, b.Command) || !slices.Equal(a.Args, b.Args) {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -28,6 +29,33 @@ func TestOnlyTheSameProgramOnTheSameFilesWaits(t *testing.T) {
 		later := &cluster.Service{Spec: &spec, Meta: cluster.Meta{CreatedAt: time.Now().Add(time.Minute)}}
 		if _, _, waits := slot.Twin(s.View(), later, s.View().Services()); waits != (name == "nothing") {
 			t.Errorf("%s differs: waits is %v", name, waits)
+		}
+	}
+}
+
+func TestServicesOfOneSlowDeployRunSideBySide(t *testing.T) {
+	for name, c := range map[string]struct {
+		started, ended time.Duration // since the first service was created; if ended is zero, the deploy is pending
+		waits          bool
+	}{
+		"a pending deploy has created both": {-time.Second, 0, false},
+		"a past deploy has created both":    {-time.Second, time.Hour, false},
+		"it has created only the first":     {-time.Second, time.Second, true},
+		"it has created only the second":    {time.Second, 0, true},
+	} {
+		s := volumetest.New(t, "a")
+		s.AddService("shop_web", 1, []string{"shop_data"}, labels.KeepData+"=true")
+		first := s.View().Service("shop_web")
+		d := cluster.Deploy{Started: first.CreatedAt.Add(c.started)}
+		if c.ended != 0 {
+			d.Ended = first.CreatedAt.Add(c.ended)
+		}
+		s.Write(store.Stacks.Create(&cluster.Stack{Name: "shop", Deploys: []cluster.Deploy{d}}))
+		spec := *first.Spec
+		spec.Name = "shop_worker"
+		second := &cluster.Service{Spec: &spec, Meta: cluster.Meta{CreatedAt: first.CreatedAt.Add(time.Minute)}}
+		if _, _, waits := slot.Twin(s.View(), second, s.View().Services()); waits != c.waits {
+			t.Errorf("%s: waits is %v", name, waits)
 		}
 	}
 }
