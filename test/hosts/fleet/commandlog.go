@@ -38,12 +38,15 @@ func newCommandLog(t *testing.T) *commandLog {
 	return c
 }
 
-// add records a command. Of one that is repeated, as in a poll, only the last result stays. With -v, but not with -json,
-// it logs every command at once.
+// Verbose reports whether go test has -v. Unlike testing.Verbose, it is false with -json.
+func Verbose() bool { return flag.Lookup("test.v").Value.String() == "true" }
+
+// add records a command. Of one that is repeated, as in a poll, only the last result stays. If Verbose is true, it logs
+// every command at once.
 func (c *commandLog) add(command string, r Result) {
 	c.t.Helper()
 	e := loggedCommand{command, fmt.Sprintf("%s%s[exit %d]", r.Out, r.Err, r.Exit)}
-	if flag.Lookup("test.v").Value.String() == "true" {
+	if Verbose() {
 		c.t.Logf("%s\n%s", e.command, e.result)
 		return
 	}
