@@ -87,11 +87,13 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	} else if err := rawapi.CallJSON(ctx, docker.Client(), "POST", path, c, nil); err != nil {
 		return err
 	}
-	switch {
+	switch deployed, err := countStacks(ctx, docker.Client()); {
 	case f.previews:
 		fmt.Fprintln(docker.Out(), "Saved. A preview gets this with its next commit, or with 'skep stack redeploy PREVIEW'.")
 	case old.Follows:
 		fmt.Fprintf(docker.Out(), "Saved. The stack gets this with its next commit, or with 'skep stack redeploy %s'.\n", stack)
+	case err == nil && deployed[stack] == 0: // the name may be mistyped
+		fmt.Fprintf(docker.Out(), "Saved. There is no stack %s yet: it gets this with its first deploy.\n", stack)
 	default:
 		fmt.Fprintln(docker.Out(), "Saved. The stack gets this with its next deploy.")
 	}
