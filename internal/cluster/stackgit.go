@@ -173,6 +173,8 @@ type StackJob struct {
 	Branch, Commit, Path string
 	// Interrupted means that an earlier run may have left a deploy that does not serve.
 	Interrupted bool
+	// If Failure is not empty, the job of the commit has ended with it and without a result. This one only rolls back.
+	Failure string
 }
 
 // JobReport is what a StackJob has found so far.

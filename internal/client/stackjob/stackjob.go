@@ -60,9 +60,11 @@ func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, repor
 			return err
 		}
 	}
-	var cloneErr error
-	if !job.Remove {
-		if cloneErr = cmp.Or(clone(ctx, job, report), out.Encode(report)); report.Moved {
+	var failure error
+	if job.Failure != "" {
+		failure = errors.New(job.Failure)
+	} else if !job.Remove {
+		if failure = cmp.Or(clone(ctx, job, report), out.Encode(report)); report.Moved {
 			return nil
 		}
 	}
@@ -82,8 +84,8 @@ func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, repor
 	switch {
 	case job.Remove:
 		return j.RemoveStack(ctx)
-	case cloneErr != nil:
-		return j.Restore(ctx, cloneErr)
+	case failure != nil:
+		return j.Restore(ctx, failure)
 	}
 	return j.Deploy(ctx)
 }

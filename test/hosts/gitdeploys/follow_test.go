@@ -152,6 +152,27 @@ func (p *pusher) loseAccess() {
 	p.serves("slow")
 }
 
+func TestADeployWhoseContainerIsKilledIsRolledBack(t *testing.T) {
+	if os.Getenv("SKEP_LONG") == "" {
+		t.Skip("it waits a minute for the verdict: make test-long runs it")
+	}
+	fleet.Parallel(t)
+	s := newSite(t, "m1")
+	forge := gitea.Start(s.Fleet, "m1")
+	repo := forge.NewRepo("shop")
+	repo.Push("first", "compose.yaml", project, "Dockerfile", dockerfile, "page", page("200 OK", "first"))
+	s.do("stack set shop --secret token=" + s.File("stored"))
+	s.do("stack follow shop " + repo.HTTPS + " --ca " + forge.CAFile + " --token-file " + forge.TokenFile)
+	commit := repo.Push("answers 500", "page", page("500 Error", "broken"))
+	s.do("stack follow -d shop --branch main") // polls at once
+	s.Prints("m1", "exec shop_web cat /www/cgi-bin/index.cgi", "broken")
+	s.do("kill skep-deploy-shop")
+	if run := newest(s.ends(commit, cluster.OutcomeFailed, "was killed")); run.RolledBackTo != 1 {
+		t.Errorf("not rolled back: %+v", run)
+	}
+	s.serves("first")
+}
+
 func TestACommitOutlastsAReboot(t *testing.T) {
 	fleet.Parallel(t)
 	s := newSite(t, "m1")

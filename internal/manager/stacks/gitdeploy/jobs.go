@@ -42,6 +42,12 @@ func (l *Loop) deploy(ctx context.Context, stack, id string) {
 	l.logs.Store(id, log)
 	defer l.logs.Delete(id)
 	report, err := l.attempt(ctx, stack, run, log)
+	if err != nil && ctx.Err() == nil {
+		fmt.Fprintln(log, "Stopped:", err)
+		if !errors.As(err, new(supersededError)) {
+			report, err = l.restore(ctx, stack, run, err, log)
+		}
+	}
 	outcome, reason := cluster.OutcomeServed, ""
 	switch {
 	case ctx.Err() != nil:
@@ -60,9 +66,6 @@ func (l *Loop) deploy(ctx context.Context, stack, id string) {
 		return
 	case report.Err != "":
 		outcome, reason = cluster.OutcomeFailed, report.Err
-	}
-	if err != nil {
-		fmt.Fprintln(log, "Stopped:", err)
 	}
 	l.Log.Info("the deploy of a commit ended", "stack", stack, "commit", run.Commit, "outcome", outcome)
 	l.editRun(ctx, stack, id, func(r *cluster.GitRun) bool {
@@ -132,6 +135,20 @@ func (l *Loop) attempt(ctx context.Context, stack string, run cluster.GitRun, lo
 			return changed
 		})
 	})
+}
+
+// restore has a second job roll back the deploy of a run whose job has ended without a result, if it began one.
+func (l *Loop) restore(ctx context.Context, stack string, run cluster.GitRun, failure error, log io.Writer) (cluster.JobReport, error) {
+	s := store.Stacks.Get(l.Store.View(), stack)
+	if !s.Last().Started.After(run.Started) || s.Removing {
+		return cluster.JobReport{}, failure
+	}
+	job := cluster.StackJob{Stack: stack, Sealed: s.Seal != nil, Commit: run.Commit, Interrupted: true, Failure: failure.Error()}
+	report, err := l.runJob(ctx, job, log, func(cluster.JobReport) {})
+	if report.Revision = s.Last().Revision; err != nil {
+		return report, fmt.Errorf("%w\nthe stack was not rolled back: %w", failure, err)
+	}
+	return report, nil
 }
 
 // runJob returns the last report of a job, and an error unless the job has come to its end.

@@ -32,7 +32,7 @@ type world struct {
 
 	mu       sync.Mutex
 	branches map[string]string // nil while the forge is down
-	jobs     []string          // their commits, or "remove"
+	jobs     []string          // their commits, "remove" or "restore"
 }
 
 func simulate(t *testing.T, test func(*world)) {
@@ -74,6 +74,8 @@ func (w *world) listBranches(context.Context, cluster.GitAccess) (git.Branches, 
 func (w *world) job(ctx context.Context, job cluster.StackJob, log io.Writer, report func(cluster.JobReport)) error {
 	if job.Remove {
 		job.Commit = "remove"
+	} else if job.Failure != "" {
+		job.Commit = "restore"
 	}
 	w.mu.Lock()
 	w.jobs = append(w.jobs, job.Commit)
@@ -84,7 +86,10 @@ func (w *world) job(ctx context.Context, job cluster.StackJob, log io.Writer, re
 	if !reconcile.Sleep(ctx, 10*time.Second) {
 		return ctx.Err()
 	}
-	r := cluster.JobReport{Ended: true}
+	if job.Commit == "killed" {
+		return errors.New("out of memory")
+	}
+	r := cluster.JobReport{Ended: true, Err: job.Failure}
 	if _, err := w.listBranches(ctx, job.Access); err != nil || job.Commit == "bad" {
 		r.Err, r.Unreachable = "failure", err != nil
 	}
@@ -193,6 +198,21 @@ func TestARunEndsAlthoughItHangsOrLosesItsLeaders(t *testing.T) {
 		w.expect("")
 		w.reports(health.Commit, "the leader was lost")
 	})
+}
+
+func TestADeployWhoseJobDiesIsRolledBack(t *testing.T) {
+	for begun, jobs := range map[bool]string{true: "killed restore", false: "killed"} {
+		simulate(t, func(w *world) {
+			if w.push("main=killed"); begun {
+				w.edit(w.t.Context(), "shop", func(_ store.View, s *cluster.Stack) []store.Change {
+					s.Deploys = []cluster.Deploy{{Started: time.Now()}}
+					return []store.Change{store.Stacks.Update(s)}
+				})
+			}
+			w.expect(jobs)
+			w.reports(health.Commit, "out of memory")
+		})
+	}
 }
 
 func TestACommitIsDeployedWhenItsForgeIsBack(t *testing.T) {
