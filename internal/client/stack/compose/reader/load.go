@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 
@@ -42,6 +43,7 @@ type Project struct {
 	rooted     rootedSources
 
 	stored storedValues
+	local  *localInputs // nil if the swarm's record has no variables, or the files are not the user's
 
 	referred map[string]string // where env files refer to variables, by the variables' names
 	outputs  map[string][]byte // of the commands of secrets that have run
@@ -80,6 +82,7 @@ func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err
 	acceptCommands()
 	restore := p.listen()
 	defer restore()
+	given := src
 	if len(src.Files) > 0 {
 		p.noteSkippedOverride(src.Files)
 	} else if src, err = p.discover(src); err != nil {
@@ -96,7 +99,12 @@ func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err
 		p.texts = append(p.texts, compose.Text{Name: filepath.Base(f.Filename), Content: string(f.Content)})
 	}
 	p.given, p.literal = len(details.ConfigFiles), src.Literal
-	if p.project, err = p.load(ctx, name, details, src); err != nil {
+	if len(src.Stored.Variables) > 0 && !src.Cloned && !src.Alone {
+		p.local = &localInputs{all: maps.Clone(details.Environment), own: p.ownVariables(given, details.WorkingDir)}
+	}
+	if p.project, err = p.load(ctx, name, details, src); p.local != nil && p.local.err != nil {
+		return nil, p.local.err
+	} else if err != nil {
 		return nil, errs.Invalidf("%s", plain(err, details))
 	}
 	if n := len(p.project.Services); n > maxServices {
@@ -141,6 +149,9 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 			o.Interpolate.Substitute = (&budget{maxExpanded}).substitute
 			o.Interpolate.TypeCastMapping = guard.casts(o.Interpolate.TypeCastMapping)
 			p.rooted.record(o.Interpolate.TypeCastMapping)
+			if p.local != nil {
+				p.local.guard(o.Interpolate)
+			}
 		},
 	}
 	loaded, err := loader.LoadModelWithContext(ctx, details, options...)
