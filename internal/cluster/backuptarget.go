@@ -98,7 +98,7 @@ func (t *BackupTarget) Repository(path string) Repository {
 	return Repository{TargetAccess: t.TargetAccess, Path: path, Password: hex.EncodeToString(mac.Sum(nil))}
 }
 
-var plainName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,200}$`)
+var plainName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
 
 // RepositoryOf returns the path of the repository for a service: that of its stack, or one of its own.
 func RepositoryOf(service string, serviceLabels map[string]string) string {
@@ -106,7 +106,7 @@ func RepositoryOf(service string, serviceLabels map[string]string) string {
 	switch {
 	case stack == "":
 		return "services/" + service
-	case !plainName.MatchString(stack): // the label may have any text
+	case len(stack) > 201 || !plainName.MatchString(stack): // the label may have any text
 		sum := sha256.Sum256([]byte(stack))
 		return "stacks/_" + hex.EncodeToString(sum[:16])
 	}

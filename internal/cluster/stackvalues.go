@@ -66,7 +66,8 @@ type ValuesChange struct {
 // MaxStackValues limits the bytes of a stack's values with their names.
 const MaxStackValues = 128 << 10
 
-var valueName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.:/-]{0,254}$`)
+// valueName does not limit the length, since compiling a counted repetition delays the start of each command.
+var valueName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.:/-]*$`)
 
 // Apply returns v with the change.
 func (c ValuesChange) Apply(v StackValues) (_ StackValues, err error) {
@@ -110,7 +111,7 @@ func changeValues[T string | []byte](noun string, old map[string]T, changes map[
 			return nil, errs.NotFoundf("the stack has no %s %.255q", noun, name)
 		case value == nil:
 			delete(all, name)
-		case !valueName.MatchString(name):
+		case len(name) > 255 || !valueName.MatchString(name):
 			return nil, errs.Invalidf("invalid name of a %s: %.255q", noun, name)
 		case noun != "variable" && len(*value) == 0:
 			return nil, errs.Invalidf("the %s %s is empty", noun, name)

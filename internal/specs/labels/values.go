@@ -53,14 +53,14 @@ func boolean(s string) (bool, error) {
 	return false, badValue(s)
 }
 
-var group = regexp.MustCompile(`^[a-zA-Z0-9_.-]{1,255}$`)
+var group = regexp.MustCompile(`^[a-zA-Z0-9_.-]+$`)
 
 // groupName parses the name of a group. It returns "" for false.
 func groupName(s string) (string, error) {
 	switch {
 	case strings.EqualFold(s, "false"):
 		return "", nil
-	case !group.MatchString(s):
+	case len(s) > 255 || !group.MatchString(s):
 		return "", badValue(s)
 	}
 	return s, nil
