@@ -270,17 +270,23 @@ other_builds() {
 
 # reference_application takes the reference application through the full numbers of restarts and updates.
 reference_application() {
-	SKEP_LONG=1 on_hosts -timeout 30m -run '^TestLedger'
+	SKEP_LONG=1 on_hosts -timeout 30m -run '^Test(Ledger.*|NoRequestIsLost)$'
+}
+
+# servers grows a swarm through ssh, and upgrades swarms from 1.0.0.
+servers() {
+	local upgrades='SwarmUpgrade|(EncryptedNetworkDuring|GrepDuringAn|VirtualIPsFollowTasksAfter)Upgrade|LocalCAStaysOnManagers'
+	SKEP_LONG=1 on_hosts -timeout 60m -run "^Test(SwarmGrowsFromOneServer|$upgrades)\$"
 }
 
 endpoints() { SKEP_CHANGES=100 on_hosts -timeout 30m -run '^TestNoStaleEndpoints$'; }
 
 # data takes databases through twenty backups and moves, and cuts the power at every step.
 data() {
-	SKEP_LONG=1 on_hosts -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|OrdinaryCommandsKeepEveryRow|PowerCutsLoseNoData)$'
+	SKEP_LONG=1 on_hosts -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|OrdinaryCommandsKeepEveryRow|PowerCutsLoseNoData|ATargetHasOneOwner)$'
 }
 
-disks() { SKEP_LONG=1 on_hosts -timeout 60m -run '^TestDisksNeverFill$'; }
+disks() { SKEP_LONG=1 on_hosts -timeout 60m -run '^Test(DisksNeverFill|LargeVolumesOnExt4)$'; }
 
 incidents() { SKEP_LONG=1 gotest -count=1 -timeout 30m -parallel 8 ./test/hosts/incidents; }
 
@@ -317,6 +323,7 @@ long)
 	stage 'several hosts, -race' racing_swarms
 	stage 'reference application' reference_application
 	stage endpoints endpoints
+	stage servers servers
 	stage incidents incidents
 	stage data data
 	stage 'Compose applications' applications

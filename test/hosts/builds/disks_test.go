@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -23,9 +22,7 @@ const chatter = `[sh, -c, 'l=$$(printf "%01000d\n" $$(seq 200)); while echo "$$l
 // TestDisksNeverFill deploys changing images of 50 MB to two nodes with disks of 1 GB. One builds them, and the other
 // fetches them. The images of the stack's ten revisions alone take half of each disk.
 func TestDisksNeverFill(t *testing.T) {
-	if os.Getenv("SKEP_LONG") == "" {
-		t.Skip("takes many minutes: make test-long runs it")
-	}
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	const deploys = 200
 	f := fleet.New(t, append(smalldisk.Flags(t, fleet.SkepBin()), "m1", "w1")...)

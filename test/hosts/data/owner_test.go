@@ -31,6 +31,7 @@ type twoSwarms struct {
 
 // TestATargetHasOneOwner has a drill, another swarm and a restored copy use the target of a swarm that keeps running.
 func TestATargetHasOneOwner(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "prod", "spare")
 	s := &twoSwarms{share: t.TempDir(), inbox: inbox.Start(f, "prod"), phrase: backups.PassphraseFlag(f)}

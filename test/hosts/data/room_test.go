@@ -15,6 +15,7 @@ import (
 // TestLargeVolumesOnExt4 backs up, restores and moves volumes that take much of a disk of 1 GB without reflinks. The
 // threshold is so high that the nodes remove no still copy by themselves before the disk is filled on purpose.
 func TestLargeVolumesOnExt4(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, append(serverDisks(t, "ext4"), "--daemon-arg=--size=1G", "--daemon-arg=--reclaim-threshold=99", "m1", "w1")...)
 	f.Swarm([]string{"m1"}, nil)

@@ -76,6 +76,14 @@ func parallel(t *testing.T, p priority) {
 	restartTimer(t)
 }
 
+// OnlyInLongRun skips a test unless SKEP_LONG is set. A stage of `make test-long` in scripts/test.sh must name the test.
+func OnlyInLongRun(t *testing.T) {
+	t.Helper()
+	if os.Getenv("SKEP_LONG") == "" {
+		t.Skip("takes minutes, or needs an older release: only with SKEP_LONG=1, as in make test-long")
+	}
+}
+
 // Alone is for a test that needs an idle machine. It waits until no other test runs or waits for a slot.
 func Alone(t *testing.T) {
 	if runSlots == nil {

@@ -18,6 +18,7 @@ import (
 // TestLocalCAStaysOnManagers follows the local CA of a swarm from 1.0.0 through the upgrade of its manager and its
 // worker, to the loss of the worker.
 func TestLocalCAStaysOnManagers(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	old := releases.Build(t, releases.WithSigningGateways)
 	f, replace := releases.NewFleet(t, old, []string{"manager1", "worker1"})

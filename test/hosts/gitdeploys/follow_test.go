@@ -153,9 +153,7 @@ func (p *pusher) loseAccess() {
 }
 
 func TestADeployWhoseContainerIsKilledIsRolledBack(t *testing.T) {
-	if os.Getenv("SKEP_LONG") == "" {
-		t.Skip("it waits a minute for the verdict: make test-long runs it")
-	}
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	s := newSite(t, "m1")
 	forge := gitea.Start(s.Fleet, "m1")

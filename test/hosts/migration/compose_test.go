@@ -11,6 +11,7 @@ import (
 
 // TestMigrateComposeUnits moves a host on which systemd runs Compose projects, with the programs of this build.
 func TestMigrateComposeUnits(t *testing.T) {
+	onlyInLongRun(t)
 	fleet.Parallel(t)
 	cloud.Run(t, func(t *testing.T) {
 		d := newDockerHosts(t, map[string]any{}, "a")

@@ -24,9 +24,7 @@ type dockerSwarm struct {
 
 // TestMigrateSwarm moves a locked swarm of Docker with twenty services and three containers to skep, back, and again.
 func TestMigrateSwarm(t *testing.T) {
-	if os.Getenv("SKEP_LONG")+os.Getenv("SKEP_DOCKER") == "" {
-		t.Skip("takes many minutes: make test-long runs it")
-	}
+	onlyInLongRun(t)
 	fleet.ParallelLong(t)
 	cloud.Run(t, migrateSwarm)
 }
@@ -232,9 +230,7 @@ func (s *dockerSwarm) finish(d *dockerHosts) {
 
 // TestMigrateLateNode finishes a move without a node that was lost in the switch, and then brings that node along.
 func TestMigrateLateNode(t *testing.T) {
-	if os.Getenv("SKEP_LONG") == "" {
-		t.Skip("takes minutes: only with SKEP_LONG=1, as in make test-long")
-	}
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	cloud.Run(t, migrateLateNode)
 }
@@ -312,4 +308,12 @@ func migrateHost(t *testing.T) {
 	d.compare(before, "^$")
 	serves("skep")
 	d.awaits("a", "skep plugin inspect -f {{.Enabled}} own; docker volume ls -q -f name=shelf", "false\nshelf")
+}
+
+// onlyInLongRun is like fleet.OnlyInLongRun, but lets the test run for a Docker that SKEP_DOCKER names.
+func onlyInLongRun(t *testing.T) {
+	t.Helper()
+	if os.Getenv("SKEP_DOCKER") == "" {
+		fleet.OnlyInLongRun(t)
+	}
 }

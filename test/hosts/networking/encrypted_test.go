@@ -57,6 +57,7 @@ func TestEncryptedNetwork(t *testing.T) {
 // TestEncryptedNetworkDuringUpgrade upgrades two hosts without IPsec from 1.0.0, in both orders. While their versions
 // differ, containers do not reach each other and info says why. Afterwards the same containers do.
 func TestEncryptedNetworkDuringUpgrade(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	for _, order := range [][2]string{{"m1", "w1"}, {"w1", "m1"}} {
 		t.Run(order[0]+" first", func(t *testing.T) {

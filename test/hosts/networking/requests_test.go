@@ -31,6 +31,7 @@ import (
 // With SKEP_REQUESTS=100000 it repeats until each kind of
 // client has sent that many, with a health check in every other round.
 func TestNoRequestIsLost(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	cloud.Run(t, loseNoRequest)
 }

@@ -21,9 +21,7 @@ const skepModule = "github.com/skep-dev/skep"
 func TestGoInstall(t *testing.T) {
 	fleet.Parallel(t)
 	testenv.NeedRoot(t)
-	if os.Getenv("SKEP_LONG") == "" {
-		t.Skip("compiles everything again: only with SKEP_LONG=1, as in make test-long")
-	}
+	fleet.OnlyInLongRun(t)
 	if _, err := exec.LookPath("runc"); err != nil {
 		t.Fatalf("%v: run `scripts/deps.sh test` first", err)
 	}

@@ -11,6 +11,7 @@ import (
 
 // TestSwarmGrowsFromOneServer adds servers with public addresses one by one, reinstalls one and removes it.
 func TestSwarmGrowsFromOneServer(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	cloud.Run(t, func(t *testing.T) {
 		f := fleet.New(t)

@@ -107,6 +107,7 @@ func TestNewInstallationsRotateLogs(t *testing.T) {
 
 // TestGrepDuringAnUpgrade searches logs while the manager, and then only the worker, runs 1.0.0.
 func TestGrepDuringAnUpgrade(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f, replace := releases.NewFleet(t, releases.Build(t, releases.WithSigningGateways), []string{"m1", "w1"})
 	f.Swarm([]string{"m1"}, []string{"w1"})

@@ -2,7 +2,6 @@ package stacks
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -61,9 +60,7 @@ var applications = []application{{
 
 // TestComposeApplications uses, updates, drains, backs up and restores WordPress, Gitea and Prometheus.
 func TestComposeApplications(t *testing.T) {
-	if os.Getenv("SKEP_LONG") == "" {
-		t.Skip("takes minutes and needs more images: make test-long runs it")
-	}
+	fleet.OnlyInLongRun(t)
 	testenv.NeedRoot(t)
 	fleet.ParallelLong(t)
 	fleet.Output(t, fleet.Repo(), nil, "images/build.sh", "gitea", "prometheus") // no other test needs them

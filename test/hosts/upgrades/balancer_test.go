@@ -13,6 +13,7 @@ import (
 // TestVirtualIPsFollowTasksAfterUpgrade upgrades a daemon of 1.0.0, which selects the task of a connection with
 // eBPF programs. If these outlived it, containers would keep connecting to the tasks from before the upgrade.
 func TestVirtualIPsFollowTasksAfterUpgrade(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f, replace := releases.NewFleet(t, releases.Build(t, releases.V100), []string{"m1"})
 	f.Swarm([]string{"m1"}, nil)

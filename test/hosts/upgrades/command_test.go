@@ -12,6 +12,7 @@ import (
 
 // TestSwarmUpgrade makes a locked swarm of 1.0.0 through sudo, and upgrades it while a service runs.
 func TestSwarmUpgrade(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	old := releases.Build(t, releases.V100)
 	l := sshservers.New(t, "a", "b", "c", "d")

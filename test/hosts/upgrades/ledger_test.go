@@ -64,6 +64,7 @@ func TestLedgerLosesNothing(t *testing.T) {
 // TestLedgerOnOneNode runs the reference application on a single node. It loses no request when the daemon restarts,
 // or in an update. Its database takes 70 seconds to stop, and no other task gets the volume meanwhile.
 func TestLedgerOnOneNode(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	cloud.Run(t, func(t *testing.T) {
 		nodes := []string{"m1"}
@@ -95,11 +96,8 @@ func TestLedgerOnOneNode(t *testing.T) {
 			replaceDatabase(f, 70*time.Second, func() { f.Do("m1", "service update --quiet --no-resolve-image --force ledger_db") })
 		})
 		t.Run("slow stop after stack rm", func(t *testing.T) {
-			f, stopTime := f.In(t), 15*time.Second
-			if os.Getenv("SKEP_LONG") != "" {
-				stopTime = 70 * time.Second
-			}
-			replaceDatabase(f, stopTime, func() {
+			f := f.In(t)
+			replaceDatabase(f, 70*time.Second, func() {
 				f.Do("m1", "stack rm ledger")
 				l.Deploy(f)
 			})
