@@ -72,7 +72,7 @@ func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	if warning := slot.ContentionWarning(v, s); warning != "" {
 		add("%s", warning)
 	}
-	if twin, volume, _ := slot.Twin(v, s, v.Services()); twin != nil {
+	if twin, volume, _ := slot.Twin(v, s, store.Stacks.Get(v, spec.Labels[cluster.LabelStack]), v.Services()); twin != nil {
 		add("service %s runs the same program on the volume %s, which destroys a database. If this service replaces it, remove "+
 			"it. If both can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
 	}

@@ -101,7 +101,8 @@ func (p *planner) otherWriter(t *cluster.Task) string {
 	if slot.Predecessor(p.v, t) != nil { // the two services have run together before
 		return ""
 	}
-	if twin, volume, exact := slot.Twin(p.v, p.v.Service(t.ServiceID), p.v.Services()); exact {
+	s := p.v.Service(t.ServiceID)
+	if twin, volume, exact := slot.Twin(p.v, s, store.Stacks.Get(p.v, s.Spec.Labels[cluster.LabelStack]), p.v.Services()); exact {
 		return fmt.Sprintf("service %s runs the same program on its volume %s. If this service replaces it, remove it. If both "+
 			"can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
 	}

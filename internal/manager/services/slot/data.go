@@ -22,7 +22,6 @@ type DataView interface {
 	ServiceByName(name string) *cluster.Service
 	LocalVolume(name string) *cluster.LocalVolume
 	ReplicaVolumes(service string) []*cluster.LocalVolume
-	Stack(name string) *cluster.Stack
 }
 
 // Use is a volume of a task, with its data on a node's disk.

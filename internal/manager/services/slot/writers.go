@@ -56,10 +56,8 @@ const oneDeploy = 5 * time.Second
 
 // createdAfter reports whether s was created after other, and not by the same deploy. Services of one deploy are meant to
 // run side by side, however long it waits between them.
-func createdAfter(v DataView, s, other *cluster.Service) bool {
-	stack := s.Spec.Labels[cluster.LabelStack]
-	record := v.Stack(stack)
-	together := record != nil && other.Spec.Labels[cluster.LabelStack] == stack && slices.ContainsFunc(record.Deploys, func(d cluster.Deploy) bool {
+func createdAfter(s, other *cluster.Service, stack *cluster.Stack) bool {
+	together := stack != nil && other.Spec.Labels[cluster.LabelStack] == stack.Name && slices.ContainsFunc(stack.Deploys, func(d cluster.Deploy) bool {
 		return !other.CreatedAt.Before(d.Started) && (d.Ended.IsZero() || !s.CreatedAt.After(d.Ended))
 	})
 	return !together && s.CreatedAt.Sub(other.CreatedAt) >= oneDeploy
@@ -68,7 +66,8 @@ func createdAfter(v DataView, s, other *cluster.Service) bool {
 // Twin returns an older one of services that runs the same image and command as s and writes to one of its kept volumes
 // at the same path, and that volume. That is usually s itself under its former name. exact means that the variables
 // are the same too. It returns nil if there is none, or if one of the two declares its data safe to share.
-func Twin(v DataView, s *cluster.Service, services []*cluster.Service) (twin *cluster.Service, volume string, exact bool) {
+// stack is the record of the stack of s, or nil.
+func Twin(v DataView, s *cluster.Service, stack *cluster.Stack, services []*cluster.Service) (twin *cluster.Service, volume string, exact bool) {
 	runs := func(x *cluster.Service) bool {
 		r := x.Spec.Mode.Replicated
 		return r != nil && (r.Replicas == nil || *r.Replicas > 0) && !x.Options().ShareData && x.Spec.TaskTemplate.ContainerSpec != nil
@@ -80,7 +79,7 @@ func Twin(v DataView, s *cluster.Service, services []*cluster.Service) (twin *cl
 	a := s.Spec.TaskTemplate.ContainerSpec
 	for _, other := range services {
 		b := other.Spec.TaskTemplate.ContainerSpec
-		if !runs(other) || !createdAfter(v, s, other) ||
+		if !runs(other) || !createdAfter(s, other, stack) ||
 			cluster.ImageName(other.Spec) != cluster.ImageName(s.Spec) || !slices.Equal(a.Command, b.Command) || !slices.Equal(a.Args, b.Args) {
 			continue
 		}

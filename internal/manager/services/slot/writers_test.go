@@ -9,7 +9,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -27,7 +26,7 @@ func TestOnlyTheSameProgramOnTheSameFilesWaits(t *testing.T) {
 		spec.Name, spec.TaskTemplate.ContainerSpec = "worker", volumetest.Mounts("data")
 		change(spec.TaskTemplate.ContainerSpec)
 		later := &cluster.Service{Spec: &spec, Meta: cluster.Meta{CreatedAt: time.Now().Add(time.Minute)}}
-		if _, _, waits := slot.Twin(s.View(), later, s.View().Services()); waits != (name == "nothing") {
+		if _, _, waits := slot.Twin(s.View(), later, nil, s.View().Services()); waits != (name == "nothing") {
 			t.Errorf("%s differs: waits is %v", name, waits)
 		}
 	}
@@ -50,11 +49,11 @@ func TestServicesOfOneSlowDeployRunSideBySide(t *testing.T) {
 		if c.ended != 0 {
 			d.Ended = first.CreatedAt.Add(c.ended)
 		}
-		s.Write(store.Stacks.Create(&cluster.Stack{Name: "shop", Deploys: []cluster.Deploy{d}}))
+		stack := &cluster.Stack{Name: "shop", Deploys: []cluster.Deploy{d}}
 		spec := *first.Spec
 		spec.Name = "shop_worker"
 		second := &cluster.Service{Spec: &spec, Meta: cluster.Meta{CreatedAt: first.CreatedAt.Add(time.Minute)}}
-		if _, _, waits := slot.Twin(s.View(), second, s.View().Services()); waits != c.waits {
+		if _, _, waits := slot.Twin(s.View(), second, stack, s.View().Services()); waits != c.waits {
 			t.Errorf("%s: waits is %v", name, waits)
 		}
 	}

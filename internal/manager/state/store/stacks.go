@@ -49,9 +49,6 @@ func (v View) SealedStackOf(s *cluster.Service) *cluster.Stack {
 	return nil
 }
 
-// Stack returns the record of a stack, or nil.
-func (v View) Stack(name string) *cluster.Stack { return Stacks.Get(v, name) }
-
 // Stacks returns the stacks that may own a volume by its name: those with a seal, a grant, an object, a volume or a backup.
 // Volumes outlive their stack, so it includes each stack that the name of a volume's removed service could belong to.
 func (v View) Stacks() []string {

@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 
@@ -100,7 +99,7 @@ func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err
 	}
 	p.given, p.literal = len(details.ConfigFiles), src.Literal
 	if len(src.Stored.Variables) > 0 && !src.Cloned && !src.Alone {
-		p.local = &localInputs{all: maps.Clone(details.Environment), own: p.ownVariables(given, details.WorkingDir)}
+		p.local = newLocalInputs(p, given, details)
 	}
 	if p.project, err = p.load(ctx, name, details, src); p.local != nil && p.local.err != nil {
 		return nil, p.local.err

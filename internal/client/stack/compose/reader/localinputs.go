@@ -2,6 +2,7 @@ package reader
 
 import (
 	"cmp"
+	"maps"
 	"os"
 	"strings"
 
@@ -34,21 +35,21 @@ type localInputs struct {
 	err error // the first refusal, which compose-go would report as a failed cast
 }
 
-// ownVariables returns the variables that a project in dir has without those of the swarm's record.
-func (p *Project) ownVariables(src compose.Source, dir string) types.Mapping {
+// newLocalInputs reads the variables of a project again, without those of the swarm's record.
+func newLocalInputs(p *Project, src compose.Source, details types.ConfigDetails) *localInputs {
 	stored, notes := p.stored, p.Notes
 	defer func() { p.stored, p.Notes = stored, notes }()
 	p.stored.Variables = nil
-	dirs := []string{dir}
+	dirs := []string{details.WorkingDir}
 	if cwd, err := os.Getwd(); err == nil && p.discovered {
-		dirs = []string{cwd, dir}
+		dirs = []string{cwd, details.WorkingDir}
 	}
 	for _, dir := range dirs {
 		if vars, err := p.environment(src, dir); err == nil { // a file that needs the record's variables adds none
 			src.Environ = vars.Values()
 		}
 	}
-	return types.NewMapping(src.Environ)
+	return &localInputs{all: maps.Clone(details.Environment), own: types.NewMapping(src.Environ)}
 }
 
 // guard makes the interpolation fail where a variable of the record changes a local input.
