@@ -205,6 +205,7 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 
 // handleInfo handles information about the swarm from the leader.
 func (m *member) handleInfo(s dispatch.Session) {
+	s.Managers = m.withoutFormer(s)
 	m.mu.Lock()
 	m.session = s
 	changed := len(s.Managers) > 0 && !slices.Equal(s.Managers, m.state.Managers)

@@ -39,6 +39,19 @@ func (s *state) replaceManagers() {
 	s.Managers = []dispatch.Manager{{NodeID: s.NodeID, Addr: s.Advertise.String()}}
 }
 
+// withoutFormer returns the managers of a session, without the former ones that this node's own state still lists
+// until the first entry of its new swarm. If it stored them, it would follow their leader after a restart.
+func (m *member) withoutFormer(s dispatch.Session) []dispatch.Manager {
+	st, _, _ := m.snapshot()
+	if s.Leader != st.NodeID {
+		return s.Managers
+	}
+	mgr := m.manager.Load()
+	return slices.DeleteFunc(slices.Clone(s.Managers), func(x dispatch.Manager) bool {
+		return hasManager(st.Former, x.NodeID) && (mgr == nil || !mgr.inGroup(x.NodeID))
+	})
+}
+
 // isFormer reports whether a node is a former manager that has not joined this Raft group. Its log may belong to
 // the old swarm, and have a higher term.
 func (mgr *manager) isFormer(nodeID string) bool {
@@ -75,7 +88,7 @@ func (mgr *manager) reportFormerManagers(ctx context.Context) error {
 			continue
 		}
 		former := slices.DeleteFunc(slices.Clone(st.Former), func(f dispatch.Manager) bool {
-			return hasManager(dispatch.Managers(v), f.NodeID) || !mayManageOldSwarm(v, f.NodeID)
+			return hasManager(dispatch.Managers(v), f.NodeID) && mgr.inGroup(f.NodeID) || !mayManageOldSwarm(v, f.NodeID)
 		})
 		if len(former) < len(st.Former) {
 			m.update(func(s *state) { s.Former = former })

@@ -24,12 +24,21 @@ func createSecret(name string) func(store.View) store.Change {
 func splitSwarm(t *testing.T, network string) (forced *host, old []*host) {
 	t.Helper()
 	m1, m2, m3 := threeManagers(t, network)
+	before, _, _ := m2.cur.Load().snapshot()
 	m1.kill()
 	m3.kill()
 	if _, err := m2.Init(t.Context(), api.InitRequest{ListenAddr: m2.ip + ":2377", AdvertiseAddr: m2.ip, ForceNewCluster: true}); err != nil {
 		t.Fatal(err)
 	}
 	write(t, []*host{m2}, createSecret("new"))
+	// The last message of its session is from before the first entry, as on a busy host.
+	eventually(t, "it has a session with itself", func() (bool, any) {
+		_, session, _ := m2.cur.Load().snapshot()
+		return session.Leader == m2.NodeID() && len(session.Managers) == 1, session
+	})
+	_, early, _ := m2.cur.Load().snapshot()
+	early.Managers = before.Managers
+	m2.cur.Load().handleInfo(early)
 	m2.stop() // a manager that finds it before it finds a leader of its own becomes a worker
 	old = []*host{m1, m3}
 	for _, h := range old {
