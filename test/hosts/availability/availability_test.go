@@ -86,6 +86,10 @@ func (x fault) hitEachNode(s *site) {
 			began.Format(workload.TimeFormat), x.name, node, primary, leader, outage)
 		if long() && outage > maxOutage {
 			s.T.Errorf("that is more than %v", maxOutage)
+			for _, service := range []string{"pg_db", "pg_etcd", "pg_proxy"} {
+				r := s.Try(s.others(node)[0], "service logs -t --since "+began.Format(time.RFC3339)+" "+service)
+				s.T.Log(r.Out, r.Err)
+			}
 		}
 		s.lost.Store("")
 		x.repair(s.Fleet, node)
