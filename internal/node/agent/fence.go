@@ -91,6 +91,16 @@ func (f *fence) reason(id string) string {
 	return ""
 }
 
+// grace returns the stop timeout of a task, which is 0 after its deadline: the kill misses a container that is still starting.
+func (f *fence) grace(t *cluster.WantedTask) *int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if x := f.tasks[t.ID]; x != nil && x.killed {
+		return new(0)
+	}
+	return grace(t)
+}
+
 // fenceStep is what is due at one time.
 type fenceStep struct {
 	stop   bool      // another task has a reason to stop

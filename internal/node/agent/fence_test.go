@@ -77,3 +77,19 @@ func TestFenceIsADeadline(t *testing.T) {
 		})
 	}
 }
+
+func TestFenceKillsATaskThatStartsAfterItsDeadline(t *testing.T) {
+	bubble(t, func(t *testing.T, n *node) {
+		n.rt.IgnoreStop()
+		n.rt.Delay("start", 5*time.Second)
+		n.a.Connected(true)
+		n.assign(true, task("t1", cluster.StateRunning, func(w *cluster.WantedTask) {
+			w.ServiceLabels, w.Spec.ContainerSpec.StopGracePeriod = map[string]string{labels.Fence: "3s"}, new(time.Hour)
+		}))
+		n.a.Connected(false)
+		n.after(6 * time.Second)
+		if st := n.a.Statuses()["t1"]; st.State != cluster.StateFailed || len(n.rt.Running()) != 0 {
+			t.Errorf("%d containers run, and the status is %+v", len(n.rt.Running()), st)
+		}
+	})
+}

@@ -487,7 +487,7 @@ func (r *stepRun) unhealthy(ctx context.Context) outcome {
 
 // halt stops the container within its grace period and returns its final state.
 func (r *stepRun) halt(ctx context.Context) (Container, error) {
-	if err := r.a.cfg.Runtime.Stop(ctx, r.ref(), grace(r.task)); err != nil {
+	if err := r.a.cfg.Runtime.Stop(ctx, r.ref(), r.a.fence.grace(r.task)); err != nil {
 		return Container{}, err
 	}
 	return r.a.cfg.Runtime.Inspect(ctx, r.ref())
@@ -547,7 +547,7 @@ func (a *Agent) removeContainer(ctx context.Context, t *cluster.WantedTask) erro
 		return nil // the container belongs to another task or to a user
 	}
 	a.drainAcceptQueue(ctx, t, c.PID)
-	if err := a.cfg.Runtime.Stop(ctx, c.ID, grace(t)); err != nil && !errdefs.IsNotFound(err) {
+	if err := a.cfg.Runtime.Stop(ctx, c.ID, a.fence.grace(t)); err != nil && !errdefs.IsNotFound(err) {
 		return err
 	}
 	if err := a.cfg.Runtime.Remove(ctx, c.ID); err != nil && !errdefs.IsNotFound(err) {

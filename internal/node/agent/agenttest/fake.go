@@ -261,7 +261,7 @@ func (r *Runtime) Start(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
-	if err := r.begin(ctx, "start", c.name); err != nil {
+	if err := r.begin(context.WithoutCancel(ctx), "start", c.name); err != nil { // the engine completes a start
 		return err
 	}
 	r.change(func() {
