@@ -36,6 +36,9 @@ services:
     command: [start-etcd]
     hostname: "etcd-{{.Task.Slot}}"
     volumes: ["etcd:/data"]
+    # Closes a connection after 13 seconds without an answer. A member that was cut off would otherwise rejoin only at
+    # TCP's next retransmission, up to two minutes after its return.
+    sysctls: {net.ipv4.tcp_retries2: 5}
     healthcheck:
       <<: *health
       test: [CMD, curl, -fsS, "http://127.0.0.1:2379/health"]
