@@ -9,7 +9,8 @@ watchdog:
   mode: "off"
 
 bootstrap:
-  initdb: [data-checksums, {encoding: UTF8}]
+  # The name marks a new database until set-up has run.
+  initdb: [data-checksums, {encoding: UTF8}, {set: cluster_name=before_set_up}]
   post_bootstrap: set-up
   # These settings are copied to etcd at the first start. After that, `patronictl edit-config` changes them.
   dcs:

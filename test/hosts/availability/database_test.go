@@ -142,7 +142,13 @@ func restoresCluster(s *site) {
 	s.do("service run pg_tools on-primary", "pgbackrest check") // archives the last rows now
 	s.Skep("machine", append([]string{"rm", "-f"}, s.nodes...)...)
 	s.startSwarm("n1", "n2", "n3")
+	// The user forgets RESTORE, and interrupts the set-up of an empty database.
+	s.s3Hangs.Store(true)
 	s.shell("skep stack deploy --detach")
+	s.Prints(s.nodes[0], "service logs pg_db", "running post_bootstrap")
+	s.do("service update --detach --force --update-parallelism 0 pg_db")
+	s.Prints(s.nodes[0], "service logs pg_db", "Cancelling long running task post_bootstrap")
+	s.s3Hangs.Store(false)
 	s.Prints(s.nodes[0], "service logs pg_db", "deploy with RESTORE=latest")
 	s.follow("After the loss of all servers")
 }
