@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // These limits keep the output on one screen.
@@ -134,7 +135,8 @@ func (p printer) incident(in overview.Incident) {
 	p.line("%s: %s (for %s)", strings.ToUpper(string(in.Severity)), in.Title, age(time.Since(in.Since)))
 	p.line("  Reason:     %s", in.Reason)
 	printFirst(p, in.Consequences, maxRows, "              ", func(c cluster.ProblemStatus) {
-		if p.line("  Leads to:   %s", c.Title); p.all {
+		// A replica that cannot run elsewhere has remedies of its own, such as a restore.
+		if p.line("  Leads to:   %s", c.Title); p.all || c.Condition == string(health.Replicas) {
 			p.line("              %s", c.Reason)
 		}
 	})
