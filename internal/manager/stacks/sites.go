@@ -148,8 +148,8 @@ func (dial Dialer) request(ctx context.Context, task netip.Addr, u route.Upstrea
 	defer cancel()
 	conn, err := dial(dialCtx, "tcp", addr)
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		return fmt.Errorf("its tasks refuse connections on port %d: name their port with the label %s, and have them listen on 0.0.0.0; "+
-			"if they need more than a minute to start, give them a health check", u.Port, labels.HTTPPort)
+		return fmt.Errorf("its tasks refuse connections on port %d: see their logs. They must listen on 0.0.0.0 at the port of the "+
+			"label %s, and need a health check if they take more than a minute to start", u.Port, labels.HTTPPort)
 	} else if err != nil {
 		return errUnreachable
 	}

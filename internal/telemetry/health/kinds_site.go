@@ -42,7 +42,7 @@ var siteRules = []Rule{
 		Kind: Site, Scope: Service, Check: "services", Severe: true, MinDelay: causeTime,
 		Causes: append(outageCauses(), Routes),
 		Title:  "Requests to service NAME fail",
-		When:   "A fifth of its recent requests got a status of 5xx or no answer. It ends with good answers.",
+		When:   "A fifth of its recent requests got a status of 5xx or no answer. It ends with good answers, or with a deploy that serves.",
 		Remedy: "See 'skep service logs NAME'. If a deploy caused it and is still in place, roll that back.",
 		text:   "service %[1]s: %[2]s",
 	},
