@@ -21,7 +21,7 @@ type Backup struct {
 	// Owner is the name of the service to which the backup belongs now, or "" if there is none. It differs from Service
 	// after a rename. It is not stored: only the API's list has it.
 	Owner string `json:",omitempty"`
-	// Load is nil unless a restore of the swarm has left this dump to be loaded, and zero if the user must do that. Like
+	// Load is nil unless a restore has left this dump to be loaded, and zero if the user must do that. Like
 	// Owner, it is not stored.
 	Load *DumpLoad `json:",omitempty"`
 	// Swarm is the id of the swarm that has made the snapshot. It is empty if that is this one, and not a
@@ -64,7 +64,7 @@ type Backup struct {
 	// Final means that a user has accepted that no backups follow this one.
 	Final bool `json:",omitempty"`
 
-	// Sizes has the bytes of each volume by name. It may be nil; a single volume has Size.
+	// Sizes has the bytes of each volume by name, without SQLite's logs. It may be nil.
 	Sizes map[string]int64 `json:",omitempty"`
 	// Blank means that a dump is a compressed stream without content.
 	Blank bool `json:",omitempty"`

@@ -62,7 +62,7 @@ type Cluster struct {
 	// Drill means that the swarm is a restored copy that must not act for the original: it writes to no target, runs no
 	// schedule, follows no image, sends no alert, orders no certificate and changes no DNS record.
 	Drill bool `json:",omitempty"`
-	// UnloadedDumps has the ids of the dumps of services that a restore of the swarm has started empty, by service id.
+	// UnloadedDumps has the ids of the dumps of services that a restore has started empty, by service id.
 	UnloadedDumps map[string][]string `json:",omitempty"`
 	// DumpLoads has those of UnloadedDumps that the leader loads, by their ids.
 	DumpLoads map[string]DumpLoad `json:",omitempty"`

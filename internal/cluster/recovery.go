@@ -34,7 +34,7 @@ type PlannedRestore struct {
 	Load bool `json:",omitempty"`
 }
 
-// DumpLoad is the state of a dump that the leader loads into a replica that a Recovery has started empty.
+// DumpLoad is the state of a dump that the leader loads into a replica that a restore has started empty.
 type DumpLoad struct {
 	// State is BackupPending, BackupRunning or BackupFailed. A load is never repeated, since that could double rows.
 	State  BackupState
@@ -97,7 +97,7 @@ const (
 // InDrill reports whether the swarm is a drill. c may be nil.
 func (c *Cluster) InDrill() bool { return c != nil && c.Drill }
 
-// LoadDumpHint says how to go on with a replica that a restore of the swarm has started empty. load is zero if the leader
+// LoadDumpHint says how to go on with a replica that a restore has started empty. load is zero if the leader
 // does not load the dump.
 func LoadDumpHint(service string, dump *Backup, load DumpLoad) string {
 	byHand := fmt.Sprintf("load its dump with 'skep backup dump %.12s | skep exec -i %s.%s COMMAND', where COMMAND reads it, such as psql. "+

@@ -12,7 +12,7 @@ type Transfer struct {
 	Meta
 	Source  TransferSource
 	Volumes []TransferVolume
-	Backup  string `json:",omitempty"` // id, for FromBackup
+	Backup  string `json:",omitempty"` // id, for FromBackup; with FromEmpty, that of a dump of Services[0] to load
 	// From is the node that has the data so far, and may be empty. To is empty until the scheduler has selected it,
 	// preferably the node with the host name Prefer.
 	From, To string

@@ -48,8 +48,8 @@ func values(all []*cluster.Backup) []cluster.Backup {
 	return list
 }
 
-// findBackup returns the client's backup of a service whose id begins with ref, if it is of the kind.
-func findBackup(v store.View, ref string, kind cluster.BackupKind, rights *cluster.ClientRights) (*cluster.Backup, error) {
+// findBackup returns the client's backup of a service whose id begins with ref.
+func findBackup(v store.View, ref string, rights *cluster.ClientRights) (*cluster.Backup, error) {
 	found := slices.DeleteFunc(slices.Clone(store.Backups.List(v)), func(b *cluster.Backup) bool {
 		return !strings.HasPrefix(b.ID, ref) || !b.OfService() || rights != nil && !rights.Owns(b.Labels)
 	})
@@ -60,10 +60,6 @@ func findBackup(v store.View, ref string, kind cluster.BackupKind, rights *clust
 		return nil, errs.Invalidf("backup %.255s is ambiguous (%d matches found)", ref, len(found))
 	case found[0].Snapshot == "":
 		return nil, errs.Conflictf("backup %.255s has no data: it is %s", ref, found[0].State)
-	case found[0].Kind != kind && kind == cluster.BackupDump:
-		return nil, errs.Invalidf("backup %.255s has volumes: use 'skep backup restore'", ref)
-	case found[0].Kind != kind:
-		return nil, errs.Invalidf("backup %.255s is the output of a command: 'skep backup dump %.12s' prints it", ref, found[0].ID)
 	case v.Target(found[0].Target) == nil:
 		return nil, errs.NotFoundf("the target %s has been removed", found[0].Target)
 	}
@@ -76,9 +72,12 @@ func (a *API) Dump(ctx context.Context, id string, rights *cluster.ClientRights,
 		return cmp.Or(err, errs.Unavailablef("this manager is behind the leader: try again, or ask another manager"))
 	}
 	v := a.calls.Store.View()
-	b, err := findBackup(v, id, cluster.BackupDump, rights)
+	b, err := findBackup(v, id, rights)
 	if err != nil {
 		return err
+	}
+	if b.Kind != cluster.BackupDump {
+		return errs.Invalidf("backup %.255s has volumes: use 'skep backup restore'", id)
 	}
 	queue := ""
 	if rights != nil && v.Seals().Confine(rights) {

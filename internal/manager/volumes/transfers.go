@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 	"github.com/skep-dev/skep/internal/manager/volumes/moves"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -246,7 +247,7 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 		o.Awaited = true
 		changes = append(changes, store.PutVolume(o))
 	}
-	return append(changes, store.Transfers.Create(t)), nil
+	return append(append(changes, backup.CancelLoads(v, t)...), store.Transfers.Create(t)), nil
 }
 
 // abandon returns old, a transfer that cannot install its volumes, as failed. The copies that it has installed are set
@@ -268,14 +269,14 @@ type restoreReq struct {
 	Rights *cluster.ClientRights
 }
 
-// Restore begins to restore the volumes of a backup.
+// Restore begins to restore the volumes of a backup, or to load a dump into empty ones.
 func (a *API) Restore(ctx context.Context, id string, req cluster.RestoreRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error) {
 	return calls.Ask(ctx, a.calls, "backup.restore", restoreReq{req, id, rights}, a.restore)
 }
 
 func (a *API) restore(ctx context.Context, r restoreReq) (status cluster.TransferStatus, err error) {
 	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
-		b, err := findBackup(v, r.Backup, cluster.BackupVolumes, r.Rights)
+		b, err := findBackup(v, r.Backup, r.Rights)
 		if err != nil {
 			return nil, err
 		}
@@ -314,6 +315,9 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 		t.To = n.ID
 	}
 	switch nameErr := checkNewName(v, r.Rights, b.Labels, r.As); {
+	case b.Kind == cluster.BackupDump:
+		err := planLoad(v, b, t, r)
+		return t.In(cluster.TransferRequested, time.Now()), err
 	case len(t.Volumes) == 0:
 		return nil, errs.NotFoundf("the backup has no volume %.255s", r.Volume)
 	case r.As == "":

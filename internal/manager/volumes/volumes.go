@@ -72,8 +72,9 @@ func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 				row.Services = []string{o.Service}
 			}
 			row.Lost = row.Kept && (o.Missing() || v.Node(c.NodeID).Down())
-			if row.LastBackup = lastBackup(v, row); row.LastBackup.IsZero() && home && row.Directory == "" {
-				row.LastBackup = lastDump(v, o.Service)
+			row.LastBackup = lastBackup(v, row)
+			if dumped := lastDump(v, o.Service); dumped.After(row.LastBackup) && home && row.Directory == "" {
+				row.LastBackup = dumped
 			}
 			list = append(list, row)
 		}
@@ -126,7 +127,7 @@ func note(v store.View, o *cluster.LocalVolume, nodeID string) string {
 		case slices.ContainsFunc(t.Chores, outdated),
 			t.From == nodeID && t.To != nodeID && (t.Phase == cluster.TransferInstalling || t.Phase == cluster.TransferStarting):
 			return "outdated"
-		case t.Busy() && t.From == nodeID && t.Source == cluster.FromBackup:
+		case t.Busy() && t.From == nodeID && t.Backup != "":
 			return "being restored"
 		case t.Busy() && t.From == nodeID:
 			return "moving"

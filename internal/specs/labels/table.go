@@ -94,8 +94,8 @@ var generalRows = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.BackupLoadCommand, v, command) },
 		Values:  "Command with arguments, quoted as in a shell",
 		Default: "You load the dump yourself",
-		Help:    "Runs in the task when the whole swarm is restored, with the output of `skep.backup.command` as its input. The service gets no connections until it succeeds.",
-		Flag:    "backup-load-command", Usage: "Command that loads the output of --backup-command when the swarm is restored",
+		Help:    "Runs in the task when the service or the swarm is restored, with the output of `skep.backup.command` as its input. The service gets no connections until it succeeds.",
+		Flag:    "backup-load-command", Usage: "Command that loads the output of --backup-command in a restore",
 	},
 	{
 		Name: BackupMethod, On: []Noun{Service}, Example: "stop",

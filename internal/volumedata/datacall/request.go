@@ -34,6 +34,7 @@ const (
 	Dump   Op = "dump"   // stores the output of Command in Container
 	Probe  Op = "probe"  // runs it, and discards the output
 	Load   Op = "load"   // runs it with the dump in Snapshot as its input
+	Verify Op = "verify" // only reads that dump
 )
 
 // Other requests.

@@ -49,3 +49,46 @@ func TestARestoreLoadsDumps(t *testing.T) {
 	soon(f, "the database gets connections", reachable)
 	await.Warning(f, "new", false, "started empty")
 }
+
+func TestBackupRestoreLoadsADump(t *testing.T) {
+	fleet.Parallel(t)
+	f := fleet.New(t, "m", "w")
+	f.Swarm([]string{"m"}, []string{"w"})
+	f.Load("postgres", "m", "w")
+	share := t.TempDir()
+	f.Do("m", "backup target add --schedule @yearly --check never"+backups.PassphraseFlag(f)+" share "+share)
+	f.Do("m", "node update --availability pause m")
+	f.Do("m", "service create --detach --no-resolve-image --name db --mount src=db,dst=/var/lib/postgresql/data --keep-data "+
+		"--backup @yearly --backup-command pg_dump postgres")
+	f.Eventually("the table is created", func() string {
+		return f.Try("m", "exec db.1 psql -c", "create table orders as select generate_series(1, 1000) as id").Err
+	})
+	f.Do("m", "node update --availability active m")
+	f.Do("m", "backup run db")
+	hasRows := func(want string) {
+		t.Helper()
+		if got := f.Do("m", "exec db.1 psql -Atc", "select count(*) from orders"); got != want {
+			t.Fatalf("%s rows, want %s", got, want)
+		}
+	}
+	f.Do("m", "exec db.1 psql -c", "delete from orders where id > 10")
+	f.Refused(1, "needs the label skep.backup.load-command", "m", "backup restore db")
+	f.Do("m", "service update --detach --no-resolve-image db --backup-load-command", "psql no_such_database")
+
+	f.Run("mv", share, share+".away")
+	f.Refused(1, "The data is as it was", "m", "backup restore db")
+	f.Run("mv", "-T", share+".away", share)
+	hasRows("10")
+
+	f.Refused(1, "no_such_database", "m", "backup restore db")
+	f.Prints("w", "volume ls -q", "db.replaced-")
+	f.Do("m", "service update --detach --no-resolve-image db --backup-load-command", "psql -v ON_ERROR_STOP=1")
+	f.Do("m", "backup restore db")
+	hasRows("1000")
+
+	f.Skep("machine", "kill", "w")
+	f.Prints("m", "status", "with 'skep backup restore ")
+	f.Do("m", "backup restore db")
+	hasRows("1000")
+	await.Warning(f, "m", false, "started empty")
+}

@@ -16,7 +16,7 @@ import (
 const acceptHelp = `Accept what 'skep info' reports about the backups of a service: that the last one is empty
 or much smaller than before, that some have disappeared, or that they were switched off.
 An accepted backup counts as good, so retention may then delete earlier ones.
-After a restore of the swarm, it confirms that you have loaded the dump of the service.
+After a restore, it confirms that you have loaded the dump of the service.
 
 Without a service, accept the loss of backups of the swarm's state and of removed services.`
 

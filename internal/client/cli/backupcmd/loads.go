@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/docker/cli/cli/command"
+
 	"github.com/skep-dev/skep/internal/client/cli/transferwait"
 	"github.com/skep-dev/skep/internal/client/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -17,26 +19,28 @@ import (
 const taskTime = 15 * time.Minute
 
 // unloadedDumps returns the dumps that services wait for.
-func (r *recovery) unloadedDumps(ctx context.Context) (dumps []cluster.Backup, err error) {
-	err = rawapi.GetJSON(ctx, r.docker.Client(), "/skep/backups", &dumps)
+func unloadedDumps(ctx context.Context, docker command.Cli) (dumps []cluster.Backup, err error) {
+	err = rawapi.GetJSON(ctx, docker.Client(), "/skep/backups", &dumps)
 	return slices.DeleteFunc(dumps, func(b cluster.Backup) bool { return b.Load == nil }), err
 }
 
 // awaitData waits for transfers and for the dumps that the swarm loads. It names the dumps that the user must load.
-func (r *recovery) awaitData(ctx context.Context, transfers []string) error {
-	failed := transferwait.Await(ctx, r.docker, transfers)
-	if failed != nil && ctx.Err() != nil {
+// If dumpID is not empty, only that dump counts.
+func awaitData(ctx context.Context, docker command.Cli, transfers []string, dumpID string) error {
+	failed := transferwait.Await(ctx, docker, transfers)
+	if failed != nil && (ctx.Err() != nil || dumpID != "") {
 		return failed
 	}
 	hint := func(b cluster.Backup) string { return sanitize.Text(cluster.LoadDumpHint(b.Owner, &b, *b.Load)) }
 	var dumps []cluster.Backup
 	began, shown := time.Now(), map[string]cluster.BackupState{}
 	err := transferwait.Poll(ctx, func() (done bool, err error) {
-		dumps, err = r.unloadedDumps(ctx)
+		dumps, err = unloadedDumps(ctx, docker)
+		dumps = slices.DeleteFunc(dumps, func(b cluster.Backup) bool { return dumpID != "" && b.ID != dumpID })
 		done = err == nil
 		for _, b := range dumps {
 			if b.Load.Active() && shown[b.ID] != b.Load.State {
-				fmt.Fprintf(r.docker.Err(), "%s: %s\n", b.Owner, hint(b))
+				fmt.Fprintf(docker.Err(), "%s: %s\n", b.Owner, hint(b))
 			}
 			shown[b.ID] = b.Load.State
 			if b.Load.State == cluster.BackupRunning || b.Load.Active() && time.Since(began) < taskTime {
@@ -50,7 +54,7 @@ func (r *recovery) awaitData(ctx context.Context, transfers []string) error {
 			b.Load.Err += ": " + b.Load.Output
 		}
 		if b.Load.State == "" {
-			fmt.Fprintf(r.docker.Out(), "Service %s starts empty: %s.\n", b.Owner, hint(b))
+			fmt.Fprintf(docker.Out(), "Service %s starts empty: %s.\n", b.Owner, hint(b))
 		} else {
 			failed = errors.Join(failed, fmt.Errorf("service %s: %s", b.Owner, hint(b)))
 		}

@@ -26,7 +26,8 @@ const restoreHelp = `Restore the newest good backup of a service, or the backup 
 downloaded and verified while the tasks run. Then they restart with the restored volumes.
 The previous volumes are kept as NAME.replaced-TIME. If the node with the volumes is lost,
 they are restored on another node. A backup that has shrunk, or that another swarm has
-made, is restored only by its ID.
+made, is restored only by its ID. A dump is loaded into an empty volume, with the
+command in the label skep.backup.load-command.
 
 To restore a whole swarm, use "skep swarm restore".
 
@@ -42,7 +43,7 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 	)
 	serviceFlags, swarmFlags := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
 	serviceFlags.StringVar(&req.Node, "node", "", "Restore onto this node, where the tasks then run")
-	serviceFlags.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup")
+	serviceFlags.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup, or the one that a dump replaces")
 	serviceFlags.StringVar(&req.As, "as", "", "Restore into a new volume of this name, without changing the service")
 	serviceFlags.BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the restore")
 	swarmRecovery.addFlags(swarmFlags) // --all is how skep 1.1 spelled `swarm restore --target`
@@ -50,7 +51,7 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 	dockerlib.OldFlag(swarmFlags, "read-only", "drill")
 	dockerlib.HideFlags(swarmFlags)
 	cmd := &cobra.Command{
-		Use: "restore [OPTIONS] SERVICE|ID", Short: "Restore the volumes of a service", Long: restoreHelp,
+		Use: "restore [OPTIONS] SERVICE|ID", Short: "Restore the data of a service", Long: restoreHelp,
 		Args: dockercli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			forbidden, reason := swarmFlags, "is an option of 'skep swarm restore'"
@@ -134,7 +135,9 @@ func restoreService(ctx context.Context, docker command.Cli, serviceOrID, before
 		}
 		// Even with --detach, only the last restore is left to run in the background.
 		if err == nil && (!detach || i < len(chosen)-1) {
-			err = transferwait.Await(ctx, docker, []string{t.ID})
+			if err = awaitData(ctx, docker, []string{t.ID}, b.ID); err == nil && b.Kind == cluster.BackupDump {
+				fmt.Fprintln(docker.Out(), "The dump is loaded.")
+			}
 		}
 		if failed = errors.Join(failed, err); ctx.Err() != nil {
 			break
@@ -164,6 +167,7 @@ func withoutReplaced(all []cluster.Backup, service string, volumes []cluster.Nod
 // ofLostVolumes returns the backups that have a volume which is lost.
 func ofLostVolumes(all []cluster.Backup, volumes []cluster.NodeVolume) []cluster.Backup {
 	return slices.DeleteFunc(slices.Clone(all), func(b cluster.Backup) bool {
+		b.Volumes = b.Sources()
 		return !slices.ContainsFunc(volumes, func(v cluster.NodeVolume) bool { return v.Lost && b.HasVolume(v.Name, v.ID) })
 	})
 }

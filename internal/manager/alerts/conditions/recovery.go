@@ -61,7 +61,7 @@ func unfinishedPassphrases(now time.Time, v store.View) (found map[string]string
 	return found, again
 }
 
-// unloadedDumps returns the services that a restore of the swarm has started empty, by name.
+// unloadedDumps returns the services that a restore has started empty, by name.
 func unloadedDumps(v store.View) map[string]string {
 	found := map[string]string{}
 	if v.Cluster() == nil {

@@ -112,8 +112,8 @@ func (v View) Target(name string) (target *cluster.BackupTarget) {
 	return target
 }
 
-// LastBackup returns the newest good backup of the data that a volume has or should have, or nil. If that data has no id,
-// every backup with the name counts.
+// LastBackup returns the newest good backup or dump of the data that a volume has or should have, or nil. If that data has
+// no id, every backup with the name counts.
 func (v View) LastBackup(volume string) (last *cluster.Backup) {
 	o := v.EditVolume(volume)
 	id := o.ID
@@ -122,7 +122,8 @@ func (v View) LastBackup(volume string) (last *cluster.Backup) {
 	}
 	for _, b := range Backups.in(v.tables).list() {
 		good := b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk
-		if good && b.HasVolume(volume, id) && (last == nil || b.Started.After(last.Started)) {
+		sources := cluster.Backup{Volumes: b.Sources()}
+		if good && sources.HasVolume(volume, id) && (last == nil || b.Started.After(last.Started)) {
 			last = b
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// AwaitsDump returns an error if a restore of the swarm has started a service empty, and its dump is not known to be
+// AwaitsDump returns an error if a restore has started a service empty, and its dump is not known to be
 // loaded. Dumps of the empty service would expire the one that it needs.
 func AwaitsDump(v View, s *cluster.Service) error {
 	if v.Cluster() == nil || len(v.Cluster().UnloadedDumps[s.ID]) == 0 {
@@ -22,5 +22,5 @@ func AwaitsDump(v View, s *cluster.Service) error {
 	if len(hints) == 0 {
 		hints = []string{"load a dump, and then run 'skep backup accept " + s.Spec.Name + "'"}
 	}
-	return errors.New("it started empty when the swarm was restored: " + strings.Join(hints, "; "))
+	return errors.New("it started empty in a restore: " + strings.Join(hints, "; "))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -45,6 +46,59 @@ func markLoaded(v store.View, serviceID string, dumps ...string) []store.Change 
 	rest := slices.DeleteFunc(slices.Clone(c.UnloadedDumps[serviceID]), func(id string) bool { return slices.Contains(dumps, id) })
 	if delete(c.UnloadedDumps, serviceID); len(rest) > 0 {
 		c.UnloadedDumps[serviceID] = rest
+	}
+	return []store.Change{store.PutCluster(&c)}
+}
+
+// LoadedVolumes returns the writable volumes that belong to the replica of a dump, and whether it writes elsewhere too.
+func LoadedVolumes(v store.View, s *cluster.Service, dump *cluster.Backup) (volumes []cluster.TransferVolume, elsewhere bool) {
+	t := replicaOf(v, s, dump)
+	if t == nil {
+		return nil, false
+	}
+	for _, u := range slot.Uses(v, t) {
+		home := slot.Home(v, u.Volume)
+		if c := u.Volume.CopyOn(home); (u.Own || u.Keep) && u.Writes && u.Volume.Directory() == "" && slot.Owns(s, u.Name, c) {
+			x := cluster.TransferVolume{Name: u.Name, ID: v.EditVolume(u.Name).ID, Target: u.Target}
+			if c != nil {
+				x.Labels = c.Labels
+			}
+			volumes = append(volumes, x)
+		}
+	}
+	return volumes, len(uncovered(v, s, t, volumes)) > 0
+}
+
+// replicaOf returns the current task of the replica that has made a dump, or nil.
+func replicaOf(v store.View, s *cluster.Service, dump *cluster.Backup) *cluster.Task {
+	for _, t := range replicas(v, s) {
+		if slotOf(v, t) == dump.Slot {
+			return t
+		}
+	}
+	return nil
+}
+
+// CancelLoads returns the write that keeps dumps from being loaded over the data that a transfer brings.
+func CancelLoads(v store.View, t *cluster.Transfer) (changes []store.Change) {
+	if v.Cluster() == nil || t.Source == cluster.FromNode || t.Source == cluster.FromEmpty && t.Backup == "" {
+		return nil
+	}
+	c := *v.Cluster()
+	c.DumpLoads = maps.Clone(c.DumpLoads)
+	for serviceID, dumps := range c.UnloadedDumps {
+		for _, id := range dumps {
+			s, dump := v.Service(serviceID), store.Backups.Get(v, id)
+			if s == nil || dump == nil || !c.DumpLoads[id].Active() {
+				continue
+			}
+			if task := replicaOf(v, s, dump); task == nil || slot.UsesAny(v, task, t.Names()...) {
+				c.DumpLoads[id] = cluster.DumpLoad{State: cluster.BackupFailed, Err: "another restore has cancelled the load"}
+			}
+		}
+	}
+	if maps.Equal(c.DumpLoads, v.Cluster().DumpLoads) {
+		return nil
 	}
 	return []store.Change{store.PutCluster(&c)}
 }
@@ -157,14 +211,11 @@ func (l *load) request(ctx context.Context, op datacall.Op) (r *run, req datacal
 		if op == datacall.Probe {
 			req.Command = s.Options().BackupCommand
 		}
-		for _, t := range replicas(v, s) {
-			if slotOf(v, t) == dump.Slot {
-				r.b.Service, r.b.NodeID = s.Spec.Name, t.NodeID
-				req.Container, _ = r.container(v, s)
-				return req.Container != "", nil
-			}
+		if t := replicaOf(v, s, dump); t != nil {
+			r.b.Service, r.b.NodeID = s.Spec.Name, t.NodeID
+			req.Container, _ = r.container(v, s)
 		}
-		return false, nil
+		return req.Container != "", nil
 	}, store.KindTask, store.KindService)
 	return r, req, err
 }

@@ -55,3 +55,14 @@ func TestAnInterruptedLoadIsReportedAndNotRepeated(t *testing.T) {
 		t.Errorf("the service must stay closed, with the reason: %v", err)
 	}
 }
+
+func TestNoDumpIsLoadedOverALaterRestore(t *testing.T) {
+	for source, loads := range map[cluster.TransferSource]bool{cluster.FromNode: true, cluster.FromExisting: false, cluster.FromBackup: false} {
+		s := restoredDumps(t)
+		volumes, _ := LoadedVolumes(s.View(), s.View().Service("db"), store.Backups.Get(s.View(), "db@1"))
+		s.Write(CancelLoads(s.View(), &cluster.Transfer{Source: source, Volumes: volumes})...)
+		if load := s.View().Cluster().DumpLoads["db@1"]; load.Active() != loads {
+			t.Errorf("after a transfer from %s: %+v", source, load)
+		}
+	}
+}

@@ -132,12 +132,14 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
+var errNoBackup = errors.New("the backup or its target has been removed")
+
 // fetch has the node restore the volumes of a backup, and verify them.
 func (r *run) fetch(ctx context.Context) error {
 	v := r.Store.View()
 	b := store.Backups.Get(v, r.t.Backup)
 	if b == nil || v.Target(b.Target) == nil {
-		return errors.New("the backup or its target has been removed")
+		return errNoBackup
 	}
 	// Only the size of the whole backup is known.
 	if len(r.t.Volumes) == len(b.Volumes) {

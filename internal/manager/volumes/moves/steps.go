@@ -194,7 +194,9 @@ func (r *run) copy(ctx context.Context) (err error) {
 	case cluster.FromBackup:
 		err = r.fetch(ctx)
 	case cluster.FromEmpty:
-		_, err = r.call(ctx, r.t.To, datacall.Request{Op: datacall.Empty})
+		if err = r.verifyDump(ctx); err == nil {
+			_, err = r.call(ctx, r.t.To, datacall.Request{Op: datacall.Empty})
+		}
 	case cluster.FromExisting:
 		for _, op := range []datacall.Op{datacall.Empty, datacall.Prepare} {
 			if _, empty := r.existing(); err == nil && len(empty) > 0 {
@@ -247,7 +249,7 @@ func (r *run) stopTasks(ctx context.Context) error {
 		hold.Nodes = slices.Compact([]string{r.t.From, r.t.To})
 	}
 	hold.Nodes = append(hold.Nodes, r.strays()...)
-	if r.t.Source != cluster.FromBackup {
+	if r.t.Backup == "" {
 		hold.Reason = "is being moved"
 	}
 	errHeld := errs.Unavailablef("held")
@@ -405,7 +407,7 @@ func (r *run) install(ctx context.Context) error {
 		// The names come from the node, so their number and form are checked.
 		next.SetAside = slices.DeleteFunc(reply.SetAside[:min(len(reply.SetAside), len(t.Volumes))],
 			func(name string) bool { return !cluster.ValidVolumeName(name) })
-		return next, v.ReleaseVolumes(t.Names(), t.ID), nil
+		return next, append(v.ReleaseVolumes(t.Names(), t.ID), requestLoad(v, t)...), nil
 	})
 	if err == nil && writeErr == nil {
 		r.Log.Info("volumes are in place", "volumes", r.t.Names(), "source", r.t.Source, "node", r.t.To)
