@@ -28,17 +28,7 @@ func TestAvailability(t *testing.T) {
 		s := startSite(cloud.NewFleet(t, "store"))
 		s.step("isolation", hidesMembers)
 		s.step("reboot", rebootsWithoutLoss)
-		rounds := 1
-		if n, err := strconv.Atoi(os.Getenv("SKEP_ROUNDS")); err == nil {
-			rounds = n
-		} else if long() {
-			rounds = 20
-		}
-		for range rounds {
-			for _, x := range faults {
-				s.step(x.name, x.hitEachNode)
-			}
-		}
+		s.loseServers()
 		s.step("alerts", sendsAlerts)
 		s.step("dropped-table", restoresTable)
 		s.step("update", updatesOneAtATime)
@@ -46,6 +36,33 @@ func TestAvailability(t *testing.T) {
 		s.step("replaced-server", replacesServer)
 		s.step("all-servers-lost", restoresCluster)
 	})
+}
+
+// TestMoreLostServers runs the rounds of TestAvailability on three more swarms, side by side, since a round mostly waits.
+func TestMoreLostServers(t *testing.T) {
+	fleet.OnlyInLongRun(t)
+	fleet.ParallelLong(t)
+	for _, name := range []string{"a", "b", "c"} {
+		t.Run(name, func(t *testing.T) {
+			fleet.Parallel(t)
+			cloud.Run(t, func(t *testing.T) { startSite(cloud.NewFleet(t, "store")).loseServers() })
+		})
+	}
+}
+
+// loseServers runs rounds of each fault on each node.
+func (s *site) loseServers() {
+	rounds := 1
+	if n, err := strconv.Atoi(os.Getenv("SKEP_ROUNDS")); err == nil {
+		rounds = n
+	} else if long() {
+		rounds = 5
+	}
+	for range rounds {
+		for _, x := range faults {
+			s.step(x.name, x.hitEachNode)
+		}
+	}
 }
 
 // fault is one way to lose a server.
