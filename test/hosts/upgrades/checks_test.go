@@ -2,6 +2,7 @@ package upgrades
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/test/hosts/fixtures/testca"
 	"github.com/skep-dev/skep/test/hosts/fixtures/testregistry"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
@@ -203,6 +205,9 @@ func inspectAll(f *fleet.Fleet, machines []string) map[string]any {
 			if id := services[updated].ID; thing["ID"] == id || thing["ServiceID"] == id {
 				return ""
 			}
+			if spec, _ := thing["Spec"].(map[string]any); noun == "services" {
+				return fmt.Sprint(spec["Name"])
+			}
 			return fmt.Sprint(thing["ID"])
 		}, "/"+noun+"/%s")
 	}
@@ -222,6 +227,7 @@ var differences = []struct{ what, why string }{
 	{`/networks/\S+ Options com.docker.network.bridge.name: it was skep0 and is docker0`, "the default bridge has Docker's name once nothing is in it"},
 	{`/nodes/\S+ (Description Engine (EngineVersion|Plugins)|UpdatedAt|Version)`, "the node has another program"},
 	{`/nodes/\S+ ManagerStatus Leader: `, "a leader that stops hands over to any other manager"},
+	{`/services/\S+ (UpdatedAt|Version)`, "checkRewritten judges what was written"},
 	{`/swarm (UpdatedAt|Version)`, "the state is in another format"},
 }
 
@@ -239,6 +245,32 @@ func checkUnchanged(f *fleet.Fleet, before, after map[string]any) {
 			if !slices.ContainsFunc(differences, func(x struct{ what, why string }) bool { return regexp.MustCompile(x.what).MatchString(d) }) {
 				f.T.Error(d)
 			}
+		}
+	}
+}
+
+// checkRewritten compares all stored fields of the services that were written during an upgrade. A leader may record
+// that a registry or a measurement has failed, but that must be over at the end.
+func checkRewritten(f *fleet.Fleet, before, after store.View) {
+	f.T.Helper()
+	for _, old := range before.Services() {
+		now := after.Service(old.ID)
+		if now == nil {
+			f.T.Errorf("service %s is gone", old.Spec.Name)
+			continue
+		}
+		if now.Version == old.Version || old.Spec.Name == "web" {
+			continue
+		}
+		want := *old
+		want.Meta, want.FollowErr, want.ScaleErr = now.Meta, "", ""
+		was, err1 := json.Marshal(&want)
+		is, err2 := json.Marshal(now)
+		if err := errors.Join(err1, err2); err != nil {
+			f.T.Fatal(err)
+		}
+		if !slices.Equal(was, is) {
+			f.T.Errorf("service %s was stored as\n%s\nand is\n%s", old.Spec.Name, was, is)
 		}
 	}
 }

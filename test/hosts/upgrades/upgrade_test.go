@@ -75,13 +75,13 @@ func upgrade(t *testing.T, commit, bin string) {
 		l.WaitServing(f, managers...)
 	}
 	before, pids := inspectAll(f, managers), sleepers(f, managers)
-	format := identicalState(f, managers).Format()
+	stored := identicalState(f, managers)
 	endRows := func() []workload.Answer { return nil }
 	if l != nil {
 		endRows = l.Write(f, managers...) // requests may fail: the resolver of 1.0.0 ends with its daemon
 	}
 	for i, m := range managers {
-		if now := identicalState(f, managers).Format(); now != format {
+		if now := identicalState(f, managers).Format(); now != stored.Format() {
 			t.Fatalf("the state is in format %d, which the earlier build does not read", now)
 		}
 		written, served := workload.WriteConfigs(f, managers), startTraffic(f, managers)
@@ -110,6 +110,7 @@ func upgrade(t *testing.T, commit, bin string) {
 	})
 	f.Running("m1", "web", 6)
 	checkUnchanged(f, before, inspectAll(f, managers))
+	checkRewritten(f, stored, identicalState(f, managers))
 	if now := sleepers(f, managers); now != pids {
 		t.Errorf("the processes of containers were\n%s\nand are\n%s", pids, now)
 	}
