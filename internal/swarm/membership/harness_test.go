@@ -20,6 +20,7 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -33,7 +34,7 @@ type host struct {
 	ip   string
 	dir  string
 	stop func()
-	tick time.Duration // of Raft, from the next start
+	tick time.Duration // of Raft, from the next start; one of several managers stops leading in a longer stall
 
 	health *health.Board
 
@@ -49,7 +50,7 @@ type host struct {
 func newHost(t *testing.T, network string, n int) *host {
 	t.Helper()
 	h := &host{
-		t: t, tick: 250 * time.Millisecond, name: fmt.Sprintf("host%d", n), ip: fmt.Sprintf("127.%s.%d", network, n),
+		t: t, tick: raftlog.DefaultTick, name: fmt.Sprintf("host%d", n), ip: fmt.Sprintf("127.%s.%d", network, n),
 		dir: filepath.Join(t.TempDir(), "swarm"), conns: map[net.Conn]bool{},
 		tasks: map[string]cluster.Status{}, wants: map[string]cluster.State{},
 	}

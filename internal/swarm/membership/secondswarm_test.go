@@ -5,11 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
@@ -42,7 +42,6 @@ func splitSwarm(t *testing.T, network string) (forced *host, old []*host) {
 	m2.stop() // a manager that finds it before it finds a leader of its own becomes a worker
 	old = []*host{m1, m3}
 	for _, h := range old {
-		h.tick = raftlog.DefaultTick // a short stall must not cause an election, in which they would find the new swarm
 		h.start()
 	}
 	write(t, old, createSecret("old"))
@@ -98,6 +97,9 @@ func TestBothSwarmsWarnAfterARestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	old.kill()
+	restored.stop()
+	old.tick, restored.tick = 250*time.Millisecond, 250*time.Millisecond // the warning lasts for replacedTicks
+	restored.start()
 	if _, err := restored.Restore(t.Context(), &backup, api.InitRequest{ListenAddr: restored.ip + ":2377", AdvertiseAddr: restored.ip}); err != nil {
 		t.Fatal(err)
 	}
