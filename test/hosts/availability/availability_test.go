@@ -31,6 +31,7 @@ func TestAvailability(t *testing.T) {
 		s.loseServers()
 		s.step("alerts", sendsAlerts)
 		s.step("dropped-table", restoresTable)
+		s.step("new-address", reachesNewAddress)
 		s.step("update", updatesOneAtATime)
 		s.step("stalled-disk", leavesStalledDisk)
 		s.step("replaced-server", replacesServer)

@@ -107,6 +107,25 @@ func updatesOneAtATime(s *site) {
 	}
 }
 
+// reachesNewAddress checks that a member reaches one whose task was replaced since their last contact. A switchover
+// needs that, as does the vote in a failover.
+func reachesNewAddress(s *site) {
+	fleet.OnlyInLongRun(s.T)
+	switchTo := func(member fleet.Task) {
+		out := s.do("service run pg_tools patronictl switchover --force --candidate " + strings.Replace(member.Name, "pg_db.", "db-", 1))
+		if primary := s.awaitMembers(); primary.Name != member.Name {
+			s.T.Fatalf("the primary is %s, want %s:\n%s", primary.Name, member.Name, out)
+		}
+	}
+	first, members := s.awaitMembers(), s.Running(s.nodes[0], "pg_db", 3)
+	second := members[slices.IndexFunc(members, func(t fleet.Task) bool { return t.Name != first.Name })]
+	switchTo(second)
+	switchTo(first)
+	s.Do(second.Node, "stop", s.Container(second))
+	s.awaitMembers()
+	switchTo(second)
+}
+
 func replacesServer(s *site) {
 	fleet.OnlyInLongRun(s.T)
 	writer, db := s.startWriter(), s.awaitMembers()
