@@ -35,7 +35,9 @@ type site struct {
 }
 
 func startSite(f *fleet.Fleet) *site {
-	f.Prioritize()
+	if !long() { // four such swarms would starve the test's own clients and its proxy for S3
+		f.Prioritize()
+	}
 	f.Timeout = 2 * fleet.CmdTimeout // one command reboots or updates all three members in turn
 	s := &site{Fleet: f, project: filepath.Join(f.T.TempDir(), "postgres-ha")}
 	s3 := backups.StartS3(f, "store")
