@@ -297,8 +297,9 @@ disks() { SKEP_LONG=1 on_hosts -timeout 60m -run '^Test(DisksNeverFill|LargeVolu
 
 incidents() { SKEP_LONG=1 gotest -count=1 -timeout 30m -parallel 8 ./test/hosts/incidents; }
 
-# availability takes a site on examples/postgres-ha through twenty rounds of faults, and replaces its servers.
-availability() { SKEP_LONG=1 gotest -count=1 -timeout 2h ./test/hosts/availability; }
+# availability takes a site on examples/postgres-ha through twenty rounds of faults, and replaces its servers. It
+# judges the length of outages, so each swarm needs a core.
+availability() { SKEP_LONG=1 gotest -count=1 -timeout 4h -parallel "$(nproc)" ./test/hosts/availability; }
 
 long_nemesis() { SKEP_NEMESIS=${TIME:-10m} nemesis; }
 

@@ -39,7 +39,7 @@ func TestAvailability(t *testing.T) {
 	})
 }
 
-// TestMoreLostServers runs the rounds of TestAvailability on three more swarms, side by side, since a round mostly waits.
+// TestMoreLostServers runs the rounds of TestAvailability on three more swarms, side by side if slots are free.
 func TestMoreLostServers(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)

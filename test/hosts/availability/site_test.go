@@ -35,7 +35,7 @@ type site struct {
 }
 
 func startSite(f *fleet.Fleet) *site {
-	if !long() { // four such swarms would starve the test's own clients and its proxy for S3
+	if !long() { // several such swarms would starve the test's own clients and its proxy for S3
 		f.Prioritize()
 	}
 	f.Timeout = 2 * fleet.CmdTimeout // one command reboots or updates all three members in turn
