@@ -112,7 +112,11 @@ func updatesOneAtATime(s *site) {
 func reachesNewAddress(s *site) {
 	fleet.OnlyInLongRun(s.T)
 	switchTo := func(member fleet.Task) {
-		out := s.do("service run pg_tools patronictl switchover --force --candidate " + strings.Replace(member.Name, "pg_db.", "db-", 1))
+		name := strings.Replace(member.Name, "pg_db.", "db-", 1)
+		// Patroni takes a former primary out of the quorum until that has reported that it streams.
+		s.Prints(s.nodes[0], "exec pg_db patronictl list --format tsv", name+"\tQuorum Standby\tstreaming")
+		s.awaitMembers()
+		out := s.do("service run pg_tools patronictl switchover --force --candidate " + name)
 		if primary := s.awaitMembers(); primary.Name != member.Name {
 			s.T.Fatalf("the primary is %s, want %s:\n%s", primary.Name, member.Name, out)
 		}
