@@ -34,7 +34,7 @@ type host struct {
 	ip   string
 	dir  string
 	stop func()
-	tick time.Duration // of Raft, from the next start; one of several managers stops leading in a longer stall
+	tick time.Duration // of Raft, from the next start; a stall longer than this causes an election
 
 	health *health.Board
 
