@@ -68,6 +68,7 @@ if [ "${1:-}" = test ]; then
 	want sshfs sshfs
 	want openssh-client ssh
 	want xfsprogs /sbin/mkfs.xfs
+	want btrfs-progs mkfs.btrfs
 	want rsync rsync
 	want sudo sudo
 	want tcsh tcsh
