@@ -119,18 +119,24 @@ var errStillManager = errs.Unavailablef("This node has been demoted, but is stil
 
 // isDemoted reports whether this manager is about to become a worker. It also asks the leader, which learns that first.
 func (mgr *manager) isDemoted(ctx context.Context) bool {
+	// The demotion may end this manager while it asks, so look again if the leader has not confirmed it.
+	return mgr.knowsOfDemotion() || mgr.leaderKnowsOfDemotion(ctx) || mgr.knowsOfDemotion()
+}
+
+func (mgr *manager) knowsOfDemotion() bool {
 	st, session, _ := mgr.m.snapshot()
 	n := mgr.store.View().Node(st.NodeID)
 	// Either the session says so, or the local store does and has caught up with the log.
-	if session.Role == api.NodeRoleWorker || n != nil && n.Spec.Role == api.NodeRoleWorker && mgr.raft.Complete() == nil {
-		return true
-	}
+	return session.Role == api.NodeRoleWorker || n != nil && n.Spec.Role == api.NodeRoleWorker && mgr.raft.Complete() == nil
+}
+
+func (mgr *manager) leaderKnowsOfDemotion(ctx context.Context) bool {
 	if leader, _ := mgr.raft.Leader(); leader == "" {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, goodbyeWait)
 	defer cancel()
-	self, err := mgr.control.Nodes.Get(ctx, st.NodeID)
+	self, err := mgr.control.Nodes.Get(ctx, mgr.m.id.Peer().NodeID)
 	return errors.Is(err, errs.ErrDemoted) || err == nil && self.Spec.Role == api.NodeRoleWorker
 }
 
