@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"time"
@@ -19,11 +20,18 @@ import (
 // group.
 type roles struct {
 	store *store.Store
-	raft  *raftlog.Log
+	raft  raftGroup
 	log   *slog.Logger
 }
 
-// rolesRetry is the delay before a demotion is retried that would have cost the quorum.
+// raftGroup is the part of raftlog.Log that demotions need.
+type raftGroup interface {
+	Members() []raftlog.Member
+	RemoveServer(ctx context.Context, id string) error
+	Propose(ctx context.Context, changes ...store.Change) error
+}
+
+// rolesRetry is the delay before a demotion is retried that would have cost the quorum, or that met a join.
 const rolesRetry = 2 * time.Second
 
 // Run blocks until ctx ends or this manager stops leading (errs.ErrNotLeader).
@@ -69,7 +77,14 @@ func (r *roles) pass(ctx context.Context) error {
 	}
 	members := r.raft.Members()
 	for _, n := range v.Nodes() {
-		if n.Manager == nil || slices.ContainsFunc(members, func(m raftlog.Member) bool { return m.ID == n.ID }) {
+		if n.Manager == nil {
+			continue
+		}
+		if slices.ContainsFunc(members, func(m raftlog.Member) bool { return m.ID == n.ID }) {
+			if n.Spec.Role != api.NodeRoleManager && errs == nil {
+				// A join that began before the demotion has added it again. Its end changes no node, and would not wake this loop.
+				errs = fmt.Errorf("node %s is still joining the managers", n.ID)
+			}
 			continue
 		}
 		next := *n
