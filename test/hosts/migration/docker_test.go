@@ -40,6 +40,7 @@ func newDockerHosts(t *testing.T, settings map[string]any, names ...string) *doc
 		t.Fatalf("%v: `make test` unpacks Docker", err)
 	}
 	f := fleet.New(t)
+	f.Timeout = 3 * fleet.CmdTimeout // `migrate` waits five minutes for each engine, and only then says what does not serve
 	bridge := cloud.SetSubnet(f, cloud.Subnet)
 	d := &dockerHosts{Laptop: sshservers.NewIn(f, names...), names: names}
 	d.Sh("ip link set " + bridge + " mtu 1450")
