@@ -37,9 +37,11 @@ var incidents = []incident{
 		cause: deploy("1", "error"), message: `^(site|deploy): .*(500|5xx)`},
 	{name: "05-deploy-closes-connections", swarm: services, app: &app{},
 		cause: deploy("1", "close"), message: `^(site|deploy): .*(502|answer)`},
-	{name: "06-replica-hangs", swarm: services, app: &app{replicas: 2},
+	// With two replicas, a fifth of the recent requests fail before the gateway avoids the one that hangs. That is
+	// the problem "site", and it may last long enough for a message of its own, since alertAfter is short.
+	{name: "06-replica-hangs", swarm: services, app: &app{replicas: 4},
 		cause: fault("hang"), message: `^task-hangs: .*answers no requests`, delay: 2 * time.Minute, served: true},
-	{name: "07-replica-hangs-with-check", swarm: services, app: &app{replicas: 2, service: healthCheck}, cause: fault("hang")},
+	{name: "07-replica-hangs-with-check", swarm: services, app: &app{replicas: 4, service: healthCheck}, cause: fault("hang")},
 	{name: "08-listener-dies", swarm: services, quick: true, app: &app{}, cause: fault("deaf"), message: `^routes: .*port 80`},
 	{name: "09-out-of-memory", swarm: services, app: &app{},
 		cause: create("--limit-memory 32M --restart-delay 1s", "leak"), message: `^replicas: .*memory`},
