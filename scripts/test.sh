@@ -24,7 +24,7 @@ need_everything() {
 
 # The functions that `make test-long` calls, unless $STAGES names some of them.
 long_stages='racing_swarms reference_application endpoints servers incidents data applications pushes disks migration'
-long_stages+=' racing_host other_builds long_nemesis availability'
+long_stages+=' many_files roles_and_services racing_host other_builds long_nemesis availability'
 for name in ${STAGES:-}; do
 	[[ $1 = long && " $long_stages " = *" $name "* ]] || refuse "STAGES is for make test-long, and takes: $long_stages"
 done
@@ -294,6 +294,12 @@ data() {
 }
 
 disks() { SKEP_LONG=1 on_hosts -timeout 60m -run '^Test(DisksNeverFill|LargeVolumesOnExt4)$'; }
+
+many_files() { SKEP_LONG=1 gotest -count=1 -timeout 30m -run '^TestAMillionFiles$' ./internal/node/volume/transfer; }
+
+roles_and_services() {
+	SKEP_LONG=1 on_hosts -timeout 40m -run '^Test(GeneratedRequests|RandomCommandsKeepASeal|ChangesThatCannotWork|Schedules)$'
+}
 
 incidents() { SKEP_LONG=1 gotest -count=1 -timeout 30m -parallel 8 ./test/hosts/incidents; }
 
