@@ -227,7 +227,7 @@ var differences = []struct{ what, why string }{
 	{`/networks/\S+ Options com.docker.network.bridge.name: it was skep0 and is docker0`, "the default bridge has Docker's name once nothing is in it"},
 	{`/nodes/\S+ (Description Engine (EngineVersion|Plugins)|UpdatedAt|Version)`, "the node has another program"},
 	{`/nodes/\S+ ManagerStatus Leader: `, "a leader that stops hands over to any other manager"},
-	{`/services/\S+ (UpdatedAt|Version)`, "checkRewritten judges what was written"},
+	{`/services/\S+ (UpdatedAt|Version)`, "checkVersions and checkRewritten judge what was written"},
 	{`/swarm (UpdatedAt|Version)`, "the state is in another format"},
 }
 
@@ -245,6 +245,32 @@ func checkUnchanged(f *fleet.Fleet, before, after map[string]any) {
 			if !slices.ContainsFunc(differences, func(x struct{ what, why string }) bool { return regexp.MustCompile(x.what).MatchString(d) }) {
 				f.T.Error(d)
 			}
+		}
+	}
+}
+
+// checkVersions checks that the version and the time of update that inspect shows of a service lie between those that
+// it showed before the upgrade and those in a later state. So they stay the same unless the service was written.
+func checkVersions(f *fleet.Fleet, machine string, before, after map[string]any, later store.View) {
+	f.T.Helper()
+	meta := func(shown any) (m swarm.Meta) {
+		text, err := json.Marshal(shown)
+		if err := errors.Join(err, json.Unmarshal(text, &m)); err != nil {
+			f.T.Fatal(err)
+		}
+		return m
+	}
+	for _, s := range later.Services() {
+		what := machine + " /services/" + s.Spec.Name
+		if before[what] == nil {
+			continue
+		}
+		was, is := meta(before[what]), meta(after[what])
+		if is.Version.Index < was.Version.Index || is.Version.Index > s.Version {
+			f.T.Errorf("%s Version: it was %v, is %v, and is stored as %v", what, was.Version, is.Version, s.Version)
+		}
+		if is.UpdatedAt.Before(was.UpdatedAt) || is.UpdatedAt.After(s.UpdatedAt) {
+			f.T.Errorf("%s UpdatedAt: it was %v, is %v, and is stored as %v", what, was.UpdatedAt, is.UpdatedAt, s.UpdatedAt)
 		}
 	}
 }

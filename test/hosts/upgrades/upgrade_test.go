@@ -109,8 +109,10 @@ func upgrade(t *testing.T, commit, bin string) {
 		return fleet.Wants(store.Format, int(identicalState(f, managers).Format()), "as its format")
 	})
 	f.Running("m1", "web", 6)
-	checkUnchanged(f, before, inspectAll(f, managers))
-	checkRewritten(f, stored, identicalState(f, managers))
+	after, rewritten := inspectAll(f, managers), identicalState(f, managers)
+	checkUnchanged(f, before, after)
+	checkVersions(f, managers[0], before, after, rewritten)
+	checkRewritten(f, stored, rewritten)
 	if now := sleepers(f, managers); now != pids {
 		t.Errorf("the processes of containers were\n%s\nand are\n%s", pids, now)
 	}
