@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"path/filepath"
@@ -16,9 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/remote"
 	"github.com/skep-dev/skep/internal/apiserver/access/sockets"
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
-	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/gateways"
-	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/daemon/swarmapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -32,16 +29,7 @@ type clients struct {
 
 func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *components, log *slog.Logger) *clients {
 	group := r.apiListeners
-	records := audit.New(host.Hostname, r.events.Publish, func(ctx context.Context, batch []cluster.Audited) error {
-		m, err := node.Grants()
-		switch {
-		case errors.Is(err, membership.ErrStarting):
-			return err
-		case err != nil:
-			return nil // not a manager
-		}
-		return m.AddAudit(ctx, batch)
-	}, log.With("component", "audit"))
+	records := swarmapi.AuditLog(node, host.Hostname, r.events, log)
 	return &clients{
 		group: group,
 		sockets: &sockets.Sockets{
@@ -53,29 +41,8 @@ func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *compone
 				return listenStored(path, group, log)
 			},
 		},
-		remote: &remote.Server{
-			Group: group, Audit: records.Record, Log: log.With("component", "access"),
-			DashboardCertificate: gateways.DashboardCertificate,
-			Names:                func() []string { return remote.Names(host.Hostname) },
-			State: func() (*store.Store, error) {
-				m, err := node.Control()
-				if err != nil {
-					return nil, err
-				}
-				return m.Store, nil
-			},
-		},
-		audit: records,
-	}
-}
-
-// swarmGrants returns a function that returns the grants of the swarm, if node is a manager.
-func swarmGrants(node *membership.Node) func() (httpapi.Grants, error) {
-	return func() (httpapi.Grants, error) {
-		if _, err := awaitManager(node); err != nil {
-			return nil, err
-		}
-		return node.Grants()
+		remote: swarmapi.Remote(node, host.Hostname, group, records, log),
+		audit:  records,
 	}
 }
 

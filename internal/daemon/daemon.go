@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/doctor"
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/daemon/swarmapi"
 	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine"
@@ -153,8 +154,8 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	c := l.current.Load()
 	managers := httpapi.NewManagerListener()
 	node := swarmNode(l, host, parts, managers, log)
-	hostDoctor := &doctor.Doctor{Host: parts.host, Health: parts.health, MTU: c.MTU, Member: node,
-		Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook, UnlimitedLogs: c.unlimitedLogs()}
+	hostDoctor := &doctor.Doctor{Host: parts.host, Health: parts.health, MTU: c.MTU,
+		Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook, UnlimitedLogs: c.unlimitedLogs()}
 	group, ctx := errgroup.WithContext(ctx)
 	host.Problems = func(ctx context.Context) []cluster.ProblemStatus {
 		hostDoctor.ReportOverlaps(ctx)
@@ -193,23 +194,19 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	group.Go(func() error { return parts.data.Run(ctx, node.ReportVolumes) })
 	group.Go(func() error { return parts.peers.Run(ctx) })
 	group.Go(func() error { return parts.disk.Run(ctx) })
-	group.Go(func() error { return swarmEvents(node, parts).Run(ctx) })
+	group.Go(func() error { return swarmapi.Events(node, parts.events, parts.founded).Run(ctx) })
 	if os.Getenv("GOGC") == "" { // an operator's setting takes precedence
 		group.Go(func() error { return gctune.Tune(ctx) })
 	}
-	group.Go(func() error { return hostDoctor.Watch(ctx) })
 	api := &httpapi.Server{
 		Host: host, Log: log.With("component", "httpapi"),
-		Events: parts.events, Engine: parts.engine, Images: parts.images, Volumes: parts.volumes, Networks: allNetworks(node, parts),
+		Events: parts.events, Engine: parts.engine, Images: parts.images, Volumes: parts.volumes,
 		SwarmImages: parts.share, Builds: caches{parts.builds, parts.data.StillCopies()},
 		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
-		Seals:  swarmSeals(node, parts.sealed),
-		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
-		Data: swarmData(node), Doctor: hostDoctor, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
-		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), Stacks: swarmStacks(node), GitDeploys: swarmGitDeploys(node),
-		ManagedPlugins: parts.plugins, SwarmPlugins: swarmPlugins{node}, Reboots: swarmReboots(node),
-		Borrowed: volume.Borrower{Store: parts.volumes},
+		Managers: managers, ManagedPlugins: parts.plugins, Borrowed: volume.Borrower{Store: parts.volumes},
 	}
+	swarmapi.Connect(api, node, swarmapi.Host{Networks: parts.networks, Usage: parts.usage, Doctor: hostDoctor, Seals: parts.sealed.Seals})
+	group.Go(func() error { return hostDoctor.Watch(ctx) })
 	limited := newClients(c, &host, node, parts, log)
 	if err := limited.serve(ctx, group, &l.current, api); err != nil {
 		log.Error("sockets with limited rights are not served", "err", err)

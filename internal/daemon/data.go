@@ -12,13 +12,11 @@ import (
 
 	apibuild "github.com/moby/moby/api/types/build"
 
-	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/node/build"
 	"github.com/skep-dev/skep/internal/node/engine/cgroup"
 	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/node/volume/dataserver"
 	"github.com/skep-dev/skep/internal/node/volume/still"
-	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
@@ -83,14 +81,4 @@ func (c caches) Prune(ctx context.Context, opts build.PruneOptions) (apibuild.Ca
 		}
 	}
 	return report, nil
-}
-
-// swarmData returns a function that returns the calls about volumes and backups, if node is a manager.
-func swarmData(node *membership.Node) func() (httpapi.Data, error) {
-	return func() (httpapi.Data, error) {
-		if _, err := awaitManager(node); err != nil {
-			return nil, err
-		}
-		return node.Data()
-	}
 }

@@ -11,20 +11,8 @@ import (
 
 	"github.com/coreos/go-systemd/v22/dbus"
 
-	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/swarm/membership"
 )
-
-// swarmReboots returns a function that returns the calls about reboots, if node is a manager.
-func swarmReboots(node *membership.Node) func() (httpapi.Reboots, error) {
-	return func() (httpapi.Reboots, error) {
-		if _, err := awaitManager(node); err != nil {
-			return nil, err
-		}
-		return membership.Nodes(node)
-	}
-}
 
 // outdatedInterval is the least time between two looks for updates that need a reboot.
 const outdatedInterval = 10 * time.Second

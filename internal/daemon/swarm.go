@@ -2,41 +2,31 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
-	"time"
 
-	"github.com/skep-dev/skep/internal/node/volume"
-
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/registry"
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/apiserver/doctor"
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
-	"github.com/skep-dev/skep/internal/apiserver/networks"
 	"github.com/skep-dev/skep/internal/apiserver/servicelogs"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/daemon/swarmapi"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/services/follow"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
-	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/manager/state/swarmevents"
 	"github.com/skep-dev/skep/internal/node/agent"
-	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/image/share"
 	"github.com/skep-dev/skep/internal/node/network"
-	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/membership"
@@ -82,7 +72,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			servicelogs.KindKept:  servicelogs.ServeKept(r.stores.Logs),
 			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return r.agent.Load().Steps(task) }),
 		},
-		Accept:           map[string]func(net.Conn){kindAPI: managers.Add, datacall.Kind: r.data.Accept},
+		Accept:           map[string]func(net.Conn){swarmapi.Kind: managers.Add, datacall.Kind: r.data.Accept},
 		AcceptPeer:       r.peers.Accept,
 		Restic:           r.data.Restic,
 		Connected:        r.data.Connected,
@@ -91,7 +81,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Volumes:          r.csi,
 		Registry:         remoteDigest(r.images),
 		SealedRegistry:   sealedDigest(r.share),
-		Tail:             func(ctx context.Context, task string) string { return taskLogs{r.link.node.Load()}.tail(ctx, task) },
+		Tail:             func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, r.link.node.Load(), task) },
 		RunJob:           stackJobs{r, c.ExecRoot}.run,
 		CheckTask:        agent.CheckTask,
 		DefaultAdvertise: c.DefaultAdvertiseAddr,
@@ -232,163 +222,10 @@ func (l *link) Detach(ctx context.Context, taskID string) error {
 	return n.Detach(ctx, taskID)
 }
 
-// startWait is how long requests wait for a starting manager.
-const startWait = 10 * time.Second
-
-// swarmState returns a function that returns the state of the swarm, if node is a manager.
-func swarmState(node *membership.Node) func() (httpapi.Control, error) {
-	return func() (httpapi.Control, error) {
-		c, err := awaitManager(node)
-		if err != nil {
-			return httpapi.Control{}, err
-		}
-		return httpapi.ControlOf(c), nil
-	}
-}
-
-// awaitManager returns the manager's API. It waits while the manager is starting.
-func awaitManager(node *membership.Node) (*control.API, error) {
-	c, err := node.Control()
-	if !errors.Is(err, membership.ErrStarting) {
-		return c, err
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), startWait)
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for errors.Is(err, membership.ErrStarting) {
-		select {
-		case <-tick.C:
-			c, err = node.Control()
-		case <-ctx.Done():
-			return nil, err
-		}
-	}
-	return c, err
-}
-
-// allNetworks returns the networks of the host and, on a manager, of the swarm.
-func allNetworks(node *membership.Node, r *components) *networks.Networks {
-	return &networks.Networks{Host: r.networks, SwarmInfo: node.Info, Swarm: func() (networks.Swarm, error) {
-		c, err := awaitManager(node)
-		if err != nil {
-			return nil, err
-		}
-		return c.Networks, nil
-	}}
-}
-
-// swarmEvents returns a watcher that publishes events of the swarm while node is a manager.
-func swarmEvents(node *membership.Node, r *components) *swarmevents.Watcher {
-	return &swarmevents.Watcher{Publish: r.events.PublishSwarm, Woken: r.founded, State: func() (*store.Store, error) {
-		c, err := node.Control()
-		if err != nil {
-			return nil, err
-		}
-		return c.Store, nil
-	}}
-}
-
-// taskLogs reads logs of tasks while node is a manager.
-type taskLogs struct{ node *membership.Node }
-
-func (t taskLogs) reader(c *control.API) *servicelogs.Reader {
-	return &servicelogs.Reader{Nodes: opener(t), Control: servicelogs.Control{
-		Service: c.Services.Get, Task: c.Tasks.Get, Tasks: c.Tasks.List, Steps: c.Tasks.Steps, Nodes: c.Nodes.List,
-	}}
-}
-
-func (t taskLogs) Logs(ctx context.Context, service, task string, opts servicelogs.Options, head func(tty bool), yield func(servicelogs.Entry) error) error {
-	c, err := awaitManager(t.node)
-	if err != nil {
-		return err
-	}
-	r := t.reader(c)
-	return r.Logs(ctx, service, task, opts, head, yield)
-}
-
-// tail implements hooks.Tail. Each line begins with "  | ".
-func (t taskLogs) tail(ctx context.Context, task string) string {
-	var lines []string
-	opts := servicelogs.Options{LogsOptions: engine.LogsOptions{Stdout: true, Stderr: true, Tail: 10}}
-	_ = t.Logs(ctx, "", task, opts, func(bool) {}, func(e servicelogs.Entry) error { // the lines that have arrived are better than none
-		line := sanitize.Line(string(e.Line[:min(len(e.Line), 300)]))
-		if len(lines) < opts.Tail {
-			lines = append(lines, "  | "+strings.TrimRight(line, " "))
-		}
-		return nil
-	})
-	return strings.Join(lines, "\n")
-}
-
-func (t taskLogs) Trace(ctx context.Context, task string) ([]cluster.Step, error, error) {
-	c, err := awaitManager(t.node)
-	if err != nil {
-		return nil, nil, err
-	}
-	r := t.reader(c)
-	return r.Trace(ctx, task)
-}
-
 // serviceLabels returns the labels of the service of a task on this host, or nil.
 func (r *components) serviceLabels(task string) map[string]string {
 	if a := r.agent.Load(); a != nil {
 		return a.ServiceLabels(task)
 	}
 	return nil
-}
-
-// kindAPI is the kind of connections to a node's httpapi.ManagerListener.
-const kindAPI = "api"
-
-// taskNodes implements httpapi.TaskNodes.
-type taskNodes struct{ node *membership.Node }
-
-// Find implements httpapi.TaskNodes. It does not wait for a manager that is starting: clients also ask for
-// containers that do not exist.
-func (t taskNodes) Find(ctx context.Context, ref string) (cluster.TaskContainer, error) {
-	c, err := t.node.Control()
-	if err != nil {
-		return cluster.TaskContainer{}, errs.NotFoundf("No such container: %s", ref)
-	}
-	found, err := c.Tasks.Container(ctx, ref)
-	if errdefs.IsNotImplemented(err) || errdefs.IsUnavailable(err) || errdefs.IsDeadlineExceeded(err) { // the leader runs an earlier version, or there is none
-		err = errs.NotFoundf("No such container: %s", ref)
-	}
-	if found.NodeID == t.node.NodeID() {
-		found.NodeID = "" // the container is on this host
-	}
-	return found, err
-}
-
-// Connect implements httpapi.TaskNodes.
-func (t taskNodes) Connect(ctx context.Context, nodeID string) (net.Conn, error) {
-	return t.node.Connect(ctx, nodeID, kindAPI)
-}
-
-// opener is a membership.Node as servicelogs.Nodes.
-type opener struct{ node *membership.Node }
-
-func (o opener) Open(ctx context.Context, nodeID, kind string, req any) (servicelogs.Frames, error) {
-	return o.node.Open(ctx, nodeID, kind, req)
-}
-
-// Ask implements doctor.Nodes. It returns the first message of the node's stream.
-func (o opener) Ask(ctx context.Context, nodeID, kind string, req any) ([]byte, error) {
-	f, err := o.Open(ctx, nodeID, kind, req)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return f.Next()
-}
-
-// swarmGateway returns a function that returns the calls about the gateway, if node is a manager.
-func swarmGateway(node *membership.Node) func() (httpapi.Gateway, error) {
-	return func() (httpapi.Gateway, error) {
-		if _, err := awaitManager(node); err != nil {
-			return nil, err
-		}
-		return node.Gateways()
-	}
 }
