@@ -66,7 +66,7 @@ func play(t *testing.T, seed uint64, past *history) {
 	r := rand.New(rand.NewPCG(seed, seed))
 	g := &chaos{Swarm: New(t, 3, 3), r: r, away: map[*Host]fault{}, want: 6, past: past}
 	defer g.Close()
-	g.LAN.rng = rand.New(rand.NewPCG(seed, 1)) // no host is slow or noisy yet, so rng is not in use
+	g.LAN.Seed(seed)
 	spec := service("web", g.want)
 	spec.EndpointSpec = &api.EndpointSpec{Ports: []api.PortConfig{{TargetPort: 80}}}
 	if _, err := g.API().Services.Create(t.Context(), spec, control.ServiceOptions{}); err != nil {
@@ -367,8 +367,8 @@ func onHost(f func(*Host)) func(*chaos, *Host) { return func(_ *chaos, h *Host) 
 var faults = []fault{
 	{"power cut", nil, onHost((*Host).Cut), onHost((*Host).Power)},
 	{"daemon stopped", nil, onHost((*Host).Stop), onHost((*Host).Start)},
-	{"cut off", nil, onHost(func(h *Host) { h.lan.move(1, h.ip) }), onHost(func(h *Host) { h.lan.move(0, h.ip) })},
-	{"cut off with others", nil, onHost(func(h *Host) { h.lan.move(2, h.ip) }), onHost(func(h *Host) { h.lan.move(0, h.ip) })},
+	{"cut off", nil, onHost(func(h *Host) { h.lan.Move(1, h.ip) }), onHost(func(h *Host) { h.lan.Move(0, h.ip) })},
+	{"cut off with others", nil, onHost(func(h *Host) { h.lan.Move(2, h.ip) }), onHost(func(h *Host) { h.lan.Move(0, h.ip) })},
 	{"disk full", nil, onHost(func(h *Host) { h.full.Store(true) }), onHost(func(h *Host) { h.full.Store(false) })},
 	{"slow network", nil, func(g *chaos, h *Host) { h.lan.Slow(h.ip, time.Duration(1+g.r.IntN(800))*time.Millisecond) }, onHost(func(h *Host) { h.lan.Slow(h.ip, 0) })},
 	{"bytes flipped on the way", nil, onHost(func(h *Host) { h.lan.Noisy(h.ip, true) }), onHost(func(h *Host) { h.lan.Noisy(h.ip, false) })},

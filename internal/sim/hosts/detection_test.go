@@ -15,7 +15,7 @@ func TestTimeUntilAHostIsDown(t *testing.T) {
 		least, most time.Duration
 	}{
 		"power cut":   {func(_ *Swarm, h *Host) { h.Cut() }, 0, 5 * time.Second},
-		"no network":  {func(s *Swarm, h *Host) { s.LAN.move(1, h.ip) }, 0, 5 * time.Second},
+		"no network":  {func(s *Swarm, h *Host) { s.LAN.Move(1, h.ip) }, 0, 5 * time.Second},
 		"daemon ends": {func(_ *Swarm, h *Host) { h.Stop(); h.off = true }, 9 * time.Second, 16 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -12,11 +12,12 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/sim/lan"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // cuts are the ways in which a host can be cut off.
-var cuts = map[string]int{"both ways": 1, "deaf": sendOnly, "mute": receiveOnly}
+var cuts = map[string]int{"both ways": 1, "deaf": lan.SendOnly, "mute": lan.ReceiveOnly}
 
 // countContainers counts the running containers of a service on all hosts.
 func (s *Swarm) countContainers(service string) (n int) {
@@ -47,13 +48,13 @@ func TestAWorkerIsCutOff(t *testing.T) {
 				}
 				s.settled(time.Minute, 20)
 				w := s.Hosts[4]
-				s.LAN.move(part, w.ip)
+				s.LAN.Move(part, w.ip)
 				Until(t, 30*time.Second, "the others take over", func() bool { return s.countContainers("web") == 12 })
 				time.Sleep(time.Minute)
 				if web, once := s.countContainers("web"), s.countContainers("once"); web != 12 || once != 10 {
 					t.Errorf("%d and %d run while it is cut off", web, once)
 				}
-				s.LAN.move(0, w.ip)
+				s.LAN.Move(0, w.ip)
 				Until(t, 10*time.Second, "nothing runs twice", func() bool { return s.countContainers("web") == 10 && s.countContainers("once") == 10 })
 				s.settled(time.Second, 20)
 			})
@@ -83,8 +84,8 @@ func TestAFencedTaskNeverRunsTwice(t *testing.T) {
 	for how, part := range cuts {
 		for _, away := range []time.Duration{7 * time.Second, time.Hour} {
 			withFencedTask(t, func(t *testing.T, s *Swarm, h *Host) {
-				s.LAN.move(part, h.ip)
-				defer time.AfterFunc(away, func() { s.LAN.move(0, h.ip) }).Stop()
+				s.LAN.Move(part, h.ip)
+				defer time.AfterFunc(away, func() { s.LAN.Move(0, h.ip) }).Stop()
 				for range 2000 {
 					if time.Sleep(50 * time.Millisecond); len(s.running()) > 1 {
 						t.Fatalf("%s for %v: it runs on %v", how, away, s.running())
@@ -120,7 +121,7 @@ func TestALeaderIsCutOff(t *testing.T) {
 				}
 				s.settled(time.Minute, 10)
 				old := s.Hosts[0] // it created the swarm and is the leader
-				s.LAN.move(part, old.ip)
+				s.LAN.Move(part, old.ip)
 				n := 0
 				Until(t, 30*time.Second, "another takes writes", func() bool {
 					for _, h := range s.Hosts[1:3] {
@@ -137,7 +138,7 @@ func TestALeaderIsCutOff(t *testing.T) {
 					return false
 				})
 				Until(t, 30*time.Second, "its tasks are replaced", func() bool { return len(s.running()) == 12 })
-				s.LAN.move(0, old.ip)
+				s.LAN.Move(0, old.ip)
 				Until(t, 20*time.Second, "nothing runs twice", func() bool { return len(s.running()) == 10 })
 				s.settled(time.Second, 10)
 			})

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -26,8 +25,10 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
+	"github.com/skep-dev/skep/internal/sim/lan"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/telemetry/health"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // Image is an image that every host has.
@@ -38,26 +39,25 @@ type Host struct {
 	*membership.Node
 	Containers *agenttest.Runtime
 
-	t         testing.TB
-	lan       *LAN
-	name      string
-	ip        netip.Addr
-	dir       string
-	transport *transport
-	off       bool
-	full      atomic.Bool // its disk is full
-	monitor   *monitor
-	firmware  firmware
-	stop      context.CancelFunc
-	done      chan error
+	t        testing.TB
+	lan      *lan.LAN
+	name     string
+	ip       netip.Addr
+	dir      string
+	off      bool
+	full     atomic.Bool // its disk is full
+	monitor  *monitor
+	firmware firmware
+	stop     context.CancelFunc
+	done     chan error
 }
 
 // newHost creates the host with the number n, which determines its name and address, and starts its daemon.
-func newHost(t testing.TB, lan *LAN, mon *monitor, n int) *Host {
+func newHost(t testing.TB, lan *lan.LAN, mon *monitor, n int) *Host {
 	ip := netip.AddrFrom4([4]byte{10, 9, 0, byte(n)})
 	h := &Host{
-		t: t, lan: lan, name: fmt.Sprintf("host%d", n), ip: ip, dir: diskDir(t), Containers: agenttest.New(Image),
-		transport: lan.newTransport(netip.AddrPortFrom(ip, 7946)), monitor: mon,
+		t: t, lan: lan, name: fmt.Sprintf("host%d", n), ip: ip, dir: testenv.MemoryDir(t), Containers: agenttest.New(Image),
+		monitor: mon,
 	}
 	disks.Store(h.dir, h)
 	t.Cleanup(func() { disks.Delete(h.dir) })
@@ -83,29 +83,6 @@ var installDiskFaults = sync.OnceFunc(func() {
 	})
 })
 
-// diskDir creates a directory for a disk, in memory if possible, because a swarm often waits for writes.
-func diskDir(t testing.TB) string {
-	dir, err := os.MkdirTemp("/dev/shm", "skep-sim-")
-	if err != nil {
-		return t.TempDir()
-	}
-	t.Cleanup(func() {
-		if err := os.RemoveAll(dir); err != nil {
-			t.Error(err)
-		}
-	})
-	return dir
-}
-
-// nic is the only network interface of a host. It implements membership.Host.
-type nic struct{ ip netip.Addr }
-
-func (n nic) Interfaces() ([]membership.Interface, error) {
-	return []membership.Interface{{Name: "eth0", Addrs: []netip.Addr{n.ip}}}, nil
-}
-
-func (n nic) IsLocal(a netip.Addr) bool { return a == n.ip }
-
 // firmware implements membership.Rebooter. It only records the order, which a test carries out.
 type firmware struct {
 	boots   atomic.Int64
@@ -129,7 +106,7 @@ func (h *Host) Start() {
 	desc := api.NodeDescription{Hostname: h.name, Platform: api.Platform{OS: "linux", Architecture: "x86_64"},
 		Resources: api.Resources{NanoCPUs: 4e9, MemoryBytes: 8 << 30}, Engine: api.EngineDescription{EngineVersion: "sim"}}
 	describe := func() api.NodeDescription { return desc }
-	h.Node = membership.New(membership.Config{
+	h.Node = membership.New(h.lan.Attach(h.ip, membership.Config{
 		Dir: filepath.Join(h.dir, "swarm"), Describe: describe, Rebooter: &h.firmware, Health: health.New(log), Log: log,
 		NewAgent: func(id string) membership.Agent {
 			return recordingAgent{id, h.monitor, agent.New(agent.Config{
@@ -137,10 +114,7 @@ func (h *Host) Start() {
 				Runtime: h.Containers, Network: &agenttest.Network{}, Log: log,
 			})}
 		},
-		Host: nic{h.ip}, Listen: h.lan.listen, Gossip: h.transport,
-		Dial:    func(ctx context.Context, addr string) (net.Conn, error) { return h.lan.dial(ctx, h.ip, addr) },
-		Answers: func(_ context.Context, host netip.AddrPort) bool { return h.lan.answers(h.ip, host.Addr()) },
-	})
+	}))
 	ctx, stop := context.WithCancel(context.Background())
 	h.stop, h.done = stop, make(chan error, 1)
 	node, done := h.Node, h.done
@@ -154,16 +128,16 @@ func (h *Host) Stop() {
 	if err := <-h.done; err != nil {
 		h.t.Errorf("%s: %v", h.name, err)
 	}
-	h.lan.stopped(h.ip)
+	h.lan.Stopped(h.ip)
 }
 
 // Cut simulates a power cut: the host is disconnected, its containers are lost, and later writes of
 // its daemon do not reach the disk.
 func (h *Host) Cut() {
-	h.lan.move(firstIsolated+int(h.ip.As4()[3]), h.ip)
+	h.lan.Isolate(h.ip)
 	synctest.Wait() // no writes during the copy
 	disk := os.DirFS(h.dir)
-	copied := diskDir(h.t)
+	copied := testenv.MemoryDir(h.t)
 	if err := os.CopyFS(copied, disk); err != nil {
 		h.t.Fatal(err)
 	}
@@ -176,14 +150,11 @@ func (h *Host) Cut() {
 
 // Power starts the host again.
 func (h *Host) Power() {
-	h.lan.move(0, h.ip) // back to the main partition
+	h.lan.Move(0, h.ip) // back to the main partition
 	h.off = false
 	h.firmware.boots.Add(1)
 	h.Start()
 }
-
-// firstIsolated is the first number for partitions with a single host.
-const firstIsolated = 1000
 
 // Until waits for a condition.
 func Until(t testing.TB, within time.Duration, what string, ok func() bool) {
@@ -198,7 +169,7 @@ func Until(t testing.TB, within time.Duration, what string, ok func() bool) {
 // Swarm has the hosts of one swarm. The first ones are managers.
 type Swarm struct {
 	Hosts   []*Host
-	LAN     *LAN
+	LAN     *lan.LAN
 	t       testing.TB
 	monitor *monitor
 }
@@ -207,7 +178,7 @@ type Swarm struct {
 func New(t testing.TB, managers, workers int) *Swarm {
 	t.Helper()
 	installDiskFaults()
-	s := &Swarm{LAN: newLAN(), t: t, monitor: newMonitor(t)}
+	s := &Swarm{LAN: lan.New(), t: t, monitor: newMonitor(t)}
 	for i := range managers + workers {
 		h := newHost(t, s.LAN, s.monitor, i+1)
 		s.Hosts = append(s.Hosts, h)

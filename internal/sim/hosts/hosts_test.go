@@ -86,9 +86,9 @@ func TestNetworkPartition(t *testing.T) {
 		for _, h := range few {
 			had += len(h.Containers.Running())
 		}
-		s.LAN.move(1, few[0].ip, few[1].ip)
+		s.LAN.Move(1, few[0].ip, few[1].ip)
 		Until(t, 30*time.Second, "the majority replaces the unreachable tasks", func() bool { return len(s.running()) == 10+had })
-		s.LAN.move(0, few[0].ip, few[1].ip)
+		s.LAN.Move(0, few[0].ip, few[1].ip)
 		s.settled(time.Minute, 10)
 	})
 }
@@ -196,7 +196,7 @@ func TestAPartitionedLeaderServesNoStaleReads(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.LAN.move(1, old.ip)
+			s.LAN.Move(1, old.ip)
 			name := fmt.Sprint("c", i)
 			Until(t, 10*time.Second, "a write succeeds without the partitioned leader", func() bool {
 				for _, h := range s.Hosts {
@@ -212,7 +212,7 @@ func TestAPartitionedLeaderServesNoStaleReads(t *testing.T) {
 			if _, err := c.Calls.Forwarder.Forward(t.Context(), "config", false, []byte(`{"Ref":"`+name+`"}`)); errdefs.IsNotFound(err) {
 				t.Errorf("the former leader %s returned a stale not found for %s", old.name, name)
 			}
-			s.LAN.move(0, old.ip)
+			s.LAN.Move(0, old.ip)
 			time.Sleep(20 * time.Second)
 		}
 	})
@@ -289,12 +289,12 @@ func TestAManagerRejoinsTheRaftGroup(t *testing.T) {
 			return m != nil && m.Reachability == api.ReachabilityReachable && len(log.Members()) == 3
 		}
 
-		s.LAN.move(1, away.ip)
+		s.LAN.Move(1, away.ip)
 		time.Sleep(10 * time.Second)
 		become(api.NodeRoleWorker)
 		Until(t, time.Minute, "the node is no longer a manager", func() bool { return look().ManagerStatus == nil })
 		become(api.NodeRoleManager)
-		s.LAN.move(0, away.ip)
+		s.LAN.Move(0, away.ip)
 		Until(t, time.Minute, "it is back in the group", counted)
 
 		if err := log.RemoveServer(t.Context(), id); err != nil {

@@ -1,4 +1,5 @@
-package hosts
+// Package lan connects simulated hosts in memory, on the fake clock of testing/synctest.
+package lan
 
 import (
 	"context"
@@ -33,11 +34,19 @@ type LAN struct {
 	rng        *rand.Rand
 }
 
-func newLAN() *LAN {
+// New returns a network without faults.
+func New() *LAN {
 	return &LAN{
 		lis: map[string]*listener{}, transports: map[netip.Addr]*transport{}, parts: map[netip.Addr]int{}, conns: map[*conn]bool{},
 		delays: map[netip.Addr]time.Duration{}, corrupted: map[netip.Addr]bool{}, rng: rand.New(rand.NewPCG(1, 1)),
 	}
+}
+
+// Seed selects the sequence of delays and corrupted bytes.
+func (l *LAN) Seed(seed uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.rng = rand.New(rand.NewPCG(seed, 1))
 }
 
 // Slow delays the packets from and to a host by a random time up to upTo, so that datagrams and
@@ -71,15 +80,15 @@ func (l *LAN) faults(a, b netip.Addr) (delay time.Duration, corruptAt int) {
 // reaches reports whether packets from a reach b. mu is held.
 func (l *LAN) reaches(a, b netip.Addr) bool {
 	from, to := l.parts[a], l.parts[b]
-	return from == to || from == sendOnly && to == 0 || from == 0 && to == receiveOnly
+	return from == to || from == SendOnly && to == 0 || from == 0 && to == ReceiveOnly
 }
 
-// One-way partitions: hosts in sendOnly receive nothing, and hosts in receiveOnly cannot send.
-const sendOnly, receiveOnly = -1, -2
+// One-way partitions: hosts in SendOnly receive nothing, and hosts in ReceiveOnly cannot send.
+const SendOnly, ReceiveOnly = -1, -2
 
-// move moves hosts to a partition; 0 is the main one. Connections that this cuts are closed after connTimeout, unless
+// Move moves hosts to a partition; 0 is the main one. Connections that this cuts are closed after connTimeout, unless
 // their link is restored by then.
-func (l *LAN) move(part int, hosts ...netip.Addr) {
+func (l *LAN) Move(part int, hosts ...netip.Addr) {
 	l.mu.Lock()
 	for _, h := range hosts {
 		l.parts[h] = part
@@ -114,9 +123,9 @@ func (l *LAN) wake() {
 	}
 }
 
-// stopped closes the connections and listeners of a host whose process has ended. Connected hosts
+// Stopped closes the connections and listeners of a host whose process has ended. Connected hosts
 // notice it at once.
-func (l *LAN) stopped(host netip.Addr) {
+func (l *LAN) Stopped(host netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for c := range l.conns {
@@ -143,7 +152,13 @@ func (l *LAN) answers(from, host netip.Addr) bool {
 	return false
 }
 
-func (l *LAN) listen(addr string) (net.Listener, error) {
+// Listen opens the TCP port of addr on a host.
+func (l *LAN) Listen(host netip.Addr, addr string) (net.Listener, error) {
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	addr = net.JoinHostPort(host.String(), port)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lis[addr] != nil {
@@ -154,7 +169,8 @@ func (l *LAN) listen(addr string) (net.Listener, error) {
 	return li, nil
 }
 
-func (l *LAN) dial(ctx context.Context, from netip.Addr, addr string) (net.Conn, error) {
+// Dial connects a host to a TCP port.
+func (l *LAN) Dial(ctx context.Context, from netip.Addr, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return nil, err
@@ -220,12 +236,16 @@ type transport struct {
 	streams chan net.Conn
 }
 
-func (l *LAN) newTransport(addr netip.AddrPort) *transport {
-	r := &transport{lan: l, addr: addr, packets: make(chan *memberlist.Packet, 256), streams: make(chan net.Conn, 16)}
+// transportOf returns the transport at an address, which all daemons of a host share.
+func (l *LAN) transportOf(addr netip.AddrPort) *transport {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.transports[addr.Addr()] = r
-	return r
+	if l.transports[addr.Addr()] == nil {
+		l.transports[addr.Addr()] = &transport{
+			lan: l, addr: addr, packets: make(chan *memberlist.Packet, 256), streams: make(chan net.Conn, 16),
+		}
+	}
+	return l.transports[addr.Addr()]
 }
 
 func (r *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {

@@ -1,4 +1,4 @@
-package hosts
+package lan
 
 import (
 	"io"
@@ -144,6 +144,12 @@ func (c *conn) Close() error {
 	c.lan.mu.Unlock()
 	c.out.change(func() { c.out.ended = true })
 	c.in.change(func() { c.in.closed, c.in.segments = true, nil })
+	return nil
+}
+
+// CloseWrite ends the data that this side sends.
+func (c *conn) CloseWrite() error {
+	c.out.change(func() { c.out.ended = true })
 	return nil
 }
 

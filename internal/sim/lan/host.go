@@ -1,0 +1,33 @@
+package lan
+
+import (
+	"context"
+	"net"
+	"net/netip"
+
+	"github.com/skep-dev/skep/internal/swarm/membership"
+)
+
+// Attach returns c with the network of the host that has the address ip.
+func (l *LAN) Attach(ip netip.Addr, c membership.Config) membership.Config {
+	c.Host, c.Gossip = nic{ip}, l.transportOf(netip.AddrPortFrom(ip, 7946))
+	c.Listen = func(addr string) (net.Listener, error) { return l.Listen(ip, addr) }
+	c.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return l.Dial(ctx, ip, addr) }
+	c.Answers = func(_ context.Context, host netip.AddrPort) bool { return l.answers(ip, host.Addr()) }
+	return c
+}
+
+// firstIsolated is the first number for partitions with a single host.
+const firstIsolated = 1000
+
+// Isolate moves a host to a partition of its own.
+func (l *LAN) Isolate(host netip.Addr) { l.Move(firstIsolated+int(host.As4()[3]), host) }
+
+// nic is the only network interface of a host. It implements membership.Host.
+type nic struct{ ip netip.Addr }
+
+func (n nic) Interfaces() ([]membership.Interface, error) {
+	return []membership.Interface{{Name: "eth0", Addrs: []netip.Addr{n.ip}}}, nil
+}
+
+func (n nic) IsLocal(a netip.Addr) bool { return a == n.ip }
