@@ -1,6 +1,6 @@
 // Package testenv skips the tests that need more than Go: root, or the programs that `make build` writes. They are
-// also skipped with -short, so that `make quick` does the same for every user. scripts/test.sh finds the packages
-// that have such tests by their import of this one.
+// also skipped with -short, so that `make test` does the same for every user. scripts/stages.sh finds the packages
+// that have such tests by their calls of these functions.
 package testenv
 
 import (
@@ -12,10 +12,10 @@ import (
 )
 
 // Missing skips a test because the machine lacks something that can be installed, such as a package or the git history.
-// If SKEP_STRICT is set, as in `make test-long` and the workflows, the test fails instead.
+// If SKEP_STRICT is set, as in `make test-long` and the workflows, a run without -short fails instead.
 func Missing(t testing.TB, format string, args ...any) {
 	t.Helper()
-	if os.Getenv("SKEP_STRICT") != "" {
+	if os.Getenv("SKEP_STRICT") != "" && !testing.Short() {
 		t.Fatalf("SKEP_STRICT allows no skip: "+format, args...)
 	}
 	t.Skipf(format, args...)

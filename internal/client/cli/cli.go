@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -66,6 +67,10 @@ type Invocation struct {
 	Stdin  io.ReadCloser
 	Stdout io.Writer
 	Stderr io.Writer
+	// Dial connects to the daemon, and Signals interrupts the command. If they are nil, the sockets and the signals of
+	// the process are used.
+	Dial    func(ctx context.Context, network, addr string) (net.Conn, error)
+	Signals chan os.Signal
 }
 
 // Run runs one command line with the standard streams of the process and returns the exit code.
@@ -81,7 +86,7 @@ func (signalled) Error() string { return "" }
 
 // Run runs the command line and returns its exit code.
 func (inv Invocation) Run(ctx context.Context) int {
-	ctx, stop := notifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	ctx, stop := inv.notifyContext(ctx)
 	defer stop()
 	ctx, logout := sshconn.WithLogins(ctx)
 	defer logout()
@@ -98,11 +103,14 @@ func (inv Invocation) Run(ctx context.Context) int {
 	return exitCode(err)
 }
 
-// notifyContext cancels the context at the first of the signals, with the signal as the cause. Later signals
+// notifyContext cancels the context at the first SIGINT or SIGTERM, with the signal as the cause. Later signals
 // have their default effect unless they are handled elsewhere.
-func notifyContext(ctx context.Context, signals ...os.Signal) (context.Context, func()) {
-	ch := make(chan os.Signal, 1)
-	signal.Notify(ch, signals...)
+func (inv Invocation) notifyContext(ctx context.Context) (context.Context, func()) {
+	ch := inv.Signals
+	if ch == nil {
+		ch = make(chan os.Signal, 1)
+		signal.Notify(ch, os.Interrupt, syscall.SIGTERM)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		select {
@@ -142,6 +150,11 @@ func (inv Invocation) run(ctx context.Context) error {
 		return err
 	}
 	logrus.SetOutput(docker.Err())
+	if inv.Dial != nil {
+		if err := dockerlib.UseDialer(docker, inv.Dial); err != nil {
+			return err
+		}
+	}
 
 	root, opts := inv.root(docker)
 	top := dockercli.NewTopLevelCommand(root, docker, opts, root.Flags())
@@ -173,7 +186,9 @@ func (inv Invocation) run(ctx context.Context) error {
 		dockerlib.AcceptDays(typed)
 	}
 	// A command may ignore that the first signal has cancelled its context. Two more signals then end the process.
-	go exitAfterThree(ctx, docker)
+	if inv.Signals == nil {
+		go exitAfterThree(ctx, docker)
+	}
 	cmd.SetArgs(args)
 	defer end()
 	return dockerlib.Suggest(inv.Name, cmd, cmd.ExecuteContext(ctx))

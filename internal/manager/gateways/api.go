@@ -4,6 +4,7 @@ package gateways
 
 import (
 	"context"
+	"net"
 	"sync/atomic"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -16,6 +17,8 @@ import (
 type API struct {
 	// Tail returns the last lines of a task's log, or "". It may be nil, and is set before the first call.
 	Tail func(ctx context.Context, task string) string
+	// Dial connects to a task. It may be replaced before the first call.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
 	calls    *calls.Table
 	raft     calls.Raft
@@ -30,6 +33,7 @@ type API struct {
 func New(t *calls.Table, raft calls.Raft) *API {
 	return calls.Add(t, func(t *calls.Table) *API {
 		a := &API{calls: t, raft: raft, ring: ring{byNode: map[string]checkReport{}}, changed: make(chan struct{}, 1)}
+		a.Dial = new(net.Dialer).DialContext
 		calls.Register(t, "gateway", calls.ReadsObserved, a.status)
 		calls.Register(t, "gateway.ca", calls.Reads, a.authority)
 		calls.Register(t, "gateway.retry", calls.Writes, a.retry)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -94,7 +93,7 @@ func (a *API) backendProblems(v store.View, s *cluster.Service, isolated map[str
 const probeTime, dialTime = 3 * time.Second, 500 * time.Millisecond
 
 // refusedPorts connects to the tasks of a service, and returns a problem for each port of its routes that all of them refuse.
-func refusedPorts(ctx context.Context, v store.View, s *cluster.Service, routing *route.Service) (problems []string) {
+func (a *API) refusedPorts(ctx context.Context, v store.View, s *cluster.Service, routing *route.Service) (problems []string) {
 	tasks, ports := backends(v, s), map[uint16]bool{}
 	for _, r := range routing.Routes {
 		for _, target := range r.Targets {
@@ -105,7 +104,9 @@ func refusedPorts(ctx context.Context, v store.View, s *cluster.Service, routing
 	}
 	for _, port := range slices.Sorted(maps.Keys(ports)) {
 		mayListen := func(task netip.Addr) bool {
-			conn, err := (&net.Dialer{Timeout: dialTime}).DialContext(ctx, "tcp", netip.AddrPortFrom(task, port).String())
+			ctx, cancel := context.WithTimeout(ctx, dialTime)
+			defer cancel()
+			conn, err := a.Dial(ctx, "tcp", netip.AddrPortFrom(task, port).String())
 			if err == nil {
 				conn.Close()
 			}

@@ -48,7 +48,7 @@ func (a *API) status(ctx context.Context, r statusReq) (cluster.GatewayStatus, e
 		routing := cmp.Or(routes[s.ID], &route.Service{})
 		outages := a.backendProblems(v, s, isolated)
 		if out.Enabled && len(outages) == 0 && slices.Contains(r.Probe, s.Spec.Name) {
-			outages = refusedPorts(ctx, v, s, routing)
+			outages = a.refusedPorts(ctx, v, s, routing)
 		}
 		failures := slices.Concat(outages, loginProblems(v, s.Spec, s.Options()))
 		if out.Enabled && lacksTasks(v, s, routing) {

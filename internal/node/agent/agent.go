@@ -70,6 +70,8 @@ type Config struct {
 	Gateway Gateway
 	// Sealed stores the seals across restarts. If it is nil, only the agent knows them.
 	Sealed Sealed
+	// Chown sets the owner of the file of a secret or config. If it is nil, os.Chown is used.
+	Chown  func(name string, uid, gid int) error
 	Health *health.Board
 	Log    *slog.Logger
 }
@@ -127,6 +129,9 @@ type assignment struct {
 
 // New returns an agent. It does no I/O.
 func New(cfg Config) *Agent {
+	if cfg.Chown == nil {
+		cfg.Chown = os.Chown
+	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}

@@ -14,11 +14,29 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
-// Host implements Runtime with a real engine and image store.
+// Engine is the part of *engine.Engine that Host uses.
+type Engine interface {
+	Create(ctx context.Context, req engine.CreateRequest) (container.CreateResponse, error)
+	Inspect(ctx context.Context, ref string, size bool) (container.InspectResponse, error)
+	Start(ctx context.Context, ref string) error
+	Stop(ctx context.Context, ref string, opts engine.StopOptions) error
+	Kill(ctx context.Context, ref, signal string) error
+	Remove(ctx context.Context, ref string, opts engine.RemoveOptions) error
+	Wait(ctx context.Context, ref string, cond container.WaitCondition) (<-chan engine.WaitResult, error)
+	Gone(ref string) (<-chan struct{}, error)
+	Halted(ref string) bool
+}
+
+// Images is the part of *image.Store that Host uses.
+type Images interface {
+	Resolve(ctx context.Context, ref string) (image.Image, error)
+}
+
+// Host implements Runtime with an engine and an image store.
 type Host struct {
-	Engine *engine.Engine
+	Engine Engine
 	Events *eventbus.Bus // the engine's
-	Images *image.Store
+	Images Images
 	// Fetch gets an image from another node or from its registry.
 	Fetch func(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error
 	// MakeRoom frees disk space and retries a function that has failed for lack of it. It may be nil.

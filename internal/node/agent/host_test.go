@@ -32,10 +32,12 @@ import (
 // SIGUSR1.
 type host struct {
 	agent.Host
-	t     testing.TB
-	root  string
-	cfg   engine.Config
-	store *layers.Store
+	Engine *engine.Engine
+	Images *image.Store
+	t      testing.TB
+	root   string
+	cfg    engine.Config
+	store  *layers.Store
 }
 
 func newHost(t testing.TB) *host {
@@ -90,7 +92,8 @@ func (h *host) open() {
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	h.Engine, h.Events = e, h.cfg.Events
+	h.Engine = e
+	h.Host.Engine, h.Host.Images, h.Events = e, h.Images, h.cfg.Events
 }
 
 func (h *host) close() {

@@ -62,7 +62,7 @@ func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []m
 	}
 	for i, f := range files {
 		file := filepath.Join(dir, strconv.Itoa(i))
-		if err := f.write(file); err != nil {
+		if err := f.write(file, a.cfg.Chown); err != nil {
 			return nil, "", fmt.Errorf("%s: %w", f.target, err)
 		}
 		mounts = append(mounts, mount.Mount{Type: mount.TypeBind, Source: file, Target: f.target, ReadOnly: true})
@@ -111,7 +111,7 @@ func variables(wanted []labels.SecretVar, files []payload) (all []byte, err erro
 	return all, nil
 }
 
-func (f payload) write(file string) error {
+func (f payload) write(file string, chown func(string, int, int) error) error {
 	uid, err := ownerID(f.uid)
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (f payload) write(file string) error {
 	if err := os.WriteFile(file, f.data, 0o600); err != nil {
 		return err
 	}
-	if err := os.Chown(file, uid, gid); err != nil {
+	if err := chown(file, uid, gid); err != nil {
 		return err
 	}
 	return os.Chmod(file, f.mode.Perm())

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,8 @@ import (
 	"github.com/containerd/errdefs"
 	dockerimage "github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/jsonstream"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // ledger counts the images that calls report as created and deleted.
@@ -81,14 +82,7 @@ func (l *ledger) check(s *Store, after string) {
 // TestConcurrentChangesOfOneName checks that concurrent calls that set or remove one name neither lose each
 // other's images nor report each other's changes. SKEP_SEED replays a run's random choices.
 func TestConcurrentChangesOfOneName(t *testing.T) {
-	seed := rand.Uint64()
-	if v := os.Getenv("SKEP_SEED"); v != "" {
-		var err error
-		if seed, err = strconv.ParseUint(v, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("replay with SKEP_SEED=%d", seed)
+	seed := testenv.Seed(t)
 	chance := rand.New(rand.NewPCG(seed, 0))
 	needRoot(t)
 	reg := realRegistry(t)

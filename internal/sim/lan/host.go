@@ -13,6 +13,7 @@ func (l *LAN) Attach(ip netip.Addr, c membership.Config) membership.Config {
 	c.Host, c.Gossip = nic{ip}, l.transportOf(netip.AddrPortFrom(ip, 7946))
 	c.Listen = func(addr string) (net.Listener, error) { return l.Listen(ip, addr) }
 	c.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return l.Dial(ctx, ip, addr) }
+	c.DialOther = func(ctx context.Context, _, addr string) (net.Conn, error) { return l.Dial(ctx, ip, addr) }
 	c.Answers = func(_ context.Context, host netip.AddrPort) bool { return l.answers(ip, host.Addr()) }
 	return c
 }

@@ -224,10 +224,10 @@ func (m *member) newManager() (*manager, error) {
 	mgr.control.Services.Rules.CheckTask = m.cfg.CheckTask
 	mgr.control.Services.Registry = m.cfg.SealedRegistry
 	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
-	mgr.gateways.Tail = m.cfg.Tail
+	mgr.gateways.Tail, mgr.gateways.Dial = m.cfg.Tail, m.cfg.DialOther
 	mgr.moves = &moves.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
 	mgr.data = volumes.New(mgr.control.Calls, volumes.Config{Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.moves.Progress})
-	mgr.sender = &notify.Sender{Manager: m.cfg.Describe().Hostname, Send: send.Deliver, Tail: m.cfg.Tail}
+	mgr.sender = &notify.Sender{Manager: m.cfg.Describe().Hostname, Send: send.Dialer(m.cfg.DialOther).Deliver, Tail: m.cfg.Tail}
 	mgr.alerts = alerts.New(mgr.control.Calls, mgr.problems(), mgr.sender)
 	mgr.plugins = plugins.New(mgr.control.Calls)
 	mgr.nodes = nodes.New(mgr.control.Calls, st.NodeID, mgr.control.Nodes.Get)

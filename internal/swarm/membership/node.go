@@ -96,12 +96,13 @@ type Config struct {
 	Founded chan<- struct{}
 	// DefaultAdvertise is the daemon's option --swarm-default-advertise-addr. Optional.
 	DefaultAdvertise string
-	// Host, Listen, Dial, Gossip and Answers replace the real machine in tests.
-	Host    Host
-	Listen  func(addr string) (net.Listener, error)
-	Dial    clusterport.Dialer
-	Gossip  memberlist.Transport
-	Answers func(ctx context.Context, host netip.AddrPort) bool
+	// Host, Listen, Dial, DialOther, Gossip and Answers replace the real machine in tests.
+	Host      Host
+	Listen    func(addr string) (net.Listener, error)
+	Dial      clusterport.Dialer
+	DialOther func(ctx context.Context, network, addr string) (net.Conn, error) // connects to gateways, tasks and receivers of alerts
+	Gossip    memberlist.Transport
+	Answers   func(ctx context.Context, host netip.AddrPort) bool
 	// Underlay sets up this host's WireGuard interface for the underlay, if necessary, and returns
 	// its public key. Without it the host cannot be in a swarm with an underlay. Optional.
 	Underlay func(addr netip.Addr, port uint16) (key string, err error)
@@ -152,6 +153,9 @@ func New(cfg Config) *Node {
 	}
 	if cfg.Listen == nil {
 		cfg.Listen = func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+	}
+	if cfg.DialOther == nil {
+		cfg.DialOther = new(net.Dialer).DialContext
 	}
 	if cfg.Dial == nil {
 		cfg.Dial = clusterport.DialTCP

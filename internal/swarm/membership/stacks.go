@@ -1,8 +1,6 @@
 package membership
 
 import (
-	"net"
-
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/forge"
 	"github.com/skep-dev/skep/internal/ident"
@@ -48,7 +46,7 @@ func (mgr *manager) stackLoop() *stacks.Loop {
 	return &stacks.Loop{
 		Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New,
 		ShowService: control.ShowService, ShowTasks: control.ShowTasks, CheckRestore: mgr.control.Services.CheckRestore,
-		Counts: mgr.gateways.Counts, Problems: mgr.problems().List, Dial: new(net.Dialer).DialContext,
+		Counts: mgr.gateways.Counts, Problems: mgr.problems().List, Dial: mgr.m.cfg.DialOther,
 		Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
 	}
 }

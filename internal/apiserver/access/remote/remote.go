@@ -26,6 +26,8 @@ type Server struct {
 	// State returns the state of the swarm, or an error if this node is not a manager.
 	State func() (*store.Store, error)
 	Group *listeners.Group
+	// Listen opens the port. If it is nil, net.Listen is used.
+	Listen func(network, addr string) (net.Listener, error)
 	// Names returns the names and addresses of this host.
 	Names func() []string
 	// DashboardCertificate returns the gateway's name for the dashboard and its certificate. It may be nil.
@@ -116,7 +118,11 @@ func (s *Server) apply(v store.View) {
 }
 
 func (s *Server) open(port uint16) error {
-	l, err := net.Listen("tcp", ":"+strconv.Itoa(int(port)))
+	listen := s.Listen
+	if listen == nil {
+		listen = net.Listen
+	}
+	l, err := listen("tcp", ":"+strconv.Itoa(int(port)))
 	if err != nil {
 		return err
 	}

@@ -44,8 +44,10 @@ const (
 type Sockets struct {
 	File   string // has the settings
 	Listen func(path, group string) (net.Listener, error)
-	Group  *listeners.Group
-	Log    *slog.Logger
+	// InMemory means that Listen creates no files, so that their directories need not belong to root.
+	InMemory bool
+	Group    *listeners.Group
+	Log      *slog.Logger
 
 	mu   sync.Mutex // held while sockets are opened and the file is written
 	all  []Socket   // sorted by path
@@ -80,8 +82,10 @@ func (s *Sockets) Open() error {
 }
 
 func (s *Sockets) serve(x Socket) error {
-	if err := checkPath(x.Path); err != nil {
-		return err
+	if !s.InMemory {
+		if err := checkPath(x.Path); err != nil {
+			return err
+		}
 	}
 	l, err := s.Listen(x.Path, x.Group)
 	if err != nil {

@@ -22,7 +22,7 @@ const (
 // Sender writes messages and sends them.
 type Sender struct {
 	Manager string // host name of this manager
-	// Send sends one message; see send.Deliver.
+	// Send sends one message; see send.Dialer.Deliver.
 	Send func(context.Context, *cluster.ReceiverSpec, send.Message) error
 	// Tail returns the last lines of a task's log. It may be nil.
 	Tail func(ctx context.Context, taskID string) string

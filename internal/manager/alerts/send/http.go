@@ -28,7 +28,7 @@ const (
 )
 
 // post sends a message or a heartbeat by HTTP.
-func post(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
+func (dial Dialer) post(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 	method, header := http.MethodPost, http.Header{"User-Agent": {"skep"}, "Content-Type": {"application/json"}}
 	var body []byte
 	switch r.Type {
@@ -56,7 +56,8 @@ func post(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 	req.Header = header
 	client := http.Client{
 		Transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig(r, ""), DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
+			DialContext: dial, Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig(r, ""),
+			DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}

@@ -31,12 +31,12 @@ const maxMail = 64 << 10
 
 // mailTo sends a message by SMTP. If the server refuses some recipients, the others still get the message, unless it
 // is a test message. go-mail's Client would send it to none of them.
-func mailTo(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
+func (dial Dialer) mailTo(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 	u, err := url.Parse(r.URL)
 	if err != nil {
 		return errBadURL
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), mailPorts[u.Scheme])))
+	conn, err := dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), mailPorts[u.Scheme])))
 	if err != nil {
 		return err
 	}

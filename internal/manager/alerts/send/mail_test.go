@@ -83,7 +83,7 @@ func TestMailIsDeliveredByTheRulesOfItsURL(t *testing.T) {
 				received <- serveMail(conn, https.TLS, tc.extension)
 			}
 		}()
-		err = Deliver(t.Context(), &cluster.ReceiverSpec{
+		err = direct.Deliver(t.Context(), &cluster.ReceiverSpec{
 			Type: cluster.ReceiverMail, URL: tc.prefix + listener.Addr().String(), CACert: ca,
 			From: "skep <skep@example.com>", To: []string{"gone@example.com", "ops@example.com"},
 		}, Message{Event: tc.event, ID: "id", Manager: "m1", Problem: cluster.Problem{Title: "title"}})

@@ -44,13 +44,16 @@ type Message struct {
 	Manager  string   // host name of the sender
 }
 
+// Dialer connects to receivers.
+type Dialer func(ctx context.Context, network, addr string) (net.Conn, error)
+
 // Deliver sends a message. For a heartbeat receiver it only requests the URL, and ignores m.
-func Deliver(ctx context.Context, r *cluster.ReceiverSpec, m Message) error {
+func (dial Dialer) Deliver(ctx context.Context, r *cluster.ReceiverSpec, m Message) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	deliver := post
+	deliver := dial.post
 	if r.Type == cluster.ReceiverMail {
-		deliver = mailTo
+		deliver = dial.mailTo
 	}
 	err := deliver(ctx, r, &m)
 	if deadline, _ := ctx.Deadline(); err == nil || time.Now().Before(deadline) {

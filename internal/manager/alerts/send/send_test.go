@@ -6,6 +6,7 @@ import (
 	"io"
 	"mime"
 	"mime/quotedprintable"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/mail"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
+
+var direct = Dialer(new(net.Dialer).DialContext)
 
 const hostile = "é <!channel> @everyone ``` =?utf-8?q?x?=\r\nBcc: x@example.com\r\n.\r\n"
 
@@ -58,9 +61,9 @@ func TestErrorsDoNotHaveTheURL(t *testing.T) {
 		}
 	}))
 	r := &cluster.ReceiverSpec{Type: cluster.ReceiverSlack, URL: server.URL + "/hunter2?key=hunter2"}
-	redirected := Deliver(t.Context(), r, Message{})
+	redirected := direct.Deliver(t.Context(), r, Message{})
 	server.Close()
-	for _, err := range []error{redirected, Deliver(t.Context(), r, Message{}), Check(&cluster.ReceiverSpec{URL: "https://u:hunter2%@h"})} {
+	for _, err := range []error{redirected, direct.Deliver(t.Context(), r, Message{}), Check(&cluster.ReceiverSpec{URL: "https://u:hunter2%@h"})} {
 		if err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("error: %v", err)
 		}
@@ -108,7 +111,7 @@ func TestAHeartbeatToAnUnknownCheckFails(t *testing.T) {
 	for body, fails := range map[string]bool{"": false, "OK": false, "OK (not found)": true} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }))
 		r := &cluster.ReceiverSpec{Type: cluster.ReceiverHeartbeat, URL: server.URL}
-		if err := Deliver(t.Context(), r, Message{}); (err != nil) != fails {
+		if err := direct.Deliver(t.Context(), r, Message{}); (err != nil) != fails {
 			t.Errorf("answer %q: %v", body, err)
 		}
 		server.Close()
@@ -121,7 +124,7 @@ func TestAConnectionForMailThatTimesOutSuggestsABlockedPort(t *testing.T) {
 	for _, r := range []cluster.ReceiverSpec{
 		{Type: cluster.ReceiverMail, URL: "smtp://127.0.0.1:0"}, {Type: cluster.ReceiverSlack, URL: "http://127.0.0.1:0"},
 	} {
-		err := Deliver(ctx, &r, Message{})
+		err := direct.Deliver(ctx, &r, Message{})
 		if err == nil || strings.Contains(err.Error(), "block outgoing mail ports") != (r.Type == cluster.ReceiverMail) {
 			t.Errorf("%s: %v", r.Type, err)
 		}

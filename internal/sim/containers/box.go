@@ -1,0 +1,158 @@
+package containers
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
+	"mvdan.cc/sh/v3/interp"
+
+	"github.com/skep-dev/skep/internal/api/eventbus"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/engine/record"
+)
+
+// pid is that of every container. It is above the kernel's limit, so the agent finds no real process with it.
+const pid = 1 << 30
+
+// startTime is how long a start takes. Without it, a loop of restarts would stop the fake clock.
+const startTime = 50 * time.Millisecond
+
+// box is one container.
+type box struct {
+	*record.Entry
+	root   string // the directory with its files
+	events *eventbus.Bus
+
+	// Entry.Mu guards the fields below.
+	changed chan struct{}           // closed and replaced at each change
+	exited  chan struct{}           // closed unless the container runs
+	end     context.CancelCauseFunc // ends the last run with an interp.ExitStatus
+	log     []engine.LogEntry
+	removed bool
+}
+
+func newBox(entry *record.Entry, root string, bus *eventbus.Bus) *box {
+	b := &box{Entry: entry, root: root, events: bus, changed: make(chan struct{}), exited: make(chan struct{})}
+	close(b.exited)
+	return b
+}
+
+// change calls f with the lock held, and wakes the callers of await.
+func (b *box) change(f func()) {
+	b.Mu.Lock()
+	defer b.Mu.Unlock()
+	f()
+	close(b.changed)
+	b.changed = make(chan struct{})
+}
+
+// await returns when done reports true or ctx ends. It calls done with the lock held.
+func (b *box) await(ctx context.Context, done func() bool) {
+	for ctx.Err() == nil {
+		b.Mu.Lock()
+		ok, changed := done(), b.changed
+		b.Mu.Unlock()
+		if ok {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (b *box) publish(action events.Action) {
+	rec := b.View()
+	attrs := map[string]string{"name": rec.Name, "image": rec.ImageName}
+	maps.Copy(attrs, rec.Config.Labels)
+	b.events.Publish(events.ContainerEventType, action, events.Actor{ID: b.ID, Attributes: attrs})
+}
+
+// start runs the container's command and health check in the background, and calls afterExit when they have ended.
+func (b *box) start(afterExit func()) error {
+	time.Sleep(startTime)
+	rec := b.View()
+	if rec.State.Running() {
+		return nil
+	}
+	if !isProgram(rec.Path) {
+		return errs.Invalidf("exec: %q: executable file not found in $PATH", rec.Path)
+	}
+	ctx, end := context.WithCancelCause(context.Background())
+	b.change(func() {
+		b.Rec.State = record.State{Status: container.StateRunning, Pid: pid, Started: time.Now(), WasRunning: true}
+		b.exited, b.end = make(chan struct{}), end
+		if c := rec.Config.Healthcheck; c != nil && len(c.Test) > 1 {
+			b.Rec.State.Health = &container.Health{Status: container.Starting}
+			go b.checkHealth(ctx, *c)
+		}
+	})
+	b.publish(events.ActionStart)
+	go func() {
+		code := b.run(ctx, append([]string{rec.Path}, rec.Args...), logWriter{b, "stdout"}, logWriter{b, "stderr"})
+		end(nil)
+		b.change(func() {
+			s := &b.Rec.State
+			s.Status, s.Pid, s.ExitCode, s.Finished = container.StateExited, 0, code, time.Now()
+			close(b.exited)
+		})
+		b.publish(events.ActionDie)
+		afterExit()
+	}()
+	return nil
+}
+
+// signal ends the container's command and waits for its exit. It reports whether the container was running.
+func (b *box) signal(s syscall.Signal) bool {
+	b.Mu.Lock()
+	running, end, exited := b.Rec.State.Running(), b.end, b.exited
+	b.Mu.Unlock()
+	if running {
+		end(interp.ExitStatus(128 + s))
+		<-exited
+	}
+	return running
+}
+
+// checkHealth runs a health check by Docker's rules until ctx ends.
+func (b *box) checkHealth(ctx context.Context, c container.HealthConfig) {
+	args := c.Test[1:]
+	if c.Test[0] == "CMD-SHELL" {
+		args = []string{"sh", "-c", c.Test[1]}
+	}
+	health, began := container.Health{Status: container.Starting}, time.Now()
+	for {
+		interval := cmp.Or(c.Interval, 30*time.Second)
+		starting := health.Status == container.Starting && time.Since(began) < c.StartPeriod
+		if starting {
+			interval = cmp.Or(c.StartInterval, 5*time.Second)
+		}
+		if poll.Sleep(ctx, interval) != nil {
+			return
+		}
+		var out strings.Builder
+		code, before := b.run(ctx, args, &out, &out), health.Status
+		health.Log = []*container.HealthcheckResult{{Start: time.Now(), End: time.Now(), ExitCode: code, Output: out.String()}}
+		if code == 0 {
+			health.Status, health.FailingStreak = container.Healthy, 0
+		} else if !starting {
+			health.FailingStreak++
+		}
+		if health.FailingStreak >= cmp.Or(c.Retries, 3) {
+			health.Status = container.Unhealthy
+		}
+		b.change(func() { b.Rec.State.Health = new(health) })
+		if health.Status != before {
+			b.publish(events.Action("health_status: " + health.Status))
+		}
+	}
+}

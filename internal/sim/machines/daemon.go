@@ -1,0 +1,154 @@
+package machines
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
+	"github.com/skep-dev/skep/internal/apiserver/access/sockets"
+	"github.com/skep-dev/skep/internal/apiserver/doctor"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
+	"github.com/skep-dev/skep/internal/apiserver/servicelogs"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/daemon/swarmapi"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/node/agent"
+	"github.com/skep-dev/skep/internal/node/agent/agenttest"
+	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/node/keptlog"
+	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
+	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/node/volume/dataserver"
+	"github.com/skep-dev/skep/internal/sim/containers"
+	"github.com/skep-dev/skep/internal/swarm/dispatch"
+	"github.com/skep-dev/skep/internal/swarm/membership"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/version"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+)
+
+// daemon is one run of a machine's daemon. Its parts are connected as in package daemon.
+type daemon struct {
+	*machine
+	host     httpapi.Host
+	health   *health.Board
+	node     *membership.Node
+	agent    atomic.Pointer[agent.Agent] // nil until the node is in a swarm
+	managers *httpapi.ManagerListener
+
+	parts  errgroup.Group
+	cancel context.CancelFunc
+}
+
+func startDaemon(m *machine) *daemon {
+	ctx, cancel := context.WithCancel(context.Background())
+	d := &daemon{machine: m, health: health.New(m.log), managers: httpapi.NewManagerListener(), cancel: cancel}
+	d.host = httpapi.Host{ID: m.name, Version: version.Read().Version, DataRoot: m.path("data"), Host: hostinfo.Host{
+		Hostname: m.name, Machine: "x86_64", CPUs: 4, Memory: 8 << 30, Plugins: pluginclient.New(pluginclient.Dirs{}),
+	}}
+	d.startNode(ctx)
+	d.startAPI(ctx)
+	return d
+}
+
+func (d *daemon) stop() error {
+	d.cancel()
+	return d.parts.Wait()
+}
+
+func (d *daemon) describe() swarm.NodeDescription { return d.host.Describe(d.host.Version, d.labels) }
+
+// startNode starts the parts by which the machine takes part in a swarm.
+func (d *daemon) startNode(ctx context.Context) {
+	logs, err := keptlog.Open(d.path("logs"), 1<<20)
+	d.fleet.must(err)
+	data := dataserver.New(dataserver.Config{
+		VolumeRoot: d.path("volumes"), RunDir: d.path("run/data"), Volumes: d.engine.Volumes, Log: d.log,
+	})
+	founded := make(chan struct{}, 1)
+	d.node = membership.New(d.fleet.lan.Attach(d.ip, membership.Config{
+		Dir: d.path("data/swarm"), Founded: founded, NewAgent: d.newAgent, Describe: d.describe,
+		CheckTask: agent.CheckTask, Connected: data.Connected, Health: d.health, Log: d.log,
+		Accept: map[string]func(net.Conn){swarmapi.Kind: d.managers.Add, datacall.Kind: data.Accept},
+		Streams: map[string]dispatch.StreamHandler{
+			servicelogs.Kind:      servicelogs.Serve(d.engine, logs),
+			servicelogs.KindKept:  servicelogs.ServeKept(logs),
+			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return d.agent.Load().Steps(task) }),
+		},
+		Tail: func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, d.node, task) },
+		Registry: func(ctx context.Context, ref, _ string) (string, error) {
+			found, err := containers.Images{}.Digest(ctx, ref, nil)
+			return found.Descriptor.Digest.String(), err
+		},
+	}))
+	d.parts.Go(func() error { return d.node.Run(ctx) })
+	d.parts.Go(func() error { return data.Run(ctx, d.node.ReportVolumes) })
+	d.parts.Go(func() error { return swarmapi.Events(d.node, d.engine.Events, founded).Run(ctx) })
+}
+
+func (d *daemon) newAgent(nodeID string) membership.Agent {
+	a := agent.New(agent.Config{
+		Dir: d.path("data/agent"), RunDir: d.path("run/agent"), NodeID: nodeID, Describe: d.describe,
+		Runtime: d.runtime(), Network: &agenttest.Network{}, LocalVolumes: volume.Keeper{Store: d.engine.Volumes},
+		Chown: func(string, int, int) error { return nil }, Health: d.health, Log: d.log,
+	})
+	d.agent.Store(a)
+	return a
+}
+
+func (m *machine) runtime() agent.Runtime {
+	var images containers.Images
+	return agent.Host{Engine: m.engine, Events: m.engine.Events, Images: images, Fetch: images.FetchForTask}
+}
+
+// startAPI serves the API at the machine's socket, at the sockets of limited clients and on the network.
+func (d *daemon) startAPI(ctx context.Context) {
+	group := listeners.New(d.log)
+	audit := swarmapi.AuditLog(d.node, d.name, d.engine.Events, d.log)
+	remote := swarmapi.Remote(d.node, d.name, group, audit, d.log)
+	remote.Listen = func(_, addr string) (net.Listener, error) { return d.fleet.lan.Listen(d.ip, addr) }
+	limited := &sockets.Sockets{
+		File: d.path("data/sockets.json"), Group: group, InMemory: true, Log: d.log,
+		Listen: func(path, _ string) (net.Listener, error) { return d.fleet.listenUnix(d.machine, path) },
+	}
+	api := &httpapi.Server{
+		Host: d.host, Events: d.engine.Events, Engine: d.engine, Images: containers.Images{}, Volumes: d.engine.Volumes,
+		Managers: d.managers, Sockets: limited, Authenticate: remote.Authenticate, Audit: audit.Record, Log: d.log,
+		GatewayPorts:  func() []swarm.PortConfig { return nil },
+		ServiceLabels: func(task string) map[string]string { return d.agent.Load().ServiceLabels(task) },
+	}
+	api.Host.Problems = d.node.Problems
+	swarmapi.Connect(api, d.node, swarmapi.Host{
+		Networks: noNetworks{}, Usage: history.NewRecorder(nil), Seals: func() cluster.Seals { return nil },
+		Doctor: &doctor.Doctor{Host: &d.host.Host, Health: d.health, Underlay: func() string { return "" }},
+	})
+	socket, err := d.fleet.listenUnix(d.machine, d.path("skep.sock"))
+	d.fleet.must(errors.Join(err, limited.Open()))
+	d.parts.Go(func() error { return audit.Run(ctx) })
+	d.parts.Go(func() error { return remote.Run(ctx) })
+	d.parts.Go(func() error { return api.Serve(ctx, socket, group) })
+}
+
+// noNetworks is a host that has only the networks of its swarm.
+type noNetworks struct{}
+
+func (noNetworks) List(context.Context) ([]network.Inspect, error) { return nil, nil }
+
+func (noNetworks) Create(context.Context, network.CreateRequest) (network.CreateResponse, error) {
+	return network.CreateResponse{}, errs.NotImplementedf("local networks are not simulated")
+}
+
+func (n noNetworks) Inspect(ctx context.Context, ref string) (network.Inspect, error) {
+	return network.Inspect{}, n.Remove(ctx, ref)
+}
+
+func (noNetworks) Remove(_ context.Context, ref string) error {
+	return errs.NotFoundf("network %s not found", ref)
+}
