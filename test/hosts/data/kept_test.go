@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
@@ -238,10 +238,7 @@ func guardsBackupsAfterNodeRemoval(f *fleet.Fleet) {
 // SKEP_LONG=1 it plays five orders. SKEP_SEED replays a run.
 func TestOrdinaryCommandsKeepEveryRow(t *testing.T) {
 	fleet.ParallelLong(t)
-	seed, err := strconv.ParseUint(os.Getenv("SKEP_SEED"), 10, 64)
-	if err != nil {
-		seed = uint64(time.Now().UnixNano())
-	}
+	seed := testenv.Seed(t)
 	f := fleet.New(t, "m1", "w1", "w2", "staging")
 	f.Swarm([]string{"m1"}, []string{"w1", "w2"}, "--availability", "drain")
 	f.Load("postgres", "w1", "w2")

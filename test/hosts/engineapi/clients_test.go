@@ -14,8 +14,8 @@ import (
 func TestClients(t *testing.T) {
 	fleet.Parallel(t)
 	testenv.NeedRoot(t)
-	if _, err := os.Stat(fleet.Built("key")); err != nil {
-		t.Fatalf("%v: run scripts/build-clients.sh first", err)
+	if _, err := os.Stat(fleet.Built("node.key")); err != nil {
+		t.Fatalf("%v: `make test-hosts` prepares it", err)
 	}
 	f := fleet.New(t, "solo")
 	f.Load("busybox", "solo")

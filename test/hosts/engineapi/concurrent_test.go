@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -34,11 +35,7 @@ func TestConcurrentWrites(t *testing.T) {
 	f.Load("busybox", "m1")
 	f.Do("m1", "swarm init --advertise-addr eth0")
 	f.Do("m1", "run -d --name keeper busybox sleep 1000000")
-	seed, err := strconv.ParseUint(os.Getenv("SKEP_SEED"), 10, 64)
-	if err != nil {
-		seed = uint64(time.Now().UnixNano())
-	}
-	t.Logf("SKEP_SEED=%d", seed)
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	page, err := os.ReadFile("../../../docs/reference/api.md")
 	if err != nil {

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,18 +27,12 @@ func (f *Fleet) Exec(env []string, name string, args ...string) Result {
 	f.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(f.Timeout, CmdTimeout))
 	defer cancel()
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Env = slices.Concat(os.Environ(), f.Env, env, []string{"SKEP_MACHINES=" + f.Root})
 	var out, errOut bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errOut
-	err := cmd.Run()
+	exit := f.Start(ctx, env, append([]string{name}, args...), &out, &errOut)()
 	if ctx.Err() != nil {
 		f.T.Fatalf("%s %s: hangs\n%s%s", name, strings.Join(args, " "), out.String(), errOut.String())
 	}
-	if cmd.ProcessState == nil {
-		f.T.Fatalf("%s: %v", name, err)
-	}
-	return Result{out.String(), errOut.String(), cmd.ProcessState.ExitCode()}
+	return Result{out.String(), errOut.String(), exit}
 }
 
 // Run is like Exec, for a program that must succeed.
@@ -164,7 +157,7 @@ func (f *Fleet) Call(machine, method, path string, in, out any) error {
 	}
 	req.Header.Set("Content-Type", "application/json")
 	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, "unix", f.Socket(machine))
+		return f.Dial(ctx, "unix", f.Socket(machine))
 	}}}
 	resp, err := c.Do(req)
 	if err != nil {

@@ -19,7 +19,7 @@ func Repo() string {
 // SkepBin returns the program under test, which runs the skepd beside it. SKEP_BIN overrides it.
 func SkepBin() string { return cmp.Or(os.Getenv("SKEP_BIN"), filepath.Join(Repo(), "bin", "skep")) }
 
-// Built returns the path of a client that `make test` builds instead of taking it from Debian.
+// Built returns the path of a client that `make test-hosts` builds instead of taking it from Debian.
 func Built(file string) string { return filepath.Join(Repo(), ".cache", "clients", file) }
 
 // WriteFile writes text to path, for example a file of a build context.

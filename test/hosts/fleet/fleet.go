@@ -38,6 +38,7 @@ type Fleet struct {
 	Env  []string // of all commands, as NAME=VALUE; the last value of a name counts
 
 	commands *commandLog
+	sim      Simulation // nil if the machines are real
 }
 
 // New creates machines, and removes them when the test ends. The names may include flags of `skep machine create`.
@@ -153,6 +154,16 @@ func Wants(want, got int, what string) string {
 // BothCLIs runs a walkthrough once with each command line.
 func BothCLIs(t *testing.T, walk func(t *testing.T, cli string)) {
 	for _, cli := range []string{"skep", "docker"} {
+		t.Run(cli, func(t *testing.T) { walk(t, cli) })
+	}
+}
+
+// OneCLI runs a walkthrough with one command line, and with both if SKEP_LONG is set. It is for commands whose code
+// the two share.
+func OneCLI(t *testing.T, cli string, walk func(t *testing.T, cli string)) {
+	if os.Getenv("SKEP_LONG") != "" {
+		BothCLIs(t, walk)
+	} else {
 		t.Run(cli, func(t *testing.T) { walk(t, cli) })
 	}
 }

@@ -27,7 +27,12 @@ func (f *Fleet) Record(name string) *machine.Machine {
 }
 
 // IP returns a machine's address.
-func (f *Fleet) IP(machine string) string { return f.Record(machine).Addr.String() }
+func (f *Fleet) IP(machine string) string {
+	if f.sim != nil {
+		return f.sim.IP(machine).String()
+	}
+	return f.Record(machine).Addr.String()
+}
 
 // OwnAddr returns the address from which the test reaches a machine.
 func (f *Fleet) OwnAddr(machine string) string {
@@ -112,7 +117,7 @@ func (f *Fleet) Load(image string, machines ...string) {
 	f.T.Helper()
 	tar := filepath.Join(Repo(), ".cache", "images", image+".tar")
 	if _, err := os.Stat(tar); err != nil {
-		f.T.Fatalf("%v: run `make images` first", err)
+		f.T.Fatalf("%v: add the image to the subject in scripts/prepare.sh", err)
 	}
 	for _, m := range machines {
 		f.Do(m, "load -q -i "+tar)

@@ -76,7 +76,7 @@ func parallel(t *testing.T, p priority) {
 	restartTimer(t)
 }
 
-// OnlyInLongRun skips a test unless SKEP_LONG is set. A stage of `make test-long` in scripts/test.sh must name the test.
+// OnlyInLongRun skips a test unless SKEP_LONG is set. A stage of `make test-long` in scripts/test-long.sh must name the test.
 func OnlyInLongRun(t *testing.T) {
 	t.Helper()
 	if os.Getenv("SKEP_LONG") == "" {

@@ -1,7 +1,12 @@
 package fleet
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -28,36 +33,76 @@ func (f *Fleet) Swarm(managers, workers []string, flags ...string) {
 	}
 }
 
+// Nodes returns the nodes, sorted by host name, or nil if the machine cannot answer now.
+func (f *Fleet) Nodes(machine string) (nodes []swarm.Node) {
+	f.look(machine, "/nodes", &nodes)
+	slices.SortFunc(nodes, func(a, b swarm.Node) int { return cmp.Compare(a.Description.Hostname, b.Description.Hostname) })
+	return nodes
+}
+
+// look reads from the API for a wait, and reports whether that has worked. A failed test shows the error.
+func (f *Fleet) look(machine, path string, out any) bool {
+	err := f.Call(machine, "GET", path, nil, out)
+	if err != nil {
+		f.commands.add(machine+" GET "+path, Result{Err: err.Error(), Exit: 1})
+	}
+	return err == nil
+}
+
 // Leader returns the leader, as reported by machine.
 func (f *Fleet) Leader(machine string) string {
-	f.T.Helper()
-	for line := range strings.Lines(f.Try(machine, "node ls", "--format", "{{.Hostname}} {{.ManagerStatus}}").Out) {
-		if p := strings.Fields(line); len(p) == 2 && p[1] == "Leader" {
-			return p[0]
+	for _, n := range f.Nodes(machine) {
+		if n.ManagerStatus != nil && n.ManagerStatus.Leader {
+			return n.Description.Hostname
 		}
 	}
 	return ""
 }
 
-// Task is a row of service ps.
+// Task is a task, with the names and states that service ps shows.
 type Task struct{ ID, Name, Node, Desired, State, Err string }
 
-// Tasks returns the tasks of a service that match the filters, or nil if the machine cannot answer now.
-func (f *Fleet) Tasks(machine, service string, filters ...string) []Task {
-	f.T.Helper()
-	args := []string{"--format", "{{.ID}}|{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}|{{.Error}}"}
-	for _, x := range filters {
-		args = append(args, "--filter", x)
-	}
-	r := f.Try(machine, "service ps --no-trunc "+service, args...)
-	var ts []Task
-	for line := range strings.Lines(r.Out) {
-		p := strings.SplitN(strings.TrimSuffix(line, "\n"), "|", 6)
-		if len(p) == 6 {
-			ts = append(ts, Task{p[0], p[1], p[2], p[3], p[4], p[5]})
+// Tasks returns the tasks of services that match the filters, or nil if the machine cannot answer now. The tasks of a
+// service are sorted by slot, and the newest of a slot comes first.
+func (f *Fleet) Tasks(machine, services string, filters ...string) (all []Task) {
+	for _, service := range strings.Fields(services) {
+		query := map[string][]string{"service": {service}}
+		for _, filter := range filters {
+			key, value, _ := strings.Cut(filter, "=")
+			query[key] = append(query[key], value)
+		}
+		text, _ := json.Marshal(query)
+		var tasks []swarm.Task
+		var nodes []swarm.Node
+		if !f.look(machine, "/tasks?filters="+url.QueryEscape(string(text)), &tasks) || !f.look(machine, "/nodes", &nodes) {
+			return nil
+		}
+		slices.SortFunc(tasks, func(a, b swarm.Task) int {
+			return cmp.Or(a.Slot-b.Slot, cmp.Compare(slotOf(a), slotOf(b)), b.CreatedAt.Compare(a.CreatedAt))
+		})
+		for _, t := range tasks {
+			node := t.NodeID
+			if i := slices.IndexFunc(nodes, func(n swarm.Node) bool { return n.ID == t.NodeID }); i >= 0 {
+				node = nodes[i].Description.Hostname
+			}
+			all = append(all, Task{t.ID, service + "." + slotOf(t), node, Title(t.DesiredState), Title(t.Status.State), t.Status.Err})
 		}
 	}
-	return ts
+	return all
+}
+
+// slotOf returns the number of a replica, or the node of a global service's task.
+func slotOf(t swarm.Task) string {
+	if t.Slot == 0 {
+		return t.NodeID
+	}
+	return strconv.Itoa(t.Slot)
+}
+
+// Title returns a state of the API with a capital letter, as commands print it.
+func Title[S ~string](state S) string {
+	first := min(1, len(state))
+	return strings.ToUpper(string(state[:first])) + string(state[first:])
 }
 
 // Running waits until exactly n tasks of a service have the desired state running, and all of them run.

@@ -37,7 +37,7 @@ func newDockerHosts(t *testing.T, settings map[string]any, names ...string) *doc
 	testenv.NeedRoot(t)
 	programs, err := filepath.EvalSymlinks(filepath.Join(fleet.Repo(), ".cache/clients/docker-"+cmp.Or(os.Getenv("SKEP_DOCKER"), "bookworm")))
 	if err != nil {
-		t.Fatalf("%v: `make test` unpacks Docker", err)
+		t.Fatalf("%v: `make test-hosts` unpacks Docker", err)
 	}
 	f := fleet.New(t)
 	f.Timeout = 3 * fleet.CmdTimeout // `migrate` waits five minutes for each engine, and only then says what does not serve

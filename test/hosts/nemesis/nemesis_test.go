@@ -6,13 +6,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
 	"github.com/skep-dev/skep/test/hosts/fixtures/cloud"
 	"github.com/skep-dev/skep/test/hosts/fixtures/ledger"
@@ -57,13 +57,7 @@ func runNemesis(t *testing.T) {
 	if err != nil {
 		t.Fatalf("SKEP_NEMESIS: %v", err)
 	}
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("SKEP_SEED"); s != "" {
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatalf("SKEP_SEED: %v", err)
-		}
-	}
-	t.Logf("replay with SKEP_SEED=%d SKEP_NEMESIS=%v", seed, length)
+	seed := testenv.Seed(t)
 
 	n := &nemesis{r: rand.New(rand.NewPCG(seed, 0)), managers: []string{"m1", "m2", "m3"}, workers: []string{"w1", "w2"}}
 	n.nodes = slices.Concat(n.managers, n.workers)

@@ -11,10 +11,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/daemons"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -97,14 +97,7 @@ func fileKinds(t *testing.T, root string) map[string]string {
 // corrupted in every way, one at a time.
 func TestTornDisk(t *testing.T) {
 	fleet.Parallel(t)
-	seed := uint64(1)
-	if s := os.Getenv("SKEP_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("replay with SKEP_SEED=%d", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 
 	f := fleet.New(t, "m1", "m2", "m3")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/workload"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -39,18 +40,11 @@ const (
 // SKEP_SEED replays a run. SKEP_CHANGES sets the number of changes (200 for a full run).
 func TestNoStaleEndpoints(t *testing.T) {
 	fleet.Alone(t)
-	seed, changes := uint64(time.Now().UnixNano()), followShare
-	for env, to := range map[string]func(string) error{
-		"SKEP_SEED":    func(s string) (err error) { seed, err = strconv.ParseUint(s, 10, 64); return err },
-		"SKEP_CHANGES": func(s string) (err error) { changes, err = strconv.Atoi(s); return err },
-	} {
-		if s := os.Getenv(env); s != "" {
-			if err := to(s); err != nil {
-				t.Fatalf("%s: %v", env, err)
-			}
-		}
+	seed := testenv.Seed(t)
+	changes, err := strconv.Atoi(cmp.Or(os.Getenv("SKEP_CHANGES"), strconv.Itoa(followShare)))
+	if err != nil {
+		t.Fatalf("SKEP_CHANGES: %v", err)
 	}
-	t.Logf("replay with SKEP_SEED=%d SKEP_CHANGES=%d", seed, changes)
 
 	managers, workers := []string{"m1", "m2", "m3"}, []string{"w1", "w2"}
 	nodes := slices.Concat(managers, workers)

@@ -23,7 +23,7 @@ func TestGoInstall(t *testing.T) {
 	testenv.NeedRoot(t)
 	fleet.OnlyInLongRun(t)
 	if _, err := exec.LookPath("runc"); err != nil {
-		t.Fatalf("%v: run `scripts/deps.sh test` first", err)
+		t.Fatalf("%v: `make test-hosts` installs it", err)
 	}
 	commit := fleet.Output(t, fleet.Repo(), nil, "git", "rev-parse", "HEAD")
 	bin := goInstall(t, commit)

@@ -92,7 +92,7 @@ func TestExternalCA(t *testing.T) {
 	fleet.Parallel(t)
 	testenv.NeedRoot(t)
 	if _, err := os.Stat(fleet.Built("cfssl")); err != nil {
-		t.Fatalf("%v: run scripts/build-clients.sh first", err)
+		t.Fatalf("%v: `make test-hosts` prepares it", err)
 	}
 	f := fleet.New(t, "m1", "w1", "w2")
 	f.CLI = "docker"

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/tenant"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -78,11 +78,7 @@ func TestGeneratedRequests(t *testing.T) {
 
 // newGenerator returns a generator for the swarm of newTenants, and creates the objects that its requests name.
 func newGenerator(t *testing.T, f *fleet.Fleet) *generator {
-	seed, err := strconv.ParseUint(os.Getenv("SKEP_SEED"), 10, 64)
-	if err != nil {
-		seed = 1
-	}
-	t.Logf("SKEP_SEED=%d", seed)
+	seed := testenv.Seed(t)
 	g := &generator{Fleet: f, shop: tenant.Of(f, "m1", "shop"), random: rand.New(rand.NewPCG(seed, 0)), requests: map[string]string{}}
 	f.Do("m1", "tag busybox:1 localhost:5999/busybox")
 	g.shop.Do("network create -d overlay shop_ov")

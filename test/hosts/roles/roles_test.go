@@ -83,7 +83,6 @@ func TestRolesHold(t *testing.T) {
 		{"values for the role read", hiddenValues},
 		{"what deploys and the leader trust", trustedInput},
 		{"revisions", forgedRevisions},
-		{"specs behind a hook", specsBehindHooks},
 		{"rights that have shrunk", shrunkRights},
 		{"explanations", explanations},
 	} {

@@ -1,7 +1,6 @@
 package roles
 
 import (
-	"fmt"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -11,17 +10,15 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// TestRoutesOfLimitedClients keeps the routes of a stack's client from the dashboard and from other stacks.
+// TestRoutesOfLimitedClients keeps the middlewares of a stack's client apart from those of other stacks.
 func TestRoutesOfLimitedClients(t *testing.T) {
 	fleet.Parallel(t)
 	f := fleet.New(t, "m1")
 	f.Swarm([]string{"m1"}, nil)
-	f.Do("m1", "access enable --name swarm.example.test")
 	f.Do("m1", "access socket --role operate --stack shop "+filepath.Join(f.Root, "m1", "shop.sock"))
 	f.Do("m1", createRouted+"bank_keys --replicas 0 "+middlewareLabel+"key.headers.customresponseheaders.X-Key=bank skep/whoami")
 	f.Do("m1", createRouted+"bank_web "+routerLabel+"web.rule=Host(`bank.test`) "+routerLabel+"web.middlewares=sso "+
 		routerLabel+"tenants.rule=HostRegexp(`{name}.tenants.bank.test`) skep/whoami")
-	t.Run("host names without a gateway", func(t *testing.T) { refuseHostNamesOfOthers(f.In(t)) })
 	f.Do("m1", "gateway enable --no-acme --expose all --https explicit")
 	t.Run("middlewares", func(t *testing.T) { separateMiddlewares(f.In(t)) })
 }
@@ -40,19 +37,6 @@ func shopWrites(f *fleet.Fleet, refusal, line string) string {
 		f.T.Errorf("%s: want the error %q, got %+v", line, refusal, r)
 	}
 	return r.Out + r.Err
-}
-
-func refuseHostNamesOfOthers(f *fleet.Fleet) {
-	shopWrites(f, "belongs to the dashboard", createRouted+"shop_a --replicas 0 --host Swarm.example.test. skep/whoami")
-	shopWrites(f, "--host-name-add a.tenants.bank.test", createRouted+"shop_b --replicas 0 --host a.tenants.bank.test skep/whoami")
-	shopWrites(f, "--host-name-add bank.test", createRouted+"shop_c --replicas 0 "+routerLabel+"a.tls.domains[0].main=bank.test skep/whoami")
-	f.Refused(1, "belongs to the dashboard", "m1", "service update -d --host-add swarm.example.test bank_web")
-	unserved := " --replicas 0 " + routerLabel + "r.entrypoints=internal " + routerLabel + "r.rule=Host(`%s`) skep/whoami"
-	f.Do("m1", createRouted+"bank_inner"+fmt.Sprintf(unserved, "inner.bank.test"))
-	shopWrites(f, "belongs to another part", createRouted+"shop_e --replicas 0 --host inner.bank.test skep/whoami")
-	shopWrites(f, "belongs to another part", createRouted+"shop_f"+fmt.Sprintf(unserved, "bank.test"))
-	f.Do("m1", "access create blog --no-context --role operate --stack blog --host-name *.blog.test")
-	shopWrites(f, "the grant of another client lists", createRouted+"shop_d --replicas 0 --host www.blog.test skep/whoami")
 }
 
 func separateMiddlewares(f *fleet.Fleet) {

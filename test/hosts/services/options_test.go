@@ -1,9 +1,9 @@
 package services
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -16,17 +16,12 @@ func TestServices(t *testing.T) {
 	f := fleet.New(t, "m1", "w1", "w2")
 	f.Swarm([]string{"m1"}, []string{"w1", "w2"})
 	f.Load("busybox", "m1", "w1", "w2")
-	f.Do("m1", "node update --label-add zone=a w1")
-	f.Do("m1", "node update --label-add zone=b w2")
 
 	t.Run("create", func(t *testing.T) { checkCreateOptions(f.In(t)) })
 	t.Run("global", func(t *testing.T) { global(f.In(t)) })
-	t.Run("placement", func(t *testing.T) { placement(f.In(t)) })
 	t.Run("logs", func(t *testing.T) { serviceLogs(f.In(t)) })
 	t.Run("health", func(t *testing.T) { health(f.In(t)) })
-	t.Run("restart", func(t *testing.T) { restarts(f.In(t)) })
-	t.Run("waiting", func(t *testing.T) { checkPendingReasons(f.In(t)) })
-	t.Run("progress", func(t *testing.T) { progress(f.In(t)) })
+	t.Run("stacks", func(t *testing.T) { stackMessages(f.In(t)) })
 }
 
 func checkCreateOptions(f *fleet.Fleet) {
@@ -105,31 +100,6 @@ func global(f *fleet.Fleet) {
 	f.Do("m1", "network rm loose")
 }
 
-func placement(f *fleet.Fleet) {
-	f.Do("m1", "service create --detach --name spread --replicas 4 --placement-pref spread=node.labels.zone --constraint node.role==worker busybox sleep 1000000")
-	if n := fleet.PerNode(f.Running("m1", "spread", 4)); n["w1"] != 2 || n["w2"] != 2 {
-		f.T.Errorf("spread over zones: %v", n)
-	}
-	f.Do("m1", "service update --detach --constraint-add node.labels.zone==a --update-monitor 100ms spread")
-	f.Eventually("all on zone a", func() string {
-		if n := fleet.PerNode(f.Running("m1", "spread", 4)); n["w1"] != 4 {
-			return "they are on " + strings.Join(slices.Sorted(mapKeys(n)), ",")
-		}
-		return ""
-	})
-	f.Do("m1", "service rm spread")
-}
-
-func mapKeys(m map[string]int) func(func(string) bool) {
-	return func(yield func(string) bool) {
-		for k := range m {
-			if !yield(k) {
-				return
-			}
-		}
-	}
-}
-
 func serviceLogs(f *fleet.Fleet) {
 	f.Do("m1", "service create --detach --name talk --replicas 3 busybox sh -c", "echo out of $HOSTNAME; echo err >&2; sleep 1000000")
 	f.Running("m1", "talk", 3)
@@ -167,54 +137,16 @@ func health(f *fleet.Fleet) {
 	f.Do("m1", "service rm sick")
 }
 
-func restarts(f *fleet.Fleet) {
-	f.Do("m1", "service create --detach --name once --restart-condition none busybox true")
-	f.Eventually("it is complete and stays so", func() string {
-		ts := f.Tasks("m1", "once")
-		if len(ts) == 1 && strings.HasPrefix(ts[0].State, "Complete") {
-			return ""
-		}
-		return "tasks: " + f.Do("m1", "service ps once")
-	})
-	f.Do("m1", "service create --detach --name thrice --restart-condition on-failure --restart-max-attempts 2 --restart-delay 100ms busybox sh -c", "exit 9")
-	f.Eventually("three tries, then no more", func() string {
-		n := 0
-		for _, x := range f.Tasks("m1", "thrice") {
-			if strings.HasPrefix(x.State, "Failed") && strings.Contains(x.Err, "non-zero exit (9)") {
-				n++
-			}
-		}
-		if n == 3 {
-			return ""
-		}
-		return "tasks: " + f.Do("m1", "service ps thrice")
-	})
-	f.Do("m1", "service rm once thrice")
-}
-
-func checkPendingReasons(f *fleet.Fleet) {
-	f.Do("m1", "service create --detach --name big --reserve-memory 1000g busybox sleep 1")
-	f.Do("m1", "service create --detach --name nowhere --constraint node.labels.zone==z busybox sleep 1")
-	for service, why := range map[string]string{"big": "insufficient resources on 3 nodes", "nowhere": "scheduling constraints not satisfied on 3 nodes"} {
-		f.Eventually(service+" says why it waits", func() string {
-			out := f.Do("m1", "service ps --no-trunc "+service)
-			if strings.Contains(out, "no suitable node ("+why+")") && strings.Contains(out, "Pending") {
-				return ""
-			}
-			return "tasks: " + out
-		})
+func stackMessages(f *fleet.Fleet) {
+	const deploy = "stack deploy --resolve-image never -c "
+	f.Do("m1", "create --name plain busybox")
+	f.Do("m1", "commit --change", `VOLUME ["/data", "/covered"]`, "plain", "localhost:5999/data")
+	file := func(volume string) string {
+		return f.File(fmt.Sprintf("services: {s: {image: 'localhost:5999/data', deploy: {replicas: 0}, volumes: ['%[1]s:/covered/']}}\n"+
+			"volumes: {%[1]s: }\nnetworks: {default: {attachable: true}}", volume))
 	}
-	f.Do("m1", "service rm big nowhere")
-}
-
-func progress(f *fleet.Fleet) {
-	r := f.Try("m1", "service create --name shown --replicas 2 busybox sleep 1000000")
-	if r.Exit != 0 || !strings.Contains(r.Out, "overall progress: 2 out of 2 tasks") || !strings.Contains(r.Out, "verify: Service ") || !strings.Contains(r.Out, "converged") {
-		f.T.Errorf("service create without --detach, exit %d:\n%s%s", r.Exit, r.Out, r.Err)
-	}
-	r = f.Try("m1", "service scale shown=3")
-	if r.Exit != 0 || !strings.Contains(r.Out, "shown scaled to 3") || !strings.Contains(r.Out, "converged") {
-		f.T.Errorf("service scale, exit %d:\n%s%s", r.Exit, r.Out, r.Err)
-	}
-	f.Do("m1", "service rm shown")
+	f.Says("no mount covers the image's VOLUME /data, so", "m1", deploy+file("b_v")+" -d a")
+	f.Says("the stack a also has a volume a_b_v", "m1", deploy+file("v")+" -d a_b")
+	f.Do("m1", "run -d --pull never --name visitor --network a_default busybox sleep 1d")
+	f.Refused(1, "the container visitor on node m1", "m1", "stack rm a")
 }

@@ -23,7 +23,7 @@ const (
 // published ports, scaling, draining, placement and a manager outage.
 func TestRollingUpdateTutorial(t *testing.T) {
 	fleet.Parallel(t)
-	fleet.BothCLIs(t, func(t *testing.T, cli string) {
+	fleet.OneCLI(t, "skep", func(t *testing.T, cli string) {
 		f := fleet.New(t, "manager1", "worker1", "worker2")
 		f.CLI = cli
 		nodes := []string{"manager1", "worker1", "worker2"}
@@ -40,9 +40,7 @@ func TestRollingUpdateTutorial(t *testing.T) {
 		walkPorts(f, nodes)
 		walkDrain(f)
 		walkPlacement(f, nodes)
-		if cli == "docker" { // once is enough
-			walkManager(f)
-		}
+		walkManager(f)
 	})
 }
 

@@ -16,7 +16,7 @@ import (
 // service, then kills a container and the leader.
 func TestSwarmTutorial(t *testing.T) {
 	fleet.Parallel(t)
-	fleet.BothCLIs(t, func(t *testing.T, cli string) {
+	fleet.OneCLI(t, "docker", func(t *testing.T, cli string) {
 		f := fleet.New(t, "manager1", "manager2", "manager3", "worker1")
 		f.CLI = cli
 		nodes := []string{"manager1", "manager2", "manager3", "worker1"}
@@ -158,8 +158,8 @@ func walkKillContainer(f *fleet.Fleet) {
 	kill(f, victim)
 	f.Eventually("the killed task in the history", func() string {
 		for _, t := range f.Tasks("manager1", "nginx") {
-			if t.ID == victim.ID && t.Name == `\_ nginx.3` || t.ID == victim.ID && t.Name == "nginx.3" {
-				if strings.HasPrefix(t.State, "Failed") && t.Err == `"task: non-zero exit (137)"` {
+			if t.ID == victim.ID && t.Name == "nginx.3" {
+				if strings.HasPrefix(t.State, "Failed") && t.Err == "task: non-zero exit (137)" {
 					return ""
 				}
 			}

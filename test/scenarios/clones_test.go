@@ -1,9 +1,8 @@
-package nemesis
+package scenarios
 
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -19,8 +18,8 @@ func cloneData(f *fleet.Fleet, from, to string) {
 	if err := os.RemoveAll(f.DataRoot(to)); err != nil {
 		f.T.Fatal(err)
 	}
-	if out, err := exec.Command("cp", "-a", f.DataRoot(from), f.DataRoot(to)).CombinedOutput(); err != nil {
-		f.T.Fatalf("%v: %s", err, out)
+	if err := os.CopyFS(f.DataRoot(to), os.DirFS(f.DataRoot(from))); err != nil {
+		f.T.Fatal(err)
 	}
 }
 
@@ -69,47 +68,45 @@ func managersAt(f *fleet.Fleet, via string, want int, id, at string) {
 // runs, and can join as new nodes. The clone of a stopped manager replaces it, and the original can
 // replace the clone in turn. The swarm then survives the loss of another manager.
 func TestClonedHosts(t *testing.T) {
-	fleet.Parallel(t)
-	f := fleet.New(t, "m1", "m2", "m3", "w1", "copy")
-	f.Swarm([]string{"m1", "m2", "m3"}, []string{"w1"})
-	f.Do("m1", "service create --detach --name web --mode global skep/whoami")
-	f.Running("m1", "web", 4)
+	play(t, "m1 m2 m3 w1 copy", func(t *testing.T, f *fleet.Fleet) {
+		f.Swarm([]string{"m1", "m2", "m3"}, []string{"w1"})
+		f.Do("m1", "service create --detach --name web --mode global skep/whoami")
+		f.Running("m1", "web", 4)
 
-	f.Skep("machine", "stop", "w1", "copy")
-	cloneData(f, "w1", "copy")
-	f.Skep("machine", "start", "w1") // whichever comes first keeps the identity
-	f.Eventually("w1 is back", func() string {
-		if state := f.Do("m1", "node inspect --format {{.Status.State}} w1"); state != "ready" {
-			return state
+		f.Skep("machine", "stop", "w1", "copy")
+		cloneData(f, "w1", "copy")
+		f.Skep("machine", "start", "w1") // whichever comes first keeps the identity
+		f.Eventually("w1 is back", func() string {
+			if state := f.Do("m1", "node inspect --format {{.Status.State}} w1"); state != "ready" {
+				return state
+			}
+			return ""
+		})
+		f.Skep("machine", "start", "copy")
+		waitDuplicateRefused(f, "copy")
+		f.Running("m1", "web", 4)
+		if r := f.Try("m1", "node ls"); !strings.Contains(r.Err, "WARNING: node w1: another host, at "+f.IP("copy")) {
+			t.Errorf("node ls at a manager says:\n%s%s", r.Out, r.Err)
 		}
-		return ""
+		f.Do("copy", "swarm leave --force")
+		f.Do("copy", "swarm join --advertise-addr eth0 --token "+f.Do("m1", "swarm join-token -q worker")+" "+f.IP("m1")+":2377")
+		f.Running("m1", "web", 5)
+		f.Do("copy", "swarm leave")
+
+		id := f.Do("m3", "info --format {{.Swarm.NodeID}}")
+		f.Skep("machine", "stop", "m3", "copy")
+		cloneData(f, "m3", "copy")
+		f.Skep("machine", "start", "copy")
+		managersAt(f, "m1", 3, id, "copy")
+		f.Skep("machine", "stop", "copy")
+		f.Skep("machine", "start", "m3")
+		managersAt(f, "m1", 3, id, "m3")
+		f.Skep("machine", "start", "copy")
+		waitDuplicateRefused(f, "copy")
+		managersAt(f, "m1", 3, id, "m3")
+
+		f.Skep("machine", "kill", "m2")
+		f.Eventually("two of three managers take writes", func() string { return f.Try("m1", "network create -d overlay later").Err })
+		f.Prints("m3", "doctor", "2 of 3 managers answer")
 	})
-	f.Skep("machine", "start", "copy")
-	waitDuplicateRefused(f, "copy")
-	f.Running("m1", "web", 4)
-	if r := f.Try("m1", "node ls"); !strings.Contains(r.Err, "WARNING: node w1: another host, at "+f.IP("copy")) {
-		t.Errorf("node ls at a manager says:\n%s%s", r.Out, r.Err)
-	}
-	f.Do("copy", "swarm leave --force")
-	f.Do("copy", "swarm join --advertise-addr eth0 --token "+f.Do("m1", "swarm join-token -q worker")+" "+f.IP("m1")+":2377")
-	f.Running("m1", "web", 5)
-	f.Do("copy", "swarm leave")
-
-	id := f.Do("m3", "info --format {{.Swarm.NodeID}}")
-	f.Skep("machine", "stop", "m3", "copy")
-	cloneData(f, "m3", "copy")
-	f.Skep("machine", "start", "copy")
-	managersAt(f, "m1", 3, id, "copy")
-	f.Skep("machine", "stop", "copy")
-	f.Skep("machine", "start", "m3")
-	managersAt(f, "m1", 3, id, "m3")
-	f.Skep("machine", "start", "copy")
-	waitDuplicateRefused(f, "copy")
-	managersAt(f, "m1", 3, id, "m3")
-
-	f.Skep("machine", "kill", "m2")
-	f.Eventually("two of three managers take writes", func() string { return f.Try("m1", "network create -d overlay later").Err })
-	if r := f.Try("m3", "doctor"); !strings.Contains(r.Out+r.Err, "2 of 3 managers answer") {
-		t.Errorf("doctor on a manager that does not lead, or does, says:\n%s%s", r.Out, r.Err)
-	}
 }
