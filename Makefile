@@ -78,34 +78,41 @@ demo-down: ## Take the demo away again
 	@[ ! -x bin/skep ] || { export SKEP_MACHINES=$(FLEET); bin/skep machine ls -q | sed 's/^/taking away /'; bin/skep machine rm -f --all; }
 
 # These name missing packages and install none.
-check sim vuln reference: export INSTALL := no
+lint vuln reference: export INSTALL := no
 
-.PHONY: quick
-quick: ## Format, vet and all tests that need no root, from Go's cache; builds and installs nothing
-	@scripts/test.sh quick
+.PHONY: test
+test: ## The tests that need only Go: no root, and nothing is installed
+	@scripts/test.sh unit
+
+.PHONY: lint
+lint: ## All linters; installs no package
+	@scripts/test.sh lint
+
+.PHONY: test-race
+test-race: ## The concurrent packages under the race detector; needs gcc
+	@scripts/test.sh race
 
 .PHONY: check
-check: ## All linters, and the tests that need no root with -race; installs no package
-	@scripts/test.sh check
+check: test lint test-race ## All that CI runs without root
 
 .PHONY: reference
 reference: runtime ## Write docs/reference from the tables in the code
 	@go run ./cmd/reference
 
-.PHONY: test
-test: ## What CI runs, as root: check, then every feature on real containers and hosts
-	@scripts/test.sh all
+.PHONY: test-hosts
+test-hosts: ## The tests with real containers, as root; installs what they need: SUBJECT="stacks data", SUBJECT=list
+	@$(if $(filter list,$(SUBJECT)),scripts/prepare.sh list,scripts/test.sh hosts)
 
 .PHONY: test-one
 test-one: ## One test of any package, after building what it needs: T=TestStack
 	@scripts/test.sh one
 
 .PHONY: test-long
-test-long: ## Before a release, as root: daemons with -race, older releases, the other architecture, nemesis; STAGES="data disks"
-	@scripts/test.sh long
+test-long: ## Before a release, as root: long forms, older releases, fuzzers: STAGES="fuzzers nemesis", STAGES=list
+	@scripts/test-long.sh $(STAGES)
 
 .PHONY: sim
-sim: runtime ## The control plane on a fake clock, through faults: SEEDS=1000, or SEED=n again
+sim: ## The control plane on a fake clock, through faults: SEEDS=1000, or SEED=n again
 	@SEED=$(SEED) SEEDS=$(SEEDS) scripts/sim.sh
 
 .PHONY: test-vm
@@ -117,10 +124,6 @@ test-vm: build images ## Stock Debian guests in QEMU, as root: one alone (PART=o
 nemesis: build ## Break a swarm's hosts while it is used, as root: TIME=30m; SKEP_SEED replays a run
 	@SKEP_NEMESIS=$(or $(TIME),30m) go test -v -count=1 -timeout 0 -run '^TestNemesis$$' ./test/hosts/nemesis
 
-.PHONY: transcripts
-transcripts: build images ## Docker's transcripts and every flag, typed at several hosts
-	@go test -count=1 -timeout 40m ./test/transcripts/...
-
 .PHONY: dockerfiles
 dockerfiles: build images ## What BuildKit's own daemon makes of the tests' Dockerfiles, recorded again
 	@scripts/buildkit.sh .cache/buildkit
@@ -128,7 +131,7 @@ dockerfiles: build images ## What BuildKit's own daemon makes of the tests' Dock
 
 .PHONY: images
 images: build ## Build the images of real software that the tests use, as root
-	@scripts/deps.sh test
+	@scripts/deps.sh hosts
 	@images/build.sh $(IMAGES)
 
 .PHONY: bench

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs conda-forge's builds of programs that the tests run and Debian lacks into .cache/clients/conda, some also as
 # an image in images/NAME.tar. Without micromamba it does nothing, and the tests that need them are skipped.
-# `make test` calls this.
+# `make test-hosts` calls this.
 set -eu
 cd "$(dirname "$0")/.."
 images="traefik=3.7.1 oauth2-proxy=7.15.1"

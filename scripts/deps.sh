@@ -1,8 +1,6 @@
 #!/bin/sh
-# Installs the Debian packages that a build needs; with "demo", "check", "test", "vm", "packages" or
-# "publish" also those of these targets, with "amd64" or "arm64" the compiler for another
-# machine of that architecture. Does nothing, and needs no network, if they are there. With
-# INSTALL=no it only names them.
+# deps.sh [GROUP…]: installs the Debian packages that a build needs, and those of the groups below. It does nothing, and
+# needs no network, if they are there. With INSTALL=no it only names them.
 set -eu
 
 need=
@@ -22,79 +20,93 @@ want pkg-config pkg-config
 want xz-utils xz
 want tini /usr/bin/tini-static
 want ca-certificates /etc/ssl/certs/ca-certificates.crt
-case ${1:-} in
-amd64)
-	want gcc-x86-64-linux-gnu x86_64-linux-gnu-gcc
-	want libc6-dev-amd64-cross /usr/x86_64-linux-gnu/lib/libc.a
-	;;
-arm64)
-	want gcc-aarch64-linux-gnu aarch64-linux-gnu-gcc
-	want libc6-dev-arm64-cross /usr/aarch64-linux-gnu/lib/libc.a
-	;;
-esac
-[ "${1:-}" != demo ] || want curl curl
-[ "${1:-}" != publish ] || want gh gh
-if [ "${1:-}" = packages ]; then
-	want_static busybox-static busybox
-	want binutils ar
-	want openssh-client ssh-keygen
-fi
-if [ "${1:-}" = check ] || [ "${1:-}" = test ]; then
-	want shellcheck shellcheck
-	want nodejs node
-	want npm npm
-fi
-if [ "${1:-}" = test ]; then
-	want rpm rpm
-	want_static busybox-static busybox
-	want docker.io docker
-	want mmdebstrap mmdebstrap
-	want docker-compose /usr/bin/docker-compose
-	want python3-docker /usr/lib/python3/dist-packages/docker
-	want chromium chromium
-	want binutils readelf
-	want docker-registry docker-registry
-	want curl curl
-	want openssl openssl
-	want runc runc
-	want nftables nft
-	want iptables iptables
-	want ufw ufw
-	want dbus dbus-daemon
-	want firewalld firewalld
-	want knot /usr/sbin/knotd
-	want openssh-server /usr/sbin/sshd
-	want openssh-sftp-server /usr/lib/openssh/sftp-server
-	want sshfs sshfs
-	want openssh-client ssh
-	want xfsprogs /sbin/mkfs.xfs
-	want btrfs-progs mkfs.btrfs
-	want rsync rsync
-	want sudo sudo
-	want tcsh tcsh
-	want zsh zsh
-	want fish fish
-	want systemd /lib/systemd/systemd
-	want attr getfattr
-	want e2fsprogs /sbin/mkfs.ext4
-	# The tests run it in namespaces of their own; this machine is to keep its firewall.
-	if [ -d /run/systemd/system ] && ! command -v firewalld >/dev/null 2>&1; then
-		systemctl mask firewalld.service
-	fi
-	if [ -d /run/systemd/system ] && [ ! -e /usr/sbin/knotd ]; then # they also start their own name server
-		systemctl mask knot.service
-	fi
-fi
-if [ "${1:-}" = vm ]; then
-	want qemu-system-x86 qemu-system-x86_64
-	[ "${ARCH:-amd64}" != arm64 ] || want qemu-system-arm qemu-system-aarch64 # the guests'
-	want qemu-utils qemu-img
-	want mmdebstrap mmdebstrap
-	want e2fsprogs mke2fs
-	want openssh-client ssh
-	want_static busybox-static busybox
-	want curl curl
-fi
+for group; do
+	case $group in
+	amd64)
+		want gcc-x86-64-linux-gnu x86_64-linux-gnu-gcc
+		want libc6-dev-amd64-cross /usr/x86_64-linux-gnu/lib/libc.a
+		;;
+	arm64)
+		want gcc-aarch64-linux-gnu aarch64-linux-gnu-gcc
+		want libc6-dev-arm64-cross /usr/aarch64-linux-gnu/lib/libc.a
+		;;
+	demo) want curl curl ;;
+	publish) want gh gh ;;
+	packages)
+		want_static busybox-static busybox
+		want binutils ar
+		want openssh-client ssh-keygen
+		;;
+	lint)
+		want shellcheck shellcheck
+		want nodejs node
+		want npm npm
+		;;
+	hosts)
+		want_static busybox-static busybox
+		want docker.io docker
+		want mmdebstrap mmdebstrap
+		want binutils ar
+		want curl curl
+		want openssl openssl
+		want runc runc
+		want nftables nft
+		want iptables iptables
+		want e2fsprogs /sbin/mkfs.ext4
+		want iproute2 ip
+		;;
+	browser) want chromium chromium ;;
+	dns) want knot /usr/sbin/knotd ;;
+	filesystems)
+		want xfsprogs /sbin/mkfs.xfs
+		want btrfs-progs mkfs.btrfs
+		want attr getfattr
+		want rsync rsync
+		;;
+	firewalls)
+		want ufw ufw
+		want dbus dbus-daemon
+		want firewalld firewalld
+		;;
+	node)
+		want nodejs node
+		want npm npm
+		;;
+	registry) want docker-registry docker-registry ;;
+	rpm) want rpm rpm ;;
+	sdks)
+		want docker-compose /usr/bin/docker-compose
+		want python3-docker /usr/lib/python3/dist-packages/docker
+		;;
+	shells)
+		want tcsh tcsh
+		want zsh zsh
+		want fish fish
+		;;
+	ssh)
+		want openssh-server /usr/sbin/sshd
+		want openssh-sftp-server /usr/lib/openssh/sftp-server
+		want openssh-client ssh-keygen
+		want sshfs sshfs
+		want sudo sudo
+		;;
+	systemd)
+		want systemd /lib/systemd/systemd
+		want dbus dbus-daemon
+		;;
+	vm)
+		want qemu-system-x86 qemu-system-x86_64
+		want qemu-utils qemu-img
+		want mmdebstrap mmdebstrap
+		want e2fsprogs /sbin/mkfs.ext4
+		want openssh-client ssh-keygen
+		want_static busybox-static busybox
+		want curl curl
+		[ "${ARCH:-amd64}" != arm64 ] || want qemu-system-arm qemu-system-aarch64 # the guests'
+		;;
+	*) echo "deps.sh has no group $group" >&2 && exit 2 ;;
+	esac
+done
 [ -n "$need" ] || exit 0
 
 if [ "${INSTALL:-}" = no ] || [ "$(id -u)" != 0 ]; then
@@ -102,6 +114,11 @@ if [ "${INSTALL:-}" = no ] || [ "$(id -u)" != 0 ]; then
 	exit 1
 fi
 echo "Installing:$need"
+for unit in firewalld knot; do # the tests run them in namespaces of their own; this machine is to stay as it is
+	case "$need " in
+	*" $unit "*) [ ! -d /run/systemd/system ] || systemctl mask $unit.service ;;
+	esac
+done
 case "$need " in
 *" openssh-server "*) # the tests start their own sshd; this machine is not to accept logins because of them
 	echo "The system's sshd stays off. To use it, remove /etc/ssh/sshd_not_to_be_run and unmask ssh.service."

@@ -17,14 +17,12 @@ jobs:
           TAG: ${{ github.ref_name }}
   test:
     needs: tag
-    strategy:
-      matrix:
-        target: [test, test-long]
     uses: ./.github/workflows/checks.yml
-    with:
-      target: ${{ matrix.target }}
+  long:
+    needs: tag
+    uses: ./.github/workflows/nightly.yml
   publish:
-    needs: test
+    needs: [test, long]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container: golang:1.26-bookworm

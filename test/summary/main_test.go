@@ -23,6 +23,9 @@ func TestOnlyTestsThatNoStageRanAreListed(t *testing.T) {
 {"Action":"output","Package":"a","Test":"TestNever/part","Output":"--- SKIP: TestNever/part (0.00s)\n"}
 {"Action":"skip","Package":"a","Test":"TestNever/part"}
 {"Action":"skip","Package":"b","Test":"TestSilent"}
+{"Action":"fail","Package":"c","Test":"TestBroken"}
+{"Action":"fail","Package":"c"}
+{"Action":"fail","Package":"does not compile"}
 `
 	const want = `Skipped, and why:
   knot is not installed
@@ -30,12 +33,15 @@ func TestOnlyTestsThatNoStageRanAreListed(t *testing.T) {
   no reason is given
       b TestSilent
 `
-	skipped, err := read(strings.NewReader(run))
+	s, err := read(strings.NewReader(run))
 	if err != nil {
 		t.Fatal(err)
 	}
+	if got := s.counts(); got != "1 passed, 2 failed, 2 skipped" {
+		t.Error(got)
+	}
 	var got strings.Builder
-	if write(&got, skipped); got.String() != want {
+	if write(&got, s.skipped); got.String() != want {
 		t.Errorf("got:\n%swant:\n%s", &got, want)
 	}
 }

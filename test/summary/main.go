@@ -1,10 +1,11 @@
-// Command skips prints the tests that a run has not shown, by their reasons. Its input is the output of `go test -json`
-// for all stages of the run, so a test that one stage skips and another runs is not listed.
+// Command summary prints the tests that a run has skipped, by their reasons, and counts all. Its input is the output of
+// `go test -json` for all stages of the run, so a test that one stage skips and another runs is not listed.
 package main
 
 import (
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"log"
@@ -24,23 +25,46 @@ type event struct{ Action, Package, Test, Output string }
 // logLine matches the first line of a message of a test.
 var logLine = regexp.MustCompile(`^\s+\S+\.go:\d+: (.+)`)
 
+// summary is the outcome of a run.
+type summary struct {
+	passed, failed int                 // a package that fails without a failed test counts as one
+	skipped        map[string][]string // the tests that were only ever skipped, by the last message of each
+}
+
 func main() {
-	skipped, err := read(os.Stdin)
+	brief := flag.Bool("brief", false, "print only the counts")
+	flag.Parse()
+	s, err := read(os.Stdin)
 	if err != nil {
 		log.Fatal(err)
 	}
-	write(os.Stdout, skipped)
+	if !*brief {
+		write(os.Stdout, s.skipped)
+	}
+	fmt.Println(s.counts())
 }
 
-// read returns the names of the tests that were only ever skipped, by the last message of each.
-func read(in io.Reader) (map[string][]string, error) {
+func (s summary) counts() string {
+	skipped := 0
+	for _, names := range s.skipped {
+		skipped += len(names)
+	}
+	return fmt.Sprintf("%d passed, %d failed, %d skipped", s.passed, s.failed, skipped)
+}
+
+func read(in io.Reader) (s summary, err error) {
 	message, reason, ran := map[string]string{}, map[string]string{}, map[string]bool{}
+	hasFailure := map[string]bool{} // by package
 	for events := json.NewDecoder(in); ; {
 		var e event
 		if err := events.Decode(&e); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			return nil, err
+			return s, err
+		}
+		if e.Action == "fail" && (e.Test != "" || !hasFailure[e.Package]) {
+			s.failed++
+			hasFailure[e.Package] = true
 		}
 		if e.Test == "" {
 			continue
@@ -55,17 +79,20 @@ func read(in io.Reader) (map[string][]string, error) {
 			}
 		case "skip":
 			reason[name] = message[name]
-		case "pass", "fail":
+		case "pass":
+			s.passed++
+			ran[name] = true
+		case "fail":
 			ran[name] = true
 		}
 	}
-	skipped := map[string][]string{}
+	s.skipped = map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(reason)) {
 		if !ran[name] {
-			skipped[reason[name]] = append(skipped[reason[name]], name)
+			s.skipped[reason[name]] = append(s.skipped[reason[name]], name)
 		}
 	}
-	return skipped, nil
+	return s, nil
 }
 
 func write(out io.Writer, skipped map[string][]string) {

@@ -1,0 +1,112 @@
+# shellcheck shell=bash
+# What test.sh and test-long.sh share: stages, the call of `go test`, and the summary at the end.
+
+work=$(mktemp -d) running=start began=0
+trap finish EXIT
+trap 'exit 130' INT TERM
+export GORACE=atexit_sleep_ms=0 # or each program with the race detector waits a second at its end
+
+# Each run of a commit makes the same random choices, and the next commit makes others.
+export SKEP_SEED=${SKEP_SEED:-$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))}
+
+refuse() {
+	echo "$1" >&2
+	exit 1
+}
+
+# stage NAME COMMAND…: runs a command and records its time.
+stage() {
+	running=$1 began=$SECONDS
+	echo "== $1"
+	"${@:2}"
+	record "$((SECONDS - began))" "$running"
+}
+
+record() { printf '%4d:%02d  %s\n' "$(($1 / 60))" "$(($1 % 60))" "$2" >>"$work/stages"; }
+
+finish() {
+	local code=$? left
+	set +e
+	case $code in
+	0) slowest ;;
+	130) record "$((SECONDS - began))" "$running: interrupted" ;;
+	*) record "$((SECONDS - began))" "$running: FAILED" ;;
+	esac
+	record $SECONDS total
+	printf '\nStages, in minutes:\n'
+	cat "$work/stages"
+	if [ -f "$work/inventory" ]; then
+		left=$(scripts/inventory.sh | comm -13 "$work/inventory" -)
+		if [ -n "$left" ]; then
+			printf '\nThe tests left this on the machine:\n%s\n' "$left" >&2
+			code=1
+		else
+			printf '\nNothing left on the machine.\n'
+		fi
+	fi
+	summary || code=1
+	[ $code = 0 ] || echo "FAILED in the stage '$running', with SKEP_SEED=$SKEP_SEED" >&2
+	rm -rf "$work"
+	exit $code
+}
+
+# slowest prints the twenty slowest tests, without the subtests of one that it has printed.
+slowest() {
+	compgen -G "$work/*.json" >/dev/null || return 0
+	printf '\nThe slowest tests:\n'
+	cat "$work"/*.json | gotestsum tool slowest --threshold 1s | awk '{
+		sub("github.com/skep-dev/skep/", ""); split($2, name, "/")
+		if (!(($1 " " name[1]) in printed) && n++ < 20) printf "%10s  %s %s\n", $3, $1, $2
+		printed[$1 " " $2]
+	}'
+}
+
+# summary [-brief] prints the tests that no stage has run, and the counts.
+# shellcheck disable=SC2120 # test.sh passes the flag
+summary() {
+	compgen -G "$work/*.json" >/dev/null || return 0
+	echo
+	cat "$work"/*.json | go run ./test/summary "$@"
+}
+
+gotestsum() { "$(go -C test/tools tool -n gotestsum)" "$@"; }
+
+# gotest ARGUMENT…: go test, which prints a line for each package and the output of failed tests. It leaves vet to
+# `make lint`, since vet would parse every dependency a second time.
+gotest() {
+	gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped \
+		--jsonfile "$(mktemp "$work/XXXX.json")" -- -vet=off "$@"
+}
+
+# submake TARGET…: make, without its messages about directories.
+submake() { make --no-print-directory "$@"; }
+
+# unit_packages prints the packages whose tests, with -short, need only Go.
+unit_packages() {
+	go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/test/(hosts/|transcripts)'
+}
+
+# raceable_packages leaves out the tests that only read the source, and the simulations: the race detector itself
+# crashes now and then on the thousands of timers of a synctest bubble (golang/go#78156).
+raceable_packages() { unit_packages | grep -Ev '/test/(architecture|surface|scenarios)$|/internal/sim'; }
+
+# root_packages prints the packages that have tests which need one host: root, the built programs or Debian's.
+root_packages() {
+	grep -rlE --include='*_test.go' 'testenv\.(NeedRoot|Program|Missing)|namespacetest\.|StartKnot|\bembedded(\.[A-Z]|$)' \
+		./cmd ./internal ./test/packages | xargs dirname | sort -u
+}
+
+# prepare SUBJECT… installs and builds what the tests of these subjects need.
+prepare() {
+	[ "$(id -u)" = 0 ] || refuse "These tests run containers and need root. 'make test' does not."
+	stage preparation scripts/prepare.sh "$@"
+}
+
+# watch_machine makes the run fail if the tests after it leave something on the machine.
+watch_machine() {
+	local fleet
+	for fleet in /var/lib/skep-test-*; do # of a run that was killed; the name ends with its process
+		[ ! -d "$fleet" ] || [ -d "/proc/${fleet##*-}" ] || SKEP_MACHINES=$fleet bin/skep machine rm -f --all
+	done
+	scripts/inventory.sh >"$work/inventory"
+}
