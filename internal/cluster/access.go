@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"bytes"
+	"crypto/sha256"
 	"fmt"
 	"net/url"
 	"path"
@@ -56,6 +58,9 @@ type ClientRights struct {
 	HostNames []string `json:",omitempty"`
 	// Devices are the kinds of CDI devices that containers may have although the role is not admin, such as vendor.com/gpu.
 	Devices []string `json:",omitempty"`
+	// Previews says, for those of Stacks whose names have the form of a preview's, whether they have been previews. Such
+	// a stack counts only while it is one, so that the client gains nothing when its seal goes. Only daemons set it.
+	Previews map[string]bool `json:",omitempty"`
 }
 
 // maxSelectors is the number of stacks, labels, paths, host names and devices that rights may have.
@@ -126,6 +131,26 @@ type GrantSessions struct {
 	// Secrets is a hash of the grant's secrets. It reveals when a leader of an older release has changed the secrets,
 	// since such a leader leaves this struct as it is.
 	Secrets []byte
+}
+
+// SetRights replaces the rights of a grant, and keeps its sessions valid.
+func (g *Grant) SetRights(r ClientRights) {
+	g.ClientRights, g.Sessions = r, &GrantSessions{Version: g.SessionVersion(), Secrets: g.secrets()}
+}
+
+// SessionVersion returns the version of a grant that its sessions are signed with: that of its last write, not
+// counting those that changed only its rights.
+func (g *Grant) SessionVersion() uint64 {
+	if g.Sessions != nil && bytes.Equal(g.Sessions.Secrets, g.secrets()) {
+		return g.Sessions.Version
+	}
+	return g.Version
+}
+
+// secrets returns a hash that changes with the token or the password of a grant.
+func (g *Grant) secrets() []byte {
+	sum := sha256.Sum256(slices.Concat(g.TokenHash, g.PasswordHash))
+	return sum[:]
 }
 
 // Expired reports whether the grant has ended at now.

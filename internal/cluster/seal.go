@@ -17,7 +17,8 @@ type Seal struct {
 	// Memory and NanoCPUs limit what its tasks and builds use together on each node, and what its tasks reserve in the
 	// whole swarm.
 	Memory, NanoCPUs int64
-	// Since is when the stack was sealed. Tasks that were created earlier do not have the limits.
+	// Since is when the stack was sealed. Tasks that were created earlier do not have the limits. It is zero only for
+	// a preview, by which workers recognise one.
 	Since time.Time
 }
 
@@ -119,9 +120,10 @@ func (all Seals) OwnerOf(name string) string {
 	return ""
 }
 
-// Confine reports whether rights are only for sealed stacks.
+// Confine reports whether rights are only for sealed stacks and for previews, which may have ended.
 func (all Seals) Confine(r *ClientRights) bool {
-	return len(r.Stacks) > 0 && len(r.Labels) == 0 && !slices.ContainsFunc(r.Stacks, func(s string) bool { return all[s] == nil })
+	return len(r.Stacks) > 0 && len(r.Labels) == 0 &&
+		!slices.ContainsFunc(r.Stacks, func(s string) bool { return all[s] == nil && !r.Previews[s] })
 }
 
 // StackOfRevision reverses RevisionName. The name of the stack may have been shortened.

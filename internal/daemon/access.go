@@ -55,5 +55,6 @@ func (s *clients) serve(ctx context.Context, group *errgroup.Group, current *ato
 	api.TaskFiles = []string{filepath.Join(c.ExecRoot, "agent"), filepath.Join(c.DataRoot, "agent"), filepath.Join(c.DataRoot, "csi")}
 	group.Go(func() error { return s.remote.Run(ctx) })
 	group.Go(func() error { return s.audit.Run(ctx) })
+	s.sockets.Previews = api.Previews
 	return s.sockets.Open()
 }

@@ -101,7 +101,7 @@ func (r serviceCheck) renewedAuthor(old *swarm.ServiceSpec) string {
 // the client has read the spec and changed it, instead of making it from a file: the parts that it has kept then stay
 // those of their writers.
 func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.ServiceSpec, edited bool) (err error) {
-	a, oldAuthor, t := r.id.author(), cluster.AuthorOf(old.Labels), &spec.TaskTemplate
+	a, oldAuthor, t := r.id.author(spec.Labels), cluster.AuthorOf(old.Labels), &spec.TaskTemplate
 	adminOnly := slices.Concat(confine.Labels(spec.Labels), r.taskOptions(ctx, t), r.localVolumes(ctx, mountsOf(spec)))
 	if t.LogDriver != nil {
 		// Log options are not checked if they are unchanged and an admin has set them, as the author or in a later edit.

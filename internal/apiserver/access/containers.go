@@ -182,7 +182,7 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 	if v.Labels, err = r.claim(ctx, r.id.withStackLabel(name, v.Labels), nil); err != nil {
 		return err
 	}
-	*origin = confine.Origin{Author: r.id.author(), Labels: v.Labels, Networks: map[string]string{}}
+	*origin = confine.Origin{Author: r.id.author(v.Labels), Labels: v.Labels, Networks: map[string]string{}}
 	if err := cmp.Or(r.checkName(ctx, kindContainer, name), r.resolveContainers(ctx, hc), r.checkVolumes(ctx, hc, v.Labels)); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ type clientExecs struct {
 
 // of returns the execs of a client. Those from before a change of its rights do not count.
 func (e *execs) of(id *Identity) clientExecs {
-	rights := id.author().Label()
+	rights := id.author(nil).Label()
 	if c := e.byClient[id.Name]; c.rights == rights {
 		return c
 	}

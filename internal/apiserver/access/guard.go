@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -42,6 +43,8 @@ type Guard struct {
 	GatewayPorts func() []swarm.PortConfig
 	// Seals returns the seals that this node knows. It may be nil.
 	Seals func() cluster.Seals
+	// Previews returns the previews that this node knows. It may be nil.
+	Previews func() cluster.Previews
 	// TaskFiles are the directories with files that the swarm gives to tasks.
 	TaskFiles []string
 
@@ -112,7 +115,10 @@ type Request struct {
 func (g *Guard) Begin(id *Identity, pattern string) *Request {
 	if id.Unrestricted() {
 		id = nil
-	} else if g.Seals != nil && g.Seals().Confine(&id.ClientRights) {
+	} else if g.Previews != nil && len(id.Stacks) > 0 {
+		id = id.withPreviews(g.Previews())
+	}
+	if id != nil && g.seals().Confine(&id.ClientRights) {
 		id = id.inSeal()
 	}
 	return &Request{scope: &scope{guard: g, id: id, pattern: pattern}}
@@ -166,7 +172,7 @@ func (r *Request) Authorize(req *http.Request) error {
 	if r.id == nil {
 		return nil
 	}
-	if err := r.id.refuseImageSupply(r.pattern); err != nil {
+	if err := cmp.Or(r.id.refuseEnded(), r.id.refuseImageSupply(r.pattern)); err != nil {
 		return err
 	}
 	need := RightOf(r.pattern)

@@ -19,7 +19,10 @@ type Identity struct {
 	Name string // of the access, or the path of a socket
 	cluster.ClientRights
 
-	sealed bool // see Sealed
+	// Guard.Begin sets these.
+	sealed  bool     // see Sealed
+	covered []string // those of Stacks that it has as previews of the others
+	ended   bool     // all its stacks are previews that have ended
 }
 
 // Sealed reports whether all stacks of a client are sealed. Guard.Begin finds that out.
@@ -79,7 +82,7 @@ func (id *Identity) Refuse(found confine.Options) error {
 // refuseInSeal returns the error for a request that no client of a sealed stack may send.
 func (id *Identity) refuseInSeal(request string) error {
 	return errs.Deniedf("%s is a client of the sealed stack %s, and %s is outside of it. %s",
-		id.Name, strings.Join(id.Stacks, " and "), request, adviceFor(request))
+		id.Name, strings.Join(id.namedStacks(), " and "), request, adviceFor(request))
 }
 
 // describeScope returns " for the stack A and …" for error messages, or "" if the client is not limited to a part of
@@ -93,7 +96,7 @@ func (id *Identity) describeScope() string {
 
 func (id *Identity) selectors() []string {
 	var all []string
-	for _, s := range id.Stacks {
+	for _, s := range id.namedStacks() {
 		all = append(all, "the stack "+s)
 	}
 	for _, l := range id.Labels {
@@ -116,7 +119,7 @@ func (id *Identity) Claim(labels map[string]string) (map[string]string, error) {
 	}
 	key, value := cluster.LabelStack, ""
 	switch {
-	case len(id.Stacks) == 1:
+	case len(id.namedStacks()) == 1:
 		value = id.Stacks[0]
 	case len(id.Stacks) == 0 && len(id.Labels) == 1:
 		key, value, _ = strings.Cut(id.Labels[0], "=")
@@ -163,9 +166,16 @@ func (id *Identity) refuseLabel(key, value string) error {
 	return errs.Deniedf("%s may not use the label %s=%.255s: its role is%s. %s", id.Name, key, value, id.describeScope(), hint)
 }
 
-// author returns the record of the client for an object that it writes.
-func (id *Identity) author() *cluster.Author {
-	return &cluster.Author{Name: id.Name, ClientRights: id.ClientRights}
+// author returns the record of the client for an object that it writes. Of the previews that its stacks cover, the record
+// has only that of the object, so that it does not change or grow with the branches.
+func (id *Identity) author(objectLabels map[string]string) *cluster.Author {
+	a := &cluster.Author{Name: id.Name, ClientRights: id.ClientRights}
+	a.Stacks, a.Previews = id.namedStacks(), maps.Clone(id.Previews)
+	if stack := objectLabels[cluster.LabelStack]; slices.Contains(id.covered, stack) {
+		a.Stacks = append(a.Stacks, stack)
+	}
+	maps.DeleteFunc(a.Previews, func(stack string, _ bool) bool { return !slices.Contains(a.Stacks, stack) })
+	return a
 }
 
 // intersect returns the rights that both the client and an author have, with the author's host names. Unless the client
@@ -184,8 +194,9 @@ func (id *Identity) intersect(a *cluster.Author) (*Identity, error) {
 	if !slices.Contains(strings.Split(a.Name, " and "), id.Name) { // a may itself be a result of intersect
 		both.Name += " and " + id.Name
 	}
+	both.Previews = id.Previews
 	if !a.Scoped() {
-		both.Stacks, both.Labels = id.Stacks, id.Labels
+		both.Stacks, both.Labels = id.namedStacks(), id.Labels
 	} else if id.Scoped() {
 		both.Stacks, both.Labels = common(id.Stacks, a.Stacks), common(id.Labels, a.Labels)
 	}

@@ -54,7 +54,7 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	if r.id.Sealed() && slices.Contains(r.id.Stacks, r.guard.seals().OwnerOf(name)) {
 		return nil
 	} else if r.id.Sealed() { // the leader would first say whether another object has the name
-		return errs.Deniedf("in a sealed stack, the name of the %s %.255q must begin with %s_ (rule 2)", k, name, strings.Join(r.id.Stacks, "_ or "))
+		return errs.Deniedf("in a sealed stack, the name of the %s %.255q must begin with %s_ (rule 2)", k, name, strings.Join(r.id.namedStacks(), "_ or "))
 	}
 	found := confine.Reserved(string(k), name)
 	if k == kindNetwork && name == network.NetworkDefault { // requests for the default bridge would find it
@@ -311,7 +311,7 @@ func (r *scope) claimNew(ctx context.Context, k kind, name string, objectLabels 
 		err = r.checkName(ctx, k, name)
 	}
 	if r.id.Scoped() || k == kindSecret || k == kindConfig {
-		return withLabel(objectLabels, labels.Author, r.id.author().Label()), err
+		return withLabel(objectLabels, labels.Author, r.id.author(objectLabels).Label()), err
 	}
 	return withLabel(objectLabels, labels.Author, ""), err
 }

@@ -215,7 +215,7 @@ func (r *Request) writeConfig(ctx context.Context, id string, v *swarm.ConfigSpe
 		v.Labels, err = r.claim(ctx, keepContentLabels(v.Labels, old.Spec.Labels), old.Spec.Labels)
 	}
 	if _, revision := v.Labels[labels.StackRevision]; revision && cluster.AuthorOf(v.Labels) == nil {
-		v.Labels[labels.Author] = r.id.author().Label()
+		v.Labels[labels.Author] = r.id.author(v.Labels).Label()
 	}
 	return err
 }

@@ -67,13 +67,12 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 // Trusted returns the names of the grants, and of the sockets of this host, that can write and that no seal confines.
 // It returns none unless a stack is sealed.
 func (g *Guard) Trusted(ctx context.Context) (names []string, err error) {
-	seals := g.seals()
-	if len(seals) == 0 {
+	if len(g.seals()) == 0 {
 		return nil, nil
 	}
 	clients, err := g.Clients(ctx)
 	for _, c := range clients {
-		if c.Role.Includes(operate) && !seals.Confine(&c.ClientRights) {
+		if c.Role.Includes(operate) && !g.Begin(&c, "").id.Sealed() {
 			names = append(names, c.Name)
 		}
 	}

@@ -42,7 +42,7 @@ func (s *Server) newGuard() *access.Guard {
 		}),
 		Clients: s.clients,
 		Volumes: s.Volumes, Networks: s.Networks, Pooled: s.Pooled, TaskFiles: s.TaskFiles,
-		ServiceLabels: s.ServiceLabels, GatewayPorts: s.GatewayPorts, Seals: s.Seals,
+		ServiceLabels: s.ServiceLabels, GatewayPorts: s.GatewayPorts, Seals: s.Seals, Previews: s.Previews,
 	}
 }
 

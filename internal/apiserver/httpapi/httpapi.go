@@ -87,6 +87,8 @@ type Server struct {
 	GatewayPorts func() []swarm.PortConfig
 	// Seals returns the seals that this node knows.
 	Seals func() cluster.Seals
+	// Previews returns the previews that this node knows.
+	Previews func() cluster.Previews
 	// TaskFiles are the directories with files that the swarm gives to tasks.
 	TaskFiles []string
 	// Authenticate returns the client of a request from the network. If it is nil, there are none.

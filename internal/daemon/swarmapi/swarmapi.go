@@ -34,6 +34,7 @@ func Connect(s *httpapi.Server, node *membership.Node, host Host) {
 	s.Member, s.Doctor = node, host.Doctor
 	s.Logs, s.TaskNodes, s.Disks, s.SwarmPlugins = taskLogs{node}, taskNodes{node}, swarmDisks{node}, swarmPlugins{node}
 	s.Usage, s.Seals = usage{host.Usage, node, s.Host.ID}, swarmSeals(node, host.Seals)
+	s.Previews = swarmPreviews(node, host.Seals)
 	s.Networks = &networks.Networks{
 		Host: host.Networks, SwarmInfo: node.Info,
 		Swarm: onManager(node, func(c *control.API) (networks.Swarm, error) { return c.Networks, nil }),
@@ -91,6 +92,16 @@ func swarmSeals(node *membership.Node, sent func() cluster.Seals) func() cluster
 			return stacks.LocalSeals()
 		}
 		return sent()
+	}
+}
+
+// swarmPreviews does the same for previews.
+func swarmPreviews(node *membership.Node, sent func() cluster.Seals) func() cluster.Previews {
+	return func() cluster.Previews {
+		if stacks, err := node.Stacks(); err == nil {
+			return stacks.LocalPreviews()
+		}
+		return sent().Previews()
 	}
 }
 

@@ -152,6 +152,7 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 	if len(store.Grants.List(v)) >= maxGrants {
 		return none{}, precondition("there are %d accesses, which is the maximum: remove some", maxGrants)
 	}
+	g.ClientRights = store.Previews(v).MarkChanged(cluster.ClientRights{}, g.ClientRights)
 	return none{}, a.calls.Propose(ctx, store.Grants.Create(&g))
 }
 

@@ -1,9 +1,7 @@
 package grants
 
 import (
-	"bytes"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -41,22 +39,9 @@ func (a *API) update(ctx context.Context, r updateReq) (rights cluster.ClientRig
 				return nil, errs.Invalidf("--expires: %s is in the past", end.UTC().Format(time.RFC3339))
 			}
 		}
-		g.ClientRights, g.Sessions = rights, &cluster.GrantSessions{Version: SessionVersion(old), Secrets: secretsOf(old)}
+		rights = store.Previews(v).MarkChanged(store.RightsOf(v, old), rights)
+		g.SetRights(rights)
 		return []store.Change{store.Grants.Update(&g)}, checkGroupRole(&g)
 	})
 	return rights, err
-}
-
-// SessionVersion returns the version of a grant that its sessions are signed with: that of its last write, not
-// counting those that changed only its rights.
-func SessionVersion(g *cluster.Grant) uint64 {
-	if g.Sessions != nil && bytes.Equal(g.Sessions.Secrets, secretsOf(g)) {
-		return g.Sessions.Version
-	}
-	return g.Version
-}
-
-// secretsOf returns a hash that changes with the token or the password of a grant.
-func secretsOf(g *cluster.Grant) []byte {
-	return HashSecret(slices.Concat(g.TokenHash, g.PasswordHash))
 }

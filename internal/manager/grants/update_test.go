@@ -25,14 +25,14 @@ func TestOnlyNewSecretsEndTheSessionsOfAnUpdatedGrant(t *testing.T) {
 			return a.calls.Propose(ctx, store.Grants.Update(&changed))
 		},
 	} {
-		version := SessionVersion(stored())
+		version := stored().SessionVersion()
 		for _, role := range []cluster.Role{cluster.RoleRead, cluster.RoleLogs} {
 			rights, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Role: role})
-			if err != nil || rights.Role != role || stored().Role != role || SessionVersion(stored()) != version {
+			if err != nil || rights.Role != role || stored().Role != role || stored().SessionVersion() != version {
 				t.Fatalf("after an update: %+v, %v", stored(), err)
 			}
 		}
-		if must(t, write()); SessionVersion(stored()) == version {
+		if must(t, write()); stored().SessionVersion() == version {
 			t.Errorf("sessions outlive %s", name)
 		}
 	}
@@ -52,10 +52,10 @@ func TestTheEndOfAGrantChangesUntilItHasExpired(t *testing.T) {
 	a, stored := g.apis["m2"], func() *cluster.Grant { return store.Grants.Named(g.store.View(), "shop") }
 	_, err := a.CreateGrant(ctx, withHostNames())
 	must(t, err)
-	version, past := SessionVersion(stored()), time.Now().Add(-time.Hour)
+	version, past := stored().SessionVersion(), time.Now().Add(-time.Hour)
 	for _, end := range []time.Time{time.Now().Add(time.Hour), {}} {
 		_, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Expires: &end})
-		if err != nil || !stored().Expires.Equal(end) || SessionVersion(stored()) != version {
+		if err != nil || !stored().Expires.Equal(end) || stored().SessionVersion() != version {
 			t.Errorf("for the end %v the grant is %+v: %v", end, stored(), err)
 		}
 	}

@@ -2,8 +2,6 @@ package stacks
 
 import (
 	"context"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -34,7 +32,7 @@ func (a *API) setExpiry(ctx context.Context, c cluster.StackCall[cluster.ExpiryR
 			return errs.Invalidf("a stack can expire in a second at the earliest, and in a year at the latest")
 		case s.Follow != nil || s.Preview != nil:
 			return errs.Conflictf("the stack %s follows git, and cannot expire", s.Name)
-		case (s.Expires.IsZero() || len(s.Deploys) == 0) && Occupied(v, s.Name):
+		case (s.Expires.IsZero() || len(s.Deploys) == 0) && store.Occupied(v, s.Name):
 			return errs.Conflictf("only a new stack can expire, because its volumes are then deleted, and %s has services, "+
 				"networks or volumes: choose another name", s.Name)
 		}
@@ -53,17 +51,4 @@ func (a *API) setExpiry(ctx context.Context, c cluster.StackCall[cluster.ExpiryR
 
 func errRemoving(s *cluster.Stack) error {
 	return errs.Conflictf("the stack %s is being removed with its volumes: wait for that, or choose another name", s.Name)
-}
-
-// Occupied reports whether a service, a network or a volume has the label of a stack, or a volume has its prefix.
-func Occupied(v store.View, stack string) bool {
-	return len(servicesOf(v, stack)) > 0 ||
-		slices.ContainsFunc(store.Networks.List(v), func(n *cluster.Network) bool {
-			return !n.PendingDelete && n.Spec.Labels[cluster.LabelStack] == stack
-		}) ||
-		slices.ContainsFunc(store.LocalVolumes.List(v), func(o *cluster.LocalVolume) bool {
-			return slices.ContainsFunc(o.Copies, func(c cluster.VolumeCopy) bool {
-				return c.Labels[cluster.LabelStack] == stack || strings.HasPrefix(o.Name, stack+"_")
-			})
-		})
 }

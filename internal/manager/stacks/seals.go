@@ -25,6 +25,9 @@ import (
 // LocalSeals returns the seals in this manager's own state.
 func (a *API) LocalSeals() cluster.Seals { return a.calls.Store.View().Seals() }
 
+// LocalPreviews returns the previews in this manager's own state.
+func (a *API) LocalPreviews() cluster.Previews { return store.Previews(a.calls.Store.View()) }
+
 // Seals lists the sealed stacks.
 func (a *API) Seals(ctx context.Context) ([]cluster.SealStatus, error) {
 	return calls.Ask(ctx, a.calls, "seals", struct{}{}, a.seals)
@@ -279,7 +282,8 @@ func (a *API) unseal(ctx context.Context, stack string) (st cluster.SealStatus, 
 		}
 		st = cluster.SealStatus{Stack: stack, Seal: *seals[stack]}
 		for _, g := range store.Grants.List(v) { // it would no longer be confined in its other stacks
-			if slices.Contains(g.Stacks, stack) && g.Role.Includes(cluster.RoleOperate) && len(g.Stacks) > 1 {
+			current := store.Previews(v).CurrentStacks(g.ClientRights)
+			if slices.Contains(current, stack) && g.Role.Includes(cluster.RoleOperate) && len(current) > 1 {
 				return nil, errs.Conflictf("the access %s is also for another sealed stack, and cannot have both kinds: create another access for %s, "+
 					"and run 'skep access update %[1]s --stack-rm %[2]s'", g.Name, stack)
 			}

@@ -130,6 +130,7 @@ func (d *daemon) startAPI(ctx context.Context) {
 		Doctor: &doctor.Doctor{Host: &d.host.Host, Health: d.health, Underlay: func() string { return "" }},
 	})
 	socket, err := d.fleet.listenUnix(d.machine, d.path("skep.sock"))
+	limited.Previews = api.Previews
 	d.fleet.must(errors.Join(err, limited.Open()))
 	d.parts.Go(func() error { return audit.Run(ctx) })
 	d.parts.Go(func() error { return remote.Run(ctx) })

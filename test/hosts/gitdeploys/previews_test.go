@@ -70,6 +70,8 @@ func TestPreviews(t *testing.T) {
 	repo.Git("push", "-q", "origin", ":"+branch)
 	s.ends(second, cluster.OutcomeServed, "")
 	s.lacks("volume ls", preview.Stack)
+	s.lacks("stack seal", preview.Stack)
+	tenant.Of(s.Fleet, "m1", "other").Denied("has ended", "run --rm --pull never busybox:1 true")
 	s.Says("Removing preview", "m1", "stack unfollow shop")
 	for _, list := range []string{"stack seal", "volume ls", "service ls", "network ls", "secret ls", "config ls", "ps -a"} {
 		s.lacks(list, "shop-")
@@ -86,6 +88,8 @@ func checkRoles(s *site, preview string) {
 	own, reader, other := client("own", "--role operate --stack shop"), client("reader", "--role read"), client("other", "--role operate --stack "+preview)
 	own.Do("stack set shop NEW=1")
 	own.Do("stack history --log " + preview)
+	own.Do("exec " + preview + "_web true")
+	own.Do("service update -d --env-add DEBUG=1 " + preview + "_web")
 	own.Answers(403, "DELETE", "/skep/stacks/shop/follow", "")
 	reader.Denied("role logs", "stack history --log shop")
 	reader.Denied("role operate", "stack set shop")

@@ -50,7 +50,7 @@ func (c *client) currentKey(v store.View, now time.Time) []byte {
 		if g == nil || g.Expired(now) || g.Role == cluster.RoleNone || (g.Group != "") != (c.User != "") {
 			return nil
 		}
-		fmt.Fprintf(h, "%d %x\n", grants.SessionVersion(g), g.TokenHash)
+		fmt.Fprintf(h, "%d %x\n", g.SessionVersion(), g.TokenHash)
 	}
 	if c.User != "" {
 		if swarm.OIDC == nil {
@@ -90,6 +90,9 @@ func (c *client) identity(v store.View) *access.Identity {
 		id.Devices = union(id.Devices, g.Devices)
 		id.HostNames, anyName = union(id.HostNames, g.HostNames), anyName || len(g.HostNames) == 0
 		id.Stacks, id.Labels, id.HostPaths = union(id.Stacks, g.Stacks), union(id.Labels, g.Labels), union(id.HostPaths, g.HostPaths)
+		for stack, isPreview := range store.RightsOf(v, g).Previews {
+			id.SetPreview(stack, isPreview || id.Previews[stack])
+		}
 	}
 	if whole { // one grant is for the whole swarm, which empty lists stand for
 		id.Stacks, id.Labels = nil, nil

@@ -48,6 +48,8 @@ type Sockets struct {
 	InMemory bool
 	Group    *listeners.Group
 	Log      *slog.Logger
+	// Previews returns the previews that this node knows.
+	Previews func() cluster.Previews
 
 	mu   sync.Mutex // held while sockets are opened and the file is written
 	all  []Socket   // sorted by path
@@ -73,12 +75,33 @@ func (s *Sockets) Open() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.File, err)
 	}
+	if err := s.markPreviews(); err != nil {
+		s.Log.Error("cannot write the list of sockets with limited rights", "err", err)
+	}
 	for _, x := range s.all {
 		if err := s.serve(x); err != nil {
 			s.Log.Error("a socket with limited rights is not served", "socket", x.Path, "err", err)
 		}
 	}
 	return nil
+}
+
+// markPreviews records which stacks of the sockets are previews now, since skep 1.2 did not. It leaves the others open,
+// because a node that is starting knows too little about them.
+func (s *Sockets) markPreviews() error {
+	previews, changed := s.Previews(), false
+	for i, x := range s.all {
+		for _, stack := range x.Stacks {
+			if previews.Exists(stack) && !x.Previews[stack] {
+				s.all[i].SetPreview(stack, true)
+				changed = true
+			}
+		}
+	}
+	if !changed {
+		return nil
+	}
+	return s.save(s.all)
 }
 
 func (s *Sockets) serve(x Socket) error {
@@ -137,6 +160,7 @@ func (s *Sockets) Create(x Socket) error {
 	if err := x.Validate(); err != nil {
 		return err
 	}
+	x.ClientRights = s.Previews().MarkChanged(cluster.ClientRights{}, x.ClientRights)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, found := s.find(x.Path)
@@ -173,6 +197,7 @@ func (s *Sockets) Update(path string, c cluster.RightsChange) (cluster.ClientRig
 	if err != nil || rights.Equal(s.all[at].ClientRights) {
 		return rights, err
 	}
+	rights = s.Previews().MarkChanged(s.all[at].ClientRights, rights)
 	all := slices.Clone(s.all)
 	all[at].ClientRights = rights
 	if err := s.save(all); err != nil {

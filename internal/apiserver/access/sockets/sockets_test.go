@@ -17,14 +17,20 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // serve serves the sockets of a file as a daemon does.
-func serve(t *testing.T, file string) (s *Sockets, stop func()) {
+func serve(t *testing.T, file string, previews ...string) (s *Sockets, stop func()) {
 	t.Helper()
+	seals := cluster.Seals{}
+	for _, name := range previews {
+		seals[name] = &cluster.Seal{}
+	}
 	log := slog.New(slog.DiscardHandler)
 	s = &Sockets{File: file, Group: listeners.New(log), Log: log, Listen: func(path, _ string) (net.Listener, error) { return net.Listen("unix", path) }}
+	s.Previews = seals.Previews
 	if err := s.Open(); err != nil {
 		t.Fatal(err)
 	}
@@ -114,5 +120,20 @@ func TestSocketsOutliveTheDaemon(t *testing.T) {
 		if err := s.Create(bad); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("%+v: %v", bad, err)
 		}
+	}
+}
+
+func TestAStoredSocketRemembersItsPreview(t *testing.T) {
+	const preview = "blog-cart-fa320e"
+	file := filepath.Join(t.TempDir(), "sockets.json")
+	if err := atomicfile.Save(file, fmt.Appendf(nil, `[{"Path": %q, "Role": "operate", "Stacks": [%q]}]`, file+".sock", preview)); err != nil {
+		t.Fatal(err)
+	}
+	_, stop := serve(t, file, preview)
+	stop()
+	s, stop := serve(t, file)
+	defer stop()
+	if x := s.List()[0]; !x.Previews[preview] {
+		t.Errorf("after the preview: %+v", x)
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
@@ -173,7 +172,7 @@ func (l *Loop) remove(ctx context.Context, stack string) {
 	if err == nil && report.Err == "" && s.Preview != nil { // its name is free only when nodes have reported the removals
 		waitCtx, cancel := context.WithTimeoutCause(ctx, requestTime, errors.New("a volume or a network is left"))
 		defer cancel()
-		err = reconcile.Await(waitCtx, l.Store, func(v store.View) (bool, error) { return !stacks.Occupied(v, stack), nil },
+		err = reconcile.Await(waitCtx, l.Store, func(v store.View) (bool, error) { return !store.Occupied(v, stack), nil },
 			store.KindLocalVolume, store.KindNetwork)
 	}
 	if err != nil {

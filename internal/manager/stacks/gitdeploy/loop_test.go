@@ -252,8 +252,8 @@ func TestPreviewsDoNotDelayProduction(t *testing.T) {
 
 func TestAPreviewTakesOverNoStack(t *testing.T) {
 	simulate(t, func(w *world) {
-		w.write(store.LocalVolumes.Create(&cluster.LocalVolume{Name: previewName("shop", "f/1") + "_data", Copies: []cluster.VolumeCopy{{}}}))
-		w.write(store.Stacks.Create(&cluster.Stack{Name: previewName("shop", "f/2")}))
+		w.write(store.LocalVolumes.Create(&cluster.LocalVolume{Name: cluster.PreviewName("shop", "f/1") + "_data", Copies: []cluster.VolumeCopy{{}}}))
+		w.write(store.Stacks.Create(&cluster.Stack{Name: cluster.PreviewName("shop", "f/2")}))
 		w.push("main=b f/1=p f/2=p")
 		w.expect("b")
 	})

@@ -86,8 +86,11 @@ func (p poll) plan(v store.View, old *cluster.Stack) (changes []store.Change) {
 	return changes
 }
 
-// plan begins the runs and removals that are due, and deletes the logs of runs that are gone.
+// plan marks the previews in grants, begins the runs and removals that are due, and deletes the logs of runs that are gone.
 func plan(v store.View, now time.Time) (todo reconcile.Todo, again time.Time) {
+	for _, c := range markGrants(v) {
+		todo.Add(c)
+	}
 	var waiting []*cluster.Stack
 	runs := map[string]bool{}
 	free := map[bool]int{false: maxBuilds, true: maxPreviewBuilds} // by whether they are for previews

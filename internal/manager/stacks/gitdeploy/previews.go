@@ -2,12 +2,10 @@ package gitdeploy
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
 	"maps"
 	"path"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -74,18 +72,10 @@ func previewed(f *cluster.StackFollow, branch string) bool {
 		})
 }
 
-var notInSlugs = regexp.MustCompile(`[^a-z0-9]+`)
-
-// previewName returns the name of a branch's stack. Its hash tells apart the names that have the same slug.
-func previewName(stack, branch string) string {
-	slug := notInSlugs.ReplaceAllString(strings.ToLower(stack+"-"+path.Base(branch)), "-")
-	return fmt.Sprintf("%s-%.3x", strings.Trim(slug[:min(len(slug), 23)], "-"), sha256.Sum256([]byte(stack+"\x00"+branch)))
-}
-
 // previewOf returns the record for a branch. Of production's seal it has only the images and registries, and so none of
 // the private addresses at which production's databases may be.
 func previewOf(v store.View, of *cluster.Stack, spec cluster.PreviewSpec, branch string) *cluster.Stack {
-	name, limits := previewName(of.Name, branch), cmp.Or(of.Seal, stacks.DefaultSeal(v))
+	name, limits := cluster.PreviewName(of.Name, branch), cmp.Or(of.Seal, stacks.DefaultSeal(v))
 	host := name + "." + spec.Domain
 	return &cluster.Stack{
 		Name: name, Preview: &cluster.StackPreview{Of: of.Name, Branch: branch, HostName: host, Login: spec.Login},
@@ -122,7 +112,7 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		planned := slices.ContainsFunc(changes, func(c store.Change) bool { return c.ID == s.Name })
 		if room == 0 {
 			skipped = append(skipped, fmt.Sprintf("%s: the limit of previews is %d", branch, f.Previews.Limit))
-		} else if planned || store.Stacks.Get(v, s.Name) != nil || stacks.Occupied(v, s.Name) {
+		} else if planned || store.Stacks.Get(v, s.Name) != nil || store.Occupied(v, s.Name) {
 			skipped = append(skipped, fmt.Sprintf("%s: another stack has the name %s", branch, s.Name))
 		} else if err := cmp.Or(stacks.CheckVersions(v), p.fits(store.Stacks.Create(s))); err != nil {
 			skipped = append(skipped, fmt.Sprintf("%s: %.300v", branch, err))
@@ -161,5 +151,18 @@ func (p poll) updatePreview(v store.View, s, want *cluster.Stack) (changes []sto
 		}
 	}
 	s.Preview = want.Preview
+	return changes
+}
+
+// markGrants returns the changes that record in grants which of their stacks are previews. They are needed for a grant that
+// is older than its preview, or was written by skep 1.2.
+func markGrants(v store.View) (changes []store.Change) {
+	for _, old := range store.Grants.List(v) {
+		if rights := store.RightsOf(v, old); !maps.Equal(rights.Previews, old.Previews) {
+			g := *old
+			g.SetRights(rights)
+			changes = append(changes, store.Grants.Update(&g))
+		}
+	}
 	return changes
 }

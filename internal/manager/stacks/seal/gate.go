@@ -1,6 +1,7 @@
 package seal
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -38,6 +39,9 @@ func (g *Gate) Admit(ctx context.Context, changes []store.Change, write func(con
 	}
 	if !concernsSeals(g.store.View(), changes) {
 		defer g.turn.Release(1)
+		if err := checkEnded(g.store.View(), changes); err != nil {
+			return err
+		}
 		return write(ctx)
 	}
 	g.turn.Release(1)
@@ -46,7 +50,7 @@ func (g *Gate) Admit(ctx context.Context, changes []store.Change, write func(con
 	}
 	defer g.turn.Release(exclusive)
 	found, err := caused(g.store, changes)
-	if err != nil {
+	if err = cmp.Or(err, checkEnded(g.store.View(), changes)); err != nil {
 		return err
 	} else if len(found) > 0 {
 		return Refusal(found)
@@ -114,7 +118,7 @@ func matters(v store.View, changes []store.Change) bool {
 		case *cluster.Secret, *cluster.Config, *cluster.Grant:
 			return true
 		}
-		return c.Op == store.OpCreate && c.Task != nil && c.Task.Attach != nil
+		return removesSeal(v, c) || c.Op == store.OpCreate && c.Task != nil && c.Task.Attach != nil
 	})
 }
 

@@ -3,6 +3,7 @@ package store
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -89,4 +90,47 @@ func (v View) Stacks() []string {
 	}
 	maps.DeleteFunc(stacks, func(stack string, owns bool) bool { return stack == "" || !owns })
 	return slices.Sorted(maps.Keys(stacks))
+}
+
+// Occupied reports whether a service, a network or a volume has the label of a stack, or a volume has its prefix.
+func Occupied(v View, stack string) bool {
+	return slices.ContainsFunc(v.Services(), func(s *cluster.Service) bool { return s.Spec.Labels[cluster.LabelStack] == stack }) ||
+		slices.ContainsFunc(Networks.List(v), func(n *cluster.Network) bool {
+			return !n.PendingDelete && n.Spec.Labels[cluster.LabelStack] == stack
+		}) ||
+		slices.ContainsFunc(LocalVolumes.List(v), func(o *cluster.LocalVolume) bool {
+			return slices.ContainsFunc(o.Copies, func(c cluster.VolumeCopy) bool {
+				return c.Labels[cluster.LabelStack] == stack || strings.HasPrefix(o.Name, stack+"_")
+			})
+		})
+}
+
+// Previews returns the previews of the swarm. A name may be that of an ended one if nothing has it, and it fits a stack that
+// has followed git.
+func Previews(v View) cluster.Previews {
+	p := cluster.Previews{Of: map[string]string{}, MayHaveEnded: func(name string) bool {
+		return Stacks.Get(v, name) == nil && !Occupied(v, name) && slices.ContainsFunc(Stacks.List(v), func(s *cluster.Stack) bool {
+			return (s.PreviewAgeKey != "" || len(s.Runs) > 0) && cluster.ResemblesPreview(name, s.Name)
+		})
+	}}
+	for _, s := range Stacks.List(v) {
+		if s.Preview != nil {
+			p.Of[s.Name] = s.Preview.Of
+		}
+	}
+	return p
+}
+
+// RightsOf returns the rights of a grant with its previews marked.
+func RightsOf(v View, g *cluster.Grant) cluster.ClientRights {
+	isSealed := func(stack string) bool {
+		s := Stacks.Get(v, stack)
+		return s != nil && s.Seal != nil
+	}
+	p := Previews(v)
+	if g.Role.Includes(cluster.RoleOperate) && slices.ContainsFunc(g.Stacks, isSealed) {
+		// All its stacks had to be sealed, so one without a seal was a preview, even if the client has deployed to it since.
+		p.MayHaveEnded = func(name string) bool { return !isSealed(name) }
+	}
+	return p.Mark(g.ClientRights)
 }

@@ -1,0 +1,41 @@
+package access
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// withPreviews returns the client with the previews of its stacks, and without the previews that have ended.
+func (id Identity) withPreviews(all cluster.Previews) *Identity {
+	id.ClientRights = all.Mark(id.ClientRights)
+	current := all.CurrentStacks(id.ClientRights)
+	if len(current)+len(id.Labels) == 0 { // empty lists would mean the whole swarm
+		id.Role, id.ended = cluster.RoleNone, true
+		return &id
+	}
+	for _, preview := range slices.Sorted(maps.Keys(all.Of)) {
+		if slices.Contains(current, all.Of[preview]) && !slices.Contains(current, preview) {
+			id.covered = append(id.covered, preview)
+			id.SetPreview(preview, true)
+		}
+	}
+	id.Stacks = append(current, id.covered...)
+	return &id
+}
+
+// namedStacks returns the client's stacks without the previews that it has only through them.
+func (id *Identity) namedStacks() []string {
+	return slices.DeleteFunc(slices.Clone(id.Stacks), func(s string) bool { return slices.Contains(id.covered, s) })
+}
+
+// refuseEnded returns an error if all stacks of the client are previews that have ended.
+func (id *Identity) refuseEnded() error {
+	if !id.ended {
+		return nil
+	}
+	return errs.Deniedf("%s is only for the preview %s, which has ended. An admin can remove the access and create it again: "+
+		"one for a stack covers its previews", id.Name, id.Stacks[0])
+}

@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var notInSlugs = regexp.MustCompile(`[^a-z0-9]+`)
+
+// PreviewName returns the name of a branch's stack. Its hash tells apart the names that have the same slug.
+func PreviewName(stack, branch string) string {
+	return fmt.Sprintf("%s-%.3x", previewSlug(stack+"-"+path.Base(branch)), sha256.Sum256([]byte(stack+"\x00"+branch)))
+}
+
+func previewSlug(text string) string {
+	slug := notInSlugs.ReplaceAllString(strings.ToLower(text), "-")
+	return strings.Trim(slug[:min(len(slug), 23)], "-")
+}
+
+// hasPreviewForm reports whether a name ends as the results of PreviewName do.
+func hasPreviewForm(name string) bool {
+	at := strings.LastIndex(name, "-")
+	return at > 0 && len(name[at+1:]) == 6 && strings.Trim(name[at+1:], "0123456789abcdef") == ""
+}
+
+// ResemblesPreview reports whether a preview of a stack could have a name. Any other stack can have it too.
+func ResemblesPreview(name, stack string) bool {
+	return hasPreviewForm(name) && strings.HasPrefix(name, previewSlug(stack)+"-")
+}
+
+// Previews is what a node knows about the previews of its swarm.
+type Previews struct {
+	// Of has the followed stack by the name of each preview that exists. Workers do not know that stack, and have "".
+	Of map[string]string
+	// MayHaveEnded reports whether a name is probably that of a removed preview. If it is nil, no name is.
+	MayHaveEnded func(name string) bool
+}
+
+// Previews returns what the seals alone say about previews.
+func (all Seals) Previews() Previews {
+	p := Previews{Of: map[string]string{}, MayHaveEnded: func(name string) bool {
+		return all[name] == nil && slices.ContainsFunc(slices.Collect(maps.Keys(all)), func(s string) bool { return ResemblesPreview(name, s) })
+	}}
+	for stack, seal := range all {
+		if seal.Since.IsZero() {
+			p.Of[stack] = ""
+		}
+	}
+	return p
+}
+
+// Exists reports whether a stack is a preview now.
+func (p Previews) Exists(stack string) bool {
+	_, found := p.Of[stack]
+	return found
+}
+
+// Mark returns stored rights with a complete and current ClientRights.Previews.
+func (p Previews) Mark(r ClientRights) ClientRights { return p.MarkChanged(r, r) }
+
+// MarkChanged is Mark for rights that replace old, which is zero for a new client. It guesses only about the stacks that
+// skep 1.2 has stored in old, since that release has left no trace of removed previews.
+func (p Previews) MarkChanged(old, r ClientRights) ClientRights {
+	r.Previews = nil
+	for _, stack := range r.Stacks {
+		if !hasPreviewForm(stack) {
+			continue
+		}
+		was, known := old.Previews[stack]
+		if !known && p.MayHaveEnded != nil && slices.Contains(old.Stacks, stack) {
+			was = p.MayHaveEnded(stack)
+		}
+		r.SetPreview(stack, was || p.Exists(stack))
+	}
+	return r
+}
+
+// CurrentStacks returns the stacks of marked rights, without the previews that have ended.
+func (p Previews) CurrentStacks(r ClientRights) []string {
+	return slices.DeleteFunc(slices.Clone(r.Stacks), func(s string) bool { return r.Previews[s] && !p.Exists(s) })
+}
+
+// SetPreview sets an entry of r.Previews, which other rights must not share.
+func (r *ClientRights) SetPreview(stack string, isPreview bool) {
+	if r.Previews == nil {
+		r.Previews = map[string]bool{}
+	}
+	r.Previews[stack] = isPreview
+}
