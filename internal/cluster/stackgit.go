@@ -118,6 +118,9 @@ type RunLog struct {
 	Meta
 	Text    []byte
 	Dropped int `json:",omitempty"` // bytes in front of Text
+	// Redacted means that Text and the run's Reason have names in place of the stack's values. It is false in the logs of
+	// skep 1.2, which therefore need the role operate.
+	Redacted bool `json:",omitempty"`
 }
 
 // FollowRequest is the body of POST /skep/stacks/{name}/follow, with which an admin sets or replaces a stack's git

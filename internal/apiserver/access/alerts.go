@@ -11,6 +11,12 @@ import (
 
 // showAlerts returns the alerts and mutes of a client's services and stacks, and a mute of the whole swarm.
 func (r view) showAlerts(ctx context.Context, list cluster.AlertList) cluster.AlertList {
+	list.Alerts = each(list.Alerts, func(a cluster.AlertStatus) cluster.AlertStatus {
+		if r.id.HidesData() && a.Kind == health.Commit.Alert() { // a reason that skep 1.2 has stored may quote a value
+			a.Reason = "see 'skep stack history --commits " + a.Stack + "'"
+		}
+		return a
+	})
 	if !r.id.Scoped() {
 		return list
 	}

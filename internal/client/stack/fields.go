@@ -266,7 +266,7 @@ func changes(from, to map[string]string) (out []Change) {
 		if a == b && inFrom == inTo {
 			continue
 		}
-		if strings.HasPrefix(k, "environment.") && sensitiveName.MatchString(k) { // plans end up in logs
+		if strings.HasPrefix(k, "environment.") && sensitiveName.MatchString(k) { // a precaution for terminals and CI
 			a, b = hidden(a, inFrom), hidden(b, inTo)
 		}
 		a, b = urlPassword.ReplaceAllString(a, "${1}(hidden)@"), urlPassword.ReplaceAllString(b, "${1}(hidden)@")

@@ -99,7 +99,7 @@ func (j Job) deploy(ctx context.Context) (plan *Plan, err error) {
 		}
 		if err == nil {
 			plan = next
-			plan.Print(j.Docker.Out(), painter(j.Docker.Out()))
+			plan.print(j.Docker.Out(), painter(j.Docker.Out()), printFieldNames)
 		}
 		return next, have, err
 	})

@@ -43,7 +43,9 @@ var signs = map[Verb]struct{ sign, colour, done string }{
 }
 
 // Print writes the plan for users.
-func (p *Plan) Print(w io.Writer, paint paint) {
+func (p *Plan) Print(w io.Writer, paint paint) { p.print(w, paint, printChanges) }
+
+func (p *Plan) print(w io.Writer, paint paint, printFields func(w io.Writer, all []Change, indent int)) {
 	width := 0
 	for _, s := range p.Steps {
 		width = max(width, len(s.Kind))
@@ -62,7 +64,7 @@ func (p *Plan) Print(w io.Writer, paint paint) {
 			}
 		}
 		fmt.Fprintln(w, paint.in(style.colour, sanitize.Text(line)))
-		printChanges(w, s.Changes, width)
+		printFields(w, s.Changes, width)
 		p.printTranslations(w, s, width+4)
 	}
 	if !p.Changes() {
@@ -92,6 +94,13 @@ func printChanges(w io.Writer, all []Change, indent int) {
 	}
 	for _, c := range all {
 		fmt.Fprint(w, sanitize.Text(fmt.Sprintf("  %*s  %-*s  %s → %s\n", indent, "", width, c.Field, c.From, c.To)))
+	}
+}
+
+// printFieldNames is printChanges without the values, for a log that is stored. Any field may have a variable in it.
+func printFieldNames(w io.Writer, all []Change, indent int) {
+	for _, c := range all {
+		fmt.Fprintf(w, "  %*s  %s\n", indent, "", sanitize.Text(c.Field))
 	}
 }
 

@@ -8,14 +8,18 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/flags"
+	"github.com/sirupsen/logrus"
 
 	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/git"
@@ -39,15 +43,15 @@ const (
 func Main(builder stack.Builder) int {
 	var job cluster.StackJob
 	var report cluster.JobReport
-	out := json.NewEncoder(os.Stdout)
+	out, log := json.NewEncoder(os.Stdout), &sanitize.Redactor{Out: os.Stderr}
 	err := json.NewDecoder(os.Stdin).Decode(&job)
 	if err == nil {
-		err = run(context.Background(), builder, job, &report, out)
+		err = run(context.Background(), builder, job, &report, out, log)
 	}
 	if report.Ended = true; err != nil {
 		err = errors.New(sanitize.WithoutRPC(err.Error()))
-		fmt.Fprintln(os.Stderr, err)
-		report.Err = sanitize.Cut(stack.WithoutLog(err), 8000)
+		fmt.Fprintln(log, err)
+		report.Err = sanitize.Cut(log.Redact(stack.WithoutLog(err)), 8000)
 	}
 	if out.Encode(report) != nil || err != nil {
 		return 1
@@ -55,7 +59,9 @@ func Main(builder stack.Builder) int {
 	return 0
 }
 
-func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, report *cluster.JobReport, out *json.Encoder) error {
+func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, report *cluster.JobReport, out *json.Encoder,
+	log *sanitize.Redactor,
+) error {
 	for _, dir := range []string{"/tmp", root + "/tmp", root + "/dev", root + repository} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
@@ -75,13 +81,14 @@ func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, repor
 	if err != nil {
 		return err
 	}
-	docker, err := command.NewDockerCli(command.WithCombinedStreams(os.Stderr))
+	docker, err := command.NewDockerCli(command.WithCombinedStreams(log))
 	if err != nil {
 		return err
 	} else if err := docker.Initialize(&flags.ClientOptions{Hosts: []string{"unix://" + socket}}); err != nil {
 		return err
 	}
-	j := stack.Job{StackJob: job, Docker: docker, Read: reader.Read, Builder: builder, Report: report}
+	logrus.SetOutput(io.Discard) // the parser of env files quotes parts of values in its warnings
+	j := stack.Job{StackJob: job, Docker: docker, Read: redactingReader(log, repository), Builder: builder, Report: report}
 	switch {
 	case job.Remove:
 		return j.RemoveStack(ctx)
@@ -89,6 +96,18 @@ func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, repor
 		return j.Restore(ctx, failure)
 	}
 	return j.Deploy(ctx)
+}
+
+// redactingReader returns a reader that first adds the stack's values to log, which roles that may not see them can read.
+func redactingReader(log *sanitize.Redactor, dir string) stack.Reader {
+	return func(ctx context.Context, stackName string, src compose.Source) (compose.Files, error) {
+		reader.EachValue(src.Stored, dir, func(name, value string) {
+			if !strings.Contains(stackName, value) { // replacing it in the name of every object would reveal it
+				log.Add(name, value)
+			}
+		})
+		return reader.Read(ctx, stackName, src)
+	}
 }
 
 func clone(ctx context.Context, job cluster.StackJob, report *cluster.JobReport) error {

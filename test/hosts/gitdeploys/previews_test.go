@@ -43,7 +43,11 @@ func TestPreviews(t *testing.T) {
 	s.do("exec " + preview.Stack + "_web touch /data/draft")
 	s.do("stack follow shop --preview-login editor,group:staff --preview-domain other.test")
 	s.Says("editor,group:staff", "m1", "service inspect "+preview.Stack+"_web")
+	s.do("stack set --previews shop SK=sk_live_abc PIN=x7z")
 	s.Says("is deployed", "m1", "stack redeploy "+preview.Stack)
+	if log := s.do("stack history --log " + preview.Stack); !strings.Contains(log, "environment.PIN\n") || strings.Contains(log, "sk_live") {
+		t.Errorf("the log must have only the names of variables:\n%s", log)
+	}
 	webclient.Served(s.Fleet, "m1", "https://"+preview.Stack+".other.test/", s.roots, 401)
 	s.do("exec " + preview.Stack + "_web rm /data/draft")
 	s.Refused(1, "--yes", "m1", "stack follow shop "+forge.URL+"/team/blog")
@@ -53,6 +57,7 @@ func TestPreviews(t *testing.T) {
 		{"{file: token.age}", "{external: true, name: shop_token}", "shop_token"},
 		{"{file: token.age}", "{file: copy.age}", "not encrypted for this stack"},
 		{"{file: token.age}", "{file: ../../../proc/self/environ}", "no such file"},
+		{"SIGKILL", "SIGKILL\n    stop_grace_period: $SK", "${SK}"},
 		{"{file: token.age}", "{x-command: id}", "x-command"},
 	} {
 		s.ends(repo.Push(c.new, "compose.yaml", strings.Replace(project, c.old, c.new, 1), "copy.preview.age", live), cluster.OutcomeFailed, c.reason)

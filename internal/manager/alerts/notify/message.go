@@ -78,7 +78,7 @@ func (s *Sender) lastLines(ctx context.Context, v store.View, a *cluster.Alert) 
 	switch service := v.Service(a.ServiceID); {
 	case a.Kind == health.Commit.Alert():
 		run, _ := store.Stacks.Get(v, a.Stack).FailedRun()
-		if log := store.RunLogs.Get(v, run.ID); log != nil {
+		if log := store.RunLogs.Get(v, run.ID); log != nil && log.Redacted {
 			all := slices.Collect(strings.Lines(string(log.Text)))
 			for _, line := range all[max(0, len(all)-20):] {
 				text += strings.TrimRight(sanitize.Line(sanitize.Cut(line, 300)), " ") + "\n"

@@ -60,7 +60,11 @@ func followed(v store.View, c cluster.StackCall[none]) (*cluster.Stack, error) {
 
 // List lists the stacks that have a git source or runs.
 func (a *API) List(ctx context.Context, c cluster.StackCall[none]) ([]cluster.GitStatus, error) {
-	return calls.Ask(ctx, a.calls, "git.list", c, a.list)
+	all, err := calls.Ask(ctx, a.calls, "git.list", c, a.list)
+	for i := range all { // a leader of 1.2 may have answered
+		all[i].Runs = showRuns(a.calls.Store.View(), all[i].Runs, c.Rights)
+	}
+	return all, err
 }
 
 func (a *API) list(_ context.Context, c cluster.StackCall[none]) ([]cluster.GitStatus, error) {
@@ -116,7 +120,11 @@ func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, er
 
 // Log returns the output of the run whose id is the call's body.
 func (a *API) Log(ctx context.Context, c cluster.StackCall[string]) (cluster.RunLog, error) {
-	return calls.Ask(ctx, a.calls, "git.log", c, a.log)
+	log, err := calls.Ask(ctx, a.calls, "git.log", c, a.log)
+	if err != nil {
+		return log, err
+	}
+	return showLog(log, c.Rights) // a leader of 1.2 does not check this
 }
 
 func (a *API) log(_ context.Context, c cluster.StackCall[string]) (cluster.RunLog, error) {
@@ -128,5 +136,5 @@ func (a *API) log(_ context.Context, c cluster.StackCall[string]) (cluster.RunLo
 	} else if runs {
 		return *live.(*logTail).snapshot(), nil
 	}
-	return *cmp.Or(store.RunLogs.Get(v, c.Body), &cluster.RunLog{ID: c.Body}), nil
+	return showLog(*cmp.Or(store.RunLogs.Get(v, c.Body), &cluster.RunLog{ID: c.Body}), c.Rights)
 }

@@ -213,5 +213,5 @@ func (t *logTail) Write(p []byte) (int, error) {
 func (t *logTail) snapshot() *cluster.RunLog {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return &cluster.RunLog{ID: t.log.ID, Text: slices.Clone(t.log.Text), Dropped: t.log.Dropped}
+	return &cluster.RunLog{ID: t.log.ID, Text: slices.Clone(t.log.Text), Dropped: t.log.Dropped, Redacted: true}
 }

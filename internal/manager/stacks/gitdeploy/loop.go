@@ -69,7 +69,7 @@ func (l *Loop) Run(ctx context.Context) error {
 }
 
 func (l *Loop) report(all []*cluster.Stack) {
-	for kind, details := range conditionsOf(all) {
+	for kind, details := range conditionsOf(l.Store.View(), all) {
 		l.Health.Replace(kind, details)
 	}
 }

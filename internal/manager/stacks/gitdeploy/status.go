@@ -10,6 +10,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/forge"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -18,7 +19,10 @@ import (
 
 // statusOf returns what a client sees of a stack's git source.
 func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) cluster.GitStatus {
-	st := cluster.GitStatus{Stack: s.Name, Preview: s.Preview, Runs: s.Runs, Due: s.Head == "" && sourceOf(v, s) != nil, Revision: s.Last().Revision}
+	st := cluster.GitStatus{
+		Stack: s.Name, Preview: s.Preview, Runs: showRuns(v, s.Runs, rights),
+		Due: s.Head == "" && sourceOf(v, s) != nil, Revision: s.Last().Revision,
+	}
 	f := s.Follow
 	if f == nil {
 		return st
@@ -35,6 +39,39 @@ func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) clus
 			net.JoinHostPort(apiHost(v), strconv.Itoa(int(port))), s.Name, f.WebhookToken)
 	}
 	return st
+}
+
+// seesValues reports whether a client may read the values of its stacks. rights is nil for all rights.
+func seesValues(rights *cluster.ClientRights) bool {
+	return rights == nil || rights.Role.Includes(cluster.RoleOperate)
+}
+
+// showLog returns a log, or an error if it may have values that the client may not see.
+func showLog(log cluster.RunLog, rights *cluster.ClientRights) (cluster.RunLog, error) {
+	if !log.Redacted && len(log.Text) > 0 && !seesValues(rights) {
+		return cluster.RunLog{}, errs.Deniedf("this log needs the role operate, because skep 1.2 wrote it and it may have the values of variables")
+	}
+	return log, nil
+}
+
+// showRuns returns what a client sees of runs.
+func showRuns(v store.View, runs []cluster.GitRun, rights *cluster.ClientRights) []cluster.GitRun {
+	if seesValues(rights) {
+		return runs
+	}
+	runs = slices.Clone(runs)
+	for i, r := range runs {
+		runs[i] = withoutValues(v, r)
+	}
+	return runs
+}
+
+// withoutValues returns a run without the reason of its failure if that may quote a value.
+func withoutValues(v store.View, r cluster.GitRun) cluster.GitRun {
+	if log := store.RunLogs.Get(v, r.ID); r.Outcome == cluster.OutcomeFailed && (log == nil || !log.Redacted) {
+		r.Reason = "'skep stack history' shows the reason to the role operate"
+	}
+	return r
 }
 
 func recipientOf(key string) string {
@@ -63,14 +100,14 @@ func apiHost(v store.View) string {
 }
 
 // conditionsOf returns the details of conditions, by their kinds and stacks.
-func conditionsOf(all []*cluster.Stack) map[health.Kind]map[string]string {
+func conditionsOf(v store.View, all []*cluster.Stack) map[health.Kind]map[string]string {
 	found := map[health.Kind]map[string]string{health.Commit: {}, health.Repository: {}, health.CommitStatus: {}, health.StackRemoval: {}}
 	for _, s := range all {
 		if s.RemovalErr != "" {
 			found[health.StackRemoval][s.Name] = s.RemovalErr
 		}
 		if r, failed := s.FailedRun(); failed && (s.Follow != nil || s.Preview != nil) {
-			found[health.Commit][s.Name] = fmt.Sprintf("commit %.7s: %s", r.Commit, r.ReasonLine())
+			found[health.Commit][s.Name] = fmt.Sprintf("commit %.7s: %s", r.Commit, withoutValues(v, r).ReasonLine())
 		}
 		if s.Follow == nil {
 			continue

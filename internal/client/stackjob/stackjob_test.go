@@ -1,0 +1,38 @@
+package stackjob
+
+import (
+	"bytes"
+	"cmp"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"filippo.io/age"
+
+	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+func TestTheLogHasNoValueThatTheFilesWereReadWith(t *testing.T) {
+	dir := t.TempDir()
+	key, _ := age.GenerateX25519Identity()
+	for name, text := range map[string]string{".env.age": "A_LONG_VARIABLE='second'\n", "token.age": "third=fourth\n"} {
+		var data bytes.Buffer
+		w, _ := age.Encrypt(&data, key.Recipient())
+		w.Write([]byte(text))
+		if err := cmp.Or(w.Close(), os.WriteFile(filepath.Join(dir, name), data.Bytes(), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	stored := cluster.DeployInput{AgeKey: key.String(), StackValues: cluster.StackValues{
+		Variables: map[string]string{"SK": "first", "DB": "shop"},
+		Secrets:   map[string][]byte{"cert": []byte("fifth")}, Logins: map[string][]byte{"hub.test": []byte("user:sixth")},
+	}}
+	log := &sanitize.Redactor{}
+	redactingReader(log, dir)(t.Context(), "shop", compose.Source{Files: []string{filepath.Join(dir, "missing")}, Stored: stored})
+	const want = "shop_web ${SK} A_LONG_VARIABLE=${A_LONG_VARIABLE} ${token.age} ${cert} ${hub.test}"
+	if got := log.Redact("shop_web first A_LONG_VARIABLE=second third=fourth fifth sixth"); got != want {
+		t.Errorf("want %q, got %q", want, got)
+	}
+}
