@@ -17,8 +17,8 @@ func TestOutputThatMayHaveValuesNeedsTheRoleOperate(t *testing.T) {
 		api, id := &API{&calls.Table{Store: w.Store}, w.Loop}, lastRun(store.Stacks.Get(w.Store.View(), "shop")).ID
 		sees := func(rights *cluster.ClientRights, want bool) {
 			t.Helper()
-			log, err := api.log(t.Context(), cluster.StackCall[string]{Stack: "shop", Rights: rights, Body: id})
-			all, _ := api.list(t.Context(), cluster.StackCall[none]{Rights: rights})
+			log, err := api.log(w.t.Context(), cluster.StackCall[string]{Stack: "shop", Rights: rights, Body: id})
+			all, _ := api.list(w.t.Context(), cluster.StackCall[none]{Rights: rights})
 			if reason := all[0].Runs[1].Reason; (len(log.Text) > 0) != want || (err == nil) != want || (reason == "failure") != want {
 				t.Errorf("%+v gets %d bytes, %v, and the reason %q", rights, len(log.Text), err, reason)
 			}

@@ -69,7 +69,7 @@ func TestNoObjectOutlivesThePreviewsSeal(t *testing.T) {
 			"a network after the end":  network(ended),
 			"the end before a network": store.Stacks.Delete(store.Stacks.Get(w.Store.View(), running)),
 		} {
-			if seal.NewGate(w.Store).Admit(t.Context(), []store.Change{c}, func(context.Context) error { return nil }) == nil {
+			if seal.NewGate(w.Store).Admit(w.t.Context(), []store.Change{c}, func(context.Context) error { return nil }) == nil {
 				t.Errorf("%s is admitted", name)
 			}
 		}
