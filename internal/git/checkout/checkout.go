@@ -69,7 +69,7 @@ type writer struct {
 // source is a fetched commit.
 type source struct {
 	remote  git.Remote
-	objects *filesystem.Storage
+	objects *objectStore
 	tree    *object.Tree
 	dir     string // below the root
 }
@@ -81,15 +81,23 @@ func (w *writer) repository(ctx context.Context, remote git.Remote, s *git.Sessi
 		return Commit{}, err
 	}
 	defer os.RemoveAll(tmp)
-	objects := filesystem.NewStorageWithOptions(osfs.New(tmp), cache.NewObjectLRU(16*cache.MiByte),
+	packed := filesystem.NewStorageWithOptions(osfs.New(tmp), cache.NewObjectLRU(16*cache.MiByte),
 		filesystem.Options{ExclusiveAccess: true, KeepDescriptors: true, LargeObjectThreshold: 1 << 20})
-	defer objects.Close()
+	defer packed.Close()
+	scratch, err := os.CreateTemp(tmp, "scratch")
+	if err != nil {
+		return Commit{}, err
+	}
+	defer scratch.Close()
+	// The limit leaves room for bases from earlier commits, which some servers send.
+	objects := &objectStore{Storage: packed, ctx: ctx, scratch: scratch, limit: 4 * w.limits.Bytes,
+		unpacked: map[plumbing.Hash]*scratchObject{}}
 	pack, err := s.Fetch(hash)
 	if err != nil {
 		return Commit{}, fmt.Errorf("%w: %w", ErrDownload, err)
 	}
 	limited := &io.LimitedReader{R: pack, N: w.download}
-	err = packfile.UpdateObjectStorage(objects, limited)
+	err = packfile.UpdateObjectStorage(packed, limited)
 	if w.download = limited.N; w.download == 0 {
 		return Commit{}, w.tooLarge()
 	} else if err != nil {
@@ -147,7 +155,7 @@ const lfsPointer = "version https://git-lfs.github.com/spec/"
 func (w *writer) file(src source, e object.TreeEntry, name string) error {
 	blob, err := object.GetBlob(src.objects, e.Hash)
 	if err != nil {
-		return err
+		return fmt.Errorf("%s: %w", name, err)
 	} else if w.left.Bytes -= blob.Size; w.left.Bytes < 0 {
 		return w.tooLarge()
 	}
@@ -157,9 +165,18 @@ func (w *writer) file(src source, e object.TreeEntry, name string) error {
 	}
 	defer r.Close()
 	content, mode := bufio.NewReader(r), os.FileMode(0o644)
+	copyTo := func(out io.Writer) error {
+		if err := copyObject(out, content, plumbing.BlobObject, blob.Size, e.Hash); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+		return nil
+	}
 	switch head, _ := content.Peek(content.Size()); {
 	case e.Mode == filemode.Symlink:
-		return w.root.Symlink(string(head), name)
+		if err := w.root.Symlink(string(head), name); err != nil {
+			return err
+		}
+		return copyTo(io.Discard)
 	case blob.Size < 1024 && strings.HasPrefix(string(head), lfsPointer):
 		return fmt.Errorf("%s is stored in Git LFS, which skep does not read: commit the file itself, or download it in the Dockerfile", name)
 	case e.Mode == filemode.Executable:
@@ -169,6 +186,5 @@ func (w *writer) file(src source, e object.TreeEntry, name string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.CopyN(f, content, blob.Size)
-	return errors.Join(err, f.Close())
+	return errors.Join(copyTo(f), f.Close())
 }

@@ -73,6 +73,23 @@ func TestACommitHasItsModesLinksAndSubmodules(t *testing.T) {
 	}
 }
 
+// Git sends similar files as deltas. These copy from their bases out of order.
+func TestSimilarLargeFilesKeepTheirContent(t *testing.T) {
+	want, dir := t.TempDir(), t.TempDir()
+	remote, commit := serve(t, `
+		seq 300000 >b.txt
+		(seq 1001 2000; seq 1000; seq 10001 300000) >a.txt
+		(tail -n 1000 a.txt; head -n 200000 a.txt) >c.txt
+		head -n 100000 a.txt >d.txt
+		cp *.txt `+want)
+	if _, err := Branch(t.Context(), remote, "main", commit, dir, Limits{Bytes: 8 << 20, Entries: 4}); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("git", "diff", "--no-index", "--stat", "--exit-code", want, dir).CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
 func TestRefusedCommits(t *testing.T) {
 	const lib = "(repo lib; touch file; commit lib); git submodule -q add ../lib; git config -f .gitmodules submodule.lib.url "
 	for script, reason := range map[string]string{
