@@ -163,6 +163,7 @@ func RevisionName(stack string, number int) string {
 type StackCall[T any] struct {
 	Stack  string
 	Rights *ClientRights
+	Client string `json:",omitempty"` // the name of a limited client; managers of 1.2 send none
 	Body   T
 }
 

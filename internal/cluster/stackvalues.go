@@ -23,6 +23,30 @@ type StackValues struct {
 	Site   StackSite         `json:",omitzero"`
 	// Backup is the schedule of the services that write to a volume and have no schedule of their own.
 	Backup string `json:",omitempty"`
+	// Writers says who has set each of AllVariables, except those that skep 1.2 has stored. Only managers see it.
+	Writers map[string]VariableWriter `json:",omitempty"`
+}
+
+// VariableWriter is the client that has set a variable.
+type VariableWriter struct {
+	Client string `json:",omitempty"` // If Client is empty, it had all rights.
+	Sum    string // of the value that it set, since a leader of 1.2 changes a value and keeps its writer
+}
+
+// UnknownWriter stands for a client that may be limited, and whose name skep 1.2 has not recorded.
+const UnknownWriter = "an unknown client"
+
+// HostVariable is the variable with the host name of a stack.
+const HostVariable = "SKEP_HOST"
+
+// AllVariables returns a copy of Variables with HostVariable.
+func (v StackValues) AllVariables() map[string]string {
+	all := map[string]string{}
+	if v.Site.HostName != "" {
+		all[HostVariable] = v.Site.HostName
+	}
+	maps.Copy(all, v.Variables)
+	return all
 }
 
 // StackSite gives a service of a stack a host name. If Service or Port is zero, the deploy chooses it by the ports in the files.
@@ -46,6 +70,9 @@ type DeployInput struct {
 	Expires time.Time     `json:",omitzero"`
 	Follows bool          `json:",omitempty"` // the stack has a git source
 	LocalCA bool          `json:",omitempty"` // the gateway has no ACME CA, or prefers the local one
+	// Foreign has those of AllVariables that a limited client other than the caller has set, each with that client's
+	// name. It is nil if there are no variables, and in the answers of skep 1.2.
+	Foreign map[string]string `json:",omitzero"`
 }
 
 // ValuesQuery has the parameters of a request for a DeployInput.
@@ -98,6 +125,14 @@ func (c ValuesChange) Apply(v StackValues) (_ StackValues, err error) {
 		}
 	}
 	return v, nil
+}
+
+// Sets reports whether the change has set one of AllVariables of v, which is the result of Apply.
+func (c ValuesChange) Sets(v StackValues, name string) bool {
+	if _, stored := v.Variables[name]; !stored && name == HostVariable {
+		return c.Site != nil
+	}
+	return c.Variables[name] != nil
 }
 
 // changeValues returns a copy of old with changes, and adds its bytes to size.

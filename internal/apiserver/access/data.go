@@ -19,6 +19,14 @@ func (r *Request) Rights() *cluster.ClientRights {
 	return &r.id.ClientRights
 }
 
+// ClientName returns the name of a limited client, or "".
+func (r *Request) ClientName() string {
+	if r.id == nil {
+		return ""
+	}
+	return r.id.Name
+}
+
 // showData returns the client's part of a list of volumes, transfers or backups, or nil for another type.
 func (r view) showData(ctx context.Context, answer any) any {
 	var unavailable error // set if this node has just ceased to be a manager

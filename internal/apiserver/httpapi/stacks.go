@@ -49,7 +49,9 @@ func stackCall[C, In, Out any](control func() (C, error), call func(C, context.C
 			return err
 		}
 		return callHandler(control, func(c C, ctx context.Context) (access.Public, error) {
-			out, err := call(c, ctx, cluster.StackCall[In]{Stack: r.PathValue("name"), Rights: rightsOf(r).Rights(), Body: body})
+			out, err := call(c, ctx, cluster.StackCall[In]{
+				Stack: r.PathValue("name"), Rights: rightsOf(r).Rights(), Client: rightsOf(r).ClientName(), Body: body,
+			})
 			return access.Public{Value: out}, err
 		})(w, r)
 	}

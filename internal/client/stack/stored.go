@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/rawapi"
 	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // pathOf returns the path of a route about a stack.
@@ -63,5 +64,37 @@ func (f *sourceFlags) loadStored(ctx context.Context, docker command.Cli, stack 
 	if f.Stored.Follows && !f.Cloned && !f.builds.diff {
 		fmt.Fprintf(docker.Err(), "Stack %s follows git: the next commit replaces this deploy.\n", name)
 	}
-	return f.load(ctx, docker, stack)
+	seal, err := f.selectForeign(ctx, docker.Client(), name)
+	if err != nil {
+		return nil, err
+	}
+	if files, err = f.load(ctx, docker, stack); err != nil {
+		return nil, err
+	}
+	// What is harmless in a limited client's own stack is not so in another one.
+	if stack == "" && files.Name() != name && (seal != nil || len(f.Stored.Foreign) > 0) {
+		return nil, errs.Invalidf("the values of the stack %s would change its name to %s: give the name as the last argument",
+			name, files.Name())
+	}
+	return files, nil
+}
+
+// selectForeign leaves in Stored.Foreign the variables that the reader must check. It returns the seal of a stack with values.
+func (f *sourceFlags) selectForeign(ctx context.Context, api client.APIClient, stack string) (*cluster.Seal, error) {
+	in := &f.Stored
+	if in.IsZero() {
+		return nil, nil
+	}
+	seal, err := readSeal(ctx, api, stack)
+	switch {
+	case seal != nil && f.Cloned: // the job has no files, logins or rights that the stack's clients lack
+		in.Foreign = nil
+	case seal != nil && in.Foreign == nil: // a manager of 1.2 has answered
+		in.Foreign = map[string]string{}
+		for name := range in.AllVariables() {
+			in.Foreign[name] = cluster.UnknownWriter
+		}
+	}
+	maps.DeleteFunc(in.Foreign, func(name, _ string) bool { return f.values.Sets(in.StackValues, name) })
+	return seal, err
 }

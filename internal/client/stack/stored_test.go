@@ -8,7 +8,6 @@ import (
 	"filippo.io/age"
 
 	"github.com/skep-dev/skep/internal/client/stack/compose"
-	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
@@ -119,31 +118,4 @@ volumes: {data: {}}`)
 	p.write("public/index.html")
 	_, err = p.plan(src)
 	checkWords(t, fmt.Sprint(err), "./public", "would not reach the kept volume")
-}
-
-func TestStoredVariablesChooseNothingOnTheComputer(t *testing.T) {
-	plan := func(file, dotEnv string, shell ...string) string {
-		newProject(t, "compose.yaml="+file, ".env="+dotEnv, "private/.env=A=1", "private/compose.yaml=services: {other: {image: other}}")
-		src := compose.Source{Environ: shell}
-		src.Stored.Variables = map[string]string{"X": "private"}
-		_, err := reader.Load(t.Context(), "app", src)
-		return fmt.Sprint(err)
-	}
-	for _, file := range []string{
-		`services: {web: {image: web, volumes: ["./${X}:/data"]}}`,
-		`services: {web: {image: web, volumes: [{type: bind, source: "${X:?}", target: /data}]}}`,
-		`services: {web: {image: web, env_file: ["${X:-public}/.env"]}}`,
-		`services: {web: {image: web, environment: [$X]}}`,
-		`services: {web: {build: $X}}`,
-		`services: {web: {build: {additional_contexts: [more=$X]}}}`,
-		`include: [$X/compose.yaml]`,
-		`{services: {web: {image: web}}, secrets: {key: {file: $X/.env}}}`,
-		`{services: {web: {image: web}}, secrets: {key: {x-command: [cat, $X/.env]}}}`,
-	} {
-		checkWords(t, plan(file, "X=public"), "variable X would choose", "private")
-		checkWords(t, plan(strings.ReplaceAll(file, "X", "Y"), "Y=${X}"), "variable Y would choose")
-		checkWords(t, plan(file, "X=private"), "<nil>")
-		checkWords(t, plan(file, "", "X=private"), "<nil>")
-	}
-	checkWords(t, plan(`{services: {web: {image: "web:$X", environment: [X, A=$X], volumes: ["./a:/$X", "$X:/b"]}}, volumes: {private: {}}}`, ""), "<nil>")
 }

@@ -114,6 +114,7 @@ func planSeal(fork *store.Store, r sealCall, now time.Time) (st cluster.SealStat
 		return st, nil, err
 	}
 	if first {
+		setMissingWriters(&x.Stack, admin)
 		x.Seal.Since, x.Images = now, imagesOf(v, r.Stack)
 		x.others, st.Replacing = replaceTasks(v, r.Stack, cluster.Seals{r.Stack: x.Seal}, now)
 	}
@@ -295,6 +296,7 @@ func (a *API) unseal(ctx context.Context, stack string) (st cluster.SealStatus, 
 			return nil, errs.Conflictf("the stack %s follows git, so everyone who can push would be root: run 'skep stack unfollow %[1]s' first", stack)
 		}
 		x.Seal, x.Images = nil, nil
+		setMissingWriters(&x.Stack, cluster.UnknownWriter)
 		x.others, st.Replacing = replaceTasks(v, stack, nil, time.Now().UTC())
 		return x.changes(), nil
 	})

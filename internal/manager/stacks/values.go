@@ -30,6 +30,8 @@ func (a *API) values(_ context.Context, c cluster.StackCall[cluster.ValuesQuery]
 	} else if c.Body.Previews {
 		in.StackValues, in.AgeKey = s.PreviewValues, s.PreviewAgeKey
 	}
+	in.Foreign = foreignVariables(in.StackValues, s.Seal != nil, c)
+	in.Writers = nil
 	if g := v.Gateway(); g != nil {
 		settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
 		in.LocalCA = settings.Directory == "" || settings.Routing.Issuer == labels.TLSLocal
@@ -62,9 +64,9 @@ func (a *API) setValues(ctx context.Context, c cluster.StackCall[cluster.ValuesC
 		case s.Preview != nil:
 			return errs.Conflictf("the stack %s is a preview: use 'skep stack set --previews %s'", s.Name, s.Preview.Of)
 		case c.Body.Previews:
-			s.PreviewValues, err = c.Body.Apply(s.PreviewValues)
+			s.PreviewValues, err = applyChange(s.PreviewValues, c)
 		default:
-			if s.Values, err = c.Body.Apply(s.Values); err == nil && site.HostName != "" && s.Seal != nil && !s.Seal.HasHostName(site.HostName) {
+			if s.Values, err = applyChange(s.Values, c); err == nil && site.HostName != "" && s.Seal != nil && !s.Seal.HasHostName(site.HostName) {
 				err = errs.Invalidf("the seal must have the host name. An admin adds it with: skep stack seal %s --host-name %s", s.Name, site.HostName)
 			}
 		}

@@ -92,6 +92,11 @@ func checkRoles(s *site, preview string) {
 	}
 	own, reader, other := client("own", "--role operate --stack shop"), client("reader", "--role read"), client("other", "--role operate --stack "+preview)
 	own.Do("stack set shop NEW=1")
+	for want, c := range map[string]tenant.Client{`{}`: own, `{"NEW":`: client("peer", "--role operate --stack shop")} {
+		if got := c.Answers(200, "GET", "/skep/stacks/shop/values", ""); !strings.Contains(got, `"Foreign":`+want) {
+			s.T.Errorf("the foreign variables should begin with %s: %s", want, got)
+		}
+	}
 	own.Do("stack history --log " + preview)
 	own.Do("exec " + preview + "_web true")
 	own.Do("service update -d --env-add DEBUG=1 " + preview + "_web")

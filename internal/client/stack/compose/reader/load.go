@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/consts"
 	"github.com/compose-spec/compose-go/v2/loader"
@@ -43,8 +44,8 @@ type Project struct {
 	unset      []string // variables
 	rooted     rootedSources
 
-	stored storedValues
-	local  *localInputs // nil if the swarm's record has no variables, or the files are not the user's
+	stored  storedValues
+	outline outline // nil unless there are foreign variables
 
 	referred map[string]string // where env files refer to variables, by the variables' names
 	outputs  map[string][]byte // of the commands of secrets that have run
@@ -79,13 +80,49 @@ func (p *Project) Name() string {
 const unnamed = "stack"
 
 // Load reads the files of a stack. If name is empty, the project has the name that Compose gives it.
-func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err error) {
+func Load(ctx context.Context, name string, src compose.Source) (*Project, error) {
+	var stdin bytes.Buffer
+	src.Stdin = io.TeeReader(src.Stdin, &stdin)
+	p := newProject(src)
+	files, err := p.parse(ctx, name, src)
+	if err == nil && p.outline != nil {
+		err = checkForeign(ctx, name, src, stdin.Bytes(), p.outline)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if p.project, err = p.decode(files); err != nil {
+		return nil, errs.Invalidf("%s", plain(err, files.details))
+	}
+	if n := len(p.project.Services); n > maxServices {
+		return nil, errs.Invalidf("the files describe %d services: a stack may have %d", n, maxServices)
+	}
+	p.copyVolumesFrom()
+	p.stored.replaceSecrets(p)
+	return p, nil
+}
+
+func newProject(src compose.Source) *Project {
 	p := &Project{named: map[string]bool{}, referred: map[string]string{}, outputs: map[string][]byte{},
 		rooted: rootedSources{}, alone: src.Alone, stored: storedValues{DeployInput: src.Stored, alone: src.Alone, cloned: src.Cloned}}
+	if len(src.Stored.Foreign) > 0 {
+		p.outline = outline{}
+	}
+	return p
+}
+
+// parsedFiles has the normalized model, and what compose-go needs to convert it.
+type parsedFiles struct {
+	model   model
+	details types.ConfigDetails
+	options *loader.Options
+}
+
+// parse finds and merges the Compose files. It does not read the files of services, secrets and configs.
+func (p *Project) parse(ctx context.Context, name string, src compose.Source) (_ *parsedFiles, err error) {
 	acceptCommands()
 	restore := p.listen()
 	defer restore()
-	given := src
 	if len(src.Files) > 0 {
 		p.noteSkippedOverride(src.Files)
 	} else if src, err = p.discover(src); err != nil {
@@ -102,24 +139,19 @@ func Load(ctx context.Context, name string, src compose.Source) (_ *Project, err
 		p.texts = append(p.texts, compose.Text{Name: filepath.Base(f.Filename), Content: string(f.Content)})
 	}
 	p.given, p.literal = len(details.ConfigFiles), src.Literal
-	if len(src.Stored.Variables) > 0 && !src.Cloned && !src.Alone {
-		p.local = newLocalInputs(p, given, details)
-	}
-	if p.project, err = p.load(ctx, name, details, src); p.local != nil && p.local.err != nil {
-		return nil, p.local.err
-	} else if err != nil {
+	files, err := p.load(ctx, name, details, src)
+	if err != nil {
 		return nil, errs.Invalidf("%s", plain(err, details))
 	}
-	if n := len(p.project.Services); n > maxServices {
-		return nil, errs.Invalidf("the files describe %d services: a stack may have %d", n, maxServices)
+	if p.outline != nil {
+		p.outline["files"] = []string{strings.Join(src.Files, "\x00")}
+		p.outline.addModel(files.model, files.options.Profiles)
 	}
-	p.copyVolumesFrom()
-	p.stored.replaceSecrets(p)
-	return p, nil
+	return files, nil
 }
 
 // load reads the files with compose-go, which checks them against the schema.
-func (p *Project) load(ctx context.Context, name string, details types.ConfigDetails, src compose.Source) (*types.Project, error) {
+func (p *Project) load(ctx context.Context, name string, details types.ConfigDetails, src compose.Source) (*parsedFiles, error) {
 	sizes := sizesOf(details.Environment)
 	guard := &guard{asked: map[string]bool{}, seen: map[string]bool{}, read: map[string]bool{}, dirs: []string{details.WorkingDir},
 		checkEnvFile: func(file string) error {
@@ -152,8 +184,8 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 			o.Interpolate.Substitute = (&budget{maxExpanded}).substitute
 			o.Interpolate.TypeCastMapping = guard.casts(o.Interpolate.TypeCastMapping)
 			p.rooted.record(o.Interpolate.TypeCastMapping)
-			if p.local != nil {
-				p.local.guard(o.Interpolate)
+			if p.outline != nil {
+				p.outline.recordReferences(o.Interpolate.TypeCastMapping)
 			}
 		},
 	}
@@ -183,7 +215,14 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 	if merged, err = loader.Normalize(merged, details.Environment); err != nil {
 		return nil, err
 	}
-	project, err := loader.ModelToProject(merged, opts, details)
+	return &parsedFiles{merged, details, opts}, nil
+}
+
+// decode converts the model to compose-go's types, and adds the env files and label files.
+func (p *Project) decode(files *parsedFiles) (*types.Project, error) {
+	restore := p.listen()
+	defer restore()
+	project, err := loader.ModelToProject(files.model, files.options, files.details)
 	if err != nil {
 		return nil, err
 	}
@@ -192,7 +231,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		s.Ports = p.withoutReplaced(s.Ports)
 		project.Services[name] = s
 	}
-	if src.Literal {
+	if p.literal {
 		return project, nil
 	}
 	return p.resolve(project)

@@ -35,10 +35,7 @@ func (p *Project) environment(src compose.Source, dir string) (_ types.Mapping, 
 	if p.stored.merged, err = p.stored.variables(dir); err != nil {
 		return nil, err
 	}
-	vars := types.NewMapping(src.Environ).Merge(p.stored.merged)
-	if host := p.stored.Site.HostName; host != "" {
-		vars.Merge(types.Mapping{"SKEP_HOST": host})
-	}
+	vars := types.NewMapping(src.Environ).Merge(p.stored.merged).Merge(p.stored.AllVariables())
 	if src.Alone {
 		return vars, nil
 	}

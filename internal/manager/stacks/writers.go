@@ -1,0 +1,70 @@
+package stacks
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// admin is cluster.VariableWriter.Client for a client with all rights.
+const admin = ""
+
+func sumOf(value string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(value))) }
+
+// withWriter returns v with client as the writer of the variables that isWriter selects. known says whether the variable
+// has a writer already.
+func withWriter(v cluster.StackValues, client string, isWriter func(name string, known bool) bool) cluster.StackValues {
+	writers := map[string]cluster.VariableWriter{}
+	for name, value := range v.AllVariables() {
+		if old, sum := v.Writers[name], sumOf(value); isWriter(name, old.Sum == sum) {
+			writers[name] = cluster.VariableWriter{Client: client, Sum: sum}
+		} else if old.Sum == sum {
+			writers[name] = old
+		}
+	}
+	if v.Writers = writers; len(writers) == 0 {
+		v.Writers = nil
+	}
+	return v
+}
+
+// applyChange returns v with a change, and with its client as the writer of the variables that it sets.
+func applyChange(v cluster.StackValues, c cluster.StackCall[cluster.ValuesChange]) (cluster.StackValues, error) {
+	v, err := c.Body.Apply(v)
+	if err != nil {
+		return v, err
+	}
+	client := admin
+	if c.Rights != nil {
+		client = cmp.Or(c.Client, cluster.UnknownWriter)
+	}
+	return withWriter(v, client, func(name string, _ bool) bool { return c.Body.Sets(v, name) }), nil
+}
+
+// setMissingWriters gives a writer to the variables that skep 1.2 has stored. It is called when the seal comes or goes,
+// which until then tells who may have set them.
+func setMissingWriters(s *cluster.Stack, client string) {
+	missing := func(_ string, known bool) bool { return !known }
+	s.Values, s.PreviewValues = withWriter(s.Values, client, missing), withWriter(s.PreviewValues, client, missing)
+}
+
+// foreignVariables returns cluster.DeployInput.Foreign for a caller. A variable without a writer counts as the caller's
+// own, unless an admin asks about a sealed stack.
+func foreignVariables(v cluster.StackValues, sealed bool, c cluster.StackCall[cluster.ValuesQuery]) map[string]string {
+	vars, foreign := v.AllVariables(), map[string]string{}
+	if len(vars) == 0 {
+		return nil
+	}
+	for name, value := range vars {
+		w := v.Writers[name]
+		switch known := w.Sum == sumOf(value); {
+		case known && w.Client != admin && w.Client != c.Client:
+			foreign[name] = w.Client
+		case !known && sealed && c.Rights == nil:
+			foreign[name] = cluster.UnknownWriter
+		}
+	}
+	return foreign
+}
