@@ -72,9 +72,18 @@ func ChooseSubnet(pools []netip.Prefix, bits int, used, hosts []netip.Prefix) ne
 	return chooseLargest(pools, bits, bits, used, hosts)
 }
 
-// ChooseIngressSubnet is like ChooseSubnet, but returns up to a /20 in place of a subnet of the default size, since
-// all services share the ingress network. It grows to at most a sixteenth of the largest pool.
+// ChooseIngressSubnet returns the subnet of a new ingress network, which is large because all services share it. In
+// pools that the user chose it has the size of any other, as in Docker, since users count on the next ones being free.
 func ChooseIngressSubnet(pools []netip.Prefix, bits int, used, hosts []netip.Prefix) netip.Prefix {
+	if slices.Equal(pools, []netip.Prefix{DefaultPool()}) {
+		return ChooseLargeSubnet(pools, bits, used, hosts)
+	}
+	return ChooseSubnet(pools, bits, used, hosts)
+}
+
+// ChooseLargeSubnet is like ChooseSubnet, but returns up to a /20 in place of a subnet of the default size. It grows to
+// at most a sixteenth of the largest pool.
+func ChooseLargeSubnet(pools []netip.Prefix, bits int, used, hosts []netip.Prefix) netip.Prefix {
 	minBits := bits
 	if bits == DefaultSubnetBits {
 		for _, pool := range pools {

@@ -160,7 +160,7 @@ var flagGroups = []group{
 		ok("--cert-expiry", "--cert-expiry 48h", `"NodeCertExpiry":172800000000000`),
 		unseen("--data-path-addr", "--data-path-addr eth0", `"active"`),
 		ok("--data-path-port", "--data-path-port 5000", `"DataPathPort":5000`),
-		ok("--default-addr-pool", "--default-addr-pool 10.55.0.0/16", `"Subnet": "10.55.0.0/20"`),
+		ok("--default-addr-pool", "--default-addr-pool 10.55.0.0/16", `"Subnet": "10.55.0.0/24"`),
 		ok("--default-addr-pool-mask-length", "--default-addr-pool 10.55.0.0/16 --default-addr-pool-mask-length 26", `"Subnet": "10.55.0.0/26"`),
 		ok("--dispatcher-heartbeat", "--dispatcher-heartbeat 7s", `"HeartbeatPeriod":7000000000`),
 		ok("--external-ca", "--external-ca protocol=cfssl,url=https://localhost/x", `"URL":"https://localhost/x"`),

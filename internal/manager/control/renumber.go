@@ -51,6 +51,9 @@ func (a *Swarm) renumberIngress(ctx context.Context, r cluster.RenumberRequest) 
 		spec.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: r.Subnet}}}
 	}
 	successor := &cluster.Network{ID: ident.New(), Spec: &spec}
+	if !r.Subnet.IsValid() { // the allocator's default may be smaller
+		successor.Sizes = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), out.To.Bits())}
+	}
 	return out, a.calls.Propose(ctx, store.Networks.Update(&tombstone), store.Networks.Create(successor))
 }
 
@@ -91,7 +94,7 @@ func nextIngressSubnet(v store.View, n *cluster.Network, requested netip.Prefix)
 		return requested, checkIngressSubnet(v, requested)
 	}
 	pools, bits := v.Cluster().AddressPools(false)
-	next := cluster.ChooseIngressSubnet(pools, bits, v.UsedSubnets(), v.HostSubnets())
+	next := cluster.ChooseLargeSubnet(pools, bits, v.UsedSubnets(), v.HostSubnets())
 	switch current := riskOf(v, n.Subnet); {
 	case next.IsValid() && riskOf(v, next) != overlapsHost &&
 		(!isAutomatic(n) || riskOf(v, next) < current || next.Bits() < n.Subnet.Bits()):
@@ -207,7 +210,7 @@ func RenumberRestored(v store.View) (changes []store.Change) {
 		n := *old
 		n.Subnet = cluster.ChooseSubnet(pools, old.Subnet.Bits(), used, hosts)
 		if n.Spec.Ingress && len(n.Sizes)+len(n.More) == 0 {
-			n.Subnet = cluster.ChooseIngressSubnet(pools, bits, used, hosts)
+			n.Subnet = cluster.ChooseLargeSubnet(pools, bits, used, hosts)
 		}
 		if n.Subnet.IsValid() && riskOf(v, n.Subnet) < riskOf(v, old.Subnet) {
 			n.Gateway = n.Subnet.Addr().Next()

@@ -74,6 +74,21 @@ func TestRenumberingChangesOnlyWhatItCanImprove(t *testing.T) {
 	}
 }
 
+func TestRenumberingEnlargesIngressInAChosenPool(t *testing.T) {
+	s := newSwarm(t)
+	c := *s.store.View().Cluster()
+	c.DefaultAddrPool = []netip.Prefix{netip.MustParsePrefix("10.20.0.0/18")}
+	s.propose(t, store.PutCluster(&c))
+	s.setIngress(t, "10.20.0.0/24")
+	got, err := s.apis["m2"].Swarm.RenumberIngress(t.Context(), cluster.RenumberRequest{})
+	if err != nil || got.To.String() != "10.20.4.0/22" {
+		t.Fatalf("got %s, %v", got.To, err)
+	}
+	if sizes := s.store.View().Ingress().Sizes; len(sizes) != 1 || sizes[0].Bits() != 22 {
+		t.Errorf("the allocator is asked for the sizes %v", sizes)
+	}
+}
+
 func TestRestoreMovesOnlyAutomaticSubnets(t *testing.T) {
 	s := newSwarm(t)
 	s.setIngress(t, "10.0.0.0/24")

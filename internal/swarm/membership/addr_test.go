@@ -165,6 +165,7 @@ func TestIngressSubnet(t *testing.T) {
 		{"one other", "sk-001000", prefixes("10.236.0.0/20"), nil, "10.236.16.0/20"},
 		{"a larger one", "sk-001000", prefixes("10.236.0.0/16", "fd00::/64"), nil, "10.237.0.0/20"},
 		{"other pools", "sk-001000", prefixes("10.0.0.0/24"), prefixes("10.20.0.0/16"), "invalid Prefix"},
+		{"the same pool", "sk-001000", prefixes("10.20.0.0/24"), prefixes("10.20.0.0/16"), "10.20.1.0/24"},
 		{"a full pool", "sk-001000", prefixes("10.20.0.0/24"), prefixes("fd01::/48", "10.20.0.0/24", "10.30.0.0/22"), "10.30.0.0/24"},
 	} {
 		host := machine{{Name: c.bridge, Subnets: c.taken}}

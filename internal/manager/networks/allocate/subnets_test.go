@@ -185,7 +185,7 @@ func TestAutomaticSubnetsAvoidTheHosts(t *testing.T) {
 	}
 }
 
-func TestIngressNetworkIsAsLargeAsThePoolAllows(t *testing.T) {
+func TestIngressNetworkIsLargerOnlyInTheDefaultPool(t *testing.T) {
 	for _, c := range []struct {
 		pool, avoid, ipv6, want string
 		bits                    uint32
@@ -193,10 +193,10 @@ func TestIngressNetworkIsAsLargeAsThePoolAllows(t *testing.T) {
 		{pool: "10.0.0.0/8", want: "10.236.0.0/20"},
 		{pool: "10.0.0.0/8", avoid: "10.0.0.0/8, 10.236.0.2,10.236.16.0/24", want: "10.236.32.0/20"},
 		{pool: "10.0.0.0/8", ipv6: "fd00::/120", want: "10.236.0.0/24"},
-		{pool: "10.20.0.0/16", want: "10.20.0.0/20"},
+		{pool: "10.20.0.0/16", want: "10.20.0.0/24"},
 		{pool: "10.20.0.0/16", bits: 26, want: "10.20.0.0/26"},
-		{pool: "10.20.0.0/16", avoid: "10.16.0.0/12,10.20.0.2", want: "10.20.16.0/20"},
-		{pool: "10.20.0.0/18", want: "10.20.0.0/22"},
+		{pool: "10.20.0.0/16", avoid: "10.16.0.0/12,10.20.0.2", want: "10.20.1.0/24"},
+		{pool: "10.20.0.0/16", bits: 24, want: "10.20.0.0/24"},
 		{pool: "10.20.0.0/23", want: "10.20.0.0/24"},
 	} {
 		g := newStage(t)
