@@ -70,6 +70,12 @@ func (mgr *manager) writeState(ctx context.Context, w io.Writer) error {
 	return state.Write(w)
 }
 
+// readState returns the state in a backup.
+func readState(r io.Reader) (*store.Store, error) {
+	st, _, err := readBackup(r)
+	return st, err
+}
+
 // readBackup reads a backup into a new store. The input is not trusted: a damaged or foreign one is an error.
 func readBackup(r io.Reader) (*store.Store, backupNote, error) {
 	bad := func(err error) (*store.Store, backupNote, error) {

@@ -448,7 +448,7 @@ func (mgr *manager) loops() []leader.Loop {
 		mgr.stackLoop().Run,
 		mgr.stacks.gitLoop.Run,
 		(&backup.Loop{Store: st, Propose: propose, NewID: ident.New, Nodes: mgr.server.Connect,
-			Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, Log: log}).Run,
+			Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, ReadState: readState, Log: log}).Run,
 		(&reboot.Loop{Store: st, Propose: propose, NodeID: mgr.m.id.Peer().NodeID, Problems: mgr.problems().List, Log: log}).Run,
 		(&notify.Loop{Store: st, Propose: propose, NewID: ident.New, Problems: mgr.problems(), Log: log}).Run,
 		(&notify.Deliverer{Store: st, Propose: propose, Sender: mgr.sender, Log: log}).Run,

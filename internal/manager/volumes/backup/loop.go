@@ -27,7 +27,9 @@ type Loop struct {
 	Restic  *restic.Runner
 	// WriteState writes the state of the swarm as `skep swarm restore` reads it.
 	WriteState func(context.Context, io.Writer) error
-	Log        *slog.Logger
+	// ReadState reads what WriteState has written, also that of earlier versions.
+	ReadState func(io.Reader) (*store.Store, error)
+	Log       *slog.Logger
 
 	keys sync.Map // cluster.Repository.KeyID of the repositories that are known to work, by target id and path
 }

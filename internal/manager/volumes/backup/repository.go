@@ -56,23 +56,25 @@ func (r *run) prune(ctx context.Context) error {
 	if missing, err := r.record(ctx, r.target, r.b.Repository, snapshots); err != nil || missing > 0 {
 		return cmp.Or(err, r.reportMissing(missing))
 	}
-	if ids := toForget(time.Now(), r.Store.View(), r.target, r.b.Repository, snapshots); len(ids) > 0 {
+	expired := toForget(time.Now(), r.Store.View(), r.target, r.b.Repository, snapshots)
+	ids, stateErr := r.withoutNeededImages(ctx, expired, snapshots)
+	if len(ids) > 0 {
 		err := r.withLockRetry(ctx, func() error { return r.repo.Forget(ctx, ids...) })
 		if _, syncErr := r.sync(ctx, r.repo, r.target); err != nil || syncErr != nil {
 			return cmp.Or(err, syncErr)
 		}
 	}
-	return r.withLockRetry(ctx, func() error { return r.repo.Prune(ctx) })
+	return cmp.Or(r.withLockRetry(ctx, func() error { return r.repo.Prune(ctx) }), stateErr)
 }
 
 // maxForget is how many snapshots one prune removes, so that their ids fit on a command line.
 const maxForget = 10_000
 
-// toForget returns the ids of the snapshots that a prune removes.
+// toForget returns the ids of the snapshots that a prune removes, unless a kept state needs them.
 func toForget(now time.Time, v store.View, target *cluster.BackupTarget, repository string, snapshots []restic.Snapshot) (ids []string) {
 	all := List(v, target.Name, repository, snapshots)
 	expired := Expired(now, v, target, all)
-	for _, s := range snapshots { // the images of interrupted runs are not listed, and nothing restores them
+	for _, s := range snapshots { // the images of interrupted runs are not listed, nor those after a restored state
 		b := backupOf(v, &s, repository)
 		if repository == cluster.SwarmRepository && b.Kind == cluster.BackupImage && b.Stored() && now.Sub(b.Ended) > grace &&
 			!slices.ContainsFunc(all, func(x *cluster.Backup) bool { return x.Snapshot == s.ID }) {
