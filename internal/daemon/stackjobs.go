@@ -131,7 +131,7 @@ func jobContainer(socket string) (container.CreateRequest, error) {
 		HostConfig: &container.HostConfig{
 			Mounts: mounts, NetworkMode: "host", UsernsMode: "host", AutoRemove: true, LogConfig: container.LogConfig{Type: "none"},
 			CapDrop: []string{"ALL"}, CapAdd: []string{"SYS_CHROOT", "DAC_OVERRIDE"}, SecurityOpt: []string{"no-new-privileges", "label=disable"},
-			Resources: container.Resources{Memory: jobMemory, CPUShares: 512},
+			Resources: container.Resources{Memory: jobMemory, CPUShares: 512}, OomScoreAdj: cluster.OOMScoreExpendable,
 		},
 	}, err
 }

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -47,6 +48,7 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 	host.NetworkMode = mode
 	if t.IsGateway() {
 		host.UsernsMode = "host" // a remapped root could not bind the ports of the host
+		host.OomScoreAdj = cmp.Or(host.OomScoreAdj, cluster.OOMScoreGateway)
 	}
 	req.Request = container.CreateRequest{Config: cfg, HostConfig: host, NetworkingConfig: &network.NetworkingConfig{EndpointsConfig: endpoints}}
 	req.Origin, err = origin(t, &req.Request, data)

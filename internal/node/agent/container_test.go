@@ -92,6 +92,21 @@ func TestRequest(t *testing.T) {
 	}
 }
 
+func TestGatewayHasALowOOMScoreUnlessItsSpecSetsOne(t *testing.T) {
+	for inSpec, want := range map[int64]int{0: -400, -900: -900} {
+		req, err := request(wanted(func(w *cluster.WantedTask) {
+			w.ServiceName, w.ServiceLabels[labels.Gateway] = cluster.GatewayService, "true"
+			w.Spec.ContainerSpec.OomScoreAdj = inSpec
+		}), Image{}, nil, here)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := req.Request.HostConfig.OomScoreAdj; got != want {
+			t.Errorf("got %d, want %d", got, want)
+		}
+	}
+}
+
 func TestNetworkModes(t *testing.T) {
 	nets := map[string]*cluster.WantedNetwork{"h": {ID: "h", Name: "host", Driver: "host"}, "i": {ID: "i", Name: "ingress", Driver: "overlay", Ingress: true}}
 	for _, c := range []struct {

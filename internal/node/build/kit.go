@@ -46,6 +46,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
@@ -240,6 +241,7 @@ func addExecutor(cfg Config, opt *base.WorkerOpt) error {
 	opt.Executor, err = runcexecutor.New(runcexecutor.Opt{
 		Root: filepath.Join(cfg.Root, executorDir), CommandCandidates: []string{cfg.Runc},
 		DefaultCgroupParent: cfg.CgroupParent, ApparmorProfile: profile, ResourceMonitor: opt.ResourceMonitor,
+		OOMScoreAdj: new(cluster.OOMScoreExpendable),
 	}, opt.NetworkProviders)
 	return err
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/shims"
@@ -133,6 +134,9 @@ func (e *Engine) ExecStart(ctx context.Context, id string, detach bool, size *[2
 	}
 	done := make(chan struct{})
 	e.deps.work.Go(func() { x.handleExit(rec, pipes, done) })
+	if s.Expendable {
+		x.raiseOOMScore(ctx, rec)
+	}
 	if detach {
 		return nil
 	}
@@ -297,6 +301,14 @@ func (e *Engine) ExecResize(ctx context.Context, id string, height, width uint32
 		return errs.Conflictf("cannot resize a stopped exec %s", id)
 	}
 	return process.resize(e.deps.detached(ctx), height, width)
+}
+
+// raiseOOMScore makes a launched process and its children expendable. runc gives an exec the score of its container,
+// whatever the spec of the process says.
+func (x *execution) raiseOOMScore(ctx context.Context, rec record.Record) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	x.c.deps.bundles.Cgroup(rec).SetSessionOOMScore(ctx, x.pid, cluster.OOMScoreExpendable)
 }
 
 // kill kills a process that was launched, with its children. They are in the session that runc has created for it.

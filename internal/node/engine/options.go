@@ -66,6 +66,8 @@ type Streams struct {
 	Stderr io.Writer // unused with a terminal
 	// Kill means that an exec and its children are killed when the client goes. Otherwise they keep running.
 	Kill bool
+	// Expendable means that an exec and its children are killed first when memory runs out.
+	Expendable bool
 }
 
 // AttachOptions are the options of attach. Ready, if set, is called when the streams are

@@ -18,6 +18,7 @@ import (
 	"github.com/containerd/containerd/v2/pkg/apparmor"
 	"github.com/containerd/containerd/v2/pkg/cap"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/sys/userns"
 	"github.com/opencontainers/selinux/go-selinux"
 	"golang.org/x/sys/unix"
 
@@ -46,6 +47,8 @@ type Host struct {
 	Capabilities map[string]bool
 	OOMScore     int  // the daemon's oom_score_adj; a lower one needs CAP_SYS_RESOURCE
 	Journal      bool // journald is available
+	// InUserNamespace is true if the daemon itself runs in a user namespace, as in an unprivileged LXC container.
+	InUserNamespace bool
 	// RecursiveReadOnly is true if the kernel supports recursive read-only mounts.
 	RecursiveReadOnly bool
 
@@ -86,6 +89,7 @@ func Read(log *slog.Logger) Host {
 	for _, c := range caps {
 		h.Capabilities[c] = true
 	}
+	h.InUserNamespace = userns.RunningInUserNS()
 	h.OnlineCPUs, h.MemoryNodes = online("cpu"), online("node")
 	// The call is invalid on purpose: it only shows whether the kernel has mount_setattr(2).
 	h.RecursiveReadOnly = !errors.Is(unix.MountSetattr(-1, "", 0, &unix.MountAttr{}), unix.ENOSYS)
@@ -101,8 +105,9 @@ func online(kind string) string {
 	return strings.TrimSpace(string(list))
 }
 
-// RaisesLimits reports whether the daemon may give containers higher resource limits than its own.
-func (h Host) RaisesLimits() bool { return h.Capabilities["CAP_SYS_RESOURCE"] }
+// RaisesLimits reports whether the daemon may give containers higher resource limits than its own, or a lower OOM
+// score. The kernel honours the capability for that only in the first user namespace.
+func (h Host) RaisesLimits() bool { return h.Capabilities["CAP_SYS_RESOURCE"] && !h.InUserNamespace }
 
 // HasSwapLimit reports whether this kernel can limit swap by cgroup.
 func (h Host) HasSwapLimit() bool {

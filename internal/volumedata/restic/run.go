@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
@@ -154,7 +155,7 @@ func (r *Runner) execute(ctx context.Context, cancel context.CancelCauseFunc, cm
 	// Services come first. restic has inherited the daemon's protection from the OOM killer, which would kill a
 	// database in its place. These fail only if restic has ended.
 	pid := cmd.Process.Pid
-	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0)
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(cluster.OOMScoreExpendable)), 0)
 	_ = unix.Setpriority(unix.PRIO_PGRP, pid, 10)
 	if r.Background != nil && c.timeout == 0 {
 		r.Background(pid)

@@ -139,6 +139,9 @@ func dumps(f *fleet.Fleet) {
 	f.Do("m1", "backup run --detach dumped")
 	dumping := func() bool { return strings.Contains(f.Do("m1", "exec dumped.1 ps"), "sleep 9999") }
 	soon(f, "the dump command runs", dumping)
+	soon(f, "the shell and its two children would be killed first", func() bool {
+		return strings.Count(f.Try("m1", "exec dumped.1 sh -c", "cat /proc/[0-9]*/oom_score_adj").Out, "1000") == 3
+	})
 	f.Do("m1", "backup cancel dumped")
 	soon(f, "the dump command and its children end", func() bool { return !dumping() })
 	f.Do("m1", "service rm dumped")

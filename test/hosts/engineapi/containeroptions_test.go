@@ -67,6 +67,11 @@ func TestContainerOptionsAsInDocker(t *testing.T) {
 			}
 		}
 	})
+	t.Run("OOM score of builds", func(t *testing.T) {
+		if r := build(f.In(t), "", "grep -x 1000 /proc/self/oom_score_adj"); r.Exit != 0 {
+			t.Errorf("RUN is not killed first:\n%s%s", r.Out, r.Err)
+		}
+	})
 	t.Run("cgroup namespace", func(t *testing.T) {
 		f := f.In(t)
 		if r := build(f, "", "! grep -v ':/$' /proc/self/cgroup"); r.Exit != 0 {

@@ -142,15 +142,28 @@ func (g Cgroup) KillSession(ctx context.Context, session int) (left int) {
 	})
 }
 
-// drain calls kill for each process, in rounds, until it returns false for all of them or ctx ends. It returns for
-// how many kill returned true in the last round.
-func (g Cgroup) drain(ctx context.Context, kill func(pid int) bool) (left int) {
+// SetSessionOOMScore sets the oom_score_adj of the processes of one session, also of those that they start meanwhile.
+func (g Cgroup) SetSessionOOMScore(ctx context.Context, session, score int) {
+	want := strconv.Itoa(score) + "\n"
+	g.drain(ctx, func(pid int) bool {
+		if sid, err := unix.Getsid(pid); err != nil || sid != session {
+			return false
+		}
+		file := filepath.Join("/proc", strconv.Itoa(pid), "oom_score_adj")
+		old, err := os.ReadFile(file)
+		return err == nil && string(old) != want && os.WriteFile(file, []byte(want), 0) == nil
+	})
+}
+
+// drain calls visit for each process, in rounds, until it returns false for all of them or ctx ends. It returns for
+// how many visit returned true in the last round.
+func (g Cgroup) drain(ctx context.Context, visit func(pid int) bool) (left int) {
 	for {
 		left = 0
 		for _, dir := range g.Dirs() {
 			data, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs")) // a cgroup that is gone has no processes
 			for _, field := range strings.Fields(string(data)) {
-				if pid, err := strconv.Atoi(field); err == nil && pid > 0 && kill(pid) {
+				if pid, err := strconv.Atoi(field); err == nil && pid > 0 && visit(pid) {
 					left++
 				}
 			}

@@ -38,6 +38,22 @@ func maskedWithSysfs(sys string) func() []string {
 // defaultMasked returns the default of MaskedPaths.
 var defaultMasked = maskedWithSysfs("/sys")
 
+// taskOOMMargin is the least distance between the default OOM scores of tasks and the gateway: a tenth of the memory.
+const taskOOMMargin = 100
+
+// oomScore returns a container's oom_score_adj. A daemon that may not set a score below its own cannot protect the
+// gateway, so it raises the default of tasks instead.
+func (d Daemon) oomScore(rec record.Record) int {
+	score, lowest := rec.HostConfig.OomScoreAdj, d.Host.OOMScore
+	if d.Host.RaisesLimits() {
+		return score
+	}
+	if rec.Swarm && score == 0 {
+		lowest = min(lowest+taskOOMMargin, maxOOMScore)
+	}
+	return max(score, lowest)
+}
+
 // Process returns the configuration of a container's first process. The notices are as New's.
 func (d Daemon) Process(rec record.Record, user specs.User, home string) (_ *specs.Process, notices []string, err error) {
 	cfg, hc := rec.Config, rec.HostConfig
@@ -56,12 +72,9 @@ func (d Daemon) Process(rec record.Record, user specs.User, home string) (_ *spe
 		SelinuxLabel:    rec.ProcessLabel,
 	}
 	p.Capabilities, notices = d.Capabilities(hc, user.UID)
-	score := hc.OomScoreAdj
-	if score < d.Host.OOMScore && !d.Host.RaisesLimits() { // lowering the score needs CAP_SYS_RESOURCE
-		if score != 0 {
-			notices = append(notices, fmt.Sprintf("OOM score raised to the daemon's own, %d", d.Host.OOMScore))
-		}
-		score = d.Host.OOMScore
+	score := d.oomScore(rec)
+	if hc.OomScoreAdj != 0 && score != hc.OomScoreAdj {
+		notices = append(notices, fmt.Sprintf("OOM score raised to the daemon's own, %d", score))
 	}
 	p.OOMScoreAdj = &score
 	if p.ApparmorProfile, err = d.appArmor(sec.appArmor, hc.Privileged); err != nil {

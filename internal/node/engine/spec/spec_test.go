@@ -128,3 +128,28 @@ func TestOrderOfMounts(t *testing.T) {
 		t.Errorf("%s, want %s", strings.Join(got, ", "), want)
 	}
 }
+
+func TestTasksAreKilledBeforeTheGatewayOnEveryHost(t *testing.T) {
+	capable := map[string]bool{"CAP_SYS_RESOURCE": true}
+	for name, c := range map[string]struct {
+		host          hostinfo.Host
+		gateway, task int
+	}{
+		"usual":              {hostinfo.Host{Capabilities: capable}, -400, 0},
+		"a protected daemon": {hostinfo.Host{OOMScore: -500}, -400, 0},
+		"no capability":      {hostinfo.Host{}, 0, 100},
+		"a user namespace":   {hostinfo.Host{Capabilities: capable, InUserNamespace: true}, 0, 100},
+		"the highest score":  {hostinfo.Host{OOMScore: 1000}, 1000, 1000},
+	} {
+		for requested, want := range map[int]int{-400: c.gateway, 0: c.task} {
+			rec := record.Record{Swarm: true, Config: &container.Config{}, HostConfig: &container.HostConfig{OomScoreAdj: requested}}
+			p, _, err := Daemon{Host: c.host}.Process(rec, specs.User{}, "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if *p.OOMScoreAdj != want {
+				t.Errorf("%s: %d becomes %d, want %d", name, requested, *p.OOMScoreAdj, want)
+			}
+		}
+	}
+}

@@ -76,7 +76,8 @@ func (s *Server) runCommand(ctx context.Context, req datacall.Request, stdin io.
 		return "", err
 	}
 	stderr := &restic.Tail{Limit: 1000}
-	err = s.Engine.ExecStart(ctx, id, false, nil, engine.Streams{Stdin: stdin, Stdout: stdout, Stderr: stderr, Kill: true}, nil)
+	streams := engine.Streams{Stdin: stdin, Stdout: stdout, Stderr: stderr, Kill: true, Expendable: req.Op == datacall.Dump}
+	err = s.Engine.ExecStart(ctx, id, false, nil, streams, nil)
 	if err != nil || ctx.Err() != nil {
 		return "", errors.Join(err, context.Cause(ctx))
 	}
