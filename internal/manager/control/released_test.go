@@ -35,6 +35,9 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 		s.propose(t, store.Nodes.Update(&node), store.Networks.Create(&cluster.Network{
 			ID: "app", Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "app"}}, Subnet: netip.MustParsePrefix("10.0.1.0/24"),
 		}))
+		s.propose(t, store.Stacks.Create(&cluster.Stack{ // skep.update.watch is only accepted during a deploy
+			Name: "shop", Deploys: []cluster.Deploy{{Outcome: cluster.OutcomeDeploying}}, Open: &cluster.OpenDeploy{Renewed: time.Now()},
+		}))
 		noun, label, _ := strings.Cut(line, " ")
 		name, value, _ := strings.Cut(label, "=")
 		labels := map[string]string{name: value}
@@ -70,6 +73,9 @@ func addWhatLabelNeeds(spec *swarm.ServiceSpec, label string) {
 	switch strings.Split(label, ".")[1] {
 	case "backup":
 		spec.Labels[labels.Backup] = "@daily"
+		if label == labels.BackupLoadCommand {
+			spec.Labels[labels.BackupCommand] = "pg_dump"
+		}
 		fallthrough
 	case "keep-data":
 		spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/data"}}
@@ -79,12 +85,17 @@ func addWhatLabelNeeds(spec *swarm.ServiceSpec, label string) {
 		*spec = *editedSpec(asGateway(80))
 	case "hook":
 		spec.Labels["skep.hook.pre-update"] = "true"
+	case "one-node":
+		spec.Labels[cluster.LabelStack] = "shop"
+	case "update":
+		spec.Labels[cluster.LabelStack] = "shop"
+		fallthrough
 	case "http":
 		spec.Labels["skep.http.host"] = "example.com"
 	case "scale":
 		withLabels("skep.scale", "0..10", "skep.scale.requests", "1", "skep.http.host", "example.com")(spec)
 		spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e8, MemoryBytes: 1 << 26}}
-	case "schedule":
+	case "schedule", "job", "timezone":
 		spec.Labels["skep.schedule"] = "@daily"
 		spec.Mode, spec.EndpointSpec = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}, nil
 	}
