@@ -15,20 +15,24 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// maxOutage is the time after a fault in which writes must work again. That needs a machine without other tests, so it
-// only holds with SKEP_LONG.
+// maxOutage is the time after a fault in which writes must work again. That needs a machine without other tests.
 const maxOutage = 45*time.Second + ttl
 
 func long() bool { return os.Getenv("SKEP_LONG") != "" }
 
 // TestAvailability runs its subtests on one swarm. Each can also run alone, as in -run TestAvailability/freeze.
+// Without SKEP_LONG, it ends after one failover.
 func TestAvailability(t *testing.T) {
 	fleet.ParallelLong(t)
 	cloud.Run(t, func(t *testing.T) {
-		s := startSite(cloud.NewFleet(t, "store"))
+		s := startSite(t)
 		s.step("isolation", hidesMembers)
+		if !long() {
+			s.failOver()
+			return
+		}
 		s.step("reboot", rebootsWithoutLoss)
-		s.loseServers()
+		s.loseServers(2)
 		s.step("alerts", sendsAlerts)
 		s.step("dropped-table", restoresTable)
 		s.step("new-address", reachesNewAddress)
@@ -39,25 +43,35 @@ func TestAvailability(t *testing.T) {
 	})
 }
 
-// TestMoreLostServers runs the rounds of TestAvailability on three more swarms, side by side if slots are free.
+// TestMoreLostServers runs the rounds of TestAvailability on six more swarms, which makes twenty rounds. The swarms
+// run side by side if slots are free. Each needs a core for half an hour: -run 'TestMoreLostServers/[ab]' selects two.
 func TestMoreLostServers(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
-	for _, name := range []string{"a", "b", "c"} {
+	for _, name := range []string{"a", "b", "c", "d", "e", "f"} {
 		t.Run(name, func(t *testing.T) {
 			fleet.Parallel(t)
-			cloud.Run(t, func(t *testing.T) { startSite(cloud.NewFleet(t, "store")).loseServers() })
+			cloud.Run(t, func(t *testing.T) { startSite(t).loseServers(3) })
 		})
 	}
 }
 
-// loseServers runs rounds of each fault on each node.
-func (s *site) loseServers() {
-	rounds := 1
+// failOver cuts the power of the primary's node for good. Writes must work again, and no acknowledged row may be lost.
+func (s *site) failOver() {
+	defer s.logFailure()
+	writer, node := s.startWriter(), s.awaitMembers().Node
+	began := time.Now()
+	smalldisk.CutPower(s.Fleet, node)
+	s.nodes = s.others(node)
+	s.awaitRemoval(node)
+	s.T.Logf("all writes work after %v", s.awaitSuccess(writer).Sub(began).Round(time.Second))
+	s.checkRows()
+}
+
+// loseServers runs rounds of each fault on each node. SKEP_ROUNDS overrides their number.
+func (s *site) loseServers(rounds int) {
 	if n, err := strconv.Atoi(os.Getenv("SKEP_ROUNDS")); err == nil {
 		rounds = n
-	} else if long() {
-		rounds = 5
 	}
 	for range rounds {
 		for _, x := range faults {
@@ -102,7 +116,7 @@ func (x fault) hitEachNode(s *site) {
 		outage := max(0, s.awaitSuccess(writer).Sub(began)).Round(100 * time.Millisecond)
 		s.T.Logf("%s %s of %s (primary on %s, leader %s): all writes work after %v",
 			began.Format(workload.TimeFormat), x.name, node, primary, leader, outage)
-		if long() && outage > maxOutage {
+		if outage > maxOutage {
 			s.T.Errorf("that is more than %v", maxOutage)
 			for _, service := range []string{"pg_db", "pg_etcd", "pg_proxy"} {
 				r := s.Try(s.others(node)[0], "service logs -t --since "+began.Format(time.RFC3339)+" "+service)
@@ -167,7 +181,6 @@ func (s *site) checkRestarted(service string, before []fleet.Task) {
 }
 
 func leavesStalledDisk(s *site) {
-	fleet.OnlyInLongRun(s.T)
 	writer, node := s.startWriter(), s.awaitMembers().Node
 	disk, began := s.DataRoot(node), time.Now()
 	s.Inside(node, "mountpoint "+disk+" && fsfreeze --freeze "+disk)

@@ -78,7 +78,6 @@ func restoresTable(s *site) {
 
 // updatesOneAtATime changes the image, the password for replication and a shared setting as the README says.
 func updatesOneAtATime(s *site) {
-	fleet.OnlyInLongRun(s.T)
 	writer := s.startWriter()
 	before := map[string][]fleet.Task{"pg_db": s.Running(s.nodes[0], "pg_db", 3), "pg_etcd": s.Running(s.nodes[0], "pg_etcd", 3)}
 	s.sql("create user replicator2 replication password 'second'")
@@ -110,7 +109,6 @@ func updatesOneAtATime(s *site) {
 // reachesNewAddress checks that a member reaches one whose task was replaced since their last contact. A switchover
 // needs that, as does the vote in a failover.
 func reachesNewAddress(s *site) {
-	fleet.OnlyInLongRun(s.T)
 	switchTo := func(member fleet.Task) {
 		name := strings.Replace(member.Name, "pg_db.", "db-", 1)
 		// Patroni takes a former primary out of the quorum until that has reported that it streams.
@@ -131,7 +129,6 @@ func reachesNewAddress(s *site) {
 }
 
 func replacesServer(s *site) {
-	fleet.OnlyInLongRun(s.T)
 	writer, db := s.startWriter(), s.awaitMembers()
 	members := s.Running(s.nodes[0], "pg_etcd", 3)
 	etcd := members[slices.IndexFunc(members, func(t fleet.Task) bool { return t.Node == db.Node })]
@@ -160,7 +157,6 @@ func replacesServer(s *site) {
 }
 
 func restoresCluster(s *site) {
-	fleet.OnlyInLongRun(s.T)
 	s.startWriter().stop()
 	s.do("service run pg_tools on-primary", "pgbackrest check") // archives the last rows now
 	s.Skep("machine", append([]string{"rm", "-f"}, s.nodes...)...)

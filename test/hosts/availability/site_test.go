@@ -14,10 +14,12 @@ import (
 	"regexp"
 	"strings"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
+	"github.com/skep-dev/skep/test/hosts/fixtures/cloud"
 	"github.com/skep-dev/skep/test/hosts/fixtures/smalldisk"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -34,13 +36,11 @@ type site struct {
 	rows       ledger
 }
 
-func startSite(f *fleet.Fleet) *site {
-	if !long() { // several such swarms would starve the test's own clients and its proxy for S3
-		f.Prioritize()
-	}
+func startSite(t *testing.T) *site {
+	f := fleet.New(t)
+	cloud.SetSubnet(f, cloud.Subnet)
 	f.Timeout = 2 * fleet.CmdTimeout // one command reboots or updates all three members in turn
 	s := &site{Fleet: f, project: filepath.Join(f.T.TempDir(), "postgres-ha")}
-	s3 := backups.StartS3(f, "store")
 	s.startSwarm("m1", "m2", "m3")
 	s.nameServer = acmetest.StartKnot(f.T, f.OwnAddr("m1"), map[string]string{"a.test": ""})
 	s.do("secret create tsig", f.File(acmetest.TSIGKey))
@@ -54,8 +54,14 @@ func startSite(f *fleet.Fleet) *site {
 	s.write("image/Dockerfile", "FROM postgres-ha\n"+strings.Join(copies, ""))
 	// The subtests start the jobs, so that their results do not depend on the time of day.
 	s.write("compose.yaml", regexp.MustCompile(`(skep.schedule:) .*`).ReplaceAllString(s.read("compose.yaml"), "$1 0 0 29 2 *"))
-	bucket := strings.NewReplacer("s3.example.com", s.serveBucket(s3), "your-access-key", backups.AccessKey)
-	s.write("s3.env", bucket.Replace(s.read("s3.env"))+"PGBACKREST_REPO1_STORAGE_VERIFY_TLS=n\n")
+	if long() {
+		bucket := strings.NewReplacer("s3.example.com", s.serveBucket(), "your-access-key", backups.AccessKey)
+		s.write("s3.env", bucket.Replace(s.read("s3.env"))+"PGBACKREST_REPO1_STORAGE_VERIFY_TLS=n\n")
+	} else {
+		// A failover needs no S3 server. The archive is in the primary's container, and is lost with it.
+		s.write("s3.env", "PGBACKREST_REPO1_TYPE=posix\nPGBACKREST_REPO1_PATH=/tmp/archive\n")
+		f.Prioritize() // in a long run, several such swarms would starve the test's own clients
+	}
 	s.follow("Deploy it", "$S3_SECRET", backups.SecretKey)
 	s.sql("set role app; create table entries (n int)")
 
@@ -77,8 +83,10 @@ func (s *site) createServers(names ...string) {
 	s.Skep("machine", append(create, names...)...)
 }
 
-// serveBucket creates the bucket, and returns the address of a proxy with TLS, which pgBackRest requires.
-func (s *site) serveBucket(s3 string) string {
+// serveBucket starts an S3 server with the bucket, and returns the address of a proxy with TLS, which pgBackRest requires.
+func (s *site) serveBucket() string {
+	s.Skep("machine", "create", "store")
+	s3 := backups.StartS3(s.Fleet, "store")
 	s.Eventually("the bucket stores a file", func() string {
 		return s.Exec(nil, "curl", "-fsS", "--noproxy", "*", "-T", "testdata/web.py", "http://"+s.IP("store")+":8888/buckets/backups/").Err
 	})
