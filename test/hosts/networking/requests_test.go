@@ -27,12 +27,11 @@ import (
 )
 
 // TestNoRequestIsLost sends requests with every kind of client to every host during routine
-// operations on the service and its hosts. The reference application goes through the same.
+// operations on the service and its hosts. With SKEP_LONG=1 the reference application goes through the same.
 // With SKEP_REQUESTS=100000 it repeats until each kind of
 // client has sent that many, with a health check in every other round.
 func TestNoRequestIsLost(t *testing.T) {
-	fleet.OnlyInLongRun(t)
-	fleet.ParallelLong(t)
+	fleet.Parallel(t)
 	cloud.Run(t, loseNoRequest)
 }
 
@@ -40,15 +39,25 @@ func loseNoRequest(t *testing.T) {
 	nodes := []string{"manager1", "manager2", "manager3", "worker1", "worker2"}
 	f := cloud.NewFleet(t, nodes...)
 	f.Swarm(nodes[:3], nodes[3:])
-	l := ledger.New(f, "manager1", "manager1", nodes)
-	l.Deploy(f)
-	l.WaitServing(f, nodes...)
+	services := []string{"web"}
+	var l *ledger.App // nil in a short run
+	if os.Getenv("SKEP_LONG") != "" {
+		l = ledger.New(f, "manager1", "manager1", nodes)
+		l.Deploy(f)
+		l.WaitServing(f, nodes...)
+		services = append(services, "ledger_web")
+	}
 	f.Do("manager1", "service create --detach --name web --replicas 5 --update-parallelism 2 --update-monitor 100ms --rollback-parallelism 2 --rollback-monitor 100ms --publish 8080:80 --publish 8080:80/udp skep/whoami")
 	f.Running("manager1", "web", 5)
 	want, _ := strconv.Atoi(os.Getenv("SKEP_REQUESTS"))
 	update := func(args string) {
 		f.Do("manager1", "service update --detach "+args+" web")
 		await.UpdateState(f, "web", "completed")
+	}
+	running := func(replicas int) {
+		for _, service := range services {
+			f.Running("manager1", service, replicas)
+		}
 	}
 	steps := []struct {
 		name string
@@ -69,24 +78,32 @@ func loseNoRequest(t *testing.T) {
 				}
 				return ""
 			})
-			l.WaitServing(f, "worker2")
+			if l != nil {
+				l.WaitServing(f, "worker2")
+			}
 		}},
 		{"update", func(n int) {
 			update(fmt.Sprintf("--update-order stop-first --env-add COLOUR=%d", n))
-			l.Deploy(f)
+			if l != nil {
+				l.Deploy(f)
+			}
 		}},
 		{"rollback", func(int) {
-			f.Do("manager1", "service rollback --detach web")
-			f.Do("manager1", "service rollback --detach ledger_web")
-			await.UpdateState(f, "web", "rollback_completed")
-			await.UpdateState(f, "ledger_web", "rollback_completed")
+			for _, service := range services {
+				f.Do("manager1", "service rollback --detach "+service)
+			}
+			for _, service := range services {
+				await.UpdateState(f, service, "rollback_completed")
+			}
 		}},
 		{"update that starts first", func(n int) { update(fmt.Sprintf("--update-order start-first --env-add SHAPE=%d", n)) }},
 		{"scale", func(int) {
-			f.Do("manager1", "service scale --detach web=2 ledger_web=2")
-			f.Running("manager1", "web", 2)
-			f.Running("manager1", "ledger_web", 2)
-			f.Do("manager1", "service scale --detach web=5 ledger_web=5")
+			for _, replicas := range []int{2, 5} {
+				for _, service := range services {
+					f.Do("manager1", fmt.Sprintf("service scale --detach %s=%d", service, replicas))
+				}
+				running(replicas)
+			}
 		}},
 		{"drain", func(int) {
 			f.Do("manager1", "node update --availability drain worker1")
@@ -105,11 +122,12 @@ func loseNoRequest(t *testing.T) {
 			defer func(all *fleet.Fleet) { f = all }(f)
 			f = f.In(t) // for the steps too
 			end := startClients(f, want, asked, machines...)
-			l.LosesNoRequest(f, machines, func() {
-				do()
-				f.Running("manager1", "web", 5)
-				f.Running("manager1", "ledger_web", 5)
-			})
+			run := func() { do(); running(5) }
+			if l != nil {
+				l.LosesNoRequest(f, machines, run)
+			} else {
+				run()
+			}
 			end()
 		})
 	}
@@ -129,7 +147,9 @@ func loseNoRequest(t *testing.T) {
 			break
 		}
 	}
-	l.CheckRows(f)
+	if l != nil {
+		l.CheckRows(f)
+	}
 }
 
 // setHealthCheck adds or removes a service's health check. It uses the API because Docker's flags
@@ -160,6 +180,7 @@ func startClients(f *fleet.Fleet, want int, asked map[string]int, machines ...st
 	for _, m := range machines {
 		addrs = append(addrs, f.IP(m))
 	}
+	timed := os.Getenv("SKEP_LONG") != "" // other runs share the machine with many tests
 	loads := map[string][]*workload.Counter{}
 	for kind, dial := range clients {
 		many := 1 + want/5000
@@ -189,7 +210,7 @@ func startClients(f *fleet.Fleet, want int, asked map[string]int, machines ...st
 			}
 			if all.Lost > 0 || all.Asked == 0 {
 				f.T.Errorf("%s: %d of %d requests were lost; the last: %v", kind, all.Lost, all.Asked, all.Last)
-			} else if usual := all.Took / time.Duration(all.Asked); all.Most > 3*time.Second+100*usual {
+			} else if usual := all.Took / time.Duration(all.Asked); timed && all.Most > 3*time.Second+100*usual {
 				f.T.Errorf("%s: of %d requests one took %v, the usual one %v", kind, all.Asked, all.Most, usual)
 			}
 			asked[kind] += all.Asked
