@@ -10,10 +10,35 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// TestSwarmUpgrade makes a locked swarm of 1.0.0 through sudo, and upgrades it while a service runs.
+// TestSwarmUpgrade upgrades locked swarms with signed packages, through ssh and sudo, while a service runs.
 func TestSwarmUpgrade(t *testing.T) {
+	fleet.Parallel(t)
+	t.Run("last-release", upgradeLastRelease)
+	t.Run("interruptions", upgradeWithInterruptions)
+}
+
+// upgradeLastRelease upgrades a manager and a worker of the newest release.
+func upgradeLastRelease(t *testing.T) {
+	old := releases.Build(t, releases.Last(t))
+	l := sshservers.New(t, "a", "b")
+	for _, server := range []string{"a", "b"} {
+		l.Inside(server, old+" install")
+		l.Prints(server, "info", "Swarm: inactive")
+	}
+	l.Swarm([]string{"a"}, []string{"b"}, "--autolock")
+	l.Do("a", "service create -d --no-resolve-image --name web --mode global skep/whoami")
+	l.Do("a", "gateway enable --no-acme --constraint node.role==worker")
+	tasks, gateways := l.Running("a", "web", 2), l.Running("a", "skep-gateway", 1)
+
+	packages, version := l.PublishThis()
+	l.Shows(`skep swarm upgrade --recipient "$(cat user.pub)"`+packages+"ssh://deploy@a ssh://deploy@b",
+		"a: runs skep "+version, "b: runs skep "+version, "All nodes run skep "+version)
+	checkUpgraded(l, version, tasks, gateways)
+}
+
+// upgradeWithInterruptions makes a swarm of 1.0.0, whose upgrade is refused, fails and is interrupted before it works.
+func upgradeWithInterruptions(t *testing.T) {
 	fleet.OnlyInLongRun(t)
-	fleet.ParallelLong(t)
 	old := releases.Build(t, releases.V100)
 	l := sshservers.New(t, "a", "b", "c", "d")
 	packages, version := l.PublishThis()
@@ -40,11 +65,7 @@ func TestSwarmUpgrade(t *testing.T) {
 	l.Shows(upgrade+" --dry-run", "A backup is made first")
 	l.Interrupt(upgrade, "a: runs skep")
 	l.Shows(upgrade, "All nodes run skep "+version)
-	l.Shows("ls *.age", "skep-swarm-")
-	l.Says(strings.Repeat(version+"\n", 3), "a", "node ls --format {{.EngineVersion}}")
-	if now := l.Running("a", "web", 3); !sameTasks(now, tasks) || sameTasks(l.Running("a", "skep-gateway", 3), gateways) {
-		l.T.Errorf("the tasks %v have become %v, or the gateways were not replaced", tasks, now)
-	}
+	checkUpgraded(l, version, tasks, gateways)
 
 	l.Do("d", "swarm leave --force")
 	l.Inside("d", "hostname c")
@@ -63,6 +84,20 @@ func TestSwarmUpgrade(t *testing.T) {
 	l.Inside("d", "mv /run/own.crt "+certificate)
 	l.Shows("skep swarm upgrade"+packages, "No backup is made", "All nodes run skep")
 	l.Says("Swarm: active", "d", "info")
+}
+
+// checkUpgraded checks the backup and the versions of the nodes. The tasks of the global service web must be those
+// from before the upgrade, and the gateways must be new.
+func checkUpgraded(l *sshservers.Laptop, version string, tasks, gateways []fleet.Task) {
+	l.T.Helper()
+	l.Shows("ls *.age", "skep-swarm-")
+	l.Says(strings.Repeat(version+"\n", len(tasks)), "a", "node ls --format {{.EngineVersion}}")
+	if now := l.Running("a", "web", len(tasks)); !sameTasks(now, tasks) {
+		l.T.Errorf("the tasks %v have become %v", tasks, now)
+	}
+	if sameTasks(l.Running("a", "skep-gateway", len(gateways)), gateways) {
+		l.T.Error("the gateways were not replaced")
+	}
 }
 
 func sameTasks(a, b []fleet.Task) bool {

@@ -48,7 +48,6 @@ func (d *storedData) remember(f *fleet.Fleet) (check func()) {
 		d.plugins.Logged(f, "lines", "stdout upgraded")
 		d.checkVolumes(f, homes)
 		d.checkBackups(f, db.ID, dump.ID)
-		d.restoreOnNewHost(f)
 	}
 }
 
@@ -76,13 +75,13 @@ func lastBackup(f *fleet.Fleet, service string) cluster.Backup {
 func (d *storedData) checkVolumes(f *fleet.Fleet, before map[string]cluster.NodeVolume) {
 	node := f.Running("m1", "data_anonymous", 1)[0].Node
 	anonymous := f.Do("m1", "inspect data_anonymous.1 -f", `{{range .Mounts}}{{if eq .Destination "/data"}}{{.Name}}{{end}}{{end}}`)
-	before[anonymous] = cluster.NodeVolume{Node: node}
+	before[anonymous] = cluster.NodeVolume{Node: node, ID: before[anonymous].ID} // 1.1.0 neither lists it nor has ids
 	f.Eventually("the kept volumes have their homes, and ids", func() string {
 		now, ids := keptVolumes(f), map[string]bool{"": true}
 		for _, name := range []string{"data_db", "data_idle", "data_moved", "data_named", anonymous} {
-			v := now[name]
-			if v.Node != before[name].Node || ids[v.ID] {
-				return fmt.Sprintf("%s was %+v, and is %+v", name, before[name], v)
+			was, v := before[name], now[name]
+			if v.Node != was.Node || ids[v.ID] || was.ID != "" && v.ID != was.ID {
+				return fmt.Sprintf("%s was %+v, and is %+v", name, was, v)
 			}
 			ids[v.ID] = true
 		}
@@ -134,10 +133,9 @@ func (d *storedData) checkBackups(f *fleet.Fleet, volumes, dump string) {
 	}
 }
 
-// restoreOnNewHost restores the state, the built image and the volume that the release has backed up.
+// restoreOnNewHost creates the machine new, and restores the release's backups of the state, an image and a volume.
 func (d *storedData) restoreOnNewHost(f *fleet.Fleet) {
 	f.Skep("machine", "create", "--daemon-arg=--insecure-registry=0.0.0.0/0", "new")
-	defer f.Skep("machine", "rm", "-f", "new")
 	f.Do("new", "backup restore --all --yes --nodes 1 --advertise-addr eth0"+backups.PassphraseFlag(f)+" "+d.copy)
 	await.TaskOn(f, "new", "data_db", "new")
 	f.OutputIs("db\nbuilt", "new", "exec data_db.1 cat /data/file /built")

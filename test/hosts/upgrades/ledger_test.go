@@ -15,14 +15,12 @@ import (
 )
 
 // TestLedgerLosesNothing upgrades all nodes from this build to itself, restarts daemons and updates the reference
-// application. It must lose no request and no acknowledged row. With SKEP_LONG=1 there are 20 restarts and 20 updates.
+// application. It must lose no request and no acknowledged row. TestUpgrade shows the same with one update.
 func TestLedgerLosesNothing(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	cloud.Run(t, func(t *testing.T) {
-		rounds := 2
-		if os.Getenv("SKEP_LONG") != "" {
-			rounds = 20
-		}
+		const rounds = 20
 		nodes := []string{"w1", "m1", "m2", "m3"}
 		installed := t.TempDir()
 		if out, err := exec.Command("cp", fleet.SkepBin(), fleet.SkepBin()+"d", installed).CombinedOutput(); err != nil {

@@ -30,14 +30,14 @@ import (
 // clients send requests and write to the swarm. The managers hold every kind of object that the
 // release could store. Nothing may be lost, stopped or displayed differently, and all managers must
 // derive byte-identical state from the log. The reference application runs too, from 1.0.0 on.
+// From 1.2.0 on it must lose no request, and the release's program is deleted after the upgrade.
 //
 // The releases before the newest one are tested only with SKEP_LONG=1.
 func TestUpgrade(t *testing.T) {
 	fleet.ParallelLong(t)
-	all := releases.Commits(t)
-	for i, commit := range all {
+	for _, commit := range releases.Commits(t) {
 		t.Run(commit[:7], func(t *testing.T) {
-			if i < len(all)-1 && os.Getenv("SKEP_LONG") == "" {
+			if commit != releases.Last(t) && os.Getenv("SKEP_LONG") == "" {
 				t.Skip("an older release: only with SKEP_LONG=1, as in make test-long")
 			}
 			bin := releases.Build(t, commit) // building it may need the host's network
@@ -47,8 +47,12 @@ func TestUpgrade(t *testing.T) {
 }
 
 func upgrade(t *testing.T, commit, bin string) {
+	all := releases.Commits(t)
+	since := func(release string) bool { return slices.Index(all, commit) >= slices.Index(all, release) }
+	installed := filepath.Join(t.TempDir(), filepath.Base(bin))
+	fleet.Output(t, "", nil, "cp", bin, installed)
 	managers := []string{"m1", "m2", "m3"}
-	f, replace := releases.NewFleet(t, bin, managers)
+	f, replace := releases.NewFleet(t, installed, managers)
 	f.Swarm(managers, nil, "--default-addr-pool", "10.10.0.0/16") // 1.0.0 would give the hosts' subnet to a network
 	f.Do("m1", "swarm update --snapshot-interval 10")             // tests the old build's snapshots, not only its log
 	f.Do("m1", "service create --detach --name web --replicas 3 --publish 8080:80 skep/whoami")
@@ -56,9 +60,14 @@ func upgrade(t *testing.T, commit, bin string) {
 	dir, ca := t.TempDir(), testca.Start(f, "m1", 0)
 	var data *storedData
 	var vars []string
-	if all := releases.Commits(t); slices.Index(all, commit) > slices.Index(all, releases.V100) {
+	if since(releases.V110) {
 		data = newStoredData(f)
 		vars = data.env(f)
+	}
+	var stacks *storedStacks
+	if since(releases.V120) {
+		stacks = newStoredStacks(f)
+		vars = append(vars, stacks.env(f)...)
 	}
 	populate(f, bin, commit, dir, ca, vars)
 	settle(f, "m1")
@@ -68,17 +77,20 @@ func upgrade(t *testing.T, commit, bin string) {
 	}
 	var checks []func()
 	var l *ledger.App
-	if _, err := os.Stat(filepath.Join(dir, "operator")); err == nil { // the release has grants, and all else of 1.0.0
+	if since(releases.V100) {
 		checks = []func(){rememberAccess(f, dir), rememberCertificates(f, dir, ca), rememberJobs(f)}
 		l = ledger.New(f, "m1", "m2", managers)
 		l.Deploy(f)
 		l.WaitServing(f, managers...)
 	}
+	if stacks != nil {
+		checks = slices.Insert(checks, 0, stacks.remember(f))
+	}
 	before, pids := inspectAll(f, managers), sleepers(f, managers)
 	stored := identicalState(f, managers)
 	endRows := func() []workload.Answer { return nil }
 	if l != nil {
-		endRows = l.Write(f, managers...) // requests may fail: the resolver of 1.0.0 ends with its daemon
+		endRows = l.Write(f, managers...)
 	}
 	for i, m := range managers {
 		if now := identicalState(f, managers).Format(); now != stored.Format() {
@@ -104,7 +116,10 @@ func upgrade(t *testing.T, commit, bin string) {
 			t.Error("nobody could write")
 		}
 	}
-	endRows()
+	if answers := endRows(); since(releases.V120) {
+		ledger.CheckAnswers(f, answers)
+		f.Run("rm", installed) // as a package manager does
+	}
 	f.Eventually("the state rises to the newest format", func() string {
 		return fleet.Wants(store.Format, int(identicalState(f, managers).Format()), "as its format")
 	})
@@ -122,6 +137,7 @@ func upgrade(t *testing.T, commit, bin string) {
 	if l != nil {
 		l.LosesNoRequest(f, managers, func() {
 			daemons.Restart(f, "m3", "TERM") // its containers are still those that the release has started
+			daemons.Restart(f, "m2", "KILL")
 			l.Deploy(f)
 		})
 		l.CheckRows(f)
@@ -129,6 +145,15 @@ func upgrade(t *testing.T, commit, bin string) {
 	}
 	checkStillUsable(f)
 	checkData()
+	if stacks != nil {
+		stacks.checkUsable(f, ca)
+	}
+	if data != nil {
+		data.restoreOnNewHost(f)
+	}
+	if stacks != nil {
+		checkRestoredStacks(f, "new")
+	}
 	if commit[:7] == "0adf334" {
 		staysEditable(f)
 	}
