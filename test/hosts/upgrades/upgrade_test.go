@@ -79,6 +79,8 @@ func upgrade(t *testing.T, commit, bin string) {
 	var l *ledger.App
 	if since(releases.V100) {
 		checks = []func(){rememberAccess(f, dir), rememberCertificates(f, dir, ca), rememberJobs(f)}
+		// Lookups wait for the next daemon. With so many containers on a busy machine, that can exceed glibc's 10 seconds.
+		f.Env = append(f.Env, "WEB_RES_OPTIONS=attempts:5")
 		l = ledger.New(f, "m1", "m2", managers)
 		l.Deploy(f)
 		l.WaitServing(f, managers...)
