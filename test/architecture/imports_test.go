@@ -418,7 +418,8 @@ func TestImports(t *testing.T) {
 			if to != "" && to != from && !slices.Contains(may, to) && !slices.Contains(may, "*") {
 				t.Errorf("%s must not import %s: %s. The list is in imports_test.go", pkg, i, packages[at].why)
 			}
-			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "client/cli") && from != "commandtree" && from != to {
+			assembles := from == "commandtree" || from == "sim" || from == to
+			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "client/cli") && !assembles {
 				t.Errorf("%s imports %s, which only programs and tests may import", pkg, i)
 			}
 		}

@@ -8,7 +8,8 @@ import (
 // layers has the folders of internal, from the top down. A package may import its own folder and the layers below
 // its own, so folders of one layer do not know each other. docs/internals/architecture.md describes them.
 var layers = [][]string{
-	{"commandtree", "sim"},
+	{"sim"},
+	{"commandtree"},
 	{"daemon", "machine"},
 	{"client", "apiserver", "swarm"},
 	{"manager", "node", "gateway"},

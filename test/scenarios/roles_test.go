@@ -32,7 +32,7 @@ func TestRolesHoldForSpecsBehindAHook(t *testing.T) {
 		f.Do("m1", "service rm bank_moving")
 
 		// An admin who edits a waiting spec does not adopt its mounts after the client has given it up.
-		shop.Do(fleet.CreateQuiet + "--name shop_bait --replicas 0" + sleeping)
+		shop.Do(fleet.CreateQuiet + "--name shop_bait --replicas 0" + boxSleeping)
 		shop.Do(update+"--mount-add src=shop_bait,dst=/h shop_bait", hook)
 		var read swarm.Service
 		if err := f.Call("m1", "GET", "/services/shop_bait", nil, &read); err != nil {
@@ -46,7 +46,7 @@ func TestRolesHoldForSpecsBehindAHook(t *testing.T) {
 		}
 
 		// The first rollback gives up the waiting update. A second one that was checked at the same time must not go further.
-		shop.Do(fleet.CreateQuiet + "--name shop_twice --replicas 0" + sleeping)
+		shop.Do(fleet.CreateQuiet + "--name shop_twice --replicas 0" + boxSleeping)
 		f.Do("m1", update+"--mount-add type=bind,src=/run/hostonly,dst=/h shop_twice")
 		f.Do("m1", "service update -q --no-resolve-image --update-monitor 1ms --mount-rm /h shop_twice")
 		api := apiclient.OnSocket(f, shop.Socket)

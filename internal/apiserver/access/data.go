@@ -20,7 +20,7 @@ func (r *Request) Rights() *cluster.ClientRights {
 }
 
 // ClientName returns the name of a limited client, or "".
-func (r *Request) ClientName() string {
+func ClientName(r *Request) string {
 	if r.id == nil {
 		return ""
 	}

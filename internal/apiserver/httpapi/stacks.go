@@ -50,7 +50,7 @@ func stackCall[C, In, Out any](control func() (C, error), call func(C, context.C
 		}
 		return callHandler(control, func(c C, ctx context.Context) (access.Public, error) {
 			out, err := call(c, ctx, cluster.StackCall[In]{
-				Stack: r.PathValue("name"), Rights: rightsOf(r).Rights(), Client: rightsOf(r).ClientName(), Body: body,
+				Stack: r.PathValue("name"), Rights: rightsOf(r).Rights(), Client: access.ClientName(rightsOf(r)), Body: body,
 			})
 			return access.Public{Value: out}, err
 		})(w, r)

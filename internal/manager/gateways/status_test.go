@@ -27,7 +27,7 @@ func site(t *testing.T, mode swarm.ServiceMode, of map[string]string, tasks ...c
 			Desired: cluster.StateRunning, Networks: []cluster.Attachment{{NetworkID: "ingress", Addr: netip.MustParseAddr("127.0.0.1")}}}
 		s.apply(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: state, Serving: state == cluster.StateRunning}))
 	}
-	status, err := (&API{calls: &calls.Table{Store: s.Store}}).status(t.Context(), statusReq{Probe: []string{"web"}})
+	status, err := (&API{calls: &calls.Table{Store: s.Store}, Dial: new(net.Dialer).DialContext}).status(t.Context(), statusReq{Probe: []string{"web"}})
 	if err != nil || !status.Enabled || len(status.Services) != 1 {
 		t.Fatalf("status %+v, %v", status, err)
 	}

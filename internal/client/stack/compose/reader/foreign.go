@@ -63,7 +63,7 @@ func (c *foreignCheck) changedField(ctx context.Context, vars map[string]string)
 	src := c.src
 	src.Stored.Variables, src.Stdin = vars, bytes.NewReader(c.stdin)
 	p := newProject(src)
-	if _, err := p.parse(ctx, c.name, src); err != nil {
+	if _, err := parseFiles(ctx, p, c.name, src); err != nil {
 		return "", err
 	}
 	return p.outline.difference(c.want), nil

@@ -84,14 +84,14 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 	var stdin bytes.Buffer
 	src.Stdin = io.TeeReader(src.Stdin, &stdin)
 	p := newProject(src)
-	files, err := p.parse(ctx, name, src)
+	files, err := parseFiles(ctx, p, name, src)
 	if err == nil && p.outline != nil {
 		err = checkForeign(ctx, name, src, stdin.Bytes(), p.outline)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if p.project, err = p.decode(files); err != nil {
+	if p.project, err = files.decode(p); err != nil {
 		return nil, errs.Invalidf("%s", plain(err, files.details))
 	}
 	if n := len(p.project.Services); n > maxServices {
@@ -118,8 +118,8 @@ type parsedFiles struct {
 	options *loader.Options
 }
 
-// parse finds and merges the Compose files. It does not read the files of services, secrets and configs.
-func (p *Project) parse(ctx context.Context, name string, src compose.Source) (_ *parsedFiles, err error) {
+// parseFiles finds and merges the Compose files. It does not read the files of services, secrets and configs.
+func parseFiles(ctx context.Context, p *Project, name string, src compose.Source) (_ *parsedFiles, err error) {
 	acceptCommands()
 	restore := p.listen()
 	defer restore()
@@ -219,7 +219,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 }
 
 // decode converts the model to compose-go's types, and adds the env files and label files.
-func (p *Project) decode(files *parsedFiles) (*types.Project, error) {
+func (files *parsedFiles) decode(p *Project) (*types.Project, error) {
 	restore := p.listen()
 	defer restore()
 	project, err := loader.ModelToProject(files.model, files.options, files.details)

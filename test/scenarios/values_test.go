@@ -1,0 +1,40 @@
+package scenarios
+
+import (
+	"testing"
+
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+const configurable = `
+name: ${STACK:-app}
+services:
+  web:
+    image: ${IMAGE:-busybox}
+    environment: {GREETING: "${GREETING:-none}"}
+    deploy: {replicas: 0}
+  debug:
+    image: busybox
+    profiles: [debug]
+`
+
+func TestAColleaguesValuesDoNotSteerAnAdminsDeploy(t *testing.T) {
+	for name, value := range map[string]string{"STACK": "bank", "IMAGE": "skep/whoami", "COMPOSE_PROFILES": "debug"} {
+		t.Run(name, func(t *testing.T) {
+			inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+				t.Chdir(t.TempDir())
+				fleet.WriteFile(t, "compose.yaml", configurable)
+				f.Do("m1", "stack seal app --image busybox")
+				colleague := operator(f, "app")
+
+				colleague.Do("stack set app GREETING=hello")
+				f.Do("m1", "stack deploy --resolve-image never")
+				f.Says("GREETING=hello", "m1", "service inspect app_web")
+
+				colleague.Do("stack set app " + name + "=" + value)
+				f.Refused(1, name+" was set by "+colleague.Socket, "m1", "stack deploy --resolve-image never")
+				f.OutputIs("app_web", "m1", "service ls --format {{.Name}}")
+			})
+		})
+	}
+}
