@@ -92,9 +92,11 @@ func TestLostHostsAreAvoided(t *testing.T) {
 	lost := f.silentTask()
 	l := must(listen(t.Context(), net.JoinHostPort(lost.Addr.String(), f.taskPort())))
 	defer l.Close()
-	if err := stopHandshakes(l); err != nil { // like a lost host, it does not answer a SYN
+	// With a full accept queue it does not answer a SYN, like a lost host.
+	if err := control(must(l.SyscallConn()), func(fd int) error { return syscall.Listen(fd, 0) }); err != nil {
 		t.Fatal(err)
 	}
+	defer must(net.Dial("tcp", l.Addr().String())).Close()
 	f.set(f.service("web", plainSite, lost, f.task(says("alive"))))
 	for range 20 { // the client's timeout would not be enough to try the lost one each time
 		f.check(f.get("http://a.test/"), 200, "alive")

@@ -513,6 +513,7 @@ func TestConcurrentBuildsOfOneName(t *testing.T) {
 }
 
 func TestCompressedContexts(t *testing.T) {
+	testenv.NeedRoot(t) // the files belong to root
 	for _, name := range []string{"../image/testdata/image.tar.xz", "../image/testdata/image.tar.bz2"} {
 		packed, err := os.ReadFile(name)
 		if err != nil {

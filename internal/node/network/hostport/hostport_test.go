@@ -10,9 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func TestAConnectionBeforeTheRulesIsReset(t *testing.T) {
+	testenv.NeedRoot(t) // the table enters its namespace
 	ns, err := namespace.Here()
 	if err != nil {
 		t.Fatal(err)

@@ -11,10 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestOwnersOfPorts: one scan finds the owners of all requested ports, by protocol.
 func TestOwnersOfPorts(t *testing.T) {
+	testenv.NeedRoot(t) // the table enters its namespace
 	ns, err := namespace.Here()
 	if err != nil {
 		t.Fatal(err)
