@@ -93,7 +93,7 @@ test-race: ## The concurrent packages under the race detector; needs gcc
 	@scripts/test.sh race
 
 .PHONY: check
-check: test lint test-race ## All that CI runs without root
+check: test lint test-race ## test, lint and test-race
 
 .PHONY: reference
 reference: runtime ## Write docs/reference from the tables in the code

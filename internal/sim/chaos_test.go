@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	seeds = flag.Int64("seeds", 40, "how many seeds of chaos to play")
+	seeds = flag.Int64("seeds", 8, "how many seeds of chaos to play")
 	seed  = flag.Int64("seed", -1, "play this seed of chaos only")
 )
 

@@ -294,7 +294,7 @@ func (s *Swarm) Until(d time.Duration, what string, cond func(store.View) bool) 
 // Stays fails the test if cond becomes false within d.
 func (s *Swarm) Stays(d time.Duration, what string, cond func(store.View) bool) {
 	s.T.Helper()
-	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(max(50*time.Millisecond, d/10_000)) {
 		synctest.Wait()
 		if !cond(s.View()) {
 			s.T.Fatalf("no longer so: %s\n%s", what, s.Dump())

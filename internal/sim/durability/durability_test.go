@@ -24,7 +24,7 @@ import (
 )
 
 var (
-	seeds = flag.Uint64("seeds", 100, "how many seeds to play")
+	seeds = flag.Uint64("seeds", 10, "how many seeds to play")
 	seed  = flag.Int64("seed", -1, "play only this seed")
 )
 

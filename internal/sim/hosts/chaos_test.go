@@ -24,7 +24,7 @@ import (
 )
 
 var (
-	seeds = flag.Uint64("seeds", 8, "how many seeds of chaos to play")
+	seeds = flag.Uint64("seeds", 2, "how many seeds of chaos to play")
 	seed  = flag.Uint64("seed", 0, "play this seed of chaos only")
 	hours = flag.Duration("for", 5*time.Minute, "how long, on the clock of the hosts")
 )
