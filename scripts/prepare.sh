@@ -27,7 +27,7 @@ sealed       |                             |                                  |
 services     |                             | nginx redis-7.0 redis-8.0        |
 stacks       | sdks | cron haproxy mysql nginx redis-7.0 redis-8.0 registry visualizer wordpress | docker-debian dockerd plugins
 transcripts  |                             |                                  |
-upgrades     | firewalls ssh               | mysql php                        | release
+upgrades     | dns firewalls ssh           | mysql php                        | release
 END
 }
 

@@ -17,6 +17,14 @@ endpoints             networking              endpoints
 incidents             incidents               long Incidents -parallel 8
 requests              networking              long NoRequestIsLost
 ledger                upgrades                long Ledger.*
+availability          availability            long Availability
+lost-servers-1        availability            long MoreLostServers/^[ab]$ -parallel 2
+lost-servers-2        availability            long MoreLostServers/^[cd]$ -parallel 2
+lost-servers-3        availability            long MoreLostServers/^[ef]$ -parallel 2
+upgrade-0.1           upgrades                long Upgrade/0adf334
+upgrade-0.2           upgrades                long Upgrade/cd4ab64
+upgrade-1.0           upgrades                long Upgrade/7109e26
+upgrade-1.1           upgrades                long Upgrade/da96f4e
 servers               nodes,upgrades          long SwarmGrowsFromOneServer|SwarmUpgrade
 mixed-versions        gateway,networking,operations,upgrades long .*(During|DuringAn|After)Upgrade|LocalCAStaysOnManagers
 databases             data                    long DatabasesSurviveBackupsAndMoves

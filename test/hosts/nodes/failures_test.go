@@ -24,6 +24,7 @@ func TestNodeFailures(t *testing.T) {
 	t.Run("one way", func(t *testing.T) { oneWayPartition(f.In(t)) })
 	t.Run("worker", func(t *testing.T) { workerLost(f.In(t)) })
 	t.Run("rebalance", func(t *testing.T) { rebalanced(f.In(t)) })
+	t.Run("reboot", func(t *testing.T) { rebooted(f.In(t)) })
 }
 
 // daemonRestarts kills the daemons of a worker and a manager. Their tasks must keep running.
@@ -157,6 +158,19 @@ func rebalanced(f *fleet.Fleet) {
 	if l.Lost > 0 || l.Asked < 100 {
 		f.T.Errorf("%d of %d requests were lost; the last: %v", l.Lost, l.Asked, l.Last)
 	}
+}
+
+// rebooted has the swarm reboot a worker. No request to the other nodes may fail.
+func rebooted(f *fleet.Fleet) {
+	f.Inside("worker1", "touch /run/before-reboot")
+	l := load8080(f, "manager1", "worker2")
+	defer l.End()
+	f.Do("manager1", "node reboot --settle 1s worker1")
+	if l.End(); l.Lost > 0 {
+		f.T.Errorf("%d of %d requests were lost; the last: %v", l.Lost, l.Asked, l.Last)
+	}
+	f.Inside("worker1", "test ! -e /run/before-reboot")
+	f.Running("manager1", "web", 6)
 }
 
 // load8080 starts a client that opens a new connection for each request.

@@ -79,8 +79,6 @@ func upgrade(t *testing.T, commit, bin string) {
 	var l *ledger.App
 	if since(releases.V100) {
 		checks = []func(){rememberAccess(f, dir), rememberCertificates(f, dir, ca), rememberJobs(f)}
-		// Lookups wait for the next daemon. With so many containers on a busy machine, that can exceed glibc's 10 seconds.
-		f.Env = append(f.Env, "WEB_RES_OPTIONS=attempts:5")
 		l = ledger.New(f, "m1", "m2", managers)
 		l.Deploy(f)
 		l.WaitServing(f, managers...)
@@ -88,6 +86,7 @@ func upgrade(t *testing.T, commit, bin string) {
 	if stacks != nil {
 		checks = slices.Insert(checks, 0, stacks.remember(f))
 	}
+	f.Prioritize() // lookups wait for a restarting daemon, and glibc gives up after 10 seconds
 	before, pids := inspectAll(f, managers), sleepers(f, managers)
 	stored := identicalState(f, managers)
 	endRows := func() []workload.Answer { return nil }
