@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/api/types/system"
 
+	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -20,23 +20,6 @@ func cloneData(f *fleet.Fleet, from, to string) {
 	}
 	if err := os.CopyFS(f.DataRoot(to), os.DirFS(f.DataRoot(from))); err != nil {
 		f.T.Fatal(err)
-	}
-}
-
-// waitDuplicateRefused waits until a host reports that another host uses its identity, and runs no task.
-func waitDuplicateRefused(f *fleet.Fleet, machine string) {
-	f.T.Helper()
-	f.Eventually(machine+" is refused", func() string {
-		var i system.Info
-		if err := f.Call(machine, "GET", "/info", nil, &i); err != nil || i.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
-			!strings.Contains(i.Swarm.Error, "runs with the identity of this node") {
-			return fmt.Sprintf("%s %q, %v", i.Swarm.LocalNodeState, i.Swarm.Error, err)
-		}
-		return f.Do(machine, "ps -q")
-	})
-	f.Refused(1, "swarm leave --force", machine, "node ls")
-	if r := f.Try(machine, "doctor"); !strings.Contains(r.Out+r.Err, "runs on two hosts") {
-		f.T.Errorf("doctor on %s says:\n%s%s", machine, r.Out, r.Err)
 	}
 }
 
@@ -83,7 +66,7 @@ func TestClonedHosts(t *testing.T) {
 			return ""
 		})
 		f.Skep("machine", "start", "copy")
-		waitDuplicateRefused(f, "copy")
+		await.DuplicateRefused(f, "copy")
 		f.Running("m1", "web", 4)
 		if r := f.Try("m1", "node ls"); !strings.Contains(r.Err, "WARNING: node w1: another host, at "+f.IP("copy")) {
 			t.Errorf("node ls at a manager says:\n%s%s", r.Out, r.Err)
@@ -102,7 +85,7 @@ func TestClonedHosts(t *testing.T) {
 		f.Skep("machine", "start", "m3")
 		managersAt(f, "m1", 3, id, "m3")
 		f.Skep("machine", "start", "copy")
-		waitDuplicateRefused(f, "copy")
+		await.DuplicateRefused(f, "copy")
 		managersAt(f, "m1", 3, id, "m3")
 
 		f.Skep("machine", "kill", "m2")

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"github.com/skep-dev/skep/internal/testenv"
+	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/daemons"
 	"github.com/skep-dev/skep/test/hosts/fixtures/smalldisk"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -84,7 +85,7 @@ func startClone(n *nemesis, host string) {
 }
 
 func stopClone(n *nemesis, _ string) {
-	waitDuplicateRefused(n.f, spare)
+	await.DuplicateRefused(n.f, spare)
 	powerOff(n, spare)
 }
 
