@@ -81,3 +81,18 @@ func TestCommandsShowTheirProgress(t *testing.T) {
 		}
 	})
 }
+
+func TestASecretFollowsItsTaskFromADrainedNode(t *testing.T) {
+	inSwarm(t, "m1 w1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "secret create token", f.File("zebra"))
+		f.Do("m1", "node update --availability pause m1")
+		f.Do("m1", "service create --name web --secret token busybox sleep 1d")
+		f.Do("m1", "node update --availability active m1")
+		f.Do("m1", "node update --availability drain w1")
+		f.Eventually("the task moves", func() string {
+			return fleet.Wants(1, fleet.PerNode(f.Running("m1", "web", 1))["m1"], "tasks on m1")
+		})
+		f.OutputIs("zebra", "m1", "exec web.1 cat /run/secrets/token")
+		f.Refused(1, "in use", "m1", "secret rm token")
+	})
+}

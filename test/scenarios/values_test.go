@@ -12,6 +12,7 @@ services:
   web:
     image: ${IMAGE:-busybox}
     environment: {GREETING: "${GREETING:-none}"}
+    ports: ["${PORT:-80}:${PORT:-80}"]
     deploy: {replicas: 0}
   debug:
     image: busybox
@@ -24,10 +25,10 @@ func TestAColleaguesValuesDoNotSteerAnAdminsDeploy(t *testing.T) {
 			inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 				t.Chdir(t.TempDir())
 				fleet.WriteFile(t, "compose.yaml", configurable)
-				f.Do("m1", "stack seal app --image busybox")
+				f.Do("m1", "stack seal app --image busybox --port 8080")
 				colleague := operator(f, "app")
 
-				colleague.Do("stack set app GREETING=hello")
+				colleague.Do("stack set app GREETING=hello PORT=8080")
 				f.Do("m1", "stack deploy --resolve-image never")
 				f.Says("GREETING=hello", "m1", "service inspect app_web")
 
@@ -37,4 +38,21 @@ func TestAColleaguesValuesDoNotSteerAnAdminsDeploy(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAStoredVariableOutlivesItsStack(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		file := f.File(`services:
+  web:
+    image: busybox
+    command: sh -c 'echo mode=$$MODE; sleep 1d'
+    environment: {MODE: "${MODE:-unset}"}
+`)
+		f.Do("m1", "stack set shop MODE=production")
+		f.Do("m1", "stack deploy -c", file, "shop")
+		f.Do("m1", "stack rm --detach=false shop")
+		f.Do("m1", "stack deploy -c", file, "shop")
+		f.Running("m1", "shop_web", 1)
+		f.Prints("m1", "service logs shop_web", "mode=production")
+	})
 }

@@ -30,7 +30,8 @@ func withWriter(v cluster.StackValues, client string, isWriter func(name string,
 	return v
 }
 
-// applyChange returns v with a change, and with its client as the writer of the variables that it sets.
+// applyChange returns v with a change, and with its client as the writer of the variables that it sets. A value
+// that an admin has accepted stays so if another client stores it again.
 func applyChange(v cluster.StackValues, c cluster.StackCall[cluster.ValuesChange]) (cluster.StackValues, error) {
 	v, err := c.Body.Apply(v)
 	if err != nil {
@@ -40,7 +41,9 @@ func applyChange(v cluster.StackValues, c cluster.StackCall[cluster.ValuesChange
 	if c.Rights != nil {
 		client = cmp.Or(c.Client, cluster.UnknownWriter)
 	}
-	return withWriter(v, client, func(name string, _ bool) bool { return c.Body.Sets(v, name) }), nil
+	return withWriter(v, client, func(name string, known bool) bool {
+		return c.Body.Sets(v, name) && !(known && v.Writers[name].Client == admin)
+	}), nil
 }
 
 // setMissingWriters gives a writer to the variables that skep 1.2 has stored. It is called when the seal comes or goes,

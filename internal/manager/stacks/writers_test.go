@@ -32,6 +32,8 @@ func TestVariablesOfOtherLimitedClientsAreForeign(t *testing.T) {
 	check("ci", "DEV SKEP_HOST")
 	set(admin, "DEV", &cluster.StackSite{HostName: "a.test"})
 	check(admin, "OLD")
+	set("dev", "DEV", nil) // the same value
+	check(admin, "OLD")
 	s.Values.Variables["ADMIN"] = "changed through a leader of 1.2"
 	check(admin, "ADMIN OLD")
 	s.Seal = nil

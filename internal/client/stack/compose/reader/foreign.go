@@ -55,7 +55,8 @@ func (c *foreignCheck) remove(ctx context.Context, names []string) error {
 		field = "how the files are read"
 	}
 	return errs.Invalidf("the stack's variable %s was set by %s, and would choose %.200s. Check its value with "+
-		"'skep stack set STACK', then store it yourself or set it in your shell", names[0], c.src.Stored.Foreign[names[0]], field)
+		"'skep stack set STACK'. To accept it, store it yourself or set it in your shell; to reject it, add --rm %[1]s",
+		names[0], c.src.Stored.Foreign[names[0]], field)
 }
 
 // changedField returns the first field of the outline that differs with other stored variables, or "".

@@ -17,7 +17,8 @@ import (
 // harmless lists the fields that another client's variables may change, besides the tags of images. That client could
 // change them in the running services too, and they take nothing from the computer that deploys.
 var harmless = append(patterns(`
-services.*.{environment,command,entrypoint,healthcheck,scale,cpus,mem_limit,mem_reservation,ports.*.published}
+services.*.{environment,command,entrypoint,healthcheck,scale,cpus,mem_limit,mem_reservation}
+	services.*.ports.*.{published,target}
 services.*.deploy.{replicas,resources.*.cpus,resources.*.memory}
 configs.*.content secrets.*.`+types.SecretConfigXValue),
 	tree.Path("services.*.labels").Next(labels.HTTPHost), tree.Path("services.*.deploy.labels").Next(labels.HTTPHost))
