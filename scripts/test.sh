@@ -38,12 +38,14 @@ lint() {
 	stage 'tables of the benchmarks' go -C bench test ./...
 }
 
-# race tests the packages of the daemon and the gateway that start goroutines or have locks.
+# race tests the packages of the daemon and the gateway that start goroutines or have locks. It leaves those that link
+# BuildKit to test-long.sh, so that it is not compiled a second time.
 race() {
 	local packages
 	mapfile -t packages < <(
 		grep -rlE --include='*.go' --exclude='*_test.go' '^\s*go |\.Go\(|sync\.(RW)?Mutex' internal |
-			xargs dirname | sed 's|.*|/&$|' | grep -f - <(raceable_packages) | grep -v /internal/client/
+			xargs dirname | sed 's|.*|/&$|' | grep -f - <(raceable_packages) | grep -v /internal/client/ |
+			xargs go list -f '{{.ImportPath}} {{.Deps}}' | awk '!/buildkit\/solver\/llbsolver/ {print $1}'
 	)
 	CGO_ENABLED=1 gotest -short -race -parallel 8 "${packages[@]}"
 }
