@@ -35,6 +35,7 @@ func TestListsOfAHost(t *testing.T) {
 	for _, line := range []string{
 		"volume create --label team=a one", "volume create other", "network create --label team=a one", "network create -d overlay other",
 		"run -d --name one --label team=a --annotation who=me --network one -v one:/data -p 8080:80 --expose 81 --health-cmd true --health-interval 1h busybox sleep 1000",
+		fleet.CreateQuiet + "--replicas 0 --publish 8081:80 busybox", // it uses ingress
 	} {
 		f.Do("m1", line)
 	}
