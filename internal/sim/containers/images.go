@@ -2,6 +2,7 @@ package containers
 
 import (
 	"context"
+	"io"
 	"path/filepath"
 	"strings"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/image"
 )
@@ -67,4 +70,21 @@ func (i Images) Digest(ctx context.Context, ref string, _ *registry.AuthConfig) 
 func (i Images) FetchForTask(ctx context.Context, ref string, _ *registry.AuthConfig, _ image.Progress) error {
 	_, err := i.Resolve(ctx, ref)
 	return err
+}
+
+// InspectSealed is Digest, since every image is public.
+func (i Images) InspectSealed(ctx context.Context, _ cluster.ImageRights, ref string,
+	auth *registry.AuthConfig) (registry.DistributionInspect, error) {
+	return i.Digest(ctx, ref, auth)
+}
+
+// Rebuilt returns ref, since no image changes.
+func (Images) Rebuilt(_ context.Context, ref string) string { return ref }
+
+// HasFiles reports that the files of a project are not uploaded.
+func (Images) HasFiles(context.Context, imageref.Files) (bool, error) { return false, nil }
+
+// AddFiles refuses the files of a project.
+func (Images) AddFiles(context.Context, imageref.Files, io.Reader, bool) error {
+	return errs.NotImplementedf("uploads are not simulated")
 }

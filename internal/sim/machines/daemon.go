@@ -82,15 +82,21 @@ func (d *daemon) startNode(ctx context.Context) {
 			servicelogs.KindKept:  servicelogs.ServeKept(logs),
 			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return d.agent.Load().Steps(task) }),
 		},
-		Tail: func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, d.node, task) },
-		Registry: func(ctx context.Context, ref, _ string) (string, error) {
-			found, err := containers.Images{}.Digest(ctx, ref, nil)
-			return found.Descriptor.Digest.String(), err
+		Tail:     func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, d.node, task) },
+		Registry: digestOf,
+		SealedRegistry: func(ctx context.Context, _ cluster.ImageRights, ref, auth string) (string, error) {
+			return digestOf(ctx, ref, auth)
 		},
 	}))
 	d.parts.Go(func() error { return d.node.Run(ctx) })
 	d.parts.Go(func() error { return data.Run(ctx, d.node.ReportVolumes) })
 	d.parts.Go(func() error { return swarmapi.Events(d.node, d.engine.Events, founded).Run(ctx) })
+}
+
+// digestOf implements follow.Registry.
+func digestOf(ctx context.Context, ref, _ string) (string, error) {
+	found, err := containers.Images{}.Digest(ctx, ref, nil)
+	return found.Descriptor.Digest.String(), err
 }
 
 func (d *daemon) newAgent(nodeID string) membership.Agent {
@@ -121,6 +127,7 @@ func (d *daemon) startAPI(ctx context.Context) {
 	api := &httpapi.Server{
 		Host: d.host, Events: d.engine.Events, Engine: d.engine, Images: containers.Images{}, Volumes: d.engine.Volumes,
 		Managers: d.managers, Sockets: limited, Authenticate: remote.Authenticate, Audit: audit.Record, Log: d.log,
+		SwarmImages:   containers.Images{},
 		GatewayPorts:  func() []swarm.PortConfig { return nil },
 		ServiceLabels: func(task string) map[string]string { return d.agent.Load().ServiceLabels(task) },
 	}
