@@ -35,13 +35,14 @@ func TestListsOfAHost(t *testing.T) {
 	for _, line := range []string{
 		"volume create --label team=a one", "volume create other", "network create --label team=a one", "network create -d overlay other",
 		"run -d --name one --label team=a --annotation who=me --network one -v one:/data -p 8080:80 --expose 81 --health-cmd true --health-interval 1h busybox sleep 1000",
-		fleet.CreateQuiet + "--replicas 0 --publish 8081:80 busybox", // it uses ingress
+		fleet.CreateQuiet + "--name web --publish 8081:80 skep/whoami", // its task uses ingress
 	} {
 		f.Do("m1", line)
 	}
 	f.Do("m1", "commit -c", "LABEL team=a", "one", "one:1")
 	f.Do("m1", "commit -c", "LABEL team=b", "one", "other:1")
 	f.Refused(3, "", "m1", "run --name other --no-healthcheck --label team=b other:1 sh -c", "exit 3")
+	f.Running("m1", "web", 1)
 	lists.Completes(f, map[string]string{
 		"stop": "one", "rm": "other", "run": "one:1", "volume rm": "other", "network rm": "one", "image rm": "other:1",
 		"run --network": "one", "service create --network": "other",
