@@ -58,6 +58,7 @@ func (f *Fleet) Start(ctx context.Context, env, args []string, stdout, stderr io
 	case "run":
 		args = slices.Concat([]string{"run", "--sig-proxy=false"}, args[1:])
 	}
+	time.Sleep(startTime)
 	var socket string
 	for _, variable := range env {
 		if key, value, _ := strings.Cut(variable, "="); key == "DOCKER_HOST" {
@@ -81,11 +82,11 @@ func (f *Fleet) Start(ctx context.Context, env, args []string, stdout, stderr io
 	go func() {
 		defer exit()
 		defer context.AfterFunc(ctx, func() { inv.Signals <- syscall.SIGTERM })()
-		time.Sleep(startTime)
 		code <- inv.Run(process)
 	}()
 	return func() int { return <-code }, nil
 }
 
-// startTime is how long a command takes to start. The swarm comes to rest meanwhile, so that runs differ little.
+// startTime is how long a command takes to start. The swarm and earlier commands come to rest meanwhile. Two commands
+// must not start at once, because cobra and docker/cli then write global variables.
 const startTime = 20 * time.Millisecond
