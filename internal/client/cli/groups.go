@@ -8,6 +8,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/accesscmd"
 	"github.com/skep-dev/skep/internal/client/cli/alertcmd"
 	"github.com/skep-dev/skep/internal/client/cli/backupcmd"
@@ -24,7 +25,6 @@ import (
 	"github.com/skep-dev/skep/internal/client/cli/systemcmd"
 	"github.com/skep-dev/skep/internal/client/cli/taskcmd"
 	"github.com/skep-dev/skep/internal/client/cli/volumecmd"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // Call sends a request for which docker's client has no method, and returns the answer.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 // payloadForm returns the form for a new secret or config. noun is "secret" or "config".

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/api/rawapi"
 )
 
 const (

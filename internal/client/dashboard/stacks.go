@@ -9,9 +9,9 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
-	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )

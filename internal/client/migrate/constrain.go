@@ -14,8 +14,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/hosts"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // When Docker starts again after an undo, it replaces all its tasks, and does not know which nodes have their volumes.

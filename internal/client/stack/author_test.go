@@ -5,7 +5,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 func TestARevisionIsSharedOnlyWithTheOwnersOfAllItContains(t *testing.T) {

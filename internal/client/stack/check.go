@@ -15,7 +15,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/writer"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/moby/moby/client"
 	apiversions "github.com/moby/moby/client/pkg/versions"
 
-	"github.com/skep-dev/skep/internal/client/rawapi"
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
-	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"

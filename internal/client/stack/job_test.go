@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 

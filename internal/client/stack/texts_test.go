@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 func TestALargeRevisionLosesItsTextsBeforeItsFile(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
-	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/cluster"

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/crypto/scrypt"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 // The content of secrets and configs cannot change, so new content needs a new object: a version.

@@ -18,8 +18,8 @@ import (
 	"github.com/docker/cli/cli/flags"
 	"github.com/sirupsen/logrus"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack"
-	"github.com/skep-dev/skep/internal/client/stack/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/git"

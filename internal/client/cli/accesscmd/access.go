@@ -13,8 +13,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // rights are the role of a client and the part of the swarm that it is for, as in the API.

@@ -18,8 +18,8 @@ import (
 	"github.com/docker/cli/cli/context/store"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // credentials are what a client needs to use the API on the network.

@@ -9,8 +9,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // remoteAPI has the settings of the API on the network. Port is 0 while it is off.

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/secretinput"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // provider is an OpenID provider as in the API.

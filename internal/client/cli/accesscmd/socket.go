@@ -7,8 +7,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 func socketCommand(docker command.Cli) *cobra.Command {

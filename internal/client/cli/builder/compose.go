@@ -12,7 +12,7 @@ import (
 	"github.com/docker/cli/opts"
 	"github.com/moby/patternmatcher"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 

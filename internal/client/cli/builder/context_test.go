@@ -9,7 +9,7 @@ import (
 
 	"github.com/moby/buildkit/client"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 // TestFilesOfAContext checks that the name of the Dockerfile may be in lower case, and that an error in

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tonistiigi/fsutil"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 // Sum returns a checksum of a build's options and files, which is the same in every clone. It returns "" for a build whose

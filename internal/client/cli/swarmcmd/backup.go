@@ -14,8 +14,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/secretinput"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // backupCommand returns `skep swarm backup`.

@@ -15,9 +15,9 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/backupcmd"
 	"github.com/skep-dev/skep/internal/client/cli/secretinput"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // restoreCommand returns `skep swarm restore`.

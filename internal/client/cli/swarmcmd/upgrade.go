@@ -11,13 +11,13 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/backupcmd"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/gatewaycmd"
 	"github.com/skep-dev/skep/internal/client/cli/sshcontext"
 	"github.com/skep-dev/skep/internal/client/cli/statuscmd"
 	"github.com/skep-dev/skep/internal/client/hosts"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 const upgradeHelp = `Upgrade all nodes of the swarm through ssh. The command makes a backup, and then upgrades

@@ -12,9 +12,9 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/display"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 )
 
 // Command returns `skep task`, a group that docker does not have.

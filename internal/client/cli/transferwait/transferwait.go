@@ -13,9 +13,9 @@ import (
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/exitcode"
-	"github.com/skep-dev/skep/internal/client/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"

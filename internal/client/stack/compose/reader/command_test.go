@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 // secretOf returns the content of a secret with these fields.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 // alone makes text the only Compose file, like one uploaded from another computer.

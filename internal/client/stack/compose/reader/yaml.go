@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 // YAML returns the project as one Compose file. It omits names that were derived from the stack's

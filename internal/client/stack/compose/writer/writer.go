@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/skep-dev/skep/internal/client/stack/compose"
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
