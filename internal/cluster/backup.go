@@ -61,6 +61,8 @@ type Backup struct {
 	// accepted it. Shrunk means that an earlier backup had much more data.
 	Suspect string `json:",omitempty"`
 	Shrunk  bool   `json:",omitempty"`
+	// BeforeDeploy means that a deploy has asked for it. Such backups push out only each other.
+	BeforeDeploy bool `json:",omitempty"`
 	// Final means that a user has accepted that no backups follow this one.
 	Final bool `json:",omitempty"`
 

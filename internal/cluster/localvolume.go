@@ -77,6 +77,8 @@ type VolumeCopy struct {
 	Labels   map[string]string `json:",omitempty"`
 	// SealedBy is the id of the transfer that kept containers from mounting it at the time of the report, or "".
 	SealedBy string `json:",omitempty"`
+	// Database is the kind of server whose files the volume has, such as "PostgreSQL", or "".
+	Database string `json:",omitempty"`
 	// External means that the data is not on the node's disk: the volume has a plugin or mount options.
 	External bool `json:",omitempty"`
 }
@@ -174,6 +176,7 @@ type ReportedVolume struct {
 	Replica  *ReplicaMount `json:",omitempty"`
 	Labels   map[string]string
 	External bool
+	Database string `json:",omitempty"`
 }
 
 // NodeVolume is a volume on one node, as GET /skep/volumes lists it.
@@ -189,7 +192,8 @@ type NodeVolume struct {
 	// OnDrain says what a drain of the node does to a replica with the volume. It is empty if there is none, or it does not matter.
 	OnDrain string
 	// Kept means that the data moves with its service.
-	Kept bool
+	Kept     bool
+	Database string `json:",omitempty"` // see VolumeCopy
 	// Lost means that the volume is kept, and that its node is down or removed, or does not have it.
 	Lost       bool      `json:",omitempty"`
 	LastBackup time.Time `json:",omitzero"`

@@ -17,6 +17,8 @@ type Stack struct {
 	Deploys []Deploy
 	// Open is what managers need to judge the last of Deploys. It is nil once that has served or failed.
 	Open *OpenDeploy `json:",omitempty"`
+	// Risks are those of Submission.Risks that still hold.
+	Risks []DeployRisk `json:",omitempty"`
 	// Seal is nil unless the stack is sealed.
 	Seal *Seal `json:",omitempty"`
 	// Images are those that a sealed stack has built or may pull, by their digests, and those that it ran when it was
@@ -72,19 +74,39 @@ type Deploy struct {
 	Started, Ended  time.Time `json:",omitzero"`
 	// RolledBackTo is the revision that managers restored after the failure, as the next revision. It is 0 if they did not.
 	RolledBackTo int `json:",omitempty"`
+	// Refused means that it failed because the swarm refused a write.
+	Refused bool `json:",omitempty"`
+
+	Author string `json:",omitempty"` // see Submitter.Name
+	// Commit is the commit of the followed repository from which the revision was made, or "".
+	Commit string `json:",omitempty"`
+	BackTo int    `json:",omitempty"` // see DeployOptions
+	Older  bool   `json:",omitempty"` // see DeployOrder
+	// Crashes names the tasks that failed on its way, one for each service.
+	Crashes []string `json:",omitempty"`
+	// Progress is zero if a client has written the services. Earlier deploys keep only what is about data.
+	Progress DeployProgress `json:",omitzero"`
 }
 
 // OpenDeploy is the state of a deploy that a new leader needs.
 type OpenDeploy struct {
 	Services, Changed []string      // see DeployReport
 	Rights            *ClientRights `json:",omitempty"` // of the client; nil for all rights
+	Client            Submitter     `json:",omitzero"`
+	// Grant is the id of the client's grant, and GrantRights are its rights at the start. Other clients have neither.
+	Grant       string       `json:",omitempty"`
+	GrantRights ClientRights `json:",omitzero"`
+	// Order is nil unless the leader is writing the services.
+	Order *DeployOrder `json:",omitempty"`
+	// Run is the id of the GitRun that has begun the deploy, or "".
+	Run string `json:",omitempty"`
 	// Renewed is when the client last reported that it is writing services. It is zero once it has written all.
 	Renewed time.Time `json:",omitzero"`
 	// Blocked is the reason of DeployBlocked, if the client has reported that.
 	Blocked string `json:",omitempty"`
 	// Before has the services as they were before the deploy, by name. It is nil unless the deploy is watched.
 	Before map[string]FormerService `json:",omitzero"`
-	// Fallback is the revision of Before. It is 0 if that revision did not serve.
+	// Fallback is the revision to which a failure leads back. It is 0 if none has served.
 	Fallback int `json:",omitempty"`
 }
 
@@ -122,10 +144,11 @@ func (s *Stack) Failure() (d Deploy, found bool) {
 // StackStatus is an item of GET /skep/stacks.
 type StackStatus struct {
 	Name     string
-	Deploy             // of the current revision
-	LastGood int       // the newest revision that served, or 0
-	History  []Deploy  // of all revisions, the current one last
-	Expires  time.Time `json:",omitzero"`
+	Deploy                // of the current revision
+	LastGood int          // the newest revision that served, or 0
+	History  []Deploy     // of all revisions, the current one last
+	Expires  time.Time    `json:",omitzero"`
+	Risks    []DeployRisk `json:",omitempty"` // see Stack
 }
 
 // DeployStep is what the client of a deploy reports.

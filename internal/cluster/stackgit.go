@@ -46,6 +46,10 @@ type StackFollow struct {
 	DeployKey, HostKey  []byte // see GitAccess
 	// Changed is when the fields above were last set. A poll that began with others is dropped.
 	Changed time.Time
+	// Paused means that new commits of the branch are not deployed.
+	Paused bool `json:",omitempty"`
+	// HoldsAll is false for a source that skep 1.2 has set. Only risks to data and to existing values hold its commits.
+	HoldsAll bool `json:",omitempty"`
 	PollResult
 }
 
@@ -84,7 +88,16 @@ type GitRun struct {
 	Revision, RolledBackTo int       `json:",omitempty"`
 	Queued, Started, Ended time.Time `json:",omitzero"`
 	Attempts               int       `json:",omitempty"` // each new leader begins it again
-	// Unreachable means that it failed to download the commit. It is repeated when polls have failed too and work again.
+	// Ref is the tag or commit that was asked for. If it is empty, Commit was the head of Branch.
+	Ref string `json:",omitempty"`
+	// Submitted means that its job has ended, and that it gets the outcome of the deploy of Revision.
+	Submitted bool `json:",omitempty"`
+	Cancelled bool `json:",omitempty"`
+	// Held are the risks for which it has failed without a change. Accepted are those that do not hold it.
+	Held, Accepted []DeployRisk `json:",omitempty"`
+	// Retries counts the runs of this commit before it that were Unreachable.
+	Retries int `json:",omitempty"`
+	// Unreachable means that the repository or a registry has failed. It is repeated after a growing pause.
 	Unreachable bool `json:",omitempty"`
 	// Reported is the last outcome that was sent to the forge, and StatusErr says why that failed.
 	Reported  Outcome `json:",omitempty"`
@@ -93,6 +106,18 @@ type GitRun struct {
 
 // Open reports whether the run has yet to end.
 func (r GitRun) Open() bool { return r.Outcome == OutcomeQueued || r.Outcome == OutcomeDeploying }
+
+// State returns the outcome for users. Outcome itself has only the values that clients of 1.2 wait for.
+func (r GitRun) State() string {
+	switch {
+	case r.Outcome != OutcomeFailed:
+	case len(r.Held) > 0:
+		return "held"
+	case r.Cancelled:
+		return "cancelled"
+	}
+	return string(r.Outcome)
+}
 
 // ReasonLine returns Reason on one line.
 func (r GitRun) ReasonLine() string {
@@ -103,7 +128,7 @@ func (r GitRun) ReasonLine() string {
 func (s *Stack) FailedRun() (GitRun, bool) {
 	if s != nil {
 		for _, r := range slices.Backward(s.Runs) {
-			if r.Outcome == OutcomeServed || r.Outcome == OutcomeFailed {
+			if r.Outcome == OutcomeServed || r.Outcome == OutcomeFailed && !r.Cancelled {
 				return r, r.Outcome == OutcomeFailed
 			}
 		}
@@ -151,12 +176,21 @@ type GitStatus struct {
 	// Due means that the next poll adds a run. Revision is the current one, or 0.
 	Due      bool `json:",omitempty"`
 	Revision int  `json:",omitempty"`
+	// Live is the commit of that revision. Wanted is the one that should run, and to which changed values apply.
+	Live, Wanted string `json:",omitempty"`
+}
+
+// CommitRequest is the body of POST /skep/stacks/{name}/commit.
+type CommitRequest struct {
+	// Ref is a tag or a commit. If it is empty, GitStatus.Wanted is deployed.
+	Ref string `json:",omitempty"`
 }
 
 // FollowStatus is a StackFollow without its secrets.
 type FollowStatus struct {
 	FollowSpec
 	PollResult
+	Paused bool `json:",omitempty"`
 	// DeployKey is a line for authorized_keys, and HostKey a fingerprint. Both are empty unless URL is one of SSH.
 	DeployKey, HostKey string `json:",omitempty"`
 	// WebhookURL is empty for limited clients, and if the managers do not serve the API with HTTPS.
@@ -174,6 +208,9 @@ type StackJob struct {
 	Remove               bool
 	Access               GitAccess
 	Branch, Commit, Path string
+	Ref                  string       // see GitRun
+	Accepted             []DeployRisk // see GitRun
+	HoldsAll             bool         // see StackFollow
 	// Interrupted means that an earlier run may have left a deploy that does not serve.
 	Interrupted bool
 	// If Failure is not empty, the job of the commit has ended with it and without a result. This one only rolls back.
@@ -186,6 +223,7 @@ type JobReport struct {
 	Revision, RolledBackTo int
 	Moved                  bool // the branch is no longer at the commit, so nothing was done
 	Unreachable            bool // see GitRun
+	Held                   []DeployRisk
 	Ended                  bool
 	Err                    string
 }

@@ -38,6 +38,8 @@ type Stack struct {
 	Paths      []Path `json:"-"` // each after those that contain it
 	OneNode    bool   `json:"-"`
 	ForCompose bool   `json:"-"` // its files are written for Compose, not for a swarm
+	// Read names the Compose files and files of variables that were read, relative to the project where possible.
+	Read []string `json:"-"`
 	// SecretFiles are the absolute paths of .env and the files of secrets.
 	SecretFiles []string `json:"-"`
 	// Translations has the lines for the plan that say how an object differs from the files, by its kind and name.
@@ -84,6 +86,8 @@ type Service struct {
 	Rights  map[string]string `json:"-"` // container labels, such as skep.privileged for the field privileged
 	MayEnd  bool              `json:"-"` // it looks like a one-shot service, and has no restart policy
 	Expose  []string          `json:"-"`
+	// PullAlways means that the files ask for the newest image of its tag (pull_policy: always).
+	PullAlways bool `json:"-"`
 }
 
 // After is a dependency on another service of the stack.

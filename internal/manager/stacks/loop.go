@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
+	"reflect"
 	"strings"
 	"time"
 
@@ -72,7 +72,7 @@ func (l *Loop) pass(ctx context.Context, now time.Time) (todo reconcile.Todo, ag
 			continue
 		}
 		// If the last deploy is not that of the newest revision, an older client has deployed since.
-		if d, failed := x.Failure(); failed && deployOf(s, x.newest()) == x.Last() && now.Sub(d.Ended) < failureAge {
+		if d, failed := x.Failure(); failed && reflect.DeepEqual(deployOf(s, x.newest()), x.Last()) && now.Sub(d.Ended) < failureAge {
 			failures[s.Name] = fmt.Sprintf("revision %d: %s", d.Revision, strings.ReplaceAll(d.Reason, "\n", "; "))
 		}
 		if d := x.Last(); d.Outcome.Pending() && v.Cluster().Recovery == nil {
@@ -84,7 +84,7 @@ func (l *Loop) pass(ctx context.Context, now time.Time) (todo reconcile.Todo, ag
 			j.decide(ctx, x)
 			again = reconcile.Sooner(again, now.Add(min(max(now.Sub(j.since)/100, minInterval), maxInterval)))
 		}
-		if !slices.Equal(x.Deploys, s.Deploys) {
+		if !reflect.DeepEqual(x.Deploys, s.Deploys) {
 			todo.Add(x.changes()...)
 		}
 	}

@@ -35,9 +35,11 @@ const (
 	// their tasks on nodes that mount them read-only and leave volumes without their seeds. It also has the records of stacks,
 	// with their seals and git sources, and the reboots of nodes.
 	FormatSeventh = 15
+	// FormatEighth has paused git sources, and runs of tags and commits. An earlier leader would deploy the branch.
+	FormatEighth = 16
 
 	// Format is the newest format that this version supports.
-	Format = FormatSeventh
+	Format = FormatEighth
 )
 
 // Format returns the format of the state.
