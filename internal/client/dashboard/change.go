@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -22,7 +22,7 @@ import (
 type change struct {
 	Title       string
 	Commands    []labelled // command lines that make the same change
-	Differences []stack.Change
+	Differences []deploy.Change
 	Steps       []step // of a stack
 	Notes       []string
 	Warning     string // stands out from the notes
@@ -50,7 +50,7 @@ func equivalentCommand(words ...string) []labelled {
 type step struct {
 	Sign, Verb, Kind, Name, Note string
 	Details                      []string
-	Differences                  []stack.Change
+	Differences                  []deploy.Change
 }
 
 // warn adds a line to the warning.
@@ -59,7 +59,7 @@ func (c *change) warn(line string) { c.Warning = strings.TrimSpace(c.Warning + "
 // compare adds a field to the differences if its values differ.
 func (c *change) compare(field, from, to string) {
 	if from != to {
-		c.Differences = append(c.Differences, stack.Change{Field: field, From: cmp.Or(from, "none"), To: cmp.Or(to, "none")})
+		c.Differences = append(c.Differences, deploy.Change{Field: field, From: cmp.Or(from, "none"), To: cmp.Or(to, "none")})
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/api/deploy"
 )
 
 const (
@@ -41,7 +41,7 @@ func lastLinesOf(s *source, service string) lastLines {
 		tasks, err := s.api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", service)})
 		if t := lastFailed(tasks.Items, time.Now()); t != nil {
 			var text []string
-			for line := range strings.Lines(stack.Tail(ctx, s.api, *t)) {
+			for line := range strings.Lines(deploy.Tail(ctx, s.api, *t)) {
 				text = append(text, plain(line))
 			}
 			lines = lastLines{t.ID, strings.Join(text, "\n")}

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -38,10 +38,10 @@ func (v *visit) update(ctx context.Context, svc swarm.Service, o client.ServiceU
 	}
 	restarts := o.Spec.TaskTemplate.ForceUpdate != svc.Spec.TaskTemplate.ForceUpdate // a forced update changes no setting
 	if o.Rollback == "" && !restarts {
-		c.Differences = stack.Compare(svc.Spec, o.Spec, networks)
+		c.Differences = deploy.Compare(svc.Spec, o.Spec, networks)
 	} else if o.Rollback != "" && svc.PreviousSpec != nil {
-		c.Differences = stack.Compare(svc.Spec, *svc.PreviousSpec, networks)
-		c.Differences = slices.DeleteFunc(c.Differences, func(d stack.Change) bool { return d.Field == "force_update" })
+		c.Differences = deploy.Compare(svc.Spec, *svc.PreviousSpec, networks)
+		c.Differences = slices.DeleteFunc(c.Differences, func(d deploy.Change) bool { return d.Field == "force_update" })
 	}
 	if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && !restarts && !warnOfNextCommit(ctx, v.source, ns, c) {
 		c.Notes = append(c.Notes, fmt.Sprintf("The next deploy of the stack %s sets it back, unless its file says the same.", ns))

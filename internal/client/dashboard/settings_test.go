@@ -13,7 +13,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -75,7 +75,7 @@ func TestSettingsOfAStackBecomeARevision(t *testing.T) {
 		b.confirm("/ui/services/s1/update", filled(page, "memory", "64M", "env", "COLOUR=blue\nDB_PASSWORD=(hidden)"))
 		contains(t, d.sent(t, "POST /services/s1/update"), "COLOUR=blue", "hunter2", `"Replicas":2`)
 		var config swarm.ConfigSpec
-		var r stack.Revision
+		var r deploy.Revision
 		if err := cmp.Or(json.Unmarshal([]byte(d.sent(t, "POST /configs/create")), &config), json.Unmarshal(config.Data, &r)); err != nil {
 			t.Fatal(err)
 		}

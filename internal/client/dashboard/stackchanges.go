@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -146,19 +147,19 @@ func (h *Handler) removeStack(ctx context.Context, v *visit) (*change, error) {
 
 // withDeployment fills in what a deployment changes.
 func withDeployment(d *stack.Deployment, c *change) *change {
-	signs := map[stack.Verb]string{stack.Create: "+", stack.Update: "~", stack.Remove: "−", stack.Keep: ""}
+	signs := map[deploy.Verb]string{deploy.Create: "+", deploy.Update: "~", deploy.Remove: "−", deploy.Keep: ""}
 	unchangedCount := 0
 	for _, s := range d.Steps {
-		if s.Kind == stack.KindRevision {
+		if s.Kind == deploy.KindRevision {
 			continue
 		}
-		if s.Verb == stack.Keep && s.Warning == "" {
+		if s.Verb == deploy.Keep && s.Warning == "" {
 			unchangedCount++
 			continue
 		}
 		note := strings.Join(slices.DeleteFunc([]string{s.Why, s.Warning}, func(s string) bool { return s == "" }), "; ")
 		details := d.Stack.Translations[[2]string{string(s.Kind), s.Name}]
-		if s.Verb == stack.Create && s.Service != nil {
+		if s.Verb == deploy.Create && s.Service != nil {
 			details = append(summaryOf(s.Service.Spec, strings.Join(details, "\n")), details...)
 		}
 		c.Steps = append(c.Steps, step{

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -128,7 +129,7 @@ type stackView struct {
 
 // revisionRow is a revision in the history of a stack.
 type revisionRow struct {
-	stack.Revision
+	deploy.Revision
 	Services int
 	Newest   bool
 }
@@ -186,7 +187,7 @@ func newStackView(ctx context.Context, v *visit, name, tab string, services []sw
 // history fills in the revisions and the file of one of them: of the newest, unless the request
 // names another.
 func (s *stackView) history(ctx context.Context, v *visit, stacks stack.Client) error {
-	all, err := cached(ctx, v.source, "revisions "+s.Name, func(ctx context.Context) ([]stack.Revision, error) {
+	all, err := cached(ctx, v.source, "revisions "+s.Name, func(ctx context.Context) ([]deploy.Revision, error) {
 		return stacks.Revisions(ctx, s.Name)
 	})
 	if err != nil {
@@ -208,7 +209,7 @@ func (s *stackView) history(ctx context.Context, v *visit, stacks stack.Client) 
 }
 
 // selfContained reports whether the text of a revision can be deployed as it was written.
-func selfContained(ctx context.Context, v *visit, stacks stack.Client, r stack.Revision) bool {
+func selfContained(ctx context.Context, v *visit, stacks stack.Client, r deploy.Revision) bool {
 	ok, _ := cached(ctx, v.source, "self-contained "+r.ID, func(ctx context.Context) (bool, error) {
 		return stacks.SelfContained(ctx, r), nil
 	})

@@ -8,13 +8,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // deployed returns the revision that the command line stores for a file.
-func deployed(t *testing.T, text string, environ ...string) stack.Revision {
+func deployed(t *testing.T, text string, environ ...string) deploy.Revision {
 	t.Helper()
 	files, err := reader.Read(t.Context(), "shop", compose.Source{Files: []string{"-"}, Stdin: strings.NewReader(text), Environ: environ})
 	if err != nil {
@@ -28,16 +28,16 @@ func deployed(t *testing.T, text string, environ ...string) stack.Revision {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return stack.Revision{Number: 1, Stack: want, File: string(resolved), Texts: files.Texts()}
+	return deploy.Revision{Number: 1, Stack: want, File: string(resolved), Texts: files.Texts()}
 }
 
-func openRevision(t *testing.T, r stack.Revision) *browser {
+func openRevision(t *testing.T, r deploy.Revision) *browser {
 	t.Helper()
 	return open(t, swarmWithRevision(r, ""))
 }
 
 // swarmWithRevision has a revision of the stack shop. author is its label, and is empty for an admin.
-func swarmWithRevision(r stack.Revision, author string) *daemon {
+func swarmWithRevision(r deploy.Revision, author string) *daemon {
 	config := swarm.Config{ID: "r1"}
 	config.Spec.Labels = map[string]string{compose.LabelStack: "shop", labels.StackRevision: "1"}
 	if author != "" {

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/readiness"
-	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -99,7 +99,7 @@ func ServiceOf(svc swarm.Service, tasks []swarm.Task, problems Problems) Service
 	}
 	var activity string
 	if lacksTasks(svc) {
-		s.Why, activity = stack.Progress(svc, tasks)
+		s.Why, activity = deploy.Progress(svc, tasks)
 		s.ended = uint64(readiness.Of(svc, tasks).Ended)
 	}
 	if strings.HasPrefix(s.Why, cluster.WaitsFor) || s.Why == "is "+cluster.WaitsForMove { // nothing has failed

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -98,7 +99,7 @@ func needsBuild(ctx context.Context, docker command.Cli, s *compose.Service, fac
 		return true
 	}
 	// An image that the service has run must not be replaced because its registry is down.
-	if old := serviceNamed(facts.state, s.Spec.Name); old != nil && old.Spec.Labels[compose.LabelImage] == b.Image {
+	if old := facts.state.Service(s.Spec.Name); old != nil && old.Spec.Labels[compose.LabelImage] == b.Image {
 		tasks, err := docker.Client().TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", old.ID)})
 		if err != nil || len(tasks.Items) == 0 || slices.ContainsFunc(tasks.Items, func(t swarm.Task) bool {
 			return t.Status.ContainerStatus != nil && t.Status.ContainerStatus.ContainerID != ""
@@ -140,7 +141,7 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 	if sum != "" {
 		s.Source = site.arch + ":" + sum
 	}
-	if image := facts.state.builtFrom(s, facts.Seal != nil); image != "" && !f.all && available(ctx, docker.Client(), facts, image) {
+	if image := builtFrom(facts.state, s, facts.Seal != nil); image != "" && !f.all && available(ctx, docker.Client(), facts, image) {
 		task.ContainerSpec.Image = image
 		return nil
 	}
@@ -185,7 +186,7 @@ func availableBuilds(ctx context.Context, api client.APIClient, facts *swarmFact
 	}
 	var images []string
 	for _, s := range revisions[len(revisions)-1].Stack.Services {
-		if image := facts.state.builtFrom(&s, facts.Seal != nil); image != "" && !slices.Contains(images, image) {
+		if image := builtFrom(facts.state, &s, facts.Seal != nil); image != "" && !slices.Contains(images, image) {
 			images = append(images, image)
 		}
 	}
@@ -193,7 +194,7 @@ func availableBuilds(ctx context.Context, api client.APIClient, facts *swarmFact
 	if facts.Seal != nil { // each request has its own connection, which sshd still counts while it closes
 		limit /= 2
 	}
-	return filterConcurrently(images, limit, func(image string) bool { return available(ctx, api, facts, image) })
+	return deploy.FilterConcurrently(images, limit, func(image string) bool { return available(ctx, api, facts, image) })
 }
 
 // available reports whether the stack can still run an image that it has built.
@@ -211,7 +212,7 @@ func available(ctx context.Context, api client.APIClient, facts *swarmFacts, ima
 
 // builtFrom returns the image that was last built from the source of a service, or "". Revisions of limited clients could
 // claim any image, so they count only in a sealed stack, whose record decides what may run.
-func (s *State) builtFrom(want *compose.Service, sealed bool) string {
+func builtFrom(s *deploy.State, want *compose.Service, sealed bool) string {
 	for _, r := range slices.Backward(s.Revisions) {
 		for _, old := range r.Stack.Services {
 			if (r.Author == "" || sealed) && want.Source != "" && old.Source == want.Source {

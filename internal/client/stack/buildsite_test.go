@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 )
 
 func TestAnImageIsBuiltOnThePlatformOfItsTasks(t *testing.T) {
@@ -38,13 +39,13 @@ func TestAnImageIsBuiltOnThePlatformOfItsTasks(t *testing.T) {
 }
 
 func TestALimitedClientCannotSupplyTheImageOfASource(t *testing.T) {
-	revision := func(author, image string) Revision {
+	revision := func(author, image string) deploy.Revision {
 		s := compose.Service{Source: "sum"}
 		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: image}
-		return Revision{Author: author, Stack: &compose.Stack{Services: []compose.Service{s}}}
+		return deploy.Revision{Author: author, Stack: &compose.Stack{Services: []compose.Service{s}}}
 	}
-	have := State{Revisions: []Revision{revision("", "old"), revision("", "built"), revision("ci", "claimed")}}
-	if got := have.builtFrom(&compose.Service{Source: "sum"}, false); got != "built" {
+	have := deploy.State{Revisions: []deploy.Revision{revision("", "old"), revision("", "built"), revision("ci", "claimed")}}
+	if got := builtFrom(have, &compose.Service{Source: "sum"}, false); got != "built" {
 		t.Errorf("got the image %q", got)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -32,26 +33,26 @@ type Client struct {
 
 // Deployment is a plan that can be carried out.
 type Deployment struct {
-	*Plan
+	*deploy.Plan
 	Notes  []string // what the user should know of the file
 	Exists bool     // the stack has services already
 	// Overwritten lists the changes since the last deploy that the plan undoes.
 	Overwritten []string
 
 	out  *output
-	plan func(context.Context) (*Plan, *State, error)
+	plan func(context.Context) (*deploy.Plan, *deploy.State, error)
 }
 
 // Revisions returns the revisions of a stack, the newest first.
-func (c Client) Revisions(ctx context.Context, stack string) ([]Revision, error) {
-	have, err := read(ctx, c.API, stack)
+func (c Client) Revisions(ctx context.Context, stack string) ([]deploy.Revision, error) {
+	have, err := deploy.Read(ctx, c.API, stack)
 	if err != nil {
 		return nil, err
 	}
-	if err := have.checkHistory(stack); err != nil {
+	if err := have.CheckHistory(stack); err != nil {
 		return nil, err
 	}
-	have.readDeploys(ctx, c.API, stack)
+	readDeploys(ctx, have, c.API, stack)
 	slices.Reverse(have.Revisions)
 	return have.Revisions, nil
 }
@@ -66,7 +67,8 @@ func (c Client) Deploy(ctx context.Context, stack, file, revision string, prune 
 	if err != nil {
 		return nil, err
 	}
-	return out.deployment(ctx, func(ctx context.Context) (*Plan, *State, error) { return src.plan(ctx, out, want, prune) })
+	out.source = src
+	return out.deployment(ctx, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) { return src.plan(ctx, out, want, prune) })
 }
 
 // pasted returns the source of a Compose file that may refer to no other files.
@@ -82,7 +84,7 @@ func (c Client) pasted(file string) (*sourceFlags, *output) {
 
 // SelfContained reports whether a revision has one text that Deploy understands as it was meant. That is not so if the
 // text needs variables that the stack does not store, other files or a build.
-func (c Client) SelfContained(ctx context.Context, r Revision) bool {
+func (c Client) SelfContained(ctx context.Context, r deploy.Revision) bool {
 	if len(r.Texts) != 1 {
 		return false
 	}
@@ -98,16 +100,16 @@ func (c Client) SelfContained(ctx context.Context, r Revision) bool {
 // Rollback plans the return to a revision.
 func (c Client) Rollback(ctx context.Context, stack string, revision int) (*Deployment, error) {
 	out := &output{client: c}
-	return out.deployment(ctx, func(ctx context.Context) (*Plan, *State, error) {
+	return out.deployment(ctx, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
 		plan, have, err := planRevision(ctx, c.API, stack, revision, false)
 		if err != nil {
 			return nil, nil, err
 		}
-		if err := plan.checkSealedBuilds(ctx, c.API); err != nil {
+		if err := checkSealedBuilds(ctx, plan, c.API); err != nil {
 			return nil, nil, err
 		}
-		plan.limitTo(plan.from)
-		return plan, have, plan.check(ctx, out, out.call, have)
+		plan.LimitTo(plan.From)
+		return plan, have, checkPlan(ctx, plan, out, out.call, have)
 	})
 }
 
@@ -129,7 +131,7 @@ func ParseSealLists(hostNames, ports, addresses, registries, images []string) (c
 // not wait until the services run, except for those that others depend on.
 func (d *Deployment) Run(ctx context.Context) (lines []string, err error) {
 	d.out.reset()
-	run := runFlags{detach: true, quiet: true}
+	run := runFlags{detach: true, quiet: true, source: d.out.source}
 	err = run.carryOut(ctx, d.out, d.plan)
 	for _, line := range d.out.lines() {
 		if !strings.HasPrefix(line, "Creating ") && !strings.HasPrefix(line, "Updating ") && !strings.HasPrefix(line, "Removing ") &&
@@ -144,19 +146,20 @@ func (d *Deployment) Run(ctx context.Context) (lines []string, err error) {
 type output struct {
 	command.Cli // nil, since nothing else is used
 	client      Client
+	source      *sourceFlags // see runFlags
 	in          string
 	text        bytes.Buffer
 }
 
 // deployment makes a plan now. The first try of Run uses that plan, and later tries make new ones.
-func (o *output) deployment(ctx context.Context, planNow func(context.Context) (*Plan, *State, error)) (*Deployment, error) {
+func (o *output) deployment(ctx context.Context, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) (*Deployment, error) {
 	plan, have, err := planNow(ctx)
 	if err != nil {
 		return nil, err
 	}
 	first := true
-	d := &Deployment{Plan: plan, Notes: o.lines(), Exists: len(have.Services) > 0, Overwritten: plan.overwritten(have), out: o}
-	d.plan = func(ctx context.Context) (*Plan, *State, error) {
+	d := &Deployment{Plan: plan, Notes: o.lines(), Exists: len(have.Services) > 0, Overwritten: overwritten(plan, have), out: o}
+	d.plan = func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
 		if first {
 			first = false
 			return plan, have, nil

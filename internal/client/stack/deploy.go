@@ -10,13 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/client/english"
@@ -32,7 +31,8 @@ type runFlags struct {
 	prune, sendAuth                bool
 	timeout                        time.Duration
 
-	undos []func(context.Context) error // remove the objects that this deployment has created
+	source *sourceFlags                  // nil unless files are deployed
+	undos  []func(context.Context) error // remove the objects that this deployment has created
 }
 
 func (f *runFlags) add(flags *pflag.FlagSet) {
@@ -72,7 +72,7 @@ func optionalStack(cmd *cobra.Command, args []string) error {
 
 func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) *cobra.Command {
 	src := sourceFlags{call: call, reader: read, builds: buildFlags{builder: builder}}
-	var run runFlags
+	run := runFlags{source: &src}
 	cmd := &cobra.Command{
 		Use: "deploy [OPTIONS] [STACK]", Aliases: []string{"up"}, Short: "Deploy a new stack or update an existing stack", Long: deployLong,
 		Args: optionalStack,
@@ -83,7 +83,7 @@ func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) 
 			if err != nil {
 				return err
 			}
-			return run.carryOut(ctx, docker, func(ctx context.Context) (*Plan, *State, error) {
+			return run.carryOut(ctx, docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
 				return src.plan(ctx, docker, want, run.prune)
 			})
 		},
@@ -110,7 +110,7 @@ func diffCommand(docker command.Cli, read Reader, builder Builder, call Call) *c
 			if err != nil {
 				return err
 			}
-			plan.Print(docker.Out(), painter(docker.Out()))
+			printPlan(plan, docker.Out(), painter(docker.Out()))
 			if exitCode && plan.Changes() {
 				return dockercli.StatusError{StatusCode: exitcode.Differs}
 			}
@@ -126,7 +126,7 @@ func diffCommand(docker command.Cli, read Reader, builder Builder, call Call) *c
 }
 
 // compare returns the plan for `stack diff`: to the Compose files or, if only the stack is named, to its newest revision.
-func (f *sourceFlags) compare(ctx context.Context, docker command.Cli, stack string, prune bool) (*Plan, error) {
+func (f *sourceFlags) compare(ctx context.Context, docker command.Cli, stack string, prune bool) (*deploy.Plan, error) {
 	if len(f.Files) > 0 || stack == "" {
 		want, err := f.want(ctx, docker, stack)
 		if err != nil {
@@ -141,7 +141,7 @@ func (f *sourceFlags) compare(ctx context.Context, docker command.Cli, stack str
 
 // carryOut prints the plan, asks for confirmation, applies the plan and waits for its services, as
 // the flags say.
-func (f *runFlags) carryOut(unlimited context.Context, docker command.Cli, planNow func(context.Context) (*Plan, *State, error)) error {
+func (f *runFlags) carryOut(unlimited context.Context, docker command.Cli, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) error {
 	ctx, cancel := f.withTimeout(unlimited)
 	defer cancel()
 	plan, have, err := planNow(ctx)
@@ -149,7 +149,7 @@ func (f *runFlags) carryOut(unlimited context.Context, docker command.Cli, planN
 		return err
 	}
 	if f.dryRun || f.confirm {
-		plan.Print(docker.Out(), painter(docker.Out()))
+		printPlan(plan, docker.Out(), painter(docker.Out()))
 	}
 	if f.dryRun {
 		return nil
@@ -163,23 +163,23 @@ func (f *runFlags) carryOut(unlimited context.Context, docker command.Cli, planN
 		if plan, have, err = planNow(ctx); err != nil {
 			return err
 		}
-		if !was.equal(plan) {
+		if !was.Equal(plan) {
 			return errs.Conflictf("the stack has been changed since the plan was made: nothing was done; see the new plan first")
 		}
 	}
-	if len(plan.uploads) > 0 { // like builds, uploads do not count towards the timeout
-		if err := plan.upload(unlimited, docker); err != nil {
+	if f.source != nil { // like builds, uploads do not count towards the timeout
+		if err := f.source.upload(unlimited, docker); err != nil {
+			return err
+		} else if err := f.source.setExpiry(unlimited, docker); err != nil {
 			return err
 		}
 		ctx, cancel = f.withTimeout(unlimited)
 		defer cancel()
 	}
-	if err := plan.setExpiry(ctx, docker); err != nil {
-		return err
-	}
+
 	for try := 1; ; try++ {
 		err := f.apply(ctx, unlimited, docker, plan, have, try == maxTries)
-		if !temporary(err) || ctx.Err() != nil || try == maxTries {
+		if !deploy.Temporary(err) || ctx.Err() != nil || try == maxTries {
 			return err
 		}
 		// The new plan continues with what has been created.
@@ -187,7 +187,7 @@ func (f *runFlags) carryOut(unlimited context.Context, docker command.Cli, planN
 		if plan, have, err = f.replan(ctx, planNow); err != nil {
 			return err
 		}
-		plan.resumed = true
+		plan.Resumed = true
 	}
 }
 
@@ -195,28 +195,21 @@ func (f *runFlags) withTimeout(ctx context.Context) (context.Context, context.Ca
 	if f.timeout <= 0 {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeoutCause(ctx, f.timeout, errTimeout)
+	return context.WithTimeoutCause(ctx, f.timeout, deploy.ErrTimeout)
 }
 
 // These limit the tries of a deployment after a temporary error, such as the loss of the leader.
 const (
-	maxTries  = 5
-	maxOutage = time.Minute // how long one try waits for managers
+	maxTries = 5
 )
 
-// temporary reports whether an error means that managers have no leader, or that the daemon does
-// not answer.
-func temporary(err error) bool {
-	return errdefs.IsUnavailable(err) || client.IsErrConnectionFailed(err)
-}
-
 // replan makes a new plan as soon as the managers answer.
-func (f *runFlags) replan(ctx context.Context, planNow func(context.Context) (*Plan, *State, error)) (plan *Plan, have *State, err error) {
-	deadline := time.Now().Add(maxOutage)
-	err = poll.Until(ctx, pollInterval, func() (bool, error) {
+func (f *runFlags) replan(ctx context.Context, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) (plan *deploy.Plan, have *deploy.State, err error) {
+	deadline := time.Now().Add(deploy.MaxOutage)
+	err = poll.Until(ctx, deploy.PollInterval, func() (bool, error) {
 		var err error
 		plan, have, err = planNow(ctx)
-		if temporary(err) && time.Now().Before(deadline) {
+		if deploy.Temporary(err) && time.Now().Before(deadline) {
 			return false, nil
 		}
 		return err == nil, err
@@ -226,22 +219,26 @@ func (f *runFlags) replan(ctx context.Context, planNow func(context.Context) (*P
 
 // apply makes one try to carry out a plan, and waits for the outcome unless --detach is set. unlimited is ctx without the
 // timeout, which does not apply to a watch. lastTry means that no other try follows a temporary error.
-func (f *runFlags) apply(ctx, unlimited context.Context, docker command.Cli, plan *Plan, have *State, lastTry bool) error {
-	w := newWatcher(docker.Client(), plan.Stack.Name, have)
+func (f *runFlags) apply(ctx, unlimited context.Context, docker command.Cli, plan *deploy.Plan, have *deploy.State, lastTry bool) error {
+	w := deploy.NewWatcher(docker.Client(), plan.Stack.Name, have)
 	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
-	a := newApplier(have)
-	a.api, a.cfg, a.sendAuth, a.out, a.err = docker.Client(), docker.ConfigFile(), f.sendAuth, docker.Out(), docker.Err()
-	a.next = func(ctx context.Context, steps []Step) (int, error) {
-		defer show.clear()
-		return w.awaitNext(ctx, steps, show)
+	a := deploy.NewApplier(have)
+	logins, err := f.logins(docker, plan)
+	if err != nil {
+		return err
 	}
-	r := &reporter{api: a.api, plan: plan}
-	a.undos, a.lastTry, a.begin = f.undos, lastTry, r.begin
-	err := r.end(ctx, a.apply(ctx, plan))
-	f.undos = a.undos
+	a.API, a.Logins, a.Out, a.Err = docker.Client(), logins, docker.Out(), docker.Err()
+	a.Next = func(ctx context.Context, steps []deploy.Step) (int, error) {
+		defer show.clear()
+		return w.AwaitNext(ctx, steps, show.show)
+	}
+	r := &reporter{api: a.API, plan: plan}
+	a.Undos, a.LastTry, a.Begin = f.undos, lastTry, r.begin
+	err = r.end(ctx, a.Apply(ctx, plan))
+	f.undos = a.Undos
 	var d cluster.Deploy
 	if err == nil && !f.detach && r.configID != "" {
-		d, err = w.awaitVerdict(ctx, r, cluster.OutcomeDeploying, show)
+		d, err = awaitVerdict(ctx, w, r, cluster.OutcomeDeploying, show)
 	}
 	if err == nil && d.Outcome == cluster.OutcomeWatching && !f.quiet {
 		show.clear()
@@ -249,22 +246,22 @@ func (f *runFlags) apply(ctx, unlimited context.Context, docker command.Cli, pla
 	}
 	for err == nil && d.Outcome.Pending() {
 		ctx = unlimited
-		d, err = w.awaitVerdict(ctx, r, d.Outcome, show)
+		d, err = awaitVerdict(ctx, w, r, d.Outcome, show)
 	}
 	state := "serves"
 	if err == nil && !f.detach && d.Outcome != cluster.OutcomeServed {
-		state, err = w.awaitUnjudged(ctx, a, plan, have, show)
+		state, err = awaitUnjudged(ctx, w, a, plan, have, show)
 	}
 	if r.configID == "" {
-		if err := recordOutcome(ctx, a.api, plan, outcomeOf(err, f.detach)); err != nil {
+		if err := recordOutcome(ctx, a.API, plan, outcomeOf(err, f.detach)); err != nil {
 			fmt.Fprintf(docker.Err(), "The history of the stack does not show how this deploy has ended: %v\n", err)
 		}
 	}
-	if a.done && err != nil && ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout) {
+	if a.Done && err != nil && ctx.Err() != nil && !errors.Is(context.Cause(ctx), deploy.ErrTimeout) {
 		fmt.Fprintf(docker.Err(), "The stack goes on in the background. 'skep stack ps %s' shows how far it is.\n", plan.Stack.Name)
 	}
 	if err == nil && !f.detach && !f.quiet {
-		w.summarize(docker.Out(), plan, state, d)
+		summarize(w, docker.Out(), plan, state, d)
 	} else if err == nil && d.Outcome == cluster.OutcomeServed && d.Reason != "" { // it may say that a watch has not judged
 		fmt.Fprintln(docker.Err(), d.Reason)
 	}
@@ -272,12 +269,12 @@ func (f *runFlags) apply(ctx, unlimited context.Context, docker command.Cli, pla
 }
 
 // summarize prints the last lines of a deployment that has not failed.
-func (w *watcher) summarize(out io.Writer, plan *Plan, state string, d cluster.Deploy) {
+func summarize(w *deploy.Watcher, out io.Writer, plan *deploy.Plan, state string, d cluster.Deploy) {
 	if d.Outcome == cluster.OutcomeServed && d.Reason != "" {
 		fmt.Fprintln(out, d.Reason)
 	}
 	tasks, ended := 0, ""
-	for _, name := range servicesOf(plan) {
+	for _, name := range plan.ServiceNames() {
 		if tasks += w.State[name].Serving - w.State[name].Ended; w.State[name].Ended > 0 {
 			ended += "; " + name + " has ended"
 		}
@@ -287,8 +284,8 @@ func (w *watcher) summarize(out io.Writer, plan *Plan, state string, d cluster.D
 }
 
 // unchanged returns the remark for the summary of a deployment that has changed nothing, or "".
-func unchanged(p *Plan) string {
-	if p.Changes() || p.resumed {
+func unchanged(p *deploy.Plan) string {
+	if p.Changes() || p.Resumed {
 		return ""
 	}
 	return "; nothing had to change"
@@ -319,4 +316,23 @@ func Ask(ctx context.Context, docker command.Cli, question string) error {
 		}
 		return nil
 	}
+}
+
+// logins returns the encoded registry credentials by image. There are none without --with-registry-auth.
+func (f *runFlags) logins(docker command.Cli, plan *deploy.Plan) (all map[string]string, err error) {
+	all = map[string]string{}
+	for _, s := range plan.Stack.Services {
+		if image := s.Spec.TaskTemplate.ContainerSpec.Image; f.sendAuth && err == nil {
+			all[image], err = command.RetrieveAuthTokenFromImage(docker.ConfigFile(), image)
+		}
+	}
+	return all, err
+}
+
+// notServing adds the exit code to an error about services that do not run.
+func notServing(err error) error {
+	if deploy.Failed(err) || errors.As(err, new(deploy.SupersededError)) || errors.Is(err, deploy.ErrTimeout) {
+		return dockercli.StatusError{StatusCode: exitcode.NotWorking, Status: err.Error()}
+	}
+	return err
 }

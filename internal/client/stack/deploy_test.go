@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -85,25 +86,25 @@ func (f *fakeDocker) ConfigInspect(context.Context, string, client.ConfigInspect
 }
 
 // plan plans the creation of those of the networks a, b and c that do not exist.
-func (f *fakeDocker) plan(context.Context) (*Plan, *State, error) {
+func (f *fakeDocker) plan(context.Context) (*deploy.Plan, *deploy.State, error) {
 	if err := f.fails["plan"]; err != nil {
 		delete(f.fails, "plan")
 		return nil, nil, err
 	}
-	p := &Plan{Stack: &compose.Stack{Name: "x"}}
+	p := &deploy.Plan{Stack: &compose.Stack{Name: "x"}}
 	for _, n := range []string{"a", "b", "c"} {
 		if !slices.Contains(f.networks, n) {
-			p.add(Step{Verb: Create, Kind: KindNetwork, Name: n, Network: &network.CreateRequest{Name: n}})
+			p.Add(deploy.Step{Verb: deploy.Create, Kind: deploy.KindNetwork, Name: n, Network: &network.CreateRequest{Name: n}})
 		}
 	}
-	return p, &State{}, nil
+	return p, &deploy.State{}, nil
 }
 
 func TestDeploySurvivesLeaderLoss(t *testing.T) {
 	gone := errs.Unavailablef("The swarm does not have a leader.")
 	f := &fakeDocker{fails: map[string]error{"b": gone}}
 	run := runFlags{detach: true}
-	err := run.carryOut(t.Context(), f, func(ctx context.Context) (*Plan, *State, error) {
+	err := run.carryOut(t.Context(), f, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
 		if len(f.networks) == 1 && f.fails["told"] == nil { // there is still no leader at the first retry
 			f.fails["told"] = gone
 			return nil, nil, gone
@@ -129,8 +130,8 @@ func TestDeploySurvivesLeaderLoss(t *testing.T) {
 func TestAnInterruptedWaitForADependencySaysWhatIsLeft(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var out bytes.Buffer
-	a := &applier{out: &out, next: func(context.Context, []Step) (int, error) { cancel(); return 0, errors.New("") }}
-	err := a.apply(ctx, &Plan{Steps: []Step{{Verb: Create, Kind: KindService, Name: "web"}}})
+	a := &deploy.Applier{Out: &out, Next: func(context.Context, []deploy.Step) (int, error) { cancel(); return 0, errors.New("") }}
+	err := a.Apply(ctx, &deploy.Plan{Steps: []deploy.Step{{Verb: deploy.Create, Kind: deploy.KindService, Name: "web"}}})
 	if !errors.Is(err, context.Canceled) || !strings.HasSuffix(err.Error(), "create service web: deploy again to complete it") || out.Len() > 0 {
 		t.Errorf("error %q, output %q", err, out.String())
 	}
@@ -151,9 +152,9 @@ func (m *oldManager) ConfigCreate(_ context.Context, opts client.ConfigCreateOpt
 }
 
 func TestAnOldManagerGetsARevisionWithoutAMark(t *testing.T) {
-	m, a := &oldManager{}, newApplier(&State{})
-	a.api = m
-	err := a.createRevision(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Labels: map[string]string{labelRevision: "1"}}})
+	m, a := &oldManager{}, deploy.NewApplier(&deploy.State{})
+	a.API = m
+	err := a.CreateRevision(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Labels: map[string]string{deploy.LabelRevision: "1"}}})
 	if err != nil || len(m.created) != 1 {
 		t.Errorf("created %v: %v", m.created, err)
 	}
@@ -165,15 +166,15 @@ func TestADeploySendsNewCredentials(t *testing.T) {
 	text := "services: {web: {image: registry.example/web}, public: {image: busybox}, once: {image: registry.example/once, deploy: {mode: replicated-job}}}"
 	s := newSwarmed()
 	s.deploy(t, text, false)
-	plan := NewPlan(withVersionNames(stackOf(t, text), &s.State), &s.State, false)
+	plan := deploy.NewPlan(deploy.WithVersionNames(stackOf(t, text), &s.State), &s.State, false)
 	if plan.Changes() {
 		t.Fatalf("the plan changes something:\n%s", told(plan))
 	}
-	plan.revision = "" // the fake takes no reports
+	plan.RevisionName = "" // the fake takes no reports
 	for _, sends := range []bool{false, true} {
 		f := &fakeDocker{logins: map[string]types.AuthConfig{"registry.example": {Username: "u", Password: "new"}}, image: "registry.example/web:2"}
 		run := runFlags{detach: true, sendAuth: sends}
-		if err := run.carryOut(t.Context(), f, func(context.Context) (*Plan, *State, error) { return plan, &s.State, nil }); err != nil {
+		if err := run.carryOut(t.Context(), f, func(context.Context) (*deploy.Plan, *deploy.State, error) { return plan, &s.State, nil }); err != nil {
 			t.Fatal(err)
 		}
 		if !sends {
@@ -189,7 +190,7 @@ func TestADeploySendsNewCredentials(t *testing.T) {
 			t.Errorf("credentials sent = %+v, %v; want the new password", auth, err)
 		}
 		f.image = "other.example/web" // another client has changed the service since the plan
-		if err := run.carryOut(t.Context(), f, func(context.Context) (*Plan, *State, error) { return plan, &s.State, nil }); err == nil || len(f.updates) > 1 {
+		if err := run.carryOut(t.Context(), f, func(context.Context) (*deploy.Plan, *deploy.State, error) { return plan, &s.State, nil }); err == nil || len(f.updates) > 1 {
 			t.Errorf("the credentials go to another registry: %v", err)
 		}
 	}
@@ -199,11 +200,11 @@ func TestPlanTooLargeToCheckIsReported(t *testing.T) {
 	for size, checked := range map[int]bool{1 << 10: true, maxProposal: false} {
 		f, digestsResolved := &fakeDocker{}, false
 		const text = "services: {web: {image: busybox, environment: {A: '${A}', B: '${A}', C: '${A}'}}}"
-		plan := NewPlan(stackOf(t, text, "A="+strings.Repeat("x", size/3)), &State{}, false)
-		err := plan.check(t.Context(), f, func(_ context.Context, _ command.Cli, _, path string, _ url.Values, _ io.Reader) (io.ReadCloser, error) {
+		plan := deploy.NewPlan(stackOf(t, text, "A="+strings.Repeat("x", size/3)), &deploy.State{}, false)
+		err := checkPlan(t.Context(), plan, f, func(_ context.Context, _ command.Cli, _, path string, _ url.Values, _ io.Reader) (io.ReadCloser, error) {
 			digestsResolved = path == "/swarm/check"
 			return io.NopCloser(strings.NewReader("")), nil
-		}, &State{})
+		}, &deploy.State{})
 		if err != nil || digestsResolved != checked || strings.Contains(f.out.String(), "too large to validate in advance") == checked {
 			t.Errorf("%d bytes: validated = %t, error %v, unexpected output %q", size, digestsResolved, err, f.out.String())
 		}
@@ -216,7 +217,7 @@ func TestHostLocalNetworkIsRefused(t *testing.T) {
 	for driver, refused := range map[string]bool{"bridge": false, "macvlan": true, "overlay": false, `""`: false} {
 		s := newSwarmed()
 		text := "services: {web: {image: busybox, networks: [front]}}\nnetworks: {front: {driver: " + driver + "}}"
-		err := NewPlan(withVersionNames(stackOf(t, text), &s.State), &s.State, false).checkPossible()
+		err := deploy.NewPlan(deploy.WithVersionNames(stackOf(t, text), &s.State), &s.State, false).CheckPossible()
 		if (err != nil) != refused || refused && err.Error() != "network app_front: the driver "+driver+" makes a network of one host, which services cannot use: leave it out, and it is an overlay network" {
 			t.Errorf("%s: %v", driver, err)
 		}

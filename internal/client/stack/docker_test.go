@@ -21,6 +21,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 )
 
@@ -101,7 +102,7 @@ func comparesWithDocker(t *testing.T, dir string, env []string, files ...string)
 			t.Errorf("%s: docker has no such service", s.Name)
 			continue
 		}
-		for _, c := range changes(fields(want, nil), fields(s.Spec, nil)) {
+		for _, c := range deploy.Changes(deploy.Fields(want, nil), deploy.Fields(s.Spec, nil)) {
 			t.Errorf("%s: %s: docker has %s, this stack %s", s.Name, c.Field, c.From, c.To)
 		}
 		if a, b := userSettings(&want), userSettings(&s.Spec); a != b {
@@ -132,20 +133,20 @@ func changesNothingTheSecondTime(t *testing.T, want *compose.Stack) {
 	s := newSwarmed()
 	own := map[string]bool{}
 	for i, p := range want.Secrets {
-		want.Secrets[i].Sum, own[p.Name] = configSum(p.Data), true
+		want.Secrets[i].Sum, own[p.Name] = deploy.ConfigSum(p.Data), true
 	}
 	for i, p := range want.Configs {
-		want.Configs[i].Sum = configSum(p.Data)
+		want.Configs[i].Sum = deploy.ConfigSum(p.Data)
 	}
 	for _, service := range want.Services {
 		for _, ref := range service.Spec.TaskTemplate.ContainerSpec.Secrets {
 			if !own[ref.SecretName] { // an object that exists before the stack
-				s.Secrets, own[ref.SecretName] = append(s.Secrets, Payload{ID: s.id(), Name: ref.SecretName}), true
+				s.Secrets, own[ref.SecretName] = append(s.Secrets, deploy.Payload{ID: s.id(), Name: ref.SecretName}), true
 			}
 		}
 	}
-	s.do(t, NewPlan(withVersionNames(want, &s.State), &s.State, false))
-	if again := NewPlan(withVersionNames(want, &s.State), &s.State, false); again.Changes() {
+	s.do(t, deploy.NewPlan(deploy.WithVersionNames(want, &s.State), &s.State, false))
+	if again := deploy.NewPlan(deploy.WithVersionNames(want, &s.State), &s.State, false); again.Changes() {
 		t.Errorf("a second deploy changes something:\n%s", told(again))
 	}
 }
@@ -168,7 +169,7 @@ func readsItsOwnConfig(t *testing.T, p *reader.Project, want *compose.Stack) {
 		return
 	}
 	for i, s := range got.Services {
-		for _, c := range changes(fields(want.Services[i].Spec, nil), fields(s.Spec, nil)) {
+		for _, c := range deploy.Changes(deploy.Fields(want.Services[i].Spec, nil), deploy.Fields(s.Spec, nil)) {
 			t.Errorf("%s: %s: %s in the files, %s in what config prints", s.Name, c.Field, c.From, c.To)
 		}
 	}

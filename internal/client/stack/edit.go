@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/writer"
 )
 
@@ -34,8 +35,8 @@ func (e Edit) On(spec swarm.ServiceSpec) (edited swarm.ServiceSpec, err error) {
 // alone what else differs between the swarm and the file.
 func (c Client) Edit(ctx context.Context, stack, service string, edit Edit) (*Deployment, error) {
 	out := &output{client: c}
-	return out.deployment(ctx, func(ctx context.Context) (*Plan, *State, error) {
-		have, err := read(ctx, c.API, stack)
+	return out.deployment(ctx, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
+		have, err := deploy.Read(ctx, c.API, stack)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -43,12 +44,12 @@ func (c Client) Edit(ctx context.Context, stack, service string, edit Edit) (*De
 		if err != nil {
 			return nil, nil, err
 		}
-		return plan, have, plan.check(ctx, out, out.call, have)
+		return plan, have, checkPlan(ctx, plan, out, out.call, have)
 	})
 }
 
-func (c Client) planEdit(ctx context.Context, have *State, service string, edit Edit) (*Plan, error) {
-	live, at := serviceNamed(have, service), have.indexInNewest(service)
+func (c Client) planEdit(ctx context.Context, have *deploy.State, service string, edit Edit) (*deploy.Plan, error) {
+	live, at := have.Service(service), indexInNewest(have, service)
 	if live == nil || at < 0 {
 		return nil, fmt.Errorf("%w: the newest revision does not have the service", ErrNotInFile)
 	}
@@ -73,21 +74,21 @@ func (c Client) planEdit(ctx context.Context, have *State, service string, edit 
 			return nil, err
 		}
 	}
-	plan := &Plan{Stack: &want, digestsResolved: true}
-	plan.add(Step{
-		Verb: Update, Kind: KindService, Name: service, ID: live.ID, Version: live.Version,
-		Service: &compose.Service{Name: stored.Name, Spec: spec}, Changes: Compare(live.Spec, spec, have.NetworkNames),
+	plan := &deploy.Plan{Stack: &want, DigestsResolved: true}
+	plan.Add(deploy.Step{
+		Verb: deploy.Update, Kind: deploy.KindService, Name: service, ID: live.ID, Version: live.Version,
+		Service: &compose.Service{Name: stored.Name, Spec: spec}, Changes: deploy.Compare(live.Spec, spec, have.NetworkNames),
 	})
-	plan.revisions(have, 0)
-	plan.keepSource(file, nil, last.Commit)
+	plan.Revisions(have, 0)
+	plan.KeepSource(file, nil, last.Commit)
 	if r := plan.Steps[0].Revision; r != nil && last.Author != "" {
-		r.limit = last.ID // the rest of it is still the work of a limited client
+		r.Limit = last.ID // the rest of it is still the work of a limited client
 	}
 	return plan, nil
 }
 
 // indexInNewest returns the index of a service in the newest revision, or -1.
-func (s *State) indexInNewest(service string) int {
+func indexInNewest(s *deploy.State, service string) int {
 	if len(s.Revisions) == 0 {
 		return -1
 	}
@@ -117,7 +118,7 @@ func (c Client) pinImage(ctx context.Context, stack, image string, specs ...*swa
 
 // editFile returns the Compose file of a revision with an edit of one service. It reads the result, and returns an error
 // unless a deploy would find this edit and no other.
-func (c Client) editFile(ctx context.Context, r Revision, service string, edit Edit) (string, error) {
+func (c Client) editFile(ctx context.Context, r deploy.Revision, service string, edit Edit) (string, error) {
 	file := r.File
 	if c.SelfContained(ctx, r) {
 		file = r.Texts[0].Content
@@ -141,7 +142,7 @@ func (c Client) editFile(ctx context.Context, r Revision, service string, edit E
 		return "", err
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
-		if differ := Compare(want[name], got[name], nil); len(differ) > 0 {
+		if differ := deploy.Compare(want[name], got[name], nil); len(differ) > 0 {
 			return "", fmt.Errorf("with the stack's values, a deploy would set %s of %s to %s", differ[0].Field, name, differ[0].To)
 		}
 	}
@@ -164,15 +165,15 @@ func (c Client) specsIn(ctx context.Context, stack, file string) (map[string]swa
 
 // overwritten lists the fields that were changed since the newest revision and that the plan changes again, each as
 // "FIELD of SERVICE".
-func (p *Plan) overwritten(have *State) (all []string) {
+func overwritten(p *deploy.Plan, have *deploy.State) (all []string) {
 	for _, s := range p.Steps {
-		at := have.indexInNewest(s.Name)
-		if s.Kind != KindService || s.Verb != Update || at < 0 {
+		at := indexInNewest(have, s.Name)
+		if s.Kind != deploy.KindService || s.Verb != deploy.Update || at < 0 {
 			continue
 		}
 		deployed := have.Revisions[len(have.Revisions)-1].Stack.Services[at].Spec
-		for _, drift := range Compare(deployed, serviceNamed(have, s.Name).Spec, have.NetworkNames) {
-			if slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Field == drift.Field }) {
+		for _, drift := range deploy.Compare(deployed, have.Service(s.Name).Spec, have.NetworkNames) {
+			if slices.ContainsFunc(s.Changes, func(c deploy.Change) bool { return c.Field == drift.Field }) {
 				all = append(all, drift.Field+" of "+s.Name)
 			}
 		}

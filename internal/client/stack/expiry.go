@@ -46,14 +46,14 @@ func (f *sourceFlags) planExpiry(ctx context.Context, docker command.Cli, stack 
 }
 
 // setExpiry changes the expiry of the stack if the plan says so.
-func (p *Plan) setExpiry(ctx context.Context, docker command.Cli) error {
-	if p.expiry == nil {
+func (f *sourceFlags) setExpiry(ctx context.Context, docker command.Cli) error {
+	if f.expiry == nil {
 		return nil
 	}
 	var at time.Time
-	err := rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(p.Stack.Name, "expiry"), p.expiry, &at)
+	err := rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(f.facts.stack, "expiry"), f.expiry, &at)
 	if err == nil && !at.IsZero() {
-		fmt.Fprintf(docker.Out(), "Stack %s will be removed with its volumes at %s.\n", p.Stack.Name, at.Local().Format(timeLayout))
+		fmt.Fprintf(docker.Out(), "Stack %s will be removed with its volumes at %s.\n", f.facts.stack, at.Local().Format(timeLayout))
 	}
 	return err
 }

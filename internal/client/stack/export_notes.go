@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/writer"
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -27,7 +28,7 @@ func (e *export) members() (all []swarm.Service, notes []string) {
 			notes = append(notes, fmt.Sprintf("service %s: the file cannot have it, since it runs no containers.", name))
 			continue
 		case strings.HasPrefix(name, compose.Scoped(e.stack, "")):
-		case serviceNamed(e.have, scoped) != nil:
+		case e.have.Service(scoped) != nil:
 			notes = append(notes, fmt.Sprintf("service %s: the file cannot have it, since it has %s under that name.",
 				name, scoped))
 			continue
@@ -70,8 +71,8 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 			name = s.Service.Name
 		}
 		switch {
-		case s.Verb == Keep || s.Kind == KindRevision:
-		case s.Verb == Remove && e.have.hidden: // a revision that the client may not read may still need the object
+		case s.Verb == deploy.Keep || s.Kind == deploy.KindRevision:
+		case s.Verb == deploy.Remove && e.have.Hidden: // a revision that the client may not read may still need the object
 		case len(s.Changes) == 0:
 			note := fmt.Sprintf("%s %s: a deploy will %s it: %s", s.Kind, name, s.Verb, s.Why)
 			notes = append(notes, strings.TrimSuffix(note, ": ")+".")
@@ -90,7 +91,7 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 }
 
 // plan returns the plan of a deploy that asks no registry.
-func (e *export) plan(ctx context.Context, read Reader, file *writer.File, services []swarm.Service) (*Plan, error) {
+func (e *export) plan(ctx context.Context, read Reader, file *writer.File, services []swarm.Service) (*deploy.Plan, error) {
 	src := compose.Source{Files: []string{"-"}, Stdin: bytes.NewReader(file.Text), Environ: file.Hidden,
 		Alone: len(file.Configs) == 0}
 	files, err := read(ctx, e.stack, src)
@@ -101,16 +102,16 @@ func (e *export) plan(ctx context.Context, read Reader, file *writer.File, servi
 	if err != nil {
 		return nil, err
 	}
-	if err := setSums(want, e.cluster.ID); err != nil {
+	if err := deploy.SetSums(want, e.cluster.ID); err != nil {
 		return nil, err
 	}
 	have := *e.have
 	have.Services = slices.Concat(services, have.Services) // of two services with one name, the plan uses the first
-	want = withVersionNames(want, &have)
+	want = deploy.WithVersionNames(want, &have)
 	if err := pinImages(ctx, nil, want, &have, resolveNever); err != nil {
 		return nil, err
 	}
-	return NewPlan(want, &have, false), nil
+	return deploy.NewPlan(want, &have, false), nil
 }
 
 // authorNotes names the limited clients that have written services. A file has no authors, so its deploy can make a part

@@ -17,6 +17,7 @@ import (
 	apiversions "github.com/moby/moby/client/pkg/versions"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
@@ -28,7 +29,7 @@ import (
 type swarmFacts struct {
 	translate.Facts
 	stack     string
-	state     *State
+	state     *deploy.State
 	clusterID string
 	self      string // id of the manager that the client talks to
 
@@ -40,12 +41,12 @@ type swarmFacts struct {
 const freshTime = 3 * time.Second
 
 // currentState returns the state for a plan. Only the first plan can do without reading it again.
-func (f *swarmFacts) currentState(ctx context.Context, api client.APIClient) (*State, error) {
+func (f *swarmFacts) currentState(ctx context.Context, api client.APIClient) (*deploy.State, error) {
 	if time.Now().Before(f.freshUntil) {
 		f.freshUntil = time.Time{}
 		return f.state, nil
 	}
-	return read(ctx, api, f.stack)
+	return deploy.Read(ctx, api, f.stack)
 }
 
 func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*swarmFacts, error) {
@@ -60,8 +61,8 @@ func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*s
 	}
 	var nodes client.NodeListResult
 	var inspected client.SwarmInspectResult
-	err = concurrently(func() (err error) {
-		f.state, err = read(ctx, api, want.Name)
+	err = deploy.Concurrently(func() (err error) {
+		f.state, err = deploy.Read(ctx, api, want.Name)
 		f.freshUntil = time.Now().Add(freshTime)
 		return err
 	}, func() (err error) {
@@ -80,7 +81,7 @@ func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*s
 	f.Limited = f.Limited || f.Seal != nil
 	f.KeepData = labels.Parse(inspected.Swarm.Spec.Labels).KeepData
 	for _, r := range f.state.Revisions {
-		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.mark() == labels.OutcomeFailed
+		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.Mark() == labels.OutcomeFailed
 	}
 	if f.Legacy = slices.ContainsFunc(f.Nodes, legacyManager); f.Legacy || !translate.NeedsVolumes(want) {
 		return f, nil
@@ -99,7 +100,7 @@ func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*s
 		}
 	}
 	slices.Sort(paths)
-	return f, concurrently(func() (err error) {
+	return f, deploy.Concurrently(func() (err error) {
 		f.NodesWith, err = bundle.NodesWith(ctx, api, slices.Compact(paths))
 		f.Unasked = f.NodesWith[""]
 		return err

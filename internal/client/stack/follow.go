@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/english"
@@ -125,7 +126,7 @@ func (f *followFlags) confirmReplacement(ctx context.Context, old cluster.GitSta
 	if f.yes || old.Follow != nil && name(old.Follow.URL) == name(url) {
 		return nil
 	}
-	have, err := read(ctx, f.docker.Client(), f.stack)
+	have, err := deploy.Read(ctx, f.docker.Client(), f.stack)
 	if err != nil || len(have.Services) == 0 {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -70,14 +70,14 @@ const (
 	commitsTable formatter.Format = "table {{.Revision}}\t{{.Deployed}}\t{{.Services}}\t{{.Commit}}\t{{.Changes}}"
 )
 
-func writeHistory(docker command.Cli, all []Revision, format string) error {
+func writeHistory(docker command.Cli, all []deploy.Revision, format string) error {
 	f := formatter.Format(format)
 	if f == "" || f == formatter.TableFormatKey {
 		f = historyTable
-		if slices.ContainsFunc(all, func(r Revision) bool { return r.Commit != "" }) {
+		if slices.ContainsFunc(all, func(r deploy.Revision) bool { return r.Commit != "" }) {
 			f = commitsTable
 		}
-		if slices.ContainsFunc(all, func(r Revision) bool { return r.Result() != "" }) {
+		if slices.ContainsFunc(all, func(r deploy.Revision) bool { return r.Result() != "" }) {
 			f += "\t{{.Result}}"
 		}
 	}
@@ -98,7 +98,7 @@ func writeHistory(docker command.Cli, all []Revision, format string) error {
 // revisionLine has the fields of a revision for templates of --format, as methods.
 type revisionLine struct {
 	formatter.HeaderContext
-	r Revision
+	r deploy.Revision
 }
 
 // MarshalJSON writes the line's fields.
@@ -155,100 +155,51 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 
 // rollBack deploys a revision again; see planRevision for number.
 func (f *runFlags) rollBack(ctx context.Context, docker command.Cli, call Call, stack string, number int, ownRights bool) error {
-	return f.carryOut(ctx, docker, func(ctx context.Context) (*Plan, *State, error) {
+	return f.carryOut(ctx, docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
 		plan, have, err := planRevision(ctx, docker.Client(), stack, number, false)
 		if err != nil {
 			return nil, nil, err
 		}
-		if err := plan.checkSealedBuilds(ctx, docker.Client()); err != nil {
+		if err := checkSealedBuilds(ctx, plan, docker.Client()); err != nil {
 			return nil, nil, err
 		}
 		if !ownRights {
-			plan.limitTo(plan.from)
-		} else if plan.from != "" {
-			plan.distrust(have)
+			plan.LimitTo(plan.From)
+		} else if plan.From != "" {
+			plan.Distrust(have)
 		}
-		return plan, have, plan.check(ctx, docker, call, have)
+		return plan, have, checkPlan(ctx, plan, docker, call, have)
 	})
 }
 
 // planRevision plans the return to the revision with a number. If number is 0 and newest is set, it takes the newest
 // revision. If number is 0 and newest is not set, it takes the last one that differs from the newest and has neither
 // failed nor is unfinished.
-func planRevision(ctx context.Context, api client.APIClient, stack string, number int, newest bool) (*Plan, *State, error) {
-	have, err := read(ctx, api, stack)
+func planRevision(ctx context.Context, api client.APIClient, stack string, number int, newest bool) (*deploy.Plan, *deploy.State, error) {
+	have, err := deploy.Read(ctx, api, stack)
 	if err != nil {
 		return nil, nil, err
 	}
-	have.readDeploys(ctx, api, stack)
-	r, err := have.revision(stack, number, newest)
+	readDeploys(ctx, have, api, stack)
+	r, err := have.Revision(stack, number, newest)
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := checkExternal(ctx, api, r.Stack); err != nil {
+	if err := deploy.CheckExternal(ctx, api, r.Stack); err != nil {
 		return nil, nil, err
 	}
-	plan := have.planReturn(r)
+	plan := have.PlanReturn(r)
 	for _, s := range plan.Steps {
 		switch {
-		case s.Verb == Create && (s.Kind == KindSecret || s.Kind == KindConfig):
+		case s.Verb == deploy.Create && (s.Kind == deploy.KindSecret || s.Kind == deploy.KindConfig):
 			return nil, nil, errs.NotFoundf("revision %d needs the %s %s, which has been removed: deploy its Compose files again", r.Number, s.Kind, s.Name)
 		case s.Revision != nil:
 			s.Revision.Note = "back to " + strconv.Itoa(r.Number)
 		}
 	}
-	plan.keepSource(r.File, r.Texts, r.Commit)
+	plan.KeepSource(r.File, r.Texts, r.Commit)
 	if r.Author != "" {
-		plan.from = r.ID
+		plan.From = r.ID
 	}
-	return plan, have, cmp.Or(plan.checkPossible(), plan.checkUploads(ctx, api))
-}
-
-// planReturn plans the return to a revision. It removes the services that have come since, but not those of other files
-// that ran beside the revision.
-func (s *State) planReturn(r *Revision) *Plan {
-	return newPlan(r.Stack, s, true, r.Made)
-}
-
-// rollbackTarget returns the index of the newest revision that served and differs from the last one. If there is none, it
-// takes one that was superseded without a sign of failure. Otherwise it returns -1.
-func (s *State) rollbackTarget() int {
-	unproven := -1
-	for i, r := range slices.Backward(s.Revisions) {
-		switch {
-		case s.deployed(r.Stack):
-		case r.mark() == "":
-			return i
-		case r.mark() == string(unfinished) && r.Deploy.Outcome == cluster.OutcomeSuperseded && r.Deploy.Reason == "":
-			unproven = max(unproven, i)
-		}
-	}
-	if slices.ContainsFunc(s.Revisions, func(r Revision) bool { return r.Deploy.RolledBackTo != 0 }) { // that undid the superseded ones too
-		return -1
-	}
-	return unproven
-}
-
-// revision returns the revision that number and newest select; see planRevision.
-func (s *State) revision(stack string, number int, newest bool) (*Revision, error) {
-	if err := s.checkHistory(stack); err != nil {
-		return nil, err
-	}
-	at := slices.IndexFunc(s.Revisions, func(r Revision) bool { return r.Number == number })
-	if number == 0 && newest {
-		at = len(s.Revisions) - 1
-	} else if number == 0 {
-		at = s.rollbackTarget()
-	}
-	switch {
-	case at >= 0:
-		return &s.Revisions[at], nil
-	case number == 0 && len(s.Revisions) == 1:
-		return nil, errs.NotFoundf("stack %s has one revision only: there is none before it", stack)
-	case number == 0 && len(s.Revisions) > 1:
-		return nil, errs.NotFoundf("all earlier revisions of stack %s have failed, are unfinished or equal the last: name one to deploy it anyway", stack)
-	case number == 0:
-		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
-	}
-	return nil, errs.NotFoundf("stack %s has no revision %d: 'skep stack history %s' lists them", stack, number, stack)
+	return plan, have, cmp.Or(plan.CheckPossible(), checkUploads(ctx, plan, api))
 }

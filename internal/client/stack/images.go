@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 )
@@ -41,13 +42,13 @@ type resolvedImage struct {
 // pinImages adds to each image the digest that its registry returns, so that a plan shows what will
 // run. If the registry does not answer, or mode skips it, the service keeps its present image,
 // unless the file names another one.
-func pinImages(ctx context.Context, resolve func(context.Context, string) resolvedImage, want *compose.Stack, have *State, mode string) error {
+func pinImages(ctx context.Context, resolve func(context.Context, string) resolvedImage, want *compose.Stack, have *deploy.State, mode string) error {
 	found := map[string]*resolvedImage{}
 	ask, askCtx := errgroup.WithContext(ctx)
 	ask.SetLimit(maxRequests)
 	for _, s := range want.Services {
-		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, serviceNamed(have, s.Spec.Name)
-		unchanged := have.keepsImage(old, &s.Spec)
+		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, have.Service(s.Spec.Name)
+		unchanged := keepsImage(have, old, &s.Spec)
 		// No registry is asked about an image that is built, that the service already runs by its digest, that was
 		// asked about for another service, or that mode skips.
 		if s.Built || runsDigest(old, name) || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
@@ -65,15 +66,15 @@ func pinImages(ctx context.Context, resolve func(context.Context, string) resolv
 	}
 	for i := range want.Services {
 		s := &want.Services[i]
-		t, old := &s.Spec.TaskTemplate, serviceNamed(have, s.Spec.Name)
+		t, old := &s.Spec.TaskTemplate, have.Service(s.Spec.Name)
 		p := found[t.ContainerSpec.Image]
 		switch {
 		case s.Built:
-		case p != nil && p.refusal != nil && !runs(old, p.image) && (p.known || !have.keepsImage(old, &s.Spec)):
+		case p != nil && p.refusal != nil && !runs(old, p.image) && (p.known || !keepsImage(have, old, &s.Spec)):
 			return fmt.Errorf("service %s: %w", s.Name, p.refusal)
 		case p != nil && p.known && !runsDigest(old, t.ContainerSpec.Image):
 			t.ContainerSpec.Image, t.Placement.Platforms = p.image, p.platforms
-		case have.keepsImage(old, &s.Spec):
+		case keepsImage(have, old, &s.Spec):
 			t.ContainerSpec.Image = old.Spec.TaskTemplate.ContainerSpec.Image
 			if old.Spec.TaskTemplate.Placement != nil {
 				t.Placement.Platforms = old.Spec.TaskTemplate.Placement.Platforms
@@ -88,7 +89,7 @@ func pinImages(ctx context.Context, resolve func(context.Context, string) resolv
 // keepsImage reports whether a service may keep the digest that it has. An image that a limited client has chosen is
 // not kept if the wanted spec would give it more rights: the host's network, a new mount, or anything else that the
 // client's rights forbid and that the old spec lacks. A seal allows no such rights.
-func (s *State) keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
+func keepsImage(s *deploy.State, old *swarm.Service, want *swarm.ServiceSpec) bool {
 	if runs(old, want.TaskTemplate.ContainerSpec.Image) {
 		return true
 	}
@@ -96,7 +97,7 @@ func (s *State) keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
 		return false
 	}
 	a := cluster.AuthorOf(old.Spec.Labels)
-	if !a.Limited() || s.sealed {
+	if !a.Limited() || s.Sealed {
 		return true
 	}
 	onHost := slices.ContainsFunc(want.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == "host" })
@@ -117,14 +118,6 @@ func runs(old *swarm.Service, image string) bool {
 // its platforms may differ from the list that Docker has stored.
 func runsDigest(old *swarm.Service, image string) bool {
 	return strings.Contains(image, "@") && runs(old, image)
-}
-
-func serviceNamed(have *State, service string) *swarm.Service {
-	i := slices.IndexFunc(have.Services, func(s swarm.Service) bool { return s.Spec.Name == service })
-	if i < 0 {
-		return nil
-	}
-	return &have.Services[i]
 }
 
 // withTag returns an image's name with its tag, which is latest by default.
@@ -174,9 +167,4 @@ func resolvedAs(image string, r registry.DistributionInspect) resolvedImage {
 		}
 	}
 	return out
-}
-
-// unpinned returns Docker's warning about an image without a digest.
-func unpinned(image string) string {
-	return fmt.Sprintf("image %s could not be accessed on a registry to record\nits digest. Each node will access %s independently,\npossibly leading to different nodes running different\nversions of the image.\n", image, image)
 }

@@ -14,7 +14,7 @@ func TestASealedStackKeepsItsDigestWhenAFileChanges(t *testing.T) {
 	p := newProject(t, "php.ini")
 	p.deploy(`services: {web: {image: i, volumes: ["./php.ini:/php.ini:ro"]}}`)
 	old, author := &p.swarm.Services[0].Spec, cluster.Author{Name: "ci", ClientRights: cluster.ClientRights{Role: cluster.RoleOperate}}
-	old.TaskTemplate.ContainerSpec.Image, old.Labels[labels.Author], p.swarm.sealed = "i@sha256:1", author.Label(), true
+	old.TaskTemplate.ContainerSpec.Image, old.Labels[labels.Author], p.swarm.Sealed = "i@sha256:1", author.Label(), true
 	p.write("php.ini=changed")
 	plan, err := p.plan(compose.Source{})
 	if err != nil {

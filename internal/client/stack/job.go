@@ -15,6 +15,7 @@ import (
 	configtypes "github.com/docker/cli/cli/config/types"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -52,7 +53,7 @@ func (j Job) Deploy(ctx context.Context) error {
 	if statusErr != nil || plan == nil {
 		return j.Restore(ctx, err)
 	}
-	at := slices.IndexFunc(now.History, func(d cluster.Deploy) bool { return cluster.RevisionName(j.Stack, d.Revision) == plan.revision })
+	at := slices.IndexFunc(now.History, func(d cluster.Deploy) bool { return cluster.RevisionName(j.Stack, d.Revision) == plan.RevisionName })
 	if at < 0 {
 		return j.Restore(ctx, err)
 	}
@@ -61,7 +62,7 @@ func (j Job) Deploy(ctx context.Context) error {
 	switch {
 	case err == nil, own.Revision != now.Revision: // the managers or a user have changed the stack since
 	case own.Revision == before.Revision && !j.Interrupted: // the commit has changed nothing, so it is not the cause
-	case plan.watched && own.Outcome == cluster.OutcomeFailed: // the managers have found that a rollback could do harm
+	case plan.Watched && own.Outcome == cluster.OutcomeFailed: // the managers have found that a rollback could do harm
 	default:
 		return j.rollBack(ctx, now, err)
 	}
@@ -69,7 +70,7 @@ func (j Job) Deploy(ctx context.Context) error {
 }
 
 // deploy is `stack deploy --prune`. It returns the plan, if it has come that far.
-func (j Job) deploy(ctx context.Context) (plan *Plan, err error) {
+func (j Job) deploy(ctx context.Context) (plan *deploy.Plan, err error) {
 	src := sourceFlags{call: j.call(), reader: j.Read, resolve: resolveAlways, builds: buildFlags{builder: j.Builder, commit: j.Commit[:7]}}
 	src.Cloned, src.Environ = true, []string{"SKEP_COMMIT=" + j.Commit, "SKEP_BRANCH=" + j.Branch}
 	paths := strings.Split(j.Path, ",")
@@ -92,14 +93,16 @@ func (j Job) deploy(ctx context.Context) (plan *Plan, err error) {
 	if err != nil {
 		return nil, err
 	}
-	err = j.flags().carryOut(ctx, j.Docker, func(ctx context.Context) (*Plan, *State, error) {
+	run := j.flags()
+	run.source = &src
+	err = run.carryOut(ctx, j.Docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
 		next, have, err := src.plan(ctx, j.Docker, want, true)
 		if err == nil {
-			err = next.checkUnset(src.files)
+			err = checkUnset(next, src.files)
 		}
 		if err == nil {
 			plan = next
-			plan.print(j.Docker.Out(), painter(j.Docker.Out()), printFieldNames)
+			printSteps(plan, j.Docker.Out(), painter(j.Docker.Out()), printFieldNames)
 		}
 		return next, have, err
 	})
@@ -108,12 +111,12 @@ func (j Job) deploy(ctx context.Context) (plan *Plan, err error) {
 
 // checkUnset returns an error if variables are not set, and the plan empties a variable of a service or changes where its
 // ports are published. That happens when a stack was deployed with a .env that the repository lacks.
-func (p *Plan) checkUnset(files compose.Files) error {
+func checkUnset(p *deploy.Plan, files compose.Files) error {
 	_, _, unset := files.Remarks()
 	for _, s := range p.Steps {
 		for _, c := range s.Changes {
-			emptied := strings.HasPrefix(c.Field, "environment.") && c.To == shown(c.Field, "", true)
-			if len(unset) > 0 && c.From != shown(c.Field, "", false) && (emptied || strings.HasSuffix(c.Field, labels.PublishAddress)) {
+			emptied := strings.HasPrefix(c.Field, "environment.") && c.To == deploy.Shown(c.Field, "", true)
+			if len(unset) > 0 && c.From != deploy.Shown(c.Field, "", false) && (emptied || strings.HasSuffix(c.Field, labels.PublishAddress)) {
 				return errs.Invalidf("nothing was changed: service %s would lose the value of %s, and these variables are not set: %s. Store "+
 					"them with 'skep stack set %s --env-file .env', or as NAME= if they should be empty",
 					s.Name, c.Field, strings.Join(unset, ", "), p.Stack.Name)
@@ -148,11 +151,11 @@ func (j Job) Restore(ctx context.Context, failure error) error {
 	waitCtx, cancel := j.flags().withTimeout(ctx)
 	defer cancel()
 	var now cluster.StackStatus
-	err := poll.Until(waitCtx, pollInterval, func() (done bool, err error) {
+	err := poll.Until(waitCtx, deploy.PollInterval, func() (done bool, err error) {
 		now, err = statusOf(ctx, j.Docker.Client(), j.Stack)
 		return now.Outcome != cluster.OutcomeDeploying, err
 	})
-	if err != nil && !errors.Is(err, errTimeout) || now.Outcome == cluster.OutcomeWatching {
+	if err != nil && !errors.Is(err, deploy.ErrTimeout) || now.Outcome == cluster.OutcomeWatching {
 		return failure
 	}
 	return j.rollBack(ctx, now, failure)

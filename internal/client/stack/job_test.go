@@ -20,7 +20,7 @@ func TestACommitDoesNotDropTheValuesOfAMissingEnvFile(t *testing.T) {
 		if err := cmp.Or(loadErr, err); err != nil {
 			t.Fatal(err)
 		}
-		if err := plan.checkUnset(files); (err != nil) != refused {
+		if err := checkUnset(plan, files); (err != nil) != refused {
 			t.Errorf("with %q: %v", env, err)
 		}
 	}

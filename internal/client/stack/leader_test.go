@@ -2,16 +2,15 @@ package stack
 
 import (
 	"context"
-	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/docker/cli/cli/streams"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -38,11 +37,11 @@ func (o outage) NodeList(context.Context, client.NodeListOptions) (client.NodeLi
 }
 
 func TestADeployOutlastsOnlyAShortTimeWithoutALeader(t *testing.T) {
-	for lasts, fails := range map[time.Duration]bool{maxOutage / 2: false, time.Hour: true} {
+	for lasts, fails := range map[time.Duration]bool{deploy.MaxOutage / 2: false, time.Hour: true} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWatcher(outage{until: time.Now().Add(lasts)}, "", &State{})
-			err := w.awaitServing(t.Context(), []string{"web"}, true, &progress{out: streams.NewOut(io.Discard), quiet: true})
-			if (err != nil) != fails || fails && !(Failed(err) && strings.Contains(err.Error(), "the swarm has no leader")) {
+			w := deploy.NewWatcher(outage{until: time.Now().Add(lasts)}, "", &deploy.State{})
+			err := w.AwaitServing(t.Context(), []string{"web"}, true, func(*deploy.Watcher, []string) {})
+			if (err != nil) != fails || fails && !(deploy.Failed(err) && strings.Contains(err.Error(), "the swarm has no leader")) {
 				t.Errorf("an outage of %v: %v", lasts, err)
 			}
 		})
@@ -56,7 +55,7 @@ func (outage) SwarmInspect(context.Context, client.SwarmInspectOptions) (client.
 func TestAManagerThatStartsIsNotTakenForAWorker(t *testing.T) {
 	for node, waits := range map[string]bool{"manager": true, "worker": false} {
 		info := swarm.Info{NodeID: node, LocalNodeState: swarm.LocalNodeStateActive, RemoteManagers: []swarm.Peer{{NodeID: "manager"}}}
-		if _, err := clusterID(t.Context(), outage{}, info); err == nil || temporary(err) != waits {
+		if _, err := clusterID(t.Context(), outage{}, info); err == nil || deploy.Temporary(err) != waits {
 			t.Errorf("%s: %v", node, err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/logmerge"
 	"github.com/skep-dev/skep/internal/client/loglines"
 	"github.com/skep-dev/skep/internal/errs"
@@ -98,7 +99,7 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 				}
 				printMu.Lock()
 				defer printMu.Unlock()
-				return line.print(ctx, o.Timestamps)
+				return line.printSteps(ctx, o.Timestamps)
 			})
 		})
 	}
@@ -128,7 +129,7 @@ func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, tail
 			})
 		})
 	}
-	truncated, err := logmerge.Merge(sources, tail, func(line logLine) error { return line.print(ctx, o.Timestamps) })
+	truncated, err := logmerge.Merge(sources, tail, func(line logLine) error { return line.printSteps(ctx, o.Timestamps) })
 	if err != nil {
 		cancel()
 	}
@@ -193,7 +194,7 @@ func (l *log) read(ctx context.Context, o client.ServiceLogsOptions, yield func(
 }
 
 // print writes a line, prefixed with the name of its service and the slot of its task.
-func (l logLine) print(ctx context.Context, stamped bool) error {
+func (l logLine) printSteps(ctx context.Context, stamped bool) error {
 	source, text := l.name, l.Text
 	if l.Task != "" {
 		source += l.slot(ctx, l.Task)
@@ -223,7 +224,7 @@ func (l *log) slot(ctx context.Context, task string) string {
 
 // pick returns the stack's services, or those of them that are named.
 func pick(ctx context.Context, api client.APIClient, stack string, only []string) ([]swarm.Service, error) {
-	all, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: ofStack(stack)})
+	all, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: deploy.OfStack(stack)})
 	if err != nil {
 		return nil, err
 	}

@@ -1,17 +1,13 @@
 package stack
 
 import (
-	"cmp"
 	"context"
-	"maps"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -28,7 +24,7 @@ const (
 // outcomeOf returns the outcome of a deployment that has ended with err, which may be nil.
 func outcomeOf(err error, detached bool) outcome {
 	switch {
-	case Failed(err):
+	case deploy.Failed(err):
 		return notServed
 	case err != nil:
 		return unfinished
@@ -40,58 +36,32 @@ func outcomeOf(err error, detached bool) outcome {
 
 // awaitUnjudged waits for a deployment without a verdict of the managers, and returns the state of the stack. They give
 // none before 1.2, or after another deployment has begun, which may be one of other services.
-func (w *watcher) awaitUnjudged(ctx context.Context, a *applier, plan *Plan, was *State, show *progress) (state string, err error) {
-	if err := w.awaitServing(ctx, servicesOf(plan), plan.Changes() || plan.resumed, show); err != nil {
+func awaitUnjudged(ctx context.Context, w *deploy.Watcher, a *deploy.Applier, plan *deploy.Plan, was *deploy.State, show *progress) (state string, err error) {
+	if err := w.AwaitServing(ctx, plan.ServiceNames(), plan.Changes() || plan.Resumed, show.show); err != nil {
 		return "", err
 	}
-	if err := checkSuperseded(ctx, w.api, plan, was); err != nil || show.quiet {
+	if err := checkSuperseded(ctx, w.API, plan, was); err != nil || show.quiet {
 		return "", err
 	}
-	return a.checkSites(ctx, plan), nil
+	return a.CheckSites(ctx, plan), nil
 }
 
 // readDeploys adds the managers' verdicts to the revisions. Without them, the labels still say which ones served.
-func (s *State) readDeploys(ctx context.Context, api client.APIClient, stack string) {
+func readDeploys(ctx context.Context, s *deploy.State, api client.APIClient, stack string) {
 	deploys, _ := deploysOf(ctx, api, stack)
 	for i, r := range s.Revisions {
 		s.Revisions[i].Deploy = deploys[r.ID]
 	}
 }
 
-// Summary describes the changes of a revision, and says if it is not known to have served.
-func (r Revision) Summary() string {
-	if mark := cmp.Or(string(r.Deploy.Outcome), r.mark()); mark != "" && r.Deploy.Outcome != cluster.OutcomeServed {
-		return strings.TrimSpace("(" + mark + ") " + r.Note)
-	}
-	return r.Note
-}
-
-// Result returns the managers' reason for the outcome of a revision on one line, or "".
-func (r Revision) Result() string { return strings.ReplaceAll(r.Deploy.Reason, "\n", "; ") }
-
-// mark returns the outcome in the label of a revision whose deployment has failed or is unfinished, or "".
-func (r Revision) mark() string { return labels.Parse(r.labels).StackOutcome }
-
-// createRevision stores a revision as unfinished, which it stays if this client dies.
-func (a *applier) createRevision(ctx context.Context, spec swarm.ConfigSpec) error {
-	marked := spec
-	marked.Labels = maps.Clone(spec.Labels)
-	marked.Labels[labels.StackOutcome] = string(unfinished)
-	err := a.createConfig(ctx, marked)
-	if errdefs.IsInvalidArgument(err) { // managers of skep 1.0 refuse the label, which they do not know
-		return a.createConfig(ctx, spec)
-	}
-	return err
-}
-
 // recordOutcome updates the mark of the plan's revision. An interrupted deployment leaves it as it is.
-func recordOutcome(ctx context.Context, api client.APIClient, plan *Plan, o outcome) error {
-	if plan.revision == "" || o == unfinished {
+func recordOutcome(ctx context.Context, api client.APIClient, plan *deploy.Plan, o outcome) error {
+	if plan.RevisionName == "" || o == unfinished {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	r, err := api.ConfigInspect(ctx, plan.revision, client.ConfigInspectOptions{})
+	r, err := api.ConfigInspect(ctx, plan.RevisionName, client.ConfigInspectOptions{})
 	if errdefs.IsNotFound(err) { // too large to be stored, or the stack was removed
 		return nil
 	} else if err != nil {

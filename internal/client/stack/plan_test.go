@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 )
 
@@ -29,29 +30,29 @@ func stackOf(t testing.TB, text string, env ...string) *compose.Stack {
 		t.Fatalf("%v in\n%s", err, text)
 	}
 	for i, p := range s.Secrets {
-		s.Secrets[i].Sum = configSum(p.Data) // the real checksums are slow on purpose
+		s.Secrets[i].Sum = deploy.ConfigSum(p.Data) // the real checksums are slow on purpose
 	}
 	for i, p := range s.Configs {
-		s.Configs[i].Sum = configSum(p.Data)
+		s.Configs[i].Sum = deploy.ConfigSum(p.Data)
 	}
 	return s
 }
 
 // swarmed is the part of a swarm that plans see.
 type swarmed struct {
-	State
+	deploy.State
 	ids int
 }
 
 func (s *swarmed) id() string { s.ids++; return fmt.Sprint("id", s.ids) }
 
 // do applies a plan as a swarm would: it fills in defaults, and refuses to remove objects that are in use.
-func (s *swarmed) do(t testing.TB, p *Plan) {
+func (s *swarmed) do(t testing.TB, p *deploy.Plan) {
 	t.Helper()
 	for _, step := range p.Steps {
 		switch step.Verb {
-		case Keep:
-		case Remove:
+		case deploy.Keep:
+		case deploy.Remove:
 			s.remove(t, step)
 		default:
 			s.write(t, step)
@@ -59,17 +60,17 @@ func (s *swarmed) do(t testing.TB, p *Plan) {
 	}
 }
 
-func (s *swarmed) write(t testing.TB, step Step) {
+func (s *swarmed) write(t testing.TB, step deploy.Step) {
 	switch step.Kind {
-	case KindNetwork:
+	case deploy.KindNetwork:
 		n := network.Summary{Network: network.Network{ID: s.id(), Name: step.Name, Driver: "overlay", Internal: step.Network.Internal, Attachable: step.Network.Attachable}}
 		s.Networks, s.NetworkNames[n.ID] = append(s.Networks, n), n.Name
-	case KindSecret:
-		s.Secrets = append(s.Secrets, Payload{ID: s.id(), Name: step.Name, Labels: labelsWithSum(step.Payload), Sum: step.Payload.Sum})
-	case KindConfig:
-		s.Configs = append(s.Configs, Payload{ID: s.id(), Name: step.Name, Labels: labelsWithSum(step.Payload), Sum: step.Payload.Sum})
-	case KindRevision:
-		var r Revision // as it comes back from the swarm
+	case deploy.KindSecret:
+		s.Secrets = append(s.Secrets, deploy.Payload{ID: s.id(), Name: step.Name, Labels: deploy.LabelsWithSum(step.Payload), Sum: step.Payload.Sum})
+	case deploy.KindConfig:
+		s.Configs = append(s.Configs, deploy.Payload{ID: s.id(), Name: step.Name, Labels: deploy.LabelsWithSum(step.Payload), Sum: step.Payload.Sum})
+	case deploy.KindRevision:
+		var r deploy.Revision // as it comes back from the swarm
 		raw, err := json.Marshal(step.Revision)
 		if err == nil {
 			err = json.Unmarshal(raw, &r)
@@ -79,9 +80,9 @@ func (s *swarmed) write(t testing.TB, step Step) {
 		}
 		r.ID = s.id()
 		s.Revisions = append(s.Revisions, r)
-	case KindService:
+	case deploy.KindService:
 		spec := s.filled(t, step.Service.Spec)
-		if step.Verb == Create {
+		if step.Verb == deploy.Create {
 			s.Services = append(s.Services, swarm.Service{ID: s.id(), Spec: spec})
 			return
 		}
@@ -91,29 +92,29 @@ func (s *swarmed) write(t testing.TB, step Step) {
 	}
 }
 
-func (s *swarmed) remove(t testing.TB, step Step) {
+func (s *swarmed) remove(t testing.TB, step deploy.Step) {
 	used := func(name string) {
 		for _, h := range s.Services {
 			needed := map[string]bool{}
-			addReferences(h.Spec, needed)
+			deploy.AddReferences(h.Spec, needed)
 			if needed[name] {
 				t.Errorf("%s is removed while %s uses it", name, h.Spec.Name)
 			}
 		}
 	}
-	gone := func(p Payload) bool { return p.ID == step.ID }
+	gone := func(p deploy.Payload) bool { return p.ID == step.ID }
 	switch step.Kind {
-	case KindNetwork:
+	case deploy.KindNetwork:
 		s.Networks = slices.DeleteFunc(s.Networks, func(n network.Summary) bool { return n.ID == step.ID })
-	case KindSecret:
+	case deploy.KindSecret:
 		used(step.Name)
 		s.Secrets = slices.DeleteFunc(s.Secrets, gone)
-	case KindConfig:
+	case deploy.KindConfig:
 		used(step.Name)
 		s.Configs = slices.DeleteFunc(s.Configs, gone)
-	case KindRevision:
-		s.Revisions = slices.DeleteFunc(s.Revisions, func(r Revision) bool { return r.ID == step.ID })
-	case KindService:
+	case deploy.KindRevision:
+		s.Revisions = slices.DeleteFunc(s.Revisions, func(r deploy.Revision) bool { return r.ID == step.ID })
+	case deploy.KindService:
 		s.Services = slices.DeleteFunc(s.Services, func(h swarm.Service) bool { return h.ID == step.ID })
 	}
 }
@@ -155,7 +156,7 @@ func (s *swarmed) filled(t testing.TB, spec swarm.ServiceSpec) swarm.ServiceSpec
 		}
 	}
 	for _, ref := range c.Secrets {
-		i := slices.IndexFunc(s.Secrets, func(p Payload) bool { return p.Name == ref.SecretName })
+		i := slices.IndexFunc(s.Secrets, func(p deploy.Payload) bool { return p.Name == ref.SecretName })
 		if i < 0 {
 			t.Fatalf("%s refers to the secret %s, which does not exist", spec.Name, ref.SecretName)
 		}
@@ -164,18 +165,18 @@ func (s *swarmed) filled(t testing.TB, spec swarm.ServiceSpec) swarm.ServiceSpec
 	return out
 }
 
-func (s *swarmed) deploy(t testing.TB, text string, prune bool, env ...string) *Plan {
+func (s *swarmed) deploy(t testing.TB, text string, prune bool, env ...string) *deploy.Plan {
 	t.Helper()
-	p := NewPlan(withVersionNames(stackOf(t, text, env...), &s.State), &s.State, prune)
+	p := deploy.NewPlan(deploy.WithVersionNames(stackOf(t, text, env...), &s.State), &s.State, prune)
 	s.do(t, p)
 	return p
 }
 
-func newSwarmed() *swarmed { return &swarmed{State: State{NetworkNames: map[string]string{}}} }
+func newSwarmed() *swarmed { return &swarmed{State: deploy.State{NetworkNames: map[string]string{}}} }
 
-func told(p *Plan) string {
+func told(p *deploy.Plan) string {
 	var b strings.Builder
-	p.Print(&b, false)
+	printPlan(p, &b, false)
 	return b.String()
 }
 
@@ -242,7 +243,7 @@ Stack app: 2 to create, 2 to change, 1 to remove, 2 as they are.
 // TestPlanShowsAddedSettingsAsWritten adds settings whose value could be taken for an unset one, or
 // whose name or value could be taken for a field of the API.
 func TestPlanShowsAddedSettingsAsWritten(t *testing.T) {
-	for setting, want := range map[string]Change{
+	for setting, want := range map[string]deploy.Change{
 		`labels: {traefik.enable: "false"}`:                   {"labels.traefik.enable", "none", "false"},
 		`labels: {retries: 0}`:                                {"labels.retries", "none", "0"},
 		`labels: [marked]`:                                    {"labels.marked", "none", `""`},
@@ -257,8 +258,8 @@ func TestPlanShowsAddedSettingsAsWritten(t *testing.T) {
 		s.deploy(t, `services: {web: {image: nginx}}`, false)
 		text := `services: {web: {image: nginx, ` + setting + `}}`
 		p := s.deploy(t, text, false)
-		i := slices.IndexFunc(p.Steps, func(s Step) bool { return s.Kind == KindService })
-		if got := p.Steps[i]; got.Verb != Update || !slices.Equal(got.Changes, []Change{want}) {
+		i := slices.IndexFunc(p.Steps, func(s deploy.Step) bool { return s.Kind == deploy.KindService })
+		if got := p.Steps[i]; got.Verb != deploy.Update || !slices.Equal(got.Changes, []deploy.Change{want}) {
 			t.Errorf("%s: %s with changes %q, want %q", setting, got.Verb, got.Changes, want)
 		}
 		if again := s.deploy(t, text, false); again.Changes() {
@@ -272,9 +273,9 @@ func TestPlanShowsAddedSettingsAsWritten(t *testing.T) {
 func TestPlanHasNoControlCharacters(t *testing.T) {
 	s := newSwarmed()
 	s.deploy(t, `services: {web: {image: nginx, environment: {A: "x"}}}`, false)
-	p := NewPlan(withVersionNames(stackOf(t, `services: {web: {image: nginx, environment: {A: "\e[2Jy"}}}`), &s.State), &s.State, false)
+	p := deploy.NewPlan(deploy.WithVersionNames(stackOf(t, `services: {web: {image: nginx, environment: {A: "\e[2Jy"}}}`), &s.State), &s.State, false)
 	var b strings.Builder
-	p.Print(&b, true)
+	printPlan(p, &b, true)
 	if text := b.String(); !strings.Contains(text, "?[2Jy") || strings.Contains(text, "\x1b[2J") || !strings.Contains(text, "\x1b["+yellow+"m") {
 		t.Errorf("output = %q, want colours but no control characters from the input", text)
 	}
@@ -287,7 +288,7 @@ func TestRestartWithWhatItDependsOn(t *testing.T) {
 	if !strings.Contains(told(p), "~ service   app_web  (restarts with db)\n") {
 		t.Errorf("got\n%s", told(p))
 	}
-	if f := serviceNamed(&s.State, "app_web").Spec.TaskTemplate.ForceUpdate; f != 1 {
+	if f := s.State.Service("app_web").Spec.TaskTemplate.ForceUpdate; f != 1 {
 		t.Errorf("ForceUpdate of web = %d, want 1", f)
 	}
 	if p := s.deploy(t, shop, false, "KEY=1", "MODE=y"); p.Changes() {
@@ -304,17 +305,19 @@ func TestAppliedPlanLeavesNothingToDo(t *testing.T) {
 			text, prune := someStack(r), r.IntN(2) == 0
 			env := []string{fmt.Sprint("KEY=", r.IntN(4)), fmt.Sprint("TAG=", r.IntN(3))}
 			want := stackOf(t, text, env...)
-			s.do(t, NewPlan(withVersionNames(want, &s.State), &s.State, prune))
-			again := NewPlan(withVersionNames(want, &s.State), &s.State, prune)
-			if i := slices.IndexFunc(again.Steps, func(s Step) bool { return s.Verb != Keep }); i >= 0 {
+			s.do(t, deploy.NewPlan(deploy.WithVersionNames(want, &s.State), &s.State, prune))
+			again := deploy.NewPlan(deploy.WithVersionNames(want, &s.State), &s.State, prune)
+			if i := slices.IndexFunc(again.Steps, func(s deploy.Step) bool { return s.Verb != deploy.Keep }); i >= 0 {
 				t.Fatalf("seed %d: %+v is left to do for\n%s\n%s", seed, again.Steps[i], text, told(again))
 			}
-			if len(s.Revisions) > maxRevisions {
+			if len(s.Revisions) > deploy.MaxRevisions {
 				t.Fatalf("%d revisions are kept", len(s.Revisions))
 			}
 			back := s.Revisions[r.IntN(len(s.Revisions))]
-			p := NewPlan(back.Stack, &s.State, true)
-			if slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Verb == Create && (s.Kind == KindSecret || s.Kind == KindConfig) }) {
+			p := deploy.NewPlan(back.Stack, &s.State, true)
+			if slices.ContainsFunc(p.Steps, func(s deploy.Step) bool {
+				return s.Verb == deploy.Create && (s.Kind == deploy.KindSecret || s.Kind == deploy.KindConfig)
+			}) {
 				t.Fatalf("seed %d: revision %d needs a removed secret or config:\n%s", seed, back.Number, told(p))
 			}
 			if r.IntN(4) == 0 {
@@ -351,7 +354,7 @@ func TestStackDeployedByDockerIsUnchanged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	have := &State{NetworkNames: map[string]string{"whkxhb7ojyt47d3uzdgno3x0q": "app_front", "afi883z4rgy4hzikekiyiobhd": "app_back"}}
+	have := &deploy.State{NetworkNames: map[string]string{"whkxhb7ojyt47d3uzdgno3x0q": "app_front", "afi883z4rgy4hzikekiyiobhd": "app_back"}}
 	if err := json.Unmarshal(raw, &have.Services); err != nil {
 		t.Fatal(err)
 	}
@@ -364,10 +367,10 @@ func TestStackDeployedByDockerIsUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	kept := 0
-	for _, s := range NewPlan(want, have, false).Steps {
-		if s.Kind == KindService && s.Verb != Keep {
+	for _, s := range deploy.NewPlan(want, have, false).Steps {
+		if s.Kind == deploy.KindService && s.Verb != deploy.Keep {
 			t.Errorf("%s %s: %v", s.Verb, s.Name, s.Changes)
-		} else if s.Kind == KindService {
+		} else if s.Kind == deploy.KindService {
 			kept++
 		}
 	}
@@ -381,7 +384,7 @@ func TestChecksumsDependOnSwarmAndName(t *testing.T) {
 	for _, swarm := range []string{"one", "two"} {
 		s := &compose.Stack{Secrets: []compose.Payload{{Name: "a", Data: []byte("x")}, {Name: "b", Data: []byte("x")}, {Name: "a", Data: []byte("y")}}}
 		for range 2 { // the same each time
-			if err := setSums(s, swarm); err != nil {
+			if err := deploy.SetSums(s, swarm); err != nil {
 				t.Fatal(err)
 			}
 			for _, p := range s.Secrets {
@@ -412,7 +415,7 @@ volumes: {data: {driver_opts: {type: nfs, device: "${DEVICE}"}}}
 		t.Errorf("got\n%swant\n%s", told(plan), want)
 	}
 	for _, name := range []string{"app_db", "app_new"} {
-		if m := serviceNamed(&s.State, name).Spec.TaskTemplate.ContainerSpec.Mounts[0]; m.VolumeOptions.DriverConfig.Options["device"] != ":/a" {
+		if m := s.State.Service(name).Spec.TaskTemplate.ContainerSpec.Mounts[0]; m.VolumeOptions.DriverConfig.Options["device"] != ":/a" {
 			t.Errorf("%s has the volume with %v", name, m.VolumeOptions.DriverConfig)
 		}
 	}
@@ -450,7 +453,7 @@ func TestANetworkKeepsTheSubnetThatItGot(t *testing.T) {
 		for _, s := range subnets {
 			have.IPAM.Config = append(have.IPAM.Config, network.IPAMConfig{Subnet: netip.MustParsePrefix(s)})
 		}
-		if got := strings.Join(differences(&want, have), ", "); got != differs {
+		if got := strings.Join(deploy.Differences(&want, have), ", "); got != differs {
 			t.Errorf("%v: %q differs, want %q", subnets, got, differs)
 		}
 	}
@@ -471,7 +474,7 @@ func TestARollbackRemovesOnlyServicesThatCameLater(t *testing.T) {
 		s.deploy(t, "services: {"+name+": {image: b}}", false)
 		s.Services[i].CreatedAt, s.Revisions[i].Made = time.Unix(int64(10*i), 0), time.Unix(int64(10*i+1), 0)
 	}
-	s.do(t, s.planReturn(&s.Revisions[1]))
+	s.do(t, s.PlanReturn(&s.Revisions[1]))
 	if len(s.Services) != 2 || !strings.HasSuffix(s.Services[0].Spec.Name, "_before") || !strings.HasSuffix(s.Services[1].Spec.Name, "_listed") {
 		t.Errorf("%d services are left, want before and listed", len(s.Services))
 	}
@@ -492,7 +495,7 @@ func TestChangedOptionsOfANetworkAreNamed(t *testing.T) {
 		{nil, options{"com.docker.network.driver.overlay.vxlanid_list": "4097", "skep.waits": "x", "skep.encrypted.port": "x"}, ""},
 	} {
 		have := network.Summary{Network: network.Network{Options: c.have}}
-		if got := strings.Join(differences(&network.CreateRequest{Options: c.want}, have), ", "); got != c.named {
+		if got := strings.Join(deploy.Differences(&network.CreateRequest{Options: c.want}, have), ", "); got != c.named {
 			t.Errorf("from %v to %v: got %q, want %q", c.have, c.want, got, c.named)
 		}
 	}
@@ -500,13 +503,13 @@ func TestChangedOptionsOfANetworkAreNamed(t *testing.T) {
 
 func TestTheLastGoodRevisionOutlastsFailedOnes(t *testing.T) {
 	s := newSwarmed()
-	for i := range 2 * maxRevisions {
+	for i := range 2 * deploy.MaxRevisions {
 		s.deploy(t, fmt.Sprintf("services: {web: {image: 'web:%d'}}", i), false)
 		if i > 0 {
-			s.Revisions[len(s.Revisions)-1].labels = map[string]string{"skep.stack.outcome": "failed"}
+			s.Revisions[len(s.Revisions)-1].Labels = map[string]string{"skep.stack.outcome": "failed"}
 		}
 	}
-	if r, err := s.revision("app", 0, false); err != nil || r.Number != 1 || len(s.Revisions) != maxRevisions {
+	if r, err := s.Revision("app", 0, false); err != nil || r.Number != 1 || len(s.Revisions) != deploy.MaxRevisions {
 		t.Errorf("of %d revisions, a rollback takes %+v: %v", len(s.Revisions), r, err)
 	}
 }

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli/streams"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
@@ -35,24 +35,24 @@ func (p paint) in(colour, text string) string {
 	return "\x1b[" + colour + "m" + text + "\x1b[0m"
 }
 
-var signs = map[Verb]struct{ sign, colour, done string }{
-	Create: {"+", green, "to create"},
-	Update: {"~", yellow, "to change"},
-	Remove: {"-", red, "to remove"},
-	Keep:   {" ", grey, "as they are"},
+var signs = map[deploy.Verb]struct{ sign, colour, done string }{
+	deploy.Create: {"+", green, "to create"},
+	deploy.Update: {"~", yellow, "to change"},
+	deploy.Remove: {"-", red, "to remove"},
+	deploy.Keep:   {" ", grey, "as they are"},
 }
 
-// Print writes the plan for users.
-func (p *Plan) Print(w io.Writer, paint paint) { p.print(w, paint, printChanges) }
+// printPlan writes the plan for users.
+func printPlan(p *deploy.Plan, w io.Writer, paint paint) { printSteps(p, w, paint, printChanges) }
 
-func (p *Plan) print(w io.Writer, paint paint, printFields func(w io.Writer, all []Change, indent int)) {
+func printSteps(p *deploy.Plan, w io.Writer, paint paint, printFields func(w io.Writer, all []deploy.Change, indent int)) {
 	width := 0
 	for _, s := range p.Steps {
 		width = max(width, len(s.Kind))
 	}
-	counts := map[Verb]int{}
+	counts := map[deploy.Verb]int{}
 	for _, s := range p.Steps {
-		if s.Kind == KindRevision {
+		if s.Kind == deploy.KindRevision {
 			continue
 		}
 		counts[s.Verb]++
@@ -65,14 +65,14 @@ func (p *Plan) print(w io.Writer, paint paint, printFields func(w io.Writer, all
 		}
 		fmt.Fprintln(w, paint.in(style.colour, sanitize.Text(line)))
 		printFields(w, s.Changes, width)
-		p.printTranslations(w, s, width+4)
+		p.PrintTranslations(w, s, width+4)
 	}
 	if !p.Changes() {
 		fmt.Fprintf(w, "\nNothing to change in stack %s.\n", p.Stack.Name)
 		return
 	}
 	var sums []string
-	for _, v := range []Verb{Create, Update, Remove, Keep} {
+	for _, v := range []deploy.Verb{deploy.Create, deploy.Update, deploy.Remove, deploy.Keep} {
 		if counts[v] > 0 {
 			sums = append(sums, fmt.Sprintf("%d %s", counts[v], signs[v].done))
 		}
@@ -80,14 +80,7 @@ func (p *Plan) print(w io.Writer, paint paint, printFields func(w io.Writer, all
 	fmt.Fprintf(w, "\nStack %s: %s.\n", p.Stack.Name, strings.Join(sums, ", "))
 }
 
-// printTranslations writes how the object of a step differs from the files.
-func (p *Plan) printTranslations(w io.Writer, s Step, indent int) {
-	for _, line := range p.Stack.Translations[[2]string{string(s.Kind), s.Name}] {
-		fmt.Fprintf(w, "%*s%s\n", indent, "", sanitize.Text(line))
-	}
-}
-
-func printChanges(w io.Writer, all []Change, indent int) {
+func printChanges(w io.Writer, all []deploy.Change, indent int) {
 	width := 0
 	for _, c := range all {
 		width = max(width, len(c.Field))
@@ -98,7 +91,7 @@ func printChanges(w io.Writer, all []Change, indent int) {
 }
 
 // printFieldNames is printChanges without the values, for a log that is stored. Any field may have a variable in it.
-func printFieldNames(w io.Writer, all []Change, indent int) {
+func printFieldNames(w io.Writer, all []deploy.Change, indent int) {
 	for _, c := range all {
 		fmt.Fprintf(w, "  %*s  %s\n", indent, "", sanitize.Text(c.Field))
 	}
@@ -114,7 +107,7 @@ type progress struct {
 	last  string
 }
 
-func (p *progress) show(w *watcher, names []string) {
+func (p *progress) show(w *deploy.Watcher, names []string) {
 	if p.quiet || !p.out.IsTerminal() || os.Getenv("TERM") == "dumb" {
 		return
 	}
@@ -153,13 +146,4 @@ func (p *progress) clear() {
 		fmt.Fprintf(p.out, "\x1b[%dA\x1b[J", p.lines)
 	}
 	p.lines, p.last = 0, ""
-}
-
-// servicesOf returns the names of the stack's services, sorted.
-func servicesOf(p *Plan) (out []string) {
-	for _, s := range p.Stack.Services {
-		out = append(out, s.Spec.Name)
-	}
-	slices.Sort(out)
-	return out
 }

@@ -3,17 +3,18 @@ package stack
 import (
 	"testing"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 func TestPrivateMiddlewaresAreNoChange(t *testing.T) {
 	const file = "services:\n  web:\n    image: busybox\n"
-	for value, want := range map[string]Verb{"private:app": Keep, "shared": Update} {
+	for value, want := range map[string]deploy.Verb{"private:app": deploy.Keep, "shared": deploy.Update} {
 		s := newSwarmed()
 		s.deploy(t, file, false)
 		s.Services[0].Spec.Labels[labels.Middlewares] = value
 		for _, step := range s.deploy(t, file, false).Steps {
-			if step.Kind == KindService && step.Verb != want {
+			if step.Kind == deploy.KindService && step.Verb != want {
 				t.Errorf("with %s the plan is to %v the service", value, step.Verb)
 			}
 		}

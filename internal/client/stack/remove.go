@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -19,11 +18,11 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
-	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 func removeCommand(docker command.Cli) *cobra.Command {
@@ -69,11 +68,11 @@ func noteFollowed(ctx context.Context, docker command.Cli, stacks []string) {
 // removeStack removes all objects of a stack: services first, because they use the others.
 func removeStack(ctx context.Context, docker command.Cli, name string, detach bool) error {
 	api := docker.Client()
-	have, err := read(ctx, api, name)
+	have, err := deploy.Read(ctx, api, name)
 	if err != nil {
 		return err
 	}
-	if have.empty() {
+	if have.Empty() {
 		fmt.Fprintln(docker.Err(), "Nothing found in stack:", name)
 		return nil
 	}
@@ -82,8 +81,8 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 	}
 	var failed bool
 	for _, s := range removal(have) {
-		a := applier{api: api, out: docker.Out(), err: docker.Err()}
-		if err := a.remove(ctx, s); err != nil {
+		a := deploy.Applier{API: api, Out: docker.Out(), Err: docker.Err()}
+		if err := a.Remove(ctx, s); err != nil {
 			failed = true
 			fmt.Fprintln(docker.Err(), err)
 		}
@@ -97,30 +96,8 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 	return awaitStopped(ctx, api, have)
 }
 
-// attachedContainer names the container and its node if err says that a container outside of services uses a
-// network. Otherwise it returns "".
-func attachedContainer(ctx context.Context, api client.APIClient, err error) string {
-	_, id, found := strings.Cut(err.Error(), "is in use by task ")
-	if !found {
-		return ""
-	}
-	r, err := api.TaskInspect(ctx, id, client.TaskInspectOptions{})
-	if err != nil || r.Task.Spec.NetworkAttachmentSpec == nil {
-		return ""
-	}
-	id, node := r.Task.Spec.NetworkAttachmentSpec.ContainerID, r.Task.NodeID
-	name := id[:min(len(id), 12)]
-	if c, err := api.ContainerInspect(ctx, id, client.ContainerInspectOptions{}); err == nil { // only its node knows the name
-		name = strings.TrimPrefix(c.Container.Name, "/")
-	}
-	if n, err := api.NodeInspect(ctx, node, client.NodeInspectOptions{}); err == nil {
-		node = cmp.Or(n.Node.Description.Hostname, node)
-	}
-	return sanitize.Text(fmt.Sprintf(": that is the container %s on node %s; remove or disconnect it", name, node))
-}
-
 // checkRemoval returns an error if the client may not remove one of the services, so that the others and the history stay too.
-func checkRemoval(ctx context.Context, api client.APIClient, have *State) error {
+func checkRemoval(ctx context.Context, api client.APIClient, have *deploy.State) error {
 	var p cluster.Proposal
 	for _, s := range have.Services {
 		p.Removed = append(p.Removed, s.ID)
@@ -139,29 +116,29 @@ func checkRemoval(ctx context.Context, api client.APIClient, have *State) error 
 	return nil // Docker has no such route, and the removal reports other errors itself
 }
 
-func removal(have *State) (steps []Step) {
+func removal(have *deploy.State) (steps []deploy.Step) {
 	slices.SortFunc(have.Services, func(a, b swarm.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
 	slices.SortFunc(have.Networks, func(a, b network.Summary) int { return cmp.Compare(a.Name, b.Name) })
 	for _, s := range have.Services {
-		steps = append(steps, Step{Verb: Remove, Kind: KindService, Name: s.Spec.Name, ID: s.ID})
+		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindService, Name: s.Spec.Name, ID: s.ID})
 	}
 	for _, p := range have.Secrets {
-		steps = append(steps, Step{Verb: Remove, Kind: KindSecret, Name: p.Name, ID: p.ID})
+		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindSecret, Name: p.Name, ID: p.ID})
 	}
 	for _, p := range have.Configs {
-		steps = append(steps, Step{Verb: Remove, Kind: KindConfig, Name: p.Name, ID: p.ID})
+		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindConfig, Name: p.Name, ID: p.ID})
 	}
 	for _, r := range have.Revisions {
-		steps = append(steps, Step{Verb: Remove, Kind: KindRevision, ID: r.ID})
+		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindRevision, ID: r.ID})
 	}
 	for _, n := range have.Networks {
-		steps = append(steps, Step{Verb: Remove, Kind: KindNetwork, Name: n.Name, ID: n.ID})
+		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindNetwork, Name: n.Name, ID: n.ID})
 	}
 	return steps
 }
 
 // awaitStopped waits until the containers of removed services have stopped.
-func awaitStopped(ctx context.Context, api client.APIClient, was *State) error {
+func awaitStopped(ctx context.Context, api client.APIClient, was *deploy.State) error {
 	if len(was.Services) == 0 {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/client/display"
@@ -47,7 +48,7 @@ func removeWithVolumes(ctx context.Context, docker command.Cli, stacks []string,
 		}
 	}
 	for _, stack := range stacks {
-		if have, err := read(ctx, api, stack); err == nil && have.empty() && len(volumes) > 0 {
+		if have, err := deploy.Read(ctx, api, stack); err == nil && have.Empty() && len(volumes) > 0 {
 			continue // only its volumes are left
 		}
 		if err := removeStack(ctx, docker, stack, detach); err != nil {
@@ -73,7 +74,7 @@ func planVolumeRemoval(stacks []string, all []cluster.NodeVolume, services []swa
 	own := func(of map[string]string) bool { return slices.Contains(stacks, of[cluster.LabelStack]) }
 	reasons, mounted := map[string]string{}, map[string]bool{} // by volume
 	for _, s := range services {
-		if commandOf(s) != "" {
+		if deploy.CommandOf(s) != "" {
 			continue // it goes with its service, and has the same mounts
 		}
 		for _, m := range cluster.MountsOf(&s.Spec) {
@@ -146,7 +147,7 @@ func removeVolume(ctx context.Context, api client.APIClient, v cluster.NodeVolum
 		return !readiness.Wanted(t) && !readiness.Ended(t) && c != nil && c.Labels[cluster.LabelStack] == v.Labels[cluster.LabelStack]
 	}
 	deadline := time.Now().Add(releaseTime)
-	return poll.Until(ctx, pollInterval, func() (bool, error) {
+	return poll.Until(ctx, deploy.PollInterval, func() (bool, error) {
 		if n, err := api.NodeInspect(ctx, v.NodeID, client.NodeInspectOptions{}); err == nil && n.Node.Status.State == swarm.NodeStateDown {
 			return false, errors.New("the node is down; repeat the command when it is back")
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -18,9 +19,9 @@ import (
 
 // checkRenames looks for the kept volumes of a service, volume or stack that the files seem to have renamed. It refuses a
 // plan that would run a service under both names, and warns of a new volume beside the unused data of a former one.
-func (p *Plan) checkRenames(ctx context.Context, docker command.Cli, call Call, have *State) error {
-	writesVolumes := func(s Step) bool {
-		return s.Kind == KindService && (s.Verb == Create || s.Verb == Update) && len(cluster.NamedVolumes(&s.Service.Spec)) > 0
+func checkRenames(ctx context.Context, p *deploy.Plan, docker command.Cli, call Call, have *deploy.State) error {
+	writesVolumes := func(s deploy.Step) bool {
+		return s.Kind == deploy.KindService && (s.Verb == deploy.Create || s.Verb == deploy.Update) && len(cluster.NamedVolumes(&s.Service.Spec)) > 0
 	}
 	if !slices.ContainsFunc(p.Steps, writesVolumes) {
 		return nil
@@ -31,7 +32,7 @@ func (p *Plan) checkRenames(ctx context.Context, docker command.Cli, call Call, 
 	}
 	for i := range p.Steps {
 		if s := &p.Steps[i]; writesVolumes(*s) {
-			if err := p.checkRenamed(s, have, volumes); err != nil {
+			if err := checkRenamed(p, s, have, volumes); err != nil {
 				return err
 			}
 		}
@@ -40,26 +41,26 @@ func (p *Plan) checkRenames(ctx context.Context, docker command.Cli, call Call, 
 }
 
 // checkRenamed is checkRenames for one service.
-func (p *Plan) checkRenamed(s *Step, have *State, volumes []cluster.NodeVolume) error {
+func checkRenamed(p *deploy.Plan, s *deploy.Step, have *deploy.State, volumes []cluster.NodeVolume) error {
 	spec := &s.Service.Spec
 	for _, m := range cluster.NamedVolumes(spec) {
 		named := slices.DeleteFunc(slices.Clone(volumes), func(v cluster.NodeVolume) bool { return v.Name != m.Source })
 		if len(named) == 0 {
-			if former := p.formerVolume(s.Name, m, have, volumes); former != "" {
+			if former := formerVolume(p, s.Name, m, have, volumes); former != "" {
 				start := "empty"
 				if len(cluster.MountedImages([]mount.Mount{m})) > 0 {
 					start = "with its seed"
 				}
-				s.warn(fmt.Sprintf("the volume %s is new and starts %s. If it should have the data of %s, run "+
+				s.Warn(fmt.Sprintf("the volume %s is new and starts %s. If it should have the data of %s, run "+
 					"'skep volume rename %[3]s %[1]s'", m.Source, start, former))
 			}
 			continue
 		}
-		if s.Verb != Create || labels.Parse(spec.Labels).ShareData || !slices.ContainsFunc(named, func(v cluster.NodeVolume) bool { return v.Kept }) {
+		if s.Verb != deploy.Create || labels.Parse(spec.Labels).ShareData || !slices.ContainsFunc(named, func(v cluster.NodeVolume) bool { return v.Kept }) {
 			continue
 		}
 		for _, old := range have.Services {
-			stays := slices.ContainsFunc(p.Steps, func(x Step) bool { return x.Name == old.Spec.Name && x.Verb == Keep && x.Service == nil })
+			stays := slices.ContainsFunc(p.Steps, func(x deploy.Step) bool { return x.Name == old.Spec.Name && x.Verb == deploy.Keep && x.Service == nil })
 			inFiles := slices.ContainsFunc(p.Stack.Services, func(x compose.Service) bool { return x.Spec.Name == old.Spec.Name })
 			if stays && !inFiles && writesAlike(&old.Spec, spec, m) {
 				return errs.Conflictf("service %s would write to the volume %s beside %s, which is in none of the files. If you have renamed it, "+
@@ -79,7 +80,7 @@ func writesAlike(old, spec *swarm.ServiceSpec, m mount.Mount) bool {
 
 // formerVolume returns the kept volume that a service's new one probably replaces, or "": the one that the service has at
 // that path so far, or an unused one that another stack had under the same name.
-func (p *Plan) formerVolume(service string, m mount.Mount, have *State, volumes []cluster.NodeVolume) string {
+func formerVolume(p *deploy.Plan, service string, m mount.Mount, have *deploy.State, volumes []cluster.NodeVolume) string {
 	var present []mount.Mount
 	if i := slices.IndexFunc(have.Services, func(s swarm.Service) bool { return s.Spec.Name == service }); i >= 0 {
 		present = cluster.NamedVolumes(&have.Services[i].Spec)

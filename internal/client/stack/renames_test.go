@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
@@ -39,14 +40,14 @@ func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
 		"stack":                   {"store", spec("store_db", "postgres:15", "store_data"), nil, unused, false, "rename shop_data store_data"},
 		"a copy beside the stack": {"staging", spec("staging_db", "postgres:15", "staging_data"), nil, inUse, false, ""},
 	} {
-		have := &State{Services: c.have}
-		p := NewPlan(&compose.Stack{Name: c.stack, Services: []compose.Service{{Spec: c.want}}}, have, c.prune)
+		have := &deploy.State{Services: c.have}
+		p := deploy.NewPlan(&compose.Stack{Name: c.stack, Services: []compose.Service{{Spec: c.want}}}, have, c.prune)
 		got := ""
 		for i, s := range p.Steps {
 			if s.Name != c.want.Name {
 				continue
 			}
-			if err := p.checkRenamed(&p.Steps[i], have, []cluster.NodeVolume{c.volume}); err != nil {
+			if err := checkRenamed(p, &p.Steps[i], have, []cluster.NodeVolume{c.volume}); err != nil {
 				got = err.Error()
 			}
 			got += p.Steps[i].Warning

@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/client"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -80,9 +81,9 @@ func testUnchangedDeploy(t *testing.T) {
 		t.Fatal(err)
 	}
 	deployed := newSwarmed()
-	deployed.Secrets = []Payload{{ID: "id", Name: "key"}}
+	deployed.Secrets = []deploy.Payload{{ID: "id", Name: "key"}}
 	deployed.do(t, first.Plan)
-	revision, err := revisionSpec(&deployed.Revisions[0])
+	revision, err := deploy.RevisionSpec(&deployed.Revisions[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,10 +132,10 @@ func testStateReuse(t *testing.T) {
 		}
 		return state == f.state
 	}
-	if f := (&swarmFacts{state: &State{}, freshUntil: time.Now().Add(time.Hour)}); !reuses(f) || reuses(f) {
+	if f := (&swarmFacts{state: &deploy.State{}, freshUntil: time.Now().Add(time.Hour)}); !reuses(f) || reuses(f) {
 		t.Error("the state must be reused once")
 	}
-	if reuses(&swarmFacts{state: &State{}, freshUntil: time.Now()}) {
+	if reuses(&swarmFacts{state: &deploy.State{}, freshUntil: time.Now()}) {
 		t.Error("an old state was reused")
 	}
 }

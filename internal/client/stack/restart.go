@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/errs"
@@ -47,7 +48,7 @@ func restartCommand(docker command.Cli) *cobra.Command {
 func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string, named []string) error {
 	ctx, cancel := f.withTimeout(ctx)
 	defer cancel()
-	have, err := read(ctx, docker.Client(), stack)
+	have, err := deploy.Read(ctx, docker.Client(), stack)
 	if err != nil {
 		return err
 	}
@@ -55,11 +56,11 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 	if err != nil {
 		return err
 	}
-	w := newWatcher(docker.Client(), stack, have)
+	w := deploy.NewWatcher(docker.Client(), stack, have)
 	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
 	var names []string
 	for len(steps) > 0 {
-		i, err := w.awaitNext(ctx, steps, show)
+		i, err := w.AwaitNext(ctx, steps, show.show)
 		if show.clear(); err != nil {
 			return err
 		}
@@ -73,7 +74,7 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 	if f.detach {
 		return nil
 	}
-	if err = w.awaitServing(ctx, names, true, show); err == nil && !f.quiet {
+	if err = w.AwaitServing(ctx, names, true, show.show); err == nil && !f.quiet {
 		fmt.Fprintf(docker.Out(), "Stack %s: %s restarted\n", stack, english.Count(len(names), "service"))
 	}
 	return err
@@ -81,15 +82,15 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 
 // planRestart returns steps for the named services or, without names, for all but the jobs. They have the order of the
 // last deploy, and depend only on each other.
-func planRestart(have *State, stack string, named []string) (steps []Step, err error) {
+func planRestart(have *deploy.State, stack string, named []string) (steps []deploy.Step, err error) {
 	if len(have.Services) == 0 {
 		return nil, errs.NotFoundf("nothing found in stack: %s", stack)
 	}
 	selected := map[string]bool{}
 	for _, name := range named {
-		if scoped := compose.ServiceName(stack, name); serviceNamed(have, scoped) != nil {
+		if scoped := compose.ServiceName(stack, name); have.Service(scoped) != nil {
 			name = scoped
-		} else if serviceNamed(have, name) == nil {
+		} else if have.Service(name) == nil {
 			return nil, errs.NotFoundf("stack %s has no service %s", stack, name)
 		}
 		selected[name] = true
@@ -100,7 +101,7 @@ func planRestart(have *State, stack string, named []string) (steps []Step, err e
 	}
 	for _, s := range have.Services {
 		candidates = append(candidates, compose.Service{Spec: s.Spec}) // for those that the revision lacks
-		if len(named) == 0 && !compose.Job(&s.Spec) && !readiness.Scheduled(&s.Spec) && !(have.Ended[s.ID] && have.oneShot(s.Spec.Name)) {
+		if len(named) == 0 && !compose.Job(&s.Spec) && !readiness.Scheduled(&s.Spec) && !(have.Ended[s.ID] && have.OneShot(s.Spec.Name)) {
 			selected[s.Spec.Name] = true
 		}
 	}
@@ -120,19 +121,9 @@ func planRestart(have *State, stack string, named []string) (steps []Step, err e
 		if s.After = after; !selected[s.Spec.Name] {
 			passed[s.Name] = after
 		} else if !planned[s.Spec.Name] {
-			steps = append(steps, Step{Verb: Update, Kind: KindService, Name: s.Spec.Name, Service: &s})
+			steps = append(steps, deploy.Step{Verb: deploy.Update, Kind: deploy.KindService, Name: s.Spec.Name, Service: &s})
 			planned[s.Spec.Name] = true
 		}
 	}
 	return steps, nil
-}
-
-// oneShot reports whether the last revision that has a service has it as a one-shot.
-func (s *State) oneShot(name string) bool {
-	for _, r := range slices.Backward(s.Revisions) {
-		if i := slices.IndexFunc(r.Stack.Services, func(x compose.Service) bool { return x.Spec.Name == name }); i >= 0 {
-			return r.Stack.Services[i].OneShot
-		}
-	}
-	return false
 }

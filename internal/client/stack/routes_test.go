@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -19,7 +20,7 @@ func TestSitesThatCannotBeCheckedAreNotSaidToServe(t *testing.T) {
 	var web compose.Service
 	web.Spec.Labels = map[string]string{labels.HTTPHost: "shop.test"}
 	var warnings strings.Builder
-	state := (&applier{api: api, err: &warnings}).checkSites(t.Context(), &Plan{Stack: &compose.Stack{Services: []compose.Service{web}}})
+	state := (&deploy.Applier{API: api, Err: &warnings}).CheckSites(t.Context(), &deploy.Plan{Stack: &compose.Stack{Services: []compose.Service{web}}})
 	if !strings.Contains(state, "not checked") || warnings.Len() == 0 {
 		t.Errorf("the stack %s, with the warnings %q", state, &warnings)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/exitcode"
@@ -111,9 +112,9 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 	var run cluster.GitRun
 	endedBefore := func() bool { return run.ID == newestRun(before).ID && !newestRun(before).Open() }
 	began, answered := time.Now(), time.Now()
-	err := poll.Until(ctx, pollInterval, func() (bool, error) {
+	err := poll.Until(ctx, deploy.PollInterval, func() (bool, error) {
 		all, err := gitStatuses(ctx, w.docker.Client())
-		if temporary(err) && time.Since(answered) < maxOutage {
+		if deploy.Temporary(err) && time.Since(answered) < deploy.MaxOutage {
 			return false, nil
 		}
 		st := findStatus(all, w.stack)
@@ -138,7 +139,7 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 		return run.Outcome == cluster.OutcomeServed || run.Outcome == cluster.OutcomeFailed, nil
 	})
 	switch {
-	case errors.Is(err, errTimeout):
+	case errors.Is(err, deploy.ErrTimeout):
 		err = errors.New(cmp.Or(w.pollErr, "the deploy has not ended") + "\nThe swarm goes on: see 'skep stack history " + w.stack + "'.")
 	case err != nil && ctx.Err() != nil:
 		return err

@@ -22,6 +22,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/client/display"
@@ -152,7 +153,7 @@ func (f *runFlags) addWaiting(flags *pflag.FlagSet) {
 func (f *runFlags) changeSeal(ctx context.Context, docker command.Cli, stack, method string, body any, report func(cluster.SealStatus)) error {
 	ctx, cancel := f.withTimeout(ctx)
 	defer cancel()
-	have, err := read(ctx, docker.Client(), stack)
+	have, err := deploy.Read(ctx, docker.Client(), stack)
 	if err != nil {
 		return err
 	}
@@ -167,7 +168,7 @@ func (f *runFlags) changeSeal(ctx context.Context, docker command.Cli, stack, me
 		return nil
 	}
 	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
-	return notServing(newWatcher(docker.Client(), stack, have).awaitServing(ctx, st.Replacing, true, show))
+	return notServing(deploy.NewWatcher(docker.Client(), stack, have).AwaitServing(ctx, st.Replacing, true, show.show))
 }
 
 func listSeals(cmd *cobra.Command, docker command.Cli, asJSON bool) error {

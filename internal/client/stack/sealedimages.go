@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -62,13 +63,13 @@ func inspectSealed(ctx context.Context, api client.APIClient, stack, image, auth
 }
 
 // checkSealedBuilds returns an error if the rollback of a sealed stack needs a built image that the stack no longer has.
-func (p *Plan) checkSealedBuilds(ctx context.Context, api client.APIClient) error {
+func checkSealedBuilds(ctx context.Context, p *deploy.Plan, api client.APIClient) error {
 	seal, err := readSeal(ctx, api, p.Stack.Name)
 	if seal == nil {
 		return err
 	}
 	for _, s := range p.Steps {
-		if !s.writesService() || !s.Service.Built || s.Verb == Update && !s.imageChanges() {
+		if !s.WritesService() || !s.Service.Built || s.Verb == deploy.Update && !s.ImageChanges() {
 			continue
 		}
 		if _, err := inspectSealed(ctx, api, p.Stack.Name, s.Service.Spec.TaskTemplate.ContainerSpec.Image, ""); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -78,7 +79,7 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := swarm.Service{ID: "s", Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web"}, Mode: c.mode}, UpdateStatus: c.before}
 				s.Spec.TaskTemplate.RestartPolicy = c.policy
-				watch, start := WatchService(taskLister{current: c.current, outdated: c.outdated}, s), time.Now()
+				watch, start := deploy.WatchService(taskLister{current: c.current, outdated: c.outdated}, s), time.Now()
 				s.UpdateStatus = c.now
 				var err error
 				for time.Since(start) < never {
@@ -87,7 +88,7 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 				}
-				if time.Since(start) != c.after || c.want != "" && !(Failed(err) && strings.Contains(err.Error(), c.want)) {
+				if time.Since(start) != c.after || c.want != "" && !(deploy.Failed(err) && strings.Contains(err.Error(), c.want)) {
 					t.Errorf("after %v: %v\nwant after %v: %s", time.Since(start), err, c.after, c.want)
 				}
 			})

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -160,7 +161,7 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 		return nil, err
 	}
 	if slices.ContainsFunc(want.Services, func(s compose.Service) bool { return s.Build != nil }) { // refuse before the builds take their time
-		if err := cmp.Or(checkExternal(ctx, docker.Client(), want), NewPlan(want, f.facts.state, false).checkPossible()); err != nil {
+		if err := cmp.Or(deploy.CheckExternal(ctx, docker.Client(), want), deploy.NewPlan(want, f.facts.state, false).CheckPossible()); err != nil {
 			return nil, err
 		}
 	}
@@ -168,20 +169,20 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 }
 
 // plan compares the wanted stack with the present one.
-func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compose.Stack, prune bool) (*Plan, *State, error) {
+func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compose.Stack, prune bool) (*deploy.Plan, *deploy.State, error) {
 	api := docker.Client()
-	if err := checkExternal(ctx, api, want); err != nil {
+	if err := deploy.CheckExternal(ctx, api, want); err != nil {
 		return nil, nil, err
 	}
 	have, err := f.facts.currentState(ctx, api)
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := setSums(want, f.facts.clusterID); err != nil {
+	if err := deploy.SetSums(want, f.facts.clusterID); err != nil {
 		return nil, nil, err
 	}
-	have.sealed = f.facts.Seal != nil
-	versioned := withVersionNames(want, have)
+	have.Sealed = f.facts.Seal != nil
+	versioned := deploy.WithVersionNames(want, have)
 	stop := func() {}
 	if !f.Alone { // the dashboard shows the output only afterwards
 		stop = Announce(docker.Err(), "Waiting for the registries of the images (--resolve-image never skips this)")
@@ -199,17 +200,17 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	if stop(); err != nil {
 		return nil, nil, err
 	}
-	plan := NewPlan(versioned, have, prune)
-	plan.keepSource(f.portable(want, versioned), f.files.Texts(), f.builds.commit)
-	plan.limitTo(f.revision)
-	plan.digestsResolved, plan.uploads, plan.expiry = f.resolve != resolveNever, f.uploads, f.expiry
-	plan.warnOfStorage(ctx, api)
-	if err := cmp.Or(plan.checkPossible(), plan.checkRenames(ctx, docker, f.call, have)); err != nil {
+	plan := deploy.NewPlan(versioned, have, prune)
+	plan.KeepSource(f.portable(want, versioned), f.files.Texts(), f.builds.commit)
+	plan.LimitTo(f.revision)
+	plan.DigestsResolved = f.resolve != resolveNever
+	warnOfStorage(ctx, plan, api)
+	if err := cmp.Or(plan.CheckPossible(), checkRenames(ctx, plan, docker, f.call, have)); err != nil {
 		return nil, nil, err
 	}
-	if err = plan.check(ctx, docker, f.call, have); err == nil && f.strict && len(plan.missingVolumes) > 0 {
+	if err = checkPlan(ctx, plan, docker, f.call, have); err == nil && f.strict && len(plan.MissingVolumes) > 0 {
 		err = errs.NotFoundf("no node has these external volumes; check their names, or create them with 'skep volume create':\n  %s",
-			strings.Join(plan.missingVolumes, "\n  "))
+			strings.Join(plan.MissingVolumes, "\n  "))
 	}
 	return plan, have, err
 }
@@ -246,20 +247,4 @@ func clusterID(ctx context.Context, api client.APIClient, info swarm.Info) (stri
 	}
 	got, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
 	return got.Swarm.ID, err
-}
-
-// checkPossible returns an error for changes that the swarm would refuse in the middle of the
-// deployment.
-func (p *Plan) checkPossible() error {
-	for _, s := range p.Steps {
-		if s.Kind == KindNetwork && s.Verb == Create && slices.Contains([]string{"macvlan", "ipvlan", "host", "null", "none"}, s.Network.Driver) {
-			return errs.Invalidf("network %s: the driver %s makes a network of one host, which services cannot use: "+
-				"leave it out, and it is an overlay network", s.Name, s.Network.Driver)
-		}
-		if s.Kind == KindService && s.Verb == Update && slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Field == "mode" }) {
-			return errs.Invalidf("service %s: service mode change is not allowed: remove the service first, with 'skep service rm %[1]s'. "+
-				"Its volumes stay. A service is a job if another awaits it with service_completed_successfully", s.Name)
-		}
-	}
-	return nil
 }

@@ -13,18 +13,19 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // warnOfStorage adds warnings to the services that the plan writes, if their data may not be where users expect it.
 // What the client cannot read yields no warning.
-func (p *Plan) warnOfStorage(ctx context.Context, api client.APIClient) {
+func warnOfStorage(ctx context.Context, p *deploy.Plan, api client.APIClient) {
 	var others []swarm.Service
 	listed := false
 	for i := range p.Steps {
 		s := &p.Steps[i]
-		if s.Kind != KindService || s.Verb != Create && s.Verb != Update {
+		if s.Kind != deploy.KindService || s.Verb != deploy.Create && s.Verb != deploy.Update {
 			continue
 		}
 		c := s.Service.Spec.TaskTemplate.ContainerSpec

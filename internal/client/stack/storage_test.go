@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 )
 
 func TestTheSocketOfAnyNodeGetsAWarning(t *testing.T) {
@@ -29,8 +30,8 @@ func TestTheVolumeOfABuiltImageGetsAWarning(t *testing.T) {
 		d := countingDaemon{answers: map[string]any{"/images/sha256:1/json": json.RawMessage(`{"Config": {"Volumes": {"/data": {}}}}`)}}
 		s := &compose.Service{Built: true}
 		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "app_web:1@sha256:1"}
-		p := Plan{Steps: []Step{{Kind: KindService, Verb: Create, Service: s}}}
-		if p.warnOfStorage(t.Context(), d.start(t)); !strings.Contains(p.Steps[0].Warning, "VOLUME /data") {
+		p := deploy.Plan{Steps: []deploy.Step{{Kind: deploy.KindService, Verb: deploy.Create, Service: s}}}
+		if warnOfStorage(t.Context(), p, d.start(t)); !strings.Contains(p.Steps[0].Warning, "VOLUME /data") {
 			t.Errorf("the warning is %q", p.Steps[0].Warning)
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
@@ -62,7 +63,7 @@ func (p *project) write(files ...string) {
 }
 
 // plan translates the project and plans its deploy.
-func (p *project) plan(src compose.Source) (*Plan, error) {
+func (p *project) plan(src compose.Source) (*deploy.Plan, error) {
 	files, err := reader.Load(p.Context(), "app", src)
 	if err != nil {
 		return nil, err
@@ -83,11 +84,11 @@ func (p *project) plan(src compose.Source) (*Plan, error) {
 	}
 	text, err := files.Portable(want, nil)
 	p.warnings, p.portable = strings.Join(slices.Concat(files.Notes, result.Warnings, computer.count(want, &p.swarm.State)), "\n"), string(text)
-	return NewPlan(want, &p.swarm.State, false), err
+	return deploy.NewPlan(want, &p.swarm.State, false), err
 }
 
 // deploy deploys a Compose file, and checks that neither it nor the dashboard's form of it changes anything afterwards.
-func (p *project) deploy(text string) *Plan {
+func (p *project) deploy(text string) *deploy.Plan {
 	p.Helper()
 	p.write("compose.yaml=" + text)
 	plan, err := p.plan(compose.Source{})
@@ -116,7 +117,7 @@ func (p *project) refuses(text, words string) {
 }
 
 func (p *project) spec(service string) *swarm.ServiceSpec {
-	return &serviceNamed(&p.swarm.State, "app_"+service).Spec
+	return &p.swarm.State.Service("app_" + service).Spec
 }
 
 // mounts checks the mounts of a service, each described as TARGET=WHAT.
@@ -158,9 +159,9 @@ func mounting(volumes string) string {
 	return "services: {web: {image: i, volumes: [" + volumes + "]}}\n"
 }
 
-func updated(p *Plan) (names []string) {
+func updated(p *deploy.Plan) (names []string) {
 	for _, s := range p.Steps {
-		if s.Verb == Update {
+		if s.Verb == deploy.Update {
 			names = append(names, s.Service.Name)
 		}
 	}
@@ -401,12 +402,12 @@ services:
   reset: {image: i, restart: "no"}
   migrate: {image: i, depends_on: {db: {condition: service_healthy}}}
   web: {image: i, depends_on: {migrate: {condition: service_completed_successfully}}}`)
-	p.swarm.Ended = map[string]bool{serviceNamed(&p.swarm.State, "app_reset").ID: true}
+	p.swarm.Ended = map[string]bool{p.swarm.State.Service("app_reset").ID: true}
 	steps, err := planRestart(&p.swarm.State, "app", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.is(updated(&Plan{Steps: steps}), "[db web]")
+	p.is(updated(&deploy.Plan{Steps: steps}), "[db web]")
 	p.is(steps[len(steps)-1].Service.After, fmt.Sprint([]compose.After{{Service: "db", Healthy: true}}))
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
@@ -67,13 +68,13 @@ func (f *projectFiles) Pack(p compose.Path, skip []string, m mount.Mount) (mount
 }
 
 // upload sends the files that the swarm does not have.
-func (p *Plan) upload(ctx context.Context, docker command.Cli) error {
-	missing := filterConcurrently(p.uploads, http.DefaultMaxIdleConnsPerHost, func(u upload) bool {
-		return rawapi.CallJSON(ctx, docker.Client(), "GET", u.Route(p.Stack.Name), nil, nil) != nil // Upload reports errors
+func (f *sourceFlags) upload(ctx context.Context, docker command.Cli) error {
+	missing := deploy.FilterConcurrently(f.uploads, http.DefaultMaxIdleConnsPerHost, func(u upload) bool {
+		return rawapi.CallJSON(ctx, docker.Client(), "GET", u.Route(f.facts.stack), nil, nil) != nil // Upload reports errors
 	})
 	for _, u := range missing {
 		line := sanitize.Text(fmt.Sprintf("Uploading %s (%s)", u.name, units.HumanSize(float64(u.Size))))
-		if sent, err := bundle.Upload(ctx, docker.Client(), p.Stack.Name, u.Bundle); err != nil {
+		if sent, err := bundle.Upload(ctx, docker.Client(), f.facts.stack, u.Bundle); err != nil {
 			return err
 		} else if sent {
 			fmt.Fprintln(docker.Out(), line)
@@ -84,7 +85,7 @@ func (p *Plan) upload(ctx context.Context, docker command.Cli) error {
 
 // count sets the field Uploads of a stack, and returns a warning for each path that has lost files. Another clone of a
 // project lacks those that git ignores.
-func (f *projectFiles) count(want *compose.Stack, have *State) (warnings []string) {
+func (f *projectFiles) count(want *compose.Stack, have *deploy.State) (warnings []string) {
 	want.Uploads = map[string]int{}
 	for _, u := range f.uploads {
 		want.Uploads[u.name] = max(want.Uploads[u.name], u.Files)
@@ -100,9 +101,9 @@ func (f *projectFiles) count(want *compose.Stack, have *State) (warnings []strin
 
 // checkUploads returns an error if the plan of a revision gives a service files that the swarm has lost, as it has those
 // of earlier revisions after a restore.
-func (p *Plan) checkUploads(ctx context.Context, api client.APIClient) error {
+func checkUploads(ctx context.Context, p *deploy.Plan, api client.APIClient) error {
 	for _, s := range p.Steps {
-		if !s.writesService() {
+		if !s.WritesService() {
 			continue
 		}
 		for _, m := range cluster.MountsOf(&s.Service.Spec) {

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
@@ -21,7 +22,7 @@ import (
 // reporter tells the managers how far a deployment is, so that they can judge it.
 type reporter struct {
 	api  client.APIClient
-	plan *Plan
+	plan *deploy.Plan
 	// configID is that of the revision. It is empty while the managers do not judge the deployment.
 	configID string
 }
@@ -29,12 +30,12 @@ type reporter struct {
 // begin announces the deployment, and renews it until ctx ends. It is no error if the managers are older than 1.2, or if
 // the revision was too large to be stored.
 func (r *reporter) begin(ctx context.Context) error {
-	if r.plan.revision == "" {
+	if r.plan.RevisionName == "" {
 		return nil
 	}
-	report := cluster.DeployReport{Step: cluster.DeployBegin, Services: servicesOf(r.plan), Watch: r.plan.watched}
+	report := cluster.DeployReport{Step: cluster.DeployBegin, Services: r.plan.ServiceNames(), Watch: r.plan.Watched}
 	for _, s := range r.plan.Steps {
-		if s.Kind == KindService && s.Verb != Keep {
+		if s.Kind == deploy.KindService && s.Verb != deploy.Keep {
 			report.Changed = append(report.Changed, s.Name)
 		}
 	}
@@ -55,13 +56,13 @@ func (r *reporter) begin(ctx context.Context) error {
 
 // end reports the result of writing the services, and returns it. After a refusal or an interruption the lease runs out.
 func (r *reporter) end(ctx context.Context, err error) error {
-	var blocked notReadyError
+	var blocked deploy.NotReadyError
 	switch {
 	case r.configID == "":
 	case err == nil:
 		_, err = r.send(ctx, cluster.DeployReport{Step: cluster.DeployApplied})
 	case errors.As(err, &blocked):
-		reason, _, _ := strings.Cut(blocked.text, "\n") // lines of a log may follow
+		reason, _, _ := strings.Cut(blocked.Text, "\n") // lines of a log may follow
 		_, sendErr := r.send(ctx, cluster.DeployReport{Step: cluster.DeployBlocked, Reason: reason})
 		err = errors.Join(err, sendErr)
 	}
@@ -69,7 +70,7 @@ func (r *reporter) end(ctx context.Context, err error) error {
 }
 
 func (r *reporter) send(ctx context.Context, report cluster.DeployReport) (d cluster.Deploy, err error) {
-	err = rawapi.CallJSON(ctx, r.api, "POST", "/skep/revisions/"+r.plan.revision+"/deploy", report, &d)
+	err = rawapi.CallJSON(ctx, r.api, "POST", "/skep/revisions/"+r.plan.RevisionName+"/deploy", report, &d)
 	return d, err
 }
 
@@ -96,15 +97,15 @@ func statusOf(ctx context.Context, api client.APIClient, stack string) (cluster.
 
 // awaitVerdict shows the progress of a deployment while the managers give it the outcome from. It returns a zero Deploy if
 // the revision is gone, and an error if the deployment has failed.
-func (w *watcher) awaitVerdict(ctx context.Context, r *reporter, from cluster.Outcome, progress *progress) (d cluster.Deploy, err error) {
-	names, answered, interval := servicesOf(r.plan), time.Now(), pollInterval
+func awaitVerdict(ctx context.Context, w *deploy.Watcher, r *reporter, from cluster.Outcome, progress *progress) (d cluster.Deploy, err error) {
+	names, answered, interval := r.plan.ServiceNames(), time.Now(), deploy.PollInterval
 	if from == cluster.OutcomeWatching {
 		interval = time.Second
 	}
 	if !r.plan.Changes() { // the managers have usually decided by now, and one refresh is enough
 		var deploys map[string]cluster.Deploy
-		err := concurrently(func() error { return w.refresh(ctx) }, func() (err error) {
-			deploys, err = deploysOf(ctx, w.api, w.stack)
+		err := deploy.Concurrently(func() error { return w.Refresh(ctx) }, func() (err error) {
+			deploys, err = deploysOf(ctx, w.API, w.Stack)
 			return err
 		})
 		pending := slices.ContainsFunc(names, func(name string) bool { return !w.State[name].Serves() })
@@ -114,42 +115,42 @@ func (w *watcher) awaitVerdict(ctx context.Context, r *reporter, from cluster.Ou
 		}
 	}
 	err = poll.Until(ctx, interval, func() (bool, error) {
-		err := w.refresh(ctx)
+		err := w.Refresh(ctx)
 		var deploys map[string]cluster.Deploy
 		if err == nil {
-			deploys, err = deploysOf(ctx, w.api, w.stack)
+			deploys, err = deploysOf(ctx, w.API, w.Stack)
 		}
 		switch {
-		case err != nil && !temporary(err):
+		case err != nil && !deploy.Temporary(err):
 			return false, err
-		case err == nil && !w.leaderless:
+		case err == nil && !w.Leaderless:
 			d, answered = deploys[r.configID], time.Now()
 			progress.show(w, names)
 			return d.Outcome != from, nil
-		case time.Since(answered) < maxOutage: // a new plan would repeat a deployment that the managers have rolled back
+		case time.Since(answered) < deploy.MaxOutage: // a new plan would repeat a deployment that the managers have rolled back
 			return false, nil
 		case err == nil:
-			return false, notReadyError{text: ErrNoLeader.Error()}
+			return false, deploy.NotReadyError{Text: deploy.ErrNoLeader.Error()}
 		}
 		return false, fmt.Errorf("the outcome of the deploy is not known: %s", err)
 	})
 	switch {
-	case errors.Is(err, errTimeout) && d.Reason != "" && d.Service == "":
+	case errors.Is(err, deploy.ErrTimeout) && d.Reason != "" && d.Service == "":
 		return d, fmt.Errorf("%w: %s", err, d.Reason)
 	case err != nil:
-		return d, w.explainTimeout(ctx, names, err)
+		return d, w.ExplainTimeout(ctx, names, err)
 	case d.Outcome == cluster.OutcomeFailed:
-		return d, w.errorOf(ctx, d)
+		return d, errorOf(ctx, w, d)
 	}
-	_ = w.refresh(ctx) // only for the summary, whose counts may be older than the verdict
+	_ = w.Refresh(ctx) // only for the summary, whose counts may be older than the verdict
 	progress.show(w, names)
 	return d, nil
 }
 
 // errorOf returns the error for a failed deployment, with the logs that the client may read.
-func (w *watcher) errorOf(ctx context.Context, d cluster.Deploy) error {
+func errorOf(ctx context.Context, w *deploy.Watcher, d cluster.Deploy) error {
 	if d.Service != "" {
-		if r, err := w.api.ServiceInspect(ctx, d.Service, client.ServiceInspectOptions{}); err == nil && r.Service.UpdateStatus != nil {
+		if r, err := w.API.ServiceInspect(ctx, d.Service, client.ServiceInspectOptions{}); err == nil && r.Service.UpdateStatus != nil {
 			if _, hookLog, found := strings.Cut(r.Service.UpdateStatus.Message, "\n"); found {
 				d.Reason += "\n" + hookLog
 			}
@@ -157,9 +158,9 @@ func (w *watcher) errorOf(ctx context.Context, d cluster.Deploy) error {
 	}
 	var task *swarm.Task
 	if d.TaskID != "" {
-		if r, err := w.api.TaskInspect(ctx, d.TaskID, client.TaskInspectOptions{}); err == nil {
+		if r, err := w.API.TaskInspect(ctx, d.TaskID, client.TaskInspectOptions{}); err == nil {
 			task = &r.Task
 		}
 	}
-	return w.withLog(ctx, d.Reason, task)
+	return w.WithLog(ctx, d.Reason, task)
 }

@@ -19,12 +19,12 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/exitcode"
 	"github.com/skep-dev/skep/internal/client/gatewayclient"
-	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -158,7 +158,7 @@ func statusCommand(docker command.Cli) *cobra.Command {
 			} else if err := json.NewEncoder(docker.Out()).Encode(status); err != nil {
 				return err
 			}
-			if _, err := stack.NodesWithLeader(cmd.Context(), docker.Client(), client.NodeListOptions{}); errors.Is(err, stack.ErrNoLeader) {
+			if _, err := deploy.NodesWithLeader(cmd.Context(), docker.Client(), client.NodeListOptions{}); errors.Is(err, deploy.ErrNoLeader) {
 				return dockercli.StatusError{StatusCode: exitcode.NotWorking,
 					Status: "the swarm has no leader, so this status may be outdated; see 'skep info'"}
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
@@ -70,7 +71,7 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet,
 		if r.State == string(swarm.TaskStateComplete) {
 			return nil
 		}
-		if _, err := stack.NodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil { // fails without a leader
+		if _, err := deploy.NodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil { // fails without a leader
 			return err
 		}
 		if err := poll.Sleep(ctx, runPoll); err != nil {

@@ -1,10 +1,12 @@
-package stack
+package deploy
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -31,8 +33,8 @@ type State struct {
 	Revisions  []Revision // the newest last
 
 	oneOffs      []swarm.ServiceSpec // see readOneOffs
-	sealed       bool                // only set for the plan of a deploy
-	hidden       bool                // the client may not read the revisions
+	Sealed       bool                // only set for the plan of a deploy
+	Hidden       bool                // the client may not read the revisions
 	NetworkNames map[string]string   // of all networks, by id
 }
 
@@ -49,7 +51,7 @@ type Payload struct {
 // Labels of skep's stacks, in addition to Docker's.
 const (
 	labelSum      = labels.StackSum      // checksum of a secret's or config's content
-	labelRevision = labels.StackRevision // number of the revision that a config stores
+	LabelRevision = labels.StackRevision // number of the revision that a config stores
 )
 
 // Revision is a version of a stack that was deployed. It is stored as a config, so that all clients
@@ -71,35 +73,35 @@ type Revision struct {
 	// Deploy is its last deploy. It is zero before State.readDeploys, and with managers before 1.2.
 	Deploy cluster.Deploy `json:"-"`
 
-	limit  string            // of a new revision; see Plan.limitTo
-	labels map[string]string // of its config
+	Limit  string            // of a new revision; see Plan.limitTo
+	Labels map[string]string // of its config
 }
 
-func ofStack(name string) client.Filters {
+func OfStack(name string) client.Filters {
 	return make(client.Filters).Add("label", compose.LabelStack+"="+name)
 }
 
-// read returns the objects of a stack from the swarm.
-func read(ctx context.Context, api client.APIClient, stack string) (*State, error) {
+// Read returns the objects of a stack from the swarm.
+func Read(ctx context.Context, api client.APIClient, stack string) (*State, error) {
 	s := &State{}
-	services, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: ofStack(stack)})
+	services, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: OfStack(stack)})
 	if err != nil {
 		return nil, err
 	}
 	s.Services = services.Items
 	var secrets client.SecretListResult
 	var configs client.ConfigListResult
-	err = concurrently(func() (err error) {
+	err = Concurrently(func() (err error) {
 		if s.oneOffs, err = readOneOffs(ctx, api, s.Services); err != nil {
 			return err
 		}
 		if err := s.readEnded(ctx, api, stack); err != nil {
 			return err
 		}
-		return s.readNetworks(ctx, api, stack)
+		return s.ReadNetworks(ctx, api, stack)
 	}, func() (err error) {
-		if secrets, err = api.SecretList(ctx, client.SecretListOptions{Filters: ofStack(stack)}); err == nil {
-			configs, err = api.ConfigList(ctx, client.ConfigListOptions{Filters: ofStack(stack)})
+		if secrets, err = api.SecretList(ctx, client.SecretListOptions{Filters: OfStack(stack)}); err == nil {
+			configs, err = api.ConfigList(ctx, client.ConfigListOptions{Filters: OfStack(stack)})
 		}
 		return err
 	})
@@ -110,12 +112,12 @@ func read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 		s.Secrets = append(s.Secrets, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), x.Spec.Labels[labelSum], claims(x.Spec.Labels)})
 	}
 	for _, x := range configs.Items {
-		if x.Spec.Labels[labelRevision] == "" {
-			s.Configs = append(s.Configs, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), configSum(x.Spec.Data), claims(x.Spec.Labels)})
+		if x.Spec.Labels[LabelRevision] == "" {
+			s.Configs = append(s.Configs, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), ConfigSum(x.Spec.Data), claims(x.Spec.Labels)})
 			continue
 		}
-		s.hidden = s.hidden || len(x.Spec.Data) == 0
-		if r, err := revision(x); err == nil { // ignore configs that are not skep's
+		s.Hidden = s.Hidden || len(x.Spec.Data) == 0
+		if r, err := ParseRevision(x); err == nil { // ignore configs that are not skep's
 			s.Revisions = append(s.Revisions, r)
 		}
 	}
@@ -123,8 +125,8 @@ func read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 	return s, nil
 }
 
-// readNetworks reads the networks of a stack, and the names of all that its services may use. stack may be empty.
-func (s *State) readNetworks(ctx context.Context, api client.APIClient, stack string) error {
+// ReadNetworks reads the networks of a stack, and the names of all that its services may use. stack may be empty.
+func (s *State) ReadNetworks(ctx context.Context, api client.APIClient, stack string) error {
 	s.NetworkNames = map[string]string{}
 	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
 	if err != nil {
@@ -165,7 +167,7 @@ func (s *State) readEnded(ctx context.Context, api client.APIClient, stack strin
 
 // presentTasksByService returns the tasks of a stack that have the present spec of their service, by the service's id.
 func presentTasksByService(ctx context.Context, api client.APIClient, stack string) (map[string][]swarm.Task, error) {
-	tasks, err := api.TaskList(ctx, client.TaskListOptions{Filters: ofStack(stack).Add("_up-to-date", "true")})
+	tasks, err := api.TaskList(ctx, client.TaskListOptions{Filters: OfStack(stack).Add("_up-to-date", "true")})
 	byService := map[string][]swarm.Task{}
 	for _, t := range tasks.Items {
 		byService[t.ServiceID] = append(byService[t.ServiceID], t)
@@ -173,8 +175,8 @@ func presentTasksByService(ctx context.Context, api client.APIClient, stack stri
 	return byService, err
 }
 
-// revision parses the revision in a config. It returns an error if the config has none.
-func revision(c swarm.Config) (r Revision, err error) {
+// ParseRevision parses the revision in a config. It returns an error if the config has none.
+func ParseRevision(c swarm.Config) (r Revision, err error) {
 	if err = json.Unmarshal(c.Spec.Data, &r); err != nil {
 		return r, err
 	}
@@ -182,16 +184,16 @@ func revision(c swarm.Config) (r Revision, err error) {
 		return r, fmt.Errorf("the config %s is no revision", c.Spec.Name)
 	}
 	r.ID, r.Made, r.Author, r.Note = c.ID, c.CreatedAt, authorOf(c.Spec.Labels), sanitize.Text(r.Note)
-	r.Commit, r.labels = sanitize.Text(r.Commit), c.Spec.Labels
+	r.Commit, r.Labels = sanitize.Text(r.Commit), c.Spec.Labels
 	return r, nil
 }
 
-// checkHistory returns an error if the stack does not exist, or if the client may not read its revisions.
-func (s *State) checkHistory(stack string) error {
-	if s.hidden {
+// CheckHistory returns an error if the stack does not exist, or if the client may not read its revisions.
+func (s *State) CheckHistory(stack string) error {
+	if s.Hidden {
 		return errs.Deniedf("the history of the stack %s needs the role operate, since it has the variables of services", stack)
 	}
-	if s.empty() {
+	if s.Empty() {
 		return errs.NotFoundf("nothing found in stack: %s", stack)
 	}
 	return nil
@@ -202,14 +204,14 @@ func (s *State) deployed(stack *compose.Stack) bool {
 	return len(s.Revisions) > 0 && equalStacks(s.Revisions[len(s.Revisions)-1].Stack, stack)
 }
 
-// empty reports whether the stack has no objects.
-func (s *State) empty() bool {
+// Empty reports whether the stack has no objects.
+func (s *State) Empty() bool {
 	return len(s.Services)+len(s.Networks)+len(s.Secrets)+len(s.Configs)+len(s.Revisions) == 0
 }
 
-// checkExternal returns an error if the stack refers to networks, secrets or configs that do not
+// CheckExternal returns an error if the stack refers to networks, secrets or configs that do not
 // exist and that it does not create. It sets the ids in the references to external secrets and configs.
-func checkExternal(ctx context.Context, api client.APIClient, want *compose.Stack) error {
+func CheckExternal(ctx context.Context, api client.APIClient, want *compose.Stack) error {
 	networks, secrets, configs := ownNames(want)
 	secretIDs, configIDs := map[string]string{}, map[string]string{} // of those that were found, by name
 	for _, s := range want.Services {
@@ -295,3 +297,26 @@ func checkNetwork(ctx context.Context, api client.APIClient, name string, own ma
 	own[name] = true
 	return nil
 }
+
+// Service returns the service with a name, or nil.
+func (s *State) Service(name string) *swarm.Service {
+	i := slices.IndexFunc(s.Services, func(s swarm.Service) bool { return s.Spec.Name == name })
+	if i < 0 {
+		return nil
+	}
+	return &s.Services[i]
+}
+
+// Summary describes the changes of a revision, and says if it is not known to have served.
+func (r Revision) Summary() string {
+	if mark := cmp.Or(string(r.Deploy.Outcome), r.Mark()); mark != "" && r.Deploy.Outcome != cluster.OutcomeServed {
+		return strings.TrimSpace("(" + mark + ") " + r.Note)
+	}
+	return r.Note
+}
+
+// Result returns the managers' reason for the outcome of a revision on one line, or "".
+func (r Revision) Result() string { return strings.ReplaceAll(r.Deploy.Reason, "\n", "; ") }
+
+// Mark returns the outcome in the label of a revision whose deployment has failed or is unfinished, or "".
+func (r Revision) Mark() string { return labels.Parse(r.Labels).StackOutcome }

@@ -1,4 +1,6 @@
-package stack
+// Package deploy compares a revision of a stack with the swarm, and carries it out. It uses only the Engine API. So the
+// leader can run it with the rights of a client, and a client can run it against managers that do not.
+package deploy
 
 import (
 	"bytes"
@@ -63,8 +65,8 @@ type Step struct {
 	takesName bool // see takesHostName
 }
 
-// warn adds warnings to the step.
-func (s *Step) warn(warnings ...string) {
+// Warn adds warnings to the step.
+func (s *Step) Warn(warnings ...string) {
 	for _, w := range warnings {
 		s.Warning = strings.TrimPrefix(s.Warning+"; "+w, "; ")
 	}
@@ -75,17 +77,15 @@ type Plan struct {
 	Stack *compose.Stack
 	Steps []Step
 
-	revision        string   // name of the config that stores Stack
-	from            string   // id of the revision that it goes back to, if a limited client has written that
-	limit           string   // see limitTo
-	digestsResolved bool     // registries were asked for the digests of changed images
-	missingVolumes  []string // the external volumes that no node has, each with its service
-	handover        bool     // a host name moves between services, and managers have found that none is shared in the end
-	uploads         []upload // the files that Stack mounts
-	watched         bool     // the managers roll the deployment back if it fails; see labels.UpdateWatch
-	resumed         bool     // an earlier try of the same deployment may have made changes
+	RevisionName    string   // name of the config that stores Stack
+	From            string   // id of the revision that it goes back to, if a limited client has written that
+	Limit           string   // see limitTo
+	DigestsResolved bool     // registries were asked for the digests of changed images
+	MissingVolumes  []string // the external volumes that no node has, each with its service
+	Handover        bool     // a host name moves between services, and managers have found that none is shared in the end
+	Watched         bool     // the managers roll the deployment back if it fails; see labels.UpdateWatch
+	Resumed         bool     // an earlier try of the same deployment may have made changes
 
-	expiry *cluster.ExpiryRequest // nil unless it changes
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.
@@ -93,15 +93,15 @@ func (p *Plan) Changes() bool {
 	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Verb != Keep && s.Kind != KindRevision })
 }
 
-// equal reports whether both plans have the same steps.
-func (p *Plan) equal(other *Plan) bool {
+// Equal reports whether both plans have the same steps.
+func (p *Plan) Equal(other *Plan) bool {
 	return slices.EqualFunc(p.Steps, other.Steps, func(a, b Step) bool {
 		return a.Verb == b.Verb && a.Name == b.Name && a.Kind == b.Kind && a.ID == b.ID && slices.Equal(a.Changes, b.Changes)
 	})
 }
 
-// maxRevisions is the number of revisions that are kept for a stack.
-const maxRevisions = 10
+// MaxRevisions is the number of revisions that are kept for a stack.
+const MaxRevisions = 10
 
 // NewPlan compares the wanted stack with the present one. If prune is set, it removes services and
 // networks that are no longer in the stack. It sends no requests. After a plan is applied, the next
@@ -118,9 +118,9 @@ func newPlan(want *compose.Stack, have *State, prune bool, keepBefore time.Time)
 	p.payloads(KindConfig, want.Configs, have.Configs)
 	firstServiceStep := len(p.Steps)
 	after := append(p.services(have, prune, keepBefore), have.oneOffs...)
-	p.watched = keepBefore.IsZero() && // a rollback is not rolled back
+	p.Watched = keepBefore.IsZero() && // a rollback is not rolled back
 		slices.ContainsFunc(want.Services, func(s compose.Service) bool { return s.Spec.Labels[labels.UpdateWatch] != "" })
-	if p.watched { // pruned services may come back
+	if p.Watched { // pruned services may come back
 		for _, s := range have.Services {
 			after = append(after, s.Spec)
 		}
@@ -128,32 +128,32 @@ func newPlan(want *compose.Stack, have *State, prune bool, keepBefore time.Time)
 	if prune {
 		p.pruneNetworks(have, after)
 	}
-	history := p.revisions(have, firstServiceStep)
+	history := p.Revisions(have, firstServiceStep)
 	p.removeUnused(KindSecret, have.Secrets, after, history)
 	p.removeUnused(KindConfig, have.Configs, after, history)
 	return p
 }
 
-func (p *Plan) add(s Step) { p.Steps = append(p.Steps, s) }
+func (p *Plan) Add(s Step) { p.Steps = append(p.Steps, s) }
 
 func (p *Plan) networks(have *State) {
 	for i := range p.Stack.Networks {
 		want := &p.Stack.Networks[i]
 		at := slices.IndexFunc(have.Networks, func(n network.Summary) bool { return n.Name == want.Name })
 		if at < 0 {
-			p.add(Step{Verb: Create, Kind: KindNetwork, Name: want.Name, Network: want})
+			p.Add(Step{Verb: Create, Kind: KindNetwork, Name: want.Name, Network: want})
 			continue
 		}
 		s := Step{Verb: Keep, Kind: KindNetwork, Name: want.Name}
-		if other := differences(want, have.Networks[at]); len(other) > 0 {
+		if other := Differences(want, have.Networks[at]); len(other) > 0 {
 			s.Warning = "stays as it is: a network cannot be changed, and the file differs in " + strings.Join(other, ", ")
 		}
-		p.add(s)
+		p.Add(s)
 	}
 }
 
-// differences returns the settings of a network that differ from the wanted ones.
-func differences(want *network.CreateRequest, have network.Summary) (out []string) {
+// Differences returns the settings of a network that differ from the wanted ones.
+func Differences(want *network.CreateRequest, have network.Summary) (out []string) {
 	_, wantEncrypted := want.Options["encrypted"]
 	_, isEncrypted := have.Options["encrypted"]
 	for name, differs := range map[string]bool{
@@ -197,22 +197,22 @@ func (p *Plan) payloads(kind Kind, want []compose.Payload, have []Payload) {
 		w := &want[i]
 		at := slices.IndexFunc(have, func(h Payload) bool { return h.Name == w.Name })
 		if at < 0 {
-			p.add(Step{Verb: Create, Kind: kind, Name: w.Name, Payload: w})
+			p.Add(Step{Verb: Create, Kind: kind, Name: w.Name, Payload: w})
 			continue
 		}
 		h := have[at]
 		current := maps.Clone(h.Labels)
 		dropClaims(current, w.Labels, h.claims, "")
-		if c := changes(current, w.Labels); slices.ContainsFunc(c, func(c Change) bool { return c.Field != labelSum }) {
-			p.add(Step{Verb: Update, Kind: kind, Name: w.Name, Changes: c, Payload: w, ID: h.ID, Version: h.Version})
+		if c := Changes(current, w.Labels); slices.ContainsFunc(c, func(c Change) bool { return c.Field != labelSum }) {
+			p.Add(Step{Verb: Update, Kind: kind, Name: w.Name, Changes: c, Payload: w, ID: h.ID, Version: h.Version})
 			continue
 		}
-		p.add(Step{Verb: Keep, Kind: kind, Name: w.Name})
+		p.Add(Step{Verb: Keep, Kind: kind, Name: w.Name})
 	}
 }
 
-// labelsWithSum returns the labels of a secret or config, including the checksum of its content.
-func labelsWithSum(p *compose.Payload) map[string]string {
+// LabelsWithSum returns the labels of a secret or config, including the checksum of its content.
+func LabelsWithSum(p *compose.Payload) map[string]string {
 	out := map[string]string{} // a stored revision may have no labels
 	maps.Copy(out, p.Labels)
 	out[labelSum] = p.Sum
@@ -238,7 +238,7 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 		at := slices.IndexFunc(have.Services, func(s swarm.Service) bool { return s.Spec.Name == want.Spec.Name })
 		if at < 0 {
 			changed[want.Name] = true
-			p.add(Step{Verb: Create, Kind: KindService, Name: want.Spec.Name, Service: want, Warning: warning, takesName: takesHostName(&want.Spec, have)})
+			p.Add(Step{Verb: Create, Kind: KindService, Name: want.Spec.Name, Service: want, Warning: warning, takesName: takesHostName(&want.Spec, have)})
 			continue
 		}
 		h := have.Services[at]
@@ -249,9 +249,9 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 			want = withLabel(want, labels.Middlewares, h.Spec.Labels[labels.Middlewares]) // keep the private group, which a manager has set
 		}
 		s := Step{Verb: Keep, Kind: KindService, Name: want.Spec.Name, ID: h.ID, Version: h.Version, Service: want, Warning: warning}
-		s.warn(labels.SwitchedOff(h.Spec.Labels, want.Spec.Labels)...)
+		s.Warn(labels.SwitchedOff(h.Spec.Labels, want.Spec.Labels)...)
 		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
-		current, file := without(fields(h.Spec, have.NetworkNames), "force_update"), fields(want.Spec, have.NetworkNames)
+		current, file := without(Fields(h.Spec, have.NetworkNames), "force_update"), Fields(want.Spec, have.NetworkNames)
 		// The number of replicas is not compared if the swarm sets it: with autoscaling, with a schedule of
 		// swarm-cronjob, or with a schedule of skep if the file has 0 replicas.
 		if has := func(label string) bool { return h.Spec.Labels[label] != "" && want.Spec.Labels[label] != "" }; has(labels.Scale) ||
@@ -260,7 +260,7 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 			delete(file, "replicas")
 		}
 		s.claimed = dropClaims(current, file, claims(h.Spec.Labels), "deploy.labels.", "labels.")
-		s.Changes = changes(current, file)
+		s.Changes = Changes(current, file)
 		if on := restartsWith(want, changed); on != "" && len(s.Changes) == 0 {
 			force++
 			s.Verb, s.Why = Update, "restarts with "+on
@@ -285,7 +285,7 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 		} else if h.PreviousSpec != nil {
 			after = append(after, *h.PreviousSpec)
 		}
-		p.add(s)
+		p.Add(s)
 	}
 	p.rerunAwaited(have)
 	return after
@@ -314,7 +314,7 @@ func (p *Plan) rerunAwaited(have *State) {
 		}
 		if by := awaitedBy[s.Service.Name]; by != "" && s.Verb == Keep && !readiness.Scheduled(&s.Service.Spec) {
 			s.Verb, s.Why, s.Service = Update, "runs again before "+by, new(*s.Service)
-			s.Service.Spec.TaskTemplate.ForceUpdate = serviceNamed(have, s.Name).Spec.TaskTemplate.ForceUpdate + 1
+			s.Service.Spec.TaskTemplate.ForceUpdate = have.Service(s.Name).Spec.TaskTemplate.ForceUpdate + 1
 			p.Steps[i] = s
 		} else if !s.changesTasks() || s.Verb == Create && have.deployed(p.Stack) { // an interrupted first deploy has run the job
 			continue
@@ -335,7 +335,7 @@ func (p *Plan) unlisted(have *State, prune bool, keepBefore time.Time) (after []
 		case slices.ContainsFunc(p.Stack.Services, func(w compose.Service) bool { return w.Spec.Name == h.Spec.Name }):
 			continue
 		case prune && !h.CreatedAt.Before(keepBefore):
-			p.add(Step{Verb: Remove, Kind: KindService, Name: h.Spec.Name, ID: h.ID})
+			p.Add(Step{Verb: Remove, Kind: KindService, Name: h.Spec.Name, ID: h.ID})
 			continue
 		}
 		after = append(after, h.Spec)
@@ -346,7 +346,7 @@ func (p *Plan) unlisted(have *State, prune bool, keepBefore time.Time) (after []
 		if prune {
 			reason = "is not in that revision, but ran beside it"
 		}
-		p.add(Step{Verb: Keep, Kind: KindService, Name: h.Spec.Name, Why: reason})
+		p.Add(Step{Verb: Keep, Kind: KindService, Name: h.Spec.Name, Why: reason})
 	}
 	return after
 }
@@ -373,15 +373,15 @@ func (p *Plan) pruneNetworks(have *State, after []swarm.ServiceSpec) {
 				return slices.ContainsFunc(s.TaskTemplate.Networks, func(a swarm.NetworkAttachmentConfig) bool { return a.Target == n.ID || a.Target == n.Name })
 			})
 		if !wanted {
-			p.add(Step{Verb: Remove, Kind: KindNetwork, Name: n.Name, ID: n.ID})
+			p.Add(Step{Verb: Remove, Kind: KindNetwork, Name: n.Name, ID: n.ID})
 		}
 	}
 }
 
-// revisions adds a revision if the stack has changed, removes the oldest ones and returns those
+// Revisions adds a revision if the stack has changed, removes the oldest ones and returns those
 // that stay. The revision is created before services change, so that users can also roll back from
 // one that does not start.
-func (p *Plan) revisions(have *State, firstServiceStep int) (history []*compose.Stack) {
+func (p *Plan) Revisions(have *State, firstServiceStep int) (history []*compose.Stack) {
 	old, next := have.Revisions, 1
 	if n := len(old); n > 0 {
 		next = old[n-1].Number + 1
@@ -389,16 +389,16 @@ func (p *Plan) revisions(have *State, firstServiceStep int) (history []*compose.
 	if !have.deployed(p.Stack) {
 		r := &Revision{Number: next, Note: p.note(), Stack: p.Stack}
 		if len(old) > 0 {
-			r.labels = sharedLabels(old[len(old)-1], p.Stack)
+			r.Labels = sharedLabels(old[len(old)-1], p.Stack)
 		}
 		p.Steps = slices.Insert(p.Steps, firstServiceStep, Step{Verb: Create, Kind: KindRevision, Name: cluster.RevisionName(p.Stack.Name, next), Revision: r})
-		history, p.revision = append(history, p.Stack), cluster.RevisionName(p.Stack.Name, next)
+		history, p.RevisionName = append(history, p.Stack), cluster.RevisionName(p.Stack.Name, next)
 	} else {
-		p.revision = cluster.RevisionName(p.Stack.Name, next-1)
+		p.RevisionName = cluster.RevisionName(p.Stack.Name, next-1)
 	}
-	excess, lastGood := len(old)+len(history)-maxRevisions, -1
+	excess, lastGood := len(old)+len(history)-MaxRevisions, -1
 	for i, r := range old {
-		if r.mark() == "" {
+		if r.Mark() == "" {
 			lastGood = i
 		}
 	}
@@ -408,13 +408,13 @@ func (p *Plan) revisions(have *State, firstServiceStep int) (history []*compose.
 			continue
 		}
 		excess--
-		p.add(Step{Verb: Remove, Kind: KindRevision, Name: cluster.RevisionName(p.Stack.Name, r.Number), ID: r.ID, Why: "the oldest"})
+		p.Add(Step{Verb: Remove, Kind: KindRevision, Name: cluster.RevisionName(p.Stack.Name, r.Number), ID: r.ID, Why: "the oldest"})
 	}
 	return history
 }
 
-// keepSource adds the Compose files and the git commit to the new revision, if there is one.
-func (p *Plan) keepSource(file string, texts []compose.Text, commit string) {
+// KeepSource adds the Compose files and the git commit to the new revision, if there is one.
+func (p *Plan) KeepSource(file string, texts []compose.Text, commit string) {
 	if len(texts) == 1 && texts[0].Content == file {
 		texts = nil
 	}
@@ -463,11 +463,11 @@ func (p *Plan) note() string {
 func (p *Plan) removeUnused(kind Kind, have []Payload, after []swarm.ServiceSpec, history []*compose.Stack) {
 	needed := map[string]bool{}
 	for _, s := range after {
-		addReferences(s, needed)
+		AddReferences(s, needed)
 	}
 	for _, stack := range append(history, p.Stack) {
 		for _, s := range stack.Services { // stack.Secrets and stack.Configs lack the external ones
-			addReferences(s.Spec, needed)
+			AddReferences(s.Spec, needed)
 		}
 		for _, list := range [][]compose.Payload{stack.Secrets, stack.Configs} {
 			for _, w := range list {
@@ -477,12 +477,12 @@ func (p *Plan) removeUnused(kind Kind, have []Payload, after []swarm.ServiceSpec
 	}
 	for _, h := range have {
 		if h.Labels[labelSum] != "" && !needed[h.Name] {
-			p.add(Step{Verb: Remove, Kind: kind, Name: h.Name, ID: h.ID, Why: "an old version that nothing uses"})
+			p.Add(Step{Verb: Remove, Kind: kind, Name: h.Name, ID: h.ID, Why: "an old version that nothing uses"})
 		}
 	}
 }
 
-func addReferences(s swarm.ServiceSpec, needed map[string]bool) {
+func AddReferences(s swarm.ServiceSpec, needed map[string]bool) {
 	if c := s.TaskTemplate.ContainerSpec; c != nil {
 		for _, ref := range c.Secrets {
 			needed[ref.SecretName] = true
@@ -491,4 +491,19 @@ func addReferences(s swarm.ServiceSpec, needed map[string]bool) {
 			needed[ref.ConfigName] = true
 		}
 	}
+}
+
+func (s Step) image() string { return s.Service.Spec.TaskTemplate.ContainerSpec.Image }
+
+func (s Step) ImageChanges() bool {
+	return slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Field == "image" })
+}
+
+// ServiceNames returns the names of the stack's services, sorted.
+func (p *Plan) ServiceNames() (out []string) {
+	for _, s := range p.Stack.Services {
+		out = append(out, s.Spec.Name)
+	}
+	slices.Sort(out)
+	return out
 }

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"crypto/sha256"
@@ -21,10 +21,10 @@ const (
 	sumBytes = 6
 )
 
-// setSums sets the checksums of secrets and configs. The checksum of a secret can be read by users
+// SetSums sets the checksums of secrets and configs. The checksum of a secret can be read by users
 // who cannot read the secret. So it is expensive to compute and depends on the swarm and the name,
 // which makes guessing the content impractical.
-func setSums(want *compose.Stack, swarmID string) error {
+func SetSums(want *compose.Stack, swarmID string) error {
 	for i, p := range want.Secrets {
 		sum, err := scrypt.Key(p.Data, []byte(swarmID+"/"+p.Name), 1<<14, 8, 1, sumBytes)
 		if err != nil {
@@ -33,19 +33,19 @@ func setSums(want *compose.Stack, swarmID string) error {
 		want.Secrets[i].Sum = hex.EncodeToString(sum)
 	}
 	for i, p := range want.Configs {
-		want.Configs[i].Sum = configSum(p.Data)
+		want.Configs[i].Sum = ConfigSum(p.Data)
 	}
 	return nil
 }
 
-func configSum(data []byte) string {
+func ConfigSum(data []byte) string {
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:sumBytes])
 }
 
-// withVersionNames returns the stack with the names of versions instead of the plain ones. Existing
+// WithVersionNames returns the stack with the names of versions instead of the plain ones. Existing
 // versions keep their names.
-func withVersionNames(want *compose.Stack, have *State) *compose.Stack {
+func WithVersionNames(want *compose.Stack, have *State) *compose.Stack {
 	out := *want
 	var secrets, configs map[string]string
 	out.Secrets, secrets = versions(want.Secrets, have.Secrets)

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"bytes"
@@ -39,7 +39,7 @@ func takesHostName(want *swarm.ServiceSpec, have *State) bool {
 
 // handOver creates or updates a service whose host names another one gives up later in the deployment. Docker's client
 // cannot send the query parameter handover, so this sends the request itself.
-func (a *applier) handOver(ctx context.Context, s Step, auth string) (id string, warnings []string, err error) {
+func (a *Applier) handOver(ctx context.Context, s Step, auth string) (id string, warnings []string, err error) {
 	path, query := "/services/create", url.Values{"handover": {"true"}}
 	if s.Verb == Update {
 		path = "/services/" + s.ID + "/update"
@@ -49,7 +49,7 @@ func (a *applier) handOver(ctx context.Context, s Step, auth string) (id string,
 	if err != nil {
 		return "", nil, err
 	}
-	body, err := rawapi.DoWithHeader(ctx, a.api, "POST", path, query, http.Header{registry.AuthHeader: {auth}}, bytes.NewReader(spec))
+	body, err := rawapi.DoWithHeader(ctx, a.API, "POST", path, query, http.Header{registry.AuthHeader: {auth}}, bytes.NewReader(spec))
 	if err != nil {
 		return "", nil, err
 	}
@@ -64,7 +64,7 @@ func (a *applier) handOver(ctx context.Context, s Step, auth string) (id string,
 var unserved = regexp.MustCompile(`answers? with status 503`)
 
 // warnAbout prints the warnings about a service, except those of the plan, and those that warnOfRoutes prints if they remain.
-func (a *applier) warnAbout(s Step, warnings []string) {
+func (a *Applier) warnAbout(s Step, warnings []string) {
 	for _, w := range warnings {
 		if strings.Contains(s.Warning, strings.TrimPrefix(w, "service "+s.Name+": ")) { // apply has printed it
 			continue
@@ -80,7 +80,7 @@ func (a *applier) warnAbout(s Step, warnings []string) {
 // warnOfRoutes prints which routers of the stack refuse requests after the deployment. If it gets no status from the
 // gateway, it prints the warnings that warnAbout has postponed. It skips services with a pre-update hook, whose specs
 // take effect later.
-func (a *applier) warnOfRoutes(ctx context.Context, plan *Plan) {
+func (a *Applier) warnOfRoutes(ctx context.Context, plan *Plan) {
 	var routed []string
 	for _, s := range plan.Steps {
 		if s.Service != nil && route.Meant(s.Service.Spec.Labels) && s.Service.Spec.Labels[labels.HookPre] == "" {
@@ -106,9 +106,9 @@ func (a *applier) warnOfRoutes(ctx context.Context, plan *Plan) {
 // listenTime is how long running tasks get to open their ports.
 const listenTime = 5 * time.Second
 
-// checkSites prints the failures of the stack's services that the gateway knows of, and returns the state of the stack.
+// CheckSites prints the failures of the stack's services that the gateway knows of, and returns the state of the stack.
 // It cannot tell a wrong port from a program that starts slowly, so the deployment does not fail.
-func (a *applier) checkSites(ctx context.Context, plan *Plan) (state string) {
+func (a *Applier) CheckSites(ctx context.Context, plan *Plan) (state string) {
 	var routed, problems []string
 	for _, s := range plan.Stack.Services {
 		if route.Meant(s.Spec.Labels) {
@@ -144,7 +144,7 @@ func (a *applier) checkSites(ctx context.Context, plan *Plan) (state string) {
 	return state
 }
 
-func (a *applier) gatewayStatus(ctx context.Context, query url.Values) (status cluster.GatewayStatus, err error) {
-	err = rawapi.CallJSON(ctx, a.api, "GET", "/skep/gateway?"+query.Encode(), nil, &status)
+func (a *Applier) gatewayStatus(ctx context.Context, query url.Values) (status cluster.GatewayStatus, err error) {
+	err = rawapi.CallJSON(ctx, a.API, "GET", "/skep/gateway?"+query.Encode(), nil, &status)
 	return status, err
 }

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"cmp"
@@ -12,11 +12,11 @@ import (
 )
 
 // ServiceWatch decides, as a deployment does, when a command should stop waiting for one service.
-type ServiceWatch struct{ w *watcher }
+type ServiceWatch struct{ w *Watcher }
 
 // WatchService returns a ServiceWatch. before is the service before the command has changed it, and empty for a new one.
 func WatchService(api client.APIClient, before swarm.Service) ServiceWatch {
-	return ServiceWatch{newWatcher(api, "", &State{Services: []swarm.Service{before}})}
+	return ServiceWatch{NewWatcher(api, "", &State{Services: []swarm.Service{before}})}
 }
 
 // Check reads the tasks of the service. trouble says why a task is missing or that a rollback runs, and is empty
@@ -59,5 +59,5 @@ func (sw ServiceWatch) LastFailure(ctx context.Context, s swarm.Service) string 
 	if t == nil {
 		return ""
 	}
-	return readiness.TaskLine(s.Spec.Name, *t, "has ended: "+readiness.Reason(*t)) + indented(Tail(ctx, sw.w.api, *t))
+	return readiness.TaskLine(s.Spec.Name, *t, "has ended: "+readiness.Reason(*t)) + indented(Tail(ctx, sw.w.API, *t))
 }

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 )
@@ -26,14 +27,23 @@ func NodesWithLeader(ctx context.Context, api client.APIClient, opts client.Node
 const leaderEvery = 5 * time.Second
 
 // checkLeader updates w.leaderless. It leaves other errors to the next refresh.
-func (w *watcher) checkLeader(ctx context.Context) {
+func (w *Watcher) checkLeader(ctx context.Context) {
 	switch {
 	case w.leaderChecked.IsZero(): // the first call: the deployment has just changed the swarm, so there was a leader
 	case time.Since(w.leaderChecked) < leaderEvery:
 		return
 	default:
-		_, err := NodesWithLeader(ctx, w.api, client.NodeListOptions{})
-		w.leaderless = errors.Is(err, ErrNoLeader)
+		_, err := NodesWithLeader(ctx, w.API, client.NodeListOptions{})
+		w.Leaderless = errors.Is(err, ErrNoLeader)
 	}
 	w.leaderChecked = time.Now()
+}
+
+// MaxOutage is how long a client waits for managers without a leader.
+const MaxOutage = time.Minute
+
+// Temporary reports whether an error means that managers have no leader, or that the daemon does
+// not answer.
+func Temporary(err error) bool {
+	return errdefs.IsUnavailable(err) || client.IsErrConnectionFailed(err)
 }

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"testing"
@@ -22,7 +22,7 @@ func TestARevisionIsSharedOnlyWithTheOwnersOfAllItContains(t *testing.T) {
 		"a config lacks it":  {compose.Stack{Services: services(team), Configs: []compose.Payload{{}}}, false},
 		"no services":        {compose.Stack{}, false},
 	} {
-		if got := sharedLabels(Revision{labels: team}, &c.stack); (len(got) > 0) != c.shared {
+		if got := sharedLabels(Revision{Labels: team}, &c.stack); (len(got) > 0) != c.shared {
 			t.Errorf("%s: the next revision has the labels %v", name, got)
 		}
 	}

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"context"
@@ -20,32 +20,32 @@ import (
 // dependencyInterval is shorter than pollInterval, because the delays add up along a chain of dependencies.
 const dependencyInterval = 100 * time.Millisecond
 
-func (s Step) writesService() bool {
+func (s Step) WritesService() bool {
 	return s.Kind == KindService && (s.Verb == Create || s.Verb == Update)
 }
 
 // precedes reports whether s must be carried out before a later step: that one depends on it, or may take a port, an
 // address or a host name that s gives up.
 func (s Step) precedes(later Step) bool {
-	return s.writesService() && (slices.ContainsFunc(later.Service.After, func(a compose.After) bool { return a.Service == s.Service.Name }) ||
+	return s.WritesService() && (slices.ContainsFunc(later.Service.After, func(a compose.After) bool { return a.Service == s.Service.Name }) ||
 		slices.ContainsFunc(s.Changes, func(c Change) bool {
 			return c.From != "none" && (strings.HasPrefix(c.Field, "ports.") || strings.HasPrefix(c.Field, "deploy.labels."))
 		}) && (later.takesName || later.Service.Spec.Labels[labels.IP] != "" ||
 			later.Service.Spec.EndpointSpec != nil && len(later.Service.Spec.EndpointSpec.Ports) > 0))
 }
 
-// awaitNext waits until one of the remaining steps, of which the first writes a service, can be carried out. It returns
+// AwaitNext waits until one of the remaining steps, of which the first writes a service, can be carried out. It returns
 // its index.
-func (w *watcher) awaitNext(ctx context.Context, steps []Step, progress *progress) (next int, err error) {
+func (w *Watcher) AwaitNext(ctx context.Context, steps []Step, show func(*Watcher, []string)) (next int, err error) {
 	err = poll.Until(ctx, dependencyInterval, func() (bool, error) {
 		var awaited []string
 		fresh := false
 		for i, s := range steps {
-			if !s.writesService() || slices.ContainsFunc(steps[:i], func(earlier Step) bool { return earlier.precedes(s) }) {
+			if !s.WritesService() || slices.ContainsFunc(steps[:i], func(earlier Step) bool { return earlier.precedes(s) }) {
 				continue
 			}
 			if len(s.Service.After) > 0 && !fresh {
-				if err := w.refresh(ctx); err != nil {
+				if err := w.Refresh(ctx); err != nil {
 					return false, err
 				}
 				fresh = true
@@ -58,16 +58,16 @@ func (w *watcher) awaitNext(ctx context.Context, steps []Step, progress *progres
 			awaited = append(awaited, missing...)
 		}
 		slices.Sort(awaited)
-		progress.show(w, slices.Compact(awaited))
+		show(w, slices.Compact(awaited))
 		return false, nil
 	})
 	return next, err
 }
 
 // missingDependencies returns the services that s still waits for, or an error if one that it needs has failed.
-func (w *watcher) missingDependencies(ctx context.Context, s *compose.Service) (names []string, _ error) {
+func (w *Watcher) missingDependencies(ctx context.Context, s *compose.Service) (names []string, _ error) {
 	for _, a := range s.After {
-		name := compose.ServiceName(w.stack, a.Service)
+		name := compose.ServiceName(w.Stack, a.Service)
 		if w.satisfies(name, a) {
 			continue
 		}
@@ -81,7 +81,7 @@ func (w *watcher) missingDependencies(ctx context.Context, s *compose.Service) (
 }
 
 // satisfies reports whether a service meets the condition of a dependency on it.
-func (w *watcher) satisfies(name string, a compose.After) bool {
+func (w *Watcher) satisfies(name string, a compose.After) bool {
 	st := w.State[name]
 	// A new service that has started and crashed may need its dependent, as a proxy needs the name of its upstream.
 	crashedFirst := w.Was[name] == nil && st.FailedTask != nil && st.FailedTask.Status.State == swarm.TaskStateFailed && !st.Job
@@ -92,7 +92,7 @@ func (w *watcher) satisfies(name string, a compose.After) bool {
 		return true
 	}
 	// Without a health check, a service counts as healthy if it keeps running for a while.
-	return w.Ready(name, !hasHealthCheck(serviceNamed(w.current, name)))
+	return w.Ready(name, !hasHealthCheck(w.current.Service(name)))
 }
 
 func hasHealthCheck(s *swarm.Service) bool {

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"bytes"
@@ -53,8 +53,8 @@ var names = strings.NewReplacer(
 	"Mode.Replicated.Replicas", "replicas", "Mode.ReplicatedJob.TotalCompletions", "replicas", "Mode.ReplicatedJob.", "",
 )
 
-// fields returns the fields of a spec. networks has the names of networks by id.
-func fields(s swarm.ServiceSpec, networks map[string]string) map[string]string {
+// Fields returns the fields of a spec. networks has the names of networks by id.
+func Fields(s swarm.ServiceSpec, networks map[string]string) map[string]string {
 	raw, _ := json.Marshal(s) // a spec can always be encoded
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	dec.UseNumber()
@@ -256,8 +256,8 @@ var sensitiveName = regexp.MustCompile(`(?i)pass|secret|token|key|credential`)
 // urlPassword matches the user and the password of a URL.
 var urlPassword = regexp.MustCompile(`(://[^:/@\s]*:)\S+@`)
 
-// changes returns the fields that differ.
-func changes(from, to map[string]string) (out []Change) {
+// Changes returns the fields that differ.
+func Changes(from, to map[string]string) (out []Change) {
 	keys := maps.Clone(from)
 	maps.Copy(keys, to)
 	for _, k := range slices.Sorted(maps.Keys(keys)) {
@@ -270,7 +270,7 @@ func changes(from, to map[string]string) (out []Change) {
 			a, b = hidden(a, inFrom), hidden(b, inTo)
 		}
 		a, b = urlPassword.ReplaceAllString(a, "${1}(hidden)@"), urlPassword.ReplaceAllString(b, "${1}(hidden)@")
-		out = append(out, Change{k, shown(k, a, inFrom), shown(k, b, inTo)})
+		out = append(out, Change{k, Shown(k, a, inFrom), Shown(k, b, inTo)})
 	}
 	return out
 }
@@ -283,8 +283,8 @@ func hidden(value string, isSet bool) string {
 	return "(hidden)"
 }
 
-// shown returns a value, or the default if the field is not set.
-func shown(field, value string, isSet bool) string {
+// Shown returns a value, or the default if the field is not set.
+func Shown(field, value string, isSet bool) string {
 	if !isSet {
 		return cmp.Or(defaults[field], "none")
 	}

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"github.com/moby/moby/api/types/swarm"
@@ -21,10 +21,10 @@ func Progress(s swarm.Service, tasks []swarm.Task) (reason, state string) {
 // Compose file has for them. networks are the names of networks by ID. Values that look like
 // passwords are hidden.
 func Compare(from, to swarm.ServiceSpec, networks map[string]string) []Change {
-	return changes(fields(from, networks), fields(to, networks))
+	return Changes(Fields(from, networks), Fields(to, networks))
 }
 
 // Settings returns the fields of a service's spec that are set, with the names of Compare. It hides nothing.
 func Settings(spec swarm.ServiceSpec, networks map[string]string) map[string]string {
-	return fields(spec, networks)
+	return Fields(spec, networks)
 }

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"maps"
@@ -9,11 +9,11 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// limitTo makes the managers check each step of a plan with no more rights than the author of a revision had. A limited
+// LimitTo makes the managers check each step of a plan with no more rights than the author of a revision had. A limited
 // client can store anything as a revision, and an admin may be the one who applies it. revision is the id of its config,
 // or "" for no limit. The managers learn of the limit from a label on each object that the plan writes.
-func (p *Plan) limitTo(revision string) {
-	if p.limit = revision; revision == "" {
+func (p *Plan) LimitTo(revision string) {
+	if p.Limit = revision; revision == "" {
 		return
 	}
 	marked := func(of map[string]string) map[string]string {
@@ -34,21 +34,21 @@ func (p *Plan) limitTo(revision string) {
 			s.Payload = new(*s.Payload)
 			s.Payload.Labels = marked(s.Payload.Labels)
 		case s.Revision != nil:
-			s.Revision.limit = revision
+			s.Revision.Limit = revision
 		}
 	}
 }
 
-// distrust prepares the plan of a limited client's revision for a user who applies it with their own rights, and can
+// Distrust prepares the plan of a limited client's revision for a user who applies it with their own rights, and can
 // judge it only by the printed plan. It lists the fields of new services in the plan. It keeps the revision's Compose
 // file, which may not match its specs, out of the next revision.
-func (p *Plan) distrust(have *State) {
+func (p *Plan) Distrust(have *State) {
 	for i, s := range p.Steps {
 		if s.Revision != nil {
 			s.Revision.File, s.Revision.Texts = "", nil
 		}
 		if s.Verb == Create && s.Service != nil {
-			p.Steps[i].Changes = changes(map[string]string{}, fields(s.Service.Spec, have.NetworkNames))
+			p.Steps[i].Changes = Changes(map[string]string{}, Fields(s.Service.Spec, have.NetworkNames))
 		}
 	}
 }
@@ -90,7 +90,7 @@ func dropClaims(current, file, claims map[string]string, prefixes ...string) (dr
 // sharedLabels returns the labels of a revision that all services and configs of a stack have too. The next revision keeps them, so
 // that it belongs to the clients who can read all that it contains, whoever writes it.
 func sharedLabels(last Revision, s *compose.Stack) map[string]string {
-	shared := withoutAuthor(last.labels)
+	shared := withoutAuthor(last.Labels)
 	maps.DeleteFunc(shared, func(key, value string) bool {
 		lacks := func(of map[string]string) bool {
 			has, found := of[key]

@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"cmp"
@@ -21,7 +21,7 @@ func keepVolumes(want *compose.Service, have *State) (_ *compose.Service, warnin
 	mounts := slices.Clone(want.Spec.TaskTemplate.ContainerSpec.Mounts)
 	for i, m := range mounts {
 		currentDriver, used := volumeInUse(have, &want.Spec, m.Source)
-		if m.Type != mount.TypeVolume || m.Source == "" || !used || sameDriver(currentDriver, driverOf(m)) {
+		if m.Type != mount.TypeVolume || m.Source == "" || !used || sameDriver(currentDriver, DriverOf(m)) {
 			continue
 		}
 		options := mount.VolumeOptions{}
@@ -53,13 +53,13 @@ func volumeInUse(have *State, want *swarm.ServiceSpec, name string) (*mount.Driv
 		}
 		mounts := s.Spec.TaskTemplate.ContainerSpec.Mounts
 		if i := slices.IndexFunc(mounts, func(m mount.Mount) bool { return m.Type == mount.TypeVolume && m.Source == name }); i >= 0 {
-			return driverOf(mounts[i]), true
+			return DriverOf(mounts[i]), true
 		}
 	}
 	return nil, false
 }
 
-func driverOf(m mount.Mount) *mount.Driver {
+func DriverOf(m mount.Mount) *mount.Driver {
 	if m.VolumeOptions == nil {
 		return nil
 	}

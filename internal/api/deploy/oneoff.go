@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"context"
@@ -10,15 +10,15 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// commandOf returns the id of the service whose hook or one-off command a job runs, or "".
-func commandOf(job swarm.Service) string { return job.Spec.Labels[labels.HookOf] }
+// CommandOf returns the id of the service whose hook or one-off command a job runs, or "".
+func CommandOf(job swarm.Service) string { return job.Spec.Labels[labels.HookOf] }
 
 // readOneOffs returns the specs of the one-off commands of services. A deploy must leave them their networks, secrets
 // and configs.
 func readOneOffs(ctx context.Context, api client.APIClient, services []swarm.Service) (specs []swarm.ServiceSpec, err error) {
 	jobs, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: make(client.Filters).Add("label", labels.OneOff)})
 	for _, job := range jobs.Items {
-		if slices.ContainsFunc(services, func(s swarm.Service) bool { return s.ID == commandOf(job) }) {
+		if slices.ContainsFunc(services, func(s swarm.Service) bool { return s.ID == CommandOf(job) }) {
 			specs = append(specs, job.Spec)
 		}
 	}

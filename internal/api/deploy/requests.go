@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"cmp"
@@ -10,8 +10,8 @@ import (
 // Through ssh, each request costs a round trip. So a deploy sends independent requests concurrently, but few: by
 // default, sshd allows ten connections for a login.
 
-// concurrently runs all functions, and returns the error that running them in order would return.
-func concurrently(calls ...func() error) error {
+// Concurrently runs all functions, and returns the error that running them in order would return.
+func Concurrently(calls ...func() error) error {
 	failures := make([]error, len(calls))
 	var group sync.WaitGroup
 	for i, call := range calls {
@@ -21,8 +21,8 @@ func concurrently(calls ...func() error) error {
 	return cmp.Or(failures...)
 }
 
-// filterConcurrently returns the items for which keep is true, in their order. It makes up to limit calls at a time.
-func filterConcurrently[T any](items []T, limit int, keep func(T) bool) (matches []T) {
+// FilterConcurrently returns the items for which keep is true, in their order. It makes up to limit calls at a time.
+func FilterConcurrently[T any](items []T, limit int, keep func(T) bool) (matches []T) {
 	results := make([]bool, len(items))
 	var group errgroup.Group
 	group.SetLimit(limit)

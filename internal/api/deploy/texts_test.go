@@ -1,4 +1,4 @@
-package stack
+package deploy
 
 import (
 	"encoding/json"
@@ -11,7 +11,7 @@ import (
 func TestALargeRevisionLosesItsTextsBeforeItsFile(t *testing.T) {
 	for size, want := range map[int]int{10: 1, maxRevision * 2 / 3: 0} {
 		text := strings.Repeat("x", size)
-		spec, err := revisionSpec(&Revision{Stack: &compose.Stack{}, File: text, Texts: []compose.Text{{Content: text}}})
+		spec, err := RevisionSpec(&Revision{Stack: &compose.Stack{}, File: text, Texts: []compose.Text{{Content: text}}})
 		var stored Revision
 		if err != nil || json.Unmarshal(spec.Data, &stored) != nil || stored.File != text || len(stored.Texts) != want {
 			t.Errorf("of two times %d bytes, a file of %d and %d texts are stored: %v", size, len(stored.File), len(stored.Texts), err)
@@ -21,8 +21,8 @@ func TestALargeRevisionLosesItsTextsBeforeItsFile(t *testing.T) {
 
 func TestTheTextsOfALimitedClientDoNotPassForAnAdmins(t *testing.T) {
 	p := Plan{Steps: []Step{{Revision: &Revision{}}}}
-	p.keepSource("resolved", []compose.Text{{Content: "written"}}, "")
-	if p.distrust(&State{}); p.Steps[0].Revision.Texts != nil {
+	p.KeepSource("resolved", []compose.Text{{Content: "written"}}, "")
+	if p.Distrust(&State{}); p.Steps[0].Revision.Texts != nil {
 		t.Errorf("the new revision has the texts %v", p.Steps[0].Revision.Texts)
 	}
 }

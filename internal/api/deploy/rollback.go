@@ -1,0 +1,85 @@
+package deploy
+
+import (
+	"slices"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// PlanReturn plans the return to a revision. It removes the services that have come since, but not those of other files
+// that ran beside the revision.
+func (s *State) PlanReturn(r *Revision) *Plan {
+	return newPlan(r.Stack, s, true, r.Made)
+}
+
+// rollbackTarget returns the index of the newest revision that served and differs from the last one. If there is none, it
+// takes one that was superseded without a sign of failure. Otherwise it returns -1.
+func (s *State) rollbackTarget() int {
+	unproven := -1
+	for i, r := range slices.Backward(s.Revisions) {
+		switch {
+		case s.deployed(r.Stack):
+		case r.Mark() == "":
+			return i
+		case r.Mark() == labels.OutcomeUnfinished && r.Deploy.Outcome == cluster.OutcomeSuperseded && r.Deploy.Reason == "":
+			unproven = max(unproven, i)
+		}
+	}
+	if slices.ContainsFunc(s.Revisions, func(r Revision) bool { return r.Deploy.RolledBackTo != 0 }) { // that undid the superseded ones too
+		return -1
+	}
+	return unproven
+}
+
+// Revision returns the revision that number and newest select; see planRevision.
+func (s *State) Revision(stack string, number int, newest bool) (*Revision, error) {
+	if err := s.CheckHistory(stack); err != nil {
+		return nil, err
+	}
+	at := slices.IndexFunc(s.Revisions, func(r Revision) bool { return r.Number == number })
+	if number == 0 && newest {
+		at = len(s.Revisions) - 1
+	} else if number == 0 {
+		at = s.rollbackTarget()
+	}
+	switch {
+	case at >= 0:
+		return &s.Revisions[at], nil
+	case number == 0 && len(s.Revisions) == 1:
+		return nil, errs.NotFoundf("stack %s has one revision only: there is none before it", stack)
+	case number == 0 && len(s.Revisions) > 1:
+		return nil, errs.NotFoundf("all earlier revisions of stack %s have failed, are unfinished or equal the last: name one to deploy it anyway", stack)
+	case number == 0:
+		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
+	}
+	return nil, errs.NotFoundf("stack %s has no revision %d: 'skep stack history %s' lists them", stack, number, stack)
+}
+
+// CheckPossible returns an error for changes that the swarm would refuse in the middle of the
+// deployment.
+func (p *Plan) CheckPossible() error {
+	for _, s := range p.Steps {
+		if s.Kind == KindNetwork && s.Verb == Create && slices.Contains([]string{"macvlan", "ipvlan", "host", "null", "none"}, s.Network.Driver) {
+			return errs.Invalidf("network %s: the driver %s makes a network of one host, which services cannot use: "+
+				"leave it out, and it is an overlay network", s.Name, s.Network.Driver)
+		}
+		if s.Kind == KindService && s.Verb == Update && slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Field == "mode" }) {
+			return errs.Invalidf("service %s: service mode change is not allowed: remove the service first, with 'skep service rm %[1]s'. "+
+				"Its volumes stay. A service is a job if another awaits it with service_completed_successfully", s.Name)
+		}
+	}
+	return nil
+}
+
+// OneShot reports whether the last revision that has a service has it as a one-shot.
+func (s *State) OneShot(name string) bool {
+	for _, r := range slices.Backward(s.Revisions) {
+		if i := slices.IndexFunc(r.Stack.Services, func(x compose.Service) bool { return x.Spec.Name == name }); i >= 0 {
+			return r.Stack.Services[i].OneShot
+		}
+	}
+	return false
+}
