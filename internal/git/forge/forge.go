@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"path"
@@ -32,15 +33,20 @@ func Kind(f *cluster.StackFollow) string {
 // Status is the outcome of a commit in a stack. It has no reason, since a repository may be public.
 type Status struct {
 	Stack, Commit string
+	Branch        string // If Branch is empty, GitLab picks one that has the commit.
 	Outcome       cluster.Outcome
+	State         string // of cluster.GitRun.State; if it is empty, Outcome is used
 	Link          string // to the site; it may be empty
 }
 
 var states = map[cluster.Outcome]struct{ github, gitlab, description string }{
-	cluster.OutcomeDeploying:  {"pending", "running", "Deploying to %s"},
-	cluster.OutcomeServed:     {"success", "success", "Deployed to %s"},
-	cluster.OutcomeFailed:     {"failure", "failed", "Failed. See: skep stack history --log %s"},
-	cluster.OutcomeSuperseded: {"error", "canceled", "The deploy to %s was superseded"},
+	cluster.OutcomeDeploying: {"pending", "running", "Deploying to %s"},
+	cluster.OutcomeServed:    {"success", "success", "Deployed to %s"},
+	cluster.OutcomeFailed:    {"failure", "failed", "Failed. See: skep stack history --log %s"},
+	"held":                   {"failure", "failed", "Held until its risks are accepted. See: skep stack history %s"},
+	"cancelled":              {"error", "canceled", "The deploy to %s was cancelled"},
+	// GitHub has no neutral state: "error" is red, and "pending" would never end.
+	cluster.OutcomeSuperseded: {"success", "canceled", "Skipped: a newer deploy to %s has superseded this one"},
 }
 
 // Send sets a status.
@@ -49,10 +55,18 @@ func Send(ctx context.Context, f *cluster.StackFollow, s Status) error {
 	if err != nil {
 		return err
 	}
-	kind, state := Kind(f), states[s.Outcome]
-	body := map[string]string{"state": state.github, "context": "skep/" + s.Stack, "description": fmt.Sprintf(state.description, s.Stack)}
+	kind, state := Kind(f), states[cmp.Or(cluster.Outcome(s.State), s.Outcome)]
+	repo := repository{remote, apiOf(kind, f.ForgeURL, remote.URL)}
+	body := map[string]any{"state": state.github, "context": s.name(), "description": fmt.Sprintf(state.description, s.Stack)}
 	if kind == GitLab {
-		body["state"] = state.gitlab
+		if body["state"] = state.gitlab; s.Branch != "" {
+			body["ref"] = s.Branch
+		}
+		if id := repo.runningPipeline(ctx, s); id != 0 && state.gitlab == "running" {
+			return nil // GitLab refuses to repeat that state
+		} else if id != 0 {
+			body["pipeline_id"] = id
+		}
 	}
 	if s.Link != "" {
 		body["target_url"] = s.Link
@@ -61,20 +75,54 @@ func Send(ctx context.Context, f *cluster.StackFollow, s Status) error {
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, apiOf(kind, f.ForgeURL, remote.URL)+"/statuses/"+s.Commit, bytes.NewReader(text))
-	if err != nil {
-		return err
+	_, err = repo.call(ctx, http.MethodPost, "/statuses/"+s.Commit, text)
+	return err
+}
+
+func (s Status) name() string { return "skep/" + s.Stack }
+
+// repository is a repository in the API of its forge.
+type repository struct {
+	remote git.Remote
+	url    string
+}
+
+// runningPipeline returns the GitLab pipeline in which the status is running, or 0 if none is known. GitLab would add the
+// outcome to the newest pipeline, and leave the status in an earlier one running.
+func (r repository) runningPipeline(ctx context.Context, s Status) int64 {
+	query := url.Values{"name": {s.name()}, "ref": {s.Branch}, "per_page": {"100"}}
+	answer, err := r.call(ctx, http.MethodGet, "/repository/commits/"+s.Commit+"/statuses?"+query.Encode(), nil)
+	var jobs []struct {
+		Status   string
+		Pipeline int64 `json:"pipeline_id"`
 	}
-	req.Header = http.Header{"Authorization": {"Bearer " + f.Token}, "Content-Type": {"application/json"}, "User-Agent": {"skep"}}
-	resp, err := remote.HTTPClient().Do(req)
+	if err != nil || json.Unmarshal(answer, &jobs) != nil {
+		return 0
+	}
+	var newest int64
+	for _, job := range jobs {
+		if job.Status == "running" {
+			newest = max(newest, job.Pipeline)
+		}
+	}
+	return newest
+}
+
+func (r repository) call(ctx context.Context, method, route string, body []byte) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, r.url+route, bytes.NewReader(body))
 	if err != nil {
-		return err
+		return nil, err
+	}
+	req.Header = http.Header{"Authorization": {"Bearer " + r.remote.Access.Token}, "Content-Type": {"application/json"}, "User-Agent": {"skep"}}
+	resp, err := r.remote.HTTPClient().Do(req)
+	if err != nil {
+		return nil, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 {
-		return fmt.Errorf("%s answers %.60s: check that the token may set commit statuses", req.URL.Host, resp.Status)
+		return nil, fmt.Errorf("%s answers %.60s: check that the token may set commit statuses", req.URL.Host, resp.Status)
 	}
-	return nil
+	return io.ReadAll(io.LimitReader(resp.Body, 1<<20))
 }
 
 // apiOf returns the URL of a repository in the API of its forge. If base is empty, the forge is at the repository's host.

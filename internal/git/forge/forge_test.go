@@ -19,8 +19,8 @@ func TestStatusesFitTheAPIs(t *testing.T) {
 		states         []string
 		maxDescription int
 	}{
-		GitHub: {"/api/v3/repos/team/shop/statuses/abc", []string{"pending", "success", "failure", "error"}, 140},
-		GitLab: {"/api/v4/projects/team%2Fshop/statuses/abc", []string{"running", "success", "failed", "canceled"}, 255},
+		GitHub: {"/api/v3/repos/team/shop/statuses/abc", []string{"pending", "success", "failure", "success", "failure", "error"}, 140},
+		GitLab: {"/api/v4/projects/team%2Fshop/statuses/abc", []string{"running", "success", "failed", "canceled", "failed", "canceled"}, 255},
 	} {
 		stack, got := strings.Repeat("s", 62), make(chan string, 1)
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -39,8 +39,8 @@ func TestStatusesFitTheAPIs(t *testing.T) {
 		}))
 		defer server.Close()
 		f := &cluster.StackFollow{FollowSpec: cluster.FollowSpec{URL: "git@127.0.0.1:team/shop.git", Forge: kind, ForgeURL: server.URL}, Token: "token"}
-		for i, outcome := range []cluster.Outcome{cluster.OutcomeDeploying, cluster.OutcomeServed, cluster.OutcomeFailed, cluster.OutcomeSuperseded} {
-			if err := Send(t.Context(), f, Status{Stack: stack, Commit: "abc", Outcome: outcome}); err != nil {
+		for i, outcome := range []string{"deploying", "served", "failed", "superseded", "held", "cancelled"} {
+			if err := Send(t.Context(), f, Status{Stack: stack, Commit: "abc", State: outcome}); err != nil {
 				t.Errorf("%s, %s: %v", kind, outcome, err)
 			} else if state := <-got; state != "skep/"+stack+" "+api.states[i] {
 				t.Errorf("%s, %s: %s", kind, outcome, state)
@@ -63,5 +63,31 @@ func TestTheAPIFollowsFromTheURL(t *testing.T) {
 		if got := apiOf(Kind(&cluster.StackFollow{FollowSpec: cluster.FollowSpec{URL: c[0]}, Token: "token"}), c[1], u); got != c[2] {
 			t.Errorf("%s: %s", c[0], got)
 		}
+	}
+}
+
+func TestGitLabEndsAStatusInItsPipeline(t *testing.T) {
+	posts, mux := make(chan map[string]any, 2), http.NewServeMux()
+	mux.HandleFunc("GET /api/v4/projects/shop/repository/commits/abc/statuses", func(w http.ResponseWriter, r *http.Request) {
+		if r.FormValue("ref") == "fix/cart" && r.FormValue("name") == "skep/shop" {
+			w.Write([]byte(`[{"status": "running", "pipeline_id": 7}, {"status": "failed", "pipeline_id": 8}]`))
+		}
+	})
+	mux.HandleFunc("POST /api/v4/projects/shop/statuses/abc", func(_ http.ResponseWriter, r *http.Request) {
+		var body map[string]any
+		json.NewDecoder(r.Body).Decode(&body)
+		posts <- body
+	})
+	server := httptest.NewServer(mux)
+	defer server.Close()
+	f := &cluster.StackFollow{FollowSpec: cluster.FollowSpec{URL: server.URL + "/shop", Forge: GitLab}, Token: "token"}
+	for _, outcome := range []cluster.Outcome{cluster.OutcomeDeploying, cluster.OutcomeServed} {
+		if err := Send(t.Context(), f, Status{Stack: "shop", Commit: "abc", Branch: "fix/cart", Outcome: outcome}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	close(posts)
+	if got := <-posts; got["state"] != "success" || got["ref"] != "fix/cart" || got["pipeline_id"] != 7.0 {
+		t.Error(got)
 	}
 }
