@@ -1,6 +1,7 @@
 package git
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/containerd/errdefs"
+	"github.com/go-git/go-git/v5/plumbing/format/pktline"
 	"golang.org/x/crypto/ssh"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -85,5 +88,50 @@ func TestAChangedHostKeyIsRefused(t *testing.T) {
 	access := cluster.GitAccess{URL: "ssh://" + l.Addr().String() + "/shop", DeployKey: seed("c"), HostKey: signer(seed("b")).PublicKey().Marshal()}
 	if _, err := List(t.Context(), access); err == nil || !strings.Contains(err.Error(), "host key changed") {
 		t.Error(err)
+	}
+}
+
+func TestVeryManyTagsAreCutOff(t *testing.T) {
+	const count = 10_000 // 20 MiB
+	var list bytes.Buffer
+	out, commit, tag := pktline.NewEncoder(&list), strings.Repeat("1", 40), strings.Repeat("2", 40)
+	out.Encodef("%s HEAD\x00\n", commit)
+	for i := range count {
+		out.Encodef("%s refs/tags/%01000d\n", tag, i)
+		out.Encodef("%s refs/tags/%01000d^{}\n", commit, i)
+	}
+	out.EncodeString(commit+" refs/heads/main\n", pktline.FlushString)
+	refs, err := readRefs(&list)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := (&Session{refs: refs}).Branches()
+	if b.Commits["main"] != commit || len(b.Tags) == 0 || len(b.Tags) == count {
+		t.Errorf("%v, and %d tags", b.Commits, len(b.Tags))
+	}
+	for _, id := range b.Tags {
+		if id != commit {
+			t.Fatalf("a tag has the commit %s", id)
+		}
+	}
+}
+
+func TestCredentialsFitTheForge(t *testing.T) {
+	for address, want := range map[string]string{
+		"https://github.com/team/shop":        "x-access-token",
+		"https://ci@example.com/shop":         "ci",
+		"https://bitbucket.org/team/shop":     "x-token-auth x-bitbucket-api-token-auth",
+		"https://ann@bitbucket.org/team/shop": "ann x-token-auth x-bitbucket-api-token-auth",
+	} {
+		r, _ := NewRemote(cluster.GitAccess{URL: address, Token: "token"})
+		if got := strings.Join(r.tokenUsers(), " "); got != want {
+			t.Errorf("%s: %s", address, got)
+		}
+	}
+	for address, awaited := range map[string]bool{"git@github.com:team/shop": true, "git@ssh.dev.azure.com:v3/a/b/shop": false} {
+		r, _ := NewRemote(cluster.GitAccess{URL: address})
+		if err := r.keyError("refused"); errdefs.IsPermissionDenied(err) != awaited || !strings.Contains(err.Error(), "--token-file") {
+			t.Errorf("%s: %v", address, err)
+		}
 	}
 }

@@ -11,7 +11,12 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // HTTPClient returns a client that trusts the remote's CA. It follows redirects only on the same server, since requests
@@ -28,15 +33,32 @@ func (r Remote) HTTPClient() *http.Client {
 	}
 	return &http.Client{Transport: t, CheckRedirect: func(req *http.Request, via []*http.Request) error {
 		if first := via[0]; len(via) > 5 || req.URL.Scheme != first.URL.Scheme || req.URL.Host != first.URL.Host || req.Method != first.Method {
-			return fmt.Errorf("the server redirects to %s://%s%.200s: correct the URL", req.URL.Scheme, req.URL.Host, req.URL.Path)
+			return errs.Invalidf("the server redirects to %s://%s%.200s: correct the URL", req.URL.Scheme, req.URL.Host, req.URL.Path)
 		}
 		return nil
 	}}
 }
 
+// tokenUsers returns the user names to send with the token, in the order in which to try them.
+func (r Remote) tokenUsers() []string {
+	if r.URL.Host != "bitbucket.org" || r.Access.Token == "" {
+		return []string{cmp.Or(r.URL.User, "x-access-token")}
+	}
+	// Each kind of token has its own, and the URLs on Bitbucket's pages have that of the account.
+	return slices.Compact([]string{cmp.Or(r.URL.User, "x-token-auth"), "x-token-auth", "x-bitbucket-api-token-auth"})
+}
+
 func (r Remote) openHTTP(ctx context.Context) (exchange, error) {
 	base := r.URL.Origin() + (&url.URL{Path: r.URL.Path}).EscapedPath()
-	list, err := r.request(ctx, http.MethodGet, base+"/info/refs?service=git-upload-pack", nil)
+	var list *http.Response
+	var err error
+	for _, user := range r.tokenUsers() {
+		r.URL.User = user
+		list, err = r.request(ctx, http.MethodGet, base+"/info/refs?service=git-upload-pack", nil)
+		if !errdefs.IsInvalidArgument(err) {
+			break
+		}
+	}
 	if err != nil {
 		return exchange{}, err
 	}
@@ -60,25 +82,28 @@ func (r Remote) request(ctx context.Context, method, target string, body []byte)
 		req.Header.Set("Content-Type", "application/x-git-upload-pack-request")
 	}
 	if r.Access.Token != "" {
-		req.SetBasicAuth(cmp.Or(r.URL.User, "x-access-token"), r.Access.Token)
+		req.SetBasicAuth(r.URL.User, r.Access.Token)
 	}
 	resp, err := r.HTTPClient().Do(req)
 	if errors.As(err, new(x509.UnknownAuthorityError)) {
-		return nil, errors.New("the server's certificate is from an unknown CA: name its file with --ca-cert")
+		return nil, errs.Invalidf("the server's certificate is from an unknown CA: name its file with --ca-cert")
 	} else if err != nil {
 		return nil, errors.Unwrap(err) // without the URL
 	}
 	context.AfterFunc(ctx, func() { resp.Body.Close() })
-	refused := resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusNotFound
+	code := resp.StatusCode
+	temporary := code == http.StatusRequestTimeout || code == http.StatusTooManyRequests || resp.Header.Get("Retry-After") != ""
+	refused := code/100 == 4 && !temporary || code == http.StatusNonAuthoritativeInfo // Azure DevOps sends its login page
 	switch {
 	case refused && r.Access.Token == "":
-		return nil, fmt.Errorf("the server answers %.60s: check the URL; a private repository needs a token (--token-file)", resp.Status)
+		return nil, errs.Invalidf("the server answers %.60s: check the URL; a private repository needs a token (--token-file)", resp.Status)
 	case refused:
-		return nil, fmt.Errorf("the server answers %.60s: check the URL, and that the token may read the repository", resp.Status)
-	case resp.StatusCode != http.StatusOK:
+		return nil, errs.Invalidf("the server answers %.60s: check the URL, and that the token may read the repository; "+
+			"if the token has a user name, write https://USER@HOST/PATH", resp.Status)
+	case code != http.StatusOK:
 		return nil, fmt.Errorf("the server answers %.60s", resp.Status)
 	case !strings.HasPrefix(resp.Header.Get("Content-Type"), "application/x-git-upload-pack-"):
-		return nil, errors.New("the URL is that of a web page: use the one that 'git clone' takes")
+		return nil, errs.Invalidf("the URL is that of a web page: use the one that 'git clone' takes")
 	}
 	return resp, nil
 }

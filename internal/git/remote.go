@@ -4,14 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/go-git/go-git/v5/plumbing"
@@ -21,10 +18,8 @@ import (
 	"github.com/go-git/go-git/v5/plumbing/protocol/packp/sideband"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 )
-
-// maxRefs limits the bytes of a server's list of references. It has about 70 for each branch, tag and pull request.
-const maxRefs = 16 << 20
 
 // Remote is a repository with what reads it.
 type Remote struct {
@@ -40,13 +35,7 @@ func NewRemote(access cluster.GitAccess) (Remote, error) {
 	return Remote{URL: u, Access: access}, err
 }
 
-// Branches is what a repository has.
-type Branches struct {
-	Commits map[string]string // by branch
-	Default string            // empty if the server does not name one
-}
-
-// List returns the branches of a repository. A refusal of the deploy key is errdefs.ErrPermissionDenied.
+// List returns the branches and tags of a repository. A refusal of the deploy key is errdefs.ErrPermissionDenied.
 func List(ctx context.Context, access cluster.GitAccess) (Branches, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -88,37 +77,37 @@ func (r Remote) Open(ctx context.Context) (*Session, error) {
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	s, list := &Session{x, packp.NewAdvRefs()}, &io.LimitedReader{R: x.greeting, N: maxRefs}
-	switch err := s.refs.Decode(list); {
-	case list.N == 0:
-		return nil, fmt.Errorf("its list of branches and tags has more than %d MiB", maxRefs>>20)
-	case errors.As(err, new(*packp.ErrUnexpectedData)):
-		return nil, fmt.Errorf("the answer is not that of a repository with SHA-1 ids: %.300w", err)
-	case err != nil && !errors.Is(err, packp.ErrEmptyAdvRefs):
+	refs, err := readRefs(x.greeting)
+	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	return s, nil
+	return &Session{x, refs}, nil
 }
 
-// Branches returns the repository's own branches. Forges keep the pull requests of forks elsewhere.
-func (s *Session) Branches() Branches {
-	b := Branches{Commits: map[string]string{}}
-	for ref, hash := range s.refs.References {
-		if name, is := strings.CutPrefix(ref, "refs/heads/"); is {
-			b.Commits[name] = hash.String()
-		}
-	}
-	for _, link := range s.refs.Capabilities.Get(capability.SymRef) {
-		if name, is := strings.CutPrefix(link, "HEAD:refs/heads/"); is {
-			b.Default = name
-		}
-	}
-	return b
+// History is where to look for a commit if the server only gives out the tips of references.
+type History struct {
+	Branch string // If the repository has no such branch, all references are used.
+	Depth  int    // If Depth is zero, the number of commits is not limited.
 }
 
-// Fetch returns a pack with a commit and its files. If the server only gives out the tips of references and the commit
-// is none, the pack has the whole history.
-func (s *Session) Fetch(commit plumbing.Hash) (io.Reader, error) {
+// wants returns the objects to ask for to get a commit, and the depth of their history.
+func (s *Session) wants(commit plumbing.Hash, h History) ([]plumbing.Hash, int) {
+	for ref, tip := range s.refs.References {
+		if s.commitOf(ref) == commit {
+			return []plumbing.Hash{tip}, 1
+		}
+	}
+	if s.refs.Capabilities.Supports(capability.AllowReachableSHA1InWant) {
+		return []plumbing.Hash{commit}, 1
+	} else if tip, found := s.refs.References["refs/heads/"+h.Branch]; found {
+		return []plumbing.Hash{tip}, h.Depth
+	}
+	return slices.Collect(maps.Values(s.refs.References)), h.Depth
+}
+
+// Fetch returns a pack with a commit and its files, or else with a history that may have them. If the server says that
+// it lacks the commit, the error is errdefs.ErrNotFound.
+func (s *Session) Fetch(commit plumbing.Hash, h History) (io.Reader, error) {
 	req, offered := packp.NewUploadRequest(), s.refs.Capabilities
 	for _, c := range []capability.Capability{
 		capability.MultiACKDetailed, capability.Sideband64k, capability.OFSDelta, capability.Shallow, capability.NoProgress,
@@ -127,11 +116,12 @@ func (s *Session) Fetch(commit plumbing.Hash) (io.Reader, error) {
 			_ = req.Capabilities.Set(c) // only fails for one that needs an argument
 		}
 	}
-	req.Wants = slices.Collect(maps.Values(s.refs.References))
-	if slices.Contains(req.Wants, commit) || offered.Supports(capability.AllowReachableSHA1InWant) {
-		if req.Wants = []plumbing.Hash{commit}; offered.Supports(capability.Shallow) {
-			req.Depth = packp.DepthCommits(1)
-		}
+	wants, depth := s.wants(commit, h)
+	if len(wants) == 0 {
+		return nil, errs.NotFoundf("the repository is empty")
+	}
+	if req.Wants = wants; offered.Supports(capability.Shallow) {
+		req.Depth = packp.DepthCommits(depth)
 	}
 	var request bytes.Buffer
 	if err := cmp.Or(req.Encode(&request), pktline.NewEncoder(&request).EncodeString("done\n")); err != nil {
@@ -143,7 +133,7 @@ func (s *Session) Fetch(commit plumbing.Hash) (io.Reader, error) {
 	}
 	for lines := pktline.NewScanner(answer); !bytes.HasPrefix(lines.Bytes(), []byte("NAK")); {
 		if !lines.Scan() {
-			return nil, cmp.Or(lines.Err(), io.ErrUnexpectedEOF)
+			return nil, scanError(lines)
 		}
 	}
 	if offered.Supports(capability.Sideband64k) {
@@ -155,7 +145,7 @@ func (s *Session) Fetch(commit plumbing.Hash) (io.Reader, error) {
 func (r Remote) dialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, address string, _ syscall.RawConn) error {
 		if at, _ := netip.ParseAddrPort(address); r.PublicOnly && !cluster.IsPublicAddr(at.Addr()) {
-			return errors.New("the address is private")
+			return errs.Invalidf("the address is private")
 		}
 		return nil
 	}}

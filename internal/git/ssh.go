@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -90,11 +91,30 @@ func (r Remote) openSSH(ctx context.Context) (exchange, error) {
 	}
 	answer := bufio.NewReader(stdout)
 	if _, err := answer.Peek(1); err != nil {
-		complaint, _ := io.ReadAll(io.LimitReader(stderr, 1000))
-		return exchange{}, errs.Deniedf("the server refuses; check the URL, and that the repository has the deploy key: %s",
-			sanitize.Summary(string(complaint), 300))
+		text, _ := io.ReadAll(io.LimitReader(stderr, 1000))
+		complaint := sanitize.Summary(string(text), 300)
+		switch {
+		case complaint == "" && !errors.As(session.Wait(), new(*ssh.ExitError)):
+			return exchange{}, errors.New("the server has closed the connection")
+		case outageMessage.MatchString(complaint):
+			return exchange{}, fmt.Errorf("the server answers: %s", complaint)
+		}
+		return exchange{}, r.keyError("the server refuses; check the URL, and that the repository has the deploy key: " + complaint)
 	}
 	return overStream(answer, stdin), nil
+}
+
+// keyError returns the error for a refused deploy key. It is errdefs.ErrPermissionDenied only if the key can be added,
+// since clients then wait for that.
+func (r Remote) keyError(message string) error {
+	switch host := r.URL.Host; {
+	case host == "ssh.dev.azure.com" || strings.HasSuffix(host, ".visualstudio.com") || strings.Contains(r.URL.Path, "/_git/"):
+		return errs.Invalidf("Azure DevOps accepts only RSA keys, and the deploy key is Ed25519: " +
+			"use the repository's https:// URL and a personal access token (--token-file)")
+	case host == "github.com" || host == "ssh.github.com":
+		message += " (if its organization has disabled deploy keys, use the https:// URL and --token-file)"
+	}
+	return errs.Deniedf("%s", message)
 }
 
 // logIn connects with the deploy key, to a server that has the known host key.
@@ -122,7 +142,7 @@ func (r Remote) logIn(ctx context.Context) (*ssh.Client, error) {
 	}
 	c, channels, requests, err := ssh.NewClientConn(conn, r.URL.Server(), config)
 	if err != nil && strings.Contains(err.Error(), "unable to authenticate") { // the library has no type for it
-		return nil, errs.Deniedf("the server refuses the deploy key: add it to the repository")
+		return nil, r.keyError("the server refuses the deploy key: add it to the repository")
 	} else if err != nil {
 		return nil, err
 	}

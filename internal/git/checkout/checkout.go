@@ -13,6 +13,7 @@ import (
 	"path"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/go-units"
 	"github.com/go-git/go-billy/v5/osfs"
 	"github.com/go-git/go-git/v5/plumbing"
@@ -33,30 +34,65 @@ type Limits struct {
 
 // These errors are not the fault of the commit.
 var (
-	ErrMoved    = errors.New("the branch no longer has the commit")
+	ErrMoved = errors.New("the branch no longer has the commit")
+	// ErrDownload means that the repository cannot be read, or that a submodule cannot for a temporary reason.
 	ErrDownload = errors.New("download")
 )
 
+var errNoCommit = errors.New("the commit was not found")
+
+// These are the numbers of commits in which Exact looks first and last, if it has to download history.
+const recentDepth, maxDepth = 20, 2000
+
 // Commit describes what was checked out.
-type Commit struct{ Author, Subject string }
+type Commit struct {
+	Author, Subject string
+	// Missing has the files in Git LFS, which are written as pointers, and the unreadable submodules, which are empty
+	// folders. It maps each slash-separated path to a sentence with the path, the reason and the remedy.
+	Missing map[string]string
+}
 
 // Branch writes the newest commit of a branch to the empty folder dir. It also returns the Commit if a file is refused.
 func Branch(ctx context.Context, remote git.Remote, branch, commit, dir string, limits Limits) (Commit, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	return write(ctx, remote, target{commit: plumbing.NewHash(commit), headOf: branch}, dir, limits)
+}
+
+// Exact is like Branch for a commit that need not be the newest. ref is its name in errors: a tag, or the commit itself.
+func Exact(ctx context.Context, remote git.Remote, branch, ref, commit, dir string, limits Limits) (Commit, error) {
+	if !plumbing.IsHash(commit) {
+		return Commit{}, fmt.Errorf("invalid commit %.64q: write all 40 digits of its id", commit)
+	}
+	for _, depth := range []int{recentDepth, maxDepth} {
+		t := target{commit: plumbing.NewHash(commit), history: git.History{Branch: branch, Depth: depth}}
+		if c, err := write(ctx, remote, t, dir, limits); !errors.Is(err, errNoCommit) {
+			return c, err
+		}
+	}
+	if ref != "" && ref != commit {
+		return Commit{}, fmt.Errorf("the commit %.7s of the tag %s was not found: the tag may have been moved or deleted", commit, ref)
+	}
+	return Commit{}, fmt.Errorf("the commit %s was not found: check that it is pushed, and tag it if it is not among the last %d of %s",
+		commit, maxDepth, branch)
+}
+
+// target is a commit to fetch.
+type target struct {
+	commit  plumbing.Hash
+	headOf  string // If headOf is not empty, the commit must be the newest of that branch.
+	history git.History
+}
+
+func write(ctx context.Context, remote git.Remote, t target, dir string, limits Limits) (Commit, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return Commit{}, err
 	}
 	defer root.Close()
-	s, err := remote.Open(ctx)
-	if err != nil {
-		return Commit{}, fmt.Errorf("%w: %w", ErrDownload, err)
-	} else if s.Branches().Commits[branch] != commit {
-		return Commit{}, ErrMoved
+	w := &writer{root: root, limits: limits, left: limits, download: limits.Bytes, missing: map[string]string{}}
+	c, err := w.repository(ctx, remote, t, ".")
+	if ctx.Err() != nil && errors.Is(err, ErrDownload) { // a lost connection may only show as a timeout
+		return c, fmt.Errorf("%w: %w", ErrDownload, context.Cause(ctx))
 	}
-	w := &writer{root: root, limits: limits, left: limits, download: limits.Bytes}
-	c, err := w.repository(ctx, remote, s, plumbing.NewHash(commit), ".")
 	return c, cmp.Or(context.Cause(ctx), err)
 }
 
@@ -64,6 +100,7 @@ type writer struct {
 	root         *os.Root
 	limits, left Limits
 	download     int64 // bytes that are left
+	missing      map[string]string
 }
 
 // source is a fetched commit.
@@ -75,7 +112,7 @@ type source struct {
 }
 
 // repository fetches a commit and writes it to dir.
-func (w *writer) repository(ctx context.Context, remote git.Remote, s *git.Session, hash plumbing.Hash, dir string) (Commit, error) {
+func (w *writer) repository(ctx context.Context, remote git.Remote, t target, dir string) (Commit, error) {
 	tmp, err := os.MkdirTemp("", "objects")
 	if err != nil {
 		return Commit{}, err
@@ -92,27 +129,47 @@ func (w *writer) repository(ctx context.Context, remote git.Remote, s *git.Sessi
 	// The limit leaves room for bases from earlier commits, which some servers send.
 	objects := &objectStore{Storage: packed, ctx: ctx, scratch: scratch, limit: 4 * w.limits.Bytes,
 		unpacked: map[plumbing.Hash]*scratchObject{}}
-	pack, err := s.Fetch(hash)
-	if err != nil {
-		return Commit{}, fmt.Errorf("%w: %w", ErrDownload, err)
+	if err := w.fetch(ctx, remote, t, packed); err != nil {
+		return Commit{}, err
 	}
-	limited := &io.LimitedReader{R: pack, N: w.download}
-	err = packfile.UpdateObjectStorage(packed, limited)
-	if w.download = limited.N; w.download == 0 {
-		return Commit{}, w.tooLarge()
+	c, err := object.GetCommit(objects, t.commit)
+	if errors.Is(err, plumbing.ErrObjectNotFound) {
+		return Commit{}, errNoCommit
 	} else if err != nil {
-		return Commit{}, fmt.Errorf("%w: %w", ErrDownload, err)
-	}
-	c, err := object.GetCommit(objects, hash)
-	if err != nil {
-		return Commit{}, fmt.Errorf("commit %s: %w", hash, err)
+		return Commit{}, fmt.Errorf("commit %s: %w", t.commit, err)
 	}
 	subject, _, _ := strings.Cut(c.Message, "\n")
 	tree, err := c.Tree()
 	if err == nil {
 		err = w.tree(ctx, source{remote, objects, tree, dir}, tree, "")
 	}
-	return Commit{c.Author.Name, subject}, err
+	return Commit{c.Author.Name, subject, w.missing}, err
+}
+
+// fetch downloads the pack for a target.
+func (w *writer) fetch(ctx context.Context, remote git.Remote, t target, packed *filesystem.Storage) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s, err := remote.Open(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrDownload, err)
+	} else if t.headOf != "" && s.Branches().Commits[t.headOf] != t.commit.String() {
+		return ErrMoved
+	}
+	pack, err := s.Fetch(t.commit, t.history)
+	if errdefs.IsNotFound(err) && t.headOf == "" { // a head was just listed, so another attempt finds it or ErrMoved
+		return errNoCommit
+	} else if err != nil {
+		return fmt.Errorf("%w: %w", ErrDownload, err)
+	}
+	limited := &io.LimitedReader{R: pack, N: w.download}
+	err = packfile.UpdateObjectStorage(packed, limited)
+	if w.download = limited.N; w.download == 0 {
+		return w.tooLarge()
+	} else if err != nil {
+		return fmt.Errorf("%w: %w", ErrDownload, err)
+	}
+	return nil
 }
 
 func (w *writer) tooLarge() error {
@@ -139,7 +196,7 @@ func (w *writer) tree(ctx context.Context, src source, t *object.Tree, at string
 		}
 		if e.Mode == filemode.Submodule {
 			if err := w.submodule(ctx, src, name, e.Hash); err != nil {
-				return fmt.Errorf("submodule %s: %v", name, err) // not ErrDownload: usually its commit was not pushed
+				return fmt.Errorf("submodule %s: %w", name, err)
 			}
 		} else if below, err := object.GetTree(src.objects, e.Hash); err != nil {
 			return err
@@ -178,7 +235,7 @@ func (w *writer) file(src source, e object.TreeEntry, name string) error {
 		}
 		return copyTo(io.Discard)
 	case blob.Size < 1024 && strings.HasPrefix(string(head), lfsPointer):
-		return fmt.Errorf("%s is stored in Git LFS, which skep does not read: commit the file itself, or download it in the Dockerfile", name)
+		w.missing[name] = name + " is stored in Git LFS, which skep does not read: commit the file itself, or download it in the Dockerfile"
 	case e.Mode == filemode.Executable:
 		mode = 0o755
 	}

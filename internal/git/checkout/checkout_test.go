@@ -1,10 +1,14 @@
 package checkout
 
 import (
+	"context"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/cgi"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -57,7 +61,7 @@ func TestACommitHasItsModesLinksAndSubmodules(t *testing.T) {
 		(cd ~/lib; echo newer >file; commit newer)
 		echo run >run; chmod +x run; ln -s run link; touch empty`)
 	dir := t.TempDir()
-	if c, err := Branch(t.Context(), remote, "main", commit, dir, small); err != nil || c != (Commit{"team", "subject"}) {
+	if c, err := Branch(t.Context(), remote, "main", commit, dir, small); err != nil || c.Author != "team" || c.Subject != "subject" || len(c.Missing) > 0 {
 		t.Fatal(c, err)
 	}
 	for name, want := range map[string]string{"vendor/lib/file": "pinned\n", "vendor/lib/inner/file": "inner\n", "link": "run\n", "empty": ""} {
@@ -91,14 +95,10 @@ func TestSimilarLargeFilesKeepTheirContent(t *testing.T) {
 }
 
 func TestRefusedCommits(t *testing.T) {
-	const lib = "(repo lib; touch file; commit lib); git submodule -q add ../lib; git config -f .gitmodules submodule.lib.url "
 	for script, reason := range map[string]string{
-		"echo " + lfsPointer + "v1 >video":    "video is stored in Git LFS",
 		"head -c 2000000 /dev/zero >zeros":    "may have 1MiB",
 		"head -c 2000000 /dev/urandom >noise": "may have 1MiB",
 		"touch $(seq 21)":                     "20 files",
-		lib + "https://127.0.0.2/lib":         "the address is private",
-		lib + "file:///srv/lib":               "invalid URL",
 	} {
 		remote, commit := serve(t, script)
 		_, err := Branch(t.Context(), remote, "main", commit, t.TempDir(), small)
@@ -114,6 +114,97 @@ func TestCredentialsStayOnTheirHost(t *testing.T) {
 		all, err := remotesFor(parent, address)
 		if err != nil || (all[0].Access.Token != "") != own || all[0].PublicOnly == own || own && all[0].URL.Path != "team/lib.git" {
 			t.Errorf("%s: %+v, %v", address, all, err)
+		}
+	}
+}
+
+const addLib = "(repo lib; touch file; commit lib); git submodule -q add ../lib; "
+
+func TestUnreadableFilesAreMissing(t *testing.T) {
+	const set, pointer = addLib + "git config -f .gitmodules submodule.lib.", "echo " + lfsPointer + "v1 >video"
+	for _, c := range []struct{ script, path, reason string }{
+		{pointer, "video", "video is stored in Git LFS"},
+		{"(repo lib; " + pointer + "; commit lib); git submodule -q add ../lib", "lib/video", "Git LFS"},
+		{set + "url https://127.0.0.2/lib", "lib", "the address is private"},
+		{set + "url file:///srv/lib", "lib", "invalid URL"},
+		{set + "url ../deleted", "lib", "404"},
+		{addLib + "(cd lib; touch new; commit unpushed)", "lib", "push it"},
+		{set + "update none", "lib", ""},
+	} {
+		remote, commit := serve(t, c.script+"; touch written-last")
+		dir := t.TempDir()
+		got, err := Branch(t.Context(), remote, "main", commit, dir, small)
+		if reason, missing := got.Missing[c.path]; err != nil || missing != (c.reason != "") || !strings.Contains(reason, c.reason) {
+			t.Errorf("%s: %v, %v", c.script, got, err)
+		}
+		for _, name := range []string{c.path, "written-last"} {
+			if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+				t.Errorf("%s: %v", c.script, err)
+			}
+		}
+	}
+}
+
+func TestACommitNeedNotBeAHead(t *testing.T) {
+	for _, allowed := range []string{"true", "false"} {
+		ids := t.TempDir()
+		remote, _ := serve(t, `git config uploadpack.allowReachableSHA1InWant `+allowed+`
+			version() { echo $1 >file; commit $1; printf %s $(git rev-parse HEAD) >`+ids+`/$1; }
+			version old
+			git checkout -q --detach; version v1; git tag v1; version v2; git tag -am release v2; git checkout -q main
+			for i in $(seq 20); do git commit -qm $i --allow-empty; done
+			version recent; echo head >file`)
+		branches, _ := git.List(t.Context(), remote.Access)
+		for _, name := range []string{"old", "recent", "v1", "v2"} {
+			id, _ := os.ReadFile(filepath.Join(ids, name))
+			if name[0] == 'v' && branches.Tags[name] != string(id) {
+				t.Errorf("%s is %s, but the tags are %v", name, id, branches.Tags)
+			}
+			dir := t.TempDir()
+			_, err := Exact(t.Context(), remote, "main", name, string(id), dir, small)
+			if got, _ := os.ReadFile(filepath.Join(dir, "file")); err != nil || string(got) != name+"\n" {
+				t.Errorf("allowed %s: %s has %q, %v", allowed, name, got, err)
+			}
+		}
+		id := strings.Repeat("1", 40)
+		_, err := Exact(t.Context(), remote, "main", id, id, t.TempDir(), small)
+		if err == nil || errors.Is(err, ErrDownload) || !strings.Contains(err.Error(), id+" was not found") {
+			t.Errorf("allowed %s: an unknown commit: %v", allowed, err)
+		}
+	}
+}
+
+func TestAnOutageIsNotTheFaultOfTheCommit(t *testing.T) {
+	origin, commit := serve(t, addLib+"true")
+	backend := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: origin.URL.Server()})
+	for _, route := range []string{"/app/info/refs", "/app/git-upload-pack", "/lib/info/refs", "/lib/git-upload-pack"} {
+		for _, fault := range []string{"429", "503", "ERR", "cut", "timeout"} {
+			ctx, cancel := context.WithCancel(t.Context())
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				answer := httptest.NewRecorder()
+				backend.ServeHTTP(answer, r)
+				w.Header().Set("Content-Type", answer.Header().Get("Content-Type"))
+				switch {
+				case r.URL.Path != route:
+					io.Copy(w, answer.Body)
+				case fault == "429":
+					w.WriteHeader(http.StatusTooManyRequests)
+				case fault == "503":
+					w.WriteHeader(http.StatusServiceUnavailable)
+				case fault == "ERR":
+					io.WriteString(w, "0011ERR throttled")
+				case fault == "cut":
+					io.CopyN(w, answer.Body, int64(answer.Body.Len()/2))
+				case fault == "timeout":
+					cancel()
+				}
+			}))
+			remote, _ := git.NewRemote(cluster.GitAccess{URL: server.URL + "/app", Token: "token"})
+			if _, err := Exact(ctx, remote, "main", commit, commit, t.TempDir(), small); !errors.Is(err, ErrDownload) {
+				t.Errorf("%s at %s: %v", fault, route, err)
+			}
+			cancel()
+			server.Close()
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package checkout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,27 +17,43 @@ import (
 	"github.com/skep-dev/skep/internal/git"
 )
 
-// submodule writes the submodule at a path of src. As in git, one that .gitmodules lacks stays empty.
+// submodule writes the submodule at a path of src, or records it as missing. As in git, one that .gitmodules lacks
+// is just empty.
 func (w *writer) submodule(ctx context.Context, src source, name string, commit plumbing.Hash) error {
 	if w.left.Submodules--; w.left.Submodules < 0 {
 		return fmt.Errorf("a commit may have %d submodules", w.limits.Submodules)
 	}
 	address, err := submoduleURL(src.tree, name)
-	if err != nil || address == "" {
-		return err
+	if err == nil && address == "" {
+		return nil
 	}
-	remotes, err := remotesFor(src.remote, address)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	dir := path.Join(src.dir, name)
+	remotes, urlErr := remotesFor(src.remote, address)
+	if err := cmp.Or(err, urlErr); err != nil {
+		w.missing[dir] = fmt.Sprintf("the submodule %s cannot be read (%.300v): correct .gitmodules", dir, err)
+		return nil
+	}
+	var temporary, permanent error
 	for _, remote := range remotes {
-		s, openErr := remote.Open(ctx)
-		if openErr == nil {
-			_, err = w.repository(ctx, remote, s, commit, path.Join(src.dir, name))
+		entries := w.left.Entries
+		switch _, err := w.repository(ctx, remote, target{commit: commit}, dir); {
+		case errors.Is(err, errNoCommit):
+			w.missing[dir] = fmt.Sprintf("the repository of the submodule %s lacks the commit %.7s: push it there", dir, commit)
+			return nil
+		case !errors.Is(err, ErrDownload) || w.left.Entries < entries: // after writing began, a nested submodule has failed
 			return err
+		case git.IsPermanent(err):
+			permanent = cmp.Or(permanent, fmt.Errorf("%s: %w", remote.URL.Origin(), err))
+		default:
+			temporary = fmt.Errorf("%s: %w", remote.URL.Origin(), err)
 		}
-		err = errors.Join(err, fmt.Errorf("%s: %w", remote.URL.Origin(), openErr))
 	}
-	return err
+	if temporary != nil {
+		return temporary
+	}
+	w.missing[dir] = fmt.Sprintf("the submodule %s cannot be read (%v): it must be public, "+
+		"or on the repository's host and readable with the same key or token", dir, permanent)
+	return nil
 }
 
 // submoduleURL returns the URL that .gitmodules has for a path, or "".
