@@ -70,9 +70,10 @@ type Config struct {
 // containerd's garbage collector removes content without records.
 type Store struct {
 	*Registries
-	blobs blobs
-	index *index
-	sizes *sizes
+	blobs  blobs
+	index  *index
+	sizes  *sizes
+	proofs proofCache
 
 	client      *containerd.Client
 	ns          string

@@ -2,8 +2,10 @@ package image
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/content"
@@ -30,7 +32,28 @@ type Sealed struct {
 const (
 	proofTime    = 20 * time.Second
 	maxDocuments = 32 // indexes and manifests that are read of one image
+	maxProofs    = 4096
 )
+
+// proofCache has the keys of the latest proofs. Docker Hub counts each GET of a manifest as a pull, but no HEAD.
+type proofCache struct {
+	mu   sync.Mutex
+	keys []digest.Digest // oldest first
+}
+
+func (c *proofCache) has(key digest.Digest) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Contains(c.keys, key)
+}
+
+func (c *proofCache) add(key digest.Digest) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.keys = append(c.keys, key); len(c.keys) > maxProofs {
+		c.keys = c.keys[1:]
+	}
+}
 
 // Prove returns the digest of an image in its registry. Unless the stack has that digest already, the registry must also
 // send the manifests and configurations for the swarm's nodes: a client's own registry could name those of another
@@ -59,10 +82,15 @@ func (x Sealed) prove(ctx context.Context, ref string, auth *registry.AuthConfig
 	defer cancel()
 	r := x.Store.resolver(limited, auth, nil)
 	full, desc, err := r.Resolve(limited, named.String())
-	if err == nil && !slices.Contains(x.Rights.Admitted, desc.Digest.String()) {
+	// The key has the repository, so that a later stack of the same name gains nothing from a registry of its own.
+	key := digest.FromString(fmt.Sprintf("%q %q %q %q", x.Rights.Stack, named.Name(), desc.Digest, wanted))
+	if err == nil && !slices.Contains(x.Rights.Admitted, desc.Digest.String()) && !x.Store.proofs.has(key) {
 		var f remotes.Fetcher
 		if f, err = r.Fetcher(limited, full); err == nil {
 			err = fetchDocuments(limited, f, desc, wanted)
+		}
+		if err == nil {
+			x.Store.proofs.add(key)
 		}
 	}
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {

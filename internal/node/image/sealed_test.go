@@ -97,3 +97,35 @@ func TestARegistryMustHaveWhatItsImageRefersTo(t *testing.T) {
 		t.Error("the URL in a descriptor got a request")
 	}
 }
+
+func TestAStackProvesAnImageOnce(t *testing.T) {
+	d := &documentRegistry{all: map[string][]byte{}}
+	d.add(ocispec.MediaTypeImageManifest, ocispec.Manifest{Config: d.add(ocispec.MediaTypeImageConfig, ocispec.Image{})})
+	var onlyHead atomic.Bool
+	host := serveOnLoopback(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if onlyHead.Load() && r.Method != http.MethodHead {
+			http.NotFound(w, r)
+			return
+		}
+		d.ServeHTTP(w, r)
+	}))
+	store := New(Config{Certs: t.TempDir()})
+	for i, c := range []struct {
+		stack, repository, arch string
+		proven                  bool
+	}{
+		{"shop", "/base", "amd64", true},
+		{"shop", "/base", "amd64", true},
+		{"shop", "/base", "arm64", false},
+		{"shop", "/other", "amd64", false},
+		{"blog", "/base", "amd64", false},
+		{"blog", "/base", "amd64", false},
+	} {
+		x := Sealed{store, cluster.ImageRights{Stack: c.stack, Registries: []string{host}}}
+		_, err := x.prove(t.Context(), host+c.repository, nil, []ocispec.Platform{{OS: "linux", Architecture: c.arch}})
+		if (err == nil) != c.proven {
+			t.Errorf("%d: %+v: %v", i, c, err)
+		}
+		onlyHead.Store(true)
+	}
+}
