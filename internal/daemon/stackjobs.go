@@ -21,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stackjob"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/feedserver"
 	"github.com/skep-dev/skep/internal/node/image/whoami"
 	"github.com/skep-dev/skep/internal/node/runtime"
 )
@@ -108,7 +109,7 @@ func jobContainer(socket string) (container.CreateRequest, error) {
 		return mount.Mount{Type: mount.TypeBind, Source: source, Target: target, ReadOnly: true}
 	}
 	mounts := []mount.Mount{bind(program, "/"+stackjob.Program), bind(socket, stackjob.Socket)}
-	shared := []string{"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"}
+	shared := feedserver.CABundles()
 	if runtime.Self() == "" { // it needs shared libraries
 		shared = append(shared, "/lib", "/lib64", "/usr/lib", "/usr/lib64")
 	}

@@ -17,11 +17,12 @@ import (
 // Image is the name of the gateway's image.
 const Image = cluster.GatewayImage + ":latest"
 
-// bundles are the files in which distributions keep the CAs that they trust. Go reads the first one in the
-// container.
-var bundles = []string{
-	"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
-	"/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", "/etc/ssl/cert.pem",
+// CABundles returns the files in which distributions keep the CAs that they trust. Go reads the first one that exists.
+func CABundles() []string {
+	return []string{
+		"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
+		"/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", "/etc/ssl/cert.pem",
+	}
 }
 
 // Prepare loads the image of this version of skep and returns the mounts for a gateway's container: the directory
@@ -39,6 +40,7 @@ func (s *Server) Prepare(ctx context.Context) ([]mount.Mount, error) {
 		return nil, errs.Unavailablef("the gateway waits until a manager sends its routes")
 	}
 	mounts := []mount.Mount{{Type: mount.TypeBind, Source: s.cfg.Dir, Target: filepath.Dir(cluster.GatewaySocket), ReadOnly: true}}
+	bundles := CABundles()
 	for _, file := range bundles {
 		if _, err := os.Stat(file); err == nil {
 			return append(mounts, mount.Mount{Type: mount.TypeBind, Source: file, Target: bundles[0], ReadOnly: true}), nil
