@@ -35,6 +35,7 @@ func serve(t *testing.T, script string) (remote git.Remote, commit string) {
 	}
 	program, _ := exec.LookPath("git")
 	backend := &cgi.Handler{Path: program, Args: []string{"http-backend"}, Env: []string{"GIT_PROJECT_ROOT=" + dir, "GIT_HTTP_EXPORT_ALL=1"}}
+	backend.Stderr = io.Discard
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, token, _ := r.BasicAuth(); token != "token" {
 			w.WriteHeader(http.StatusUnauthorized)
