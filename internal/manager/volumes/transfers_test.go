@@ -158,3 +158,14 @@ func TestOnlyATransferThatIsStuckCanBeReplaced(t *testing.T) {
 		}
 	}
 }
+
+func TestTheListHasTheDatabaseThatANodeReports(t *testing.T) {
+	l := newLeader(t)
+	for _, kind := range []string{"", "PostgreSQL", ""} {
+		report := cluster.VolumeReport{NodeID: "a", Volumes: []cluster.ReportedVolume{{Name: "data", ID: "x", Database: kind}}}
+		_, err := l.api.report(t.Context(), report)
+		if list, _ := l.api.Volumes(t.Context()); err != nil || len(list) != 1 || list[0].Database != kind {
+			t.Errorf("%q: %+v, %v", kind, list, err)
+		}
+	}
+}

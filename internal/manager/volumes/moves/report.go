@@ -64,6 +64,9 @@ func recordCopy(v store.View, n *cluster.Node, o *cluster.LocalVolume, r cluster
 	if validID.MatchString(r.SealedBy) {
 		c.SealedBy = r.SealedBy
 	}
+	if validDatabase.MatchString(r.Database) { // clients print it
+		c.Database = r.Database
+	}
 	o.Copies = append(slices.DeleteFunc(o.Copies, onNode(n.ID)), c)
 	rejoin(v, o)
 	if o.Replica == nil && r.Replica != nil && runsReplica(v, n, r.Replica) {
@@ -71,7 +74,10 @@ func recordCopy(v store.View, n *cluster.Node, o *cluster.LocalVolume, r cluster
 	}
 }
 
-var validID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
+var (
+	validID       = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
+	validDatabase = regexp.MustCompile(`^[\w ]{1,32}$`)
+)
 
 // runsReplica reports whether a node has or had a task of a replica. Any other node could attract that replica with a volume.
 func runsReplica(v store.View, n *cluster.Node, r *cluster.ReplicaMount) bool {
@@ -86,7 +92,7 @@ func sameCopy(a, b *cluster.VolumeCopy) bool {
 		return a == b
 	}
 	return a.ID == b.ID && a.VolumeID == b.VolumeID && a.Kept == b.Kept && a.SealedBy == b.SealedBy && a.Hostname == b.Hostname &&
-		a.External == b.External && maps.Equal(a.Labels, b.Labels)
+		a.External == b.External && a.Database == b.Database && maps.Equal(a.Labels, b.Labels)
 }
 
 // Forget returns the write for a user's removal of a volume from a node that has left the swarm or has lost the volume.

@@ -17,6 +17,8 @@ const (
 	// Failed reports are repeated after a time between these.
 	minRetry, maxRetry = 100 * time.Millisecond, 15 * time.Second
 	sweepEvery         = 6 * time.Hour
+	// searchEvery is how often mounted volumes are searched for databases.
+	searchEvery = 5 * time.Second
 )
 
 // Connected triggers a report after a session has begun, since the leader may not know the volumes. It does not block.
@@ -29,6 +31,9 @@ func (s *Server) Connected() {
 
 // report reports the volumes after each change, and deletes the still copies that are not needed.
 func (s *Server) report(ctx context.Context, send Report) {
+	databases := volume.DatabaseFinder{Store: s.Volumes}
+	search := time.NewTicker(searchEvery)
+	defer search.Stop()
 	for retry := minRetry; ; {
 		report, err := s.keeper().Report()
 		if err == nil {
@@ -38,6 +43,7 @@ func (s *Server) report(ctx context.Context, send Report) {
 				slices.SortStableFunc(report.Volumes, func(a, b cluster.ReportedVolume) int { return rank(a) - rank(b) })
 				report.Volumes = report.Volumes[:cluster.MaxReportedVolumes]
 			}
+			databases.Fill(report.Volumes)
 			attempt, cancel := context.WithTimeout(ctx, reportTimeout)
 			if err = send(attempt, report); err == nil {
 				s.keeper().Reported(report)
@@ -52,12 +58,19 @@ func (s *Server) report(ctx context.Context, send Report) {
 			s.Log.Debug("cannot report the volumes of this node, will retry", "err", err)
 			wait, retry = retry, min(2*retry, maxRetry)
 		}
-		select {
-		case <-s.keeper().Changed():
-		case <-s.connected:
-		case <-time.After(wait):
-		case <-ctx.Done():
-			return
+		for timeout := time.After(wait); ; {
+			select {
+			case <-search.C:
+				if !databases.Refresh() {
+					continue
+				}
+			case <-s.keeper().Changed():
+			case <-s.connected:
+			case <-timeout:
+			case <-ctx.Done():
+				return
+			}
+			break
 		}
 	}
 }

@@ -1,0 +1,150 @@
+package volume
+
+import (
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// databaseFiles are the names by which the directory of a server is recognised. The first match counts. If dir is
+// empty, the directory may have any name.
+var databaseFiles = []struct{ kind, dir, name string }{
+	{"PostgreSQL", "", "PG_VERSION"},
+	{"MariaDB", "", "aria_log_control"},
+	{"MySQL", "", "ibdata1"},
+	{"MongoDB", "", "WiredTiger"},
+	{"Redis", "", "dump.rdb"},
+	{"Redis", "", "appendonly.aof"},
+	{"Redis", "", "appendonlydir"},
+	{"etcd", "member", "wal"},
+	{"RabbitMQ", "msg_stores", "vhosts"},
+}
+
+const (
+	// Limits of one search: the depth, the directories in all, and the entries that are read of each.
+	searchDepth, searchDirs, searchEntries = 4, 64, 256
+	// maxSubdirs keeps a search out of wide trees such as uploads. It does not apply to the top of a volume.
+	maxSubdirs = 16
+	// A search of more than cheapDirs directories is repeated only after slowSearch, once the containers of the
+	// volume are older than startupTime.
+	cheapDirs               = 8
+	slowSearch, startupTime = time.Minute, 10 * time.Minute
+)
+
+// DatabaseFinder tracks which volumes of a Store have the files of a database server. It is for one goroutine.
+type DatabaseFinder struct {
+	Store    *Store
+	searches map[string]*search // by volume
+}
+
+// search is the last search of a volume.
+type search struct {
+	copyID  string
+	kind    string
+	holders []string
+	since   time.Time // when holders last changed
+	next    time.Time // the earliest repetition while they stay the same
+}
+
+// Fill sets Database in the volumes of a report, and tracks these volumes from then on.
+func (f *DatabaseFinder) Fill(volumes []cluster.ReportedVolume) {
+	searches := map[string]*search{}
+	for i, v := range volumes {
+		if v.External {
+			continue
+		}
+		s := f.searches[v.Name]
+		if s == nil || s.copyID != v.ID {
+			s = &search{copyID: v.ID}
+			s.run(f.Store, v.Name)
+		}
+		searches[v.Name], volumes[i].Database = s, s.kind
+	}
+	f.searches = searches
+}
+
+// Refresh searches the volumes that containers may have changed, and reports whether a result differs.
+func (f *DatabaseFinder) Refresh() (changed bool) {
+	for name, s := range f.searches {
+		holders, before := f.Store.using.of(name), s.kind
+		if !slices.Equal(holders, s.holders) || len(holders) > 0 && !time.Now().Before(s.next) {
+			s.run(f.Store, name)
+		}
+		changed = changed || s.kind != before
+	}
+	return changed
+}
+
+func (s *search) run(store *Store, name string) {
+	data, err := store.Data(name)
+	if err != nil { // it has been removed
+		return
+	}
+	now, holders := time.Now(), store.using.of(name)
+	if !slices.Equal(holders, s.holders) {
+		s.holders, s.since = holders, now
+	}
+	kind, dirs := findDatabase(data.Path)
+	s.kind, s.next = kind, now
+	if dirs > cheapDirs && now.Sub(s.since) > startupTime {
+		s.next = now.Add(slowSearch)
+	}
+}
+
+// findDatabase returns the kind of server whose files are nearest to the top of a volume, or "", and the number of
+// directories that it has searched.
+func findDatabase(dataPath string) (kind string, dirs int) {
+	root, err := unix.Open(dataPath, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return "", 0
+	}
+	defer unix.Close(root)
+	for queue := []string{"."}; kind == "" && dirs < min(len(queue), searchDirs); dirs++ {
+		var subdirs []string
+		kind, subdirs = searchDir(root, queue[dirs])
+		if dirs == 0 || len(subdirs) <= maxSubdirs {
+			queue = append(queue, subdirs...)
+		}
+	}
+	return kind, dirs
+}
+
+// searchDir returns the kind of server whose files a directory below root has, or else its subdirectories. A container
+// may change them meanwhile, so the kernel refuses every link and mount on the way.
+func searchDir(root int, name string) (kind string, subdirs []string) {
+	fd, err := unix.Openat2(root, name, &unix.OpenHow{
+		Flags:   unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC,
+		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV,
+	})
+	if err != nil {
+		return "", nil
+	}
+	dir := os.NewFile(uintptr(fd), name)
+	defer dir.Close()
+	for _, file := range databaseFiles {
+		if file.dir != "" && file.dir != path.Base(name) {
+			continue
+		}
+		var st unix.Stat_t
+		if unix.Fstatat(fd, file.name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil && st.Mode&unix.S_IFMT != unix.S_IFLNK {
+			return file.kind, nil
+		}
+	}
+	if strings.Count(name, "/") == searchDepth {
+		return "", nil
+	}
+	entries, _ := dir.ReadDir(searchEntries) // those before an error still count
+	for _, e := range entries {
+		if e.IsDir() {
+			subdirs = append(subdirs, name+"/"+e.Name())
+		}
+	}
+	slices.Sort(subdirs)
+	return "", subdirs
+}
