@@ -97,6 +97,8 @@ type RunRequest struct {
 	Kind    cluster.BackupKind
 	Service string // name or id
 	Percent int    // of the data that a check reads
+	// BeforeDeploy asks for backups of Service with Backup.BeforeDeploy.
+	BeforeDeploy bool `json:",omitempty"`
 	// If Rights are those for a part of the swarm, BackupSwarm stands for the services in that part.
 	Rights *cluster.ClientRights `json:",omitempty"`
 }
@@ -112,6 +114,9 @@ const maxBackups = 2000
 // for a backup of the swarm's state. In a request for all services, a service that cannot have a run gets a failed one
 // without an id.
 func (a *API) Run(ctx context.Context, r RunRequest) ([]cluster.Backup, error) {
+	if r.BeforeDeploy && a.calls.Store.View().Format() < store.FormatEighth { // they would push out scheduled ones
+		return nil, errs.Conflictf("backups before a deploy need a newer skep on every manager")
+	}
 	if r.ofPart() { // a leader before 1.2 would ignore the rights
 		return calls.Ask(ctx, a.calls, "backup.run.own", r, a.run)
 	}
@@ -131,7 +136,8 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 			}
 			samePending := func(x *cluster.Backup) bool {
 				return x.State == cluster.BackupPending && x.Kind == b.Kind && x.Target == b.Target && x.Repository == b.Repository &&
-					x.Service == b.Service && x.Slot == b.Slot && x.Percent == b.Percent && b.Kind != cluster.BackupSwarm
+					x.Service == b.Service && x.Slot == b.Slot && x.Percent == b.Percent && x.BeforeDeploy == b.BeforeDeploy &&
+					b.Kind != cluster.BackupSwarm
 			}
 			if at := slices.IndexFunc(store.Backups.List(v), samePending); at >= 0 {
 				runs[i] = store.Backups.List(v)[at]
@@ -140,7 +146,8 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 			}
 		}
 		changes := backup.Request(newRuns, time.Now(), ident.New)
-		if s, _ := findService(v, r.Service); s != nil && r.Kind == cluster.BackupVolumes { // a request by name confirms its data
+		// A user's request by name confirms the data of the service.
+		if s, _ := findService(v, r.Service); s != nil && r.Kind == cluster.BackupVolumes && !r.BeforeDeploy {
 			confirmation, err := backup.ConfirmDump(v, s)
 			if err != nil {
 				return nil, err
@@ -173,11 +180,11 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 		if err != nil {
 			return nil, err
 		}
-		return runsOfService(v, s)
+		return runsOfService(v, s, r.BeforeDeploy)
 	}
 	for _, s := range v.Services() {
 		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) && (!r.ofPart() || r.Rights.Owns(s.Spec.Labels)) {
-			serviceRuns, err := runsOfService(v, s)
+			serviceRuns, err := runsOfService(v, s, false)
 			if err = cmp.Or(err, store.AwaitsDump(v, s)); err != nil { // the other services are still backed up
 				serviceRuns = []*cluster.Backup{{
 					Kind: cluster.BackupVolumes, Service: s.Spec.Name, Labels: cluster.OwnerLabels(s.Spec.Labels),
@@ -266,10 +273,10 @@ func (a *API) accept(ctx context.Context, service string) (list []cluster.Backup
 	return list, err
 }
 
-func runsOfService(v store.View, s *cluster.Service) ([]*cluster.Backup, error) {
+func runsOfService(v store.View, s *cluster.Service, beforeDeploy bool) ([]*cluster.Backup, error) {
 	target, count := backup.TargetOf(v, s), 0
 	for _, b := range store.Backups.List(v) {
-		if b.Service == s.Spec.Name && b.Swarm == "" {
+		if b.Service == s.Spec.Name && b.Swarm == "" && b.BeforeDeploy == beforeDeploy {
 			count++
 		}
 	}
@@ -283,5 +290,12 @@ func runsOfService(v store.View, s *cluster.Service) ([]*cluster.Backup, error) 
 	case count >= maxBackups:
 		return nil, errs.Conflictf("service %s has %d backups: wait for the daily prune, or have an admin run 'skep backup prune'", s.Spec.Name, count)
 	}
-	return backup.OfService(v, s, target), nil
+	if err := backup.CheckBeforeDeploy(v, s); err != nil && beforeDeploy {
+		return nil, errs.Conflictf("service %s: %v", s.Spec.Name, err)
+	}
+	runs := backup.OfService(v, s, target)
+	for _, b := range runs {
+		b.BeforeDeploy = beforeDeploy
+	}
+	return runs, nil
 }

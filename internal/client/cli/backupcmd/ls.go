@@ -52,6 +52,9 @@ func printBackups(out io.Writer, all []cluster.Backup) error {
 		if b.Snapshot != "" {
 			size = display.Size(b.Size)
 		}
+		if b.BeforeDeploy {
+			state += " (before a deploy)"
+		}
 		if b.Kind == cluster.BackupDump {
 			volumes = "(dump)"
 		}

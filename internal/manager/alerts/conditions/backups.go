@@ -66,7 +66,7 @@ func scheduledBackups(now time.Time, v store.View, s *cluster.Service) (detail s
 		return "it is not backed up: the target " + target.Name + " is read-only", again
 	}
 	detail, again = runs(now, v, schedule, func(b *cluster.Backup) bool {
-		return b.OfService() && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt)
+		return b.OfService() && !b.BeforeDeploy && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt)
 	})
 	return cmp.Or(detail, maintenanceFailure(v, target, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))), again
 }

@@ -41,6 +41,9 @@ func tags(v store.View, b *cluster.Backup) []string {
 			all = append(all, "volume-id="+volume.Name+":"+volume.ID)
 		}
 	}
+	if b.BeforeDeploy {
+		all = append(all, deployTag)
+	}
 	if b.Image != "" {
 		all = append(all, "image="+b.Image)
 	}
@@ -94,6 +97,7 @@ func backupOf(v store.View, s *restic.Snapshot, repository string) *cluster.Back
 		Added: s.Summary.Added, Requested: s.Time.UTC(), Started: s.Time.UTC(), Ended: s.Time.UTC(), Service: tag("service"), Slot: tag("slot"),
 		Image: tag("image"),
 	}
+	b.BeforeDeploy = b.OfService() && slices.Contains(s.Tags, deployTag)
 	if tag("swarm") != v.Cluster().ID || !v.Cluster().Wrote(tag("writer"), s.Time) {
 		b.Swarm = cmp.Or(tag("swarm"), "unknown")
 	}

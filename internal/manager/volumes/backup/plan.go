@@ -56,12 +56,13 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 		return b.Swarm != "" || b.Over() && b.Requested.Sub(now) > reconcile.ClockSkew
 	})
 	for _, s := range services {
-		batch := slot.LastBatch(p.past, func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name })
+		ofService := func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name }
+		batch := slot.LastBatch(p.past, func(b *cluster.Backup) bool { return ofService(b) && !b.BeforeDeploy })
 		target := TargetOf(v, s)
 		if target == nil || target.ReadOnly || store.AwaitsDump(v, s) != nil {
 			continue
 		}
-		if p.due(s.Options().Backup, s.CreatedAt, batch) || p.restoredSince(batch) {
+		if p.due(s.Options().Backup, s.CreatedAt, batch) || p.restoredSince(slot.LastBatch(p.past, ofService)) {
 			p.request(OfService(v, s, target)...)
 		}
 	}
@@ -285,11 +286,13 @@ func (p *planner) maintain(target *cluster.BackupTarget) {
 			return b.Kind == kind && b.Target == target.Name && b.Repository == repository
 		})
 	}
-	// The swarm's state lists the backups of services, so it is backed up again after each of them.
+	// The swarm's state lists the backups of services, so it is backed up again after each of them. Those before
+	// deploys are too frequent for that, and a restore finds them by their tags.
 	state := last(cluster.BackupSwarm, cluster.SwarmRepository)
 	// The first backup of the state is due at once. If the last one has no snapshot, due decides on the retry.
 	outdated := len(state) == 0 || state[0].Snapshot != "" && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
-		return b.OfService() && b.State == cluster.BackupDone && b.Target == target.Name && b.Ended.After(state[0].Started) && b.Ended.Before(p.now)
+		return b.OfService() && !b.BeforeDeploy && b.State == cluster.BackupDone && b.Target == target.Name &&
+			b.Ended.After(state[0].Started) && b.Ended.Before(p.now)
 	})
 	if outdated || p.due(target.Schedule, target.CreatedAt, state) {
 		p.request(&cluster.Backup{Kind: cluster.BackupSwarm, Target: target.Name, Repository: cluster.SwarmRepository})
@@ -380,11 +383,13 @@ func (p *planner) start() {
 		reason := p.locate(&b)
 		free := running[b.Target+"/"+b.Repository] == 0 && (!isSealed(&b) || running["sealed "+b.Repository] == 0)
 		switch host, limit := p.host(&b); {
-		case reason == "" && free && running[host] < limit && !p.awaitsServices(&b):
+		case reason == "" && free && running[host] < limit && !p.awaitsServices(&b) && !p.awaitsDeploy(&b):
 			count(&b)
 			b.State, b.Started, b.Err, b.Attempts = cluster.BackupRunning, p.now.UTC(), "", b.Attempts+1
 		case reason != old.Err:
 			b.Err = reason
+		case reason != "" && b.BeforeDeploy && !p.within(old.UpdatedAt, deployPatience):
+			b.State, b.Ended, b.Err = cluster.BackupFailed, p.now.UTC(), "it cannot start, since it "+reason
 		default:
 			continue
 		}
@@ -451,7 +456,7 @@ func (p *planner) awaitsTransfer(b *cluster.Backup, t *cluster.Transfer) bool {
 func (p *planner) awaitsServices(state *cluster.Backup) bool {
 	return state.Kind == cluster.BackupSwarm && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
 		return b.OfService() && b.Target == state.Target && !b.Over() && b.Err == "" && !b.Requested.After(state.Requested) &&
-			p.within(b.Requested, statePatience)
+			!b.BeforeDeploy && p.within(b.Requested, statePatience)
 	})
 }
 
@@ -469,11 +474,12 @@ func (p *planner) forget() {
 	type series struct {
 		kind                              cluster.BackupKind
 		target, repository, service, slot string
+		beforeDeploy                      bool
 	}
 	newer := map[series]int{}
 	byAge := slices.SortedStableFunc(slices.Values(p.all), func(a, b *cluster.Backup) int { return b.Requested.Compare(a.Requested) })
 	for _, b := range byAge {
-		switch key := (series{b.Kind, b.Target, b.Repository, b.Service + b.Image, b.Slot}); {
+		switch key := (series{b.Kind, b.Target, b.Repository, b.Service + b.Image, b.Slot, b.BeforeDeploy}); {
 		case p.v.Target(b.Target) == nil && b.Over():
 			p.todo.Add(store.Backups.Delete(b))
 		case b.Over() && b.Snapshot+b.Missing == "":

@@ -32,10 +32,13 @@ func Expired(now time.Time, v store.View, target *cluster.BackupTarget, all []*c
 		series, kept := bySeries[key], map[*cluster.Backup]bool{}
 		slices.SortStableFunc(series, func(a, b *cluster.Backup) int { return b.Started.Compare(a.Started) })
 		good := slices.DeleteFunc(slices.Clone(series), func(b *cluster.Backup) bool { return b.Suspect != "" })
-		switch newest := series[0]; newest.Kind {
-		case cluster.BackupSwarm:
+		switch newest := series[0]; {
+		case newest.BeforeDeploy:
+			retain(kept, series, labels.Retention{"last": deployKeep})
+			retain(kept, good, labels.Retention{"last": deployKeep})
+		case newest.Kind == cluster.BackupSwarm:
 			retain(kept, good, labels.Retention{"last": 10, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6})
-		case cluster.BackupImage:
+		case newest.Kind == cluster.BackupImage:
 			used := imageInUse(v, newest.Image)
 			for _, b := range series[:min(2, len(series))] {
 				kept[b] = used || now.Sub(b.Ended) <= grace
@@ -50,7 +53,7 @@ func Expired(now time.Time, v store.View, target *cluster.BackupTarget, all []*c
 			retainFirsts(kept, good, max(floor["daily"], floor["last"]-1))
 		}
 		for i, b := range series {
-			if !kept[b] && (b.Suspect == "" || i > 0 && now.Sub(b.Ended) > grace) {
+			if !kept[b] && (b.Suspect == "" || b.BeforeDeploy || i > 0 && now.Sub(b.Ended) > grace) {
 				expired = append(expired, b)
 			}
 		}
@@ -70,6 +73,9 @@ func seriesOf(owner *cluster.Service, b *cluster.Backup) string {
 	}
 	if slices.Sort(key); b.Kind == cluster.BackupDump {
 		key = append(key, b.Slot)
+	}
+	if b.BeforeDeploy {
+		key = append(key, deployTag)
 	}
 	return string(b.Kind) + " " + owner.ID + " " + strings.Join(key, " ")
 }

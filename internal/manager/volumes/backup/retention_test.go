@@ -22,6 +22,7 @@ const (
 type archive struct {
 	stage
 	snapshots []restic.Snapshot
+	deploying bool // new backups are those before a deploy
 }
 
 // withArchive plays a test in which shop_db has a retention, and its target has the least retention floor.
@@ -55,6 +56,7 @@ func (a *archive) backUp(after time.Duration, name string, size int64) *cluster.
 	v := a.View()
 	b := OfService(v, v.Services()[0], v.Target("s3"))[0]
 	b.ID, b.Snapshot, b.State, b.Size, b.Started, b.Ended = name, name, cluster.BackupDone, size, time.Now(), time.Now()
+	b.BeforeDeploy = a.deploying
 	judge(b, store.Backups.List(v))
 	a.Write(store.Backups.Create(b))
 	a.snapshots = append(a.snapshots, restic.Snapshot{ID: name, Time: b.Started, Tags: tags(v, b), Summary: restic.Summary{Size: size}})

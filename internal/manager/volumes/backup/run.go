@@ -40,6 +40,11 @@ func (r *run) do(ctx context.Context) (err error) {
 			r.keys.Delete(r.target.ID + r.b.Repository)
 		}
 	}()
+	if r.b.BeforeDeploy { // the other commands retry a failing target for minutes
+		if _, err := r.Restic.Open(r.target.Repository(cluster.SwarmRepository)).ID(ctx); err != nil {
+			return err
+		}
+	}
 	if r.repo, err = r.open(ctx, r.target, r.b.Repository); err != nil {
 		return err
 	}
@@ -90,6 +95,9 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 	s, n := v.ServiceByName(r.b.Service), v.Node(r.b.NodeID)
 	if s == nil || cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) != r.b.Repository {
 		return errors.New("the service has been removed")
+	}
+	if err := CheckBeforeDeploy(v, s); err != nil && r.b.BeforeDeploy { // the service has changed since the request
+		return err
 	}
 	o := s.Options()
 	switch dataErr := r.checkData(v, s, o); {
@@ -227,7 +235,11 @@ func (r *run) makeStillCopy(ctx context.Context, o *labels.Options) (err error) 
 			return err
 		}
 	}
-	reply, err := r.call(ctx, datacall.Request{Op: datacall.Freeze, Pause: cmp.Or(o.FreezeLimit(), labels.DefaultPause)})
+	limit := labels.DefaultPause
+	if r.b.BeforeDeploy {
+		limit = deployPause
+	}
+	reply, err := r.call(ctx, datacall.Request{Op: datacall.Freeze, Pause: cmp.Or(o.FreezeLimit(), limit)})
 	r.b.Pause = reply.Pause
 	return err
 }

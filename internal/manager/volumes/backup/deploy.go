@@ -1,0 +1,40 @@
+package backup
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// Limits of the backups before a deploy, which run while the service has visitors and a user waits.
+const (
+	deployKeep = 10
+	// deployPatience is how long one waits for a task, a node or a transfer.
+	deployPatience = 10 * time.Second
+	// deployPause is their default of labels.BackupFreezeLimit.
+	deployPause = 5 * time.Second
+)
+
+// deployTag marks the snapshots of backups before a deploy.
+const deployTag = "before=deploy"
+
+// CheckBeforeDeploy returns why a service cannot be backed up before a deploy, or nil.
+func CheckBeforeDeploy(v store.View, s *cluster.Service) error {
+	if o := s.Options(); o.BackupMethod == labels.BackupStop && o.BackupCommand == nil {
+		return fmt.Errorf("a backup would stop it (%s=%s): run 'skep backup run %s' before you deploy",
+			labels.BackupMethod, labels.BackupStop, s.Spec.Name)
+	}
+	return store.AwaitsDump(v, s)
+}
+
+// awaitsDeploy reports whether a check or prune should let a backup before a deploy go first.
+func (p *planner) awaitsDeploy(b *cluster.Backup) bool {
+	goesFirst := func(x *cluster.Backup) bool {
+		return x.BeforeDeploy && !x.Over() && x.Target == b.Target && x.Repository == b.Repository
+	}
+	return !b.OfService() && slices.ContainsFunc(p.all, goesFirst) && p.within(b.Requested, statePatience)
+}
