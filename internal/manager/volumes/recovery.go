@@ -207,7 +207,33 @@ func (s *LostSwarm) succeed(v store.View, r *cluster.Recovery, marks map[string]
 	if c.Drill {
 		changes = append(changes, backup.DropRuns(v)...)
 	}
+	if !r.Until.IsZero() {
+		changes = append(changes, pauseFollowing(v, r, now)...)
+	}
 	return append(changes, store.PutCluster(&c))
+}
+
+// pauseFollowing returns the writes that keep stacks from deploying their branches, and adds a warning for each to r.
+// The newest commit may be the reason for going back in time.
+func pauseFollowing(v store.View, r *cluster.Recovery, now time.Time) (changes []store.Change) {
+	for _, old := range store.Stacks.List(v) {
+		if old.Follow == nil {
+			continue
+		}
+		s := *old
+		s.Follow, s.Runs = new(*old.Follow), slices.Clone(old.Runs)
+		s.Follow.Paused = true
+		for i := range s.Runs {
+			if run := &s.Runs[i]; run.Open() && !run.Submitted {
+				run.Outcome, run.Cancelled, run.Ended = cluster.OutcomeFailed, true, now.UTC()
+				run.Reason = "the swarm was restored to an earlier time"
+			}
+		}
+		changes = append(changes, store.Stacks.Update(&s))
+		r.Warnings = append(r.Warnings, fmt.Sprintf("deploys from git are paused for stack %s, since its newest commit "+
+			"could undo the restore. To deploy commits again, run 'skep stack resume %[1]s'", s.Name))
+	}
+	return changes
 }
 
 // Recovery returns what the restore of the swarm brings back. It returns errdefs.ErrNotFound if there is none.

@@ -1,0 +1,26 @@
+package volumes
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+func TestARestoreToAnEarlierTimePausesDeploysFromGit(t *testing.T) {
+	for until, want := range map[time.Time]bool{{}: false, time.Unix(1, 0): true} {
+		l := newLeader(t)
+		l.Write(store.Stacks.Create(&cluster.Stack{Name: "plain"}), store.Stacks.Create(&cluster.Stack{
+			Name: "shop", Follow: &cluster.StackFollow{}, Runs: []cluster.GitRun{{Outcome: cluster.OutcomeQueued}},
+		}))
+		l.Write(new(LostSwarm).succeed(l.View(), &cluster.Recovery{Until: until}, nil)...)
+		plan, err := l.api.Recovery(t.Context())
+		s, warned := store.Stacks.Get(l.View(), "shop"), strings.Contains(fmt.Sprint(plan.Warnings), "stack resume shop")
+		if err != nil || s.Follow.Paused != want || s.Runs[0].Open() == want || warned != want {
+			t.Errorf("until %v: paused %t, run %s, %q, %v", until, s.Follow.Paused, s.Runs[0].State(), plan.Warnings, err)
+		}
+	}
+}
