@@ -13,8 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
-const acceptHelp = `Accept what 'skep info' reports about the backups of a service: that the last one is empty
-or much smaller than before, that some have disappeared, or that they were switched off.
+const acceptHelp = `Accept what 'skep info' reports about the backups of a service: that the last one is empty,
+much smaller or of a new volume, that some have disappeared, or that they were switched off.
 An accepted backup counts as good, so retention may then delete earlier ones.
 After a restore, it confirms that you have loaded the dump of the service.
 

@@ -25,7 +25,7 @@ import (
 const restoreHelp = `Restore the newest good backup of a service, or the backup with the given ID. The backup is
 downloaded and verified while the tasks run. Then they restart with the restored volumes.
 The previous volumes are kept as NAME.replaced-TIME. If the node with the volumes is lost,
-they are restored on another node. A backup that has shrunk, or that another swarm has
+they are restored on another node. A backup that has lost data, or that another swarm has
 made, is restored only by its ID. A dump is loaded into an empty volume, with the
 command in the label skep.backup.load-command.
 
@@ -234,7 +234,7 @@ func chooseBackups(all []cluster.Backup, serviceOrID, volume string, until time.
 		case b.Owner != service && b.Owner != "":
 			hint = cmp.Or(hint, ". Its volumes now belong to the service "+b.Owner)
 		case b.Shrunk:
-			skipped, hint = append(skipped, b), cmp.Or(hint, fmt.Sprintf(". Backup %.12s has shrunk: to restore it, name its id", b.ID))
+			skipped, hint = append(skipped, b), cmp.Or(hint, fmt.Sprintf(". Backup %.12s is suspect: to restore it, name its id", b.ID))
 		default:
 			chosen = append(chosen, b)
 		}

@@ -82,7 +82,7 @@ func List(v store.View, target, repository string, snapshots []restic.Snapshot) 
 	history := slices.Clone(store.Backups.List(v))
 	for _, b := range all {
 		if b.Version == 0 && b.Stored() && b.OfService() && precedent(store.Backups.List(v), b) != nil {
-			judge(b, history)
+			judge(v, b, history)
 			history = append(history, b)
 		}
 	}

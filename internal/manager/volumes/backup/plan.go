@@ -118,11 +118,13 @@ func (p *planner) due(schedule string, start time.Time, batch []*cluster.Backup)
 func (p *planner) restoredSince(batch []*cluster.Backup) bool {
 	restored := func(b *cluster.Backup) bool {
 		other := func(x cluster.TransferVolume) bool {
-			return x.ID != "" && b.HasVolume(x.Name, "") && !b.HasVolume(x.Name, x.ID)
+			sources := cluster.Backup{Volumes: b.Sources()}
+			return x.ID != "" && sources.HasVolume(x.Name, "") && !sources.HasVolume(x.Name, x.ID)
 		}
 		return slices.ContainsFunc(store.Transfers.List(p.v), func(t *cluster.Transfer) bool {
-			return (t.Source == cluster.FromBackup || t.Source == cluster.FromExisting) && t.Phase == cluster.TransferDone &&
-				t.Since.After(b.Requested) && t.Since.Before(p.now) && (b.Suspect != "" && touches(t, b) || slices.ContainsFunc(t.Volumes, other))
+			return (t.Source == cluster.FromBackup || t.Source == cluster.FromExisting || t.Backup != "") &&
+				t.Phase == cluster.TransferDone && t.Since.After(b.Requested) && t.Since.Before(p.now) &&
+				(b.Suspect != "" && touches(t, b) || slices.ContainsFunc(t.Volumes, other))
 		})
 	}
 	return slices.ContainsFunc(batch, restored) && !slices.ContainsFunc(batch, func(b *cluster.Backup) bool { return !b.Over() })

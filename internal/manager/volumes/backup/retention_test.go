@@ -57,7 +57,7 @@ func (a *archive) backUp(after time.Duration, name string, size int64) *cluster.
 	b := OfService(v, v.Services()[0], v.Target("s3"))[0]
 	b.ID, b.Snapshot, b.State, b.Size, b.Started, b.Ended = name, name, cluster.BackupDone, size, time.Now(), time.Now()
 	b.BeforeDeploy = a.deploying
-	judge(b, store.Backups.List(v))
+	judge(v, b, store.Backups.List(v))
 	a.Write(store.Backups.Create(b))
 	a.snapshots = append(a.snapshots, restic.Snapshot{ID: name, Time: b.Started, Tags: tags(v, b), Summary: restic.Summary{Size: size}})
 	return b
@@ -222,7 +222,7 @@ func TestWhichBackupsAreSuspect(t *testing.T) {
 		"a blank dump is the only": {&cluster.Backup{}, dump(20), true},
 	} {
 		c.next.ID = "next"
-		if judge(c.next, []*cluster.Backup{c.last}); (c.next.Suspect != "") != c.suspect {
+		if judgeSize(c.next, []*cluster.Backup{c.last}); (c.next.Suspect != "") != c.suspect {
 			t.Errorf("%s: %q", name, c.next.Suspect)
 		}
 	}

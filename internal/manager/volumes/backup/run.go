@@ -134,7 +134,7 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 		if r.b.Output = datacall.Clip(reply.Output); err == nil {
 			r.b.Snapshot, r.b.Size, r.b.Added = reply.Snapshot, reply.Size, reply.Changed
 			r.b.Sizes, r.b.Blank = r.sizes(reply), reply.Blank
-			judge(&r.b, store.Backups.List(r.Store.View()))
+			judge(r.Store.View(), &r.b, store.Backups.List(r.Store.View()))
 		}
 		return err
 	})

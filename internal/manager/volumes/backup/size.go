@@ -19,9 +19,9 @@ const (
 	emptyForGood = 7 * 24 * time.Hour
 )
 
-// judge sets Suspect if a new backup is empty, or has less than half of what the last good one had. history has the
+// judgeSize sets Suspect if a new backup is empty, or has less than half of what the last good one had. history has the
 // other backups.
-func judge(b *cluster.Backup, history []*cluster.Backup) {
+func judgeSize(b *cluster.Backup, history []*cluster.Backup) {
 	shrunk := func(what string, size, before int64, last *cluster.Backup) {
 		if b.Suspect == "" && size < before-size && (size == 0 || before-size >= minShrink) {
 			b.Shrunk, b.Suspect = true, fmt.Sprintf("%s has %s, but had %s on %s", what, humanSize(size), humanSize(before),
@@ -68,13 +68,17 @@ func precedent(history []*cluster.Backup, b *cluster.Backup) *cluster.Backup {
 // sharesVolume reports whether two backups were made from a volume with the same id.
 func sharesVolume(a, b *cluster.Backup) bool {
 	return slices.ContainsFunc(a.Sources(), func(x cluster.TransferVolume) bool {
-		return x.ID != "" && slices.ContainsFunc(b.Sources(), func(y cluster.TransferVolume) bool { return y.ID == x.ID })
+		return x.ID != "" && hasID(b.Sources(), x.ID)
 	})
 }
 
 // sameData reports whether two backups share a volume, or are of the same replica by its name.
 func sameData(a, b *cluster.Backup) bool {
-	return sharesVolume(a, b) || a.Service == b.Service && a.Slot == b.Slot && a.Repository == b.Repository
+	return sharesVolume(a, b) || sameReplica(a, b)
+}
+
+func sameReplica(a, b *cluster.Backup) bool {
+	return a.Service == b.Service && a.Slot == b.Slot && a.Repository == b.Repository
 }
 
 // newestGood returns the newest matching backup of b's kind that is older than b and not suspect, or nil.
