@@ -1,0 +1,101 @@
+package machines
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/disk/faultfs"
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
+)
+
+// bucket is a directory that stands in for every backup target. It simulates backups and restores of volumes, but no
+// dumps, no expiry and no restore of the swarm.
+type bucket string
+
+func (b bucket) path(names ...string) string {
+	return filepath.Join(string(b), filepath.Join(names...))
+}
+
+// add lists a new snapshot, and returns its id.
+func (b bucket) add(repository string, tags []string) (string, error) {
+	id := ident.Hex()
+	raw, err := json.Marshal(restic.Snapshot{ID: id, Time: time.Now(), Tags: tags})
+	return id, errors.Join(err, os.MkdirAll(b.path(repository), 0o700), os.WriteFile(b.path(repository, id+".json"), raw, 0o600))
+}
+
+// runner returns the restic of a manager.
+func (b bucket) runner() *restic.Runner { return &restic.Runner{Substitute: b.restic} }
+
+func (b bucket) restic(ctx context.Context, repo cluster.Repository, args []string, _ func(io.Writer) error, out io.Writer) error {
+	if err := poll.Sleep(ctx, 100*time.Millisecond); err != nil {
+		return err
+	}
+	switch args[0] {
+	case "cat":
+		return json.NewEncoder(out).Encode(map[string]string{"ID": "0123"})
+	case "key":
+		return json.NewEncoder(out).Encode([]any{})
+	case "snapshots":
+		var all []json.RawMessage
+		files, _ := filepath.Glob(b.path(repo.Path, "*.json"))
+		for _, file := range files {
+			if raw, _ := os.ReadFile(file); len(raw) > 0 { // it may just be written
+				all = append(all, raw)
+			}
+		}
+		return json.NewEncoder(out).Encode(all)
+	case "backup":
+		id, err := b.add(repo.Path, args[slices.Index(args, "--tag"):]) // the flags among the tags match no key
+		return errors.Join(err, json.NewEncoder(out).Encode(restic.Summary{Snapshot: id}))
+	case "check", "forget", "prune":
+		return nil
+	}
+	return fmt.Errorf("restic %s is not simulated", args[0])
+}
+
+// accept returns a function that serves the calls which would need root or restic, and passes the others to server.
+func (b bucket) accept(ctx context.Context, volumes *volume.Store, server func(net.Conn)) func(net.Conn) {
+	connect := datacall.Connect(func(context.Context, string, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		server(far)
+		return near, nil
+	})
+	handle := func(ctx context.Context, req datacall.Request, _ io.Reader, out io.Writer) (reply datacall.Reply, err error) {
+		switch req.Op {
+		case datacall.Find, datacall.Identify, datacall.Pull, datacall.Stage, datacall.Freeze:
+		case datacall.Dump:
+			err = errors.New("dumps are not simulated")
+		case datacall.Upload:
+			reply.Snapshot, err = b.add(req.Repository.Path, req.Tags)
+			for _, v := range req.Volumes {
+				data, dataErr := volumes.Data(v.Name)
+				err = errors.Join(err, dataErr, os.CopyFS(b.path(reply.Snapshot, v.Name), os.DirFS(data.Path)))
+			}
+			reply.Size = faultfs.TreeSize(b.path(reply.Snapshot))
+		case datacall.Fetch:
+			for _, v := range req.Volumes {
+				dir := volumes.Incoming(v.Name, req.Transfer)
+				err = errors.Join(err, os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(b.path(req.Snapshot, v.Original))))
+			}
+		default:
+			if reply, err = connect.Call(ctx, &cluster.Node{}, req, nil, out); reply.Err != "" {
+				err = nil // the reply has it, without a second name of the node
+			}
+		}
+		return reply, err
+	}
+	return func(conn net.Conn) { go datacall.Serve(ctx, conn, handle) }
+}
