@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -56,12 +54,12 @@ func TestABackupBeforeADeployWaitsLittle(t *testing.T) {
 		g.requestBeforeDeploy()
 		g.want(0, cluster.BackupDone, "db prune")
 
-		g.SetNode("a", swarm.NodeStateUnknown, swarm.NodeAvailabilityActive)
+		g.Start("db", 1, "a", cluster.StatePreparing)
 		id := g.requestBeforeDeploy()
 		g.after(0)
 		g.after(deployPatience)
 		if b := store.Backups.Get(g.View(), id); b.State != cluster.BackupFailed {
-			g.t.Errorf("without its node it is %s: %s", b.State, b.Err)
+			g.t.Errorf("without its task it is %s: %s", b.State, b.Err)
 		}
 	})
 }
