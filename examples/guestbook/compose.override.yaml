@@ -1,0 +1,3 @@
+services:
+  nginx:
+    ports: ["8080:80"]
