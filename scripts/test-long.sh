@@ -33,7 +33,8 @@ power-cuts            data                    long PowerCutsLoseNoData
 full-disks            builds                  long DisksNeverFill
 large-volumes         data                    long LargeVolumesOnExt4
 applications          stacks                  long ComposeApplications
-pushes                gitdeploys              long .*
+pushes                gitdeploys              long .* -skip AMonthOfCommits
+month                 gitdeploys              long AMonthOfCommits
 roles                 roles                   long GeneratedRequests|RandomCommandsKeepASeal
 both-clients          services                long .*Tutorial
 migration-debian-12   migration               migration bookworm
