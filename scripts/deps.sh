@@ -39,6 +39,7 @@ for group; do
 		;;
 	lint)
 		want shellcheck shellcheck
+		want mypy mypy
 		want nodejs node
 		want npm npm
 		;;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# lint.sh format|scripts|javascript|workflows: checks the files of one language that git does not ignore, also new ones.
+# lint.sh format|scripts|javascript|python|workflows: checks the files of one language that git does not ignore, also new ones.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -50,9 +50,15 @@ javascript() {
 		xargs -d '\n' "$NODE_PATH/.bin/eslint" --max-warnings 0 --config test/tools/eslint.config.cjs
 }
 
+# python checks the types of the example. Its libraries are not installed, so calls to them are not checked.
+python() {
+	mypy --strict --no-site-packages --ignore-missing-imports --allow-untyped-decorators --no-warn-return-any \
+		--no-error-summary --cache-dir /dev/null examples/guestbook
+}
+
 workflows() { "$(go -C test/tools tool -n actionlint)" .github/workflows/*.yml; }
 
 case ${1:-} in
-format | scripts | javascript | workflows) "$1" ;;
-*) echo "usage: $0 format|scripts|javascript|workflows" >&2 && exit 2 ;;
+format | scripts | javascript | python | workflows) "$1" ;;
+*) echo "usage: $0 format|scripts|javascript|python|workflows" >&2 && exit 2 ;;
 esac

@@ -32,6 +32,7 @@ lint() {
 	stage format scripts/lint.sh format
 	stage shellcheck scripts/lint.sh scripts
 	stage JavaScript scripts/lint.sh javascript
+	stage Python scripts/lint.sh python
 	stage workflows scripts/lint.sh workflows
 	stage vet vet
 	stage staticcheck staticcheck
