@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -9,20 +10,21 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/mount"
 
+	"github.com/skep-dev/skep/internal/node/engine/probes"
 	"github.com/skep-dev/skep/internal/node/engine/record"
+	"github.com/skep-dev/skep/internal/node/engine/tcptable"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 )
 
 // Docker's defaults for health checks.
 const (
-	probeInterval      = 30 * time.Second
-	probeTimeout       = 30 * time.Second
-	probeStartInterval = 5 * time.Second
-	probeRetries       = 3
-	maxProbeOutput     = 4096
-	maxProbes          = 5 // the number of results that inspect shows
+	probeTimeout   = 30 * time.Second
+	probeRetries   = 3
+	maxProbeOutput = 4096
+	maxProbes      = 5 // the number of results that inspect shows
 )
 
 // healthCommand returns the command of a container's health check, or nil if it has none.
@@ -78,16 +80,12 @@ func (r *run) watchHealth() {
 
 func (h healthCheck) loop() {
 	c, d := h.run.c, h.run.c.deps
-	interval := orDefault(h.config.Interval, probeInterval)
-	startInterval := orDefault(h.config.StartInterval, probeStartInterval)
+	schedule := probes.Schedule{Config: *h.config, Started: c.View().State.Started, Task: c.View().Swarm}
 	for {
-		wait, rec := interval, c.View()
-		starting := rec.State.Health != nil && rec.State.Health.Status == container.Starting
-		if starting && time.Since(rec.State.Started) < h.config.StartPeriod {
-			wait = min(startInterval, interval)
-		}
+		rec := c.View()
+		next := schedule.Next(time.Now(), cmp.Or(rec.State.Health, &container.Health{}).Status)
 		select {
-		case <-time.After(wait):
+		case <-time.After(time.Until(next.At)):
 		case <-h.run.released:
 			return
 		case <-d.ctx.Done():
@@ -97,14 +95,33 @@ func (h healthCheck) loop() {
 		if c.View().State.Status != container.StateRunning || freezes%2 == 1 {
 			continue // it is paused or frozen
 		}
+		if next.Extra && mayBeInitializing(c.View()) {
+			continue
+		}
 		result := h.probe(rec)
 		if isClosed(h.run.released) || d.ctx.Err() != nil {
 			return
 		}
-		if c.freezes.Load() == freezes { // otherwise the freeze may have caused the result
-			h.handle(result)
+		switch {
+		case c.freezes.Load() != freezes: // the freeze may have caused the result
+		case result.ExitCode == 0:
+			schedule.Passed(next)
+			h.handle(next, result)
+		case !next.Extra:
+			h.handle(next, result)
 		}
 	}
+}
+
+// mayBeInitializing reports whether a container that exposes ports and has storage does not listen yet. Images of
+// databases set up their data with a temporary server, which passes checks such as pg_isready but serves no client.
+func mayBeInitializing(rec record.Record) bool {
+	for _, m := range rec.Mounts {
+		if m.RW && m.Type != mount.TypeTmpfs {
+			return len(rec.Config.ExposedPorts) > 0 && tcptable.Unreachable(rec.State.Pid)
+		}
+	}
+	return false
 }
 
 // probe runs the command once.
@@ -157,13 +174,13 @@ func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBu
 
 // handle records a result, and publishes a change of the health. Only a change is written to disk:
 // a probe each second on a hundred containers would keep it busy.
-func (h healthCheck) handle(res container.HealthcheckResult) {
+func (h healthCheck) handle(p probes.Probe, res container.HealthcheckResult) {
 	c, d := h.run.c, h.run.c.deps
 	d.metrics.Inc(counters.HealthChecks)
 	if res.ExitCode != 0 {
 		d.metrics.Inc(counters.HealthChecksFailed)
 	}
-	before, after := h.record(res)
+	before, after := h.record(p, res)
 	if before != after {
 		if err := c.Save(); err != nil {
 			c.log().Error("container record not written", "err", err)
@@ -176,7 +193,7 @@ func (h healthCheck) handle(res container.HealthcheckResult) {
 }
 
 // record adds a result to the record, and returns the health before and after it. Both are empty if the run has ended.
-func (h healthCheck) record(res container.HealthcheckResult) (before, after container.HealthStatus) {
+func (h healthCheck) record(p probes.Probe, res container.HealthcheckResult) (before, after container.HealthStatus) {
 	c := h.run.c
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -195,8 +212,7 @@ func (h healthCheck) record(res container.HealthcheckResult) (before, after cont
 	}
 	if res.ExitCode == 0 {
 		health.FailingStreak, health.Status = 0, container.Healthy
-	} else if health.Status != container.Starting || res.Start.Sub(st.Started) >= config.StartPeriod {
-		// Failures in the start period do not count until a check has succeeded.
+	} else if p.Counts {
 		if health.FailingStreak++; health.FailingStreak >= retries {
 			health.Status = container.Unhealthy
 		}

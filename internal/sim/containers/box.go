@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/engine/probes"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 )
 
@@ -123,28 +124,29 @@ func (b *box) signal(s syscall.Signal) bool {
 	return running
 }
 
-// checkHealth runs a health check by Docker's rules until ctx ends.
+// checkHealth runs a health check by the engine's rules until ctx ends.
 func (b *box) checkHealth(ctx context.Context, c container.HealthConfig) {
 	args := c.Test[1:]
 	if c.Test[0] == "CMD-SHELL" {
 		args = []string{"sh", "-c", c.Test[1]}
 	}
-	health, began := container.Health{Status: container.Starting}, time.Now()
+	health := container.Health{Status: container.Starting}
+	schedule := probes.Schedule{Config: c, Started: time.Now(), Task: b.View().Swarm}
 	for {
-		interval := cmp.Or(c.Interval, 30*time.Second)
-		starting := health.Status == container.Starting && time.Since(began) < c.StartPeriod
-		if starting {
-			interval = cmp.Or(c.StartInterval, 5*time.Second)
-		}
-		if poll.Sleep(ctx, interval) != nil {
+		next := schedule.Next(time.Now(), health.Status)
+		if poll.Sleep(ctx, time.Until(next.At)) != nil {
 			return
 		}
 		var out strings.Builder
 		code, before := b.run(ctx, args, &out, &out), health.Status
+		if code != 0 && next.Extra {
+			continue
+		}
 		health.Log = []*container.HealthcheckResult{{Start: time.Now(), End: time.Now(), ExitCode: code, Output: out.String()}}
 		if code == 0 {
 			health.Status, health.FailingStreak = container.Healthy, 0
-		} else if !starting {
+			schedule.Passed(next)
+		} else if next.Counts {
 			health.FailingStreak++
 		}
 		if health.FailingStreak >= cmp.Or(c.Retries, 3) {
