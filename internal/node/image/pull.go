@@ -190,6 +190,8 @@ func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc
 			if err != nil {
 				return false, err
 			}
+			unpacking := unpackProgress{progress: progress}
+			defer watch(ctx, func(context.Context) { unpacking.report(desc.Digest) })()
 			return false, s.ensureUnpacked(ctx, rec, m)
 		}
 	}
@@ -210,9 +212,10 @@ func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc
 
 // pullProgress reports the progress of the layers of one pull.
 type pullProgress struct {
-	store    *Store
-	progress Progress
-	offsets  map[digest.Digest]int64 // the last reported size of each download; only report uses it
+	store     *Store
+	progress  Progress
+	offsets   map[digest.Digest]int64 // the last reported size of each download; only report uses it
+	unpacking unpackProgress          // only report uses it
 
 	mu            sync.Mutex // guards the fields below
 	layers        []ocispec.Descriptor
@@ -222,7 +225,7 @@ type pullProgress struct {
 
 func newPullProgress(s *Store, progress Progress) *pullProgress {
 	return &pullProgress{store: s, progress: progress, initialStatus: map[digest.Digest]string{},
-		lastStatus: map[digest.Digest]string{}, offsets: map[digest.Digest]int64{}}
+		lastStatus: map[digest.Digest]string{}, offsets: map[digest.Digest]int64{}, unpacking: unpackProgress{progress: progress}}
 }
 
 // wrap returns a handler that records the layers when h has read the manifest. It also validates the descriptors of
@@ -308,7 +311,7 @@ func (t *pullProgress) report(ctx context.Context) {
 	t.mu.Lock()
 	layers := slices.Clone(t.layers)
 	t.mu.Unlock()
-	cs := t.store.client.ContentStore()
+	downloaded := len(layers) > 0
 	for _, l := range layers {
 		t.mu.Lock()
 		last := t.lastStatus[l.Digest]
@@ -316,6 +319,8 @@ func (t *pullProgress) report(ctx context.Context) {
 		if last == "Already exists" || last == "Download complete" {
 			continue
 		}
+		downloaded = false
+		cs := t.store.client.ContentStore()
 		msg := jsonstream.Message{ID: short(l.Digest.String())}
 		if _, err := cs.Info(ctx, l.Digest); err == nil {
 			msg.Status = "Download complete"
@@ -330,6 +335,27 @@ func (t *pullProgress) report(ctx context.Context) {
 		t.lastStatus[l.Digest] = msg.Status
 		t.mu.Unlock()
 		sendProgress(t.progress, msg)
+	}
+	if downloaded {
+		t.unpacking.report(layers[len(layers)-1].Digest)
+	}
+}
+
+// unpackInterval is the time between two messages while layers are unpacked.
+const unpackInterval = 10 * time.Second
+
+// unpackProgress reports that a pull is still unpacking, because callers cancel a pull that stays silent.
+type unpackProgress struct {
+	progress Progress
+	last     time.Time // of the last message, or of the first call of report
+}
+
+func (u *unpackProgress) report(id digest.Digest) {
+	if u.last.IsZero() {
+		u.last = time.Now()
+	} else if time.Since(u.last) >= unpackInterval {
+		u.last = time.Now()
+		sendProgress(u.progress, jsonstream.Message{ID: short(id.String()), Status: "Extracting"})
 	}
 }
 
