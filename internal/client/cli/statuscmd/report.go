@@ -52,6 +52,7 @@ type answers struct {
 	problems overview.Problems
 	nodes    []swarm.Node
 	services []swarm.Service
+	tasks    map[string][]swarm.Task // see oneShotTasks
 	stacks   []cluster.StackStatus
 	gateway  cluster.GatewayStatus
 	backups  []cluster.Backup
@@ -83,6 +84,7 @@ func fetch(ctx context.Context, api client.APIClient) (*answers, error) {
 		defer time.AfterFunc(detailTime, cancel).Stop()
 	}
 	group.Wait()
+	a.tasks = oneShotTasks(ctx, api, a.services)
 	for i, failure := range failures {
 		if errdefs.IsCanceled(failure) || errdefs.IsDeadlineExceeded(failure) {
 			a.failures = append(a.failures, requests[i].name+": no answer in time")
@@ -91,6 +93,19 @@ func fetch(ctx context.Context, api client.APIClient) (*answers, error) {
 		}
 	}
 	return a, err
+}
+
+// oneShotTasks returns the tasks of the services that lack some and may have ended as they should, by service.
+func oneShotTasks(ctx context.Context, api client.APIClient, services []swarm.Service) map[string][]swarm.Task {
+	filter := overview.TaskFilter(slices.DeleteFunc(slices.Clone(services), func(s swarm.Service) bool {
+		p := s.Spec.TaskTemplate.RestartPolicy
+		return s.JobStatus != nil || p == nil || p.Condition == "" || p.Condition == swarm.RestartPolicyConditionAny
+	}))
+	if filter == nil {
+		return nil
+	}
+	tasks, _ := api.TaskList(ctx, client.TaskListOptions{Filters: filter}) // after an error, the services are busy
+	return overview.ByService(tasks.Items)
 }
 
 func (a *answers) leaderless() bool { return a.problems.OfKind(health.NoLeader).Wrong() }
@@ -149,7 +164,7 @@ func (a *answers) arrange(items []item) []item {
 func (a *answers) stackItems() (stacks, services []item) {
 	byName := map[string]overview.Stack{}
 	for _, svc := range a.services {
-		s, name := overview.ServiceOf(svc, nil, a.problems), svc.Spec.Labels[cluster.LabelStack]
+		s, name := overview.ServiceOf(svc, a.tasks[svc.ID], a.problems), svc.Spec.Labels[cluster.LabelStack]
 		if name == "" {
 			services = append(services, item{Name: svc.Spec.Name, State: s.Mark, Detail: s.Tasks + " tasks, " + s.Word})
 			continue

@@ -118,3 +118,15 @@ func TestJSONAndAllListEverything(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+func TestAnEndedOneShotDoesNotKeepItsStackBusy(t *testing.T) {
+	text, _ := status(t, daemon{
+		"/services": `[{"ID":"s","ServiceStatus":{"DesiredTasks":1},"Spec":{"Labels":{"com.docker.stack.namespace":"shop"},
+			"Mode":{"Replicated":{"Replicas":1}},"TaskTemplate":{"RestartPolicy":{"Condition":"on-failure"}}}}]`,
+		"/tasks": `[{"ServiceID":"s","Slot":1,"DesiredState":"shutdown","Status":{"State":"complete"}}]`,
+	}, "--format", "json")
+	var r report
+	if err := json.Unmarshal([]byte(text), &r); err != nil || len(r.Stacks) != 1 || r.Stacks[0].State != "ok" {
+		t.Errorf("stacks %+v, error %v", r.Stacks, err)
+	}
+}
