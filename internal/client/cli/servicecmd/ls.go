@@ -3,10 +3,13 @@ package servicecmd
 import (
 	"bytes"
 	"fmt"
+	"net"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
@@ -20,7 +23,8 @@ import (
 var noneCompleted = regexp.MustCompile(`0/\d+ \(0/\d+ completed\)`)
 
 // explainReplicas makes the table of docker's `service ls` say that a job waits for its first scheduled run. Its numbers
-// look like those of a job that cannot start. It also warns of the problems of the listed services, which the numbers can hide.
+// look like those of a job that cannot start. It also warns of the problems of the listed services, which the numbers can hide,
+// and shows the addresses of published ports.
 func explainReplicas(docker *command.DockerCli, ls *cobra.Command) {
 	dockerlib.Wrap(ls, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
 		if cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") || docker.ConfigFile().ServicesFormat != "" {
@@ -29,9 +33,11 @@ func explainReplicas(docker *command.DockerCli, ls *cobra.Command) {
 		out, table := docker.Out(), &bytes.Buffer{}
 		err := dockerlib.Redirect(docker, table, func() error { return run(cmd, args) })
 		waiting, listed := map[string]bool{}, map[string]bool{}
-		if noneCompleted.Match(table.Bytes()) {
-			all, _ := docker.Client().ServiceList(cmd.Context(), client.ServiceListOptions{}) // after an error the numbers stay
+		ports := map[string]string{}
+		if noneCompleted.Match(table.Bytes()) || strings.Contains(table.String(), " *:") {
+			all, _ := docker.Client().ServiceList(cmd.Context(), client.ServiceListOptions{}) // after an error the table stays
 			for _, s := range all.Items {
+				ports[s.Spec.Name] = addressedPorts(s)
 				waiting[s.Spec.Name] = s.JobStatus != nil && s.JobStatus.LastExecution.IsZero() &&
 					s.UpdateStatus != nil && s.UpdateStatus.Message == cluster.WaitsForSchedule
 			}
@@ -42,6 +48,9 @@ func explainReplicas(docker *command.DockerCli, ls *cobra.Command) {
 			if listed[name] = true; waiting[name] {
 				line = noneCompleted.ReplaceAllStringFunc(line, func(old string) string { return fmt.Sprintf("%-*s", len(old), "waits for schedule") })
 			}
+			if before, _, found := strings.Cut(line, " *:"); found && ports[name] != "" { // PORTS is the last column
+				line = before + " " + ports[name] + "\n"
+			}
 			fmt.Fprint(out, line)
 		}
 		if err == nil {
@@ -51,4 +60,39 @@ func explainReplicas(docker *command.DockerCli, ls *cobra.Command) {
 		}
 		return err
 	})
+}
+
+// addressedPorts returns the column PORTS of a service that publishes ports only at certain addresses, or else "".
+func addressedPorts(s swarm.Service) string {
+	publishing, _ := cluster.PublishingOf(s.Spec.Labels) // the managers have checked the labels
+	if publishing == nil || len(publishing.At) == 0 {
+		return ""
+	}
+	var entries []string
+	for ports := slices.DeleteFunc(slices.Clone(s.Endpoint.Ports), cluster.HostPort); len(ports) > 0; {
+		first, addrs, n := ports[0], publishing.Where(ports[0]), uint32(1)
+		for _, p := range ports[1:] { // consecutive ports form a range
+			if p.Protocol != first.Protocol || p.PublishedPort != first.PublishedPort+n || p.TargetPort != first.TargetPort+n ||
+				!slices.Equal(publishing.Where(p), addrs) {
+				break
+			}
+			n++
+		}
+		mapping := fmt.Sprintf("%s->%s/%s", portRange(first.PublishedPort, n), portRange(first.TargetPort, n), first.Protocol)
+		if len(addrs) == 0 {
+			entries = append(entries, "*:"+mapping)
+		}
+		for _, addr := range addrs {
+			entries = append(entries, net.JoinHostPort(addr.String(), mapping))
+		}
+		ports = ports[n:]
+	}
+	return strings.Join(entries, ", ")
+}
+
+func portRange(first, count uint32) string {
+	if count == 1 {
+		return fmt.Sprint(first)
+	}
+	return fmt.Sprintf("%d-%d", first, first+count-1)
 }
