@@ -62,6 +62,10 @@ type backend struct {
 	stopChecks  context.CancelFunc
 	finish      func()        // closes the idle connections and the channel drained, once
 	drained     chan struct{} // closed when the backend is retired and has no requests
+
+	// streams ends when the backend is retired and no other is left; see watchStream.
+	streams    context.Context
+	endStreams context.CancelFunc
 }
 
 func newBackend(task feed.Backend, upstream *route.Upstream, log *slog.Logger) *backend {
@@ -70,6 +74,7 @@ func newBackend(task feed.Backend, upstream *route.Upstream, log *slog.Logger) *
 		task: task, upstream: upstream, address: netip.AddrPortFrom(task.Addr, upstream.Port).String(),
 		cookie: hex.EncodeToString(sum[:8]), added: time.Now(), log: log, drained: make(chan struct{}), stopChecks: func() {},
 	}
+	b.streams, b.endStreams = context.WithCancel(context.Background())
 	b.direct.address = b.address
 	b.transport, b.h2c = b.newTransport(), b.newTransport()
 	b.transport.Protocols.SetHTTP1(true)

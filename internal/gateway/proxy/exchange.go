@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"context"
 	"io"
 	"net/http"
 	"slices"
@@ -21,6 +22,7 @@ type exchange struct {
 	g       *Gateway
 	w       http.ResponseWriter
 	began   time.Time
+	held    time.Duration // how long after began it last waited for an update
 	router  *router
 	pool    *pool           // the one of router.pools that was chosen for this request
 	attempt answers.Request // the last one at a task
@@ -38,6 +40,8 @@ type exchange struct {
 	edits    []edit   // change the header of the response; run in reverse order
 	releases []func() // run when the request has ended
 	compress *route.Compress
+
+	endStream context.CancelFunc // cancels the request; nil unless it asks for a stream
 
 	status int   // 0 until the request is answered
 	sent   int64 // bytes of the body

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -21,6 +22,12 @@ func (x *exchange) forward() {
 	p := x.pool
 	w := waiter{x: x, service: p.service}
 	defer w.leave()
+	if x.asksForStream() {
+		var ctx context.Context
+		ctx, x.endStream = context.WithCancel(x.Context())
+		defer x.endStream()
+		x.Request.Request = x.WithContext(ctx)
+	}
 	for repeats := 0; ; {
 		m := p.members.Load()
 		if m.closed { // an update has removed the pool: continue with the one that replaces it
@@ -56,7 +63,7 @@ func (x *exchange) forward() {
 		case x.Context().Err() != nil:
 			x.fail(statusClientGone)
 		// Nothing was sent and the body is unread, so any request can be tried again.
-		case time.Since(x.began) < x.g.bounds.wait && dialFailed && (x.body == nil || !x.body.touched.Load()):
+		case time.Since(x.began)-x.held < x.g.bounds.wait && dialFailed && (x.body == nil || !x.body.touched.Load()):
 			continue
 		// A keep-alive connection has failed. The task may have received the request, so only one with a safe method
 		// and no body is repeated.
@@ -95,7 +102,8 @@ func (x *exchange) statusOf(dialFailed bool) int {
 // try sends the request to an acquired backend. cookie is the value of the request's sticky cookie.
 // If try returns an error, nothing has been written to the client.
 func (x *exchange) try(b *backend, cookie string, w *waiter) error {
-	defer b.release()
+	release := b.release
+	defer func() { release() }()
 	resp, err := x.countedRoundTrip(b)
 	if x.Context().Err() == nil {
 		b.observe(err)
@@ -107,6 +115,9 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 	w.leave()
 	if sticky := &b.upstream.Sticky; sticky.Name != "" && cookie != b.cookie {
 		resp.Header.Add("Set-Cookie", x.stickyCookie(sticky, b.cookie))
+	}
+	if x.endStream != nil && isStream(resp) {
+		release = x.watchStream(b, resp)
 	}
 	if resp.StatusCode < http.StatusOK {
 		return x.tunnel(resp)
@@ -191,7 +202,11 @@ const (
 // longer, wait answers the client with an error and returns false.
 func (w *waiter) wait(m *members) bool {
 	x, g := w.x, w.x.g
-	left := g.bounds.wait - time.Since(x.began)
+	left := g.bounds.wait + x.held - time.Since(x.began)
+	if w.service.interrupted.Load() && len(m.backends) == 0 {
+		left = g.bounds.updateWait - time.Since(x.began)
+		defer func() { x.held = time.Since(x.began) }() // the new task gets the usual time to listen
+	}
 	// Give up if too many requests wait, if the time is up, or if the router's only pool has never worked.
 	if !w.counted && !w.enter() || left <= 0 || len(x.router.pools) <= 1 && m.hopeless(2*g.bounds.wait) {
 		x.w.Header().Set("Retry-After", "5")

@@ -117,7 +117,7 @@ func (a *forwardAuth) askService(x *exchange) error {
 			b.observe(err)
 		}
 		// Try again only if no connection was made, the client is still there, and time is left.
-		if _, dialFailed := errors.AsType[dialError](err); !dialFailed || x.Context().Err() != nil || time.Since(x.began) > 2*x.g.bounds.wait {
+		if _, dialFailed := errors.AsType[dialError](err); !dialFailed || x.Context().Err() != nil || time.Since(x.began)-x.held > 2*x.g.bounds.wait {
 			return err
 		}
 	}

@@ -58,6 +58,7 @@ type Config struct {
 // The defaults of the bounds that docs/reference/limits.md lists.
 const (
 	maxWait              = 30 * time.Second
+	maxUpdateWait        = 3 * time.Minute
 	maxWaitingPerService = 4096
 	maxWaiting           = 16384
 	maxConnections       = 50_000
@@ -69,6 +70,7 @@ const (
 // bounds are limits that tests change.
 type bounds struct {
 	wait        time.Duration // how long a request waits for a task
+	updateWait  time.Duration // the same, while an update interrupts the service
 	waiting     int64         // requests of one service that wait
 	allWaiting  int64         // requests of all services that wait
 	connections int64         // of clients, for TCP and for QUIC each
@@ -107,7 +109,8 @@ func New(config Config) *Gateway {
 		config: config, log: cmp.Or(config.Log, slog.New(slog.DiscardHandler)),
 		listening: make(chan struct{}), reportNow: make(chan struct{}, 1),
 		bounds: bounds{
-			wait: maxWait, waiting: maxWaitingPerService, allWaiting: maxWaiting, connections: maxConnections,
+			wait: maxWait, updateWait: maxUpdateWait,
+			waiting: maxWaitingPerService, allWaiting: maxWaiting, connections: maxConnections,
 			stall: stallTimeout, header: headerTimeout, idle: idleTimeout, hang: 4 * time.Second,
 			handshakes: 300 * time.Millisecond, lastCall: 3 * time.Second, drain: DrainTime,
 		},

@@ -50,6 +50,11 @@ func (p *pool) setBackends(tasks []feed.Backend) []*backend {
 		delete(old, task)
 		next.backends = append(next.backends, b)
 	}
+	if len(tasks) == 0 {
+		for _, b := range old {
+			b.endStreams()
+		}
+	}
 	return p.replace(next, slices.Collect(maps.Values(old)))
 }
 

@@ -21,6 +21,8 @@ type service struct {
 	open    atomic.Int64  // those of them that have not ended
 	waiting atomic.Int64  // those of them that wait for a task
 
+	interrupted atomic.Bool // see feed.Service.Interrupted
+
 	reported      uint64        // the part of began that was reported; owned by Gateway.report
 	reportedStats feed.Requests // the part of stats that was reported; owned by Gateway.reportRequests
 

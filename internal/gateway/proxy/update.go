@@ -88,6 +88,7 @@ func (u *updater) apply(update feed.Update) {
 		relabelled = relabelled || spec.Port != s.spec.Port || spec.Name != s.spec.Name || !maps.Equal(spec.Labels, s.spec.Labels)
 		s.spec = spec
 		s.counted.Store(spec.Counted)
+		s.interrupted.Store(spec.Interrupted)
 		s.setBackends()
 		if len(spec.Compiled) > 0 {
 			rebuild = s.configure(spec.Compiled, u.g.log) || rebuild

@@ -39,6 +39,8 @@ type Service struct {
 	Backends []Backend `json:",omitempty"`
 	// Counted means that the number of replicas depends on the requests, so Source.Report is called for them.
 	Counted bool `json:",omitempty"`
+	// Interrupted means that no task serves during an update or rollback, so requests wait longer.
+	Interrupted bool `json:",omitempty"`
 }
 
 // Backend is a task of a service.

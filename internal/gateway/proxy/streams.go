@@ -1,0 +1,49 @@
+package proxy
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/limit/poll"
+)
+
+// streamGrace is how long a task that may stop has to close its streams itself.
+const streamGrace = time.Second
+
+// asksForStream reports whether the request opens a tunnel or subscribes to events. Neither ends by itself, and their
+// clients reconnect.
+func (x *exchange) asksForStream() bool {
+	return x.upgrade != "" || x.Method == http.MethodGet && strings.HasPrefix(x.Header.Get("Accept"), "text/event-stream")
+}
+
+func isStream(resp *http.Response) bool {
+	return resp.StatusCode < http.StatusOK || strings.HasPrefix(resp.Header.Get("Content-Type"), "text/event-stream")
+}
+
+// watchStream keeps a stream from delaying the stop of a service's last task, for whose successor requests wait.
+// The caller must call the result instead of b.release.
+func (x *exchange) watchStream(b *backend, resp *http.Response) (release func()) {
+	open, cancel := context.WithCancel(context.Background())
+	stop := context.AfterFunc(b.streams, func() {
+		b.release()
+		select {
+		case <-b.drained:
+		case <-open.Done():
+		}
+		if poll.Sleep(open, streamGrace) != nil {
+			return
+		}
+		x.endStream()
+		if resp.StatusCode < http.StatusOK { // a tunnel outlives the context of its request
+			resp.Body.Close()
+		}
+	})
+	return func() {
+		cancel()
+		if stop() {
+			b.release()
+		}
+	}
+}
