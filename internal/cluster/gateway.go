@@ -130,6 +130,8 @@ type Route struct {
 	Backends []Backend
 	// Counted means that the number of replicas depends on the requests.
 	Counted bool
+	// Interrupted means that no task serves during an update or rollback.
+	Interrupted bool `json:",omitempty"`
 }
 
 // Backend is a serving task with its address in the ingress network.

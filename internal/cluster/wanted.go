@@ -119,6 +119,8 @@ type WantedTask struct {
 	Overdue bool `json:",omitempty"`
 
 	Data WantedData `json:",omitzero"`
+	// TakesOver means that the task has routes, and starts while its predecessor serves.
+	TakesOver bool `json:",omitempty"`
 }
 
 // WantedData tells a node how to treat the data of a task.

@@ -74,17 +74,25 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 			ids.WriteString(t.ID)
 		}
 	}
-	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled}, w.body(func() any {
+	interrupted := len(backends) == 0 && s.Updating()
+	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled, interrupted}, w.body(func() any {
 		o := s.Options()
 		r := &cluster.Route{
 			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(), Port: cluster.DefaultHTTPPort(s.Spec),
-			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0,
+			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0, Interrupted: interrupted,
 		}
 		if !compiled.Restricted { // a gateway of 1.0.0, which reads the labels, may still run after an upgrade
 			r.Labels = route.GatewayLabels(s.Spec.Labels)
 		}
 		return r
 	}))
+}
+
+// takesOver reports whether a task of a site starts while another task of its replica serves.
+func (w *planning) takesOver(s *cluster.Service, t *cluster.Task) bool {
+	serves := func(old *cluster.Task) bool { return old.Desired == cluster.StateRunning && old.Status.Serving }
+	return s != nil && t.Desired == cluster.StateRunning && t.Status.State < cluster.StateRunning &&
+		w.v.RoutedIn(s.Spec) != nil && slices.ContainsFunc(w.v.TasksAt(s.ID, t.Key()), serves)
 }
 
 // routedPorts returns the ports to which the gateway sends the requests of a service.

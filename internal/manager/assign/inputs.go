@@ -57,6 +57,7 @@ type taskInputs struct {
 	held      bool   // the node is not told to stop it yet
 	resumes   bool   // see slot.MayResume
 	overdue   bool   // see slot.Overdue
+	takesOver bool   // see planning.takesOver
 	exclusive bool   // its data overrides the order start-first
 	data      string // cluster.WantedData
 	seal      string // its sealed stack
@@ -70,9 +71,10 @@ type gatewayInputs struct {
 
 // routeInputs are the inputs of a service for the gateway.
 type routeInputs struct {
-	service  uint64 // version of the service's spec
-	backends string // ids of the serving tasks, whose addresses never change
-	compiled *route.Service
+	service     uint64 // version of the service's spec
+	backends    string // ids of the serving tasks, whose addresses never change
+	compiled    *route.Service
+	interrupted bool // an update has stopped the last serving task
 }
 
 // sealInputs are the inputs of a seal, which is replaced and never changed.

@@ -462,7 +462,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	}
 	svc, c := w.v.Service(t.ServiceID), w.v.Cluster()
 	in := taskInputs{desired: t.DesiredVersion, held: held, resumes: t.Desired == cluster.StateShutdown && slot.MayResume(w.v, t)}
-	in.overdue = slot.Overdue(w.v, t)
+	in.overdue, in.takesOver = slot.Overdue(w.v, t), w.takesOver(svc, t)
 	var data cluster.WantedData
 	if svc != nil && !t.Status.State.Terminal() && w.v.Format() >= store.FormatSixth {
 		if data = slot.DataOf(w.v, t); len(data.Volumes) > 0 || data.Anonymous {
@@ -470,7 +470,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 		}
 		in.exclusive = cluster.StartsFirst(svc.Spec) && !slot.MayOverlap(w.v, t)
 	}
-	if in.resumes { // that also ends with a change of its successor, which has no node
+	if in.resumes || in.takesOver { // these also end with a change of another task, which need not be on this node
 		w.held[t.NodeID] = true
 	}
 	if svc != nil {
@@ -486,6 +486,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 		wt := wantedTask(t, spec, svc, c)
 		if svc != nil && w.v.RoutedIn(svc.Spec) != nil {
 			wt.TCPPorts = append(wt.TCPPorts, routedPorts(svc.Spec)...)
+			wt.TakesOver = in.takesOver
 		}
 		wt.Data, wt.StartsFirst, wt.Seal, wt.Overdue = data, wt.StartsFirst && !in.exclusive, in.seal, in.overdue
 		if in.seal != "" {

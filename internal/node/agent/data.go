@@ -13,7 +13,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // LocalVolumes are the volumes on the node's disk; volume.Keeper implements it.
@@ -60,6 +62,8 @@ func (r *stepRun) prepareData(ctx context.Context, req *engine.CreateRequest, im
 		case err != nil:
 			return err
 		case name == "" || m.Type != mount.TypeVolume:
+		case r.wouldShare(previous, name):
+			return errs.Unavailablef("%sits predecessor to stop: it has volume %s", cluster.WaitsFor, name)
 		case i < len(host.Mounts):
 			host.Mounts[i] = m
 		default:
@@ -67,6 +71,15 @@ func (r *stepRun) prepareData(ctx context.Context, req *engine.CreateRequest, im
 		}
 	}
 	return nil
+}
+
+// wouldShare reports whether the task would start while its predecessor writes to a volume of the replica.
+// That happens if the managers have not heard of the volume yet. Once they have, they stop the predecessor.
+func (r *stepRun) wouldShare(previous Container, volume string) bool {
+	t := r.task
+	writes := func(p container.MountPoint) bool { return p.RW && p.Name == volume }
+	return t.StartsFirst && t.Desired == cluster.StateRunning && t.Data.Directories && previous.running() &&
+		slices.ContainsFunc(previous.Mounts, writes) && !labels.Parse(t.ServiceLabels).ShareData
 }
 
 // adoptData makes the anonymous volumes of a container that was created before its service kept its data those of the

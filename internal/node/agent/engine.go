@@ -92,7 +92,7 @@ func (h Host) Inspect(ctx context.Context, ref string) (Container, error) {
 	}
 	c := Container{ID: in.ID, Mounts: in.Mounts}
 	if in.Config != nil {
-		c.Labels = in.Config.Labels
+		c.Labels, c.StopSignal = in.Config.Labels, in.Config.StopSignal
 	}
 	if s := in.State; s != nil {
 		c.State, c.PID, c.ExitCode, c.Err, c.OOM = s.Status, s.Pid, s.ExitCode, s.Error, s.OOMKilled

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/node/engine/tcptable"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -82,9 +83,9 @@ func listensItself(pid int, ports ...uint16) bool {
 		return false
 	}
 	open := map[uint32]bool{}
-	err := eachSocket(pid, func(port uint32, cols []string) bool {
-		open[port] = open[port] || cols[colState] == stateListen && inodes[cols[colInode]]
-		return cols[colState] == stateListen // listeners come first; skip the connections, which may be very many
+	err := tcptable.Each(pid, func(s tcptable.Socket) bool {
+		open[s.Port] = open[s.Port] || s.State == tcptable.Listen && inodes[s.Inode]
+		return s.State == tcptable.Listen // listeners come first; skip the connections, which may be very many
 	})
 	return err == nil && !slices.ContainsFunc(ports, func(p uint16) bool { return !open[uint32(p)] })
 }

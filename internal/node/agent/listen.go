@@ -1,23 +1,23 @@
 package agent
 
 import (
-	"bufio"
+	"cmp"
 	"context"
-	"fmt"
 	"maps"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/node/engine/tcptable"
 )
 
 const (
 	// listenWait is how long a task without a health check may take to listen on the TCP ports that its
 	// service publishes. After that, it counts as running anyway.
 	listenWait = 2 * time.Second
+	// takeoverWait is how much longer it may take while its predecessor serves a site.
+	takeoverWait = time.Minute
 	// acceptWait is how long a stop waits for the task to accept pending connections.
 	acceptWait = time.Second
 )
@@ -33,6 +33,22 @@ func awaitListener(ctx context.Context, pid int, ports []uint32) {
 		open, err := listening(pid)
 		return err != nil || !slices.ContainsFunc(ports, func(p uint32) bool { _, is := open[p]; return !is })
 	})
+}
+
+// awaitPorts waits until a container without a health check listens, and returns its state after that.
+func (r *stepRun) awaitPorts(ctx context.Context, c Container) (Container, error) {
+	if r.task.TakesOver {
+		// Any port ends this wait, because routes may name ports that the program never opens.
+		waiting, cancel := context.WithTimeout(ctx, takeoverWait)
+		defer cancel()
+		_ = poll.Until(waiting, 100*time.Millisecond, func() (bool, error) { return !tcptable.Unreachable(c.PID), nil })
+		var err error
+		if c, err = r.a.cfg.Runtime.Inspect(ctx, r.ref()); err != nil || ctx.Err() != nil {
+			return c, cmp.Or(err, ctx.Err())
+		}
+	}
+	awaitListener(ctx, c.PID, r.task.TCPPorts)
+	return c, nil
 }
 
 // awaitAccepted waits until the container's accept queues are empty, acceptWait has passed, or its sockets
@@ -55,60 +71,31 @@ func await(ctx context.Context, timeout time.Duration, done func() bool) {
 	_ = poll.Until(ctx, 5*time.Millisecond, func() (bool, error) { return done(), nil })
 }
 
-// Columns and states in /proc/net/tcp; see proc(5).
-const (
-	colLocal, colState, colQueues, colRetransmits, colInode = 1, 3, 4, 6, 9
-
-	stateListen, stateSynReceived = "0A", "03"
-)
-
 // listening returns the listening TCP ports in a process's network namespace, each with the number of
 // connections that are not accepted yet.
 func listening(pid int) (map[uint32]int, error) {
 	open := map[uint32]int{}
-	err := eachSocket(pid, func(port uint32, cols []string) bool {
-		switch cols[colState] {
-		case stateListen:
-			_, hex, _ := strings.Cut(cols[colQueues], ":") // tx_queue:rx_queue; a listener's rx_queue is its accept queue
-			waiting, _ := strconv.ParseUint(hex, 16, 31)
-			open[port] += int(waiting)
-		case stateSynReceived: // count a handshake in progress, unless it was retransmitted: that client may never answer
-			if strings.Trim(cols[colRetransmits], "0") == "" {
-				open[port]++
-			}
+	err := tcptable.Each(pid, func(s tcptable.Socket) bool {
+		switch {
+		case s.State == tcptable.Listen:
+			open[s.Port] += s.Queued
+		case s.State == tcptable.SynReceived && !s.Retransmitted: // after a retransmission, the client may never answer
+			open[s.Port]++
 		}
 		return true
 	})
 	return open, err
 }
 
-// eachSocket calls visit with the local port and the columns of each TCP socket in a process's network namespace.
-// If visit returns false, the rest of that address family is skipped.
-func eachSocket(pid int, visit func(port uint32, cols []string) bool) error {
-	for _, table := range []string{"tcp", "tcp6"} {
-		f, err := os.Open(fmt.Sprintf("/proc/%d/net/%s", pid, table))
-		if os.IsNotExist(err) && table == "tcp6" {
-			continue // a kernel without IPv6
-		}
-		if err != nil {
-			return err
-		}
-		sc := bufio.NewScanner(f)
-		for sc.Scan() {
-			cols := strings.Fields(sc.Text())
-			if len(cols) <= colInode {
-				continue
-			}
-			_, hex, _ := strings.Cut(cols[colLocal], ":")
-			port, err := strconv.ParseUint(hex, 16, 16)
-			if err == nil && !visit(uint32(port), cols) { // the header has no port
-				break
-			}
-		}
-		f.Close()
-		if err := sc.Err(); err != nil {
-			return err
-		}
+// drainAcceptQueue waits until a task that has left the load balancers has accepted its pending connections.
+func (a *Agent) drainAcceptQueue(ctx context.Context, t *cluster.WantedTask, pid int) {
+	a.mu.Lock()
+	balanced := slices.ContainsFunc(t.Networks, func(at cluster.Attachment) bool {
+		n := a.networks[at.NetworkID]
+		return n != nil && n.Driver == overlay
+	})
+	a.mu.Unlock()
+	if balanced {
+		awaitAccepted(ctx, pid)
 	}
-	return nil
 }

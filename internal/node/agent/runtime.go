@@ -66,6 +66,7 @@ type Container struct {
 	MemoryLimit int64
 	Ports       network.PortMap // the actual bindings
 	Mounts      []container.MountPoint
+	StopSignal  string // empty for SIGTERM
 }
 
 // running reports whether the container has been started and has not ended.

@@ -373,7 +373,11 @@ func (r *stepRun) start(ctx context.Context) outcome {
 					continue
 				}
 			} else if c.Health == "" {
-				awaitListener(ctx, c.PID, r.task.TCPPorts)
+				if c, err = r.awaitPorts(ctx, c); err != nil {
+					return outcome{err: err}
+				} else if !c.running() {
+					continue
+				}
 			} else {
 				r.a.trail.add(r.task.ID, "healthy", time.Time{})
 			}
@@ -497,6 +501,7 @@ func (r *stepRun) halt(ctx context.Context) (Container, error) {
 func (r *stepRun) stop(ctx context.Context) outcome {
 	if c, err := r.a.cfg.Runtime.Inspect(ctx, r.ref()); err == nil {
 		r.a.drainAcceptQueue(ctx, r.task, c.PID)
+		defer r.killIfLingering(ctx, c)()
 	}
 	c, err := r.halt(ctx)
 	if err != nil && !errdefs.IsNotFound(err) {
@@ -520,19 +525,6 @@ func grace(t *cluster.WantedTask) *int {
 	}
 	s := int((*t.Spec.ContainerSpec.StopGracePeriod + time.Second - 1) / time.Second)
 	return &s
-}
-
-// drainAcceptQueue waits until a task that has left the load balancers has accepted its pending connections.
-func (a *Agent) drainAcceptQueue(ctx context.Context, t *cluster.WantedTask, pid int) {
-	a.mu.Lock()
-	balanced := slices.ContainsFunc(t.Networks, func(at cluster.Attachment) bool {
-		n := a.networks[at.NetworkID]
-		return n != nil && n.Driver == overlay
-	})
-	a.mu.Unlock()
-	if balanced {
-		awaitAccepted(ctx, pid)
-	}
 }
 
 // removeContainer stops and removes a task's container. It is idempotent.

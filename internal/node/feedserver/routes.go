@@ -191,6 +191,7 @@ func (r *routes) next(w *watcher) feed.Update {
 			continue
 		}
 		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Compiled: s.Compiled, Labels: s.Labels, Port: s.Port, Counted: s.Counted}
+		service.Interrupted = s.Interrupted
 		for _, b := range s.Backends {
 			service.Backends = append(service.Backends, feed.Backend(b))
 		}
