@@ -99,7 +99,7 @@ func (u *applicationUser) deploy(f *fleet.Fleet) {
 	for _, a := range applications {
 		f.Run("cp", "-r", filepath.Join(fleet.Repo(), a.source), u.laptop)
 		p := u.project(f, a)
-		p.do(`git init -q; sed -i '/skep.http.host/{p;s/host:.*/tls: local/}' compose.override.yaml`)
+		p.do(`git init -q; sed -i '/skep.http.host/{p;s/host:.*/tls: local/}' compose.skep.yaml`)
 		p.expect(0, "Uploading ./config", deployProject)
 		u.await(f, a, "", "request / -o /dev/null")
 		p.do(a.prelude(f, "") + a.install)
