@@ -40,6 +40,8 @@ type Stack struct {
 	ForCompose bool   `json:"-"` // its files are written for Compose, not for a swarm
 	// Read names the Compose files and files of variables that were read, relative to the project where possible.
 	Read []string `json:"-"`
+	// Inputs are the absolute paths of those files, and of the secrets and configs that services or their builds use.
+	Inputs []string `json:"-"`
 	// SecretFiles are the absolute paths of .env and the files of secrets.
 	SecretFiles []string `json:"-"`
 	// Translations has the lines for the plan that say how an object differs from the files, by its kind and name.
@@ -80,6 +82,9 @@ type Service struct {
 	OneShot bool `json:",omitempty"`
 	// KeepsData means that it has the label skep.keep-data because its files are meant for one host.
 	KeepsData bool `json:",omitempty"`
+	// PrefersStartFirst means that it was created with a host name, so that its default order is start-first while
+	// two of its tasks can run at once.
+	PrefersStartFirst bool `json:",omitempty"`
 
 	// These say what the files ask for and Spec lacks, until package translate has decided on them.
 	Aliases []string          `json:"-"` // from container_name and links
@@ -152,6 +157,10 @@ type Source struct {
 	Literal  bool      // do not replace variables
 	Alone    bool      // the files must not refer to other files, since they come from another computer
 	Cloned   bool      // the working directory has only the files of a commit
+	NameOnly bool      // read only what Files.Name needs; the result's other methods must not be called
+
+	// Contents gets each of Files when it is first read, so that later reads also work with a pipe. It may be nil.
+	Contents map[string][]byte
 
 	Stored cluster.DeployInput // what the swarm adds
 }

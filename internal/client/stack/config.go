@@ -1,9 +1,15 @@
 package stack
 
 import (
+	"context"
+	"fmt"
+	"time"
+
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 func configCommand(docker command.Cli, read Reader) *cobra.Command {
@@ -12,7 +18,7 @@ func configCommand(docker command.Cli, read Reader) *cobra.Command {
 		Use: "config [OPTIONS]", Short: "Outputs the final config file, after doing merges and interpolations",
 		Args: dockercli.NoArgs, ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			project, err := src.load(cmd.Context(), docker, "")
+			project, err := src.loadConfig(cmd.Context(), docker)
 			if err != nil {
 				return err
 			}
@@ -28,4 +34,29 @@ func configCommand(docker command.Cli, read Reader) *cobra.Command {
 	src.add(cmd.Flags())
 	cmd.Flags().BoolVar(&src.Literal, "skip-interpolation", false, "Skip interpolation and output only merged config")
 	return cmd
+}
+
+// configWait is how long `stack config` waits for the stored values.
+const configWait = 5 * time.Second
+
+// loadConfig is load with the stack's variables, if a swarm answers. Secrets keep the sources that the files name.
+func (f *sourceFlags) loadConfig(ctx context.Context, docker command.Cli) (compose.Files, error) {
+	if f.Literal {
+		return f.load(ctx, docker, "")
+	}
+	name, err := f.projectName(ctx, docker)
+	if err != nil {
+		return nil, err
+	} else if name == "" {
+		return f.load(ctx, docker, "")
+	}
+	waitCtx, cancel := context.WithTimeout(ctx, configWait)
+	defer cancel()
+	if stored, err := readStored(waitCtx, docker.Client(), name); err == nil {
+		f.Stored = stored
+		f.Stored.Secrets, f.Stored.Follows = nil, false
+	} else if waitCtx.Err() != nil && ctx.Err() == nil {
+		fmt.Fprintf(docker.Err(), "The swarm does not answer, so the variables that it stores for %s are not used.\n", name)
+	}
+	return f.loadWithValues(ctx, docker, "", name)
 }

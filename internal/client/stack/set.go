@@ -91,7 +91,7 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	case f.previews:
 		fmt.Fprintln(docker.Out(), "Saved. A preview gets this with its next commit, or with 'skep stack redeploy PREVIEW'.")
 	case old.Follows:
-		fmt.Fprintf(docker.Out(), "Saved. The stack gets this with its next commit, or with 'skep stack redeploy %s'.\n", stack)
+		fmt.Fprintf(docker.Out(), "Saved. The stack gets this with its next commit, or with 'skep stack redeploy --current %s'.\n", stack)
 	case err == nil && deployed[stack] == 0: // the name may be mistyped
 		fmt.Fprintf(docker.Out(), "Saved. There is no stack %s yet: it gets this with its first deploy.\n", stack)
 	default:

@@ -1,10 +1,8 @@
 package stack
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"net/url"
 	"slices"
@@ -35,25 +33,36 @@ func readStored(ctx context.Context, api client.APIClient, stack string) (in clu
 	return in, err
 }
 
-// loadStored is load with what the swarm adds. If the files name the stack, they may be read twice. An error of the
-// swarm is kept in storedErr, so that errors in the files are reported first.
+// loadStored is load with what the swarm adds. An error of the swarm is kept in storedErr, so that errors in the files
+// are reported first.
 func (f *sourceFlags) loadStored(ctx context.Context, docker command.Cli, stack string) (files compose.Files, err error) {
 	name := stack
 	if name == "" {
-		input := &bytes.Buffer{}
-		f.Stdin = io.TeeReader(docker.In(), input)
-		if files, err = f.load(ctx, docker, ""); err != nil {
+		if name, err = f.projectName(ctx, docker); err != nil {
 			return nil, err
 		}
-		name, f.Stdin = files.Name(), input
 	}
 	f.Stored, f.storedErr = readStored(ctx, docker.Client(), name)
 	if f.Stored.StackValues, err = f.values.Apply(f.Stored.StackValues); err != nil {
 		return nil, err
 	}
-	if files != nil && f.Stored.IsZero() && f.Stored.AgeKey == "" {
-		return files, nil
+	return f.loadWithValues(ctx, docker, stack, name)
+}
+
+// projectName returns the name that the files give the stack, or "".
+func (f *sourceFlags) projectName(ctx context.Context, docker command.Cli) (string, error) {
+	f.Contents = map[string][]byte{}
+	first := sourceFlags{Source: f.Source, reader: f.reader}
+	first.NameOnly = true
+	files, err := first.load(ctx, docker, "")
+	if err != nil {
+		return "", err
 	}
+	return files.Name(), nil
+}
+
+// loadWithValues is load once Stored has the values of the stack called name. stack is the user's argument, or "".
+func (f *sourceFlags) loadWithValues(ctx context.Context, docker command.Cli, stack, name string) (files compose.Files, err error) {
 	if !f.Cloned { // another client may have set them, and must not choose files of this computer
 		maps.DeleteFunc(f.Stored.Variables, func(name, _ string) bool { return strings.HasPrefix(name, "COMPOSE_") && name != "COMPOSE_PROFILES" })
 	}

@@ -15,9 +15,24 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 )
 
+// serverFileNames are read in place of Compose's override files, which are usually for development.
+var serverFileNames = []string{"compose.skep.yaml", "compose.skep.yml"}
+
+// overridesIn returns the override files of a directory, the preferred one first.
+func overridesIn(dir string) []string {
+	if found := existing(dir, serverFileNames); len(found) > 0 {
+		return found
+	}
+	return existing(dir, cli.DefaultOverrideFileNames)
+}
+
 // discover returns src with the files that Compose reads if none is named: those of COMPOSE_FILE, or else the default
 // file and its override in the working directory or the nearest one above it.
 func (p *Project) discover(src compose.Source) (compose.Source, error) {
+	if len(src.Files) > 0 {
+		p.noteSkippedOverride(src.Files)
+		return src, nil
+	}
 	dir, err := os.Getwd()
 	if err != nil {
 		return src, err
@@ -33,7 +48,7 @@ func (p *Project) discover(src compose.Source) (compose.Source, error) {
 	}
 	for {
 		if found := existing(dir, cli.DefaultFileNames); len(found) > 0 {
-			overrides := existing(dir, cli.DefaultOverrideFileNames)
+			overrides := overridesIn(dir)
 			src.Files = slices.Concat(found[:1], overrides[:min(1, len(overrides))])
 			for _, file := range slices.Concat(found, overrides) {
 				if !slices.Contains(src.Files, file) {
@@ -51,12 +66,12 @@ func (p *Project) discover(src compose.Source) (compose.Source, error) {
 	}
 }
 
-// noteSkippedOverride names the override file that Compose would have read with the only given file.
+// noteSkippedOverride names the override file that would have been read if the only given file had not been named.
 func (p *Project) noteSkippedOverride(files []string) {
 	if len(files) != 1 || !slices.Contains(cli.DefaultFileNames, filepath.Base(files[0])) {
 		return
 	}
-	if found := existing(filepath.Dir(files[0]), cli.DefaultOverrideFileNames); len(found) > 0 {
+	if found := overridesIn(filepath.Dir(files[0])); len(found) > 0 {
 		p.note("%s is not read, because -c is given: add -c %[1]s to use it", found[0])
 	}
 }

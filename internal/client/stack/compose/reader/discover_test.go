@@ -30,6 +30,37 @@ func TestProjectIsFoundAsComposeFindsIt(t *testing.T) {
 		}
 		equal(t, "project", p.Name()+": "+strings.Join(p.project.ServiceNames(), " "), c.want)
 		equal(t, "notes", strings.Join(p.Notes, "\n"), c.note)
+		named, err := Load(t.Context(), "", compose.Source{Files: strings.Fields(c.file), NameOnly: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		equal(t, "name alone", named.Name(), p.Name())
 	}
 	refused(t, "services: {a: {image: i, profiles: [web]}}", "choose web with --profile")
+}
+
+func TestTheFileForServersReplacesTheOverride(t *testing.T) {
+	for _, name := range serverFileNames {
+		dir := files(t, map[string]string{
+			"compose.yaml": `{include: [more.yaml], configs: {used: {file: a.conf}, idle: {file: b.conf}},
+				services: {a: {image: i, env_file: a.env, configs: [used]}}}`,
+			"more.yaml":             "services: {b: {image: i, pull_policy: missing}}",
+			"compose.override.yaml": "services: {debug: {image: i}}",
+			name:                    "services: {a: {pull_policy: always}}",
+			".env":                  "", "a.env": "", "a.conf": "a", "b.conf": "b",
+		})
+		t.Chdir(dir)
+		p, err := Load(t.Context(), "app", compose.Source{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := p.Stack("app")
+		if err != nil {
+			t.Fatal(err)
+		}
+		equal(t, "read", strings.Join(s.Read, " "), "compose.yaml "+name+" more.yaml .env a.env")
+		equal(t, "inputs", strings.ReplaceAll(strings.Join(s.Inputs, " "), dir, ""), "/.env /a.conf /a.env /"+name+" /compose.yaml /more.yaml")
+		equal(t, "only a is always pulled", s.Services[0].PullAlways && !s.Services[1].PullAlways, true)
+		equal(t, "notes", strings.Join(p.Notes, "\n"), "")
+	}
 }

@@ -1,7 +1,6 @@
 package reader
 
 import (
-	"bytes"
 	"context"
 	"maps"
 	"slices"
@@ -15,16 +14,15 @@ import (
 // foreignCheck keeps the variables that another client has stored from steering a deploy, which has the files, logins
 // and rights of its user. The project must have the same outline with and without them.
 type foreignCheck struct {
-	name  string
-	src   compose.Source // without the variables that have passed
-	stdin []byte
-	want  outline // with all variables
+	name string
+	src  compose.Source // without the variables that have passed
+	want outline        // with all variables
 }
 
 // checkForeign returns an error if a foreign variable changes more than harmless fields. want is the outline of src.
-func checkForeign(ctx context.Context, name string, src compose.Source, stdin []byte, want outline) error {
+func checkForeign(ctx context.Context, name string, src compose.Source, want outline) error {
 	src.Stored.Variables, src.Stored.Site = src.Stored.AllVariables(), cluster.StackSite{}
-	c := &foreignCheck{name: name, src: src, stdin: stdin, want: want}
+	c := &foreignCheck{name: name, src: src, want: want}
 	return c.remove(ctx, slices.Sorted(maps.Keys(src.Stored.Foreign)))
 }
 
@@ -62,7 +60,7 @@ func (c *foreignCheck) remove(ctx context.Context, names []string) error {
 // changedField returns the first field of the outline that differs with other stored variables, or "".
 func (c *foreignCheck) changedField(ctx context.Context, vars map[string]string) (string, error) {
 	src := c.src
-	src.Stored.Variables, src.Stdin = vars, bytes.NewReader(c.stdin)
+	src.Stored.Variables = vars
 	p := newProject(src)
 	if _, err := parseFiles(ctx, p, c.name, src); err != nil {
 		return "", err

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -47,6 +48,9 @@ type Project struct {
 	stored  storedValues
 	outline outline // nil unless there are foreign variables
 
+	composeFiles, envFiles []string // the paths of those that were read
+
+	used     map[string]bool   // the variables to which any file refers
 	referred map[string]string // where env files refer to variables, by the variables' names
 	outputs  map[string][]byte // of the commands of secrets that have run
 }
@@ -81,12 +85,24 @@ const unnamed = "stack"
 
 // Load reads the files of a stack. If name is empty, the project has the name that Compose gives it.
 func Load(ctx context.Context, name string, src compose.Source) (*Project, error) {
-	var stdin bytes.Buffer
-	src.Stdin = io.TeeReader(src.Stdin, &stdin)
+	if src.Contents == nil {
+		src.Contents = map[string][]byte{}
+	}
+	if src.NameOnly {
+		return loadName(src)
+	}
+	p, err := loadProject(ctx, name, src)
+	if err != nil {
+		return nil, err
+	}
+	return p.withHostVariable(ctx, name, src), nil
+}
+
+func loadProject(ctx context.Context, name string, src compose.Source) (*Project, error) {
 	p := newProject(src)
 	files, err := parseFiles(ctx, p, name, src)
 	if err == nil && p.outline != nil {
-		err = checkForeign(ctx, name, src, stdin.Bytes(), p.outline)
+		err = checkForeign(ctx, name, src, p.outline)
 	}
 	if err != nil {
 		return nil, err
@@ -99,12 +115,14 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 	}
 	p.copyVolumesFrom()
 	p.stored.replaceSecrets(p)
+	p.noteUnusedVariables()
 	return p, nil
 }
 
 func newProject(src compose.Source) *Project {
 	p := &Project{named: map[string]bool{}, referred: map[string]string{}, outputs: map[string][]byte{},
-		rooted: rootedSources{}, alone: src.Alone, stored: storedValues{DeployInput: src.Stored, alone: src.Alone, cloned: src.Cloned}}
+		used: map[string]bool{}, rooted: rootedSources{}, alone: src.Alone,
+		stored: storedValues{DeployInput: src.Stored, alone: src.Alone, cloned: src.Cloned}}
 	if len(src.Stored.Foreign) > 0 {
 		p.outline = outline{}
 	}
@@ -123,9 +141,7 @@ func parseFiles(ctx context.Context, p *Project, name string, src compose.Source
 	acceptCommands()
 	restore := p.listen()
 	defer restore()
-	if len(src.Files) > 0 {
-		p.noteSkippedOverride(src.Files)
-	} else if src, err = p.discover(src); err != nil {
+	if src, err = p.discover(src); err != nil {
 		return nil, err
 	}
 	details, err := p.details(src)
@@ -166,11 +182,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		}
 	}
 	name = cmp.Or(name, details.Environment[consts.ComposeProjectName])
-	folder := ""
-	if p.discovered {
-		folder = filepath.Base(details.WorkingDir)
-	}
-	fallback := cmp.Or(loader.NormalizeProjectName(cmp.Or(name, folder)), unnamed)
+	fallback := p.fallbackName(name, details.WorkingDir)
 	options := []func(*loader.Options){
 		loader.WithProfiles(activeProfiles(src, details.Environment)),
 		loader.WithSupportedAttributes(supportedFields(), p.report),
@@ -181,7 +193,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 			o.SkipInclude = src.Alone                                  // compose-go reads some files of an include without asking the guard
 			o.SkipResolveEnvironment, o.SkipResolveLabels = true, true // resolve does this after checking the files' sizes
 			o.ResourceLoaders = []loader.ResourceLoader{guard}
-			o.Interpolate.Substitute = (&budget{maxExpanded}).substitute
+			o.Interpolate.Substitute = p.substitution()
 			o.Interpolate.TypeCastMapping = guard.casts(o.Interpolate.TypeCastMapping)
 			p.rooted.record(o.Interpolate.TypeCastMapping)
 			if p.outline != nil {
@@ -197,6 +209,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		return nil, errRefersTo("in include")
 	}
 	delete(loaded, "include")
+	p.composeFiles = append(p.composeFiles, slices.Sorted(maps.Keys(guard.seen))...)
 	merged := model(loaded)
 	for _, kind := range []string{"networks", "volumes", "secrets", "configs"} {
 		for key, v := range merged.section(kind) {
@@ -252,10 +265,9 @@ func (p *Project) details(src compose.Source) (d types.ConfigDetails, err error)
 	d.WorkingDir = filepath.Dir(first)
 	for _, file := range src.Files {
 		f := types.ConfigFile{Filename: file}
-		if file == "-" {
-			f.Content, err = limited("standard input", src.Stdin, maxFile)
-		} else if f.Content, err = read(file, maxFile); err == nil {
+		if f.Content, err = contentOf(src, file); err == nil && file != "-" {
 			f.Filename, err = filepath.Abs(file)
+			p.composeFiles = append(p.composeFiles, f.Filename)
 		}
 		if err != nil {
 			return d, err
@@ -267,6 +279,22 @@ func (p *Project) details(src compose.Source) (d types.ConfigDetails, err error)
 	}
 	d.Environment, err = p.environment(src, d.WorkingDir)
 	return d, err
+}
+
+// contentOf returns the content of one of src.Files, which it reads only once.
+func contentOf(src compose.Source, file string) (data []byte, err error) {
+	if data, found := src.Contents[file]; found {
+		return data, nil
+	}
+	if file == "-" {
+		data, err = limited("standard input", src.Stdin, maxFile)
+	} else {
+		data, err = read(file, maxFile)
+	}
+	if err == nil {
+		src.Contents[file] = data
+	}
+	return data, err
 }
 
 // read reads a file and returns an error if it is larger than limit.

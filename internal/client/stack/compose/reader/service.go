@@ -41,7 +41,7 @@ func (c converter) service(s types.ServiceConfig) (out compose.Service, err erro
 		UpdateConfig: update(d.UpdateConfig), RollbackConfig: update(d.RollbackConfig),
 	}}
 	out.Spec.Labels[compose.LabelImage] = s.Image
-	out.Build, out.Rights = build, c.rights(s)
+	out.Build, out.Rights, out.PullAlways = build, c.rights(s), s.PullPolicy == types.PullPolicyAlways
 	t := &out.Spec.TaskTemplate
 	// A service is a job if another one waits for its completion, or if it has a schedule and the file sets no mode.
 	if c.awaited(s.Name) || d.Mode == "" && out.Spec.Labels[labels.Schedule] != "" {

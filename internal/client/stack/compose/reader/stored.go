@@ -28,6 +28,7 @@ type storedValues struct {
 	cluster.DeployInput
 	alone, cloned bool          // see compose.Source
 	merged        types.Mapping // the last result of variables
+	envFiles      []string      // those that were decrypted
 }
 
 // variables returns the variables of the swarm's record and, for other names, those of .env.age in dir.
@@ -53,6 +54,7 @@ func (v *storedValues) decryptEnv(file string) (map[string]string, error) {
 	if err != nil { // its text would show a line
 		return nil, errs.Invalidf("%s must have lines of the form NAME=VALUE", file)
 	}
+	v.envFiles = append(v.envFiles, v.ageFile(file))
 	return decrypted, nil
 }
 
@@ -131,6 +133,28 @@ func (v *storedValues) replaceSecrets(p *Project) {
 			p.named["secrets."+key] = false
 		}
 		p.project.Secrets[key] = types.SecretConfig{Name: s.Name, Labels: s.Labels, TemplateDriver: s.TemplateDriver, Content: string(v.Secrets[key])}
+	}
+}
+
+// noteUnusedVariables adds a note for each variable of the swarm's record that has no effect.
+func (p *Project) noteUnusedVariables() {
+	for _, s := range p.project.Secrets {
+		p.used[s.Environment] = true
+	}
+	for _, c := range p.project.Configs {
+		p.used[c.Environment] = true
+	}
+	for _, s := range p.project.Services {
+		for _, vars := range []types.MappingWithEquals{s.Environment, cmp.Or(s.Build, &types.BuildConfig{}).Args} {
+			for name, value := range vars { // a name without a value has got that of the variable by now
+				p.used[name] = p.used[name] || value != nil && *value == p.project.Environment[name]
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.stored.Variables)) {
+		if !p.used[name] && !strings.HasPrefix(name, "COMPOSE_") {
+			p.note("the stack's variable %s is not used: to pass it to a service, write %[1]s: ${%[1]s} in its environment", name)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package reader
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -26,6 +27,7 @@ import (
 const (
 	maxExpanded = 16 << 20 // bytes that variables may add to the Compose files, or to one env file
 	maxScanned  = 1 << 30  // length of a text times its number of references, since each reference needs another search
+	maxRequired = 100      // missing variables of env files that the search for the name skips
 )
 
 // environment returns the caller's variables and, for names that are not set there, those of the stack and
@@ -54,15 +56,36 @@ func (p *Project) environment(src compose.Source, dir string) (_ types.Mapping, 
 		}
 	}
 	fromFiles, err := dotenv.GetEnvFromFile(vars, files)
+	for range maxRequired {
+		missing, is := errors.AsType[*template.MissingRequiredError](err)
+		if !is || !src.NameOnly {
+			break
+		}
+		vars[missing.Variable] = "?" // the swarm may store it; this sign adds nothing to a name
+		fromFiles, err = dotenv.GetEnvFromFile(vars, files)
+	}
 	if err != nil {
 		return nil, errs.Invalidf("%v", err)
 	}
 	return vars.Merge(fromFiles), nil
 }
 
-// ReadEnv reads a file of variables as Compose reads .env.
+// ReadEnv reads a file of variables as Compose reads .env. It refuses a reference to a variable that the file does not
+// set, since that is often a part of a password.
 func ReadEnv(file string) (map[string]string, error) {
-	return (&Project{referred: map[string]string{}}).environment(compose.Source{EnvFiles: []string{file}}, "")
+	src := compose.Source{EnvFiles: []string{file}}
+	p := newProject(src)
+	restore := p.listen()
+	defer restore()
+	vars, err := p.environment(src, "")
+	if err != nil || len(p.unset) == 0 {
+		return vars, err
+	}
+	if err := p.checkEnvFile(file, sizes{}); err != nil { // finds the line
+		return nil, err
+	}
+	return nil, errs.Invalidf("%s: a $ refers to a variable that no earlier line sets: to keep the $, put the value in single quotes",
+		cmp.Or(p.referred[p.unset[0]], file))
 }
 
 // resolve adds the content of the services' env files and label files.
@@ -142,7 +165,13 @@ func (p *Project) checkEnvFile(file string, s sizes) error {
 	if err != nil {
 		return err
 	}
-	return s.add(file, data, p.referred)
+	referred := map[string]string{}
+	err = s.add(file, data, referred)
+	for name, line := range referred {
+		p.referred[name], p.used[name] = line, true
+	}
+	p.envFiles = append(p.envFiles, file)
+	return err
 }
 
 // add does the work of checkEnvFile for the file's content.
@@ -172,6 +201,17 @@ func (s sizes) add(file string, data []byte, referred map[string]string) error {
 		s[key] = max(s[key], size)
 	}
 	return nil
+}
+
+// substitution returns a function that replaces variables within one budget, and records them as used.
+func (p *Project) substitution() func(string, template.Mapping) (string, error) {
+	b := &budget{maxExpanded}
+	return func(text string, lookup template.Mapping) (string, error) {
+		return b.substitute(text, func(name string) (string, bool) {
+			p.used[name] = true
+			return lookup(name)
+		})
+	}
 }
 
 // budget limits the bytes that variables add to the Compose files.

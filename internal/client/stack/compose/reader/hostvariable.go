@@ -1,0 +1,46 @@
+package reader
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// withHostVariable reads a project again if ${SKEP_HOST} was blank, with the shortest host name of its labels: the one
+// that a preview replaces with its own. It returns p if there is none, or if the files do not work with that value.
+func (p *Project) withHostVariable(ctx context.Context, name string, src compose.Source) *Project {
+	if !slices.Contains(p.unset, cluster.HostVariable) {
+		return p
+	}
+	hosts := p.hostNames()
+	if len(hosts) == 0 {
+		return p
+	}
+	src.Stored.Site.HostName = hosts[0]
+	if len(src.Stored.Foreign) > 0 { // another client's variable may have chosen the label
+		src.Stored.Foreign = maps.Clone(src.Stored.Foreign)
+		src.Stored.Foreign[cluster.HostVariable] = cluster.UnknownWriter
+	}
+	again, err := loadProject(ctx, name, src)
+	if err != nil || again.Name() != p.Name() || !slices.Equal(again.hostNames(), hosts) {
+		return p
+	}
+	return again
+}
+
+// hostNames returns the host names in the labels of the services, the shortest first and without wildcards.
+func (p *Project) hostNames() (hosts []string) {
+	for name, s := range p.project.Services {
+		if s.Deploy != nil {
+			hosts = append(hosts, route.Parse(name, s.Deploy.Labels).Hosts()...)
+		}
+	}
+	slices.SortFunc(hosts, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) })
+	return slices.DeleteFunc(slices.Compact(hosts), func(host string) bool { return strings.Contains(host, "*") })
+}
