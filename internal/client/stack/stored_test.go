@@ -1,13 +1,18 @@
 package stack
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"filippo.io/age"
+	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
@@ -118,4 +123,78 @@ volumes: {data: {}}`)
 	p.write("public/index.html")
 	_, err = p.plan(src)
 	checkWords(t, fmt.Sprint(err), "./public", "would not reach the kept volume")
+}
+
+func TestAFileOfASeededFolderCanFollowCommits(t *testing.T) {
+	p := newProject(t, "data/prices.csv", ".gitignore=")
+	p.facts.Cloned = true
+	p.deploy(mounting("./data:/d"))
+	p.deploy(mounting("./data:/d"))
+	checkWords(t, p.warnings, "in the commit", "./data/FILE:/d/FILE:ro", "!computer")
+	file := mounting("./data:/d, ./data/prices.csv:/d/prices.csv:ro")
+	p.deploy(file)
+	p.write("data/prices.csv=new")
+	p.is(updated(p.deploy(file)), "[web]")
+	p.mounts("web", "/d=app_data+seed /d/prices.csv=files")
+	p.warns("")
+}
+
+func TestStoredValuesAreFoundByTheProjectsName(t *testing.T) {
+	p := newProject(t, ".env=URL=db://${PW:?}\nN=shop", `compose.yaml={name: $N, services: {web: {image: i, command: "${PW:?} $URL"}}}`)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var answer any
+		if strings.HasSuffix(r.URL.Path, "/shop/values") {
+			answer = cluster.StackValues{Variables: map[string]string{"PW": "stored"}}
+		}
+		_ = json.NewEncoder(w).Encode(answer)
+	}))
+	defer server.Close()
+	api, err := client.New(client.WithHost("tcp://" + server.Listener.Addr().String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	check := func(files compose.Files, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, _ := files.YAML()
+		checkWords(t, string(text), "db://stored")
+	}
+	_, out := Client{API: api}.pasted("")
+	check((&sourceFlags{reader: reader.Read}).loadStored(t.Context(), out, ""))
+	check((&sourceFlags{reader: reader.Read}).loadConfig(t.Context(), out))
+	server.Close()
+	p.write(".env=PW=x\nURL=db://stored\nN=shop")
+	check((&sourceFlags{reader: reader.Read}).loadConfig(t.Context(), out))
+}
+
+func TestAnUnusedVariableIsReported(t *testing.T) {
+	p := newProject(t, "a.env=X=$IN_FILE", `compose.yaml=
+services: {web: {image: "i:$TAG", build: {args: [ARG]}, env_file: a.env, environment: [PASSED, FIXED=other]}}
+secrets: {key: {environment: KEY}}`)
+	in := setByDev("TAG=1 ARG=1 IN_FILE=1 PASSED=1 KEY=1 COMPOSE_PROFILES=x FIXED=1 IDLE=1")
+	in.Foreign = nil
+	_, err := p.plan(compose.Source{Stored: in})
+	p.is(err, "<nil>")
+	checkWords(t, p.warnings, "FIXED is not used", "IDLE is not used")
+	p.is(strings.Count(p.warnings, "is not used"), "2")
+}
+
+func TestAnEnvFileLosesNoPartOfAValue(t *testing.T) {
+	p := newProject(t, "bad.env=A=1\nPW=ab$cd", "good.env=A=1\nPW='ab$cd'\nB=$A${C:-}")
+	_, err := reader.ReadEnv("bad.env")
+	checkWords(t, fmt.Sprint(err), "bad.env: line 2", "single quotes", "!cd")
+	p.is(fmt.Sprint(reader.ReadEnv("good.env")), "map[A:1 B:1 PW:ab$cd] <nil>")
+}
+
+func TestALabelFillsABlankHostVariable(t *testing.T) {
+	const file = `compose.yaml=services: {web: {image: i, environment: ["U=%s"], deploy: {labels: {skep.http.host: "%s"}}%s}}`
+	var none cluster.DeployInput
+	checkWords(t, withStored(t, none, fmt.Sprintf(file, "$SKEP_HOST", "www.a.test,a.test/x", "")), "[U=a.test]")
+	checkWords(t, withStored(t, none, fmt.Sprintf(file, "${SKEP_HOST:-own}", "a.test", "")), "[U=own]")
+	checkWords(t, withStored(t, none, fmt.Sprintf(file, "$SKEP_HOST", "${SKEP_HOST:-a.test,b.test}", "")), "a.test,b.test")
+	foreign := setByDev("H=bank.test")
+	checkWords(t, withStored(t, foreign, fmt.Sprintf(file, "$SKEP_HOST", "$H", "")), "[U=bank.test]")
+	checkWords(t, withStored(t, foreign, fmt.Sprintf(file, "$SKEP_HOST", "$H", ", env_file: a$SKEP_HOST"), "a=", "abank.test=K=1"), "[U=]")
 }

@@ -428,3 +428,88 @@ func TestAServiceThatFollowsAPathTakesItsGroupAlong(t *testing.T) {
 	p.deploy("services: {app: {image: i, volumes: [./static:/s]}, web: {image: i, volumes: [./static:/s, ./n.conf:/n]}}")
 	p.is(p.spec("web").Labels[labels.OneNode], "app")
 }
+
+// siteFile returns a Compose file of a service with a host name, and with more fields, settings of deploy and labels.
+func siteFile(fields, deploy, label string) string {
+	return fmt.Sprintf("services: {web: {image: i, deploy: {labels: [skep.http.host=a.test, %s], %s}, %s}}", label, deploy, fields)
+}
+
+// startsFirst checks the order of the updates and of the rollbacks of web.
+func (p *project) startsFirst(want bool) {
+	p.Helper()
+	for _, c := range []*swarm.UpdateConfig{p.spec("web").UpdateConfig, p.spec("web").RollbackConfig} {
+		p.is(c != nil && c.Order == swarm.UpdateOrderStartFirst && c.Parallelism == 1, fmt.Sprint(want))
+	}
+}
+
+func TestANewSiteStartsFirstWhileItCan(t *testing.T) {
+	for reason, file := range map[string]string{
+		"order stop-first":      siteFile("", "update_config: {order: stop-first}", ""),
+		"write to /d":           siteFile("volumes: [./data:/d]", "", ""),
+		"port of the host":      siteFile("ports: [{target: 80, published: 81, mode: host}]", "", ""),
+		"fixed address":         siteFile("", "endpoint_mode: dnsrr", "skep.ip=10.0.0.9"),
+		"max_replicas_per_node": siteFile("", "placement: {max_replicas_per_node: 1}", ""),
+		"skep.fence":            siteFile("", "", "skep.fence=30s"),
+	} {
+		t.Run(reason, func(t *testing.T) {
+			p := newProject(t, "n.conf")
+			checkWords(t, fmt.Sprint(p.deploy(siteFile("volumes: [./n.conf:/n]", "", "")).Stack.Translations), "start-first", "!interrupt")
+			p.startsFirst(true)
+			checkWords(t, fmt.Sprint(p.deploy(file).Stack.Translations), "updates interrupt its site", reason)
+			p.startsFirst(false)
+			p.deploy(siteFile("volumes: [./data:/d]", "", "skep.share-data=true"))
+			p.startsFirst(true)
+		})
+	}
+}
+
+func TestAStoredHostNameMakesASiteStartFirst(t *testing.T) {
+	p := newProject(t)
+	p.facts.Stored.Site.HostName = "a.test"
+	p.deploy(mounting(""))
+	p.startsFirst(true)
+	exported := siteFile("", "update_config: {order: start-first}, rollback_config: {order: start-first}", "skep.http.port=80")
+	p.is(p.deploy(exported).Changes(), "false")
+	p.is(p.deploy(mounting("")).Changes(), "false")
+}
+
+func TestAnExistingSiteKeepsItsOrder(t *testing.T) {
+	p := newProject(t)
+	p.swarm.deploy(t, siteFile("", "", ""), false)
+	plan := p.deploy(siteFile("", "", ""))
+	p.is(plan.Changes(), "false")
+	checkWords(t, fmt.Sprint(plan.Stack.Translations), "updates interrupt its site", "update_config.order")
+	checkWords(t, fmt.Sprint(p.deploy(siteFile("scale: 2", "", "")).Stack.Translations), "!interrupt")
+	p.startsFirst(false)
+}
+
+func TestThePlanNamesItsDefaults(t *testing.T) {
+	p := newProject(t, "compose.yaml={services: {db: {image: i, command: x, volumes: [data:/d]}}, volumes: {data: {}}}")
+	p.facts.KeepData = nil
+	for file, words := range map[string]string{"": "Compose's default", "compose.yaml": "a swarm's default"} {
+		plan, err := p.plan(compose.Source{Files: strings.Fields(file)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.is(strings.Count(fmt.Sprint(plan.Stack.Translations), words), "2")
+	}
+}
+
+func TestADeployRepairsBindsOfPathsThatNoNodeHas(t *testing.T) {
+	p := newProject(t, "n.conf")
+	file := mounting("./data:/d, ./n.conf:/n")
+	p.deploy(file)
+	p.facts.Volumes = []cluster.NodeVolume{{Name: "app_data", Labels: map[string]string{cluster.LabelFolder: "./data"}}}
+	deployWithDocker := func() {
+		p.spec("web").TaskTemplate.ContainerSpec = stackOf(t, file).Services[0].Spec.TaskTemplate.ContainerSpec
+	}
+	deployWithDocker()
+	p.deploy(file)
+	p.mounts("web", "/d=app_data /n=files")
+	p.warns("")
+
+	deployWithDocker()
+	p.facts.Unasked = []string{"c"} // it may have the paths
+	p.deploy(file)
+	p.mounts("web", "/d=DIR/data /n=DIR/n.conf")
+}

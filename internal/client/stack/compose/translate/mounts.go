@@ -27,7 +27,7 @@ func (t *translator) replaceMounts(s *compose.Service) error {
 			out = append(out, m)
 			continue
 		}
-		p, u := t.paths[at], t.useOf(s, m)
+		p, u := t.paths[at], t.useOf(t.paths[at], s, m)
 		t.mountInner(p, u)
 		var err error
 		switch p.Mode {
@@ -133,8 +133,14 @@ func (t *translator) volumeMount(p *hostPath, u use) (mount.Mount, error) {
 	seeded := v.mountedBy(u.current) && len(cluster.MountedImages([]mount.Mount{u.current})) > 0
 	switch {
 	case seeded: // a changed seed would only restart the service
-		if m.VolumeOptions = u.current.VolumeOptions; !p.chosen && p.content.Size > 0 {
-			t.warn("%s is %s: changes on this computer are not uploaded. x-skep.paths can confirm that (seed) or change it (files)", p.Name, where)
+		if m.VolumeOptions = u.current.VolumeOptions; p.chosen || p.content.Size == 0 {
+			break
+		}
+		if p.content.Kind == survey.File {
+			t.warn("%s is %s: changes %s are not uploaded. x-skep.paths can confirm that (seed) or change it (files)", p.Name, where, t.origin())
+		} else {
+			t.warn("%s is %s: changes %s are not uploaded. To deploy a file of it, mount that too: %[1]s/FILE:%[4]s:ro. "+
+				"x-skep.paths can confirm the volume (seed) or replace it (files)", p.Name, where, t.origin(), path.Join(u.Target, "FILE"))
 		}
 	case p.Mode == compose.AsSeed && p.content.Kind != survey.Missing:
 		if !v.isNew {

@@ -23,6 +23,8 @@ type hostPath struct {
 	content survey.Content
 	chosen  bool   // by x-skep.paths
 	doubt   string // why Mode is empty
+	// brokenBind means that it was a volume or an upload, and that a service now binds a path that no node has.
+	brokenBind bool
 
 	nodePath string // with OnNode: the path on the nodes
 	volume   volume // with AsVolume and AsSeed
@@ -54,8 +56,8 @@ func (t *translator) inside(p *hostPath) []*hostPath {
 	return slices.DeleteFunc(slices.Clone(t.paths), func(other *hostPath) bool { return below(p.Source, other.Source) == "" })
 }
 
-// useOf returns the use for a mount of a service.
-func (t *translator) useOf(s *compose.Service, m mount.Mount) use {
+// useOf returns the use for a mount of p in a service.
+func (t *translator) useOf(p *hostPath, s *compose.Service, m mount.Mount) use {
 	u := use{Mount: m, service: s}
 	if old := t.running(s); old != nil {
 		for _, current := range cluster.MountsOf(old) {
@@ -64,7 +66,22 @@ func (t *translator) useOf(s *compose.Service, m mount.Mount) use {
 			}
 		}
 	}
+	if p.brokenBind && u.current.Type == mount.TypeBind && len(t.NodesWith[path.Clean(u.current.Source)]) == 0 {
+		u.current = t.formerMount(u)
+	}
 	return u
+}
+
+// formerMount returns the last upload or volume of a path that a revision has at the target of a use, or the zero value.
+func (t *translator) formerMount(u use) mount.Mount {
+	for _, d := range t.Deployed {
+		for _, m := range cluster.MountsOf(&d.Spec) {
+			if d.Name == u.service.Name && m.Target == u.Target && (bundle.Shipped(m) || folderOf(m) != "") {
+				return m
+			}
+		}
+	}
+	return mount.Mount{}
 }
 
 // hidden returns the paths in a mount that other mounts of its service cover, as /app/node_modules does in /app.
@@ -85,7 +102,7 @@ func (t *translator) decidePaths() error {
 			s := &t.stack.Services[i]
 			for _, m := range cluster.MountsOf(&s.Spec) {
 				if m.Type == mount.TypeBind && filepath.Clean(m.Source) == p.Source {
-					p.uses = append(p.uses, t.useOf(s, m))
+					p.uses = append(p.uses, t.useOf(p, s, m))
 				}
 			}
 		}
@@ -113,6 +130,13 @@ func (t *translator) decideBySwarm(p *hostPath) {
 	})
 	if bound >= 0 {
 		p.nodePath = path.Clean(p.uses[bound].current.Source)
+		p.brokenBind = !p.chosen && p.OfProject() && t.nowhere(p) && (p.volume.name != "" || bundle.Shipped(t.formerMount(p.uses[bound])))
+	}
+	if p.brokenBind { // as after `docker stack deploy` of the same file
+		bound = -1
+		for i, u := range p.uses {
+			p.uses[i] = t.useOf(p, u.service, u.Mount)
+		}
 	}
 	switch {
 	case p.chosen:
@@ -159,12 +183,14 @@ func (t *translator) decideByContent(p *hostPath) (err error) {
 		return err
 	}
 	if p.Mode == compose.AsFiles && p.content.Kind == survey.Missing {
-		return errs.NotFoundf("it does not exist on this computer")
+		return errs.NotFoundf("it does not exist %s", t.origin())
 	}
 	if p.Mode != "" {
 		return nil
 	}
-	p.Mode, p.doubt = classify(p, inner)
+	if p.Mode, p.doubt = classify(p, inner); p.Mode == "" && t.Cloned && !p.OfProject() {
+		p.doubt = "no node has it" // the job's container is no computer of the user
+	}
 	for _, u := range p.uses {
 		switch {
 		case p.Mode == "" || p.Mode == compose.OnNode:

@@ -77,9 +77,14 @@ func (t *translator) keepData(s *compose.Service) {
 		s.Spec.Labels[labels.KeepData] = "true"
 	case t.deployed(s).KeepsData && (!several || len(shared) > 0), uncovered && (t.stack.OneNode || byDefault && old == nil):
 		s.Spec.Labels[labels.KeepData], s.KeepsData = "true", true
+		if len(shared) > 0 {
+			t.explain(s, "volumes: kept, so its tasks run where their data is (Compose's default)")
+		}
 	case several && uncovered && old == nil:
 		t.warn("service %s: unless the volume %s is kept, each node has its own. The label %s=true gives all replicas the same one",
 			s.Name, shared[0].Source, labels.KeepData)
+	case uncovered && old == nil && len(shared) > 0:
+		t.explain(s, "volumes: a task on another node may get empty ones (a swarm's default); the label %s=true keeps them", labels.KeepData)
 	}
 }
 

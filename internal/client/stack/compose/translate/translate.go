@@ -106,6 +106,7 @@ func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 			return t.Result, err
 		}
 		t.keepData(&stack.Services[i])
+		t.chooseOrder(&stack.Services[i])
 	}
 	t.addBackups()
 	t.keepTogether()
@@ -153,6 +154,14 @@ func (t *translator) warn(format string, args ...any) {
 
 func (t *translator) explain(s *compose.Service, format string, args ...any) {
 	t.stack.Explain("service", s.Spec.Name, format, args...)
+}
+
+// origin says where the project's files are, for messages.
+func (t *translator) origin() string {
+	if t.Cloned {
+		return "in the commit"
+	}
+	return "on this computer"
 }
 
 // running returns the spec that a service has in the swarm, or nil.
@@ -232,6 +241,8 @@ func (t *translator) letEnd(s *compose.Service) {
 		s.OneShot = false
 	} else if s.MayEnd && (t.deployed(s).OneShot || t.stack.ForCompose && (t.running(s) == nil || t.Failed)) {
 		s.OneShot, s.Spec.TaskTemplate.RestartPolicy = true, &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure}
-		t.explain(s, "no restart: not restarted after exit code 0, but after a failure or the loss of its node")
+		t.explain(s, "no restart: not restarted after exit code 0, but after a failure or the loss of its node (Compose's default)")
+	} else if s.MayEnd && t.running(s) == nil {
+		t.explain(s, `no restart: restarted even after exit code 0 (a swarm's default); restart: "no" lets it end`)
 	}
 }

@@ -1,0 +1,102 @@
+package translate
+
+import (
+	"cmp"
+	"path"
+	"slices"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// chooseOrder makes start-first the default of a service that was created with a host name, and explains why updates
+// interrupt any other site. Adding or removing a host name changes no order, so that an edit has no side effect.
+func (t *translator) chooseOrder(s *compose.Service) {
+	if compose.Job(&s.Spec) {
+		return
+	}
+	routed := route.Wanted(s.Spec.Labels)
+	if s.PrefersStartFirst = routed; t.running(s) != nil {
+		s.PrefersStartFirst = t.deployed(s).PrefersStartFirst
+	}
+	switch reason := t.reasonToStopFirst(s); {
+	case reason == "" && s.PrefersStartFirst:
+		if !cluster.StartsFirst(&s.Spec) {
+			t.explain(s, "no update order: start-first, so that an old task serves until the new one does")
+		}
+		s.Spec.UpdateConfig, s.Spec.RollbackConfig = withStartFirst(s.Spec.UpdateConfig), withStartFirst(s.Spec.RollbackConfig)
+	case !routed || cluster.StartsFirst(&s.Spec) || !t.updatesAllAtOnce(s):
+	case reason == "":
+		t.explain(s, "updates interrupt its site, because the old task stops first: set deploy.update_config.order to start-first")
+	case s.PrefersStartFirst || updateOf(s.Spec.UpdateConfig).Order != "":
+		t.explain(s, "updates interrupt its site, because %s", reason)
+	default:
+		t.explain(s, "updates interrupt its site, because %s. Then set deploy.update_config.order to start-first", reason)
+	}
+}
+
+// updateOf returns a copy of the settings of an update or rollback, or the defaults for nil.
+func updateOf(c *swarm.UpdateConfig) swarm.UpdateConfig {
+	return *cmp.Or(c, &swarm.UpdateConfig{Parallelism: 1})
+}
+
+// withStartFirst returns settings with the order start-first, unless they have an order.
+func withStartFirst(written *swarm.UpdateConfig) *swarm.UpdateConfig {
+	c := updateOf(written)
+	c.Order = cmp.Or(c.Order, swarm.UpdateOrderStartFirst)
+	return &c
+}
+
+// taskCount returns the number of tasks that a service should have.
+func (t *translator) taskCount(s *compose.Service) uint64 {
+	if r := s.Spec.Mode.Replicated; r != nil {
+		return *r.Replicas
+	}
+	nodes, _ := Eligible(&s.Spec, t.Nodes) // the managers refuse invalid constraints
+	return uint64(len(nodes))
+}
+
+// updatesAllAtOnce reports whether a service has tasks, and an update replaces all of them at the same time.
+func (t *translator) updatesAllAtOnce(s *compose.Service) bool {
+	tasks, parallelism := t.taskCount(s), updateOf(s.Spec.UpdateConfig).Parallelism
+	return tasks > 0 && (parallelism == 0 || parallelism >= tasks)
+}
+
+// reasonToStopFirst returns why a task must not run beside its successor and what would help, or "".
+func (t *translator) reasonToStopFirst(s *compose.Service) string {
+	task, endpoint := &s.Spec.TaskTemplate, cmp.Or(s.Spec.EndpointSpec, &swarm.EndpointSpec{})
+	options, written := labels.Parse(s.Spec.Labels), slices.IndexFunc(task.ContainerSpec.Mounts, mayHoldData)
+	switch {
+	case written >= 0 && !options.ShareData:
+		return "two tasks would write to " + task.ContainerSpec.Mounts[written].Target +
+			": mount it read-only or, if they can share it, set the label " + labels.ShareData + "=true"
+	case slices.ContainsFunc(endpoint.Ports, isHostPort):
+		return "only one task can have its port of the host: publish it without mode: host"
+	case slices.ContainsFunc(task.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == "host" }):
+		return "only one task can have its ports in the host's network: use another network"
+	case endpoint.Mode == swarm.ResolutionModeDNSRR && s.Spec.Labels[labels.IP] != "":
+		return "only one task can have its fixed address: remove that, or endpoint_mode: dnsrr"
+	case task.Placement.MaxReplicas > 0:
+		return "max_replicas_per_node may leave no room for another task: remove it"
+	case options.Fence > 0:
+		return "the label " + labels.Fence + " asks for one task at a time: remove it if two may run"
+	case updateOf(s.Spec.UpdateConfig).Order == swarm.UpdateOrderStopFirst:
+		return "its file has the order stop-first: change that to start-first"
+	}
+	return ""
+}
+
+func isHostPort(p swarm.PortConfig) bool {
+	return p.PublishMode == swarm.PortConfigPublishModeHost && p.PublishedPort != 0
+}
+
+// mayHoldData reports whether what a task writes to a mount can reach its successor.
+func mayHoldData(m mount.Mount) bool {
+	directory := m.Type == mount.TypeBind && path.Ext(m.Source) != ".sock" && !isTimeZone(m.Source)
+	return !m.ReadOnly && (directory || m.Type == mount.TypeVolume || m.Type == mount.TypeCluster)
+}
