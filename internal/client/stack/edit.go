@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -61,12 +62,16 @@ func (c Client) planEdit(ctx context.Context, have *deploy.State, service string
 	if err != nil {
 		return nil, err
 	}
-	file, err := c.editFile(ctx, last, stored.Name, edit)
+	file, reordered, err := c.editFile(ctx, last, stored.Name, edit)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrNotInFile, err)
 	}
 	if stored.Spec, err = edit.On(stored.Spec); err != nil {
 		return nil, err
+	}
+	if reordered != nil {
+		spec.UpdateConfig, spec.RollbackConfig = reordered.UpdateConfig, reordered.RollbackConfig
+		stored.Spec.UpdateConfig, stored.Spec.RollbackConfig = reordered.UpdateConfig, reordered.RollbackConfig
 	}
 	if image := spec.TaskTemplate.ContainerSpec.Image; !runs(live, image) {
 		stored.Built, stored.Source = false, ""
@@ -117,36 +122,42 @@ func (c Client) pinImage(ctx context.Context, stack, image string, specs ...*swa
 }
 
 // editFile returns the Compose file of a revision with an edit of one service. It reads the result, and returns an error
-// unless a deploy would find this edit and no other.
-func (c Client) editFile(ctx context.Context, r deploy.Revision, service string, edit Edit) (string, error) {
+// unless a deploy would find this edit and no other. If the edit changes the default order of updates, reordered is the
+// spec that the deploy finds.
+func (c Client) editFile(ctx context.Context, r deploy.Revision, service string, edit Edit) (_ string, reordered *swarm.ServiceSpec, _ error) {
 	file := r.File
 	if c.SelfContained(ctx, r) {
 		file = r.Texts[0].Content
 	}
 	want, err := c.specsIn(ctx, r.Stack.Name, file)
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
 	before, found := want[service]
 	if !found {
-		return "", errors.New("it does not have the service")
+		return "", nil, errors.New("it does not have the service")
 	}
 	if want[service], err = edit.On(before); err != nil {
-		return "", err
+		return "", nil, err
 	}
 	if file, err = writer.Patch(file, service, before, want[service]); err != nil {
-		return "", err
+		return "", nil, err
 	}
 	got, err := c.specsIn(ctx, r.Stack.Name, file)
 	if err != nil {
-		return "", err
+		return "", nil, err
+	}
+	if edited, found := want[service], got[service]; !reflect.DeepEqual(edited.UpdateConfig, found.UpdateConfig) ||
+		!reflect.DeepEqual(edited.RollbackConfig, found.RollbackConfig) {
+		edited.UpdateConfig, edited.RollbackConfig = found.UpdateConfig, found.RollbackConfig
+		want[service], reordered = edited, &found
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if differ := deploy.Compare(want[name], got[name], nil); len(differ) > 0 {
-			return "", fmt.Errorf("with the stack's values, a deploy would set %s of %s to %s", differ[0].Field, name, differ[0].To)
+			return "", nil, fmt.Errorf("with the stack's values, a deploy would set %s of %s to %s", differ[0].Field, name, differ[0].To)
 		}
 	}
-	return file, nil
+	return file, reordered, nil
 }
 
 // specsIn returns the services that Deploy finds in a file, by their names there.
