@@ -99,7 +99,7 @@ type DeployRestore struct {
 // DeployRisk is something that a deploy would take away. Code and Subject identify it.
 type DeployRisk struct {
 	Code    RiskCode
-	Subject string // the name of the volume, host, service or variable
+	Subject string // VOLUME:PATH, or the name of an anonymous volume, a host, a service or a variable
 	Service string `json:",omitempty"`
 	Text    string
 	Remedy  string `json:",omitempty"`

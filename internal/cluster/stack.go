@@ -104,7 +104,7 @@ type OpenDeploy struct {
 	Renewed time.Time `json:",omitzero"`
 	// Blocked is the reason of DeployBlocked, if the client has reported that.
 	Blocked string `json:",omitempty"`
-	// Before has the services as they were before the deploy, by name. It is nil unless the deploy is watched.
+	// Before has the services as they were before the deploy, by name. It is nil unless a failure is rolled back.
 	Before map[string]FormerService `json:",omitzero"`
 	// Fallback is the revision to which a failure leads back. It is 0 if none has served.
 	Fallback int `json:",omitempty"`
@@ -123,6 +123,14 @@ func (s *Stack) Last() Deploy {
 		return Deploy{}
 	}
 	return s.Deploys[len(s.Deploys)-1]
+}
+
+// DeployOf returns the last deploy of a revision, or a zero one.
+func (s *Stack) DeployOf(revision int) Deploy {
+	if at := slices.IndexFunc(s.Deploys, func(d Deploy) bool { return d.Revision == revision }); at >= 0 {
+		return s.Deploys[at]
+	}
+	return Deploy{}
 }
 
 // Failure returns the newest deploy if it failed or is unfinished, or else the one that it has rolled back. s may be nil.

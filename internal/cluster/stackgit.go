@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -165,6 +166,34 @@ type FollowAnswer struct {
 	GitStatus
 }
 
+// WantedCommit returns the commit that should run: that of the newest run, unless the stack has gone back since. It
+// returns "" if there is none.
+func (s *Stack) WantedCommit() string {
+	d := s.Last()
+	for _, r := range slices.Backward(s.Runs) {
+		switch {
+		case r.Cancelled:
+		case d.Started.After(r.Queued) && !r.Open() && (d.BackTo != 0 || d.Commit != ""):
+			return d.Commit
+		case r.RolledBackTo != 0:
+			return s.CommitOf(r.RolledBackTo)
+		default:
+			return r.Commit
+		}
+	}
+	return d.Commit
+}
+
+// CommitOf returns the commit from which a revision was made, or "". Only the runs have those of skep 1.2.
+func (s *Stack) CommitOf(revision int) (commit string) {
+	for _, r := range s.Runs {
+		if r.Revision == revision && revision != 0 {
+			commit = r.Commit
+		}
+	}
+	return cmp.Or(s.DeployOf(revision).Commit, commit)
+}
+
 // GitStatus is an item of GET /skep/follows: a stack that follows git, did so, or is a preview. The clients of a stack
 // also see its previews. With the role operate, POST /skep/stacks/{name}/poll asks the repository now, and
 // POST /skep/stacks/{name}/redeploy also deploys its commit if that is not new.
@@ -211,19 +240,14 @@ type StackJob struct {
 	Ref                  string       // see GitRun
 	Accepted             []DeployRisk // see GitRun
 	HoldsAll             bool         // see StackFollow
-	// Interrupted means that an earlier run may have left a deploy that does not serve.
-	Interrupted bool
-	// If Failure is not empty, the job of the commit has ended with it and without a result. This one only rolls back.
-	Failure string
 }
 
 // JobReport is what a StackJob has found so far.
 type JobReport struct {
-	Author, Subject        string
-	Revision, RolledBackTo int
-	Moved                  bool // the branch is no longer at the commit, so nothing was done
-	Unreachable            bool // see GitRun
-	Held                   []DeployRisk
-	Ended                  bool
-	Err                    string
+	Author, Subject string
+	Moved           bool // the branch is no longer at the commit, so nothing was done
+	Unreachable     bool // see GitRun
+	Held            []DeployRisk
+	Ended           bool
+	Err             string
 }

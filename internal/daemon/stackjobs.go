@@ -17,9 +17,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
-	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/client/stackjob"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/daemon/swarmapi"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/feedserver"
 	"github.com/skep-dev/skep/internal/node/image/whoami"
@@ -89,15 +89,7 @@ func (j stackJobs) listen(job cluster.StackJob) (path string, closeSocket func()
 	if err != nil {
 		return "", nil, errors.Join(err, os.Remove(dir))
 	}
-	id := &access.Identity{Name: "stack:" + job.Stack, ClientRights: cluster.ClientRights{Role: cluster.RoleAdmin}}
-	if job.Sealed {
-		id.ClientRights = cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{job.Stack}}
-	}
-	from := fmt.Sprintf("commit %.7s", job.Commit)
-	if job.Remove {
-		from = "the leader"
-	}
-	member := j.apiListeners.Add(l, access.Peer{Identity: id, From: from}, nil)
+	member := j.apiListeners.Add(l, swarmapi.JobPeer(job), nil)
 	return path, func() { member.Close(); os.RemoveAll(dir) }, nil
 }
 

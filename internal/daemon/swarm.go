@@ -82,6 +82,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Registry:         remoteDigest(r.images),
 		SealedRegistry:   sealedDigest(r.share),
 		Tail:             func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, r.link.node.Load(), task) },
+		Execute:          swarmapi.Execute(r.apiListeners),
 		RunJob:           stackJobs{r, c.ExecRoot}.run,
 		CheckTask:        agent.CheckTask,
 		DefaultAdvertise: c.DefaultAdvertiseAddr,

@@ -16,6 +16,7 @@ func (p *Plan) LimitTo(revision string) {
 	if p.Limit = revision; revision == "" {
 		return
 	}
+	p.Revision.Limit = revision
 	marked := func(of map[string]string) map[string]string {
 		all := map[string]string{}
 		maps.Copy(all, of)
@@ -33,8 +34,6 @@ func (p *Plan) LimitTo(revision string) {
 		case s.Payload != nil:
 			s.Payload = new(*s.Payload)
 			s.Payload.Labels = marked(s.Payload.Labels)
-		case s.Revision != nil:
-			s.Revision.Limit = revision
 		}
 	}
 }
@@ -43,10 +42,8 @@ func (p *Plan) LimitTo(revision string) {
 // judge it only by the printed plan. It lists the fields of new services in the plan. It keeps the revision's Compose
 // file, which may not match its specs, out of the next revision.
 func (p *Plan) Distrust(have *State) {
+	p.Revision.File, p.Revision.Texts = "", nil
 	for i, s := range p.Steps {
-		if s.Revision != nil {
-			s.Revision.File, s.Revision.Texts = "", nil
-		}
 		if s.Verb == Create && s.Service != nil {
 			p.Steps[i].Changes = Changes(map[string]string{}, Fields(s.Service.Spec, have.NetworkNames))
 		}

@@ -270,7 +270,7 @@ func Changes(from, to map[string]string) (out []Change) {
 			a, b = hidden(a, inFrom), hidden(b, inTo)
 		}
 		a, b = urlPassword.ReplaceAllString(a, "${1}(hidden)@"), urlPassword.ReplaceAllString(b, "${1}(hidden)@")
-		out = append(out, Change{k, Shown(k, a, inFrom), Shown(k, b, inTo)})
+		out = append(out, Change{k, shown(k, a, inFrom), shown(k, b, inTo)})
 	}
 	return out
 }
@@ -283,8 +283,8 @@ func hidden(value string, isSet bool) string {
 	return "(hidden)"
 }
 
-// Shown returns a value, or the default if the field is not set.
-func Shown(field, value string, isSet bool) string {
+// shown returns a value, or the default if the field is not set.
+func shown(field, value string, isSet bool) string {
 	if !isSet {
 		return cmp.Or(defaults[field], "none")
 	}

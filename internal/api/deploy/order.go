@@ -17,9 +17,22 @@ import (
 // A deploy writes each service as soon as those that it depends on are ready. One that waits holds back no other, since
 // the service that it waits for may need that other one.
 
-// dependencyInterval is shorter than pollInterval, because the delays add up along a chain of dependencies.
-const dependencyInterval = 100 * time.Millisecond
+// Poll calls check until it reports true or an error. The pause grows with the wait, because delays add up along a
+// chain of dependencies, and a migration may take hours.
+func Poll(ctx context.Context, check func() (done bool, err error)) error {
+	for began, first := time.Now(), 10*time.Millisecond; ; first = min(2*first, 100*time.Millisecond) {
+		if done, err := check(); done || err != nil {
+			if err != nil && ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			return err
+		} else if err := poll.Sleep(ctx, min(first+time.Since(began)/20, 2*time.Second)); err != nil {
+			return err
+		}
+	}
+}
 
+// WritesService reports whether the step creates or updates a service.
 func (s Step) WritesService() bool {
 	return s.Kind == KindService && (s.Verb == Create || s.Verb == Update)
 }
@@ -36,8 +49,8 @@ func (s Step) precedes(later Step) bool {
 
 // AwaitNext waits until one of the remaining steps, of which the first writes a service, can be carried out. It returns
 // its index.
-func (w *Watcher) AwaitNext(ctx context.Context, steps []Step, show func(*Watcher, []string)) (next int, err error) {
-	err = poll.Until(ctx, dependencyInterval, func() (bool, error) {
+func (w *Watcher) AwaitNext(ctx context.Context, steps []Step, waiting func(awaited []string) error) (next int, err error) {
+	err = Poll(ctx, func() (bool, error) {
 		var awaited []string
 		fresh := false
 		for i, s := range steps {
@@ -58,8 +71,7 @@ func (w *Watcher) AwaitNext(ctx context.Context, steps []Step, show func(*Watche
 			awaited = append(awaited, missing...)
 		}
 		slices.Sort(awaited)
-		show(w, slices.Compact(awaited))
-		return false, nil
+		return false, waiting(slices.Compact(awaited))
 	})
 	return next, err
 }
@@ -68,7 +80,11 @@ func (w *Watcher) AwaitNext(ctx context.Context, steps []Step, show func(*Watche
 func (w *Watcher) missingDependencies(ctx context.Context, s *compose.Service) (names []string, _ error) {
 	for _, a := range s.After {
 		name := compose.ServiceName(w.Stack, a.Service)
-		if w.satisfies(name, a) {
+		if slices.Contains(w.skipped, name) {
+			continue
+		} else if w.current.Service(name) == nil && (w.Was[name] != nil || a.Completed) && !a.Optional {
+			return nil, SupersededError("another client has removed service " + name + " meanwhile")
+		} else if w.satisfies(name, a) {
 			continue
 		}
 		if err := w.failure(ctx, name); err == nil {

@@ -3,10 +3,6 @@
 package deploy
 
 import (
-	"bytes"
-	"cmp"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -61,8 +57,10 @@ type Step struct {
 	Service  *compose.Service
 	Revision *Revision
 
-	claimed   bool // the service has claims (see claims), so managers check it even if it is unchanged
-	takesName bool // see takesHostName
+	claimed     bool // the service has claims (see claims), so managers check it even if it is unchanged
+	takesName   bool // see takesHostName
+	retriesHook bool
+	created     time.Time // of a network, secret or config that is removed
 }
 
 // Warn adds warnings to the step.
@@ -76,16 +74,20 @@ func (s *Step) Warn(warnings ...string) {
 type Plan struct {
 	Stack *compose.Stack
 	Steps []Step
+	cluster.DeployOptions
+	// Revision has Stack with its source. It is stored as the config RevisionName, unless that exists.
+	Revision     *Revision
+	RevisionName string
+	Risks        []cluster.DeployRisk // see FindRisks
+	// Exceptions say what a return to an older version leaves as it is.
+	Exceptions []string
 
-	RevisionName    string   // name of the config that stores Stack
-	From            string   // id of the revision that it goes back to, if a limited client has written that
-	Limit           string   // see limitTo
 	DigestsResolved bool     // registries were asked for the digests of changed images
 	MissingVolumes  []string // the external volumes that no node has, each with its service
-	Handover        bool     // a host name moves between services, and managers have found that none is shared in the end
-	Watched         bool     // the managers roll the deployment back if it fails; see labels.UpdateWatch
-	Resumed         bool     // an earlier try of the same deployment may have made changes
 
+	back     bool     // it returns to an older version
+	skipped  []string // see cluster.DeployProgress
+	handover bool     // a host name moves between services, and managers have found that none is shared in the end
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.
@@ -100,38 +102,53 @@ func (p *Plan) Equal(other *Plan) bool {
 	})
 }
 
-// MaxRevisions is the number of revisions that are kept for a stack.
-const MaxRevisions = 10
-
 // NewPlan compares the wanted stack with the present one. If prune is set, it removes services and
 // networks that are no longer in the stack. It sends no requests. After a plan is applied, the next
 // one is empty.
 func NewPlan(want *compose.Stack, have *State, prune bool) *Plan {
-	return newPlan(want, have, prune, time.Time{})
+	return PlanOrder(want, have, cluster.DeployOrder{DeployOptions: cluster.DeployOptions{Prune: prune}})
 }
 
-// newPlan is like NewPlan, but does not prune the services that were created before keepBefore.
-func newPlan(want *compose.Stack, have *State, prune bool, keepBefore time.Time) *Plan {
-	p := &Plan{Stack: want}
+// PlanOrder is NewPlan with all options. A return to an older version needs State.ReadData.
+func PlanOrder(want *compose.Stack, have *State, o cluster.DeployOrder) *Plan {
+	p := &Plan{Stack: want, DeployOptions: o.DeployOptions}
+	if o.Edit != nil {
+		p.edit(have)
+		return p
+	}
+	p.back = o.BackTo != 0 || o.Older || have.deployed(want) && have.Newest().Back
+	var keepBefore time.Time // services of other files may have run beside the revision
+	if at := slices.IndexFunc(have.Revisions, func(r Revision) bool { return r.Number == o.BackTo }); at >= 0 {
+		keepBefore = have.Revisions[at].Made
+	}
 	p.networks(have)
 	p.payloads(KindSecret, want.Secrets, have.Secrets)
 	p.payloads(KindConfig, want.Configs, have.Configs)
 	firstServiceStep := len(p.Steps)
-	after := append(p.services(have, prune, keepBefore), have.oneOffs...)
-	p.Watched = keepBefore.IsZero() && // a rollback is not rolled back
-		slices.ContainsFunc(want.Services, func(s compose.Service) bool { return s.Spec.Labels[labels.UpdateWatch] != "" })
-	if p.Watched { // pruned services may come back
-		for _, s := range have.Services {
-			after = append(after, s.Spec)
-		}
-	}
-	if prune {
+	after := append(p.services(have, o.Prune, keepBefore), have.oneOffs...)
+	if o.Prune {
 		p.pruneNetworks(have, after)
 	}
-	history := p.Revisions(have, firstServiceStep)
+	history := p.revisions(have, firstServiceStep)
 	p.removeUnused(KindSecret, have.Secrets, after, history)
 	p.removeUnused(KindConfig, have.Configs, after, history)
 	return p
+}
+
+// edit plans the update of one service.
+func (p *Plan) edit(have *State) {
+	if spec, live := p.Edit.Spec, have.Service(p.Edit.Spec.Name); live != nil {
+		p.Add(Step{
+			Verb: Update, Kind: KindService, Name: spec.Name, ID: live.ID, Version: p.Edit.Version,
+			Service: &compose.Service{Spec: spec}, Changes: Compare(live.Spec, spec, have.NetworkNames),
+		})
+	}
+	p.revisions(have, 0)
+}
+
+// Watched reports whether a service of a stack has the label skep.update.watch.
+func Watched(s *compose.Stack) bool {
+	return slices.ContainsFunc(s.Services, func(s compose.Service) bool { return s.Spec.Labels[labels.UpdateWatch] != "" })
 }
 
 func (p *Plan) Add(s Step) { p.Steps = append(p.Steps, s) }
@@ -234,6 +251,12 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 	changed := map[string]bool{} // by their names in the file
 	for i := range p.Stack.Services {
 		want, warning := keepVolumes(&p.Stack.Services[i], have)
+		if p.skipsJobs() && have.runsOnce(want) {
+			after = append(after, p.skipJob(want, have)...)
+			continue
+		} else if p.back {
+			want = p.keepData(want, have)
+		}
 		after = append(after, want.Spec)
 		at := slices.IndexFunc(have.Services, func(s swarm.Service) bool { return s.Spec.Name == want.Spec.Name })
 		if at < 0 {
@@ -249,7 +272,6 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 			want = withLabel(want, labels.Middlewares, h.Spec.Labels[labels.Middlewares]) // keep the private group, which a manager has set
 		}
 		s := Step{Verb: Keep, Kind: KindService, Name: want.Spec.Name, ID: h.ID, Version: h.Version, Service: want, Warning: warning}
-		s.Warn(labels.SwitchedOff(h.Spec.Labels, want.Spec.Labels)...)
 		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
 		current, file := without(Fields(h.Spec, have.NetworkNames), "force_update"), Fields(want.Spec, have.NetworkNames)
 		// The number of replicas is not compared if the swarm sets it: with autoscaling, with a schedule of
@@ -271,7 +293,7 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 			force++
 			s.Verb, s.Why = Update, "starts again: it has ended"
 		} else if u := h.UpdateStatus; u != nil && u.State == swarm.UpdateStatePaused && cluster.HookFailed(u.Message) && len(s.Changes) == 0 {
-			s.Verb, s.Why = Update, "the command of its update runs again: it has failed" // the command is a hook
+			s.Verb, s.Why, s.retriesHook = Update, "the command of its update runs again: it has failed", true
 		}
 		if len(s.Changes) > 0 || s.Verb == Update {
 			s.Verb, changed[want.Name] = Update, true
@@ -287,7 +309,11 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 		}
 		p.Add(s)
 	}
-	p.rerunAwaited(have)
+	if p.skipsJobs() {
+		p.noteSkippedHooks()
+	} else {
+		p.rerunAwaited(have)
+	}
 	return after
 }
 
@@ -373,89 +399,9 @@ func (p *Plan) pruneNetworks(have *State, after []swarm.ServiceSpec) {
 				return slices.ContainsFunc(s.TaskTemplate.Networks, func(a swarm.NetworkAttachmentConfig) bool { return a.Target == n.ID || a.Target == n.Name })
 			})
 		if !wanted {
-			p.Add(Step{Verb: Remove, Kind: KindNetwork, Name: n.Name, ID: n.ID})
+			p.Add(Step{Verb: Remove, Kind: KindNetwork, Name: n.Name, ID: n.ID, created: n.Created})
 		}
 	}
-}
-
-// Revisions adds a revision if the stack has changed, removes the oldest ones and returns those
-// that stay. The revision is created before services change, so that users can also roll back from
-// one that does not start.
-func (p *Plan) Revisions(have *State, firstServiceStep int) (history []*compose.Stack) {
-	old, next := have.Revisions, 1
-	if n := len(old); n > 0 {
-		next = old[n-1].Number + 1
-	}
-	if !have.deployed(p.Stack) {
-		r := &Revision{Number: next, Note: p.note(), Stack: p.Stack}
-		if len(old) > 0 {
-			r.Labels = sharedLabels(old[len(old)-1], p.Stack)
-		}
-		p.Steps = slices.Insert(p.Steps, firstServiceStep, Step{Verb: Create, Kind: KindRevision, Name: cluster.RevisionName(p.Stack.Name, next), Revision: r})
-		history, p.RevisionName = append(history, p.Stack), cluster.RevisionName(p.Stack.Name, next)
-	} else {
-		p.RevisionName = cluster.RevisionName(p.Stack.Name, next-1)
-	}
-	excess, lastGood := len(old)+len(history)-MaxRevisions, -1
-	for i, r := range old {
-		if r.Mark() == "" {
-			lastGood = i
-		}
-	}
-	for i, r := range old {
-		if excess <= 0 || i == lastGood { // it outlasts any number of failures
-			history = append(history, r.Stack)
-			continue
-		}
-		excess--
-		p.Add(Step{Verb: Remove, Kind: KindRevision, Name: cluster.RevisionName(p.Stack.Name, r.Number), ID: r.ID, Why: "the oldest"})
-	}
-	return history
-}
-
-// KeepSource adds the Compose files and the git commit to the new revision, if there is one.
-func (p *Plan) KeepSource(file string, texts []compose.Text, commit string) {
-	if len(texts) == 1 && texts[0].Content == file {
-		texts = nil
-	}
-	for _, s := range p.Steps {
-		if s.Revision != nil {
-			s.Revision.File, s.Revision.Texts, s.Revision.Commit = file, texts, commit
-		}
-	}
-}
-
-func equalStacks(a, b *compose.Stack) bool {
-	x, errA := json.Marshal(a)
-	y, errB := json.Marshal(b)
-	return errA == nil && errB == nil && bytes.Equal(x, y)
-}
-
-const maxNoted = 4 // fields of a service that a note lists
-
-// note describes the changes in one line.
-func (p *Plan) note() string {
-	var words []string
-	for _, s := range p.Steps {
-		name := strings.TrimPrefix(s.Name, p.Stack.Name+"_")
-		switch {
-		case s.Kind != KindService || s.Verb == Keep:
-		case s.Verb == Update:
-			var f []string
-			for _, c := range s.Changes {
-				f = append(f, c.Field)
-			}
-			if omitted := len(f) - maxNoted; omitted > 1 {
-				f = append(f[:maxNoted], fmt.Sprintf("%d more", omitted))
-			}
-			words = append(words, name+": "+cmp.Or(strings.Join(f, ", "), s.Why))
-		case s.Verb == Create:
-			words = append(words, name+" is new")
-		case s.Verb == Remove:
-			words = append(words, name+" removed")
-		}
-	}
-	return strings.Join(words, "; ")
 }
 
 // removeUnused removes old versions of secrets or configs that no service, previous spec or
@@ -477,7 +423,7 @@ func (p *Plan) removeUnused(kind Kind, have []Payload, after []swarm.ServiceSpec
 	}
 	for _, h := range have {
 		if h.Labels[labelSum] != "" && !needed[h.Name] {
-			p.Add(Step{Verb: Remove, Kind: kind, Name: h.Name, ID: h.ID, Why: "an old version that nothing uses"})
+			p.Add(Step{Verb: Remove, Kind: kind, Name: h.Name, ID: h.ID, Why: "an old version that nothing uses", created: h.created})
 		}
 	}
 }

@@ -9,12 +9,6 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// PlanReturn plans the return to a revision. It removes the services that have come since, but not those of other files
-// that ran beside the revision.
-func (s *State) PlanReturn(r *Revision) *Plan {
-	return newPlan(r.Stack, s, true, r.Made)
-}
-
 // rollbackTarget returns the index of the newest revision that served and differs from the last one. If there is none, it
 // takes one that was superseded without a sign of failure. Otherwise it returns -1.
 func (s *State) rollbackTarget() int {
@@ -56,22 +50,6 @@ func (s *State) Revision(stack string, number int, newest bool) (*Revision, erro
 		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
 	}
 	return nil, errs.NotFoundf("stack %s has no revision %d: 'skep stack history %s' lists them", stack, number, stack)
-}
-
-// CheckPossible returns an error for changes that the swarm would refuse in the middle of the
-// deployment.
-func (p *Plan) CheckPossible() error {
-	for _, s := range p.Steps {
-		if s.Kind == KindNetwork && s.Verb == Create && slices.Contains([]string{"macvlan", "ipvlan", "host", "null", "none"}, s.Network.Driver) {
-			return errs.Invalidf("network %s: the driver %s makes a network of one host, which services cannot use: "+
-				"leave it out, and it is an overlay network", s.Name, s.Network.Driver)
-		}
-		if s.Kind == KindService && s.Verb == Update && slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Field == "mode" }) {
-			return errs.Invalidf("service %s: service mode change is not allowed: remove the service first, with 'skep service rm %[1]s'. "+
-				"Its volumes stay. A service is a job if another awaits it with service_completed_successfully", s.Name)
-		}
-	}
-	return nil
 }
 
 // OneShot reports whether the last revision that has a service has it as a one-shot.

@@ -1,21 +1,15 @@
 package deploy
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
@@ -37,36 +31,14 @@ func takesHostName(want *swarm.ServiceSpec, have *State) bool {
 	})
 }
 
-// handOver creates or updates a service whose host names another one gives up later in the deployment. Docker's client
-// cannot send the query parameter handover, so this sends the request itself.
-func (a *Applier) handOver(ctx context.Context, s Step, auth string) (id string, warnings []string, err error) {
-	path, query := "/services/create", url.Values{"handover": {"true"}}
-	if s.Verb == Update {
-		path = "/services/" + s.ID + "/update"
-		query.Set("version", strconv.FormatUint(s.Version.Index, 10))
-	}
-	spec, err := json.Marshal(a.spec(s.Service))
-	if err != nil {
-		return "", nil, err
-	}
-	body, err := rawapi.DoWithHeader(ctx, a.API, "POST", path, query, http.Header{registry.AuthHeader: {auth}}, bytes.NewReader(spec))
-	if err != nil {
-		return "", nil, err
-	}
-	defer body.Close()
-	var answer swarm.ServiceCreateResponse
-	err = json.NewDecoder(io.LimitReader(body, maxAnswer)).Decode(&answer)
-	return answer.ID, answer.Warnings, err
-}
-
 // unserved matches the warnings about routers that refuse requests. Another service of the deployment may define what
 // they lack, or stop defining it.
 var unserved = regexp.MustCompile(`answers? with status 503`)
 
 // warnAbout prints the warnings about a service, except those of the plan, and those that warnOfRoutes prints if they remain.
-func (a *Applier) warnAbout(s Step, warnings []string) {
+func (a *Writer) warnAbout(s Step, warnings []string) {
 	for _, w := range warnings {
-		if strings.Contains(s.Warning, strings.TrimPrefix(w, "service "+s.Name+": ")) { // apply has printed it
+		if strings.Contains(s.Warning, strings.TrimPrefix(w, "service "+s.Name+": ")) { // the client has it from its plan
 			continue
 		}
 		if unserved.MatchString(w) && s.Service.Spec.Labels[labels.HookPre] == "" { // with a hook, the spec takes effect later
@@ -80,7 +52,7 @@ func (a *Applier) warnAbout(s Step, warnings []string) {
 // warnOfRoutes prints which routers of the stack refuse requests after the deployment. If it gets no status from the
 // gateway, it prints the warnings that warnAbout has postponed. It skips services with a pre-update hook, whose specs
 // take effect later.
-func (a *Applier) warnOfRoutes(ctx context.Context, plan *Plan) {
+func (a *Writer) warnOfRoutes(ctx context.Context, plan *Plan) {
 	var routed []string
 	for _, s := range plan.Steps {
 		if s.Service != nil && route.Meant(s.Service.Spec.Labels) && s.Service.Spec.Labels[labels.HookPre] == "" {
@@ -108,7 +80,7 @@ const listenTime = 5 * time.Second
 
 // CheckSites prints the failures of the stack's services that the gateway knows of, and returns the state of the stack.
 // It cannot tell a wrong port from a program that starts slowly, so the deployment does not fail.
-func (a *Applier) CheckSites(ctx context.Context, plan *Plan) (state string) {
+func (a *Writer) CheckSites(ctx context.Context, plan *Plan) (state string) {
 	var routed, problems []string
 	for _, s := range plan.Stack.Services {
 		if route.Meant(s.Spec.Labels) {
@@ -144,7 +116,7 @@ func (a *Applier) CheckSites(ctx context.Context, plan *Plan) (state string) {
 	return state
 }
 
-func (a *Applier) gatewayStatus(ctx context.Context, query url.Values) (status cluster.GatewayStatus, err error) {
+func (a *Writer) gatewayStatus(ctx context.Context, query url.Values) (status cluster.GatewayStatus, err error) {
 	err = rawapi.CallJSON(ctx, a.API, "GET", "/skep/gateway?"+query.Encode(), nil, &status)
 	return status, err
 }

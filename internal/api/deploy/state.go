@@ -1,12 +1,8 @@
 package deploy
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -15,10 +11,10 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -31,6 +27,13 @@ type State struct {
 	Secrets    []Payload
 	Configs    []Payload
 	Revisions  []Revision // the newest last
+
+	// ReadData sets these.
+	Volumes []cluster.NodeVolume
+	tasks   map[string][]swarm.Task // of all specs, by the id of their service
+	readAt  time.Time
+	// Restores are the backups that a rollback with data restores.
+	Restores []cluster.Backup
 
 	oneOffs      []swarm.ServiceSpec // see readOneOffs
 	Sealed       bool                // only set for the plan of a deploy
@@ -46,6 +49,7 @@ type Payload struct {
 	Labels  map[string]string
 	Sum     string            // checksum of the content; "" if it is not known
 	claims  map[string]string // see the function claims
+	created time.Time
 }
 
 // Labels of skep's stacks, in addition to Docker's.
@@ -53,29 +57,6 @@ const (
 	labelSum      = labels.StackSum      // checksum of a secret's or config's content
 	LabelRevision = labels.StackRevision // number of the revision that a config stores
 )
-
-// Revision is a version of a stack that was deployed. It is stored as a config, so that all clients
-// of the swarm see it.
-type Revision struct {
-	Number int
-	Note   string // describes its changes
-	Stack  *compose.Stack
-	File   string `json:",omitempty"` // the Compose file; it refers to no others
-	// Texts are the files from which File was made. It is empty if File is as it was written, and in revisions of 1.0.0.
-	Texts  []compose.Text `json:",omitempty"`
-	Commit string         `json:",omitempty"` // of the source that was built
-
-	ID   string    `json:"-"`
-	Made time.Time `json:"-"`
-	// Author is the name of the limited client that has written it, or "" for a client with all rights.
-	Author string `json:"-"`
-
-	// Deploy is its last deploy. It is zero before State.readDeploys, and with managers before 1.2.
-	Deploy cluster.Deploy `json:"-"`
-
-	Limit  string            // of a new revision; see Plan.limitTo
-	Labels map[string]string // of its config
-}
 
 func OfStack(name string) client.Filters {
 	return make(client.Filters).Add("label", compose.LabelStack+"="+name)
@@ -109,11 +90,11 @@ func Read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 		return nil, err
 	}
 	for _, x := range secrets.Items {
-		s.Secrets = append(s.Secrets, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), x.Spec.Labels[labelSum], claims(x.Spec.Labels)})
+		s.Secrets = append(s.Secrets, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), x.Spec.Labels[labelSum], claims(x.Spec.Labels), x.CreatedAt})
 	}
 	for _, x := range configs.Items {
 		if x.Spec.Labels[LabelRevision] == "" {
-			s.Configs = append(s.Configs, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), ConfigSum(x.Spec.Data), claims(x.Spec.Labels)})
+			s.Configs = append(s.Configs, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), ConfigSum(x.Spec.Data), claims(x.Spec.Labels), x.CreatedAt})
 			continue
 		}
 		s.Hidden = s.Hidden || len(x.Spec.Data) == 0
@@ -175,19 +156,6 @@ func presentTasksByService(ctx context.Context, api client.APIClient, stack stri
 	return byService, err
 }
 
-// ParseRevision parses the revision in a config. It returns an error if the config has none.
-func ParseRevision(c swarm.Config) (r Revision, err error) {
-	if err = json.Unmarshal(c.Spec.Data, &r); err != nil {
-		return r, err
-	}
-	if n := labels.Parse(c.Spec.Labels).StackRevision; n == 0 || n != r.Number || !wellFormed(r.Stack, c.Spec.Labels[compose.LabelStack]) {
-		return r, fmt.Errorf("the config %s is no revision", c.Spec.Name)
-	}
-	r.ID, r.Made, r.Author, r.Note = c.ID, c.CreatedAt, authorOf(c.Spec.Labels), sanitize.Text(r.Note)
-	r.Commit, r.Labels = sanitize.Text(r.Commit), c.Spec.Labels
-	return r, nil
-}
-
 // CheckHistory returns an error if the stack does not exist, or if the client may not read its revisions.
 func (s *State) CheckHistory(stack string) error {
 	if s.Hidden {
@@ -201,101 +169,12 @@ func (s *State) CheckHistory(stack string) error {
 
 // deployed reports whether a stack equals the newest revision.
 func (s *State) deployed(stack *compose.Stack) bool {
-	return len(s.Revisions) > 0 && equalStacks(s.Revisions[len(s.Revisions)-1].Stack, stack)
+	return len(s.Revisions) > 0 && EqualStacks(s.Revisions[len(s.Revisions)-1].Stack, stack)
 }
 
 // Empty reports whether the stack has no objects.
 func (s *State) Empty() bool {
 	return len(s.Services)+len(s.Networks)+len(s.Secrets)+len(s.Configs)+len(s.Revisions) == 0
-}
-
-// CheckExternal returns an error if the stack refers to networks, secrets or configs that do not
-// exist and that it does not create. It sets the ids in the references to external secrets and configs.
-func CheckExternal(ctx context.Context, api client.APIClient, want *compose.Stack) error {
-	networks, secrets, configs := ownNames(want)
-	secretIDs, configIDs := map[string]string{}, map[string]string{} // of those that were found, by name
-	for _, s := range want.Services {
-		for _, n := range s.Spec.TaskTemplate.Networks {
-			if err := checkNetwork(ctx, api, n.Target, networks); err != nil {
-				return err
-			}
-		}
-		for _, ref := range s.Spec.TaskTemplate.ContainerSpec.Secrets {
-			if secrets[ref.SecretName] {
-				continue
-			}
-			if ref.SecretID = secretIDs[ref.SecretName]; ref.SecretID != "" {
-				continue
-			}
-			r, err := api.SecretInspect(ctx, ref.SecretName, client.SecretInspectOptions{})
-			if errdefs.IsNotFound(err) {
-				return errs.NotFoundf("service %s: secret not found: %s%s", s.Name, ref.SecretName, orHidden(ctx, api, "secret"))
-			} else if err != nil {
-				return err
-			}
-			ref.SecretID, secretIDs[ref.SecretName] = r.Secret.ID, r.Secret.ID
-		}
-		for _, ref := range s.Spec.TaskTemplate.ContainerSpec.Configs {
-			if configs[ref.ConfigName] {
-				continue
-			}
-			if ref.ConfigID = configIDs[ref.ConfigName]; ref.ConfigID != "" {
-				continue
-			}
-			r, err := api.ConfigInspect(ctx, ref.ConfigName, client.ConfigInspectOptions{})
-			if errdefs.IsNotFound(err) {
-				return errs.NotFoundf("service %s: config not found: %s%s", s.Name, ref.ConfigName, orHidden(ctx, api, "config"))
-			} else if err != nil {
-				return err
-			}
-			ref.ConfigID, configIDs[ref.ConfigName] = r.Config.ID, r.Config.ID
-		}
-	}
-	return nil
-}
-
-// orHidden returns what a limited client must also know about an object that it does not find. Only admins see join tokens.
-func orHidden(ctx context.Context, api client.APIClient, noun string) string {
-	if r, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{}); err != nil || r.Swarm.JoinTokens.Worker != "" {
-		return ""
-	}
-	return fmt.Sprintf(". If it exists outside of what this client may see, deploy without it, have an admin run "+
-		"`skep service update --%s-add`, and then name it in the file", noun)
-}
-
-// ownNames returns the names of the objects that a stack creates.
-func ownNames(want *compose.Stack) (networks, secrets, configs map[string]bool) {
-	networks, secrets, configs = map[string]bool{}, map[string]bool{}, map[string]bool{}
-	for _, n := range want.Networks {
-		networks[n.Name] = true
-	}
-	for _, p := range want.Secrets {
-		secrets[p.Name] = true
-	}
-	for _, p := range want.Configs {
-		configs[p.Name] = true
-	}
-	return networks, secrets, configs
-}
-
-// checkNetwork returns an error unless services can use a network. own has the names that need no check, and gets this
-// one if it exists in the swarm.
-func checkNetwork(ctx context.Context, api client.APIClient, name string, own map[string]bool) error {
-	if own[name] || name == "host" || name == "bridge" || name == "none" { // every node has the last three
-		return nil
-	}
-	r, err := api.NetworkInspect(ctx, name, client.NetworkInspectOptions{})
-	switch {
-	case errdefs.IsNotFound(err):
-		return errs.NotFoundf("network %q is declared as external, but could not be found. You need to create a swarm-scoped network before the "+
-			"stack is deployed%s", name, orHidden(ctx, api, "network"))
-	case err != nil:
-		return err
-	case r.Network.Scope != "swarm":
-		return errs.Invalidf("network %q is declared as external, but it is not in the right scope: %q instead of \"swarm\"", name, r.Network.Scope)
-	}
-	own[name] = true
-	return nil
 }
 
 // Service returns the service with a name, or nil.
@@ -307,16 +186,30 @@ func (s *State) Service(name string) *swarm.Service {
 	return &s.Services[i]
 }
 
-// Summary describes the changes of a revision, and says if it is not known to have served.
-func (r Revision) Summary() string {
-	if mark := cmp.Or(string(r.Deploy.Outcome), r.Mark()); mark != "" && r.Deploy.Outcome != cluster.OutcomeServed {
-		return strings.TrimSpace("(" + mark + ") " + r.Note)
+// Newest returns the newest revision, or a zero one.
+func (s *State) Newest() Revision {
+	if len(s.Revisions) == 0 {
+		return Revision{}
 	}
-	return r.Note
+	return s.Revisions[len(s.Revisions)-1]
 }
 
-// Result returns the managers' reason for the outcome of a revision on one line, or "".
-func (r Revision) Result() string { return strings.ReplaceAll(r.Deploy.Reason, "\n", "; ") }
-
-// Mark returns the outcome in the label of a revision whose deployment has failed or is unfinished, or "".
-func (r Revision) Mark() string { return labels.Parse(r.Labels).StackOutcome }
+// ReadData adds the volumes of the nodes and the tasks of a stack, unless it has done so before.
+func (s *State) ReadData(ctx context.Context, api client.APIClient, stack string) error {
+	if s.tasks != nil {
+		return nil
+	}
+	s.tasks, s.readAt = map[string][]swarm.Task{}, time.Now()
+	return Concurrently(func() error {
+		if err := rawapi.GetJSON(ctx, api, "/skep/volumes", &s.Volumes); !errdefs.IsNotImplemented(err) { // Docker has no such list
+			return err
+		}
+		return nil
+	}, func() error {
+		tasks, err := api.TaskList(ctx, client.TaskListOptions{Filters: OfStack(stack)})
+		for _, t := range tasks.Items {
+			s.tasks[t.ServiceID] = append(s.tasks[t.ServiceID], t)
+		}
+		return err
+	})
+}

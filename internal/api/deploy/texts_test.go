@@ -20,9 +20,9 @@ func TestALargeRevisionLosesItsTextsBeforeItsFile(t *testing.T) {
 }
 
 func TestTheTextsOfALimitedClientDoNotPassForAnAdmins(t *testing.T) {
-	p := Plan{Steps: []Step{{Revision: &Revision{}}}}
+	p := Plan{Revision: &Revision{}}
 	p.KeepSource("resolved", []compose.Text{{Content: "written"}}, "")
-	if p.Distrust(&State{}); p.Steps[0].Revision.Texts != nil {
-		t.Errorf("the new revision has the texts %v", p.Steps[0].Revision.Texts)
+	if p.Distrust(&State{}); p.Revision.Texts != nil {
+		t.Errorf("the new revision has the texts %v", p.Revision.Texts)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const (
@@ -24,8 +26,9 @@ const (
 
 // NotReadyError is returned if a service does not start, or a job does not complete.
 type NotReadyError struct {
-	Text string
-	log  string // further lines, or ""
+	Text            string
+	Service, TaskID string // may be empty
+	log             string // further lines, or ""
 }
 
 func (e NotReadyError) Error() string { return e.Text + e.log }
@@ -48,7 +51,8 @@ type Watcher struct {
 	Stack string
 
 	*readiness.Tracker
-	current *State // the services at the last refresh
+	current *State   // the services at the last refresh
+	skipped []string // jobs that no service waits for
 
 	leaderChecked time.Time
 	Leaderless    bool
@@ -95,14 +99,16 @@ func (w *Watcher) failure(ctx context.Context, name string) error {
 		return nil
 	}
 	text, task := w.Explain(ctx, *s)
-	return w.WithLog(ctx, text, task)
+	err := w.WithLog(ctx, text, task)
+	err.Service = name
+	return err
 }
 
 // WithLog returns the error about a service that does not serve, with the end of a task's log. task may be nil.
-func (w *Watcher) WithLog(ctx context.Context, text string, task *swarm.Task) error {
+func (w *Watcher) WithLog(ctx context.Context, text string, task *swarm.Task) NotReadyError {
 	e := NotReadyError{Text: text}
 	if task != nil {
-		e.log = indented(Tail(ctx, w.API, *task))
+		e.TaskID, e.log = task.ID, indented(Tail(ctx, w.API, *task))
 		if w.Stack != "" && task.Status.State == swarm.TaskStateComplete {
 			e.log += "\nIf it is meant to end, give it the line restart: \"no\" in the Compose file."
 		}
@@ -172,3 +178,10 @@ var ErrTimeout = errors.New("the stack does not serve in time")
 type SupersededError string
 
 func (e SupersededError) Error() string { return string(e) }
+
+var logLines = regexp.MustCompile(`\n  \| .*|\nIf it is meant to end.*|Error response from daemon: `)
+
+// Message returns the text of an error for a record, without the lines of containers' logs, which not every client may read.
+func Message(err error) string {
+	return sanitize.WithoutRPC(logLines.ReplaceAllString(err.Error(), ""))
+}

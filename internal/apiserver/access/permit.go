@@ -32,6 +32,8 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, id, v) })
 	case *swarm.ConfigSpec:
 		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, id, v) })
+	case *cluster.Submission: // each write that the leader makes for it is checked like one of the client
+		return r.Permit(req, &v.Revision)
 	case *network.CreateRequest:
 		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.checkNewNetwork(ctx, v) })
 	case *cluster.Proposal:
@@ -49,7 +51,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		return nil
 	case *cluster.MoveRequest, *cluster.RestoreRequest, *cluster.MuteRequest, *cluster.DeployReport: // see OnData
 		return nil
-	case *cluster.ValuesChange, *cluster.ExpiryRequest: // see OnOwn
+	case *cluster.ValuesChange, *cluster.ExpiryRequest, *cluster.CommitRequest: // see OnOwn
 		return nil
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil

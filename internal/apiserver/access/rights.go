@@ -218,6 +218,12 @@ var rights = map[string]Right{
 	"DELETE /skep/stacks/{name}/follow":      {admin, Whole, closed},
 	"POST /skep/stacks/{name}/poll":          {cluster.RoleWebhook, OnOwn, open},
 	"POST /skep/stacks/{name}/redeploy":      {operate, OnOwn, open},
+	"POST /skep/stacks/{name}/deploy":        {operate, InBody, open},
+	"POST /skep/stacks/{name}/cancel":        {operate, OnOwn, open},
+	"POST /skep/stacks/{name}/accept":        {operate, OnOwn, open},
+	"POST /skep/stacks/{name}/commit":        {operate, OnOwn, open},
+	"POST /skep/stacks/{name}/pause":         {operate, OnOwn, open},
+	"DELETE /skep/stacks/{name}/pause":       {operate, OnOwn, open},
 	"GET /skep/stacks/{name}/runs/{run}/log": {logs, OnOwn, open},
 
 	"GET /skep/risks":           {read, OnList, open},

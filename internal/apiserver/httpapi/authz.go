@@ -9,10 +9,12 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/authz"
 )
 
+func (s *Server) hasPlugins() bool { return s.Plugins != nil && len(s.Plugins.Names()) > 0 }
+
 // withPlugins returns a handler that asks the authorization plugins before the request and before its answer.
 func (s *Server) withPlugins(serve handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
-		if s.Plugins == nil || len(s.Plugins.Names()) == 0 {
+		if !s.hasPlugins() {
 			return serve(w, r)
 		}
 		x := authz.New(r, "", "")

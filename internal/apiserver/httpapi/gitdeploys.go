@@ -14,19 +14,26 @@ type GitDeploys interface {
 	Unfollow(context.Context, cluster.StackCall[bool]) (struct{}, error)
 	Poll(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
 	Redeploy(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
+	DeployCommit(context.Context, cluster.StackCall[cluster.CommitRequest]) (struct{}, error)
+	Pause(context.Context, cluster.StackCall[bool]) (struct{}, error)
+	Accept(context.Context, cluster.StackCall[struct{}]) (cluster.GitRun, error)
 	Log(context.Context, cluster.StackCall[string]) (cluster.RunLog, error)
 }
 
 func gitDeployRoutes(control func() (GitDeploys, error)) []route {
-	nothing := func(*http.Request) (_ struct{}, _ error) { return }
+	paused := func(r *http.Request) (bool, error) { return r.Method == http.MethodPost, nil }
 	keys := func(r *http.Request) (bool, error) { return r.URL.Query().Get("keys") == "1", nil }
 	run := func(r *http.Request) (string, error) { return r.PathValue("run"), nil }
 	return []route{
-		{"GET /skep/follows", reads, listing, 0, stackCall(control, GitDeploys.List, nothing)},
+		{"GET /skep/follows", reads, listing, 0, stackCall(control, GitDeploys.List, noBody)},
 		{"POST /skep/stacks/{name}/follow", writes, slow, spec, stackCall(control, GitDeploys.Follow, jsonBody)},
 		{"DELETE /skep/stacks/{name}/follow", writes, slow, 0, stackCall(control, GitDeploys.Unfollow, keys)},
-		{"POST /skep/stacks/{name}/poll", writes, slow, 0, stackCall(control, GitDeploys.Poll, nothing)},
-		{"POST /skep/stacks/{name}/redeploy", writes, slow, 0, stackCall(control, GitDeploys.Redeploy, nothing)},
+		{"POST /skep/stacks/{name}/poll", writes, slow, 0, stackCall(control, GitDeploys.Poll, noBody)},
+		{"POST /skep/stacks/{name}/redeploy", writes, slow, 0, stackCall(control, GitDeploys.Redeploy, noBody)},
+		{"POST /skep/stacks/{name}/commit", writes, slow, tiny, stackCall(control, GitDeploys.DeployCommit, jsonBody)},
+		{"POST /skep/stacks/{name}/pause", writes, slow, 0, stackCall(control, GitDeploys.Pause, paused)},
+		{"DELETE /skep/stacks/{name}/pause", writes, slow, 0, stackCall(control, GitDeploys.Pause, paused)},
+		{"POST /skep/stacks/{name}/accept", writes, slow, 0, stackCall(control, GitDeploys.Accept, noBody)},
 		{"GET /skep/stacks/{name}/runs/{run}/log", reads, slow, 0, stackCall(control, GitDeploys.Log, run)},
 	}
 }

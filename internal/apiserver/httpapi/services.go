@@ -94,6 +94,9 @@ func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	opts := ServiceOptions{RegistryAuth: r.Header.Get(registry.AuthHeader), Handover: r.URL.Query().Get("handover") == "true"}
+	if opts.SkipHooks, err = skipsHooks(r); err != nil {
+		return err
+	}
 	resp, err := c.Create(r.Context(), spec, opts)
 	if err != nil {
 		return err
@@ -115,6 +118,9 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	opts := ServiceOptions{
 		RegistryAuth: r.Header.Get(registry.AuthHeader), AuthFrom: q.Get("registryAuthFrom"), Rollback: q.Get("rollback"),
 		ExactVersion: rightsOf(r).ExactVersion(), Handover: q.Get("handover") == "true",
+	}
+	if opts.SkipHooks, err = skipsHooks(r); err != nil {
+		return err
 	}
 	switch opts.AuthFrom {
 	case "", "spec", "previous-spec":
@@ -139,6 +145,15 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	}
 	resp.Warnings = append(resp.Warnings, warnings...)
 	return writeJSON(w, r, http.StatusOK, resp)
+}
+
+// skipsHooks reads the parameter hooks of a write.
+func skipsHooks(r *http.Request) (bool, error) {
+	value := r.URL.Query().Get("hooks")
+	if value != "" && value != "none" {
+		return false, errs.Invalidf("the parameter hooks can only be none")
+	}
+	return value != "", nil
 }
 
 // pinRebuiltImage gives a forced update the image that was last built or loaded under the service's tag. Clients do not

@@ -7,12 +7,15 @@ import (
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // Stacks keeps the records of stacks. *stacks.API implements it.
 type Stacks interface {
 	List(ctx context.Context, rights *cluster.ClientRights) ([]cluster.StackStatus, error)
-	Report(ctx context.Context, config string, r cluster.DeployReport, rights *cluster.ClientRights) (cluster.Deploy, error)
+	Report(ctx context.Context, config string, r cluster.DeployReport, rights *cluster.ClientRights, by cluster.Submitter) (cluster.Deploy, error)
+	Submit(context.Context, cluster.StackCall[cluster.Submission]) (cluster.Deploy, error)
+	Cancel(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
 	Seals(ctx context.Context) ([]cluster.SealStatus, error)
 	Seal(ctx context.Context, stack string, r cluster.SealRequest) (cluster.SealStatus, error)
 	Unseal(ctx context.Context, stack string) (cluster.SealStatus, error)
@@ -24,12 +27,17 @@ type Stacks interface {
 }
 
 // stackHandlers serves stacks and their deploys.
-type stackHandlers struct{ control func() (Stacks, error) }
+type stackHandlers struct {
+	control    func() (Stacks, error)
+	hasPlugins func() bool // of authorization
+}
 
 func (h *stackHandlers) routes() []route {
 	return []route{
 		{"GET /skep/stacks", reads, listing, 0, h.list},
 		{"POST /skep/revisions/{id}/deploy", writes, slow, spec, h.report},
+		{"POST /skep/stacks/{name}/deploy", writes, slow, huge, stackCall(h.control, Stacks.Submit, h.submission)},
+		{"POST /skep/stacks/{name}/cancel", writes, slow, 0, stackCall(h.control, Stacks.Cancel, noBody)},
 		{"GET /skep/seals", reads, listing, 0, callHandler(h.control, Stacks.Seals)},
 		{"POST /skep/stacks/{name}/seal", writes, slow, spec, h.seal},
 		{"DELETE /skep/stacks/{name}/seal", writes, slow, 0, h.unseal},
@@ -62,6 +70,25 @@ func jsonBody[T any](r *http.Request) (body T, err error) {
 	return body, err
 }
 
+func noBody(*http.Request) (struct{}, error) { return struct{}{}, nil }
+
+// submission reads a revision. Authorization plugins judge single writes by their client, and the leader may have other
+// ones, so with plugins the client must write the services itself.
+func (h *stackHandlers) submission(r *http.Request) (cluster.Submission, error) {
+	s, err := jsonBody[cluster.Submission](r)
+	if s.Client = submitterOf(r); err == nil && h.hasPlugins() && s.Client.Name != cluster.JobClient(r.PathValue("name")) {
+		err = errs.NotImplementedf("a daemon with authorization plugins takes no revisions")
+	}
+	return s, err
+}
+
+func submitterOf(r *http.Request) (s cluster.Submitter) {
+	if id := access.Of(r.Context()); id != nil {
+		s.Name, s.Rights = id.Name, &id.ClientRights
+	}
+	return s
+}
+
 func valuesQuery(r *http.Request) (cluster.ValuesQuery, error) {
 	q := r.URL.Query()
 	return cluster.ValuesQuery{Previews: q.Get("previews") == "1", Reveal: q.Get("reveal") == "1"}, nil
@@ -79,7 +106,7 @@ func (h *stackHandlers) report(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return callHandler(h.control, func(c Stacks, ctx context.Context) (cluster.Deploy, error) {
-		return c.Report(ctx, r.PathValue("id"), report, rightsOf(r).Rights())
+		return c.Report(ctx, r.PathValue("id"), report, rightsOf(r).Rights(), submitterOf(r))
 	})(w, r)
 }
 

@@ -51,7 +51,7 @@ type Invocation struct {
 	// Extra return the commands that the program adds.
 	Extra []func() *cobra.Command
 	// Stacks returns commands that replace or join docker's stack commands, except if the program is called as docker.
-	Stacks func(command.Cli, Call) []*cobra.Command
+	Stacks func(command.Cli) []*cobra.Command
 	// Registry returns the command of that name, which docker does not have.
 	Registry func(command.Cli) *cobra.Command
 	// Dashboard returns the command of that name, which docker does not have.

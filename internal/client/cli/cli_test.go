@@ -196,7 +196,7 @@ func TestStacksDependOnTheName(t *testing.T) {
 		var out bytes.Buffer
 		code := Invocation{
 			Name: name, Args: []string{"stack", "--help"}, Stdin: io.NopCloser(strings.NewReader("")), Stdout: &out, Stderr: &out,
-			Stacks: func(_ command.Cli, _ Call) []*cobra.Command {
+			Stacks: func(_ command.Cli) []*cobra.Command {
 				return []*cobra.Command{{Use: "rollback", Short: "Return", Run: func(*cobra.Command, []string) {}}}
 			},
 		}.Run(t.Context())
@@ -221,7 +221,7 @@ func TestErrorsOfCallsHaveTheirKind(t *testing.T) {
 		got := errors.New("the command did not run")
 		Invocation{
 			Name: NameSkep, Args: []string{"stack", "check"}, Stdin: io.NopCloser(strings.NewReader("")), Stdout: io.Discard, Stderr: io.Discard,
-			Stacks: func(docker command.Cli, call Call) []*cobra.Command {
+			Stacks: func(docker command.Cli) []*cobra.Command {
 				return []*cobra.Command{{Use: "check", RunE: func(cmd *cobra.Command, _ []string) error {
 					var answer io.ReadCloser
 					if answer, got = call(cmd.Context(), docker, "POST", "/swarm/check", nil, strings.NewReader("{}")); got == nil {

@@ -45,7 +45,7 @@ func stub(name, short string, group bool) *cobra.Command {
 
 // Stubs returns the invocation with stubs for the commands that only the full program has. The small program runs
 // some stack commands itself: those that lists returns and, if it is called as skep, also those that more returns.
-func (inv Invocation) Stubs(lists func(command.Cli) []*cobra.Command, more func(command.Cli, Call) []*cobra.Command) Invocation {
+func (inv Invocation) Stubs(lists func(command.Cli) []*cobra.Command, more func(command.Cli) []*cobra.Command) Invocation {
 	inv.stubs = true
 	inv.Build = func(command.Cli) *cobra.Command {
 		c := stub("build", "Build an image from a Dockerfile", false)
@@ -80,7 +80,7 @@ func (inv Invocation) Stubs(lists func(command.Cli) []*cobra.Command, more func(
 		c.Annotations["version"], c.Annotations["swarm"] = "1.25", "manager"
 		own := lists(docker)
 		if inv.Name == NameSkep {
-			own = append(own, more(docker, call)...)
+			own = append(own, more(docker)...)
 		}
 		for _, sub := range own {
 			sub.Annotations = map[string]string{ownKey: ""}

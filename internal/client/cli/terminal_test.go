@@ -68,7 +68,7 @@ func TestADiffOfAStackKeepsItsColours(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	t.Setenv("DOCKER_HOST", daemonOf(t, nil))
 	const line = "\x1b[32m+ service  web\x1b[0m"
-	text := shown(t, Invocation{Args: []string{"stack", "diff"}, Stacks: func(docker command.Cli, _ Call) []*cobra.Command {
+	text := shown(t, Invocation{Args: []string{"stack", "diff"}, Stacks: func(docker command.Cli) []*cobra.Command {
 		return []*cobra.Command{{Use: "diff", RunE: func(*cobra.Command, []string) error {
 			_, err := fmt.Fprintln(docker.Out(), line)
 			return err

@@ -32,7 +32,7 @@ func (inv Invocation) addCommands(root *cobra.Command, docker *command.DockerCli
 		dockerlib.ReplaceBuild(root, docker, inv.Build)
 	}
 	if stack := dockerlib.Child(root, "stack"); stack != nil && inv.Name == NameSkep && inv.Stacks != nil {
-		dockerlib.ReplaceStackCommands(stack, inv.Stacks(docker, call))
+		dockerlib.ReplaceStackCommands(stack, inv.Stacks(docker))
 	}
 	if inv.Name == NameSkep {
 		if !found {

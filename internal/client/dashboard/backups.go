@@ -114,7 +114,7 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 	lastDone, failure := map[string]time.Time{}, map[string]string{}
 	for _, b := range slices.Backward(backups) {
 		switch service := cmp.Or(b.Owner, b.Service); {
-		case b.Swarm != "" || !lastDone[service].IsZero():
+		case b.Swarm != "" || !lastDone[service].IsZero() || b.BeforeDeploy:
 		case b.State == cluster.BackupFailed:
 			failure[service] = cmp.Or(failure[service], "has failed: "+b.Err)
 		case b.Suspect != "":

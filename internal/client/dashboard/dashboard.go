@@ -118,6 +118,7 @@ func (h *Handler) routes() {
 		"deploy": h.deployStack, "stacks/{name}/deploy": h.deployStack, "stacks/{name}/rollback": h.rollbackStack, "stacks/{name}/remove": h.removeStack,
 		"follow": followStack, "stacks/{name}/follow": followStack, "stacks/{name}/unfollow": unfollowStack,
 		"stacks/{name}/poll": pollStack, "stacks/{name}/redeploy": redeployStack, "stacks/{name}/values": setValues,
+		"stacks/{name}/accept": acceptRisks, "stacks/{name}/cancel": cancelRun, "stacks/{name}/pause": pauseStack, "stacks/{name}/resume": resumeStack,
 	} {
 		h.mux.HandleFunc("POST "+Path+pattern, h.change(c))
 	}

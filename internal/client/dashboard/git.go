@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"slices"
@@ -107,6 +108,45 @@ func redeployStack(_ context.Context, v *visit) (*change, error) {
 		Title: "Deploy " + name + " again", Button: "Deploy again", Said: name + " is being deployed",
 		Notes: []string{"The newest commit is deployed with the stack's current values. That undoes changes by hand, and rollbacks."},
 		apply: v.request("POST", stackRoute(name, "redeploy"), nil),
+	}, nil
+}
+
+func acceptRisks(ctx context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	c := &change{
+		Title: "Deploy the held commit of " + name, Button: "Accept and deploy", Danger: true, Said: name + " is being deployed",
+		Commands: equivalentCommand("stack", "accept", name), apply: v.request("POST", stackRoute(name, "accept"), nil),
+	}
+	for _, r := range cmp.Or(gitStatusOf(ctx, v.source, name).Newest(), &cluster.GitRun{}).Held {
+		c.warn("Risk: " + r.String() + ".")
+	}
+	return c, nil
+}
+
+func cancelRun(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Cancel the run of " + name, Button: "Cancel the run", Said: "The run was cancelled",
+		Notes:    []string{"If it has changed the stack, that is rolled back. A running migration ends first."},
+		Commands: equivalentCommand("stack", "cancel", name), apply: v.request("POST", stackRoute(name, "cancel"), nil),
+	}, nil
+}
+
+func pauseStack(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Pause the deploys of " + name, Button: "Pause", Said: name + " deploys no new commits",
+		Notes:    []string{"Its services keep running, and its previews are still updated."},
+		Commands: equivalentCommand("stack", "pause", name), apply: v.request("POST", stackRoute(name, "pause"), nil),
+	}, nil
+}
+
+func resumeStack(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Resume the deploys of " + name, Button: "Resume", Said: name + " follows its branch again",
+		Notes:    []string{"If the branch has a new commit, it is deployed."},
+		Commands: equivalentCommand("stack", "resume", name), apply: v.request("DELETE", stackRoute(name, "pause"), nil),
 	}, nil
 }
 

@@ -39,7 +39,7 @@ func TestOnlyEditedValuesAreSent(t *testing.T) {
 	b.confirm("/ui/stacks/shop/values", filled(page, "variables", variables, "secrets", "key=(hidden)", "host", "Shop.test"))
 	contains(t, d.sent(t, "POST /skep/stacks/shop/values"), `{"Variables":{"B":"2"},"Secrets":{"old":null},"Site":{"HostName":"shop.test"}}`)
 	contains(t, d.sent(t, "POST /skep/stacks/shop/seal"), "shop.test")
-	d.sent(t, "POST /skep/stacks/shop/redeploy")
+	d.sent(t, "POST /skep/stacks/shop/commit")
 }
 
 func TestAChangeOfTheSourceKeepsTheOtherSettings(t *testing.T) {

@@ -122,7 +122,9 @@ func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) 
 		Commands: equivalentCommand("stack", "rollback", name, strconv.Itoa(n)),
 		Said:     name + " is being rolled back", URL: Path + "stacks/" + name,
 	})
-	warnOfNextCommit(ctx, v.source, name, c)
+	if gitStatusOf(ctx, v.source, name).Active() {
+		c.warn("The stack " + name + " follows git, so this holds until the next push.")
+	}
 	return c, nil
 }
 
@@ -165,6 +167,10 @@ func withDeployment(d *stack.Deployment, c *change) *change {
 		c.Steps = append(c.Steps, step{
 			Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: note, Details: details, Differences: s.Changes,
 		})
+	}
+	for _, r := range d.Risks {
+		c.warn("Risk: " + r.String() + ".")
+		c.Danger = true
 	}
 	if len(d.Overwritten) > 0 {
 		c.warn("This undoes changes that were made outside of the file: " + joinNames(d.Overwritten) + ".")

@@ -3,12 +3,15 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"net/url"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -215,7 +218,7 @@ func (s *stackView) readValues(ctx context.Context, v *visit) error {
 	}
 	f.addValueInputs(in.StackValues, s.Revealed, s.Git.Follow != nil)
 	if s.Git.Follow != nil && len(s.Git.Runs) > 0 && !s.OfPreviews {
-		f.Inputs = append(f.Inputs, input{Name: "redeploy", Label: "Deploy the newest commit again", Kind: kindCheckbox, Value: "yes"})
+		f.Inputs = append(f.Inputs, input{Name: "redeploy", Label: "Deploy them now", Kind: kindCheckbox, Value: "yes"})
 	}
 	s.Edit = f
 	return err
@@ -233,7 +236,11 @@ func setValues(ctx context.Context, v *visit) (*change, error) {
 	redeploy := v.text("redeploy") != ""
 	switch {
 	case redeploy:
-		c.Notes, c.URL = []string{"The newest commit is then deployed with them."}, stackURL(name)+"/git"
+		note := "The newest commit is then deployed with them."
+		if git := gitStatusOf(ctx, v.source, name); git.Wanted != "" {
+			note = fmt.Sprintf("Commit %.7s is then deployed with them.", git.Wanted)
+		}
+		c.Notes, c.URL = []string{note}, stackURL(name)+"/git"
 	case e.Previews:
 		c.Notes = []string{"Each preview gets them with its next deploy. Everyone who can push a branch can read them."}
 	case gitStatusOf(ctx, v.source, name).Follow != nil:
@@ -245,7 +252,12 @@ func setValues(ctx context.Context, v *visit) (*change, error) {
 	c.apply = func(ctx context.Context) ([]string, error) {
 		if err := e.store(ctx, v.source); err != nil || !redeploy {
 			return nil, err
-		} else if err := v.call(ctx, "POST", stackRoute(name, "redeploy"), nil, nil, nil); err != nil {
+		}
+		_, err := v.request("POST", stackRoute(name, "commit"), cluster.CommitRequest{})(ctx)
+		if errdefs.IsNotImplemented(err) { // managers of 1.2 know only the newest commit
+			_, err = v.request("POST", stackRoute(name, "redeploy"), nil)(ctx)
+		}
+		if err != nil {
 			return []string{"They are not deployed: " + message(err)}, nil
 		}
 		return nil, nil

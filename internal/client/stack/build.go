@@ -3,6 +3,8 @@ package stack
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -39,6 +41,10 @@ type buildFlags struct {
 	all     bool   // --build
 	node    string // --build-node
 
+	named  bool              // services with both build and image are built too, if their source has changed
+	before func() error      // is called before each build
+	done   map[string]string // the digests of this deploy's builds; see buildKey
+
 	dryRun, quiet bool
 	diff          bool   // the plan is only shown, to a client that need not be able to deploy
 	commit        string // git commit of the build context of the first service that is built
@@ -50,16 +56,20 @@ const unbuiltTag = ":to-be-built"
 // buildImages gives the services that are built their images. A source that a revision has built already is not built again.
 func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *compose.Stack, facts *swarmFacts, resolve string) error {
 	var todo []*compose.Service
+	f.done = map[string]string{}
 	for i := range want.Services {
 		switch s := &want.Services[i]; {
 		case s.Build == nil:
-		case !s.Build.Named || f.all || needsBuild(ctx, docker, s, facts, resolve):
+		case !s.Build.Named || f.all || f.named && hasSource(s.Build) && !strings.Contains(s.Build.Image, "@") || needsBuild(ctx, docker, s, facts, resolve):
 			todo = append(todo, s)
 		default:
 			fmt.Fprintf(docker.Err(), "Service %s runs the image %s. To build it first, add --build.\n", s.Name, s.Build.Image)
 		}
 	}
 	for _, s := range todo {
+		if facts.Seal != nil && dropCacheHints(s.Build) {
+			want.Explain("service", s.Spec.Name, "the hints for caches are ignored, since a sealed stack builds only with its own cache")
+		}
 		if err := checkSealedBuild(s.Build); err != nil && facts.Seal != nil {
 			return fmt.Errorf("service %s: %w", s.Name, err)
 		}
@@ -72,7 +82,9 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 		if err == nil {
 			err = f.buildImage(ctx, docker, s, site, facts, want.SecretFiles)
 		}
-		if err != nil {
+		if refusal, early := errors.AsType[earlyError](err); early {
+			return refusal.error
+		} else if err != nil {
 			return fmt.Errorf("service %s: %w", s.Name, err)
 		}
 		for i := range want.Services { // those that only name the image
@@ -159,14 +171,7 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 		task.ContainerSpec.Image = reference.FamiliarName(named) + unbuiltTag
 		return nil
 	}
-	fmt.Fprintf(docker.Out(), "Building %s on %s\n", s.Name, site.hostname)
-	facts.freshUntil = time.Time{}
-	var digest string
-	if facts.Seal != nil {
-		digest, err = f.builder.BuildSealed(ctx, docker, facts.stack, s.Build, site.nodeID, f.quiet)
-	} else {
-		digest, err = f.builder.Build(ctx, docker, s.Build, site.nodeID, f.quiet)
-	}
+	digest, err := f.build(ctx, docker, s, site, facts)
 	if err != nil {
 		return err
 	}
@@ -176,6 +181,39 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 	}
 	task.ContainerSpec.Image = name + "@" + digest
 	return nil
+}
+
+// earlyError is an error of buildFlags.before, which is not about one service.
+type earlyError struct{ error }
+
+// build returns the digest of a service's image. Equal builds run once.
+func (f *buildFlags) build(ctx context.Context, docker command.Cli, s *compose.Service, site buildSite, facts *swarmFacts) (digest string, err error) {
+	key := buildKey(*s.Build, site)
+	if digest := f.done[key]; digest != "" {
+		return digest, nil
+	} else if err := f.before(); err != nil {
+		return "", earlyError{err}
+	}
+	fmt.Fprintf(docker.Out(), "Building %s on %s\n", s.Name, site.hostname)
+	facts.freshUntil = time.Time{}
+	if facts.Seal != nil {
+		digest, err = f.builder.BuildSealed(ctx, docker, facts.stack, s.Build, site.nodeID, f.quiet)
+	} else {
+		digest, err = f.builder.Build(ctx, docker, s.Build, site.nodeID, f.quiet)
+	}
+	f.done[key] = digest
+	return digest, err
+}
+
+// buildKey is equal for builds with the same result. A name counts only if the files have chosen it, or if the build has
+// secrets, which cannot be compared.
+func buildKey(b compose.Build, site buildSite) string {
+	if !b.Named && len(b.Secrets) == 0 {
+		b.Tags = slices.DeleteFunc(slices.Clone(b.Tags), func(tag string) bool { return tag == b.Image })
+		b.Image = ""
+	}
+	key, _ := json.Marshal(b) // it has only strings and numbers
+	return site.arch + string(key)
 }
 
 // availableBuilds returns the built images of the newest revision that the stack can still run.

@@ -45,7 +45,7 @@ func TestALimitedClientCannotSupplyTheImageOfASource(t *testing.T) {
 		return deploy.Revision{Author: author, Stack: &compose.Stack{Services: []compose.Service{s}}}
 	}
 	have := deploy.State{Revisions: []deploy.Revision{revision("", "old"), revision("", "built"), revision("ci", "claimed")}}
-	if got := builtFrom(have, &compose.Service{Source: "sum"}, false); got != "built" {
+	if got := builtFrom(&have, &compose.Service{Source: "sum"}, false); got != "built" {
 		t.Errorf("got the image %q", got)
 	}
 }

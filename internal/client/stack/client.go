@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -16,7 +15,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
-	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
@@ -62,19 +60,19 @@ func (c Client) Revisions(ctx context.Context, stack string) ([]deploy.Revision,
 // client's revision, revision is its id, and the deployment has no more rights than that client.
 func (c Client) Deploy(ctx context.Context, stack, file, revision string, prune bool) (*Deployment, error) {
 	src, out := c.pasted(file)
-	src.revision = revision
+	src.revision, src.prune = revision, prune
 	want, err := src.want(ctx, out, stack)
 	if err != nil {
 		return nil, err
 	}
-	out.source = src
-	return out.deployment(ctx, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) { return src.plan(ctx, out, want, prune) })
+	out.run.source = src
+	return out.deployment(ctx, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) { return src.plan(ctx, out, want) })
 }
 
 // pasted returns the source of a Compose file that may refer to no other files.
 func (c Client) pasted(file string) (*sourceFlags, *output) {
 	out := &output{client: c, in: file}
-	src := &sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, resolve: resolveAlways, call: out.call, reader: c.Read, text: file}
+	src := &sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, resolve: resolveAlways, findings: &out.run.findings, reader: c.Read, text: file}
 	src.values = c.Values
 	if c.KeepImages {
 		src.resolve = resolveChanged
@@ -101,15 +99,7 @@ func (c Client) SelfContained(ctx context.Context, r deploy.Revision) bool {
 func (c Client) Rollback(ctx context.Context, stack string, revision int) (*Deployment, error) {
 	out := &output{client: c}
 	return out.deployment(ctx, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
-		plan, have, err := planRevision(ctx, c.API, stack, revision, false)
-		if err != nil {
-			return nil, nil, err
-		}
-		if err := checkSealedBuilds(ctx, plan, c.API); err != nil {
-			return nil, nil, err
-		}
-		plan.LimitTo(plan.From)
-		return plan, have, checkPlan(ctx, plan, out, out.call, have)
+		return planRollback(ctx, out, stack, cluster.DeployOptions{BackTo: revision}, false, &out.run.findings)
 	})
 }
 
@@ -131,9 +121,10 @@ func ParseSealLists(hostNames, ports, addresses, registries, images []string) (c
 // not wait until the services run, except for those that others depend on.
 func (d *Deployment) Run(ctx context.Context) (lines []string, err error) {
 	d.out.reset()
-	run := runFlags{detach: true, quiet: true, source: d.out.source}
+	run := &d.out.run
+	run.detach, run.quiet, run.accepted, run.warnings = true, true, d.Risks, nil // the user has seen them
 	err = run.carryOut(ctx, d.out, d.plan)
-	for _, line := range d.out.lines() {
+	for _, line := range append(d.out.lines(), run.warnings...) {
 		if !strings.HasPrefix(line, "Creating ") && !strings.HasPrefix(line, "Updating ") && !strings.HasPrefix(line, "Removing ") &&
 			!slices.Contains(lines, line) {
 			lines = append(lines, line)
@@ -146,7 +137,7 @@ func (d *Deployment) Run(ctx context.Context) (lines []string, err error) {
 type output struct {
 	command.Cli // nil, since nothing else is used
 	client      Client
-	source      *sourceFlags // see runFlags
+	run         runFlags
 	in          string
 	text        bytes.Buffer
 }
@@ -158,7 +149,7 @@ func (o *output) deployment(ctx context.Context, planNow func(context.Context) (
 		return nil, err
 	}
 	first := true
-	d := &Deployment{Plan: plan, Notes: o.lines(), Exists: len(have.Services) > 0, Overwritten: overwritten(plan, have), out: o}
+	d := &Deployment{Plan: plan, Notes: slices.Concat(o.lines(), o.run.warnings, plan.Exceptions), Exists: len(have.Services) > 0, Overwritten: overwritten(plan, have), out: o}
 	d.plan = func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
 		if first {
 			first = false
@@ -179,10 +170,6 @@ func (o *output) lines() (all []string) {
 }
 
 func (o *output) reset() { o.text.Reset() }
-
-func (o *output) call(ctx context.Context, _ command.Cli, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
-	return rawapi.Do(ctx, o.client.API, method, path, query, body)
-}
 
 // Client implements command.Cli.
 func (o *output) Client() client.APIClient { return o.client.API }

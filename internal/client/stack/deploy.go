@@ -18,7 +18,6 @@ import (
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
-	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/exitcode"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -28,11 +27,12 @@ import (
 // runFlags are the flags about carrying out a plan.
 type runFlags struct {
 	dryRun, confirm, detach, quiet bool
-	prune, sendAuth                bool
+	yes, sendAuth                  bool
 	timeout                        time.Duration
 
-	source *sourceFlags                  // nil unless files are deployed
-	undos  []func(context.Context) error // remove the objects that this deployment has created
+	source *sourceFlags // nil unless files are deployed
+	findings
+	undos deploy.Undos
 }
 
 func (f *runFlags) add(flags *pflag.FlagSet) {
@@ -53,8 +53,12 @@ uploaded, and its data folders become volumes.
 
 Objects that already match the Compose files are not changed. The command waits
 until all services are ready and all jobs are done. With --detach it still waits
-for those that other services depend on. The managers judge the deploy either
-way: it also fails if a site does not answer for a minute.
+for those that other services depend on. The leader carries the deploy out and
+judges it, so --timeout and Ctrl-C end only the wait. A deploy also fails if a
+site does not answer for a minute.
+
+On a terminal it asks before it leaves data unmounted, removes a host name with
+visitors, a login or backups, or uses a new variable that is not set.
 
 A service with "build" is built on the swarm if its source has changed, unless
 a registry has its "image". The nodes get the image from each other.
@@ -70,21 +74,24 @@ func optionalStack(cmd *cobra.Command, args []string) error {
 	return dockercli.RequiresMaxArgs(1)(cmd, args)
 }
 
-func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) *cobra.Command {
-	src := sourceFlags{call: call, reader: read, builds: buildFlags{builder: builder}}
+func deployCommand(docker command.Cli, read Reader, builder Builder) *cobra.Command {
+	src := sourceFlags{reader: read, builds: buildFlags{builder: builder}}
 	run := runFlags{source: &src}
+	src.findings = &run.findings
 	cmd := &cobra.Command{
 		Use: "deploy [OPTIONS] [STACK]", Aliases: []string{"up"}, Short: "Deploy a new stack or update an existing stack", Long: deployLong,
 		Args: optionalStack,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			src.builds.dryRun, src.builds.quiet, src.withholdsAuth = run.dryRun, run.quiet, !run.sendAuth
+			run.decideByHand(docker, src.strict)
+			defer run.flush(docker.Err())
 			ctx := rawapi.KeepConnections(cmd.Context())
 			want, err := src.want(ctx, docker, cmp.Or(args...))
 			if err != nil {
 				return err
 			}
 			return run.carryOut(ctx, docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
-				return src.plan(ctx, docker, want, run.prune)
+				return src.plan(ctx, docker, want)
 			})
 		},
 	}
@@ -93,20 +100,21 @@ func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) 
 	src.addBuilding(cmd.Flags())
 	run.add(cmd.Flags())
 	cmd.Flags().StringVar(&src.expires, "expires", "", `Remove a new stack with its volumes after this time, such as 72h or 3d; "never" keeps it`)
-	cmd.Flags().BoolVar(&run.prune, "prune", false, "Prune services and networks that are no longer referenced")
+	cmd.Flags().BoolVar(&src.prune, "prune", false, "Prune services and networks that are no longer referenced")
 	return cmd
 }
 
-func diffCommand(docker command.Cli, read Reader, builder Builder, call Call) *cobra.Command {
-	src := sourceFlags{call: call, reader: read, builds: buildFlags{builder: builder, dryRun: true, diff: true}}
-	var prune, exitCode bool
+func diffCommand(docker command.Cli, read Reader, builder Builder) *cobra.Command {
+	src := sourceFlags{findings: &findings{}, reader: read, builds: buildFlags{builder: builder, dryRun: true, diff: true}}
+	var exitCode bool
 	cmd := &cobra.Command{
 		Use: "diff [OPTIONS] [STACK]", Short: "Show what a deploy would change",
 		Long: "Show what a deploy would change\n\n" +
 			"With STACK and without -c, show what has changed in the swarm since the last deploy,\nwhich deploying again would revert.",
 		Args: optionalStack,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			plan, err := src.compare(cmd.Context(), docker, cmp.Or(args...), prune)
+			defer src.flush(docker.Err())
+			plan, err := src.compare(cmd.Context(), docker, cmp.Or(args...))
 			if err != nil {
 				return err
 			}
@@ -120,30 +128,28 @@ func diffCommand(docker command.Cli, read Reader, builder Builder, call Call) *c
 	src.add(cmd.Flags())
 	src.addPinning(cmd.Flags())
 	src.addBuilding(cmd.Flags())
-	cmd.Flags().BoolVar(&prune, "prune", false, "Prune services and networks that are no longer referenced")
+	cmd.Flags().BoolVar(&src.prune, "prune", false, "Prune services and networks that are no longer referenced")
 	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "Exit with 2 if anything would change")
 	return cmd
 }
 
 // compare returns the plan for `stack diff`: to the Compose files or, if only the stack is named, to its newest revision.
-func (f *sourceFlags) compare(ctx context.Context, docker command.Cli, stack string, prune bool) (*deploy.Plan, error) {
+func (f *sourceFlags) compare(ctx context.Context, docker command.Cli, stack string) (*deploy.Plan, error) {
 	if len(f.Files) > 0 || stack == "" {
 		want, err := f.want(ctx, docker, stack)
 		if err != nil {
 			return nil, err
 		}
-		plan, _, err := f.plan(ctx, docker, want, prune)
+		plan, _, err := f.plan(ctx, docker, want)
 		return plan, err
 	}
-	plan, _, err := planRevision(ctx, docker.Client(), stack, 0, true)
+	plan, _, err := planRevision(ctx, docker.Client(), stack, cluster.DeployOptions{}, true)
 	return plan, err
 }
 
 // carryOut prints the plan, asks for confirmation, applies the plan and waits for its services, as
 // the flags say.
-func (f *runFlags) carryOut(unlimited context.Context, docker command.Cli, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) error {
-	ctx, cancel := f.withTimeout(unlimited)
-	defer cancel()
+func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) error {
 	plan, have, err := planNow(ctx)
 	if err != nil {
 		return err
@@ -167,27 +173,33 @@ func (f *runFlags) carryOut(unlimited context.Context, docker command.Cli, planN
 			return errs.Conflictf("the stack has been changed since the plan was made: nothing was done; see the new plan first")
 		}
 	}
-	if f.source != nil { // like builds, uploads do not count towards the timeout
-		if err := f.source.upload(unlimited, docker); err != nil {
+	if f.source != nil {
+		if err := f.source.upload(ctx, docker); err != nil {
 			return err
-		} else if err := f.source.setExpiry(unlimited, docker); err != nil {
+		} else if err := f.source.setExpiry(ctx, docker); err != nil {
 			return err
 		}
-		ctx, cancel = f.withTimeout(unlimited)
-		defer cancel()
 	}
-
+	limited, cancel := f.withTimeout(ctx) // questions, builds and uploads do not count
+	defer cancel()
 	for try := 1; ; try++ {
-		err := f.apply(ctx, unlimited, docker, plan, have, try == maxTries)
-		if !deploy.Temporary(err) || ctx.Err() != nil || try == maxTries {
-			return err
+		r := newRollout(f, docker, plan, have)
+		r.resumed = try > 1
+		err := r.start(limited)
+		switch busy := errors.Is(err, errBusy); {
+		case err == nil:
+			return notServing(r.finish(limited, ctx))
+		case limited.Err() != nil, deploy.Failed(err), errors.As(err, new(deploy.SupersededError)):
+			return notServing(err)
+		case !busy && !deploy.Temporary(err), try == maxTries:
+			return f.undos.Run(ctx, err)
+		case !busy:
+			fmt.Fprintf(docker.Err(), "%v\nThe deploy goes on once the managers answer again.\n", err)
 		}
 		// The new plan continues with what has been created.
-		fmt.Fprintf(docker.Err(), "%v\nThe deploy goes on once the managers answer again.\n", err)
-		if plan, have, err = f.replan(ctx, planNow); err != nil {
+		if plan, have, err = f.replan(limited, planNow); err != nil {
 			return err
 		}
-		plan.Resumed = true
 	}
 }
 
@@ -198,10 +210,8 @@ func (f *runFlags) withTimeout(ctx context.Context) (context.Context, context.Ca
 	return context.WithTimeoutCause(ctx, f.timeout, deploy.ErrTimeout)
 }
 
-// These limit the tries of a deployment after a temporary error, such as the loss of the leader.
-const (
-	maxTries = 5
-)
+// maxTries limits the tries to submit a revision after a temporary error, such as the loss of the leader.
+const maxTries = 5
 
 // replan makes a new plan as soon as the managers answer.
 func (f *runFlags) replan(ctx context.Context, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) (plan *deploy.Plan, have *deploy.State, err error) {
@@ -215,80 +225,6 @@ func (f *runFlags) replan(ctx context.Context, planNow func(context.Context) (*d
 		return err == nil, err
 	})
 	return plan, have, err
-}
-
-// apply makes one try to carry out a plan, and waits for the outcome unless --detach is set. unlimited is ctx without the
-// timeout, which does not apply to a watch. lastTry means that no other try follows a temporary error.
-func (f *runFlags) apply(ctx, unlimited context.Context, docker command.Cli, plan *deploy.Plan, have *deploy.State, lastTry bool) error {
-	w := deploy.NewWatcher(docker.Client(), plan.Stack.Name, have)
-	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
-	a := deploy.NewApplier(have)
-	logins, err := f.logins(docker, plan)
-	if err != nil {
-		return err
-	}
-	a.API, a.Logins, a.Out, a.Err = docker.Client(), logins, docker.Out(), docker.Err()
-	a.Next = func(ctx context.Context, steps []deploy.Step) (int, error) {
-		defer show.clear()
-		return w.AwaitNext(ctx, steps, show.show)
-	}
-	r := &reporter{api: a.API, plan: plan}
-	a.Undos, a.LastTry, a.Begin = f.undos, lastTry, r.begin
-	err = r.end(ctx, a.Apply(ctx, plan))
-	f.undos = a.Undos
-	var d cluster.Deploy
-	if err == nil && !f.detach && r.configID != "" {
-		d, err = awaitVerdict(ctx, w, r, cluster.OutcomeDeploying, show)
-	}
-	if err == nil && d.Outcome == cluster.OutcomeWatching && !f.quiet {
-		show.clear()
-		fmt.Fprintf(docker.Out(), "Stack %s runs, and %s.\n", plan.Stack.Name, strings.ReplaceAll(d.Reason, "\n", "; "))
-	}
-	for err == nil && d.Outcome.Pending() {
-		ctx = unlimited
-		d, err = awaitVerdict(ctx, w, r, d.Outcome, show)
-	}
-	state := "serves"
-	if err == nil && !f.detach && d.Outcome != cluster.OutcomeServed {
-		state, err = awaitUnjudged(ctx, w, a, plan, have, show)
-	}
-	if r.configID == "" {
-		if err := recordOutcome(ctx, a.API, plan, outcomeOf(err, f.detach)); err != nil {
-			fmt.Fprintf(docker.Err(), "The history of the stack does not show how this deploy has ended: %v\n", err)
-		}
-	}
-	if a.Done && err != nil && ctx.Err() != nil && !errors.Is(context.Cause(ctx), deploy.ErrTimeout) {
-		fmt.Fprintf(docker.Err(), "The stack goes on in the background. 'skep stack ps %s' shows how far it is.\n", plan.Stack.Name)
-	}
-	if err == nil && !f.detach && !f.quiet {
-		summarize(w, docker.Out(), plan, state, d)
-	} else if err == nil && d.Outcome == cluster.OutcomeServed && d.Reason != "" { // it may say that a watch has not judged
-		fmt.Fprintln(docker.Err(), d.Reason)
-	}
-	return notServing(err)
-}
-
-// summarize prints the last lines of a deployment that has not failed.
-func summarize(w *deploy.Watcher, out io.Writer, plan *deploy.Plan, state string, d cluster.Deploy) {
-	if d.Outcome == cluster.OutcomeServed && d.Reason != "" {
-		fmt.Fprintln(out, d.Reason)
-	}
-	tasks, ended := 0, ""
-	for _, name := range plan.ServiceNames() {
-		if tasks += w.State[name].Serving - w.State[name].Ended; w.State[name].Ended > 0 {
-			ended += "; " + name + " has ended"
-		}
-	}
-	fmt.Fprintf(out, "Stack %s %s: %s, %s%s\n", plan.Stack.Name, state, english.Count(len(plan.Stack.Services), "service"),
-		english.Count(tasks, "task"), ended+unchanged(plan))
-}
-
-// unchanged returns the remark for the summary of a deployment that has changed nothing, or "".
-func unchanged(p *deploy.Plan) string {
-	if p.Changes() || p.Resumed {
-		return ""
-	}
-	return "; nothing had to change"
 }
 
 // Confirm asks on the terminal whether to carry out a plan. It returns an error if there is none.

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/writer"
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // ErrNotInFile means that an edit cannot be written to the Compose file of its stack.
@@ -45,7 +46,7 @@ func (c Client) Edit(ctx context.Context, stack, service string, edit Edit) (*De
 		if err != nil {
 			return nil, nil, err
 		}
-		return plan, have, checkPlan(ctx, plan, out, out.call, have)
+		return plan, have, checkPlan(ctx, plan, out, have, out.run.warn)
 	})
 }
 
@@ -79,15 +80,12 @@ func (c Client) planEdit(ctx context.Context, have *deploy.State, service string
 			return nil, err
 		}
 	}
-	plan := &deploy.Plan{Stack: &want, DigestsResolved: true}
-	plan.Add(deploy.Step{
-		Verb: deploy.Update, Kind: deploy.KindService, Name: service, ID: live.ID, Version: live.Version,
-		Service: &compose.Service{Name: stored.Name, Spec: spec}, Changes: deploy.Compare(live.Spec, spec, have.NetworkNames),
-	})
-	plan.Revisions(have, 0)
+	o := cluster.DeployOptions{Edit: &cluster.ServiceEdit{Version: live.Version, Spec: spec}}
+	plan := deploy.PlanOrder(&want, have, cluster.DeployOrder{DeployOptions: o})
 	plan.KeepSource(file, nil, last.Commit)
-	if r := plan.Steps[0].Revision; r != nil && last.Author != "" {
-		r.Limit = last.ID // the rest of it is still the work of a limited client
+	plan.DigestsResolved, plan.Revision.Back, plan.Revision.Unset, plan.Revision.Notes = true, last.Back, last.Unset, last.Notes
+	if last.Author != "" {
+		plan.Revision.Limit = last.ID // the rest of it is still the work of a limited client
 	}
 	return plan, nil
 }

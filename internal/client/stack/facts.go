@@ -2,9 +2,6 @@ package stack
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
 	"path"
 	"path/filepath"
 	"slices"
@@ -114,20 +111,4 @@ func legacyManager(n swarm.Node) bool {
 	v := n.Description.Engine.EngineVersion
 	return n.ManagerStatus != nil && n.Status.State == swarm.NodeStateReady && v != "" &&
 		(apiversions.LessThan(v, "1.2") || apiversions.GreaterThanOrEqualTo(v, "17"))
-}
-
-// maxVolumeList is the size of the list of all nodes' volumes that is read at most.
-const maxVolumeList = 64 << 20
-
-// nodeVolumes returns the volumes of all nodes.
-func nodeVolumes(ctx context.Context, docker command.Cli, call Call) (volumes []cluster.NodeVolume, err error) {
-	answer, err := call(ctx, docker, "GET", "/skep/volumes", nil, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer answer.Close()
-	if err := json.NewDecoder(io.LimitReader(answer, maxVolumeList)).Decode(&volumes); err != nil {
-		return nil, fmt.Errorf("the volumes of the nodes: %w", err)
-	}
-	return volumes, nil
 }

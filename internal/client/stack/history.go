@@ -2,7 +2,6 @@ package stack
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -14,11 +13,9 @@ import (
 	"github.com/docker/cli/cli/command/formatter"
 	flagshelp "github.com/docker/cli/cli/flags"
 	"github.com/docker/go-units"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/deploy"
-	"github.com/skep-dev/skep/internal/errs"
 )
 
 func historyCommand(docker command.Cli) *cobra.Command {
@@ -123,83 +120,3 @@ func (l *revisionLine) Changes() string { return l.r.Summary() }
 
 // Result returns why the deploy failed, or what its watch found.
 func (l *revisionLine) Result() string { return l.r.Result() }
-
-func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
-	var run runFlags
-	var ownRights bool
-	cmd := &cobra.Command{
-		Use: "rollback [OPTIONS] STACK [REVISION]", Short: "Roll back a stack to an earlier revision",
-		Long: "Roll back a stack to an earlier revision. The default is the newest revision before the\n" +
-			"last one, skipping those that failed, are unfinished or equal the last one.\n\n" +
-			"Later revisions stay in the history. The exit codes are those of 'skep stack deploy'.",
-		Args: dockercli.RequiresRangeArgs(1, 2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := checkName(args[0]); err != nil {
-				return err
-			}
-			number := 0
-			if len(args) == 2 {
-				n, err := strconv.Atoi(args[1])
-				if err != nil || n < 1 {
-					return errs.Invalidf("invalid revision: %q: 'skep stack history %s' lists them by number", args[1], args[0])
-				}
-				number = n
-			}
-			return run.rollBack(cmd.Context(), docker, call, args[0], number, ownRights)
-		},
-	}
-	run.add(cmd.Flags())
-	cmd.Flags().BoolVar(&ownRights, "own-rights", false, "Apply a limited client's revision with your rights instead of its own; check it with --dry-run first")
-	return cmd
-}
-
-// rollBack deploys a revision again; see planRevision for number.
-func (f *runFlags) rollBack(ctx context.Context, docker command.Cli, call Call, stack string, number int, ownRights bool) error {
-	return f.carryOut(ctx, docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
-		plan, have, err := planRevision(ctx, docker.Client(), stack, number, false)
-		if err != nil {
-			return nil, nil, err
-		}
-		if err := checkSealedBuilds(ctx, plan, docker.Client()); err != nil {
-			return nil, nil, err
-		}
-		if !ownRights {
-			plan.LimitTo(plan.From)
-		} else if plan.From != "" {
-			plan.Distrust(have)
-		}
-		return plan, have, checkPlan(ctx, plan, docker, call, have)
-	})
-}
-
-// planRevision plans the return to the revision with a number. If number is 0 and newest is set, it takes the newest
-// revision. If number is 0 and newest is not set, it takes the last one that differs from the newest and has neither
-// failed nor is unfinished.
-func planRevision(ctx context.Context, api client.APIClient, stack string, number int, newest bool) (*deploy.Plan, *deploy.State, error) {
-	have, err := deploy.Read(ctx, api, stack)
-	if err != nil {
-		return nil, nil, err
-	}
-	readDeploys(ctx, have, api, stack)
-	r, err := have.Revision(stack, number, newest)
-	if err != nil {
-		return nil, nil, err
-	}
-	if err := deploy.CheckExternal(ctx, api, r.Stack); err != nil {
-		return nil, nil, err
-	}
-	plan := have.PlanReturn(r)
-	for _, s := range plan.Steps {
-		switch {
-		case s.Verb == deploy.Create && (s.Kind == deploy.KindSecret || s.Kind == deploy.KindConfig):
-			return nil, nil, errs.NotFoundf("revision %d needs the %s %s, which has been removed: deploy its Compose files again", r.Number, s.Kind, s.Name)
-		case s.Revision != nil:
-			s.Revision.Note = "back to " + strconv.Itoa(r.Number)
-		}
-	}
-	plan.KeepSource(r.File, r.Texts, r.Commit)
-	if r.Author != "" {
-		plan.From = r.ID
-	}
-	return plan, have, cmp.Or(plan.CheckPossible(), checkUploads(ctx, plan, api))
-}

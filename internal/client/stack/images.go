@@ -28,6 +28,9 @@ const (
 	resolveNever   = "never"
 )
 
+// resolveButDatabases is the mode of commits. A moved tag must not upgrade a database, since that cannot be undone.
+const resolveButDatabases = "all but databases"
+
 const maxRequests = 6 // about images at the same time; with a deploy's idle connections, fewer than sshd allows
 
 // resolvedImage is the answer of a registry about an image.
@@ -44,6 +47,9 @@ type resolvedImage struct {
 // unless the file names another one.
 func pinImages(ctx context.Context, resolve func(context.Context, string) resolvedImage, want *compose.Stack, have *deploy.State, mode string) error {
 	found := map[string]*resolvedImage{}
+	pinned := func(s *compose.Service) bool {
+		return mode == resolveButDatabases && !s.PullAlways && have.IsDatabase(s) && keepsImage(have, have.Service(s.Spec.Name), &s.Spec)
+	}
 	ask, askCtx := errgroup.WithContext(ctx)
 	ask.SetLimit(maxRequests)
 	for _, s := range want.Services {
@@ -51,7 +57,7 @@ func pinImages(ctx context.Context, resolve func(context.Context, string) resolv
 		unchanged := keepsImage(have, old, &s.Spec)
 		// No registry is asked about an image that is built, that the service already runs by its digest, that was
 		// asked about for another service, or that mode skips.
-		if s.Built || runsDigest(old, name) || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
+		if s.Built || pinned(&s) || runsDigest(old, name) || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
 			continue
 		}
 		p := &resolvedImage{}
@@ -68,6 +74,9 @@ func pinImages(ctx context.Context, resolve func(context.Context, string) resolv
 		s := &want.Services[i]
 		t, old := &s.Spec.TaskTemplate, have.Service(s.Spec.Name)
 		p := found[t.ContainerSpec.Image]
+		if pinned(s) {
+			p = nil
+		}
 		switch {
 		case s.Built:
 		case p != nil && p.refusal != nil && !runs(old, p.image) && (p.known || !keepsImage(have, old, &s.Spec)):
@@ -167,4 +176,9 @@ func resolvedAs(image string, r registry.DistributionInspect) resolvedImage {
 		}
 	}
 	return out
+}
+
+// unpinned returns Docker's warning about an image without a digest.
+func unpinned(image string) string {
+	return fmt.Sprintf("image %s could not be accessed on a registry to record\nits digest. Each node will access %s independently,\npossibly leading to different nodes running different\nversions of the image.\n", image, image)
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -16,11 +16,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
-	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/limit/poll"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Job changes a stack for the leader. Its process must be in a container, with the commit in its working directory.
@@ -29,54 +27,61 @@ type Job struct {
 	Docker  command.Cli
 	Read    Reader
 	Builder Builder
-	Report  *cluster.JobReport // gets the revisions
+	Report  *cluster.JobReport // gets Held and Unreachable
+	// Missing has the absolute paths that the checkout could not get, each with the reason.
+	Missing map[string]string
 }
-
-var logLines = regexp.MustCompile(`\n  \| .*`)
-
-// WithoutLog returns the text of an error without the lines of containers' logs, which not every client may read.
-func WithoutLog(err error) string { return logLines.ReplaceAllString(err.Error(), "") }
 
 // RemoveStack removes the stack with its volumes.
 func (j Job) RemoveStack(ctx context.Context) error {
 	return removeWithVolumes(ctx, j.Docker, []string{j.Stack}, true /* detach */, true /* yes */)
 }
 
-// Deploy deploys the commit. If that changes the stack and fails, it restores the last revision that served.
+// registryOutage matches the errors of a registry that pass. They arrive as text, from BuildKit or from the node that pulls.
+const registryOutage = `(?i)(/v2/|registry|resolve|pull|fetch|authoriz).*(\b429\b|toomanyrequests|\b50[0234] [a-z]+ [a-z]|` +
+	`connection (refused|reset)|timeout|unexpected EOF|server misbehaving|no such host)`
+
+// Deploy submits the commit, and prints how the leader carries it out.
 func (j Job) Deploy(ctx context.Context) error {
-	before, err := statusOf(ctx, j.Docker.Client(), j.Stack)
-	if err != nil {
-		return err
-	}
-	plan, err := j.deploy(ctx)
-	now, statusErr := statusOf(ctx, j.Docker.Client(), j.Stack)
-	if statusErr != nil || plan == nil {
-		return j.Restore(ctx, err)
-	}
-	at := slices.IndexFunc(now.History, func(d cluster.Deploy) bool { return cluster.RevisionName(j.Stack, d.Revision) == plan.RevisionName })
-	if at < 0 {
-		return j.Restore(ctx, err)
-	}
-	own := now.History[at]
-	j.Report.Revision, j.Report.RolledBackTo = own.Revision, own.RolledBackTo
-	switch {
-	case err == nil, own.Revision != now.Revision: // the managers or a user have changed the stack since
-	case own.Revision == before.Revision && !j.Interrupted: // the commit has changed nothing, so it is not the cause
-	case plan.Watched && own.Outcome == cluster.OutcomeFailed: // the managers have found that a rollback could do harm
-	default:
-		return j.rollBack(ctx, now, err)
+	err := j.deploy(rawapi.KeepConnections(ctx))
+	if risks, held := errors.AsType[riskError](err); held {
+		j.Report.Held = risks
+	} else if err != nil {
+		text := deploy.Message(err)
+		j.Report.Unreachable = regexp.MustCompile(registryOutage).MatchString(text) &&
+			!strings.Contains(text, "did not complete successfully") // a RUN, with any words
 	}
 	return err
 }
 
-// deploy is `stack deploy --prune`. It returns the plan, if it has come that far.
-func (j Job) deploy(ctx context.Context) (plan *deploy.Plan, err error) {
-	src := sourceFlags{call: j.call(), reader: j.Read, resolve: resolveAlways, builds: buildFlags{builder: j.Builder, commit: j.Commit[:7]}}
+// hold returns an error with the risks for which a commit waits. Nothing of a preview is at stake.
+func (j Job) hold(risks []cluster.DeployRisk, preview bool) ([]cluster.DeployRisk, error) {
+	if preview {
+		return risks, nil
+	}
+	risks = slices.DeleteFunc(risks, func(r cluster.DeployRisk) bool {
+		return !j.HoldsAll && !r.OfData() && r.Code != cluster.VariableEmptied
+	})
+	if len(risks) > 0 {
+		return nil, riskError(risks)
+	}
+	return nil, nil
+}
+
+// deploy is `stack deploy --prune`.
+func (j Job) deploy(ctx context.Context) error {
+	src := sourceFlags{reader: j.Read, resolve: resolveAlways, prune: true, missing: j.Missing}
+	run := runFlags{source: &src}
+	src.findings, src.builds = &run.findings, buildFlags{builder: j.Builder, commit: j.Commit[:7], named: true}
+	run.accepted, run.decide = j.Accepted, func(_ context.Context, risks []cluster.DeployRisk) ([]cluster.DeployRisk, error) {
+		return j.hold(risks, src.Stored.Preview != nil)
+	}
+	defer run.flush(j.Docker.Err())
 	src.Cloned, src.Environ = true, []string{"SKEP_COMMIT=" + j.Commit, "SKEP_BRANCH=" + j.Branch}
 	paths := strings.Split(j.Path, ",")
 	dir := filepath.Clean(paths[0])
 	if info, err := os.Stat(dir); err != nil {
-		return nil, errs.NotFoundf("the commit has no file or folder %s", dir)
+		return errs.NotFoundf("the commit has no file or folder %s", dir)
 	} else if !info.IsDir() || len(paths) > 1 {
 		for _, file := range paths {
 			file, _ = filepath.Abs(file) // the working directory exists
@@ -85,41 +90,51 @@ func (j Job) deploy(ctx context.Context) (plan *deploy.Plan, err error) {
 		dir = filepath.Dir(dir)
 	}
 	if err := cmp.Or(os.Chdir(dir), j.logIn(ctx)); err != nil {
-		return nil, err
+		return err
 	}
 	cwd, _ := os.Getwd()
 	src.Environ = append(src.Environ, "PWD="+cwd)
 	want, err := src.want(ctx, j.Docker, j.Stack)
 	if err != nil {
-		return nil, err
+		if src.facts == nil { // the files could not be read, perhaps for this reason
+			for _, file := range slices.Sorted(maps.Keys(j.Missing))[:min(len(j.Missing), 5)] {
+				run.warn(j.Missing[file])
+			}
+		}
+		return err
 	}
-	run := j.flags()
-	run.source = &src
-	err = run.carryOut(ctx, j.Docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
-		next, have, err := src.plan(ctx, j.Docker, want, true)
-		if err == nil {
-			err = checkUnset(next, src.files)
-		}
-		if err == nil {
-			plan = next
-			printSteps(plan, j.Docker.Out(), painter(j.Docker.Out()), printFieldNames)
-		}
-		return next, have, err
-	})
-	return plan, err
+	run.sendAuth = len(j.Docker.ConfigFile().GetAuthConfigs()) > 0
+	return run.carryOut(ctx, j.Docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) { return src.plan(ctx, j.Docker, want) })
 }
 
-// checkUnset returns an error if variables are not set, and the plan empties a variable of a service or changes where its
-// ports are published. That happens when a stack was deployed with a .env that the repository lacks.
-func checkUnset(p *deploy.Plan, files compose.Files) error {
-	_, _, unset := files.Remarks()
-	for _, s := range p.Steps {
-		for _, c := range s.Changes {
-			emptied := strings.HasPrefix(c.Field, "environment.") && c.To == deploy.Shown(c.Field, "", true)
-			if len(unset) > 0 && c.From != deploy.Shown(c.Field, "", false) && (emptied || strings.HasSuffix(c.Field, labels.PublishAddress)) {
-				return errs.Invalidf("nothing was changed: service %s would lose the value of %s, and these variables are not set: %s. Store "+
-					"them with 'skep stack set %s --env-file .env', or as NAME= if they should be empty",
-					s.Name, c.Field, strings.Join(unset, ", "), p.Stack.Name)
+// checkMissing returns an error if a build, a mount or the stack itself uses a path that the checkout could not get.
+func (f *sourceFlags) checkMissing(want *compose.Stack) error {
+	if len(f.missing) == 0 {
+		return nil
+	}
+	missing, used := slices.Sorted(maps.Keys(f.missing)), slices.Clone(want.Inputs)
+	for _, p := range want.Paths {
+		if p.OfProject() && p.Mode != compose.AsVolume && p.Mode != compose.OnNode {
+			used = append(used, p.Source)
+		}
+	}
+	for _, s := range want.Services {
+		if b := s.Build; b != nil {
+			included, _ := f.builds.builder.Includes(b, missing) // the build reports a bad context
+			used = append(append(used, included...), cmp.Or(b.Dockerfile, filepath.Join(b.Context, "Dockerfile")))
+			for _, named := range b.Contexts {
+				_, dir, _ := strings.Cut(named, "=")
+				used = append(used, dir)
+			}
+		}
+	}
+	for _, file := range used {
+		if target, err := filepath.EvalSymlinks(file); err == nil {
+			file = target
+		}
+		for _, lost := range missing {
+			if strings.HasPrefix(file+"/", lost+"/") || strings.HasPrefix(lost, file+"/") {
+				return errs.Invalidf("%s", f.missing[lost])
 			}
 		}
 	}
@@ -134,42 +149,4 @@ func (j Job) logIn(ctx context.Context) error {
 		j.Docker.ConfigFile().GetAuthConfigs()[loginKey(server)] = configtypes.AuthConfig{Username: user, Password: password, ServerAddress: server}
 	}
 	return err
-}
-
-func (j Job) flags() *runFlags {
-	return &runFlags{timeout: readiness.DefaultTimeout, sendAuth: len(j.Docker.ConfigFile().GetAuthConfigs()) > 0}
-}
-
-func (j Job) call() Call { return (&output{client: Client{API: j.Docker.Client()}}).call }
-
-// Restore returns the failure of a commit that has changed nothing. If an interrupted run has left a deploy that does not
-// serve, it rolls that back first.
-func (j Job) Restore(ctx context.Context, failure error) error {
-	if failure == nil || !j.Interrupted {
-		return failure
-	}
-	waitCtx, cancel := j.flags().withTimeout(ctx)
-	defer cancel()
-	var now cluster.StackStatus
-	err := poll.Until(waitCtx, deploy.PollInterval, func() (done bool, err error) {
-		now, err = statusOf(ctx, j.Docker.Client(), j.Stack)
-		return now.Outcome != cluster.OutcomeDeploying, err
-	})
-	if err != nil && !errors.Is(err, deploy.ErrTimeout) || now.Outcome == cluster.OutcomeWatching {
-		return failure
-	}
-	return j.rollBack(ctx, now, failure)
-}
-
-// rollBack deploys the last revision that served, and returns the failure that has led to it.
-func (j Job) rollBack(ctx context.Context, now cluster.StackStatus, failure error) error {
-	if now.LastGood == 0 || now.LastGood == now.Revision {
-		return failure
-	}
-	fmt.Fprintf(j.Docker.Err(), "Revision %d does not serve. Rolling back to revision %d.\n", now.Revision, now.LastGood)
-	if err := j.flags().rollBack(ctx, j.Docker, j.call(), j.Stack, now.LastGood, false); err != nil {
-		return fmt.Errorf("%w\nthe rollback to revision %d failed too: %w", failure, now.LastGood, err)
-	}
-	j.Report.RolledBackTo = now.LastGood
-	return fmt.Errorf("%w\nthe stack was rolled back to revision %d", failure, now.LastGood)
 }

@@ -20,7 +20,9 @@ func TestACommitDoesNotDropTheValuesOfAMissingEnvFile(t *testing.T) {
 		if err := cmp.Or(loadErr, err); err != nil {
 			t.Fatal(err)
 		}
-		if err := checkUnset(plan, files); (err != nil) != refused {
+		_, _, unset := files.Remarks()
+		plan.FindRisks(&p.swarm.State, nil, unset)
+		if _, err := (Job{}).hold(plan.Risks, false); (err != nil) != refused {
 			t.Errorf("with %q: %v", env, err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 func stackOf(t testing.TB, text string, env ...string) *compose.Stack {
@@ -199,6 +200,7 @@ func TestPlanSaysWhatItDoes(t *testing.T) {
 + service   app_db
 + service   app_old
 + service   app_web
+New public ports: 80/tcp (app_web)
 
 Stack app: 7 to create.
 `
@@ -474,7 +476,9 @@ func TestARollbackRemovesOnlyServicesThatCameLater(t *testing.T) {
 		s.deploy(t, "services: {"+name+": {image: b}}", false)
 		s.Services[i].CreatedAt, s.Revisions[i].Made = time.Unix(int64(10*i), 0), time.Unix(int64(10*i+1), 0)
 	}
-	s.do(t, s.PlanReturn(&s.Revisions[1]))
+	s.do(t, deploy.PlanOrder(s.Revisions[1].Stack, &s.State, cluster.DeployOrder{
+		DeployOptions: cluster.DeployOptions{Prune: true, BackTo: s.Revisions[1].Number},
+	}))
 	if len(s.Services) != 2 || !strings.HasSuffix(s.Services[0].Spec.Name, "_before") || !strings.HasSuffix(s.Services[1].Spec.Name, "_listed") {
 		t.Errorf("%d services are left, want before and listed", len(s.Services))
 	}

@@ -6,7 +6,9 @@ import (
 	"io"
 	"os"
 	"strings"
+	"time"
 
+	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/streams"
 
 	"github.com/skep-dev/skep/internal/api/deploy"
@@ -43,9 +45,7 @@ var signs = map[deploy.Verb]struct{ sign, colour, done string }{
 }
 
 // printPlan writes the plan for users.
-func printPlan(p *deploy.Plan, w io.Writer, paint paint) { printSteps(p, w, paint, printChanges) }
-
-func printSteps(p *deploy.Plan, w io.Writer, paint paint, printFields func(w io.Writer, all []deploy.Change, indent int)) {
+func printPlan(p *deploy.Plan, w io.Writer, paint paint) {
 	width := 0
 	for _, s := range p.Steps {
 		width = max(width, len(s.Kind))
@@ -64,8 +64,17 @@ func printSteps(p *deploy.Plan, w io.Writer, paint paint, printFields func(w io.
 			}
 		}
 		fmt.Fprintln(w, paint.in(style.colour, sanitize.Text(line)))
-		printFields(w, s.Changes, width)
-		p.PrintTranslations(w, s, width+4)
+		printChanges(w, s.Changes, width)
+		for _, line := range p.Stack.Translations[[2]string{string(s.Kind), s.Name}] {
+			fmt.Fprintf(w, "%*s%s\n", width+4, "", sanitize.Text(line))
+		}
+	}
+	printSource(w, p)
+	for _, text := range p.Exceptions {
+		fmt.Fprintln(w, paint.in(yellow, "Warning:"), sanitize.Line(text))
+	}
+	for _, r := range p.Risks {
+		fmt.Fprintln(w, paint.in(red, "Risk:"), sanitize.Line(r.String()))
 	}
 	if !p.Changes() {
 		fmt.Fprintf(w, "\nNothing to change in stack %s.\n", p.Stack.Name)
@@ -90,25 +99,22 @@ func printChanges(w io.Writer, all []deploy.Change, indent int) {
 	}
 }
 
-// printFieldNames is printChanges without the values, for a log that is stored. Any field may have a variable in it.
-func printFieldNames(w io.Writer, all []deploy.Change, indent int) {
-	for _, c := range all {
-		fmt.Fprintf(w, "  %*s  %s\n", indent, "", sanitize.Text(c.Field))
-	}
-}
-
-// progress shows the state of services on a terminal and updates it in place. It writes nothing if
-// the output is not a terminal.
+// progress shows the state of services on a terminal and updates it in place. Elsewhere it writes a
+// line now and then.
 type progress struct {
-	out   *streams.Out
-	paint paint
-	quiet bool
-	lines int
-	last  string
+	out    *streams.Out
+	paint  paint
+	quiet  bool
+	lines  int
+	last   string
+	logged time.Time // of the last line, without a terminal
 }
 
 func (p *progress) show(w *deploy.Watcher, names []string) {
-	if p.quiet || !p.out.IsTerminal() || os.Getenv("TERM") == "dumb" {
+	if p.quiet {
+		return
+	} else if !p.redraws() {
+		p.log(w, names)
 		return
 	}
 	_, columns := p.out.GetTtySize()
@@ -138,6 +144,30 @@ func (p *progress) show(w *deploy.Watcher, names []string) {
 		fmt.Fprintln(p.out, all)
 		p.lines, p.last = len(text), all
 	}
+}
+
+func (p *progress) redraws() bool { return p.out.IsTerminal() && os.Getenv("TERM") != "dumb" }
+
+// due reports whether show would write something.
+func (p *progress) due() bool {
+	const logEvery = 30 * time.Second
+	return !p.quiet && (p.redraws() || time.Since(p.logged) >= logEvery)
+}
+
+func (p *progress) log(w *deploy.Watcher, names []string) {
+	if !p.due() {
+		return
+	}
+	p.logged = time.Now()
+	for _, name := range names {
+		if st := w.State[name]; !st.Serves() {
+			fmt.Fprintf(p.out, "Waiting for %s: %d/%d %s\n", name, st.Serving, st.Wanted, sanitize.Line(cmp.Or(st.Why, st.Now)))
+		}
+	}
+}
+
+func newProgress(docker command.Cli, quiet bool) *progress {
+	return &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: quiet, logged: time.Now()}
 }
 
 // clear removes the shown state.

@@ -81,7 +81,7 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 	}
 	var failed bool
 	for _, s := range removal(have) {
-		a := deploy.Applier{API: api, Out: docker.Out(), Err: docker.Err()}
+		a := deploy.Writer{API: api, Out: docker.Out()}
 		if err := a.Remove(ctx, s); err != nil {
 			failed = true
 			fmt.Fprintln(docker.Err(), err)

@@ -1,12 +1,11 @@
 package stack
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -17,27 +16,15 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// checkRenames looks for the kept volumes of a service, volume or stack that the files seem to have renamed. It refuses a
-// plan that would run a service under both names, and warns of a new volume beside the unused data of a former one.
-func checkRenames(ctx context.Context, p *deploy.Plan, docker command.Cli, call Call, have *deploy.State) error {
-	writesVolumes := func(s deploy.Step) bool {
-		return s.Kind == deploy.KindService && (s.Verb == deploy.Create || s.Verb == deploy.Update) && len(cluster.NamedVolumes(&s.Service.Spec)) > 0
-	}
-	if !slices.ContainsFunc(p.Steps, writesVolumes) {
-		return nil
-	}
-	volumes, err := nodeVolumes(ctx, docker, call)
-	if err != nil { // Docker has no such list, and the check of the plan reports other causes
-		return nil
-	}
+// checkRenames looks for the kept volumes of a service or stack that the files seem to have renamed. It refuses a
+// plan that would run a service under both names, and warns of a new volume beside the unused data of a former stack.
+func checkRenames(p *deploy.Plan, have *deploy.State) (err error) {
 	for i := range p.Steps {
-		if s := &p.Steps[i]; writesVolumes(*s) {
-			if err := checkRenamed(p, s, have, volumes); err != nil {
-				return err
-			}
+		if s := &p.Steps[i]; s.WritesService() {
+			err = errors.Join(err, checkRenamed(p, s, have, have.Volumes))
 		}
 	}
-	return nil
+	return err
 }
 
 // checkRenamed is checkRenames for one service.
@@ -46,7 +33,7 @@ func checkRenamed(p *deploy.Plan, s *deploy.Step, have *deploy.State, volumes []
 	for _, m := range cluster.NamedVolumes(spec) {
 		named := slices.DeleteFunc(slices.Clone(volumes), func(v cluster.NodeVolume) bool { return v.Name != m.Source })
 		if len(named) == 0 {
-			if former := formerVolume(p, s.Name, m, have, volumes); former != "" {
+			if former := formerVolume(p.Stack.Name, m, volumes); former != "" {
 				start := "empty"
 				if len(cluster.MountedImages([]mount.Mount{m})) > 0 {
 					start = "with its seed"
@@ -78,17 +65,11 @@ func writesAlike(old, spec *swarm.ServiceSpec, m mount.Mount) bool {
 		slices.ContainsFunc(cluster.NamedVolumes(old), func(x mount.Mount) bool { return x.Source == m.Source && x.Target == m.Target && !x.ReadOnly })
 }
 
-// formerVolume returns the kept volume that a service's new one probably replaces, or "": the one that the service has at
-// that path so far, or an unused one that another stack had under the same name.
-func formerVolume(p *deploy.Plan, service string, m mount.Mount, have *deploy.State, volumes []cluster.NodeVolume) string {
-	var present []mount.Mount
-	if i := slices.IndexFunc(have.Services, func(s swarm.Service) bool { return s.Spec.Name == service }); i >= 0 {
-		present = cluster.NamedVolumes(&have.Services[i].Spec)
-	}
-	key, scoped := strings.CutPrefix(m.Source, compose.Scoped(p.Stack.Name, ""))
+// formerVolume returns an unused kept volume that another stack had under the name of a new one, or "".
+func formerVolume(stack string, m mount.Mount, volumes []cluster.NodeVolume) string {
+	key, scoped := strings.CutPrefix(m.Source, compose.Scoped(stack, ""))
 	for _, v := range volumes {
-		mounted := slices.ContainsFunc(present, func(x mount.Mount) bool { return x.Source == v.Name && x.Target == m.Target })
-		if v.Kept && (mounted || scoped && v.OnDrain == "" && v.Name == compose.Scoped(v.Labels[compose.LabelStack], key)) {
+		if v.Kept && scoped && v.OnDrain == "" && v.Name == compose.Scoped(v.Labels[compose.LabelStack], key) {
 			return v.Name
 		}
 	}

@@ -40,9 +40,10 @@ func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
 		"stack":                   {"store", spec("store_db", "postgres:15", "store_data"), nil, unused, false, "rename shop_data store_data"},
 		"a copy beside the stack": {"staging", spec("staging_db", "postgres:15", "staging_data"), nil, inUse, false, ""},
 	} {
-		have := &deploy.State{Services: c.have}
+		have := &deploy.State{Services: c.have, Volumes: []cluster.NodeVolume{c.volume}}
 		p := deploy.NewPlan(&compose.Stack{Name: c.stack, Services: []compose.Service{{Spec: c.want}}}, have, c.prune)
-		got := ""
+		p.FindRisks(have, nil, nil)
+		got := riskLines(p.Risks)
 		for i, s := range p.Steps {
 			if s.Name != c.want.Name {
 				continue

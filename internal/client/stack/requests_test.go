@@ -65,14 +65,14 @@ func testUnchangedDeploy(t *testing.T) {
 	for i := range 20 {
 		text += fmt.Sprintf("  web%d: {image: busybox, secrets: [key]}\n", i)
 	}
-	report := "/skep/revisions/" + cluster.RevisionName("app", 1) + "/deploy"
-	served := cluster.Deploy{ConfigID: "first", Outcome: cluster.OutcomeServed}
+	submit := pathOf("app", "deploy")
+	served := cluster.Deploy{ConfigID: "first", Outcome: cluster.OutcomeServed, Progress: cluster.DeployProgress{Planned: true, Written: true}}
 	d := &countingDaemon{answers: map[string]any{
 		"/info":        system.Info{Swarm: swarm.Info{ControlAvailable: true, Cluster: &swarm.ClusterInfo{}}},
 		"/swarm":       swarm.Swarm{JoinTokens: swarm.JoinTokens{Worker: "token"}},
 		"/secrets/key": swarm.Secret{ID: "id"},
 		"/skep/stacks": []cluster.StackStatus{{Name: "app", History: []cluster.Deploy{served}}},
-		report:         served,
+		submit:         served,
 	}}
 	c := Client{API: d.start(t), Read: reader.Read}
 
@@ -99,7 +99,7 @@ func testUnchangedDeploy(t *testing.T) {
 	d.answers["/configs"] = []swarm.Config{{ID: served.ConfigID, Spec: revision}}
 
 	out := &output{client: Client{API: d.start(t)}, in: text}
-	cmd := deployCommand(out, reader.Read, nil, out.call)
+	cmd := deployCommand(out, reader.Read, nil)
 	cmd.SetArgs([]string{"-c", "-", "app"})
 	began := time.Now()
 	if err := cmd.ExecuteContext(t.Context()); err != nil || !strings.Contains(out.text.String(), "nothing had to change") {
@@ -110,7 +110,7 @@ func testUnchangedDeploy(t *testing.T) {
 	defer d.mu.Unlock()
 	want := map[string]int{
 		"/skep/stacks/app/values": 1, "/info": 1, "/skep/seals": 1, "/nodes": 1, "/swarm": 1, "/networks": 1, "/secrets": 1,
-		"/configs": 1, "/secrets/key": 1, "/distribution/busybox:latest/json": 1, report: 2, "/skep/stacks": 1, "/tasks": 1,
+		"/configs": 1, "/secrets/key": 1, "/distribution/busybox:latest/json": 1, submit: 1, "/skep/stacks": 1, "/tasks": 1,
 		"/services": 3, // those of the stack before and after, and one-off commands
 	}
 	if !maps.Equal(d.requests, want) {

@@ -7,13 +7,14 @@ import (
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -21,13 +22,14 @@ const restartLong = `Restart the services of a stack
 
 Each service replaces its tasks as in an update, after those that it depends on.
 Services that have ended start again. Jobs and finished one-shot services run
-only if they are named.
+only if they are named, and hooks only with --run-jobs.
 
 The exit code is 0 if the services are ready, 1 if the restart was refused, and
 2 if they were restarted but are not ready.`
 
 func restartCommand(docker command.Cli) *cobra.Command {
 	var run runFlags
+	var hooks bool
 	cmd := &cobra.Command{
 		Use: "restart [OPTIONS] STACK [SERVICE...]", Short: "Restart the services of a stack", Long: restartLong,
 		Args: dockercli.RequiresMinArgs(1),
@@ -35,17 +37,18 @@ func restartCommand(docker command.Cli) *cobra.Command {
 			if err := checkName(args[0]); err != nil {
 				return err
 			}
-			return notServing(run.restart(cmd.Context(), docker, args[0], args[1:]))
+			return notServing(run.restart(cmd.Context(), docker, args[0], args[1:], hooks))
 		},
 	}
 	cmd.Flags().BoolVarP(&run.detach, "detach", "d", false, "Wait only for the services that others depend on")
 	cmd.Flags().BoolVarP(&run.quiet, "quiet", "q", false, "Suppress progress output")
 	cmd.Flags().DurationVar(&run.timeout, "timeout", readiness.DefaultTimeout, "Maximum time to wait until the services are ready; 0 for no limit")
+	cmd.Flags().BoolVar(&hooks, "run-jobs", false, "Run the hooks of the services")
 	return cmd
 }
 
 // restart forces an update of services. It stores no revision, and a deploy does not compare the changed field.
-func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string, named []string) error {
+func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string, named []string, hooks bool) error {
 	ctx, cancel := f.withTimeout(ctx)
 	defer cancel()
 	have, err := deploy.Read(ctx, docker.Client(), stack)
@@ -57,16 +60,19 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 		return err
 	}
 	w := deploy.NewWatcher(docker.Client(), stack, have)
-	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
+	show := newProgress(docker, f.quiet)
 	var names []string
 	for len(steps) > 0 {
-		i, err := w.AwaitNext(ctx, steps, show.show)
+		i, err := w.AwaitNext(ctx, steps, func(awaited []string) error {
+			show.show(w, awaited)
+			return nil
+		})
 		if show.clear(); err != nil {
 			return err
 		}
 		name := steps[i].Name
 		fmt.Fprintln(docker.Out(), "Restarting service", name)
-		if err := UpdateService(ctx, docker.Client(), name, func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ForceUpdate++ }); err != nil {
+		if err := restartService(ctx, docker, name, hooks); err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
 		names, steps = append(names, name), slices.Delete(steps, i, i+1)
@@ -78,6 +84,23 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 		fmt.Fprintf(docker.Out(), "Stack %s: %s restarted\n", stack, english.Count(len(names), "service"))
 	}
 	return err
+}
+
+func restartService(ctx context.Context, docker command.Cli, name string, hooks bool) error {
+	r, err := docker.Client().ServiceInspect(ctx, name, client.ServiceInspectOptions{})
+	if err != nil {
+		return err
+	}
+	s := &r.Service
+	s.Spec.TaskTemplate.ForceUpdate++
+	if hooks || !deploy.Hooked(&s.Spec) {
+		_, err = docker.Client().ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: s.Version, Spec: s.Spec})
+		return err
+	} else if u := s.UpdateStatus; u != nil && s.UpdateStatus.CompletedAt == nil && (cluster.HookWaits(u.Message) || cluster.HookFailed(u.Message)) {
+		return errs.Conflictf("its last update has not got past its hook: add --run-jobs, or roll back first")
+	}
+	fmt.Fprintln(docker.Out(), "  its hook is skipped (--run-jobs runs it)")
+	return deploy.UpdateWithoutHooks(ctx, docker.Client(), s, s.Spec)
 }
 
 // planRestart returns steps for the named services or, without names, for all but the jobs. They have the order of the

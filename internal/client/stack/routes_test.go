@@ -20,7 +20,7 @@ func TestSitesThatCannotBeCheckedAreNotSaidToServe(t *testing.T) {
 	var web compose.Service
 	web.Spec.Labels = map[string]string{labels.HTTPHost: "shop.test"}
 	var warnings strings.Builder
-	state := (&deploy.Applier{API: api, Err: &warnings}).CheckSites(t.Context(), &deploy.Plan{Stack: &compose.Stack{Services: []compose.Service{web}}})
+	state := (&deploy.Writer{API: api, Warn: func(text string) { warnings.WriteString(text) }}).CheckSites(t.Context(), &deploy.Plan{Stack: &compose.Stack{Services: []compose.Service{web}}})
 	if !strings.Contains(state, "not checked") || warnings.Len() == 0 {
 		t.Errorf("the stack %s, with the warnings %q", state, &warnings)
 	}

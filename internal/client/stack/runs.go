@@ -15,7 +15,6 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
 	"github.com/moby/moby/client"
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/deploy"
@@ -58,30 +57,14 @@ func newestRun(st cluster.GitStatus) cluster.GitRun {
 // stateOf describes the newest run of a stack, and says if its revision no longer runs.
 func stateOf(st cluster.GitStatus) string {
 	switch run := newestRun(st); {
+	case st.Follow != nil && st.Follow.Paused:
+		return "paused"
 	case run.Outcome != cluster.OutcomeServed || run.Revision == st.Revision:
-		return string(run.Outcome)
+		return run.State()
 	case st.Revision == 0:
 		return "removed by hand"
 	}
 	return fmt.Sprintf("replaced by hand (revision %d)", st.Revision)
-}
-
-func redeployCommand(docker command.Cli) *cobra.Command {
-	w := runWaiter{docker: docker}
-	cmd := &cobra.Command{
-		Use: "redeploy [OPTIONS] STACK", Short: "Deploy the newest commit of a stack again", Args: dockercli.ExactArgs(1),
-		Long: "Deploy the newest commit of a stack that follows git again\n\n" +
-			"This applies what 'skep stack set' has changed, and undoes changes and rollbacks\nby hand. The exit code is 2 if the commit is not deployed.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			w.stack = args[0]
-			if err := cmp.Or(checkName(w.stack), rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", pathOf(w.stack, "redeploy"), nil, nil)); err != nil {
-				return err
-			}
-			return w.await(cmd.Context(), cluster.GitStatus{})
-		},
-	}
-	w.addFlags(cmd.Flags())
-	return cmd
 }
 
 // runWaiter waits for the newest commit of a stack.
@@ -136,7 +119,7 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 			w.printLog(ctx, run)
 		}
 		w.pollErr = ""
-		return run.Outcome == cluster.OutcomeServed || run.Outcome == cluster.OutcomeFailed, nil
+		return run.Outcome == cluster.OutcomeServed || run.Outcome == cluster.OutcomeFailed || run.Submitted && !run.Open(), nil
 	})
 	switch {
 	case errors.Is(err, deploy.ErrTimeout):
@@ -149,6 +132,10 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 	case err == nil && run.Outcome == cluster.OutcomeServed:
 		fmt.Fprintf(w.docker.Out(), "Commit %.7s is deployed.\n", run.Commit)
 		return nil
+	case err == nil && len(run.Held) > 0:
+		err = fmt.Errorf("commit %.7s is held: push a correction, or run 'skep stack accept %s'%s", run.Commit, w.stack, riskLines(run.Held))
+	case err == nil && run.Cancelled:
+		err = fmt.Errorf("commit %.7s was cancelled", run.Commit)
 	case err == nil && w.printed > 0: // the log ends with the reason
 		err = fmt.Errorf("commit %.7s failed: push a correction, or run 'skep stack redeploy %s'", run.Commit, w.stack)
 	case err == nil:
@@ -215,7 +202,7 @@ func writeRuns(out io.Writer, runs []cluster.GitRun, format string) error {
 	}
 	w := display.Table(out, "COMMIT\tFOUND\tAUTHOR\tSUBJECT\tREVISION\tOUTCOME")
 	for _, r := range runs {
-		outcome := string(r.Outcome)
+		outcome := r.State()
 		if r.RolledBackTo != 0 {
 			outcome += ", back to " + strconv.Itoa(r.RolledBackTo)
 		}

@@ -33,9 +33,6 @@ func checkSealedBuild(b *compose.Build) error {
 	on := func(value string) bool { return value != "" && value != "false" }
 	add("a remote context", !filepath.IsAbs(b.Context))
 	add("additional_contexts", len(b.Contexts) > 0)
-	add("cache_from", len(b.CacheFrom) > 0)
-	add("cache_to", len(b.CacheTo) > 0)
-	add("the argument BUILDKIT_INLINE_CACHE", slices.ContainsFunc(b.Args, func(a string) bool { return strings.HasPrefix(a, "BUILDKIT_INLINE_CACHE=") }))
 	add("extra_hosts", len(b.Hosts) > 0)
 	add("network", b.Network != "" && b.Network != "default")
 	add("no_cache_filter", len(b.NoCacheStages) > 0)
@@ -51,6 +48,14 @@ func checkSealedBuild(b *compose.Build) error {
 	return nil
 }
 
+// dropCacheHints removes the options of a build that only affect its speed, and reports whether it had any.
+func dropCacheHints(b *compose.Build) bool {
+	before := len(b.Args) + len(b.CacheFrom) + len(b.CacheTo)
+	b.CacheFrom, b.CacheTo = nil, nil
+	b.Args = slices.DeleteFunc(b.Args, func(a string) bool { return strings.HasPrefix(a, "BUILDKIT_INLINE_CACHE=") })
+	return len(b.Args) < before
+}
+
 // inspectSealed returns the image that a sealed stack would get for a name. It has no digest if nodes use the name as it is.
 func inspectSealed(ctx context.Context, api client.APIClient, stack, image, auth string) (d registry.DistributionInspect, err error) {
 	answer, err := rawapi.DoWithHeader(ctx, api, http.MethodGet, "/distribution/"+image+"/json", url.Values{"stack": {stack}},
@@ -59,7 +64,7 @@ func inspectSealed(ctx context.Context, api client.APIClient, stack, image, auth
 		return d, err
 	}
 	defer answer.Close()
-	return d, json.NewDecoder(io.LimitReader(answer, maxProposal)).Decode(&d)
+	return d, json.NewDecoder(io.LimitReader(answer, deploy.MaxProposal)).Decode(&d)
 }
 
 // checkSealedBuilds returns an error if the rollback of a sealed stack needs a built image that the stack no longer has.

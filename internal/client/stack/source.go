@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
@@ -20,18 +21,18 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // sourceFlags are the flags that select and interpret Compose files.
 type sourceFlags struct {
 	compose.Source
-	strict  bool
-	resolve string
-	call    Call
-	reader  Reader
-	files   compose.Files // once they are read
-	text    string        // of the only file, if it refers to no others
+	strict, prune bool
+	missing       map[string]string // see Job.Missing
+	resolve       string
+	*findings
+	reader Reader
+	files  compose.Files // once they are read
+	text   string        // of the only file, if it refers to no others
 
 	withholdsAuth bool // the deploy has no --with-registry-auth
 
@@ -58,7 +59,7 @@ func (f *sourceFlags) add(flags *pflag.FlagSet) {
 
 func (f *sourceFlags) addPinning(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.strict, "strict", false,
-		"Refuse Compose files with fields that a swarm does not support, or with missing external volumes, instead of warning")
+		"Refuse Compose files with fields that a swarm does not support, missing external volumes and risks, instead of warning")
 	flags.StringVar(&f.resolve, "resolve-image", resolveAlways,
 		fmt.Sprintf("Query the registry to resolve image digest and supported platforms (%q, %q, %q)", resolveAlways, resolveChanged, resolveNever))
 }
@@ -106,8 +107,8 @@ func printNotes(docker command.Cli, p compose.Files) {
 	}
 }
 
-// translate gives a stack its meaning in the swarm, and prints the warnings. With --strict it refuses ignored fields.
-func (f *sourceFlags) translate(ctx context.Context, docker command.Cli, want *compose.Stack) error {
+// translate gives a stack its meaning in the swarm, and collects the warnings. With --strict it refuses ignored fields.
+func (f *sourceFlags) translate(ctx context.Context, want *compose.Stack) error {
 	files := &projectFiles{ctx: ctx, stack: want.Name, alone: f.Alone, cloned: f.Cloned}
 	f.facts.Computer, f.facts.Stored, f.facts.Pasted, f.facts.Cloned = files, f.Stored, f.Alone, f.Cloned
 	result, err := translate.Stack(want, f.facts.Facts)
@@ -116,7 +117,7 @@ func (f *sourceFlags) translate(ctx context.Context, docker command.Cli, want *c
 	}
 	f.uploads = files.uploads
 	for _, w := range append(result.Warnings, files.count(want, f.facts.state)...) {
-		fmt.Fprintln(docker.Err(), sanitize.Text(w))
+		f.warn(w)
 	}
 	ignored, _, _ := f.files.Remarks()
 	if ignored = slices.Concat(ignored, result.Ignored); f.strict && len(ignored) > 0 {
@@ -157,29 +158,51 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 	if err := f.planExpiry(ctx, docker, name); err != nil {
 		return nil, err
 	}
-	if err := f.translate(ctx, docker, want); err != nil {
+	if err := f.translate(ctx, want); err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(want.Services, func(s compose.Service) bool { return s.Build != nil }) { // refuse before the builds take their time
-		if err := cmp.Or(deploy.CheckExternal(ctx, docker.Client(), want), deploy.NewPlan(want, f.facts.state, false).CheckPossible()); err != nil {
-			return nil, err
-		}
+	if err := f.checkMissing(want); err != nil {
+		return nil, err
 	}
+	// Refuse or ask before the builds take their time.
+	f.builds.before = sync.OnceValue(func() error {
+		plan := deploy.NewPlan(want, f.facts.state, f.prune)
+		return f.examine(ctx, docker.Client(), plan, f.facts.state, deploy.CheckExternal(ctx, docker.Client(), want))
+	})
 	return want, f.builds.buildImages(ctx, docker, want, f.facts, f.resolve)
 }
 
-// plan compares the wanted stack with the present one.
-func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compose.Stack, prune bool) (*deploy.Plan, *deploy.State, error) {
-	api := docker.Client()
-	if err := deploy.CheckExternal(ctx, api, want); err != nil {
-		return nil, nil, err
+// examine returns all errors of a plan at once, with those found before and with its risks. Without errors, it has the
+// risks decided.
+func (f *sourceFlags) examine(ctx context.Context, api client.APIClient, plan *deploy.Plan, have *deploy.State, found error) error {
+	_, _, plan.Revision.Unset = f.files.Remarks()
+	err := errors.Join(found, plan.CheckPossible(), findRisks(ctx, api, plan, have, plan.Revision.Unset), checkRenames(plan, have))
+	if err == nil {
+		return f.review(ctx, plan)
 	}
+	for _, r := range plan.Risks {
+		f.warn(r.String())
+	}
+	return err
+}
+
+// plan compares the wanted stack with the present one.
+func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compose.Stack) (*deploy.Plan, *deploy.State, error) {
+	api := docker.Client()
+	external := deploy.CheckExternal(ctx, api, want)
 	have, err := f.facts.currentState(ctx, api)
 	if err != nil {
 		return nil, nil, err
 	}
 	if err := deploy.SetSums(want, f.facts.clusterID); err != nil {
 		return nil, nil, err
+	}
+	if external != nil {
+		return nil, nil, f.examine(ctx, api, deploy.NewPlan(want, have, f.prune), have, external)
+	} else if f.Cloned || have.Newest().Back {
+		if err := have.ReadData(ctx, api, want.Name); err != nil {
+			return nil, nil, err
+		}
 	}
 	have.Sealed = f.facts.Seal != nil
 	versioned := deploy.WithVersionNames(want, have)
@@ -188,6 +211,9 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 		stop = Announce(docker.Err(), "Waiting for the registries of the images (--resolve-image never skips this)")
 	}
 	mode := f.resolve
+	if f.Cloned {
+		mode = resolveButDatabases
+	}
 	if f.facts.Seal != nil && mode == resolveNever { // the managers would ask about a new image, in the middle of the deploy
 		mode = resolveChanged
 	}
@@ -200,19 +226,24 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	if stop(); err != nil {
 		return nil, nil, err
 	}
-	plan := deploy.NewPlan(versioned, have, prune)
+	plan := deploy.NewPlan(versioned, have, f.prune)
 	plan.KeepSource(f.portable(want, versioned), f.files.Texts(), f.builds.commit)
 	plan.LimitTo(f.revision)
 	plan.DigestsResolved = f.resolve != resolveNever
 	warnOfStorage(ctx, plan, api)
-	if err := cmp.Or(plan.CheckPossible(), checkRenames(ctx, plan, docker, f.call, have)); err != nil {
-		return nil, nil, err
+	for object, lines := range want.Translations {
+		for _, line := range lines {
+			plan.Revision.Notes = append(plan.Revision.Notes, noteSum(object[1], line))
+		}
 	}
-	if err = checkPlan(ctx, plan, docker, f.call, have); err == nil && f.strict && len(plan.MissingVolumes) > 0 {
+	if plan.CheckPossible() == nil { // the managers would repeat that error
+		err = checkPlan(ctx, plan, docker, have, f.warn)
+	}
+	if err == nil && f.strict && len(plan.MissingVolumes) > 0 {
 		err = errs.NotFoundf("no node has these external volumes; check their names, or create them with 'skep volume create':\n  %s",
 			strings.Join(plan.MissingVolumes, "\n  "))
 	}
-	return plan, have, err
+	return plan, have, f.examine(ctx, api, plan, have, err)
 }
 
 // portable returns the Compose files as one file, for the history of the stack. versioned is the stack with

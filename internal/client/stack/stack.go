@@ -1,7 +1,6 @@
-// Package stack implements the stack commands, which deploy Compose files to a swarm. It compares a
-// stack with the objects in the swarm, prints and applies the resulting plan, waits for services
-// and stores revisions. It only uses the Engine API, and stores all of its data as configs and
-// labels in the swarm. cmd/skep adds the commands to the command line.
+// Package stack implements the stack commands, which deploy Compose files to a swarm. They read the
+// files, build and upload, submit a revision to the leader, and show how package deploy carries it out. They use only the
+// Engine API. cmd/skep adds them to the command line.
 package stack
 
 import (
@@ -16,18 +15,19 @@ import (
 
 // Commands returns a function that makes skep's commands for docker's group of stacks. The commands that list stacks,
 // services and tasks stay docker's.
-func Commands(read Reader, readEnv EnvReader, builder Builder) func(docker command.Cli, call Call) []*cobra.Command {
-	return func(docker command.Cli, call Call) []*cobra.Command {
-		return append(WithoutFiles(docker, call), deployCommand(docker, read, builder, call),
-			diffCommand(docker, read, builder, call), configCommand(docker, read), exportCommand(docker, read), setCommand(docker, readEnv))
+func Commands(read Reader, readEnv EnvReader, builder Builder) func(docker command.Cli) []*cobra.Command {
+	return func(docker command.Cli) []*cobra.Command {
+		return append(WithoutFiles(docker), deployCommand(docker, read, builder),
+			diffCommand(docker, read, builder), configCommand(docker, read), exportCommand(docker, read), setCommand(docker, readEnv))
 	}
 }
 
 // WithoutFiles returns the commands that read no Compose files.
-func WithoutFiles(docker command.Cli, call Call) []*cobra.Command {
+func WithoutFiles(docker command.Cli) []*cobra.Command {
 	return []*cobra.Command{
-		removeCommand(docker), restartCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker, call),
+		removeCommand(docker), restartCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker),
 		sealCommand(docker), unsealCommand(docker), followCommand(docker), unfollowCommand(docker), redeployCommand(docker),
+		pauseCommand(docker), resumeCommand(docker), cancelCommand(docker), acceptCommand(docker),
 	}
 }
 

@@ -31,7 +31,7 @@ func TestTheVolumeOfABuiltImageGetsAWarning(t *testing.T) {
 		s := &compose.Service{Built: true}
 		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "app_web:1@sha256:1"}
 		p := deploy.Plan{Steps: []deploy.Step{{Kind: deploy.KindService, Verb: deploy.Create, Service: s}}}
-		if warnOfStorage(t.Context(), p, d.start(t)); !strings.Contains(p.Steps[0].Warning, "VOLUME /data") {
+		if warnOfStorage(t.Context(), &p, d.start(t)); !strings.Contains(p.Steps[0].Warning, "VOLUME /data") {
 			t.Errorf("the warning is %q", p.Steps[0].Warning)
 		}
 	})

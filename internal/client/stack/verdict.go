@@ -8,70 +8,96 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
-// reporter tells the managers how far a deployment is, so that they can judge it.
-type reporter struct {
-	api  client.APIClient
-	plan *deploy.Plan
-	// configID is that of the revision. It is empty while the managers do not judge the deployment.
-	configID string
-}
+// refreshEvery is how often the tasks are read while nobody sees them.
+const refreshEvery = 5 * time.Second
 
-// begin announces the deployment, and renews it until ctx ends. It is no error if the managers are older than 1.2, or if
-// the revision was too large to be stored.
-func (r *reporter) begin(ctx context.Context) error {
-	if r.plan.RevisionName == "" {
-		return nil
+// await shows the progress of the deploy while the managers give it the outcome from. It returns a zero Deploy if they do
+// not judge it, and an error if it has failed.
+func (r *rollout) await(ctx context.Context, from cluster.Outcome) (d cluster.Deploy, err error) {
+	if r.configID == "" || r.detach && r.written {
+		return d, nil
 	}
-	report := cluster.DeployReport{Step: cluster.DeployBegin, Services: r.plan.ServiceNames(), Watch: r.plan.Watched}
-	for _, s := range r.plan.Steps {
-		if s.Kind == deploy.KindService && s.Verb != deploy.Keep {
-			report.Changed = append(report.Changed, s.Name)
+	w, answered := r.watcher, time.Now()
+	var refreshed time.Time
+	err = deploy.Poll(ctx, func() (bool, error) {
+		var deploys map[string]cluster.Deploy
+		err := deploy.Concurrently(func() (err error) {
+			deploys, err = deploysOf(ctx, r.api, w.Stack)
+			return err
+		}, func() error {
+			if !r.progress.due() && time.Since(refreshed) < refreshEvery {
+				return nil
+			}
+			refreshed = time.Now()
+			return w.Refresh(ctx)
+		})
+		switch {
+		case err != nil && !deploy.Temporary(err):
+			return false, err
+		case err == nil && !w.Leaderless:
+			d, answered = deploys[r.configID], time.Now()
+			r.show(d.Progress)
+			r.progress.show(w, r.started(d.Progress))
+			return d.Outcome != from && !rollingBack(d, deploys) || r.detach && r.written, nil
+		case time.Since(answered) < deploy.MaxOutage:
+			return false, nil
+		case err == nil:
+			return false, deploy.NotReadyError{Text: deploy.ErrNoLeader.Error()}
 		}
-	}
-	d, err := r.send(ctx, report)
-	if errdefs.IsNotImplemented(err) || errdefs.IsNotFound(err) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	r.configID = d.ConfigID
-	go func() {
-		for poll.Sleep(ctx, cluster.DeployLease/4) == nil {
-			_, _ = r.send(ctx, cluster.DeployReport{Step: cluster.DeployRenew}) // the next one may arrive
-		}
-	}()
-	return nil
-}
-
-// end reports the result of writing the services, and returns it. After a refusal or an interruption the lease runs out.
-func (r *reporter) end(ctx context.Context, err error) error {
-	var blocked deploy.NotReadyError
+		return false, fmt.Errorf("the outcome of the deploy is not known: %s", err)
+	})
 	switch {
-	case r.configID == "":
-	case err == nil:
-		_, err = r.send(ctx, cluster.DeployReport{Step: cluster.DeployApplied})
-	case errors.As(err, &blocked):
-		reason, _, _ := strings.Cut(blocked.Text, "\n") // lines of a log may follow
-		_, sendErr := r.send(ctx, cluster.DeployReport{Step: cluster.DeployBlocked, Reason: reason})
-		err = errors.Join(err, sendErr)
+	case r.detach && r.written:
+		return d, nil
+	case d.Refused:
+		return d, errors.New(d.Reason)
+	case d.Outcome == cluster.OutcomeFailed:
+		return d, errorOf(context.WithoutCancel(ctx), w, d)
+	case errors.Is(err, deploy.ErrTimeout) && d.Reason != "" && d.Service == "":
+		return d, fmt.Errorf("%w: %s", err, d.Reason)
+	case err != nil:
+		if errors.Is(err, deploy.ErrTimeout) {
+			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), refreshEvery)
+			defer cancel()
+			_ = w.Refresh(last) // an older state explains it too
+		}
+		return d, w.ExplainTimeout(ctx, r.services(), err)
+	case !r.written && d.Outcome == cluster.OutcomeUnfinished:
+		return d, deploy.SupersededError(d.Reason)
+	case !r.written:
+		return d, deploy.SupersededError("another client has changed the stack meanwhile: see 'skep stack history " + w.Stack + "'")
 	}
-	return err
+	if r.plan.Changes() || slices.ContainsFunc(r.services(), func(name string) bool { return !w.State[name].Serves() }) {
+		_ = w.Refresh(ctx) // only for the summary, whose counts may be older than the verdict
+		r.progress.show(w, r.services())
+	}
+	return d, nil
 }
 
-func (r *reporter) send(ctx context.Context, report cluster.DeployReport) (d cluster.Deploy, err error) {
-	err = rawapi.CallJSON(ctx, r.api, "POST", "/skep/revisions/"+r.plan.RevisionName+"/deploy", report, &d)
-	return d, err
+// started returns the services that do not wait for their write.
+func (r *rollout) started(p cluster.DeployProgress) []string {
+	return slices.DeleteFunc(r.services(), func(name string) bool {
+		return !r.written && (!p.Planned || slices.ContainsFunc(p.Writes, func(w cluster.ServiceWrite) bool { return w.Name == name && !w.Done }))
+	})
+}
+
+// rollingBack reports whether the automatic rollback of a deploy has yet to end.
+func rollingBack(d cluster.Deploy, all map[string]cluster.Deploy) bool {
+	for _, other := range all {
+		if d.RolledBackTo != 0 && other.Started.Equal(d.Ended) && other.Outcome.Pending() {
+			return true
+		}
+	}
+	return false
 }
 
 // deploysOf returns the last deploy of each revision of a stack, by the id of its config.
@@ -95,58 +121,6 @@ func statusOf(ctx context.Context, api client.APIClient, stack string) (cluster.
 	return cluster.StackStatus{}, err
 }
 
-// awaitVerdict shows the progress of a deployment while the managers give it the outcome from. It returns a zero Deploy if
-// the revision is gone, and an error if the deployment has failed.
-func awaitVerdict(ctx context.Context, w *deploy.Watcher, r *reporter, from cluster.Outcome, progress *progress) (d cluster.Deploy, err error) {
-	names, answered, interval := r.plan.ServiceNames(), time.Now(), deploy.PollInterval
-	if from == cluster.OutcomeWatching {
-		interval = time.Second
-	}
-	if !r.plan.Changes() { // the managers have usually decided by now, and one refresh is enough
-		var deploys map[string]cluster.Deploy
-		err := deploy.Concurrently(func() error { return w.Refresh(ctx) }, func() (err error) {
-			deploys, err = deploysOf(ctx, w.API, w.Stack)
-			return err
-		})
-		pending := slices.ContainsFunc(names, func(name string) bool { return !w.State[name].Serves() })
-		if d := deploys[r.configID]; err == nil && d.Outcome == cluster.OutcomeServed && !pending {
-			progress.show(w, names)
-			return d, nil
-		}
-	}
-	err = poll.Until(ctx, interval, func() (bool, error) {
-		err := w.Refresh(ctx)
-		var deploys map[string]cluster.Deploy
-		if err == nil {
-			deploys, err = deploysOf(ctx, w.API, w.Stack)
-		}
-		switch {
-		case err != nil && !deploy.Temporary(err):
-			return false, err
-		case err == nil && !w.Leaderless:
-			d, answered = deploys[r.configID], time.Now()
-			progress.show(w, names)
-			return d.Outcome != from, nil
-		case time.Since(answered) < deploy.MaxOutage: // a new plan would repeat a deployment that the managers have rolled back
-			return false, nil
-		case err == nil:
-			return false, deploy.NotReadyError{Text: deploy.ErrNoLeader.Error()}
-		}
-		return false, fmt.Errorf("the outcome of the deploy is not known: %s", err)
-	})
-	switch {
-	case errors.Is(err, deploy.ErrTimeout) && d.Reason != "" && d.Service == "":
-		return d, fmt.Errorf("%w: %s", err, d.Reason)
-	case err != nil:
-		return d, w.ExplainTimeout(ctx, names, err)
-	case d.Outcome == cluster.OutcomeFailed:
-		return d, errorOf(ctx, w, d)
-	}
-	_ = w.Refresh(ctx) // only for the summary, whose counts may be older than the verdict
-	progress.show(w, names)
-	return d, nil
-}
-
 // errorOf returns the error for a failed deployment, with the logs that the client may read.
 func errorOf(ctx context.Context, w *deploy.Watcher, d cluster.Deploy) error {
 	if d.Service != "" {
@@ -163,4 +137,12 @@ func errorOf(ctx context.Context, w *deploy.Watcher, d cluster.Deploy) error {
 		}
 	}
 	return w.WithLog(ctx, d.Reason, task)
+}
+
+// readDeploys adds the managers' verdicts to the revisions. Without them, the labels still say which ones served.
+func readDeploys(ctx context.Context, s *deploy.State, api client.APIClient, stack string) {
+	deploys, _ := deploysOf(ctx, api, stack)
+	for i, r := range s.Revisions {
+		s.Revisions[i].Deploy = deploys[r.ID]
+	}
 }

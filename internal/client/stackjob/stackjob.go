@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"strings"
 	"syscall"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -51,7 +53,7 @@ func Main(builder stack.Builder) int {
 	if report.Ended = true; err != nil {
 		err = errors.New(sanitize.WithoutRPC(err.Error()))
 		fmt.Fprintln(log, err)
-		report.Err = sanitize.Cut(log.Redact(stack.WithoutLog(err)), 8000)
+		report.Err = sanitize.Cut(log.Redact(deploy.Message(err)), 8000)
 	}
 	if out.Encode(report) != nil || err != nil {
 		return 1
@@ -67,12 +69,12 @@ func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, repor
 			return err
 		}
 	}
-	var failure error
-	if job.Failure != "" {
-		failure = errors.New(job.Failure)
-	} else if !job.Remove {
-		if failure = cmp.Or(clone(ctx, job, report), out.Encode(report)); report.Moved {
+	missing := map[string]string{}
+	if !job.Remove {
+		if err := cmp.Or(clone(ctx, job, report, missing), out.Encode(report)); report.Moved {
 			return nil
+		} else if err != nil {
+			return err
 		}
 	}
 	// From here on, no path or link in a Compose file leads to /proc, the host's files or the daemon's variables.
@@ -88,12 +90,9 @@ func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, repor
 		return err
 	}
 	logrus.SetOutput(io.Discard) // the parser of env files quotes parts of values in its warnings
-	j := stack.Job{StackJob: job, Docker: docker, Read: redactingReader(log, repository), Builder: builder, Report: report}
-	switch {
-	case job.Remove:
+	j := stack.Job{StackJob: job, Docker: docker, Read: redactingReader(log, repository), Builder: builder, Report: report, Missing: missing}
+	if job.Remove {
 		return j.RemoveStack(ctx)
-	case failure != nil:
-		return j.Restore(ctx, failure)
 	}
 	return j.Deploy(ctx)
 }
@@ -110,7 +109,8 @@ func redactingReader(log *sanitize.Redactor, dir string) stack.Reader {
 	}
 }
 
-func clone(ctx context.Context, job cluster.StackJob, report *cluster.JobReport) error {
+// clone checks the commit out, and fills missing; see stack.Job.
+func clone(ctx context.Context, job cluster.StackJob, report *cluster.JobReport, missing map[string]string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, cloneTime, fmt.Errorf("it did not end within %.0f minutes", cloneTime.Minutes()))
 	defer cancel()
 	remote, err := git.NewRemote(job.Access)
@@ -119,7 +119,15 @@ func clone(ctx context.Context, job cluster.StackJob, report *cluster.JobReport)
 	}
 	fmt.Fprintf(os.Stderr, "Cloning commit %.7s of %s\n", job.Commit, job.Branch)
 	limits := checkout.Limits{Bytes: 1 << 30, Entries: 200_000, Submodules: 100}
-	c, err := checkout.Branch(ctx, remote, job.Branch, job.Commit, root+repository, limits)
+	var c checkout.Commit
+	if job.Ref == "" {
+		c, err = checkout.Branch(ctx, remote, job.Branch, job.Commit, root+repository, limits)
+	} else {
+		c, err = checkout.Exact(ctx, remote, job.Branch, job.Ref, job.Commit, root+repository, limits)
+	}
+	for file, reason := range c.Missing {
+		missing[path.Join(repository, file)] = reason
+	}
 	report.Author, report.Subject = sanitize.Cut(c.Author, 1000), sanitize.Cut(c.Subject, 1000)
 	report.Moved, report.Unreachable = errors.Is(err, checkout.ErrMoved), errors.Is(err, checkout.ErrDownload)
 	if err != nil {

@@ -41,11 +41,6 @@ func checkWatch(d *draft) {
 	}
 }
 
-// CheckRestore returns the error that a service would get for returning to an earlier spec. s is nil if it was removed.
-func (a *Services) CheckRestore(v store.View, s *cluster.Service, spec swarm.ServiceSpec) error {
-	return draft{Rules: a.Rules, v: v, spec: &spec, self: s, rollback: true}.settle()
-}
-
 // ShowService returns a service as the Engine API does.
 func ShowService(v store.View, s *cluster.Service) swarm.Service { return serviceAPI(v, s, false) }
 

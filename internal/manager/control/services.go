@@ -29,6 +29,7 @@ type ServiceOptions struct {
 	Rollback     string // "previous" restores the previous spec and ignores the new one
 	ExactVersion bool   // the update fails after any change of the service, not only of its spec
 	Handover     bool   // the service may take host names that another one of its stack gives up next
+	SkipHooks    bool   `json:",omitempty"` // the write runs no command before or after it
 }
 
 type listServices struct {
@@ -165,7 +166,9 @@ func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCr
 	}
 	setScaledReplicas(&spec, nil)
 	s := &cluster.Service{ID: ident.New(), Spec: &spec, RegistryAuth: r.Opts.RegistryAuth}
-	slot.Create(s, time.Now())
+	if slot.Create(s, time.Now()); r.Opts.SkipHooks {
+		s.Hook = nil
+	}
 	if err := a.calls.Propose(ctx, store.Services.Create(s)); err != nil {
 		return swarm.ServiceCreateResponse{}, err
 	}
@@ -289,14 +292,21 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 	setScaledReplicas(&spec, n.Spec)
 	if equalJSON(&spec, n.Spec) && !n.Hook.BeforeFirstTask() {
 		n.RegistryAuth = auth
-		if n.Hook.Before() {
+		if r.Opts.SkipHooks {
+			n.Hook = nil
+		} else if n.Hook.Before() {
 			n.Hook = n.Hook.Cancel()
 		} else if n.Hook != nil && n.Hook.Failure != "" {
 			n.Hook = &cluster.Hook{Since: time.Now()} // the command is tried again
 		}
 		return nil
 	}
-	slot.Update(n, &spec, auth, time.Now())
+	if slot.Update(n, &spec, auth, time.Now()); r.Opts.SkipHooks {
+		if h := n.Hook; h.Before() && !h.Initial {
+			slot.Release(n, h.Next, auth, time.Now())
+		}
+		n.Hook = nil
+	}
 	slot.KeepRollbackTarget(n, v.Service(n.ID), v, time.Now())
 	return nil
 }

@@ -1,5 +1,5 @@
-// Package stacks keeps the records of stacks. A client writes the objects of a deploy and reports its steps. The leader
-// decides whether the deploy worked, and rolls back a watched one that did not. An admin can seal a stack;
+// Package stacks keeps the records of stacks. A client submits a revision. The leader carries it out with that client's
+// rights, decides whether it works, and rolls back a commit or a watched deploy that does not. An admin can seal a stack;
 // package seal has the rules.
 package stacks
 
@@ -27,6 +27,8 @@ func New(t *calls.Table, counts Counts) *API {
 		a := &API{t, counts}
 		calls.Register(t, "stacks", calls.Reads, a.list)
 		calls.Register(t, "stack.report", calls.Writes, a.report)
+		calls.Register(t, "stack.submit", calls.Writes, a.submit)
+		calls.Register(t, "stack.cancel", calls.Writes, a.cancel)
 		calls.Register(t, "seals", calls.ReadsObserved, a.seals)
 		calls.Register(t, "stack.seal", calls.Writes, a.seal)
 		calls.Register(t, "stack.unseal", calls.Writes, a.unseal)
@@ -50,7 +52,9 @@ func (a *API) list(_ context.Context, rights *cluster.ClientRights) ([]cluster.S
 	for _, name := range slices.Sorted(maps.Keys(byStack)) {
 		st := cluster.StackStatus{Name: name}
 		if s := store.Stacks.Get(v, name); s != nil {
-			st.Expires = s.Expires
+			if st.Expires = s.Expires; rights.HasStack(name) {
+				st.Risks = s.Risks
+			}
 		}
 		for _, c := range byStack[name] {
 			if !owns(rights, c.Spec.Labels) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -21,6 +22,7 @@ type judge struct {
 	*Loop
 	started time.Time // of the deploy
 	since   time.Time // when this leader first saw it
+	active  time.Time // when it last had a reason to take long
 	tracker *readiness.Tracker
 	sites   *siteCheck // nil while a service is not ready
 	watch   watch
@@ -30,10 +32,16 @@ type judge struct {
 func (j *judge) decide(ctx context.Context, x *record) {
 	missing := func(name string) bool { return x.service(name) == nil }
 	switch applied := x.Open.Renewed.IsZero(); {
-	case x.Last().ConfigID != x.newest().ID, applied && slices.ContainsFunc(x.Open.Services, missing):
+	case x.Open.Blocked != "" && x.Last().ConfigID == x.newest().ID:
+		j.fail(x, x.Open.Blocked, x.Last().Service, x.Last().TaskID, nil)
+	case x.order() != nil && x.checkGrant() != nil:
+		x.set(cluster.OutcomeUnfinished, x.checkGrant().Error()+": deploy again to complete the revision")
+	case x.Last().ConfigID != x.newest().ID && !x.restoring(), applied && slices.ContainsFunc(x.Open.Services, missing):
 		x.supersede()
-	case x.Open.Blocked != "":
-		j.fail(x, x.Open.Blocked, "", "")
+	case j.stalled(x):
+		j.failStalled(ctx, x)
+	case x.order() != nil:
+		j.observe(x)
 	case !applied:
 		if j.observe(x); min(x.now.Sub(x.Open.Renewed).Abs(), x.now.Sub(j.since)) > cluster.DeployLease {
 			x.set(cluster.OutcomeUnfinished, "its client stopped before it had written all services: deploy again to complete it")
@@ -49,6 +57,37 @@ func (j *judge) decide(ctx context.Context, x *record) {
 	case j.checkSites(ctx, x):
 		j.checkTraffic(x)
 	}
+}
+
+// stalled reports whether a commit has not served for ten minutes, not counting jobs, hooks, backups and moves of data.
+// Nobody waits for a commit, so nobody else would end it.
+func (j *judge) stalled(x *record) bool {
+	if x.Open.Run == "" || x.Last().Outcome == cluster.OutcomeWatching {
+		return false
+	}
+	works := func(name string) bool {
+		s := x.service(name)
+		return s != nil && (s.Hook != nil && s.Hook.Failure == "" || s.Update != nil && s.Update.Message == cluster.WaitsForMove ||
+			slices.ContainsFunc(x.v.TasksOf(s.ID), func(t *cluster.Task) bool {
+				return cluster.Job(s.Spec) && slot.ScheduleOf(s) == nil && t.Status.State == cluster.StateRunning
+			}))
+	}
+	if j.active.IsZero() || x.Last().Progress.Waits != "" || slices.ContainsFunc(x.Open.Services, works) {
+		j.active = x.now
+	}
+	return x.now.Sub(j.active) > readiness.DefaultTimeout
+}
+
+func (j *judge) failStalled(ctx context.Context, x *record) {
+	reason := fmt.Sprintf("the stack does not serve within %.0f minutes", readiness.DefaultTimeout.Minutes())
+	x.Open.Renewed = time.Time{} // so that all services are observed
+	for _, s := range j.observe(x) {
+		if !j.tracker.State[s.Spec.Name].Serves() {
+			text, _ := j.tracker.Explain(ctx, s)
+			reason += "\n" + text
+		}
+	}
+	j.fail(x, reason, "", "", nil)
 }
 
 // rolledBack reports whether a service has returned to its previous spec since the last deploy began.
@@ -87,14 +126,15 @@ func (j *judge) observe(x *record) (all []swarm.Service) {
 // checkTasks reports whether all services are ready. It fails the deploy if one will not be.
 func (j *judge) checkTasks(ctx context.Context, x *record) bool {
 	ready := true
-	for _, s := range j.observe(x) {
+	all := j.observe(x)
+	for _, s := range all {
 		name := s.Spec.Name
 		if j.tracker.GivesUp(ctx, s) {
 			reason, task := j.tracker.Explain(ctx, s)
 			if task == nil {
 				task = &swarm.Task{}
 			}
-			j.fail(x, reason, name, task.ID)
+			j.fail(x, reason, name, task.ID, nil)
 			return false
 		}
 		if st, d := j.tracker.State[name], x.deploy(); st.FailedTask != nil && d.Service == "" {
@@ -102,27 +142,21 @@ func (j *judge) checkTasks(ctx context.Context, x *record) bool {
 		}
 		ready = ready && j.tracker.Ready(name, len(x.Open.Changed) > 0)
 	}
+	if ready && len(x.Open.Changed) > 0 {
+		x.deploy().Crashes = j.crashes(ctx, all)
+	}
 	return ready
 }
 
-// fail ends the deploy as failed, and rolls it back if it is watched.
-func (j *judge) fail(x *record, reason, service, taskID string) {
-	var back *rollback
-	if x.Open.Before != nil {
-		var err error
-		if back, err = j.planRollback(x); err != nil {
-			reason += "\nthe stack was not rolled back: " + sanitize.WithoutRPC(err.Error())
-		} else {
-			x.deploy().RolledBackTo = x.Open.Fallback
-			reason += fmt.Sprintf("\nthe stack was rolled back to revision %d", x.Open.Fallback)
+// crashes describes the last task of each service that has failed since the deploy began.
+func (j *judge) crashes(ctx context.Context, all []swarm.Service) (lines []string) {
+	const most = 10
+	for _, s := range all {
+		if t := j.tracker.LastFailed(ctx, s); t != nil && len(lines) < most {
+			lines = append(lines, sanitize.Shorten(sanitize.Line(readiness.TaskLine(s.Spec.Name, *t, "has ended: "+readiness.Reason(*t))), 300))
 		}
 	}
-	x.set(cluster.OutcomeFailed, reason)
-	x.deploy().Service, x.deploy().TaskID = service, taskID
-	if back != nil {
-		x.others = append(x.others, back.changes...)
-		x.start(back.revision, &back.open)
-	}
+	return lines
 }
 
 // nodeRecovery is how long the loss of a node may cause failed requests.

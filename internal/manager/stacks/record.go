@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -33,6 +34,7 @@ func newRecord(now time.Time, v store.View, name string, revisions []*cluster.Co
 		x.Open = new(*x.Open)
 	}
 	x.Deploys = slices.DeleteFunc(slices.Clone(x.Deploys), gone)
+	x.Runs, x.Risks = slices.Clone(x.Runs), slices.Clone(x.Risks)
 	return x
 }
 
@@ -42,6 +44,8 @@ func (x *record) changes() []store.Change {
 	}
 	return append(x.others, store.Stacks.Update(&x.Stack))
 }
+
+func (x *record) changed() bool { return !reflect.DeepEqual(&x.Stack, store.Stacks.Get(x.v, x.Name)) }
 
 func (x *record) newest() *cluster.Config { return x.revisions[len(x.revisions)-1] }
 
@@ -56,11 +60,23 @@ func (x *record) service(name string) *cluster.Service {
 	return s
 }
 
-// start adds a deploy of a revision in place of an earlier one.
-func (x *record) start(revision *cluster.Config, open *cluster.OpenDeploy) {
-	x.Deploys = slices.DeleteFunc(x.Deploys, func(d cluster.Deploy) bool { return d.ConfigID == revision.ID })
-	x.Deploys = append(x.Deploys, cluster.Deploy{Revision: numberOf(revision), ConfigID: revision.ID, Outcome: cluster.OutcomeDeploying, Started: x.now})
-	x.Open = open
+// start adds a deploy of the newest revision in place of an earlier one, of which it keeps what is about data.
+func (x *record) start(open *cluster.OpenDeploy) {
+	c := x.newest()
+	d := cluster.Deploy{Revision: numberOf(c), ConfigID: c.ID, Outcome: cluster.OutcomeDeploying, Started: x.now, Author: open.Client.Name}
+	earlier := x.DeployOf(d.Revision)
+	d.BackTo, d.Older = earlier.BackTo, earlier.Older
+	d.Progress = cluster.DeployProgress{Migrates: earlier.Progress.Migrates, Backups: earlier.Progress.Backups}
+	d.Progress.Restores = slices.DeleteFunc(slices.Clone(earlier.Progress.Restores), func(r cluster.DeployRestore) bool { return !r.Ended || r.Err != "" })
+	if o := open.Order; o != nil {
+		d.BackTo, d.Older = cmp.Or(o.BackTo, d.BackTo), d.Older || o.Older && o.New
+	}
+	x.Deploys = slices.DeleteFunc(x.Deploys, func(old cluster.Deploy) bool { return old.ConfigID == c.ID })
+	for i := range len(x.Deploys) - 1 { // the client of the last one may still read its progress
+		p := &x.Deploys[i].Progress
+		p.Writes, p.Skipped, p.Removed, p.Warnings = nil, nil, nil, nil
+	}
+	x.Deploys, x.Open, open.Renewed = append(x.Deploys, d), open, x.now
 }
 
 // set sets the outcome of the last deploy.
@@ -68,7 +84,7 @@ func (x *record) set(o cluster.Outcome, reason string) {
 	d := x.deploy()
 	d.Outcome, d.Reason, d.Service, d.TaskID, d.Ended = o, clean(reason), "", "", time.Time{}
 	if !o.Pending() {
-		d.Ended = x.now
+		d.Ended, d.Progress.Waits = x.now, ""
 	}
 	switch o {
 	case cluster.OutcomeServed:

@@ -3,7 +3,6 @@ package stacks
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -20,12 +19,14 @@ type reportCall struct {
 	cluster.DeployReport
 	Config string
 	Rights *cluster.ClientRights
+	Client cluster.Submitter `json:",omitzero"` // managers of 1.2 send none
 }
 
-// Report records a step of the deploy of a revision, given the id or name of its config. rights is nil unless the client
-// is limited. If a later deploy has begun, it changes nothing.
-func (a *API) Report(ctx context.Context, config string, r cluster.DeployReport, rights *cluster.ClientRights) (cluster.Deploy, error) {
-	return calls.Ask(ctx, a.calls, "stack.report", reportCall{r, config, rights}, a.report)
+// Report records a step of a client that writes a revision itself, as those of 1.2 do, given the id or name of its config.
+// rights is nil unless the client is limited. If a later deploy has begun, it changes nothing.
+func (a *API) Report(ctx context.Context, config string, r cluster.DeployReport, rights *cluster.ClientRights,
+	by cluster.Submitter) (cluster.Deploy, error) {
+	return calls.Ask(ctx, a.calls, "stack.report", reportCall{r, config, rights, by}, a.report)
 }
 
 func (a *API) report(ctx context.Context, r reportCall) (d cluster.Deploy, err error) {
@@ -57,11 +58,16 @@ func (a *API) report(ctx context.Context, r reportCall) (d cluster.Deploy, err e
 
 // report applies a step of the deploy of the revision c.
 func (x *record) report(r reportCall, c *cluster.Config, counts Counts) error {
-	open := x.Open != nil && x.Last().ConfigID == c.ID
+	open := x.Open != nil && x.order() == nil && x.Last().ConfigID == c.ID
 	switch r.Step {
 	case cluster.DeployBegin:
+		if x.restoring() {
+			return errRestoring
+		} else if r.Rights != nil && r.Client.Rights == nil {
+			r.Client = cluster.Submitter{Name: cluster.UnknownWriter, Rights: r.Rights}
+		}
 		if c == x.newest() {
-			x.begin(r, counts)
+			x.begin(&cluster.OpenDeploy{Services: r.Services, Changed: r.Changed, Rights: r.Rights, Client: r.Client}, r.Watch, counts)
 		}
 	case cluster.DeployRenew, cluster.DeployApplied, cluster.DeployBlocked:
 		if !open || x.Open.Renewed.IsZero() {
@@ -78,33 +84,4 @@ func (x *record) report(r reportCall, c *cluster.Config, counts Counts) error {
 		return errs.Invalidf("unknown step %.32q", r.Step)
 	}
 	return nil
-}
-
-// begin opens a deploy of the newest revision. If the last one was not decided, this one returns to the same state.
-func (x *record) begin(r reportCall, counts Counts) {
-	last, open := x.Open, &cluster.OpenDeploy{Services: r.Services, Changed: r.Changed, Rights: r.Rights, Renewed: x.now}
-	again, n := x.Last().ConfigID == x.newest().ID, len(x.revisions)
-	x.supersede()
-	if last != nil && sameJSON(last.Rights, r.Rights) && (again || r.Watch && last.Before != nil) && len(last.Changed) <= maxServices {
-		open.Changed = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Changed, last.Changed))))
-		open.Before, open.Fallback = maps.Clone(last.Before), last.Fallback
-	}
-	if open.Before == nil && r.Watch && len(open.Changed) > 0 {
-		open.Before = map[string]cluster.FormerService{}
-		if !again && n > 1 && x.revisions[n-2].Spec.Labels[labels.StackOutcome] == "" {
-			open.Fallback = numberOf(x.revisions[n-2])
-		}
-	}
-	x.start(x.newest(), open)
-	for _, name := range slices.Concat(r.Services, r.Changed) {
-		if _, saved := open.Before[name]; saved || open.Before == nil {
-			continue
-		}
-		open.Before[name] = cluster.FormerService{}
-		if s := x.service(name); s != nil {
-			open.Before[name] = cluster.FormerService{
-				Spec: s.Spec, RegistryAuth: s.RegistryAuth, Baseline: counts(s.ID, x.now.Add(-cluster.RequestHistory), x.now),
-			}
-		}
-	}
 }

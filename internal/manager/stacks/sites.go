@@ -67,7 +67,7 @@ func (j *judge) checkSites(ctx context.Context, x *record) bool {
 	failure := j.sites.probes[dead].failure
 	reason := fmt.Sprintf("service %s: %s", dead, cmp.Or(failure, "its tasks do not answer requests"))
 	if x.now.Sub(j.sites.since) >= deadTime {
-		j.fail(x, reason, "", "")
+		j.fail(x, reason, "", "", nil)
 	} else if failure != "" {
 		x.set(cluster.OutcomeDeploying, reason)
 	}

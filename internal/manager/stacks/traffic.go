@@ -52,7 +52,7 @@ func (j *judge) checkTraffic(x *record) {
 			after.Failed, after.Requests, before.Failed, before.Requests)
 		switch {
 		case worse(before, periods):
-			j.fail(x, "service "+name+": "+numbers, "", "")
+			j.fail(x, "service "+name+": "+numbers, "", "", x.objection())
 			return
 		case before.Requests == 0:
 			results = append(results, "service "+name+" was not judged: it had no requests before the deploy")

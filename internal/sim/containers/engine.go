@@ -104,12 +104,20 @@ func (e *Engine) mounts(ctx context.Context, rec record.Record) ([]record.Mount,
 }
 
 // Start starts a container unless it runs.
-func (e *Engine) Start(_ context.Context, ref string) error {
+func (e *Engine) Start(ctx context.Context, ref string) error {
 	b, err := e.find(ref)
 	if err != nil {
 		return err
 	}
+	for _, m := range b.View().Mounts {
+		if m.Type != mount.TypeVolume {
+			continue
+		} else if _, err := e.Volumes.Mount(ctx, m.Name, b.ID); err != nil {
+			return err
+		}
+	}
 	return b.start(func() {
+		_ = e.unmount(context.Background(), b) // Remove tries again
 		if b.View().HostConfig.AutoRemove {
 			_ = e.Remove(context.Background(), b.ID, engine.RemoveOptions{}) // a client may have removed it
 		}
@@ -145,13 +153,18 @@ func (e *Engine) Remove(ctx context.Context, ref string, opts engine.RemoveOptio
 	}
 	b.signal(syscall.SIGKILL)
 	e.Records.Drop(b.ID)
+	err = e.unmount(ctx, b)
+	b.change(func() { b.removed = true })
+	b.publish(events.ActionDestroy)
+	return err
+}
+
+func (e *Engine) unmount(ctx context.Context, b *box) (err error) {
 	for _, m := range b.View().Mounts {
 		if m.Type == mount.TypeVolume {
 			err = errors.Join(err, e.Volumes.Unmount(ctx, m.Name, b.ID))
 		}
 	}
-	b.change(func() { b.removed = true })
-	b.publish(events.ActionDestroy)
 	return err
 }
 

@@ -120,7 +120,6 @@ func TestWhatAWatchDecides(t *testing.T) {
 		}},
 		"may have migrated data": {50, failed, hook},
 		"its new volume":         {50, failed, func(_ *world, s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec = volumetest.Mounts("shop_data") }},
-		"may not restore":        {50, failed, func(w *world, _ *swarm.ServiceSpec) { w.rights = &cluster.ClientRights{Role: cluster.RoleOperate} }},
 		"was rolled back": {50, failed, func(w *world, s *swarm.ServiceSpec) {
 			hook(w, s)
 			s.UpdateConfig = &swarm.UpdateConfig{FailureAction: swarm.UpdateFailureActionRollback}
@@ -186,6 +185,6 @@ func TestAReleaseIsNotUndoneAgainstItsSeal(t *testing.T) {
 		w.Write(store.Stacks.Update(&record))
 		w.failingPercent.Store(30)
 		time.Sleep(4 * time.Minute)
-		w.expect(2, cluster.OutcomeFailed, "the stack was not rolled back: the stack shop is sealed")
+		w.expect(2, cluster.OutcomeFailed, "the rollback to revision 1 failed too: service shop_web: the stack shop is sealed")
 	})
 }

@@ -3,13 +3,17 @@ package deploys
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +26,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"
 	"github.com/skep-dev/skep/internal/manager/control"
@@ -83,9 +89,31 @@ func (w *world) elect() {
 	running.Go(func() {
 		_ = (&stacks.Loop{
 			Store: w.Store, Propose: w.Propose, NewID: w.NewID, ShowService: control.ShowService, ShowTasks: control.ShowTasks,
-			CheckRestore: w.control.Services.CheckRestore, Counts: w.counts, Problems: w.source.List, Dial: w.dial, Health: w.source.Health, Log: quiet,
+			Execute: w.execute, Counts: w.counts, Problems: w.source.List, Dial: w.dial, Health: w.source.Health, Log: quiet,
 		}).Run(ctx)
 	})
+}
+
+// execute stands for the executor, which test/scenarios runs with the API. It writes the services of a rollback.
+func (w *world) execute(ctx context.Context, as cluster.Submitter, e *deploy.Executor) (err error) {
+	if !reflect.DeepEqual(as.Rights, w.rights) || e.Order.BackTo == 0 || !e.Order.Prune {
+		w.t.Errorf("the order %+v is carried out as %+v", e.Order, as)
+	}
+	names := (&deploy.Plan{Stack: e.Revision.Stack}).ServiceNames()
+	for _, s := range w.View().Services() {
+		if !cluster.IsGateway(s.Spec) && !slices.Contains(names, s.Spec.Name) {
+			err = errors.Join(err, w.control.Services.Remove(ctx, s.ID))
+		}
+	}
+	for _, s := range e.Revision.Stack.Services {
+		proposed := cluster.ProposedService{ID: cmp.Or(w.View().ServiceByName(s.Spec.Name), &cluster.Service{}).ID, Spec: s.Spec}
+		if err := cmp.Or(err, w.control.Proposals.Check(ctx, cluster.Proposal{Services: []cluster.ProposedService{proposed}})); err != nil {
+			return err
+		} else if err := w.write(s.Spec); err != nil {
+			return err
+		}
+	}
+	return e.Save(ctx, cluster.DeployProgress{Planned: true, Written: true})
 }
 
 func (w *world) counts(_ string, from, to time.Time) cluster.RequestCounts {
@@ -132,12 +160,18 @@ func (w *world) must(_ any, err error) {
 	}
 }
 
-// begin does what `stack deploy --prune` does, up to its last report. It returns the name of the revision.
+// begin does what `stack deploy --prune` of 1.2 does, up to its last report. It returns the name of the revision.
 func (w *world) begin(specs ...swarm.ServiceSpec) string {
 	w.t.Helper()
 	ctx, n := w.t.Context(), len(store.Configs.List(w.View()))+1
 	name := cluster.RevisionName("shop", n)
-	w.must(w.control.Configs.Create(ctx, swarm.ConfigSpec{Data: []byte("{}"), Annotations: swarm.Annotations{Name: name, Labels: map[string]string{
+	stored := deploy.Revision{Number: n, Stack: &compose.Stack{Name: "shop"}}
+	for _, spec := range specs {
+		stored.Stack.Services = append(stored.Stack.Services, compose.Service{Spec: spec})
+	}
+	data, err := json.Marshal(stored)
+	w.must(nil, err)
+	w.must(w.control.Configs.Create(ctx, swarm.ConfigSpec{Data: data, Annotations: swarm.Annotations{Name: name, Labels: map[string]string{
 		cluster.LabelStack: "shop", labels.StackRevision: strconv.Itoa(n), labels.StackOutcome: labels.OutcomeUnfinished,
 	}}}))
 	r := cluster.DeployReport{Step: cluster.DeployBegin, Watch: specs[0].Labels[labels.UpdateWatch] != ""}
@@ -151,7 +185,7 @@ func (w *world) begin(specs ...swarm.ServiceSpec) string {
 		}
 	}
 	r.Changed = slices.Concat(r.Services, pruned)
-	w.must(w.stacks.Report(ctx, name, r, w.rights))
+	w.must(w.stacks.Report(ctx, name, r, w.rights, cluster.Submitter{}))
 	for _, s := range pruned {
 		w.must(nil, w.control.Services.Remove(ctx, s))
 	}
@@ -179,7 +213,7 @@ func (w *world) write(spec swarm.ServiceSpec) (err error) {
 // deploy deploys services, and waits for as long as a good deploy takes.
 func (w *world) deploy(specs ...swarm.ServiceSpec) {
 	w.t.Helper()
-	w.must(w.stacks.Report(w.t.Context(), w.begin(specs...), cluster.DeployReport{Step: cluster.DeployApplied}, w.rights))
+	w.must(w.stacks.Report(w.t.Context(), w.begin(specs...), cluster.DeployReport{Step: cluster.DeployApplied}, w.rights, cluster.Submitter{}))
 	time.Sleep(2500 * time.Millisecond)
 }
 

@@ -42,6 +42,7 @@ type daemon struct {
 	node     *membership.Node
 	agent    atomic.Pointer[agent.Agent] // nil until the node is in a swarm
 	managers *httpapi.ManagerListener
+	clients  *listeners.Group
 
 	parts  errgroup.Group
 	cancel context.CancelFunc
@@ -49,7 +50,7 @@ type daemon struct {
 
 func startDaemon(m *machine) *daemon {
 	ctx, cancel := context.WithCancel(context.Background())
-	d := &daemon{machine: m, health: health.New(m.log), managers: httpapi.NewManagerListener(), cancel: cancel}
+	d := &daemon{machine: m, health: health.New(m.log), managers: httpapi.NewManagerListener(), clients: listeners.New(m.log), cancel: cancel}
 	d.host = httpapi.Host{ID: m.name, Version: version.Read().Version, DataRoot: m.path("data"), Host: hostinfo.Host{
 		Hostname: m.name, Machine: "x86_64", CPUs: 4, Memory: 8 << 30, Plugins: pluginclient.New(pluginclient.Dirs{}),
 	}}
@@ -72,17 +73,20 @@ func (d *daemon) startNode(ctx context.Context) {
 	data := dataserver.New(dataserver.Config{
 		VolumeRoot: d.path("volumes"), RunDir: d.path("run/data"), Volumes: d.engine.Volumes, Log: d.log,
 	})
+	target := bucket(d.fleet.Root + "/.bucket")
 	founded := make(chan struct{}, 1)
 	d.node = membership.New(d.fleet.lan.Attach(d.ip, membership.Config{
 		Dir: d.path("data/swarm"), Founded: founded, NewAgent: d.newAgent, Describe: d.describe,
 		CheckTask: agent.CheckTask, Connected: data.Connected, Health: d.health, Log: d.log,
-		Accept: map[string]func(net.Conn){swarmapi.Kind: d.managers.Add, datacall.Kind: data.Accept},
+		Accept: map[string]func(net.Conn){swarmapi.Kind: d.managers.Add, datacall.Kind: target.accept(ctx, d.engine.Volumes, data.Accept)},
+		Restic: target.runner(),
 		Streams: map[string]dispatch.StreamHandler{
 			servicelogs.Kind:      servicelogs.Serve(d.engine, logs),
 			servicelogs.KindKept:  servicelogs.ServeKept(logs),
 			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return d.agent.Load().Steps(task) }),
 		},
-		Tail:     func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, d.node, task) },
+		Tail:    func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, d.node, task) },
+		Execute: swarmapi.Execute(d.clients), RunJob: d.runJob, ListBranches: listBranches,
 		Registry: digestOf,
 		SealedRegistry: func(ctx context.Context, _ cluster.ImageRights, ref, auth string) (string, error) {
 			return digestOf(ctx, ref, auth)
@@ -116,7 +120,7 @@ func (m *machine) runtime() agent.Runtime {
 
 // startAPI serves the API at the machine's socket, at the sockets of limited clients and on the network.
 func (d *daemon) startAPI(ctx context.Context) {
-	group := listeners.New(d.log)
+	group := d.clients
 	audit := swarmapi.AuditLog(d.node, d.name, d.engine.Events, d.log)
 	remote := swarmapi.Remote(d.node, d.name, group, audit, d.log)
 	remote.Listen = func(_, addr string) (net.Listener, error) { return d.fleet.lan.Listen(d.ip, addr) }

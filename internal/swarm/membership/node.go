@@ -18,8 +18,10 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/manager/services/follow"
 	"github.com/skep-dev/skep/internal/manager/services/hooks"
+	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
@@ -83,6 +85,10 @@ type Config struct {
 	SealedRegistry seal.Registry
 	// RunJob runs the jobs of stacks that follow git or expire. It is only needed if there are such.
 	RunJob gitdeploy.RunJob
+	// ListBranches polls repositories. If it is nil, git.List does.
+	ListBranches func(context.Context, cluster.GitAccess) (git.Branches, error)
+	// Execute carries out the revisions of stacks.
+	Execute stacks.Execute
 	// Tail reads the logs of commands around updates that have failed. Optional.
 	Tail hooks.Tail
 	// Restic runs restic for the backups of the swarm. Without it, the swarm must have no backup target.

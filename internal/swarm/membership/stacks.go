@@ -21,6 +21,9 @@ func (mgr *manager) newStackParts() stackParts {
 		Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, List: git.List, SendStatus: forge.Send, RunJob: mgr.m.cfg.RunJob,
 		Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
 	}
+	if mgr.m.cfg.ListBranches != nil {
+		loop.List = mgr.m.cfg.ListBranches
+	}
 	return stackParts{stacks.New(mgr.control.Calls, mgr.gateways.Counts), gitdeploy.New(mgr.control.Calls, loop), loop}
 }
 
@@ -45,7 +48,7 @@ func (n *Node) Stacks() (*stacks.API, error) {
 func (mgr *manager) stackLoop() *stacks.Loop {
 	return &stacks.Loop{
 		Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New,
-		ShowService: control.ShowService, ShowTasks: control.ShowTasks, CheckRestore: mgr.control.Services.CheckRestore,
+		ShowService: control.ShowService, ShowTasks: control.ShowTasks, Execute: mgr.m.cfg.Execute,
 		Counts: mgr.gateways.Counts, Problems: mgr.problems().List, Dial: mgr.m.cfg.DialOther,
 		Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
 	}

@@ -19,6 +19,8 @@ const (
 	Repository   Kind = "repository"
 	CommitStatus Kind = "commit-status"
 	StackRemoval Kind = "stack-removal"
+	DeployRisk   Kind = "deploy-risk"
+	DeploySlow   Kind = "deploy-slow"
 )
 
 var serviceRules = []Rule{
@@ -45,6 +47,20 @@ var serviceRules = []Rule{
 		Title:  "Stack NAME has expired or lost its branch, and cannot be removed",
 		Remedy: "The leader tries again each minute. If a node with its volumes is gone for good, run 'skep node rm'.",
 		text:   "stack %[1]s cannot be removed: %[2]s",
+	},
+	{
+		Kind: DeployRisk, Scope: Stack, Check: "services", Delay: Prompt,
+		Title:  "A deploy of stack NAME has left data behind",
+		When:   "It ends when the volume is mounted again or removed, or when you accept it.",
+		Remedy: "Run 'skep stack rollback NAME' to mount the data again, or 'skep stack accept NAME' if this is intended.",
+		text:   "stack %[1]s: %[2]s",
+	},
+	{
+		Kind: DeploySlow, Scope: Stack, Check: "services", Delay: Prompt,
+		Title:  "The deploy of stack NAME does not end",
+		When:   "It has taken half an hour, not counting a watch.",
+		Remedy: "See 'skep stack ps NAME'. 'skep service rm' ends a job that hangs, and 'skep stack cancel NAME' gives the deploy up.",
+		text:   "stack %[1]s: %[2]s",
 	},
 	{
 		Kind: Deploy, Scope: Stack, Check: "services", Delay: Prompt,

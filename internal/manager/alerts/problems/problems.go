@@ -183,7 +183,9 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 			p.Advice = "The stack needs no further rollback. Correct the cause and deploy again; a deploy of the old files also ends this problem."
 		}
 		if run, failed := store.Stacks.Get(v, name).FailedRun(); failed && p.Is(health.Commit) {
-			p.Attempt = run.Ended
+			if p.Attempt = run.Ended; len(run.Held) > 0 {
+				p.Advice = "Nothing was changed. Push a correction, or run 'skep stack accept " + name + "' if this is intended."
+			}
 		}
 	}
 	if s != nil {

@@ -1,5 +1,6 @@
 // Package gitdeploy deploys the commits of stacks that follow git, keeps their previews, and removes stacks that have
-// expired. The leader only lists branches. A job with the stack's rights reads the repository and changes the stack.
+// expired. The leader only lists branches. A job with the stack's rights reads the repository, builds and
+// submits a revision.
 package gitdeploy
 
 import (
@@ -29,6 +30,9 @@ func New(t *calls.Table, loop *Loop) *API {
 		calls.Register(t, "git.unfollow", calls.Writes, a.unfollow)
 		calls.Register(t, "git.poll", calls.LeaderOnly, a.poll)
 		calls.Register(t, "git.redeploy", calls.Writes, a.redeploy)
+		calls.Register(t, "git.commit", calls.Writes, a.deployCommit)
+		calls.Register(t, "git.pause", calls.Writes, a.pause)
+		calls.Register(t, "git.accept", calls.Writes, a.accept)
 		calls.Register(t, "git.log", calls.ReadsObserved, a.log)
 		return a
 	})
@@ -97,14 +101,9 @@ func (a *API) Redeploy(ctx context.Context, c cluster.StackCall[none]) (none, er
 
 func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, error) {
 	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		s, err := followed(v, c)
-		switch {
-		case err != nil:
+		s, err := deployable(v, c.Stack, c.Rights)
+		if err != nil {
 			return nil, err
-		case s.Seal == nil && c.Rights != nil:
-			return nil, errs.Deniedf("the stack %s is not sealed, so its commits are deployed with all rights: ask an admin", s.Name)
-		case suspended(v):
-			return nil, errSuspended
 		}
 		if s.Head = ""; s.Follow != nil {
 			s.Follow = new(*s.Follow)

@@ -68,7 +68,7 @@ func setSource(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
 	if err = cmp.Or(err, checkStack(v, s, r), checkRequest(u, r), checkPreviews(v, s, &r.Previews)); err != nil {
 		return err
 	}
-	f := *cmp.Or(s.Follow, &cluster.StackFollow{})
+	f := *cmp.Or(s.Follow, &cluster.StackFollow{HoldsAll: true})
 	if f.DeployKey == nil {
 		f.DeployKey, f.WebhookToken = make([]byte, ed25519.SeedSize), rand.Text()
 		rand.Read(f.DeployKey)
@@ -84,7 +84,7 @@ func setSource(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
 		r.ForgeURL = ""
 	}
 	r.Branch = strings.TrimPrefix(r.Branch, "refs/heads/")
-	if _, failed := s.FailedRun(); failed || f.Branch != r.Branch || f.Path != r.Path {
+	if _, failed := s.FailedRun(); failed && !f.Paused || f.Branch != r.Branch || f.Path != r.Path {
 		s.Head = "" // the next poll deploys its commit, even if that is not new
 	}
 	f.FollowSpec, f.Changed, f.PollResult = r.FollowSpec, time.Now().UTC(), cluster.PollResult{}

@@ -20,8 +20,8 @@ const (
 	jobTime = 3 * time.Hour // a build and a watch may each take one
 	// maxAttempts keeps a build that takes its host down from doing so to one leader after another.
 	maxAttempts  = 3
-	cloneRetry   = 20 * time.Second
 	removalRetry = time.Minute
+	maxHeld      = 100
 	maxLog       = 64 << 10
 )
 
@@ -34,7 +34,7 @@ func (e supersededError) Error() string { return string(e) }
 func (l *Loop) deploy(ctx context.Context, stack, id string) {
 	l.awaitNodes(ctx)
 	var run cluster.GitRun
-	if !l.editRun(ctx, stack, id, func(r *cluster.GitRun) bool { r.Attempts++; run = *r; return r.Open() }) {
+	if !l.editRun(ctx, stack, id, func(r *cluster.GitRun) bool { r.Attempts++; run = *r; return needsJob(*r) }) {
 		return
 	}
 	log := &logTail{log: cluster.RunLog{ID: id}}
@@ -43,9 +43,7 @@ func (l *Loop) deploy(ctx context.Context, stack, id string) {
 	report, err := l.attempt(ctx, stack, run, log)
 	if err != nil && ctx.Err() == nil {
 		fmt.Fprintln(log, "Stopped:", err)
-		if !errors.As(err, new(supersededError)) {
-			report, err = l.restore(ctx, stack, run, err, log)
-		}
+
 	}
 	outcome, reason := cluster.OutcomeServed, ""
 	switch {
@@ -59,17 +57,21 @@ func (l *Loop) deploy(ctx context.Context, stack, id string) {
 		outcome, reason = cluster.OutcomeSuperseded, "the branch has moved on"
 		l.forgetHead(ctx, stack, id)
 		l.pollNow(stack)
-	case report.Unreachable && run.Attempts < maxAttempts:
-		l.pollNow(stack)
-		reconcile.Sleep(ctx, cloneRetry)
-		return
+
 	case report.Err != "":
 		outcome, reason = cluster.OutcomeFailed, report.Err
 	}
-	l.Log.Info("the deploy of a commit ended", "stack", stack, "commit", run.Commit, "outcome", outcome)
+	l.Log.Info("the job of a commit ended", "stack", stack, "commit", run.Commit, "outcome", outcome)
 	l.editRun(ctx, stack, id, func(r *cluster.GitRun) bool {
-		r.Outcome, r.Reason, r.Ended = outcome, sanitize.Shorten(sanitize.Text(reason), maxReason), time.Now().UTC()
-		r.Revision, r.RolledBackTo, r.Unreachable = report.Revision, report.RolledBackTo, report.Unreachable
+		switch r.Unreachable = report.Unreachable; {
+		case r.Revision != 0: // the leader carries it out, whatever has become of the job
+			r.Submitted = true
+		case r.Cancelled:
+			r.Outcome, r.Ended = cluster.OutcomeFailed, time.Now().UTC()
+		default:
+			r.Outcome, r.Reason, r.Ended = outcome, sanitize.Shorten(sanitize.Text(reason), maxReason), time.Now().UTC()
+			r.Held = report.Held[:min(len(report.Held), maxHeld)]
+		}
 		return true
 	}, store.RunLogs.Create(log.snapshot()))
 }
@@ -87,7 +89,7 @@ func (l *Loop) awaitNodes(ctx context.Context) {
 // forgetHead has the next poll queue its commit, which may again be the one of a run that found the branch elsewhere.
 func (l *Loop) forgetHead(ctx context.Context, stack, id string) {
 	l.edit(ctx, stack, func(_ store.View, s *cluster.Stack) []store.Change {
-		if lastRun(s).ID != id {
+		if lastRun(s).ID != id || s.Follow != nil && s.Follow.Paused {
 			return nil
 		}
 		s.Head = ""
@@ -99,15 +101,17 @@ func (l *Loop) forgetHead(ctx context.Context, stack, id string) {
 func (l *Loop) attempt(ctx context.Context, stack string, run cluster.GitRun, log io.Writer) (cluster.JobReport, error) {
 	v := l.Store.View()
 	s := store.Stacks.Get(v, stack)
-	if reason := obsolete(v, s, run.ID); reason != "" {
+	if run.Revision != 0 {
+		fmt.Fprintf(log, "The log was lost with the leader. The new one continues with revision %d.\n", run.Revision)
+		return cluster.JobReport{}, nil
+	} else if reason := obsolete(v, s, run.ID); reason != "" {
 		return cluster.JobReport{}, supersededError(reason)
 	} else if run.Attempts > maxAttempts {
 		return cluster.JobReport{}, fmt.Errorf("the leader was lost in each of %d attempts: check whether the build exhausts its host", maxAttempts)
 	}
 	f := sourceOf(v, s)
 	job := cluster.StackJob{Stack: stack, Sealed: s.Seal != nil, Access: f.Access(), Branch: run.Branch, Commit: run.Commit, Path: f.Path}
-	job.Interrupted = run.Attempts > 1 || len(s.Runs) > 1 && s.Runs[len(s.Runs)-2].Outcome == cluster.OutcomeSuperseded
-
+	job.Ref, job.Accepted, job.HoldsAll = run.Ref, run.Accepted, f.HoldsAll
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, stop := context.WithCancelCause(ctx)
@@ -118,9 +122,7 @@ func (l *Loop) attempt(ctx context.Context, stack string, run cluster.GitRun, lo
 			if s == nil {
 				return true, supersededError("the stack is gone")
 			}
-			// If no other run follows, one that has changed the stack must end, since it may have to roll back.
-			final := !s.Removing && lastRun(s).ID == run.ID && s.Last().Started.After(run.Started)
-			if reason := obsolete(v, s, run.ID); reason != "" && !final && !writing(s, time.Now()) {
+			if reason := obsolete(v, s, run.ID); reason != "" {
 				return true, supersededError(reason)
 			}
 			return false, nil
@@ -134,20 +136,6 @@ func (l *Loop) attempt(ctx context.Context, stack string, run cluster.GitRun, lo
 			return changed
 		})
 	})
-}
-
-// restore has a second job roll back the deploy of a run whose job has ended without a result, if it began one.
-func (l *Loop) restore(ctx context.Context, stack string, run cluster.GitRun, failure error, log io.Writer) (cluster.JobReport, error) {
-	s := store.Stacks.Get(l.Store.View(), stack)
-	if !s.Last().Started.After(run.Started) || s.Removing {
-		return cluster.JobReport{}, failure
-	}
-	job := cluster.StackJob{Stack: stack, Sealed: s.Seal != nil, Commit: run.Commit, Interrupted: true, Failure: failure.Error()}
-	report, err := l.runJob(ctx, job, log, func(cluster.JobReport) {})
-	if report.Revision = s.Last().Revision; err != nil {
-		return report, fmt.Errorf("%w\nthe stack was not rolled back: %w", failure, err)
-	}
-	return report, nil
 }
 
 // runJob returns the last report of a job, and an error unless the job has come to its end.

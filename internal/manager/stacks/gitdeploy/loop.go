@@ -81,7 +81,7 @@ func (l *Loop) work(v store.View) map[string]func(context.Context) {
 		if s.Follow != nil {
 			work["poll "+s.Name+" "+s.Follow.Changed.String()] = func(ctx context.Context) { l.keepPolling(ctx, s.Name, s.Follow) }
 		}
-		if at := slices.IndexFunc(s.Runs, func(r cluster.GitRun) bool { return r.Outcome == cluster.OutcomeDeploying }); at >= 0 {
+		if at := slices.IndexFunc(s.Runs, func(r cluster.GitRun) bool { return r.Outcome == cluster.OutcomeDeploying && !r.Submitted }); at >= 0 {
 			work["job "+s.Name] = func(ctx context.Context) { l.deploy(ctx, s.Name, s.Runs[at].ID) }
 		} else if s.Removing {
 			work["job "+s.Name] = func(ctx context.Context) { l.remove(ctx, s.Name) }
@@ -110,10 +110,13 @@ func (l *Loop) pollNow(name string) {
 }
 
 func (l *Loop) keepPolling(ctx context.Context, stack string, f *cluster.StackFollow) {
+	var before map[string]string
 	for ctx.Err() == nil {
-		p := poll{newID: l.NewID, fits: func(c store.Change) error { return seal.Check(l.Store, []store.Change{c}) }}
+		p := poll{before: before, newID: l.NewID, fits: func(c store.Change) error { return seal.Check(l.Store, []store.Change{c}) }}
 		p.Branches, p.err = l.list(ctx, f)
-		p.now = time.Now().UTC()
+		if p.now = time.Now().UTC(); p.err == nil {
+			before = p.Commits
+		}
 		l.edit(ctx, stack, func(v store.View, s *cluster.Stack) []store.Change {
 			if s.Follow == nil || !s.Follow.Changed.Equal(f.Changed) {
 				return nil
@@ -188,10 +191,7 @@ func (l *Loop) sendStatus(ctx context.Context, stack string) {
 	if !found {
 		return
 	}
-	status, failure := forge.Status{Stack: stack, Commit: run.Commit, Outcome: run.Outcome}, ""
-	if s.Preview != nil {
-		status.Link = "https://" + s.Preview.HostName
-	}
+	status, failure := forge.Status{Stack: stack, Commit: run.Commit, Branch: run.Branch, Outcome: run.Outcome, State: run.State(), Link: siteOf(v, s)}, ""
 	for try := 0; try < statusTries && reconcile.Sleep(ctx, time.Duration(try)*5*time.Second); try++ {
 		sendCtx, cancel := context.WithTimeout(ctx, requestTime)
 		err := l.SendStatus(sendCtx, sourceOf(v, s), status)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -32,7 +33,7 @@ type world struct {
 
 	mu       sync.Mutex
 	branches map[string]string // nil while the forge is down
-	jobs     []string          // their commits, "remove" or "restore"
+	jobs     []string          // their commits, or "remove"
 }
 
 func simulate(t *testing.T, test func(*world)) {
@@ -74,8 +75,6 @@ func (w *world) listBranches(context.Context, cluster.GitAccess) (git.Branches, 
 func (w *world) job(ctx context.Context, job cluster.StackJob, log io.Writer, report func(cluster.JobReport)) error {
 	if job.Remove {
 		job.Commit = "remove"
-	} else if job.Failure != "" {
-		job.Commit = "restore"
 	}
 	w.mu.Lock()
 	w.jobs = append(w.jobs, job.Commit)
@@ -89,9 +88,9 @@ func (w *world) job(ctx context.Context, job cluster.StackJob, log io.Writer, re
 	if job.Commit == "killed" {
 		return errors.New("out of memory")
 	}
-	r := cluster.JobReport{Ended: true, Err: job.Failure}
-	if _, err := w.listBranches(ctx, job.Access); err != nil || job.Commit == "bad" {
-		r.Err, r.Unreachable = "failure", err != nil
+	r := cluster.JobReport{Ended: true}
+	if _, err := w.listBranches(ctx, job.Access); err != nil || job.Commit == "bad" || job.Commit == "outage" {
+		r.Err, r.Unreachable = "failure", job.Commit != "bad"
 	}
 	report(r)
 	return nil
@@ -200,26 +199,70 @@ func TestARunEndsAlthoughItHangsOrLosesItsLeaders(t *testing.T) {
 	})
 }
 
-func TestADeployWhoseJobDiesIsRolledBack(t *testing.T) {
-	for begun, jobs := range map[bool]string{true: "killed restore", false: "killed"} {
+// submit does what the leader does with the revision of a job.
+func submit(s *cluster.Stack, outcome cluster.Outcome) {
+	s.Deploys, s.Runs = []cluster.Deploy{{Revision: 1, Outcome: outcome, Reason: "it crashes"}}, slices.Clone(s.Runs)
+	lastRun(s).Revision = 1
+}
+
+func TestARunHasTheOutcomeOfItsDeployAlthoughItsJobDies(t *testing.T) {
+	for outcome, condition := range map[cluster.Outcome]string{"": "out of memory", cluster.OutcomeServed: "", cluster.OutcomeFailed: "it crashes"} {
 		simulate(t, func(w *world) {
-			if w.push("main=killed"); begun {
+			if w.push("main=killed"); outcome != "" {
 				w.edit(w.t.Context(), "shop", func(_ store.View, s *cluster.Stack) []store.Change {
-					s.Deploys = []cluster.Deploy{{Started: time.Now()}}
+					submit(s, outcome)
 					return []store.Change{store.Stacks.Update(s)}
 				})
 			}
-			w.expect(jobs)
-			w.reports(health.Commit, "out of memory")
+			w.expect("killed")
+			w.reports(health.Commit, condition)
 		})
 	}
+}
+
+func TestACommitWhoseRegistryFailsIsRepeatedWithAGrowingPause(t *testing.T) {
+	simulate(t, func(w *world) {
+		w.push("main=outage")
+		w.expect("outage outage outage")
+		time.Sleep(time.Hour)
+		w.expect("outage outage outage outage outage") // after pauses of 2, 4, 8, 16 and 32 minutes
+		w.reports(health.Commit, "failure")
+		if runs := store.Stacks.Get(w.Store.View(), "shop").Runs; len(runs) != 3 {
+			t.Errorf("the repetitions fill the history: %+v", runs)
+		}
+	})
+}
+
+func TestHangingBuildsDoNotBlockOtherStacks(t *testing.T) {
+	simulate(t, func(w *world) {
+		w.push("main=stuck")
+		w.follow("blog")
+		w.follow("wiki")
+		time.Sleep(2 * time.Minute)
+		w.expect("stuck stuck stuck")
+	})
+}
+
+func TestAPushedBranchDisplacesOnlyAPreviewThatNeverWorked(t *testing.T) {
+	simulate(t, func(w *world) {
+		w.push("main=a f/1=bad f/2=p f/3=old")
+		w.expect("bad p")
+		w.push("main=a f/1=bad f/2=p f/3=old f/4=new")
+		w.push("main=a f/1=bad f/2=p f/3=old f/4=new f/5=waits")
+		time.Sleep(5 * time.Minute)
+		for branch, want := range map[string]bool{"f/1": false, "f/2": true, "f/3": false, "f/4": true, "f/5": false} {
+			if got := store.Stacks.Get(w.Store.View(), cluster.PreviewName("shop", branch)) != nil; got != want {
+				t.Errorf("%s has a preview: %t", branch, got)
+			}
+		}
+	})
 }
 
 func TestACommitIsDeployedWhenItsForgeIsBack(t *testing.T) {
 	simulate(t, func(w *world) {
 		w.push("main=b")
 		w.push("down")
-		w.expect("b b b")
+		w.expect("b")
 		w.push("main=b")
 		w.expect("b")
 		w.reports(health.Commit, "")
@@ -265,7 +308,7 @@ func TestUnfollowingLetsADeployEndButNoBuild(t *testing.T) {
 			w.push("main=bad")
 			w.edit(w.t.Context(), "shop", func(_ store.View, s *cluster.Stack) []store.Change {
 				if s.Follow = nil; changed {
-					s.Deploys = []cluster.Deploy{{Started: time.Now()}}
+					submit(s, cluster.OutcomeFailed)
 				}
 				return []store.Change{store.Stacks.Update(s)}
 			})

@@ -22,6 +22,10 @@ const (
 	maxReason = 2000
 	// Previews have their own limit of concurrent builds, so that they cannot delay production.
 	maxBuilds, maxPreviewBuilds = 2, 1
+	// longBuild is the age at which a build of production no longer delays others, since it may hang.
+	longBuild = 5 * time.Minute
+	// The pause before another run of a commit whose repository or registry has failed doubles from minRetry.
+	minRetry, maxRetry = 30 * time.Second, time.Hour
 )
 
 // suspended reports whether stacks must stay as a backup had them.
@@ -33,14 +37,16 @@ func suspended(v store.View) bool {
 var errSuspended = errs.Conflictf("the swarm is a drill or is being restored, and deploys no commits")
 
 // queue adds a run to a copy of a stack, in place of one that has not begun.
-func queue(s *cluster.Stack, branch, commit, id string, now time.Time) {
-	run := cluster.GitRun{ID: id, Commit: commit, Branch: branch, Outcome: cluster.OutcomeQueued, Queued: now}
-	runs := slices.DeleteFunc(slices.Clone(s.Runs), func(r cluster.GitRun) bool { return r.Outcome == cluster.OutcomeQueued })
+func queue(s *cluster.Stack, run cluster.GitRun, now time.Time) {
+	run.Outcome, run.Queued = cluster.OutcomeQueued, now
+	runs := slices.DeleteFunc(slices.Clone(s.Runs), func(r cluster.GitRun) bool {
+		return r.Outcome == cluster.OutcomeQueued || r.Commit == run.Commit && r.Unreachable && r.Retries+1 < run.Retries
+	})
 	if len(runs) >= maxRuns { // a series of quick pushes must not displace the commits that were deployed
 		at := max(0, slices.IndexFunc(runs[:len(runs)-2], func(r cluster.GitRun) bool { return r.Outcome == cluster.OutcomeSuperseded }))
 		runs = slices.Delete(runs, at, at+1)
 	}
-	s.Head, s.Runs = commit, append(runs, run)
+	s.Runs = append(runs, run)
 }
 
 // poll is the answer of a repository.
@@ -51,12 +57,30 @@ type poll struct {
 	newID func() string
 	fits  func(store.Change) error // says whether the seals allow a change
 
-	recovered bool // the poll before it failed
+	recovered bool              // the poll before it failed
+	before    map[string]string // the commits of this leader's last good poll, or nil
 }
 
-// due reports whether a stack needs a run of its branch's commit.
-func (p poll) due(s *cluster.Stack, commit string) bool {
-	return commit != s.Head || p.recovered && lastRun(s).Unreachable
+// queueHead adds a run of the commit that a branch has. A followed tag counts as a branch.
+func (p poll) queueHead(s *cluster.Stack, branch string) {
+	run := cluster.GitRun{ID: p.newID(), Branch: branch, Commit: p.Commits[branch]}
+	if run.Commit == "" {
+		run.Commit, run.Ref = p.Tags[branch], branch
+	}
+	s.Head = run.Commit
+	queue(s, run, p.now)
+}
+
+// retry repeats the newest run if the repository or a registry has failed it, and nobody has deployed since.
+func (p poll) retry(s *cluster.Stack) {
+	if len(s.Runs) == 0 {
+		return
+	}
+	r := lastRun(s)
+	due := p.recovered || p.now.Sub(r.Ended) >= min(minRetry<<min(r.Retries, 10), maxRetry)
+	if r.Outcome == cluster.OutcomeFailed && r.Unreachable && !r.Cancelled && due && !s.Last().Started.After(r.Ended) {
+		queue(s, cluster.GitRun{ID: p.newID(), Branch: r.Branch, Commit: r.Commit, Ref: r.Ref, Accepted: r.Accepted, Retries: r.Retries + 1}, p.now)
+	}
 }
 
 // plan returns the changes of a followed stack and its previews. An answer without the followed branch counts as an
@@ -65,7 +89,7 @@ func (p poll) plan(v store.View, old *cluster.Stack) (changes []store.Change) {
 	s, f := *old, *old.Follow
 	p.recovered, f.KeyRefused = f.Err != "", errdefs.IsPermissionDenied(p.err)
 	s.Follow, f.Polled, f.Err, f.Branch = &f, true, "", cmp.Or(f.Branch, p.Default)
-	switch commit := p.Commits[f.Branch]; {
+	switch commit := cmp.Or(p.Commits[f.Branch], p.Tags[f.Branch]); {
 	case p.err != nil:
 		f.Err = p.err.Error()
 	case len(p.Commits) == 0:
@@ -75,8 +99,10 @@ func (p poll) plan(v store.View, old *cluster.Stack) (changes []store.Change) {
 	case commit == "":
 		f.Err = fmt.Sprintf("the repository has no branch %q; its default is %q", f.Branch, p.Default)
 	default:
-		if p.due(&s, commit) {
-			queue(&s, f.Branch, commit, p.newID(), p.now)
+		if s.Head == "" || commit != s.Head && !f.Paused { // without a head, a user has asked for it
+			p.queueHead(&s, f.Branch)
+		} else if !f.Paused {
+			p.retry(&s)
 		}
 		changes, f.Skipped = p.planPreviews(v, &s)
 	}
@@ -98,9 +124,11 @@ func plan(v store.View, now time.Time) (todo reconcile.Todo, again time.Time) {
 		for _, r := range old.Runs {
 			runs[r.ID] = true
 		}
-		s, f, at := new(*old), sourceOf(v, old), slices.IndexFunc(old.Runs, cluster.GitRun.Open)
+		s, f, at := new(*old), sourceOf(v, old), slices.IndexFunc(old.Runs, needsJob)
 		expires := !s.Expires.IsZero()
 		switch {
+		case settle(s, now):
+			todo.Add(store.Stacks.Update(s))
 		case s.Removing:
 		case expires && now.Before(s.Expires):
 			again = reconcile.Sooner(again, s.Expires)
@@ -113,7 +141,9 @@ func plan(v store.View, now time.Time) (todo reconcile.Todo, again time.Time) {
 		case at < 0:
 		case s.Runs[at].Outcome == cluster.OutcomeQueued:
 			waiting = append(waiting, s)
-		case !s.Last().Started.After(s.Runs[at].Started): // one that only waits for its tasks costs little
+		case s.Runs[at].Revision != 0: // one that only waits for its tasks costs little
+		case s.Preview != nil || now.Sub(s.Runs[at].Started) < longBuild:
+			again = reconcile.Sooner(again, now.Add(time.Minute))
 			free[s.Preview != nil]--
 		}
 	}
@@ -133,6 +163,32 @@ func plan(v store.View, now time.Time) (todo reconcile.Todo, again time.Time) {
 	return todo, again
 }
 
+// needsJob reports whether a run waits for its job, or has one.
+func needsJob(r cluster.GitRun) bool { return r.Open() && !r.Submitted }
+
+// settle gives the runs of a copy of a stack the outcomes of their deploys, and reports whether one has ended.
+func settle(s *cluster.Stack, now time.Time) (ended bool) {
+	s.Runs = slices.Clone(s.Runs)
+	for i := range s.Runs {
+		r := &s.Runs[i]
+		d := s.DeployOf(r.Revision)
+		switch undoing := d.RolledBackTo != 0 && s.Last().Started.Equal(d.Ended) && s.Last().Outcome.Pending(); {
+		case r.Outcome == cluster.OutcomeQueued && r.Cancelled:
+			r.Outcome = cluster.OutcomeFailed
+		case !r.Open() || !r.Submitted || d.Outcome.Pending() || undoing:
+			continue
+		case d.Outcome == cluster.OutcomeServed:
+			r.Outcome = d.Outcome
+		case d.Outcome == cluster.OutcomeFailed, d.Outcome == cluster.OutcomeUnfinished:
+			r.Outcome, r.RolledBackTo, r.Reason = cluster.OutcomeFailed, d.RolledBackTo, sanitize.Shorten(d.Reason, maxReason)
+		default:
+			r.Outcome, r.Reason = cluster.OutcomeSuperseded, "the stack was changed again before it served"
+		}
+		r.Ended, ended = now.UTC(), true
+	}
+	return ended
+}
+
 func lastRun(s *cluster.Stack) *cluster.GitRun { return &s.Runs[len(s.Runs)-1] }
 
 // obsolete returns why a run of a stack is no longer wanted, or "".
@@ -140,13 +196,10 @@ func obsolete(v store.View, s *cluster.Stack, runID string) string {
 	switch f := sourceOf(v, s); {
 	case f == nil, s.Removing, s.Seal == nil && !f.PushersAreAdmins:
 		return "the stack no longer follows the branch"
+	case slices.ContainsFunc(s.Runs, func(r cluster.GitRun) bool { return r.ID == runID && r.Cancelled && r.Revision == 0 }):
+		return "the run was cancelled"
 	case lastRun(s).ID != runID:
 		return fmt.Sprintf("a later run deploys %.7s", lastRun(s).Commit)
 	}
 	return ""
-}
-
-// writing reports whether a deploy has just begun to write its services. Stopping it would leave two versions side by side.
-func writing(s *cluster.Stack, now time.Time) bool {
-	return s != nil && s.Open != nil && !s.Open.Renewed.IsZero() && now.Sub(s.Last().Started).Abs() < cluster.DeployLease
 }

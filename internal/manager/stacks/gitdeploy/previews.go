@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -20,6 +21,7 @@ import (
 const (
 	defaultPreviews, maxPreviews = 3, 50
 	defaultPreviewMemory         = 1 << 30
+	idlePreview                  = 14 * 24 * time.Hour
 	maxPatterns, maxSkipped      = 20, 20
 )
 
@@ -89,26 +91,28 @@ func previewOf(v store.View, of *cluster.Stack, spec cluster.PreviewSpec, branch
 // planPreviews returns the changes that give each branch its preview, and why some have none. Existing previews come first.
 func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Change, skipped []string) {
 	f, has := of.Follow, map[string]bool{}
-	room := f.Previews.Limit
+	room, displaced := f.Previews.Limit, p.displaced(v, of)
 	for _, old := range store.Stacks.List(v) {
 		if old.Preview == nil || old.Preview.Of != of.Name {
 			continue
 		}
 		s, branch := *old, old.Preview.Branch
 		has[branch] = true
-		if s.Removing = s.Removing || p.Commits[branch] == "" || !previewed(f, branch) || room == 0; !s.Removing {
+		if s.Removing = s.Removing || p.Commits[branch] == "" || !previewed(f, branch) || room == 0 || s.Name == displaced; !s.Removing {
 			room, changes = room-1, append(changes, p.updatePreview(v, &s, previewOf(v, of, f.Previews, branch))...)
 		}
 		if !reflect.DeepEqual(&s, old) {
 			changes = append(changes, store.Stacks.Update(&s))
 		}
 	}
-	for _, branch := range slices.Sorted(maps.Keys(p.Commits)) {
+	branches := slices.Sorted(maps.Keys(p.Commits))
+	for _, branch := range append(slices.DeleteFunc(slices.Clone(branches), func(b string) bool { return !p.pushed(b) }), branches...) {
 		if has[branch] || !previewed(f, branch) || len(skipped) == maxSkipped {
 			continue
 		}
+		has[branch] = true
 		s := previewOf(v, of, f.Previews, branch)
-		queue(s, branch, p.Commits[branch], p.newID(), p.now)
+		p.queueHead(s, branch)
 		planned := slices.ContainsFunc(changes, func(c store.Change) bool { return c.ID == s.Name })
 		if room == 0 {
 			skipped = append(skipped, fmt.Sprintf("%s: the limit of previews is %d", branch, f.Previews.Limit))
@@ -123,11 +127,42 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 	return changes, skipped
 }
 
+// pushed reports whether a branch has changed since the last poll.
+func (p poll) pushed(branch string) bool {
+	return p.before != nil && p.before[branch] != p.Commits[branch]
+}
+
+// displaced returns the preview that makes room for a pushed branch, or "". That is the oldest of those that have never
+// served, or have had no commit for idlePreview.
+func (p poll) displaced(v store.View, of *cluster.Stack) (name string) {
+	has, live, oldest := map[string]bool{}, 0, p.now
+	for _, s := range store.Stacks.List(v) {
+		if s.Preview == nil || s.Preview.Of != of.Name {
+			continue
+		} else if has[s.Preview.Branch] = true; s.Removing || p.Commits[s.Preview.Branch] == "" || len(s.Runs) == 0 {
+			continue
+		}
+		live++
+		worked := slices.ContainsFunc(s.Runs, func(r cluster.GitRun) bool { return r.Outcome != cluster.OutcomeFailed || r.RolledBackTo != 0 })
+		if at := lastRun(s).Queued; at.Before(oldest) && !p.pushed(s.Preview.Branch) && (!worked || p.now.Sub(at) > idlePreview) {
+			name, oldest = s.Name, at
+		}
+	}
+	for branch := range p.Commits {
+		if live >= of.Follow.Previews.Limit && p.pushed(branch) && !has[branch] && previewed(of.Follow, branch) {
+			return name
+		}
+	}
+	return ""
+}
+
 // updatePreview gives a copy of a preview the settings of want and the commit of its branch. It returns the changes of
 // services that get another login, which must not wait for a deploy that may fail.
 func (p poll) updatePreview(v store.View, s, want *cluster.Stack) (changes []store.Change) {
-	if commit := p.Commits[s.Preview.Branch]; p.due(s, commit) || *want.Preview != *s.Preview {
-		queue(s, s.Preview.Branch, commit, p.newID(), p.now)
+	if p.Commits[s.Preview.Branch] != s.Head || *want.Preview != *s.Preview {
+		p.queueHead(s, s.Preview.Branch)
+	} else {
+		p.retry(s)
 	}
 	// Its services have their former host names until they are deployed.
 	both := *want.Seal

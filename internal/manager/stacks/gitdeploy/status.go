@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 
 	"filippo.io/age"
 
@@ -22,13 +23,14 @@ func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) clus
 	st := cluster.GitStatus{
 		Stack: s.Name, Preview: s.Preview, Runs: showRuns(v, s.Runs, rights),
 		Due: s.Head == "" && sourceOf(v, s) != nil, Revision: s.Last().Revision,
+		Live: s.CommitOf(s.Last().Revision), Wanted: s.WantedCommit(),
 	}
 	f := s.Follow
 	if f == nil {
 		return st
 	}
 	st.Follow = &cluster.FollowStatus{
-		FollowSpec: f.FollowSpec, PollResult: f.PollResult, StatusTo: forge.Kind(f),
+		FollowSpec: f.FollowSpec, PollResult: f.PollResult, Paused: f.Paused, StatusTo: forge.Kind(f),
 		AgeRecipient: recipientOf(s.AgeKey), PreviewAgeRecipient: recipientOf(s.PreviewAgeKey),
 	}
 	if f.HostKey != nil {
@@ -62,13 +64,14 @@ func showRuns(v store.View, runs []cluster.GitRun, rights *cluster.ClientRights)
 	runs = slices.Clone(runs)
 	for i, r := range runs {
 		runs[i] = withoutValues(v, r)
+		runs[i].Held, runs[i].Accepted = make([]cluster.DeployRisk, len(r.Held)), nil // Reason has them without values
 	}
 	return runs
 }
 
 // withoutValues returns a run without the reason of its failure if that may quote a value.
 func withoutValues(v store.View, r cluster.GitRun) cluster.GitRun {
-	if log := store.RunLogs.Get(v, r.ID); r.Outcome == cluster.OutcomeFailed && (log == nil || !log.Redacted) {
+	if log := store.RunLogs.Get(v, r.ID); r.Outcome == cluster.OutcomeFailed && !r.Cancelled && (log == nil || !log.Redacted) {
 		r.Reason = "'skep stack history' shows the reason to the role operate"
 	}
 	return r
@@ -125,4 +128,19 @@ func conditionsOf(v store.View, all []*cluster.Stack) map[health.Kind]map[string
 		}
 	}
 	return found
+}
+
+// siteOf returns an address of a stack's site, or "".
+func siteOf(v store.View, s *cluster.Stack) string {
+	if s.Preview != nil {
+		return "https://" + s.Preview.HostName
+	}
+	for _, service := range v.Services() {
+		if routes := v.Routes()[service.ID]; routes != nil && service.Spec.Labels[cluster.LabelStack] == s.Name {
+			if at := slices.IndexFunc(routes.URLs(), func(address string) bool { return !strings.ContainsAny(address, "*~") }); at >= 0 {
+				return routes.URLs()[at]
+			}
+		}
+	}
+	return ""
 }

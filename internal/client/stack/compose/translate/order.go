@@ -14,14 +14,15 @@ import (
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
-// chooseOrder makes start-first the default of a service that was created with a host name, and explains why updates
-// interrupt any other site. Adding or removing a host name changes no order, so that an edit has no side effect.
+// chooseOrder makes start-first the default of a service that was created with a host name or behind one, and
+// explains why updates interrupt any other site.
+// Adding or removing a host name changes no order, so that an edit has no side effect.
 func (t *translator) chooseOrder(s *compose.Service) {
 	if compose.Job(&s.Spec) {
 		return
 	}
 	routed := route.Wanted(s.Spec.Labels)
-	if s.PrefersStartFirst = routed; t.running(s) != nil {
+	if s.PrefersStartFirst = routed || t.backsASite(s.Name); t.running(s) != nil {
 		s.PrefersStartFirst = t.deployed(s).PrefersStartFirst
 	}
 	switch reason := t.reasonToStopFirst(s); {
@@ -38,6 +39,13 @@ func (t *translator) chooseOrder(s *compose.Service) {
 	default:
 		t.explain(s, "updates interrupt its site, because %s. Then set deploy.update_config.order to start-first", reason)
 	}
+}
+
+// backsASite reports whether a service with a host name depends on the named one, as a proxy does on its application.
+func (t *translator) backsASite(name string) bool {
+	return slices.ContainsFunc(t.stack.Services, func(s compose.Service) bool {
+		return route.Wanted(s.Spec.Labels) && slices.ContainsFunc(s.After, func(a compose.After) bool { return a.Service == name })
+	})
 }
 
 // updateOf returns a copy of the settings of an update or rollback, or the defaults for nil.

@@ -1,0 +1,257 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+// Executor carries out a revision whose secrets and configs exist. Each pass reads the swarm and plans again, so another
+// Executor can continue from its Progress.
+type Executor struct {
+	API client.APIClient
+	// Revision has the number under which it is stored.
+	Revision Revision
+	Order    cluster.DeployOrder
+	Progress cluster.DeployProgress
+	// Save gets the progress before each write and during each wait, also if it is unchanged. An error ends the run.
+	Save func(context.Context, cluster.DeployProgress) error
+	// Show gets the services that others wait for. It may be nil.
+	Show func(*Watcher, []string)
+	// Undos gets the removal of each object that it creates.
+	Undos Undos
+}
+
+const (
+	maxWarnings = 100
+	// removalTime is how long the removal of a stack gets to reach its revisions, after which it is not written again.
+	removalTime = 5 * time.Second
+)
+
+// Run writes all services, and removes what is no longer needed. It does not wait until the last ones serve.
+func (e *Executor) Run(ctx context.Context) error {
+	var failingSince time.Time
+	for !e.Progress.Written {
+		began := time.Now()
+		err := e.pass(ctx)
+		if err == nil {
+			failingSince = time.Time{}
+			continue
+		} else if failingSince.IsZero() || time.Since(began) > MaxOutage {
+			failingSince = time.Now()
+		}
+		if again := Temporary(err) || errors.Is(err, errStale) && e.Order.Edit == nil; !again || time.Since(failingSince) > MaxOutage {
+			return err
+		} else if err := poll.Sleep(ctx, PollInterval); err != nil {
+			return err
+		}
+	}
+	for _, r := range e.Progress.Restores {
+		if r.Err != "" {
+			return NotReadyError{Text: fmt.Sprintf("the services are rolled back, but backup %.12s was not restored: %s", r.Backup, r.Err)}
+		}
+	}
+	return e.save(ctx)
+}
+
+// pass does the next part of the work: it waits for migrations, backs up, restores or writes.
+func (e *Executor) pass(ctx context.Context) error {
+	plan, have, err := e.awaitMigrations(ctx)
+	if err != nil {
+		return err
+	} else if _, err := plan.Check(ctx, e.API, have, e.warn); err != nil {
+		return err
+	}
+	p, w := &e.Progress, NewWriter(have)
+	w.API, w.Out, w.Warn, w.Undos = e.API, io.Discard, e.warn, &e.Undos
+	w.logins, w.handover, w.skipHooks = e.Order.RegistryAuth, plan.handover, plan.skipsJobs()
+	if migrates := plan.migrates(have); !p.Planned {
+		p.Planned, p.Writes, p.Skipped = true, plan.writes(), plan.skipped
+		p.Migrates, p.BackedUp = p.Migrates || migrates, p.BackedUp || !migrates || e.Order.Data // a restore sets the data aside
+	}
+	if !p.BackedUp {
+		return e.backUp(ctx, have)
+	} else if slices.ContainsFunc(p.Restores, func(r cluster.DeployRestore) bool { return !r.Ended }) {
+		if err := e.save(ctx); err != nil {
+			return err
+		}
+		return e.restore(ctx, plan, have, w)
+	}
+	w.warn(plan.Exceptions)
+	return e.write(ctx, plan, have, w)
+}
+
+// awaitMigrations returns a plan that cuts no hook and no job of an earlier deploy short.
+func (e *Executor) awaitMigrations(ctx context.Context) (plan *Plan, have *State, err error) {
+	err = e.await(ctx, func() (_ string, err error) {
+		before := have
+		if before != nil { // a plan reads all revisions
+			if err := poll.Sleep(ctx, 2*time.Second); err != nil {
+				return "", err
+			}
+		}
+		if plan, have, err = e.plan(ctx); err != nil || slices.ContainsFunc(e.Progress.Writes, func(w cluster.ServiceWrite) bool { return w.Done }) {
+			return "", err
+		} else if before != nil && len(have.Services) < len(before.Services) {
+			return e.Progress.Waits, poll.Sleep(ctx, removalTime)
+		}
+		return plan.endangered(have), nil
+	})
+	return plan, have, err
+}
+
+// plan returns what is left to do.
+func (e *Executor) plan(ctx context.Context) (*Plan, *State, error) {
+	want := e.Revision.Stack
+	have, err := Read(ctx, e.API, want.Name)
+	if err != nil {
+		return nil, nil, err
+	}
+	// The plan is that of the time before the revision was stored. What has come since belongs to the next deploy.
+	have.Revisions = slices.DeleteFunc(have.Revisions, func(r Revision) bool { return e.Order.New && r.Number == e.Revision.Number })
+	if err := cmp.Or(have.ReadData(ctx, e.API, want.Name), have.ReadRestores(ctx, e.API, e.Progress.Restores)); err != nil {
+		return nil, nil, err
+	} else if e.Order.BackTo != 0 { // external secrets may have been replaced
+		if err := CheckExternal(ctx, e.API, want); err != nil {
+			return nil, nil, err
+		}
+	}
+	plan := PlanOrder(want, have, e.Order)
+	plan.LimitTo(e.Order.Limit)
+	plan.Steps = slices.DeleteFunc(plan.Steps, func(s Step) bool {
+		return s.Revision != nil || !e.Order.Started.IsZero() && s.created.After(e.Order.Started)
+	})
+	if e.Progress.Planned {
+		plan.resume(e.Progress.Writes, have)
+	}
+	return plan, have, cmp.Or(plan.CheckPossible(), plan.CheckPayloads(cmp.Or(e.Order.BackTo, e.Revision.Number)))
+}
+
+// writes returns the plan's changes of services.
+func (p *Plan) writes() (all []cluster.ServiceWrite) {
+	for _, s := range p.Steps {
+		w := cluster.ServiceWrite{Verb: string(s.Verb), Name: s.Name, ID: s.ID}
+		if s.WritesService() {
+			w.ForceUpdate = s.Service.Spec.TaskTemplate.ForceUpdate
+		}
+		if s.Kind == KindService && s.Verb != Keep {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// resume limits a plan to the writes of an earlier one that have not arrived, so that no job runs twice. It marks the
+// others as done.
+func (p *Plan) resume(writes []cluster.ServiceWrite, have *State) {
+	for i, w := range writes {
+		writes[i].Done = w.Done || Verb(w.Verb) == Remove && have.Service(w.Name) == nil
+	}
+	for i := range p.Steps {
+		s := &p.Steps[i]
+		switch at := slices.IndexFunc(writes, func(w cluster.ServiceWrite) bool { return w.Name == s.Name }); {
+		case s.Kind != KindService:
+		case at < 0 || writes[at].Done:
+			s.Verb = Keep
+		case s.Service != nil && s.Verb != Create:
+			force := have.Service(s.Name).Spec.TaskTemplate.ForceUpdate
+			s.Verb, s.Service = Update, new(*s.Service)
+			s.Service.Spec.TaskTemplate.ForceUpdate = max(force, writes[at].ForceUpdate)
+			if len(s.Changes) == 0 && force >= writes[at].ForceUpdate && !s.retriesHook {
+				s.Verb, writes[at].Done = Keep, true
+			}
+		}
+	}
+}
+
+// write carries out the steps of a plan, each service after those that it depends on.
+func (e *Executor) write(ctx context.Context, plan *Plan, have *State, w *Writer) error {
+	watcher := NewWatcher(e.API, plan.Stack.Name, have)
+	watcher.skipped = e.Progress.Skipped
+	for steps := slices.Clone(plan.Steps); len(steps) > 0; {
+		i, err := e.next(ctx, steps, watcher, have)
+		if err != nil {
+			return err
+		}
+		s := steps[i]
+		switch err := w.Write(ctx, s); {
+		case err != nil && (s.Kind == KindService || s.Verb != Remove || Temporary(err)):
+			return err
+		case err != nil: // all services are written
+			e.warn(Message(err))
+		case s.Kind == KindService:
+			if at := slices.IndexFunc(e.Progress.Writes, func(w cluster.ServiceWrite) bool { return w.Name == s.Name }); at >= 0 {
+				e.Progress.Writes[at].Done = true
+			}
+		case s.Verb == Remove && s.Kind != KindRevision:
+			e.Progress.Removed = append(e.Progress.Removed, string(s.Kind)+" "+s.Name)
+		}
+		steps = slices.Delete(steps, i, i+1)
+	}
+	w.warnOfRoutes(ctx, plan)
+	e.Progress.Written = true
+	return nil
+}
+
+// next waits until one of the steps can be carried out, and returns its index.
+func (e *Executor) next(ctx context.Context, steps []Step, w *Watcher, have *State) (i int, err error) {
+	if steps[0].Verb == Keep {
+		return 0, nil
+	} else if !steps[0].WritesService() {
+		return 0, e.save(ctx)
+	}
+	i, err = w.AwaitNext(ctx, steps, func(awaited []string) error {
+		if e.Show != nil {
+			e.Show(w, awaited)
+		}
+		return e.save(ctx)
+	})
+	if s := steps[i]; err == nil && s.Verb == Update && have.runsOnce(s.Service) { // a run that had failed may have started again
+		err = e.await(ctx, func() (string, error) {
+			tasks, err := w.Tasks(ctx, swarm.Service{ID: s.ID}, false)
+			if working(tasks) {
+				return "the job " + s.Name, err
+			}
+			return "", err
+		})
+	}
+	if err != nil {
+		return i, err
+	}
+	return i, e.save(ctx)
+}
+
+// await calls check until it no longer names something to wait for.
+func (e *Executor) await(ctx context.Context, check func() (string, error)) error {
+	return Poll(ctx, func() (_ bool, err error) {
+		if e.Progress.Waits, err = check(); err != nil || e.Progress.Waits == "" {
+			return true, err
+		}
+		return false, e.save(ctx)
+	})
+}
+
+func (e *Executor) save(ctx context.Context) error { return e.Save(ctx, CopyProgress(e.Progress)) }
+
+// CopyProgress returns a copy that shares nothing which an Executor changes.
+func CopyProgress(p cluster.DeployProgress) cluster.DeployProgress {
+	p.Writes, p.Restores, p.Warnings, p.Removed = slices.Clone(p.Writes), slices.Clone(p.Restores), slices.Clip(p.Warnings), slices.Clip(p.Removed)
+	return p
+}
+
+func (e *Executor) warn(text string) {
+	if text = sanitize.Shorten(text, 1000); len(e.Progress.Warnings) < maxWarnings && !slices.Contains(e.Progress.Warnings, text) {
+		e.Progress.Warnings = append(e.Progress.Warnings, text)
+	}
+}

@@ -1,0 +1,132 @@
+package deploy
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// Migrations go forward only. Any job or hook may be one, so one that has begun runs to its end, and those of an older
+// version do not run.
+
+// skipsJobs reports whether the plan runs no hook and no job.
+func (p *Plan) skipsJobs() bool { return p.back && !p.RunJobs }
+
+// isJob reports whether writing a spec starts a job.
+func isJob(spec *swarm.ServiceSpec) bool { return compose.Job(spec) && !readiness.Scheduled(spec) }
+
+// runsOnce reports whether a service is a job, or a one-shot service whose tasks have ended by themselves. A server
+// whose new version exits at once is neither, since an earlier task had to be stopped.
+func (s *State) runsOnce(want *compose.Service) bool {
+	live := s.Service(want.Spec.Name)
+	has := func(state swarm.TaskState) bool {
+		return slices.ContainsFunc(s.tasks[live.ID], func(t swarm.Task) bool { return t.Status.State == state })
+	}
+	never := cmp.Or(want.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{}).Condition == swarm.RestartPolicyConditionNone
+	return isJob(&want.Spec) || (want.OneShot || never) && live != nil && !readiness.Scheduled(&want.Spec) && !route.Meant(want.Spec.Labels) &&
+		has(swarm.TaskStateComplete) && !has(swarm.TaskStateShutdown)
+}
+
+// skipJob plans a job that must not run, and returns the specs that it keeps.
+func (p *Plan) skipJob(want *compose.Service, have *State) []swarm.ServiceSpec {
+	name, live := want.Spec.Name, have.Service(want.Spec.Name)
+	p.skipped = append(p.skipped, name)
+	differs := live == nil ||
+		slices.ContainsFunc(Compare(live.Spec, want.Spec, have.NetworkNames), func(c Change) bool { return c.Field != "force_update" })
+	if differs || p.hasDependent(want.Name) {
+		p.noteSkipped("the job " + name)
+	}
+	switch {
+	case live == nil:
+		return nil
+	case differs && p.Data: // the restore undoes its work, so the next deploy must run it
+		p.Add(Step{Verb: Remove, Kind: KindService, Name: name, ID: live.ID, Why: "its work is undone"})
+		return nil
+	}
+	p.Add(Step{Verb: Keep, Kind: KindService, Name: name, Why: "does not run"})
+	return []swarm.ServiceSpec{live.Spec, *cmp.Or(live.PreviousSpec, &live.Spec)}
+}
+
+func (p *Plan) noteSkippedHooks() {
+	for _, s := range p.Steps {
+		if s.runsHook() {
+			p.noteSkipped("the hook of " + s.Name)
+		}
+	}
+}
+
+func (p *Plan) noteSkipped(what string) {
+	p.Exceptions = append(p.Exceptions, what+" is skipped, since a later version may have migrated the data ('stack rollback --run-jobs' runs it)")
+}
+
+// Hooked reports whether a service has a command before or after its updates.
+func Hooked(spec *swarm.ServiceSpec) bool {
+	return spec.Labels[labels.HookPre]+spec.Labels[labels.HookPost] != ""
+}
+
+func (s Step) runsHook() bool {
+	return s.WritesService() && Hooked(&s.Service.Spec) && (s.changesTasks() || s.Why != "")
+}
+
+// migrates reports whether the plan runs a hook or a job, or changes the image of a database.
+func (p *Plan) migrates(have *State) bool {
+	return !p.skipsJobs() && slices.ContainsFunc(p.Steps, func(s Step) bool {
+		return s.WritesService() && (s.runsHook() || have.runsOnce(s.Service) || s.ImageChanges() && have.IsDatabase(s.Service))
+	})
+}
+
+// endangered describes a running hook or job that the plan could cut short, or returns "". A job that no service awaits
+// may take days, so it counts only if the plan changes it, a service that it depends on, or data.
+func (p *Plan) endangered(have *State) string {
+	changed, ofData := map[string]bool{}, p.Data
+	for _, s := range p.Steps {
+		if s.Kind == KindService && s.Verb != Keep {
+			changed[s.Name], ofData = true, ofData || len(have.databases(s.Name)) > 0
+		}
+	}
+	if len(changed) == 0 && !ofData {
+		return ""
+	}
+	for _, live := range have.Services {
+		name := live.Spec.Name
+		if u := live.UpdateStatus; u != nil && cluster.HookWaits(u.Message) && !cluster.HookUnplaced(u.Message) {
+			return "the hook of " + name
+		}
+		related := slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {
+			return s.Spec.Name == name && (p.hasDependent(s.Name) ||
+				slices.ContainsFunc(s.After, func(a compose.After) bool { return changed[compose.ServiceName(p.Stack.Name, a.Service)] }))
+		})
+		if (ofData || changed[name] || related) && have.runsOnce(&compose.Service{Spec: live.Spec, OneShot: have.OneShot(name)}) &&
+			working(have.tasks[live.ID]) {
+			return "the job " + name
+		}
+	}
+	return ""
+}
+
+// working reports whether one of a job's tasks runs, or is about to. A job that keeps failing is always about to.
+func working(tasks []swarm.Task) bool {
+	const hopeless = 3 // failures
+	return slices.ContainsFunc(tasks, func(t swarm.Task) bool {
+		failures := 0
+		for _, other := range tasks {
+			if failed(other) && reflect.DeepEqual(other.JobIteration, t.JobIteration) {
+				failures++
+			}
+		}
+		due := !readiness.Ended(t) && t.DesiredState != swarm.TaskStateReady && t.Status.Err == "" && failures < hopeless
+		return readiness.Wanted(t) && (t.Status.State == swarm.TaskStateRunning || due)
+	})
+}
+
+func failed(t swarm.Task) bool {
+	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected
+}

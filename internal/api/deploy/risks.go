@@ -1,0 +1,174 @@
+package deploy
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// FindRisks sets Risks to what the plan takes away. It needs State.ReadData. visited has the services whose sites had
+// requests of late, and unset the variables that the files use and that are not set.
+func (p *Plan) FindRisks(have *State, visited, unset []string) {
+	if p.Risks = nil; !p.Changes() {
+		return
+	}
+	after := map[string]*swarm.ServiceSpec{}
+	for _, live := range have.Services {
+		after[live.Spec.Name] = &live.Spec
+	}
+	for _, s := range p.Steps {
+		if s.WritesService() {
+			after[s.Name] = &s.Service.Spec
+		} else if s.Kind == KindService && s.Verb == Remove {
+			delete(after, s.Name)
+		}
+	}
+	for _, live := range have.Services {
+		for _, v := range have.Volumes {
+			if holdsData(v) {
+				p.checkVolume(have, v, &live.Spec, after)
+			}
+		}
+		p.checkLabels(&live.Spec, after, slices.Contains(visited, live.Spec.Name))
+	}
+	p.checkVariables(have, unset)
+}
+
+func (p *Plan) addRisk(code cluster.RiskCode, subject, service, text, remedy string) {
+	if service != "" {
+		text = "service " + service + ": " + text
+	}
+	if r := (cluster.DeployRisk{Code: code, Subject: subject, Service: service, Text: text, Remedy: remedy}); !slices.ContainsFunc(p.Risks, r.Is) {
+		p.Risks = append(p.Risks, r)
+	}
+}
+
+// checkVolume adds a risk if a service uses a volume, and the stack would no longer find that data.
+func (p *Plan) checkVolume(have *State, v cluster.NodeVolume, live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec) {
+	next, all := after[live.Name], slices.Collect(maps.Values(after))
+	present, named := mountOf(live, v.Name)
+	subject, unmounted := v.Name+":"+present.Target, "its volume "+v.Name+" is no longer mounted"
+	const stays = "Its data stays on the node"
+	if !named {
+		renamed := slices.ContainsFunc(all, func(s *swarm.ServiceSpec) bool {
+			return have.Service(s.Name) == nil && cluster.ImageName(s) == cluster.ImageName(live)
+		})
+		if usedBy(v, live.Name) && (next == nil && !renamed || next != nil && v.Database != "" && !slices.Equal(volumePaths(live), volumePaths(next))) {
+			p.addRisk(cluster.DataUnmounted, v.Name, live.Name, "its mounts change, and may leave out the data in "+v.Name, stays)
+		}
+		return
+	}
+	if next != nil {
+		for _, m := range cluster.MountsOf(next) {
+			if have.swapsForEmpty(present, m) {
+				p.addRisk(cluster.DataSwapped, subject, live.Name, fmt.Sprintf("a new volume %s takes the place of %s, without its data", m.Source, v.Name),
+					fmt.Sprintf("Keep the old name, or run 'skep volume rename %s %s' after the deploy", v.Name, m.Source))
+				return
+			}
+		}
+		if m, found := mountOf(next, v.Name); found && v.Database != "" && !present.ReadOnly && path.Clean(m.Target) != path.Clean(present.Target) {
+			p.addRisk(cluster.DataSwapped, subject, live.Name,
+				fmt.Sprintf("the volume %s moves from %s to %s, so %s may start empty", v.Name, present.Target, m.Target, v.Database), stays)
+		}
+	}
+	usedElsewhere := slices.ContainsFunc(v.Services, func(name string) bool { return usedBy(v, name) && have.Service(name) == nil })
+	if !usedElsewhere && !slices.ContainsFunc(all, func(s *swarm.ServiceSpec) bool {
+		m, found := mountOf(s, v.Name)
+		return found && (!m.ReadOnly || present.ReadOnly || s == next)
+	}) {
+		p.addRisk(cluster.DataUnmounted, subject, live.Name, unmounted, stays)
+	}
+}
+
+// volumePaths returns SOURCE:TARGET for the volumes of a spec, sorted.
+func volumePaths(spec *swarm.ServiceSpec) (all []string) {
+	for _, m := range cluster.MountsOf(spec) {
+		if m.Type == mount.TypeVolume && !m.ReadOnly {
+			all = append(all, m.Source+":"+path.Clean(m.Target))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// checkLabels adds the risks to the backups, the login and the host names of a service.
+func (p *Plan) checkLabels(live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec, visited bool) {
+	lost := func(code cluster.RiskCode, label string, next *swarm.ServiceSpec) {
+		for _, text := range labels.SwitchedOff(map[string]string{label: live.Labels[label]}, next.Labels) {
+			p.addRisk(code, live.Name, live.Name, text, "")
+		}
+	}
+	sites, hosts := sitesOf(live), map[string]bool{}
+	if after[live.Name] != nil && reflect.DeepEqual(after[live.Name].Labels, live.Labels) {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		next := after[name]
+		succeeds := after[live.Name] == nil && len(volumePaths(live)) > 0 && slices.Equal(volumePaths(live), volumePaths(next))
+		if name == live.Name || succeeds {
+			lost(cluster.BackupsRemoved, labels.Backup, next)
+		}
+		for _, site := range sitesOf(next) {
+			host, _, _ := strings.Cut(site, "/")
+			if hosts[host] = true; name == live.Name || slices.Contains(sites, site) {
+				lost(cluster.LoginRemoved, labels.HTTPLogin, next)
+			}
+		}
+	}
+	for _, site := range sites {
+		if host, _, _ := strings.Cut(site, "/"); visited && !hosts[host] {
+			p.addRisk(cluster.HostNameRemoved, host, live.Name, "it has visitors, and its host name "+host+" goes away", "")
+		}
+	}
+}
+
+// sitesOf returns the host names of a service with their paths.
+func sitesOf(spec *swarm.ServiceSpec) (sites []string) {
+	if !route.Meant(spec.Labels) {
+		return nil
+	}
+	source := route.Source{ID: spec.Name, Config: route.Parse(spec.Name, spec.Labels), Port: 80}
+	for _, s := range route.Compile(route.Defaults(), []route.Source{source}) {
+		for _, address := range s.URLs() {
+			_, site, _ := strings.Cut(address, "://")
+			sites = append(sites, site)
+		}
+	}
+	return sites
+}
+
+// checkVariables adds the variables that are blank for the first time, and the values that services lose for that reason.
+func (p *Plan) checkVariables(have *State, unset []string) {
+	if len(unset) == 0 {
+		return
+	}
+	remedy := fmt.Sprintf("Store it with 'skep stack set %s NAME=VALUE', or as NAME= if it should be empty", p.Stack.Name)
+	for _, s := range p.Steps {
+		for _, c := range s.Changes {
+			emptied := strings.HasPrefix(c.Field, "environment.") && c.To == shown(c.Field, "", true)
+			if c.From != shown(c.Field, "", false) && (emptied || strings.HasSuffix(c.Field, labels.PublishAddress)) {
+				p.addRisk(cluster.VariableEmptied, s.Name+" "+c.Field, s.Name,
+					"it would lose the value of "+c.Field+", and these variables are not set: "+strings.Join(unset, ", "), remedy)
+			}
+		}
+	}
+	last := have.Newest()
+	for _, name := range unset {
+		use := regexp.MustCompile(`\$\{?` + regexp.QuoteMeta(name) + `\b`) // revisions of 1.2 have only their texts
+		if !slices.Contains(last.Unset, name) && !slices.ContainsFunc(last.Texts, func(t compose.Text) bool { return use.MatchString(t.Content) }) {
+			p.addRisk(cluster.VariableBlank, name, "", "the variable "+name+" is not set, and so is blank", strings.ReplaceAll(remedy, "NAME=", name+"="))
+		}
+	}
+}

@@ -1,0 +1,122 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+const redeployLong = `Deploy a commit of a stack that follows git
+
+Without TAG or COMMIT, this deploys the newest commit of the branch again, which
+undoes changes and rollbacks by hand. --current applies what 'skep stack set' has
+changed to the commit that should run, and so keeps a rollback.
+
+The next push replaces a tag or commit, unless the stack is paused. The exit
+code is 2 if the commit is not deployed.`
+
+func redeployCommand(docker command.Cli) *cobra.Command {
+	w := runWaiter{docker: docker}
+	var current bool
+	cmd := &cobra.Command{
+		Use: "redeploy [OPTIONS] STACK [TAG|COMMIT]", Short: "Deploy a commit of a stack that follows git", Long: redeployLong,
+		Args: dockercli.RequiresRangeArgs(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			ctx, ref := cmd.Context(), cmp.Or(args[1:]...)
+			switch w.stack = args[0]; {
+			case len(args) == 2 && (current || ref == ""):
+				return errs.Invalidf("name a tag or commit, or use --current")
+			case current || ref != "":
+				err = callStack(ctx, docker, "POST", w.stack, "commit", cluster.CommitRequest{Ref: ref}, nil)
+			default:
+				all, _ := gitStatuses(ctx, docker.Client()) // the next call reports the error
+				st := findStatus(all, w.stack)
+				if err = callStack(ctx, docker, "POST", w.stack, "redeploy", nil, nil); err == nil && st.Wanted != "" && st.Wanted != newestHead(st) {
+					fmt.Fprintf(docker.Err(), "This ends the rollback to commit %.7s.\n", st.Wanted)
+				}
+			}
+			if err != nil {
+				return err
+			}
+			return w.await(ctx, cluster.GitStatus{})
+		},
+	}
+	w.addFlags(cmd.Flags())
+	cmd.Flags().BoolVar(&current, "current", false, "Deploy the commit that should run, also after a rollback, with the present values")
+	return cmd
+}
+
+// newestHead returns the last commit that was run as the head of the branch, or "".
+func newestHead(st cluster.GitStatus) (commit string) {
+	for _, r := range st.Runs {
+		if r.Ref == "" {
+			commit = r.Commit
+		}
+	}
+	return commit
+}
+
+func callStack(ctx context.Context, docker command.Cli, method, stack, route string, in, out any) error {
+	if err := checkName(stack); err != nil {
+		return err
+	}
+	return rawapi.CallJSON(ctx, docker.Client(), method, pathOf(stack, route), in, out)
+}
+
+// requestCommand returns a command that sends one request about a stack, and prints a format with its name.
+func requestCommand(docker command.Cli, name, short, method, route, done string) *cobra.Command {
+	return &cobra.Command{
+		Use: name + " STACK", Short: short, Args: dockercli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			err := callStack(cmd.Context(), docker, method, args[0], route, nil, nil)
+			if err == nil {
+				fmt.Fprintf(docker.Out(), done+"\n", args[0])
+			}
+			return err
+		},
+	}
+}
+
+func pauseCommand(docker command.Cli) *cobra.Command {
+	return requestCommand(docker, "pause", "Stop deploying the new commits of a stack", "POST", "pause",
+		"Stack %s deploys no new commits until 'skep stack resume %[1]s'. Its services keep running.")
+}
+
+func resumeCommand(docker command.Cli) *cobra.Command {
+	return requestCommand(docker, "resume", "Deploy the new commits of a paused stack again", "DELETE", "pause",
+		"Stack %s follows its branch again.")
+}
+
+func cancelCommand(docker command.Cli) *cobra.Command {
+	return requestCommand(docker, "cancel", "Cancel the build or deploy of a stack; a running migration ends first", "POST", "cancel",
+		"Cancelled. 'skep stack history %s' shows what runs now.")
+}
+
+func acceptCommand(docker command.Cli) *cobra.Command {
+	w := runWaiter{docker: docker}
+	cmd := &cobra.Command{
+		Use: "accept [OPTIONS] STACK", Short: "Accept the risks of a held commit, or of a deploy that has left data behind",
+		Args: dockercli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var run cluster.GitRun
+			w.stack = args[0]
+			if err := callStack(cmd.Context(), docker, "POST", w.stack, "accept", nil, &run); err != nil {
+				return err
+			}
+			if fmt.Fprintln(docker.Out(), "Accepted:"+riskLines(run.Accepted)); run.ID == "" {
+				return nil
+			}
+			return w.await(cmd.Context(), cluster.GitStatus{})
+		},
+	}
+	w.addFlags(cmd.Flags())
+	return cmd
+}

@@ -1,0 +1,161 @@
+package stack
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/api/deploy"
+	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// Managers before 1.3, and those of Docker, take no revision. The client then runs the executor itself, and before 1.2 it
+// also judges the deploy.
+
+// drive stores the revision and writes its services.
+func (r *rollout) drive(ctx context.Context, o cluster.DeployOptions) error {
+	if o.Data {
+		return errs.NotImplementedf("--data needs managers with skep 1.3 or later, and without authorization plugins")
+	}
+	e := deploy.Executor{API: r.api, Revision: *r.plan.Revision, Order: cluster.DeployOrder{DeployOptions: o}, Show: r.progress.show}
+	e.Progress.BackedUp = true // such managers would let the backup push out a nightly one
+	e.Save = func(_ context.Context, p cluster.DeployProgress) error {
+		r.show(p)
+		return nil
+	}
+	begin := cluster.DeployReport{Step: cluster.DeployBegin, Watch: deploy.Watched(r.plan.Stack) && o.BackTo == 0 && o.Edit == nil}
+	for _, s := range r.plan.Steps {
+		if s.Revision != nil {
+			if err := r.writer.Write(ctx, s); err != nil {
+				return err
+			}
+			e.Order.New = true
+		} else if s.Kind == deploy.KindService && s.Verb != deploy.Keep {
+			begin.Changed = append(begin.Changed, s.Name)
+		}
+		if s.Service != nil {
+			begin.Services = append(begin.Services, s.Name)
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx) // ends the renewals
+	defer cancel()
+	if err := r.announce(ctx, begin); err != nil {
+		return err
+	}
+	err := e.Run(ctx)
+	r.show(e.Progress)
+	r.undos = append(r.undos, e.Undos...)
+	switch {
+	case err == nil && r.configID != "":
+		_, err = r.report(ctx, cluster.DeployReport{Step: cluster.DeployApplied})
+	case deploy.Failed(err) && r.configID != "":
+		_, reportErr := r.report(ctx, cluster.DeployReport{Step: cluster.DeployBlocked, Reason: deploy.Message(err)})
+		err = errors.Join(err, reportErr)
+	case deploy.Failed(err):
+		r.recordUnjudged(ctx, err)
+	case err != nil && ctx.Err() != nil:
+		err = fmt.Errorf("the deploy ended before all services were written: deploy again to complete it: %w", context.Cause(ctx))
+	}
+	return err
+}
+
+// announce tells managers of 1.2 that a deploy begins, and renews that until ctx ends.
+func (r *rollout) announce(ctx context.Context, begin cluster.DeployReport) error {
+	d, err := r.report(ctx, begin)
+	if errdefs.IsNotImplemented(err) || errdefs.IsNotFound(err) { // or the revision was too large to be stored
+		return nil
+	} else if err != nil {
+		return err
+	}
+	r.configID = d.ConfigID
+	go func() {
+		for poll.Sleep(ctx, cluster.DeployLease/4) == nil {
+			_, _ = r.report(ctx, cluster.DeployReport{Step: cluster.DeployRenew}) // the next one may arrive
+		}
+	}()
+	return nil
+}
+
+func (r *rollout) report(ctx context.Context, step cluster.DeployReport) (d cluster.Deploy, err error) {
+	err = rawapi.CallJSON(ctx, r.api, "POST", "/skep/revisions/"+r.plan.RevisionName+"/deploy", step, &d)
+	return d, err
+}
+
+// awaitUnjudged waits for a deployment without a verdict of the managers, and returns the state of the stack. They also give
+// none after another deployment has begun, which may be one of other services.
+func (r *rollout) awaitUnjudged(ctx context.Context) (state string, err error) {
+	if err := r.watcher.AwaitServing(ctx, r.services(), r.plan.Changes() || r.resumed, r.progress.show); err != nil {
+		return "", err
+	} else if err := checkSuperseded(ctx, r.api, r.plan, r.was); err != nil || r.quiet {
+		return "", err
+	}
+	return r.writer.CheckSites(ctx, r.plan), nil
+}
+
+// recordUnjudged marks the revision of a deployment that has ended with failure, which may be nil, unless the managers do.
+func (r *rollout) recordUnjudged(ctx context.Context, failure error) {
+	if r.configID != "" {
+		return
+	} else if err := recordOutcome(ctx, r.api, r.plan, outcomeOf(failure, r.detach)); err != nil {
+		r.warn("the history of the stack does not show how this deploy has ended: " + err.Error())
+	}
+}
+
+// outcome says how a deployment has ended that the managers do not judge, because they are older than 1.2.
+type outcome string
+
+const (
+	unfinished outcome = labels.OutcomeUnfinished // it runs, or was interrupted
+	notServed  outcome = labels.OutcomeFailed
+	applied    outcome = "applied" // all steps were carried out, but nobody has waited for the services
+	served     outcome = "served"
+)
+
+// outcomeOf returns the outcome of a deployment that has ended with err, which may be nil.
+func outcomeOf(err error, detached bool) outcome {
+	switch {
+	case deploy.Failed(err):
+		return notServed
+	case err != nil:
+		return unfinished
+	case detached:
+		return applied
+	}
+	return served
+}
+
+// recordOutcome updates the mark of the plan's revision. An interrupted deployment leaves it as it is.
+func recordOutcome(ctx context.Context, api client.APIClient, plan *deploy.Plan, o outcome) error {
+	if plan.RevisionName == "" || o == unfinished {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	r, err := api.ConfigInspect(ctx, plan.RevisionName, client.ConfigInspectOptions{})
+	if errdefs.IsNotFound(err) { // too large to be stored, or the stack was removed
+		return nil
+	} else if err != nil {
+		return err
+	}
+	spec := r.Config.Spec
+	switch was := outcome(spec.Labels[labels.StackOutcome]); {
+	case was == "" && o != notServed || was == o || was == notServed && o == applied:
+		// The label is right already, or the revision has failed and this deploy has not waited to see it serve.
+		return nil
+	case o == notServed:
+		spec.Labels[labels.StackOutcome] = string(o)
+	default:
+		delete(spec.Labels, labels.StackOutcome)
+	}
+	spec.Data = nil // only the labels of a config can change
+	_, err = api.ConfigUpdate(ctx, r.Config.ID, client.ConfigUpdateOptions{Version: r.Config.Version, Spec: spec})
+	return err
+}

@@ -1,0 +1,85 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
+	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// summarize prints the last lines of a deployment that has not failed.
+func (r *rollout) summarize(ctx context.Context, state string, d cluster.Deploy) {
+	out, names := r.docker.Out(), r.services()
+	printSource(out, r.plan)
+	if slices.ContainsFunc(r.plan.Stack.Services, func(s compose.Service) bool { return route.Meant(s.Spec.Labels) }) {
+		for _, s := range routedServices(ctx, r.api) {
+			for _, u := range s.URLs {
+				if slices.Contains(names, s.Name) {
+					fmt.Fprintln(out, "URL:", sanitize.Line(u.URL))
+				}
+			}
+		}
+	}
+	if len(d.Progress.Backups) > 0 && r.plan.Changes() {
+		fmt.Fprintf(out, "Backed up before the migration. 'skep stack rollback --data %s' returns to that.\n", r.plan.Stack.Name)
+	}
+	for _, crash := range d.Crashes {
+		r.warn("a task failed on the way: " + crash)
+	}
+	r.flush(r.docker.Err())
+	if d.Outcome == cluster.OutcomeServed && d.Reason != "" {
+		fmt.Fprintln(out, d.Reason)
+	}
+	tasks, remarks := 0, ""
+	for _, name := range names {
+		st := r.watcher.State[name]
+		if tasks += st.Serving - st.Ended; st.Ended > 0 {
+			remarks += "; " + name + " has ended"
+		}
+	}
+	if !r.plan.Changes() && !r.resumed && !r.plan.Data {
+		remarks += "; nothing had to change"
+	}
+	fmt.Fprintf(out, "Stack %s %s: %s, %s%s\n", r.plan.Stack.Name, state, english.Count(len(r.plan.Stack.Services), "service"),
+		english.Count(tasks, "task"), remarks)
+}
+
+// printSource names the files of a plan, and the ports that it opens. A development override shows in both.
+func printSource(w io.Writer, p *deploy.Plan) {
+	if len(p.Stack.Read) > 0 {
+		fmt.Fprintln(w, "Files:", sanitize.Line(strings.Join(p.Stack.Read, ", ")))
+	}
+	var ports []string
+	for _, s := range p.Steps {
+		if !s.WritesService() || s.Service.Spec.EndpointSpec == nil {
+			continue
+		}
+		for _, port := range s.Service.Spec.EndpointSpec.Ports {
+			published, protocol := "any", cmp.Or(string(port.Protocol), "tcp")
+			if port.PublishedPort != 0 {
+				published = fmt.Sprint(port.PublishedPort)
+			}
+			isNew := s.Verb == deploy.Create || slices.ContainsFunc(s.Changes, func(c deploy.Change) bool {
+				return c.Field == fmt.Sprintf("ports.%s:%d/%s", published, port.TargetPort, protocol) || strings.HasSuffix(c.Field, labels.PublishAddress)
+			})
+			publishing, _ := cluster.PublishingOf(s.Service.Spec.Labels) // the managers refuse a bad label
+			if at := publishing.Where(port); isNew && (len(at) == 0 || slices.ContainsFunc(at, func(a netip.Addr) bool { return !a.IsLoopback() })) {
+				ports = append(ports, fmt.Sprintf("%s/%s (%s)", published, protocol, s.Name))
+			}
+		}
+	}
+	if len(ports) > 0 {
+		fmt.Fprintln(w, "New public ports:", sanitize.Line(strings.Join(ports, ", ")))
+	}
+}

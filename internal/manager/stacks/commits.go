@@ -1,0 +1,71 @@
+package stacks
+
+import (
+	"math"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// The leader itself relates revisions to commits. A client that could name one would choose what a job with more rights
+// deploys next.
+
+// runOf returns the run whose job a client is, unless that has been cancelled. Otherwise it returns nil.
+func (x *record) runOf(c cluster.Submitter) *cluster.GitRun {
+	at := slices.IndexFunc(x.Runs, func(r cluster.GitRun) bool {
+		return r.Outcome == cluster.OutcomeDeploying && !r.Submitted && !r.Cancelled
+	})
+	if at < 0 || c.Name != cluster.JobClient(x.Name) {
+		return nil
+	}
+	return &x.Runs[at]
+}
+
+// commitOfNewest returns the last commit whose revision equals the newest one, or "".
+func (x *record) commitOfNewest() string {
+	if len(x.Runs) == 0 {
+		return ""
+	}
+	r, err := parse(x.newest())
+	for _, c := range slices.Backward(x.revisions) {
+		if commit := x.CommitOf(numberOf(c)); commit != "" && err == nil && stores(c, r.Stack) {
+			return commit
+		}
+	}
+	return ""
+}
+
+// precedes reports whether a commit was deployed before, and another version may have migrated the present data since.
+func (x *record) precedes(commit string) bool {
+	later, known, upTo := false, false, math.MaxInt
+	for _, d := range slices.Backward(x.Deploys) {
+		same, p := x.CommitOf(d.Revision) == commit, d.Progress
+		switch {
+		case d.Revision > upTo: // a restore has undone it
+			if same && d.BackTo == 0 && !d.Older && !later {
+				return false
+			}
+		case len(p.Restores) > 0 && !slices.ContainsFunc(p.Restores, func(r cluster.DeployRestore) bool { return !r.Ended || r.Err != "" }):
+			upTo = d.BackTo
+		case d.BackTo != 0 || d.Older:
+		case same:
+			return later
+		default:
+			later = later || p.Migrates || !p.Planned
+		}
+		known = known || same
+	}
+	return known || slices.ContainsFunc(x.Runs, func(r cluster.GitRun) bool { return r.Commit == commit && r.Revision != 0 }) && later
+}
+
+// cancelRuns cancels the runs that have submitted no revision, and the repetition of a failed one. It reports whether
+// there was any.
+func (x *record) cancelRuns(reason string) (found bool) {
+	for i := range x.Runs {
+		r := &x.Runs[i]
+		if !r.Cancelled && (r.Open() && r.Revision == 0 || r.Unreachable && !r.Open() && i == len(x.Runs)-1) {
+			r.Cancelled, r.Reason, found = true, reason, true
+		}
+	}
+	return found
+}

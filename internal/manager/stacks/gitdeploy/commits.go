@@ -1,0 +1,155 @@
+package gitdeploy
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// deployable returns a copy of a followed stack if a client may choose its commit.
+func deployable(v store.View, stack string, rights *cluster.ClientRights) (*cluster.Stack, error) {
+	s, err := followed(v, cluster.StackCall[none]{Stack: stack, Rights: rights})
+	switch {
+	case err != nil:
+		return nil, err
+	case s.Seal == nil && rights != nil:
+		return nil, errs.Deniedf("the stack %s is not sealed, so its commits are deployed with all rights: ask an admin", s.Name)
+	case suspended(v):
+		return nil, errSuspended
+	}
+	return s, nil
+}
+
+var errOldManagers = errs.Conflictf("this needs skep 1.3 or later on every manager")
+
+// DeployCommit queues a run of a tag, of a commit, or of the commit that should run.
+func (a *API) DeployCommit(ctx context.Context, c cluster.StackCall[cluster.CommitRequest]) (none, error) {
+	return calls.Ask(ctx, a.calls, "git.commit", c, a.deployCommit)
+}
+
+func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[cluster.CommitRequest]) (none, error) {
+	v, ref, commit := a.calls.Store.View(), strings.TrimPrefix(c.Body.Ref, "refs/tags/"), ""
+	s, err := deployable(v, c.Stack, c.Rights)
+	if err == nil && c.Body.Ref != "" {
+		commit, ref, err = a.resolve(ctx, s, sourceOf(v, s), ref)
+	}
+	if err != nil {
+		return none{}, err
+	}
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		s, err := deployable(v, c.Stack, c.Rights)
+		if err == nil {
+			_, err = queueCommit(v, s, cmp.Or(commit, s.WantedCommit()), ref, a.loop.NewID())
+		}
+		if err != nil {
+			return nil, err
+		}
+		return []store.Change{store.Stacks.Update(s)}, nil
+	})
+}
+
+// resolve returns the commit of a tag or of a commit's id, and the value for GitRun.Ref.
+func (a *API) resolve(ctx context.Context, s *cluster.Stack, f *cluster.StackFollow, name string) (commit, ref string, _ error) {
+	listCtx, cancel := context.WithTimeout(ctx, scanTime)
+	defer cancel()
+	found, err := a.loop.list(listCtx, f)
+	if err != nil {
+		return "", "", errs.Conflictf("the repository cannot be read: %v", err)
+	} else if commit := found.Tags[name]; commit != "" && len(name) <= maxName {
+		return commit, name, nil
+	} else if _, err := hex.DecodeString(name); err == nil && len(name) == 40 {
+		return strings.ToLower(name), "", nil
+	}
+	known := slices.AppendSeq(slices.Collect(maps.Values(found.Commits)), maps.Values(found.Tags))
+	for _, r := range s.Runs {
+		known = append(known, r.Commit)
+	}
+	for _, d := range s.Deploys {
+		known = append(known, d.Commit)
+	}
+	known = slices.DeleteFunc(known, func(commit string) bool { return len(name) < 4 || !strings.HasPrefix(commit, name) })
+	if slices.Sort(known); len(slices.Compact(known)) != 1 {
+		return "", "", errs.NotFoundf("%.255q is no tag of the repository, and no commit in the stack's history: give all 40 digits of a commit", name)
+	}
+	return known[0], "", nil
+}
+
+// queueCommit adds a run of a commit that need not be the head of the branch. tag may be empty.
+func queueCommit(v store.View, s *cluster.Stack, commit, tag, id string) (*cluster.GitRun, error) {
+	run := cluster.GitRun{ID: id, Commit: commit, Branch: sourceOf(v, s).Branch, Ref: cmp.Or(tag, commit)}
+	if s.Preview != nil {
+		run.Branch = s.Preview.Branch
+	}
+	if commit == "" {
+		return nil, errs.Conflictf("the stack %s runs no commit: 'skep stack redeploy %[1]s' deploys the newest one", s.Name)
+	} else if commit != s.Head && v.Format() < store.FormatEighth {
+		return nil, errOldManagers
+	}
+	queue(s, run, time.Now().UTC())
+	return lastRun(s), nil
+}
+
+// Pause stops or, if the call's body is false, resumes the deploys of a stack's new commits.
+func (a *API) Pause(ctx context.Context, c cluster.StackCall[bool]) (none, error) {
+	return calls.Ask(ctx, a.calls, "git.pause", c, a.pause)
+}
+
+func (a *API) pause(ctx context.Context, c cluster.StackCall[bool]) (none, error) {
+	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		s, err := deployable(v, c.Stack, c.Rights)
+		switch {
+		case err != nil:
+			return nil, err
+		case s.Preview != nil:
+			return nil, errs.Conflictf("the stack %s is a preview, and cannot be paused", s.Name)
+		case c.Body && v.Format() < store.FormatEighth:
+			return nil, errOldManagers
+		}
+		s.Follow = new(*s.Follow)
+		s.Follow.Paused = c.Body
+		return []store.Change{store.Stacks.Update(s)}, nil
+	})
+	if err == nil {
+		a.loop.pollNow(c.Stack)
+	}
+	return none{}, err
+}
+
+// Accept runs a held commit again, or else forgets the risks that deploys have taken. The result has the accepted risks,
+// and an id only in the first case.
+func (a *API) Accept(ctx context.Context, c cluster.StackCall[none]) (cluster.GitRun, error) {
+	return calls.Ask(ctx, a.calls, "git.accept", c, a.accept)
+}
+
+func (a *API) accept(ctx context.Context, c cluster.StackCall[none]) (result cluster.GitRun, err error) {
+	err = stacks.Edit(ctx, a.calls, c.Stack, func(v store.View, s *cluster.Stack) error {
+		switch held := len(s.Runs) > 0 && len(lastRun(s).Held) > 0 && sourceOf(v, s) != nil; {
+		case !c.Rights.HasStack(s.Name) || !held && len(s.Risks) == 0:
+			return errs.NotFoundf("the stack %s has nothing to accept", s.Name)
+		case !held:
+			result.Accepted, s.Risks = s.Risks, nil
+			return nil
+		}
+		if _, err := deployable(v, s.Name, c.Rights); err != nil {
+			return err
+		}
+		last := *lastRun(s)
+		run, err := queueCommit(v, s, last.Commit, last.Ref, a.loop.NewID())
+		if err == nil {
+			run.Accepted = slices.Concat(last.Accepted, last.Held)
+			result = *run
+		}
+		return err
+	})
+	return result, err
+}

@@ -1,0 +1,41 @@
+package stacks
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
+// addRisks records the risks to data that a deploy has taken unasked.
+func (x *record) addRisks(all []cluster.DeployRisk) {
+	for _, r := range all {
+		for _, text := range []*string{&r.Subject, &r.Service, &r.Text, &r.Remedy} {
+			*text = sanitize.Shorten(sanitize.Line(*text), 1000)
+		}
+		if r.OfData() && len(x.Risks) < maxRisks && !slices.ContainsFunc(x.Risks, r.Is) {
+			x.Risks = append(x.Risks, r)
+		}
+	}
+}
+
+// dropEndedRisks forgets the risks whose volume is gone, or is mounted where it was.
+func (x *record) dropEndedRisks() {
+	if x.Last().Outcome.Pending() {
+		return
+	}
+	x.Risks = slices.DeleteFunc(x.Risks, func(r cluster.DeployRisk) bool {
+		name, target, named := strings.Cut(r.Subject, ":")
+		o, s := x.v.LocalVolume(name), x.v.ServiceByName(r.Service)
+		if o == nil || len(o.Copies) == 0 {
+			return true
+		} else if s == nil {
+			return false
+		}
+		return !named && x.Last().BackTo != 0 ||
+			slices.ContainsFunc(cluster.NamedVolumes(s.Spec), func(m mount.Mount) bool { return m.Source == name && m.Target == target })
+	})
+}

@@ -1,0 +1,105 @@
+package machines
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/api/deploy"
+	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/daemon/swarmapi"
+	"github.com/skep-dev/skep/internal/git"
+	"github.com/skep-dev/skep/internal/limit/poll"
+)
+
+// Repository stands for a git repository whose commits have only a Compose file. It is a folder with a subfolder for
+// each commit, and a file with the branches and tags.
+type Repository struct {
+	URL     string
+	t       *testing.T
+	refs    git.Branches
+	commits int
+}
+
+const forgeURL = "https://127.9.0.1"
+
+// NewRepository returns an empty repository.
+func NewRepository(t *testing.T) *Repository {
+	t.Chdir(".") // jobs change the working directory
+	return &Repository{URL: forgeURL + t.TempDir(), t: t, refs: git.Branches{Default: "main", Tags: map[string]string{}}}
+}
+
+// Push adds a commit with its tags to the branch main, and returns it.
+func (r *Repository) Push(file string, tags ...string) (commit string) {
+	r.commits++
+	commit = fmt.Sprintf("%.20x", sha256.Sum256(fmt.Append(nil, r.commits)))
+	r.refs.Commits = map[string]string{"main": commit}
+	for _, tag := range tags {
+		r.refs.Tags[tag] = commit
+	}
+	dir := strings.TrimPrefix(r.URL, forgeURL)
+	refs, err := json.Marshal(r.refs)
+	err = errors.Join(err, os.Mkdir(filepath.Join(dir, commit), 0o755), os.WriteFile(filepath.Join(dir, commit, "compose.yaml"), []byte(file), 0o644),
+		os.WriteFile(filepath.Join(dir, "next"), refs, 0o644), os.Rename(filepath.Join(dir, "next"), filepath.Join(dir, "refs")))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return commit
+}
+
+func listBranches(_ context.Context, a cluster.GitAccess) (b git.Branches, err error) {
+	refs, err := os.ReadFile(filepath.Join(strings.TrimPrefix(a.URL, forgeURL), "refs"))
+	return b, cmp.Or(err, json.Unmarshal(refs, &b))
+}
+
+// cloneTime is how long a job takes before it reads the files.
+const cloneTime = 2 * time.Second
+
+// runJob implements gitdeploy.RunJob with the real job, without its container and its clone.
+func (d *daemon) runJob(ctx context.Context, job cluster.StackJob, log io.Writer, report func(cluster.JobReport)) error {
+	if err := poll.Sleep(ctx, cloneTime); err != nil {
+		return err
+	}
+	return swarmapi.WithClient(d.clients, swarmapi.JobPeer(job), func(api client.APIClient) error {
+		docker, err := command.NewDockerCli(command.WithCombinedStreams(log), command.WithAPIClient(api))
+		if err != nil {
+			return err
+		}
+		job.Path = filepath.Join(strings.TrimPrefix(job.Access.URL, forgeURL), job.Commit)
+		j := stack.Job{StackJob: job, Docker: jobCli{docker, api}, Read: reader.Read, Report: &cluster.JobReport{Ended: true}}
+		work := j.Deploy
+		if job.Remove {
+			work = j.RemoveStack
+		}
+		if err := work(ctx); ctx.Err() != nil {
+			return ctx.Err()
+		} else if err != nil {
+			fmt.Fprintln(log, err)
+			j.Report.Err = deploy.Message(err)
+		}
+		report(*j.Report)
+		return nil
+	})
+}
+
+// jobCli is a command line that needs no initialization, which would write global variables.
+type jobCli struct {
+	command.Cli
+	api client.APIClient
+}
+
+func (c jobCli) Client() client.APIClient { return c.api }

@@ -1,0 +1,85 @@
+package scenarios
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func renamed(r release) string { return strings.ReplaceAll(r.String(), "data:", "pgdata:") }
+
+func TestACommitWithRisksIsHeldUntilItIsAccepted(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.follow(release{version: 1})
+		s.push(strings.NewReplacer("${LOG:-info}", "$KEY", `skep.backup: "@yearly"`, "").Replace(renamed(release{version: 2})))
+		s.runs(1, 1)
+		_, run := s.settle()
+		contains(s.t, run.State()+run.Reason, "held", "takes the place of shop_data", "KEY is not set", "backups are switched off")
+		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
+		s.Says("is deployed", "m1", "stack accept shop")
+		s.runs(2, 1, 2)
+		s.Refused(1, "nothing to accept", "m1", "stack accept shop")
+	})
+}
+
+func TestAScriptThatLeavesDataBehindCausesAProblem(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", s.deploy(release{version: 1}))
+		line := "stack deploy shop -c " + s.File(renamed(release{version: 2}))
+		s.Refused(1, "nothing was changed", "m1", line+" --strict")
+		for _, remedy := range []string{"rollback", "accept"} {
+			contains(s.t, s.Try("m1", line).Err, "Warning: service shop_", "shop_data")
+			contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
+			s.Do("m1", "stack "+remedy+" shop")
+			if st, _ := s.settle(); len(st.Risks) > 0 {
+				s.t.Errorf("after %s: %v", remedy, st.Risks)
+			}
+		}
+	})
+}
+
+func TestARollbackKeepsARenamedVolume(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Do("m1", "stack deploy shop -c "+s.File(renamed(release{version: 2})))
+		s.Do("m1", "volume rename shop_data shop_pgdata")
+		contains(s.t, s.Try("m1", "stack rollback shop").Err, "keeps the volume shop_pgdata")
+		contains(s.t, s.Do("m1", "exec shop_db.1 cat /d/schema"), "1")
+	})
+}
+
+func TestUsersChooseTheCommitThatRuns(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		first := s.follow(release{version: 1})
+		s.Do("m1", "stack pause shop")
+		s.push(release{version: 2}.String(), "v2")
+		s.push(release{version: 3}.String())
+		s.runs(1, 1)
+		s.Refused(1, "is no tag", "m1", "stack redeploy shop v9")
+		s.Do("m1", "stack redeploy shop v2")
+		s.runs(2, 1, 2)
+		s.Do("m1", "stack redeploy shop "+first[:7])
+		s.runs(1, 1, 2)
+		s.Do("m1", "stack resume shop")
+		time.Sleep(2 * time.Second)
+		s.runs(3, 1, 2, 3)
+
+		s.push(release{version: 4}.String())
+		s.Do("m1", "stack cancel shop") // while it is cloned
+		s.runs(3, 1, 2, 3)
+		s.push(release{version: 5, seconds: 60}.String())
+		time.Sleep(30 * time.Second)
+		s.Do("m1", "stack cancel shop") // while it migrates
+		s.runs(3, 1, 2, 3, 5)
+		s.Says("cancelled", "m1", "stack history --commits shop")
+		s.Refused(1, "under way", "m1", "stack cancel shop")
+	})
+}
+
+func TestACommitThatNeverBecomesReadyGoesBack(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.follow(release{version: 1})
+		s.push(strings.Replace(release{version: 2}.String(), "  web:\n", "  web:\n    healthcheck: {test: 'false', start_period: 9h, start_interval: 1m}\n", 1))
+		s.runs(1, 1, 2)
+	})
+}

@@ -1,0 +1,123 @@
+package scenarios
+
+import (
+	"cmp"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+// withJobAndHook plays a scenario with both kinds of migration.
+func withJobAndHook(t *testing.T, scenario func(s shop, hook bool)) {
+	for name, hook := range map[string]bool{"job": false, "hook": true} {
+		t.Run(name, func(t *testing.T) { inShop(t, "m1", func(s shop) { scenario(s, hook) }) })
+	}
+}
+
+func TestADeployOutlastsItsClientAndItsLeader(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Refused(2, "goes on in the background", "m1", s.deploy(release{version: 2, seconds: 60})+" --timeout 12s")
+		s.Skep("machine", "kill", "m1")
+		s.Skep("machine", "start", "m1")
+		s.runs(2, 1, 2)
+	})
+}
+
+func TestRollbacksAndRestartsRunNoMigration(t *testing.T) {
+	withJobAndHook(t, func(s shop, hook bool) {
+		s.Do("m1", s.deploy(release{version: 1, hook: hook}))
+		time.Sleep(10 * time.Second) // the node finds the database
+		s.Refused(2, "no such column", "m1", s.deploy(release{version: 2, hook: hook, broken: true, database: "2"}))
+		contains(s.t, s.Try("m1", "stack rollback shop").Err, "is skipped", "shop_db stays on its newer image")
+		s.Says("busybox:2", "m1", "service ls -f name=shop_db")
+		s.Do("m1", "stack restart shop")
+		s.Says("nothing had to change", "m1", s.deploy(release{version: 1, hook: hook}))
+		s.runs(1, 1, 2)
+		s.Do("m1", s.deploy(release{version: 3, hook: hook}))
+		s.Refused(2, "(9)", "m1", "stack rollback --run-jobs shop")
+	})
+}
+
+func TestABrokenCommitUndoesItselfAndStaysUndone(t *testing.T) {
+	withJobAndHook(t, func(s shop, hook bool) {
+		s.follow(release{version: 1, hook: hook})
+		s.push(release{version: 2, hook: hook, broken: true}.String())
+		s.runs(1, 1, 2)
+		s.Says("failed, back to 1", "m1", "stack history shop")
+		s.Says("no such column", "m1", "stack history --log shop")
+		s.Do("m1", "stack set shop LOG=debug")
+		s.Do("m1", "stack redeploy --current shop")
+		s.Says("LOG=debug", "m1", "service inspect shop_web")
+		s.runs(1, 1, 2)
+		s.Refused(2, "This ends the rollback", "m1", "stack redeploy shop")
+	})
+}
+
+func TestAPushWaitsForALongMigration(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.follow(release{version: 1})
+		s.push(release{version: 2, seconds: 12 * 60}.String())
+		time.Sleep(30 * time.Second)
+		s.push(release{version: 3, database: "2"}.String())
+		s.Prints("m1", "stack history shop", "waits for the job shop_migrate")
+		s.Says("busybox:1", "m1", "service ls -f name=shop_db")
+		s.runs(3, 1, 2, 3)
+	})
+}
+
+func TestARollbackWithDataReturnsCodeAndDataTogether(t *testing.T) {
+	withJobAndHook(t, func(s shop, hook bool) {
+		s.addBackupTarget()
+		s.Do("m1", s.deploy(release{version: 1, hook: hook}))
+		time.Sleep(10 * time.Second)
+		s.Says("Backed up", "m1", s.deploy(release{version: 2, hook: hook, database: "2"}))
+		s.Refused(1, "--yes", "m1", "stack rollback --data shop")
+		if hook { // the user notices the damage only afterwards
+			s.Do("m1", "stack rollback shop")
+		}
+		s.Says("shop_db gives up its writes since", "m1", "stack rollback --data --yes shop")
+		s.runs(1, 1, 2)
+		contains(s.t, s.read("data", "schema"), "1")
+		s.Says("busybox:1", "m1", "service ls -f name=shop_db")
+		s.Says("shop_data.replaced-", "w1", "volume ls")
+		s.Refused(1, "no deploy has made a backup", "m1", "stack rollback --data --yes shop 2")
+		s.Do("m1", s.deploy(release{version: 2, hook: hook}))
+		s.runs(2, 1, 2, 2)
+	})
+}
+
+func TestTheLeaderWritesNothingThatItsClientMayNot(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "service create -d --name bank_db busybox sleep 1d")
+		socket := filepath.Join(f.Root, "ci", "skep.sock")
+		f.Do("m1", "access socket --role operate --stack shop "+socket)
+		submit := func(stack, service string, c swarm.ContainerSpec) error {
+			s := compose.Service{Name: "a"}
+			c.Image, s.Spec.Name, s.Spec.Labels = "busybox", service, map[string]string{cluster.LabelStack: stack}
+			s.Spec.TaskTemplate.ContainerSpec = &c
+			spec, err := deploy.RevisionSpec(&deploy.Revision{Number: 1, Stack: &compose.Stack{Name: stack, Services: []compose.Service{s}}})
+			sub := cluster.Submission{Revision: spec, Client: cluster.Submitter{Rights: &cluster.ClientRights{Role: cluster.RoleAdmin}}}
+			return cmp.Or(err, f.Call("ci", "POST", "/skep/stacks/"+stack+"/deploy", sub, nil))
+		}
+		contains(t, errorText(submit("bank", "bank_a", swarm.ContainerSpec{})), "may not")
+		for service, c := range map[string]swarm.ContainerSpec{
+			"shop_a": {Mounts: []mount.Mount{{Type: mount.TypeBind, Source: "/", Target: "/host"}}}, "bank_db": {},
+		} {
+			if err := submit("shop", service, c); err != nil {
+				t.Fatal(err)
+			} else if st, _ := (shop{Fleet: f, t: t}).settle(); !st.Refused {
+				t.Errorf("%s: %+v", service, st.Deploy)
+			}
+		}
+		f.OutputIs("bank_db", "m1", "service ls --format {{.Name}}")
+	})
+}
