@@ -29,13 +29,13 @@ func (x *record) dropEndedRisks() {
 	}
 	x.Risks = slices.DeleteFunc(x.Risks, func(r cluster.DeployRisk) bool {
 		name, target, named := strings.Cut(r.Subject, ":")
-		o, s := x.v.LocalVolume(name), x.v.ServiceByName(r.Service)
-		if o == nil || len(o.Copies) == 0 {
+		if o := x.v.LocalVolume(name); o == nil || len(o.Copies) == 0 || !named && x.Last().BackTo != 0 {
 			return true
-		} else if s == nil {
-			return false
 		}
-		return !named && x.Last().BackTo != 0 ||
-			slices.ContainsFunc(cluster.NamedVolumes(s.Spec), func(m mount.Mount) bool { return m.Source == name && m.Target == target })
+		return slices.ContainsFunc(x.v.Services(), func(s *cluster.Service) bool {
+			asBefore := func(m mount.Mount) bool { return m.Source == name && m.Target == target }
+			// A rollback leaves a job as it is.
+			return (s.Spec.Name == r.Service || x.Last().BackTo != 0) && slices.ContainsFunc(cluster.NamedVolumes(s.Spec), asBefore)
+		})
 	})
 }
