@@ -35,7 +35,7 @@ type State struct {
 	// Restores are the backups that a rollback with data restores.
 	Restores []cluster.Backup
 
-	oneOffs      []swarm.ServiceSpec // see readOneOffs
+	oneOffs      []swarm.ServiceSpec // of one-off commands, which keep their networks, secrets and configs
 	Sealed       bool                // only set for the plan of a deploy
 	Hidden       bool                // the client may not read the revisions
 	NetworkNames map[string]string   // of all networks, by id
@@ -65,21 +65,21 @@ func OfStack(name string) client.Filters {
 // Read returns the objects of a stack from the swarm.
 func Read(ctx context.Context, api client.APIClient, stack string) (*State, error) {
 	s := &State{}
-	services, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: OfStack(stack)})
-	if err != nil {
-		return nil, err
-	}
-	s.Services = services.Items
+	var jobs client.ServiceListResult
+	var networks client.NetworkListResult
 	var secrets client.SecretListResult
 	var configs client.ConfigListResult
-	err = Concurrently(func() (err error) {
-		if s.oneOffs, err = readOneOffs(ctx, api, s.Services); err != nil {
+	err := Concurrently(func() error {
+		services, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: OfStack(stack), Status: true})
+		if s.Services = services.Items; err != nil {
 			return err
 		}
-		if err := s.readEnded(ctx, api, stack); err != nil {
-			return err
+		return s.readEnded(ctx, api, stack)
+	}, func() (err error) {
+		if jobs, err = api.ServiceList(ctx, client.ServiceListOptions{Filters: make(client.Filters).Add("label", labels.OneOff)}); err == nil {
+			networks, err = api.NetworkList(ctx, client.NetworkListOptions{})
 		}
-		return s.ReadNetworks(ctx, api, stack)
+		return err
 	}, func() (err error) {
 		if secrets, err = api.SecretList(ctx, client.SecretListOptions{Filters: OfStack(stack)}); err == nil {
 			configs, err = api.ConfigList(ctx, client.ConfigListOptions{Filters: OfStack(stack)})
@@ -88,6 +88,11 @@ func Read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 	})
 	if err != nil {
 		return nil, err
+	}
+	for _, job := range jobs.Items {
+		if slices.ContainsFunc(s.Services, func(s swarm.Service) bool { return s.ID == CommandOf(job) }) {
+			s.oneOffs = append(s.oneOffs, job.Spec)
+		}
 	}
 	for _, x := range secrets.Items {
 		s.Secrets = append(s.Secrets, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), x.Spec.Labels[labelSum], claims(x.Spec.Labels), x.CreatedAt})
@@ -103,17 +108,21 @@ func Read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 		}
 	}
 	slices.SortFunc(s.Revisions, func(a, b Revision) int { return a.Number - b.Number })
-	return s, nil
+	return s, s.setNetworks(ctx, api, stack, networks.Items)
 }
 
 // ReadNetworks reads the networks of a stack, and the names of all that its services may use. stack may be empty.
 func (s *State) ReadNetworks(ctx context.Context, api client.APIClient, stack string) error {
-	s.NetworkNames = map[string]string{}
 	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
 	if err != nil {
 		return err
 	}
-	for _, n := range networks.Items {
+	return s.setNetworks(ctx, api, stack, networks.Items)
+}
+
+func (s *State) setNetworks(ctx context.Context, api client.APIClient, stack string, all []network.Summary) error {
+	s.NetworkNames = map[string]string{}
+	for _, n := range all {
 		s.NetworkNames[n.ID] = n.Name
 		if stack != "" && n.Scope == "swarm" && n.Labels[compose.LabelStack] == stack {
 			s.Networks = append(s.Networks, n)
@@ -213,3 +222,6 @@ func (s *State) ReadData(ctx context.Context, api client.APIClient, stack string
 		return err
 	})
 }
+
+// CommandOf returns the id of the service whose hook or one-off command a job runs, or "".
+func CommandOf(job swarm.Service) string { return job.Spec.Labels[labels.HookOf] }

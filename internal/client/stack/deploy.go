@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -174,6 +176,9 @@ func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow fun
 		}
 	}
 	if f.source != nil {
+		if settled(plan, have) { // the nodes have the files
+			f.source.uploads = nil
+		}
 		if err := f.source.upload(ctx, docker); err != nil {
 			return err
 		} else if err := f.source.setExpiry(ctx, docker); err != nil {
@@ -201,6 +206,14 @@ func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow fun
 			return err
 		}
 	}
+}
+
+// settled reports whether a plan changes nothing, and each service runs all its tasks.
+func settled(plan *deploy.Plan, have *deploy.State) bool {
+	return !plan.Changes() && !slices.ContainsFunc(have.Services, func(s swarm.Service) bool {
+		st := s.ServiceStatus
+		return st == nil || st.RunningTasks == 0 || st.RunningTasks != st.DesiredTasks
+	})
 }
 
 func (f *runFlags) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {

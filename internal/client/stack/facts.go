@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"path"
 	"path/filepath"
@@ -48,22 +49,24 @@ func (f *swarmFacts) currentState(ctx context.Context, api client.APIClient) (*d
 
 func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*swarmFacts, error) {
 	api := docker.Client()
-	info, err := api.Info(ctx, client.InfoOptions{})
-	if err != nil {
-		return nil, err
-	}
-	f := &swarmFacts{stack: want.Name, self: info.Info.Swarm.NodeID}
-	if f.clusterID, err = clusterID(ctx, api, info.Info.Swarm); err != nil {
-		return nil, err
-	}
+	f := &swarmFacts{stack: want.Name}
 	var nodes client.NodeListResult
 	var inspected client.SwarmInspectResult
-	err = deploy.Concurrently(func() (err error) {
+	var volumesErr error
+	err := deploy.Concurrently(func() error {
+		info, err := api.Info(ctx, client.InfoOptions{})
+		if f.self = info.Info.Swarm.NodeID; err == nil {
+			f.clusterID, err = clusterID(ctx, api, info.Info.Swarm)
+		}
+		return err
+	}, func() (err error) {
 		f.state, err = deploy.Read(ctx, api, want.Name)
 		f.freshUntil = time.Now().Add(freshTime)
 		return err
 	}, func() (err error) {
-		f.Seal, err = readSeal(ctx, api, want.Name)
+		if f.Seal, err = readSeal(ctx, api, want.Name); err == nil && translate.NeedsVolumes(want) {
+			volumesErr = rawapi.GetJSON(ctx, api, "/skep/volumes", &f.Volumes) // older managers may lack it
+		}
 		return err
 	}, func() (err error) {
 		if nodes, err = api.NodeList(ctx, client.NodeListOptions{}); err == nil {
@@ -81,6 +84,7 @@ func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*s
 		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.Mark() == labels.OutcomeFailed
 	}
 	if f.Legacy = slices.ContainsFunc(f.Nodes, legacyManager); f.Legacy || !translate.NeedsVolumes(want) {
+		f.Volumes = nil
 		return f, nil
 	}
 	var paths []string
@@ -97,13 +101,9 @@ func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*s
 		}
 	}
 	slices.Sort(paths)
-	return f, deploy.Concurrently(func() (err error) {
-		f.NodesWith, err = bundle.NodesWith(ctx, api, slices.Compact(paths))
-		f.Unasked = f.NodesWith[""]
-		return err
-	}, func() error {
-		return rawapi.CallJSON(ctx, api, "GET", "/skep/volumes", nil, &f.Volumes)
-	})
+	f.NodesWith, err = bundle.NodesWith(ctx, api, slices.Compact(paths))
+	f.Unasked = f.NodesWith[""]
+	return f, cmp.Or(err, volumesErr)
 }
 
 // legacyManager reports whether a node is a manager with skep 1.1 or older, or with Docker, whose versions begin at 17.

@@ -90,12 +90,9 @@ func testUnchangedDeploy(t *testing.T) {
 	deployed.Networks[0].Scope, deployed.Networks[0].Labels = "swarm", first.Stack.Networks[0].Labels
 	d = &countingDaemon{answers: maps.Clone(d.answers)}
 	d.answers["/services"], d.answers["/networks"] = deployed.Services, deployed.Networks
-	var tasks []swarm.Task
-	for _, s := range deployed.Services {
-		const running = swarm.TaskStateRunning
-		tasks = append(tasks, swarm.Task{ServiceID: s.ID, Slot: 1, DesiredState: running, Status: swarm.TaskStatus{State: running}})
+	for i := range deployed.Services {
+		deployed.Services[i].ServiceStatus = &swarm.ServiceStatus{RunningTasks: 1, DesiredTasks: 1}
 	}
-	d.answers["/tasks"] = tasks
 	d.answers["/configs"] = []swarm.Config{{ID: served.ConfigID, Spec: revision}}
 
 	out := &output{client: Client{API: d.start(t)}, in: text}
@@ -110,14 +107,14 @@ func testUnchangedDeploy(t *testing.T) {
 	defer d.mu.Unlock()
 	want := map[string]int{
 		"/skep/stacks/app/values": 1, "/info": 1, "/skep/seals": 1, "/nodes": 1, "/swarm": 1, "/networks": 1, "/secrets": 1,
-		"/configs": 1, "/secrets/key": 1, "/distribution/busybox:latest/json": 1, submit: 1, "/skep/stacks": 1, "/tasks": 1,
-		"/services": 3, // those of the stack before and after, and one-off commands
+		"/configs": 1, "/secrets/key": 1, "/distribution/busybox:latest/json": 1, submit: 1, "/skep/stacks": 1,
+		"/services": 2, // those of the stack, and one-off commands
 	}
 	if !maps.Equal(d.requests, want) {
 		t.Errorf("requests:\n%v\nwant:\n%v", d.requests, want)
 	}
-	if n := time.Since(began) / roundTrip; n > 15 {
-		t.Errorf("%d round trips in sequence, want at most 15", n)
+	if n := time.Since(began) / roundTrip; n > 11 {
+		t.Errorf("%d round trips in sequence, want at most 11", n)
 	}
 }
 

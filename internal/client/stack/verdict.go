@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
@@ -28,6 +29,12 @@ func (r *rollout) await(ctx context.Context, from cluster.Outcome) (d cluster.De
 	}
 	w, answered := r.watcher, time.Now()
 	var refreshed time.Time
+	if settled(r.plan, r.was) && len(w.State) == 0 { // this saves round trips
+		for _, s := range r.was.Services {
+			w.Record(s.Spec.Name, readiness.Status{Serving: int(s.ServiceStatus.RunningTasks), Wanted: int(s.ServiceStatus.DesiredTasks)})
+		}
+		refreshed = time.Now()
+	}
 	err = deploy.Poll(ctx, func() (bool, error) {
 		var deploys map[string]cluster.Deploy
 		err := deploy.Concurrently(func() (err error) {
