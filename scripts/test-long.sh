@@ -7,6 +7,7 @@ cd "$(dirname "$0")/.."
 table() {
 	cat <<'END'
 fuzzers               -                       fuzzers
+deploys               -                       deploys
 racing-units          -                       racing_units
 racing-host           onehost                 racing_host
 racing-swarms         builds,engineapi,gateway,nodes,roles,services,stacks racing_swarms
@@ -69,6 +70,8 @@ on_hosts() {
 }
 
 long() { SKEP_LONG=1 on_hosts "$@"; }
+
+deploys() { SKEP_DEPLOY_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfDeploys' ./test/scenarios; }
 
 nemesis() { SKEP_NEMESIS=${TIME:-10m} on_hosts Nemesis -timeout 0; }
 

@@ -32,6 +32,12 @@ var notes = map[string]string{
 	"POST /skep/stacks/{name}/follow":        "skep only. Sets the git source of a stack: `skep stack follow`.",
 	"DELETE /skep/stacks/{name}/follow":      "skep only. Removes it, and the previews. `keys=1` also deletes the age keys.",
 	"POST /skep/stacks/{name}/poll":          "skep only. The webhook: asks the repository now, and ignores the body. `token=TOKEN` authenticates it.",
+	"POST /skep/stacks/{name}/deploy":        "skep only. Submits a revision, which the leader carries out with the client's rights.",
+	"POST /skep/stacks/{name}/cancel":        "skep only. Cancels a build or deploy. Without a seal, only an admin cancels those of others.",
+	"POST /skep/stacks/{name}/accept":        "skep only. Accepts risks. Without a seal, a held commit needs admin.",
+	"POST /skep/stacks/{name}/commit":        "skep only. Deploys a tag, a commit, or the one that should run. Without a seal it needs admin.",
+	"POST /skep/stacks/{name}/pause":         "skep only. Stops deploying new commits. Without a seal it needs admin.",
+	"DELETE /skep/stacks/{name}/pause":       "skep only. Deploys new commits again. Without a seal it needs admin.",
 	"POST /skep/stacks/{name}/redeploy":      "skep only. Deploys the newest commit again. Without a seal it needs admin.",
 	"GET /skep/stacks/{name}/runs/{run}/log": "skep only. The log of a commit's build and deploy.",
 
