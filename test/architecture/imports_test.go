@@ -244,7 +244,7 @@ var packages = []importRule{
 		"it uses the Engine API only, so that the same page comes from a laptop and from a manager"},
 	{"client/stack", []string{"api/deploy", "api/readiness", "cluster/imageref", "cluster/confine", "cluster", "client/loglines", "api/logmerge", "api/rawapi", "client/display"},
 		"it uses the Engine API only and stores its data in the swarm"},
-	{"client/stackjob", []string{"cluster", "git", "client/stack"}, "it has a repository and the Engine API only"},
+	{"client/stackjob", []string{"api/deploy", "cluster", "git", "client/stack"}, "it has a repository and the Engine API only"},
 	{"client/registry", []string{"client/display", "cluster", "api/rawapi"}, "it uses the Engine API only; managers tell the nodes of the registry"},
 	{"client/top", []string{"cluster", "client/overview"}, "it uses the Engine API and the command line only"},
 	{"daemon/install", []string{"disk/atomicfile"}, "it installs the program and uses the daemon through its API"},

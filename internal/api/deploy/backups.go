@@ -86,7 +86,7 @@ func RestoresFor(history []cluster.Deploy, revision int) (all []cluster.DeployRe
 		p := d.Progress
 		if d.Revision < next {
 			continue
-		} else if d.Revision > next || len(p.Restores) > 0 || !p.Planned && d.Outcome == cluster.OutcomeServed { // anything may have run
+		} else if d.Revision > next || len(p.Restores) > 0 && p.Planned || !p.Planned && d.Outcome == cluster.OutcomeServed { // anything may have run
 			break
 		}
 		for _, id := range p.Backups {

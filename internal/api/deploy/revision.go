@@ -43,8 +43,8 @@ type Revision struct {
 	// Deploy is its last deploy. It is zero before State.readDeploys, and with managers before 1.2.
 	Deploy cluster.Deploy `json:"-"`
 
-	Limit  string            // of a new revision; see Plan.limitTo
-	Labels map[string]string // of its config
+	Limit  string            `json:"-"` // of a new revision; see Plan.LimitTo
+	Labels map[string]string `json:"-"` // of its config
 }
 
 // ParseRevision parses the revision in a config. It returns an error if the config has none.

@@ -49,9 +49,11 @@ func (x *record) precedes(commit string) bool {
 			upTo = d.BackTo
 		case d.BackTo != 0 || d.Older:
 		case same:
-			return later
-		default:
-			later = later || p.Migrates || !p.Planned
+			return later && (p.Written || d.Outcome != cluster.OutcomeFailed) // its own migration may have failed
+		case p.Planned:
+			later = later || p.Migrates
+		case d.Outcome != cluster.OutcomeSuperseded: // skep 1.2 has written it
+			later = later || slices.ContainsFunc(x.Runs, func(r cluster.GitRun) bool { return r.Revision == d.Revision })
 		}
 		known = known || same
 	}

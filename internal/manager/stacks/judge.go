@@ -36,7 +36,7 @@ func (j *judge) decide(ctx context.Context, x *record) {
 		j.fail(x, x.Open.Blocked, x.Last().Service, x.Last().TaskID, nil)
 	case x.order() != nil && x.checkGrant() != nil:
 		x.set(cluster.OutcomeUnfinished, x.checkGrant().Error()+": deploy again to complete the revision")
-	case x.Last().ConfigID != x.newest().ID && !x.restoring(), applied && slices.ContainsFunc(x.Open.Services, missing):
+	case x.Last().ConfigID != x.newest().ID && x.order() == nil, applied && slices.ContainsFunc(x.Open.Services, missing):
 		x.supersede()
 	case j.stalled(x):
 		j.failStalled(ctx, x)

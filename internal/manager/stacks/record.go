@@ -84,7 +84,7 @@ func (x *record) set(o cluster.Outcome, reason string) {
 	d := x.deploy()
 	d.Outcome, d.Reason, d.Service, d.TaskID, d.Ended = o, clean(reason), "", "", time.Time{}
 	if !o.Pending() {
-		d.Ended, d.Progress.Waits = x.now, ""
+		d.Ended, d.Progress.Waits, x.Open.Order = x.now, "", nil
 	}
 	switch o {
 	case cluster.OutcomeServed:

@@ -2,6 +2,7 @@ package stacks
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -55,7 +56,8 @@ func parseSubmission(stack string, s cluster.Submission) (deploy.Revision, error
 		size += len(image) + len(auth)
 	}
 	switch {
-	case err != nil || r.Stack.Name != stack || s.Revision.Name != cluster.RevisionName(stack, r.Number) || !validName.MatchString(s.Revision.Name):
+	case err != nil || r.Stack.Name != stack || s.Revision.Name != cluster.RevisionName(stack, r.Number),
+		!validName.MatchString(fmt.Sprintf("%.60sx", s.Revision.Name)):
 		return r, errs.Invalidf("the request has no revision of the stack %.255s", stack)
 	case len(r.Stack.Services) > maxServices, size > maxLogins, len(s.Limit) > maxName:
 		return r, errs.Invalidf("a deploy can have %d services, and %d KiB of logins", maxServices, maxLogins>>10)

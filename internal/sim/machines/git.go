@@ -75,7 +75,7 @@ func (d *daemon) runJob(ctx context.Context, job cluster.StackJob, log io.Writer
 		return err
 	}
 	return swarmapi.WithClient(d.clients, swarmapi.JobPeer(job), func(api client.APIClient) error {
-		docker, err := command.NewDockerCli(command.WithCombinedStreams(log), command.WithAPIClient(api))
+		docker, err := command.NewDockerCli(command.WithCombinedStreams(log))
 		if err != nil {
 			return err
 		}

@@ -19,6 +19,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -348,16 +351,20 @@ var plays = map[string]func(*crowd){
 		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
 		c.one(c.together("DELETE", "/skep/stacks/NAME/follow", ""))
 	},
-	"POST /skep/stacks/{name}/redeploy": func(c *crowd) {
-		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
-		c.each(200, c.together("POST", "/skep/stacks/NAME/redeploy", ""))
-		c.must("DELETE", "/skep/stacks/NAME/follow", "")
+	"POST /skep/stacks/{name}/redeploy": followedCase("POST", "redeploy", "", 200),
+	"POST /skep/stacks/{name}/pause":    followedCase("POST", "pause", "", 200),
+	"DELETE /skep/stacks/{name}/pause":  followedCase("DELETE", "pause", "", 200),
+	"POST /skep/stacks/{name}/commit":   followedCase("POST", "commit", "{}", 409),
+	"POST /skep/stacks/{name}/cancel":   followedCase("POST", "cancel", "", 409),
+	"POST /skep/stacks/{name}/accept":   followedCase("POST", "accept", "", 404),
+	"POST /skep/stacks/{name}/deploy": func(c *crowd) {
+		spec, _ := deploy.RevisionSpec(&deploy.Revision{Number: 1, Stack: &compose.Stack{Name: c.name}})
+		body, _ := json.Marshal(cluster.Submission{Revision: spec})
+		c.each(200, c.together("POST", "/skep/stacks/NAME/deploy", string(body)))
+		c.holds(c.name+".revision.", 1, "/configs")
+		c.must("DELETE", "/configs/NAME.revision.1", "")
 	},
-	"POST /skep/stacks/{name}/poll": func(c *crowd) {
-		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
-		c.each(200, c.together("POST", "/skep/stacks/NAME/poll", ""))
-		c.must("DELETE", "/skep/stacks/NAME/follow", "")
-	},
+	"POST /skep/stacks/{name}/poll": followedCase("POST", "poll", "", 200),
 	"DELETE /skep/stacks/{name}/seal": func(c *crowd) {
 		c.must("POST", "/skep/stacks/NAME/seal", "{}")
 		c.one(c.together("DELETE", "/skep/stacks/NAME/seal", ""))
@@ -686,5 +693,14 @@ func (c *crowd) edit(object, update string, i int) error {
 		if !strings.Contains(string(r.raw), "out of sequence") || time.Now().After(end) {
 			return fmt.Errorf("%s: %s", update, r)
 		}
+	}
+}
+
+// followedCase sends a request about a stack whose repository cannot be read.
+func followedCase(method, route, body string, status int) func(*crowd) {
+	return func(c *crowd) {
+		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
+		c.each(status, c.together(method, "/skep/stacks/NAME/"+route, body))
+		c.must("DELETE", "/skep/stacks/NAME/follow", "")
 	}
 }

@@ -60,6 +60,6 @@ configs: {page: {file: %[2]s}}`, worker, page))
 	f.Refused(2, "in the hour before\nthe stack was rolled back to revision 1", "m1", deploy(http.StatusInternalServerError, "new"))
 	webclient.Served(f, "m1", "http://shop.test/", nil, http.StatusOK)
 	f.Prints("m1", "stack history shop --format {{.Revision}}{{.Changes}}{{.Result}}", "3back to 1", "2(failed)", "requests failed")
-	f.Says("- network  shop_new\n\nStack shop: 1 to remove, 5 as they are.", "m1", "stack diff shop") // it stays until the next --prune
+	f.Says("Nothing to change", "m1", "stack diff shop") // it stays until the next --prune
 	f.Prints("m1", "info", "stack shop: revision 2: service shop_web: ")
 }
