@@ -77,6 +77,9 @@ func copyRefs(out *pktline.Encoder, lines *pktline.Scanner) error {
 		case len(line) == 0 && !afterHeader:
 			return out.Flush()
 		case len(line) == 0: // ends the header of HTTP
+			if err := out.Flush(); err != nil {
+				return err
+			}
 			keep = false
 		case bytes.HasSuffix(name, []byte("^{}")): // the commit of the tag in the previous line
 			tags += len(line)
