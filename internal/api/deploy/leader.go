@@ -26,7 +26,7 @@ func NodesWithLeader(ctx context.Context, api client.APIClient, opts client.Node
 // leaderEvery is how often a deployment that waits looks for a leader.
 const leaderEvery = 5 * time.Second
 
-// checkLeader updates w.leaderless. It leaves other errors to the next refresh.
+// checkLeader updates w.Leaderless. It leaves other errors to the next refresh.
 func (w *Watcher) checkLeader(ctx context.Context) {
 	switch {
 	case w.leaderChecked.IsZero(): // the first call: the deployment has just changed the swarm, so there was a leader

@@ -151,6 +151,7 @@ func Watched(s *compose.Stack) bool {
 	return slices.ContainsFunc(s.Services, func(s compose.Service) bool { return s.Spec.Labels[labels.UpdateWatch] != "" })
 }
 
+// Add appends a step.
 func (p *Plan) Add(s Step) { p.Steps = append(p.Steps, s) }
 
 func (p *Plan) networks(have *State) {
@@ -428,6 +429,7 @@ func (p *Plan) removeUnused(kind Kind, have []Payload, after []swarm.ServiceSpec
 	}
 }
 
+// AddReferences adds the names of the secrets and configs of a spec to needed.
 func AddReferences(s swarm.ServiceSpec, needed map[string]bool) {
 	if c := s.TaskTemplate.ContainerSpec; c != nil {
 		for _, ref := range c.Secrets {
@@ -441,6 +443,7 @@ func AddReferences(s swarm.ServiceSpec, needed map[string]bool) {
 
 func (s Step) image() string { return s.Service.Spec.TaskTemplate.ContainerSpec.Image }
 
+// ImageChanges reports whether an update gives its service another image.
 func (s Step) ImageChanges() bool {
 	return slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Field == "image" })
 }

@@ -40,7 +40,7 @@ type Revision struct {
 	// Author is the name of the limited client that has written it, or "" for a client with all rights.
 	Author string `json:"-"`
 
-	// Deploy is its last deploy. It is zero before State.readDeploys, and with managers before 1.2.
+	// Deploy is its last deploy. It is zero before a client has read the stack's record, and with managers before 1.2.
 	Deploy cluster.Deploy `json:"-"`
 
 	Limit  string            `json:"-"` // of a new revision; see Plan.LimitTo

@@ -58,6 +58,7 @@ const (
 	LabelRevision = labels.StackRevision // number of the revision that a config stores
 )
 
+// OfStack returns the filter for the objects of a stack.
 func OfStack(name string) client.Filters {
 	return make(client.Filters).Add("label", compose.LabelStack+"="+name)
 }

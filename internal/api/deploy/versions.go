@@ -38,6 +38,7 @@ func SetSums(want *compose.Stack, swarmID string) error {
 	return nil
 }
 
+// ConfigSum returns the checksum of data that is not secret.
 func ConfigSum(data []byte) string {
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:sumBytes])

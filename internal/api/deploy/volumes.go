@@ -59,6 +59,7 @@ func volumeInUse(have *State, want *swarm.ServiceSpec, name string) (*mount.Driv
 	return nil, false
 }
 
+// DriverOf returns the volume driver of a mount, or nil.
 func DriverOf(m mount.Mount) *mount.Driver {
 	if m.VolumeOptions == nil {
 		return nil

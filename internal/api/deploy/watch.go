@@ -58,6 +58,7 @@ type Watcher struct {
 	Leaderless    bool
 }
 
+// NewWatcher returns a Watcher. was has the services before their change.
 func NewWatcher(api client.APIClient, stack string, was *State) *Watcher {
 	tasks := func(ctx context.Context, s swarm.Service, present bool) ([]swarm.Task, error) {
 		filters := make(client.Filters).Add("service", s.ID)
@@ -160,7 +161,7 @@ func (w *Watcher) AwaitServing(ctx context.Context, names []string, changed bool
 	return w.ExplainTimeout(ctx, names, err)
 }
 
-// ExplainTimeout replaces errTimeout by the reason why one of the services does not serve.
+// ExplainTimeout replaces ErrTimeout by the reason why one of the services does not serve.
 func (w *Watcher) ExplainTimeout(ctx context.Context, names []string, err error) error {
 	ctx = context.WithoutCancel(ctx)
 	for _, name := range names {
@@ -172,6 +173,7 @@ func (w *Watcher) ExplainTimeout(ctx context.Context, names []string, err error)
 	return err
 }
 
+// ErrTimeout is the cause with which a client ends its wait.
 var ErrTimeout = errors.New("the stack does not serve in time")
 
 // SupersededError is returned if another client has changed or removed what a deployment waits for.

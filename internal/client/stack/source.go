@@ -45,7 +45,7 @@ type sourceFlags struct {
 	facts   *swarmFacts // once the files are read
 	uploads []upload
 
-	revision string // id of the revision that text is from, or ""; see Plan.limitTo
+	revision string // id of the revision that text is from, or ""; see Plan.LimitTo
 }
 
 // Reader reads the Compose files of a stack.

@@ -14,11 +14,11 @@ import (
 
 // withHostVariable reads a project again if ${SKEP_HOST} was blank, with the shortest host name of its labels: the one
 // that a preview replaces with its own. It returns p if there is none, or if the files do not work with that value.
-func (p *Project) withHostVariable(ctx context.Context, name string, src compose.Source) *Project {
+func withHostVariable(ctx context.Context, p *Project, name string, src compose.Source) *Project {
 	if !slices.Contains(p.unset, cluster.HostVariable) {
 		return p
 	}
-	hosts := p.hostNames()
+	hosts := hostNames(p)
 	if len(hosts) == 0 {
 		return p
 	}
@@ -28,14 +28,14 @@ func (p *Project) withHostVariable(ctx context.Context, name string, src compose
 		src.Stored.Foreign[cluster.HostVariable] = cluster.UnknownWriter
 	}
 	again, err := loadProject(ctx, name, src)
-	if err != nil || again.Name() != p.Name() || !slices.Equal(again.hostNames(), hosts) {
+	if err != nil || again.Name() != p.Name() || !slices.Equal(hostNames(again), hosts) {
 		return p
 	}
 	return again
 }
 
 // hostNames returns the host names in the labels of the services, the shortest first and without wildcards.
-func (p *Project) hostNames() (hosts []string) {
+func hostNames(p *Project) (hosts []string) {
 	for name, s := range p.project.Services {
 		if s.Deploy != nil {
 			hosts = append(hosts, route.Parse(name, s.Deploy.Labels).Hosts()...)

@@ -8,7 +8,7 @@ import (
 )
 
 // inputs returns the fields Read and Inputs of compose.Stack.
-func (p *Project) inputs() (names, paths []string) {
+func inputs(p *Project) (names, paths []string) {
 	if p.alone {
 		return nil, nil
 	}
@@ -24,7 +24,7 @@ func (p *Project) inputs() (names, paths []string) {
 		names = append(names, file)
 	}
 	for _, s := range p.project.Services {
-		for _, file := range p.payloadFiles(s) {
+		for _, file := range payloadFiles(p, s) {
 			if p.stored.encrypted(file) {
 				file = p.stored.ageFile(file)
 			}
@@ -36,7 +36,7 @@ func (p *Project) inputs() (names, paths []string) {
 }
 
 // payloadFiles returns the files of the secrets and configs that a service or its build uses.
-func (p *Project) payloadFiles(s types.ServiceConfig) (files []string) {
+func payloadFiles(p *Project, s types.ServiceConfig) (files []string) {
 	secrets := s.Secrets
 	if s.Build != nil {
 		secrets = slices.Concat(secrets, s.Build.Secrets)

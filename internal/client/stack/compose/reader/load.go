@@ -95,7 +95,7 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 	if err != nil {
 		return nil, err
 	}
-	return p.withHostVariable(ctx, name, src), nil
+	return withHostVariable(ctx, p, name, src), nil
 }
 
 func loadProject(ctx context.Context, name string, src compose.Source) (*Project, error) {
@@ -115,7 +115,7 @@ func loadProject(ctx context.Context, name string, src compose.Source) (*Project
 	}
 	p.copyVolumesFrom()
 	p.stored.replaceSecrets(p)
-	p.noteUnusedVariables()
+	noteUnusedVariables(p)
 	return p, nil
 }
 
@@ -182,7 +182,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		}
 	}
 	name = cmp.Or(name, details.Environment[consts.ComposeProjectName])
-	fallback := p.fallbackName(name, details.WorkingDir)
+	fallback := fallbackName(p, name, details.WorkingDir)
 	options := []func(*loader.Options){
 		loader.WithProfiles(activeProfiles(src, details.Environment)),
 		loader.WithSupportedAttributes(supportedFields(), p.report),
@@ -193,7 +193,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 			o.SkipInclude = src.Alone                                  // compose-go reads some files of an include without asking the guard
 			o.SkipResolveEnvironment, o.SkipResolveLabels = true, true // resolve does this after checking the files' sizes
 			o.ResourceLoaders = []loader.ResourceLoader{guard}
-			o.Interpolate.Substitute = p.substitution()
+			o.Interpolate.Substitute = substitution(p)
 			o.Interpolate.TypeCastMapping = guard.casts(o.Interpolate.TypeCastMapping)
 			p.rooted.record(o.Interpolate.TypeCastMapping)
 			if p.outline != nil {

@@ -29,11 +29,11 @@ func loadName(src compose.Source) (*Project, error) {
 	}
 	given, written := details.Environment[consts.ComposeProjectName], ""
 	if given == "" {
-		if written, err = p.substitution()(writtenName(details.ConfigFiles), details.LookupEnv); err != nil {
+		if written, err = substitution(p)(writtenName(details.ConfigFiles), details.LookupEnv); err != nil {
 			return nil, errs.Invalidf("name: %v", err)
 		}
 	}
-	p.project = &types.Project{Name: cmp.Or(loader.NormalizeProjectName(written), p.fallbackName(given, details.WorkingDir))}
+	p.project = &types.Project{Name: cmp.Or(loader.NormalizeProjectName(written), fallbackName(p, given, details.WorkingDir))}
 	return p, nil
 }
 
@@ -49,7 +49,7 @@ func writtenName(files []types.ConfigFile) (name string) {
 }
 
 // fallbackName returns the name of a project in dir whose files have none. given may be empty.
-func (p *Project) fallbackName(given, dir string) string {
+func fallbackName(p *Project, given, dir string) string {
 	if given == "" && p.discovered {
 		given = filepath.Base(dir)
 	}

@@ -137,7 +137,7 @@ func (v *storedValues) replaceSecrets(p *Project) {
 }
 
 // noteUnusedVariables adds a note for each variable of the swarm's record that has no effect.
-func (p *Project) noteUnusedVariables() {
+func noteUnusedVariables(p *Project) {
 	for _, s := range p.project.Secrets {
 		p.used[s.Environment] = true
 	}

@@ -204,7 +204,7 @@ func (s sizes) add(file string, data []byte, referred map[string]string) error {
 }
 
 // substitution returns a function that replaces variables within one budget, and records them as used.
-func (p *Project) substitution() func(string, template.Mapping) (string, error) {
+func substitution(p *Project) func(string, template.Mapping) (string, error) {
 	b := &budget{maxExpanded}
 	return func(text string, lookup template.Mapping) (string, error) {
 		return b.substitute(text, func(name string) (string, bool) {
