@@ -1,8 +1,12 @@
 package scenarios
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
+	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -119,5 +124,38 @@ func TestTheLeaderWritesNothingThatItsClientMayNot(t *testing.T) {
 			}
 		}
 		f.OutputIs("bank_db", "m1", "service ls --format {{.Name}}")
+	})
+}
+
+func TestADeployEndsWithTheAccessOfItsClient(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", s.deploy(release{version: 1, seconds: 30}))
+		s.Do("m1", "access enable")
+		var grant struct{ Token string }
+		var config swarm.Config
+		rights := cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}
+		err := cmp.Or(s.Call("m1", "POST", "/skep/access/create", cluster.Grant{Name: "ci", ClientRights: rights}, &grant),
+			s.Call("m1", "GET", "/configs/shop.revision.1", nil, &config))
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		config.Spec.Data = bytes.ReplaceAll(config.Spec.Data, []byte("V=1"), []byte("V=2"))
+		body, _ := json.Marshal(cluster.Submission{Revision: config.Spec})
+		apiclient.OnNetwork(s.Fleet, "m1", grant.Token).Expect(200, "POST", "/skep/stacks/shop/deploy", string(body))
+		time.Sleep(10 * time.Second)
+		s.Do("m1", "access rm ci")
+		time.Sleep(time.Minute)
+		s.Says("the access of ci has ended", "m1", "stack history shop")
+		s.Says("V=1", "m1", "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Env}} shop_web")
+	})
+}
+
+func TestADeployPrintsEachNoteOnce(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		const file = `services: {web: {image: busybox, command: sleep %dd, ports: ["81:80"], deploy: {labels: {skep.http.host: shop.test}}}}`
+		contains(t, f.Do("m1", deployLocal+f.File(fmt.Sprintf(file, 1))+" shop"), "start-first", "Files: ", "New public ports: 81/tcp")
+		if out := f.Do("m1", deployLocal+f.File(fmt.Sprintf(file, 2))+" shop"); strings.Contains(out, "start-first") || strings.Contains(out, "ports") {
+			t.Errorf("the second deploy prints:\n%s", out)
+		}
 	})
 }

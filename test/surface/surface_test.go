@@ -86,7 +86,7 @@ func offered(t *testing.T) []string {
 	t.Helper()
 	all := slices.Concat(commands(t), api(t, "internal/apiserver/httpapi"), exits(t, "test/transcripts/testdata"),
 		labelled(), keys(t, "internal/daemon"), metrics(t, "internal/apiserver/metrics"), stackFields(t, "internal/client/stack/compose/reader"),
-		variables(t, "internal/client", "internal/apiserver", "internal/daemon", "internal/machine"))
+		variables(t, "internal/client", "internal/api/rawapi", "internal/apiserver", "internal/daemon", "internal/machine"))
 	slices.Sort(all)
 	return slices.Compact(all)
 }

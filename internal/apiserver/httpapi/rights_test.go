@@ -198,6 +198,7 @@ var bodies = map[string]string{
 	"POST /skep/backups/{id}/restore":  `{}`,
 	"POST /skep/alerts/mute":           `{"Target":"STACK-service","For":1}`,
 	"POST /skep/revisions/{id}/deploy": `{"Step":"begin"}`,
+	"POST /skep/stacks/{name}/deploy":  `{"Revision":{"Name":"STACK.revision.1","Labels":LABELS}}`,
 	"POST /auth":                       `{}`,
 }
 

@@ -1,7 +1,6 @@
 package dashboard
 
 import (
-	"cmp"
 	"encoding/json"
 	"html"
 	"net/http"
@@ -11,9 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"github.com/skep-dev/skep/internal/api/deploy"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -73,11 +71,13 @@ func TestSettingsOfAStackBecomeARevision(t *testing.T) {
 		b := open(t, d)
 		_, page := b.get("/ui/services/s1/settings")
 		b.confirm("/ui/services/s1/update", filled(page, "memory", "64M", "env", "COLOUR=blue\nDB_PASSWORD=(hidden)"))
-		contains(t, d.sent(t, "POST /services/s1/update"), "COLOUR=blue", "hunter2", `"Replicas":2`)
-		var config swarm.ConfigSpec
+		body := d.sent(t, "POST /skep/stacks/shop/deploy")
+		contains(t, body, "COLOUR=blue", "hunter2", `"Replicas":2`)
+		var sub cluster.Submission
 		var r deploy.Revision
-		if err := cmp.Or(json.Unmarshal([]byte(d.sent(t, "POST /configs/create")), &config), json.Unmarshal(config.Data, &r)); err != nil {
-			t.Fatal(err)
+		config := &sub.Revision
+		if err := json.Unmarshal([]byte(body), &sub); err != nil || json.Unmarshal(config.Data, &r) != nil {
+			t.Fatal(err, body)
 		}
 		contains(t, r.File, "# the shop", "COLOUR=blue", `memory: "64M"`)
 		omits(t, string(config.Data), "hunter2", "mem_limit", "green")

@@ -28,3 +28,18 @@ func TestASealedStackKeepsItsDigestWhenAFileChanges(t *testing.T) {
 		t.Errorf("the image is %s: %v", got, err)
 	}
 }
+
+func TestACommitDoesNotUpgradeADatabaseByItsTag(t *testing.T) {
+	for policy, want := range map[string]string{"missing": "i@sha256:old", "always": "i@sha256:new"} {
+		p := newProject(t)
+		plan := p.deploy(`{services: {db: {image: i, pull_policy: ` + policy + `, volumes: ["d:/d"]}, tool: {image: i}}, volumes: {d: {}}}`)
+		p.spec("db").TaskTemplate.ContainerSpec.Image = "i@sha256:old"
+		p.swarm.Volumes = []cluster.NodeVolume{{Name: "app_d", Database: "MySQL"}}
+		moved := func(context.Context, string) resolvedImage { return resolvedImage{image: "i@sha256:new", known: true} }
+		err := pinImages(t.Context(), moved, plan.Stack, &p.swarm.State, resolveButDatabases)
+		db, tool := plan.Stack.Services[0].Spec.TaskTemplate.ContainerSpec.Image, plan.Stack.Services[1].Spec.TaskTemplate.ContainerSpec.Image
+		if err != nil || db != want || tool != "i@sha256:new" {
+			t.Errorf("%s: the database has %s, and the tool %s: %v", policy, db, tool, err)
+		}
+	}
+}

@@ -37,9 +37,13 @@ func (j Job) RemoveStack(ctx context.Context) error {
 	return removeWithVolumes(ctx, j.Docker, []string{j.Stack}, true /* detach */, true /* yes */)
 }
 
-// registryOutage matches the errors of a registry that pass. They arrive as text, from BuildKit or from the node that pulls.
-const registryOutage = `(?i)(/v2/|registry|resolve|pull|fetch|authoriz).*(\b429\b|toomanyrequests|\b50[0234] [a-z]+ [a-z]|` +
-	`connection (refused|reset)|timeout|unexpected EOF|server misbehaving|no such host)`
+// isRegistryOutage reports whether an error is one of a registry that may pass. Such errors arrive as text, from
+// BuildKit or from the node that pulls. That of a RUN quotes its command, which may have any words.
+func isRegistryOutage(text string) bool {
+	const pattern = `(?i)(/v2/|registry|resolve|pull|fetch|authoriz|No such image).*(\b429\b|toomanyrequests|\b50[0234] [a-z]+ [a-z]|` +
+		`connection (refused|reset)|timeout|unexpected EOF|server misbehaving|no such host)`
+	return regexp.MustCompile(pattern).MatchString(text) && !strings.Contains(text, "did not complete successfully")
+}
 
 // Deploy submits the commit, and prints how the leader carries it out.
 func (j Job) Deploy(ctx context.Context) error {
@@ -47,9 +51,7 @@ func (j Job) Deploy(ctx context.Context) error {
 	if risks, held := errors.AsType[riskError](err); held {
 		j.Report.Held = risks
 	} else if err != nil {
-		text := deploy.Message(err)
-		j.Report.Unreachable = regexp.MustCompile(registryOutage).MatchString(text) &&
-			!strings.Contains(text, "did not complete successfully") // a RUN, with any words
+		j.Report.Unreachable = isRegistryOutage(deploy.Message(err))
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package stack
 
 import (
 	"cmp"
+	"path/filepath"
 	"testing"
 
 	"github.com/skep-dev/skep/internal/api/compose"
@@ -24,6 +25,35 @@ func TestACommitDoesNotDropTheValuesOfAMissingEnvFile(t *testing.T) {
 		plan.FindRisks(&p.swarm.State, nil, unset)
 		if _, err := (Job{}).hold(plan.Risks, false); (err != nil) != refused {
 			t.Errorf("with %q: %v", env, err)
+		}
+	}
+}
+
+func TestOnlyAnOutageOfARegistryRepeatsACommit(t *testing.T) {
+	for text, want := range map[string]bool{
+		"unexpected status from HEAD request to https://r.test/v2/base/manifests/1: 503 Service Unavailable":       true,
+		"failed to resolve source metadata for r.test/base:1: dial tcp 192.0.2.1:443: connect: connection refused": true,
+		"failed to resolve source metadata for r.test/base:9: not found":                                           false,
+		`process "/bin/sh -c git fetch --timeout 5" did not complete successfully: exit code: 1`:                   false,
+		"service shop_registry: its tasks answer GET / on port 80 with status 503":                                 false,
+	} {
+		if isRegistryOutage(text) != want {
+			t.Errorf("%s: want %t", text, want)
+		}
+	}
+}
+
+func TestOnlyAMissingFileThatIsUsedFailsACommit(t *testing.T) {
+	p := newProject(t, "conf/a.conf", "key", "design/logo.psd")
+	p.write(`compose.yaml={services: {web: {image: i, secrets: [k], volumes: ["./conf:/conf:ro"]}}, secrets: {k: {file: key}}}`)
+	plan, err := p.plan(compose.Source{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file, used := range map[string]bool{"conf/a.conf": true, "key": true, "design/logo.psd": false, "con": false} {
+		f := sourceFlags{missing: map[string]string{filepath.Join(p.dir, file): "it is in LFS"}}
+		if err := f.checkMissing(plan.Stack); (err != nil) != used {
+			t.Errorf("%s: %v", file, err)
 		}
 	}
 }

@@ -197,13 +197,14 @@ func (a *API) cancel(ctx context.Context, c cluster.StackCall[struct{}]) (struct
 	return struct{}{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		x := newRecord(time.Now(), v, c.Stack, revisions(v)[c.Stack])
 		pending := x.Last().Outcome.Pending()
-		denied := checkClient(c.Rights, &x.Stack, "cancel the deploys of others")
-		switch {
-		case denied == nil && x.cancelRuns("a user has cancelled it"):
-		case denied != nil && !(pending && x.Open.Client.Name == c.Client):
-			return nil, denied
-		case !pending:
+		runs := x.cancelRuns("a user has cancelled it")
+		own := !runs && pending && x.Open.Client.Name == c.Client
+		switch denied := checkClient(c.Rights, &x.Stack, "cancel the deploys of others"); {
+		case !runs && !pending, !own && !c.Rights.HasStack(x.Name):
 			return nil, errs.Conflictf("no build or deploy of the stack %.255s is under way", x.Name)
+		case !own && denied != nil:
+			return nil, denied
+		case runs:
 		case x.restoring():
 			return nil, errRestoring
 		default:
