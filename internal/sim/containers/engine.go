@@ -80,7 +80,7 @@ func (e *Engine) Create(ctx context.Context, req engine.CreateRequest) (none con
 	e.boxes.Store(id, b)
 	e.Records.Add(b.Entry)
 	b.publish(events.ActionCreate)
-	return container.CreateResponse{ID: id}, os.MkdirAll(filepath.Join(b.root, "tmp"), 0o700)
+	return container.CreateResponse{ID: id}, errors.Join(e.unmount(ctx, b), os.MkdirAll(filepath.Join(b.root, "tmp"), 0o700))
 }
 
 // mounts returns the mounts of a new container, with the directories of its volumes.
