@@ -33,7 +33,7 @@ func (r release) String() string {
 	if r.broken {
 		site = "sh -c 'echo no such column; exit 3'"
 	}
-	text := fmt.Sprintf(`x-app: &app {image: busybox, init: true, environment: {V: "%d", LOG: "${LOG:-info}"}}
+	text := fmt.Sprintf(`x-app: &app {image: "busybox:app%d", init: true, environment: {V: "%[1]d", LOG: "${LOG:-info}"}}
 volumes: {data: {}, journal: {}}
 services:
   db:

@@ -2,8 +2,10 @@ package deploy
 
 import (
 	"cmp"
+	"encoding/json"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -19,6 +21,41 @@ import (
 
 // skipsJobs reports whether the plan runs no hook and no job.
 func (p *Plan) skipsJobs() bool { return p.back && !p.RunJobs }
+
+// staysBack reports whether a stack is still the older version to which the newest revision has returned, perhaps with
+// other values. For that, its jobs and hooks must have the same code, and a later version must have had other code.
+func (s *State) staysBack(want *compose.Stack) bool {
+	last := s.Newest()
+	if !last.Back || s.deployed(want) {
+		return last.Back
+	}
+	code := migrationCode(want)
+	for _, r := range slices.Backward(s.Revisions) {
+		if !r.Back && migrationCode(r.Stack) == code { // the versions may differ only in a variable
+			return false
+		} else if !r.Back {
+			break
+		}
+	}
+	return code != "" && code == migrationCode(last.Stack)
+}
+
+// migrationCode describes what the jobs and hooks of a stack run, and on which volumes.
+func migrationCode(stack *compose.Stack) (code string) {
+	for _, s := range stack.Services {
+		c := s.Spec.TaskTemplate.ContainerSpec
+		if isJob(&s.Spec) || Hooked(&s.Spec) {
+			text, _ := json.Marshal([]any{s.Name, c.Image, c.Command, c.Args, c.Mounts, c.Configs, s.Spec.Labels[labels.HookPre], s.Spec.Labels[labels.HookPost]})
+			code += string(text)
+		}
+	}
+	for _, s := range stack.Services {
+		if code != "" {
+			code += strings.Join(volumePaths(&s.Spec), " ")
+		}
+	}
+	return code
+}
 
 // isJob reports whether writing a spec starts a job.
 func isJob(spec *swarm.ServiceSpec) bool { return compose.Job(spec) && !readiness.Scheduled(spec) }
@@ -64,6 +101,9 @@ func (p *Plan) noteSkippedHooks() {
 }
 
 func (p *Plan) noteSkipped(what string) {
+	if p.Data { // the restored data has had it
+		return
+	}
 	p.Exceptions = append(p.Exceptions, what+" is skipped, since a later version may have migrated the data ('stack rollback --run-jobs' runs it)")
 }
 

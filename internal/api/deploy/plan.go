@@ -116,7 +116,7 @@ func PlanOrder(want *compose.Stack, have *State, o cluster.DeployOrder) *Plan {
 		p.edit(have)
 		return p
 	}
-	p.back = o.BackTo != 0 || o.Older || have.deployed(want) && have.Newest().Back
+	p.back = o.BackTo != 0 || o.Older || have.staysBack(want)
 	var keepBefore time.Time // services of other files may have run beside the revision
 	if at := slices.IndexFunc(have.Revisions, func(r Revision) bool { return r.Number == o.BackTo }); at >= 0 {
 		keepBefore = have.Revisions[at].Made

@@ -15,7 +15,7 @@ func (s *State) rollbackTarget() int {
 	unproven := -1
 	for i, r := range slices.Backward(s.Revisions) {
 		switch {
-		case s.deployed(r.Stack):
+		case s.deployed(r.Stack), s.Undone(r):
 		case r.Mark() == "":
 			return i
 		case r.Mark() == labels.OutcomeUnfinished && r.Deploy.Outcome == cluster.OutcomeSuperseded && r.Deploy.Reason == "":
@@ -60,4 +60,17 @@ func (s *State) OneShot(name string) bool {
 		}
 	}
 	return false
+}
+
+// Restored reports whether a deploy has brought back the data of the revision BackTo.
+func Restored(d cluster.Deploy) bool {
+	all := d.Progress.Restores
+	return len(all) > 0 && !slices.ContainsFunc(all, func(r cluster.DeployRestore) bool { return !r.Ended || r.Err != "" })
+}
+
+// Undone reports whether the data has been restored to a time before a revision, and so may lack its migration.
+func (s *State) Undone(r Revision) bool {
+	return slices.ContainsFunc(s.Revisions, func(later Revision) bool {
+		return Restored(later.Deploy) && later.Deploy.BackTo < r.Number && r.Number < later.Number && !EqualStacks(r.Stack, later.Stack)
+	})
 }

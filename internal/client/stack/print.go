@@ -76,7 +76,7 @@ func printPlan(p *deploy.Plan, w io.Writer, paint paint) {
 	for _, r := range p.Risks {
 		fmt.Fprintln(w, paint.in(red, "Risk:"), sanitize.Line(r.String()))
 	}
-	if !p.Changes() {
+	if !p.Changes() && !p.Data {
 		fmt.Fprintf(w, "\nNothing to change in stack %s.\n", p.Stack.Name)
 		return
 	}

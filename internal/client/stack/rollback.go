@@ -123,11 +123,15 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, o clu
 	}
 	readDeploys(ctx, have, api, stack)
 	if last := have.Newest().Deploy; o.Data && o.BackTo == 0 {
-		o.BackTo = last.BackTo
+		if o.BackTo = last.BackTo; deploy.Restored(last) {
+			return nil, nil, errs.Conflictf("the data of revision %d has been restored already: name a revision to give up the writes since then", last.BackTo)
+		}
 	}
 	r, err := have.Revision(stack, o.BackTo, newest)
 	if err != nil {
 		return nil, nil, err
+	} else if have.Undone(*r) && !o.RunJobs && !o.Data {
+		return nil, nil, errs.Conflictf("the data has been restored to a time before revision %d: add --run-jobs to migrate it again", r.Number)
 	} else if err := cmp.Or(deploy.CheckExternal(ctx, api, r.Stack), have.ReadData(ctx, api, stack)); err != nil {
 		return nil, nil, err
 	}

@@ -133,7 +133,10 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 		fmt.Fprintf(w.docker.Out(), "Commit %.7s is deployed.\n", run.Commit)
 		return nil
 	case err == nil && len(run.Held) > 0:
-		err = fmt.Errorf("commit %.7s is held: push a correction, or run 'skep stack accept %s'%s", run.Commit, w.stack, riskLines(run.Held))
+		err = fmt.Errorf("commit %.7s is held: push a correction, or run 'skep stack accept %s'", run.Commit, w.stack)
+		if w.printed == 0 {
+			err = fmt.Errorf("%w%s", err, riskLines(run.Held))
+		}
 	case err == nil && run.Cancelled:
 		err = fmt.Errorf("commit %.7s was cancelled", run.Commit)
 	case err == nil && w.printed > 0: // the log ends with the reason

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
@@ -45,7 +46,7 @@ func (x *record) precedes(commit string) bool {
 			if same && d.BackTo == 0 && !d.Older && !later {
 				return false
 			}
-		case len(p.Restores) > 0 && !slices.ContainsFunc(p.Restores, func(r cluster.DeployRestore) bool { return !r.Ended || r.Err != "" }):
+		case deploy.Restored(d):
 			upTo = d.BackTo
 		case d.BackTo != 0 || d.Older:
 		case same:

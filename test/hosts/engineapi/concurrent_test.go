@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/api/compose"
+	stacktypes "github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/testenv"
@@ -358,7 +358,7 @@ var plays = map[string]func(*crowd){
 	"POST /skep/stacks/{name}/cancel":   followedCase("POST", "cancel", "", 409),
 	"POST /skep/stacks/{name}/accept":   followedCase("POST", "accept", "", 404),
 	"POST /skep/stacks/{name}/deploy": func(c *crowd) {
-		spec, _ := deploy.RevisionSpec(&deploy.Revision{Number: 1, Stack: &compose.Stack{Name: c.name}})
+		spec, _ := deploy.RevisionSpec(&deploy.Revision{Number: 1, Stack: &stacktypes.Stack{Name: c.name}})
 		body, _ := json.Marshal(cluster.Submission{Revision: spec})
 		c.each(200, c.together("POST", "/skep/stacks/NAME/deploy", string(body)))
 		c.holds(c.name+".revision.", 1, "/configs")
