@@ -16,6 +16,8 @@ func TestACommitWithRisksIsHeldUntilItIsAccepted(t *testing.T) {
 		_, run := s.settle()
 		contains(s.t, run.State()+run.Reason, "held", "takes the place of shop_data", "KEY is not set", "backups are switched off")
 		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
+		s.Do("m1", "stack redeploy --current shop") // values still reach the commit that runs
+		s.Refused(2, "is held", "m1", "stack redeploy shop")
 		s.Says("is deployed", "m1", "stack accept shop")
 		s.runs(2, 1, 2)
 		s.Refused(1, "nothing to accept", "m1", "stack accept shop")

@@ -65,7 +65,7 @@ func TestABrokenCommitUndoesItselfAndStaysUndone(t *testing.T) {
 		s.Do("m1", "stack redeploy --current shop")
 		s.Says("LOG=debug", "m1", "service inspect shop_web")
 		s.runs(1, 1, 2)
-		s.Refused(2, "This ends the rollback", "m1", "stack redeploy shop")
+		s.Refused(2, "This ends any rollback", "m1", "stack redeploy shop")
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -30,6 +31,12 @@ func (e *Executor) backUp(ctx context.Context, have *State) error {
 	var open []cluster.Backup
 	for _, s := range have.Services {
 		if labels.Parse(s.Spec.Labels).Backup == "" {
+			gains := func(next compose.Service) bool {
+				return next.Spec.Name == s.Spec.Name && next.Spec.Labels[labels.Backup] != ""
+			}
+			if slices.ContainsFunc(e.Revision.Stack.Services, gains) {
+				miss(s.Spec.Name, "its backups begin only with this deploy")
+			}
 			continue
 		}
 		var runs []cluster.Backup

@@ -104,7 +104,8 @@ func (p *Plan) noteSkipped(what string) {
 	if p.Data { // the restored data has had it
 		return
 	}
-	p.Exceptions = append(p.Exceptions, what+" is skipped, since a later version may have migrated the data ('stack rollback --run-jobs' runs it)")
+	p.Exceptions = append(p.Exceptions, what+" is skipped, since a later version may have migrated the data. "+
+		"'skep stack rollback --run-jobs "+p.Stack.Name+" REVISION' runs it")
 }
 
 // Hooked reports whether a service has a command before or after its updates.

@@ -40,7 +40,7 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 				all, _ := gitStatuses(ctx, docker.Client()) // the next call reports the error
 				st := findStatus(all, w.stack)
 				if err = callStack(ctx, docker, "POST", w.stack, "redeploy", nil, nil); err == nil && st.Wanted != "" && st.Wanted != newestHead(st) {
-					fmt.Fprintf(docker.Err(), "This ends the rollback to commit %.7s.\n", st.Wanted)
+					fmt.Fprintf(docker.Err(), "This ends any rollback, and replaces commit %.7s.\n", st.Wanted)
 				}
 			}
 			if err != nil {
@@ -97,7 +97,7 @@ func resumeCommand(docker command.Cli) *cobra.Command {
 
 func cancelCommand(docker command.Cli) *cobra.Command {
 	return requestCommand(docker, "cancel", "Cancel the build or deploy of a stack; a running migration ends first", "POST", "cancel",
-		"Cancelled. 'skep stack history %s' shows what runs now.")
+		"Cancelled. A migration that has begun runs to its end. 'skep stack history %s' shows what runs now.")
 }
 
 func acceptCommand(docker command.Cli) *cobra.Command {

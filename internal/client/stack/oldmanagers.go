@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -52,6 +55,12 @@ func (r *rollout) drive(ctx context.Context, o cluster.DeployOptions) error {
 	}
 	err := e.Run(ctx)
 	r.show(e.Progress)
+	backedUp := slices.ContainsFunc(r.was.Services, func(s swarm.Service) bool { return s.Spec.Labels[labels.Backup] != "" })
+	if e.Progress.Migrates && backedUp {
+		r.warn("no backup was made before the migration, since the managers have not carried out this deploy")
+	} else if o.BackTo != 0 && slices.ContainsFunc(r.plan.Stack.Services, func(s compose.Service) bool { return deploy.Hooked(&s.Spec) }) {
+		r.warn("managers before 1.3 cannot skip hooks")
+	}
 	r.undos = append(r.undos, e.Undos...)
 	switch {
 	case err == nil && r.configID != "":

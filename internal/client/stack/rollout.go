@@ -186,6 +186,8 @@ func (r *rollout) finish(ctx, unlimited context.Context) error {
 	switch {
 	case err != nil && ctx.Err() != nil:
 		fmt.Fprintf(r.docker.Err(), "The stack goes on in the background. 'skep stack ps %s' shows how far it is.\n", name)
+	case d.Outcome == cluster.OutcomeFailed && err != nil && d.RolledBackTo == 0 && d.BackTo == 0 && len(r.was.Revisions) > 0 && r.plan.Changes():
+		r.warn("the stack stays as this deploy has left it: correct the cause, or run 'skep stack rollback " + name + "'")
 	case err == nil && !r.detach && !r.quiet:
 		r.summarize(ctx, state, d)
 	case err == nil && d.Outcome == cluster.OutcomeServed && d.Reason != "": // it may say that a watch has not judged

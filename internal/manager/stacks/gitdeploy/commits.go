@@ -30,6 +30,19 @@ func deployable(v store.View, stack string, rights *cluster.ClientRights) (*clus
 	return s, nil
 }
 
+// wanted returns the commit to which changed values apply. One that has failed without a change must not keep them from
+// the commit that runs, unless it is held only for a lack of values.
+func wanted(s *cluster.Stack) string {
+	running := *s
+	running.Runs = slices.DeleteFunc(slices.Clone(s.Runs), func(r cluster.GitRun) bool {
+		lacksValues := len(r.Held) > 0 && !slices.ContainsFunc(r.Held, func(risk cluster.DeployRisk) bool {
+			return risk.Code != cluster.VariableBlank && risk.Code != cluster.VariableEmptied
+		})
+		return !r.Open() && r.Revision == 0 && !(lacksValues && r.ID == lastRun(s).ID)
+	})
+	return cmp.Or(running.WantedCommit(), s.WantedCommit())
+}
+
 var errOldManagers = errs.Conflictf("this needs skep 1.3 or later on every manager")
 
 // DeployCommit queues a run of a tag, of a commit, or of the commit that should run.
@@ -49,7 +62,7 @@ func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[cluster.Comm
 	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		s, err := deployable(v, c.Stack, c.Rights)
 		if err == nil {
-			_, err = queueCommit(v, s, cmp.Or(commit, s.WantedCommit()), ref, a.loop.NewID())
+			_, err = queueCommit(v, s, cmp.Or(commit, wanted(s)), ref, a.loop.NewID())
 		}
 		if err != nil {
 			return nil, err

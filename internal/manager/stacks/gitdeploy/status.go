@@ -23,7 +23,7 @@ func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) clus
 	st := cluster.GitStatus{
 		Stack: s.Name, Preview: s.Preview, Runs: showRuns(v, s.Runs, rights),
 		Due: s.Head == "" && sourceOf(v, s) != nil, Revision: s.Last().Revision,
-		Live: s.CommitOf(s.Last().Revision), Wanted: s.WantedCommit(),
+		Live: s.CommitOf(s.Last().Revision), Wanted: wanted(s),
 	}
 	f := s.Follow
 	if f == nil {
