@@ -120,9 +120,12 @@ func (p *Plan) checkLabels(live *swarm.ServiceSpec, after map[string]*swarm.Serv
 		if name == live.Name || succeeds {
 			lost(cluster.BackupsRemoved, labels.Backup, next)
 		}
+		if name == live.Name {
+			lost(cluster.LoginRemoved, labels.HTTPLogin, next)
+		}
 		for _, site := range sitesOf(next) {
 			host, _, _ := strings.Cut(site, "/")
-			if hosts[host] = true; name == live.Name || slices.Contains(sites, site) {
+			if hosts[host] = true; slices.Contains(sites, site) {
 				lost(cluster.LoginRemoved, labels.HTTPLogin, next)
 			}
 		}

@@ -91,7 +91,7 @@ func deployWrongPort(f *fleet.Fleet) {
 	f.Prints("manager1", "stack history port", "port_web: its tasks refuse connections on port 3001")
 	f.Refused(2, "refuse connections on port 3001", "manager1", deploy("3001")+" --timeout 6s")
 	f.Says("Stack port serves", "manager1", deploy("80"))
-	f.Do("manager1", "service update -d --no-resolve-image --constraint-add node.labels.a==b port_web")
+	f.Do("manager1", "service update -d --no-resolve-image --update-order stop-first --constraint-add node.labels.a==b port_web")
 	f.Prints("manager1", "gateway status", "Service port_web: it has no running task")
 	f.Refused(2, "it has no running task", "manager1", "gateway status")
 	f.Do("manager1", "stack rm port")

@@ -129,6 +129,8 @@ func (p *pusher) loseLeader() {
 	p.Do(leader, "build -q -t busybox:1 -f "+marked+" "+p.T.TempDir())
 	commit := p.repo.Push("slow", "Dockerfile", dockerfile+"RUN echo waiting $((6*7)); ! [ -e /leader ] || sleep 3600\n", "page", page("200 OK", "slow"),
 		"compose.yaml", strings.Replace(project, `volumes: ["data:/data"]`, "", 1))
+	p.ends(commit, cluster.OutcomeFailed, "shop_data is no longer mounted")
+	p.do("stack accept -d shop")
 	p.Prints(p.manager, "stack history --log shop", "waiting 42")
 	p.Skep("machine", "kill", leader)
 	p.manager = slices.DeleteFunc([]string{"m3", "m2"}, func(m string) bool { return m == leader })[0]
@@ -165,7 +167,7 @@ func TestADeployWhoseContainerIsKilledIsRolledBack(t *testing.T) {
 	s.do("stack follow -d shop --branch main") // polls at once
 	s.Prints("m1", "exec shop_web cat /www/cgi-bin/index.cgi", "broken")
 	s.do("kill skep-deploy-shop")
-	if run := newest(s.ends(commit, cluster.OutcomeFailed, "was killed")); run.RolledBackTo != 1 {
+	if run := newest(s.ends(commit, cluster.OutcomeFailed, "status 500")); run.RolledBackTo != 1 {
 		t.Errorf("not rolled back: %+v", run)
 	}
 	s.serves("first")
