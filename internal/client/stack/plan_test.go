@@ -246,15 +246,15 @@ Stack app: 2 to create, 2 to change, 1 to remove, 2 as they are.
 // whose name or value could be taken for a field of the API.
 func TestPlanShowsAddedSettingsAsWritten(t *testing.T) {
 	for setting, want := range map[string]deploy.Change{
-		`labels: {traefik.enable: "false"}`:                   {"labels.traefik.enable", "none", "false"},
-		`labels: {retries: 0}`:                                {"labels.retries", "none", "0"},
-		`labels: [marked]`:                                    {"labels.marked", "none", `""`},
-		`labels: {app.MaxMemory: "1"}`:                        {"labels.app.MaxMemory", "none", "1"},
-		`labels: {probe.timeout: 30}`:                         {"labels.probe.timeout", "none", "30"},
-		`sysctls: {net.ipv4.ip_unprivileged_port_start: 0}`:   {"sysctls.net.ipv4.ip_unprivileged_port_start", "none", "0"},
-		`logging: {driver: "", options: {compress: "false"}}`: {"logging.options.compress", "none", "false"},
-		`init: false`:                                         {"init", "none", "false"},
-		`ulimits: {core: 0}`:                                  {"ulimits.core", "none", "hard=0 soft=0"},
+		`labels: {traefik.enable: "false"}`:                   {Field: "labels.traefik.enable", From: "none", To: "false"},
+		`labels: {retries: 0}`:                                {Field: "labels.retries", From: "none", To: "0"},
+		`labels: [marked]`:                                    {Field: "labels.marked", From: "none", To: `""`},
+		`labels: {app.MaxMemory: "1"}`:                        {Field: "labels.app.MaxMemory", From: "none", To: "1"},
+		`labels: {probe.timeout: 30}`:                         {Field: "labels.probe.timeout", From: "none", To: "30"},
+		`sysctls: {net.ipv4.ip_unprivileged_port_start: 0}`:   {Field: "sysctls.net.ipv4.ip_unprivileged_port_start", From: "none", To: "0"},
+		`logging: {driver: "", options: {compress: "false"}}`: {Field: "logging.options.compress", From: "none", To: "false"},
+		`init: false`:                                         {Field: "init", From: "none", To: "false"},
+		`ulimits: {core: 0}`:                                  {Field: "ulimits.core", From: "none", To: "hard=0 soft=0"},
 	} {
 		s := newSwarmed()
 		s.deploy(t, `services: {web: {image: nginx}}`, false)
