@@ -1,14 +1,13 @@
 package stack
 
 import (
-	"cmp"
 	"context"
 	"path"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -47,12 +46,18 @@ func (f *swarmFacts) currentState(ctx context.Context, api client.APIClient) (*d
 	return deploy.Read(ctx, api, f.stack)
 }
 
-func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*swarmFacts, error) {
-	api := docker.Client()
-	f := &swarmFacts{stack: want.Name}
+// factsOf begins to read the facts of a stack, and returns a function that waits for them. They arrive while the stack's
+// values and files are read.
+func factsOf(ctx context.Context, api client.APIClient, stack string) func() (*swarmFacts, error) {
+	read := sync.OnceValues(func() (*swarmFacts, error) { return readFacts(ctx, api, stack) })
+	go read()
+	return read
+}
+
+func readFacts(ctx context.Context, api client.APIClient, stack string) (*swarmFacts, error) {
+	f := &swarmFacts{stack: stack}
 	var nodes client.NodeListResult
 	var inspected client.SwarmInspectResult
-	var volumesErr error
 	err := deploy.Concurrently(func() error {
 		info, err := api.Info(ctx, client.InfoOptions{})
 		if f.self = info.Info.Swarm.NodeID; err == nil {
@@ -60,13 +65,11 @@ func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*s
 		}
 		return err
 	}, func() (err error) {
-		f.state, err = deploy.Read(ctx, api, want.Name)
+		f.state, err = deploy.Read(ctx, api, stack)
 		f.freshUntil = time.Now().Add(freshTime)
 		return err
 	}, func() (err error) {
-		if f.Seal, err = readSeal(ctx, api, want.Name); err == nil && translate.NeedsVolumes(want) {
-			volumesErr = rawapi.GetJSON(ctx, api, "/skep/volumes", &f.Volumes) // older managers may lack it
-		}
+		f.Seal, err = readSeal(ctx, api, stack)
 		return err
 	}, func() (err error) {
 		if nodes, err = api.NodeList(ctx, client.NodeListOptions{}); err == nil {
@@ -83,9 +86,14 @@ func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*s
 	for _, r := range f.state.Revisions {
 		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.Mark() == labels.OutcomeFailed
 	}
-	if f.Legacy = slices.ContainsFunc(f.Nodes, legacyManager); f.Legacy || !translate.NeedsVolumes(want) {
-		f.Volumes = nil
-		return f, nil
+	f.Legacy = slices.ContainsFunc(f.Nodes, legacyManager)
+	return f, nil
+}
+
+// readPaths adds what the nodes have of the volumes and paths that a stack mounts.
+func (f *swarmFacts) readPaths(ctx context.Context, api client.APIClient, want *compose.Stack) error {
+	if f.Legacy || !translate.NeedsVolumes(want) {
+		return nil
 	}
 	var paths []string
 	for _, p := range want.Paths {
@@ -101,9 +109,11 @@ func readFacts(ctx context.Context, docker command.Cli, want *compose.Stack) (*s
 		}
 	}
 	slices.Sort(paths)
-	f.NodesWith, err = bundle.NodesWith(ctx, api, slices.Compact(paths))
-	f.Unasked = f.NodesWith[""]
-	return f, cmp.Or(err, volumesErr)
+	return deploy.Concurrently(func() (err error) {
+		f.NodesWith, err = bundle.NodesWith(ctx, api, slices.Compact(paths))
+		f.Unasked = f.NodesWith[""]
+		return err
+	}, func() error { return rawapi.GetJSON(ctx, api, "/skep/volumes", &f.Volumes) })
 }
 
 // legacyManager reports whether a node is a manager with skep 1.1 or older, or with Docker, whose versions begin at 17.

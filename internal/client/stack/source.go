@@ -36,6 +36,7 @@ type sourceFlags struct {
 
 	withholdsAuth bool // the deploy has no --with-registry-auth
 
+	onName    func(stack string)     // loadStored calls it before it reads the values; it may be nil
 	storedErr error                  // see loadStored
 	values    cluster.ValuesChange   // see Client.Values
 	expires   string                 // --expires
@@ -135,6 +136,8 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 	if !slices.Contains([]string{resolveAlways, resolveChanged, resolveNever}, f.resolve) {
 		return nil, fmt.Errorf("invalid option %s for flag --resolve-image", f.resolve)
 	}
+	facts := map[string]func() (*swarmFacts, error){}
+	f.onName = func(stack string) { facts[stack] = factsOf(ctx, docker.Client(), stack) }
 	project, err := f.loadStored(ctx, docker, name)
 	if err != nil {
 		return nil, err
@@ -152,8 +155,13 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 	if err != nil {
 		return nil, err
 	}
-	if f.facts, err = readFacts(ctx, docker, want); err != nil || f.storedErr != nil {
+	if facts[name] == nil { // a value has changed the name
+		f.onName(name)
+	}
+	if f.facts, err = facts[name](); err != nil || f.storedErr != nil {
 		return nil, cmp.Or(err, f.storedErr)
+	} else if err := f.facts.readPaths(ctx, docker.Client(), want); err != nil {
+		return nil, err
 	}
 	if err := f.planExpiry(ctx, docker, name); err != nil {
 		return nil, err

@@ -42,6 +42,9 @@ func (f *sourceFlags) loadStored(ctx context.Context, docker command.Cli, stack 
 			return nil, err
 		}
 	}
+	if f.onName != nil && stackName.MatchString(name) {
+		f.onName(name)
+	}
 	f.Stored, f.storedErr = readStored(ctx, docker.Client(), name)
 	if f.Stored.StackValues, err = f.values.Apply(f.Stored.StackValues); err != nil {
 		return nil, err
