@@ -83,5 +83,6 @@ func TestACommitThatNeverBecomesReadyGoesBack(t *testing.T) {
 		s.follow(release{version: 1})
 		s.push(strings.Replace(release{version: 2}.String(), "  web:\n", "  web:\n    healthcheck: {test: 'false', start_period: 9h, start_interval: 1m}\n", 1))
 		s.runs(1, 1, 2)
+		s.Says("does not serve within 10 minutes", "m1", "stack history shop")
 	})
 }
