@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -84,5 +85,19 @@ func TestACommitThatNeverBecomesReadyGoesBack(t *testing.T) {
 		s.push(strings.Replace(release{version: 2}.String(), "  web:\n", "  web:\n    healthcheck: {test: 'false', start_period: 9h, start_interval: 1m}\n", 1))
 		s.runs(1, 1, 2)
 		s.Says("does not serve within 10 minutes", "m1", "stack history shop")
+	})
+}
+
+func TestATagThatHasLeftTheHistoryRunsNoOldMigration(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.follow(release{version: 1})
+		migrations := []int{1}
+		for version := 2; version <= 14; version++ {
+			s.push(release{version: version}.String(), fmt.Sprint("v", version))
+			s.settle()
+			migrations = append(migrations, version)
+		}
+		s.Do("m1", "stack redeploy shop v2")
+		s.runs(2, migrations...)
 	})
 }

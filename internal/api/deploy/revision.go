@@ -32,6 +32,8 @@ type Revision struct {
 	Commit string         `json:",omitempty"` // of the source that was built
 	// Back means that it has returned to an older version, whose jobs and hooks must not run.
 	Back bool `json:",omitempty"`
+	// Served has the beginnings of the commits that have served before it, the newest last. The leader sets it.
+	Served []string `json:",omitempty"`
 	// Unset has the variables that were blank because they were not set, and Notes the checksums of Stack.Translations.
 	Unset, Notes []string `json:",omitempty"`
 

@@ -58,8 +58,29 @@ func (x *record) precedes(commit string) bool {
 		}
 		known = known || same
 	}
-	return known || slices.ContainsFunc(x.Runs, func(r cluster.GitRun) bool { return r.Commit == commit && r.Revision != 0 }) && later
+	if known || commit != x.Head && slices.Contains(x.servedCommits(), shortCommit(commit)) {
+		return true
+	}
+	return slices.ContainsFunc(x.Runs, func(r cluster.GitRun) bool { return r.Commit == commit && r.Revision != 0 }) && later
 }
+
+// servedCommits returns the value for Revision.Served. It outlasts the history, since a tag may be months old.
+func (x *record) servedCommits() (all []string) {
+	const most = 500
+	if len(x.revisions) == 0 || len(x.Runs) == 0 {
+		return nil
+	}
+	r, _ := parse(x.newest())
+	all = slices.DeleteFunc(r.Served, func(commit string) bool { return commit != shortCommit(commit) }) // a client may have written it
+	for _, run := range x.Runs {
+		if commit := shortCommit(run.Commit); run.Outcome == cluster.OutcomeServed && !slices.Contains(all, commit) {
+			all = append(all, commit)
+		}
+	}
+	return all[max(0, len(all)-most):]
+}
+
+func shortCommit(commit string) string { return commit[:min(len(commit), 10)] }
 
 // cancelRuns cancels the runs that have submitted no revision, and the repetition of a failed one. It reports whether
 // there was any.

@@ -129,7 +129,7 @@ func parse(c *cluster.Config) (deploy.Revision, error) {
 
 // addRevision stores a revision under the next number.
 func (x *record) addRevision(r deploy.Revision, id string) error {
-	if r.Number = 1; len(x.revisions) > 0 {
+	if r.Number, r.Served = 1, x.servedCommits(); len(x.revisions) > 0 {
 		r.Number += numberOf(x.newest())
 	}
 	spec, err := deploy.RevisionSpec(&r)
