@@ -5,7 +5,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
@@ -49,9 +48,17 @@ func (f *swarmFacts) currentState(ctx context.Context, api client.APIClient) (*d
 // factsOf begins to read the facts of a stack, and returns a function that waits for them. They arrive while the stack's
 // values and files are read.
 func factsOf(ctx context.Context, api client.APIClient, stack string) func() (*swarmFacts, error) {
-	read := sync.OnceValues(func() (*swarmFacts, error) { return readFacts(ctx, api, stack) })
-	go read()
-	return read
+	var facts *swarmFacts
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		facts, err = readFacts(ctx, api, stack)
+	}()
+	return func() (*swarmFacts, error) {
+		<-done
+		return facts, err
+	}
 }
 
 func readFacts(ctx context.Context, api client.APIClient, stack string) (*swarmFacts, error) {
