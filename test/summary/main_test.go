@@ -45,3 +45,16 @@ func TestOnlyTestsThatNoStageRanAreListed(t *testing.T) {
 		t.Errorf("got:\n%swant:\n%s", &got, want)
 	}
 }
+
+func TestAFailureIsShownWithoutTheLogsOfDaemons(t *testing.T) {
+	s, err := read(strings.NewReader(`
+{"Action":"output","Package":"a","Test":"TestRows","Output":"=== RUN   TestRows\n"}
+{"Action":"output","Package":"a","Test":"TestRows","Output":"    a_test.go:3: a row is lost\n"}
+{"Action":"output","Package":"a","Test":"TestRows","Output":"    fleet.go:9: --- m1/daemon.log\n"}
+{"Action":"output","Package":"a","Test":"TestRows","Output":"        daemon is ready\n"}
+{"Action":"fail","Package":"a","Test":"TestRows"}
+`))
+	if got := strings.Join(s.failures, ""); err != nil || got != "Failed: a TestRows\n  a_test.go:3: a row is lost\n" {
+		t.Errorf("%q, %v", got, err)
+	}
+}

@@ -199,8 +199,8 @@ func (s pastFault) during(a workload.Answer) bool {
 	return a.At().Before(s.Until) && a.At().Add(time.Duration(a.Took)).After(s.From)
 }
 
-// report logs the requests to a service that were lost to each fault. Requests lost outside a fault fail the test.
-func (n *nemesis) report(service string, answers []workload.Answer) {
+// report logs the requests to a service that were lost to each fault. It describes those lost outside a fault.
+func (n *nemesis) report(service string, answers []workload.Answer) (unexplained []string) {
 	t := n.f.T
 	t.Logf("requests to %s:", service)
 	type cost struct {
@@ -219,8 +219,11 @@ func (n *nemesis) report(service string, answers []workload.Answer) {
 			continue
 		}
 		if i < 0 {
-			if without++; without <= 20 {
-				t.Errorf("%s was asked at %s and did not answer, while nothing was broken and others took %v: %s%s", a.Node, a.At().Format(workload.TimeFormat), nearbyLatency(a, answers), a.Err, n.web.around(a.At()))
+			if without++; without <= 5 {
+				at := a.At().Format(workload.TimeFormat)
+				t.Logf("the tasks of web around %s:%s", at, n.web.around(a.At()))
+				unexplained = append(unexplained, fmt.Sprintf("%s on %s at %s, %s, when others took %v: %s",
+					service, a.Node, at, n.lastFault(a.At()), nearbyLatency(a, answers), a.Err))
 			}
 			continue
 		}
@@ -236,6 +239,17 @@ func (n *nemesis) report(service string, answers []workload.Answer) {
 			s.lifted.Sub(s.From).Round(fleet.PollEvery), s.Until.Add(-allowance).Sub(s.lifted).Round(fleet.PollEvery), c.lost, c.elsewhere, c.last.Round(fleet.PollEvery))
 	}
 	t.Logf("%d requests; %d were lost while nothing was broken, %d more ran out of time while this machine held us up", len(answers), without, held)
+	return unexplained
+}
+
+// lastFault says which fault came before a time.
+func (n *nemesis) lastFault(at time.Time) string {
+	for _, s := range slices.Backward(n.past) {
+		if s.From.Before(at) {
+			return fmt.Sprintf("%v after %s was over", at.Sub(s.lifted).Round(fleet.PollEvery), s.what)
+		}
+	}
+	return "before the first fault"
 }
 
 // busyLatency is the mean latency above which one request in thousands can hit the client's

@@ -95,8 +95,9 @@ func runNemesis(t *testing.T) {
 	names, answers, rowAnswers := written(), asked(), rows()
 	n.web.end()
 
-	n.report("web", answers)
-	n.report("ledger", rowAnswers)
+	if lost := append(n.report("web", answers), n.report("ledger", rowAnswers)...); len(lost) > 0 {
+		t.Fatalf("requests were lost while nothing was broken:\n%s", strings.Join(lost, "\n"))
+	}
 	n.checkWrites(names)
 	n.waitConverged()
 	l.CheckRows(n.f)
