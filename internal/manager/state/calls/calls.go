@@ -159,13 +159,14 @@ func Ask[Req, Resp any](ctx context.Context, t *Table, name string, req Req, f f
 		}
 	}
 	if !noLeader(err) { // if Follow has found no leader, forwarding would only wait as long again
-		resp, err = forward[Req, Resp](ctx, t, name, k.Writes, req)
+		err = t.forward(ctx, name, k.Writes, req, &resp)
 	}
 	if !k.StaleOK || !noLeader(err) {
 		return resp, err
 	}
 	if err := t.raft.Complete(); err != nil {
-		return fromDisk[Req, Resp](ctx, t, name, req)
+		err = t.fromDisk(ctx, name, req, &resp)
+		return resp, err
 	}
 	return f(ctx, req)
 }
@@ -188,20 +189,20 @@ type onDisk struct {
 
 // fromDisk answers a read on a manager that has not heard from a leader since its start. Its store
 // is as old as the last snapshot, but its log is newer.
-func fromDisk[Req, Resp any](ctx context.Context, t *Table, name string, req Req) (resp Resp, err error) {
+func (t *Table) fromDisk(ctx context.Context, name string, req, resp any) error {
 	if err := t.disk.ioLock.LockContext(ctx); err != nil {
-		return resp, err
+		return err
 	}
 	defer t.disk.ioLock.Unlock()
 	if now := time.Now(); !now.Before(t.disk.until) {
 		t.disk.state = nil
 		state, err := t.raft.OnDisk()
 		if err != nil {
-			return resp, err
+			return err
 		}
 		st, err := state.Thaw()
 		if err != nil {
-			return resp, err
+			return err
 		}
 		t.disk.state, t.disk.until = New(st, t.raft, t.Forwarder), now.Add(diskCacheTime)
 		for _, build := range t.parts {
@@ -210,38 +211,23 @@ func fromDisk[Req, Resp any](ctx context.Context, t *Table, name string, req Req
 	}
 	body, err := json.Marshal(req)
 	if err != nil {
-		return resp, err
+		return err
 	}
 	out, err := t.disk.state.calls[name].answer(ctx, body)
 	if err != nil {
-		return resp, err
+		return err
 	}
-	return decode[Resp](name, out)
+	return decode(name, out, resp)
 }
 
-// decode decodes the answer of a call.
-func decode[Resp any](name string, out []byte) (resp Resp, err error) {
-	if raw, is := any(&resp).(*json.RawMessage); is {
+// decode decodes the answer of a call into what resp points to.
+func decode(name string, out []byte, resp any) error {
+	if raw, is := resp.(*json.RawMessage); is {
 		*raw = out
-		return resp, nil
+	} else if err := json.Unmarshal(out, resp); err != nil {
+		return fmt.Errorf("%s: the answer: %w", name, err)
 	}
-	if err := json.Unmarshal(out, &resp); err != nil {
-		return resp, fmt.Errorf("%s: the answer: %w", name, err)
-	}
-	return resp, nil
-}
-
-func forward[Req, Resp any](ctx context.Context, t *Table, name string, writes bool, req Req) (Resp, error) {
-	var resp Resp
-	body, err := json.Marshal(req)
-	if err != nil {
-		return resp, fmt.Errorf("%s: %w", name, err)
-	}
-	out, err := t.Forwarder.Forward(ctx, name, writes, body)
-	if err != nil {
-		return resp, err
-	}
-	return decode[Resp](name, out)
+	return nil
 }
 
 // Timeouts and intervals of followers.
@@ -273,4 +259,16 @@ func (t *Table) Follow(ctx context.Context, within time.Duration) (bool, error) 
 		}
 	}
 	return true, nil
+}
+
+func (t *Table) forward(ctx context.Context, name string, writes bool, req, resp any) error {
+	body, err := json.Marshal(req)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	out, err := t.Forwarder.Forward(ctx, name, writes, body)
+	if err != nil {
+		return err
+	}
+	return decode(name, out, resp)
 }

@@ -47,10 +47,11 @@ func (v View) ReplicaVolumes(service string) (all []*cluster.LocalVolume) {
 	if index.Len() == 0 {
 		return nil
 	}
-	index.AscendGreaterOrEqual(keyed[cluster.LocalVolume]{key: service + "/"}, func(k keyed[cluster.LocalVolume]) bool {
-		matches := service == "" || k.obj.Replica.Service == service
+	index.AscendGreaterOrEqual(keyed{key: service + "/"}, func(k keyed) bool {
+		volume := k.obj.(*cluster.LocalVolume)
+		matches := service == "" || volume.Replica.Service == service
 		if matches {
-			all = append(all, k.obj)
+			all = append(all, volume)
 		}
 		return matches
 	})

@@ -27,16 +27,21 @@ type table interface {
 }
 
 // keyed is an object with its id or name.
-type keyed[T any] struct {
+type keyed struct {
 	key string
-	obj *T
+	obj any
 }
+
+// newKeyedIndex is neither generic nor inlined, for the reason given at tree.
+//
+//go:noinline
+func newKeyedIndex() index[keyed] { return newIndex(func(a, b keyed) bool { return a.key < b.key }) }
 
 // objects is the table of one noun. Only the transaction gen may change it in place.
 type objects[T any] struct {
 	noun         *Noun[T]
 	gen          uint64
-	byID, byName index[keyed[T]]
+	byID, byName index[keyed]
 	all          *listing[T]
 }
 
@@ -58,26 +63,27 @@ func (l *listing[T]) of(size int, each func(add func(*T))) []*T {
 }
 
 func newObjects[T any](n *Noun[T]) *objects[T] {
-	less := func(a, b keyed[T]) bool { return a.key < b.key }
-	return &objects[T]{noun: n, byID: newIndex(less), byName: newIndex(less), all: &listing[T]{}}
+	return &objects[T]{noun: n, byID: newKeyedIndex(), byName: newKeyedIndex(), all: &listing[T]{}}
 }
 
 func (o *objects[T]) get(id string) *T {
-	k, _ := o.byID.bt.Get(keyed[T]{key: id})
-	return k.obj
+	k, _ := o.byID.bt.Get(keyed{key: id})
+	obj, _ := k.obj.(*T)
+	return obj
 }
 
 func (o *objects[T]) named(name string) *T {
 	if name == "" {
 		return nil
 	}
-	k, _ := o.byName.bt.Get(keyed[T]{key: name})
-	return k.obj
+	k, _ := o.byName.bt.Get(keyed{key: name})
+	obj, _ := k.obj.(*T)
+	return obj
 }
 
 func (o *objects[T]) list() []*T {
 	return o.all.of(o.byID.bt.Len(), func(add func(*T)) {
-		o.byID.bt.Ascend(func(k keyed[T]) bool { add(k.obj); return true })
+		o.byID.bt.Ascend(func(k keyed) bool { add(k.obj.(*T)); return true })
 	})
 }
 
@@ -99,15 +105,15 @@ func (o *objects[T]) put(x *tx, old, obj *T) {
 	}
 	if obj != nil {
 		is = o.noun.Head(obj)
-		o.byID.put(x.gen, keyed[T]{is.ID, obj})
+		o.byID.put(x.gen, keyed{is.ID, obj})
 	} else {
-		o.byID.del(x.gen, keyed[T]{key: was.ID})
+		o.byID.del(x.gen, keyed{key: was.ID})
 	}
 	if was.Name != "" && was.Name != is.Name {
-		o.byName.del(x.gen, keyed[T]{key: was.Name})
+		o.byName.del(x.gen, keyed{key: was.Name})
 	}
 	if is.Name != "" {
-		o.byName.put(x.gen, keyed[T]{is.Name, obj})
+		o.byName.put(x.gen, keyed{is.Name, obj})
 	}
 }
 

@@ -6,35 +6,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/google/btree"
-
 	"github.com/skep-dev/skep/internal/cluster"
 )
-
-// degree is the degree of the B-trees. It was the fastest for tables with 10,000 to 1,000,000
-// objects.
-const degree = 16
-
-// index is a copy-on-write B-tree. Only the transaction gen may change it in place. Others clone
-// it first, so a published tree never changes.
-type index[T any] struct {
-	bt  *btree.BTreeG[T]
-	gen uint64
-}
-
-func newIndex[T any](less btree.LessFunc[T]) index[T] {
-	return index[T]{bt: btree.NewG(degree, less)}
-}
-
-// own makes the tree writable for the transaction gen, by cloning it if it belongs to another.
-func (x *index[T]) own(gen uint64) {
-	if x.gen != gen {
-		x.bt, x.gen = x.bt.Clone(), gen
-	}
-}
-
-func (x *index[T]) put(gen uint64, v T) { x.own(gen); x.bt.ReplaceOrInsert(v) }
-func (x *index[T]) del(gen uint64, v T) { x.own(gen); x.bt.Delete(v) }
 
 // spec is a stored version of a service's spec with its logged form. refs counts the objects that
 // refer to it.
