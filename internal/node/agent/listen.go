@@ -39,9 +39,7 @@ func awaitListener(ctx context.Context, pid int, ports []uint32) {
 func (r *stepRun) awaitPorts(ctx context.Context, c Container) (Container, error) {
 	if r.task.TakesOver {
 		// Any port ends this wait, because routes may name ports that the program never opens.
-		waiting, cancel := context.WithTimeout(ctx, takeoverWait)
-		defer cancel()
-		_ = poll.Until(waiting, 100*time.Millisecond, func() (bool, error) { return !tcptable.Unreachable(c.PID), nil })
+		await(ctx, takeoverWait, func() bool { return !tcptable.Unreachable(c.PID) })
 		var err error
 		if c, err = r.a.cfg.Runtime.Inspect(ctx, r.ref()); err != nil || ctx.Err() != nil {
 			return c, cmp.Or(err, ctx.Err())
@@ -64,11 +62,16 @@ func awaitAccepted(ctx context.Context, pid int) {
 	})
 }
 
-// await polls done until it returns true or the timeout has passed.
+// await polls done until it returns true or the timeout has passed. The pauses grow, because the kernel walks the table
+// of all the host's connections for each look at a container's sockets.
 func await(ctx context.Context, timeout time.Duration, done func() bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_ = poll.Until(ctx, 5*time.Millisecond, func() (bool, error) { return done(), nil })
+	for began := time.Now(); !done(); {
+		if poll.Sleep(ctx, min(5*time.Millisecond+time.Since(began)/5, 250*time.Millisecond)) != nil {
+			return
+		}
+	}
 }
 
 // listening returns the listening TCP ports in a process's network namespace, each with the number of
