@@ -9,11 +9,11 @@ table() {
 	cat <<'END'
 availability | dns filesystems             | postgres-ha                      | conda
 builds       | filesystems                 | nginx registry                   | plugins
-data         | filesystems ssh             | cron fuse3 mysql php postgres sqlite | conda plugins
+data         | filesystems ssh             | cron fuse3 mysql php postgres sqlite | conda plugins restic
 engineapi    | node sdks                   | nginx                            | docker-debian node plugins targets
 fleet        |                             |                                  |
 gateway      | browser dns firewalls node  | haproxy                          | conda node
-gitdeploys   | ssh                         | nginx postgres python            | conda
+gitdeploys   | ssh                         | nginx postgres python            | conda restic
 incidents    | filesystems                 | postgres                         |
 manual       | dns firewalls ssh           | postgres redis-8.0               |
 migration    | firewalls registry ssh systemd | mysql php                     | dockerd plugins
@@ -59,6 +59,7 @@ make --no-print-directory build
 column 3 | xargs images/build.sh busybox
 for client in $(column 4); do
 	case $client in
+	restic) scripts/build-test-restic.sh ;;
 	conda) scripts/conda-programs.sh ;;
 	dockerd) bench/peer.sh "$(realpath -m .cache/clients/docker-bookworm)" docker bookworm ;;
 	release)

@@ -42,7 +42,7 @@ func newDataServer(c *Config, r *components, log *slog.Logger) *dataserver.Serve
 		Program: func() (_ string, err error) {
 			mu.Lock()
 			defer mu.Unlock()
-			if program == "" {
+			if program = cmp.Or(program, os.Getenv("SKEP_TEST_RESTIC")); program == "" { // see scripts/build-test-restic.sh
 				program, err = runtime.UnpackRestic(filepath.Join(c.DataRoot, "backup", "program"))
 			}
 			return program, err

@@ -36,3 +36,16 @@ func (f *Fleet) File(text string) string {
 	WriteFile(f.T, path, text)
 	return path
 }
+
+// ShippedRestic is the variable for a Fleet's Env with which its machines unpack their own restic.
+const ShippedRestic = "SKEP_TEST_RESTIC="
+
+// testRestic returns the variable that gives machines the result of scripts/build-test-restic.sh, if there is one. Long
+// runs keep to the restic that ships.
+func testRestic() []string {
+	path := filepath.Join(Repo(), ".cache", "restic", "restic")
+	if _, err := os.Stat(path); err != nil || os.Getenv("SKEP_LONG") != "" {
+		return nil
+	}
+	return []string{ShippedRestic + path}
+}

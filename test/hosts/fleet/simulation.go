@@ -57,7 +57,7 @@ func (f *Fleet) Start(ctx context.Context, env, args []string, stdout, stderr io
 	if f.sim != nil {
 		start = f.sim.Start
 	}
-	wait, err := start(ctx, slices.Concat(f.Env, env, []string{"SKEP_MACHINES=" + f.Root}), args, stdout, stderr)
+	wait, err := start(ctx, slices.Concat(testRestic(), f.Env, env, []string{"SKEP_MACHINES=" + f.Root}), args, stdout, stderr)
 	if err != nil {
 		f.T.Fatal(err)
 	}
