@@ -81,6 +81,49 @@ func TestAPushWaitsForALongMigration(t *testing.T) {
 	})
 }
 
+func TestARestartWaitsForAMigration(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Refused(2, "in the background", "m1", s.deploy(release{version: 2, seconds: 60})+" --timeout 12s")
+		s.Refused(1, "nothing was restarted", "m1", "stack restart --timeout 10s shop db")
+		s.Says("Waiting for the job shop_migrate", "m1", "stack restart shop db")
+		s.runs(2, 1, 2)
+	})
+}
+
+func TestAMigrationRunsAgainAfterAPowerCut(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		s := shop{Fleet: f, t: t}
+		s.Do("m1", s.deploy(release{version: 1}))
+		for i, c := range []struct {
+			cuts int
+			want cluster.Outcome
+		}{{1, cluster.OutcomeServed}, {3, cluster.OutcomeFailed}} {
+			s.Refused(2, "in the background", "m1", s.deploy(release{version: 2 + i, seconds: 60})+" --timeout 12s")
+			for range c.cuts {
+				s.Skep("machine", "kill", "m1")
+				s.Skep("machine", "start", "m1")
+				time.Sleep(40 * time.Second)
+			}
+			if st, _ := s.settle(); st.Outcome != c.want {
+				t.Fatalf("after %d power cuts: %+v", c.cuts, st.Deploy)
+			}
+		}
+	})
+}
+
+func TestAFailedMigrationIsNoProblemAfterItsRollback(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.addBackupTarget()
+		s.Do("m1", s.deploy(release{version: 2}))
+		s.Refused(2, "(9)", "m1", s.deploy(release{version: 1}))
+		s.Prints("m1", "status", "has failed and is not restarted")
+		s.Do("m1", "stack rollback shop")
+		time.Sleep(5 * time.Second)
+		s.Says("Nothing is wrong", "m1", "status")
+	})
+}
+
 func TestARollbackWithDataReturnsCodeAndDataTogether(t *testing.T) {
 	withJobAndHook(t, func(s shop, hook bool) {
 		s.addBackupTarget()

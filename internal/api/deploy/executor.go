@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -45,7 +46,7 @@ func (e *Executor) Run(ctx context.Context) error {
 	for !e.Progress.Written {
 		began := time.Now()
 		err := e.pass(ctx)
-		if err == nil {
+		if err == nil || e.repeatLostJob(ctx, err) {
 			failingSince = time.Time{}
 			continue
 		} else if failingSince.IsZero() || time.Since(began) > MaxOutage {
@@ -63,6 +64,28 @@ func (e *Executor) Run(ctx context.Context) error {
 		}
 	}
 	return e.save(ctx)
+}
+
+// repeatLostJob makes the next pass write a job again if err says that a power cut has ended it, and reports whether it
+// has done so. A restart of its task would not wait for the database, which may have lost power too.
+func (e *Executor) repeatLostJob(ctx context.Context, err error) bool {
+	const maxLosses = 3 // the job may be what brings its host down
+	failure, _ := errors.AsType[NotReadyError](err)
+	at := slices.IndexFunc(e.Progress.Writes, func(w cluster.ServiceWrite) bool { return w.Name == failure.Service && w.Done })
+	if at < 0 {
+		return false
+	}
+	tasks, _ := e.API.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", failure.Service)}) // or err stands
+	lost := slices.DeleteFunc(tasks.Items, func(t swarm.Task) bool {
+		return t.JobIteration == nil || t.CreatedAt.Before(e.Order.Started) || !strings.HasPrefix(t.Status.Err, cluster.HostWentDown)
+	})
+	if len(lost) >= maxLosses || !slices.ContainsFunc(lost, func(t swarm.Task) bool { return t.ID == failure.TaskID }) {
+		return false
+	}
+	w := &e.Progress.Writes[at]
+	w.Done, w.ForceUpdate = false, w.ForceUpdate+1
+	e.warn("the job " + w.Name + " runs again, because its host went down")
+	return true
 }
 
 // pass does the next part of the work: it waits for migrations, backs up, restores or writes.
@@ -106,7 +129,7 @@ func (e *Executor) awaitMigrations(ctx context.Context) (plan *Plan, have *State
 		} else if before != nil && len(have.Services) < len(before.Services) {
 			return e.Progress.Waits, poll.Sleep(ctx, removalTime)
 		}
-		return plan.endangered(have), nil
+		return plan.Endangered(have), nil
 	})
 	return plan, have, err
 }

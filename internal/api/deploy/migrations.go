@@ -124,9 +124,9 @@ func (p *Plan) migrates(have *State) bool {
 	})
 }
 
-// endangered describes a running hook or job that the plan could cut short, or returns "". A job that no service awaits
+// Endangered describes a running hook or job that the plan could cut short, or returns "". A job that no service awaits
 // may take days, so it counts only if the plan changes it, a service that it depends on, or data.
-func (p *Plan) endangered(have *State) string {
+func (p *Plan) Endangered(have *State) string {
 	changed, ofData := map[string]bool{}, p.Data
 	for _, s := range p.Steps {
 		if s.Kind == KindService && s.Verb != Keep {

@@ -1,9 +1,11 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -16,13 +18,16 @@ import (
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const restartLong = `Restart the services of a stack
 
 Each service replaces its tasks as in an update, after those that it depends on.
 Services that have ended start again. Jobs and finished one-shot services run
-only if they are named, and hooks only with --run-jobs.
+only if they are named, and hooks only with --run-jobs. A running migration
+ends first.
 
 The exit code is 0 if the services are ready, 1 if the restart was refused, and
 2 if they were restarted but are not ready.`
@@ -51,11 +56,7 @@ func restartCommand(docker command.Cli) *cobra.Command {
 func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string, named []string, hooks bool) error {
 	ctx, cancel := f.withTimeout(ctx)
 	defer cancel()
-	have, err := deploy.Read(ctx, docker.Client(), stack)
-	if err != nil {
-		return err
-	}
-	steps, err := planRestart(have, stack, named)
+	have, steps, err := awaitRestart(ctx, docker, stack, named)
 	if err != nil {
 		return err
 	}
@@ -84,6 +85,31 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 		fmt.Fprintf(docker.Out(), "Stack %s: %s restarted\n", stack, english.Count(len(names), "service"))
 	}
 	return err
+}
+
+// awaitRestart returns the steps of a restart as soon as they would cut no migration short.
+func awaitRestart(ctx context.Context, docker command.Cli, stack string, named []string) (have *deploy.State, steps []deploy.Step, err error) {
+	awaited := ""
+	err = poll.Until(ctx, 2*time.Second, func() (_ bool, err error) {
+		if have, err = deploy.Read(ctx, docker.Client(), stack); err != nil {
+			return false, err
+		} else if steps, err = planRestart(have, stack, named); err != nil {
+			return false, err
+		} else if err = have.ReadData(ctx, docker.Client(), stack); err != nil {
+			return false, err
+		}
+		plan := deploy.Plan{Stack: cmp.Or(have.Newest().Stack, &compose.Stack{Name: stack}), Steps: steps}
+		running := plan.Endangered(have)
+		if running != "" && running != awaited {
+			fmt.Fprintln(docker.Err(), "Waiting for", sanitize.Line(running))
+		}
+		awaited = running
+		return running == "", nil
+	})
+	if err != nil && ctx.Err() != nil && awaited != "" {
+		err = errs.Conflictf("nothing was restarted, because %s is still running", awaited)
+	}
+	return have, steps, err
 }
 
 func restartService(ctx context.Context, docker command.Cli, name string, hooks bool) error {

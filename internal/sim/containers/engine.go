@@ -172,7 +172,13 @@ func (e *Engine) unmount(ctx context.Context, b *box) (err error) {
 func (e *Engine) PowerOff(orderly bool) {
 	for _, value := range e.boxes.Range {
 		b := value.(*box)
-		b.change(func() { b.Rec.State.Halted = b.Rec.State.Halted || orderly && b.Rec.State.Running() })
+		b.change(func() {
+			if s := &b.Rec.State; s.Running() && orderly {
+				s.Halted = true
+			} else if s.Running() {
+				s.Error = cluster.HostWentDown
+			}
+		})
 		b.signal(syscall.SIGKILL)
 	}
 }

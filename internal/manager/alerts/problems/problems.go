@@ -160,7 +160,7 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 		}
 		name = s.Spec.Name
 	case health.Service:
-		if s = store.Services.Named(v, c.About); s == nil {
+		if s = store.Services.Named(v, c.About); s == nil || c.Kind == health.Replicas && ofUndoneDeploy(v, s) {
 			return p, false
 		}
 	}
@@ -195,6 +195,14 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 		p.Severity = cluster.SeverityNote // a branch is unfinished work
 	}
 	return p, true
+}
+
+// ofUndoneDeploy reports whether a service is a job whose run has ended, and belongs to a version that was rolled back.
+// The failure of that deploy is a problem by itself.
+func ofUndoneDeploy(v store.View, s *cluster.Service) bool {
+	stack := store.Stacks.Get(v, s.Spec.Labels[cluster.LabelStack])
+	return stack != nil && cluster.Job(s.Spec) && s.JobStarted.Before(stack.Last().Started) &&
+		slices.Contains(stack.Last().Progress.Skipped, s.Spec.Name) && !slices.ContainsFunc(v.TasksOf(s.ID), (*cluster.Task).Active)
 }
 
 // setService adds what depends on the state of the problem's service.
