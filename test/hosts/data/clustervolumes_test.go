@@ -18,7 +18,7 @@ func csiPlugins(f *fleet.Fleet, hosts ...string) *csitest.Plugin {
 	f.T.Helper()
 	dir := filepath.Join(f.Root, "csi") // machines have a /tmp and a /run of their own
 	program := filepath.Join(dir, "csiplugin")
-	if out, err := exec.Command("go", "build", "-o", program, "../programs/csiplugin").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-ldflags=-s", "-o", program, "../programs/csiplugin").CombinedOutput(); err != nil {
 		f.T.Fatalf("%v\n%s", err, out)
 	}
 	for _, host := range hosts {
@@ -52,7 +52,7 @@ func TestClusterVolumes(t *testing.T) {
 		return ""
 	})
 	f.Do("m1", "service create -d --no-resolve-image --name db --mount type=cluster,source=data,target=/d busybox sh -c",
-		"echo $(hostname) >> /d/file; trap exit TERM; while :; do sleep 0.1; done")
+		"echo $(hostname) >> /d/file; trap exit TERM; sleep 1d & wait")
 	f.Eventually("the task waits for the volume", func() string {
 		for _, task := range f.Tasks("m1", "db") {
 			if strings.Contains(task.Err, "cannot fulfill requested CSI volume mounts on 2 nodes") {
@@ -123,6 +123,7 @@ func TestClusterVolumes(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(p.Root, "csi-data")); !os.IsNotExist(err) {
 		t.Errorf("its data is there still: %v", err)
 	}
+	f.Step("block", func(f *fleet.Fleet) { usesABlockVolume(f, p) })
 }
 
 // TestCSIPluginOutage replaces tasks while a plugin is down. A replacement uses the volume on the
@@ -139,7 +140,7 @@ func TestCSIPluginOutage(t *testing.T) {
 	f.Do("m1", "volume create --driver shelf --type mount --scope multi --sharing all shared")
 	for name, volume := range map[string]string{"db": "data", "web": "shared"} {
 		f.Do("m1", "service create -d --no-resolve-image --name "+name+" --restart-delay 0s --constraint node.hostname==w1 --mount type=cluster,source="+volume+",target=/d busybox sh -c",
-			"echo $(hostname) >> /d/file; trap exit TERM; while :; do sleep 0.1; done")
+			"echo $(hostname) >> /d/file; trap exit TERM; sleep 1d & wait")
 		f.Running("m1", name, 1)
 	}
 	written := func(volume string, want int) {
@@ -157,7 +158,7 @@ func TestCSIPluginOutage(t *testing.T) {
 
 	f.Do("w1", "kill "+f.Container(f.Running("m1", "db", 1)[0])) // makes the task fail
 	written("data", 2)
-	f.Do("m1", "service update -q --detach=false --force db")
+	f.Do("m1", "service update -q --detach=false --update-monitor 100ms --force db")
 	written("data", 3)
 	f.Do("m1", "service update -q --detach=false --constraint-rm node.hostname==w1 --constraint-add node.hostname==m1 web")
 	written("shared", 2)
@@ -196,19 +197,14 @@ func TestCSIPluginOutage(t *testing.T) {
 	}
 }
 
-// TestBlockVolumes checks that a block volume appears as a device in its task's container.
-func TestBlockVolumes(t *testing.T) {
-	fleet.Parallel(t)
-	f := fleet.New(t, "m1")
-	f.CLI = "docker"
-	f.Load("busybox", "m1")
-	f.Swarm([]string{"m1"}, nil)
-	p := csiPlugins(f, "m1")
+// usesABlockVolume checks that a block volume appears as a device in its task's container.
+func usesABlockVolume(f *fleet.Fleet, p *csitest.Plugin) {
 	f.Do("m1", "volume create --driver shelf --type block raw")
-	f.Do("m1", "service create -d --no-resolve-image --name db --mount type=cluster,source=raw,target=/dev/raw busybox sh -c",
+	f.Do("m1", "service create -d --no-resolve-image --name block --stop-signal KILL "+
+		"--mount type=cluster,source=raw,target=/dev/raw busybox sh -c",
 		"test -c /dev/raw && head -c 9 /dev/raw >/dev/null && exec sleep 1000")
-	f.Running("m1", "db", 1)
-	f.Do("m1", "service rm db")
+	f.Running("m1", "block", 1)
+	f.Do("m1", "service rm block")
 	f.Eventually("it is taken back", func() string { return strings.Join(p.Nodes("csi-raw"), " ") })
 }
 

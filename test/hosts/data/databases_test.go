@@ -108,6 +108,7 @@ func (db database) command(f *fleet.Fleet, args []string) *exec.Cmd {
 // query runs statements when the database is ready.
 func (db database) query(f *fleet.Fleet, statements string) (result string) {
 	f.T.Helper()
+	f.Running("m1", db.name, 1)
 	f.Eventually(statements, func() string {
 		cmd := db.command(f, db.client)
 		cmd.Stdin = strings.NewReader(statements + "\n")
@@ -157,7 +158,7 @@ func (w *rowWriter) start() (stop func()) {
 	var writing sync.WaitGroup
 	writing.Go(func() {
 		for w.session(ending) {
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(400 * time.Millisecond) // each attempt starts a process
 		}
 	})
 	stop = sync.OnceFunc(func() { close(ending); writing.Wait() })
@@ -197,7 +198,7 @@ func (w *rowWriter) session(ending <-chan struct{}) bool {
 func (w *rowWriter) awaitRows() (rows []int) {
 	w.f.T.Helper()
 	want := -1
-	soon(w.f, "rows are acknowledged", func() bool {
+	eventually(w.f, "rows are acknowledged", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if rows = slices.Clone(w.acknowledged); want < 0 {

@@ -1,6 +1,7 @@
 package data
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -9,6 +10,14 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
+
+// createOrders creates a table with rows when PostgreSQL has started.
+func createOrders(f *fleet.Fleet, manager, service string, rows int) {
+	f.T.Helper()
+	f.Running(manager, service, 1)
+	f.Do(manager, "exec "+service+".1 sh -c", fmt.Sprintf("until pg_isready; do sleep 0.5; done; "+
+		"psql -c 'create table orders as select generate_series(1, %d) as id'", rows))
+}
 
 func TestARestoreLoadsDumps(t *testing.T) {
 	fleet.Parallel(t)
@@ -22,9 +31,9 @@ func TestARestoreLoadsDumps(t *testing.T) {
 	for name, load := range map[string]string{"db": "psql -v ON_ERROR_STOP=1", "typo": "psql no_such_database"} {
 		f.Do("old", create+name+" --mount src="+name+",dst=/var/lib/postgresql/data --keep-data --backup @yearly --backup-command pg_dump "+
 			"--backup-load-command", load, "postgres")
-		f.Eventually("the table is created", func() string {
-			return f.Try("old", "exec "+name+".1 psql -c", "create table orders as select generate_series(1, 100000)").Err
-		})
+	}
+	for _, name := range []string{"db", "typo"} {
+		createOrders(f, "old", name, 100000)
 	}
 	const count = "select count(*) from orders"
 	f.Do("old", create+"app postgres sh -c", "until pg_isready -h db; do sleep 1; done; psql -h db -Atc '"+count+"' >/dev/shm/first 2>&1; sleep 9999")
@@ -35,7 +44,8 @@ func TestARestoreLoadsDumps(t *testing.T) {
 	if result.Exit != 1 || !hint.MatchString(result.Err) || strings.Contains(result.Err, "service db:") || strings.Contains(result.Out, "No backup") {
 		t.Fatalf("only the load of typo should fail: %+v", result)
 	}
-	soon(f, "the application reaches its database", func() bool { return f.Try("new", "exec app.1 cat /dev/shm/first").Out != "" })
+	f.Running("new", "app", 1)
+	eventually(f, "the application reaches its database", func() bool { return f.Try("new", "exec app.1 cat /dev/shm/first").Out != "" })
 	if got := f.Do("new", "exec app.1 cat /dev/shm/first"); got != "100000" {
 		t.Errorf("the application's first query got %q", got)
 	}
@@ -46,7 +56,7 @@ func TestARestoreLoadsDumps(t *testing.T) {
 		t.Error("the empty database gets connections")
 	}
 	f.Do("new", "backup accept typo")
-	soon(f, "the database gets connections", reachable)
+	eventually(f, "the database gets connections", reachable)
 	await.Warning(f, "new", false, "started empty")
 }
 
@@ -60,9 +70,7 @@ func TestBackupRestoreLoadsADump(t *testing.T) {
 	f.Do("m", "node update --availability pause m")
 	f.Do("m", "service create --detach --no-resolve-image --name db --mount src=db,dst=/var/lib/postgresql/data --keep-data "+
 		"--backup @yearly --backup-command pg_dump postgres")
-	f.Eventually("the table is created", func() string {
-		return f.Try("m", "exec db.1 psql -c", "create table orders as select generate_series(1, 1000) as id").Err
-	})
+	createOrders(f, "m", "db", 1000)
 	f.Do("m", "node update --availability active m")
 	f.Do("m", "backup run db")
 	hasRows := func(want string) {

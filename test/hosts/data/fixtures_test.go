@@ -46,10 +46,21 @@ func lastTransfer(f *fleet.Fleet, manager string) (t cluster.TransferStatus) {
 	return t
 }
 
-// soon is like Eventually, for a moment that passes quickly.
-func soon(f *fleet.Fleet, what string, check func() bool) {
+// eventually is f.Eventually for a condition.
+func eventually(f *fleet.Fleet, what string, check func() bool) {
 	f.T.Helper()
-	for began := time.Now(); !check(); time.Sleep(2 * time.Millisecond) {
+	f.Eventually(what, func() string {
+		if check() {
+			return ""
+		}
+		return "it did not happen"
+	})
+}
+
+// catch waits for a moment that passes quickly, and so checks at a fixed interval.
+func catch(f *fleet.Fleet, what string, interval time.Duration, check func() bool) {
+	f.T.Helper()
+	for began := time.Now(); !check(); time.Sleep(interval) {
 		if time.Since(began) > fleet.Patience {
 			f.T.Fatalf("%s: it did not happen", what)
 		}

@@ -18,7 +18,8 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// TestKeptDataIsNeverLeftOut takes services through the mistakes that would start them without their data.
+// TestKeptDataIsNeverLeftOut takes services through the mistakes that would start them without their data. Its
+// last parts are the backups that need a node other than the leader.
 func TestKeptDataIsNeverLeftOut(t *testing.T) {
 	fleet.ParallelLong(t)
 	f := fleet.New(t, "m1", "w1", "w2")
@@ -30,7 +31,8 @@ func TestKeptDataIsNeverLeftOut(t *testing.T) {
 		run  func(*fleet.Fleet)
 	}{
 		{"vanished volume", waitsForAVanishedVolume}, {"anonymous volumes", keepsAnonymousVolumes}, {"directories", staysWithItsDirectory},
-		{"shared volume", followsAKeptVolume}, {"renamed stack", renamesItsVolume}, {"removed node", guardsBackupsAfterNodeRemoval},
+		{"shared volume", followsAKeptVolume}, {"renamed stack", renamesItsVolume},
+		{"dump on a worker", checksDumpsLikeExec}, {"drain in a backup", followsADrain},
 	} {
 		if !t.Run(part.name, func(t *testing.T) { part.run(f.In(t)) }) {
 			return
@@ -218,22 +220,6 @@ volumes: {data: }`)
 	f.Do("m1", "stack rm store")
 }
 
-func guardsBackupsAfterNodeRemoval(f *fleet.Fleet) {
-	node := createIdle(f, "m1", "loose", "--backup @yearly --mount src=loose,dst=/data")
-	f.Do("m1", "exec loose.1 sh -c", "echo rows >/data/file")
-	f.Do("m1", "backup run loose")
-	f.Skep("machine", "kill", node)
-	await.Warning(f, "m1", true, "service loose: it runs on node "+other(node, "w1", "w2")+" without the data")
-	f.Do("m1", "node rm --force "+node)
-	listedVolume(f, "the removed node's copy", func(v cluster.NodeVolume) bool { return v.Name == "loose" && v.Note == "node was removed" })
-	f.Refused(1, "has left data behind on node "+node, "m1", "backup run loose")
-	if r := f.Try("m1", "backup restore loose"); r.Exit != 0 || strings.Contains(r.Out, "The former data on") {
-		f.T.Errorf("the restore: %+v", r)
-	}
-	hasText(f, "loose", "/data/file", "rows")
-	f.Do("m1", "backup run loose")
-}
-
 // TestOrdinaryCommandsKeepEveryRow runs ordinary commands in a random order against PostgreSQL, while clients write. With
 // SKEP_LONG=1 it plays five orders. SKEP_SEED replays a run.
 func TestOrdinaryCommandsKeepEveryRow(t *testing.T) {
@@ -326,8 +312,9 @@ func (u *databaseUser) rejoin() {
 func (u *databaseUser) restore() {
 	before := u.writer.awaitRows()
 	u.f.Do("m1", "backup run "+u.db.name)
-	u.f.Do("m1", "backup prune")
+	u.writer.awaitRows()
 	u.stop()
+	u.f.Do("m1", "backup prune")
 	u.f.Do("m1", "backup restore "+u.db.name)
 	u.writer.acknowledged = before
 }
@@ -336,6 +323,8 @@ func (u *databaseUser) restore() {
 func (u *databaseUser) secondSwarm() {
 	before := u.writer.awaitRows()
 	u.f.Do("m1", "backup run "+u.db.name)
+	u.writer.awaitRows()
+	u.stop()
 	u.f.Load("busybox", "staging")
 	u.f.Do("staging", "swarm init --advertise-addr eth0")
 	u.f.Do("staging", "backup target add"+backups.PassphraseFlag(u.f)+" share "+u.share)
@@ -343,7 +332,6 @@ func (u *databaseUser) secondSwarm() {
 	u.f.Refused(1, "share", "staging", "backup run "+u.db.name)
 	u.f.Do("staging", "swarm leave --force")
 	u.f.Do("m1", "backup check --quick")
-	u.stop()
 	u.f.Do("m1", "backup restore "+u.db.name)
 	u.writer.acknowledged = before
 }

@@ -40,7 +40,7 @@ func TestAMoveGoesFromNodeToNode(t *testing.T) {
 		return n
 	}
 	f.Do(peer, "volume move --detach data "+peer)
-	soon(f, "most of the volume arrives", func() bool { return received() > size*2/3 })
+	eventually(f, "most of the volume arrives", func() bool { return received() > size*2/3 })
 	if move := lastTransfer(f, peer); move.Phase != cluster.TransferCopying {
 		t.Fatalf("the move has not stalled: %+v", move)
 	}

@@ -75,7 +75,7 @@ func (s *twoSwarms) setUp(f *fleet.Fleet) {
 	f.Do("prod", "registry start")
 	f.Do("prod", "tag skep/whoami localhost:5000/app")
 	f.Do("prod", "push localhost:5000/app")
-	soon(f, "the second of the state is over", func() bool { return time.Since(s.goodAt) > time.Second })
+	eventually(f, "the second of the state is over", func() bool { return time.Since(s.goodAt) > time.Second })
 	f.Do("prod", "exec shop_db.1 sh -c", "echo ruined >/data/file")
 	f.Do("prod", "backup run shop_db")
 	f.Do("prod", "service rm shop_db")
@@ -149,8 +149,8 @@ func (s *twoSwarms) drill(f *fleet.Fleet) {
 
 	// All of that begins when the drill becomes the real swarm, and the former one stops.
 	f.Do("spare", "backup target update --take-over share")
-	soon(f, "the schedule makes a run", func() bool { return f.Do("spare", "service ps -q invoices") != "" })
-	soon(f, "it sends heartbeats and alerts", func() bool { return len(s.inbox.Calls("pulse")) > pulses && sentByDrill() > 0 })
+	eventually(f, "the schedule makes a run", func() bool { return f.Do("spare", "service ps -q invoices") != "" })
+	eventually(f, "it sends heartbeats and alerts", func() bool { return len(s.inbox.Calls("pulse")) > pulses && sentByDrill() > 0 })
 	await.Warning(f, "spare", false, "is a drill")
 	const takeBack = "backup target update --take-over share"
 	f.Refused(1, "belongs to another swarm (manager spare", "prod", "backup prune")

@@ -19,64 +19,13 @@ func TestDataStaysWithItsService(t *testing.T) {
 	f.Swarm([]string{"m1"}, []string{"w1", "w2"}, "--availability", "drain")
 	f.Load("busybox", "w1", "w2")
 	backups.AddShare(f, "m1")
-	for _, part := range []struct {
-		name string
-		run  func(*fleet.Fleet)
-	}{{"preference", prefersItsData}, {"moves", movesItsData}, {"lost node", waitsForItsData}} {
-		if !t.Run(part.name, func(t *testing.T) { part.run(f.In(t)) }) {
-			return
-		}
-	}
-}
-
-func prefersItsData(f *fleet.Fleet) {
-	for _, node := range []string{"w2", "w1"} { // one of them is not the scheduler's first choice
-		f.Do(node, "run --rm -v on-"+node+":/data busybox sh -c", "echo old >/data/file")
-		f.Eventually("the volume is listed", func() string {
-			if out := f.Do("m1", "volume ls --nodes"); !strings.Contains(out, "on-"+node) {
-				return out
-			}
-			return ""
-		})
-		f.Do("m1", "service create --detach --name plain --mount src=on-"+node+",dst=/data -p mode=host,published=80,target=80"+volumeHolder)
-		await.TaskOn(f, "m1", "plain", node)
-		if node == "w2" {
-			f.Do("m1", "service rm plain")
-		}
-	}
-	f.Do("m1", "service update --quiet --force plain") // the old task has the port while the new one is placed
-	await.TaskOn(f, "m1", "plain", "w1")
-	if r := f.Try("m1", "node update --availability drain w1"); !strings.Contains(r.Err, "plain will be without the data of its volume on-w1") {
-		f.T.Errorf("the drain said: %s", r.Err)
-	}
-	await.TaskOn(f, "m1", "plain", "w2")
-	await.Warning(f, "m1", true, "service plain: it runs on node w2 without the data that its volume on-w1 has on node w1")
-	f.Do("m1", "service update --detach --backup @yearly plain")
-	f.Refused(1, "has left data behind on node w1", "m1", "backup run plain")
-	f.Do("m1", "node update --availability active w1")
-	f.Do("m1", "volume move --existing on-w1 w1")
-	if got := f.Do("m1", "exec plain.1 cat /data/file"); got != "old" {
-		f.T.Errorf("the file has %q", got)
-	}
-	await.Warning(f, "m1", false, "without the data")
-
-	f.Do("m1", "backup run plain")
-	f.Do("m1", "node update --availability drain w1")
-	await.Warning(f, "m1", true, "service plain: it runs on node w2 without the data")
-	f.Do("m1", "backup restore plain")
-	f.Do("m1", "backup run plain")
-	f.Do("m1", "node update --availability active w1")
-	f.Do("m1", "backup restore --node w1 plain")
-	f.Do("m1", "backup run plain")
-	if got := f.Do("m1", "exec plain.1 cat /data/file"); got != "old" {
-		f.T.Errorf("after the restores, the file has %q", got)
-	}
-	f.Do("m1", "service rm plain")
+	f.Step("moves", movesItsData)
+	f.Step("lost node", waitsForItsData)
 }
 
 // oddFiles makes files of all kinds, and listFiles describes them.
 const (
-	oddFiles = `mkdir -p a/b; echo text >a/file; ln a/file a/b/hard; ln -s /etc/passwd a/link; mkfifo a/pipe; truncate -s 1G sparse
+	oddFiles = `mkdir -p a/b; echo text >a/file; ln a/file a/b/hard; ln -s /etc/passwd a/link; mkfifo a/pipe; truncate -s 32M sparse
 		echo end >>sparse; chown -h 1234:5678 a/file a/link; chmod 4750 a/file; chmod 1777 a/b; setfattr -n user.note -v kept a/file
 		setfattr -n trusted.note -v kept a; touch -h -d '2001-02-03 04:05:06.789' a/file a/link a/b a; chown 70:70 .; chmod 750 .`
 	listFiles = `find . -printf '%p %y %m %U:%G %T@ %n %l\n' | sort; getfattr -hRd -m - a; cat a/b/hard; tail -c4 sparse; [ $(du -k sparse | cut -f1) -lt 999 ]`

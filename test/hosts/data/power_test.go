@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
@@ -22,7 +23,8 @@ import (
 // to stop, and keeps touching a large file, so that each step lasts long enough to be hit.
 const counter = `cd /data; [ -e sum ] || { head -c 60000000 /dev/urandom >large; md5sum large >sum; sync large sum .; }
 trap 'sleep 1; exit' TERM
-while :; do n=$(($(tail -n 1 numbers) + 1)); echo $n >>numbers; sync numbers .; echo $n >>/test/acknowledged; touch large; sleep 0.05; done`
+n=$(tail -n 1 numbers)
+while :; do n=$(($n + 1)); echo $n >>numbers; sync numbers .; echo $n >>/test/acknowledged; touch large; sleep 0.05; done`
 
 // powerCuts is a swarm with the service counter on one of two workers.
 type powerCuts struct {
@@ -73,9 +75,14 @@ func TestPowerCutsLoseNoData(t *testing.T) {
 // roles returns the leader, another manager, the node with the task and the other worker.
 func (p powerCuts) roles() (leader, follower, from, to string) {
 	p.Eventually("all nodes are ready", func() string {
-		states := p.Try("m1", "node ls --format {{.Status}}{{.ManagerStatus}}").Out
+		states := ""
+		for _, n := range p.Nodes("m1") {
+			if states += " " + fleet.Title(n.Status.State); n.ManagerStatus != nil {
+				states += "/" + fleet.Title(n.ManagerStatus.Reachability)
+			}
+		}
 		if leader = p.Leader("m1"); strings.Count(states, "Ready") != 5 || strings.Contains(states, "Unreachable") || leader == "" {
-			return "states: " + states
+			return "states:" + states
 		}
 		return ""
 	})
@@ -93,7 +100,11 @@ func (p powerCuts) cutTransfer(kind string, phase cluster.TransferPhase, victim 
 		p.Do(follower, "backup restore --detach --node "+to+" counter")
 	}
 	reach := func(phase cluster.TransferPhase) {
-		soon(p.Fleet, "the phase "+string(phase), func() bool {
+		interval := 2 * time.Millisecond
+		if phase == cluster.TransferStopping || phase == cluster.TransferInstalling { // these last a second or more
+			interval = 25 * time.Millisecond
+		}
+		catch(p.Fleet, "the phase "+string(phase), interval, func() bool {
 			t := lastTransfer(p.Fleet, leader)
 			if t.ID != earlier && (t.Phase == cluster.TransferFailed || t.Phase == cluster.TransferDone) {
 				p.T.Fatalf("the transfer has ended early: %+v", t)
@@ -110,8 +121,9 @@ func (p powerCuts) cutTransfer(kind string, phase cluster.TransferPhase, victim 
 	host := map[string]string{"source": from, "destination": to, "leader": leader}[victim]
 	smalldisk.CutPower(p.Fleet, host)
 	p.Eventually("the loss is noticed", func() string {
-		if state := p.Try(follower, "node inspect --format {{.Status.State}} "+host).Out; state != "down\n" {
-			return "state: " + state
+		var n struct{ Status struct{ State string } }
+		if err := p.Call(follower, "GET", "/nodes/"+host, nil, &n); err != nil || n.Status.State != "down" {
+			return "state: " + n.Status.State + fleet.ErrorText(err)
 		}
 		return ""
 	})
@@ -166,15 +178,18 @@ func (p powerCuts) cutBackup(step, victim string) {
 		p.Inside(node, "rm -r /run/skep/data/still") // the copy begins anew
 	}
 	p.Do(follower, "backup run --detach counter")
-	soon(p.Fleet, "the step "+step, func() bool {
+	catch(p.Fleet, "the step "+step, 2*time.Millisecond, func() bool {
+		if step == "freezing" {
+			return frozen()
+		}
 		locks, _ := filepath.Glob(filepath.Join(p.share, "services", "counter", "locks", "*"))
 		copying, _ := filepath.Glob(filepath.Join(p.Disk(node), "volumes", ".still", "*.new*"))
-		return map[string]bool{"copying": len(copying) > 0, "freezing": frozen(), "storing": len(locks) > 0}[step]
+		return map[string]bool{"copying": len(copying) > 0, "storing": len(locks) > 0}[step]
 	})
 	switch host := map[string]string{"node": node, "leader": leader}[victim]; victim {
 	case "daemon": // the next one cannot start yet, so it is not what thaws the task
 		daemons.WhileDown(p.Fleet, node, func() error {
-			soon(p.Fleet, "the task thaws", func() bool { return !frozen() })
+			eventually(p.Fleet, "the task thaws", func() bool { return !frozen() })
 			return nil
 		})
 	default:
@@ -219,7 +234,7 @@ func (p powerCuts) verify() {
 	p.T.Helper()
 	_, _, node, spare := p.roles()
 	last := p.lastAcknowledged()
-	soon(p.Fleet, "the task writes", func() bool { return p.lastAcknowledged() > last })
+	eventually(p.Fleet, "the task writes", func() bool { return p.lastAcknowledged() > last })
 	acknowledged := p.numbers(p.acknowledged)
 	numbers := p.numbers(filepath.Join(p.Disk(node), "volumes", "data", "_data", "numbers"))
 	for i, n := range numbers {

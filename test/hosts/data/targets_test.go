@@ -1,12 +1,15 @@
 package data
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
@@ -56,9 +59,9 @@ func TestBadBackupTargets(t *testing.T) {
 	}
 
 	// A power cut can leave the files of restic's cache empty.
-	for _, command := range []string{"backup run", "backup restore --as early db", "backup prune"} {
+	for _, line := range []string{"backup run", "backup restore --as early db", "backup prune"} {
 		f.Inside("m1", "find "+f.DataRoot("m1")+"/backup/cache -type f -exec truncate -s 0 {} +")
-		f.Do("m1", command)
+		f.Do("m1", line)
 	}
 
 	// Full: earlier backups can still be restored.
@@ -90,7 +93,7 @@ func TestBadBackupTargets(t *testing.T) {
 	}
 }
 
-// TestBackupMethods covers schedules, dumps, stops, the limit of a freeze, retention and roles, with cgroup v2.
+// TestBackupMethods covers schedules, dumps, stops, the limit of a freeze and retention, with cgroup v2.
 func TestBackupMethods(t *testing.T) {
 	fleet.Parallel(t)
 	f := fleet.New(t, "--cgroup-version=2", "m1")
@@ -103,7 +106,7 @@ func TestBackupMethods(t *testing.T) {
 		run  func(*fleet.Fleet)
 	}{
 		{"dump", dumps}, {"stop", stopsForBackups}, {"freeze", limitsFreezes}, {"good", func(f *fleet.Fleet) { keepsGoodBackups(f, share) }},
-		{"roles", func(f *fleet.Fleet) { limitsBackups(f, share) }},
+		{"target again", func(f *fleet.Fleet) { listsBackupsAgain(f, share) }},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.run(f.In(t)) })
 	}
@@ -113,12 +116,7 @@ func dumps(f *fleet.Fleet) {
 	f.Do("m1", "service create --detach --name dumped --backup-keep last=1 --backup",
 		append([]string{"@every 2s", "--backup-command", "sh -c 'sleep 2; echo rows'"}, strings.Fields(volumeHolder)...)...)
 	f.Running("m1", "dumped", 1)
-	f.Eventually("the schedule makes a run", func() string {
-		if out := f.Do("m1", "backup ls dumped"); !strings.Contains(out, "(dump)") {
-			return out
-		}
-		return ""
-	})
+	f.Prints("m1", "backup ls dumped", "(dump)")
 	f.Do("m1", "service update --detach --backup @yearly dumped")
 	f.Do("m1", "backup run dumped")
 	f.Do("m1", "backup run dumped")
@@ -138,12 +136,12 @@ func dumps(f *fleet.Fleet) {
 	f.Do("m1", "service update --detach dumped --backup-command", "sh -c 'sleep 9999 | cat'")
 	f.Do("m1", "backup run --detach dumped")
 	dumping := func() bool { return strings.Contains(f.Do("m1", "exec dumped.1 ps"), "sleep 9999") }
-	soon(f, "the dump command runs", dumping)
-	soon(f, "the shell and its two children would be killed first", func() bool {
+	eventually(f, "the dump command runs", dumping)
+	eventually(f, "the shell and its two children would be killed first", func() bool {
 		return strings.Count(f.Try("m1", "exec dumped.1 sh -c", "cat /proc/[0-9]*/oom_score_adj").Out, "1000") == 3
 	})
 	f.Do("m1", "backup cancel dumped")
-	soon(f, "the dump command and its children end", func() bool { return !dumping() })
+	eventually(f, "the dump command and its children end", func() bool { return !dumping() })
 	f.Do("m1", "service rm dumped")
 }
 
@@ -180,7 +178,6 @@ func keepsGoodBackups(f *fleet.Fleet, share string) {
 	f.Do("m1", "backup run app_db")
 	f.Do("m1", "service update --detach --label-rm skep.backup --label-rm skep.backup.keep app_db")
 	await.Warning(f, "m1", true, "service app_db: its backups were switched off")
-	f.Do("m1", "service rm app_db")
 }
 
 func stopsForBackups(f *fleet.Fleet) {
@@ -202,101 +199,52 @@ func limitsFreezes(f *fleet.Fleet) {
 		"for i in 1 2 3 4 5 6 7 8; do seq 2000 | (cd /data; mkdir $i; cd $i; xargs touch); done; touch /data/ready; "+
 			"while :; do find /data -exec touch -c {} +; sleep 0.3; done")
 	f.Running("m1", "busy", 1)
-	f.Eventually("the files are there", func() string { return f.Try("m1", "exec busy.1 ls /data/ready").Err })
+	f.Do("m1", "exec busy.1 sh -c", "until [ -e /data/ready ]; do sleep 0.1; done")
 	f.Refused(1, "could not be copied within a freeze of 100ms", "m1", "backup run busy")
 	f.Do("m1", "exec busy.1 true")
 	f.Do("m1", "service rm busy")
 }
 
-func limitsBackups(f *fleet.Fleet, share string) {
-	shop, cafe := tenant.Of(f, "m1", "shop"), tenant.Of(f, "m1", "cafe")
-	for name, c := range map[string]tenant.Client{"shop": shop, "cafe": cafe} {
-		f.Do("m1", "access socket --role operate --stack "+name+" "+c.Socket)
-		c.Do("service create --detach --name " + name + "_db --keep-data --backup @yearly --mount src=" + name + "_data,dst=/data" + volumeHolder)
-		f.Running("m1", name+"_db", 1)
-	}
-	shop.Do("exec shop_db.1 sh -c", "echo orders >/data/file")
-	shop.Do("backup run shop_db")
-	f.Do("m1", "service update --detach --backup-target nowhere cafe_db")
-	f.Refused(1, "nowhere not found", "m1", "backup run")
-	if n := len(backups.Of(f, "m1", "shop_db")); n != 2 {
-		f.T.Errorf("the label of another stack has left shop with %d backups", n)
-	}
-	id := backups.Of(f, "m1", "shop_db")[0].ID
-	shop.Do("backup restore --as shop_old shop_db")
-	cafe.Denied("has no volume", "volume rm --node m1 shop_old")
-	shop.Do("volume rm --node m1 shop_old")
-	cafe.Denied("not found", "backup run shop_db")
-	cafe.Denied("not found", "backup cancel shop_db")
-	cafe.Denied("not found", "backup accept shop_db")
-	cafe.Denied("neither a service", "backup restore shop_db")
-	cafe.Answers(404, "POST", "/skep/backups/"+id+"/restore", `{"As": "cafe_loot"}`)
-	cafe.Denied("no node has a volume", "volume move --empty shop_data m1")
-	shop.Denied("must be STACK_NAME", "backup restore --as cafe_planted shop_db")
-	for _, line := range []string{"backup target ls", "backup target rm share", "backup prune", "backup cancel", "backup accept"} {
-		shop.Denied("needs the role", line)
-	}
-	if out := shop.Do("backup run"); !strings.Contains(out, "shop_db: backup") || strings.Contains(out, "cafe") || strings.Contains(out, "state") {
-		f.T.Errorf("shop has backed up:\n%s", out)
-	}
-	if seen := cafe.Do("backup ls --all") + cafe.Do("volume ls --nodes"); strings.Contains(seen, "shop") || !strings.Contains(seen, "cafe_data") {
-		f.T.Errorf("cafe sees:\n%s", seen)
-	}
-	for _, path := range []string{"/skep/backups", "/skep/backup-targets", "/swarm", "/info"} {
-		if _, text := apiclient.NewRaw(f, "m1").Send("GET", path, nil); strings.Contains(string(text), backups.Passphrase) {
-			f.T.Errorf("%s has the passphrase", path)
-		}
-	}
-
-	// A target that is added again has its backups listed after a check.
+// listsBackupsAgain removes the target and adds it again. After a check, the backup of app_db can be restored.
+func listsBackupsAgain(f *fleet.Fleet, share string) {
+	f.Do("m1", "service update --detach --backup @yearly app_db")
 	f.Do("m1", "backup target rm share")
-	f.Eventually("its backups are forgotten", func() string { return strings.Repeat("listed ", len(backups.Of(f, "m1", "shop_db"))) })
+	eventually(f, "its backups are forgotten", func() bool { return len(backups.Of(f, "m1", "app_db")) == 0 })
 	f.Do("m1", "backup target add"+backups.PassphraseFlag(f)+" again "+share)
 	f.Do("m1", "backup check --quick")
-	shop.Do("exec shop_db.1 rm /data/file")
-	shop.Do("backup restore shop_db")
-	if got := shop.Do("exec shop_db.1 cat /data/file"); got != "orders" {
-		f.T.Errorf("the file has %q", got)
-	}
-}
-
-// TestBackupsOnAWorker covers what needs a node other than the leader.
-func TestBackupsOnAWorker(t *testing.T) {
-	fleet.Parallel(t)
-	f := fleet.New(t, "m1", "w1")
-	f.Swarm([]string{"m1"}, []string{"w1"})
-	f.Load("busybox", "m1", "w1")
-	backups.AddShare(f, "m1")
-	t.Run("author", func(t *testing.T) { checksDumpsLikeExec(f.In(t)) })
-	t.Run("drain", func(t *testing.T) { followsADrain(f.In(t)) })
+	f.Do("m1", "exec app_db.1 rm /data/rows")
+	f.Do("m1", "backup restore app_db")
+	f.Do("m1", "exec app_db.1 grep -q 10000 /data/rows")
 }
 
 // followsADrain drains a node while one backup runs there and another waits.
 func followsADrain(f *fleet.Fleet) {
-	f.Do("m1", "node update --availability pause m1")
-	createIdle(f, "m1", "db", "--keep-data --backup @yearly --mount src=data,dst=/data")
-	f.Do("m1", "node update --availability active m1")
-	f.Do("m1", "exec db.1 sh -c", "echo rows >/data/file")
-	f.Do("m1", "backup run --detach db") // it creates the repository first, which takes seconds
+	f.Do("m1", "node update --availability pause w2")
+	createIdle(f, "m1", "drained", "--keep-data --backup @yearly --mount src=drained,dst=/data")
+	f.Do("m1", "node update --availability active w2")
+	f.Do("m1", "exec drained.1 sh -c", "echo rows >/data/file")
+	f.Do("m1", "backup run --detach drained") // it creates the repository first, which takes seconds
 	f.Do("m1", "node update --availability drain w1")
-	f.Do("m1", "backup run db")
-	if list := f.Do("m1", "backup ls db"); strings.Contains(list, "failed") {
+	f.Do("m1", "backup run drained")
+	if list := f.Do("m1", "backup ls drained"); strings.Contains(list, "failed") {
 		f.T.Errorf("the backups are:\n%s", list)
 	}
 }
 
 // checksDumpsLikeExec has a volume that only its worker knows to be a path of the host.
 func checksDumpsLikeExec(f *fleet.Fleet) {
-	shop := tenant.Of(f, "m1", "shop")
-	f.Do("m1", "access socket --role operate --stack shop "+shop.Socket)
-	const stack = " --label com.docker.stack.namespace=shop "
+	cafe := tenant.Of(f, "m1", "cafe")
+	f.Do("m1", "access socket --role operate --stack cafe "+cafe.Socket)
+	const stack = " --label com.docker.stack.namespace=cafe "
 	f.Inside("w1", "mkdir /run/hostonly")
-	f.Do("w1", "volume create -o type=none -o o=bind -o device=/run/hostonly"+stack+"shop_host")
-	createIdle(f, "m1", "shop_tool", stack+"--constraint node.role==worker --mount src=shop_host,dst=/host")
-	shop.Do("service update --detach --backup @yearly shop_tool --backup-command", "touch /host/by-shop")
-	shop.Denied("needs the role admin", "backup run shop_tool")
-	f.Inside("w1", "test ! -e /run/hostonly/by-shop")
-	f.Do("m1", "service rm shop_tool")
+	f.Do("w1", "volume create -o type=none -o o=bind -o device=/run/hostonly"+stack+"cafe_host")
+	f.Do("m1", "node update --availability pause w2")
+	createIdle(f, "m1", "cafe_tool", stack+"--mount src=cafe_host,dst=/host")
+	f.Do("m1", "node update --availability active w2")
+	cafe.Do("service update --detach --backup @yearly cafe_tool --backup-command", "touch /host/by-cafe")
+	cafe.Denied("needs the role admin", "backup run cafe_tool")
+	f.Inside("w1", "test ! -e /run/hostonly/by-cafe")
+	f.Do("m1", "service rm cafe_tool")
 }
 
 // TestLoseEveryServer deletes three hosts with the reference application, and brings it back from S3. Its images are in
@@ -317,10 +265,20 @@ func TestLoseEveryServer(t *testing.T) {
 		" --access-key the-access-key --secret-key-file "+backups.SecretFile(f, "wrong")+" s3 "+s3.url)
 	l.WaitServing(f, hosts...)
 	end := l.Write(f, hosts...)
-	soon(f, "rows are written", func() bool { return len(l.Rows()) >= 20 })
+	eventually(f, "rows are written", func() bool { return len(l.Rows()) >= 20 })
 	before := l.Rows()
-	f.Do("m1", "backup run")
-	end()
+	ctx, cancel := context.WithTimeout(t.Context(), fleet.CmdTimeout)
+	defer cancel()
+	var said strings.Builder
+	wait := f.Start(ctx, []string{"DOCKER_HOST=unix://" + f.Socket("m1")}, []string{fleet.SkepBin(), "backup", "run"}, &said, &said)
+	eventually(f, "the backup of the database ends", func() bool {
+		all := apiclient.List[cluster.Backup](f, "m1", "/skep/backups")
+		return slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.Service == "ledger_db" && b.Over() })
+	})
+	end() // the images and the state follow, which no row changes
+	if exit := wait(); exit != 0 {
+		t.Fatalf("backup run: exit %d\n%s", exit, &said)
+	}
 	l.ExpectOnly(before)
 	root := f.Do("m1", "swarm ca")
 

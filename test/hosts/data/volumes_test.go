@@ -19,7 +19,8 @@ func TestVolumesOfServices(t *testing.T) {
 	f.CLI = "docker"
 	f.Load("busybox", "m1", "w1")
 	f.Swarm([]string{"m1"}, []string{"w1"})
-	f.Do("m1", "service create -d --no-resolve-image --name far --mount type=volume,source=data,target=/d,volume-driver=comb,volume-opt=a=b busybox sh -c",
+	f.Do("m1", "service create -d --no-resolve-image --name far --stop-signal KILL "+
+		"--mount type=volume,source=data,target=/d,volume-driver=comb,volume-opt=a=b busybox sh -c",
 		"echo $HOSTNAME > /d/file; exec sleep 1000")
 	f.Eventually("it waits for the plugin", func() string {
 		for _, task := range f.Tasks("m1", "far") {
