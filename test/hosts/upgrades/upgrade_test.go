@@ -55,7 +55,8 @@ func upgrade(t *testing.T, commit, bin string) {
 	f, replace := releases.NewFleet(t, installed, managers)
 	f.Swarm(managers, nil, "--default-addr-pool", "10.10.0.0/16") // 1.0.0 would give the hosts' subnet to a network
 	f.Do("m1", "swarm update --snapshot-interval 10")             // tests the old build's snapshots, not only its log
-	f.Do("m1", "service create --detach --name web --replicas 3 --publish 8080:80 skep/whoami")
+	f.Do("m1", "service create --detach --name web --replicas 3 --publish 8080:80 --update-parallelism 2"+
+		fleet.QuickUpdates+"skep/whoami")
 	f.Running("m1", "web", 3)
 	dir, ca := t.TempDir(), testca.Start(f, "m1", 0)
 	var data *storedData
@@ -94,9 +95,6 @@ func upgrade(t *testing.T, commit, bin string) {
 		endRows = l.Write(f, managers...)
 	}
 	for i, m := range managers {
-		if now := identicalState(f, managers).Format(); now != stored.Format() {
-			t.Fatalf("the state is in format %d, which the earlier build does not read", now)
-		}
 		written, served := workload.WriteConfigs(f, managers), startTraffic(f, managers)
 		replace(m)
 		f.Eventually(m+" is back", func() string {
@@ -108,6 +106,9 @@ func upgrade(t *testing.T, commit, bin string) {
 		settle(f, m) // a host whose daemon is down does not learn which tasks stop
 		names := written()
 		v := identicalState(f, managers)
+		if i < len(managers)-1 && v.Format() != stored.Format() {
+			t.Fatalf("the state is in format %d, which the earlier build does not read", v.Format())
+		}
 		for _, name := range names {
 			if store.Configs.Named(v, name) == nil {
 				t.Errorf("the config %s was acknowledged and is gone", name)
@@ -143,6 +144,7 @@ func upgrade(t *testing.T, commit, bin string) {
 		})
 		l.CheckRows(f)
 		l.CheckVolumeUsers(f, 1)
+		f.Do("m1", "service rm ledger_web ledger_worker ledger_db") // their health checks and queries would run to the end
 	}
 	checkStillUsable(f)
 	checkData()

@@ -23,7 +23,7 @@ skep run -d --name all --hostname all --domainname example.org --env A=b --label
 	--workdir /tmp --cap-add NET_ADMIN --cap-drop MKNOD --security-opt no-new-privileges --ulimit nofile=100:200 \
 	--memory 64m --memory-reservation 32m --cpus 0.5 --cpu-shares 512 --pids-limit 50 --oom-score-adj 100 --group-add 20 \
 	--shm-size 1m --tmpfs /scratch:size=1m --sysctl net.ipv4.ip_unprivileged_port_start=0 --init --stop-signal INT --stop-timeout 3 \
-	--restart always --health-cmd 'test -e /tmp/well' --health-interval 1s --health-timeout 5s --health-retries 3 \
+	--restart always --health-cmd 'test -e /tmp/well' --health-interval 15s --health-timeout 5s --health-retries 3 \
 	--log-driver local --log-opt max-size=1m --log-opt max-file=2 \
 	--network plain --ip 172.30.0.200 --network-alias other --mac-address 02:42:ac:1e:00:c8 --dns 172.30.0.1 --dns-search example.org \
 	--dns-option ndots:1 --add-host friend:10.1.2.3 --volume data:/data --volume /etc:/host:ro --mount type=volume,source=memory,target=/memory \
@@ -55,7 +55,8 @@ skep run -d --name member --network overlay --network-alias plainly busybox slee
 skep service create --detach --name full --replicas 2 --label kind=service --container-label kind=task --env A=b \
 	--hostname '{{.Node.Hostname}}-{{.Task.Slot}}' --host friend:10.1.2.3 --dns 172.30.0.1 --dns-search example.org --dns-option ndots:1 \
 	--workdir /tmp --tty --stop-signal INT --stop-grace-period 3s --init --cap-add NET_ADMIN --cap-drop MKNOD --ulimit nofile=100:200 \
-	--sysctl net.ipv4.ip_unprivileged_port_start=0 --health-cmd true --health-interval 5s --health-retries 4 \
+	--sysctl net.ipv4.ip_unprivileged_port_start=0 --health-cmd true --health-retries 4 \
+	--health-interval 20s --health-start-period 1m --health-start-interval 1s \
 	--log-driver json-file --log-opt max-size=1m --mount type=volume,source=served,target=/served,volume-label=kind=served \
 	--mount type=tmpfs,target=/scratch,tmpfs-size=1048576 --secret source=secret,target=given,uid=1,gid=2,mode=0400 \
 	--config source=config,target=/given,mode=0444 --network name=overlay,alias=fully --endpoint-mode vip \
@@ -66,7 +67,8 @@ skep service create --detach --name full --replicas 2 --label kind=service --con
 	--update-parallelism 2 --update-delay 1s --update-monitor 1s --update-order start-first --update-failure-action rollback --update-max-failure-ratio .1 \
 	--rollback-parallelism 2 --rollback-delay 1s --rollback-monitor 1s --rollback-order stop-first --rollback-failure-action continue \
 	"$hub/pulled:1" sh -c 'echo in the log; echo kept >/served/file; exec sleep 1000000'
-skep service create --detach --name every --mode global --endpoint-mode dnsrr --network overlay --user 1000 --read-only "$hub/pulled:1" sleep 1000000
+skep service create --detach --name every --mode global --endpoint-mode dnsrr --network overlay --user 1000 --read-only \
+	--stop-grace-period 1s "$hub/pulled:1" sleep 1000000
 skep service create --detach --name changed --label before=yes "$hub/pulled:1" sleep 1000000
 skep service update --detach --label-rm before --label-add after=yes changed
 skep service create --detach --name none --replicas 0 --with-registry-auth "$hub/pulled:1" sleep 1000000
