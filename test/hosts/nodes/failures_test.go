@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skep-dev/skep/test/hosts/fixtures/await"
+	"github.com/skep-dev/skep/test/hosts/fixtures/daemons"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/workload"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -32,14 +34,8 @@ func daemonRestarts(f *fleet.Fleet) {
 	before := f.Running("manager1", "web", 6)
 	for _, m := range []string{"worker1", "manager1"} {
 		pids := f.Exec(nil, fleet.SkepBin(), "machine", "ssh", m, "pgrep -x whoami | sort").Out
-		f.Exec(nil, fleet.SkepBin(), "machine", "ssh", m, "kill -9 $(cat /run/skep.pid)")
-		f.Eventually(m+"'s daemon is back and its node ready", func() string {
-			ls := f.Try("manager1", "node ls", "--format", "{{.Hostname}} {{.Status}}")
-			if ps := f.Try(m, "ps -q"); ps.Exit == 0 && strings.Count(ls.Out, "Ready") == 3 {
-				return ""
-			}
-			return "nodes: " + ls.Out + ls.Err
-		})
+		daemons.Restart(f, m, "KILL")
+		await.Nodes(f, "manager1", "manager1 Ready Leader", "worker1 Ready", "worker2 Ready")
 		after := f.Running("manager1", "web", 6)
 		if fmt.Sprint(ids(before)) != fmt.Sprint(ids(after)) {
 			f.T.Errorf("after %s's daemon restarted the tasks are\n%v\nthey were\n%v", m, after, before)
@@ -58,6 +54,21 @@ func ids(ts []fleet.Task) map[string]string {
 	return m
 }
 
+// containerNames returns the names of the containers that run on the machines, one on each line.
+func containerNames(f *fleet.Fleet, machines ...string) (names string) {
+	f.T.Helper()
+	for _, m := range machines {
+		var containers []struct{ Names []string }
+		if err := f.Call(m, "GET", "/containers/json", nil, &containers); err != nil {
+			f.T.Fatal(err)
+		}
+		for _, c := range containers {
+			names += c.Names[0] + "\n"
+		}
+	}
+	return names
+}
+
 // oneWayPartition drops a worker's packets to its manager, then those in the other direction. The fenced task,
 // which ignores TERM, ends before its successor starts, while the worker's other tasks keep running.
 // Once the link is restored, no task runs twice.
@@ -68,7 +79,7 @@ func oneWayPartition(f *fleet.Fleet) {
 		"--mount", "type=bind,dst=/shared,src="+shared, "--no-resolve-image", "busybox", "sh", "-c",
 		`trap "" TERM; until [ -e /shared/end ]; do echo $HOSTNAME >>/shared/log; sleep 0.2; done`)
 	all := func() string {
-		return f.Do("worker1", "ps --format {{.Names}}") + "\n" + f.Do("worker2", "ps --format {{.Names}}") + "\n" + f.Do("manager1", "ps --format {{.Names}}")
+		return containerNames(f, "worker1", "worker2", "manager1")
 	}
 	for _, deaf := range []bool{false, true} {
 		w := f.Running("manager1", "once", 1)[0].Node
@@ -76,10 +87,10 @@ func oneWayPartition(f *fleet.Fleet) {
 		if deaf {
 			at, lost = "manager1", f.IP(w)
 		}
-		web := strings.Count(f.Do(w, "ps --format {{.Names}}"), "web.")
+		web := strings.Count(containerNames(f, w), "web.")
 		f.Inside(at, "ip route add blackhole "+lost)
 		f.Eventually("the fenced task runs on the other worker alone", func() string {
-			now := f.Do(w, "ps --format {{.Names}}")
+			now := containerNames(f, w)
 			if strings.Contains(now, "once.") || strings.Count(now, "web.") != web {
 				return now
 			}
@@ -118,20 +129,14 @@ func workerLost(f *fleet.Fleet) {
 		if up == 6 {
 			return ""
 		}
-		return f.Do("manager1", "service ps web") + f.Do("manager1", "node ls")
+		return fmt.Sprint(f.Tasks("manager1", "web"))
 	})
 	f.Skep("machine", "start", "worker2")
-	f.Eventually("it comes back as a ready node", func() string {
-		ls := f.Do("manager1", "node ls", "--format", "{{.Hostname}} {{.Status}}")
-		if strings.Contains(ls, "worker2 Ready") {
-			return ""
-		}
-		return ls
-	})
+	await.Nodes(f, "manager1", "manager1 Ready Leader", "worker1 Ready", "worker2 Ready")
 	if n := fleet.PerNode(f.Running("manager1", "web", 6))["worker2"]; n != 0 {
 		f.T.Errorf("%d tasks were moved back by themselves", n)
 	}
-	f.Eventually("no old container runs on it", func() string { return f.Do("worker2", "ps -q") })
+	f.Eventually("no old container runs on it", func() string { return containerNames(f, "worker2") })
 	f.Eventually("it serves the published port", func() string { // a node is ready before it has its assignments
 		if _, err := webclient.Ask(f, "tcp", "worker2", 8080); err != nil {
 			return err.Error()
