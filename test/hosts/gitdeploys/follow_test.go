@@ -37,7 +37,10 @@ func TestPushToDeploy(t *testing.T) {
 			p.repo = p.forge.NewRepo("shop")
 			p.follow(scheme)
 			p.goodCommits()
-			p.badCommits()
+			p.failBuild()
+			if os.Getenv("SKEP_LONG") != "" { // the verdict takes a minute, and TestAMonthOfCommits has such a commit too
+				p.answer500()
+			}
 			p.loseLeader()
 			p.loseAccess()
 		})
@@ -47,7 +50,9 @@ func TestPushToDeploy(t *testing.T) {
 func (p *pusher) push(text string) string { return p.repo.Push(text, "page", page("200 OK", text)) }
 
 func (p *pusher) follow(scheme string) {
-	first := p.repo.Push("first", "compose.yaml", project, "Dockerfile", dockerfile, "page", page("200 OK", "first"))
+	// The stack could run this image as it is, but only a build of each commit has its page.
+	named := strings.Replace(project, "build: .", "build: .\n    image: busybox:1", 1)
+	first := p.repo.Push("first", "compose.yaml", named, "Dockerfile", dockerfile, "page", page("200 OK", "first"))
 	p.do("stack set shop --secret token=" + p.File("stored"))
 	p.Refused(1, "--pushers-are-admins", p.manager, "stack follow other "+p.repo.SSH)
 	flags := " --forge gitea --forge-url " + p.forge.URL + " --ca-cert " + p.forge.CAFile + " --token-file " + p.forge.TokenFile
@@ -103,7 +108,7 @@ func (p *pusher) goodCommits() {
 	p.serves("quick 9")
 }
 
-func (p *pusher) badCommits() {
+func (p *pusher) failBuild() {
 	in := inbox.Start(p.Fleet, "m1")
 	p.do("alert add --no-test --logs phone " + in.URL + "/phone")
 	commit := p.repo.Push("does not build", "Dockerfile", dockerfile+"RUN echo missing $((6*7)); false\n")
@@ -114,8 +119,11 @@ func (p *pusher) badCommits() {
 	if m := in.Await("phone", "firing commit shop"); !strings.Contains(strings.Join(m.Log, "\n"), "missing 42") {
 		p.T.Errorf("the alert lacks the log: %s", m.Body)
 	}
+	p.Refused(2, "was not deployed", p.manager, "status")
+}
 
-	commit = p.repo.Push("answers 500", "Dockerfile", dockerfile, "page", page("500 Error", "broken"))
+func (p *pusher) answer500() {
+	commit := p.repo.Push("answers 500", "Dockerfile", dockerfile, "page", page("500 Error", "broken"))
 	if run := newest(p.ends(commit, cluster.OutcomeFailed, "status 500")); run.RolledBackTo == 0 {
 		p.T.Errorf("not rolled back: %+v", run)
 	}

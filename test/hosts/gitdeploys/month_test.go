@@ -212,6 +212,7 @@ func (g *guestbook) pushBroken(subject, word, typo, reason string) {
 	if run, _ := g.push(subject, cluster.OutcomeFailed, reason, 1); run.RolledBackTo == 0 {
 		g.T.Fatalf("%s: not rolled back: %+v", subject, run)
 	}
+	g.Prints(g.manager, "status", "was not deployed")
 	g.edit("web.py", typo, word)
 }
 
@@ -219,7 +220,11 @@ func (g *guestbook) pushBroken(subject, word, typo, reason string) {
 func (g *guestbook) push(subject string, outcome cluster.Outcome, reason string, builds int) (cluster.GitRun, []string) {
 	ctx, stop := context.WithCancel(g.T.Context())
 	lost := make(chan []string, 1)
-	go func() { lost <- g.visit(ctx.Done()) }()
+	interval := 200 * time.Millisecond
+	if outcome == cluster.OutcomeFailed { // requests may fail, so there is no short outage to find
+		interval = time.Second
+	}
+	go func() { lost <- g.visit(interval, ctx.Done()) }()
 
 	commit := g.repo.Push(subject)
 	g.Try(g.manager, "stack follow guestbook --branch main") // polls at once, and waits for the run
@@ -241,8 +246,8 @@ func (g *guestbook) checkRun(commit string, outcome cluster.Outcome, reason stri
 }
 
 // visit signs and reads the guestbook until stop is closed, and returns the errors. It owns g.rows meanwhile.
-func (g *guestbook) visit(stop <-chan struct{}) (lost []string) {
-	pace := time.Tick(200 * time.Millisecond)
+func (g *guestbook) visit(interval time.Duration, stop <-chan struct{}) (lost []string) {
+	pace := time.Tick(interval)
 	for n := 0; ; n++ {
 		for _, err := range []error{g.sign(fmt.Sprintf("day-%d-%d", g.day, n)), g.read("Guestbook")} {
 			if err != nil {
