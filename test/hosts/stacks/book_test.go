@@ -1,10 +1,13 @@
 package stacks
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/moby/moby/api/types/container"
 
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -28,6 +31,7 @@ func TestBeginnerTutorial(t *testing.T) {
 	dockerCompose(f, "here", dir, "up", "-d")
 
 	bookRows(f, dir)
+	f.Skep("machine", "rm", "-f", "there") // its database would run health checks until the end
 	bookSwarm(f)
 	dockerCompose(f, "here", dir, "down", "-v")
 
@@ -142,11 +146,16 @@ func mysql(f *fleet.Fleet, machine, image string) {
 	f.T.Helper()
 	f.Do(machine, "container run -d --rm --name mysql --volumes-from rows -e MYSQL_ALLOW_EMPTY_PASSWORD=yes -e MYSQL_DATABASE=shop "+image)
 	f.Eventually("the database on "+machine, func() string {
-		if h := f.Do(machine, "container inspect --format {{.State.Health.Status}} mysql"); h != "healthy" {
-			return h
+		var c container.InspectResponse
+		if err := f.Call(machine, "GET", "/containers/mysql/json", nil, &c); err != nil {
+			f.T.Fatal(err)
+		}
+		if h := c.State.Health; h == nil || h.Status != container.Healthy {
+			return fmt.Sprintf("its health is %+v", h)
 		}
 		return ""
 	})
+	f.OutputIs("healthy", machine, "container inspect --format {{.State.Health.Status}} mysql")
 }
 
 // sql runs a query and returns its rows.

@@ -18,7 +18,8 @@ const shop = `
 services:
   cache:
     image: redis:${REDIS:-7.0}
-    healthcheck: {test: redis-cli ping, interval: 1s}
+    healthcheck: {test: redis-cli ping}
+    deploy: {update_config: {monitor: 100ms}}
   web:
     image: nginx
     command: [nginx, -c, /etc/page.conf]
@@ -27,7 +28,7 @@ services:
     configs: [{source: page, target: /etc/page.conf}]
     secrets: [token]
     stop_signal: SIGTERM
-    deploy: {replicas: 2}
+    deploy: {replicas: 2, update_config: {monitor: 100ms}}
 configs:
   page:
     content: |

@@ -32,6 +32,7 @@ services:
     image: mysql
     networks: [inside]
     volumes: ["rows:/var/lib/mysql"]
+    healthcheck: {interval: 30s}
     environment: {MYSQL_ROOT_PASSWORD: root's, MYSQL_DATABASE: wordpress, MYSQL_USER: writer, MYSQL_PASSWORD: it's secret}
     deploy:
       restart_policy: {condition: on-failure}
