@@ -124,7 +124,7 @@ func TestShortDisk(t *testing.T) {
 	f.Load("busybox", "m1", "w1")
 	// leave runs an image on the worker once, and waits until no service needs it.
 	leave := func(name string, megabytes int) (digest string) {
-		digest = buildApp(f, name, name, megabytes)
+		digest = buildApp(f, name, name, megabytes, "--output=type=image,compression=uncompressed") // random bytes do not shrink
 		f.Do("m1", "service create -d --name "+name+" --constraint node.hostname==w1 "+name)
 		f.Running("m1", name, 1)
 		for _, task := range f.Tasks("m1", name) {

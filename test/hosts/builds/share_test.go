@@ -34,7 +34,7 @@ func TestImagesBetweenNodes(t *testing.T) {
 }
 
 // buildApp builds an image on m1 whose file /version has a text, and that has so many random megabytes.
-func buildApp(f *fleet.Fleet, name, version string, megabytes int) (digest string) {
+func buildApp(f *fleet.Fleet, name, version string, megabytes int, flags ...string) (digest string) {
 	f.T.Helper()
 	dir := f.T.TempDir()
 	fleet.WriteFile(f.T, filepath.Join(dir, "Dockerfile"), fmt.Sprintf(`FROM busybox
@@ -42,7 +42,7 @@ RUN echo %s >/version && head -c %d /dev/urandom >/%s
 STOPSIGNAL SIGKILL
 CMD ["sleep", "3600"]
 `, version, megabytes<<20, name))
-	return f.Do("m1", "build -q -t "+name, dir)
+	return f.Do("m1", "build -q -t "+name, append(flags, dir)...)
 }
 
 // runsVersion fails the test unless the first replica of a service has a version.
@@ -56,7 +56,7 @@ func runsVersion(f *fleet.Fleet, service, want string) {
 // imageNodes returns the machines that have an image.
 func imageNodes(f *fleet.Fleet, digest string, machines ...string) (have []string) {
 	for _, m := range machines {
-		if f.Try(m, "image inspect "+digest).Exit == 0 {
+		if f.Call(m, "GET", "/images/"+digest+"/json", nil, nil) == nil {
 			have = append(have, m)
 		}
 	}
@@ -85,7 +85,7 @@ func runBuiltImage(f *fleet.Fleet) {
 
 func keepSecondCopy(f *fleet.Fleet) {
 	old := buildApp(f, "kept", "one", 0)
-	f.Do("m1", "service create -d --replicas 0 --name kept kept")
+	f.Do("m1", "service create -d --replicas 0 --name kept"+fleet.QuickUpdates+"kept")
 	current := buildApp(f, "kept", "two", 0)
 	f.Do("m1", "service update -d --image kept kept")
 	unused := buildApp(f, "kept", "three", 0)
@@ -135,8 +135,8 @@ func askPeer(f *fleet.Fleet, as, image, blob string) (status int, body string) {
 
 func refuseNodeWithoutTask(f *fleet.Fleet) {
 	own, other := buildApp(f, "own", "one", 0), buildApp(f, "other", "one", 0)
-	f.Do("m1", "service create -q --name own --constraint node.hostname==w1 own")
-	f.Do("m1", "service create -q --name other --constraint node.hostname==m2 other")
+	f.Do("m1", "service create -q --name own"+fleet.QuickUpdates+"--constraint node.hostname==w1 own")
+	f.Do("m1", "service create -q --name other"+fleet.QuickUpdates+"--constraint node.hostname==m2 other")
 	for _, c := range []struct {
 		image, blob string
 		status      int
@@ -202,7 +202,8 @@ func shareRegistryImage(f *fleet.Fleet) {
 		buildApp(f, name, name, 0)
 		f.Do("m1", "tag "+name+" localhost:5000/"+name)
 		f.Prints("m1", "push localhost:5000/"+name, "digest:")
-		f.Do("m1", "service create -d --replicas 0 --name "+name+" --constraint node.hostname==w1 localhost:5000/"+name)
+		f.Do("m1", "service create -d --replicas 0 --name "+name+fleet.QuickUpdates+
+			"--constraint node.hostname==w1 localhost:5000/"+name)
 	}
 	// On the worker nothing listens at that port, and then something that never answers.
 	f.Do("m1", "service scale down=1")
