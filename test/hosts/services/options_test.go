@@ -75,7 +75,7 @@ func checkCreateOptions(f *fleet.Fleet) {
 }
 
 func global(f *fleet.Fleet) {
-	f.Do("m1", "service create --detach --name everywhere --mode global busybox sleep 1000000")
+	f.Do("m1", "service create --detach --name everywhere --mode global --stop-signal SIGKILL busybox sleep 1000000")
 	if n := fleet.PerNode(f.Running("m1", "everywhere", 3)); len(n) != 3 {
 		f.T.Errorf("global on %v", n)
 	}
@@ -121,7 +121,7 @@ func serviceLogs(f *fleet.Fleet) {
 }
 
 func health(f *fleet.Fleet) {
-	f.Do("m1", "service create --detach --name sick --health-cmd", "test ! -e /tmp/sick",
+	f.Do("m1", "service create --detach --name sick --stop-signal SIGKILL --health-cmd", "test ! -e /tmp/sick",
 		"--health-interval", "200ms", "--health-retries", "2", "--restart-delay", "0s", "busybox", "sleep", "1000000")
 	x := f.Running("m1", "sick", 1)[0]
 	f.Try(x.Node, "exec "+f.Container(x)+" touch /tmp/sick") // the task may be stopped before exec returns

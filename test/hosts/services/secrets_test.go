@@ -29,7 +29,7 @@ func TestSecrets(t *testing.T) {
 	f.Do("m1", "service create --detach --name app --constraint node.role==worker --secret source=one,target=pw --secret source=kept,target=db",
 		"--label", "skep.secret.env=PW=pw,DB=db", "--network", "name=meadow,driver-opt=com.docker.network.endpoint.ifname=bee0",
 		"--oom-score-adj", "77", "--container-label", "at={{.Task.Slot}}", "--container-label", "skep.labels.templates=true",
-		"busybox", "sleep", "1000000")
+		"--stop-signal", "SIGKILL", "busybox", "sleep", "1000000")
 	f.Eventually("it waits for the plugin", func() string {
 		if out := f.Do("m1", "service ps --no-trunc app"); !strings.Contains(out, `plugin "vault" not found`) {
 			return out
