@@ -128,13 +128,13 @@ func askWithRealClients(f *fleet.Fleet, ca *testca.CA) {
 			f.T.Errorf("curl --http%s: %+v", version, r)
 		}
 	}
-	if _, err := exec.LookPath("chromium"); err != nil {
-		testenv.Missing(f.T, "chromium is not installed")
+	if _, err := exec.LookPath(chromium.Program); err != nil {
+		testenv.Missing(f.T, "chromium-headless-shell is not installed")
 	}
 	key := sha256.Sum256(webclient.Served(f, "manager2", "https://shop.example.com/", ca.Issued, http.StatusOK).TLS.PeerCertificates[0].RawSubjectPublicKeyInfo)
 	ctx, cancel := context.WithTimeout(f.T.Context(), fleet.CmdTimeout)
 	defer cancel()
-	page := chromium.Run(f, exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--no-proxy-server", "--disable-background-networking",
+	page := chromium.Run(f, exec.CommandContext(ctx, chromium.Program, "--disable-gpu", "--no-sandbox", "--no-proxy-server", "--disable-background-networking",
 		"--user-data-dir="+dir, "--host-resolver-rules=MAP shop.example.com "+addr+", MAP * ~NOTFOUND",
 		"--ignore-certificate-errors-spki-list="+base64.StdEncoding.EncodeToString(key[:]),
 		"--dump-dom", "https://shop.example.com/"))
