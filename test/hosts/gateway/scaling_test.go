@@ -126,7 +126,11 @@ func atZero(f *fleet.Fleet, service string) {
 		if n := replicas(f, service); n != 0 {
 			return fmt.Sprint(n, " replicas")
 		}
-		return f.Do("manager1", "service ps -q "+service)
+		var tasks []swarm.Task
+		if err := f.Call("manager1", "GET", `/tasks?filters={"service":["`+service+`"]}`, nil, &tasks); err != nil {
+			return err.Error()
+		}
+		return fleet.Wants(0, len(tasks), "tasks")
 	})
 }
 

@@ -37,7 +37,7 @@ services:
       - --certificatesresolvers.own.acme.httpchallenge.entrypoint=plain
       - --certificatesresolvers.own.acme.storage=/data/acme.json
     ports: [{target: 80, published: 80, mode: host}, {target: 443, published: 443, mode: host}]
-    volumes: [/var/run/docker.sock:/var/run/docker.sock, data:/data]
+    volumes: [/var/run/docker.sock:/var/run/docker.sock, data:/data, %q]
     configs: [{source: ca, target: /ca.pem}, {source: dynamic, target: /dynamic/shared.yml}]
     secrets: [users]
     deploy:
@@ -73,9 +73,9 @@ func TestGatewayTakesOverFromTraefik(t *testing.T) {
 	conda.Program(t, "traefik")
 	f := fleet.New(t, "m1", "m2")
 	f.Swarm([]string{"m1", "m2"}, nil)
-	conda.Load(f, "traefik", "m1")
+	mount := conda.LoadWithoutProgram(f, "traefik", "m1")
 	ca, dir := testca.Start(f, "m1", 0), t.TempDir()
-	fleet.WriteFile(t, filepath.Join(dir, "stack.yml"), fmt.Sprintf(takeoverStack, ca.Directory))
+	fleet.WriteFile(t, filepath.Join(dir, "stack.yml"), fmt.Sprintf(takeoverStack, ca.Directory, mount))
 	fleet.WriteFile(t, filepath.Join(dir, "ca.pem"), string(ca.RootsPEM))
 	fleet.WriteFile(t, filepath.Join(dir, "users"), "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n")
 	deploy := "stack deploy -d --resolve-image never -c " + filepath.Join(dir, "stack.yml") + " edge"

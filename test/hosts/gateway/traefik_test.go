@@ -21,6 +21,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/test/hosts/fixtures/conda"
 	"github.com/skep-dev/skep/test/hosts/fixtures/testca"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -33,14 +35,13 @@ func TestGatewayAnswersAsTraefik(t *testing.T) {
 	const m, dir = "manager1", "testdata/beside-traefik/"
 	conda.Program(t, "traefik")
 	f, echo := fleet.New(t, m), t.TempDir()
-	build := exec.Command("go", "build", "-o", filepath.Join(echo, "echo"), "../programs/echo")
+	build := exec.Command("go", "build", "-ldflags=-s", "-o", filepath.Join(echo, "echo"), "../programs/echo")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("echo: %v\n%s", err, out)
 	}
-	f.Env = append(f.Env, "ECHO="+echo, "TRAEFIK_FLAGS=")
+	f.Env = append(f.Env, "ECHO="+echo, "TRAEFIK_FLAGS=", "TRAEFIK_MOUNT="+conda.LoadWithoutProgram(f, "traefik", m))
 	f.Load("busybox", m)
-	conda.Load(f, "traefik", m)
 	f.Swarm([]string{m}, nil)
 	f.Do(m, "network create -d overlay edge")
 	f.Do(m, "gateway enable --https explicit --serve-label traefik.constraint-label=public "+testca.Start(f, m, 0).Flags)
@@ -54,10 +55,14 @@ func TestGatewayAnswersAsTraefik(t *testing.T) {
 		deploy(stack)
 	}
 	f.Eventually("all tasks run", func() string {
-		if replicas := f.Do(m, "service ls --format {{.Replicas}}"); strings.Contains(replicas, "0/1") {
-			return replicas
+		var services []swarm.Service
+		err := f.Call(m, "GET", "/services?status=true", nil, &services)
+		for _, s := range services {
+			if s.ServiceStatus.RunningTasks == 0 && s.ServiceStatus.DesiredTasks > 0 {
+				return s.Spec.Name + " has no running task"
+			}
 		}
-		return ""
+		return fleet.ErrorText(err)
 	})
 	deploy("proxy") // last, so that Traefik's first configuration is complete
 

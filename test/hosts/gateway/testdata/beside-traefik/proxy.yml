@@ -14,7 +14,7 @@ services:
     ports:
       - {target: 80, published: 8080, mode: host}
       - {target: 443, published: 8443, mode: host}
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
+    volumes: ["/var/run/docker.sock:/var/run/docker.sock", "${TRAEFIK_MOUNT}"]
     configs: [{source: dynamic, target: /dynamic.yml}]
     networks: [edge]
     deploy:
