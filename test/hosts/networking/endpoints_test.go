@@ -96,7 +96,7 @@ func vip(f *fleet.Fleet, service, network string) string {
 func checkers(f *fleet.Fleet, nodes []string) string {
 	f.T.Helper()
 	dir := f.T.TempDir()
-	build := exec.Command("go", "build", "-o", filepath.Join(dir, "checker"), "../programs/checker")
+	build := exec.Command("go", "build", "-ldflags=-s", "-o", filepath.Join(dir, "checker"), "../programs/checker")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		f.T.Fatalf("checker: %v\n%s", err, out)

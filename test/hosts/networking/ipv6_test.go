@@ -36,7 +36,7 @@ func TestIPv6OnlySwarm(t *testing.T) {
 	}
 	f.Load("busybox", nodes...)
 	f.Do("manager1", "network create -d overlay --ipv6 --attachable --subnet 10.44.0.0/24 --subnet fd44::/64 six")
-	f.Do("manager1", "service create --detach --name web --replicas 3 --network six --publish 8080:80 skep/whoami")
+	f.Do("manager1", "service create --detach --name web --replicas 3 --network six --publish 8080:80 --update-parallelism 0"+fleet.QuickUpdates+"skep/whoami")
 	f.Do("manager1", "service create --detach --name client --mode global --network six busybox sleep 1000000")
 	f.Running("manager1", "web", 3)
 	for _, c := range f.Running("manager1", "client", 3) {
@@ -53,8 +53,7 @@ func TestIPv6OnlySwarm(t *testing.T) {
 		out := f.Do(c.Node, "exec "+id+" nslookup -type=aaaa web")
 		vip := "fd44::" + strings.Fields(out[strings.LastIndex(out, "fd44::")+len("fd44::"):])[0]
 		seen := map[string]bool{}
-		for range 30 {
-			a := webclient.ParseWhoami(f.Do(c.Node, "exec "+id+" timeout 5 wget -q -O - http://["+vip+"]/"))
+		for _, a := range askFromContainer(f, c.Node, id, "http://["+vip+"]/", 30) {
 			if !strings.HasPrefix(a["Client"], "[fd44::") {
 				t.Fatalf("a task saw %v", a)
 			}

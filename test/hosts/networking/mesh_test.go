@@ -100,8 +100,8 @@ func TestOverlay(t *testing.T) {
 			return ""
 		})
 		seen := map[string]bool{}
-		for range 40 {
-			seen[webclient.ParseWhoami(inside("timeout 5 wget -q -O - http://web/"))["Task"]] = true
+		for _, a := range askFromContainer(f, c.Node, id, "http://web/", 40) {
+			seen[a["Task"]] = true
 		}
 		if len(seen) != 3 {
 			t.Errorf("through the virtual address on %s answered %v, want three tasks", c.Node, seen)
@@ -129,6 +129,17 @@ func TestOverlay(t *testing.T) {
 	}
 	checkIPAMPlugin(f)
 	checkSwarmScopedBridge(f)
+}
+
+// askFromContainer sends n requests to skep/whoami from a container of busybox, and returns the answers. All must succeed.
+func askFromContainer(f *fleet.Fleet, node, container, url string, n int) (answers []map[string]string) {
+	f.T.Helper()
+	const end = "END OF ANSWER"
+	script := fmt.Sprintf("set -e; for i in $(seq %d); do timeout 5 wget -q -O - '%s'; echo %s; done", n, url, end)
+	for text := range strings.SplitSeq(strings.TrimSuffix(f.Do(node, "exec "+container+" sh -c", script), end), end) {
+		answers = append(answers, webclient.ParseWhoami(text))
+	}
+	return answers
 }
 
 // checkIPAMPlugin checks that an IPAM plugin on the manager allocates the addresses of a swarm

@@ -33,7 +33,7 @@ func TestServiceTraffic(t *testing.T) {
 // and gets connections again once it is healthy.
 func checkUnready(f *fleet.Fleet) {
 	f.Do("m1", "service create --detach --name moody --replicas 2 --publish 8080:80 --unready-grace 10m --hostname {{.Task.Slot}} --health-cmd", "test ! -e /tmp/sick",
-		"--health-interval", "200ms", "--health-retries", "2", "busybox", "sh", "-c", "mkdir /www; hostname >/www/index.html; exec httpd -f -h /www")
+		"--health-interval", "500ms", "--stop-grace-period", "0s", "--health-retries", "2", "busybox", "sh", "-c", "mkdir /www; hostname >/www/index.html; exec httpd -f -h /www")
 	tasks := f.Running("m1", "moody", 2)
 	answering := func(want string) {
 		f.T.Helper()
@@ -140,7 +140,7 @@ func checkStaticVIP(f *fleet.Fleet) {
 			return ""
 		})
 	}
-	f.Do("m1", "service create --detach --name own --network app --ip 10.77.0.60 --endpoint-mode dnsrr skep/whoami")
+	f.Do("m1", "service create --detach --name own --network app --ip 10.77.0.60 --endpoint-mode dnsrr --restart-delay 1s skep/whoami")
 	for range 2 {
 		x := f.Running("m1", "own", 1)[0]
 		f.Eventually("its one task has the address", func() string {
