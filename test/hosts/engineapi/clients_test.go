@@ -59,7 +59,7 @@ func nothingLeft(f *fleet.Fleet) {
 // targets discovers services, tasks and nodes as Prometheus does.
 func targets(f *fleet.Fleet, host string) {
 	f.Do("solo", "swarm init --advertise-addr eth0")
-	f.Do("solo", "service create -q --name web --label team=bees --publish 8092:80 nginx")
+	f.Do("solo", "service create -q --name web --label team=bees --publish 8092:80 --update-monitor 100ms nginx")
 	for role, want := range map[string]string{
 		"services": `"__meta_dockerswarm_service_name":"web"`,
 		"tasks":    `"__meta_dockerswarm_task_state":"running"`,
@@ -77,10 +77,10 @@ func targets(f *fleet.Fleet, host string) {
 // compose brings an application up with docker-compose, changes it and removes it.
 func compose(f *fleet.Fleet, env []string, dir string) {
 	version := "1"
-	do := func(exit int, line, want string) {
+	do := func(exit int, line, want string, more ...string) {
 		f.T.Helper()
 		args := append([]string{"--project-directory", dir, "-f", filepath.Join(dir, "docker-compose.yml"), "-p", "hive"}, strings.Fields(line)...)
-		r := f.Exec(append(env, "V="+version), "/usr/bin/docker-compose", args...)
+		r := f.Exec(append(env, "V="+version), "/usr/bin/docker-compose", append(args, more...)...)
 		if r.Exit != exit || !strings.Contains(r.Out, want) {
 			f.T.Fatalf("docker-compose %s: exit %d, want %d and %q\n%s%s", line, r.Exit, exit, want, r.Out, r.Err)
 		}
@@ -88,8 +88,7 @@ func compose(f *fleet.Fleet, env []string, dir string) {
 	do(0, "up -d", "")
 	do(0, "ps", "0.0.0.0:8090->80/tcp")
 	do(0, "exec -T app cat /version /run/secrets/word", "version 1\nhoney\n")
-	do(0, "exec -T app wget -q -O - http://web/", "nginx")
-	do(0, "exec -T app touch /data/kept", "")
+	do(0, "exec -T app sh -c", "nginx", "touch /data/kept && wget -q -O - http://web/")
 	do(1, "run --rm --no-deps -T app false", "")
 
 	version = "2"

@@ -1,6 +1,7 @@
 package engineapi
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/test/hosts/fixtures/cliplugins"
+	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -63,8 +65,8 @@ func checkWatch(p cliplugins.Project) {
 			}
 			written = time.Now()
 		}
-		if page := p.Expect(0, "docker compose exec -T web wget -q -O - http://127.0.0.1/", ""); page != "second\n" {
-			return page
+		if page, err := webclient.Get(p.IP("solo") + ":8091"); page != "second" {
+			return fmt.Sprintf("%q, %v", page, err)
 		}
 		return ""
 	})

@@ -41,9 +41,9 @@ func docker(f *fleet.Fleet, program, dir string) {
 	says("image rm bees", "Untagged: bees:latest")
 
 	says("swarm init --advertise-addr eth0", "is now a manager")
-	says("service create --name web --replicas 2 nginx", "converged")
+	says("service create --name web --replicas 2 --update-monitor 100ms nginx", "converged")
 	says("service ps web", "Running")
-	says("service update --env-add A=b web", "converged")
+	says("service update --env-add A=b --update-monitor 5s web", "converged") // docker omits the word if it ends too soon
 	says("service logs web", "")
 	says("service rm web", "web")
 	says("stack deploy -c "+stack+" hive", "Creating service hive_web")

@@ -15,7 +15,8 @@ func TestAHostInAContainer(t *testing.T) {
 	fleet.Parallel(t)
 	f := fleet.New(t, "h1")
 	out := t.TempDir()
-	if r := f.Exec([]string{"PARTS=image"}, filepath.Join(fleet.Repo(), "scripts/package.sh"), runtime.GOARCH, filepath.Dir(fleet.SkepBin()), out); r.Exit != 0 {
+	env := []string{"PARTS=image", "GZIP=-1"} // the size of the image does not matter here
+	if r := f.Exec(env, filepath.Join(fleet.Repo(), "scripts/package.sh"), runtime.GOARCH, filepath.Dir(fleet.SkepBin()), out); r.Exit != 0 {
 		t.Fatal(r.Err)
 	}
 	images, err := filepath.Glob(filepath.Join(out, "*.image.tar.gz"))
