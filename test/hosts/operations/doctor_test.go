@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -43,12 +44,7 @@ func TestNetworkDoctor(t *testing.T) {
 	}
 	warned := func(what string, yes bool) {
 		t.Helper()
-		f.Eventually("the leader's warnings", func() string {
-			if r := f.Try("m1", "info"); strings.Contains(r.Out+r.Err, what) != yes {
-				return r.Out + r.Err
-			}
-			return ""
-		})
+		await.Warning(f, "m1", yes, what)
 	}
 	examined(0, "underlay ok", "vxlan ok VXLAN packets pass on 6 of 6 paths between 3 nodes", "mtu ok", "checksums ok",
 		"encryption ok encrypted packets pass on 6 of 6 paths",

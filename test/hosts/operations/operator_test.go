@@ -1,55 +1,17 @@
 package operations
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
+	"github.com/skep-dev/skep/test/hosts/fixtures/workload"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
-
-// httpPoller requests a URL continuously, on a new connection each time.
-type httpPoller struct {
-	asked, failed atomic.Int64
-	last          atomic.Pointer[string] // the last failure
-	stop          func()
-}
-
-func startHTTPPoller(t *testing.T, url string) *httpPoller {
-	ctx, cancel := context.WithCancel(t.Context())
-	a, done := &httpPoller{}, make(chan struct{})
-	a.stop = func() { cancel(); <-done }
-	c := &http.Client{Timeout: webclient.GaveUp, Transport: &http.Transport{DisableKeepAlives: true}}
-	go func() {
-		defer close(done)
-		for ctx.Err() == nil {
-			req, err := http.NewRequestWithContext(ctx, "GET", url, nil)
-			if err == nil {
-				var resp *http.Response
-				if resp, err = c.Do(req); err == nil {
-					_, err = io.Copy(io.Discard, resp.Body)
-					resp.Body.Close()
-				}
-			}
-			if ctx.Err() != nil {
-				return
-			}
-			a.asked.Add(1)
-			if err != nil {
-				a.failed.Add(1)
-				text := err.Error()
-				a.last.Store(&text)
-			}
-		}
-	}()
-	return a
-}
 
 // TestOperator tests the operator's tools: a drain that waits for completion and loses no request,
 // task traces, metrics, configuration reload and doctor.
@@ -60,14 +22,13 @@ func TestOperator(t *testing.T) {
 	f.Do("m1", "node update --availability drain --wait m1") // returns at once: the node has no tasks
 	f.Do("m1", "service create -d --name web --replicas 4 -p 8080:80 --update-order start-first skep/whoami")
 	f.Running("m1", "web", 4)
-	client := startHTTPPoller(t, "http://"+f.IP("m1")+":8080/")
-	f.Eventually("the service answers", func() string {
-		if client.asked.Load() > client.failed.Load() {
-			return ""
-		}
-		return "no answer yet"
-	})
-	before := client.failed.Load()
+	ask := func(addr string) error {
+		_, err := webclient.AskWithin(webclient.GaveUp, "tcp", addr, 8080)
+		return err
+	}
+	f.Eventually("the service answers", func() string { return fleet.ErrorText(ask(f.IP("m1"))) })
+	client := workload.Repeat([]string{f.IP("m1")}, ask)
+	defer client.End()
 	r := f.Try("m1", "node update --availability drain --wait w1")
 	if r.Exit != 0 {
 		t.Fatalf("drain: %+v", r)
@@ -86,9 +47,8 @@ func TestOperator(t *testing.T) {
 	if up != 4 {
 		t.Errorf("the drain is said to be done with %d of 4 tasks elsewhere", up)
 	}
-	client.stop()
-	if lost := client.failed.Load() - before; lost > 0 {
-		t.Errorf("%d of %d requests were lost, the last with %s", lost, client.asked.Load(), *client.last.Load())
+	if client.End(); client.Lost > 0 {
+		t.Errorf("%d of %d requests were lost, the last with %v", client.Lost, client.Asked, client.Last)
 	}
 	f.Refused(1, "--wait goes with --availability drain", "m1", "node update --availability active --wait w1")
 
