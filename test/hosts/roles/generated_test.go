@@ -58,7 +58,7 @@ type generator struct {
 // objects. Whatever is accepted must start with nothing of the host or of another stack. Checked fields get all values, and
 // the others some: SKEP_SEED chooses them.
 func TestGeneratedRequests(t *testing.T) {
-	fleet.Parallel(t)
+	fleet.ParallelLong(t)
 	f := newTenants(t, "m1")
 	g := newGenerator(t, f)
 	f.Do("m1", hostVolume+"shop_bound")
