@@ -32,7 +32,7 @@ if [ -z "${SKEP:-}" ]; then
 	make -s build >&2
 	SKEP=$PWD/bin/skep
 fi
-scripts/deps.sh hosts browser dns filesystems firewalls node registry sdks ssh systemd
+scripts/deps.sh hosts chromium dns filesystems firewalls node registry sdks ssh systemd
 
 # The image of the tasks: busybox, and the bench's own end inside a container.
 CGO_ENABLED=0 go -C bench build -trimpath -ldflags '-s -w' -o "$work/inside" ./inside

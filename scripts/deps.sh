@@ -56,7 +56,8 @@ for group; do
 		want e2fsprogs /sbin/mkfs.ext4
 		want iproute2 ip
 		;;
-	browser) want chromium chromium ;;
+	browser) want chromium-headless-shell chromium-headless-shell ;;
+	chromium) want chromium chromium ;; # of the benchmarks
 	dns) want knot /usr/sbin/knotd ;;
 	filesystems)
 		want xfsprogs /sbin/mkfs.xfs

@@ -19,7 +19,7 @@ manual       | dns firewalls ssh           | postgres redis-8.0               |
 migration    | firewalls registry ssh systemd | mysql php                     | dockerd plugins
 nemesis      | filesystems                 | mysql php                        |
 networking   |                             | mysql php                        |
-nodes        | firewalls shells ssh        | registry                         | cfssl
+nodes        | firewalls shells ssh        |                                  | cfssl
 onehost      | dns filesystems firewalls registry rpm shells ssh systemd | cron |
 operations   | browser node ssh            |                                  | conda node
 roles        |                             |                                  |

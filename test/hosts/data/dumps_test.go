@@ -62,7 +62,9 @@ func TestARestoreLoadsDumps(t *testing.T) {
 
 func TestBackupRestoreLoadsADump(t *testing.T) {
 	fleet.Parallel(t)
-	f := fleet.New(t, "m", "w")
+	f := fleet.New(t)
+	f.Env = []string{fleet.ShippedRestic}
+	f.Skep("machine", "create", "m", "w")
 	f.Swarm([]string{"m"}, []string{"w"})
 	f.Load("postgres", "m", "w")
 	share := t.TempDir()
