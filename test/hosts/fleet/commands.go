@@ -70,14 +70,17 @@ func (f *Fleet) Skep(cmd string, args ...string) string {
 // Try runs a skep or docker command line against a machine's engine.
 func (f *Fleet) Try(machine, line string, more ...string) Result {
 	f.T.Helper()
-	bin := "docker"
-	if f.CLI == "skep" {
-		bin = SkepBin()
-	}
 	host := "DOCKER_HOST=unix://" + f.Socket(machine)
-	r := f.Exec([]string{host}, bin, append(strings.Fields(line), more...)...)
+	r := f.Exec([]string{host}, f.program(), append(strings.Fields(line), more...)...)
 	f.commands.add(fmt.Sprintf("%s $ %s %s %q", machine, f.CLI, line, more), r)
 	return r
+}
+
+func (f *Fleet) program() string {
+	if f.CLI == "skep" {
+		return SkepBin()
+	}
+	return f.CLI
 }
 
 // Do runs a command that must succeed and returns its trimmed output.
@@ -130,11 +133,7 @@ func (f *Fleet) Prints(machine, line string, words ...string) {
 // Shell types a line in a shell, in which $CLI is the command line for a machine.
 func (f *Fleet) Shell(machine, line string) Result {
 	f.T.Helper()
-	bin := "docker"
-	if f.CLI == "skep" {
-		bin = SkepBin()
-	}
-	return f.Exec([]string{"CLI=" + bin, "DOCKER_HOST=unix://" + f.Socket(machine)}, "sh", "-c", line)
+	return f.Exec([]string{"CLI=" + f.program(), "DOCKER_HOST=unix://" + f.Socket(machine)}, "sh", "-c", line)
 }
 
 // LogCommand adds a command that has not run through Try to those that a failed test shows.

@@ -34,7 +34,7 @@ type Fleet struct {
 
 	T    *testing.T
 	Root string   // has a directory for each machine
-	CLI  string   // "skep" or "docker": the command line that Try runs
+	CLI  string   // "skep", "docker" or a path: the command line that Try runs
 	Env  []string // of all commands, as NAME=VALUE; the last value of a name counts
 
 	commands *commandLog
