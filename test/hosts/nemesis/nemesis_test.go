@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/testenv"
+	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
 	"github.com/skep-dev/skep/test/hosts/fixtures/cloud"
 	"github.com/skep-dev/skep/test/hosts/fixtures/ledger"
@@ -100,6 +101,9 @@ func runNemesis(t *testing.T) {
 	}
 	n.checkWrites(names)
 	n.waitConverged()
+	for _, m := range n.nodes { // checkWrites has cut hosts off, and gossip may find them later than the leader does
+		await.Warning(n.f, m, false, "sends them no connections")
+	}
 	l.CheckRows(n.f)
 	backups.CheckSwarmRestore(n.f, n.managers[1])
 	n.checkNoLeaks(len(names))
