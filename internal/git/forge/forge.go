@@ -35,9 +35,12 @@ type Status struct {
 	Stack, Commit string
 	Branch        string // If Branch is empty, GitLab picks one that has the commit.
 	Outcome       cluster.Outcome
-	State         string // of cluster.GitRun.State; if it is empty, Outcome is used
+	State         string // of cluster.GitRun.State, or OverLimit; if it is empty, Outcome is used
 	Link          string // to the site; it may be empty
 }
+
+// OverLimit is the state of a commit whose branch has no preview, because its stack has as many as it may.
+const OverLimit = "over limit"
 
 var states = map[cluster.Outcome]struct{ github, gitlab, description string }{
 	cluster.OutcomeDeploying: {"pending", "running", "Deploying to %s"},
@@ -47,6 +50,7 @@ var states = map[cluster.Outcome]struct{ github, gitlab, description string }{
 	"cancelled":              {"error", "canceled", "The deploy to %s was cancelled"},
 	// GitHub has no neutral state: "error" is red, and "pending" would never end.
 	cluster.OutcomeSuperseded: {"success", "canceled", "Skipped: a newer deploy to %s has superseded this one"},
+	OverLimit:                 {"success", "skipped", "Skipped: the limit of previews leaves no room for %s"},
 }
 
 // Send sets a status.

@@ -111,18 +111,29 @@ func (l *Loop) pollNow(name string) {
 
 func (l *Loop) keepPolling(ctx context.Context, stack string, f *cluster.StackFollow) {
 	var before map[string]string
+	var senders sync.WaitGroup // a slow forge must not delay the next poll
+	defer senders.Wait()
 	for ctx.Err() == nil {
 		p := poll{before: before, newID: l.NewID, fits: func(c store.Change) error { return seal.Check(l.Store, []store.Change{c}) }}
 		p.Branches, p.err = l.list(ctx, f)
 		if p.now = time.Now().UTC(); p.err == nil {
 			before = p.Commits
 		}
-		l.edit(ctx, stack, func(v store.View, s *cluster.Stack) []store.Change {
+		var old *cluster.StackFollow
+		written := l.edit(ctx, stack, func(v store.View, s *cluster.Stack) []store.Change {
 			if s.Follow == nil || !s.Follow.Changed.Equal(f.Changed) {
 				return nil
 			}
+			old = s.Follow
 			return p.plan(v, s)
 		})
+		if now := l.source(stack); written && now != nil && forge.Kind(now) != "" {
+			senders.Go(func() {
+				for _, branch := range p.newlyOverLimit(old, now) {
+					l.sendOverLimit(ctx, stack, branch, p.Commits[branch])
+				}
+			})
+		}
 		if reconcile.Sleep(ctx, minPollGap) {
 			select {
 			case <-channelIn(&l.wakes, stack, 1):
@@ -131,6 +142,12 @@ func (l *Loop) keepPolling(ctx context.Context, stack string, f *cluster.StackFo
 			}
 		}
 	}
+}
+
+// source returns the git source that a stack has now, or nil.
+func (l *Loop) source(stack string) *cluster.StackFollow {
+	v := l.Store.View()
+	return sourceOf(v, store.Stacks.Get(v, stack))
 }
 
 func (l *Loop) list(ctx context.Context, f *cluster.StackFollow) (git.Branches, error) {
@@ -192,17 +209,37 @@ func (l *Loop) sendStatus(ctx context.Context, stack string) {
 		return
 	}
 	status, failure := forge.Status{Stack: stack, Commit: run.Commit, Branch: run.Branch, Outcome: run.Outcome, State: run.State(), Link: siteOf(v, s)}, ""
-	for try := 0; try < statusTries && reconcile.Sleep(ctx, time.Duration(try)*5*time.Second); try++ {
-		sendCtx, cancel := context.WithTimeout(ctx, requestTime)
-		err := l.SendStatus(sendCtx, sourceOf(v, s), status)
-		cancel()
-		if failure = ""; err == nil {
-			break
-		}
+	if err := retryStatus(ctx, func(ctx context.Context) error { return l.SendStatus(ctx, sourceOf(v, s), status) }); err != nil {
 		failure = sanitize.Shorten(sanitize.Line(err.Error()), 500)
 	}
 	l.editRun(ctx, stack, run.ID, func(r *cluster.GitRun) bool {
 		r.Reported, r.StatusErr = run.Outcome, failure
 		return true
 	})
+}
+
+// sendOverLimit tells the forge why a commit has no preview. The status has the name of the preview, whose own replace it.
+func (l *Loop) sendOverLimit(ctx context.Context, stack, branch, commit string) {
+	status := forge.Status{Stack: cluster.PreviewName(stack, branch), Commit: commit, Branch: branch, State: forge.OverLimit}
+	err := retryStatus(ctx, func(ctx context.Context) error {
+		if f := l.source(stack); f != nil && slices.Contains(f.Skipped, overLimit(f, branch, commit)) {
+			return l.SendStatus(ctx, f, status)
+		}
+		return nil
+	})
+	if err != nil && ctx.Err() == nil {
+		l.Log.Warn("cannot send a commit status", "stack", stack, "commit", commit, "err", err)
+	}
+}
+
+// retryStatus calls send until it succeeds, up to statusTries times, and returns its last error.
+func retryStatus(ctx context.Context, send func(context.Context) error) (err error) {
+	for try := 0; try < statusTries && reconcile.Sleep(ctx, time.Duration(try)*5*time.Second); try++ {
+		sendCtx, cancel := context.WithTimeout(ctx, requestTime)
+		err = send(sendCtx)
+		if cancel(); err == nil {
+			break
+		}
+	}
+	return err
 }

@@ -34,6 +34,7 @@ type world struct {
 	mu       sync.Mutex
 	branches map[string]string // nil while the forge is down
 	jobs     []string          // their commits, or "remove"
+	skipped  []string          // the commits of the statuses that say so
 }
 
 func simulate(t *testing.T, test func(*world)) {
@@ -41,7 +42,7 @@ func simulate(t *testing.T, test func(*world)) {
 		log := slog.New(slog.DiscardHandler)
 		w := &world{t: t, stop: func() {}, branches: map[string]string{"main": "a"}}
 		w.Loop = &Loop{Store: store.New(), Propose: w.propose, NewID: ident.New, List: w.listBranches, RunJob: w.job, Health: health.New(log), Log: log,
-			SendStatus: func(context.Context, *cluster.StackFollow, forge.Status) error { return errors.New("refused") }}
+			SendStatus: w.receiveStatus}
 		w.write(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}))
 		w.follow("shop")
 		w.elect()
@@ -70,6 +71,17 @@ func (w *world) listBranches(context.Context, cluster.GitAccess) (git.Branches, 
 		return git.Branches{}, errors.New("down")
 	}
 	return git.Branches{Commits: maps.Clone(w.branches), Default: "main"}, nil
+}
+
+// receiveStatus refuses the statuses of runs.
+func (w *world) receiveStatus(_ context.Context, _ *cluster.StackFollow, s forge.Status) error {
+	if s.Outcome != "" {
+		return errors.New("refused")
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.skipped = append(w.skipped, s.Commit)
+	return nil
 }
 
 func (w *world) job(ctx context.Context, job cluster.StackJob, log io.Writer, report func(cluster.JobReport)) error {

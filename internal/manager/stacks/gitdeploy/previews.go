@@ -115,7 +115,7 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		p.queueHead(s, branch)
 		planned := slices.ContainsFunc(changes, func(c store.Change) bool { return c.ID == s.Name })
 		if room == 0 {
-			skipped = append(skipped, fmt.Sprintf("%s: the limit of previews is %d", branch, f.Previews.Limit))
+			skipped = append(skipped, overLimit(f, branch, p.Commits[branch]))
 		} else if planned || store.Stacks.Get(v, s.Name) != nil || store.Occupied(v, s.Name) {
 			skipped = append(skipped, fmt.Sprintf("%s: another stack has the name %s", branch, s.Name))
 		} else if err := cmp.Or(stacks.CheckVersions(v), p.fits(store.Stacks.Create(s))); err != nil {
@@ -125,6 +125,24 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		}
 	}
 	return changes, skipped
+}
+
+// overLimit returns the line of PollResult.Skipped for a branch that waits. It names the commit, so that later polls and
+// leaders send no second status.
+func overLimit(f *cluster.StackFollow, branch, commit string) string {
+	return fmt.Sprintf("%s: the limit of previews is %d (commit %.7s)", branch, f.Previews.Limit, commit)
+}
+
+// newlyOverLimit returns the branches whose commits are over the limit after the poll, and were not before it.
+func (p poll) newlyOverLimit(before, after *cluster.StackFollow) (branches []string) {
+	for _, line := range after.Skipped {
+		branch, _, _ := strings.Cut(line, ":") // git allows none in a name
+		known := slices.Contains(before.Skipped, line) || len(before.Skipped) == maxSkipped && !p.pushed(branch)
+		if !known && line == overLimit(after, branch, p.Commits[branch]) {
+			branches = append(branches, branch)
+		}
+	}
+	return branches
 }
 
 // pushed reports whether a branch has changed since the last poll.

@@ -2,6 +2,7 @@ package gitdeploy
 
 import (
 	"context"
+	"slices"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -72,6 +73,23 @@ func TestNoObjectOutlivesThePreviewsSeal(t *testing.T) {
 			if seal.NewGate(w.Store).Admit(w.t.Context(), []store.Change{c}, func(context.Context) error { return nil }) == nil {
 				t.Errorf("%s is admitted", name)
 			}
+		}
+	})
+}
+
+func TestEachCommitOverTheLimitOfPreviewsGetsOneStatus(t *testing.T) {
+	simulate(t, func(w *world) {
+		w.push("main=a f/1=p f/2=p f/3=first other=never")
+		w.expect("p p")
+		w.push("down")
+		w.elect()
+		w.push("main=a f/1=p f/2=p f/3=first")
+		w.push("main=a f/1=p f/2=p f/3=second")
+		w.expect("")
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if !slices.Equal(w.skipped, []string{"first", "second"}) {
+			t.Errorf("statuses of %q", w.skipped)
 		}
 	})
 }
