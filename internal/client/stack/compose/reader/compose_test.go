@@ -454,7 +454,7 @@ func TestHostileFiles(t *testing.T) {
 		}
 		if s, _, err := load(t, all, nil); err == nil {
 			t.Errorf("%s: loaded as %+v, want an error", name, s)
-		} else if strings.Contains(err.Error(), "c.yml:") {
+		} else if strings.Contains(err.Error(), "/c.yml:") {
 			t.Errorf("%s: %v", name, err)
 		} else {
 			t.Logf("%s: %.200v", name, err)

@@ -2,6 +2,7 @@ package reader
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"unicode"
@@ -26,8 +27,7 @@ var wordings = []struct {
 	{`must be a array`, "must be an array"},
 }
 
-// plain returns the message of a compose-go error. It omits the file's name if there is only one
-// file.
+// plain returns the message of a compose-go error. If there is only one file, only an error of syntax names it.
 func plain(err error, d types.ConfigDetails) string {
 	msg := strings.TrimSuffix(err.Error(), ": invalid compose project")
 	if len(d.ConfigFiles) == 1 {
@@ -41,6 +41,9 @@ func plain(err error, d types.ConfigDetails) string {
 		for _, f := range d.ConfigFiles {
 			msg += invisible(f.Content)
 		}
+	}
+	if len(d.ConfigFiles) == 1 && d.ConfigFiles[0].Filename != "-" && strings.HasPrefix(msg, "yaml: ") {
+		msg = filepath.Base(d.ConfigFiles[0].Filename) + ": " + msg
 	}
 	return msg
 }
