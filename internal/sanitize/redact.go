@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -22,9 +23,11 @@ const (
 type Redactor struct {
 	Out io.Writer
 
-	mu    sync.Mutex        // also keeps the writes to Out in order
-	names map[string]string // by pieces of their values
-	line  []byte            // not yet complete
+	mu      sync.Mutex        // also keeps the writes to Out in order
+	names   map[string]string // by pieces of their values
+	values  []string          // in lower case
+	phrases []string          // see Keep
+	line    []byte            // not yet complete
 }
 
 // Add has a value replaced from now on: each of its lines, also in lower case and as Go, JSON and URLs escape it.
@@ -34,6 +37,7 @@ func (r *Redactor) Add(name, value string) {
 	if r.names == nil {
 		r.names = map[string]string{}
 	}
+	r.values = append(r.values, strings.ToLower(value))
 	for line := range strings.Lines(value) {
 		if line = strings.TrimSpace(line); len(line) < minRedacted {
 			continue
@@ -48,6 +52,16 @@ func (r *Redactor) Add(name, value string) {
 	}
 }
 
+// Keep leaves a phrase unchanged although a value is a part of it. The phrase must not be made from values. Keep ignores
+// one that is a part of a value, so it must be called after Add.
+func (r *Redactor) Keep(phrase string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !slices.ContainsFunc(r.values, func(value string) bool { return strings.Contains(value, strings.ToLower(phrase)) }) {
+		r.phrases = append(r.phrases, phrase)
+	}
+}
+
 // Redact returns a text with names in place of the values.
 func (r *Redactor) Redact(text string) string {
 	r.mu.Lock()
@@ -58,8 +72,15 @@ func (r *Redactor) Redact(text string) string {
 func (r *Redactor) redact(text string) string {
 	var out strings.Builder
 	end := 0 // of the pieces found so far; overlapping ones get one name
+	phraseEnd := 0
+	phrases := slices.DeleteFunc(slices.Clone(r.phrases), func(phrase string) bool { return !strings.Contains(text, phrase) })
 	for at := range len(text) {
-		for n := min(pieceLength, len(text)-at); n >= minRedacted && at+n > end; n-- {
+		for _, phrase := range phrases {
+			if strings.HasPrefix(text[at:], phrase) {
+				phraseEnd = max(phraseEnd, at+len(phrase))
+			}
+		}
+		for n := min(pieceLength, len(text)-at); n >= minRedacted && at+n > max(end, phraseEnd); n-- {
 			if name, found := r.names[text[at:at+n]]; found {
 				if at >= end {
 					out.WriteString("${" + name + "}")

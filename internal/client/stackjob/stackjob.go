@@ -105,8 +105,38 @@ func redactingReader(log *sanitize.Redactor, dir string) stack.Reader {
 				log.Add(name, value)
 			}
 		})
-		return reader.Read(ctx, stackName, src)
+		files, err := reader.Read(ctx, stackName, src)
+		if err != nil {
+			return nil, err
+		}
+		return loggedFiles{files, log}, nil
 	}
+}
+
+// loggedFiles keeps the names of services readable in a log, with the words that a deploy prints before them. They are
+// keys of the files, in which no variable is replaced.
+type loggedFiles struct {
+	compose.Files
+	log *sanitize.Redactor
+}
+
+// Stack implements compose.Files.
+func (f loggedFiles) Stack(name string) (*compose.Stack, error) {
+	want, err := f.Files.Stack(name)
+	if err != nil {
+		return nil, err
+	}
+	f.log.Keep(fmt.Sprintf("Stack %s serves: %d service", name, len(want.Services)))
+	f.log.Keep("Creating network " + name + "_default")
+	for _, kind := range []string{"service", "network", "secret", "config", "volume"} {
+		f.log.Keep(kind + " " + name + "_")
+	}
+	for _, s := range want.Services {
+		for _, phrase := range []string{s.Spec.Name, "service " + s.Spec.Name, "Building " + s.Name + " on "} {
+			f.log.Keep(phrase)
+		}
+	}
+	return want, nil
 }
 
 // clone checks the commit out, and fills missing; see stack.Job.

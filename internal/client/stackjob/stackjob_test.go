@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"filippo.io/age"
@@ -34,5 +35,32 @@ func TestTheLogHasNoValueThatTheFilesWereReadWith(t *testing.T) {
 	const want = "shop_web ${SK} A_LONG_VARIABLE=${A_LONG_VARIABLE} ${token.age} ${cert} ${hub.test}"
 	if got := log.Redact("shop_web first A_LONG_VARIABLE=second third=fourth fifth sixth"); got != want {
 		t.Errorf("want %q, got %q", want, got)
+	}
+}
+
+func TestValuesThatAreOrdinaryWordsLeaveTheNamesOfServicesReadable(t *testing.T) {
+	src := compose.Source{Files: []string{"-"}, Stdin: strings.NewReader("services: {postgres: {image: i}, memcached: {image: i}}")}
+	src.Stored.Variables = map[string]string{
+		"KIND": "service", "PW": "postgres", "TITLE": "Shop", "CACHE": "shop_memcached", "KEY": "gres-4711",
+	}
+	log := &sanitize.Redactor{}
+	files, err := redactingReader(log, t.TempDir())(t.Context(), "shop", src)
+	if err == nil {
+		_, err = files.Stack("shop")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]string{
+		"Updating service shop_memcached":            "",
+		"Waiting for shop_postgres: 0/1":             "",
+		"Stack shop serves: 2 services, 2 tasks":     "",
+		"#5 service, postgres, Shop, shop_memcached": "#5 ${KIND}, ${PW}, ${TITLE}, ${CACHE}",
+		"#5 service postgres":                        "#5 ${KIND} ${PW}",
+		"shop_postgres-4711":                         "shop_post${KEY}",
+	} {
+		if got := log.Redact(text); got != cmp.Or(want, text) {
+			t.Errorf("%q becomes %q", text, got)
+		}
 	}
 }
