@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // TestPublishRm checks that exactly the named mapping is removed. If it does not exist, the error lists
@@ -68,6 +70,19 @@ func TestPublishRm(t *testing.T) {
 		}
 		if d := cmp.Diff(c.left, left); d != "" {
 			t.Errorf("%s: want - left +\n%s", c.args, d)
+		}
+	}
+}
+
+func TestListsOfServicesShowTheAddressesOfPorts(t *testing.T) {
+	host := map[string]string{"DOCKER_HOST": daemonOf(t, map[string]string{"GET /services": `[{"ID":"s1","ServiceStatus":{},
+		"Spec":{"Name":"shop_web","Labels":{"` + labels.PublishAddress + `":"127.0.0.1"},"TaskTemplate":{"ContainerSpec":{}}},
+		"Endpoint":{"Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":3000,"PublishMode":"ingress"}]}}]`})}
+	for _, line := range []string{"service ls", "stack services shop"} {
+		for name, want := range map[string]string{"skep": " 127.0.0.1:3000->80/tcp", "docker": " *:3000->80/tcp"} {
+			if got := typed(t, name, host, strings.Fields(line)...); !strings.Contains(got.out, want) {
+				t.Errorf("%s %s: %+v", name, line, got)
+			}
 		}
 	}
 }

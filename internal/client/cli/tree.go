@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/cli/accesscmd"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
+	"github.com/skep-dev/skep/internal/client/cli/servicecmd"
 )
 
 // addCommands adds commands to the root: only those that args may refer to, or all of them for help and completion.
@@ -67,7 +68,10 @@ func (inv Invocation) addExtra(root *cobra.Command, docker *command.DockerCli) {
 		extra = append(extra, build())
 	}
 	if inv.stacks != nil {
-		extra = append(extra, inv.stacks(docker))
+		group := inv.stacks(docker)
+		if extra = append(extra, group); inv.Name == NameSkep {
+			servicecmd.ExtendStack(docker, group)
+		}
 	}
 	if inv.Name == NameSkep {
 		if inv.Registry != nil {

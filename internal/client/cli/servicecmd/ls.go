@@ -23,21 +23,18 @@ import (
 var noneCompleted = regexp.MustCompile(`0/\d+ \(0/\d+ completed\)`)
 
 // explainReplicas makes the table of docker's `service ls` say that a job waits for its first scheduled run. Its numbers
-// look like those of a job that cannot start. It also warns of the problems of the listed services, which the numbers can hide,
-// and shows the addresses of published ports.
+// look like those of a job that cannot start. It also warns of the problems of the listed services, which the numbers can hide.
 func explainReplicas(docker *command.DockerCli, ls *cobra.Command) {
 	dockerlib.Wrap(ls, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
-		if cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") || docker.ConfigFile().ServicesFormat != "" {
+		if hasOwnFormat(docker, cmd) {
 			return run(cmd, args)
 		}
 		out, table := docker.Out(), &bytes.Buffer{}
 		err := dockerlib.Redirect(docker, table, func() error { return run(cmd, args) })
 		waiting, listed := map[string]bool{}, map[string]bool{}
-		ports := map[string]string{}
-		if noneCompleted.Match(table.Bytes()) || strings.Contains(table.String(), " *:") {
+		if noneCompleted.Match(table.Bytes()) {
 			all, _ := docker.Client().ServiceList(cmd.Context(), client.ServiceListOptions{}) // after an error the table stays
 			for _, s := range all.Items {
-				ports[s.Spec.Name] = addressedPorts(s)
 				waiting[s.Spec.Name] = s.JobStatus != nil && s.JobStatus.LastExecution.IsZero() &&
 					s.UpdateStatus != nil && s.UpdateStatus.Message == cluster.WaitsForSchedule
 			}
@@ -48,15 +45,43 @@ func explainReplicas(docker *command.DockerCli, ls *cobra.Command) {
 			if listed[name] = true; waiting[name] {
 				line = noneCompleted.ReplaceAllStringFunc(line, func(old string) string { return fmt.Sprintf("%-*s", len(old), "waits for schedule") })
 			}
-			if before, _, found := strings.Cut(line, " *:"); found && ports[name] != "" { // PORTS is the last column
-				line = before + " " + ports[name] + "\n"
-			}
 			fmt.Fprint(out, line)
 		}
 		if err == nil {
 			statuscmd.Warn(cmd.Context(), docker.Err(), docker.Client(), func(p *cluster.ProblemStatus) bool {
 				return p.ServiceID != "" && listed[p.Name] || p.Condition == string(health.Gateway) && listed[cluster.GatewayService]
 			})
+		}
+		return err
+	})
+}
+
+// hasOwnFormat reports whether the user has chosen another format than docker's table of services.
+func hasOwnFormat(docker command.Cli, cmd *cobra.Command) bool {
+	return cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") || docker.ConfigFile().ServicesFormat != ""
+}
+
+// showAddresses makes a command that prints docker's table of services show the addresses of published ports.
+func showAddresses(docker *command.DockerCli, ls *cobra.Command) {
+	dockerlib.Wrap(ls, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
+		if hasOwnFormat(docker, cmd) {
+			return run(cmd, args)
+		}
+		out, table, ports := docker.Out(), &bytes.Buffer{}, map[string]string{}
+		err := dockerlib.Redirect(docker, table, func() error { return run(cmd, args) })
+		if strings.Contains(table.String(), " *:") {
+			all, _ := docker.Client().ServiceList(cmd.Context(), client.ServiceListOptions{}) // after an error the table stays
+			for _, s := range all.Items {
+				ports[s.Spec.Name] = addressedPorts(s)
+			}
+		}
+		for line := range strings.Lines(table.String()) {
+			var id, name string
+			_, _ = fmt.Sscan(line, &id, &name)                                            // a shorter line names no service
+			if before, _, found := strings.Cut(line, " *:"); found && ports[name] != "" { // PORTS is the last column
+				line = before + " " + ports[name] + "\n"
+			}
+			fmt.Fprint(out, line)
 		}
 		return err
 	})

@@ -19,7 +19,15 @@ func Extend(docker *command.DockerCli, group *cobra.Command) {
 	dockerlib.EndFailedWaits(docker, group)
 	showScaling(docker, dockerlib.Child(group, "ps"))
 	refuseScaled(docker, dockerlib.Child(group, "scale"))
+	showAddresses(docker, dockerlib.Child(group, "ls"))
 	explainReplicas(docker, dockerlib.Child(group, "ls"))
+}
+
+// ExtendStack makes `stack services` show ports as `service ls` does.
+func ExtendStack(docker *command.DockerCli, group *cobra.Command) {
+	if services := dockerlib.Child(group, "services"); services != nil {
+		showAddresses(docker, services)
+	}
 }
 
 // takesGrep adds the flag --grep to docker's `service logs`.
