@@ -136,3 +136,31 @@ func testStateReuse(t *testing.T) {
 		t.Error("an old state was reused")
 	}
 }
+
+// hangingInfo is a client whose call of Info ends only with its context.
+type hangingInfo struct {
+	client.APIClient
+	ended chan struct{}
+}
+
+func (c hangingInfo) Info(ctx context.Context, _ client.InfoOptions) (client.SystemInfoResult, error) {
+	<-ctx.Done()
+	close(c.ended)
+	return client.SystemInfoResult{}, ctx.Err()
+}
+
+func TestAnErrorInTheFilesEndsTheRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		api := hangingInfo{new(countingDaemon).start(t), make(chan struct{})}
+		c := Client{API: api, Read: reader.Read}
+		if _, err := c.Deploy(t.Context(), "app", "services: [", "", false); err == nil {
+			t.Error("the file is accepted")
+		}
+		time.Sleep(time.Second)
+		select {
+		case <-api.ended:
+		default:
+			t.Error("a request is still open")
+		}
+	})
+}

@@ -136,8 +136,10 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 	if !slices.Contains([]string{resolveAlways, resolveChanged, resolveNever}, f.resolve) {
 		return nil, fmt.Errorf("invalid option %s for flag --resolve-image", f.resolve)
 	}
+	factsCtx, cancel := context.WithCancel(ctx)
+	defer cancel() // after an error in the files, nothing waits for the facts
 	facts := map[string]func() (*swarmFacts, error){}
-	f.onName = func(stack string) { facts[stack] = factsOf(ctx, docker.Client(), stack) }
+	f.onName = func(stack string) { facts[stack] = factsOf(factsCtx, docker.Client(), stack) }
 	project, err := f.loadStored(ctx, docker, name)
 	if err != nil {
 		return nil, err
