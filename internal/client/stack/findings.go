@@ -51,7 +51,9 @@ func (f *findings) review(ctx context.Context, p *deploy.Plan) error {
 		return nil
 	}
 	accepted, err := f.decide(ctx, f.open(p))
-	f.accepted = append(f.accepted, accepted...)
+	if err == nil {
+		f.accepted = append(f.accepted, accepted...)
+	}
 	return err
 }
 

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/docker/cli/cli/streams"
+
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -37,6 +39,42 @@ services:
 		plan.FindRisks(&s.State, []string{"app_web"}, nil)
 		if len(plan.Risks) > 1 || cmp.Or(plan.Risks...).Code != c.want {
 			t.Errorf("%s becomes %s: risks %v, want %q", c.old, c.next, plan.Risks, c.want)
+		}
+	}
+}
+
+// terminal is an output whose streams count as terminals.
+type terminal struct{ *output }
+
+func (c terminal) In() *streams.In {
+	in := c.output.In()
+	in.SetIsTerminal(true)
+	return in
+}
+
+func (c terminal) Out() *streams.Out {
+	out := c.output.Out()
+	out.SetIsTerminal(true)
+	return out
+}
+
+func TestATerminalAsksOnceAboutARisk(t *testing.T) {
+	const text = `services: {web: {image: web, environment: {KEY: $SKEP_TEST_UNSET}}}`
+	for answer, accepted := range map[string]bool{"y\n": true, " Yes\r\n": true, "n\n": false, "\n": false, "": false} {
+		s := newSwarmed()
+		s.deploy(t, "services: {web: {image: web}}", false)
+		plan := deploy.NewPlan(stackOf(t, text), &s.State, false)
+		plan.FindRisks(&s.State, nil, []string{"SKEP_TEST_UNSET"})
+		docker, run := terminal{&output{in: answer}}, runFlags{}
+		run.decideByHand(docker, false)
+		err := run.review(t.Context(), plan)
+		if err == nil { // a deploy reviews its plan before and after the builds
+			err = run.review(t.Context(), plan)
+		}
+		shown := docker.text.String()
+		if (err == nil) != accepted || (len(run.open(plan)) == 0) != accepted ||
+			strings.Count(shown, "Continue? [y/N]") != 1 || !strings.Contains(shown, "SKEP_TEST_UNSET") {
+			t.Errorf("answer %q: error %v, open risks %v, output %q", answer, err, run.open(plan), shown)
 		}
 	}
 }
