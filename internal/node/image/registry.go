@@ -389,7 +389,9 @@ func errorOf(verb string, err error, named reference.Named) error {
 		case noAccess:
 			return errs.Deniedf("error from registry: %s", message)
 		case status.StatusCode == http.StatusTooManyRequests:
-			return errdefs.ErrResourceExhausted.WithMessage("error from registry: " + message)
+			return errdefs.ErrResourceExhausted.WithMessage("error from registry: " + message + " (429 Too Many Requests)")
+		case status.StatusCode >= http.StatusInternalServerError: // a deploy from git recognizes an outage by the status
+			return fmt.Errorf("error from registry: %s (%s)", message, status.Status)
 		}
 		return fmt.Errorf("error from registry: %s", message)
 	case errors.As(err, &request):
