@@ -7,7 +7,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -37,22 +36,13 @@ func (j Job) RemoveStack(ctx context.Context) error {
 	return removeWithVolumes(ctx, j.Docker, []string{j.Stack}, true /* detach */, true /* yes */)
 }
 
-// isRegistryOutage reports whether an error is one of a registry that may pass. Such errors arrive as text, from
-// BuildKit or from the node that pulls. That of a RUN quotes its command, which may have any words.
-func isRegistryOutage(text string) bool {
-	const pattern = `(?i)(/v2/|registry|resolve|pull|fetch|authoriz|No such image).*(\b429 too many|toomanyrequests|\b50[0234] [a-z]+ [a-z]|` +
-		`connection (refused|reset)|timeout|unexpected EOF|": EOF|server misbehaving|no such host|no route to host|` +
-		`network is unreachable|has not answered within|has sent nothing for)`
-	return regexp.MustCompile(pattern).MatchString(text) && !strings.Contains(text, "did not complete successfully")
-}
-
 // Deploy submits the commit, and prints how the leader carries it out.
 func (j Job) Deploy(ctx context.Context) error {
 	err := j.deploy(rawapi.KeepConnections(ctx))
 	if risks, held := errors.AsType[riskError](err); held {
 		j.Report.Held = risks
 	} else if err != nil {
-		j.Report.Unreachable = isRegistryOutage(deploy.Message(err))
+		j.Report.Unreachable = deploy.IsRegistryOutage(deploy.Message(err))
 	}
 	return err
 }
@@ -73,7 +63,7 @@ func (j Job) hold(risks []cluster.DeployRisk, preview bool) ([]cluster.DeployRis
 
 // deploy is `stack deploy --prune`.
 func (j Job) deploy(ctx context.Context) error {
-	src := sourceFlags{reader: j.Read, resolve: resolveAlways, prune: true, missing: j.Missing}
+	src := sourceFlags{reader: j.Read, resolve: resolveAlways, prune: true, missing: j.Missing, checksSeeds: j.HoldsAll}
 	run := runFlags{source: &src}
 	src.findings, src.builds = &run.findings, buildFlags{builder: j.Builder, commit: j.Commit[:7], named: true}
 	run.accepted, run.decide = j.Accepted, func(_ context.Context, risks []cluster.DeployRisk) ([]cluster.DeployRisk, error) {

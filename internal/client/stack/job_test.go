@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 )
 
@@ -37,7 +38,7 @@ func TestOnlyAnOutageOfARegistryRepeatsACommit(t *testing.T) {
 		`process "/bin/sh -c git fetch --timeout 5" did not complete successfully: exit code: 1`:                   false,
 		"service shop_registry: its tasks answer GET / on port 80 with status 503":                                 false,
 	} {
-		if isRegistryOutage(text) != want {
+		if deploy.IsRegistryOutage(text) != want {
 			t.Errorf("%s: want %t", text, want)
 		}
 	}

@@ -27,6 +27,7 @@ import (
 type sourceFlags struct {
 	compose.Source
 	strict, prune bool
+	checksSeeds   bool              // see translate.Facts
 	missing       map[string]string // see Job.Missing
 	resolve       string
 	*findings
@@ -112,6 +113,7 @@ func printNotes(docker command.Cli, p compose.Files) {
 func (f *sourceFlags) translate(ctx context.Context, want *compose.Stack) error {
 	files := &projectFiles{ctx: ctx, stack: want.Name, alone: f.Alone, cloned: f.Cloned}
 	f.facts.Computer, f.facts.Stored, f.facts.Pasted, f.facts.Cloned = files, f.Stored, f.Alone, f.Cloned
+	f.facts.ChecksSeeds = f.checksSeeds
 	result, err := translate.Stack(want, f.facts.Facts)
 	if err != nil {
 		return err

@@ -125,6 +125,17 @@ volumes: {data: {}}`)
 	checkWords(t, fmt.Sprint(err), "./public", "would not reach the kept volume")
 }
 
+func TestACommitCannotChangeASeedUnnoticed(t *testing.T) {
+	p, file := newProject(t, "data/prices.csv=1", ".gitignore="), mounting("./data:/d")
+	p.facts.ChecksSeeds = true
+	p.deploy(file)
+	p.write("data/prices.csv=2")
+	p.refuses(file, "would not reach the kept volume app_data")
+	if p.deploy(file + "x-skep: {paths: {./data: seed}}").Changes() {
+		t.Error("confirming the seed changes the service")
+	}
+}
+
 func TestAFileOfASeededFolderCanFollowCommits(t *testing.T) {
 	p := newProject(t, "data/prices.csv", ".gitignore=")
 	p.facts.Cloned = true

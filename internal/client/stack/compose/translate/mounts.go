@@ -132,6 +132,15 @@ func (t *translator) volumeMount(p *hostPath, u use) (mount.Mount, error) {
 	}
 	seeded := v.mountedBy(u.current) && len(cluster.MountedImages([]mount.Mount{u.current})) > 0
 	switch {
+	case seeded && t.ChecksSeeds && !p.chosen && p.content.Size > 0: // a warning would only be in the log
+		packed, err := t.Computer.Pack(p.Path, u.skipped(), m)
+		if err != nil {
+			return m, err
+		} else if !slices.Equal(cluster.MountedImages([]mount.Mount{packed}), cluster.MountedImages([]mount.Mount{u.current})) {
+			return m, errs.Invalidf("the commit changes files there, which would not reach %s. In x-skep.paths, seed confirms "+
+				"that, and files replaces the volume. With seed, a file of a folder follows commits if it is also mounted by itself, with :ro", where)
+		}
+		m.VolumeOptions = u.current.VolumeOptions
 	case seeded: // a changed seed would only restart the service
 		if m.VolumeOptions = u.current.VolumeOptions; p.chosen || p.content.Size == 0 {
 			break

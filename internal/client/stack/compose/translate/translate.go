@@ -32,6 +32,8 @@ type Facts struct {
 	Stored   cluster.DeployInput
 	// Pasted and Cloned say that the files are from the dashboard, or from a commit.
 	Pasted, Cloned bool
+	// ChecksSeeds makes it an error if the files that have filled a volume have changed since.
+	ChecksSeeds bool
 	// Limited means that the client is no admin or that the stack is sealed, so that the nodes' paths are not asked for.
 	Limited bool
 	// Legacy means that the manager runs Docker or skep 1.1. Mounts and placement then stay as the files have them.
