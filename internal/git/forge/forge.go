@@ -50,7 +50,7 @@ var states = map[cluster.Outcome]struct{ github, gitlab, description string }{
 	"cancelled":              {"error", "canceled", "The deploy to %s was cancelled"},
 	// GitHub has no neutral state: "error" is red, and "pending" would never end.
 	cluster.OutcomeSuperseded: {"success", "canceled", "Skipped: a newer deploy to %s has superseded this one"},
-	OverLimit:                 {"success", "skipped", "Skipped: the limit of previews leaves no room for %s"},
+	OverLimit:                 {"pending", "skipped", "Waiting: the limit of previews leaves no room for %s"},
 }
 
 // Send sets a status.
