@@ -11,19 +11,30 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
-// source parses the files that are not tests, by package.
+// source returns the files that are not tests, by package. All tests share them.
 func source(t *testing.T) (*token.FileSet, map[string][]*ast.File) {
 	t.Helper()
-	set, all := token.NewFileSet(), map[string][]*ast.File{}
+	all, err := parsed()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return positions, all
+}
+
+var positions, parsed = token.NewFileSet(), sync.OnceValues(parseSource)
+
+func parseSource() (map[string][]*ast.File, error) {
+	all := map[string][]*ast.File{}
 	for _, dir := range []string{"internal", "cmd", "bench"} {
 		err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() || !strings.HasSuffix(p, ".go") || strings.HasSuffix(p, "_test.go") {
 				return err
 			}
-			f, err := parser.ParseFile(set, p, nil, parser.ParseComments)
+			f, err := parser.ParseFile(positions, p, nil, parser.ParseComments)
 			if err != nil {
 				return err
 			}
@@ -32,10 +43,10 @@ func source(t *testing.T) (*token.FileSet, map[string][]*ast.File) {
 			return nil
 		})
 		if err != nil {
-			t.Fatal(err)
+			return nil, err
 		}
 	}
-	return set, all
+	return all, nil
 }
 
 // TestFilesAndFunctionsAreShort allows files of 600 lines and functions of 80.

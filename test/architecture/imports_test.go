@@ -141,7 +141,7 @@ var packages = []importRule{
 	{"manager/stacks", []string{"api/deploy", "api/readiness", "manager/state/calls", "cluster", "manager/state/store", "manager/state/reconcile", "manager/services/slot",
 		"manager/stacks/seal"},
 		"it judges deploys; control checks the services, and gateways counts their requests"},
-	{"manager/stacks/gitdeploy", []string{"git", "cluster", "manager/stacks", "manager/stacks/seal", "manager/state/calls", "manager/state/store",
+	{"manager/stacks/gitdeploy", []string{"api/deploy", "git", "cluster", "manager/stacks", "manager/stacks/seal", "manager/state/calls", "manager/state/store",
 		"manager/state/reconcile"}, "it decides which commit is deployed; a job does that through the API"},
 	{"manager/nodes/reboot", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile"},
 		"a control loop is a plan over the store; this one reads the problems by a function"},
