@@ -27,7 +27,11 @@ func docker(f *fleet.Fleet, program, dir string) {
 	}
 	says("version", "Server:")
 	says("info", "Swarm: inactive")
-	says("build -t bees --build-arg V=7 "+filepath.Join(dir, "app"), "Successfully tagged bees:latest")
+	tagged := "Successfully tagged bees:latest"
+	if program != "docker" { // Debian's has BuildKit built in
+		tagged = "naming to docker.io/library/bees"
+	}
+	f.Says(tagged, "solo", "build -t bees --build-arg V=7 "+filepath.Join(dir, "app"))
 	says("image ls bees", "latest")
 	says("run -d --name hive -v comb:/comb bees sleep 600", "")
 	says("cp "+word+" hive:/comb/word", "")
