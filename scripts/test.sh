@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 unit() {
 	local packages code=0
 	trap 'rm -rf "$work"' EXIT
-	mapfile -t packages < <(unit_packages)
+	mapfile -t packages < <(unit_packages | tac) # the scenarios and simulations take longest, so they start first
 	# The slowest tests wait for real timers, so more run at once than there are cores.
 	GOGC=${GOGC:-400} gotest -short -p $(($(nproc) + 1)) -parallel 16 "${packages[@]}" || code=$?
 	summary -brief
