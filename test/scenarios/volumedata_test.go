@@ -152,8 +152,9 @@ services:
     image: busybox
     command: [sleep, 1d]
     stop_signal: SIGKILL
-    volumes: [data:/data, other:/other, own:/own]
+    volumes: [data:/data, own:/own]
     deploy: {labels: {`+labels+`}, placement: {constraints: [node.hostname==w1]}, update_config: {monitor: 100ms}}
+  idle: {image: busybox, volumes: [other:/other], deploy: {replicas: 0}} # only root could mount it
 volumes: {data: {external: true, name: `+volume+`}, other: {external: true, name: elsewhere}, own: {}}
 `)
 			return "stack deploy --resolve-image never -c " + file + " shop"
