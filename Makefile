@@ -24,8 +24,8 @@ DESKTOP ?= darwin_amd64 darwin_arm64 windows_amd64
 DIST    ?= dist
 
 # All targets compile with the same Go and the same settings, so that each finds in Go's cache what
-# another compiled, and the tests see what ships. Whatever the environment says, it is no older Go
-# than go.mod names.
+# another compiled; only `test` turns off inlining in skep's own packages. Whatever the
+# environment says, it is no older Go than go.mod names.
 flags := -trimpath -tags=grpcnotrace
 export GOTOOLCHAIN := $(shell scripts/toolchain.sh)
 export GOFLAGS := $(filter-out $(flags),$(GOFLAGS)) $(flags)

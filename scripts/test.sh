@@ -10,7 +10,8 @@ unit() {
 	trap 'rm -rf "$work"' EXIT
 	mapfile -t packages < <(unit_packages | tac) # the scenarios and simulations take longest, so they start first
 	# The slowest tests wait for real timers, so more run at once than there are cores.
-	GOGC=${GOGC:-400} gotest -short -p $(($(nproc) + 1)) -parallel 16 "${packages[@]}" || code=$?
+	# Most of skep's own packages are compiled twice, with and without their tests, and inlining makes that slow.
+	GOGC=${GOGC:-400} gotest -gcflags='./...=-l -dwarf=false' -short -p $(($(nproc) + 1)) -parallel 16 "${packages[@]}" || code=$?
 	summary -brief
 	echo "Not run: the skipped tests, and those on real hosts. They need root or more programs: make test-hosts"
 	return $code
