@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
+	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -145,6 +146,64 @@ func TestARollbackWithDataReturnsCodeAndDataTogether(t *testing.T) {
 		s.Refused(1, "no deploy has made a backup", "m1", "stack rollback --data --yes shop 2")
 		s.Do("m1", s.deploy(release{version: 2, hook: hook}))
 		s.runs(2, 1, 2, 2)
+	})
+}
+
+func TestAFailedBackupBeforeAMigrationIsAProblem(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.addBackupTarget()
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Do("m1", "backup run shop_db")
+		time.Sleep(10 * time.Second) // the node finds the database
+		s.Skep("machine", "kill", "w1")
+		s.Says("got no backup", "m1", "stack deploy -d shop -c "+s.File(release{version: 1, database: "2"}.String()))
+		s.Skep("machine", "start", "w1")
+		s.settle()
+		s.Prints("m1", "status", "shop_db is not backed up")
+		s.Do("m1", "backup run shop_db")
+		await.Warning(s.Fleet, "m1", false, "its backup of")
+	})
+}
+
+func TestAFailedRestoreCanBeRepeatedAsAdvised(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.addBackupTarget()
+		for version := range 3 {
+			s.Do("m1", s.deploy(release{version: 1 + version}))
+		}
+		s.Skep("machine", "kill", "w1")
+		s.Refused(2, "was not restored", "m1", "stack rollback --data --yes --timeout 0 shop")
+		s.Skep("machine", "start", "w1")
+		s.Prints("m1", "status", "skep stack rollback --data shop 2")
+		s.Running("m1", "shop_db", 1)
+		s.Refused(1, "add --data", "m1", "stack rollback shop")
+		s.Do("m1", "stack rollback --data --yes shop 2")
+		contains(s.t, s.read("data", "schema"), "2")
+	})
+}
+
+func TestARollbackWithDataFindsARenamedVolume(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.addBackupTarget()
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Do("m1", "stack deploy shop -c "+s.File(renamed(release{version: 2})))
+		s.Do("m1", "volume rename shop_data shop_pgdata")
+		if out := s.Do("m1", "stack rollback --data --yes shop"); strings.Contains(out, "shop_pgdata has no such backup") {
+			s.t.Error(out)
+		}
+		contains(s.t, s.read("pgdata", "schema"), "1")
+	})
+}
+
+func TestACancelledCommitIsUndoneOnlyAfterItsMigration(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.addBackupTarget()
+		s.follow(release{version: 1})
+		s.push(release{version: 1, seconds: 60}.String()) // only the job changes
+		time.Sleep(30 * time.Second)
+		s.Do("m1", "stack cancel shop")
+		s.runs(1, 1, 1)
+		s.Prints("m1", "status", "The code is rolled back, but not the data")
 	})
 }
 

@@ -133,7 +133,7 @@ func (p *Plan) Endangered(have *State) string {
 			changed[s.Name], ofData = true, ofData || len(have.databases(s.Name)) > 0
 		}
 	}
-	if len(changed) == 0 && !ofData {
+	if len(changed) == 0 && !ofData && p.BackTo == 0 { // an older version must be judged on the migrated data
 		return ""
 	}
 	for _, live := range have.Services {

@@ -80,7 +80,7 @@ func (f *runFlags) confirmRestore(ctx context.Context, docker command.Cli, plan 
 	}
 	for _, v := range have.Volumes {
 		restored := slices.ContainsFunc(have.Restores, func(b cluster.Backup) bool {
-			return slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool { return x.Name == v.Name })
+			return slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool { return x.Name == v.Name || x.ID != "" && x.ID == v.ID })
 		})
 		if v.Kept && !restored && slices.ContainsFunc(v.Services, func(name string) bool { return have.Service(name) != nil }) {
 			fmt.Fprintf(docker.Out(), "  The volume %s has no such backup, and stays as it is.\n", sanitize.Line(v.Name))
@@ -126,6 +126,8 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, o clu
 		if o.BackTo = last.BackTo; deploy.Restored(last) {
 			return nil, nil, errs.Conflictf("the data of revision %d has been restored already: name a revision to give up the writes since then", last.BackTo)
 		}
+	} else if o.BackTo == 0 && !newest && len(last.Progress.Restores) > 0 && !deploy.Restored(last) {
+		return nil, nil, errs.Conflictf("the data of revision %d has not been restored: add --data to try again, or name a revision", last.BackTo)
 	}
 	r, err := have.Revision(stack, o.BackTo, newest)
 	if err != nil {

@@ -65,9 +65,13 @@ func scheduledBackups(now time.Time, v store.View, s *cluster.Service) (detail s
 	case target.ReadOnly:
 		return "it is not backed up: the target " + target.Name + " is read-only", again
 	}
-	detail, again = runs(now, v, schedule, func(b *cluster.Backup) bool {
-		return b.OfService() && !b.BeforeDeploy && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt)
-	})
+	own := func(b *cluster.Backup) bool {
+		return b.OfService() && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt)
+	}
+	detail, again = runs(now, v, schedule, func(b *cluster.Backup) bool { return own(b) && !b.BeforeDeploy })
+	if detail == "" { // the failure of a deploy's backup counts too, but its success makes up for no other
+		detail, _ = runs(now, v, schedule, func(b *cluster.Backup) bool { return own(b) && b.Over() })
+	}
 	return cmp.Or(detail, maintenanceFailure(v, target, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))), again
 }
 

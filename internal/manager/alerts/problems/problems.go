@@ -4,6 +4,7 @@ package problems
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -177,10 +178,7 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 	case health.Stack:
 		p.Stack = name
 		if d, failed := store.Stacks.Get(v, name).Failure(); failed && p.Is(health.Deploy) {
-			p.Attempt, p.Undone = d.Ended, d.RolledBackTo != 0
-		}
-		if p.Undone { // another rollback would drop a good release
-			p.Advice = "The stack needs no further rollback. Correct the cause and deploy again; a deploy of the old files also ends this problem."
+			p.setDeploy(d)
 		}
 		if run, failed := store.Stacks.Get(v, name).FailedRun(); failed && p.Is(health.Commit) {
 			if p.Attempt = run.Ended; len(run.Held) > 0 {
@@ -195,6 +193,21 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 		p.Severity = cluster.SeverityNote // a branch is unfinished work
 	}
 	return p, true
+}
+
+// setDeploy adds what depends on how a deploy has failed. After a rollback, another one would drop a good release.
+func (p *Found) setDeploy(d cluster.Deploy) {
+	p.Attempt, p.Undone = d.Ended, d.RolledBackTo != 0
+	const again = "Correct the cause and deploy again; a deploy of the old files also ends this problem."
+	switch {
+	case slices.ContainsFunc(d.Progress.Restores, func(r cluster.DeployRestore) bool { return r.Err != "" }):
+		p.Advice = fmt.Sprintf("The data is not restored. Correct the cause, and run 'skep stack rollback --data %s %d'.", p.Name, d.BackTo)
+	case p.Undone && len(d.Progress.Backups) > 0:
+		p.Advice = "The code is rolled back, but not the data. If the migration has done harm, run 'skep stack rollback --data " +
+			p.Name + "'. " + again
+	case p.Undone:
+		p.Advice = "The stack needs no further rollback. " + again
+	}
 }
 
 // ofUndoneDeploy reports whether a service is a job whose run has ended, and belongs to a version that was rolled back.
