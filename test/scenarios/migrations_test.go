@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -192,6 +193,24 @@ func TestARollbackWithDataFindsARenamedVolume(t *testing.T) {
 			s.t.Error(out)
 		}
 		contains(s.t, s.read("pgdata", "schema"), "1")
+	})
+}
+
+func TestDataThatWasSetAsideHasNoLaterBackup(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.addBackupTarget()
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Do("m1", s.deploy(release{version: 2}))
+		s.Says("serves: 3 services", "m1", "stack rollback --data --yes shop")
+		restored := time.Now()
+		time.Sleep(time.Minute)
+		s.Do("m1", "backup run shop_db")
+		var all []cluster.NodeVolume
+		err := s.Call("m1", "GET", "/skep/volumes", nil, &all)
+		at := slices.IndexFunc(all, func(v cluster.NodeVolume) bool { return strings.Contains(v.Name, cluster.AsideMark) })
+		if at < 0 || all[at].LastBackup.IsZero() || all[at].LastBackup.After(restored) {
+			s.t.Errorf("%+v, %v", all, err)
+		}
 	})
 }
 

@@ -51,7 +51,11 @@ func (r *rollout) summarize(ctx context.Context, state string, d cluster.Deploy)
 	if !r.plan.Changes() && !r.resumed && !r.plan.Data {
 		remarks += "; nothing had to change"
 	}
-	fmt.Fprintf(out, "Stack %s %s: %s, %s%s\n", r.plan.Stack.Name, state, english.Count(len(r.plan.Stack.Services), "service"),
+	services := len(r.plan.Stack.Services)
+	if r.plan.Data { // it removes the jobs whose work it has undone
+		services = len(names)
+	}
+	fmt.Fprintf(out, "Stack %s %s: %s, %s%s\n", r.plan.Stack.Name, state, english.Count(services, "service"),
 		english.Count(tasks, "task"), remarks)
 }
 

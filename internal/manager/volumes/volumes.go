@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -94,12 +95,16 @@ func copies(o *cluster.LocalVolume) []cluster.VolumeCopy {
 }
 
 // lastBackup returns the time of the last backup of the data that a node has. A backup without ids counts for the node
-// that made it.
+// that made it. A volume that was set aside shares its id with its successor, whose backups do not count.
 func lastBackup(v store.View, row cluster.NodeVolume) (last time.Time) {
+	aside := strings.Contains(row.Name, cluster.AsideMark)
 	for _, b := range store.Backups.List(v) {
 		has := slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool {
 			return x.ID == row.ID || x.ID == "" && x.Name == row.Name && b.NodeID == row.NodeID
 		})
+		if aside && b.Started.After(v.EditVolume(row.Name).CreatedAt) && !b.HasVolume(row.Name, "") {
+			continue
+		}
 		if has && b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk && b.Started.After(last) {
 			last = b.Started
 		}
