@@ -126,7 +126,10 @@ func (e *Engine) ExecStart(ctx context.Context, id string, detach bool, size *[2
 	initProcess, err := x.c.process()
 	var pipes *streams.Pipes
 	if err == nil {
-		pipes, err = x.launch(e.deps.detached(ctx), initProcess.shim, rec, size, s)
+		err = x.c.betweenFreezes(e.deps.ctx, func() (err error) {
+			pipes, err = x.launch(e.deps.detached(ctx), initProcess.shim, rec, size, s)
+			return err
+		})
 	}
 	if err != nil {
 		x.setExit(execExitCode(err))

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine/cgroup"
 )
 
@@ -118,4 +119,19 @@ func whileFrozen(ctx context.Context, all []*Container, limit time.Duration, do 
 		return frozenFor, fmt.Errorf("%w: restart it", thawErr)
 	}
 	return frozenFor, err
+}
+
+// betweenFreezes calls do when the container is not frozen, and again if it fails during a new freeze. Clients see a
+// running container, so they must not get the errors of a paused one.
+func (c *Container) betweenFreezes(ctx context.Context, do func() error) error {
+	return poll.Until(ctx, 10*time.Millisecond, func() (done bool, err error) {
+		before := c.freezes.Load()
+		if before%2 == 1 {
+			return false, nil
+		}
+		if err = do(); err != nil && c.freezes.Load() != before {
+			return false, nil
+		}
+		return true, err
+	})
 }
