@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 
@@ -129,4 +130,20 @@ func TestPruneDuringCreate(t *testing.T) {
 	if report, err := vols.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}}, nil); err != nil || !slices.Equal(report.VolumesDeleted, []string{"named"}) {
 		t.Errorf("prune after the container was removed: %v, %v; want the named volume deleted", report.VolumesDeleted, err)
 	}
+}
+
+func TestAnExecWaitsForTheFreezeOfABackup(t *testing.T) {
+	r := newRig(t)
+	id := r.run([]string{"sleep", "1000"}, func(q *CreateRequest) { q.Request.HostConfig.Binds = []string{"named:/data"} })
+	exec, err := r.ExecCreate(t.Context(), id, container.ExecCreateRequest{Cmd: []string{"true"}})
+	r.must(err)
+	result := make(chan error, 1)
+	_, err = r.Freeze(t.Context(), []string{"named"}, time.Second, func(context.Context) error {
+		result <- r.ExecStart(t.Context(), exec, false, nil, Streams{}, nil) // the limit ends the freeze
+		return nil
+	})
+	if len(result) == 0 {
+		t.Fatal(err)
+	}
+	r.must(<-result)
 }
