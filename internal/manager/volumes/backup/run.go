@@ -5,9 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
@@ -81,11 +84,25 @@ func (r *run) withTimeout(ctx context.Context) (context.Context, context.CancelF
 // call runs a step on the node of the backup.
 func (r *run) call(ctx context.Context, req datacall.Request) (datacall.Reply, error) {
 	req.Backup, req.Volumes = r.b.ID, r.b.Volumes
-	reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.b.NodeID), req, nil, nil)
+	reply, err := datacall.Connect(r.connect).Call(ctx, r.Store.View().Node(r.b.NodeID), req, nil, nil)
 	if err != nil && reply.Code != 0 {
 		err = &restic.Error{Code: reply.Code, Text: err.Error()}
 	}
 	return reply, err
+}
+
+// reconnectTime is how long a step waits for a node that is not down, but has no session.
+const reconnectTime = 10 * time.Second
+
+// connect is Loop.Nodes that waits for a daemon which is restarting. Its node stays ready meanwhile.
+func (r *run) connect(ctx context.Context, nodeID, kind string) (net.Conn, error) {
+	for deadline := time.Now().Add(reconnectTime); ; {
+		conn, err := r.Nodes(ctx, nodeID, kind)
+		mayReturn := errdefs.IsUnavailable(err) && !r.Store.View().Node(nodeID).Down() && time.Now().Before(deadline)
+		if !mayReturn || !reconcile.Sleep(ctx, 100*time.Millisecond) {
+			return conn, err
+		}
+	}
 }
 
 var snapshotID = regexp.MustCompile(`^[0-9a-f]{64}$`)
