@@ -78,7 +78,7 @@ func TestTLSVerifiesClients(t *testing.T) {
 	c := Default()
 	c.TLSVerify, c.TLSCA = true, filepath.Join(dir, "ca.pem")
 	c.TLSCert, c.TLSKey = filepath.Join(dir, "server.pem"), filepath.Join(dir, "server-key.pem")
-	c.Hosts = []string{"tcp://127.0.0.1:0"}
+	c.Hosts, c.DockerSocket = []string{"tcp://127.0.0.1:0"}, "never"
 	if err := c.Validate(); err != nil {
 		t.Fatal(err)
 	}
