@@ -150,6 +150,21 @@ func TestARollbackWithDataReturnsCodeAndDataTogether(t *testing.T) {
 	})
 }
 
+func TestARollbackWithDataDoesNotGuessBetweenFailedMigrations(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.addBackupTarget()
+		s.follow(release{version: 1})
+		for _, version := range []int{2, 3, 4} { // each is rolled back, as revisions 3, 5 and 7
+			s.push(release{version: version, broken: true}.String())
+			s.settle()
+		}
+		s.Refused(1, "revision 1 for the data from before the first, or revision 5", "m1", "stack rollback --data --yes shop")
+		contains(s.t, s.read("data", "schema"), "4")
+		s.Do("m1", "stack rollback --data --yes shop 1")
+		contains(s.t, s.read("data", "schema"), "1")
+	})
+}
+
 func TestAFailedBackupBeforeAMigrationIsAProblem(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.addBackupTarget()

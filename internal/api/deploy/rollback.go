@@ -74,3 +74,30 @@ func (s *State) Undone(r Revision) bool {
 		return Restored(later.Deploy) && later.Deploy.BackTo < r.Number && r.Number < later.Number && !EqualStacks(r.Stack, later.Stack)
 	})
 }
+
+// CheckDataOf returns an error if a revision that the user has not named stands between two failed migrations. Its data
+// then has the changes of the first one, and only the user knows whether these are worse than the loss of later writes.
+func (s *State) CheckDataOf(revision int) error {
+	first, next := revision, revision
+	for _, r := range slices.Backward(s.Revisions) {
+		if r.Number == next && s.migrationFailedAfter(next) {
+			if first = next; !Restored(r.Deploy) {
+				next = r.Deploy.BackTo
+			}
+		}
+	}
+	if first == revision {
+		return nil
+	}
+	return errs.Conflictf("several deploys have failed during or after their migrations: name revision %d for the data from before "+
+		"the first, or revision %d for the data from before the last", first, revision)
+}
+
+// migrationFailedAfter reports whether a deploy has begun a migration with a backup after a revision, and before the next
+// one that served.
+func (s *State) migrationFailedAfter(revision int) bool {
+	at := slices.IndexFunc(s.Revisions, func(r Revision) bool {
+		return r.Number > revision && (r.Mark() == "" || len(r.Deploy.Progress.Backups) > 0)
+	})
+	return at >= 0 && s.Revisions[at].Mark() != ""
+}

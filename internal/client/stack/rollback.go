@@ -122,7 +122,9 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, o clu
 		return nil, nil, err
 	}
 	readDeploys(ctx, have, api, stack)
-	if last := have.Newest().Deploy; o.Data && o.BackTo == 0 {
+	last := have.Newest().Deploy
+	chosen := o.BackTo != 0 || len(last.Progress.Restores) > 0 // a failed restore is repeated as it was
+	if o.Data && o.BackTo == 0 {
 		if o.BackTo = last.BackTo; deploy.Restored(last) {
 			return nil, nil, errs.Conflictf("the data of revision %d has been restored already: name a revision to give up the writes since then", last.BackTo)
 		}
@@ -136,6 +138,11 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, o clu
 		return nil, nil, errs.Conflictf("the data has been restored to a time before revision %d: add --run-jobs to migrate it again", r.Number)
 	} else if err := cmp.Or(deploy.CheckExternal(ctx, api, r.Stack), have.ReadData(ctx, api, stack)); err != nil {
 		return nil, nil, err
+	}
+	if o.Data && !chosen {
+		if err := have.CheckDataOf(r.Number); err != nil {
+			return nil, nil, err
+		}
 	}
 	if o.Data {
 		var history []cluster.Deploy
