@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -162,6 +163,19 @@ func TestARollbackWithDataDoesNotGuessBetweenFailedMigrations(t *testing.T) {
 		contains(s.t, s.read("data", "schema"), "4")
 		s.Do("m1", "stack rollback --data --yes shop 1")
 		contains(s.t, s.read("data", "schema"), "1")
+	})
+}
+
+func TestAFailedJobSaysWhereItsEarlierLinesAre(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		file := s.File(`services: {migrate: {image: busybox, deploy: {mode: replicated-job, restart_policy: {condition: none}},
+  command: [sh, -c, "echo no such table; for i in {1..10}; do echo traceback; done; exit 1"]}}`)
+		out := s.Try("m1", "stack deploy -c "+file+" shop").Err
+		advice := regexp.MustCompile(`'skep (service logs \w+)'`).FindStringSubmatch(out)
+		if advice == nil {
+			t.Fatalf("no command for the log in:\n%s", out)
+		}
+		s.Says("no such table", "m1", advice[1])
 	})
 }
 

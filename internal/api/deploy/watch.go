@@ -109,7 +109,11 @@ func (w *Watcher) failure(ctx context.Context, name string) error {
 func (w *Watcher) WithLog(ctx context.Context, text string, task *swarm.Task) NotReadyError {
 	e := NotReadyError{Text: text}
 	if task != nil {
-		e.TaskID, e.log = task.ID, indented(Tail(ctx, w.API, *task))
+		log := Tail(ctx, w.API, *task)
+		if strings.Count(log, "\n") >= lastLines { // a stack trace may have pushed the cause out
+			log += fmt.Sprintf("('skep service logs %.12s' shows all lines)", task.ID)
+		}
+		e.TaskID, e.log = task.ID, indented(log)
 		if w.Stack != "" && task.Status.State == swarm.TaskStateComplete {
 			e.log += "\nIf it is meant to end, give it the line restart: \"no\" in the Compose file."
 		}
