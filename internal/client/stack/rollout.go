@@ -185,7 +185,7 @@ func (r *rollout) finish(ctx, unlimited context.Context) error {
 	r.recordUnjudged(ctx, err)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		fmt.Fprintf(r.docker.Err(), "The stack goes on in the background. 'skep stack ps %s' shows how far it is.\n", name)
+		fmt.Fprintf(r.docker.Err(), "Stopped waiting. The deploy goes on in the background: see 'skep stack ps %s'.\n", name)
 	case d.Outcome == cluster.OutcomeFailed && err != nil && d.RolledBackTo == 0 && d.BackTo == 0 && len(r.was.Revisions) > 0 && r.plan.Changes():
 		r.warn("the stack stays as this deploy has left it: correct the cause, or run 'skep stack rollback " + name + "'")
 	case err == nil && !r.detach && !r.quiet:
