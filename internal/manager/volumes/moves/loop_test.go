@@ -125,19 +125,26 @@ func (w *world) step(node string, req datacall.Request, content *int) error {
 
 func (w *world) task() *cluster.Task { return slot.Places(w.View().TasksOf("db"))[0].Wanted()[0] }
 
+// reportDisk stores the volumes of a node once the loop is idle, which may otherwise write the same record.
+func (w *world) reportDisk(node string) {
+	synctest.Wait()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if id := w.disks[node].id; id == "" {
+		report(w.Swarm, node)
+	} else {
+		report(w.Swarm, node, "dbdata:"+id)
+	}
+}
+
 // run lets time pass, in which nodes report, and the task writes, stops for a hold and starts at the home.
 func (w *world) run(d time.Duration) {
 	for range d / time.Second {
 		time.Sleep(time.Second)
+		w.reportDisk("a")
+		w.reportDisk("b")
 		synctest.Wait()
 		w.mu.Lock()
-		for node, d := range w.disks {
-			if d.id == "" {
-				report(w.Swarm, node)
-			} else {
-				report(w.Swarm, node, "dbdata:"+d.id)
-			}
-		}
 		task, o := w.task(), w.View().EditVolume("dbdata")
 		switch {
 		case slot.Held(w.View(), task):
