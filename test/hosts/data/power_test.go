@@ -20,9 +20,9 @@ import (
 )
 
 // counter appends numbers to a file in its volume, syncs it, and then notes them in a file of the test. It takes a second
-// to stop, and keeps touching a large file, so that each step lasts long enough to be hit.
+// to stop, or as long as holdStop says, and keeps touching a large file, so that each step lasts long enough to be hit.
 const counter = `cd /data; [ -e sum ] || { head -c 60000000 /dev/urandom >large; md5sum large >sum; sync large sum .; }
-trap 'sleep 1; exit' TERM
+trap 'sleep 1; while [ -e /test/hold ]; do sleep 0.1; done; exit' TERM
 n=$(tail -n 1 numbers)
 while :; do n=$(($n + 1)); echo $n >>numbers; sync numbers .; echo $n >>/test/acknowledged; touch large; sleep 0.05; done`
 
@@ -90,9 +90,20 @@ func (p powerCuts) roles() (leader, follower, from, to string) {
 	return leader, other(leader, "m1", "m2"), from, other(from, "w1", "w2")
 }
 
+// holdStop keeps the task from stopping until release is called, or its grace period ends.
+func (p powerCuts) holdStop() (release func()) {
+	hold := filepath.Join(filepath.Dir(p.acknowledged), "hold")
+	fleet.WriteFile(p.T, hold, "")
+	return func() { os.Remove(hold) }
+}
+
 func (p powerCuts) cutTransfer(kind string, phase cluster.TransferPhase, victim string) {
 	leader, follower, from, to := p.roles()
 	earlier, before := lastTransfer(p.Fleet, leader).ID, p.lastAcknowledged()
+	release := func() {}
+	if phase == cluster.TransferStopping || phase == cluster.TransferInstalling {
+		release = p.holdStop()
+	}
 	if kind == "move" {
 		p.Do(follower, "volume move --detach data "+to)
 	} else {
@@ -101,7 +112,7 @@ func (p powerCuts) cutTransfer(kind string, phase cluster.TransferPhase, victim 
 	}
 	reach := func(phase cluster.TransferPhase) {
 		interval := 2 * time.Millisecond
-		if phase == cluster.TransferStopping || phase == cluster.TransferInstalling { // these last a second or more
+		if phase == cluster.TransferStopping || phase == cluster.TransferInstalling { // these last until the test ends them
 			interval = 25 * time.Millisecond
 		}
 		catch(p.Fleet, "the phase "+string(phase), interval, func() bool {
@@ -116,10 +127,12 @@ func (p powerCuts) cutTransfer(kind string, phase cluster.TransferPhase, victim 
 	if phase == cluster.TransferInstalling { // it lasts a moment, unless its rename fails
 		reach(cluster.TransferStopping)
 		p.Inside(to, "chattr +i "+volumes)
+		release()
 	}
 	reach(phase)
 	host := map[string]string{"source": from, "destination": to, "leader": leader}[victim]
 	smalldisk.CutPower(p.Fleet, host)
+	release()
 	p.Eventually("the loss is noticed", func() string {
 		var n struct{ Status struct{ State string } }
 		if err := p.Call(follower, "GET", "/nodes/"+host, nil, &n); err != nil || n.Status.State != "down" {
