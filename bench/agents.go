@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -210,7 +211,7 @@ func fakeHello(i int, root *pki.Root) dispatch.Hello {
 }
 
 // Assign starts and stops tasks according to their desired states.
-func (f *fakeNode) Assign(_ context.Context, complete bool, items []cluster.Item) error {
+func (f *fakeNode) Assign(_ context.Context, complete bool, items []nodeapi.Item) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.awaitsAssignments {
@@ -219,7 +220,7 @@ func (f *fakeNode) Assign(_ context.Context, complete bool, items []cluster.Item
 	}
 	named, changed := map[string]bool{}, false
 	for _, it := range items {
-		if it.Kind == cluster.ItemTask {
+		if it.Kind == nodeapi.ItemTask {
 			named[it.ID] = true
 			changed = f.applyTask(it.ID, it.Task) || changed
 		}
@@ -237,7 +238,7 @@ func (f *fakeNode) Assign(_ context.Context, complete bool, items []cluster.Item
 }
 
 // applyTask moves a task to its desired state and reports whether its status changed.
-func (f *fakeNode) applyTask(id string, t *cluster.WantedTask) bool {
+func (f *fakeNode) applyTask(id string, t *nodeapi.WantedTask) bool {
 	if t == nil {
 		delete(f.statuses, id)
 		return false

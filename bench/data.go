@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -233,8 +234,8 @@ func (d *dataBench) recordMemory(s *side, m moveResult) {
 // move moves a volume to the other worker, and waits until its source is deleted.
 func (d *dataBench) move(ctx context.Context, v *volume) (m moveResult, err error) {
 	began := time.Now()
-	var t cluster.TransferStatus
-	if err := d.leader.call(ctx, "POST", "/skep/volumes/"+v.name+"/move", cluster.MoveRequest{Node: v.other.name}, &t); err != nil {
+	var t skepapi.TransferStatus
+	if err := d.leader.call(ctx, "POST", "/skep/volumes/"+v.name+"/move", skepapi.MoveRequest{Node: v.other.name}, &t); err != nil {
 		return m, err
 	}
 	err = await(ctx, "the move of "+v.name, 100*time.Millisecond, func() (bool, error) {
@@ -245,11 +246,11 @@ func (d *dataBench) move(ctx context.Context, v *volume) (m moveResult, err erro
 			}
 			m.memory[i] = max(m.memory[i], now)
 		}
-		var all []cluster.TransferStatus
+		var all []skepapi.TransferStatus
 		if err := d.leader.call(ctx, "GET", "/skep/transfers", nil, &all); err != nil {
 			return false, err
 		}
-		i := slices.IndexFunc(all, func(o cluster.TransferStatus) bool { return o.ID == t.ID })
+		i := slices.IndexFunc(all, func(o skepapi.TransferStatus) bool { return o.ID == t.ID })
 		switch {
 		case i < 0:
 			return false, errors.New("it is not listed")

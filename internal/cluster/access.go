@@ -63,8 +63,15 @@ type ClientRights struct {
 	Previews map[string]bool `json:",omitempty"`
 }
 
-// maxSelectors is the number of stacks, labels, paths, host names and devices that rights may have.
-const maxSelectors = 100
+// Equal reports whether two rights have the same role and the same lists.
+func (r ClientRights) Equal(other ClientRights) bool {
+	return r.Role == other.Role && slices.Equal(r.Stacks, other.Stacks) && slices.Equal(r.Labels, other.Labels) &&
+		slices.Equal(r.HostPaths, other.HostPaths) && slices.Equal(r.HostNames, other.HostNames) &&
+		slices.Equal(r.Devices, other.Devices)
+}
+
+// MaxSelectors is the number of stacks, labels, paths, host names and devices that rights may have.
+const MaxSelectors = 100
 
 // Validate returns an error if the rights are not valid.
 func (r ClientRights) Validate() error {
@@ -74,8 +81,8 @@ func (r ClientRights) Validate() error {
 		return errs.Invalidf("unknown role %q: use one of %s", r.Role, strings.Trim(fmt.Sprint(all), "[]"))
 	case (r.Role == RoleWebhook || r.Role == RoleNone) && selectors > 0:
 		return errs.Invalidf("the role %s takes no stacks, labels, paths, host names or devices", r.Role)
-	case selectors > maxSelectors:
-		return errs.Invalidf("an access has at most %d stacks, labels, paths, host names and devices", maxSelectors)
+	case selectors > MaxSelectors:
+		return errs.Invalidf("an access has at most %d stacks, labels, paths, host names and devices", MaxSelectors)
 	}
 	for _, s := range r.Stacks {
 		if s == "" || len(s) > 255 || strings.ContainsAny(s, " =/\n") {
@@ -156,18 +163,6 @@ func (g *Grant) secretsHash() []byte {
 // Expired reports whether the grant has ended at now.
 func (g *Grant) Expired(now time.Time) bool { return !g.Expires.IsZero() && !now.Before(g.Expires) }
 
-// Credentials are what a client needs to use a grant. They are shown once.
-type Credentials struct {
-	Name  string
-	Token string
-	Cert  []byte // client certificate in PEM
-	Key   []byte
-	CA    []byte   // verifies the managers; nil if their certificates are files of the operator
-	Hosts []string // addresses of the managers with the port, this one first
-	// Gateway is the address at which the gateways serve webhooks. It is empty if they do not.
-	Gateway string `json:",omitempty"`
-}
-
 // RemoteAPI says how managers serve the API on the network.
 type RemoteAPI struct {
 	Port uint16 `json:",omitempty"` // TCP port; 0: the API is not served
@@ -212,22 +207,6 @@ func (o *OIDC) Validate() error {
 		return errs.Invalidf("the settings of an OpenID provider may have 16 KB, and its CA 256 KB")
 	}
 	return nil
-}
-
-// Audited is a record of the audit log: a request that changed something, or that was refused.
-type Audited struct {
-	Time   time.Time
-	Node   string // host name
-	Client string // name of the access; "" for a client with all rights
-	From   string // address, or the user of a unix socket
-	Method string
-	Path   string
-	Object string `json:",omitempty"` // name of a new object
-	Status int    // of the answer
-	Error  string `json:",omitempty"`
-	// Omitted is set if the record stands for that many requests that have none of their own: repetitions, or, if
-	// Status is zero, requests whose records were dropped from a full log. Error says the same in words.
-	Omitted int `json:",omitempty"`
 }
 
 // AuditBatch has the records that a manager wrote together. Its ID begins with the time.

@@ -162,32 +162,3 @@ func OwnerLabels(all map[string]string) map[string]string {
 	}
 	return out
 }
-
-// RestoreRequest is the body of POST /skep/backups/{id}/restore.
-type RestoreRequest struct {
-	Node   string `json:",omitempty"` // name or id; by default the node that has the volumes, if it is up
-	Volume string `json:",omitempty"` // only this one
-	As     string `json:",omitempty"` // the name of a new volume
-}
-
-// ServiceRestore is the body of POST /skep/backups/restore.
-type ServiceRestore struct {
-	Service string // a name, or the id of one backup
-	// Until is the time of the latest backup that counts. If it is zero, all do.
-	Until time.Time `json:",omitzero"`
-	RestoreRequest
-	DryRun bool `json:",omitempty"`
-}
-
-// RestorePlan is the answer to a ServiceRestore.
-type RestorePlan struct {
-	Restores []BackupRestore // in their order
-	// Notes explain the choice. Warnings are about other services, and about data that is not restored.
-	Notes, Warnings []string `json:",omitempty"`
-}
-
-// BackupRestore is the restore of one backup. After a dry run, its transfer does not exist.
-type BackupRestore struct {
-	Backup   Backup
-	Transfer TransferStatus
-}

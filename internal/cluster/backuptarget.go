@@ -4,7 +4,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
-	"fmt"
 	"maps"
 	"regexp"
 	"time"
@@ -46,17 +45,6 @@ type OwnerMark struct {
 	Manager string // host name of a manager of that swarm; may be empty
 	Since   time.Time
 }
-
-// String describes the owner to users of another swarm.
-func (m OwnerMark) String() string {
-	if m.Manager == "" {
-		return "another swarm"
-	}
-	return fmt.Sprintf("another swarm (manager %s, since %s)", m.Manager, m.Since.UTC().Format(BackupTime))
-}
-
-// TakeOverCommand returns the command that makes a swarm the owner of a target.
-func TakeOverCommand(target string) string { return "skep backup target update --take-over " + target }
 
 // Floor returns the least retention of the target. It is empty if an admin has switched it off.
 func (t *BackupTarget) Floor() labels.Retention {
@@ -111,39 +99,6 @@ func RepositoryOf(service string, serviceLabels map[string]string) string {
 		return "stacks/_" + hex.EncodeToString(sum[:16])
 	}
 	return "stacks/" + stack
-}
-
-// NoValue removes the Region or CACert of an existing target.
-const NoValue = "none"
-
-// TargetRequest is the body of POST /skep/backup-targets. For an existing target, a field with the zero value keeps its
-// setting. Credentials are kept only if the URL is.
-type TargetRequest struct {
-	Name string
-	TargetAccess
-	Passphrase      string
-	Schedule, Check string
-	ReadOnly        *bool  `json:",omitempty"`
-	MinKeep         string `json:",omitempty"` // for labels.ParseRetention
-	// TakeOver makes the swarm the owner of the target, and ends a drill.
-	TakeOver bool `json:",omitempty"`
-	// NewPassphrase replaces the stored passphrase, and Passphrase if that is another.
-	NewPassphrase string `json:",omitempty"`
-}
-
-// TargetStatus is a target as the API shows it, without credentials.
-type TargetStatus struct {
-	Name, URL         string
-	Schedule, Check   string
-	HostKey           string `json:",omitempty"` // fingerprint
-	Default, ReadOnly bool
-	MinKeep           string
-	// Owner describes the swarm that keeps this one from writing. It is empty if there is none.
-	Owner string `json:",omitempty"`
-	// Rekeyed lists the repositories that have NewPassphrase, in the answer to a request with one.
-	Rekeyed []string `json:",omitempty"`
-	// NotRekeyed lists the repositories that the swarm does not use, and in which that change has failed.
-	NotRekeyed []string `json:",omitempty"`
 }
 
 // BecomeCopy makes the swarm a restored copy of itself, which needs a BackupToken of its own.

@@ -3,19 +3,7 @@ package cluster
 import (
 	"net/netip"
 	"slices"
-
-	"github.com/moby/moby/api/types/swarm"
 )
-
-// Border has the addresses of a swarm's nodes, which sealed stacks reach only at the ports of the gateway.
-type Border struct {
-	Nodes []netip.Addr // sorted
-	// Gateways are the addresses of the nodes that run the gateway, sorted.
-	Gateways     []netip.Addr       `json:",omitempty"`
-	GatewayPorts []swarm.PortConfig `json:",omitempty"`
-	// Targets has the services behind the doors of all seals, by Door.Target. A door without one is closed.
-	Targets map[string]DoorTarget `json:",omitempty"`
-}
 
 var nonPublicNetworks = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"),

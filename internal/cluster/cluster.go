@@ -194,6 +194,18 @@ type Node struct {
 	Reboot Reboot `json:",omitzero"`
 }
 
+// DiskState describes the file system with a node's data. It is replicated, so a node reports only changes that matter.
+type DiskState struct {
+	// Full means that the node gets no new tasks while others have room.
+	Full bool `json:",omitempty"`
+	// Warning says why the disk will fill although the node has pruned all that it is allowed to.
+	// It is empty if all is well.
+	Warning string `json:",omitempty"`
+}
+
+// MaxDiskWarning limits the bytes of DiskState.Warning.
+const MaxDiskWarning = 512
+
 // Manager describes a member of the Raft group. Leadership and reachability are observed and not
 // stored.
 type Manager struct {
@@ -287,6 +299,12 @@ type Scheduled struct {
 	Skipped time.Time `json:",omitzero"`
 	// Skips are the last times without a run, the oldest first.
 	Skips []Skip `json:",omitempty"`
+}
+
+// Skip is a time of a schedule at which no run was started.
+type Skip struct {
+	At     time.Time
+	Reason string
 }
 
 // Run starts the next run of a job and does nothing for other services. It must be called for

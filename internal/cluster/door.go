@@ -32,19 +32,6 @@ func (d Door) String() string {
 	return net.JoinHostPort(d.Service+d.Address, strconv.Itoa(int(d.Port)))
 }
 
-// OpenCommand returns the command that opens doors for a stack.
-func OpenCommand(stack string, doors ...Door) string {
-	command := "skep stack seal " + stack
-	for _, d := range doors {
-		if d.Service != "" {
-			command += " --service " + d.String()
-		} else {
-			command += " --address " + d.String()
-		}
-	}
-	return command
-}
-
 // Same reports whether two doors have the same service or address, and the same port. It ignores their ids.
 func (d Door) Same(other Door) bool {
 	return d.Service == other.Service && d.Address == other.Address && d.Port == other.Port
@@ -102,30 +89,3 @@ func SuitsDoor(to netip.AddrPort) bool {
 	const ssh = 22
 	return to.Addr().IsGlobalUnicast() && to.Port() != 0 && (to.Port() == ssh || !slices.Contains(ReservedPorts(), to.Port()))
 }
-
-// DoorTarget has the addresses of a service in the network of a door.
-type DoorTarget struct {
-	VIP   netip.Addr   `json:",omitzero"`  // zero for dnsrr
-	Tasks []netip.Addr `json:",omitempty"` // of those that have not ended, sorted
-}
-
-// Has reports whether an address is the service's or that of one of its tasks.
-func (t DoorTarget) Has(a netip.Addr) bool { return a == t.VIP || slices.Contains(t.Tasks, a) }
-
-// KindConnections is the kind of stream on which a node answers a ConnectionQuery with Connections in JSON.
-const KindConnections = "connections"
-
-// ConnectionQuery asks a node what the tasks of a stack are connected to, or were in the last two minutes.
-type ConnectionQuery struct {
-	Stack string
-	Tasks []string // their ids
-	// The answer has the connections to private addresses and to Nodes, except those to Doors and within the stack.
-	Nodes []netip.Addr
-	Doors []Door
-}
-
-// Connections has destinations by the id of a task, at most MaxConnections for each.
-type Connections map[string][]netip.AddrPort
-
-// MaxConnections limits the destinations of a task in Connections.
-const MaxConnections = 64

@@ -122,34 +122,3 @@ func (s EntrySettings) validate(dns DNSSettings) error {
 	}
 	return nil
 }
-
-// EntryStatus is the part of the GatewayStatus about records and floating addresses.
-type EntryStatus struct {
-	Records []RecordStatus `json:",omitempty"`
-	Floats  []FloatStatus  `json:",omitempty"`
-	// Unlisted has the nodes that are not in the records, each with the reason.
-	Unlisted []string `json:",omitempty"`
-	// Problems has the failures by their subject, such as a name or an address.
-	Problems map[string]string `json:",omitempty"`
-	// Pending means that a change has neither succeeded nor failed yet.
-	Pending bool `json:",omitempty"`
-	// Drill and RestoredAt are those of the Cluster.
-	Drill      bool      `json:",omitempty"`
-	RestoredAt time.Time `json:",omitzero"`
-}
-
-// RecordStatus has the addresses that a name should have. Written means that the provider has them.
-type RecordStatus struct {
-	Name    string
-	Addrs   []netip.Addr
-	Written bool
-	// Stale are its addresses of a family that no node has. They stay, since no empty set is written.
-	Stale []netip.Addr `json:",omitempty"`
-}
-
-// FloatStatus has the name of the node that holds a floating address, or "". Verified means that it answers there.
-type FloatStatus struct {
-	Addr     netip.Addr
-	Holder   string
-	Verified bool
-}

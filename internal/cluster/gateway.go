@@ -33,11 +33,6 @@ func IsGateway(spec *swarm.ServiceSpec) bool {
 	return spec != nil && spec.Name == GatewayService && spec.Labels[labels.Gateway] != ""
 }
 
-// IsGateway reports whether the task is a gateway.
-func (t *WantedTask) IsGateway() bool {
-	return t.ServiceName == GatewayService && t.ServiceLabels[labels.Gateway] != ""
-}
-
 // GatewaySettings are the options of `skep gateway enable`.
 type GatewaySettings struct {
 	// Format is GatewayFormat or a later one, or zero if skep 1.0.0 has written the settings.
@@ -136,34 +131,6 @@ func (s GatewaySettings) Ports() []swarm.PortConfig {
 	}
 }
 
-// WantedGateway is what a node with a gateway task must know besides routes and certificates.
-type WantedGateway struct {
-	Ports []swarm.PortConfig
-	// StorageVersion is the highest version of a GatewayFile.
-	StorageVersion uint64
-}
-
-// Route is a service that the gateway needs.
-type Route struct {
-	Name    string
-	Created time.Time
-	// Compiled is an encoded route.Service. Leaders of 1.0.0 do not send it, and only their gateways read Labels and Port.
-	Compiled []byte
-	Labels   map[string]string
-	Port     uint16 // see DefaultHTTPPort
-	Backends []Backend
-	// Counted means that the number of replicas depends on the requests.
-	Counted bool
-	// Interrupted means that no task serves during an update or rollback.
-	Interrupted bool `json:",omitempty"`
-}
-
-// Backend is a serving task with its address in the ingress network.
-type Backend struct {
-	Task string
-	Addr netip.Addr
-}
-
 // DefaultHTTPPort returns the port to which the gateway sends requests if the labels of a service name none.
 func DefaultHTTPPort(spec *swarm.ServiceSpec) uint16 {
 	if spec.EndpointSpec != nil {
@@ -194,100 +161,4 @@ type GatewayLock struct {
 	Meta
 	Holder  string
 	Expires time.Time
-}
-
-// StorageOp is an operation on the files or locks of the gateways; see feed.Storage.
-type StorageOp string
-
-// Operations of a StorageRequest.
-const (
-	StorageGet    StorageOp = "get"
-	StorageList   StorageOp = "list"
-	StoragePut    StorageOp = "put"
-	StorageDelete StorageOp = "delete"
-	StorageLock   StorageOp = "lock"
-	StorageUnlock StorageOp = "unlock"
-	// StorageCall runs the leader's call GatewayCalls+Key with a GatewayCall. Its answer is the data of one file.
-	StorageCall StorageOp = "call"
-)
-
-// Reads reports whether the operation changes nothing.
-func (op StorageOp) Reads() bool { return op == StorageGet || op == StorageList }
-
-// StorageRequest is a call of a gateway to the leader. The answer is a list of files.
-type StorageRequest struct {
-	Op     StorageOp
-	Key    string // of a file; a prefix for a list; the name of a lock
-	Data   []byte `json:",omitempty"`
-	After  uint64 `json:",omitempty"` // a list has only files with a higher version
-	Holder string `json:",omitempty"`
-}
-
-// GatewayCalls begins the names of the leader's calls that gateways may run.
-const GatewayCalls = "gateway.call."
-
-// GatewayCall is the request of such a call.
-type GatewayCall[T any] struct {
-	Node string // id of the gateway's node, from its certificate
-	Body T
-}
-
-// GatewayStatus is the answer of GET /skep/gateway.
-type GatewayStatus struct {
-	Enabled      bool
-	Settings     GatewaySettings     `json:",omitzero"`
-	Nodes        []GatewayNode       // sorted by name
-	Services     []RoutedService     // sorted by name; also without a gateway
-	Certificates CertificateOverview `json:",omitzero"`
-	Entry        EntryStatus         `json:",omitzero"`
-	// Addresses is the number of addresses in the ingress network for nodes, virtual IPs and tasks.
-	Addresses, UsedAddresses int
-	// CountsRequests is always set. Leaders without it have no RoutedService.Requests.
-	CountsRequests bool
-	// CanServeDashboard means that all nodes know GatewaySettings.DashboardPublic.
-	CanServeDashboard bool `json:",omitempty"`
-}
-
-// GatewayNode is the state of the gateway on a node.
-type GatewayNode struct {
-	ID, Name string
-	State    GatewayState
-	Message  string `json:",omitempty"` // why it is not running
-}
-
-// GatewayState says whether a node has a gateway.
-type GatewayState string
-
-// States of a GatewayNode.
-const (
-	GatewayRunning  GatewayState = "running"
-	GatewayStarting GatewayState = "starting" // also while an earlier version runs
-	GatewayFailed   GatewayState = "failed"
-	GatewayAbsent   GatewayState = "absent" // the node is down, too old or excluded by a constraint
-)
-
-// RoutedService is a service with labels for the gateway.
-type RoutedService struct {
-	ID, Name string
-	URLs     []RoutedURL
-	// Serving is the number of tasks that get requests.
-	Serving int
-	// Unattached is the number of tasks that must be replaced before the gateway can reach them.
-	Unattached int `json:",omitempty"`
-	// Idle means that the service has no replicas until the next request.
-	Idle bool `json:",omitempty"`
-	// Problems says what is not served as the labels ask.
-	Problems []string `json:",omitempty"`
-	// Failing means that requests get an error because of one of the Problems.
-	Failing bool `json:",omitempty"`
-	// Unsafe says what is served only because skep 1.0.0 did.
-	Unsafe []string `json:",omitempty"`
-	// Requests is nil if the service has had none in RequestHistory.
-	Requests *ServiceRequests `json:",omitempty"`
-}
-
-// RoutedURL is an address of a service.
-type RoutedURL struct {
-	URL         string
-	Certificate *CertificateStatus `json:",omitempty"` // nil for plain HTTP
 }

@@ -2,10 +2,11 @@ package cluster
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Hook is the command before or after an update of a service, until it has succeeded. Package hooks runs it.
@@ -52,24 +53,8 @@ func (h *Hook) Name() string {
 
 // Fail sets the Failure of the hook. lines may be empty.
 func (h *Hook) Fail(reason, lines string) {
-	h.Failure = strings.TrimSuffix("the "+h.Name()+hookFailed+reason+"\n"+lines, "\n")
+	h.Failure = statustext.HookFailure(h.Name(), reason, lines)
 }
-
-// Waiting returns the message of the update status while the command has not ended. noNode says why no node can
-// run the command, and may be empty.
-func (h *Hook) Waiting(noNode string) string {
-	if noNode == "" {
-		return hookWaits + h.Name() + " command"
-	}
-	return hookWaits + h.Name() + hookUnplaced + noNode
-}
-
-// Parts of the messages that ReasonOfUpdate recognizes.
-const (
-	hookFailed   = " command has failed: "
-	hookWaits    = "waiting for the "
-	hookUnplaced = " command, which cannot start: "
-)
 
 // HookJob marks a service that runs the Hook or a one-off command of another one.
 type HookJob struct {

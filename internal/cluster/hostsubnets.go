@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -126,31 +125,4 @@ func (s Subnets) Overlap(host []netip.Prefix) (Overlap, bool) {
 		}
 	}
 	return Overlap{}, false
-}
-
-// Text describes the overlap and its effect for users.
-func (o Overlap) Text(host string, ingress bool) string {
-	effect := "its containers cannot reach other machines in that range"
-	if ingress {
-		effect = "published ports and connections to other machines in that range may fail there"
-	}
-	return fmt.Sprintf("its subnet %s overlaps %s, an address, route or name server of %s, so %s", o.Network, o.Host, host, effect)
-}
-
-// RenumberRequest asks for another subnet for the ingress network.
-type RenumberRequest struct {
-	// Subnet is the new IPv4 subnet. If it is zero, the swarm chooses one.
-	Subnet netip.Prefix `json:",omitzero"`
-	// DryRun only returns what would be done.
-	DryRun bool `json:",omitempty"`
-}
-
-// Renumbering is the answer to a RenumberRequest.
-type Renumbering struct {
-	// From and To are the old and the new subnet. They are equal if nothing needs to change.
-	From, To netip.Prefix
-	// Services has the names of the services with tasks in the ingress network, sorted.
-	Services []string
-	// Pending has the names of those whose tasks do not all serve in the subnet From, with the reason if one is known.
-	Pending map[string]string `json:",omitempty"`
 }

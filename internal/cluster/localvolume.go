@@ -8,11 +8,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
-
-	"github.com/moby/moby/api/types/swarm"
-
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // LocalVolume is the record of a volume on the disks of nodes. Nodes report Copies, which are all that they have under
@@ -216,93 +211,4 @@ func (o *LocalVolume) home() string {
 		return ""
 	}
 	return o.Home
-}
-
-// MaxReportedVolumes is the number of named volumes that a node reports at most.
-const MaxReportedVolumes = 4096
-
-// VolumeReport lists the named volumes of a node.
-type VolumeReport struct {
-	NodeID  string // set by the leader
-	Volumes []ReportedVolume
-	// Removed has the FirstVolumeID of each kept volume that a user has removed by its name since the last report.
-	Removed []string `json:",omitempty"`
-}
-
-// ReportedVolume is an entry of a VolumeReport; see VolumeCopy.
-type ReportedVolume struct {
-	Name, ID string
-	VolumeID string        `json:",omitempty"`
-	Kept     bool          `json:",omitempty"`
-	Named    bool          `json:",omitempty"`
-	SealedBy string        `json:",omitempty"`
-	Replica  *ReplicaMount `json:",omitempty"`
-	Labels   map[string]string
-	External bool
-	Database string   `json:",omitempty"`
-	Empty    bool     `json:",omitempty"`
-	Written  string   `json:",omitempty"`
-	Conflict Conflict `json:",omitzero"`
-}
-
-// NodeVolume is a volume on one node, as GET /skep/volumes lists it.
-type NodeVolume struct {
-	Name, NodeID, Node string
-	ID                 string // see LocalVolume.IDOn
-	// Directory is set if the volume only stands for this directory of the node, which is neither moved nor backed up.
-	Directory string `json:",omitempty"`
-	Labels    map[string]string
-	// Size is in bytes. It is -1 if it was not asked for, or if the node has not answered.
-	Size     int64
-	Services []string // those with a task that has it, or else the last one
-	// OnDrain says what a drain of the node does to a replica with the volume. It is empty unless HoldsReplica.
-	OnDrain string
-	// DrainObstacle says why the move would fail if OnDrain is DrainMoves. It is empty if no reason is known in advance.
-	DrainObstacle string `json:",omitempty"`
-	// Kept means that the data moves with its service.
-	Kept   bool
-	Target string `json:",omitempty"` // see LocalVolume
-	// Database, Empty and Conflict are those of VolumeCopy.
-	Database string   `json:",omitempty"`
-	Empty    bool     `json:",omitempty"`
-	Conflict Conflict `json:",omitzero"`
-	// Lost means that the volume is kept, and that its node is down or removed, or does not have it.
-	Lost       bool      `json:",omitempty"`
-	LastBackup time.Time `json:",omitzero"`
-	// Note says why the copy is not simply in use, such as "node is down". It may be empty.
-	Note string
-}
-
-// HoldsReplica reports whether the volume has the data of one active replica. It does not if replicas share it, or if
-// their service has declared that it keeps no data.
-func (v NodeVolume) HoldsReplica() bool { return v.OnDrain != "" }
-
-// Values of NodeVolume.OnDrain.
-const (
-	DrainMoves  = "moves"  // the data goes along
-	DrainStays  = "stays"  // the replica stays, since it writes to a directory of the node
-	DrainLeaves = "leaves" // the replica starts elsewhere without it
-)
-
-// BorrowedVolume is the body of POST /skep/borrowed-volumes: a volume whose data stays in a directory of Docker.
-type BorrowedVolume struct {
-	Name, Path string
-	Labels     map[string]string
-}
-
-// SharingQuestion returns what to ask a user before several replicas of a spec write to a kept volume. It returns "" if
-// they would not, or if the spec declares that safe.
-func SharingQuestion(spec *swarm.ServiceSpec, all []NodeVolume) string {
-	o, r := labels.Parse(spec.Labels), spec.Mode.Replicated
-	if r == nil || r.Replicas == nil || *r.Replicas < 2 || o.ShareData || o.KeepData != nil && !*o.KeepData {
-		return ""
-	}
-	for _, m := range NamedVolumes(spec) {
-		kept := o.KeepData != nil || slices.ContainsFunc(all, func(v NodeVolume) bool { return v.Name == m.Source && v.Kept })
-		if kept && !m.ReadOnly && !strings.Contains(m.Source, ".Task.") {
-			return fmt.Sprintf("Can %d replicas safely write to %s at the same time? That destroys a database. The label %s=true "+
-				"declares it safe.", *r.Replicas, m.Source, labels.ShareData)
-		}
-	}
-	return ""
 }

@@ -26,26 +26,3 @@ type Problem struct {
 func (p *Problem) Key() string {
 	return strings.TrimSuffix(p.Kind+"/"+cmp.Or(p.ServiceID, p.NodeID, p.Name)+"/"+p.About, "/")
 }
-
-// Severity says how much a problem matters.
-type Severity string
-
-// The severities.
-const (
-	SeverityError   Severity = "error"
-	SeverityWarning Severity = "warning"
-	SeverityNote    Severity = "note" // sends no alert, and fails no command
-)
-
-// ProblemStatus is an item of GET /skep/problems.
-type ProblemStatus struct {
-	Problem
-	Condition string // its health.Kind
-	Severity  Severity
-	// Warning is the problem on one line, as `info` shows it.
-	Warning string
-	// Check is the output of the health check of a replica that starts slowly or was stopped. Only clients that may read logs get it.
-	Check string `json:",omitempty"`
-	// Cause is the Key of the problem that explains this one. If it is empty, none does.
-	Cause string `json:",omitempty"`
-}

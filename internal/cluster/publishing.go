@@ -74,18 +74,6 @@ func (p *Publishing) Equal(q *Publishing) bool {
 	return slices.Equal(p.At, q.At) && slices.Equal(p.Sources, q.Sources) && slices.Equal(p.Floats, q.Floats) && p.Proxy == q.Proxy
 }
 
-// Kind returns the kind of item that describes a service with such ports to nodes. A node of an older release that
-// does not know the kind ignores it, and does not publish the ports without their restrictions.
-func (p *Publishing) Kind() ItemKind {
-	switch {
-	case p == nil:
-		return ItemService
-	case p.Proxy != 0:
-		return ItemProxied
-	}
-	return ItemGuarded
-}
-
 // AtOneAddress reports whether two results of Where have an address in common. An empty one stands for all addresses.
 func AtOneAddress(a, b []netip.Addr) bool {
 	return len(a) == 0 || len(b) == 0 || slices.ContainsFunc(a, func(x netip.Addr) bool { return slices.Contains(b, x) })

@@ -1,9 +1,6 @@
 package cluster
 
-import (
-	"fmt"
-	"time"
-)
+import "time"
 
 // Boot is what a node reports about the present boot of its host.
 type Boot struct {
@@ -11,7 +8,7 @@ type Boot struct {
 	ID string `json:",omitempty"`
 	// Outdated means that installed updates need a reboot.
 	Outdated bool `json:",omitempty"`
-	// Err is why the host refused the present Node.RebootOrder.
+	// Err is why the host refused the present order to reboot.
 	Err string `json:",omitempty"`
 	Start
 }
@@ -69,54 +66,5 @@ func (n *Node) Rebooting() bool {
 	return n.Reboot.Phase == RebootWithdrawing || n.Reboot.Phase == RebootOrdered
 }
 
-// RebootOrder tells a node to end one boot of its host, so that repeating it does no harm.
-type RebootOrder struct{ NodeID, BootID string }
-
-// RebootOrder returns the node's order, or nil if it has none.
-func (n *Node) RebootOrder() *RebootOrder {
-	if n.Reboot.Phase != RebootOrdered || n.Reboot.Err != "" {
-		return nil
-	}
-	return &RebootOrder{n.ID, n.Reboot.BootID}
-}
-
-// RebootRefusal returns why the swarm cannot reboot a node, or "".
-func (n *Node) RebootRefusal(c *Cluster) string {
-	switch {
-	case n.Boot.ID == "":
-		return fmt.Sprintf("node %s cannot reboot its host: that needs systemd and skep 1.2", n.Hostname())
-	case n.Manager != nil && c.UnlockKey != nil:
-		return fmt.Sprintf("manager %s would stay locked, because the swarm has autolock: reboot it yourself, and run "+
-			"'skep swarm unlock' there", n.Hostname())
-	}
-	return ""
-}
-
-// RebootRequest is the body of POST /skep/reboots.
-type RebootRequest struct {
-	Nodes []string // names or ids
-	All   bool
-	// Force reboots although the swarm has problems. Backups, moves, deploys and jobs are still awaited.
-	Force bool
-	// Settle is the pause after the reboot of the previous node.
-	Settle time.Duration
-	DryRun bool
-}
-
-// RebootPlan is the answer to a RebootRequest.
-type RebootPlan struct {
-	Nodes []RebootStatus // in the expected order
-	// Outages says what does not work while the nodes reboot.
-	Outages []string
-	// LosesQuorum means that the swarm is without a leader meanwhile.
-	LosesQuorum bool
-}
-
-// RebootStatus is an item of GET /skep/reboots; see Reboot.
-type RebootStatus struct {
-	NodeID, Node string
-	Needed       bool
-	Phase        RebootPhase
-	Waits, Err   string
-	Completed    time.Time `json:",omitzero"`
-}
+// RebootOrdered reports whether the node has been told to reboot, and has neither returned nor refused.
+func (n *Node) RebootOrdered() bool { return n.Reboot.Phase == RebootOrdered && n.Reboot.Err == "" }

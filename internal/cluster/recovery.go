@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 	"time"
 )
@@ -62,40 +61,6 @@ type FormerNode struct {
 	Labels   map[string]string `json:",omitempty"`
 }
 
-// RecoveryRequest is the body of POST /skep/recovery.
-type RecoveryRequest struct {
-	TargetAccess
-	Passphrase string
-	// Snapshot is that of the state, by default the newest up to Until. If Until is zero, it also limits the volumes.
-	Snapshot string    `json:",omitempty"`
-	Until    time.Time `json:",omitzero"`
-	// Confirmed has the snapshots of the Backups of a plan. If it is not nil, exactly these are restored.
-	Confirmed []string `json:",omitzero"`
-	ReadOnly  bool     `json:",omitempty"` // makes the swarm a drill; see Cluster.Drill
-	DryRun    bool     `json:",omitempty"`
-	// StateOnly restores the state like POST /swarm/restore: the swarm keeps its nodes, and no volume or image is restored.
-	StateOnly bool `json:",omitempty"`
-
-	ListenAddr, AdvertiseAddr, DataPathAddr string
-}
-
-// RecoveryPlan says what `skep swarm restore --target` brings back.
-type RecoveryPlan struct {
-	Snapshot string    `json:",omitempty"`
-	Made     time.Time `json:",omitzero"`
-	Recovery
-	Stacks                     []string
-	Services, Secrets, Configs int
-	Images                     []string
-	// Backups are those of Restores, each with only the volumes that are restored from it.
-	Backups []Backup
-	Drill   bool `json:",omitempty"`
-	// StateOnly is that of the request. A daemon that does not know it leaves it false.
-	StateOnly bool `json:",omitempty"`
-	// TakesOver has the names of the targets that the restored swarm takes from the former one.
-	TakesOver []string `json:",omitempty"`
-}
-
 // RegistryService is the name of the service of `skep registry enable`, and RegistryBackup the schedule that it gets.
 const (
 	RegistryService = "skep-registry"
@@ -104,27 +69,3 @@ const (
 
 // InDrill reports whether the swarm is a drill. c may be nil.
 func (c *Cluster) InDrill() bool { return c != nil && c.Drill }
-
-// LoadDumpHint says how to go on with a replica that a restore has started empty. load is zero if the leader
-// does not load the dump.
-func LoadDumpHint(service string, dump *Backup, load DumpLoad) string {
-	byHand := fmt.Sprintf("load its dump with 'skep backup dump %.12s | skep exec -i %s.%s COMMAND', where COMMAND reads it, such as psql. "+
-		"Then run 'skep backup accept %[2]s'", dump.ID, service, dump.Slot)
-	switch {
-	case load.Undo != "" && load.Replaced:
-		return load.Err + ". The service has its former data again"
-	case load.Undo != "":
-		return load.Err + ". The service returns to its former data, which 'skep volume ls --nodes' lists"
-	case load.Replaced:
-		return load.Err + ". The service has other data now"
-	}
-	switch load.State {
-	case BackupPending:
-		return "its dump is loaded as soon as its task runs: see 'skep service ps " + service + "'"
-	case BackupRunning:
-		return "its dump is being loaded"
-	case BackupFailed:
-		return load.Err + ". Delete any data that was loaded, and " + byHand + ": it gets no connections until then"
-	}
-	return byHand + ": its schedule makes no dump until then"
-}

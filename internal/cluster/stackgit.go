@@ -161,23 +161,6 @@ type RunLog struct {
 	Redacted bool `json:",omitempty"`
 }
 
-// FollowRequest is the body of POST /skep/stacks/{name}/follow, with which an admin sets or replaces a stack's git
-// source. DELETE on that path removes it, and the previews. POST /skep/stacks/{name}/draft sets it as a draft.
-type FollowRequest struct {
-	FollowSpec
-	// Token reads the repository by HTTPS and sets commit statuses. If it is nil, the one for the same server stays.
-	Token *string `json:",omitempty"`
-	// HostKey is the fingerprint of an SSH server's key, as SHA256:…. If it is empty, the one for the same server stays.
-	HostKey string `json:",omitempty"`
-}
-
-// FollowAnswer is the answer to a FollowRequest.
-type FollowAnswer struct {
-	// If UnknownHostKey is set, nothing was changed. The user must check this fingerprint of Server, and send it as HostKey.
-	UnknownHostKey, Server string `json:",omitempty"`
-	GitStatus
-}
-
 // WantedCommit returns the commit that should run: that of the newest run which was not cancelled, unless the stack was
 // rolled back since. It returns "" if there is none.
 func (s *Stack) WantedCommit() string {
@@ -207,44 +190,6 @@ func (s *Stack) CommitOf(revision int) (commit string) {
 		}
 	}
 	return cmp.Or(s.DeployOf(revision).Commit, commit)
-}
-
-// GitStatus is an item of GET /skep/follows: a stack that follows git, did so, or is a preview. The clients of a stack
-// also see its previews. With the role operate, POST /skep/stacks/{name}/poll asks the repository now, and
-// POST /skep/stacks/{name}/redeploy also deploys its commit if that is not new.
-type GitStatus struct {
-	Stack   string
-	Follow  *FollowStatus `json:",omitempty"`
-	Preview *StackPreview `json:",omitempty"`
-	Runs    []GitRun      // the newest last
-	// Due means that the next poll adds a run. Revision is the current one, or 0.
-	Due      bool `json:",omitempty"`
-	Revision int  `json:",omitempty"`
-	// Live is the commit of that revision. Wanted is the one that should run, and to which changed values apply.
-	Live, Wanted string `json:",omitempty"`
-}
-
-// CommitRequest is the body of POST /skep/stacks/{name}/commit.
-type CommitRequest struct {
-	// Ref is a tag or a commit. If it is empty, GitStatus.Wanted is deployed.
-	Ref string `json:",omitempty"`
-}
-
-// FollowStatus is a StackFollow without its secrets.
-type FollowStatus struct {
-	FollowSpec
-	PollResult
-	Paused bool `json:",omitempty"`
-	// Draft and Survey are those of StackFollow. Only admins get Survey.
-	Draft  bool    `json:",omitempty"`
-	Survey *Survey `json:",omitempty"`
-	// DeployKey is a line for authorized_keys, and HostKey a fingerprint. Both are empty unless URL is one of SSH.
-	DeployKey, HostKey string `json:",omitempty"`
-	// WebhookURL is empty for limited clients, and if the managers do not serve the API with HTTPS.
-	WebhookURL string `json:",omitempty"`
-	// StatusTo is the kind of forge that gets commit statuses, or "".
-	StatusTo                          string `json:",omitempty"`
-	AgeRecipient, PreviewAgeRecipient string
 }
 
 // StackJob is the work of a container that has the rights of one stack.

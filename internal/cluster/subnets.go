@@ -184,18 +184,24 @@ func Last(p netip.Prefix) netip.Addr {
 	return a
 }
 
+// MAC returns the MAC address for an address in an overlay network: 02:42 and the four bytes of
+// the address. Nodes therefore need no ARP requests, and the MAC of a node in the ingress network
+// contains its address.
+func MAC(a netip.Addr) [6]byte {
+	b := a.AsSlice()
+	return [6]byte(append([]byte{0x02, 0x42}, b[len(b)-4:]...))
+}
+
 func ipv4Number(a netip.Addr) uint32 {
 	b := a.As4()
 	return binary.BigEndian.Uint32(b[:])
 }
 
 // Subnets returns the subnets of the network. Before the allocation, there are none.
-func (n *Network) Subnets() Subnets { return subnets(n.Subnet, n.Gateway, n.More) }
+func (n *Network) Subnets() Subnets { return JoinSubnets(n.Subnet, n.Gateway, n.More) }
 
-// Subnets returns the subnets of the network.
-func (n *WantedNetwork) Subnets() Subnets { return subnets(n.Subnet, n.Gateway, n.More) }
-
-func subnets(first netip.Prefix, gateway netip.Addr, more []Subnet) Subnets {
+// JoinSubnets returns the first subnet of a network followed by the others, or nil if first is zero.
+func JoinSubnets(first netip.Prefix, gateway netip.Addr, more []Subnet) Subnets {
 	if !first.IsValid() {
 		return nil
 	}

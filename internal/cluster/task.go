@@ -2,11 +2,14 @@ package cluster
 
 import (
 	"fmt"
+	"math"
 	"net/netip"
 	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Task is a container that should run on a node. It refers to a version of its service's spec,
@@ -52,6 +55,18 @@ type Task struct {
 // creation. 0 means unknown. It is for display only and not part of snapshots.
 type Passed struct{ Pending, Assigned uint32 }
 
+// At returns a copy of p that records when the task reached a state. after is the time since its creation.
+func (p Passed) At(s State, after time.Duration) Passed {
+	ms := uint32(min(max(after.Milliseconds(), 1), math.MaxUint32)) // 0 would mean unknown
+	switch s {
+	case StatePending:
+		p.Pending = ms
+	case StateAssigned:
+		p.Assigned = ms
+	}
+	return p
+}
+
 // Attach describes a container outside of services that joins an attachable network.
 type Attach struct {
 	NetworkID   string
@@ -90,26 +105,12 @@ type Status struct {
 	Ended State
 }
 
-// WaitsFor begins the Err of a task that has not failed, but cannot go on yet. The reason is in Err because
-// `service ps` does not show Message.
-const WaitsFor = "waits for "
-
-// StartPeriodHint follows the error of a task that has never passed its health check.
-const StartPeriodHint = "; healthcheck.start_period (--health-start-period) gives it more time"
-
-// LastCheck precedes the output of the health check at the end of the Message of an unhealthy task. The API shows it in the
-// task's error, to clients that may read logs. It is not in Err, because events and alerts quote that.
-const LastCheck = "; last check: "
-
-// SlowStart begins the Err of a starting task that is unhealthy, and is not stopped because it has data.
-const SlowStart = "has not passed its health check"
-
 // Reason returns the reason in Err.
-func (s Status) Reason() Reason { return ReasonOfTask(s.Err) }
+func (s Status) Reason() statustext.Reason { return statustext.ReasonOfTask(s.Err) }
 
 // StartsSlowly reports whether the task is starting, with the reason TaskStartsSlowly.
 func (s Status) StartsSlowly() bool {
-	return s.State == StateStarting && s.Reason() == TaskStartsSlowly
+	return s.State == StateStarting && s.Reason() == statustext.TaskStartsSlowly
 }
 
 // Outcome returns the state of the task without regard to its volumes.
@@ -193,26 +194,13 @@ func (t *Task) EndedByItself() bool {
 	return t.Status.State == StateComplete || t.Status.State == StateFailed || t.Status.State == StateRejected
 }
 
-// HostWentDown begins the error of a container that a power cut or a crash of its host has ended.
-const HostWentDown = "the host went down while the container was running"
-
 // LostWithHost reports whether the task has failed for that reason, which says nothing about its spec.
-func (t *Task) LostWithHost() bool { return t.Status.Reason() == TaskLostWithHost }
+func (t *Task) LostWithHost() bool { return t.Status.Reason() == statustext.TaskLostWithHost }
 
 // MayBeAlive reports whether the container of the task may still be running: a node has received
 // the task and has not reported its end.
 func (t *Task) MayBeAlive() bool {
 	return t.Status.State >= StateAssigned && t.Status.State <= StateRunning
-}
-
-// TaskContainer is the container of a task.
-type TaskContainer struct {
-	ID        string
-	Name      string // see Task.Name
-	TaskID    string
-	ServiceID string
-	NodeID    string
-	Running   bool
 }
 
 // AddrIn returns the address of the task in a network, or the zero Addr.

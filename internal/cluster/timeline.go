@@ -44,9 +44,3 @@ const (
 	HappenedRestore HappeningKind = "restore"
 	HappenedDeploy  HappeningKind = "deploy"
 )
-
-// TimelineQuery selects what lasted into a period, and concerns a stack or the whole swarm. Until and Stack may be zero.
-type TimelineQuery struct {
-	Since, Until time.Time
-	Stack        string
-}

@@ -147,33 +147,3 @@ func (t *Transfer) Fail(reason string, now time.Time) *Transfer {
 	}
 	return c
 }
-
-// MoveRequest is the body of POST /skep/volumes/{name}/move.
-type MoveRequest struct {
-	Node   string         // name or id; if it is empty, the scheduler selects one
-	Source TransferSource `json:",omitempty"` // FromNode if it is empty; not FromBackup
-	// Name is a new name for the volume, which stays on its node. Node and Source must then be empty.
-	Name string `json:",omitempty"`
-}
-
-// TransferStatus is a Transfer as the API shows it.
-type TransferStatus struct {
-	ID        string
-	Source    TransferSource
-	Volumes   []TransferVolume
-	Backup    string `json:",omitempty"` // id
-	FromID    string
-	From, To  string // host names
-	Automatic bool
-	Phase     TransferPhase
-	Err       string
-	SetAside  []string
-	// Copied and Total are bytes. Total is 0 while it is unknown.
-	Copied, Total int64
-}
-
-// These begin the message of an update that waits for a move. DataCannotGo is followed by the reason.
-const (
-	WaitsForMove = "waiting for its data to move"
-	DataCannotGo = "waiting for its data, which cannot move: "
-)

@@ -30,14 +30,6 @@ type Tunnel struct {
 	Endpoint netip.AddrPort
 }
 
-// Host is a host in the underlay.
-type Host struct {
-	Tunnel
-	Addr netip.Addr // address in the tunnel
-	// Relay means that the host forwards traffic between hosts behind NAT.
-	Relay bool
-}
-
 // TunnelAddr returns the address of a node in the underlay. It is derived from the ids of the
 // swarm and the node, so it needs no assignment and is unique.
 func TunnelAddr(clusterID, nodeID string) netip.Addr {

@@ -80,19 +80,3 @@ func (n *Node) PluginAt(name string) *swarm.NodeCSIInfo {
 	}
 	return nil
 }
-
-// WantedVolume is a cluster volume as described to its plugin.
-type WantedVolume struct {
-	ID       string // id in the swarm
-	Name     string
-	Labels   map[string]string `json:",omitempty"`
-	Driver   string
-	PluginID string // id of the plugin
-	Access   volume.AccessMode
-	Context  map[string]string // from the creation of the volume
-	Secrets  map[string]string
-	// Node is the plugin's id of the node, and Published has the result of publishing the volume
-	// there.
-	Node      string
-	Published map[string]string
-}

@@ -40,6 +40,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/node/volume/csi"
 	"github.com/skep-dev/skep/internal/node/volume/dataserver"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/peerapi"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -197,7 +198,7 @@ func (r *components) openBuilds(c *Config, conf engine.Config, log *slog.Logger)
 		Images: r.images, Networks: r.networks, Network: cmp.Or(conf.Defaults.Network, "bridge"), Keep: r.keepStep, Log: log,
 		Host: r.host, MakeRoom: r.disk.Prepare, PrivateCgroups: conf.Defaults.Cgroupns.IsPrivate(),
 		SealedCgroup: r.sealed.Hold,
-		SealedBase: func(rights cluster.ImageRights) build.BaseImages {
+		SealedBase: func(rights nodeapi.ImageRights) build.BaseImages {
 			return image.Sealed{Store: r.images, Rights: rights}
 		},
 	})

@@ -19,7 +19,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/apiserver/doctor"
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/daemon/swarmapi"
 	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/limit/poll"
@@ -27,6 +26,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/image/whoami"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/version"
 )
@@ -160,7 +160,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	hostDoctor := &doctor.Doctor{Host: parts.host, Health: parts.health, MTU: c.MTU,
 		Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook, UnlimitedLogs: c.unlimitedLogs()}
 	group, ctx := errgroup.WithContext(ctx)
-	host.Problems = func(ctx context.Context) []cluster.ProblemStatus {
+	host.Problems = func(ctx context.Context) []skepapi.ProblemStatus {
 		hostDoctor.ReportOverlaps(ctx)
 		parts.recheck()
 		return node.Problems(ctx)

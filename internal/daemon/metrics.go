@@ -8,7 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/apiserver/metrics"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -26,7 +26,7 @@ func serveMetrics(ctx context.Context, addr string, host httpapi.Host, r *compon
 			Version: host.Version, Commit: host.GitCommit, Architecture: host.Machine, Driver: host.Snapshotter, Kernel: host.Kernel,
 			OS: host.OS, OSVersion: host.OSVersion, ID: host.ID, CPUs: host.CPUs, Memory: host.Memory,
 		},
-		Problems: func(ctx context.Context) ([]cluster.ProblemStatus, error) {
+		Problems: func(ctx context.Context) ([]skepapi.ProblemStatus, error) {
 			api, err := node.Alerts()
 			if err != nil {
 				return nil, err

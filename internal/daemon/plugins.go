@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/plugin"
 	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/node/volume/csi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -80,18 +81,18 @@ func (r *components) reportPlugins() {
 func (r *components) unusablePlugins() (all []api.PluginDescription) {
 	for _, p := range r.swarmPlugins.Reports() {
 		switch p.State {
-		case cluster.PluginDisabled, cluster.PluginStarting:
+		case skepapi.PluginDisabled, skepapi.PluginStarting:
 			all = append(all, api.PluginDescription{Type: cluster.PluginTypeDisabled, Name: p.Name})
-		case cluster.PluginFailed:
+		case skepapi.PluginFailed:
 			all = append(all, api.PluginDescription{Type: cluster.PluginTypeFailing, Name: p.Name})
 		}
 	}
 	return all
 }
 
-// servePlugins answers a stream of the kind cluster.KindPlugins.
+// servePlugins answers a stream of the kind nodeapi.KindPlugins.
 func (r *components) servePlugins(_ context.Context, _ func(any) error, send func([]byte) error) error {
-	states := []cluster.PluginState{}
+	states := []skepapi.PluginState{}
 	for _, p := range r.swarmPlugins.Reports() {
 		p.Err = p.Err[:min(len(p.Err), maxPluginErr)]
 		states = append(states, p.PluginState)

@@ -20,6 +20,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/keptlog"
 	"github.com/skep-dev/skep/internal/node/reclaim"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 )
 
@@ -85,7 +87,7 @@ func (r *components) beforeRemoval(log *slog.Logger) func(context.Context, recor
 		r.disk.Wake()
 		taskLabels := rec.Config.Labels
 		l := keptlog.Log{
-			ServiceID: taskLabels[cluster.LabelServiceID], TaskID: taskLabels[cluster.LabelTaskID], Slot: cluster.SlotOfName(taskLabels[cluster.LabelTaskName]),
+			ServiceID: taskLabels[cluster.LabelServiceID], TaskID: taskLabels[cluster.LabelTaskID], Slot: skepapi.SlotOfName(taskLabels[cluster.LabelTaskName]),
 			Created: rec.Created, Ended: rec.State.Finished,
 		}
 		if l.Ended.Before(l.Created) { // Finished is zero for a container that has never run
@@ -114,11 +116,11 @@ func (r *components) tasks() (ended, images []string) {
 	return nil, nil
 }
 
-// serveDisk answers a cluster.DiskQuery.
+// serveDisk answers a nodeapi.DiskQuery.
 func serveDisk(dir string, stores *reclaim.Stores) dispatch.StreamHandler {
 	reading := keylock.NewMutex() // one request at a time reads all directories
 	return func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
-		var q cluster.DiskQuery
+		var q nodeapi.DiskQuery
 		if err := decode(&q); err != nil {
 			return err
 		}
@@ -126,7 +128,7 @@ func serveDisk(dir string, stores *reclaim.Stores) dispatch.StreamHandler {
 		if err != nil {
 			return err
 		}
-		d := cluster.NodeDisk{Size: u.Size, Free: u.Free}
+		d := skepapi.NodeDisk{Size: u.Size, Free: u.Free}
 		for _, path := range q.Paths {
 			_, err := os.Stat(path)
 			d.Exists = append(d.Exists, err == nil)

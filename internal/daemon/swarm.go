@@ -28,6 +28,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/image/share"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/membership"
@@ -65,15 +67,15 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Disk:        r.disk.State,
 		Rebooter:    newRebooter(r.uptime.Start()),
 		Streams: map[string]dispatch.StreamHandler{
-			cluster.KindImages:      r.share.Answer,
-			cluster.KindDisk:        serveDisk(c.DataRoot, r.stores),
-			cluster.KindFigures:     swarmapi.ServeFigures(r.usage.Week),
-			cluster.KindConnections: swarmapi.ServeConnections(r.networks.Connections),
-			cluster.KindPlugins:     r.servePlugins,
+			nodeapi.KindImages:      r.share.Answer,
+			nodeapi.KindDisk:        serveDisk(c.DataRoot, r.stores),
+			nodeapi.KindFigures:     swarmapi.ServeFigures(r.usage.Week),
+			nodeapi.KindConnections: swarmapi.ServeConnections(r.networks.Connections),
+			nodeapi.KindPlugins:     r.servePlugins,
 			doctor.KindProbe:        doctor.ServeProbe(r.networks.Probe),
 			servicelogs.Kind:        servicelogs.Serve(r.engine, r.stores.Logs),
 			servicelogs.KindKept:    servicelogs.ServeKept(r.stores.Logs),
-			servicelogs.KindTrace:   servicelogs.ServeTrace(func(task string) []cluster.Step { return r.agent.Load().Steps(task) }),
+			servicelogs.KindTrace:   servicelogs.ServeTrace(func(task string) []skepapi.Step { return r.agent.Load().Steps(task) }),
 		},
 		Accept:         map[string]func(net.Conn){swarmapi.Kind: managers.Add, datacall.Kind: r.data.Accept},
 		AcceptPeer:     r.peers.Accept,
@@ -116,7 +118,7 @@ func remoteDigest(images *image.Store) follow.Registry {
 
 // sealedDigest returns the seal.Registry of a node.
 func sealedDigest(images *share.Service) seal.Registry {
-	return func(ctx context.Context, rights cluster.ImageRights, ref, header string) (string, error) {
+	return func(ctx context.Context, rights nodeapi.ImageRights, ref, header string) (string, error) {
 		auth, err := decodeAuth(header)
 		if err != nil {
 			return "", err
@@ -189,16 +191,16 @@ func (l *link) Attach(ctx context.Context, netRef, containerID string, wanted ne
 }
 
 // Provided returns the content of a secret that a plugin stores.
-func (l *link) Provided(ctx context.Context, task, secret string) (cluster.Provided, error) {
+func (l *link) Provided(ctx context.Context, task, secret string) (nodeapi.Provided, error) {
 	n := l.node.Load()
 	if n == nil {
-		return cluster.Provided{}, errs.Unavailablef("the swarm is not open yet")
+		return nodeapi.Provided{}, errs.Unavailablef("the swarm is not open yet")
 	}
 	return n.Provided(ctx, task, secret)
 }
 
 // Storage reads or writes the files and locks of the gateway.
-func (l *link) Storage(ctx context.Context, req cluster.StorageRequest) ([]cluster.GatewayFile, error) {
+func (l *link) Storage(ctx context.Context, req nodeapi.StorageRequest) ([]cluster.GatewayFile, error) {
 	n := l.node.Load()
 	if n == nil {
 		return nil, errs.Unavailablef("the swarm is not open yet")
@@ -207,10 +209,10 @@ func (l *link) Storage(ctx context.Context, req cluster.StorageRequest) ([]clust
 }
 
 // AskAboutImages sends a question about images to the leader.
-func (l *link) AskAboutImages(ctx context.Context, q cluster.ImageQuery) (cluster.ImageAnswer, error) {
+func (l *link) AskAboutImages(ctx context.Context, q nodeapi.ImageQuery) (nodeapi.ImageAnswer, error) {
 	n := l.node.Load()
 	if n == nil {
-		return cluster.ImageAnswer{}, errs.Unavailablef("the swarm is not open yet")
+		return nodeapi.ImageAnswer{}, errs.Unavailablef("the swarm is not open yet")
 	}
 	return n.AskAboutImages(ctx, q)
 }

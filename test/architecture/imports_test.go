@@ -19,7 +19,10 @@ const module = "github.com/skep-dev/skep/"
 var basic = []string{"errs", "ident", "limit/keylock", "disk/faultfs", "specs/template", "telemetry/health",
 	"pki/unlockkey", "telemetry/counters", "api/filebatch", "api/compose",
 	"specs/labels", "specs/cronspec", "embedded", "specs/route", "testenv", "disk/socketfile", "sanitize", "limit/wakeup",
-	"limit/poll", "client/english", "client/exitcode", "specs/days"}
+	"limit/poll", "client/english", "client/exitcode", "specs/days", "statustext"}
+
+// aroundCluster lists the packages that come with cluster: a package that may import it may import these too.
+var aroundCluster = []string{"skepapi", "nodeapi", "api/advice"}
 
 var loops = []string{"manager/services/replicas", "manager/services/rollout", "manager/networks/allocate", "manager/networks/lease", "manager/services/schedule",
 	"manager/gateways/entry",
@@ -77,6 +80,10 @@ var packages = []importRule{
 	{"telemetry/promtext", nil, "it encodes metrics that other packages collect"},
 	{"telemetry/traffic", nil, "it adds up what other packages report"},
 	{"cluster", nil, "all packages use its types, so it may import basic packages only"},
+	{"skepapi", []string{"cluster"}, "it only defines what clients and daemons exchange"},
+	{"nodeapi", []string{"cluster"}, "it only defines what managers and nodes exchange"},
+	{"api/advice", []string{"cluster"}, "it only forms sentences about the objects that it is given"},
+	{"statustext", nil, "it only writes and reads texts"},
 	{"cluster/imageref", []string{"cluster"}, "managers and nodes compare references alike, so it looks nothing up"},
 	{"cluster/confine", []string{"cluster"}, "managers and nodes apply the same rules, so it looks nothing up"},
 	{"version", nil, "it only has the version of the build"},
@@ -427,6 +434,9 @@ func TestImports(t *testing.T) {
 		}
 		for _, i := range is {
 			to, may := nameOf(i), slices.Concat(basic, packages[at].may)
+			if slices.Contains(may, "cluster") {
+				may = append(may, aroundCluster...)
+			}
 			if to != "" && to != from && !slices.Contains(may, to) && !slices.Contains(may, "*") {
 				t.Errorf("%s must not import %s: %s. The list is in imports_test.go", pkg, i, packages[at].why)
 			}

@@ -14,8 +14,9 @@ var layers = [][]string{
 	{"client", "apiserver", "swarm"},
 	{"manager", "node", "gateway"},
 	{"api", "gatewayapi", "volumedata", "telemetry", "pki", "dns01", "git", "ipam"},
+	{"skepapi", "nodeapi"},
 	{"cluster"},
-	{"specs"},
+	{"specs", "statustext"},
 	{"disk", "limit", "embedded", "licenses"},
 	{"errs", "ident", "sanitize", "version", "testenv"},
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // draft commits files, by their names, to a sealed draft, and returns its survey.
@@ -14,13 +15,13 @@ func (s shop) draft(files map[string]string) *cluster.Survey {
 	s.t.Helper()
 	s.Do("m1", "stack seal shop")
 	commit := s.repository.PushFiles(files)
-	request := cluster.FollowRequest{FollowSpec: cluster.FollowSpec{URL: s.repository.URL}}
+	request := skepapi.FollowRequest{FollowSpec: cluster.FollowSpec{URL: s.repository.URL}}
 	if err := s.Call("m1", "POST", "/skep/stacks/shop/draft", request, nil); err != nil {
 		s.t.Fatal(err)
 	}
 	time.Sleep(2 * time.Minute)
 	st := s.source()
-	var values cluster.DeployInput
+	var values skepapi.DeployInput
 	if err := s.Call("m1", "GET", "/skep/stacks/shop/values", nil, &values); err != nil || !values.IsZero() || len(st.Runs) > 0 {
 		s.t.Errorf("the draft has the values %+v and the runs %+v: %v", values, st.Runs, err)
 	}
@@ -30,9 +31,9 @@ func (s shop) draft(files map[string]string) *cluster.Survey {
 	return st.Follow.Survey
 }
 
-func (s shop) source() cluster.GitStatus {
+func (s shop) source() skepapi.GitStatus {
 	s.t.Helper()
-	var all []cluster.GitStatus
+	var all []skepapi.GitStatus
 	if err := s.Call("m1", "GET", "/skep/follows", nil, &all); err != nil {
 		s.t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -16,7 +17,7 @@ services:
   db: {image: busybox, init: true, command: sleep 1000d, volumes: ["data:/d"], environment: {PASSWORD: "${PASSWORD:?}"}}
 `
 
-func valuesOf(t *testing.T, f *fleet.Fleet, stack string) (in cluster.DeployInput) {
+func valuesOf(t *testing.T, f *fleet.Fleet, stack string) (in skepapi.DeployInput) {
 	t.Helper()
 	if err := f.Call("m1", "GET", "/skep/stacks/"+stack+"/values", nil, &in); err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -265,9 +266,9 @@ func TestDataThatWasSetAsideHasNoLaterBackup(t *testing.T) {
 		restored := time.Now()
 		time.Sleep(time.Minute)
 		s.Do("m1", "backup run shop_db")
-		var all []cluster.NodeVolume
+		var all []skepapi.NodeVolume
 		err := s.Call("m1", "GET", "/skep/volumes", nil, &all)
-		at := slices.IndexFunc(all, func(v cluster.NodeVolume) bool { return strings.Contains(v.Name, cluster.AsideMark) })
+		at := slices.IndexFunc(all, func(v skepapi.NodeVolume) bool { return strings.Contains(v.Name, cluster.AsideMark) })
 		if at < 0 || all[at].LastBackup.IsZero() || all[at].LastBackup.After(restored) {
 			s.t.Errorf("%+v, %v", all, err)
 		}

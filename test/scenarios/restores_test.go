@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -42,8 +42,8 @@ func (w wiki) has(rows, file string) {
 
 func TestTheVolumesBesideADumpAreCopiedAndRestoredWithIt(t *testing.T) {
 	inWiki(t, func(t *testing.T, w wiki) {
-		var plan cluster.RestorePlan
-		if err := w.Call("m1", "POST", "/skep/backups/restore", cluster.ServiceRestore{Service: "wiki"}, &plan); err != nil || len(plan.Restores) != 2 {
+		var plan skepapi.RestorePlan
+		if err := w.Call("m1", "POST", "/skep/backups/restore", skepapi.ServiceRestore{Service: "wiki"}, &plan); err != nil || len(plan.Restores) != 2 {
 			t.Fatalf("the plan is %+v: %v", plan, err)
 		}
 		time.Sleep(2 * time.Minute) // without a client

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sim/machines"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -107,7 +108,7 @@ func (s shop) await(reached func(cluster.StackStatus, cluster.GitRun) bool) (st 
 	s.t.Helper()
 	for range 1000 {
 		var stacks []cluster.StackStatus
-		var sources []cluster.GitStatus
+		var sources []skepapi.GitStatus
 		if cmp.Or(s.Call("m1", "GET", "/skep/follows", nil, &sources), s.Call("m1", "GET", "/skep/stacks", nil, &stacks)) == nil {
 			if st = stacks[0]; len(sources) > 0 {
 				run = sources[0].Runs[len(sources[0].Runs)-1]

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -198,5 +198,5 @@ type Source struct {
 	// Contents gets each of Files when it is first read, so that later reads also work with a pipe. It may be nil.
 	Contents map[string][]byte
 
-	Stored cluster.DeployInput // what the swarm adds
+	Stored skepapi.DeployInput // what the swarm adds
 }

@@ -10,11 +10,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 const (
@@ -142,7 +145,7 @@ func (s *State) ReadRestores(ctx context.Context, api client.APIClient, restores
 
 // requestFor returns the request that restores a backup. For a dump, it names the volume to replace if exactly one volume
 // of the service has a database. Otherwise the request is zero, which asks for the defaults.
-func (s *State) requestFor(b cluster.Backup) (r cluster.RestoreRequest) {
+func (s *State) requestFor(b cluster.Backup) (r skepapi.RestoreRequest) {
 	if all := s.databases(b.Owner); b.Kind == cluster.BackupDump && len(all) == 1 {
 		r.Volume = all[0]
 	}
@@ -165,7 +168,7 @@ func (e *Executor) restore(ctx context.Context, plan *Plan, have *State, w *Writ
 			continue
 		default:
 			spec := live.Spec
-			if cluster.ReasonOfUpdate(live.UpdateStatus) == cluster.HookFailed && live.PreviousSpec != nil { // the shown spec may never have run
+			if statustext.ReasonOfUpdate(live.UpdateStatus) == statustext.HookFailed && live.PreviousSpec != nil { // the shown spec may never have run
 				spec = *live.PreviousSpec
 			}
 			spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64(0))}
@@ -200,7 +203,7 @@ func (e *Executor) restore(ctx context.Context, plan *Plan, have *State, w *Writ
 
 // advance begins a restore, or sets r.Ended and r.Err if it has ended. began is when this Executor started to wait for it.
 func (e *Executor) advance(ctx context.Context, have *State, r *cluster.DeployRestore, began time.Time) error {
-	var transfers []cluster.TransferStatus
+	var transfers []skepapi.TransferStatus
 	if err := rawapi.GetJSON(ctx, e.API, "/skep/transfers", &transfers); err != nil || r.Ended {
 		return err
 	}
@@ -224,7 +227,7 @@ func (e *Executor) advance(ctx context.Context, have *State, r *cluster.DeployRe
 	case err != nil:
 		return err
 	case r.Transfer == "": // the restore has not begun
-		var t cluster.TransferStatus
+		var t skepapi.TransferStatus
 		if err := rawapi.CallJSON(ctx, e.API, "POST", "/skep/backups/"+r.Backup+"/restore", have.requestFor(b), &t); Temporary(err) {
 			return err
 		} else if r.Transfer = t.ID; err != nil {
@@ -234,7 +237,7 @@ func (e *Executor) advance(ctx context.Context, have *State, r *cluster.DeployRe
 		r.Ended = true
 	case !b.Load.Active(), b.Load.State == cluster.BackupPending && time.Since(began) > loadTime:
 		// The load of the dump has failed, is left to the user, or has not started in time.
-		r.Ended, r.Err = true, cluster.LoadDumpHint(b.Owner, &b, *b.Load)
+		r.Ended, r.Err = true, advice.LoadDumpHint(b.Owner, &b, *b.Load)
 	}
 	return nil
 }

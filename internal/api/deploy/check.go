@@ -14,8 +14,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // MaxProposal is the maximum size of a plan that managers can check, since they forward it to the leader.
@@ -23,7 +23,7 @@ const MaxProposal = 3 << 20
 
 // Check asks the managers to validate the whole plan before anything is written. Docker's managers cannot, and report
 // errors during the deployment. If the plan is not validated, the result is zero.
-func (p *Plan) Check(ctx context.Context, api client.APIClient, have *State, warn func(string)) (result cluster.ProposalResult, _ error) {
+func (p *Plan) Check(ctx context.Context, api client.APIClient, have *State, warn func(string)) (result skepapi.ProposalResult, _ error) {
 	proposal := p.proposal(have)
 	if len(proposal.Removed)+len(proposal.Networks)+len(proposal.Secrets)+len(proposal.Configs)+len(proposal.Services) == 0 {
 		return result, nil
@@ -36,7 +36,7 @@ func (p *Plan) Check(ctx context.Context, api client.APIClient, have *State, war
 			return result, nil
 		}
 		// Only this request checks removals against the rights of the revision's author.
-		proposal = cluster.Proposal{Revision: p.Limit, Removed: proposal.Removed}
+		proposal = skepapi.Proposal{Revision: p.Limit, Removed: proposal.Removed}
 		body, err = json.Marshal(proposal)
 	}
 	if err != nil {
@@ -58,7 +58,7 @@ func (p *Plan) Check(ctx context.Context, api client.APIClient, have *State, war
 }
 
 // proposal returns the plan's changes as a request for POST /swarm/check.
-func (p *Plan) proposal(current *State) (out cluster.Proposal) {
+func (p *Plan) proposal(current *State) (out skepapi.Proposal) {
 	writer := NewWriter(current)
 	out.Revision = p.Limit
 	for _, s := range p.Steps {
@@ -66,7 +66,7 @@ func (p *Plan) proposal(current *State) (out cluster.Proposal) {
 		case s.Kind == KindService && s.Verb == Remove:
 			out.Removed = append(out.Removed, s.ID)
 		case s.Kind == KindService && (s.Verb != Keep || s.claimed):
-			out.Services = append(out.Services, cluster.ProposedService{ID: s.ID, Spec: writer.spec(s.Service)})
+			out.Services = append(out.Services, skepapi.ProposedService{ID: s.ID, Spec: writer.spec(s.Service)})
 			out.Handover = out.Handover || s.takesName
 		case s.Verb != Create: // only new objects of the other kinds are checked
 		case s.Kind == KindNetwork:
@@ -166,7 +166,7 @@ func orHidden(ctx context.Context, api client.APIClient, noun string) string {
 	if r, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{}); err != nil || r.Swarm.JoinTokens.Worker != "" {
 		return ""
 	}
-	var seals []cluster.SealStatus // a limited client sees only those of its own stacks
+	var seals []skepapi.SealStatus // a limited client sees only those of its own stacks
 	switch err := rawapi.GetJSON(ctx, api, "/skep/seals", &seals); {
 	case err != nil || len(seals) == 0:
 	case noun == "network":

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -33,7 +34,7 @@ func (s *State) databases(service string) (names []string) {
 }
 
 // usedBy reports whether a replica of a service has a volume now.
-func usedBy(v cluster.NodeVolume, service string) bool {
+func usedBy(v skepapi.NodeVolume, service string) bool {
 	return v.HoldsReplica() && slices.Contains(v.Services, service)
 }
 
@@ -95,12 +96,12 @@ func (p *Plan) keepData(old *compose.Service, have *State) *compose.Service {
 func (s *State) swapsForEmpty(present, next mount.Mount) bool {
 	isNamedVolume := cluster.OnNodeDisk(next) && next.Source != ""
 	return isNamedVolume && !cluster.IsCopy(present.Source) && path.Clean(next.Target) == path.Clean(present.Target) &&
-		slices.ContainsFunc(s.Volumes, func(v cluster.NodeVolume) bool { return v.Name == present.Source && holdsData(v) }) &&
-		!slices.ContainsFunc(s.Volumes, func(v cluster.NodeVolume) bool { return v.Name == next.Source })
+		slices.ContainsFunc(s.Volumes, func(v skepapi.NodeVolume) bool { return v.Name == present.Source && holdsData(v) }) &&
+		!slices.ContainsFunc(s.Volumes, func(v skepapi.NodeVolume) bool { return v.Name == next.Source })
 }
 
 // holdsData reports whether a volume is kept or has a database, and does not just stand for a directory of its node.
-func holdsData(v cluster.NodeVolume) bool { return (v.Kept || v.Database != "") && v.Directory == "" }
+func holdsData(v skepapi.NodeVolume) bool { return (v.Kept || v.Database != "") && v.Directory == "" }
 
 // imageWorks reports whether the present image of a service works: a task with it has been running for a minute, or one
 // has started and none has failed.

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Executor carries out a revision whose secrets and configs exist. Each pass reads the swarm and plans again, so another
@@ -79,7 +80,7 @@ func (e *Executor) repeatLostJob(ctx context.Context, err error) bool {
 	}
 	tasks, _ := e.API.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", failure.Service)}) // none after an error
 	lost := slices.DeleteFunc(tasks.Items, func(t swarm.Task) bool {
-		return t.JobIteration == nil || t.CreatedAt.Before(e.Order.Started) || cluster.ReasonOfTask(t.Status.Err) != cluster.TaskLostWithHost
+		return t.JobIteration == nil || t.CreatedAt.Before(e.Order.Started) || statustext.ReasonOfTask(t.Status.Err) != statustext.TaskLostWithHost
 	})
 	if len(lost) >= maxLosses || !slices.ContainsFunc(lost, func(t swarm.Task) bool { return t.ID == failure.TaskID }) {
 		return false

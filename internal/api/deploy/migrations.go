@@ -11,9 +11,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/readiness"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Migrations go forward only. Any job or hook may be one, so one that has begun runs to its end, and those of an older
@@ -144,7 +144,7 @@ func (p *Plan) Endangered(have *State) string {
 	}
 	for _, live := range have.Services {
 		name := live.Spec.Name
-		if cluster.ReasonOfUpdate(live.UpdateStatus) == cluster.HookRuns {
+		if statustext.ReasonOfUpdate(live.UpdateStatus) == statustext.HookRuns {
 			return "the hook of " + name
 		}
 		awaitedOrDependencyChanges := slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Verb is the action of a step.
@@ -294,7 +295,7 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 		} else if have.Ended[h.ID] && !s.changesTasks() && (!want.OneShot || p.hasDependent(want.Name)) {
 			force++
 			s.Verb, s.Why = Update, "starts again: it has ended"
-		} else if u := h.UpdateStatus; cluster.ReasonOfUpdate(u) == cluster.HookFailed && u.State == swarm.UpdateStatePaused && len(s.Changes) == 0 {
+		} else if u := h.UpdateStatus; statustext.ReasonOfUpdate(u) == statustext.HookFailed && u.State == swarm.UpdateStatePaused && len(s.Changes) == 0 {
 			s.Verb, s.Why, s.retriesHook = Update, "the command of its update runs again: it has failed", true
 		}
 		if len(s.Changes) > 0 || s.Verb == Update {

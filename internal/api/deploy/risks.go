@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
@@ -93,7 +94,7 @@ func (p *Plan) addRisk(code cluster.RiskCode, subject, service, text, remedy str
 
 // checkVolume adds a risk if a service uses a volume, and the stack would no longer find that data. after has the specs
 // that the services have after the plan, by name, and lacks the removed ones.
-func (p *Plan) checkVolume(have *State, v cluster.NodeVolume, live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec) {
+func (p *Plan) checkVolume(have *State, v skepapi.NodeVolume, live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec) {
 	next, all := after[live.Name], slices.Collect(maps.Values(after))
 	present, named := mountOf(live, v.Name)
 	subject, unmounted := v.Name+":"+present.Target, "its volume "+v.Name+" is no longer mounted"

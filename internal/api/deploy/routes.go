@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
@@ -113,7 +113,7 @@ func (a *Writer) CheckSites(ctx context.Context, plan *Plan) (state string) {
 	return state
 }
 
-func (a *Writer) gatewayStatus(ctx context.Context, query url.Values) (status cluster.GatewayStatus, err error) {
+func (a *Writer) gatewayStatus(ctx context.Context, query url.Values) (status skepapi.GatewayStatus, err error) {
 	err = rawapi.CallJSON(ctx, a.API, "GET", "/skep/gateway?"+query.Encode(), nil, &status)
 	return status, err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -29,7 +30,7 @@ type State struct {
 	Revisions  []Revision // the newest last
 
 	// ReadData sets these.
-	Volumes []cluster.NodeVolume
+	Volumes []skepapi.NodeVolume
 	tasks   map[string][]swarm.Task // of all specs, by the id of their service
 	readAt  time.Time
 	// Restores are the backups that a rollback with data restores.

@@ -15,9 +15,9 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/readiness"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 const (
@@ -88,7 +88,7 @@ func (w *Watcher) Refresh(ctx context.Context) error {
 		st := w.Observe(s, byService[s.ID])
 		// Without a leader no task can start, so that replaces any reason other than a definite failure.
 		if w.Leaderless && !st.Serves() && st.GiveUpAfter != readiness.Immediately {
-			st.Why, st.Reason, st.GiveUpAfter, st.FailedTask = "waits: "+ErrNoLeader.Error(), cluster.ReasonOther, MaxOutage, nil
+			st.Why, st.Reason, st.GiveUpAfter, st.FailedTask = "waits: "+ErrNoLeader.Error(), statustext.ReasonOther, MaxOutage, nil
 		}
 		w.Record(s.Spec.Name, st)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Explain says why a service does not serve, and returns the task whose log may say more, or nil.
@@ -21,7 +21,7 @@ func (w *Tracker) Explain(ctx context.Context, s swarm.Service) (text string, ta
 			return text, nil
 		}
 		st.Why = "has ended: " + Reason(*st.FailedTask)
-	case st.Reason == cluster.HookFailed:
+	case st.Reason == statustext.HookFailed:
 		return fmt.Sprintf("the update of service %s has stopped: %s", name, st.Why), nil
 	case st.Job:
 		text = fmt.Sprintf("job %s is not done: %d of %d tasks completed", name, st.Serving, st.Wanted)

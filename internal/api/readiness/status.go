@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Status describes how many tasks of a service run, and what prevents the others from
@@ -18,16 +19,16 @@ import (
 type Status struct {
 	Job             bool // its tasks complete instead of serving
 	Serving, Wanted int
-	Ended           int            // tasks among Serving that have completed and are not restarted, although the service is no job
-	Started         int            // tasks with a running container, healthy or not
-	Now             string         // state of a task that does not run yet, such as "preparing"
-	Why             string         // why tasks are missing; "" if the reason is not known
-	Reason          cluster.Reason // the kind of Why
-	GiveUpAfter     time.Duration  // how long Why may last before the deployment fails; 0: no limit
-	RolledBack      bool           // the service has its previous spec again
-	FailedTask      *swarm.Task    // the task that Why describes
-	Probation       time.Duration  // how long the tasks must keep running: after a crash, and while an update is monitored
-	Failures        int            // number of failed tasks, since a Tracker may miss the time between two tasks
+	Ended           int               // tasks among Serving that have completed and are not restarted, although the service is no job
+	Started         int               // tasks with a running container, healthy or not
+	Now             string            // state of a task that does not run yet, such as "preparing"
+	Why             string            // why tasks are missing; "" if the reason is not known
+	Reason          statustext.Reason // the kind of Why
+	GiveUpAfter     time.Duration     // how long Why may last before the deployment fails; 0: no limit
+	RolledBack      bool              // the service has its previous spec again
+	FailedTask      *swarm.Task       // the task that Why describes
+	Probation       time.Duration     // how long the tasks must keep running: after a crash, and while an update is monitored
+	Failures        int               // number of failed tasks, since a Tracker may miss the time between two tasks
 }
 
 // Serves reports whether all tasks run, or have completed.
@@ -106,10 +107,10 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st S
 
 // addUpdate adds the status of the service's update, whose reason replaces that of the tasks.
 func (st *Status) addUpdate(u *swarm.UpdateStatus) {
-	switch reason := cluster.ReasonOfUpdate(u); u.State {
+	switch reason := statustext.ReasonOfUpdate(u); u.State {
 	case swarm.UpdateStatePaused:
 		// A paused update is no failure if all tasks serve, unless a failed hook has paused it.
-		if st.Serving < st.Wanted || reason == cluster.HookFailed {
+		if st.Serving < st.Wanted || reason == statustext.HookFailed {
 			st.Why, st.Reason, st.GiveUpAfter = u.Message, reason, Immediately
 			if st.FailedTask != nil {
 				st.Why += ": " + Reason(*st.FailedTask)
@@ -118,9 +119,9 @@ func (st *Status) addUpdate(u *swarm.UpdateStatus) {
 	case swarm.UpdateStateUpdating:
 		st.Probation = maxMonitor // the swarm may still pause it or roll it back
 		switch reason {
-		case cluster.HookUnplaced, cluster.AwaitsAllocation, cluster.MoveFailed: // what it waits for may never come
+		case statustext.HookUnplaced, statustext.AwaitsAllocation, statustext.MoveFailed: // what it waits for may never come
 			st.Why, st.Reason, st.GiveUpAfter, st.FailedTask = "is "+u.Message, reason, PendingTimeout, nil
-		case cluster.HookRuns, cluster.AwaitsMove: // these have no time limit
+		case statustext.HookRuns, statustext.AwaitsMove: // these have no time limit
 			st.Why, st.Reason = "is "+u.Message, reason
 		}
 	case swarm.UpdateStateRollbackStarted:
@@ -187,11 +188,11 @@ func (st *Status) place(s swarm.Service, tasks []swarm.Task, failures int) {
 	if t.Status.State == swarm.TaskStateStarting && t.Status.ContainerStatus != nil && t.Status.ContainerStatus.PID != 0 {
 		st.Started++ // the container runs, but is not healthy yet
 	}
-	switch reason := cluster.ReasonOfTask(t.Status.Err); {
+	switch reason := statustext.ReasonOfTask(t.Status.Err); {
 	case lastFailed >= 0 && failures >= maxFailures:
 		st.SetWhy(tasks[lastFailed], fmt.Sprintf("has ended %d times: %s", failures, Reason(tasks[lastFailed])), Immediately)
-	case t.Status.State == swarm.TaskStatePending && reason == cluster.TaskWaits, // for its volumes
-		t.Status.State == swarm.TaskStateStarting && reason == cluster.TaskStartsSlowly:
+	case t.Status.State == swarm.TaskStatePending && reason == statustext.TaskWaits, // for its volumes
+		t.Status.State == swarm.TaskStateStarting && reason == statustext.TaskStartsSlowly:
 		st.setReason(t, reason, t.Status.Err, 0)
 	case (t.Status.State == swarm.TaskStatePending || t.Status.State == swarm.TaskStateNew) && t.Status.Err != "": // it waits for a node, or for a subnet
 		st.SetWhy(t, "waits: "+t.Status.Err, PendingTimeout)
@@ -223,11 +224,11 @@ func restartDelay(s swarm.Service) time.Duration {
 // SetWhy sets the reason for missing tasks. Of several reasons, the one with the shortest time
 // limit stays. If giveUpAfter is 0, there is no limit.
 func (st *Status) SetWhy(t swarm.Task, why string, giveUpAfter time.Duration) {
-	st.setReason(t, cluster.ReasonOther, why, giveUpAfter)
+	st.setReason(t, statustext.ReasonOther, why, giveUpAfter)
 }
 
 // setReason is SetWhy for a reason that callers tell apart.
-func (st *Status) setReason(t swarm.Task, reason cluster.Reason, why string, giveUpAfter time.Duration) {
+func (st *Status) setReason(t swarm.Task, reason statustext.Reason, why string, giveUpAfter time.Duration) {
 	hasShorterLimit := giveUpAfter != 0 && (st.GiveUpAfter == 0 || giveUpAfter < st.GiveUpAfter) // 0 is no limit
 	if st.Why != "" && !hasShorterLimit {
 		return

@@ -10,7 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // TaskLister returns the tasks of a service: those of its present spec, or all.
@@ -127,7 +127,7 @@ func (w *Tracker) count(s swarm.Service, tasks []swarm.Task) {
 // otherStarts reports whether a service other than the named one is making its first try to start, or is a job that runs.
 func (w *Tracker) otherStarts(name string) bool {
 	for other, st := range w.State {
-		if other != name && !st.Serves() && (st.Why == "" || st.Reason == cluster.TaskStartsSlowly) && st.Now != "" {
+		if other != name && !st.Serves() && (st.Why == "" || st.Reason == statustext.TaskStartsSlowly) && st.Now != "" {
 			return true
 		}
 	}

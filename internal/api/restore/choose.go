@@ -11,10 +11,11 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Choose returns the plan for a request, without its transfers. all has the oldest backup first.
-func Choose(all []cluster.Backup, volumes []cluster.NodeVolume, r cluster.ServiceRestore) (plan cluster.RestorePlan, _ error) {
+func Choose(all []cluster.Backup, volumes []skepapi.NodeVolume, r skepapi.ServiceRestore) (plan skepapi.RestorePlan, _ error) {
 	if all = slices.Clone(all); r.Until.IsZero() {
 		all = withoutReplaced(all, r.Service, volumes)
 	}
@@ -42,7 +43,7 @@ func Choose(all []cluster.Backup, volumes []cluster.NodeVolume, r cluster.Servic
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf("the dump of that time stands for none of its volumes, and is not loaded. "+
 				"'skep backup dump %.12s' prints it.", b.ID))
 		} else {
-			plan.Restores = append(plan.Restores, cluster.BackupRestore{Backup: b})
+			plan.Restores = append(plan.Restores, skepapi.BackupRestore{Backup: b})
 		}
 	}
 	return plan, nil
@@ -55,7 +56,7 @@ func isDump(b cluster.Backup) bool { return b.Kind == cluster.BackupDump }
 
 // CheckUsers returns a warning for each volume of a restore in place that other services use too, or that its service
 // does not mount. It also returns an error if the service mounts none of the restored volumes.
-func CheckUsers(all []cluster.NodeVolume, service string, restored []cluster.TransferVolume) (warnings []string, _ error) {
+func CheckUsers(all []skepapi.NodeVolume, service string, restored []cluster.TransferVolume) (warnings []string, _ error) {
 	unmounted := 0
 	for _, x := range restored {
 		var users, otherVolumes []string // the services that use x, and what the service mounts apart from x
@@ -67,7 +68,7 @@ func CheckUsers(all []cluster.NodeVolume, service string, restored []cluster.Tra
 			}
 		}
 		// users is also empty for a volume that replicas share, which the service may mount all the same.
-		shared := slices.ContainsFunc(all, func(v cluster.NodeVolume) bool {
+		shared := slices.ContainsFunc(all, func(v skepapi.NodeVolume) bool {
 			return v.Name == x.Name && !v.HoldsReplica() && !v.Kept && len(v.Services) > 0
 		})
 		if len(users) == 0 && len(otherVolumes) > 0 && !shared {
@@ -85,15 +86,15 @@ func CheckUsers(all []cluster.NodeVolume, service string, restored []cluster.Tra
 }
 
 // mountsAny reports whether a service has one of the volumes that a backup has copied.
-func mountsAny(volumes []cluster.NodeVolume, service string, b cluster.Backup) bool {
-	return slices.ContainsFunc(volumes, func(v cluster.NodeVolume) bool {
+func mountsAny(volumes []skepapi.NodeVolume, service string, b cluster.Backup) bool {
+	return slices.ContainsFunc(volumes, func(v skepapi.NodeVolume) bool {
 		return v.ID != "" && slices.Contains(v.Services, service) && slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool { return x.ID == v.ID })
 	})
 }
 
 // withoutReplaced drops a service's backups of volumes that it no longer mounts, if the same replica has a good backup of
 // a volume that it does mount. It overwrites all.
-func withoutReplaced(all []cluster.Backup, service string, volumes []cluster.NodeVolume) []cluster.Backup {
+func withoutReplaced(all []cluster.Backup, service string, volumes []skepapi.NodeVolume) []cluster.Backup {
 	good := map[string]bool{} // by slot
 	for _, b := range all {
 		if b.Owner == service && b.Stored() && b.Suspect == "" && mountsAny(volumes, service, b) {
@@ -107,7 +108,7 @@ func withoutReplaced(all []cluster.Backup, service string, volumes []cluster.Nod
 
 // withoutStaleCopies drops a backup of volumes that the service no longer mounts, if a newer dump of the same replica is
 // chosen.
-func withoutStaleCopies(chosen []cluster.Backup, volumes []cluster.NodeVolume) []cluster.Backup {
+func withoutStaleCopies(chosen []cluster.Backup, volumes []skepapi.NodeVolume) []cluster.Backup {
 	return slices.DeleteFunc(slices.Clone(chosen), func(b cluster.Backup) bool {
 		newerDump := func(x cluster.Backup) bool { return isDump(x) && x.Slot == b.Slot && x.Requested.After(b.Requested) }
 		return isCopy(b) && slices.ContainsFunc(chosen, newerDump) && !mountsAny(volumes, b.Owner, b)
@@ -115,10 +116,10 @@ func withoutStaleCopies(chosen []cluster.Backup, volumes []cluster.NodeVolume) [
 }
 
 // ofLostVolumes returns the backups that have a volume which is lost.
-func ofLostVolumes(all []cluster.Backup, volumes []cluster.NodeVolume) []cluster.Backup {
+func ofLostVolumes(all []cluster.Backup, volumes []skepapi.NodeVolume) []cluster.Backup {
 	return slices.DeleteFunc(slices.Clone(all), func(b cluster.Backup) bool {
 		b.Volumes = b.Sources()
-		return !slices.ContainsFunc(volumes, func(v cluster.NodeVolume) bool { return v.Lost && b.HasVolume(v.Name, v.ID) })
+		return !slices.ContainsFunc(volumes, func(v skepapi.NodeVolume) bool { return v.Lost && b.HasVolume(v.Name, v.ID) })
 	})
 }
 

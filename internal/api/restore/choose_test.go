@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestARestoreTakesTheNewestBackupOfEachReplica(t *testing.T) {
@@ -79,7 +80,7 @@ func TestARestoreByNameGoesByTheVolumesInUse(t *testing.T) {
 			Volumes: []cluster.TransferVolume{{Name: "data" + slot, ID: volume}},
 		}
 	}
-	volumes := []cluster.NodeVolume{{Name: "data1", ID: "a", Services: []string{"kv"}}, {Name: "data2", ID: "b", Services: []string{"kv"}, Lost: true}}
+	volumes := []skepapi.NodeVolume{{Name: "data1", ID: "a", Services: []string{"kv"}}, {Name: "data2", ID: "b", Services: []string{"kv"}, Lost: true}}
 	all := withoutReplaced([]cluster.Backup{of("first", "1", "a"), of("discarded", "1", "x"), of("second", "2", "b"), of("only", "3", "y")}, "kv", volumes)
 	if len(all) != 3 || all[1].ID != "second" {
 		t.Errorf("without those of replaced volumes: %v", all)

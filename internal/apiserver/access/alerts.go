@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // showAlerts returns the alerts and mutes of a client's services and stacks, and a mute of the whole swarm.
-func (r view) showAlerts(ctx context.Context, list cluster.AlertList) cluster.AlertList {
-	list.Alerts = each(list.Alerts, func(a cluster.AlertStatus) cluster.AlertStatus {
+func (r view) showAlerts(ctx context.Context, list skepapi.AlertList) skepapi.AlertList {
+	list.Alerts = each(list.Alerts, func(a skepapi.AlertStatus) skepapi.AlertStatus {
 		if r.id.HidesData() && a.Kind == health.Commit.Alert() { // a reason that skep 1.2 has stored may quote a value
 			a.Reason = "see 'skep stack history --commits " + a.Stack + "'"
 		}
@@ -20,7 +21,7 @@ func (r view) showAlerts(ctx context.Context, list cluster.AlertList) cluster.Al
 	if !r.id.Scoped() {
 		return list
 	}
-	list.Alerts = filter(list.Alerts, func(a *cluster.AlertStatus) bool { return r.ownsSubject(ctx, a.ServiceID, a.Stack) })
+	list.Alerts = filter(list.Alerts, func(a *skepapi.AlertStatus) bool { return r.ownsSubject(ctx, a.ServiceID, a.Stack) })
 	for i, a := range list.Alerts {
 		if a.CauseKind != health.NodeDown.Alert() { // it may be a service of another client
 			list.Alerts[i].Cause, list.Alerts[i].CauseKind = "", ""
@@ -32,9 +33,9 @@ func (r view) showAlerts(ctx context.Context, list cluster.AlertList) cluster.Al
 
 // showProblems returns the problems of a client's services and stacks, and those of nodes and the swarm without the names of
 // other objects.
-func (r view) showProblems(ctx context.Context, all []cluster.ProblemStatus) []cluster.ProblemStatus {
+func (r view) showProblems(ctx context.Context, all []skepapi.ProblemStatus) []skepapi.ProblemStatus {
 	if !r.id.Role.Includes(logs) {
-		all = each(all, func(p cluster.ProblemStatus) cluster.ProblemStatus {
+		all = each(all, func(p skepapi.ProblemStatus) skepapi.ProblemStatus {
 			p.Check = ""
 			return p
 		})
@@ -44,7 +45,7 @@ func (r view) showProblems(ctx context.Context, all []cluster.ProblemStatus) []c
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // info also answers without a leader
 	defer cancel()
-	shown := []cluster.ProblemStatus{}
+	shown := []skepapi.ProblemStatus{}
 	keys, listed := map[string]string{}, map[string]bool{} // keys leads from the key of a problem to that of what is shown
 	for _, p := range all {
 		key := p.Key()
@@ -97,7 +98,7 @@ func (r view) showTimeline(ctx context.Context, all []cluster.Happening) []clust
 const forAdmins = "the details are shown only to clients of the whole swarm"
 
 // onlyTitle returns the problem of a node or the swarm without the texts that may name a network, port or service.
-func onlyTitle(p cluster.ProblemStatus, rule health.Rule) cluster.ProblemStatus {
+func onlyTitle(p skepapi.ProblemStatus, rule health.Rule) skepapi.ProblemStatus {
 	if !strings.Contains(rule.Title, "NAME") && p.NodeID == "" { // the name may be that of a network
 		p.Name = ""
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Rights returns the rights of a limited client for the checks that only the leader can make, or nil; see OnData.
@@ -42,10 +43,10 @@ func (r view) showData(ctx context.Context, answer any) any {
 		return confine.SeesVolume(&r.id.ClientRights, name, labels, seals, stacks) && unavailable == nil
 	}
 	switch v := answer.(type) {
-	case []cluster.NodeVolume:
-		return filter(v, func(x *cluster.NodeVolume) bool { return isVisible(x.Name, x.Labels) })
-	case []cluster.TransferStatus:
-		return filter(v, func(t *cluster.TransferStatus) bool {
+	case []skepapi.NodeVolume:
+		return filter(v, func(x *skepapi.NodeVolume) bool { return isVisible(x.Name, x.Labels) })
+	case []skepapi.TransferStatus:
+		return filter(v, func(t *skepapi.TransferStatus) bool {
 			return !slices.ContainsFunc(t.Volumes, func(x cluster.TransferVolume) bool { return !isVisible(x.Name, x.Labels) })
 		})
 	case []cluster.Backup:

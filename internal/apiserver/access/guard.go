@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Guard checks the requests of one daemon. Its fields look up the objects that requests refer to.
@@ -27,7 +28,7 @@ type Guard struct {
 	Container  func(ctx context.Context, ref string) (container.InspectResponse, error)
 	Containers func(ctx context.Context) ([]container.Summary, error)
 	// TaskContainer finds the container of a task on any node. It returns errdefs.ErrNotFound if this node is not a manager.
-	TaskContainer func(ctx context.Context, ref string) (cluster.TaskContainer, error)
+	TaskContainer func(ctx context.Context, ref string) (skepapi.TaskContainer, error)
 	ImageID       func(ctx context.Context, ref string) (string, error)
 	Volumes       Volumes
 	Networks      Networks
@@ -222,7 +223,7 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 		return s.ID, err
 	case OnTask:
 		// For a task that the managers no longer have, the answer only repeats the id and the slot in ref.
-		if _, _, former := cluster.ParseFormerTaskRef(ref); former && r.pattern == "GET /tasks/{id}" {
+		if _, _, former := skepapi.ParseFormerTaskRef(ref); former && r.pattern == "GET /tasks/{id}" {
 			return ref, nil
 		}
 		t, err := r.task(ctx, ref)

@@ -14,8 +14,8 @@ import (
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/api/types/volume"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // hidden replaces a value that the client may not see.
@@ -183,7 +183,7 @@ func (r view) hideInTaskSpec(t swarm.TaskSpec) swarm.TaskSpec {
 func (r view) hideInTask(t swarm.Task) swarm.Task {
 	t.Spec = r.hideInTaskSpec(t.Spec)
 	if !r.id.Role.Includes(logs) {
-		t.Status.Err, _, _ = strings.Cut(t.Status.Err, cluster.LastCheck)
+		t.Status.Err, _, _ = strings.Cut(t.Status.Err, statustext.LastCheck)
 	}
 	return t
 }

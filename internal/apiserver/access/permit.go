@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -36,7 +37,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		return r.Permit(req, &v.Revision)
 	case *network.CreateRequest:
 		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.checkNewNetwork(ctx, v) })
-	case *cluster.Proposal:
+	case *skepapi.Proposal:
 		return r.checkProposal(ctx, v)
 	case *container.CreateRequest:
 		if err := (containerCheck{r.scope}).checkOutsideSeals(ctx, v); err != nil {
@@ -49,9 +50,9 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	switch v := body.(type) {
 	case *container.ExecStartRequest, *registry.AuthConfig:
 		return nil
-	case *cluster.MoveRequest, *cluster.RestoreRequest, *cluster.ServiceRestore, *cluster.MuteRequest, *cluster.DeployReport: // see OnData
+	case *skepapi.MoveRequest, *skepapi.RestoreRequest, *skepapi.ServiceRestore, *skepapi.MuteRequest, *cluster.DeployReport: // see OnData
 		return nil
-	case *cluster.ValuesChange, *cluster.ExpiryRequest, *cluster.CommitRequest: // see OnOwn
+	case *skepapi.ValuesChange, *skepapi.ExpiryRequest, *skepapi.CommitRequest: // see OnOwn
 		return nil
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil
@@ -75,7 +76,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 			}
 		}
 		return r.id.Refuse(confine.Resources(v.Resources, &r.id.ClientRights))
-	case *cluster.RunRequest:
+	case *skepapi.RunRequest:
 		return serviceCheck{r.scope}.run(ctx, id, v)
 	case *container.ExecCreateRequest:
 		if v.Privileged {
@@ -335,7 +336,7 @@ func (r *Request) checkClusterVolumeRefs(ctx context.Context, spec *volume.Clust
 
 // checkProposal checks the objects of a proposal as they will be checked when they are written, so that a deploy is refused before
 // its first step.
-func (r *Request) checkProposal(ctx context.Context, p *cluster.Proposal) error {
+func (r *Request) checkProposal(ctx context.Context, p *skepapi.Proposal) error {
 	r.proposal = p
 	err := r.asLimited(ctx, withLabel(nil, labels.AuthorRevision, p.Revision), func(r *Request) error {
 		for i, ref := range p.Removed {

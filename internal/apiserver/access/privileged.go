@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/template"
 )
@@ -92,7 +93,7 @@ func (r serviceCheck) remove(ctx context.Context, s *swarm.Service) error {
 
 // run returns an error if the tasks of a service can reach more than the client may. The client becomes the author of
 // the one-off command, so that the node checks the volumes that only it knows.
-func (r serviceCheck) run(ctx context.Context, id string, req *cluster.RunRequest) error {
+func (r serviceCheck) run(ctx context.Context, id string, req *skepapi.RunRequest) error {
 	s, err := r.service(ctx, id)
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -23,7 +24,7 @@ type scope struct {
 	id      *Identity // nil if the client has all rights
 	pattern string    // method and path of the route
 	// proposal has the objects that the services of a proposal may refer to before they exist.
-	proposal *cluster.Proposal
+	proposal *skepapi.Proposal
 	cache
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // serviceCheck checks the writes of services.
@@ -70,7 +71,7 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec, exactVer
 
 // showsHook reports whether the update of a service waits for a hook, or has failed at one.
 func showsHook(s swarm.Service) bool {
-	return cluster.ReasonOfUpdate(s.UpdateStatus).AtHook()
+	return statustext.ReasonOfUpdate(s.UpdateStatus).AtHook()
 }
 
 // check checks a new version of a service. current is empty for a new service.

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Public is an answer that every client of its route may see as it is. It is for types that this package cannot name.
@@ -41,16 +42,16 @@ type view struct{ *scope }
 
 func (r view) show(ctx context.Context, answer any) (any, error) {
 	switch v := answer.(type) {
-	case Public, system.VersionResponse, []swarm.Node, swarm.Node, cluster.Usage, []cluster.NodeDisk, []cluster.RebootStatus:
+	case Public, system.VersionResponse, []swarm.Node, swarm.Node, skepapi.Usage, []skepapi.NodeDisk, []skepapi.RebootStatus:
 		// They describe the host and the swarm.
 	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,
-		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job, cluster.TransferStatus, cluster.Mute, cluster.Deploy:
+		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job, skepapi.TransferStatus, cluster.Mute, cluster.Deploy:
 		// They describe the object that has been checked.
 	case container.PruneReport, image.PruneReport, network.PruneReport, volume.PruneReport, []image.DeleteResponse,
 		registry.DistributionInspect, registry.AuthResponse, []registry.SearchResult:
 		// They report what the request has done.
-	case []cluster.StackStatus, cluster.RestorePlan, cluster.Figures:
+	case []cluster.StackStatus, skepapi.RestorePlan, skepapi.Figures:
 		// The manager has filtered it; see Request.Rights.
 	case container.ExecCreateResponse:
 		r.guard.execs.add(r.id, v.ID) // only this client may use the exec
@@ -97,28 +98,28 @@ func (r view) showList(ctx context.Context, answer any) any {
 		return each(r.ownTasks(ctx, v), r.hideInTask)
 	case []control.Job:
 		return filter(v, func(j *control.Job) bool { return r.id.Owns(r.serviceLabels(ctx)[j.ID]) })
-	case []cluster.SealStatus:
-		return filter(v, func(s *cluster.SealStatus) bool { return r.id.Owns(map[string]string{cluster.LabelStack: s.Stack}) })
-	case []cluster.ProblemStatus:
+	case []skepapi.SealStatus:
+		return filter(v, func(s *skepapi.SealStatus) bool { return r.id.Owns(map[string]string{cluster.LabelStack: s.Stack}) })
+	case []skepapi.ProblemStatus:
 		return r.showProblems(ctx, v)
 	case []cluster.Happening:
 		return r.showTimeline(ctx, v)
-	case []cluster.Risk:
-		return filter(v, func(x *cluster.Risk) bool { return x.ServiceID == "" || r.id.Owns(r.serviceLabels(ctx)[x.ServiceID]) })
-	case cluster.AlertList:
+	case []skepapi.Risk:
+		return filter(v, func(x *skepapi.Risk) bool { return x.ServiceID == "" || r.id.Owns(r.serviceLabels(ctx)[x.ServiceID]) })
+	case skepapi.AlertList:
 		return r.showAlerts(ctx, v)
-	case cluster.GatewayStatus:
+	case skepapi.GatewayStatus:
 		if r.id.Scoped() { // the errors of wildcards may quote a provider
-			v.Certificates, v.Entry = cluster.CertificateOverview{}, cluster.EntryStatus{}
+			v.Certificates, v.Entry = skepapi.CertificateOverview{}, skepapi.EntryStatus{}
 			v.Settings.EntrySettings = cluster.EntrySettings{} // it has the names of other stacks
-			v.Nodes = each(v.Nodes, func(n cluster.GatewayNode) cluster.GatewayNode {
-				if n.State == cluster.GatewayFailed { // the reason may name the objects of any stack
+			v.Nodes = each(v.Nodes, func(n skepapi.GatewayNode) skepapi.GatewayNode {
+				if n.State == skepapi.GatewayFailed { // the reason may name the objects of any stack
 					n.Message = forAdmins
 				}
 				return n
 			})
 		}
-		v.Services = filter(v.Services, func(s *cluster.RoutedService) bool { return r.id.Owns(r.serviceLabels(ctx)[s.ID]) })
+		v.Services = filter(v.Services, func(s *skepapi.RoutedService) bool { return r.id.Owns(r.serviceLabels(ctx)[s.ID]) })
 		return v
 	case []swarm.Secret:
 		given := r.givenPayloads(ctx)

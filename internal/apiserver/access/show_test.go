@@ -13,6 +13,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -53,7 +55,7 @@ func TestRevisionsGetTheRightsThatBothHave(t *testing.T) {
 func TestListsLeaveOutTheVolumesOfALongerStack(t *testing.T) {
 	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{Stacks: func() []string { return []string{"shop_prod"} }}, nil }}
 	r := g.Begin(&Identity{Name: "shop", ClientRights: cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/volumes")
-	got, err := Show(t.Context(), r, []cluster.NodeVolume{{Name: "shop_prod_data"}, {Name: "shop_db_data"}})
+	got, err := Show(t.Context(), r, []skepapi.NodeVolume{{Name: "shop_prod_data"}, {Name: "shop_db_data"}})
 	if err != nil || len(got) != 1 || got[0].Name != "shop_db_data" {
 		t.Errorf("the client of shop sees %v, %v", got, err)
 	}
@@ -73,7 +75,7 @@ func TestBackupsDoNotNameTheServicesOfOthers(t *testing.T) {
 }
 
 func TestTheOutputOfAHealthCheckCountsAsALog(t *testing.T) {
-	task := swarm.Task{Status: swarm.TaskStatus{Err: "unhealthy" + cluster.LastCheck + "wrong password x"}}
+	task := swarm.Task{Status: swarm.TaskStatus{Err: "unhealthy" + statustext.LastCheck + "wrong password x"}}
 	for role, want := range map[cluster.Role]string{cluster.RoleRead: "unhealthy", logs: task.Status.Err} {
 		r := new(Guard).Begin(&Identity{Name: "ci", ClientRights: cluster.ClientRights{Role: role}}, "GET /tasks/{id}")
 		if got, err := Show(t.Context(), r, task); err != nil || got.Status.Err != want {
@@ -104,12 +106,12 @@ func TestReadersDoNotSeeTheOptionsOfALogPlugin(t *testing.T) {
 func TestTheProblemsOfNodesDoNotNameOtherStacks(t *testing.T) {
 	g := &Guard{Swarm: func() (Swarm, error) { return Swarm{}, nil }}
 	r := g.Begin(&Identity{Name: "shop", ClientRights: cluster.ClientRights{Role: operate, Stacks: []string{"shop"}}}, "GET /skep/problems")
-	describe := func(kind health.Kind, about, name, node string) cluster.ProblemStatus {
+	describe := func(kind health.Kind, about, name, node string) skepapi.ProblemStatus {
 		p := problems.Describe(health.Condition{Kind: kind, About: about, Detail: "bank_web"}, name)
 		p.NodeID = node
 		return p
 	}
-	all := []cluster.ProblemStatus{
+	all := []skepapi.ProblemStatus{
 		describe(health.PortTaken, "bank 1", "w1", "n1"), describe(health.PortTaken, "bank 2", "w1", "n1"),
 		describe(health.SubnetOverlap, "bank_net", "w1", "n1"), describe(health.Gateway, "w1", "w1", "n1"),
 		describe(health.Path, "bank_net", "bank_net", ""), {Problem: cluster.Problem{Stack: "shop", Reason: "own"}},

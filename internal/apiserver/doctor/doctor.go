@@ -13,26 +13,26 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // Level is the severity of a finding.
-type Level = cluster.FindingLevel
+type Level = skepapi.FindingLevel
 
 // The levels.
 const (
-	OK      = cluster.FindingOK
-	Warning = cluster.FindingWarning
-	Error   = cluster.FindingError
+	OK      = skepapi.FindingOK
+	Warning = skepapi.FindingWarning
+	Error   = skepapi.FindingError
 )
 
 // Finding is the result of a check.
-type Finding = cluster.Finding
+type Finding = skepapi.Finding
 
 // Doctor checks a host. All fields are required unless their comments say otherwise.
 type Doctor struct {
@@ -64,7 +64,7 @@ const timeout = 10 * time.Second
 
 // Examine runs all checks in a fixed order, and adds the known problems to their checks. A check without problems has one
 // finding of level OK, except for those of logs and of what only managers know.
-func (d *Doctor) Examine(ctx context.Context, problems []cluster.ProblemStatus) []Finding {
+func (d *Doctor) Examine(ctx context.Context, problems []skepapi.ProblemStatus) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	info := d.Member.Info(ctx)
@@ -106,7 +106,7 @@ func (d *Doctor) Examine(ctx context.Context, problems []cluster.ProblemStatus) 
 func nothing() []Finding { return nil }
 
 // findingsOf returns the problems that belong to a check.
-func findingsOf(problems []cluster.ProblemStatus, check string) (found []Finding) {
+func findingsOf(problems []skepapi.ProblemStatus, check string) (found []Finding) {
 	for _, p := range problems {
 		if r := health.Kind(p.Condition).Rule(); r.Check == check {
 			f := Finding{Level: Warning, Text: p.Warning, Condition: p.Condition}

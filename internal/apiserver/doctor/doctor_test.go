@@ -13,9 +13,9 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -50,9 +50,9 @@ func TestExamine(t *testing.T) {
 		Host: &hostinfo.Host{Kernel: "6.1", Cgroups: t.TempDir()}, Health: board, MTU: 1 << 20, Modules: modules,
 		Member: member{swarm.Info{LocalNodeState: swarm.LocalNodeStateActive, NodeID: "me", NodeAddr: "127.0.0.1", RemoteManagers: []swarm.Peer{{NodeID: "m", Addr: "127.0.0.1:1"}}}},
 	}
-	var known []cluster.ProblemStatus
+	var known []skepapi.ProblemStatus
 	for _, c := range board.List() {
-		known = append(known, cluster.ProblemStatus{Condition: string(c.Kind), Warning: c.Text()})
+		known = append(known, skepapi.ProblemStatus{Condition: string(c.Kind), Warning: c.Text()})
 	}
 	found := d.Examine(t.Context(), known)
 	for about, c := range map[string]struct {

@@ -13,10 +13,10 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -31,9 +31,9 @@ const (
 )
 
 // ServeProbe returns the handler for requests of network tests.
-func ServeProbe(probe func(context.Context, cluster.Probe) (cluster.Probed, error)) func(context.Context, func(any) error, func([]byte) error) error {
+func ServeProbe(probe func(context.Context, skepapi.Probe) (skepapi.Probed, error)) func(context.Context, func(any) error, func([]byte) error) error {
 	return func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
-		var req cluster.Probe
+		var req skepapi.Probe
 		if err := decode(&req); err != nil {
 			return errs.Invalidf("probe: %v", err)
 		}
@@ -57,7 +57,7 @@ type Nodes interface {
 // ExamineNetwork tests the swarm's networks: all nodes send packets to each other and connect to
 // services. It returns what fails, after the known problems of the nodes' networks.
 // Error kind: Unavailable, if this node is not a manager.
-func (d *Doctor) ExamineNetwork(ctx context.Context, known []cluster.ProblemStatus) ([]Finding, error) {
+func (d *Doctor) ExamineNetwork(ctx context.Context, known []skepapi.ProblemStatus) ([]Finding, error) {
 	api, err := d.Member.Control()
 	if err != nil {
 		return nil, err
@@ -107,9 +107,9 @@ func (d *Doctor) ExamineNetwork(ctx context.Context, known []cluster.ProblemStat
 }
 
 // hostFindings returns the known problems that break the networks of a node.
-func hostFindings(known []cluster.ProblemStatus) []Finding {
-	known = slices.DeleteFunc(slices.Clone(known), func(p cluster.ProblemStatus) bool {
-		return p.Severity == cluster.SeverityNote || p.Condition == string(health.Path) // paths are tested again
+func hostFindings(known []skepapi.ProblemStatus) []Finding {
+	known = slices.DeleteFunc(slices.Clone(known), func(p skepapi.ProblemStatus) bool {
+		return p.Severity == skepapi.SeverityNote || p.Condition == string(health.Path) // paths are tested again
 	})
 	found := slices.Concat(findingsOf(known, "network"), findingsOf(known, "firewall"), findingsOf(known, "ports"))
 	for i := range found {
@@ -153,7 +153,7 @@ func (d *Doctor) examinePaths(ctx context.Context, sw *control.Swarm, nodes []sw
 		found = append(found, Finding{About: "nodes", Level: Warning, Text: fmt.Sprintf("node %s is %s and was not tested", name(n.ID), n.Status.State),
 			Do: "start its host and daemon, or remove it: skep node rm " + name(n.ID)})
 	}
-	l := networkTest{nodes: d.Nodes, paths: paths{}, failed: map[string]error{}, services: map[string][]cluster.ServiceProbe{}}
+	l := networkTest{nodes: d.Nodes, paths: paths{}, failed: map[string]error{}, services: map[string][]skepapi.ServiceProbe{}}
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })
 	l.run(ctx, up, services)
 	for _, id := range slices.Sorted(maps.Keys(l.failed)) {
@@ -191,7 +191,7 @@ type networkTest struct {
 	nodes    Nodes
 	paths    paths
 	failed   map[string]error // errors of nodes that did not answer
-	services map[string][]cluster.ServiceProbe
+	services map[string][]skepapi.ServiceProbe
 }
 
 // run repeats the test until the maximum packet size of each path is known, or maxTries is reached.
@@ -212,7 +212,7 @@ func (l *networkTest) run(ctx context.Context, nodes []string, services bool) {
 }
 
 // targets has the nodes to which each node sends packets. A node without any only receives.
-type targets map[string][]cluster.ProbeTarget
+type targets map[string][]skepapi.ProbeTarget
 
 // ring lets each node send to the following nodes in a ring. The packets have the smallest size and
 // the largest, for which 0 stands. In a large swarm, one test does not include all pairs of nodes.
@@ -220,8 +220,8 @@ func ring(nodes []string) targets {
 	all := targets{}
 	for i, from := range nodes {
 		all[from] = nil
-		for j := 1; j < len(nodes) && j <= cluster.MaxProbed; j++ {
-			all[from] = append(all[from], cluster.ProbeTarget{Node: nodes[(i+j)%len(nodes)], Sizes: []int{smallest, 0}})
+		for j := 1; j < len(nodes) && j <= skepapi.MaxProbed; j++ {
+			all[from] = append(all[from], skepapi.ProbeTarget{Node: nodes[(i+j)%len(nodes)], Sizes: []int{smallest, 0}})
 		}
 	}
 	return all
@@ -232,10 +232,10 @@ func (ps paths) todo() targets {
 	all := targets{}
 	for _, w := range slices.SortedFunc(maps.Keys(ps), way.compare) {
 		sizes := ps[w].next()
-		if len(sizes) == 0 || slices.ContainsFunc(all[w.from], func(t cluster.ProbeTarget) bool { return t.Node == w.to }) {
+		if len(sizes) == 0 || slices.ContainsFunc(all[w.from], func(t skepapi.ProbeTarget) bool { return t.Node == w.to }) {
 			continue // test one network of a pair at a time
 		}
-		all[w.from] = append(all[w.from], cluster.ProbeTarget{Node: w.to, Sizes: sizes})
+		all[w.from] = append(all[w.from], skepapi.ProbeTarget{Node: w.to, Sizes: sizes})
 		if _, listens := all[w.to]; !listens {
 			all[w.to] = nil
 		}
@@ -245,18 +245,18 @@ func (ps paths) todo() targets {
 
 // request sends the request to all nodes at the same time, because they only receive packets during a
 // test.
-func (l *networkTest) request(ctx context.Context, all targets, services bool) map[string]*cluster.Probed {
+func (l *networkTest) request(ctx context.Context, all targets, services bool) map[string]*skepapi.Probed {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	run := ident.New()
-	results := map[string]*cluster.Probed{}
+	results := map[string]*skepapi.Probed{}
 	var first time.Time // of the first result
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	for id, to := range all {
 		asking.Go(func() {
-			b, err := l.nodes.Ask(ctx, id, KindProbe, cluster.Probe{Run: run, Node: id, To: to, Services: services})
-			p := new(cluster.Probed)
+			b, err := l.nodes.Ask(ctx, id, KindProbe, skepapi.Probe{Run: run, Node: id, To: to, Services: services})
+			p := new(skepapi.Probed)
 			if err == nil {
 				err = json.Unmarshal(b, p)
 			}

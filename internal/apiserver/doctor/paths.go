@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // way is a path from one node to another in a network.
@@ -34,8 +34,8 @@ func (w way) compare(v way) int {
 const smallest = 200
 
 // take adds the results of the nodes' simultaneous tests.
-func (ps paths) take(results map[string]*cluster.Probed) {
-	received := map[way]cluster.ProbePath{}
+func (ps paths) take(results map[string]*skepapi.Probed) {
+	received := map[way]skepapi.ProbePath{}
 	for node, p := range results {
 		for _, h := range p.Heard {
 			received[way{h.Node, node, h.Network}] = h
@@ -56,7 +56,7 @@ func (ps paths) take(results map[string]*cluster.Probed) {
 }
 
 // add records one test of the path: the packets that were sent and received, and the error of a TCP connection or "".
-func (p *path) add(sent, received cluster.ProbePath, tcpError string) {
+func (p *path) add(sent, received skepapi.ProbePath, tcpError string) {
 	p.tries++
 	p.tcpError = tcpError
 	p.offload = p.offload || received.Offload
@@ -81,9 +81,9 @@ func (p *path) add(sent, received cluster.ProbePath, tcpError string) {
 func (p *path) next() []int {
 	switch {
 	case p.most > 0 && p.lost > p.most+1:
-		step := max(1, (p.lost-p.most)/cluster.MaxProbeSizes)
+		step := max(1, (p.lost-p.most)/skepapi.MaxProbeSizes)
 		var sizes []int
-		for size := p.most + step; size < p.lost && len(sizes) < cluster.MaxProbeSizes; size += step {
+		for size := p.most + step; size < p.lost && len(sizes) < skepapi.MaxProbeSizes; size += step {
 			sizes = append(sizes, size)
 		}
 		return sizes

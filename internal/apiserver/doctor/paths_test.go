@@ -8,7 +8,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // cable is a fake swarm network. The test decides which packets pass.
@@ -21,22 +21,22 @@ type cable struct {
 
 // Ask implements Nodes. A node reports every packet that could arrive; only those that were sent count.
 func (c *cable) Ask(_ context.Context, node, _ string, req any) ([]byte, error) {
-	p := req.(cluster.Probe)
+	p := req.(skepapi.Probe)
 	if node == c.old {
 		return nil, fmt.Errorf("this node cannot answer")
 	}
-	out := cluster.Probed{Unreachable: map[string]string{}}
+	out := skepapi.Probed{Unreachable: map[string]string{}}
 	for _, to := range p.To {
 		if c.deaf != nil && c.deaf(node, to.Node) {
 			out.Unreachable[to.Node] = "timeout"
 		}
 		for _, encrypted := range []bool{false, true} {
-			out.Sent = append(out.Sent, cluster.ProbePath{Node: to.Node, Network: fmt.Sprint(encrypted), Encrypted: encrypted, Sizes: c.sizes(to.Sizes), Offload: !encrypted})
+			out.Sent = append(out.Sent, skepapi.ProbePath{Node: to.Node, Network: fmt.Sprint(encrypted), Encrypted: encrypted, Sizes: c.sizes(to.Sizes), Offload: !encrypted})
 		}
 	}
 	for _, from := range []string{"a", "b", "c", "d"} {
 		for _, encrypted := range []bool{false, true} {
-			h := cluster.ProbePath{Node: from, Network: fmt.Sprint(encrypted), Encrypted: encrypted}
+			h := skepapi.ProbePath{Node: from, Network: fmt.Sprint(encrypted), Encrypted: encrypted}
 			for size := 1; size <= c.mtu && from != node; size++ {
 				if c.passes(from, node, size, encrypted) {
 					h.Sizes, h.Offload = append(h.Sizes, size), true
@@ -86,7 +86,7 @@ func TestPathProblemsAreReportedOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.cable.mtu = 1450
-			l := networkTest{nodes: &c.cable, paths: paths{}, failed: map[string]error{}, services: map[string][]cluster.ServiceProbe{}}
+			l := networkTest{nodes: &c.cable, paths: paths{}, failed: map[string]error{}, services: map[string][]skepapi.ServiceProbe{}}
 			l.run(t.Context(), []string{"a", "b", "c", "d"}, false)
 			found := l.paths.judge(4789, func(id string) string { return id })
 			ok := len(found) == len(c.want)
@@ -107,7 +107,7 @@ func TestAdviceHasTheMTUOfEncryptedNetworks(t *testing.T) {
 	c := &cable{mtu: 1450, passes: func(_, to string, size int, encrypted bool) bool {
 		return to != "d" || size <= 1162 || !encrypted && size <= 1250
 	}}
-	l := networkTest{nodes: c, paths: paths{}, failed: map[string]error{}, services: map[string][]cluster.ServiceProbe{}}
+	l := networkTest{nodes: c, paths: paths{}, failed: map[string]error{}, services: map[string][]skepapi.ServiceProbe{}}
 	l.run(t.Context(), []string{"a", "b", "c", "d"}, false)
 	found := l.paths.judge(4789, func(id string) string { return id })
 	// The tries may end before the last digit of the second limit is known.
@@ -125,7 +125,7 @@ func TestRing(t *testing.T) {
 	}
 	heard := map[string]int{}
 	for from, to := range ring(nodes) {
-		if len(to) != cluster.MaxProbed {
+		if len(to) != skepapi.MaxProbed {
 			t.Errorf("%s sends to %d", from, len(to))
 		}
 		for _, x := range to {
@@ -145,7 +145,7 @@ func TestRing(t *testing.T) {
 
 // TestPrintable checks that text from a node cannot control the user's terminal.
 func TestPrintable(t *testing.T) {
-	found := judgeServices(map[string][]cluster.ServiceProbe{"a": {{Service: "web", Network: "app", Address: "\x1b[2J" + strings.Repeat("ü", maxText)}}}, nil, func(id string) string { return id })
+	found := judgeServices(map[string][]skepapi.ServiceProbe{"a": {{Service: "web", Network: "app", Address: "\x1b[2J" + strings.Repeat("ü", maxText)}}}, nil, func(id string) string { return id })
 	for _, f := range printable(found) {
 		if strings.Contains(f.Text, "\x1b") || len(f.Text) > maxText || !utf8.ValidString(f.Text) {
 			t.Errorf("%q", f.Text)

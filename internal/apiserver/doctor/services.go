@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Published ports are tested on every node, with a limit for simultaneous connections.
@@ -26,7 +27,7 @@ const (
 
 // judgeServices returns the problems that nodes have found when they connected to services in their
 // networks. Nodes with the same problem share a finding.
-func judgeServices(probesByNode map[string][]cluster.ServiceProbe, services []swarm.Service, name func(string) string) []Finding {
+func judgeServices(probesByNode map[string][]skepapi.ServiceProbe, services []swarm.Service, name func(string) string) []Finding {
 	type complaint struct{ about, text string }
 	nodesOf := map[complaint][]string{}
 	tested := map[string]bool{}

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/skep-dev/skep/internal/api/advice"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -16,16 +18,17 @@ func overlaps(api *control.API, except string) map[string]Finding {
 	found := map[string]Finding{}
 	for _, network := range v.Networks() {
 		var hosts []string
-		var text func(host string, ingress bool) string
+		var last cluster.Overlap
 		subnets := network.Subnets()
 		for _, n := range v.Nodes() {
 			if overlap, ok := subnets.Overlap(n.HostSubnets); ok && n.ID != except && n.Description != nil {
-				hosts, text = append(hosts, n.Description.Hostname), overlap.Text
+				hosts = append(hosts, n.Description.Hostname)
+				last = overlap
 			}
 		}
 		if slices.Sort(hosts); len(hosts) > 0 && !network.PendingDelete {
 			found["network "+network.Spec.Name] = Finding{About: "subnets", Level: Warning,
-				Text: text("node "+list(hosts), network.Spec.Ingress),
+				Text: advice.Overlap(last, "node "+list(hosts), network.Spec.Ingress),
 				Do:   health.OverlapRemedy(network.Spec.Name, network.Spec.Ingress)}
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -58,7 +58,7 @@ func (c *busyCable) Ask(ctx context.Context, node, kind string, req any) ([]byte
 func TestABusyNodeIsNoBrokenPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &busyCable{cable{mtu: 1450, passes: func(from, to string, _ int, _ bool) bool { return from != "c" && to != "c" }}}
-		l := networkTest{nodes: c, paths: paths{}, failed: map[string]error{}, services: map[string][]cluster.ServiceProbe{}}
+		l := networkTest{nodes: c, paths: paths{}, failed: map[string]error{}, services: map[string][]skepapi.ServiceProbe{}}
 		l.run(t.Context(), []string{"a", "b", "c"}, false)
 		if found := l.paths.judge(dataPort, func(id string) string { return id }); len(found) > 0 {
 			t.Errorf("found %+v", found)
@@ -67,9 +67,9 @@ func TestABusyNodeIsNoBrokenPath(t *testing.T) {
 }
 
 func TestNetworkDoctorNamesKnownProblemsOfHosts(t *testing.T) {
-	found := hostFindings([]cluster.ProblemStatus{
+	found := hostFindings([]skepapi.ProblemStatus{
 		{Condition: string(health.ForwardingOff)}, {Condition: string(health.Path)}, {Condition: string(health.DiskFull)},
-		{Condition: string(health.SubnetOverlap), Severity: cluster.SeverityNote},
+		{Condition: string(health.SubnetOverlap), Severity: skepapi.SeverityNote},
 	})
 	if len(found) != 1 || found[0].Condition != string(health.ForwardingOff) || found[0].Level != Error {
 		t.Errorf("found %+v", found)

@@ -16,21 +16,22 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/grants"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Grants contains the clients of the API on the network, and the audit log of the swarm. *grants.API implements it.
 type Grants interface {
 	Grants(ctx context.Context) ([]grants.Listed, error)
-	CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error)
-	RotateGrant(ctx context.Context, name string) (cluster.Credentials, error)
-	UpdateGrant(ctx context.Context, name string, c cluster.RightsChange) (cluster.ClientRights, error)
+	CreateGrant(ctx context.Context, g cluster.Grant) (skepapi.Credentials, error)
+	RotateGrant(ctx context.Context, name string) (skepapi.Credentials, error)
+	UpdateGrant(ctx context.Context, name string, c skepapi.RightsChange) (cluster.ClientRights, error)
 	RemoveGrant(ctx context.Context, name string) error
 	SetPassword(ctx context.Context, name, password string) error
 	SetOIDC(ctx context.Context, o *cluster.OIDC) error
 	UpdateOIDC(ctx context.Context, o cluster.OIDC) error
 	Remote(ctx context.Context) (grants.Remote, error)
 	SetRemote(ctx context.Context, r grants.RemoteChange) error
-	AuditLog(ctx context.Context, since time.Time) ([]cluster.Audited, error)
+	AuditLog(ctx context.Context, since time.Time) ([]skepapi.Audited, error)
 	WatchAudit() (changed <-chan struct{}, stop func())
 }
 
@@ -38,7 +39,7 @@ type Grants interface {
 type Sockets interface {
 	List() []sockets.Socket
 	Create(s sockets.Socket) error
-	Update(path string, c cluster.RightsChange) (cluster.ClientRights, error)
+	Update(path string, c skepapi.RightsChange) (cluster.ClientRights, error)
 	Remove(path string) error
 }
 
@@ -116,7 +117,7 @@ func (h *accessHandlers) create(w http.ResponseWriter, r *http.Request) error {
 // accessUpdate is the body of POST /skep/access/update.
 type accessUpdate struct {
 	Name string // of a grant, or the path of a socket
-	cluster.RightsChange
+	skepapi.RightsChange
 }
 
 func (h *accessHandlers) update(w http.ResponseWriter, r *http.Request) error {
@@ -252,7 +253,7 @@ func (h *accessHandlers) log(w http.ResponseWriter, r *http.Request) error {
 	changed, stop := c.WatchAudit()
 	defer stop()
 	var out flushWriter
-	sent := map[cluster.Audited]bool{} // the records of the last pass that the next one reads again
+	sent := map[skepapi.Audited]bool{} // the records of the last pass that the next one reads again
 	for {
 		all, err := c.AuditLog(r.Context(), since)
 		if err != nil {
@@ -320,13 +321,13 @@ func (h *accessHandlers) localLog(w http.ResponseWriter, r *http.Request, since 
 }
 
 // auditedOf returns the record of an event.
-func auditedOf(m events.Message) cluster.Audited {
+func auditedOf(m events.Message) skepapi.Audited {
 	a := m.Actor.Attributes
 	var status int // parsed from the decimal digits that audit.Log has published
 	for _, c := range a["status"] {
 		status = status*10 + int(c-'0')
 	}
-	return cluster.Audited{
+	return skepapi.Audited{
 		Time: time.Unix(0, m.TimeNano).UTC(), Node: a["node"], Client: a["client"], From: a["from"],
 		Method: string(m.Action), Path: m.Actor.ID, Object: a["object"], Status: status, Error: a["error"],
 	}

@@ -6,19 +6,20 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Alerts lists and mutes alerts, and keeps their receivers. *alerts.API implements it.
 type Alerts interface {
-	Alerts(ctx context.Context) (cluster.AlertList, error)
-	Problems(ctx context.Context) ([]cluster.ProblemStatus, error)
-	Timeline(ctx context.Context, q cluster.TimelineQuery) ([]cluster.Happening, error)
-	Mute(ctx context.Context, req cluster.MuteRequest, rights *cluster.ClientRights) (cluster.Mute, error)
-	Receivers(ctx context.Context) ([]cluster.ReceiverStatus, error)
-	PutReceiver(ctx context.Context, spec cluster.ReceiverSpec) (cluster.ReceiverStatus, error)
-	UpdateReceiver(ctx context.Context, name string, change cluster.ReceiverChange) (cluster.ReceiverStatus, error)
+	Alerts(ctx context.Context) (skepapi.AlertList, error)
+	Problems(ctx context.Context) ([]skepapi.ProblemStatus, error)
+	Timeline(ctx context.Context, q skepapi.TimelineQuery) ([]cluster.Happening, error)
+	Mute(ctx context.Context, req skepapi.MuteRequest, rights *cluster.ClientRights) (cluster.Mute, error)
+	Receivers(ctx context.Context) ([]skepapi.ReceiverStatus, error)
+	PutReceiver(ctx context.Context, spec cluster.ReceiverSpec) (skepapi.ReceiverStatus, error)
+	UpdateReceiver(ctx context.Context, name string, change skepapi.ReceiverChange) (skepapi.ReceiverStatus, error)
 	RemoveReceiver(ctx context.Context, name string) error
-	TestReceiver(ctx context.Context, name string) (cluster.ReceiverStatus, error)
+	TestReceiver(ctx context.Context, name string) (skepapi.ReceiverStatus, error)
 }
 
 // alertHandlers serves alerts and their receivers.
@@ -44,12 +45,12 @@ func (h *alertHandlers) timeline(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return callHandler(h.control, func(c Alerts, ctx context.Context) ([]cluster.Happening, error) {
-		return c.Timeline(ctx, cluster.TimelineQuery{Since: since, Until: until, Stack: r.URL.Query().Get("stack")})
+		return c.Timeline(ctx, skepapi.TimelineQuery{Since: since, Until: until, Stack: r.URL.Query().Get("stack")})
 	})(w, r)
 }
 
 func (h *alertHandlers) mute(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.MuteRequest
+	var req skepapi.MuteRequest
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
@@ -63,23 +64,23 @@ func (h *alertHandlers) put(w http.ResponseWriter, r *http.Request) error {
 	if err := readJSON(r, &spec); err != nil {
 		return err
 	}
-	return callHandler(h.control, func(c Alerts, ctx context.Context) (cluster.ReceiverStatus, error) {
+	return callHandler(h.control, func(c Alerts, ctx context.Context) (skepapi.ReceiverStatus, error) {
 		return c.PutReceiver(ctx, spec)
 	})(w, r)
 }
 
 func (h *alertHandlers) update(w http.ResponseWriter, r *http.Request) error {
-	var change cluster.ReceiverChange
+	var change skepapi.ReceiverChange
 	if err := readJSON(r, &change); err != nil {
 		return err
 	}
-	return callHandler(h.control, func(c Alerts, ctx context.Context) (cluster.ReceiverStatus, error) {
+	return callHandler(h.control, func(c Alerts, ctx context.Context) (skepapi.ReceiverStatus, error) {
 		return c.UpdateReceiver(ctx, r.PathValue("name"), change)
 	})(w, r)
 }
 
 func (h *alertHandlers) test(w http.ResponseWriter, r *http.Request) error {
-	return callHandler(h.control, func(c Alerts, ctx context.Context) (cluster.ReceiverStatus, error) {
+	return callHandler(h.control, func(c Alerts, ctx context.Context) (skepapi.ReceiverStatus, error) {
 		return c.TestReceiver(ctx, r.PathValue("name"))
 	})(w, r)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/sockets"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // maxAuditText limits each text of an entry in the audit log, in bytes.
@@ -35,8 +36,8 @@ func (s *Server) audit(r *http.Request, code int, err error) {
 }
 
 // auditRecord returns the audit record of a request. object names what it concerns, and err may be nil.
-func auditRecord(r *http.Request, object string, code int, err error) cluster.Audited {
-	a := cluster.Audited{Time: time.Now().UTC(), From: access.PeerOf(r.Context()).From,
+func auditRecord(r *http.Request, object string, code int, err error) skepapi.Audited {
+	a := skepapi.Audited{Time: time.Now().UTC(), From: access.PeerOf(r.Context()).From,
 		Method: sanitize.Shorten(r.Method, maxAuditText), Path: sanitize.Shorten(r.URL.Path, maxAuditText),
 		Object: sanitize.Shorten(object, maxAuditText), Status: code}
 	if id := access.Of(r.Context()); id != nil {
@@ -63,25 +64,25 @@ func nameOf(r *http.Request, v any) string {
 		return v.Name
 	case *network.CreateRequest:
 		return v.Name
-	case *cluster.TargetRequest:
+	case *skepapi.TargetRequest:
 		return v.Name
 	case *cluster.ReceiverSpec:
 		return v.Name
-	case *cluster.MuteRequest:
+	case *skepapi.MuteRequest:
 		if v.For == 0 {
 			return cmp.Or(v.Target, "the whole swarm") + " no longer"
 		}
 		return cmp.Or(v.Target, "the whole swarm") + " for " + v.For.String()
-	case *cluster.RebootRequest:
+	case *skepapi.RebootRequest:
 		nodes := cmp.Or(strings.Join(v.Nodes, ", "), "all nodes")
 		if v.DryRun {
 			return nodes + " (dry run)"
 		}
 		return nodes
 	case *cluster.Grant:
-		return v.Name + " " + v.Flags()
+		return v.Name + " " + skepapi.RightsFlags(v.ClientRights)
 	case *sockets.Socket:
-		return v.Path + " " + v.Flags()
+		return v.Path + " " + skepapi.RightsFlags(v.ClientRights)
 	}
 	return ""
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/apiserver/access/authz"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // TestAuthorizationPluginsGetTheWholeRequest: a plugin decides about bodies of every size that the API takes, and
@@ -27,8 +27,8 @@ func TestAuthorizationPluginsGetTheWholeRequest(t *testing.T) {
 			asked = append(asked, x)
 			return json.Unmarshal(fmt.Appendf(nil, `{"Allow":%t,"Msg":"no"}`, method != deny), out)
 		}}
-		var records []cluster.Audited
-		s.Audit = func(a cluster.Audited) { records = append(records, a) }
+		var records []skepapi.Audited
+		s.Audit = func(a skepapi.Audited) { records = append(records, a) }
 		h := s.Handler()
 		body := `{"Image":"a","Env":["` + strings.Repeat("x", 2<<20) + `"]}`
 		send := func() (int, string) {

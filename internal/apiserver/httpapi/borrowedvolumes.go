@@ -4,12 +4,12 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // BorrowedVolumes is the part of the volume store that `skep migrate` uses.
 type BorrowedVolumes interface {
-	Borrow(ctx context.Context, v cluster.BorrowedVolume) error
+	Borrow(ctx context.Context, v skepapi.BorrowedVolume) error
 	Return(ctx context.Context) error
 	TakeOver(ctx context.Context, fallback string) error
 }
@@ -26,7 +26,7 @@ func (h *borrowedHandlers) routes() []route {
 }
 
 func (h *borrowedHandlers) borrow(w http.ResponseWriter, r *http.Request) error {
-	var v cluster.BorrowedVolume
+	var v skepapi.BorrowedVolume
 	if err := readJSON(r, &v); err != nil {
 		return err
 	}

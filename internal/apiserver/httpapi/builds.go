@@ -19,16 +19,16 @@ import (
 	"github.com/moby/moby/api/types/registry"
 
 	"github.com/skep-dev/skep/internal/api/filters"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/build"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Builds is the part of the builder that builds images.
 type Builds interface {
 	Build(ctx context.Context, version, id string, req build.Request, progress build.Progress) error
 	Cancel(id string)
-	Sealed(ctx context.Context, rights cluster.ImageRights, body io.Reader, progress func(json.RawMessage) error) (digest string, err error)
+	Sealed(ctx context.Context, rights nodeapi.ImageRights, body io.Reader, progress func(json.RawMessage) error) (digest string, err error)
 	Serve(ctx context.Context, conn net.Conn) error
 	Session(ctx context.Context, conn net.Conn, headers map[string][]string) error
 	Prune(ctx context.Context, opts build.PruneOptions) (apibuild.CachePruneReport, error)

@@ -38,6 +38,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/pki"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -133,7 +134,7 @@ func (m *reader) Logs(ctx context.Context, service, task string, opts servicelog
 	return r.Logs(ctx, service, task, opts, head, yield)
 }
 
-func (m *reader) Trace(ctx context.Context, task string) ([]cluster.Step, error, error) {
+func (m *reader) Trace(ctx context.Context, task string) ([]skepapi.Step, error, error) {
 	if m.start != nil {
 		return nil, nil, m.start
 	}

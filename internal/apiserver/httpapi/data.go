@@ -7,27 +7,28 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Data knows where the data of volumes is, moves it and backs it up. *volumes.API implements it.
 type Data interface {
-	Volumes(ctx context.Context) ([]cluster.NodeVolume, error)
-	AddSizes(ctx context.Context, list []cluster.NodeVolume)
-	Move(ctx context.Context, volume string, req cluster.MoveRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error)
+	Volumes(ctx context.Context) ([]skepapi.NodeVolume, error)
+	AddSizes(ctx context.Context, list []skepapi.NodeVolume)
+	Move(ctx context.Context, volume string, req skepapi.MoveRequest, rights *cluster.ClientRights) (skepapi.TransferStatus, error)
 	RemoveVolume(ctx context.Context, volume, node string, rights *cluster.ClientRights) error
-	Transfers(ctx context.Context) ([]cluster.TransferStatus, error)
+	Transfers(ctx context.Context) ([]skepapi.TransferStatus, error)
 
-	Targets(ctx context.Context) ([]cluster.TargetStatus, error)
-	PutTarget(ctx context.Context, r cluster.TargetRequest) (cluster.TargetStatus, error)
+	Targets(ctx context.Context) ([]skepapi.TargetStatus, error)
+	PutTarget(ctx context.Context, r skepapi.TargetRequest) (skepapi.TargetStatus, error)
 	RemoveTarget(ctx context.Context, name string) error
 	Backups(ctx context.Context) ([]cluster.Backup, error)
 	Run(ctx context.Context, r volumes.RunRequest) ([]cluster.Backup, error)
 	Cancel(ctx context.Context, service string) ([]cluster.Backup, error)
 	Accept(ctx context.Context, service string) ([]cluster.Backup, error)
-	Restore(ctx context.Context, id string, req cluster.RestoreRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error)
-	RestoreService(ctx context.Context, req cluster.ServiceRestore, rights *cluster.ClientRights) (cluster.RestorePlan, error)
+	Restore(ctx context.Context, id string, req skepapi.RestoreRequest, rights *cluster.ClientRights) (skepapi.TransferStatus, error)
+	RestoreService(ctx context.Context, req skepapi.ServiceRestore, rights *cluster.ClientRights) (skepapi.RestorePlan, error)
 	Dump(ctx context.Context, id string, rights *cluster.ClientRights, w io.Writer) error
-	Recovery(ctx context.Context) (cluster.RecoveryPlan, error)
+	Recovery(ctx context.Context) (skepapi.RecoveryPlan, error)
 	StartRecovery(ctx context.Context) error
 }
 
@@ -70,7 +71,7 @@ func (h *dataHandlers) volumes(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeAs(w, r, http.StatusOK, all, func(shown []cluster.NodeVolume) (any, error) {
+	return writeAs(w, r, http.StatusOK, all, func(shown []skepapi.NodeVolume) (any, error) {
 		if boolParam(r.URL.Query(), "size") {
 			c.AddSizes(r.Context(), shown)
 		}
@@ -79,11 +80,11 @@ func (h *dataHandlers) volumes(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (h *dataHandlers) move(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.MoveRequest
+	var req skepapi.MoveRequest
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	return callHandler(h.control, func(c Data, ctx context.Context) (cluster.TransferStatus, error) {
+	return callHandler(h.control, func(c Data, ctx context.Context) (skepapi.TransferStatus, error) {
 		return c.Move(ctx, r.PathValue("name"), req, rightsOf(r).Rights())
 	})(w, r)
 }
@@ -115,21 +116,21 @@ func (h *dataHandlers) ofService(call func(Data, context.Context, string) ([]clu
 }
 
 func (h *dataHandlers) restore(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.RestoreRequest
+	var req skepapi.RestoreRequest
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	return callHandler(h.control, func(c Data, ctx context.Context) (cluster.TransferStatus, error) {
+	return callHandler(h.control, func(c Data, ctx context.Context) (skepapi.TransferStatus, error) {
 		return c.Restore(ctx, r.PathValue("id"), req, rightsOf(r).Rights())
 	})(w, r)
 }
 
 func (h *dataHandlers) restoreService(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.ServiceRestore
+	var req skepapi.ServiceRestore
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	return callHandler(h.control, func(c Data, ctx context.Context) (cluster.RestorePlan, error) {
+	return callHandler(h.control, func(c Data, ctx context.Context) (skepapi.RestorePlan, error) {
 		return c.RestoreService(ctx, req, rightsOf(r).Rights())
 	})(w, r)
 }
@@ -144,11 +145,11 @@ func (h *dataHandlers) dump(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (h *dataHandlers) putTarget(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.TargetRequest
+	var req skepapi.TargetRequest
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	return callHandler(h.control, func(c Data, ctx context.Context) (cluster.TargetStatus, error) { return c.PutTarget(ctx, req) })(w, r)
+	return callHandler(h.control, func(c Data, ctx context.Context) (skepapi.TargetStatus, error) { return c.PutTarget(ctx, req) })(w, r)
 }
 
 func (h *dataHandlers) removeTarget(w http.ResponseWriter, r *http.Request) error {

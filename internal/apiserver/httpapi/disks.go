@@ -4,12 +4,13 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Disks asks all nodes about their disks.
 type Disks interface {
-	Disks(ctx context.Context, q cluster.DiskQuery) ([]cluster.NodeDisk, error)
+	Disks(ctx context.Context, q nodeapi.DiskQuery) ([]skepapi.NodeDisk, error)
 }
 
 // diskHandlers serves the disks of the swarm's nodes.
@@ -20,7 +21,7 @@ func (h *diskHandlers) routes() []route {
 }
 
 func (h *diskHandlers) list(w http.ResponseWriter, r *http.Request) error {
-	all, err := h.disks.Disks(r.Context(), cluster.DiskQuery{Details: boolParam(r.URL.Query(), "details")})
+	all, err := h.disks.Disks(r.Context(), nodeapi.DiskQuery{Details: boolParam(r.URL.Query(), "details")})
 	if err != nil {
 		return err
 	}

@@ -10,13 +10,14 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/apiserver/doctor"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Doctor checks this host and the networks of the swarm. *doctor.Doctor implements it.
 type Doctor interface {
-	Examine(ctx context.Context, problems []cluster.ProblemStatus) []doctor.Finding
-	ExamineNetwork(ctx context.Context, problems []cluster.ProblemStatus) ([]doctor.Finding, error)
+	Examine(ctx context.Context, problems []skepapi.ProblemStatus) []doctor.Finding
+	ExamineNetwork(ctx context.Context, problems []skepapi.ProblemStatus) ([]doctor.Finding, error)
 }
 
 // doctorHandlers serves `skep doctor` and `skep network doctor`.

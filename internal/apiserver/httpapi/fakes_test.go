@@ -31,6 +31,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // fakeEngine is an engine with one container, "box". A test sets its behaviour. Methods that it does not
@@ -260,8 +262,8 @@ func (noMember) Unlock(context.Context, string) error {
 	return errs.Unavailablef("This node is not part of a swarm")
 }
 
-func (noMember) Recover(context.Context, cluster.RecoveryRequest) (cluster.RecoveryPlan, error) {
-	return cluster.RecoveryPlan{}, errNotManager()
+func (noMember) Recover(context.Context, skepapi.RecoveryRequest) (skepapi.RecoveryPlan, error) {
+	return skepapi.RecoveryPlan{}, errNotManager()
 }
 
 func (noMember) Backup(context.Context, io.Writer) error { return errNotManager() }
@@ -274,27 +276,27 @@ func (noMember) Logs(context.Context, string, string, servicelogs.Options, func(
 	return errNotManager()
 }
 
-func (noMember) Trace(context.Context, string) ([]cluster.Step, error, error) {
+func (noMember) Trace(context.Context, string) ([]skepapi.Step, error, error) {
 	return nil, nil, errNotManager()
 }
 
-func (noMember) Examine(context.Context, []cluster.ProblemStatus) []doctor.Finding { return nil }
-func (noMember) ExamineNetwork(context.Context, []cluster.ProblemStatus) ([]doctor.Finding, error) {
+func (noMember) Examine(context.Context, []skepapi.ProblemStatus) []doctor.Finding { return nil }
+func (noMember) ExamineNetwork(context.Context, []skepapi.ProblemStatus) ([]doctor.Finding, error) {
 	return nil, nil
 }
 
-func (noMember) Usage(_ context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
-	return cluster.Usage{Step: 10, Nodes: []cluster.NodeUsage{{ID: strings.Join(q.Nodes, " ")}}}, nil
+func (noMember) Usage(_ context.Context, q skepapi.UsageQuery) (skepapi.Usage, error) {
+	return skepapi.Usage{Step: 10, Nodes: []skepapi.NodeUsage{{ID: strings.Join(q.Nodes, " ")}}}, nil
 }
 
-func (noMember) Figures(_ context.Context, q cluster.FigureQuery, _ string, rights *cluster.ClientRights) (cluster.Figures, error) {
+func (noMember) Figures(_ context.Context, q nodeapi.FigureQuery, _ string, rights *cluster.ClientRights) (skepapi.Figures, error) {
 	if rights != nil && rights.Scoped() {
-		return cluster.Figures{Step: 60 * q.Minutes, Missing: rights.Stacks}, nil
+		return skepapi.Figures{Step: 60 * q.Minutes, Missing: rights.Stacks}, nil
 	}
-	return cluster.Figures{Step: 60 * q.Minutes, Missing: []string{own, foreign}}, nil
+	return skepapi.Figures{Step: 60 * q.Minutes, Missing: []string{own, foreign}}, nil
 }
 
-func (noMember) Disks(context.Context, cluster.DiskQuery) ([]cluster.NodeDisk, error) {
+func (noMember) Disks(context.Context, nodeapi.DiskQuery) ([]skepapi.NodeDisk, error) {
 	return nil, errNotManager()
 }
 

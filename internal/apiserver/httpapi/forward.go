@@ -21,8 +21,8 @@ import (
 	"github.com/moby/moby/api/types"
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // On managers the routes of containers also serve the containers of tasks on other nodes. The node answers
@@ -32,7 +32,7 @@ import (
 type TaskNodes interface {
 	// Find returns the container that ref means; see control.Tasks.Container. NodeID is empty if it is on
 	// this host. The error is errdefs.ErrNotFound if there is none, or if this node is not a manager.
-	Find(ctx context.Context, ref string) (cluster.TaskContainer, error)
+	Find(ctx context.Context, ref string) (skepapi.TaskContainer, error)
 	// Connect connects to the ManagerListener of a node.
 	Connect(ctx context.Context, nodeID string) (net.Conn, error)
 }
@@ -71,7 +71,7 @@ func (s *Server) onBuildNodes(routes []route) []route {
 			continue
 		}
 		routes[i].serve = func(w http.ResponseWriter, r *http.Request) error {
-			node := r.Header.Get(cluster.BuildNodeHeader)
+			node := r.Header.Get(skepapi.BuildNodeHeader)
 			if node == "" {
 				return rt.serve(w, r)
 			}

@@ -22,9 +22,9 @@ import (
 	"golang.org/x/net/websocket"
 
 	"github.com/skep-dev/skep/internal/api/eventbus"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // otherNode is the node of the task web.1, whose container it calls box. Connections to it are on loopback.
@@ -36,18 +36,18 @@ type otherNode struct {
 	conns []net.Conn // the node's ends
 }
 
-func (n *otherNode) Find(_ context.Context, ref string) (cluster.TaskContainer, error) {
+func (n *otherNode) Find(_ context.Context, ref string) (skepapi.TaskContainer, error) {
 	switch ref {
 	case "web.1":
-		return cluster.TaskContainer{ID: "box", NodeID: "n1"}, nil
+		return skepapi.TaskContainer{ID: "box", NodeID: "n1"}, nil
 	case "here.1":
-		return cluster.TaskContainer{ID: "box"}, nil
+		return skepapi.TaskContainer{ID: "box"}, nil
 	case "web":
-		return cluster.TaskContainer{}, errs.Invalidf("web is ambiguous: it can be web.1 or web.2")
+		return skepapi.TaskContainer{}, errs.Invalidf("web is ambiguous: it can be web.1 or web.2")
 	case "gone.1":
-		return cluster.TaskContainer{ID: "box", NodeID: "n2"}, nil
+		return skepapi.TaskContainer{ID: "box", NodeID: "n2"}, nil
 	}
-	return cluster.TaskContainer{}, errs.NotFoundf("no task")
+	return skepapi.TaskContainer{}, errs.NotFoundf("no task")
 }
 
 func (n *otherNode) Connect(ctx context.Context, nodeID string) (net.Conn, error) {

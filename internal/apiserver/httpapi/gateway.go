@@ -6,15 +6,16 @@ import (
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Gateway contains the state of the swarm's gateway and its certificates. *gateways.API implements it.
 type Gateway interface {
-	Status(ctx context.Context, probe ...string) (cluster.GatewayStatus, error)
+	Status(ctx context.Context, probe ...string) (skepapi.GatewayStatus, error)
 	CA(ctx context.Context) (pem string, err error)
 	RetryCertificates(ctx context.Context, names []string, rights *cluster.ClientRights) (retried []string, err error)
 	RotateKeys(ctx context.Context, localCA bool) (names []string, err error)
-	ImportCertificates(ctx context.Context, r cluster.CertificateImport) (cluster.ImportedCertificates, error)
+	ImportCertificates(ctx context.Context, r skepapi.CertificateImport) (skepapi.ImportedCertificates, error)
 	RemoveCertificates(ctx context.Context) error
 }
 
@@ -81,7 +82,7 @@ func (h *gatewayHandlers) rotate(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (h *gatewayHandlers) importCertificates(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.CertificateImport
+	var req skepapi.CertificateImport
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}

@@ -5,17 +5,18 @@ import (
 	"net/http"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // GitDeploys has the stacks that follow git. *gitdeploy.API implements it.
 type GitDeploys interface {
-	List(context.Context, cluster.StackCall[struct{}]) ([]cluster.GitStatus, error)
-	Follow(context.Context, cluster.StackCall[cluster.FollowRequest]) (cluster.FollowAnswer, error)
-	Draft(context.Context, cluster.StackCall[cluster.FollowRequest]) (cluster.FollowAnswer, error)
+	List(context.Context, cluster.StackCall[struct{}]) ([]skepapi.GitStatus, error)
+	Follow(context.Context, cluster.StackCall[skepapi.FollowRequest]) (skepapi.FollowAnswer, error)
+	Draft(context.Context, cluster.StackCall[skepapi.FollowRequest]) (skepapi.FollowAnswer, error)
 	Unfollow(context.Context, cluster.StackCall[bool]) (struct{}, error)
 	Poll(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
 	Redeploy(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
-	DeployCommit(context.Context, cluster.StackCall[cluster.CommitRequest]) (struct{}, error)
+	DeployCommit(context.Context, cluster.StackCall[skepapi.CommitRequest]) (struct{}, error)
 	Pause(context.Context, cluster.StackCall[bool]) (struct{}, error)
 	Accept(context.Context, cluster.StackCall[struct{}]) (cluster.GitRun, error)
 	Log(context.Context, cluster.StackCall[string]) (cluster.RunLog, error)

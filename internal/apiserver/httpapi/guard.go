@@ -9,10 +9,10 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // newGuard connects package access to the objects of this daemon.
@@ -24,9 +24,9 @@ func (s *Server) newGuard() *access.Guard {
 		Containers: func(ctx context.Context) ([]container.Summary, error) {
 			return s.Engine.List(ctx, engine.ListOptions{All: true})
 		},
-		TaskContainer: func(ctx context.Context, ref string) (cluster.TaskContainer, error) {
+		TaskContainer: func(ctx context.Context, ref string) (skepapi.TaskContainer, error) {
 			if s.TaskNodes == nil {
-				return cluster.TaskContainer{}, errdefs.ErrNotFound
+				return skepapi.TaskContainer{}, errdefs.ErrNotFound
 			}
 			return s.TaskNodes.Find(ctx, ref)
 		},

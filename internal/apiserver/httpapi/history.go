@@ -11,13 +11,15 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Usage returns what nodes, tasks and containers have used.
 type Usage interface {
-	Usage(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, error)
+	Usage(ctx context.Context, q skepapi.UsageQuery) (skepapi.Usage, error)
 	// Figures sets q.Services to those of a stack, or to all if that is empty. rights is nil unless the client is limited.
-	Figures(ctx context.Context, q cluster.FigureQuery, stack string, rights *cluster.ClientRights) (cluster.Figures, error)
+	Figures(ctx context.Context, q nodeapi.FigureQuery, stack string, rights *cluster.ClientRights) (skepapi.Figures, error)
 }
 
 // historyHandlers serves the use of resources in the last hour and in the last week.
@@ -30,7 +32,7 @@ func (h *historyHandlers) routes() []route {
 // get handles GET /skep/usage.
 func (h *historyHandlers) get(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
-	q := cluster.UsageQuery{Services: query["service"], Tasks: query["task"], Nodes: query["node"], Containers: query["container"]}
+	q := skepapi.UsageQuery{Services: query["service"], Tasks: query["task"], Nodes: query["node"], Containers: query["container"]}
 	if len(q.Containers) > 0 && len(query) > 1 {
 		return errs.Invalidf("container cannot be combined with other parameters")
 	}
@@ -60,8 +62,8 @@ func (h *historyHandlers) figures(w http.ResponseWriter, r *http.Request) error 
 	const maxSteps = 24 * 60 // one for each minute of a day
 	// The period is limited to this range. It reaches back twice as far as figures are kept, because `skep timeline` asks
 	// for a period together with the equally long one before it. From is in Unix minutes.
-	earliest, latest := now.Add(-2*cluster.FigureAge).Unix(), now.Unix()
-	q := cluster.FigureQuery{From: max(since.Unix(), earliest) / 60}
+	earliest, latest := now.Add(-2*skepapi.FigureAge).Unix(), now.Unix()
+	q := nodeapi.FigureQuery{From: max(since.Unix(), earliest) / 60}
 	steps, err := strconv.Atoi(cmp.Or(query.Get("steps"), "60"))
 	if err != nil || steps < 1 || steps > maxSteps {
 		return errs.Invalidf("steps must be a number from 1 to %d", maxSteps)

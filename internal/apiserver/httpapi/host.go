@@ -14,8 +14,8 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -47,7 +47,7 @@ type Host struct {
 	// nil.
 	Underlay func() string
 	// Problems returns the problems of the host and, on a manager, of the swarm. It may be nil.
-	Problems func(context.Context) []cluster.ProblemStatus
+	Problems func(context.Context) []skepapi.ProblemStatus
 
 	LogDriver       string            // default of containers
 	Runtimes        map[string]string // program by name, without runc
@@ -66,7 +66,7 @@ func (h Host) current() Host {
 }
 
 // problems returns the Problems that the client of a request may see.
-func (h Host) problems(r *http.Request) ([]cluster.ProblemStatus, error) {
+func (h Host) problems(r *http.Request) ([]skepapi.ProblemStatus, error) {
 	if h.Problems == nil {
 		return nil, nil
 	}
@@ -77,7 +77,7 @@ func (h Host) problems(r *http.Request) ([]cluster.ProblemStatus, error) {
 const maxWarnings = 50
 
 // warningsOf returns problems as /info shows them.
-func warningsOf(problems []cluster.ProblemStatus) (warnings []string) {
+func warningsOf(problems []skepapi.ProblemStatus) (warnings []string) {
 	for i, p := range problems {
 		if i == maxWarnings {
 			return append(warnings, "WARNING: there are more warnings; see 'skep status' or the daemon's log")

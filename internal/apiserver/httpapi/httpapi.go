@@ -36,6 +36,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	imagestore "github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // The Engine API versions served.
@@ -100,7 +101,7 @@ type Server struct {
 	// Plugins are the authorization plugins of the daemon. It may be nil.
 	Plugins *authz.Plugins
 	// Audit records a request that changed something or was refused. It may be nil.
-	Audit func(cluster.Audited)
+	Audit func(skepapi.Audited)
 	Log   *slog.Logger
 	// TaskNodes reaches the containers of tasks on other nodes, and Managers has the connections of
 	// managers that reach those of this node. Both may be nil.

@@ -9,10 +9,10 @@ import (
 	api "github.com/moby/moby/api/types/plugin"
 	"github.com/moby/moby/api/types/registry"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/plugin"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // ManagedPlugins installs and runs the plugins of this host. *plugin.Store implements it.
@@ -20,7 +20,7 @@ type ManagedPlugins interface {
 	List() []api.Plugin
 	Inspect(ref string) (api.Plugin, error)
 	Privileges(ctx context.Context, remote string, auth *registry.AuthConfig) (api.Privileges, error)
-	Resolve(ctx context.Context, from plugin.Source) (cluster.PluginSource, error)
+	Resolve(ctx context.Context, from plugin.Source) (skepapi.PluginSource, error)
 	Install(ctx context.Context, name string, from plugin.Source, progress image.Progress) error
 	Upgrade(ctx context.Context, ref string, from plugin.Source, progress image.Progress) error
 	Create(ctx context.Context, name string, archive io.Reader) error

@@ -14,13 +14,13 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/image"
 	managed "github.com/skep-dev/skep/internal/node/plugin"
 	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/node/plugin/plugintest"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // TestPlugins: a program with a socket in the directory is listed as a plugin.
@@ -83,14 +83,14 @@ func (noPlugins) Set(_ context.Context, ref string, _ []string) error         { 
 func (noPlugins) Enable(_ context.Context, ref string, _ time.Duration) error { return noPlugin(ref) }
 func (noPlugins) Disable(_ context.Context, ref string, _ bool) error         { return noPlugin(ref) }
 func (noPlugins) Remove(_ context.Context, ref string, _ bool) error          { return noPlugin(ref) }
-func (noPlugins) States(context.Context) ([]cluster.PluginState, error)       { return nil, errNotManager() }
+func (noPlugins) States(context.Context) ([]skepapi.PluginState, error)       { return nil, errNotManager() }
 
 func (noPlugins) Privileges(_ context.Context, ref string, _ *registry.AuthConfig) (plugin.Privileges, error) {
 	return nil, noPlugin(ref)
 }
 
-func (noPlugins) Resolve(_ context.Context, from managed.Source) (cluster.PluginSource, error) {
-	return cluster.PluginSource{}, noPlugin(from.Remote)
+func (noPlugins) Resolve(_ context.Context, from managed.Source) (skepapi.PluginSource, error) {
+	return skepapi.PluginSource{}, noPlugin(from.Remote)
 }
 
 func (noPlugins) Install(_ context.Context, ref string, _ managed.Source, _ image.Progress) error {
@@ -105,6 +105,6 @@ func (noPlugins) Push(_ context.Context, ref string, _ *registry.AuthConfig, _ i
 	return noPlugin(ref)
 }
 
-func (noPlugins) Change(context.Context, cluster.PluginChange, func() (cluster.PluginSource, error)) (cluster.PluginRevision, error) {
-	return cluster.PluginRevision{}, errNotManager()
+func (noPlugins) Change(context.Context, skepapi.PluginChange, func() (skepapi.PluginSource, error)) (skepapi.PluginRevision, error) {
+	return skepapi.PluginRevision{}, errNotManager()
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // projectHandlers serves the files that deploys of Compose projects ship.
@@ -84,7 +85,7 @@ func (h *projectHandlers) findPaths(w http.ResponseWriter, r *http.Request) erro
 	}
 	// No node has a path of Windows.
 	paths := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(req.Paths))), func(p string) bool { return !path.IsAbs(p) })
-	all, err := h.disks.Disks(r.Context(), cluster.DiskQuery{Paths: paths})
+	all, err := h.disks.Disks(r.Context(), nodeapi.DiskQuery{Paths: paths})
 	if err != nil {
 		return err
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/moby/moby/api/types/registry"
 
 	"github.com/skep-dev/skep/internal/api/filters"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Registries is the part of the image store that calls registries.
@@ -28,7 +28,7 @@ type SwarmImages interface {
 	// Digest is Registries.Digest, but also finds these images.
 	Digest(ctx context.Context, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error)
 	// InspectSealed is Digest for a sealed stack.
-	InspectSealed(ctx context.Context, r cluster.ImageRights, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error)
+	InspectSealed(ctx context.Context, r nodeapi.ImageRights, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error)
 	// Rebuilt returns a pinned reference with the digest that its tag has now.
 	Rebuilt(ctx context.Context, ref string) string
 	HasFiles(ctx context.Context, f imageref.Files) (bool, error)

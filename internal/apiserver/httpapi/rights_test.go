@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -318,7 +319,7 @@ func TestRightsInASeal(t *testing.T) {
 		if code, body := answer(t, h, requestFor("GET /containers/{id}/json", access.OnContainer, own), id); code != http.StatusNotFound {
 			t.Errorf("a container that is no task: %d %.300s", code, body)
 		}
-		seals, err := access.Show(t.Context(), s.guard.Begin(id, "GET /skep/seals"), []cluster.SealStatus{{Stack: foreign}, {Stack: own}})
+		seals, err := access.Show(t.Context(), s.guard.Begin(id, "GET /skep/seals"), []skepapi.SealStatus{{Stack: foreign}, {Stack: own}})
 		if err != nil || len(seals) != 1 || seals[0].Stack != own {
 			t.Errorf("the client sees the seals %v: %v", seals, err)
 		}

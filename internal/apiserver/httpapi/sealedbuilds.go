@@ -12,8 +12,9 @@ import (
 	"github.com/moby/moby/api/types/common"
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const sealedBuildRoute = "POST /skep/stacks/{name}/build"
@@ -49,7 +50,7 @@ func (h *sealedBuildHandlers) build(w http.ResponseWriter, r *http.Request) erro
 		return err
 	}
 	return streamBuild(w, func(progress func(json.RawMessage) error) (digest string, err error) {
-		if node := r.Header.Get(cluster.BuildNodeHeader); node != "" {
+		if node := r.Header.Get(skepapi.BuildNodeHeader); node != "" {
 			digest, err = h.buildOn(ctx, node, rights, r.Body, progress)
 		} else {
 			digest, err = h.builds.Sealed(ctx, rights, r.Body, progress)
@@ -62,7 +63,7 @@ func (h *sealedBuildHandlers) build(w http.ResponseWriter, r *http.Request) erro
 }
 
 func (h *sealedBuildHandlers) buildForManager(w http.ResponseWriter, r *http.Request) error {
-	var rights cluster.ImageRights
+	var rights nodeapi.ImageRights
 	d := json.NewDecoder(io.LimitReader(r.Body, huge))
 	if err := d.Decode(&rights); err != nil {
 		return errs.Invalidf("the rights of the stack: %v", err)
@@ -75,22 +76,22 @@ func (h *sealedBuildHandlers) buildForManager(w http.ResponseWriter, r *http.Req
 // streamBuild answers with the messages of a build. A client that stops sending or reading cannot hold it longer than it
 // may last.
 func streamBuild(w http.ResponseWriter, build func(progress func(json.RawMessage) error) (digest string, err error)) error {
-	ctl, end := http.NewResponseController(w), time.Now().Add(cluster.MaxBuildWait+cluster.MaxBuildTime+bodyTime)
+	ctl, end := http.NewResponseController(w), time.Now().Add(skepapi.MaxBuildWait+skepapi.MaxBuildTime+bodyTime)
 	ctl.SetReadDeadline(end)
 	ctl.SetWriteDeadline(end)
 	stream := &progressStream{w: w}
-	digest, err := build(func(status json.RawMessage) error { return stream.line(cluster.BuildMessage{Status: status}) })
+	digest, err := build(func(status json.RawMessage) error { return stream.line(skepapi.BuildMessage{Status: status}) })
 	switch {
 	case err == nil:
-		return stream.line(cluster.BuildMessage{Image: digest})
+		return stream.line(skepapi.BuildMessage{Image: digest})
 	case stream.started():
-		return stream.line(cluster.BuildMessage{Error: elideMiddle(err.Error())})
+		return stream.line(skepapi.BuildMessage{Error: elideMiddle(err.Error())})
 	}
 	return err
 }
 
 // buildOn has a node build an image, and returns its digest.
-func (h *sealedBuildHandlers) buildOn(ctx context.Context, node string, rights cluster.ImageRights, body io.Reader,
+func (h *sealedBuildHandlers) buildOn(ctx context.Context, node string, rights nodeapi.ImageRights, body io.Reader,
 	progress func(json.RawMessage) error,
 ) (string, error) {
 	head, err := json.Marshal(rights)
@@ -113,9 +114,9 @@ func (h *sealedBuildHandlers) buildOn(ctx context.Context, node string, rights c
 		return "", errs.Invalidf("%s", answer.Message)
 	}
 	lines := bufio.NewScanner(resp.Body)
-	lines.Buffer(nil, cluster.MaxBuildRequest)
+	lines.Buffer(nil, skepapi.MaxBuildRequest)
 	for lines.Scan() {
-		var m cluster.BuildMessage
+		var m skepapi.BuildMessage
 		switch err := json.Unmarshal(lines.Bytes(), &m); {
 		case err != nil:
 			return "", nodeError(node, err)

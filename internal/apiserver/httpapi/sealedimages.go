@@ -12,11 +12,12 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // sealedRights returns the rights with which a request reaches registries: those of the sealed stack in its query, or of
 // all stacks of a sealed client. They are nil for other requests.
-func (h *registryHandlers) sealedRights(r *http.Request) (*cluster.ImageRights, error) {
+func (h *registryHandlers) sealedRights(r *http.Request) (*nodeapi.ImageRights, error) {
 	names := access.ImagesOf(rightsOf(r)).SealedStacks()
 	if stack := r.URL.Query().Get("stack"); stack != "" {
 		if err := access.ImagesOf(rightsOf(r)).Permit(stack); err != nil {
@@ -31,7 +32,7 @@ func (h *registryHandlers) sealedRights(r *http.Request) (*cluster.ImageRights, 
 	if err != nil {
 		return nil, err
 	}
-	var all cluster.ImageRights
+	var all nodeapi.ImageRights
 	for _, name := range names {
 		one, err := stacks.ImageRights(r.Context(), name)
 		if err != nil {
@@ -46,7 +47,7 @@ func (h *registryHandlers) sealedRights(r *http.Request) (*cluster.ImageRights, 
 
 // inspectSealed returns the image that a sealed stack would get for a reference. If the query names the stack, the answer
 // for a tag that it may run as nodes find it can be empty.
-func (h *registryHandlers) inspectSealed(ctx context.Context, r *http.Request, rights cluster.ImageRights) (registry.DistributionInspect, error) {
+func (h *registryHandlers) inspectSealed(ctx context.Context, r *http.Request, rights nodeapi.ImageRights) (registry.DistributionInspect, error) {
 	ref := r.PathValue("name")
 	if cluster.IsFiles(ref) { // a rollback asks whether its files still exist
 		stack, _, _ := strings.Cut(strings.TrimPrefix(ref, cluster.FilesRepository+":"), "@")

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // ServiceOptions has the options of a write of a service that are not part of its spec.
@@ -26,7 +27,7 @@ type Services interface {
 	Create(ctx context.Context, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceCreateResponse, error)
 	Update(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error)
 	Remove(ctx context.Context, ref string) error
-	Run(ctx context.Context, ref string, req cluster.RunRequest) (cluster.RunResponse, error)
+	Run(ctx context.Context, ref string, req skepapi.RunRequest) (skepapi.RunResponse, error)
 	Renew(ctx context.Context, ref string) error
 	ScaleSteps(ctx context.Context, ref string) ([]cluster.ScaleStep, error)
 	ImagePushed(ctx context.Context, image string, rights *cluster.ClientRights) (services []string, err error)
@@ -173,7 +174,7 @@ func (h *serviceHandlers) pinRebuiltImage(ctx context.Context, c Services, id st
 }
 
 func (h *serviceHandlers) run(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.RunRequest
+	var req skepapi.RunRequest
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}

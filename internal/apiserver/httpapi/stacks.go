@@ -8,6 +8,8 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Stacks keeps the records of stacks. *stacks.API implements it.
@@ -16,14 +18,14 @@ type Stacks interface {
 	Report(ctx context.Context, config string, r cluster.DeployReport, rights *cluster.ClientRights, by cluster.Submitter) (cluster.Deploy, error)
 	Submit(context.Context, cluster.StackCall[cluster.Submission]) (cluster.Deploy, error)
 	Cancel(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
-	Seals(ctx context.Context) ([]cluster.SealStatus, error)
-	Seal(ctx context.Context, stack string, r cluster.SealRequest) (cluster.SealStatus, error)
-	Unseal(ctx context.Context, stack string) (cluster.SealStatus, error)
-	ImageRights(ctx context.Context, stack string) (cluster.ImageRights, error)
+	Seals(ctx context.Context) ([]skepapi.SealStatus, error)
+	Seal(ctx context.Context, stack string, r skepapi.SealRequest) (skepapi.SealStatus, error)
+	Unseal(ctx context.Context, stack string) (skepapi.SealStatus, error)
+	ImageRights(ctx context.Context, stack string) (nodeapi.ImageRights, error)
 	Built(ctx context.Context, stack, digest string) error
-	Values(context.Context, cluster.StackCall[cluster.ValuesQuery]) (cluster.DeployInput, error)
-	SetValues(context.Context, cluster.StackCall[cluster.ValuesChange]) (struct{}, error)
-	SetExpiry(context.Context, cluster.StackCall[cluster.ExpiryRequest]) (time.Time, error)
+	Values(context.Context, cluster.StackCall[skepapi.ValuesQuery]) (skepapi.DeployInput, error)
+	SetValues(context.Context, cluster.StackCall[skepapi.ValuesChange]) (struct{}, error)
+	SetExpiry(context.Context, cluster.StackCall[skepapi.ExpiryRequest]) (time.Time, error)
 }
 
 // stackHandlers serves stacks and their deploys.
@@ -91,9 +93,9 @@ func submitterOf(r *http.Request) (s cluster.Submitter) {
 	return s
 }
 
-func valuesQuery(r *http.Request) (cluster.ValuesQuery, error) {
+func valuesQuery(r *http.Request) (skepapi.ValuesQuery, error) {
 	q := r.URL.Query()
-	return cluster.ValuesQuery{Previews: q.Get("previews") == "1", Reveal: q.Get("reveal") == "1"}, nil
+	return skepapi.ValuesQuery{Previews: q.Get("previews") == "1", Reveal: q.Get("reveal") == "1"}, nil
 }
 
 func (h *stackHandlers) list(w http.ResponseWriter, r *http.Request) error {
@@ -113,17 +115,17 @@ func (h *stackHandlers) report(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (h *stackHandlers) seal(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.SealRequest
+	var req skepapi.SealRequest
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	return callHandler(h.control, func(c Stacks, ctx context.Context) (cluster.SealStatus, error) {
+	return callHandler(h.control, func(c Stacks, ctx context.Context) (skepapi.SealStatus, error) {
 		return c.Seal(ctx, r.PathValue("name"), req)
 	})(w, r)
 }
 
 func (h *stackHandlers) unseal(w http.ResponseWriter, r *http.Request) error {
-	return callHandler(h.control, func(c Stacks, ctx context.Context) (cluster.SealStatus, error) {
+	return callHandler(h.control, func(c Stacks, ctx context.Context) (skepapi.SealStatus, error) {
 		return c.Unseal(ctx, r.PathValue("name"))
 	})(w, r)
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Member is this node's membership in a swarm.
@@ -25,7 +25,7 @@ type Member interface {
 	Backup(ctx context.Context, w io.Writer) error
 	// Restore creates a swarm from a backup. It uses only the addresses in req.
 	Restore(ctx context.Context, r io.Reader, req swarm.InitRequest) (nodeID string, err error)
-	Recover(ctx context.Context, req cluster.RecoveryRequest) (cluster.RecoveryPlan, error)
+	Recover(ctx context.Context, req skepapi.RecoveryRequest) (skepapi.RecoveryPlan, error)
 }
 
 // UpdateFlags says which tokens and keys are rotated with an update of the swarm.
@@ -36,15 +36,15 @@ type Cluster interface {
 	Get(ctx context.Context) (swarm.Swarm, error)
 	Update(ctx context.Context, version uint64, spec swarm.Spec, flags UpdateFlags) error
 	UnlockKey(ctx context.Context) (string, error)
-	Ingress(ctx context.Context) (cluster.Renumbering, error)
-	RenumberIngress(ctx context.Context, r cluster.RenumberRequest) (cluster.Renumbering, error)
+	Ingress(ctx context.Context) (skepapi.Renumbering, error)
+	RenumberIngress(ctx context.Context, r skepapi.RenumberRequest) (skepapi.Renumbering, error)
 }
 
 // Proposals checks changes of several objects.
 type Proposals interface {
-	MissingVolumes(p cluster.Proposal) []string
+	MissingVolumes(p skepapi.Proposal) []string
 	// Check validates the objects of a proposal and writes nothing.
-	Check(ctx context.Context, p cluster.Proposal) error
+	Check(ctx context.Context, p skepapi.Proposal) error
 }
 
 // swarmHandlers serves the swarm and this node's membership in it.
@@ -185,7 +185,7 @@ func (h *swarmHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 
 // recover creates a swarm from a backup target.
 func (h *swarmHandlers) recover(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.RecoveryRequest
+	var req skepapi.RecoveryRequest
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func (h *swarmHandlers) recover(w http.ResponseWriter, r *http.Request) error {
 
 // check validates networks, secrets, configs and services and creates none of them.
 func (h *swarmHandlers) check(w http.ResponseWriter, r *http.Request) error {
-	var p cluster.Proposal
+	var p skepapi.Proposal
 	if err := readJSON(r, &p); err != nil {
 		return err
 	}
@@ -213,11 +213,11 @@ func (h *swarmHandlers) check(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	// The client may mount these volumes, or the proposal would have been refused.
-	return writeJSON(w, r, http.StatusOK, access.Public{Value: cluster.ProposalResult{MissingVolumes: c.MissingVolumes(p)}})
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: skepapi.ProposalResult{MissingVolumes: c.MissingVolumes(p)}})
 }
 
 func (h *swarmHandlers) renumberIngress(w http.ResponseWriter, r *http.Request) error {
-	var req cluster.RenumberRequest
+	var req skepapi.RenumberRequest
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}

@@ -6,15 +6,15 @@ import (
 
 	"github.com/moby/moby/api/types/registry"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/plugin"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // SwarmPlugins has the managed plugins of all nodes. Its methods return an error if this node is not a manager.
 type SwarmPlugins interface {
-	States(ctx context.Context) ([]cluster.PluginState, error)
+	States(ctx context.Context) ([]skepapi.PluginState, error)
 	// Change calls resolve for what an installation or upgrade installs.
-	Change(ctx context.Context, c cluster.PluginChange, resolve func() (cluster.PluginSource, error)) (cluster.PluginRevision, error)
+	Change(ctx context.Context, c skepapi.PluginChange, resolve func() (skepapi.PluginSource, error)) (skepapi.PluginRevision, error)
 }
 
 // swarmPluginHandlers serves the plugins of all nodes.
@@ -39,7 +39,7 @@ func (h *swarmPluginHandlers) list(w http.ResponseWriter, r *http.Request) error
 }
 
 func (h *swarmPluginHandlers) change(w http.ResponseWriter, r *http.Request) (err error) {
-	var c cluster.PluginChange
+	var c skepapi.PluginChange
 	if err := readJSON(r, &c); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (h *swarmPluginHandlers) change(w http.ResponseWriter, r *http.Request) (er
 	if c.Name, err = plugin.LocalName(c.Name, c.Remote); err != nil {
 		return err
 	}
-	revision, err := h.swarm.Change(r.Context(), c, func() (source cluster.PluginSource, err error) {
+	revision, err := h.swarm.Change(r.Context(), c, func() (source skepapi.PluginSource, err error) {
 		if c.Remote == "" {
 			return source, nil
 		}

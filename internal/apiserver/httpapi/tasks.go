@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/servicelogs"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Tasks contains the tasks of the swarm.
@@ -28,7 +29,7 @@ type TaskLogs interface {
 	// head and yield are those of ContainerStreams.Logs.
 	Logs(ctx context.Context, service, task string, opts servicelogs.Options, head func(tty bool), yield func(servicelogs.Entry) error) error
 	// Trace returns the steps of a task. missing says why those on its node are not included.
-	Trace(ctx context.Context, task string) (steps []cluster.Step, missing, err error)
+	Trace(ctx context.Context, task string) (steps []skepapi.Step, missing, err error)
 }
 
 // taskHandlers serves the tasks of the swarm.
@@ -73,10 +74,10 @@ func (h *taskHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	return sendJSON(w, http.StatusOK, append(list, '\n'))
 }
 
-// taskOrFormer returns a task. For a cluster.FormerTaskRef, whose task the managers no longer have, it returns a
+// taskOrFormer returns a task. For a skepapi.FormerTaskRef, whose task the managers no longer have, it returns a
 // removed task with the id and the slot in the reference.
 func taskOrFormer(c Tasks, ctx context.Context, ref string) (swarm.Task, error) {
-	id, slot, former := cluster.ParseFormerTaskRef(ref)
+	id, slot, former := skepapi.ParseFormerTaskRef(ref)
 	if !former {
 		return c.Get(ctx, ref)
 	}
@@ -98,7 +99,7 @@ func streamTaskLogs(logs TaskLogs, w http.ResponseWriter, r *http.Request, servi
 		return logs.Logs(r.Context(), service, task, servicelogs.Options{LogsOptions: opts, Grep: grep}, head, func(e servicelogs.Entry) error {
 			if details {
 				if e.Former {
-					e.TaskID = cluster.FormerTaskRef(e.TaskID, e.Slot)
+					e.TaskID = skepapi.FormerTaskRef(e.TaskID, e.Slot)
 				}
 				// Set last, so that labels and variables of the container cannot replace them.
 				attrs := maps.Clone(e.Attrs)
@@ -115,7 +116,7 @@ func streamTaskLogs(logs TaskLogs, w http.ResponseWriter, r *http.Request, servi
 
 // taskTrace is the answer to GET /tasks/{id}/trace.
 type taskTrace struct {
-	Steps   []cluster.Step
+	Steps   []skepapi.Step
 	Missing string `json:",omitempty"` // why the steps on the node are not included
 }
 

@@ -26,6 +26,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/promtext"
@@ -45,7 +46,7 @@ type Server struct {
 	Measured *counters.Set
 	Health   *health.Board
 	// Problems returns the swarm's list. It fails on a node that is no manager.
-	Problems   func(context.Context) ([]cluster.ProblemStatus, error)
+	Problems   func(context.Context) ([]skepapi.ProblemStatus, error)
 	Containers interface {
 		List(context.Context, engine.ListOptions) ([]container.Summary, error)
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -85,9 +86,9 @@ func manager(t *testing.T) *Server {
 		measured.Observe(w, "start", time.Now())
 	}
 	f := fakes{control.New(st, raft{}, nil, slog.New(slog.DiscardHandler))}
-	problems := func(context.Context) ([]cluster.ProblemStatus, error) {
-		down := cluster.ProblemStatus{Condition: "port-taken", Severity: cluster.SeverityError, Problem: cluster.Problem{Name: "w1"}}
-		return []cluster.ProblemStatus{down, down}, nil
+	problems := func(context.Context) ([]skepapi.ProblemStatus, error) {
+		down := skepapi.ProblemStatus{Condition: "port-taken", Severity: skepapi.SeverityError, Problem: cluster.Problem{Name: "w1"}}
+		return []skepapi.ProblemStatus{down, down}, nil
 	}
 	return &Server{Measured: measured, Problems: problems, Health: board, Containers: f, Events: f, Member: f, Log: slog.New(slog.DiscardHandler)}
 }

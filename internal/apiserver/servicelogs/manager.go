@@ -14,9 +14,9 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Frames is a stream from a node; see dispatch.Frames.
@@ -36,7 +36,7 @@ type Control struct {
 	Task    func(ctx context.Context, ref string) (swarm.Task, error)
 	Tasks   func(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Task, error)
 	Nodes   func(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Node, error)
-	Steps   func(ctx context.Context, ref string) ([]cluster.Step, error)
+	Steps   func(ctx context.Context, ref string) ([]skepapi.Step, error)
 }
 
 // Entry is a log entry with the IDs of its node, service and task.

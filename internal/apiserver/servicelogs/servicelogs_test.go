@@ -21,13 +21,14 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/keptlog"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // fakeSwarm is a swarm of one service whose nodes are engines in this process.
 type fakeSwarm struct {
 	tasks func() []swarm.Task
 	nodes map[string]*fakeEngine
-	steps map[string][]cluster.Step // the steps that nodes have recorded, by task
+	steps map[string][]skepapi.Step // the steps that nodes have recorded, by task
 	sent  atomic.Int32              // frames
 }
 
@@ -38,8 +39,8 @@ func (f *fakeSwarm) Nodes(context.Context, map[string]map[string]bool) (all []sw
 	return all, nil
 }
 
-func (f *fakeSwarm) Steps(context.Context, string) ([]cluster.Step, error) {
-	return []cluster.Step{{What: "created"}}, nil
+func (f *fakeSwarm) Steps(context.Context, string) ([]skepapi.Step, error) {
+	return []skepapi.Step{{What: "created"}}, nil
 }
 
 func (f *fakeSwarm) control() Control {
@@ -102,7 +103,7 @@ func (f *fakeSwarm) Open(ctx context.Context, node, kind string, req any) (Frame
 		case KindKept:
 			serve = ServeKept(kept)
 		case KindTrace:
-			serve = ServeTrace(func(task string) []cluster.Step { return f.steps[task] })
+			serve = ServeTrace(func(task string) []skepapi.Step { return f.steps[task] })
 		}
 		err := serve(ctx, decode, func(b []byte) error {
 			select {

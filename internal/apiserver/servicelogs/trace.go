@@ -7,15 +7,15 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // KindTrace is the kind of stream that carries the steps of a task's history.
 const KindTrace = "trace"
 
 // ServeTrace answers managers' requests for the steps that a node has recorded for a task.
-func ServeTrace(steps func(task string) []cluster.Step) func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
+func ServeTrace(steps func(task string) []skepapi.Step) func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 	return func(_ context.Context, decode func(any) error, send func([]byte) error) error {
 		var req Request
 		if err := decode(&req); err != nil {
@@ -31,7 +31,7 @@ func ServeTrace(steps func(task string) []cluster.Step) func(ctx context.Context
 
 // Trace returns a task's history: the steps that the managers recorded, followed by those of its node. If the
 // node's are unavailable, missing says why.
-func (r *Reader) Trace(ctx context.Context, task string) (steps []cluster.Step, missing, err error) {
+func (r *Reader) Trace(ctx context.Context, task string) (steps []skepapi.Step, missing, err error) {
 	t, err := r.Control.Task(ctx, task)
 	if err != nil {
 		return nil, nil, err
@@ -43,7 +43,7 @@ func (r *Reader) Trace(ctx context.Context, task string) (steps []cluster.Step, 
 	return append(steps, fromNode...), missing, nil
 }
 
-func (r *Reader) nodeSteps(ctx context.Context, node, task string) (steps []cluster.Step, err error) {
+func (r *Reader) nodeSteps(ctx context.Context, node, task string) (steps []skepapi.Step, err error) {
 	f, err := r.Nodes.Open(ctx, node, KindTrace, Request{Task: task})
 	if err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
@@ -21,15 +22,15 @@ const (
 
 // alertRow is an alert in a list.
 type alertRow struct {
-	cluster.AlertStatus
+	skepapi.AlertStatus
 	Mark   overview.Mark
 	URL    string // of the service, node or stack; it may be empty
 	Target string // to name in a mute request; empty if the alert can only be muted with the whole swarm
 }
 
-func newAlertRow(a cluster.AlertStatus) alertRow {
-	row := alertRow{AlertStatus: a, Mark: cmp.Or(map[cluster.AlertState]overview.Mark{
-		cluster.AlertFiring: overview.Bad, cluster.AlertMuted: overview.Off, cluster.AlertResolved: overview.Good,
+func newAlertRow(a skepapi.AlertStatus) alertRow {
+	row := alertRow{AlertStatus: a, Mark: cmp.Or(map[skepapi.AlertState]overview.Mark{
+		skepapi.AlertFiring: overview.Bad, skepapi.AlertMuted: overview.Off, skepapi.AlertResolved: overview.Good,
 	}[a.State], overview.Busy)}
 	if a.ServiceID != "" {
 		row.URL, row.Target = Path+"services/"+a.ServiceID, "service/"+a.Name
@@ -46,26 +47,26 @@ type alertList struct {
 	Open, Resolved []alertRow
 	Mutes          []cluster.Mute
 	NoReceiver     bool
-	Receivers      []cluster.ReceiverStatus // only for admins
+	Receivers      []skepapi.ReceiverStatus // only for admins
 	Query          string
 	Truncated      bool
 }
 
 func showAlerts(ctx context.Context, v *visit) (*view, error) {
-	answer, err := read[cluster.AlertList](ctx, v.source, pathAlerts)
+	answer, err := read[skepapi.AlertList](ctx, v.source, pathAlerts)
 	if err != nil {
 		return nil, err
 	}
 	list := alertList{Mutes: answer.Mutes, NoReceiver: answer.Receivers == 0, Query: v.FormValue("q")}
 	if v.can(ctx).Administer {
-		if list.Receivers, err = read[[]cluster.ReceiverStatus](ctx, v.source, pathReceivers); err != nil {
+		if list.Receivers, err = read[[]skepapi.ReceiverStatus](ctx, v.source, pathReceivers); err != nil {
 			return nil, err
 		}
 	}
 	for _, a := range answer.Alerts {
 		switch {
 		case !matches(list.Query, a.Title, a.Reason, a.Kind, string(a.State)):
-		case a.State == cluster.AlertResolved:
+		case a.State == skepapi.AlertResolved:
 			list.Resolved = append(list.Resolved, newAlertRow(a))
 		default:
 			list.Open = append(list.Open, newAlertRow(a))
@@ -79,7 +80,7 @@ func showAlerts(ctx context.Context, v *visit) (*view, error) {
 
 // muteAlerts begins a mute, or ends it if the form has no duration.
 func muteAlerts(_ context.Context, v *visit) (*change, error) {
-	req := cluster.MuteRequest{Target: v.PostFormValue("target")}
+	req := skepapi.MuteRequest{Target: v.PostFormValue("target")}
 	name, argument := cmp.Or(req.Target, "the whole swarm"), cmp.Or(req.Target, "--all")
 	c := &change{Title: "Unmute " + name, Button: "Unmute", Commands: equivalentCommand("alert", "unmute", argument), Said: "The mute has ended"}
 	if text := v.PostFormValue("for"); text != "" {
@@ -103,9 +104,9 @@ const countAlertsEvery = 15 * time.Second
 // firingAlerts returns the last known number of firing alerts, or "" for none.
 func firingAlerts(s *source) string {
 	return cachedInBackground(s, "firing alerts", countAlertsEvery, func(ctx context.Context) (string, error) {
-		var list cluster.AlertList
+		var list skepapi.AlertList
 		err := s.get(ctx, pathAlerts, nil, &list)
-		firing := slices.DeleteFunc(list.Alerts, func(a cluster.AlertStatus) bool { return a.State != cluster.AlertFiring })
+		firing := slices.DeleteFunc(list.Alerts, func(a skepapi.AlertStatus) bool { return a.State != skepapi.AlertFiring })
 		if len(firing) == 0 {
 			return "", err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // application is a stack with its condition.
@@ -85,7 +86,7 @@ type dataCover struct {
 }
 
 // hasData reports whether the loss of a volume would matter to its services.
-func hasData(o cluster.NodeVolume) bool {
+func hasData(o skepapi.NodeVolume) bool {
 	return o.Directory == "" && !strings.Contains(o.Name, cluster.AsideMark) && (o.Kept || o.HoldsReplica() || !o.LastBackup.IsZero())
 }
 
@@ -135,7 +136,7 @@ func showApplications(ctx context.Context, v *visit) (*view, error) {
 		}
 	}
 	problems := v.allProblems(ctx)
-	list.Problems = v.listProblems(problems.Filter(func(p *cluster.ProblemStatus) bool {
+	list.Problems = v.listProblems(problems.Filter(func(p *skepapi.ProblemStatus) bool {
 		_, listed := byStack[p.Stack]
 		return !listed
 	})).withNotesApart()
@@ -157,7 +158,7 @@ func showApplications(ctx context.Context, v *visit) (*view, error) {
 // applicationRows describes stacks by their services. Those with problems come first.
 func applicationRows(ctx context.Context, s *source, services map[string][]serviceRow, git []gitStatus, problems overview.Problems) []applicationRow {
 	deploys, _ := readDetails[[]cluster.StackStatus](ctx, s, pathStacks)
-	figures := cachedInBackground(s, "a day of figures", 20*time.Second, func(ctx context.Context) (cluster.Figures, error) {
+	figures := cachedInBackground(s, "a day of figures", 20*time.Second, func(ctx context.Context) (skepapi.Figures, error) {
 		const allStacks, hours = "", 24 // the last hour is the one that has begun
 		return s.figures(ctx, allStacks, time.Now().Truncate(time.Hour).Add(-(hours-1)*time.Hour), hours)
 	})
@@ -190,5 +191,5 @@ func applicationRows(ctx context.Context, s *source, services map[string][]servi
 
 // ofStack returns the problems of a stack and of its services.
 func ofStack(all overview.Problems, name string) overview.Problems {
-	return all.Filter(func(p *cluster.ProblemStatus) bool { return p.Stack == name })
+	return all.Filter(func(p *skepapi.ProblemStatus) bool { return p.Stack == name })
 }

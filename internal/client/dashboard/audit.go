@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // auditPeriods are the periods that the page offers.
@@ -20,7 +20,7 @@ var auditPeriods = map[string]time.Duration{"day": 24 * time.Hour, "week": 7 * 2
 
 // auditList is the page of the audit log.
 type auditList struct {
-	Rows      []cluster.Audited // the newest first
+	Rows      []skepapi.Audited // the newest first
 	Period    string
 	Query     string
 	Truncated bool
@@ -51,7 +51,7 @@ func readAudit(ctx context.Context, s *source, period, query string) (auditList,
 	defer body.Close()
 	lines := bufio.NewScanner(body)
 	for lines.Scan() {
-		var a cluster.Audited
+		var a skepapi.Audited
 		if err := json.Unmarshal(lines.Bytes(), &a); err != nil {
 			return list, cmp.Or(lines.Err(), err)
 		}

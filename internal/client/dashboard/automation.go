@@ -9,7 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -58,7 +58,7 @@ func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic
 	if !routed(svc) {
 		return nil
 	}
-	gateway, err := readDetails[cluster.GatewayStatus](ctx, s, pathGateway)
+	gateway, err := readDetails[skepapi.GatewayStatus](ctx, s, pathGateway)
 	if err != nil {
 		return []automatic{{Name: "Host names", Text: "not known: " + message(err)}}
 	}
@@ -100,7 +100,7 @@ func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic
 	return all
 }
 
-// latencyText returns a percentile of cluster.RequestSummary, or "" if there is none. A negative d means
+// latencyText returns a percentile of skepapi.RequestSummary, or "" if there is none. A negative d means
 // that the requests took longer than -d.
 func latencyText(d time.Duration) string {
 	switch {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func backUpService(ctx context.Context, v *visit) (*change, error) {
@@ -54,7 +55,7 @@ func restoreBackup(ctx context.Context, v *visit) (*change, error) {
 	if at < 0 {
 		return nil, errs.NotFoundf("there is no such backup any more")
 	}
-	b, req, plan := backups[at], cluster.ServiceRestore{Service: backups[at].ID, DryRun: true}, cluster.RestorePlan{}
+	b, req, plan := backups[at], skepapi.ServiceRestore{Service: backups[at].ID, DryRun: true}, skepapi.RestorePlan{}
 	route := pathBackups + "/restore"
 	if err := v.call(ctx, "POST", route, nil, req, &plan); errdefs.IsNotImplemented(err) { // managers before 1.3
 		route, b.Volumes = pathBackups+"/"+url.PathEscape(b.ID)+"/restore", b.Sources()
@@ -64,7 +65,7 @@ func restoreBackup(ctx context.Context, v *visit) (*change, error) {
 	for _, r := range plan.Restores {
 		b.Volumes = r.Transfer.Volumes
 	}
-	var volumes []cluster.NodeVolume
+	var volumes []skepapi.NodeVolume
 	if err := v.get(ctx, "/skep/volumes", nil, &volumes); err != nil {
 		return nil, err
 	}
@@ -96,7 +97,7 @@ func restoreBackup(ctx context.Context, v *visit) (*change, error) {
 		},
 		Said: b.Subject() + " is being restored",
 		apply: func(ctx context.Context) ([]string, error) {
-			return nil, v.call(ctx, "POST", route, nil, cluster.ServiceRestore{Service: b.ID}, nil)
+			return nil, v.call(ctx, "POST", route, nil, skepapi.ServiceRestore{Service: b.ID}, nil)
 		},
 	}, nil
 }

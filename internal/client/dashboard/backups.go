@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -77,9 +78,9 @@ type scheduledBackup struct {
 
 // backupList is the page of backups.
 type backupList struct {
-	Targets   []cluster.TargetStatus // only for admins
+	Targets   []skepapi.TargetStatus // only for admins
 	NoTarget  bool
-	Restores  []cluster.TransferStatus // the newest first
+	Restores  []skepapi.TransferStatus // the newest first
 	Services  []scheduledBackup
 	Uncovered []string    // the volumes of an application that no schedule covers
 	Rows      []backupRow // the newest first
@@ -126,14 +127,14 @@ func listBackups(ctx context.Context, v *visit, wanted func(service string) bool
 	if err != nil {
 		return nil, err
 	}
-	transfers, errTransfers := read[[]cluster.TransferStatus](ctx, v.source, "/skep/transfers")
+	transfers, errTransfers := read[[]skepapi.TransferStatus](ctx, v.source, "/skep/transfers")
 	services, errServices := v.services(ctx)
 	if err := errors.Join(errTransfers, errServices); err != nil {
 		return nil, err
 	}
 	list := &backupList{Query: v.FormValue("q"), All: v.FormValue("all") != "", Before: deploysByBackup(ctx, v.source)}
 	if v.can(ctx).Administer {
-		if list.Targets, err = read[[]cluster.TargetStatus](ctx, v.source, pathTargets); err != nil {
+		if list.Targets, err = read[[]skepapi.TargetStatus](ctx, v.source, pathTargets); err != nil {
 			return nil, err
 		}
 		list.NoTarget = len(list.Targets) == 0

@@ -5,8 +5,10 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const pathTargets = "/skep/backup-targets"
@@ -31,11 +33,11 @@ var targetForm = form{
 }
 
 func addTarget(ctx context.Context, v *visit) (*change, error) {
-	var all []cluster.TargetStatus
+	var all []skepapi.TargetStatus
 	if err := v.get(ctx, pathTargets, nil, &all); err != nil {
 		return nil, err
 	}
-	req := cluster.TargetRequest{Name: v.text("name"), Passphrase: v.content("passphrase"), TargetAccess: cluster.TargetAccess{
+	req := skepapi.TargetRequest{Name: v.text("name"), Passphrase: v.content("passphrase"), TargetAccess: cluster.TargetAccess{
 		URL: v.text("url"), AccessKey: v.text("access-key"), SecretKey: v.text("secret-key"), Region: v.text("region"),
 		CACert: v.text("ca"), SSHKey: v.text("ssh-key"), HostKey: v.text("host-key"),
 	}}
@@ -50,18 +52,18 @@ func addTarget(ctx context.Context, v *visit) (*change, error) {
 			fileOption("--secret-key-file", req.SecretKey), option("--region", req.Region), fileOption("--ca-cert", req.CACert),
 			fileOption("--ssh-key", req.SSHKey), option("--host-key", req.HostKey), []string{req.Name, req.URL})...),
 	}
-	if at := slices.IndexFunc(all, func(t cluster.TargetStatus) bool { return t.Name == req.Name }); at >= 0 {
+	if at := slices.IndexFunc(all, func(t skepapi.TargetStatus) bool { return t.Name == req.Name }); at >= 0 {
 		c.Warning, c.Button = "A target with this name exists, at "+all[at].URL+". This changes it. "+c.Warning, "Change"
 	}
 	c.apply = func(ctx context.Context) ([]string, error) {
-		var added cluster.TargetStatus
+		var added skepapi.TargetStatus
 		err := v.call(ctx, "POST", pathTargets, nil, req, &added)
 		if added.HostKey != "" && req.HostKey == "" {
 			c.results = append(c.results, labelled{"From now on, only this key of the server is accepted:", added.HostKey})
 		}
 		if added.Owner != "" {
 			c.results = append(c.results, labelled{
-				"It belongs to " + added.Owner + ", so this swarm makes no backups there. To take it over:", cluster.TakeOverCommand(req.Name),
+				"It belongs to " + added.Owner + ", so this swarm makes no backups there. To take it over:", advice.TakeOverCommand(req.Name),
 			})
 		}
 		return nil, err

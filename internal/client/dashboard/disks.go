@@ -7,13 +7,13 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const disksEvery = time.Minute
 
 // disk is the disk of a node.
-type disk struct{ cluster.NodeDisk }
+type disk struct{ skepapi.NodeDisk }
 
 // Used returns the bytes that are taken.
 func (d disk) Used() int64 { return d.Size - d.Free }

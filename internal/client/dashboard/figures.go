@@ -12,12 +12,13 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // figures returns the figures of the services of a stack, or of all services if stack is empty. The time from since
 // until now is divided into steps.
-func (s *source) figures(ctx context.Context, stack string, since time.Time, steps int) (f cluster.Figures, err error) {
+func (s *source) figures(ctx context.Context, stack string, since time.Time, steps int) (f skepapi.Figures, err error) {
 	query := url.Values{"stack": {stack}, "since": {since.Format(time.RFC3339)}, "steps": {strconv.Itoa(steps)}}
 	err = s.get(ctx, "/skep/figures", query, &f)
 	return f, err
@@ -25,8 +26,8 @@ func (s *source) figures(ctx context.Context, stack string, since time.Time, ste
 
 // sumOfFigures adds the series of some services over all nodes. A value is unknown only where all its parts are. The
 // response time is a mean, weighted by requests.
-func sumOfFigures(f cluster.Figures, wanted func(service string) bool) (sum cluster.FigureSeries) {
-	add := func(to *cluster.Series, values cluster.Series) {
+func sumOfFigures(f skepapi.Figures, wanted func(service string) bool) (sum skepapi.FigureSeries) {
+	add := func(to *skepapi.Series, values skepapi.Series) {
 		if *to == nil {
 			*to = slices.Clone(values)
 			return
@@ -74,13 +75,13 @@ type dayOfRequests struct {
 }
 
 // newDayOfRequests draws a bar for each step of sum, which must have one step for each hour of a day.
-func newDayOfRequests(sum cluster.FigureSeries) *dayOfRequests {
+func newDayOfRequests(sum skepapi.FigureSeries) *dayOfRequests {
 	const height, spacing, minBar = 24, 4, 2 // in units of the box; a bar is a vertical line in the middle of its space
 	var peak float32
 	for _, n := range sum.Requests {
 		peak = max(peak, orZero(n))
 	}
-	draw := func(values cluster.Series) (total int, path string) {
+	draw := func(values skepapi.Series) (total int, path string) {
 		for i, n := range values {
 			if n > 0 {
 				x, length := spacing*i+spacing/2, max(minBar, height*n/max(peak, n))
@@ -96,7 +97,7 @@ func newDayOfRequests(sum cluster.FigureSeries) *dayOfRequests {
 }
 
 // periods are those that the graphs of an application can span.
-var periods = map[string]time.Duration{"hour": time.Hour, "day": 24 * time.Hour, "week": cluster.FigureAge}
+var periods = map[string]time.Duration{"hour": time.Hour, "day": 24 * time.Hour, "week": skepapi.FigureAge}
 
 // periodOf returns the key of periods that a visit asks for.
 func periodOf(v *visit) string {
@@ -121,7 +122,7 @@ func (s *source) happenings(ctx context.Context, stack, period string) ([]cluste
 
 // graphs is what figures.js draws.
 type graphs struct {
-	cluster.FigureSeries
+	skepapi.FigureSeries
 	From    time.Time
 	Step    int
 	Missing []string

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // showSource is the page that changes the git source of a stack.
@@ -39,7 +40,7 @@ func showSource(ctx context.Context, v *visit) (*view, error) {
 
 // spec returns what the stack follows. It is zero if there is nothing.
 func (g gitStatus) spec() cluster.FollowSpec {
-	return cmp.Or(g.Follow, &cluster.FollowStatus{}).FollowSpec
+	return cmp.Or(g.Follow, &skepapi.FollowStatus{}).FollowSpec
 }
 
 // addSourceInputs adds the fields for a repository.
@@ -75,7 +76,7 @@ func joinWords[T any](list []T) string {
 }
 
 // editOfSeal reads the fields of a seal, and adds its changes to a preview.
-func editOfSeal(v *visit, c *change) (req cluster.SealRequest, err error) {
+func editOfSeal(v *visit, c *change) (req skepapi.SealRequest, err error) {
 	var add, remove [5][]string
 	for i, name := range []string{"host-names", "ports", "addresses", "registries", "images"} {
 		from, to := wordsOf(v.text(prefixShown+name)), wordsOf(v.text(name))
@@ -93,8 +94,8 @@ func editOfSeal(v *visit, c *change) (req cluster.SealRequest, err error) {
 }
 
 // editOfSource returns old with the fields of the form, and adds the changes to a preview.
-func editOfSource(v *visit, old cluster.FollowSpec, c *change) cluster.FollowRequest {
-	req := cluster.FollowRequest{FollowSpec: old, HostKey: v.text("host-key")}
+func editOfSource(v *visit, old cluster.FollowSpec, c *change) skepapi.FollowRequest {
+	req := skepapi.FollowRequest{FollowSpec: old, HostKey: v.text("host-key")}
 	req.CA, req.Previews.Branches = v.text("ca"), wordsOf(v.text("preview-branches"))
 	set := func(name string, to *string) {
 		c.compare(name, *to, v.text(name))
@@ -129,9 +130,9 @@ func editOfSource(v *visit, old cluster.FollowSpec, c *change) cluster.FollowReq
 
 // setup has the requests that make a stack follow git.
 type setup struct {
-	seal   *cluster.SealRequest // nil for a stack whose pushers are admins
+	seal   *skepapi.SealRequest // nil for a stack whose pushers are admins
 	values *valuesEdit
-	follow cluster.FollowRequest
+	follow skepapi.FollowRequest
 	draft  bool // commits are only read
 	isNew  bool // the stack has no services, seal or values
 }
@@ -147,12 +148,12 @@ func followStack(ctx context.Context, v *visit) (*change, error) {
 // nothing is deployed until setUpStack.
 func planSource(ctx context.Context, v *visit, name string, draft bool) (*change, error) {
 	var all []gitStatus
-	var seals []cluster.SealStatus
+	var seals []skepapi.SealStatus
 	_, services, err := v.stacks(ctx)
 	if err := cmp.Or(err, v.get(ctx, pathFollows, nil, &all), v.get(ctx, pathSeals, nil, &seals)); err != nil {
 		return nil, err
 	}
-	old, sealed := findGitStatus(all, name), slices.ContainsFunc(seals, func(s cluster.SealStatus) bool { return s.Stack == name })
+	old, sealed := findGitStatus(all, name), slices.ContainsFunc(seals, func(s skepapi.SealStatus) bool { return s.Stack == name })
 	c := &change{
 		Title: "Deploy " + name + " from git", Button: "Deploy", Said: name + " follows the repository", URL: stackURL(name) + "/releases",
 		Notes: []string{pushersNote},
@@ -180,7 +181,7 @@ func planSource(ctx context.Context, v *visit, name string, draft bool) (*change
 		req.Add.HostNames = append(req.Add.HostNames, wordsOf(s.values.hostName())...)
 		s.seal = new(req) // a copy, which does not get DryRun
 		req.DryRun = true
-		var trial cluster.SealStatus
+		var trial skepapi.SealStatus
 		if err := v.call(ctx, "POST", stackRoute(name, "seal"), nil, req, &trial); err != nil {
 			return nil, err
 		}
@@ -216,7 +217,7 @@ func (s setup) run(ctx context.Context, v *visit, name string) (err error) {
 	} else if len(s.values.steps) > 0 {
 		defer undo("POST", "values", s.values.removal())
 	}
-	var answer cluster.FollowAnswer
+	var answer skepapi.FollowAnswer
 	route := map[bool]string{false: "follow", true: "draft"}[s.draft]
 	if err := v.call(ctx, "POST", stackRoute(name, route), nil, s.follow, &answer); s.draft && errdefs.IsNotImplemented(err) {
 		v.PostForm.Set("no-draft", "yes")

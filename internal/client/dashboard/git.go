@@ -12,12 +12,13 @@ import (
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const pathFollows = "/skep/follows"
 
 // gitStatus is a stack's git source with its runs. It is zero for a stack that never had one.
-type gitStatus struct{ cluster.GitStatus }
+type gitStatus struct{ skepapi.GitStatus }
 
 // gitStatusOf returns the status of a stack. It is zero with managers before 1.2.
 func gitStatusOf(ctx context.Context, s *source, name string) gitStatus {
@@ -113,7 +114,7 @@ func pollStack(ctx context.Context, v *visit) (*change, error) {
 // deployWantedCommit deploys GitStatus.Wanted again with the present values, which keeps a rollback. A failure is returned
 // as a note, since the values have been saved by then.
 func deployWantedCommit(ctx context.Context, s *source, name string) (notes []string) {
-	err := s.call(ctx, "POST", stackRoute(name, "commit"), nil, cluster.CommitRequest{}, nil)
+	err := s.call(ctx, "POST", stackRoute(name, "commit"), nil, skepapi.CommitRequest{}, nil)
 	if errdefs.IsNotImplemented(err) { // managers of 1.2 know only the newest commit
 		err = s.call(ctx, "POST", stackRoute(name, "redeploy"), nil, nil, nil)
 	}
@@ -131,7 +132,7 @@ func allowPort(_ context.Context, v *visit) (*change, error) {
 		Notes:   []string{"The newest commit is then deployed."},
 		Warning: openPortWarning(port), Commands: equivalentCommand("stack", "seal", name, "--port", port),
 		apply: func(ctx context.Context) ([]string, error) {
-			if err := v.call(ctx, "POST", stackRoute(name, "seal"), nil, cluster.SealRequest{Add: lists}, nil); err != nil {
+			if err := v.call(ctx, "POST", stackRoute(name, "seal"), nil, skepapi.SealRequest{Add: lists}, nil); err != nil {
 				return nil, err
 			}
 			return v.request("POST", stackRoute(name, "redeploy"), nil)(ctx)

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -25,7 +26,7 @@ func routed(s swarm.Service) bool {
 
 // addressOf returns a link to an address of a service. The link has no URL if the host is a wildcard or a regular
 // expression, which "~" marks.
-func addressOf(u cluster.RoutedURL) link {
+func addressOf(u skepapi.RoutedURL) link {
 	if _, pattern, isRegexp := strings.Cut(u.URL, "://~"); isRegexp {
 		return link{Text: pattern}
 	}
@@ -40,12 +41,12 @@ func addressesOf(ctx context.Context, s *source, services []swarm.Service) map[s
 	if !slices.ContainsFunc(services, routed) {
 		return nil
 	}
-	gateway, _ := readDetails[cluster.GatewayStatus](ctx, s, pathGateway) // the page of host names shows the error
+	gateway, _ := readDetails[skepapi.GatewayStatus](ctx, s, pathGateway) // the page of host names shows the error
 	return addressesAt(gateway)
 }
 
 // addressesAt returns the addresses of all services, by their ids.
-func addressesAt(gateway cluster.GatewayStatus) map[string][]link {
+func addressesAt(gateway skepapi.GatewayStatus) map[string][]link {
 	if !gateway.Enabled {
 		return nil
 	}
@@ -64,10 +65,10 @@ type hostRow struct {
 	Address     link
 	Host        string
 	Service     link
-	Certificate *cluster.CertificateStatus // nil for plain HTTP
+	Certificate *skepapi.CertificateStatus // nil for plain HTTP
 }
 
-func newHostRow(u cluster.RoutedURL, service link) hostRow {
+func newHostRow(u skepapi.RoutedURL, service link) hostRow {
 	row := hostRow{Mark: overview.Good, Address: addressOf(u), Service: service, Certificate: u.Certificate}
 	row.Host, _, _ = strings.Cut(strings.TrimPrefix(u.URL, "https://"), "/")
 	if c := u.Certificate; c != nil && c.Error != "" {
@@ -89,17 +90,17 @@ type hostList struct {
 }
 
 func showHostNames(ctx context.Context, v *visit) (*view, error) {
-	gateway, err := read[cluster.GatewayStatus](ctx, v.source, pathGateway)
+	gateway, err := read[skepapi.GatewayStatus](ctx, v.source, pathGateway)
 	if err != nil {
 		return nil, err
 	}
 	list := hostList{Enabled: gateway.Enabled, Nodes: len(gateway.Nodes), Query: v.FormValue("q")}
 	problems := v.problems(ctx).OfKind(health.Gateway, health.Entry, health.Routes, health.Site, health.Certificate, health.CertificateExpires)
 	for _, n := range gateway.Nodes {
-		if n.State == cluster.GatewayRunning {
+		if n.State == skepapi.GatewayRunning {
 			list.Running++
 		} else if n.Message != "" && !problems.OfNode(n.ID).Wrong() {
-			problems.Add(cluster.SeverityNote, cluster.Problem{NodeID: n.ID, Title: "Node " + n.Name + " has no gateway", Reason: n.Message})
+			problems.Add(skepapi.SeverityNote, cluster.Problem{NodeID: n.ID, Title: "Node " + n.Name + " has no gateway", Reason: n.Message})
 		}
 	}
 	for _, s := range gateway.Services {
@@ -108,7 +109,7 @@ func showHostNames(ctx context.Context, v *visit) (*view, error) {
 			remarks = slices.Concat(s.Problems, remarks) // such as a label without effect
 		}
 		for _, remark := range remarks {
-			problems.Add(cluster.SeverityNote, cluster.Problem{ServiceID: s.ID, Title: s.Name, Reason: remark})
+			problems.Add(skepapi.SeverityNote, cluster.Problem{ServiceID: s.ID, Title: s.Name, Reason: remark})
 		}
 		for _, u := range s.URLs {
 			row := newHostRow(u, link{s.Name, Path + "services/" + s.ID})
@@ -122,7 +123,7 @@ func showHostNames(ctx context.Context, v *visit) (*view, error) {
 	}
 	list.Problems = v.listProblems(problems)
 	for _, w := range gateway.Certificates.Wildcards {
-		list.Rows = append(list.Rows, newHostRow(cluster.RoutedURL{URL: w.Name, Certificate: &w.Certificate}, link{}))
+		list.Rows = append(list.Rows, newHostRow(skepapi.RoutedURL{URL: w.Name, Certificate: &w.Certificate}, link{}))
 	}
 	list.Rows = slices.DeleteFunc(list.Rows, func(r hostRow) bool { return !matches(list.Query, r.Address.Text, r.Service.Text) })
 	slices.SortStableFunc(list.Rows, func(a, b hostRow) int { return badFirst(a.Mark, b.Mark) })

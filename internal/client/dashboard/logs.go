@@ -19,9 +19,9 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/logmerge"
 	"github.com/skep-dev/skep/internal/client/loglines"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -253,7 +253,7 @@ func (l *openedLog) taskName(ctx context.Context, task string) string {
 		clear(l.tasks)
 	}
 	l.tasks[task] = l.name // unless its slot is found below
-	if _, slot, ok := cluster.ParseFormerTaskRef(task); ok && slot > 0 {
+	if _, slot, ok := skepapi.ParseFormerTaskRef(task); ok && slot > 0 {
 		l.tasks[task] += "." + strconv.Itoa(slot)
 	}
 	if rows, err := l.source.tasksOf(ctx, "service", l.of); err == nil {

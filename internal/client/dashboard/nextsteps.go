@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // nextStep is something that a new swarm needs.
@@ -24,8 +25,8 @@ func nextSteps(ctx context.Context, v *visit, hasApplication bool) []nextStep {
 		return nil
 	}
 	services, errServices := v.services(ctx)
-	targets, errTargets := readDetails[[]cluster.TargetStatus](ctx, v.source, pathTargets)
-	receivers, errReceivers := readDetails[[]cluster.ReceiverStatus](ctx, v.source, pathReceivers)
+	targets, errTargets := readDetails[[]skepapi.TargetStatus](ctx, v.source, pathTargets)
+	receivers, errReceivers := readDetails[[]skepapi.ReceiverStatus](ctx, v.source, pathReceivers)
 	steps := []nextStep{
 		{"HTTPS", "Serve applications by name, with certificates that renew themselves.", link{"Turn on HTTPS", Path + "https"},
 			slices.ContainsFunc(services, func(s swarm.Service) bool { return s.Spec.Name == cluster.GatewayService })},

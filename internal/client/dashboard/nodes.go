@@ -11,9 +11,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -157,7 +159,7 @@ func setAvailability(ctx context.Context, v *visit) (*change, error) {
 			c.Title, c.Button, c.Said = "Drain "+name, "Drain", name+" is being drained"
 			c.Commands = equivalentCommand("node", "update", "--availability", "drain", "--wait", name)
 			c.Notes = []string{"Its tasks move to other nodes. The page of the node shows when the last one has left."}
-			if volumes := v.drainedVolumes(ctx, v.PathValue("id"), cluster.DrainMoves); volumes != "" {
+			if volumes := v.drainedVolumes(ctx, v.PathValue("id"), skepapi.DrainMoves); volumes != "" {
 				c.Notes = append(c.Notes, "These volumes move with their services: "+volumes+".")
 			}
 			c.Warning = v.drainWarning(ctx, v.PathValue("id"))
@@ -217,11 +219,11 @@ func removeNode(ctx context.Context, v *visit) (*change, error) {
 		return nil, err
 	}
 	name := cmp.Or(r.Node.Description.Hostname, r.Node.ID)
-	var volumes []cluster.NodeVolume
+	var volumes []skepapi.NodeVolume
 	_ = v.get(ctx, "/skep/volumes", nil, &volumes) // Docker has no such list
-	notes := cluster.KeptOn(volumes, r.Node.ID, r.Node.Status.State == swarm.NodeStateDown)
+	notes := advice.KeptOn(volumes, r.Node.ID, r.Node.Status.State == swarm.NodeStateDown)
 	if len(notes) > 0 {
-		notes = append([]string{cluster.KeptHeading(name)}, notes...)
+		notes = append([]string{advice.KeptHeading(name)}, notes...)
 	}
 	if r.Node.Spec.Labels[labels.SSH] != "" { // `node add` has opened the firewalls, and only a login can close them
 		notes = append(notes, "Firewalls on the other nodes keep admitting "+r.Node.Status.Addr+

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const examineEvery = time.Minute
@@ -32,7 +33,7 @@ type problemList struct{ Open, Notes, Acknowledged []problemRow }
 func (l problemList) withNotesApart() problemList {
 	out := problemList{Acknowledged: l.Acknowledged}
 	for _, p := range l.Open {
-		if p.Severity == cluster.SeverityNote {
+		if p.Severity == skepapi.SeverityNote {
 			out.Notes = append(out.Notes, p)
 		} else {
 			out.Open = append(out.Open, p)
@@ -46,7 +47,7 @@ func (s *source) problems(ctx context.Context) overview.Problems {
 	all, _ := cached(ctx, s, "problems", func(ctx context.Context) (overview.Problems, error) {
 		all, err := overview.ReadProblems(ctx, func(ctx context.Context, path string, to any) error { return s.get(ctx, path, nil, to) })
 		if err != nil && !errdefs.IsNotImplemented(err) {
-			all.Add(cluster.SeverityError, cluster.Problem{Title: "The problems are not known", Reason: message(err)})
+			all.Add(skepapi.SeverityError, cluster.Problem{Title: "The problems are not known", Reason: message(err)})
 		}
 		return all, nil
 	})
@@ -57,7 +58,7 @@ func (s *source) problems(ctx context.Context) overview.Problems {
 func (v *visit) allProblems(ctx context.Context) overview.Problems {
 	nodes, _ := v.nodes(ctx) // they and info matter only for a daemon without the list
 	info, _ := v.info(ctx)
-	findings := cachedInBackground(v.source, "doctor", examineEvery, func(ctx context.Context) (found []cluster.Finding, err error) {
+	findings := cachedInBackground(v.source, "doctor", examineEvery, func(ctx context.Context) (found []skepapi.Finding, err error) {
 		if v.can(ctx).ReadSwarm { // otherwise the denied request would be in the audit log
 			err = v.get(ctx, "/doctor", nil, &found)
 		}
@@ -70,10 +71,10 @@ func (v *visit) allProblems(ctx context.Context) overview.Problems {
 func (v *visit) listProblems(all overview.Problems) (list problemList) {
 	for _, p := range all.Incidents() {
 		row := problemRow{Incident: p, Mark: overview.Bad}
-		if p.Severity == cluster.SeverityNote {
+		if p.Severity == skepapi.SeverityNote {
 			row.Mark = overview.Busy
 		}
-		if p.Severity != cluster.SeverityError && len(p.Consequences) == 0 {
+		if p.Severity != skepapi.SeverityError && len(p.Consequences) == 0 {
 			sum := sha256.Sum256([]byte(p.Title + "\n" + p.Reason))
 			row.Key = hex.EncodeToString(sum[:6])
 		}

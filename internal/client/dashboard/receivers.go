@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 var receiverForm = form{
@@ -27,7 +28,7 @@ var receiverForm = form{
 }
 
 func addReceiver(ctx context.Context, v *visit) (*change, error) {
-	var all []cluster.ReceiverStatus
+	var all []skepapi.ReceiverStatus
 	if err := v.get(ctx, pathReceivers, nil, &all); err != nil {
 		return nil, err
 	}
@@ -44,11 +45,11 @@ func addReceiver(ctx context.Context, v *visit) (*change, error) {
 		Title: "Add the receiver " + spec.Name, Button: "Add", Said: spec.Name + " was added", URL: Path + "alerts",
 		Commands: equivalentCommand(append(words, spec.Name, "URL")...), Notes: []string{"It gets a test message now."},
 	}
-	if slices.ContainsFunc(all, func(r cluster.ReceiverStatus) bool { return r.Name == spec.Name }) {
+	if slices.ContainsFunc(all, func(r skepapi.ReceiverStatus) bool { return r.Name == spec.Name }) {
 		c.Warning, c.Button = "A receiver with this name exists. This replaces its settings.", "Replace"
 	}
 	c.apply = func(ctx context.Context) ([]string, error) {
-		var added cluster.ReceiverStatus
+		var added skepapi.ReceiverStatus
 		if err := v.call(ctx, "POST", pathReceivers, nil, spec, &added); err != nil {
 			return nil, err
 		}
@@ -65,7 +66,7 @@ func addReceiver(ctx context.Context, v *visit) (*change, error) {
 
 // sendTest sends a test message to a receiver.
 func sendTest(ctx context.Context, s *source, name string) error {
-	var status cluster.ReceiverStatus
+	var status skepapi.ReceiverStatus
 	err := s.call(ctx, "POST", pathReceivers+"/"+url.PathEscape(name)+"/test", nil, nil, &status)
 	if err == nil && status.Err != "" {
 		err = errs.Conflictf("the test message to %s failed: %s", name, status.Err)

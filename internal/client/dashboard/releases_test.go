@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -52,7 +53,7 @@ func TestAReleaseThatAnswersWithErrorsShowsThoseOfItsServices(t *testing.T) {
 }
 
 func TestARunWithoutAChangeLeavesTheRowOfARollback(t *testing.T) {
-	a := application{Git: gitStatus{cluster.GitStatus{Runs: []cluster.GitRun{{Revision: 2, Subject: "Open"}}}}}
+	a := application{Git: gitStatus{skepapi.GitStatus{Runs: []cluster.GitRun{{Revision: 2, Subject: "Open"}}}}}
 	got := releasesOf(a, []deploy.Revision{{Number: 2, Deploy: cluster.Deploy{BackTo: 1}}})
 	if !slices.ContainsFunc(got, func(r release) bool { return r.Live && r.Run == nil && strings.HasPrefix(r.Title, "Back to") }) {
 		t.Errorf("%+v", got)

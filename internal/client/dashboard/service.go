@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/deploy"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -87,7 +87,7 @@ func showService(ctx context.Context, v *visit) (*view, error) {
 		}
 	}
 	volumes, _ := v.nodeVolumes(ctx) // the page of volumes shows the error
-	shown.Volumes = v.volumeRows(ctx, volumes, nil, func(o cluster.NodeVolume) bool { return slices.Contains(o.Services, shown.FullName()) })
+	shown.Volumes = v.volumeRows(ctx, volumes, nil, func(o skepapi.NodeVolume) bool { return slices.Contains(o.Services, shown.FullName()) })
 	return page, nil
 }
 

@@ -11,10 +11,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // current returns the service that a form is about, read past the cache, and a deep copy of its spec to modify.
@@ -76,7 +78,7 @@ func scaleService(ctx context.Context, v *visit) (*change, error) {
 		Said: fmt.Sprintf("%s is being scaled to %d", svc.Spec.Name, n),
 	}
 	volumes, _ := v.nodeVolumes(ctx) // the label alone keeps a volume too
-	if c.Warning = cluster.SharingQuestion(&spec, volumes); c.Warning != "" {
+	if c.Warning = advice.SharingQuestion(&spec, volumes); c.Warning != "" {
 		c.Button, c.Danger = "Scale anyway", true
 	} else if n == 0 {
 		c.Warning = outageWarning(ctx, v.source, svc)
@@ -145,7 +147,7 @@ func outageWarning(ctx context.Context, s *source, gone ...swarm.Service) string
 		gone, _ = s.services(ctx) // the warning holds without the list
 	}
 	var sites []string
-	gateway, _ := read[cluster.GatewayStatus](ctx, s, pathGateway) // Docker has no gateway
+	gateway, _ := read[skepapi.GatewayStatus](ctx, s, pathGateway) // Docker has no gateway
 	addresses := addressesAt(gateway)
 	for _, svc := range gone {
 		for _, a := range addresses[svc.ID] {

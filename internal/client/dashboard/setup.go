@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // newApplicationForm returns the form that asks for a repository. The page of the draft then asks for the rest.
@@ -46,7 +47,7 @@ func draftStack(ctx context.Context, v *visit) (*change, error) {
 
 func discardDraft(ctx context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
-	var stored cluster.DeployInput
+	var stored skepapi.DeployInput
 	if err := v.get(ctx, stackRoute(name, "values"), nil, &stored); err != nil || !gitStatusOf(ctx, v.source, name).Draft() {
 		return nil, cmp.Or(err, errs.Conflictf("%s has been set up", name))
 	}
@@ -81,11 +82,11 @@ func readSetup(ctx context.Context, v *visit, s *stackView) (any, error) {
 	if survey == nil || s.Git.Follow.Err != "" {
 		return (*setupPage)(nil), nil
 	}
-	var stored cluster.DeployInput
+	var stored skepapi.DeployInput
 	if err := v.get(ctx, stackRoute(s.Name, "values"), nil, &stored); err != nil {
 		return nil, err
 	}
-	gateway, err := read[cluster.GatewayStatus](ctx, v.source, pathGateway)
+	gateway, err := read[skepapi.GatewayStatus](ctx, v.source, pathGateway)
 	p := &setupPage{Survey: survey, NoGateway: !gateway.Enabled, Form: &form{Action: "stacks/" + url.PathEscape(s.Name) + "/setup"}}
 	for _, o := range survey.Obstacles {
 		if o.Needs == "" {
@@ -218,7 +219,7 @@ var reference = regexp.MustCompile(`\$\{\w+\}`)
 // completeVariables sets the required variables that have no value to "", since the commit would be held otherwise. In
 // examples that the user has left unchanged, it replaces ${NAME}, since stored values are literal.
 func (e *valuesEdit) completeVariables(survey *cluster.Survey) error {
-	room := cluster.MaxStackValues // bytes that replacements may add; examples that refer to each other can grow exponentially
+	room := skepapi.MaxStackValues // bytes that replacements may add; examples that refer to each other can grow exponentially
 	replace := func(ref string) string {
 		name := ref[len("${") : len(ref)-len("}")]
 		value := *cmp.Or(e.Variables[name], &ref) // a reference stays if the form does not set its variable
@@ -237,7 +238,7 @@ func (e *valuesEdit) completeVariables(survey *cluster.Survey) error {
 		}
 	}
 	if room < 0 {
-		return errs.Invalidf("with ${NAME} replaced, the variables would have more than %d KiB", cluster.MaxStackValues>>10)
+		return errs.Invalidf("with ${NAME} replaced, the variables would have more than %d KiB", skepapi.MaxStackValues>>10)
 	}
 	return nil
 }

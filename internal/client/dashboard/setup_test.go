@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func swarmWithDraft() *daemon {
@@ -65,12 +66,12 @@ func TestWithOldManagersANewApplicationIsDeployedAfterAQuestion(t *testing.T) {
 }
 
 func TestExamplesCannotGrowThroughEachOther(t *testing.T) {
-	survey, e := &cluster.Survey{}, &valuesEdit{ValuesChange: cluster.ValuesChange{Variables: map[string]*string{}}}
+	survey, e := &cluster.Survey{}, &valuesEdit{ValuesChange: skepapi.ValuesChange{Variables: map[string]*string{}}}
 	for i, example := range []string{strings.Repeat("x", 4000), strings.Repeat("${V0}", 20), strings.Repeat("${V1}", 20)} {
 		name := fmt.Sprint("V", i)
 		survey.Variables, e.Variables[name] = append(survey.Variables, cluster.SurveyedVariable{Name: name, Example: example}), &example
 	}
-	if err := e.completeVariables(survey); err == nil || len(*e.Variables["V2"]) > cluster.MaxStackValues {
+	if err := e.completeVariables(survey); err == nil || len(*e.Variables["V2"]) > skepapi.MaxStackValues {
 		t.Errorf("a value has %d bytes: %v", len(*e.Variables["V2"]), err)
 	}
 }

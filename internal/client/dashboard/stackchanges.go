@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -24,7 +25,7 @@ func showDeploy(ctx context.Context, v *visit) (*view, error) {
 		{Name: "file", Label: "Compose file", Kind: kindEditor, Required: true, Example: "services:\n  web:\n    image: nginx"},
 	}}
 	// Other clients set values only for sealed stacks.
-	if seals, _ := read[[]cluster.SealStatus](ctx, v.source, pathSeals); len(seals) > 0 || v.can(ctx).Administer {
+	if seals, _ := read[[]skepapi.SealStatus](ctx, v.source, pathSeals); len(seals) > 0 || v.can(ctx).Administer {
 		f.addSiteInputs(cluster.StackValues{})
 		f.addValueInputs(false)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // stacks returns the stacks with the services that each has.
@@ -36,8 +37,8 @@ const pathSeals = "/skep/seals"
 
 // seal returns the seal of a stack, or nil if none is known. Managers before 1.2 answer with an error.
 func (s *source) seal(ctx context.Context, name string) *cluster.Seal {
-	all, _ := read[[]cluster.SealStatus](ctx, s, pathSeals)
-	if at := slices.IndexFunc(all, func(x cluster.SealStatus) bool { return x.Stack == name }); at >= 0 {
+	all, _ := read[[]skepapi.SealStatus](ctx, s, pathSeals)
+	if at := slices.IndexFunc(all, func(x skepapi.SealStatus) bool { return x.Stack == name }); at >= 0 {
 		return &all[at].Seal
 	}
 	return nil
@@ -173,7 +174,7 @@ func readStackSettings(ctx context.Context, v *visit, s *stackView) (any, error)
 	if !s.CanSetValues() {
 		return settings, nil
 	}
-	var in cluster.DeployInput
+	var in skepapi.DeployInput
 	if err := v.get(ctx, stackRoute(s.Name, "values"), nil, &in); errdefs.IsNotImplemented(err) { // managers before 1.2
 		return settings, nil
 	} else if err != nil {

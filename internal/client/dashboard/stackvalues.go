@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // stackRoute returns the path of a stack's route of the API.
@@ -55,9 +56,9 @@ func (f *form) addValueInputs(git bool) {
 
 // valuesEdit is what a form changes in the values of a stack.
 type valuesEdit struct {
-	cluster.ValuesChange
+	skepapi.ValuesChange
 	stack string
-	old   cluster.DeployInput
+	old   skepapi.DeployInput
 	steps []step // for the preview; it is empty if nothing was edited
 }
 
@@ -172,12 +173,12 @@ func (e *valuesEdit) hostName() string { return cmp.Or(e.Site, &cluster.StackSit
 func (e *valuesEdit) describe(ctx context.Context, s *source, c *change) {
 	c.Steps = slices.Concat(e.steps, c.Steps)
 	if e.hostName() != "" {
-		if gateway, err := read[cluster.GatewayStatus](ctx, s, pathGateway); err == nil && !gateway.Enabled {
+		if gateway, err := read[skepapi.GatewayStatus](ctx, s, pathGateway); err == nil && !gateway.Enabled {
 			c.warn("The host name is not served until an admin turns on HTTPS, under Host names.")
 		}
 	}
 	if e.Backup != nil && *e.Backup != "" && s.can(ctx).Administer {
-		if targets, err := read[[]cluster.TargetStatus](ctx, s, pathTargets); err == nil && len(targets) == 0 {
+		if targets, err := read[[]skepapi.TargetStatus](ctx, s, pathTargets); err == nil && len(targets) == 0 {
 			c.warn("No backup is made until you add a target under Backups.")
 		}
 	}
@@ -189,7 +190,7 @@ func (e *valuesEdit) store(ctx context.Context, s *source) error {
 		return nil
 	}
 	if seal, host := s.seal(ctx, e.stack), e.hostName(); seal != nil && host != "" && !seal.HasHostName(host) && s.can(ctx).Administer {
-		req := cluster.SealRequest{Add: cluster.SealLists{HostNames: []string{host}}}
+		req := skepapi.SealRequest{Add: cluster.SealLists{HostNames: []string{host}}}
 		if err := s.call(ctx, "POST", stackRoute(e.stack, "seal"), nil, req, nil); err != nil {
 			return err
 		}
@@ -198,8 +199,8 @@ func (e *valuesEdit) store(ctx context.Context, s *source) error {
 }
 
 // removal returns the change that removes what the edit has set.
-func (e *valuesEdit) removal() cluster.ValuesChange {
-	return cluster.ValuesChange{
+func (e *valuesEdit) removal() skepapi.ValuesChange {
+	return skepapi.ValuesChange{
 		Variables: withNil(e.Variables), Secrets: withNil(e.Secrets), Logins: withNil(e.Logins), Site: &cluster.StackSite{}, Backup: new(""),
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // variableTable is the tab Variables.
@@ -54,7 +55,7 @@ func readVariables(ctx context.Context, v *visit, s *stackView) (any, error) {
 		return nil, errs.Deniedf("only an admin sets the values of a stack or, if it is sealed, a client with the role operate; a preview has none of its own")
 	}
 	t := variableTable{Form: s.valuesForm(), OfPreviews: v.FormValue("previews") == "1", Revealed: v.FormValue("reveal") != ""}
-	var in cluster.DeployInput
+	var in skepapi.DeployInput
 	err := v.get(ctx, stackRoute(s.Name, "values"), url.Values{"previews": {v.FormValue("previews")}}, &in)
 	followsGit := s.Git.Follow != nil
 	t.Form.addValueInputs(followsGit)

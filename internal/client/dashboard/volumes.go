@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const sizesEvery = time.Minute // each node walks its volumes for them
@@ -27,10 +28,10 @@ type nodeVolumeRow struct {
 }
 
 // nodeVolumes returns the named volumes of all nodes, without their sizes. A daemon that lacks the route has none.
-func (s *source) nodeVolumes(ctx context.Context) ([]cluster.NodeVolume, error) {
+func (s *source) nodeVolumes(ctx context.Context) ([]skepapi.NodeVolume, error) {
 	ctx, cancel := context.WithTimeout(ctx, detailTime)
 	defer cancel()
-	return cached(ctx, s, "node volumes", func(ctx context.Context) (all []cluster.NodeVolume, err error) {
+	return cached(ctx, s, "node volumes", func(ctx context.Context) (all []skepapi.NodeVolume, err error) {
 		err = s.get(ctx, "/skep/volumes", nil, &all)
 		if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
 			return nil, nil
@@ -40,12 +41,12 @@ func (s *source) nodeVolumes(ctx context.Context) ([]cluster.NodeVolume, error) 
 }
 
 // volumeID returns the ID of the row of a volume on a node.
-func volumeID(o cluster.NodeVolume) string { return "volume-" + o.NodeID + "-" + o.Name }
+func volumeID(o skepapi.NodeVolume) string { return "volume-" + o.NodeID + "-" + o.Name }
 
 // volumeSizes returns the last known sizes by volumeID. It does not wait for the nodes.
 func (s *source) volumeSizes() map[string]string {
 	return cachedInBackground(s, "volume sizes", sizesEvery, func(ctx context.Context) (map[string]string, error) {
-		var all []cluster.NodeVolume
+		var all []skepapi.NodeVolume
 		err := s.get(ctx, "/skep/volumes", url.Values{"size": {"1"}}, &all)
 		sizes := map[string]string{}
 		for _, o := range all {
@@ -58,8 +59,8 @@ func (s *source) volumeSizes() map[string]string {
 }
 
 // volumeRows describes the volumes for which match returns true, maxRows at most. sizes may be nil.
-func (s *source) volumeRows(ctx context.Context, all []cluster.NodeVolume, sizes map[string]string,
-	match func(cluster.NodeVolume) bool) (rows []nodeVolumeRow) {
+func (s *source) volumeRows(ctx context.Context, all []skepapi.NodeVolume, sizes map[string]string,
+	match func(skepapi.NodeVolume) bool) (rows []nodeVolumeRow) {
 	n, _ := s.names(ctx) // after an error there are no links
 	serviceURLs := map[string]string{}
 	for id, spec := range n.services {
@@ -107,7 +108,7 @@ func showVolumes(ctx context.Context, v *visit) (*view, error) {
 		list.Err = message(err)
 	}
 	if len(all) > 0 {
-		list.Rows = v.volumeRows(ctx, all, v.volumeSizes(), func(o cluster.NodeVolume) bool {
+		list.Rows = v.volumeRows(ctx, all, v.volumeSizes(), func(o skepapi.NodeVolume) bool {
 			return matches(list.Query, o.Name, o.Node, o.Note, strings.Join(o.Services, " "))
 		})
 	}
@@ -154,22 +155,22 @@ func (s *source) drainedVolumes(ctx context.Context, nodeID, onDrain string) str
 // drainWarning says which data a drain would leave on a node. It returns "" if there is none.
 func (s *source) drainWarning(ctx context.Context, nodeID string) string {
 	var warnings []string
-	if volumes := s.drainedVolumes(ctx, nodeID, cluster.DrainLeaves); volumes != "" {
+	if volumes := s.drainedVolumes(ctx, nodeID, skepapi.DrainLeaves); volumes != "" {
 		warnings = append(warnings, "A drain leaves the data of these volumes behind, and their services start elsewhere without it: "+
 			volumes+". 'skep service update --keep-data' before the drain takes the data along.")
 	}
-	if directories := s.drainedVolumes(ctx, nodeID, cluster.DrainStays); directories != "" {
+	if directories := s.drainedVolumes(ctx, nodeID, skepapi.DrainStays); directories != "" {
 		warnings = append(warnings, "A drain does not move these directories, so their services stay: "+directories+".")
 	}
 	return strings.Join(warnings, " ")
 }
 
 func removeVolume(ctx context.Context, v *visit) (*change, error) {
-	var all []cluster.NodeVolume
+	var all []skepapi.NodeVolume
 	if err := v.get(ctx, "/skep/volumes", nil, &all); err != nil {
 		return nil, err
 	}
-	at := slices.IndexFunc(all, func(o cluster.NodeVolume) bool { return volumeID(o) == v.text("id") })
+	at := slices.IndexFunc(all, func(o skepapi.NodeVolume) bool { return volumeID(o) == v.text("id") })
 	if at < 0 {
 		return nil, errs.NotFoundf("the volume no longer exists")
 	}

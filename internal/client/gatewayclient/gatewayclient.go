@@ -20,13 +20,14 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // ErrDisabled is the error for a swarm without a gateway.
 var ErrDisabled = errors.New("the swarm has no gateway; start one with: skep gateway enable")
 
 // Status returns the state of the gateways, of their routes and of their certificates.
-func Status(ctx context.Context, docker command.Cli) (status cluster.GatewayStatus, err error) {
+func Status(ctx context.Context, docker command.Cli) (status skepapi.GatewayStatus, err error) {
 	err = rawapi.GetJSON(ctx, docker.Client(), "/skep/gateway", &status)
 	return status, err
 }
@@ -34,12 +35,12 @@ func Status(ctx context.Context, docker command.Cli) (status cluster.GatewayStat
 // ImportCertificates stores certificates, each a chain and its key in PEM, and returns their sorted host names and
 // wildcards. It warns about those that are skipped because they have expired or a later one is stored.
 func ImportCertificates(ctx context.Context, docker command.Cli, pems [][]byte) (names []string, err error) {
-	for part := range slices.Chunk(pems, cluster.MaxImport) {
-		var req cluster.CertificateImport
+	for part := range slices.Chunk(pems, skepapi.MaxImport) {
+		var req skepapi.CertificateImport
 		for _, pem := range part {
 			req.Certificates = append(req.Certificates, string(pem))
 		}
-		var imported cluster.ImportedCertificates
+		var imported skepapi.ImportedCertificates
 		if err := rawapi.CallJSON(ctx, docker.Client(), "POST", "/skep/gateway/certificates", req, &imported); err != nil {
 			return names, err
 		}
@@ -63,7 +64,7 @@ const (
 
 // Await waits until the gateway runs on all nodes that can have one. A failed gateway is an error only
 // after grace, since it may restart until then.
-func Await(ctx context.Context, docker command.Cli, grace time.Duration) (cluster.GatewayStatus, error) {
+func Await(ctx context.Context, docker command.Cli, grace time.Duration) (skepapi.GatewayStatus, error) {
 	lastProgress, mostRunning, graceEnd := time.Now(), 0, time.Now().Add(grace)
 	for {
 		status, err := Status(ctx, docker)
@@ -73,11 +74,11 @@ func Await(ctx context.Context, docker command.Cli, grace time.Duration) (cluste
 		running, starting := 0, ""
 		for _, n := range status.Nodes {
 			switch n.State {
-			case cluster.GatewayRunning:
+			case skepapi.GatewayRunning:
 				running++
-			case cluster.GatewayStarting:
+			case skepapi.GatewayStarting:
 				starting = strings.TrimSuffix(n.Name+": "+n.Message, ": ")
-			case cluster.GatewayFailed:
+			case skepapi.GatewayFailed:
 				if starting = n.Name; time.Now().Before(graceEnd) {
 					continue
 				}
@@ -104,14 +105,14 @@ func Await(ctx context.Context, docker command.Cli, grace time.Duration) (cluste
 }
 
 // gatewayProgress says how far the update of the gateway and its new tasks are, as far as the API answers.
-func gatewayProgress(ctx context.Context, api client.APIClient, nodes []cluster.GatewayNode) (text string) {
+func gatewayProgress(ctx context.Context, api client.APIClient, nodes []skepapi.GatewayNode) (text string) {
 	s, _ := api.ServiceInspect(ctx, cluster.GatewayService, client.ServiceInspectOptions{})
 	if u := s.Service.UpdateStatus; u != nil {
 		text = "; " + u.Message
 	}
 	tasks, _ := api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", cluster.GatewayService).Add("desired-state", "running")})
 	for _, t := range tasks.Items {
-		i := slices.IndexFunc(nodes, func(n cluster.GatewayNode) bool { return n.ID == t.NodeID })
+		i := slices.IndexFunc(nodes, func(n skepapi.GatewayNode) bool { return n.ID == t.NodeID })
 		if i >= 0 && t.Status.State != swarm.TaskStateRunning {
 			text += fmt.Sprintf("; the task on %s is %s (%s)", nodes[i].Name, t.Status.State, cmp.Or(t.Status.Err, t.Status.Message))
 		}
@@ -120,7 +121,7 @@ func gatewayProgress(ctx context.Context, api client.APIClient, nodes []cluster.
 }
 
 // gatewayFailure returns the last log line of the gateway task that failed last on a node, or else the node's message.
-func gatewayFailure(ctx context.Context, api client.APIClient, n cluster.GatewayNode) string {
+func gatewayFailure(ctx context.Context, api client.APIClient, n skepapi.GatewayNode) string {
 	reason, last := n.Message, time.Time{}
 	tasks, _ := api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", cluster.GatewayService).Add("node", n.ID)})
 	for _, t := range tasks.Items {

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -35,14 +36,14 @@ func describeRouting(s route.Settings) string {
 }
 
 // Print prints a status as `skep gateway status` shows it.
-func Print(out io.Writer, status cluster.GatewayStatus, now time.Time) {
+func Print(out io.Writer, status skepapi.GatewayStatus, now time.Time) {
 	s, running := status.Settings, 0
 	var notes []string
 	for _, n := range status.Nodes {
 		switch n.State {
-		case cluster.GatewayRunning:
+		case skepapi.GatewayRunning:
 			running++
-		case cluster.GatewayFailed:
+		case skepapi.GatewayFailed:
 			notes = append(notes, fmt.Sprintf("Node %s: failed: %s; see: skep service logs %s", n.Name, n.Message, cluster.GatewayService))
 		default:
 			notes = append(notes, strings.TrimSuffix(fmt.Sprintf("Node %s: %s: %s", n.Name, n.State, n.Message), ": "))
@@ -71,7 +72,7 @@ func Print(out io.Writer, status cluster.GatewayStatus, now time.Time) {
 }
 
 // printURLs prints the table of URLs, and returns the problems of services and certificates.
-func printURLs(out io.Writer, status cluster.GatewayStatus, now time.Time) (notes []string) {
+func printURLs(out io.Writer, status skepapi.GatewayStatus, now time.Time) (notes []string) {
 	w := display.Table(out, "URL\tSERVICE\tTASKS\tCERTIFICATE\tEXPIRES")
 	defer w.Flush()
 	for _, s := range status.Services {
@@ -106,7 +107,7 @@ func printURLs(out io.Writer, status cluster.GatewayStatus, now time.Time) (note
 	return notes
 }
 
-func describeCertificate(c *cluster.CertificateStatus) (issuer, expires string) {
+func describeCertificate(c *skepapi.CertificateStatus) (issuer, expires string) {
 	switch {
 	case c == nil:
 		return "", ""
@@ -135,7 +136,7 @@ func withPort(url string, s cluster.GatewaySettings) string {
 }
 
 // printCertificates prints the lines of `gateway status` about orders.
-func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.CertificateOverview) {
+func printCertificates(out io.Writer, s cluster.CertificateSettings, o skepapi.CertificateOverview) {
 	fmt.Fprintf(out, "Certificates: %s\n", sanitize.Line(cmp.Or(s.Directory, "from secrets, or from the local CA with the label skep.http.tls=local")))
 	if o.Account != "" {
 		fmt.Fprintf(out, "Account:      %s\n", sanitize.Line(o.Account))
@@ -143,7 +144,7 @@ func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.C
 	if s.DNS.Challenge() {
 		fmt.Fprintf(out, "DNS:          %s, for %s\n", sanitize.Line(cmp.Or(s.DNS.Image, s.DNS.Provider)), cmp.Or(strings.Join(s.DNS.Zones, ", "), "all names"))
 	}
-	printName := func(label string, w cluster.WildcardStatus) {
+	printName := func(label string, w skepapi.WildcardStatus) {
 		text, expires := describeCertificate(&w.Certificate)
 		if expires != "" {
 			text += ", expires " + expires
@@ -163,7 +164,7 @@ func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.C
 
 // printDashboard prints where the dashboard's name is served, below the line about its certificate. It prints nothing if
 // the dashboard has no name, or if it is not public and some nodes are too old for --dashboard-public.
-func printDashboard(out io.Writer, status cluster.GatewayStatus) {
+func printDashboard(out io.Writer, status skepapi.GatewayStatus) {
 	var text string
 	switch url, public := status.Certificates.DashboardURL, status.Settings.DashboardPublic; {
 	case status.Certificates.Dashboard == nil || !public && !status.CanServeDashboard:
@@ -181,7 +182,7 @@ func printDashboard(out io.Writer, status cluster.GatewayStatus) {
 }
 
 // printEntry prints the lines about DNS records and floating addresses, and returns their problems.
-func printEntry(out io.Writer, s cluster.GatewaySettings, e cluster.EntryStatus) (notes []string) {
+func printEntry(out io.Writer, s cluster.GatewaySettings, e skepapi.EntryStatus) (notes []string) {
 	for _, r := range e.Records {
 		text := fmt.Sprintf("%s (TTL %.0fs)", strings.Trim(fmt.Sprint(r.Addrs), "[]"), s.TTL().Seconds())
 		if len(r.Addrs) == 0 {

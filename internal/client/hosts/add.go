@@ -14,8 +14,8 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/mod/semver"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -131,7 +131,7 @@ func (a *adder) plan(ctx context.Context) error {
 	if err := a.listMembers(ctx); err != nil {
 		return err
 	}
-	a.planReplacements(func() ([]cluster.NodeVolume, error) { return a.listVolumes(ctx) })
+	a.planReplacements(func() ([]skepapi.NodeVolume, error) { return a.listVolumes(ctx) })
 	chooseRoles(a.members, a.Role)
 	if err := a.choosePackages(ctx); err != nil {
 		return err

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -131,8 +131,8 @@ func TestOnlyAReinstalledServerReplacesItsFormerNode(t *testing.T) {
 		if err := a.matchHosts(); err != nil {
 			t.Fatal(err)
 		}
-		a.planReplacements(func() ([]cluster.NodeVolume, error) {
-			volumes := make([]cluster.NodeVolume, 2)
+		a.planReplacements(func() ([]skepapi.NodeVolume, error) {
+			volumes := make([]skepapi.NodeVolume, 2)
 			volumes[0].NodeID, volumes[0].Name, volumes[0].Kept = "b", "rows", true
 			volumes[1].NodeID, volumes[1].Name, volumes[1].Kept = "a", "elsewhere", true
 			return volumes, nil

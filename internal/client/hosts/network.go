@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -110,7 +111,7 @@ func (a *adder) checkSubnets(ctx context.Context) error {
 					m, vital[i], sanitize.Strip(n.Name))
 			}
 			if overlap, found := subnets.Overlap(m.subnets()); found {
-				a.note("WARNING: network %s: %s.", n.Name, overlap.Text(m.String(), n.Ingress))
+				a.note("WARNING: network %s: %s.", n.Name, advice.Overlap(overlap, m.String(), n.Ingress))
 			}
 		}
 	}

@@ -11,12 +11,12 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // planReplacements takes the former selves of reinstalled hosts out of the members, and warns of the data that they had.
-func (a *adder) planReplacements(listVolumes func() ([]cluster.NodeVolume, error)) {
+func (a *adder) planReplacements(listVolumes func() ([]skepapi.NodeVolume, error)) {
 	for _, m := range slices.Clone(a.members) {
 		i := slices.IndexFunc(a.members, func(old *member) bool { return m.named && old.host == nil && nameOf(old.node) == m.hostname })
 		if i < 0 {
@@ -43,7 +43,7 @@ func (a *adder) planReplacements(listVolumes func() ([]cluster.NodeVolume, error
 	}
 }
 
-func (a *adder) listVolumes(ctx context.Context) (volumes []cluster.NodeVolume, err error) {
+func (a *adder) listVolumes(ctx context.Context) (volumes []skepapi.NodeVolume, err error) {
 	ctx, cancel := context.WithTimeout(ctx, apiTime)
 	defer cancel()
 	body, err := rawapi.Do(ctx, a.manager, "GET", "/skep/volumes", nil, nil)

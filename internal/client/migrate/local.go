@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // pathBorrowed is the route for borrowed volumes: those that skep uses in place, in Docker's data root.
@@ -51,7 +51,7 @@ func (n *node) createVolume(ctx context.Context, v volume.Volume) error {
 		labels["com.docker.volume.anonymous"] = ""
 	}
 	if onDisk(v) {
-		return n.call(ctx, "POST", pathBorrowed, nil, cluster.BorrowedVolume{Name: v.Name, Path: v.Mountpoint, Labels: labels})
+		return n.call(ctx, "POST", pathBorrowed, nil, skepapi.BorrowedVolume{Name: v.Name, Path: v.Mountpoint, Labels: labels})
 	}
 	_, err := n.Skep().VolumeCreate(ctx, client.VolumeCreateOptions{Name: v.Name, Driver: v.Driver, DriverOpts: v.Options, Labels: labels})
 	return err

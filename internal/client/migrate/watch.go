@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/hosts"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // steadyTime is how long tasks and containers must run to count as serving. Without a health check, one that is about
@@ -69,12 +70,12 @@ func (w *watch) await(ctx context.Context, timeout time.Duration) (time.Time, er
 func (w *watch) causes(ctx context.Context) (all error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	var problems []cluster.ProblemStatus
+	var problems []skepapi.ProblemStatus
 	if w.manager == nil || rawapi.GetJSON(ctx, w.manager, "/skep/problems", &problems) != nil {
 		return nil
 	}
 	for _, p := range problems {
-		if p.Cause == "" && p.Severity != cluster.SeverityNote {
+		if p.Cause == "" && p.Severity != skepapi.SeverityNote {
 			all = errors.Join(all, errors.New(sanitize.Line(p.Warning)))
 		}
 	}

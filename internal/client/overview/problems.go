@@ -10,12 +10,13 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // Problems is the managers' list of problems, or a part of it.
 type Problems struct {
-	List []cluster.ProblemStatus
+	List []skepapi.ProblemStatus
 	// Complete means that an object without a problem is well. It is false without a leader, and for older daemons.
 	Complete bool
 }
@@ -26,18 +27,18 @@ func ReadProblems(ctx context.Context, get func(ctx context.Context, path string
 		ps.Complete = err == nil && !ps.OfKind(health.NoLeader).Wrong()
 		return ps, err
 	}
-	var old cluster.AlertList
+	var old skepapi.AlertList
 	err = get(ctx, "/skep/alerts", &old)
 	for _, a := range old.Alerts {
-		if a.State != cluster.AlertResolved && a.State != cluster.AlertRecovering {
-			ps.List = append(ps.List, cluster.ProblemStatus{Problem: a.Problem, Severity: cluster.SeverityError})
+		if a.State != skepapi.AlertResolved && a.State != skepapi.AlertRecovering {
+			ps.List = append(ps.List, skepapi.ProblemStatus{Problem: a.Problem, Severity: skepapi.SeverityError})
 		}
 	}
 	return ps, err
 }
 
 // Filter returns the problems for which keep returns true, in a new list.
-func (ps Problems) Filter(keep func(*cluster.ProblemStatus) bool) Problems {
+func (ps Problems) Filter(keep func(*skepapi.ProblemStatus) bool) Problems {
 	out := Problems{Complete: ps.Complete}
 	for i := range ps.List {
 		if keep(&ps.List[i]) {
@@ -49,26 +50,26 @@ func (ps Problems) Filter(keep func(*cluster.ProblemStatus) bool) Problems {
 
 // OfKind returns the problems of some kinds.
 func (ps Problems) OfKind(kinds ...health.Kind) Problems {
-	return ps.Filter(func(p *cluster.ProblemStatus) bool {
+	return ps.Filter(func(p *skepapi.ProblemStatus) bool {
 		return slices.ContainsFunc(kinds, func(k health.Kind) bool { return k.Alert() == p.Kind })
 	})
 }
 
 // OfService returns the problems of a service. That of the gateway also has those of each node's gateway.
 func (ps Problems) OfService(id, name string) Problems {
-	return ps.Filter(func(p *cluster.ProblemStatus) bool {
+	return ps.Filter(func(p *skepapi.ProblemStatus) bool {
 		return p.ServiceID == id || name == cluster.GatewayService && p.Condition == string(health.Gateway)
 	})
 }
 
 // OfNode returns the problems of a node, without those of its tasks.
 func (ps Problems) OfNode(id string) Problems {
-	return ps.Filter(func(p *cluster.ProblemStatus) bool { return p.NodeID == id && p.ServiceID == "" })
+	return ps.Filter(func(p *skepapi.ProblemStatus) bool { return p.NodeID == id && p.ServiceID == "" })
 }
 
 // WithoutNotes returns the errors and warnings.
 func (ps Problems) WithoutNotes() Problems {
-	return ps.Filter(func(p *cluster.ProblemStatus) bool { return p.Severity != cluster.SeverityNote })
+	return ps.Filter(func(p *skepapi.ProblemStatus) bool { return p.Severity != skepapi.SeverityNote })
 }
 
 // Wrong reports whether there is an error or a warning.
@@ -85,8 +86,8 @@ func (ps Problems) Reasons() string {
 
 // Incident is a problem with those that it explains.
 type Incident struct {
-	cluster.ProblemStatus
-	Consequences []cluster.ProblemStatus
+	skepapi.ProblemStatus
+	Consequences []skepapi.ProblemStatus
 }
 
 // Incidents groups the problems by their causes. A problem whose cause is not in the list stands alone.
@@ -108,32 +109,32 @@ func (ps Problems) Incidents() (all []Incident) {
 }
 
 // Add appends a problem that the managers do not list.
-func (ps *Problems) Add(severity cluster.Severity, p cluster.Problem) {
-	ps.List = append(slices.Clip(ps.List), cluster.ProblemStatus{Problem: p, Severity: severity})
+func (ps *Problems) Add(severity skepapi.Severity, p cluster.Problem) {
+	ps.List = append(slices.Clip(ps.List), skepapi.ProblemStatus{Problem: p, Severity: severity})
 }
 
 // WithHost adds what only the doctor of the answering host finds. If the list is not complete, as on a worker, it also adds
 // the host's warnings and the nodes that are down.
-func (ps Problems) WithHost(nodes []swarm.Node, info system.Info, findings []cluster.Finding) Problems {
+func (ps Problems) WithHost(nodes []swarm.Node, info system.Info, findings []skepapi.Finding) Problems {
 	const prefix = "WARNING: "
 	if !ps.Complete && !ps.OfKind(health.NoLeader).Wrong() {
 		for _, n := range nodes {
 			if node := NodeOf(n, ps); node.Mark == Bad && !ps.OfNode(n.ID).Wrong() {
-				ps.Add(cluster.SeverityError, cluster.Problem{NodeID: n.ID, Title: "Node " + node.Name + " is " + node.Word, Reason: node.Why})
+				ps.Add(skepapi.SeverityError, cluster.Problem{NodeID: n.ID, Title: "Node " + node.Name + " is " + node.Word, Reason: node.Why})
 			}
 		}
 		for _, w := range info.Warnings {
-			ps.Add(cluster.SeverityWarning, cluster.Problem{Title: info.Name, Reason: strings.TrimPrefix(w, prefix)})
+			ps.Add(skepapi.SeverityWarning, cluster.Problem{Title: info.Name, Reason: strings.TrimPrefix(w, prefix)})
 		}
 	}
 	for _, f := range findings {
 		p := cluster.Problem{Title: info.Name + ": " + f.About, Reason: f.Text, Advice: f.Do}
 		switch {
 		case f.Condition != "" || slices.Contains(info.Warnings, prefix+f.Text): // older daemons set no Condition
-		case f.Level == cluster.FindingError:
-			ps.Add(cluster.SeverityError, p)
-		case f.Level == cluster.FindingWarning:
-			ps.Add(cluster.SeverityNote, p)
+		case f.Level == skepapi.FindingError:
+			ps.Add(skepapi.SeverityError, p)
+		case f.Level == skepapi.FindingWarning:
+			ps.Add(skepapi.SeverityNote, p)
 		}
 	}
 	return ps

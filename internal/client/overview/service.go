@@ -13,7 +13,9 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -100,7 +102,7 @@ func ServiceOf(svc swarm.Service, tasks []swarm.Task, problems Problems) Service
 	if lacksTasks(svc) {
 		ready := readiness.Of(svc, tasks)
 		switch s.ended = uint64(ready.Ended); {
-		case ready.Reason == cluster.TaskWaits, ready.Reason == cluster.AwaitsMove: // nothing has failed
+		case ready.Reason == statustext.TaskWaits, ready.Reason == statustext.AwaitsMove: // nothing has failed
 			activity = ready.Why
 		case !ready.Serves():
 			s.Why, activity = ready.Why, ready.Now
@@ -109,7 +111,7 @@ func ServiceOf(svc swarm.Service, tasks []swarm.Task, problems Problems) Service
 	update, st := cmp.Or(svc.UpdateStatus, &swarm.UpdateStatus{}), cmp.Or(svc.ServiceStatus, &swarm.ServiceStatus{})
 	own := problems.OfService(svc.ID, svc.Spec.Name)
 	s.Why = cmp.Or(own.Reasons(), s.Why)
-	s.deployFailed = problems.Filter(func(p *cluster.ProblemStatus) bool {
+	s.deployFailed = problems.Filter(func(p *skepapi.ProblemStatus) bool {
 		return p.Condition == string(health.Deploy) && p.Stack == svc.Spec.Labels[cluster.LabelStack]
 	}).Wrong()
 	if s.Why == "" && s.Job && update.State == swarm.UpdateStatePaused {
@@ -132,8 +134,8 @@ func ServiceOf(svc swarm.Service, tasks []swarm.Task, problems Problems) Service
 		s.Mark, s.Word = Off, "has not run yet"
 	case s.Job && have == want && st.RunningTasks == 0:
 		s.Mark, s.Word = Good, "job done"
-	case cluster.ReasonOfUpdate(update) == cluster.AwaitsSchedule && st.RunningTasks == 0:
-		s.Mark, s.Word = Off, cluster.WaitsForSchedule
+	case statustext.ReasonOfUpdate(update) == statustext.AwaitsSchedule && st.RunningTasks == 0:
+		s.Mark, s.Word = Off, statustext.WaitsForSchedule
 	case s.Job && update.State == swarm.UpdateStatePaused:
 		s.Mark, s.Word = Off, "job stopped"
 	case s.Job:
@@ -176,7 +178,7 @@ func (s *Stack) Add(svc swarm.Service, status Service) {
 }
 
 // SiteOf describes how the gateway serves a service, apart from its certificates.
-func SiteOf(s cluster.RoutedService, gatewayEnabled bool, problems Problems) Status {
+func SiteOf(s skepapi.RoutedService, gatewayEnabled bool, problems Problems) Status {
 	switch {
 	case problems.OfService(s.ID, "").OfKind(health.Routes, health.Site).Wrong(), gatewayEnabled && s.Failing && !problems.Complete:
 		return Status{Mark: Bad, Word: "fails"}

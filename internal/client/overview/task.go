@@ -7,7 +7,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Task is the status of a task. Word is its state.
@@ -41,7 +41,7 @@ func TaskOf(t swarm.Task, service swarm.ServiceSpec, node string) Task {
 	case swarm.TaskStateShutdown, swarm.TaskStateRemove:
 		out.Mark = Off
 	default:
-		if out.Mark = Busy; t.Status.Err != "" && cluster.ReasonOfTask(t.Status.Err) != cluster.TaskWaits {
+		if out.Mark = Busy; t.Status.Err != "" && statustext.ReasonOfTask(t.Status.Err) != statustext.TaskWaits {
 			out.Mark = Bad
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Client deploys stacks for other programs than the command line, such as the dashboard.
@@ -26,7 +27,7 @@ type Client struct {
 	// KeepImages makes Deploy ask registries only about the images that the file changes.
 	KeepImages bool
 	// Values changes the stack's stored values for the plan of Deploy. The caller stores it.
-	Values cluster.ValuesChange
+	Values skepapi.ValuesChange
 }
 
 // Deployment is a plan that can be carried out.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const redeployLong = `Deploy a commit of a stack that follows git
@@ -35,7 +36,7 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 			case len(args) == 2 && (current || ref == ""):
 				return errs.Invalidf("name a tag or commit, or use --current")
 			case current || ref != "":
-				err = callStack(ctx, docker, "POST", w.stack, "commit", cluster.CommitRequest{Ref: ref}, nil)
+				err = callStack(ctx, docker, "POST", w.stack, "commit", skepapi.CommitRequest{Ref: ref}, nil)
 			default:
 				all, _ := gitStatuses(ctx, docker.Client()) // the next call reports the error
 				st := findStatus(all, w.stack)
@@ -46,7 +47,7 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return w.await(ctx, cluster.GitStatus{})
+			return w.await(ctx, skepapi.GitStatus{})
 		},
 	}
 	w.addFlags(cmd.Flags())
@@ -55,7 +56,7 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 }
 
 // newestHead returns the last commit that was run as the head of the branch, or "".
-func newestHead(st cluster.GitStatus) (commit string) {
+func newestHead(st skepapi.GitStatus) (commit string) {
 	for _, r := range st.Runs {
 		if wasHead := r.Ref == ""; wasHead {
 			commit = r.Commit
@@ -115,7 +116,7 @@ func acceptCommand(docker command.Cli) *cobra.Command {
 			if fmt.Fprintln(docker.Out(), "Accepted:"+riskLines(run.Accepted)); run.ID == "" { // no commit was held, so there is no deploy to wait for
 				return nil
 			}
-			return w.await(cmd.Context(), cluster.GitStatus{})
+			return w.await(cmd.Context(), skepapi.GitStatus{})
 		},
 	}
 	w.addFlags(cmd.Flags())

@@ -8,8 +8,8 @@ import (
 	"github.com/docker/cli/cli/command"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
@@ -41,8 +41,8 @@ func (f *sourceFlags) planExpiry(ctx context.Context, docker command.Cli, stack 
 	if err != nil {
 		return err
 	}
-	f.expiry = &cluster.ExpiryRequest{After: after}
-	return rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(stack, "expiry"), cluster.ExpiryRequest{After: after, DryRun: true}, nil)
+	f.expiry = &skepapi.ExpiryRequest{After: after}
+	return rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(stack, "expiry"), skepapi.ExpiryRequest{After: after, DryRun: true}, nil)
 }
 
 // setExpiry changes the expiry of the stack if the plan says so.

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -120,8 +121,8 @@ func findRisks(ctx context.Context, api client.APIClient, p *deploy.Plan, have *
 }
 
 // routedServices returns the services that the gateway serves. It returns none if there is no gateway, or no answer.
-func routedServices(ctx context.Context, api client.APIClient) []cluster.RoutedService {
-	var status cluster.GatewayStatus
+func routedServices(ctx context.Context, api client.APIClient) []skepapi.RoutedService {
+	var status skepapi.GatewayStatus
 	if rawapi.GetJSON(ctx, api, "/skep/gateway", &status) != nil || !status.Enabled {
 		return nil
 	}

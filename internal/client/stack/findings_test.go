@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestWhichChangesAreRisks(t *testing.T) {
@@ -34,7 +35,7 @@ services:
 	} {
 		s := newSwarmed()
 		s.deploy(t, text, false)
-		s.Volumes = []cluster.NodeVolume{{Name: "app_data", Kept: true, Database: "MySQL"}}
+		s.Volumes = []skepapi.NodeVolume{{Name: "app_data", Kept: true, Database: "MySQL"}}
 		plan := deploy.NewPlan(stackOf(t, strings.Replace(text, c.old, c.next, 1)), &s.State, true)
 		plan.FindRisks(&s.State, []string{"app_web"}, nil)
 		if len(plan.Risks) > 1 || cmp.Or(plan.Risks...).Code != c.want {

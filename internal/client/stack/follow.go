@@ -25,6 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const followLong = `Deploy each new commit of a git branch to a stack
@@ -80,7 +81,7 @@ func (f *followFlags) run(ctx context.Context, flags *pflag.FlagSet, args []stri
 	}
 	f.stack = append(args, "")[0]
 	old := findStatus(all, f.stack)
-	req, changed, err := f.request(flags, cmp.Or(old.Follow, &cluster.FollowStatus{}).FollowSpec)
+	req, changed, err := f.request(flags, cmp.Or(old.Follow, &skepapi.FollowStatus{}).FollowSpec)
 	if len(args) == 2 {
 		req.URL, changed = args[1], true
 	}
@@ -96,7 +97,7 @@ func (f *followFlags) run(ctx context.Context, flags *pflag.FlagSet, args []stri
 	case req.URL == "":
 		return errs.NotFoundf("the stack %s follows no repository: add its URL", f.stack)
 	case !changed && f.format == "json":
-		return display.JSONLines(f.docker.Out(), []cluster.GitStatus{old})
+		return display.JSONLines(f.docker.Out(), []skepapi.GitStatus{old})
 	case !changed:
 		printFollow(f.docker.Out(), old, all)
 		return nil
@@ -104,7 +105,7 @@ func (f *followFlags) run(ctx context.Context, flags *pflag.FlagSet, args []stri
 	if err := f.confirmReplacement(ctx, old, req.URL); err != nil {
 		return err
 	}
-	var answer cluster.FollowAnswer
+	var answer skepapi.FollowAnswer
 	err = rawapi.CallJSON(ctx, f.docker.Client(), "POST", pathOf(f.stack, "follow"), req, &answer)
 	if err == nil && answer.UnknownHostKey != "" {
 		if req.HostKey, err = f.trustedHostKey(ctx, answer); err == nil {
@@ -119,7 +120,7 @@ func (f *followFlags) run(ctx context.Context, flags *pflag.FlagSet, args []stri
 }
 
 // confirmReplacement asks before a deployed stack follows its first repository or one with another name, since that may be a slip.
-func (f *followFlags) confirmReplacement(ctx context.Context, old cluster.GitStatus, url string) error {
+func (f *followFlags) confirmReplacement(ctx context.Context, old skepapi.GitStatus, url string) error {
 	name := func(url string) string {
 		return strings.TrimSuffix(path.Base(strings.ReplaceAll(url, ":", "/")), ".git")
 	}
@@ -138,8 +139,8 @@ func (f *followFlags) confirmReplacement(ctx context.Context, old cluster.GitSta
 }
 
 // request returns the settings of a stack with those of the flags, and whether any flag has one.
-func (f *followFlags) request(flags *pflag.FlagSet, old cluster.FollowSpec) (r cluster.FollowRequest, changed bool, err error) {
-	r = cluster.FollowRequest{FollowSpec: old}
+func (f *followFlags) request(flags *pflag.FlagSet, old cluster.FollowSpec) (r skepapi.FollowRequest, changed bool, err error) {
+	r = skepapi.FollowRequest{FollowSpec: old}
 	read := func(file string) string {
 		if file == "" {
 			return ""
@@ -178,7 +179,7 @@ func (f *followFlags) request(flags *pflag.FlagSet, old cluster.FollowSpec) (r c
 }
 
 // trustedHostKey returns the fingerprint that the leader has seen, if the user's known_hosts has it or the user agrees.
-func (f *followFlags) trustedHostKey(ctx context.Context, a cluster.FollowAnswer) (string, error) {
+func (f *followFlags) trustedHostKey(ctx context.Context, a skepapi.FollowAnswer) (string, error) {
 	host, port, _ := net.SplitHostPort(a.Server)
 	if port != "22" {
 		host = "[" + host + "]:" + port
@@ -195,8 +196,8 @@ func (f *followFlags) trustedHostKey(ctx context.Context, a cluster.FollowAnswer
 	return a.UnknownHostKey, Ask(ctx, f.docker, text+".\nTrust it?")
 }
 
-func (f *followFlags) list(all []cluster.GitStatus) error {
-	all = slices.DeleteFunc(all, func(st cluster.GitStatus) bool { return st.Follow == nil && st.Preview == nil })
+func (f *followFlags) list(all []skepapi.GitStatus) error {
+	all = slices.DeleteFunc(all, func(st skepapi.GitStatus) bool { return st.Follow == nil && st.Preview == nil })
 	if f.format == "json" {
 		return display.JSONLines(f.docker.Out(), all)
 	}
@@ -214,7 +215,7 @@ func (f *followFlags) list(all []cluster.GitStatus) error {
 }
 
 // printFollow prints the git source of a stack, and its previews among others.
-func printFollow(out io.Writer, st cluster.GitStatus, others []cluster.GitStatus) {
+func printFollow(out io.Writer, st skepapi.GitStatus, others []skepapi.GitStatus) {
 	f, w := st.Follow, tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	defer w.Flush()
 	row := func(name, value string) {

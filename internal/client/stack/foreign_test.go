@@ -12,11 +12,11 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // setByDev returns variables that a limited client has stored, given as words NAME=VALUE.
-func setByDev(pairs string) (in cluster.DeployInput) {
+func setByDev(pairs string) (in skepapi.DeployInput) {
 	in.Variables, in.Foreign = map[string]string{}, map[string]string{}
 	for _, pair := range strings.Fields(pairs) {
 		name, value, _ := strings.Cut(pair, "=")
@@ -54,7 +54,7 @@ func TestForeignVariablesSteerNoDeploy(t *testing.T) {
 			p := newProject(t, "compose.yaml="+c.file, ".env="+dotEnv, "private/.env=A=1",
 				"private/compose.yaml=services: {a: {image: a}, b: {image: a, environment: [A]}}",
 				"sub/compose.yaml="+web("")+"secrets: {key: {file: $KEY}}", "sub/.env=KEY=${DATA:-../conf}/mark")
-			load := func(in cluster.DeployInput, shell ...string) string {
+			load := func(in skepapi.DeployInput, shell ...string) string {
 				_, err := reader.Load(t.Context(), "", compose.Source{Stored: in, Environ: shell})
 				return fmt.Sprint(err)
 			}
@@ -90,11 +90,11 @@ configs: {settings: {content: n=$N}}`), "MORE=1", "URL=db://secret", "db [A=3 PW
 }
 
 func TestValuesOfASealedStackStayInIt(t *testing.T) {
-	load := func(in cluster.DeployInput, stack string, cloned bool) string {
+	load := func(in skepapi.DeployInput, stack string, cloned bool) string {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			var answer any = in
 			if strings.HasSuffix(r.URL.Path, "/seals") {
-				answer = []cluster.SealStatus{{Stack: "app"}}
+				answer = []skepapi.SealStatus{{Stack: "app"}}
 			}
 			_ = json.NewEncoder(w).Encode(answer)
 		}))

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -25,11 +26,11 @@ func (f *sourceFlags) generate(ctx context.Context, docker command.Cli, want *co
 	if len(want.ToGenerate) == 0 || len(want.Obstacles) > 0 {
 		return false, nil
 	}
-	var volumes []cluster.NodeVolume
+	var volumes []skepapi.NodeVolume
 	if err := rawapi.GetJSON(ctx, docker.Client(), "/skep/volumes", &volumes); err != nil {
 		return false, fmt.Errorf("x-skep.generate: %w", err)
 	}
-	var change cluster.ValuesChange
+	var change skepapi.ValuesChange
 	var refusals []error
 	for _, g := range want.ToGenerate {
 		switch data := existingData(want, g, volumes, f.facts); {
@@ -68,7 +69,7 @@ func (f *sourceFlags) generate(ctx context.Context, docker command.Cli, want *co
 // existingData describes data that may depend on the former value of g, such as "the volume shop_db", or returns "". It
 // looks at each service that gets the value, except as the password in a URL: such a service is a client, whose own data
 // does not depend on it. want must not be translated yet.
-func existingData(want *compose.Stack, g compose.Generated, volumes []cluster.NodeVolume, facts *swarmFacts) string {
+func existingData(want *compose.Stack, g compose.Generated, volumes []skepapi.NodeVolume, facts *swarmFacts) string {
 	inURL := regexp.MustCompile(`://[^/@\s]*:` + regexp.QuoteMeta(g.Placeholder()) + `@`)
 	hasValue := func(text []byte) bool {
 		return strings.Contains(inURL.ReplaceAllString(string(text), ""), g.Placeholder())
@@ -111,5 +112,5 @@ func (f *sourceFlags) useDefaultHost(ctx context.Context, docker command.Cli, wa
 		!slices.ContainsFunc(want.Services, func(s compose.Service) bool { return s.Spec.Labels[labels.HTTPHost] == host }) {
 		return nil
 	}
-	return rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(want.Name, "values"), cluster.ValuesChange{UseDefaultHost: true}, nil)
+	return rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(want.Name, "values"), skepapi.ValuesChange{UseDefaultHost: true}, nil)
 }

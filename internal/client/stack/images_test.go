@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -34,7 +35,7 @@ func TestACommitDoesNotUpgradeADatabaseByItsTag(t *testing.T) {
 		p := newProject(t)
 		plan := p.deploy(`{services: {db: {image: i, pull_policy: ` + policy + `, volumes: ["d:/d"]}, tool: {image: i}}, volumes: {d: {}}}`)
 		p.spec("db").TaskTemplate.ContainerSpec.Image = "i@sha256:old"
-		p.swarm.Volumes = []cluster.NodeVolume{{Name: "app_d", Database: "MySQL"}}
+		p.swarm.Volumes = []skepapi.NodeVolume{{Name: "app_d", Database: "MySQL"}}
 		moved := func(context.Context, string) resolvedImage { return resolvedImage{image: "i@sha256:new", known: true} }
 		err := pinImages(t.Context(), moved, plan.Stack, &p.swarm.State, resolveButDatabases)
 		db, tool := plan.Stack.Services[0].Spec.TaskTemplate.ContainerSpec.Image, plan.Stack.Services[1].Spec.TaskTemplate.ContainerSpec.Image

@@ -21,8 +21,8 @@ import (
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func removeCommand(docker command.Cli) *cobra.Command {
@@ -98,7 +98,7 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 
 // checkRemoval returns an error if the client may not remove one of the services, so that the others and the history stay too.
 func checkRemoval(ctx context.Context, api client.APIClient, have *deploy.State) error {
-	var p cluster.Proposal
+	var p skepapi.Proposal
 	for _, s := range have.Services {
 		p.Removed = append(p.Removed, s.ID)
 	}

@@ -25,12 +25,13 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // removeWithVolumes removes stacks and their volumes. It removes nothing unless the user agrees.
 func removeWithVolumes(ctx context.Context, docker command.Cli, stacks []string, detach, yes bool) error {
 	api := docker.Client()
-	var all []cluster.NodeVolume
+	var all []skepapi.NodeVolume
 	if err := rawapi.GetJSON(ctx, api, "/skep/volumes?size=1", &all); err != nil {
 		return err
 	}
@@ -70,7 +71,7 @@ func removeWithVolumes(ctx context.Context, docker command.Cli, stacks []string,
 
 // planVolumeRemoval returns the volumes that the stacks have created and that nothing else needs, and a note for each
 // of their other volumes.
-func planVolumeRemoval(stacks []string, all []cluster.NodeVolume, services []swarm.Service) (volumes []cluster.NodeVolume, notes []string) {
+func planVolumeRemoval(stacks []string, all []skepapi.NodeVolume, services []swarm.Service) (volumes []skepapi.NodeVolume, notes []string) {
 	own := func(of map[string]string) bool { return slices.Contains(stacks, of[cluster.LabelStack]) }
 	reasons, mounted := map[string]string{}, map[string]bool{} // by volume
 	for _, s := range services {
@@ -109,7 +110,7 @@ func planVolumeRemoval(stacks []string, all []cluster.NodeVolume, services []swa
 }
 
 // confirmVolumeRemoval lists volumes, and returns an error unless yes is set or the user agrees.
-func confirmVolumeRemoval(ctx context.Context, docker command.Cli, volumes []cluster.NodeVolume, yes bool) error {
+func confirmVolumeRemoval(ctx context.Context, docker command.Cli, volumes []skepapi.NodeVolume, yes bool) error {
 	if err := listVolumes(docker.Out(), volumes); err != nil || yes {
 		return err
 	}
@@ -119,7 +120,7 @@ func confirmVolumeRemoval(ctx context.Context, docker command.Cli, volumes []clu
 	return Ask(ctx, docker, "Remove the stack and delete the data in "+english.Count(len(volumes), "volume")+"?")
 }
 
-func listVolumes(out io.Writer, volumes []cluster.NodeVolume) error {
+func listVolumes(out io.Writer, volumes []skepapi.NodeVolume) error {
 	w := display.Table(out, "VOLUME NAME\tNODE\tSIZE\tLAST BACKUP\tNOTE")
 	for _, v := range volumes {
 		size, backup := "-", "never"
@@ -141,7 +142,7 @@ func listVolumes(out io.Writer, volumes []cluster.NodeVolume) error {
 const releaseTime = 15 * time.Second
 
 // removeVolume removes a volume as soon as the containers of its removed stack have released it.
-func removeVolume(ctx context.Context, api client.APIClient, v cluster.NodeVolume) error {
+func removeVolume(ctx context.Context, api client.APIClient, v skepapi.NodeVolume) error {
 	stopping := func(t swarm.Task) bool {
 		c := t.Spec.ContainerSpec
 		return !readiness.Wanted(t) && !readiness.Ended(t) && c != nil && c.Labels[cluster.LabelStack] == v.Labels[cluster.LabelStack]

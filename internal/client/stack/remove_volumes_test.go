@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestOnlyTheVolumesOfTheStackAloneAreRemoved(t *testing.T) {
@@ -17,7 +18,7 @@ func TestOnlyTheVolumesOfTheStackAloneAreRemoved(t *testing.T) {
 		s.Spec.Name, s.Spec.Labels, s.Spec.TaskTemplate.ContainerSpec = name, stack, &swarm.ContainerSpec{Mounts: []mount.Mount{m}}
 		return s
 	}
-	volumes, notes := planVolumeRemoval([]string{"shop"}, []cluster.NodeVolume{
+	volumes, notes := planVolumeRemoval([]string{"shop"}, []skepapi.NodeVolume{
 		{Name: "own", Labels: shop}, {Name: "unused", Labels: shop}, {Name: "external", Labels: shop}, {Name: "lent", Labels: shop},
 		{Name: "slot-1", Labels: shop, Services: []string{"bank_b"}}, {Name: "shop_foreign", Labels: bank}, {Name: "shop_manual"},
 	}, []swarm.Service{

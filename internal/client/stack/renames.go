@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -28,10 +29,10 @@ func checkRenames(p *deploy.Plan, have *deploy.State) (err error) {
 }
 
 // checkRenamed is checkRenames for one service.
-func checkRenamed(p *deploy.Plan, s *deploy.Step, have *deploy.State, volumes []cluster.NodeVolume) error {
+func checkRenamed(p *deploy.Plan, s *deploy.Step, have *deploy.State, volumes []skepapi.NodeVolume) error {
 	spec := &s.Service.Spec
 	for _, m := range cluster.NamedVolumes(spec) {
-		named := slices.DeleteFunc(slices.Clone(volumes), func(v cluster.NodeVolume) bool { return v.Name != m.Source })
+		named := slices.DeleteFunc(slices.Clone(volumes), func(v skepapi.NodeVolume) bool { return v.Name != m.Source })
 		if len(named) == 0 {
 			if former := formerVolume(p.Stack.Name, m, volumes); former != "" {
 				start := "empty"
@@ -44,7 +45,7 @@ func checkRenamed(p *deploy.Plan, s *deploy.Step, have *deploy.State, volumes []
 			continue
 		}
 		// A renamed service shows as a new one that mounts an existing kept volume.
-		kept := slices.ContainsFunc(named, func(v cluster.NodeVolume) bool { return v.Kept })
+		kept := slices.ContainsFunc(named, func(v skepapi.NodeVolume) bool { return v.Kept })
 		if s.Verb != deploy.Create || labels.Parse(spec.Labels).ShareData || !kept {
 			continue
 		}
@@ -71,7 +72,7 @@ func writesAlike(old, spec *swarm.ServiceSpec, m mount.Mount) bool {
 
 // formerVolume returns the volume that m may have mounted before its stack was renamed, such as old_db for new_db, or "".
 // That volume is kept, and no active replica has its data there.
-func formerVolume(stack string, m mount.Mount, volumes []cluster.NodeVolume) string {
+func formerVolume(stack string, m mount.Mount, volumes []skepapi.NodeVolume) string {
 	key, scoped := strings.CutPrefix(m.Source, compose.Scoped(stack, ""))
 	for _, v := range volumes {
 		if v.Kept && scoped && !v.HoldsReplica() && v.Name == compose.Scoped(v.Labels[compose.LabelStack], key) {

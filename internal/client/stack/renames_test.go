@@ -9,7 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
@@ -21,7 +21,7 @@ func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
 			}},
 		}
 	}
-	inUse := cluster.NodeVolume{Name: "shop_data", Kept: true, OnDrain: cluster.DrainMoves, Labels: map[string]string{compose.LabelStack: "shop"}}
+	inUse := skepapi.NodeVolume{Name: "shop_data", Kept: true, OnDrain: skepapi.DrainMoves, Labels: map[string]string{compose.LabelStack: "shop"}}
 	unused := inUse
 	unused.OnDrain = ""
 	running := []swarm.Service{{Spec: spec("shop_db", "postgres:15", "shop_data")}}
@@ -29,7 +29,7 @@ func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
 		stack   string
 		want    swarm.ServiceSpec
 		have    []swarm.Service
-		volume  cluster.NodeVolume
+		volume  skepapi.NodeVolume
 		prune   bool
 		message string // part of the error or the warning; empty for neither
 	}{
@@ -40,7 +40,7 @@ func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
 		"stack":                   {"store", spec("store_db", "postgres:15", "store_data"), nil, unused, false, "rename shop_data store_data"},
 		"a copy beside the stack": {"staging", spec("staging_db", "postgres:15", "staging_data"), nil, inUse, false, ""},
 	} {
-		have := &deploy.State{Services: c.have, Volumes: []cluster.NodeVolume{c.volume}}
+		have := &deploy.State{Services: c.have, Volumes: []skepapi.NodeVolume{c.volume}}
 		p := deploy.NewPlan(&compose.Stack{Name: c.stack, Services: []compose.Service{{Spec: c.want}}}, have, c.prune)
 		p.FindRisks(have, nil, nil)
 		got := riskLines(p.Risks)
@@ -48,7 +48,7 @@ func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
 			if s.Name != c.want.Name {
 				continue
 			}
-			if err := checkRenamed(p, &p.Steps[i], have, []cluster.NodeVolume{c.volume}); err != nil {
+			if err := checkRenamed(p, &p.Steps[i], have, []skepapi.NodeVolume{c.volume}); err != nil {
 				got = err.Error()
 			}
 			got += p.Steps[i].Warning

@@ -16,10 +16,10 @@ import (
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/client/english"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 const restartLong = `Restart the services of a stack
@@ -123,7 +123,7 @@ func restartService(ctx context.Context, docker command.Cli, name string, runHoo
 	if runHooks || !deploy.Hooked(&s.Spec) {
 		_, err = docker.Client().ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: s.Version, Spec: s.Spec})
 		return err
-	} else if u := s.UpdateStatus; cluster.ReasonOfUpdate(u).AtHook() && u.CompletedAt == nil {
+	} else if u := s.UpdateStatus; statustext.ReasonOfUpdate(u).AtHook() && u.CompletedAt == nil {
 		return errs.Conflictf("its last update has not got past its hook: add --run-jobs, or roll back first")
 	}
 	fmt.Fprintln(docker.Out(), "  its hook is skipped (--run-jobs runs it)")

@@ -25,6 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -33,21 +34,21 @@ const (
 	maxKeyWait      = 10 * time.Minute
 )
 
-func gitStatuses(ctx context.Context, api client.APIClient) (all []cluster.GitStatus, err error) {
+func gitStatuses(ctx context.Context, api client.APIClient) (all []skepapi.GitStatus, err error) {
 	err = rawapi.GetJSON(ctx, api, "/skep/follows", &all)
 	return all, err
 }
 
 // findStatus returns the status of a stack, or a zero one.
-func findStatus(all []cluster.GitStatus, stack string) cluster.GitStatus {
-	if at := slices.IndexFunc(all, func(st cluster.GitStatus) bool { return st.Stack == stack }); at >= 0 {
+func findStatus(all []skepapi.GitStatus, stack string) skepapi.GitStatus {
+	if at := slices.IndexFunc(all, func(st skepapi.GitStatus) bool { return st.Stack == stack }); at >= 0 {
 		return all[at]
 	}
-	return cluster.GitStatus{Stack: stack}
+	return skepapi.GitStatus{Stack: stack}
 }
 
 // newestRun returns the last run of a stack, or a zero one.
-func newestRun(st cluster.GitStatus) cluster.GitRun {
+func newestRun(st skepapi.GitStatus) cluster.GitRun {
 	if len(st.Runs) == 0 {
 		return cluster.GitRun{}
 	}
@@ -55,7 +56,7 @@ func newestRun(st cluster.GitStatus) cluster.GitRun {
 }
 
 // stateOf describes the newest run of a stack, and says if its revision no longer runs.
-func stateOf(st cluster.GitStatus) string {
+func stateOf(st skepapi.GitStatus) string {
 	switch run := newestRun(st); {
 	case st.Follow != nil && st.Follow.Draft:
 		return "draft"
@@ -88,7 +89,7 @@ func (w *runWaiter) addFlags(flags *pflag.FlagSet) {
 }
 
 // await prints the log of the newest run until that has ended. before is the stack's status before the command.
-func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
+func (w *runWaiter) await(ctx context.Context, before skepapi.GitStatus) error {
 	if w.detach {
 		return nil
 	}
@@ -150,7 +151,7 @@ func (w *runWaiter) await(ctx context.Context, before cluster.GitStatus) error {
 }
 
 // awaitKey handles a failed poll. It returns an error unless the user may be about to add the deploy key.
-func (w *runWaiter) awaitKey(ctx context.Context, f *cluster.FollowStatus, began time.Time) error {
+func (w *runWaiter) awaitKey(ctx context.Context, f *skepapi.FollowStatus, began time.Time) error {
 	if !f.KeyRefused || time.Since(began) > maxKeyWait {
 		return fmt.Errorf("the repository cannot be read: %s\nThe swarm asks again each minute; 'skep stack follow %s' changes the settings", f.Err, w.stack)
 	}
@@ -180,7 +181,7 @@ func (w *runWaiter) printLog(ctx context.Context, run cluster.GitRun) {
 }
 
 // writeRunLog prints the log of the newest run whose commit begins with prefix.
-func writeRunLog(ctx context.Context, docker command.Cli, st cluster.GitStatus, prefix string) error {
+func writeRunLog(ctx context.Context, docker command.Cli, st skepapi.GitStatus, prefix string) error {
 	for _, run := range slices.Backward(st.Runs) {
 		if !strings.HasPrefix(run.Commit, prefix) || run.Outcome == cluster.OutcomeQueued {
 			continue

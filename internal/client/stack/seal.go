@@ -29,6 +29,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const sealLong = `Seal a stack, change its seal, or list the sealed stacks
@@ -113,11 +114,11 @@ func sealPath(stack string) string { return "/skep/stacks/" + url.PathEscape(sta
 
 // checkDoors returns an error if the manager would ignore the doors of a request, as 1.2 does. Doors are what --service,
 // and --address with a port, allow the stack to reach.
-func checkDoors(ctx context.Context, api client.APIClient, stack string, req cluster.SealRequest) error {
+func checkDoors(ctx context.Context, api client.APIClient, stack string, req skepapi.SealRequest) error {
 	if len(req.Add.Doors) == 0 {
 		return nil
 	}
-	var st cluster.SealStatus
+	var st skepapi.SealStatus
 	req.DryRun = true
 	if err := rawapi.CallJSON(ctx, api, "POST", sealPath(stack), req, &st); err != nil {
 		return err
@@ -147,7 +148,7 @@ func sealCommand(docker command.Cli) *cobra.Command {
 			if cmd.Flags().Changed("memory") && memory <= 0 || cmd.Flags().Changed("cpus") && cpus <= 0 {
 				return errs.Invalidf("--memory and --cpus must be more than 0: a sealed stack always has limits")
 			}
-			req := cluster.SealRequest{Memory: memory.Value(), NanoCPUs: cpus.Value(), DryRun: run.dryRun, Force: force}
+			req := skepapi.SealRequest{Memory: memory.Value(), NanoCPUs: cpus.Value(), DryRun: run.dryRun, Force: force}
 			var addErr, removeErr error
 			req.Add, addErr = add.parse()
 			req.Remove, removeErr = remove.parse()
@@ -156,7 +157,7 @@ func sealCommand(docker command.Cli) *cobra.Command {
 			} else if err := checkDoors(cmd.Context(), docker.Client(), args[0], req); err != nil {
 				return err
 			}
-			return run.changeSeal(cmd.Context(), docker, args[0], "POST", req, func(st cluster.SealStatus) {
+			return run.changeSeal(cmd.Context(), docker, args[0], "POST", req, func(st skepapi.SealStatus) {
 				if run.dryRun {
 					fmt.Fprintf(docker.Out(), "Stack %s fits this seal. Nothing was changed.\n", st.Stack)
 				} else {
@@ -186,7 +187,7 @@ func unsealCommand(docker command.Cli) *cobra.Command {
 			if err := checkName(args[0]); err != nil {
 				return err
 			}
-			return run.changeSeal(cmd.Context(), docker, args[0], "DELETE", nil, func(st cluster.SealStatus) {
+			return run.changeSeal(cmd.Context(), docker, args[0], "DELETE", nil, func(st skepapi.SealStatus) {
 				fmt.Fprintf(docker.Out(), "Stack %s is no longer sealed. A new seal will not remember these settings:\n", st.Stack)
 				printSeal(docker.Out(), st)
 			})
@@ -203,14 +204,14 @@ func (f *runFlags) addWaiting(flags *pflag.FlagSet) {
 }
 
 // changeSeal sends a change of a seal, calls report with the answer, and waits until the tasks are replaced.
-func (f *runFlags) changeSeal(ctx context.Context, docker command.Cli, stack, method string, body any, report func(cluster.SealStatus)) error {
+func (f *runFlags) changeSeal(ctx context.Context, docker command.Cli, stack, method string, body any, report func(skepapi.SealStatus)) error {
 	ctx, cancel := f.withTimeout(ctx)
 	defer cancel()
 	have, err := deploy.Read(ctx, docker.Client(), stack)
 	if err != nil {
 		return err
 	}
-	var st cluster.SealStatus
+	var st skepapi.SealStatus
 	if err := rawapi.CallJSON(ctx, docker.Client(), method, sealPath(stack), body, &st); err != nil {
 		return err
 	}
@@ -231,7 +232,7 @@ func listSeals(cmd *cobra.Command, docker command.Cli, asJSON bool) error {
 	if changed {
 		return errors.New("name the stack to seal")
 	}
-	var all []cluster.SealStatus
+	var all []skepapi.SealStatus
 	if err := rawapi.GetJSON(cmd.Context(), docker.Client(), "/skep/seals", &all); err != nil {
 		return err
 	}
@@ -251,13 +252,13 @@ func listSeals(cmd *cobra.Command, docker command.Cli, asJSON bool) error {
 	return nil
 }
 
-func printSealWarnings(out io.Writer, st cluster.SealStatus) {
+func printSealWarnings(out io.Writer, st skepapi.SealStatus) {
 	for _, text := range st.Warnings {
 		fmt.Fprintf(out, "Warning: stack %s: %s.\n", st.Stack, text)
 	}
 }
 
-func printSeal(out io.Writer, st cluster.SealStatus) {
+func printSeal(out io.Writer, st skepapi.SealStatus) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row := func(name string, list any) {
 		if text := strings.TrimSuffix(strings.TrimPrefix(fmt.Sprint(list), "["), "]"); text != "" {
@@ -276,9 +277,9 @@ func printSeal(out io.Writer, st cluster.SealStatus) {
 
 // readSeal returns the seal of a stack, or nil if it has none or the managers are older than 1.2.
 func readSeal(ctx context.Context, api client.APIClient, stack string) (*cluster.Seal, error) {
-	var all []cluster.SealStatus
+	var all []skepapi.SealStatus
 	err := rawapi.CallJSON(ctx, api, "GET", "/skep/seals", nil, &all)
-	if at := slices.IndexFunc(all, func(s cluster.SealStatus) bool { return s.Stack == stack }); at >= 0 {
+	if at := slices.IndexFunc(all, func(s skepapi.SealStatus) bool { return s.Stack == stack }); at >= 0 {
 		return &all[at].Seal, nil
 	} else if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
 		return nil, nil

@@ -12,7 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestASealedRollbackAdvisesABuildOnlyForAMissingImage(t *testing.T) {
@@ -23,7 +23,7 @@ func TestASealedRollbackAdvisesABuildOnlyForAMissingImage(t *testing.T) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case strings.HasSuffix(r.URL.Path, "/seals"):
-				_ = json.NewEncoder(w).Encode([]cluster.SealStatus{{Stack: "app"}})
+				_ = json.NewEncoder(w).Encode([]skepapi.SealStatus{{Stack: "app"}})
 			case answers: // no node has the image, and no registry can be reached
 				w.WriteHeader(http.StatusServiceUnavailable)
 			default:

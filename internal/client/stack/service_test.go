@@ -12,7 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/readiness"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // taskLister is a daemon that only has the tasks of one service.
@@ -62,10 +62,10 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 			current: []swarm.Task{task(1, 1, down, swarm.TaskStateComplete, "")}, after: readiness.RestartTimeout, want: "its program exits"},
 		"a long restart delay": {mode: replicated, policy: &swarm.RestartPolicy{Delay: new(time.Hour)}, after: readiness.RestartTimeout,
 			current: []swarm.Task{crashed, task(1, 1, swarm.TaskStateReady, swarm.TaskStateReady, "")}, want: "only after 1h0m0s: exit 3"},
-		"a hook without a node": {mode: replicated, now: status(swarm.UpdateStateUpdating, 1, new(cluster.Hook).Waiting("no suitable node")),
+		"a hook without a node": {mode: replicated, now: status(swarm.UpdateStateUpdating, 1, statustext.WaitsForHook("post-update", "no suitable node")),
 			after: readiness.PendingTimeout, want: "is not complete\nweb is waiting for the post-update command, which cannot start: no suitable node"},
 		"global on a drained node": {mode: global, current: []swarm.Task{task(2, 1, run, run, ""), task(1, 1, down, down, ""), crashed}, after: never},
-		"no address": {mode: replicated, now: status(swarm.UpdateStateUpdating, 1, cluster.WaitsForAllocation+"it is in use"),
+		"no address": {mode: replicated, now: status(swarm.UpdateStateUpdating, 1, statustext.WaitsForAllocation+"it is in use"),
 			after: readiness.PendingTimeout, want: "it is in use"},
 		"rolled back": {mode: replicated, before: status(swarm.UpdateStateRollbackCompleted, 1, ""), now: rolledBack,
 			current: []swarm.Task{ok}, outdated: []swarm.Task{crashed},

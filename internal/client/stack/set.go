@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const setLong = `Set or list the variables, secrets, host name and backups of a stack
@@ -67,7 +68,7 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	if !stackName.MatchString(stack) {
 		return errs.Invalidf("the first argument must be the name of a stack")
 	}
-	var old cluster.DeployInput
+	var old skepapi.DeployInput
 	path := pathOf(stack, "values")
 	if f.previews {
 		path += "?previews=1"
@@ -75,7 +76,7 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	if err := cmp.Or(checkJSONFlag(f.format), rawapi.GetJSON(ctx, docker.Client(), path, &old)); err != nil {
 		return err
 	}
-	c := cluster.ValuesChange{Previews: f.previews, Variables: map[string]*string{}, Secrets: map[string]*[]byte{}, Logins: map[string]*[]byte{}}
+	c := skepapi.ValuesChange{Previews: f.previews, Variables: map[string]*string{}, Secrets: map[string]*[]byte{}, Logins: map[string]*[]byte{}}
 	if flags.Changed("backup") {
 		c.Backup = &f.backup
 	}
@@ -100,7 +101,7 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	return nil
 }
 
-func (f *setFlags) addRemovals(c *cluster.ValuesChange, old cluster.DeployInput) error {
+func (f *setFlags) addRemovals(c *skepapi.ValuesChange, old skepapi.DeployInput) error {
 	for _, name := range f.remove {
 		if _, is := old.Variables[name]; is {
 			c.Variables[name] = nil
@@ -115,7 +116,7 @@ func (f *setFlags) addRemovals(c *cluster.ValuesChange, old cluster.DeployInput)
 	return nil
 }
 
-func (f *setFlags) addVariables(c *cluster.ValuesChange, readEnv EnvReader, pairs []string) error {
+func (f *setFlags) addVariables(c *skepapi.ValuesChange, readEnv EnvReader, pairs []string) error {
 	for _, file := range slices.Backward(f.envFiles) {
 		all, err := readEnv(file)
 		if err != nil {
@@ -135,7 +136,7 @@ func (f *setFlags) addVariables(c *cluster.ValuesChange, readEnv EnvReader, pair
 	return nil
 }
 
-func (f *setFlags) addSecrets(c *cluster.ValuesChange, docker command.Cli) error {
+func (f *setFlags) addSecrets(c *skepapi.ValuesChange, docker command.Cli) error {
 	for _, pair := range f.secrets {
 		name, file, _ := strings.Cut(pair, "=")
 		data, err := readInput(docker, file)
@@ -173,13 +174,13 @@ func readInput(docker command.Cli, file string) (data []byte, err error) {
 		}
 		defer r.Close()
 	}
-	if data, err = io.ReadAll(io.LimitReader(r, cluster.MaxStackValues+1)); len(data) > cluster.MaxStackValues {
-		return nil, errs.Invalidf("%s has more than %d KiB", file, cluster.MaxStackValues>>10)
+	if data, err = io.ReadAll(io.LimitReader(r, skepapi.MaxStackValues+1)); len(data) > skepapi.MaxStackValues {
+		return nil, errs.Invalidf("%s has more than %d KiB", file, skepapi.MaxStackValues>>10)
 	}
 	return data, err
 }
 
-func (f *setFlags) addSite(c *cluster.ValuesChange, flags *pflag.FlagSet, site cluster.StackSite) error {
+func (f *setFlags) addSite(c *skepapi.ValuesChange, flags *pflag.FlagSet, site cluster.StackSite) error {
 	if flags.Changed("host-name") {
 		c.Site, site.HostName = &site, strings.ToLower(strings.TrimSuffix(f.hostName, "."))
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // sourceFlags are the flags that select and interpret Compose files.
@@ -40,9 +40,9 @@ type sourceFlags struct {
 	onName    func(stack string)     // loadStored calls it before it reads the values; it is nil unless want has set it
 	strictErr error                  // of the files, if they could only be read with Lenient
 	storedErr error                  // see loadStored
-	values    cluster.ValuesChange   // see Client.Values
+	values    skepapi.ValuesChange   // see Client.Values
 	expires   string                 // --expires
-	expiry    *cluster.ExpiryRequest // nil unless the deploy changes it
+	expiry    *skepapi.ExpiryRequest // nil unless the deploy changes it
 
 	builds  buildFlags
 	facts   *swarmFacts // once the files are read

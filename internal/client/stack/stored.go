@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // pathOf returns the path of a route about a stack.
@@ -24,7 +25,7 @@ func pathOf(stack, route string) string { return "/skep/stacks/" + url.PathEscap
 
 // readStored returns what the swarm adds to the files of a stack. That is nothing with managers before 1.2, and for
 // clients that cannot deploy.
-func readStored(ctx context.Context, api client.APIClient, stack string) (in cluster.DeployInput, err error) {
+func readStored(ctx context.Context, api client.APIClient, stack string) (in skepapi.DeployInput, err error) {
 	if stackName.MatchString(stack) {
 		err = rawapi.CallJSON(ctx, api, "GET", pathOf(stack, "values?reveal=1"), nil, &in)
 	}

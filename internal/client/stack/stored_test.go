@@ -14,10 +14,11 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // withStored returns the labels, variables, ports and secrets that a commit gets with stored values, or the error.
-func withStored(t *testing.T, in cluster.DeployInput, files ...string) (text string) {
+func withStored(t *testing.T, in skepapi.DeployInput, files ...string) (text string) {
 	p := newProject(t, files...)
 	p.facts.Stored = in
 	plan, err := p.plan(compose.Source{Stored: in, Cloned: true})
@@ -52,14 +53,14 @@ services:
   web: {image: web, ports: ["80:3000"], env_file: .env, environment: {B: file, URL: $SKEP_HOST}, secrets: [key, outer]}
   db: {image: db, volumes: ["./data:/data"], environment: [A]}
 secrets: {key: {file: missing}, outer: {external: true}}`
-	in := cluster.DeployInput{StackValues: cluster.StackValues{
+	in := skepapi.DeployInput{StackValues: cluster.StackValues{
 		Variables: map[string]string{"A": "pa$word", "B": "stack"}, Secrets: map[string][]byte{"key": []byte("one"), "outer": []byte("two")},
 		Site: cluster.StackSite{HostName: "shop.test"}, Backup: "@daily",
 	}}
 	checkWords(t, withStored(t, in, file), "web [A=pa$word B=file URL=shop.test]", "db [A=pa$word]", "app_key=one", "app_outer=two",
 		"web skep.http.host=shop.test", "web skep.http.port=3000", "web ports=0", "db skep.backup=@daily", "!web skep.backup")
 	checkWords(t, withStored(t, in, file, ".env=A=development\nC=committed"), "web [A=pa$word B=file C=committed ")
-	checkWords(t, withStored(t, cluster.DeployInput{}, file), "skep stack set app --env-file")
+	checkWords(t, withStored(t, skepapi.DeployInput{}, file), "skep stack set app --env-file")
 	checkWords(t, withStored(t, in, strings.Replace(file, "image: db", "image: adminer, ports: ['8080:8080']", 1)), "--http-service")
 }
 
@@ -71,19 +72,19 @@ services:
     traefik.http.services.api.loadbalancer.server.port: "80"}}}
   db: {image: db, ports: ["5432:5432"], deploy: {labels: {skep.backup: "@daily", skep.backup.method: stop}}}
   mail: {image: mail, deploy: {mode: replicated-job, labels: {skep.schedule: "@hourly"}}}`
-	in := cluster.DeployInput{Preview: &cluster.StackPreview{HostName: "p.test", Login: "editor"}}
+	in := skepapi.DeployInput{Preview: &cluster.StackPreview{HostName: "p.test", Login: "editor"}}
 	in.Site.HostName = "p.test"
 	checkWords(t, withStored(t, in, file), "web skep.http.host=p.test,www.p.test/a", "web skep.http.port=3000", "web skep.http.login=editor",
 		`Host("api-other-test.p.test")`, "api skep.http.login=editor", "mail skep.schedule.paused=true", "!skep.backup", "!ports=1")
 }
 
 func TestTheGatewayReplacesOnlyItsPort(t *testing.T) {
-	in := cluster.DeployInput{LocalCA: true}
+	in := skepapi.DeployInput{LocalCA: true}
 	in.Site = cluster.StackSite{HostName: "shop.test", Port: 8080}
 	const file = `compose.yaml=services: {web: {image: web, ports: ["127.0.0.1:8080:80"%s]}}`
 	checkWords(t, withStored(t, in, fmt.Sprintf(file, "")), "skep.http.port=80\n", "skep.http.tls=local", "ports=0", "!skep.publish")
 	checkWords(t, withStored(t, in, fmt.Sprintf(file, `, "127.0.0.1:9000:9000"`)), "ports=1", "skep.publish.address=127.0.0.1", "!8080")
-	if _, err := (cluster.ValuesChange{Backup: new("daily")}).Apply(in.StackValues); err == nil {
+	if _, err := (skepapi.ValuesChange{Backup: new("daily")}).Apply(in.StackValues); err == nil {
 		t.Error("an invalid schedule is stored")
 	}
 }
@@ -96,7 +97,7 @@ func TestAnEncryptedFileStandsInForAMissingOne(t *testing.T) {
 	w.Close()
 	files := []string{"app.env.age=" + text.String(), "later.env=B=later",
 		"compose.yaml={services: {web: {image: web, env_file: [app.env, later.env]}}, secrets: {all: {file: app.env}}}"}
-	in := cluster.DeployInput{AgeKey: key.String()}
+	in := skepapi.DeployInput{AgeKey: key.String()}
 	checkWords(t, withStored(t, in, files...), "web [A=secret B=later]", "app_all=\ufeffA=secret")
 	in.Preview = &cluster.StackPreview{}
 	checkWords(t, withStored(t, in, files...), "commit it encrypted as app.env.preview.age")
@@ -202,7 +203,7 @@ func TestAnEnvFileLosesNoPartOfAValue(t *testing.T) {
 
 func TestALabelFillsABlankHostVariable(t *testing.T) {
 	const file = `compose.yaml=services: {web: {image: i, environment: ["U=%s"], deploy: {labels: {skep.http.host: "%s"}}%s}}`
-	var none cluster.DeployInput
+	var none skepapi.DeployInput
 	checkWords(t, withStored(t, none, fmt.Sprintf(file, "$SKEP_HOST", "www.a.test,a.test/x", "")), "[U=a.test]")
 	checkWords(t, withStored(t, none, fmt.Sprintf(file, "${SKEP_HOST:-own}", "a.test", "")), "[U=own]")
 	checkWords(t, withStored(t, none, fmt.Sprintf(file, "$SKEP_HOST", "${SKEP_HOST:-a.test,b.test}", "")), "a.test,b.test")

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -258,7 +259,7 @@ func TestAVolumeStaysAVolume(t *testing.T) {
 	p.refuses(mounting("./x:/all, x:/other")+"volumes: {x: }", "also declare a volume")
 
 	p.swarm = newSwarmed() // the stack was removed
-	p.facts.Volumes = []cluster.NodeVolume{{Name: "app_x-db", Labels: map[string]string{cluster.LabelFolder: "./x/db"}}}
+	p.facts.Volumes = []skepapi.NodeVolume{{Name: "app_x-db", Labels: map[string]string{cluster.LabelFolder: "./x/db"}}}
 	p.deploy(mounting("./x/db:/db, ./x/db/wal:/wal"))
 	p.mounts("web", "/db=app_x-db /wal=app_x-db/wal")
 }
@@ -415,7 +416,7 @@ func TestAMountKeepsItsCopy(t *testing.T) {
 	p.mounts("web", "/s=copy:"+key)
 
 	p.swarm = newSwarmed() // the stack was removed
-	p.facts.Volumes = []cluster.NodeVolume{{Name: cluster.CopyVolume("app", key)}}
+	p.facts.Volumes = []skepapi.NodeVolume{{Name: cluster.CopyVolume("app", key)}}
 	p.deploy(mounting("./www:/s"))
 	p.mounts("web", "/s=copy:"+key)
 }
@@ -432,7 +433,7 @@ func TestFilesThatWouldNotReachAnEmptyVolumeAreRefused(t *testing.T) {
 	p := newProject(t)
 	p.deploy(mounting("./dist:/s"))
 	p.write("dist/index.html")
-	p.facts.Volumes = []cluster.NodeVolume{{Name: "app_dist", Kept: true, Empty: true}}
+	p.facts.Volumes = []skepapi.NodeVolume{{Name: "app_dist", Kept: true, Empty: true}}
 	p.refuses(mounting("./dist:/s"), "its volume app_dist is empty")
 }
 
@@ -565,7 +566,7 @@ func TestADeployRepairsBindsOfPathsThatNoNodeHas(t *testing.T) {
 	p := newProject(t, "n.conf")
 	file := mounting("./data:/d, ./n.conf:/n")
 	p.deploy(file)
-	p.facts.Volumes = []cluster.NodeVolume{{Name: "app_data", Labels: map[string]string{cluster.LabelFolder: "./data"}}}
+	p.facts.Volumes = []skepapi.NodeVolume{{Name: "app_data", Labels: map[string]string{cluster.LabelFolder: "./data"}}}
 	deployWithDocker := func() {
 		p.spec("web").TaskTemplate.ContainerSpec = stackOf(t, file).Services[0].Spec.TaskTemplate.ContainerSpec
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestTheLogHasNoValueThatTheFilesWereReadWith(t *testing.T) {
@@ -26,7 +27,7 @@ func TestTheLogHasNoValueThatTheFilesWereReadWith(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	stored := cluster.DeployInput{AgeKey: key.String(), StackValues: cluster.StackValues{
+	stored := skepapi.DeployInput{AgeKey: key.String(), StackValues: cluster.StackValues{
 		Variables: map[string]string{"SK": "first", "DB": "shop"},
 		Secrets:   map[string][]byte{"cert": []byte("fifth")}, Logins: map[string][]byte{"hub.test": []byte("user:sixth")},
 	}}

@@ -8,7 +8,7 @@ import (
 	tea "charm.land/bubbletea/v2"
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // kind is what a view shows.
@@ -50,7 +50,7 @@ type model struct {
 	views            []*view // the last one is shown
 	data             *data
 	err              error // of the last attempt to read data
-	findings         []cluster.Finding
+	findings         []skepapi.Finding
 	problemRows      []row
 	events           []events.Message
 	loading          bool // data is being read
@@ -71,7 +71,7 @@ type (
 		of   scope
 	}
 	happened []events.Message // events
-	examined []cluster.Finding
+	examined []skepapi.Finding
 	tick     struct{} // the time for the next regular read
 	rested   struct{} // the end of the pause after a read
 )

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // cpu and memory return cells for the use of resources of the object with an id. If it is not known, the cell is empty
@@ -196,12 +197,12 @@ func eventRows(all []events.Message) (rows []row) {
 var problemColumns = []column{{"PROBLEM", false}, {"REASON", false}}
 
 // problemRows returns a row for each cause of what is wrong. Notes come last.
-func (d *data) problemRows(findings []cluster.Finding) []row {
+func (d *data) problemRows(findings []skepapi.Finding) []row {
 	all := d.problems.WithHost(d.nodes, d.info, findings)
 	for _, svc := range d.services {
 		s := overview.ServiceOf(svc, d.explaining[svc.ID], d.problems)
 		if s.Mark == overview.Bad && !d.problems.OfService(svc.ID, svc.Spec.Name).Wrong() { // the daemon has no list
-			all.Add(cluster.SeverityError, cluster.Problem{Title: svc.Spec.Name, Reason: s.Tasks + " tasks: " + s.Why})
+			all.Add(skepapi.SeverityError, cluster.Problem{Title: svc.Spec.Name, Reason: s.Tasks + " tasks: " + s.Why})
 		}
 	}
 	var rows, notes []row
@@ -211,7 +212,7 @@ func (d *data) problemRows(findings []cluster.Finding) []row {
 			reason += ". " + c.Title
 		}
 		r := row{id: p.Title + reason, name: plain(p.Title), cells: []cell{text(p.Title), text(strings.TrimSuffix(reason+" → "+p.Advice, " → "))}}
-		if r.bad = p.Severity != cluster.SeverityNote; r.bad {
+		if r.bad = p.Severity != skepapi.SeverityNote; r.bad {
 			rows = append(rows, r)
 		} else {
 			notes = append(notes, r)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/client/overview"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // source reads data from the daemon.
@@ -112,7 +112,7 @@ func (s *source) explain(ctx context.Context, d *data) error {
 
 // usage adds the use of resources to used. Docker's daemon lacks the route, and only has the stats of single containers.
 func (s *source) usage(ctx context.Context, used map[string]amount) error {
-	var u cluster.Usage
+	var u skepapi.Usage
 	err := s.get(ctx, "/skep/usage", &u)
 	if errdefs.IsNotImplemented(err) {
 		return s.stats(ctx, used)
@@ -120,7 +120,7 @@ func (s *source) usage(ctx context.Context, used map[string]amount) error {
 	if err != nil {
 		return nil // for example, the swarm has no leader; the page is shown without usage
 	}
-	add := func(m cluster.Measured, ids ...string) {
+	add := func(m skepapi.Measured, ids ...string) {
 		cpu, _ := m.CPU.Last()
 		memory, known := m.Memory.Last()
 		for _, id := range ids {
@@ -177,7 +177,7 @@ func (s *source) stats(ctx context.Context, used map[string]amount) error {
 }
 
 // examine returns what the checks of `skep doctor` find. Docker's daemon has none.
-func (s *source) examine(ctx context.Context) (found []cluster.Finding) {
+func (s *source) examine(ctx context.Context) (found []skepapi.Finding) {
 	if s.get(ctx, "/doctor", &found) != nil {
 		return nil
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // page is a model with a swarm of n services, and the commands that it has run.
@@ -218,7 +219,7 @@ func TestAFailedJobAndAConditionAreProblems(t *testing.T) {
 	d := *p.data
 	d.services[0].Spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}
 	d.services[0].UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, Message: "job failed: exit 7"}
-	d.problems.Add(cluster.SeverityWarning, cluster.Problem{ServiceID: "s1", Title: "No backup of web001", Reason: "it is overdue"})
+	d.problems.Add(skepapi.SeverityWarning, cluster.Problem{ServiceID: "s1", Title: "No backup of web001", Reason: "it is overdue"})
 	p.Update(loaded{data: &d})
 	p.shows("! web000: 0/3 tasks: job failed: exit 7", "! No backup of web001: it is overdue", "Problems (2)")
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // LabelSeal is set by nodes on the container of a sealed task. Its value is the stack.
@@ -28,7 +29,7 @@ type Sealing struct {
 
 // CheckContainer returns an error if a container, whose templates are expanded, does not fit its seal or refers to a
 // sealed stack from outside. req does not have the mounts of secrets, configs and a replica's volumes yet.
-func (s Sealing) CheckContainer(spec *swarm.TaskSpec, req *container.CreateRequest, networks []*cluster.WantedNetwork) error {
+func (s Sealing) CheckContainer(spec *swarm.TaskSpec, req *container.CreateRequest, networks []*nodeapi.WantedNetwork) error {
 	var found Options
 	hc := req.HostConfig
 	if s.Stack != "" {

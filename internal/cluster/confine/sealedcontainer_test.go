@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 var (
@@ -32,10 +33,10 @@ func TestTheFinalContainerFitsItsSeal(t *testing.T) {
 	type task struct {
 		container.CreateRequest
 		spec     swarm.ContainerSpec
-		networks []*cluster.WantedNetwork
+		networks []*nodeapi.WantedNetwork
 	}
 	mounts := func(m mount.Mount) func(*task) { return func(x *task) { x.HostConfig.Mounts = []mount.Mount{m} } }
-	joins := func(n cluster.WantedNetwork) func(*task) {
+	joins := func(n nodeapi.WantedNetwork) func(*task) {
 		return func(x *task) { x.networks = append(x.networks, &n) }
 	}
 	for name, c := range map[string]struct {
@@ -47,9 +48,9 @@ func TestTheFinalContainerFitsItsSeal(t *testing.T) {
 		"raw sockets":      {func(x *task) { x.spec.CapabilityAdd = []string{"cap_net_raw"} }, "the capability", ""},
 		"the host's DNS":   {func(x *task) { x.spec.DNSConfig = &swarm.DNSConfig{Nameservers: []netip.Addr{netip.IPv6Loopback()}} }, "name server", ""},
 		"default bridge":   {func(x *task) { x.networks = nil }, "default bridge", ""},
-		"own overlay":      {joins(cluster.WantedNetwork{Name: "shop_net", Driver: "overlay"}), "", "shop_net"},
-		"own bridge":       {joins(cluster.WantedNetwork{Name: "shop_net", Driver: "bridge"}), "shop_net", "shop_net"},
-		"other overlay":    {joins(cluster.WantedNetwork{Name: "blog_net", Driver: "overlay"}), "blog_net", ""},
+		"own overlay":      {joins(nodeapi.WantedNetwork{Name: "shop_net", Driver: "overlay"}), "", "shop_net"},
+		"own bridge":       {joins(nodeapi.WantedNetwork{Name: "shop_net", Driver: "bridge"}), "shop_net", "shop_net"},
+		"other overlay":    {joins(nodeapi.WantedNetwork{Name: "blog_net", Driver: "overlay"}), "blog_net", ""},
 		"host path":        {mounts(mount.Mount{Type: mount.TypeBind, Source: "/srv"}), "host path", ""},
 		"anonymous volume": {mounts(mount.Mount{Type: mount.TypeVolume}), "", ""},
 		"own volume":       {mounts(mount.Mount{Type: mount.TypeVolume, Source: "shop_data"}), "", "shop_data"},
@@ -58,7 +59,7 @@ func TestTheFinalContainerFitsItsSeal(t *testing.T) {
 		"own label":        {func(x *task) { x.Labels = ofStack("shop") }, "", "shop"},
 		"other label":      {func(x *task) { x.Labels = ofStack("blog") }, "blog", ""},
 	} {
-		x := task{networks: []*cluster.WantedNetwork{{Name: "ingress", Ingress: true}}}
+		x := task{networks: []*nodeapi.WantedNetwork{{Name: "ingress", Ingress: true}}}
 		x.Config, x.HostConfig = &container.Config{}, &container.HostConfig{}
 		c.change(&x)
 		spec := &swarm.TaskSpec{ContainerSpec: &x.spec}
@@ -106,7 +107,7 @@ func TestOnlyADoorAdmitsATaskToAnotherStacksNetwork(t *testing.T) {
 	check := func(id string, sysctls map[string]string) error {
 		req := &container.CreateRequest{Config: &container.Config{}, HostConfig: &container.HostConfig{Sysctls: sysctls}}
 		return Sealing{"shop", cluster.Seals{"shop": seal}}.CheckContainer(&swarm.TaskSpec{}, req,
-			[]*cluster.WantedNetwork{{ID: id, Name: "bank_net", Driver: "overlay"}})
+			[]*nodeapi.WantedNetwork{{ID: id, Name: "bank_net", Driver: "overlay"}})
 	}
 	if err := check("open", nil); err != nil {
 		t.Error(err)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Key returns how cluster.Stack.Images has an image: as its digest or, without one, as a full reference.
@@ -17,7 +17,7 @@ func Key(image string) string {
 }
 
 // Allowed reports whether a sealed stack may use an image as it is found on a node.
-func Allowed(r cluster.ImageRights, image string) bool {
+func Allowed(r nodeapi.ImageRights, image string) bool {
 	key := Key(image)
 	return slices.Contains(r.Admitted, key) || slices.Contains(r.Listed, key)
 }

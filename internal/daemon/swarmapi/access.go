@@ -9,14 +9,14 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/audit"
 	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
 	"github.com/skep-dev/skep/internal/apiserver/access/remote"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/gateways"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
 // AuditLog returns the log of what the clients of a node do. A manager stores it in the swarm.
 func AuditLog(node *membership.Node, hostname string, bus *eventbus.Bus, log *slog.Logger) *audit.Log {
-	return audit.New(hostname, bus.Publish, func(ctx context.Context, batch []cluster.Audited) error {
+	return audit.New(hostname, bus.Publish, func(ctx context.Context, batch []skepapi.Audited) error {
 		m, err := node.Grants()
 		switch {
 		case errors.Is(err, membership.ErrStarting):

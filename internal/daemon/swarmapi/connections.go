@@ -4,14 +4,14 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 )
 
-// ServeConnections returns the handler for streams of the kind cluster.KindConnections.
-func ServeConnections(list func(context.Context, cluster.ConnectionQuery) (cluster.Connections, error)) dispatch.StreamHandler {
+// ServeConnections returns the handler for streams of the kind nodeapi.KindConnections.
+func ServeConnections(list func(context.Context, nodeapi.ConnectionQuery) (nodeapi.Connections, error)) dispatch.StreamHandler {
 	return func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
-		var q cluster.ConnectionQuery
+		var q nodeapi.ConnectionQuery
 		if err := decode(&q); err != nil {
 			return err
 		}

@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -27,7 +29,7 @@ const (
 type swarmDisks struct{ node *membership.Node }
 
 // Disks returns the disks of all nodes, sorted by host name.
-func (s swarmDisks) Disks(ctx context.Context, q cluster.DiskQuery) ([]cluster.NodeDisk, error) {
+func (s swarmDisks) Disks(ctx context.Context, q nodeapi.DiskQuery) ([]skepapi.NodeDisk, error) {
 	c, err := awaitManager(s.node)
 	if err != nil {
 		return nil, err
@@ -39,14 +41,14 @@ func (s swarmDisks) Disks(ctx context.Context, q cluster.DiskQuery) ([]cluster.N
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	nodes := c.Store.View().Nodes()
-	all := make([]cluster.NodeDisk, len(nodes))
+	all := make([]skepapi.NodeDisk, len(nodes))
 	var group errgroup.Group
 	group.SetLimit(maxNodesAsked)
 	for i, n := range nodes {
 		group.Go(func() error {
 			d, err := s.ask(ctx, n, q)
 			if err != nil {
-				d = cluster.NodeDisk{Err: fmt.Sprintf("%.300s", err)}
+				d = skepapi.NodeDisk{Err: fmt.Sprintf("%.300s", err)}
 			}
 			d.NodeID, d.Hostname, d.DiskState = n.ID, n.Hostname(), n.Disk
 			all[i] = d
@@ -54,16 +56,16 @@ func (s swarmDisks) Disks(ctx context.Context, q cluster.DiskQuery) ([]cluster.N
 		})
 	}
 	_ = group.Wait() // no goroutine returns an error
-	slices.SortStableFunc(all, func(a, b cluster.NodeDisk) int { return cmp.Compare(a.Hostname, b.Hostname) })
+	slices.SortStableFunc(all, func(a, b skepapi.NodeDisk) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	return all, nil
 }
 
 // ask returns the sizes that a node reports.
-func (s swarmDisks) ask(ctx context.Context, n *cluster.Node, q cluster.DiskQuery) (d cluster.NodeDisk, err error) {
+func (s swarmDisks) ask(ctx context.Context, n *cluster.Node, q nodeapi.DiskQuery) (d skepapi.NodeDisk, err error) {
 	if n.Down() {
 		return d, errors.New("it is down")
 	}
-	raw, err := opener(s).Ask(ctx, n.ID, cluster.KindDisk, q)
+	raw, err := opener(s).Ask(ctx, n.ID, nodeapi.KindDisk, q)
 	switch {
 	case errdefs.IsNotImplemented(err):
 		return d, errors.New("it runs an older skep")
@@ -73,5 +75,5 @@ func (s swarmDisks) ask(ctx context.Context, n *cluster.Node, q cluster.DiskQuer
 		return d, err
 	}
 	err = json.Unmarshal(raw, &d)
-	return cluster.NodeDisk{Size: d.Size, Free: d.Free, Details: d.Details, Exists: d.Exists}, err
+	return skepapi.NodeDisk{Size: d.Size, Free: d.Free, Details: d.Details, Exists: d.Exists}, err
 }

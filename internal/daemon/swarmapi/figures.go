@@ -14,6 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 )
@@ -24,10 +26,10 @@ const (
 	maxFigures = 200_000
 )
 
-// ServeFigures answers a cluster.FigureQuery with a message for each series.
+// ServeFigures answers a nodeapi.FigureQuery with a message for each series.
 func ServeFigures(week *history.Week) dispatch.StreamHandler {
 	return func(_ context.Context, decode func(any) error, send func([]byte) error) error {
-		var q cluster.FigureQuery
+		var q nodeapi.FigureQuery
 		if err := decode(&q); err != nil {
 			return err
 		}
@@ -43,7 +45,7 @@ func ServeFigures(week *history.Week) dispatch.StreamHandler {
 }
 
 // Figures implements httpapi.Usage.
-func (u usage) Figures(ctx context.Context, q cluster.FigureQuery, stack string, rights *cluster.ClientRights) (out cluster.Figures, err error) {
+func (u usage) Figures(ctx context.Context, q nodeapi.FigureQuery, stack string, rights *cluster.ClientRights) (out skepapi.Figures, err error) {
 	c, err := awaitManager(u.node)
 	if err != nil {
 		return out, err
@@ -55,7 +57,7 @@ func (u usage) Figures(ctx context.Context, q cluster.FigureQuery, stack string,
 	}
 	ctx, cancel := context.WithTimeout(ctx, figuresTime)
 	defer cancel()
-	byNode, failures := make([][]cluster.FigureSeries, len(v.Nodes())), make([]error, len(v.Nodes()))
+	byNode, failures := make([][]skepapi.FigureSeries, len(v.Nodes())), make([]error, len(v.Nodes()))
 	var group errgroup.Group
 	group.SetLimit(maxNodesAsked)
 	for i, n := range v.Nodes() {
@@ -66,13 +68,13 @@ func (u usage) Figures(ctx context.Context, q cluster.FigureQuery, stack string,
 	}
 	_ = group.Wait() // no goroutine returns an error
 	// The query counts in minutes, and the answer in seconds.
-	out = cluster.Figures{From: time.Unix(60*q.From, 0).UTC(), Step: 60 * q.Minutes, Series: []cluster.FigureSeries{}}
+	out = skepapi.Figures{From: time.Unix(60*q.From, 0).UTC(), Step: 60 * q.Minutes, Series: []skepapi.FigureSeries{}}
 	for i, n := range v.Nodes() {
 		if out.Series = append(out.Series, byNode[i]...); failures[i] != nil {
 			out.Missing = append(out.Missing, n.Hostname())
 		}
 	}
-	slices.SortFunc(out.Series, func(a, b cluster.FigureSeries) int {
+	slices.SortFunc(out.Series, func(a, b skepapi.FigureSeries) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Node, b.Node))
 	})
 	return out, nil
@@ -94,26 +96,26 @@ func servicesOf(v store.View, stack string, rights *cluster.ClientRights) (names
 }
 
 // figuresOf asks a node for its series. It drops those of other services or with another number of steps than q has.
-func (u usage) figuresOf(ctx context.Context, n *cluster.Node, q cluster.FigureQuery) (all []cluster.FigureSeries, err error) {
+func (u usage) figuresOf(ctx context.Context, n *cluster.Node, q nodeapi.FigureQuery) (all []skepapi.FigureSeries, err error) {
 	if n.Down() {
 		return nil, errors.New("it is down")
 	}
-	frames, err := u.node.Open(ctx, n.ID, cluster.KindFigures, q)
+	frames, err := u.node.Open(ctx, n.ID, nodeapi.KindFigures, q)
 	if err != nil {
 		return nil, err
 	}
 	defer frames.Close()
 	for range q.Services { // the node sends at most one series for each service
-		var s cluster.FigureSeries
+		var s skepapi.FigureSeries
 		if raw, err := frames.Next(); errors.Is(err, io.EOF) {
 			break
 		} else if err = cmp.Or(err, json.Unmarshal(raw, &s)); err != nil {
 			return nil, err
 		}
 		s.Node = n.Hostname()
-		wrongLength := func(values cluster.Series) bool { return len(values) != q.Steps }
+		wrongLength := func(values skepapi.Series) bool { return len(values) != q.Steps }
 		if slices.Contains(q.Services, s.Service) &&
-			!slices.ContainsFunc([]cluster.Series{s.Requests, s.Refused, s.Failed, s.Seconds, s.CPU, s.Memory}, wrongLength) {
+			!slices.ContainsFunc([]skepapi.Series{s.Requests, s.Refused, s.Failed, s.Seconds, s.CPU, s.Memory}, wrongLength) {
 			all = append(all, s)
 		}
 	}

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/apiserver/servicelogs"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -56,7 +56,7 @@ func Lines(ctx context.Context, node *membership.Node, task string, n int, since
 }
 
 // Trace returns the history of a task. If the steps of the task's node are unavailable, missing says why.
-func (t taskLogs) Trace(ctx context.Context, task string) (steps []cluster.Step, missing, err error) {
+func (t taskLogs) Trace(ctx context.Context, task string) (steps []skepapi.Step, missing, err error) {
 	c, err := awaitManager(t.node)
 	if err != nil {
 		return nil, nil, err

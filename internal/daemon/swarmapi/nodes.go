@@ -7,8 +7,8 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/apiserver/servicelogs"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -20,10 +20,10 @@ type taskNodes struct{ node *membership.Node }
 
 // Find implements httpapi.TaskNodes. It does not wait for a manager that is starting: clients also ask for
 // containers that do not exist.
-func (t taskNodes) Find(ctx context.Context, ref string) (cluster.TaskContainer, error) {
+func (t taskNodes) Find(ctx context.Context, ref string) (skepapi.TaskContainer, error) {
 	c, err := t.node.Control()
 	if err != nil {
-		return cluster.TaskContainer{}, errs.NotFoundf("No such container: %s", ref)
+		return skepapi.TaskContainer{}, errs.NotFoundf("No such container: %s", ref)
 	}
 	found, err := c.Tasks.Container(ctx, ref)
 	if errdefs.IsNotImplemented(err) || errdefs.IsUnavailable(err) || errdefs.IsDeadlineExceeded(err) { // the leader runs an earlier version, or there is none

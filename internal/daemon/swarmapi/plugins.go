@@ -14,6 +14,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/plugins"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -34,20 +36,20 @@ func (s swarmPlugins) calls() (*plugins.API, error) {
 }
 
 // Change changes a plugin on all nodes. It calls resolve only on a manager.
-func (s swarmPlugins) Change(ctx context.Context, c cluster.PluginChange, resolve func() (cluster.PluginSource, error)) (cluster.PluginRevision, error) {
+func (s swarmPlugins) Change(ctx context.Context, c skepapi.PluginChange, resolve func() (skepapi.PluginSource, error)) (skepapi.PluginRevision, error) {
 	calls, err := s.calls()
 	if err != nil {
-		return cluster.PluginRevision{}, err
+		return skepapi.PluginRevision{}, err
 	}
 	source, err := resolve()
 	if err != nil {
-		return cluster.PluginRevision{}, err
+		return skepapi.PluginRevision{}, err
 	}
 	return calls.Change(ctx, c, source)
 }
 
 // States returns the state of each plugin on each node, sorted by plugin and host name.
-func (s swarmPlugins) States(ctx context.Context) ([]cluster.PluginState, error) {
+func (s swarmPlugins) States(ctx context.Context) ([]skepapi.PluginState, error) {
 	calls, err := s.calls()
 	if err != nil {
 		return nil, err
@@ -61,7 +63,7 @@ func (s swarmPlugins) States(ctx context.Context) ([]cluster.PluginState, error)
 		return nil, err
 	}
 	nodes := c.Store.View().Nodes()
-	byNode := make([][]cluster.PluginState, len(nodes))
+	byNode := make([][]skepapi.PluginState, len(nodes))
 	var group errgroup.Group
 	group.SetLimit(maxPluginsAsked)
 	for i, n := range nodes {
@@ -73,20 +75,20 @@ func (s swarmPlugins) States(ctx context.Context) ([]cluster.PluginState, error)
 	}
 	_ = group.Wait() // no goroutine returns an error
 	all := slices.Concat(byNode...)
-	slices.SortStableFunc(all, func(a, b cluster.PluginState) int {
+	slices.SortStableFunc(all, func(a, b skepapi.PluginState) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname))
 	})
 	return all, nil
 }
 
 // ask returns the states that a node reports. For a node that is down it returns none and no error; see statesOn.
-func (s swarmPlugins) ask(ctx context.Context, n *cluster.Node) (states []cluster.PluginState, err error) {
+func (s swarmPlugins) ask(ctx context.Context, n *cluster.Node) (states []skepapi.PluginState, err error) {
 	if n.Down() {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, pluginsTime)
 	defer cancel()
-	raw, err := opener(s).Ask(ctx, n.ID, cluster.KindPlugins, struct{}{})
+	raw, err := opener(s).Ask(ctx, n.ID, nodeapi.KindPlugins, struct{}{})
 	switch {
 	case errdefs.IsNotImplemented(err):
 		return nil, errors.New("it runs an older skep")
@@ -99,20 +101,20 @@ func (s swarmPlugins) ask(ctx context.Context, n *cluster.Node) (states []cluste
 
 // statesOn returns the states that a node has reported, with an entry added for each wanted plugin that it has not
 // mentioned. err is the error of asking the node.
-func statesOn(n *cluster.Node, wanted []cluster.WantedPlugin, states []cluster.PluginState, err error) []cluster.PluginState {
+func statesOn(n *cluster.Node, wanted []cluster.WantedPlugin, states []skepapi.PluginState, err error) []skepapi.PluginState {
 	for _, w := range wanted {
-		i := slices.IndexFunc(states, func(s cluster.PluginState) bool { return s.Name == w.Name })
+		i := slices.IndexFunc(states, func(s skepapi.PluginState) bool { return s.Name == w.Name })
 		if i < 0 {
-			i, states = len(states), append(states, cluster.PluginState{Name: w.Name})
+			i, states = len(states), append(states, skepapi.PluginState{Name: w.Name})
 		}
 		s := &states[i]
 		switch {
 		case n.Down():
-			s.State = cluster.PluginNodeDown
+			s.State = skepapi.PluginNodeDown
 		case err != nil:
-			s.State, s.Err = cluster.PluginUnknown, fmt.Sprintf("%.300s", err)
+			s.State, s.Err = skepapi.PluginUnknown, fmt.Sprintf("%.300s", err)
 		case s.Revision != w.Revision:
-			s.State, s.Err = cluster.PluginPending, ""
+			s.State, s.Err = skepapi.PluginPending, ""
 		}
 		s.Revision, s.Removing = w.Revision, w.Removed
 	}

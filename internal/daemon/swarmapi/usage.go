@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 )
@@ -17,7 +17,7 @@ type usage struct {
 }
 
 // Usage implements httpapi.Usage.
-func (u usage) Usage(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
+func (u usage) Usage(ctx context.Context, q skepapi.UsageQuery) (skepapi.Usage, error) {
 	id := cmp.Or(u.node.NodeID(), u.host)
 	if len(q.Containers) > 0 {
 		return u.here.Usage(id, q)
@@ -26,7 +26,7 @@ func (u usage) Usage(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, 
 	if err != nil { // not a manager: it can answer only about itself
 		onlyThisHost := q.All() || len(q.Services)+len(q.Tasks) == 0 && len(q.Nodes) == 1 && q.Nodes[0] == id
 		if !onlyThisHost {
-			return cluster.Usage{}, err
+			return skepapi.Usage{}, err
 		}
 		return u.here.Usage(id, q)
 	}

@@ -74,7 +74,7 @@ type Source interface {
 	Report(ctx context.Context, load []Load) error
 }
 
-// Leader runs the calls that package gateways registers below cluster.GatewayCalls.
+// Leader runs the calls that package gateways registers below nodeapi.GatewayCalls.
 type Leader interface {
 	// Call sends a request of at most MaxFile bytes, and decodes the answer unless that is nil. A call must end within
 	// three seconds, and may be repeated. Errors are those of Storage.

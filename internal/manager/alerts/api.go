@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/alerts/timeline"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
@@ -53,30 +54,30 @@ func (a *API) edit(ctx context.Context, f func(store.View) ([]store.Change, erro
 }
 
 // Alerts lists the present problems, the alerts of the last days and the mutes. It also answers without a leader.
-func (a *API) Alerts(ctx context.Context) (cluster.AlertList, error) {
+func (a *API) Alerts(ctx context.Context) (skepapi.AlertList, error) {
 	return calls.Ask(ctx, a.calls, "alerts", none{}, a.alerts)
 }
 
-func (a *API) alerts(context.Context, none) (cluster.AlertList, error) {
+func (a *API) alerts(context.Context, none) (skepapi.AlertList, error) {
 	now, v := time.Now(), a.calls.Store.View()
 	return notify.List(now, v, a.source.List(now, v)), nil
 }
 
 // Problems lists what is wrong with the swarm. Without a leader, it lists that and what this manager knows.
-func (a *API) Problems(ctx context.Context) ([]cluster.ProblemStatus, error) {
+func (a *API) Problems(ctx context.Context) ([]skepapi.ProblemStatus, error) {
 	return calls.Ask(ctx, a.calls, "problems", none{}, a.problems)
 }
 
-func (a *API) problems(context.Context, none) ([]cluster.ProblemStatus, error) {
+func (a *API) problems(context.Context, none) ([]skepapi.ProblemStatus, error) {
 	return a.source.List(time.Now(), a.calls.Store.View()), nil
 }
 
 // Timeline lists what has happened, the oldest first. It also answers without a leader.
-func (a *API) Timeline(ctx context.Context, q cluster.TimelineQuery) ([]cluster.Happening, error) {
+func (a *API) Timeline(ctx context.Context, q skepapi.TimelineQuery) ([]cluster.Happening, error) {
 	return calls.Ask(ctx, a.calls, "timeline", q, a.timeline)
 }
 
-func (a *API) timeline(_ context.Context, q cluster.TimelineQuery) ([]cluster.Happening, error) {
+func (a *API) timeline(_ context.Context, q skepapi.TimelineQuery) ([]cluster.Happening, error) {
 	v := a.calls.Store.View()
 	if v.Format() < store.FormatEighth {
 		return nil, errs.NotImplementedf("the timeline needs skep 1.3 or later on every manager")

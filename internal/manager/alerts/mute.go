@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -22,12 +23,12 @@ const (
 
 // muteCall is a request with the rights of its client. Rights is nil unless the client is limited.
 type muteCall struct {
-	cluster.MuteRequest
+	skepapi.MuteRequest
 	Rights *cluster.ClientRights
 }
 
 // Mute holds back the alerts of a part of the swarm. If req.For is zero, it removes the mute.
-func (a *API) Mute(ctx context.Context, req cluster.MuteRequest, rights *cluster.ClientRights) (cluster.Mute, error) {
+func (a *API) Mute(ctx context.Context, req skepapi.MuteRequest, rights *cluster.ClientRights) (cluster.Mute, error) {
 	return calls.Ask(ctx, a.calls, "alert.mute", muteCall{req, rights}, a.mute)
 }
 

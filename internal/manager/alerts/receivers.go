@@ -12,26 +12,27 @@ import (
 	"github.com/skep-dev/skep/internal/manager/alerts/send"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const maxReceivers = 64
 
 // Receivers lists the receivers by name.
-func (a *API) Receivers(ctx context.Context) ([]cluster.ReceiverStatus, error) {
+func (a *API) Receivers(ctx context.Context) ([]skepapi.ReceiverStatus, error) {
 	return calls.Ask(ctx, a.calls, "alert.receivers", none{}, a.receivers)
 }
 
-func (a *API) receivers(context.Context, none) ([]cluster.ReceiverStatus, error) {
-	v, list := a.calls.Store.View(), []cluster.ReceiverStatus{}
+func (a *API) receivers(context.Context, none) ([]skepapi.ReceiverStatus, error) {
+	v, list := a.calls.Store.View(), []skepapi.ReceiverStatus{}
 	for _, r := range store.Receivers.List(v) {
 		list = append(list, statusOf(v, r))
 	}
-	slices.SortFunc(list, func(a, b cluster.ReceiverStatus) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(list, func(a, b skepapi.ReceiverStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return list, nil
 }
 
-func statusOf(v store.View, r *cluster.Receiver) cluster.ReceiverStatus {
-	s := cluster.ReceiverStatus{
+func statusOf(v store.View, r *cluster.Receiver) skepapi.ReceiverStatus {
+	s := skepapi.ReceiverStatus{
 		Name: r.Name, Type: r.Type, Server: send.Server(&r.ReceiverSpec), Stacks: r.Stacks, Logs: r.Logs, To: r.To, Every: r.Every, Err: r.Err,
 	}
 	for _, a := range store.Alerts.List(v) {
@@ -43,11 +44,11 @@ func statusOf(v store.View, r *cluster.Receiver) cluster.ReceiverStatus {
 }
 
 // PutReceiver adds a receiver, or replaces the settings of the one with that name.
-func (a *API) PutReceiver(ctx context.Context, spec cluster.ReceiverSpec) (cluster.ReceiverStatus, error) {
+func (a *API) PutReceiver(ctx context.Context, spec cluster.ReceiverSpec) (skepapi.ReceiverStatus, error) {
 	return calls.Ask(ctx, a.calls, "alert.receiver.put", spec, a.putReceiver)
 }
 
-func (a *API) putReceiver(ctx context.Context, spec cluster.ReceiverSpec) (status cluster.ReceiverStatus, err error) {
+func (a *API) putReceiver(ctx context.Context, spec cluster.ReceiverSpec) (status skepapi.ReceiverStatus, err error) {
 	if !cluster.ValidVolumeName(spec.Name) || len(spec.Name) > 64 {
 		return status, errs.Invalidf("the name of a receiver has 2 to 64 letters, digits, _, . and -")
 	}
@@ -55,16 +56,16 @@ func (a *API) putReceiver(ctx context.Context, spec cluster.ReceiverSpec) (statu
 }
 
 // UpdateReceiver changes some settings of a receiver, and keeps the others.
-func (a *API) UpdateReceiver(ctx context.Context, name string, change cluster.ReceiverChange) (cluster.ReceiverStatus, error) {
+func (a *API) UpdateReceiver(ctx context.Context, name string, change skepapi.ReceiverChange) (skepapi.ReceiverStatus, error) {
 	return calls.Ask(ctx, a.calls, "alert.receiver.update", receiverUpdate{name, change}, a.updateReceiver)
 }
 
 type receiverUpdate struct {
 	Name   string
-	Change cluster.ReceiverChange
+	Change skepapi.ReceiverChange
 }
 
-func (a *API) updateReceiver(ctx context.Context, u receiverUpdate) (cluster.ReceiverStatus, error) {
+func (a *API) updateReceiver(ctx context.Context, u receiverUpdate) (skepapi.ReceiverStatus, error) {
 	return a.writeReceiver(ctx, func(v store.View) (cluster.ReceiverSpec, error) {
 		old, err := findReceiver(v, u.Name)
 		if err != nil {
@@ -75,7 +76,7 @@ func (a *API) updateReceiver(ctx context.Context, u receiverUpdate) (cluster.Rec
 }
 
 // writeReceiver validates and stores the spec that specIn returns for the current state.
-func (a *API) writeReceiver(ctx context.Context, specIn func(store.View) (cluster.ReceiverSpec, error)) (status cluster.ReceiverStatus, err error) {
+func (a *API) writeReceiver(ctx context.Context, specIn func(store.View) (cluster.ReceiverSpec, error)) (status skepapi.ReceiverStatus, err error) {
 	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
 		spec, err := specIn(v)
 		// The ClientRights value only serves to validate the names of the stacks.
@@ -117,11 +118,11 @@ func (a *API) removeReceiver(ctx context.Context, name string) (none, error) {
 }
 
 // TestReceiver has the leader send a message. The result is in the Err of the status.
-func (a *API) TestReceiver(ctx context.Context, name string) (cluster.ReceiverStatus, error) {
+func (a *API) TestReceiver(ctx context.Context, name string) (skepapi.ReceiverStatus, error) {
 	return calls.Ask(ctx, a.calls, "alert.receiver.test", name, a.testReceiver)
 }
 
-func (a *API) testReceiver(ctx context.Context, name string) (status cluster.ReceiverStatus, err error) {
+func (a *API) testReceiver(ctx context.Context, name string) (status skepapi.ReceiverStatus, err error) {
 	v := a.calls.Store.View()
 	r, err := findReceiver(v, name)
 	if err != nil {

@@ -3,7 +3,7 @@ package assign
 import (
 	"slices"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Cursor is the position of one session in the planner's changes.
@@ -102,7 +102,7 @@ func (p *Planner) changes(node string, own *itemSet, c *Cursor) ([]*Item, bool) 
 // withoutSelf removes the node itself from the list of peers, whose ids are NETWORK/NODE.
 func withoutSelf(node string, items []*Item) []*Item {
 	return slices.DeleteFunc(items, func(it *Item) bool {
-		return it.Kind == cluster.ItemPeer && len(it.ID) > len(node) &&
+		return it.Kind == nodeapi.ItemPeer && len(it.ID) > len(node) &&
 			it.ID[len(it.ID)-len(node)-1] == '/' && it.ID[len(it.ID)-len(node):] == node
 	})
 }

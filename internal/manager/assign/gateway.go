@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -36,9 +37,9 @@ func (w *planning) gateway() {
 	for _, f := range store.GatewayFiles.List(w.v) {
 		in.storage = max(in.storage, f.Version)
 	}
-	put(set, key{cluster.ItemGateway, cluster.GatewayService}, in, w.body(func() any {
+	put(set, key{nodeapi.ItemGateway, cluster.GatewayService}, in, w.body(func() any {
 		settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
-		return &cluster.WantedGateway{Ports: settings.Ports(), StorageVersion: in.storage}
+		return &nodeapi.WantedGateway{Ports: settings.Ports(), StorageVersion: in.storage}
 	}))
 	if !routes {
 		return
@@ -51,7 +52,7 @@ func (w *planning) gateway() {
 	}
 	for _, s := range store.Secrets.List(w.v) {
 		if s.GatewayCertificate() {
-			put(set, key{cluster.ItemCertificate, s.ID}, objectInputs{s.Version}, w.body(func() any { return s }))
+			put(set, key{nodeapi.ItemCertificate, s.ID}, objectInputs{s.Version}, w.body(func() any { return s }))
 		}
 	}
 	set.sweep()
@@ -59,18 +60,18 @@ func (w *planning) gateway() {
 
 // route adds a service with its serving tasks. ingress may be nil.
 func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Service, ingress *cluster.Network) {
-	var backends []cluster.Backend
+	var backends []nodeapi.Backend
 	var ids strings.Builder
 	for _, t := range w.v.TasksOf(s.ID) {
 		if node := w.v.Node(t.NodeID); ingress != nil && node != nil && w.serves(t, node) && t.AddrIn(ingress.ID).IsValid() {
-			backends = append(backends, cluster.Backend{Task: t.ID, Addr: t.AddrIn(ingress.ID)})
+			backends = append(backends, nodeapi.Backend{Task: t.ID, Addr: t.AddrIn(ingress.ID)})
 			ids.WriteString(t.ID)
 		}
 	}
 	interrupted := len(backends) == 0 && s.Updating()
-	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled, interrupted}, w.body(func() any {
+	put(set, key{nodeapi.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled, interrupted}, w.body(func() any {
 		o := s.Options()
-		r := &cluster.Route{
+		r := &nodeapi.Route{
 			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(), Port: cluster.DefaultHTTPPort(s.Spec),
 			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0, Interrupted: interrupted,
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestOnlyNodesWithAGatewayGetRoutesAndKeys(t *testing.T) {
@@ -19,7 +20,7 @@ func TestOnlyNodesWithAGatewayGetRoutesAndKeys(t *testing.T) {
 	secret := &swarm.SecretSpec{Annotations: swarm.Annotations{Name: "own", Labels: map[string]string{"skep.gateway.certificate": "true"}}}
 	for i, step := range []struct {
 		changes []store.Change
-		want    []cluster.ItemKind
+		want    []nodeapi.ItemKind
 	}{
 		{[]store.Change{
 			store.Nodes.Create(&cluster.Node{ID: "with"}), store.Nodes.Create(&cluster.Node{ID: "without"}),
@@ -27,10 +28,10 @@ func TestOnlyNodesWithAGatewayGetRoutesAndKeys(t *testing.T) {
 		}, nil},
 		{[]store.Change{store.CreateTask(&cluster.Task{
 			ID: "t", ServiceID: cluster.GatewayService, SpecVersion: 1, NodeID: "with", Desired: cluster.StateRunning, Status: cluster.Status{State: cluster.StateAssigned},
-		})}, []cluster.ItemKind{cluster.ItemGateway, cluster.ItemRoute}},
-		{[]store.Change{store.Secrets.Create(&cluster.Secret{ID: "own", Spec: secret})}, []cluster.ItemKind{cluster.ItemCertificate}},
-		{[]store.Change{store.GatewayFiles.Create(&cluster.GatewayFile{ID: "a"})}, []cluster.ItemKind{cluster.ItemGateway}},
-		{[]store.Change{store.SetStatus("t", cluster.Status{State: cluster.StateFailed})}, []cluster.ItemKind{cluster.ItemGateway, cluster.ItemRoute, cluster.ItemCertificate}}, // removals
+		})}, []nodeapi.ItemKind{nodeapi.ItemGateway, nodeapi.ItemRoute}},
+		{[]store.Change{store.Secrets.Create(&cluster.Secret{ID: "own", Spec: secret})}, []nodeapi.ItemKind{nodeapi.ItemCertificate}},
+		{[]store.Change{store.GatewayFiles.Create(&cluster.GatewayFile{ID: "a"})}, []nodeapi.ItemKind{nodeapi.ItemGateway}},
+		{[]store.Change{store.SetStatus("t", cluster.Status{State: cluster.StateFailed})}, []nodeapi.ItemKind{nodeapi.ItemGateway, nodeapi.ItemRoute, nodeapi.ItemCertificate}}, // removals
 	} {
 		if err := st.Apply(uint64(i+1), store.Entry{Changes: step.changes}); err != nil {
 			t.Fatal(err)
@@ -38,11 +39,11 @@ func TestOnlyNodesWithAGatewayGetRoutesAndKeys(t *testing.T) {
 		if err := p.Plan(st.View(), func(*cluster.Task) bool { return false }); err != nil {
 			t.Fatal(err)
 		}
-		for node, want := range map[string][]cluster.ItemKind{"with": step.want, "without": nil} {
+		for node, want := range map[string][]nodeapi.ItemKind{"with": step.want, "without": nil} {
 			items, _ := p.Next(node, cursors[node])
-			var got []cluster.ItemKind
+			var got []nodeapi.ItemKind
 			for _, it := range Latest(items) {
-				if it.Kind >= cluster.ItemGateway {
+				if it.Kind >= nodeapi.ItemGateway {
 					got = append(got, it.Kind)
 				}
 			}

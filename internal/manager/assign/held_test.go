@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
@@ -90,7 +91,7 @@ func TestNextLeaderSendsOnlyDifferences(t *testing.T) {
 func BenchmarkDiffering(b *testing.B) {
 	var items []*Item
 	for i := range 1000 {
-		it := &Item{Kind: cluster.ItemPeer, ID: fmt.Sprintf("ingress0ingress0ingress0/%025d", i), Body: make([]byte, 100)}
+		it := &Item{Kind: nodeapi.ItemPeer, ID: fmt.Sprintf("ingress0ingress0ingress0/%025d", i), Body: make([]byte, 100)}
 		it.mark = markOf(it)
 		items = append(items, it)
 	}

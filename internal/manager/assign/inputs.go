@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -24,7 +25,7 @@ type peerInputs struct {
 }
 
 // hostInputs are the inputs of a host of the underlay.
-type hostInputs cluster.Host
+type hostInputs nodeapi.Host
 
 // endpointInputs are the inputs of a task in a network.
 type endpointInputs struct {
@@ -59,14 +60,14 @@ type taskInputs struct {
 	overdue   bool   // see slot.Overdue
 	takesOver bool   // see planning.takesOver
 	exclusive bool   // its data overrides the order start-first
-	data      string // cluster.WantedData
+	data      string // nodeapi.WantedData
 	seal      string // its sealed stack
 }
 
 // gatewayInputs are the inputs of the gateway's own item.
 type gatewayInputs struct {
 	service uint64 // version of its spec
-	storage uint64 // cluster.WantedGateway.StorageVersion
+	storage uint64 // nodeapi.WantedGateway.StorageVersion
 }
 
 // routeInputs are the inputs of a service for the gateway.
@@ -80,5 +81,5 @@ type routeInputs struct {
 // sealInputs are the inputs of a seal, which is replaced and never changed.
 type sealInputs struct{ seal *cluster.Seal }
 
-// borderInputs are a cluster.Border as text.
+// borderInputs are a nodeapi.Border as text.
 type borderInputs string

@@ -3,14 +3,14 @@ package assign
 import (
 	"fmt"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Decode decodes items. body decodes the content of one item.
-func Decode(in []*Item, body func([]byte, any) error) ([]cluster.Item, error) {
-	out := make([]cluster.Item, len(in))
+func Decode(in []*Item, body func([]byte, any) error) ([]nodeapi.Item, error) {
+	out := make([]nodeapi.Item, len(in))
 	for i, w := range in {
-		out[i] = cluster.Item{Kind: w.Kind, ID: w.ID}
+		out[i] = nodeapi.Item{Kind: w.Kind, ID: w.ID}
 		if w.isDeletion() {
 			continue
 		}
@@ -21,34 +21,34 @@ func Decode(in []*Item, body func([]byte, any) error) ([]cluster.Item, error) {
 	return out, nil
 }
 
-func decode(it *cluster.Item, from []byte, body func([]byte, any) error) error {
+func decode(it *nodeapi.Item, from []byte, body func([]byte, any) error) error {
 	var v any
 	switch it.Kind {
-	case cluster.ItemTask:
+	case nodeapi.ItemTask:
 		v = allocate(&it.Task)
-	case cluster.ItemNetwork:
+	case nodeapi.ItemNetwork:
 		v = allocate(&it.Network)
-	case cluster.ItemPeer:
+	case nodeapi.ItemPeer:
 		v = allocate(&it.Peer)
-	case cluster.ItemEndpoint:
+	case nodeapi.ItemEndpoint:
 		v = allocate(&it.Endpoint)
-	case cluster.ItemService, cluster.ItemGuarded, cluster.ItemProxied:
+	case nodeapi.ItemService, nodeapi.ItemGuarded, nodeapi.ItemProxied:
 		v = allocate(&it.Service)
-	case cluster.ItemSecret, cluster.ItemProvided, cluster.ItemCertificate:
+	case nodeapi.ItemSecret, nodeapi.ItemProvided, nodeapi.ItemCertificate:
 		v = allocate(&it.Secret)
-	case cluster.ItemConfig:
+	case nodeapi.ItemConfig:
 		v = allocate(&it.Config)
-	case cluster.ItemVolume:
+	case nodeapi.ItemVolume:
 		v = allocate(&it.Volume)
-	case cluster.ItemHost:
+	case nodeapi.ItemHost:
 		v = allocate(&it.Host)
-	case cluster.ItemGateway:
+	case nodeapi.ItemGateway:
 		v = allocate(&it.Gateway)
-	case cluster.ItemRoute:
+	case nodeapi.ItemRoute:
 		v = allocate(&it.Route)
-	case cluster.ItemSeal:
+	case nodeapi.ItemSeal:
 		v = allocate(&it.Seal)
-	case cluster.ItemBorder:
+	case nodeapi.ItemBorder:
 		v = allocate(&it.Border)
 	default:
 		return nil // from another version

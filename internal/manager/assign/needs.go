@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Items that a node needs for its tasks.
@@ -19,7 +20,7 @@ func (w *planning) payloads(set *itemSet, cs *swarm.ContainerSpec) {
 	}
 	for _, r := range cs.Configs {
 		if c := store.Configs.Get(w.v, r.ConfigID); c != nil {
-			put(set, key{cluster.ItemConfig, c.ID}, objectInputs{c.Version}, w.body(func() any { return c }))
+			put(set, key{nodeapi.ItemConfig, c.ID}, objectInputs{c.Version}, w.body(func() any { return c }))
 		}
 	}
 }
@@ -32,15 +33,15 @@ func (w *planning) volumes(set *itemSet, t *cluster.Task) {
 			continue
 		}
 		if at := o.At(t.NodeID); at != nil && (at.State == volume.StatePublished || at.State == volume.StatePendingNodeUnpublish) {
-			put(set, key{cluster.ItemVolume, id}, objectInputs{o.Version}, w.body(func() any { return w.v.WantedVolume(o, t.NodeID) }))
+			put(set, key{nodeapi.ItemVolume, id}, objectInputs{o.Version}, w.body(func() any { return w.v.WantedVolume(o, t.NodeID) }))
 		}
 	}
 }
 
 func (w *planning) secret(set *itemSet, s *cluster.Secret) {
-	kind := cluster.ItemSecret
+	kind := nodeapi.ItemSecret
 	if s.Spec.Driver != nil {
-		kind = cluster.ItemProvided
+		kind = nodeapi.ItemProvided
 	}
 	put(set, key{kind, s.ID}, objectInputs{s.Version}, w.body(func() any { return s }))
 }

@@ -20,14 +20,15 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
-// Item is the encoded form of a cluster.Item. If Body is nil, the node deletes the item.
+// Item is the encoded form of a nodeapi.Item. If Body is nil, the node deletes the item.
 type Item struct {
 	_    struct{} `cbor:",toarray"`
-	Kind cluster.ItemKind
+	Kind nodeapi.ItemKind
 	ID   string
 	Body cbor.RawMessage
 	mark mark // only on the leader
@@ -170,8 +171,8 @@ func (w *planning) network(id string) {
 		if n.Encrypted() {
 			esp, wireGuard = node.ESP, node.WireGuard
 		}
-		put(set, key{cluster.ItemPeer, n.ID + "/" + id}, peerInputs{node.DataAddr, node.PortOffset, addr, string(esp), string(wireGuard)}, w.body(func() any {
-			return &cluster.Peer{NetworkID: n.ID, NodeID: id, DataAddr: node.DataAddr, PortOffset: node.PortOffset,
+		put(set, key{nodeapi.ItemPeer, n.ID + "/" + id}, peerInputs{node.DataAddr, node.PortOffset, addr, string(esp), string(wireGuard)}, w.body(func() any {
+			return &nodeapi.Peer{NetworkID: n.ID, NodeID: id, DataAddr: node.DataAddr, PortOffset: node.PortOffset,
 				NodeAddr: addr, ESP: esp, WireGuard: wireGuard}
 		}))
 	}
@@ -198,9 +199,9 @@ func (w *planning) hosts() {
 			continue // it has not connected yet
 		}
 		// Managers that are ready and not behind NAT, so that they have an endpoint, relay between hosts behind NAT.
-		h := &cluster.Host{Tunnel: n.Tunnel, Addr: n.DataAddr,
+		h := &nodeapi.Host{Tunnel: n.Tunnel, Addr: n.DataAddr,
 			Relay: n.Manager != nil && n.Tunnel.Endpoint.IsValid() && n.Status.State == swarm.NodeStateReady}
-		put(set, key{cluster.ItemHost, n.ID}, hostInputs(*h), w.body(func() any { return h }))
+		put(set, key{nodeapi.ItemHost, n.ID}, hostInputs(*h), w.body(func() any { return h }))
 	}
 	set.sweep()
 }
@@ -231,8 +232,8 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 	fallback := unready && t.Status.State == cluster.StateStarting && t.Status.PID != 0 && svc.Spec.Labels[cluster.LabelStack] != "" &&
 		!w.v.Cluster().LoadsDump(svc.ID)
 	in := endpointInputs{t.DesiredVersion, version, node.DataAddr, node.PortOffset, node.Hostname(), serving, unready, fallback}
-	put(set, key{cluster.ItemEndpoint, n.ID + "/" + t.ID}, in, w.body(func() any {
-		e := &cluster.Endpoint{
+	put(set, key{nodeapi.ItemEndpoint, n.ID + "/" + t.ID}, in, w.body(func() any {
+		e := &nodeapi.Endpoint{
 			NetworkID: n.ID, TaskID: t.ID, NodeID: t.NodeID, DataAddr: node.DataAddr, Addr: attachment.Addr,
 			ServiceID: t.ServiceID, Serving: serving, Unready: unready, Fallback: fallback, PortOffset: node.PortOffset,
 		}
@@ -294,12 +295,12 @@ func (w *planning) service(set *itemSet, n *cluster.Network, s *cluster.Service)
 	if i < 0 {
 		return
 	}
-	kind := cluster.ItemService
+	kind := nodeapi.ItemService
 	if n.Spec.Ingress {
-		kind = s.Publishing.Kind()
+		kind = nodeapi.ServiceKind(s.Publishing)
 	}
 	put(set, key{kind, n.ID + "/" + s.ID}, objectInputs{s.Version}, w.body(func() any {
-		vs := &cluster.VirtualService{NetworkID: n.ID, ServiceID: s.ID, Name: s.Spec.Name, VIP: s.VIPs[i].Addr}
+		vs := &nodeapi.VirtualService{NetworkID: n.ID, ServiceID: s.ID, Name: s.Spec.Name, VIP: s.VIPs[i].Addr}
 		options := s.Options()
 		vs.Share, vs.BySource = options.Weight, options.Affinity
 		if n.Spec.Ingress {
@@ -344,7 +345,7 @@ func (w *planning) node(id string, hold func(*cluster.Task) bool) {
 		if len(keys) > 0 {
 			in.newestKey = keys[len(keys)-1].ID
 		}
-		put(set, key{cluster.ItemNetwork, n.ID}, in, w.body(func() any {
+		put(set, key{nodeapi.ItemNetwork, n.ID}, in, w.body(func() any {
 			wn := wantedNetwork(n, addr, port)
 			wn.Keys, wn.HostKeys, wn.ESP = networkKeys(keys, n.ID), networkKeys(keys, ""), espIn(n, node)
 			wn.Floats = floatsIn(n, node)
@@ -368,8 +369,8 @@ func (w *planning) node(id string, hold func(*cluster.Task) bool) {
 		}
 		w.task(set, t, hold)
 		if attachmentIndex(t, network.NetworkNone) >= 0 { // the swarm has no object for this network
-			put(set, key{cluster.ItemNetwork, network.NetworkNone}, networkInputs{}, w.body(func() any {
-				return &cluster.WantedNetwork{ID: network.NetworkNone, Name: network.NetworkNone, Driver: "null"}
+			put(set, key{nodeapi.ItemNetwork, network.NetworkNone}, networkInputs{}, w.body(func() any {
+				return &nodeapi.WantedNetwork{ID: network.NetworkNone, Name: network.NetworkNone, Driver: "null"}
 			}))
 		}
 	}
@@ -423,8 +424,8 @@ func (w *planning) dataPort() uint32 {
 	return cluster.DefaultDataPort
 }
 
-func wantedNetwork(n *cluster.Network, addr netip.Addr, port uint32) *cluster.WantedNetwork {
-	wn := &cluster.WantedNetwork{
+func wantedNetwork(n *cluster.Network, addr netip.Addr, port uint32) *nodeapi.WantedNetwork {
+	wn := &nodeapi.WantedNetwork{
 		ID: n.ID, Name: n.Spec.Name, Driver: n.Driver(), Subnet: n.Subnet, Gateway: n.Gateway, More: n.More,
 		VNI: n.VNI, Port: port, Ingress: n.Spec.Ingress, Internal: n.Spec.Internal,
 		Attachable: n.Spec.Attachable, Labels: n.Spec.Labels, NodeAddr: addr, Removed: n.PendingDelete,
@@ -433,7 +434,7 @@ func wantedNetwork(n *cluster.Network, addr netip.Addr, port uint32) *cluster.Wa
 	if from := n.Spec.ConfigFrom; from != nil && !n.Overlay() {
 		wn.ConfigFrom = from.Network
 	} else if n.HostMade() {
-		wn.ConfigFrom = cluster.FromNothing
+		wn.ConfigFrom = nodeapi.FromNothing
 	}
 	if d := n.Spec.DriverConfiguration; d != nil {
 		wn.Options = d.Options
@@ -466,7 +467,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	svc, c := w.v.Service(t.ServiceID), w.v.Cluster()
 	in := taskInputs{desired: t.DesiredVersion, held: held, resumes: t.Desired == cluster.StateShutdown && slot.MayResume(w.v, t)}
 	in.overdue, in.takesOver = slot.Overdue(w.v, t), w.takesOver(svc, t)
-	var data cluster.WantedData
+	var data nodeapi.WantedData
 	if svc != nil && !t.Status.State.Terminal() && w.v.Format() >= store.FormatSixth {
 		if data = slot.DataOf(w.v, t); len(data.Volumes) > 0 || data.Anonymous {
 			in.data = fmt.Sprint(data)
@@ -485,7 +486,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	if w.nets[allSeals] != nil {
 		in.seal = sealedStackOf(w.v, spec)
 	}
-	put(set, key{cluster.ItemTask, t.ID}, in, w.body(func() any {
+	put(set, key{nodeapi.ItemTask, t.ID}, in, w.body(func() any {
 		wt := wantedTask(t, spec, svc, c)
 		if svc != nil && w.v.RoutedIn(svc.Spec) != nil {
 			wt.TCPPorts = append(wt.TCPPorts, routedPorts(svc.Spec)...)
@@ -506,12 +507,12 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	}
 }
 
-func wantedTask(t *cluster.Task, spec *cluster.ServiceSpecVersion, svc *cluster.Service, c *cluster.Cluster) *cluster.WantedTask {
+func wantedTask(t *cluster.Task, spec *cluster.ServiceSpecVersion, svc *cluster.Service, c *cluster.Cluster) *nodeapi.WantedTask {
 	current := spec.Spec
 	if svc != nil {
 		current = svc.Spec
 	}
-	wt := &cluster.WantedTask{
+	wt := &nodeapi.WantedTask{
 		ID: t.ID, Name: t.Name(current.Name), ServiceID: t.ServiceID, ServiceName: current.Name,
 		ServiceLabels: current.Labels, Slot: t.Number(), NodeID: t.NodeID, Desired: t.Desired,
 		Spec: taskSpec(spec.Spec, current), Networks: t.Networks, Generic: t.Generic, Volumes: t.Volumes,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // allSeals is the key in Planner.nets of the items about sealed stacks. Every node gets them, if there is such a stack.
@@ -63,16 +64,16 @@ func (w *planning) seals() {
 	}
 	set := w.set(w.nets, allSeals)
 	for stack, seal := range all {
-		put(set, key{cluster.ItemSeal, stack}, sealInputs{seal}, w.body(func() any { return seal }))
+		put(set, key{nodeapi.ItemSeal, stack}, sealInputs{seal}, w.body(func() any { return seal }))
 	}
 	b := border(w.v)
-	put(set, key{cluster.ItemBorder, cluster.BorderID}, borderInputs(fmt.Sprint(*b)), w.body(func() any { return b }))
+	put(set, key{nodeapi.ItemBorder, nodeapi.BorderID}, borderInputs(fmt.Sprint(*b)), w.body(func() any { return b }))
 	set.sweep()
 }
 
 // border returns the addresses of the nodes. On a node without the gateway, another program may have the gateway's ports.
-func border(v store.View) *cluster.Border {
-	var b cluster.Border
+func border(v store.View) *nodeapi.Border {
+	var b nodeapi.Border
 	hasGateway := map[string]bool{}
 	if g := v.Gateway(); g != nil {
 		settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
@@ -92,7 +93,7 @@ func border(v store.View) *cluster.Border {
 	for _, d := range serviceDoors(v) {
 		if s := store.DoorService(v, d); s != nil {
 			if b.Targets == nil {
-				b.Targets = map[string]cluster.DoorTarget{}
+				b.Targets = map[string]nodeapi.DoorTarget{}
 			}
 			b.Targets[d.Target()] = store.TargetOf(v, s, d.NetworkID)
 		}

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 type key struct {
-	kind cluster.ItemKind
+	kind nodeapi.ItemKind
 	id   string
 }
 

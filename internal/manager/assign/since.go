@@ -13,7 +13,7 @@ type changed struct {
 	hosts       bool // an attribute of any node
 	routes      bool // any service, or a secret for the gateway
 	files       bool // the files of the gateway
-	seals       bool // a seal, or what cluster.Border is computed from
+	seals       bool // a seal, or what nodeapi.Border is computed from
 }
 
 // since returns what must be computed again. With 100,000 tasks, most of the time of a complete

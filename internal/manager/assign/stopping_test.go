@@ -10,11 +10,12 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestANodeLearnsHowATaskStops(t *testing.T) {
 	s, p, index := store.New(), New(cbor.Marshal), uint64(0)
-	after := func(changes ...store.Change) (task cluster.WantedTask) {
+	after := func(changes ...store.Change) (task nodeapi.WantedTask) {
 		t.Helper()
 		index++
 		if err := s.Apply(index, store.Entry{Changes: changes}); err != nil {
@@ -25,13 +26,13 @@ func TestANodeLearnsHowATaskStops(t *testing.T) {
 		}
 		items, _ := p.Next("n", &Cursor{})
 		for _, it := range items {
-			if err := cbor.Unmarshal(it.Body, &task); it.Kind == cluster.ItemTask && err != nil {
+			if err := cbor.Unmarshal(it.Body, &task); it.Kind == nodeapi.ItemTask && err != nil {
 				t.Fatal(err)
 			}
 		}
 		return task
 	}
-	update := func(grace *time.Duration, order swarm.UpdateOrder) cluster.WantedTask {
+	update := func(grace *time.Duration, order swarm.UpdateOrder) nodeapi.WantedTask {
 		c := *s.View().Service("db")
 		c.Spec = &swarm.ServiceSpec{Annotations: c.Spec.Annotations, UpdateConfig: &swarm.UpdateConfig{Order: order}}
 		c.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "new", StopGracePeriod: grace}

@@ -8,6 +8,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // showAutomation adds to the update status of a service the state of its last scheduled run, and the failure of an
@@ -30,7 +31,7 @@ func showAutomation(out *swarm.Service, v store.View, s *cluster.Service) {
 // do not keep running. Only a client that has started a run waits for that run, and gets its failure.
 func showRun(out *swarm.Service, v store.View, s *cluster.Service) {
 	runs := slot.Runs(s, v.TasksOf(s.ID), v)
-	idle := &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, Message: cluster.WaitsForSchedule}
+	idle := &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, Message: statustext.WaitsForSchedule}
 	if len(runs) == 0 || !runs[0].Current {
 		out.UpdateStatus = idle
 		return

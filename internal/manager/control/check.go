@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -27,14 +28,14 @@ type Proposals struct {
 }
 
 // Check returns the error that the changes in p would cause. It changes nothing.
-func (a *Proposals) Check(ctx context.Context, p cluster.Proposal) error {
+func (a *Proposals) Check(ctx context.Context, p skepapi.Proposal) error {
 	_, err := calls.Ask(ctx, a.calls, "check", p, a.check)
 	return err
 }
 
 // MissingVolumes returns the named volumes of the proposed services that no node has reported. It returns none while a
 // node is too old to report its volumes.
-func (a *Proposals) MissingVolumes(p cluster.Proposal) (missing []string) {
+func (a *Proposals) MissingVolumes(p skepapi.Proposal) (missing []string) {
 	v := a.store.View()
 	isOld := func(n *cluster.Node) bool { return n.Description != nil && n.SupportedFormat < store.FormatFifth }
 	if v.Format() < store.FormatFifth || slices.ContainsFunc(v.Nodes(), isOld) {
@@ -52,7 +53,7 @@ func (a *Proposals) MissingVolumes(p cluster.Proposal) (missing []string) {
 }
 
 // check applies the changes to a copy of the state.
-func (a *Proposals) check(_ context.Context, p cluster.Proposal) (none, error) {
+func (a *Proposals) check(_ context.Context, p skepapi.Proposal) (none, error) {
 	fork := a.store.Fork()
 	trial := New(fork, trialRaft{fork}, nil, slog.New(slog.DiscardHandler))
 	trial.Services.Rules = *a.rules
@@ -93,7 +94,7 @@ func (a *Proposals) check(_ context.Context, p cluster.Proposal) (none, error) {
 }
 
 // check creates or updates a service of a proposal.
-func (a *Services) check(ctx context.Context, s cluster.ProposedService, opts ServiceOptions) error {
+func (a *Services) check(ctx context.Context, s skepapi.ProposedService, opts ServiceOptions) error {
 	v := a.store.View()
 	s.Spec.TaskTemplate.ContainerSpec = resolveNames(v, s.Spec.TaskTemplate.ContainerSpec)
 	if slices.ContainsFunc(s.Spec.TaskTemplate.Networks, func(at swarm.NetworkAttachmentConfig) bool {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -34,17 +35,17 @@ func TestAProposalIsCheckedAndNotWritten(t *testing.T) {
 	addressed.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "front"}}
 	for _, c := range []struct {
 		name string
-		p    cluster.Proposal
+		p    skepapi.Proposal
 		want string // "": it is accepted
 	}{
-		{"whole", cluster.Proposal{Removed: []string{taken.ID}, Networks: []network.CreateRequest{front}, Configs: []swarm.ConfigSpec{config}, Services: []cluster.ProposedService{{Spec: web}}}, ""},
-		{"address in a network that has no subnet yet", cluster.Proposal{Networks: []network.CreateRequest{subnet}, Services: []cluster.ProposedService{{Spec: addressed}}}, ""},
-		{"port", cluster.Proposal{Networks: []network.CreateRequest{front}, Configs: []swarm.ConfigSpec{config}, Services: []cluster.ProposedService{{Spec: web}}}, "service web: rpc error: code = InvalidArgument desc = port '8080' is already in use by service 'taken'"},
-		{"network", cluster.Proposal{Removed: []string{taken.ID}, Configs: []swarm.ConfigSpec{config}, Services: []cluster.ProposedService{{Spec: web}}}, "service web: network front not found"},
-		{"config", cluster.Proposal{Removed: []string{taken.ID}, Networks: []network.CreateRequest{front}, Services: []cluster.ProposedService{{Spec: web}}}, "service web: rpc error: code = InvalidArgument desc = malformed config reference"},
-		{"name", cluster.Proposal{Services: []cluster.ProposedService{{Spec: renamed}}}, "service web.1: rpc error: code = InvalidArgument desc = name must be valid"},
-		{"update", cluster.Proposal{Services: []cluster.ProposedService{{ID: taken.ID, Spec: webSpec("taken")}}}, ""},
-		{"duplicate name", cluster.Proposal{Networks: []network.CreateRequest{front, front}}, "network front: network with name front already exists"},
+		{"whole", skepapi.Proposal{Removed: []string{taken.ID}, Networks: []network.CreateRequest{front}, Configs: []swarm.ConfigSpec{config}, Services: []skepapi.ProposedService{{Spec: web}}}, ""},
+		{"address in a network that has no subnet yet", skepapi.Proposal{Networks: []network.CreateRequest{subnet}, Services: []skepapi.ProposedService{{Spec: addressed}}}, ""},
+		{"port", skepapi.Proposal{Networks: []network.CreateRequest{front}, Configs: []swarm.ConfigSpec{config}, Services: []skepapi.ProposedService{{Spec: web}}}, "service web: rpc error: code = InvalidArgument desc = port '8080' is already in use by service 'taken'"},
+		{"network", skepapi.Proposal{Removed: []string{taken.ID}, Configs: []swarm.ConfigSpec{config}, Services: []skepapi.ProposedService{{Spec: web}}}, "service web: network front not found"},
+		{"config", skepapi.Proposal{Removed: []string{taken.ID}, Networks: []network.CreateRequest{front}, Services: []skepapi.ProposedService{{Spec: web}}}, "service web: rpc error: code = InvalidArgument desc = malformed config reference"},
+		{"name", skepapi.Proposal{Services: []skepapi.ProposedService{{Spec: renamed}}}, "service web.1: rpc error: code = InvalidArgument desc = name must be valid"},
+		{"update", skepapi.Proposal{Services: []skepapi.ProposedService{{ID: taken.ID, Spec: webSpec("taken")}}}, ""},
+		{"duplicate name", skepapi.Proposal{Networks: []network.CreateRequest{front, front}}, "network front: network with name front already exists"},
 	} {
 		for id, api := range s.apis {
 			was := s.store.View().Index()

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -27,7 +28,7 @@ const (
 // Container returns the container of a task. ref is the id of the container or of the task, the beginning
 // of either, the name of the container, or its name without the id of the task, such as web.1. Of several
 // containers with that name, one that should run is preferred, then the last one.
-func (a *Tasks) Container(ctx context.Context, ref string) (cluster.TaskContainer, error) {
+func (a *Tasks) Container(ctx context.Context, ref string) (skepapi.TaskContainer, error) {
 	if c, err := a.container(ctx, refReq{ref}); err == nil && c.Running {
 		return c, nil
 	}
@@ -36,7 +37,7 @@ func (a *Tasks) Container(ctx context.Context, ref string) (cluster.TaskContaine
 	return calls.Ask(ctx, a.calls, "task.container", refReq{ref}, a.container)
 }
 
-func (a *Tasks) container(_ context.Context, r refReq) (cluster.TaskContainer, error) {
+func (a *Tasks) container(_ context.Context, r refReq) (skepapi.TaskContainer, error) {
 	v := a.store.View()
 	var found []*cluster.Task
 	for _, t := range v.Tasks() {
@@ -59,10 +60,10 @@ func (a *Tasks) container(_ context.Context, r refReq) (cluster.TaskContainer, e
 	}
 	switch len(found) {
 	case 0:
-		return cluster.TaskContainer{}, errs.NotFoundf("No such container: %s", r.Ref)
+		return skepapi.TaskContainer{}, errs.NotFoundf("No such container: %s", r.Ref)
 	case 1:
 		t := found[0]
-		return cluster.TaskContainer{
+		return skepapi.TaskContainer{
 			ID: t.Status.ContainerID, Name: taskName(v, t), TaskID: t.ID, ServiceID: t.ServiceID, NodeID: t.NodeID,
 			Running: t.Status.State == cluster.StateRunning,
 		}, nil
@@ -73,9 +74,9 @@ func (a *Tasks) container(_ context.Context, r refReq) (cluster.TaskContainer, e
 	}
 	slices.Sort(names)
 	if omitted := len(names) - maxNamed; omitted > 0 {
-		return cluster.TaskContainer{}, errs.Invalidf("%s is ambiguous: it can be %s and %d others", r.Ref, strings.Join(names[:maxNamed], ", "), omitted)
+		return skepapi.TaskContainer{}, errs.Invalidf("%s is ambiguous: it can be %s and %d others", r.Ref, strings.Join(names[:maxNamed], ", "), omitted)
 	}
-	return cluster.TaskContainer{}, errs.Invalidf("%s is ambiguous: it can be %s", r.Ref, strings.Join(names, " or "))
+	return skepapi.TaskContainer{}, errs.Invalidf("%s is ambiguous: it can be %s", r.Ref, strings.Join(names, " or "))
 }
 
 // precedence ranks the tasks that a reference can mean. The highest wins: 3 if the task runs, 2 if it starts, 1 if it

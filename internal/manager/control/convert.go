@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // This file converts stored objects into types of the Engine API.
@@ -82,7 +83,7 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 	// has shown the wait for its pre-update command.
 	if s.AllocErr != "" && s.Allocated != s.SpecVersion && s.Previous != nil && !s.Hook.Before() { // no task shows the reason
 		out.UpdateStatus = &swarm.UpdateStatus{
-			State: swarm.UpdateStateUpdating, StartedAt: &s.UpdatedAt, Message: cluster.WaitsForAllocation + s.AllocErr,
+			State: swarm.UpdateStateUpdating, StartedAt: &s.UpdatedAt, Message: statustext.WaitsForAllocation + s.AllocErr,
 		}
 	}
 	if defaults {
@@ -171,7 +172,7 @@ func bareTaskAPI(v store.View, t *cluster.Task) swarm.Task {
 			PortStatus: swarm.PortStatus{Ports: t.Status.Ports},
 		},
 	}
-	out.Status.Message, _, _ = strings.Cut(out.Status.Message, cluster.LastCheck) // taskErr shows the rest
+	out.Status.Message, _, _ = strings.Cut(out.Status.Message, statustext.LastCheck) // taskErr shows the rest
 	if t.Iteration > 0 {
 		out.JobIteration = runAPI(t.Iteration)
 	}

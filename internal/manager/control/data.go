@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // checkDataLabels refuses labels about data that would have no effect.
@@ -142,10 +143,10 @@ func showMove(out *swarm.Service, v store.View, s *cluster.Service) {
 			!slices.ContainsFunc(v.TasksOf(s.ID), waits) {
 			continue
 		}
-		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &s.UpdatedAt, Message: cluster.WaitsForMove}
+		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &s.UpdatedAt, Message: statustext.WaitsForMove}
 		if t.Err == "" {
 			return // a move without an error takes precedence over failed ones
 		}
-		out.UpdateStatus.Message = cluster.DataCannotGo + t.Err
+		out.UpdateStatus.Message = statustext.DataCannotGo + t.Err
 	}
 }

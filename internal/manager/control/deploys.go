@@ -9,6 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
@@ -30,7 +31,7 @@ func checkWatch(d *draft) {
 	switch {
 	case d.v.Format() < store.FormatSeventh:
 		d.add(errs.Unavailablef("the label %s needs skep 1.2 or later on every manager", label))
-	case watch < time.Minute || watch > cluster.RequestHistory:
+	case watch < time.Minute || watch > skepapi.RequestHistory:
 		d.add(invalid("the label %s must be between 1m and 1h", label))
 	case !route.Meant(d.spec.Labels):
 		d.add(invalid("the label %s has no effect without a host name (%s): it judges the gateway's requests", label, labels.HTTPHost))

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // checkHooks refuses commands around the updates of a service that has no updates.
@@ -53,7 +54,7 @@ func showHook(out *swarm.Service, v store.View, s *cluster.Service) {
 	case h.Failure != "":
 		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &h.Since, Message: h.Failure}
 	case h.Before() || s.Update == nil || s.Update.State == swarm.UpdateStateCompleted:
-		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &h.Since, Message: h.Waiting(unassignedReason(v, h.Job))}
+		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &h.Since, Message: statustext.WaitsForHook(h.Name(), unassignedReason(v, h.Job))}
 	}
 }
 

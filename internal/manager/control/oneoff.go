@@ -20,23 +20,24 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 type runCommand struct {
 	Ref     string
-	Request cluster.RunRequest
+	Request skepapi.RunRequest
 	// Author and Version are those of Request, whose JSON lacks them.
 	Author  string
 	Version uint64
 }
 
 // Run creates the job of a one-off command, with the spec of a service that was written last.
-func (a *Services) Run(ctx context.Context, ref string, req cluster.RunRequest) (cluster.RunResponse, error) {
+func (a *Services) Run(ctx context.Context, ref string, req skepapi.RunRequest) (skepapi.RunResponse, error) {
 	return calls.Ask(ctx, a.calls, "service.run", runCommand{ref, req, req.Author, req.Version}, a.run)
 }
 
-func (a *Services) run(ctx context.Context, r runCommand) (resp cluster.RunResponse, err error) {
+func (a *Services) run(ctx context.Context, r runCommand) (resp skepapi.RunResponse, err error) {
 	v := a.store.View()
 	s, err := findService(v, r.Ref)
 	switch {
@@ -71,7 +72,7 @@ func (a *Services) run(ctx context.Context, r runCommand) (resp cluster.RunRespo
 }
 
 // withCommand returns a deep copy of a spec with the settings of a request.
-func withCommand(service *swarm.ServiceSpec, r cluster.RunRequest) (*swarm.ServiceSpec, error) {
+func withCommand(service *swarm.ServiceSpec, r skepapi.RunRequest) (*swarm.ServiceSpec, error) {
 	spec := new(swarm.ServiceSpec)
 	raw, err := json.Marshal(service)
 	if err = cmp.Or(err, json.Unmarshal(raw, spec)); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -31,7 +32,7 @@ func TestAOneOffCommandHasTheSettingsButNotTheTrafficOrTheData(t *testing.T) {
 		Name: "db.1-more", Kept: true, Replica: &cluster.ReplicaMount{Service: "db", Slot: 1, Target: "/more"},
 	}))
 	for volumes, want := range map[bool][]string{false: {"files"}, true: {"files", "db-1", "db.1-more"}} {
-		resp, err := services.Run(ctx, "db", cluster.RunRequest{Env: []string{"A=2"}, Volumes: volumes})
+		resp, err := services.Run(ctx, "db", skepapi.RunRequest{Env: []string{"A=2"}, Volumes: volumes})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +58,7 @@ func TestAOneOffCommandHasTheSettingsButNotTheTrafficOrTheData(t *testing.T) {
 			t.Errorf("not renewed: %v", err)
 		}
 	}
-	if _, err := services.Run(ctx, "db", cluster.RunRequest{Version: 1}); !errdefs.IsConflict(err) {
+	if _, err := services.Run(ctx, "db", skepapi.RunRequest{Version: 1}); !errdefs.IsConflict(err) {
 		t.Errorf("a version whose rights were not checked: %v", err)
 	}
 	if err := services.Remove(ctx, "db"); err != nil || len(s.store.View().Services()) > 0 {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // takenPorts has, by published port, messages about nodes on which another program uses the port.
@@ -81,8 +82,8 @@ func (t takenPorts) taskErr(v store.View, task *cluster.Task) string {
 	if reason := awaitedTask(v, task); reason != "" {
 		return reason
 	}
-	if _, output, found := strings.Cut(task.Status.Message, cluster.LastCheck); found {
-		return task.Status.Err + cluster.LastCheck + output
+	if _, output, found := strings.Cut(task.Status.Message, statustext.LastCheck); found {
+		return task.Status.Err + statustext.LastCheck + output
 	}
 	if len(t) == 0 || task.Status.Err != "" || task.Desired != cluster.StateRunning || task.Status.State != cluster.StateRunning {
 		return task.Status.Err

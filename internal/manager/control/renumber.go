@@ -15,24 +15,25 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Ingress returns the subnet of the ingress network, and which of its services do not serve there yet.
-func (a *Swarm) Ingress(ctx context.Context) (cluster.Renumbering, error) {
+func (a *Swarm) Ingress(ctx context.Context) (skepapi.Renumbering, error) {
 	return calls.Ask(ctx, a.calls, "ingress", none{}, a.ingress)
 }
 
-func (a *Swarm) ingress(context.Context, none) (cluster.Renumbering, error) {
+func (a *Swarm) ingress(context.Context, none) (skepapi.Renumbering, error) {
 	return ingressStatus(a.store.View())
 }
 
 // RenumberIngress replaces the ingress network by one with another subnet. That is a single log entry: the loops of
 // any leader then replace the addresses and tasks that are left in the removed network.
-func (a *Swarm) RenumberIngress(ctx context.Context, r cluster.RenumberRequest) (cluster.Renumbering, error) {
+func (a *Swarm) RenumberIngress(ctx context.Context, r skepapi.RenumberRequest) (skepapi.Renumbering, error) {
 	return calls.Ask(ctx, a.calls, "ingress.renumber", r, a.renumberIngress)
 }
 
-func (a *Swarm) renumberIngress(ctx context.Context, r cluster.RenumberRequest) (cluster.Renumbering, error) {
+func (a *Swarm) renumberIngress(ctx context.Context, r skepapi.RenumberRequest) (skepapi.Renumbering, error) {
 	v := a.store.View()
 	out, err := ingressStatus(v)
 	if err != nil {
@@ -57,12 +58,12 @@ func (a *Swarm) renumberIngress(ctx context.Context, r cluster.RenumberRequest) 
 	return out, a.calls.Propose(ctx, store.Networks.Update(&tombstone), store.Networks.Create(successor))
 }
 
-func ingressStatus(v store.View) (cluster.Renumbering, error) {
+func ingressStatus(v store.View) (skepapi.Renumbering, error) {
 	ingress := v.Ingress()
 	if ingress == nil {
-		return cluster.Renumbering{}, errs.NotFoundf("the swarm has no ingress network")
+		return skepapi.Renumbering{}, errs.NotFoundf("the swarm has no ingress network")
 	}
-	out := cluster.Renumbering{From: ingress.Subnet, To: ingress.Subnet, Pending: map[string]string{}}
+	out := skepapi.Renumbering{From: ingress.Subnet, To: ingress.Subnet, Pending: map[string]string{}}
 	isAttached := func(t *cluster.Task) bool { return t.Active() && t.AddrIn(ingress.ID).IsValid() }
 	for _, s := range v.Services() {
 		joins := cluster.IngressPorts(s.Spec) || cluster.Shares(s.Spec) || v.RoutedIn(s.Spec) != nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // setIngress gives the ingress network an automatic subnet.
@@ -63,7 +64,7 @@ func TestRenumberingChangesOnlyWhatItCanImprove(t *testing.T) {
 				}))
 			}
 			subnet, _ := netip.ParsePrefix(c.subnet) // zero if it is empty
-			got, err := s.apis["m2"].Swarm.RenumberIngress(t.Context(), cluster.RenumberRequest{Subnet: subnet})
+			got, err := s.apis["m2"].Swarm.RenumberIngress(t.Context(), skepapi.RenumberRequest{Subnet: subnet})
 			if err != nil && !strings.Contains(err.Error(), c.want) || err == nil && got.To.String() != c.want {
 				t.Errorf("got %s, %v; want %s", got.To, err, c.want)
 			}
@@ -80,7 +81,7 @@ func TestRenumberingEnlargesIngressInAChosenPool(t *testing.T) {
 	c.DefaultAddrPool = []netip.Prefix{netip.MustParsePrefix("10.20.0.0/18")}
 	s.propose(t, store.PutCluster(&c))
 	s.setIngress(t, "10.20.0.0/24")
-	got, err := s.apis["m2"].Swarm.RenumberIngress(t.Context(), cluster.RenumberRequest{})
+	got, err := s.apis["m2"].Swarm.RenumberIngress(t.Context(), skepapi.RenumberRequest{})
 	if err != nil || got.To.String() != "10.20.4.0/22" {
 		t.Fatalf("got %s, %v", got.To, err)
 	}

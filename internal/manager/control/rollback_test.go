@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/node/agent"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -127,7 +128,7 @@ func TestWhatEveryNodeRejectsIsRefused(t *testing.T) {
 				return spec
 			}
 			s.create(t, webSpec("good"))
-			told(t, "dry run", a.Proposals.Check(t.Context(), cluster.Proposal{Services: []cluster.ProposedService{{Spec: changed("new")}}}), c.want)
+			told(t, "dry run", a.Proposals.Check(t.Context(), skepapi.Proposal{Services: []skepapi.ProposedService{{Spec: changed("new")}}}), c.want)
 			_, err := a.Services.Create(t.Context(), changed("new"), ServiceOptions{})
 			told(t, "create", err, c.want)
 			told(t, "update", s.write(t, changed("good"), ""), c.want)

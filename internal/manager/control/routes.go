@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
@@ -104,7 +105,7 @@ func (d *draft) mayTakeFrom(s *cluster.Service) bool {
 }
 
 // checkHandedOver refuses a state in which a proposed service shares a host name. Specs that wait for a hook count.
-func checkHandedOver(v store.View, proposals []cluster.ProposedService) error {
+func checkHandedOver(v store.View, proposals []skepapi.ProposedService) error {
 	owners := map[labels.HostPath][]*cluster.Service{}
 	for _, s := range v.Services() {
 		latestSpec, _ := s.Written()

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -40,9 +41,9 @@ func TestHandoverJudgesTheFinalState(t *testing.T) {
 		"other stack":     {true, []swarm.ServiceSpec{hostIn("s", "a", "c.test"), hostIn("other", "c", "x.test")}, "in use by service 'c'"},
 		"part of a stack": {true, []swarm.ServiceSpec{partial, hostIn("s", "b", "x.test")}, "in use by service 'b'"},
 	} {
-		p := cluster.Proposal{Handover: c.handover}
+		p := skepapi.Proposal{Handover: c.handover}
 		for _, spec := range c.specs {
-			p.Services = append(p.Services, cluster.ProposedService{ID: ids[spec.Name], Spec: spec})
+			p.Services = append(p.Services, skepapi.ProposedService{ID: ids[spec.Name], Spec: spec})
 		}
 		if err := api.Proposals.Check(t.Context(), p); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)

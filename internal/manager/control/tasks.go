@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Tasks implements the calls about tasks. All of them only read.
@@ -177,14 +178,14 @@ func showTask(v store.View, t *cluster.Task, conflicts takenPorts) swarm.Task {
 }
 
 // Steps returns the steps of a task that managers have seen.
-func (a *Tasks) Steps(ctx context.Context, ref string) ([]cluster.Step, error) {
+func (a *Tasks) Steps(ctx context.Context, ref string) ([]skepapi.Step, error) {
 	return calls.Ask(ctx, a.calls, "task.steps", refReq{ref}, a.steps)
 }
 
-func (a *Tasks) steps(_ context.Context, r refReq) ([]cluster.Step, error) {
+func (a *Tasks) steps(_ context.Context, r refReq) ([]skepapi.Step, error) {
 	t, err := findTask(a.store.View(), r.Ref)
 	if err != nil {
 		return nil, err
 	}
-	return t.Steps(), nil
+	return skepapi.StepsOf(t), nil
 }

@@ -5,27 +5,27 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Usage implements the call about the use of resources.
 type Usage struct {
 	// Source returns what nodes have reported to this manager. It returns errs.ErrNotLeader on followers.
-	Source func(cluster.UsageQuery) (cluster.Usage, error)
+	Source func(skepapi.UsageQuery) (skepapi.Usage, error)
 
 	calls *calls.Table
 	store *store.Store
 }
 
 // Get returns what nodes and tasks have used. Only the leader knows it.
-func (a *Usage) Get(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
+func (a *Usage) Get(ctx context.Context, q skepapi.UsageQuery) (skepapi.Usage, error) {
 	return calls.Ask(ctx, a.calls, "usage", q, a.get)
 }
 
-func (a *Usage) get(_ context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
+func (a *Usage) get(_ context.Context, q skepapi.UsageQuery) (skepapi.Usage, error) {
 	v := a.store.View()
 	for _, refs := range []struct {
 		of   []string
@@ -58,13 +58,13 @@ func (a *Usage) get(_ context.Context, q cluster.UsageQuery) (cluster.Usage, err
 		for i, ref := range refs.of {
 			id, err := refs.find(v, ref)
 			if err != nil {
-				return cluster.Usage{}, err
+				return skepapi.Usage{}, err
 			}
 			refs.of[i] = id
 		}
 	}
 	if a.Source == nil {
-		return cluster.Usage{}, errs.NotImplementedf("this manager does not measure the use of resources")
+		return skepapi.Usage{}, errs.NotImplementedf("this manager does not measure the use of resources")
 	}
 	return a.Source(q)
 }

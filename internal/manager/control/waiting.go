@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // slowStop is how long a replacement waits for the old task before it says so.
@@ -19,7 +20,7 @@ func awaitedTask(v store.View, t *cluster.Task) string {
 	for _, old := range v.TasksAt(t.ServiceID, t.Key()) {
 		s, n := v.Service(t.ServiceID), v.Node(old.NodeID)
 		if s != nil && old.Desired > cluster.StateRunning && old.Seen().MayBeAlive() && !n.Down() {
-			return fmt.Sprintf("%stask %s on %s to stop", cluster.WaitsFor, old.Name(s.Spec.Name), hostname(n))
+			return fmt.Sprintf("%stask %s on %s to stop", statustext.WaitsFor, old.Name(s.Spec.Name), hostname(n))
 		}
 	}
 	return ""

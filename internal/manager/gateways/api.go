@@ -7,9 +7,9 @@ import (
 	"net"
 	"sync/atomic"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // API implements the calls about the gateway on one manager. An exported method asks the leader if necessary, and an
@@ -41,7 +41,7 @@ func New(t *calls.Table, raft calls.Raft) *API {
 		calls.Register(t, "gateway.purge", calls.Writes, a.purge)
 		calls.Register(t, "gateway.read", calls.LeaderOnly, a.read)
 		calls.Register(t, "gateway.write", calls.Writes, a.write)
-		calls.Register(t, cluster.GatewayCalls+feed.CallChecks, calls.LeaderOnly, a.checks)
+		calls.Register(t, nodeapi.GatewayCalls+feed.CallChecks, calls.LeaderOnly, a.checks)
 		a.registerBackends(t)
 		a.registerRequests(t)
 		a.registerCertificates(t)

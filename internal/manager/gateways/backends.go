@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
@@ -32,8 +33,8 @@ type outageReport struct {
 }
 
 func (a *API) registerBackends(t *calls.Table) {
-	calls.Register(t, cluster.GatewayCalls+feed.CallOutages, calls.LeaderOnly,
-		func(_ context.Context, call cluster.GatewayCall[[]feed.Outage]) (none, error) {
+	calls.Register(t, nodeapi.GatewayCalls+feed.CallOutages, calls.LeaderOnly,
+		func(_ context.Context, call nodeapi.GatewayCall[[]feed.Outage]) (none, error) {
 			defer a.signal()
 			for _, o := range call.Body[:min(len(call.Body), feed.MaxOutages)] {
 				if o.Hung && !slices.Contains(a.outages.of(o.Service, time.Now())[call.Node], o) {

@@ -14,6 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // ownCertificate is a certificate from a secret.
@@ -38,29 +40,29 @@ func ownCertificates(v store.View) (all []ownCertificate) {
 
 // certificateOf returns what the gateways have recorded about the certificate of a host name. They record nothing
 // about names for which only a secret can have one.
-func certificateOf(v store.View, host string, own []ownCertificate) *cluster.CertificateStatus {
+func certificateOf(v store.View, host string, own []ownCertificate) *skepapi.CertificateStatus {
 	if f := store.GatewayFiles.Get(v, certstatus.Key(host)); f != nil {
 		if s, err := certstatus.Parse(f.Data); err == nil && len(f.Data) > 0 {
-			return &cluster.CertificateStatus{Issuer: s.Issuer, Secret: s.Secret, Expires: s.Expires, Error: s.Error, NextAttempt: s.NextAttempt}
+			return &skepapi.CertificateStatus{Issuer: s.Issuer, Secret: s.Secret, Expires: s.Expires, Error: s.Error, NextAttempt: s.NextAttempt}
 		}
 	}
 	for _, c := range own {
 		if c.leaf.VerifyHostname(host) == nil {
-			return &cluster.CertificateStatus{Issuer: c.leaf.Issuer.CommonName, Secret: c.secret, Expires: c.leaf.NotAfter}
+			return &skepapi.CertificateStatus{Issuer: c.leaf.Issuer.CommonName, Secret: c.secret, Expires: c.leaf.NotAfter}
 		}
 	}
-	return &cluster.CertificateStatus{}
+	return &skepapi.CertificateStatus{}
 }
 
 // certificateOverview returns the account, and the certificates that belong to no service.
-func certificateOverview(v store.View, own []ownCertificate) (out cluster.CertificateOverview) {
+func certificateOverview(v store.View, own []ownCertificate) (out skepapi.CertificateOverview) {
 	s := certificateSettings(v)
 	var account certstatus.Account
 	if f := store.GatewayFiles.Get(v, certstatus.AccountKey(certstatus.AuthorityID(s.Directory))); f != nil && json.Unmarshal(f.Data, &account) == nil {
 		out.Account = account.URL
 	}
 	if s.Dashboard != "" {
-		out.Dashboard = &cluster.WildcardStatus{Name: s.Dashboard, Certificate: *certificateOf(v, s.Dashboard, own)}
+		out.Dashboard = &skepapi.WildcardStatus{Name: s.Dashboard, Certificate: *certificateOf(v, s.Dashboard, own)}
 		if v.Cluster().Remote.Port != 0 {
 			out.DashboardURL = dashboardOrigin(v) + "/ui/"
 		}
@@ -72,7 +74,7 @@ func certificateOverview(v store.View, own []ownCertificate) (out cluster.Certif
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "*.") })
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		out.Wildcards = append(out.Wildcards, cluster.WildcardStatus{Name: name, Certificate: *certificateOf(v, name, own)})
+		out.Wildcards = append(out.Wildcards, skepapi.WildcardStatus{Name: name, Certificate: *certificateOf(v, name, own)})
 	}
 	return out
 }
@@ -140,7 +142,7 @@ func (a *API) retryOrders(ctx context.Context, names, accepted []string) ([]stri
 			continue
 		}
 		// An empty status ends the wait at once; see certstatus.Key.
-		if _, err := a.write(ctx, cluster.StorageRequest{Op: cluster.StoragePut, Key: f.ID}); err != nil {
+		if _, err := a.write(ctx, nodeapi.StorageRequest{Op: nodeapi.StoragePut, Key: f.ID}); err != nil {
 			return nil, err
 		}
 		retriedNames = append(retriedNames, name)
@@ -166,7 +168,7 @@ func (a *API) registerCertificates(t *calls.Table) {
 	calls.Register(t, "gateway.retry.own", calls.Writes, a.retryOwn)
 	calls.Register(t, "gateway.rotate", calls.Writes, a.rotate)
 	calls.Register(t, "gateway.import", calls.Writes, a.importCertificates)
-	calls.Register(t, cluster.GatewayCalls+certstatus.CallBinding, calls.LeaderOnly, a.binding)
-	calls.Register(t, cluster.GatewayCalls+certstatus.CallDNS, calls.LeaderOnly, a.dns)
-	calls.Register(t, cluster.GatewayCalls+certstatus.CallDNSJob, calls.Writes, a.dnsJob)
+	calls.Register(t, nodeapi.GatewayCalls+certstatus.CallBinding, calls.LeaderOnly, a.binding)
+	calls.Register(t, nodeapi.GatewayCalls+certstatus.CallDNS, calls.LeaderOnly, a.dns)
+	calls.Register(t, nodeapi.GatewayCalls+certstatus.CallDNSJob, calls.Writes, a.dnsJob)
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -36,7 +38,7 @@ func (a *API) Conditions(v store.View) map[health.Kind]map[string]string {
 	}
 	isolated := a.isolatedGateways(v, now)
 	for _, n := range a.gatewayNodes(v, isolated, now) {
-		if n.State == cluster.GatewayFailed {
+		if n.State == skepapi.GatewayFailed {
 			found[health.Gateway][n.ID] = cmp.Or(n.Message, "its task has ended")
 		}
 	}
@@ -68,22 +70,22 @@ func awaitsTask(v store.View, s *cluster.Service) bool {
 	tasks := v.TasksOf(s.ID)
 	return len(tasks) == 0 && (s.Spec.Mode.Global == nil || s.Hook != nil) ||
 		slices.ContainsFunc(tasks, func(t *cluster.Task) bool {
-			fitsNowhere := t.NodeID == "" && t.Status.Err != "" && t.Status.Reason() != cluster.TaskWaits
+			fitsNowhere := t.NodeID == "" && t.Status.Err != "" && t.Status.Reason() != statustext.TaskWaits
 			return t.Desired <= cluster.StateRunning && t.Status.State < cluster.StateRunning && !fitsNowhere
 		})
 }
 
 // gatewayNodes returns the state of the gateway on each node.
-func (a *API) gatewayNodes(v store.View, isolated map[string]bool, now time.Time) (all []cluster.GatewayNode) {
+func (a *API) gatewayNodes(v store.View, isolated map[string]bool, now time.Time) (all []skepapi.GatewayNode) {
 	g, failed := v.Gateway(), a.ring.failedChecks(v, now)
 	for _, n := range v.Nodes() {
 		out := gatewayOn(v, g, n)
 		switch c, fails := failed[n.ID]; {
 		case servingGateway(v, g, n) == nil:
 		case fails:
-			out.State, out.Message = cluster.GatewayFailed, c.describe()
+			out.State, out.Message = skepapi.GatewayFailed, c.describe()
 		case isolated[n.ID]:
-			out.State, out.Message = cluster.GatewayFailed, "it cannot reach tasks in the ingress network: run `skep network doctor`"
+			out.State, out.Message = skepapi.GatewayFailed, "it cannot reach tasks in the ingress network: run `skep network doctor`"
 		}
 		all = append(all, out)
 	}

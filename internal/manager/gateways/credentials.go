@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/manager/gateways/provider"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -24,7 +25,7 @@ import (
 const maxCredentials = 4096
 
 // lockedCall is a call that only the holder of a lock may make; see checkHolder.
-type lockedCall = cluster.GatewayCall[certstatus.Request]
+type lockedCall = nodeapi.GatewayCall[certstatus.Request]
 
 // certificateSettings returns the settings of the gateway. They are zero if there is none.
 func certificateSettings(v store.View) cluster.CertificateSettings {

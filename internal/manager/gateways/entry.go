@@ -8,12 +8,13 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // entryReport is the status of records and floating addresses for a version of the gateway's spec.
 type entryReport struct {
 	version uint64
-	status  cluster.EntryStatus
+	status  skepapi.EntryStatus
 }
 
 // Working returns the ids of the nodes whose gateways serve and pass their checks. It is for the leader's loops.
@@ -32,13 +33,13 @@ func (a *API) Working(v store.View) map[string]bool {
 }
 
 // ReportEntry implements entry.Gateways.
-func (a *API) ReportEntry(version uint64, status cluster.EntryStatus) {
+func (a *API) ReportEntry(version uint64, status skepapi.EntryStatus) {
 	if old := a.entry.Swap(&entryReport{version, status}); old == nil || !maps.Equal(old.status.Problems, status.Problems) {
 		a.signal()
 	}
 }
 
-func (a *API) entryStatus(v store.View) (status cluster.EntryStatus) {
+func (a *API) entryStatus(v store.View) (status skepapi.EntryStatus) {
 	if r, g := a.entry.Load(), v.Gateway(); r != nil && g != nil && r.version == g.SpecVersion {
 		status = r.status
 	} else {

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -23,13 +23,13 @@ import (
 const maxImportedNames = 250
 
 // ImportCertificates stores certificates that another ACME client has ordered. The gateway need not be enabled.
-func (a *API) ImportCertificates(ctx context.Context, r cluster.CertificateImport) (cluster.ImportedCertificates, error) {
+func (a *API) ImportCertificates(ctx context.Context, r skepapi.CertificateImport) (skepapi.ImportedCertificates, error) {
 	return calls.Ask(ctx, a.calls, "gateway.import", r, a.importCertificates)
 }
 
-func (a *API) importCertificates(ctx context.Context, r cluster.CertificateImport) (out cluster.ImportedCertificates, err error) {
-	if len(r.Certificates) > cluster.MaxImport {
-		return out, errs.Invalidf("a request can have at most %d certificates", cluster.MaxImport)
+func (a *API) importCertificates(ctx context.Context, r skepapi.CertificateImport) (out skepapi.ImportedCertificates, err error) {
+	if len(r.Certificates) > skepapi.MaxImport {
+		return out, errs.Invalidf("a request can have at most %d certificates", skepapi.MaxImport)
 	}
 	all := make([]imported, len(r.Certificates))
 	for i, text := range r.Certificates {

@@ -12,10 +12,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // onlyManager is the Raft group of a swarm with one manager.
@@ -55,7 +55,7 @@ func selfSigned(t *testing.T, days time.Duration, names ...string) string {
 func TestImportKeepsTheLaterCertificate(t *testing.T) {
 	s := newState(t)
 	a := leaderOf(s)
-	got, err := a.ImportCertificates(t.Context(), cluster.CertificateImport{Certificates: []string{
+	got, err := a.ImportCertificates(t.Context(), skepapi.CertificateImport{Certificates: []string{
 		selfSigned(t, 80, "A.test", "*.a.test"), selfSigned(t, 40, "a.test", "b.test"), selfSigned(t, -1, "expired.test"),
 	}})
 	if err != nil || !slices.Equal(got.Names, []string{"a.test", "*.a.test", "b.test"}) || len(got.Skipped) != 2 {
@@ -65,7 +65,7 @@ func TestImportKeepsTheLaterCertificate(t *testing.T) {
 		t.Errorf("a.test has the certificate for %q", leaf.DNSNames)
 	}
 	for _, bad := range []string{"garbage", selfSigned(t, 80), selfSigned(t, 80, "../x")} {
-		_, err := a.ImportCertificates(t.Context(), cluster.CertificateImport{Certificates: []string{selfSigned(t, 80, "c.test"), bad}})
+		_, err := a.ImportCertificates(t.Context(), skepapi.CertificateImport{Certificates: []string{selfSigned(t, 80, "c.test"), bad}})
 		if n := len(store.GatewayFiles.List(s.View())); !errdefs.IsInvalidArgument(err) || n != 3 {
 			t.Errorf("after a bad certificate there are %d files, and the error is %v", n, err)
 		}

@@ -18,18 +18,19 @@ import (
 	"github.com/skep-dev/skep/internal/manager/grants/ticket"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 func (a *API) registerLogin(t *calls.Table) {
 	var used usedCodes
-	calls.Register(t, cluster.GatewayCalls+route.CallCheckSession, calls.LeaderOnly,
-		func(_ context.Context, c cluster.GatewayCall[route.SessionCheck]) (route.LoginAnswer, error) {
+	calls.Register(t, nodeapi.GatewayCalls+route.CallCheckSession, calls.LeaderOnly,
+		func(_ context.Context, c nodeapi.GatewayCall[route.SessionCheck]) (route.LoginAnswer, error) {
 			return checkSession(a.calls.Store.View(), c.Body, time.Now()), nil
 		})
-	calls.Register(t, cluster.GatewayCalls+route.CallRedeemCode, calls.LeaderOnly,
-		func(_ context.Context, c cluster.GatewayCall[route.CodeRedemption]) (route.LoginAnswer, error) {
+	calls.Register(t, nodeapi.GatewayCalls+route.CallRedeemCode, calls.LeaderOnly,
+		func(_ context.Context, c nodeapi.GatewayCall[route.CodeRedemption]) (route.LoginAnswer, error) {
 			return used.redeem(a.calls.Store.View(), c.Body, time.Now()), nil
 		})
 }

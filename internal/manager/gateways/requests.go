@@ -14,10 +14,12 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // requests adds up the reports of the gateways in the leader's memory. A service takes about 100 bytes for each minute
-// of cluster.RequestHistory in which it had a request.
+// of skepapi.RequestHistory in which it had a request.
 type requests struct {
 	mu         sync.Mutex
 	byService  map[string][]minute // the oldest first
@@ -32,8 +34,8 @@ type minute struct {
 }
 
 func (a *API) registerRequests(t *calls.Table) {
-	calls.Register(t, cluster.GatewayCalls+feed.CallRequests, calls.LeaderOnly,
-		func(_ context.Context, call cluster.GatewayCall[feed.RequestReport]) (none, error) {
+	calls.Register(t, nodeapi.GatewayCalls+feed.CallRequests, calls.LeaderOnly,
+		func(_ context.Context, call nodeapi.GatewayCall[feed.RequestReport]) (none, error) {
 			err := a.requests.add(a.calls.Store.View(), call.Node, call.Body, time.Now())
 			for _, counts := range call.Body.Services {
 				if counts.Failed > 0 {
@@ -104,7 +106,7 @@ func (r *requests) prune(v store.View, now time.Time) {
 	maps.DeleteFunc(r.lastReport, func(node string, _ uint64) bool { return v.Node(node) == nil })
 	maps.DeleteFunc(r.sites, func(id string, _ *Site) bool { return v.Service(id) == nil })
 	for id, minutes := range r.byService {
-		r.byService[id] = slices.DeleteFunc(minutes, func(m minute) bool { return !m.within(cluster.RequestHistory, now) })
+		r.byService[id] = slices.DeleteFunc(minutes, func(m minute) bool { return !m.within(skepapi.RequestHistory, now) })
 		if len(r.byService[id]) == 0 || v.Service(id) == nil {
 			delete(r.byService, id)
 		}
@@ -118,19 +120,19 @@ func (m minute) within(period time.Duration, now time.Time) bool {
 }
 
 // of returns the requests of a service, or nil if it has had none.
-func (r *requests) of(service string, now time.Time) *cluster.ServiceRequests {
+func (r *requests) of(service string, now time.Time) *skepapi.ServiceRequests {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	minutes := r.byService[service]
-	hour := summarize(minutes, cluster.RequestHistory, now)
+	hour := summarize(minutes, skepapi.RequestHistory, now)
 	if hour.Count == 0 {
 		return nil
 	}
-	return &cluster.ServiceRequests{Recent: summarize(minutes, cluster.RecentRequests, now), Hour: hour}
+	return &skepapi.ServiceRequests{Recent: summarize(minutes, skepapi.RecentRequests, now), Hour: hour}
 }
 
 // Counts returns the requests of a service that gateways have reported after from and not after to, each up to ten
-// seconds after it ended. Only the leader knows any, for cluster.RequestHistory.
+// seconds after it ended. Only the leader knows any, for skepapi.RequestHistory.
 func (a *API) Counts(serviceID string, from, to time.Time) cluster.RequestCounts {
 	a.requests.mu.Lock()
 	defer a.requests.mu.Unlock()
@@ -179,7 +181,7 @@ func (r *requests) forgetSites() {
 }
 
 // summarize adds up the minutes of the period before now.
-func summarize(minutes []minute, period time.Duration, now time.Time) (s cluster.RequestSummary) {
+func summarize(minutes []minute, period time.Duration, now time.Time) (s skepapi.RequestSummary) {
 	var histogram [len(feed.DurationBounds) + 1]uint64
 	for _, m := range minutes {
 		if !m.within(period, now) {
@@ -200,7 +202,7 @@ func summarize(minutes []minute, period time.Duration, now time.Time) (s cluster
 				return bound
 			}
 		}
-		return -bound // longer than the last bound; see cluster.RequestSummary
+		return -bound // longer than the last bound; see skepapi.RequestSummary
 	}
 	if s.Count > 0 {
 		s.Median, s.P95, s.P99 = percentile(50), percentile(95), percentile(99)

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -49,9 +50,9 @@ func TestRequestsOfAllGatewaysAreAddedUp(t *testing.T) {
 		}
 	}
 	const ms = time.Millisecond
-	want := cluster.ServiceRequests{
-		Recent: cluster.RequestSummary{Count: 100, ClientErrors: 8, ServerErrors: 2, Median: 10 * ms, P95: 250 * ms, P99: -30 * time.Second},
-		Hour:   cluster.RequestSummary{Count: 1000, ClientErrors: 8, ServerErrors: 2, Median: ms, P95: 10 * ms, P99: 10 * ms},
+	want := skepapi.ServiceRequests{
+		Recent: skepapi.RequestSummary{Count: 100, ClientErrors: 8, ServerErrors: 2, Median: 10 * ms, P95: 250 * ms, P99: -30 * time.Second},
+		Hour:   skepapi.RequestSummary{Count: 1000, ClientErrors: 8, ServerErrors: 2, Median: ms, P95: 10 * ms, P99: 10 * ms},
 	}
 	if got := r.of("web", now); got == nil || *got != want {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -43,7 +44,7 @@ func (c check) target() cluster.NodeAddr { return cluster.NodeAddr{NodeID: c.nod
 func (c check) published() bool { return c.Kind == feed.CheckPublished || c.Kind == feed.CheckGateway }
 
 // checks records the results of a node, as far as it was asked for them, and returns its next checks.
-func (a *API) checks(ctx context.Context, call cluster.GatewayCall[[]feed.Check]) (next []feed.Check, err error) {
+func (a *API) checks(ctx context.Context, call nodeapi.GatewayCall[[]feed.Check]) (next []feed.Check, err error) {
 	v, report := a.calls.Store.View(), checkReport{at: time.Now()}
 	for _, c := range checksOf(v, call.Node) {
 		next = append(next, c.Check)

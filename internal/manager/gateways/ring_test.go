@@ -16,6 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -64,14 +66,14 @@ func TestAPortIsClosedIfAllItsChecksFail(t *testing.T) {
 	for _, step := range []struct {
 		node   string
 		failed bool
-		want   cluster.GatewayState
+		want   skepapi.GatewayState
 	}{
-		{"3", true, cluster.GatewayRunning}, // it was not asked
-		{"0", false, cluster.GatewayRunning}, {"1", true, cluster.GatewayRunning},
-		{"0", true, cluster.GatewayFailed}, {"1", false, cluster.GatewayRunning},
+		{"3", true, skepapi.GatewayRunning}, // it was not asked
+		{"0", false, skepapi.GatewayRunning}, {"1", true, skepapi.GatewayRunning},
+		{"0", true, skepapi.GatewayFailed}, {"1", false, skepapi.GatewayRunning},
 	} {
 		result := feed.Check{Task: "2", Addr: netip.MustParseAddrPort("10.0.0.2:443"), Failed: step.failed}
-		_, err := a.checks(t.Context(), cluster.GatewayCall[[]feed.Check]{Node: step.node, Body: []feed.Check{result}})
+		_, err := a.checks(t.Context(), nodeapi.GatewayCall[[]feed.Check]{Node: step.node, Body: []feed.Check{result}})
 		if got := a.gatewayNodes(v, nil, time.Now())[2]; got.State != step.want || err != nil {
 			t.Errorf("%+v: got %+v, %v", step, got, err)
 		}
@@ -119,7 +121,7 @@ func (s *publicSwarm) working(fails func(from string, c check) bool) string {
 			c.Failed = fails(n.ID, c)
 			results = append(results, c.Check)
 		}
-		if _, err := s.api.checks(s.t.Context(), cluster.GatewayCall[[]feed.Check]{Node: n.ID, Body: results}); err != nil {
+		if _, err := s.api.checks(s.t.Context(), nodeapi.GatewayCall[[]feed.Check]{Node: n.ID, Body: results}); err != nil {
 			s.t.Fatal(err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Site is the history of the answers of one service. The zero value has none.
@@ -44,7 +45,7 @@ func (s *Site) Add(now time.Time, counts cluster.RequestCounts) {
 		return
 	}
 	if n := len(s.samples); n == 0 || now.Sub(s.samples[n-1].at).Abs() >= sampleTime {
-		for len(s.samples) > windowRequests && now.Sub(s.samples[0].at).Abs() > cluster.RequestHistory {
+		for len(s.samples) > windowRequests && now.Sub(s.samples[0].at).Abs() > skepapi.RequestHistory {
 			s.samples = s.samples[1:]
 		}
 		s.samples = append(s.samples, sample{at: now})

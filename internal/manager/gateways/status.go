@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -25,16 +26,16 @@ type statusReq struct {
 
 // Status returns the state of the gateways, and the services with routes. The leader connects to the tasks of the services
 // named in probe, since gateways need about ten seconds to report a wrong port.
-func (a *API) Status(ctx context.Context, probe ...string) (cluster.GatewayStatus, error) {
+func (a *API) Status(ctx context.Context, probe ...string) (skepapi.GatewayStatus, error) {
 	return calls.Ask(ctx, a.calls, "gateway", statusReq{probe}, a.status)
 }
 
-func (a *API) status(ctx context.Context, r statusReq) (cluster.GatewayStatus, error) {
+func (a *API) status(ctx context.Context, r statusReq) (skepapi.GatewayStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	v, now := a.calls.Store.View(), time.Now()
 	isolated := a.isolatedGateways(v, now)
-	out := cluster.GatewayStatus{Nodes: []cluster.GatewayNode{}, Services: []cluster.RoutedService{}, CountsRequests: true}
+	out := skepapi.GatewayStatus{Nodes: []skepapi.GatewayNode{}, Services: []skepapi.RoutedService{}, CountsRequests: true}
 	out.CanServeDashboard = store.CanServeDashboard(v)
 	if g := v.Gateway(); g != nil {
 		out.Enabled = true
@@ -64,14 +65,14 @@ func (a *API) status(ctx context.Context, r statusReq) (cluster.GatewayStatus, e
 		}
 	}
 	out.Certificates, out.Entry = certificateOverview(v, own), a.entryStatus(v)
-	slices.SortFunc(out.Nodes, func(a, b cluster.GatewayNode) int { return cmp.Compare(a.Name, b.Name) })
-	slices.SortFunc(out.Services, func(a, b cluster.RoutedService) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(out.Nodes, func(a, b skepapi.GatewayNode) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(out.Services, func(a, b skepapi.RoutedService) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }
 
 // gatewayOn returns the state of the gateway g on a node.
-func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) cluster.GatewayNode {
-	out := cluster.GatewayNode{ID: n.ID, State: cluster.GatewayAbsent}
+func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) skepapi.GatewayNode {
+	out := skepapi.GatewayNode{ID: n.ID, State: skepapi.GatewayAbsent}
 	if n.Description != nil {
 		out.Name = n.Description.Hostname
 	}
@@ -90,29 +91,29 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) cluster.Gatewa
 		out.Message = "the node runs an older skep"
 		return out
 	}
-	out.State = cluster.GatewayStarting
+	out.State = skepapi.GatewayStarting
 	outdated := slot.NewOutdated(g, v)
 	for _, t := range v.TasksOn(n.ID) {
 		switch {
 		case t.ServiceID != g.ID || outdated.Has(t):
 		case t.Status.Serving && t.Active():
-			return cluster.GatewayNode{ID: n.ID, Name: out.Name, State: cluster.GatewayRunning}
+			return skepapi.GatewayNode{ID: n.ID, Name: out.Name, State: skepapi.GatewayRunning}
 		case t.EndedByItself():
-			out.State, out.Message = cluster.GatewayFailed, t.Status.Err
-		case t.Active() && out.State != cluster.GatewayFailed:
+			out.State, out.Message = skepapi.GatewayFailed, t.Status.Err
+		case t.Active() && out.State != skepapi.GatewayFailed:
 			out.Message = t.Status.Err
 		}
 	}
 	return out
 }
 
-func routedService(v store.View, s *cluster.Service, routing *route.Service, own []ownCertificate) cluster.RoutedService {
-	out := cluster.RoutedService{
-		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Unsafe: routing.Unsafe, Unattached: Unattached(v, s, v.Ingress()),
+func routedService(v store.View, s *cluster.Service, routing *route.Service, own []ownCertificate) skepapi.RoutedService {
+	out := skepapi.RoutedService{
+		ID: s.ID, Name: s.Spec.Name, URLs: []skepapi.RoutedURL{}, Unsafe: routing.Unsafe, Unattached: Unattached(v, s, v.Ingress()),
 		Idle: cluster.IdleTime(s.Options()) > 0 && scaledToZero(s.Spec), Serving: len(backends(v, s)),
 	}
 	for _, url := range routing.URLs() {
-		u := cluster.RoutedURL{URL: url}
+		u := skepapi.RoutedURL{URL: url}
 		if rest, secure := strings.CutPrefix(url, "https://"); secure {
 			host, _, _ := strings.Cut(rest, "/")
 			if pattern, is := strings.CutPrefix(rest, "~"); is { // the URL of a HostRegexp

@@ -11,11 +11,12 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // site returns the status of a swarm with a gateway and the service "web". Its tasks are at 127.0.0.1.
-func site(t *testing.T, mode swarm.ServiceMode, of map[string]string, tasks ...cluster.State) cluster.RoutedService {
+func site(t *testing.T, mode swarm.ServiceMode, of map[string]string, tasks ...cluster.State) skepapi.RoutedService {
 	t.Helper()
 	s, gateway := newState(t), swarm.Annotations{Name: cluster.GatewayService, Labels: map[string]string{labels.Gateway: "true"}}
 	s.apply(store.Nodes.Create(&cluster.Node{ID: "n", Status: cluster.NodeStatus{State: swarm.NodeStateReady}}),
@@ -43,7 +44,7 @@ func TestASiteWithoutTasksFails(t *testing.T) {
 	plain := map[string]string{labels.HTTPHost: "a.test", labels.HTTPPort: port}
 	idle := map[string]string{labels.HTTPHost: "a.test", labels.Scale: "0..1"}
 	for name, c := range map[string]struct {
-		got  cluster.RoutedService
+		got  skepapi.RoutedService
 		want bool
 	}{
 		"it runs":          {site(t, replicas(2), plain, cluster.StateRunning, cluster.StateFailed), false},

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Limits of the gateway's storage, besides those of package feed.
@@ -49,9 +50,9 @@ func rootDenied(key string) error {
 }
 
 // read answers a gateway. Package dispatch has checked that its node may ask.
-func (a *API) read(_ context.Context, r cluster.StorageRequest) (files []cluster.GatewayFile, err error) {
+func (a *API) read(_ context.Context, r nodeapi.StorageRequest) (files []cluster.GatewayFile, err error) {
 	v := a.calls.Store.View()
-	if r.Op == cluster.StorageGet {
+	if r.Op == nodeapi.StorageGet {
 		if !gatewayMayRead(r.Key) {
 			return nil, rootDenied(r.Key)
 		}
@@ -70,7 +71,7 @@ func (a *API) read(_ context.Context, r cluster.StorageRequest) (files []cluster
 }
 
 // write changes a file or a lock for a gateway. It returns no files.
-func (a *API) write(ctx context.Context, r cluster.StorageRequest) ([]cluster.GatewayFile, error) {
+func (a *API) write(ctx context.Context, r nodeapi.StorageRequest) ([]cluster.GatewayFile, error) {
 	for {
 		changes, err := storageChanges(a.calls.Store.View(), r, time.Now())
 		if err != nil {
@@ -91,7 +92,7 @@ func (a *API) write(ctx context.Context, r cluster.StorageRequest) ([]cluster.Ga
 }
 
 // storageChanges returns the changes that a request asks for.
-func storageChanges(v store.View, r cluster.StorageRequest, now time.Time) ([]store.Change, error) {
+func storageChanges(v store.View, r nodeapi.StorageRequest, now time.Time) ([]store.Change, error) {
 	if r.Key == "" || !utf8.ValidString(r.Key) || max(len(r.Key), len(r.Holder)) > maxGatewayKey || len(r.Data) > feed.MaxFile {
 		return nil, errs.Invalidf("a key must have 1 to %d bytes, and a file at most %d", maxGatewayKey, feed.MaxFile)
 	}
@@ -99,19 +100,19 @@ func storageChanges(v store.View, r cluster.StorageRequest, now time.Time) ([]st
 		return nil, rootDenied(r.Key)
 	}
 	switch r.Op {
-	case cluster.StoragePut:
+	case nodeapi.StoragePut:
 		return putFile(v, r.Key, r.Data)
-	case cluster.StorageDelete:
+	case nodeapi.StorageDelete:
 		if f := store.GatewayFiles.Get(v, r.Key); f != nil {
 			return []store.Change{store.GatewayFiles.Delete(f)}, nil
 		}
-	case cluster.StorageLock:
+	case nodeapi.StorageLock:
 		// Each order, and each change of the account, needs a lock. The queue after those of the CA only writes statuses.
 		if v.Cluster().InDrill() && r.Key != certstatus.QueueLock(certstatus.Queues) {
 			return nil, errs.Conflictf("the swarm is a drill, and orders no certificates")
 		}
 		return acquireLock(v, r.Key, r.Holder, now)
-	case cluster.StorageUnlock:
+	case nodeapi.StorageUnlock:
 		if l := store.GatewayLocks.Get(v, r.Key); l != nil && l.Holder == r.Holder {
 			return []store.Change{store.GatewayLocks.Delete(l)}, nil
 		}

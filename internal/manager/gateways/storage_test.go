@@ -6,10 +6,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestGatewayStorage(t *testing.T) {
@@ -17,23 +17,23 @@ func TestGatewayStorage(t *testing.T) {
 	accepted := func(err error) bool { return err == nil }
 	for i, c := range []struct {
 		after time.Duration
-		req   cluster.StorageRequest
+		req   nodeapi.StorageRequest
 		want  func(error) bool
 	}{
-		{0, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "a"}, accepted},
-		{20 * time.Second, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "a"}, accepted},
-		{40 * time.Second, cluster.StorageRequest{Op: cluster.StorageUnlock, Key: "x", Holder: "b"}, accepted},
-		{40 * time.Second, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "b"}, errdefs.IsConflict},
-		{time.Minute, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "b"}, accepted},
-		{-time.Hour, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "c"}, accepted}, // a leader with another clock
-		{0, cluster.StorageRequest{Op: cluster.StorageLock, Key: "y", Holder: "c"}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/1", Data: []byte("1")}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/2", Data: make([]byte, feed.MaxFile)}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/1"}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "b"}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StorageDelete, Key: "missing"}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "c", Data: make([]byte, feed.MaxFile+1)}, errdefs.IsInvalidArgument},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut}, errdefs.IsInvalidArgument},
+		{0, nodeapi.StorageRequest{Op: nodeapi.StorageLock, Key: "x", Holder: "a"}, accepted},
+		{20 * time.Second, nodeapi.StorageRequest{Op: nodeapi.StorageLock, Key: "x", Holder: "a"}, accepted},
+		{40 * time.Second, nodeapi.StorageRequest{Op: nodeapi.StorageUnlock, Key: "x", Holder: "b"}, accepted},
+		{40 * time.Second, nodeapi.StorageRequest{Op: nodeapi.StorageLock, Key: "x", Holder: "b"}, errdefs.IsConflict},
+		{time.Minute, nodeapi.StorageRequest{Op: nodeapi.StorageLock, Key: "x", Holder: "b"}, accepted},
+		{-time.Hour, nodeapi.StorageRequest{Op: nodeapi.StorageLock, Key: "x", Holder: "c"}, accepted}, // a leader with another clock
+		{0, nodeapi.StorageRequest{Op: nodeapi.StorageLock, Key: "y", Holder: "c"}, accepted},
+		{0, nodeapi.StorageRequest{Op: nodeapi.StoragePut, Key: "a/1", Data: []byte("1")}, accepted},
+		{0, nodeapi.StorageRequest{Op: nodeapi.StoragePut, Key: "a/2", Data: make([]byte, feed.MaxFile)}, accepted},
+		{0, nodeapi.StorageRequest{Op: nodeapi.StoragePut, Key: "a/1"}, accepted},
+		{0, nodeapi.StorageRequest{Op: nodeapi.StoragePut, Key: "b"}, accepted},
+		{0, nodeapi.StorageRequest{Op: nodeapi.StorageDelete, Key: "missing"}, accepted},
+		{0, nodeapi.StorageRequest{Op: nodeapi.StoragePut, Key: "c", Data: make([]byte, feed.MaxFile+1)}, errdefs.IsInvalidArgument},
+		{0, nodeapi.StorageRequest{Op: nodeapi.StoragePut}, errdefs.IsInvalidArgument},
 	} {
 		changes, err := storageChanges(s.View(), c.req, start.Add(c.after))
 		if !c.want(err) {
@@ -57,7 +57,7 @@ func TestADrillGivesNoLockForOrders(t *testing.T) {
 	c := *s.View().Cluster()
 	c.Drill = true
 	s.apply(store.PutCluster(&c))
-	if _, err := storageChanges(s.View(), cluster.StorageRequest{Op: cluster.StorageLock, Key: certstatus.QueueLock(0), Holder: "a"}, time.Now()); err == nil {
+	if _, err := storageChanges(s.View(), nodeapi.StorageRequest{Op: nodeapi.StorageLock, Key: certstatus.QueueLock(0), Holder: "a"}, time.Now()); err == nil {
 		t.Error("a gateway got the lock")
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Limits of the replicated audit log. Records beyond them are deleted with the next write.
@@ -35,11 +36,11 @@ const (
 func auditFor(c *cluster.Cluster) time.Duration { return cmp.Or(c.AuditFor, defaultAuditFor) }
 
 // AuditLog returns the records of all managers since a time, the oldest first.
-func (a *API) AuditLog(ctx context.Context, since time.Time) ([]cluster.Audited, error) {
+func (a *API) AuditLog(ctx context.Context, since time.Time) ([]skepapi.Audited, error) {
 	return calls.Ask(ctx, a.calls, "audit", since, a.listAudit)
 }
 
-func (a *API) listAudit(_ context.Context, since time.Time) (out []cluster.Audited, err error) {
+func (a *API) listAudit(_ context.Context, since time.Time) (out []skepapi.Audited, err error) {
 	for _, b := range store.Audits.List(a.calls.Store.View()) {
 		if b.Last.Before(since) {
 			continue
@@ -58,7 +59,7 @@ func (a *API) listAudit(_ context.Context, since time.Time) (out []cluster.Audit
 	return out, nil
 }
 
-func decodeRecords(b *cluster.AuditBatch) (records []cluster.Audited, err error) {
+func decodeRecords(b *cluster.AuditBatch) (records []skepapi.Audited, err error) {
 	text, err := snappy.Decode(nil, b.Records)
 	if err != nil {
 		return nil, err
@@ -67,19 +68,19 @@ func decodeRecords(b *cluster.AuditBatch) (records []cluster.Audited, err error)
 	return records, err
 }
 
-func byTime(a, b cluster.Audited) int { return a.Time.Compare(b.Time) }
+func byTime(a, b skepapi.Audited) int { return a.Time.Compare(b.Time) }
 
 // WatchAudit returns a channel that is signalled when the audit log has new records, and a function that ends the
 // watch.
 func (a *API) WatchAudit() (<-chan struct{}, func()) { return a.calls.Store.Watch(store.KindAudit) }
 
 // AddAudit writes records to the audit log, together in one entry.
-func (a *API) AddAudit(ctx context.Context, records []cluster.Audited) error {
+func (a *API) AddAudit(ctx context.Context, records []skepapi.Audited) error {
 	_, err := calls.Ask(ctx, a.calls, "audit.add", records, a.addAudit)
 	return err
 }
 
-func (a *API) addAudit(ctx context.Context, records []cluster.Audited) (none, error) {
+func (a *API) addAudit(ctx context.Context, records []skepapi.Audited) (none, error) {
 	if v := a.calls.Store.View(); v.Cluster() == nil || v.Format() < store.FormatThird || len(records) == 0 {
 		return none{}, nil // drop the records: the journal of each host has them too
 	}
@@ -87,7 +88,7 @@ func (a *API) addAudit(ctx context.Context, records []cluster.Audited) (none, er
 }
 
 // planAudit returns the changes that add records to the log and keep it within its limits.
-func planAudit(v store.View, records []cluster.Audited, now time.Time) (changes []store.Change, err error) {
+func planAudit(v store.View, records []skepapi.Audited, now time.Time) (changes []store.Change, err error) {
 	cutoff, total := now.Add(-auditFor(v.Cluster())), len(records)
 	var batches []*cluster.AuditBatch // the oldest first
 	for _, b := range store.Audits.List(v) {
@@ -97,7 +98,7 @@ func planAudit(v store.View, records []cluster.Audited, now time.Time) (changes 
 			batches, total = append(batches, b), total+b.Count
 		}
 	}
-	var dropped []cluster.Audited
+	var dropped []skepapi.Audited
 	if total > maxAudited {
 		var trims []store.Change
 		if trims, records, dropped, err = trim(batches, records); err != nil {
@@ -105,8 +106,8 @@ func planAudit(v store.View, records []cluster.Audited, now time.Time) (changes 
 		}
 		changes = append(changes, trims...)
 	}
-	notes := slices.DeleteFunc(Notes(dropped), func(r cluster.Audited) bool { return r.Time.Before(cutoff) })
-	for _, part := range [][]cluster.Audited{records, notes} { // the next trim deletes the batch of the notes
+	notes := slices.DeleteFunc(Notes(dropped), func(r skepapi.Audited) bool { return r.Time.Before(cutoff) })
+	for _, part := range [][]skepapi.Audited{records, notes} { // the next trim deletes the batch of the notes
 		if len(part) == 0 {
 			continue
 		}
@@ -121,8 +122,8 @@ func planAudit(v store.View, records []cluster.Audited, now time.Time) (changes 
 
 // trim drops the surplus of the stored batches and of new records. It returns the changes of the batches, the new
 // records that remain, and all that are dropped.
-func trim(batches []*cluster.AuditBatch, added []cluster.Audited) (changes []store.Change, remain, dropped []cluster.Audited, err error) {
-	all := make([]cluster.Audited, 0, maxAudited+len(added))
+func trim(batches []*cluster.AuditBatch, added []skepapi.Audited) (changes []store.Change, remain, dropped []skepapi.Audited, err error) {
+	all := make([]skepapi.Audited, 0, maxAudited+len(added))
 	starts := []int{0} // batch i is all[starts[i]:starts[i+1]]
 	for _, b := range batches {
 		records, _ := decodeRecords(b) // a damaged batch is deleted, since an error would block all writes
@@ -151,7 +152,7 @@ func trim(batches []*cluster.AuditBatch, added []cluster.Audited) (changes []sto
 }
 
 // withRecords returns a batch with other records, of which there is at least one.
-func withRecords(b cluster.AuditBatch, records []cluster.Audited) (*cluster.AuditBatch, error) {
+func withRecords(b cluster.AuditBatch, records []skepapi.Audited) (*cluster.AuditBatch, error) {
 	text, err := json.Marshal(records)
 	b.Count, b.Last, b.Records = len(records), slices.MaxFunc(records, byTime).Time, snappy.Encode(nil, text)
 	return &b, err

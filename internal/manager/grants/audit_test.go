@@ -8,16 +8,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // write adds n records in batches, through both managers in turn.
-func (g *group) write(t *testing.T, n int, record func(i int) cluster.Audited) {
+func (g *group) write(t *testing.T, n int, record func(i int) skepapi.Audited) {
 	t.Helper()
 	for i := 0; i < n; {
 		via := g.apis[[]string{"m1", "m2"}[i/500%2]]
-		var batch []cluster.Audited
+		var batch []skepapi.Audited
 		for ; i < n && len(batch) < 500; i++ {
 			r := record(i)
 			r.Time = time.Now()
@@ -50,34 +50,34 @@ func (g *group) tally(t *testing.T) (objects, dropped map[string]int) {
 	return objects, dropped
 }
 
-func request(client, from, path string, status int) cluster.Audited {
-	return cluster.Audited{Client: client, From: from, Method: "POST", Path: path, Status: status}
+func request(client, from, path string, status int) skepapi.Audited {
+	return skepapi.Audited{Client: client, From: from, Method: "POST", Path: path, Status: status}
 }
 
 func TestAFloodErasesOnlyItsOwnRecords(t *testing.T) {
 	address := func(i int) string { return fmt.Sprintf("[2001:db8:%x::1]:%d", i, 1024+i) }
 	for name, c := range map[string]struct {
 		client string
-		record func(i int) cluster.Audited
+		record func(i int) skepapi.Audited
 	}{
-		"failures": {"shop", func(int) cluster.Audited { return request("shop", "192.0.2.1:1", "/containers/nope/start", 404) }},
-		"changes": {"shop", func(i int) cluster.Audited {
+		"failures": {"shop", func(int) skepapi.Audited { return request("shop", "192.0.2.1:1", "/containers/nope/start", 404) }},
+		"changes": {"shop", func(i int) skepapi.Audited {
 			return request("shop", address(i), fmt.Sprint("/containers/", i, "/stop"), 204)
 		}},
-		"anonymous": {anonymous, func(i int) cluster.Audited { return request("", address(i), fmt.Sprint("/", i), 401) }},
-		"sign-ins":  {anonymous, func(i int) cluster.Audited { return request("", address(i), "/ui/oidc", 403) }},
-		"one user with many names": {"staff", func(i int) cluster.Audited {
+		"anonymous": {anonymous, func(i int) skepapi.Audited { return request("", address(i), fmt.Sprint("/", i), 401) }},
+		"sign-ins":  {anonymous, func(i int) skepapi.Audited { return request("", address(i), "/ui/oidc", 403) }},
+		"one user with many names": {"staff", func(i int) skepapi.Audited {
 			return request(fmt.Sprint("/x (bank) ", i, " (staff)"), address(i), "/volumes/create", 201)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := newSwarm(t)
-				earlier := []cluster.Audited{
+				earlier := []skepapi.Audited{
 					request("", "uid 0 (root)", "/services/create", 201), request("", "192.0.2.2:1", "/services/create", 409),
 					request("bank", "192.0.2.1:1", "/containers/x/stop", 403), request("shop", "192.0.2.1:1", "/services/create", 201),
 				}
-				g.write(t, 2000, func(i int) cluster.Audited { // in the same batches as the flood
+				g.write(t, 2000, func(i int) skepapi.Audited { // in the same batches as the flood
 					if i%2 == 1 {
 						return c.record(i)
 					}
@@ -99,7 +99,7 @@ func TestAFloodErasesOnlyItsOwnRecords(t *testing.T) {
 }
 
 func TestFailuresTakeLittleOfAShare(t *testing.T) {
-	var records []cluster.Audited
+	var records []skepapi.Audited
 	for i := range 10_000 {
 		records = append(records, request("shop", "", "/services/create", []int{201, 400}[min(i/2000, 1)]))
 	}
@@ -122,7 +122,7 @@ func TestEachClientKeepsTheNewestRecordsOfItsShare(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		clients, keep := 1+rnd.IntN(20), rnd.IntN(500)
-		records, has := make([]cluster.Audited, rnd.IntN(1000)), map[string]int{}
+		records, has := make([]skepapi.Audited, rnd.IntN(1000)), map[string]int{}
 		for i := range records {
 			records[i] = request(fmt.Sprint("c", rnd.IntN(1+rnd.IntN(clients))), "", "/x", 200)
 			has[records[i].Client]++
@@ -147,7 +147,7 @@ func TestEachClientKeepsTheNewestRecordsOfItsShare(t *testing.T) {
 func TestLargeRecordsDoNotMakeLargeWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, noise := newSwarm(t), rand.NewChaCha8([32]byte{})
-		record := func(i int) cluster.Audited {
+		record := func(i int) skepapi.Audited {
 			name := make([]byte, 150)
 			noise.Read(name)
 			return request(fmt.Sprint("c", i/500), "", fmt.Sprintf("/volumes/%x", name), 200)
@@ -178,8 +178,8 @@ func TestLargeRecordsDoNotMakeLargeWrites(t *testing.T) {
 func TestOldRecordsAndNotesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newSwarm(t)
-		of := func(client string) func(int) cluster.Audited {
-			return func(int) cluster.Audited { return request(client, "", "/x", 200) }
+		of := func(client string) func(int) skepapi.Audited {
+			return func(int) skepapi.Audited { return request(client, "", "/x", 200) }
 		}
 		g.write(t, 10_500, of("first"))
 		time.Sleep(defaultAuditFor - time.Hour)

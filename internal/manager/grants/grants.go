@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/pki"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -70,28 +71,28 @@ func (a *API) list(context.Context, none) (out []Listed, err error) {
 }
 
 // CreateGrant creates a grant and returns its secrets, which cannot be read again.
-func (a *API) CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error) {
+func (a *API) CreateGrant(ctx context.Context, g cluster.Grant) (skepapi.Credentials, error) {
 	g.ID, g.Meta, g.PasswordHash, g.Sessions = ident.New(), cluster.Meta{}, nil, nil
 	return a.issue(ctx, g)
 }
 
 // RotateGrant replaces the token and the certificate of a grant. The old ones are refused at once, and its sessions
 // in the dashboard end.
-func (a *API) RotateGrant(ctx context.Context, name string) (cluster.Credentials, error) {
+func (a *API) RotateGrant(ctx context.Context, name string) (skepapi.Credentials, error) {
 	all, err := a.Grants(ctx)
 	if err != nil {
-		return cluster.Credentials{}, err
+		return skepapi.Credentials{}, err
 	}
 	for _, g := range all {
 		if g.Name == name || g.ID == name {
 			return a.issue(ctx, g.Grant)
 		}
 	}
-	return cluster.Credentials{}, errs.NotFoundf("access %s not found", name)
+	return skepapi.Credentials{}, errs.NotFoundf("access %s not found", name)
 }
 
 // issue creates secrets for a grant and writes it. Only the client gets the secrets.
-func (a *API) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentials, err error) {
+func (a *API) issue(ctx context.Context, g cluster.Grant) (c skepapi.Credentials, err error) {
 	c.Name, c.Token = g.Name, tokenPrefix+g.ID+"_"+hex.EncodeToString(ident.RandomBytes(24))
 	var der []byte
 	if c.Cert, c.Key, der, err = pki.NewClient(g.ID, time.Now(), g.Expires); err != nil {
@@ -103,11 +104,11 @@ func (a *API) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentials
 		call = "grant.put.hostnames" // a leader of 1.0.0 would create the grant without them
 	}
 	if _, err := calls.Ask(ctx, a.calls, call, g, a.put); err != nil {
-		return cluster.Credentials{}, needsUpgrade(err, "--host-name")
+		return skepapi.Credentials{}, needsUpgrade(err, "--host-name")
 	}
 	// The members of a group sign in through the OpenID provider, so its token and certificate are never shown.
 	if g.Group != "" {
-		return cluster.Credentials{Name: g.Name}, nil
+		return skepapi.Credentials{Name: g.Name}, nil
 	}
 	r, err := a.Remote(ctx)
 	c.CA, c.Hosts, c.Gateway = r.CA, r.Hosts, r.Gateway

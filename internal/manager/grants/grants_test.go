@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestGrants(t *testing.T) {
@@ -71,7 +72,7 @@ func TestGrants(t *testing.T) {
 	if err := old.SetRemote(ctx, RemoteChange{API: &cluster.RemoteAPI{Port: 2376}}); !errdefs.IsUnavailable(err) {
 		t.Errorf("beside older managers: %v", err)
 	}
-	if err := old.AddAudit(ctx, []cluster.Audited{{Path: "/x"}}); err != nil || len(store.Audits.List(old.calls.Store.View())) > 0 {
+	if err := old.AddAudit(ctx, []skepapi.Audited{{Path: "/x"}}); err != nil || len(store.Audits.List(old.calls.Store.View())) > 0 {
 		t.Errorf("beside older managers: %v", err)
 	}
 }
@@ -106,7 +107,7 @@ func TestSecretsOfSignInAreNotShown(t *testing.T) {
 	if _, err := a.CreateGrant(ctx, cluster.Grant{Name: "hook", Group: "staff", ClientRights: hook}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("a group is created as a webhook: %v", err)
 	}
-	if _, err := a.UpdateGrant(ctx, "staff", cluster.RightsChange{Role: hook.Role}); !errdefs.IsInvalidArgument(err) {
+	if _, err := a.UpdateGrant(ctx, "staff", skepapi.RightsChange{Role: hook.Role}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("a group becomes a webhook: %v", err)
 	}
 	if _, err := a.CreateGrant(ctx, cluster.Grant{Name: "user", ClientRights: read}); err != nil {

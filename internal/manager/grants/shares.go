@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Names of the clients that have no grant. No grant or socket can have them.
@@ -29,7 +29,7 @@ const (
 
 // ClientOf returns the client to whose share of the audit log a record belongs, and the user within that share.
 // What a sender can choose, such as its address or its name at the OpenID provider, decides only the user.
-func ClientOf(r *cluster.Audited) (client, user string) {
+func ClientOf(r *skepapi.Audited) (client, user string) {
 	switch at := strings.LastIndex(r.Client, " ("); {
 	case isNote(r):
 		return r.Client, ""
@@ -44,7 +44,7 @@ func ClientOf(r *cluster.Audited) (client, user string) {
 }
 
 // SourceOf returns the local user of a record, its IPv4 address, or its IPv6 subnet.
-func SourceOf(r *cluster.Audited) string {
+func SourceOf(r *skepapi.Audited) string {
 	if strings.HasPrefix(r.From, "uid ") {
 		return r.From
 	}
@@ -61,10 +61,10 @@ func SourceOf(r *cluster.Audited) string {
 }
 
 // IsSignIn reports whether a record is of an attempt to sign in to the dashboard.
-func IsSignIn(r *cluster.Audited) bool { return strings.HasPrefix(r.Path, "/ui/") }
+func IsSignIn(r *skepapi.Audited) bool { return strings.HasPrefix(r.Path, "/ui/") }
 
 // ActionOf returns what a request does, without the name of its object: "POST containers start".
-func ActionOf(r *cluster.Audited) string {
+func ActionOf(r *skepapi.Audited) string {
 	kind, _, _ := strings.Cut(strings.TrimPrefix(r.Path, "/"), "/")
 	if r.Method == http.MethodPost {
 		return r.Method + " " + kind + " " + path.Base(r.Path)
@@ -73,14 +73,14 @@ func ActionOf(r *cluster.Audited) string {
 }
 
 // isNote reports whether Notes has made a record.
-func isNote(r *cluster.Audited) bool { return r.Status == 0 && r.Omitted > 0 }
+func isNote(r *skepapi.Audited) bool { return r.Status == 0 && r.Omitted > 0 }
 
 // Surplus reports for each record whether it must be dropped so that at most keep remain. The records are sorted
 // with the oldest first. All notes are surplus, since Notes replaces them.
 //
 // Clients take turns to keep their newest record. So each of n clients keeps keep/n records whatever the others
 // do, and what one does not need goes to the others. The users of a client and the actions of a user do the same.
-func Surplus(records []cluster.Audited, keep int) []bool {
+func Surplus(records []skepapi.Audited, keep int) []bool {
 	drop := make([]bool, len(records))
 	var all []*ranked
 	for i := range slices.Backward(records) {
@@ -99,7 +99,7 @@ func Surplus(records []cluster.Audited, keep int) []bool {
 }
 
 // Split divides records by the result of Surplus.
-func Split(records []cluster.Audited, surplus []bool) (remain, dropped []cluster.Audited) {
+func Split(records []skepapi.Audited, surplus []bool) (remain, dropped []skepapi.Audited) {
 	for i, r := range records {
 		if surplus[i] {
 			dropped = append(dropped, r)
@@ -174,8 +174,8 @@ func rankUsers(all []*ranked) []*ranked {
 
 // Notes returns a record for each client that says how many of its requests were dropped from a full log. It
 // includes the numbers of dropped notes.
-func Notes(dropped []cluster.Audited) (notes []cluster.Audited) {
-	byClient := map[string]cluster.Audited{}
+func Notes(dropped []skepapi.Audited) (notes []skepapi.Audited) {
+	byClient := map[string]skepapi.Audited{}
 	for i, r := range dropped {
 		client, _ := ClientOf(&dropped[i])
 		note := byClient[client]

@@ -8,15 +8,16 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 type updateReq struct {
 	Ref    string
-	Change cluster.RightsChange
+	Change skepapi.RightsChange
 }
 
 // UpdateGrant changes the rights or the end of a grant, and returns the new rights. Its secrets and sessions stay valid.
-func (a *API) UpdateGrant(ctx context.Context, name string, c cluster.RightsChange) (cluster.ClientRights, error) {
+func (a *API) UpdateGrant(ctx context.Context, name string, c skepapi.RightsChange) (cluster.ClientRights, error) {
 	rights, err := calls.Ask(ctx, a.calls, "grant.update", updateReq{name, c}, a.update)
 	return rights, needsUpgrade(err, "'skep access update'")
 }

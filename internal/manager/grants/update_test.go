@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestOnlyNewSecretsEndTheSessionsOfAnUpdatedGrant(t *testing.T) {
@@ -27,7 +28,7 @@ func TestOnlyNewSecretsEndTheSessionsOfAnUpdatedGrant(t *testing.T) {
 	} {
 		version := stored().SessionVersion()
 		for _, role := range []cluster.Role{cluster.RoleRead, cluster.RoleLogs} {
-			rights, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Role: role})
+			rights, err := a.UpdateGrant(ctx, "shop", skepapi.RightsChange{Role: role})
 			if err != nil || rights.Role != role || stored().Role != role || stored().SessionVersion() != version {
 				t.Fatalf("after an update: %+v, %v", stored(), err)
 			}
@@ -41,7 +42,7 @@ func TestOnlyNewSecretsEndTheSessionsOfAnUpdatedGrant(t *testing.T) {
 func TestAnUpdateIsRefusedByAnOlderLeader(t *testing.T) {
 	g := withPort(t)
 	g.withOlderLeader(t)
-	_, err := g.apis["m2"].UpdateGrant(t.Context(), "shop", cluster.RightsChange{Role: cluster.RoleRead})
+	_, err := g.apis["m2"].UpdateGrant(t.Context(), "shop", skepapi.RightsChange{Role: cluster.RoleRead})
 	if !errdefs.IsNotImplemented(err) || !strings.Contains(err.Error(), "upgrade the managers") {
 		t.Error(err)
 	}
@@ -54,18 +55,18 @@ func TestTheEndOfAGrantChangesUntilItHasExpired(t *testing.T) {
 	must(t, err)
 	version, past := stored().SessionVersion(), time.Now().Add(-time.Hour)
 	for _, end := range []time.Time{time.Now().Add(time.Hour), {}} {
-		_, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Expires: &end})
+		_, err := a.UpdateGrant(ctx, "shop", skepapi.RightsChange{Expires: &end})
 		if err != nil || !stored().Expires.Equal(end) || stored().SessionVersion() != version {
 			t.Errorf("for the end %v the grant is %+v: %v", end, stored(), err)
 		}
 	}
-	if _, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Expires: &past}); !errdefs.IsInvalidArgument(err) {
+	if _, err := a.UpdateGrant(ctx, "shop", skepapi.RightsChange{Expires: &past}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("an end in the past: %v", err)
 	}
 	expired := *stored()
 	expired.Expires = past
 	must(t, a.calls.Propose(ctx, store.Grants.Update(&expired)))
-	if _, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Expires: &time.Time{}}); !errdefs.IsConflict(err) {
+	if _, err := a.UpdateGrant(ctx, "shop", skepapi.RightsChange{Expires: &time.Time{}}); !errdefs.IsConflict(err) {
 		t.Errorf("an expired grant: %v", err)
 	}
 }

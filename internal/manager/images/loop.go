@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -82,7 +82,7 @@ func (t *Tracker) copy(ctx context.Context, s shortage) (err error) {
 	defer t.permitCopy("", "")
 	for _, n := range s.candidates[:min(len(s.candidates), maxTried)] {
 		t.permitCopy(n.ID, s.ref)
-		if _, err = t.ask(ctx, n.ID, cluster.ImageRequest{Refs: []string{s.ref}, Copy: s.platform}); err == nil {
+		if _, err = t.ask(ctx, n.ID, nodeapi.ImageRequest{Refs: []string{s.ref}, Copy: s.platform}); err == nil {
 			t.Log.Info("image copied to a second node", "image", s.ref, "node", n.ID)
 			return nil
 		}

@@ -6,13 +6,14 @@ import (
 	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // minCopies is the number of nodes that keep an image which no registry has.
 const minCopies = 2
 
 // holdings has the images that nodes have reported, by the ids of the nodes.
-type holdings map[string][]cluster.HeldImage
+type holdings map[string][]nodeapi.HeldImage
 
 // shortage is an image that too few nodes have for a platform.
 type shortage struct {
@@ -69,7 +70,7 @@ func rank(n *cluster.Node, uses bool) int {
 }
 
 // newest returns the image whose tag was set last, or zero.
-func newest(held holdings) (last cluster.HeldImage) {
+func newest(held holdings) (last nodeapi.HeldImage) {
 	for _, node := range slices.Sorted(maps.Keys(held)) {
 		for _, h := range held[node] {
 			if last.Digest == "" || h.Tagged > last.Tagged {
@@ -81,7 +82,7 @@ func newest(held holdings) (last cluster.HeldImage) {
 }
 
 // merged returns one image with the platforms of all nodes, or zero. It is local if any node says so.
-func merged(held holdings) (all cluster.HeldImage) {
+func merged(held holdings) (all nodeapi.HeldImage) {
 	for _, node := range slices.Sorted(maps.Keys(held)) {
 		for _, h := range held[node] {
 			h.Local = h.Local || all.Local

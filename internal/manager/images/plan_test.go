@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 const amd64, arm64 = "linux/amd64", "linux/arm64"
@@ -48,7 +49,7 @@ func TestTheFirstHolderSendsAnImageTwice(t *testing.T) {
 	sent := map[string]int{}
 	for i := range 100 {
 		tr.update(holdings{"first": {{Platforms: []string{amd64}}}})
-		q := cluster.ImageQuery{Ref: "app", Platform: amd64}
+		q := nodeapi.ImageQuery{Ref: "app", Platform: amd64}
 		source := tr.assign(fmt.Sprint(i), q, true, everyNode)
 		if again := tr.assign(fmt.Sprint(i), q, true, everyNode); again != source {
 			t.Fatalf("two tasks of a node get the sources %s and %s", source, again)
@@ -71,7 +72,7 @@ func TestNodesNeverWaitForEachOther(t *testing.T) {
 		for range 50 {
 			i := r.IntN(8)
 			node := fmt.Sprint(i)
-			q := cluster.ImageQuery{Ref: "app", Platform: []string{amd64, arm64}[i%2], Avoid: []string{sources[node]}}
+			q := nodeapi.ImageQuery{Ref: "app", Platform: []string{amd64, arm64}[i%2], Avoid: []string{sources[node]}}
 			sources[node] = tr.assign(node, q, true, everyNode)
 			if source := sources[node]; source != "" && source != "first" && tr.member(source).fetching != q.Platform {
 				t.Fatalf("seed %d: node %s fetches from one of another platform", seed, node)

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -34,7 +35,7 @@ const (
 type Tracker struct {
 	Store *store.Store
 	// Ask sends a request to a node and returns its answer.
-	Ask    func(ctx context.Context, nodeID string, req cluster.ImageRequest) ([]byte, error)
+	Ask    func(ctx context.Context, nodeID string, req nodeapi.ImageRequest) ([]byte, error)
 	Health *health.Board
 	Log    *slog.Logger
 
@@ -47,16 +48,16 @@ type Tracker struct {
 }
 
 // Answer answers the question of a node.
-func (t *Tracker) Answer(ctx context.Context, caller string, q cluster.ImageQuery) (a cluster.ImageAnswer, err error) {
+func (t *Tracker) Answer(ctx context.Context, caller string, q nodeapi.ImageQuery) (a nodeapi.ImageAnswer, err error) {
 	v := t.Store.View()
 	switch q.Op {
-	case cluster.ImageSource:
+	case nodeapi.ImageSource:
 		return t.source(ctx, caller, q)
-	case cluster.ImageAccess:
+	case nodeapi.ImageAccess:
 		return a, t.access(v, q.Node, q.Ref)
-	case cluster.ImageNeeded:
+	case nodeapi.ImageNeeded:
 		a.Refs = t.needs.among(v, q.Refs)
-	case cluster.ImageFind:
+	case nodeapi.ImageFind:
 		if n := v.Node(caller); n == nil || n.Manager == nil {
 			return a, errs.Deniedf("node %s is not a manager", caller)
 		}
@@ -69,7 +70,7 @@ func (t *Tracker) Answer(ctx context.Context, caller string, q cluster.ImageQuer
 
 // find returns the image of a reference, or zero. Only managers are trusted to resolve a tag. A digest may come from
 // any node, since the node that fetches the image can verify it.
-func (t *Tracker) find(ctx context.Context, ref string) cluster.HeldImage {
+func (t *Tracker) find(ctx context.Context, ref string) nodeapi.HeldImage {
 	if digestOf(ref) == "" {
 		return newest(t.locate(ctx, ref))
 	}
@@ -103,9 +104,9 @@ func (t *Tracker) survey(ctx context.Context, nodes []*cluster.Node, refs []stri
 			continue
 		}
 		asks.Go(func() error {
-			var all []cluster.HeldImage
-			for chunk := range slices.Chunk(refs, cluster.MaxImageRefs) {
-				list, err := t.ask(ctx, n.ID, cluster.ImageRequest{Refs: chunk})
+			var all []nodeapi.HeldImage
+			for chunk := range slices.Chunk(refs, nodeapi.MaxImageRefs) {
+				list, err := t.ask(ctx, n.ID, nodeapi.ImageRequest{Refs: chunk})
 				if err != nil {
 					if !errdefs.IsNotImplemented(err) {
 						t.Log.Debug("node does not list its images", "node", n.ID, "err", err)
@@ -125,7 +126,7 @@ func (t *Tracker) survey(ctx context.Context, nodes []*cluster.Node, refs []stri
 }
 
 // ask returns a node's answer without the images that were not asked for.
-func (t *Tracker) ask(ctx context.Context, node string, req cluster.ImageRequest) (list []cluster.HeldImage, err error) {
+func (t *Tracker) ask(ctx context.Context, node string, req nodeapi.ImageRequest) (list []nodeapi.HeldImage, err error) {
 	raw, err := t.Ask(ctx, node, req)
 	if err != nil {
 		return nil, err
@@ -133,14 +134,14 @@ func (t *Tracker) ask(ctx context.Context, node string, req cluster.ImageRequest
 	if err := json.Unmarshal(raw, &list); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(list, func(h cluster.HeldImage) bool {
+	return slices.DeleteFunc(list, func(h nodeapi.HeldImage) bool {
 		wanted := digestOf(h.Ref)
 		return !slices.Contains(req.Refs, h.Ref) || wanted != "" && h.Digest != wanted || len(h.Platforms) > maxPlatforms
 	}), nil
 }
 
 // source returns a node from which the caller can fetch an image, and permits that.
-func (t *Tracker) source(ctx context.Context, caller string, q cluster.ImageQuery) (a cluster.ImageAnswer, err error) {
+func (t *Tracker) source(ctx context.Context, caller string, q nodeapi.ImageQuery) (a nodeapi.ImageAnswer, err error) {
 	if err := t.check(t.Store.View(), caller, q.Ref); err != nil {
 		return a, err
 	}
@@ -164,7 +165,7 @@ func (t *Tracker) source(ctx context.Context, caller string, q cluster.ImageQuer
 	tree := t.tree(a.Image.Digest)
 	tree.update(held)
 	if n := v.Node(tree.assign(caller, q, a.Image.Local, func(node string) bool { return v.Node(node).Up() })); n != nil {
-		a.Source = cluster.ImagePeer{NodeID: n.ID, Hostname: n.Hostname(), Addr: n.Status.Addr}
+		a.Source = nodeapi.ImagePeer{NodeID: n.ID, Hostname: n.Hostname(), Addr: n.Status.Addr}
 		if n.Tunnel.Key != "" {
 			a.Source.Addr = cluster.TunnelAddr(v.Cluster().ID, n.ID).String()
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/containerd/platforms"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // fanOut is the number of nodes that one node serves before another is preferred.
@@ -53,7 +53,7 @@ func (t *tree) update(held holdings) {
 
 // assign returns the source from which node should fetch, or "". local means that no registry has the image. A node that
 // is still fetching only serves nodes that became members after it, so that no two wait for each other.
-func (t *tree) assign(node string, q cluster.ImageQuery, local bool, usable func(node string) bool) string {
+func (t *tree) assign(node string, q nodeapi.ImageQuery, local bool, usable func(node string) bool) string {
 	if !slices.ContainsFunc(t.members, func(m *member) bool { return usable(m.node) && runsOn(q.Platform, m.has...) }) {
 		return ""
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/nodes/reboot"
@@ -14,24 +15,25 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const maxSettle = 24 * time.Hour
 
 // Reboots returns the state of each node's reboot.
-func (a *API) Reboots(ctx context.Context) ([]cluster.RebootStatus, error) {
+func (a *API) Reboots(ctx context.Context) ([]skepapi.RebootStatus, error) {
 	return calls.Ask(ctx, a.calls, "reboots", none{}, a.reboots)
 }
 
-func (a *API) reboots(context.Context, none) ([]cluster.RebootStatus, error) {
+func (a *API) reboots(context.Context, none) ([]skepapi.RebootStatus, error) {
 	return statuses(reboot.Order(a.calls.Store.View().Nodes(), "")), nil
 }
 
-func statuses(nodes []*cluster.Node) []cluster.RebootStatus {
-	all := make([]cluster.RebootStatus, len(nodes))
+func statuses(nodes []*cluster.Node) []skepapi.RebootStatus {
+	all := make([]skepapi.RebootStatus, len(nodes))
 	for i, n := range nodes {
 		r := n.Reboot
-		all[i] = cluster.RebootStatus{
+		all[i] = skepapi.RebootStatus{
 			NodeID: n.ID, Node: n.Hostname(), Needed: n.Boot.Outdated, Phase: r.Phase, Waits: r.Waits, Err: r.Err, Completed: r.Completed,
 		}
 	}
@@ -39,11 +41,11 @@ func statuses(nodes []*cluster.Node) []cluster.RebootStatus {
 }
 
 // Reboot queues nodes. A node that is already queued or rebooting only gets the request's options.
-func (a *API) Reboot(ctx context.Context, req cluster.RebootRequest) (cluster.RebootPlan, error) {
+func (a *API) Reboot(ctx context.Context, req skepapi.RebootRequest) (skepapi.RebootPlan, error) {
 	return calls.Ask(ctx, a.calls, "reboot.request", req, a.request)
 }
 
-func (a *API) request(ctx context.Context, req cluster.RebootRequest) (plan cluster.RebootPlan, err error) {
+func (a *API) request(ctx context.Context, req skepapi.RebootRequest) (plan skepapi.RebootPlan, err error) {
 	if req.All == (len(req.Nodes) > 0) {
 		return plan, errs.Invalidf("name the nodes to reboot, or use --all")
 	}
@@ -81,14 +83,14 @@ func (a *API) request(ctx context.Context, req cluster.RebootRequest) (plan clus
 }
 
 // selectNodes returns the nodes of a request, or why it is refused.
-func selectNodes(v store.View, req cluster.RebootRequest, ids map[string]bool) (nodes []*cluster.Node, err error) {
+func selectNodes(v store.View, req skepapi.RebootRequest, ids map[string]bool) (nodes []*cluster.Node, err error) {
 	if v.Format() < store.FormatSeventh {
 		return nil, errs.Unavailablef("reboots need a newer skep on every manager")
 	}
 	// Repeated during a round, --all follows that round and does not reboot its first nodes again.
 	follows := slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool { return n.Reboot.Phase != cluster.RebootNone && n.Reboot.All })
 	for _, n := range v.Nodes() {
-		lost, refusal := n.Down() && !n.Reboot.Begun(), n.RebootRefusal(v.Cluster())
+		lost, refusal := n.Down() && !n.Reboot.Begun(), advice.RebootRefusal(n, v.Cluster())
 		switch {
 		case n.Reboot.Err != "":
 			return nil, errs.Conflictf("the last reboot of node %s failed: %s. When that is repaired, run 'skep node reboot --cancel' "+
@@ -109,8 +111,8 @@ func selectNodes(v store.View, req cluster.RebootRequest, ids map[string]bool) (
 }
 
 // planFor describes the reboot of nodes.
-func planFor(v store.View, nodes []*cluster.Node) cluster.RebootPlan {
-	plan := cluster.RebootPlan{Nodes: statuses(nodes), Outages: []string{}}
+func planFor(v store.View, nodes []*cluster.Node) skepapi.RebootPlan {
+	plan := skepapi.RebootPlan{Nodes: statuses(nodes), Outages: []string{}}
 	add := func(format string, args ...any) { plan.Outages = append(plan.Outages, fmt.Sprintf(format, args...)) }
 	if !sparesManager(v) && slices.ContainsFunc(nodes, func(n *cluster.Node) bool { return n.Manager != nil }) {
 		plan.LosesQuorum = true
@@ -157,11 +159,11 @@ func firstOf(names []string) string {
 }
 
 // CancelReboots clears failures, and the reboots that no host has been told of. It returns the former states of those nodes.
-func (a *API) CancelReboots(ctx context.Context) ([]cluster.RebootStatus, error) {
+func (a *API) CancelReboots(ctx context.Context) ([]skepapi.RebootStatus, error) {
 	return calls.Ask(ctx, a.calls, "reboot.cancel", none{}, a.cancel)
 }
 
-func (a *API) cancel(ctx context.Context, _ none) (canceled []cluster.RebootStatus, err error) {
+func (a *API) cancel(ctx context.Context, _ none) (canceled []skepapi.RebootStatus, err error) {
 	err = a.calls.Edit(ctx, func(v store.View) (changes []store.Change, _ error) {
 		nodes := slices.DeleteFunc(reboot.Order(v.Nodes(), a.self), func(n *cluster.Node) bool {
 			return n.Reboot.Err == "" && n.Reboot.Phase != cluster.RebootQueued && n.Reboot.Phase != cluster.RebootWithdrawing

@@ -15,23 +15,24 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // Risks says what the loss of one server would cost, the worst kinds first.
-func (a *API) Risks(ctx context.Context) ([]cluster.Risk, error) {
+func (a *API) Risks(ctx context.Context) ([]skepapi.Risk, error) {
 	return calls.Ask(ctx, a.calls, "risks", none{}, a.risks)
 }
 
-func (a *API) risks(context.Context, none) ([]cluster.Risk, error) {
+func (a *API) risks(context.Context, none) ([]skepapi.Risk, error) {
 	now, v := time.Now(), a.calls.Store.View()
-	r := &riskList{now: now, v: v, all: []cluster.Risk{}, stranded: schedule.Stranded(now, v)}
+	r := &riskList{now: now, v: v, all: []skepapi.Risk{}, stranded: schedule.Stranded(now, v)}
 	alone, routes := len(v.Nodes()) == 1, v.Routes()
 	if alone {
-		r.add(cluster.RiskManagers, nil, "Add two servers with 'skep node add'.", "Everything stops: the swarm has one server.")
+		r.add(skepapi.RiskManagers, nil, "Add two servers with 'skep node add'.", "Everything stops: the swarm has one server.")
 	} else if !sparesManager(v) {
-		r.add(cluster.RiskManagers, nil, "Keep three managers running: see 'skep node promote' and 'skep node add'.",
+		r.add(skepapi.RiskManagers, nil, "Keep three managers running: see 'skep node promote' and 'skep node add'.",
 			"If it is a manager, nothing is deployed or replaced: the swarm has no manager to spare.")
 	}
 	for _, s := range v.Services() {
@@ -43,12 +44,12 @@ func (a *API) risks(context.Context, none) ([]cluster.Risk, error) {
 			r.placement(s, tasks)
 		}
 		if names := fixedNames(v, routes[s.ID]); len(names) > 0 && !alone {
-			r.add(cluster.RiskDNS, s, "Unless a load balancer or a CNAME covers it, use --records or --float of 'skep gateway update'.",
+			r.add(skepapi.RiskDNS, s, "Unless a load balancer or a CNAME covers it, use --records or --float of 'skep gateway update'.",
 				"Clients of %s may still be sent to it: skep does not keep the DNS records.", firstOf(names))
 		}
 	}
-	order := []cluster.RiskKind{cluster.RiskManagers, cluster.RiskVolume, cluster.RiskDNS, cluster.RiskRoom, cluster.RiskOneNode, cluster.RiskOneReplica}
-	slices.SortFunc(r.all, func(x, y cluster.Risk) int {
+	order := []skepapi.RiskKind{skepapi.RiskManagers, skepapi.RiskVolume, skepapi.RiskDNS, skepapi.RiskRoom, skepapi.RiskOneNode, skepapi.RiskOneReplica}
+	slices.SortFunc(r.all, func(x, y skepapi.Risk) int {
 		return cmp.Or(slices.Index(order, x.Kind)-slices.Index(order, y.Kind), cmp.Compare(x.Text, y.Text))
 	})
 	return r.all, nil
@@ -58,12 +59,12 @@ type riskList struct {
 	now      time.Time
 	v        store.View
 	stranded map[string]schedule.Obstacle
-	all      []cluster.Risk
+	all      []skepapi.Risk
 }
 
 // add adds a risk. s is nil for one of the whole swarm.
-func (r *riskList) add(kind cluster.RiskKind, s *cluster.Service, advice, format string, args ...any) {
-	risk := cluster.Risk{Kind: kind, Text: fmt.Sprintf(format, args...), Advice: advice}
+func (r *riskList) add(kind skepapi.RiskKind, s *cluster.Service, advice, format string, args ...any) {
+	risk := skepapi.Risk{Kind: kind, Text: fmt.Sprintf(format, args...), Advice: advice}
 	if s != nil {
 		risk.ServiceID = s.ID
 	}
@@ -95,12 +96,12 @@ func (r *riskList) data(s *cluster.Service, tasks []*cluster.Task) bool {
 	}
 	switch node := r.v.Node(tasks[0].NodeID).Hostname(); {
 	case !onOneNode(tasks):
-		r.add(cluster.RiskVolume, s, "A replicated database needs nothing more than its own backups. Otherwise: "+advice,
+		r.add(skepapi.RiskVolume, s, "A replicated database needs nothing more than its own backups. Otherwise: "+advice,
 			"Unless %s replicates its data (%s), it loses that of one replica; %s.", s.Spec.Name, list, backup)
 	case kept || len(r.v.Nodes()) == 1 || r.stranded[tasks[0].ID].Reason != "":
-		r.add(cluster.RiskVolume, s, advice, "%s stops with %s, which has its data (%s); %s.", s.Spec.Name, node, list, backup)
+		r.add(skepapi.RiskVolume, s, advice, "%s stops with %s, which has its data (%s); %s.", s.Spec.Name, node, list, backup)
 	default:
-		r.add(cluster.RiskVolume, s, "Set the label "+labels.KeepData+"=true. "+advice,
+		r.add(skepapi.RiskVolume, s, "Set the label "+labels.KeepData+"=true. "+advice,
 			"%s starts elsewhere without its data on %s (%s); %s.", s.Spec.Name, node, list, backup)
 	}
 	return true
@@ -123,7 +124,7 @@ func (r *riskList) placement(s *cluster.Service, tasks []*cluster.Task) {
 	name, together := s.Spec.Name, onOneNode(tasks)
 	for _, t := range tasks {
 		if o, found := r.stranded[t.ID]; found && (o.NoRoom || together) {
-			r.add(cluster.RiskRoom, s, "Add a server, or loosen its reservations and constraints.",
+			r.add(skepapi.RiskRoom, s, "Add a server, or loosen its reservations and constraints.",
 				"%s finds no other node for its replica on %s: %s.", name, r.v.Node(t.NodeID).Hostname(), o.Reason)
 			return
 		}
@@ -131,13 +132,13 @@ func (r *riskList) placement(s *cluster.Service, tasks []*cluster.Task) {
 	switch node := r.v.Node(tasks[0].NodeID).Hostname(); {
 	case !together:
 	case slot.InGroup(s), tasks[0].Slot == 0, slices.ContainsFunc(slot.Uses(r.v, tasks[0]), func(u slot.Use) bool { return u.Keep }):
-		r.add(cluster.RiskOneNode, s, "See its volumes, its constraints and the label "+labels.OneNode+".", "%s is tied to %s, and stops with it.", name, node)
+		r.add(skepapi.RiskOneNode, s, "See its volumes, its constraints and the label "+labels.OneNode+".", "%s is tied to %s, and stops with it.", name, node)
 	case len(tasks) == 1 && s.Options().Fence > 0:
-		r.add(cluster.RiskOneReplica, s, "A shorter "+labels.Fence+" shortens that.", "%s is down until its fence of %v has passed.", name, s.Options().Fence)
+		r.add(skepapi.RiskOneReplica, s, "A shorter "+labels.Fence+" shortens that.", "%s is down until its fence of %v has passed.", name, s.Options().Fence)
 	case len(tasks) == 1:
-		r.add(cluster.RiskOneReplica, s, "Run two replicas, if the program allows that.", "%s is down until its only replica has started elsewhere.", name)
+		r.add(skepapi.RiskOneReplica, s, "Run two replicas, if the program allows that.", "%s is down until its only replica has started elsewhere.", name)
 	default:
-		r.add(cluster.RiskOneNode, s, "Spread them with the label "+labels.Rebalance+"=1.", "%s has all its %d replicas on %s.", name, len(tasks), node)
+		r.add(skepapi.RiskOneNode, s, "Spread them with the label "+labels.Rebalance+"=1.", "%s has all its %d replicas on %s.", name, len(tasks), node)
 	}
 }
 
@@ -146,7 +147,7 @@ func sparesManager(v store.View) bool {
 	all, up := 0, 0
 	for _, n := range v.Nodes() {
 		if n.Manager != nil {
-			if all++; !n.Down() || n.RebootOrder() != nil {
+			if all++; !n.Down() || n.RebootOrdered() {
 				up++
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
@@ -41,17 +42,17 @@ func (a *API) plugins(context.Context, struct{}) (all []cluster.WantedPlugin, _ 
 }
 
 type changeRequest struct {
-	Change cluster.PluginChange
-	Source cluster.PluginSource
+	Change skepapi.PluginChange
+	Source skepapi.PluginSource
 }
 
 // Change writes a new revision of a plugin. source is for an installation or upgrade.
-func (a *API) Change(ctx context.Context, c cluster.PluginChange, source cluster.PluginSource) (cluster.PluginRevision, error) {
+func (a *API) Change(ctx context.Context, c skepapi.PluginChange, source skepapi.PluginSource) (skepapi.PluginRevision, error) {
 	return calls.Ask(ctx, a.calls, "plugin.change", changeRequest{c, source}, a.change)
 }
 
-func (a *API) change(ctx context.Context, req changeRequest) (result cluster.PluginRevision, err error) {
-	result = cluster.PluginRevision{Name: req.Change.Name, Revision: ident.New()}
+func (a *API) change(ctx context.Context, req changeRequest) (result skepapi.PluginRevision, err error) {
+	result = skepapi.PluginRevision{Name: req.Change.Name, Revision: ident.New()}
 	err = a.calls.Edit(ctx, func(v store.View) (changes []store.Change, err error) {
 		if v.Format() < store.FormatFifth {
 			return nil, errs.Unavailablef("plugins on all nodes need a newer skep on every manager")

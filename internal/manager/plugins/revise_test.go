@@ -7,14 +7,15 @@ import (
 	"github.com/moby/moby/api/types/plugin"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestRevisionsOfAPlugin(t *testing.T) {
-	source := cluster.PluginSource{
+	source := skepapi.PluginSource{
 		Digest: "first", RegistryAuth: "auth", Config: plugin.Config{Env: []plugin.Env{{Name: "A", Settable: []string{"value"}}}},
 	}
 	var p *cluster.Plugin
-	change := func(refusal string, c cluster.PluginChange) {
+	change := func(refusal string, c skepapi.PluginChange) {
 		t.Helper()
 		next := &cluster.Plugin{}
 		_, err := revise(next, p, c, source)
@@ -25,18 +26,18 @@ func TestRevisionsOfAPlugin(t *testing.T) {
 			p = next
 		}
 	}
-	change("not installed", cluster.PluginChange{Action: cluster.PluginRemove})
-	change("", cluster.PluginChange{Action: cluster.PluginInstall, Settings: []string{"A=1"}, Disabled: true, Force: true})
-	change("already", cluster.PluginChange{Action: cluster.PluginInstall})
+	change("not installed", skepapi.PluginChange{Action: skepapi.PluginRemove})
+	change("", skepapi.PluginChange{Action: skepapi.PluginInstall, Settings: []string{"A=1"}, Disabled: true, Force: true})
+	change("already", skepapi.PluginChange{Action: skepapi.PluginInstall})
 	source.Digest = "second"
-	if change("", cluster.PluginChange{Action: cluster.PluginUpgrade}); p.Digest != "second" || p.Settings["A"] != "1" || !p.Disabled || p.Force {
+	if change("", skepapi.PluginChange{Action: skepapi.PluginUpgrade}); p.Digest != "second" || p.Settings["A"] != "1" || !p.Disabled || p.Force {
 		t.Errorf("after an upgrade: %+v", p.WantedPlugin)
 	}
-	if change("", cluster.PluginChange{Action: cluster.PluginRemove}); !p.Removed || p.RegistryAuth != "" || len(p.Settings) > 0 {
+	if change("", skepapi.PluginChange{Action: skepapi.PluginRemove}); !p.Removed || p.RegistryAuth != "" || len(p.Settings) > 0 {
 		t.Errorf("after a removal: %+v", p.WantedPlugin)
 	}
-	change("not installed", cluster.PluginChange{Action: cluster.PluginEnable})
-	if change("", cluster.PluginChange{Action: cluster.PluginInstall}); p.Removed || p.Disabled {
+	change("not installed", skepapi.PluginChange{Action: skepapi.PluginEnable})
+	if change("", skepapi.PluginChange{Action: skepapi.PluginInstall}); p.Removed || p.Disabled {
 		t.Errorf("after a second installation: %+v", p.WantedPlugin)
 	}
 }

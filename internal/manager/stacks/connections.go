@@ -11,15 +11,17 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 const connectionsTimeout = 10 * time.Second
 
 // connections asks the nodes what the tasks of a stack are connected to. It returns a warning for each node that does not say.
-func (a *API) connections(ctx context.Context, r sealCall) (all cluster.Connections, warnings []string) {
+func (a *API) connections(ctx context.Context, r sealCall) (all nodeapi.Connections, warnings []string) {
 	ctx, cancel := context.WithTimeout(ctx, connectionsTimeout)
 	defer cancel()
 	v, tasks := a.calls.Store.View(), map[string][]string{} // by node
@@ -30,13 +32,13 @@ func (a *API) connections(ctx context.Context, r sealCall) (all cluster.Connecti
 			}
 		}
 	}
-	all = cluster.Connections{}
+	all = nodeapi.Connections{}
 	var mu sync.Mutex // guards the results
 	var asking sync.WaitGroup
 	for node, ids := range tasks {
 		asking.Go(func() {
-			var answer cluster.Connections
-			raw, err := a.AskNode(ctx, node, cluster.KindConnections, cluster.ConnectionQuery{Stack: r.Stack, Tasks: ids, Nodes: nodeAddrs(v), Doors: r.Add.Doors})
+			var answer nodeapi.Connections
+			raw, err := a.AskNode(ctx, node, nodeapi.KindConnections, nodeapi.ConnectionQuery{Stack: r.Stack, Tasks: ids, Nodes: nodeAddrs(v), Doors: r.Add.Doors})
 			if err == nil {
 				err = json.Unmarshal(raw, &answer)
 			}
@@ -47,7 +49,7 @@ func (a *API) connections(ctx context.Context, r sealCall) (all cluster.Connecti
 					v.Node(node).Hostname(), err))
 			}
 			for _, id := range ids {
-				all[id] = answer[id][:min(len(answer[id]), cluster.MaxConnections)]
+				all[id] = answer[id][:min(len(answer[id]), nodeapi.MaxConnections)]
 			}
 		})
 	}
@@ -64,7 +66,7 @@ func nodeAddrs(v store.View) (all []netip.Addr) {
 }
 
 // cutConnections returns a violation for each connection of a stack's services that the new seal next would cut.
-func cutConnections(v store.View, stack string, next *cluster.Seal, all cluster.Connections) (found []seal.Violation) {
+func cutConnections(v store.View, stack string, next *cluster.Seal, all nodeapi.Connections) (found []seal.Violation) {
 	for _, s := range servicesOf(v, stack) {
 		for _, t := range v.TasksOf(s.ID) {
 			for _, to := range all[t.ID] {
@@ -77,7 +79,7 @@ func cutConnections(v store.View, stack string, next *cluster.Seal, all cluster.
 				case inOverlay && d.Service == "" || !inOverlay && !cluster.SuitsDoor(to): // no door could keep it open
 					x.Reason = fmt.Sprintf("connects to %s, which the seal would cut", to)
 				default:
-					x.Reason = fmt.Sprintf("connects to %s, which the seal would cut; '%s' keeps it open", d, cluster.OpenCommand(stack, d))
+					x.Reason = fmt.Sprintf("connects to %s, which the seal would cut; '%s' keeps it open", d, advice.OpenCommand(stack, d))
 				}
 				if !slices.Contains(found, x) {
 					found = append(found, x)

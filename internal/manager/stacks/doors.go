@@ -9,13 +9,15 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // checkDoorVersions returns an error if a request has doors, and a manager would drop them or a node not know them.
-func checkDoorVersions(v store.View, r cluster.SealRequest) error {
+func checkDoorVersions(v store.View, r skepapi.SealRequest) error {
 	if len(r.Add.Doors) == 0 {
 		return nil
 	}
@@ -111,7 +113,7 @@ func sealWarnings(v store.View, stack string, seal *cluster.Seal) (all []string)
 	for _, d := range seal.Doors {
 		if d.Service != "" && store.DoorService(v, d) == nil {
 			all = append(all, fmt.Sprintf("the door to %s is closed, because that service was removed or has left its network. To open it to "+
-				"the service that has this name now, run '%s'", d, cluster.OpenCommand(stack, d)))
+				"the service that has this name now, run '%s'", d, advice.OpenCommand(stack, d)))
 		}
 	}
 	for _, id := range seal.DoorNetworks() {

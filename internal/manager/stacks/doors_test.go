@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestDoorsAreRefusedBesideAnOlderNode(t *testing.T) {
@@ -16,7 +17,7 @@ func TestDoorsAreRefusedBesideAnOlderNode(t *testing.T) {
 	if err := st.Apply(1, store.Entry{Changes: []store.Change{store.Nodes.Create(old)}}); err != nil {
 		t.Fatal(err)
 	}
-	var r cluster.SealRequest
+	var r skepapi.SealRequest
 	if err := checkDoorVersions(st.View(), r); err != nil {
 		t.Errorf("without a door: %v", err)
 	}

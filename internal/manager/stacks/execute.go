@@ -118,7 +118,7 @@ func (x *record) checkGrant() error {
 		return nil
 	}
 	g := store.Grants.Get(x.v, x.Open.Grant)
-	if g == nil || !g.Expires.IsZero() && x.now.After(g.Expires) || g.Flags() != x.Open.GrantRights.Flags() {
+	if g == nil || !g.Expires.IsZero() && x.now.After(g.Expires) || !g.ClientRights.Equal(x.Open.GrantRights) {
 		return fmt.Errorf("the access of %s has ended or changed", x.Open.Client.Name)
 	}
 	return nil

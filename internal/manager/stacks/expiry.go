@@ -8,16 +8,17 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const maxExpiry = 366 * 24 * time.Hour
 
 // SetExpiry sets or removes the time at which a stack is removed with its volumes, and returns it.
-func (a *API) SetExpiry(ctx context.Context, c cluster.StackCall[cluster.ExpiryRequest]) (time.Time, error) {
+func (a *API) SetExpiry(ctx context.Context, c cluster.StackCall[skepapi.ExpiryRequest]) (time.Time, error) {
 	return calls.Ask(ctx, a.calls, "stack.expiry", c, a.setExpiry)
 }
 
-func (a *API) setExpiry(ctx context.Context, c cluster.StackCall[cluster.ExpiryRequest]) (at time.Time, err error) {
+func (a *API) setExpiry(ctx context.Context, c cluster.StackCall[skepapi.ExpiryRequest]) (at time.Time, err error) {
 	if c.Body.After != 0 {
 		at = time.Now().UTC().Add(c.Body.After)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func sealedStack(v store.View, name string) (*cluster.Stack, error) {
@@ -20,15 +21,15 @@ func sealedStack(v store.View, name string) (*cluster.Stack, error) {
 }
 
 // ImageRights returns the rights of a sealed stack.
-func (a *API) ImageRights(ctx context.Context, stack string) (cluster.ImageRights, error) {
+func (a *API) ImageRights(ctx context.Context, stack string) (nodeapi.ImageRights, error) {
 	return calls.Ask(ctx, a.calls, "stack.images", stack, a.imageRights)
 }
 
-func (a *API) imageRights(_ context.Context, stack string) (cluster.ImageRights, error) {
+func (a *API) imageRights(_ context.Context, stack string) (nodeapi.ImageRights, error) {
 	v := a.calls.Store.View()
 	s, err := sealedStack(v, stack)
 	if err != nil {
-		return cluster.ImageRights{}, err
+		return nodeapi.ImageRights{}, err
 	}
 	return seal.ImageRights(v, s), nil
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -66,7 +68,7 @@ func (j *judge) stalled(x *record) bool {
 		return false
 	}
 	movesData := func(s *cluster.Service) bool { // only the shown status says so, not the stored one
-		return cluster.ReasonOfUpdate(j.ShowService(x.v, s).UpdateStatus) == cluster.AwaitsMove
+		return statustext.ReasonOfUpdate(j.ShowService(x.v, s).UpdateStatus) == statustext.AwaitsMove
 	}
 	mayTakeLong := func(name string) bool {
 		s := x.service(name)
@@ -168,7 +170,7 @@ const nodeRecovery = 5 * time.Minute
 
 // nodeFails reports whether a node, or the network between nodes, has a problem that makes requests fail whatever was deployed.
 func (j *judge) nodeFails(x *record) bool {
-	return slices.ContainsFunc(j.Problems(x.now, x.v), func(p cluster.ProblemStatus) bool {
+	return slices.ContainsFunc(j.Problems(x.now, x.v), func(p skepapi.ProblemStatus) bool {
 		switch kind := health.Kind(p.Condition); {
 		case p.ServiceID != "" || p.Stack != "" || kind == health.DiskFilling:
 			return false

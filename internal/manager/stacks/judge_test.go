@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 func TestACommitDoesNotStallWhileItsDataMoves(t *testing.T) {
@@ -16,7 +17,7 @@ func TestACommitDoesNotStallWhileItsDataMoves(t *testing.T) {
 	if err := st.Apply(1, store.Entry{Changes: []store.Change{store.Services.Create(&cluster.Service{ID: "db", Spec: spec})}}); err != nil {
 		t.Fatal(err)
 	}
-	for shown, want := range map[string]bool{cluster.WaitsForMove: false, "update in progress": true} {
+	for shown, want := range map[string]bool{statustext.WaitsForMove: false, "update in progress": true} {
 		j := &judge{active: time.Unix(1, 0), Loop: &Loop{ShowService: func(store.View, *cluster.Service) swarm.Service {
 			return swarm.Service{UpdateStatus: &swarm.UpdateStatus{Message: shown}}
 		}}}

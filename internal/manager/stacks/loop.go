@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -37,7 +38,7 @@ type Loop struct {
 	ShowTasks   func(v store.View, serviceID string, present bool) []swarm.Task
 	Execute     Execute
 	Counts      Counts
-	Problems    func(time.Time, store.View) []cluster.ProblemStatus
+	Problems    func(time.Time, store.View) []skepapi.ProblemStatus
 	Dial        Dialer                                            // reaches the ingress network
 	Visit       func(ctx context.Context, serviceID string) error // see gateways.API.Visit
 	Health      *health.Board

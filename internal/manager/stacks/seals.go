@@ -20,6 +20,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -30,17 +32,17 @@ func (a *API) LocalSeals() cluster.Seals { return a.calls.Store.View().Seals() }
 func (a *API) LocalPreviews() cluster.Previews { return store.Previews(a.calls.Store.View()) }
 
 // Seals lists the sealed stacks.
-func (a *API) Seals(ctx context.Context) ([]cluster.SealStatus, error) {
+func (a *API) Seals(ctx context.Context) ([]skepapi.SealStatus, error) {
 	return calls.Ask(ctx, a.calls, "seals", struct{}{}, a.seals)
 }
 
-func (a *API) seals(context.Context, struct{}) ([]cluster.SealStatus, error) {
-	v, all := a.calls.Store.View(), []cluster.SealStatus{}
+func (a *API) seals(context.Context, struct{}) ([]skepapi.SealStatus, error) {
+	v, all := a.calls.Store.View(), []skepapi.SealStatus{}
 	for _, s := range store.Stacks.List(v) {
 		if s.Seal == nil {
 			continue
 		}
-		st := cluster.SealStatus{Stack: s.Name, Seal: *s.Seal, Warnings: sealWarnings(v, s.Name, s.Seal)}
+		st := skepapi.SealStatus{Stack: s.Name, Seal: *s.Seal, Warnings: sealWarnings(v, s.Name, s.Seal)}
 		for _, t := range tasksBefore(v, s) {
 			st.Replacing = append(st.Replacing, v.Service(t.ServiceID).Spec.Name)
 		}
@@ -51,20 +53,20 @@ func (a *API) seals(context.Context, struct{}) ([]cluster.SealStatus, error) {
 }
 
 type sealCall struct {
-	cluster.SealRequest
+	skepapi.SealRequest
 	Stack string
 }
 
 // Seal seals a stack, which need not exist yet, or changes its seal. A new seal replaces the stack's tasks as an update
 // does. If anything does not fit, the error lists it and nothing changes.
-func (a *API) Seal(ctx context.Context, stack string, r cluster.SealRequest) (cluster.SealStatus, error) {
+func (a *API) Seal(ctx context.Context, stack string, r skepapi.SealRequest) (skepapi.SealStatus, error) {
 	if v := a.calls.Store.View(); v.Format() < store.FormatEighth && len(r.Add.Doors) > 0 { // the leader may not know doors
-		return cluster.SealStatus{}, checkDoorVersions(v, r)
+		return skepapi.SealStatus{}, checkDoorVersions(v, r)
 	}
 	return calls.Ask(ctx, a.calls, "stack.seal", sealCall{r, stack}, a.seal)
 }
 
-func (a *API) seal(ctx context.Context, r sealCall) (st cluster.SealStatus, err error) {
+func (a *API) seal(ctx context.Context, r sealCall) (st skepapi.SealStatus, err error) {
 	// A task that is stopping does not get the limits. It is usually left from a deploy, and ends in a moment.
 	waitCtx, cancel := context.WithTimeout(ctx, stopWait)
 	defer cancel()
@@ -72,7 +74,7 @@ func (a *API) seal(ctx context.Context, r sealCall) (st cluster.SealStatus, err 
 		v := a.calls.Store.View()
 		return v.Seals()[r.Stack] != nil || len(stopping(v, r.Stack)) == 0, nil
 	})
-	var connections cluster.Connections
+	var connections nodeapi.Connections
 	var warnings []string
 	if a.calls.Store.View().Seals()[r.Stack] == nil && !r.Force && a.AskNode != nil && len(r.Add.Doors) <= maxSealChanges {
 		connections, warnings = a.connections(ctx, r)
@@ -108,8 +110,8 @@ func stopping(v store.View, stack string) (names []string) {
 }
 
 // planSeal returns the changes that seal a stack. It applies them to fork.
-func planSeal(fork *store.Store, r sealCall, connections cluster.Connections, now time.Time) (
-	st cluster.SealStatus, changes []store.Change, err error,
+func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, now time.Time) (
+	st skepapi.SealStatus, changes []store.Change, err error,
 ) {
 	v := fork.View()
 	if err := cmp.Or(CheckVersions(v), checkDoorVersions(v, r.SealRequest)); err != nil {
@@ -191,7 +193,7 @@ func DefaultSeal(v store.View) *cluster.Seal {
 	return &cluster.Seal{Memory: slices.Min(memory) / 4 * 3 / mebibyte * mebibyte, NanoCPUs: slices.Min(cpus) / 4 * 3}
 }
 
-func changedSeal(old *cluster.Seal, r cluster.SealRequest) (*cluster.Seal, error) {
+func changedSeal(old *cluster.Seal, r skepapi.SealRequest) (*cluster.Seal, error) {
 	s := *old
 	s.Memory, s.NanoCPUs = cmp.Or(r.Memory, s.Memory), cmp.Or(r.NanoCPUs, s.NanoCPUs)
 	return &s, cmp.Or(
@@ -308,17 +310,17 @@ func unsettled(before, after store.View, stack string) (found []seal.Violation) 
 }
 
 // Unseal removes the seal of a stack, and replaces its tasks as an update does.
-func (a *API) Unseal(ctx context.Context, stack string) (cluster.SealStatus, error) {
+func (a *API) Unseal(ctx context.Context, stack string) (skepapi.SealStatus, error) {
 	return calls.Ask(ctx, a.calls, "stack.unseal", stack, a.unseal)
 }
 
-func (a *API) unseal(ctx context.Context, stack string) (st cluster.SealStatus, err error) {
+func (a *API) unseal(ctx context.Context, stack string) (st skepapi.SealStatus, err error) {
 	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		seals := v.Seals()
 		if seals[stack] == nil {
 			return nil, errs.NotFoundf("the stack %.255s is not sealed", stack)
 		}
-		st = cluster.SealStatus{Stack: stack, Seal: *seals[stack]}
+		st = skepapi.SealStatus{Stack: stack, Seal: *seals[stack]}
 		for _, g := range store.Grants.List(v) { // it would no longer be confined in its other stacks
 			current := store.Previews(v).CurrentStacks(g.ClientRights)
 			if slices.Contains(current, stack) && g.Role.Includes(cluster.RoleOperate) && len(current) > 1 {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -84,7 +85,7 @@ func (j *judge) answers(ctx context.Context, x *record, s *cluster.Service) bool
 	case err := <-p.result:
 		p.result, p.next, p.works = nil, x.now.Add(probeEvery), err == nil
 		if errors.Is(err, errUnreachable) {
-			p.works = p.failure == "" && !slices.ContainsFunc(j.Problems(x.now, x.v), func(p cluster.ProblemStatus) bool {
+			p.works = p.failure == "" && !slices.ContainsFunc(j.Problems(x.now, x.v), func(p skepapi.ProblemStatus) bool {
 				return p.ServiceID == s.ID && p.Condition == string(health.Site)
 			})
 		} else if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -183,7 +184,7 @@ func (x *record) begin(open *cluster.OpenDeploy, undo bool, counts Counts) {
 	for _, s := range x.v.Services() {
 		if _, saved := open.Before[s.Spec.Name]; !saved && x.service(s.Spec.Name) != nil && (watched || s.RegistryAuth != "") {
 			open.Before[s.Spec.Name] = cluster.FormerService{
-				Spec: s.Spec, RegistryAuth: s.RegistryAuth, Baseline: counts(s.ID, x.now.Add(-cluster.RequestHistory), x.now),
+				Spec: s.Spec, RegistryAuth: s.RegistryAuth, Baseline: counts(s.ID, x.now.Add(-skepapi.RequestHistory), x.now),
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -89,7 +90,7 @@ func (j *judge) checkTraffic(x *record) {
 
 // newProblem returns the oldest problem that a changed service has got since a watched deploy began, or nil. What a
 // failing node may have caused does not count.
-func (j *judge) newProblem(x *record) (oldest *cluster.ProblemStatus) {
+func (j *judge) newProblem(x *record) (oldest *skepapi.ProblemStatus) {
 	watched := func(name string) bool { return x.service(name).Options().UpdateWatch > 0 }
 	if rollsBack := x.Open.Before != nil; !rollsBack || !slices.ContainsFunc(x.Open.Services, watched) {
 		return nil

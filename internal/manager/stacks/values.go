@@ -12,21 +12,22 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Values returns what a deploy of a stack adds to its files. Another client's stack looks like one without values.
-func (a *API) Values(ctx context.Context, c cluster.StackCall[cluster.ValuesQuery]) (cluster.DeployInput, error) {
+func (a *API) Values(ctx context.Context, c cluster.StackCall[skepapi.ValuesQuery]) (skepapi.DeployInput, error) {
 	return calls.Ask(ctx, a.calls, "stack.values", c, a.values)
 }
 
-func (a *API) values(_ context.Context, c cluster.StackCall[cluster.ValuesQuery]) (in cluster.DeployInput, _ error) {
+func (a *API) values(_ context.Context, c cluster.StackCall[skepapi.ValuesQuery]) (in skepapi.DeployInput, _ error) {
 	v := a.calls.Store.View()
 	s := cmp.Or(store.Stacks.Get(v, c.Stack), &cluster.Stack{})
 	if !c.Rights.HasStack(c.Stack) {
 		return in, nil
 	}
-	in = cluster.DeployInput{StackValues: s.Values, AgeKey: s.AgeKey, Preview: s.Preview, Expires: s.Expires, Follows: s.Follow != nil}
+	in = skepapi.DeployInput{StackValues: s.Values, AgeKey: s.AgeKey, Preview: s.Preview, Expires: s.Expires, Follows: s.Follow != nil}
 	if s.Preview != nil {
 		of := cmp.Or(store.Stacks.Get(v, s.Preview.Of), &cluster.Stack{})
 		in.StackValues, in.AgeKey, in.Site = of.PreviewValues, of.PreviewAgeKey, of.Values.Site
@@ -61,16 +62,16 @@ func onlyNames(all map[string][]byte) map[string][]byte {
 }
 
 // SetValues changes the values of a stack or of its previews.
-func (a *API) SetValues(ctx context.Context, c cluster.StackCall[cluster.ValuesChange]) (struct{}, error) {
+func (a *API) SetValues(ctx context.Context, c cluster.StackCall[skepapi.ValuesChange]) (struct{}, error) {
 	return calls.Ask(ctx, a.calls, "stack.set", c, a.setValues)
 }
 
-func (a *API) setValues(ctx context.Context, c cluster.StackCall[cluster.ValuesChange]) (struct{}, error) {
+func (a *API) setValues(ctx context.Context, c cluster.StackCall[skepapi.ValuesChange]) (struct{}, error) {
 	return struct{}{}, Edit(ctx, a.calls, c.Stack, func(v store.View, s *cluster.Stack) (err error) {
 		if err := checkClient(c.Rights, s, "set its values"); err != nil {
 			return err
 		}
-		switch onlyGenerates := reflect.DeepEqual(c.Body, cluster.ValuesChange{Generate: c.Body.Generate}) && len(c.Body.Generate) > 0; {
+		switch onlyGenerates := reflect.DeepEqual(c.Body, skepapi.ValuesChange{Generate: c.Body.Generate}) && len(c.Body.Generate) > 0; {
 		case s.Preview != nil && !onlyGenerates:
 			return errs.Conflictf("the stack %s is a preview: use 'skep stack set --previews %s'", s.Name, s.Preview.Of)
 		case c.Body.Previews && (len(c.Body.Generate) > 0 || c.Body.UseDefaultHost):
@@ -96,7 +97,7 @@ func (a *API) setValues(ctx context.Context, c cluster.StackCall[cluster.ValuesC
 const generatedBytes = 32
 
 // withGenerated returns c with a random value for each variable in c.Body.Generate that has no value in stored or in c.
-func withGenerated(c cluster.StackCall[cluster.ValuesChange], stored cluster.StackValues) cluster.StackCall[cluster.ValuesChange] {
+func withGenerated(c cluster.StackCall[skepapi.ValuesChange], stored cluster.StackValues) cluster.StackCall[skepapi.ValuesChange] {
 	c.Body.Variables = maps.Collect(maps.All(c.Body.Variables))
 	for _, name := range c.Body.Generate {
 		if stored.Variables[name] == "" && c.Body.Variables[name] == nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // admin is cluster.VariableWriter.Client for a client with all rights.
@@ -33,7 +34,7 @@ func withWriter(v cluster.StackValues, client string, isWriter func(name string,
 
 // applyChange returns v with a change, and with its client as the writer of the variables that it sets. An admin stays
 // the writer of a variable if another client sets it to the same value.
-func applyChange(v cluster.StackValues, c cluster.StackCall[cluster.ValuesChange]) (cluster.StackValues, error) {
+func applyChange(v cluster.StackValues, c cluster.StackCall[skepapi.ValuesChange]) (cluster.StackValues, error) {
 	v, err := c.Body.Apply(v)
 	if err != nil {
 		return v, err
@@ -56,7 +57,7 @@ func setMissingWriters(s *cluster.Stack, client string) {
 
 // foreignVariables returns the variables that a limited client other than the caller has set, each with that client's name.
 // A variable without a writer counts as the caller's own, unless an admin asks about a sealed stack.
-func foreignVariables(v cluster.StackValues, sealed bool, c cluster.StackCall[cluster.ValuesQuery]) map[string]string {
+func foreignVariables(v cluster.StackValues, sealed bool, c cluster.StackCall[skepapi.ValuesQuery]) map[string]string {
 	vars, foreign := v.AllVariables(), map[string]string{}
 	if len(vars) == 0 {
 		return nil

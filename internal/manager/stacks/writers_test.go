@@ -7,18 +7,19 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestVariablesOfOtherLimitedClientsAreForeign(t *testing.T) {
 	s := &cluster.Stack{Values: cluster.StackValues{Variables: map[string]string{"OLD": "from 1.2"}}}
 	rights := map[string]*cluster.ClientRights{"dev": {}, "ci": {}}
 	set := func(client, name string, site *cluster.StackSite) {
-		change := cluster.ValuesChange{Variables: map[string]*string{name: new("1")}, Site: site}
-		s.Values, _ = applyChange(s.Values, cluster.StackCall[cluster.ValuesChange]{Rights: rights[client], Client: client, Body: change})
+		change := skepapi.ValuesChange{Variables: map[string]*string{name: new("1")}, Site: site}
+		s.Values, _ = applyChange(s.Values, cluster.StackCall[skepapi.ValuesChange]{Rights: rights[client], Client: client, Body: change})
 	}
 	check := func(client, want string) {
 		t.Helper()
-		foreign := foreignVariables(s.Values, s.Seal != nil, cluster.StackCall[cluster.ValuesQuery]{Rights: rights[client], Client: client})
+		foreign := foreignVariables(s.Values, s.Seal != nil, cluster.StackCall[skepapi.ValuesQuery]{Rights: rights[client], Client: client})
 		if got := strings.Join(slices.Sorted(maps.Keys(foreign)), " "); got != want {
 			t.Errorf("for %q: got %q, want %q", client, got, want)
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -16,15 +17,15 @@ func TestADumpReplacesOnlyWhatItHas(t *testing.T) {
 	shop := &cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}
 	for _, c := range []struct {
 		service string
-		req     cluster.RestoreRequest
+		req     skepapi.RestoreRequest
 		want    string // the volumes that are replaced, or a part of the error
 	}{
-		{"shop_db", cluster.RestoreRequest{}, "[shop_dbdata]"},
-		{"shop_db", cluster.RestoreRequest{As: "shop_old"}, "as a new volume"},
-		{"shop_db", cluster.RestoreRequest{Volume: "bank_dbdata"}, "no volume bank_dbdata"},
-		{"bank_db", cluster.RestoreRequest{}, "not found"},
-		{"shop_wiki", cluster.RestoreRequest{}, "--volume NAME"},
-		{"shop_wiki", cluster.RestoreRequest{Volume: "shop_pages"}, "[shop_pages]"},
+		{"shop_db", skepapi.RestoreRequest{}, "[shop_dbdata]"},
+		{"shop_db", skepapi.RestoreRequest{As: "shop_old"}, "as a new volume"},
+		{"shop_db", skepapi.RestoreRequest{Volume: "bank_dbdata"}, "no volume bank_dbdata"},
+		{"bank_db", skepapi.RestoreRequest{}, "not found"},
+		{"shop_wiki", skepapi.RestoreRequest{}, "--volume NAME"},
+		{"shop_wiki", skepapi.RestoreRequest{Volume: "shop_pages"}, "[shop_pages]"},
 	} {
 		l := newLeader(t)
 		l.AddDatabase("shop_db", "a", dump, load)

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestAVolumeWithoutLabelsBelongsToTheStackWithTheLongestName(t *testing.T) {
@@ -22,15 +23,15 @@ func TestAVolumeWithoutLabelsBelongsToTheStackWithTheLongestName(t *testing.T) {
 	}
 	actions := map[string]func(*API) error{
 		"move": func(a *API) error {
-			_, err := a.Move(ctx, name, cluster.MoveRequest{Node: "b"}, shop)
+			_, err := a.Move(ctx, name, skepapi.MoveRequest{Node: "b"}, shop)
 			return err
 		},
 		"empty": func(a *API) error {
-			_, err := a.Move(ctx, name, cluster.MoveRequest{Node: "b", Source: cluster.FromEmpty}, shop)
+			_, err := a.Move(ctx, name, skepapi.MoveRequest{Node: "b", Source: cluster.FromEmpty}, shop)
 			return err
 		},
 		"restore over": func(a *API) error {
-			_, err := a.Restore(ctx, "own", cluster.RestoreRequest{}, shop)
+			_, err := a.Restore(ctx, "own", skepapi.RestoreRequest{}, shop)
 			return err
 		},
 		"remove": func(a *API) error {
@@ -75,11 +76,11 @@ func TestASealedStackOwnsAllVolumesWithItsPrefix(t *testing.T) {
 	red := &cluster.ClientRights{Role: cluster.RoleOperate, Labels: []string{"team=red"}}
 	for action, do := range map[string]func(*API, *cluster.ClientRights) error{
 		"move": func(a *API, r *cluster.ClientRights) error {
-			_, err := a.Move(t.Context(), name, cluster.MoveRequest{Node: "b"}, r)
+			_, err := a.Move(t.Context(), name, skepapi.MoveRequest{Node: "b"}, r)
 			return err
 		},
 		"restore as": func(a *API, r *cluster.ClientRights) error {
-			_, err := a.Restore(t.Context(), "old", cluster.RestoreRequest{As: "shop_pg_copy"}, r)
+			_, err := a.Restore(t.Context(), "old", skepapi.RestoreRequest{As: "shop_pg_copy"}, r)
 			return err
 		},
 		"name a new volume": func(a *API, r *cluster.ClientRights) error {
@@ -97,7 +98,7 @@ func TestASealedStackOwnsAllVolumesWithItsPrefix(t *testing.T) {
 			l.AddService("shop_app", 1, nil, "team=red")
 			l.addBackup("old", "shop_app", "a", name)
 			if err := do(l.api, rights); (err == nil) != (rights == shop) {
-				t.Errorf("%s with %s: %v", action, rights.Flags(), err)
+				t.Errorf("%s with %+v: %v", action, rights, err)
 			}
 		}
 	}
@@ -109,12 +110,12 @@ func TestASealedStackHasFewRestoresAtATime(t *testing.T) {
 	l.AddService("shop_app", 1, nil)
 	l.addBackup("old", "shop_app", "a", "shop_data")
 	for i := range maxSealedBusy + 1 {
-		_, err := l.api.Restore(t.Context(), "old", cluster.RestoreRequest{As: fmt.Sprint("shop_copy", i)}, shop)
+		_, err := l.api.Restore(t.Context(), "old", skepapi.RestoreRequest{As: fmt.Sprint("shop_copy", i)}, shop)
 		if (err == nil) != (i < maxSealedBusy) {
 			t.Errorf("restore %d: %v", i+1, err)
 		}
 	}
-	if _, err := l.api.Restore(t.Context(), "old", cluster.RestoreRequest{As: "shop_admin"}, nil); err != nil {
+	if _, err := l.api.Restore(t.Context(), "old", skepapi.RestoreRequest{As: "shop_admin"}, nil); err != nil {
 		t.Errorf("an admin's restore: %v", err)
 	}
 }

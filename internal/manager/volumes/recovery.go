@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
@@ -21,7 +22,7 @@ import (
 // LostSwarm is a backup of a swarm's state in a target. It is for a host that is in no swarm, and writes nothing to the
 // target.
 type LostSwarm struct {
-	request  cluster.RecoveryRequest // Until is the limit for volumes
+	request  skepapi.RecoveryRequest // Until is the limit for volumes
 	runner   *restic.Runner
 	target   cluster.BackupTarget
 	repo     *restic.Repo
@@ -36,7 +37,7 @@ func isState(s restic.Snapshot) bool {
 func swarmOf(s restic.Snapshot) string { return strings.Join(s.Tag("swarm"), ",") }
 
 // FindSwarm opens a target and finds the state in it.
-func FindSwarm(ctx context.Context, runner *restic.Runner, r cluster.RecoveryRequest) (s *LostSwarm, err error) {
+func FindSwarm(ctx context.Context, runner *restic.Runner, r skepapi.RecoveryRequest) (s *LostSwarm, err error) {
 	if r.StateOnly && r.ReadOnly {
 		return nil, errs.Invalidf("a drill cannot restore only the state: the nodes of the real swarm could connect to it")
 	}
@@ -94,7 +95,7 @@ func (s *LostSwarm) Write(ctx context.Context, w io.Writer) error {
 
 // Prepare turns the state in st into that of a swarm which waits for its recovery, and returns what that brings back.
 // No one else may write to st.
-func (s *LostSwarm) Prepare(ctx context.Context, st *store.Store) (plan cluster.RecoveryPlan, err error) {
+func (s *LostSwarm) Prepare(ctx context.Context, st *store.Store) (plan skepapi.RecoveryPlan, err error) {
 	apply := func(changes ...store.Change) {
 		if err == nil && len(changes) > 0 {
 			if err = st.Apply(st.View().Index()+1, store.Entry{At: time.Now(), Changes: changes}); err != nil {
@@ -144,7 +145,7 @@ func (s *LostSwarm) Prepare(ctx context.Context, st *store.Store) (plan cluster.
 }
 
 // PrepareState is Prepare for RecoveryRequest.StateOnly. It only gives the target the access of the request.
-func (s *LostSwarm) PrepareState(st *store.Store) (plan cluster.RecoveryPlan, err error) {
+func (s *LostSwarm) PrepareState(st *store.Store) (plan skepapi.RecoveryPlan, err error) {
 	v := st.View()
 	t, err := s.updatedTarget(v)
 	if err != nil {
@@ -270,16 +271,16 @@ func pauseFollowing(v store.View, r *cluster.Recovery, now time.Time) (changes [
 }
 
 // Recovery returns what the restore of the swarm brings back. It returns errdefs.ErrNotFound if there is none.
-func (a *API) Recovery(ctx context.Context) (cluster.RecoveryPlan, error) {
+func (a *API) Recovery(ctx context.Context) (skepapi.RecoveryPlan, error) {
 	return calls.Ask(ctx, a.calls, "recovery", none{}, a.recovery)
 }
 
 var errNoRecovery = errs.NotFoundf("this swarm is not being restored")
 
-func (a *API) recovery(context.Context, none) (cluster.RecoveryPlan, error) {
+func (a *API) recovery(context.Context, none) (skepapi.RecoveryPlan, error) {
 	v := a.calls.Store.View()
 	if v.Recovery() == nil {
-		return cluster.RecoveryPlan{}, errNoRecovery
+		return skepapi.RecoveryPlan{}, errNoRecovery
 	}
 	return backup.PlanRecovery(v), nil
 }

@@ -13,22 +13,23 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 type serviceRestoreReq struct {
-	cluster.ServiceRestore
+	skepapi.ServiceRestore
 	Rights *cluster.ClientRights
 }
 
 // RestoreService chooses the backups of a service for a time, and begins to restore them one after the other.
-func (a *API) RestoreService(ctx context.Context, req cluster.ServiceRestore, rights *cluster.ClientRights) (cluster.RestorePlan, error) {
+func (a *API) RestoreService(ctx context.Context, req skepapi.ServiceRestore, rights *cluster.ClientRights) (skepapi.RestorePlan, error) {
 	if a.calls.Store.View().Format() < store.FormatEighth { // an earlier leader would begin all transfers at once
-		return cluster.RestorePlan{}, errs.NotImplementedf("this needs skep 1.3 or later on every manager")
+		return skepapi.RestorePlan{}, errs.NotImplementedf("this needs skep 1.3 or later on every manager")
 	}
 	return calls.Ask(ctx, a.calls, "backup.restore.service", serviceRestoreReq{req, rights}, a.restoreService)
 }
 
-func (a *API) restoreService(ctx context.Context, r serviceRestoreReq) (cluster.RestorePlan, error) {
+func (a *API) restoreService(ctx context.Context, r serviceRestoreReq) (skepapi.RestorePlan, error) {
 	plan, err := a.planServiceRestore(ctx, r)
 	if err != nil || r.DryRun {
 		return plan, err
@@ -55,12 +56,12 @@ func (a *API) restoreService(ctx context.Context, r serviceRestoreReq) (cluster.
 }
 
 // planServiceRestore chooses the backups to restore, and returns an error unless all their restores could begin now.
-func (a *API) planServiceRestore(ctx context.Context, r serviceRestoreReq) (cluster.RestorePlan, error) {
+func (a *API) planServiceRestore(ctx context.Context, r serviceRestoreReq) (skepapi.RestorePlan, error) {
 	v := a.calls.Store.View()
 	backups, _ := a.backups(ctx, none{}) // neither list fails
 	volumes, _ := a.volumes(ctx, none{})
 	backups = slices.DeleteFunc(backups, func(b cluster.Backup) bool { return r.Rights != nil && !r.Rights.Owns(b.Labels) })
-	volumes = slices.DeleteFunc(volumes, func(x cluster.NodeVolume) bool { return !mayHandle(v, r.Rights, x.Name, x.Labels) })
+	volumes = slices.DeleteFunc(volumes, func(x skepapi.NodeVolume) bool { return !mayHandle(v, r.Rights, x.Name, x.Labels) })
 	for i, x := range volumes {
 		volumes[i].Services = slices.DeleteFunc(x.Services, func(name string) bool {
 			s := v.ServiceByName(name)

@@ -14,12 +14,14 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/cronspec"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
@@ -35,36 +37,36 @@ const (
 )
 
 // Targets lists the targets.
-func (a *API) Targets(ctx context.Context) ([]cluster.TargetStatus, error) {
+func (a *API) Targets(ctx context.Context) ([]skepapi.TargetStatus, error) {
 	return calls.Ask(ctx, a.calls, "backup.targets", none{}, a.targets)
 }
 
-func (a *API) targets(context.Context, none) ([]cluster.TargetStatus, error) {
-	v, list := a.calls.Store.View(), []cluster.TargetStatus{}
+func (a *API) targets(context.Context, none) ([]skepapi.TargetStatus, error) {
+	v, list := a.calls.Store.View(), []skepapi.TargetStatus{}
 	for _, t := range store.BackupTargets.List(v) {
 		list = append(list, targetStatus(v, t))
 	}
 	return list, nil
 }
 
-func targetStatus(v store.View, t *cluster.BackupTarget) cluster.TargetStatus {
-	status := cluster.TargetStatus{
+func targetStatus(v store.View, t *cluster.BackupTarget) skepapi.TargetStatus {
+	status := skepapi.TargetStatus{
 		Name: t.Name, URL: t.URL, Schedule: t.Schedule, Check: cmp.Or(t.Check, never), HostKey: restic.Fingerprint(t.HostKey),
 		MinKeep: t.Floor().String(), ReadOnly: t.ReadOnly, Default: v.Target("") == nil || v.Target("").ID == t.ID,
 	}
 	if t.Displaced {
-		status.Owner = t.Owner.String()
+		status.Owner = advice.TargetOwner(t.Owner)
 	}
 	return status
 }
 
 // PutTarget adds a target after it has tried it, or changes the one of that name. A target of another swarm becomes
 // read-only, unless the request takes it over.
-func (a *API) PutTarget(ctx context.Context, r cluster.TargetRequest) (cluster.TargetStatus, error) {
+func (a *API) PutTarget(ctx context.Context, r skepapi.TargetRequest) (skepapi.TargetStatus, error) {
 	return calls.Ask(ctx, a.calls, "backup.target.put", r, a.putTarget)
 }
 
-func (a *API) putTarget(ctx context.Context, r cluster.TargetRequest) (status cluster.TargetStatus, err error) {
+func (a *API) putTarget(ctx context.Context, r skepapi.TargetRequest) (status skepapi.TargetStatus, err error) {
 	v := a.calls.Store.View()
 	t, err := requestedTarget(v, r)
 	if err != nil {
@@ -109,7 +111,7 @@ func (a *API) owner() backup.Ownership {
 }
 
 // requestedTarget returns the target that a request asks for. Its ReadOnly is the user's wish, whoever owns the target.
-func requestedTarget(v store.View, r cluster.TargetRequest) (_ *cluster.BackupTarget, err error) {
+func requestedTarget(v store.View, r skepapi.TargetRequest) (_ *cluster.BackupTarget, err error) {
 	t := cluster.BackupTarget{ID: ident.New(), Name: r.Name, Schedule: "@hourly", Check: "@weekly"}
 	old := store.BackupTargets.Named(v, r.Name)
 	if old != nil {
@@ -122,7 +124,7 @@ func requestedTarget(v store.View, r cluster.TargetRequest) (_ *cluster.BackupTa
 	t.AccessKey, t.SecretKey, t.Region = cmp.Or(r.AccessKey, t.AccessKey), cmp.Or(r.SecretKey, t.SecretKey), cmp.Or(r.Region, t.Region)
 	t.CACert, t.SSHKey, t.HostKey = cmp.Or(r.CACert, t.CACert), cmp.Or(r.SSHKey, t.SSHKey), cmp.Or(r.HostKey, t.HostKey)
 	for _, optional := range []*string{&t.Region, &t.CACert} {
-		if *optional == cluster.NoValue {
+		if *optional == skepapi.NoValue {
 			*optional = ""
 		}
 	}

@@ -7,16 +7,17 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
-var bucket = cluster.TargetRequest{
+var bucket = skepapi.TargetRequest{
 	Name: "s3", Passphrase: "a long passphrase",
 	TargetAccess: cluster.TargetAccess{URL: "s3:https://s3.test/bucket", AccessKey: "key", SecretKey: "secret", Region: "north"},
 }
 
 // put stores a request for a target whose repository with the state has a snapshot for each list of tags.
-func put(t *testing.T, s *volumetest.Swarm, r cluster.TargetRequest, tags ...string) *cluster.BackupTarget {
+func put(t *testing.T, s *volumetest.Swarm, r skepapi.TargetRequest, tags ...string) *cluster.BackupTarget {
 	t.Helper()
 	var snapshots []restic.Snapshot
 	for _, list := range tags {
@@ -38,16 +39,16 @@ func TestATargetKeepsTheOptionsThatAreNotRepeated(t *testing.T) {
 	s, first := volumetest.New(t), bucket
 	first.ReadOnly, first.Schedule, first.Check, first.MinKeep = new(true), "@daily", never, "none"
 	put(t, s, first)
-	got := put(t, s, cluster.TargetRequest{Name: "s3", TargetAccess: cluster.TargetAccess{SecretKey: "new"}})
+	got := put(t, s, skepapi.TargetRequest{Name: "s3", TargetAccess: cluster.TargetAccess{SecretKey: "new"}})
 	want := bucket.TargetAccess
 	if want.SecretKey = "new"; got.TargetAccess != want || !got.ReadOnly || got.Schedule != "@daily" || got.Check != "" || len(got.Floor()) > 0 {
 		t.Errorf("after a new secret key: %+v", got)
 	}
-	got = put(t, s, cluster.TargetRequest{Name: "s3", ReadOnly: new(false), TargetAccess: cluster.TargetAccess{Region: cluster.NoValue}})
+	got = put(t, s, skepapi.TargetRequest{Name: "s3", ReadOnly: new(false), TargetAccess: cluster.TargetAccess{Region: skepapi.NoValue}})
 	if got.ReadOnly || got.Region != "" {
 		t.Errorf("after options were dropped: %+v", got)
 	}
-	elsewhere := cluster.TargetRequest{Name: "s3", TargetAccess: cluster.TargetAccess{URL: "s3:https://other.test/bucket"}}
+	elsewhere := skepapi.TargetRequest{Name: "s3", TargetAccess: cluster.TargetAccess{URL: "s3:https://other.test/bucket"}}
 	if _, err := requestedTarget(s.View(), elsewhere); err == nil {
 		t.Error("the credentials go to another server")
 	}
@@ -74,7 +75,7 @@ func TestOnlyATakeOverWritesToTheTargetOfAnotherSwarm(t *testing.T) {
 				t.Errorf("%s: %+v", name, got)
 			}
 		}
-		got := put(t, s, cluster.TargetRequest{Name: "s3", TakeOver: true}, c.tags...)
+		got := put(t, s, skepapi.TargetRequest{Name: "s3", TakeOver: true}, c.tags...)
 		if got.ReadOnly || got.TakenOver.IsZero() == c.foreign || s.View().Cluster().Drill {
 			t.Errorf("%s, after a take-over: %+v", name, got)
 		}

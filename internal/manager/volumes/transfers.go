@@ -17,16 +17,17 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 	"github.com/skep-dev/skep/internal/manager/volumes/moves"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Transfers lists the moves and restores of the last day, the oldest first.
-func (a *API) Transfers(ctx context.Context) ([]cluster.TransferStatus, error) {
+func (a *API) Transfers(ctx context.Context) ([]skepapi.TransferStatus, error) {
 	return calls.Ask(ctx, a.calls, "data.transfers", none{}, a.transfers)
 }
 
-func (a *API) transfers(context.Context, none) ([]cluster.TransferStatus, error) {
-	v, list := a.calls.Store.View(), []cluster.TransferStatus{}
+func (a *API) transfers(context.Context, none) ([]skepapi.TransferStatus, error) {
+	v, list := a.calls.Store.View(), []skepapi.TransferStatus{}
 	byAge := func(a, b *cluster.Transfer) int { return a.CreatedAt.Compare(b.CreatedAt) }
 	for _, t := range slices.SortedStableFunc(slices.Values(store.Transfers.List(v)), byAge) {
 		list = append(list, a.status(v, t))
@@ -34,9 +35,9 @@ func (a *API) transfers(context.Context, none) ([]cluster.TransferStatus, error)
 	return list, nil
 }
 
-func (a *API) status(v store.View, t *cluster.Transfer) cluster.TransferStatus {
+func (a *API) status(v store.View, t *cluster.Transfer) skepapi.TransferStatus {
 	o := v.LocalVolume(t.Volumes[0].Name)
-	s := cluster.TransferStatus{
+	s := skepapi.TransferStatus{
 		ID: t.ID, Source: t.Source, Volumes: t.Volumes, Backup: t.Backup, FromID: t.From, From: slot.NodeName(v, o, t.From), To: slot.NodeName(v, o, t.To),
 		Automatic: t.Automatic, Phase: t.Phase, Err: t.Err, SetAside: t.SetAside,
 	}
@@ -48,18 +49,18 @@ func (a *API) status(v store.View, t *cluster.Transfer) cluster.TransferStatus {
 }
 
 type moveReq struct {
-	cluster.MoveRequest
+	skepapi.MoveRequest
 	Volume string
 	Rights *cluster.ClientRights
 }
 
 // Move begins to move a volume, with the others that its tasks need. A move to the node that has the volume ends one
 // that is still copying.
-func (a *API) Move(ctx context.Context, volume string, req cluster.MoveRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error) {
+func (a *API) Move(ctx context.Context, volume string, req skepapi.MoveRequest, rights *cluster.ClientRights) (skepapi.TransferStatus, error) {
 	return calls.Ask(ctx, a.calls, "data.move", moveReq{req, volume, rights}, a.move)
 }
 
-func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatus, err error) {
+func (a *API) move(ctx context.Context, r moveReq) (status skepapi.TransferStatus, err error) {
 	if r.Name != "" && (r.Node != "" || r.Source != "") {
 		return status, errs.Invalidf("a volume that is renamed stays on its node, with its data")
 	}
@@ -280,17 +281,17 @@ func abandon(old, next *cluster.Transfer) *cluster.Transfer {
 }
 
 type restoreReq struct {
-	cluster.RestoreRequest
+	skepapi.RestoreRequest
 	Backup string
 	Rights *cluster.ClientRights
 }
 
 // Restore begins to restore the volumes of a backup, or to load a dump into empty ones.
-func (a *API) Restore(ctx context.Context, id string, req cluster.RestoreRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error) {
+func (a *API) Restore(ctx context.Context, id string, req skepapi.RestoreRequest, rights *cluster.ClientRights) (skepapi.TransferStatus, error) {
 	return calls.Ask(ctx, a.calls, "backup.restore", restoreReq{req, id, rights}, a.restore)
 }
 
-func (a *API) restore(ctx context.Context, r restoreReq) (status cluster.TransferStatus, err error) {
+func (a *API) restore(ctx context.Context, r restoreReq) (status skepapi.TransferStatus, err error) {
 	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
 		t, err := planRestore(v, r)
 		if err != nil {

@@ -14,6 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // leader is a swarm of the nodes a and b, with the API of its only manager.
@@ -48,13 +50,13 @@ func TestALimitedClientReachesOnlyTheDataOfItsStack(t *testing.T) {
 	ctx, shop := t.Context(), &cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}
 	move := func(volume, node string, source cluster.TransferSource) func(*API) error {
 		return func(a *API) error {
-			_, err := a.Move(ctx, volume, cluster.MoveRequest{Node: node, Source: source}, shop)
+			_, err := a.Move(ctx, volume, skepapi.MoveRequest{Node: node, Source: source}, shop)
 			return err
 		}
 	}
 	restore := func(id, volume, as string) func(*API) error {
 		return func(a *API) error {
-			_, err := a.Restore(ctx, id, cluster.RestoreRequest{Volume: volume, As: as}, shop)
+			_, err := a.Restore(ctx, id, skepapi.RestoreRequest{Volume: volume, As: as}, shop)
 			return err
 		}
 	}
@@ -113,7 +115,7 @@ func TestARestoreReplacesTheVolumeOfItsOwnReplica(t *testing.T) {
 		l.Start("db", 1, "a", cluster.StateRunning)
 		l.Write(store.PutVolume(volumetest.Volume("data", "a", "a", "b")))
 		l.addBackup("second", "db", "b", "data")
-		if got, err := l.api.Restore(t.Context(), "second", cluster.RestoreRequest{}, nil); err != nil || got.From != want || got.To != want {
+		if got, err := l.api.Restore(t.Context(), "second", skepapi.RestoreRequest{}, nil); err != nil || got.From != want || got.To != want {
 			t.Errorf("%d replicas: from %q to %q, %v; want node %s", replicas, got.From, got.To, err, want)
 		}
 	}
@@ -128,7 +130,7 @@ func TestARestoreAfterALossLeavesASharedVolumeThatIsInUseAgain(t *testing.T) {
 	lost.Kept, shared.Kept = true, true
 	l.Write(store.PutVolume(lost), store.PutVolume(shared))
 	l.addBackup("both", "thumbs", "b", "thumbs", "uploads")
-	got, err := l.api.Restore(t.Context(), "both", cluster.RestoreRequest{}, nil)
+	got, err := l.api.Restore(t.Context(), "both", skepapi.RestoreRequest{}, nil)
 	if err != nil || got.To != "a" || len(got.Volumes) != 1 || got.Volumes[0].Name != "thumbs" {
 		t.Errorf("it restores %v on %q, %v; want only thumbs on a", got.Volumes, got.To, err)
 	}
@@ -151,7 +153,7 @@ func TestOnlyATransferThatIsStuckCanBeReplaced(t *testing.T) {
 			ID: "x", Source: cluster.FromNode, From: "a", To: "b", Phase: cluster.TransferInstalling, Err: c.err,
 			Volumes: []cluster.TransferVolume{{Name: "data"}},
 		}))
-		_, err := l.api.Move(t.Context(), "data", cluster.MoveRequest{Node: c.choice, Source: cluster.FromExisting}, nil)
+		_, err := l.api.Move(t.Context(), "data", skepapi.MoveRequest{Node: c.choice, Source: cluster.FromExisting}, nil)
 		old, awaited := store.Transfers.Get(l.View(), "x"), l.View().LocalVolume("data").Awaited
 		setAside := slices.Equal(old.Chores, []cluster.Chore{{NodeID: "b", Op: cluster.ChoreSetAside, Volume: "data", Copy: "x"}})
 		if (err != nil) != c.refused || old.Busy() != c.refused || awaited == c.refused || setAside != c.chores {
@@ -163,7 +165,7 @@ func TestOnlyATransferThatIsStuckCanBeReplaced(t *testing.T) {
 func TestTheListHasTheDatabaseThatANodeReports(t *testing.T) {
 	l := newLeader(t)
 	for _, kind := range []string{"", "PostgreSQL", ""} {
-		report := cluster.VolumeReport{NodeID: "a", Volumes: []cluster.ReportedVolume{{Name: "data", ID: "x", Database: kind}}}
+		report := nodeapi.VolumeReport{NodeID: "a", Volumes: []nodeapi.ReportedVolume{{Name: "data", ID: "x", Database: kind}}}
 		_, err := l.api.report(t.Context(), report)
 		if list, _ := l.api.Volumes(t.Context()); err != nil || len(list) != 1 || list[0].Database != kind {
 			t.Errorf("%q: %+v, %v", kind, list, err)
@@ -188,7 +190,7 @@ func TestUndoingARestoreOnAnotherNodeEmptiesNoVolumeThatCouldMove(t *testing.T) 
 		l.Write(store.PutVolume(volumetest.Volume("rows", "b", "b")), store.PutVolume(log), store.PutVolume(volumetest.Volume(aside, "", "a")))
 		l.Start("db", 1, "b", cluster.StateRunning)
 		l.SetNode("b", c.state, swarm.NodeAvailabilityActive)
-		_, err := l.api.Move(t.Context(), aside, cluster.MoveRequest{Node: "a", Source: cluster.FromExisting}, nil)
+		_, err := l.api.Move(t.Context(), aside, skepapi.MoveRequest{Node: "a", Source: cluster.FromExisting}, nil)
 		if (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "'skep volume move log a' first") {
 			t.Errorf("%s: %v", name, err)
 		}

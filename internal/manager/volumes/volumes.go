@@ -16,11 +16,13 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/moves"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
 // report stores the volumes of a node. Package dispatch calls it on the leader.
-func (a *API) report(ctx context.Context, r cluster.VolumeReport) (none, error) {
+func (a *API) report(ctx context.Context, r nodeapi.VolumeReport) (none, error) {
 	v := a.calls.Store.View()
 	n := v.Node(r.NodeID)
 	if n == nil {
@@ -33,11 +35,11 @@ func (a *API) report(ctx context.Context, r cluster.VolumeReport) (none, error) 
 }
 
 // Volumes lists the named volumes on the disks of all nodes, without their sizes.
-func (a *API) Volumes(ctx context.Context) ([]cluster.NodeVolume, error) {
+func (a *API) Volumes(ctx context.Context) ([]skepapi.NodeVolume, error) {
 	return calls.Ask(ctx, a.calls, "data.volumes", none{}, a.volumes)
 }
 
-func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
+func (a *API) volumes(context.Context, none) ([]skepapi.NodeVolume, error) {
 	v := a.calls.Store.View()
 	users, onDrain, obstacles := map[[2]string][]string{}, map[[2]string]string{}, map[[2]string]string{} // by volume and node
 	for _, s := range slot.WithReplicaVolumes(v, withVolumes(v)) {
@@ -48,22 +50,22 @@ func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 					continue
 				}
 				if users[at] = append(users[at], s.Spec.Name); u.Keep && u.Volume.Directory() != "" {
-					onDrain[at] = cluster.DrainStays
+					onDrain[at] = skepapi.DrainStays
 				} else if u.Keep {
-					onDrain[at], obstacles[at] = cluster.DrainMoves, cmp.Or(obstacles[at], drainObstacle(v, s, t))
+					onDrain[at], obstacles[at] = skepapi.DrainMoves, cmp.Or(obstacles[at], drainObstacle(v, s, t))
 				} else if u.Own && s.Options().KeepData == nil {
-					onDrain[at] = cmp.Or(onDrain[at], cluster.DrainLeaves)
+					onDrain[at] = cmp.Or(onDrain[at], skepapi.DrainLeaves)
 				}
 			}
 		}
 	}
-	list := []cluster.NodeVolume{}
+	list := []skepapi.NodeVolume{}
 	for _, o := range store.LocalVolumes.List(v) {
 		for _, c := range copies(o) {
 			if c.External {
 				continue
 			}
-			row := cluster.NodeVolume{
+			row := skepapi.NodeVolume{
 				Name: o.Name, ID: o.IDOn(c.NodeID), Directory: o.Directory(), Database: c.Database, Target: o.Target, Empty: c.Empty, Conflict: c.Conflict,
 				NodeID: c.NodeID, Node: slot.NodeName(v, o, c.NodeID), Labels: c.Labels, Size: -1,
 				Services: users[[2]string{o.Name, c.NodeID}], OnDrain: onDrain[[2]string{o.Name, c.NodeID}], Note: note(v, o, c.NodeID),
@@ -78,7 +80,7 @@ func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 			list = append(list, row)
 		}
 	}
-	slices.SortFunc(list, func(a, b cluster.NodeVolume) int {
+	slices.SortFunc(list, func(a, b skepapi.NodeVolume) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node))
 	})
 	return list, nil
@@ -113,7 +115,7 @@ func copies(o *cluster.LocalVolume) []cluster.VolumeCopy {
 
 // lastBackup returns the time of the last copy or dump of the data that a node has. A backup without ids counts for the node
 // that made it. A volume that was set aside shares its id with its successor, whose backups do not count.
-func lastBackup(v store.View, row cluster.NodeVolume) (last time.Time) {
+func lastBackup(v store.View, row skepapi.NodeVolume) (last time.Time) {
 	aside := strings.Contains(row.Name, cluster.AsideMark)
 	for _, b := range store.Backups.List(v) {
 		has := slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool {
@@ -227,10 +229,10 @@ func isUsed(v store.View, volume string) bool {
 const sizeTimeout = 20 * time.Second
 
 // AddSizes asks the nodes for the sizes of volumes.
-func (a *API) AddSizes(ctx context.Context, list []cluster.NodeVolume) {
+func (a *API) AddSizes(ctx context.Context, list []skepapi.NodeVolume) {
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
 	defer cancel()
-	rows := map[string][]*cluster.NodeVolume{}
+	rows := map[string][]*skepapi.NodeVolume{}
 	for i := range list {
 		rows[list[i].NodeID] = append(rows[list[i].NodeID], &list[i])
 	}

@@ -21,13 +21,14 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // Network is the part of network.Manager that the agent uses.
 type Network interface {
-	Apply(ctx context.Context, complete bool, items []cluster.Item) error
+	Apply(ctx context.Context, complete bool, items []nodeapi.Item) error
 	LeaveSwarm(ctx context.Context) error
 	// Connected records whether this node is connected to a manager. It does not block.
 	Connected(yes bool)
@@ -35,7 +36,7 @@ type Network interface {
 
 // Gateway is the node's side of the gateway; see feedserver.Server.
 type Gateway interface {
-	Apply(complete bool, items []cluster.Item)
+	Apply(complete bool, items []nodeapi.Item)
 	// Prepare provides the image, and returns the mounts that the container needs.
 	Prepare(ctx context.Context) ([]mount.Mount, error)
 }
@@ -59,10 +60,10 @@ type Config struct {
 	Registries func(map[string][]byte)
 	// Provided asks a manager for the value of a plugin's secret, for a task of this node. If it is nil, such
 	// secrets are unavailable.
-	Provided func(ctx context.Context, task, secret string) (cluster.Provided, error)
+	Provided func(ctx context.Context, task, secret string) (nodeapi.Provided, error)
 	// Volumes mounts cluster volumes. If it is nil, tasks cannot use them.
 	Volumes Volumes
-	// LocalVolumes guards and keeps the data of tasks. If it is nil, cluster.WantedData has no effect.
+	// LocalVolumes guards and keeps the data of tasks. If it is nil, nodeapi.WantedData has no effect.
 	LocalVolumes LocalVolumes
 	// PortOwner names the program that listens on a TCP port of the host, or returns "". If it is nil, none is named.
 	PortOwner func(port uint16) string
@@ -93,7 +94,7 @@ type Agent struct {
 
 	workers       map[string]*worker       // owned by Run
 	tasksOf       map[string]int           // the number of workers, by service ID; owned by Run
-	dataPathItems map[itemKey]cluster.Item // the current items for Network.Apply, for retries; guarded by mu
+	dataPathItems map[itemKey]nodeapi.Item // the current items for Network.Apply, for retries; guarded by mu
 	wg            sync.WaitGroup
 	fence         fence        // has its own lock
 	pullBackoff   pullBackoff  // has its own lock
@@ -103,10 +104,10 @@ type Agent struct {
 
 	mu       sync.Mutex
 	statuses map[string]cluster.Status         // guarded by mu
-	networks map[string]*cluster.WantedNetwork // guarded by mu
+	networks map[string]*nodeapi.WantedNetwork // guarded by mu
 	secrets  map[string]*cluster.Secret        // guarded by mu
 	configs  map[string]*cluster.Config        // guarded by mu
-	volumes  map[string]*cluster.WantedVolume  // guarded by mu
+	volumes  map[string]*nodeapi.WantedVolume  // guarded by mu
 	services map[string]map[string]string      // the labels of each task's service, by task ID; guarded by mu
 	images   map[string]string                 // the image of each task, by task ID; guarded by mu
 	provided map[providedKey][]byte            // cached values of plugins' secrets; guarded by mu
@@ -116,14 +117,14 @@ type Agent struct {
 }
 
 type itemKey struct {
-	kind cluster.ItemKind
+	kind nodeapi.ItemKind
 	id   string
 }
 
 type assignment struct {
 	ctx      context.Context
 	complete bool
-	items    []cluster.Item
+	items    []nodeapi.Item
 	done     chan error
 }
 
@@ -150,10 +151,10 @@ func New(cfg Config) *Agent {
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
 		fence:        fence{changed: make(chan struct{}, 1), lostAt: time.Now(), tasks: map[string]*fencedTask{}},
 		pullFailures: pullFailures{changed: make(chan struct{}, 1), registries: map[string]string{}},
-		workers:      map[string]*worker{}, tasksOf: map[string]int{}, dataPathItems: map[itemKey]cluster.Item{},
+		workers:      map[string]*worker{}, tasksOf: map[string]int{}, dataPathItems: map[itemKey]nodeapi.Item{},
 		images:   map[string]string{},
-		statuses: map[string]cluster.Status{}, services: map[string]map[string]string{}, networks: map[string]*cluster.WantedNetwork{},
-		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[providedKey][]byte{},
+		statuses: map[string]cluster.Status{}, services: map[string]map[string]string{}, networks: map[string]*nodeapi.WantedNetwork{},
+		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*nodeapi.WantedVolume{}, provided: map[providedKey][]byte{},
 	}
 }
 
@@ -203,7 +204,7 @@ func (a *Agent) Run(ctx context.Context) error {
 
 // Assign applies an assignment: all items if complete is set, or else the changed ones. It returns when the
 // workers have been notified and the data path is updated.
-func (a *Agent) Assign(ctx context.Context, complete bool, items []cluster.Item) error {
+func (a *Agent) Assign(ctx context.Context, complete bool, items []nodeapi.Item) error {
 	as := assignment{ctx: ctx, complete: complete, items: items, done: make(chan error, 1)}
 	select {
 	case a.assigns <- as:
@@ -243,7 +244,7 @@ func (a *Agent) apply(ctx context.Context, as assignment) error {
 	if err == nil {
 		return nil
 	}
-	if cluster.Concerning(err) == nil { // no part of err affects all networks
+	if nodeapi.Concerning(err) == nil { // no part of err affects all networks
 		// The error only blocks the tasks of particular networks, so the assignment does not wait for retries.
 		a.cfg.Health.Set(health.DataPath, dataPathSubject, err.Error())
 		return nil
@@ -268,7 +269,7 @@ func (a *Agent) apply(ctx context.Context, as assignment) error {
 }
 
 // storeItems stores all items but tasks, and returns those that must be passed to Network.Apply.
-func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
+func (a *Agent) storeItems(as assignment) (forNetwork []nodeapi.Item) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if as.complete {
@@ -280,37 +281,37 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 	}
 	for _, it := range as.items {
 		switch it.Kind {
-		case cluster.ItemNetwork:
+		case nodeapi.ItemNetwork:
 			if it.Network == nil {
 				delete(a.networks, it.ID)
 			} else {
 				a.networks[it.ID] = it.Network
 			}
-		case cluster.ItemSecret, cluster.ItemProvided:
+		case nodeapi.ItemSecret, nodeapi.ItemProvided:
 			if it.Secret == nil {
 				delete(a.secrets, it.ID)
 			} else {
 				a.secrets[it.ID] = it.Secret
 			}
 			continue
-		case cluster.ItemConfig:
+		case nodeapi.ItemConfig:
 			if it.Config == nil {
 				delete(a.configs, it.ID)
 			} else {
 				a.configs[it.ID] = it.Config
 			}
 			continue
-		case cluster.ItemVolume:
+		case nodeapi.ItemVolume:
 			if it.Volume == nil {
 				delete(a.volumes, it.ID)
 			} else {
 				a.volumes[it.ID] = it.Volume
 			}
 			continue
-		case cluster.ItemSeal, cluster.ItemBorder: // the network reads them from Config.Sealed, but must know when
+		case nodeapi.ItemSeal, nodeapi.ItemBorder: // the network reads them from Config.Sealed, but must know when
 			forNetwork = append(forNetwork, it)
 			continue
-		case cluster.ItemPeer, cluster.ItemEndpoint, cluster.ItemService, cluster.ItemHost, cluster.ItemGuarded, cluster.ItemProxied, cluster.ItemGateway:
+		case nodeapi.ItemPeer, nodeapi.ItemEndpoint, nodeapi.ItemService, nodeapi.ItemHost, nodeapi.ItemGuarded, nodeapi.ItemProxied, nodeapi.ItemGateway:
 			// Stored below. Guarded and proxied items are services, in it.Service.
 		default:
 			continue
@@ -349,7 +350,7 @@ func (a *Agent) updateRegistries() {
 const overlay = "overlay"
 
 // networkItems returns all current items for Network.Apply, sorted by kind and ID.
-func (a *Agent) networkItems() []cluster.Item {
+func (a *Agent) networkItems() []nodeapi.Item {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	keys := slices.SortedFunc(maps.Keys(a.dataPathItems), func(x, y itemKey) int {
@@ -361,7 +362,7 @@ func (a *Agent) networkItems() []cluster.Item {
 		}
 		return 1
 	})
-	all := make([]cluster.Item, 0, len(keys))
+	all := make([]nodeapi.Item, 0, len(keys))
 	for _, k := range keys {
 		all = append(all, a.dataPathItems[k])
 	}
@@ -371,14 +372,14 @@ func (a *Agent) networkItems() []cluster.Item {
 // updateWorkers sends each worker the desired state of its task, and starts workers for new tasks. handover is updated
 // first, so that a task that starts sees which of its predecessors are stopping.
 func (a *Agent) updateWorkers(ctx context.Context, as assignment) {
-	desired := map[string]*cluster.WantedTask{} // nil for a task that is no longer assigned
+	desired := map[string]*nodeapi.WantedTask{} // nil for a task that is no longer assigned
 	if as.complete {
 		for id := range a.workers {
 			desired[id] = nil
 		}
 	}
 	for _, it := range as.items {
-		if it.Kind == cluster.ItemTask {
+		if it.Kind == nodeapi.ItemTask {
 			desired[it.ID] = it.Task
 		}
 	}
@@ -396,7 +397,7 @@ func (a *Agent) updateWorkers(ctx context.Context, as assignment) {
 	a.spawn(ctx, added)
 }
 
-func (a *Agent) updateWorker(id string, t *cluster.WantedTask) {
+func (a *Agent) updateWorker(id string, t *nodeapi.WantedTask) {
 	if t != nil {
 		a.track(t)
 	}
@@ -404,7 +405,7 @@ func (a *Agent) updateWorker(id string, t *cluster.WantedTask) {
 }
 
 // track records a task's image, the labels of its service, and the fence timeout that they set.
-func (a *Agent) track(t *cluster.WantedTask) {
+func (a *Agent) track(t *nodeapi.WantedTask) {
 	a.fence.track(t)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -450,7 +451,7 @@ func (a *Agent) send(id string, update taskUpdate) {
 }
 
 // accept records a new task. It returns false if the task is invalid.
-func (a *Agent) accept(t *cluster.WantedTask) (record, bool) {
+func (a *Agent) accept(t *nodeapi.WantedTask) (record, bool) {
 	if !validID(t.ID) || t.Spec == nil {
 		a.log.Warn("ignoring a task with an invalid ID or no spec", "task", t.ID)
 		return record{}, false
@@ -547,7 +548,7 @@ func (a *Agent) Leave(ctx context.Context) error {
 	if a.cfg.Gateway != nil {
 		a.cfg.Gateway.Apply(true, nil)
 	}
-	tasks := map[string]*cluster.WantedTask{}
+	tasks := map[string]*nodeapi.WantedTask{}
 	for id, w := range a.workers { // their records may be missing if the disk was full
 		tasks[id] = w.task
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -41,7 +42,7 @@ type node struct {
 	net      *agenttest.Network
 	a        *agent.Agent
 	stop     func()
-	provided func(task, secret string) (cluster.Provided, error)
+	provided func(task, secret string) (nodeapi.Provided, error)
 	volumes  *volumes
 	health   *health.Board
 }
@@ -60,7 +61,7 @@ func (n *node) boot() {
 		Describe: func() swarm.NodeDescription {
 			return swarm.NodeDescription{Hostname: "worker1", Platform: swarm.Platform{Architecture: "x86_64", OS: "linux"}}
 		},
-		Provided: func(_ context.Context, task, secret string) (cluster.Provided, error) {
+		Provided: func(_ context.Context, task, secret string) (nodeapi.Provided, error) {
 			return n.provided(task, secret)
 		},
 		Volumes: n.volumes, Health: n.health,
@@ -77,18 +78,18 @@ func (n *node) boot() {
 }
 
 // task returns an assigned task, modified by change.
-func task(id string, desired cluster.State, change ...func(*cluster.WantedTask)) cluster.Item {
-	t := &cluster.WantedTask{
+func task(id string, desired cluster.State, change ...func(*nodeapi.WantedTask)) nodeapi.Item {
+	t := &nodeapi.WantedTask{
 		ID: id, Name: "web.1." + id, ServiceID: "svc", ServiceName: "web", ServiceLabels: map[string]string{"tier": "front"},
 		Slot: 1, NodeID: "node1", Desired: desired, Spec: &swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "image:1"}},
 	}
 	for _, c := range change {
 		c(t)
 	}
-	return cluster.Item{Kind: cluster.ItemTask, ID: id, Task: t}
+	return nodeapi.Item{Kind: nodeapi.ItemTask, ID: id, Task: t}
 }
 
-func (n *node) assign(complete bool, items ...cluster.Item) {
+func (n *node) assign(complete bool, items ...nodeapi.Item) {
 	n.t.Helper()
 	if err := n.a.Assign(context.Background(), complete, items); err != nil {
 		n.t.Fatal(err)
@@ -146,7 +147,7 @@ func TestLifeOfATask(t *testing.T) {
 		if _, _, ok := n.rt.Container("web.1.t1"); !ok {
 			t.Error("the container was removed before the manager deleted the task")
 		}
-		n.assign(false, cluster.Item{Kind: cluster.ItemTask, ID: "t1"})
+		n.assign(false, nodeapi.Item{Kind: nodeapi.ItemTask, ID: "t1"})
 		if _, _, ok := n.rt.Container("web.1.t1"); ok {
 			t.Error("the container outlives the task")
 		}
@@ -187,7 +188,7 @@ func TestShutdownKeepsTheContainer(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.rt.IgnoreStop()
 		grace := 30 * time.Second
-		with := func(w *cluster.WantedTask) { w.Spec.ContainerSpec.StopGracePeriod = &grace }
+		with := func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.StopGracePeriod = &grace }
 		n.assign(true, task("t1", cluster.StateRunning, with))
 		n.assign(false, task("t1", cluster.StateShutdown, with))
 		n.after(29 * time.Second)
@@ -221,7 +222,7 @@ func TestDesiredStateChangesDuringPull(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.rt.Offer("big:1", nil)
 		n.rt.Delay("pull", time.Hour)
-		big := func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image = "big:1" }
+		big := func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image = "big:1" }
 		n.assign(true, task("t1", cluster.StateRunning, big))
 		if st := n.is("t1", cluster.StatePreparing, false, ""); st.Message != "preparing: pulling big:1: 1MB of 4MB" {
 			t.Errorf("%+v", st)
@@ -235,7 +236,7 @@ func TestPullThatStalls(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.rt.Offer("big:1", nil)
 		n.rt.Delay("pull", time.Hour)
-		n.assign(true, task("t1", cluster.StateRunning, func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image = "big:1" }))
+		n.assign(true, task("t1", cluster.StateRunning, func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image = "big:1" }))
 		n.after(5 * time.Minute)
 		n.is("t1", cluster.StateRejected, false, "No such image: big:1 (pulling big:1: no progress for 5m0s)")
 	})
@@ -244,7 +245,7 @@ func TestPullThatStalls(t *testing.T) {
 func TestErrorsOfTasksHaveNoRPCCode(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.rt.Offer("big:1", errors.New("rpc error: code = Unknown desc = no leader"))
-		n.assign(true, task("t1", cluster.StateRunning, func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image = "big:1" }))
+		n.assign(true, task("t1", cluster.StateRunning, func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image = "big:1" }))
 		n.is("t1", cluster.StateRejected, false, "No such image: big:1 (no leader)")
 	})
 }
@@ -253,17 +254,17 @@ func TestPulledWhenMissing(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.rt.Offer("new:1", nil)
 		n.rt.Offer("data:1", nil)
-		with := func(image string) func(*cluster.WantedTask) {
-			return func(w *cluster.WantedTask) {
+		with := func(image string) func(*nodeapi.WantedTask) {
+			return func(w *nodeapi.WantedTask) {
 				w.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeImage, Source: image, Target: "/x"}}
 			}
 		}
 		n.assign(true,
 			task("t4", cluster.StateRunning, with("data:{{.Task.Slot}}")),
 			task("t5", cluster.StateRunning, with("none:2")),
-			task("t1", cluster.StateRunning, func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image = "new:1" }),
+			task("t1", cluster.StateRunning, func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image = "new:1" }),
 			task("t2", cluster.StateRunning), // present: no pull
-			task("t3", cluster.StateRunning, func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image = "none:1" }))
+			task("t3", cluster.StateRunning, func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image = "none:1" }))
 		n.is("t1", cluster.StateRunning, true, "")
 		n.is("t2", cluster.StateRunning, true, "")
 		n.is("t3", cluster.StateRejected, false, "pull access denied for none:1 (No such image: none:1)")
@@ -281,8 +282,8 @@ func TestPullWithCredentials(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		with := func(image string) func(*cluster.WantedTask) {
-			return func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image, w.RegistryAuth = image, auth }
+		with := func(image string) func(*nodeapi.WantedTask) {
+			return func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image, w.RegistryAuth = image, auth }
 		}
 		n.rt.AddImage("pinned@sha256:1", agent.Image{})
 		n.rt.AddImage("moving:1", agent.Image{})
@@ -302,12 +303,12 @@ func TestPullWithCredentials(t *testing.T) {
 // TestNewCredentialsReachATaskThatPulls: a pull that fails with the old credentials is retried.
 func TestNewCredentialsReachATaskThatPulls(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
-		as := func(user string) cluster.Item {
+		as := func(user string) nodeapi.Item {
 			auth, err := authconfig.Encode(registry.AuthConfig{Username: user, Password: "secret"})
 			if err != nil {
 				t.Fatal(err)
 			}
-			return task("t1", cluster.StateRunning, func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image, w.RegistryAuth = "mine:1", auth })
+			return task("t1", cluster.StateRunning, func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image, w.RegistryAuth = "mine:1", auth })
 		}
 		n.rt.OfferTo("new", "mine:1")
 		n.rt.Delay("pull", time.Minute)
@@ -327,7 +328,7 @@ func TestCredentialsAreNotStored(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wanted := task("t1", cluster.StateRunning, func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image, w.RegistryAuth = "mine:1", auth })
+		wanted := task("t1", cluster.StateRunning, func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image, w.RegistryAuth = "mine:1", auth })
 		n.rt.Offer("mine:1", nil)
 		n.rt.Delay("pull", time.Minute)
 		n.assign(true, wanted)
@@ -392,7 +393,7 @@ func TestStopIsTriedUntilItWorks(t *testing.T) {
 	})
 }
 
-func healthy(w *cluster.WantedTask) {
+func healthy(w *nodeapi.WantedTask) {
 	w.Spec.ContainerSpec.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "true"}}
 }
 
@@ -444,13 +445,13 @@ func TestContainerRemovedByHand(t *testing.T) {
 // nor later assignments.
 func TestBrokenNetworkBlocksOnlyItsTasks(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
-		var nets []cluster.Item
-		in := map[string]func(*cluster.WantedTask){}
+		var nets []nodeapi.Item
+		in := map[string]func(*nodeapi.WantedTask){}
 		for _, id := range []string{"good", "bad"} {
-			nets = append(nets, cluster.Item{Kind: cluster.ItemNetwork, ID: id, Network: &cluster.WantedNetwork{ID: id, Name: id, Driver: "overlay"}})
-			in[id] = func(w *cluster.WantedTask) { w.Networks = []cluster.Attachment{{NetworkID: id}} }
+			nets = append(nets, nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: id, Network: &nodeapi.WantedNetwork{ID: id, Name: id, Driver: "overlay"}})
+			in[id] = func(w *nodeapi.WantedTask) { w.Networks = []cluster.Attachment{{NetworkID: id}} }
 		}
-		n.net.Fail(errors.Join(&cluster.NetworkError{ID: "bad", Err: errors.New("no such key")}))
+		n.net.Fail(errors.Join(&nodeapi.NetworkError{ID: "bad", Err: errors.New("no such key")}))
 		began := time.Now()
 		n.assign(true, append(nets, task("t1", cluster.StateRunning, in["good"]), task("t2", cluster.StateRunning, in["bad"]))...)
 		if waited := time.Since(began); waited >= time.Second { // on the bubble's clock
@@ -466,8 +467,8 @@ func TestBrokenNetworkBlocksOnlyItsTasks(t *testing.T) {
 
 func TestNetworksComeFirst(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
-		net := cluster.Item{Kind: cluster.ItemNetwork, ID: "n1", Network: &cluster.WantedNetwork{ID: "n1", Name: "front", Driver: "overlay"}}
-		in := func(w *cluster.WantedTask) { w.Networks = []cluster.Attachment{{NetworkID: "n1"}} }
+		net := nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: "n1", Network: &nodeapi.WantedNetwork{ID: "n1", Name: "front", Driver: "overlay"}}
+		in := func(w *nodeapi.WantedTask) { w.Networks = []cluster.Attachment{{NetworkID: "n1"}} }
 		n.net.Fail(errors.New("VXLAN is not there"))
 		n.assign(true, task("t1", cluster.StateRunning, in), task("t2", cluster.StateRunning), net)
 		n.is("t1", cluster.StatePreparing, false, "network front: VXLAN is not there")
@@ -475,10 +476,10 @@ func TestNetworksComeFirst(t *testing.T) {
 		n.net.Fail(nil)
 		n.after(2 * time.Second)
 		n.is("t1", cluster.StateRunning, true, "")
-		if !n.net.Has(cluster.ItemNetwork, "n1") {
+		if !n.net.Has(nodeapi.ItemNetwork, "n1") {
 			t.Error("the network was not applied")
 		}
-		n.assign(false, task("t3", cluster.StateRunning, func(w *cluster.WantedTask) { w.Networks = []cluster.Attachment{{NetworkID: "n2"}} }))
+		n.assign(false, task("t3", cluster.StateRunning, func(w *nodeapi.WantedTask) { w.Networks = []cluster.Attachment{{NetworkID: "n2"}} }))
 		n.is("t3", cluster.StatePreparing, false, "network n2 is not known to this node yet")
 	})
 }
@@ -497,8 +498,8 @@ func TestStopWaitsForPendingConnections(t *testing.T) {
 		}
 		defer c.Close()
 		bubble(t, func(t *testing.T, n *node) {
-			in := func(w *cluster.WantedTask) { w.Networks = []cluster.Attachment{{NetworkID: "n1"}} }
-			n.assign(true, task("t1", cluster.StateRunning, in), cluster.Item{Kind: cluster.ItemNetwork, ID: "n1", Network: &cluster.WantedNetwork{ID: "n1", Name: "front", Driver: "overlay"}})
+			in := func(w *nodeapi.WantedTask) { w.Networks = []cluster.Attachment{{NetworkID: "n1"}} }
+			n.assign(true, task("t1", cluster.StateRunning, in), nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: "n1", Network: &nodeapi.WantedNetwork{ID: "n1", Name: "front", Driver: "overlay"}})
 			n.rt.Process("web.1.t1", os.Getpid())
 			n.after(time.Second)
 			n.assign(false, task("t1", desired, in))
@@ -607,7 +608,7 @@ func TestLeave(t *testing.T) {
 func TestAHundredTasks(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.rt.Delay("start", time.Second)
-		var items []cluster.Item
+		var items []nodeapi.Item
 		for i := range 100 {
 			items = append(items, task(ident.Base36([]byte{byte(i)}, 3), cluster.StateRunning))
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // BenchmarkTasks brings fifty tasks to RUNNING on a real engine, without a network, and removes them again.
@@ -31,14 +32,14 @@ func BenchmarkTasks(b *testing.B) {
 			}
 		}
 	}
-	none := cluster.Item{Kind: cluster.ItemNetwork, ID: "none1", Network: &cluster.WantedNetwork{ID: "none1", Name: "none", Driver: "null"}}
+	none := nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: "none1", Network: &nodeapi.WantedNetwork{ID: "none1", Name: "none", Driver: "null"}}
 	grace := time.Duration(0)
 	var up time.Duration
 	for b.Loop() {
-		items := []cluster.Item{none}
+		items := []nodeapi.Item{none}
 		for i := range 50 {
 			id := fmt.Sprintf("task%d", i)
-			items = append(items, cluster.Item{Kind: cluster.ItemTask, ID: id, Task: &cluster.WantedTask{
+			items = append(items, nodeapi.Item{Kind: nodeapi.ItemTask, ID: id, Task: &nodeapi.WantedTask{
 				ID: id, Name: "web." + id, ServiceName: "web", Slot: i + 1, Desired: cluster.StateRunning,
 				Spec:     &swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "sleeper:1", Args: []string{"sleep", "1000"}, StopGracePeriod: &grace}},
 				Networks: []cluster.Attachment{{NetworkID: "none1"}},

@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // CheckTask returns the errors with which every node would reject a task. Managers call it, so that they refuse
@@ -20,7 +20,7 @@ func CheckTask(t *swarm.TaskSpec) []error {
 	}
 	task, cs := *t, *t.ContainerSpec
 	task.ContainerSpec, cs.Mounts = &cs, nil // hostConfig would expand their templates
-	wanted := &cluster.WantedTask{Spec: &task}
+	wanted := &nodeapi.WantedTask{Spec: &task}
 	host, err := hostConfig(wanted, templateDataOf(wanted, &swarm.NodeDescription{}))
 	if err != nil {
 		return []error{err}

@@ -17,12 +17,13 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // request converts a task to a request to create its container, with Docker's meaning of every field. If the
 // task uses an unsupported feature, the error names it.
-func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNetwork, node *swarm.NodeDescription) (engine.CreateRequest, error) {
+func request(t *nodeapi.WantedTask, img Image, nets map[string]*nodeapi.WantedNetwork, node *swarm.NodeDescription) (engine.CreateRequest, error) {
 	req := engine.CreateRequest{Name: t.Name, Swarm: true}
 	cs := t.Spec.ContainerSpec
 	if err := checkSupported(cs); err != nil {
@@ -65,7 +66,7 @@ func checkSupported(cs *swarm.ContainerSpec) error {
 }
 
 // config returns the container's Config, with its templates expanded.
-func config(t *cluster.WantedTask, img Image, f *templateData) (*container.Config, error) {
+func config(t *nodeapi.WantedTask, img Image, f *templateData) (*container.Config, error) {
 	cs := t.Spec.ContainerSpec
 	env, err := f.env(cs.Env)
 	if err != nil {
@@ -116,7 +117,7 @@ func genericEnv(resources []swarm.GenericResource) (env []string) {
 }
 
 // labels returns the container labels of the spec, and the labels that identify the task, service and node.
-func (f *templateData) labels(t *cluster.WantedTask) (all map[string]string, err error) {
+func (f *templateData) labels(t *nodeapi.WantedTask) (all map[string]string, err error) {
 	all = maps.Clone(t.Spec.ContainerSpec.Labels)
 	if labels.Parse(all).LabelTemplates {
 		if all, err = f.values(all); err != nil {
@@ -145,7 +146,7 @@ func (f *templateData) labels(t *cluster.WantedTask) (all map[string]string, err
 	return all, nil
 }
 
-func hostConfig(t *cluster.WantedTask, f *templateData) (*container.HostConfig, error) {
+func hostConfig(t *nodeapi.WantedTask, f *templateData) (*container.HostConfig, error) {
 	cs := t.Spec.ContainerSpec
 	hostMounts := slices.DeleteFunc(slices.Clone(cs.Mounts), func(m mount.Mount) bool { return m.Type == mount.TypeCluster }) // stepRun.volumes adds those
 	mounts, err := f.mounts(hostMounts)
@@ -209,7 +210,7 @@ func securityOpts(p *swarm.Privileges) []string {
 	return opts
 }
 
-func logConfig(t *cluster.WantedTask) container.LogConfig {
+func logConfig(t *nodeapi.WantedTask) container.LogConfig {
 	d := t.Spec.LogDriver
 	if d == nil {
 		d = t.LogDriver
@@ -273,7 +274,7 @@ func ports(wanted []swarm.PortConfig, publishing *cluster.Publishing) (network.P
 
 // attachments returns the network mode and the endpoints of a task. pinned maps each key of endpoints to the ID or name
 // of the network that it must refer to. As in Docker, a task without networks is attached to the default bridge.
-func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork, hostname string) (
+func attachments(t *nodeapi.WantedTask, nets map[string]*nodeapi.WantedNetwork, hostname string) (
 	mode container.NetworkMode, endpoints map[string]*network.EndpointSettings, pinned map[string]string) {
 	mode, modeIsIngress := container.NetworkMode(network.NetworkDefault), true // true, so that the first network replaces it
 	endpoints, pinned = map[string]*network.EndpointSettings{}, map[string]string{}

@@ -15,11 +15,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-func wanted(change func(*cluster.WantedTask)) *cluster.WantedTask {
-	t := &cluster.WantedTask{
+func wanted(change func(*nodeapi.WantedTask)) *nodeapi.WantedTask {
+	t := &nodeapi.WantedTask{
 		ID: "t1", Name: "web.3.t1", ServiceID: "s1", ServiceName: "web", ServiceLabels: map[string]string{"tier": "front"},
 		Slot: 3, NodeID: "n1", Spec: &swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "img"}},
 	}
@@ -33,7 +34,7 @@ var here = &swarm.NodeDescription{Hostname: "worker1", Platform: swarm.Platform{
 
 func TestRequest(t *testing.T) {
 	grace, yes, swap, swappiness := 1500*time.Millisecond, true, int64(100), int64(10)
-	task := wanted(func(w *cluster.WantedTask) {
+	task := wanted(func(w *nodeapi.WantedTask) {
 		w.LogDriver = &swarm.Driver{Name: "none"}
 		w.Generic = []swarm.GenericResource{
 			{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: "u1"}}, {NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: "u2"}},
@@ -55,7 +56,7 @@ func TestRequest(t *testing.T) {
 			CapabilityAdd: []string{"CAP_NET_ADMIN"}, CapabilityDrop: []string{"ALL"}, OomScoreAdj: 5,
 		}
 	})
-	nets := map[string]*cluster.WantedNetwork{"ingress": {ID: "ingress", Name: "ingress", Driver: "overlay", Ingress: true}, "front": {ID: "front", Name: "front-net", Driver: "overlay"}}
+	nets := map[string]*nodeapi.WantedNetwork{"ingress": {ID: "ingress", Name: "ingress", Driver: "overlay", Ingress: true}, "front": {ID: "front", Name: "front-net", Driver: "overlay"}}
 	got, err := request(task, Image{}, nets, here)
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +95,7 @@ func TestRequest(t *testing.T) {
 
 func TestGatewayHasALowOOMScoreUnlessItsSpecSetsOne(t *testing.T) {
 	for inSpec, want := range map[int64]int{0: -400, -900: -900} {
-		req, err := request(wanted(func(w *cluster.WantedTask) {
+		req, err := request(wanted(func(w *nodeapi.WantedTask) {
 			w.ServiceName, w.ServiceLabels[labels.Gateway] = cluster.GatewayService, "true"
 			w.Spec.ContainerSpec.OomScoreAdj = inSpec
 		}), Image{}, nil, here)
@@ -108,7 +109,7 @@ func TestGatewayHasALowOOMScoreUnlessItsSpecSetsOne(t *testing.T) {
 }
 
 func TestNetworkModes(t *testing.T) {
-	nets := map[string]*cluster.WantedNetwork{"h": {ID: "h", Name: "host", Driver: "host"}, "i": {ID: "i", Name: "ingress", Driver: "overlay", Ingress: true}}
+	nets := map[string]*nodeapi.WantedNetwork{"h": {ID: "h", Name: "host", Driver: "host"}, "i": {ID: "i", Name: "ingress", Driver: "overlay", Ingress: true}}
 	for _, c := range []struct {
 		at        []cluster.Attachment
 		mode      container.NetworkMode
@@ -118,7 +119,7 @@ func TestNetworkModes(t *testing.T) {
 		{[]cluster.Attachment{{NetworkID: "h"}}, "host", 0},
 		{[]cluster.Attachment{{NetworkID: "i"}}, "i", 1},
 	} {
-		mode, eps, _ := attachments(wanted(func(w *cluster.WantedTask) { w.Networks = c.at }), nets, "")
+		mode, eps, _ := attachments(wanted(func(w *nodeapi.WantedTask) { w.Networks = c.at }), nets, "")
 		if mode != c.mode || len(eps) != c.endpoints {
 			t.Errorf("%v: %s %v", c.at, mode, eps)
 		}
@@ -127,7 +128,7 @@ func TestNetworkModes(t *testing.T) {
 
 func TestImageEnvTemplates(t *testing.T) {
 	img := Image{Env: []string{"SKEP_SERVICE_NAME={{.Service.Name}}", "SKEP_TASK_SLOT={{.Task.Slot}}"}}
-	task := wanted(func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Env = []string{"SKEP_SERVICE_NAME=mine"} })
+	task := wanted(func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Env = []string{"SKEP_SERVICE_NAME=mine"} })
 	req, err := request(task, img, nil, here)
 	if err != nil || len(req.Request.Env) != 1 {
 		t.Errorf("without the label: %q %v", req.Request.Env, err)
@@ -141,17 +142,17 @@ func TestImageEnvTemplates(t *testing.T) {
 
 func TestInvalidSpecsAreRefused(t *testing.T) {
 	for _, c := range []struct {
-		change func(*cluster.WantedTask)
+		change func(*nodeapi.WantedTask)
 		want   string
 		kind   func(error) bool
 	}{
-		{func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Env = []string{"A={{.Bogus}}"} }, `expanding env failed: expanding env "A": template: expansion:1:2: executing "expansion" at <.Bogus>: can't evaluate field Bogus`, nil},
-		{func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Env = []string{`A={{.Service.Labels.nope}}`} }, `map has no entry for key "nope"`, nil},
-		{func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Hostname = "{{" }, "expanding hostname failed", nil},
-		{func(w *cluster.WantedTask) {
+		{func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Env = []string{"A={{.Bogus}}"} }, `expanding env failed: expanding env "A": template: expansion:1:2: executing "expansion" at <.Bogus>: can't evaluate field Bogus`, nil},
+		{func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Env = []string{`A={{.Service.Labels.nope}}`} }, `map has no entry for key "nope"`, nil},
+		{func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Hostname = "{{" }, "expanding hostname failed", nil},
+		{func(w *nodeapi.WantedTask) {
 			w.Spec.ContainerSpec.Env = []string{`A={{range $i, $e := .Service.Labels}}{{printf "%9999999s" "x"}}{{end}}`}
 		}, "too wide", nil},
-		{func(w *cluster.WantedTask) { w.HostPorts = []swarm.PortConfig{{TargetPort: 70000, Protocol: "tcp"}} }, "invalid port", errdefs.IsInvalidArgument},
+		{func(w *nodeapi.WantedTask) { w.HostPorts = []swarm.PortConfig{{TargetPort: 70000, Protocol: "tcp"}} }, "invalid port", errdefs.IsInvalidArgument},
 	} {
 		_, err := request(wanted(c.change), Image{}, nil, here)
 		if err == nil || !strings.Contains(err.Error(), c.want) || c.kind != nil && !c.kind(err) {
@@ -171,7 +172,7 @@ func TestBoundPorts(t *testing.T) {
 
 // TestPrivileges: a task only gets the privileges that the host allows.
 func TestPrivileges(t *testing.T) {
-	task := wanted(func(w *cluster.WantedTask) {
+	task := wanted(func(w *nodeapi.WantedTask) {
 		w.Spec.ContainerSpec.Labels = map[string]string{"skep.privileged": "true", "skep.devices": "/dev/fuse", "skep.ipc": "host"}
 		w.Generic = []swarm.GenericResource{{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "acme.com/gpu", Value: "u1"}}}
 	})

@@ -14,7 +14,9 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // LocalVolumes are the volumes on the node's disk; volume.Keeper implements it.
@@ -65,7 +67,7 @@ func (r *stepRun) prepareData(ctx context.Context, req *engine.CreateRequest, im
 			return err
 		case name == "" || m.Type != mount.TypeVolume:
 		case r.wouldShare(previous, name):
-			return cluster.WaitsForf("its predecessor to stop: it has volume %s", name)
+			return statustext.WaitsForf("its predecessor to stop: it has volume %s", name)
 		case i < len(host.Mounts):
 			host.Mounts[i] = m
 		default:
@@ -158,7 +160,7 @@ func holdsData(typ mount.Type, source string) bool {
 // hasData reports whether the container of a task writes to data that its service keeps.
 func (r *stepRun) hasData(c Container) bool {
 	// A copy of the project's files counts only if the task does not run beside its predecessor.
-	keptCopy := func(v cluster.WantedLocalVolume) bool { return cluster.IsCopy(v.Name) && !r.task.StartsFirst }
+	keptCopy := func(v nodeapi.WantedLocalVolume) bool { return cluster.IsCopy(v.Name) && !r.task.StartsFirst }
 	return r.task.Data.Kept() && (slices.ContainsFunc(r.task.Data.Volumes, keptCopy) ||
 		slices.ContainsFunc(c.Mounts, func(m container.MountPoint) bool { return m.RW && holdsData(m.Type, m.Source) }))
 }

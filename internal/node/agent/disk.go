@@ -10,13 +10,15 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/faultfs"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // record is the state of a task on disk.
 type record struct {
-	Task   *cluster.WantedTask
+	Task   *nodeapi.WantedTask
 	Status cluster.Status
-	Steps  []cluster.Step `json:",omitempty"`
+	Steps  []skepapi.Step `json:",omitempty"`
 	Gone   bool           `json:",omitempty"` // the task is no longer assigned to this node
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/template"
 )
 
@@ -27,7 +27,7 @@ type templateData struct {
 // maxExpanded is above what the kernel passes to a process as its environment.
 const maxExpanded = 16 << 20
 
-func templateDataOf(t *cluster.WantedTask, node *swarm.NodeDescription) *templateData {
+func templateDataOf(t *nodeapi.WantedTask, node *swarm.NodeDescription) *templateData {
 	var f template.Task
 	f.Service.ID, f.Service.Name, f.Service.Labels = t.ServiceID, t.ServiceName, t.ServiceLabels
 	f.Node.ID, f.Node.Hostname = t.NodeID, node.Hostname

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/faultfs/filestest"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // TestSaveIsAtomic: whichever file operation fails, a restart finds the old or the new record, and a save
@@ -22,7 +23,7 @@ func TestSaveIsAtomic(t *testing.T) {
 		}
 		a := &Agent{cfg: Config{Dir: home}, log: slog.New(slog.DiscardHandler)}
 		at := func(s cluster.State) record {
-			return record{Task: &cluster.WantedTask{ID: "t1", Desired: s, Spec: &swarm.TaskSpec{}}}
+			return record{Task: &nodeapi.WantedTask{ID: "t1", Desired: s, Spec: &swarm.TaskSpec{}}}
 		}
 		has := func() cluster.State {
 			t.Helper()

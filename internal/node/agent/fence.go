@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -40,7 +41,7 @@ type fence struct {
 type fencedTask struct {
 	container            string
 	stopAfter, killAfter time.Duration
-	overdue              bool   // see cluster.WantedTask.Overdue
+	overdue              bool   // see nodeapi.WantedTask.Overdue
 	err                  string // why it must stop; empty until then
 	killed               bool
 }
@@ -56,7 +57,7 @@ func (f *fence) change(edit func(*fence)) {
 }
 
 // track records the deadline of a task. Its grace period comes before the deadline, and takes a third of the time at most.
-func (f *fence) track(t *cluster.WantedTask) {
+func (f *fence) track(t *nodeapi.WantedTask) {
 	limit := labels.Parse(t.ServiceLabels).Fence
 	if limit == 0 {
 		f.forget(t.ID)
@@ -92,7 +93,7 @@ func (f *fence) reason(id string) string {
 }
 
 // grace returns the stop timeout of a task, which is 0 after its deadline: the kill misses a container that is still starting.
-func (f *fence) grace(t *cluster.WantedTask) *int {
+func (f *fence) grace(t *nodeapi.WantedTask) *int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if x := f.tasks[t.ID]; x != nil && x.killed {

@@ -7,13 +7,14 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // TestFence: a disconnected node stops the tasks with the fence label before their deadline, and no others, even
 // if the daemon was restarted in between.
 func TestFence(t *testing.T) {
-	fenced := func(w *cluster.WantedTask) { w.ServiceLabels = map[string]string{labels.Fence: "30s"} }
+	fenced := func(w *nodeapi.WantedTask) { w.ServiceLabels = map[string]string{labels.Fence: "30s"} }
 	const why = "no manager has answered this node since 00:01:39 (skep.fence)"
 	bubble(t, func(t *testing.T, n *node) {
 		n.a.Connected(true)
@@ -53,7 +54,7 @@ func TestFence(t *testing.T) {
 
 // TestFenceIsADeadline: a task that ignores its stop signal is killed in time, whatever its grace period is.
 func TestFenceIsADeadline(t *testing.T) {
-	fenced := func(w *cluster.WantedTask) {
+	fenced := func(w *nodeapi.WantedTask) {
 		w.ServiceLabels, w.Spec.ContainerSpec.StopGracePeriod = map[string]string{labels.Fence: "30s"}, new(time.Hour)
 	}
 	for name, meanwhile := range map[string]func(*node){
@@ -83,7 +84,7 @@ func TestFenceKillsATaskThatStartsAfterItsDeadline(t *testing.T) {
 		n.rt.IgnoreStop()
 		n.rt.Delay("start", 5*time.Second)
 		n.a.Connected(true)
-		n.assign(true, task("t1", cluster.StateRunning, func(w *cluster.WantedTask) {
+		n.assign(true, task("t1", cluster.StateRunning, func(w *nodeapi.WantedTask) {
 			w.ServiceLabels, w.Spec.ContainerSpec.StopGracePeriod = map[string]string{labels.Fence: "3s"}, new(time.Hour)
 		}))
 		n.a.Connected(false)

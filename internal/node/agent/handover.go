@@ -11,6 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // handover keeps a task from starting while its predecessor still has one of its volumes. Managers cannot ensure
@@ -24,13 +26,13 @@ type handover struct {
 
 // volumeUser is a task and its storage on the host.
 type volumeUser struct {
-	task    *cluster.WantedTask
+	task    *nodeapi.WantedTask
 	storage []mount.Mount
 	gone    bool // it is no longer assigned to this node
 }
 
 // storageOf returns the named volumes and bind mounts of a task, with their sources expanded.
-func storageOf(t *cluster.WantedTask, describe func() swarm.NodeDescription) (all []mount.Mount) {
+func storageOf(t *nodeapi.WantedTask, describe func() swarm.NodeDescription) (all []mount.Mount) {
 	if t.Spec.ContainerSpec == nil {
 		return nil
 	}
@@ -59,7 +61,7 @@ func (h *handover) add(u volumeUser) {
 }
 
 // update records a change of a task. If t is nil, the task is no longer assigned.
-func (h *handover) update(id string, t *cluster.WantedTask) {
+func (h *handover) update(id string, t *nodeapi.WantedTask) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	u, known := h.users[id]
@@ -105,7 +107,7 @@ func (h *handover) obstacle(id string) (reason string, changed <-chan struct{}) 
 			continue
 		}
 		if shared := old.sharedWith(next); shared != "" { // max makes the choice independent of the map's order
-			reason = max(reason, fmt.Sprintf("%stask %s to stop: it has %s", cluster.WaitsFor, old.task.Name, shared))
+			reason = max(reason, fmt.Sprintf("%stask %s to stop: it has %s", statustext.WaitsFor, old.task.Name, shared))
 		}
 	}
 	if reason != "" && h.changed == nil {

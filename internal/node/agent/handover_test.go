@@ -7,31 +7,32 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
-type change = func(*cluster.WantedTask)
+type change = func(*nodeapi.WantedTask)
 
 // database gives a task the volume "data" and an hour to stop.
-func database(w *cluster.WantedTask) {
+func database(w *nodeapi.WantedTask) {
 	grace := time.Hour
 	w.Spec.ContainerSpec.StopGracePeriod = &grace
 	w.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/d"}}
 }
 
 func mounting(m mount.Mount) change {
-	return func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Mounts = []mount.Mount{m} }
+	return func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Mounts = []mount.Mount{m} }
 }
 
 func ofService(id, name string) change {
-	return func(w *cluster.WantedTask) { w.ServiceID, w.ServiceName = id, name }
+	return func(w *nodeapi.WantedTask) { w.ServiceID, w.ServiceName = id, name }
 }
 
 func TestATaskWaitsForTheVolumeOfAStoppingOne(t *testing.T) {
-	removed := func(w *cluster.WantedTask) { w.ServiceRemoved = true }
-	balanced := func(w *cluster.WantedTask) { w.Desired, w.Stopping = cluster.StateRunning, true }
-	wanted := func(w *cluster.WantedTask) { w.Desired = cluster.StateRunning }
-	slot2 := func(w *cluster.WantedTask) { w.Slot = 2 }
-	startsFirst := func(w *cluster.WantedTask) { w.StartsFirst = true }
+	removed := func(w *nodeapi.WantedTask) { w.ServiceRemoved = true }
+	balanced := func(w *nodeapi.WantedTask) { w.Desired, w.Stopping = cluster.StateRunning, true }
+	wanted := func(w *nodeapi.WantedTask) { w.Desired = cluster.StateRunning }
+	slot2 := func(w *nodeapi.WantedTask) { w.Slot = 2 }
+	startsFirst := func(w *nodeapi.WantedTask) { w.StartsFirst = true }
 	other, again := ofService("other", "other"), ofService("again", "web")
 	bySlot := mounting(mount.Mount{Type: mount.TypeVolume, Source: "data{{.Task.Slot}}", Target: "/d"})
 	readOnly := mounting(mount.Mount{Type: mount.TypeVolume, Source: "data", Target: "/d", ReadOnly: true})

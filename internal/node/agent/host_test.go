@@ -25,6 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/testenv"
 )
 
@@ -168,19 +169,19 @@ func TestAgentOnAHost(t *testing.T) {
 		}
 	}
 	running := func(st cluster.Status) bool { return st.State == cluster.StateRunning && st.Serving }
-	none := cluster.Item{Kind: cluster.ItemNetwork, ID: "none1", Network: &cluster.WantedNetwork{ID: "none1", Name: "none", Driver: "null"}}
-	wantTask := func(id string, desired cluster.State, health string) cluster.Item {
+	none := nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: "none1", Network: &nodeapi.WantedNetwork{ID: "none1", Name: "none", Driver: "null"}}
+	wantTask := func(id string, desired cluster.State, health string) nodeapi.Item {
 		grace := time.Second
 		spec := &swarm.ContainerSpec{Image: "sleeper:1", StopGracePeriod: &grace}
 		if health != "" {
 			spec.Healthcheck = &container.HealthConfig{Test: []string{"CMD-SHELL", health}, Interval: 100 * time.Millisecond, Retries: 1}
 		}
-		return cluster.Item{Kind: cluster.ItemTask, ID: id, Task: &cluster.WantedTask{
+		return nodeapi.Item{Kind: nodeapi.ItemTask, ID: id, Task: &nodeapi.WantedTask{
 			ID: id, Name: "web.1." + id, ServiceName: "web", Slot: 1, Desired: desired, Spec: &swarm.TaskSpec{ContainerSpec: spec},
 			Networks: []cluster.Attachment{{NetworkID: "none1"}},
 		}}
 	}
-	if err := a.Assign(ctx, true, []cluster.Item{none, wantTask("plain", cluster.StateRunning, ""), wantTask("sick", cluster.StateRunning, "test ! -e /tmp/sick")}); err != nil {
+	if err := a.Assign(ctx, true, []nodeapi.Item{none, wantTask("plain", cluster.StateRunning, ""), wantTask("sick", cluster.StateRunning, "test ! -e /tmp/sick")}); err != nil {
 		t.Fatal(err)
 	}
 	before := await("plain", "running", running)
@@ -210,7 +211,7 @@ func TestAgentOnAHost(t *testing.T) {
 	greedy := wantTask("greedy", cluster.StateRunning, "")
 	greedy.Task.Spec.ContainerSpec.Command = []string{"busybox", "dd", "if=/dev/zero", "of=/dev/null", "bs=64M", "count=1"}
 	greedy.Task.Spec.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{MemoryBytes: 8 << 20}}
-	if err := a.Assign(ctx, true, []cluster.Item{none, wantTask("plain", cluster.StateRunning, ""), wantTask("sick", cluster.StateRunning, "test ! -e /tmp/sick"), greedy}); err != nil {
+	if err := a.Assign(ctx, true, []nodeapi.Item{none, wantTask("plain", cluster.StateRunning, ""), wantTask("sick", cluster.StateRunning, "test ! -e /tmp/sick"), greedy}); err != nil {
 		t.Fatal(err)
 	}
 	if st := await("greedy", "ended", func(st cluster.Status) bool { return st.State.Terminal() }); st.Err != "task: non-zero exit (137): out of memory: it needed more than its limit of 8MiB" {
@@ -244,12 +245,12 @@ func TestAgentOnAHost(t *testing.T) {
 			t.Errorf("%s of an ended task's container: %v", name, err)
 		}
 	}
-	if err := a.Assign(ctx, true, []cluster.Item{none, wantTask("next", cluster.StateRunning, "")}); err != nil {
+	if err := a.Assign(ctx, true, []nodeapi.Item{none, wantTask("next", cluster.StateRunning, "")}); err != nil {
 		t.Fatal(err)
 	}
 	await("next", "running", running)
 	await("plain", "forgotten", func(st cluster.Status) bool { return st.State == 0 })
-	if err := a.Assign(ctx, false, []cluster.Item{wantTask("next", cluster.StateShutdown, "")}); err != nil {
+	if err := a.Assign(ctx, false, []nodeapi.Item{wantTask("next", cluster.StateShutdown, "")}); err != nil {
 		t.Fatal(err)
 	}
 	await("next", "shut down", func(st cluster.Status) bool { return st.State == cluster.StateShutdown })

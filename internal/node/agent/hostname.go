@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // A replica with data has the same host name in all its tasks, since programs such as RabbitMQ store their data under it.
@@ -23,12 +24,12 @@ var containerHostname = regexp.MustCompile(`^[0-9a-f]{12}$`)
 
 // derivedHostname returns a host name that depends only on a task's service and slot. It has the form of a container's
 // short id, so that it cannot hide the name of a service in a network.
-func derivedHostname(t *cluster.WantedTask) string {
+func derivedHostname(t *nodeapi.WantedTask) string {
 	return fmt.Sprintf("%.6x", sha256.Sum256(fmt.Appendf(nil, "%s.%d", t.ServiceName, t.Slot)))
 }
 
 // hostnameLabel returns the key of the label in which a volume stores the host name of a task's replica.
-func hostnameLabel(t *cluster.WantedTask) string {
+func hostnameLabel(t *nodeapi.WantedTask) string {
 	return fmt.Sprintf("com.docker.swarm.hostname.%s.%d", t.ServiceName, t.Slot)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine/tcptable"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 const (
@@ -91,7 +92,7 @@ func listening(pid int) (map[uint32]int, error) {
 }
 
 // drainAcceptQueue waits until a task that has left the load balancers has accepted its pending connections.
-func (a *Agent) drainAcceptQueue(ctx context.Context, t *cluster.WantedTask, pid int) {
+func (a *Agent) drainAcceptQueue(ctx context.Context, t *nodeapi.WantedTask, pid int) {
 	a.mu.Lock()
 	balanced := slices.ContainsFunc(t.Networks, func(at cluster.Attachment) bool {
 		n := a.networks[at.NetworkID]

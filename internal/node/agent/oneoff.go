@@ -7,8 +7,8 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -17,7 +17,7 @@ const clientInterval = 100 * time.Millisecond
 
 // startedByClient reports whether a task is a one-off command whose client starts the container. The client attaches
 // first, and so gets all output.
-func startedByClient(t *cluster.WantedTask) bool {
+func startedByClient(t *nodeapi.WantedTask) bool {
 	return t.ServiceLabels[labels.OneOff] == labels.OneOffAttached
 }
 

@@ -14,11 +14,12 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // origin checks the container of a task against the rights of the spec's author, now that its templates are expanded. It
 // returns what the engine needs for the checks of volumes.
-func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData) (confine.Origin, error) {
+func origin(t *nodeapi.WantedTask, req *container.CreateRequest, f *templateData) (confine.Origin, error) {
 	o := confine.Origin{Task: true, Labels: maps.Clone(req.Labels)}
 	maps.Copy(o.Labels, t.ServiceLabels)
 	if t.Author == nil {
@@ -64,7 +65,7 @@ func checkMount(m mount.Mount, o confine.Origin) error {
 
 // checkClusterVolume checks the volume that a task has got for the source of a mount. A member of a group counts under the
 // group's name, since that is what the author has asked for.
-func checkClusterVolume(v *cluster.WantedVolume, source string, o confine.Origin) error {
+func checkClusterVolume(v *nodeapi.WantedVolume, source string, o confine.Origin) error {
 	name := v.Name
 	if group, is := strings.CutPrefix(source, cluster.GroupPrefix); is {
 		name = group

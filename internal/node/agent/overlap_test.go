@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -35,10 +36,10 @@ func TestAVolumeThatManagersDoNotKnowYetGetsNoSecondWriter(t *testing.T) {
 		waits bool
 	}{{container.StateRunning, "false", true}, {container.StateRunning, "true", false}, {container.StateExited, "false", false}} {
 		host := writerHost{state: c.state}
-		r := stepRun{a: &Agent{cfg: Config{Runtime: host, LocalVolumes: host}}, task: &cluster.WantedTask{
+		r := stepRun{a: &Agent{cfg: Config{Runtime: host, LocalVolumes: host}}, task: &nodeapi.WantedTask{
 			Slot: 1, Desired: cluster.StateRunning, StartsFirst: true, ServiceLabels: map[string]string{labels.ShareData: c.share},
 			Spec: &swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{}},
-			Data: cluster.WantedData{Anonymous: true, Directories: true, Predecessor: "old"},
+			Data: nodeapi.WantedData{Anonymous: true, Directories: true, Predecessor: "old"},
 		}}
 		var req engine.CreateRequest
 		req.Request.HostConfig = &container.HostConfig{}

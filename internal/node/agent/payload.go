@@ -19,6 +19,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/template"
 )
@@ -37,7 +38,7 @@ type payload struct {
 
 // payloads writes a task's secrets and configs, and returns their mounts. env is the file with the secrets
 // that are passed as environment variables, or "" if there are none.
-func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []mount.Mount, env string, err error) {
+func (a *Agent) payloads(ctx context.Context, t *nodeapi.WantedTask) (mounts []mount.Mount, env string, err error) {
 	provided, err := a.fetchProvided(ctx, t)
 	if err != nil {
 		return nil, "", err
@@ -80,7 +81,7 @@ func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []m
 const payloadsComplete = "complete"
 
 // restorePayloads writes the files of a prepared task again if a reboot has cleared them.
-func (a *Agent) restorePayloads(ctx context.Context, t *cluster.WantedTask) error {
+func (a *Agent) restorePayloads(ctx context.Context, t *nodeapi.WantedTask) error {
 	_, err := os.Stat(filepath.Join(a.payloadDir(t.ID), payloadsComplete))
 	if os.IsNotExist(err) {
 		_, _, err = a.payloads(ctx, t)
@@ -149,7 +150,7 @@ type providedKey struct {
 
 // fetchProvided returns the values of the task's secrets that plugins provide, by secret ID. A value is not
 // cached if the plugin forbids its reuse.
-func (a *Agent) fetchProvided(ctx context.Context, t *cluster.WantedTask) (map[string][]byte, error) {
+func (a *Agent) fetchProvided(ctx context.Context, t *nodeapi.WantedTask) (map[string][]byte, error) {
 	provided := map[string][]byte{}
 	for _, ref := range t.Spec.ContainerSpec.Secrets {
 		a.mu.Lock()
@@ -190,7 +191,7 @@ func (a *Agent) fetchProvided(ctx context.Context, t *cluster.WantedTask) (map[s
 
 // payloadsOf returns the secrets and configs that the task refers to. provided has the values from plugins. A
 // missing secret is a temporary error, because it may still arrive.
-func (a *Agent) payloadsOf(t *cluster.WantedTask, provided map[string][]byte) ([]payload, error) {
+func (a *Agent) payloadsOf(t *nodeapi.WantedTask, provided map[string][]byte) ([]payload, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	expand := func(driver *swarm.Driver, data []byte) ([]byte, error) {
@@ -235,7 +236,7 @@ func (a *Agent) payloadsOf(t *cluster.WantedTask, provided map[string][]byte) ([
 
 // expandPayload expands a templated secret or config. The template can refer to the task's variables and to
 // its other secrets and configs, which are inserted unexpanded. a.mu must be held.
-func (a *Agent) expandPayload(t *cluster.WantedTask, provided map[string][]byte, data []byte) ([]byte, error) {
+func (a *Agent) expandPayload(t *nodeapi.WantedTask, provided map[string][]byte, data []byte) ([]byte, error) {
 	node := a.cfg.Describe()
 	f, cs := templateDataOf(t, &node), t.Spec.ContainerSpec
 	text, err := template.ForPayload(string(data), template.Sources{

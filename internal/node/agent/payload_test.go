@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // TestPayloadTemplates: Docker's placeholders are expanded for the task in a secret or config that was created
@@ -24,7 +25,7 @@ func TestPayloadTemplates(t *testing.T) {
 			"c2": {ID: "c2", Spec: &swarm.ConfigSpec{Data: []byte(`{{.Service.Name}} {{env "TIER"}}{{env "NONE"}} {{config "plain"}}`), Templating: golang}},
 		},
 	}
-	task := wanted(func(w *cluster.WantedTask) {
+	task := wanted(func(w *nodeapi.WantedTask) {
 		cs := w.Spec.ContainerSpec
 		cs.Env = []string{"TIER={{.Service.Labels.tier}}"}
 		cs.Secrets = []*swarm.SecretReference{

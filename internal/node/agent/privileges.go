@@ -8,12 +8,13 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // grantPrivileges applies the privileges that a task requests beyond those of Docker's services, if this host
 // allows them. It also adds the devices that the scheduler assigned.
-func grantPrivileges(h *container.HostConfig, t *cluster.WantedTask, node *swarm.NodeDescription) error {
+func grantPrivileges(h *container.HostConfig, t *nodeapi.WantedTask, node *swarm.NodeDescription) error {
 	rights, err := cluster.RightsOf(t.Spec)
 	if err != nil {
 		return errs.Invalidf("%v", err)

@@ -11,6 +11,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // slowPull is how long a pull runs before the task's status shows the pull's stage, and the interval of later updates.
@@ -34,12 +35,12 @@ func (p *pullStage) trace(ctx context.Context) context.Context {
 // String returns the text for the task's Err. It has no byte counts, because each change of Err is an event.
 func (p *pullStage) String() string {
 	if host := p.lookup.Load(); host != nil {
-		return cluster.WaitsFor + "a name server to resolve " + *host
+		return statustext.WaitsFor + "a name server to resolve " + *host
 	}
 	if !p.answered.Load() {
-		return cluster.WaitsFor + "an answer from the registry of " + p.ref
+		return statustext.WaitsFor + "an answer from the registry of " + p.ref
 	}
-	return cluster.WaitsFor + "the pull of " + p.ref
+	return statustext.WaitsFor + "the pull of " + p.ref
 }
 
 // showStage shows the stage of a slow pull in the task's status, until the returned function is called.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // nameServer gets all lookups of the tests. While it is nil, they fail.
@@ -26,7 +27,7 @@ func TestMain(m *testing.M) {
 }
 
 func withImage(ref string) change {
-	return func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image = ref }
+	return func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Image = ref }
 }
 
 func TestASlowPullShowsInTheTask(t *testing.T) {
@@ -59,7 +60,7 @@ func TestASilentNameServerShowsInTheTask(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(ctx) }()
 	defer func() { cancel(); <-ended }()
-	if err := a.Assign(ctx, true, []cluster.Item{task("t1", cluster.StateRunning, withImage("registry.test/app:1"))}); err != nil {
+	if err := a.Assign(ctx, true, []nodeapi.Item{task("t1", cluster.StateRunning, withImage("registry.test/app:1"))}); err != nil {
 		t.Fatal(err)
 	}
 	for a.Statuses()["t1"].Err == "" { // the lookup times out in the end
@@ -72,7 +73,7 @@ func TestASilentNameServerShowsInTheTask(t *testing.T) {
 
 func TestAFailedPullOfAnImageThatTheNodeHasSetsACondition(t *testing.T) {
 	const ref = "registry.test/app:1"
-	withAuth := func(w *cluster.WantedTask) { w.RegistryAuth = "e30=" } // {}
+	withAuth := func(w *nodeapi.WantedTask) { w.RegistryAuth = "e30=" } // {}
 	for name, end := range map[string]func(*node){
 		"a pull succeeds": func(n *node) {
 			n.rt.Offer(ref, nil)
@@ -106,7 +107,7 @@ func TestAShippedImageIsNotPulled(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.rt.AddImage(cluster.ShippedImage, agent.Image{})
 		n.rt.Delay("pull", time.Minute)
-		n.assign(true, task("t1", cluster.StateRunning, withImage(cluster.ShippedImage), func(w *cluster.WantedTask) { w.RegistryAuth = "e30=" }))
+		n.assign(true, task("t1", cluster.StateRunning, withImage(cluster.ShippedImage), func(w *nodeapi.WantedTask) { w.RegistryAuth = "e30=" }))
 		n.after(5 * time.Second)
 		n.is("t1", cluster.StateRunning, true, "")
 	})

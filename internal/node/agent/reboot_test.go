@@ -9,11 +9,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestAPreparedTaskGetsItsSecretsAgainAfterAReboot(t *testing.T) {
-	secret := cluster.Item{Kind: cluster.ItemSecret, ID: "s", Secret: &cluster.Secret{ID: "s", Spec: &swarm.SecretSpec{Data: []byte("word")}}}
-	uses := func(w *cluster.WantedTask) {
+	secret := nodeapi.Item{Kind: nodeapi.ItemSecret, ID: "s", Secret: &cluster.Secret{ID: "s", Spec: &swarm.SecretSpec{Data: []byte("word")}}}
+	uses := func(w *nodeapi.WantedTask) {
 		w.Spec.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: "s", File: &swarm.SecretReferenceFileTarget{
 			Name: "pw", UID: strconv.Itoa(os.Getuid()), GID: strconv.Itoa(os.Getgid()), Mode: 0o400,
 		}}}

@@ -9,17 +9,18 @@ import (
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Sealed keeps the seals for the other parts of the node; sealed.Stacks implements it.
 type Sealed interface {
-	Apply(complete bool, items []cluster.Item)
+	Apply(complete bool, items []nodeapi.Item)
 	Seals() cluster.Seals
-	Boundary(stack string) (*cluster.Seal, *cluster.Border)
+	Boundary(stack string) (*cluster.Seal, *nodeapi.Border)
 }
 
 // applySeals stores the seals among items.
-func (a *Agent) applySeals(complete bool, items []cluster.Item) {
+func (a *Agent) applySeals(complete bool, items []nodeapi.Item) {
 	if a.cfg.Sealed != nil { // first, since a task starts as soon as the agent has its seal
 		a.cfg.Sealed.Apply(complete, items)
 	}
@@ -28,7 +29,7 @@ func (a *Agent) applySeals(complete bool, items []cluster.Item) {
 	if complete {
 		a.seals = nil
 	}
-	a.seals = a.seals.With(items)
+	a.seals = nodeapi.ApplySeals(a.seals, items)
 }
 
 // maxSealedPayloads limits the secrets and configs of a sealed stack's tasks on a node, with those that have ended. They
@@ -42,7 +43,7 @@ type payloadCharge struct {
 }
 
 // chargePayloads records the payloads of a sealed task, or returns an error if its stack has no room for them.
-func (a *Agent) chargePayloads(t *cluster.WantedTask, files []payload, variables []byte) error {
+func (a *Agent) chargePayloads(t *nodeapi.WantedTask, files []payload, variables []byte) error {
 	if t.Seal == "" {
 		return nil
 	}
@@ -72,8 +73,8 @@ func (r *stepRun) sealing() confine.Sealing {
 }
 
 // imageRights returns where the node may connect to pull the image of a sealed task.
-func (r *stepRun) imageRights() cluster.ImageRights {
-	rights := cluster.ImageRights{Stack: r.task.Seal}
+func (r *stepRun) imageRights() nodeapi.ImageRights {
+	rights := nodeapi.ImageRights{Stack: r.task.Seal}
 	if r.a.cfg.Sealed == nil {
 		return rights
 	}
@@ -84,12 +85,12 @@ func (r *stepRun) imageRights() cluster.ImageRights {
 }
 
 // seal checks the request for a task's container against the seals, and puts the container of a sealed task into its stack.
-func seal(t *cluster.WantedTask, req *engine.CreateRequest, nets map[string]*cluster.WantedNetwork, s confine.Sealing) error {
+func seal(t *nodeapi.WantedTask, req *engine.CreateRequest, nets map[string]*nodeapi.WantedNetwork, s confine.Sealing) error {
 	own := s.Seals[s.Stack]
 	if s.Stack != "" && own == nil {
 		return errs.Unavailablef("the seal of the stack %s is not known to this node yet", s.Stack)
 	}
-	var networks []*cluster.WantedNetwork
+	var networks []*nodeapi.WantedNetwork
 	for _, at := range t.Networks {
 		networks = append(networks, nets[at.NetworkID])
 	}

@@ -7,14 +7,15 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 var (
-	shopSeal    = cluster.Item{Kind: cluster.ItemSeal, ID: "shop", Seal: &cluster.Seal{}}
-	networkNone = cluster.Item{Kind: cluster.ItemNetwork, ID: "none", Network: &cluster.WantedNetwork{ID: "none", Name: "none", Driver: "null"}}
+	shopSeal    = nodeapi.Item{Kind: nodeapi.ItemSeal, ID: "shop", Seal: &cluster.Seal{}}
+	networkNone = nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: "none", Network: &nodeapi.WantedNetwork{ID: "none", Name: "none", Driver: "null"}}
 )
 
-func inSealedShop(w *cluster.WantedTask) {
+func inSealedShop(w *nodeapi.WantedTask) {
 	w.Seal, w.Networks = "shop", []cluster.Attachment{{NetworkID: "none"}}
 }
 
@@ -31,8 +32,8 @@ func TestASealedTaskNeverStartsWithoutItsSeal(t *testing.T) {
 
 func TestATemplateLeadsToNoVolumeAcrossASeal(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
-		mounts := func(name string) func(*cluster.WantedTask) {
-			return func(w *cluster.WantedTask) {
+		mounts := func(name string) func(*nodeapi.WantedTask) {
+			return func(w *nodeapi.WantedTask) {
 				w.ServiceName, w.Spec.ContainerSpec.Mounts = name, []mount.Mount{{Type: mount.TypeVolume, Source: "{{.Service.Name}}_data", Target: "/data"}}
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/testenv"
 )
@@ -19,15 +20,15 @@ import (
 func TestSecretsAndConfigs(t *testing.T) {
 	testenv.NeedRoot(t)
 	bubble(t, func(t *testing.T, n *node) {
-		with := func(w *cluster.WantedTask) {
+		with := func(w *nodeapi.WantedTask) {
 			w.Spec.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: "s1", SecretName: "key", File: &swarm.SecretReferenceFileTarget{Name: "key", UID: "33", GID: "33", Mode: 0o440}}}
 			w.Spec.ContainerSpec.Configs = []*swarm.ConfigReference{{ConfigID: "c1", ConfigName: "conf", File: &swarm.ConfigReferenceFileTarget{Name: "/etc/x.conf", Mode: 0o444}}}
 		}
 		n.assign(true, task("t1", cluster.StateRunning, with))
 		n.is("t1", cluster.StatePreparing, false, "secret key has not reached this node yet")
 		n.assign(false,
-			cluster.Item{Kind: cluster.ItemSecret, ID: "s1", Secret: &cluster.Secret{ID: "s1", Spec: &swarm.SecretSpec{Data: []byte("hush")}}},
-			cluster.Item{Kind: cluster.ItemConfig, ID: "c1", Config: &cluster.Config{ID: "c1", Spec: &swarm.ConfigSpec{Data: []byte("x=1")}}})
+			nodeapi.Item{Kind: nodeapi.ItemSecret, ID: "s1", Secret: &cluster.Secret{ID: "s1", Spec: &swarm.SecretSpec{Data: []byte("hush")}}},
+			nodeapi.Item{Kind: nodeapi.ItemConfig, ID: "c1", Config: &cluster.Config{ID: "c1", Spec: &swarm.ConfigSpec{Data: []byte("x=1")}}})
 		n.after(2 * time.Second)
 		n.is("t1", cluster.StateRunning, true, "")
 		_, req, _ := n.rt.Container("web.1.t1")
@@ -38,7 +39,7 @@ func TestSecretsAndConfigs(t *testing.T) {
 		if data, err := os.ReadFile(mounts[0].Source); err != nil || string(data) != "hush" {
 			t.Errorf("%q %v", data, err)
 		}
-		n.assign(false, cluster.Item{Kind: cluster.ItemTask, ID: "t1"})
+		n.assign(false, nodeapi.Item{Kind: nodeapi.ItemTask, ID: "t1"})
 		if _, err := os.Stat(mounts[0].Source); !os.IsNotExist(err) {
 			t.Errorf("the secret is still there: %v", err)
 		}
@@ -53,19 +54,19 @@ func TestProvidedSecrets(t *testing.T) {
 		var asked atomic.Int64
 		var once, sealed atomic.Bool
 		sealed.Store(true)
-		n.provided = func(task, secret string) (cluster.Provided, error) {
+		n.provided = func(task, secret string) (nodeapi.Provided, error) {
 			if sealed.Load() {
-				return cluster.Provided{}, errs.Unavailablef("vault is sealed")
+				return nodeapi.Provided{}, errs.Unavailablef("vault is sealed")
 			}
-			return cluster.Provided{Data: []byte(fmt.Sprint(secret, " ", asked.Add(1))), Once: once.Load()}, nil
+			return nodeapi.Provided{Data: []byte(fmt.Sprint(secret, " ", asked.Add(1))), Once: once.Load()}, nil
 		}
-		with := func(forced uint64) func(*cluster.WantedTask) {
-			return func(w *cluster.WantedTask) {
+		with := func(forced uint64) func(*nodeapi.WantedTask) {
+			return func(w *nodeapi.WantedTask) {
 				w.Spec.ForceUpdate = forced
 				w.Spec.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: "s1", SecretName: "db", File: &swarm.SecretReferenceFileTarget{Name: "db"}}}
 			}
 		}
-		secret := cluster.Item{Kind: cluster.ItemProvided, ID: "s1", Secret: &cluster.Secret{ID: "s1", Spec: &swarm.SecretSpec{Driver: &swarm.Driver{Name: "vault"}}}}
+		secret := nodeapi.Item{Kind: nodeapi.ItemProvided, ID: "s1", Secret: &cluster.Secret{ID: "s1", Spec: &swarm.SecretSpec{Driver: &swarm.Driver{Name: "vault"}}}}
 		n.assign(true, secret, task("t1", cluster.StateRunning, with(0)))
 		n.is("t1", cluster.StatePreparing, false, "secret db: vault is sealed")
 		sealed.Store(false)
@@ -96,7 +97,7 @@ func TestProvidedSecrets(t *testing.T) {
 		n.assign(true, task("t1", cluster.StateRunning, with(0))) // no task needs it any more
 		n.assign(false, secret, task("t5", cluster.StateRunning, with(0)))
 		holds("t5", "s1 8")
-		updated := func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Env = []string{"A=b"} } // not forced
+		updated := func(w *nodeapi.WantedTask) { w.Spec.ContainerSpec.Env = []string{"A=b"} } // not forced
 		for _, id := range []string{"t6", "t7"} {
 			n.assign(false, task(id, cluster.StateRunning, with(0), updated))
 			holds(id, "s1 9")
@@ -108,17 +109,17 @@ func TestProvidedSecrets(t *testing.T) {
 func TestSecretVariables(t *testing.T) {
 	testenv.NeedRoot(t)
 	bubble(t, func(t *testing.T, n *node) {
-		with := func(target string) func(*cluster.WantedTask) {
-			return func(w *cluster.WantedTask) {
+		with := func(target string) func(*nodeapi.WantedTask) {
+			return func(w *nodeapi.WantedTask) {
 				w.SecretEnv = []labels.SecretVar{{Name: "DB", Target: "db"}, {Name: "ODD", Target: target}}
 				for _, name := range []string{"db", "zero", "long"} {
 					w.Spec.ContainerSpec.Secrets = append(w.Spec.ContainerSpec.Secrets, &swarm.SecretReference{SecretID: name, SecretName: name, File: &swarm.SecretReferenceFileTarget{Name: name}})
 				}
 			}
 		}
-		items := []cluster.Item{task("t1", cluster.StateRunning, with("db")), task("t2", cluster.StateRunning, with("zero")), task("t3", cluster.StateRunning, with("long"))}
+		items := []nodeapi.Item{task("t1", cluster.StateRunning, with("db")), task("t2", cluster.StateRunning, with("zero")), task("t3", cluster.StateRunning, with("long"))}
 		for name, data := range map[string]string{"db": "hu\nsh\r\n\n", "zero": "a\x00b", "long": strings.Repeat("x", 128<<10-4)} {
-			items = append(items, cluster.Item{Kind: cluster.ItemSecret, ID: name, Secret: &cluster.Secret{ID: name, Spec: &swarm.SecretSpec{Data: []byte(data)}}})
+			items = append(items, nodeapi.Item{Kind: nodeapi.ItemSecret, ID: name, Secret: &cluster.Secret{ID: name, Spec: &swarm.SecretSpec{Data: []byte(data)}}})
 		}
 		n.assign(true, items...)
 		n.is("t1", cluster.StateRunning, true, "")

@@ -26,14 +26,16 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // stepRun is one execution of a step. It has its own copy of the task, and sends status changes to the worker
 // through notes.
 type stepRun struct {
 	a      *Agent
-	task   *cluster.WantedTask
+	task   *nodeapi.WantedTask
 	status cluster.Status
 	notes  chan func(*cluster.Status)
 
@@ -231,16 +233,16 @@ func (r *stepRun) prepared(id string) outcome {
 }
 
 // networks returns the task's networks, or a temporary error if they are not set up yet.
-func (r *stepRun) networks() (map[string]*cluster.WantedNetwork, error) {
+func (r *stepRun) networks() (map[string]*nodeapi.WantedNetwork, error) {
 	r.a.mu.Lock()
 	defer r.a.mu.Unlock()
-	nets := map[string]*cluster.WantedNetwork{}
+	nets := map[string]*nodeapi.WantedNetwork{}
 	for _, at := range r.task.Networks {
 		n := r.a.networks[at.NetworkID]
 		if n == nil {
 			return nil, errs.Unavailablef("network %s is not known to this node yet", at.NetworkID)
 		}
-		if err := cluster.Concerning(r.a.netErr, at.NetworkID); n.Driver == overlay && err != nil {
+		if err := nodeapi.Concerning(r.a.netErr, at.NetworkID); n.Driver == overlay && err != nil {
 			return nil, errs.Unavailablef("network %s: %v", n.Name, err)
 		}
 		nets[at.NetworkID] = n
@@ -362,7 +364,7 @@ func (r *stepRun) start(ctx context.Context) outcome {
 			}
 			return err
 		})
-		if cluster.IsWait(err) {
+		if statustext.IsWait(err) {
 			return outcome{err: err}
 		} else if err != nil {
 			return outcome{err: fmt.Errorf("starting container failed: %w", err)}
@@ -532,7 +534,7 @@ func (r *stepRun) stop(ctx context.Context) outcome {
 }
 
 // grace returns a task's stop timeout in seconds, or nil for the engine's default.
-func grace(t *cluster.WantedTask) *int {
+func grace(t *nodeapi.WantedTask) *int {
 	if t.Spec.ContainerSpec == nil || t.Spec.ContainerSpec.StopGracePeriod == nil {
 		return nil
 	}
@@ -541,7 +543,7 @@ func grace(t *cluster.WantedTask) *int {
 }
 
 // removeContainer stops and removes a task's container. It is idempotent.
-func (a *Agent) removeContainer(ctx context.Context, t *cluster.WantedTask) error {
+func (a *Agent) removeContainer(ctx context.Context, t *nodeapi.WantedTask) error {
 	c, err := a.cfg.Runtime.Inspect(ctx, t.Name)
 	switch {
 	case errdefs.IsNotFound(err):

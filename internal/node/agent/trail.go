@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Limits of the task history.
@@ -17,13 +17,13 @@ const (
 // trail records the steps of the node's tasks, including the most recently removed ones.
 type trail struct {
 	mu    sync.Mutex
-	steps map[string][]cluster.Step
+	steps map[string][]skepapi.Step
 	ended []string // IDs of removed tasks, oldest first
 }
 
 // add records a step that has just finished. If began is not zero, the duration is recorded too.
 func (t *trail) add(id, what string, began time.Time) {
-	s := cluster.Step{At: time.Now(), What: what, Node: true}
+	s := skepapi.Step{At: time.Now(), What: what, Node: true}
 	if !began.IsZero() {
 		s.Took = s.At.Sub(began)
 	}
@@ -37,15 +37,15 @@ func (t *trail) add(id, what string, began time.Time) {
 }
 
 // load restores the steps that an earlier daemon has saved.
-func (t *trail) load(id string, steps []cluster.Step) {
+func (t *trail) load(id string, steps []skepapi.Step) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.set(id, steps[:min(len(steps), maxSteps)])
 }
 
-func (t *trail) set(id string, steps []cluster.Step) {
+func (t *trail) set(id string, steps []skepapi.Step) {
 	if t.steps == nil {
-		t.steps = map[string][]cluster.Step{}
+		t.steps = map[string][]skepapi.Step{}
 	}
 	t.steps[id] = steps
 }
@@ -60,11 +60,11 @@ func (t *trail) end(id string) {
 	}
 }
 
-func (t *trail) of(id string) []cluster.Step {
+func (t *trail) of(id string) []skepapi.Step {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.steps[id])
 }
 
 // Steps returns the steps that this node has recorded for a task, or nil if there are none.
-func (a *Agent) Steps(id string) []cluster.Step { return a.trail.of(id) }
+func (a *Agent) Steps(id string) []skepapi.Step { return a.trail.of(id) }

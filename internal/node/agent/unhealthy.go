@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // maxCheckOutput limits the output of a health check in the status of a task.
@@ -21,11 +22,11 @@ func endedUnhealthy(st cluster.Status, before, after Container) cluster.Status {
 	cause, check := "unhealthy container", before.LastCheck
 	if check != nil && st.State < cluster.StateRunning {
 		cause += fmt.Sprintf(": stopped after %s without passing its health check%s",
-			check.End.Sub(before.Started).Round(time.Second), cluster.StartPeriodHint)
+			check.End.Sub(before.Started).Round(time.Second), statustext.StartPeriodHint)
 	}
 	st.ContainerID = after.ID
 	if st = ended(st, after, cause); check != nil && st.State == cluster.StateFailed {
-		st.Message += cluster.LastCheck + outputOf(check)
+		st.Message += statustext.LastCheck + outputOf(check)
 	}
 	return st
 }
@@ -34,8 +35,8 @@ func endedUnhealthy(st cluster.Status, before, after Container) cluster.Status {
 // data goes on starting in that state.
 func noteSlowStart(st *cluster.Status, c Container) {
 	if st.Err = ""; c.Health == container.Unhealthy && c.LastCheck != nil {
-		st.Err = fmt.Sprintf("%s in its first %s, and keeps starting since it has data", cluster.SlowStart, c.LastCheck.End.Sub(c.Started).Round(time.Second))
-		st.Message = "starting" + cluster.LastCheck + outputOf(c.LastCheck)
+		st.Err = fmt.Sprintf("%s in its first %s, and keeps starting since it has data", statustext.SlowStart, c.LastCheck.End.Sub(c.Started).Round(time.Second))
+		st.Message = "starting" + statustext.LastCheck + outputOf(c.LastCheck)
 	}
 }
 

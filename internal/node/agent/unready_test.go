@@ -8,13 +8,14 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // TestUnready: an unhealthy task gets no connections, and is stopped only if it stays unhealthy for its
 // service's grace period. This also holds if the label is set later, or the daemon was restarted.
 func TestUnready(t *testing.T) {
-	patient := func(w *cluster.WantedTask) { w.ServiceLabels = map[string]string{labels.UnreadyGrace: "30s"} }
+	patient := func(w *nodeapi.WantedTask) { w.ServiceLabels = map[string]string{labels.UnreadyGrace: "30s"} }
 	const why = "unhealthy container: it gets no connections, and ends at 00:01:30 if it stays so (skep.unready.grace)"
 	unwell := func(n *node) {
 		n.rt.Health("web.1.t1", container.Healthy)

@@ -11,13 +11,14 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/confine"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Volumes mounts cluster volumes for tasks; *csi.Mounts implements it. Both methods have timeouts and are
 // idempotent. The agent retries after errdefs.ErrUnavailable.
 type Volumes interface {
 	// Mount mounts a volume at a path that only this task uses.
-	Mount(ctx context.Context, v *cluster.WantedVolume, task string, readOnly bool) (path string, err error)
+	Mount(ctx context.Context, v *nodeapi.WantedVolume, task string, readOnly bool) (path string, err error)
 	// Unmount unmounts all volumes of a task.
 	Unmount(ctx context.Context, task string) error
 }
@@ -66,7 +67,7 @@ func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig, origi
 }
 
 // unmountVolumes unmounts the cluster volumes of a task whose container has stopped.
-func (a *Agent) unmountVolumes(ctx context.Context, t *cluster.WantedTask) error {
+func (a *Agent) unmountVolumes(ctx context.Context, t *nodeapi.WantedTask) error {
 	if len(t.Volumes) == 0 || a.cfg.Volumes == nil {
 		return nil
 	}

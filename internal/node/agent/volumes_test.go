@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // volumes are agent.Volumes that mount nothing.
@@ -22,7 +23,7 @@ type volumes struct {
 	err error             // returned by each call
 }
 
-func (v *volumes) Mount(_ context.Context, w *cluster.WantedVolume, task string, readOnly bool) (string, error) {
+func (v *volumes) Mount(_ context.Context, w *nodeapi.WantedVolume, task string, readOnly bool) (string, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.err == nil {
@@ -58,19 +59,19 @@ func (v *volumes) has(t *testing.T, want map[string]string) {
 	}
 }
 
-func withVolume(readOnly bool) func(*cluster.WantedTask) {
-	return func(w *cluster.WantedTask) {
+func withVolume(readOnly bool) func(*nodeapi.WantedTask) {
+	return func(w *nodeapi.WantedTask) {
 		w.Volumes = []string{"v1"}
 		w.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeCluster, Source: "data", Target: "/d", ReadOnly: readOnly}}
 	}
 }
 
-func wanted(block bool) cluster.Item {
-	v := &cluster.WantedVolume{ID: "v1", Name: "data", Access: volume.AccessMode{MountVolume: &volume.TypeMount{}}}
+func wanted(block bool) nodeapi.Item {
+	v := &nodeapi.WantedVolume{ID: "v1", Name: "data", Access: volume.AccessMode{MountVolume: &volume.TypeMount{}}}
 	if block {
 		v.Access = volume.AccessMode{BlockVolume: &volume.TypeBlock{}}
 	}
-	return cluster.Item{Kind: cluster.ItemVolume, ID: "v1", Volume: v}
+	return nodeapi.Item{Kind: nodeapi.ItemVolume, ID: "v1", Volume: v}
 }
 
 // waits checks a task that has ended but still has its volumes mounted.
@@ -132,7 +133,7 @@ func TestVolumesThatFail(t *testing.T) {
 		if d := cmp.Diff([]container.DeviceMapping{{PathOnHost: "/rw/t1", PathInContainer: "/d", CgroupPermissions: "rwm"}}, req.Request.HostConfig.Devices); d != "" {
 			t.Error(d)
 		}
-		n.assign(false, task("t1", cluster.StateShutdown, withVolume(false)), cluster.Item{Kind: cluster.ItemTask, ID: "t2"})
+		n.assign(false, task("t1", cluster.StateShutdown, withVolume(false)), nodeapi.Item{Kind: nodeapi.ItemTask, ID: "t2"})
 		n.is("t1", cluster.StateShutdown, false, "")
 		n.volumes.has(t, map[string]string{})
 
@@ -140,7 +141,7 @@ func TestVolumesThatFail(t *testing.T) {
 		n.assign(false, task("t3", cluster.StateRunning, withVolume(false)))
 		n.after(time.Second)
 		n.waits("t3", cluster.StatePreparing, cluster.StateRejected, "no such file system")
-		n.assign(false, cluster.Item{Kind: cluster.ItemTask, ID: "t3"})
+		n.assign(false, nodeapi.Item{Kind: nodeapi.ItemTask, ID: "t3"})
 		n.after(time.Minute)
 		n.waits("t3", cluster.StatePreparing, cluster.StateRejected, "no such file system") // it is not forgotten before the unmount
 		n.volumes.fail(nil)

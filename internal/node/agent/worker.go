@@ -10,6 +10,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
@@ -18,7 +19,7 @@ type worker struct {
 	a       *Agent
 	updates chan taskUpdate // capacity 1: the latest update
 
-	task    *cluster.WantedTask
+	task    *nodeapi.WantedTask
 	status  cluster.Status
 	gone    bool // the task is no longer assigned to this node
 	removed bool // its container has been removed
@@ -27,7 +28,7 @@ type worker struct {
 // taskUpdate is a message to a worker. If fenced is set, the task must stop because no manager is reachable.
 // Otherwise task is the assigned task, or nil if it is no longer assigned.
 type taskUpdate struct {
-	task   *cluster.WantedTask
+	task   *nodeapi.WantedTask
 	fenced bool
 }
 

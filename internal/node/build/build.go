@@ -20,9 +20,9 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/network"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Images is the part of the image store that builds need.
@@ -70,7 +70,7 @@ type Config struct {
 	Images   Images
 	Networks Networks
 	// SealedBase returns the images that a sealed stack may build on.
-	SealedBase func(cluster.ImageRights) BaseImages
+	SealedBase func(nodeapi.ImageRights) BaseImages
 	// SealedCgroup returns the cgroup of a sealed stack. The error is errdefs.ErrConflict if the node lacks the seal.
 	SealedCgroup func(stack string) (parent string, release func(), err error)
 	// Keep creates the container that a classic build leaves behind for a RUN instruction. If it

@@ -28,15 +28,16 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/skep-dev/skep/internal/api/filebatch"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // sealedBuild is a running build of a sealed stack.
 type sealedBuild struct {
-	cluster.BuildRequest
-	rights cluster.ImageRights
+	skepapi.BuildRequest
+	rights nodeapi.ImageRights
 	images BaseImages
 	report *statusReport
 	cgroup string // the parent of its steps
@@ -58,22 +59,22 @@ func (s *sealedBuilds) of(stack string) (*sealedBuild, error) {
 	return nil, errs.NotFoundf("the stack %s has no build", stack)
 }
 
-// Sealed builds an image for a sealed stack, and returns its digest. body has a cluster.BuildRequest and the context.
+// Sealed builds an image for a sealed stack, and returns its digest. body has a skepapi.BuildRequest and the context.
 // progress gets BuildKit's statuses, but only after the body was read.
-func (b *Builder) Sealed(ctx context.Context, rights cluster.ImageRights, body io.Reader, progress func(json.RawMessage) error) (string, error) {
+func (b *Builder) Sealed(ctx context.Context, rights nodeapi.ImageRights, body io.Reader, progress func(json.RawMessage) error) (string, error) {
 	k, err := b.open()
 	if err != nil {
 		return "", err
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, cluster.MaxBuildWait)
+	waitCtx, cancel := context.WithTimeout(ctx, skepapi.MaxBuildWait)
 	defer cancel()
 	unlock, err := k.worker.sealed.turns.Lock(waitCtx, rights.Stack)
 	if err != nil {
 		return "", errs.Conflictf("the stack %s builds one image at a time on a node, and another build has not ended within %.0f minutes",
-			rights.Stack, cluster.MaxBuildWait.Minutes())
+			rights.Stack, skepapi.MaxBuildWait.Minutes())
 	}
 	defer unlock()
-	ctx, cancel = context.WithTimeout(ctx, cluster.MaxBuildTime)
+	ctx, cancel = context.WithTimeout(ctx, skepapi.MaxBuildTime)
 	defer cancel()
 
 	s := &sealedBuild{rights: rights, images: b.cfg.SealedBase(rights), steps: semaphore.NewWeighted(int64(runtime.NumCPU()))}
@@ -105,7 +106,7 @@ func (b *Builder) Sealed(ctx context.Context, rights cluster.ImageRights, body i
 	case err == nil:
 		return builtImageID(res.ExporterResponse), nil
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return "", errs.Invalidf("a build of a sealed stack may take at most %.0f minutes", cluster.MaxBuildTime.Minutes())
+		return "", errs.Invalidf("a build of a sealed stack may take at most %.0f minutes", skepapi.MaxBuildTime.Minutes())
 	}
 	var lines strings.Builder
 	for _, source := range kiterrors.Sources(err) {
@@ -115,15 +116,15 @@ func (b *Builder) Sealed(ctx context.Context, rights cluster.ImageRights, body i
 }
 
 // readSealedRequest reads and checks the first line of a body.
-func readSealedRequest(in *bufio.Reader) (r cluster.BuildRequest, err error) {
+func readSealedRequest(in *bufio.Reader) (r skepapi.BuildRequest, err error) {
 	var line []byte
 	for more := true; more; {
 		var part []byte
 		if part, more, err = in.ReadLine(); err != nil {
 			return r, errs.Invalidf("the options of the build: %v", err)
 		}
-		if line = append(line, part...); len(line) > cluster.MaxBuildRequest {
-			return r, errs.Invalidf("the Dockerfile, arguments and secrets of a build have more than %s", units.BytesSize(cluster.MaxBuildRequest))
+		if line = append(line, part...); len(line) > skepapi.MaxBuildRequest {
+			return r, errs.Invalidf("the Dockerfile, arguments and secrets of a build have more than %s", units.BytesSize(skepapi.MaxBuildRequest))
 		}
 	}
 	d := json.NewDecoder(bytes.NewReader(line))
@@ -154,7 +155,7 @@ func (s *sealedBuild) solveOpt(ctx context.Context, dir string, archive io.Reade
 		Frontend: sealedFrontend, LocalMounts: map[string]fsutil.FS{},
 		// With cmdline, the frontend does not pass the build on to the one that the Dockerfile names.
 		FrontendAttrs: map[string]string{attrStack: s.rights.Stack, "cmdline": "docker/dockerfile", "target": s.Target},
-		Exports:       []client.ExportEntry{{Type: mobyExporter, Attrs: map[string]string{cluster.BuildForSwarm: "true"}}},
+		Exports:       []client.ExportEntry{{Type: mobyExporter, Attrs: map[string]string{skepapi.BuildForSwarm: "true"}}},
 		// A stack has up to 16 copies of contexts. The Dockerfile identifies similar ones.
 		SharedKey: "sealed:" + s.rights.Stack + ":" + digest.FromString(s.Dockerfile).Encoded()[:1],
 	}
@@ -203,10 +204,10 @@ func (c *sealedContext) admit(h *tar.Header) error {
 		return fmt.Errorf("%.255q is not a file, a directory or a link", h.Name)
 	}
 	h.Uid, h.Gid, h.PAXRecords = 0, 0, nil
-	c.bytes, c.files = c.bytes+min(h.Size, cluster.MaxContextSize+1), c.files+1
-	if c.bytes > cluster.MaxContextSize || c.files > cluster.MaxContextFiles {
+	c.bytes, c.files = c.bytes+min(h.Size, skepapi.MaxContextSize+1), c.files+1
+	if c.bytes > skepapi.MaxContextSize || c.files > skepapi.MaxContextFiles {
 		return fmt.Errorf("in a sealed stack it has at most %s and %d files: leave some out by .dockerignore",
-			units.BytesSize(cluster.MaxContextSize), cluster.MaxContextFiles)
+			units.BytesSize(skepapi.MaxContextSize), skepapi.MaxContextFiles)
 	}
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/moby/buildkit/solver/pb"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func refusedWith(t *testing.T, what string, err error, words string) {
@@ -26,7 +27,7 @@ func TestTheOptionsOfASealedBuildAreChecked(t *testing.T) {
 		`{"Dockerfile": "# syntax=other/frontend\nFROM scratch"}`:        "other/frontend",
 		`{"Args": {"BUILDKIT_SYNTAX": "other/frontend"}}`:                "other/frontend",
 		`{"Network": "host"}`: "Network",
-		`{"Target": "` + strings.Repeat("x", cluster.MaxBuildRequest) + `"}`: "more than",
+		`{"Target": "` + strings.Repeat("x", skepapi.MaxBuildRequest) + `"}`: "more than",
 	} {
 		_, err := readSealedRequest(bufio.NewReader(strings.NewReader(line + "\n")))
 		refusedWith(t, line, err, words)
@@ -51,8 +52,8 @@ func TestVariablesOfASealedBuildAreBounded(t *testing.T) {
 
 func TestASealedContextIsBounded(t *testing.T) {
 	refusedWith(t, "a device", new(sealedContext).admit(&tar.Header{Typeflag: tar.TypeBlock}), "is not a file")
-	refusedWith(t, "a large file", new(sealedContext).admit(&tar.Header{Typeflag: tar.TypeReg, Size: cluster.MaxContextSize + 1}), "at most")
-	refusedWith(t, "many files", (&sealedContext{files: cluster.MaxContextFiles}).admit(&tar.Header{Typeflag: tar.TypeDir}), "at most")
+	refusedWith(t, "a large file", new(sealedContext).admit(&tar.Header{Typeflag: tar.TypeReg, Size: skepapi.MaxContextSize + 1}), "at most")
+	refusedWith(t, "many files", (&sealedContext{files: skepapi.MaxContextFiles}).admit(&tar.Header{Typeflag: tar.TypeDir}), "at most")
 }
 
 func TestTheOperationsOfASealedBuildAreConfined(t *testing.T) {
@@ -62,7 +63,7 @@ func TestTheOperationsOfASealedBuildAreConfined(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		g := &sealedGateway{build: &sealedBuild{rights: cluster.ImageRights{Stack: stack}}, session: "own", bases: map[string]bool{id: true}}
+		g := &sealedGateway{build: &sealedBuild{rights: nodeapi.ImageRights{Stack: stack}}, session: "own", bases: map[string]bool{id: true}}
 		return rewrite(def.ToPB(), g.confine)
 	}
 	run := func(opts ...llb.RunOption) llb.State {

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/buildkit/client"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // statusReport sends the statuses of a sealed stack's build to its client, as JSON.
@@ -20,12 +20,12 @@ type statusReport struct {
 
 // send sends a status in parts that have a bounded share of its logs. A part that is still too large is left out.
 func (r *statusReport) send(status *client.SolveStatus) error {
-	const envelope = 64 // bytes of a cluster.BuildMessage around its status
+	const envelope = 64 // bytes of a skepapi.BuildMessage around its status
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, part := range status.Marshal() {
 		raw, err := json.Marshal(client.NewSolveStatus(part))
-		if err == nil && r.progress != nil && len(raw) < cluster.MaxBuildRequest-envelope {
+		if err == nil && r.progress != nil && len(raw) < skepapi.MaxBuildRequest-envelope {
 			err = r.progress(raw)
 		}
 		if err != nil {

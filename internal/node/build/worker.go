@@ -22,10 +22,10 @@ import (
 	"github.com/moby/buildkit/worker/base"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // mobyExporter is the exporter that Docker's clients request for an image in the daemon's store.
@@ -92,9 +92,9 @@ func (e imageExporter) Resolve(ctx context.Context, id int, attrs map[string]str
 	}
 	all[string(exptypes.OptKeyName)] = strings.Join(names, ",")
 	// This attribute is skep's own, so BuildKit does not get it.
-	delete(all, cluster.BuildForSwarm)
+	delete(all, skepapi.BuildForSwarm)
 	export, err := e.Exporter.Resolve(ctx, id, all)
-	return imageExport{export, e.images, attrs[cluster.BuildForSwarm] == "true"}, err
+	return imageExport{export, e.images, attrs[skepapi.BuildForSwarm] == "true"}, err
 }
 
 // imageExport tells the snapshotter which result is being unpacked, and publishes the new image.

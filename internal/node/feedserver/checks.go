@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/gatewayapi/visit"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // maxVisits limits the visits of sites that are under way or not yet reported.
@@ -56,7 +56,7 @@ func (s *Server) reportChecks(ctx context.Context, results []feed.Check) (next [
 	if err != nil {
 		return nil, err
 	}
-	answer, err := s.cfg.Storage(ctx, cluster.StorageRequest{Op: cluster.StorageCall, Key: feed.CallChecks, Data: body})
+	answer, err := s.cfg.Storage(ctx, nodeapi.StorageRequest{Op: nodeapi.StorageCall, Key: feed.CallChecks, Data: body})
 	if err == nil && len(answer) == 1 {
 		err = json.Unmarshal(answer[0].Data, &next)
 	}

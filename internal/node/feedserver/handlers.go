@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/gatewayapi/tunnel"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
@@ -39,13 +39,13 @@ func (h *handlers) mux() http.Handler {
 		"POST " + feed.PathApplied:   h.applied,
 		"POST " + feed.PathLoad:      h.load,
 		"POST " + feed.PathDashboard: h.dashboard,
-		"GET " + feed.PathFiles:      h.storage(cluster.StorageList),
-		"GET " + feed.PathFile:       h.storage(cluster.StorageGet),
-		"PUT " + feed.PathFile:       h.storage(cluster.StoragePut),
-		"DELETE " + feed.PathFile:    h.storage(cluster.StorageDelete),
-		"POST " + feed.PathCall:      h.storage(cluster.StorageCall),
-		"PUT " + feed.PathLock:       h.storage(cluster.StorageLock),
-		"DELETE " + feed.PathLock:    h.storage(cluster.StorageUnlock),
+		"GET " + feed.PathFiles:      h.storage(nodeapi.StorageList),
+		"GET " + feed.PathFile:       h.storage(nodeapi.StorageGet),
+		"PUT " + feed.PathFile:       h.storage(nodeapi.StoragePut),
+		"DELETE " + feed.PathFile:    h.storage(nodeapi.StorageDelete),
+		"POST " + feed.PathCall:      h.storage(nodeapi.StorageCall),
+		"PUT " + feed.PathLock:       h.storage(nodeapi.StorageLock),
+		"DELETE " + feed.PathLock:    h.storage(nodeapi.StorageUnlock),
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			if err := serve(w, r); err != nil {
@@ -127,15 +127,15 @@ func (h *handlers) dashboard(w http.ResponseWriter, r *http.Request) error {
 }
 
 // storage returns the handler for an operation of feed.Storage.
-func (h *handlers) storage(op cluster.StorageOp) func(http.ResponseWriter, *http.Request) error {
+func (h *handlers) storage(op nodeapi.StorageOp) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) (err error) {
 		q := r.URL.Query()
-		req := cluster.StorageRequest{Op: op, Key: q.Get("key"), Holder: q.Get("holder")}
+		req := nodeapi.StorageRequest{Op: op, Key: q.Get("key"), Holder: q.Get("holder")}
 		req.After, _ = strconv.ParseUint(q.Get("after"), 10, 64) // without one, all files are listed
 		if req.Data, err = readBody(w, r, feed.MaxFile); err != nil {
 			return err
 		}
-		if report := (feed.RequestReport{}); op == cluster.StorageCall && req.Key == feed.CallRequests && json.Unmarshal(req.Data, &report) == nil {
+		if report := (feed.RequestReport{}); op == nodeapi.StorageCall && req.Key == feed.CallRequests && json.Unmarshal(req.Data, &report) == nil {
 			for id, counts := range report.Services {
 				if name := h.routes.name(id); name != "" {
 					requests, refused, failed, seconds := counts.Summary()
@@ -145,7 +145,7 @@ func (h *handlers) storage(op cluster.StorageOp) func(http.ResponseWriter, *http
 		}
 		// A call is answered with its raw result, a get with one file, a list with an array, and a write with no body.
 		stored, err := h.cfg.Storage(r.Context(), req)
-		if err == nil && op == cluster.StorageCall && len(stored) == 1 {
+		if err == nil && op == nodeapi.StorageCall && len(stored) == 1 {
 			_, err = w.Write(stored[0].Data)
 		}
 		if err != nil || !op.Reads() {
@@ -155,7 +155,7 @@ func (h *handlers) storage(op cluster.StorageOp) func(http.ResponseWriter, *http
 		for i, f := range stored {
 			files[i] = feed.File{Key: f.ID, Data: f.Data, Modified: f.UpdatedAt, Version: f.Version}
 		}
-		if op == cluster.StorageGet && len(files) == 1 {
+		if op == nodeapi.StorageGet && len(files) == 1 {
 			return json.NewEncoder(w).Encode(files[0])
 		}
 		return json.NewEncoder(w).Encode(files)

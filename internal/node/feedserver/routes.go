@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
@@ -25,7 +26,7 @@ type routes struct {
 
 	mu           sync.Mutex
 	version      uint64
-	services     map[string]*cluster.Route
+	services     map[string]*nodeapi.Route
 	certificates map[string]*cluster.Secret
 	storage      uint64 // the gateway's StorageVersion
 	watchers     map[*watcher]struct{}
@@ -51,16 +52,16 @@ type removal struct {
 
 func newRoutes(t *traffic.Node) *routes {
 	return &routes{
-		traffic: t, services: map[string]*cluster.Route{}, certificates: map[string]*cluster.Secret{}, watchers: map[*watcher]struct{}{},
+		traffic: t, services: map[string]*nodeapi.Route{}, certificates: map[string]*cluster.Secret{}, watchers: map[*watcher]struct{}{},
 		version: uint64(time.Now().UnixNano()), // higher than the versions that a gateway has from an earlier daemon
 	}
 }
 
 // apply updates the routes and wakes the watchers. If complete is set, items replace all routes and certificates.
-func (r *routes) apply(complete bool, items []cluster.Item) {
+func (r *routes) apply(complete bool, items []nodeapi.Item) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	changes := map[string]*cluster.Route{}
+	changes := map[string]*nodeapi.Route{}
 	certificates, oldStorage := complete, r.storage
 	if complete {
 		clear(r.certificates)
@@ -70,13 +71,13 @@ func (r *routes) apply(complete bool, items []cluster.Item) {
 	}
 	for _, it := range items {
 		switch {
-		case it.Kind == cluster.ItemRoute:
+		case it.Kind == nodeapi.ItemRoute:
 			changes[it.ID] = it.Route
-		case it.Kind == cluster.ItemGateway && it.Gateway != nil:
+		case it.Kind == nodeapi.ItemGateway && it.Gateway != nil:
 			r.storage = it.Gateway.StorageVersion
-		case it.Kind == cluster.ItemCertificate && it.Secret != nil:
+		case it.Kind == nodeapi.ItemCertificate && it.Secret != nil:
 			r.certificates[it.ID], certificates = it.Secret, true
-		case it.Kind == cluster.ItemCertificate:
+		case it.Kind == nodeapi.ItemCertificate:
 			delete(r.certificates, it.ID)
 			certificates = true
 		}
@@ -103,7 +104,7 @@ func (r *routes) apply(complete bool, items []cluster.Item) {
 
 // replace changes the route of a service, or removes it if s is nil, and adds the backends that it has lost to
 // r.removed. r.mu must be held.
-func (r *routes) replace(id string, s *cluster.Route) {
+func (r *routes) replace(id string, s *nodeapi.Route) {
 	old, stays := r.services[id], map[string]bool{}
 	if s == nil {
 		delete(r.services, id)
@@ -220,5 +221,5 @@ func (r *routes) counted(id string) bool {
 func (r *routes) name(id string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return cmp.Or(r.services[id], &cluster.Route{}).Name
+	return cmp.Or(r.services[id], &nodeapi.Route{}).Name
 }

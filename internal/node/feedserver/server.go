@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
@@ -31,7 +32,7 @@ type Config struct {
 	Dir    string
 	Images *image.Store
 	// Storage calls the leader.
-	Storage func(context.Context, cluster.StorageRequest) ([]cluster.GatewayFile, error)
+	Storage func(context.Context, nodeapi.StorageRequest) ([]cluster.GatewayFile, error)
 	// DialDashboard connects to a manager on behalf of a client of the gateway.
 	DialDashboard func(ctx context.Context, client netip.AddrPort) (net.Conn, error)
 	Traffic       *traffic.Node
@@ -58,14 +59,14 @@ func New(cfg Config) *Server { return &Server{cfg: cfg, ioLock: keylock.NewMutex
 // Apply passes an assignment on to the gateways. When it returns, Config.Traffic has the tasks at which gateways may
 // have open requests. If the node is no longer assigned a gateway, Apply closes the socket, and a gateway that still runs
 // keeps its routes.
-func (s *Server) Apply(complete bool, items []cluster.Item) {
+func (s *Server) Apply(complete bool, items []nodeapi.Item) {
 	s.ioLock.Lock()
 	defer s.ioLock.Unlock()
 	r := s.current()
 	// Without an ItemGateway, a partial assignment leaves the gateway as it is, and a complete one means there is none.
 	wanted := r != nil && !complete
 	for _, it := range items {
-		if it.Kind == cluster.ItemGateway {
+		if it.Kind == nodeapi.ItemGateway {
 			wanted = it.Gateway != nil
 		}
 	}

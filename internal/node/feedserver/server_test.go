@@ -13,28 +13,29 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
-var gatewayItem = cluster.Item{Kind: cluster.ItemGateway, ID: cluster.GatewayService, Gateway: &cluster.WantedGateway{StorageVersion: 7}}
+var gatewayItem = nodeapi.Item{Kind: nodeapi.ItemGateway, ID: cluster.GatewayService, Gateway: &nodeapi.WantedGateway{StorageVersion: 7}}
 
-func routeItem(tasks ...string) cluster.Item {
-	r := &cluster.Route{Name: "web"}
+func routeItem(tasks ...string) nodeapi.Item {
+	r := &nodeapi.Route{Name: "web"}
 	for _, id := range tasks {
-		r.Backends = append(r.Backends, cluster.Backend{Task: id})
+		r.Backends = append(r.Backends, nodeapi.Backend{Task: id})
 	}
-	return cluster.Item{Kind: cluster.ItemRoute, ID: "web", Route: r}
+	return nodeapi.Item{Kind: nodeapi.ItemRoute, ID: "web", Route: r}
 }
 
 func newServer(t *testing.T) (*Server, *feed.Client) {
 	s := New(Config{Dir: t.TempDir(), Traffic: traffic.NewNode(), Log: slog.New(slog.DiscardHandler),
-		Storage: func(_ context.Context, r cluster.StorageRequest) ([]cluster.GatewayFile, error) {
-			return nil, map[cluster.StorageOp]error{
-				cluster.StorageGet: errs.NotFoundf("no file"), cluster.StorageLock: errs.Conflictf("held"), cluster.StorageList: errs.Unavailablef("no leader"),
+		Storage: func(_ context.Context, r nodeapi.StorageRequest) ([]cluster.GatewayFile, error) {
+			return nil, map[nodeapi.StorageOp]error{
+				nodeapi.StorageGet: errs.NotFoundf("no file"), nodeapi.StorageLock: errs.Conflictf("held"), nodeapi.StorageList: errs.Unavailablef("no leader"),
 			}[r.Op]
 		}})
 	t.Cleanup(func() { s.Close() })
-	s.Apply(true, []cluster.Item{gatewayItem, routeItem("a", "b", "c")})
+	s.Apply(true, []nodeapi.Item{gatewayItem, routeItem("a", "b", "c")})
 	return s, feed.NewClient(filepath.Join(s.cfg.Dir, filepath.Base(cluster.GatewaySocket)))
 }
 
@@ -46,7 +47,7 @@ func TestTaskDrainsUntilTheGatewayHasAppliedItsRemoval(t *testing.T) {
 			t.Errorf("%s: %q are draining, want %q", when, got, want)
 		}
 	}
-	s.Apply(false, []cluster.Item{routeItem("a", "b")})
+	s.Apply(false, []nodeapi.Item{routeItem("a", "b")})
 	draining("without a gateway")
 
 	updates := make(chan feed.Update)
@@ -57,9 +58,9 @@ func TestTaskDrainsUntilTheGatewayHasAppliedItsRemoval(t *testing.T) {
 	if u := <-updates; !u.Complete || len(u.Services) != 1 || len(u.Services[0].Backends) != 2 || u.Certificates == nil || u.StorageVersion != 7 {
 		t.Fatalf("the first update: %+v", u)
 	}
-	s.Apply(false, []cluster.Item{routeItem("a")})
+	s.Apply(false, []nodeapi.Item{routeItem("a")})
 	first := <-updates
-	s.Apply(true, []cluster.Item{gatewayItem})
+	s.Apply(true, []nodeapi.Item{gatewayItem})
 	if u := <-updates; !slices.Equal(u.Removed, []string{"web"}) {
 		t.Errorf("a complete assignment without the service: %+v", u)
 	}
@@ -92,7 +93,7 @@ func TestTheModeOfAnExistingDirectoryIsCorrected(t *testing.T) {
 	if err := os.Chmod(s.cfg.Dir, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s.Apply(true, []cluster.Item{gatewayItem})
+	s.Apply(true, []nodeapi.Item{gatewayItem})
 	if info, err := os.Stat(s.cfg.Dir); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("the directory is %v, %v", info, err)
 	}

@@ -19,11 +19,12 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // border limits the connections to registries that are made for a sealed stack.
 type border struct {
-	cluster.ImageRights
+	nodeapi.ImageRights
 	asNode bool // the host's own credentials are presented
 }
 
@@ -31,12 +32,12 @@ type borderKey struct{}
 
 // ForSealed returns a context in which registries get none of the host's credentials, and are reached only at public
 // addresses unless the stack lists them.
-func ForSealed(ctx context.Context, r cluster.ImageRights) context.Context {
+func ForSealed(ctx context.Context, r nodeapi.ImageRights) context.Context {
 	return context.WithValue(ctx, borderKey{}, &border{ImageRights: r})
 }
 
 // ForSealedTask is like ForSealed, but keeps the host's credentials. It is for images that the leader has admitted.
-func ForSealedTask(ctx context.Context, r cluster.ImageRights) context.Context {
+func ForSealedTask(ctx context.Context, r nodeapi.ImageRights) context.Context {
 	return context.WithValue(ctx, borderKey{}, &border{r, true})
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/image-spec/specs-go"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestASealedStackGetsOnlyLayersThatItsRegistryHas(t *testing.T) {
@@ -49,7 +49,7 @@ func TestASealedStackGetsOnlyLayersThatItsRegistryHas(t *testing.T) {
 	s := newStore(t)
 	s.firstPause = 0
 	pull := func(host, ref string) error {
-		return s.Pull(ForSealedTask(t.Context(), cluster.ImageRights{Registries: []string{host}}), ref, nil, nil, nil)
+		return s.Pull(ForSealedTask(t.Context(), nodeapi.ImageRights{Registries: []string{host}}), ref, nil, nil, nil)
 	}
 	if err := pull(serve("bank", secret, secret)); err != nil || downloads.Load() != 1 {
 		t.Fatalf("%d downloads of a new layer: %v", downloads.Load(), err)

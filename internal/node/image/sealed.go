@@ -18,15 +18,15 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Sealed is a Store as a sealed stack may use it.
 type Sealed struct {
 	Store  *Store
-	Rights cluster.ImageRights
+	Rights nodeapi.ImageRights
 }
 
 const (

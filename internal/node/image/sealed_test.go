@@ -15,7 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // documentRegistry serves documents by their digests, and all tags as root.
@@ -59,7 +59,7 @@ func TestASealedStackReachesOnlyListedPrivateRegistries(t *testing.T) {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+private+`/token"`)
 		w.WriteHeader(http.StatusUnauthorized)
 	}))
-	x := Sealed{New(Config{Certs: t.TempDir()}), cluster.ImageRights{Stack: "shop", Registries: []string{redirects, asksForToken}}}
+	x := Sealed{New(Config{Certs: t.TempDir()}), nodeapi.ImageRights{Stack: "shop", Registries: []string{redirects, asksForToken}}}
 	for _, host := range []string{private, redirects, asksForToken} {
 		if _, err := x.Prove(t.Context(), host+"/app", nil); err == nil || !strings.Contains(err.Error(), "skep stack seal shop --registry "+private) {
 			t.Errorf("%s: %v", host, err)
@@ -71,7 +71,7 @@ func TestASealedStackReachesOnlyListedPrivateRegistries(t *testing.T) {
 }
 
 func TestTheAddressOfANodeIsNotPublic(t *testing.T) {
-	b := border{ImageRights: cluster.ImageRights{Nodes: []netip.Addr{netip.MustParseAddr("203.0.113.1")}}}
+	b := border{ImageRights: nodeapi.ImageRights{Nodes: []netip.Addr{netip.MustParseAddr("203.0.113.1")}}}
 	for addr, want := range map[string]bool{"203.0.113.1": false, "::ffff:203.0.113.1": false, "169.254.0.1": false, "203.0.113.2": true} {
 		if got := b.public(netip.MustParseAddr(addr)); got != want {
 			t.Errorf("%s is public: %v", addr, got)
@@ -90,7 +90,7 @@ func TestARegistryMustHaveWhatItsImageRefersTo(t *testing.T) {
 		index := d.add(ocispec.MediaTypeImageIndex, ocispec.Index{Manifests: []ocispec.Descriptor{parts["manifest"]}})
 		delete(d.all, parts[missing].Digest.String())
 		host := serveOnLoopback(t, d)
-		x := Sealed{New(Config{Certs: t.TempDir()}), cluster.ImageRights{Registries: []string{host}}}
+		x := Sealed{New(Config{Certs: t.TempDir()}), nodeapi.ImageRights{Registries: []string{host}}}
 		if got, err := x.Prove(t.Context(), host+"/app", nil); (err == nil) != (missing == "") || err == nil && got != index.Digest {
 			t.Errorf("without %q: %s, %v", missing, got, err)
 		}
@@ -123,7 +123,7 @@ func TestAStackProvesAnImageOnce(t *testing.T) {
 		{"blog", "/base", "amd64", false},
 		{"blog", "/base", "amd64", false},
 	} {
-		x := Sealed{store, cluster.ImageRights{Stack: c.stack, Registries: []string{host}}}
+		x := Sealed{store, nodeapi.ImageRights{Stack: c.stack, Registries: []string{host}}}
 		_, err := x.prove(t.Context(), host+c.repository, nil, []ocispec.Platform{{OS: "linux", Architecture: c.arch}})
 		if (err == nil) != c.proven {
 			t.Errorf("%d: %+v: %v", i, c, err)
@@ -133,7 +133,7 @@ func TestAStackProvesAnImageOnce(t *testing.T) {
 }
 
 func TestABaseThatNoRegistryGivesNamesTheOptionThatAllowsIt(t *testing.T) {
-	x := Sealed{New(Config{Certs: t.TempDir()}), cluster.ImageRights{Stack: "shop"}}
+	x := Sealed{New(Config{Certs: t.TempDir()}), nodeapi.ImageRights{Stack: "shop"}}
 	x.Store.bundled = []string{"lua:latest"} // so that no registry is asked
 	_, _, err := x.Base(namespaces.WithNamespace(t.Context(), "test"), "docker.io/library/lua:5.3", platforms.DefaultSpec(), nil, false)
 	if err == nil || !strings.HasSuffix(err.Error(), "skep stack seal shop --image lua:5.3") {

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // fakeSwarm attaches containers to net1. As a real swarm, it announces the network to the host only
@@ -40,8 +40,8 @@ func (f *fakeSwarm) Attach(ctx context.Context, network, containerID string, wan
 	f.held[id] = wanted
 	items := swarmItems(f.host.addr, []netip.Addr{f.host.addr})
 	for id, addr := range f.held {
-		items = append(items, cluster.Item{Kind: cluster.ItemEndpoint, ID: "netid/" + id,
-			Endpoint: &cluster.Endpoint{NetworkID: "netid", TaskID: id, NodeID: "node0", DataAddr: f.host.addr, Addr: addr}})
+		items = append(items, nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: "netid/" + id,
+			Endpoint: &nodeapi.Endpoint{NetworkID: "netid", TaskID: id, NodeID: "node0", DataAddr: f.host.addr, Addr: addr}})
 	}
 	go f.host.Apply(context.WithoutCancel(ctx), true, items)
 	return Attachment{TaskID: id, NetworkID: "netid", Addr: wanted}, nil

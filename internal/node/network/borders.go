@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -63,7 +64,7 @@ func (b *borders) install(ctx context.Context, s *sandbox) error {
 
 // boundary returns the seal of a stack, and the addresses of the nodes and of the services behind doors. It returns nil for
 // both if either is not known, or if stack is empty, as it is for a container that is not sealed.
-func (b *borders) boundary(stack string) (*cluster.Seal, *cluster.Border) {
+func (b *borders) boundary(stack string) (*cluster.Seal, *nodeapi.Border) {
 	if b.cfg.Boundary != nil && stack != "" {
 		if seal, nodes := b.cfg.Boundary(stack); seal != nil && nodes != nil {
 			return seal, nodes
@@ -78,7 +79,7 @@ func (s *sandbox) isGuest(ep *endpoint) bool {
 }
 
 // openIn returns the addresses and ports of the tasks in a network to which the doors of a seal lead.
-func openIn(networkID string, seal *cluster.Seal, nodes *cluster.Border) (open []netip.AddrPort) {
+func openIn(networkID string, seal *cluster.Seal, nodes *nodeapi.Border) (open []netip.AddrPort) {
 	for _, d := range seal.Doors {
 		if d.NetworkID == networkID {
 			for _, a := range nodes.Targets[d.Target()].Tasks {

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/pool"
 	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -104,7 +105,7 @@ type Config struct {
 	Disconnect func(ctx context.Context, container, network string) error
 	// Boundary returns the seal of a stack and the addresses of the nodes, or nil for what is not known. If it is nil,
 	// there are no sandboxes of sealed stacks.
-	Boundary func(stack string) (*cluster.Seal, *cluster.Border)
+	Boundary func(stack string) (*cluster.Seal, *nodeapi.Border)
 	// InUse is described in overlay.Config. It may be nil.
 	InUse func(service string)
 	// Plugins are the IPAM plugins, if there are any.

@@ -14,7 +14,6 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/network/claims"
@@ -22,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/pool"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // hostNetworks creates and removes the networks of this host: their records, interfaces and rules.
@@ -37,7 +37,7 @@ type hostNetworks struct {
 	creating keylock.Keyed // held while a node-local network is created, by id
 
 	mu        sync.Mutex
-	nodeLocal map[string]*cluster.WantedNetwork // by id; see nodelocal.go
+	nodeLocal map[string]*nodeapi.WantedNetwork // by id; see nodelocal.go
 	announced map[string]bool                   // overlay networks that the last Apply created or left, by id
 	// attachments are the endpoints of containers that are no tasks, by the ids of their items.
 	attachments map[string]bool

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestPortsOfTheGatewayAreOpenInOtherFirewalls(t *testing.T) {
@@ -39,7 +40,7 @@ func TestPortsOfTheGatewayAreOpenInOtherFirewalls(t *testing.T) {
 				})
 			}
 			ports := cluster.GatewaySettings{HTTPPort: 80, HTTPSPort: 443}.Ports()
-			must(t, h.Apply(context.Background(), true, []cluster.Item{{Kind: cluster.ItemGateway, ID: cluster.GatewayService, Gateway: &cluster.WantedGateway{Ports: ports}}}))
+			must(t, h.Apply(context.Background(), true, []nodeapi.Item{{Kind: nodeapi.ItemGateway, ID: cluster.GatewayService, Gateway: &nodeapi.WantedGateway{Ports: ports}}}))
 			listed(true)
 			echo(t, h.ns, "tcp", 443)
 			reaches(t, c.name, h.outside, "tcp", hostAddr+":443", outsideAddr)

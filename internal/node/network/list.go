@@ -12,9 +12,9 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/overlay"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // List returns the networks of the host and those of the swarm that it takes part in, by name.
@@ -123,7 +123,7 @@ func (st *store) inspectSwarmLocked(n *overlay.Network) network.Inspect {
 
 // serviceInfo returns a service in the form of `network inspect --verbose`, with those of the network's
 // endpoints that are its tasks.
-func serviceInfo(s *cluster.VirtualService, all []cluster.Endpoint) network.ServiceInfo {
+func serviceInfo(s *nodeapi.VirtualService, all []nodeapi.Endpoint) network.ServiceInfo {
 	info := network.ServiceInfo{VIP: s.VIP, Ports: []string{}, Tasks: []network.Task{}}
 	for _, p := range s.Ports {
 		info.Ports = append(info.Ports, fmt.Sprintf("Target: %d, Publish: %d", p.TargetPort, p.PublishedPort))

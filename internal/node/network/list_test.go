@@ -7,12 +7,12 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestServicesAreShownWithTheirTasks(t *testing.T) {
 	at := netip.MustParseAddr
-	got := serviceInfo(&cluster.VirtualService{ServiceID: "s1", Name: "web", VIP: at("10.0.1.2")}, []cluster.Endpoint{
+	got := serviceInfo(&nodeapi.VirtualService{ServiceID: "s1", Name: "web", VIP: at("10.0.1.2")}, []nodeapi.Endpoint{
 		{TaskID: "t1", ServiceID: "s1", Addr: at("10.0.1.3"), DataAddr: at("10.9.0.1"), Names: []string{"web.1.t1"}},
 		{TaskID: "t2", ServiceID: "s2", Addr: at("10.0.1.4"), DataAddr: at("10.9.0.1"), Names: []string{"db.1.t2"}},
 		{TaskID: "t3", ServiceID: "s1", Addr: at("10.0.1.5"), DataAddr: at("10.9.0.2"), Names: []string{"web.2.t3"}},

@@ -16,7 +16,6 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/network/border"
@@ -32,6 +31,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/overlay"
 	"github.com/skep-dev/skep/internal/node/network/pool"
 	"github.com/skep-dev/skep/internal/node/network/underlay"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -55,7 +55,7 @@ type Manager struct {
 
 	mu      sync.Mutex
 	self    netip.Addr             // this node's address for overlay traffic; see learnSelf
-	gateway *cluster.WantedGateway // nil unless this node runs a gateway
+	gateway *nodeapi.WantedGateway // nil unless this node runs a gateway
 }
 
 // New creates the stored networks in the network namespace of the calling thread. Stored sandboxes stay
@@ -108,7 +108,7 @@ func (m *Manager) connect() (err error) {
 	}
 	m.store.overlay = m.overlay
 	m.networks = &hostNetworks{cfg: cfg, log: log, owner: m.id.owner, links: m.links, firewall: m.firewall, store: m.store, claims: m.claims,
-		changing: keylock.NewMutex(), nodeLocal: map[string]*cluster.WantedNetwork{}, applied: make(chan struct{})}
+		changing: keylock.NewMutex(), nodeLocal: map[string]*nodeapi.WantedNetwork{}, applied: make(chan struct{})}
 	sealed := &borders{cfg: cfg, store: m.store, links: m.links, writing: keylock.NewMutex(), written: map[string]*border.Rules{}}
 	lookups := names{cfg, m.store, m.overlay, sealed}
 	m.kernel = &kernel{store: m.store, claims: m.claims, spaces: namespace.NewPool(filepath.Join(cfg.ExecDir, "netns"), cfg.Prepared, cfg.Users),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Networks of the swarm with a driver other than overlay are node-local: each node creates its own,
@@ -16,7 +17,7 @@ import (
 // the network, and removes it when the swarm has no more tasks for it on the node.
 
 // setNodeLocal records which node-local networks the swarm wants on this node.
-func (n *hostNetworks) setNodeLocal(complete bool, items []cluster.Item) {
+func (n *hostNetworks) setNodeLocal(complete bool, items []nodeapi.Item) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if complete {
@@ -24,7 +25,7 @@ func (n *hostNetworks) setNodeLocal(complete bool, items []cluster.Item) {
 	}
 	for _, it := range items {
 		switch {
-		case it.Kind != cluster.ItemNetwork:
+		case it.Kind != nodeapi.ItemNetwork:
 		case it.Network == nil:
 			delete(n.nodeLocal, it.ID)
 		case it.Network.ConfigFrom != "":
@@ -33,7 +34,7 @@ func (n *hostNetworks) setNodeLocal(complete bool, items []cluster.Item) {
 	}
 }
 
-func (n *hostNetworks) findNodeLocal(ref string) *cluster.WantedNetwork {
+func (n *hostNetworks) findNodeLocal(ref string) *nodeapi.WantedNetwork {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for id, w := range n.nodeLocal {
@@ -62,7 +63,7 @@ func (n *hostNetworks) ensureNodeLocal(ctx context.Context, ref string) error {
 		return errs.Conflictf("network %s of the swarm: this node has another one of that name", want.Name)
 	}
 	req := network.CreateRequest{Name: want.Name, Driver: want.Driver, Internal: want.Internal, Attachable: want.Attachable}
-	if want.ConfigFrom == cluster.FromNothing {
+	if want.ConfigFrom == nodeapi.FromNothing {
 		req.Options, req.Labels = want.Options, want.Labels
 	} else if config := n.store.network(want.ConfigFrom); config != nil && cluster.AuthorOf(config.Labels).Scoped() {
 		return errs.Conflictf("network %s of the swarm: the limited client %s has created its configuration %s on this node. Replace that",
@@ -131,7 +132,7 @@ func (n *hostNetworks) waitAnnounced(ctx context.Context, at Attachment) error {
 
 // noteApplied wakes the callers of waitAnnounced after the overlay has applied the items. It must not
 // be called earlier: the overlay knows a network before it has created it.
-func (n *hostNetworks) noteApplied(complete bool, items []cluster.Item) {
+func (n *hostNetworks) noteApplied(complete bool, items []nodeapi.Item) {
 	announced := map[string]bool{}
 	for _, o := range n.store.swarmNetworks() {
 		announced[o.ID] = true
@@ -143,9 +144,9 @@ func (n *hostNetworks) noteApplied(complete bool, items []cluster.Item) {
 		n.attachments = map[string]bool{}
 	}
 	for _, it := range items {
-		if it.Kind == cluster.ItemEndpoint && it.Endpoint == nil {
+		if it.Kind == nodeapi.ItemEndpoint && it.Endpoint == nil {
 			delete(n.attachments, it.ID)
-		} else if it.Kind == cluster.ItemEndpoint && it.Endpoint.ServiceID == "" {
+		} else if it.Kind == nodeapi.ItemEndpoint && it.Endpoint.ServiceID == "" {
 			n.attachments[it.ID] = true
 		}
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // TestNodeLocalNetworkFollowsItsTasks: a node creates a macvlan network of the swarm from its own config-only
@@ -20,11 +20,11 @@ func TestNodeLocalNetworkFollowsItsTasks(t *testing.T) {
 	h := newTestHost(t)
 	ctx := context.Background()
 	h.lan()
-	tell := func(n *cluster.WantedNetwork) {
+	tell := func(n *nodeapi.WantedNetwork) {
 		t.Helper()
-		must(t, h.Apply(ctx, false, []cluster.Item{{Kind: cluster.ItemNetwork, ID: "wide0123456789abcdefghijk", Network: n}}))
+		must(t, h.Apply(ctx, false, []nodeapi.Item{{Kind: nodeapi.ItemNetwork, ID: "wide0123456789abcdefghijk", Network: n}}))
 	}
-	tell(&cluster.WantedNetwork{ID: "wide0123456789abcdefghijk", Name: "wide", Driver: hostnet.DriverMacvlan, ConfigFrom: "mine"})
+	tell(&nodeapi.WantedNetwork{ID: "wide0123456789abcdefghijk", Name: "wide", Driver: hostnet.DriverMacvlan, ConfigFrom: "mine"})
 	req := h.request("a", nil, "wide")
 	if _, err := h.Join(ctx, req); err == nil || !strings.Contains(err.Error(), `configuration network "mine" does not exist`) {
 		t.Errorf("without its config-only network: got %v, want does not exist", err)
@@ -57,7 +57,7 @@ func TestNodeLocalNetworkFollowsItsTasks(t *testing.T) {
 // nodeLocalSwarm is a swarm with a node-local network "wide".
 type nodeLocalSwarm struct {
 	host *testHost
-	net  cluster.WantedNetwork
+	net  nodeapi.WantedNetwork
 	held map[string]bool
 }
 
@@ -66,14 +66,14 @@ func (f *nodeLocalSwarm) Attach(ctx context.Context, ref, containerID string, _ 
 		return Attachment{}, errs.NotFoundf("network %s not found", ref)
 	}
 	f.held["task"+containerID] = true
-	return Attachment{TaskID: "task" + containerID, NetworkID: f.net.ID}, f.host.Apply(ctx, false, []cluster.Item{{Kind: cluster.ItemNetwork, ID: f.net.ID, Network: &f.net}})
+	return Attachment{TaskID: "task" + containerID, NetworkID: f.net.ID}, f.host.Apply(ctx, false, []nodeapi.Item{{Kind: nodeapi.ItemNetwork, ID: f.net.ID, Network: &f.net}})
 }
 
 func (f *nodeLocalSwarm) Detach(ctx context.Context, id string) error {
 	if delete(f.held, id); len(f.held) > 0 {
 		return nil
 	}
-	return f.host.Apply(ctx, false, []cluster.Item{{Kind: cluster.ItemNetwork, ID: f.net.ID}})
+	return f.host.Apply(ctx, false, []nodeapi.Item{{Kind: nodeapi.ItemNetwork, ID: f.net.ID}})
 }
 
 // TestPlainContainersInNodeLocalNetworks: a container that is not a task can join an attachable node-local
@@ -82,14 +82,14 @@ func (f *nodeLocalSwarm) Detach(ctx context.Context, id string) error {
 func TestPlainContainersInNodeLocalNetworks(t *testing.T) {
 	h, phone := newLeasingHost(t, "10.70.0.0/24")
 	ctx := context.Background()
-	f := &nodeLocalSwarm{host: h, held: map[string]bool{}, net: cluster.WantedNetwork{ID: "wide0123456789abcdefghijk", Name: "wide", Driver: hostnet.DriverBridge, ConfigFrom: cluster.FromNothing,
+	f := &nodeLocalSwarm{host: h, held: map[string]bool{}, net: nodeapi.WantedNetwork{ID: "wide0123456789abcdefghijk", Name: "wide", Driver: hostnet.DriverBridge, ConfigFrom: nodeapi.FromNothing,
 		Attachable: true, Options: map[string]string{hostnet.OptMTU: "1400", hostnet.OptIPv6: "true"}}}
 	h.stop()
 	h.swarm = f
 	h.start()
 	echo(t, h.outside, "tcp", 80)
 	h.network(network.CreateRequest{Name: "mine", ConfigOnly: true, IPAM: &network.IPAM{Driver: "phone"}})
-	for _, from := range []string{cluster.FromNothing, "mine"} {
+	for _, from := range []string{nodeapi.FromNothing, "mine"} {
 		f.net.ConfigFrom = from
 		for _, name := range []string{"a", "b"} {
 			req := h.request(name, nil, "wide")

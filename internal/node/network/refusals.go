@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/conntrack"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 const (
@@ -129,11 +130,11 @@ func (m *Manager) Refused() map[string][]cluster.Door {
 
 // Connections returns what the tasks of a stack that is about to be sealed are connected to, by task. It leaves
 // out the destinations that the seal would allow.
-func (m *Manager) Connections(ctx context.Context, q cluster.ConnectionQuery) (cluster.Connections, error) {
+func (m *Manager) Connections(ctx context.Context, q nodeapi.ConnectionQuery) (nodeapi.Connections, error) {
 	names := &doorNames{lookup: m.kernel.borders.names.lookup, seen: map[string]map[netip.Addr]time.Time{}}
 	const onlyNew = false
 	names.resolve(ctx, q.Doors, onlyNew)
-	open, all := names.destinations(q.Doors), cluster.Connections{}
+	open, all := names.destinations(q.Doors), nodeapi.Connections{}
 	for _, s := range m.store.all() {
 		task := s.Name[strings.LastIndexByte(s.Name, '.')+1:] // the name of a task's container ends with the task's id
 		if s.NetNS == "" || !slices.Contains(q.Tasks, task) {
@@ -150,7 +151,7 @@ func (m *Manager) Connections(ctx context.Context, q cluster.ConnectionQuery) (c
 				case ep != nil && strings.HasPrefix(ep.NetworkName, q.Stack+"_"): // in a network of the stack
 				case ep == nil && (slices.Contains(open, to) || cluster.IsPublicAddr(to.Addr()) && !slices.Contains(q.Nodes, to.Addr())):
 					// The seal will allow the flow.
-				case len(all[task]) < cluster.MaxConnections && !slices.Contains(all[task], to):
+				case len(all[task]) < nodeapi.MaxConnections && !slices.Contains(all[task], to):
 					all[task] = append(all[task], to)
 				}
 			})

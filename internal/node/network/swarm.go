@@ -12,13 +12,15 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Apply updates the host to the swarm's networks: items of the kinds host, network, peer, endpoint
 // and service, and the seals in Config.Boundary. If complete is set, items are all of them, otherwise those that
 // changed. When it returns, packets take the new paths. It is idempotent.
-func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item) error {
-	if complete || slices.ContainsFunc(items, func(it cluster.Item) bool { return it.Kind == cluster.ItemSeal || it.Kind == cluster.ItemBorder }) {
+func (m *Manager) Apply(ctx context.Context, complete bool, items []nodeapi.Item) error {
+	if complete || slices.ContainsFunc(items, func(it nodeapi.Item) bool { return it.Kind == nodeapi.ItemSeal || it.Kind == nodeapi.ItemBorder }) {
 		m.kernel.borders.update(ctx)
 	}
 	if err := errors.Join(m.learnSelf(items), m.underlay.Apply(complete, items)); err != nil {
@@ -29,7 +31,7 @@ func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item
 	err := m.overlay.Apply(ctx, complete, items)
 	m.networks.noteApplied(complete, items)
 	m.acceptInput(ctx, complete, items)
-	if complete || slices.ContainsFunc(items, func(it cluster.Item) bool { return it.Kind == cluster.ItemNetwork }) {
+	if complete || slices.ContainsFunc(items, func(it nodeapi.Item) bool { return it.Kind == nodeapi.ItemNetwork }) {
 		m.overlay.ReportOverlaps()
 	}
 	if len(m.overlay.Networks()) == 0 {
@@ -41,14 +43,14 @@ func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item
 // acceptInput opens those ports in other firewalls whose packets go to a socket of the host instead of being
 // forwarded: the ports of the gateway, those at which connections wait for a task, and the WireGuard interface of
 // encrypted networks, whose packets come from other addresses than those that operators allow.
-func (m *Manager) acceptInput(ctx context.Context, complete bool, items []cluster.Item) {
+func (m *Manager) acceptInput(ctx context.Context, complete bool, items []nodeapi.Item) {
 	ports := m.overlay.WakingPorts()
 	m.mu.Lock()
 	if complete {
 		m.gateway = nil
 	}
 	for _, it := range items {
-		if it.Kind == cluster.ItemGateway {
+		if it.Kind == nodeapi.ItemGateway {
 			m.gateway = it.Gateway
 		}
 	}
@@ -86,7 +88,7 @@ func (m *Manager) dataAddr() netip.Addr {
 
 // learnSelf finds this node's address for overlay traffic if it is not configured: the address in items
 // that belongs to this host, or the source address of packets to another node.
-func (m *Manager) learnSelf(items []cluster.Item) error {
+func (m *Manager) learnSelf(items []nodeapi.Item) error {
 	if m.dataAddr().IsValid() {
 		return nil
 	}
@@ -176,7 +178,7 @@ func (m *Manager) Underlay() string {
 }
 
 // Probe tests the swarm's networks together with other nodes; see overlay.Probe.
-func (m *Manager) Probe(ctx context.Context, req cluster.Probe) (cluster.Probed, error) {
+func (m *Manager) Probe(ctx context.Context, req skepapi.Probe) (skepapi.Probed, error) {
 	return m.overlay.Probe(ctx, req)
 }
 

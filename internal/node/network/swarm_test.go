@@ -18,13 +18,14 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/pool"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // swarmItems returns a service "web" with a task on each of two nodes, in the ingress network and in a
 // user's network, published on port 8080.
-func swarmItems(self netip.Addr, nodes []netip.Addr) []cluster.Item {
-	var items []cluster.Item
-	for k, n := range []cluster.WantedNetwork{
+func swarmItems(self netip.Addr, nodes []netip.Addr) []nodeapi.Item {
+	var items []nodeapi.Item
+	for k, n := range []nodeapi.WantedNetwork{
 		{ID: "ingressid", Name: "ingress", Subnet: netip.MustParsePrefix("10.0.0.0/24"), VNI: 4096, Ingress: true},
 		{ID: "netid", Name: "net1", Subnet: netip.MustParsePrefix("10.0.1.0/24"), VNI: 4097, Attachable: true},
 	} {
@@ -39,17 +40,17 @@ func swarmItems(self netip.Addr, nodes []netip.Addr) []cluster.Item {
 			}
 			node := fmt.Sprint("node", i)
 			items = append(items,
-				cluster.Item{Kind: cluster.ItemPeer, ID: n.ID + "/" + node, Peer: &cluster.Peer{NetworkID: n.ID, NodeID: node, DataAddr: data, NodeAddr: own}},
-				cluster.Item{Kind: cluster.ItemEndpoint, ID: fmt.Sprintf("%s/task%d", n.ID, i), Endpoint: &cluster.Endpoint{
+				nodeapi.Item{Kind: nodeapi.ItemPeer, ID: n.ID + "/" + node, Peer: &nodeapi.Peer{NetworkID: n.ID, NodeID: node, DataAddr: data, NodeAddr: own}},
+				nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: fmt.Sprintf("%s/task%d", n.ID, i), Endpoint: &nodeapi.Endpoint{
 					NetworkID: n.ID, TaskID: fmt.Sprint("task", i), NodeID: node, DataAddr: data, Addr: taskAddr(k, i),
 					ServiceID: "webid", Names: []string{fmt.Sprint("web.", i+1)}, Serving: true}})
 		}
-		svc := cluster.VirtualService{NetworkID: n.ID, ServiceID: "webid", Name: "web", VIP: netip.MustParseAddr(fmt.Sprintf("10.0.%d.100", k))}
+		svc := nodeapi.VirtualService{NetworkID: n.ID, ServiceID: "webid", Name: "web", VIP: netip.MustParseAddr(fmt.Sprintf("10.0.%d.100", k))}
 		if n.Ingress {
 			svc.Ports = []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080, PublishMode: swarm.PortConfigPublishModeIngress}}
 		}
-		items = append(items, cluster.Item{Kind: cluster.ItemNetwork, ID: n.ID, Network: &n},
-			cluster.Item{Kind: cluster.ItemService, ID: n.ID + "/webid", Service: &svc})
+		items = append(items, nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: n.ID, Network: &n},
+			nodeapi.Item{Kind: nodeapi.ItemService, ID: n.ID + "/webid", Service: &svc})
 	}
 	return items
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Source is a plugin in a registry, with the privileges that a client grants it.
@@ -52,12 +53,12 @@ func (s *Store) Privileges(ctx context.Context, remote string, auth *registry.Au
 }
 
 // Resolve returns what a registry has under a name, if its privileges are granted.
-func (s *Store) Resolve(ctx context.Context, from Source) (cluster.PluginSource, error) {
+func (s *Store) Resolve(ctx context.Context, from Source) (skepapi.PluginSource, error) {
 	found, remote, err := s.resolve(ctx, from.Remote, from.Auth)
 	if err != nil {
-		return cluster.PluginSource{}, err
+		return skepapi.PluginSource{}, err
 	}
-	return cluster.PluginSource{Remote: remote, Digest: found.Digest, Config: found.Config}, checkGranted(&found.Config, from.Privileges)
+	return skepapi.PluginSource{Remote: remote, Digest: found.Digest, Config: found.Config}, checkGranted(&found.Config, from.Privileges)
 }
 
 // pull downloads a plugin whose privileges are granted, and returns rec with that version.

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Report is the state of a plugin, or of the swarm's change to it.
 type Report struct {
-	cluster.PluginState
+	skepapi.PluginState
 	// Problem is Err without what only admins may see.
 	Problem string
 }
@@ -33,13 +33,13 @@ func (f *Follower) Reports() (all []Report) {
 		r, installed := reports[name]
 		switch {
 		case isInUse(j.err):
-			r.State, r.Err, r.Problem = cluster.PluginWaiting, j.err.Error(), "a change waits until it is not in use"
+			r.State, r.Err, r.Problem = skepapi.PluginWaiting, j.err.Error(), "a change waits until it is not in use"
 		case j.err != nil:
-			r.State, r.Err, r.Problem = cluster.PluginFailed, j.err.Error(), "the swarm's version cannot be installed"
+			r.State, r.Err, r.Problem = skepapi.PluginFailed, j.err.Error(), "the swarm's version cannot be installed"
 		case !j.done:
-			r.State = cluster.PluginPending
+			r.State = skepapi.PluginPending
 		case !installed:
-			r.State = cluster.PluginRemoved
+			r.State = skepapi.PluginRemoved
 		}
 		r.Name, r.Revision = name, j.Revision
 		reports[name] = r
@@ -48,14 +48,14 @@ func (f *Follower) Reports() (all []Report) {
 }
 
 func (p *instance) report() Report {
-	r := Report{PluginState: cluster.PluginState{Name: p.name, Remote: p.record().Remote, State: cluster.PluginDisabled}}
+	r := Report{PluginState: skepapi.PluginState{Name: p.name, Remote: p.record().Remote, State: skepapi.PluginDisabled}}
 	switch st := p.currentStatus(); {
 	case st.err != nil:
-		r.State, r.Err, r.Problem = cluster.PluginFailed, withDetails(st.err), st.err.Error()
+		r.State, r.Err, r.Problem = skepapi.PluginFailed, withDetails(st.err), st.err.Error()
 	case st.running:
-		r.State = cluster.PluginRunning
+		r.State = skepapi.PluginRunning
 	case st.starting != nil:
-		r.State = cluster.PluginStarting
+		r.State = skepapi.PluginStarting
 	}
 	return r
 }

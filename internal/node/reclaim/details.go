@@ -3,13 +3,13 @@ package reclaim
 import (
 	"context"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/keptlog"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Details returns what takes the space of the node. It reads all directories of containers and volumes.
-func (s *Stores) Details(ctx context.Context) (*cluster.DiskDetails, error) {
+func (s *Stores) Details(ctx context.Context) (*skepapi.DiskDetails, error) {
 	images, err := s.Images.Usage(ctx)
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func (s *Stores) Details(ctx context.Context) (*cluster.DiskDetails, error) {
 		return nil, err
 	}
 	items, _ := s.Items(ctx) // what cannot be listed is not removed either
-	d := &cluster.DiskDetails{Images: images.TotalSize, Volumes: volumes.TotalSize, Reclaimable: reclaimable(items)}
+	d := &skepapi.DiskDetails{Images: images.TotalSize, Volumes: volumes.TotalSize, Reclaimable: reclaimable(items)}
 	for _, c := range cache.Items {
 		if !c.Shared {
 			d.BuildCache += c.Size

@@ -18,12 +18,14 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -54,7 +56,7 @@ type Stacks struct {
 // state is what the managers have sent. It is replaced, never changed. The names of its fields are the keys of the file.
 type state struct {
 	Seals  cluster.Seals
-	Border *cluster.Border
+	Border *nodeapi.Border
 }
 
 // Open reads the seals that an earlier daemon has stored. Without them, no container of a sealed stack starts until a
@@ -78,14 +80,14 @@ func Open(cfg Config) *Stacks {
 func (s *Stacks) Seals() cluster.Seals { return s.state.Load().Seals }
 
 // Boundary returns the seal of a stack and the addresses of the nodes. Each is nil if it is not known.
-func (s *Stacks) Boundary(stack string) (*cluster.Seal, *cluster.Border) {
+func (s *Stacks) Boundary(stack string) (*cluster.Seal, *nodeapi.Border) {
 	current := s.state.Load()
 	return current.Seals[stack], current.Border
 }
 
 // Apply stores the items about sealed stacks, and changes the limits of their cgroups. If complete is set, items are all
 // of them, otherwise those that changed. It must not be called concurrently.
-func (s *Stacks) Apply(complete bool, items []cluster.Item) {
+func (s *Stacks) Apply(complete bool, items []nodeapi.Item) {
 	old := s.state.Load()
 	next := old.with(complete, items)
 	if reflect.DeepEqual(old, next) {
@@ -99,14 +101,14 @@ func (s *Stacks) Apply(complete bool, items []cluster.Item) {
 }
 
 // with returns the state after items.
-func (old *state) with(complete bool, items []cluster.Item) *state {
+func (old *state) with(complete bool, items []nodeapi.Item) *state {
 	next := *old
 	if complete {
 		next = state{}
 	}
-	next.Seals = next.Seals.With(items)
+	next.Seals = nodeapi.ApplySeals(next.Seals, items)
 	for _, it := range items {
-		if it.Kind == cluster.ItemBorder {
+		if it.Kind == nodeapi.ItemBorder {
 			next.Border = it.Border
 		}
 	}
@@ -192,7 +194,7 @@ func refusals(seals cluster.Seals, containers []record.Record, lacking map[strin
 		}
 		text := fmt.Sprintf("%s was refused %s by its seal", service, strings.Join(names, ", "))
 		if !seals[stack].Since.IsZero() { // Since is zero for a preview, which can have no doors
-			text += fmt.Sprintf("; if it needs that, an admin runs '%s'", cluster.OpenCommand(stack, doors...))
+			text += fmt.Sprintf("; if it needs that, an admin runs '%s'", advice.OpenCommand(stack, doors...))
 		}
 		found[c.Config.Labels[cluster.LabelServiceID]] = text
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Borrower manages the volumes of a Store whose data is in a directory of another engine. The Store mounts that
@@ -43,7 +43,7 @@ func (r record) checkOwned() error {
 }
 
 // Borrow creates a borrowed volume, unless it exists.
-func (b Borrower) Borrow(ctx context.Context, v cluster.BorrowedVolume) error {
+func (b Borrower) Borrow(ctx context.Context, v skepapi.BorrowedVolume) error {
 	if err := checkName(v.Name); err != nil {
 		return err
 	}

@@ -9,13 +9,13 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // borrowed returns a store that has borrowed the volume db, with the file rows.
 func borrowed(t *testing.T) (s *Store, theirs string) {
 	s, theirs = newStore(t, t.TempDir(), nil), filepath.Join(t.TempDir(), "_data")
-	v := cluster.BorrowedVolume{Name: "db", Path: theirs}
+	v := skepapi.BorrowedVolume{Name: "db", Path: theirs}
 	err := errors.Join(os.Mkdir(theirs, 0o700), os.WriteFile(theirs+"/rows", nil, 0o600), (Borrower{s}).Borrow(t.Context(), v), (Borrower{s}).Borrow(t.Context(), v))
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestBorrowedDataIsNeitherMovedNorDeleted(t *testing.T) {
 	if left := names(t, s, nil); len(left) != 1 || left[0] != "own" || !hasRows(theirs) {
 		t.Errorf("the volumes are %v; the data is there: %t", left, hasRows(theirs))
 	}
-	if err := (Borrower{s}).Borrow(ctx, cluster.BorrowedVolume{Name: "own", Path: theirs}); !errdefs.IsConflict(err) {
+	if err := (Borrower{s}).Borrow(ctx, skepapi.BorrowedVolume{Name: "own", Path: theirs}); !errdefs.IsConflict(err) {
 		t.Errorf("borrowing under the name of a volume: %v", err)
 	}
 }

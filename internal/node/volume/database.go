@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // databaseFiles are the names by which the directory of a server is recognised. The first match counts. If dir is
@@ -54,7 +55,7 @@ type search struct {
 }
 
 // Fill sets Database and Empty in the volumes of a report, and tracks these volumes from then on.
-func (f *DatabaseFinder) Fill(volumes []cluster.ReportedVolume) {
+func (f *DatabaseFinder) Fill(volumes []nodeapi.ReportedVolume) {
 	searches := map[string]*search{}
 	for i, v := range volumes {
 		if v.External {

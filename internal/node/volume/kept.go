@@ -17,6 +17,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Keeper keeps the records of a Store in step with the swarm's. What protects a volume is on disk, so that it also holds
@@ -34,7 +36,7 @@ func (k Keeper) signal() {
 }
 
 // Report lists the named volumes for the swarm, and the kept ones that users have removed.
-func (k Keeper) Report() (report cluster.VolumeReport, err error) {
+func (k Keeper) Report() (report nodeapi.VolumeReport, err error) {
 	k.Store.renaming.RLock()
 	all, warnings, err := k.Store.all()
 	k.Store.renaming.RUnlock()
@@ -45,7 +47,7 @@ func (k Keeper) Report() (report cluster.VolumeReport, err error) {
 	for _, r := range all {
 		if _, anonymous := r.Labels[Anonymous]; !anonymous && validName.MatchString(r.Name) && !r.unwritten() {
 			present[cluster.FirstVolumeID(r.Name, r.id())] = true
-			report.Volumes = append(report.Volumes, cluster.ReportedVolume{
+			report.Volumes = append(report.Volumes, nodeapi.ReportedVolume{
 				Name: r.Name, ID: r.id(), VolumeID: r.VolumeID, Kept: r.Kept, Named: r.Named, SealedBy: r.sealer(), Replica: r.Replica,
 				Labels: cluster.OwnerLabels(r.Labels), External: !r.onDisk(), Written: r.Copy.Written, Conflict: r.Copy.Conflict,
 			})
@@ -54,7 +56,7 @@ func (k Keeper) Report() (report cluster.VolumeReport, err error) {
 	// A removal is noted before it begins, so the notes are read after the volumes.
 	notes, _ := os.ReadDir(k.removalsDir()) // it exists after the first removal
 	for _, note := range notes {
-		if !present[note.Name()] && len(report.Removed) < cluster.MaxReportedVolumes {
+		if !present[note.Name()] && len(report.Removed) < nodeapi.MaxReportedVolumes {
 			report.Removed = append(report.Removed, note.Name())
 		}
 	}
@@ -62,7 +64,7 @@ func (k Keeper) Report() (report cluster.VolumeReport, err error) {
 }
 
 // Reported forgets the removals of a report that the leader has stored.
-func (k Keeper) Reported(report cluster.VolumeReport) {
+func (k Keeper) Reported(report nodeapi.VolumeReport) {
 	for _, name := range report.Removed {
 		_ = os.Remove(filepath.Join(k.removalsDir(), name)) // if it stays, it is reported again
 	}
@@ -93,11 +95,11 @@ func (k Keeper) Check(name, copyID string) (err error) {
 	}()
 	switch r, err := k.Store.read(name); {
 	case errors.Is(err, fs.ErrNotExist):
-		return cluster.WaitsForf("volume %s, which is missing on this node", name)
+		return statustext.WaitsForf("volume %s, which is missing on this node", name)
 	case err != nil:
 		return errs.Unavailablef("%v", err)
 	case r.id() != copyID:
-		return cluster.WaitsForf("volume %s: this node has another one of that name", name)
+		return statustext.WaitsForf("volume %s: this node has another one of that name", name)
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -69,8 +70,8 @@ func (w *world) addSite(name string, replicas uint64) site {
 
 // call calls the leader as node a, and returns the answer.
 func (w *world) call(name string, request any) []byte {
-	body, _ := json.Marshal(cluster.GatewayCall[any]{Node: "a", Body: request})
-	answer, err := w.calls.Handle(context.Background(), cluster.GatewayCalls+name, body)
+	body, _ := json.Marshal(nodeapi.GatewayCall[any]{Node: "a", Body: request})
+	answer, err := w.calls.Handle(context.Background(), nodeapi.GatewayCalls+name, body)
 	if err != nil {
 		w.t.Error(err)
 	}

@@ -30,6 +30,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Engine has the containers of one host. They keep running while its daemon restarts.
@@ -213,7 +214,7 @@ func (e *Engine) PowerOff(orderly bool) {
 			if s := &b.Rec.State; s.Running() && orderly {
 				s.Halted = true
 			} else if s.Running() {
-				s.Error = cluster.HostWentDown
+				s.Error = statustext.HostWentDown
 			}
 		})
 		b.signal(syscall.SIGKILL)

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Images is an image store that has three images, with every tag and from every registry: busybox, skep/whoami, and
@@ -82,7 +83,7 @@ func (i Images) FetchForTask(ctx context.Context, ref string, _ *registry.AuthCo
 }
 
 // InspectSealed is Digest, since every image is public.
-func (i Images) InspectSealed(ctx context.Context, _ cluster.ImageRights, ref string,
+func (i Images) InspectSealed(ctx context.Context, _ nodeapi.ImageRights, ref string,
 	auth *registry.AuthConfig) (registry.DistributionInspect, error) {
 	return i.Digest(ctx, ref, auth)
 }

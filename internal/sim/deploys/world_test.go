@@ -35,6 +35,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -108,8 +109,8 @@ func (w *world) execute(ctx context.Context, as cluster.Submitter, e *deploy.Exe
 		}
 	}
 	for _, s := range e.Revision.Stack.Services {
-		proposed := cluster.ProposedService{ID: cmp.Or(w.View().ServiceByName(s.Spec.Name), &cluster.Service{}).ID, Spec: s.Spec}
-		if err := cmp.Or(err, w.control.Proposals.Check(ctx, cluster.Proposal{Services: []cluster.ProposedService{proposed}})); err != nil {
+		proposed := skepapi.ProposedService{ID: cmp.Or(w.View().ServiceByName(s.Spec.Name), &cluster.Service{}).ID, Spec: s.Spec}
+		if err := cmp.Or(err, w.control.Proposals.Check(ctx, skepapi.Proposal{Services: []skepapi.ProposedService{proposed}})); err != nil {
 			return err
 		} else if err := w.write(s.Spec); err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -183,7 +184,7 @@ func (w *world) drain(h *host) {
 }
 
 func (w *world) move(h *host) {
-	_, err := w.prod.data.Move(background, w.app.volume, cluster.MoveRequest{Node: h.name}, nil)
+	_, err := w.prod.data.Move(background, w.app.volume, skepapi.MoveRequest{Node: h.name}, nil)
 	w.note("volume move to %s: %v", h.name, err)
 }
 
@@ -288,7 +289,7 @@ func (w *world) restore() {
 	if b == nil {
 		return
 	}
-	status, err := w.prod.data.Restore(background, b.ID, cluster.RestoreRequest{}, nil)
+	status, err := w.prod.data.Restore(background, b.ID, skepapi.RestoreRequest{}, nil)
 	if w.note("backup restore %.8s: %v", b.Snapshot, err); err == nil && w.awaitTransfer(w.prod, status.ID) {
 		w.returnTo(*b, w.prod)
 	}
@@ -331,7 +332,7 @@ func (w *world) startEmpty() {
 			names = []string{o.Name}
 		}
 	} else {
-		status, err := w.prod.data.Move(background, o.Name, cluster.MoveRequest{Source: cluster.FromEmpty}, nil)
+		status, err := w.prod.data.Move(background, o.Name, skepapi.MoveRequest{Source: cluster.FromEmpty}, nil)
 		if w.note("volume move --empty %v: %v", status.Volumes, err); err == nil && w.awaitTransfer(w.prod, status.ID) {
 			names = (&cluster.Transfer{Volumes: status.Volumes}).Names()
 		}

@@ -30,6 +30,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/node/volume/dataserver"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
@@ -135,7 +137,7 @@ func (h *host) shutDown() {
 func (h *host) cutPower() {
 	h.shutDown()
 	for _, c := range h.Running() {
-		h.Lose(c.Labels[cluster.LabelTaskName], cluster.HostWentDown)
+		h.Lose(c.Labels[cluster.LabelTaskName], statustext.HostWentDown)
 	}
 }
 
@@ -185,7 +187,7 @@ func (h *host) session(ctx context.Context, nodeID string, a *agent.Agent) {
 	}
 }
 
-func (h *host) report(ctx context.Context, report cluster.VolumeReport) error {
+func (h *host) report(ctx context.Context, report nodeapi.VolumeReport) error {
 	time.Sleep(50 * time.Millisecond) // tasks may be assigned meanwhile
 	if !h.connected() {
 		return errors.New("no connection")

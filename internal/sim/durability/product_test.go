@@ -14,6 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/node/volume/dataserver"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -31,7 +33,7 @@ func withMounts(c agent.Container, mounts []container.MountPoint) agent.Containe
 
 func imageWithVolume() agent.Image { return agent.Image{Volumes: map[string]struct{}{imageVolume: {}}} }
 
-func reporter(send func(context.Context, cluster.VolumeReport) error) dataserver.Report { return send }
+func reporter(send func(context.Context, nodeapi.VolumeReport) error) dataserver.Report { return send }
 
 func removeAnonymous(volumes *volume.Store, name string) {
 	_ = volumes.RemoveAnonymous(context.Background(), name) // another container may have it
@@ -42,12 +44,12 @@ func withoutFloor(t *cluster.BackupTarget) *cluster.BackupTarget {
 	return t
 }
 
-func renameRequest(name string) cluster.MoveRequest { return cluster.MoveRequest{Name: name} }
+func renameRequest(name string) skepapi.MoveRequest { return skepapi.MoveRequest{Name: name} }
 
 // recoverState returns the state from which `backup restore --all` starts a swarm, and its plan.
-func (w *world) recoverState(drill bool) (st *store.Store, plan cluster.RecoveryPlan, err error) {
+func (w *world) recoverState(drill bool) (st *store.Store, plan skepapi.RecoveryPlan, err error) {
 	ctx := context.Background()
-	lost, err := volumes.FindSwarm(ctx, w.bucket.runner(nil), cluster.RecoveryRequest{TargetAccess: targetAccess, Passphrase: passphrase, ReadOnly: drill})
+	lost, err := volumes.FindSwarm(ctx, w.bucket.runner(nil), skepapi.RecoveryRequest{TargetAccess: targetAccess, Passphrase: passphrase, ReadOnly: drill})
 	if err != nil {
 		return nil, plan, err
 	}

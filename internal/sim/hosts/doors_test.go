@@ -15,10 +15,12 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/assign"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-func (s *shop) changeDoors(add, remove []cluster.Door) (cluster.SealStatus, error) {
-	return s.stacks().Seal(s.Context(), "shop", cluster.SealRequest{Add: cluster.SealLists{Doors: add}, Remove: cluster.SealLists{Doors: remove}})
+func (s *shop) changeDoors(add, remove []cluster.Door) (skepapi.SealStatus, error) {
+	return s.stacks().Seal(s.Context(), "shop", skepapi.SealRequest{Add: cluster.SealLists{Doors: add}, Remove: cluster.SealLists{Doors: remove}})
 }
 
 // doorModel compares what the node is sent with the doors that an admin has opened.
@@ -27,7 +29,7 @@ type doorModel struct {
 	opened  map[string]string // the id of the service to which each name was opened
 	planner *assign.Planner
 	cursor  assign.Cursor
-	items   map[string]cluster.Item
+	items   map[string]nodeapi.Item
 }
 
 // TestRandomCommandsKeepDoorsNarrow opens and closes doors while their services and network are removed and created again.
@@ -35,7 +37,7 @@ func TestRandomCommandsKeepDoorsNarrow(t *testing.T) {
 	for n := range *seeds {
 		t.Run(fmt.Sprint("seed", n), func(t *testing.T) {
 			withShop(t, func(t *testing.T, s *shop) {
-				m := &doorModel{shop: s, opened: map[string]string{}, planner: assign.New(json.Marshal), items: map[string]cluster.Item{}}
+				m := &doorModel{shop: s, opened: map[string]string{}, planner: assign.New(json.Marshal), items: map[string]nodeapi.Item{}}
 				s.must(s.seal())
 				s.must(s.create(member("shop_web", 2, func(x *spec) { x.TaskTemplate.ContainerSpec.Hostname = "db" })))
 				r := rand.New(rand.NewPCG(n, n))
@@ -91,8 +93,8 @@ func (m *doorModel) check() {
 		m.items[fmt.Sprint(it.Kind, it.ID)] = it
 	}
 	var got, want []netip.Addr
-	for _, d := range m.items[fmt.Sprint(cluster.ItemSeal, "shop")].Seal.Doors {
-		got = append(got, m.items[fmt.Sprint(cluster.ItemBorder, cluster.BorderID)].Border.Targets[d.Target()].Tasks...)
+	for _, d := range m.items[fmt.Sprint(nodeapi.ItemSeal, "shop")].Seal.Doors {
+		got = append(got, m.items[fmt.Sprint(nodeapi.ItemBorder, nodeapi.BorderID)].Border.Targets[d.Target()].Tasks...)
 	}
 	web := m.tasks("shop_web")
 	for name, id := range m.opened {
@@ -104,7 +106,7 @@ func (m *doorModel) check() {
 			want = append(want, t.AddrIn(bank))
 		}
 		for _, t := range web {
-			if e := m.items[fmt.Sprint(cluster.ItemEndpoint, bank+"/"+t.ID)].Endpoint; e == nil || e.Hostname != "" || len(e.Names) > 0 {
+			if e := m.items[fmt.Sprint(nodeapi.ItemEndpoint, bank+"/"+t.ID)].Endpoint; e == nil || e.Hostname != "" || len(e.Names) > 0 {
 				m.Fatalf("a sealed task is in the network of %s as %+v, want an endpoint without names", name, e)
 			}
 		}
@@ -128,7 +130,7 @@ func TestASealRefusesWrongDoorsAndWarnsOfOpenNodes(t *testing.T) {
 			s.refused(d.String(), err, words)
 		}
 		node := cluster.SealLists{Addresses: []netip.Prefix{netip.PrefixFrom(s.Hosts[0].ip, 32)}}
-		st, err := s.stacks().Seal(t.Context(), "shop", cluster.SealRequest{Add: node})
+		st, err := s.stacks().Seal(t.Context(), "shop", skepapi.SealRequest{Add: node})
 		if s.must(err); len(st.Warnings) != 1 || !strings.Contains(st.Warnings[0], "--service NAME:PORT") {
 			t.Errorf("the warnings for an open node: %q", st.Warnings)
 		}

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/sim"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
@@ -145,7 +145,7 @@ type recordingAgent struct {
 }
 
 // Assign implements dispatch.Agent.
-func (a recordingAgent) Assign(ctx context.Context, complete bool, items []cluster.Item) error {
+func (a recordingAgent) Assign(ctx context.Context, complete bool, items []nodeapi.Item) error {
 	a.monitor.mu.Lock()
 	for _, i := range items {
 		if i.Task != nil {

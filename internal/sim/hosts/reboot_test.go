@@ -11,9 +11,9 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	api "github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/nodes"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -53,7 +53,7 @@ func (s *site) nodes() *nodes.API {
 }
 
 func (s *site) rebootAll() {
-	if _, err := s.nodes().Reboot(s.t.Context(), cluster.RebootRequest{All: true, Settle: 5 * time.Second}); err != nil {
+	if _, err := s.nodes().Reboot(s.t.Context(), skepapi.RebootRequest{All: true, Settle: 5 * time.Second}); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -80,8 +80,8 @@ func (s *site) run(d, away time.Duration) {
 			s.t.Fatalf("after the reboots of %v, one has %d containers, two %d and db %d", s.rebooted, one, two, db)
 		}
 		if s.off != nil && time.Since(s.offSince) > away {
-			if s.failure() == "" && slices.ContainsFunc(s.leader().Problems(s.t.Context()), func(p cluster.ProblemStatus) bool {
-				return p.Severity == cluster.SeverityError
+			if s.failure() == "" && slices.ContainsFunc(s.leader().Problems(s.t.Context()), func(p skepapi.ProblemStatus) bool {
+				return p.Severity == skepapi.SeverityError
 			}) {
 				s.t.Errorf("the reboot of %s is an error", s.off.name)
 			}
@@ -111,7 +111,7 @@ func TestRebootsKeepServices(t *testing.T) {
 			t.Errorf("rebooted %v, want %v", s.rebooted, want)
 		}
 		all, err := s.nodes().Reboots(t.Context())
-		if err != nil || slices.ContainsFunc(all, func(n cluster.RebootStatus) bool { return n.Completed.IsZero() }) || len(s.running()) != 7 {
+		if err != nil || slices.ContainsFunc(all, func(n skepapi.RebootStatus) bool { return n.Completed.IsZero() }) || len(s.running()) != 7 {
 			t.Errorf("containers run on %v, and the reboots are %+v, %v", s.running(), all, err)
 		}
 	})
@@ -124,7 +124,7 @@ func TestRebootsStopIfANodeStaysAway(t *testing.T) {
 		if len(s.rebooted) != 1 || !strings.Contains(s.failure(), "did not return") || len(s.running()) != 7 {
 			t.Errorf("rebooted %v, containers run on %v, and the problem is %q", s.rebooted, s.running(), s.failure())
 		}
-		if _, err := s.nodes().Reboot(t.Context(), cluster.RebootRequest{All: true}); err == nil {
+		if _, err := s.nodes().Reboot(t.Context(), skepapi.RebootRequest{All: true}); err == nil {
 			t.Error("another reboot is accepted")
 		}
 	})

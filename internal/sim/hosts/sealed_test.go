@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -68,7 +69,7 @@ func (s *shop) stacks() *stacks.API {
 }
 
 func (s *shop) seal() error {
-	_, err := s.stacks().Seal(s.Context(), "shop", cluster.SealRequest{Memory: 1 << 30, NanoCPUs: 1e9, Add: cluster.SealLists{
+	_, err := s.stacks().Seal(s.Context(), "shop", skepapi.SealRequest{Memory: 1 << 30, NanoCPUs: 1e9, Add: cluster.SealLists{
 		HostNames: []string{"shop.test", "*.shop.test"}, Ports: []uint16{8080}, Images: []string{Image},
 	}})
 	return err
@@ -211,7 +212,7 @@ func TestASealBindsAdmins(t *testing.T) {
 			}
 		}
 
-		_, err := s.stacks().Seal(t.Context(), "shop", cluster.SealRequest{Remove: cluster.SealLists{Ports: []uint16{1234}}})
+		_, err := s.stacks().Seal(t.Context(), "shop", skepapi.SealRequest{Remove: cluster.SealLists{Ports: []uint16{1234}}})
 		s.refused("a port that the seal lacks", err, "does not have 1234")
 		s.must(s.create(member("bank_site", 0, labelled(labels.HTTPHost, "taken.test"))))
 		if err := s.create(member("shop_site", 0, labelled(labels.HTTPHost, "taken.test"))); err == nil || strings.Contains(err.Error(), "bank") {

@@ -28,7 +28,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/uptime"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/node/volume/dataserver"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/sim/containers"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -87,13 +89,13 @@ func (d *daemon) startNode(ctx context.Context) {
 		Accept: map[string]func(net.Conn){swarmapi.Kind: d.managers.Add, datacall.Kind: target.accept(ctx, d.engine.Volumes, data.Accept)},
 		Restic: target.runner(), Rebooter: noRebooter(boot.Start()),
 		Streams: map[string]dispatch.StreamHandler{
-			cluster.KindFigures: swarmapi.ServeFigures(history.OpenWeek(d.path("data/figures"))),
-			cluster.KindConnections: swarmapi.ServeConnections(func(context.Context, cluster.ConnectionQuery) (cluster.Connections, error) {
+			nodeapi.KindFigures: swarmapi.ServeFigures(history.OpenWeek(d.path("data/figures"))),
+			nodeapi.KindConnections: swarmapi.ServeConnections(func(context.Context, nodeapi.ConnectionQuery) (nodeapi.Connections, error) {
 				return nil, nil // its containers have no traffic
 			}),
 			servicelogs.Kind:      servicelogs.Serve(d.engine, logs),
 			servicelogs.KindKept:  servicelogs.ServeKept(logs),
-			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return d.agent.Load().Steps(task) }),
+			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []skepapi.Step { return d.agent.Load().Steps(task) }),
 		},
 		Tail: func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, d.node, task) },
 		Lines: func(ctx context.Context, task string, n int, since time.Time) []string {
@@ -101,7 +103,7 @@ func (d *daemon) startNode(ctx context.Context) {
 		},
 		Execute: swarmapi.Execute(d.clients), RunJob: d.runJob, ListBranches: listBranches,
 		Registry: digestOf,
-		SealedRegistry: func(ctx context.Context, _ cluster.ImageRights, ref, auth string) (string, error) {
+		SealedRegistry: func(ctx context.Context, _ nodeapi.ImageRights, ref, auth string) (string, error) {
 			return digestOf(ctx, ref, auth)
 		},
 	}))

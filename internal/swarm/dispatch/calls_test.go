@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
@@ -351,11 +352,11 @@ func TestAttach(t *testing.T) {
 			t.Fatalf("%+v, %v", rep, err)
 		}
 		settle(time.Second)
-		e := n1.item(cluster.ItemEndpoint, "net/"+rep.TaskID)
-		if e == nil || !e.Endpoint.Serving || !slices.Equal(e.Endpoint.Names, []string{"box"}) || n1.item(cluster.ItemNetwork, "net") == nil {
+		e := n1.item(nodeapi.ItemEndpoint, "net/"+rep.TaskID)
+		if e == nil || !e.Endpoint.Serving || !slices.Equal(e.Endpoint.Names, []string{"box"}) || n1.item(nodeapi.ItemNetwork, "net") == nil {
 			t.Errorf("items sent to the node = %v, want the endpoint and its network", n1.keys())
 		}
-		if n1.item(cluster.ItemTask, rep.TaskID) != nil {
+		if n1.item(nodeapi.ItemTask, rep.TaskID) != nil {
 			t.Error("the agent was given a plain container")
 		}
 		if err := n1.client.Detach(t.Context(), rep.TaskID); err != nil {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/assign"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/telemetry/history"
@@ -30,7 +31,7 @@ import (
 type Agent interface {
 	// Assign applies items: the whole set if complete is set, otherwise changes. It returns when
 	// the node's networks follow them. Idempotent.
-	Assign(ctx context.Context, complete bool, items []cluster.Item) error
+	Assign(ctx context.Context, complete bool, items []nodeapi.Item) error
 	// Statuses returns the status of every task of the node, by task id.
 	Statuses() map[string]cluster.Status
 	// Changed signals changes of Statuses. Signals merge. Only one goroutine may read the channel.

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/assign"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 )
 
@@ -82,7 +83,7 @@ func TestPortOffset(t *testing.T) {
 			n2.offset = says.offset
 			n2.mu.Unlock()
 			settle(time.Minute) // with its next heartbeat
-			peer, end := n1.item(cluster.ItemPeer, "net/w2").Peer, n1.item(cluster.ItemEndpoint, "net/b").Endpoint
+			peer, end := n1.item(nodeapi.ItemPeer, "net/w2").Peer, n1.item(nodeapi.ItemEndpoint, "net/b").Endpoint
 			if peer.PortOffset != says.told || end.PortOffset != says.told {
 				t.Errorf("w2 reports offset %d, but w1 received %d and %d", says.offset, peer.PortOffset, end.PortOffset)
 			}
@@ -130,20 +131,20 @@ func TestEncryptedNetwork(t *testing.T) {
 			w.task(net+"2", net, "w2", net, byte(10*i+2))
 		}
 		settle(10 * time.Second) // the leader records the keys at its next tick, and sends them with the pass after that
-		secret, open := n1.item(cluster.ItemNetwork, "secret").Network, n1.item(cluster.ItemNetwork, "clear").Network
+		secret, open := n1.item(nodeapi.ItemNetwork, "secret").Network, n1.item(nodeapi.ItemNetwork, "clear").Network
 		if !bytes.Equal(secret.ESP, espOf("w1")) || len(secret.Keys) != 1 || len(secret.HostKeys) != 1 || bytes.Equal(secret.Keys[0].Key, secret.HostKeys[0].Key) {
 			t.Errorf("encrypted: %+v", secret)
 		}
 		if open.ESP != nil || open.Keys != nil || open.HostKeys != nil {
 			t.Errorf("in clear: %+v", open)
 		}
-		if got := n1.item(cluster.ItemPeer, "secret/w2").Peer.ESP; !bytes.Equal(got, espOf("w2")) {
+		if got := n1.item(nodeapi.ItemPeer, "secret/w2").Peer.ESP; !bytes.Equal(got, espOf("w2")) {
 			t.Errorf("w2's key is %q", got)
 		}
-		if got := n1.item(cluster.ItemPeer, "secret/w2").Peer.WireGuard; !bytes.Equal(got, espOf("wg-w2")) {
+		if got := n1.item(nodeapi.ItemPeer, "secret/w2").Peer.WireGuard; !bytes.Equal(got, espOf("wg-w2")) {
 			t.Errorf("w2's key for WireGuard is %q", got)
 		}
-		if got := n1.item(cluster.ItemPeer, "clear/w2").Peer; got.ESP != nil || got.WireGuard != nil {
+		if got := n1.item(nodeapi.ItemPeer, "clear/w2").Peer; got.ESP != nil || got.WireGuard != nil {
 			t.Errorf("w2 in an unencrypted network = %+v, want no keys", got)
 		}
 	})
@@ -172,7 +173,7 @@ func TestNodeGetsAssignmentsAndReports(t *testing.T) {
 		if n1.completes() != 1 {
 			t.Errorf("%d complete sets, want increments", n1.completes())
 		}
-		task := n1.item(cluster.ItemTask, "t1").Task
+		task := n1.item(nodeapi.ItemTask, "t1").Task
 		if task.Name != "web.11.t1" || task.Spec.ContainerSpec.Image != "busybox:1" || task.Desired != running {
 			t.Errorf("task %+v", task)
 		}
@@ -187,7 +188,7 @@ func TestNodeGetsAssignmentsAndReports(t *testing.T) {
 		if st := w.store.View().Task("t1").Status; st.State != running || w.entries() != before+1 {
 			t.Errorf("status %v after %d entries", st.State, w.entries()-before)
 		}
-		if e := n2.item(cluster.ItemEndpoint, "net/t1"); e == nil || !e.Endpoint.Serving || e.Endpoint.Addr.String() != "10.0.1.11" {
+		if e := n2.item(nodeapi.ItemEndpoint, "net/t1"); e == nil || !e.Endpoint.Serving || e.Endpoint.Addr.String() != "10.0.1.11" {
 			t.Errorf("w2 sees %+v", e)
 		}
 		// A state that goes back is dropped.
@@ -272,10 +273,10 @@ func TestAliasesAreTheServices(t *testing.T) {
 		task.Networks = []cluster.Attachment{{NetworkID: "net", Addr: task.Networks[0].Addr, Aliases: []string{"www"}}}
 		w.write(store.UpdateTask(&task))
 		settle(time.Second)
-		if e := n1.item(cluster.ItemEndpoint, "net/t1"); e == nil || !slices.Equal(e.Endpoint.Names, []string{"web.11.t1"}) {
+		if e := n1.item(nodeapi.ItemEndpoint, "net/t1"); e == nil || !slices.Equal(e.Endpoint.Names, []string{"web.11.t1"}) {
 			t.Errorf("endpoint item = %+v, want only the task's name", e)
 		}
-		if s := n1.item(cluster.ItemService, "net/web"); s == nil || !slices.Equal(s.Service.Aliases, []string{"www"}) {
+		if s := n1.item(nodeapi.ItemService, "net/web"); s == nil || !slices.Equal(s.Service.Aliases, []string{"www"}) {
 			t.Errorf("service item = %+v, want the alias www", s)
 		}
 	})
@@ -308,15 +309,15 @@ func TestStopWaitsForTheBalancers(t *testing.T) {
 		n2.stick(true) // w2 does not acknowledge
 		w.desire("t1", cluster.StateShutdown)
 		settle(time.Second)
-		if n1.item(cluster.ItemEndpoint, "net/t1").Endpoint.Serving || n1.item(cluster.ItemTask, "t1").Task.Desired != running {
+		if n1.item(nodeapi.ItemEndpoint, "net/t1").Endpoint.Serving || n1.item(nodeapi.ItemTask, "t1").Task.Desired != running {
 			t.Error("w1 should have lost the endpoint and kept the task")
 		}
 		settle(8 * time.Second) // w2 may be busy, and its connections would be refused
-		if d := n1.item(cluster.ItemTask, "t1").Task.Desired; d != running {
+		if d := n1.item(nodeapi.ItemTask, "t1").Task.Desired; d != running {
 			t.Errorf("desired state after 9 s = %v, want running", d)
 		}
 		settle(1500 * time.Millisecond)
-		if d := n1.item(cluster.ItemTask, "t1").Task.Desired; d != cluster.StateShutdown {
+		if d := n1.item(nodeapi.ItemTask, "t1").Task.Desired; d != cluster.StateShutdown {
 			t.Errorf("desired state after 10 s = %v, want shutdown", d)
 		}
 		w.task("t3", "web", "w1", "net", 13)
@@ -324,12 +325,12 @@ func TestStopWaitsForTheBalancers(t *testing.T) {
 		settle(time.Second)
 		w.desire("t3", cluster.StateShutdown)
 		settle(time.Second)
-		if d := n1.item(cluster.ItemTask, "t3").Task.Desired; d != running {
+		if d := n1.item(nodeapi.ItemTask, "t3").Task.Desired; d != running {
 			t.Errorf("desired state = %v, want running until w2 has confirmed", d)
 		}
 		w.suspect(true, "w2")
 		settle(time.Second)
-		if d := n1.item(cluster.ItemTask, "t3").Task.Desired; d != cluster.StateShutdown {
+		if d := n1.item(nodeapi.ItemTask, "t3").Task.Desired; d != cluster.StateShutdown {
 			t.Errorf("desired state after w2's peers report it lost = %v, want shutdown", d)
 		}
 	})
@@ -377,16 +378,16 @@ func TestStopIsSent(t *testing.T) {
 		settle(time.Second)
 		w.desire("t1", cluster.StateRemove)
 		settle(100 * time.Millisecond)
-		if d := n1.item(cluster.ItemTask, "t1").Task.Desired; d != cluster.StateRemove {
+		if d := n1.item(nodeapi.ItemTask, "t1").Task.Desired; d != cluster.StateRemove {
 			t.Errorf("wanted %v", d)
 		}
-		if n2.item(cluster.ItemEndpoint, "net/t1").Endpoint.Serving {
+		if n2.item(nodeapi.ItemEndpoint, "net/t1").Endpoint.Serving {
 			t.Error("w2 still sends connections")
 		}
 		// The stop of a task that never served is not delayed.
 		w.desire("t2", cluster.StateShutdown)
 		settle(time.Millisecond)
-		if d := n2.item(cluster.ItemTask, "t2").Task.Desired; d != cluster.StateShutdown {
+		if d := n2.item(nodeapi.ItemTask, "t2").Task.Desired; d != cluster.StateShutdown {
 			t.Errorf("wanted %v", d)
 		}
 	})
@@ -418,7 +419,7 @@ func TestNodeDownAndBack(t *testing.T) {
 		if n := w.store.View().Node("w1"); n.Status.State != swarm.NodeStateDown || n.Status.Message != "heartbeat failure" {
 			t.Errorf("%+v", n.Status)
 		}
-		if n2.item(cluster.ItemEndpoint, "net/t1").Endpoint.Serving {
+		if n2.item(nodeapi.ItemEndpoint, "net/t1").Endpoint.Serving {
 			t.Error("a task of a lost node serves")
 		}
 		w.node("w1", worker, "m1:2377")
@@ -640,7 +641,7 @@ func TestCompletePlusChangesIsComplete(t *testing.T) {
 			all, complete := p.Next(id, &assign.Cursor{})
 			var want []string
 			for _, it := range all {
-				want = append(want, itemKey(cluster.Item{Kind: it.Kind, ID: it.ID}))
+				want = append(want, itemKey(nodeapi.Item{Kind: it.Kind, ID: it.ID}))
 			}
 			slices.Sort(want)
 			if d := cmp.Diff(want, n.keys()); d != "" || !complete || n.completes() != 1 {

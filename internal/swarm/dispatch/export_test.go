@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
@@ -27,9 +27,9 @@ func Rows() (out []Row) {
 		"Attach": func() any { return new(AttachRequest) }, "Detach": func() any { return new(detachRequest) }, "Leave": func() any { return new(leaveRequest) },
 		"Secret": func() any { return new(secretRequest) }, "Halt": func() any { return new(leaveRequest) },
 		"Join": func() any { return new(JoinRequest) }, "Forward": func() any { return new(forwardRequest) }, "Watch": func() any { return new(watchRequest) },
-		"Replaced": func() any { return new(replacedRequest) }, "Volumes": func() any { return new(cluster.VolumeReport) },
-		"Connect": func() any { return new(watchRequest) }, "Storage": func() any { return new(cluster.StorageRequest) },
-		"Images": func() any { return new(cluster.ImageQuery) }, "Relay": func() any { return new(watchRequest) },
+		"Replaced": func() any { return new(replacedRequest) }, "Volumes": func() any { return new(nodeapi.VolumeReport) },
+		"Connect": func() any { return new(watchRequest) }, "Storage": func() any { return new(nodeapi.StorageRequest) },
+		"Images": func() any { return new(nodeapi.ImageQuery) }, "Relay": func() any { return new(watchRequest) },
 	}
 	for _, c := range (*Server)(nil).table() {
 		out = append(out, Row{c.Name, int(c.Access), c.Message, c.Field, c.Count, c.Streams(), messages[c.Name]})

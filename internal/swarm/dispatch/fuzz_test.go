@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/assign"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
@@ -24,7 +25,7 @@ func FuzzMessages(f *testing.F) {
 	for _, m := range []any{
 		&fromNode{Hello: &Hello{Description: &swarm.NodeDescription{Hostname: "h"}}, Beat: 1},
 		&fromNode{Statuses: []TaskStatus{{ID: "t", Status: cluster.Status{State: cluster.StateRunning}}}},
-		&toNode{Assign: &assignment{Version: 1, Items: []*assign.Item{{Kind: cluster.ItemTask, ID: "t", Body: []byte{0xa0}}}}},
+		&toNode{Assign: &assignment{Version: 1, Items: []*assign.Item{{Kind: nodeapi.ItemTask, ID: "t", Body: []byte{0xa0}}}}},
 		&frame{Stream: "s", Data: []byte("x"), Err: &clusterport.Failed{Kind: "not-found", Text: "x"}},
 		&IssueRequest{CSR: []byte("x"), Token: "SWMTKN"},
 	} {
@@ -64,16 +65,16 @@ func TestItemsSurviveTheWire(t *testing.T) {
 		t.Fatal(err)
 	}
 	replicas := uint64(3)
-	want := []cluster.Item{
-		{Kind: cluster.ItemTask, ID: "t", Task: &cluster.WantedTask{ID: "t", Name: "web.1.t", Desired: cluster.StateRunning,
+	want := []nodeapi.Item{
+		{Kind: nodeapi.ItemTask, ID: "t", Task: &nodeapi.WantedTask{ID: "t", Name: "web.1.t", Desired: cluster.StateRunning,
 			Spec: &swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "x", Env: []string{"A=b"}}, RestartPolicy: &swarm.RestartPolicy{MaxAttempts: &replicas}}}},
-		{Kind: cluster.ItemNetwork, ID: "n", Network: &cluster.WantedNetwork{ID: "n", Options: map[string]string{"a": "b"}}},
-		{Kind: cluster.ItemPeer, ID: "n/x", Peer: &cluster.Peer{NetworkID: "n", NodeID: "x"}},
-		{Kind: cluster.ItemEndpoint, ID: "n/t", Endpoint: &cluster.Endpoint{NetworkID: "n", TaskID: "t", Names: []string{"a"}, Serving: true}},
-		{Kind: cluster.ItemService, ID: "n/s", Service: &cluster.VirtualService{NetworkID: "n", ServiceID: "s", Ports: []swarm.PortConfig{{TargetPort: 80}}}},
-		{Kind: cluster.ItemSecret, ID: "s", Secret: &cluster.Secret{ID: "s", Spec: &swarm.SecretSpec{Data: []byte{0, 1, 2}}}},
-		{Kind: cluster.ItemConfig, ID: "c", Config: &cluster.Config{ID: "c", Spec: &swarm.ConfigSpec{Data: []byte("x")}}},
-		{Kind: cluster.ItemTask, ID: "gone"},
+		{Kind: nodeapi.ItemNetwork, ID: "n", Network: &nodeapi.WantedNetwork{ID: "n", Options: map[string]string{"a": "b"}}},
+		{Kind: nodeapi.ItemPeer, ID: "n/x", Peer: &nodeapi.Peer{NetworkID: "n", NodeID: "x"}},
+		{Kind: nodeapi.ItemEndpoint, ID: "n/t", Endpoint: &nodeapi.Endpoint{NetworkID: "n", TaskID: "t", Names: []string{"a"}, Serving: true}},
+		{Kind: nodeapi.ItemService, ID: "n/s", Service: &nodeapi.VirtualService{NetworkID: "n", ServiceID: "s", Ports: []swarm.PortConfig{{TargetPort: 80}}}},
+		{Kind: nodeapi.ItemSecret, ID: "s", Secret: &cluster.Secret{ID: "s", Spec: &swarm.SecretSpec{Data: []byte{0, 1, 2}}}},
+		{Kind: nodeapi.ItemConfig, ID: "c", Config: &cluster.Config{ID: "c", Spec: &swarm.ConfigSpec{Data: []byte("x")}}},
+		{Kind: nodeapi.ItemTask, ID: "gone"},
 	}
 	var wire []*assign.Item
 	for _, it := range want {

@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/telemetry/history"
@@ -277,7 +278,7 @@ func (w *world) lead(s *Server) (stop func()) {
 // fakeAgent applies assignments. The test sets the statuses that it reports.
 type fakeAgent struct {
 	mu       sync.Mutex
-	items    map[string]cluster.Item // kind and id
+	items    map[string]nodeapi.Item // kind and id
 	assigns  int
 	complete int
 	last     int // how many items the last assignment had
@@ -288,12 +289,12 @@ type fakeAgent struct {
 	changed  chan struct{}
 }
 
-func itemKey(it cluster.Item) string { return string('0'+rune(it.Kind)) + " " + it.ID }
+func itemKey(it nodeapi.Item) string { return string('0'+rune(it.Kind)) + " " + it.ID }
 
-func (a *fakeAgent) Assign(ctx context.Context, complete bool, items []cluster.Item) error {
+func (a *fakeAgent) Assign(ctx context.Context, complete bool, items []nodeapi.Item) error {
 	a.mu.Lock()
 	if complete {
-		a.items = map[string]cluster.Item{}
+		a.items = map[string]nodeapi.Item{}
 		a.complete++
 	}
 	if a.anew {
@@ -342,10 +343,10 @@ func (a *fakeAgent) keys() []string {
 	return slices.Sorted(maps.Keys(a.items))
 }
 
-func (a *fakeAgent) item(kind cluster.ItemKind, id string) *cluster.Item {
+func (a *fakeAgent) item(kind nodeapi.ItemKind, id string) *nodeapi.Item {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	it, ok := a.items[itemKey(cluster.Item{Kind: kind, ID: id})]
+	it, ok := a.items[itemKey(nodeapi.Item{Kind: kind, ID: id})]
 	if !ok {
 		return nil
 	}
@@ -419,7 +420,7 @@ func (w *world) nodeAs(ident *pki.Identity, addrs ...string) *fakeNode {
 func (w *world) daemon(ident *pki.Identity, run string, before []string, addrs ...string) *fakeNode {
 	w.t.Helper()
 	id := ident.Peer().NodeID
-	n := &fakeNode{fakeAgent: &fakeAgent{items: map[string]cluster.Item{}, statuses: map[string]cluster.Status{}, changed: make(chan struct{}, 1)}}
+	n := &fakeNode{fakeAgent: &fakeAgent{items: map[string]nodeapi.Item{}, statuses: map[string]cluster.Status{}, changed: make(chan struct{}, 1)}}
 	var managers []Manager
 	for _, a := range addrs {
 		managers = append(managers, Manager{Addr: a})

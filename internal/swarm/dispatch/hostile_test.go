@@ -22,6 +22,7 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -34,7 +35,7 @@ const patience = 3 * time.Minute
 // idle is the agent of a node without tasks.
 type idle struct{}
 
-func (idle) Assign(context.Context, bool, []cluster.Item) error { return nil }
+func (idle) Assign(context.Context, bool, []nodeapi.Item) error { return nil }
 func (idle) Statuses() map[string]cluster.Status                { return nil }
 func (idle) Changed() <-chan struct{}                           { return nil }
 func (idle) Leave(context.Context) error                        { return nil }

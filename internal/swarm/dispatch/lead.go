@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/base64"
 	"net/netip"
@@ -18,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/assign"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
@@ -258,7 +258,9 @@ func (l *lead) shareInfo(v store.View, period time.Duration) {
 		all.Plugins = append(all.Plugins, p.WantedPlugin)
 	}
 	for _, n := range v.Nodes() {
-		all.Reboot = cmp.Or(all.Reboot, n.RebootOrder())
+		if all.Reboot == nil && n.RebootOrdered() {
+			all.Reboot = &nodeapi.RebootOrder{NodeID: n.ID, BootID: n.Reboot.BootID}
+		}
 	}
 	if l.shared == nil || !reflect.DeepEqual(all, l.shared) {
 		l.shared = all

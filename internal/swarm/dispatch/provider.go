@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
@@ -98,16 +99,16 @@ type secretRequest struct{ TaskID, SecretID string }
 type secretReply struct {
 	Redirect string              `cbor:",omitempty"`
 	Err      *clusterport.Failed `cbor:",omitempty"`
-	Value    cluster.Provided
+	Value    nodeapi.Provided
 }
 
 // Provided returns the content of a secret with a driver, for a task of this node.
-func (c *Client) Provided(ctx context.Context, task, secret string) (cluster.Provided, error) {
+func (c *Client) Provided(ctx context.Context, task, secret string) (nodeapi.Provided, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*provideWithin)
 	defer cancel()
 	rep := new(secretReply)
 	if err := c.Call(ctx, "Secret", &secretRequest{TaskID: task, SecretID: secret}, rep); err != nil {
-		return cluster.Provided{}, err
+		return nodeapi.Provided{}, err
 	}
 	return rep.Value, clusterport.FromWire(rep.Err)
 }
@@ -123,7 +124,7 @@ func (s *Server) secret(ctx context.Context, caller clusterport.Caller, in *secr
 }
 
 // provided checks that a task of the node needs the secret, and reads it from its plugin.
-func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (none cluster.Provided, err error) {
+func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (none nodeapi.Provided, err error) {
 	v := s.Store.View()
 	sec, req := secretFor(v, node, in)
 	switch {
@@ -142,7 +143,7 @@ func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (
 		return none, errs.Invalidf("the driver %s gives the secret %s %d bytes: it must be more than 0 and less than %d",
 			sec.Spec.Driver.Name, sec.Spec.Name, len(answer.Value), maxProvided)
 	}
-	return cluster.Provided{Data: answer.Value, Once: answer.DoNotReuse}, nil
+	return nodeapi.Provided{Data: answer.Value, Once: answer.DoNotReuse}, nil
 }
 
 // secretFor returns a secret that an active task of the node refers to, and the request to its

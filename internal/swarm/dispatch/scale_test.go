@@ -30,6 +30,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/rollout"
 	"github.com/skep-dev/skep/internal/manager/services/schedule"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
@@ -311,7 +312,7 @@ func (n *playedNode) SendMsg(m any) error {
 	var said []TaskStatus
 	for _, it := range a.Items {
 		t := v.Task(it.ID)
-		if it.Kind != cluster.ItemTask || it.Body == nil || t == nil {
+		if it.Kind != nodeapi.ItemTask || it.Body == nil || t == nil {
 			continue
 		}
 		st := cluster.Status{State: cluster.StateRunning, At: time.Now(), Message: "started", Serving: true,

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -42,14 +43,14 @@ func TestSecretsFollowTasks(t *testing.T) {
 		has := func(when string, n *fakeNode, want bool) {
 			t.Helper()
 			settle(time.Second)
-			sec, cfg := n.item(cluster.ItemSecret, "sec"), n.item(cluster.ItemConfig, "cfg")
+			sec, cfg := n.item(nodeapi.ItemSecret, "sec"), n.item(nodeapi.ItemConfig, "cfg")
 			if (sec != nil) != want || (cfg != nil) != want {
 				t.Errorf("%s: secret %v, config %v; want them sent: %t", when, sec, cfg, want)
 			}
 			if want && (string(sec.Secret.Spec.Data) != "one" || string(cfg.Config.Spec.Data) != "one") {
 				t.Errorf("%s: %+v, %+v", when, sec.Secret, cfg.Config)
 			}
-			if n.item(cluster.ItemSecret, "other") != nil {
+			if n.item(nodeapi.ItemSecret, "other") != nil {
 				t.Errorf("%s: a secret that no task refers to was sent", when)
 			}
 		}
@@ -91,7 +92,7 @@ func TestRegistrySecretsReachAllNodes(t *testing.T) {
 			t.Helper()
 			settle(time.Second)
 			for _, n := range []*fakeNode{n1, n2} {
-				if got := n.item(cluster.ItemSecret, "hub"); (got != nil) != want {
+				if got := n.item(nodeapi.ItemSecret, "hub"); (got != nil) != want {
 					t.Errorf("%s: item %v, want it sent: %t", when, got, want)
 				}
 			}
@@ -138,7 +139,7 @@ func TestSecretsOfPlugins(t *testing.T) {
 		w.write(store.Services.Update(&web))
 		w.task("t1", "web", "w1", "", 1)
 		settle(time.Second)
-		if n1.item(cluster.ItemSecret, "sec") != nil || n1.item(cluster.ItemProvided, "sec") == nil {
+		if n1.item(nodeapi.ItemSecret, "sec") != nil || n1.item(nodeapi.ItemProvided, "sec") == nil {
 			t.Error("a plugin's secret must be sent as ItemProvided only: an older node would treat ItemSecret as empty")
 		}
 		_, err := n1.client.Provided(t.Context(), "t1", "sec")
@@ -157,11 +158,11 @@ func TestSecretsOfPlugins(t *testing.T) {
 			t.Errorf("the plugin received\n%s\nwant\n%s", k.asked, want)
 		}
 		k.asked = nil
-		for what, ask := range map[string]func() (cluster.Provided, error){
-			"another node":     func() (cluster.Provided, error) { return n2.client.Provided(t.Context(), "t1", "sec") },
-			"another task":     func() (cluster.Provided, error) { return n1.client.Provided(t.Context(), "t9", "sec") },
-			"another secret":   func() (cluster.Provided, error) { return n1.client.Provided(t.Context(), "t1", "else") },
-			"one of the swarm": func() (cluster.Provided, error) { return n1.client.Provided(t.Context(), "t1", "own") },
+		for what, ask := range map[string]func() (nodeapi.Provided, error){
+			"another node":     func() (nodeapi.Provided, error) { return n2.client.Provided(t.Context(), "t1", "sec") },
+			"another task":     func() (nodeapi.Provided, error) { return n1.client.Provided(t.Context(), "t9", "sec") },
+			"another secret":   func() (nodeapi.Provided, error) { return n1.client.Provided(t.Context(), "t1", "else") },
+			"one of the swarm": func() (nodeapi.Provided, error) { return n1.client.Provided(t.Context(), "t1", "own") },
 		} {
 			if got, err := ask(); err == nil || k.asked != nil || got.Data != nil {
 				t.Errorf("%s: %+v, %v", what, got, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
@@ -53,7 +54,7 @@ type Config struct {
 	// Load is used on the leader. It may be nil.
 	Load Load
 	// Images answers the question of a node about images. It may be nil.
-	Images func(ctx context.Context, caller string, q cluster.ImageQuery) (cluster.ImageAnswer, error)
+	Images func(ctx context.Context, caller string, q nodeapi.ImageQuery) (nodeapi.ImageAnswer, error)
 	// Plugins reads secrets from plugins. If it is nil, there are no plugins.
 	Plugins  Plugins
 	Dial     clusterport.Dialer

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
@@ -33,7 +34,7 @@ func (r *storageReply) redirect() string { return r.Redirect }
 func (r *storageReply) reset()           { *r = storageReply{} }
 
 // Storage reads or writes the files and locks of the gateway. All operations can be repeated.
-func (c *Client) Storage(ctx context.Context, req cluster.StorageRequest) (files []cluster.GatewayFile, err error) {
+func (c *Client) Storage(ctx context.Context, req nodeapi.StorageRequest) (files []cluster.GatewayFile, err error) {
 	rep := new(storageReply)
 	for range storageTimeout / storageAttempt {
 		attempt, cancel := context.WithTimeout(ctx, storageAttempt)
@@ -58,7 +59,7 @@ func (c *Client) Storage(ctx context.Context, req cluster.StorageRequest) (files
 }
 
 // storage passes the call of a node with a gateway to package gateways.
-func (s *Server) storage(ctx context.Context, caller clusterport.Caller, in *cluster.StorageRequest) (*storageReply, error) {
+func (s *Server) storage(ctx context.Context, caller clusterport.Caller, in *nodeapi.StorageRequest) (*storageReply, error) {
 	_, leader, err := s.leadingSoon(ctx)
 	if err != nil || leader != "" {
 		return &storageReply{Redirect: leader}, err
@@ -74,22 +75,22 @@ func (s *Server) storage(ctx context.Context, caller clusterport.Caller, in *clu
 }
 
 // askControl returns the files that answer a request of a node's gateway, in JSON.
-func (s *Server) askControl(ctx context.Context, node string, in *cluster.StorageRequest) ([]byte, error) {
+func (s *Server) askControl(ctx context.Context, node string, in *nodeapi.StorageRequest) ([]byte, error) {
 	if in.Holder != "" {
 		in.Holder = cluster.LockHolder(node, in.Holder)
 	}
 	method, request := "gateway.write", any(in)
 	if in.Op.Reads() {
 		method = "gateway.read"
-	} else if in.Op == cluster.StorageCall {
-		method, request = cluster.GatewayCalls+in.Key, cluster.GatewayCall[json.RawMessage]{Node: node, Body: in.Data}
+	} else if in.Op == nodeapi.StorageCall {
+		method, request = nodeapi.GatewayCalls+in.Key, nodeapi.GatewayCall[json.RawMessage]{Node: node, Body: in.Data}
 	}
 	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, errs.Invalidf("%v", err)
 	}
 	answer, err := s.Control(ctx, method, body)
-	if err != nil || in.Op != cluster.StorageCall {
+	if err != nil || in.Op != nodeapi.StorageCall {
 		return answer, err
 	}
 	return json.Marshal([]cluster.GatewayFile{{Data: answer}})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -17,12 +18,12 @@ func TestOnlyNodesWithAGatewayReachItsStorage(t *testing.T) {
 		_, w1, w2 := oneLeader(w)
 		check := func(who string, n *fakeNode, denied bool) {
 			t.Helper()
-			for _, op := range []cluster.StorageOp{
-				cluster.StorageGet, cluster.StorageList, cluster.StoragePut, cluster.StorageDelete,
-				cluster.StorageLock, cluster.StorageUnlock,
+			for _, op := range []nodeapi.StorageOp{
+				nodeapi.StorageGet, nodeapi.StorageList, nodeapi.StoragePut, nodeapi.StorageDelete,
+				nodeapi.StorageLock, nodeapi.StorageUnlock,
 			} {
 				// The world's Control answers with no files, so a call that reaches it ends with another error.
-				_, err := n.client.Storage(t.Context(), cluster.StorageRequest{Op: op, Key: "a"})
+				_, err := n.client.Storage(t.Context(), nodeapi.StorageRequest{Op: op, Key: "a"})
 				if errdefs.IsPermissionDenied(err) != denied {
 					t.Errorf("%s by %s: %v", op, who, err)
 				}

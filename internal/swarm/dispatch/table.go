@@ -3,8 +3,8 @@ package dispatch
 import (
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/inbound"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
@@ -26,9 +26,9 @@ func (s *Server) table() []*clusterport.Call {
 		{Name: "Detach", Access: clusterport.Nodes, Message: kb, Field: 253, Pace: often, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.detach)},
 		{Name: "Secret", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: often, Within: 30 * time.Second, Do: clusterport.Unary(s.secret)},
 		{Name: "Storage", Access: clusterport.Nodes, Message: 80 * kb, Field: 64 * kb, Pace: bulk, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.storage)},
-		{Name: "Volumes", Access: clusterport.Nodes, Message: 2048 * kb, Field: 4 * kb, Count: cluster.MaxReportedVolumes,
+		{Name: "Volumes", Access: clusterport.Nodes, Message: 2048 * kb, Field: 4 * kb, Count: nodeapi.MaxReportedVolumes,
 			Pace: seldom, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.volumes)},
-		{Name: "Images", Access: clusterport.Nodes, Message: 128 * kb, Field: kb, Count: cluster.MaxImageRefs, Pace: often,
+		{Name: "Images", Access: clusterport.Nodes, Message: 128 * kb, Field: kb, Count: nodeapi.MaxImageRefs, Pace: often,
 			Within: 30 * time.Second, Do: clusterport.Unary(s.images)},
 		{Name: "Leave", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.leave)},
 		{Name: "Halt", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.halt)},

@@ -7,16 +7,17 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 // Usage returns what the nodes have reported to this manager, which must be the leader.
-func (s *Server) Usage(q cluster.UsageQuery) (cluster.Usage, error) {
+func (s *Server) Usage(q skepapi.UsageQuery) (skepapi.Usage, error) {
 	l := s.lead.Load()
 	if l == nil {
-		return cluster.Usage{}, errs.ErrNotLeader
+		return skepapi.Usage{}, errs.ErrNotLeader
 	}
 	// Usage comes with heartbeats, whose interval has jitter, so a fifth is added to the period.
 	period := l.period()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 )
 
@@ -31,7 +32,7 @@ func TestTheNextLeaderKnowsTheLastHour(t *testing.T) {
 		n1 := w.node("w1", worker, "m1:2377", "m2:2377")
 		w.node("w2", worker, "m1:2377", "m2:2377")
 		n1.observe("t1", cluster.Status{State: running})
-		q := cluster.UsageQuery{Services: []string{"web"}, Nodes: []string{"w1", "w2"}}
+		q := skepapi.UsageQuery{Services: []string{"web"}, Nodes: []string{"w1", "w2"}}
 		check := func(m *Server, atLeast int) {
 			t.Helper()
 			u, err := m.Usage(q)

@@ -5,18 +5,18 @@ import (
 	"encoding/json"
 	"errors"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
 // ReportVolumes tells the leader which named volumes this node has.
-func (c *Client) ReportVolumes(ctx context.Context, report cluster.VolumeReport) error {
+func (c *Client) ReportVolumes(ctx context.Context, report nodeapi.VolumeReport) error {
 	return c.Call(ctx, "Volumes", &report, new(empty))
 }
 
 // volumes passes the report of a node to package volumes.
-func (s *Server) volumes(ctx context.Context, caller clusterport.Caller, in *cluster.VolumeReport) (*empty, error) {
+func (s *Server) volumes(ctx context.Context, caller clusterport.Caller, in *nodeapi.VolumeReport) (*empty, error) {
 	_, leader, err := s.leadingSoon(ctx)
 	if err != nil || leader != "" {
 		return &empty{Redirect: leader}, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/assign"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
@@ -107,7 +108,7 @@ type Session struct {
 	// Plugins are the managed plugins that every node has.
 	Plugins []cluster.WantedPlugin `cbor:",omitempty"`
 	// Reboot is nil unless a node should reboot now.
-	Reboot *cluster.RebootOrder `cbor:",omitempty"`
+	Reboot *nodeapi.RebootOrder `cbor:",omitempty"`
 }
 
 // Manager is the address of a manager.

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/gossip"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -46,8 +46,8 @@ type deadHostFilter struct {
 	lost      atomic.Pointer[[]netip.Addr] // the addresses in dead, for readers without the lock
 
 	assigning keylock.Mutex                // held during Agent.Assign; guards the following
-	endpoints map[string]*cluster.Endpoint // as the managers have sent them, by item id
-	routes    map[string]*cluster.Route
+	endpoints map[string]*nodeapi.Endpoint // as the managers have sent them, by item id
+	routes    map[string]*nodeapi.Route
 	assigned  bool                  // Assign has been called
 	dead      map[string]netip.Addr // gossip address by node id
 }
@@ -55,7 +55,7 @@ type deadHostFilter struct {
 func newDeadHostFilter(agent Agent, g detector, cfg *Config) *deadHostFilter {
 	return &deadHostFilter{
 		Agent: agent, gossip: g, answers: cfg.Answers, health: cfg.Health, wake: make(chan struct{}, 1), assigning: keylock.NewMutex(),
-		endpoints: map[string]*cluster.Endpoint{}, routes: map[string]*cluster.Route{},
+		endpoints: map[string]*nodeapi.Endpoint{}, routes: map[string]*nodeapi.Route{},
 	}
 }
 
@@ -68,7 +68,7 @@ func (f *deadHostFilter) Connected(yes bool) {
 }
 
 // Assign implements Agent.
-func (f *deadHostFilter) Assign(ctx context.Context, complete bool, items []cluster.Item) error {
+func (f *deadHostFilter) Assign(ctx context.Context, complete bool, items []nodeapi.Item) error {
 	if err := f.assigning.LockContext(ctx); err != nil {
 		return err
 	}
@@ -83,9 +83,9 @@ func (f *deadHostFilter) Assign(ctx context.Context, complete bool, items []clus
 			f.endpoints[it.ID] = it.Endpoint
 		case it.Route != nil:
 			f.routes[it.ID] = it.Route
-		case it.Kind == cluster.ItemEndpoint:
+		case it.Kind == nodeapi.ItemEndpoint:
 			delete(f.endpoints, it.ID)
-		case it.Kind == cluster.ItemRoute:
+		case it.Kind == nodeapi.ItemRoute:
 			delete(f.routes, it.ID)
 		}
 	}
@@ -96,7 +96,7 @@ func (f *deadHostFilter) Assign(ctx context.Context, complete bool, items []clus
 }
 
 // filter returns items without serving tasks on dead hosts.
-func (f *deadHostFilter) filter(items []cluster.Item) []cluster.Item {
+func (f *deadHostFilter) filter(items []nodeapi.Item) []nodeapi.Item {
 	if len(f.dead) == 0 {
 		return items
 	}
@@ -114,7 +114,7 @@ func (f *deadHostFilter) filter(items []cluster.Item) []cluster.Item {
 			e.Serving, items[i].Endpoint = false, &e
 		case it.Route != nil:
 			r := *it.Route
-			r.Backends = slices.DeleteFunc(slices.Clone(r.Backends), func(b cluster.Backend) bool { return tasks[b.Task] })
+			r.Backends = slices.DeleteFunc(slices.Clone(r.Backends), func(b nodeapi.Backend) bool { return tasks[b.Task] })
 			items[i].Route = &r
 		}
 	}
@@ -216,14 +216,14 @@ func (f *deadHostFilter) setDead(ctx context.Context, dead map[string]netip.Addr
 		return
 	}
 	defer f.assigning.Unlock()
-	var items []cluster.Item
+	var items []nodeapi.Item
 	for _, id := range slices.Sorted(maps.Keys(f.endpoints)) {
 		if e := f.endpoints[id]; e.Serving && dead[e.NodeID] != f.dead[e.NodeID] {
-			items = append(items, cluster.Item{Kind: cluster.ItemEndpoint, ID: id, Endpoint: e})
+			items = append(items, nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: id, Endpoint: e})
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(f.routes)) {
-		items = append(items, cluster.Item{Kind: cluster.ItemRoute, ID: id, Route: f.routes[id]})
+		items = append(items, nodeapi.Item{Kind: nodeapi.ItemRoute, ID: id, Route: f.routes[id]})
 	}
 	f.dead = dead
 	if f.Agent.Assign(ctx, false, f.filter(items)) != nil {

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // balancer is the world around a deadHostFilter: its agent, gossip and the other hosts.
@@ -42,7 +42,7 @@ func (b *balancer) answers(_ context.Context, host netip.AddrPort) bool {
 	return !b.off[host.Addr()]
 }
 
-func (b *balancer) Assign(_ context.Context, _ bool, items []cluster.Item) error {
+func (b *balancer) Assign(_ context.Context, _ bool, items []nodeapi.Item) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, it := range items {
@@ -67,10 +67,10 @@ func TestWithoutALeaderDeadHostsGetNoConnections(t *testing.T) {
 		go f.Run(ctx)
 		addr, data := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("198.51.100.2")
 		assign := func() {
-			err := f.Assign(t.Context(), true, []cluster.Item{
-				{Kind: cluster.ItemEndpoint, ID: "n/a", Endpoint: &cluster.Endpoint{TaskID: "a", NodeID: "one", Serving: true}},
-				{Kind: cluster.ItemEndpoint, ID: "n/b", Endpoint: &cluster.Endpoint{TaskID: "b", NodeID: "two", DataAddr: data, Serving: true}},
-				{Kind: cluster.ItemRoute, ID: "web", Route: &cluster.Route{Backends: []cluster.Backend{{Task: "a"}, {Task: "b"}}}},
+			err := f.Assign(t.Context(), true, []nodeapi.Item{
+				{Kind: nodeapi.ItemEndpoint, ID: "n/a", Endpoint: &nodeapi.Endpoint{TaskID: "a", NodeID: "one", Serving: true}},
+				{Kind: nodeapi.ItemEndpoint, ID: "n/b", Endpoint: &nodeapi.Endpoint{TaskID: "b", NodeID: "two", DataAddr: data, Serving: true}},
+				{Kind: nodeapi.ItemRoute, ID: "web", Route: &nodeapi.Route{Backends: []nodeapi.Backend{{Task: "a"}, {Task: "b"}}}},
 			})
 			if err != nil {
 				t.Fatal(err)

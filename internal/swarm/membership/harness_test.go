@@ -21,6 +21,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -200,13 +201,13 @@ type fakeAgent struct {
 	changed chan struct{}
 }
 
-func (a *fakeAgent) Assign(_ context.Context, complete bool, items []cluster.Item) error {
+func (a *fakeAgent) Assign(_ context.Context, complete bool, items []nodeapi.Item) error {
 	h := a.host
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	named := map[string]bool{}
 	for _, it := range items {
-		if it.Kind != cluster.ItemTask {
+		if it.Kind != nodeapi.ItemTask {
 			continue
 		}
 		if it.Task == nil {

@@ -17,10 +17,10 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/pki/unlockkey"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -77,7 +77,7 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	}
 	run, _ := st.run()
 	m := &member{
-		cfg: &n.cfg, id: id, state: *st, rebooter: rebooter{cfg: &n.cfg, orders: make(chan *cluster.RebootOrder, 1)},
+		cfg: &n.cfg, id: id, state: *st, rebooter: rebooter{cfg: &n.cfg, orders: make(chan *nodeapi.RebootOrder, 1)},
 		wanted: make(chan pki.Wanted, 1), keys: make(chan [][]byte, 1), sessionChanged: make(chan struct{}, 1), done: make(chan struct{}),
 		saving: keylock.NewMutex(), refused: make(chan struct{}), sessionErr: make(chan error, 1), logKept: make(chan struct{}, 1),
 	}

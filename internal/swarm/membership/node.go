@@ -26,6 +26,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/gossip"
@@ -347,16 +348,16 @@ func (n *Node) Attach(ctx context.Context, req dispatch.AttachRequest) (dispatch
 }
 
 // Provided returns the content of a secret with a driver, for a task of this node.
-func (n *Node) Provided(ctx context.Context, task, secret string) (cluster.Provided, error) {
+func (n *Node) Provided(ctx context.Context, task, secret string) (nodeapi.Provided, error) {
 	m := n.cur.Load()
 	if m == nil {
-		return cluster.Provided{}, errNoSwarm
+		return nodeapi.Provided{}, errNoSwarm
 	}
 	return m.client.Provided(ctx, task, secret)
 }
 
 // Storage reads or writes the files and locks of the gateway, if this node runs one.
-func (n *Node) Storage(ctx context.Context, req cluster.StorageRequest) ([]cluster.GatewayFile, error) {
+func (n *Node) Storage(ctx context.Context, req nodeapi.StorageRequest) ([]cluster.GatewayFile, error) {
 	m := n.cur.Load()
 	if m == nil {
 		return nil, errNoSwarm
@@ -365,7 +366,7 @@ func (n *Node) Storage(ctx context.Context, req cluster.StorageRequest) ([]clust
 }
 
 // ReportVolumes tells the leader which named volumes this node has. Outside of a swarm it does nothing.
-func (n *Node) ReportVolumes(ctx context.Context, report cluster.VolumeReport) error {
+func (n *Node) ReportVolumes(ctx context.Context, report nodeapi.VolumeReport) error {
 	if m := n.cur.Load(); m != nil {
 		return m.client.ReportVolumes(ctx, report)
 	}

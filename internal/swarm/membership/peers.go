@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/gossip"
@@ -108,19 +108,19 @@ func (m *member) dialPeer(ctx context.Context, nodeID string, dial clusterport.D
 }
 
 // AskAboutImages sends a question about images to the leader. Outside of a swarm the answer is zero.
-func (n *Node) AskAboutImages(ctx context.Context, q cluster.ImageQuery) (cluster.ImageAnswer, error) {
+func (n *Node) AskAboutImages(ctx context.Context, q nodeapi.ImageQuery) (nodeapi.ImageAnswer, error) {
 	if m := n.cur.Load(); m != nil {
 		return m.client.AskAboutImages(ctx, q)
 	}
 	if n.locked.Load() != nil || n.resuming() {
-		return cluster.ImageAnswer{}, ErrStarting
+		return nodeapi.ImageAnswer{}, ErrStarting
 	}
-	return cluster.ImageAnswer{}, nil
+	return nodeapi.ImageAnswer{}, nil
 }
 
 // askForImages implements images.Tracker.Ask.
-func (mgr *manager) askForImages(ctx context.Context, nodeID string, req cluster.ImageRequest) ([]byte, error) {
-	frames, err := mgr.server.Open(ctx, nodeID, cluster.KindImages, req)
+func (mgr *manager) askForImages(ctx context.Context, nodeID string, req nodeapi.ImageRequest) ([]byte, error) {
+	frames, err := mgr.server.Open(ctx, nodeID, nodeapi.KindImages, req)
 	if err != nil {
 		return nil, err
 	}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -14,7 +14,7 @@ import (
 const leaderWait = time.Second
 
 // Problems returns the problems of this host and, on a manager, those of the swarm without the notes of other nodes.
-func (n *Node) Problems(ctx context.Context) (all []cluster.ProblemStatus) {
+func (n *Node) Problems(ctx context.Context) (all []skepapi.ProblemStatus) {
 	unreachable := n.cfg.Health.Details(health.ManagerUnreachable)
 	for _, c := range n.cfg.Health.List() {
 		if c.Kind.Rule().Scope.OfHost() {
@@ -32,7 +32,7 @@ func (n *Node) Problems(ctx context.Context) (all []cluster.ProblemStatus) {
 	for _, p := range mgr.swarmProblems(ctx) {
 		switch kind := health.Kind(p.Condition); {
 		case kind == health.NoLeader, kind == health.NodeDown && unreachable[p.Name] != "": // this host has its own condition
-		case kind.Rule().Scope.OfHost() && (p.NodeID == m.id.Peer().NodeID || p.Severity == cluster.SeverityNote):
+		case kind.Rule().Scope.OfHost() && (p.NodeID == m.id.Peer().NodeID || p.Severity == skepapi.SeverityNote):
 		default:
 			all = append(all, p)
 		}
@@ -41,7 +41,7 @@ func (n *Node) Problems(ctx context.Context) (all []cluster.ProblemStatus) {
 }
 
 // swarmProblems returns the leader's list, or this manager's own if the leader does not answer at once.
-func (mgr *manager) swarmProblems(ctx context.Context) []cluster.ProblemStatus {
+func (mgr *manager) swarmProblems(ctx context.Context) []skepapi.ProblemStatus {
 	if leader, _ := mgr.raft.Leader(); leader != "" && !mgr.raft.IsLeader() {
 		ctx, cancel := context.WithTimeout(ctx, leaderWait)
 		defer cancel()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/nodes"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
@@ -28,7 +29,7 @@ func Nodes(n *Node) (*nodes.API, error) {
 // rebooter carries out the leader's orders.
 type rebooter struct {
 	cfg    *Config
-	orders chan *cluster.RebootOrder // that of the last Session; capacity 1
+	orders chan *nodeapi.RebootOrder // that of the last Session; capacity 1
 	err    atomic.Pointer[string]    // see cluster.Boot.Err
 }
 
@@ -46,7 +47,7 @@ func (r *rebooter) boot() (b cluster.Boot) {
 // run tries each order once. It calls report when the result of boot has changed.
 func (r *rebooter) run(ctx context.Context, nodeID string, report func()) error {
 	for tried := false; ; {
-		var order *cluster.RebootOrder
+		var order *nodeapi.RebootOrder
 		select {
 		case order = <-r.orders:
 		case <-ctx.Done():

@@ -7,16 +7,16 @@ import (
 
 	api "github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Recover creates a swarm from the state in a backup target, with this host as its only node. The swarm places no task
 // until volumes.API.StartRecovery. With StateOnly it does what Restore does. With DryRun it only returns the plan.
-func (n *Node) Recover(ctx context.Context, req cluster.RecoveryRequest) (plan cluster.RecoveryPlan, err error) {
+func (n *Node) Recover(ctx context.Context, req skepapi.RecoveryRequest) (plan skepapi.RecoveryPlan, err error) {
 	if err := n.checkNoSwarm(); err != nil && !req.DryRun {
 		return plan, err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestNumbersAreExactToHalfAPerMille(t *testing.T) {
@@ -86,7 +87,7 @@ func tasksOf(service string) func(string) *cluster.Task {
 	return func(id string) *cluster.Task { return &cluster.Task{ID: id, ServiceID: service, Slot: 1} }
 }
 
-func known(s cluster.Series) (n int) {
+func known(s skepapi.Series) (n int) {
 	for _, v := range s {
 		if v == v {
 			n++
@@ -113,7 +114,7 @@ func TestALaterLeaderLearnsTheLastHour(t *testing.T) {
 			beat(first, &toFirst)
 			beat(second, &toSecond)
 		}
-		q := cluster.UsageQuery{Services: []string{"web"}, Nodes: []string{"n1"}}
+		q := skepapi.UsageQuery{Services: []string{"web"}, Nodes: []string{"n1"}}
 		a, b := first.Usage(time.Now(), 6*time.Second, q), second.Usage(time.Now(), 6*time.Second, q)
 		if len(a.Tasks) != 1 || len(a.Nodes) != 1 || a.Step != 10 || len(a.Tasks[0].CPU) != 360 {
 			t.Fatalf("%+v", a)
@@ -130,7 +131,7 @@ func TestALaterLeaderLearnsTheLastHour(t *testing.T) {
 		if math.Abs(cpu-.5) > .001 || memory != 5<<20 || math.Abs(sent-1000) > 1 {
 			t.Errorf("%f cores, %f bytes, %f bytes a second", cpu, memory, sent)
 		}
-		last := second.Usage(time.Now(), 6*time.Second, cluster.UsageQuery{})
+		last := second.Usage(time.Now(), 6*time.Second, skepapi.UsageQuery{})
 		if len(last.Tasks) != 1 || len(last.Tasks[0].CPU) != 1 || len(last.Nodes) != 1 {
 			t.Errorf("the last values are %+v", last)
 		}
@@ -178,7 +179,7 @@ func TestManyTasksHaveAValueAMinute(t *testing.T) {
 		at := now.Add(time.Duration(i/200-10) * Interval)
 		s.Add(now, "n1", []Part{{Task: fmt.Sprint(i), First: intervalOf(at), Values: Values{8, 8, 8, 8}.appendTo(nil)}}, tasksOf("web"))
 	}
-	u := s.Usage(now, time.Second, cluster.UsageQuery{Services: []string{"web"}})
+	u := s.Usage(now, time.Second, skepapi.UsageQuery{Services: []string{"web"}})
 	if u.Step != 60 || len(u.Tasks) != 1000 || len(u.Tasks[0].CPU) != 60 || known(u.Tasks[0].CPU) != 1 {
 		t.Errorf("%d tasks, %d s, %v", len(u.Tasks), u.Step, u.Tasks[0])
 	}
@@ -194,7 +195,7 @@ func TestInvalidReportsAreIgnored(t *testing.T) {
 		{First: at + 5, Values: v}, {First: at - 2*hour, Values: v}, {First: -1 << 63, Values: v}, {First: 1<<63 - 1, Values: v},
 		{First: 1<<63 - 1, Values: v, Minutes: true}, {First: at, Values: v[:3]}, {First: at, Values: nil}, {Task: "gone", First: at, Values: v},
 	}, func(string) *cluster.Task { return nil })
-	u := s.Usage(now, 0, cluster.UsageQuery{Nodes: []string{"n1"}})
+	u := s.Usage(now, 0, skepapi.UsageQuery{Nodes: []string{"n1"}})
 	if len(u.Tasks) != 0 || known(u.Nodes[0].CPU) != 0 {
 		t.Errorf("%+v", u)
 	}
@@ -211,7 +212,7 @@ func TestRestartsOfTheLastHour(t *testing.T) {
 		after time.Duration
 		want  int
 	}{{0, 4}, {20 * time.Minute, 2}, {3 * time.Hour, 0}} {
-		u := s.Usage(now.Add(c.after), 0, cluster.UsageQuery{Tasks: []string{"new"}})
+		u := s.Usage(now.Add(c.after), 0, skepapi.UsageQuery{Tasks: []string{"new"}})
 		if len(u.Tasks) != 1 || u.Tasks[0].Restarts != c.want {
 			t.Errorf("after %v: %+v, want %d restarts", c.after, u.Tasks, c.want)
 		}
@@ -224,15 +225,15 @@ func TestHostWithoutASwarm(t *testing.T) {
 		go r.Run(t.Context())
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		u, err := r.Usage("h", cluster.UsageQuery{})
+		u, err := r.Usage("h", skepapi.UsageQuery{})
 		if err != nil || len(u.Nodes) != 1 || u.Nodes[0].ID != "h" || len(u.Containers) != 2 {
 			t.Errorf("%+v, %v", u, err)
 		}
-		u, err = r.Usage("h", cluster.UsageQuery{Containers: []string{"c-2"}})
+		u, err = r.Usage("h", skepapi.UsageQuery{Containers: []string{"c-2"}})
 		if err != nil || len(u.Containers) != 1 || known(u.Containers[0].Memory) != 6 || known(u.Containers[0].CPU) != 5 {
 			t.Errorf("%+v, %v", u, err)
 		}
-		for _, q := range []cluster.UsageQuery{{Containers: []string{"c-"}}, {Containers: []string{"x"}}, {Nodes: []string{"other"}}} {
+		for _, q := range []skepapi.UsageQuery{{Containers: []string{"c-"}}, {Containers: []string{"x"}}, {Nodes: []string{"other"}}} {
 			if _, err := r.Usage("h", q); err == nil {
 				t.Errorf("query %+v succeeded, want an error", q)
 			}
@@ -241,12 +242,12 @@ func TestHostWithoutASwarm(t *testing.T) {
 }
 
 func TestUnknownValuesAreNull(t *testing.T) {
-	in := cluster.Series{float32(math.NaN()), 0.25, 5 << 20}
+	in := skepapi.Series{float32(math.NaN()), 0.25, 5 << 20}
 	b, err := json.Marshal(in)
 	if err != nil || string(b) != "[null,0.25,5.243e+06]" {
 		t.Fatalf("%s, %v", b, err)
 	}
-	var out cluster.Series
+	var out skepapi.Series
 	if err := json.Unmarshal(b, &out); err != nil || out[0] == out[0] || !slices.Equal(out[1:], []float32{0.25, 5243000}) {
 		t.Errorf("%v, %v", out, err)
 	}

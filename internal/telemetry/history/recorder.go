@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Counters are what the kernel counts for a container, or for the host if Container is empty.
@@ -226,17 +226,17 @@ func (r *ring) parts(task string) []Part {
 }
 
 // Usage returns what this host, with the id of its node, and its containers have used.
-func (r *Recorder) Usage(node string, q cluster.UsageQuery) (cluster.Usage, error) {
+func (r *Recorder) Usage(node string, q skepapi.UsageQuery) (skepapi.Usage, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	end := max(r.last, hour) // before the first measurement last is 0, and the hour must not begin below 0
 	if q.All() {
 		p := latest(end)
 		out := p.usage()
-		out.Nodes = append(out.Nodes, cluster.NodeUsage{ID: node, Measured: r.host.measured(p)})
+		out.Nodes = append(out.Nodes, skepapi.NodeUsage{ID: node, Measured: r.host.measured(p)})
 		for _, id := range slices.Sorted(maps.Keys(r.containers.byID)) {
 			if s := r.containers.byID[id]; s.at == end {
-				out.Containers = append(out.Containers, cluster.ContainerUsage{ID: id, Measured: s.measured(p)})
+				out.Containers = append(out.Containers, skepapi.ContainerUsage{ID: id, Measured: s.measured(p)})
 			}
 		}
 		return out, nil
@@ -247,14 +247,14 @@ func (r *Recorder) Usage(node string, q cluster.UsageQuery) (cluster.Usage, erro
 		if id != node {
 			return out, errs.NotFoundf("node %s not found", id)
 		}
-		out.Nodes = append(out.Nodes, cluster.NodeUsage{ID: node, Measured: r.host.measured(p)})
+		out.Nodes = append(out.Nodes, skepapi.NodeUsage{ID: node, Measured: r.host.measured(p)})
 	}
 	for _, ref := range q.Containers {
 		id, s := r.container(ref)
 		if s == nil {
 			return out, errs.NotFoundf("No such container: %s", ref)
 		}
-		out.Containers = append(out.Containers, cluster.ContainerUsage{ID: id, Measured: s.measured(p)})
+		out.Containers = append(out.Containers, skepapi.ContainerUsage{ID: id, Measured: s.measured(p)})
 	}
 	return out, nil
 }

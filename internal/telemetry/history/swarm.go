@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Limits of what a leader keeps.
@@ -123,7 +124,7 @@ func (e *ends) sum(current int64) (total int) {
 }
 
 // Usage returns what nodes and tasks have used. beat is the time between the messages of a node.
-func (s *Swarm) Usage(now time.Time, beat time.Duration, q cluster.UsageQuery) cluster.Usage {
+func (s *Swarm) Usage(now time.Time, beat time.Duration, q skepapi.UsageQuery) skepapi.Usage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	end := intervalOf(now.Add(-delay - beat)) // the latest interval that all nodes have reported
@@ -143,12 +144,12 @@ func (s *Swarm) Usage(now time.Time, beat time.Duration, q cluster.UsageQuery) c
 	out := p.usage()
 	for _, id := range slices.Sorted(maps.Keys(s.nodes.byID)) {
 		if n := s.nodes.byID[id]; q.All() && n.isActive(end) || slices.Contains(q.Nodes, id) {
-			out.Nodes = append(out.Nodes, cluster.NodeUsage{ID: id, Measured: n.measured(p)})
+			out.Nodes = append(out.Nodes, skepapi.NodeUsage{ID: id, Measured: n.measured(p)})
 		}
 	}
 	for _, id := range tasks {
 		t := s.tasks.byID[id]
-		u := cluster.TaskUsage{ID: id, ServiceID: t.service, NodeID: t.node, Measured: t.measured(p)}
+		u := skepapi.TaskUsage{ID: id, ServiceID: t.service, NodeID: t.node, Measured: t.measured(p)}
 		if e := s.ends[slot{t.service, t.slot}]; e != nil {
 			u.Restarts = e.sum(intervalOf(now) / perMinute)
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // endedAfter is the number of intervals without values after which a series counts as ended.
@@ -107,15 +108,15 @@ func lastHour(end int64, count int) span {
 // latest returns the span for only the latest values of each series, which n == 0 stands for.
 func latest(end int64) span { return span{end, 1, 0} }
 
-func (p span) usage() cluster.Usage {
-	return cluster.Usage{
+func (p span) usage() skepapi.Usage {
+	return skepapi.Usage{
 		From: startOf(p.from), Step: int(p.step) * int(Interval.Seconds()),
-		Nodes: []cluster.NodeUsage{}, Tasks: []cluster.TaskUsage{}, Containers: []cluster.ContainerUsage{},
+		Nodes: []skepapi.NodeUsage{}, Tasks: []skepapi.TaskUsage{}, Containers: []skepapi.ContainerUsage{},
 	}
 }
 
 // measured returns the values of the series in a span.
-func (s *series) measured(p span) cluster.Measured {
+func (s *series) measured(p span) skepapi.Measured {
 	if p.n == 0 {
 		return measured([]Values{s.latest})
 	}

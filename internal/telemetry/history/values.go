@@ -5,7 +5,7 @@ import (
 	"math"
 	"math/bits"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // number is a measured value in two bytes: an integer with 11 significant bits, which is exact to
@@ -83,10 +83,10 @@ func mean(all []Values) (out Values) {
 }
 
 // measured returns values in the units of the API.
-func measured(all []Values) cluster.Measured {
-	var out [len(Values{})]cluster.Series
+func measured(all []Values) skepapi.Measured {
+	var out [len(Values{})]skepapi.Series
 	for i := range out {
-		out[i] = make(cluster.Series, len(all))
+		out[i] = make(skepapi.Series, len(all))
 		for at, v := range all {
 			out[i][at] = float32(math.NaN())
 			if x, known := v[i].value(); known {
@@ -94,5 +94,5 @@ func measured(all []Values) cluster.Measured {
 			}
 		}
 	}
-	return cluster.Measured{CPU: out[0], Memory: out[1], Received: out[2], Sent: out[3]}
+	return skepapi.Measured{CPU: out[0], Memory: out[1], Received: out[2], Sent: out[3]}
 }

@@ -11,8 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // The file of a Week has the number of rows ever written, in a header as long as a row, and then a ring of rows.
@@ -20,7 +21,7 @@ const (
 	rowSize  = 40
 	weekRows = 32 << 20 / rowSize
 	// rowsAMinute is what the ring has room for. With more services, each row covers several minutes.
-	rowsAMinute = weekRows / int(cluster.FigureAge/time.Minute)
+	rowsAMinute = weekRows / int(skepapi.FigureAge/time.Minute)
 	maxServices = 4096
 	// MaxSteps limits the values of a series in an answer.
 	MaxSteps = 1440
@@ -79,7 +80,7 @@ func (w *Week) add(service string, change func(*sums)) {
 }
 
 // AddRequests adds a report of the node's gateway. refused and failed are parts of requests, and seconds is the 95th
-// percentile of their response times; see cluster.FigureSeries.
+// percentile of their response times; see skepapi.FigureSeries.
 func (w *Week) AddRequests(service string, requests, refused, failed uint32, seconds float64) {
 	w.add(service, func(s *sums) {
 		s.requests, s.refused, s.failed, s.seconds = s.requests+requests, s.refused+refused, s.failed+failed, s.seconds+seconds*float64(requests)
@@ -180,7 +181,7 @@ func (w *Week) rows(yield func(row) bool) error {
 
 // Figures returns a series for each of the query's services that has a row in the queried period. The values of a step
 // without a row are NaN, and so is Seconds for a step without requests.
-func (w *Week) Figures(q cluster.FigureQuery) (all []cluster.FigureSeries, err error) {
+func (w *Week) Figures(q nodeapi.FigureQuery) (all []skepapi.FigureSeries, err error) {
 	if q.Minutes < 1 || q.Steps < 1 || q.Steps > MaxSteps || len(q.Services) > maxServices {
 		return nil, errs.Invalidf("a query has 1 to %d steps, and at most %d services", MaxSteps, maxServices)
 	}
@@ -205,7 +206,7 @@ func (w *Week) Figures(q cluster.FigureQuery) (all []cluster.FigureSeries, err e
 		return int64(r.Minute) >= q.From-60 // reads an hour further, since the clock may have been set back
 	})
 	for _, service := range q.Services {
-		f := cluster.FigureSeries{Service: service}
+		f := skepapi.FigureSeries{Service: service}
 		for _, s := range steps[hashOf(service)] {
 			known := s.rows / s.rows // 1, or NaN without a row
 			f.Requests, f.Refused = append(f.Requests, known*float32(s.Requests)), append(f.Refused, known*float32(s.Refused))

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestAWeekOutlastsARestartAndATornRow(t *testing.T) {
@@ -28,7 +28,7 @@ func TestAWeekOutlastsARestartAndATornRow(t *testing.T) {
 	if _, err := f.WriteAt([]byte{0xff}, offsetOf(w.written-1)+13); err != nil {
 		t.Fatal(err)
 	}
-	all, err := OpenWeek(path).Figures(cluster.FigureQuery{From: start.Unix() / 60, Minutes: 2, Steps: 4, Services: []string{"shop_web", "other"}})
+	all, err := OpenWeek(path).Figures(nodeapi.FigureQuery{From: start.Unix() / 60, Minutes: 2, Steps: 4, Services: []string{"shop_web", "other"}})
 	if err != nil || len(all) != 1 {
 		t.Fatal(all, err)
 	}

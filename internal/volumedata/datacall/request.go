@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Op is what a manager asks a node to do.
@@ -81,7 +82,7 @@ type Request struct {
 	Image string `json:",omitempty"`
 	Auth  string `json:",omitempty"` // in the format of the API's header
 	// Sealed limits the pull for a sealed stack. It is nil for other services.
-	Sealed *cluster.ImageRights `json:",omitempty"`
+	Sealed *nodeapi.ImageRights `json:",omitempty"`
 }
 
 // Peer is the other node of a move. Send needs only its id.

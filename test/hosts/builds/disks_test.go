@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/smalldisk"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -106,13 +106,13 @@ func useDisk(f *fleet.Fleet, machine string, free int) {
 	f.Inside(machine, fmt.Sprintf("rm -f %s; fallocate -l $(($(df --output=avail -B1 %s | tail -1) - %d000000)) %[1]s", file, f.DataRoot(machine), free))
 }
 
-func diskOf(f *fleet.Fleet, node string) cluster.NodeDisk {
+func diskOf(f *fleet.Fleet, node string) skepapi.NodeDisk {
 	f.T.Helper()
-	var all []cluster.NodeDisk
+	var all []skepapi.NodeDisk
 	if err := f.Call("m1", "GET", "/skep/disks?details=1", nil, &all); err != nil {
 		f.T.Fatal(err)
 	}
-	return all[slices.IndexFunc(all, func(d cluster.NodeDisk) bool { return d.Hostname == node })]
+	return all[slices.IndexFunc(all, func(d skepapi.NodeDisk) bool { return d.Hostname == node })]
 }
 
 // TestShortDisk fills the disk of a worker with data that the node may not remove.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
 	"github.com/skep-dev/skep/test/hosts/fixtures/smalldisk"
@@ -39,8 +39,8 @@ func addS3(f *fleet.Fleet, manager string, s s3Server) {
 }
 
 // lastTransfer returns the newest move or restore.
-func lastTransfer(f *fleet.Fleet, manager string) (t cluster.TransferStatus) {
-	if all := apiclient.List[cluster.TransferStatus](f, manager, "/skep/transfers"); len(all) > 0 {
+func lastTransfer(f *fleet.Fleet, manager string) (t skepapi.TransferStatus) {
+	if all := apiclient.List[skepapi.TransferStatus](f, manager, "/skep/transfers"); len(all) > 0 {
 		t = all[len(all)-1]
 	}
 	return t

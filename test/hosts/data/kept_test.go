@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
@@ -41,10 +41,10 @@ func TestKeptDataIsNeverLeftOut(t *testing.T) {
 }
 
 // listedVolume waits until the swarm lists a volume that matches, and returns it.
-func listedVolume(f *fleet.Fleet, what string, matches func(cluster.NodeVolume) bool) (volume cluster.NodeVolume) {
+func listedVolume(f *fleet.Fleet, what string, matches func(skepapi.NodeVolume) bool) (volume skepapi.NodeVolume) {
 	f.T.Helper()
 	f.Eventually("the swarm lists "+what, func() string {
-		all := apiclient.List[cluster.NodeVolume](f, "m1", "/skep/volumes")
+		all := apiclient.List[skepapi.NodeVolume](f, "m1", "/skep/volumes")
 		if i := slices.IndexFunc(all, matches); i >= 0 {
 			volume = all[i]
 			return ""
@@ -74,7 +74,7 @@ func waitsForAVanishedVolume(f *fleet.Fleet) {
 	node := createIdle(f, "m1", "db", "--keep-data --backup @yearly --mount src=data,dst=/data")
 	f.Do("m1", "exec db.1 sh -c", "echo first >/data/file")
 	f.Do("m1", "backup run db")
-	id := listedVolume(f, "data", func(v cluster.NodeVolume) bool { return v.Name == "data" && v.Kept }).ID
+	id := listedVolume(f, "data", func(v skepapi.NodeVolume) bool { return v.Name == "data" && v.Kept }).ID
 	dir := filepath.Dir(volumeDir(f, node, "data"))
 	f.Inside(node, "grep -q "+id+" "+dir+"/volume.json")
 	stopService(f, "db", node)
@@ -104,7 +104,7 @@ func waitsForAVanishedVolume(f *fleet.Fleet) {
 	f.Do(node, "volume rm data")
 	f.Do("m1", "service scale --detach db=1")
 	f.Running("m1", "db", 1)
-	listedVolume(f, "a new volume", func(v cluster.NodeVolume) bool { return v.Name == "data" && v.Kept && v.ID != id })
+	listedVolume(f, "a new volume", func(v skepapi.NodeVolume) bool { return v.Name == "data" && v.Kept && v.ID != id })
 	f.Do("m1", "service rm db")
 }
 
@@ -157,7 +157,7 @@ func staysWithItsDirectory(f *fleet.Fleet) {
 	if r := f.Try("m1", "backup run app_db"); !strings.Contains(r.Out+r.Err, "/mnt/files") {
 		f.T.Errorf("the backup does not name the directory: %+v", r)
 	}
-	tie := listedVolume(f, "the directory", func(v cluster.NodeVolume) bool { return v.Directory == "/mnt/files" && v.OnDrain != "" })
+	tie := listedVolume(f, "the directory", func(v skepapi.NodeVolume) bool { return v.Directory == "/mnt/files" && v.OnDrain != "" })
 	if r := f.Try("m1", "node update --availability drain "+node); !strings.Contains(r.Err, "app_db stays on "+node) {
 		f.T.Errorf("the drain said: %s", r.Err)
 	}

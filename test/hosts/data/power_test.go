@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
@@ -142,7 +143,7 @@ func (p powerCuts) cutTransfer(kind string, phase cluster.TransferPhase, victim 
 	})
 	p.Skep("machine", "start", host)
 	p.Inside(to, "chattr -i "+volumes)
-	var end cluster.TransferStatus
+	var end skepapi.TransferStatus
 	p.Eventually("the transfer ends", func() string {
 		if end = lastTransfer(p.Fleet, follower); end.Phase != cluster.TransferDone && end.Phase != cluster.TransferFailed {
 			return fmt.Sprintf("%+v", end)

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
@@ -22,12 +22,12 @@ func TestLargeVolumesOnExt4(t *testing.T) {
 	f.Load("busybox", "m1")
 	backups.AddShare(f, "m1")
 	createIdle(f, "m1", "db", "--keep-data --backup @yearly --mount src=data,dst=/data")
-	disk, volume := apiclient.List[cluster.NodeDisk](f, "m1", "/skep/disks?details=1")[0], volumeDir(f, "m1", "data")
+	disk, volume := apiclient.List[skepapi.NodeDisk](f, "m1", "/skep/disks?details=1")[0], volumeDir(f, "m1", "data")
 	write := func(name string, percent int64) {
 		f.Inside("m1", fmt.Sprintf("yes %s | head -c %d >%s/%[1]s", name, disk.Size*percent/100, volume))
 	}
 	stillCopies := func() int64 {
-		for _, n := range apiclient.List[cluster.NodeDisk](f, "m1", "/skep/disks?details=1") {
+		for _, n := range apiclient.List[skepapi.NodeDisk](f, "m1", "/skep/disks?details=1") {
 			if n.Hostname == "m1" && n.Details != nil {
 				return n.Details.StillCopies
 			}

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/dns01"
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/testca"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -56,7 +56,7 @@ func TestEntryFollowsTheWorkingNodes(t *testing.T) {
 	f.Skep("machine", "kill", leader)
 	began := time.Now()
 	f.Eventually("another node has the address", func() string {
-		var status cluster.GatewayStatus
+		var status skepapi.GatewayStatus
 		err := f.Call(m, "GET", "/skep/gateway", nil, &status)
 		if at, _ := holders.Load(float); err != nil || at == leader || len(status.Entry.Floats) != 1 || at != status.Entry.Floats[0].Holder {
 			return fmt.Sprintf("the cloud has %v, and the swarm %+v: %v", at, status.Entry, err)

@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/chromium"
 	"github.com/skep-dev/skep/test/hosts/fixtures/testca"
@@ -294,13 +294,13 @@ func TestGatewayWithManyNames(t *testing.T) {
 		before := issued
 		f.Eventually("more certificates", func() string {
 			time.Sleep(time.Second)
-			var status cluster.GatewayStatus
+			var status skepapi.GatewayStatus
 			if err := f.Call("manager1", "GET", "/skep/gateway", nil, &status); err != nil {
 				return err.Error()
 			}
 			issued = 0
 			for _, s := range status.Services {
-				issued += len(slices.DeleteFunc(s.URLs, func(u cluster.RoutedURL) bool { return u.Certificate.Expires.IsZero() }))
+				issued += len(slices.DeleteFunc(s.URLs, func(u skepapi.RoutedURL) bool { return u.Certificate.Expires.IsZero() }))
 			}
 			if issued == before {
 				return fmt.Sprintf("%d of %d", issued, n)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -136,11 +136,11 @@ func atZero(f *fleet.Fleet, service string) {
 
 // ownStart returns the time that the node of a service's only task took from receiving it until it listened.
 func ownStart(f *fleet.Fleet, service string) time.Duration {
-	var trace struct{ Steps []cluster.Step }
+	var trace struct{ Steps []skepapi.Step }
 	if err := f.Call("manager1", "GET", "/tasks/"+f.Running("manager1", service, 1)[0].ID+"/trace", nil, &trace); err != nil {
 		f.T.Fatal(err)
 	}
-	steps := slices.DeleteFunc(trace.Steps, func(s cluster.Step) bool { return !s.Node })
+	steps := slices.DeleteFunc(trace.Steps, func(s skepapi.Step) bool { return !s.Node })
 	if len(steps) == 0 {
 		f.T.Fatal("the trace has no steps of the node")
 	}

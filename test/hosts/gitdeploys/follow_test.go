@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/gitea"
 	"github.com/skep-dev/skep/test/hosts/fixtures/inbox"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -60,7 +61,7 @@ func (p *pusher) follow(scheme string) {
 		p.Refused(1, p.forge.HostKey, p.manager, "stack follow shop "+p.repo.SSH)
 		p.Refused(1, "does not have the host key", p.manager, "stack follow shop --host-key SHA256:other "+p.repo.SSH)
 		p.Says("ssh-ed25519 ", p.manager, "stack follow -d shop --host-key "+p.forge.HostKey+" "+p.repo.SSH+flags)
-		p.await("the refusal of the key", func(st cluster.GitStatus) bool { return st.Follow.KeyRefused })
+		p.await("the refusal of the key", func(st skepapi.GitStatus) bool { return st.Follow.KeyRefused })
 		p.revoke = p.repo.AddKey(p.status().Follow.DeployKey)
 	} else {
 		p.Refused(2, "unknown CA", p.manager, "stack follow shop "+p.repo.HTTPS)
@@ -191,7 +192,7 @@ func TestACommitOutlastsAReboot(t *testing.T) {
 	s.Prints("m1", "stack history --log shop", "waiting 42")
 	s.Skep("machine", "stop", "m1")
 	s.Skep("machine", "start", "m1")
-	st := s.await("another attempt", func(st cluster.GitStatus) bool { return newest(st).Attempts > 1 || !newest(st).Open() })
+	st := s.await("another attempt", func(st skepapi.GitStatus) bool { return newest(st).Attempts > 1 || !newest(st).Open() })
 	if !newest(st).Open() {
 		t.Fatalf("the shutdown has ended the run: %+v", newest(st))
 	}

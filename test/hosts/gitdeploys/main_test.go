@@ -11,6 +11,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -67,10 +68,10 @@ func (s *site) do(line string, more ...string) string {
 }
 
 // await waits until a stack or preview meets a condition.
-func (s *site) await(what string, meets func(cluster.GitStatus) bool) (found cluster.GitStatus) {
+func (s *site) await(what string, meets func(skepapi.GitStatus) bool) (found skepapi.GitStatus) {
 	s.T.Helper()
 	s.Eventually(what, func() string {
-		var all []cluster.GitStatus
+		var all []skepapi.GitStatus
 		err := s.Call(s.manager, "GET", "/skep/follows", nil, &all)
 		at := slices.IndexFunc(all, meets)
 		if at < 0 {
@@ -82,18 +83,18 @@ func (s *site) await(what string, meets func(cluster.GitStatus) bool) (found clu
 	return found
 }
 
-func (s *site) status() cluster.GitStatus {
-	return s.await("shop", func(st cluster.GitStatus) bool { return st.Stack == "shop" })
+func (s *site) status() skepapi.GitStatus {
+	return s.await("shop", func(st skepapi.GitStatus) bool { return st.Stack == "shop" })
 }
 
-func newest(st cluster.GitStatus) cluster.GitRun {
+func newest(st skepapi.GitStatus) cluster.GitRun {
 	return slices.Concat([]cluster.GitRun{{}}, st.Runs)[len(st.Runs)]
 }
 
 // ends waits until the newest run of a stack is that of a commit, and checks how it has ended.
-func (s *site) ends(commit string, outcome cluster.Outcome, reason string) cluster.GitStatus {
+func (s *site) ends(commit string, outcome cluster.Outcome, reason string) skepapi.GitStatus {
 	s.T.Helper()
-	st := s.await("the end of "+commit, func(st cluster.GitStatus) bool { return newest(st).Commit == commit && !newest(st).Open() })
+	st := s.await("the end of "+commit, func(st skepapi.GitStatus) bool { return newest(st).Commit == commit && !newest(st).Open() })
 	if run := newest(st); run.Outcome != outcome || !strings.Contains(run.Reason, reason) {
 		s.T.Fatalf("want %s and %q, got %+v\n%s", outcome, reason, run, s.do("stack history --log "+st.Stack))
 	}

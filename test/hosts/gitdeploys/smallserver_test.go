@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/smalldisk"
@@ -61,8 +62,8 @@ func TestSmallServer(t *testing.T) {
 
 	next(func() {
 		g.query("CREATE TABLE uploads AS SELECT i, repeat('x', 1000) FROM generate_series(1, 180000) i")
-		disk := func() cluster.NodeDisk {
-			return apiclient.List[cluster.NodeDisk](g.Fleet, "m1", "/skep/disks?details=1")[0]
+		disk := func() skepapi.NodeDisk {
+			return apiclient.List[skepapi.NodeDisk](g.Fleet, "m1", "/skep/disks?details=1")[0]
 		}
 		d := disk()
 		g.Inside("m1", fmt.Sprintf("fallocate -l %d %s/other", max(d.Free-d.Size/4, 1), g.DataRoot("m1")))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/alerts/send"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -174,10 +175,10 @@ func (w *swarm) sent() (all []cluster.Problem) {
 }
 
 func (x *trial) noAlerts() string {
-	var list cluster.AlertList
+	var list skepapi.AlertList
 	err := x.Call("m1", http.MethodGet, "/skep/alerts", nil, &list)
 	for _, a := range list.Alerts {
-		if a.State != cluster.AlertResolved && x.concerns(a.Problem) {
+		if a.State != skepapi.AlertResolved && x.concerns(a.Problem) {
 			return describe(a.Problem)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -78,7 +78,7 @@ func cutReceiver(s *site) {
 
 // keepsAddressWithoutLeader cuts the power of the nodes that do not hold the floating address.
 func keepsAddressWithoutLeader(f *fleet.Fleet, s *site) {
-	var status cluster.GatewayStatus
+	var status skepapi.GatewayStatus
 	if err := f.Call("m1", http.MethodGet, "/skep/gateway", nil, &status); err != nil || len(status.Entry.Floats) != 1 {
 		f.T.Fatal(status.Entry, err)
 	}

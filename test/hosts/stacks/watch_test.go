@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -50,7 +50,7 @@ configs: {page: {file: %[2]s}}`, worker, page))
 		}
 	}(t.Context())
 	f.Eventually("the leader has a baseline", func() string {
-		var status cluster.GatewayStatus
+		var status skepapi.GatewayStatus
 		if err := f.Call("m1", "GET", "/skep/gateway", nil, &status); err != nil || len(status.Services) == 0 || status.Services[0].Requests == nil {
 			return fmt.Sprint(status.Services, err)
 		}

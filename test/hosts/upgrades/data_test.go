@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
@@ -52,9 +53,9 @@ func (d *storedData) remember(f *fleet.Fleet) (check func()) {
 }
 
 // keptVolumes returns the kept volumes by name.
-func keptVolumes(f *fleet.Fleet) map[string]cluster.NodeVolume {
-	kept := map[string]cluster.NodeVolume{}
-	for _, v := range apiclient.List[cluster.NodeVolume](f, "m1", "/skep/volumes") {
+func keptVolumes(f *fleet.Fleet) map[string]skepapi.NodeVolume {
+	kept := map[string]skepapi.NodeVolume{}
+	for _, v := range apiclient.List[skepapi.NodeVolume](f, "m1", "/skep/volumes") {
 		if v.Kept {
 			kept[v.Name] = v
 		}
@@ -72,10 +73,10 @@ func lastBackup(f *fleet.Fleet, service string) cluster.Backup {
 	return slices.MaxFunc(all, func(a, b cluster.Backup) int { return a.Started.Compare(b.Started) })
 }
 
-func (d *storedData) checkVolumes(f *fleet.Fleet, before map[string]cluster.NodeVolume) {
+func (d *storedData) checkVolumes(f *fleet.Fleet, before map[string]skepapi.NodeVolume) {
 	node := f.Running("m1", "data_anonymous", 1)[0].Node
 	anonymous := f.Do("m1", "inspect data_anonymous.1 -f", `{{range .Mounts}}{{if eq .Destination "/data"}}{{.Name}}{{end}}{{end}}`)
-	before[anonymous] = cluster.NodeVolume{Node: node, ID: before[anonymous].ID} // 1.1.0 neither lists it nor has ids
+	before[anonymous] = skepapi.NodeVolume{Node: node, ID: before[anonymous].ID} // 1.1.0 neither lists it nor has ids
 	f.Eventually("the kept volumes have their homes, and ids", func() string {
 		now, ids := keptVolumes(f), map[string]bool{"": true}
 		for _, name := range []string{"data_db", "data_idle", "data_moved", "data_named", anonymous} {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
@@ -61,7 +62,7 @@ func (s *storedStacks) remember(f *fleet.Fleet) (check func()) {
 func (s *storedStacks) awaitCommit(f *fleet.Fleet, branch string) {
 	commit := fleet.Output(f.T, s.repo, nil, "git", "rev-parse", branch)
 	f.Eventually(branch+" is deployed", func() string {
-		all := apiclient.List[cluster.GitStatus](f, "m1", "/skep/follows")
+		all := apiclient.List[skepapi.GitStatus](f, "m1", "/skep/follows")
 		for _, stack := range all {
 			for _, run := range stack.Runs {
 				if run.Branch == branch && run.Commit == commit && run.Reported == cluster.OutcomeServed {

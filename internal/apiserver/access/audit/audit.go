@@ -15,9 +15,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/apiserver/access"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/manager/grants"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -33,13 +33,13 @@ const (
 type Log struct {
 	node      string
 	publish   func(events.Type, events.Action, events.Actor)
-	replicate func(context.Context, []cluster.Audited) error
+	replicate func(context.Context, []skepapi.Audited) error
 	log       *slog.Logger
 	wake      chan struct{}
 	repeats   folder
 
 	mu      sync.Mutex
-	pending []cluster.Audited
+	pending []skepapi.Audited
 	full    bool // records were dropped since the last take
 
 	lastUser atomic.Pointer[user]
@@ -64,12 +64,12 @@ func (l *Log) userName(from string) string {
 
 // New returns a log of a host. replicate writes records to the state of the swarm. On a node that is not a manager
 // replicate does nothing.
-func New(node string, publish func(events.Type, events.Action, events.Actor), replicate func(context.Context, []cluster.Audited) error, log *slog.Logger) *Log {
+func New(node string, publish func(events.Type, events.Action, events.Actor), replicate func(context.Context, []skepapi.Audited) error, log *slog.Logger) *Log {
 	return &Log{node: node, publish: publish, replicate: replicate, log: log, wake: make(chan struct{}, 1)}
 }
 
 // Record adds a request. The repetitions of a failure or a sign-in are only counted, and reported together.
-func (l *Log) Record(r cluster.Audited) {
+func (l *Log) Record(r skepapi.Audited) {
 	if (r.Status >= http.StatusBadRequest || grants.IsSignIn(&r)) && l.repeats.fold(r, time.Now()) {
 		return
 	}
@@ -78,7 +78,7 @@ func (l *Log) Record(r cluster.Audited) {
 
 // add writes a record to the journal, publishes it as an event and queues it for replication. If the queue is full,
 // some records in it are replaced by notes that count them.
-func (l *Log) add(r cluster.Audited) {
+func (l *Log) add(r skepapi.Audited) {
 	r.Node, r.From = l.node, l.userName(r.From)
 	l.journal(r)
 	l.publish(eventbus.Audit, events.Action(r.Method), events.Actor{ID: r.Path, Attributes: map[string]string{
@@ -98,7 +98,7 @@ func (l *Log) add(r cluster.Audited) {
 }
 
 // journal logs a record. It calls the handler itself, because Logger.Info also walks the stack.
-func (l *Log) journal(r cluster.Audited) {
+func (l *Log) journal(r skepapi.Audited) {
 	ctx, h := context.Background(), l.log.Handler()
 	if !h.Enabled(ctx, slog.LevelInfo) {
 		return
@@ -172,7 +172,7 @@ func (l *Log) write(ctx context.Context) {
 }
 
 // take removes the oldest pending records, at most maxBatch, and returns them.
-func (l *Log) take() []cluster.Audited {
+func (l *Log) take() []skepapi.Audited {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.full {

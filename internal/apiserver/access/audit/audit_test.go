@@ -12,7 +12,7 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestRecordsAreReplicatedTogether(t *testing.T) {
@@ -21,7 +21,7 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		var batches []int
 		var failure error
 		published := 0
-		l := New("m1", func(events.Type, events.Action, events.Actor) { published++ }, func(_ context.Context, all []cluster.Audited) error {
+		l := New("m1", func(events.Type, events.Action, events.Actor) { published++ }, func(_ context.Context, all []skepapi.Audited) error {
 			mu.Lock()
 			defer mu.Unlock()
 			if failure != nil {
@@ -33,7 +33,7 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go l.Run(ctx)
 		for range 3 {
-			l.Record(cluster.Audited{Method: "POST", Path: "/x", Status: 200})
+			l.Record(skepapi.Audited{Method: "POST", Path: "/x", Status: 200})
 		}
 		time.Sleep(2 * time.Second)
 		mu.Lock()
@@ -42,7 +42,7 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		}
 		failure = errors.New("no leader")
 		mu.Unlock()
-		l.Record(cluster.Audited{Method: "POST", Path: "/y", Status: 200})
+		l.Record(skepapi.Audited{Method: "POST", Path: "/y", Status: 200})
 		time.Sleep(2 * time.Second)
 		mu.Lock()
 		failure = nil
@@ -55,7 +55,7 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		mu.Unlock()
 		published = 0
 		for range 100 { // a program that tries again and again
-			l.Record(cluster.Audited{Client: "portainer", Method: "POST", Path: "/images/create", Status: 403})
+			l.Record(skepapi.Audited{Client: "portainer", Method: "POST", Path: "/images/create", Status: 403})
 		}
 		if published != 1 {
 			t.Errorf("%d records published for a request refused 100 times, want 1", published)
@@ -74,13 +74,13 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 func TestBurstOfRequestsIsReplicatedWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const burst = 5000 // about twice what three managers write in a second
-		var got []cluster.Audited
-		l := New("m1", func(events.Type, events.Action, events.Actor) {}, func(_ context.Context, batch []cluster.Audited) error {
+		var got []skepapi.Audited
+		l := New("m1", func(events.Type, events.Action, events.Actor) {}, func(_ context.Context, batch []skepapi.Audited) error {
 			got = append(got, batch...)
 			return nil
 		}, slog.New(slog.DiscardHandler))
 		for i := range burst {
-			l.Record(cluster.Audited{Method: "POST", Path: "/configs/create", Object: strconv.Itoa(i), Status: 201})
+			l.Record(skepapi.Audited{Method: "POST", Path: "/configs/create", Object: strconv.Itoa(i), Status: 201})
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -99,10 +99,10 @@ func TestSignInsAreRecordedOnceEach(t *testing.T) {
 	published := 0
 	l := New("m1", func(events.Type, events.Action, events.Actor) { published++ }, nil, slog.New(slog.DiscardHandler))
 	for range 100 {
-		l.Record(cluster.Audited{From: "192.0.2.1:1", Method: "GET", Path: "/_ping", Status: 401})
-		l.Record(cluster.Audited{From: "192.0.2.1:2", Method: "POST", Path: "/ui/sign-in", Object: "oncall", Status: 401})
-		l.Record(cluster.Audited{From: "192.0.2.1:3", Method: "POST", Path: "/ui/sign-in", Object: "admin", Status: 401})
-		l.Record(cluster.Audited{From: "192.0.2.1:4", Method: "POST", Path: "/ui/sign-in", Client: "watch", Status: 303})
+		l.Record(skepapi.Audited{From: "192.0.2.1:1", Method: "GET", Path: "/_ping", Status: 401})
+		l.Record(skepapi.Audited{From: "192.0.2.1:2", Method: "POST", Path: "/ui/sign-in", Object: "oncall", Status: 401})
+		l.Record(skepapi.Audited{From: "192.0.2.1:3", Method: "POST", Path: "/ui/sign-in", Object: "admin", Status: 401})
+		l.Record(skepapi.Audited{From: "192.0.2.1:4", Method: "POST", Path: "/ui/sign-in", Client: "watch", Status: 303})
 	}
 	if published != 4 {
 		t.Errorf("%d records published for four different requests, want 4", published)

@@ -11,12 +11,12 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // replicated returns what a log replicates of the requests that send records before it runs for some time.
-func replicated(t *testing.T, runs time.Duration, send func(l *Log)) (got []cluster.Audited) {
-	l := New("m1", func(events.Type, events.Action, events.Actor) {}, func(_ context.Context, batch []cluster.Audited) error {
+func replicated(t *testing.T, runs time.Duration, send func(l *Log)) (got []skepapi.Audited) {
+	l := New("m1", func(events.Type, events.Action, events.Actor) {}, func(_ context.Context, batch []skepapi.Audited) error {
 		got = append(got, batch...)
 		return nil
 	}, slog.New(slog.DiscardHandler))
@@ -30,7 +30,7 @@ func replicated(t *testing.T, runs time.Duration, send func(l *Log)) (got []clus
 }
 
 // requests returns the number of requests that records stand for.
-func requests(records []cluster.Audited) (n int) {
+func requests(records []skepapi.Audited) (n int) {
 	for _, r := range records {
 		n += max(r.Omitted, 1)
 	}
@@ -40,28 +40,28 @@ func requests(records []cluster.Audited) (n int) {
 func TestAFloodLeavesOtherRecordsAndItsNumber(t *testing.T) {
 	const flood = 21_000
 	address := func(i int) string { return fmt.Sprintf("[2001:db8:%x::1]:%d", i, 1024+i) }
-	post := func(client, from, path string, status int) cluster.Audited {
-		return cluster.Audited{Client: client, From: from, Method: "POST", Path: path, Status: status}
+	post := func(client, from, path string, status int) skepapi.Audited {
+		return skepapi.Audited{Client: client, From: from, Method: "POST", Path: path, Status: status}
 	}
 	for name, c := range map[string]struct {
 		most   int
-		record func(i int) cluster.Audited
+		record func(i int) skepapi.Audited
 	}{
-		"one failure from many ports": {2, func(i int) cluster.Audited {
+		"one failure from many ports": {2, func(i int) skepapi.Audited {
 			return post("shop", fmt.Sprint("192.0.2.1:", i), "/containers/nope/start", 404)
 		}},
-		"failures of many objects":   {102, func(i int) cluster.Audited { return post("shop", "", fmt.Sprint("/containers/", i, "/start"), 500) }},
-		"refusals of many kinds":     {202, func(i int) cluster.Audited { return post("shop", address(i), fmt.Sprint("/", i), 403) }},
-		"anonymous requests":         {102, func(i int) cluster.Audited { return post("", address(i), fmt.Sprint("/", i), 401) }},
-		"sign-ins of many addresses": {102, func(i int) cluster.Audited { return post("shop", address(i), "/ui/sign-in", 303) }},
-		"a user with many names":     {maxPending, func(i int) cluster.Audited { return post(fmt.Sprint(i, " (staff)"), "", "/x", 404) }},
-		"changes": {maxPending, func(i int) cluster.Audited {
+		"failures of many objects":   {102, func(i int) skepapi.Audited { return post("shop", "", fmt.Sprint("/containers/", i, "/start"), 500) }},
+		"refusals of many kinds":     {202, func(i int) skepapi.Audited { return post("shop", address(i), fmt.Sprint("/", i), 403) }},
+		"anonymous requests":         {102, func(i int) skepapi.Audited { return post("", address(i), fmt.Sprint("/", i), 401) }},
+		"sign-ins of many addresses": {102, func(i int) skepapi.Audited { return post("shop", address(i), "/ui/sign-in", 303) }},
+		"a user with many names":     {maxPending, func(i int) skepapi.Audited { return post(fmt.Sprint(i, " (staff)"), "", "/x", 404) }},
+		"changes": {maxPending, func(i int) skepapi.Audited {
 			return post("shop", address(i), fmt.Sprint("/containers/", i, "/stop"), 204)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				others := []cluster.Audited{
+				others := []skepapi.Audited{
 					post("", "192.0.2.2:1", "/others/create", 201), post("bank", "", "/others/create", 403),
 					post("shop", "", "/others/create", 201), post("bank", "", "/others/later", 404),
 				}
@@ -94,7 +94,7 @@ func TestAProgramThatKeepsFailingIsRecordedNowAndThen(t *testing.T) {
 		got := replicated(t, time.Hour, func(l *Log) {
 			go func() {
 				for range 700 {
-					l.Record(cluster.Audited{Client: "monitor", Method: "GET", Path: "/secrets", Status: 403, Error: "refused"})
+					l.Record(skepapi.Audited{Client: "monitor", Method: "GET", Path: "/secrets", Status: 403, Error: "refused"})
 					time.Sleep(5 * time.Second)
 				}
 			}()

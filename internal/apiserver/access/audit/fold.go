@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/grants"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -37,7 +37,7 @@ type series struct {
 	end      time.Time
 	omitted  int             // repetitions that no record has reported yet
 	since    time.Time       // of the first of them
-	last     cluster.Audited // the last of them
+	last     skepapi.Audited // the last of them
 	active   bool            // it was repeated since the last sweep
 	reported bool            // the first burst was reported; later repetitions wait for the end of the series
 }
@@ -45,7 +45,7 @@ type series struct {
 // keysOf returns the keys of the series to which a record can belong, at three levels: the same request, the same
 // action and status, and any failure or success of the client. A client that varies its requests or its address soon
 // reaches maxDistinct at a level, and is then counted at the next.
-func keysOf(r *cluster.Audited) [3]seriesKey {
+func keysOf(r *skepapi.Audited) [3]seriesKey {
 	client, _ := grants.ClientOf(r)
 	sender := client
 	if r.Client != "" {
@@ -61,7 +61,7 @@ func keysOf(r *cluster.Audited) [3]seriesKey {
 }
 
 // fold reports whether a record was counted as a repetition.
-func (f *folder) fold(r cluster.Audited, now time.Time) bool {
+func (f *folder) fold(r skepapi.Audited, now time.Time) bool {
 	keys := keysOf(&r)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,7 +88,7 @@ func (f *folder) fold(r cluster.Audited, now time.Time) bool {
 
 // sweep ends the series whose time is over or, with all, every series. It returns a summary record for the unreported
 // repetitions of each series that ends, and for the first burst of each other series once that burst is over.
-func (f *folder) sweep(now time.Time, all bool) (summaries []cluster.Audited) {
+func (f *folder) sweep(now time.Time, all bool) (summaries []skepapi.Audited) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for key, s := range f.series {
@@ -108,6 +108,6 @@ func (f *folder) sweep(now time.Time, all bool) (summaries []cluster.Audited) {
 			}
 		}
 	}
-	slices.SortFunc(summaries, func(a, b cluster.Audited) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(summaries, func(a, b skepapi.Audited) int { return strings.Compare(a.Path, b.Path) })
 	return summaries
 }

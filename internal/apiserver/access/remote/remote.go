@@ -17,9 +17,9 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
 	"github.com/skep-dev/skep/internal/apiserver/access/openid"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Server opens the port and authenticates requests.
@@ -34,7 +34,7 @@ type Server struct {
 	// DashboardCertificate returns the gateway's name for the dashboard and its certificate. It may be nil.
 	DashboardCertificate func(v store.View, now time.Time) (string, *tls.Certificate)
 	// Audit records attempts to sign in.
-	Audit func(cluster.Audited)
+	Audit func(skepapi.Audited)
 	Log   *slog.Logger
 
 	attempts  attempts

@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/pki"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // alone is the Raft group of one manager.
@@ -83,7 +84,7 @@ func freePort(t *testing.T) uint16 {
 func TestClientsOnTheNetwork(t *testing.T) {
 	api, port := newManager(t), freePort(t)
 	group := listeners.New(slog.New(slog.DiscardHandler))
-	s := &Server{State: func() (*store.Store, error) { return api.Store, nil }, Group: group, Audit: func(cluster.Audited) {}, Names: func() []string { return []string{"127.0.0.1"} }, Log: slog.New(slog.DiscardHandler)}
+	s := &Server{State: func() (*store.Store, error) { return api.Store, nil }, Group: group, Audit: func(skepapi.Audited) {}, Names: func() []string { return []string{"127.0.0.1"} }, Log: slog.New(slog.DiscardHandler)}
 	srv := &http.Server{ConnContext: access.WithPeer, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id, err := s.Authenticate(r)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // member returns the session of a user of the OpenID provider.
@@ -51,7 +52,7 @@ func TestASessionHasTheCurrentRightsOfItsGroups(t *testing.T) {
 		{"bank", cluster.RoleAdmin, cluster.RoleAdmin, []string{"bank"}},
 		{"shop", cluster.RoleAdmin, cluster.RoleAdmin, []string{"bank", "shop"}},
 	} {
-		_, err := s.api.UpdateGrant(t.Context(), c.grant, cluster.RightsChange{Role: c.role})
+		_, err := s.api.UpdateGrant(t.Context(), c.grant, skepapi.RightsChange{Role: c.role})
 		s.must(err)
 		id, err := s.Authenticate(from("192.0.2.1", session))
 		if err != nil || id.Role != c.want || !slices.Equal(id.Stacks, c.stacks) {

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/grants/ticket"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -60,8 +61,8 @@ func (s *Server) ServiceHost(service url.Values) (string, error) {
 
 // signInToService returns the URL at which the gateway starts a session of the service. The URL has a signed ticket as
 // its parameter code. find authenticates the user and puts it into the ticket.
-func (s *Server) signInToService(r *http.Request, service url.Values, find func(store.View, *cluster.Audited, *ticket.Ticket) error) (to string, err error) {
-	err = s.audited(r, func(v store.View, record *cluster.Audited) error {
+func (s *Server) signInToService(r *http.Request, service url.Values, find func(store.View, *skepapi.Audited, *ticket.Ticket) error) (to string, err error) {
+	err = s.audited(r, func(v store.View, record *skepapi.Audited) error {
 		d, err := parseDestination(v, service)
 		if err != nil {
 			return err
@@ -84,7 +85,7 @@ func (s *Server) signInToService(r *http.Request, service url.Values, find func(
 
 // ServiceByPassword returns the URL at which the gateway starts the user's session of a service.
 func (s *Server) ServiceByPassword(r *http.Request, service url.Values, name, password string) (string, error) {
-	return s.signInToService(r, service, func(v store.View, record *cluster.Audited, t *ticket.Ticket) error {
+	return s.signInToService(r, service, func(v store.View, record *skepapi.Audited, t *ticket.Ticket) error {
 		g, err := s.checkPassword(r, v, record, name, password)
 		if err == nil {
 			t.Grant, t.User = g.ID, route.User{ID: g.Name, Name: g.Name}
@@ -95,7 +96,7 @@ func (s *Server) ServiceByPassword(r *http.Request, service url.Values, name, pa
 
 // ServiceByProvider is ServiceByPassword for a browser that returns from the OpenID provider.
 func (s *Server) ServiceByProvider(w http.ResponseWriter, r *http.Request, service url.Values, redirect string) (string, error) {
-	return s.signInToService(r, service, func(v store.View, record *cluster.Audited, t *ticket.Ticket) error {
+	return s.signInToService(r, service, func(v store.View, record *skepapi.Audited, t *ticket.Ticket) error {
 		u, err := s.providerUser(w, r, v, record, redirect)
 		if err != nil {
 			return err

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 var (
@@ -28,8 +29,8 @@ var (
 )
 
 // signIn starts the session of the client that find returns. errEnded is the error for a client whose access has ended.
-func (s *Server) signIn(w http.ResponseWriter, r *http.Request, errEnded error, find func(store.View, *cluster.Audited) (*client, error)) error {
-	return s.audited(r, func(v store.View, record *cluster.Audited) error {
+func (s *Server) signIn(w http.ResponseWriter, r *http.Request, errEnded error, find func(store.View, *skepapi.Audited) (*client, error)) error {
+	return s.audited(r, func(v store.View, record *skepapi.Audited) error {
 		c, err := find(v, record)
 		if err != nil {
 			return err
@@ -43,12 +44,12 @@ func (s *Server) signIn(w http.ResponseWriter, r *http.Request, errEnded error, 
 }
 
 // audited runs an attempt to sign in, and records it in the audit log. attempt may add to the record.
-func (s *Server) audited(r *http.Request, attempt func(store.View, *cluster.Audited) error) error {
+func (s *Server) audited(r *http.Request, attempt func(store.View, *skepapi.Audited) error) error {
 	st, err := s.State()
 	if err != nil {
 		return err
 	}
-	record := cluster.Audited{From: r.RemoteAddr, Method: r.Method, Path: r.URL.Path, Status: http.StatusSeeOther}
+	record := skepapi.Audited{From: r.RemoteAddr, Method: r.Method, Path: r.URL.Path, Status: http.StatusSeeOther}
 	switch err = attempt(st.View(), &record); {
 	case err == nil:
 	case errdefs.IsUnauthorized(err), errdefs.IsPermissionDenied(err):
@@ -63,7 +64,7 @@ func (s *Server) audited(r *http.Request, attempt func(store.View, *cluster.Audi
 
 // SignInByToken starts the session of a browser.
 func (s *Server) SignInByToken(w http.ResponseWriter, r *http.Request, token string) error {
-	return s.signIn(w, r, errWrongToken, func(v store.View, _ *cluster.Audited) (*client, error) {
+	return s.signIn(w, r, errWrongToken, func(v store.View, _ *skepapi.Audited) (*client, error) {
 		if g := byToken(v, token); g != nil {
 			return &client{Grants: []string{g.ID}}, nil
 		}
@@ -73,7 +74,7 @@ func (s *Server) SignInByToken(w http.ResponseWriter, r *http.Request, token str
 
 // SignInByPassword starts the session of a browser.
 func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, password string) error {
-	return s.signIn(w, r, errWrongPassword, func(v store.View, record *cluster.Audited) (*client, error) {
+	return s.signIn(w, r, errWrongPassword, func(v store.View, record *skepapi.Audited) (*client, error) {
 		g, err := s.checkPassword(r, v, record, name, password)
 		if err != nil {
 			return nil, err
@@ -86,7 +87,7 @@ func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, 
 }
 
 // checkPassword returns the grant of a user. An unknown name takes as long as a wrong password and has the same error.
-func (s *Server) checkPassword(r *http.Request, v store.View, record *cluster.Audited, name, password string) (*cluster.Grant, error) {
+func (s *Server) checkPassword(r *http.Request, v store.View, record *skepapi.Audited, name, password string) (*cluster.Grant, error) {
 	end, err := s.attempts.begin(r, passwordCheck)
 	if err != nil {
 		return nil, err
@@ -194,7 +195,7 @@ func (s *Server) ProviderService(r *http.Request) url.Values {
 }
 
 // providerUser returns the user of a browser that returns from the OpenID provider.
-func (s *Server) providerUser(w http.ResponseWriter, r *http.Request, v store.View, record *cluster.Audited, redirect string) (u openid.User, err error) {
+func (s *Server) providerUser(w http.ResponseWriter, r *http.Request, v store.View, record *skepapi.Audited, redirect string) (u openid.User, err error) {
 	a, _ := readAttempt(r)
 	setCookie(w, attemptCookie, "", -time.Second)
 	err = s.withProvider(r, v, func(p *openid.Provider) (err error) {
@@ -210,7 +211,7 @@ func isBlank(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
 
 // SignInByProvider starts the session of a browser that returns from the OpenID provider.
 func (s *Server) SignInByProvider(w http.ResponseWriter, r *http.Request, redirect string) error {
-	return s.signIn(w, r, errs.Deniedf("the access of your group has ended"), func(v store.View, record *cluster.Audited) (*client, error) {
+	return s.signIn(w, r, errs.Deniedf("the access of your group has ended"), func(v store.View, record *skepapi.Audited) (*client, error) {
 		u, err := s.providerUser(w, r, v, record, redirect)
 		if err != nil {
 			return nil, err

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // from returns a request from an address, with the cookies of earlier answers.
@@ -36,14 +37,14 @@ type site struct {
 	*Server
 	t       *testing.T
 	api     manager
-	records []cluster.Audited
+	records []skepapi.Audited
 }
 
 func newSite(t *testing.T) *site {
 	s := &site{t: t, api: newManager(t)}
 	s.Server = &Server{
 		State: func() (*store.Store, error) { return s.api.Store, nil },
-		Audit: func(a cluster.Audited) { s.records = append(s.records, a) },
+		Audit: func(a skepapi.Audited) { s.records = append(s.records, a) },
 	}
 	s.must(s.api.SetRemote(t.Context(), grants.RemoteChange{API: &cluster.RemoteAPI{Port: 2376}}))
 	return s

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Socket is a socket with the rights of its clients.
@@ -183,7 +184,7 @@ func (s *Sockets) Create(x Socket) error {
 
 // Update changes the rights of a socket, closes its connections and returns the new rights. The socket's file
 // stays the same, since containers may have mounted it.
-func (s *Sockets) Update(path string, c cluster.RightsChange) (cluster.ClientRights, error) {
+func (s *Sockets) Update(path string, c skepapi.RightsChange) (cluster.ClientRights, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, found := s.find(path)

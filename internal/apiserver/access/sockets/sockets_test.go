@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/testenv"
 )
 
@@ -77,7 +78,7 @@ func TestSocketsOutliveTheDaemon(t *testing.T) {
 	if got := get(path); got != "read uid 0" {
 		t.Error(got)
 	}
-	if _, err := s.Update(path, cluster.RightsChange{Role: cluster.RoleLogs}); err != nil || get(path) != "logs uid 0" {
+	if _, err := s.Update(path, skepapi.RightsChange{Role: cluster.RoleLogs}); err != nil || get(path) != "logs uid 0" {
 		t.Errorf("after an update: %s, %v", get(path), err)
 	}
 	stop()

@@ -13,14 +13,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func updateCommand(docker command.Cli) *cobra.Command {
 	var expires time.Duration
 	var change struct {
 		Name string
-		cluster.RightsChange
+		skepapi.RightsChange
 	}
 	cmd := &cobra.Command{
 		Use:   "update [OPTIONS] NAME|PATH",

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
@@ -46,11 +47,11 @@ func listCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List active alerts", Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var list cluster.AlertList
+			var list skepapi.AlertList
 			if err := rawapi.GetJSON(cmd.Context(), docker.Client(), "/skep/alerts", &list); err != nil {
 				return err
 			}
-			list.Alerts = slices.DeleteFunc(list.Alerts, func(a cluster.AlertStatus) bool { return !all && a.State == cluster.AlertResolved })
+			list.Alerts = slices.DeleteFunc(list.Alerts, func(a skepapi.AlertStatus) bool { return !all && a.State == skepapi.AlertResolved })
 			if *asJSON {
 				return json.NewEncoder(docker.Out()).Encode(list)
 			}
@@ -65,7 +66,7 @@ func listCommand(docker command.Cli) *cobra.Command {
 	return cmd
 }
 
-func printAlerts(out io.Writer, list cluster.AlertList) error {
+func printAlerts(out io.Writer, list skepapi.AlertList) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	if len(list.Alerts) == 0 {
 		fmt.Fprintln(w, "Nothing is wrong.")
@@ -74,7 +75,7 @@ func printAlerts(out io.Writer, list cluster.AlertList) error {
 	}
 	for _, a := range list.Alerts {
 		state := string(a.State)
-		if a.State == cluster.AlertResolved {
+		if a.State == skepapi.AlertResolved {
 			state += " after " + a.Ended.Sub(a.Since).Round(time.Second).String()
 		} else if a.Cause != "" {
 			state += " with " + cmp.Or(a.CauseKind, "node") + " " + a.Cause
@@ -114,7 +115,7 @@ func muteCommand(docker command.Cli, mute bool) *cobra.Command {
 		}
 		for _, target := range targets {
 			var m cluster.Mute
-			switch err := rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", "/skep/alerts/mute", cluster.MuteRequest{Target: target, For: duration}, &m); {
+			switch err := rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", "/skep/alerts/mute", skepapi.MuteRequest{Target: target, For: duration}, &m); {
 			case err != nil:
 				failed = errors.Join(failed, err)
 			case mute:

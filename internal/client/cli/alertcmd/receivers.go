@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const receiversPath = "/skep/alert-receivers"
@@ -145,7 +146,7 @@ func updateCommand(docker command.Cli) *cobra.Command {
 			return err
 		}
 		s, given := o.spec, cmd.Flags().Changed
-		return o.send(cmd.Context(), docker, receiversPath+"/"+s.Name+"/update", cluster.ReceiverChange{
+		return o.send(cmd.Context(), docker, receiversPath+"/"+s.Name+"/update", skepapi.ReceiverChange{
 			Type: optional(given("type"), s.Type), URL: optional(len(args) == 2 || given("url-file"), s.URL),
 			Secret: optional(given("secret-file"), s.Secret), CACert: optional(given("ca-cert"), s.CACert),
 			Stacks: optional(given("stack"), s.Stacks), Logs: optional(given("logs"), s.Logs),
@@ -165,7 +166,7 @@ func optional[T any](given bool, value T) *T {
 
 // send posts a receiver or its change, and tests the result.
 func (o *receiverOptions) send(ctx context.Context, docker command.Cli, path string, body any) error {
-	var r cluster.ReceiverStatus
+	var r skepapi.ReceiverStatus
 	if err := rawapi.CallJSON(ctx, docker.Client(), "POST", path, body, &r); err != nil {
 		return err
 	}
@@ -188,7 +189,7 @@ func (o *receiverOptions) send(ctx context.Context, docker command.Cli, path str
 
 func testReceivers(ctx context.Context, docker command.Cli, names []string) (failed error) {
 	if len(names) == 0 {
-		var all []cluster.ReceiverStatus
+		var all []skepapi.ReceiverStatus
 		if err := rawapi.GetJSON(ctx, docker.Client(), receiversPath, &all); err != nil {
 			return err
 		}
@@ -200,7 +201,7 @@ func testReceivers(ctx context.Context, docker command.Cli, names []string) (fai
 		return errors.New("there is no receiver; add one with: skep alert receiver add")
 	}
 	for _, name := range names {
-		var r cluster.ReceiverStatus
+		var r skepapi.ReceiverStatus
 		switch err := rawapi.CallJSON(ctx, docker.Client(), "POST", receiversPath+"/"+name+"/test", nil, &r); {
 		case err != nil:
 			failed = errors.Join(failed, err)
@@ -214,7 +215,7 @@ func testReceivers(ctx context.Context, docker command.Cli, names []string) (fai
 }
 
 func listReceivers(ctx context.Context, docker command.Cli, asJSON bool) error {
-	var all []cluster.ReceiverStatus
+	var all []skepapi.ReceiverStatus
 	if err := rawapi.GetJSON(ctx, docker.Client(), receiversPath, &all); err != nil {
 		return err
 	}

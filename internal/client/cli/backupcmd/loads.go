@@ -9,6 +9,7 @@ import (
 
 	"github.com/docker/cli/cli/command"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/transferwait"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -31,7 +32,7 @@ func awaitData(ctx context.Context, docker command.Cli, transfers []string, dump
 	if failed != nil && (ctx.Err() != nil || dumpID != "") {
 		return failed
 	}
-	hint := func(b cluster.Backup) string { return sanitize.Text(cluster.LoadDumpHint(b.Owner, &b, *b.Load)) }
+	hint := func(b cluster.Backup) string { return sanitize.Text(advice.LoadDumpHint(b.Owner, &b, *b.Load)) }
 	var dumps []cluster.Backup
 	began, shown := time.Now(), map[string]cluster.BackupState{}
 	err := transferwait.Poll(ctx, func() (done bool, err error) {

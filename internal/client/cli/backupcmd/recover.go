@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/transferwait"
@@ -25,13 +26,14 @@ import (
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // recovery is `skep swarm restore --target`.
 type recovery struct {
 	docker command.Cli
 	target targetFlags
-	req    cluster.RecoveryRequest
+	req    skepapi.RecoveryRequest
 	before string // --time
 	nodes  int
 	yes    bool
@@ -98,7 +100,7 @@ func (r *recovery) run(ctx context.Context, args []string) error {
 	if r.nodes < 0 {
 		return errors.New("--wait-nodes must be 1 or more")
 	}
-	var plan cluster.RecoveryPlan
+	var plan skepapi.RecoveryPlan
 	info, err := r.docker.Client().Info(ctx, client.InfoOptions{})
 	switch inSwarm := info.Info.Swarm.LocalNodeState != swarm.LocalNodeStateInactive; {
 	case err != nil:
@@ -148,7 +150,7 @@ const StateRestored = "The swarm is restored, and this host is its manager.\n\nT
 	"To add a manager, run\n'skep swarm join-token manager' and follow the instructions."
 
 // checkOptions returns an error if the options ask for another restore than the unfinished one.
-func (r *recovery) checkOptions(plan cluster.RecoveryPlan) error {
+func (r *recovery) checkOptions(plan skepapi.RecoveryPlan) error {
 	if r.req.ReadOnly && !plan.Drill && len(plan.TakesOver) > 0 || r.before != "" && plan.Until.IsZero() {
 		return errors.New("the unfinished restore of this swarm was begun without --drill or --time: go on without them, " +
 			"or run 'skep swarm leave --force' and begin again")
@@ -157,7 +159,7 @@ func (r *recovery) checkOptions(plan cluster.RecoveryPlan) error {
 }
 
 // createSwarm lists what the target has and, unless this is a dry run, makes this host the manager of that swarm.
-func (r *recovery) createSwarm(ctx context.Context, url string) (plan cluster.RecoveryPlan, err error) {
+func (r *recovery) createSwarm(ctx context.Context, url string) (plan skepapi.RecoveryPlan, err error) {
 	req := r.req
 	req.DryRun = true
 	if req.Until, err = parseUntil(r.before, time.Now()); err != nil {
@@ -197,7 +199,7 @@ func (r *recovery) createSwarm(ctx context.Context, url string) (plan cluster.Re
 	return plan, rawapi.CallJSON(ctx, r.docker.Client(), "POST", "/skep/recovery", req, nil)
 }
 
-func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
+func printPlan(out io.Writer, plan skepapi.RecoveryPlan) {
 	out = display.PlainWriter{Writer: out}
 	var nodes []string
 	for _, n := range plan.Nodes {
@@ -249,7 +251,7 @@ func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
 }
 
 // awaitNodes says how the other hosts join, and waits for them.
-func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) error {
+func (r *recovery) awaitNodes(ctx context.Context, plan skepapi.RecoveryPlan) error {
 	api, want, lastCount := r.docker.Client(), r.nodes, -1
 	if want == 0 {
 		want = len(plan.Nodes)
@@ -285,13 +287,13 @@ func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) er
 }
 
 // restoreData lets the swarm restore images and volumes, and waits for that.
-func (r *recovery) restoreData(ctx context.Context, confirmed cluster.RecoveryPlan) error {
+func (r *recovery) restoreData(ctx context.Context, confirmed skepapi.RecoveryPlan) error {
 	if err := rawapi.CallJSON(ctx, r.docker.Client(), "POST", "/skep/recovery/start", nil, nil); err != nil {
 		return err
 	}
 	fmt.Fprintln(r.docker.Err(), "restoring labels and images")
 	err := transferwait.Poll(ctx, func() (bool, error) {
-		var plan cluster.RecoveryPlan
+		var plan skepapi.RecoveryPlan
 		err := rawapi.GetJSON(ctx, r.docker.Client(), "/skep/recovery", &plan)
 		if err == nil && plan.Err != "" {
 			err = errors.New(sanitize.Text(plan.Err) + ". Then run 'skep swarm restore --resume'")
@@ -319,10 +321,10 @@ func (r *recovery) restoreData(ctx context.Context, confirmed cluster.RecoveryPl
 }
 
 // printNextSteps says what a restore has left for the user to do.
-func printNextSteps(out io.Writer, plan cluster.RecoveryPlan) {
+func printNextSteps(out io.Writer, plan skepapi.RecoveryPlan) {
 	out = display.PlainWriter{Writer: out}
 	if plan.Drill {
-		fmt.Fprintf(out, "This swarm is a drill. To make it the real one, run '%s'.\n", cluster.TakeOverCommand(plan.Target))
+		fmt.Fprintf(out, "This swarm is a drill. To make it the real one, run '%s'.\n", advice.TakeOverCommand(plan.Target))
 	}
 	for _, dir := range plan.Directories {
 		fmt.Fprintf(out, "A task waits for the directory %s.\n", dir)
@@ -331,7 +333,7 @@ func printNextSteps(out io.Writer, plan cluster.RecoveryPlan) {
 
 // restoreIDs returns the ids of the transfers that restore volumes. With onlyUnfinished it skips those that have ended.
 func (r *recovery) restoreIDs(ctx context.Context, onlyUnfinished bool) (ids []string, err error) {
-	var all []cluster.TransferStatus
+	var all []skepapi.TransferStatus
 	err = rawapi.GetJSON(ctx, r.docker.Client(), "/skep/transfers", &all)
 	for _, t := range all {
 		if t.Source == cluster.FromBackup && (!onlyUnfinished || t.Phase != cluster.TransferDone && t.Phase != cluster.TransferFailed) {

@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
@@ -41,7 +42,7 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 	var (
 		all, detach   bool
 		before        string
-		req           cluster.ServiceRestore
+		req           skepapi.ServiceRestore
 		swarmRecovery recovery
 	)
 	serviceFlags, swarmFlags := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -90,8 +91,8 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 	return cmd
 }
 
-func restoreService(ctx context.Context, docker command.Cli, req cluster.ServiceRestore, detach bool) error {
-	var plan cluster.RestorePlan
+func restoreService(ctx context.Context, docker command.Cli, req skepapi.ServiceRestore, detach bool) error {
+	var plan skepapi.RestorePlan
 	call := func(dryRun bool) error {
 		req.DryRun = dryRun
 		return rawapi.CallJSON(ctx, docker.Client(), "POST", "/skep/backups/restore", req, &plan)
@@ -115,17 +116,17 @@ func restoreService(ctx context.Context, docker command.Cli, req cluster.Service
 
 // restoreOneByOne chooses the backups of a service and restores them in turn, for managers before 1.3, which cannot do
 // that themselves. With detach, it still waits for each restore but the last.
-func restoreOneByOne(ctx context.Context, docker command.Cli, req cluster.ServiceRestore, detach bool) (failed error) {
-	var volumes []cluster.NodeVolume
+func restoreOneByOne(ctx context.Context, docker command.Cli, req skepapi.ServiceRestore, detach bool) (failed error) {
+	var volumes []skepapi.NodeVolume
 	all, err := getBackups(ctx, docker)
 	if err = cmp.Or(err, rawapi.GetJSON(ctx, docker.Client(), "/skep/volumes", &volumes)); err != nil {
 		return err
 	}
 	plan, chooseErr := restore.Choose(all, volumes, req)
-	printRestores(docker.Err(), cluster.RestorePlan{Notes: plan.Notes, Warnings: plan.Warnings}, req)
+	printRestores(docker.Err(), skepapi.RestorePlan{Notes: plan.Notes, Warnings: plan.Warnings}, req)
 	for i, r := range plan.Restores {
 		err := rawapi.CallJSON(ctx, docker.Client(), "POST", "/skep/backups/"+r.Backup.ID+"/restore", req.RestoreRequest, &r.Transfer)
-		step := cluster.RestorePlan{Restores: []cluster.BackupRestore{r}}
+		step := skepapi.RestorePlan{Restores: []skepapi.BackupRestore{r}}
 		if inPlace := req.As == ""; inPlace {
 			step.Warnings, _ = restore.CheckUsers(volumes, cmp.Or(r.Backup.Owner, r.Backup.Service), r.Transfer.Volumes)
 		}
@@ -143,7 +144,7 @@ func restoreOneByOne(ctx context.Context, docker command.Cli, req cluster.Servic
 }
 
 // printRestores prints the notes of a plan, the backups that it restores, and its warnings.
-func printRestores(w io.Writer, plan cluster.RestorePlan, req cluster.ServiceRestore) {
+func printRestores(w io.Writer, plan skepapi.RestorePlan, req skepapi.ServiceRestore) {
 	say := func(format string, args ...any) { fmt.Fprintln(w, sanitize.Text(fmt.Sprintf(format, args...))) }
 	for _, note := range plan.Notes {
 		say("%s", note)
@@ -166,7 +167,7 @@ func printRestores(w io.Writer, plan cluster.RestorePlan, req cluster.ServiceRes
 }
 
 // awaitRestores waits until the data of each restore is in place.
-func awaitRestores(ctx context.Context, docker command.Cli, all []cluster.BackupRestore) (failed error) {
+func awaitRestores(ctx context.Context, docker command.Cli, all []skepapi.BackupRestore) (failed error) {
 	for _, r := range all {
 		err := awaitData(ctx, docker, []string{r.Transfer.ID}, r.Backup.ID)
 		if err == nil && r.Backup.Kind == cluster.BackupDump {

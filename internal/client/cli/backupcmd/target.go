@@ -14,12 +14,14 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/secretinput"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // targetFlags are the flags with the credentials of a target.
@@ -46,7 +48,7 @@ func (t *targetFlags) read(url string) (access cluster.TargetAccess, phrase stri
 		file string
 		to   *string
 	}{{t.secretKey, &access.SecretKey}, {t.caCert, &access.CACert}, {t.sshKey, &access.SSHKey}, {t.passphrase, &phrase}} {
-		if x.file == "" || x.to == &access.CACert && x.file == cluster.NoValue {
+		if x.file == "" || x.to == &access.CACert && x.file == skepapi.NoValue {
 			*x.to = x.file
 			continue
 		}
@@ -110,7 +112,7 @@ func targetCommand(docker command.Cli) *cobra.Command {
 func targetAddCommand(docker command.Cli) *cobra.Command {
 	var (
 		flags         targetFlags
-		req           cluster.TargetRequest
+		req           skepapi.TargetRequest
 		readOnly      bool
 		newPassphrase string // file
 	)
@@ -161,7 +163,7 @@ func targetUpdateCommand(docker command.Cli) *cobra.Command {
 		switch {
 		case err != nil:
 			return err
-		case !slices.ContainsFunc(all, func(t cluster.TargetStatus) bool { return t.Name == args[0] }):
+		case !slices.ContainsFunc(all, func(t skepapi.TargetStatus) bool { return t.Name == args[0] }):
 			return fmt.Errorf("there is no backup target %s; see 'skep backup target ls'", args[0])
 		case all[0].MinKeep == "": // skep 1.1 would reset the other settings
 			return errors.New("an update of a target needs a newer skep on the managers")
@@ -171,19 +173,19 @@ func targetUpdateCommand(docker command.Cli) *cobra.Command {
 	return cmd
 }
 
-func getTargets(ctx context.Context, docker command.Cli) (all []cluster.TargetStatus, err error) {
+func getTargets(ctx context.Context, docker command.Cli) (all []skepapi.TargetStatus, err error) {
 	err = rawapi.GetJSON(ctx, docker.Client(), "/skep/backup-targets", &all)
 	return all, err
 }
 
 // putTarget sends a request for a target, and says what has become of it. It asks for the passphrase of a new one.
-func putTarget(ctx context.Context, docker command.Cli, req cluster.TargetRequest) error {
+func putTarget(ctx context.Context, docker command.Cli, req skepapi.TargetRequest) error {
 	all, err := getTargets(ctx, docker)
 	if err != nil {
 		return err
 	}
-	var old, t cluster.TargetStatus
-	if i := slices.IndexFunc(all, func(t cluster.TargetStatus) bool { return t.Name == req.Name }); i >= 0 {
+	var old, t skepapi.TargetStatus
+	if i := slices.IndexFunc(all, func(t skepapi.TargetStatus) bool { return t.Name == req.Name }); i >= 0 {
 		old = all[i]
 	}
 	// skep 1.1 reports no MinKeep. It needs the passphrase every time, and would ignore the newer options.
@@ -211,7 +213,7 @@ func putTarget(ctx context.Context, docker command.Cli, req cluster.TargetReques
 		return errors.New("the target was added, but " + tooOld)
 	case t.Owner != "":
 		fmt.Fprintf(notes, "The target belongs to %s, so this swarm only reads it and makes no backups there.\n"+
-			"To write to it instead of that swarm, run '%s'.\n", t.Owner, cluster.TakeOverCommand(t.Name))
+			"To write to it instead of that swarm, run '%s'.\n", t.Owner, advice.TakeOverCommand(t.Name))
 	case req.TakeOver:
 		fmt.Fprintln(notes, "This swarm owns the target now. A former owner stops at its next backup.")
 	case t.ReadOnly && req.ReadOnly == nil:
@@ -225,7 +227,7 @@ func putTarget(ctx context.Context, docker command.Cli, req cluster.TargetReques
 }
 
 // printRekeyed says which repositories have the new passphrase, and which may not.
-func printRekeyed(out io.Writer, t cluster.TargetStatus) {
+func printRekeyed(out io.Writer, t skepapi.TargetStatus) {
 	fmt.Fprintf(out, "The passphrase is changed in: %s.\n", strings.Join(t.Rekeyed, ", "))
 	if len(t.NotRekeyed) > 0 {
 		fmt.Fprintf(out, "WARNING: It could not be changed in: %s. If these have an earlier passphrase, repeat the command with that one "+
@@ -236,7 +238,7 @@ func printRekeyed(out io.Writer, t cluster.TargetStatus) {
 	}
 }
 
-func printTargets(out io.Writer, all []cluster.TargetStatus) error {
+func printTargets(out io.Writer, all []skepapi.TargetStatus) error {
 	w := display.Table(out, "NAME\tURL\tSTATE SCHEDULE\tCHECK\tMIN KEEP\tOWNER")
 	for _, t := range all {
 		owner := "this swarm"
@@ -244,7 +246,7 @@ func printTargets(out io.Writer, all []cluster.TargetStatus) error {
 			t.Schedule, t.Check, t.MinKeep, owner = "read-only", "-", "-", "-"
 		}
 		if t.Owner != "" {
-			owner = sanitize.Text(t.Owner) + "; to write to it, run '" + cluster.TakeOverCommand(t.Name) + "'"
+			owner = sanitize.Text(t.Owner) + "; to write to it, run '" + advice.TakeOverCommand(t.Name) + "'"
 		}
 		if t.Default {
 			t.Name += " (default)"

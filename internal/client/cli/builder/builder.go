@@ -31,7 +31,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/filebatch"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // buildOptions are the flags of build, which are those of buildx.
@@ -186,7 +186,7 @@ func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Clie
 	dial := func(ctx context.Context, path, proto string, meta map[string][]string) (net.Conn, error) {
 		all := map[string][]string{}
 		if maps.Copy(all, meta); node != "" {
-			all[cluster.BuildNodeHeader] = []string{node}
+			all[skepapi.BuildNodeHeader] = []string{node}
 		}
 		conn, err := api.DialHijack(ctx, path, proto, all)
 		if err != nil && strings.HasSuffix(err.Error(), "received 403") { // docker's client drops the daemon's reason

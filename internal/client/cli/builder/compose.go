@@ -13,7 +13,7 @@ import (
 	"github.com/moby/patternmatcher"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // ForStacks builds the images of a stack's services. It implements stack.Builder.
@@ -26,7 +26,7 @@ func (ForStacks) Build(ctx context.Context, docker command.Cli, b *compose.Build
 		tags: b.Tags, args: b.Args, labels: b.Labels, hosts: b.Hosts, ssh: b.SSH, contexts: b.Contexts,
 		cacheFrom: b.CacheFrom, cacheTo: b.CacheTo, noCacheOf: b.NoCacheStages, noCache: b.NoCache, pull: b.Pull,
 		ulimits: opts.NewUlimitOpt(nil), progress: defaultProgress(), quiet: quiet,
-		outputs: []string{"type=moby," + cluster.BuildForSwarm + "=true"},
+		outputs: []string{"type=moby," + skepapi.BuildForSwarm + "=true"},
 		node:    node, secretValues: map[string][]byte{},
 	}
 	if b.Inline != "" {

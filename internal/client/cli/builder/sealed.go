@@ -22,8 +22,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // BuildSealed is Build for a sealed stack: it sends the context and the Dockerfile, and the daemon forms the build.
@@ -54,7 +54,7 @@ func (ForStacks) BuildSealed(ctx context.Context, docker command.Cli, stack stri
 	}()
 	header := http.Header{}
 	if node != "" {
-		header.Set(cluster.BuildNodeHeader, node)
+		header.Set(skepapi.BuildNodeHeader, node)
 	}
 	answer, err := rawapi.DoWithHeader(ctx, docker.Client(), http.MethodPost, "/skep/stacks/"+stack+"/build", nil, header, r)
 	if err != nil && len(unreadable) > 0 {
@@ -67,8 +67,8 @@ func (ForStacks) BuildSealed(ctx context.Context, docker command.Cli, stack stri
 }
 
 // sealedRequest returns the options of a build. It reads its secrets.
-func sealedRequest(docker command.Cli, b *compose.Build) (cluster.BuildRequest, error) {
-	req := cluster.BuildRequest{
+func sealedRequest(docker command.Cli, b *compose.Build) (skepapi.BuildRequest, error) {
+	req := skepapi.BuildRequest{
 		Dockerfile: b.Inline, Target: b.Target, NoCache: b.NoCache, Pull: b.Pull, Labels: opts.ConvertKVStringsToMap(b.Labels),
 		Args: map[string]string{}, Secrets: map[string][]byte{}, Auth: map[string]registry.AuthConfig{},
 	}
@@ -148,9 +148,9 @@ func followSealed(ctx context.Context, docker command.Cli, answer io.Reader, qui
 	}()
 	defer func() { close(statuses); <-shown }()
 	lines := bufio.NewScanner(answer)
-	lines.Buffer(nil, cluster.MaxBuildRequest)
+	lines.Buffer(nil, skepapi.MaxBuildRequest)
 	for lines.Scan() {
-		var m cluster.BuildMessage
+		var m skepapi.BuildMessage
 		var status client.SolveStatus
 		switch err := json.Unmarshal(lines.Bytes(), &m); {
 		case err != nil:

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestOnlyAnAdminsChoiceMakesTheDashboardPublic(t *testing.T) {
@@ -33,7 +34,7 @@ func TestOnlyAnAdminsChoiceMakesTheDashboardPublic(t *testing.T) {
 	} {
 		s := cluster.GatewaySettings{HTTPPort: 80, HTTPSPort: 443, DashboardPublic: c.oldPublic}
 		s.Directory, s.Dashboard = "https://ca.test", c.oldName
-		o := &enableOptions{before: cluster.GatewayStatus{Settings: s, CanServeDashboard: !c.oldNodes}}
+		o := &enableOptions{before: skepapi.GatewayStatus{Settings: s, CanServeDashboard: !c.oldNodes}}
 		cmd := o.command(nil, "update", "", "")
 		if err := cmp.Or(cmd.ParseFlags(strings.Fields(c.args)), o.certificates.apply(&s.CertificateSettings, false, cmd.Flags())); err != nil {
 			t.Fatal(err)

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/migrate/takeover"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const enableHelp = `Start the gateway on every node, and wait until it runs. It also takes all other options
@@ -50,7 +51,7 @@ type enableOptions struct {
 	takeover             takeover.Options
 	proxies, constraints []string
 	isUpdate             bool
-	before               cluster.GatewayStatus // when the command began
+	before               skepapi.GatewayStatus // when the command began
 }
 
 // EnableCommand returns `skep gateway enable`. As in skep 1.1, it also updates a gateway and takes over from Traefik.

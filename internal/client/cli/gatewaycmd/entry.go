@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/gatewayclient"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -66,7 +67,7 @@ func (o *entryOptions) apply(s *cluster.GatewaySettings, flags *pflag.FlagSet) e
 }
 
 // awaitEntry returns the status when the records are written and the floating addresses answer, or one has failed.
-func awaitEntry(ctx context.Context, docker command.Cli, status cluster.GatewayStatus) (_ cluster.GatewayStatus, err error) {
+func awaitEntry(ctx context.Context, docker command.Cli, status skepapi.GatewayStatus) (_ skepapi.GatewayStatus, err error) {
 	if !status.Settings.HasEntry() {
 		return status, nil
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/gatewayclient"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -163,7 +164,7 @@ func statusCommand(docker command.Cli) *cobra.Command {
 				return dockercli.StatusError{StatusCode: exitcode.NotWorking,
 					Status: "the swarm has no leader, so this status may be outdated; see 'skep info'"}
 			}
-			hurts := func(p cluster.ProblemStatus) bool { return p.Condition != string(health.TaskHangs) }
+			hurts := func(p skepapi.ProblemStatus) bool { return p.Condition != string(health.TaskHangs) }
 			if slices.ContainsFunc(problems, hurts) || len(status.Entry.Problems) > 0 || listErr != nil && failing(status) {
 				return dockercli.StatusError{StatusCode: exitcode.NotWorking}
 			}
@@ -179,15 +180,15 @@ func statusCommand(docker command.Cli) *cobra.Command {
 
 // siteProblems returns the part of the swarm's problems that `gateway status` shows. The list can be a second behind the
 // status, so it asks again while the two disagree.
-func siteProblems(ctx context.Context, docker command.Cli, status cluster.GatewayStatus) (problems []cluster.ProblemStatus, err error) {
+func siteProblems(ctx context.Context, docker command.Cli, status skepapi.GatewayStatus) (problems []skepapi.ProblemStatus, err error) {
 	end := time.Now().Add(2 * time.Second)
-	outdated := func(p cluster.ProblemStatus) bool {
+	outdated := func(p skepapi.ProblemStatus) bool {
 		return p.Condition == string(health.Routes) && p.Name != cluster.GatewayService && !serviceFails(status, p.ServiceID)
 	}
 	err = poll.Until(ctx, gatewayclient.PollInterval, func() (bool, error) {
-		var all []cluster.ProblemStatus
+		var all []skepapi.ProblemStatus
 		err := rawapi.GetJSON(ctx, docker.Client(), "/skep/problems", &all)
-		problems = slices.DeleteFunc(all, func(p cluster.ProblemStatus) bool { return !concernsSites(p, status) })
+		problems = slices.DeleteFunc(all, func(p skepapi.ProblemStatus) bool { return !concernsSites(p, status) })
 		behind := len(problems) == 0 && failing(status) || slices.ContainsFunc(problems, outdated)
 		return !behind || time.Now().After(end), err
 	})
@@ -195,7 +196,7 @@ func siteProblems(ctx context.Context, docker command.Cli, status cluster.Gatewa
 }
 
 // concernsSites reports whether `gateway status` shows a problem.
-func concernsSites(p cluster.ProblemStatus, status cluster.GatewayStatus) bool {
+func concernsSites(p skepapi.ProblemStatus, status skepapi.GatewayStatus) bool {
 	switch health.Kind(p.Condition) {
 	case health.Gateway, health.Routes, health.Site, health.TaskHangs, health.Certificate:
 		return true
@@ -205,15 +206,15 @@ func concernsSites(p cluster.ProblemStatus, status cluster.GatewayStatus) bool {
 	return false
 }
 
-func serviceFails(status cluster.GatewayStatus, id string) bool {
-	return slices.ContainsFunc(status.Services, func(s cluster.RoutedService) bool { return s.ID == id && s.Failing })
+func serviceFails(status skepapi.GatewayStatus, id string) bool {
+	return slices.ContainsFunc(status.Services, func(s skepapi.RoutedService) bool { return s.ID == id && s.Failing })
 }
 
 // addProblems adds to the nodes and services of a status what only the list of problems has.
-func addProblems(status cluster.GatewayStatus, problems []cluster.ProblemStatus) {
+func addProblems(status skepapi.GatewayStatus, problems []skepapi.ProblemStatus) {
 	for _, p := range problems {
-		if i := slices.IndexFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.ID == p.NodeID }); i >= 0 {
-			status.Nodes[i].State, status.Nodes[i].Message = cluster.GatewayFailed, p.Reason
+		if i := slices.IndexFunc(status.Nodes, func(n skepapi.GatewayNode) bool { return n.ID == p.NodeID }); i >= 0 {
+			status.Nodes[i].State, status.Nodes[i].Message = skepapi.GatewayFailed, p.Reason
 		}
 		for i, s := range status.Services {
 			if s.ID == p.ServiceID && p.Condition != string(health.Certificate) && !slices.Contains(s.Problems, p.Reason) {
@@ -224,11 +225,11 @@ func addProblems(status cluster.GatewayStatus, problems []cluster.ProblemStatus)
 }
 
 // failing reports whether a status has a failure. It decides for a manager before 1.2, which has no list of problems.
-func failing(status cluster.GatewayStatus) bool {
-	return slices.ContainsFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.State == cluster.GatewayFailed }) ||
-		!slices.ContainsFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.State != cluster.GatewayAbsent }) ||
-		slices.ContainsFunc(status.Certificates.Wildcards, func(w cluster.WildcardStatus) bool { return w.Certificate.Error != "" }) ||
-		slices.ContainsFunc(status.Services, func(s cluster.RoutedService) bool {
-			return s.Failing || slices.ContainsFunc(s.URLs, func(u cluster.RoutedURL) bool { return u.Certificate != nil && u.Certificate.Error != "" })
+func failing(status skepapi.GatewayStatus) bool {
+	return slices.ContainsFunc(status.Nodes, func(n skepapi.GatewayNode) bool { return n.State == skepapi.GatewayFailed }) ||
+		!slices.ContainsFunc(status.Nodes, func(n skepapi.GatewayNode) bool { return n.State != skepapi.GatewayAbsent }) ||
+		slices.ContainsFunc(status.Certificates.Wildcards, func(w skepapi.WildcardStatus) bool { return w.Certificate.Error != "" }) ||
+		slices.ContainsFunc(status.Services, func(s skepapi.RoutedService) bool {
+			return s.Failing || slices.ContainsFunc(s.URLs, func(u skepapi.RoutedURL) bool { return u.Certificate != nil && u.Certificate.Error != "" })
 		})
 }

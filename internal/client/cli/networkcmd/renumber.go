@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/exitcode"
 	"github.com/skep-dev/skep/internal/client/stack"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // renumberWait limits the wait for the tasks of a renumbered network.
@@ -66,8 +66,8 @@ func renumber(ctx context.Context, docker command.Cli, name string, o renumberOp
 		return fmt.Errorf("only the ingress network can be renumbered: remove %s and create it again", name)
 	}
 	const path = "/skep/ingress/renumber"
-	var plan cluster.Renumbering
-	if err := rawapi.CallJSON(ctx, docker.Client(), "POST", path, cluster.RenumberRequest{Subnet: o.subnet, DryRun: true}, &plan); err != nil {
+	var plan skepapi.Renumbering
+	if err := rawapi.CallJSON(ctx, docker.Client(), "POST", path, skepapi.RenumberRequest{Subnet: o.subnet, DryRun: true}, &plan); err != nil {
 		return err
 	}
 	if plan.To == plan.From {
@@ -84,7 +84,7 @@ func renumber(ctx context.Context, docker command.Cli, name string, o renumberOp
 				return err
 			}
 		}
-		if err := rawapi.CallJSON(ctx, docker.Client(), "POST", path, cluster.RenumberRequest{Subnet: o.subnet}, nil); err != nil {
+		if err := rawapi.CallJSON(ctx, docker.Client(), "POST", path, skepapi.RenumberRequest{Subnet: o.subnet}, nil); err != nil {
 			return err
 		}
 	}
@@ -95,10 +95,10 @@ func renumber(ctx context.Context, docker command.Cli, name string, o renumberOp
 }
 
 // awaitIngress waits until all services serve in the new subnet. It outlasts errors, such as a change of the leader.
-func awaitIngress(ctx context.Context, docker command.Cli, plan cluster.Renumbering) error {
+func awaitIngress(ctx context.Context, docker command.Cli, plan skepapi.Renumbering) error {
 	deadline, shown := time.After(renumberWait), map[string]bool{}
 	for {
-		var status cluster.Renumbering
+		var status skepapi.Renumbering
 		err := rawapi.GetJSON(ctx, docker.Client(), "/skep/ingress", &status)
 		switch {
 		case err != nil:

@@ -28,6 +28,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -185,7 +186,7 @@ const (
 
 // examine returns the findings about the swarm's networks and about some hosts. A manager's doctor also repeats the problems
 // of services and of other nodes, which must not fail the command.
-func examine(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) ([]cluster.Finding, error) {
+func examine(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) ([]skepapi.Finding, error) {
 	all, err := systemcmd.Examine(ctx, manager, "/doctor/network")
 	problems, _ := statuscmd.Problems(ctx, manager) // after an error all findings count
 	for _, name := range slices.Sorted(maps.Keys(daemons)) {
@@ -212,8 +213,8 @@ func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClien
 		if err != nil {
 			return fmt.Errorf("the hosts are in the swarm, but their checks could not be run: %w", err)
 		}
-		problems = slices.DeleteFunc(problems, func(f cluster.Finding) bool { return f.Level == cluster.FindingOK })
-		hasErrors := slices.ContainsFunc(problems, func(f cluster.Finding) bool { return f.Level == cluster.FindingError })
+		problems = slices.DeleteFunc(problems, func(f skepapi.Finding) bool { return f.Level == skepapi.FindingOK })
+		hasErrors := slices.ContainsFunc(problems, func(f skepapi.Finding) bool { return f.Level == skepapi.FindingError })
 		if hasErrors && try < doctorTries {
 			if err := poll.Sleep(ctx, doctorPause); err != nil {
 				return err

@@ -18,6 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 const (
@@ -34,7 +36,7 @@ without data. Tasks with data stop, and start again on the same node. The manage
 so it goes on if this command is interrupted.`,
 		DisableFlagsInUseLine: true,
 	}
-	var req cluster.RebootRequest
+	var req skepapi.RebootRequest
 	f := cmd.Flags()
 	f.BoolVarP(&req.All, "all", "a", false, "Reboot all nodes")
 	f.BoolVar(&req.Force, "force", false, "Reboot although a node is down or a service lacks replicas")
@@ -53,7 +55,7 @@ so it goes on if this command is interrupted.`,
 		if err := ConfirmReboots(ctx, docker, req, *yes || *dryRun); err != nil || *dryRun {
 			return err
 		}
-		var plan cluster.RebootPlan
+		var plan skepapi.RebootPlan
 		if err := rawapi.CallJSON(ctx, docker.Client(), "POST", rebootsPath, req, &plan); err != nil || *detach {
 			return err
 		}
@@ -68,8 +70,8 @@ so it goes on if this command is interrupted.`,
 
 // ConfirmReboots prints what a request would do, and asks on a terminal. Without one, a swarm that would lose its leader
 // needs yes.
-func ConfirmReboots(ctx context.Context, docker command.Cli, req cluster.RebootRequest, yes bool) error {
-	var plan cluster.RebootPlan
+func ConfirmReboots(ctx context.Context, docker command.Cli, req skepapi.RebootRequest, yes bool) error {
+	var plan skepapi.RebootPlan
 	req.DryRun = true
 	if err := rawapi.CallJSON(ctx, docker.Client(), "POST", rebootsPath, req, &plan); err != nil {
 		return err
@@ -88,7 +90,7 @@ func ConfirmReboots(ctx context.Context, docker command.Cli, req cluster.RebootR
 	return nil
 }
 
-func nodeNames(all []cluster.RebootStatus) string {
+func nodeNames(all []skepapi.RebootStatus) string {
 	var names []string
 	for _, n := range all {
 		names = append(names, sanitize.Line(n.Node))
@@ -97,7 +99,7 @@ func nodeNames(all []cluster.RebootStatus) string {
 }
 
 func cancelReboots(ctx context.Context, docker command.Cli) error {
-	var canceled []cluster.RebootStatus
+	var canceled []skepapi.RebootStatus
 	if err := rawapi.CallJSON(ctx, docker.Client(), "POST", rebootsPath+"/cancel", nil, &canceled); err != nil {
 		return err
 	}
@@ -112,7 +114,7 @@ func cancelReboots(ctx context.Context, docker command.Cli) error {
 // rebootWatch prints the steps of reboots until they are over.
 type rebootWatch struct {
 	docker  command.Cli
-	left    []cluster.RebootStatus // the nodes that are not done, as they were before the request
+	left    []skepapi.RebootStatus // the nodes that are not done, as they were before the request
 	printed map[string]bool
 }
 
@@ -121,7 +123,7 @@ func (w *rebootWatch) run(ctx context.Context) error {
 	return poll.Until(ctx, 500*time.Millisecond, func() (bool, error) {
 		asking, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
-		var all []cluster.RebootStatus
+		var all []skepapi.RebootStatus
 		if err := rawapi.GetJSON(asking, w.docker.Client(), rebootsPath, &all); err == nil {
 			answered = time.Now()
 			return w.update(all)
@@ -132,15 +134,15 @@ func (w *rebootWatch) run(ctx context.Context) error {
 	})
 }
 
-func (w *rebootWatch) update(all []cluster.RebootStatus) (done bool, err error) {
-	byID := map[string]cluster.RebootStatus{}
+func (w *rebootWatch) update(all []skepapi.RebootStatus) (done bool, err error) {
+	byID := map[string]skepapi.RebootStatus{}
 	for _, n := range all {
 		if byID[n.NodeID] = n; n.Err != "" {
 			return false, w.failure("the reboot of %s failed: %s. See 'skep status'", n.Node, n.Err)
 		}
 	}
 	canceled := false
-	w.left = slices.DeleteFunc(w.left, func(before cluster.RebootStatus) bool {
+	w.left = slices.DeleteFunc(w.left, func(before skepapi.RebootStatus) bool {
 		switch n, exists := byID[before.NodeID]; {
 		case exists && !n.Completed.Equal(before.Completed):
 			w.print(n, "done")
@@ -148,9 +150,9 @@ func (w *rebootWatch) update(all []cluster.RebootStatus) (done bool, err error) 
 		case n.Phase == cluster.RebootNone:
 			canceled = true
 		case n.Phase == cluster.RebootStarting && n.Waits != "":
-			w.print(n, "back, "+cluster.WaitsFor+n.Waits)
+			w.print(n, "back, "+statustext.WaitsFor+n.Waits)
 		case n.Waits != "":
-			w.print(n, cluster.WaitsFor+n.Waits)
+			w.print(n, statustext.WaitsFor+n.Waits)
 		case n.Phase == cluster.RebootOrdered:
 			w.print(n, "rebooting")
 		}
@@ -162,7 +164,7 @@ func (w *rebootWatch) update(all []cluster.RebootStatus) (done bool, err error) 
 	return len(w.left) == 0, nil
 }
 
-func (w *rebootWatch) print(n cluster.RebootStatus, text string) {
+func (w *rebootWatch) print(n skepapi.RebootStatus, text string) {
 	if line := sanitize.Line(n.Node + ": " + text); !w.printed[line] {
 		w.printed[line] = true
 		fmt.Fprintln(w.docker.Out(), line)

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/sshcontext"
@@ -19,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -74,9 +76,9 @@ func keptOn(ctx context.Context, docker command.Cli, ref string) ([]string, erro
 	if err != nil {
 		return nil, err
 	}
-	var all []cluster.NodeVolume
+	var all []skepapi.NodeVolume
 	err = rawapi.GetJSON(ctx, docker.Client(), "/skep/volumes", &all)
-	return withHeading(n.Node.Description.Hostname, cluster.KeptOn(all, n.Node.ID, n.Node.Status.State == swarm.NodeStateDown)), err
+	return withHeading(n.Node.Description.Hostname, advice.KeptOn(all, n.Node.ID, n.Node.Status.State == swarm.NodeStateDown)), err
 }
 
 // keptHere returns the lines of the warning about the daemon's own node. A worker knows neither services nor backups.
@@ -107,7 +109,7 @@ func keptHere(ctx context.Context, docker command.Cli) []string {
 func withHeading(node string, lines []string) (all []string) {
 	for _, line := range lines {
 		if all == nil {
-			all = []string{"WARNING: " + cluster.KeptHeading(node)}
+			all = []string{"WARNING: " + advice.KeptHeading(node)}
 		}
 		all = append(all, "  "+line)
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // drainWaits adds the flag --wait to docker's `node update`, and says what a drain does with volumes.
@@ -234,7 +235,7 @@ func alive(s swarm.TaskState) bool {
 
 // warnOfData says what a drain does with the volumes of a node. Errors are left to the drain itself.
 func warnOfData(ctx context.Context, docker command.Cli, node string) {
-	var all []cluster.NodeVolume
+	var all []skepapi.NodeVolume
 	n, err := docker.Client().NodeInspect(ctx, node, client.NodeInspectOptions{})
 	if err != nil || rawapi.GetJSON(ctx, docker.Client(), "/skep/volumes", &all) != nil {
 		return
@@ -245,12 +246,12 @@ func warnOfData(ctx context.Context, docker command.Cli, node string) {
 		case v.DrainObstacle != "":
 			fmt.Fprintln(docker.Err(), sanitize.Text("WARNING: "+services+" stays on "+v.Node+" for now, because its volume "+v.Name+
 				" cannot move: "+v.DrainObstacle+"."))
-		case v.OnDrain == cluster.DrainMoves:
+		case v.OnDrain == skepapi.DrainMoves:
 			fmt.Fprintln(docker.Err(), sanitize.Text("Volume "+v.Name+" moves with "+services+", which runs here until the data is copied."))
-		case v.OnDrain == cluster.DrainStays:
+		case v.OnDrain == skepapi.DrainStays:
 			fmt.Fprintln(docker.Err(), sanitize.Text("WARNING: "+services+" stays on "+v.Node+", because it writes to the directory "+v.Directory+
 				". To move it, copy the directory and run 'skep volume move --existing "+v.Name+" NODE'."))
-		case v.OnDrain == cluster.DrainLeaves:
+		case v.OnDrain == skepapi.DrainLeaves:
 			fmt.Fprintln(docker.Err(), sanitize.Text("WARNING: "+services+" will be without the data of its volume "+v.Name+
 				" on any other node: that stays on "+v.Node+". 'skep service update --keep-data' before a drain takes the data along."))
 		}
@@ -260,7 +261,7 @@ func warnOfData(ctx context.Context, docker command.Cli, node string) {
 // moves returns the progress or the failure of a move of volumes from the node, or "". It returns an error if an
 // automatic move has kept failing for StuckTime.
 func (d *drain) moves(ctx context.Context) (string, error) {
-	var all []cluster.TransferStatus
+	var all []skepapi.TransferStatus
 	if err := rawapi.GetJSON(ctx, d.api, "/skep/transfers", &all); errdefs.IsNotImplemented(err) {
 		return "", nil
 	} else if err != nil {

@@ -21,8 +21,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -32,19 +32,19 @@ const (
 
 // Extend adds the flag --nodes to docker's commands about managed plugins.
 func Extend(docker *command.DockerCli, group *cobra.Command) {
-	for name, action := range map[string]cluster.PluginAction{
-		"install": cluster.PluginInstall, "upgrade": cluster.PluginUpgrade, "set": cluster.PluginSet,
-		"enable": cluster.PluginEnable, "disable": cluster.PluginDisable, "rm": cluster.PluginRemove,
+	for name, action := range map[string]skepapi.PluginAction{
+		"install": skepapi.PluginInstall, "upgrade": skepapi.PluginUpgrade, "set": skepapi.PluginSet,
+		"enable": skepapi.PluginEnable, "disable": skepapi.PluginDisable, "rm": skepapi.PluginRemove,
 	} {
 		cmd := dockerlib.Child(group, name)
 		var own []string // the flags that only work with --nodes
 		f := cmd.Flags()
 		nodes := f.Bool("nodes", false, "Apply this to all nodes of the swarm, also to those that join later")
-		if action == cluster.PluginInstall || action == cluster.PluginUpgrade {
+		if action == skepapi.PluginInstall || action == skepapi.PluginUpgrade {
 			f.Bool("with-registry-auth", false, "With --nodes: send your credentials for the registry to the nodes")
 			own = append(own, "with-registry-auth")
 		}
-		if f.Lookup("force") == nil && action != cluster.PluginEnable {
+		if f.Lookup("force") == nil && action != skepapi.PluginEnable {
 			f.BoolP("force", "f", false, "With --nodes: restart the plugin even where containers use it")
 			own = append(own, "force")
 		}
@@ -64,21 +64,21 @@ func Extend(docker *command.DockerCli, group *cobra.Command) {
 }
 
 // changeOnNodes changes plugins in the swarm, and waits for the nodes.
-func changeOnNodes(cmd *cobra.Command, docker command.Cli, action cluster.PluginAction, args []string) (failed error) {
+func changeOnNodes(cmd *cobra.Command, docker command.Cli, action skepapi.PluginAction, args []string) (failed error) {
 	flag := func(name string) bool { set, _ := cmd.Flags().GetBool(name); return set } // false if the command lacks it
-	c := cluster.PluginChange{Action: action, Name: args[0], Force: flag("force"), WithRegistryAuth: flag("with-registry-auth")}
+	c := skepapi.PluginChange{Action: action, Name: args[0], Force: flag("force"), WithRegistryAuth: flag("with-registry-auth")}
 	switch action {
-	case cluster.PluginInstall:
+	case skepapi.PluginInstall:
 		c.Name, _ = cmd.Flags().GetString("alias")
 		c.Remote, c.Settings, c.Disabled = args[0], args[1:], flag("disable")
-	case cluster.PluginUpgrade:
+	case skepapi.PluginUpgrade:
 		if len(args) < 2 {
 			return errors.New("--nodes needs the name in the registry too: plugin upgrade --nodes PLUGIN REMOTE")
 		}
 		c.Remote = args[1]
-	case cluster.PluginSet:
+	case skepapi.PluginSet:
 		c.Settings = args[1:]
-	case cluster.PluginRemove:
+	case skepapi.PluginRemove:
 		for _, c.Name = range args {
 			failed = errors.Join(failed, sendPluginChange(cmd.Context(), docker, c, false))
 		}
@@ -89,7 +89,7 @@ func changeOnNodes(cmd *cobra.Command, docker command.Cli, action cluster.Plugin
 
 // sendPluginChange sends a change to the managers and waits for the nodes. Unless granted is set, it first asks the user
 // to grant the privileges of a plugin that is installed or upgraded.
-func sendPluginChange(ctx context.Context, docker command.Cli, c cluster.PluginChange, granted bool) error {
+func sendPluginChange(ctx context.Context, docker command.Cli, c skepapi.PluginChange, granted bool) error {
 	header := http.Header{}
 	if c.Remote != "" {
 		auth, err := command.RetrieveAuthTokenFromImage(docker.ConfigFile(), c.Remote)
@@ -111,7 +111,7 @@ func sendPluginChange(ctx context.Context, docker command.Cli, c cluster.PluginC
 	if err != nil {
 		return err
 	}
-	var written cluster.PluginRevision
+	var written skepapi.PluginRevision
 	if err := callRegistryRoute(ctx, docker, "POST", swarmPluginsPath, nil, header, bytes.NewReader(body), &written); err != nil {
 		return err
 	}

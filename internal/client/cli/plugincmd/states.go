@@ -15,9 +15,9 @@ import (
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/display"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // listsPluginsOfNodes adds the flag --nodes to docker's `plugin ls`.
@@ -35,7 +35,7 @@ func listsPluginsOfNodes(docker command.Cli, list *cobra.Command) {
 		if i := slices.IndexFunc(others, cmd.Flags().Changed); i >= 0 {
 			return fmt.Errorf("--%s cannot be used with --nodes", others[i])
 		}
-		var states []cluster.PluginState
+		var states []skepapi.PluginState
 		if err := rawapi.GetJSON(cmd.Context(), docker.Client(), swarmPluginsPath, &states); err != nil {
 			return err
 		}
@@ -62,10 +62,10 @@ const maxUnknownTime = 20 * time.Second
 
 // waitForPlugin prints the outcome of a revision on each node, and returns an error unless all nodes that are up have
 // applied it.
-func waitForPlugin(ctx context.Context, docker command.Cli, written cluster.PluginRevision) error {
+func waitForPlugin(ctx context.Context, docker command.Cli, written skepapi.PluginRevision) error {
 	printed, failed, began := map[string]bool{}, 0, time.Now()
 	for delay := 100 * time.Millisecond; ; delay = min(2*delay, time.Second) {
-		var states []cluster.PluginState
+		var states []skepapi.PluginState
 		if err := rawapi.GetJSON(ctx, docker.Client(), swarmPluginsPath, &states); err != nil {
 			return fmt.Errorf("the change is stored, but its outcome is unknown: %w", err)
 		}
@@ -76,8 +76,8 @@ func waitForPlugin(ctx context.Context, docker command.Cli, written cluster.Plug
 				continue
 			case s.Revision != written.Revision:
 				return errors.New("another client has changed the plugin meanwhile; see 'skep plugin ls --nodes'")
-			case s.State == cluster.PluginPending, s.State == cluster.PluginStarting,
-				s.State == cluster.PluginUnknown && time.Since(began) < maxUnknownTime:
+			case s.State == skepapi.PluginPending, s.State == skepapi.PluginStarting,
+				s.State == skepapi.PluginUnknown && time.Since(began) < maxUnknownTime:
 				waiting = true
 				continue
 			case s.Err != "":
@@ -99,11 +99,11 @@ func waitForPlugin(ctx context.Context, docker command.Cli, written cluster.Plug
 	}
 }
 
-func outcomeOnNode(s cluster.PluginState) string {
+func outcomeOnNode(s skepapi.PluginState) string {
 	switch {
-	case s.State == cluster.PluginNodeDown:
+	case s.State == skepapi.PluginNodeDown:
 		return "the node is down, and gets the change when it returns"
-	case s.State == cluster.PluginWaiting:
+	case s.State == skepapi.PluginWaiting:
 		return s.State + ": " + s.Err + "; end that use, or repeat the command with --force"
 	case s.Err != "":
 		return s.State + ": " + s.Err

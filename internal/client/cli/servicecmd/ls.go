@@ -16,6 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/statuscmd"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -36,7 +38,7 @@ func explainReplicas(docker *command.DockerCli, ls *cobra.Command) {
 			all, _ := docker.Client().ServiceList(cmd.Context(), client.ServiceListOptions{}) // after an error the table stays
 			for _, s := range all.Items {
 				waiting[s.Spec.Name] = s.JobStatus != nil && s.JobStatus.LastExecution.IsZero() &&
-					cluster.ReasonOfUpdate(s.UpdateStatus) == cluster.AwaitsSchedule
+					statustext.ReasonOfUpdate(s.UpdateStatus) == statustext.AwaitsSchedule
 			}
 		}
 		for line := range strings.Lines(table.String()) {
@@ -48,7 +50,7 @@ func explainReplicas(docker *command.DockerCli, ls *cobra.Command) {
 			fmt.Fprint(out, line)
 		}
 		if err == nil {
-			statuscmd.Warn(cmd.Context(), docker.Err(), docker.Client(), func(p *cluster.ProblemStatus) bool {
+			statuscmd.Warn(cmd.Context(), docker.Err(), docker.Client(), func(p *skepapi.ProblemStatus) bool {
 				return p.ServiceID != "" && listed[p.Name] || p.Condition == string(health.Gateway) && listed[cluster.GatewayService]
 			})
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -40,7 +41,7 @@ volumes only with --volumes. The service itself need not be running.
 The exit code is that of the command, or 125 if it could not run to its end.`
 
 func runCommand(docker command.Cli) *cobra.Command {
-	var req cluster.RunRequest
+	var req skepapi.RunRequest
 	var entrypoint string
 	env := opts.NewListOpts(opts.ValidateEnv)
 	cmd := &cobra.Command{
@@ -77,7 +78,7 @@ func runCommand(docker command.Cli) *cobra.Command {
 }
 
 // runOneOff creates the job of a command. It removes the job again unless the command has started detached.
-func runOneOff(ctx context.Context, docker command.Cli, service string, req cluster.RunRequest) (err error) {
+func runOneOff(ctx context.Context, docker command.Cli, service string, req skepapi.RunRequest) (err error) {
 	if err := docker.In().CheckTty(req.Stdin && !req.Detach, req.TTY); err != nil {
 		return err
 	}
@@ -111,7 +112,7 @@ func runOneOff(ctx context.Context, docker command.Cli, service string, req clus
 
 // oneOff is the job of a one-off command.
 type oneOff struct {
-	cluster.RunResponse
+	skepapi.RunResponse
 	docker command.Cli
 	api    client.APIClient
 }

@@ -14,12 +14,14 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -74,9 +76,9 @@ func confirmSharing(ctx context.Context, docker command.Cli, spec swarm.ServiceS
 		return nil
 	}
 	spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
-	var volumes []cluster.NodeVolume
+	var volumes []skepapi.NodeVolume
 	_ = rawapi.GetJSON(ctx, docker.Client(), "/skep/volumes", &volumes) // the label alone keeps a volume too
-	question := cluster.SharingQuestion(&spec, volumes)
+	question := advice.SharingQuestion(&spec, volumes)
 	if question == "" {
 		return nil
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -35,12 +36,12 @@ func impact(ctx context.Context, api client.APIClient, h cluster.Happening, stac
 	q := url.Values{
 		"since": {from.Add(-step).Format(time.RFC3339)}, "until": {until.Format(time.RFC3339)}, "steps": {"2"}, "stack": stack,
 	}
-	var f cluster.Figures
+	var f skepapi.Figures
 	if rawapi.GetJSON(ctx, api, "/skep/figures?"+q.Encode(), &f) != nil {
 		return ""
 	}
 	if ofOneService := h.Condition == string(health.Site) || h.Condition == string(health.Routes); ofOneService {
-		f.Series = slices.DeleteFunc(f.Series, func(s cluster.FigureSeries) bool { return s.Service != h.Name })
+		f.Series = slices.DeleteFunc(f.Series, func(s skepapi.FigureSeries) bool { return s.Service != h.Name })
 	}
 	var requests, refused, failed [2]int // before and during
 	for _, s := range f.Series {
@@ -69,7 +70,7 @@ func count(value float32) int {
 
 // showFigures prints a row for each step, service and node.
 func showFigures(ctx context.Context, docker command.Cli, q url.Values, asJSON bool) error {
-	var f cluster.Figures
+	var f skepapi.Figures
 	q.Set("steps", "24")
 	if err := rawapi.GetJSON(ctx, docker.Client(), "/skep/figures?"+q.Encode(), &f); err != nil {
 		return err

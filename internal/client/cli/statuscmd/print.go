@@ -14,6 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -67,8 +69,8 @@ func (p printer) report(r report) {
 	problems := overview.Problems{List: r.Problems}
 	incidents := problems.WithoutNotes().Incidents()
 	printFirst(p, incidents, maxIncidents, "", p.incident)
-	notes := problems.Filter(func(n *cluster.ProblemStatus) bool { return n.Severity == cluster.SeverityNote })
-	printFirst(p, notes.List, maxRows, "      ", func(n cluster.ProblemStatus) {
+	notes := problems.Filter(func(n *skepapi.ProblemStatus) bool { return n.Severity == skepapi.SeverityNote })
+	printFirst(p, notes.List, maxRows, "      ", func(n skepapi.ProblemStatus) {
 		if p.line("Note: %s", n.Title); p.all || n.Condition == string(health.Writes) {
 			p.line("      %s", n.Warning)
 		}
@@ -119,12 +121,12 @@ func (p printer) section(title string, items []item) {
 }
 
 // risks prints the first risks of each kind, or all with their advice.
-func (p printer) risks(all []cluster.Risk) {
+func (p printer) risks(all []skepapi.Risk) {
 	if len(all) == 0 {
 		return
 	}
 	p.line("If one server is lost:")
-	counts, hidden := map[cluster.RiskKind]int{}, 0
+	counts, hidden := map[skepapi.RiskKind]int{}, 0
 	for _, r := range all {
 		if counts[r.Kind]++; p.all {
 			p.line("  %s\n    %s", r.Text, r.Advice)
@@ -146,10 +148,10 @@ func (p printer) incident(in overview.Incident) {
 	if in.Check != "" {
 		p.line("  Last check: %s", in.Check)
 	}
-	printFirst(p, in.Consequences, maxRows, "              ", func(c cluster.ProblemStatus) {
+	printFirst(p, in.Consequences, maxRows, "              ", func(c skepapi.ProblemStatus) {
 		// A replica that cannot run elsewhere has remedies of its own, such as a restore.
 		if p.line("  Leads to:   %s", c.Title); p.all || c.Condition == string(health.Replicas) {
-			p.line("              %s", strings.TrimSuffix(c.Reason+cluster.LastCheck+c.Check, cluster.LastCheck))
+			p.line("              %s", strings.TrimSuffix(c.Reason+statustext.LastCheck+c.Check, statustext.LastCheck))
 		}
 	})
 	p.line("  What to do: %s\n", in.Advice)

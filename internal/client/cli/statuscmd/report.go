@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -29,8 +30,8 @@ const unknown overview.Mark = "unknown"
 type report struct {
 	State                                   overview.Mark
 	Nodes, Stacks, Services, Sites, Backups []item
-	Problems                                []cluster.ProblemStatus
-	Risks                                   []cluster.Risk
+	Problems                                []skepapi.ProblemStatus
+	Risks                                   []skepapi.Risk
 	Receivers                               *int // nil if the number is unknown
 	Mutes                                   []cluster.Mute
 	Unknown                                 []string
@@ -57,10 +58,10 @@ type answers struct {
 	services []swarm.Service
 	tasks    map[string][]swarm.Task // see oneShotTasks
 	stacks   []cluster.StackStatus
-	gateway  cluster.GatewayStatus
+	gateway  skepapi.GatewayStatus
 	backups  []cluster.Backup
-	alerts   *cluster.AlertList
-	risks    []cluster.Risk
+	alerts   *skepapi.AlertList
+	risks    []skepapi.Risk
 	timeline []cluster.Happening
 	failures []string // of the requests that got no answer
 }
@@ -118,8 +119,8 @@ func (a *answers) leaderless() bool { return a.problems.OfKind(health.NoLeader).
 
 func (a *answers) report(now time.Time) report {
 	r := report{
-		State: overview.Good, Sites: a.siteItems(), Backups: a.backupItems(now), Mutes: []cluster.Mute{}, Risks: append([]cluster.Risk{}, a.risks...),
-		Problems: append([]cluster.ProblemStatus{}, a.problems.List...), Unknown: append([]string{}, a.failures...),
+		State: overview.Good, Sites: a.siteItems(), Backups: a.backupItems(now), Mutes: []cluster.Mute{}, Risks: append([]skepapi.Risk{}, a.risks...),
+		Problems: append([]skepapi.ProblemStatus{}, a.problems.List...), Unknown: append([]string{}, a.failures...),
 		LastDay: pastTrouble(a.timeline), unready: a.unreadyServices(),
 	}
 	for _, n := range a.nodes {

@@ -19,8 +19,8 @@ import (
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/exitcode"
 	"github.com/skep-dev/skep/internal/client/overview"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -89,7 +89,7 @@ func Problems(ctx context.Context, api client.APIClient) (overview.Problems, err
 }
 
 // Warn prints a line for each error or warning of the swarm that keep selects. It prints nothing without a quick answer.
-func Warn(ctx context.Context, out io.Writer, api client.APIClient, keep func(*cluster.ProblemStatus) bool) {
+func Warn(ctx context.Context, out io.Writer, api client.APIClient, keep func(*skepapi.ProblemStatus) bool) {
 	ctx, cancel := context.WithTimeout(ctx, detailTime)
 	defer cancel()
 	all, _ := Problems(ctx, api)
@@ -100,4 +100,4 @@ func Warn(ctx context.Context, out io.Writer, api client.APIClient, keep func(*c
 }
 
 // OfInfrastructure reports whether a problem is about nodes or the whole swarm, so that it can hold up any command that waits.
-func OfInfrastructure(p *cluster.ProblemStatus) bool { return p.ServiceID == "" && p.Stack == "" }
+func OfInfrastructure(p *skepapi.ProblemStatus) bool { return p.ServiceID == "" && p.Stack == "" }

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -96,7 +97,7 @@ func impacts(ctx context.Context, api client.APIClient, all []cluster.Happening,
 	const maxConcurrentRequests = 4
 	group.SetLimit(maxConcurrentRequests)
 	for i, h := range slices.Backward(all) {
-		if mayAffectRequests(h) && time.Since(h.Time) < cluster.FigureAge && asked < maxImpacts {
+		if mayAffectRequests(h) && time.Since(h.Time) < skepapi.FigureAge && asked < maxImpacts {
 			asked++
 			group.Go(func() error {
 				texts[i] = impact(ctx, api, h, stack)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/nodecmd"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -33,7 +33,7 @@ func takesSwarmLabels(docker *command.DockerCli, update *cobra.Command) {
 			if err := labels.Parse(set).Err(labels.RebootWindow); err != nil {
 				return err
 			}
-			if err := nodecmd.ConfirmReboots(cmd.Context(), docker, cluster.RebootRequest{All: true, Force: true}, *yes); err != nil {
+			if err := nodecmd.ConfirmReboots(cmd.Context(), docker, skepapi.RebootRequest{All: true, Force: true}, *yes); err != nil {
 				return err
 			}
 		}

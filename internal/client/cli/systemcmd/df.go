@@ -14,8 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/exitcode"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Extend adds the flag --nodes to docker's `system df`.
@@ -30,7 +30,7 @@ func Extend(docker *command.DockerCli, group *cobra.Command) {
 		if cmd.Flags().Changed("verbose") || format != "" && format != "json" {
 			return errors.New("--nodes takes no other option than --format json")
 		}
-		var all []cluster.NodeDisk
+		var all []skepapi.NodeDisk
 		if err := rawapi.GetJSON(cmd.Context(), docker.Client(), "/skep/disks?details=1", &all); err != nil {
 			return err
 		}
@@ -45,7 +45,7 @@ func Extend(docker *command.DockerCli, group *cobra.Command) {
 	})
 }
 
-func printDisks(out io.Writer, all []cluster.NodeDisk) error {
+func printDisks(out io.Writer, all []skepapi.NodeDisk) error {
 	w := display.Table(out, "NODE\tSIZE\tFREE\tIMAGES\tBUILD CACHE\tCONTAINERS\tVOLUMES\tSTILL COPIES\tLOGS\tKEPT LOGS\tRECLAIMABLE")
 	for _, n := range all {
 		row := sanitize.Text(n.Hostname)
@@ -62,7 +62,7 @@ func printDisks(out io.Writer, all []cluster.NodeDisk) error {
 }
 
 // warnOfDisks prints the warnings of nodes. The exit code is 1 if a node has not answered.
-func warnOfDisks(out io.Writer, all []cluster.NodeDisk) (err error) {
+func warnOfDisks(out io.Writer, all []skepapi.NodeDisk) (err error) {
 	for _, n := range all {
 		if n.Warning != "" {
 			fmt.Fprintln(out, sanitize.Text(fmt.Sprintf("WARNING: node %s: %s", n.Hostname, n.Warning)))

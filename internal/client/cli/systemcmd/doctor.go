@@ -15,7 +15,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/exitcode"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // DoctorCommand returns `skep doctor`.
@@ -62,7 +62,7 @@ func examination(docker command.Cli, path string, cmd *cobra.Command) *cobra.Com
 		}
 		bad := 0
 		for _, f := range found {
-			if f.Level == cluster.FindingError {
+			if f.Level == skepapi.FindingError {
 				bad++
 			}
 		}
@@ -78,7 +78,7 @@ func examination(docker command.Cli, path string, cmd *cobra.Command) *cobra.Com
 }
 
 // Examine returns the findings of a daemon.
-func Examine(ctx context.Context, api client.APIClient, path string) (found []cluster.Finding, err error) {
+func Examine(ctx context.Context, api client.APIClient, path string) (found []skepapi.Finding, err error) {
 	if err := rawapi.GetJSON(ctx, api, path, &found); err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func Examine(ctx context.Context, api client.APIClient, path string) (found []cl
 }
 
 // PrintFindings prints findings in the format "table" or "json".
-func PrintFindings(w io.Writer, found []cluster.Finding, format string) error {
+func PrintFindings(w io.Writer, found []skepapi.Finding, format string) error {
 	if format == "json" {
 		e := json.NewEncoder(w)
 		e.SetIndent("", "    ")

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // VolumeNames returns the names of volumes, separated by commas.
@@ -27,7 +28,7 @@ func VolumeNames(volumes []cluster.TransferVolume) string {
 }
 
 // Progress describes what a transfer is doing.
-func Progress(t cluster.TransferStatus) string {
+func Progress(t skepapi.TransferStatus) string {
 	text := VolumeNames(t.Volumes) + ": "
 	switch t.Phase {
 	case cluster.TransferRequested:
@@ -87,12 +88,12 @@ func Await(ctx context.Context, docker command.Cli, ids []string) (failed error)
 	}
 	shown := map[string]seen{}
 	err := Poll(ctx, func() (bool, error) {
-		var all []cluster.TransferStatus
+		var all []skepapi.TransferStatus
 		if err := rawapi.GetJSON(ctx, docker.Client(), "/skep/transfers", &all); err != nil {
 			return false, err
 		}
 		ids = slices.DeleteFunc(ids, func(id string) bool {
-			i := slices.IndexFunc(all, func(t cluster.TransferStatus) bool { return t.ID == id })
+			i := slices.IndexFunc(all, func(t skepapi.TransferStatus) bool { return t.ID == id })
 			if i < 0 {
 				failed = errors.Join(failed, errors.New("the transfer is not listed any more"))
 				return true
@@ -120,7 +121,7 @@ func Await(ctx context.Context, docker command.Cli, ids []string) (failed error)
 
 // outcome prints the result of a transfer, or returns its error, if there is no more to wait for. errDuration is for how
 // long it has had an error.
-func outcome(docker command.Cli, t cluster.TransferStatus, errDuration time.Duration) (over bool, err error) {
+func outcome(docker command.Cli, t skepapi.TransferStatus, errDuration time.Duration) (over bool, err error) {
 	names, is := VolumeNames(t.Volumes), " is "
 	if len(t.Volumes) > 1 {
 		is = " are "

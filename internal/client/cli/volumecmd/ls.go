@@ -15,7 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/display"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // listsNodes adds the flag --nodes to docker's `volume ls`.
@@ -29,7 +29,7 @@ func listsNodes(docker command.Cli, ls *cobra.Command) {
 		if f := cmd.Flags(); f.Changed("filter") || f.Changed("quiet") || f.Changed("cluster") || format != "" && format != "json" {
 			return errors.New("--nodes takes no other option than --format json")
 		}
-		var all []cluster.NodeVolume
+		var all []skepapi.NodeVolume
 		if err := rawapi.GetJSON(cmd.Context(), docker.Client(), "/skep/volumes?size=1", &all); err != nil {
 			return err
 		}
@@ -40,7 +40,7 @@ func listsNodes(docker command.Cli, ls *cobra.Command) {
 	})
 }
 
-func printVolumes(out io.Writer, all []cluster.NodeVolume, now time.Time) error {
+func printVolumes(out io.Writer, all []skepapi.NodeVolume, now time.Time) error {
 	w := display.Table(out, "VOLUME NAME\tNODE\tSIZE\tSERVICE\tLAST BACKUP\tNOTE")
 	for _, v := range all {
 		size, backup := "-", "never"

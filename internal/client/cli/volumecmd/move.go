@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/cli/transferwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // moveCommand returns `skep volume move`.
@@ -29,7 +30,7 @@ move that is still copying, run the command with the node that has the volume no
 The exit code is 1 if nothing has moved, and 2 if the data has moved but a task fails.`,
 		Annotations: map[string]string{"swarm": "manager"},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			req := cluster.MoveRequest{Node: args[1]}
+			req := skepapi.MoveRequest{Node: args[1]}
 			switch {
 			case !cluster.ValidVolumeName(args[0]) || args[1] == "":
 				return fmt.Errorf("%q and %q are no volume and node", args[0], args[1])
@@ -40,7 +41,7 @@ The exit code is 1 if nothing has moved, and 2 if the data has moved but a task 
 			case existing:
 				req.Source = cluster.FromExisting
 			}
-			var t cluster.TransferStatus
+			var t skepapi.TransferStatus
 			if err := rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", "/skep/volumes/"+args[0]+"/move", req, &t); err != nil {
 				return err
 			}
@@ -62,7 +63,7 @@ The exit code is 1 if nothing has moved, and 2 if the data has moved but a task 
 }
 
 // warnOfEmptyVolumes names the volumes that start empty when a transfer brings back others that were set aside.
-func warnOfEmptyVolumes(out io.Writer, t cluster.TransferStatus) {
+func warnOfEmptyVolumes(out io.Writer, t skepapi.TransferStatus) {
 	if !(&cluster.Transfer{Source: t.Source, Volumes: t.Volumes}).Reinstalls() {
 		return
 	}
@@ -85,8 +86,8 @@ kept as NAME.replaced-TIME.`,
 			if !cluster.ValidVolumeName(args[0]) || !cluster.ValidVolumeName(args[1]) {
 				return fmt.Errorf("%q and %q must both be names of volumes", args[0], args[1])
 			}
-			var t cluster.TransferStatus
-			if err := rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", "/skep/volumes/"+args[0]+"/move", cluster.MoveRequest{Name: args[1]}, &t); err != nil {
+			var t skepapi.TransferStatus
+			if err := rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", "/skep/volumes/"+args[0]+"/move", skepapi.MoveRequest{Name: args[1]}, &t); err != nil {
 				return err
 			}
 			return transferwait.Await(cmd.Context(), docker, []string{t.ID})

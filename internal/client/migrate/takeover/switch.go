@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -199,7 +200,7 @@ func (t *takeover) resume(ctx context.Context, name string) error {
 	ctx = context.WithoutCancel(ctx)
 	t.awaitRelease(ctx, name)
 	err := stack.UpdateService(ctx, t.docker.Client(), cluster.GatewayService, func(spec *swarm.ServiceSpec) { setAwaited(spec, "") })
-	var status cluster.GatewayStatus
+	var status skepapi.GatewayStatus
 	if err == nil {
 		status, err = gatewayclient.Await(ctx, t.docker, portGrace)
 	}

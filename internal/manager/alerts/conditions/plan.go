@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -170,7 +171,7 @@ func hook(now time.Time, s *cluster.Service) (failure string, expires time.Time)
 	switch {
 	case s.Hook != nil:
 		failure = s.Hook.Failure
-	case cluster.ReasonOfUpdate(s.Update) == cluster.HookFailed:
+	case statustext.ReasonOfUpdate(s.Update) == statustext.HookFailed:
 		failure = s.Update.Message
 		if u := s.Update; u.State == swarm.UpdateStateRollbackCompleted && u.StartedAt != nil {
 			if expires = reconcile.After(*u.StartedAt, rollbackAge, now); !expires.After(now) {

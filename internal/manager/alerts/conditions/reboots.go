@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -26,7 +28,7 @@ func reboots(now time.Time, v store.View) (found map[health.Kind]map[string]stri
 		case n.Boot.Outdated && !n.Down() && !overdue.After(now):
 			found[health.RebootOverdue][n.ID] = whyNoReboot(v.Cluster(), n)
 		case r.Begun() && r.Waits != "":
-			found[health.Reboot][n.ID] = string(r.Phase) + ", " + cluster.WaitsFor + r.Waits
+			found[health.Reboot][n.ID] = string(r.Phase) + ", " + statustext.WaitsFor + r.Waits
 		case r.Begun():
 			found[health.Reboot][n.ID] = string(r.Phase)
 		case r.Phase == cluster.RebootQueued && r.Waits != "":
@@ -46,5 +48,5 @@ func whyNoReboot(c *cluster.Cluster, n *cluster.Node) string {
 	} else if window != "" {
 		reason = "the reboot window is " + window + ", but not within a day of its last or canceled reboot"
 	}
-	return cmp.Or(n.RebootRefusal(c), reason)
+	return cmp.Or(advice.RebootRefusal(n, c), reason)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -23,7 +24,7 @@ func drill(v store.View) map[string]string {
 	if !v.Cluster().InDrill() {
 		return nil
 	}
-	return map[string]string{"the swarm": cluster.TakeOverCommand("TARGET")}
+	return map[string]string{"the swarm": advice.TakeOverCommand("TARGET")}
 }
 
 // expectsBackups reports whether it is a problem if a service with the label for backups has none. The registry has that
@@ -37,7 +38,7 @@ func displacedTargets(v store.View) map[string]string {
 	found := map[string]string{}
 	for _, t := range store.BackupTargets.List(v) {
 		if t.Displaced && !v.Cluster().InDrill() {
-			found[t.Name] = t.Owner.String()
+			found[t.Name] = advice.TargetOwner(t.Owner)
 		}
 	}
 	return found
@@ -70,7 +71,7 @@ func unloadedDumps(v store.View) map[string]string {
 	}
 	for id, load := range v.Cluster().DumpLoads { // for as long as the transfer is listed
 		if dump := store.Backups.Get(v, id); load.Replaced && dump != nil && store.Transfers.Get(v, load.Undo) != nil {
-			found[dump.Service] = fmt.Sprintf("its dump %.12s was not restored: %s", id, cluster.LoadDumpHint(dump.Service, dump, load))
+			found[dump.Service] = fmt.Sprintf("its dump %.12s was not restored: %s", id, advice.LoadDumpHint(dump.Service, dump, load))
 		}
 	}
 	for id := range v.Cluster().UnloadedDumps {

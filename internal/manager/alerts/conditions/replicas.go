@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 const (
@@ -79,8 +80,8 @@ func startTime(s *cluster.Service) time.Duration {
 
 // waitSuffix turns the error of a task without a node into the rest of the sentence "a replica waits".
 func waitSuffix(st cluster.Status) string {
-	if st.Reason() == cluster.TaskWaits {
-		return " for " + strings.TrimPrefix(st.Err, cluster.WaitsFor)
+	if st.Reason() == statustext.TaskWaits {
+		return " for " + strings.TrimPrefix(st.Err, statustext.WaitsFor)
 	}
 	return ": " + st.Err
 }
@@ -114,7 +115,7 @@ func failing(now time.Time, v store.View, s *cluster.Service, pl slot.Place) (de
 			}
 		}
 		// More time rarely helps a version that is no longer being rolled out.
-		return "a replica keeps failing: " + strings.Replace(reason(v, last), cluster.StartPeriodHint, "", 1), expires
+		return "a replica keeps failing: " + strings.Replace(reason(v, last), statustext.StartPeriodHint, "", 1), expires
 	case failed(last) && next.Desired == cluster.StateReady && next.NotBefore.Sub(next.CreatedAt) > patience:
 		return "a replica has failed and waits for its restart delay: " + reason(v, last), expires
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // rollbackAge is how long an automatic rollback is a condition. A deploy of the old file changes nothing, and so cannot
@@ -48,9 +49,9 @@ func update(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Ta
 	if last != nil {
 		detail += ": " + reason(v, last)
 	}
-	if _, cause, refused := strings.Cut(u.Message, cluster.NoRollback); refused {
+	if _, cause, refused := strings.Cut(u.Message, statustext.NoRollback); refused {
 		cause, _, _ = strings.Cut(cause, "\n") // lines of a log may follow
-		detail += cluster.NoRollback + cause
+		detail += statustext.NoRollback + cause
 	}
 	return detail, wakeAt
 }

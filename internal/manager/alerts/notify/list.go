@@ -7,47 +7,48 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // List returns the present problems and the stored alerts.
-func List(now time.Time, v store.View, all []cluster.ProblemStatus) cluster.AlertList {
-	list := cluster.AlertList{Alerts: []cluster.AlertStatus{}, Mutes: []cluster.Mute{}}
+func List(now time.Time, v store.View, all []skepapi.ProblemStatus) skepapi.AlertList {
+	list := skepapi.AlertList{Alerts: []skepapi.AlertStatus{}, Mutes: []cluster.Mute{}}
 	present := map[string]cluster.Problem{}
 	for _, p := range all {
-		if p.Severity != cluster.SeverityNote {
+		if p.Severity != skepapi.SeverityNote {
 			present[p.Key()] = p.Problem
 		}
 	}
 	for _, a := range store.Alerts.List(v) {
-		s := cluster.AlertStatus{ID: a.ID, Problem: a.Problem, Ended: a.Ended, State: cluster.AlertRecovering}
+		s := skepapi.AlertStatus{ID: a.ID, Problem: a.Problem, Ended: a.Ended, State: skepapi.AlertRecovering}
 		if p, is := present[a.Key()]; !a.Open() {
-			s.State = cluster.AlertResolved
+			s.State = skepapi.AlertResolved
 		} else if is {
-			s.State, s.Reason = cluster.AlertFiring, p.Reason
+			s.State, s.Reason = skepapi.AlertFiring, p.Reason
 			delete(present, a.Key())
 		}
 		if cause := store.Alerts.Get(v, a.Cause); cause != nil {
-			if s.Cause, s.CauseKind = cause.Name, cause.Kind; s.State == cluster.AlertFiring && Muted(v, &cause.Problem, now) {
-				s.State = cluster.AlertMuted
+			if s.Cause, s.CauseKind = cause.Name, cause.Kind; s.State == skepapi.AlertFiring && Muted(v, &cause.Problem, now) {
+				s.State = skepapi.AlertMuted
 			}
 		}
 		list.Alerts = append(list.Alerts, s)
 	}
 	for _, p := range present {
-		s := cluster.AlertStatus{Problem: p, State: cluster.AlertPending}
+		s := skepapi.AlertStatus{Problem: p, State: skepapi.AlertPending}
 		if p.Kind == health.NoLeader.Alert() { // see Leaderless
-			s.State = cluster.AlertFiring
+			s.State = skepapi.AlertFiring
 		}
 		list.Alerts = append(list.Alerts, s)
 	}
 	for i, s := range list.Alerts {
-		if (s.State == cluster.AlertFiring || s.State == cluster.AlertPending) && Muted(v, &s.Problem, now) {
-			list.Alerts[i].State = cluster.AlertMuted
+		if (s.State == skepapi.AlertFiring || s.State == skepapi.AlertPending) && Muted(v, &s.Problem, now) {
+			list.Alerts[i].State = skepapi.AlertMuted
 		}
 	}
 	// Alerts that have not ended come first, the oldest first; then the ended ones, the latest first.
-	slices.SortFunc(list.Alerts, func(a, b cluster.AlertStatus) int {
+	slices.SortFunc(list.Alerts, func(a, b skepapi.AlertStatus) int {
 		if a.Ended.IsZero() != b.Ended.IsZero() {
 			return a.Ended.Compare(b.Ended)
 		}

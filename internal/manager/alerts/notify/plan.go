@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -71,7 +72,7 @@ func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (tod
 			x.open[a.Key()] = edit(a)
 		}
 	}
-	found = slices.DeleteFunc(found, func(p problems.Found) bool { return p.Severity == cluster.SeverityNote })
+	found = slices.DeleteFunc(found, func(p problems.Found) bool { return p.Severity == skepapi.SeverityNote })
 	x.observe(found)
 	if now.Sub(p.began) >= x.delay/8 { // a new leader opens no alert until the nodes have had time to report
 		x.replace(found)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -32,14 +33,14 @@ func Explain(v store.View, all []Found) {
 	}
 	causes := map[*Found]*Found{}
 	for i := range all {
-		if p := &all[i]; p.Severity != cluster.SeverityNote {
+		if p := &all[i]; p.Severity != skepapi.SeverityNote {
 			causes[p] = causeOf(v, p, byKind)
 		}
 	}
 	for p, c := range causes {
 		for p.Cause = ""; c != nil; c = causes[c] { // the table has no cycle
 			p.Cause = c.Key()
-			if p.Severity == cluster.SeverityError {
+			if p.Severity == skepapi.SeverityError {
 				c.Severity = p.Severity
 			}
 		}

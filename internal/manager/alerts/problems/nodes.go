@@ -9,6 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -34,8 +35,8 @@ func conditionsOf(n *cluster.Node, report []health.Condition) (all []health.Cond
 // lostNode returns the problem of a node that is down, or of a manager that is reported as unreachable.
 func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, delay time.Duration) (p Found, lost bool) {
 	unreachable := indexOfUnreachable(conditions, n)
-	neverJoined := n.Description == nil && n.Manager == nil                                    // the answer to its join was lost
-	if !n.Down() && unreachable < 0 || n.Departed() || neverJoined || n.RebootOrder() != nil { // a reboot has its own deadline
+	neverJoined := n.Description == nil && n.Manager == nil                               // the answer to its join was lost
+	if !n.Down() && unreachable < 0 || n.Departed() || neverJoined || n.RebootOrdered() { // a reboot has its own deadline
 		return p, false
 	}
 	c := health.Condition{Kind: health.NodeDown, About: n.ID, Detail: n.Status.Message, Since: n.Status.Since}
@@ -84,7 +85,7 @@ func quorum(v store.View, conditions []health.Condition) string {
 }
 
 // NoLeader returns the problem of a manager without a leader. conditions are those of its host.
-func NoLeader(manager string, conditions []health.Condition) cluster.ProblemStatus {
+func NoLeader(manager string, conditions []health.Condition) skepapi.ProblemStatus {
 	own := health.Condition{Kind: health.NoLeader, About: "this node", Detail: "no manager answers as the leader"}
 	var unreachable []string
 	for _, c := range conditions {

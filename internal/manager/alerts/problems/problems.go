@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -33,7 +34,7 @@ type Source struct {
 
 // Found is a present problem, with what the planner of alerts needs.
 type Found struct {
-	cluster.ProblemStatus
+	skepapi.ProblemStatus
 	// Delay is how long the problem must last before it is sent.
 	Delay time.Duration
 	// Attempt is when a failed update began. It tells a second failure from the first, which may still be reported.
@@ -56,7 +57,7 @@ func DelayOf(v store.View) time.Duration {
 }
 
 // List returns the problems with their causes, the most severe first.
-func (s Source) List(now time.Time, v store.View) []cluster.ProblemStatus {
+func (s Source) List(now time.Time, v store.View) []skepapi.ProblemStatus {
 	found, open := s.Find(v), map[string]time.Time{}
 	for _, a := range store.Alerts.List(v) {
 		if a.Open() {
@@ -67,8 +68,8 @@ func (s Source) List(now time.Time, v store.View) []cluster.ProblemStatus {
 		found[i].Since = cmp.Or(found[i].recordedStart(v), open[found[i].Key()], found[i].Since, now)
 	}
 	Explain(v, found)
-	all := []cluster.ProblemStatus{}
-	for _, severity := range []cluster.Severity{cluster.SeverityError, cluster.SeverityWarning, cluster.SeverityNote} {
+	all := []skepapi.ProblemStatus{}
+	for _, severity := range []skepapi.Severity{skepapi.SeverityError, skepapi.SeverityWarning, skepapi.SeverityNote} {
 		for _, p := range found {
 			if p.Severity == severity {
 				all = append(all, p.ProblemStatus)
@@ -145,10 +146,10 @@ func appendProblem(all []Found, p Found) []Found {
 }
 
 // Describe returns the problem of a condition by its row in the table. name is that of its node, service or other subject.
-func Describe(c health.Condition, name string) cluster.ProblemStatus {
+func Describe(c health.Condition, name string) skepapi.ProblemStatus {
 	c.Detail = sanitize.WithoutRPC(c.Detail)
 	r := c.Kind.Rule()
-	p := cluster.ProblemStatus{Condition: string(c.Kind), Severity: cluster.SeverityWarning, Warning: c.Text(), Problem: cluster.Problem{
+	p := skepapi.ProblemStatus{Condition: string(c.Kind), Severity: skepapi.SeverityWarning, Warning: c.Text(), Problem: cluster.Problem{
 		Kind: c.Kind.Alert(), Name: name, Since: c.Since, Reason: c.Detail,
 		Title: strings.ReplaceAll(r.Title, "NAME", name), Advice: strings.ReplaceAll(r.Remedy, "NAME", name),
 	}}
@@ -160,9 +161,9 @@ func Describe(c health.Condition, name string) cluster.ProblemStatus {
 		p.ServiceID = c.About
 	}
 	if p.Reason = sanitize.Shorten(p.Reason, MaxReason); r.Silent != "" {
-		p.Severity = cluster.SeverityNote
+		p.Severity = skepapi.SeverityNote
 	} else if r.Severe {
-		p.Severity = cluster.SeverityError
+		p.Severity = skepapi.SeverityError
 	}
 	return p
 }
@@ -216,7 +217,7 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 		p.setService(v, s, usual)
 	}
 	if stack := store.Stacks.Get(v, p.Stack); stack != nil && stack.Preview != nil && !p.Is(health.StackRemoval) {
-		p.Severity = cluster.SeverityNote // a branch is unfinished work
+		p.Severity = skepapi.SeverityNote // a branch is unfinished work
 	}
 	return p, true
 }

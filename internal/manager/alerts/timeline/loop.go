@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // pollInterval is the time between two looks at the reports of nodes, which do not wake the loop.
@@ -41,7 +42,7 @@ func (l *Loop) Run(ctx context.Context) error {
 }
 
 // List returns the entries that a query selects, the oldest first.
-func List(v store.View, q cluster.TimelineQuery) []cluster.Happening {
+func List(v store.View, q skepapi.TimelineQuery) []cluster.Happening {
 	all := []cluster.Happening{}
 	for _, e := range store.Timeline.List(v) {
 		concerns := q.Stack == "" || e.Stack == q.Stack || e.Stack == "" && e.ServiceID == ""

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -51,7 +52,7 @@ func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (tod
 		p.record(&todo, now, f)
 	}
 	for _, problem := range found {
-		if key := "problem/" + problem.Key(); problem.Severity != cluster.SeverityNote && !present[key] {
+		if key := "problem/" + problem.Key(); problem.Severity != skepapi.SeverityNote && !present[key] {
 			present[key] = true
 			p.recordProblem(&todo, now, key, problem.ProblemStatus)
 		}
@@ -127,7 +128,7 @@ func (p *planner) record(todo *reconcile.Todo, now time.Time, fact cluster.Timel
 
 // recordProblem adds an entry for a present problem, or reopens the last one if the problem has returned within mergeTime.
 // An open entry changes only if the reason gets longer within refineTime.
-func (p *planner) recordProblem(todo *reconcile.Todo, now time.Time, key string, problem cluster.ProblemStatus) {
+func (p *planner) recordProblem(todo *reconcile.Todo, now time.Time, key string, problem skepapi.ProblemStatus) {
 	h := cluster.Happening{
 		Kind: cluster.HappenedProblem, Time: cmp.Or(problem.Since, now).UTC(), Trouble: true, Condition: problem.Condition, Name: problem.Name,
 		Title: problem.Title, Detail: sanitize.Summary(problem.Reason, maxDetail), Stack: problem.Stack, ServiceID: problem.ServiceID, NodeID: problem.NodeID,

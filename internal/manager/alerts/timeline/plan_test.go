@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // recorder is a leader that keeps the timeline.
@@ -38,14 +39,14 @@ func (r *recorder) pass(d time.Duration, stack string, services ...string) {
 	var found []problems.Found
 	for _, s := range services {
 		p := cluster.Problem{Kind: "replicas", ServiceID: s, Stack: stack, Title: s, Reason: r.reason, Since: time.Now()}
-		found = append(found, problems.Found{ProblemStatus: cluster.ProblemStatus{Problem: p}})
+		found = append(found, problems.Found{ProblemStatus: skepapi.ProblemStatus{Problem: p}})
 	}
 	r.Settle(3, func() (reconcile.Todo, time.Time) { return r.plan(time.Now(), r.View(), found), time.Time{} })
 	time.Sleep(d)
 }
 
 func (r *recorder) entries(title string) []cluster.Happening {
-	return slices.DeleteFunc(List(r.View(), cluster.TimelineQuery{}), func(h cluster.Happening) bool { return h.Title != title })
+	return slices.DeleteFunc(List(r.View(), skepapi.TimelineQuery{}), func(h cluster.Happening) bool { return h.Title != title })
 }
 
 func TestACrashLoopOfAMonthPushesNothingOut(t *testing.T) {

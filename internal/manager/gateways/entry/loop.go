@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/gateways/provider"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Gateways is what the leader knows about the gateways.
@@ -24,7 +25,7 @@ type Gateways interface {
 	// Reached reports whether another node connects to a floating address of a holder, or none can check it.
 	Reached(v store.View, holder string, addr netip.Addr) bool
 	// ReportEntry receives the status for a version of the gateway's spec.
-	ReportEntry(version uint64, status cluster.EntryStatus)
+	ReportEntry(version uint64, status skepapi.EntryStatus)
 }
 
 // Loop keeps the records and assigns the floating addresses. The leader runs it.
@@ -39,13 +40,13 @@ type Loop struct {
 	seen  map[string]observation // by node
 	calls *calls
 	jobs  sync.Map // has the ids of the jobs that a call waits for
-	stale sync.Map // has cluster.RecordStatus.Stale by fully qualified name
+	stale sync.Map // has skepapi.RecordStatus.Stale by fully qualified name
 }
 
 // Run plans and writes until ctx ends or this manager stops leading (errs.ErrNotLeader).
 func (l *Loop) Run(ctx context.Context) error {
 	l.seen, l.calls = nil, &calls{log: l.Log.With("component", "entry"), wake: make(chan struct{}, 1), bySubject: map[string]*call{}}
-	defer l.Gateways.ReportEntry(0, cluster.EntryStatus{})
+	defer l.Gateways.ReportEntry(0, skepapi.EntryStatus{})
 	defer l.calls.running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -78,7 +79,7 @@ type pass struct {
 	version  uint64 // of the gateway's spec
 
 	todo   reconcile.Todo
-	status cluster.EntryStatus
+	status skepapi.EntryStatus
 }
 
 func (p *pass) run(ctx context.Context) {
@@ -143,7 +144,7 @@ func (p *pass) keepRecords(ctx context.Context) {
 	}
 	written := true
 	for _, name := range p.settings.Records {
-		record := cluster.RecordStatus{Name: name, Addrs: slices.Concat(plan.sets...)}
+		record := skepapi.RecordStatus{Name: name, Addrs: slices.Concat(plan.sets...)}
 		if len(plan.sets) > 0 {
 			record.Written = p.ensure(ctx, name, record.Addrs, func(ctx context.Context) error { return p.writeRecords(ctx, p.settings, name+".", plan) }).done
 		}
@@ -165,7 +166,7 @@ func (p *pass) keepRecords(ctx context.Context) {
 func (p *pass) keepFloats(ctx context.Context) {
 	nodes := p.v.Nodes()
 	for _, f := range p.settings.Floats {
-		float := cluster.FloatStatus{Addr: f.Addr()}
+		float := skepapi.FloatStatus{Addr: f.Addr()}
 		if i := slices.IndexFunc(nodes, func(n *cluster.Node) bool { return n.Holds(f.Addr()) }); i >= 0 {
 			holder := nodes[i]
 			c := p.ensure(ctx, f.Addr().String(), holder.ID, func(ctx context.Context) error { return p.assign(ctx, p.settings, f.Addr(), holder) })

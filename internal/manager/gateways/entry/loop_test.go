@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -55,12 +56,12 @@ type swarmState struct {
 	index       uint64
 	now         time.Time
 	unreachable bool
-	status      cluster.EntryStatus
+	status      skepapi.EntryStatus
 }
 
 func (*swarmState) Working(store.View) map[string]bool                 { return map[string]bool{"a": true, "b": true} }
 func (s *swarmState) Reached(store.View, string, netip.Addr) bool      { return !s.unreachable }
-func (s *swarmState) ReportEntry(_ uint64, status cluster.EntryStatus) { s.status = status }
+func (s *swarmState) ReportEntry(_ uint64, status skepapi.EntryStatus) { s.status = status }
 
 func newSwarm(t *testing.T, c cluster.Cluster, server string, entry cluster.EntrySettings) *swarmState {
 	s := &swarmState{t: t, now: time.Now()}

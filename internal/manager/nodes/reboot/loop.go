@@ -8,6 +8,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Loop reboots nodes. The leader runs it.
@@ -15,7 +16,7 @@ type Loop struct {
 	Store    *store.Store
 	Propose  reconcile.Propose
 	NodeID   string // of this manager
-	Problems func(time.Time, store.View) []cluster.ProblemStatus
+	Problems func(time.Time, store.View) []skepapi.ProblemStatus
 	Log      *slog.Logger
 }
 
@@ -32,7 +33,7 @@ func (l *Loop) Run(ctx context.Context) error {
 					l.Log.Info("reboot of a node", "node", n.ID, "hostname", n.Hostname(), "phase", r.Phase, "err", r.Err)
 				}
 			}
-			return Plan(now, v, l.NodeID, func() []cluster.ProblemStatus { return l.Problems(now, v) })
+			return Plan(now, v, l.NodeID, func() []skepapi.ProblemStatus { return l.Problems(now, v) })
 		},
 	}.Run(ctx)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // The functions that return a string name what a reboot waits for, or "".
@@ -24,7 +25,7 @@ func (p *planner) danger(n *cluster.Node) string {
 		}
 	}
 	for _, x := range p.problems() {
-		if !n.Reboot.Force && x.Severity == cluster.SeverityError && x.ServiceID == "" && x.Stack == "" {
+		if !n.Reboot.Force && x.Severity == skepapi.SeverityError && x.ServiceID == "" && x.Stack == "" {
 			return "the end of a problem: " + x.Title
 		}
 	}

@@ -10,10 +10,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -30,7 +32,7 @@ const (
 )
 
 // Plan returns the writes, and the time of the next check. leader is the id of the leader's node.
-func Plan(now time.Time, v store.View, leader string, problems func() []cluster.ProblemStatus) (todo reconcile.Todo, again time.Time) {
+func Plan(now time.Time, v store.View, leader string, problems func() []skepapi.ProblemStatus) (todo reconcile.Todo, again time.Time) {
 	c := v.Cluster()
 	if c == nil || c.Spec == nil || v.Format() < store.FormatSeventh {
 		return nil, again
@@ -74,7 +76,7 @@ type planner struct {
 	now      time.Time
 	v        store.View
 	leader   string
-	problems func() []cluster.ProblemStatus
+	problems func() []skepapi.ProblemStatus
 
 	open      bool          // the window is open
 	current   *cluster.Node // the node whose reboot has begun, or nil
@@ -115,7 +117,7 @@ func (p *planner) step(n *cluster.Node) {
 	switch r := &n.Reboot; r.Phase {
 	case cluster.RebootNone:
 		due := n.Boot.Outdated && p.elapsed(r.Completed, minInterval) && p.elapsed(r.Canceled, minInterval)
-		if due && p.open && !p.failed && n.Up() && n.RebootRefusal(p.v.Cluster()) == "" {
+		if due && p.open && !p.failed && n.Up() && advice.RebootRefusal(n, p.v.Cluster()) == "" {
 			*r = cluster.Reboot{Automatic: true, Settle: windowSettle, BootID: n.Boot.ID, Completed: r.Completed}
 			p.enter(r, cluster.RebootQueued)
 		}
@@ -133,7 +135,7 @@ func (p *planner) step(n *cluster.Node) {
 // begin takes a node out of the queue if it is its turn. A node that must wait does not hold up those behind it.
 func (p *planner) begin(n *cluster.Node, r *cluster.Reboot) {
 	idleFor := func(d time.Duration) bool { return p.elapsed(r.Since, d) && p.elapsed(p.completed, r.Settle+d) }
-	switch refusal := n.RebootRefusal(p.v.Cluster()); {
+	switch refusal := advice.RebootRefusal(n, p.v.Cluster()); {
 	case p.failed, r.Automatic && (!p.open || !n.Boot.Outdated || refusal != ""):
 		r.Phase = cluster.RebootNone
 	case refusal != "":
@@ -157,7 +159,7 @@ func (p *planner) begin(n *cluster.Node, r *cluster.Reboot) {
 
 // withdraw orders the reboot when the node has nothing left that others can take over.
 func (p *planner) withdraw(n *cluster.Node, r *cluster.Reboot) {
-	if p.danger(n) != "" || p.starved(n) || n.RebootRefusal(p.v.Cluster()) != "" { // the swarm may need the node
+	if p.danger(n) != "" || p.starved(n) || advice.RebootRefusal(n, p.v.Cluster()) != "" { // the swarm may need the node
 		p.enter(r, cluster.RebootQueued)
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -19,7 +20,7 @@ import (
 type fixture struct {
 	*volumetest.Swarm
 	t        *testing.T
-	problems []cluster.ProblemStatus
+	problems []skepapi.ProblemStatus
 }
 
 func run(t *testing.T, play func(*fixture)) {
@@ -51,7 +52,7 @@ func (f *fixture) after(d time.Duration, id string, phase cluster.RebootPhase, t
 	f.t.Helper()
 	<-time.After(d)
 	f.Settle(4, func() (reconcile.Todo, time.Time) {
-		return Plan(time.Now(), f.View(), "c", func() []cluster.ProblemStatus { return f.problems })
+		return Plan(time.Now(), f.View(), "c", func() []skepapi.ProblemStatus { return f.problems })
 	})
 	if r := f.View().Node(id).Reboot; r.Phase != phase || !strings.Contains(r.Waits+r.Err, text) {
 		f.t.Fatalf("%s has %+v, want %q with %q", id, r, phase, text)
@@ -59,7 +60,7 @@ func (f *fixture) after(d time.Duration, id string, phase cluster.RebootPhase, t
 }
 
 func (f *fixture) failDisk() {
-	f.problems = []cluster.ProblemStatus{{Severity: cluster.SeverityError, Problem: cluster.Problem{NodeID: "b", Title: "The disk is full"}}}
+	f.problems = []skepapi.ProblemStatus{{Severity: skepapi.SeverityError, Problem: cluster.Problem{NodeID: "b", Title: "The disk is full"}}}
 }
 
 func (f *fixture) weakenWeb() {

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // maxErr limits the text of a registry's error, in characters.
@@ -65,7 +66,7 @@ func updateFailure(v store.View, s *cluster.Service) string {
 		return firstLine(s.Hook.Failure)
 	case s.Update == nil || s.Update.State == swarm.UpdateStateUpdating || s.Update.State == swarm.UpdateStateCompleted:
 		return ""
-	case cluster.ReasonOfUpdate(s.Update) == cluster.HookFailed:
+	case statustext.ReasonOfUpdate(s.Update) == statustext.HookFailed:
 		return firstLine(s.Update.Message)
 	}
 	reason := ""

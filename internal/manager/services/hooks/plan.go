@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 const (
@@ -234,7 +235,7 @@ func (p *planner) rollBack(s *cluster.Service) bool {
 	}
 	if p.checkRollback != nil {
 		if err := p.checkRollback(p.v, s); err != nil {
-			h.Failure = cluster.NotRolledBack(h.Failure, err)
+			h.Failure = statustext.NotRolledBack(h.Failure, err)
 			s.Hook = &h
 			return false
 		}

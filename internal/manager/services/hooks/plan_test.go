@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // The node of a swarm of one is never Down: after a power cut it reports the task as failed.
@@ -39,7 +40,7 @@ func TestACommandIsRepeatedAfterAPowerCut(t *testing.T) {
 	cut := func(job, next string) *cluster.Hook {
 		task := slot.NewTask(st.View().Service(job), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
 		task.ID = "task-" + job
-		write(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: cluster.StateFailed, Err: cluster.HostWentDown}))
+		write(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: cluster.StateFailed, Err: statustext.HostWentDown}))
 		pass("")
 		return pass(next)
 	}

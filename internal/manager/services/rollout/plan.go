@@ -25,6 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // ProgressDeadline is how long a new task may take to serve before it counts as failed, so that an
@@ -413,7 +414,7 @@ func (r *rollout) rollBack(failedTask *cluster.Task) {
 	if r.check != nil {
 		if err := r.check(r.v, r.svc); err != nil {
 			st := *r.svc.Update
-			st.State, st.Message = swarm.UpdateStatePaused, cluster.NotRolledBack(fmt.Sprintf(pausedFor, failedTask.ID), err)
+			st.State, st.Message = swarm.UpdateStatePaused, statustext.NotRolledBack(fmt.Sprintf(pausedFor, failedTask.ID), err)
 			r.status(st)
 			return
 		}
@@ -430,7 +431,7 @@ func (r *rollout) complete() {
 	st.State, st.Message = swarm.UpdateStateCompleted, updated
 	if state(r.svc) == swarm.UpdateStateRollbackStarted {
 		st.State, st.Message = swarm.UpdateStateRollbackCompleted, rolledBack
-		if cluster.ReasonOfUpdate(r.svc.Update) == cluster.HookFailed { // keep the reason, since no task of the service shows it
+		if statustext.ReasonOfUpdate(r.svc.Update) == statustext.HookFailed { // keep the reason, since no task of the service shows it
 			st.Message += ": " + strings.TrimSuffix(r.svc.Update.Message, stopsFirst)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 func rollingBackStage(t *testing.T, n int) *stage {
@@ -69,7 +70,7 @@ func TestAPowerCutDoesNotFailAnUpdate(t *testing.T) {
 	lost, next := *g.s.View().Task("new1"), slot.NewTask(g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
 	lost.Desired, next.ID, g.now = cluster.StateShutdown, "restarted", g.now.Add(time.Second)
 	g.apply(store.UpdateTask(&lost), store.CreateTask(next),
-		store.SetStatus("new1", cluster.Status{State: cluster.StateFailed, At: g.now, Err: cluster.HostWentDown + " (exit code 137)"}))
+		store.SetStatus("new1", cluster.Status{State: cluster.StateFailed, At: g.now, Err: statustext.HostWentDown + " (exit code 137)"}))
 	g.pass()
 	g.want(swarm.UpdateStateUpdating, "old2 2 running", "restarted 1 running")
 }

@@ -8,13 +8,13 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
-
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // A task with named volumes prefers the node that has them. If it keeps its data, no other node will do.
@@ -112,7 +112,7 @@ func (p *planner) inherit(t *cluster.Task) bool {
 func (p *planner) otherWriter(t *cluster.Task) string {
 	for _, old := range p.v.TasksAt(t.ServiceID, t.Key()) {
 		if p.v.Node(old.NodeID).Up() && slot.MayResume(p.v, old) {
-			return cluster.WaitsFor + "node " + p.v.Node(old.NodeID).Hostname() + ", which may still run the previous task"
+			return statustext.WaitsFor + "node " + p.v.Node(old.NodeID).Hostname() + ", which may still run the previous task"
 		}
 	}
 	if slot.Predecessor(p.v, t) != nil { // the two services have run together before
@@ -132,11 +132,11 @@ func (p *planner) volumesBlocked(uses []slot.Use) string {
 		switch {
 		case u.Volume == nil:
 		case u.Volume.Hold != nil:
-			return cluster.WaitsFor + "volume " + u.Name + ", which " + u.Volume.Hold.Reason
+			return statustext.WaitsFor + "volume " + u.Name + ", which " + u.Volume.Hold.Reason
 		case u.Volume.Awaited:
 			reason := "no restore is under way" // a failed transfer is deleted after a day
 			if t := p.transferOf(u.Name); t != nil && t.Busy() {
-				return cluster.WaitsFor + "volume " + u.Name + ", which is being restored"
+				return statustext.WaitsFor + "volume " + u.Name + ", which is being restored"
 			} else if t != nil {
 				reason = cmp.Or(t.Err, reason)
 			}
@@ -167,7 +167,7 @@ func (p *planner) homeHost(of version, n *requirements, uses []slot.Use) (h *hos
 		case at != "" && at != home:
 			for _, name := range []string{first.Name, u.Name} {
 				if t := p.transferOf(name); t != nil && t.Busy() {
-					return nil, cluster.WaitsFor + "volume " + name + ", which is being moved"
+					return nil, statustext.WaitsFor + "volume " + name + ", which is being moved"
 				}
 			}
 			return nil, fmt.Sprintf("its volume %s is on node %s, and %s on node %s: bring them together with 'skep volume move'",
@@ -181,7 +181,7 @@ func (p *planner) homeHost(of version, n *requirements, uses []slot.Use) (h *hos
 		return h, ""
 	}
 	if t := p.transferOf(first.Name); t != nil && t.Busy() {
-		return nil, cluster.WaitsFor + "volume " + first.Name + ", which is being moved"
+		return nil, statustext.WaitsFor + "volume " + first.Name + ", which is being moved"
 	} else if t != nil && t.Automatic && t.Err != "" {
 		return nil, fmt.Sprintf("its volume %s cannot leave node %s: %s", first.Name, h.node.Hostname(), t.Err)
 	}
@@ -202,7 +202,7 @@ func (p *planner) transferOf(name string) (last *cluster.Transfer) {
 // beingRestored returns why a task waits whose volume is getting other data, or "".
 func (p *planner) beingRestored(name string) string {
 	if t := p.transferOf(name); t != nil && t.Busy() && t.Source != cluster.FromNode {
-		return cluster.WaitsFor + "volume " + name + ", which is being restored"
+		return statustext.WaitsFor + "volume " + name + ", which is being restored"
 	}
 	return ""
 }
@@ -346,7 +346,7 @@ func (p *planner) preferred(of version, n *requirements, t *cluster.Task, uses [
 			}
 			// A task waits only for the home (nodes[0]) of its own volume.
 			if i == 0 && u.Own && p.soonFree(n, t, h) {
-				return nil, cluster.WaitsFor + "node " + h.node.Hostname() + ", which has volume " + u.Name
+				return nil, statustext.WaitsFor + "node " + h.node.Hostname() + ", which has volume " + u.Name
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // dataStage has the nodes a, b and c. Without volumes, c would be the last choice.
@@ -57,9 +58,9 @@ func TestATaskRunsWhereItsDataIs(t *testing.T) {
 		"no home":            {volume("", "b", "c"), nil, "b", "2 nodes have a volume data"},
 		"drained":            {volume("c", "c"), drain, "a", "its volume data is on node c (1 node not available"},
 		"down":               {volume("c", "c"), down, "a", "its volume data is on node c, which is down. Bring the node back (it has no backup)"},
-		"reconnecting":       {volume("c", "c"), unknown, cluster.WaitsFor + "node c", "its volume data is on node c"},
+		"reconnecting":       {volume("c", "c"), unknown, statustext.WaitsFor + "node c", "its volume data is on node c"},
 		"removed":            {volume("gone", "gone"), nil, "a", "its volume data is on node gone, which has left the swarm"},
-		"held":               {held, nil, cluster.WaitsFor + "volume data", cluster.WaitsFor + "volume data, which is being moved"},
+		"held":               {held, nil, statustext.WaitsFor + "volume data", statustext.WaitsFor + "volume data, which is being moved"},
 		"never restored":     {awaited, nil, "its volume data could not be restored", "its volume data could not be restored"},
 	} {
 		for keep, want := range map[bool]string{false: c.prefers, true: c.pinned} {

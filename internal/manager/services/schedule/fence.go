@@ -8,6 +8,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // holdFenced writes why the tasks of a group with the label skep.fence wait for their predecessors. It returns the others.
@@ -31,7 +32,7 @@ func (p *planner) fenceReason(t *cluster.Task) string {
 		if node == nil || !old.MayBeAlive() || old.Desired <= cluster.StateRunning {
 			continue
 		}
-		reason := cluster.WaitsFor + "node " + node.Hostname() + " to stop the previous task"
+		reason := statustext.WaitsFor + "node " + node.Hostname() + " to stop the previous task"
 		if end := reconcile.After(node.Status.Since, slot.FenceWait(p.v, old), p.now); node.Down() && end.After(p.now) {
 			p.fenceEnd = reconcile.Sooner(p.fenceEnd, end)
 			return reason + ", until " + end.UTC().Format(time.TimeOnly) + " UTC"

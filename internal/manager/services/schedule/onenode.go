@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // The services of a slot.Group run on one node. That node is not stored: it follows from where their data and their tasks
@@ -128,7 +129,7 @@ func (p *planner) groupHost(member *cluster.Service, of version, n *requirements
 	}
 	t := p.transferOf(at.volume)
 	if t != nil && t.Busy() {
-		return nil, cmp.Or(p.beingRestored(at.volume), cluster.WaitsFor+"volume "+at.volume+", which is being moved")
+		return nil, cmp.Or(p.beingRestored(at.volume), statustext.WaitsFor+"volume "+at.volume+", which is being moved")
 	}
 	reason = "the label " + labels.OneNode + " keeps it with other services"
 	if h == nil {

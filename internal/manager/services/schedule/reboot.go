@@ -7,6 +7,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Before a reboot, the tasks without data move to other nodes. The successors of the others wait for the node.
@@ -76,7 +77,7 @@ func (p *planner) placeReturning(g *group, n *requirements) (rest []*cluster.Tas
 		case !home || elsewhere || !slot.Stays(p.v, t):
 			return false
 		case h.node.Rebooting() || !h.node.Up():
-			p.explain(t, cluster.WaitsFor+"the reboot of node "+h.node.Hostname(), n)
+			p.explain(t, statustext.WaitsFor+"the reboot of node "+h.node.Hostname(), n)
 		case slices.ContainsFunc(uses, func(u slot.Use) bool { return u.Keep }), p.volumesBlocked(uses) != "", p.memberOf(t.ServiceID) != nil:
 			return false // placeWithData has more checks
 		case n.obstacleOn(h, p.running(t.ServiceID, h)) == none:

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -124,14 +125,14 @@ func Predecessor(v DataView, t *cluster.Task) (last *cluster.Task) {
 }
 
 // DataOf returns what the node of a task must know about its data.
-func DataOf(v DataView, t *cluster.Task) (data cluster.WantedData) {
+func DataOf(v DataView, t *cluster.Task) (data nodeapi.WantedData) {
 	s := v.Service(t.ServiceID)
 	if s == nil {
 		return data
 	}
 	all := Uses(v, t)
 	for _, u := range all {
-		volume := cluster.WantedLocalVolume{Name: u.Name}
+		volume := nodeapi.WantedLocalVolume{Name: u.Name}
 		if u.Volume != nil && u.Volume.Kept && u.Volume.Home == t.NodeID {
 			volume.Copy = u.Volume.Copy
 		}

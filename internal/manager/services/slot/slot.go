@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Place is a slot of a replicated service or a node of a global one, with all its tasks: wanted,
@@ -119,7 +120,7 @@ func NewTask(svc *cluster.Service, key cluster.SlotKey, desired cluster.State, n
 func FailedCheck(tasks []*cluster.Task) (last string) {
 	var ended time.Time
 	for _, t := range tasks {
-		_, output, found := strings.Cut(t.Status.Message, cluster.LastCheck)
+		_, output, found := strings.Cut(t.Status.Message, statustext.LastCheck)
 		if found && t.Active() && t.Status.StartsSlowly() {
 			return output
 		} else if t.EndedByItself() && t.Status.At.After(ended) {

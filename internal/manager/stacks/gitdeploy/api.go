@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
@@ -64,7 +65,7 @@ func followed(v store.View, c cluster.StackCall[none]) (*cluster.Stack, error) {
 }
 
 // List lists the stacks that have a git source or runs.
-func (a *API) List(ctx context.Context, c cluster.StackCall[none]) ([]cluster.GitStatus, error) {
+func (a *API) List(ctx context.Context, c cluster.StackCall[none]) ([]skepapi.GitStatus, error) {
 	all, err := calls.Ask(ctx, a.calls, "git.list", c, a.list)
 	for i := range all { // a leader of 1.2 may have answered
 		all[i].Runs = showRuns(a.calls.Store.View(), all[i].Runs, c.Rights)
@@ -72,8 +73,8 @@ func (a *API) List(ctx context.Context, c cluster.StackCall[none]) ([]cluster.Gi
 	return all, err
 }
 
-func (a *API) list(_ context.Context, c cluster.StackCall[none]) ([]cluster.GitStatus, error) {
-	v, all := a.calls.Store.View(), []cluster.GitStatus{}
+func (a *API) list(_ context.Context, c cluster.StackCall[none]) ([]skepapi.GitStatus, error) {
+	v, all := a.calls.Store.View(), []skepapi.GitStatus{}
 	for _, s := range store.Stacks.List(v) {
 		if (s.Follow != nil || len(s.Runs) > 0) && visible(c.Rights, s) {
 			all = append(all, statusOf(v, s, c.Rights))

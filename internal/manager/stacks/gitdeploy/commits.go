@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // deployable returns a copy of a followed stack if a client may choose its commit. rights is nil for all rights.
@@ -46,11 +47,11 @@ func wanted(s *cluster.Stack) string {
 var errOldManagers = errs.Conflictf("this needs skep 1.3 or later on every manager")
 
 // DeployCommit queues a run of a tag, of a commit, or of the commit that should run.
-func (a *API) DeployCommit(ctx context.Context, c cluster.StackCall[cluster.CommitRequest]) (none, error) {
+func (a *API) DeployCommit(ctx context.Context, c cluster.StackCall[skepapi.CommitRequest]) (none, error) {
 	return calls.Ask(ctx, a.calls, "git.commit", c, a.deployCommit)
 }
 
-func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[cluster.CommitRequest]) (none, error) {
+func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[skepapi.CommitRequest]) (none, error) {
 	v, ref, commit := a.calls.Store.View(), strings.TrimPrefix(c.Body.Ref, "refs/tags/"), ""
 	s, err := deployable(v, c.Stack, c.Rights)
 	if err == nil && c.Body.Ref != "" {

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -29,21 +30,21 @@ const (
 )
 
 // Draft is Follow for a new stack, whose commits are only read until a user asks for the first deploy.
-func (a *API) Draft(ctx context.Context, c cluster.StackCall[cluster.FollowRequest]) (cluster.FollowAnswer, error) {
+func (a *API) Draft(ctx context.Context, c cluster.StackCall[skepapi.FollowRequest]) (skepapi.FollowAnswer, error) {
 	if a.calls.Store.View().Format() < store.FormatEighth { // the leader may not know the call
-		return cluster.FollowAnswer{}, errNoDrafts
+		return skepapi.FollowAnswer{}, errNoDrafts
 	}
 	return calls.Ask(ctx, a.calls, "git.draft", c, a.draft)
 }
 
 var errNoDrafts = errs.NotImplementedf("drafts need skep 1.3 or later on every manager")
 
-func (a *API) draft(ctx context.Context, c cluster.StackCall[cluster.FollowRequest]) (cluster.FollowAnswer, error) {
+func (a *API) draft(ctx context.Context, c cluster.StackCall[skepapi.FollowRequest]) (skepapi.FollowAnswer, error) {
 	return a.storeSource(ctx, c, setDraft)
 }
 
 // setDraft is setSource for a draft.
-func setDraft(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
+func setDraft(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 	switch {
 	case v.Format() < store.FormatEighth:
 		return errNoDrafts

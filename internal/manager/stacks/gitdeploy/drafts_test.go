@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -29,7 +30,7 @@ func (p proposer) Propose(ctx context.Context, changes ...store.Change) error {
 
 var (
 	shopCall   = cluster.StackCall[none]{Stack: "shop"}
-	shopSource = cluster.StackCall[cluster.FollowRequest]{Stack: "shop", Body: cluster.FollowRequest{
+	shopSource = cluster.StackCall[skepapi.FollowRequest]{Stack: "shop", Body: skepapi.FollowRequest{
 		FollowSpec: cluster.FollowSpec{URL: "https://gitea.test/shop"},
 	}}
 )
@@ -85,7 +86,7 @@ func TestEachRequestForADeployEndsADraft(t *testing.T) {
 			return a.pause(ctx, cluster.StackCall[bool]{Stack: "shop"})
 		},
 		"commit": func(ctx context.Context, a *API) (any, error) {
-			return a.deployCommit(ctx, cluster.StackCall[cluster.CommitRequest]{Stack: "shop"})
+			return a.deployCommit(ctx, cluster.StackCall[skepapi.CommitRequest]{Stack: "shop"})
 		},
 	} {
 		simulateDraft(t, func(w *world, api *API) {

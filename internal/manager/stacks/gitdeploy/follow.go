@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -30,12 +31,12 @@ const (
 )
 
 // Follow sets or replaces the git source of a stack, which need not exist.
-func (a *API) Follow(ctx context.Context, c cluster.StackCall[cluster.FollowRequest]) (cluster.FollowAnswer, error) {
+func (a *API) Follow(ctx context.Context, c cluster.StackCall[skepapi.FollowRequest]) (skepapi.FollowAnswer, error) {
 	return calls.Ask(ctx, a.calls, "git.follow", c, a.follow)
 }
 
-func (a *API) follow(ctx context.Context, c cluster.StackCall[cluster.FollowRequest]) (cluster.FollowAnswer, error) {
-	return a.storeSource(ctx, c, func(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
+func (a *API) follow(ctx context.Context, c cluster.StackCall[skepapi.FollowRequest]) (skepapi.FollowAnswer, error) {
+	return a.storeSource(ctx, c, func(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 		endDraft(s)
 		return setSource(v, s, r)
 	})
@@ -43,9 +44,9 @@ func (a *API) follow(ctx context.Context, c cluster.StackCall[cluster.FollowRequ
 
 // storeSource lets set change the record of a stack, and writes it once the server's host key is known. Otherwise it
 // writes nothing, and answers with the key's fingerprint for the user to confirm.
-func (a *API) storeSource(ctx context.Context, c cluster.StackCall[cluster.FollowRequest],
-	set func(store.View, *cluster.Stack, cluster.FollowRequest) error,
-) (answer cluster.FollowAnswer, err error) {
+func (a *API) storeSource(ctx context.Context, c cluster.StackCall[skepapi.FollowRequest],
+	set func(store.View, *cluster.Stack, skepapi.FollowRequest) error,
+) (answer skepapi.FollowAnswer, err error) {
 	v, fingerprint := a.calls.Store.View(), c.Body.HostKey
 	trial, err := stacks.RecordOf(v, c.Stack)
 	if err != nil {
@@ -59,7 +60,7 @@ func (a *API) storeSource(ctx context.Context, c cluster.StackCall[cluster.Follo
 		scanCtx, cancel := context.WithTimeout(ctx, scanTime)
 		defer cancel()
 		if hostKey, err = git.ScanHostKey(scanCtx, u, fingerprint); err != nil || fingerprint == "" {
-			return cluster.FollowAnswer{UnknownHostKey: git.Fingerprint(hostKey), Server: u.Server()}, err
+			return skepapi.FollowAnswer{UnknownHostKey: git.Fingerprint(hostKey), Server: u.Server()}, err
 		}
 	}
 	err = stacks.Edit(ctx, a.calls, c.Stack, func(v store.View, s *cluster.Stack) error {
@@ -74,7 +75,7 @@ func (a *API) storeSource(ctx context.Context, c cluster.StackCall[cluster.Follo
 }
 
 // setSource gives a stack a git source, with new keys if it has none.
-func setSource(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
+func setSource(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 	u, err := git.ParseURL(r.URL)
 	if err = cmp.Or(err, checkStack(v, s, r), checkRequest(u, r), checkPreviews(v, s, &r.Previews)); err != nil {
 		return err
@@ -116,7 +117,7 @@ func setSource(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
 	return nil
 }
 
-func checkStack(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
+func checkStack(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 	switch {
 	case suspended(v):
 		return errSuspended
@@ -133,7 +134,7 @@ func checkStack(v store.View, s *cluster.Stack, r cluster.FollowRequest) error {
 	return nil
 }
 
-func checkRequest(u git.URL, r cluster.FollowRequest) error {
+func checkRequest(u git.URL, r skepapi.FollowRequest) error {
 	token := *cmp.Or(r.Token, new(""))
 	switch base, err := url.Parse(r.ForgeURL); {
 	case max(len(r.Branch), len(r.Path), len(r.ForgeURL)) > maxName:

@@ -16,12 +16,13 @@ import (
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/forge"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // statusOf returns what a client sees of a stack's git source.
-func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) cluster.GitStatus {
-	st := cluster.GitStatus{
+func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) skepapi.GitStatus {
+	st := skepapi.GitStatus{
 		Stack: s.Name, Preview: s.Preview, Runs: showRuns(v, s.Runs, rights),
 		Due: s.Head == "" && sourceOf(v, s) != nil && !isDraft(s), Revision: s.Last().Revision,
 		Live: s.CommitOf(s.Last().Revision), Wanted: wanted(s),
@@ -30,7 +31,7 @@ func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) clus
 	if f == nil {
 		return st
 	}
-	st.Follow = &cluster.FollowStatus{
+	st.Follow = &skepapi.FollowStatus{
 		FollowSpec: f.FollowSpec, PollResult: f.PollResult, Paused: f.Paused, Draft: f.Draft, StatusTo: forge.Kind(f),
 		AgeRecipient: recipientOf(s.AgeKey), PreviewAgeRecipient: recipientOf(s.PreviewAgeKey),
 	}

@@ -8,15 +8,16 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Registry returns the digest of an image that a sealed stack can pull. auth has the credentials in the format of the
 // API's header.
-type Registry func(ctx context.Context, rights cluster.ImageRights, ref, auth string) (digest string, err error)
+type Registry func(ctx context.Context, rights nodeapi.ImageRights, ref, auth string) (digest string, err error)
 
 // ImageRights returns the rights of a sealed stack.
-func ImageRights(v store.View, s *cluster.Stack) cluster.ImageRights {
-	r := cluster.ImageRights{Stack: s.Name, Admitted: s.Images, Registries: s.Seal.Registries, Listed: []string{imageref.Key(cluster.ShippedImage)}}
+func ImageRights(v store.View, s *cluster.Stack) nodeapi.ImageRights {
+	r := nodeapi.ImageRights{Stack: s.Name, Admitted: s.Images, Registries: s.Seal.Registries, Listed: []string{imageref.Key(cluster.ShippedImage)}}
 	for _, ref := range s.Seal.Images {
 		r.Listed = append(r.Listed, imageref.Key(ref))
 	}

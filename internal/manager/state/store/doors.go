@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // DoorService returns the service behind a door, or nil if it was removed or has left the door's network.
@@ -46,7 +47,7 @@ func IsGuest(v View, t *cluster.Task, n *cluster.Network) bool {
 }
 
 // TargetOf returns the addresses of a service in a network.
-func TargetOf(v View, s *cluster.Service, networkID string) (target cluster.DoorTarget) {
+func TargetOf(v View, s *cluster.Service, networkID string) (target nodeapi.DoorTarget) {
 	for _, vip := range s.VIPs {
 		if vip.NetworkID == networkID {
 			target.VIP = vip.Addr

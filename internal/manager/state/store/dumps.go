@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
@@ -16,7 +17,7 @@ func AwaitsDump(v View, s *cluster.Service) error {
 	var hints []string
 	for _, id := range v.Cluster().UnloadedDumps[s.ID] {
 		if b := Backups.Get(v, id); b != nil {
-			hints = append(hints, cluster.LoadDumpHint(s.Spec.Name, b, v.Cluster().DumpLoads[id]))
+			hints = append(hints, advice.LoadDumpHint(s.Spec.Name, b, v.Cluster().DumpLoads[id]))
 		}
 	}
 	if len(hints) == 0 {

@@ -2,13 +2,14 @@ package store
 
 import (
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // WantedVolume returns what the plugin of a volume needs to know, including its secrets. If nodeID
 // is set, it includes how the volume is published there.
-func (v View) WantedVolume(o *cluster.Volume, nodeID string) *cluster.WantedVolume {
+func (v View) WantedVolume(o *cluster.Volume, nodeID string) *nodeapi.WantedVolume {
 	spec := o.Spec.ClusterVolumeSpec
-	w := &cluster.WantedVolume{ID: o.ID, Name: o.Spec.Name, Labels: o.Spec.Labels, Driver: o.Spec.Driver, Access: *spec.AccessMode}
+	w := &nodeapi.WantedVolume{ID: o.ID, Name: o.Spec.Name, Labels: o.Spec.Labels, Driver: o.Spec.Driver, Access: *spec.AccessMode}
 	if o.Info != nil {
 		w.PluginID, w.Context = o.Info.VolumeID, o.Info.VolumeContext
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
@@ -99,7 +100,8 @@ func (o Ownership) Check(ctx context.Context, name string) error {
 		case target == nil:
 			return errs.NotFoundf("the target %s has been removed", name)
 		case target.Displaced:
-			return errs.Conflictf("the target %s belongs to %s: to write to it from this swarm, run '%s'", name, target.Owner, cluster.TakeOverCommand(name))
+			return errs.Conflictf("the target %s belongs to %s: to write to it from this swarm, run '%s'", name,
+				advice.TargetOwner(target.Owner), advice.TakeOverCommand(name))
 		case target.ReadOnly:
 			return errs.Conflictf("the target %s is read-only", name)
 		case target.Owner.Serial <= found.Serial || wrote:

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 const (
@@ -412,25 +413,25 @@ func (p *planner) locate(b *cluster.Backup) (reason string) {
 			return slotOf(p.v, t) == b.Slot && t.ID != "" && t.Active() && t.Status.State < cluster.StateReady && t.Status.Err == ""
 		}) && p.within(b.Requested, startPatience) {
 			p.again = reconcile.Sooner(p.again, p.now.Add(time.Second)) // tasks do not wake this loop
-			return cluster.WaitsFor + "its task"
+			return statustext.WaitsFor + "its task"
 		}
 	}
 	for _, n := range p.v.Nodes() {
 		if n.Reboot.Begun() && n.Reboot.Err == "" { // it may be the node of the run, or the leader
-			return cluster.WaitsFor + "the reboot of node " + n.Hostname()
+			return statustext.WaitsFor + "the reboot of node " + n.Hostname()
 		}
 	}
 	if n := p.v.Node(b.NodeID); n != nil {
 		// Wait only while the node's state is unknown. On a node that is down, the run starts and fails.
 		if b.Node = n.Hostname(); !n.Up() && !n.Down() {
-			return cluster.WaitsFor + "node " + b.Node
+			return statustext.WaitsFor + "node " + b.Node
 		}
 	}
 	for _, t := range store.Transfers.List(p.v) {
 		restoredBackup := store.Backups.Get(p.v, t.Backup)
 		prunesSource := b.Kind == cluster.BackupPrune && restoredBackup != nil && restoredBackup.Repository == b.Repository
 		if t.Busy() && prunesSource || p.awaitsTransfer(b, t) {
-			return cluster.WaitsFor + "the move or restore of " + slot.Volumes(t.Names())
+			return statustext.WaitsFor + "the move or restore of " + slot.Volumes(t.Names())
 		}
 	}
 	return ""

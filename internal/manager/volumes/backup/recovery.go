@@ -12,12 +12,13 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
 // PlanRecovery describes the recovery of a swarm that has one.
-func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
+func PlanRecovery(v store.View) (plan skepapi.RecoveryPlan) {
 	plan = DescribeState(v)
 	plan.Recovery, plan.Drill = chosen(v), v.Cluster().Drill
 	for _, restore := range plan.Restores {
@@ -53,7 +54,7 @@ func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
 }
 
 // DescribeState returns a plan with the objects of a restored state, and the targets that it takes over.
-func DescribeState(v store.View) (plan cluster.RecoveryPlan) {
+func DescribeState(v store.View) (plan skepapi.RecoveryPlan) {
 	plan.Services, plan.Secrets, plan.Configs = len(v.Services()), len(store.Secrets.List(v)), len(store.Configs.List(v))
 	stacks := map[string]bool{}
 	for _, s := range v.Services() {

@@ -14,14 +14,15 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Plugins calls the CSI plugins on this host. Every call has a timeout. Calls must be idempotent.
 type Plugins interface {
-	Create(ctx context.Context, v *cluster.WantedVolume, spec *volume.CreateRequest) (*volume.Info, error)
-	Delete(ctx context.Context, v *cluster.WantedVolume) error
-	Publish(ctx context.Context, v *cluster.WantedVolume) (map[string]string, error)
-	Unpublish(ctx context.Context, v *cluster.WantedVolume) error
+	Create(ctx context.Context, v *nodeapi.WantedVolume, spec *volume.CreateRequest) (*volume.Info, error)
+	Delete(ctx context.Context, v *nodeapi.WantedVolume) error
+	Publish(ctx context.Context, v *nodeapi.WantedVolume) (map[string]string, error)
+	Unpublish(ctx context.Context, v *nodeapi.WantedVolume) error
 }
 
 // Loop manages cluster volumes. The leader runs it.
@@ -150,7 +151,7 @@ func (w *work) callDone(r result, now time.Time) {
 }
 
 // do makes a call and writes its result.
-func (w *work) do(ctx context.Context, c call, wanted *cluster.WantedVolume) error {
+func (w *work) do(ctx context.Context, c call, wanted *nodeapi.WantedVolume) error {
 	var info *volume.Info
 	var publishContext map[string]string
 	err := error(errs.Unavailablef("this manager has no CSI plugins"))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // stage is a store with a running loop and plugins that record their calls.
@@ -45,7 +46,7 @@ func (g *stage) do(cs ...store.Change) {
 	synctest.Wait()
 }
 
-func (g *stage) asked(ctx context.Context, deed string, v *cluster.WantedVolume) error {
+func (g *stage) asked(ctx context.Context, deed string, v *nodeapi.WantedVolume) error {
 	if v.Driver == g.hang {
 		<-ctx.Done()
 		return ctx.Err()
@@ -56,16 +57,16 @@ func (g *stage) asked(ctx context.Context, deed string, v *cluster.WantedVolume)
 	return g.err[deed+" "+v.Name]
 }
 
-func (g *stage) Create(ctx context.Context, v *cluster.WantedVolume, _ *volume.CreateRequest) (*volume.Info, error) {
+func (g *stage) Create(ctx context.Context, v *nodeapi.WantedVolume, _ *volume.CreateRequest) (*volume.Info, error) {
 	return &volume.Info{VolumeID: "p-" + v.Name}, g.asked(ctx, "create", v)
 }
-func (g *stage) Delete(ctx context.Context, v *cluster.WantedVolume) error {
+func (g *stage) Delete(ctx context.Context, v *nodeapi.WantedVolume) error {
 	return g.asked(ctx, "delete", v)
 }
-func (g *stage) Publish(ctx context.Context, v *cluster.WantedVolume) (map[string]string, error) {
+func (g *stage) Publish(ctx context.Context, v *nodeapi.WantedVolume) (map[string]string, error) {
 	return map[string]string{"for": v.Node}, g.asked(ctx, "publish", v)
 }
-func (g *stage) Unpublish(ctx context.Context, v *cluster.WantedVolume) error {
+func (g *stage) Unpublish(ctx context.Context, v *nodeapi.WantedVolume) error {
 	return g.asked(ctx, "unpublish", v)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -26,13 +27,13 @@ func settle(s *volumetest.Swarm) time.Time {
 
 // report stores the volumes of a node, each NAME:ID.
 func report(s *volumetest.Swarm, node string, volumes ...string) {
-	var list []cluster.ReportedVolume
+	var list []nodeapi.ReportedVolume
 	for _, text := range volumes {
 		name, id, _ := strings.Cut(text, ":")
-		list = append(list, cluster.ReportedVolume{Name: name, ID: id})
+		list = append(list, nodeapi.ReportedVolume{Name: name, ID: id})
 	}
 	s.Settle(1, func() (reconcile.Todo, time.Time) {
-		return Record(s.View(), s.View().Node(node), cluster.VolumeReport{Volumes: list}), time.Time{}
+		return Record(s.View(), s.View().Node(node), nodeapi.VolumeReport{Volumes: list}), time.Time{}
 	})
 }
 

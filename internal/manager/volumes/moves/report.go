@@ -9,12 +9,13 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // Record returns the writes that store the volumes of a node.
-func Record(v store.View, n *cluster.Node, report cluster.VolumeReport) (todo reconcile.Todo) {
-	reported, removed := map[string]cluster.ReportedVolume{}, map[string]bool{}
+func Record(v store.View, n *cluster.Node, report nodeapi.VolumeReport) (todo reconcile.Todo) {
+	reported, removed := map[string]nodeapi.ReportedVolume{}, map[string]bool{}
 	for _, r := range report.Volumes {
 		if _, twice := reported[r.Name]; cluster.ValidVolumeName(r.Name) && !twice {
 			reported[r.Name] = r
@@ -55,7 +56,7 @@ func Record(v store.View, n *cluster.Node, report cluster.VolumeReport) (todo re
 }
 
 // recordCopy puts a reported volume into its record.
-func recordCopy(v store.View, n *cluster.Node, o *cluster.LocalVolume, r cluster.ReportedVolume) {
+func recordCopy(v store.View, n *cluster.Node, o *cluster.LocalVolume, r nodeapi.ReportedVolume) {
 	c := cluster.VolumeCopy{
 		NodeID: n.ID, Hostname: n.Hostname(), ID: r.ID, Kept: r.Kept, Named: r.Named, Labels: cluster.OwnerLabels(r.Labels), External: r.External,
 		Empty: r.Empty, Written: printable(r.Written),

@@ -15,12 +15,12 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/registry"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Runtime is an agent.Runtime without processes: containers run until Exit or Stop. Operations take no time
@@ -379,7 +379,7 @@ func (r *Runtime) Changed(ctx context.Context, ref string, last agent.Container)
 // Network is an agent.Network that records the applied items.
 type Network struct {
 	mu    sync.Mutex
-	items map[string]cluster.Item
+	items map[string]nodeapi.Item
 	err   error
 	Left  bool
 }
@@ -392,7 +392,7 @@ func (n *Network) Fail(err error) {
 }
 
 // Has reports whether an item is applied.
-func (n *Network) Has(kind cluster.ItemKind, id string) bool {
+func (n *Network) Has(kind nodeapi.ItemKind, id string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	_, ok := n.items[fmt.Sprint(kind, "/", id)]
@@ -400,14 +400,14 @@ func (n *Network) Has(kind cluster.ItemKind, id string) bool {
 }
 
 // Apply implements agent.Network.
-func (n *Network) Apply(ctx context.Context, complete bool, items []cluster.Item) error {
+func (n *Network) Apply(ctx context.Context, complete bool, items []nodeapi.Item) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.err != nil {
 		return n.err
 	}
 	if complete || n.items == nil {
-		n.items = map[string]cluster.Item{}
+		n.items = map[string]nodeapi.Item{}
 	}
 	for _, it := range items {
 		key := fmt.Sprint(it.Kind, "/", it.ID)

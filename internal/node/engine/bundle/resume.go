@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // The files of a bundle from which the next daemon continues a start, if this one crashes before it has
@@ -72,7 +72,7 @@ func (b *Builder) Exit(rec record.Record) stdio.Exit {
 	// 137 is 128 + SIGKILL.
 	killed := stdio.Exit{Code: 137, At: time.Now().UTC(), Reason: "killed because its shim, the parent process, has died"}
 	if !b.Exists(rec.ID) { // bundles do not survive a boot
-		killed.Reason = cluster.HostWentDown
+		killed.Reason = statustext.HostWentDown
 	}
 	data, err := os.ReadFile(b.Output(rec).Exit)
 	if err != nil {

@@ -14,11 +14,11 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Volumes describes the volumes of a host.
@@ -123,7 +123,7 @@ func (g *Guard) check(rec record.Record, m record.Mount, others []record.Record)
 			"server would destroy them. Only if the program is no database server, set the label %s=true",
 			m.Name, database, first.Name, labels.ShareData)
 	case fresh && (serverRuns && time.Since(first.State.Started) < serverHeadStart || rec.Swarm && time.Since(first.State.Started) < headStart):
-		return cluster.WaitsForf("%s to set up the new volume %s", first.Name, m.Name)
+		return statustext.WaitsForf("%s to set up the new volume %s", first.Name, m.Name)
 	}
 	return nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 const (
@@ -139,8 +140,8 @@ func (f fetch) orRegistry(ctx context.Context, err error, fromRegistry func(cont
 
 // source asks the leader for a node to fetch the image from, other than those in avoid. If the leader does not answer,
 // the result is zero.
-func (f fetch) source(ctx context.Context, avoid []string) cluster.ImageAnswer {
-	q := cluster.ImageQuery{Op: cluster.ImageSource, Ref: f.ref, Platform: platforms.Format(platforms.DefaultSpec()), Avoid: avoid}
+func (f fetch) source(ctx context.Context, avoid []string) nodeapi.ImageAnswer {
+	q := nodeapi.ImageQuery{Op: nodeapi.ImageSource, Ref: f.ref, Platform: platforms.Format(platforms.DefaultSpec()), Avoid: avoid}
 	if f.platform != nil {
 		q.Platform = platforms.Format(*f.platform)
 	}
@@ -152,7 +153,7 @@ func (f fetch) source(ctx context.Context, avoid []string) cluster.ImageAnswer {
 }
 
 // fromPeers fetches the image, from the source in first and then from others.
-func (f fetch) fromPeers(ctx context.Context, first cluster.ImageAnswer) error {
+func (f fetch) fromPeers(ctx context.Context, first nodeapi.ImageAnswer) error {
 	named, err := reference.ParseNormalizedNamed(f.ref)
 	switch {
 	case err != nil:
@@ -170,12 +171,12 @@ func (f fetch) fromPeers(ctx context.Context, first cluster.ImageAnswer) error {
 }
 
 // trySources calls try for one source after another, until it succeeds or all have failed maxRounds times.
-func (f fetch) trySources(ctx context.Context, next cluster.ImageAnswer, try func(image.BlobSource) error) (err error) {
+func (f fetch) trySources(ctx context.Context, next nodeapi.ImageAnswer, try func(image.BlobSource) error) (err error) {
 	id := next.Image.Digest
 	for failures := 0; ; next = f.source(ctx, nil) {
 		var avoid []string
 		// A round ends when the leader names no further node, the reference leads to another image, or avoid is full.
-		for ; next.Source.NodeID != "" && next.Image.Digest == id && len(avoid) < cluster.MaxImageRefs; next = f.source(ctx, avoid) {
+		for ; next.Source.NodeID != "" && next.Image.Digest == id && len(avoid) < nodeapi.MaxImageRefs; next = f.source(ctx, avoid) {
 			from := f.newPeer(next.Source, digest.Digest(id))
 			// Another source helps neither after a cancellation nor with a full disk.
 			if err = f.tryPeer(from, try); err == nil || ctx.Err() != nil || image.IsDiskFull(err) {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/testenv"
 )
 
@@ -43,10 +43,10 @@ func TestASilentRegistryGivesWayToANodeThatTheLeaderNamesLate(t *testing.T) {
 	var questions atomic.Int32
 	s := New(Config{
 		Images: image.New(image.Config{Client: l.Client, Snapshotter: l.Snapshotter}), Log: slog.New(slog.DiscardHandler),
-		Ask: func(context.Context, cluster.ImageQuery) (a cluster.ImageAnswer, _ error) {
+		Ask: func(context.Context, nodeapi.ImageQuery) (a nodeapi.ImageAnswer, _ error) {
 			if questions.Add(1) > 1 {
 				askedInTime.CompareAndSwap(false, !gaveUp.Load())
-				a.Image, a.Source = cluster.HeldImage{Digest: id.String(), Local: true}, cluster.ImagePeer{NodeID: "other"}
+				a.Image, a.Source = nodeapi.HeldImage{Digest: id.String(), Local: true}, nodeapi.ImagePeer{NodeID: "other"}
 			}
 			return a, nil
 		},

@@ -12,7 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 const (
@@ -23,13 +23,13 @@ const (
 
 // peer reads the blobs of one image from another node.
 type peer struct {
-	cluster.ImagePeer
+	nodeapi.ImagePeer
 	image     digest.Digest
 	transport *http.Transport
 	cutMidway atomic.Bool // a connection was lost after it had brought a part of a layer
 }
 
-func (s *Service) newPeer(node cluster.ImagePeer, image digest.Digest) *peer {
+func (s *Service) newPeer(node nodeapi.ImagePeer, image digest.Digest) *peer {
 	return &peer{ImagePeer: node, image: image, transport: &http.Transport{
 		DisableCompression: true, MaxResponseHeaderBytes: maxHeader,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -10,8 +10,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Digest returns the image that a service of this manager would run: one that was built or loaded on a manager, or else
@@ -43,13 +43,13 @@ func (s *Service) Rebuilt(ctx context.Context, ref string) string {
 }
 
 // findLocal returns an image of the swarm that no registry is known to have, or zero.
-func (s *Service) findLocal(ctx context.Context, ref string) cluster.HeldImage {
+func (s *Service) findLocal(ctx context.Context, ref string) nodeapi.HeldImage {
 	if ref = imageref.Full(ref); ref == "" || imageref.IsShipped(ref) {
-		return cluster.HeldImage{}
+		return nodeapi.HeldImage{}
 	}
-	answer, err := s.ask(ctx, cluster.ImageQuery{Op: cluster.ImageFind, Ref: ref})
+	answer, err := s.ask(ctx, nodeapi.ImageQuery{Op: nodeapi.ImageFind, Ref: ref})
 	if err != nil || !answer.Image.Local {
-		return cluster.HeldImage{}
+		return nodeapi.HeldImage{}
 	}
 	return answer.Image
 }
@@ -60,7 +60,7 @@ func registryFirst(ref string) bool {
 	return !strings.Contains(ref, "@") && !strings.HasPrefix(ref, "docker.io/")
 }
 
-func inspectOf(h cluster.HeldImage) registry.DistributionInspect {
+func inspectOf(h nodeapi.HeldImage) registry.DistributionInspect {
 	out := registry.DistributionInspect{
 		Descriptor: ocispec.Descriptor{MediaType: h.MediaType, Digest: digest.Digest(h.Digest), Size: h.Size},
 	}

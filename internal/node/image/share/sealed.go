@@ -7,13 +7,13 @@ import (
 
 	"github.com/moby/moby/api/types/registry"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // SealedDigest returns the digest with which the leader may admit an image to a sealed stack.
-func (s *Service) SealedDigest(ctx context.Context, r cluster.ImageRights, ref string, auth *registry.AuthConfig) (string, error) {
+func (s *Service) SealedDigest(ctx context.Context, r nodeapi.ImageRights, ref string, auth *registry.AuthConfig) (string, error) {
 	if listed, found := s.findListed(ctx, r, ref, auth); found {
 		return listed.Descriptor.Digest.String(), nil
 	}
@@ -22,13 +22,13 @@ func (s *Service) SealedDigest(ctx context.Context, r cluster.ImageRights, ref s
 }
 
 // InspectSealed is Digest for a sealed stack. Nodes are asked only about the images that it may run.
-func (s *Service) InspectSealed(ctx context.Context, r cluster.ImageRights, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error) {
+func (s *Service) InspectSealed(ctx context.Context, r nodeapi.ImageRights, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error) {
 	if listed, found := s.findListed(ctx, r, ref, auth); found {
 		return listed, nil
 	}
-	var held cluster.HeldImage
+	var held nodeapi.HeldImage
 	if strings.Contains(ref, "@") && imageref.Allowed(r, ref) {
-		answer, _ := s.ask(ctx, cluster.ImageQuery{Op: cluster.ImageFind, Ref: imageref.Full(ref)}) // without one, the registry decides
+		answer, _ := s.ask(ctx, nodeapi.ImageQuery{Op: nodeapi.ImageFind, Ref: imageref.Full(ref)}) // without one, the registry decides
 		if held = answer.Image; held.Local {
 			return inspectOf(held), nil
 		}
@@ -46,7 +46,7 @@ func (s *Service) InspectSealed(ctx context.Context, r cluster.ImageRights, ref 
 }
 
 // findListed returns what a tag that an admin has listed means for any service, unless ref has another digest.
-func (s *Service) findListed(ctx context.Context, r cluster.ImageRights, ref string, auth *registry.AuthConfig) (_ registry.DistributionInspect, found bool) {
+func (s *Service) findListed(ctx context.Context, r nodeapi.ImageRights, ref string, auth *registry.AuthConfig) (_ registry.DistributionInspect, found bool) {
 	tag, digest, pinned := strings.Cut(ref, "@")
 	if !slices.Contains(r.Listed, imageref.Key(tag)) {
 		return registry.DistributionInspect{}, false

@@ -10,7 +10,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // BlobRoute is the route of ServeBlob, with two digests and a number.
@@ -23,7 +23,7 @@ const stallTime = 30 * time.Second
 func (s *Service) AllowBlob(r *http.Request, node string) error {
 	id, err := digest.Parse(r.PathValue("image"))
 	if err == nil {
-		_, err = s.ask(r.Context(), cluster.ImageQuery{Op: cluster.ImageAccess, Node: node, Ref: id.String()})
+		_, err = s.ask(r.Context(), nodeapi.ImageQuery{Op: nodeapi.ImageAccess, Node: node, Ref: id.String()})
 	}
 	return err
 }

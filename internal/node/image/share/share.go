@@ -12,10 +12,10 @@ import (
 
 	"github.com/containerd/platforms"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // askTime limits a question to the leader, including an election and the leader's questions to other nodes.
@@ -25,7 +25,7 @@ const askTime = 10 * time.Second
 type Config struct {
 	Images *image.Store
 	// Ask sends a question to the leader. Outside of a swarm the answer is zero.
-	Ask func(context.Context, cluster.ImageQuery) (cluster.ImageAnswer, error)
+	Ask func(context.Context, nodeapi.ImageQuery) (nodeapi.ImageAnswer, error)
 	// Dial connects to the routes of another node.
 	Dial func(ctx context.Context, nodeID, addr string) (net.Conn, error)
 	// MakeRoom calls a function that fetches an image, and frees the disk space that it needs.
@@ -43,16 +43,16 @@ type Service struct {
 // New returns a Service.
 func New(cfg Config) *Service { return &Service{Config: cfg, exchange: image.NewExchange(cfg.Images)} }
 
-func (s *Service) ask(ctx context.Context, q cluster.ImageQuery) (cluster.ImageAnswer, error) {
+func (s *Service) ask(ctx context.Context, q nodeapi.ImageQuery) (nodeapi.ImageAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	return s.Ask(ctx, q)
 }
 
-// Answer answers a cluster.ImageRequest of the leader with those of its images that this host has. If Copy names a
+// Answer answers a nodeapi.ImageRequest of the leader with those of its images that this host has. If Copy names a
 // platform, Answer first fetches the image for that platform from another node.
 func (s *Service) Answer(ctx context.Context, decode func(any) error, send func([]byte) error) error {
-	var req cluster.ImageRequest
+	var req nodeapi.ImageRequest
 	if err := decode(&req); err != nil {
 		return err
 	}
@@ -78,10 +78,10 @@ func (s *Service) Answer(ctx context.Context, decode func(any) error, send func(
 }
 
 // held returns those of the images in refs that this host has.
-func (s *Service) held(ctx context.Context, refs ...string) (list []cluster.HeldImage, err error) {
+func (s *Service) held(ctx context.Context, refs ...string) (list []nodeapi.HeldImage, err error) {
 	all, err := s.exchange.Holdings(ctx, refs)
 	for _, h := range all {
-		held := cluster.HeldImage{
+		held := nodeapi.HeldImage{
 			Ref: h.Ref, Digest: h.Target.Digest.String(), MediaType: h.Target.MediaType, Size: h.Target.Size,
 			Platforms: h.Platforms, Local: h.Local,
 		}
@@ -95,8 +95,8 @@ func (s *Service) held(ctx context.Context, refs ...string) (list []cluster.Held
 
 // Needed implements image.Config.Needed.
 func (s *Service) Needed(ctx context.Context, refs []string) (needed []string, err error) {
-	for chunk := range slices.Chunk(refs, cluster.MaxImageRefs) {
-		answer, err := s.ask(ctx, cluster.ImageQuery{Op: cluster.ImageNeeded, Refs: chunk})
+	for chunk := range slices.Chunk(refs, nodeapi.MaxImageRefs) {
+		answer, err := s.ask(ctx, nodeapi.ImageQuery{Op: nodeapi.ImageNeeded, Refs: chunk})
 		if err != nil {
 			return nil, err
 		}

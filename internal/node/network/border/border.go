@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
 	"github.com/skep-dev/skep/internal/node/network/nft"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 const table = "skep-seal"
@@ -31,7 +32,7 @@ type Rules struct {
 	Allowed []netip.Prefix
 	// Refused are closed although they may be public, and so are the addresses in Border.
 	Refused []netip.Prefix
-	cluster.Border
+	nodeapi.Border
 }
 
 // Write replaces the rules in a namespace, in one transaction.

@@ -15,9 +15,9 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/namespace/namespacetest"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func in(t *testing.T, ns netns.NsHandle, f func() error) {
@@ -59,7 +59,7 @@ func TestIPv6ReachesOnlyTheInternetAndTheExceptions(t *testing.T) {
 	gateway, node := netip.MustParseAddr("2001:db8::a"), netip.MustParseAddr("2001:db8::b")
 	r := Rules{
 		Allowed: []netip.Prefix{netip.MustParsePrefix("fd01::/64")}, Refused: []netip.Prefix{netip.MustParsePrefix("2001:db8:1::/64")},
-		Border: cluster.Border{
+		Border: nodeapi.Border{
 			Nodes: []netip.Addr{gateway, node}, Gateways: []netip.Addr{gateway}, GatewayPorts: []swarm.PortConfig{{Protocol: "tcp", PublishedPort: 80}},
 		},
 	}

@@ -17,12 +17,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // largePlan returns a network of services with ten tasks each, on this node and others.
 func largePlan(services int) *plan {
-	p := &plan{net: cluster.WantedNetwork{
+	p := &plan{net: nodeapi.WantedNetwork{
 		ID: "crowd", Name: "crowd", Driver: "overlay", VNI: 0x2000, Port: 4789,
 		Subnet: netip.MustParsePrefix("10.32.0.0/16"), Gateway: netip.MustParseAddr("10.32.0.1"),
 	}}
@@ -31,7 +31,7 @@ func largePlan(services int) *plan {
 		for i := range 10 {
 			p.endpoint(fmt.Sprint(id, ".", i), 1+i%3, fmt.Sprintf("10.32.%d.%d", 1+s, 10+i), id, fmt.Sprint(id, ".", i))
 		}
-		p.services = append(p.services, cluster.VirtualService{
+		p.services = append(p.services, nodeapi.VirtualService{
 			NetworkID: "crowd", ServiceID: id, Name: id, VIP: netip.MustParseAddr(fmt.Sprintf("10.32.%d.5", 1+s)),
 		})
 	}
@@ -61,7 +61,7 @@ func BenchmarkChange(b *testing.B) {
 	e := p.endpoints[5]
 	for b.Loop() {
 		e.Serving = !e.Serving
-		if err := h.Apply(context.Background(), false, []cluster.Item{endpointItem(e)}); err != nil {
+		if err := h.Apply(context.Background(), false, []nodeapi.Item{endpointItem(e)}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -216,19 +216,19 @@ func BenchmarkServices(b *testing.B) {
 			id := fmt.Sprint("s", i)
 			port.PublishedPort = uint32(10000 + i)
 			app.endpoint(id, 2, fmt.Sprintf("10.32.%d.%d", 10+i/250, 1+i%250), id)
-			app.services = append(app.services, cluster.VirtualService{NetworkID: app.net.ID, ServiceID: id, Name: id,
+			app.services = append(app.services, nodeapi.VirtualService{NetworkID: app.net.ID, ServiceID: id, Name: id,
 				VIP: netip.MustParseAddr(fmt.Sprintf("10.32.%d.%d", 100+i/250, 1+i%250))})
 			if i >= 5000 {
 				continue // a port takes two open files
 			}
 			mesh.endpoint(id, 2, fmt.Sprintf("10.0.%d.%d", 10+i/250, 1+i%250), id)
-			mesh.services = append(mesh.services, cluster.VirtualService{NetworkID: mesh.net.ID, ServiceID: id, Name: id,
+			mesh.services = append(mesh.services, nodeapi.VirtualService{NetworkID: mesh.net.ID, ServiceID: id, Name: id,
 				Ports: []swarm.PortConfig{port}})
 		}
 		return []*plan{app, mesh}
 	}
 	for i, services := range []int{20_000, 10, 10} {
-		var items []cluster.Item
+		var items []nodeapi.Item
 		for _, p := range plans(services) {
 			items = append(items, p.items(i+1)...)
 		}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // TestConcurrent: containers are attached and detached while the swarm changes. Those that remain end up with
@@ -46,7 +46,7 @@ func TestConcurrent(t *testing.T) {
 	group.Go(func() {
 		for i := range 41 {
 			e.Serving = i%2 == 1
-			if err := h.Apply(ctx, false, []cluster.Item{endpointItem(e)}); err != nil {
+			if err := h.Apply(ctx, false, []nodeapi.Item{endpointItem(e)}); err != nil {
 				t.Error(err)
 			}
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/firewall"
 	"github.com/skep-dev/skep/internal/node/network/ipsec"
 	"github.com/skep-dev/skep/internal/node/network/nft"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // An encrypted network has two ways to another host. If both kernels have ESP, they encrypt the
@@ -23,7 +24,7 @@ import (
 // recognised. All other hosts are reached by a second VXLAN device, through WireGuard (tunnel.go).
 
 // dataPort returns the swarm's port for unencrypted VXLAN, to which a node adds its offset.
-func dataPort(n *cluster.WantedNetwork) uint16 {
+func dataPort(n *nodeapi.WantedNetwork) uint16 {
 	if n.Port == 0 {
 		return cluster.DefaultDataPort
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -66,7 +67,7 @@ func (o *Overlay) ReportOverlaps() {
 		}
 		for _, v := range views {
 			if overlap, ok := v.subnets.Overlap(host); ok && !v.net.Removed {
-				found["network "+v.net.Name] = overlap.Text("this host", v.net.Ingress) + "; " +
+				found["network "+v.net.Name] = advice.Overlap(overlap, "this host", v.net.Ingress) + "; " +
 					health.OverlapRemedy(v.net.Name, v.net.Ingress)
 			}
 		}

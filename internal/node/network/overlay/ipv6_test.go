@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // dualStackPlan is appPlan with IPv6 and a second IPv4 subnet, which has the third task.
@@ -127,7 +128,7 @@ func testIPv6Names(t *testing.T, l *lab) {
 
 // testIPv6Leave: connections to a task that has left are refused, and its service no longer balances to it.
 func testIPv6Leave(t *testing.T, l *lab) {
-	l.change(cluster.Item{Kind: cluster.ItemEndpoint, ID: "app/t3"})
+	l.change(nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: "app/t3"})
 	if got, err := l.ask("skov-c1", "tcp", "[fd00:1::10d]:80"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("a task that left: %q, %v", got, err)
 	}
@@ -188,7 +189,7 @@ func testIPv6Mesh(t *testing.T, encrypted bool) {
 		l.hosts[2].restart()
 	}
 	p.endpoint("o1", 1, "10.0.9.11", "old")
-	p.services = append(p.services, cluster.VirtualService{NetworkID: "ingress", ServiceID: "old", Name: "old", Ports: []swarm.PortConfig{
+	p.services = append(p.services, nodeapi.VirtualService{NetworkID: "ingress", ServiceID: "old", Name: "old", Ports: []swarm.PortConfig{
 		{Protocol: "tcp", PublishedPort: 8082, TargetPort: 80}, {Protocol: "tcp", PublishedPort: 8083, TargetPort: 81},
 	}})
 	l.assign(p)
@@ -222,14 +223,14 @@ func testIPv6Mesh(t *testing.T, encrypted bool) {
 		}
 		s := p.services[0]
 		s.Publishing = &cluster.Publishing{Sources: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
-		l.change(cluster.Item{Kind: cluster.ItemGuarded, ID: "ingress/web", Service: &s}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web"})
+		l.change(nodeapi.Item{Kind: nodeapi.ItemGuarded, ID: "ingress/web", Service: &s}, nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/web"})
 		if got, err := l.ask("skov-h1", "tcp", "127.0.0.1:8080"); !strings.HasPrefix(got, "m2 ") || err != nil {
 			t.Errorf("from a source of the service: %q, %v", got, err)
 		}
 		if got, _ := l.ask("skov-cl1", "tcp", "["+at+"%eth0]:8080"); got != "" {
 			t.Errorf("a client outside the allowed sources got %q", got)
 		}
-		l.change(cluster.Item{Kind: cluster.ItemGuarded, ID: "ingress/web"}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web", Service: &p.services[0]})
+		l.change(nodeapi.Item{Kind: nodeapi.ItemGuarded, ID: "ingress/web"}, nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/web", Service: &p.services[0]})
 	})
 	t.Run("no back end", func(t *testing.T) {
 		if got, err := l.ask("skov-cl2", "tcp", "[fd99::1]:8081"); !errors.Is(err, unix.ECONNREFUSED) {

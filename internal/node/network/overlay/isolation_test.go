@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/link"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -318,8 +319,8 @@ func (l *isolationLab) testPortChanges(t *testing.T) {
 		t.Errorf("a connection to the former port: %v", err)
 	}
 
-	canary := cluster.VirtualService{NetworkID: "ingress", ServiceID: "other", Name: "other", Share: &labels.Share{Of: "web", Percent: 50}}
-	l.change(cluster.Item{Kind: cluster.ItemService, ID: "ingress/other", Service: &canary})
+	canary := nodeapi.VirtualService{NetworkID: "ingress", ServiceID: "other", Name: "other", Share: &labels.Share{Of: "web", Percent: 50}}
+	l.change(nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/other", Service: &canary})
 	l.expect(t, "skov-h2", true, "tcp 10.0.9.21:80")
 	l.expect(t, "skov-h2", false, "tcp 10.0.9.21:81")
 

@@ -21,8 +21,8 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/testenv"
 )
@@ -467,12 +467,12 @@ func (l *lab) ping(ns, addr string, args ...string) error {
 
 // plan is a network as the manager has it. Each node's items are derived from it.
 type plan struct {
-	net       cluster.WantedNetwork
+	net       nodeapi.WantedNetwork
 	six       bool      // the underlay is IPv6
 	esp       [4][]byte // each node's announced IPsec key
 	nodeAddrs [4]string // ingress: each node's own address
-	endpoints []cluster.Endpoint
-	services  []cluster.VirtualService
+	endpoints []nodeapi.Endpoint
+	services  []nodeapi.VirtualService
 }
 
 // data returns a node's address in the underlay.
@@ -485,7 +485,7 @@ func (p *plan) data(node int) netip.Addr {
 }
 
 func (p *plan) endpoint(task string, node int, addr, service string, names ...string) *plan {
-	p.endpoints = append(p.endpoints, cluster.Endpoint{
+	p.endpoints = append(p.endpoints, nodeapi.Endpoint{
 		NetworkID: p.net.ID, TaskID: task, NodeID: fmt.Sprint("n", node), DataAddr: p.data(node),
 		Addr: netip.MustParseAddr(addr), ServiceID: service, Serving: true, Names: names,
 	})
@@ -493,41 +493,41 @@ func (p *plan) endpoint(task string, node int, addr, service string, names ...st
 }
 
 // items returns the assignments of node n.
-func (p *plan) items(n int) []cluster.Item {
+func (p *plan) items(n int) []nodeapi.Item {
 	w := p.net
 	w.ESP = p.esp[n]
 	if w.Ingress {
 		w.NodeAddr = netip.MustParseAddr(p.nodeAddrs[n])
 	}
-	out := []cluster.Item{{Kind: cluster.ItemNetwork, ID: w.ID, Network: &w}}
+	out := []nodeapi.Item{{Kind: nodeapi.ItemNetwork, ID: w.ID, Network: &w}}
 	for i := 1; i <= 3; i++ {
 		if i == n {
 			continue
 		}
-		peer := &cluster.Peer{NetworkID: w.ID, NodeID: fmt.Sprint("n", i), DataAddr: p.data(i), ESP: p.esp[i]}
+		peer := &nodeapi.Peer{NetworkID: w.ID, NodeID: fmt.Sprint("n", i), DataAddr: p.data(i), ESP: p.esp[i]}
 		if w.Ingress {
 			peer.NodeAddr = netip.MustParseAddr(p.nodeAddrs[i])
 		}
-		out = append(out, cluster.Item{Kind: cluster.ItemPeer, ID: w.ID + "/" + peer.NodeID, Peer: peer})
+		out = append(out, nodeapi.Item{Kind: nodeapi.ItemPeer, ID: w.ID + "/" + peer.NodeID, Peer: peer})
 	}
 	for _, e := range p.endpoints {
 		out = append(out, endpointItem(e))
 	}
 	for _, s := range p.services {
-		out = append(out, cluster.Item{Kind: cluster.ItemService, ID: w.ID + "/" + s.ServiceID, Service: &s})
+		out = append(out, nodeapi.Item{Kind: nodeapi.ItemService, ID: w.ID + "/" + s.ServiceID, Service: &s})
 	}
 	return out
 }
 
-func endpointItem(e cluster.Endpoint) cluster.Item {
-	return cluster.Item{Kind: cluster.ItemEndpoint, ID: e.NetworkID + "/" + e.TaskID, Endpoint: &e}
+func endpointItem(e nodeapi.Endpoint) nodeapi.Item {
+	return nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: e.NetworkID + "/" + e.TaskID, Endpoint: &e}
 }
 
 // assign sends each host the complete set of the plans' items.
 func (l *lab) assign(plans ...*plan) {
 	l.t.Helper()
 	for i := 1; i <= 3; i++ {
-		var items []cluster.Item
+		var items []nodeapi.Item
 		for _, p := range plans {
 			items = append(items, p.items(i)...)
 		}
@@ -539,7 +539,7 @@ func (l *lab) assign(plans ...*plan) {
 }
 
 // addKeys adds the hosts' WireGuard keys to the peers among items.
-func (l *lab) addKeys(items []cluster.Item) {
+func (l *lab) addKeys(items []nodeapi.Item) {
 	for _, it := range items {
 		for _, h := range l.hosts[1:] {
 			if it.Peer != nil && it.Peer.NodeID == h.id {
@@ -550,7 +550,7 @@ func (l *lab) addKeys(items []cluster.Item) {
 }
 
 // change sends each host some items.
-func (l *lab) change(items ...cluster.Item) {
+func (l *lab) change(items ...nodeapi.Item) {
 	l.t.Helper()
 	for i := 1; i <= 3; i++ {
 		if err := l.hosts[i].Apply(context.Background(), false, items); err != nil {

@@ -17,14 +17,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // ingressPlan publishes 8080 for a service whose one task is on host 2.
 func ingressPlan() *plan {
 	p := &plan{
-		net: cluster.WantedNetwork{
+		net: nodeapi.WantedNetwork{
 			ID: "ingress", Name: "ingress", Driver: "overlay", VNI: 0x1000, Port: 4789, Ingress: true, ListsRoutedPorts: true,
 			Subnet: netip.MustParsePrefix("10.0.9.0/24"), Gateway: netip.MustParseAddr("10.0.9.254"),
 		},
@@ -37,7 +37,7 @@ func ingressPlan() *plan {
 			PublishMode: swarm.PortConfigPublishModeIngress,
 		}
 	}
-	p.services = []cluster.VirtualService{{
+	p.services = []nodeapi.VirtualService{{
 		NetworkID: "ingress", ServiceID: "web", Name: "web",
 		Ports: []swarm.PortConfig{publish("tcp", 8080, 80), publish("udp", 8080, 80)},
 	}, {
@@ -211,7 +211,7 @@ func testNotListening(t *testing.T, l *lab) {
 	}
 	e := ingressPlan().endpoints[0]
 	e.ServiceID = "deaf"
-	l.change(endpointItem(e), cluster.Item{Kind: cluster.ItemService, ID: "ingress/deaf", Service: &s})
+	l.change(endpointItem(e), nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/deaf", Service: &s})
 	for _, p := range meshPaths {
 		for _, kind := range []string{"tcp", "udp"} {
 			if got, err := l.ask("skov-"+p.from, kind, p.to+":8083"); !errors.Is(err, unix.ECONNREFUSED) {
@@ -220,7 +220,7 @@ func testNotListening(t *testing.T, l *lab) {
 		}
 	}
 	e.ServiceID = "web"
-	l.change(endpointItem(e), cluster.Item{Kind: cluster.ItemService, ID: "ingress/deaf"})
+	l.change(endpointItem(e), nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/deaf"})
 }
 
 // testLocalBridge: the client is a plain container on host 1, on a bridge with the same subnet as the gateway
@@ -418,7 +418,7 @@ func testMeshVanish(t *testing.T, l *lab) {
 	e := ingressPlan().endpoints[0]
 	e.TaskID, e.NodeID, e.ServiceID = "o1", "n1", "web2"
 	e.Addr, e.DataAddr = netip.MustParseAddr("10.0.9.11"), l.hosts[1].addr
-	l.change(endpointItem(e), cluster.Item{Kind: cluster.ItemService, ID: "ingress/web2", Service: &s})
+	l.change(endpointItem(e), nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/web2", Service: &s})
 	var conns []net.Conn
 	for _, from := range []string{"skov-cl2", "skov-h3"} {
 		err := l.in(from, func() error {
@@ -441,7 +441,7 @@ func testMeshVanish(t *testing.T, l *lab) {
 	if c, err := l.dialFrom("skov-cl1", port, "10.99.0.3:8082", 300*time.Millisecond); err == nil {
 		t.Errorf("%s answers", c.RemoteAddr())
 	}
-	if err := l.hosts[3].Apply(context.Background(), false, []cluster.Item{{Kind: cluster.ItemEndpoint, ID: "ingress/o1"}}); err != nil {
+	if err := l.hosts[3].Apply(context.Background(), false, []nodeapi.Item{{Kind: nodeapi.ItemEndpoint, ID: "ingress/o1"}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range conns {
@@ -460,7 +460,7 @@ func testMeshVanish(t *testing.T, l *lab) {
 	defer heir.Close()
 	e.TaskID, e.NodeID, e.Addr, e.DataAddr = "m3", "n2", netip.MustParseAddr("10.0.9.12"), l.hosts[2].addr
 	for _, h := range l.hosts[2:] {
-		if err := h.Apply(context.Background(), false, []cluster.Item{endpointItem(e)}); err != nil {
+		if err := h.Apply(context.Background(), false, []nodeapi.Item{endpointItem(e)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -474,8 +474,8 @@ func testMeshVanish(t *testing.T, l *lab) {
 // TestMeshOfANewIngressNetwork: the mesh switches to the new network before the last task has left the old
 // one.
 func TestMeshOfANewIngressNetwork(t *testing.T) {
-	old := cluster.WantedNetwork{ID: "a", VNI: 1, Ingress: true, Removed: true, NodeAddr: netip.MustParseAddr("10.0.0.2")}
-	next := cluster.WantedNetwork{ID: "b", VNI: 2, Ingress: true, NodeAddr: netip.MustParseAddr("10.0.1.2")}
+	old := nodeapi.WantedNetwork{ID: "a", VNI: 1, Ingress: true, Removed: true, NodeAddr: netip.MustParseAddr("10.0.0.2")}
+	next := nodeapi.WantedNetwork{ID: "b", VNI: 2, Ingress: true, NodeAddr: netip.MustParseAddr("10.0.1.2")}
 	if got := wantedMesh(map[string]*view{"a": {net: old}, "b": {net: next}}, nil, place{}); got == nil || got.addrs[0] != next.NodeAddr {
 		t.Errorf("mesh: %+v", got)
 	}
@@ -508,7 +508,7 @@ func testConflict(t *testing.T, l *lab, p *plan) {
 	s := p.services[0]
 	s.Ports = s.Ports[:1:1]
 	s.Ports[0].PublishedPort = 2222
-	l.change(cluster.Item{Kind: cluster.ItemService, ID: "ingress/web", Service: &s})
+	l.change(nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/web", Service: &s})
 	has := func(want string) {
 		t.Helper()
 		if s := fmt.Sprint(l.hosts[3].cfg.Health.Details(health.PortTaken)); s != want {

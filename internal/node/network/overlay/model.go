@@ -12,28 +12,29 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // model has the items that managers have sent, by network id.
 type model map[string]*netItems
 
 type netItems struct {
-	net       *cluster.WantedNetwork
-	peers     map[string]*cluster.Peer // these three by item id
-	endpoints map[string]*cluster.Endpoint
-	services  map[string]*cluster.VirtualService
+	net       *nodeapi.WantedNetwork
+	peers     map[string]*nodeapi.Peer // these three by item id
+	endpoints map[string]*nodeapi.Endpoint
+	services  map[string]*nodeapi.VirtualService
 }
 
 func newNetItems() *netItems {
 	return &netItems{
-		peers:     map[string]*cluster.Peer{},
-		endpoints: map[string]*cluster.Endpoint{},
-		services:  map[string]*cluster.VirtualService{},
+		peers:     map[string]*nodeapi.Peer{},
+		endpoints: map[string]*nodeapi.Endpoint{},
+		services:  map[string]*nodeapi.VirtualService{},
 	}
 }
 
 // apply adds items and returns the model and the ids of the networks that have changed.
-func (m model) apply(complete bool, items []cluster.Item) (model, map[string]bool) {
+func (m model) apply(complete bool, items []nodeapi.Item) (model, map[string]bool) {
 	touched := map[string]bool{}
 	if complete {
 		for id := range m {
@@ -48,19 +49,19 @@ func (m model) apply(complete bool, items []cluster.Item) (model, map[string]boo
 			n = newNetItems()
 		}
 		switch it.Kind {
-		case cluster.ItemNetwork:
+		case nodeapi.ItemNetwork:
 			n.net = it.Network
 			if n.net != nil && n.net.Driver != "" && n.net.Driver != "overlay" {
 				n.net = nil // hosts create it themselves; see package network
 			}
-		case cluster.ItemPeer:
+		case nodeapi.ItemPeer:
 			put(n.peers, it.ID, it.Peer)
-		case cluster.ItemEndpoint:
+		case nodeapi.ItemEndpoint:
 			put(n.endpoints, it.ID, it.Endpoint)
-		case cluster.ItemService, cluster.ItemGuarded, cluster.ItemProxied:
+		case nodeapi.ItemService, nodeapi.ItemGuarded, nodeapi.ItemProxied:
 			// If the kind of a service changes, managers send it with the new kind and delete it with the
 			// old one. A deletion therefore counts only if its kind is that of the stored service.
-			if was := n.services[it.ID]; it.Service != nil || was != nil && was.Publishing.Kind() == it.Kind {
+			if was := n.services[it.ID]; it.Service != nil || was != nil && nodeapi.ServiceKind(was.Publishing) == it.Kind {
 				put(n.services, it.ID, it.Service)
 			}
 		default:
@@ -86,11 +87,11 @@ func put[T any](m map[string]*T, id string, v *T) {
 
 // view is the wanted state of one network. It is immutable.
 type view struct {
-	net         cluster.WantedNetwork
+	net         nodeapi.WantedNetwork
 	subnets     cluster.Subnets
 	self        ownNode
-	peers       []cluster.Peer
-	endpoints   []*cluster.Endpoint
+	peers       []nodeapi.Peer
+	endpoints   []*nodeapi.Endpoint
 	remote      map[netip.Addr]netip.AddrPort // address in the network to where its node receives VXLAN
 	nodeIDs     map[netip.Addr]string         // in an encrypted network, the nodes of the addresses in remote
 	nodes       map[netip.AddrPort]bool       // where the other nodes of the network receive VXLAN
@@ -98,7 +99,7 @@ type view struct {
 	ipv6Targets map[string]*target            // the same for IPv6, if the network has it
 	names       map[string]name
 	pointers    map[netip.Addr]string            // names for reverse lookups, by address
-	owners      map[netip.Addr]*cluster.Endpoint // tasks, by address
+	owners      map[netip.Addr]*nodeapi.Endpoint // tasks, by address
 	open        map[netip.Addr]openPorts         // of this node's tasks, in the ingress network
 	// gone are addresses that were removed recently, oldest first. Connections to them are rejected, so that
 	// clients do not wait for a timeout.
@@ -107,7 +108,7 @@ type view struct {
 
 // target is a service with its backends. If it has not changed, the next view has the same pointer.
 type target struct {
-	svc      *cluster.VirtualService
+	svc      *nodeapi.VirtualService
 	own      []netip.Addr // serving tasks of the service, sorted
 	backends []netip.Addr // own, and tasks of services that share its connections; without any, its fallback tasks
 	slots    []netip.Addr // backends repeated by their weights; empty if all have the same
@@ -141,7 +142,7 @@ func (n *netItems) view(old *view, self ownNode) *view {
 			v.remote[p.NodeAddr] = at
 		}
 	}
-	slices.SortFunc(v.peers, func(a, b cluster.Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })
+	slices.SortFunc(v.peers, func(a, b nodeapi.Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	serving, fallbacks := map[string][]netip.Addr{}, map[string][]netip.Addr{}
 	for _, e := range n.endpoints {
 		if !e.Addr.Is4() {
@@ -160,8 +161,8 @@ func (n *netItems) view(old *view, self ownNode) *view {
 	if v.net.Encrypted {
 		v.indexNodeIDs()
 	}
-	slices.SortFunc(v.endpoints, func(a, b *cluster.Endpoint) int { return cmp.Compare(a.TaskID, b.TaskID) })
-	canaries := map[string][]*cluster.VirtualService{} // by the name of the service whose connections they share
+	slices.SortFunc(v.endpoints, func(a, b *nodeapi.Endpoint) int { return cmp.Compare(a.TaskID, b.TaskID) })
+	canaries := map[string][]*nodeapi.VirtualService{} // by the name of the service whose connections they share
 	for _, s := range n.services {
 		if s.Share != nil {
 			canaries[s.Share.Of] = append(canaries[s.Share.Of], s)
@@ -209,7 +210,7 @@ func (v *view) at(a netip.Addr, offset uint16) netip.AddrPort {
 // publishes reports whether this node serves the published ports of services. Nodes of one swarm
 // that share a network namespace would all serve the same ports, so only the first one does.
 func (v *view) publishes() bool {
-	return !slices.ContainsFunc(v.peers, func(p cluster.Peer) bool {
+	return !slices.ContainsFunc(v.peers, func(p nodeapi.Peer) bool {
 		return p.DataAddr == v.self.addr && p.PortOffset < v.self.offset && v.reaches(p.NodeID, v.at(p.DataAddr, p.PortOffset))
 	})
 }

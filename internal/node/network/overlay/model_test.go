@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // TestIncrements: a node that receives changes one by one, in any order, ends up with the same view as one
@@ -18,13 +18,13 @@ func TestIncrements(t *testing.T) {
 	self := ownNode{addr: netip.MustParseAddr("10.99.0.1")}
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		told := map[string]cluster.Item{}
+		told := map[string]nodeapi.Item{}
 		m, view := model{}, (*view)(nil)
 		for range 60 {
 			it := randomItem(r)
 			told[fmt.Sprint(it.Kind, it.ID)] = it
 			var touched map[string]bool
-			if m, touched = m.apply(false, []cluster.Item{it}); !touched["app"] {
+			if m, touched = m.apply(false, []nodeapi.Item{it}); !touched["app"] {
 				t.Fatal("the network was not touched")
 			}
 			if n := m["app"]; n != nil && n.net != nil {
@@ -33,7 +33,7 @@ func TestIncrements(t *testing.T) {
 				view = nil
 			}
 		}
-		var all []cluster.Item
+		var all []nodeapi.Item
 		for _, it := range told {
 			all = append(all, it)
 		}
@@ -67,34 +67,34 @@ func TestIncrements(t *testing.T) {
 }
 
 // randomItem returns a random change to one of a few objects in the network app.
-func randomItem(r *rand.Rand) cluster.Item {
+func randomItem(r *rand.Rand) nodeapi.Item {
 	i := r.IntN(6)
 	forget := r.IntN(4) == 0
 	switch r.IntN(10) {
 	case 0:
-		it := cluster.Item{Kind: cluster.ItemNetwork, ID: "app"}
+		it := nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: "app"}
 		if r.IntN(10) > 0 {
-			it.Network = &cluster.WantedNetwork{ID: "app", Name: "app", VNI: 5, Subnet: netip.MustParsePrefix("10.0.1.0/24")}
+			it.Network = &nodeapi.WantedNetwork{ID: "app", Name: "app", VNI: 5, Subnet: netip.MustParsePrefix("10.0.1.0/24")}
 		}
 		return it
 	case 1:
-		it := cluster.Item{Kind: cluster.ItemPeer, ID: fmt.Sprint("app/n", i)}
+		it := nodeapi.Item{Kind: nodeapi.ItemPeer, ID: fmt.Sprint("app/n", i)}
 		if !forget {
-			it.Peer = &cluster.Peer{NetworkID: "app", NodeID: fmt.Sprint("n", i), DataAddr: netip.AddrFrom4([4]byte{10, 99, 0, byte(i)})}
+			it.Peer = &nodeapi.Peer{NetworkID: "app", NodeID: fmt.Sprint("n", i), DataAddr: netip.AddrFrom4([4]byte{10, 99, 0, byte(i)})}
 		}
 		return it
 	case 2, 3:
-		it := cluster.Item{Kind: cluster.ItemService, ID: fmt.Sprint("app/s", i)}
+		it := nodeapi.Item{Kind: nodeapi.ItemService, ID: fmt.Sprint("app/s", i)}
 		if !forget {
-			it.Service = &cluster.VirtualService{NetworkID: "app", ServiceID: fmt.Sprint("s", i), Name: fmt.Sprint("s", i),
+			it.Service = &nodeapi.VirtualService{NetworkID: "app", ServiceID: fmt.Sprint("s", i), Name: fmt.Sprint("s", i),
 				Aliases: []string{fmt.Sprint("a", r.IntN(3))}, VIP: netip.AddrFrom4([4]byte{10, 0, 1, byte(200 + i)})}
 		}
 		return it
 	default:
 		i = r.IntN(20)
-		it := cluster.Item{Kind: cluster.ItemEndpoint, ID: fmt.Sprint("app/t", i)}
+		it := nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: fmt.Sprint("app/t", i)}
 		if !forget {
-			it.Endpoint = &cluster.Endpoint{NetworkID: "app", TaskID: fmt.Sprint("t", i), NodeID: "n1",
+			it.Endpoint = &nodeapi.Endpoint{NetworkID: "app", TaskID: fmt.Sprint("t", i), NodeID: "n1",
 				DataAddr: netip.AddrFrom4([4]byte{10, 99, 0, byte(i % 4)}), Addr: netip.AddrFrom4([4]byte{10, 0, 1, byte(10 + i)}),
 				ServiceID: fmt.Sprint("s", i%6), Names: []string{fmt.Sprint("task", i)}, Serving: r.IntN(3) > 0}
 		}

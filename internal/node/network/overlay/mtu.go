@@ -6,9 +6,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/link"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // pathMTUs caches the path MTU to each node. It belongs to the holder of Overlay.ioLock.
@@ -64,7 +64,7 @@ func (v *view) mtuOver(path int) int {
 
 // allHaveIPsec reports whether this node and all peers have an ESP key, so that WireGuard is not used.
 func (v *view) allHaveIPsec() bool {
-	return len(v.net.ESP) > 0 && !slices.ContainsFunc(v.peers, func(p cluster.Peer) bool { return len(p.ESP) == 0 })
+	return len(v.net.ESP) > 0 && !slices.ContainsFunc(v.peers, func(p nodeapi.Peer) bool { return len(p.ESP) == 0 })
 }
 
 // least returns the smallest path MTU to the nodes of a network.

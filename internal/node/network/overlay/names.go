@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // name is the DNS record of a name in a network.
@@ -23,7 +23,7 @@ type name struct {
 func (v *view) indexNames() {
 	v.names = map[string]name{}
 	v.pointers = map[netip.Addr]string{}
-	v.owners = map[netip.Addr]*cluster.Endpoint{}
+	v.owners = map[netip.Addr]*nodeapi.Endpoint{}
 	add := func(n string, to name) {
 		n = strings.ToLower(n)
 		if _, taken := v.names[n]; !taken && n != "" {
@@ -58,13 +58,13 @@ func (v *view) indexNames() {
 		}
 	}
 	// Of the tasks that share a hostname, those that serve answer, or else those that start, or else those that stop.
-	v.addHostnames(func(e *cluster.Endpoint) bool { return e.Serving })
-	v.addHostnames(func(e *cluster.Endpoint) bool { return e.Unready })
-	v.addHostnames(func(*cluster.Endpoint) bool { return true })
+	v.addHostnames(func(e *nodeapi.Endpoint) bool { return e.Serving })
+	v.addHostnames(func(e *nodeapi.Endpoint) bool { return e.Unready })
+	v.addHostnames(func(*nodeapi.Endpoint) bool { return true })
 }
 
 // addHostnames adds the hostnames of the matching tasks, except names that exist already.
-func (v *view) addHostnames(match func(*cluster.Endpoint) bool) {
+func (v *view) addHostnames(match func(*nodeapi.Endpoint) bool) {
 	added := map[string]name{}
 	for _, e := range v.endpoints {
 		n := strings.ToLower(e.Hostname)
@@ -153,7 +153,7 @@ func (o *Overlay) Lookup(networkID, n string, asker netip.Addr) ([]netip.Addr, b
 
 // withSelf returns the addresses of a name for a task that does not serve. If it is a name of the task's service, the task
 // comes first and replaces the virtual IP, so that its health check reaches itself and not another task.
-func (v *view) withSelf(addrs []netip.Addr, n name, e *cluster.Endpoint) []netip.Addr {
+func (v *view) withSelf(addrs []netip.Addr, n name, e *nodeapi.Endpoint) []netip.Addr {
 	var vip netip.Addr
 	if t := v.targets[e.ServiceID]; t != nil && e.Unready {
 		vip = t.svc.VIP

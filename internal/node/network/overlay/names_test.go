@@ -5,18 +5,18 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 func TestNamesOfATaskThatStarts(t *testing.T) {
 	ip := func(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, last}) }
 	vip, peer := ip(2), ip(9)
-	old := &cluster.Endpoint{TaskID: "old", ServiceID: "db", Addr: ip(3), Hostname: "Primary", Serving: true}
-	next := &cluster.Endpoint{TaskID: "next", ServiceID: "db", Addr: ip(4), Hostname: "Primary", Unready: true, Fallback: true}
+	old := &nodeapi.Endpoint{TaskID: "old", ServiceID: "db", Addr: ip(3), Hostname: "Primary", Serving: true}
+	next := &nodeapi.Endpoint{TaskID: "next", ServiceID: "db", Addr: ip(4), Hostname: "Primary", Unready: true, Fallback: true}
 	n := newNetItems()
-	n.net = &cluster.WantedNetwork{ID: "n", Subnet: netip.MustParsePrefix("10.0.0.0/24")}
+	n.net = &nodeapi.WantedNetwork{ID: "n", Subnet: netip.MustParsePrefix("10.0.0.0/24")}
 	n.endpoints["old"], n.endpoints["next"] = old, next
-	n.services["db"] = &cluster.VirtualService{ServiceID: "db", Name: "shop_db", Aliases: []string{"db"}, VIP: vip}
+	n.services["db"] = &nodeapi.VirtualService{ServiceID: "db", Name: "shop_db", Aliases: []string{"db"}, VIP: vip}
 	resolves := func(name string, asker netip.Addr, want ...netip.Addr) {
 		t.Helper()
 		o := &Overlay{names: &savedNames{}, views: map[string]*view{"n": n.view(nil, ownNode{})}}

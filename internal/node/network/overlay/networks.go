@@ -6,17 +6,17 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Network is a swarm network as this host has it.
 type Network struct {
-	cluster.WantedNetwork
+	nodeapi.WantedNetwork
 	Bridge    string // name of its bridge on this host
 	MTU       int    // of its containers' interfaces
-	Peers     []cluster.Peer
-	Endpoints []cluster.Endpoint // of all hosts; Networks leaves them out
-	Services  []cluster.VirtualService
+	Peers     []nodeapi.Peer
+	Endpoints []nodeapi.Endpoint // of all hosts; Networks leaves them out
+	Services  []nodeapi.VirtualService
 	// ViaKernel and ViaPort are the hosts that an encrypted network reaches by the kernel's IPsec
 	// and by WireGuard.
 	ViaKernel, ViaPort []netip.Addr

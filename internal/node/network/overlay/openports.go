@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
 	"github.com/skep-dev/skep/internal/node/network/nft"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // taskPort is a port of a task.
@@ -30,7 +30,7 @@ func (p openPorts) add(proto uint8, port uint32) {
 	}
 }
 
-func (p openPorts) addPublished(s *cluster.VirtualService) {
+func (p openPorts) addPublished(s *nodeapi.VirtualService) {
 	for _, published := range s.Ports {
 		p.add(hostport.Protocols[cmp.Or(string(published.Protocol), "tcp")], published.TargetPort)
 	}

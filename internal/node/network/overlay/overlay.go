@@ -36,7 +36,6 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/node/network/firewall"
@@ -45,6 +44,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/nft"
 	"github.com/skep-dev/skep/internal/node/network/underlay"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -227,7 +227,7 @@ func (o *Overlay) Close() error {
 // changes. Kinds other than network, peer, endpoint and service are ignored. It returns when the
 // kernel's state is up to date. What failed is tried again by the next Apply or by Run. Apply is
 // idempotent.
-func (o *Overlay) Apply(ctx context.Context, complete bool, items []cluster.Item) error {
+func (o *Overlay) Apply(ctx context.Context, complete bool, items []nodeapi.Item) error {
 	if err := o.ioLock.LockContext(ctx); err != nil {
 		return err
 	}
@@ -317,7 +317,7 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 	fail := func(id string, err error) {
 		if err != nil {
 			failed[id] = true
-			errs = append(errs, &cluster.NetworkError{ID: id, Err: err})
+			errs = append(errs, &nodeapi.NetworkError{ID: id, Err: err})
 		}
 	}
 	views := o.snapshot()

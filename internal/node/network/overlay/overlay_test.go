@@ -12,22 +12,22 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 const web = "10.0.1.100:80"
 
 func appPlan() *plan {
-	p := &plan{net: cluster.WantedNetwork{
+	p := &plan{net: nodeapi.WantedNetwork{
 		ID: "app", Name: "app", Driver: "overlay", VNI: 0x1001, Port: 4789,
 		Subnet: netip.MustParsePrefix("10.0.1.0/24"), Gateway: netip.MustParseAddr("10.0.1.1"),
 	}}
 	for i := 1; i <= 3; i++ {
 		p.endpoint(fmt.Sprint("t", i), i, fmt.Sprint("10.0.1.1", i), "web", fmt.Sprint("web.", i, ".t", i))
 	}
-	p.services = []cluster.VirtualService{
+	p.services = []nodeapi.VirtualService{
 		{NetworkID: "app", ServiceID: "web", Name: "web", Aliases: []string{"www"}, VIP: netip.MustParseAddr("10.0.1.100")},
 		{NetworkID: "app", ServiceID: "none", Name: "none", VIP: netip.MustParseAddr("10.0.1.101")},
 	}
@@ -184,7 +184,7 @@ func testLeave(t *testing.T, l *lab, p *plan) {
 	if got, err := l.ask("skov-c1", "tcp", "10.0.1.13:80"); err != nil {
 		t.Errorf("t3 by its own address: %q, %v", got, err)
 	}
-	l.change(cluster.Item{Kind: cluster.ItemEndpoint, ID: "app/t3"})
+	l.change(nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: "app/t3"})
 	_, err := l.ask("skov-c1", "tcp", "10.0.1.13:80")
 	if err == nil || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("a departed address: %v; want a refusal", err)
@@ -211,7 +211,7 @@ func testRestart(t *testing.T, l *lab, p *plan) {
 	}
 	// Meanwhile t2 left.
 	rest := *p
-	rest.endpoints = []cluster.Endpoint{p.endpoints[0], p.endpoints[2]}
+	rest.endpoints = []nodeapi.Endpoint{p.endpoints[0], p.endpoints[2]}
 	if err := h.Apply(context.Background(), true, rest.items(1)); err != nil {
 		t.Fatal(err)
 	}
@@ -286,7 +286,7 @@ func testLeaveSwarm(t *testing.T, l *lab) {
 
 func TestLookup(t *testing.T) {
 	p := appPlan()
-	p.services = append(p.services, cluster.VirtualService{NetworkID: "app", ServiceID: "db", Name: "db", Aliases: []string{"web"}})
+	p.services = append(p.services, nodeapi.VirtualService{NetworkID: "app", ServiceID: "db", Name: "db", Aliases: []string{"web"}})
 	p.endpoint("d1", 1, "10.0.1.21", "db", "db.1.d1").endpoint("d2", 2, "10.0.1.22", "db", "db.2.d2")
 	p.endpoint("x", 2, "10.0.1.30", "", "box", "shared")
 	m, _ := model{}.apply(true, p.items(1))

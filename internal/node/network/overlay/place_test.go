@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -17,9 +17,9 @@ func TestOldManagersAreReported(t *testing.T) {
 		offset   uint16
 		reported bool
 	}{{0, true}, {8, false}} {
-		m, _ := model{}.apply(true, []cluster.Item{
-			{Kind: cluster.ItemNetwork, ID: "app", Network: &cluster.WantedNetwork{ID: "app", Name: "app", VNI: 5, Subnet: netip.MustParsePrefix("10.0.1.0/24")}},
-			endpointItem(cluster.Endpoint{NetworkID: "app", TaskID: "t", NodeID: "n1", PortOffset: c.offset, Addr: netip.MustParseAddr("10.0.1.9")}),
+		m, _ := model{}.apply(true, []nodeapi.Item{
+			{Kind: nodeapi.ItemNetwork, ID: "app", Network: &nodeapi.WantedNetwork{ID: "app", Name: "app", VNI: 5, Subnet: netip.MustParsePrefix("10.0.1.0/24")}},
+			endpointItem(nodeapi.Endpoint{NetworkID: "app", TaskID: "t", NodeID: "n1", PortOffset: c.offset, Addr: netip.MustParseAddr("10.0.1.9")}),
 		})
 		self := ownNode{node: "n1", addr: netip.MustParseAddr("10.99.0.1"), offset: 8}
 		reportOldManagers(board, map[string]*view{"app": m["app"].view(nil, self)})

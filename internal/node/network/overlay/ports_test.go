@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // The IPv6 relay of a port connects to tasks from this host's address. It must admit only clients that the
@@ -25,7 +26,7 @@ func TestRelayKeepsToSources(t *testing.T) {
 		{"127.0.0.0/8", "::1", true},
 		{"fe80::/10", "fe80::1", true},
 	} {
-		s := &cluster.VirtualService{Publishing: &cluster.Publishing{}}
+		s := &nodeapi.VirtualService{Publishing: &cluster.Publishing{}}
 		if c.sources != "" {
 			s.Publishing.Sources = []netip.Prefix{netip.MustParsePrefix(c.sources)}
 		}

@@ -14,12 +14,12 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/probe"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // A probe takes some seconds, because the nodes do not start at exactly the same time and single
@@ -31,7 +31,7 @@ const (
 	// maxEncrypted is the number of encrypted networks to test. They all use the same UDP port.
 	maxEncrypted = 4
 	maxRunning   = 3                     // at a time, so that the leader's own test does not refuse that of a user
-	maxHeard     = 4 * cluster.MaxProbed // limits the paths that one probe records
+	maxHeard     = 4 * skepapi.MaxProbed // limits the paths that one probe records
 	gossipPort   = 7946                  // TCP, on which each node listens
 	dialTime     = 2 * time.Second
 )
@@ -48,16 +48,16 @@ type testNetwork struct {
 
 // Probe exchanges test packets with other nodes in the ingress network and in shared encrypted
 // networks. It returns what was sent and received.
-func (o *Overlay) Probe(ctx context.Context, req cluster.Probe) (cluster.Probed, error) {
-	if len(req.To) > cluster.MaxProbed || !probe.Fits(req.Run, req.Node) ||
-		slices.ContainsFunc(req.To, func(t cluster.ProbeTarget) bool { return len(t.Sizes) > cluster.MaxProbeSizes }) {
-		return cluster.Probed{}, errs.Invalidf("a probe of the networks asks for too much")
+func (o *Overlay) Probe(ctx context.Context, req skepapi.Probe) (skepapi.Probed, error) {
+	if len(req.To) > skepapi.MaxProbed || !probe.Fits(req.Run, req.Node) ||
+		slices.ContainsFunc(req.To, func(t skepapi.ProbeTarget) bool { return len(t.Sizes) > skepapi.MaxProbeSizes }) {
+		return skepapi.Probed{}, errs.Invalidf("a probe of the networks asks for too much")
 	}
 	select {
 	case o.probing <- struct{}{}:
 		defer func() { <-o.probing }()
 	default:
-		return cluster.Probed{}, errs.Unavailablef("other managers are testing its networks at this moment")
+		return skepapi.Probed{}, errs.Unavailablef("other managers are testing its networks at this moment")
 	}
 	networks, err := o.testNetworks()
 	defer func() {
@@ -66,11 +66,11 @@ func (o *Overlay) Probe(ctx context.Context, req cluster.Probe) (cluster.Probed,
 		}
 	}()
 	if err != nil {
-		return cluster.Probed{}, err
+		return skepapi.Probed{}, err
 	}
-	var out cluster.Probed
+	var out skepapi.Probed
 	var work errgroup.Group
-	heard := &received{run: req.Run, own: req.Node, paths: map[[2]string]*cluster.ProbePath{}}
+	heard := &received{run: req.Run, own: req.Node, paths: map[[2]string]*skepapi.ProbePath{}}
 	until := time.Now().Add(probeListens)
 	for _, r := range networks {
 		work.Go(func() error { return r.Receive(until, func(p probe.Packet) { heard.add(r, p) }) })
@@ -132,7 +132,7 @@ func (v *view) host(node netip.AddrPort, inNetwork netip.Addr) net.HardwareAddr 
 }
 
 // send sends each of the requested packets several times, and returns those that were sent.
-func send(ctx context.Context, networks []*testNetwork, req cluster.Probe) (sent []cluster.ProbePath) {
+func send(ctx context.Context, networks []*testNetwork, req skepapi.Probe) (sent []skepapi.ProbePath) {
 	for round := range probeRounds {
 		for _, r := range networks {
 			for _, to := range req.To {
@@ -153,8 +153,8 @@ func send(ctx context.Context, networks []*testNetwork, req cluster.Probe) (sent
 	return sent
 }
 
-func (r *testNetwork) sendTo(to cluster.ProbeTarget, host net.HardwareAddr, p probe.Packet) cluster.ProbePath {
-	path := cluster.ProbePath{Node: to.Node, Network: r.net.Name, Encrypted: r.net.Encrypted}
+func (r *testNetwork) sendTo(to skepapi.ProbeTarget, host net.HardwareAddr, p probe.Packet) skepapi.ProbePath {
+	path := skepapi.ProbePath{Node: to.Node, Network: r.net.Name, Encrypted: r.net.Encrypted}
 	for _, size := range to.Sizes {
 		if size == 0 {
 			size = r.mtu
@@ -174,7 +174,7 @@ func (r *testNetwork) sendTo(to cluster.ProbeTarget, host net.HardwareAddr, p pr
 type received struct {
 	run, own string
 	mu       sync.Mutex
-	paths    map[[2]string]*cluster.ProbePath // by node and network
+	paths    map[[2]string]*skepapi.ProbePath // by node and network
 }
 
 func (h *received) add(r *testNetwork, p probe.Packet) {
@@ -187,17 +187,17 @@ func (h *received) add(r *testNetwork, p probe.Packet) {
 		return
 	}
 	if path == nil {
-		path = &cluster.ProbePath{Node: p.From, Network: r.net.Name, Encrypted: r.net.Encrypted}
+		path = &skepapi.ProbePath{Node: p.From, Network: r.net.Name, Encrypted: r.net.Encrypted}
 		h.paths[key] = path
 	}
 	if p.Offload {
 		path.Offload = true
-	} else if len(path.Sizes) < cluster.MaxProbeSizes && !slices.Contains(path.Sizes, p.Size) {
+	} else if len(path.Sizes) < skepapi.MaxProbeSizes && !slices.Contains(path.Sizes, p.Size) {
 		path.Sizes = append(path.Sizes, p.Size)
 	}
 }
 
-func (h *received) all() (all []cluster.ProbePath) {
+func (h *received) all() (all []skepapi.ProbePath) {
 	for _, w := range h.paths {
 		all = append(all, *w)
 	}
@@ -206,7 +206,7 @@ func (h *received) all() (all []cluster.ProbePath) {
 
 // unreachable returns the nodes that do not answer TCP at the address of their data path, with the reason.
 // A refused connection is an answer.
-func unreachable(ns netns.NsHandle, networks []*testNetwork, to []cluster.ProbeTarget) map[string]string {
+func unreachable(ns netns.NsHandle, networks []*testNetwork, to []skepapi.ProbeTarget) map[string]string {
 	addrs := map[string]netip.Addr{}
 	for _, r := range networks {
 		for _, p := range r.peers {

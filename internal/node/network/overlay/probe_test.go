@@ -8,19 +8,20 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // probeAll probes the networks from all three hosts at the same time.
-func (l *lab) probeAll(sizes ...int) (found [4]cluster.Probed) {
+func (l *lab) probeAll(sizes ...int) (found [4]skepapi.Probed) {
 	l.t.Helper()
 	var all sync.WaitGroup
 	for i := 1; i <= 3; i++ {
 		all.Go(func() {
-			req := cluster.Probe{Run: "run", Node: fmt.Sprint("n", i), Services: true}
+			req := skepapi.Probe{Run: "run", Node: fmt.Sprint("n", i), Services: true}
 			for j := 1; j <= 3; j++ {
 				if j != i {
-					req.To = append(req.To, cluster.ProbeTarget{Node: fmt.Sprint("n", j), Sizes: sizes})
+					req.To = append(req.To, skepapi.ProbeTarget{Node: fmt.Sprint("n", j), Sizes: sizes})
 				}
 			}
 			var err error
@@ -34,7 +35,7 @@ func (l *lab) probeAll(sizes ...int) (found [4]cluster.Probed) {
 }
 
 // describeProbes formats the received probes by sender, receiver and network: "1-2 ingress 160 1450 offload".
-func describeProbes(found [4]cluster.Probed) (out []string) {
+func describeProbes(found [4]skepapi.Probed) (out []string) {
 	for i, p := range found {
 		for _, w := range p.Heard {
 			slices.Sort(w.Sizes)
@@ -48,7 +49,7 @@ func describeProbes(found [4]cluster.Probed) (out []string) {
 func TestProbe(t *testing.T) {
 	l := newLab(t)
 	in := &plan{
-		net:       cluster.WantedNetwork{ID: "in", Name: "ingress", Driver: "overlay", VNI: 0x1000, Port: 4789, Ingress: true, Subnet: netip.MustParsePrefix("10.0.0.0/24")},
+		net:       nodeapi.WantedNetwork{ID: "in", Name: "ingress", Driver: "overlay", VNI: 0x1000, Port: 4789, Ingress: true, Subnet: netip.MustParsePrefix("10.0.0.0/24")},
 		nodeAddrs: [4]string{"", "10.0.0.2", "10.0.0.3", "10.0.0.4"},
 	}
 	app := appPlan()
@@ -73,7 +74,7 @@ func TestProbe(t *testing.T) {
 	if found := l.probeAll(200); found[3].Unreachable["n2"] == "" || len(found[1].Unreachable) > 0 {
 		t.Errorf("no answer by TCP: %v from 3, %v from 1", found[3].Unreachable, found[1].Unreachable)
 	}
-	if _, err := l.hosts[1].Probe(t.Context(), cluster.Probe{To: make([]cluster.ProbeTarget, cluster.MaxProbed+1)}); err == nil {
+	if _, err := l.hosts[1].Probe(t.Context(), skepapi.Probe{To: make([]skepapi.ProbeTarget, skepapi.MaxProbed+1)}); err == nil {
 		t.Error("Probe accepted more than MaxProbed targets")
 	}
 }

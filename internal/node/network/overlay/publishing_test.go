@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -20,7 +21,7 @@ func testPublishing(t *testing.T, l *lab, p *plan) {
 		t.Helper()
 		s := p.services[0]
 		s.Publishing = what
-		l.change(cluster.Item{Kind: cluster.ItemGuarded, ID: "ingress/web", Service: &s}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web"})
+		l.change(nodeapi.Item{Kind: nodeapi.ItemGuarded, ID: "ingress/web", Service: &s}, nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/web"})
 	}
 	answers := func(from, to, client string) {
 		t.Helper()
@@ -59,7 +60,7 @@ func testPublishing(t *testing.T, l *lab, p *plan) {
 	if _, err := l.ask("skov-cl1", "tcp", "[fd99::2]:8080"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("IPv6 client outside the allowed sources: %v, want connection refused", err) // a relay would hide the client's address
 	}
-	l.change(cluster.Item{Kind: cluster.ItemGuarded, ID: "ingress/web"}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web", Service: &p.services[0]})
+	l.change(nodeapi.Item{Kind: nodeapi.ItemGuarded, ID: "ingress/web"}, nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/web", Service: &p.services[0]})
 	answers("cl2", "10.99.0.2:8080", "192.0.2.10")
 	testProxied(t, l, p)
 }
@@ -71,7 +72,7 @@ func testProxied(t *testing.T, l *lab, p *plan) {
 		s := p.services[0] // a copy for each change, because the nodes keep it
 		s.VIP = netip.MustParseAddr("10.0.9.100")
 		s.BySource, s.Publishing = bySource, &cluster.Publishing{Proxy: version, Sources: []netip.Prefix{netip.MustParsePrefix("10.99.0.0/24"), netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("fd99::/64")}}
-		l.change(cluster.Item{Kind: cluster.ItemProxied, ID: "ingress/web", Service: &s}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web"})
+		l.change(nodeapi.Item{Kind: nodeapi.ItemProxied, ID: "ingress/web", Service: &s}, nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/web"})
 		for _, c := range []struct{ from, to, want string }{
 			{"cl1", "10.99.0.2:8080", "m2 10.0.9.2 for 10.99.0.100 at 10.99.0.2"},
 			{"h1", "127.0.0.1:8080", "m2 10.0.9.1 for 127.0.0.1 at 127.0.0.1"},
@@ -84,7 +85,7 @@ func testProxied(t *testing.T, l *lab, p *plan) {
 			}
 		}
 	}
-	l.change(cluster.Item{Kind: cluster.ItemProxied, ID: "ingress/web"}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web", Service: &p.services[0]})
+	l.change(nodeapi.Item{Kind: nodeapi.ItemProxied, ID: "ingress/web"}, nodeapi.Item{Kind: nodeapi.ItemService, ID: "ingress/web", Service: &p.services[0]})
 	if got, err := l.ask("skov-cl1", "tcp", "10.99.0.2:8080"); got != "m2 10.99.0.100" {
 		t.Errorf("without the protocol again: %q, %v", got, err)
 	}
@@ -95,9 +96,9 @@ func testProxied(t *testing.T, l *lab, p *plan) {
 func testShared(t *testing.T, l *lab, p *plan) {
 	canary, web := p.endpoints[2], p.services[0]
 	canary.ServiceID = "next"
-	next := cluster.VirtualService{NetworkID: "app", ServiceID: "next", Name: "next", VIP: netip.MustParseAddr("10.0.1.102"), Share: &labels.Share{Of: "web", Percent: 20}}
-	item := func(s cluster.VirtualService) cluster.Item {
-		return cluster.Item{Kind: cluster.ItemService, ID: "app/" + s.ServiceID, Service: &s}
+	next := nodeapi.VirtualService{NetworkID: "app", ServiceID: "next", Name: "next", VIP: netip.MustParseAddr("10.0.1.102"), Share: &labels.Share{Of: "web", Percent: 20}}
+	item := func(s nodeapi.VirtualService) nodeapi.Item {
+		return nodeapi.Item{Kind: nodeapi.ItemService, ID: "app/" + s.ServiceID, Service: &s}
 	}
 	l.change(endpointItem(canary), item(next))
 	seen := func(from, kind string, n int) map[string]int {

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/jsondir"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -31,9 +31,9 @@ type savedNames struct {
 
 // namesRecord is the part of a network's items from which its names follow.
 type namesRecord struct {
-	Network   cluster.WantedNetwork
-	Endpoints []*cluster.Endpoint
-	Services  []*cluster.VirtualService
+	Network   nodeapi.WantedNetwork
+	Endpoints []*nodeapi.Endpoint
+	Services  []*nodeapi.VirtualService
 }
 
 func loadNames(cfg Config) (*savedNames, error) {
@@ -116,7 +116,7 @@ func (s *savedNames) run(ctx context.Context, views func() map[string]*view, rep
 // write updates the files of the networks that have containers on this node.
 func (s *savedNames) write(views map[string]*view) error {
 	maps.DeleteFunc(views, func(_ string, v *view) bool {
-		return !slices.ContainsFunc(v.endpoints, func(e *cluster.Endpoint) bool { return !v.remote[e.Addr].IsValid() })
+		return !slices.ContainsFunc(v.endpoints, func(e *nodeapi.Endpoint) bool { return !v.remote[e.Addr].IsValid() })
 	})
 	var errs []error
 	for id := range s.written {
@@ -133,7 +133,7 @@ func (s *savedNames) write(views map[string]*view) error {
 		if s.written[id] == v {
 			continue
 		}
-		r := namesRecord{Network: cluster.WantedNetwork{ID: id, Subnet: v.net.Subnet, Gateway: v.net.Gateway, More: v.net.More}, Endpoints: v.endpoints}
+		r := namesRecord{Network: nodeapi.WantedNetwork{ID: id, Subnet: v.net.Subnet, Gateway: v.net.Gateway, More: v.net.More}, Endpoints: v.endpoints}
 		for _, t := range v.targets {
 			r.Services = append(r.Services, t.svc)
 		}

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/link"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // vxlan returns a VXLAN packet that carries a UDP datagram with a text for a task.
@@ -109,7 +109,7 @@ func testSenders(t *testing.T, l *lab, p *plan) {
 		t.Errorf("rules:\n%s", rules)
 	}
 
-	l.change(cluster.Item{Kind: cluster.ItemPeer, ID: "app/n3"}, cluster.Item{Kind: cluster.ItemEndpoint, ID: "app/t3"})
+	l.change(nodeapi.Item{Kind: nodeapi.ItemPeer, ID: "app/n3"}, nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: "app/t3"})
 	got = l.received(1, "host 2", func() {
 		l.inject(l.hosts[3].ns, host(3), p, 1, "a host that has left")
 		l.inject(l.hosts[2].ns, host(2), p, 1, "host 2")
@@ -126,7 +126,7 @@ func testSenders(t *testing.T, l *lab, p *plan) {
 	h, e := l.hosts[3], p.endpoints[2]
 	l.ip(h.ns, "addr add 10.99.0.33/24 dev eth0")
 	e.DataAddr = netip.MustParseAddr("10.99.0.33")
-	move := func(to netip.Addr, items ...cluster.Item) {
+	move := func(to netip.Addr, items ...nodeapi.Item) {
 		h.addr = to
 		h.restart()
 		if err := h.Apply(t.Context(), true, p.items(3)); err != nil {
@@ -139,8 +139,8 @@ func testSenders(t *testing.T, l *lab, p *plan) {
 		}
 		testReach(t, l)
 	}
-	peer := func(a netip.Addr) cluster.Item {
-		return cluster.Item{Kind: cluster.ItemPeer, ID: "app/n3", Peer: &cluster.Peer{NetworkID: "app", NodeID: "n3", DataAddr: a}}
+	peer := func(a netip.Addr) nodeapi.Item {
+		return nodeapi.Item{Kind: nodeapi.ItemPeer, ID: "app/n3", Peer: &nodeapi.Peer{NetworkID: "app", NodeID: "n3", DataAddr: a}}
 	}
 	move(e.DataAddr, peer(e.DataAddr), endpointItem(e))
 	move(p.data(3), peer(p.data(3)), endpointItem(p.endpoints[2]))

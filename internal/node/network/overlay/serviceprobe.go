@@ -16,10 +16,10 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	names "github.com/skep-dev/skep/internal/node/network/dns"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const (
@@ -37,14 +37,14 @@ type serviceProbe struct {
 }
 
 // probeServices connects to services from the namespace of a container in their network.
-func probeServices(ctx context.Context, todo []serviceProbe) (all []cluster.ServiceProbe) {
+func probeServices(ctx context.Context, todo []serviceProbe) (all []skepapi.ServiceProbe) {
 	rand.Shuffle(len(todo), func(i, j int) { todo[i], todo[j] = todo[j], todo[i] })
 	var mu sync.Mutex
 	var work errgroup.Group
 	work.SetLimit(parallelProbes)
 	for _, q := range todo[:min(len(todo), maxProbes)] {
 		work.Go(func() error {
-			found := cluster.ServiceProbe{Network: q.network, Service: q.svc.Name}
+			found := skepapi.ServiceProbe{Network: q.network, Service: q.svc.Name}
 			err := ctx.Err()
 			if err == nil {
 				err = namespace.DoAt(q.path, func(netns.NsHandle) error {

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -22,7 +23,7 @@ import (
 // "app" and in the ingress network. All tasks belong to one service.
 type testSwarm struct {
 	lab          *lab
-	app, ingress cluster.WantedNetwork
+	app, ingress nodeapi.WantedNetwork
 	nodes        []*host
 	ports        []uint32 // published by the service
 	publishing   *cluster.Publishing
@@ -47,20 +48,20 @@ func (h *host) sharing(suffix string) *host {
 }
 
 // within returns an address in a network.
-func within(n cluster.WantedNetwork, last int) netip.Addr {
+func within(n nodeapi.WantedNetwork, last int) netip.Addr {
 	a := n.Subnet.Addr().As4()
 	a[3] = byte(last)
 	return netip.AddrFrom4(a)
 }
 
-func (s *testSwarm) items(self *host) (all []cluster.Item) {
-	for _, n := range []cluster.WantedNetwork{s.app, s.ingress} {
-		service := cluster.VirtualService{NetworkID: n.ID, ServiceID: "web", Name: "web", VIP: within(n, 100)}
+func (s *testSwarm) items(self *host) (all []nodeapi.Item) {
+	for _, n := range []nodeapi.WantedNetwork{s.app, s.ingress} {
+		service := nodeapi.VirtualService{NetworkID: n.ID, ServiceID: "web", Name: "web", VIP: within(n, 100)}
 		for i, h := range s.nodes {
 			if h == s.left {
 				continue
 			}
-			peer := &cluster.Peer{NetworkID: n.ID, NodeID: h.id, DataAddr: h.addr, PortOffset: h.PortOffset()}
+			peer := &nodeapi.Peer{NetworkID: n.ID, NodeID: h.id, DataAddr: h.addr, PortOffset: h.PortOffset()}
 			if n.Encrypted {
 				peer.ESP, peer.WireGuard = h.ESP(), h.WireGuardKey()
 			}
@@ -71,9 +72,9 @@ func (s *testSwarm) items(self *host) (all []cluster.Item) {
 				n.NodeAddr, n.ESP = peer.NodeAddr, peer.ESP
 			}
 			if h != self {
-				all = append(all, cluster.Item{Kind: cluster.ItemPeer, ID: n.ID + "/" + h.id, Peer: peer})
+				all = append(all, nodeapi.Item{Kind: nodeapi.ItemPeer, ID: n.ID + "/" + h.id, Peer: peer})
 			}
-			all = append(all, endpointItem(cluster.Endpoint{
+			all = append(all, endpointItem(nodeapi.Endpoint{
 				NetworkID: n.ID, TaskID: h.id, NodeID: h.id, DataAddr: h.addr, PortOffset: peer.PortOffset, Addr: within(n, i+11),
 				ServiceID: "web", Serving: true, Names: []string{h.id}}))
 		}
@@ -85,7 +86,7 @@ func (s *testSwarm) items(self *host) (all []cluster.Item) {
 		if n.Ingress {
 			service.Publishing = s.publishing
 		}
-		all = append(all, cluster.Item{Kind: service.Publishing.Kind(), ID: n.ID + "/web", Service: &service}, cluster.Item{Kind: cluster.ItemNetwork, ID: n.ID, Network: &n})
+		all = append(all, nodeapi.Item{Kind: nodeapi.ServiceKind(service.Publishing), ID: n.ID + "/web", Service: &service}, nodeapi.Item{Kind: nodeapi.ItemNetwork, ID: n.ID, Network: &n})
 	}
 	return all
 }

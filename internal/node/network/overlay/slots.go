@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // part is a share of a service's new connections, with the tasks that receive it.
@@ -16,7 +16,7 @@ type part struct {
 
 // balance computes the backends of a service: its own tasks, and those of services that take a share of its
 // connections (skep.weight).
-func (t *target) balance(canaries []*cluster.VirtualService, serving map[string][]netip.Addr) {
+func (t *target) balance(canaries []*nodeapi.VirtualService, serving map[string][]netip.Addr) {
 	t.backends = t.own
 	ownPercent, parts := 100, []part(nil)
 	for _, g := range canaries {

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // startTunnelled starts a task on each host in an encrypted network without IPsec.
@@ -64,7 +64,7 @@ func TestTunnelAdmitsOnlyVXLANOfMembers(t *testing.T) {
 	other.net.Encrypted, other.net.Keys = true, app.net.Keys
 	l.assign(app, other)
 	// Host 3 stays a peer of the tunnel.
-	l.change(cluster.Item{Kind: cluster.ItemPeer, ID: "app/n3"}, cluster.Item{Kind: cluster.ItemEndpoint, ID: "app/t3"})
+	l.change(nodeapi.Item{Kind: nodeapi.ItemPeer, ID: "app/n3"}, nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: "app/t3"})
 	listen := func(ns string) (c net.PacketConn) {
 		if err := l.in(ns, func() (err error) { c, err = net.ListenPacket("udp", ":99"); return err }); err != nil {
 			t.Fatal(err)
@@ -177,7 +177,7 @@ func TestTunnelFollowsChanges(t *testing.T) {
 		transfer(t)
 	})
 	t.Run("no other node", func(t *testing.T) {
-		alone := slices.DeleteFunc(p.items(1), func(it cluster.Item) bool { return it.Kind != cluster.ItemNetwork })
+		alone := slices.DeleteFunc(p.items(1), func(it nodeapi.Item) bool { return it.Kind != nodeapi.ItemNetwork })
 		if err := l.hosts[1].Apply(t.Context(), true, alone); err != nil {
 			t.Fatal(err)
 		}
@@ -243,7 +243,7 @@ func TestMTUOfEncryptedNetworks(t *testing.T) {
 			n = dualStackPlan(false).net
 		}
 		n.Encrypted, n.ESP = true, c.own
-		v := &view{net: n, subnets: n.Subnets(), self: ownNode{addr: netip.MustParseAddr(c.addr)}, peers: []cluster.Peer{{ESP: c.theirs}}}
+		v := &view{net: n, subnets: n.Subnets(), self: ownNode{addr: netip.MustParseAddr(c.addr)}, peers: []nodeapi.Peer{{ESP: c.theirs}}}
 		if got := v.mtuOver(c.path); got != c.want {
 			t.Errorf("%s: MTU = %d, want %d", c.name, got, c.want)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // keepalive is the interval of keepalive packets. They keep the NAT entries of hosts behind NAT, and other
@@ -18,17 +18,17 @@ import (
 const keepalive = 25 * time.Second
 
 // hosts are the hosts of the underlay by node, including this one.
-type hosts map[string]cluster.Host
+type hosts map[string]nodeapi.Host
 
 // apply applies items and reports whether a host has changed.
-func (h hosts) apply(complete bool, items []cluster.Item) (changed bool) {
+func (h hosts) apply(complete bool, items []nodeapi.Item) (changed bool) {
 	if complete {
 		changed = len(h) > 0
 		clear(h)
 	}
 	for _, it := range items {
 		switch {
-		case it.Kind != cluster.ItemHost:
+		case it.Kind != nodeapi.ItemHost:
 			continue
 		case it.Host == nil:
 			delete(h, it.ID)
@@ -47,13 +47,13 @@ type Peer struct {
 }
 
 // at finds the host that has an address in the tunnel.
-func (h hosts) at(a netip.Addr) (cluster.Host, bool) {
+func (h hosts) at(a netip.Addr) (nodeapi.Host, bool) {
 	for _, o := range h {
 		if o.Addr == a {
 			return o, true
 		}
 	}
-	return cluster.Host{}, false
+	return nodeapi.Host{}, false
 }
 
 // relays reports whether the host with this address relays packets between others.
@@ -69,7 +69,7 @@ func (h hosts) peers(self netip.Addr) map[wgtypes.Key]Peer {
 	own, _ := h.at(self)
 	behindNAT := !own.Endpoint.IsValid()
 	out := map[wgtypes.Key]Peer{}
-	add := func(o cluster.Host, a netip.Addr) {
+	add := func(o nodeapi.Host, a netip.Addr) {
 		key, err := wgtypes.ParseKey(o.Key)
 		if err != nil {
 			return // managers refuse such keys
@@ -96,7 +96,7 @@ func (h hosts) peers(self netip.Addr) map[wgtypes.Key]Peer {
 }
 
 // relayBetween returns the relay of two hosts by rendezvous hashing, which spreads the pairs over all relays.
-func (h hosts) relayBetween(a, b netip.Addr) (via cluster.Host, found bool) {
+func (h hosts) relayBetween(a, b netip.Addr) (via nodeapi.Host, found bool) {
 	if b.Less(a) {
 		a, b = b, a
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // someHosts returns a random mix of reachable relays, other reachable hosts, and unreachable hosts.
@@ -18,7 +19,7 @@ func someHosts(r *rand.Rand) (hosts, map[netip.Addr]wgtypes.Key) {
 	all, keys := hosts{}, map[netip.Addr]wgtypes.Key{}
 	for i := range 2 + r.IntN(12) {
 		node := fmt.Sprint("node", i)
-		h := cluster.Host{Addr: cluster.TunnelAddr("c", node)}
+		h := nodeapi.Host{Addr: cluster.TunnelAddr("c", node)}
 		key := wgtypes.Key{byte(i + 1)}
 		h.Key, keys[h.Addr] = key.String(), key
 		if r.IntN(2) == 0 {
@@ -35,7 +36,7 @@ func someHosts(r *rand.Rand) (hosts, map[netip.Addr]wgtypes.Key) {
 func TestAllHostsReachEachOther(t *testing.T) {
 	for seed := range uint64(100) {
 		all, keys := someHosts(rand.New(rand.NewPCG(seed, 1)))
-		relays := slices.ContainsFunc(slices.Collect(maps.Values(all)), func(h cluster.Host) bool { return h.Relay })
+		relays := slices.ContainsFunc(slices.Collect(maps.Values(all)), func(h nodeapi.Host) bool { return h.Relay })
 		at := map[wgtypes.Key]netip.Addr{}
 		for a, k := range keys {
 			at[k] = a

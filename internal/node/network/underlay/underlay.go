@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/nft"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // overhead is what WireGuard adds to a packet over IPv6. The MTU of the tunnel is never above that of
@@ -140,7 +141,7 @@ func (u *Underlay) InKernel() (kernel, open bool) {
 
 // Apply updates the peers from the items of the swarm's hosts: all of them if complete is set, otherwise
 // those that changed. It is idempotent.
-func (u *Underlay) Apply(complete bool, items []cluster.Item) error {
+func (u *Underlay) Apply(complete bool, items []nodeapi.Item) error {
 	u.ioLock.Lock()
 	defer u.ioLock.Unlock()
 	if !u.all.apply(complete, items) || u.dev == nil {

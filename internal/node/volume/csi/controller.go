@@ -10,14 +10,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // This file has the controller calls, which managers make. CSI requires all of them to be idempotent.
 
 // Create creates a volume, or returns the one that an earlier call created.
-func (p *Plugins) Create(ctx context.Context, v *cluster.WantedVolume, spec *volume.CreateRequest) (*volume.Info, error) {
+func (p *Plugins) Create(ctx context.Context, v *nodeapi.WantedVolume, spec *volume.CreateRequest) (*volume.Info, error) {
 	req := &csi.CreateVolumeRequest{Name: v.Name, Parameters: spec.DriverOpts, Secrets: v.Secrets}
 	if c := spec.ClusterVolumeSpec.CapacityRange; c != nil && c.RequiredBytes+c.LimitBytes > 0 {
 		req.CapacityRange = &csi.CapacityRange{RequiredBytes: c.RequiredBytes, LimitBytes: c.LimitBytes}
@@ -51,7 +51,7 @@ func (p *Plugins) Create(ctx context.Context, v *cluster.WantedVolume, spec *vol
 }
 
 // Delete deletes a volume. It is not an error if the volume does not exist.
-func (p *Plugins) Delete(ctx context.Context, v *cluster.WantedVolume) error {
+func (p *Plugins) Delete(ctx context.Context, v *nodeapi.WantedVolume) error {
 	return p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, _ controllerCapabilities) error {
 		_, err := c.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: v.PluginID, Secrets: v.Secrets})
 		return err
@@ -59,7 +59,7 @@ func (p *Plugins) Delete(ctx context.Context, v *cluster.WantedVolume) error {
 }
 
 // Publish attaches a volume to a node and returns the publish context, which the node passes to the plugin.
-func (p *Plugins) Publish(ctx context.Context, v *cluster.WantedVolume) (publishContext map[string]string, err error) {
+func (p *Plugins) Publish(ctx context.Context, v *nodeapi.WantedVolume) (publishContext map[string]string, err error) {
 	err = p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can controllerCapabilities) error {
 		if !can.rpc[csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME] {
 			return nil // the volume needs no attaching
@@ -79,7 +79,7 @@ func (p *Plugins) Publish(ctx context.Context, v *cluster.WantedVolume) (publish
 
 // Unpublish detaches a volume from a node. By the CSI specification, NotFound for the volume or the node does
 // not mean that it is detached: the caller retries, and meanwhile publishes the volume to no other node.
-func (p *Plugins) Unpublish(ctx context.Context, v *cluster.WantedVolume) error {
+func (p *Plugins) Unpublish(ctx context.Context, v *nodeapi.WantedVolume) error {
 	return p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can controllerCapabilities) error {
 		if !can.rpc[csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME] {
 			return nil
@@ -162,7 +162,7 @@ var modes = map[volume.Scope]map[volume.SharingMode]csi.VolumeCapability_AccessM
 
 // capability returns the access mode and access type of a volume. A plugin with the multiWriter capability
 // distinguishes one writer on a node from several, and refuses a second task in a mode for one writer.
-func capability(v *cluster.WantedVolume, multiWriter bool) *csi.VolumeCapability {
+func capability(v *nodeapi.WantedVolume, multiWriter bool) *csi.VolumeCapability {
 	mode := modes[v.Access.Scope][v.Access.Sharing]
 	if multiWriter && v.Access.Scope == volume.ScopeSingleNode && (v.Access.Sharing == volume.SharingAll || v.Access.Sharing == volume.SharingOneWriter) {
 		mode = csi.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/volume/csi"
 	"github.com/skep-dev/skep/internal/node/volume/csi/csitest"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // mark is a file that simulates a mount on its directory, so that tests need no privileges.
@@ -57,8 +57,8 @@ func spec(opts map[string]string) *volume.CreateRequest {
 	}}
 }
 
-func wanted() *cluster.WantedVolume {
-	return &cluster.WantedVolume{ID: "v1", Name: "data", Driver: "shelf", Node: "n1",
+func wanted() *nodeapi.WantedVolume {
+	return &nodeapi.WantedVolume{ID: "v1", Name: "data", Driver: "shelf", Node: "n1",
 		Access: volume.AccessMode{Scope: volume.ScopeSingleNode, Sharing: volume.SharingNone, MountVolume: &volume.TypeMount{}}}
 }
 

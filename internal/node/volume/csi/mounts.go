@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Mounts manages the cluster volumes of this host's tasks. Each volume has a directory with its record, its
@@ -141,7 +142,7 @@ func (m *Mounts) write(id string, rec record) error {
 }
 
 // Mount mounts a volume at a task's own target path and returns that path. It is idempotent.
-func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string, readOnly bool) (string, error) {
+func (m *Mounts) Mount(ctx context.Context, v *nodeapi.WantedVolume, task string, readOnly bool) (string, error) {
 	if !validID(v.ID) || !validID(task) || task == recordFile {
 		return "", errs.Invalidf("volume %q of task %q: invalid id", v.ID, task)
 	}

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Report sends the list of this node's volumes to the leader. Outside of a swarm it does nothing.
-type Report func(ctx context.Context, report cluster.VolumeReport) error
+type Report func(ctx context.Context, report nodeapi.VolumeReport) error
 
 const (
 	reportTimeout = 10 * time.Second
@@ -37,11 +37,11 @@ func (s *Server) report(ctx context.Context, send Report) {
 	for retry := minRetry; ; {
 		report, err := s.keeper().Report()
 		if err == nil {
-			if n := len(report.Volumes); n > cluster.MaxReportedVolumes {
-				s.Log.Warn("this node has more volumes than the swarm keeps track of", "volumes", n, "limit", cluster.MaxReportedVolumes)
+			if n := len(report.Volumes); n > nodeapi.MaxReportedVolumes {
+				s.Log.Warn("this node has more volumes than the swarm keeps track of", "volumes", n, "limit", nodeapi.MaxReportedVolumes)
 				// Kept volumes go first, since they would count as missing.
-				slices.SortStableFunc(report.Volumes, func(a, b cluster.ReportedVolume) int { return rank(a) - rank(b) })
-				report.Volumes = report.Volumes[:cluster.MaxReportedVolumes]
+				slices.SortStableFunc(report.Volumes, func(a, b nodeapi.ReportedVolume) int { return rank(a) - rank(b) })
+				report.Volumes = report.Volumes[:nodeapi.MaxReportedVolumes]
 			}
 			databases.Fill(report.Volumes)
 			attempt, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -75,7 +75,7 @@ func (s *Server) report(ctx context.Context, send Report) {
 	}
 }
 
-func rank(v cluster.ReportedVolume) int {
+func rank(v nodeapi.ReportedVolume) int {
 	if v.Kept {
 		return 0
 	}

@@ -6,12 +6,12 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // EachValue calls f for all that a stack adds to the checkout in dir: its variables, secrets and logins, and the text of
 // the files that its key decrypts. It skips files that cannot be read, since a deploy cannot use them either.
-func EachValue(in cluster.DeployInput, dir string, f func(name, value string)) {
+func EachValue(in skepapi.DeployInput, dir string, f func(name, value string)) {
 	stored := storedValues{DeployInput: in}
 	_ = filepath.WalkDir(dir, func(file string, _ fs.DirEntry, _ error) error {
 		if stored.ageFile(file) != file { // it is not one of the encrypted files

@@ -17,15 +17,15 @@ import (
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const ageSuffix = ".age"
 
 // storedValues adds the values of the swarm's record, and of files *.age, to a project.
 type storedValues struct {
-	cluster.DeployInput
+	skepapi.DeployInput
 	pasted, cloned bool          // see compose.Source
 	merged         types.Mapping // the last result of variables
 	envFiles       []string      // those that were decrypted

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
 	"github.com/skep-dev/skep/internal/client/stack/compose/survey"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // uploaded reports whether a service has the path as an upload now.
@@ -72,7 +73,7 @@ func (t *translator) assignCopies() {
 
 // isWritten reports whether a node lists a volume for the copy with a key, which it does once a task has written to it.
 func (t *translator) isWritten(key string) bool {
-	return slices.ContainsFunc(t.Volumes, func(v cluster.NodeVolume) bool { return v.Name == cluster.CopyVolume(t.stack.Name, key) })
+	return slices.ContainsFunc(t.Volumes, func(v skepapi.NodeVolume) bool { return v.Name == cluster.CopyVolume(t.stack.Name, key) })
 }
 
 // presentCopies returns the keys that the mounts of a path have in the swarm, or had before their stack was removed.

@@ -7,12 +7,13 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Describe returns the services of a stack from the reader in their order, without HasData, and the cluster.Survey.Site.
 // It changes nothing.
-func Describe(stack *compose.Stack, stored cluster.DeployInput) (services []cluster.SurveyedService, site cluster.StackSite) {
+func Describe(stack *compose.Stack, stored skepapi.DeployInput) (services []cluster.SurveyedService, site cluster.StackSite) {
 	for i := range stack.Services {
 		s := &stack.Services[i]
 		d := cluster.SurveyedService{Name: s.Name, HostNames: hostsOf(s), Backup: s.Spec.Labels[labels.Backup]}

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack/compose/survey"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // hostPath is the source of bind mounts, with what it becomes. Its Mode stays empty while that is unclear.
@@ -191,7 +192,7 @@ func (t *translator) decideByContent(p *hostPath) (err error) {
 	if p.Mode == compose.AsFiles && p.content.Kind == survey.Missing {
 		return errs.NotFoundf("it does not exist %s", t.origin())
 	}
-	empty := func(v cluster.NodeVolume) bool { return v.Name == p.volume.name && v.Empty && v.Kept }
+	empty := func(v skepapi.NodeVolume) bool { return v.Name == p.volume.name && v.Empty && v.Kept }
 	if c := p.content; p.Mode == compose.AsVolume && !p.chosen && c.Files > 0 && p.database()+c.Unreadable == "" && slices.ContainsFunc(t.Volumes, empty) {
 		p.Mode, p.doubt = "", "it has files "+t.origin()+", and its volume "+p.volume.name+" is empty"
 		return nil

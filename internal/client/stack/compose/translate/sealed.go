@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -143,7 +144,7 @@ func (t *translator) addPrefix(kind string, name *string, renamed map[string]str
 // the data.
 func (t *translator) prefixVolumes(s *compose.Service) error {
 	exists := func(name string) bool {
-		return slices.ContainsFunc(t.Volumes, func(v cluster.NodeVolume) bool {
+		return slices.ContainsFunc(t.Volumes, func(v skepapi.NodeVolume) bool {
 			return v.Name == name && v.Labels[compose.LabelStack] == t.stack.Name
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/survey"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
@@ -28,9 +29,9 @@ type Facts struct {
 	Failed   bool              // the newest revision did not serve
 	KeepData *bool             // the swarm's label skep.keep-data, or nil
 	Nodes    []swarm.Node
-	Volumes  []cluster.NodeVolume
+	Volumes  []skepapi.NodeVolume
 	Seal     *cluster.Seal // nil unless the stack is sealed
-	Stored   cluster.DeployInput
+	Stored   skepapi.DeployInput
 	// Pasted and Cloned say that the files are from the dashboard, or from a commit.
 	Pasted, Cloned bool
 	// ChecksSeeds makes it an error if the files that have filled a volume have changed since.

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack/compose/survey"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // volume is where the data of a path is.
@@ -102,7 +103,7 @@ func (t *translator) assignVolumes() error {
 		if taken[names[0]] {
 			names = names[1:]
 		}
-		isNew := !slices.ContainsFunc(t.Volumes, func(v cluster.NodeVolume) bool { return v.Name == names[0] })
+		isNew := !slices.ContainsFunc(t.Volumes, func(v skepapi.NodeVolume) bool { return v.Name == names[0] })
 		p.volume, taken[names[0]] = volume{name: names[0], folder: p.Name, isNew: isNew}, true
 	}
 	return nil

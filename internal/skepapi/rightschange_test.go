@@ -1,4 +1,4 @@
-package cluster
+package skepapi
 
 import (
 	"fmt"
@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 func TestChangesOfRights(t *testing.T) {
@@ -17,7 +19,7 @@ func TestChangesOfRights(t *testing.T) {
 		change RightsChange
 		want   string // the rights, or a part of the error
 	}{
-		{RightsChange{Role: RoleRead}, "{read [shop lab] [team=red] [/srv] [shop.example] [] map[]}"},
+		{RightsChange{Role: cluster.RoleRead}, "{read [shop lab] [team=red] [/srv] [shop.example] [] map[]}"},
 		{RightsChange{Add: lists{Stacks: list("shop")}}, before},
 		{RightsChange{Add: lists{list("a a"), list("b=c"), list("/d"), list("*.e"), list("a/b")}}, "{operate [shop lab a] [team=red b=c] [/srv /d] [shop.example *.e] [a/b] map[]}"},
 		{RightsChange{Remove: lists{Stacks: list("shop lab"), HostPaths: list("/srv")}}, "{operate [] [team=red] [] [shop.example] [] map[]}"},
@@ -36,7 +38,7 @@ func TestChangesOfRights(t *testing.T) {
 		{RightsChange{Add: lists{Stacks: slices.Repeat(list("a"), 101)}}, "at most 100"},
 		{RightsChange{}, "nothing to change"},
 	} {
-		old := ClientRights{RoleOperate, list("shop lab"), list("team=red"), list("/srv"), list("shop.example"), nil, nil}
+		old := cluster.ClientRights{cluster.RoleOperate, list("shop lab"), list("team=red"), list("/srv"), list("shop.example"), nil, nil}
 		r, err := c.change.Apply(old)
 		got := fmt.Sprint(r)
 		if errdefs.IsInvalidArgument(err) {

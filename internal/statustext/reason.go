@@ -1,13 +1,9 @@
-package cluster
+package statustext
 
 import (
-	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
-
-	"github.com/skep-dev/skep/internal/errs"
 )
 
 // Reason says why a task does not run, or why an update does not proceed. Docker's types for their statuses have only a
@@ -72,17 +68,3 @@ func ReasonOfUpdate(u *swarm.UpdateStatus) Reason {
 	}
 	return ReasonOther
 }
-
-// waitError is the error of a task with the reason TaskWaits.
-type waitError struct{ error }
-
-func (e waitError) Unwrap() error { return e.error }
-
-// WaitsForf returns an error of the kind errdefs.ErrUnavailable for a task that cannot go on yet. The arguments say what
-// it waits for.
-func WaitsForf(format string, args ...any) error {
-	return waitError{errs.Unavailablef("%s%s", WaitsFor, fmt.Sprintf(format, args...))}
-}
-
-// IsWait reports whether an error is from WaitsForf.
-func IsWait(err error) bool { return errors.As(err, new(waitError)) }

@@ -1,4 +1,4 @@
-package cluster
+package skepapi
 
 import (
 	"github.com/moby/moby/api/types/network"

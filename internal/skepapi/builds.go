@@ -1,23 +1,18 @@
-package cluster
+package skepapi
 
 import (
 	"encoding/json"
-	"net/netip"
 	"time"
 
 	"github.com/moby/moby/api/types/registry"
 )
 
-// ImageRights says which images a sealed stack may have, and where a daemon may connect to get one for it.
-type ImageRights struct {
-	Stack string
-	// Admitted is Stack.Images. Listed has Seal.Images and the shipped image in the same form.
-	Admitted, Listed []string
-	Registries       []string // see SealLists
-	// Nodes and Architectures are the addresses and the architectures of the swarm's nodes.
-	Nodes         []netip.Addr
-	Architectures []string
-}
+// BuildForSwarm is an option of BuildKit's image exporter. It marks the build of a deploy, whose image the node may
+// remove when the swarm no longer needs it.
+const BuildForSwarm = "skep.for-swarm"
+
+// BuildNodeHeader has the id of the node to which a manager forwards the requests of a build.
+const BuildNodeHeader = "Skep-Build-Node"
 
 // Limits of the builds of a sealed stack.
 const (

@@ -1,10 +1,9 @@
-package cluster
+package nodeapi
+
+import "net/netip"
 
 // KindImages is the kind of the streams by which the leader sends an ImageRequest to a node.
 const KindImages = "images"
-
-// BuildNodeHeader has the id of the node to which a manager forwards the requests of a build.
-const BuildNodeHeader = "Skep-Build-Node"
 
 // MaxImageRefs limits the references in one ImageRequest or ImageQuery.
 const MaxImageRefs = 100
@@ -60,3 +59,14 @@ type ImageAnswer struct {
 
 // ImagePeer is a node that serves images.
 type ImagePeer struct{ NodeID, Hostname, Addr string }
+
+// ImageRights says which images a sealed stack may have, and where a daemon may connect to get one for it.
+type ImageRights struct {
+	Stack string
+	// Admitted is Stack.Images. Listed has Seal.Images and the shipped image in the same form.
+	Admitted, Listed []string
+	Registries       []string // see SealLists
+	// Nodes and Architectures are the addresses and the architectures of the swarm's nodes.
+	Nodes         []netip.Addr
+	Architectures []string
+}

@@ -1,4 +1,4 @@
-package cluster
+package skepapi
 
 // Probe asks a node to exchange test packets with other nodes in the swarm's networks. The others
 // must be asked at the same time.

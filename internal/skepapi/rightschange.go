@@ -1,4 +1,4 @@
-package cluster
+package skepapi
 
 import (
 	"cmp"
@@ -7,12 +7,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
 // RightsChange changes the rights of a grant or a socket. What it does not name stays.
 type RightsChange struct {
-	Role        Role `json:",omitempty"`
+	Role        cluster.Role `json:",omitempty"`
 	Add, Remove RightsLists
 	// WholeSwarm removes all stacks and labels, and AnyHostName all host names. Without them the last one cannot
 	// be removed, because that gives the client more rights.
@@ -35,7 +36,7 @@ type listChange struct {
 }
 
 // lists pairs each list of r with the entries that c adds to it and removes from it.
-func (c RightsChange) lists(r *ClientRights) []listChange {
+func (c RightsChange) lists(r *cluster.ClientRights) []listChange {
 	return []listChange{
 		{"stack", &r.Stacks, c.Add.Stacks, c.Remove.Stacks},
 		{"label", &r.Labels, c.Add.Labels, c.Remove.Labels},
@@ -45,8 +46,8 @@ func (c RightsChange) lists(r *ClientRights) []listChange {
 	}
 }
 
-// Flags returns the rights as flags of `skep access create`.
-func (r ClientRights) Flags() string {
+// RightsFlags returns rights as flags of `skep access create`.
+func RightsFlags(r cluster.ClientRights) string {
 	flags := []string{"--role " + string(r.Role)}
 	for _, l := range (RightsChange{}).lists(&r) {
 		for _, entry := range *l.list {
@@ -73,7 +74,7 @@ func (c RightsChange) String() string {
 	} else if c.Expires != nil {
 		flags = append(flags, "--expires "+c.Expires.UTC().Format(time.RFC3339))
 	}
-	for _, l := range c.lists(&ClientRights{}) {
+	for _, l := range c.lists(&cluster.ClientRights{}) {
 		for _, entry := range l.add {
 			flags = append(flags, fmt.Sprintf("--%s-add %s", l.flag, entry))
 		}
@@ -85,7 +86,7 @@ func (c RightsChange) String() string {
 }
 
 // Apply returns the changed rights, which are valid.
-func (c RightsChange) Apply(old ClientRights) (ClientRights, error) {
+func (c RightsChange) Apply(old cluster.ClientRights) (cluster.ClientRights, error) {
 	r := old
 	r.Role = cmp.Or(c.Role, old.Role)
 	for _, l := range c.lists(&r) {
@@ -117,8 +118,8 @@ func (c RightsChange) Apply(old ClientRights) (ClientRights, error) {
 }
 
 func (l listChange) apply() error {
-	if len(l.add) > maxSelectors || len(l.remove) > maxSelectors {
-		return errs.Invalidf("--%s-add and --%[1]s-rm take at most %d entries", l.flag, maxSelectors)
+	if len(l.add) > cluster.MaxSelectors || len(l.remove) > cluster.MaxSelectors {
+		return errs.Invalidf("--%s-add and --%[1]s-rm take at most %d entries", l.flag, cluster.MaxSelectors)
 	}
 	for _, entry := range l.remove {
 		if !slices.Contains(*l.list, entry) { // a misspelt entry must not look as if a right was taken away
@@ -136,11 +137,4 @@ func (l listChange) apply() error {
 	}
 	*l.list = list
 	return nil
-}
-
-// Equal reports whether two rights have the same role and the same lists.
-func (r ClientRights) Equal(other ClientRights) bool {
-	return r.Role == other.Role && slices.Equal(r.Stacks, other.Stacks) && slices.Equal(r.Labels, other.Labels) &&
-		slices.Equal(r.HostPaths, other.HostPaths) && slices.Equal(r.HostNames, other.HostNames) &&
-		slices.Equal(r.Devices, other.Devices)
 }

@@ -1,19 +1,9 @@
-package cluster
+package skepapi
 
 import "time"
 
 // FigureAge is how long a node keeps its figures.
 const FigureAge = 7 * 24 * time.Hour
-
-// KindFigures is the kind of stream on which a node answers a FigureQuery with a FigureSeries in JSON for each service.
-const KindFigures = "figures"
-
-// FigureQuery asks for the figures of Steps periods, each of Minutes, from the minute From on.
-type FigureQuery struct {
-	From           int64 // Unix minutes
-	Minutes, Steps int
-	Services       []string // names; "" is the node itself
-}
 
 // Figures is the answer of GET /skep/figures. All series begin at From, and have a value for each Step seconds.
 type Figures struct {

@@ -1,0 +1,61 @@
+package advice
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// KeptHeading returns the sentence that introduces the lines of KeptOn.
+func KeptHeading(node string) string {
+	return "Node " + node + " has data that services keep. It stays on that disk, and these services cannot run without it."
+}
+
+// KeptOn describes the kept volumes of a node that is about to leave the swarm, each with its services, its last backup
+// and the command that brings its data to another node.
+func KeptOn(all []skepapi.NodeVolume, nodeID string, down bool) (lines []string) {
+	for _, v := range all {
+		if v.NodeID != nodeID || !v.Kept {
+			continue
+		}
+		text, remedy := "Volume "+v.Name, "Move it first: skep volume move "+v.Name+" NODE"
+		if v.Directory != "" {
+			text, remedy = "Directory "+v.Directory, "Stop its service and copy it to another node, then run: skep volume move --existing "+v.Name+" NODE"
+		} else if down {
+			remedy = "Bring the node back, and move it: skep volume move " + v.Name + " NODE"
+		}
+		if len(v.Services) > 0 {
+			text += " of " + strings.Join(v.Services, ", ")
+		}
+		if v.LastBackup.IsZero() {
+			text += " has no backup. "
+		} else if text += " was last backed up at " + v.LastBackup.UTC().Format(cluster.BackupTime) + ". "; down {
+			remedy += ". Or restore it with 'skep backup restore'"
+		}
+		lines = append(lines, text+remedy)
+	}
+	return lines
+}
+
+// SharingQuestion returns what to ask a user before several replicas of a spec write to a kept volume. It returns "" if
+// they would not, or if the spec declares that safe.
+func SharingQuestion(spec *swarm.ServiceSpec, all []skepapi.NodeVolume) string {
+	o, r := labels.Parse(spec.Labels), spec.Mode.Replicated
+	if r == nil || r.Replicas == nil || *r.Replicas < 2 || o.ShareData || o.KeepData != nil && !*o.KeepData {
+		return ""
+	}
+	for _, m := range cluster.NamedVolumes(spec) {
+		kept := o.KeepData != nil || slices.ContainsFunc(all, func(v skepapi.NodeVolume) bool { return v.Name == m.Source && v.Kept })
+		if kept && !m.ReadOnly && !strings.Contains(m.Source, ".Task.") {
+			return fmt.Sprintf("Can %d replicas safely write to %s at the same time? That destroys a database. The label %s=true "+
+				"declares it safe.", *r.Replicas, m.Source, labels.ShareData)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,72 @@
+package nodeapi
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// WantedGateway is what a node with a gateway task must know besides routes and certificates.
+type WantedGateway struct {
+	Ports []swarm.PortConfig
+	// StorageVersion is the highest version of a GatewayFile.
+	StorageVersion uint64
+}
+
+// Route is a service that the gateway needs.
+type Route struct {
+	Name    string
+	Created time.Time
+	// Compiled is an encoded route.Service. Leaders of 1.0.0 do not send it, and only their gateways read Labels and Port.
+	Compiled []byte
+	Labels   map[string]string
+	Port     uint16 // see DefaultHTTPPort
+	Backends []Backend
+	// Counted means that the number of replicas depends on the requests.
+	Counted bool
+	// Interrupted means that no task serves during an update or rollback.
+	Interrupted bool `json:",omitempty"`
+}
+
+// Backend is a serving task with its address in the ingress network.
+type Backend struct {
+	Task string
+	Addr netip.Addr
+}
+
+// StorageOp is an operation on the files or locks of the gateways; see feed.Storage.
+type StorageOp string
+
+// Operations of a StorageRequest.
+const (
+	StorageGet    StorageOp = "get"
+	StorageList   StorageOp = "list"
+	StoragePut    StorageOp = "put"
+	StorageDelete StorageOp = "delete"
+	StorageLock   StorageOp = "lock"
+	StorageUnlock StorageOp = "unlock"
+	// StorageCall runs the leader's call GatewayCalls+Key with a GatewayCall. Its answer is the data of one file.
+	StorageCall StorageOp = "call"
+)
+
+// Reads reports whether the operation changes nothing.
+func (op StorageOp) Reads() bool { return op == StorageGet || op == StorageList }
+
+// StorageRequest is a call of a gateway to the leader. The answer is a list of files.
+type StorageRequest struct {
+	Op     StorageOp
+	Key    string // of a file; a prefix for a list; the name of a lock
+	Data   []byte `json:",omitempty"`
+	After  uint64 `json:",omitempty"` // a list has only files with a higher version
+	Holder string `json:",omitempty"`
+}
+
+// GatewayCalls begins the names of the leader's calls that gateways may run.
+const GatewayCalls = "gateway.call."
+
+// GatewayCall is the request of such a call.
+type GatewayCall[T any] struct {
+	Node string // id of the gateway's node, from its certificate
+	Body T
+}

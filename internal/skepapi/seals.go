@@ -1,0 +1,22 @@
+package skepapi
+
+import "github.com/skep-dev/skep/internal/cluster"
+
+// SealRequest is the body of POST /skep/stacks/{name}/seal. It seals a stack, or changes its seal.
+type SealRequest struct {
+	Add, Remove cluster.SealLists
+	// If Memory or NanoCPUs is zero, it stays as it is. A new seal then gets three quarters of the smallest node.
+	Memory, NanoCPUs int64 `json:",omitempty"`
+	DryRun           bool  `json:",omitempty"`
+	// Force seals a stack although that cuts connections of its tasks.
+	Force bool `json:",omitempty"`
+}
+
+// SealStatus is an item of GET /skep/seals, and the answer to a change of a seal.
+type SealStatus struct {
+	Stack string
+	cluster.Seal
+	// Replacing has the names of the services with tasks that do not have the limits yet, or still have them.
+	Replacing []string `json:",omitempty"`
+	Warnings  []string `json:",omitempty"`
+}
