@@ -1,6 +1,7 @@
 package architecture
 
 import (
+	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -49,27 +50,43 @@ func parseSource() (map[string][]*ast.File, error) {
 	return all, nil
 }
 
-// TestFilesAndFunctionsAreShort allows files of 600 lines and functions of 80.
+// TestFilesAndFunctionsAreShort allows files of 600 lines and functions of 80. Blank lines do not count, so that
+// paragraphs cost nothing.
 func TestFilesAndFunctionsAreShort(t *testing.T) {
 	t.Chdir(root)
 	set, all := source(t)
 	for _, files := range all {
 		for _, f := range files {
 			at := set.Position(f.End())
-			if at.Line > 600 {
-				t.Errorf("%s has %d lines: split it", at.Filename, at.Line)
+			text, err := os.ReadFile(at.Filename)
+			if err != nil {
+				t.Fatal(err)
 			}
+			if n := linesWithText(text); n > 600 {
+				t.Errorf("%s has %d lines: split it", at.Filename, n)
+			}
+
 			for _, d := range f.Decls {
 				fn, ok := d.(*ast.FuncDecl)
 				if !ok || path.Base(path.Dir(filepath.ToSlash(at.Filename))) == "agenttest" { // a suite of tests
 					continue
 				}
-				if n := set.Position(fn.End()).Line - set.Position(fn.Pos()).Line + 1; n > 80 {
+				if n := linesWithText(text[set.Position(fn.Pos()).Offset:set.Position(fn.End()).Offset]); n > 80 {
 					t.Errorf("%s: %s has %d lines: split it", at.Filename, fn.Name.Name, n)
 				}
 			}
 		}
 	}
+}
+
+func linesWithText(source []byte) (n int) {
+	for line := range bytes.Lines(source) {
+		if len(bytes.TrimSpace(line)) > 0 {
+			n++
+		}
+	}
+
+	return n
 }
 
 // sleepers are the files outside of tests that may sleep: they wait for the
