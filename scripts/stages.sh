@@ -81,9 +81,12 @@ gotest() {
 # submake TARGET…: make, without its messages about directories.
 submake() { make --no-print-directory "$@"; }
 
-# unit_packages prints the packages whose tests, with -short, need only Go.
+# with_root_tests makes later go commands include the tests that have the build tag root.
+with_root_tests() { export GOFLAGS="$GOFLAGS -tags=grpcnotrace,root"; }
+
+# unit_packages prints the packages that have tests which need only Go.
 unit_packages() {
-	go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/test/(hosts/|transcripts)'
+	go list -tags=grpcnotrace -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
 }
 
 # raceable_packages leaves out the tests that only read the source, and the simulations: the race detector itself
@@ -92,7 +95,7 @@ raceable_packages() { unit_packages | grep -Ev '/test/(architecture|surface|scen
 
 # root_packages prints the packages that have tests which need one host: root, the built programs or Debian's.
 root_packages() {
-	grep -rlE --include='*_test.go' 'testenv\.(NeedRoot|Program|Missing)|namespacetest\.|StartKnot|\bembedded(\.[A-Z]|$)' \
+	grep -rlE --include='*_test.go' '^//go:build root|testenv\.Missing|StartKnot|\bembedded(\.[A-Z]|$)' \
 		./cmd ./internal ./test/packages | xargs dirname | sort -u
 }
 
@@ -100,6 +103,7 @@ root_packages() {
 prepare() {
 	[ "$(id -u)" = 0 ] || refuse "These tests run containers and need root. 'make test' does not."
 	stage preparation scripts/prepare.sh "$@"
+	with_root_tests
 }
 
 # watch_machine makes the run fail if the tests after it leave something on the machine.

@@ -13,7 +13,7 @@ unit() {
 	# Most of skep's own packages are compiled twice, with and without their tests, and inlining makes that slow.
 	GOGC=${GOGC:-400} gotest -gcflags='./...=-l -dwarf=false' -short -p $(($(nproc) + 1)) -parallel 16 "${packages[@]}" || code=$?
 	summary -brief
-	echo "Not run: the skipped tests, and those on real hosts. They need root or more programs: make test-hosts"
+	echo "Not run: the tests that need root or more programs. Run them with: make test-hosts"
 	return $code
 }
 
@@ -24,7 +24,7 @@ vet() {
 }
 
 staticcheck() {
-	go tool staticcheck ./...
+	go tool staticcheck -tags grpcnotrace,root ./...
 	env -C bench "$(go tool -n staticcheck)" ./...
 }
 
@@ -35,6 +35,7 @@ lint() {
 	stage JavaScript scripts/lint.sh javascript
 	stage Python scripts/lint.sh python
 	stage workflows scripts/lint.sh workflows
+	with_root_tests
 	stage vet vet
 	stage staticcheck staticcheck
 	stage 'tables of the benchmarks' go -C bench test ./...

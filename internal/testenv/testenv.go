@@ -1,6 +1,5 @@
-// Package testenv skips the tests that need more than Go: root, or the programs that `make build` writes. They are
-// also skipped with -short, so that `make test` does the same for every user. scripts/stages.sh finds the packages
-// that have such tests by their calls of these functions.
+// Package testenv has what tests need from their machine. Tests that need root, or the programs that `make build` writes,
+// are in files with the build tag root, so that `make test` does the same for every user.
 package testenv
 
 import (
@@ -24,17 +23,26 @@ func Missing(t testing.TB, format string, args ...any) {
 // NeedRoot skips a test that needs root, for example to run containers or to create mounts and namespaces.
 func NeedRoot(t testing.TB) {
 	t.Helper()
-	if testing.Short() || os.Getuid() != 0 {
-		t.Skip("needs root, and no -short")
+	needRootTag(t)
+
+	if os.Getuid() != 0 {
+		t.Skip("needs root")
+	}
+}
+
+// needRootTag fails a test that `make test` would run although it needs more than Go.
+func needRootTag(t testing.TB) {
+	t.Helper()
+	if !hasRootTag {
+		t.Fatal("this test needs more than Go: put it into a file that begins with //go:build root")
 	}
 }
 
 // Program returns the path of a program in bin, or skips the test if it is not built.
 func Program(t testing.TB, name string) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skipf("needs bin/%s, and no -short", name)
-	}
+	needRootTag(t)
+
 	mod, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
 		t.Fatalf("go env: %v", err)

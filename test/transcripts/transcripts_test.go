@@ -1,3 +1,5 @@
+//go:build root
+
 // Package transcripts runs the real docker command line against skep and compares its output, word
 // for word, with transcripts.
 //

@@ -94,7 +94,7 @@ tests() {
 	on 1 'docker swarm leave --force; docker rm -f $(docker ps -aq); pkill -x skepd; modprobe -a br_netfilter vxlan overlay' >/dev/null 2>&1
 	for pkg in ${TESTS:-node/runtime/stdio node/hostinfo node/engine/layers node/engine/rootfs node/engine/spec node/engine node/network/nft node/network/overlay node/network}; do
 		name=${pkg//\//-}
-		CGO_ENABLED=0 GOARCH=arm64 go test -c -trimpath -ldflags '-s -w' -o "$run/$name.test" "./internal/$pkg" || exit 1
+		CGO_ENABLED=0 GOARCH=arm64 go test -tags root -c -trimpath -ldflags '-s -w' -o "$run/$name.test" "./internal/$pkg" || exit 1
 		on 1 "mkdir -p tests/$pkg"
 		(cd "internal/$pkg" && git ls-files testdata ':(glob)*_test.go' | tar -c -T -) | on 1 "tar -C tests/$pkg -x"
 		give "$run/$name.test" "/root/tests/$pkg/test"

@@ -6,7 +6,7 @@
 
 # Three hosts in one guest, with captures: see TestEncrypted.
 lab() {
-	CGO_ENABLED=0 go test -c -o .cache/vm/run/overlay.test ./internal/node/network/overlay || exit 1
+	CGO_ENABLED=0 go test -tags root -c -o .cache/vm/run/overlay.test ./internal/node/network/overlay || exit 1
 	$vm put 1 .cache/vm/run/overlay.test /root/overlay.test
 	check 'three hosts and their wire, in one guest' 1 on 1 'modprobe br_netfilter; chmod +x overlay.test; ./overlay.test -test.v -test.run "TestEncrypted|TestTunnel|TestSharedNamespace" >out 2>&1 && ! grep "NOT TESTED" out || { cat out; false; }'
 }

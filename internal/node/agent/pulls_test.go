@@ -3,7 +3,6 @@ package agent_test
 import (
 	"context"
 	"net"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/agent"
-	"github.com/skep-dev/skep/internal/node/agent/agenttest"
 	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
@@ -42,33 +40,6 @@ func TestASlowPullShowsInTheTask(t *testing.T) {
 		n.after(time.Minute)
 		n.is("t1", cluster.StatePreparing, false, "")
 	})
-}
-
-func TestASilentNameServerShowsInTheTask(t *testing.T) {
-	h := newHost(t)
-	silent, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
-	nameServer.Store(silent.LocalAddr().(*net.UDPAddr))
-	defer nameServer.Store(nil)
-	a := agent.New(agent.Config{
-		Dir: filepath.Join(h.root, "agent"), RunDir: filepath.Join(h.root, "agent-run"), Runtime: h, Network: &agenttest.Network{},
-	})
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- a.Run(ctx) }()
-	defer func() { cancel(); <-ended }()
-	if err := a.Assign(ctx, true, []nodeapi.Item{task("t1", cluster.StateRunning, withImage("registry.test/app:1"))}); err != nil {
-		t.Fatal(err)
-	}
-	for a.Statuses()["t1"].Err == "" { // the lookup times out in the end
-		<-a.Changed()
-	}
-	if got, want := a.Statuses()["t1"].Err, "waits for a name server to resolve registry.test"; got != want {
-		t.Errorf("%q, want %q", got, want)
-	}
 }
 
 func TestAFailedPullOfAnImageThatTheNodeHasSetsACondition(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package availability takes servers away from a site that stores its data in examples/postgres-ha.
 package availability
 

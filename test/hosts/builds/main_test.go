@@ -1,3 +1,5 @@
+//go:build root
+
 // Package builds tests how images are built, stored, pushed and shared between nodes.
 package builds
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package data tests volumes, their plugins, backups and moves.
 package data
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package engineapi tests containers and the Engine API, with real clients and with bad input.
 package engineapi
 

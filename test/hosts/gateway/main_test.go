@@ -1,3 +1,5 @@
+//go:build root
+
 // Package gateway tests routes, certificates, logins and scaling by requests.
 package gateway
 

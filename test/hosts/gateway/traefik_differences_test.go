@@ -1,3 +1,5 @@
+//go:build root
+
 package gateway
 
 const annsPassword = " | Authorization: Basic YW5uOnBhc3N3b3Jk"

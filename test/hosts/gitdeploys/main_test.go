@@ -1,3 +1,5 @@
+//go:build root
+
 // Package gitdeploys tests stacks that follow git, their previews, and stacks that expire.
 package gitdeploys
 

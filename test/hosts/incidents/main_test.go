@@ -1,3 +1,5 @@
+//go:build root
+
 // Package incidents breaks swarms that serve visitors, and checks that each incident heals or is reported once.
 package incidents
 

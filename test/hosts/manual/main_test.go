@@ -1,3 +1,5 @@
+//go:build root
+
 // Package manual types the commands on the pages of docs, and checks their effect.
 package manual
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package migration tests the move from a real Docker to skep, and back.
 package migration
 

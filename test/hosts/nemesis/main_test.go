@@ -1,3 +1,5 @@
+//go:build root
+
 // Package nemesis tests hosts that are broken on purpose: power cuts, partitions, full and damaged disks, and clones.
 package nemesis
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package networking tests overlay networks, the routing mesh, DNS and the network between hosts.
 package networking
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package nodes tests how nodes are installed, join, fail, leave and are restored.
 package nodes
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package operations tests what shows an operator the state of a swarm: alerts, the dashboard, logs and diagnoses.
 package operations
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package roles tests access to the API, and what clients with limited roles can and cannot do.
 package roles
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package sealed tests sealed stacks: their border, their builds and the daily work of their clients.
 package sealed
 

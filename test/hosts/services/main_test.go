@@ -1,3 +1,5 @@
+//go:build root
+
 // Package services tests services, jobs and their tasks.
 package services
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package stacks tests deploys of Compose files, and whole applications.
 package stacks
 

@@ -1,3 +1,5 @@
+//go:build root
+
 // Package upgrades tests upgrades from released builds, and restarts of daemons under load.
 package upgrades
 

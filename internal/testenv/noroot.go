@@ -1,0 +1,5 @@
+//go:build !root
+
+package testenv
+
+const hasRootTag = false
