@@ -1,6 +1,11 @@
 package nodeapi
 
-import "net/netip"
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster/imageref"
+)
 
 // KindImages is the kind of the streams by which the leader sends an ImageRequest to a node.
 const KindImages = "images"
@@ -69,4 +74,10 @@ type ImageRights struct {
 	// Nodes and Architectures are the addresses and the architectures of the swarm's nodes.
 	Nodes         []netip.Addr
 	Architectures []string
+}
+
+// Allows reports whether the stack may use an image as it is found on a node.
+func (r ImageRights) Allows(image string) bool {
+	key := imageref.Key(image)
+	return slices.Contains(r.Admitted, key) || slices.Contains(r.Listed, key)
 }

@@ -14,6 +14,7 @@ var layers = [][]string{
 	{"client", "apiserver", "swarm"},
 	{"manager", "node", "gateway"},
 	{"api", "gatewayapi", "volumedata", "telemetry", "pki", "dns01", "git", "ipam"},
+	{"confine"},
 	{"skepapi", "nodeapi"},
 	{"cluster"},
 	{"specs", "statustext"},

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/confine"
 )
 
 // PermitFiles returns an error unless the client may ship files for a stack. A client that is limited to labels may do so

@@ -3,7 +3,7 @@ package access
 import (
 	"slices"
 
-	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 )
 

@@ -58,7 +58,7 @@ func (h *registryHandlers) inspectSealed(ctx context.Context, r *http.Request, r
 		return registry.DistributionInspect{Descriptor: ocispec.Descriptor{Digest: d.Descriptor.Digest}}, err
 	}
 	d, err := h.swarm.InspectSealed(ctx, rights, ref, authHeader(r))
-	if err != nil && r.URL.Query().Has("stack") && !strings.Contains(ref, "@") && imageref.Allowed(rights, ref) {
+	if err != nil && r.URL.Query().Has("stack") && !strings.Contains(ref, "@") && rights.Allows(ref) {
 		return registry.DistributionInspect{}, nil
 	}
 	return d, err

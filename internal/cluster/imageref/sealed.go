@@ -2,10 +2,7 @@ package imageref
 
 import (
 	"cmp"
-	"slices"
 	"strings"
-
-	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // Key returns how cluster.Stack.Images has an image: as its digest or, without one, as a full reference.
@@ -14,10 +11,4 @@ func Key(image string) string {
 		return digest
 	}
 	return cmp.Or(Full(image), image)
-}
-
-// Allowed reports whether a sealed stack may use an image as it is found on a node.
-func Allowed(r nodeapi.ImageRights, image string) bool {
-	key := Key(image)
-	return slices.Contains(r.Admitted, key) || slices.Contains(r.Listed, key)
 }

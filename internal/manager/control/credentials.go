@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/cluster/confine"
+	"github.com/skep-dev/skep/internal/confine"
 )
 
 // inheritedAuth returns the stored registry credentials for an update that brings none. They may be an admin's, so a limited

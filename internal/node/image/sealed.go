@@ -142,7 +142,7 @@ func (x Sealed) Base(ctx context.Context, ref string, platform ocispec.Platform,
 		x.Rights.Admitted = nil // their parts for this platform were not proven
 	}
 	_, id, pinned := strings.Cut(ref, "@")
-	if imageref.Allowed(x.Rights, ref) && (!pull || pinned || imageref.IsShipped(ref)) {
+	if x.Rights.Allows(ref) && (!pull || pinned || imageref.IsShipped(ref)) {
 		if !pinned {
 			id = ref
 		}

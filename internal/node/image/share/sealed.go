@@ -27,7 +27,7 @@ func (s *Service) InspectSealed(ctx context.Context, r nodeapi.ImageRights, ref 
 		return listed, nil
 	}
 	var held nodeapi.HeldImage
-	if strings.Contains(ref, "@") && imageref.Allowed(r, ref) {
+	if strings.Contains(ref, "@") && r.Allows(ref) {
 		answer, _ := s.ask(ctx, nodeapi.ImageQuery{Op: nodeapi.ImageFind, Ref: imageref.Full(ref)}) // without one, the registry decides
 		if held = answer.Image; held.Local {
 			return inspectOf(held), nil
