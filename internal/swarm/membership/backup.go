@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/state/migrations"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 	"github.com/skep-dev/skep/internal/pki"
@@ -76,7 +77,8 @@ func readState(r io.Reader) (*store.Store, error) {
 	return st, err
 }
 
-// readBackup reads a backup into a new store. The input is not trusted: a damaged or foreign one is an error.
+// readBackup reads a backup into a new store, and converts the state of an earlier release. The input is not trusted: a
+// damaged or foreign one is an error.
 func readBackup(r io.Reader) (*store.Store, backupNote, error) {
 	bad := func(err error) (*store.Store, backupNote, error) {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
@@ -110,6 +112,9 @@ func readBackup(r io.Reader) (*store.Store, backupNote, error) {
 		return bad(err)
 	}
 	if err := checkComplete(st.View()); err != nil {
+		return bad(err)
+	}
+	if err := migrations.Apply(st, note.Made); err != nil {
 		return bad(err)
 	}
 	return st, note, nil

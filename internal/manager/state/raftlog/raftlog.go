@@ -43,6 +43,10 @@ type Config struct {
 	// Admit is called for each proposal, and calls write unless it refuses the changes. If it is nil, all are written.
 	Admit func(ctx context.Context, changes []store.Change, write func(context.Context) error) error
 
+	// Prepare runs at the start of each term in which this manager leads, when its store is current. Until it has
+	// succeeded the manager does not act as the leader, and only propose can write, without Admit. It may be nil.
+	Prepare func(ctx context.Context, propose func(context.Context, ...store.Change) error) error
+
 	// Answers reports whether the host of a manager answers. It may take half a second and must
 	// return when ctx ends. If it is nil, that is unknown.
 	Answers func(ctx context.Context, addr string) bool
@@ -81,6 +85,9 @@ const DefaultTick = 2 * time.Second
 
 // snapshotCheck is the interval at which Raft checks whether a snapshot is due.
 const snapshotCheck = 5 * time.Second
+
+// prepareRetry is the delay before Config.Prepare runs again after an error.
+const prepareRetry = 2 * time.Second
 
 // cachedEntries is the number of recent entries in memory, for followers that are slightly behind.
 // Entries can be large.
@@ -262,7 +269,9 @@ func (l *Log) Run(ctx context.Context) error {
 
 // follow reports a new leadership after the store has all earlier entries.
 func (l *Log) follow(ctx context.Context) error {
+	var again <-chan time.Time // set after Prepare has failed
 	for {
+		leads := true
 		select {
 		case <-ctx.Done():
 			l.announce(false)
@@ -270,25 +279,60 @@ func (l *Log) follow(ctx context.Context) error {
 		case <-l.fsm.stopped:
 			l.announce(false)
 			return l.fsm.err
-		case leads := <-l.raft.LeaderCh():
+		case <-again:
+		case leads = <-l.raft.LeaderCh():
 			l.since.Store(nil)
 			if leads {
 				now := time.Now()
 				l.since.Store(&now)
 			}
 			l.cfg.Store.ForgetObserved()
-			if term := l.raft.CurrentTerm(); leads {
-				if l.raft.Barrier(0).Error() != nil {
-					continue // lost again, which the channel reports next
-				}
-				l.current.Store(term)
-				l.backlog.done.Store(true)
+		}
+
+		again = nil
+		if leads {
+			err := l.beginTerm(ctx)
+			if errors.Is(err, errs.ErrNotLeader) || ctx.Err() != nil {
+				continue // lost again, which the channel reports next
 			}
-			leader, _ := l.Leader()
-			l.cfg.Log.Info("Raft leadership has changed", "leads", leads, "leader", leader)
-			l.announce(leads)
+			if err != nil {
+				l.declineTerm(err)
+				again = time.After(prepareRetry)
+				continue
+			}
+		}
+
+		leader, _ := l.Leader()
+		l.cfg.Log.Info("Raft leadership has changed", "leads", leads, "leader", leader)
+		l.announce(leads)
+	}
+}
+
+// beginTerm applies the rest of the log and runs Prepare. Once it has succeeded, IsLeader is true.
+func (l *Log) beginTerm(ctx context.Context) error {
+	term := l.raft.CurrentTerm()
+	if l.raft.Barrier(0).Error() != nil {
+		return errs.ErrNotLeader
+	}
+
+	if l.cfg.Prepare != nil {
+		propose := func(ctx context.Context, changes ...store.Change) error { return l.write(ctx, changes) }
+		if err := l.cfg.Prepare(ctx, propose); err != nil {
+			return err
 		}
 	}
+
+	l.current.Store(term)
+	l.backlog.done.Store(true)
+
+	return nil
+}
+
+// declineTerm lets another manager lead after Prepare has failed.
+func (l *Log) declineTerm(cause error) {
+	l.cfg.Log.Error("this manager cannot lead, will retry", "err", cause)
+	l.announce(false) // the loops of an earlier term may still run
+	l.handOver()
 }
 
 // announce sends leads on the channel of Leadership. It replaces a value that was not read yet.

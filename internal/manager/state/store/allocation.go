@@ -16,8 +16,8 @@ func (x *tx) settleAllocation(old, n *cluster.Service, was, is specText) {
 		return
 	}
 	sameAllocation := old != nil && old.Allocated == old.SpecVersion && x.sameNeeds(was, is)
-	// Since FormatSecond, a service with the label skep.weight is left to the allocator even without ports and networks.
-	if sameAllocation || needsNothing(n) && (x.Format() < FormatSecond || !cluster.Shares(n.Spec)) {
+	weighted := x.labelsNeedAllocation() && cluster.Shares(n.Spec) // needs the allocator even without ports and networks
+	if sameAllocation || needsNothing(n) && !weighted {
 		n.Allocated, n.AllocErr = n.SpecVersion, ""
 	}
 }
@@ -30,14 +30,10 @@ func needsNothing(s *cluster.Service) bool {
 // sameNeeds compares the parts of two specs that determine ports and addresses, in their logged
 // form.
 func (x *tx) sameNeeds(a, b specText) bool {
-	if x.Format() < FormatSecond {
-		// Compare only the known fields, as managers of the first release do.
-		a.text, b.text = logged{}, logged{}
-	}
-	needsA, err1 := a.needs()
-	needsB, err2 := b.needs()
+	needsA, err1 := x.comparedForm(a).needs()
+	needsB, err2 := x.comparedForm(b).needs()
 	return err1 == nil && err2 == nil && bytes.Equal(needsA.TaskTemplate.Networks, needsB.TaskTemplate.Networks) &&
-		bytes.Equal(needsA.EndpointSpec, needsB.EndpointSpec) && (x.Format() < FormatSecond || needsA.sameLabels(needsB))
+		bytes.Equal(needsA.EndpointSpec, needsB.EndpointSpec) && (!x.labelsNeedAllocation() || needsA.sameLabels(needsB))
 }
 
 // needs has the parts of a spec's JSON that determine ports and addresses.

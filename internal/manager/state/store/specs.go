@@ -150,12 +150,8 @@ func (x *tx) same(a, b specText) bool {
 	if a.spec == b.spec || a.spec == nil || b.spec == nil {
 		return a.spec == b.spec
 	}
-	if x.Format() < FormatSecond {
-		// Compare only the known fields, as managers of the first release do.
-		a.text, b.text = logged{}, logged{}
-	}
-	textA, err1 := a.json()
-	textB, err2 := b.json()
+	textA, err1 := x.comparedForm(a).json()
+	textB, err2 := x.comparedForm(b).json()
 	return err1 == nil && err2 == nil && bytes.Equal(textA, textB)
 }
 

@@ -24,26 +24,26 @@ const (
 	KindSecret  Kind = 6
 	KindConfig  Kind = 7
 	KindVolume  Kind = 8
-	KindGrant   Kind = 9  // since FormatThird
-	KindAudit   Kind = 10 // since FormatThird
+	KindGrant   Kind = 9
+	KindAudit   Kind = 10
 
-	KindGatewayFile Kind = 11 // since FormatThird
-	KindGatewayLock Kind = 12 // since FormatThird
+	KindGatewayFile Kind = 11
+	KindGatewayLock Kind = 12
 
-	KindLocalVolume  Kind = 13 // since FormatFifth, as are the next three
+	KindLocalVolume  Kind = 13
 	KindTransfer     Kind = 14
 	KindBackupTarget Kind = 15
 	KindBackup       Kind = 16
 
-	KindReceiver Kind = 17 // since FormatFifth, as are the next two
+	KindReceiver Kind = 17
 	KindAlert    Kind = 18
 	KindMute     Kind = 19
 
-	KindPlugin Kind = 20 // since FormatFifth
-	KindStack  Kind = 21 // since FormatSeventh
+	KindPlugin Kind = 20
+	KindStack  Kind = 21
 	KindRunLog Kind = 22
 
-	KindGoodVisit Kind = 23 // since FormatEighth, as is the next
+	KindGoodVisit Kind = 23
 	KindTimeline  Kind = 24
 
 	kindLimit = 32 // all kinds are below it

@@ -34,7 +34,7 @@ type wireTask struct {
 	DesiredVersion uint64        `cbor:"13,keyasint,omitempty"`
 	Created        int64         `cbor:"14,keyasint,omitempty"`
 	Updated        int64         `cbor:"15,keyasint,omitempty"`
-	Generic        []wireGeneric `cbor:"16,keyasint,omitempty"` // since FormatSecond, like the volumes
+	Generic        []wireGeneric `cbor:"16,keyasint,omitempty"`
 	Volumes        []packedID    `cbor:"17,keyasint,omitempty"`
 }
 

@@ -1,0 +1,22 @@
+package migrations
+
+import (
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// convertOldFormat raises the format of a release before 1.3 to that of 1.3. It runs first, since it stops the managers
+// of such a release before they could apply other changes differently.
+func convertOldFormat(v store.View) ([]store.Change, error) {
+	if v.Format() >= cluster.PreviousFormat {
+		return nil, nil
+	}
+
+	c := *v.Cluster()
+	if v.Format() == store.InitialFormat && len(c.RemovedNodes) > 0 {
+		c.Gossip.Stale = true // 0.1 did not replace the key when it removed a node
+	}
+	c.Format = cluster.PreviousFormat
+
+	return []store.Change{store.PutCluster(&c)}, nil
+}
