@@ -112,7 +112,7 @@ test-long: ## Before a release, as root: long forms, older releases, fuzzers: ST
 	@scripts/test-long.sh $(STAGES)
 
 .PHONY: sim
-sim: ## The control plane on a fake clock, through faults: SEEDS=1000, or SEED=n again
+sim: ## The control plane on a fake clock, through faults: SEEDS=1000 new ones, SEEDS=fixed, or SEED=n again
 	@SEED=$(SEED) SEEDS=$(SEEDS) scripts/sim.sh
 
 .PHONY: test-vm

@@ -54,6 +54,7 @@ for group; do
 		want iptables iptables
 		want e2fsprogs /sbin/mkfs.ext4
 		want iproute2 ip
+		want procps pgrep
 		;;
 	browser) want chromium-headless-shell chromium-headless-shell ;;
 	chromium) want chromium chromium ;; # of the benchmarks

@@ -1,13 +1,10 @@
 # shellcheck shell=bash
 # What test.sh and test-long.sh share: stages, the call of `go test`, and the summary at the end.
 
-work=$(mktemp -d) running=start began=0
+work=$(mktemp -d) running=start began=0 isolate=()
 trap finish EXIT
 trap 'exit 130' INT TERM
 export GORACE=atexit_sleep_ms=0 # or each program with the race detector waits a second at its end
-
-# Each run of a commit makes the same random choices, and the next commit makes others.
-export SKEP_SEED=${SKEP_SEED:-$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))}
 
 refuse() {
 	echo "$1" >&2
@@ -25,7 +22,7 @@ stage() {
 record() { printf '%4d:%02d  %s\n' "$(($1 / 60))" "$(($1 % 60))" "$2" >>"$work/stages"; }
 
 finish() {
-	local code=$? left
+	local code=$?
 	set +e
 	case $code in
 	0) slowest ;;
@@ -35,17 +32,8 @@ finish() {
 	record $SECONDS total
 	printf '\nStages, in minutes:\n'
 	cat "$work/stages"
-	if [ -f "$work/inventory" ]; then
-		left=$(scripts/inventory.sh | comm -13 "$work/inventory" -)
-		if [ -n "$left" ]; then
-			printf '\nThe tests left this on the machine:\n%s\n' "$left" >&2
-			code=1
-		else
-			printf '\nNothing left on the machine.\n'
-		fi
-	fi
 	summary || code=1
-	[ $code = 0 ] || echo "FAILED in the stage '$running', with SKEP_SEED=$SKEP_SEED" >&2
+	[ $code = 0 ] || echo "FAILED in the stage '$running'${SKEP_SEED:+, with SKEP_SEED=$SKEP_SEED}" >&2
 	rm -rf "$work"
 	exit $code
 }
@@ -74,7 +62,7 @@ gotestsum() { "$(go -C test/tools tool -n gotestsum)" "$@"; }
 # gotest ARGUMENT…: go test, which prints a line for each package and the output of failed tests. It leaves vet to
 # `make lint`, since vet would parse every dependency a second time.
 gotest() {
-	gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped \
+	"${isolate[@]}" "$(go -C test/tools tool -n gotestsum)" --format pkgname --format-hide-empty-pkg --hide-summary skipped \
 		--jsonfile "$(mktemp "$work/XXXX.json")" -- -vet=off "$@"
 }
 
@@ -99,18 +87,12 @@ root_packages() {
 		./cmd ./internal ./test/packages | xargs dirname | sort -u
 }
 
-# prepare SUBJECT… installs and builds what the tests of these subjects need.
+# prepare SUBJECT… installs and builds what the tests of these subjects need. Later tests run in namespaces of their own,
+# unless their machines are to be kept.
 prepare() {
 	[ "$(id -u)" = 0 ] || refuse "These tests run containers and need root. 'make test' does not."
 	stage preparation scripts/prepare.sh "$@"
 	with_root_tests
-}
-
-# watch_machine makes the run fail if the tests after it leave something on the machine.
-watch_machine() {
-	local fleet
-	for fleet in /var/lib/skep-test-*; do # of a run that was killed; the name ends with its process
-		[ ! -d "$fleet" ] || [ -d "/proc/${fleet##*-}" ] || SKEP_MACHINES=$fleet bin/skep machine rm -f --all
-	done
-	scripts/inventory.sh >"$work/inventory"
+	go list -deps -test ./... >/dev/null # downloads the modules, since the tests have no network
+	[ -n "${SKEP_KEEP:-}" ] || isolate=(scripts/isolate.sh "$work")
 }

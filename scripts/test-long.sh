@@ -55,6 +55,9 @@ if [ "${1:-}" = list ]; then
 fi
 . scripts/stages.sh
 
+# The gate has fixed seeds. These stages look for new faults.
+export SKEP_SEED=${SKEP_SEED:-$SRANDOM}
+
 # need_everything refuses a machine on which tests would be skipped for what no target can install.
 need_everything() {
 	local commit
@@ -73,9 +76,9 @@ on_hosts() {
 
 long() { SKEP_LONG=1 on_hosts "$@"; }
 
-deploys() { SKEP_DEPLOY_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfDeploys' ./test/scenarios; }
+deploys() { SKEP_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfDeploys' ./test/scenarios; }
 
-mounts() { SKEP_DEPLOY_SEEDS=200 gotest -count=1 -timeout $limit -run '^TestNoMountOfAComposeProject' ./test/scenarios; }
+mounts() { SKEP_SEEDS=200 gotest -count=1 -timeout $limit -run '^TestNoMountOfAComposeProject' ./test/scenarios; }
 
 nemesis() { SKEP_NEMESIS=${TIME:-10m} on_hosts Nemesis -timeout 0; }
 
@@ -158,7 +161,6 @@ for name in "${stages[@]}"; do
 	if [ "${row[1]}" != - ]; then
 		need_everything
 		prepare "${subjects[@]}"
-		[ -f "$work/inventory" ] || watch_machine
 	fi
 	SKEP_STRICT=1 stage "$name" "${row[@]:2}"
 done

@@ -76,7 +76,6 @@ hosts() {
 	local subject subjects packages=()
 	read -ra subjects <<<"${SUBJECT:-$(scripts/prepare.sh list | xargs)}"
 	prepare "${subjects[@]}"
-	watch_machine
 	for subject in "${subjects[@]}"; do
 		[ ! -d "test/hosts/$subject" ] || packages+=("./test/hosts/$subject")
 	done
@@ -106,7 +105,7 @@ packages_of() {
 one_test() {
 	local dir
 	for dir in "${@:2}"; do
-		go -C "$dir" test -vet=off -v -count=1 -timeout 60m -run "^${1//\//\$/^}\$" . | tee -a "$work/output"
+		"${isolate[@]}" go -C "$dir" test -vet=off -v -count=1 -timeout 60m -run "^${1//\//\$/^}\$" . | tee -a "$work/output"
 	done
 	grep -qE -e "--- PASS: (${1// /_}) " "$work/output" || refuse "No test $1 has run in ${*:2}."
 }

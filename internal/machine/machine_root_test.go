@@ -26,7 +26,7 @@ func testFleet(t *testing.T) *Fleet { return testFleetAt(t, "") }
 func testFleetAt(t *testing.T, suffix string) *Fleet {
 	t.Helper()
 	testenv.NeedRoot(t)
-	f, err := OpenFleet(fmt.Sprintf("/var/lib/skep-test-machine-%d%s", os.Getpid(), suffix))
+	f, err := OpenFleet(fmt.Sprintf("/var/lib/skep-test/machine-%d%s", os.Getpid(), suffix))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"flag"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,25 +12,17 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
-)
-
-var (
-	seeds = flag.Int64("seeds", 8, "how many seeds of chaos to play")
-	seed  = flag.Int64("seed", -1, "play this seed of chaos only")
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestChaos applies random user actions and faults of hosts and leaders for five minutes. Afterwards every
 // service must converge to its last spec.
 func TestChaos(t *testing.T) {
-	first, last := int64(0), *seeds
-	if *seed >= 0 {
-		first, last = *seed, *seed+1
-	}
-	for n := first; n < last; n++ {
+	for _, n := range testenv.Seeds(t, 8) {
 		t.Run(fmt.Sprint("seed", n), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &chaos{Swarm: New(t, n), want: map[string]uint64{}}
+				c := &chaos{Swarm: New(t, int64(n)), want: map[string]uint64{}}
 				c.play()
 			})
 		})

@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,13 +16,8 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fixtures/command"
 )
 
-// TestAnyMixOfDeploysEndsOnOneRevision runs a few seeds. SKEP_DEPLOY_SEEDS sets their number.
 func TestAnyMixOfDeploysEndsOnOneRevision(t *testing.T) {
-	first, count := testenv.Seed(t), uint64(2)
-	if n, err := strconv.ParseUint(os.Getenv("SKEP_DEPLOY_SEEDS"), 10, 64); err == nil {
-		count = n
-	}
-	for seed := first; seed < first+count; seed++ {
+	for _, seed := range testenv.Seeds(t, 2) {
 		managers := "m1" // it is lost and returns, which takes less time to simulate
 		if seed%8 == 0 {
 			managers = "m1 m2 m3"

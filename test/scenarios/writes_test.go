@@ -1,7 +1,6 @@
 package scenarios
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -9,11 +8,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -192,15 +191,14 @@ services:
     deploy: {replicas: %d, labels: {skep.backup: "@yearly"}}
 `
 
-// TestNoMountOfAComposeProjectLosesAWrite plays random days of a project. SKEP_DEPLOY_SEEDS asks for more of them.
+// TestNoMountOfAComposeProjectLosesAWrite plays random days of a project.
 func TestNoMountOfAComposeProjectLosesAWrite(t *testing.T) {
-	seeds, _ := strconv.Atoi(cmp.Or(os.Getenv("SKEP_DEPLOY_SEEDS"), "2"))
-	for seed := range seeds {
+	for _, seed := range testenv.Seeds(t, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inSwarm(t, "m1 w1 w2", func(t *testing.T, f *fleet.Fleet) {
 				f.Do("m1", "node update --availability pause m1")
 				f.Do("m1", "backup target add --passphrase-file "+f.File("a passphrase of some length")+" local "+t.TempDir())
-				d := &days{project: newProject(f, "settings.json=", "seed/rows=", "conf/rows="), Rand: rand.New(rand.NewPCG(uint64(seed), 0))}
+				d := &days{project: newProject(f, "settings.json=", "seed/rows=", "conf/rows="), Rand: rand.New(rand.NewPCG(seed, 0))}
 				d.change()
 				for range 12 {
 					d.check()

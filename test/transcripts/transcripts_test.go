@@ -38,7 +38,7 @@ const (
 	fleets     = 5
 	patience   = 90 * time.Second // no test asserts a time; this only ends a hang
 	logLines   = 40               // of each daemon, when a transcript fails
-	testRoot   = "/var/lib/skep-test-transcripts"
+	testRoot   = "/var/lib/skep-test/transcripts"
 )
 
 // fleet is the set of machines that a sequence of transcripts shares.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
@@ -40,9 +39,8 @@ import (
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
+	"github.com/skep-dev/skep/internal/testenv"
 )
-
-var wholeSeed = flag.Uint64("whole-seed", 1, "of TestReadsAreCompleteOrRefused")
 
 // reader is a manager that has a part of the log.
 type reader struct {
@@ -267,8 +265,7 @@ func get(h http.Handler, path string) (status int, body, missing string) {
 // without a leader. The answer is that of the leader; or, without a leader, the state of the last entry that
 // the manager has; or an error.
 func TestReadsAreCompleteOrRefused(t *testing.T) {
-	t.Logf("replay with -whole-seed=%d", *wholeSeed)
-	r := rand.New(rand.NewPCG(*wholeSeed, 0))
+	r := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	synctest.Test(t, func(t *testing.T) {
 		var entries [][]byte
 		leader := newReader(nil, &entries)

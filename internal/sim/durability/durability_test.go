@@ -6,7 +6,6 @@ package durability
 import (
 	"bytes"
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -21,20 +20,13 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/specs/labels"
-)
-
-var (
-	seeds = flag.Uint64("seeds", 10, "how many seeds to play")
-	seed  = flag.Int64("seed", -1, "play only this seed")
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 const commandsPerSeed = 25
 
 func TestNoOrdinaryCommandLosesData(t *testing.T) {
-	for n := range *seeds {
-		if *seed >= 0 {
-			n = uint64(*seed)
-		}
+	for _, n := range testenv.Seeds(t, 10) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -46,9 +38,6 @@ func TestNoOrdinaryCommandLosesData(t *testing.T) {
 				w.heal()
 			})
 		})
-		if *seed >= 0 {
-			return
-		}
 	}
 }
 

@@ -21,23 +21,16 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
-var (
-	seeds = flag.Uint64("seeds", 2, "how many seeds of chaos to play")
-	seed  = flag.Uint64("seed", 0, "play this seed of chaos only")
-	hours = flag.Duration("for", 5*time.Minute, "how long, on the clock of the hosts")
-)
+var hours = flag.Duration("for", 5*time.Minute, "how long, on the clock of the hosts")
 
 // TestHoursOfFaults injects faults into hosts, disks and the network, while managers come and go and clients
 // write. Afterwards every confirmed write must exist, the clients' history must be linearizable, the desired
 // tasks must run, and no more entries may be written.
 func TestHoursOfFaults(t *testing.T) {
-	first, last := uint64(1), *seeds
-	if *seed > 0 {
-		first, last = *seed, *seed
-	}
-	for n := first; n <= last; n++ {
+	for _, n := range testenv.Seeds(t, 2) {
 		t.Run(fmt.Sprint("seed", n), func(t *testing.T) {
 			t.Parallel()
 			past := &history{}

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func (s *shop) changeDoors(add, remove []cluster.Door) (skepapi.SealStatus, error) {
@@ -34,7 +35,7 @@ type doorModel struct {
 
 // TestRandomCommandsKeepDoorsNarrow opens and closes doors while their services and network are removed and created again.
 func TestRandomCommandsKeepDoorsNarrow(t *testing.T) {
-	for n := range *seeds {
+	for _, n := range testenv.Seeds(t, 2) {
 		t.Run(fmt.Sprint("seed", n), func(t *testing.T) {
 			withShop(t, func(t *testing.T, s *shop) {
 				m := &doorModel{shop: s, opened: map[string]string{}, planner: assign.New(json.Marshal), items: map[string]nodeapi.Item{}}

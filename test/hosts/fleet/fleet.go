@@ -24,7 +24,7 @@ const (
 	PollEvery  = 100 * time.Millisecond // the first interval of a poll
 )
 
-const fleetPrefix = "/var/lib/skep-test-"
+const fleetPrefix = "/var/lib/skep-test/"
 
 // Fleet is the set of machines of one test. They are removed when the test ends, however it ends.
 // Leftovers of an earlier run are removed first.
