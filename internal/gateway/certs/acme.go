@@ -55,6 +55,7 @@ func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
 		cfg: cfg, id: certstatus.AuthorityID(cfg.Directory), public: labels.PublicAuthority(u.Hostname()), storage: s, accountLock: make(chan struct{}, 1),
 		transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: cfg.Roots}, ForceAttemptHTTP2: true, IdleConnTimeout: 30 * time.Second,
+			DialContext: cfg.Dial,
 		},
 	}, nil
 }

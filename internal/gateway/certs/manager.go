@@ -49,6 +49,8 @@ type Config struct {
 	Unrouted []string
 	// Roots verify the TLS certificate of Directory. If Roots is nil, those of the system are used.
 	Roots *x509.CertPool
+	// Dial connects to Directory. If it is nil, the kernel's network is used.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// If Log is nil, nothing is logged.
 	Log *slog.Logger
 }

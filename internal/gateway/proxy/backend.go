@@ -41,6 +41,7 @@ const (
 type backend struct {
 	task     feed.Backend
 	upstream *route.Upstream
+	network  Network
 	address  string
 	cookie   string // the value of the sticky cookie for this task, the same on all nodes
 	added    time.Time
@@ -69,14 +70,14 @@ type backend struct {
 	endStreams context.CancelFunc
 }
 
-func newBackend(task feed.Backend, upstream *route.Upstream, log *slog.Logger) *backend {
+func newBackend(task feed.Backend, upstream *route.Upstream, network Network, log *slog.Logger) *backend {
 	sum := sha256.Sum256([]byte(task.Task))
 	b := &backend{
-		task: task, upstream: upstream, address: netip.AddrPortFrom(task.Addr, upstream.Port).String(),
+		task: task, upstream: upstream, network: network, address: netip.AddrPortFrom(task.Addr, upstream.Port).String(),
 		cookie: hex.EncodeToString(sum[:8]), added: time.Now(), log: log, drained: make(chan struct{}), stopChecks: func() {},
 	}
 	b.streams, b.endStreams = context.WithCancel(context.Background())
-	b.direct.address = b.address
+	b.direct.network, b.direct.address = network, b.address
 	b.transport, b.h2c = b.newTransport(), b.newTransport()
 	b.transport.Protocols.SetHTTP1(true)
 	b.transport.Protocols.SetHTTP2(true)
@@ -96,7 +97,7 @@ func newBackend(task feed.Backend, upstream *route.Upstream, log *slog.Logger) *
 func (b *backend) newTransport() *http.Transport {
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return dial(ctx, address, time.Minute) // a task may be slow to read a body
+			return dial(ctx, b.network, address, time.Minute) // a task may be slow to read a body
 		},
 		Protocols:              new(http.Protocols),
 		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // no certificate names the address of a task
@@ -114,7 +115,21 @@ type dialError struct{ error }
 func (e dialError) Unwrap() error { return e.error }
 
 // dial connects to a task. The connection fails if the task's host acknowledges nothing for userTimeout.
-func dial(ctx context.Context, address string, userTimeout time.Duration) (net.Conn, error) {
+func dial(ctx context.Context, network Network, address string, userTimeout time.Duration) (net.Conn, error) {
+	connect := dialSocket
+	if network != nil {
+		connect = network.Dial
+	}
+
+	conn, err := connect(ctx, address, userTimeout)
+	if err != nil {
+		return nil, dialError{err}
+	}
+	return conn, nil
+}
+
+// dialSocket is Network.Dial for the kernel's network.
+func dialSocket(ctx context.Context, address string, userTimeout time.Duration) (net.Conn, error) {
 	d := net.Dialer{
 		Timeout:         dialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second},
@@ -124,11 +139,7 @@ func dial(ctx context.Context, address string, userTimeout time.Duration) (net.C
 			})
 		},
 	}
-	conn, err := d.DialContext(ctx, "tcp", address)
-	if err != nil {
-		return nil, dialError{err}
-	}
-	return conn, nil
+	return d.DialContext(ctx, "tcp", address)
 }
 
 // control calls f with the descriptor of a socket.

@@ -33,6 +33,7 @@ type outgoing struct {
 // connPool sends requests with a short body or none over keep-alive HTTP/1.1 connections, in the goroutine of the
 // caller. http.Transport passes each request through two more goroutines.
 type connPool struct {
+	network Network
 	address string
 
 	mu    sync.Mutex
@@ -44,7 +45,7 @@ type connPool struct {
 type conn struct {
 	pool      *connPool
 	socket    net.Conn
-	raw       syscall.RawConn
+	raw       syscall.RawConn  // nil on a simulated network
 	limit     io.LimitedReader // bounds the header of a response
 	reader    *bufio.Reader
 	writer    *bufio.Writer
@@ -90,13 +91,16 @@ func (p *connPool) roundTrip(req outgoing) (*http.Response, error) {
 }
 
 func (p *connPool) dial(ctx context.Context) (*conn, error) {
-	socket, err := dial(ctx, p.address, 8*time.Second) // TCP_USER_TIMEOUT, not the timeout of the dial
+	socket, err := dial(ctx, p.network, p.address, 8*time.Second) // TCP_USER_TIMEOUT, not the timeout of the dial
 	if err != nil {
 		return nil, err
 	}
 	c := &conn{pool: p, socket: socket, writer: bufio.NewWriter(socket), abort: func() { socket.Close() }}
 	c.limit.R = socket
 	c.reader = bufio.NewReader(&c.limit)
+	if p.network != nil {
+		return c, nil
+	}
 	if c.raw, err = socket.(*net.TCPConn).SyscallConn(); err != nil {
 		socket.Close()
 		return nil, err
@@ -192,6 +196,13 @@ func (c *conn) roundTrip(req outgoing, reused bool) (*http.Response, error) {
 // taken for its response, so send checks for it with a read. That costs no extra system call: otherwise the first
 // read of the response would fail with EAGAIN.
 func (c *conn) send(req outgoing) (err error) {
+	if c.raw == nil {
+		if c.socket.(simulatedConn).Readable() {
+			return errStale
+		}
+		return req.write(c.writer)
+	}
+
 	written := false
 	waitErr := c.raw.Read(func(fd uintptr) (done bool) {
 		if written {

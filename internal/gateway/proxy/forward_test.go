@@ -107,7 +107,7 @@ func TestLostHostsAreAvoided(t *testing.T) {
 }
 
 func TestSilentKeptConnectionsMakeABackendAvoided(t *testing.T) {
-	b := newBackend(feed.Backend{}, &route.Upstream{}, New(Config{}).log)
+	b := newBackend(feed.Backend{}, &route.Upstream{}, nil, New(Config{}).log)
 	if b.observe(io.EOF); b.avoided() {
 		t.Error("avoided after a closed connection")
 	}

@@ -36,7 +36,7 @@ type forwardAuth struct {
 	failing         atomic.Bool     // the last call to the server has failed
 }
 
-func newForwardAuth(m *route.ForwardAuth) *forwardAuth {
+func newForwardAuth(m *route.ForwardAuth, network Network) *forwardAuth {
 	a := &forwardAuth{ForwardAuth: m, url: &url.URL{}, responseHeaders: map[string]bool{}}
 	if u, err := url.Parse(m.Address); err == nil { // otherwise each request fails
 		a.url = u
@@ -50,11 +50,11 @@ func newForwardAuth(m *route.ForwardAuth) *forwardAuth {
 		config.RootCAs.AppendCertsFromPEM([]byte(m.CA))
 	}
 	a.transport = &http.Transport{
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			if m.Target.Service != "" {
-				return dial(ctx, address, 8*time.Second) // TCP_USER_TIMEOUT, not the timeout of the dial
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			if m.Target.Service != "" || network != nil {
+				return dial(ctx, network, address, 8*time.Second) // TCP_USER_TIMEOUT, not the timeout of the dial
 			}
-			return (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, address) // a name server may be slow
+			return (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, "tcp", address) // a name server may be slow
 		},
 		TLSClientConfig: config, TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true, MaxResponseHeaderBytes: maxResponseHeader,
 		MaxConnsPerHost: maxAuthConnections, MaxIdleConnsPerHost: maxIdle, IdleConnTimeout: backendIdle,

@@ -56,6 +56,8 @@ type Config struct {
 	Dashboard string
 	// DialDashboard connects to a manager on behalf of a client.
 	DialDashboard func(ctx context.Context, client netip.AddrPort) (net.Conn, error)
+	// Network is a simulated network, which has no HTTP/3. If it is nil, the kernel's is used.
+	Network Network
 	// AccessLog gets a line for each request, unless it is nil.
 	AccessLog io.Writer
 	Log       *slog.Logger

@@ -17,14 +17,14 @@ import (
 // step is a middleware with its state. It changes the exchange or answers it.
 type step func(*exchange)
 
-func newSteps(middlewares []route.Middleware) (steps []step) {
+func newSteps(middlewares []route.Middleware, network Network) (steps []step) {
 	for _, m := range middlewares {
-		steps = append(steps, newStep(m))
+		steps = append(steps, newStep(m, network))
 	}
 	return steps
 }
 
-func newStep(m route.Middleware) step {
+func newStep(m route.Middleware, network Network) step {
 	switch m := m.(type) {
 	case *route.RedirectScheme:
 		return func(x *exchange) { redirectScheme(x, m) }
@@ -62,7 +62,7 @@ func newStep(m route.Middleware) step {
 	case *route.InFlightLimit:
 		return (&inFlightLimiter{limit: m, open: map[netip.Addr]int{}}).check
 	case *route.ForwardAuth:
-		return newForwardAuth(m).check
+		return newForwardAuth(m, network).check
 	case *route.MaxBody:
 		return func(x *exchange) {
 			if x.ContentLength > m.Bytes {

@@ -106,7 +106,7 @@ func failingBackend(ctx context.Context, backends []*backend, minAge time.Durati
 			continue
 		}
 		if tried++; !b.unhealthy.Load() {
-			conn, err := dial(ctx, b.address, dialTimeout)
+			conn, err := dial(ctx, b.network, b.address, dialTimeout)
 			if err == nil {
 				conn.Close()
 			} else if ctx.Err() != nil {

@@ -45,7 +45,7 @@ func (p *pool) setBackends(tasks []feed.Backend) []*backend {
 	for _, task := range tasks {
 		b := old[task]
 		if b == nil {
-			b = newBackend(task, &p.upstream, p.log)
+			b = newBackend(task, &p.upstream, p.service.network, p.log)
 		}
 		delete(old, task)
 		next.backends = append(next.backends, b)

@@ -14,24 +14,26 @@ import (
 // proxyListener lets the connections of trusted proxies begin with a header of the PROXY protocol, whose source then is
 // their RemoteAddr. Accept does not wait for the header: the goroutine that serves the connection reads it.
 type proxyListener struct {
-	*net.TCPListener
+	net.Listener
 	trusted  []netip.Prefix
 	timeout  time.Duration
 	log      *slog.Logger
 	warnings *rate.Sometimes // limits the warnings about PROXY headers from untrusted peers
 }
 
-func (g *Gateway) newProxyListener(l *net.TCPListener, https bool) *proxyListener {
+func (g *Gateway) newProxyListener(l net.Listener, https bool) *proxyListener {
 	return &proxyListener{l, g.trustedOn(https), g.bounds.header, g.log, &rate.Sometimes{Interval: 10 * time.Minute}}
 }
 
 func (l *proxyListener) Accept() (net.Conn, error) {
-	conn, err := l.AcceptTCP()
+	accepted, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
+
+	conn := accepted.(tcpConn)
 	if peer := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr(); !contains(l.trusted, peer.Unmap().WithZone("")) {
-		return &untrustedConn{TCPConn: conn, listener: l}, nil
+		return &untrustedConn{tcpConn: conn, listener: l}, nil
 	}
 	return proxyConn{proxyproto.NewConn(conn, proxyproto.WithPolicy(proxyproto.USE), proxyproto.SetReadHeaderTimeout(l.timeout)), conn}, nil
 }
@@ -39,20 +41,20 @@ func (l *proxyListener) Accept() (net.Conn, error) {
 // proxyConn adds the half-close that tunnels and net/http use.
 type proxyConn struct {
 	net.Conn
-	socket *net.TCPConn
+	socket tcpConn
 }
 
 func (c proxyConn) CloseWrite() error { return c.socket.CloseWrite() }
 
 // untrustedConn logs a header of the PROXY protocol, which otherwise fails as any bad request or handshake does.
 type untrustedConn struct {
-	*net.TCPConn
+	tcpConn
 	listener *proxyListener
 	checked  bool // the first Read has looked for the header
 }
 
 func (c *untrustedConn) Read(b []byte) (int, error) {
-	n, err := c.TCPConn.Read(b)
+	n, err := c.tcpConn.Read(b)
 	if c.checked {
 		return n, err
 	}

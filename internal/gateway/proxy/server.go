@@ -28,9 +28,9 @@ func (g *Gateway) serve(ctx context.Context) error {
 	if g.config.Metrics != "" {
 		addresses = append(addresses, g.config.Metrics)
 	}
-	var listeners []*net.TCPListener
+	var listeners []net.Listener
 	for _, address := range addresses {
-		l, err := listen(ctx, address)
+		l, err := g.listen(ctx, address)
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,9 @@ func (g *Gateway) serve(ctx context.Context) error {
 		g.ports.metrics = portOf(listeners[2])
 		start(metrics, listeners[2])
 	}
-	group.Go(func() { g.serveHTTP3(ctx, listeners[1].Addr().String()) })
+	if g.config.Network == nil {
+		group.Go(func() { g.serveHTTP3(ctx, listeners[1].Addr().String()) })
+	}
 	g.log.Info("listening", "http", listeners[0].Addr().String(), "https", listeners[1].Addr().String())
 	close(g.listening)
 
@@ -108,12 +110,16 @@ func (g *Gateway) newServer(base context.Context) *http.Server {
 
 // drain moves the clients to the next gateway. Server.Shutdown closes idle connections at once, when a request
 // may be on its way, so connections that are in use first get the chance to end with "Connection: close".
-func (g *Gateway) drain(server *http.Server, listeners []*net.TCPListener) {
+func (g *Gateway) drain(server *http.Server, listeners []net.Listener) {
 	g.log.Info("draining", "connections", g.connections.Load())
 	ctx, cancel := context.WithTimeout(context.Background(), g.bounds.drain)
 	defer cancel()
 	for _, l := range listeners {
-		if err := stopHandshakes(l); err != nil {
+		socket, isSocket := l.(*net.TCPListener)
+		if !isSocket {
+			continue
+		}
+		if err := stopHandshakes(socket); err != nil {
 			g.log.Warn("new connections may be reset", "err", err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 // service is the state of a service, which outlasts its updates.
 type service struct {
+	network Network
 	id      string
 	stats   stats
 	tally   *answers.Tally
@@ -62,7 +63,7 @@ func (s *service) configure(encoded []byte, log *slog.Logger) bool {
 	if err != nil {
 		log.Warn("routes answer with status 503: run `skep gateway update` to replace this gateway", "service", s.spec.Name, "err", err)
 	}
-	s.compiled, s.encoded, s.name, s.limits = compiled, encoded, s.spec.Name, newSteps(compiled.Limits)
+	s.compiled, s.encoded, s.name, s.limits = compiled, encoded, s.spec.Name, newSteps(compiled.Limits, s.network)
 	s.replacePools(log.With("service", s.spec.Name))
 	s.routers = make([]*router, len(compiled.Routes))
 	return true
@@ -109,7 +110,7 @@ func (s *service) link(pools map[route.Target]*pool) {
 			guards := slices.DeleteFunc(slices.Concat(s.compiled.Limits, r.Middlewares), func(m route.Middleware) bool { return !route.Guards(m) })
 			linked = router{
 				Route: r, service: s, serviceName: s.name, hosts: hosts, anyHost: !only, guards: guards,
-				steps: slices.Concat(s.limits, newSteps(r.Middlewares)), turn: new(atomic.Uint32),
+				steps: slices.Concat(s.limits, newSteps(r.Middlewares, s.network)), turn: new(atomic.Uint32),
 			}
 		}
 		linked.pools = nil

@@ -82,7 +82,7 @@ func (u *updater) apply(update feed.Update) {
 	for _, spec := range update.Services {
 		delete(gone, spec.ID)
 		if u.services[spec.ID] == nil {
-			u.services[spec.ID] = &service{id: spec.ID, tally: answers.NewTally()}
+			u.services[spec.ID] = &service{id: spec.ID, network: u.g.config.Network, tally: answers.NewTally()}
 		}
 		s := u.services[spec.ID]
 		relabelled = relabelled || spec.Port != s.spec.Port || spec.Name != s.spec.Name || !maps.Equal(spec.Labels, s.spec.Labels)

@@ -59,16 +59,23 @@ func StatusOf(err error) int {
 // Client is the Source and the Storage at the socket of a daemon.
 type Client struct {
 	http    http.Client
-	path    string
+	dial    func(context.Context) (net.Conn, error)
 	watcher string // tells this gateway from another one on the node, as during an update
 }
 
 // NewClient returns a client of the unix socket at path. It connects when it is used.
 func NewClient(path string) *Client {
-	return &Client{path: path, watcher: rand.Text(), http: http.Client{Transport: &http.Transport{
+	return NewClientWith(func(ctx context.Context) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", path)
+	})
+}
+
+// NewClientWith returns a client that connects to its daemon with dial.
+func NewClientWith(dial func(context.Context) (net.Conn, error)) *Client {
+	return &Client{dial: dial, watcher: rand.Text(), http: http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 16, MaxConnsPerHost: 64, IdleConnTimeout: time.Minute,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", path)
+			return dial(ctx)
 		},
 	}}}
 }
@@ -148,7 +155,7 @@ func (c *Client) Call(ctx context.Context, name string, request, answer any) err
 func (c *Client) DialDashboard(ctx context.Context, client netip.AddrPort) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", c.path)
+	conn, err := c.dial(ctx)
 	if err == nil {
 		err = tunnel.Open(ctx, conn, PathDashboard+"?client="+url.QueryEscape(client.String()))
 	}

@@ -18,14 +18,12 @@ import (
 // maxVisits limits the visits of sites that are under way or not yet reported.
 const maxVisits = 64
 
-var dial = visit.Dialer((&net.Dialer{KeepAlive: -1}).DialContext)
-
 // checkPeers makes the checks that the leader names and reports the results, until ctx ends.
 func (s *Server) checkPeers(ctx context.Context) {
 	var checks []feed.Check
 	visited, visiting := make(chan feed.Check, maxVisits), 0
 	for pause := time.Second; poll.Sleep(ctx, pause) == nil; pause = min(2*pause, feed.CheckInterval) {
-		results := s.reached.check(ctx, checks)
+		results := s.reached.check(ctx, s.cfg.Dial, checks)
 		for range len(visited) {
 			results, visiting = append(results, <-visited), visiting-1
 		}
@@ -38,7 +36,7 @@ func (s *Server) checkPeers(ctx context.Context) {
 			if c.Kind == feed.CheckSite && visiting < maxVisits {
 				visiting++
 				go func() {
-					c.Visit = dial.Visit(ctx, c.Addr, c.URL)
+					c.Visit = s.cfg.Dial.Visit(ctx, c.Addr, c.URL)
 					visited <- c
 				}()
 			}
@@ -67,7 +65,7 @@ func (s *Server) reportChecks(ctx context.Context, results []feed.Check) (next [
 type reachedPorts struct{ addrs sync.Map }
 
 // check returns no result for a feed.CheckPort that was never reached, since a firewall may admit only a load balancer.
-func (r *reachedPorts) check(ctx context.Context, checks []feed.Check) []feed.Check {
+func (r *reachedPorts) check(ctx context.Context, dial visit.Dialer, checks []feed.Check) []feed.Check {
 	results := slices.Clone(checks)
 	var all sync.WaitGroup
 	for i := range results {

@@ -14,12 +14,12 @@ func TestOnlyAPortThatWasOpenCanFail(t *testing.T) {
 	}
 	checks, reached := []feed.Check{{Addr: l.Addr().(*net.TCPAddr).AddrPort()}}, reachedPorts{}
 	for _, closed := range []bool{false, true} {
-		if got := reached.check(t.Context(), checks); len(got) != 1 || got[0].Failed != closed {
+		if got := reached.check(t.Context(), new(net.Dialer).DialContext, checks); len(got) != 1 || got[0].Failed != closed {
 			t.Errorf("closed: %t, got %v", closed, got)
 		}
 		l.Close()
 	}
-	if got := new(reachedPorts).check(t.Context(), checks); len(got) > 0 {
+	if got := new(reachedPorts).check(t.Context(), new(net.Dialer).DialContext, checks); len(got) > 0 {
 		t.Errorf("a port that was never open: %v", got)
 	}
 }

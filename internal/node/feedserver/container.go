@@ -51,6 +51,10 @@ func (s *Server) Prepare(ctx context.Context) ([]mount.Mount, error) {
 
 // loadImage loads the embedded image of the gateway, unless the store has an image of that name with the same layer.
 func (s *Server) loadImage(ctx context.Context) error {
+	if s.cfg.Images == nil {
+		return nil
+	}
+
 	archive, layer, err := embedded.Image(embedded.Gateway)
 	if err != nil {
 		return err

@@ -20,16 +20,22 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gatewayapi/visit"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
-// Config configures a Server. All fields are required.
+// Config configures a Server. All fields are required, unless they say what nil means.
 type Config struct {
 	// Dir has the socket. Containers mount it read-only, so they find the new socket after a restart of the daemon.
-	Dir    string
+	Dir string
+	// Listen opens the socket. If it is nil, a unix socket in Dir is opened.
+	Listen func() (net.Listener, error)
+	// Dial connects to the gateways of other nodes. If it is nil, the kernel's network is used.
+	Dial visit.Dialer
+	// Images gets the image of the gateway. If it is nil, no image is loaded.
 	Images *image.Store
 	// Storage calls the leader.
 	Storage func(context.Context, nodeapi.StorageRequest) ([]cluster.GatewayFile, error)
@@ -54,7 +60,15 @@ type Server struct {
 }
 
 // New returns a Server. It does no I/O.
-func New(cfg Config) *Server { return &Server{cfg: cfg, ioLock: keylock.NewMutex()} }
+func New(cfg Config) *Server {
+	if cfg.Listen == nil {
+		cfg.Listen = func() (net.Listener, error) { return listenIn(cfg.Dir) }
+	}
+	if cfg.Dial == nil {
+		cfg.Dial = (&net.Dialer{KeepAlive: -1}).DialContext
+	}
+	return &Server{cfg: cfg, ioLock: keylock.NewMutex()}
+}
 
 // Apply passes an assignment on to the gateways. When it returns, Config.Traffic has the tasks at which gateways may
 // have open requests. If the node is no longer assigned a gateway, Apply closes the socket, and a gateway that still runs
@@ -104,29 +118,10 @@ func (s *Server) listen() error {
 	if s.http != nil || r == nil {
 		return nil
 	}
-	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
-		return err
-	}
-	// Daemons before 1.2 could create it with the mode 0600, which keeps out a container without capabilities.
-	if err := os.Chmod(s.cfg.Dir, 0o700); err != nil {
-		return err
-	}
-	// The path may be too long for the address of a socket, so the directory is named by its descriptor.
-	dir, err := os.Open(s.cfg.Dir)
+	l, err := s.cfg.Listen()
 	if err != nil {
 		return err
 	}
-	defer dir.Close()
-	path := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(cluster.GatewaySocket))
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path})
-	if err != nil {
-		return err
-	}
-	// path is only valid while dir is open. The next listen removes the socket file instead.
-	l.SetUnlinkOnClose(false)
 	server := &http.Server{
 		Handler:           (&handlers{s.cfg, r, make(chan struct{}, maxDials)}).mux(),
 		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
@@ -142,6 +137,34 @@ func (s *Server) listen() error {
 		}
 	}()
 	return nil
+}
+
+// listenIn opens the socket in the directory name.
+func listenIn(name string) (net.Listener, error) {
+	if err := os.MkdirAll(name, 0o700); err != nil {
+		return nil, err
+	}
+	// Daemons before 1.2 could create it with the mode 0600, which keeps out a container without capabilities.
+	if err := os.Chmod(name, 0o700); err != nil {
+		return nil, err
+	}
+	// The path may be too long for the address of a socket, so the directory is named by its descriptor.
+	dir, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	path := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(cluster.GatewaySocket))
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path})
+	if err != nil {
+		return nil, err
+	}
+	// path is only valid while dir is open. The next listen removes the socket file instead.
+	l.SetUnlinkOnClose(false)
+	return l, nil
 }
 
 // maxConns limits the connections of all gateways of a node. Each has up to 256 for the dashboard, which must leave
