@@ -78,7 +78,7 @@ func (b *bench) dashboardMemory(ctx context.Context, h *host) error {
 	if err != nil {
 		return err
 	}
-	if _, err := b.ours.runCLI(ctx, h, "dashboard", "enable"); err != nil {
+	if _, err := b.ours.runCLI(ctx, h, "access", "enable"); err != nil {
 		return err
 	}
 	page, err := b.openPage(ctx, h, "first", "text/html")

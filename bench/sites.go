@@ -23,7 +23,7 @@ func sites(ctx context.Context, b *bench) error {
 	}
 	b.paired = true
 	err := restAfter(ctx, b, "gateway enable --no-acme",
-		"service create --quiet --no-resolve-image --name site --host site.test --http-tls off --constraint node.hostname==h1 skep/whoami")
+		"service create --quiet --no-resolve-image --name site --http-host site.test --http-tls off --constraint node.hostname==h1 skep/whoami")
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func unattended(ctx context.Context, b *bench) error {
 // alerts and backups. The peer is a manager with only the service.
 func installation(ctx context.Context, b *bench) error {
 	commands := []string{
-		"gateway enable --no-acme", "dashboard enable",
+		"gateway enable --no-acme", "access enable",
 		"service update --detach --label-add skep.http.host=db.test --label-add skep.http.port=80 --label-add skep.http.tls=local db",
 	}
 	return b.withAlertsAndBackups(ctx, commands, func(_ int, s *side) error {
@@ -82,11 +82,11 @@ func (b *bench) withAlertsAndBackups(ctx context.Context, commands []string, sam
 	secure.StartTLS()
 	defer secure.Close()
 	// The host's CAs do not verify this server, but the daemon loads them as it does for a real one.
-	if _, err := b.ours.runCLI(ctx, h, "alert", "add", "secure", secure.URL); err == nil {
+	if _, err := b.ours.runCLI(ctx, h, "alert", "receiver", "add", "secure", secure.URL); err == nil {
 		return errors.New("a receiver with an unknown CA was accepted")
 	}
 	for _, line := range append([]string{
-		"alert rm secure", "alert add hook " + plain.URL, "alert add --type heartbeat pulse " + plain.URL,
+		"alert receiver rm secure", "alert receiver add hook " + plain.URL, "alert receiver add --type heartbeat pulse " + plain.URL,
 		"backup target add --passphrase-file " + dir + "/passphrase bench " + dir + "/target", "backup run",
 	}, commands...) {
 		if _, err := b.ours.runCLI(ctx, h, strings.Fields(line)...); err != nil {

@@ -26,15 +26,15 @@ func TestAlerts(t *testing.T) {
 		f.Do("m2", "swarm update --alert-after 5s")
 		f.Says("No receiver is told", "m2", "alert ls")
 		f.Prints("m2", "status", "leader, ready", "No receiver is told", "Nothing is wrong.")
-		f.Do("m2", "alert add --no-test hangs "+in.URL+"/hangs")
-		f.Refused(1, "answers with 500", "m2", "alert add fails "+in.URL+"/fails/hunter2")
-		_, secret, _ := strings.Cut(strings.Split(f.Do("m2", "alert add --logs all "+in.URL+"/all/hunter2"), "\n")[0], "whsec_")
-		f.Do("m2", "alert add --stack shop shop "+in.URL+"/shop")
+		f.Do("m2", "alert receiver add --no-test hangs "+in.URL+"/hangs")
+		f.Refused(1, "answers with 500", "m2", "alert receiver add fails "+in.URL+"/fails/hunter2")
+		_, secret, _ := strings.Cut(strings.Split(f.Do("m2", "alert receiver add --logs all "+in.URL+"/all/hunter2"), "\n")[0], "whsec_")
+		f.Do("m2", "alert receiver add --stack shop shop "+in.URL+"/shop")
 		f.Refused(1, "receiver cafe not found", "m2", "alert receiver update --stack cafe cafe")
 		f.Do("m2", "alert receiver add --no-test cafe "+in.URL+"/cafe")
 		f.Do("m2", "alert receiver update --stack cafe cafe")
-		f.Do("m2", "alert add --type slack --logs chat "+in.URL+"/chat")
-		f.Do("m2", "alert add --type heartbeat --every 1s --no-test pulse "+in.URL+"/pulse")
+		f.Do("m2", "alert receiver add --type slack --logs chat "+in.URL+"/chat")
+		f.Do("m2", "alert receiver add --type heartbeat --every 1s --no-test pulse "+in.URL+"/pulse")
 
 		f.Do("m1", "service create --name shop_web --constraint node.hostname==m1 -d --restart-delay 1s "+
 			"-l com.docker.stack.namespace=shop busybox sh -c", "echo '"+crashLine+"'; exit 3")
@@ -60,7 +60,7 @@ func TestAlerts(t *testing.T) {
 			showsProblems(f, m, "Service shop_web lacks replicas")
 		}
 		contains(t, f.Try("m2", "service ls").Err, "Service shop_web lacks replicas")
-		f.Do("m1", "alert rm fails")
+		f.Do("m1", "alert receiver rm fails")
 		f.Do("m1", "service update -d --args", "sleep 3600", "--stop-signal", "KILL", "shop_web")
 		in.Await("all", "resolved replicas shop_web")
 
@@ -94,7 +94,7 @@ func showsProblems(f *fleet.Fleet, m string, texts ...string) {
 // limitsAlerts checks the roles while shop_web crashes.
 func limitsAlerts(f *fleet.Fleet) {
 	shop, cafe := operator(f, "shop"), operator(f, "cafe")
-	for _, line := range []string{"alert receivers", "alert test all", "alert rm all", "alert add own http://127.0.0.1:9"} {
+	for _, line := range []string{"alert receiver ls", "alert receiver test all", "alert receiver rm all", "alert receiver add own http://127.0.0.1:9"} {
 		shop.Denied("needs the role admin", line)
 	}
 	shop.Denied("rights for all of it", "alert mute --all")
@@ -117,7 +117,7 @@ func limitsAlerts(f *fleet.Fleet) {
 	if err != nil {
 		f.T.Fatal(err)
 	}
-	shown := f.Do("m1", "alert receivers") + f.Do("m1", "alert ls --all --format json") + f.Do("m1", "access log") + string(log)
+	shown := f.Do("m1", "alert receiver ls") + f.Do("m1", "alert ls --all --format json") + f.Do("m1", "access log") + string(log)
 	if !strings.Contains(shown, "answers with 500") || strings.Contains(shown, "hunter2") {
 		f.T.Errorf("an error is missing, or a URL is shown:\n%s", shown)
 	}

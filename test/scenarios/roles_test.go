@@ -25,10 +25,10 @@ func TestRolesHoldForSpecsBehindAHook(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		shop := operator(f, "shop")
 		const update, hook = "service update -d --no-resolve-image ", "--label-add=skep.hook.pre-update=sleep 1000"
-		f.Do("m1", fleet.CreateQuiet+"-l com.docker.stack.namespace=bank --name bank_moving --replicas 0 --host old.bank.test"+boxSleeping)
-		f.Do("m1", update+"--host-rm old.bank.test bank_moving")
+		f.Do("m1", fleet.CreateQuiet+"-l com.docker.stack.namespace=bank --name bank_moving --replicas 0 --http-host old.bank.test"+boxSleeping)
+		f.Do("m1", update+"--http-host-rm old.bank.test bank_moving")
 		f.Do("m1", update+"--env-add A=b bank_moving", hook)
-		shop.Denied("may not use the host name", fleet.CreateQuiet+"--name shop_heir --replicas 0 --host old.bank.test"+boxSleeping)
+		shop.Denied("may not use the host name", fleet.CreateQuiet+"--name shop_heir --replicas 0 --http-host old.bank.test"+boxSleeping)
 		f.Do("m1", "service rm bank_moving")
 
 		// An admin who edits a waiting spec does not adopt its mounts after the client has given it up.
@@ -78,15 +78,15 @@ func TestAClientCannotTakeTheHostNamesOfOthers(t *testing.T) {
 		f.Do("m1", fleet.CreateQuiet+"--name bank_web "+routerLabel+"web.rule=Host(`bank.test`) "+
 			routerLabel+"tenants.rule=HostRegexp(`{name}.tenants.bank.test`) skep/whoami")
 
-		shop.Denied("belongs to the dashboard", fleet.CreateQuiet+"--name shop_a --replicas 0 --host Swarm.example.test. skep/whoami")
-		shop.Denied("--host-name-add a.tenants.bank.test", fleet.CreateQuiet+"--name shop_b --replicas 0 --host a.tenants.bank.test skep/whoami")
+		shop.Denied("belongs to the dashboard", fleet.CreateQuiet+"--name shop_a --replicas 0 --http-host Swarm.example.test. skep/whoami")
+		shop.Denied("--host-name-add a.tenants.bank.test", fleet.CreateQuiet+"--name shop_b --replicas 0 --http-host a.tenants.bank.test skep/whoami")
 		shop.Denied("--host-name-add bank.test", fleet.CreateQuiet+"--name shop_c --replicas 0 "+routerLabel+"a.tls.domains[0].main=bank.test skep/whoami")
-		f.Refused(1, "belongs to the dashboard", "m1", "service update -d --host-add swarm.example.test bank_web")
+		f.Refused(1, "belongs to the dashboard", "m1", "service update -d --http-host-add swarm.example.test bank_web")
 		unserved := " --replicas 0 " + routerLabel + "r.entrypoints=internal " + routerLabel + "r.rule=Host(`%s`) skep/whoami"
 		f.Do("m1", fleet.CreateQuiet+"--name bank_inner"+fmt.Sprintf(unserved, "inner.bank.test"))
-		shop.Denied("belongs to another part", fleet.CreateQuiet+"--name shop_e --replicas 0 --host inner.bank.test skep/whoami")
+		shop.Denied("belongs to another part", fleet.CreateQuiet+"--name shop_e --replicas 0 --http-host inner.bank.test skep/whoami")
 		shop.Denied("belongs to another part", fleet.CreateQuiet+"--name shop_f"+fmt.Sprintf(unserved, "bank.test"))
 		f.Do("m1", "access create blog --no-context --role operate --stack blog --host-name *.blog.test")
-		shop.Denied("the grant of another client lists", fleet.CreateQuiet+"--name shop_d --replicas 0 --host www.blog.test skep/whoami")
+		shop.Denied("the grant of another client lists", fleet.CreateQuiet+"--name shop_d --replicas 0 --http-host www.blog.test skep/whoami")
 	})
 }

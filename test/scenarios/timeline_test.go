@@ -13,7 +13,7 @@ import (
 func TestTheNightIsRemembered(t *testing.T) {
 	inSwarm(t, "m1 m2 m3", func(t *testing.T, f *fleet.Fleet) {
 		in, cafe := inbox.Start(f, "m1"), operator(f, "cafe")
-		f.Do("m1", "alert add --no-test all "+in.URL+"/all")
+		f.Do("m1", "alert receiver add --no-test all "+in.URL+"/all")
 		f.Do("m1", deployShop(f, "sleep 1d"))
 		cafe.Do(deployLocal + f.File("services: {a: {image: busybox, init: true, command: sleep 1d}}") + " cafe")
 		for _, nodes := range [][]string{{"m3"}, {"m1", "m2", "m3"}} {

@@ -14,7 +14,7 @@ func TestWebhook(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		f.Do("m1", "access enable")
 		f.Do("m1", fleet.CreateQuiet+"--name web --replicas 0 --follow localhost:5999/web:1")
-		link := regexp.MustCompile(`https://\S+`).FindString(f.Do("m1", "access create hub --role webhook --host "+f.IP("m1")))
+		link := regexp.MustCompile(`https://\S+`).FindString(f.Do("m1", "access create hub --role webhook --address "+f.IP("m1")))
 		link = strings.Replace(link, "IMAGE", "localhost:5999/web", 1)
 		registry := apiclient.OnNetwork(f, "m1", "")
 		path := strings.TrimPrefix(link, registry.URL)

@@ -2,7 +2,7 @@
 # Types docs/start/three-servers.md against three stock Debian guests, two with ufw and one with firewalld: the signed .deb, the
 # desktop client built for Linux, and pebble as CA. `make test-vm PART=add` calls this.
 . "$(dirname "$0")/laptop.sh"
-flags="--packages $home/dist --key $home/release.pub --acme-directory https://10.99.0.254:14000/dir --acme-ca $home/pebble.pem"
+flags="--packages $home/dist --key $home/release.pub --acme-directory https://10.99.0.254:14000/dir --acme-ca-cert $home/pebble.pem"
 
 # start_pebble starts a CA that finds shop.example.com at the first guest.
 start_pebble() {

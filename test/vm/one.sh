@@ -10,7 +10,7 @@ reachable() { # reachable WHEN: a published port answers, and a container gets o
 }
 
 gateway() { # gateway FIREWALL: the gateway, which listens on the host, answers from outside
-	check "$1: the gateway starts" 1 on 1 'skep swarm init && skep gateway enable --no-acme && skep service create --name shop --host shop.test --http-tls local skep/whoami'
+	check "$1: the gateway starts" 1 on 1 'skep swarm init && skep gateway enable --no-acme && skep service create --name shop --http-host shop.test --http-tls local skep/whoami'
 	check "$1: it answers with HTTPS from outside" 60 $vm in curl -fskL -m 20 --noproxy '*' --connect-to ::10.99.0.1: http://shop.test/
 	on 1 'skep swarm leave --force' >/dev/null
 }

@@ -81,7 +81,7 @@ func TestMisspeltLabelsAreRefused(t *testing.T) {
 		!strings.Contains(err.Error(), "the nearest is skep.registry") {
 		t.Errorf("a secret: %v", err)
 	}
-	own := map[string]string{labels.Registry: "10.0.0.1:5000", labels.RegistryCA: "x"} // as skep registry start writes them
+	own := map[string]string{labels.Registry: "10.0.0.1:5000", labels.RegistryCA: "x"} // as skep registry enable writes them
 	if _, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "registry", Labels: own}, Data: []byte("x")}); err != nil {
 		t.Errorf("the secret of the swarm's registry: %v", err)
 	}

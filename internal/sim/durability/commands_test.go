@@ -382,7 +382,7 @@ func (w *world) secondSwarm() {
 		for name, content := range s.files {
 			present := s.forgotten == nil && len(content) > 0 && name == w.app.volume && bytes.HasPrefix(w.model.acked[namedVolume], content)
 			if present && len(plan.Backups) == 0 {
-				w.fatal("restore --all leaves out the backup %.8s", s.ID)
+				w.fatal("swarm restore leaves out the backup %.8s", s.ID)
 			}
 		}
 	}

@@ -46,7 +46,7 @@ func withoutFloor(t *cluster.BackupTarget) *cluster.BackupTarget {
 
 func renameRequest(name string) skepapi.MoveRequest { return skepapi.MoveRequest{Name: name} }
 
-// recoverState returns the state from which `backup restore --all` starts a swarm, and its plan.
+// recoverState returns the state from which `swarm restore --target` starts a swarm, and its plan.
 func (w *world) recoverState(drill bool) (st *store.Store, plan skepapi.RecoveryPlan, err error) {
 	ctx := context.Background()
 	lost, err := volumes.FindSwarm(ctx, w.bucket.runner(nil), skepapi.RecoveryRequest{TargetAccess: targetAccess, Passphrase: passphrase, ReadOnly: drill})

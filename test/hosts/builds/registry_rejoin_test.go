@@ -15,7 +15,7 @@ func TestRegistryFollowsItsHost(t *testing.T) {
 	fleet.Parallel(t)
 	f := fleet.New(t, "m1", "m2")
 	f.Swarm([]string{"m1", "m2"}, nil)
-	f.Do("m2", "registry start --port 5001")
+	f.Do("m2", "registry enable --port 5001")
 	f.Do("m2", "tag skep/whoami localhost:5001/app")
 	f.Do("m2", "push localhost:5001/app")
 	ca := f.Do("m1", "registry ca")
@@ -34,8 +34,8 @@ func TestRegistryFollowsItsHost(t *testing.T) {
 		for _, m := range []string{"m1", "m2"} {
 			f.Refused(1, "host m2, which has its images, has joined again", m, "registry status")
 		}
-		f.Refused(1, "on m2: skep registry enable", "m1", "registry start")
-		f.Do("m2", "registry start")
+		f.Refused(1, "on m2: skep registry enable", "m1", "registry enable")
+		f.Do("m2", "registry enable")
 		f.Eventually("the image is still there", func() string { return f.Try("m1", "pull localhost:5001/app").Err })
 		if f.Do("m1", "registry ca") != ca {
 			t.Error("the registry has another CA, which ends all logins")

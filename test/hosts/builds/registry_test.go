@@ -33,10 +33,10 @@ func TestRegistry(t *testing.T) {
 	}
 
 	f.Refused(1, "there is no registry; start one with: skep registry enable", "m1", "registry status")
-	f.Refused(1, "only this host reaches its registry", "m1", "registry start --name m1")
+	f.Refused(1, "only this host reaches its registry", "m1", "registry enable --name m1")
 	build("m1", "localhost:5000/early")
 	for range 2 {
-		if out := f.Do("m1", "registry start"); !strings.Contains(out, "localhost:5000/app") {
+		if out := f.Do("m1", "registry enable"); !strings.Contains(out, "localhost:5000/app") {
 			t.Errorf("the first start says %q", out)
 		}
 		f.Do("m1", "push localhost:5000/early")
@@ -46,15 +46,15 @@ func TestRegistry(t *testing.T) {
 	}
 
 	f.Swarm([]string{"m1"}, []string{"w1"})
-	f.Refused(1, "this node is a worker", "w1", "registry start")
+	f.Refused(1, "this node is a worker", "w1", "registry enable")
 	if out := f.Do("m1", "registry status"); !strings.Contains(out, "only the host itself reaches") || !strings.Contains(out, "skep registry enable") {
 		t.Errorf("a registry from before the swarm: %q", out)
 	}
 	addr := f.IP("m1") + ":5000"
-	if out := f.Do("m1", "registry start --name hub.test"); !strings.Contains(out, addr) || !strings.Contains(out, "hub.test:5000") {
+	if out := f.Do("m1", "registry enable --name hub.test"); !strings.Contains(out, addr) || !strings.Contains(out, "hub.test:5000") {
 		t.Errorf("start says %q", out)
 	}
-	f.Refused(1, "the swarm has a registry already", "m1", "registry start")
+	f.Refused(1, "the swarm has a registry already", "m1", "registry enable")
 	build("w1", addr+"/team/app:1")
 	f.Do("w1", "push "+addr+"/team/app:1")
 	f.Do("w1", "swarm leave") // leaving removes its access to the registry
@@ -131,20 +131,20 @@ func TestRegistry(t *testing.T) {
 	f.Do("m1", "registry login")
 	f.Refused(1, "a password for this registry has 24 to", "m1", "login -u me -p short "+addr)
 
-	f.Do("m1", "registry stop")
+	f.Do("m1", "registry disable")
 	f.Refused(1, "there is no registry", "m1", "registry status")
-	f.Do("m1", "registry start --port 5001")
+	f.Do("m1", "registry enable --port 5001")
 	f.Eventually("w2 knows the new port", func() string { return f.Try("w2", "pull localhost:5001/team/app:1").Err })
 
 	// The registry's node is gone for good.
-	f.Do("m1", "registry stop")
+	f.Do("m1", "registry disable")
 	f.Do("m1", "node promote w2")
-	f.Eventually("w2 starts a registry", func() string { return f.Try("w2", "registry start").Err })
+	f.Eventually("w2 starts a registry", func() string { return f.Try("w2", "registry enable").Err })
 	f.Do("m1", "node demote w2")
 	f.Eventually("w2 leaves", func() string { return f.Try("w2", "swarm leave").Err })
 	f.Eventually("w2 is removed", func() string { return f.Try("m1", "node rm --force w2").Err })
 	f.Refused(1, "is no longer in the swarm; to make a new one here: skep registry enable", "m1", "registry status")
-	f.Do("m1", "registry start")
+	f.Do("m1", "registry enable")
 	f.Do("m1", "push localhost:5000/early")
 	f.Do("m1", "registry rm")
 	for _, left := range []string{"volume ls -q", "service ls --format {{.Name}}", "secret ls --format {{.Name}}"} {

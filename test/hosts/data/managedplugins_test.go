@@ -60,7 +60,7 @@ func logPluginOnNodes(f *fleet.Fleet, kit pluginkit.Kit, hub string) {
 	f.Refused(1, `"FIXED" is not settable`, "m1", "plugin install"+onNodes+hub+"/team/logs:1 FIXED=2")
 	in := inbox.Start(f, "m1")
 	f.Do("m1", "swarm update --alert-after 1s")
-	f.Do("m1", "alert add --no-test all "+in.URL+"/all")
+	f.Do("m1", "alert receiver add --no-test all "+in.URL+"/all")
 	f.Refused(1, "w1: failed: it has exited with code 7: the token is not valid", "m1",
 		"plugin install"+onNodes+"--alias logs "+hub+"/team/logs:1 TOKEN=wrong shared.source="+kit.Shared)
 	await.Warning(f, "m1", true, "plugin logs:latest does not work on m1, w1")

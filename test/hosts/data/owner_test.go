@@ -38,7 +38,7 @@ func TestATargetHasOneOwner(t *testing.T) {
 	f := fleet.New(t, "prod", "spare")
 	s := &twoSwarms{share: t.TempDir(), inbox: inbox.Start(f, "prod"), phrase: backups.PassphraseFlag(f)}
 	newPhrase := backups.SecretFile(f, "another passphrase of the tests")
-	s.restore = "backup restore --all --yes --advertise-addr eth0 --passphrase-file " + newPhrase + " " + s.share
+	s.restore = "swarm restore --yes --advertise-addr eth0 --passphrase-file " + newPhrase + " --target " + s.share
 	s.setUp(f)
 	for _, part := range []struct {
 		name string
@@ -57,8 +57,8 @@ func (s *twoSwarms) setUp(f *fleet.Fleet) {
 	f.Swarm([]string{"prod"}, nil)
 	f.Load("busybox", "prod")
 	f.Do("prod", "swarm update --alert-after 1s")
-	f.Do("prod", "alert add --no-test all "+s.inbox.URL+"/all")
-	f.Do("prod", "alert add --type heartbeat --every 1s --no-test pulse "+s.inbox.URL+"/pulse")
+	f.Do("prod", "alert receiver add --no-test all "+s.inbox.URL+"/all")
+	f.Do("prod", "alert receiver add --type heartbeat --every 1s --no-test pulse "+s.inbox.URL+"/pulse")
 	f.Do("prod", "backup target add --schedule @yearly --check never"+s.phrase+" share "+s.share)
 	const inShop = "--label " + cluster.LabelStack + "=shop --backup @yearly "
 	createIdle(f, "prod", "shop_db", inShop+"--mount src=shop_data,dst=/data")
@@ -72,9 +72,9 @@ func (s *twoSwarms) setUp(f *fleet.Fleet) {
 			s.goodAt, s.goodID = b.Ended, b.Snapshot
 		}
 	}
-	f.Do("prod", "alert rm pulse")
+	f.Do("prod", "alert receiver rm pulse")
 	f.Do("prod", "service rm invoices")
-	f.Do("prod", "registry start")
+	f.Do("prod", "registry enable")
 	f.Do("prod", "tag skep/whoami localhost:5000/app")
 	f.Do("prod", "push localhost:5000/app")
 	eventually(f, "the second of the state is over", func() bool { return time.Since(s.goodAt) > time.Second })
@@ -86,7 +86,7 @@ func (s *twoSwarms) setUp(f *fleet.Fleet) {
 }
 
 func (s *twoSwarms) changePassphrase(f *fleet.Fleet, file string) {
-	f.Refused(0, "changed in: swarm, services/skep-registry, stacks/shop", "prod", "backup target add --new-passphrase-file "+file+" share")
+	f.Refused(0, "changed in: swarm, services/skep-registry, stacks/shop", "prod", "backup target update --new-passphrase-file "+file+" share")
 	old := backups.SecretFile(f, backups.Passphrase)
 	for repo, keys := range map[string]int{"swarm": 1, "stacks/shop": 2} {
 		path := filepath.Join(s.share, repo)
@@ -121,7 +121,7 @@ func fingerprints(f *fleet.Fleet, root string) map[string]string {
 func (s *twoSwarms) drill(f *fleet.Fleet) {
 	before, pulses := fingerprints(f, s.share), len(s.inbox.Calls("pulse"))
 	until := " --time " + s.goodAt.UTC().Format(time.RFC3339)
-	bySnapshot := f.Do("spare", s.restore+" --dry-run --read-only --snapshot "+s.goodID[:8])
+	bySnapshot := f.Do("spare", s.restore+" --dry-run --drill --snapshot "+s.goodID[:8])
 	out := f.Do("spare", s.restore+" --drill"+until)
 	if !strings.HasPrefix(out, bySnapshot) || !strings.Contains(out, "This swarm is a drill") {
 		f.T.Errorf("with --time:\n%s\nwith --snapshot:\n%s", out, bySnapshot)
@@ -132,7 +132,7 @@ func (s *twoSwarms) drill(f *fleet.Fleet) {
 	}
 	await.Warning(f, "spare", true, "the swarm is a drill", "service shop_dumped: it started empty")
 	f.Refused(1, "read-only", "spare", "backup run shop_db")
-	f.Refused(0, "only reads it", "spare", "backup target add --read-only=false share")
+	f.Refused(0, "only reads it", "spare", "backup target update --read-only=false share")
 	f.Do("spare", "backup check --quick")
 	if !maps.Equal(before, fingerprints(f, s.share)) {
 		f.T.Error("the drill has written to the target")
@@ -169,7 +169,7 @@ func (s *twoSwarms) secondSwarm(f *fleet.Fleet) {
 	before, add := fingerprints(f, s.share), "backup target add"+s.phrase+" share "+s.share
 	f.Refused(0, "belongs to another swarm (manager prod", "spare", add)
 	f.Refused(1, "read-only", "spare", "backup run")
-	f.Do("spare", "backup target add --read-only share")
+	f.Do("spare", "backup target update --read-only share")
 	await.Warning(f, "spare", false, "belongs to another swarm")
 	if !maps.Equal(before, fingerprints(f, s.share)) {
 		f.T.Error("the second swarm has written to the target")

@@ -40,7 +40,7 @@ func TestBadBackupTargets(t *testing.T) {
 	f.Refused(1, "the server has another key", "m1", add+backups.PassphraseFlag(f)+" --host-key", string(otherKey))
 	f.Refused(1, "Connection refused", "m1", strings.Replace(add, ":2222", ":2223", 1)+backups.PassphraseFlag(f))
 	f.Do("m1", add+backups.PassphraseFlag(f))
-	f.Refused(1, "has backups with another passphrase", "m1", add+" --passphrase-file "+backups.SecretFile(f, "not the right passphrase"))
+	f.Refused(1, "has backups with another passphrase", "m1", strings.Replace(add, " add ", " update ", 1)+" --passphrase-file "+backups.SecretFile(f, "not the right passphrase"))
 	f.Do("m1", "exec db.1 sh -c", "head -c 4000000 /dev/urandom >/data/good")
 	f.Do("m1", "backup run")
 
@@ -197,7 +197,7 @@ func stopsForBackups(f *fleet.Fleet) {
 
 // limitsFreezes changes so many files that no copy of them fits into the limit.
 func limitsFreezes(f *fleet.Fleet) {
-	f.Do("m1", "service create --detach --no-resolve-image --init --name busy --backup @yearly --backup-pause 100ms --mount src=busy,dst=/data busybox sh -c",
+	f.Do("m1", "service create --detach --no-resolve-image --init --name busy --backup @yearly --backup-freeze-timeout 100ms --mount src=busy,dst=/data busybox sh -c",
 		"for i in 1 2 3 4 5 6 7 8; do seq 2000 | (cd /data; mkdir $i; cd $i; xargs touch); done; touch /data/ready; "+
 			"while :; do find /data -exec touch -c {} +; sleep 0.3; done")
 	f.Running("m1", "busy", 1)
@@ -286,7 +286,7 @@ func TestLoseEveryServer(t *testing.T) {
 
 	f.Skep("machine", append([]string{"rm", "-f"}, hosts...)...)
 	f.Skep("machine", append([]string{"create"}, hosts...)...)
-	restore := "backup restore --all --advertise-addr eth0" + s3.flags + backups.PassphraseFlag(f) + " " + s3.url
+	restore := "swarm restore --advertise-addr eth0" + s3.flags + backups.PassphraseFlag(f) + " --target " + s3.url
 	plan := f.Try("m1", restore)
 	for _, words := range []string{"Stacks:    ledger", "m1 (manager), w1, w2", "php", "ledger_rows of ledger_db", "No backup: unsaved", "use --yes"} {
 		if !strings.Contains(plan.Out+plan.Err, words) {
@@ -306,7 +306,7 @@ func TestLoseEveryServer(t *testing.T) {
 	for _, m := range hosts[1:] {
 		f.Do(m, "swarm join --advertise-addr eth0 --token "+f.Do("m1", "swarm join-token -q worker")+" "+f.IP("m1")+":2377")
 	}
-	f.Do("m1", "backup restore --all")
+	f.Do("m1", "swarm restore --resume")
 	await.TaskOn(f, "m1", "ledger_db", "w2")
 	l.WaitServing(f, hosts...)
 	l.CheckRows(f)

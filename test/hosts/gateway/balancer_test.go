@@ -41,7 +41,7 @@ func TestGatewayBehindHAProxy(t *testing.T) {
 	f := fleet.New(t, "manager1", "balancer")
 	f.Swarm([]string{"manager1"}, nil)
 	f.Do("manager1", "gateway enable --no-acme --trusted-proxies "+f.IP("balancer"))
-	f.Do("manager1", "service create -d --no-resolve-image --name shop --host shop.test --http-tls local --http-sources "+f.OwnAddr("balancer")+" skep/whoami")
+	f.Do("manager1", "service create -d --no-resolve-image --name shop --http-host shop.test --http-tls local --http-sources "+f.OwnAddr("balancer")+" skep/whoami")
 	f.Load("haproxy", "balancer")
 	f.Do("balancer", "run -d --pull never --network host --stop-signal KILL", "-e", "CONFIG="+strings.ReplaceAll(balancerConfig, "GATEWAY", f.IP("manager1")),
 		"haproxy", "sh", "-c", `echo "$CONFIG" >/tmp/haproxy.cfg && exec haproxy -db -f /tmp/haproxy.cfg`)

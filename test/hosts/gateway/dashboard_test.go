@@ -37,7 +37,7 @@ func TestAWorkerServesTheDashboard(t *testing.T) {
 	f.Do("m1", "access enable")
 	token := strings.TrimSpace(f.Do("m1", "access create alice --role admin --no-context -q"))
 	f.Says(dashboardURL+"/ui/ on every node", "m1", "gateway enable --access-log --dashboard-name ui.example.com "+ca.Flags)
-	f.Do("m1", "service create -d --name wiki --host wiki.example.com --http-login alice skep/whoami")
+	f.Do("m1", "service create -d --name wiki --http-host wiki.example.com --http-login alice skep/whoami")
 	f.Do("m1", "service create -d --name all -l traefik.enable=true -l traefik.http.routers.all.rule=PathPrefix(`/`) "+
 		"-l traefik.http.routers.all.priority=9999 -l traefik.http.routers.all.tls=true skep/whoami")
 	f.Do("m1", "run -d --name box --stop-timeout 0 busybox sh -c", "echo hello; sleep 1000")

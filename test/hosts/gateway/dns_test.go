@@ -48,14 +48,14 @@ func TestGatewayOrdersByDNS(t *testing.T) {
 	for name, text := range map[string]string{"eab": eabKey + "\n", "tsig": acmetest.TSIGKey, "token": "TOKEN=very-secret"} {
 		f.Do("m1", "secret create "+name, file(name, text))
 	}
-	enable := "gateway enable --acme-directory " + ca.Directory + " --acme-ca " + file("ca.pem", string(ca.RootsPEM)) +
+	enable := "gateway enable --acme-directory " + ca.Directory + " --acme-ca-cert " + file("ca.pem", string(ca.RootsPEM)) +
 		" --acme-eab-id kid --acme-eab-secret eab --dns rfc2136 --wildcard *.apps.a.test --dns-server " + knot + " --dns-resolver " + knot
 	f.Refused(1, "a TSIG key must be", "m1", enable+" --dns-secret token")
 	cert, key := certificateOfAnotherClient(t, "old.a.test")
 	f.Says("old.a.test", "m1", "gateway import", file("old.pem", cert+key))
 	f.Do("m1", enable+" --dns-secret tsig")
-	f.Do("m1", "service create -d --no-resolve-image --name web --host web.apps.a.test --host old.a.test skep/whoami")
-	f.Do("m1", "service create -d --no-resolve-image --name address --http-tls local --host "+f.IP("m1")+" skep/whoami")
+	f.Do("m1", "service create -d --no-resolve-image --name web --http-host web.apps.a.test --http-host old.a.test skep/whoami")
+	f.Do("m1", "service create -d --no-resolve-image --name address --http-tls local --http-host "+f.IP("m1")+" skep/whoami")
 	certificate(f, "m1", "old.a.test", cert)
 	f.Prints("m1", "gateway ca", "BEGIN CERTIFICATE")
 	certificate(f, "m1", f.IP("m1"), f.Do("m1", "gateway ca")) // without SNI
@@ -72,7 +72,7 @@ func TestGatewayOrdersByDNS(t *testing.T) {
 	file("Dockerfile", "FROM busybox\nCOPY set /set\nENTRYPOINT [\"sh\", \"/set\"]\n")
 	f.Do("m1", "image build -q -t localhost/dns:1", dir)
 	f.Do("m1", "gateway enable --dns localhost/dns:1 --dns-secret token")
-	f.Do("m1", "service update -d --no-resolve-image --host-add private.a.test web")
+	f.Do("m1", "service update -d --no-resolve-image --http-host-add private.a.test web")
 	f.Prints("m1", "gateway status", `the job "present" has failed`, "TOKEN=***", "403")
 	for _, command := range []string{"info", "doctor"} {
 		f.Prints("m1", command, "service web: no new certificate for private.a.test")

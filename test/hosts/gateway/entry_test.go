@@ -44,7 +44,7 @@ func TestEntryFollowsTheWorkingNodes(t *testing.T) {
 	if wrong := checkRecords(f, knot, "old.a.test", gatewayHosts); wrong != "" {
 		t.Fatal(wrong)
 	}
-	f.Do(m, "service create -d --no-resolve-image --name web --host old.a.test --constraint node.hostname=="+m+" skep/whoami")
+	f.Do(m, "service create -d --no-resolve-image --name web --http-host old.a.test --constraint node.hostname=="+m+" skep/whoami")
 	old := webclient.Served(f, m, "https://old.a.test/", ca.Issued, http.StatusOK).TLS.PeerCertificates[0]
 
 	for _, name := range []string{"old.a.test", "new.a.test"} {
@@ -67,7 +67,7 @@ func TestEntryFollowsTheWorkingNodes(t *testing.T) {
 	})
 	t.Logf("the address moved after %v", time.Since(began))
 	f.Do(m, "gateway rotate")
-	f.Do(m, "service update -d --no-resolve-image --host-add new.a.test web")
+	f.Do(m, "service update -d --no-resolve-image --http-host-add new.a.test web")
 	f.Eventually("DNS has the other nodes", func() string { return checkRecords(f, knot, "old.a.test", rest) })
 	t.Logf("the record was removed after %v", time.Since(began))
 	f.Prints(m, "gateway status", leader+": it is down")

@@ -22,7 +22,7 @@ func TestForwardAuth(t *testing.T) {
 	f.Swarm([]string{"manager1"}, []string{"worker1"})
 	conda.Load(f, "oauth2-proxy", "manager1")
 	f.Do("manager1", "gateway enable --no-acme --https explicit --access-log")
-	f.Do("manager1", "service create -d --name wrong --host wrong.test --http-tls off --http-port 3000 skep/whoami")
+	f.Do("manager1", "service create -d --name wrong --http-host wrong.test --http-tls off --http-port 3000 skep/whoami")
 
 	f.Do("manager1", "stack deploy -d --resolve-image never -c testdata/forwardauth-stack.yml team")
 	f.Prints("manager1", "gateway status", "port 4180 of the service team_auth: add the label skep.http.port=4180")
@@ -37,7 +37,7 @@ func TestForwardAuth(t *testing.T) {
 	}
 	f.Prints("manager1", "service logs skep-gateway", " - ann [")
 
-	f.Do("manager1", "service update -d --no-resolve-image --host-add wiki.test/oauth2 --http-tls off team_auth")
+	f.Do("manager1", "service update -d --no-resolve-image --http-host-add wiki.test/oauth2 --http-tls off team_auth")
 	webclient.Served(f, "worker1", "http://wiki.test/oauth2/sign_in", nil, http.StatusOK)
 	browser := webclient.New(f.IP("worker1"), nil, false, false)
 	browser.Jar, _ = cookiejar.New(nil)

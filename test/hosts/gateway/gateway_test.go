@@ -66,7 +66,7 @@ func enableGateway(f *fleet.Fleet, ca *testca.CA) {
 	if nets := f.Do("manager1", "inspect "+f.Running("manager1", "blog_web", 2)[0].ID); strings.Contains(nets, "ingress") {
 		f.T.Errorf("without a gateway, a task with Traefik's labels is in the ingress network: %s", nets)
 	}
-	f.Says("run `skep gateway enable`", "manager1", "service create -d --name shop --replicas 2 --update-monitor 100ms --host shop.example.com --host db:192.0.2.1 skep/whoami")
+	f.Says("run `skep gateway enable`", "manager1", "service create -d --name shop --replicas 2 --update-monitor 100ms --http-host shop.example.com --host db:192.0.2.1 skep/whoami")
 	f.Refused(1, "skep gateway enable", "manager1", "gateway status")
 
 	f.Do("manager1", "service create -d --name traefik --replicas 0 -p 443:443 skep/whoami")
@@ -109,14 +109,14 @@ func serveHostName(f *fleet.Fleet, ca *testca.CA) {
 	if hosts := f.Do("manager1", "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Hosts}} shop"); hosts != "[192.0.2.1 db]" {
 		f.T.Errorf("entries for /etc/hosts: %s", hosts)
 	}
-	f.Refused(1, "shop.example.com is already in use by service 'shop'", "manager1", "service create -d --name other --host shop.example.com skep/whoami")
+	f.Refused(1, "shop.example.com is already in use by service 'shop'", "manager1", "service create -d --name other --http-host shop.example.com skep/whoami")
 
 	// The gateway allows the address of the test, and not that of its node.
 	f.Do("manager1", "service update -d --http-sources "+f.IP("manager1")+" shop")
 	webclient.Served(f, "manager1", "https://shop.example.com/", ca.Issued, http.StatusForbidden)
-	f.Do("manager1", "service update -d --http-sources "+f.OwnAddr("manager1")+" --host-add www.example.com shop")
+	f.Do("manager1", "service update -d --http-sources "+f.OwnAddr("manager1")+" --http-host-add www.example.com shop")
 	webclient.Served(f, "manager1", "https://www.example.com/", ca.Issued, http.StatusOK)
-	f.Do("manager1", "service update -d --host-rm www.example.com --label-rm skep.http.sources shop")
+	f.Do("manager1", "service update -d --http-host-rm www.example.com --label-rm skep.http.sources shop")
 	webclient.Served(f, "manager1", "http://www.example.com/", nil, http.StatusNotFound)
 }
 
@@ -161,13 +161,13 @@ func serveOwnCertificates(f *fleet.Fleet, ca *testca.CA) {
 	f.Refused(1, "must have a certificate chain and its key", "manager1", "secret create --label skep.gateway.certificate=true own "+file)
 	fleet.WriteFile(f.T, file, string(cert)+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})))
 	f.Do("manager1", "secret create --label skep.gateway.certificate=true own "+file)
-	f.Do("manager1", "service update -d --host-add a.own.example.com shop")
+	f.Do("manager1", "service update -d --http-host-add a.own.example.com shop")
 	roots.AppendCertsFromPEM(cert)
 	webclient.Served(f, "manager3", "https://a.own.example.com/", roots, http.StatusOK)
 	f.Prints("manager1", "gateway status", "secret own")
 
 	f.Refused(1, "--http-tls local", "manager1", "gateway ca")
-	f.Do("manager1", "service create -d --name wiki --host wiki.internal --http-tls local skep/whoami")
+	f.Do("manager1", "service create -d --name wiki --http-host wiki.internal --http-tls local skep/whoami")
 	f.Prints("manager2", "gateway ca", "BEGIN CERTIFICATE")
 	roots.AppendCertsFromPEM([]byte(f.Do("manager2", "gateway ca")))
 	webclient.Served(f, "manager1", "https://wiki.internal/", roots, http.StatusOK)
@@ -178,7 +178,7 @@ func serveOwnCertificates(f *fleet.Fleet, ca *testca.CA) {
 
 func retryFailedOrder(f *fleet.Fleet, ca *testca.CA) {
 	ca.Names.Store("late.example.com", func() netip.Addr { return netip.Addr{} })
-	f.Do("manager1", "service update -d --host-add late.example.com shop")
+	f.Do("manager1", "service update -d --http-host-add late.example.com shop")
 	f.Prints("manager1", "gateway status", "https://late.example.com: no new certificate", "next attempt in 14m")
 	f.Refused(2, "no new certificate", "manager1", "gateway status")
 	ca.Names.Delete("late.example.com")
@@ -199,7 +199,7 @@ func serveBehindFirewall(f *fleet.Fleet, ca *testca.CA) {
 		}
 		return ""
 	})
-	f.Do("manager1", "service update -d --host-add far.example.com shop")
+	f.Do("manager1", "service update -d --http-host-add far.example.com shop")
 	for _, m := range gatewayHosts {
 		webclient.Served(f, m, "https://far.example.com/", ca.Issued, http.StatusOK)
 	}
@@ -221,7 +221,7 @@ func limitGatewayClients(f *fleet.Fleet, _ *testca.CA) {
 	f.Do("manager1", "access socket --role operate --stack team "+team)
 	f.Do("manager1", "access socket --role operate "+all)
 	create := "service create -d --no-resolve-image --name team_web "
-	refused(team, "may not use the host name blog.example.com", create+"--host blog.example.com skep/whoami")
+	refused(team, "may not use the host name blog.example.com", create+"--http-host blog.example.com skep/whoami")
 	refused(team, "may not use the host name shop.example.com", create+"--label", "traefik.http.routers.x.rule=Host(`shop.example.com`) && Path(`/login`)", "skep/whoami")
 	refused(team, "rules that name their hosts", create+"--label traefik.http.routers.x.rule=PathPrefix(`/`) --label traefik.http.routers.x.priority=9999 skep/whoami")
 	refused(all, "the gateway", "service update -d --label-rm skep.gateway skep-gateway")
@@ -254,7 +254,7 @@ func loseLeaderDuringOrder(f *fleet.Fleet, ca *testca.CA) {
 	validating, killed, at := make(chan struct{}), make(chan struct{}), netip.MustParseAddr(f.IP(rest[0]))
 	begin := sync.OnceFunc(func() { close(validating) })
 	ca.Names.Store("lost.example.com", func() netip.Addr { begin(); <-killed; return at })
-	f.Do(leader, "service update -d --host-add lost.example.com shop")
+	f.Do(leader, "service update -d --http-host-add lost.example.com shop")
 	select {
 	case <-validating:
 	case <-time.After(fleet.Patience):
@@ -288,7 +288,7 @@ func TestGatewayWithManyNames(t *testing.T) {
 	}
 	began := time.Now()
 	for part := range slices.Chunk(names, 64) {
-		if r := f.Exec([]string{"DOCKER_HOST=unix://" + f.Socket("manager1")}, fleet.SkepBin(), "service", "create", "-d", "--host", strings.Join(part, ","), "skep/whoami"); r.Exit != 0 {
+		if r := f.Exec([]string{"DOCKER_HOST=unix://" + f.Socket("manager1")}, fleet.SkepBin(), "service", "create", "-d", "--http-host", strings.Join(part, ","), "skep/whoami"); r.Exit != 0 {
 			t.Fatal(r)
 		}
 	}

@@ -24,9 +24,9 @@ func TestSitesAndDashboardGetNewKeys(t *testing.T) {
 	f.Refused(1, "a name of its own", "m1", "gateway enable --dashboard-name swarm.example.com "+ca.Flags)
 	f.Do("m1", "gateway enable --dashboard-name ui.example.com "+ca.Flags)
 	f.Refused(1, "a name of its own", "m1", "access enable --name ui.example.com")
-	f.Refused(1, "belongs to the dashboard", "m1", "service create -d --name fake --host ui.example.com skep/whoami")
-	f.Do("m1", "service create -d --name shop --host shop.example.com skep/whoami")
-	f.Do("m1", "service create -d --name wiki --host wiki.test --http-tls local skep/whoami")
+	f.Refused(1, "belongs to the dashboard", "m1", "service create -d --name fake --http-host ui.example.com skep/whoami")
+	f.Do("m1", "service create -d --name shop --http-host shop.example.com skep/whoami")
+	f.Do("m1", "service create -d --name wiki --http-host wiki.test --http-tls local skep/whoami")
 	var root string
 	f.Eventually("the local CA has a root", func() string {
 		r := f.Try("m1", "gateway ca")

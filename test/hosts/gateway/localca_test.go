@@ -30,7 +30,7 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	f.Do("manager1", "service create -d --no-resolve-image --name wiki --constraint node.role==manager "+
-		"--host wiki.internal --http-tls local skep/whoami")
+		"--http-host wiki.internal --http-tls local skep/whoami")
 	f.Do("manager1", "service create -d --no-resolve-image --name plain --constraint node.role==manager "+
 		"--label traefik.http.routers.a.rule=Host(`plain.internal`) --label traefik.constraint-label=inner skep/whoami")
 	f.Prints("manager1", "gateway ca", "BEGIN CERTIFICATE")
@@ -55,7 +55,7 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 		}
 		webclient.Served(f, "worker1", "http://plain.internal/", nil, http.StatusOK)
 		f.Prints("manager1", "gateway status", "Gateways of skep 1.0.0 may still run")
-		f.Do("manager1", "service update -d --host-add second.internal wiki")
+		f.Do("manager1", "service update -d --http-host-add second.internal wiki")
 		certificate(f, "worker1", "second.internal", root)
 		renewLocal(f, "worker1", "wiki.internal", root)
 	})
@@ -63,7 +63,7 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 	upgradeNode(f, "worker1")
 	f.Do("manager1", "gateway enable")
 	gatewayStep(f, "new gateways get certificates from the same root", func(f *fleet.Fleet) {
-		f.Do("manager1", "service update -d --host-add third.internal wiki")
+		f.Do("manager1", "service update -d --http-host-add third.internal wiki")
 		certificate(f, "worker1", "third.internal", root)
 		renewLocal(f, "worker1", "wiki.internal", root)
 		checkRootIsGuarded(f, "worker1", root)

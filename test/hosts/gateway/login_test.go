@@ -24,7 +24,7 @@ func TestServiceSignIn(t *testing.T) {
 	f.Swarm([]string{"m1"}, []string{"w1"})
 	f.Load("busybox", "m1", "w1")
 	f.Do("m1", "gateway enable --no-acme")
-	f.Says("skep access enable", "m1", "service create -d --no-resolve-image --name wiki --host wiki.example.test,docs.example.test --http-tls local "+
+	f.Says("skep access enable", "m1", "service create -d --no-resolve-image --name wiki --http-host wiki.example.test,docs.example.test --http-tls local "+
 		"--http-login alice,group:shop --stop-grace-period 0s busybox", "sh", "-c", printEnv)
 	roots := x509.NewCertPool()
 	f.Eventually("the local CA has a root", func() string {

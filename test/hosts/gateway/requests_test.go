@@ -30,7 +30,7 @@ func TestGatewayLosesNoRequest(t *testing.T) {
 	f.Swarm(machines[:1], machines[1:])
 	ca := testca.Start(f, "worker1", 45*time.Second) // so that certificates are renewed all the time
 	f.Do("manager1", "gateway enable "+ca.Flags)
-	f.Do("manager1", "service create -d --name web --replicas 3 --update-monitor 100ms --host shop.example.com skep/whoami")
+	f.Do("manager1", "service create -d --name web --replicas 3 --update-monitor 100ms --http-host shop.example.com skep/whoami")
 	f.Running("manager1", "web", 3)
 	certificate := func(machine string) *x509.Certificate {
 		return webclient.Served(f, machine, "https://shop.example.com/", ca.Issued, http.StatusOK).TLS.PeerCertificates[0]

@@ -28,7 +28,7 @@ func TestScalingWithRequests(t *testing.T) {
 	f.Swarm([]string{"manager1"}, []string{"worker1", "worker2"})
 	f.Do("manager1", "gateway enable --no-acme")
 	f.Refused(1, "nothing could start the service", "manager1", "service create -d --scale 0..1 -p 53:53/udp skep/whoami")
-	f.Do("manager1", "service create -d --name named --scale 0..1 --scale-idle 1s --host named.example.com --http-tls off skep/whoami")
+	f.Do("manager1", "service create -d --name named --scale 0..1 --scale-idle 1s --http-host named.example.com --http-tls off skep/whoami")
 	f.Says("port 80/udp (ingress mode) neither starts it", "manager1", "service create -d --name port --scale 0..1 --scale-idle 1s -p 8080:80 -p 8080:80/udp skep/whoami")
 	urls := map[string]string{"named": "http://named.example.com/", "port": "http://port.example.com:8080/"}
 
@@ -79,7 +79,7 @@ func TestScalingWithRequests(t *testing.T) {
 		clients.Wait()
 	})
 	gatewayStep(f, "a load that doubles", func(f *fleet.Fleet) {
-		f.Do("manager1", "service create -d --name busy --scale 1..8 --scale-requests 20 --host busy.example.com --http-tls off skep/whoami")
+		f.Do("manager1", "service create -d --name busy --scale 1..8 --scale-requests 20 --http-host busy.example.com --http-tls off skep/whoami")
 		webclient.Served(f, "worker1", "http://busy.example.com/", nil, http.StatusOK)
 		for i, m := range []string{"worker1", "worker2"} {
 			defer steadyLoad(f, m, "http://busy.example.com/", 39)()

@@ -113,7 +113,7 @@ func (p *pusher) goodCommits() {
 
 func (p *pusher) failBuild() {
 	in := inbox.Start(p.Fleet, "m1")
-	p.do("alert add --no-test --logs phone " + in.URL + "/phone")
+	p.do("alert receiver add --no-test --logs phone " + in.URL + "/phone")
 	commit := p.repo.Push("does not build", "Dockerfile", dockerfile+"RUN echo missing $((6*7)); false\n")
 	p.ends(commit, cluster.OutcomeFailed, "exit code: 1")
 	p.serves("quick 9")

@@ -85,7 +85,7 @@ func keepsAddressWithoutLeader(f *fleet.Fleet, s *site) {
 		f.T.Fatal(status.Entry, err)
 	}
 	holder := status.Entry.Floats[0].Holder
-	f.Do("m1", "service create --no-resolve-image --name alone --host alone.test --http-tls off --constraint node.hostname=="+holder+" skep/whoami")
+	f.Do("m1", "service create --no-resolve-image --name alone --http-host alone.test --http-tls off --constraint node.hostname=="+holder+" skep/whoami")
 	for _, node := range slices.DeleteFunc(slices.Clone(s.nodes), func(n string) bool { return n == holder }) {
 		f.Skep("machine", "kill", node)
 	}

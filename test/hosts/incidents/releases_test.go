@@ -47,7 +47,7 @@ func ordersFail(s *site) {
 			post(node, "/order")
 		}
 	}
-	create("--http-tls off --host "+host, "none")(s)
+	create("--http-tls off --http-host "+host, "none")(s)
 	webclient.Served(s.Fleet, "m1", "http://"+host+"/", nil, http.StatusOK)
 	order()
 	post("m1", "/fault/orders")

@@ -61,7 +61,7 @@ func startSwarm(f *fleet.Fleet, name string) *swarm {
 	}
 	w.inbox = inbox.Start(f, "m1")
 	f.Do("m1", "swarm update --alert-after "+alertAfter.String())
-	f.Do("m1", "alert add --no-test all "+w.inbox.URL+"/all")
+	f.Do("m1", "alert receiver add --no-test all "+w.inbox.URL+"/all")
 	return w
 }
 

@@ -208,7 +208,7 @@ func followAlertsGuide(g *guide) {
 	arrives("Resolved: Job drill", "non-zero exit (7)")
 	g.typeUntil("--type heartbeat")
 	g.typeUntil("--type slack")
-	g.f.Says("shop, with logs", "m1", "alert receivers")
+	g.f.Says("shop, with logs", "m1", "alert receiver ls")
 	if len(g.in.Calls("ping")) == 0 || len(g.in.Calls("hooks")) == 0 {
 		g.f.T.Error("the heartbeat or the chat has got no request")
 	}
@@ -236,7 +236,7 @@ func followNewImagesGuide(g *guide) {
 	deployed := func() string {
 		return g.f.Do("m1", "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} site")
 	}
-	g.f.Do("m1", "registry start")
+	g.f.Do("m1", "registry enable")
 	g.f.Do("m1", "tag skep/whoami "+image)
 	g.f.Do("m1", "push "+image)
 	g.typeUntil("--follow")

@@ -111,7 +111,7 @@ func (r *tutorial) refuse(l *sshservers.Laptop) {
 		l.Sh("cp ssh_config.good ssh_config")
 	}
 	l.Inside("b", "iptables -D INPUT -p tcp --dport 2377 -j DROP")
-	l.Fails(add+"--acme-ca release.pub"+all, "must have certificates in PEM")
+	l.Fails(add+"--acme-ca-cert release.pub"+all, "must have certificates in PEM")
 	l.Shows(signed+"--dry-run --packages "+r.mirror+all, "The packages are signed by", "open ports in ufw, join")
 	if after := l.Traces("a", "b", "c"); after != before {
 		l.T.Errorf("the servers have changed from\n%s\nto\n%s", before, after)

@@ -68,7 +68,7 @@ func renumberIngress(t *testing.T) {
 	f.Do("m1", "gateway enable --no-acme")
 	const create = "service create -d --no-resolve-image --network back "
 	f.Do("m1", create+"--name port --replicas 2 --restart-condition none -p 8080:80 skep/whoami")
-	f.Do("m1", create+"--name site --mode global --host site.test --http-tls off skep/whoami")
+	f.Do("m1", create+"--name site --mode global --http-host site.test --http-tls off skep/whoami")
 	f.Do("m1", create+"--name inner skep/whoami")
 	inner := f.Running("m1", "inner", 1)[0]
 	serve(managers...)

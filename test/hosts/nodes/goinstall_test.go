@@ -52,8 +52,8 @@ func TestGoInstall(t *testing.T) {
 	f.Running("m1", "web", 2)
 	answers(f, "web")
 	socket := "DOCKER_HOST=unix://" + f.Socket("m1")
-	if r := f.Exec([]string{socket}, bin, "registry", "start"); r.Exit != 1 || !strings.Contains(r.Err, "no registry inside") {
-		t.Errorf("registry start: exit %d, %s", r.Exit, r.Err)
+	if r := f.Exec([]string{socket}, bin, "registry", "enable"); r.Exit != 1 || !strings.Contains(r.Err, "no registry inside") {
+		t.Errorf("registry enable: exit %d, %s", r.Exit, r.Err)
 	}
 
 	if err := os.Remove(bin); err != nil {

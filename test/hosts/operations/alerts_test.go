@@ -47,14 +47,14 @@ func TestAlertsByMailAndNtfy(t *testing.T) {
 	serves("http://"+ip+":8080/v1/health", `"healthy":true`)
 	f.Inside("m1", env+" user add --role admin skep")
 
-	const addMail = "alert add --logs --from skep@example.com --to ops@example.com "
+	const addMail = "alert receiver add --logs --from skep@example.com --to ops@example.com "
 	trusting := addMail + "--ca-cert " + dir + "/cert.pem "
 	f.Prints("m1", trusting+"mail smtp://skep:p%40ss@"+ip, "Test message sent to")
 	f.Refused(1, "certificate signed by unknown authority", "m1", addMail+"wrong smtp://skep:p%40ss@"+ip)
 	f.Refused(1, "login: 535", "m1", trusting+"wrong smtp://skep:other@"+ip)
-	f.Prints("m1", "alert add --logs --type ntfy phone http://skep:word@"+ip+":8080/swarm", "Test message sent to")
-	f.Refused(1, "403 Forbidden", "m1", "alert add --type ntfy wrong http://"+ip+":8080/swarm")
-	f.Do("m1", "alert rm wrong")
+	f.Prints("m1", "alert receiver add --logs --type ntfy phone http://skep:word@"+ip+":8080/swarm", "Test message sent to")
+	f.Refused(1, "403 Forbidden", "m1", "alert receiver add --type ntfy wrong http://"+ip+":8080/swarm")
+	f.Do("m1", "alert receiver rm wrong")
 
 	f.Do("m1", "swarm update --alert-after 2s")
 	f.Do("m1", "service create --name shop_web"+crashing, crash)

@@ -77,14 +77,14 @@ func browseUpkeep(f *fleet.Fleet, socket string) {
 		return m1
 	})
 	f.Do("m1", "swarm update --alert-after 5s")
-	f.Do("m1", "alert add --no-test on-call "+in.URL+"/works/hunter2")
-	f.Do("m1", "alert add --no-test --stack "+stack+" --logs broken "+in.URL+"/fails/hunter2")
+	f.Do("m1", "alert receiver add --no-test on-call "+in.URL+"/works/hunter2")
+	f.Do("m1", "alert receiver add --no-test --stack "+stack+" --logs broken "+in.URL+"/fails/hunter2")
 	f.Do("m1", "access socket --role read --stack "+stack+" "+reader)
 	f.Do("m1", "gateway enable "+ca.Flags)
 	backups.AddShare(f, "m1")
 	fleet.WriteFile(f.T, env, "WORD=swordfish")
 	f.Do("m1", "stack deploy --detach --resolve-image never --env-file "+env+" -c testdata/upkeep.yaml "+stack)
-	f.Do("m1", "service create -d -q --no-resolve-image --name neighbour --host neighbour.example.com --constraint node.labels.none==1 busybox")
+	f.Do("m1", "service create -d -q --no-resolve-image --name neighbour --http-host neighbour.example.com --constraint node.labels.none==1 busybox")
 	for path, status := range map[string]int{"/": 200, "/missing": 404, "/cgi-bin/fail": 500} {
 		webclient.Served(f, "m1", "https://www"+domain+path, ca.Issued, status)
 	}
@@ -108,7 +108,7 @@ func TestDashboardSetsApplicationsUp(t *testing.T) {
 	f.Load("busybox", "m1")
 	f.Do("m1", "tag busybox localhost:5999/busybox") // a registry that refuses at once
 	ca := testca.Start(f, "m1", 0)
-	f.Do("m1", "dashboard enable")
+	f.Do("m1", "access enable")
 	const branch = "<i>live</i>"
 	repo := server.NewRepo("shop")
 	repo.Git("checkout", "-q", "-b", branch)
@@ -133,7 +133,7 @@ func TestDashboardSignIn(t *testing.T) {
 	for _, stack := range []string{"shop", "bank"} {
 		f.Do("m1", "service create -d -q --no-resolve-image --constraint node.labels.none==1 --name "+stack+"_web --label com.docker.stack.namespace="+stack+" skep/whoami")
 	}
-	f.Do("m1", "dashboard enable")
+	f.Do("m1", "access enable")
 	f.Do("m1", "access create oncall --role operate --no-context")
 	token := f.Do("m1", "access create watch --role read --no-context -q")
 	var host string // this machine's address in the network of the fleet

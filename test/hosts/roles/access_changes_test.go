@@ -26,8 +26,8 @@ func TestAccessUpdatesAndAuditLog(t *testing.T) {
 func accessCommands(f *fleet.Fleet) {
 	f.Env = []string{"DOCKER_CONFIG=" + f.T.TempDir()}
 	f.Refused(1, "--stack: the name is empty", "m1", "access create all --role operate --stack=")
-	f.Says(f.IP("m1")+":2376", "m1", "access create kim --role operate --host-path /run/lock --host "+f.IP("m1"))
-	f.Do("m1", "access create lee --role operate --host "+f.IP("m1"))
+	f.Says(f.IP("m1")+":2376", "m1", "access create kim --role operate --host-path /run/lock --address "+f.IP("m1"))
+	f.Do("m1", "access create lee --role operate --address "+f.IP("m1"))
 	if r := f.Exec(f.Env, fleet.SkepBin(), "--context", "lee", "config", "create", "lees", f.File("x")); r.Exit != 0 {
 		f.T.Fatalf("%+v", r)
 	}

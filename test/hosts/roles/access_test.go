@@ -37,7 +37,7 @@ func TestAccess(t *testing.T) {
 
 	f.Refused(1, "turn it on with 'skep access enable'", "m1", "access create shop-operator --role operate --stack shop")
 	f.Do("m1", "access enable")
-	out := f.Do("m1", "access create shop-operator --role operate --stack shop --host "+f.IP("m2")+":2376")
+	out := f.Do("m1", "access create shop-operator --role operate --stack shop --address "+f.IP("m2")+":2376")
 	token := out[strings.Index(out, "skep_"):]
 	token = token[:strings.IndexByte(token, '\n')]
 	f.Eventually("the docker command reaches the other manager", func() string {

@@ -28,7 +28,7 @@ func adminsServices(f *fleet.Fleet, shop, op tenant.Client) {
 	shop.Do("network create -d overlay shop_back")
 	for _, change := range []string{
 		"--label-add skep.follow=true", "--label-add shepherd.enable=true", "--label-add com.centurylinklabs.watchtower.enable=true",
-		"--publish-add 8099:2375", "--network-add shop_back", "--host-add priv.shop.test", "--constraint-add node.role==manager",
+		"--publish-add 8099:2375", "--network-add shop_back", "--http-host-add priv.shop.test", "--constraint-add node.role==manager",
 		"--log-driver none", "--label-add note=x", "--mount-rm /h", "--stop-grace-period 1000h",
 	} {
 		shop.Denied(needsAdmin, "service update -d --no-resolve-image "+change+" shop_priv")
@@ -178,7 +178,7 @@ func borrowedVolumes(f *fleet.Fleet, shop, _ tenant.Client) {
 }
 
 func adminsObjects(f *fleet.Fleet, shop, op tenant.Client) {
-	f.Do("m1", "registry start")
+	f.Do("m1", "registry enable")
 	f.Do("m1", "tag busybox:1 localhost:5000/tool:1")
 	f.Do("m1", "push -q localhost:5000/tool:1")
 	op.Denied("writing to the swarm's registry needs the role admin", "registry login")
@@ -222,7 +222,7 @@ func adminsObjects(f *fleet.Fleet, shop, op tenant.Client) {
 	tenant.Of(f, "w1", "shop").Denied(needsAdmin, "exec "+task+" cat /run/secrets/skep-registry-access")
 	tenant.Of(f, "w1", "shop").Denied(needsAdmin, "rename "+task+" kept")
 	f.Do("m1", "service rm shop_keyed")
-	f.Try("m1", "registry stop")
+	f.Try("m1", "registry disable")
 	op.Do("volume prune -af")
 	op.Do("volume inspect skep-registry")
 	op.Denied(needsAdmin, "volume rm hostvol")
@@ -443,9 +443,9 @@ func forgedRevisions(f *fleet.Fleet, _, _ tenant.Client) {
 
 	// The revision of a colleague does not lend its author's host names.
 	f.Do("m1", "access socket --role operate --stack cafe --host-name *.test "+tenant.Of(f, "m1", "chef").Socket)
-	f.Do("m1", "service update -d --host-add bank.test bank_web")
+	f.Do("m1", "service update -d --http-host-add bank.test bank_web")
 	id := tenant.Of(f, "m1", "chef").Do("config create cafe_chef " + f.File("x"))
-	cafe.Denied("may not use the host name", fleet.CreateQuiet+"--name cafe_login --replicas 0 --host bank.test/login --label skep.author.revision="+id+sleeping)
+	cafe.Denied("may not use the host name", fleet.CreateQuiet+"--name cafe_login --replicas 0 --http-host bank.test/login --label skep.author.revision="+id+sleeping)
 
 	// Nor does it lend its author's name, by which the service would get that client's rights.
 	chef := tenant.Of(f, "m1", "chef")

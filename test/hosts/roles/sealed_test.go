@@ -45,7 +45,7 @@ func TestRandomCommandsKeepASeal(t *testing.T) {
 	for _, path := range []string{"/services/create", "/networks/create"} {
 		g.fields[path] = textFields(t, reflect.TypeOf(requestTypes[path]), textField{checked: true})
 	}
-	f.Do("m1", "service update -d --host-add bank.test bank_web")
+	f.Do("m1", "service update -d --http-host-add bank.test bank_web")
 	f.Do("m1", "stack seal shop --host-name shop.test --port 8080 --memory 256m --image localhost:5999/busybox")
 	g.client.Denied("is outside of it", "run --rm busybox:1 true")
 	g.client.Denied("is outside of it", "stack unseal shop")

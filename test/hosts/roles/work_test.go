@@ -51,7 +51,7 @@ func TestLimitedClientsWork(t *testing.T) {
 		t.Run(way, func(t *testing.T) { workAsShop(f.In(t), way) })
 	}
 	shop := tenant.Of(f, "m1", "shop")
-	shop.Denied("--host-name-add other.test", fleet.CreateQuiet+"--name shop_other --host other.test"+sleeping)
+	shop.Denied("--host-name-add other.test", fleet.CreateQuiet+"--name shop_other --http-host other.test"+sleeping)
 
 	shop.Do("secret create shop_key " + f.File("key"))
 	shop.Do("stack deploy -q --resolve-image never -c", f.File(shopStack(1, "true")), "shop")

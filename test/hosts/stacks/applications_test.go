@@ -165,14 +165,14 @@ func (u *applicationUser) restoreAll(f *fleet.Fleet) {
 	restored := make(chan fleet.Result, 1)
 	go func() {
 		defer close(restored)
-		restored <- f.Try("n1", "backup restore --all --yes --advertise-addr eth0"+backups.PassphraseFlag(f), u.share)
+		restored <- f.Try("n1", "swarm restore --yes --advertise-addr eth0"+backups.PassphraseFlag(f), "--target", u.share)
 	}()
 	await.Warning(f, "n1", true, "the swarm is being restored")
 	for _, node := range projectNodes[1:] {
 		f.Do(node, "swarm join --advertise-addr eth0 --token "+f.Do("n1", "swarm join-token -q worker"), f.IP("n1")+":2377")
 	}
 	if r := <-restored; r.Exit != 0 {
-		f.T.Fatalf("restore --all: %+v", r)
+		f.T.Fatalf("swarm restore: %+v", r)
 	}
 	u.check(f)
 	u.write(f, "on-new-hosts")

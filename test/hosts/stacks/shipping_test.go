@@ -92,7 +92,7 @@ func TestShippedFiles(t *testing.T) {
 	if want := map[string][]string{"/run/only-here": {"w1"}, "": {"w2"}}; err != nil || !reflect.DeepEqual(found, want) {
 		t.Errorf("nodes with the paths: %v, %v, want %v", found, err, want)
 	}
-	f.Do("w2", "backup restore --all --yes --nodes 1 --advertise-addr eth0"+backups.PassphraseFlag(f)+" "+share)
+	f.Do("w2", "swarm restore --yes --wait-nodes 1 --advertise-addr eth0"+backups.PassphraseFlag(f)+" --target "+share)
 	s.awaitFiles("w2", "one key key one")
 }
 
