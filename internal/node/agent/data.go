@@ -26,9 +26,10 @@ type LocalVolumes interface {
 	// Attach returns the name of the volume for a mount of a replica, and creates it if necessary. known is its name if the
 	// managers have one, and previous is an anonymous volume that may be taken over. Both may be empty.
 	Attach(ctx context.Context, m cluster.ReplicaMount, known, previous string, labels map[string]string) (string, error)
-	// Label returns a label of a volume, or "". SetLabel does nothing unless the volume is on the node's disk.
-	Label(name, key string) string
-	SetLabel(ctx context.Context, name, key, value string) error
+	// Hostname returns the host name that a volume has stored for a replica, or "". SetHostname does nothing unless the
+	// volume is on the node's disk.
+	Hostname(name, replica string) string
+	SetHostname(ctx context.Context, name, replica, hostname string) error
 }
 
 // prepareData returns a temporary error if a kept volume of the task is not on this node. It gives the anonymous volumes

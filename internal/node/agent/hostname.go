@@ -17,7 +17,7 @@ import (
 )
 
 // A replica with data has the same host name in all its tasks, since programs such as RabbitMQ store their data under it.
-// The name is derived from the replica's. One that has begun with another name keeps that, in a label of its volumes.
+// The name is derived from the replica's. One that has begun with another name keeps that, in the records of its volumes.
 
 // containerHostname matches the names that the engine and derivedHostname give.
 var containerHostname = regexp.MustCompile(`^[0-9a-f]{12}$`)
@@ -25,12 +25,12 @@ var containerHostname = regexp.MustCompile(`^[0-9a-f]{12}$`)
 // derivedHostname returns a host name that depends only on a task's service and slot. It has the form of a container's
 // short id, so that it cannot hide the name of a service in a network.
 func derivedHostname(t *nodeapi.WantedTask) string {
-	return fmt.Sprintf("%.6x", sha256.Sum256(fmt.Appendf(nil, "%s.%d", t.ServiceName, t.Slot)))
+	return fmt.Sprintf("%.6x", sha256.Sum256([]byte(replicaName(t))))
 }
 
-// hostnameLabel returns the key of the label in which a volume stores the host name of a task's replica.
-func hostnameLabel(t *nodeapi.WantedTask) string {
-	return fmt.Sprintf("com.docker.swarm.hostname.%s.%d", t.ServiceName, t.Slot)
+// replicaName returns the name under which a volume stores the host name of a task's replica.
+func replicaName(t *nodeapi.WantedTask) string {
+	return fmt.Sprintf("%s.%d", t.ServiceName, t.Slot)
 }
 
 // choosesHostname reports whether the agent chooses the host name of a task with data. It does not if the task mounts a
@@ -53,7 +53,7 @@ func (r *stepRun) setHostname(ctx context.Context, req *container.CreateRequest)
 		return nil
 	}
 	for _, v := range r.task.Data.Volumes {
-		if name := r.a.cfg.LocalVolumes.Label(v.Name, hostnameLabel(r.task)); containerHostname.MatchString(name) {
+		if name := r.a.cfg.LocalVolumes.Hostname(v.Name, replicaName(r.task)); containerHostname.MatchString(name) {
 			req.Config.Hostname = name
 			return nil
 		}
@@ -86,7 +86,7 @@ func (r *stepRun) recordHostname(ctx context.Context, c Container) error {
 		}
 	}
 	for _, name := range names {
-		if err := r.a.cfg.LocalVolumes.SetLabel(ctx, name, hostnameLabel(r.task), c.Hostname); err != nil {
+		if err := r.a.cfg.LocalVolumes.SetHostname(ctx, name, replicaName(r.task), c.Hostname); err != nil {
 			return err
 		}
 	}

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -49,7 +48,7 @@ func (k Keeper) Report() (report nodeapi.VolumeReport, err error) {
 			present[cluster.FirstVolumeID(r.Name, r.id())] = true
 			report.Volumes = append(report.Volumes, nodeapi.ReportedVolume{
 				Name: r.Name, ID: r.id(), VolumeID: r.VolumeID, Kept: r.Kept, Named: r.Named, SealedBy: r.sealer(), Replica: r.Replica,
-				Labels: cluster.OwnerLabels(r.Labels), External: !r.onDisk(), Written: r.Copy.Written, Conflict: r.Copy.Conflict,
+				Labels: cluster.OwnerLabels(r.exportedLabels()), External: !r.onDisk(), Written: r.Copy.Written, Conflict: r.Copy.Conflict,
 			})
 		}
 	}
@@ -141,28 +140,6 @@ func (k Keeper) Expire(ctx context.Context) error {
 		}
 	}
 	return err
-}
-
-// Label returns a label of a volume, or "".
-func (k Keeper) Label(name, key string) string {
-	r, _ := k.Store.read(name) // a missing volume has no labels
-	return r.Labels[key]
-}
-
-// SetLabel sets a label of a volume, if this host has it on its disk.
-func (k Keeper) SetLabel(ctx context.Context, name, key, value string) error {
-	r, err := k.Store.readLocal(name)
-	if notOnDisk := errors.Is(err, fs.ErrNotExist) || errdefs.IsConflict(err) || errdefs.IsInvalidArgument(err); notOnDisk {
-		return nil
-	} else if err != nil || r.Labels[key] == value {
-		return err
-	}
-	return k.Store.edit(ctx, name, func(r record) error {
-		defer k.signal()
-		r.Labels = withLabel(r.Labels, key) // a copy that is not nil
-		r.Labels[key] = value
-		return k.Store.save(r)
-	})
 }
 
 // Attach returns the name of the volume for a mount of a replica. That is known if it is not empty, or else the volume that

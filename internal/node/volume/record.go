@@ -41,6 +41,9 @@ type record struct {
 	// Named means that a service names the kept volume, so that a removal only sets it aside.
 	Named bool `json:",omitempty"`
 
+	// Hostnames has the host names of the replicas that use the volume, by SERVICE.SLOT; see hostnames.go.
+	Hostnames map[string]string `json:",omitempty"`
+
 	Copy checkout.State `json:",omitzero"` // see copies.go
 
 	// Borrowed is the directory of another engine that has the data; see borrow.go.
@@ -123,6 +126,7 @@ func (s *Store) read(name string) (record, error) {
 	if r.Name != name { // it has been renamed
 		r.Name, r.Replica, r.Named = name, nil, false
 	}
+	r.takeHostnames()
 	return r, nil
 }
 

@@ -67,7 +67,7 @@ func (s *Store) Data(name string) (Data, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return Data{}, errs.NotFoundf("it has no volume %s", name)
 	}
-	return Data{Path: s.dataOf(r), ID: r.id(), Labels: r.Labels, SealedBy: r.sealer(), Immovable: r.checkOwned()}, err
+	return Data{Path: s.dataOf(r), ID: r.id(), Labels: r.exportedLabels(), SealedBy: r.sealer(), Immovable: r.checkOwned()}, err
 }
 
 func (s *Store) readLocal(name string) (record, error) {
