@@ -32,7 +32,8 @@ type Backup struct {
 	NodeID  string           `json:",omitempty"`
 	Node    string           `json:",omitempty"` // host name
 	Volumes []TransferVolume `json:",omitempty"`
-	// Dumped has the volume that a dump stands for, if there is one. skep 1.2 has named all volumes of the replica.
+	// Dumped has the volume that a dump stands for, if there is one. The tags of a snapshot from skep 1.2 name
+	// all volumes of the replica.
 	Dumped []TransferVolume `json:",omitempty"`
 	// Spare means that a dump stands for no mount, since the same request has copied all of them.
 	Spare bool `json:",omitempty"`

@@ -12,7 +12,7 @@ type Recovery struct {
 	Nodes []FormerNode
 	// Until is the time that the user has gone back to. If it is zero, the newest backups are restored.
 	Until time.Time `json:",omitzero"`
-	// Restores is the list that the user has confirmed. It is nil if skep 1.1 has begun the recovery.
+	// Restores is the list that the user has confirmed.
 	Restores []PlannedRestore `json:",omitzero"`
 	// Lost has the volumes and images that are in no backup, and Directories the bind mounts, which are in none either.
 	Lost        []string

@@ -1,5 +1,4 @@
-// Package restore chooses the backups that restore a service, from the lists of the API. The leader runs it, and so does
-// a command whose managers are older than 1.3.
+// Package restore chooses the backups that restore a service, from the lists of the API. The leader runs it.
 package restore
 
 import (

@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -24,9 +23,7 @@ func (d *draft) checkDataLabels() {
 	hasVolume := slices.ContainsFunc(mounts, cluster.OnNodeDisk) || len(cluster.Copies(d.spec)) > 0 || !slices.ContainsFunc(mounts, isData)
 	hasBind := slices.ContainsFunc(mounts, func(m mount.Mount) bool { return m.Type == mount.TypeBind })
 	const needsVolume = "the label %s needs a volume on the node's disk: %svolumes with a plugin or mount options are not covered"
-	switch unnamed := len(cluster.NamedVolumes(d.spec)) == 0 && (keeps || o.BackupCommand == nil); {
-	case (keeps || backsUp) && (d.v.Format() < store.FormatFifth || unnamed && d.v.Format() < store.FormatSixth):
-		d.add(errs.Unavailablef("the labels %s and %s need a newer skep on every manager", labels.KeepData, labels.Backup))
+	switch {
 	case keeps && !hasVolume && !hasBind:
 		d.add(invalid(needsVolume, labels.KeepData, ""))
 	case keeps && (d.spec.Mode.Global != nil || d.spec.Mode.GlobalJob != nil):
@@ -42,8 +39,6 @@ func (d *draft) checkDataLabels() {
 	}
 	if o.OneNode != "" && d.spec.Labels[cluster.LabelStack] == "" {
 		d.add(invalid("the label %s is for the services of a stack", labels.OneNode))
-	} else if o.OneNode != "" && d.v.Format() < store.FormatSixth {
-		d.add(errs.Unavailablef("the label %s needs a newer skep on every manager", labels.OneNode))
 	}
 	for _, name := range []string{labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupFreezeLimit,
 		labels.BackupPause, labels.BackupTarget, labels.BackupTimeout} {

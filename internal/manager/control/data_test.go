@@ -23,15 +23,12 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 	for _, c := range []struct {
 		labels string
 		change func(*swarm.ServiceSpec)
-		older  bool
 		want   string // part of the error, or "" for none
 	}{
 		{labels: "keep-data=true backup=@daily backup.method=stop"},
-		{labels: "keep-data=false", change: bind, older: true},
+		{labels: "keep-data=false", change: bind},
 		{labels: "backup=@daily backup.command=dump", change: bind},
 		{labels: "backup=@daily", change: global},
-		{labels: "keep-data=true", older: true, want: "a newer skep on every manager"},
-		{labels: "backup=@daily", older: true, want: "a newer skep on every manager"},
 		{labels: "keep-data=true", change: bind},
 		{labels: "keep-data=true", change: func(s *swarm.ServiceSpec) { // a project's folder, beside a VOLUME of the image
 			s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeImage, Source: "busybox", Target: "/etc/app"}}
@@ -46,7 +43,7 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 		{labels: "backup.keep=last=3", want: "needs the label skep.backup"},
 		{labels: "backup=@daily backup.keep=last=0", want: "skep.backup.keep"},
 	} {
-		spec, format := webSpec("db"), uint32(store.Format)
+		spec := webSpec("db")
 		spec.Labels, spec.TaskTemplate.ContainerSpec = map[string]string{}, volumetest.Mounts("data")
 		for label := range strings.FieldsSeq(c.labels) {
 			key, value, _ := strings.Cut(label, "=")
@@ -55,10 +52,7 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 		if c.change != nil {
 			c.change(&spec)
 		}
-		if c.older {
-			format = store.FormatFourth
-		}
-		_, err := swarmIn(t, format).apis["m1"].Services.Create(t.Context(), spec, ServiceOptions{})
+		_, err := swarmIn(t, store.Format).apis["m1"].Services.Create(t.Context(), spec, ServiceOptions{})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: error %v, want %q", c.labels, err, c.want)
 		}

@@ -6,7 +6,6 @@
 package volumes
 
 import (
-	"context"
 	"slices"
 	"strings"
 
@@ -51,7 +50,7 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "backup.target.remove", calls.Writes, a.removeTarget)
 		calls.Register(t, "backups", calls.Reads, a.backups)
 		calls.Register(t, "backup.run", calls.Writes, a.run)
-		calls.Register(t, "backup.run.own", calls.Writes, a.run)
+		calls.Register(t, "backup.run.own", calls.Writes, a.run) // managers of 1.3 ask under both names
 		calls.Register(t, "backup.cancel", calls.Writes, a.cancel)
 		calls.Register(t, "backup.accept", calls.Writes, a.accept)
 		calls.Register(t, "backup.restore", calls.Writes, a.restore)
@@ -64,23 +63,6 @@ func New(t *calls.Table, cfg Config) *API {
 
 // none is an empty request or answer.
 type none struct{}
-
-// edit is like calls.Table.Edit, but fails if the format of the state is too old for moves and backups.
-func (a *API) edit(ctx context.Context, f func(store.View) ([]store.Change, error)) error {
-	return a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		if err := checkFormat(v); err != nil {
-			return nil, err
-		}
-		return f(v)
-	})
-}
-
-func checkFormat(v store.View) error {
-	if v.Format() < store.FormatFifth {
-		return errs.Unavailablef("moves and backups of volumes need a newer skep on every manager")
-	}
-	return nil
-}
 
 var errRecovering = errs.Conflictf("the swarm is being restored: 'skep swarm restore --resume' goes on with it")
 

@@ -114,17 +114,11 @@ const maxBackups = 2000
 // for a backup of the swarm's state. In a request for all services, a service that cannot have a run gets a failed one
 // without an id.
 func (a *API) Run(ctx context.Context, r RunRequest) ([]cluster.Backup, error) {
-	if r.BeforeDeploy && a.calls.Store.View().Format() < store.FormatEighth { // they would push out scheduled ones
-		return nil, errs.Conflictf("backups before a deploy need a newer skep on every manager")
-	}
-	if r.ofPart() { // a leader before 1.2 would ignore the rights
-		return calls.Ask(ctx, a.calls, "backup.run.own", r, a.run)
-	}
 	return calls.Ask(ctx, a.calls, "backup.run", r, a.run)
 }
 
 func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err error) {
-	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		runs, err := runsOf(v, r)
 		if err != nil {
 			return nil, err
@@ -232,7 +226,7 @@ func (a *API) Cancel(ctx context.Context, service string) ([]cluster.Backup, err
 }
 
 func (a *API) cancel(ctx context.Context, service string) (list []cluster.Backup, err error) {
-	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		s, err := findService(v, service)
 		if err != nil && service != "" {
 			return nil, err
@@ -253,7 +247,7 @@ func (a *API) Accept(ctx context.Context, service string) ([]cluster.Backup, err
 }
 
 func (a *API) accept(ctx context.Context, service string) (list []cluster.Backup, err error) {
-	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		s, err := findService(v, service)
 		if err != nil && service != "" {
 			return nil, err

@@ -129,7 +129,7 @@ func without(list []string, x string) (rest []string) {
 // editTarget stores a change of a target, and returns the result.
 func (a *API) editTarget(ctx context.Context, name string, change func(*cluster.BackupTarget) error) (*cluster.BackupTarget, error) {
 	var t cluster.BackupTarget
-	return &t, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	return &t, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		old := v.Target(name)
 		if old == nil {
 			return nil, errs.NotFoundf("backup target %.255s not found", name)

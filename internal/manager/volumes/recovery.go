@@ -292,7 +292,7 @@ func (a *API) StartRecovery(ctx context.Context) error {
 }
 
 func (a *API) startRecovery(ctx context.Context, _ none) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		if v.Recovery() == nil {
 			return nil, errNoRecovery
 		}

@@ -23,9 +23,6 @@ type serviceRestoreReq struct {
 
 // RestoreService chooses the backups of a service for a time, and begins to restore them one after the other.
 func (a *API) RestoreService(ctx context.Context, req skepapi.ServiceRestore, rights *cluster.ClientRights) (skepapi.RestorePlan, error) {
-	if a.calls.Store.View().Format() < store.FormatEighth { // an earlier leader would begin all transfers at once
-		return skepapi.RestorePlan{}, errs.NotImplementedf("this needs skep 1.3 or later on every manager")
-	}
 	return calls.Ask(ctx, a.calls, "backup.restore.service", serviceRestoreReq{req, rights}, a.restoreService)
 }
 
@@ -37,7 +34,7 @@ func (a *API) restoreService(ctx context.Context, r serviceRestoreReq) (skepapi.
 	var earlier []string // the ids of the transfers
 	for i := range plan.Restores {
 		step := &plan.Restores[i]
-		err := a.edit(context.WithoutCancel(ctx), func(v store.View) ([]store.Change, error) {
+		err := a.calls.Edit(context.WithoutCancel(ctx), func(v store.View) ([]store.Change, error) {
 			t, err := planRestore(v, restoreReq{r.RestoreRequest, step.Backup.ID, r.Rights})
 			if err != nil {
 				return nil, err

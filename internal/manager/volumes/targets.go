@@ -84,7 +84,7 @@ func (a *API) putTarget(ctx context.Context, r skepapi.TargetRequest) (status sk
 	if err != nil {
 		return status, errs.Invalidf("%s: %s", t.URL, datacall.Clip(err.Error()))
 	}
-	if err := a.edit(ctx, func(v store.View) ([]store.Change, error) { return storeTarget(v, *t, old, r.TakeOver, snapshots) }); err != nil {
+	if err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) { return storeTarget(v, *t, old, r.TakeOver, snapshots) }); err != nil {
 		return status, err
 	}
 	var repositories rekeyed
@@ -106,7 +106,7 @@ func (a *API) owner() backup.Ownership {
 		if len(f(a.calls.Store.View())) == 0 {
 			return nil
 		}
-		return a.edit(ctx, func(v store.View) ([]store.Change, error) { return f(v), nil })
+		return a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) { return f(v), nil })
 	}}
 }
 
@@ -145,12 +145,10 @@ func requestedTarget(v store.View, r skepapi.TargetRequest) (_ *cluster.BackupTa
 		return nil, errs.NotFoundf("backup target %.255s not found: to add it, give its URL and its current passphrase", r.Name)
 	case r.TakeOver && t.ReadOnly:
 		return nil, errs.Invalidf("--take-over cannot be used with --read-only")
-	case (r.TakeOver || r.MinKeep+r.NewPassphrase != "") && v.Format() < store.FormatSixth:
-		return nil, errs.Unavailablef("--take-over, --min-keep and --new-passphrase-file need a newer skep on every manager")
 	case r.NewPassphrase != "":
 		err = checkPassphrase(r.NewPassphrase)
 	}
-	return &t, cmp.Or(checkFormat(v), err, checkTarget(&t))
+	return &t, cmp.Or(err, checkTarget(&t))
 }
 
 // storeTarget returns the writes that store a requested target, and decides whether the swarm writes to it. old is the
@@ -168,7 +166,7 @@ func storeTarget(v store.View, t cluster.BackupTarget, old *cluster.BackupTarget
 	}
 	found, writes := backup.OwnerIn(snapshots), old != nil && !old.ReadOnly
 	foreign := found.Token != c.BackupToken && (!writes || found.Serial >= t.Owner.Serial)
-	if found.Serial == 0 { // it is new, or its swarm runs skep 1.1
+	if found.Serial == 0 { // the repository is new, or has no mark of an owner
 		foreign = c.Drill || t.Displaced || !writes && !slices.Contains([]string{"", c.ID}, lastWriter(snapshots))
 	}
 	var changes []store.Change
@@ -242,7 +240,7 @@ func (a *API) tryTarget(ctx context.Context, t *cluster.BackupTarget, create boo
 		return repo, id, err
 	}
 	for _, n := range a.calls.Store.View().Nodes() {
-		if !n.Up() || n.SupportedFormat < store.FormatFifth {
+		if !n.Up() {
 			continue
 		}
 		req := datacall.Request{Op: datacall.Find, Repository: cluster.Repository{TargetAccess: repo.TargetAccess, Path: repo.Path}}
@@ -301,7 +299,7 @@ func (a *API) RemoveTarget(ctx context.Context, name string) error {
 }
 
 func (a *API) removeTarget(ctx context.Context, name string) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		t := store.BackupTargets.Named(v, name)
 		if t == nil {
 			return nil, errs.NotFoundf("backup target %.255s not found", name)

@@ -68,7 +68,7 @@ func (a *API) move(ctx context.Context, r moveReq) (status skepapi.TransferStatu
 	if r.Source != cluster.FromNode && r.Source != cluster.FromEmpty && r.Source != cluster.FromExisting {
 		return status, errs.Invalidf("the source of a move is %s, %s or %s", cluster.FromNode, cluster.FromEmpty, cluster.FromExisting)
 	}
-	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		t, err := planMove(v, r)
 		if err != nil {
 			return nil, err
@@ -204,8 +204,6 @@ func planRename(v store.View, o *cluster.LocalVolume, r moveReq) (*cluster.Trans
 		return nil, errs.Invalidf("%.255q is no valid new name of the volume", r.Name)
 	case c == nil || o.Missing() || o.Directory() != "" || !n.Up():
 		return nil, errs.Conflictf("volume %s must be on one node that is up; see 'skep volume ls --nodes'", o.Name)
-	case v.Format() < store.FormatSixth || n.SupportedFormat < store.FormatSixth:
-		return nil, errs.Unavailablef("renaming a volume needs a newer skep on its node and on every manager")
 	case nameErr != nil && replaced == nil:
 		return nil, nameErr
 	case isUsed(v, o.Name):
@@ -292,7 +290,7 @@ func (a *API) Restore(ctx context.Context, id string, req skepapi.RestoreRequest
 }
 
 func (a *API) restore(ctx context.Context, r restoreReq) (status skepapi.TransferStatus, err error) {
-	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		t, err := planRestore(v, r)
 		if err != nil {
 			return nil, err

@@ -28,9 +28,6 @@ func (a *API) report(ctx context.Context, r nodeapi.VolumeReport) (none, error) 
 	if n == nil {
 		return none{}, errs.NotFoundf("node %s not found", r.NodeID)
 	}
-	if err := checkFormat(v); err != nil {
-		return none{}, err
-	}
 	return none{}, reconcile.Apply(ctx, a.calls.Propose, moves.Record(v, n, r))
 }
 

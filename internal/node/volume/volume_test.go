@@ -120,7 +120,7 @@ func TestMisspeltLabelsAreRefusedOnNewVolumes(t *testing.T) {
 	if _, err := s.Create(t.Context(), req); err == nil || !strings.Contains(err.Error(), "not of a volume") {
 		t.Errorf("creating a new volume: got %v, want the label refused", err)
 	}
-	if _, err := s.Hold(t.Context(), req, ""); err != nil { // skips the check, as an earlier version did
+	if _, err := s.Hold(t.Context(), req, ""); err != nil { // skips the check
 		t.Fatal(err)
 	}
 	if _, err := s.Create(t.Context(), req); err != nil {

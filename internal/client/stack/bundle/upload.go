@@ -12,7 +12,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/errs"
 )
 
 // Route returns the path and query of the bundle in the API. A GET of it succeeds if the swarm has the bundle.
@@ -27,8 +26,6 @@ func Upload(ctx context.Context, api client.APIClient, stack string, b *Bundle) 
 	switch answer, err := rawapi.Do(ctx, api, http.MethodGet, route, nil, nil); {
 	case err == nil:
 		return false, answer.Close()
-	case errdefs.IsNotImplemented(err):
-		return false, errs.NotImplementedf("%s cannot be shipped: the daemon is not skep 1.2 or later", b.path)
 	case !errdefs.IsNotFound(err):
 		return false, err
 	}
@@ -58,18 +55,15 @@ func Upload(ctx context.Context, api client.APIClient, stack string, b *Bundle) 
 }
 
 // NodesWith returns the host names of the nodes on which each absolute path exists, and under the key "" those that did not
-// answer. A limited client gets nothing, and an older daemon gives errors.ErrUnsupported.
+// answer. A limited client gets nothing.
 func NodesWith(ctx context.Context, api client.APIClient, paths []string) (map[string][]string, error) {
 	if len(paths) == 0 {
 		return nil, nil
 	}
 	var nodes map[string][]string
 	err := rawapi.CallJSON(ctx, api, http.MethodPost, "/skep/paths", struct{ Paths []string }{paths}, &nodes)
-	switch {
-	case errdefs.IsPermissionDenied(err):
+	if errdefs.IsPermissionDenied(err) {
 		return nil, nil
-	case errdefs.IsNotImplemented(err):
-		return nil, errors.ErrUnsupported
 	}
 	return nodes, err
 }

@@ -61,8 +61,7 @@ const writeSettling = 15 * time.Second
 // goes to the node of the copy or, if that node is being drained, causes the copy to move.
 func (b *balancer) joinCopy(svc *cluster.Service) []store.Change {
 	for _, t := range b.v.TasksOf(svc.ID) {
-		// A node with an older skep does not know whether its task has written.
-		if !t.Active() || !t.Status.Serving || !b.v.Node(t.NodeID).Ready() || b.v.Node(t.NodeID).SupportedFormat < store.FormatEighth {
+		if !t.Active() || !t.Status.Serving || !b.v.Node(t.NodeID).Ready() {
 			continue
 		}
 		for _, u := range slot.Uses(b.v, t) {

@@ -156,10 +156,8 @@ func TestATransferGoesToANodeThatCanRunItsServices(t *testing.T) {
 		"a constraint":                {constraint: "node.id!=b", want: "c"},
 		"a named node":                {to: "c", want: "c"},
 		"a named node that is unfit":  {to: "b", constraint: "node.id!=b", want: "no suitable node (scheduling constraints not satisfied on 1 node)"},
-		"an older node":               {to: "old", want: "no suitable node (1 node runs an older skep)"},
 	} {
 		g := dataStage(t)
-		g.node("old")
 		g.service("db", withData(1, true), placement(swarm.Placement{Constraints: strings.Fields(c.constraint)}))
 		g.apply(store.Transfers.Create(&cluster.Transfer{
 			ID: "x", Source: cluster.FromNode, From: "a", To: c.to, Prefer: c.prefer, Services: []string{"db"}, Phase: cluster.TransferRequested,

@@ -95,18 +95,14 @@ func (p *planner) destination(t *cluster.Transfer) (best *host, reason string) {
 	}
 	var counts [obstacles]int
 	var bestRank ranked
-	need, reads := &requirements{}, &requirements{reads: store.FormatFifth}
-	// An older node would not mount the volume of a replica.
-	if slices.ContainsFunc(t.Names(), func(name string) bool { return p.v.EditVolume(name).Replica != nil }) {
-		reads.reads = store.FormatSixth
-	}
+	need, anyTask := &requirements{}, &requirements{}
 	groups, joins := p.groupsOf(t)
 	for _, h := range p.order {
 		// Skip other nodes than the one that the user has named, and the source of a move.
 		if t.To != "" && h.node.ID != t.To || t.Source == cluster.FromNode && h.node.ID == t.From {
 			continue
 		}
-		o, rank := reads.classObstacle(h.class), ranked{host: h}
+		o, rank := anyTask.classObstacle(h.class), ranked{host: h}
 		for _, of := range p.versionsOf(t) {
 			rank.ofService += p.running(of.service, h)
 			if n := p.need(of, p.v); o == none && slot.InGroup(p.v.Service(of.service)) { // it may run there already

@@ -66,7 +66,7 @@ func List(v store.View, target, repository string, snapshots []restic.Snapshot) 
 		switch old := listed[s.ID]; {
 		case old != nil && old.Missing == "" && old.Swarm == b.Swarm:
 			all = append(all, old)
-		case old != nil: // it has returned, or an older skep has listed it without its swarm
+		case old != nil: // it has returned, or its record lacks the swarm
 			c := *old
 			c.State, c.Snapshot, c.Missing, c.Err, c.Swarm = cluster.BackupDone, s.ID, "", "", b.Swarm
 			all = append(all, &c)
@@ -195,7 +195,7 @@ func (c claims) admit(b *cluster.Backup) bool {
 }
 
 // withIDs returns a copy of a backup in which volumes without an id have that of the volume with their name, or nil if
-// there is nothing to add. skep 1.1 recorded no ids. A volume that is younger than the backup is another one.
+// there is nothing to add. Snapshots from skep 1.1 have no ids. A volume that is younger than the backup is another one.
 func withIDs(v store.View, owners *slot.Owners, old *cluster.Backup) *cluster.Backup {
 	if !old.Stored() {
 		return nil

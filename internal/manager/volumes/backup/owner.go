@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
@@ -125,9 +123,9 @@ func settle(v store.View, targetID string, found cluster.OwnerMark, now time.Tim
 		t.ReadOnly, t.Displaced, t.Owner = true, true, found
 	case found.Serial > t.Owner.Serial: // this swarm's own, from before the target was removed and added again
 		t.Owner = found
-	case t.Owner.Serial == 0 && v.Format() >= store.FormatSixth: // an earlier leader would lose the token
+	case t.Owner.Serial == 0: // the target has not been claimed yet
 		Claim(&c, &t, found, now)
-		return append(backUpRegistry(v), store.BackupTargets.Update(&t), store.PutCluster(&c))
+		return []store.Change{store.BackupTargets.Update(&t), store.PutCluster(&c)}
 	default:
 		return nil
 	}
@@ -158,18 +156,4 @@ func managerName(v store.View) string {
 		return v.Nodes()[i].Hostname()
 	}
 	return ""
-}
-
-// backUpRegistry returns the write that gives the swarm's registry a schedule of backups, if it has none. It is for the
-// first claim of a target, since a registry that skep 1.1 has started lacks the label.
-func backUpRegistry(v store.View) []store.Change {
-	old := v.ServiceByName(cluster.RegistryService)
-	if old == nil || old.Spec.Labels[labels.Backup] != "" || len(cluster.NamedVolumes(old.Spec)) == 0 {
-		return nil
-	}
-	s, spec := *old, *old.Spec
-	spec.Labels = map[string]string{labels.Backup: cluster.RegistryBackup}
-	maps.Copy(spec.Labels, old.Spec.Labels)
-	s.Spec = &spec
-	return []store.Change{store.Services.Update(&s)}
 }

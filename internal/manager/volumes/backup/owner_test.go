@@ -8,7 +8,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
-	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
@@ -24,8 +23,7 @@ func TestTheMarkWithTheHighestSerialCountsWhateverTheClocksSay(t *testing.T) {
 
 func TestASwarmWritesUntilAnotherOutranksItsMark(t *testing.T) {
 	s := volumetest.New(t, "a")
-	s.AddDatabase(cluster.RegistryService, "a")
-	s.Write(store.BackupTargets.Create(&cluster.BackupTarget{ID: "s3", Name: "s3"})) // as skep 1.1 has stored it
+	s.Write(store.BackupTargets.Create(&cluster.BackupTarget{ID: "s3", Name: "s3"}))
 	find := func(mark cluster.OwnerMark) *cluster.BackupTarget {
 		if changes := settle(s.View(), "s3", mark, time.Now()); len(changes) > 0 {
 			s.Write(changes...)
@@ -33,8 +31,8 @@ func TestASwarmWritesUntilAnotherOutranksItsMark(t *testing.T) {
 		return s.View().Target("s3")
 	}
 	first := find(cluster.OwnerMark{}).Owner
-	if first.Serial != 1 || first.Token == "" || s.View().Service(cluster.RegistryService).Spec.Labels[labels.Backup] == "" {
-		t.Fatalf("a target without a mark has the claim %#v, or the registry has no backups", first)
+	if first.Serial != 1 || first.Token == "" {
+		t.Fatalf("a target without a mark has the claim %#v", first)
 	}
 	if find(first).ReadOnly || find(cluster.OwnerMark{}).Owner != first {
 		t.Error("the claim must last, also if the mark is lost")

@@ -133,9 +133,6 @@ func touches(t *cluster.Transfer, b *cluster.Backup) bool {
 
 // identify adds the ids of their volumes to the backups that lack them.
 func (p *planner) identify() {
-	if p.v.Format() < store.FormatSixth { // the ids are not settled
-		return
-	}
 	owners := slot.NewOwners(p.v)
 	for _, old := range p.all {
 		if b := withIDs(p.v, owners, old); b != nil && p.v.Target(b.Target) != nil {
@@ -336,10 +333,10 @@ func PossibleRepositories(v store.View, target *cluster.BackupTarget) []string {
 // host returns the key of the runs that take turns with b, and how many of them may run at a time. Dumps do not wait for
 // the backups of volumes, since a command may never end.
 func (p *planner) host(b *cluster.Backup) (key string, limit int) {
-	switch n := p.v.Node(b.NodeID); {
-	case b.Kind == cluster.BackupCheck || b.Kind == cluster.BackupPrune:
+	switch b.Kind {
+	case cluster.BackupCheck, cluster.BackupPrune:
 		return "maintenance", 1
-	case b.Kind == cluster.BackupDump && n != nil && n.SupportedFormat >= store.FormatSixth: // an older node has one lock for both
+	case cluster.BackupDump:
 		return "dumps on " + b.NodeID, maxDumps
 	}
 	return cmp.Or(b.NodeID, b.ID), 1

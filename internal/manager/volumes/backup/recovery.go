@@ -20,7 +20,7 @@ import (
 // PlanRecovery describes the recovery of a swarm that has one.
 func PlanRecovery(v store.View) (plan skepapi.RecoveryPlan) {
 	plan = DescribeState(v)
-	plan.Recovery, plan.Drill = chosen(v), v.Cluster().Drill
+	plan.Recovery, plan.Drill = *v.Recovery(), v.Cluster().Drill
 	for _, restore := range plan.Restores {
 		b := store.Backups.Get(v, restore.Backup)
 		if b == nil {
@@ -69,15 +69,6 @@ func DescribeState(v store.View) (plan skepapi.RecoveryPlan) {
 		}
 	}
 	return plan
-}
-
-// chosen returns the swarm's recovery. If skep 1.1 has begun it, the backups are chosen now.
-func chosen(v store.View) cluster.Recovery {
-	r := *v.Recovery()
-	if r.Restores == nil {
-		Choose(v, &r, time.Time{}, nil)
-	}
-	return r
 }
 
 // LostImages returns the images of services that had a backup or a failed one in the state before, and have none in v.
@@ -209,7 +200,7 @@ func moveRegistry(v store.View) []store.Change {
 // A service with a dump gets empty volumes to load it into. A volume whose host has survived and joined again stays as it
 // is, unless the user has gone back in time.
 func Restores(v store.View, now time.Time, newID func() string) (changes []store.Change) {
-	r, c := chosen(v), *v.Cluster()
+	r, c := *v.Recovery(), *v.Cluster()
 	c.Recovery, c.UnloadedDumps, c.DumpLoads = nil, map[string][]string{}, map[string]cluster.DumpLoad{}
 	for id, dumps := range v.Cluster().UnloadedDumps { // of an earlier recovery
 		if v.Service(id) != nil && !slices.ContainsFunc(r.Restores, func(x cluster.PlannedRestore) bool { return slices.Contains(x.Services, id) }) {

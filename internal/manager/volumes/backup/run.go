@@ -142,8 +142,6 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 		return errors.New("no node has a volume that belongs to the service")
 	case n.Down():
 		return fmt.Errorf("node %s is down", cmp.Or(r.b.Node, r.b.NodeID))
-	case n.SupportedFormat < store.FormatFifth:
-		return fmt.Errorf("node %s runs an older skep", r.b.Node)
 	}
 	req := datacall.Request{Op: datacall.Upload, Tags: tags(v, &r.b)}
 	if r.b.Kind == cluster.BackupDump {

@@ -66,12 +66,12 @@ func imageInUse(v store.View, image string) bool {
 }
 
 // imageHolders returns the nodes to ask for each image of the services: first those on which it has run, then the
-// managers. Nodes that are not up, or too old for the request, are left out.
+// managers. Nodes that are not up are left out.
 func imageHolders(v store.View) map[string][]*cluster.Node {
 	holders := map[string][]*cluster.Node{}
 	add := func(s *cluster.Service, n *cluster.Node) {
 		for _, image := range imagesOf(s) {
-			if n.Up() && n.SupportedFormat >= store.FormatFifth && !slices.Contains(holders[image], n) {
+			if n.Up() && !slices.Contains(holders[image], n) {
 				holders[image] = append(holders[image], n)
 			}
 		}

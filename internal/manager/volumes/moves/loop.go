@@ -74,7 +74,7 @@ func (l *Loop) work(v store.View) map[string]func(context.Context) {
 	}
 	for _, o := range store.LocalVolumes.List(v) {
 		n, c := v.Node(o.Home), o.CopyOn(o.Home)
-		if o.Copy == "" || o.Blocked() || !n.Up() || n.SupportedFormat < store.FormatSixth {
+		if o.Copy == "" || o.Blocked() || !n.Up() {
 			continue
 		}
 		if req := repair(v, o, c); req.Op != "" {
@@ -88,7 +88,7 @@ func (l *Loop) work(v store.View) map[string]func(context.Context) {
 // nil.
 func repair(v store.View, o *cluster.LocalVolume, c *cluster.VolumeCopy) datacall.Request {
 	req := datacall.Request{Volumes: []cluster.TransferVolume{{Name: o.Name}}, Copy: o.Copy, Keep: o.Kept}
-	req.Named = o.Kept && v.Node(o.Home).SupportedFormat >= store.FormatEighth && slot.Named(v, o)
+	req.Named = o.Kept && slot.Named(v, o)
 	switch {
 	case o.Missing(): // this finds it when its disk has been mounted
 		req.Op = datacall.Mark

@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -233,20 +232,6 @@ func TestAMoveOutlastsAFewLostConnections(t *testing.T) {
 			w.wantHome(home)
 		})
 	}
-}
-
-func TestAMoveNamesANodeThatNeedsAnUpgrade(t *testing.T) {
-	simulate(t, func(w *world) {
-		old := *w.View().Node("b")
-		old.SupportedFormat = store.FormatFifth
-		w.Write(store.Nodes.Update(&old))
-		w.begin("move", cluster.FromNode, "a", "b")
-		w.run(time.Minute)
-		w.wantHome("a")
-		if err := store.Transfers.Get(w.View(), "move").Err; !strings.Contains(err, "b runs an earlier version") {
-			t.Errorf("the move ends with %q", err)
-		}
-	})
 }
 
 func TestTheSourceStaysUntilTheTaskServesAndCanBeChosenAgain(t *testing.T) {

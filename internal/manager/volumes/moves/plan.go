@@ -28,7 +28,7 @@ const (
 // Plan returns the writes and the time of the next check. services are those with named volumes or the label
 // skep.one-node. It leaves the ids of new transfers to newID.
 func Plan(now time.Time, v store.View, services []*cluster.Service, newID func() string) (reconcile.Todo, time.Time) {
-	if v.Format() < store.FormatFifth || v.Recovery() != nil {
+	if v.Recovery() != nil {
 		return nil, time.Time{}
 	}
 	services = slot.WithReplicaVolumes(v, services)

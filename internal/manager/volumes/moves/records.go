@@ -20,7 +20,7 @@ func (p *planner) recordUse(s *cluster.Service, t *cluster.Task) {
 			p.recordCopyUse(s, t, old, u.Target)
 			continue
 		}
-		// A node with an older skep reports no volumes, so the running task is the only sign of this one.
+		// Until the node reports the volume, the running task is the only sign of it.
 		if old == nil && u.Keep && t.Status.State == cluster.StateRunning && !p.written[u.Name] && slot.Owns(s, u.Name, nil) {
 			p.put(&cluster.LocalVolume{Name: u.Name, Home: t.NodeID, Service: s.Spec.Name, Kept: true})
 		}
@@ -123,7 +123,7 @@ func (p *planner) tidy(old *cluster.LocalVolume) {
 	if o.Hold != nil && !p.needsHold(o.Hold.By) {
 		o.Hold = nil
 	}
-	if p.v.Format() >= store.FormatSixth && !o.Blocked() {
+	if !o.Blocked() {
 		identify(o)
 	}
 	switch {

@@ -35,7 +35,7 @@ func Record(v store.View, n *cluster.Node, report nodeapi.VolumeReport) (todo re
 		old, o := v.EditVolume(name), v.EditVolume(name)
 		r, present := reported[name]
 		if c := o.CopyOn(n.ID); o.Home == n.ID && !o.Blocked() {
-			if c != nil && o.Kept && v.Format() >= store.FormatSixth {
+			if c != nil && o.Kept {
 				o.Copy = cmp.Or(o.Copy, c.ID)
 			}
 			// Only the removal of a kept volume by its name gives it up. Otherwise it is missing.
@@ -90,7 +90,7 @@ var (
 // runsReplica reports whether a node has or had a task of a replica. Any other node could attract that replica with a volume.
 func runsReplica(v store.View, n *cluster.Node, r *cluster.ReplicaMount) bool {
 	s := v.ServiceByName(r.Service)
-	return s != nil && v.Format() >= store.FormatSixth && slices.ContainsFunc(v.TasksOn(n.ID), func(t *cluster.Task) bool {
+	return s != nil && slices.ContainsFunc(v.TasksOn(n.ID), func(t *cluster.Task) bool {
 		return t.ServiceID == s.ID && t.Number() == r.Slot
 	})
 }

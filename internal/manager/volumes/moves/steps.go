@@ -102,22 +102,12 @@ func (r *run) prepare(ctx context.Context) error {
 		settled := func(n *cluster.Node) bool { return n.Up() || n.Down() }
 		return settled(v.Node(r.t.From)) && settled(v.Node(r.t.To)), nil
 	}, store.KindNode)
-	for _, step := range []func(context.Context) error{r.checkVersions, r.undoEarlier, r.check, r.copy, r.stopTasks, r.copyRest, r.commit} {
+	for _, step := range []func(context.Context) error{r.undoEarlier, r.check, r.copy, r.stopTasks, r.copyRest, r.commit} {
 		if err == nil {
 			err = step(ctx)
 		}
 	}
 	return err
-}
-
-// checkVersions returns an error if a node of a move cannot copy from node to node.
-func (r *run) checkVersions(context.Context) error {
-	for _, id := range r.nodes() {
-		if n := r.Store.View().Node(id); r.t.Source == cluster.FromNode && n.Up() && n.SupportedFormat < store.FormatSeventh {
-			return fmt.Errorf("node %s runs an earlier version of skep: upgrade it before you move this volume", n.Hostname())
-		}
-	}
-	return nil
 }
 
 // undoEarlier lets the tasks run again if a former leader has stopped them, since comparing the copy with its source may
@@ -335,9 +325,7 @@ func (r *run) commit(ctx context.Context) error {
 				o.Left = ""
 			}
 			o.Home, o.Awaited = t.To, false
-			if v.Format() >= store.FormatSixth {
-				changes = append(changes, identifyResult(v, t, volume, o)...)
-			}
+			changes = append(changes, identifyResult(v, t, volume, o)...)
 			changes = append(changes, store.PutVolume(o))
 		}
 		return next, changes, nil

@@ -19,8 +19,6 @@ import (
 // A pass has the changes since the manifest of the pass before. Before pass 0 the destination sends a manifest of what
 // it has, so an interrupted move continues with the data that has arrived.
 
-var errOldLeader = errors.New("the leader runs an earlier version of skep: upgrade the managers before you move this volume")
-
 // manifestPath returns the file for the manifest that a pass writes, and creates its directory.
 func (s *Server) manifestPath(req datacall.Request, pass int) (string, error) {
 	dir := filepath.Join(s.Volumes.TransferDir(req.Transfer), "manifests", req.Volumes[0].Name)
@@ -30,9 +28,6 @@ func (s *Server) manifestPath(req datacall.Request, pass int) (string, error) {
 // send sends one pass over the first volume of req to its peer. In a still pass (req.Still), no container writes to the
 // volume.
 func (s *Server) send(ctx context.Context, req datacall.Request, leader io.Writer) (reply datacall.Reply, err error) {
-	if req.Peer.NodeID == "" {
-		return reply, errOldLeader
-	}
 	name := req.Volumes[0].Name
 	data, err := s.Volumes.Data(name)
 	if err = cmp.Or(err, data.Immovable); err != nil {
@@ -104,9 +99,6 @@ func sendManifest(path string, peer io.Writer) error {
 
 // receive applies one pass of its peer to the incoming data of the first volume of req.
 func (s *Server) receive(ctx context.Context, req datacall.Request, leader io.Writer) error {
-	if req.Peer.NodeID == "" {
-		return errOldLeader
-	}
 	name := req.Volumes[0].Name
 	manifest, err := s.manifestPath(req, 0)
 	if err != nil {

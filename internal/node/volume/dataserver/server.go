@@ -161,7 +161,7 @@ func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader,
 }
 
 func unknown(op datacall.Op) error {
-	return fmt.Errorf("unknown request %q: does it run an older skep?", op)
+	return fmt.Errorf("unknown request %q", op)
 }
 
 func (s *Server) sizes(ctx context.Context, volumes []cluster.TransferVolume) (map[string]int64, error) {

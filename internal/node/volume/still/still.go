@@ -80,7 +80,7 @@ func (c *Copies) List(ctx context.Context, which Selection) (list []Copy) {
 			item.LastUsed = st.ModTime()
 		}
 		text, _ := os.ReadFile(mark)
-		if _, err := fmt.Sscan(string(text), &item.Space); err != nil { // it is incomplete, or from an older skep
+		if _, err := fmt.Sscan(string(text), &item.Space); err != nil { // it is incomplete
 			item.Space, _ = transfer.Measure(ctx, c.Point, dest, transfer.CanReflink(c.Root, dest)) // it may just be removed
 		}
 		list = append(list, item)
