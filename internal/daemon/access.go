@@ -50,7 +50,7 @@ func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *compone
 func (s *clients) serve(ctx context.Context, group *errgroup.Group, current *atomic.Pointer[Config], api *httpapi.Server) error {
 	c := current.Load()
 	api.Sockets, api.Authenticate, api.Audit = s.sockets, s.remote.Authenticate, s.audit.Record
-	api.Page = newPage(s, api.Log)
+	api.Page = swarmapi.Page(s.remote, s.group, swarmapi.SocketPair, api.Log)
 	api.Plugins = &authz.Plugins{Names: func() []string { return current.Load().AuthZ }, Call: api.Host.Plugins.Call}
 	api.TaskFiles = []string{filepath.Join(c.ExecRoot, "agent"), filepath.Join(c.DataRoot, "agent"), filepath.Join(c.DataRoot, "csi")}
 	group.Go(func() error { return s.remote.Run(ctx) })

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
 	"github.com/skep-dev/skep/internal/apiserver/access/remote"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/daemon/swarmapi"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/build"
 	"github.com/skep-dev/skep/internal/node/engine"
@@ -229,7 +230,7 @@ func (r *components) peerRoutes() []peerapi.Route {
 	return []peerapi.Route{
 		{Pattern: share.BlobRoute, Allow: r.share.AllowBlob, Serve: r.share.ServeBlob},
 		{Pattern: dataserver.PassRoute, Allow: r.data.AllowPass, Serve: r.data.ServePass},
-		{Pattern: "POST " + dashboardPath, Allow: r.allowDashboard, Serve: r.serveDashboard},
+		swarmapi.DashboardRoute(r.remote.Load),
 	}
 }
 

@@ -208,6 +208,15 @@ func (l *link) Storage(ctx context.Context, req nodeapi.StorageRequest) ([]clust
 	return n.Storage(ctx, req)
 }
 
+// DialDashboard connects to a manager on behalf of a client of the gateway.
+func (l *link) DialDashboard(ctx context.Context, client netip.AddrPort) (net.Conn, error) {
+	n := l.node.Load()
+	if n == nil {
+		return nil, errs.Unavailablef("the swarm is not open yet")
+	}
+	return swarmapi.DialDashboard(ctx, n, client)
+}
+
 // AskAboutImages sends a question about images to the leader.
 func (l *link) AskAboutImages(ctx context.Context, q nodeapi.ImageQuery) (nodeapi.ImageAnswer, error) {
 	n := l.node.Load()

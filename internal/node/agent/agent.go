@@ -69,6 +69,8 @@ type Config struct {
 	PortOwner func(port uint16) string
 	// Gateway serves the tasks of the gateway. If it is nil, they fail.
 	Gateway Gateway
+	// Sockets are those of the containers. If it is nil, the kernel is asked.
+	Sockets Sockets
 	// Sealed stores the seals across restarts. If it is nil, only the agent knows them.
 	Sealed Sealed
 	// Chown sets the owner of the file of a secret or config. If it is nil, os.Chown is used.
@@ -132,6 +134,9 @@ type assignment struct {
 func New(cfg Config) *Agent {
 	if cfg.Chown == nil {
 		cfg.Chown = os.Chown
+	}
+	if cfg.Sockets == nil {
+		cfg.Sockets = kernelSockets{}
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)

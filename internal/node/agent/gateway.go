@@ -39,7 +39,7 @@ func (r *stepRun) awaitGateway(ctx context.Context, c Container) (Container, err
 		st.Message = "starting: it does not listen yet"
 	})
 	settings, err := cluster.GatewaySettingsIn(r.task.Spec)
-	for err == nil && c.running() && !listensItself(c.PID, settings.HTTPPort, settings.HTTPSPort) {
+	for err == nil && c.running() && !r.a.cfg.Sockets.ListensItself(c.PID, settings.HTTPPort, settings.HTTPSPort) {
 		select {
 		case <-time.After(gatewayPoll):
 			c, err = r.a.cfg.Runtime.Inspect(ctx, r.ref())

@@ -26,12 +26,12 @@ const (
 // awaitListener waits until the container's process listens on the ports, listenWait has passed, or its
 // sockets cannot be read. A process starts well before it listens, so the first connections to a new task
 // would otherwise be refused.
-func awaitListener(ctx context.Context, pid int, ports []uint32) {
+func awaitListener(ctx context.Context, sockets Sockets, pid int, ports []uint32) {
 	if len(ports) == 0 || pid <= 0 {
 		return
 	}
 	await(ctx, listenWait, func() bool {
-		open, err := listening(pid)
+		open, err := sockets.Listening(pid)
 		return err != nil || !slices.ContainsFunc(ports, func(p uint32) bool { _, is := open[p]; return !is })
 	})
 }
@@ -40,25 +40,25 @@ func awaitListener(ctx context.Context, pid int, ports []uint32) {
 func (r *stepRun) awaitPorts(ctx context.Context, c Container) (Container, error) {
 	if r.task.TakesOver {
 		// Any port ends this wait, because routes may name ports that the program never opens.
-		await(ctx, takeoverWait, func() bool { return !tcptable.Unreachable(c.PID) })
+		await(ctx, takeoverWait, func() bool { return !r.a.cfg.Sockets.Unreachable(c.PID) })
 		var err error
 		if c, err = r.a.cfg.Runtime.Inspect(ctx, r.ref()); err != nil || ctx.Err() != nil {
 			return c, cmp.Or(err, ctx.Err())
 		}
 	}
-	awaitListener(ctx, c.PID, r.task.TCPPorts)
+	awaitListener(ctx, r.a.cfg.Sockets, c.PID, r.task.TCPPorts)
 	return c, nil
 }
 
 // awaitAccepted waits until the container's accept queues are empty, acceptWait has passed, or its sockets
 // cannot be read. Most processes close their listeners on the stop signal, and the kernel then resets the
 // queued connections.
-func awaitAccepted(ctx context.Context, pid int) {
+func awaitAccepted(ctx context.Context, sockets Sockets, pid int) {
 	if pid <= 0 {
 		return
 	}
 	await(ctx, acceptWait, func() bool {
-		open, err := listening(pid)
+		open, err := sockets.Listening(pid)
 		return err != nil || !slices.ContainsFunc(slices.Collect(maps.Values(open)), func(waiting int) bool { return waiting > 0 })
 	})
 }
@@ -100,6 +100,6 @@ func (a *Agent) drainAcceptQueue(ctx context.Context, t *nodeapi.WantedTask, pid
 	})
 	a.mu.Unlock()
 	if balanced {
-		awaitAccepted(ctx, pid)
+		awaitAccepted(ctx, a.cfg.Sockets, pid)
 	}
 }

@@ -25,7 +25,7 @@ func TestListeningReportsOpenPorts(t *testing.T) {
 		t.Errorf("%d connections wait", n)
 	}
 	// It is open already: this returns at once, else the test hangs for listenWait.
-	awaitListener(t.Context(), os.Getpid(), []uint32{port})
+	awaitListener(t.Context(), kernelSockets{}, os.Getpid(), []uint32{port})
 	c, err := net.Dial("tcp4", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)

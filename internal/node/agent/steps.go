@@ -442,7 +442,7 @@ func (r *stepRun) watch(ctx context.Context) outcome {
 		}
 		if c.PID != servingPID && c.serving() {
 			if c.Health == "" {
-				awaitListener(ctx, c.PID, r.task.TCPPorts)
+				awaitListener(ctx, r.a.cfg.Sockets, c.PID, r.task.TCPPorts)
 			}
 			servingPID = c.PID
 		}

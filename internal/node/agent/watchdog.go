@@ -56,7 +56,7 @@ func (r *stepRun) awaitGatewayFault(ctx context.Context) string {
 		if len(r.a.cfg.Health.Details(health.Removed)) > 0 { // a closed port sends clients to another node
 			return "this node was removed from the swarm"
 		}
-		for misses, idle := 1, 0; missesPing(ctx, settings.HTTPPort); misses++ {
+		for misses, idle := 1, 0; r.a.cfg.Sockets.MissesPing(ctx, settings.HTTPPort); misses++ {
 			c, err := r.a.cfg.Runtime.Inspect(ctx, r.ref())
 			if idle++; err != nil || c.State != container.StatePaused && isBusy(c.PID) {
 				idle = 0

@@ -1,4 +1,4 @@
-package daemon
+package swarmapi
 
 import (
 	"context"
@@ -25,6 +25,7 @@ import (
 type pages struct {
 	remote *remote.Server
 	group  *listeners.Group
+	pipe   Pipe
 
 	mu      sync.Mutex
 	clients map[string]*pageClient // by user and address
@@ -39,10 +40,10 @@ type pageClient struct {
 // maxPageClients is the number of clients above which those without requests are closed.
 const maxPageClients = 64
 
-// newPage returns the handler of the web page on the network.
-func newPage(s *clients, log *slog.Logger) http.Handler {
-	p := &pages{remote: s.remote, group: s.group, clients: map[string]*pageClient{}}
-	return dashboard.New(dashboard.Config{Authenticate: p.authenticate, Sessions: s.remote, Compose: reader.Read, Log: log.With("component", "dashboard")})
+// Page returns the handler of the web page on the network.
+func Page(server *remote.Server, group *listeners.Group, pipe Pipe, log *slog.Logger) http.Handler {
+	p := &pages{remote: server, group: group, pipe: pipe, clients: map[string]*pageClient{}}
+	return dashboard.New(dashboard.Config{Authenticate: p.authenticate, Sessions: server, Compose: reader.Read, Log: log.With("component", "dashboard")})
 }
 
 func (p *pages) authenticate(r *http.Request) (dashboard.Session, error) {
@@ -94,8 +95,21 @@ func (p *pages) closeUnused() {
 }
 
 func (p *pages) connect(peer access.Peer) (*pageClient, error) {
-	l := &pairListener{inbound.NewListener("dashboard")}
-	api, err := client.New(client.WithHost("unix://dashboard"), client.WithDialContext(l.dial))
+	l := inbound.NewListener("dashboard")
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		near, far, err := p.pipe()
+		if err != nil {
+			return nil, err
+		}
+		if err := l.Offer(ctx, far); err != nil {
+			near.Close()
+			far.Close()
+			return nil, err
+		}
+		return near, nil
+	}
+
+	api, err := client.New(client.WithHost("unix://dashboard"), client.WithDialContext(dial))
 	if err != nil {
 		return nil, err
 	}
@@ -103,15 +117,17 @@ func (p *pages) connect(peer access.Peer) (*pageClient, error) {
 	return &pageClient{APIClient: api, close: func() error { return errors.Join(api.Close(), member.Close()) }}, nil
 }
 
-// pairListener accepts connections from this process. They are pairs of sockets, because a stream of the API
-// closes one direction before the other.
-type pairListener struct{ *inbound.Listener }
+// Pipe returns the ends of a connection within this process. They must have the method CloseWrite, because a stream of
+// the API closes one direction before the other.
+type Pipe func() (near, far net.Conn, err error)
 
-func (l *pairListener) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+// SocketPair is the Pipe of a real daemon.
+func SocketPair() (near, far net.Conn, err error) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+
 	var ends [2]net.Conn
 	for i, fd := range fds {
 		f := os.NewFile(uintptr(fd), "dashboard")
@@ -120,14 +136,13 @@ func (l *pairListener) dial(ctx context.Context, _, _ string) (net.Conn, error) 
 		ends[i] = c
 	}
 	if err == nil {
-		if err = l.Offer(ctx, ends[0]); err == nil {
-			return ends[1], nil
-		}
+		return ends[0], ends[1], nil
 	}
+
 	for _, c := range ends {
 		if c != nil {
 			c.Close()
 		}
 	}
-	return nil, err
+	return nil, nil, err
 }
