@@ -147,7 +147,8 @@ type Node struct {
 	Rival string `json:",omitempty"`
 	// CertificateEnds is the latest expiry of the certificates that the node has used.
 	CertificateEnds time.Time `json:",omitzero"`
-	// SupportedFormat is the newest format of the replicated state that the node supports.
+	// SupportedFormat is the newest format of the replicated state that the node supports. It is zero until the
+	// node has connected.
 	SupportedFormat uint32 `json:"Reads,omitempty"`
 	// Manager is set for members of the Raft group.
 	Manager *Manager
@@ -162,17 +163,16 @@ type Node struct {
 	// ESP is the public key for IPsec with this host. It is empty if the host does not support
 	// IPsec. See package node/network/ipsec.
 	ESP []byte `json:",omitempty"`
-	// WireGuard is the public key by which encrypted networks reach this node if IPsec is unavailable. Nodes of
-	// 1.0.0 have none.
+	// WireGuard is the public key by which encrypted networks reach this node if IPsec is unavailable.
 	WireGuard []byte `json:",omitempty"`
 	// Tunnel is the node's WireGuard endpoint if the swarm has an underlay.
 	Tunnel Tunnel `json:",omitzero"`
 	// HostSubnets are the host's own addresses, their subnets, its routes and its name servers, as far as they
-	// overlap the swarm's address pools. Automatic subnets avoid them. Nodes of 1.0.0 report none.
+	// overlap the swarm's address pools. Automatic subnets avoid them.
 	HostSubnets []netip.Prefix `json:",omitempty"`
 	// PublicAddrs are the addresses of the host's interfaces that are not private. Sealed stacks do not reach them.
 	PublicAddrs []netip.Addr `json:",omitempty"`
-	// Disk is what the node has last said of its disk. Nodes of 1.0.0 say nothing.
+	// Disk is what the node has last said of its disk.
 	Disk DiskState `json:",omitzero"`
 	// Addrs has the node's own address in the ingress network, by network id. The allocator writes
 	// it.
@@ -344,8 +344,7 @@ type Network struct {
 	Gateway netip.Addr
 	More    []Subnet `json:",omitempty"` // other subnets; see Subnets
 	// Sizes are the subnets for which the user gave only a size, such as 0.0.0.0/24 or
-	// ::/64. They are not in Spec, because a manager of an earlier release would assign them
-	// as they are written. It assigns subnets of the default size instead.
+	// ::/64. They are not in Spec, whose subnets are assigned as they are written.
 	Sizes []netip.Prefix `json:",omitempty"`
 	// Reserved are addresses that are only assigned on request, by the names that users gave them.
 	Reserved map[string]netip.Addr `json:",omitempty"`

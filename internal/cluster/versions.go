@@ -11,4 +11,10 @@ const (
 )
 
 // TooOld reports whether the node last connected with a release before PreviousRelease.
-func (n *Node) TooOld() bool { return n.SupportedFormat != 0 && n.SupportedFormat < PreviousFormat }
+func (n *Node) TooOld() bool { return n.ReadsBelow(PreviousFormat) }
+
+// ReadsBelow reports whether the node last connected with a release that does not read a format. It is false for a node
+// that has never connected.
+func (n *Node) ReadsBelow(format uint32) bool {
+	return n.SupportedFormat != 0 && n.SupportedFormat < format
+}

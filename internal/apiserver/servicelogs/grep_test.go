@@ -15,14 +15,14 @@ import (
 
 func TestGrepSelectsTheLastMatches(t *testing.T) {
 	for _, c := range []struct {
-		old, follow bool
-		task        string
-		sent        int
-	}{{sent: 2}, {follow: true, sent: 2}, {task: "t1", sent: 2}, {task: "t1", follow: true, sent: 2}, {old: true, sent: 6}} {
+		follow bool
+		task   string
+		sent   int
+	}{{sent: 2}, {follow: true, sent: 2}, {task: "t1", sent: 2}, {task: "t1", follow: true, sent: 2}} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeSwarm{
 				tasks: func() []swarm.Task { return []swarm.Task{task("t1", "n1", swarm.TaskStateRunning)} },
-				nodes: map[string]*fakeEngine{"n1": {old: c.old, lines: map[string][]string{"t1": {"e1\n", "e2\n", "a\n", "e3\n", "b\n", "c\n"}}}},
+				nodes: map[string]*fakeEngine{"n1": {lines: map[string][]string{"t1": {"e1\n", "e2\n", "a\n", "e3\n", "b\n", "c\n"}}}},
 			}
 			ctx, cancel := context.WithCancel(t.Context())
 			got, done := "", make(chan error)

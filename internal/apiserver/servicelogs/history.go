@@ -102,8 +102,8 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 				// Skip the entries of tasks that are read above, and those with a malformed task id.
 				return listed[e.TaskID] || !taskID.MatchString(e.TaskID) || yield(e) == nil
 			})
-			// A node that is gone may never have had a task of the service, and one of 1.0.0 keeps no logs.
-			if err != nil && !errdefs.IsUnavailable(err) && !errdefs.IsNotImplemented(err) {
+			// A node that is gone may never have had a task of the service.
+			if err != nil && !errdefs.IsUnavailable(err) {
 				mu.Lock()
 				defer mu.Unlock()
 				missing[n.ID] = true

@@ -30,7 +30,7 @@ func TestKeptLogsAreMergedByTime(t *testing.T) {
 	}
 	f := &fakeSwarm{
 		tasks: func() []swarm.Task { return []swarm.Task{task("listed", "n1", swarm.TaskStateFailed)} },
-		nodes: map[string]*fakeEngine{"n1": {kept: kept}, "old": {old: true}, "unreachable": nil},
+		nodes: map[string]*fakeEngine{"n1": {kept: kept}, "unreachable": nil},
 	}
 	for want, opts := range map[string]Options{
 		"a1 b2 b3 a4 c5 listed6 c7 ": {LogsOptions: engine.LogsOptions{Tail: -1}},

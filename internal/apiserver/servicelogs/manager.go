@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -75,8 +74,7 @@ type Reader struct {
 // an unreachable node is resumed where it stopped. Without Follow, the error names the nodes that did not
 // answer.
 func (r *Reader) Logs(ctx context.Context, service, task string, opts Options, head func(tty bool), yield func(Entry) error) error {
-	pattern, err := compile(opts.Grep)
-	if err != nil {
+	if _, err := compile(opts.Grep); err != nil {
 		return err
 	}
 	sel, tty, err := r.find(ctx, service, task)
@@ -86,7 +84,7 @@ func (r *Reader) Logs(ctx context.Context, service, task string, opts Options, h
 	head(tty)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	read := &reading{Reader: r, opts: opts, pattern: pattern, entries: make(chan Entry), begun: map[string]bool{}, until: map[string]time.Time{}}
+	read := &reading{Reader: r, opts: opts, entries: make(chan Entry), begun: map[string]bool{}, until: map[string]time.Time{}}
 	for id := range sel["service"] { // one id for a service, none for a task
 		if err := read.history(ctx, id, yield); err != nil || !opts.Follow {
 			return err
@@ -133,7 +131,6 @@ func (r *Reader) find(ctx context.Context, service, task string) (sel map[string
 type reading struct {
 	*Reader
 	opts    Options
-	pattern *regexp.Regexp // opts.Grep; nil if that is empty
 	entries chan Entry
 	begun   map[string]bool      // the tasks whose logs are being read or were read to their end
 	until   map[string]time.Time // by task, the time of the last entry that history has read
@@ -281,27 +278,19 @@ func (r *reading) request(t swarm.Task) Request {
 
 // readStream reads one stream until it ends or send returns false, and returns the time of the last entry.
 func (r *reading) readStream(ctx context.Context, t swarm.Task, req Request, send func(Entry) bool) (last time.Time, err error) {
-	kind, pattern := Kind, r.pattern // the manager matches too, because a node of 1.0.0 ignores Grep
-	// A task without an ID stands for the node's kept logs. Nodes that have those also apply Grep.
-	if t.ID == "" {
-		kind, pattern = KindKept, nil
+	kind := Kind
+	if t.ID == "" { // a task without an ID stands for the node's kept logs
+		kind = KindKept
 	}
 	frames, err := r.Nodes.Open(ctx, t.NodeID, kind, req)
 	if err != nil {
 		return last, err
 	}
 	defer frames.Close()
-	matches := matcher{pattern: pattern, yield: func(e Entry) error {
-		if !send(e) {
-			return context.Canceled
-		}
-		return nil
-	}}
 	for {
 		data, err := frames.Next()
 		switch {
 		case errors.Is(err, io.EOF), errdefs.IsNotFound(err):
-			_ = matches.flush() // it only fails if send returns false
 			return last, nil
 		case err != nil:
 			return last, err
@@ -311,7 +300,7 @@ func (r *reading) readStream(ctx context.Context, t swarm.Task, req Request, sen
 			return last, err
 		}
 		last, e.NodeID, e.ServiceID, e.TaskID = e.Time, t.NodeID, t.ServiceID, cmp.Or(t.ID, e.TaskID)
-		if matches.add(e) != nil {
+		if !send(e) {
 			return last, nil
 		}
 	}

@@ -28,8 +28,7 @@ type Request struct {
 	Stdout, Stderr, Follow bool
 	Tail                   int
 	Since, Until           time.Time
-	// Grep selects lines. If GrepTail is positive, it is the number of last matches, and Tail asks for all lines: a node
-	// of 1.0.0 ignores both fields, and the manager needs all its lines to search them.
+	// Grep selects lines. If GrepTail is positive, it is the number of last matches, and Tail asks for all lines.
 	Grep     string
 	GrepTail int
 }

@@ -78,12 +78,6 @@ func (f *fakeSwarm) Open(ctx context.Context, node, kind string, req any) (Frame
 	if e == nil {
 		return nil, errs.Unavailablef("node %s is not available", node)
 	}
-	if r := req.(Request); e.old && kind == KindKept {
-		return nil, errs.NotImplementedf("this node cannot answer %q", kind)
-	} else if e.old {
-		r.Grep, r.GrepTail = "", 0
-		req = r
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	fr := &fakeFrames{data: make(chan []byte), err: make(chan error, 1), stop: cancel}
 	go func() {
@@ -145,7 +139,6 @@ type fakeEngine struct {
 	write func() // called when it fails, if it is set
 	attrs map[string]string
 	kept  *keptlog.Store
-	old   bool          // it runs 1.0.0
 	more  chan struct{} // when it follows: closed when the container ends
 }
 

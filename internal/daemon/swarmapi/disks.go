@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -67,8 +66,6 @@ func (s swarmDisks) ask(ctx context.Context, n *cluster.Node, q nodeapi.DiskQuer
 	}
 	raw, err := opener(s).Ask(ctx, n.ID, nodeapi.KindDisk, q)
 	switch {
-	case errdefs.IsNotImplemented(err):
-		return d, errors.New("it runs an older skep")
 	case err != nil && ctx.Err() != nil:
 		return d, errors.New("it does not answer in time")
 	case err != nil:

@@ -26,7 +26,7 @@ func (t taskNodes) Find(ctx context.Context, ref string) (skepapi.TaskContainer,
 		return skepapi.TaskContainer{}, errs.NotFoundf("No such container: %s", ref)
 	}
 	found, err := c.Tasks.Container(ctx, ref)
-	if errdefs.IsNotImplemented(err) || errdefs.IsUnavailable(err) || errdefs.IsDeadlineExceeded(err) { // the leader runs an earlier version, or there is none
+	if errdefs.IsUnavailable(err) || errdefs.IsDeadlineExceeded(err) { // there is no leader
 		err = errs.NotFoundf("No such container: %s", ref)
 	}
 	if found.NodeID == t.node.NodeID() {

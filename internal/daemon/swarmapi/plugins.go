@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -89,10 +87,7 @@ func (s swarmPlugins) ask(ctx context.Context, n *cluster.Node) (states []skepap
 	ctx, cancel := context.WithTimeout(ctx, pluginsTime)
 	defer cancel()
 	raw, err := opener(s).Ask(ctx, n.ID, nodeapi.KindPlugins, struct{}{})
-	switch {
-	case errdefs.IsNotImplemented(err):
-		return nil, errors.New("it runs an older skep")
-	case err != nil:
+	if err != nil {
 		return nil, err
 	}
 	err = json.Unmarshal(raw, &states)

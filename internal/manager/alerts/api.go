@@ -6,12 +6,10 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/alerts/notify"
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"
 	"github.com/skep-dev/skep/internal/manager/alerts/timeline"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
@@ -43,16 +41,6 @@ func New(t *calls.Table, source problems.Source, sender *notify.Sender) *API {
 // none is an empty request or answer.
 type none struct{}
 
-// edit is like calls.Table.Edit, but fails if the format of the state is too old for alerts.
-func (a *API) edit(ctx context.Context, f func(store.View) ([]store.Change, error)) error {
-	return a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		if v.Format() < store.FormatFifth {
-			return nil, errs.Unavailablef("alerts need a newer skep on every manager")
-		}
-		return f(v)
-	})
-}
-
 // Alerts lists the present problems, the alerts of the last days and the mutes. It also answers without a leader.
 func (a *API) Alerts(ctx context.Context) (skepapi.AlertList, error) {
 	return calls.Ask(ctx, a.calls, "alerts", none{}, a.alerts)
@@ -78,9 +66,5 @@ func (a *API) Timeline(ctx context.Context, q skepapi.TimelineQuery) ([]cluster.
 }
 
 func (a *API) timeline(_ context.Context, q skepapi.TimelineQuery) ([]cluster.Happening, error) {
-	v := a.calls.Store.View()
-	if v.Format() < store.FormatEighth {
-		return nil, errs.NotImplementedf("the timeline needs skep 1.3 or later on every manager")
-	}
-	return timeline.List(v, q), nil
+	return timeline.List(a.calls.Store.View(), q), nil
 }

@@ -77,7 +77,7 @@ func (a *API) updateReceiver(ctx context.Context, u receiverUpdate) (skepapi.Rec
 
 // writeReceiver validates and stores the spec that specIn returns for the current state.
 func (a *API) writeReceiver(ctx context.Context, specIn func(store.View) (cluster.ReceiverSpec, error)) (status skepapi.ReceiverStatus, err error) {
-	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		spec, err := specIn(v)
 		// The ClientRights value only serves to validate the names of the stacks.
 		if err := cmp.Or(err, send.Check(&spec), cluster.ClientRights{Role: cluster.RoleRead, Stacks: spec.Stacks}.Validate()); err != nil {
@@ -108,7 +108,7 @@ func (a *API) RemoveReceiver(ctx context.Context, name string) error {
 }
 
 func (a *API) removeReceiver(ctx context.Context, name string) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		r, err := findReceiver(v, name)
 		if err != nil {
 			return nil, err

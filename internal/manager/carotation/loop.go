@@ -36,9 +36,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		Plan: func(now time.Time) (todo reconcile.Todo, again time.Time) {
 			v := l.Store.View()
 			put := func(c *cluster.Cluster) {
-				if v.Format() >= store.FormatSecond { // older managers would drop SpecVersion, which marks the last update by a user
-					c.SpecVersion = v.Cluster().UserVersion()
-				}
+				c.SpecVersion = v.Cluster().UserVersion()
 				todo.Add(store.PutCluster(c))
 			}
 			if c := Plan(v, l.Issuer, l.Token); c != nil {

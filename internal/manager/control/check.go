@@ -33,14 +33,9 @@ func (a *Proposals) Check(ctx context.Context, p skepapi.Proposal) error {
 	return err
 }
 
-// MissingVolumes returns the named volumes of the proposed services that no node has reported. It returns none while a
-// node is too old to report its volumes.
+// MissingVolumes returns the named volumes of the proposed services that no node has reported.
 func (a *Proposals) MissingVolumes(p skepapi.Proposal) (missing []string) {
 	v := a.store.View()
-	isOld := func(n *cluster.Node) bool { return n.Description != nil && n.SupportedFormat < store.FormatFifth }
-	if v.Format() < store.FormatFifth || slices.ContainsFunc(v.Nodes(), isOld) {
-		return nil
-	}
 	for _, s := range p.Services {
 		for _, m := range cluster.NamedVolumes(&s.Spec) {
 			if cluster.ValidVolumeName(m.Source) && v.LocalVolume(m.Source) == nil { // a name with a template is not valid

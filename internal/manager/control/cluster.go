@@ -132,12 +132,6 @@ func (a *Swarm) updated(ctx context.Context, v store.View, r updateSwarm) (*clus
 	if spec.Labels[labels.Underlay] != c.Spec.Labels[labels.Underlay] {
 		return nil, invalid("the label %s stays as it was when the swarm was made: %q", labels.Underlay, c.Spec.Labels[labels.Underlay])
 	}
-	if (spec.EncryptionConfig.AutoLockManagers || len(spec.CAConfig.ExternalCAs) > 0) && v.Format() < store.FormatSecond {
-		return nil, errs.Unavailablef("autolock and external CAs need a newer skep on every manager")
-	}
-	if spec.Labels[labels.KeepData] != c.Spec.Labels[labels.KeepData] && v.Format() < store.FormatFifth {
-		return nil, errs.Unavailablef("--keep-data needs a newer skep on every manager")
-	}
 	spec.CAConfig.ExternalCAs = withDefaultRoot(c.RootCA.Cert, spec.CAConfig.ExternalCAs)
 	root, err := a.nextRoot(ctx, spec.CAConfig)
 	if err != nil {
@@ -308,7 +302,7 @@ func Bootstrap(f Founding) ([]store.Change, error) {
 		Role:            swarm.NodeRoleManager,
 		Description:     f.Description,
 		HostSubnets:     c.InPools(f.HostSubnets),
-		SupportedFormat: store.Format, // also set by its session, but a rotation of the root may come first
+		SupportedFormat: store.Format,
 		Manager:         &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
 		Status:          cluster.NodeStatus{State: swarm.NodeStateUnknown},
 	}
@@ -396,9 +390,10 @@ func Restored(v store.View, formerID string, f Founding, now time.Time) []store.
 	spec.Role = swarm.NodeRoleManager
 	return append(out, store.Nodes.Create(&cluster.Node{
 		ID: f.NodeID, Spec: &spec, Role: swarm.NodeRoleManager, Description: f.Description,
-		HostSubnets: v.Cluster().InPools(f.HostSubnets),
-		Manager:     &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
-		Status:      cluster.NodeStatus{State: swarm.NodeStateUnknown},
+		HostSubnets:     v.Cluster().InPools(f.HostSubnets),
+		SupportedFormat: store.Format,
+		Manager:         &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
+		Status:          cluster.NodeStatus{State: swarm.NodeStateUnknown},
 	}))
 }
 

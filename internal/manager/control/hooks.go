@@ -7,7 +7,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -21,14 +20,10 @@ func (d *draft) checkHooks() {
 	switch {
 	case o.HookOnCreate && o.HookPre == nil:
 		d.add(invalid("the label %s has no effect without %s (--pre-update)", labels.HookOnCreate, labels.HookPre))
-	case o.HookOnCreate && d.v.Format() < store.FormatSeventh:
-		d.add(errs.Unavailablef("the label %s needs a newer skep on every manager", labels.HookOnCreate))
 	case o.HookPre == nil && o.HookPost == nil:
 		if o.HookTimeout > 0 {
 			d.add(invalid("the label %s has no effect without %s (--pre-update) or %s (--post-update)", labels.HookTimeout, labels.HookPre, labels.HookPost))
 		}
-	case d.v.Format() < store.FormatThird:
-		d.add(errs.Unavailablef("a command before or after updates needs a newer skep on every manager"))
 	case cluster.Job(d.spec) || slot.ScheduleIn(d.spec) != nil:
 		d.add(invalid("a job or a service with a schedule cannot have a command before or after updates (%s, %s)", labels.HookPre, labels.HookPost))
 	}

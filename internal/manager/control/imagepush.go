@@ -21,10 +21,10 @@ type imagePushed struct {
 // ImagePushed makes the services that follow an image look for a new version now. Without a tag, image means
 // all tags of the repository. It returns the names of the services. Unless rights is nil, only the client's count.
 func (a *Services) ImagePushed(ctx context.Context, image string, rights *cluster.ClientRights) ([]string, error) {
-	if rights != nil && rights.Scoped() { // a leader before 1.2 would ignore the rights
-		return calls.Ask(ctx, a.calls, "service.pushed.own", imagePushed{image, rights}, a.pushed)
+	if rights != nil && !rights.Scoped() {
+		rights = nil
 	}
-	return calls.Ask(ctx, a.calls, "service.pushed", imagePushed{Image: image}, a.pushed)
+	return calls.Ask(ctx, a.calls, "service.pushed", imagePushed{image, rights}, a.pushed)
 }
 
 func (a *Services) pushed(ctx context.Context, r imagePushed) (names []string, err error) {

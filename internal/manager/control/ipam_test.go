@@ -78,7 +78,7 @@ func TestAddressesOfANetwork(t *testing.T) {
 	if c := n.IPAM.Config; c[0].AuxAddress["host"].String() != "10.1.0.9" || c[1].IPRange.String() != "10.2.0.128/25" || c[1].Gateway.String() != "10.2.0.7" {
 		t.Errorf("%+v", c)
 	}
-	// A manager of an earlier release would assign a subnet 0.0.0.0/22 of the spec as it is.
+	// The allocator would assign a subnet 0.0.0.0/22 of the spec as it is.
 	sized := s.store.View().NetworkByName("n11")
 	if c := sized.Spec.IPAMOptions.Configs; len(c) != 1 || c[0].Subnet.String() != "10.3.0.0/24" || fmt.Sprint(sized.Sizes) != "[0.0.0.0/22 0.0.0.0/22 ::/80]" {
 		t.Errorf("unexpected IPAM configs %+v or requested sizes %v", c, sized.Sizes)

@@ -3,9 +3,6 @@ package control
 import (
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -24,12 +21,6 @@ func (d *draft) checkOwnLabels() {
 	}
 	if err := labels.Check(labels.Task, containerLabels(d.spec), containerLabels(&old)); err != nil {
 		d.add(invalid("%v", err))
-	}
-	if _, has := d.spec.Labels[labels.HTTPLogin]; has && d.v.Format() < store.FormatFourth {
-		d.add(errs.Unavailablef("the label %s (--http-login) needs a newer skep on every manager: an older one would admit all clients", labels.HTTPLogin))
-	}
-	if cluster.UsesProjectFiles(d.spec) && d.v.Format() < store.FormatSeventh {
-		d.add(errs.Unavailablef("the files and folders of a Compose project need skep 1.2 or later on every manager"))
 	}
 	d.checkDataLabels()
 	checkDatabases(d)

@@ -122,11 +122,6 @@ func (a *Networks) create(ctx context.Context, r network.CreateRequest) (string,
 		Internal:            r.Internal, Attachable: r.Attachable, Ingress: r.Ingress, IPAMOptions: ipam, Scope: "swarm",
 		IPv6Enabled: wantsIPv6(&r), ConfigFrom: r.ConfigFrom,
 	}}
-	needsNewFormat := !n.Overlay() || n.Spec.IPv6Enabled || n.Encrypted() || len(n.Reserved)+len(sizes) > 0 ||
-		ipam != nil && len(ipam.Configs) > 1 || n.Plugin() != ""
-	if needsNewFormat && v.Format() < store.FormatSecond {
-		return "", errs.Unavailablef("networks with IPv6, several subnets, subnets given by their size, reserved addresses, encryption, another driver or another IPAM driver need a newer skep on every manager")
-	}
 	err = a.calls.Propose(ctx, store.Networks.Create(n))
 	if errdefs.IsAlreadyExists(err) {
 		return "", errs.Conflictf("network with name %s already exists", r.Name)

@@ -69,6 +69,9 @@ func (a *Nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
 // confirm that other hosts are up.
 func showNode(n *cluster.Node, members map[string]raftlog.Member, leads bool, diskError string) swarm.Node {
 	out := nodeAPI(n, members)
+	if n.TooOld() && !n.Down() {
+		out.Status.Message = "skep is older than " + cluster.PreviousRelease + ": finish the upgrade"
+	}
 	if diskError != "" && !n.Down() {
 		out.Status.Message = diskError
 		if m := out.ManagerStatus; m != nil && !m.Leader { // it does not count towards the quorum
@@ -96,6 +99,12 @@ func (a *Nodes) Counts() (nodes, managers int) {
 		}
 	}
 	return nodes, managers
+}
+
+// RequireUpgraded returns an error unless all nodes run this release; see store.RequireFormat. It reads this manager's
+// own state.
+func (a *Nodes) RequireUpgraded(what string) error {
+	return store.RequireFormat(a.store.View(), store.Format, what)
 }
 
 func (a *Nodes) members() map[string]raftlog.Member {
@@ -231,9 +240,7 @@ func (a *Nodes) remove(ctx context.Context, r removeNode) (none, error) {
 		}
 		c := *v.Cluster()
 		forgetNode(&c, n, time.Now())
-		if v.Format() >= store.FormatSecond { // older managers would drop SpecVersion, which marks the last update by a user
-			c.SpecVersion = c.UserVersion()
-		}
+		c.SpecVersion = c.UserVersion()
 		return []store.Change{store.Nodes.Delete(n), store.PutCluster(&c)}, nil
 	})
 }
@@ -275,7 +282,5 @@ func forgetNode(c *cluster.Cluster, n *cluster.Node, now time.Time) {
 		}
 	}
 	c.RemovedNodes = expiries
-	if c.Format >= store.FormatSecond { // older managers would drop Gossip.Stale; package dispatch sets it later
-		c.Gossip.Stale = true // replace the gossip key, which the removed node knows
-	}
+	c.Gossip.Stale = true // replace the gossip key, which the removed node knows
 }

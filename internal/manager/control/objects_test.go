@@ -70,35 +70,22 @@ func TestNodes(t *testing.T) {
 }
 
 // TestRemovedNodeLosesAccess checks that a node is refused until its own certificate ends, even if new ones
-// are shorter, and that the gossip key is replaced if all managers can do that.
+// are shorter, and that the gossip key is replaced.
 func TestRemovedNodeLosesAccess(t *testing.T) {
-	for format, stale := range map[uint32]bool{store.FormatFirst: false, store.Format: true} {
-		s := swarmIn(t, format)
-		ends := time.Now().Add(10 * s.store.View().Cluster().Spec.CAConfig.NodeCertExpiry)
-		s.propose(t, store.Nodes.Create(&cluster.Node{ID: "w1", Spec: &swarm.NodeSpec{Role: "worker"}, CertificateEnds: ends}))
-		if err := s.apis["m1"].Nodes.Remove(t.Context(), "w1", true); err != nil {
-			t.Fatal(err)
-		}
-		c := s.store.View().Cluster()
-		if c.Gossip.Stale != stale {
-			t.Errorf("format %d: the gossip key is stale: %t", format, c.Gossip.Stale)
-		}
-		if until := c.RemovedNodes["w1"]; format == store.Format && !until.Equal(ends) {
-			t.Errorf("the node is refused until %v, and its certificate ends at %v", until, ends)
-		}
-	}
-}
-
-func TestOlderManagersAreNamed(t *testing.T) {
 	s := newSwarm(t)
-	for name, manager := range map[string]*cluster.Manager{"manager2": {}, "worker1": nil} {
-		s.propose(t, store.Nodes.Create(&cluster.Node{
-			ID: "id-" + name, Spec: &swarm.NodeSpec{}, Manager: manager,
-			Description: &swarm.NodeDescription{Hostname: name}, SupportedFormat: store.Format - 1,
-		}))
+	ends := time.Now().Add(10 * s.store.View().Cluster().Spec.CAConfig.NodeCertExpiry)
+	s.propose(t, store.Nodes.Create(&cluster.Node{ID: "w1", Spec: &swarm.NodeSpec{Role: "worker"}, CertificateEnds: ends}))
+
+	if err := s.apis["m1"].Nodes.Remove(t.Context(), "w1", true); err != nil {
+		t.Fatal(err)
 	}
-	if got := s.apis["m1"].Nodes.Remarks(); len(got) != 1 || !strings.HasPrefix(got[0].Text, "manager manager2 runs an older skep") {
-		t.Errorf("remarks: %q", got)
+
+	c := s.store.View().Cluster()
+	if !c.Gossip.Stale {
+		t.Error("the gossip key is not stale")
+	}
+	if until := c.RemovedNodes["w1"]; !until.Equal(ends) {
+		t.Errorf("the node is refused until %v, and its certificate ends at %v", until, ends)
 	}
 }
 
@@ -423,10 +410,6 @@ func TestSecretsWithADriver(t *testing.T) {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
-	old := swarmIn(t, store.FormatSecond-1).apis["m1"]
-	if _, err := old.Secrets.Create(t.Context(), spec(func(*swarm.SecretSpec) {})); !errdefs.IsUnavailable(err) {
-		t.Errorf("secret with a driver while an older manager is present: %v, want unavailable", err)
-	}
 	id, err := a.Secrets.Create(t.Context(), spec(func(*swarm.SecretSpec) {}))
 	if err != nil {
 		t.Fatal(err)
@@ -454,25 +437,5 @@ func TestNamelessServicesGetNames(t *testing.T) {
 		if name := s.store.View().Service(created.ID).Spec.Name; checkName(name) != nil {
 			t.Errorf("the generated name %q is invalid", name)
 		}
-	}
-}
-
-// TestNewNetworkFeaturesNeedUpgradedManagers checks that new kinds of networks are refused until every
-// manager supports them.
-func TestNewNetworkFeaturesNeedUpgradedManagers(t *testing.T) {
-	old := swarmIn(t, store.FormatSecond-1).apis["m1"]
-	yes := true
-	for name, req := range map[string]network.CreateRequest{
-		"six": {EnableIPv6: &yes}, "sealed": {Options: map[string]string{"encrypted": ""}},
-		"two":  {IPAM: &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.8.0.0/24")}, {Subnet: netip.MustParsePrefix("10.9.0.0/24")}}}},
-		"kept": {IPAM: &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.8.0.0/24"), AuxAddress: map[string]netip.Addr{"me": netip.MustParseAddr("10.8.0.9")}}}}},
-	} {
-		req.Name, req.Driver = name, "overlay"
-		if _, err := old.Networks.Create(t.Context(), req); !errdefs.IsUnavailable(err) {
-			t.Errorf("network %s before all managers are upgraded: %v, want unavailable", name, err)
-		}
-	}
-	if _, err := old.Networks.Create(t.Context(), network.CreateRequest{Name: "plain", Driver: "overlay"}); err != nil {
-		t.Errorf("a network without new features: %v, want success", err)
 	}
 }

@@ -43,8 +43,6 @@ func (a *Services) run(ctx context.Context, r runCommand) (resp skepapi.RunRespo
 	switch {
 	case err != nil:
 		return resp, err
-	case v.Format() < store.FormatSeventh:
-		return resp, errs.Unavailablef("one-off commands need a newer skep on every manager")
 	case s.Options().HookOf != "" || cluster.IsGateway(s.Spec):
 		return resp, invalid("service %s is managed by skep, and runs no one-off commands", s.Spec.Name)
 	case r.Version != 0 && r.Version != s.Version:

@@ -8,7 +8,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/filters"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -72,9 +71,6 @@ func (p *Payloads[T, Spec, Shown]) create(ctx context.Context, spec Spec) (strin
 	}
 	if err := labels.Check(nounOf[p.noun.Name], secret.Labels, nil); err != nil {
 		return "", err
-	}
-	if secret.Driver != nil && p.store.View().Format() < store.FormatSecond {
-		return "", errs.Unavailablef("secrets with a driver need a newer skep on every manager")
 	}
 	if err := checkCertificate(secret); err != nil {
 		return "", err

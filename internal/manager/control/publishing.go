@@ -7,7 +7,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -17,9 +16,6 @@ func (d *draft) checkPublishing() {
 	p, err := cluster.PublishingOf(d.spec.Labels)
 	if err != nil || p == nil { // another rule reports invalid labels
 		return
-	}
-	if d.v.Format() < store.FormatSecond {
-		d.add(errs.Unavailablef("labels for published ports need a newer skep on every manager"))
 	}
 	ports := portsOf(d.spec)
 	if len(ports) == 0 {
@@ -71,9 +67,6 @@ func ingressHasIPv6(v store.View) bool {
 // checkRequestedIPs checks requested virtual IPs. Package allocate reports an address that is in use.
 func (d *draft) checkRequestedIPs() {
 	addrs := d.options().IP
-	if len(addrs) > 0 && d.v.Format() < store.FormatSecond {
-		d.add(errs.Unavailablef("chosen virtual IPs need a newer skep on every manager"))
-	}
 	if len(addrs) > 0 && cluster.DNSRR(d.spec) {
 		d.checkInheritedIP()
 	}
@@ -113,8 +106,6 @@ func (d *draft) checkSharing() {
 	switch {
 	case share == nil:
 		return
-	case d.v.Format() < store.FormatSecond:
-		d.add(errs.Unavailablef("shared connections need a newer skep on every manager"))
 	case share.Of == d.spec.Name:
 		d.add(invalid("the label %s names the service itself: it names the one whose connections are shared", labels.Weight))
 		return

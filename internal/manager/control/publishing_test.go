@@ -13,11 +13,10 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
-// TestPublishingLabelsAreValidated: labels with invalid values are refused, and all of them while a manager
-// does not support them.
+// TestPublishingLabelsAreValidated: labels with invalid values are refused.
 func TestPublishingLabelsAreValidated(t *testing.T) {
 	s := newSwarm(t)
-	a, old := s.apis["m1"], swarmIn(t, store.FormatSecond-1).apis["m1"]
+	a := s.apis["m1"]
 	made := &cluster.Network{ID: "app", Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "app"}}, Subnet: netip.MustParsePrefix("10.5.0.0/24")}
 	s.propose(t, store.Networks.Create(made))
 	web := swarm.PortConfig{TargetPort: 80, PublishedPort: 80}
@@ -73,9 +72,6 @@ func TestPublishingLabelsAreValidated(t *testing.T) {
 		x.Name = string(rune('a' + i))
 		if _, err := a.Services.Create(t.Context(), x, ServiceOptions{}); err != nil {
 			t.Errorf("%v: %v", x.Labels, err)
-		}
-		if _, err := old.Services.Create(t.Context(), x, ServiceOptions{}); len(x.TaskTemplate.Networks) == 0 && !errdefs.IsUnavailable(err) {
-			t.Errorf("%v before all managers are upgraded: %v, want unavailable", x.Labels, err)
 		}
 	}
 	clash := spec("skep.publish.address 192.0.2.2", swarm.PortConfig{TargetPort: 80, PublishedPort: 80, Protocol: network.TCP})

@@ -3,6 +3,7 @@ package control
 import (
 	"fmt"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
@@ -19,10 +20,10 @@ func (a *Nodes) Remarks() (all []Remark) {
 				Do:   "run 'skep swarm leave --force' on that host, then join it again",
 			})
 		}
-		if n.Manager != nil && n.Description != nil && max(n.SupportedFormat, store.FormatFirst) < store.Format {
+		if !n.Down() && !n.TooOld() && n.ReadsBelow(store.Format) { // one that is too old is a problem
 			all = append(all, Remark{
-				Text: fmt.Sprintf("manager %s runs an older skep than this one, so the swarm does not use the features that it lacks", name),
-				Do:   "upgrade it with 'skep swarm upgrade', or with 'skep install' on that host",
+				Text: fmt.Sprintf("node %s runs skep %s, which works with %s only during an upgrade", name, cluster.PreviousRelease, cluster.CurrentRelease),
+				Do:   "finish the upgrade with 'skep swarm upgrade'",
 			})
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/pki"
 )
@@ -32,7 +31,7 @@ func (a *Swarm) nextRoot(ctx context.Context, want swarm.CAConfig) (*cluster.Roo
 		}
 		return &ca, nil
 	}
-	if err := checkRotatable(v); err != nil {
+	if err := store.RequireFormat(v, cluster.PreviousFormat, "rotating the root CA"); err != nil {
 		return nil, err
 	}
 	root, err := a.wantedRoot(ctx, want)
@@ -76,19 +75,6 @@ func (a *Swarm) crossSign(ctx context.Context, want swarm.CAConfig, ca *cluster.
 		return nil, invalid("unable to generate a cross-signed certificate for root rotation: %v", err)
 	}
 	return crossSigned, nil
-}
-
-// checkRotatable returns an error if some nodes do not support a rotation.
-func checkRotatable(v store.View) error {
-	if v.Format() < store.FormatSecond {
-		return errs.Unavailablef("rotating the root CA needs a newer skep on every manager")
-	}
-	for _, n := range v.Nodes() {
-		if n.Description != nil && n.SupportedFormat < store.FormatSecond {
-			return errs.Unavailablef("node %s (%s) runs a skep that trusts the present root CA only: install this version there, or remove the node", n.ID, n.Description.Hostname)
-		}
-	}
-	return nil
 }
 
 // wantedRoot returns the root from the settings, or a new one.

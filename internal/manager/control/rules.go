@@ -15,7 +15,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -100,9 +99,6 @@ var serviceRules = []rule{
 	{"values of labels", func(d *draft) {
 		for _, err := range d.options().Errs(labels.Service) {
 			d.add(invalid("%v", err))
-		}
-		if name := labels.NewSpelling(d.spec.Labels); name != "" && d.v.Format() < store.FormatSeventh {
-			d.add(errs.Unavailablef("the label %s=%s needs a newer skep on every manager", name, d.spec.Labels[name]))
 		}
 		for _, err := range labels.Parse(d.container().Labels).Errs(labels.Task) {
 			d.add(invalid("ContainerSpec: %v", err))
@@ -314,11 +310,6 @@ var serviceRules = []rule{
 	{"commands around updates", (*draft).checkHooks},
 	{"followed image", (*draft).checkFollow},
 	{"scaling", (*draft).checkScale},
-	{"generic resources in old swarms", func(d *draft) {
-		if len(cluster.ReservationsOf(d.spec).GenericResources) > 0 && d.v.Format() < store.FormatSecond {
-			d.add(errs.Unavailablef("reserving generic resources needs a newer skep on every manager"))
-		}
-	}},
 
 	// The next rules also depend on other objects of the swarm.
 	{"publishing labels", (*draft).checkPublishing},

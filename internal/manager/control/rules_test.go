@@ -376,7 +376,7 @@ func TestRulesForServices(t *testing.T) {
 		}
 		order = append(order, c.rule)
 	}
-	special := []string{"options of containers", "generic resources in old swarms", "objects of other clients", "ingress network",
+	special := []string{"options of containers", "objects of other clients", "ingress network",
 		"host names", "gateway", "same name", "same mode"} // see the tests below
 	var rules []string
 	for _, r := range serviceRules {
@@ -395,7 +395,6 @@ func TestRulesForServices(t *testing.T) {
 // TestRulesThatDependOnTheSwarm covers rules that are broken only in some swarms or by updates.
 func TestRulesThatDependOnTheSwarm(t *testing.T) {
 	now := swarmWithObjects(t, store.Format)
-	old := swarmWithObjects(t, store.FormatFirst)
 	bare := swarmWithObjects(t, store.Format)
 	for _, n := range bare.store.View().Networks() {
 		if n.Spec.Ingress {
@@ -416,7 +415,6 @@ func TestRulesThatDependOnTheSwarm(t *testing.T) {
 		metSelf  *cluster.Service
 		metAfter edit
 	}{
-		{"generic resources in old swarms", old, nil, reservedGeneric("gpu", 1), "reserving generic resources needs a newer skep on every manager", now, nil, reservedGeneric("gpu", 1)},
 		{"ingress network", bare, nil, mesh, "rpc error: code = FailedPrecondition desc = service needs ingress network, but no ingress network is present (network create -d overlay --ingress ingress makes one)", now, nil, mesh},
 		{"same name", now, self, func(*swarm.ServiceSpec) {}, "rpc error: code = Unimplemented desc = renaming services is not supported", now, self, renamed},
 		{"same mode", now, self, global, "rpc error: code = Unimplemented desc = service mode change is not allowed", now, self, renamed},

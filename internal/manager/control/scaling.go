@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -72,9 +71,6 @@ func (d *draft) checkScale() {
 	if toZero && !routed && !cluster.WakesByPort(d.spec) {
 		d.add(invalid("nothing could start the service when it has no replicas (%s=0..N): it needs a host name (--http-host) or a published TCP port; "+
 			"UDP, ports in host mode and the virtual IP do not start it", labels.Scale))
-	}
-	if (toZero || o.ScaleRequests > 0) && d.v.Format() < store.FormatThird {
-		d.add(errs.Unavailablef("scaling by requests and to zero need a newer skep on every manager"))
 	}
 }
 

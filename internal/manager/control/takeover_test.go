@@ -36,7 +36,7 @@ func TestHandoverJudgesTheFinalState(t *testing.T) {
 	}{
 		"swap":            {true, []swarm.ServiceSpec{hostIn("s", "a", "b.test"), hostIn("s", "b", "a.test")}, ""},
 		"new service":     {true, []swarm.ServiceSpec{hostIn("s", "n", "b.test"), hostIn("s", "b", "x.test")}, ""},
-		"older client":    {false, []swarm.ServiceSpec{hostIn("s", "a", "b.test"), hostIn("s", "b", "a.test")}, "in use by service 'b'"},
+		"no handover":     {false, []swarm.ServiceSpec{hostIn("s", "a", "b.test"), hostIn("s", "b", "a.test")}, "in use by service 'b'"},
 		"not given up":    {true, []swarm.ServiceSpec{hostIn("s", "a", "b.test")}, "in use by service 'b'"},
 		"other stack":     {true, []swarm.ServiceSpec{hostIn("s", "a", "c.test"), hostIn("other", "c", "x.test")}, "in use by service 'c'"},
 		"part of a stack": {true, []swarm.ServiceSpec{partial, hostIn("s", "b", "x.test")}, "in use by service 'b'"},

@@ -19,11 +19,7 @@ import (
 // ListJSON returns the result of List as JSON. A list can contain all tasks of a swarm, so the specs and networks that
 // they share are encoded only once.
 func (a *Tasks) ListJSON(ctx context.Context, f Filters) (json.RawMessage, error) {
-	list, err := calls.Ask(ctx, a.calls, "tasks", listReq{f}, a.listJSON)
-	if string(list) == "null" { // leaders of earlier versions return null for an empty list
-		list = json.RawMessage("[]")
-	}
-	return list, err
+	return calls.Ask(ctx, a.calls, "tasks", listReq{f}, a.listJSON)
 }
 
 // apiJSON encodes like encoding/json without escaping HTML, as in all answers of the API.

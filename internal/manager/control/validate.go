@@ -12,9 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -54,8 +52,6 @@ func (d *draft) checkSchedule() {
 	o := d.options()
 	if o.JobTimeout > 0 && !cluster.Job(d.spec) {
 		d.add(invalid("the label %s (--job-timeout) needs a job: --mode replicated-job or global-job", labels.JobTimeout))
-	} else if o.JobTimeout > 0 && d.v.Format() < store.FormatSeventh {
-		d.add(errs.Unavailablef("the label %s needs a newer skep on every manager", labels.JobTimeout))
 	}
 	if o.Schedule == "" {
 		for _, name := range []string{labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused, labels.ScheduleZone} {
@@ -66,8 +62,6 @@ func (d *draft) checkSchedule() {
 		return
 	}
 	switch {
-	case d.v.Format() < store.FormatThird:
-		d.add(errs.Unavailablef("a schedule needs a newer skep on every manager"))
 	case cluster.Job(d.spec):
 	case slot.RestartOf(d.spec).Condition == swarm.RestartPolicyConditionAny:
 		d.add(invalid("a service with a schedule must be a job (--mode replicated-job or global-job), or have a restart policy with the condition none or on-failure"))

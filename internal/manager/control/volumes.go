@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -28,17 +27,8 @@ type Volumes struct {
 // this host, so this manager's own state is sufficient for the cluster volumes.
 const volumesWait = 2 * time.Second
 
-// noVolumes reports whether the format of the state does not allow cluster volumes yet. Older
-// leaders do not support the calls. While the store lacks entries of the log, the format is unknown and it reports false.
-func (a *Volumes) noVolumes() bool {
-	return a.store.View().Format() < store.FormatSecond && a.raft.Complete() == nil
-}
-
 // List lists the cluster volumes.
 func (a *Volumes) List(ctx context.Context) ([]volume.Volume, error) {
-	if a.noVolumes() {
-		return nil, nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, volumesWait)
 	defer cancel()
 	return calls.Ask(ctx, a.calls, "volumes", none{}, a.list)
@@ -53,9 +43,6 @@ func (a *Volumes) list(context.Context, none) (out []volume.Volume, err error) {
 
 // Get returns a cluster volume.
 func (a *Volumes) Get(ctx context.Context, ref string) (volume.Volume, error) {
-	if a.noVolumes() {
-		return a.get(ctx, refReq{ref})
-	}
 	ctx, cancel := context.WithTimeout(ctx, volumesWait)
 	defer cancel()
 	return calls.Ask(ctx, a.calls, "volume", refReq{ref}, a.get)
@@ -91,9 +78,6 @@ func (a *Volumes) Create(ctx context.Context, req volume.CreateRequest) (volume.
 
 func (a *Volumes) create(ctx context.Context, req volume.CreateRequest) (zero volume.Volume, err error) {
 	v := a.store.View()
-	if v.Format() < store.FormatSecond {
-		return zero, errs.Unavailablef("cluster volumes need a newer skep on every manager")
-	}
 	spec, err := checkVolume(v, &req)
 	if err != nil {
 		return zero, err
@@ -217,10 +201,7 @@ func checkUnusedByVolumes(v store.View, secret store.Head) error {
 // checkVolumes checks mounts of cluster volumes. As in Docker, the volumes may be created later.
 func (d *draft) checkVolumes() {
 	for _, m := range cluster.VolumeMounts(d.spec.TaskTemplate.ContainerSpec) {
-		switch {
-		case d.v.Format() < store.FormatSecond:
-			d.add(errs.Unavailablef("cluster volumes need a newer skep on every manager"))
-		case m.Source == "" || m.Target == "":
+		if m.Source == "" || m.Target == "" {
 			d.add(invalid("ContainerSpec: a mount of a cluster volume needs its source (a volume, or group:GROUP) and its target"))
 		}
 	}
@@ -255,10 +236,6 @@ func (a *Volumes) update(ctx context.Context, r updateReq[*volume.ClusterVolumeS
 // Remove deletes a volume that is not in use. With force it is only removed from the swarm,
 // and the plugin may still have it.
 func (a *Volumes) Remove(ctx context.Context, ref string, force bool) error {
-	if a.noVolumes() {
-		_, err := a.get(ctx, refReq{ref})
-		return err
-	}
 	_, err := calls.Ask(ctx, a.calls, "volume.remove", removeVolumeReq{ref, force}, a.remove)
 	return err
 }

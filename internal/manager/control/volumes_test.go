@@ -103,8 +103,4 @@ func TestClusterVolumes(t *testing.T) {
 	if _, err := a.Services.Create(ctx, spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), "needs its source") {
 		t.Errorf("%v", err)
 	}
-	old := swarmIn(t, store.FormatSecond-1).apis["m1"]
-	if _, err := old.Volumes.Create(ctx, clusterVolume("v")); err == nil || !strings.Contains(err.Error(), "need a newer skep on every manager") {
-		t.Errorf("%v", err)
-	}
 }

@@ -58,10 +58,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func newSwarm(t testing.TB) *group { return swarmIn(t, store.Format) }
-
-// swarmIn returns a swarm whose state has the given format.
-func swarmIn(t testing.TB, format uint32) *group {
+func newSwarm(t testing.TB) *group {
 	t.Helper()
 	root, err := pki.NewRoot(time.Now())
 	must(t, err)
@@ -71,11 +68,6 @@ func swarmIn(t testing.TB, format uint32) *group {
 		ClusterID: "c", NodeID: "m1", Addr: "10.99.0.11:2377", RootCA: cluster.RootCA{Cert: root.CertPEM(), Key: key},
 	})
 	must(t, err)
-	for _, c := range changes {
-		if sw, ok := c.Object.(*cluster.Cluster); ok {
-			sw.Format = format
-		}
-	}
 	g := &group{store: store.New(), apis: map[string]*API{}}
 	for _, id := range []string{"m1", "m2"} {
 		g.apis[id] = New(calls.New(g.store, member{g, id == "m1"}, g))

@@ -81,7 +81,7 @@ func (a *API) AddAudit(ctx context.Context, records []skepapi.Audited) error {
 }
 
 func (a *API) addAudit(ctx context.Context, records []skepapi.Audited) (none, error) {
-	if v := a.calls.Store.View(); v.Cluster() == nil || v.Format() < store.FormatThird || len(records) == 0 {
+	if v := a.calls.Store.View(); v.Cluster() == nil || len(records) == 0 {
 		return none{}, nil // drop the records: the journal of each host has them too
 	}
 	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) { return planAudit(v, records, time.Now()) })

@@ -99,12 +99,8 @@ func (a *API) issue(ctx context.Context, g cluster.Grant) (c skepapi.Credentials
 		return c, err
 	}
 	g.TokenHash, g.Certificate = HashSecret([]byte(c.Token)), HashSecret(der)
-	call := "grant.put"
-	if g.Version == 0 && len(g.HostNames) > 0 {
-		call = "grant.put.hostnames" // a leader of 1.0.0 would create the grant without them
-	}
-	if _, err := calls.Ask(ctx, a.calls, call, g, a.put); err != nil {
-		return skepapi.Credentials{}, needsUpgrade(err, "--host-name")
+	if _, err := calls.Ask(ctx, a.calls, "grant.put", g, a.put); err != nil {
+		return skepapi.Credentials{}, err
 	}
 	// The members of a group sign in through the OpenID provider, so its token and certificate are never shown.
 	if g.Group != "" {
@@ -113,14 +109,6 @@ func (a *API) issue(ctx context.Context, g cluster.Grant) (c skepapi.Credentials
 	r, err := a.Remote(ctx)
 	c.CA, c.Hosts, c.Gateway = r.CA, r.Hosts, r.Gateway
 	return c, err
-}
-
-// needsUpgrade explains the error of a leader that does not know the call of a feature.
-func needsUpgrade(err error, feature string) error {
-	if errdefs.IsNotImplemented(err) {
-		return errs.NotImplementedf("%s needs a newer skep on the leader: upgrade the managers first", feature)
-	}
-	return err
 }
 
 // put creates a grant if g.Version is 0, and otherwise replaces the token and certificate of the existing one.
@@ -145,7 +133,7 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 		return none{}, errs.Invalidf("an access without secrets")
 	}
 	if old := store.Grants.Get(v, g.ID); old != nil {
-		g.PasswordHash, g.ClientRights = old.PasswordHash, old.ClientRights // older managers send only the rights that they know
+		g.PasswordHash, g.ClientRights = old.PasswordHash, old.ClientRights // they may have changed since the caller read them
 	}
 	if g.Version != 0 {
 		return none{}, a.calls.Propose(ctx, store.Grants.Update(&g))
@@ -179,8 +167,6 @@ func checkGrantable(v store.View) error {
 	switch {
 	case c == nil:
 		return calls.ErrNoCluster
-	case v.Format() < store.FormatThird:
-		return errs.Unavailablef("access over the network needs a newer skep on every manager")
 	case c.Remote.Port == 0:
 		return precondition("access over the network is off: turn it on with 'skep access enable'")
 	}

@@ -68,13 +68,6 @@ func TestGrants(t *testing.T) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}
-	old := swarmIn(t, store.FormatSecond).apis["m1"]
-	if err := old.SetRemote(ctx, RemoteChange{API: &cluster.RemoteAPI{Port: 2376}}); !errdefs.IsUnavailable(err) {
-		t.Errorf("beside older managers: %v", err)
-	}
-	if err := old.AddAudit(ctx, []skepapi.Audited{{Path: "/x"}}); err != nil || len(store.Audits.List(old.calls.Store.View())) > 0 {
-		t.Errorf("beside older managers: %v", err)
-	}
 }
 
 func TestSecretsOfSignInAreNotShown(t *testing.T) {

@@ -85,9 +85,6 @@ func (a *API) setRemote(ctx context.Context, r RemoteChange) (none, error) {
 		if v.Cluster() == nil {
 			return nil, calls.ErrNoCluster
 		}
-		if v.Format() < store.FormatThird {
-			return nil, errs.Unavailablef("access over the network needs a newer skep on every manager")
-		}
 		c := *v.Cluster()
 		c.SpecVersion = c.UserVersion()
 		if r.API != nil {

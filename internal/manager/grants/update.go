@@ -18,8 +18,7 @@ type updateReq struct {
 
 // UpdateGrant changes the rights or the end of a grant, and returns the new rights. Its secrets and sessions stay valid.
 func (a *API) UpdateGrant(ctx context.Context, name string, c skepapi.RightsChange) (cluster.ClientRights, error) {
-	rights, err := calls.Ask(ctx, a.calls, "grant.update", updateReq{name, c}, a.update)
-	return rights, needsUpgrade(err, "'skep access update'")
+	return calls.Ask(ctx, a.calls, "grant.update", updateReq{name, c}, a.update)
 }
 
 func (a *API) update(ctx context.Context, r updateReq) (rights cluster.ClientRights, err error) {

@@ -1,7 +1,6 @@
 package grants
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -36,15 +35,6 @@ func TestOnlyNewSecretsEndTheSessionsOfAnUpdatedGrant(t *testing.T) {
 		if must(t, write()); stored().SessionVersion() == version {
 			t.Errorf("sessions outlive %s", name)
 		}
-	}
-}
-
-func TestAnUpdateIsRefusedByAnOlderLeader(t *testing.T) {
-	g := withPort(t)
-	g.withOlderLeader(t)
-	_, err := g.apis["m2"].UpdateGrant(t.Context(), "shop", skepapi.RightsChange{Role: cluster.RoleRead})
-	if !errdefs.IsNotImplemented(err) || !strings.Contains(err.Error(), "upgrade the managers") {
-		t.Error(err)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
 
@@ -108,9 +107,7 @@ func (t *Tracker) survey(ctx context.Context, nodes []*cluster.Node, refs []stri
 			for chunk := range slices.Chunk(refs, nodeapi.MaxImageRefs) {
 				list, err := t.ask(ctx, n.ID, nodeapi.ImageRequest{Refs: chunk})
 				if err != nil {
-					if !errdefs.IsNotImplemented(err) {
-						t.Log.Debug("node does not list its images", "node", n.ID, "err", err)
-					}
+					t.Log.Debug("node does not list its images", "node", n.ID, "err", err)
 					return nil
 				}
 				all = append(all, list...)

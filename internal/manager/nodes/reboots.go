@@ -84,9 +84,6 @@ func (a *API) request(ctx context.Context, req skepapi.RebootRequest) (plan skep
 
 // selectNodes returns the nodes of a request, or why it is refused.
 func selectNodes(v store.View, req skepapi.RebootRequest, ids map[string]bool) (nodes []*cluster.Node, err error) {
-	if v.Format() < store.FormatSeventh {
-		return nil, errs.Unavailablef("reboots need a newer skep on every manager")
-	}
 	// Repeated during a round, --all follows that round and does not reboot its first nodes again.
 	follows := slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool { return n.Reboot.Phase != cluster.RebootNone && n.Reboot.All })
 	for _, n := range v.Nodes() {

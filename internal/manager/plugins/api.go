@@ -54,9 +54,6 @@ func (a *API) Change(ctx context.Context, c skepapi.PluginChange, source skepapi
 func (a *API) change(ctx context.Context, req changeRequest) (result skepapi.PluginRevision, err error) {
 	result = skepapi.PluginRevision{Name: req.Change.Name, Revision: ident.New()}
 	err = a.calls.Edit(ctx, func(v store.View) (changes []store.Change, err error) {
-		if v.Format() < store.FormatFifth {
-			return nil, errs.Unavailablef("plugins on all nodes need a newer skep on every manager")
-		}
 		old := store.Plugins.Named(v, result.Name)
 		p := &cluster.Plugin{ID: ident.New()}
 		if result.Warnings, err = revise(p, old, req.Change, req.Source); err != nil {

@@ -82,13 +82,9 @@ func (li *liveness) runToRecord(now time.Time) string {
 	return li.run
 }
 
-// noteRival writes the address of a refused host to the record of the node, unless a manager of the first release would
-// drop that field.
+// noteRival writes the address of a refused host to the record of the node.
 func (l *lead) noteRival(refused *session, li *liveness, now time.Time) {
 	li.rivalSeen = now
-	if !l.keepsFields() {
-		return
-	}
 	addr := parseHost(refused.addr).String()
 	l.writer.node(refused.node, func(n *cluster.Node) bool {
 		changed := n.Rival != addr

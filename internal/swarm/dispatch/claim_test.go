@@ -8,62 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/grpc"
 
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
-
-// rise raises the state to the newest format, as after an upgrade.
-func (w *world) rise() {
-	w.t.Helper()
-	c := *w.store.View().Cluster()
-	c.Format = store.Format
-	w.write(store.PutCluster(&c))
-}
-
-// TestUpgradeReplacesTheGossipKey checks that the key becomes stale when the format rises, if a node was
-// removed while the managers could not replace it.
-func TestUpgradeReplacesTheGossipKey(t *testing.T) {
-	for _, removed := range []bool{false, true} {
-		bubble(t, func(t *testing.T, w *world) {
-			w.format = store.Format
-			if c := *w.store.View().Cluster(); removed {
-				c.RemovedNodes = map[string]time.Time{"w1": time.Now().Add(time.Hour)}
-				w.write(store.PutCluster(&c))
-			}
-			w.addNode("m1", manager)
-			w.lead(w.manager("m1"))
-			w.node("m1", manager, "m1:2377")
-			settle(time.Minute)
-			if c := w.store.View().Cluster(); c.Format != store.Format || c.Gossip.Stale != removed {
-				t.Errorf("a node was removed: %t; format %d, stale key: %t", removed, c.Format, c.Gossip.Stale)
-			}
-		})
-	}
-}
-
-// TestNewFieldsAreNotWrittenInTheFirstFormat: fields that some managers would remove are not written. A
-// copy of a host is refused anyway, and the record is complete after the upgrade.
-func TestNewFieldsAreNotWrittenInTheFirstFormat(t *testing.T) {
-	bubble(t, func(t *testing.T, w *world) {
-		w.addNode("m1", manager)
-		w.addNode("w1", worker)
-		w.lead(w.manager("m1"))
-		id := w.identity("w1", worker, 0)
-		w.daemon(id, "b", []string{"a"}, "m1:2377")
-		settle(time.Second)
-		second := w.daemon(id, "c", []string{"a"}, "m1:2377")
-		settle(time.Minute)
-		if n := w.store.View().Node("w1"); second.refusals() == 0 || n.Run != "" || n.Rival != "" || !n.CertificateEnds.IsZero() {
-			t.Errorf("the copy is refused %d times, and the record has the run %q, the rival %q and a certificate until %v",
-				second.refusals(), n.Run, n.Rival, n.CertificateEnds)
-		}
-		w.rise()
-		settle(time.Minute)
-		if n := w.store.View().Node("w1"); n.Run != "b" || n.Rival == "" || !n.CertificateEnds.Equal(id.Peer().NotAfter) {
-			t.Errorf("after the upgrade it has the run %q, the rival %q and a certificate until %v", n.Run, n.Rival, n.CertificateEnds)
-		}
-	})
-}
 
 // refusals counts how often a host was refused because of its identity.
 func (n *fakeNode) refusals() (count int) {
@@ -81,7 +27,6 @@ func identityOf(w *world) (first *fakeNode, start func(run string, before ...str
 	w.addNode("m1", manager)
 	w.addNode("w1", worker)
 	w.lead(w.manager("m1"))
-	w.rise()
 	start = func(run string, before ...string) *fakeNode {
 		return w.daemon(w.identity("w1", worker, 0), run, before, "m1:2377")
 	}
@@ -135,7 +80,6 @@ func TestTheOriginalIsKnownToTheNextLeader(t *testing.T) {
 		w.addNode("w1", worker)
 		m1, m2 := w.manager("m1"), w.manager("m2")
 		stop := w.lead(m1)
-		w.rise()
 		id := w.identity("w1", worker, 0)
 		first := w.daemon(id, "b", []string{"a"}, "m1:2377", "m2:2377")
 		settle(time.Minute)
@@ -175,7 +119,6 @@ func TestRestartIsNotTakenForACopy(t *testing.T) {
 		w.addNode("m1", manager)
 		w.addNode("w1", worker)
 		w.lead(w.manager("m1"))
-		w.rise()
 		id := w.identity("w1", worker, 0)
 		in, err := Intrude(w.dial, "m1:2377", id)
 		if err != nil {

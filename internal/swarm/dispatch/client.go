@@ -75,6 +75,9 @@ type ClientConfig struct {
 	Managers []Manager
 	// OnSession is called with information about the swarm. Calls do not overlap.
 	OnSession func(Session)
+	// AcceptsLeader is called before the first assignment of each session. If it returns false, the session goes on, so
+	// that the node is not declared down, but the agent gets no assignments. Optional.
+	AcceptsLeader func(context.Context, Session) bool
 	// OnConnect is called with nil when the leader has registered the node, and with the error
 	// when a session fails or ends.
 	OnConnect func(error)
@@ -241,7 +244,7 @@ func (c *Client) session(ctx context.Context) error {
 		return fmt.Errorf("manager at %s: %w", addr, clusterport.FromGRPC(err))
 	}
 	s := &clientSession{c: c, addr: addr, cc: cc, stream: stream, sent: map[string]cluster.Status{}, queued: make(chan struct{}, 1), ack: make(chan uint64),
-		newPeriod: make(chan struct{}, 1), openTimer: opening}
+		newPeriod: make(chan struct{}, 1), firstInfo: make(chan Session, 1), openTimer: opening}
 	if p, ok := peer.FromContext(stream.Context()); ok && p.LocalAddr != nil {
 		s.from = parseHost(p.LocalAddr.String())
 	}

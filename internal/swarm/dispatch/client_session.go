@@ -36,6 +36,7 @@ type clientSession struct {
 	queued    chan struct{}             // signals that queue has an assignment; capacity 1
 	ack       chan uint64               // versions that the agent has applied
 	newPeriod chan struct{}             // signals a new heartbeat period; capacity 1
+	firstInfo chan Session              // the first Session message, for apply; capacity 1
 
 	hello    Hello // as last sent
 	usage    history.Reported
@@ -152,6 +153,10 @@ func (s *clientSession) handleInfo(info *Session) {
 	}
 	s.c.Traffic.SetSampled(info.Sampled)
 	s.c.OnSession(*info)
+	select {
+	case s.firstInfo <- *info:
+	default:
+	}
 }
 
 // queueAssignment queues an assignment. If a version is missing, the session ends, and the next one
@@ -188,6 +193,11 @@ func (s *clientSession) queueAssignment(a *assignment) error {
 // apply gives assignments to the agent in order and acknowledges them. An error ends the session,
 // and the next one sends the assignment again.
 func (s *clientSession) apply(ctx context.Context) error {
+	if !s.acceptsLeader(ctx) {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+
 	for {
 		s.mu.Lock()
 		var a *assignment
@@ -214,6 +224,16 @@ func (s *clientSession) apply(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+	}
+}
+
+// acceptsLeader waits for the leader's first message, and reports whether its assignments are applied.
+func (s *clientSession) acceptsLeader(ctx context.Context) bool {
+	select {
+	case info := <-s.firstInfo:
+		return s.c.AcceptsLeader == nil || s.c.AcceptsLeader(ctx, info)
+	case <-ctx.Done():
+		return false
 	}
 }
 

@@ -7,10 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
@@ -70,9 +67,6 @@ func (s *Server) connectHere(ctx context.Context, l *lead, nodeID, kind string) 
 		err = lostNode(l, nodeID)
 	case f.Err != nil:
 		err = clusterport.FromWire(f.Err)
-		if errdefs.IsNotImplemented(err) {
-			err = errs.NotImplementedf("node %s runs an earlier version of skep, which managers cannot connect to: upgrade it", nodeID)
-		}
 	}
 	if err != nil {
 		r.end()
@@ -137,8 +131,6 @@ func connectThrough(ctx context.Context, conns *clusterport.Conns, leader, call 
 	switch {
 	case !stop():
 		err = context.Cause(ctx)
-	case status.Code(err) == codes.Unimplemented:
-		err = errs.NotImplementedf("the leader of the swarm runs an earlier version of skep, which does not pass this connection on: upgrade it")
 	case err != nil:
 		err = clusterport.FromGRPC(err)
 	default:

@@ -233,8 +233,7 @@ func TestConnectionsThatAreRefused(t *testing.T) {
 			if _, err := s.Connect(t.Context(), "w7", "api"); !errdefs.IsUnavailable(err) {
 				t.Errorf("no such node: %v", err)
 			}
-			// Earlier versions answer a kind that they do not know in the same way.
-			if _, err := s.Connect(t.Context(), "w1", "later"); !errdefs.IsNotImplemented(err) || !strings.Contains(err.Error(), "earlier version") {
+			if _, err := s.Connect(t.Context(), "w1", "later"); !errdefs.IsNotImplemented(err) || !strings.Contains(err.Error(), "later") {
 				t.Errorf("a node without connections: %v", err)
 			}
 			ctx, cancel := context.WithCancel(t.Context())

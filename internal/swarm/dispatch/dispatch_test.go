@@ -61,8 +61,7 @@ func TestClocksAreCompared(t *testing.T) {
 
 // TestPortOffset: a node that shares a network namespace says during its session at which ports
 // it receives overlay traffic, and the other nodes are told. An offset that no node can have is
-// ignored. While the state is in the first format, whose managers would drop the field, the offset
-// is not recorded; it is when the format rises.
+// ignored.
 func TestPortOffset(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, n2 := oneLeader(w)
@@ -71,14 +70,7 @@ func TestPortOffset(t *testing.T) {
 		w.task("a", "web", "w1", "net", 11)
 		w.task("b", "web", "w2", "net", 12)
 		settle(time.Second)
-		for _, says := range []struct {
-			offset, told uint16
-			format       uint32
-		}{{16, 0, store.FormatFirst}, {16, 16, store.FormatSecond}, {17, 16, 0}, {40000, 16, 0}, {0, 0, 0}} {
-			if c := *w.store.View().Cluster(); says.format > c.Format {
-				c.Format = says.format
-				w.write(store.PutCluster(&c))
-			}
+		for _, says := range []struct{ offset, told uint16 }{{16, 16}, {17, 16}, {40000, 16}, {0, 0}} {
 			n2.mu.Lock()
 			n2.offset = says.offset
 			n2.mu.Unlock()
@@ -118,7 +110,6 @@ func TestEncryptedNetwork(t *testing.T) {
 		_, n1, _ := oneLeader(w)
 		c := *w.store.View().Cluster()
 		c.DataKeys = []cluster.DataKey{{ID: 7, Key: make([]byte, 32)}}
-		c.Format = store.FormatSecond // after the nodes have connected
 		w.write(store.PutCluster(&c))
 		w.network("clear", false)
 		w.write(store.Networks.Create(&cluster.Network{
@@ -130,7 +121,7 @@ func TestEncryptedNetwork(t *testing.T) {
 			w.task(net+"1", net, "w1", net, byte(10*i+1))
 			w.task(net+"2", net, "w2", net, byte(10*i+2))
 		}
-		settle(10 * time.Second) // the leader records the keys at its next tick, and sends them with the pass after that
+		settle(time.Second)
 		secret, open := n1.item(nodeapi.ItemNetwork, "secret").Network, n1.item(nodeapi.ItemNetwork, "clear").Network
 		if !bytes.Equal(secret.ESP, espOf("w1")) || len(secret.Keys) != 1 || len(secret.HostKeys) != 1 || bytes.Equal(secret.Keys[0].Key, secret.HostKeys[0].Key) {
 			t.Errorf("encrypted: %+v", secret)

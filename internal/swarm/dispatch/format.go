@@ -13,20 +13,47 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
+
+// tooOld reports whether the node runs a release that does not work with this one. Such a node keeps its session, since
+// it would otherwise be down and its tasks would run twice. It gets no assignments and no requests.
+func (s *session) tooOld() bool { return s.supportedFormat < cluster.PreviousFormat }
+
+// tooOldError returns the error for a request to or from a node that is too old.
+func tooOldError(node string) error {
+	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+		"node %s runs a skep older than %s, which does not work with the managers' %s: upgrade it",
+		node, cluster.PreviousRelease, cluster.CurrentRelease))
+}
 
 // checkReadsFormat returns an error if a manager that reads formats up to supported cannot read the replicated state.
 func checkReadsFormat(v store.View, supported uint32) error {
-	if supported = max(supported, store.FormatFirst); supported < v.Format() {
+	if supported < v.Format() {
 		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 			"the swarm's state is in format %d, and the skep of this node reads up to %d: install the other managers' version", v.Format(), supported))
 	}
 	return nil
 }
 
-// keepsFields reports whether all managers preserve unknown fields of nodes and of the cluster. A manager of skep's
-// first release drops such fields, so its state would differ from that of other managers if they were written.
-func (l *lead) keepsFields() bool { return l.srv.Store.View().Format() >= store.FormatSecond }
+// Upgraded reports whether the manager at addr runs this release or a later one. It returns an error if the manager
+// does not answer.
+func (s *Server) Upgraded(ctx context.Context, addr string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+
+	err := s.peers.Call(ctx, addr, "Upgraded", &empty{}, new(empty))
+	if err != nil && (errdefs.IsUnavailable(err) || ctx.Err() != nil) {
+		return false, err
+	}
+
+	return err == nil, nil
+}
+
+// upgraded answers the call of Upgraded, which earlier releases do not have.
+func (*Server) upgraded(context.Context, clusterport.Caller, *empty) (*empty, error) {
+	return &empty{}, nil
+}
 
 // noteCertificate records when the latest certificate of a node expires, and reports whether that
 // has changed.
@@ -38,64 +65,53 @@ func noteCertificate(n *cluster.Node, sess *session) bool {
 	return later
 }
 
-// noteDaemon writes to a node's record the newest format that it reads, the Run of its daemon, its PortOffset, and its
-// WireGuard key if the record has none. It does nothing while the state has the first format, whose managers would drop
-// these fields; raiseFormat calls it again later.
-func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
-	run, key := l.nodes[n.ID].runToRecord(time.Now()), l.nodes[n.ID].wireGuard
-	upToDate := func(n *cluster.Node) bool {
-		return n.SupportedFormat == sess.supportedFormat && n.Run == run && n.PortOffset == uint16(sess.offset.Load()) &&
-			(len(n.WireGuard) > 0 || key == nil)
-	}
-	if upToDate(n) || l.srv.Store.View().Format() < store.FormatSecond {
+// noteRun writes the Run of a node's daemon to its record.
+func (l *lead) noteRun(n *cluster.Node, now time.Time) {
+	run := l.nodes[n.ID].runToRecord(now)
+	if n.Run == run {
 		return
 	}
+
 	l.writer.node(n.ID, func(n *cluster.Node) bool {
-		changed := noteCertificate(n, sess) || !upToDate(n)
-		n.SupportedFormat, n.Run, n.PortOffset = sess.supportedFormat, run, uint16(sess.offset.Load())
-		if len(n.WireGuard) == 0 {
-			n.WireGuard = key
-		}
+		changed := n.Run != run
+		n.Run = run
 		return changed
 	})
 }
 
-// raiseFormat changes the state to the newest format that all managers can read. Every manager, also one
-// that is being promoted, must be connected. It first calls noteDaemon for every session, even if the format stays.
-func (l *lead) raiseFormat(ctx context.Context, g *errgroup.Group) {
+// noteRuns calls noteRun for every node with a session, since the Run to record changes some time after a restart.
+func (l *lead) noteRuns(now time.Time) {
 	v := l.srv.Store.View()
-	for id, sess := range l.sessions {
+	for id := range l.sessions {
 		if n := v.Node(id); n != nil {
-			l.noteDaemon(sess, n)
+			l.noteRun(n, now)
 		}
 	}
+}
+
+// raiseFormat changes the state to the current format when all managers can read it. Every manager, also one that is
+// being promoted, must be connected. This ends the migrations to that format, which have run at the start of the term.
+func (l *lead) raiseFormat(ctx context.Context, g *errgroup.Group) {
+	v := l.srv.Store.View()
 	if l.raising || v.Cluster() == nil || v.Format() == store.Format {
 		return
 	}
-	to := uint32(store.Format)
+
 	for _, n := range v.Nodes() {
-		if CertificateRole(n) != swarm.NodeRoleManager {
-			continue
-		}
 		sess := l.sessions[n.ID]
-		if sess == nil {
+		reads := sess != nil && sess.supportedFormat >= store.Format
+		if CertificateRole(n) == swarm.NodeRoleManager && !reads {
 			return
 		}
-		to = min(to, max(sess.supportedFormat, store.FormatFirst))
 	}
-	if to <= v.Format() {
-		return
-	}
+
 	l.raising = true
 	g.Go(func() error {
 		c := *v.Cluster()
-		if v.Format() < store.FormatSecond && len(c.RemovedNodes) > 0 {
-			c.Gossip.Stale = true // older managers could not set this when a node was removed; see control
-		}
-		c.Format = to
+		c.SpecVersion, c.Format = c.UserVersion(), store.Format
 		err := l.srv.Propose.Propose(ctx, store.PutCluster(&c))
 		if err == nil {
-			l.srv.Log.Info("format of the replicated state raised", "format", to)
+			l.srv.Log.Info("format of the replicated state raised", "format", c.Format)
 		} else if errors.Is(err, errs.ErrNotLeader) || ctx.Err() != nil {
 			return nil // the next leader does it
 		} else {

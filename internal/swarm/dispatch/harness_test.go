@@ -31,7 +31,9 @@ import (
 // world has managers and nodes in one process, on an in-memory network. They share one store, since the
 // sessions are under test and not Raft.
 type world struct {
-	format uint32 // Hello.SupportedFormat of all nodes; set before they start
+	// These are for the nodes that start from now on.
+	format       uint32 // Hello.SupportedFormat
+	refuseLeader bool   // the opposite of the result of AcceptsLeader
 
 	t     testing.TB
 	root  *pki.Root
@@ -70,10 +72,10 @@ func newWorld(t testing.TB) *world {
 	if os.Getenv("DISPATCH_LOG") != "" {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
-	w := &world{t: t, root: root, store: store.New(), log: log, hosts: map[string]*bufconn.Listener{},
+	w := &world{format: store.Format, t: t, root: root, store: store.New(), log: log, hosts: map[string]*bufconn.Listener{},
 		cut: map[string]bool{}, voters: map[string]string{}, deadCh: make(chan struct{}, 1)}
 	w.write(store.PutCluster(&cluster.Cluster{
-		ID: "c1", Spec: &swarm.Spec{},
+		ID: "c1", Spec: &swarm.Spec{}, Format: cluster.PreviousFormat,
 		RootCA: cluster.RootCA{Cert: root.CertPEM(), Key: key, WorkerToken: pki.NewToken(root), ManagerToken: pki.NewToken(root)},
 	}))
 	return w
@@ -430,9 +432,11 @@ func (w *world) daemon(ident *pki.Identity, run string, before []string, addrs .
 		measures = history.NewRecorder(read)
 		w.run(measures.Run)
 	}
+	format, refuseLeader := w.format, w.refuseLeader
 	var err error
 	n.client, err = NewClient(ClientConfig{
-		Usage: measures, Identity: ident, Agent: n.fakeAgent, Managers: managers, Dial: w.dial, Log: w.log.With("node", id),
+		AcceptsLeader: func(context.Context, Session) bool { return !refuseLeader },
+		Usage:         measures, Identity: ident, Agent: n.fakeAgent, Managers: managers, Dial: w.dial, Log: w.log.With("node", id),
 		Hello: func(netip.Addr) Hello {
 			n.mu.Lock()
 			held := n.held
@@ -442,7 +446,7 @@ func (w *world) daemon(ident *pki.Identity, run string, before []string, addrs .
 			time.Sleep(held)
 			return Hello{Description: &swarm.NodeDescription{Hostname: id}, Addr: netip.MustParseAddr("10.9.0.1"),
 				DataAddr: netip.MustParseAddr("10.9.0.2"), ESP: espOf(id), WireGuard: espOf("wg-" + id), PortOffset: offset,
-				SupportedFormat: w.format, Run: run, Before: before, Refused: slices.ContainsFunc(n.losses(), func(err error) bool { return errors.As(err, new(*RefusedError)) })}
+				SupportedFormat: format, Run: run, Before: before, Refused: slices.ContainsFunc(n.losses(), func(err error) bool { return errors.As(err, new(*RefusedError)) })}
 		},
 		OnSession: func(s Session) {
 			n.mu.Lock()

@@ -90,8 +90,6 @@ type liveness struct {
 	rivalSince time.Time
 	rivalSeen  time.Time // last request of a refused host; zero if there is none
 	leaves     time.Time // the node announced that it leaves; it gets no session until then
-	// wireGuard is the key with which the node has connected last; see noteDaemon.
-	wireGuard []byte
 }
 
 type probeResult struct {
@@ -161,6 +159,7 @@ func (l *lead) run(ctx context.Context, g *errgroup.Group) error {
 		if now := time.Now(); !now.Before(l.checkAt) {
 			l.extendDeadlines(now.Sub(l.checkAt))
 			l.tick(ctx, g, now)
+			l.noteRuns(now)
 			l.checkAt = l.nextCheck(now)
 		}
 		if l.passDue && !time.Now().Before(l.nextPass) {
@@ -238,6 +237,7 @@ func (l *lead) pass() {
 func (l *lead) shareInfo(v store.View, period time.Duration) {
 	all := &Session{
 		Period: period, Managers: Managers(v), Leader: l.srv.Identity.Peer().NodeID, GossipKey: l.srv.GossipKey(v.Cluster()),
+		Format: store.Format,
 	}
 	if c := v.Cluster(); c != nil {
 		for _, key := range [][]byte{c.Gossip.Next, c.Gossip.Last} {
@@ -284,6 +284,9 @@ func (l *lead) sendChanges(sess *session, n *cluster.Node) bool {
 		}
 		sess.sentInfo, sess.role, sess.avail, sess.sampled = l.shared, role, n.Spec.Availability, sampled
 		sess.put(func() { sess.info = &info })
+	}
+	if sess.tooOld() {
+		return false
 	}
 	items, complete := l.plan.Next(n.ID, &sess.cur)
 	if !complete && len(items) == 0 {
@@ -364,6 +367,10 @@ func (l *lead) admit(sess *session, hello *Hello, now time.Time) error {
 	if n == nil {
 		return errs.NotFoundf("node %s not found", sess.node)
 	}
+	sess.supportedFormat = max(hello.SupportedFormat, store.InitialFormat)
+	if joins := n.Description == nil; joins && sess.tooOld() {
+		return tooOldError(hello.Description.Hostname)
+	}
 	if err := l.checkTunnel(sess, hello); err != nil {
 		return err
 	}
@@ -391,13 +398,12 @@ func (l *lead) admit(sess *session, hello *Hello, now time.Time) error {
 	if li.unknown {
 		l.lastReturn = now
 	}
-	l.sessions[sess.node], sess.supportedFormat = sess, hello.SupportedFormat
-	li.wireGuard = validKey(hello.WireGuard)
+	l.sessions[sess.node] = sess
 	l.markAlive(sess.node)
 	// The zero status removes the state "unknown" that startGracePeriod has set.
 	l.srv.Store.ObserveNode(sess.node, cluster.NodeStatus{})
 	l.writer.node(sess.node, l.registration(sess, hello, now))
-	l.noteDaemon(sess, n)
+	l.noteRun(n, now)
 	l.sendChanges(sess, n) // sends the last pass; the next one tells other nodes about this one
 	l.passDue = true
 	return nil
@@ -419,7 +425,7 @@ func (l *lead) checkTunnel(sess *session, hello *Hello) error {
 	key, err := base64.StdEncoding.DecodeString(hello.Tunnel.Key)
 	if err != nil || len(key) != 32 || len(hello.Tunnel.Key) != base64.StdEncoding.EncodedLen(32) { // DecodeString ignores line breaks
 		return errdefs.ErrFailedPrecondition.WithMessage(
-			"the hosts of this swarm talk through WireGuard, and this one has no end of it: its log says why, unless its skep is too old to know of it")
+			"the hosts of this swarm talk through WireGuard, and this one has no end of it: its log says why")
 	}
 	for _, n := range v.Nodes() {
 		if n.ID != sess.node && n.Tunnel.Key == hello.Tunnel.Key { // WireGuard would send the traffic of that node here
@@ -436,7 +442,6 @@ func (l *lead) checkTunnel(sess *session, hello *Hello) error {
 // registration returns the change to the record of a node when it connects or sends a new Hello. It also stores a valid
 // PortOffset in sess, and the node's conditions.
 func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit {
-	keepsFields := l.keepsFields()
 	l.reports.Put(sess.node, hello.Conditions, now)
 	subnets := l.srv.Store.View().Cluster().InPools(hello.HostSubnets)
 	public := cluster.PublicAddrs(hello.PublicAddrs)
@@ -451,18 +456,17 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		}
 		n.Role, n.Description, n.DataAddr, n.ESP = sess.peer.Role, hello.Description, hello.DataAddr, validKey(hello.ESP)
 		n.Replaced = n.Replaced && n.Role != n.Spec.Role // cleared when its certificate has the role of its spec
-		certChanged := keepsFields && noteCertificate(n, sess)
-		if keepsFields {
-			n.PortOffset, n.HostSubnets, n.Disk = uint16(sess.offset.Load()), subnets, fitDisk(hello.Disk)
-			n.WireGuard, n.PublicAddrs = validKey(hello.WireGuard), public
-			if n.Boot = hello.Boot; n.Boot.Outdated && (!old.Boot.Outdated || n.Boot.ID != old.Boot.ID) {
-				n.OutdatedSince = now.UTC()
-			}
-			if n.Boot.Started != old.Boot.Started && old.Description != nil { // not a boot before it joined
-				n.BootedAt = bootTime(n.Boot.Start, old.BootedAt, now)
-			}
-			n.Boot.ID, n.Boot.Err = printable(n.Boot.ID), printable(n.Boot.Err)
+		certChanged := noteCertificate(n, sess)
+		n.SupportedFormat = sess.supportedFormat
+		n.PortOffset, n.HostSubnets, n.Disk = uint16(sess.offset.Load()), subnets, fitDisk(hello.Disk)
+		n.WireGuard, n.PublicAddrs = validKey(hello.WireGuard), public
+		if n.Boot = hello.Boot; n.Boot.Outdated && (!old.Boot.Outdated || n.Boot.ID != old.Boot.ID) {
+			n.OutdatedSince = now.UTC()
 		}
+		if n.Boot.Started != old.Boot.Started && old.Description != nil { // not a boot before it joined
+			n.BootedAt = bootTime(n.Boot.Start, old.BootedAt, now)
+		}
+		n.Boot.ID, n.Boot.Err = printable(n.Boot.ID), printable(n.Boot.Err)
 		if !n.DataAddr.IsValid() {
 			n.DataAddr = addr
 		}
@@ -470,7 +474,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		if n.Status.State != swarm.NodeStateReady || n.Status.Addr != addr.String() {
 			n.Status = cluster.NodeStatus{State: swarm.NodeStateReady, Addr: addr.String(), Since: now}
 		}
-		return certChanged || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr ||
+		return certChanged || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr || n.SupportedFormat != old.SupportedFormat ||
 			n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status || n.Disk != old.Disk || n.Boot != old.Boot ||
 			!bytes.Equal(n.ESP, old.ESP) || !bytes.Equal(n.WireGuard, old.WireGuard) || !slices.Equal(n.PublicAddrs, old.PublicAddrs) ||
 			!slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)

@@ -25,8 +25,8 @@ func (s *Server) AnnounceReplacement(ctx context.Context, former Manager, addr s
 	}
 	defer cc.Close()
 	err = clusterport.FromGRPC(cc.Invoke(ctx, clusterport.Method("Replaced"), &replacedRequest{Addr: addr}, new(empty)))
-	// An older version does not know the call, and a swarm that has removed this node refuses it.
-	return err == nil || errdefs.IsNotImplemented(err) || errdefs.IsPermissionDenied(err)
+	// A swarm that has removed this node refuses the call.
+	return err == nil || errdefs.IsPermissionDenied(err)
 }
 
 // issueAndWarn is issue, and also tells a manager of the replaced swarm why it becomes a worker.

@@ -128,7 +128,6 @@ func TestCertificatesAreRemembered(t *testing.T) {
 			t.Error("CertificateEnds is written in a format that does not support it")
 		}
 		first.stop()
-		w.rise()
 		long, short := w.identity("w1", worker, 1000*time.Hour), w.identity("w1", worker, time.Hour)
 		for _, id := range []*pki.Identity{long, short} {
 			n := w.nodeAs(id, "m1:2377")

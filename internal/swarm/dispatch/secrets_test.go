@@ -140,7 +140,7 @@ func TestSecretsOfPlugins(t *testing.T) {
 		w.task("t1", "web", "w1", "", 1)
 		settle(time.Second)
 		if n1.item(nodeapi.ItemSecret, "sec") != nil || n1.item(nodeapi.ItemProvided, "sec") == nil {
-			t.Error("a plugin's secret must be sent as ItemProvided only: an older node would treat ItemSecret as empty")
+			t.Error("a plugin's secret must be sent as ItemProvided only: ItemSecret would be empty")
 		}
 		_, err := n1.client.Provided(t.Context(), "t1", "sec")
 		if !errdefs.IsUnavailable(err) {

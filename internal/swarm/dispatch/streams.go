@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,15 +124,18 @@ func (s *Server) reverse(ctx context.Context, l *lead, nodeID, kind string, body
 func (l *lead) askToOpen(ctx context.Context, timeout <-chan time.Time, nodeID string, o *open) (*session, error) {
 	for {
 		var sess *session
+		var refusal error
 		expected := false
 		if err := l.do(ctx, func() {
-			if sess = l.sessions[nodeID]; sess != nil {
+			if sess = l.sessions[nodeID]; sess != nil && sess.tooOld() {
+				refusal = tooOldError(cmp.Or(l.hostname(nodeID), nodeID))
+			} else if sess != nil {
 				sess.put(func() { sess.opens = append(sess.opens, o) })
 			} else if li := l.nodes[nodeID]; li != nil {
 				expected = li.unknown
 			}
 		}); err != nil || sess != nil {
-			return sess, err
+			return sess, cmp.Or(err, refusal)
 		}
 		unavailable := errs.Unavailablef("node %s is not available", nodeID)
 		if !expected {

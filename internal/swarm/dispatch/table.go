@@ -36,6 +36,8 @@ func (s *Server) table() []*clusterport.Call {
 		// The caller is unlisted if it was made by a restore.
 		{Name: "Replaced", Access: clusterport.Managers, Unlisted: true, Message: kb, Field: 253, Pace: seldom, Within: dialBack,
 			Do: clusterport.Unary(s.replaced)},
+		{Name: "Upgraded", Access: clusterport.Managers, Unlisted: true, Message: kb, Field: 64, Pace: seldom, Within: answerTimeout,
+			Do: clusterport.Unary(s.upgraded)},
 		{Name: "Forward", Access: clusterport.Managers, Message: maxForward + kb, Field: maxForward, Within: 5 * time.Minute, Writes: true, Do: clusterport.Unary(s.forward)},
 		{Name: "Watch", Access: clusterport.Managers, Message: 64 * kb, Field: 32 * kb, Within: openTimeout, Do: clusterport.Stream(s.serveWatch)},
 		{Name: "Connect", Access: clusterport.Managers, Message: 64 * kb, Field: 34 * kb, Within: openTimeout, Do: clusterport.Stream(s.serveConnect)},

@@ -30,7 +30,7 @@ func TestTunnelEndpoint(t *testing.T) {
 		refused     bool
 	}{
 		"without an underlay":    {key: key, from: at.Addr(), data: "6.6.6.6", known: "192.168.1.5"},
-		"an older skep":          {labels: map[string]string{"skep.underlay": "wireguard"}, from: at.Addr(), refused: true},
+		"no key":                 {labels: map[string]string{"skep.underlay": "wireguard"}, from: at.Addr(), refused: true},
 		"half a key":             {labels: map[string]string{"skep.underlay": "wireguard"}, key: key[:20], from: at.Addr(), refused: true},
 		"a key with line breaks": {labels: map[string]string{"skep.underlay": "wireguard"}, key: key + "\n\n", from: at.Addr(), refused: true},
 		"direct address":         {labels: map[string]string{"skep.underlay": "wireguard"}, key: key, from: addr("10.0.0.9"), endpoint: at, known: "192.168.1.5"},

@@ -183,7 +183,7 @@ func (c chooser) interfaceOf(a netip.Addr) string {
 func (c chooser) refresh(a addresses) addresses {
 	old := a.Advertise.Addr()
 	if a.Interface == "" {
-		a.Interface = c.interfaceOf(old) // the state was written by an older version
+		a.Interface = c.interfaceOf(old) // none was recorded, for example because it had no address yet
 		return a
 	}
 	if c.host.IsLocal(old) {

@@ -137,7 +137,7 @@ func TestAddressFollowsInterface(t *testing.T) {
 		{"another", "10.0.0.9", at("10.0.0.1", "eth0"), at("10.0.0.9", "eth0")},
 		{"none yet", "169.254.3.4", at("10.0.0.1", "eth0"), at("10.0.0.1", "eth0")},
 		{"a forwarded port", "10.0.0.9", at("192.0.2.1", ""), at("192.0.2.1", "")},
-		{"state from an older version", "10.0.0.1", at("10.0.0.1", ""), at("10.0.0.1", "eth0")},
+		{"state without an interface", "10.0.0.1", at("10.0.0.1", ""), at("10.0.0.1", "eth0")},
 		{"an interface that is gone", "10.0.0.9", at("10.0.0.1", "eth7"), at("10.0.0.1", "eth7")},
 	} {
 		h := &host{ip: c.eth0}

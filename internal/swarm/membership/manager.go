@@ -48,7 +48,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/schedule"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/leader"
-	"github.com/skep-dev/skep/internal/manager/state/migrations"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
@@ -262,10 +261,7 @@ func (mgr *manager) openLog(st state) error {
 	}
 	mgr.raft, err = raftlog.New(raftlog.Config{
 		ID: st.NodeID, Addr: st.Advertise.String(), Dir: filepath.Join(m.cfg.Dir, dirRaft), Keys: keys, Store: mgr.store,
-		Listener: mgr.port.Raft(), Admit: seal.NewGate(mgr.store).Admit,
-		Prepare: func(ctx context.Context, propose func(context.Context, ...store.Change) error) error {
-			return migrations.Run(ctx, mgr.store, propose, m.cfg.Log)
-		},
+		Listener: mgr.port.Raft(), Admit: seal.NewGate(mgr.store).Admit, Prepare: mgr.migrate,
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			return clusterport.DialRaft(ctx, m.cfg.Dial, m.id, addr, mgr.allowRaft)
 		},

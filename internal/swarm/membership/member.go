@@ -98,7 +98,7 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	m.client, err = dispatch.NewClient(dispatch.ClientConfig{
 		Identity: id, Agent: m.agent, Run: run, Hello: m.hello, Streams: streams, Accept: accept, Managers: st.Managers,
 		OnReplaced: m.keepIdentity, Redescribe: n.cfg.Redescribe,
-		OnSession: m.handleInfo, OnConnect: m.handleConnection, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage,
+		OnSession: m.handleInfo, AcceptsLeader: m.acceptsLeader, OnConnect: m.handleConnection, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage,
 		Traffic: n.cfg.Traffic, Dial: m.dial, Log: n.cfg.Log,
 	})
 	return m, err
@@ -136,6 +136,8 @@ func (n *Node) resume(st *state, key unlockkey.Key) (*member, error) {
 
 // work runs the parts of the membership.
 func (m *member) work(ctx context.Context) error {
+	defer m.cfg.Health.Replace(health.UpgradeUnfinished, nil)
+
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		select {

@@ -10,6 +10,7 @@ const (
 	HostDead           Kind = "host-dead"           // a node's id; its address
 	Removed            Kind = "removed"             // this node
 	SameIdentity       Kind = "same-identity"       // the node; what to do
+	UpgradeUnfinished  Kind = "upgrade-unfinished"  // what is too old; the consequence
 	FormerManager      Kind = "former-manager"      // a former manager's address; its node id
 	SwarmReplaced      Kind = "swarm-replaced"      // the new manager's address; its node id
 	KeptLog            Kind = "kept-log"            // a directory with a replaced manager's files; their origin
@@ -71,6 +72,12 @@ var swarmRules = []Rule{
 		Title:  "Node NAME runs on two hosts",
 		Remedy: "On the copy, run 'skep swarm leave --force' and join it as a new node.",
 		text:   "%[1]s runs on two hosts: %[2]s",
+	},
+	{
+		Kind: UpgradeUnfinished, Scope: Host, Check: "managers", Severe: true,
+		Title:  "Node NAME takes no work until the upgrade is finished",
+		Remedy: "Finish the upgrade with 'skep swarm upgrade'.",
+		text:   "%[2]s: finish the upgrade with 'skep swarm upgrade'",
 	},
 	{
 		Kind: FormerManager, Scope: Host, Check: "managers", Severe: true,

@@ -60,7 +60,7 @@ type pass struct {
 
 // plan returns the writes that bring the alerts up to date with the present problems.
 func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (todo reconcile.Todo) {
-	if v.Format() < store.FormatFifth || v.Recovery() != nil || v.Cluster().InDrill() {
+	if v.Cluster() == nil || v.Recovery() != nil || v.Cluster().InDrill() {
 		return nil
 	}
 	x := &pass{

@@ -15,7 +15,7 @@ import (
 
 // conditionsOf returns the conditions of a node: those of its report, and those that its record in the state shows.
 func conditionsOf(n *cluster.Node, report []health.Condition) (all []health.Condition) {
-	filling := health.Condition{Kind: health.DiskFilling, Detail: n.Disk.Warning} // nodes of 1.1.0 send no report
+	filling := health.Condition{Kind: health.DiskFilling, Detail: n.Disk.Warning} // until the node has reported to this leader
 	for _, c := range report {
 		if scope := c.Kind.Rule().Scope; c.Kind == health.DiskFilling {
 			filling = c
@@ -25,6 +25,10 @@ func conditionsOf(n *cluster.Node, report []health.Condition) (all []health.Cond
 	}
 	if filling.Detail != "" && !n.Departed() {
 		all = append(all, filling)
+	}
+	if n.TooOld() && !n.Down() {
+		detail := "it runs a skep older than " + cluster.PreviousRelease + ", so it keeps its containers and gets no work"
+		all = append(all, health.Condition{Kind: health.UpgradeUnfinished, About: "it", Detail: detail})
 	}
 	if n.Rival != "" { // that host has no session in which it could report
 		all = append(all, health.Condition{Kind: health.SameIdentity, About: "it", Detail: "the host at " + n.Rival + " is refused"})

@@ -42,7 +42,7 @@ type planner struct {
 
 // plan returns the writes that bring the timeline up to date with the state and the present problems.
 func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (todo reconcile.Todo) {
-	if v.Format() < store.FormatEighth {
+	if v.Cluster() == nil {
 		return nil
 	}
 	grown := p.index(store.Timeline.List(v))

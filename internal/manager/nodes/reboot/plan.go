@@ -34,7 +34,7 @@ const (
 // Plan returns the writes, and the time of the next check. leader is the id of the leader's node.
 func Plan(now time.Time, v store.View, leader string, problems func() []skepapi.ProblemStatus) (todo reconcile.Todo, again time.Time) {
 	c := v.Cluster()
-	if c == nil || c.Spec == nil || v.Format() < store.FormatSeventh {
+	if c == nil || c.Spec == nil {
 		return nil, again
 	}
 	p := &planner{now: now.UTC(), v: v, leader: leader, problems: sync.OnceValue(problems)}

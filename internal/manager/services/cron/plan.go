@@ -33,9 +33,6 @@ const noLeader = "the swarm had no leader in time"
 // without changes and may be nil.
 func Plan(now time.Time, v store.View, memo *reconcile.Memo) (todo reconcile.Todo, wakeAt time.Time) {
 	memo.Begin(v)
-	if v.Format() < store.FormatThird { // an earlier manager may lead next
-		return nil, time.Time{}
-	}
 	p := &planner{now: now, v: v}
 	wakeAt = memo.Services(now, v, &p.todo, p.service)
 	return p.todo, wakeAt

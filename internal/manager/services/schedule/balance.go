@@ -144,7 +144,7 @@ func (b *balancer) standing(svc *cluster.Service, budget int) *balance {
 func (b *balancer) steady(pl slot.Place, wanted []*cluster.Task) bool {
 	t := wanted[0]
 	return len(wanted) == 1 && t.Desired == cluster.StateRunning && t.Status.State == cluster.StateRunning && t.Status.Serving &&
-		b.v.Node(t.NodeID).Ready() &&
+		b.v.Node(t.NodeID).Ready() && !b.v.Node(t.NodeID).TooOld() &&
 		!slices.ContainsFunc(pl.Tasks, func(o *cluster.Task) bool { return o != t && o.MayBeAlive() && !b.v.Node(o.NodeID).Down() })
 }
 

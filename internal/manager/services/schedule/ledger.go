@@ -320,7 +320,7 @@ func (c *class) leave(h *host) {
 // signature returns a string that is equal for nodes of the same class.
 func signature(n *cluster.Node) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%t %t %s %d", n.Ready(), n.Status.State == swarm.NodeStateReady, n.Role, n.SupportedFormat)
+	fmt.Fprintf(&b, "%t %t %s %t", n.Ready(), n.Status.State == swarm.NodeStateReady, n.Role, n.TooOld())
 	if n.Spec != nil {
 		writeLabels(&b, n.Spec.Labels)
 	}
@@ -381,11 +381,6 @@ func (l *ledger) need(of version, v store.View) *requirements {
 		}
 		n = needOf(spec)
 		l.needs[of] = n
-	}
-	if record := v.SealedStackOf(v.Service(of.service)); record != nil { // a job keeps its version when its stack is sealed
-		if n.reads = store.FormatSeventh; len(record.Seal.Doors) > 0 {
-			n.reads = store.FormatEighth
-		}
 	}
 	return n
 }

@@ -10,8 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // requirements is what the tasks of one version of a service require of a node.
@@ -24,7 +22,6 @@ type requirements struct {
 	cpu, mem    int64
 	generic     map[string]int64
 	gates       []string // rights that the node must allow
-	reads       uint32   // format that the node must support
 	ports       []hostPort
 	maxReplicas int
 	spread      []string // descriptors of the spread preferences
@@ -54,14 +51,6 @@ func needOf(spec *swarm.ServiceSpec) *requirements {
 				n.ports = append(n.ports, portOf(p))
 			}
 		}
-	}
-	_, hasAddress := spec.Labels[labels.PublishAddress]
-	_, hasSources := spec.Labels[labels.PublishSources]
-	if (hasAddress || hasSources) && cluster.HostPorts(spec) {
-		n.reads = store.FormatSecond // older nodes would publish the ports at all addresses and to all clients
-	}
-	if cluster.UsesProjectFiles(spec) || spec.Labels[labels.OneOff] == labels.OneOffAttached {
-		n.reads = store.FormatSeventh
 	}
 	n.volumes = cluster.VolumeMounts(spec.TaskTemplate.ContainerSpec)
 	n.named = len(cluster.NamedVolumes(spec))+len(cluster.Copies(spec)) > 0
@@ -131,8 +120,7 @@ const (
 	constraint
 	platform
 	forbidden
-	older
-	olderData // for transfers, shipped files and seals
+	tooOld
 	portTaken
 	replicas
 	volumes
@@ -153,10 +141,8 @@ func (n *requirements) classObstacle(c *class) obstacle {
 		return platform
 	case cluster.MissingPermission(node.Description, n.gates) != "":
 		return forbidden
-	case node.SupportedFormat < n.reads && n.reads > store.FormatSecond:
-		return olderData
-	case node.SupportedFormat < n.reads:
-		return older
+	case node.TooOld():
+		return tooOld
 	}
 	return none
 }

@@ -134,7 +134,7 @@ func placementButConstraints(p *swarm.Placement) *swarm.Placement {
 	if len(c.Preferences) == 0 {
 		c.Preferences = nil
 	}
-	// Earlier versions of skep added the platform of attestations.
+	// Clients may add the platform of attestations, which no node has.
 	c.Platforms = slices.DeleteFunc(slices.Clone(c.Platforms), func(p swarm.Platform) bool { return p.OS == "unknown" })
 	if len(c.Platforms) == 0 {
 		c.Platforms = nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -152,6 +153,11 @@ func Ask[Req, Resp any](ctx context.Context, t *Table, name string, req Req, f f
 	}
 	var resp Resp
 	var err error
+	if k.Writes {
+		if err := t.checkLeaderRelease(ctx); err != nil {
+			return resp, err
+		}
+	}
 	if k.Replicated {
 		var caughtUp bool
 		if caughtUp, err = t.Follow(ctx, followWait); caughtUp {
@@ -169,6 +175,25 @@ func Ask[Req, Resp any](ctx context.Context, t *Table, name string, req Req, f f
 		return resp, err
 	}
 	return f(ctx, req)
+}
+
+// checkLeaderRelease returns an error if the swarm is still led by a release before the previous one, which would
+// misunderstand the writes of this manager.
+func (t *Table) checkLeaderRelease(ctx context.Context) error {
+	isOld := func(v store.View) bool { return v.Cluster() != nil && v.Format() < cluster.PreviousFormat }
+	if !isOld(t.Store.View()) {
+		return nil
+	}
+
+	// This manager may only lack the entry that has raised the format.
+	if _, err := t.Follow(ctx, followWait); err != nil && t.raft.Complete() != nil {
+		return err
+	}
+	if v := t.Store.View(); isOld(v) {
+		return store.RequireFormat(v, cluster.PreviousFormat, "changing the swarm")
+	}
+
+	return nil
 }
 
 // noLeader reports whether err means that a manager could reach no leader.

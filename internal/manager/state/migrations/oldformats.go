@@ -17,6 +17,15 @@ func convertOldFormat(v store.View) ([]store.Change, error) {
 		c.Gossip.Stale = true // 0.1 did not replace the key when it removed a node
 	}
 	c.Format = cluster.PreviousFormat
+	changes := []store.Change{store.PutCluster(&c)}
 
-	return []store.Change{store.PutCluster(&c)}, nil
+	for _, old := range v.Nodes() {
+		if old.Description != nil && old.SupportedFormat == 0 { // 0.1 did not record it
+			n := *old
+			n.SupportedFormat = store.InitialFormat
+			changes = append(changes, store.Nodes.Update(&n))
+		}
+	}
+
+	return changes, nil
 }

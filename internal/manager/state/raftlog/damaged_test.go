@@ -107,7 +107,7 @@ func TestLogAndMarkAreLost(t *testing.T) {
 	})
 }
 
-// TestLogWithoutAMark checks that a missing mark, as after an older version, is created from the log.
+// TestLogWithoutAMark checks that a missing mark is created from the log.
 func TestLogWithoutAMark(t *testing.T) {
 	n := &network{hosts: map[string]*host{}}
 	root := t.TempDir()

@@ -228,7 +228,7 @@ func (s *markedStable) Set(key, v []byte) error {
 }
 
 // acknowledged returns what was acknowledged according to Raft's stable store. It is used if there
-// is no mark yet, since older versions had none.
+// is no mark yet.
 func (s *markedStable) acknowledged(last uint64) (p acknowledged, err error) {
 	p.Last = last
 	var errs [3]error

@@ -271,7 +271,7 @@ func (l *Log) Run(ctx context.Context) error {
 func (l *Log) follow(ctx context.Context) error {
 	var again <-chan time.Time // set after Prepare has failed
 	for {
-		leads := true
+		leads, retry := true, false
 		select {
 		case <-ctx.Done():
 			l.announce(false)
@@ -280,6 +280,7 @@ func (l *Log) follow(ctx context.Context) error {
 			l.announce(false)
 			return l.fsm.err
 		case <-again:
+			retry = true
 		case leads = <-l.raft.LeaderCh():
 			l.since.Store(nil)
 			if leads {
@@ -296,7 +297,7 @@ func (l *Log) follow(ctx context.Context) error {
 				continue // lost again, which the channel reports next
 			}
 			if err != nil {
-				l.declineTerm(err)
+				l.declineTerm(err, retry)
 				again = time.After(prepareRetry)
 				continue
 			}
@@ -328,11 +329,15 @@ func (l *Log) beginTerm(ctx context.Context) error {
 	return nil
 }
 
-// declineTerm lets another manager lead after Prepare has failed.
-func (l *Log) declineTerm(cause error) {
+// declineTerm handles an error of Prepare. It lets another manager lead only after a retry, so that managers with the
+// same error do not pass the leadership around without a pause.
+func (l *Log) declineTerm(cause error, retry bool) {
 	l.cfg.Log.Error("this manager cannot lead, will retry", "err", cause)
 	l.announce(false) // the loops of an earlier term may still run
-	l.handOver()
+
+	if retry {
+		l.handOver()
+	}
 }
 
 // announce sends leads on the channel of Leadership. It replaces a value that was not read yet.

@@ -110,7 +110,7 @@ func TestUnknownFieldsArePreserved(t *testing.T) {
 // TestSpecsAreComparedAsTheyAreLogged checks that specs which differ in the log differ for all managers,
 // once the format requires that comparison.
 func TestSpecsAreComparedAsTheyAreLogged(t *testing.T) {
-	for format, want := range map[uint32]uint64{FormatFirst: 2, FormatSecond: 3} {
+	for format, want := range map[uint32]uint64{InitialFormat: 2, 10: 3, Format: 3} {
 		l := atFormat(t, format)
 		if err := l.newer(`"Hostname"`, `"Hostnamf"`, Services.Create(hosted("one"))); err != nil {
 			t.Fatal(err)
@@ -170,7 +170,7 @@ func TestUnpreservableDataIsRefused(t *testing.T) {
 func TestTheFormatOnlyRises(t *testing.T) {
 	l := atFormat(t, Format)
 	c := *l.View().Cluster()
-	c.Format, c.Spec = FormatFirst, &swarm.Spec{}
+	c.Format, c.Spec = InitialFormat, &swarm.Spec{}
 	l.do(PutCluster(&c))
 	if got := l.again().View().Format(); got != Format {
 		t.Errorf("format %d, want %d", got, Format)
