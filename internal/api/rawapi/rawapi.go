@@ -91,6 +91,7 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	if err != nil {
 		return nil, err
 	}
+	req.Header.Set("User-Agent", "skep")
 	if strings.HasPrefix(api.DaemonHost(), "tcp:") {
 		addCustomHeaders(req.Header)
 	}

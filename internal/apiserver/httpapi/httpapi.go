@@ -205,6 +205,9 @@ func (s *Server) router(routes []route, l *limiter) http.Handler {
 			}
 		}
 		if err == nil {
+			err = s.refuseOldClient(w.Header(), r)
+		}
+		if err == nil {
 			r, err = withVersion(r)
 		}
 		if err != nil {

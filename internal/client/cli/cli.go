@@ -140,6 +140,9 @@ func exitCode(err error) int {
 }
 
 func (inv Invocation) run(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
 	cliversion.Version, cliversion.GitCommit = inv.Version, inv.Commit
 	cliversion.BuildTime = cmp.Or(inv.Built, cliversion.BuildTime)
 	docker, err := command.NewDockerCli(
@@ -182,16 +185,29 @@ func (inv Invocation) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer end()
+
 	if typed, _, err := cmd.Find(args); err == nil && inv.Name == NameSkep {
 		dockerlib.AcceptDays(typed)
+		if !worksWithAnyDaemon(typed, args) {
+			if err := refuseOldDaemon(docker, cancel); err != nil {
+				return err
+			}
+		}
 	}
+
 	// A command may ignore that the first signal has cancelled its context. Two more signals then end the process.
 	if inv.Signals == nil {
 		go exitAfterThree(ctx, docker)
 	}
+
 	cmd.SetArgs(args)
-	defer end()
-	return dockerlib.Suggest(inv.Name, cmd, cmd.ExecuteContext(ctx))
+	err = cmd.ExecuteContext(ctx)
+	if old, found := errors.AsType[*oldDaemonError](context.Cause(ctx)); found {
+		return old
+	}
+
+	return dockerlib.Suggest(inv.Name, cmd, err)
 }
 
 // exitAfterThree restores the terminal and ends the process at the third signal. The first one cancels ctx.
