@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/version"
 )
 
 // AddOptions are the options of Add.
@@ -69,6 +70,9 @@ func Add(ctx context.Context, o AddOptions) error {
 		}
 	}
 	if err == nil {
+		err = a.checkManagerVersions()
+	}
+	if err == nil {
 		err = o.Check(ctx, a.manager)
 	}
 	if err == nil {
@@ -110,6 +114,18 @@ func (a *adder) isLocalTrial() bool {
 		!slices.ContainsFunc(a.named, func(h *host) bool { return h.swarm.NodeID == a.nodes[0].ID })
 }
 
+// checkManagerVersions returns an error if a manager is too old for the hosts that would join.
+func (a *adder) checkManagerVersions() error {
+	for _, n := range a.nodes {
+		theirs := sanitize.Strip(n.Description.Engine.EngineVersion)
+		if isManager(&n) && checkReady(&n) == nil && version.TooOld(theirs) {
+			return fmt.Errorf("the manager %s runs skep %s: first upgrade the swarm with `skep swarm upgrade`", nameOf(&n), theirs)
+		}
+	}
+
+	return nil
+}
+
 // note adds a line to the plan.
 func (a *adder) note(format string, args ...any) {
 	a.notes = append(a.notes, sanitize.Strip(fmt.Sprintf(format, args...)))
@@ -149,15 +165,7 @@ func (a *adder) plan(ctx context.Context) error {
 		}
 	}
 	if a.manager == nil {
-		version := a.members[0].build.Version
-		if a.members[0].install != nil {
-			version = a.release.Version
-		}
-		note := "The new swarm keeps data with its service, and rotates the logs of tasks."
-		if !keepsData(version) {
-			note = "skep " + version + " does not keep data with its service. After an upgrade, run `skep swarm update --keep-data`."
-		}
-		a.notes = append(a.notes, note)
+		a.note("The new swarm keeps data with its service, and rotates the logs of tasks.")
 	} else if err := a.checkSubnets(ctx); err != nil {
 		return err
 	}
@@ -225,7 +233,7 @@ func (a *adder) matchHosts() error {
 	return errors.Join(failed...)
 }
 
-// choosePackages selects and verifies the packages of the hosts without a working daemon.
+// choosePackages selects and verifies the packages of the hosts whose daemon is missing, broken or too old.
 func (a *adder) choosePackages(ctx context.Context) error {
 	swarmVersion := ""
 	for _, n := range a.nodes {
@@ -235,7 +243,7 @@ func (a *adder) choosePackages(ctx context.Context) error {
 	}
 	a.Packages.Version = cmp.Or(swarmVersion, a.Packages.Version)
 	for _, m := range a.joining() {
-		if m.build.Version != "" && !m.interrupted {
+		if !version.TooOld(m.build.Version) && !m.interrupted {
 			continue
 		}
 		err := a.openRelease(ctx)

@@ -24,7 +24,8 @@ var remoteScript string
 
 const (
 	stepTime    = 5 * time.Minute
-	installTime = time.Hour // includes the upload
+	installTime = time.Hour // also of an upload
+	backupTime  = 24 * time.Hour
 )
 
 // host is a host that the client reaches through ssh.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
-	"golang.org/x/mod/semver"
 
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -80,20 +79,14 @@ func (a *adder) promote(ctx context.Context, m *member) error {
 
 const listenAddr = "0.0.0.0:" + clusterPort
 
-// keepsData reports whether a version of skep can keep data with its service.
-func keepsData(version string) bool { return semver.Compare("v"+version, "v1.1.0") >= 0 }
-
 // initOptions returns the request that creates the swarm. It has the safe defaults, so that no interruption loses them.
 func (a *adder) initOptions(m *member) client.SwarmInitOptions {
-	spec := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{}}}
-	if keepsData(m.build.Version) {
-		spec.Labels[labels.KeepData] = "true"
-	}
+	spec := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{labels.KeepData: "true"}}}
 	spec.TaskDefaults.LogDriver = &swarm.Driver{Name: "json-file", Options: map[string]string{"max-size": "10m", "max-file": "3"}}
 	if a.hasUnderlay() {
 		spec.Labels[labels.Underlay] = a.Underlay
 	}
-	if subnets := a.hostSubnets(); subnets != "" && semver.Compare("v"+m.build.Version, "v1.2.0") >= 0 {
+	if subnets := a.hostSubnets(); subnets != "" {
 		spec.Labels[labels.AvoidSubnets] = subnets
 	}
 	return client.SwarmInitOptions{ListenAddr: listenAddr, AdvertiseAddr: m.addr.String(), DefaultAddrPool: a.Pools, Spec: spec}

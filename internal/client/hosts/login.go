@@ -57,6 +57,12 @@ func (l *Login) Version() string {
 	return l.host.build.Version
 }
 
+// BackUp runs `skep backup run` with the host's own skep, which works with its daemon in every release.
+func (l *Login) BackUp(ctx context.Context) error {
+	_, err := l.host.run(ctx, backupTime, nil, remoteScript, "back_up")
+	return err
+}
+
 // Free returns the free bytes in /var/lib.
 func (l *Login) Free() int64 { return l.host.free }
 

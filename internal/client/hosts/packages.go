@@ -22,6 +22,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/version"
 )
 
 // releaseKey is the public key that signs releases, in base64 of SSH's format. It is set at link time; see Makefile.
@@ -71,6 +72,9 @@ func (p Packages) openSigned(ctx context.Context) (*release, error) {
 	}
 	if r.Version == "" || p.From == "" && r.Version != p.Version { // against a downgrade: an old release has a valid signature too
 		return nil, errs.NotFoundf("%s in %s lists no packages of skep %s", sumsFile, r.from, p.Version)
+	}
+	if version.TooOld(r.Version) {
+		return nil, errs.Invalidf("%s has skep %s, and this skep installs only %s or later", r.from, r.Version, version.Oldest)
 	}
 	return r, nil
 }

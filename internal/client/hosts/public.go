@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -27,13 +26,9 @@ func (s *session) storePublicAddress(ctx context.Context, h *host) error {
 	if value == "" {
 		return nil
 	}
-	err := s.updateNode(ctx, h.swarm.NodeID, func(spec *swarm.NodeSpec) {
+	return s.updateNode(ctx, h.swarm.NodeID, func(spec *swarm.NodeSpec) {
 		spec.Labels[labels.PublicAddress] = cmp.Or(spec.Labels[labels.PublicAddress], value)
 	})
-	if errdefs.IsInvalidArgument(err) { // a leader before skep 1.2 refuses the label, which it does not know
-		return nil
-	}
-	return err
 }
 
 // publicAddress returns the value of the label skep.public-address: of each family, the first public address on a link

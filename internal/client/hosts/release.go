@@ -113,8 +113,17 @@ func (r *release) runsOn(f *facts) bool {
 	return err == nil && sum == f.programSum
 }
 
-// install installs a payload, and waits for its daemon.
+// install uploads and installs a payload, and waits for its daemon.
 func (r *release) install(ctx context.Context, h *host, p *payload) error {
+	if err := p.upload(ctx, h); err != nil {
+		return err
+	}
+
+	return r.installUploaded(ctx, h, p)
+}
+
+// upload copies the payload to a host.
+func (p *payload) upload(ctx context.Context, h *host) error {
 	source, err := p.file()
 	if err != nil {
 		return err
@@ -124,9 +133,24 @@ func (r *release) install(ctx context.Context, h *host, p *payload) error {
 		return err
 	}
 	defer f.Close()
-	if _, err := h.run(ctx, installTime, f, remoteScript, "install_package", p.kind, source.sum); err != nil {
+
+	if _, err := h.run(ctx, installTime, f, remoteScript, "upload", source.sum); err != nil {
+		return fmt.Errorf("uploading %s: %w", p.name, err)
+	}
+
+	return nil
+}
+
+// installUploaded installs the payload that the host has received, and waits for its daemon.
+func (r *release) installUploaded(ctx context.Context, h *host, p *payload) error {
+	source, err := p.file()
+	if err != nil {
+		return err
+	}
+	if _, err := h.run(ctx, installTime, nil, remoteScript, "install_package", p.kind, source.sum); err != nil {
 		return fmt.Errorf("installing %s: %w", p.name, err)
 	}
+
 	return Await(ctx, daemonTime, func(ctx context.Context) error {
 		if err := h.askDaemon(ctx); err != nil {
 			return fmt.Errorf("the daemon does not answer; see `journalctl -u skep` there: %w", err)

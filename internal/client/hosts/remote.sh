@@ -4,6 +4,7 @@
 set -eu
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 socket=/run/skep/skep.sock
+uploaded=/var/lib/skep-upload
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
@@ -150,23 +151,36 @@ unpack() {
 	systemctl is-active --quiet skep.service || systemctl enable --now skep.service
 }
 
-# install_package KIND SHA256: installs the package on standard input. Once that is complete, the step goes on without the
-# client. The directory is removed last, and so says that an installation has not ended.
-install_package() {
-	exec 9>/run/skep-install.lock
-	flock 9
-	upload=$(umask 077 && mktemp /var/lib/skep-upload.XXXXXX)
-	trap 'rm -f "$upload"' EXIT
-	trap '' HUP PIPE
-	cat >"$upload"
-	if ! echo "$2  $upload" | sha256sum -c --status; then
+check_upload() {
+	if ! echo "$1  $uploaded" | sha256sum -c --status; then
 		echo "the package has not arrived whole, or has changed since it was verified" >&2
 		exit 1
 	fi
+}
+
+# upload SHA256: stores the package on standard input. The next upload replaces one that was never installed.
+upload() {
+	exec 9>/run/skep-install.lock
+	flock 9
+	umask 077
+	trap 'rm -f $uploaded' EXIT
+	trap '' HUP PIPE
+	cat >$uploaded
+	check_upload "$1"
+	trap - EXIT
+}
+
+# install_package KIND SHA256: installs the uploaded package, and goes on without the client. The directory is removed
+# last, and so says that an installation has not ended.
+install_package() {
+	trap '' HUP PIPE
+	exec 9>/run/skep-install.lock
+	flock 9
+	check_upload "$2"
 	rm -rf /var/lib/skep-install
 	mkdir -m 700 /var/lib/skep-install
 	cd /var/lib/skep-install
-	mv "$upload" "package.$1"
+	mv $uploaded "package.$1"
 	if ! unpack "$1" >log 2>&1 </dev/null 9>&-; then
 		tail -n 12 log >&2
 		exit 1
@@ -185,6 +199,8 @@ admit() {
 	fi
 	usermod -aG "$(stat -c %G $socket)" "$1"
 }
+
+back_up() { skep --host unix://$socket backup run; }
 
 dial() { exec skep --host unix://$socket system dial-stdio; }
 

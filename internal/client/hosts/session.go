@@ -184,11 +184,11 @@ func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
 // for the host goes into the context.
 func (s *session) storeSSHAddress(ctx context.Context, h *host) error {
 	err := s.updateNode(ctx, h.swarm.NodeID, func(spec *swarm.NodeSpec) {
-		if old := spec.Labels[labels.SSH]; old == "" || old == h.url.String() { // 1.1.0 stored aliases
+		if old := spec.Labels[labels.SSH]; old == "" || old == h.url.String() { // an alias is of no use to other users
 			spec.Labels[labels.SSH] = h.address
 		}
 	})
-	if err != nil && !errdefs.IsInvalidArgument(err) { // a leader with skep 1.0.0 refuses the label, which it does not know
+	if err != nil {
 		return err
 	}
 	return s.Remember(ctx, s.manager, map[string]string{h.swarm.NodeID: h.endpoint()})

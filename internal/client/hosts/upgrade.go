@@ -15,13 +15,14 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/version"
 )
 
 // UpgradeOptions are the options of Upgrade.
 type UpgradeOptions struct {
 	Options
-	// Backup backs the swarm up. It is not called if all nodes have the release, or if it is nil.
-	Backup func(ctx context.Context, manager client.APIClient) error
+	// Backup backs the swarm up. It gets a manager, which may run any release. If Backup is nil, no backup is made.
+	Backup func(ctx context.Context, manager *Login) error
 	// ReplaceGateways replaces the gateways by those of the installed version.
 	ReplaceGateways func(ctx context.Context, manager client.APIClient) error
 }
@@ -29,12 +30,15 @@ type UpgradeOptions struct {
 // upgrader upgrades the nodes of a swarm.
 type upgrader struct {
 	*session
-	members   []*member // in the order of their upgrades
-	unlockKey string
+	members    []*member
+	waves      [][]*member // see planWaves
+	atOnce     bool        // all managers are one wave
+	backupHost *host       // nil if no backup is made
+	unlockKey  string
 }
 
-// Upgrade installs a release on all nodes, one after another. It stops at the first failure, and skips the nodes that have
-// the release, so it continues what was interrupted.
+// Upgrade installs a release on all nodes. It stops at the first failure, and skips the nodes that have the release, so
+// it continues what was interrupted.
 func Upgrade(ctx context.Context, o UpgradeOptions) error {
 	u := &upgrader{session: &session{Options: o.Options}}
 	defer u.close()
@@ -48,16 +52,15 @@ func Upgrade(ctx context.Context, o UpgradeOptions) error {
 	if err != nil {
 		return withHint(ctx, err, unchanged)
 	}
-	backup := "A backup is made first."
-	if o.Backup == nil || !slices.ContainsFunc(u.members, func(m *member) bool { return m.install != nil }) {
-		o.Backup, backup = nil, "No backup is made."
+	if o.Backup != nil {
+		u.backupHost = chooseBackupHost(u.members)
 	}
-	u.printPlan(backup)
+	u.printPlan()
 	if err := u.Confirm(ctx); err != nil {
 		return err
 	}
-	if o.Backup != nil {
-		if err := o.Backup(ctx, u.manager); err != nil {
+	if u.backupHost != nil {
+		if err := o.Backup(ctx, &Login{u.backupHost}); err != nil {
 			return withHint(ctx, fmt.Errorf("the backup: %w", err), unchanged+" To go on without a backup, use --no-backup.")
 		}
 	}
@@ -95,7 +98,8 @@ func (u *upgrader) plan(ctx context.Context) error {
 	if len(failed) > 0 {
 		return errors.Join(failed...)
 	}
-	slices.SortStableFunc(u.members, func(a, b *member) int { return cmp.Compare(a.upgradeOrder(), b.upgradeOrder()) })
+	u.waves = planWaves(u.members)
+	u.atOnce = slices.ContainsFunc(u.members, isOldManager)
 	if u.swarm.Spec.EncryptionConfig.AutoLockManagers {
 		got, err := u.manager.SwarmGetUnlockKey(ctx)
 		u.unlockKey = got.Key
@@ -120,24 +124,10 @@ func (u *upgrader) planNode(ctx context.Context, m *member) (err error) {
 	return err
 }
 
-// upgradeOrder returns the rank of a node among the upgrades: first the managers that have the release or are not
-// ready, then the other followers, the leader, and the workers.
-func (m *member) upgradeOrder() int {
-	switch {
-	case !m.manager:
-		return 3
-	case m.install == nil || checkReady(m.node) != nil:
-		return 0
-	case m.node.ManagerStatus.Leader:
-		return 2
-	}
-	return 1
-}
-
-func (u *upgrader) printPlan(backup string) {
+func (u *upgrader) printPlan() {
 	table := tabwriter.NewWriter(u.Out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(table, "NODE\tROLE\tVERSION\tTO DO")
-	for _, m := range u.members {
+	for _, m := range slices.Concat(u.waves...) {
 		todo := "nothing"
 		if m.install != nil {
 			todo = "install " + m.install.name
@@ -149,13 +139,27 @@ func (u *upgrader) printPlan(backup string) {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", nameOf(m.node), m.node.Spec.Role, cmp.Or(describe(m.build), "no answer"), todo)
 	}
 	table.Flush()
-	u.say("\n%s\n%s If the swarm has gateways, they are replaced last.\n", u.release.origin(), backup)
+
+	u.say("\n%s", u.release.origin())
+	if u.atOnce {
+		u.say("All managers are upgraded at once, since a manager runs a skep before %s. Containers keep running.\n"+
+			"Until the last node is upgraded, do not change the swarm; failed tasks may not be replaced.", version.Oldest)
+		if u.unlockKey != "" {
+			u.say("Have the unlock key at hand: an interruption can leave all managers locked.")
+		}
+	}
+
+	backup := "No backup is made."
+	if u.backupHost != nil {
+		backup = "A backup is made first."
+	}
+	u.say("%s If the swarm has gateways, they are replaced last.\n", backup)
 }
 
 func (u *upgrader) apply(ctx context.Context) error {
-	for _, m := range u.members {
-		if err := u.upgrade(ctx, m); err != nil {
-			return fmt.Errorf("node %s: %w", nameOf(m.node), err)
+	for _, wave := range u.waves {
+		if err := u.upgrade(ctx, wave); err != nil {
+			return err
 		}
 	}
 	for _, m := range u.members {
@@ -166,40 +170,76 @@ func (u *upgrader) apply(ctx context.Context) error {
 	return nil
 }
 
-// upgrade upgrades a node unless it has the release, and waits until it is ready.
-func (u *upgrader) upgrade(ctx context.Context, m *member) error {
+// upgrade upgrades those nodes of a wave that lack the release, and waits until all are ready. No daemon restarts before
+// all hosts have their packages.
+func (u *upgrader) upgrade(ctx context.Context, wave []*member) error {
+	for _, step := range []func(context.Context, *member) error{u.upload, u.restart, u.awaitReady} {
+		if err := each(ctx, wave, func(m *member) error { return step(ctx, m) }); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (u *upgrader) upload(ctx context.Context, m *member) error {
+	if m.install == nil {
+		return nil
+	}
+
+	return m.install.upload(ctx, m.host)
+}
+
+// restart installs the uploaded package, if there is one, and unlocks the daemon.
+func (u *upgrader) restart(ctx context.Context, m *member) error {
 	if m.install != nil {
 		if err := u.checkOtherManagers(ctx, m); err != nil {
 			return err
 		}
-		if err := u.release.install(ctx, m.host, m.install); err != nil {
+		if err := u.release.installUploaded(ctx, m.host, m.install); err != nil {
 			return err
 		}
 	}
-	err := Await(ctx, daemonTime, func(ctx context.Context) error {
-		if err := m.askDaemon(ctx); err != nil || m.swarm.LocalNodeState == swarm.LocalNodeStateActive {
-			return err
-		}
-		if m.swarm.LocalNodeState == swarm.LocalNodeStateLocked {
-			if _, err := m.api.SwarmUnlock(ctx, client.SwarmUnlockOptions{Key: u.unlockKey}); err != nil {
-				return err
-			}
-		}
-		return fmt.Errorf("its part in the swarm is %s %s", m.swarm.LocalNodeState, sanitize.Strip(m.swarm.Error))
-	})
-	if err == nil {
-		err = u.awaitNode(ctx, m.node.ID, m.host)
+
+	return Await(ctx, daemonTime, func(ctx context.Context) error { return u.unlock(ctx, m) })
+}
+
+// unlock updates what is known of a daemon, and unlocks it if it is locked.
+func (u *upgrader) unlock(ctx context.Context, m *member) error {
+	if err := m.askDaemon(ctx); err != nil || m.swarm.LocalNodeState != swarm.LocalNodeStateLocked {
+		return err
 	}
-	if err == nil && m.install != nil {
-		u.say("%s: runs skep %s", nameOf(m.node), describe(m.build))
-	}
+
+	_, err := m.api.SwarmUnlock(ctx, client.SwarmUnlockOptions{Key: u.unlockKey})
 	return err
 }
 
+// awaitReady waits until a daemon is active in the swarm, and its node is ready.
+func (u *upgrader) awaitReady(ctx context.Context, m *member) error {
+	err := Await(ctx, daemonTime, func(ctx context.Context) error {
+		if err := u.unlock(ctx, m); err != nil || m.swarm.LocalNodeState == swarm.LocalNodeStateActive {
+			return err
+		}
+		return fmt.Errorf("its part in the swarm is %s %s", m.swarm.LocalNodeState, sanitize.Strip(m.swarm.Error))
+	})
+	if err != nil {
+		return err
+	}
+
+	if err := u.awaitNode(ctx, m.node.ID, m.host); err != nil {
+		return err
+	}
+	if m.install != nil {
+		u.say("%s: runs skep %s", nameOf(m.node), describe(m.build))
+	}
+
+	return nil
+}
+
 // checkOtherManagers returns an error if m is a working manager and another manager is not, since restarting m could
-// then cost the quorum.
+// then cost the quorum. Managers that are upgraded at once give the quorum up anyway.
 func (u *upgrader) checkOtherManagers(ctx context.Context, m *member) error {
-	if !m.manager || checkReady(m.node) != nil {
+	if !m.manager || checkReady(m.node) != nil || u.atOnce {
 		return nil
 	}
 	list, err := u.manager.NodeList(ctx, client.NodeListOptions{})

@@ -9,14 +9,14 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
-	"golang.org/x/mod/semver"
 
 	"github.com/skep-dev/skep/internal/client/hosts"
 	"github.com/skep-dev/skep/internal/client/migrate/dockerstate"
+	"github.com/skep-dev/skep/internal/version"
 )
 
-// needsPackage reports whether the host lacks a skep that knows labels.AvoidSubnets.
-func (n *node) needsPackage() bool { return semver.Compare("v"+n.Version(), "v1.2.0") < 0 }
+// needsPackage reports whether the host has no working skep, or one that is too old.
+func (n *node) needsPackage() bool { return version.TooOld(n.Version()) }
 
 // toInstall returns the logins of the hosts that need a package.
 func toInstall(nodes []*node) (logins []*hosts.Login) {

@@ -122,7 +122,7 @@ func (r *tutorial) addNodes(l *sshservers.Laptop) {
 	add := r.next(l)
 	// The connections are lost in the middle of the uploads. The name of a step comes before the text of remote.sh.
 	l.Sh(`cp bin/ssh ssh.good
-		sed -i '1a case "$*" in *install_package*"# remote.sh"*) head -c 99999 | '$PWD'/ssh.good "$@"; exit;; esac' bin/ssh`)
+		sed -i '1a case "$*" in *upload*"# remote.sh"*) head -c 99999 | '$PWD'/ssh.good "$@"; exit;; esac' bin/ssh`)
 	l.Fails(add, "has not arrived whole", "Run the same command again")
 	l.Sh("cp ssh.good bin/ssh")
 	for _, at := range []string{"is installed", "the swarm is created", "b: has joined", "c: has joined"} {

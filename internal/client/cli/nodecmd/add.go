@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
@@ -148,7 +147,7 @@ func checkGatewayFlags(ctx context.Context, docker *command.DockerCli, manager c
 // waits until that runs on all nodes.
 func ensureGateway(ctx context.Context, docker *command.DockerCli, manager client.APIClient, enable *cobra.Command, wanted bool) error {
 	status, err := gatewayclient.Status(ctx, docker)
-	if !wanted && !status.Enabled && (err == nil || errdefs.IsNotImplemented(err)) {
+	if !wanted && !status.Enabled && err == nil {
 		return nil
 	}
 	if err != nil {

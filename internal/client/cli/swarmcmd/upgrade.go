@@ -18,11 +18,14 @@ import (
 	"github.com/skep-dev/skep/internal/client/cli/sshcontext"
 	"github.com/skep-dev/skep/internal/client/cli/statuscmd"
 	"github.com/skep-dev/skep/internal/client/hosts"
+	"github.com/skep-dev/skep/internal/version"
 )
 
 const upgradeHelp = `Upgrade all nodes of the swarm through ssh. The command makes a backup, and then upgrades
 the managers one by one, the workers and the gateway. Containers keep running. It stops at
 the first failure; run it again to continue.
+
+From a release before ` + version.Oldest + `, all managers are upgraded at once, and then all workers.
 
 The swarm knows the SSH addresses of hosts that were added with "skep node add". Pass the
 other hosts as arguments. By default, the nodes get the version of this program.
@@ -43,13 +46,19 @@ func upgradeCommand(docker *command.DockerCli) *cobra.Command {
 	wantsFile := dockerlib.BorrowFlags(cmd, toFile, "recipient", "passphrase-file")
 	cmd.MarkFlagsMutuallyExclusive("no-backup", "recipient", "passphrase-file")
 
-	backup := func(ctx context.Context, manager client.APIClient) error {
+	backup := func(ctx context.Context, host *hosts.Login) error {
+		manager := host.Skep()
 		dockerlib.UseClient(docker, manager)
 		var targets []struct{ ReadOnly bool }
-		if err := rawapi.GetJSON(ctx, docker.Client(), "/skep/backup-targets", &targets); err != nil && !errdefs.IsNotImplemented(err) {
+		err := rawapi.GetJSON(ctx, docker.Client(), "/skep/backup-targets", &targets)
+		if err != nil && !errdefs.IsNotImplemented(err) { // releases before 1.1.0 have no targets
 			return err
 		}
 		if !wantsFile() && slices.ContainsFunc(targets, func(t struct{ ReadOnly bool }) bool { return !t.ReadOnly }) {
+			if version.TooOld(host.Version()) {
+				fmt.Fprintln(docker.Out(), "Backing up the swarm to its target")
+				return host.BackUp(ctx)
+			}
 			return dockerlib.RunOn(ctx, docker, manager, dockerlib.Child(backupcmd.Command(docker), "run"))
 		}
 		file := time.Now().Format("skep-swarm-20060102-150405.age")
