@@ -17,7 +17,9 @@ import (
 func TestVirtualIPsFollowTasksAfterUpgrade(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
-	f, replace := releases.NewFleet(t, releases.Build(t, releases.V100), []string{"m1"})
+	old := releases.Build(t, releases.V100)
+	f, replace := releases.NewFleet(t, old, []string{"m1"})
+	f.CLI = old
 	f.Swarm([]string{"m1"}, nil)
 	f.Load("busybox", "m1")
 	f.Do("m1", "network create -d overlay --attachable app")
@@ -43,6 +45,7 @@ func TestVirtualIPsFollowTasksAfterUpgrade(t *testing.T) {
 		replace("m1")
 		f.Inside("m1", "kill -KILL "+pid)
 	})
+	f.CLI = "skep"
 	if got := ask(); got != first {
 		t.Errorf("after the upgrade %q answers, want %q", got, first)
 	}

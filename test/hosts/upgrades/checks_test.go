@@ -19,9 +19,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/manager/state/migrations"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/test/hosts/fixtures/testca"
 	"github.com/skep-dev/skep/test/hosts/fixtures/testregistry"
@@ -37,10 +39,11 @@ func populate(f *fleet.Fleet, bin, commit, dir string, ca *testca.CA, vars []str
 	if err := os.Symlink(bin, filepath.Join(dir, "skep")); err != nil {
 		f.T.Fatal(err)
 	}
+	acme := strings.Replace(ca.Flags, "--acme-ca-cert", "--acme-ca", 1) // which all releases take
 	env := []string{
 		"PATH=" + dir + ":" + os.Getenv("PATH"), "DOCKER_HOST=unix://" + f.Socket("m1"),
 		"dir=" + dir, "images=" + filepath.Join(fleet.Repo(), ".cache", "images"), "DOCKER_CONFIG=" + dir,
-		"acme=" + ca.Flags, "issuer=" + issuer(f, dir),
+		"acme=" + acme, "issuer=" + issuer(f, dir),
 		"hub=" + testregistry.Start(f, func(w http.ResponseWriter, r *http.Request, next http.Handler) { next.ServeHTTP(w, r) }),
 	}
 	f = f.In(f.T)
@@ -229,9 +232,11 @@ var differences = []struct{ what, why string }{
 	{`/images/\S+/json Descriptor platform `, "the build that made the image showed it until its daemon restarted"},
 	{`/images/skep/whoami:latest/json `, "each build has its own"},
 	{`/networks/\S+ Options com.docker.network.bridge.name: it was skep0 and is docker0`, "the default bridge has Docker's name once nothing is in it"},
+	{`/volumes/\S+ Labels com.docker.swarm.hostname\.`, "checkSealedVolume finds the host name where it is now"},
 	{`/nodes/\S+ (Description Engine (EngineVersion|Plugins)|UpdatedAt|Version)`, "the node has another program"},
 	{`/nodes/\S+ ManagerStatus Leader: `, "a leader that stops hands over to any other manager"},
 	{`/services/\S+ (UpdatedAt|Version)`, "checkVersions and checkRewritten judge what was written"},
+	{`/services/\S+ (Previous)?Spec Labels skep.(schedule.zone|backup.pause): .* and is <nil>`, "checkLabel finds their new names"},
 	{`/swarm (UpdatedAt|Version)`, "the state is in another format"},
 }
 
@@ -279,21 +284,30 @@ func checkVersions(f *fleet.Fleet, machine string, before, after map[string]any,
 	}
 }
 
-// checkRewritten compares all stored fields of the services that were written during an upgrade. A leader may record
-// that a registry or a measurement has failed, but that must be over at the end.
-func checkRewritten(f *fleet.Fleet, before, after store.View) {
+// checkRewritten compares all stored fields of the services after an upgrade with what the migrations make of them. A
+// leader may record that a registry or a measurement has failed, but that must be over at the end.
+func checkRewritten(f *fleet.Fleet, before *store.Store, after store.View) {
 	f.T.Helper()
-	for _, old := range before.Services() {
+	converted := before.Fork()
+	if err := migrations.Apply(converted, time.Now()); err != nil {
+		f.T.Fatal(err)
+	}
+
+	for _, old := range converted.View().Services() {
 		now := after.Service(old.ID)
 		if now == nil {
 			f.T.Errorf("service %s is gone", old.Spec.Name)
 			continue
 		}
-		if now.Version == old.Version || old.Spec.Name == "web" {
+		if old.Spec.Name == "web" {
 			continue
 		}
 		want := *old
 		want.Meta, want.FollowErr, want.ScaleErr = now.Meta, "", ""
+		if now.FollowErr == old.FollowErr && now.ScaleErr == old.ScaleErr {
+			want.FollowErr, want.ScaleErr = old.FollowErr, old.ScaleErr
+		}
+
 		was, err1 := json.Marshal(&want)
 		is, err2 := json.Marshal(now)
 		if err := errors.Join(err1, err2); err != nil {

@@ -46,7 +46,7 @@ func (d *storedData) remember(f *fleet.Fleet) (check func()) {
 	homes, db, dump := keptVolumes(f), lastBackup(f, "data_db"), lastBackup(f, "data_dumped")
 	return func() {
 		unchanged()
-		f.Do("m2", "alert test all")
+		f.Do("m2", "alert receiver test all")
 		f.Do("m2", "service update --quiet --force --hostname upgraded data_dumped")
 		d.plugins.Logged(f, "lines", "stdout upgraded")
 		d.checkVolumes(f, homes)
@@ -139,7 +139,7 @@ func (d *storedData) checkBackups(f *fleet.Fleet, volumes, dump string) {
 // restoreOnNewHost creates the machine new, and restores the release's backups of the state, an image and a volume.
 func (d *storedData) restoreOnNewHost(f *fleet.Fleet) {
 	f.Skep("machine", "create", "--daemon-arg=--insecure-registry=0.0.0.0/0", "new")
-	f.Do("new", "backup restore --all --yes --nodes 1 --advertise-addr eth0"+backups.PassphraseFlag(f)+" "+d.copy)
+	f.Do("new", "swarm restore --yes --wait-nodes 1 --advertise-addr eth0"+backups.PassphraseFlag(f)+" --target "+d.copy)
 	await.TaskOn(f, "new", "data_db", "new")
 	f.OutputIs("db\nbuilt", "new", "exec data_db.1 cat /data/file /built")
 	if got, want := f.Do("new", "service ls --format {{.Name}}"), "stack_one"; !strings.Contains(got, want) {

@@ -117,7 +117,7 @@ func rememberCertificates(f *fleet.Fleet, dir string, ca *testca.CA) (check func
 		before[name] = served("m1", name)
 	}
 	return func() {
-		f.Do("m1", "gateway enable") // replaces the gateways, and keeps the CA
+		f.Do("m1", "gateway update") // replaces the gateways, and keeps the CA
 		for name, was := range before {
 			if !served("m3", name).Equal(was) {
 				f.T.Errorf("%s.example.test has another certificate", name)
@@ -134,6 +134,7 @@ func rememberJobs(f *fleet.Fleet) (check func()) {
 	unchanged := remember(f, "/skep/jobs/leap", "/skep/jobs/often")
 	return func() {
 		unchanged()
+		checkLabel(f, "leap", "skep.timezone", "Europe/Berlin")
 		f.Says("run by hand", "m2", "job history leap")
 		f.Says("no migration", "m2", "service logs hook-sh-pre-update")
 		f.Refused(1, "the pre-update command has failed", "m2", "service update --quiet --env-add A=c hook-sh")

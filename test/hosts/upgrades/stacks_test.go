@@ -76,14 +76,18 @@ func (s *storedStacks) awaitCommit(f *fleet.Fleet, branch string) {
 	})
 }
 
-// checkUsable uses what the script has stored.
-func (s *storedStacks) checkUsable(f *fleet.Fleet, ca *testca.CA) {
+// checkUsable uses what the script has stored. keepsWrites means that the release did not record the choice "files" of a
+// folder, which drops what tasks write there.
+func (s *storedStacks) checkUsable(f *fleet.Fleet, ca *testca.CA, keepsWrites bool) {
 	checkSeal(f)
 	s.checkPush(f, ca)
 	s.checkEntry(f)
 	f.Do("m1", "exec project_app sh -c", "echo after >>/site/upload") // the release has started this container
 	f.Do("m2", "stack rollback project")
-	f.OutputIs("first\nseeded\nwritten\nfirst\nbefore\nafter", "m1", "exec project_app cat /conf/file /seed/file /site/page.html /site/upload")
+	f.OutputIs("first\nseeded\nwritten\nfirst", "m1", "exec project_app cat /conf/file /seed/file /site/page.html")
+	if keepsWrites {
+		f.OutputIs("before\nafter", "m1", "exec project_app cat /site/upload")
+	}
 }
 
 // checkSeal checks that the managers enforce the seal, and that a task of the release is still behind its border.
