@@ -10,6 +10,7 @@ import (
 const (
 	NodeLeft   = "left the swarm"
 	NodeHalted = "the host shuts down"
+	NodeLost   = "the host does not answer"
 )
 
 // Down reports whether the node is down, so that its tasks do not run any more. An unknown state
@@ -18,6 +19,12 @@ func (n *Node) Down() bool { return n == nil || n.Status.State == swarm.NodeStat
 
 // Halted reports whether the node has said that its host shuts down. Docker's status has only a message for that.
 func (n *Node) Halted() bool { return n.Status.Message == NodeHalted }
+
+// Lost reports whether the node is down because its host does not answer. If only its daemon is away, its containers
+// still serve their connections.
+func (n *Node) Lost() bool {
+	return n.Status.State == swarm.NodeStateDown && n.Status.Message == NodeLost
+}
 
 // Left reports whether the node has said that it leaves the swarm.
 func (n *Node) Left() bool { return n.Status.Message == NodeLeft }

@@ -122,6 +122,8 @@ type Endpoint struct {
 	// Fallback means that the task has started but is not healthy yet, and gets the connections to its service while no task
 	// serves. It is only set for services of stacks, and not in the ingress network.
 	Fallback bool `json:",omitempty"`
+	// Lost means that the task's host does not answer. Other nodes reset their connections to the task.
+	Lost bool `json:",omitempty"`
 	// Hostname is a DNS name of the task, unless it is another name in the network.
 	Hostname string `json:",omitempty"`
 	// PortOffset is that of its node.

@@ -37,6 +37,7 @@ type endpointInputs struct {
 	serving  bool
 	unready  bool
 	fallback bool
+	lost     bool
 }
 
 // networkInputs are the inputs of a network on a node.

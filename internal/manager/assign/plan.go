@@ -231,11 +231,12 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 	unready := named && !serving && t.Active() && !node.Down()
 	fallback := unready && t.Status.State == cluster.StateStarting && t.Status.PID != 0 && svc.Spec.Labels[cluster.LabelStack] != "" &&
 		!w.v.Cluster().LoadsDump(svc.ID)
-	in := endpointInputs{t.DesiredVersion, version, node.DataAddr, node.PortOffset, node.Hostname(), serving, unready, fallback}
+	in := endpointInputs{t.DesiredVersion, version, node.DataAddr, node.PortOffset, node.Hostname(), serving, unready, fallback, node.Lost()}
 	put(set, key{nodeapi.ItemEndpoint, n.ID + "/" + t.ID}, in, w.body(func() any {
 		e := &nodeapi.Endpoint{
 			NetworkID: n.ID, TaskID: t.ID, NodeID: t.NodeID, DataAddr: node.DataAddr, Addr: attachment.Addr,
 			ServiceID: t.ServiceID, Serving: serving, Unready: unready, Fallback: fallback, PortOffset: node.PortOffset,
+			Lost: in.lost,
 		}
 		if store.IsGuest(w.v, t, n) {
 			return e

@@ -39,7 +39,10 @@ func (l *lead) extendDeadlines(suspended time.Duration) {
 // tick handles expired deadlines: heartbeats, probes and holds.
 func (l *lead) tick(ctx context.Context, g *errgroup.Group, now time.Time) {
 	for id, li := range l.nodes {
+		probeDue := !li.probeAfter.IsZero() && !now.Before(li.probeAfter) && !li.probing
 		switch {
+		case li.down && probeDue:
+			l.probeSuspects(ctx, g, now)
 		case li.down:
 		case li.unknown && !now.Before(li.until) && now.Before(l.lastReturn.Add(l.period())):
 			// Other nodes are still reconnecting after the change of leader. This one may be
@@ -47,7 +50,7 @@ func (l *lead) tick(ctx context.Context, g *errgroup.Group, now time.Time) {
 			li.until = l.lastReturn.Add(l.period())
 		case !now.Before(li.until):
 			l.markDown(id, li, messageDown, now)
-		case !li.probeAfter.IsZero() && !now.Before(li.probeAfter) && !li.probing:
+		case probeDue:
 			l.probeSuspects(ctx, g, now)
 		}
 	}
@@ -59,6 +62,9 @@ func (l *lead) tick(ctx context.Context, g *errgroup.Group, now time.Time) {
 // markDown sets a node's state to down, so that its tasks are replaced.
 func (l *lead) markDown(id string, li *liveness, reason string, now time.Time) {
 	li.down, li.unknown, li.probeAfter = true, false, time.Time{}
+	if reason == messageDown {
+		li.probeAfter = now.Add(probeAgain)
+	}
 	if sess := l.sessions[id]; sess != nil {
 		sess.close(errs.Unavailablef("node %s was taken for down: %s", id, reason))
 		delete(l.sessions, id)
@@ -93,8 +99,10 @@ func (l *lead) probeSuspects(ctx context.Context, g *errgroup.Group, now time.Ti
 	for _, id := range l.srv.Suspects.Dead() {
 		dead[id] = true
 		li, n := l.nodes[id], v.Node(id)
-		// Skip nodes that are unknown, already down, being probed, or not due for another probe.
-		if li == nil || n == nil || li.down || li.probing || now.Before(li.probeAfter) {
+		if li == nil || n == nil || li.down && !onlyDaemonAway(n) {
+			continue
+		}
+		if li.probing || now.Before(li.probeAfter) {
 			continue
 		}
 		li.probing = true
@@ -114,6 +122,23 @@ func (l *lead) probeSuspects(ctx context.Context, g *errgroup.Group, now time.Ti
 	}
 }
 
+// onlyDaemonAway reports whether a node is down for its missed heartbeats. Its host is still probed, because other nodes
+// keep their connections to its containers until it is lost.
+func onlyDaemonAway(n *cluster.Node) bool { return n.Down() && n.Status.Message == messageDown }
+
+// markLost records that the host of a node that is already down does not answer.
+func (l *lead) markLost(id string, li *liveness) {
+	li.probeAfter = time.Time{}
+	l.writer.node(id, func(n *cluster.Node) bool {
+		if !onlyDaemonAway(n) {
+			return false
+		}
+
+		n.Status.Message = messageLost
+		return true
+	})
+}
+
 // handleProbe handles the result of a probe. A node is down if its host did not answer, the leader has not heard from it
 // since the probe began, and gossip still considers it dead.
 func (l *lead) handleProbe(p probeResult) {
@@ -123,7 +148,11 @@ func (l *lead) handleProbe(p probeResult) {
 	}
 	li.probing = false
 	switch {
+	case li.down && p.alive:
+		li.probeAfter = time.Now().Add(l.period())
+		l.checkBy(li.probeAfter)
 	case li.down:
+		l.markLost(p.node, li)
 	case p.alive || li.heard.After(p.since) || !slices.Contains(l.srv.Suspects.Dead(), p.node):
 		li.probeAfter = time.Now().Add(probeAgain)
 		l.checkBy(li.probeAfter)

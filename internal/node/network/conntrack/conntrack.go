@@ -41,7 +41,8 @@ const (
 	ctAssured      = 1 << 2
 	ctFixedTimeout = 1 << 10
 
-	tcpTimeWait = 7
+	tcpEstablished = 3
+	tcpTimeWait    = 7
 )
 
 // lingerSeconds is the timeout of an expiring flow, so that replies in flight still arrive.
@@ -66,8 +67,11 @@ type Flow struct {
 	Zone           uint16         // of the direction of the first packet
 	orig           []byte         // the original tuple, as encoded by the kernel
 	state          uint32         // the status bits (ctaStatus)
-	closed         bool           // TCP, closed by both sides
+	tcpState       uint8          // 0 for other protocols
 }
+
+// Established reports whether the flow is a TCP connection on which both sides have sent, and that neither has closed.
+func (f *Flow) Established() bool { return f.tcpState == tcpEstablished && f.state&ctAssured != 0 }
 
 // Action is what ForEach does with a flow.
 type Action int
@@ -145,7 +149,7 @@ func (c *Conn) Answered(do func(*Flow)) error {
 func (c *Conn) forEach(decide func(*Flow) Action) error {
 	var todo [][]byte
 	err := c.dump(func(f *Flow) {
-		if f.closed {
+		if f.tcpState == tcpTimeWait {
 			return
 		}
 		family := uint8(unix.AF_INET)
@@ -280,7 +284,9 @@ func (f *Flow) parse(b []byte) bool {
 				f.state = binary.BigEndian.Uint32(data)
 			}
 		case ctaProtoInfo:
-			f.closed = slices.Equal(inside(inside(data, ctaInfoTCP), ctaTCPState), []byte{tcpTimeWait})
+			if state := inside(inside(data, ctaInfoTCP), ctaTCPState); len(state) == 1 {
+				f.tcpState = state[0]
+			}
 		}
 	})
 	return f.OriginalDest.Addr().IsValid() && f.ReplySource.Addr().IsValid()

@@ -48,15 +48,14 @@ func (r *renewals) decide(f *conntrack.Flow, leaves, zoneless bool) conntrack.Ac
 
 // forget deletes the UDP flows whose backend is gone. If the backend still runs, because it is removed from
 // the load balancers before it stops, the flow moves to another one in a new conntrack zone, so that
-// replies on their way still arrive. TCP flows to addresses that vanished are deleted too: the client's
-// next connection from the same port would have the same backend.
-func (w *wire) forget(stale udpFlow, stillRuns func(netip.Addr) bool, vanished func(netip.Addr) bool) error {
+// replies on their way still arrive. decideTCP decides about TCP flows; if it is nil, they stay.
+func (w *wire) forget(stale udpFlow, stillRuns func(netip.Addr) bool, decideTCP func(*conntrack.Flow) conntrack.Action) error {
 	r := renewals{newest: map[nft.Ends]uint16{}, moves: map[nft.Family]map[nft.Ends]uint16{nft.IP4: {}, nft.IP6: {}}}
 	err := w.flows.ForEach(func(f *conntrack.Flow) conntrack.Action {
 		to, from := f.OriginalDest.Addr(), f.ReplySource.Addr()
 		switch {
-		case f.Proto == unix.IPPROTO_TCP && to != from && vanished(from): // to != from: DNAT has chosen a backend
-			return conntrack.Delete
+		case f.Proto == unix.IPPROTO_TCP && decideTCP != nil:
+			return decideTCP(f)
 		case f.Proto != unix.IPPROTO_UDP || stale == nil:
 			return conntrack.Keep
 		}
@@ -74,7 +73,7 @@ func (w *wire) forget(stale udpFlow, stillRuns func(netip.Addr) bool, vanished f
 	}
 	if errors.Is(err, nft.ErrNoZones) {
 		w.zoneless = true
-		return w.forget(stale, stillRuns, vanished)
+		return w.forget(stale, stillRuns, decideTCP)
 	}
 	return err
 }

@@ -12,11 +12,13 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/node/network/conntrack"
 	"github.com/skep-dev/skep/internal/node/network/firewall"
 	"github.com/skep-dev/skep/internal/node/network/floatingip"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/nft"
+	"github.com/skep-dev/skep/internal/node/network/tcpprobe"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -50,12 +52,12 @@ type meshState struct {
 	addrs   []netip.Addr // of this node in the ingress network, one for each family
 	subnets cluster.Subnets
 	ports   map[hostport.Key]publication
-	gone    map[netip.Addr]bool // addresses that were removed recently; see view.gone
-	tasks   map[netip.Addr]bool // existing tasks, serving or not
+	gone    map[netip.Addr]bool // view.rejects
+	tasks   map[netip.Addr]bool // existing tasks that are not lost, serving or not
 	floats  []netip.Prefix      // assigned to this node
 }
 
-// vanished reports whether an address belonged to a task that does not exist any more.
+// vanished reports whether an address belonged to a task that is lost or does not exist any more.
 func (m *meshState) vanished(a netip.Addr) bool { return m.subnets.Contains(a) && !m.tasks[a] }
 
 // wantedMesh derives the mesh from the ingress network's view. It returns nil if the host has
@@ -72,19 +74,14 @@ func wantedMesh(views map[string]*view, devices map[string]*device, at place) *m
 		}
 		w := &meshState{
 			bridge: at.links(v.net.VNI).bridge, addrs: v.inBoth(v.net.NodeAddr), subnets: v.subnets,
-			ports: v.published(), gone: map[netip.Addr]bool{}, tasks: map[netip.Addr]bool{}, floats: v.net.Floats,
+			ports: v.published(), gone: v.rejects, tasks: map[netip.Addr]bool{}, floats: v.net.Floats,
 		}
 		if !v.publishes() {
 			clear(w.ports)
 		}
 		for _, e := range v.endpoints {
-			for _, a := range v.inBoth(e.Addr) {
-				w.tasks[a] = true
-			}
-		}
-		for _, g := range v.gone {
-			for _, a := range v.inBoth(g) {
-				w.gone[a] = true
+			if !v.lost[e.Addr] {
+				v.addInBoth(w.tasks, e.Addr)
 			}
 		}
 		return w
@@ -246,7 +243,35 @@ func (m *mesh) change(was, want *meshState) error {
 		taskLeft = taskLeft || !was.gone[a]
 	}
 	if stale := staleMeshFlows(was, want); stale != nil || taskLeft {
-		return m.wire.forget(stale, func(a netip.Addr) bool { return !want.gone[a] }, want.vanished)
+		return m.endFlows(stale, want)
+	}
+	return nil
+}
+
+// endFlows ends or moves the stale UDP flows, and resets the TCP connections to tasks that have vanished. It deletes
+// the flows of those, or the client's next connection from the same port would have the same backend.
+func (m *mesh) endFlows(stale udpFlow, now *meshState) error {
+	var waiting []tcpprobe.Connection
+	decideTCP := func(f *conntrack.Flow) conntrack.Action {
+		task := f.ReplySource.Addr()
+		balanced := f.OriginalDest.Addr() != task && now.vanished(task)
+		direct := now.gone[task] && slices.Contains(now.addrs, f.OriginalSource.Addr()) // such as the gateway's
+		if (balanced || direct) && f.Established() && len(waiting) < tcpprobe.Max {
+			waiting = append(waiting, tcpprobe.Connection{Local: f.OriginalSource, Remote: f.OriginalDest})
+		}
+
+		if balanced {
+			return conntrack.Delete
+		}
+		return conntrack.Keep
+	}
+
+	if err := m.wire.forget(stale, func(a netip.Addr) bool { return !now.gone[a] }, decideTCP); err != nil {
+		return err
+	}
+
+	if err := tcpprobe.Send(m.ns, waiting); err != nil {
+		m.cfg.Log.Warn("idle connections to a lost task stay open until they send", "err", err)
 	}
 	return nil
 }

@@ -406,7 +406,7 @@ func testMeshMove(t *testing.T, l *lab, p *plan) {
 	}
 }
 
-// testMeshVanish: an established connection to a task that has vanished is reset when its client next sends.
+// testMeshVanish: an established connection to a task that has vanished is reset, although its client sends nothing.
 // The task is now the one on host 1.
 func testMeshVanish(t *testing.T, l *lab) {
 	var silent net.Listener // accepts, but sends nothing
@@ -448,7 +448,6 @@ func testMeshVanish(t *testing.T, l *lab) {
 	}
 	for _, c := range conns {
 		_ = c.SetDeadline(time.Now().Add(patience))
-		_, _ = c.Write([]byte("still there?"))
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
 			t.Errorf("%s: %v; want a reset", c.LocalAddr(), err)
 		}

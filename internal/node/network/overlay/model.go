@@ -104,6 +104,9 @@ type view struct {
 	// gone are addresses that were removed recently, oldest first. Connections to them are rejected, so that
 	// clients do not wait for a timeout.
 	gone []netip.Addr
+	lost map[netip.Addr]bool // of tasks whose host does not answer; connections to them are rejected too
+	// rejects has the addresses of gone and lost in both families.
+	rejects map[netip.Addr]bool
 }
 
 // target is a service with its backends. If it has not changed, the next view has the same pointer.
@@ -187,6 +190,8 @@ func (n *netItems) view(old *view, self ownNode) *view {
 		}
 	}
 	v.gone = v.departed(old)
+	v.lost = v.lostAddrs()
+	v.rejects = v.rejected()
 	v.indexNames()
 	v.indexOpenPorts()
 	return v

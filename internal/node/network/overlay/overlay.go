@@ -110,6 +110,8 @@ type Overlay struct {
 	rules    uint32         // the generation of the host's rules at the last Repair
 	tunnel   *hostTunnel
 	esp      *hostESP
+	// abandoned has, by network, the addresses whose connections probeAbandoned has yet to probe.
+	abandoned map[string]map[netip.Addr]bool
 
 	hook func() bool // whether nftables has an egress hook; it is tried once
 
@@ -160,6 +162,7 @@ func New(cfg Config) (*Overlay, error) {
 		probing:   make(chan struct{}, maxRunning),
 		ioLock:    keylock.NewMutex(),
 		dirty:     map[string]bool{},
+		abandoned: map[string]map[netip.Addr]bool{},
 		mtus:      &pathMTUs{links: cfg.Links, known: map[netip.Addr]int{}},
 		model:     model{},
 		views:     map[string]*view{},
@@ -255,7 +258,12 @@ func (o *Overlay) Apply(ctx context.Context, complete bool, items []nodeapi.Item
 	for id := range touched {
 		o.dirty[id] = true
 		if n := o.model[id]; n != nil && n.net != nil {
-			o.views[id] = n.view(o.views[id], self)
+			old := o.views[id]
+			v := n.view(old, self)
+			o.views[id] = v
+			if old != nil {
+				o.noteAbandoned(v, v.abandonedSince(old))
+			}
 		} else {
 			delete(o.views, id)
 		}
@@ -365,6 +373,7 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 		}
 	}
 	o.dirty = failed
+	o.probeAbandoned(ctx)
 	reportSubnetConflict(o.cfg.Health, views, o.devices)
 	return errors.Join(errs...)
 }

@@ -62,6 +62,8 @@ func (o *Overlay) addGone(v *view, inherited map[netip.Addr]netip.AddrPort) {
 		}
 	}
 	w.gone = w.gone[max(0, len(w.gone)-maxGone):]
+	w.rejects = w.rejected()
+	o.noteAbandoned(&w, w.abandonedEarlier())
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.views[v.net.ID] == v {

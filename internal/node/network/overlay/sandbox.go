@@ -96,11 +96,7 @@ func (o *Overlay) wantedRules(sb *sandbox) (*taskRules, bool) {
 			return nil, false
 		}
 		w.tracked = w.tracked && !a.adopted
-		for _, g := range v.gone {
-			for _, a := range v.inBoth(g) {
-				w.gone[a] = true
-			}
-		}
+		maps.Copy(w.gone, v.rejects)
 		if v.net.Ingress {
 			w.ingress = ingressRules{ifName: a.ifName, addr: a.addr, six: v.subnets.IPv6().Prefix, own6: v.subnets.IPv6For(a.addr)}
 			w.open = v.openAt(a.addr)
@@ -192,7 +188,7 @@ func (sb *sandbox) change(want *taskRules) error {
 	if stale == nil || want.tracked && !sb.wire.anyUDP(want, vips) {
 		return nil // no flow can be stale, or it is certain that no UDP packet was sent to the changed virtual IPs
 	}
-	return sb.wire.forget(stale, func(a netip.Addr) bool { return !want.gone[a] }, func(netip.Addr) bool { return false })
+	return sb.wire.forget(stale, func(a netip.Addr) bool { return !want.gone[a] }, nil)
 }
 
 // returnByMark attaches an eBPF program that does the work of the chain ingress-egress, if nftables has no usable
@@ -284,7 +280,10 @@ func steer(b *nft.Batch, c nft.ChainRef, t *nft.Table, subnets []netip.Prefix) {
 			b.Rule(c, nft.Transport(unix.IPPROTO_UDP), nft.Within(nft.Dest, p), nft.AddToSet(udpSet(t)))
 		}
 	}
-	b.Rule(c, nft.In(vipMap(t)))
+
+	// The match of the direction keeps connection tracking on. The kernel ends it with the last rule that needs it, and
+	// would stop translating open connections when no virtual IP has a backend left.
+	b.Rule(c, nft.OriginalDirection(), nft.In(vipMap(t)))
 }
 
 // installTask replaces all rules of a family in a namespace. hook says that nftables has an egress hook.
