@@ -21,8 +21,8 @@ func normalize(s *swarm.ServiceSpec) error {
 	case len(b) > maxSpec:
 		return errs.Invalidf("the service's spec is larger than %d bytes", maxSpec)
 	}
-	if n := len(portsOf(s)); n > maxPorts {
-		return invalid("EndpointSpec: %d ports are more than the %d a service may publish", n, maxPorts)
+	if n := len(portsOf(s)); n > cluster.MaxPorts {
+		return invalid("EndpointSpec: %d ports are more than the %d a service may publish", n, cluster.MaxPorts)
 	}
 	s.Labels = orEmpty(s.Labels)
 	t := &s.TaskTemplate

@@ -20,7 +20,6 @@ import (
 const (
 	maxSpec      = 1 << 20 // bytes of a spec in JSON
 	maxReplicas  = 1_000_000
-	maxPorts     = 1024
 	maxLabels    = 256 << 10 // total bytes of labels
 	maxPlacement = 256
 	minMemory    = 4 << 20
@@ -54,7 +53,7 @@ func (d *draft) checkSchedule() {
 		d.add(invalid("the label %s (--job-timeout) needs a job: --mode replicated-job or global-job", labels.JobTimeout))
 	}
 	if o.Schedule == "" {
-		for _, name := range []string{labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused, labels.ScheduleZone} {
+		for _, name := range []string{labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused} {
 			if _, set := d.spec.Labels[name]; set && d.spec.Labels[labels.Schedule] == "" {
 				d.add(invalid("the label %s needs a schedule: %s (--schedule)", name, labels.Schedule))
 			}
