@@ -247,6 +247,8 @@ type Service struct {
 	// AllocErr is the error if Ports and VIPs could not be assigned for SpecVersion.
 	AllocErr string              `json:",omitzero"`
 	Update   *swarm.UpdateStatus `json:",omitzero"`
+	// ResumedAt is when users last resumed a paused update. It belongs to Update only if it equals its StartedAt.
+	ResumedAt time.Time `json:",omitzero"`
 	// JobIteration is the number of a job's current run, starting at 1, and JobStarted is its
 	// start. For other services they are zero.
 	JobIteration uint64    `json:",omitzero"`

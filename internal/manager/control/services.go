@@ -180,8 +180,8 @@ func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCr
 	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: warnings}, nil
 }
 
-// Update changes the spec of a service, or restores the previous one. An unchanged spec
-// does nothing, except for a job without a schedule, which runs again.
+// Update changes the spec of a service, or restores the previous one. An unchanged spec resumes an update that is paused,
+// and runs a job without a schedule again.
 func (a *Services) Update(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error) {
 	return calls.Ask(ctx, a.calls, "service.update", updateService{ref, version, spec, opts}, a.update)
 }
@@ -303,6 +303,7 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 		} else if n.Hook != nil && n.Hook.Failure != "" {
 			n.Hook = &cluster.Hook{Since: time.Now()} // the command is tried again
 		}
+		slot.Resume(n, time.Now())
 		return nil
 	}
 	if slot.Update(n, &spec, auth, time.Now()); r.Opts.SkipHooks {

@@ -9,7 +9,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // trial is how long a task without a health check must run before its version counts as one that starts.
@@ -57,7 +56,7 @@ func (r *rollout) spare(dirty []outdatedPlace) (n int) {
 // awaitsImages reports whether an old task serves until its successor has its images; see slot.Standby.
 func (r *rollout) awaitsImages(t *cluster.Task) bool {
 	old := r.v.SpecOf(t.ServiceID, t.SpecVersion)
-	return t.Status.Serving && old != nil && r.v.Format() >= store.FormatSeventh && !slices.Equal(images(old.Spec), images(r.svc.Spec))
+	return t.Status.Serving && old != nil && !slices.Equal(images(old.Spec), images(r.svc.Spec))
 }
 
 func images(spec *swarm.ServiceSpec) []string {

@@ -68,8 +68,11 @@ func NewOutdated(svc *cluster.Service, v view) Outdated {
 }
 
 // Has reports whether a task must be replaced: its spec differs from the current one in more than
-// constraints that its node meets, or the gateway cannot reach it.
+// constraints that its node meets, the gateway cannot reach it, or it is a failed attempt of an update that was resumed.
 func (o Outdated) Has(t *cluster.Task) bool {
+	if o.failedBeforeResume(t) {
+		return true
+	}
 	if o.routedIn != nil && t.Lacks(o.routedIn.ID) && !o.v.HasStaleAddr(t) { // renumbering is not an update
 		return true
 	}
@@ -95,6 +98,15 @@ func (o Outdated) Has(t *cluster.Task) bool {
 	}
 	cs, err := cluster.ParseConstraints(cluster.ConstraintsOf(o.svc.Spec))
 	return err != nil || !cluster.MatchAll(cs, n)
+}
+
+// failedBeforeResume reports whether a task is from before the running update was resumed, and does not serve. The update
+// tries its replica again before it stops another one, whatever the restart policy says.
+func (o Outdated) failedBeforeResume(t *cluster.Task) bool {
+	s := o.svc
+	resumed := s.Updating() && s.Update.StartedAt != nil && s.Update.StartedAt.Equal(s.ResumedAt)
+
+	return resumed && t.CreatedAt.Before(s.ResumedAt) && !t.Status.Serving
 }
 
 // same compares templates in their stored form, in which empty and missing lists are equal.

@@ -134,6 +134,24 @@ func RollBack(s *cluster.Service, message string, now time.Time) {
 	waiting.PostDue, s.Hook = false, &waiting
 }
 
+// Resume continues an update or a rollback that is paused, and otherwise does nothing. The specs stay as they are.
+func Resume(s *cluster.Service, now time.Time) {
+	if s.Update == nil {
+		return
+	}
+
+	now = now.UTC()
+	switch s.Update.State {
+	case swarm.UpdateStatePaused:
+		s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &now, Message: "update in progress"}
+	case swarm.UpdateStateRollbackPaused:
+		s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now, Message: "rollback resumed"}
+	default:
+		return
+	}
+	s.ResumedAt = now
+}
+
 // WithScale returns spec with the number of replicas of current, if both have the label skep.scale.
 func WithScale(spec, current *swarm.ServiceSpec) *swarm.ServiceSpec {
 	if spec.Labels[labels.Scale] == "" || current.Labels[labels.Scale] == "" || current.Mode.Replicated == nil {
