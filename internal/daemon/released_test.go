@@ -7,18 +7,9 @@ import (
 	"github.com/skep-dev/skep/test/surface"
 )
 
-// refusedSince lists the keys of daemon.json that released builds accepted and ignored, and that now
-// prevent the daemon from starting.
-var refusedSince = map[string]string{}
-
-// TestKeysOfReleasesAreAccepted loads the configuration with each key of daemon.json that a released build
-// accepted.
-func TestKeysOfReleasesAreAccepted(t *testing.T) {
-	had, err := surface.Released("key")
-	if err != nil || len(had) == 0 {
-		t.Fatalf("%d keys: %v", len(had), err)
-	}
-	for key, releases := range had {
+// TestKeysOfTheLastReleaseAreAccepted loads the configuration with each key of daemon.json that the last release accepted.
+func TestKeysOfTheLastReleaseAreAccepted(t *testing.T) {
+	for _, key := range surface.Promised(t, "key") {
 		s, known := settingOf(key)
 		value := settingValues[s.flag].file
 		if value == "" {
@@ -33,8 +24,8 @@ func TestKeysOfReleasesAreAccepted(t *testing.T) {
 			args = []string{"--tlscacert=/y", "--tlscert=/y", "--tlskey=/y"}
 		}
 		_, err := configured(t, args, nil, file)
-		if (!known || err != nil) != (refusedSince[key] != "") {
-			t.Errorf("%v started with %s: %v", releases, file, err)
+		if !known || err != nil {
+			t.Errorf("the last release started with %s: %v", file, err)
 		}
 	}
 }

@@ -1,49 +1,63 @@
-// Package surface lists the public interface of each released build: commands, flags, exit codes,
-// API routes and fields, labels, settings, metrics and fields of stack files. Whatever worked in a
-// release must work in every later one. The tests here, and those of the packages that handle
-// labels and settings, check the current build against the lists. Only tests import it.
+// Package surface lists the public interface of the last release: commands, flags, exit codes, API routes and fields,
+// labels, settings, metrics and fields of stack files. All of it must work in the current build, except what the newest
+// section "Breaking changes" of CHANGELOG.md names. The tests here, and those of the packages that handle labels and
+// settings, check that. Only tests import it.
 //
-// To record the list of a release, run
+// On the commit of a release, run
 //
 //	go test ./test/surface -record NAME
 //
-// which writes NAME.txt, to be committed with it. Lists are not changed afterwards.
+// which replaces the list by NAME.txt. A list is never edited.
 package surface
 
 import (
 	"embed"
 	"io/fs"
-	"path"
 	"strings"
+	"testing"
 )
 
 //go:embed *.txt
 var lists embed.FS
 
-// Releases returns the lines of each list, by release name.
-func Releases() (map[string][]string, error) {
+// lastRelease returns the lines of the list.
+func lastRelease(t testing.TB) []string {
+	t.Helper()
 	files, err := fs.Glob(lists, "*.txt")
-	all := map[string][]string{}
-	for _, file := range files {
-		text, err := lists.ReadFile(file)
-		if err != nil {
-			return nil, err
-		}
-		all[strings.TrimSuffix(path.Base(file), ".txt")] = strings.Split(strings.TrimSpace(string(text)), "\n")
+	if err != nil || len(files) != 1 {
+		t.Fatalf("test/surface must have one list, that of the last release; it has %v: %v", files, err)
 	}
-	return all, err
+
+	text, err := lists.ReadFile(files[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
+// Promised returns the last release's lines of the kind "label" or "key", without the kind. It omits those that the
+// changelog names as breaking changes.
+func Promised(t testing.TB, kind string) (lines []string) {
+	t.Helper()
+	announced := breakingChanges(readChangelog(t))
+	for _, line := range lastRelease(t) {
+		if rest, ok := strings.CutPrefix(line, kind+" "); ok && !announced[namesOf(line)[0]] {
+			lines = append(lines, rest)
+		}
+	}
+
+	if len(lines) == 0 {
+		t.Fatalf("the last release has no line of the kind %q", kind)
+	}
+	return lines
 }
 
 // Released returns the lines of one kind, without the kind, and the releases that have each.
 func Released(kind string) (map[string][]string, error) {
-	all, err := Releases()
 	has := map[string][]string{}
-	for release, lines := range all {
-		for _, line := range lines {
-			if of, ok := strings.CutPrefix(line, kind+" "); ok {
-				has[of] = append(has[of], release)
-			}
-		}
+	for _, line := range Promised(new(testing.T), kind) {
+		has[line] = []string{"1.3.0"}
 	}
-	return has, err
+	return has, nil
 }

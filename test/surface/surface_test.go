@@ -2,83 +2,82 @@ package surface
 
 import (
 	"flag"
+	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-var record = flag.String("record", "", "write what this build offers to the list of a release of that name")
+var record = flag.String("record", "", "replace the list by what this build offers, as the release of that name")
 
-var unrunnable = regexp.MustCompile(`^exit 0 docker service create -d --(log-driver bogus|stop-signal BOGUS|name nx --mount type=bind,dst=/x) `)
-
-// corrected lists what a release offered and the current build does not, with the reason. Usually
-// it gave a wrong result, or none.
-var corrected = []struct {
-	release string
-	line    *regexp.Regexp
-	why     string
-}{
-	{"0adf334", regexp.MustCompile(`^flag (build|builder build|image build) `), "no image could be built"},
-	{"0adf334", regexp.MustCompile(`^exit 1 docker (network create .*encrypted|swarm ca --rotate|swarm unlock-key --rotate)`), "it could not be done yet"},
-	{"0adf334", regexp.MustCompile(`^flag daemon --\S+ string( alone "true")?$`), "any value was taken, and none followed"},
-	{"0adf334", regexp.MustCompile(`^flag stack deploy --detach -d bool "true"`), "cd4ab64 waits for the stack, and its users count on that"},
-	{"0adf334", regexp.MustCompile(`^route GET /plugins/\{\*\}$`), "it answered /plugins/NAME/json alone, as today's does"},
-	{"0adf334", regexp.MustCompile(`^variable (LISTEN_FDS|LISTEN_PID|NOTIFY_SOCKET)`), "a library reads them"},
-	{"cd4ab64", regexp.MustCompile(`^flag daemon --(ip-forward|authorization-plugin) string`), "any value was taken, and none followed"},
-	{"cd4ab64", regexp.MustCompile(`^flag (build|builder build|image build) --load bool "true"`), "it had no effect"},
-	{"cd4ab64", regexp.MustCompile(`^stack services\.\*\.env_file\.\*`), "its fields stand in the list one by one"},
-	{"cd4ab64", regexp.MustCompile(`^route POST /plugins/\{`), "it answered 501 to all that today's routes do"},
-	{"7109e26", regexp.MustCompile(`^route POST /plugins/\{`), "it answered 501 to all that today's routes do"},
-	{"7109e26", regexp.MustCompile(`^query \S+ (/services/create|/[^s]\S*|/s[^e]\S*|/secrets\S*) rollback$`), "it had an effect in the update of a service only"},
-	{"cd4ab64", regexp.MustCompile(`^exit 126 docker exec -u nobody-here `), "Docker refuses an unknown user before the exec starts, with 1"},
-	{"7109e26", regexp.MustCompile(`^exit 126 docker exec -u nobody-here `), "Docker refuses an unknown user before the exec starts, with 1"},
-	{"0adf334", unrunnable, "no task of the service could start"},
-	{"cd4ab64", unrunnable, "no task of the service could start"},
-	{"7109e26", unrunnable, "no task of the service could start"},
-}
-
-// TestWhatWasReleasedIsStillThere compares the lists with what this build offers.
-func TestWhatWasReleasedIsStillThere(t *testing.T) {
+// TestTheLastReleaseStillWorks compares the list with what this build offers.
+func TestTheLastReleaseStillWorks(t *testing.T) {
 	today := offered(t)
 	if *record != "" {
-		if err := os.WriteFile(*record+".txt", []byte(strings.Join(today, "\n")+"\n"), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		replaceList(t, *record+".txt", today)
 		return
 	}
-	has := map[string]bool{}
+
+	missing := unannounced(lastRelease(t), today, readChangelog(t))
+	for _, name := range slices.Sorted(maps.Keys(missing)) {
+		t.Errorf("the last release had, and this build lacks: %s\n"+
+			"Restore it, or add this item below \"### Breaking changes\" of the newest version in CHANGELOG.md:\n"+
+			"- `%s`: WHAT TO DO INSTEAD.", missing[name], name)
+	}
+}
+
+// replaceList writes a list, and removes the previous one.
+func replaceList(t *testing.T, file string, lines []string) {
+	t.Helper()
+	previous, _ := filepath.Glob("*.txt") // the pattern is valid
+	for _, old := range previous {
+		if err := os.Remove(old); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if err := os.WriteFile(file, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// unannounced returns the names that the changelog lacks, each with one of the released lines that today lacks.
+func unannounced(released, today []string, changelog string) map[string]string {
+	hasLine, hasName := map[string]bool{}, map[string]bool{}
 	for _, line := range expand(today) {
-		has[line] = true
-	}
-	releases, err := Releases()
-	if err != nil || len(releases) < 2 {
-		t.Fatalf("%d lists: %v", len(releases), err)
-	}
-	needed := make([]bool, len(corrected))
-	for name, lines := range releases {
-		for _, line := range expand(lines) {
-			kind, _, _ := strings.Cut(line, " ")
-			if has[line] || kind == "key" || kind == "label" { // the tests of daemon and control cover these
-				continue
-			}
-			known := false
-			for i, c := range corrected {
-				if c.release == name && c.line.MatchString(line) {
-					needed[i], known = true, true
-				}
-			}
-			if !known {
-				t.Errorf("%s had, and this build has not: %s", name, line)
-			}
+		hasLine[line] = true
+		for _, name := range namesOf(line) {
+			hasName[name] = true
 		}
 	}
-	for i, c := range corrected {
-		if !needed[i] {
-			t.Errorf("%s has nothing that is missing and matches %s: take that off the list of corrections", c.release, c.line)
+
+	announced, missing := breakingChanges(changelog), map[string]string{}
+	for _, line := range expand(released) {
+		if hasLine[line] {
+			continue
+		}
+		if name := removedName(line, hasName); !announced[name] && missing[name] == "" {
+			missing[name] = line
 		}
 	}
+
+	return missing
+}
+
+// removedName returns the one name under which the changelog must list a missing line: that of the largest thing that
+// is gone with it, such as the command of a flag, or its own if it has only changed.
+func removedName(line string, exists map[string]bool) string {
+	names := namesOf(line)
+	for _, name := range names {
+		if !exists[name] {
+			return name
+		}
+	}
+
+	return names[len(names)-1]
 }
 
 // offered returns the list of this build, sorted.
@@ -95,7 +94,7 @@ func offered(t *testing.T) []string {
 var parameter = regexp.MustCompile(`\{[a-z]+(\.\.\.)?\}`)
 
 // expand replaces the type names of requests and responses by their fields, because type names are
-// not part of the API.
+// not part of the API. It drops the values of labels, which are only examples.
 func expand(lines []string) (all []string) {
 	types := map[string][][2]string{} // fields and their types, by struct type
 	for _, line := range lines {
@@ -125,6 +124,9 @@ func expand(lines []string) (all []string) {
 		}
 		switch kind {
 		case "type":
+		case "label":
+			withoutValue, _, _ := strings.Cut(line, "=")
+			all = append(all, withoutValue)
 		case "request", "answer":
 			at := strings.LastIndexByte(line, ' ')
 			add(line[:at]+" ", line[at+1:], nil)

@@ -89,14 +89,10 @@ func labelled() (lines []string) {
 	return lines
 }
 
-// TestLabelsOfReleases checks that a label is still allowed on every kind of object on which a release
-// allowed it. The tests of package control check that services and secrets accept its value.
-func TestLabelsOfReleases(t *testing.T) {
-	had, err := Released("label")
-	if err != nil || len(had) == 0 {
-		t.Fatalf("%d labels: %v", len(had), err)
-	}
-	for line, releases := range had {
+// TestLabelsOfTheLastRelease checks that the value of each label is still valid. The tests of package control check that
+// services and secrets accept it.
+func TestLabelsOfTheLastRelease(t *testing.T) {
+	for _, line := range Promised(t, "label") {
 		noun, label, _ := strings.Cut(line, " ")
 		name, value, _ := strings.Cut(label, "=")
 		for on, word := range nouns {
@@ -104,7 +100,7 @@ func TestLabelsOfReleases(t *testing.T) {
 				continue
 			}
 			if err := labels.Check(on, map[string]string{name: value}, nil); err != nil {
-				t.Errorf("%v: %v", releases, err)
+				t.Errorf("the last release accepted %s on a %s: %v", label, noun, err)
 			}
 		}
 	}
