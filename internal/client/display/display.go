@@ -76,10 +76,10 @@ func JSONLines[T any](out io.Writer, all []T) error {
 // Size returns a number of bytes with three digits and a unit.
 func Size(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
 
-// Table prints the header of a table, and returns the writer for its rows, whose cells tabs separate. The caller must
-// flush it.
+// Table prints the header of a table, and returns the writer for its rows, whose cells tabs separate. It replaces control
+// characters. The caller must flush it.
 func Table(out io.Writer, header string) *tabwriter.Writer {
-	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	w := tabwriter.NewWriter(PlainWriter{out}, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, header)
 	return w
 }
