@@ -48,6 +48,7 @@ func SetUp(root *cobra.Command, docker *command.DockerCli) *cliflags.ClientOptio
 		pinNewImage(cmd, docker)
 		acceptTaskIDs(cmd, docker)
 		applyPublishRemovals(cmd, docker)
+		resolveRemovals(cmd, docker)
 		sanitizeStatuses(cmd, docker)
 		return nil
 	}
