@@ -20,7 +20,7 @@ func echoingDaemon(t *testing.T) map[string]string {
 		"skep/jobs": `[{"Name":"report"}]`, "skep/alert-receivers": `[{"Name":"phone"}]`,
 		"skep/backup-targets": `[{"Name":"nas","MinKeep":"daily=7"}]`,
 		"skep/access":         `{"Remote":{"OIDC":{"Issuer":"https://id.test","ClientID":"a","Scopes":["x"],"GroupsClaim":"roles"}}}`,
-		"services/web":        `{"ID":"web","Spec":{"Labels":{"skep.backup.pause":"1s","skep.http.host":"a.test"},"TaskTemplate":{"ContainerSpec":{}}}}`,
+		"services/web":        `{"ID":"web","Spec":{"Labels":{"skep.http.host":"a.test"},"TaskTemplate":{"ContainerSpec":{}}}}`,
 	}
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Api-Version", "1.56")
@@ -38,27 +38,50 @@ func echoingDaemon(t *testing.T) map[string]string {
 	return map[string]string{"DOCKER_HOST": "tcp://" + srv.Listener.Addr().String()}
 }
 
-func TestOldAndNewSpellingsSendTheSame(t *testing.T) {
+func TestFlagsReachTheDaemon(t *testing.T) {
 	env := echoingDaemon(t)
 	t.Chdir(t.TempDir())
 	if err := os.WriteFile("file", []byte("content"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range []struct{ old, current, rest, sent string }{
-		{"alert add --every 24h", "alert receiver add --every 1d", "phone https://a.test", "86400000000000"},
-		{"alert rm", "alert receiver rm", "phone", "receivers/phone"},
-		{"access socket --group", "access socket --socket-group", "ops --role read /a", `"Group":"ops"`},
-		{"access oidc --ca", "access oidc enable --ca-cert", "file --issuer i --client-id c", `["email","profile"],"GroupsClaim":"groups","CA":"content"`},
-		{"access oidc --remove", "access oidc disable", "", "Remove"},
-		{"backup target add", "backup target update", "--take-over nas", `"TakeOver":true`},
-		{"backup restore --all --read-only --nodes 1", "swarm restore --drill --wait-nodes 1 --target", "/a --passphrase-file file --advertise-addr eth0", "eth0"},
-		{"service create --restart-window 48h --host", "service create --restart-window 2d --http-host", "A.test --no-resolve-image app", "a.test"},
-		{"service update --host-add b.test --host-rm", "service update --http-host-add b.test --http-host-rm", "a.test web", `host":"b.test"`},
-		{"service update --stop-grace-period 24h --label-add skep.fence=9s", "service update --stop-grace-period 1d --fence 9s", "web", "skep.fence"},
+
+	for _, c := range []struct{ line, sent string }{
+		{"alert receiver add --every 1d phone https://a.test", "86400000000000"},
+		{"alert receiver rm phone", "receivers/phone"},
+		{"access socket --socket-group ops --role read /a", `"Group":"ops"`},
+		{"access oidc enable --ca-cert file --issuer i --client-id c", `["email","profile"],"GroupsClaim":"groups","CA":"content"`},
+		{"access oidc disable", "Remove"},
+		{"backup target add --passphrase-file file other /a", `"Passphrase":"content"`},
+		{"backup target update --take-over nas", `"TakeOver":true`},
+		{"backup target update --new-passphrase-file file nas", `"NewPassphrase":"content"`},
+		{"swarm restore --drill --wait-nodes 1 --target /a --passphrase-file file --advertise-addr eth0", "eth0"},
+		{"service create --restart-window 2d --http-host A.test --no-resolve-image app", `"skep.http.host":"a.test"`},
+		{"service create --host db:192.0.2.1 --no-resolve-image app", `"Hosts":["192.0.2.1 db"]`},
+		{"service update --http-host-add b.test --http-host-rm a.test web", `"skep.http.host":"b.test"`},
+		{"service update --stop-grace-period 1d --fence 9s web", `"skep.fence":"9s"`},
 	} {
-		old, current := typed(t, "skep", env, strings.Fields(c.old+" "+c.rest)...), typed(t, "skep", env, strings.Fields(c.current+" "+c.rest)...)
-		if old != current || !strings.Contains(current.err, c.sent) {
-			t.Errorf("want %s from both:\n%s: %+v\n%s: %+v", c.sent, c.old, old, c.current, current)
+		if got := typed(t, "skep", env, strings.Fields(c.line)...); !strings.Contains(got.err, c.sent) {
+			t.Errorf("%s: %+v, want a request with %s", c.line, got, c.sent)
+		}
+	}
+}
+
+// TestSimilarCommandsAreNotConfused types what is meant for one command or flag at its neighbour.
+func TestSimilarCommandsAreNotConfused(t *testing.T) {
+	env := echoingDaemon(t)
+	for line, want := range map[string]string{
+		"service create --host a.test app":          "use --http-host\n",
+		"service create --host a.test:8080 app":     "use --http-host\n",
+		"service update --host-add a.test web":      "use --http-host-add\n",
+		"service update --host-rm a.test web":       "use --http-host-rm\n",
+		"backup target add nas /b":                  "skep backup target update",
+		"backup restore --all /a":                   "unknown flag: --all",
+		"access create --role read --host a.test b": "unknown flag: --host",
+		"access oidc --remove":                      "unknown flag: --remove",
+		"alert rm phone":                            "unknown command",
+	} {
+		if got := typed(t, "skep", env, strings.Fields(line)...); got.code == 0 || !strings.Contains(got.err, want) {
+			t.Errorf("%s: %+v, want an error with %q", line, got, want)
 		}
 	}
 }

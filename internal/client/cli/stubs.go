@@ -56,7 +56,7 @@ func (inv Invocation) Stubs(lists func(command.Cli) []*cobra.Command, more func(
 		return stub("registry", "Run an image registry for this host or its swarm", true)
 	}
 	inv.Dashboard = func(command.Cli) *cobra.Command {
-		return stub("dashboard", "Open the web dashboard of the swarm", true)
+		return stub("dashboard", "Open the web dashboard of the swarm", false)
 	}
 	for _, s := range []struct {
 		name, short string

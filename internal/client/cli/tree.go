@@ -6,7 +6,6 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
-	"github.com/skep-dev/skep/internal/client/cli/accesscmd"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/servicecmd"
 )
@@ -78,11 +77,7 @@ func (inv Invocation) addExtra(root *cobra.Command, docker *command.DockerCli) {
 			extra = append(extra, inv.Registry(docker))
 		}
 		if inv.Dashboard != nil {
-			page := inv.Dashboard(docker)
-			if !inv.stubs {
-				page.AddCommand(accesscmd.DashboardEnableCommand(docker))
-			}
-			extra = append(extra, page)
+			extra = append(extra, inv.Dashboard(docker))
 		}
 	}
 	dockerlib.PlainUse(extra)

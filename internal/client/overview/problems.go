@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
 
@@ -17,23 +16,14 @@ import (
 // Problems is the managers' list of problems, or a part of it.
 type Problems struct {
 	List []skepapi.ProblemStatus
-	// Complete means that an object without a problem is well. It is false without a leader, and for older daemons.
+	// Complete means that an object without a problem is well. It is false without a leader, and without the list, as on a worker.
 	Complete bool
 }
 
-// ReadProblems requests the list with get. If the daemon or the leader is skep 1.1, it returns their alerts instead.
+// ReadProblems requests the list with get.
 func ReadProblems(ctx context.Context, get func(ctx context.Context, path string, answer any) error) (ps Problems, err error) {
-	if err = get(ctx, "/skep/problems", &ps.List); !errdefs.IsNotImplemented(err) {
-		ps.Complete = err == nil && !ps.OfKind(health.NoLeader).Wrong()
-		return ps, err
-	}
-	var old skepapi.AlertList
-	err = get(ctx, "/skep/alerts", &old)
-	for _, a := range old.Alerts {
-		if a.State != skepapi.AlertResolved && a.State != skepapi.AlertRecovering {
-			ps.List = append(ps.List, skepapi.ProblemStatus{Problem: a.Problem, Severity: skepapi.SeverityError})
-		}
-	}
+	err = get(ctx, "/skep/problems", &ps.List)
+	ps.Complete = err == nil && !ps.OfKind(health.NoLeader).Wrong()
 	return ps, err
 }
 
@@ -116,7 +106,6 @@ func (ps *Problems) Add(severity skepapi.Severity, p cluster.Problem) {
 // WithHost adds what only the doctor of the answering host finds. If the list is not complete, as on a worker, it also adds
 // the host's warnings and the nodes that are down.
 func (ps Problems) WithHost(nodes []swarm.Node, info system.Info, findings []skepapi.Finding) Problems {
-	const prefix = "WARNING: "
 	if !ps.Complete && !ps.OfKind(health.NoLeader).Wrong() {
 		for _, n := range nodes {
 			if node := NodeOf(n, ps); node.Mark == Bad && !ps.OfNode(n.ID).Wrong() {
@@ -124,13 +113,13 @@ func (ps Problems) WithHost(nodes []swarm.Node, info system.Info, findings []ske
 			}
 		}
 		for _, w := range info.Warnings {
-			ps.Add(skepapi.SeverityWarning, cluster.Problem{Title: info.Name, Reason: strings.TrimPrefix(w, prefix)})
+			ps.Add(skepapi.SeverityWarning, cluster.Problem{Title: info.Name, Reason: strings.TrimPrefix(w, "WARNING: ")})
 		}
 	}
 	for _, f := range findings {
 		p := cluster.Problem{Title: info.Name + ": " + f.About, Reason: f.Text, Advice: f.Do}
 		switch {
-		case f.Condition != "" || slices.Contains(info.Warnings, prefix+f.Text): // older daemons set no Condition
+		case f.Condition != "": // the list or the warnings have it
 		case f.Level == skepapi.FindingError:
 			ps.Add(skepapi.SeverityError, p)
 		case f.Level == skepapi.FindingWarning:

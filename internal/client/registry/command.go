@@ -56,13 +56,10 @@ func Command(docker command.Cli) *cobra.Command {
 		c.Flags().StringArrayVar(&hosts, "name", nil, "Another name or address of the registry (may be repeated)")
 		return c
 	}
-	for _, name := range []string{"enable", "start"} {
-		c := addWithSettings(name, "Start the registry; in a swarm only its nodes can push and pull",
-			func(ctx context.Context, r *registry, given func(string) bool) error {
-				return r.start(ctx, port, hosts, given("port") || given("name"))
-			})
-		c.Hidden = name == "start" // the spelling of 1.1
-	}
+	addWithSettings("enable", "Start the registry; in a swarm only its nodes can push and pull",
+		func(ctx context.Context, r *registry, given func(string) bool) error {
+			return r.start(ctx, port, hosts, given("port") || given("name"))
+		})
 	update := addWithSettings("update", "Change the port or the names of the registry",
 		func(ctx context.Context, r *registry, given func(string) bool) error {
 			return r.update(ctx, port, hosts, given)
@@ -88,10 +85,7 @@ func Command(docker command.Cli) *cobra.Command {
 		})
 	login.Long, login.Args = loginHelp, cobra.ArbitraryArgs
 	add("ca", "Print the CA certificate of the registry", func(ctx context.Context, r *registry, _ []string) error { return r.printCA(ctx) })
-	for _, name := range []string{"disable", "stop"} {
-		c := add(name, "Stop the registry and keep its images", func(ctx context.Context, r *registry, _ []string) error { return r.stop(ctx, false) })
-		c.Hidden = name == "stop" // the spelling of 1.1
-	}
+	add("disable", "Stop the registry and keep its images", func(ctx context.Context, r *registry, _ []string) error { return r.stop(ctx, false) })
 	add("rm", "Remove the registry and its images", func(ctx context.Context, r *registry, _ []string) error { return r.stop(ctx, true) })
 	return top
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
-	"github.com/xi2/xz"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/embedded"
@@ -114,12 +113,7 @@ func (r *registry) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The client decompresses the archive, since earlier daemons may read only the first of its xz streams.
-	tar, err := xz.NewReader(archive, 0) // 0: the default limit of the dictionary
-	if err != nil {
-		return fmt.Errorf("image %s: %w", image, err)
-	}
-	resp, err := r.api.ImageLoad(ctx, tar)
+	resp, err := r.api.ImageLoad(ctx, archive)
 	if err != nil {
 		return fmt.Errorf("image %s: %w", image, err)
 	}
@@ -208,10 +202,6 @@ func (r *registry) startService(ctx context.Context, port uint16, hosts []string
 		spec.Labels = r.serviceLabels
 	}
 	_, err = r.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
-	if err != nil && strings.Contains(err.Error(), labels.Backup) { // a manager is too old for backups
-		spec.Labels = nil
-		_, err = r.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
-	}
 	return err
 }
 

@@ -58,7 +58,7 @@ func (s *source) load(ctx context.Context, of scope) (*data, error) {
 	g.Go(func() error { return s.usage(ctx, d.used) })
 	if d.info.Swarm.ControlAvailable {
 		g.Go(func() (err error) {
-			if d.problems, err = overview.ReadProblems(ctx, s.get); errdefs.IsNotImplemented(err) { // Docker, or skep 1.0
+			if d.problems, err = overview.ReadProblems(ctx, s.get); errdefs.IsNotImplemented(err) { // Docker's daemon
 				return nil
 			}
 			return err

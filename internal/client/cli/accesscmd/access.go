@@ -38,23 +38,12 @@ func (r *rights) flags(cmd *cobra.Command) {
 	cmd.MarkFlagRequired("role")
 }
 
-// checkKnown returns an error if the daemon would ignore a part of the rights: an empty --stack or --host-name, or host
-// names and devices if the daemon is too old to know them.
-func (r *rights) checkKnown(cmd *cobra.Command, docker command.Cli) error {
+// checkNotEmpty returns an error for an empty --stack or --host-name.
+func (r *rights) checkNotEmpty(cmd *cobra.Command) error {
 	for flag, values := range map[string][]string{"stack": r.Stacks, "host-name": r.HostNames} {
 		if cmd.Flags().Changed(flag) && len(values) == 0 { // an empty list would mean no limit
 			return fmt.Errorf("--%s: the name is empty", flag)
 		}
-	}
-	if len(r.HostNames)+len(r.Devices) == 0 {
-		return nil
-	}
-	var features struct{ KnowsHostNames bool }
-	if err := rawapi.GetJSON(cmd.Context(), docker.Client(), "/skep/access", &features); err != nil {
-		return err
-	}
-	if !features.KnowsHostNames {
-		return errors.New("--host-name and --device need a newer skep: this daemon would ignore them")
 	}
 	return nil
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 )
 
 // credentials are what a client needs to use the API on the network.
@@ -43,7 +42,6 @@ type credentialOutput struct {
 func (s *credentialOutput) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&s.host, "address", "", "Address of the managers in the context (default: the first name of 'skep access enable', or a manager)")
-	dockerlib.OldFlag(f, "host", "address")
 	f.BoolVar(&s.noContext, "no-context", false, "Do not write a Docker context")
 	f.StringVar(&s.dir, "dir", "", "Also write ca.pem, cert.pem, key.pem and token to this directory (for DOCKER_CERT_PATH)")
 	f.BoolVarP(&s.quiet, "quiet", "q", false, "Only print the token")
@@ -82,14 +80,14 @@ dashboard. It has no certificate and no token.`,
 				return errors.New("--group: the name is empty")
 			}
 			if g.Role == "none" && (to.dir != "" || to.host != "") {
-				return errors.New("--dir and --host: a user with the role none has only a password (skep access password)")
+				return errors.New("--dir and --address: a user with the role none has only a password (skep access password)")
 			}
 			to.webhook = g.Role == "webhook"
 			to.noContext = to.noContext || g.Group != "" || to.webhook || g.Role == "none"
 			if err := to.check(cli, g.Name); err != nil {
 				return err
 			}
-			if err := g.checkKnown(cmd, cli); err != nil {
+			if err := g.checkNotEmpty(cmd); err != nil {
 				return err
 			}
 			var c credentials

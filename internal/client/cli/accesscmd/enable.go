@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 )
 
 // remoteAPI has the settings of the API on the network. Port is 0 while it is off.
@@ -74,13 +73,6 @@ options and keeps the others.`,
 	f.StringVar(&change.API.CertFile, "tls-cert", "", "Path of the TLS certificate on each manager (default: one from the swarm's CA)")
 	f.StringVar(&change.API.KeyFile, "tls-key", "", "Path of the private key of --tls-cert on each manager")
 	f.DurationVar(&auditFor, "keep-log", 7*24*time.Hour, "How long the swarm keeps the audit log")
-	return cmd
-}
-
-// DashboardEnableCommand returns `skep dashboard enable` of skep 1.1: `access enable`, which always prints the URLs.
-func DashboardEnableCommand(docker command.Cli) *cobra.Command {
-	cmd := dockerlib.OldCommand("enable", enableCommand(docker))
-	cmd.PostRunE = func(cmd *cobra.Command, _ []string) error { return printDashboards(cmd.Context(), docker) }
 	return cmd
 }
 

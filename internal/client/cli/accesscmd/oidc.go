@@ -26,7 +26,7 @@ type provider struct {
 
 const oidcPath = "/skep/access/oidc"
 
-// oidcCommand returns `skep access oidc`. With flags, as in skep 1.1, the group itself enables or removes the provider.
+// oidcCommand returns `skep access oidc`.
 func oidcCommand(docker command.Cli) *cobra.Command {
 	disable := &cobra.Command{
 		Use: "disable", Short: "Remove the provider and sign its users out", Args: dockercli.NoArgs,
@@ -34,24 +34,9 @@ func oidcCommand(docker command.Cli) *cobra.Command {
 			return rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", oidcPath, map[string]any{"Remove": true}, nil)
 		},
 	}
-	cmd, enable := oidcEnableCommand(docker), oidcEnableCommand(docker)
-	enable.MarkFlagRequired("issuer")
-	cmd.Use, cmd.Short, cmd.Long = "oidc", "Manage sign-in through an OpenID Connect provider", ""
-	remove := cmd.Flags().Bool("remove", false, "")
-	for _, name := range []string{"issuer", "client-secret-stdin", "scope", "no-default-scopes", "groups-claim", "ca-cert"} {
-		cmd.MarkFlagsMutuallyExclusive("remove", name)
-	}
-	dockerlib.OldFlag(cmd.Flags(), "ca", "ca-cert")
-	dockerlib.HideFlags(cmd.Flags())
-	dockerlib.Wrap(cmd, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
-		if *remove {
-			return disable.RunE(cmd, args)
-		} else if !cmd.Flags().Changed("issuer") {
-			return errors.New("name a command: enable, update or disable; see 'skep access oidc --help'")
-		}
-		return run(cmd, args)
-	})
-	dockerlib.Add(cmd, enable, oidcUpdateCommand(docker), disable)
+
+	cmd := dockerlib.Group(docker, &cobra.Command{Use: "oidc", Short: "Manage sign-in through an OpenID Connect provider"})
+	dockerlib.Add(cmd, oidcEnableCommand(docker), oidcUpdateCommand(docker), disable)
 	return cmd
 }
 
@@ -70,6 +55,7 @@ Users get the role of their groups: see "skep access create --group".`,
 		},
 	}
 	o.add(cmd.Flags())
+	cmd.MarkFlagRequired("issuer")
 	cmd.MarkFlagsRequiredTogether("issuer", "client-id")
 	return cmd
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 )
 
 func socketCommand(docker command.Cli) *cobra.Command {
@@ -30,7 +29,7 @@ after a restart of the daemon.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s.Path = args[0]
-			if err := s.checkKnown(cmd, docker); err != nil {
+			if err := s.checkNotEmpty(cmd); err != nil {
 				return err
 			}
 			if err := rawapi.CallJSON(cmd.Context(), docker.Client(), "POST", "/skep/access/sockets/create", s, nil); err != nil {
@@ -42,6 +41,5 @@ after a restart of the daemon.`,
 	}
 	s.flags(cmd)
 	cmd.Flags().StringVar(&s.Group, "socket-group", "", "Unix group that may use the socket, besides root (default: that of the daemon's own socket)")
-	dockerlib.OldFlag(cmd.Flags(), "group", "socket-group")
 	return cmd
 }

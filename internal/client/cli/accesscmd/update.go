@@ -2,7 +2,6 @@ package accesscmd
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -54,10 +53,10 @@ one narrows its access. The same holds for host names. To remove the last one, u
 			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\nDevices: %s\n", change.Name, updated.Role,
 				updated.scope(), cmp.Or(strings.Join(updated.HostNames, ", "), "not limited by this access"),
 				cmp.Or(strings.Join(updated.HostPaths, ", "), "none"), cmp.Or(strings.Join(updated.Devices, ", "), "none"))
-			if change.Expires == nil {
-				return nil
+			if change.Expires != nil {
+				fmt.Fprintln(docker.Out(), "Expires:", describeEnd(*change.Expires))
 			}
-			return confirmEnd(cmd.Context(), docker, change.Name, *change.Expires)
+			return nil
 		},
 	}
 	f := cmd.Flags()
@@ -78,21 +77,11 @@ one narrows its access. The same holds for host names. To remove the last one, u
 	return cmd
 }
 
-// confirmEnd prints the new end of a grant. It returns an error if a manager before 1.2 has ignored it.
-func confirmEnd(ctx context.Context, docker command.Cli, name string, end time.Time) error {
-	var l accessList
-	if err := rawapi.GetJSON(ctx, docker.Client(), "/skep/access", &l); err != nil {
-		return err
+// describeEnd returns the time at which a grant expires, or "never" if end is zero.
+func describeEnd(end time.Time) string {
+	if end.IsZero() {
+		return "never"
 	}
-	for _, g := range l.Grants {
-		if g.Name == name && !g.Expires.Equal(end) {
-			return errors.New("--expires had no effect: it needs a newer skep on the managers")
-		}
-	}
-	text := "never"
-	if !end.IsZero() {
-		text = end.Local().Format(time.DateTime)
-	}
-	fmt.Fprintln(docker.Out(), "Expires:", text)
-	return nil
+
+	return end.Local().Format(time.DateTime)
 }

@@ -36,8 +36,7 @@ func Command(docker command.Cli) *cobra.Command {
 		Use: "alert", Short: "Manage alerts, and send them to a webhook, Slack, ntfy or email", Long: alertHelp,
 		Annotations: map[string]string{"swarm": "manager"},
 	})
-	dockerlib.Add(cmd, listCommand(docker), muteCommand(docker, true), muteCommand(docker, false))
-	dockerlib.Add(cmd, receiverCommands(docker)...)
+	dockerlib.Add(cmd, listCommand(docker), muteCommand(docker, true), muteCommand(docker, false), receiverCommand(docker))
 	return cmd
 }
 

@@ -39,14 +39,11 @@ const updateHelp = `Change the given settings of a receiver, keep the others, an
 --stack and --to replace their lists. To remove a setting, use --stack "", --ca-cert ""
 or --logs=false. --secret-file "" creates a new secret.`
 
-// receiverCommands returns `skep alert receiver`, and its commands as skep 1.1 spelled them.
-func receiverCommands(docker command.Cli) []*cobra.Command {
+// receiverCommand returns `skep alert receiver`.
+func receiverCommand(docker command.Cli) *cobra.Command {
 	group := dockerlib.Group(docker, &cobra.Command{Use: "receiver", Short: "Manage the receivers of alerts"})
 	dockerlib.Add(group, addCommand(docker), updateCommand(docker), listReceiversCommand(docker), testCommand(docker), removeCommand(docker))
-	return []*cobra.Command{
-		group, dockerlib.OldCommand("add", addCommand(docker)), dockerlib.OldCommand("receivers", listReceiversCommand(docker)),
-		dockerlib.OldCommand("test", testCommand(docker)), dockerlib.OldCommand("rm", removeCommand(docker)),
-	}
+	return group
 }
 
 func listReceiversCommand(docker command.Cli) *cobra.Command {

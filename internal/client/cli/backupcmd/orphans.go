@@ -30,7 +30,7 @@ func findOrphans(ctx context.Context, docker command.Cli, all []cluster.Backup) 
 	targets, _ := getTargets(ctx, docker)
 	for _, t := range targets {
 		for _, b := range all {
-			if b.Target == t.Name && !t.ReadOnly && t.MinKeep != "" { // skep 1.1 reports neither MinKeep nor Owner
+			if b.Target == t.Name && !t.ReadOnly {
 				url := t.URL + "/" + b.Repository
 				o.services, o.snapshots[url] = append(o.services, b.Service), append(o.snapshots[url], fmt.Sprintf("%.8s", b.Snapshot))
 			}

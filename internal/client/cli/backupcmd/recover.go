@@ -174,12 +174,6 @@ func (r *recovery) createSwarm(ctx context.Context, url string) (plan skepapi.Re
 	if err := rawapi.CallJSON(ctx, r.docker.Client(), "POST", "/skep/recovery", req, &plan); err != nil {
 		return plan, err
 	}
-	if req.ReadOnly && !plan.Drill || !req.Until.IsZero() && plan.Until.IsZero() {
-		return plan, errors.New("nothing was changed: --drill and --time need a newer daemon on this host")
-	}
-	if req.StateOnly && !plan.StateOnly {
-		return plan, errors.New("nothing was changed: --state-only needs a newer daemon on this host")
-	}
 	if printPlan(r.docker.Out(), plan); r.req.DryRun {
 		return plan, nil
 	}

@@ -1,7 +1,6 @@
 package backupcmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,15 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/api/restore"
-	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/transferwait"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -40,54 +35,32 @@ The exit code is 1 if a restore fails, and 2 if the data is restored but a task 
 // restoreCommand returns `skep backup restore`.
 func restoreCommand(docker command.Cli) *cobra.Command {
 	var (
-		all, detach   bool
-		before        string
-		req           skepapi.ServiceRestore
-		swarmRecovery recovery
+		detach bool
+		before string
+		req    skepapi.ServiceRestore
 	)
-	serviceFlags, swarmFlags := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
-	serviceFlags.StringVar(&req.Node, "node", "", "Restore onto this node, where the tasks then run")
-	serviceFlags.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup, or the one that a dump replaces")
-	serviceFlags.StringVar(&req.As, "as", "", "Restore into a new volume of this name, without changing the service")
-	serviceFlags.BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the restore")
-	swarmRecovery.addFlags(swarmFlags) // --all is how skep 1.1 spelled `swarm restore --target`
-	dockerlib.OldFlag(swarmFlags, "nodes", "wait-nodes")
-	dockerlib.OldFlag(swarmFlags, "read-only", "drill")
-	dockerlib.HideFlags(swarmFlags)
 	cmd := &cobra.Command{
 		Use: "restore [OPTIONS] SERVICE|ID", Short: "Restore the data of a service", Long: restoreHelp,
 		Args: dockercli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			forbidden, reason := swarmFlags, "is an option of 'skep swarm restore'"
-			if all {
-				forbidden, reason = serviceFlags, "cannot be used with --all"
-			}
-			forbidden.VisitAll(func(f *pflag.Flag) {
-				if f.Changed {
-					err = fmt.Errorf("--%s %s", f.Name, reason)
-				}
-			})
-			switch {
-			case err != nil:
-				return err
-			case all:
-				swarmRecovery.docker, swarmRecovery.before = docker, before
-				return swarmRecovery.run(cmd.Context(), args)
-			case len(args) == 0 || args[0] == "":
+			if len(args) == 0 || args[0] == "" {
 				return errors.New("name a service or the id of a backup; see 'skep backup ls'")
 			}
 			if req.Until, err = parseUntil(before, time.Now()); err != nil {
 				return err
 			}
+
 			req.Service = args[0]
 			return restoreService(cmd.Context(), docker, req, detach)
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "Restore the whole swarm")
-	cmd.Flag("all").Hidden = true
-	cmd.Flags().StringVar(&before, "time", "", `Restore the newest backup up to this time in UTC ("2026-03-01 12:00"), or at least this old ("24h")`)
-	cmd.Flags().AddFlagSet(serviceFlags)
-	cmd.Flags().AddFlagSet(swarmFlags)
+
+	f := cmd.Flags()
+	f.StringVar(&req.Node, "node", "", "Restore onto this node, where the tasks then run")
+	f.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup, or the one that a dump replaces")
+	f.StringVar(&req.As, "as", "", "Restore into a new volume of this name, without changing the service")
+	f.BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the restore")
+	f.StringVar(&before, "time", "", `Restore the newest backup up to this time in UTC ("2026-03-01 12:00"), or at least this old ("24h")`)
 	return cmd
 }
 
@@ -102,9 +75,7 @@ func restoreService(ctx context.Context, docker command.Cli, req skepapi.Service
 			return err
 		}
 	}
-	if err := call(false); errdefs.IsNotImplemented(err) {
-		return restoreOneByOne(ctx, docker, req, detach)
-	} else if err != nil {
+	if err := call(false); err != nil {
 		return err
 	}
 	printRestores(docker.Err(), plan, req)
@@ -112,35 +83,6 @@ func restoreService(ctx context.Context, docker command.Cli, req skepapi.Service
 		return nil
 	}
 	return awaitRestores(ctx, docker, plan.Restores)
-}
-
-// restoreOneByOne chooses the backups of a service and restores them in turn, for managers before 1.3, which cannot do
-// that themselves. With detach, it still waits for each restore but the last.
-func restoreOneByOne(ctx context.Context, docker command.Cli, req skepapi.ServiceRestore, detach bool) (failed error) {
-	var volumes []skepapi.NodeVolume
-	all, err := getBackups(ctx, docker)
-	if err = cmp.Or(err, rawapi.GetJSON(ctx, docker.Client(), "/skep/volumes", &volumes)); err != nil {
-		return err
-	}
-	plan, chooseErr := restore.Choose(all, volumes, req)
-	printRestores(docker.Err(), skepapi.RestorePlan{Notes: plan.Notes, Warnings: plan.Warnings}, req)
-	for i, r := range plan.Restores {
-		err := rawapi.CallJSON(ctx, docker.Client(), "POST", "/skep/backups/"+r.Backup.ID+"/restore", req.RestoreRequest, &r.Transfer)
-		step := skepapi.RestorePlan{Restores: []skepapi.BackupRestore{r}}
-		if inPlace := req.As == ""; inPlace {
-			step.Warnings, _ = restore.CheckUsers(volumes, cmp.Or(r.Backup.Owner, r.Backup.Service), r.Transfer.Volumes)
-		}
-		if err == nil {
-			printRestores(docker.Err(), step, req)
-			if isLast := i == len(plan.Restores)-1; !detach || !isLast {
-				err = awaitRestores(ctx, docker, step.Restores)
-			}
-		}
-		if failed = errors.Join(failed, err); ctx.Err() != nil {
-			break
-		}
-	}
-	return cmp.Or(chooseErr, failed)
 }
 
 // printRestores prints the notes of a plan, the backups that it restores, and its warnings.

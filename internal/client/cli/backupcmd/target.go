@@ -108,67 +108,104 @@ func targetCommand(docker command.Cli) *cobra.Command {
 	return cmd
 }
 
-// targetAddCommand returns `skep backup target add`. As in skep 1.1, it also changes a target that exists.
+// targetSettings are the flags of `skep backup target add` and `update`.
+type targetSettings struct {
+	credentials targetFlags
+	req         skepapi.TargetRequest
+	readOnly    bool
+}
+
+func (s *targetSettings) add(f *pflag.FlagSet) {
+	s.credentials.add(f)
+	f.BoolVar(&s.readOnly, "read-only", false, "Never write to the target")
+	f.BoolVar(&s.req.TakeOver, "take-over", false, "Write to a target of another swarm, which then stops; this also ends a drill")
+	f.StringVar(&s.req.Schedule, "schedule", "@hourly", "Cron schedule for backups of the swarm's state, which also follow each backup of a service")
+	f.StringVar(&s.req.Check, "check", "@weekly", `Cron schedule for checking the backups and reading a tenth of their data, or "never"`)
+	f.StringVar(&s.req.MinKeep, "min-keep", "", `Backups to keep of every service, whatever its labels say, or "none" (default "daily=7")`)
+}
+
+// request returns the request for the arguments NAME [URL]. It has only the settings whose flags were given, since the
+// leader has the defaults, and keeps the other settings of a target.
+func (s *targetSettings) request(f *pflag.FlagSet, args []string) (req skepapi.TargetRequest, err error) {
+	req = s.req
+	req.Name = args[0]
+	if f.Changed("read-only") {
+		req.ReadOnly = &s.readOnly
+	}
+	if !f.Changed("schedule") {
+		req.Schedule = ""
+	}
+	if !f.Changed("check") {
+		req.Check = ""
+	}
+
+	req.TargetAccess, req.Passphrase, err = s.credentials.read(strings.Join(args[1:], ""))
+	return req, err
+}
+
+// targetAddCommand returns `skep backup target add`.
 func targetAddCommand(docker command.Cli) *cobra.Command {
-	var (
-		flags         targetFlags
-		req           skepapi.TargetRequest
-		readOnly      bool
-		newPassphrase string // file
-	)
-	cmd := &cobra.Command{
-		Use: "add [OPTIONS] NAME [URL]", Short: "Add a backup target", Long: targetHelp, Args: dockercli.RequiresRangeArgs(1, 2),
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if req.Name = args[0]; cmd.Flags().Changed("read-only") {
-				req.ReadOnly = &readOnly
-			}
-			for name, value := range map[string]*string{"schedule": &req.Schedule, "check": &req.Check} {
-				if !cmd.Flags().Changed(name) {
-					*value = "" // the leader has the default, or keeps the target's
-				}
-			}
-			if req.TargetAccess, req.Passphrase, err = flags.read(strings.Join(args[1:], "")); err != nil {
+	cmd := &cobra.Command{Use: "add [OPTIONS] NAME URL", Short: "Add a backup target", Long: targetHelp, Args: dockercli.ExactArgs(2)}
+	var settings targetSettings
+	settings.add(cmd.Flags())
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		old, err := findTarget(cmd.Context(), docker, args[0])
+		if err != nil {
+			return err
+		}
+		if old != nil {
+			return fmt.Errorf("backup target %s already exists; change it with 'skep backup target update'", args[0])
+		}
+
+		req, err := settings.request(cmd.Flags(), args)
+		if err != nil {
+			return err
+		}
+		if req.Passphrase == "" {
+			const askTwice = true
+			if req.Passphrase, err = askPassphrase(docker, askTwice); err != nil {
 				return err
 			}
-			if newPassphrase != "" {
-				if req.NewPassphrase, err = secretinput.ReadCredential(newPassphrase); err != nil {
-					return err
-				}
-			}
-			return putTarget(cmd.Context(), docker, req)
-		},
+		}
+
+		return putTarget(cmd.Context(), docker, req, "")
 	}
-	f := cmd.Flags()
-	flags.add(f)
-	f.BoolVar(&readOnly, "read-only", false, "Never write to the target")
-	f.BoolVar(&req.TakeOver, "take-over", false, "Write to a target of another swarm, which then stops; this also ends a drill")
-	f.StringVar(&newPassphrase, "new-passphrase-file", "", "Change the passphrase of all backups in the target to the one in a file")
-	f.Lookup("new-passphrase-file").Hidden = true // only an update shows it
-	f.StringVar(&req.Schedule, "schedule", "@hourly", "Cron schedule for backups of the swarm's state, which also follow each backup of a service")
-	f.StringVar(&req.Check, "check", "@weekly", `Cron schedule for checking the backups and reading a tenth of their data, or "never"`)
-	f.StringVar(&req.MinKeep, "min-keep", "", `Backups to keep of every service, whatever its labels say, or "none" (default "daily=7")`)
 	return cmd
 }
 
 // targetUpdateCommand returns `skep backup target update`.
 func targetUpdateCommand(docker command.Cli) *cobra.Command {
-	cmd := targetAddCommand(docker)
-	cmd.Use, cmd.Short = "update [OPTIONS] NAME [URL]", "Change the settings of a backup target"
-	cmd.Long = "Change the given settings of a backup target, and keep the others. To remove one, use\n" +
-		"--read-only=false, --region none or --ca-cert none. The target is tested before it is saved."
-	cmd.Flag("new-passphrase-file").Hidden = false
+	cmd := &cobra.Command{
+		Use: "update [OPTIONS] NAME [URL]", Short: "Change the settings of a backup target", Args: dockercli.RequiresRangeArgs(1, 2),
+		Long: "Change the given settings of a backup target, and keep the others. To remove one, use\n" +
+			"--read-only=false, --region none or --ca-cert none. The target is tested before it is saved.",
+	}
+	var settings targetSettings
+	settings.add(cmd.Flags())
+	newPassphraseFile := cmd.Flags().String("new-passphrase-file", "", "Change the passphrase of all backups in the target to the one in a file")
 	dockerlib.HideDefaults(cmd)
-	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
-		all, err := getTargets(cmd.Context(), docker)
-		switch {
-		case err != nil:
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		old, err := findTarget(cmd.Context(), docker, args[0])
+		if err != nil {
 			return err
-		case !slices.ContainsFunc(all, func(t skepapi.TargetStatus) bool { return t.Name == args[0] }):
-			return fmt.Errorf("there is no backup target %s; see 'skep backup target ls'", args[0])
-		case all[0].MinKeep == "": // skep 1.1 would reset the other settings
-			return errors.New("an update of a target needs a newer skep on the managers")
 		}
-		return nil
+		if old == nil {
+			return fmt.Errorf("there is no backup target %s; see 'skep backup target ls'", args[0])
+		}
+
+		req, err := settings.request(cmd.Flags(), args)
+		if err != nil {
+			return err
+		}
+		if *newPassphraseFile != "" {
+			if req.NewPassphrase, err = secretinput.ReadCredential(*newPassphraseFile); err != nil {
+				return err
+			}
+		}
+
+		return putTarget(cmd.Context(), docker, req, old.HostKey)
 	}
 	return cmd
 }
@@ -178,39 +215,28 @@ func getTargets(ctx context.Context, docker command.Cli) (all []skepapi.TargetSt
 	return all, err
 }
 
-// putTarget sends a request for a target, and says what has become of it. It asks for the passphrase of a new one.
-func putTarget(ctx context.Context, docker command.Cli, req skepapi.TargetRequest) error {
+// findTarget returns the target with a name, or nil if there is none.
+func findTarget(ctx context.Context, docker command.Cli, name string) (*skepapi.TargetStatus, error) {
 	all, err := getTargets(ctx, docker)
-	if err != nil {
-		return err
+	if i := slices.IndexFunc(all, func(t skepapi.TargetStatus) bool { return t.Name == name }); i >= 0 {
+		return &all[i], nil
 	}
-	var old, t skepapi.TargetStatus
-	if i := slices.IndexFunc(all, func(t skepapi.TargetStatus) bool { return t.Name == req.Name }); i >= 0 {
-		old = all[i]
-	}
-	// skep 1.1 reports no MinKeep. It needs the passphrase every time, and would ignore the newer options.
-	const tooOld = "--take-over, --min-keep and --new-passphrase-file need a newer skep on the managers"
-	hasNewOptions := req.TakeOver || req.MinKeep+req.NewPassphrase != ""
-	if hasNewOptions && len(all) > 0 && all[0].MinKeep == "" {
-		return errors.New(tooOld)
-	}
-	if req.Passphrase == "" && req.URL != "" && old.MinKeep == "" {
-		const askTwice = true
-		if req.Passphrase, err = askPassphrase(docker, askTwice); err != nil {
-			return err
-		}
-	}
+
+	return nil, err
+}
+
+// putTarget sends a request for a target, and prints the result. oldHostKey is the SFTP server's key before the request.
+func putTarget(ctx context.Context, docker command.Cli, req skepapi.TargetRequest, oldHostKey string) error {
+	var t skepapi.TargetStatus
 	if err := rawapi.CallJSON(ctx, docker.Client(), "POST", "/skep/backup-targets", req, &t); err != nil {
 		return err
 	}
 	notes := display.PlainWriter{Writer: docker.Err()}
 	secretinput.WarnIfAmbiguous(notes, cmp.Or(req.NewPassphrase, req.Passphrase))
-	if t.HostKey != old.HostKey && t.HostKey != "" && req.HostKey == "" {
+	if t.HostKey != oldHostKey && t.HostKey != "" && req.HostKey == "" {
 		fmt.Fprintf(notes, "The server's key is %s. No other is accepted from now on.\n", t.HostKey)
 	}
 	switch {
-	case hasNewOptions && t.MinKeep == "":
-		return errors.New("the target was added, but " + tooOld)
 	case t.Owner != "":
 		fmt.Fprintf(notes, "The target belongs to %s, so this swarm only reads it and makes no backups there.\n"+
 			"To write to it instead of that swarm, run '%s'.\n", t.Owner, advice.TakeOverCommand(t.Name))

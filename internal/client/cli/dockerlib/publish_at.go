@@ -97,7 +97,10 @@ func applyPublishAddresses(cmd *cobra.Command, docker *command.DockerCli) {
 	if rm := cmd.Flags().Lookup("publish-rm"); len(added) == 0 && (rm == nil || !rm.Changed) {
 		return
 	}
-	EditSpecs(docker, func(s *swarm.ServiceSpec) { setPublishAddresses(s, added) })
+	EditSpecs(docker, func(s *swarm.ServiceSpec) error {
+		setPublishAddresses(s, added)
+		return nil
+	})
 }
 
 // setPublishAddresses adds addresses to the label of a service, and removes those of ports that it no longer publishes.

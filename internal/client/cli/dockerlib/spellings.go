@@ -9,15 +9,6 @@ import (
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
-// OldCommand gives cmd the name that it had in an earlier release, and hides it from the help. It returns cmd.
-func OldCommand(name string, cmd *cobra.Command) *cobra.Command {
-	if name != cmd.Name() {
-		cmd.Use, cmd.Aliases = name+strings.TrimPrefix(cmd.Use, cmd.Name()), nil
-	}
-	cmd.Hidden = true
-	return cmd
-}
-
 // OldFlag adds a hidden flag with the name of an earlier release, which sets the flag with the current name.
 func OldFlag(flags *pflag.FlagSet, old, current string) {
 	f := flags.Lookup(current)
@@ -27,9 +18,6 @@ func OldFlag(flags *pflag.FlagSet, old, current string) {
 	}}
 	flags.AddFlag(&pflag.Flag{Name: old, Value: value, DefValue: f.DefValue, NoOptDefVal: f.NoOptDefVal, Hidden: true})
 }
-
-// HideFlags hides all flags of a set from the help.
-func HideFlags(flags *pflag.FlagSet) { flags.VisitAll(func(f *pflag.Flag) { f.Hidden = true }) }
 
 // HideDefaults removes the defaults from the help of an update, which keeps the settings that it is not given.
 func HideDefaults(cmd *cobra.Command) {

@@ -31,7 +31,6 @@ func addLabelFlags(service *cobra.Command) {
 				usage += `; "" removes it`
 			}
 			cmd.Flags().String(f.Flag, "", usage)
-			cmd.Flags().Lookup(f.Flag).Hidden = f.ReplacedBy != ""
 			if slices.Contains([]string{labels.Follow, labels.HookOnCreate, labels.KeepData, labels.ShareData}, f.Name) { // the value is optional
 				cmd.Flags().Lookup(f.Flag).NoOptDefVal = "true"
 			}
@@ -53,13 +52,6 @@ func addLabelFlags(service *cobra.Command) {
 				}
 				if err := cmd.Flags().Set(to, value); err != nil {
 					return err
-				}
-				for _, old := range labelFlags() {
-					if remove != "" && old.ReplacedBy == f.Name {
-						if err := cmd.Flags().Set(remove, old.Name); err != nil {
-							return err
-						}
-					}
 				}
 			}
 			return run(cmd, args)

@@ -15,7 +15,7 @@ func Extend(docker *command.DockerCli, group *cobra.Command) {
 	addLabelFlags(group)
 	dockerlib.Add(group, runCommand(docker))
 	addSearchFlags(docker, dockerlib.Child(group, "logs"))
-	takeHostNames(docker, group)
+	addHostFlags(docker, group)
 	dockerlib.EndFailedWaits(docker, group)
 	showScaling(docker, dockerlib.Child(group, "ps"))
 	refuseScaled(docker, dockerlib.Child(group, "scale"))

@@ -94,7 +94,7 @@ func fetch(ctx context.Context, api client.APIClient) (*answers, error) {
 	for i, failure := range failures {
 		if errdefs.IsCanceled(failure) || errdefs.IsDeadlineExceeded(failure) {
 			a.failures = append(a.failures, requests[i].name+": no answer in time")
-		} else if failure != nil && (a.problems.Complete || !errdefs.IsNotImplemented(failure)) {
+		} else if failure != nil {
 			a.failures = append(a.failures, requests[i].name+": "+failure.Error())
 		}
 	}
@@ -129,7 +129,7 @@ func (a *answers) report(now time.Time) report {
 	}
 	r.Stacks, r.Services = a.stackItems()
 	for _, items := range []*[]item{&r.Nodes, &r.Stacks, &r.Services, &r.Sites, &r.Backups} {
-		if !a.problems.Complete { // an item may have a problem that is not in the list
+		if a.leaderless() { // an item may have a problem that is not in the list
 			markUnknown(*items)
 		}
 		*items = sortedItems(*items)
@@ -139,9 +139,6 @@ func (a *answers) report(now time.Time) report {
 	}
 	if a.leaderless() {
 		r.Unknown = append(r.Unknown, "the present state: without a leader, this manager shows what it knew last")
-	} else if !a.problems.Complete {
-		r.Unknown = append(r.Unknown, "faults of hosts, networks and sites: a manager runs skep 1.1; run 'skep swarm upgrade', "+
-			"or 'skep doctor', 'skep network doctor' and 'skep gateway status'")
 	}
 	if a.problems.Wrong() {
 		r.State = overview.Bad

@@ -97,8 +97,7 @@ func TestStatusFitsAScreenAndTellsWhatItKnows(t *testing.T) {
 		"outage":     {daemon{problems: outage}, 2, "bad node7|bad https://0.test|a [2J b|Leads to: web0|37 more|Start it.|1 problem.", "\x1b"},
 		"no leader":  {daemon{problems: `[{"Kind":"no-leader","Severity":"error"}]`}, 2, "Sites unknown", " ok "},
 		"no backups": {daemon{"/skep/backups": "503"}, 1, "Unknown: backups", "none"},
-		"old":        {daemon{problems: ""}, 1, "skep 1.1", " ok "},
-		"old alert":  {daemon{problems: "", "/skep/alerts": `{"Alerts":[{"Title":"Lost"},{"Title":"Over","State":"resolved"}]}`}, 2, "Lost", "Over"},
+		"not skep":   {daemon{problems: ""}, 1, "the status is unknown", "Nodes"},
 		"no swarm":   {daemon{problems: "503", "/info": `{"Swarm":{"LocalNodeState":"inactive"},"Warnings":["full"]}`}, 1, "full|no swarm", "Nodes"},
 		"worker":     {daemon{problems: "503", "/info": `{"Swarm":{"LocalNodeState":"active","RemoteManagers":[{"Addr":"m1"}]}}`}, 1, "at m1", "Nodes"},
 	} {
