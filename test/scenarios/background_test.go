@@ -101,7 +101,7 @@ func TestAnUpdateOfASleepingServiceIsTried(t *testing.T) {
 func TestCommandsStopWaitingWithoutALeader(t *testing.T) {
 	inSwarm(t, "m1 m2", func(t *testing.T, f *fleet.Fleet) {
 		const onM2 = " --constraint node.hostname==m2 "
-		f.Refused(1, "cannot run a gateway", "m2", "gateway enable --no-acme") // it stays enabled
+		f.Do("m2", "gateway enable --no-acme")
 		f.Do("m2", fleet.CreateQuiet+onM2+"--name long --schedule @yearly busybox sleep 1d")
 		_, job := command.Start(f, "m2", "job run long")
 		_, service := command.Start(f, "m2", "service create -q --no-resolve-image"+onM2+"--name slow --health-cmd false --health-start-period 1h busybox sleep 1d")

@@ -29,7 +29,7 @@ func TestTheAdviceForAnotherStacksNetworkWorksInASeal(t *testing.T) {
 func TestAnAllowListThatAdmitsASealedStackIsNamed(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		const list = "traefik.http.middlewares.office.ipallowlist.sourcerange="
-		f.Try("m1", "gateway enable --no-acme") // it stays enabled, although no simulated node runs it
+		f.Do("m1", "gateway enable --no-acme")
 		f.Do("m1", "service create -d --name wiki -l traefik.enable=true -l traefik.http.routers.wiki.rule=Host(`wiki.test`) "+
 			"-l traefik.http.routers.wiki.middlewares=office -l traefik.http.services.wiki.loadbalancer.server.port=80 -l "+
 			list+"172.16.0.0/12 busybox sleep 1d")

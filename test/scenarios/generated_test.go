@@ -86,7 +86,7 @@ func TestASiteGetsAURLOnRequest(t *testing.T) {
 				`{{index .Spec.Labels "skep.http.tls"}} {{.Spec.TaskTemplate.ContainerSpec.Env}}`, stack+"_web")
 		}
 		f.Says("gets no URL, since the swarm has no gateway", "m1", asks+"first")
-		f.Try("m1", "gateway enable --acme-directory https://127.9.0.1/dir") // it stays enabled, although no simulated node runs it
+		f.Do("m1", "gateway enable --acme-directory https://127.9.0.1/dir")
 		f.Do("m1", "stack deploy --detach -c "+f.File(site)+" silent")
 		if route := routeOf("silent"); route != "[HOST=]" {
 			t.Errorf("a stack that has not asked has %s", route)
@@ -97,7 +97,7 @@ func TestASiteGetsAURLOnRequest(t *testing.T) {
 		contains(t, routeOf("first"), address+" 3000 local [HOST="+address+"]")
 		f.Says("another site has the swarm's address", "m1", asks+"second")
 
-		f.Try("m1", "gateway update --domain *.Apps.test")
+		f.Do("m1", "gateway update --domain *.Apps.test")
 		f.Do("m1", asks+"second")
 		f.Do("m1", asks+"first")
 		f.Do("m1", asks+"My_Shop")

@@ -4,24 +4,20 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"net/netip"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
-	"mvdan.cc/sh/v3/interp"
 
-	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/probes"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 )
-
-// pid is that of every container. It is above the kernel's limit, so the agent finds no real process with it.
-const pid = 1 << 30
 
 // startTime is how long a start takes. Without it, a loop of restarts would stop the fake clock.
 const startTime = 50 * time.Millisecond
@@ -30,18 +26,19 @@ const startTime = 50 * time.Millisecond
 type box struct {
 	*record.Entry
 	root   string // the directory with its files
-	events *eventbus.Bus
+	engine *Engine
+	addrs  []netip.Addr // in overlay networks
 
 	// Entry.Mu guards the fields below.
-	changed chan struct{}           // closed and replaced at each change
-	exited  chan struct{}           // closed unless the container runs
-	end     context.CancelCauseFunc // ends the last run with an interp.ExitStatus
+	changed chan struct{} // closed and replaced at each change
+	exited  chan struct{} // closed unless the container runs
+	process *process      // of the last run
 	log     []engine.LogEntry
 	removed bool
 }
 
-func newBox(entry *record.Entry, root string, bus *eventbus.Bus) *box {
-	b := &box{Entry: entry, root: root, events: bus, changed: make(chan struct{}), exited: make(chan struct{})}
+func newBox(entry *record.Entry, root string, e *Engine, addrs []netip.Addr) *box {
+	b := &box{Entry: entry, root: root, engine: e, addrs: addrs, changed: make(chan struct{}), exited: make(chan struct{})}
 	close(b.exited)
 	return b
 }
@@ -75,7 +72,7 @@ func (b *box) publish(action events.Action) {
 	rec := b.View()
 	attrs := map[string]string{"name": rec.Name, "image": rec.ImageName}
 	maps.Copy(attrs, rec.Config.Labels)
-	b.events.Publish(events.ContainerEventType, action, events.Actor{ID: b.ID, Attributes: attrs})
+	b.engine.Events.Publish(events.ContainerEventType, action, events.Actor{ID: b.ID, Attributes: attrs})
 }
 
 // start runs the container's command and health check in the background, and calls afterExit when they have ended.
@@ -88,10 +85,10 @@ func (b *box) start(afterExit func()) error {
 	if !isProgram(rec.Path) {
 		return errs.Invalidf("exec: %q: executable file not found in $PATH", rec.Path)
 	}
-	ctx, end := context.WithCancelCause(context.Background())
+	ctx, p := b.engine.newProcess(b)
 	b.change(func() {
-		b.Rec.State = record.State{Status: container.StateRunning, Pid: pid, Started: time.Now(), WasRunning: true}
-		b.exited, b.end = make(chan struct{}), end
+		b.Rec.State = record.State{Status: container.StateRunning, Pid: p.pid, Started: time.Now(), WasRunning: true}
+		b.exited, b.process = make(chan struct{}), p
 		if c := rec.Config.Healthcheck; c != nil && len(c.Test) > 1 { // Test is CMD or CMD-SHELL, followed by the command
 			b.Rec.State.Health = &container.Health{Status: container.Starting}
 			go b.checkHealth(ctx, *c)
@@ -100,7 +97,7 @@ func (b *box) start(afterExit func()) error {
 	b.publish(events.ActionStart)
 	go func() {
 		code := b.run(ctx, append([]string{rec.Path}, rec.Args...), logWriter{b, "stdout"}, logWriter{b, "stderr"})
-		end(nil)
+		code = p.exit(code)
 		b.change(func() {
 			s := &b.Rec.State
 			s.Status, s.Pid, s.ExitCode, s.Finished = container.StateExited, 0, code, time.Now()
@@ -112,16 +109,46 @@ func (b *box) start(afterExit func()) error {
 	return nil
 }
 
-// signal ends the container's command and waits for its exit. It reports whether the container was running.
-func (b *box) signal(s syscall.Signal) bool {
+// current returns the process of the container and a channel that is closed at its exit. p is nil unless it runs.
+func (b *box) current() (p *process, exited <-chan struct{}) {
 	b.Mu.Lock()
-	running, end, exited := b.Rec.State.Running(), b.end, b.exited
-	b.Mu.Unlock()
-	if running {
-		end(interp.ExitStatus(128 + s)) // the exit code of a process that a signal has ended
-		<-exited
+	defer b.Mu.Unlock()
+	if !b.Rec.State.Running() {
+		return nil, nil
 	}
-	return running
+	return b.process, b.exited
+}
+
+// kill ends the container's command and waits for its exit. It reports whether the container was running.
+func (b *box) kill() bool {
+	p, exited := b.current()
+	if p == nil {
+		return false
+	}
+
+	p.kill()
+	<-exited
+	return true
+}
+
+// stop sends SIGTERM, and SIGKILL after the timeout. It waits until the container has exited or ctx ends.
+func (b *box) stop(ctx context.Context, timeout time.Duration) error {
+	p, exited := b.current()
+	if p == nil {
+		return nil
+	}
+
+	p.signal(syscall.SIGTERM)
+	if timeout >= 0 {
+		time.AfterFunc(timeout, p.kill)
+	}
+
+	select {
+	case <-exited:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // checkHealth runs a health check by the engine's rules until ctx ends.

@@ -7,12 +7,13 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -30,6 +31,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/sim/lan"
 	"github.com/skep-dev/skep/internal/statustext"
 )
 
@@ -43,8 +45,20 @@ type Engine struct {
 	Events  *eventbus.Bus
 	Images  Images
 
+	// Hostname and Addr are those of the host in LAN.
+	Hostname string
+	Addr     netip.Addr
+	LAN      *lan.LAN
+	// Feed is the address in LAN at which the daemon serves its gateway.
+	Feed netip.AddrPort
+	// Handlers has an http.Handler for each name that the flag -handler of webserver may have.
+	Handlers *sync.Map
+
 	databases dbguard.Guard
 	guardOnce sync.Once
+
+	processes sync.Map // a *process for the PID of each running container
+	lastPID   atomic.Int32
 
 	boxes sync.Map // a *box for the id of each container
 	execs sync.Map // a container.ExecInspectResponse for the id of each exec
@@ -73,6 +87,9 @@ func (e *Engine) Create(ctx context.Context, req engine.CreateRequest) (none con
 	if len(args) == 0 {
 		args = img.Config.Config.Cmd
 	}
+	if len(conf.Entrypoint) == 0 {
+		args = slices.Concat(img.Config.Config.Entrypoint, args)
+	}
 	rec := record.Record{
 		ID: id, Name: cmp.Or(req.Name, id[:12]), Created: time.Now(), Swarm: req.Swarm, ImageID: img.ID, ImageName: conf.Image,
 		Config: conf, HostConfig: cmp.Or(req.Request.HostConfig, &container.HostConfig{}), Path: args[0], Args: args[1:],
@@ -84,11 +101,24 @@ func (e *Engine) Create(ctx context.Context, req engine.CreateRequest) (none con
 	if err := e.Records.Reserve(rec.Name, id); err != nil {
 		return none, err
 	}
-	b := newBox(e.Records.Entry(rec), e.Records.File(id, "rootfs"), e.Events)
+	b := newBox(e.Records.Entry(rec), e.Records.File(id, "rootfs"), e, addresses(req.Request))
 	e.boxes.Store(id, b)
 	e.Records.Add(b.Entry)
 	b.publish(events.ActionCreate)
 	return container.CreateResponse{ID: id}, errors.Join(e.unmount(ctx, b), os.MkdirAll(filepath.Join(b.root, "tmp"), 0o700))
+}
+
+// addresses returns the addresses that the swarm has given a container.
+func addresses(req container.CreateRequest) (all []netip.Addr) {
+	if req.NetworkingConfig == nil {
+		return nil
+	}
+	for _, endpoint := range req.NetworkingConfig.EndpointsConfig {
+		if endpoint != nil && endpoint.IPAMConfig != nil {
+			all = append(all, endpoint.IPAMConfig.IPv4Address)
+		}
+	}
+	return all
 }
 
 // mounts returns the mounts of a new container, with the directories of its volumes.
@@ -162,19 +192,22 @@ func (e *Engine) Start(ctx context.Context, ref string) error {
 	})
 }
 
-// Stop ends a container at once, as if its program did not handle SIGTERM.
-func (e *Engine) Stop(_ context.Context, ref string, _ engine.StopOptions) error {
+// Stop ends a container. Unless its program handles SIGTERM, that takes no time.
+func (e *Engine) Stop(ctx context.Context, ref string, opts engine.StopOptions) error {
 	b, err := e.find(ref)
-	if err == nil {
-		b.signal(syscall.SIGTERM)
+	if err != nil {
+		return err
 	}
-	return err
+
+	const defaultTimeout = 10
+	seconds := cmp.Or(opts.Timeout, b.View().Config.StopTimeout, new(defaultTimeout))
+	return b.stop(ctx, time.Duration(*seconds)*time.Second)
 }
 
 // Kill ends a container with SIGKILL.
 func (e *Engine) Kill(_ context.Context, ref, _ string) error {
 	b, err := e.find(ref)
-	if err == nil && !b.signal(syscall.SIGKILL) {
+	if err == nil && !b.kill() {
 		return record.NotRunning(b.ID)
 	}
 	return err
@@ -189,7 +222,7 @@ func (e *Engine) Remove(ctx context.Context, ref string, opts engine.RemoveOptio
 	if b.View().State.Running() && !opts.Force {
 		return errs.Conflictf("container %s is running", ref)
 	}
-	b.signal(syscall.SIGKILL)
+	b.kill()
 	e.Records.Drop(b.ID)
 	err = e.unmount(ctx, b)
 	b.change(func() { b.removed = true })
@@ -217,7 +250,7 @@ func (e *Engine) PowerOff(orderly bool) {
 				s.Error = statustext.HostWentDown
 			}
 		})
-		b.signal(syscall.SIGKILL)
+		b.kill()
 	}
 }
 

@@ -23,8 +23,9 @@ import (
 	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
-// Images is an image store that has three images, with every tag and from every registry: busybox, skep/whoami, and
-// waiter, which exits with the code in its file /exit. Lookups of digests succeed only for names without a registry.
+// Images is an image store that has these images, with every tag and from every registry: busybox, skep/whoami,
+// skep/gateway, site, whose entrypoint is webserver, and waiter, which exits with the code in its file /exit. Lookups of
+// digests succeed only for names without a registry.
 type Images struct {
 	httpapi.ImageStore // nil, as in Engine
 
@@ -46,7 +47,11 @@ func (i Images) Resolve(_ context.Context, ref string) (img image.Image, err err
 	case "busybox":
 		img.Config.Config.Cmd = []string{"sh"}
 	case "whoami":
-		img.Config.Config.Cmd = []string{"sleep", "1000d"}
+		img.Config.Config.Cmd = []string{webserverProgram, "-graceful"}
+	case "site":
+		img.Config.Config.Entrypoint = []string{webserverProgram}
+	case "gateway":
+		img.Config.Config.Entrypoint = []string{gatewayProgram}
 	case "waiter":
 		img.Config.Config.Cmd = []string{"sh", "-c", "until test -e /exit; do sleep 1; done; exit $(cat /exit)"}
 	default:

@@ -25,9 +25,11 @@ import (
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
+var programs = []string{"sh", "sleep", "cat", "touch", "rm", webserverProgram, gatewayProgram}
+
 // isProgram reports whether containers have a program: a builtin of the shell, or one that box.program implements.
 func isProgram(name string) bool {
-	return interp.IsBuiltin(name) || slices.Contains([]string{"sh", "sleep", "cat", "touch", "rm"}, name)
+	return interp.IsBuiltin(name) || slices.Contains(programs, name)
 }
 
 // run runs a command in the container and returns its exit code. It starts no process.
@@ -88,6 +90,10 @@ func (b *box) program(ctx context.Context, parent interp.HandlerContext, name st
 		return nil
 	case name == "sh" && len(args) == 2 && args[0] == "-c":
 		return b.shell(ctx, parent, args[1])
+	case name == webserverProgram:
+		return b.runWebserver(ctx, parent, args)
+	case name == gatewayProgram:
+		return b.runGateway(ctx, parent)
 	case len(args) != 1: // the other programs take exactly one argument
 	case name == "sleep":
 		d, err := days.ParseDuration(args[0])

@@ -2,7 +2,7 @@
 package lan
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"maps"
 	"math/rand/v2"
@@ -25,7 +25,8 @@ const connTimeout = 3 * time.Second
 // kernel would close them.
 type LAN struct {
 	mu         sync.Mutex
-	lis        map[string]*listener         // by address and port
+	listeners  []*listener                  // the oldest first
+	hosts      map[netip.Addr]netip.Addr    // the host for each address of a Process
 	transports map[netip.Addr]*transport    // by address
 	parts      map[netip.Addr]int           // the partition of each host; packets do not cross partitions
 	delays     map[netip.Addr]time.Duration // maximum delay of packets from and to each host
@@ -37,7 +38,8 @@ type LAN struct {
 // New returns a network without faults.
 func New() *LAN {
 	return &LAN{
-		lis: map[string]*listener{}, transports: map[netip.Addr]*transport{}, parts: map[netip.Addr]int{}, conns: map[*conn]bool{},
+		hosts: map[netip.Addr]netip.Addr{}, transports: map[netip.Addr]*transport{},
+		parts: map[netip.Addr]int{nowhere: firstIsolated - 1}, conns: map[*conn]bool{},
 		delays: map[netip.Addr]time.Duration{}, corrupted: map[netip.Addr]bool{}, rng: rand.New(rand.NewPCG(1, 1)),
 	}
 }
@@ -86,7 +88,7 @@ func (l *LAN) reaches(a, b netip.Addr) bool {
 // One-way partitions: hosts in SendOnly receive nothing, and hosts in ReceiveOnly cannot send.
 const SendOnly, ReceiveOnly = -1, -2
 
-// Move moves hosts to a partition; 0 is the main one. Connections that this cuts are closed after connTimeout, unless
+// Move moves hosts to a partition; 0 is the main one. Connections that this cuts end after their timeout, unless
 // their link is restored by then.
 func (l *LAN) Move(part int, hosts ...netip.Addr) {
 	l.mu.Lock()
@@ -95,22 +97,15 @@ func (l *LAN) Move(part int, hosts ...netip.Addr) {
 	}
 	var cut []*conn
 	for c := range l.conns {
-		if !l.reaches(c.local.Addr(), c.remote.Addr()) {
+		if !l.reaches(c.local.host, c.remote.host) {
 			cut = append(cut, c)
 		}
 	}
 	l.mu.Unlock()
 	l.wake()
-	time.AfterFunc(connTimeout, func() {
-		for _, c := range cut {
-			l.mu.Lock()
-			stillCut := !l.reaches(c.local.Addr(), c.remote.Addr())
-			l.mu.Unlock()
-			if stillCut {
-				c.Close()
-			}
-		}
-	})
+	for _, c := range cut {
+		time.AfterFunc(cmp.Or(c.userTimeout, connTimeout), c.expire)
+	}
 }
 
 // wake lets blocked readers check their connections again, because a link may have been restored.
@@ -123,18 +118,19 @@ func (l *LAN) wake() {
 	}
 }
 
-// Stopped closes the connections and listeners of a host whose process has ended. Connected hosts
-// notice it at once.
+// Stopped closes the connections and listeners of a host whose daemon has ended, but not those of a Process. Connected
+// hosts notice it at once.
 func (l *LAN) Stopped(host netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for c := range l.conns {
-		if c.local.Addr() == host || l.reaches(host, c.local.Addr()) && c.remote.Addr() == host {
+		notices := c.remote.isDaemonOf(host) && l.reaches(host, c.local.host) && c.local.process == nil
+		if c.local.isDaemonOf(host) || notices {
 			go c.Close()
 		}
 	}
-	for addr, li := range l.lis {
-		if netip.MustParseAddrPort(addr).Addr() == host {
+	for _, li := range l.listeners {
+		if li.host == host && li.process == nil {
 			go li.Close()
 		}
 	}
@@ -151,83 +147,6 @@ func (l *LAN) answers(from, host netip.Addr) bool {
 	time.Sleep(500 * time.Millisecond)
 	return false
 }
-
-// Listen opens the TCP port of addr on a host.
-func (l *LAN) Listen(host netip.Addr, addr string) (net.Listener, error) {
-	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return nil, err
-	}
-	addr = net.JoinHostPort(host.String(), port)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.lis[addr] != nil {
-		return nil, &net.OpError{Op: "listen", Net: "tcp", Err: syscall.EADDRINUSE}
-	}
-	li := &listener{lan: l, addr: netip.MustParseAddrPort(addr), conns: make(chan net.Conn, 128), closed: make(chan struct{})}
-	l.lis[addr] = li
-	return li, nil
-}
-
-// Dial connects a host to a TCP port.
-func (l *LAN) Dial(ctx context.Context, from netip.Addr, addr string) (net.Conn, error) {
-	to, err := netip.ParseAddrPort(addr)
-	if err != nil {
-		return nil, err
-	}
-	l.mu.Lock()
-	li, reachable := l.lis[addr], l.reaches(from, to.Addr()) && l.reaches(to.Addr(), from)
-	l.mu.Unlock()
-	if !reachable {
-		select {
-		case <-time.After(2 * time.Second):
-			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-	if li == nil {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
-	}
-	const sourcePort = 40000 // arbitrary, and the same for all connections
-	near, far := l.pair(netip.AddrPortFrom(from, sourcePort), to)
-	select {
-	case li.conns <- far:
-		return near, nil
-	case <-li.closed:
-		near.Close()
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
-	}
-}
-
-type listener struct {
-	lan    *LAN
-	addr   netip.AddrPort
-	conns  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
-}
-
-func (l *listener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *listener) Close() error {
-	l.once.Do(func() {
-		close(l.closed)
-		l.lan.mu.Lock()
-		defer l.lan.mu.Unlock()
-		delete(l.lan.lis, l.addr.String())
-	})
-	return nil
-}
-
-func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 
 // transport is a host's memberlist.Transport.
 type transport struct {
@@ -300,7 +219,7 @@ func (r *transport) DialTimeout(addr string, d time.Duration) (net.Conn, error) 
 		time.Sleep(d)
 		return nil, os.ErrDeadlineExceeded
 	}
-	near, far := r.lan.pair(r.addr, to.addr)
+	near, far := r.lan.pair(endAt(r.addr), endAt(to.addr), 0)
 	select {
 	case to.streams <- far:
 		return near, nil

@@ -16,10 +16,23 @@ import (
 // a goroutine that blocks while it holds a mutex would stop the fake clock.
 type conn struct {
 	lan           *LAN
-	local, remote netip.AddrPort
+	local, remote end
+	userTimeout   time.Duration // see Process.Dial; if it is zero, a broken link closes the connection after connTimeout
 	in            *stream
 	out           *stream
 }
+
+// end says where one end of a connection is.
+type end struct {
+	host    netip.Addr
+	addr    netip.AddrPort
+	process *Process // nil for the daemon of the host
+}
+
+// endAt returns the end of a daemon at an address of its host.
+func endAt(addr netip.AddrPort) end { return end{host: addr.Addr(), addr: addr} }
+
+func (e end) isDaemonOf(host netip.Addr) bool { return e.host == host && e.process == nil }
 
 // stream is one direction of a connection.
 type stream struct {
@@ -27,6 +40,7 @@ type stream struct {
 	segments []segment
 	ended    bool          // the writer has closed it
 	closed   bool          // the reader has closed it
+	expired  bool          // the reader has given up on a broken link
 	deadline time.Time     // read deadline; zero: none
 	wake     chan struct{} // closed and replaced at each change
 }
@@ -47,10 +61,10 @@ func (s *stream) change(f func()) {
 }
 
 // pair creates a connection.
-func (l *LAN) pair(a, b netip.AddrPort) (near, far *conn) {
+func (l *LAN) pair(a, b end, userTimeout time.Duration) (near, far *conn) {
 	there, back := &stream{wake: make(chan struct{})}, &stream{wake: make(chan struct{})}
-	near = &conn{lan: l, local: a, remote: b, in: back, out: there}
-	far = &conn{lan: l, local: b, remote: a, in: there, out: back}
+	near = &conn{lan: l, local: a, remote: b, userTimeout: userTimeout, in: back, out: there}
+	far = &conn{lan: l, local: b, remote: a, userTimeout: userTimeout, in: there, out: back}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.conns[near], l.conns[far] = true, true
@@ -85,6 +99,8 @@ func (c *conn) tryRead(b []byte) (n int, wake chan struct{}, retryAfter time.Dur
 	defer s.mu.Unlock()
 	linked := c.linked() // while s.mu is held: restoring a link closes s.wake
 	switch {
+	case s.expired:
+		return 0, nil, 0, &net.OpError{Op: "read", Net: "tcp", Err: syscall.ETIMEDOUT}
 	case s.closed:
 		return 0, nil, 0, net.ErrClosed
 	case !s.deadline.IsZero() && !now.Before(s.deadline):
@@ -108,10 +124,35 @@ func (c *conn) tryRead(b []byte) (n int, wake chan struct{}, retryAfter time.Dur
 	return 0, s.wake, retryAfter, nil
 }
 
+// Readable reports whether data or the end of the connection has arrived.
+func (c *conn) Readable() bool {
+	s := c.in
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || !c.linked() {
+		return s.closed
+	}
+	if len(s.segments) > 0 {
+		return !time.Now().Before(s.segments[0].due)
+	}
+	return s.ended
+}
+
+// expire ends the connection if its link is still broken.
+func (c *conn) expire() {
+	if c.linked() {
+		return
+	}
+	if c.userTimeout != 0 {
+		c.in.change(func() { c.in.expired = !c.in.closed })
+	}
+	c.Close()
+}
+
 // Write implements net.Conn.
 func (c *conn) Write(b []byte) (int, error) {
 	linked := c.linked()
-	delay, corruptAt := c.lan.faults(c.local.Addr(), c.remote.Addr())
+	delay, corruptAt := c.lan.faults(c.local.host, c.remote.host)
 	sent := slices.Clone(b)
 	if corruptAt >= 0 && len(sent) > 0 {
 		sent[corruptAt%len(sent)] ^= 0x10
@@ -156,14 +197,14 @@ func (c *conn) CloseWrite() error {
 func (c *conn) linked() bool {
 	c.lan.mu.Lock()
 	defer c.lan.mu.Unlock()
-	return c.lan.reaches(c.local.Addr(), c.remote.Addr())
+	return c.lan.reaches(c.local.host, c.remote.host)
 }
 
 // LocalAddr implements net.Conn.
-func (c *conn) LocalAddr() net.Addr { return net.TCPAddrFromAddrPort(c.local) }
+func (c *conn) LocalAddr() net.Addr { return net.TCPAddrFromAddrPort(c.local.addr) }
 
 // RemoteAddr implements net.Conn.
-func (c *conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
+func (c *conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote.addr) }
 
 // SetDeadline implements net.Conn.
 func (c *conn) SetDeadline(t time.Time) error { return c.SetReadDeadline(t) }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
+	"github.com/skep-dev/skep/internal/apiserver/access/remote"
 	"github.com/skep-dev/skep/internal/apiserver/access/sockets"
 	"github.com/skep-dev/skep/internal/apiserver/doctor"
 	"github.com/skep-dev/skep/internal/apiserver/httpapi"
@@ -22,6 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
+	"github.com/skep-dev/skep/internal/node/feedserver"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/keptlog"
 	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
@@ -33,8 +37,10 @@ import (
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/membership"
+	"github.com/skep-dev/skep/internal/swarm/peerapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 	"github.com/skep-dev/skep/internal/version"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
@@ -48,6 +54,9 @@ type daemon struct {
 	agent    atomic.Pointer[agent.Agent] // nil until the node is in a swarm
 	managers *httpapi.ManagerListener
 	clients  *listeners.Group
+	remote   atomic.Pointer[remote.Server] // nil until the API is served
+	usage    *history.Recorder
+	gateway  *feedserver.Server
 
 	parts  errgroup.Group
 	cancel context.CancelFunc
@@ -66,7 +75,7 @@ func startDaemon(m *machine) *daemon {
 
 func (d *daemon) stop() error {
 	d.cancel()
-	return d.parts.Wait()
+	return errors.Join(d.parts.Wait(), d.gateway.Close())
 }
 
 func (d *daemon) describe() swarm.NodeDescription { return d.host.Describe(d.host.Version, d.labels) }
@@ -83,15 +92,20 @@ func (d *daemon) startNode(ctx context.Context) {
 	founded := make(chan struct{}, 1)
 	boot := uptime.Open(d.path("data/uptime.json"), ident.New(), d.log)
 	d.parts.Go(func() error { return boot.Run(ctx) })
+	d.usage = history.NewRecorder(nil)
+	d.usage.Week = history.OpenWeek(d.path("data/figures"))
+	load := traffic.NewNode()
+	d.gateway = d.newFeedServer(load)
+	peers := peerapi.New([]peerapi.Route{swarmapi.DashboardRoute(d.remote.Load)}, d.log)
 	d.node = membership.New(d.fleet.lan.Attach(d.ip, membership.Config{
 		Dir: d.path("data/swarm"), Founded: founded, NewAgent: d.newAgent, Describe: d.describe,
 		CheckTask: agent.CheckTask, Connected: data.Connected, Health: d.health, Log: d.log,
 		Accept: map[string]func(net.Conn){swarmapi.Kind: d.managers.Add, datacall.Kind: target.accept(ctx, d.engine.Volumes, data.Accept)},
-		Restic: target.runner(), Rebooter: noRebooter(boot.Start()),
+		Restic: target.runner(), Rebooter: noRebooter(boot.Start()), AcceptPeer: peers.Accept, Traffic: load,
 		Streams: map[string]dispatch.StreamHandler{
-			nodeapi.KindFigures: swarmapi.ServeFigures(history.OpenWeek(d.path("data/figures"))),
+			nodeapi.KindFigures: swarmapi.ServeFigures(d.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(func(context.Context, nodeapi.ConnectionQuery) (nodeapi.Connections, error) {
-				return nil, nil // its containers have no traffic
+				return nil, nil // its containers do not connect to each other
 			}),
 			servicelogs.Kind:      servicelogs.Serve(d.engine, logs),
 			servicelogs.KindKept:  servicelogs.ServeKept(logs),
@@ -108,8 +122,25 @@ func (d *daemon) startNode(ctx context.Context) {
 		},
 	}))
 	d.parts.Go(func() error { return d.node.Run(ctx) })
+	d.parts.Go(func() error { return peers.Run(ctx) })
 	d.parts.Go(func() error { return data.Run(ctx, d.node.ReportVolumes) })
 	d.parts.Go(func() error { return swarmapi.Events(d.node, d.engine.Events, founded).Run(ctx) })
+}
+
+// newFeedServer returns the node's side of the gateway.
+func (d *daemon) newFeedServer(load *traffic.Node) *feedserver.Server {
+	d.fleet.must(os.MkdirAll(d.path("run/gateway"), 0o700)) // the container mounts it
+	return feedserver.New(feedserver.Config{
+		Dir: d.path("run/gateway"), Traffic: load, Requests: d.usage.Week.AddRequests, Log: d.log,
+		Listen: func() (net.Listener, error) { return d.fleet.lan.Listen(d.ip, d.engine.Feed.String()) },
+		Dial:   func(ctx context.Context, _, addr string) (net.Conn, error) { return d.fleet.lan.Dial(ctx, d.ip, addr) },
+		Storage: func(ctx context.Context, req nodeapi.StorageRequest) ([]cluster.GatewayFile, error) {
+			return d.node.Storage(ctx, req)
+		},
+		DialDashboard: func(ctx context.Context, client netip.AddrPort) (net.Conn, error) {
+			return swarmapi.DialDashboard(ctx, d.node, client)
+		},
+	})
 }
 
 // noRebooter is a host that the swarm cannot reboot.
@@ -131,6 +162,7 @@ func (d *daemon) newAgent(nodeID string) membership.Agent {
 	a := agent.New(agent.Config{
 		Dir: d.path("data/agent"), RunDir: d.path("run/agent"), NodeID: nodeID, Describe: d.describe,
 		Runtime: d.runtime(), Network: &agenttest.Network{}, LocalVolumes: volume.Keeper{Store: d.engine.Volumes},
+		Gateway: d.gateway, Sockets: containers.Sockets{Engine: d.engine},
 		Chown: func(string, int, int) error { return nil }, Health: d.health, Log: d.log,
 	})
 	d.agent.Store(a)
@@ -146,30 +178,38 @@ func (m *machine) runtime() agent.Runtime {
 func (d *daemon) startAPI(ctx context.Context) {
 	group := d.clients
 	audit := swarmapi.AuditLog(d.node, d.name, d.engine.Events, d.log)
-	remote := swarmapi.Remote(d.node, d.name, group, audit, d.log)
-	remote.Listen = func(_, addr string) (net.Listener, error) { return d.fleet.lan.Listen(d.ip, addr) }
+	server := swarmapi.Remote(d.node, d.name, group, audit, d.log)
+	d.remote.Store(server)
+	server.Listen = func(_, addr string) (net.Listener, error) { return d.fleet.lan.Listen(d.ip, addr) }
 	limited := &sockets.Sockets{
 		File: d.path("data/sockets.json"), Group: group, InMemory: true, Log: d.log,
 		Listen: func(path, _ string) (net.Listener, error) { return d.fleet.listenUnix(d.machine, path) },
 	}
 	api := &httpapi.Server{
 		Host: d.host, Events: d.engine.Events, Engine: d.engine, Images: d.engine.Images, Volumes: d.engine.Volumes,
-		Managers: d.managers, Sockets: limited, Authenticate: remote.Authenticate, Audit: audit.Record, Log: d.log,
+		Managers: d.managers, Sockets: limited, Authenticate: server.Authenticate, Audit: audit.Record, Log: d.log,
 		SwarmImages:   d.engine.Images,
 		GatewayPorts:  func() []swarm.PortConfig { return nil },
 		ServiceLabels: func(task string) map[string]string { return d.agent.Load().ServiceLabels(task) },
 	}
+	api.Page = swarmapi.Page(server, group, d.pipe, d.log)
 	api.Host.Problems = d.node.Problems
 	swarmapi.Connect(api, d.node, swarmapi.Host{
-		Networks: noNetworks{}, Usage: history.NewRecorder(nil), Seals: func() cluster.Seals { return nil },
+		Networks: noNetworks{}, Usage: d.usage, Seals: func() cluster.Seals { return nil },
 		Doctor: &doctor.Doctor{Host: &d.host.Host, Health: d.health, Underlay: func() string { return "" }},
 	})
 	socket, err := d.fleet.listenUnix(d.machine, d.path("skep.sock"))
 	limited.Previews = api.Previews
 	d.fleet.must(errors.Join(err, limited.Open()))
 	d.parts.Go(func() error { return audit.Run(ctx) })
-	d.parts.Go(func() error { return remote.Run(ctx) })
+	d.parts.Go(func() error { return server.Run(ctx) })
 	d.parts.Go(func() error { return api.Serve(ctx, socket, group) })
+}
+
+// pipe implements swarmapi.Pipe.
+func (d *daemon) pipe() (near, far net.Conn, err error) {
+	near, far = d.fleet.lan.Pipe(d.ip)
+	return near, far, nil
 }
 
 // noNetworks is a host that has only the networks of its swarm.

@@ -38,6 +38,8 @@ func newMachine(f *Fleet, name string, labels map[string]string) *machine {
 	m.log = slog.New(slog.NewTextHandler(file, nil))
 
 	e, board := &containers.Engine{Events: eventbus.New(), Images: containers.Images{Files: f.Root + "/.files"}}, health.New(m.log)
+	e.Hostname, e.Addr, e.LAN = name, m.ip, f.lan
+	e.Feed, e.Handlers = f.newPort(m.ip), &f.handlers
 	e.Records, err = record.Open(m.dir, board, m.log)
 	f.must(err)
 	e.Volumes, err = volume.New(volume.Config{
@@ -57,6 +59,22 @@ func (m *machine) start() {
 		m.daemon = startDaemon(m)
 		synctest.Wait()
 	}
+}
+
+// restartDaemon restarts the daemon, while the containers keep running.
+func (m *machine) restartDaemon() {
+	m.stopDaemon()
+	m.fleet.lan.Stopped(m.ip)
+	synctest.Wait()
+	m.daemon = startDaemon(m)
+	synctest.Wait()
+}
+
+func (m *machine) stopDaemon() {
+	if err := m.daemon.stop(); err != nil {
+		m.fleet.t.Errorf("the daemon of %s: %v", m.name, err)
+	}
+	m.daemon = nil
 }
 
 // stop shuts the machine down.
@@ -83,10 +101,7 @@ func (m *machine) kill() {
 // powerOff stops the daemon and the containers, and disconnects the machine. If orderly is set, the containers count as
 // stopped by a shutdown, and otherwise as lost in a power cut.
 func (m *machine) powerOff(orderly bool) {
-	if err := m.daemon.stop(); err != nil {
-		m.fleet.t.Errorf("the daemon of %s: %v", m.name, err)
-	}
-	m.daemon = nil
+	m.stopDaemon()
 	m.engine.PowerOff(orderly)
 	m.fleet.lan.Stopped(m.ip)
 	synctest.Wait()

@@ -1,5 +1,6 @@
 // Package machines simulates the machines of `skep machine` in one process, inside a bubble of testing/synctest. The
-// commands, the API with its access control, Raft, the loops and the agents are real. Containers and networks are not.
+// commands, the API with its access control, Raft, the loops, the agents, the gateway and the dashboard are real.
+// Containers and networks are not.
 package machines
 
 import (
@@ -7,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"slices"
@@ -31,6 +33,8 @@ type Fleet struct {
 	lan      *lan.LAN
 	machines map[string]*machine
 	sockets  sync.Map     // the address in lan for the path of each Unix socket
+	handlers sync.Map     // see Handle
+	clients  *lan.Process // has the TCP connections of the test
 	ports    atomic.Int32 // how many newPort has returned
 }
 
@@ -38,11 +42,13 @@ type Fleet struct {
 // test cannot be parallel.
 func New(t *testing.T) *Fleet {
 	f := &Fleet{Root: testenv.MemoryDir(t), t: t, lan: lan.New(), machines: map[string]*machine{}}
+	f.clients = f.lan.NewProcess(address(1))
 	f.isolateCommands()
 	t.Cleanup(func() {
 		for _, m := range f.machines {
 			m.kill()
 		}
+		f.clients.Exit()
 		time.Sleep(2 * time.Minute) // memberlist does not wait for its last probes
 	})
 	return f
@@ -53,6 +59,12 @@ func (f *Fleet) IP(name string) netip.Addr { return f.machines[name].ip }
 
 // Runtime returns the containers of a machine, as its agent uses them.
 func (f *Fleet) Runtime(name string) agent.Runtime { return f.machines[name].runtime() }
+
+// RestartDaemon restarts the daemon of a machine, while its containers keep running.
+func (f *Fleet) RestartDaemon(name string) { f.machines[name].restartDaemon() }
+
+// Handle makes the containers that run `webserver -handler NAME` answer with a handler of the test.
+func (f *Fleet) Handle(name string, handler http.Handler) { f.handlers.Store(name, handler) }
 
 // address returns the nth address of the network. It is on the loopback interface, so that a part of skep which
 // bypasses the simulated network sends nothing to another computer.
@@ -129,10 +141,13 @@ func (f *Fleet) newPort(ip netip.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ip, uint16(basePort+f.ports.Add(1)))
 }
 
+// clientTimeout is how long the test's kernel keeps a connection to a host that is silent. It is the default of Linux.
+const clientTimeout = 15 * time.Minute
+
 // Dial connects to a Unix socket or a TCP port of a machine.
 func (f *Fleet) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if network != "unix" {
-		return f.lan.Dial(ctx, address(1), addr)
+		return f.clients.Dial(ctx, addr, clientTimeout)
 	}
 	port, found := f.sockets.Load(addr)
 	if !found {

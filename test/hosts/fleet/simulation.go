@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -20,6 +21,9 @@ type Simulation interface {
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	Listen() (net.Listener, error)
 	IP(machine string) netip.Addr
+	RestartDaemon(machine string)
+	// Handle gives the containers that run `webserver -handler NAME` a handler of the test.
+	Handle(name string, handler http.Handler)
 }
 
 // Simulate returns a fleet whose machines are simulated, with their directories in root.
@@ -33,6 +37,9 @@ func Simulate(t *testing.T, sim Simulation, root string) *Fleet {
 	f.commands = newCommandLog(t)
 	return f
 }
+
+// Simulation returns the simulated machines, or nil if they are real.
+func (f *Fleet) Simulation() Simulation { return f.sim }
 
 // Dial connects to a Unix socket or a TCP port of a machine.
 func (f *Fleet) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
