@@ -110,14 +110,14 @@ func printable(s string) string {
 // Middlewares itself.
 var allowedLabels = []string{
 	labels.Affinity, labels.Author, labels.Fence, labels.Follow, labels.FollowAge, labels.FollowWindow, labels.HookOnCreate,
-	labels.Backup, labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupPause, labels.BackupTarget,
+	labels.Backup, labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupTarget,
 	labels.BackupTimeout, labels.HookPost, labels.HookPre, labels.HookTimeout, labels.KeepData, labels.OneNode, labels.ShareData,
 	labels.HTTPHost, labels.HTTPLogin, labels.HTTPMaxBody, labels.HTTPPort, labels.HTTPRate, labels.HTTPRawPath,
 	labels.HTTPScheme, labels.HTTPSources, labels.HTTPSticky, labels.HTTPTLS, labels.IP, labels.LabelTemplates, labels.Middlewares,
 	labels.PublishAddress, labels.PublishProxy, labels.PublishSources, labels.Rebalance, labels.RestartBackoff,
 	labels.RestartUnhealthy, labels.Scale, labels.ScaleCPU, labels.ScaleIdle, labels.ScaleMemory, labels.ScaleRequests,
 	labels.BackupFreezeLimit, labels.BackupLoadCommand, labels.Timezone,
-	labels.JobTimeout, labels.Schedule, labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused, labels.ScheduleZone,
+	labels.JobTimeout, labels.Schedule, labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused,
 	labels.SecretEnv, labels.StackOutcome, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.UpdateWatch,
 	labels.Weight,
 }

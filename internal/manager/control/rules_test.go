@@ -266,7 +266,7 @@ func labelCases() []ruleCase {
 		{"unsupported options", withMounts(mount.Mount{Type: "npipe"}), "a mount of type npipe (--mount) is not built yet", withMounts(mount.Mount{Type: "bind"})},
 		{"schedule", labelled("skep.schedule", "@daily"), inv + "a service with a schedule must be a job (--mode replicated-job or global-job), or have a restart policy with the condition none or on-failure",
 			both(labelled("skep.schedule", "@daily"), job)},
-		{"schedule", labelled("skep.schedule.zone", "Europe/Berlin"), inv + "the label skep.schedule.zone needs a schedule: skep.schedule (--schedule)", func(*swarm.ServiceSpec) {}},
+		{"schedule", labelled("skep.schedule.late", "2h"), inv + "the label skep.schedule.late needs a schedule: skep.schedule (--schedule)", func(*swarm.ServiceSpec) {}},
 		{"commands around updates", both(labelled("skep.hook.pre-update", "migrate"), job),
 			inv + "a job or a service with a schedule cannot have a command before or after updates (skep.hook.pre-update, skep.hook.post-update)", labelled("skep.hook.pre-update", "migrate")},
 		{"commands around updates", labelled("skep.hook.timeout", "1m"),

@@ -35,9 +35,6 @@ func (o *Options) Retention() Retention {
 	return keep
 }
 
-// FreezeLimit returns the longest freeze of a backup, by either of its labels. It returns 0 if neither is set.
-func (o *Options) FreezeLimit() time.Duration { return max(o.BackupFreezeLimit, o.BackupPause) }
-
 func retention(s string) (Retention, error) {
 	keep := Retention{}
 	for entry := range strings.SplitSeq(s, ",") {

@@ -11,7 +11,6 @@ import (
 	"github.com/agext/levenshtein"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/specs/days"
 )
 
 // Names of the labels.
@@ -28,7 +27,6 @@ const (
 	BackupFreezeLimit  = "skep.backup.freeze-timeout"
 	BackupKeep         = "skep.backup.keep"
 	BackupMethod       = "skep.backup.method"
-	BackupPause        = "skep.backup.pause"
 	BackupTarget       = "skep.backup.target"
 	BackupTimeout      = "skep.backup.timeout"
 	Devices            = "skep.devices"
@@ -87,7 +85,6 @@ const (
 	ScheduleLate       = "skep.schedule.late"
 	ScheduleOverlap    = "skep.schedule.overlap"
 	SchedulePaused     = "skep.schedule.paused"
-	ScheduleZone       = "skep.schedule.zone"
 	SecretEnv          = "skep.secret.env"
 	ShareData          = "skep.share-data"
 	StackOutcome       = "skep.stack.outcome"
@@ -134,8 +131,7 @@ type Label struct {
 	Flag    string // the flag of `service create` and `service update` that sets it, or ""
 	Usage   string // of the flag; "" for a flag that has its own code
 
-	Internal   bool   // skep sets it, not users
-	ReplacedBy string // the label to use instead; if it is set, help and the reference omit this one
+	Internal bool // skep sets it, not users
 
 	parse func(o *Options, value string) error // sets the field of the label
 }
@@ -166,31 +162,23 @@ func Check(on Noun, labels, before map[string]string) error {
 			return err
 		}
 	}
-	for _, l := range table {
-		if l.ReplacedBy != "" && labels[l.Name] != "" && labels[l.ReplacedBy] != "" {
-			return errs.Invalidf("the label %s replaces %s: set only the first", l.ReplacedBy, l.Name)
-		}
-	}
 	return nil
 }
 
-// NewSpelling returns a label of the object whose name or unit of time skep 1.1 does not know, or "".
-func NewSpelling(labels map[string]string) string {
-	for _, l := range table {
-		value, set := labels[l.Name]
-		if l.Name == Schedule || l.Name == Backup {
-			_, value, _ = strings.Cut(strings.TrimSpace(value), "@every ")
-		} else if !strings.HasPrefix(l.Values, "Duration") {
-			value = ""
-		}
-		if set && (l.Name == Timezone || l.Name == BackupFreezeLimit || l.Name == BackupLoadCommand || days.ToHours(value) != value) {
-			return l.Name
-		}
-	}
-	return ""
-}
+// Labels that were renamed. They have no effect: Check names their successors, and package migrations converts stored ones.
+const (
+	OldBackupPause  = "skep.backup.pause"
+	OldScheduleZone = "skep.schedule.zone"
+)
 
 func checkName(on Noun, name string) error {
+	switch name {
+	case OldBackupPause:
+		return errs.Invalidf("the label %s is now called %s", name, BackupFreezeLimit)
+	case OldScheduleZone:
+		return errs.Invalidf("the label %s is now called %s, which also applies to %s and %s", name, Timezone, Backup, FollowWindow)
+	}
+
 	l, exists := find(name)
 	if !exists {
 		text := fmt.Sprintf("there is no label %s on %s", name, on)
@@ -220,7 +208,7 @@ func nearest(on Noun, name string) (best Label, similar bool) {
 		if !slices.Contains(l.On, on) {
 			distance++
 		}
-		if l.ReplacedBy == "" && (least < 0 || distance < least) {
+		if least < 0 || distance < least {
 			best, least = l, distance
 		}
 	}

@@ -27,7 +27,6 @@ type Options struct {
 	BackupFreezeLimit  time.Duration
 	BackupKeep         Retention
 	BackupMethod       string // BackupFreeze, BackupStop
-	BackupPause        time.Duration
 	BackupTarget       string
 	BackupTimeout      time.Duration
 	Devices            DeviceList
@@ -86,14 +85,13 @@ type Options struct {
 	ScheduleLate       time.Duration
 	ScheduleOverlap    string // OverlapForbid, OverlapReplace, OverlapAllow
 	SchedulePaused     bool
-	ScheduleZone       string
 	SecretEnv          []SecretVar
 	ShareData          bool
 	StackOutcome       string // OutcomeFailed, OutcomeUnfinished
 	StackRevision      int
 	SSH                string
 	StackSum           string
-	Timezone           string // Parse applies it to Backup, FollowWindow and ScheduleZone
+	Timezone           string // Parse applies it to Backup and FollowWindow
 	UTS                bool
 	Underlay           bool // WireGuard
 	UnreadyGrace       time.Duration
@@ -152,9 +150,6 @@ func parseKnown(labels map[string]string) (o *Options) {
 
 // applyTimezone gives Timezone to the times that have no zone of their own. hours is the value of FollowWindow.
 func (o *Options) applyTimezone(hours string) {
-	if o.Schedule != "" {
-		o.ScheduleZone = o.Timezone
-	}
 	if o.Backup != "" {
 		o.Backup = cronspec.InZone(o.Backup, o.Timezone)
 	}

@@ -63,7 +63,7 @@ func TestValues(t *testing.T) {
 		{Registry, "a:1,,b:2", "[a:1 b:2]"},
 		{Underlay, "ipsec", ""},
 	} {
-		o := Parse(map[string]string{c.label: c.value, "other": "x", "skep.unknown": "x"})
+		o := Parse(map[string]string{Timezone: c.value, "other": "x", "skep.unknown": "x"})
 		var got string
 		if err := o.Err(c.label); err == nil {
 			row, _ := find(c.label)
@@ -119,24 +119,28 @@ func TestDurationsTakeDays(t *testing.T) {
 			continue
 		}
 		all := map[string]string{l.Name: value}
-		if err := Parse(all).Err(l.Name); err != nil || NewSpelling(all) != l.Name {
-			t.Errorf("%v: %v, new spelling %q", all, err, NewSpelling(all))
+		if err := Parse(all).Err(l.Name); err != nil {
+			t.Errorf("%v: %v", all, err)
 		}
 	}
 }
 
 func TestTimezoneAppliesToTimesWithoutAZone(t *testing.T) {
-	for _, c := range []struct{ label, backup, window, want string }{
-		{Timezone, "@daily", "02:00-03:00", "Asia/Tokyo, CRON_TZ=Asia/Tokyo @daily, Asia/Tokyo"},
-		{Timezone, "CRON_TZ=UTC @daily", "02:00-03:00 UTC", "Asia/Tokyo, CRON_TZ=UTC @daily, UTC"},
-		{ScheduleZone, "@daily", "02:00-03:00", "Asia/Tokyo, @daily, UTC"},
+	for _, c := range []struct{ backup, window, want string }{
+		{"@daily", "02:00-03:00", "Asia/Tokyo, CRON_TZ=Asia/Tokyo @daily, Asia/Tokyo"},
+		{"CRON_TZ=UTC @daily", "02:00-03:00 UTC", "Asia/Tokyo, CRON_TZ=UTC @daily, UTC"},
 	} {
-		o := Parse(map[string]string{c.label: "Asia/Tokyo", Schedule: "@daily", Backup: c.backup, FollowWindow: c.window})
-		if got := fmt.Sprintf("%s, %s, %s", o.ScheduleZone, o.Backup, o.FollowWindow.zone); got != c.want {
+		o := Parse(map[string]string{Timezone: "Asia/Tokyo", Schedule: "@daily", Backup: c.backup, FollowWindow: c.window})
+		if got := fmt.Sprintf("%s, %s, %s", o.Timezone, o.Backup, o.FollowWindow.zone); got != c.want {
 			t.Errorf("%+v: got %s", c, got)
 		}
 	}
-	if Check(Service, map[string]string{Timezone: "UTC", ScheduleZone: "UTC"}, nil) == nil {
-		t.Error("a label is accepted together with the one that replaces it")
+}
+
+func TestARenamedLabelIsRefusedWithItsNewName(t *testing.T) {
+	for old, name := range map[string]string{"skep.schedule.zone": Timezone, "skep.backup.pause": BackupFreezeLimit} {
+		if err := Check(Service, map[string]string{old: "x"}, nil); err == nil || !strings.Contains(err.Error(), "now called "+name) {
+			t.Errorf("%s: %v", old, err)
+		}
 	}
 }

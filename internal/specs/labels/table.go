@@ -106,14 +106,6 @@ var generalRows = []Label{
 		Flag:    "backup-method", Usage: "How tasks are kept from writing during a backup: freeze, stop (default freeze)",
 	},
 	{
-		Name: BackupPause, On: []Noun{Service}, Example: "5s", ReplacedBy: BackupFreezeLimit,
-		parse:   func(o *Options, v string) error { return set(&o.BackupPause, v, pause) },
-		Values:  "Duration, 100ms to 10m",
-		Default: "`30s`",
-		Help:    "The longest time for which a backup freezes the tasks. After it they go on, and the backup fails.",
-		Flag:    "backup-pause", Usage: "Maximum time for which a backup freezes the tasks (default 30s)",
-	},
-	{
 		Name: BackupTarget, On: []Noun{Service}, Example: "offsite",
 		parse:   func(o *Options, v string) error { return set(&o.BackupTarget, v, text) },
 		Values:  "Name of a target",
@@ -484,14 +476,6 @@ var generalRows = []Label{
 		Values:  "`true`, `false`",
 		Default: "`false`",
 		Help:    "Skips all runs. Set by `skep job pause`, removed by `skep job resume`. Skipped runs are not started afterwards.",
-	},
-	{
-		Name: ScheduleZone, On: []Noun{Service}, Example: "Europe/Berlin", ReplacedBy: Timezone,
-		parse:   func(o *Options, v string) error { return set(&o.ScheduleZone, v, zone) },
-		Values:  "Name of a time zone",
-		Default: "`UTC`",
-		Help:    "The time zone of the schedule.",
-		Flag:    "time-zone", Usage: "Time zone of the schedule, such as Europe/Berlin (default UTC)",
 	},
 	{
 		Name: SecretEnv, On: []Noun{Service}, Example: "PASSWORD=db",

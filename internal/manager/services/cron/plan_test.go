@@ -57,7 +57,7 @@ func TestOneRunADayThroughAYear(t *testing.T) {
 		return st.Apply(index, store.Entry{At: truth, Changes: changes})
 	}
 	spec := &swarm.ServiceSpec{Mode: swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}}
-	spec.Name, spec.Labels = "backup", map[string]string{labels.Schedule: "30 2 * * *", labels.ScheduleZone: "Europe/Berlin", labels.ScheduleLate: "6h"}
+	spec.Name, spec.Labels = "backup", map[string]string{labels.Schedule: "30 2 * * *", labels.Timezone: "Europe/Berlin", labels.ScheduleLate: "6h"}
 	if err := write(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}), store.Services.Create(&cluster.Service{ID: "job", Spec: spec})); err != nil {
 		t.Fatal(err)
 	}

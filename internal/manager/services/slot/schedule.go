@@ -44,8 +44,8 @@ func schedule(spec *swarm.ServiceSpec, o *labels.Options) *Schedule {
 			return nil // only a newer release understands it
 		}
 		return &Schedule{
-			Times: times(o.Schedule, o.ScheduleZone), Overlap: cmp.Or(o.ScheduleOverlap, labels.OverlapForbid), Late: cmp.Or(o.ScheduleLate, DefaultLate),
-			Paused: o.SchedulePaused, text: o.Schedule, zone: o.ScheduleZone,
+			Times: times(o.Schedule, o.Timezone), Overlap: cmp.Or(o.ScheduleOverlap, labels.OverlapForbid), Late: cmp.Or(o.ScheduleLate, DefaultLate),
+			Paused: o.SchedulePaused, text: o.Schedule, zone: o.Timezone,
 		}
 	}
 	c, ok := labels.ParseCronjob(spec.Labels)

@@ -31,6 +31,10 @@ type migration struct {
 func table() []migration {
 	return []migration{
 		{1, 16, "formats before 1.3", convertOldFormat},
+		{2, 17, "renamed labels", convertLabels},
+		{3, 17, "tasks of specs with renamed labels", convertTaskSpecs},
+		{4, 17, "recovery without a list of restores", convertRecovery},
+		{5, 17, "backups of the registry", convertRegistryBackup},
 	}
 }
 
