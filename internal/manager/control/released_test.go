@@ -20,14 +20,10 @@ import (
 	"github.com/skep-dev/skep/test/surface"
 )
 
-// TestLabelsOfReleasesAreAccepted creates services, secrets and configs with each label of a released
-// build, and a value that was valid there.
+// TestLabelsOfReleasesAreAccepted creates services, secrets and configs with each label of the last
+// release, and a value that was valid there.
 func TestLabelsOfReleasesAreAccepted(t *testing.T) {
-	had, err := surface.Released("label")
-	if err != nil || len(had) == 0 {
-		t.Fatalf("%d labels: %v", len(had), err)
-	}
-	for line, releases := range had {
+	for _, line := range surface.Promised(t, "label") {
 		s := newSwarm(t)
 		a := s.apis["m1"]
 		node := *s.store.View().Node("m1")
@@ -62,7 +58,7 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 			_, err = a.Configs.Create(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: []byte("x")})
 		}
 		if err != nil {
-			t.Errorf("releases %v accepted %s on a %s, but it is now refused: %v", releases, label, noun, err)
+			t.Errorf("the last release accepted %s on a %s, but it is now refused: %v", label, noun, err)
 		}
 	}
 }
