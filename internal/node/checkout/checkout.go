@@ -1,7 +1,7 @@
 // Package checkout keeps the files of a Compose project in a volume that containers may write to. It tells their writes from
 // the project's files, and brings changes of the project as `git pull` does. Package volume calls it.
 //
-// A volume has numbered trees, N/files, each with N/manifest. While nothing is written, each version of the project gets a
+// A volume has numbered trees, N/files, each with a manifest. While nothing is written, each version of the project gets a
 // tree of its own, so that an old task does not see the files of a new one. After a write, all containers that start
 // share the written tree, and it is updated in place.
 package checkout
@@ -25,19 +25,6 @@ import (
 // Owner is the owner of a file.
 type Owner struct{ UID, GID int }
 
-// Source is a version of the project's files, as one container needs them.
-type Source struct {
-	ID string
-	// Dir has the files in cluster.FilesDir. No container can change it.
-	Dir string
-	// Single means that the container mounts only one file.
-	Single bool `json:",omitempty"`
-	// Owner gets the project's files, unless another container that runs has got them. It may be nil.
-	Owner *Owner `json:",omitempty"`
-	// MountPoints are the paths in Dir at which the container has other mounts.
-	MountPoints []string `json:",omitempty"`
-}
-
 // User is a container that has a tree.
 type User struct {
 	Container, Tree string
@@ -56,38 +43,60 @@ type State struct {
 
 // Volume is an open volume. Its methods change the State that it was opened with.
 type Volume struct {
-	state *State
-	top   *folder
-	trees []*tree
-	aside shelf
+	state     *State
+	top       *folder
+	manifests *folder // see manifests.go
+	trees     []*tree
+	loaded    []*tree // those with their entries in memory, in the order of their last use
+	aside     shelf
 }
 
 // maxTrees is far more than the replicas that a node has of a service.
 const maxTrees = 1000
 
-// Open opens the volume with the data in dir.
-func Open(dir string, state *State) (*Volume, error) {
+// Open opens the volume with the data in dir. It keeps its manifests in the directory manifestDir, which no container may
+// reach, and which must be removed when the data is replaced.
+func Open(dir, manifestDir string, state *State) (*Volume, error) {
 	top, err := openFolder(unix.AT_FDCWD, dir)
 	if err != nil {
 		return nil, err
 	}
+
 	v := &Volume{state: state, top: top, aside: shelf{volume: top}}
-	names, err := top.list(".")
-	slices.Sort(names)
-	for _, name := range names {
-		if n, _ := strconv.Atoi(name); n < 1 || n > maxTrees || strconv.Itoa(n) != name || err != nil {
-			continue
-		}
-		var t *tree
-		if t, err = openTree(top, name); t != nil {
-			v.trees = append(v.trees, t)
-		}
-	}
-	if err != nil {
+	if err := v.openTrees(manifestDir); err != nil {
 		v.Close()
 		return nil, err
 	}
+
 	return v, nil
+}
+
+func (v *Volume) openTrees(manifestDir string) error {
+	names, err := v.top.list(".")
+	if err != nil {
+		return err
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !isTreeName(name) })
+	slices.Sort(names)
+
+	if v.manifests, err = openManifests(manifestDir, v.top, names); err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		t, err := v.openTree(name)
+		if err != nil {
+			return err
+		}
+		v.trees = append(v.trees, t)
+	}
+
+	return nil
+}
+
+func isTreeName(name string) bool {
+	n, _ := strconv.Atoi(name)
+	return n >= 1 && n <= maxTrees && strconv.Itoa(n) == name
 }
 
 // Close closes the volume. If files were set aside since Open, it records that in State.Conflict.
@@ -95,7 +104,12 @@ func (v *Volume) Close() {
 	for _, t := range v.trees {
 		t.close()
 	}
-	if v.top.close(); v.aside.conflict.Files > 0 {
+	if v.manifests != nil {
+		v.manifests.close()
+	}
+	v.top.close()
+
+	if v.aside.conflict.Files > 0 {
 		v.state.Conflict = v.aside.conflict
 	}
 }
@@ -122,6 +136,9 @@ func (v *Volume) tree(name string) *tree {
 func (v *Volume) hasWrites(t *tree, opened func(fd int)) (bool, error) {
 	if v.state.Written != "" && len(v.trees) == 1 { // the known write can only be in t
 		return true, nil
+	}
+	if err := v.load(t); err != nil {
+		return false, err
 	}
 	const limit = 1
 	names, err := t.writes(limit, opened)
@@ -161,7 +178,7 @@ func (v *Volume) Start(ctx context.Context, container string, src Source) (treeN
 		t = v.trees[i]
 	} else if i := slices.IndexFunc(v.trees, func(t *tree) bool { return v.lastUser(t) < 0 }); i >= 0 {
 		t = v.trees[i]
-	} else if t, err = v.add(src, func(t *tree, from *folder) error { return t.fill(ctx, from) }); err != nil {
+	} else if t, err = v.add(src, func(t *tree, from *layers) error { return t.fill(ctx, from) }); err != nil {
 		return "", err
 	}
 	for _, other := range slices.Clone(v.trees) {
@@ -212,7 +229,7 @@ func (v *Volume) Adopt(container string, src Source, dir string) (treeName strin
 		return v.state.Users[i].Tree, nil
 	}
 	// The tree exists first, so that a power cut cannot leave the files in a directory that the next call removes.
-	t, err := v.add(src, func(t *tree, _ *folder) error { t.Source = ""; return nil }) // no version yet
+	t, err := v.add(src, func(t *tree, _ *layers) error { t.Source = ""; return nil }) // no version yet
 	if err != nil {
 		return "", err
 	}
@@ -220,36 +237,33 @@ func (v *Volume) Adopt(container string, src Source, dir string) (treeName strin
 		return "", errors.Join(err, v.drop(t))
 	}
 	v.state.Users = slices.Insert(v.state.Users, 0, User{container, t.name, src})
-	if err = withSource(src, t.describe); err == nil {
-		t.Source, err = src.ID, v.Scan(nil)
+	if err := withSource(src, t.describe); err != nil {
+		return t.name, err
 	}
-	return t.name, errors.Join(err, t.save())
-}
-
-func withSource(src Source, do func(*folder) error) error {
-	from, err := openFolder(unix.AT_FDCWD, src.Dir)
-	if err != nil {
-		return err
+	t.Source = src.ID
+	if err := t.save(); err != nil {
+		return t.name, err
 	}
-	defer from.close()
-	return do(from)
+	return t.name, v.Scan(nil)
 }
 
 // add creates a tree, which appears only when fill has succeeded.
-func (v *Volume) add(src Source, fill func(*tree, *folder) error) (*tree, error) {
+func (v *Volume) add(src Source, fill func(*tree, *layers) error) (*tree, error) {
 	const unfinished = "new"
 	if err := errors.Join(v.top.removeAll(unfinished), pathError("mkdir", unfinished, unix.Mkdirat(v.top.top, unfinished, 0o755))); err != nil {
 		return nil, err
 	}
-	t, err := openTree(v.top, unfinished)
+	t, err := v.openTree(unfinished)
 	if err != nil {
 		return nil, err
 	}
+	v.noteUse(t)
+	t.Files = map[string]entry{}
 	t.Source, t.Owner, t.Single, t.MountPoints = src.ID, src.Owner, src.Single, src.MountPoints
 	for n := 1; t.name == unfinished || v.tree(t.name) != nil; n++ {
 		t.name = strconv.Itoa(n)
 	}
-	if err = withSource(src, func(from *folder) error { return fill(t, from) }); err == nil {
+	if err = withSource(src, func(from *layers) error { return fill(t, from) }); err == nil {
 		err = t.save()
 	}
 	if err == nil {
@@ -266,6 +280,9 @@ func (v *Volume) add(src Source, fill func(*tree, *folder) error) (*tree, error)
 // applySource gives a tree the files, the owner and the mount points of a source. The tree keeps an owner that it has while
 // a container uses it.
 func (v *Volume) applySource(ctx context.Context, t *tree, src Source) error {
+	if err := v.load(t); err != nil {
+		return err
+	}
 	outdated, newMountPoints := t.Source != src.ID, false
 	if src.Owner != nil && (t.Owner == nil || v.lastUser(t) < 0 && *t.Owner != *src.Owner) {
 		t.Owner, outdated = src.Owner, true
@@ -275,20 +292,24 @@ func (v *Volume) applySource(ctx context.Context, t *tree, src Source) error {
 			t.MountPoints, newMountPoints = append(t.MountPoints, point), true
 		}
 	}
+	if !outdated && !newMountPoints {
+		return nil
+	}
 	if outdated {
 		t.Source, t.Single = "", src.Single // the tree is of no version until the update is complete
-		if err := withSource(src, func(from *folder) error { return t.update(ctx, from, &v.aside) }); err != nil {
+		if err := withSource(src, func(from *layers) error { return t.update(ctx, from, &v.aside) }); err != nil {
 			return err
 		}
 		t.Source = src.ID
-	} else if !newMountPoints {
-		return nil
 	}
 	return t.save()
 }
 
 // merge moves the writes of an unused tree to another one, and removes it.
 func (v *Volume) merge(from, to *tree) error {
+	if err := errors.Join(v.load(from), v.load(to)); err != nil {
+		return err
+	}
 	if err := to.take(from, &v.aside); err != nil {
 		return err
 	}
@@ -303,5 +324,5 @@ func (v *Volume) drop(t *tree) error {
 	if err := errors.Join(v.top.removeAll(removed), pathError("rename", t.name, unix.Renameat(v.top.top, t.name, v.top.top, removed))); err != nil {
 		return err
 	}
-	return errors.Join(v.top.sync(nil), v.top.removeAll(removed))
+	return errors.Join(v.top.sync(nil), v.top.removeAll(removed), v.manifests.removeAll(t.name))
 }

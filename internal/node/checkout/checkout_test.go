@@ -22,9 +22,10 @@ const sqlite = "SQLite format 3\x00"
 // node has one volume. Its containers are known by their names.
 type node struct {
 	*testing.T
-	dir   string
-	state State
-	trees map[string]string // by container
+	dir       string
+	manifests string
+	state     State
+	trees     map[string]string // by container
 }
 
 func newNode(t *testing.T) *node {
@@ -33,7 +34,9 @@ func newNode(t *testing.T) *node {
 		dir = t.TempDir()
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	return &node{T: t, dir: dir, trees: map[string]string{}}
+	n := &node{T: t, dir: dir + "/data", manifests: dir + "/manifests", trees: map[string]string{}}
+	n.must(os.Mkdir(n.dir, 0o755))
+	return n
 }
 
 func (n *node) must(err error) {
@@ -87,7 +90,7 @@ func (n *node) source(files string) Source {
 
 func (n *node) with(do func(*Volume) error) {
 	n.Helper()
-	v, err := Open(n.dir, &n.state)
+	v, err := Open(n.dir, n.manifests, &n.state)
 	n.must(err)
 	defer v.Close()
 	n.must(do(v))
@@ -219,10 +222,11 @@ func TestAnInterruptedUpdateIsNoWrite(t *testing.T) {
 		n.start("old", "a=1,b=1,c=1")
 		n.stop("old")
 		n.with(func(v *Volume) error {
-			return withSource(n.source("a=2,b=2,d=2"), func(src *folder) (err error) {
+			n.must(v.load(v.trees[0]))
+			return withSource(n.source("a=2,b=2,d=2"), func(src *layers) (err error) {
 				u := &update{tree: v.trees[0], src: src, stage: &folder{top: v.trees[0].top, last: -1}, staged: map[string]string{}}
 				u.Source = "" // as applySource does
-				u.want, err = index(src, nil)
+				u.want, err = src.index(nil)
 				return errors.Join(err, u.prepare(t.Context()), u.clear("files/c"), u.install("files/a"))
 			})
 		})

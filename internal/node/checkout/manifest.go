@@ -20,6 +20,7 @@ type entry struct {
 	Mode       uint32 // as in stat(2)
 	Size, Time int64  // of a regular file; Time is in nanoseconds, and zero makes tree.matches read the file
 	Content    string // the checksum of a regular file (empty if it is not known), or the target of a link
+	Layer      string // the id of the source's layer that had the file; empty if it is not known
 }
 
 func (e entry) exists() bool        { return e.Mode != 0 }
@@ -33,7 +34,7 @@ func (e entry) isFile() bool { return e.is(unix.S_IFREG) || e.is(unix.S_IFLNK) }
 func (e entry) same(other entry) bool { return e.is(other.Mode) && e.Content == other.Content }
 
 // manifest says what the project has put into a tree. Its file has a line of JSON, and then a line for each entry:
-// "file" or "pending", mode, UID, GID, size, time, and content and path as quoted strings of Go, separated by tabs.
+// "file:LAYER" or "pending", mode, UID, GID, size, time, and content and path as quoted strings of Go, separated by tabs.
 type manifest struct {
 	Source string // Source.ID; empty after an interrupted update
 	Owner  *Owner // of all the project's files; if it is nil, they have their own
@@ -47,29 +48,51 @@ type manifest struct {
 
 const (
 	manifestFile = "manifest"
-	// A container that mounts the whole volume can write anything there.
+	// An imported manifest may have been written by a container.
 	maxManifest, maxLine, maxEntries = 256 << 20, 1 << 20, 3 * cluster.MaxFiles
 )
 
 func (m *manifest) write(to io.Writer) error {
 	w := bufio.NewWriter(to)
 	err := json.NewEncoder(w).Encode(m)
-	for list, entries := range map[string]map[string]entry{"file": m.Files, "pending": m.Pending} {
-		for name, e := range entries {
-			fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%q\t%q\n", list, e.Mode, e.UID, e.GID, e.Size, e.Time, e.Content, name)
-		}
+	writeEntry := func(list, name string, e entry) {
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%q\t%q\n", list, e.Mode, e.UID, e.GID, e.Size, e.Time, e.Content, name)
+	}
+	for name, e := range m.Files {
+		writeEntry("file:"+e.Layer, name, e)
+	}
+	for name, e := range m.Pending {
+		writeEntry("pending", name, e)
 	}
 	return errors.Join(err, w.Flush())
 }
 
 var errManifest = errors.New("invalid manifest")
 
-func readManifest(r io.Reader) (manifest, error) {
-	m := manifest{Files: map[string]entry{}, Pending: map[string]entry{}}
+// readHeader reads a manifest without its entries.
+func readHeader(r io.Reader) (manifest, error) { return scanHeader(newScanner(r)) }
+
+func newScanner(r io.Reader) *bufio.Scanner {
 	lines := bufio.NewScanner(io.LimitReader(r, maxManifest))
-	if lines.Buffer(nil, maxLine); !lines.Scan() || json.Unmarshal(lines.Bytes(), &m) != nil {
+	lines.Buffer(nil, maxLine)
+	return lines
+}
+
+func scanHeader(lines *bufio.Scanner) (m manifest, _ error) {
+	if !lines.Scan() || json.Unmarshal(lines.Bytes(), &m) != nil {
 		return m, errManifest
 	}
+	return m, nil
+}
+
+func readManifest(r io.Reader) (manifest, error) {
+	lines := newScanner(r)
+	m, err := scanHeader(lines)
+	if err != nil {
+		return m, err
+	}
+
+	m.Files, m.Pending = map[string]entry{}, map[string]entry{}
 	const colList, colMode, colUID, colGID, colSize, colTime, colContent, colPath, columns = 0, 1, 2, 3, 4, 5, 6, 7, 8
 	for n := 0; lines.Scan(); n++ {
 		f := strings.Split(lines.Text(), "\t")
@@ -83,7 +106,8 @@ func readManifest(r io.Reader) (manifest, error) {
 			err = errors.Join(err, parseErr)
 			return value
 		}
-		e := entry{Owner{int(number(colUID)), int(number(colGID))}, uint32(number(colMode)), number(colSize), number(colTime), content}
+		_, layer, _ := strings.Cut(f[colList], ":")
+		e := entry{Owner{int(number(colUID)), int(number(colGID))}, uint32(number(colMode)), number(colSize), number(colTime), content, layer}
 		if err != nil || contentErr != nil {
 			return m, errManifest
 		} else if f[colList] == "pending" {

@@ -20,27 +20,58 @@ const maxDepth = 256
 // tree is one version of the project's files, with what containers have written to it.
 type tree struct {
 	*folder
-	manifest
-	name string
+	manifest  // Files is nil unless Volume.load has read it
+	name      string
+	manifests *folder // of the volume
 }
 
-// openTree opens a tree. If its manifest is lost, all its files count as written.
-func openTree(volume *folder, name string) (*tree, error) {
-	f, err := openFolder(volume.top, name)
+// openTree opens a tree, and reads the first line of its manifest. If that is lost, all its files count as written.
+func (v *Volume) openTree(name string) (*tree, error) {
+	f, err := openFolder(v.top.top, name)
 	if err != nil {
 		return nil, err
 	}
-	t := &tree{folder: f, name: name}
-	if file, err := f.open(manifestFile, unix.O_RDONLY); err == nil {
-		defer file.Close()
-		if t.manifest, err = readManifest(file); err != nil {
-			t.manifest = manifest{}
-		}
+
+	t := &tree{folder: f, name: name, manifests: v.manifests}
+	if t.manifest, err = t.readManifest(readHeader); err != nil {
+		f.close()
+		return nil, err
 	}
+
+	return t, nil
+}
+
+// readManifest returns what parse reads of the tree's manifest, or the zero manifest if that is missing or damaged.
+func (t *tree) readManifest(parse func(io.Reader) (manifest, error)) (manifest, error) {
+	file, err := t.manifests.open(t.name, unix.O_RDONLY)
+	if absent(err) {
+		return manifest{}, nil
+	}
+	if err != nil {
+		return manifest{}, err
+	}
+	defer file.Close()
+
+	m, err := parse(file)
+	if err != nil {
+		return manifest{}, nil
+	}
+	return m, nil
+}
+
+// readEntries sets t.Files.
+func (t *tree) readEntries() error {
+	m, err := t.readManifest(readManifest)
+	if err != nil {
+		return err
+	}
+
+	t.Files, t.Pending = m.Files, m.Pending
 	if t.Files == nil {
-		t.Files = map[string]entry{}
+		t.Source, t.Files = "", map[string]entry{}
 	}
-	return t, t.recover()
+
+	return t.recover()
 }
 
 // recover makes the manifest describe what an interrupted update has done.
@@ -68,23 +99,22 @@ func (t *tree) recover() error {
 	return nil
 }
 
-// save replaces the tree's manifest file atomically.
+// save replaces the tree's manifest, and its copy in the volume.
 func (t *tree) save() error {
-	const next = manifestFile + ".new"
-	if err := t.removeAll(next); err != nil {
+	if err := t.manifests.replace(t.name, t.manifest.write); err != nil {
 		return err
 	}
-	file, err := t.create(next)
-	if err != nil {
+
+	return t.replace(manifestFile, func(w io.Writer) error {
+		saved, err := t.manifests.open(t.name, unix.O_RDONLY)
+		if err != nil {
+			return err
+		}
+		defer saved.Close()
+
+		_, err = io.Copy(w, saved)
 		return err
-	}
-	if err := errors.Join(t.manifest.write(file), file.Sync(), file.Close()); err != nil {
-		return err
-	}
-	if err := t.rename(next, t.folder, manifestFile); err != nil {
-		return err
-	}
-	return t.sync(nil)
+	})
 }
 
 // has reports whether a path has the content of an entry. For the zero entry, it reports whether the path is absent.

@@ -3,40 +3,17 @@ package checkout
 import (
 	"context"
 	"errors"
-	"io"
 	"maps"
 	"path"
 	"slices"
 	"strconv"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// index returns the entries of a source by path, without checksums and times. If owner is not nil, it replaces their owners.
-func index(src *folder, owner *Owner) (map[string]entry, error) {
-	top, err := src.stat(cluster.FilesDir)
-	files := map[string]entry{cluster.FilesDir: top}
-	if err == nil && !top.is(unix.S_IFDIR) {
-		err = pathError("open", cluster.FilesDir, unix.ENOENT)
-	}
-	err = errors.Join(err, src.walk(cluster.FilesDir, nil, func(name string, e entry) error {
-		files[name] = e
-		return nil
-	}))
-	for name, e := range files {
-		if e.Time = 0; owner != nil {
-			e.Owner = *owner
-		}
-		files[name] = e
-	}
-	return files, err
-}
-
 // fill copies the files of a source to an empty tree.
-func (t *tree) fill(ctx context.Context, src *folder) (err error) {
-	if t.Files, err = index(src, t.Owner); err != nil {
+func (t *tree) fill(ctx context.Context, src *layers) (err error) {
+	if t.Files, err = src.index(t.Owner); err != nil {
 		return err
 	}
 	names := slices.Sorted(maps.Keys(t.Files))
@@ -50,11 +27,11 @@ func (t *tree) fill(ctx context.Context, src *folder) (err error) {
 
 // describe sets t.Files to the entries of a source, and leaves the files on disk as they are. A file that has the source's
 // content gets its time recorded, so that scans need not read it.
-func (t *tree) describe(src *folder) (err error) {
-	t.Files, err = index(src, t.Owner)
+func (t *tree) describe(src *layers) (err error) {
+	t.Files, err = src.index(t.Owner)
 	for name, e := range t.Files {
 		if e.is(unix.S_IFREG) && err == nil {
-			e.Content, err = src.read(name, e.Size, io.Discard)
+			e.Content, err = src.checksum(name, e)
 			if found, _ := t.stat(name); found.Size == e.Size { // an error only makes later scans read the file
 				if same, _ := t.matches(name, found, e); same {
 					e.Time = found.Time
@@ -71,7 +48,7 @@ const stageDir = "staged"
 // update is the change of a tree from the files in its manifest to those of a source.
 type update struct {
 	*tree
-	src    *folder
+	src    *layers
 	stage  *folder
 	aside  *shelf
 	want   map[string]entry
@@ -80,9 +57,9 @@ type update struct {
 
 // update changes and removes the files that the project has changed or removed, and leaves all others. Each file is
 // replaced at once, and an interrupted update is completed by the next one.
-func (t *tree) update(ctx context.Context, src *folder, aside *shelf) (err error) {
+func (t *tree) update(ctx context.Context, src *layers, aside *shelf) (err error) {
 	u := &update{tree: t, src: src, aside: aside, staged: map[string]string{}}
-	if u.want, err = index(src, t.Owner); err != nil {
+	if u.want, err = src.index(t.Owner); err != nil {
 		return err
 	}
 	if err := errors.Join(t.removeAll(stageDir), pathError("mkdir", stageDir, unix.Mkdirat(t.top, stageDir, 0o700))); err != nil {
@@ -131,9 +108,11 @@ func (u *update) prepare(ctx context.Context) (err error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(u.want)) {
 		e, old := u.want[name], u.Files[name]
-		if e.is(unix.S_IFREG) && e.Size == old.Size { // only the checksum tells whether the project has changed it
-			e.Time = old.Time
-			e.Content, err = u.src.read(name, e.Size, io.Discard)
+		if e.is(unix.S_IFREG) && e.Size == old.Size {
+			e.Time, e.Content = old.Time, old.Content
+			if sameLayer := e.Layer != "" && e.Layer == old.Layer; !sameLayer { // only the checksum tells whether it has changed
+				e.Content, err = u.src.checksum(name, e)
+			}
 		}
 		if err == nil && !e.same(old) && e.isFile() {
 			u.staged[name] = strconv.Itoa(len(u.staged))

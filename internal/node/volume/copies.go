@@ -33,7 +33,7 @@ func (c Contents) withCopy(r *record, leaving string, do func(*checkout.Volume) 
 		// Drop the users that have ended. Until the store has adopted the running containers, it cannot tell them apart.
 		return c.Store.adopted.Load() && u.Container != leaving && !c.Store.using.has(r.Name, u.Container)
 	})
-	v, err := checkout.Open(c.Store.dataOf(*r), &r.Copy)
+	v, err := checkout.Open(c.Store.dataOf(*r), c.Store.manifests(r.Name), &r.Copy)
 	if err == nil {
 		err = do(v)
 		v.Close()
