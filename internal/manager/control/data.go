@@ -34,14 +34,14 @@ func (d *draft) checkDataLabels() {
 		d.add(invalid("the label %s needs a task that runs, and cannot go with %s=%s", labels.BackupCommand, labels.BackupMethod, labels.BackupStop))
 	case o.BackupLoadCommand != nil && o.BackupCommand == nil:
 		d.add(invalid("the label %s needs the label %s", labels.BackupLoadCommand, labels.BackupCommand))
-	case o.BackupMethod == labels.BackupStop && o.FreezeLimit() != 0:
+	case o.BackupMethod == labels.BackupStop && o.BackupFreezeLimit != 0:
 		d.add(invalid("the label %s limits a freeze, and has no effect with %s=%s", labels.BackupFreezeLimit, labels.BackupMethod, labels.BackupStop))
 	}
 	if o.OneNode != "" && d.spec.Labels[cluster.LabelStack] == "" {
 		d.add(invalid("the label %s is for the services of a stack", labels.OneNode))
 	}
 	for _, name := range []string{labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupFreezeLimit,
-		labels.BackupPause, labels.BackupTarget, labels.BackupTimeout} {
+		labels.BackupTarget, labels.BackupTimeout} {
 		if _, has := d.spec.Labels[name]; has && d.spec.Labels[labels.Backup] == "" {
 			d.add(invalid("the label %s needs the label %s", name, labels.Backup))
 		}

@@ -39,7 +39,7 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 		{labels: "keep-data=true", change: global, want: "is for replicated services"},
 		{labels: "backup=@daily backup.load-command=load", want: "needs the label skep.backup.command"},
 		{labels: "backup=@daily backup.command=dump backup.method=stop", want: "needs a task that runs"},
-		{labels: "backup=@daily backup.method=stop backup.pause=5s", want: "limits a freeze"},
+		{labels: "backup=@daily backup.method=stop backup.freeze-timeout=5s", want: "limits a freeze"},
 		{labels: "backup.keep=last=3", want: "needs the label skep.backup"},
 		{labels: "backup=@daily backup.keep=last=0", want: "skep.backup.keep"},
 	} {

@@ -145,11 +145,13 @@ func TestThePlanOfARecoveryNamesWhatComesBackAndWhatIsTakenOver(t *testing.T) {
 	s.AddDatabase("shop_db", "a")
 	image := stored("", 1)
 	image.Kind, image.Image, image.Target = cluster.BackupImage, "db", "s3"
-	c := *s.View().Cluster()
-	c.Recovery = &cluster.Recovery{Target: "s3"}
-	s.Write(store.PutCluster(&c), store.Backups.Create(image), store.Backups.Create(stored("former", 1, "shop_dbdata")),
+	s.Write(store.Backups.Create(image), store.Backups.Create(stored("former", 1, "shop_dbdata")),
 		store.BackupTargets.Create(&cluster.BackupTarget{ID: "s3", Name: "s3"}),
 		store.BackupTargets.Create(&cluster.BackupTarget{ID: "foreign", Name: "foreign", ReadOnly: true}))
+	c := *s.View().Cluster()
+	c.Recovery = &cluster.Recovery{Target: "s3"}
+	Choose(s.View(), c.Recovery, time.Time{}, nil)
+	s.Write(store.PutCluster(&c))
 	before := s.View()
 	plan := PlanRecovery(before)
 	if got := fmt.Sprint(plan.Stacks, plan.Images, plan.TakesOver); got != "[shop] [db] [s3]" || len(plan.Backups) != 1 || plan.Backups[0].Service != "shop_db" {

@@ -268,7 +268,7 @@ func (r *run) makeStillCopy(ctx context.Context, o *labels.Options) (err error) 
 	if r.b.BeforeDeploy {
 		limit = deployPause
 	}
-	reply, err := r.call(ctx, datacall.Request{Op: datacall.Freeze, Pause: cmp.Or(o.FreezeLimit(), limit)})
+	reply, err := r.call(ctx, datacall.Request{Op: datacall.Freeze, Pause: cmp.Or(o.BackupFreezeLimit, limit)})
 	r.b.Pause = reply.Pause
 	return err
 }
