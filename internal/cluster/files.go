@@ -10,21 +10,25 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// A file or folder of a Compose project is shipped as an image with one layer, FilesRepository:STACK@DIGEST.
+// A file or folder of a Compose project is shipped as an image, FilesRepository:STACK@DIGEST. Its first layer has all
+// files, and further layers have the changes of later deploys.
 const (
 	// FilesRegistry is a reserved name, which no daemon looks up.
 	FilesRegistry   = "skep.invalid"
 	FilesRepository = FilesRegistry + "/files"
-	// FilesDir is the only directory at the top of the layer.
+	// FilesDir is the only directory at the top of a layer.
 	FilesDir = "files"
 	// SingleFile is the name in FilesDir of a file that is shipped by itself.
 	SingleFile = "file"
 	// LabelFilesOf is the label of such an image that names its stack.
 	LabelFilesOf = "dev.skep.files-of"
 
-	// MaxFilesSize limits the bytes of all files in the layer, and MaxFiles its entries.
+	// MaxFilesSize limits the bytes of all files, and MaxFiles the files, links and directories.
 	MaxFilesSize = 1 << 30
 	MaxFiles     = 500_000
+	// MaxFilesLayers limits the layers of an image, and MaxFilesArchives the bytes of their archives together.
+	MaxFilesLayers   = 8
+	MaxFilesArchives = 2 * MaxFilesSize
 )
 
 // Labels in the options of a volume mount.

@@ -160,9 +160,10 @@ var rights = map[string]Right{
 	"GET /skep/services/{id}/logs": {logs, OnService, open},
 	"GET /skep/tasks/{id}/logs":    {logs, OnTask, open},
 
-	"GET /skep/files/{name}": {operate, OnFiles, open},
-	"PUT /skep/files/{name}": {operate, OnFiles, open},
-	"POST /skep/paths":       {admin, Whole, closed},
+	"GET /skep/files/{name}":      {operate, OnFiles, open},
+	"GET /skep/files/{name}/list": {operate, OnFiles, open},
+	"PUT /skep/files/{name}":      {operate, OnFiles, open},
+	"POST /skep/paths":            {admin, Whole, closed},
 
 	"POST /skep/stacks/{name}/build": {operate, OnFiles, open}, // see Images.Permit
 

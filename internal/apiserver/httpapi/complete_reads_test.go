@@ -230,7 +230,7 @@ func swarmReads(t *testing.T, s *Server, newest map[string]string) (paths []stri
 	}
 	for _, rt := range s.routes() {
 		path, read := strings.CutPrefix(rt.pattern, "GET ")
-		if !read || !of[rt.pattern] || path == "/skep/files/{name}" { // shipped files are not in the replicated state
+		if !read || !of[rt.pattern] || strings.HasPrefix(path, "/skep/files/") { // shipped files are not in the replicated state
 			continue
 		}
 		kind := strings.Split(strings.TrimPrefix(path, "/skep"), "/")[1]

@@ -1,14 +1,21 @@
 package httpapi
 
 import (
+	"cmp"
+	"context"
+	"io"
 	"net/http"
+	"net/url"
 	"path"
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/skep-dev/skep/internal/api/filelist"
+	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
@@ -17,38 +24,132 @@ import (
 
 // projectHandlers serves the files that deploys of Compose projects ship.
 type projectHandlers struct {
-	images func() (SwarmImages, error)
-	disks  Disks
+	images  func() (SwarmImages, error)
+	disks   Disks
+	control func() (Control, error)
+}
+
+// LayeredFiles is the part of SwarmImages for folders that are shipped as their changes. *share.Service implements it.
+type LayeredFiles interface {
+	DescribeFiles(ctx context.Context, q filelist.Query) (filelist.Answer, error)
+	AddChanges(ctx context.Context, f imageref.Files, base digest.Digest, layer io.Reader, limited bool) error
 }
 
 func (h *projectHandlers) routes() []route {
 	return []route{
 		{"GET /skep/files/{name}", reads, slow, 0, h.find},
+		{"GET /skep/files/{name}/list", reads, streaming, 0, h.list}, // it may first fetch the files from another node
 		{"PUT /skep/files/{name}", writes, streaming, 0, h.upload},
 		{"POST /skep/paths", reads, slow, spec, h.findPaths}, // calls all nodes
 	}
 }
 
-// maxFilesLayer leaves room for the headers of the files in their tar.
-const maxFilesLayer = 2 * cluster.MaxFilesSize
-
 var stackName = regexp.MustCompile(`^\w[\w.-]{0,127}$`)
 
+// stackOf returns the stack whose files a request is about, if the client may use them.
+func (h *projectHandlers) stackOf(r *http.Request) (string, error) {
+	stack := r.PathValue("name")
+	if err := rightsOf(r).PermitFiles(r.Context(), stack); err != nil {
+		return "", err
+	}
+	if !stackName.MatchString(stack) {
+		return "", errs.Invalidf("invalid stack name %.200q", stack)
+	}
+	return stack, nil
+}
+
 // files returns the files that a request is about, and their store.
-func (h *projectHandlers) files(r *http.Request) (f imageref.Files, images SwarmImages, err error) {
-	f.Stack, f.Layer = r.PathValue("name"), digest.Digest(r.URL.Query().Get("layer"))
-	if err := rightsOf(r).PermitFiles(r.Context(), f.Stack); err != nil {
-		return f, nil, err
+func (h *projectHandlers) files(r *http.Request) (imageref.Files, SwarmImages, error) {
+	stack, err := h.stackOf(r)
+	if err != nil {
+		return imageref.Files{}, nil, err
 	}
-	f.Size, err = strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
-	switch {
-	case !stackName.MatchString(f.Stack):
-		return f, nil, errs.Invalidf("invalid stack name %.200q", f.Stack)
-	case err != nil || f.Size <= 0 || f.Size > maxFilesLayer || f.Layer.Validate() != nil:
-		return f, nil, errs.Invalidf("layer and size must be the digest and the size of a tar with at most 1 GB of files")
+	layers, err := parseLayers(r.URL.Query())
+	if err != nil {
+		return imageref.Files{}, nil, err
 	}
-	images, err = h.images()
-	return f, images, err
+
+	images, err := h.images()
+	return imageref.FilesOf(stack, layers), images, err
+}
+
+// parseLayers reads the parameters layer and size, which are repeated for each layer, the lowest first.
+func parseLayers(query url.Values) ([]imageref.Layer, error) {
+	digests, sizes := query["layer"], query["size"]
+	invalid := errs.Invalidf("layer and size must be the digest and the size of a tar with at most 1 GB of files")
+	if len(digests) == 0 || len(digests) != len(sizes) {
+		return nil, invalid
+	}
+	if len(digests) > cluster.MaxFilesLayers {
+		return nil, errs.Invalidf("shipped files can have at most %d layers", cluster.MaxFilesLayers)
+	}
+
+	var layers []imageref.Layer
+	room := int64(cluster.MaxFilesArchives)
+	for i, text := range digests {
+		id, digestErr := digest.Parse(text)
+		size, sizeErr := strconv.ParseInt(sizes[i], 10, 64)
+		if fits := size > 0 && size <= room; digestErr != nil || sizeErr != nil || !fits {
+			return nil, invalid
+		}
+
+		room -= size
+		layers = append(layers, imageref.Layer{Digest: id, Size: size})
+	}
+
+	return layers, nil
+}
+
+// layered returns the store for files with several layers, which nodes of the previous release cannot mount.
+func (h *projectHandlers) layered() (LayeredFiles, error) {
+	images, err := h.images()
+	if err != nil {
+		return nil, err
+	}
+	layered, ok := images.(LayeredFiles)
+	if !ok {
+		return nil, errs.NotImplementedf("this daemon stores only whole folders")
+	}
+
+	c, err := h.control()
+	if err != nil {
+		return nil, err
+	}
+	if err := c.RequireUpgraded("an upload of only the changed files"); err != nil {
+		return nil, errs.Conflictf("%v", err) // unlike after a failure that passes, the client then uploads the whole folder
+	}
+
+	return layered, nil
+}
+
+func (h *projectHandlers) list(w http.ResponseWriter, r *http.Request) error {
+	stack, err := h.stackOf(r)
+	if err != nil {
+		return err
+	}
+
+	query := r.URL.Query()
+	q := filelist.Query{Stack: stack, Groups: strings.Split(query.Get("groups"), ",")}
+	if q.Image, err = digest.Parse(query.Get("image")); err != nil {
+		return errs.Invalidf("image must be the id of shipped files")
+	}
+	if q.Keep, err = strconv.Atoi(cmp.Or(query.Get("keep"), "0")); err != nil || q.Keep < 0 {
+		return errs.Invalidf("keep must be a number of layers")
+	}
+	if !filelist.ValidGroups(q.Groups) {
+		return errs.Invalidf("groups must be at most %d hexadecimal prefixes of one length, in ascending order", filelist.MaxGroups)
+	}
+
+	store, err := h.layered()
+	if err != nil {
+		return err
+	}
+	answer, err := store.DescribeFiles(r.Context(), q)
+	if err != nil {
+		return err
+	}
+
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: answer}) // stackOf has checked the client
 }
 
 func (h *projectHandlers) find(w http.ResponseWriter, r *http.Request) error {
@@ -71,11 +172,31 @@ func (h *projectHandlers) upload(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := images.AddFiles(r.Context(), f, r.Body, rightsOf(r).Limited()); err != nil {
+
+	if len(f.Below) == 0 {
+		err = images.AddFiles(r.Context(), f, r.Body, rightsOf(r).Limited())
+	} else {
+		err = h.uploadChanges(r, f)
+	}
+	if err != nil {
 		return err
 	}
+
 	w.WriteHeader(http.StatusNoContent)
 	return nil
+}
+
+func (h *projectHandlers) uploadChanges(r *http.Request, f imageref.Files) error {
+	base, err := digest.Parse(r.URL.Query().Get("base"))
+	if err != nil {
+		return errs.Invalidf("base must be the id of shipped files that have the lower layers")
+	}
+
+	store, err := h.layered()
+	if err != nil {
+		return err
+	}
+	return store.AddChanges(r.Context(), f, base, r.Body, rightsOf(r).Limited())
 }
 
 func (h *projectHandlers) findPaths(w http.ResponseWriter, r *http.Request) error {

@@ -113,8 +113,11 @@ var notes = map[string]string{
 	"POST /skep/borrowed-volumes/take-over": "skep only. Renames their directories into the data root, or into the directory `fallback` " +
 		"if they are on another file system. They are ordinary volumes then.",
 	"GET /skep/files/{name}": "skep only. Answers 204 if the swarm has the stack's shipped files whose tar has the digest `layer` " +
-		"and `size` bytes, and otherwise 404.",
-	"PUT /skep/files/{name}": "skep only. Stores a tar with the digest `layer` and `size` bytes as shipped files of the stack.",
+		"and `size` bytes, and otherwise 404. For files with several layers, both are repeated, the lowest layer first.",
+	"GET /skep/files/{name}/list": "skep only. Returns the layers of the stack's shipped files with the id `image`, and the checksums " +
+		"of `groups` of the files in its first `keep` layers, by which a deploy finds what has changed.",
+	"PUT /skep/files/{name}": "skep only. Stores a tar with the digest `layer` and `size` bytes as shipped files of the stack. If both " +
+		"are repeated, the tar is the last layer, and the others must be the lowest of the stack's image with the id `base`.",
 	"POST /skep/stacks/{name}/build": "skep only. Builds an image for a sealed stack, which may then run it. The body is a line of JSON with the text " +
 		"`Dockerfile`, and `Target`, `Args`, `Labels`, `Secrets`, `NoCache`, `Pull` and `Auth`, followed by the context as a tar. " +
 		"The answer has lines with BuildKit's `Status`, and ends with `Image` or `Error`.",

@@ -105,7 +105,7 @@ func (s *Server) clusterRoutes() []route {
 	builds := sealedBuildHandlers{s.Builds, s.Stacks, s.newForwarder().transport}
 	plugins := swarmPluginHandlers{s.SwarmPlugins, s.ManagedPlugins}
 	disks := diskHandlers{s.Disks}
-	projects := projectHandlers{controlPart(s, func(Control) SwarmImages { return s.SwarmImages }), s.Disks}
+	projects := projectHandlers{controlPart(s, func(Control) SwarmImages { return s.SwarmImages }), s.Disks, s.Control}
 	tasks := taskHandlers{controlPart(s, func(c Control) Tasks { return c.Tasks }), s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),

@@ -6,13 +6,16 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"path"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/skep-dev/skep/internal/api/filelist"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/errs"
@@ -21,7 +24,8 @@ import (
 // filesOf returns the stack whose shipped files the image has, or "".
 func (p *part) filesOf() string { return p.config.Config.Labels[cluster.LabelFilesOf] }
 
-// AddFiles stores the layer of shipped files as an image of the swarm, and holds it for its deploy.
+// AddFiles stores the layer of shipped files as an image of the swarm, and holds it for its deploy. The caller has
+// checked that the layers in f.Below are the stack's.
 func (x SwarmStore) AddFiles(ctx context.Context, f imageref.Files, layer io.Reader) error {
 	s := x.store
 	ctx, done, err := s.client.WithLease(s.withNamespace(ForSwarm(ctx)))
@@ -29,9 +33,15 @@ func (x SwarmStore) AddFiles(ctx context.Context, f imageref.Files, layer io.Rea
 		return err
 	}
 	defer done(context.WithoutCancel(ctx))
+	if err := x.leaseLayers(ctx, f.Below); err != nil {
+		return err
+	}
 	if _, err := s.blobs.write(ctx, ocispec.MediaTypeImageLayer, func(w io.Writer) error {
 		return checkFiles(f, io.TeeReader(layer, w))
 	}); err != nil {
+		return err
+	}
+	if err := x.prepareFileList(ctx, f.Layer); err != nil {
 		return err
 	}
 	config, manifest, index := f.Documents()
@@ -50,6 +60,21 @@ func (x SwarmStore) AddFiles(ctx context.Context, f imageref.Files, layer io.Rea
 	defer s.nameLock.Unlock()
 	s.built(target.Digest.String())
 	return s.setRecord(ctx, images.Image{Name: imageref.Full(f.Ref()), Target: target, Labels: sharedLabels()})
+}
+
+// leaseLayers keeps layers from the garbage collector while the lease of ctx lasts.
+func (x SwarmStore) leaseLayers(ctx context.Context, layers []imageref.Layer) error {
+	id, _ := leases.FromContext(ctx)
+	for _, l := range layers {
+		resource := leases.Resource{ID: l.Digest.String(), Type: "content"}
+		if err := x.store.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, resource); err != nil {
+			return err
+		}
+		if _, err := x.store.client.ContentStore().Info(ctx, l.Digest); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkFiles reads a layer, and returns an error unless it is that of f and within the limits for shipped files.
@@ -71,12 +96,21 @@ func checkFiles(f imageref.Files, layer io.Reader) error {
 		case h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeDir && h.Typeflag != tar.TypeSymlink,
 			path.Clean(h.Name) != h.Name, !strings.HasPrefix(h.Name+"/", cluster.FilesDir+"/"):
 			return errs.Invalidf("%.200q is not a file, directory or link in %s", h.Name, cluster.FilesDir)
+		case strings.Contains(h.Name, "/"+filelist.WhiteoutPrefix) && (len(f.Below) == 0 || !isPlainWhiteout(h)):
+			return errs.Invalidf("%.200q has a name that is reserved in images", h.Name)
 		case h.Size < 0 || h.Size > room:
 			return errs.Invalidf("the files are larger than 1 GB or than their archive")
 		}
 		room -= h.Size
 	}
 	return errs.Invalidf("the archive has more than %d files", cluster.MaxFiles)
+}
+
+// isPlainWhiteout reports whether a header removes one file. Lists and writable copies know no other whiteouts.
+func isPlainWhiteout(h *tar.Header) bool {
+	_, name, _ := strings.Cut(h.Name, "/"+filelist.WhiteoutPrefix)
+	special := name == "" || name == "." || name == ".." || strings.HasPrefix(name, filelist.WhiteoutPrefix)
+	return h.Typeflag == tar.TypeReg && !special && !strings.Contains(name, "/")
 }
 
 // HoldFiles reports whether this host has shipped files, and if so holds them for a deploy.
@@ -94,16 +128,19 @@ func (x SwarmStore) HoldFiles(ctx context.Context, f imageref.Files) (bool, erro
 	return true, x.noteOwner(ForSwarm(x.store.withNamespace(ctx)), img.id)
 }
 
-// HeldFiles returns the number and the size of a stack's uploads that wait for their deploy.
+// HeldFiles returns the number and the size of a stack's uploads that wait for their deploy. A layer that they share
+// counts once.
 func (x SwarmStore) HeldFiles(ctx context.Context, stack string) (count int, size int64, err error) {
 	all, err := x.store.index.entries(x.store.withNamespace(ctx))
+	blobs := map[digest.Digest]int64{}
 	for _, id := range x.store.held() {
 		if e := all[digest.Digest(id)]; e != nil && e.filesOf() == stack {
 			count++
-			for _, n := range e.blobs {
-				size += n
-			}
+			maps.Copy(blobs, e.blobs)
 		}
+	}
+	for _, n := range blobs {
+		size += n
 	}
 	return count, size, err
 }

@@ -14,14 +14,19 @@ import (
 
 func TestUploadsHaveOnlyPlainFilesAndTheirChecksum(t *testing.T) {
 	for _, c := range []struct {
-		name           string
-		kind           byte
-		otherSum, want bool
+		name                    string
+		kind                    byte
+		otherSum, layered, want bool
 	}{
 		{name: "files/a", kind: tar.TypeReg, want: true},
 		{name: "files/a", kind: tar.TypeReg, otherSum: true},
 		{name: "files/a", kind: tar.TypeBlock},
 		{name: "files/../a", kind: tar.TypeReg},
+		{name: "files/.wh.a", kind: tar.TypeReg},
+		{name: "files/.wh.a", kind: tar.TypeReg, layered: true, want: true},
+		{name: "files/.wh..wh..opq", kind: tar.TypeReg, layered: true},
+		{name: "files/.wh...", kind: tar.TypeReg, layered: true},
+		{name: "files/.wh.a/b", kind: tar.TypeReg, layered: true},
 		{name: "etc", kind: tar.TypeDir},
 	} {
 		var layer bytes.Buffer
@@ -30,6 +35,9 @@ func TestUploadsHaveOnlyPlainFilesAndTheirChecksum(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := imageref.Files{Layer: digest.FromBytes(layer.Bytes()), Size: int64(layer.Len())}
+		if c.layered {
+			f.Below = make([]imageref.Layer, 1)
+		}
 		if c.otherSum {
 			f.Layer = digest.FromString("other")
 		}

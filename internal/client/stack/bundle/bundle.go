@@ -19,16 +19,35 @@ type Bundle struct {
 	Size  int64 // bytes of all files
 	Files int   // files and links
 
-	path      string // without links
-	skip      []string
-	file      string // cluster.SingleFile for a file, empty for a folder
-	asRoot    bool
-	layer     digest.Digest
-	layerSize int64
+	path   string // without links
+	skip   []string
+	file   string // cluster.SingleFile for a file, empty for a folder
+	asRoot bool
+	files  imageref.Files // without the stack
+
+	// deployed means that files is an image that services mount already.
+	deployed bool
+	// changes are the entries of the layer, if it lies on layers of the image base. Otherwise it has all files.
+	changes []entry
+	base    digest.Digest
 }
 
 func (b *Bundle) image(stack string) imageref.Files {
-	return imageref.Files{Stack: stack, Layer: b.layer, Size: b.layerSize}
+	f := b.files
+	f.Stack = stack
+	return f
+}
+
+// Changes returns the bytes of the files that are uploaded. partial is false if those are all files.
+func (b *Bundle) Changes() (size int64, partial bool) {
+	if b.changes == nil {
+		return b.Size, false
+	}
+
+	for _, e := range b.changes {
+		size += e.header.Size
+	}
+	return size, true
 }
 
 // Mount returns a mount of the bundle. Unless it is read-only, tasks get a copy; see cluster.LabelCopy.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/skep-dev/skep/internal/api/filelist"
 	"github.com/skep-dev/skep/internal/client/stack/compose/survey"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -25,44 +26,64 @@ import (
 // slash-separated paths in the folder that are not shipped; a skipped directory stays as an empty one. With asRoot, the
 // files of the present user belong to root.
 func Scan(ctx context.Context, path string, skip []string, asRoot bool) (*Bundle, error) {
-	resolved, err := filepath.EvalSymlinks(path)
+	b, _, err := measure(ctx, path, skip, asRoot)
 	if err != nil {
 		return nil, err
+	}
+	return b, b.sum(ctx)
+}
+
+// entry is a file, link or directory of a layer.
+type entry struct {
+	file   string // on this computer; empty if there is none
+	header *tar.Header
+}
+
+// measure returns a bundle without its checksum, and its entries.
+func measure(ctx context.Context, path string, skip []string, asRoot bool) (*Bundle, []entry, error) {
+	resolved, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return nil, nil, err
 	}
 	b := &Bundle{path: resolved, skip: slices.Clone(skip), asRoot: asRoot}
 	switch info, err := os.Stat(resolved); {
 	case err != nil:
-		return nil, err
+		return nil, nil, err
 	case info.Mode().IsRegular():
 		b.file = cluster.SingleFile
 	case !info.IsDir():
-		return nil, errs.Invalidf("%s cannot be shipped: it is neither a file nor a folder", path)
+		return nil, nil, errs.Invalidf("%s cannot be shipped: it is neither a file nor a folder", path)
 	}
-	entries := 0
+
+	var entries []entry
 	err = b.walk(ctx, func(file string, h *tar.Header) error {
-		if entries++; h.Typeflag != tar.TypeDir {
+		entries = append(entries, entry{file, h})
+		b.Size += h.Size
+		if h.Typeflag != tar.TypeDir {
 			b.Files++
 		}
-		switch b.Size += h.Size; {
+
+		switch {
 		case b.Size > cluster.MaxFilesSize:
 			return errs.Invalidf("%s cannot be shipped: it is larger than 1 GB. Put it into an image or a volume", path)
-		case entries > cluster.MaxFiles:
+		case len(entries) > cluster.MaxFiles:
 			return errs.Invalidf("%s cannot be shipped: it has more than %d files. Put it into an image or a volume", path, cluster.MaxFiles)
-		case strings.Contains(h.Name, "/.wh."):
+		case strings.Contains(h.Name, "/"+filelist.WhiteoutPrefix):
 			return errs.Invalidf("%s cannot be shipped: names that begin with .wh. are reserved in images", file)
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	if b.layer, b.layerSize, err = b.write(ctx, io.Discard); err != nil {
-		return nil, err
-	}
-	return b, nil
+
+	return b, entries, err
 }
 
-// walk calls visit with each entry of the layer, in sorted order.
+// sum sets the digest and the size of the layer.
+func (b *Bundle) sum(ctx context.Context) (err error) {
+	b.files.Layer, b.files.Size, err = b.write(ctx, io.Discard)
+	return err
+}
+
+// walk calls visit with each entry of the file or folder, in sorted order.
 func (b *Bundle) walk(ctx context.Context, visit func(file string, h *tar.Header) error) error {
 	if b.file != "" {
 		if err := visit("", &tar.Header{Name: cluster.FilesDir, Typeflag: tar.TypeDir, Mode: 0o755}); err != nil {
@@ -119,26 +140,32 @@ func (b *Bundle) write(ctx context.Context, w io.Writer) (digest.Digest, int64, 
 	var size byteCounter
 	sum, buffer := digest.SHA256.Digester(), make([]byte, 64<<10)
 	archive := tar.NewWriter(io.MultiWriter(w, sum.Hash(), &size))
-	err := b.walk(ctx, func(file string, h *tar.Header) error {
+	err := b.eachOfLayer(ctx, func(e entry) error {
+		h := *e.header
 		h.Format = tar.FormatGNU
-		if err := archive.WriteHeader(h); err != nil || h.Size == 0 {
+		if err := archive.WriteHeader(&h); err != nil {
 			return err
 		}
-		f, err := os.Open(file)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		n, err := io.CopyBuffer(archive, io.LimitReader(f, h.Size), buffer)
-		if err == nil && n < h.Size {
-			return errChanged(file)
-		}
-		return err
+		return e.copyTo(archive, buffer)
 	})
 	if err == nil {
 		err = archive.Close()
 	}
 	return sum.Digest(), int64(size), err
+}
+
+// eachOfLayer calls visit with each entry of the layer.
+func (b *Bundle) eachOfLayer(ctx context.Context, visit func(entry) error) error {
+	if b.changes == nil {
+		return b.walk(ctx, func(file string, h *tar.Header) error { return visit(entry{file, h}) })
+	}
+
+	for _, e := range b.changes {
+		if err := errors.Join(visit(e), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func errChanged(file string) error {

@@ -7,16 +7,26 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // Route returns the path and query of the bundle in the API. A GET of it succeeds if the swarm has the bundle.
 func (b *Bundle) Route(stack string) string {
-	return fmt.Sprintf("/skep/files/%s?layer=%s&size=%d", stack, b.layer, b.layerSize)
+	var query []string
+	if b.base != "" {
+		query = append(query, "base="+b.base.String())
+	}
+	for _, l := range b.files.Layers() {
+		query = append(query, fmt.Sprintf("layer=%s&size=%d", l.Digest, l.Size))
+	}
+
+	return "/skep/files/" + stack + "?" + strings.Join(query, "&")
 }
 
 // Upload sends the bundle unless the swarm has it. The swarm keeps it for an hour, and then while a service or a revision
@@ -28,13 +38,15 @@ func Upload(ctx context.Context, api client.APIClient, stack string, b *Bundle) 
 		return false, answer.Close()
 	case !errdefs.IsNotFound(err):
 		return false, err
+	case b.deployed:
+		return false, errs.Unavailablef("the swarm has just lost its copy of %s: deploy again", b.path)
 	}
 	r, w := io.Pipe()
 	written := make(chan error, 1)
 	go func() {
 		buffered := bufio.NewWriterSize(w, 64<<10)
 		layer, _, err := b.write(ctx, buffered)
-		if err == nil && layer != b.layer {
+		if err == nil && layer != b.files.Layer {
 			err = errChanged(b.path)
 		}
 		if err == nil {

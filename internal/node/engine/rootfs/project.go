@@ -18,16 +18,23 @@ import (
 // sourceDir is the place of the shipped files in a view.
 const sourceDir = "/source"
 
-// Stamp sets the times of the files in a directory of an unpacked layer to the present, unless they have a time.
-func Stamp(point string, layer []mount.Mount, dir string) error {
-	if len(layer) != 1 || layer[0].Type != "bind" {
-		return nil
+// Stamp sets the times of the files in a directory of a read-only snapshot to the present, in each layer that has no time
+// yet.
+func Stamp(point string, snapshot []mount.Mount, dir string) error {
+	for _, layer := range LayerDirs(snapshot) {
+		if err := stampLayer(point, layer, dir); err != nil {
+			return err
+		}
 	}
-	if info, err := os.Lstat(filepath.Join(layer[0].Source, dir)); err != nil || info.ModTime().Unix() != 0 {
+	return nil
+}
+
+func stampLayer(point, layer, dir string) error {
+	if info, err := os.Lstat(filepath.Join(layer, dir)); err != nil || info.ModTime().Unix() != 0 {
 		return err
 	}
 	now := unix.NsecToTimespec(time.Now().UnixNano())
-	return viewOf(point, Bind{Source: layer[0].Source, Subpath: dir, Target: sourceDir}).Enter(func() error {
+	return viewOf(point, Bind{Source: layer, Subpath: dir, Target: sourceDir}).Enter(func() error {
 		return walkTopLast(sourceDir, func(path string, _ fs.FileInfo) error {
 			return unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{now, now}, unix.AT_SYMLINK_NOFOLLOW)
 		})

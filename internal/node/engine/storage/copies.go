@@ -39,7 +39,7 @@ func (s *Store) keepCopy(ctx context.Context, rec record.Record, m *record.Mount
 // startCopy brings the files of mount n into its volume, and notes in the record where they are.
 func (s *Store) startCopy(ctx context.Context, rec *record.Record, n int) error {
 	m := rec.Mounts[n]
-	dir, err := dirOf(s.Layers.Client.SnapshotService(rec.Snapshot).Mounts(ctx, imageKey(rec.ID, n)))
+	dirs, ids, err := s.layersOf(ctx, *rec, imageKey(rec.ID, n))
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,8 @@ func (s *Store) startCopy(ctx context.Context, rec *record.Record, n int) error 
 	if err != nil {
 		return err
 	}
-	src := spec.CopySource(*rec, m, dir)
+	src := spec.CopySource(*rec, m, dirs[0])
+	src.Changes, src.LayerIDs = dirs[1:], ids
 	if m.RW && user.UID != 0 {
 		src.Owner = new(checkout.Owner(user))
 	}
@@ -58,12 +59,40 @@ func (s *Store) startCopy(ctx context.Context, rec *record.Record, n int) error 
 	return err
 }
 
+var errSnapshotter = errs.NotImplementedf("this snapshotter cannot keep what tasks write to a project's files")
+
+// layersOf returns the directories of a view of shipped files, the lowest first, and an id for the content of each.
+func (s *Store) layersOf(ctx context.Context, rec record.Record, key string) (dirs, ids []string, err error) {
+	snapshots := s.Layers.Client.SnapshotService(rec.Snapshot)
+	view, err := snapshots.Mounts(ctx, key)
+	if err != nil {
+		return nil, nil, err
+	}
+	if dirs = rootfs.LayerDirs(view); dirs == nil {
+		return nil, nil, errSnapshotter
+	}
+
+	// The name of an image's snapshot is its chain id. A manifest stores the id with each file, so it is shortened.
+	const idLength = 16
+	for range dirs {
+		info, err := snapshots.Stat(ctx, key)
+		if err != nil {
+			return nil, nil, err
+		}
+		key = info.Parent
+		ids = append(ids, key[max(0, len(key)-idLength):])
+	}
+	slices.Reverse(ids)
+
+	return dirs, ids, nil
+}
+
 // dirOf returns the directory of a snapshot with at most one layer. Its arguments are the results of Snapshotter.Mounts.
 func dirOf(snapshot []ctrmount.Mount, err error) (string, error) {
 	if err != nil {
 		return "", err
 	} else if len(snapshot) != 1 || snapshot[0].Type != "bind" {
-		return "", errs.NotImplementedf("this snapshotter cannot keep what tasks write to a project's files")
+		return "", errSnapshotter
 	}
 	return snapshot[0].Source, nil
 }

@@ -45,6 +45,9 @@ func (s *Store) keepShipped(ctx context.Context, rec record.Record, m *record.Mo
 			if err != nil {
 				return err
 			}
+			if shareable && rootfs.Overlaid(files) && s.Spec.HasUserNamespace(rec.HostConfig) {
+				return s.linkShipped(ctx, rec, key, files)
+			}
 			if shareable {
 				_, err := s.viewShipped(ctx, rec, key, img)
 				return err
@@ -61,6 +64,20 @@ func (s *Store) keepShipped(ctx context.Context, rec record.Record, m *record.Mo
 		m.Mode = "Z" // private, for SELinux
 		return rootfs.CopyFor(s.viewPoint(), layer, files, user)
 	})
+}
+
+// linkShipped creates a snapshot with hard links to shipped files of several layers, whose overlay cannot be idmapped.
+func (s *Store) linkShipped(ctx context.Context, rec record.Record, key string, files []ctrmount.Mount) error {
+	if err := s.Layers.CreateLayer(ctx, s.DataRoot, key, ""); err != nil {
+		return err
+	}
+
+	dir, err := dirOf(s.Layers.Client.SnapshotService(rec.Snapshot).Mounts(ctx, key))
+	if err != nil {
+		return err
+	}
+
+	return rootfs.LinkLayers(dir, rootfs.LayerDirs(files))
 }
 
 // viewShipped creates a read-only snapshot of shipped files. They have the time at which this node first used them.

@@ -3,7 +3,10 @@ package share
 import (
 	"context"
 	"io"
+	"slices"
 	"sync"
+
+	"github.com/opencontainers/go-digest"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
@@ -25,6 +28,19 @@ func (s *Service) HasFiles(ctx context.Context, f imageref.Files) (bool, error) 
 		return len(own) > 0 || s.findLocal(ctx, f.Ref()).Digest != "", err
 	}
 	return image.NewSwarmStore(s.Images).HoldFiles(ctx, f)
+}
+
+// AddChanges is AddFiles for a layer on top of others. Those must be the lowest of base, an image of the same stack.
+func (s *Service) AddChanges(ctx context.Context, f imageref.Files, base digest.Digest, layer io.Reader, limited bool) error {
+	layers, err := s.findFiles(ctx, f.Stack, base)
+	if err != nil {
+		return err
+	}
+	if len(f.Below) > len(layers) || !slices.Equal(f.Below, layers[:len(f.Below)]) {
+		return errs.Invalidf("the image %s does not begin with these layers", base)
+	}
+
+	return s.AddFiles(ctx, f, layer, limited)
 }
 
 // AddFiles stores shipped files on this host. limited is set for a client that lacks some rights.

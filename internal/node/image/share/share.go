@@ -38,6 +38,7 @@ type Service struct {
 	Config
 	exchange image.Exchange
 	uploads  keylock.Keyed // held, by stack, while a limited client uploads files
+	lists    fileLists
 }
 
 // New returns a Service.
