@@ -130,23 +130,25 @@ func serveGateway() error {
 type fixedFeed struct{ certificate *tls.Certificate }
 
 func (fixedFeed) Watch(ctx context.Context, apply func(feed.Update)) error {
+	config := route.Parse("back", map[string]string{ // the routers of routes.yml
+		"traefik.enable":                          "true",
+		"traefik.http.routers.plain.rule":         "Host(`localhost`)",
+		"traefik.http.routers.plain.entrypoints":  "web",
+		"traefik.http.routers.secure.rule":        "Host(`localhost`)",
+		"traefik.http.routers.secure.entrypoints": "websecure",
+		"traefik.http.routers.secure.tls":         "true",
+	})
+	routes := route.Compile(route.Defaults(), []route.Source{{ID: "back", Config: config, Port: backendPort}})
+
 	apply(feed.Update{Version: 1, Complete: true, Services: []feed.Service{{
-		ID: "back", Name: "back", Port: backendPort,
-		Labels: map[string]string{ // the routers of routes.yml
-			"traefik.enable":                          "true",
-			"traefik.http.routers.plain.rule":         "Host(`localhost`)",
-			"traefik.http.routers.plain.entrypoints":  "web",
-			"traefik.http.routers.secure.rule":        "Host(`localhost`)",
-			"traefik.http.routers.secure.entrypoints": "websecure",
-			"traefik.http.routers.secure.tls":         "true",
-		},
+		ID: "back", Name: "back", Compiled: routes["back"].Encode(),
 		Backends: []feed.Backend{{Task: "one", Addr: netip.MustParseAddr("127.0.0.1")}},
 	}}})
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func (fixedFeed) Applied(context.Context, uint64) error                   { return nil }
+func (fixedFeed) Applied(context.Context, uint64, []string) error         { return nil }
 func (fixedFeed) Report(context.Context, []feed.Load) error               { return nil }
 func (fixedFeed) Manage(map[string]string)                                {}
 func (fixedFeed) SetOwn([]feed.Certificate)                               {}

@@ -18,11 +18,14 @@ type WantedGateway struct {
 type Route struct {
 	Name    string
 	Created time.Time
-	// Compiled is an encoded route.Service. Leaders of 1.0.0 do not send it, and only their gateways read Labels and Port.
+	// Compiled is an encoded route.Service.
 	Compiled []byte
+	// Labels and Port are set only while gateways of 1.0.0 are being replaced, which cannot read Compiled.
 	Labels   map[string]string
-	Port     uint16 // see DefaultHTTPPort
+	Port     uint16 // see cluster.DefaultHTTPPort
 	Backends []Backend
+	// Lost are the ids of the tasks whose nodes have gone down without notice.
+	Lost []string `json:",omitempty"`
 	// Counted means that the number of replicas depends on the requests.
 	Counted bool
 	// Interrupted means that no task serves during an update or rollback.

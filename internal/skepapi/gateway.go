@@ -153,6 +153,8 @@ type ServiceRequests struct {
 type RequestSummary struct {
 	Count                      uint64
 	ClientErrors, ServerErrors uint64 // with a status of 4xx and of 5xx
+	// Cut were open when their task or gateway stopped, or when their task's node went down.
+	Cut uint64 `json:",omitempty"`
 	// Median, P95 and P99 are durations that 50, 95 and 99 % of the requests did not exceed. Each is a bound
 	// of the gateway's histogram, or the last bound negated if the requests took longer than that.
 	Median, P95, P99 time.Duration

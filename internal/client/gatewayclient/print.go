@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/client/display"
+	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -96,6 +97,10 @@ func printURLs(out io.Writer, status skepapi.GatewayStatus, now time.Time) (note
 		}
 		if s.Unattached > 0 {
 			notes = append(notes, fmt.Sprintf("Service %s: %d tasks get no requests until its update has replaced them", s.Name, s.Unattached))
+		}
+		if s.Requests != nil && s.Requests.Hour.Cut > 0 {
+			cut := english.Count(int(s.Requests.Hour.Cut), "request")
+			notes = append(notes, fmt.Sprintf("Service %s: %s cut in the last hour, because a task, gateway or node stopped", s.Name, cut))
 		}
 		for _, p := range s.Problems {
 			notes = append(notes, fmt.Sprintf("Service %s: %s", s.Name, p))

@@ -59,7 +59,7 @@ func Run(ctx context.Context, p Process) error {
 		return err
 	}
 	serving := proxy.Config{
-		Source: daemon, Leader: daemon, Certificates: certificates, Name: cluster.GatewayService, Routing: settings.RouteSettings(),
+		Source: daemon, Leader: daemon, Certificates: certificates, Routing: settings.RouteSettings(),
 		HTTP: fmt.Sprintf(":%d", settings.HTTPPort), HTTPS: fmt.Sprintf(":%d", settings.HTTPSPort),
 		Metrics: settings.Metrics, Network: p.Network, TrustedProxies: settings.TrustedProxies, Log: log.With("component", "proxy"),
 	}

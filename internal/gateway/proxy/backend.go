@@ -35,6 +35,9 @@ const (
 	maxIdle           = 256 // connections to one backend
 	backendIdle       = 30 * time.Second
 	maxResponseHeader = 256 << 10
+	// freshIdle is how long a connection may have been idle to carry a request that cannot be repeated. A task may
+	// close an idle connection just as a request is sent, and gunicorn does so after two seconds.
+	freshIdle = time.Second
 )
 
 // backend is a port of a task.
@@ -47,11 +50,12 @@ type backend struct {
 	added    time.Time
 	log      *slog.Logger
 
-	direct    connPool        // plain HTTP/1.1, for requests with a short body or none
-	transport *http.Transport // HTTP/1.1, or what TLS negotiates
-	h2c       *http.Transport
+	direct connPool   // plain HTTP/1.1, for requests with a short body or none
+	kept   transports // for requests that can be repeated
+	fresh  transports // for the others
 
 	open        atomic.Int64 // requests between acquire and release
+	openStreams atomic.Int64 // requests that have become streams, and no longer count as open
 	avoidUntil  atomic.Int64 // in Unix nanoseconds; 0 after a success
 	reached     atomic.Bool  // it has accepted a connection at some time
 	refused     atomic.Bool  // its last failure was a refused connection
@@ -61,6 +65,7 @@ type backend struct {
 	hung        atomic.Bool            // it has not answered checkHung either
 	errors      atomic.Int32           // server errors in a row, or the other answers as a negative number
 	retired     atomic.Bool
+	cut         atomic.Bool // a request was cut, which has been logged
 	stopChecks  context.CancelFunc
 	finish      func()        // closes the idle connections and the channel drained, once
 	drained     chan struct{} // closed when the backend is retired and has no requests
@@ -68,6 +73,16 @@ type backend struct {
 	// streams ends when the backend is retired and no other is left; see watchStream.
 	streams    context.Context
 	endStreams context.CancelFunc
+
+	// alive ends when the node of the task is down; see dialTask.
+	alive context.Context
+	abort context.CancelFunc
+}
+
+// transports carry the requests that a connPool cannot.
+type transports struct {
+	http *http.Transport // HTTP/1.1, or what TLS negotiates
+	h2c  *http.Transport
 }
 
 func newBackend(task feed.Backend, upstream *route.Upstream, network Network, log *slog.Logger) *backend {
@@ -77,11 +92,9 @@ func newBackend(task feed.Backend, upstream *route.Upstream, network Network, lo
 		cookie: hex.EncodeToString(sum[:8]), added: time.Now(), log: log, drained: make(chan struct{}), stopChecks: func() {},
 	}
 	b.streams, b.endStreams = context.WithCancel(context.Background())
-	b.direct.network, b.direct.address = network, b.address
-	b.transport, b.h2c = b.newTransport(), b.newTransport()
-	b.transport.Protocols.SetHTTP1(true)
-	b.transport.Protocols.SetHTTP2(true)
-	b.h2c.Protocols.SetUnencryptedHTTP2(true)
+	b.alive, b.abort = context.WithCancel(context.Background())
+	b.direct = connPool{alive: b.alive, network: network, address: b.address}
+	b.kept, b.fresh = b.newTransports(backendIdle), b.newTransports(freshIdle)
 	b.finish = sync.OnceFunc(func() {
 		b.closeIdle()
 		close(b.drained)
@@ -94,17 +107,24 @@ func newBackend(task feed.Backend, upstream *route.Upstream, network Network, lo
 	return b
 }
 
-func (b *backend) newTransport() *http.Transport {
+// newTransports returns transports that close a connection when it has been idle for the given time.
+func (b *backend) newTransports(idle time.Duration) transports {
+	t := transports{http: b.newTransport(idle), h2c: b.newTransport(idle)}
+	t.http.Protocols.SetHTTP1(true)
+	t.http.Protocols.SetHTTP2(true)
+	t.h2c.Protocols.SetUnencryptedHTTP2(true)
+	return t
+}
+
+func (b *backend) newTransport(idle time.Duration) *http.Transport {
 	return &http.Transport{
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return dial(ctx, b.network, address, time.Minute) // a task may be slow to read a body
-		},
+		DialContext:            b.dial,
 		Protocols:              new(http.Protocols),
 		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // no certificate names the address of a task
 		TLSHandshakeTimeout:    10 * time.Second,
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    maxIdle,
-		IdleConnTimeout:        backendIdle,
+		IdleConnTimeout:        idle,
 		MaxResponseHeaderBytes: maxResponseHeader,
 	}
 }
@@ -173,8 +193,10 @@ func (b *backend) retire() {
 
 func (b *backend) closeIdle() {
 	b.direct.closeIdle(0) // of any age
-	b.transport.CloseIdleConnections()
-	b.h2c.CloseIdleConnections()
+	for _, t := range [...]transports{b.kept, b.fresh} {
+		t.http.CloseIdleConnections()
+		t.h2c.CloseIdleConnections()
+	}
 }
 
 // avoided reports whether a connection has failed so recently that other backends are preferred.
@@ -212,13 +234,18 @@ func (b *backend) observe(err error) {
 
 // send sends a request through net/http, which handles bodies, upgrades, TLS and HTTP/2.
 func (b *backend) send(req *http.Request, h2c bool) (*http.Response, error) {
+	t := b.fresh
+	if isSafe(req.Method) && req.Body == nil {
+		t = b.kept
+	}
+
 	req.URL.Scheme, req.URL.Host = "http", b.address
 	if b.upstream.Scheme == labels.SchemeHTTPS {
 		req.URL.Scheme = "https"
 	} else if h2c {
-		return b.h2c.RoundTrip(req)
+		return t.h2c.RoundTrip(req)
 	}
-	return b.transport.RoundTrip(req)
+	return t.http.RoundTrip(req)
 }
 
 // checkHealth probes the task until ctx ends, keeps b.unhealthy up to date and logs its changes.
@@ -262,12 +289,12 @@ func (b *backend) probe(ctx context.Context) error {
 	}
 	req.Host, req.Close = cmp.Or(check.Host, req.Header.Get("Host")), true
 	req.URL.Host = netip.AddrPortFrom(b.task.Addr, cmp.Or(check.Port, b.upstream.Port)).String()
-	transport := b.transport
+	transport := b.kept.http
 	switch cmp.Or(check.Scheme, b.upstream.Scheme) {
 	case labels.SchemeHTTPS:
 		req.URL.Scheme = "https"
 	case labels.SchemeH2C:
-		transport = b.h2c
+		transport = b.kept.h2c
 	}
 	resp, err := transport.RoundTrip(req)
 	if err != nil {

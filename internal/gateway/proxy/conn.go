@@ -30,9 +30,13 @@ type outgoing struct {
 	client  interface{ sendHints(http.Header) }
 }
 
+// repeatable reports whether the request may be sent again after a task may have received it.
+func (req outgoing) repeatable() bool { return isSafe(req.Method) && req.payload == nil }
+
 // connPool sends requests with a short body or none over keep-alive HTTP/1.1 connections, in the goroutine of the
 // caller. http.Transport passes each request through two more goroutines.
 type connPool struct {
+	alive   context.Context // see dialTask
 	network Network
 	address string
 
@@ -44,7 +48,7 @@ type connPool struct {
 // conn is a connection of a connPool, and the body of its current response.
 type conn struct {
 	pool      *connPool
-	socket    net.Conn
+	socket    *taskConn
 	raw       syscall.RawConn  // nil on a simulated network
 	limit     io.LimitedReader // bounds the header of a response
 	reader    *bufio.Reader
@@ -69,6 +73,11 @@ var (
 func (p *connPool) roundTrip(req outgoing) (*http.Response, error) {
 	for {
 		c := p.takeIdle()
+		if c != nil && !req.repeatable() && time.Since(c.idleSince) >= freshIdle {
+			c.socket.Close() // the new connection takes its place, so that the pool does not grow
+			c = nil
+		}
+
 		reused := c != nil
 		if !reused {
 			var err error
@@ -91,7 +100,7 @@ func (p *connPool) roundTrip(req outgoing) (*http.Response, error) {
 }
 
 func (p *connPool) dial(ctx context.Context) (*conn, error) {
-	socket, err := dial(ctx, p.network, p.address, 8*time.Second) // TCP_USER_TIMEOUT, not the timeout of the dial
+	socket, err := dialTask(ctx, p.alive, p.network, p.address, 8*time.Second) // TCP_USER_TIMEOUT, not the timeout of the dial
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +110,7 @@ func (p *connPool) dial(ctx context.Context) (*conn, error) {
 	if p.network != nil {
 		return c, nil
 	}
-	if c.raw, err = socket.(*net.TCPConn).SyscallConn(); err != nil {
+	if c.raw, err = socket.tcpConn.(*net.TCPConn).SyscallConn(); err != nil {
 		socket.Close()
 		return nil, err
 	}
@@ -197,7 +206,7 @@ func (c *conn) roundTrip(req outgoing, reused bool) (*http.Response, error) {
 // read of the response would fail with EAGAIN.
 func (c *conn) send(req outgoing) (err error) {
 	if c.raw == nil {
-		if c.socket.(simulatedConn).Readable() {
+		if c.socket.tcpConn.(simulatedConn).Readable() {
 			return errStale
 		}
 		return req.write(c.writer)

@@ -196,7 +196,7 @@ func TestKeptConnectionsGiveEachClientItsOwnResponse(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			reference, transport := newScriptedServer(t), &http.Transport{DisableKeepAlives: true}
 			server := newScriptedServer(t)
-			pool := &connPool{address: server.address}
+			pool := &connPool{alive: t.Context(), address: server.address}
 			defer pool.closeIdle(0)
 			var clients sync.WaitGroup
 			for client := range uint64(1) << seed {

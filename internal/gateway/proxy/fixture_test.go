@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -10,9 +11,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,6 +23,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // fixture is a running gateway, with a fake daemon and fake certificates.
@@ -30,13 +34,14 @@ type fixture struct {
 	stop    context.CancelFunc
 	stopped chan struct{}
 
-	updates chan *feed.Update // nil breaks the stream
-	done    chan struct{}     // an update is applied
-	version uint64
-	applied atomic.Uint64
-	reports chan feed.Load
-	managed atomic.Pointer[map[string]string]
-	cert    tls.Certificate
+	updates  chan *feed.Update // nil breaks the stream
+	done     chan struct{}     // an update is applied
+	version  uint64
+	services map[string]feed.Service // by id, with their labels
+	applied  atomic.Pointer[string]  // the last arguments of Applied, as in "2 [task1]"
+	reports  chan feed.Load
+	managed  atomic.Pointer[map[string]string]
+	cert     tls.Certificate
 
 	port  uint16 // of all tasks, which have their own addresses on the loopback
 	tasks byte
@@ -113,9 +118,17 @@ func (f *fixture) Watch(ctx context.Context, apply func(feed.Update)) error {
 	}
 }
 
-func (f *fixture) Applied(_ context.Context, version uint64) error {
-	f.applied.Store(version)
+func (f *fixture) Applied(_ context.Context, version uint64, busy []string) error {
+	f.applied.Store(new(fmt.Sprint(version, busy)))
 	return nil
+}
+
+func (f *fixture) awaitApplied(want string) {
+	f.Helper()
+	f.await("the acknowledgement "+want, func() bool {
+		got := f.applied.Load()
+		return got != nil && *got == want
+	})
 }
 
 func (f *fixture) Report(_ context.Context, loads []feed.Load) error {
@@ -138,7 +151,35 @@ func (f *fixture) HandleChallenge(w http.ResponseWriter, r *http.Request) bool {
 	return known
 }
 
+// compile applies an update to f.services, and returns them all with their routes, as a leader does.
+func (f *fixture) compile(u feed.Update) []feed.Service {
+	if u.Complete || f.services == nil {
+		f.services = map[string]feed.Service{}
+	}
+	for _, id := range u.Removed {
+		delete(f.services, id)
+	}
+	for _, s := range u.Services {
+		f.services[s.ID] = s
+	}
+
+	all := slices.SortedFunc(maps.Values(f.services), func(a, b feed.Service) int {
+		return cmp.Or(a.Created.Compare(b.Created), strings.Compare(a.ID, b.ID))
+	})
+	var sources []route.Source
+	for _, s := range all {
+		sources = append(sources, route.Source{ID: s.ID, Config: route.Parse(s.Name, s.Labels), Port: s.Port})
+	}
+
+	compiled := route.Compile(f.g.config.Routing, sources)
+	for i, s := range all {
+		all[i].Compiled = compiled[s.ID].Encode()
+	}
+	return all
+}
+
 func (f *fixture) update(u feed.Update) {
+	u.Services = f.compile(u)
 	f.version++
 	u.Version = f.version
 	f.updates <- &u

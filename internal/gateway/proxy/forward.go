@@ -63,15 +63,15 @@ func (x *exchange) forward() {
 			return
 		}
 		_, dialFailed := errors.AsType[dialError](err)
+		repeatable := isSafe(x.Method) && x.payload == nil && x.body == nil
 		switch {
-		case x.Context().Err() != nil:
+		case x.clientGone():
 			x.fail(statusClientGone)
 		// Nothing was sent and the body is unread, so any request can be tried again.
 		case time.Since(x.began)-x.held < x.g.bounds.wait && dialFailed && (x.body == nil || !x.body.touched.Load()):
 			continue
-		// A keep-alive connection has failed. The task may have received the request, so only one with a safe method
-		// and no body is repeated.
-		case repeats < maxRepeats && errors.Is(err, errNoResponse) && isSafe(x.Method) && x.payload == nil:
+		// A keep-alive connection has failed, or the task's node is down. The task may have received the request.
+		case repeatable && repeats < maxRepeats && (errors.Is(err, errNoResponse) || b.lost()):
 			repeats++
 			continue
 		default:
@@ -83,6 +83,9 @@ func (x *exchange) forward() {
 			}
 			if x.status == http.StatusBadGateway {
 				x.count(b, x.status, time.Now())
+			}
+			if x.status == http.StatusBadGateway && b.retired.Load() {
+				x.countCut(b)
 			}
 		}
 		return
@@ -128,7 +131,11 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 		x.count(b, resp.StatusCode, at)
 	} else {
 		defer func() {
-			if x.truncated && x.Context().Err() == nil && !b.retired.Load() {
+			switch {
+			case !x.truncated || x.clientGone():
+			case b.retired.Load():
+				x.countCut(b)
+			default:
 				resp.StatusCode = http.StatusBadGateway
 			}
 			x.count(b, resp.StatusCode, at)
@@ -156,6 +163,8 @@ func (x *exchange) roundTrip(b *backend) (*http.Response, error) {
 	}).WithContext(x.Context())
 	if x.body != nil {
 		req.Body, req.ContentLength = x.body, x.ContentLength
+		detach := x.body.sendTo(b.alive)
+		defer detach()
 	} else if x.payload != nil {
 		req.Body, req.ContentLength = io.NopCloser(bytes.NewReader(x.payload)), x.ContentLength
 	}

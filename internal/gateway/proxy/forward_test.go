@@ -209,7 +209,7 @@ func TestSchemesOfTasks(t *testing.T) {
 	f.check(f.get("http://a.test/"), 200, "/", "Got-Host: "+task.Addr.String()+":"+f.taskPort())
 }
 
-func TestAppliedWaitsForRequestsAtRemovedTasks(t *testing.T) {
+func TestRemovedTasksAreBusyUntilTheirRequestsHaveEnded(t *testing.T) {
 	t.Parallel()
 	f, gate := newFixture(t), newGate()
 	old := f.silentTask()
@@ -218,7 +218,7 @@ func TestAppliedWaitsForRequestsAtRemovedTasks(t *testing.T) {
 		open.Add(map[http.ConnState]int32{http.StateNew: 1, http.StateClosed: -1}[s])
 	}})
 	f.set(f.service("web", plainSite, old))
-	f.await("the first acknowledgement", func() bool { return f.applied.Load() == 1 })
+	f.awaitApplied("1 []")
 	slow := f.getLater("http://a.test/slow")
 	<-gate.arrived
 	f.check(f.get("http://a.test/"), 200, "old")
@@ -226,12 +226,11 @@ func TestAppliedWaitsForRequestsAtRemovedTasks(t *testing.T) {
 	f.set(f.service("web", plainSite, f.task(says("new"))))
 	f.set(f.service("other", "skep.http.host=b.test"))
 	f.check(f.get("http://a.test/"), 200, "new")
-	if f.applied.Load() != 1 {
-		t.Error("acknowledged with an open request")
-	}
+	f.awaitApplied("3 [task1]")
 	gate.open()
 	f.check(<-slow, 200, "old")
-	f.await("the acknowledgement and closed connections", func() bool { return f.applied.Load() == 3 && open.Load() == 0 })
+	f.awaitApplied("3 []")
+	f.await("closed connections", func() bool { return open.Load() == 0 })
 }
 
 func TestRequestsEndWhenTheClientLeaves(t *testing.T) {
@@ -242,4 +241,25 @@ func TestRequestsEndWhenTheClientLeaves(t *testing.T) {
 	<-gate.arrived
 	c.Close()
 	f.await("the end of the request", func() bool { return f.backends()[0].open.Load() == 0 })
+}
+
+func TestARequestThatCannotBeRepeatedGetsNoOldConnection(t *testing.T) {
+	t.Parallel()
+	for name, body := range map[string]string{"short": "x", "long": strings.Repeat("x", 20_000)} {
+		t.Run(name, func(t *testing.T) {
+			f := start(t, plainSite, echo)
+			post := func() string { return f.do("POST", "http://a.test/", strings.NewReader(body)).Header.Get("Got-From") }
+
+			first := post()
+			kept := f.get("http://a.test/").Header.Get("Got-From")
+			<-time.After(freshIdle + freshIdle/10) // the age of the connections is what is tested
+
+			if post() == first {
+				t.Error("a POST has used a connection that was idle for more than a second")
+			}
+			if name == "long" && f.get("http://a.test/").Header.Get("Got-From") != kept {
+				t.Error("a GET has not used its idle connection")
+			}
+		})
+	}
 }

@@ -65,7 +65,7 @@ func newForwardAuth(m *route.ForwardAuth, network Network) *forwardAuth {
 func (a *forwardAuth) check(x *exchange) {
 	var err error
 	if a.Target.Service == "" {
-		err = a.ask(x, a.url.Host)
+		err = a.ask(x.Context(), x, a.url.Host)
 	} else {
 		err = a.askService(x)
 	}
@@ -109,24 +109,34 @@ func (a *forwardAuth) askService(x *exchange) error {
 		if b == nil || !b.acquire() {
 			continue
 		}
-		err := func() error {
-			defer b.release()
-			return a.ask(x, b.address)
-		}()
+		err := a.askTask(x, b)
 		if x.Context().Err() == nil {
 			b.observe(err)
 		}
-		// Try again only if no connection was made, the client is still there, and time is left.
-		if _, dialFailed := errors.AsType[dialError](err); !dialFailed || x.Context().Err() != nil || time.Since(x.began)-x.held > 2*x.g.bounds.wait {
+
+		_, dialFailed := errors.AsType[dialError](err)
+		unreachable := dialFailed || err != nil && b.lost()
+		if !unreachable || x.Context().Err() != nil || time.Since(x.began)-x.held > 2*x.g.bounds.wait {
 			return err
 		}
 	}
 }
 
+// askTask asks an acquired backend, and releases it. The call ends when the task's node is down.
+func (a *forwardAuth) askTask(x *exchange, b *backend) error {
+	defer b.release()
+	ctx, cancel := context.WithCancel(x.Context())
+	defer cancel()
+	detach := context.AfterFunc(b.alive, cancel)
+	defer detach()
+
+	return a.ask(ctx, x, b.address)
+}
+
 // ask asks the server at an address, and then admits or answers the request. If it returns an error, nothing has been
 // written to the client.
-func (a *forwardAuth) ask(x *exchange, address string) error {
-	ctx, cancel := context.WithTimeout(x.Context(), x.g.bounds.wait)
+func (a *forwardAuth) ask(ctx context.Context, x *exchange, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, x.g.bounds.wait)
 	defer cancel()
 	req := &http.Request{Method: http.MethodGet, URL: new(*a.url), Host: a.url.Host, Header: a.requestHeader(x)}
 	if req.URL.Host = address; a.KeepMethod {

@@ -21,8 +21,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
-// DrainTime is how long Run lets open requests continue after its context has ended.
-const DrainTime = 30 * time.Second
+// streamDrainTime is how long Run lets streams continue after its context has ended. Other requests get feed.DrainTime.
+const streamDrainTime = 30 * time.Second
 
 // Certificates provides the certificates for HTTPS.
 type Certificates interface {
@@ -42,10 +42,7 @@ type Config struct {
 	Source       feed.Source
 	Leader       feed.Leader
 	Certificates Certificates
-	// Name is the name of the gateway's own service. It is needed only while the leader runs skep 1.0.0: the gateway
-	// then compiles the labels itself, with Name and Routing.
-	Name    string
-	Routing route.Settings
+	Routing      route.Settings
 	// HTTP and HTTPS are the addresses to listen on. HTTP/3 uses the UDP port of HTTPS.
 	HTTP, HTTPS string
 	// Metrics is the address for Prometheus. If it is empty, metrics are not served.
@@ -88,7 +85,8 @@ type bounds struct {
 	handshakes  time.Duration // for TCP handshakes to complete before a listener closes
 	lastCall    time.Duration // for the last request of a keep-alive connection in a drain
 	hang        time.Duration // for the answer of a silent task to the gateway's own request
-	drain       time.Duration
+	drain       time.Duration // for open requests when the gateway stops
+	streamDrain time.Duration // the same for streams
 }
 
 // Gateway is a reverse proxy.
@@ -102,6 +100,9 @@ type Gateway struct {
 	ports     struct{ http, https, metrics string } // set before listening is closed
 	altSvc    atomic.Pointer[[]string]              // nil unless HTTP/3 is served
 	draining  atomic.Bool
+
+	streams    context.Context // ends when a drain has no more time for streams
+	endStreams context.CancelFunc
 
 	connections atomic.Int64 // TCP connections of clients, without tunnels
 	tunnels     atomic.Int64
@@ -123,9 +124,10 @@ func New(config Config) *Gateway {
 			wait: maxWait, updateWait: maxUpdateWait,
 			waiting: maxWaitingPerService, allWaiting: maxWaiting, connections: maxConnections,
 			stall: stallTimeout, header: headerTimeout, idle: idleTimeout, hang: 4 * time.Second,
-			handshakes: 300 * time.Millisecond, lastCall: 3 * time.Second, drain: DrainTime,
+			handshakes: 300 * time.Millisecond, lastCall: 3 * time.Second, drain: feed.DrainTime, streamDrain: streamDrainTime,
 		},
 	}
+	g.streams, g.endStreams = context.WithCancel(context.Background())
 	g.table.Store(&table{})
 	if config.AccessLog != nil {
 		g.accessLog = &accessLog{out: config.AccessLog, log: g.log, full: make(chan struct{}, 1)}
@@ -136,7 +138,8 @@ func New(config Config) *Gateway {
 // Listening returns a channel that is closed when the gateway accepts connections.
 func (g *Gateway) Listening() <-chan struct{} { return g.listening }
 
-// Run serves from the first complete update until ctx ends, and then drains the connections for up to DrainTime.
+// Run serves from the first complete update until ctx ends, and then drains the connections for up to
+// feed.DrainTime.
 func (g *Gateway) Run(ctx context.Context) error {
 	// With a live heap of about a megabyte, the garbage collector would run after each thousand requests. The
 	// ballast is never written, so it takes no memory itself.

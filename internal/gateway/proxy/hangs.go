@@ -29,7 +29,7 @@ func (x *exchange) countedRoundTrip(b *backend) (*http.Response, error) {
 	case err == nil:
 		b.endSilence()
 		s.tally.Forget(&x.attempt) // try counts it
-	case x.Context().Err() != nil:
+	case x.clientGone():
 		s.tally.Abandon(&x.attempt, time.Now())
 	default: // forward repeats or counts it
 		s.tally.Forget(&x.attempt)

@@ -17,6 +17,7 @@ type stats struct {
 	buckets [len(feed.DurationBounds) + 1]atomic.Uint64
 	micros  atomic.Int64
 	left    atomic.Uint64 // the part of 4xx with statusClientGone
+	cut     atomic.Uint64 // see feed.Requests.Cut
 }
 
 func (s *stats) observe(status int, took time.Duration) {
@@ -48,6 +49,7 @@ func (g *Gateway) serveMetrics(w http.ResponseWriter, _ *http.Request) {
 		durations = metric("request_duration_seconds", "Time from the header of a request to the end of its response.", "service")
 		open      = metric("open_requests", "Requests that are at a task or wait for one.", "service")
 		waiting   = metric("waiting_requests", "Requests that wait for a task.", "service")
+		cut       = metric("cut_requests_total", "Requests that were open when their task stopped or its node went down.", "service")
 		page      promtext.Page
 	)
 	addRequests := func(service string, s *stats) {
@@ -59,6 +61,7 @@ func (g *Gateway) serveMetrics(w http.ResponseWriter, _ *http.Request) {
 	for i, s := range t.services {
 		addRequests(t.names[i], &s.stats)
 		page.Histogram(durations, s.stats.durations(), t.names[i])
+		page.Counter(cut, float64(s.stats.cut.Load()), t.names[i])
 		page.Gauge(open, float64(s.open.Load()), t.names[i])
 		page.Gauge(waiting, float64(s.waiting.Load()), t.names[i])
 	}

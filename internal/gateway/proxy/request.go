@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"io"
 	"maps"
 	"net/http"
@@ -23,9 +24,9 @@ func (x *exchange) normalize() int {
 	x.Client, x.secure = x.Peer, x.TLS != nil
 	// HTTP/3 does not say whether a request without a length has a body, so one with a safe method counts as having none.
 	if x.ContentLength > 0 || x.ContentLength < 0 && (x.ProtoMajor < 3 || !isSafe(x.Method)) {
-		x.body = &requestBody{reader: x.Body, trailer: x.Trailer}
+		x.body = &requestBody{reader: x.Body, trailer: x.Trailer, control: http.NewResponseController(x.w)}
 		if x.ContentLength > 0 { // a body of unknown length is a stream, which may be silent for any time
-			x.body.control, x.body.stall = http.NewResponseController(x.w), x.g.bounds.stall
+			x.body.stall = x.g.bounds.stall
 		}
 	}
 	if x.Method == http.MethodConnect {
@@ -108,16 +109,65 @@ type requestBody struct {
 	reader                 io.ReadCloser
 	trailer                http.Header // net/http fills it at the end of the body
 	touched, ended, closed atomic.Bool // Read was called; Read has returned io.EOF; end was called
+	interrupted            atomic.Bool // a Read was interrupted, because the task is lost
 	failure                atomic.Pointer[error]
 
-	stall   time.Duration // the time limit of a Read
+	stall time.Duration // the time limit of a Read; if it is zero, there is none
+
 	mu      sync.Mutex
-	control *http.ResponseController // nil without a limit, and after the handler has returned
+	control *http.ResponseController // nil after the handler has returned
+	alive   context.Context          // of the backend that gets the body; nil until sendTo is called
+	reading bool
 }
 
-func (b *requestBody) setDeadline(t time.Time) {
+// sendTo makes reads fail when alive ends, until detach is called. Closing the connection to the task is not enough,
+// because http.Transport returns only after the Read that waits for the client.
+func (b *requestBody) sendTo(alive context.Context) (detach func() bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.alive = alive
+
+	return context.AfterFunc(alive, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.reading && b.alive == alive {
+			b.interrupted.Store(true)
+			b.setDeadline(time.Now())
+		}
+	})
+}
+
+// beginRead sets the deadline of a Read. It fails if the task is lost.
+func (b *requestBody) beginRead() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.alive != nil && b.alive.Err() != nil {
+		return b.alive.Err()
+	}
+
+	b.reading = true
+	b.touched.Store(true)
+	if b.stall > 0 {
+		b.setDeadline(time.Now().Add(b.stall))
+	}
+	return nil
+}
+
+// endRead removes the deadline of a Read that has returned err. After a failure the deadline stays, so that net/http
+// does not wait for the rest of a stalled body either.
+func (b *requestBody) endRead(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.reading = false
+	succeeded := err == nil || err == io.EOF
+	if succeeded && b.stall > 0 {
+		b.setDeadline(time.Time{})
+	}
+}
+
+// setDeadline sets the deadline for reading from the client. The caller holds b.mu.
+func (b *requestBody) setDeadline(t time.Time) {
 	if b.control != nil {
 		b.control.SetReadDeadline(t) // if it fails, so does the Read
 	}
@@ -135,17 +185,17 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if b.closed.Load() {
 		return 0, http.ErrBodyReadAfterClose
 	}
-	b.touched.Store(true)
-	b.setDeadline(time.Now().Add(b.stall))
-	n, err := b.reader.Read(p)
-	// After an error the deadline stays, so that net/http does not wait for the rest of a stalled body either.
-	if err == nil || err == io.EOF {
-		b.setDeadline(time.Time{})
+	if err := b.beginRead(); err != nil {
+		return 0, err
 	}
+
+	n, err := b.reader.Read(p)
+	b.endRead(err)
+
 	if err == io.EOF {
 		cleanTrailer(b.trailer)
 		b.ended.Store(true)
-	} else if err != nil {
+	} else if err != nil && !b.interrupted.Load() {
 		b.failure.Store(new(err))
 	}
 	return n, err

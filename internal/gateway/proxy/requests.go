@@ -13,15 +13,24 @@ const requestsInterval = 10 * time.Second
 
 // reportRequests tells the leader about the requests that have ended, until ctx ends. An idle gateway sends nothing.
 func (g *Gateway) reportRequests(ctx context.Context) {
-	for g.config.Leader != nil && poll.Sleep(ctx, requestsInterval) == nil {
-		for _, report := range g.requestReports() {
-			call, cancel := context.WithTimeout(ctx, callTimeout)
-			err := g.config.Leader.Call(call, feed.CallRequests, report, nil)
-			cancel()
-			if err != nil { // the rest is dropped too: a backlog would look like a peak
-				g.log.Debug("requests not reported", "err", err)
-				break
-			}
+	if g.config.Leader == nil {
+		return
+	}
+
+	for poll.Sleep(ctx, requestsInterval) == nil {
+		g.sendRequestReports(context.WithoutCancel(ctx))
+	}
+	g.sendRequestReports(context.WithoutCancel(ctx)) // has the requests that the drain has cut
+}
+
+func (g *Gateway) sendRequestReports(ctx context.Context) {
+	for _, report := range g.requestReports() {
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		err := g.config.Leader.Call(call, feed.CallRequests, report, nil)
+		cancel()
+		if err != nil { // the rest is dropped too: a backlog would look like a peak
+			g.log.Debug("requests not reported", "err", err)
+			return
 		}
 	}
 }
@@ -55,5 +64,7 @@ func (s *stats) since(last *feed.Requests) (added feed.Requests) {
 	}
 	added.Left = uint32(s.left.Load()) - last.Left
 	last.Left += added.Left
+	added.Cut = uint32(s.cut.Load()) - last.Cut
+	last.Cut += added.Cut
 	return added
 }

@@ -217,7 +217,6 @@ func BenchmarkUpdateOfOneAmong2000Services(b *testing.B) {
 				s := site(0, hosts[i%2])
 				s.Backends = []feed.Backend{{Task: fmt.Sprint(i), Addr: netip.IPv6Loopback()}}
 				u.apply(feed.Update{Services: []feed.Service{s}})
-				u.pending = nil
 			}
 		})
 	}

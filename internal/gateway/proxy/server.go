@@ -67,14 +67,24 @@ func (g *Gateway) serve(ctx context.Context) error {
 		g.ports.metrics = portOf(listeners[2])
 		start(metrics, listeners[2])
 	}
+	var quicDrain sync.WaitGroup
 	if g.config.Network == nil {
-		group.Go(func() { g.serveHTTP3(ctx, listeners[1].Addr().String()) })
+		quicDrain.Go(func() { g.serveHTTP3(ctx, alive, listeners[1].Addr().String()) })
 	}
 	g.log.Info("listening", "http", listeners[0].Addr().String(), "https", listeners[1].Addr().String())
 	close(g.listening)
 
 	<-ctx.Done()
-	g.drain(server, listeners)
+	streamTimer := time.AfterFunc(g.bounds.streamDrain, g.endStreams)
+	defer streamTimer.Stop()
+	drainTimer := time.AfterFunc(g.bounds.drain, func() {
+		g.countOpenAsCut()
+		abort()
+	})
+	defer drainTimer.Stop()
+	g.drain(alive, server, listeners)
+	quicDrain.Wait()
+
 	if err := failure.Load(); err != nil {
 		return *err
 	}
@@ -108,12 +118,11 @@ func (g *Gateway) newServer(base context.Context) *http.Server {
 	return server
 }
 
-// drain moves the clients to the next gateway. Server.Shutdown closes idle connections at once, when a request
-// may be on its way, so connections that are in use first get the chance to end with "Connection: close".
-func (g *Gateway) drain(server *http.Server, listeners []net.Listener) {
+// drain moves the clients to the next gateway, and waits for open requests until ctx ends. Server.Shutdown closes idle
+// connections at once, when a request may be on its way, so connections that are in use first get the chance to end
+// with "Connection: close".
+func (g *Gateway) drain(ctx context.Context, server *http.Server, listeners []net.Listener) {
 	g.log.Info("draining", "connections", g.connections.Load())
-	ctx, cancel := context.WithTimeout(context.Background(), g.bounds.drain)
-	defer cancel()
 	for _, l := range listeners {
 		socket, isSocket := l.(*net.TCPListener)
 		if !isSocket {
@@ -132,8 +141,16 @@ func (g *Gateway) drain(server *http.Server, listeners []net.Listener) {
 	defer cancel()
 	awaitZero(lastCall, &g.connections)
 	server.Shutdown(ctx)
-	if awaitZero(ctx, &g.tunnels); ctx.Err() != nil {
-		g.log.Warn("closing connections that are still in use", "connections", g.connections.Load()+g.tunnels.Load())
+	awaitZero(ctx, &g.tunnels)
+}
+
+// countOpenAsCut records the requests that are open at the end of a drain.
+func (g *Gateway) countOpenAsCut() {
+	for _, s := range g.table.Load().services {
+		if n := s.open.Load(); n > 0 {
+			s.stats.cut.Add(uint64(n))
+			g.log.Warn("cutting open requests", "service", s.id, "requests", n)
+		}
 	}
 }
 
@@ -142,9 +159,10 @@ func awaitZero(ctx context.Context, n *atomic.Int64) {
 	}
 }
 
-// serveHTTP3 serves until ctx ends, and then drains. Gateways do not share the UDP port, because the kernel would
-// send the packets of open connections to the wrong one: the next gateway waits for it, and clients use TCP meanwhile.
-func (g *Gateway) serveHTTP3(ctx context.Context, address string) {
+// serveHTTP3 serves until ctx ends, and then drains until alive ends.
+// Gateways do not share the UDP port, because the kernel would send the packets of open connections to the wrong one:
+// the next gateway waits for it, and clients use TCP meanwhile.
+func (g *Gateway) serveHTTP3(ctx, alive context.Context, address string) {
 	socket, err := net.ListenPacket("udp", address)
 	if err != nil {
 		g.log.Info("HTTP/3 waits for its port", "err", err)
@@ -180,7 +198,5 @@ func (g *Gateway) serveHTTP3(ctx context.Context, address string) {
 	case <-ctx.Done():
 	}
 	g.altSvc.Store(nil)
-	drain, cancel := context.WithTimeout(context.Background(), g.bounds.drain)
-	defer cancel()
-	server.Shutdown(drain)
+	server.Shutdown(alive)
 }

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -32,7 +33,7 @@ func TestListensAfterACompleteUpdateAndOutlastsTheDaemon(t *testing.T) {
 
 func TestDrainAnswersOpenRequestsAndTheLastOneOfAKeptConnection(t *testing.T) {
 	gate := newGate()
-	f := start(t, bothPorts, gate.serve, func(g *Gateway) { g.bounds.lastCall = DrainTime })
+	f := start(t, bothPorts, gate.serve, func(g *Gateway) { g.bounds.lastCall = feed.DrainTime })
 	kept := f.connect()
 	f.check(kept.send(rawGet), 200, "old")
 	slow := f.getLater("https://a.test/slow")
@@ -54,13 +55,37 @@ func TestDrainAnswersOpenRequestsAndTheLastOneOfAKeptConnection(t *testing.T) {
 	f.await("the end of the HTTP/2 connection", func() bool { return f.g.connections.Load() == 0 })
 }
 
-func TestDrainEndsTunnelsAfterItsTime(t *testing.T) {
-	f := start(t, plainSite, echoAfterEOF, func(g *Gateway) { g.bounds.drain = 50 * time.Millisecond })
+func TestDrainEndsStreamsBeforeRequests(t *testing.T) {
+	f := start(t, plainSite, echoAfterEOF, func(g *Gateway) { g.bounds.streamDrain = 50 * time.Millisecond })
 	c := f.connect()
 	f.check(c.send(rawUpgrade), 101, "")
 	f.stop()
 	if _, err := io.ReadAll(c.reader); err != nil {
 		t.Error(err)
+	}
+}
+
+// reportedCuts is a leader that adds up the requests that were cut.
+type reportedCuts struct{ atomic.Uint32 }
+
+func (r *reportedCuts) Call(_ context.Context, _ string, request, _ any) error {
+	if report, is := request.(feed.RequestReport); is {
+		r.Add(report.Services["web"].Cut)
+	}
+	return nil
+}
+
+func TestRequestsThatOutlastTheDrainAreReportedAsCut(t *testing.T) {
+	gate, cuts := newGate(), &reportedCuts{}
+	f := start(t, plainSite, gate.serve, func(g *Gateway) { g.bounds.drain, g.config.Leader = 50*time.Millisecond, cuts })
+	slow := f.getLater("http://a.test/slow")
+	<-gate.arrived
+
+	f.stop()
+	<-f.stopped
+	<-slow
+	if n := cuts.Load(); n != 1 {
+		t.Errorf("%d requests were reported as cut, want 1", n)
 	}
 }
 

@@ -23,29 +23,36 @@ func isStream(resp *http.Response) bool {
 	return resp.StatusCode < http.StatusOK || strings.HasPrefix(resp.Header.Get("Content-Type"), "text/event-stream")
 }
 
-// watchStream ends a stream once b is retired with no other backend left, its other requests have ended, and streamGrace
-// has passed. Otherwise the stream would delay the stop of the service's last task, while new requests wait for its
-// successor. x.endStream must be set, and the caller must call release instead of b.release.
+// watchStream releases b, since a stream does not delay the stop of its task. It ends the stream in two cases, in which
+// it would hold up a successor: a gateway has drained for streamDrainTime; or b is retired with no other backend left,
+// its requests have ended, and streamGrace has passed. x.endStream must be set, and the caller must call release instead
+// of b.release.
 func (x *exchange) watchStream(b *backend, resp *http.Response) (release func()) {
-	open, cancel := context.WithCancel(context.Background()) // ends with the stream
-	stop := context.AfterFunc(b.streams, func() {
-		b.release() // the stream no longer counts as an open request, so b drains when its other requests have ended
-		select {
-		case <-b.drained:
-		case <-open.Done():
-		}
-		if poll.Sleep(open, streamGrace) != nil {
-			return
-		}
+	b.openStreams.Add(1)
+	b.release()
+
+	end := func() {
 		x.endStream()
 		if resp.StatusCode < http.StatusOK { // a tunnel outlives the context of its request
 			resp.Body.Close()
 		}
+	}
+	open, cancel := context.WithCancel(context.Background()) // ends with the stream
+	detachGateway := context.AfterFunc(x.g.streams, end)
+	detachBackend := context.AfterFunc(b.streams, func() {
+		select {
+		case <-b.drained:
+		case <-open.Done():
+		}
+		if poll.Sleep(open, streamGrace) == nil {
+			end()
+		}
 	})
+
 	return func() {
 		cancel()
-		if stop() { // the function above has not released b
-			b.release()
-		}
+		detachGateway()
+		detachBackend()
+		b.openStreams.Add(-1)
 	}
 }

@@ -23,25 +23,30 @@ func TestTheLastTaskWaitsForRequestsButNotForStreams(t *testing.T) {
 			echoAfterEOF(w, r)
 		}
 	})
-	tunnel, events, old := f.connect(), f.connect(), f.backends()[0]
+	tunnel, events := f.connect(), f.connect()
 	f.check(tunnel.send(rawUpgrade), 101, "")
 	io.WriteString(events, "GET /events HTTP/1.1\r\nHost: a.test\r\nAccept: text/event-stream\r\n\r\n")
 	must(events.reader.ReadByte())
 	slow := f.getLater("http://a.test/slow")
 	<-gate.arrived
 	f.set(f.service("web", plainSite))
-	f.await("only the request to count", func() bool { return old.open.Load() == 1 })
-	if f.applied.Load() == 2 {
-		t.Error("acknowledged with an open request")
-	}
+	f.awaitApplied("2 [task1]")
 	gate.open()
 	f.check(<-slow, 200, "old")
-	f.await("the acknowledgement", func() bool { return f.applied.Load() == 2 })
+	f.awaitApplied("2 []")
 	for _, c := range []rawConn{tunnel, events} {
 		if _, err := io.ReadAll(c.reader); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Error("a stream stays open")
 		}
 	}
+}
+
+func TestAStreamDoesNotKeepItsTask(t *testing.T) {
+	f := start(t, plainSite, echoAfterEOF)
+	f.check(f.connect().send(rawUpgrade), 101, "")
+
+	f.set(f.service("web", plainSite, f.task(says("new"))))
+	f.awaitApplied("2 []")
 }
 
 func TestRequestsAreHeldWhileAnUpdateInterruptsASite(t *testing.T) {

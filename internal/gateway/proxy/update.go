@@ -12,12 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/gateway/answers"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/limit/poll"
-	"github.com/skep-dev/skep/internal/specs/route"
 )
-
-// removalTime bounds the wait for the requests at a removed backend. The daemon has stopped waiting by then, and
-// later updates must not be held up.
-const removalTime = 11 * time.Second
 
 // updater applies the updates of the daemon. The goroutine of watch owns services and names.
 type updater struct {
@@ -28,14 +23,8 @@ type updater struct {
 	wake     chan struct{}       // wakes acknowledge
 
 	mu      sync.Mutex
-	pending []removal // oldest first
-}
-
-// removal is an update that has not been acknowledged.
-type removal struct {
-	version  uint64     // 0 if the update is of an earlier stream, and so is not acknowledged
-	backends []*backend // that the update has retired
-	deadline time.Time
+	version uint64     // of the last update
+	retired []*backend // those that may still have requests or streams
 }
 
 func newUpdater(g *Gateway) *updater {
@@ -67,7 +56,7 @@ func (u *updater) watch(ctx context.Context) {
 	}
 }
 
-// apply applies an update, and queues it to be acknowledged when the backends that it retires have drained.
+// apply applies an update, and has it acknowledged.
 func (u *updater) apply(update feed.Update) {
 	gone := map[string]*service{}
 	if update.Complete {
@@ -78,27 +67,21 @@ func (u *updater) apply(update feed.Update) {
 			gone[id] = s
 		}
 	}
-	rebuild, relabelled := update.Complete, false
+	rebuild := update.Complete
 	for _, spec := range update.Services {
 		delete(gone, spec.ID)
 		if u.services[spec.ID] == nil {
 			u.services[spec.ID] = &service{id: spec.ID, network: u.g.config.Network, tally: answers.NewTally()}
 		}
 		s := u.services[spec.ID]
-		relabelled = relabelled || spec.Port != s.spec.Port || spec.Name != s.spec.Name || !maps.Equal(spec.Labels, s.spec.Labels)
 		s.spec = spec
 		s.counted.Store(spec.Counted)
 		s.interrupted.Store(spec.Interrupted)
 		s.setBackends()
-		if len(spec.Compiled) > 0 {
-			rebuild = s.configure(spec.Compiled, u.g.log) || rebuild
-		}
+		rebuild = s.configure(spec.Compiled, u.g.log) || rebuild
 	}
 	for id := range gone {
 		delete(u.services, id)
-	}
-	if relabelled || update.Complete || len(gone) > 0 {
-		rebuild = u.compileLabels() || rebuild
 	}
 	if update.Certificates != nil {
 		u.g.config.Certificates.SetOwn(*update.Certificates)
@@ -110,21 +93,43 @@ func (u *updater) apply(update feed.Update) {
 		u.g.config.Certificates.StorageChanged(update.StorageVersion)
 	}
 
-	unacked := removal{version: update.Version, deadline: time.Now().Add(removalTime)}
+	var retired []*backend
 	for _, s := range u.services {
-		unacked.backends, s.retired = append(unacked.backends, s.retired...), nil
+		retired = append(retired, s.retired...)
+		s.retired = nil
 	}
 	for _, s := range gone {
-		unacked.backends = append(unacked.backends, s.close()...)
+		retired = append(retired, s.close()...)
 	}
-	u.mu.Lock()
-	if update.Complete { // the versions of an earlier stream mean nothing in this one
-		for i := range u.pending {
-			u.pending[i].version = 0
+	u.track(update, retired)
+}
+
+// track adds the backends that an update has retired, and aborts the requests at those that it reports as lost. They may
+// have been retired by an earlier update.
+func (u *updater) track(update feed.Update, retired []*backend) {
+	lost := map[string]bool{}
+	for _, spec := range update.Services {
+		for _, task := range spec.Lost {
+			lost[task] = true
 		}
 	}
-	u.pending = append(u.pending, unacked)
-	u.mu.Unlock()
+
+	for _, b := range retired {
+		go func() {
+			<-b.drained
+			signal(u.wake)
+		}()
+	}
+
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.version = update.Version
+	u.retired = append(u.retired, retired...)
+	for _, b := range u.retired {
+		if lost[b.task.Task] {
+			b.abort()
+		}
+	}
 	signal(u.wake)
 }
 
@@ -133,23 +138,6 @@ func (u *updater) byAge() []*service {
 	return slices.SortedFunc(maps.Values(u.services), func(a, b *service) int {
 		return cmp.Or(a.spec.Created.Compare(b.spec.Created), strings.Compare(a.id, b.id))
 	})
-}
-
-// compileLabels compiles the routes of the services that came without them, as they do from a leader that runs skep
-// 1.0.0. It reports whether the table has to be rebuilt.
-func (u *updater) compileLabels() (changed bool) {
-	var sources []route.Source
-	for _, s := range u.byAge() {
-		if len(s.spec.Compiled) == 0 {
-			sources = append(sources, route.Source{
-				ID: s.id, Config: route.Parse(s.spec.Name, s.spec.Labels), Port: s.spec.Port, Gateway: s.spec.Name == u.g.config.Name,
-			})
-		}
-	}
-	for id, compiled := range route.Compile(u.g.config.Routing, sources) {
-		changed = u.services[id].configure(compiled.Encode(), u.g.log) || changed
-	}
-	return changed
 }
 
 // rebuild replaces the table. The routers of services whose routes have not changed keep their state.
@@ -162,59 +150,46 @@ func (u *updater) rebuild() {
 	}
 }
 
-// acknowledge calls Source.Applied for the updates whose removed backends have no more requests.
+// acknowledge calls Source.Applied after each update, and when the last request at a retired backend has ended.
 func (u *updater) acknowledge(ctx context.Context) {
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-u.wake:
+		case <-retry:
 		case <-ctx.Done():
 			return
 		}
-		for next, ok := u.oldest(); ok && ctx.Err() == nil; next, ok = u.oldest() {
-			next.await(ctx)
-			version := u.takeDrained()
-			if version == 0 {
-				continue
-			}
-			call, cancel := context.WithTimeout(ctx, callTimeout)
-			if err := u.g.config.Source.Applied(call, version); err != nil {
-				u.g.log.Debug("update not acknowledged", "err", err)
-			}
-			cancel()
+
+		version, busy := u.progress()
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		err := u.g.config.Source.Applied(call, version, busy)
+		cancel()
+
+		retry = nil
+		if err != nil {
+			u.g.log.Debug("update not acknowledged", "err", err)
+			retry = time.After(time.Second)
 		}
 	}
 }
 
-func (u *updater) oldest() (removal, bool) {
+// progress returns the arguments of Source.Applied, and forgets the retired backends that are no longer in use.
+func (u *updater) progress() (version uint64, busy []string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if len(u.pending) == 0 {
-		return removal{}, false
-	}
-	return u.pending[0], true
-}
 
-// takeDrained removes the oldest update and those after it that removed nothing, and returns the last version.
-func (u *updater) takeDrained() uint64 {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	n := 1
-	for n < len(u.pending) && len(u.pending[n].backends) == 0 {
-		n++
-	}
-	version := u.pending[n-1].version
-	u.pending = slices.Delete(u.pending, 0, n)
-	return version
-}
-
-// await waits until the backends have drained, the deadline has passed or ctx ends.
-func (r removal) await(ctx context.Context) {
-	ctx, cancel := context.WithDeadline(ctx, r.deadline)
-	defer cancel()
-	for _, b := range r.backends {
+	u.retired = slices.DeleteFunc(u.retired, func(b *backend) bool {
 		select {
 		case <-b.drained:
-		case <-ctx.Done():
+			return b.openStreams.Load() == 0
+		default:
+			busy = append(busy, b.task.Task)
+			return false
 		}
-	}
+	})
+
+	slices.Sort(busy)
+	busy = slices.Compact(busy)
+	return u.version, busy[:min(len(busy), feed.MaxBusy)]
 }

@@ -31,7 +31,7 @@ type Check struct {
 	Visit  Visit     `json:",omitzero"` // the result of CheckSite
 }
 
-// CheckKind says what a Check does. Nodes before 1.3 get only CheckPort.
+// CheckKind says what a Check does.
 type CheckKind string
 
 // The kinds.

@@ -24,7 +24,7 @@ import (
 // Paths of the daemon's routes. Parameters are in the query, bodies are JSON, and errors are plain text.
 const (
 	PathUpdates = "/skep/gateway/updates" // GET watcher: a stream of Updates
-	PathApplied = "/skep/gateway/applied" // POST watcher, version
+	PathApplied = "/skep/gateway/applied" // POST watcher, version, and a list of tasks
 	PathLoad    = "/skep/gateway/load"    // POST a list of Loads
 	PathFiles   = "/skep/gateway/files"   // GET key, after: a list of Files
 	PathFile    = "/skep/gateway/file"    // GET, PUT the data, DELETE key
@@ -97,8 +97,14 @@ func (c *Client) Watch(ctx context.Context, apply func(Update)) error {
 }
 
 // Applied implements Source.
-func (c *Client) Applied(ctx context.Context, version uint64) error {
-	return c.call(ctx, http.MethodPost, PathApplied, url.Values{"watcher": {c.watcher}, "version": {strconv.FormatUint(version, 10)}}, nil, nil)
+func (c *Client) Applied(ctx context.Context, version uint64, busy []string) error {
+	body, err := json.Marshal(busy)
+	if err != nil {
+		return err
+	}
+
+	query := url.Values{"watcher": {c.watcher}, "version": {strconv.FormatUint(version, 10)}}
+	return c.call(ctx, http.MethodPost, PathApplied, query, body, nil)
 }
 
 // Report implements Source.

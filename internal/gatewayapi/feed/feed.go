@@ -30,13 +30,15 @@ type Service struct {
 	ID, Name string
 	// Created decides between services that claim the same requests: the older one gets them.
 	Created time.Time
-	// Compiled is an encoded route.Service. If it is empty, the leader is of 1.0.0, and the gateway compiles Labels.
+	// Compiled is an encoded route.Service.
 	Compiled []byte `json:",omitempty"`
-	Labels   map[string]string
-	// Port is the port of the tasks if the labels name none.
-	Port uint16
+	// Labels and Port are those of nodeapi.Route.
+	Labels map[string]string `json:",omitempty"`
+	Port   uint16            `json:",omitempty"`
 	// Backends are the tasks that serve.
 	Backends []Backend `json:",omitempty"`
+	// Lost are the ids of the tasks whose nodes are down. Their open requests end at once.
+	Lost []string `json:",omitempty"`
 	// Counted means that the number of replicas depends on the requests, so Source.Report is called for them.
 	Counted bool `json:",omitempty"`
 	// Interrupted means that no task serves during an update or rollback, so requests wait longer.
@@ -62,13 +64,19 @@ type Load struct {
 	Open     int    // requests that have not ended, including those that wait for a task
 }
 
+// DrainTime is how long a task or gateway that is being replaced stays for its open requests at most.
+const DrainTime = 5 * time.Minute
+
+// MaxBusy is the maximum number of tasks in a call of Source.Applied.
+const MaxBusy = 1000
+
 // Source is the daemon of the node.
 type Source interface {
 	// Watch calls apply for each update, one at a time, until the stream breaks or ctx ends.
 	Watch(ctx context.Context, apply func(Update)) error
-	// Applied says that no request is open at the backends that the updates up to version removed. Their tasks
-	// are stopped after that, or after ten seconds.
-	Applied(ctx context.Context, version uint64) error
+	// Applied says that the backends that the updates up to version removed get no new requests. busy has the ids of
+	// those tasks that still have open requests other than streams, at most MaxBusy. The others may stop.
+	Applied(ctx context.Context, version uint64, busy []string) error
 	// Report passes on the load of counted services. It is called once a second while they have any, and at once
 	// when a request finds no backend.
 	Report(ctx context.Context, load []Load) error

@@ -22,6 +22,8 @@ type Requests struct {
 	Durations [len(DurationBounds) + 1]uint32 // the last counts those above all bounds
 	// Left is the part of 4xx whose clients did not wait for an answer.
 	Left uint32 `json:",omitempty"`
+	// Cut were open when their task or gateway stopped, or when their task's node went down.
+	Cut uint32 `json:",omitempty"`
 	Judged
 }
 
@@ -45,12 +47,12 @@ func (r Requests) Summary() (requests, refused, failed uint32, p95Seconds float6
 	return max(requests, failed), clientErrors - min(r.Left, clientErrors), failed, p95Seconds
 }
 
-// Judged are the requests by which a site is judged. Gateways before 1.2 report none.
+// Judged are the requests by which a site is judged.
 type Judged struct {
 	// Failed got a server error, no answer or an incomplete one, and Good got any other.
 	Good, Failed uint16 `json:",omitempty"`
 	// Doubtful are further failures, which a single client may have provoked.
 	Doubtful uint16 `json:",omitempty"`
-	// Served, Lost and Slow are parts of Good; see cluster.RequestCounts. Gateways before 1.3 report none.
+	// Served, Lost and Slow are parts of Good; see cluster.RequestCounts.
 	Served, Lost, Slow uint16 `json:",omitempty"`
 }

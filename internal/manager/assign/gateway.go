@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/route"
@@ -61,9 +62,16 @@ func (w *planning) gateway() {
 // route adds a service with its serving tasks. ingress may be nil.
 func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Service, ingress *cluster.Network) {
 	var backends []nodeapi.Backend
+	var lost []string
 	var ids strings.Builder
 	for _, t := range w.v.TasksOf(s.ID) {
-		if node := w.v.Node(t.NodeID); ingress != nil && node != nil && w.serves(t, node) && t.AddrIn(ingress.ID).IsValid() {
+		node := w.v.Node(t.NodeID)
+		switch {
+		case ingress == nil || !t.AddrIn(ingress.ID).IsValid():
+		case t.MayBeAlive() && isLost(node):
+			lost = append(lost, t.ID)
+			ids.WriteString("!" + t.ID)
+		case node != nil && w.serves(t, node):
 			backends = append(backends, nodeapi.Backend{Task: t.ID, Addr: t.AddrIn(ingress.ID)})
 			ids.WriteString(t.ID)
 		}
@@ -73,13 +81,31 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 		o := s.Options()
 		r := &nodeapi.Route{
 			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(), Port: cluster.DefaultHTTPPort(s.Spec),
-			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0, Interrupted: interrupted,
+			Backends: backends, Lost: lost, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0, Interrupted: interrupted,
 		}
 		if !compiled.Restricted { // a gateway of 1.0.0, which reads the labels, may still run after an upgrade
 			r.Labels = route.GatewayLabels(s.Spec.Labels)
 		}
 		return r
 	}))
+}
+
+// isLost reports whether a node is down without having announced it. One that shuts down or leaves still answers its
+// open requests.
+func isLost(n *cluster.Node) bool { return n == nil || n.Down() && !n.Halted() && !n.Left() }
+
+// withGatewayGrace returns the template of a task. A gateway that stops while its successor serves gets the time to
+// finish its requests, whatever its stop grace period is.
+func withGatewayGrace(svc *cluster.Service, t *cluster.Task, template *swarm.TaskSpec) *swarm.TaskSpec {
+	overlaps := svc != nil && cluster.IsGateway(svc.Spec) && cluster.StartsFirst(svc.Spec)
+	if !overlaps || t.Desired <= cluster.StateRunning || template.ContainerSpec == nil {
+		return template
+	}
+
+	extended, container := *template, *template.ContainerSpec
+	container.StopGracePeriod = new(feed.DrainTime + cluster.DefaultStopGrace)
+	extended.ContainerSpec = &container
+	return &extended
 }
 
 // takesOver reports whether a task of a site starts while another task of its replica serves.

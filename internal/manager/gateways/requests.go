@@ -84,6 +84,7 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 			r.byService[id] = minutes
 		}
 		sum := &minutes[len(minutes)-1]
+		sum.Cut += counts.Cut
 		for i, n := range counts.Classes {
 			sum.Classes[i] += n
 		}
@@ -125,7 +126,7 @@ func (r *requests) of(service string, now time.Time) *skepapi.ServiceRequests {
 	defer r.mu.Unlock()
 	minutes := r.byService[service]
 	hour := summarize(minutes, skepapi.RequestHistory, now)
-	if hour.Count == 0 {
+	if hour.Count == 0 && hour.Cut == 0 {
 		return nil
 	}
 	return &skepapi.ServiceRequests{Recent: summarize(minutes, skepapi.RecentRequests, now), Hour: hour}
@@ -189,6 +190,7 @@ func summarize(minutes []minute, period time.Duration, now time.Time) (s skepapi
 		}
 		s.ClientErrors += uint64(m.Classes[3]) // 4xx
 		s.ServerErrors += uint64(m.Classes[4]) // 5xx
+		s.Cut += uint64(m.Cut)
 		for i, n := range m.Durations {
 			histogram[i] += uint64(n)
 			s.Count += uint64(n)

@@ -75,13 +75,25 @@ func (h *handlers) updates(w http.ResponseWriter, r *http.Request) error {
 	}
 }
 
-func (h *handlers) applied(_ http.ResponseWriter, r *http.Request) error {
+func (h *handlers) applied(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	version, err := strconv.ParseUint(q.Get("version"), 10, 64)
 	if err != nil {
 		return errs.Invalidf("version: %v", err)
 	}
-	h.routes.applied(q.Get("watcher"), version)
+
+	body, err := readBody(w, r, maxLoad)
+	if err != nil {
+		return err
+	}
+	var busy []string
+	if len(body) > 0 { // a gateway of 1.3 sends none, and calls when the requests have ended
+		if err := json.Unmarshal(body, &busy); err != nil {
+			return errs.Invalidf("busy tasks: %v", err)
+		}
+	}
+
+	h.routes.applied(q.Get("watcher"), version, busy[:min(len(busy), feed.MaxBusy)])
 	return nil
 }
 

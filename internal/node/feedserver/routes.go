@@ -16,8 +16,8 @@ import (
 
 const (
 	maxWatchers = 16
-	// drainTime is how long a task is reported as draining at most. The leader delays the task's stop for a shorter time.
-	drainTime = 15 * time.Second
+	// applyTime is how long a task is reported as draining while a gateway has not applied its removal.
+	applyTime = 15 * time.Second
 )
 
 // routes is what the gateways of a node serve, and which version each gateway has applied.
@@ -30,7 +30,7 @@ type routes struct {
 	certificates map[string]*cluster.Secret
 	storage      uint64 // the gateway's StorageVersion
 	watchers     map[*watcher]struct{}
-	removed      []removal // backends at which a gateway may have open requests, the oldest first
+	removed      []removal // backends to which a gateway may still send requests, the oldest first
 }
 
 // watcher is the stream of one gateway. routes.mu guards its fields.
@@ -38,6 +38,7 @@ type watcher struct {
 	id      string
 	wake    chan struct{} // capacity 1
 	applied uint64
+	busy    []string // see feed.Source.Applied
 
 	// The next fields say what the gateway has not been sent yet.
 	complete, certificates bool
@@ -99,7 +100,20 @@ func (r *routes) apply(complete bool, items []nodeapi.Item) {
 		default:
 		}
 	}
+
 	r.reportDraining()
+	if len(r.removed) > 0 {
+		time.AfterFunc(applyTime, r.expireRemovals)
+	}
+}
+
+// expireRemovals keeps a gateway that hangs from delaying the stop of tasks.
+func (r *routes) expireRemovals() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.removed) > 0 {
+		r.reportDraining()
+	}
 }
 
 // replace changes the route of a service, or removes it if s is nil, and adds the backends that it has lost to
@@ -124,19 +138,24 @@ func (r *routes) replace(id string, s *nodeapi.Route) {
 	}
 }
 
-// reportDraining forgets the removals that all watchers have applied, and reports the tasks of the remaining ones as
-// draining. r.mu must be held.
+// reportDraining forgets the removals that all watchers have applied, and reports as draining the tasks of the
+// remaining ones, and those at which a gateway has open requests. r.mu must be held.
 func (r *routes) reportDraining() {
 	applied := r.version
 	for w := range r.watchers {
 		applied = min(applied, w.applied)
 	}
-	r.removed = slices.DeleteFunc(r.removed, func(x removal) bool { return x.version <= applied || time.Since(x.at) > drainTime })
+	r.removed = slices.DeleteFunc(r.removed, func(x removal) bool { return x.version <= applied || time.Since(x.at) >= applyTime })
 	var tasks []string
 	for _, x := range r.removed {
 		tasks = append(tasks, x.task)
 	}
-	r.traffic.SetDraining(tasks)
+	for w := range r.watchers {
+		tasks = append(tasks, w.busy...)
+	}
+
+	slices.Sort(tasks)
+	r.traffic.SetDraining(slices.Compact(tasks))
 }
 
 // watch adds a watcher, whose first update is complete.
@@ -166,16 +185,18 @@ func (r *routes) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.removed = nil
+	clear(r.watchers)
 	r.reportDraining()
 }
 
 // applied implements feed.Source.Applied for a watcher.
-func (r *routes) applied(id string, version uint64) {
+func (r *routes) applied(id string, version uint64, busy []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for w := range r.watchers {
 		if w.id == id {
 			w.applied = max(w.applied, min(version, r.version))
+			w.busy = busy
 		}
 	}
 	r.reportDraining()
@@ -193,7 +214,7 @@ func (r *routes) next(w *watcher) feed.Update {
 			continue
 		}
 		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Compiled: s.Compiled, Labels: s.Labels, Port: s.Port, Counted: s.Counted}
-		service.Interrupted = s.Interrupted
+		service.Interrupted, service.Lost = s.Interrupted, s.Lost
 		for _, b := range s.Backends {
 			service.Backends = append(service.Backends, feed.Backend(b))
 		}

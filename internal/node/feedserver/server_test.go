@@ -64,8 +64,12 @@ func TestTaskDrainsUntilTheGatewayHasAppliedItsRemoval(t *testing.T) {
 	if u := <-updates; !slices.Equal(u.Removed, []string{"web"}) {
 		t.Errorf("a complete assignment without the service: %+v", u)
 	}
-	draining("before it has answered", "b", "a")
-	if err := c.Applied(t.Context(), first.Version); err != nil {
+	draining("before it has answered", "a", "b")
+	if err := c.Applied(t.Context(), first.Version, []string{"b"}); err != nil {
+		t.Fatal(err)
+	}
+	draining("with an open request", "a", "b")
+	if err := c.Applied(t.Context(), first.Version, nil); err != nil {
 		t.Fatal(err)
 	}
 	draining("after the first update", "a")

@@ -208,7 +208,8 @@ func (s *servicePlan) fill(key cluster.SlotKey) {
 	i, found := slices.BinarySearchFunc(s.places, key, func(pl slot.Place, key cluster.SlotKey) int {
 		return cmp.Or(cmp.Compare(pl.Key.Slot, key.Slot), cmp.Compare(pl.Key.NodeID, key.NodeID))
 	})
-	if found && slices.ContainsFunc(s.places[i].Tasks, s.stillStops) {
+	blocks := func(old *cluster.Task) bool { return s.stillStops(old) && !slot.StartsBeside(s.v, s.svc, old) }
+	if found && slices.ContainsFunc(s.places[i].Tasks, blocks) {
 		desired = cluster.StateReady
 	}
 	s.todo.Add(store.CreateTask(slot.NewTask(s.svc, key, desired, time.Time{})))
@@ -237,7 +238,7 @@ func (s *servicePlan) global() {
 			s.stop(pl)
 		case n.Status.State != swarm.NodeStateReady || n.Paused() && !gateway:
 			s.start(pl) // only start what already waits there
-		case !constraints.match(n) || gateway && n.SupportedFormat < store.FormatThird: // older nodes lack its image
+		case !constraints.match(n):
 			s.remove(pl)
 		case found && (len(pl.Wanted()) > 0 || s.ofRun(pl).Finished(s.policy) != nil):
 			s.keep(pl)

@@ -367,7 +367,8 @@ func (r *rollout) replace(d outdatedPlace) {
 		}
 	}
 	for _, t := range d.Tasks {
-		if t.Desired > cluster.StateRunning && t.MayBeAlive() && !r.v.Node(t.NodeID).Down() {
+		stops := t.Desired > cluster.StateRunning && t.MayBeAlive() && !r.v.Node(t.NodeID).Down()
+		if stops && (r.stopsFirst(t) || !slot.StartsBeside(r.v, r.svc, t)) {
 			desired = cluster.StateReady
 		}
 	}
