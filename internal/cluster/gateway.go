@@ -35,7 +35,7 @@ func IsGateway(spec *swarm.ServiceSpec) bool {
 
 // GatewaySettings are the options of `skep gateway enable`.
 type GatewaySettings struct {
-	// Format is GatewayFormat or a later one, or zero if skep 1.0.0 has written the settings.
+	// Format is GatewayFormat when this release writes the settings.
 	Format              int `json:",omitempty"`
 	HTTPPort, HTTPSPort uint16
 	CertificateSettings
@@ -45,18 +45,12 @@ type GatewaySettings struct {
 	Metrics        string         `json:",omitempty"` // [HOST]:PORT
 	AccessLog      bool           `json:",omitempty"`
 	// DashboardPublic means that the gateways serve the dashboard, sign-in and webhooks under the name Dashboard. If it
-	// is false, as in settings of skep 1.2, only the managers serve them, at their own port.
+	// is false, only the managers serve them, at their own port.
 	DashboardPublic bool `json:",omitempty"`
 }
 
-// GatewayFormat is the format of the settings that this version writes.
-const GatewayFormat = 1
-
-// GatewayEntryFormat is the format once the settings have had EntrySettings, which an older client would drop.
-const GatewayEntryFormat = 2
-
-// GatewayDashboardFormat is the format once the settings have had DashboardPublic, which an older client would drop.
-const GatewayDashboardFormat = 3
+// GatewayFormat is the highest format of 1.3, whose managers refuse settings with a lower one than they have.
+const GatewayFormat = 3
 
 // DashboardAddr returns the host of the dashboard's URL at the gateway, with the port unless that is 443.
 func (s GatewaySettings) DashboardAddr() string {

@@ -24,7 +24,7 @@ type Route struct {
 	Labels   map[string]string
 	Port     uint16 // see cluster.DefaultHTTPPort
 	Backends []Backend
-	// Lost are the ids of the tasks whose nodes have gone down without notice.
+	// Lost are the ids of the tasks whose hosts do not answer; see cluster.Node.Lost.
 	Lost []string `json:",omitempty"`
 	// Counted means that the number of replicas depends on the requests.
 	Counted bool

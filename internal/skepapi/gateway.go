@@ -48,10 +48,8 @@ type GatewayStatus struct {
 	Entry        EntryStatus             `json:",omitzero"`
 	// Addresses is the number of addresses in the ingress network for nodes, virtual IPs and tasks.
 	Addresses, UsedAddresses int
-	// CountsRequests is always set. Leaders without it have no RoutedService.Requests.
-	CountsRequests bool
-	// CanServeDashboard means that all nodes know GatewaySettings.DashboardPublic.
-	CanServeDashboard bool `json:",omitempty"`
+	// CountsRequests and CanServeDashboard are always true. Clients of 1.3 read them.
+	CountsRequests, CanServeDashboard bool
 }
 
 // GatewayNode is the state of the gateway on a node.
@@ -67,7 +65,7 @@ type GatewayState string
 // States of a GatewayNode.
 const (
 	GatewayRunning  GatewayState = "running"
-	GatewayStarting GatewayState = "starting" // also while an earlier version runs
+	GatewayStarting GatewayState = "starting" // also while the task that it replaces serves
 	GatewayFailed   GatewayState = "failed"
 	GatewayAbsent   GatewayState = "absent" // the node is down, too old or excluded by a constraint
 )

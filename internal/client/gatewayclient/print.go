@@ -33,7 +33,7 @@ func describeRouting(s route.Settings) string {
 			flags = append(flags, "--"+f.name+" "+value)
 		}
 	}
-	return cmp.Or(strings.Join(flags, " "), "as in skep 1.0.0")
+	return strings.Join(flags, " ")
 }
 
 // Print prints a status as `skep gateway status` shows it.
@@ -55,9 +55,6 @@ func Print(out io.Writer, status skepapi.GatewayStatus, now time.Time) {
 	printDashboard(out, status)
 	notes = append(notes, printEntry(out, s, status.Entry)...)
 	fmt.Fprintf(out, "Routers:      %s\n", sanitize.Line(describeRouting(s.Routing)))
-	if s.Format < cluster.GatewayFormat {
-		notes = append(notes, "Gateways of skep 1.0.0 may still run, which can skip the password of a router with TLS: replace them with `skep gateway update`")
-	}
 	fmt.Fprintf(out, "Addresses:    %d of %d in the ingress network are in use; each task with routes takes one\n\n", status.UsedAddresses, status.Addresses)
 	if len(status.Services) == 0 {
 		fmt.Fprintln(out, "No service has a host name yet. Give one to a service with: skep service update --http-host-add shop.example.com SERVICE")
@@ -104,9 +101,6 @@ func printURLs(out io.Writer, status skepapi.GatewayStatus, now time.Time) (note
 		}
 		for _, p := range s.Problems {
 			notes = append(notes, fmt.Sprintf("Service %s: %s", s.Name, p))
-		}
-		for _, p := range s.Unsafe {
-			notes = append(notes, fmt.Sprintf("Service %s: unsafe: %s", s.Name, p))
 		}
 	}
 	return notes
@@ -168,18 +162,16 @@ func printCertificates(out io.Writer, s cluster.CertificateSettings, o skepapi.C
 }
 
 // printDashboard prints where the dashboard's name is served, below the line about its certificate. It prints nothing if
-// the dashboard has no name, or if it is not public and some nodes are too old for --dashboard-public.
+// the dashboard has no name.
 func printDashboard(out io.Writer, status skepapi.GatewayStatus) {
 	var text string
 	switch url, public := status.Certificates.DashboardURL, status.Settings.DashboardPublic; {
-	case status.Certificates.Dashboard == nil || !public && !status.CanServeDashboard:
+	case status.Certificates.Dashboard == nil:
 		return
 	case url == "":
 		text = "not served until you run: skep access enable"
 	case !public:
 		text = url + " on the managers only; to serve it on every node: skep gateway update --dashboard-public"
-	case !status.CanServeDashboard:
-		text = url + " on the managers, until all nodes are upgraded"
 	default:
 		text = url + " on every node, open to all who reach the gateway"
 	}

@@ -21,7 +21,7 @@ const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
 // Defaults returns the settings of a new gateway.
 func Defaults() cluster.GatewaySettings {
-	s := cluster.GatewaySettings{Format: cluster.GatewayFormat, HTTPPort: 80, HTTPSPort: 443, Routing: route.Defaults()}
+	s := cluster.GatewaySettings{HTTPPort: 80, HTTPSPort: 443, Routing: route.Defaults()}
 	s.Directory = LetsEncrypt
 	return s
 }
@@ -47,6 +47,7 @@ func Spec() swarm.ServiceSpec {
 
 // SetSettings replaces the settings in the spec of the gateway.
 func SetSettings(spec *swarm.ServiceSpec, s cluster.GatewaySettings) {
+	s.Format = cluster.GatewayFormat
 	env, _ := json.Marshal(s) // all its fields marshal
 	c := spec.TaskTemplate.ContainerSpec
 	c.Env = slices.DeleteFunc(c.Env, func(v string) bool { return strings.HasPrefix(v, cluster.GatewayEnv+"=") })

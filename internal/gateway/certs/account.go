@@ -1,15 +1,11 @@
 package certs
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -39,9 +35,7 @@ func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostUR
 	}
 	defer unlock()
 	// Load it again: the last holder of the lock may have registered or changed the account.
-	if stored, err = a.loadAccount(ctx); err == nil && stored.URL == "" {
-		stored, err = a.formerAccount(ctx)
-	}
+	stored, err = a.loadAccount(ctx)
 	if err == nil && usable(stored) && !emailCurrent(stored) {
 		update := acmeAccount(stored)
 		update.Contact, stored.Email = a.contact(), a.cfg.Email
@@ -65,9 +59,6 @@ func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lostUR
 // syncAccount applies changed settings to an existing account, which would otherwise wait for the next order.
 func (a *acmeAuthority) syncAccount(ctx context.Context) error {
 	stored, err := a.loadAccount(ctx)
-	if err == nil && stored.URL == "" {
-		stored, err = a.formerAccount(ctx)
-	}
 	if err == nil && stored.URL != "" {
 		_, err = a.account(ctx, a.newClient(&retryRecorder{}), "")
 	}
@@ -166,45 +157,4 @@ func (a *acmeAuthority) load(ctx context.Context, key string) ([]byte, error) {
 		return nil, nil
 	}
 	return file.Data, err
-}
-
-var (
-	formerAccountKey = regexp.MustCompile(`^acme/([^/]+)/users/[^/]+/[^/]+\.json$`)
-	punctuation      = regexp.MustCompile(`^https://|\?.*|[^a-z0-9]`)
-)
-
-// formerAccount returns the account that skep 1.0.0 has registered, or the zero Account. That version had one for each
-// email address, in acme/DIRECTORY/users/ADDRESS/USER.json and .key. An account with the configured address is
-// preferred, and otherwise the one that was written last.
-func (a *acmeAuthority) formerAccount(ctx context.Context) (found certstatus.Account, err error) {
-	var files []feed.File
-	err = a.storage.retry(ctx, func(ctx context.Context) (err error) {
-		files, err = a.storage.list(ctx, "acme/", 0)
-		return err
-	})
-	slices.SortFunc(files, func(a, b feed.File) int { return cmp.Compare(b.Version, a.Version) })
-	normalize := func(s string) string { return punctuation.ReplaceAllString(strings.ToLower(s), "") }
-	for _, f := range files {
-		if m := formerAccountKey.FindStringSubmatch(f.Key); m == nil || normalize(m[1]) != normalize(a.cfg.Directory) {
-			continue
-		}
-		data, err := a.load(ctx, f.Key)
-		key, keyErr := a.load(ctx, strings.TrimSuffix(f.Key, ".json")+".key")
-		if err := cmp.Or(err, keyErr); err != nil {
-			return found, err
-		}
-		var account acme.Account
-		block, _ := pem.Decode(key)
-		if json.Unmarshal(data, &account) != nil || block == nil {
-			continue
-		}
-		if _, err := x509.ParseECPrivateKey(block.Bytes); err != nil {
-			continue
-		}
-		email := strings.TrimPrefix(strings.Join(account.Contact, ","), "mailto:")
-		if found.URL == "" || strings.EqualFold(email, a.cfg.Email) {
-			found = certstatus.Account{URL: account.Location, Key: block.Bytes, Email: email}
-		}
-	}
-	return found, err
 }

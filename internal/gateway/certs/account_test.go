@@ -2,7 +2,6 @@ package certs
 
 import (
 	"encoding/json"
-	"encoding/pem"
 	"net/http"
 	"slices"
 	"strings"
@@ -19,21 +18,16 @@ func (s *swarm) account() (a certstatus.Account) {
 	return a
 }
 
-func TestAccountOfAnEarlierVersionIsKeptAndGetsTheNewAddress(t *testing.T) {
+func TestAccountIsKeptAndGetsANewAddress(t *testing.T) {
 	t.Parallel()
 	s := newSwarm(t, 0)
 	first := s.start()
 	manageShop(first)
 	s.waitIssued(shop)
 	first.stop()
-	account := s.account()
-	folder := "acme/" + strings.NewReplacer("https://", "", ":", "", "/", "-").Replace(s.ca.Directory) + "/users/ops@example.com/ops"
-	put(t, s.storage, folder+".json", map[string]any{"status": "valid", "contact": []string{"mailto:ops@example.com"}, "location": account.URL})
-	_ = s.storage.Put(t.Context(), folder+".key", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: account.Key}))
-	_ = s.storage.Delete(t.Context(), certstatus.AccountKey(first.acme.id))
 
 	s.start(func(c *Config) { c.Email = "new@example.com" })
-	eventually(t, "the account is stored again", func() bool { return s.account().URL != "" })
+	eventually(t, "the address is stored", func() bool { return s.account().Email == "new@example.com" })
 	if got := s.ca.Contacts(s.account().URL); s.ca.Accounts() != 1 || !slices.Equal(got, []string{"mailto:new@example.com"}) {
 		t.Errorf("there are %d accounts, and ours has the contacts %q", s.ca.Accounts(), got)
 	}

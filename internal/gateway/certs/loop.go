@@ -23,7 +23,7 @@ const (
 )
 
 // errNotIssued is the reason in the status of a name whose certificate from the local CA is due and does not appear.
-var errNotIssued = errors.New("the leading manager has not issued it: see its log, and upgrade it if it runs skep 1.0.0")
+var errNotIssued = errors.New("the leading manager has not issued it: see its log")
 
 // queue obtains the certificates of a part of the names, one at a time. It belongs to one goroutine. The local
 // queue only writes statuses, because the leader issues its certificates.

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -64,14 +65,16 @@ func (x *exchange) forward() {
 		}
 		_, dialFailed := errors.AsType[dialError](err)
 		repeatable := isSafe(x.Method) && x.payload == nil && x.body == nil
+		// The daemon resets the connections to a lost task, which may come before the update that names it.
+		taskFailed := errors.Is(err, errNoResponse) || errors.Is(err, syscall.ECONNRESET) || b.lost()
 		switch {
 		case x.clientGone():
 			x.fail(statusClientGone)
 		// Nothing was sent and the body is unread, so any request can be tried again.
 		case time.Since(x.began)-x.held < x.g.bounds.wait && dialFailed && (x.body == nil || !x.body.touched.Load()):
 			continue
-		// A keep-alive connection has failed, or the task's node is down. The task may have received the request.
-		case repeatable && repeats < maxRepeats && (errors.Is(err, errNoResponse) || b.lost()):
+		// A keep-alive connection has failed, or the task is gone. The task may have received the request.
+		case repeatable && repeats < maxRepeats && taskFailed:
 			repeats++
 			continue
 		default:
@@ -83,9 +86,7 @@ func (x *exchange) forward() {
 			}
 			if x.status == http.StatusBadGateway {
 				x.count(b, x.status, time.Now())
-			}
-			if x.status == http.StatusBadGateway && b.retired.Load() {
-				x.countCut(b)
+				x.countIfCut(b)
 			}
 		}
 		return
@@ -131,11 +132,11 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 		x.count(b, resp.StatusCode, at)
 	} else {
 		defer func() {
-			switch {
-			case !x.truncated || x.clientGone():
-			case b.retired.Load():
-				x.countCut(b)
-			default:
+			broken := x.truncated && !x.clientGone()
+			if broken {
+				x.countIfCut(b)
+			}
+			if broken && !b.retired.Load() {
 				resp.StatusCode = http.StatusBadGateway
 			}
 			x.count(b, resp.StatusCode, at)

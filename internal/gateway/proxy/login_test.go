@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -24,7 +25,10 @@ type oneUser struct {
 	away, removed atomic.Bool
 }
 
-func (l *oneUser) Call(_ context.Context, _ string, request, answer any) error {
+func (l *oneUser) Call(_ context.Context, name string, request, answer any) error {
+	if name == feed.CallRequests {
+		return nil
+	}
 	if l.calls.Add(1); l.away.Load() {
 		return errors.New("no leader")
 	}

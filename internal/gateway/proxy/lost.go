@@ -51,14 +51,30 @@ func (x *exchange) clientGone() bool {
 	return x.Context().Err() != nil && !interrupted
 }
 
-// countCut records that a request has failed because its task was stopped or lost.
-func (x *exchange) countCut(b *backend) {
+// lossDelay is how long after the reset of a task's connections the gateway may learn that the task is lost.
+const lossDelay = 2 * time.Second
+
+// countIfCut records a request that has failed at b, if the reason is that its task was stopped or lost.
+func (x *exchange) countIfCut(b *backend) {
 	if x.check {
 		return
 	}
 
-	x.router.service.stats.cut.Add(1)
-	if !b.cut.Swap(true) {
-		b.log.Warn("task has ended with open requests", "task", b.task.Task)
+	stats := &x.router.service.stats
+	count := func() {
+		stats.cut.Add(1)
+		if !b.cut.Swap(true) {
+			b.log.Warn("task has ended with open requests", "task", b.task.Task)
+		}
 	}
+
+	if b.retired.Load() {
+		count()
+		return
+	}
+	time.AfterFunc(lossDelay, func() {
+		if b.lost() {
+			count()
+		}
+	})
 }

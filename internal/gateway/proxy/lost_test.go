@@ -116,3 +116,18 @@ func TestAStreamAtALostTaskEnds(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestAGetWhoseNewConnectionIsResetIsRepeated(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	var wasReset atomic.Bool
+	f.set(f.service("web", plainSite, f.rawTask(func(conn net.Conn, _ *http.Request, _ int) {
+		if !wasReset.Swap(true) {
+			conn.(*net.TCPConn).SetLinger(0)
+			conn.Close()
+		}
+		io.WriteString(conn, rawOK)
+	})))
+
+	f.check(f.get("http://a.test/"), 200, "ok")
+}

@@ -76,8 +76,8 @@ func behindProxy(allowLists string) func(*Gateway) {
 	}
 }
 
-func TestAllowListsTestThePeerUnlessTheGatewayWasUpgraded(t *testing.T) {
-	for mode, admitted := range map[string]string{route.TestPeer: "127.0.0.1", route.TestClient: "192.0.2.1", "": "192.0.2.1"} {
+func TestAllowListsTestThePeerOrTheClient(t *testing.T) {
+	for mode, admitted := range map[string]string{route.TestPeer: "127.0.0.1", route.TestClient: "192.0.2.1"} {
 		t.Run(mode, func(t *testing.T) {
 			f := start(t, plainSite, echo, behindProxy(mode))
 			task := f.task(echo)

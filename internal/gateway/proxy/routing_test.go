@@ -17,7 +17,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/route"
-)
 
 func TestRoutersAreChosenByClaimPriorityAndAge(t *testing.T) {
 	f := start(t, plainSite+"r.own.rule=Host('a.test') && Path('/own')\nr.own.middlewares=missing", says("web"))
@@ -203,7 +202,9 @@ func TestLookupTriesOnlyTheRoutersOfTheHost(t *testing.T) {
 
 func BenchmarkUpdateOfOneAmong2000Services(b *testing.B) {
 	site := func(i int, host string) feed.Service {
-		return feed.Service{ID: fmt.Sprint(i), Labels: map[string]string{"skep.http.host": fmt.Sprint(host, i)}}
+		id, config := fmt.Sprint(i), route.Parse("", map[string]string{"skep.http.host": fmt.Sprint(host, i)})
+		compiled := route.Compile(route.Defaults(), []route.Source{{ID: id, Config: config, Port: 80}})
+		return feed.Service{ID: id, Compiled: compiled[id].Encode()}
 	}
 	for name, hosts := range map[string][2]string{"tasks": {"a", "a"}, "labels": {"a", "b"}} {
 		b.Run(name, func(b *testing.B) {
@@ -217,6 +218,7 @@ func BenchmarkUpdateOfOneAmong2000Services(b *testing.B) {
 				s := site(0, hosts[i%2])
 				s.Backends = []feed.Backend{{Task: fmt.Sprint(i), Addr: netip.IPv6Loopback()}}
 				u.apply(feed.Update{Services: []feed.Service{s}})
+				u.progress()
 			}
 		})
 	}

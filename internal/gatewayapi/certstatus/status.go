@@ -15,7 +15,7 @@ const (
 	CertificatePrefix = "certificates/"
 	// RenewalPrefix, with a host name, is the key of a time of renewal that the authority has requested.
 	RenewalPrefix = "renewals/"
-	// AccountPrefix begins the keys of all accounts, also those of skep 1.0.0.
+	// AccountPrefix begins the keys of all accounts.
 	AccountPrefix = "acme/"
 	// RootPrefix begins the keys of the local authority's root. Only the leader writes them, and gateways can read
 	// only RootKey.

@@ -2,6 +2,7 @@ package assign
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -45,10 +46,10 @@ func (w *planning) gateway() {
 	if !routes {
 		return
 	}
-	compiled := w.v.Routes()
+	compiled, withLabels := w.v.Routes(), needsLabels(w.v, g)
 	for _, s := range w.v.Services() {
 		if compiled[s.ID] != nil && route.Relevant(s.Spec.Labels) {
-			w.route(set, s, compiled[s.ID], ingress)
+			w.route(set, s, compiled[s.ID], ingress, withLabels)
 		}
 	}
 	for _, s := range store.Secrets.List(w.v) {
@@ -60,7 +61,7 @@ func (w *planning) gateway() {
 }
 
 // route adds a service with its serving tasks. ingress may be nil.
-func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Service, ingress *cluster.Network) {
+func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Service, ingress *cluster.Network, withLabels bool) {
 	var backends []nodeapi.Backend
 	var lost []string
 	var ids strings.Builder
@@ -68,7 +69,7 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 		node := w.v.Node(t.NodeID)
 		switch {
 		case ingress == nil || !t.AddrIn(ingress.ID).IsValid():
-		case t.MayBeAlive() && isLost(node):
+		case t.MayBeAlive() && (node == nil || node.Lost()):
 			lost = append(lost, t.ID)
 			ids.WriteString("!" + t.ID)
 		case node != nil && w.serves(t, node):
@@ -76,23 +77,21 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 			ids.WriteString(t.ID)
 		}
 	}
+	ids.WriteString(strconv.FormatBool(withLabels))
+
 	interrupted := len(backends) == 0 && s.Updating()
 	put(set, key{nodeapi.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled, interrupted}, w.body(func() any {
 		o := s.Options()
 		r := &nodeapi.Route{
-			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(), Port: cluster.DefaultHTTPPort(s.Spec),
+			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(),
 			Backends: backends, Lost: lost, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0, Interrupted: interrupted,
 		}
-		if !compiled.Restricted { // a gateway of 1.0.0, which reads the labels, may still run after an upgrade
-			r.Labels = route.GatewayLabels(s.Spec.Labels)
+		if withLabels {
+			addLabels(r, s, compiled)
 		}
 		return r
 	}))
 }
-
-// isLost reports whether a node is down without having announced it. One that shuts down or leaves still answers its
-// open requests.
-func isLost(n *cluster.Node) bool { return n == nil || n.Down() && !n.Halted() && !n.Left() }
 
 // withGatewayGrace returns the template of a task. A gateway that stops while its successor serves gets the time to
 // finish its requests, whatever its stop grace period is.

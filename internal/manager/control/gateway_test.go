@@ -49,38 +49,34 @@ func swarmWithGateway(t *testing.T) *swarmOf {
 }
 
 func TestRulesForHostNamesAndScaling(t *testing.T) {
-	now, old := swarmWithGateway(t).store.View(), swarmWithObjects(t, store.FormatSecond).store.View()
+	now := swarmWithGateway(t).store.View()
 	named := withLabels("skep.http.host", "a.example.com")
 	job := func(s *swarm.ServiceSpec) { s.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }
 	tcp := withPorts(swarm.PortConfig{TargetPort: 80, PublishedPort: 9000})
 	for _, c := range []struct {
 		rule  string
-		v     store.View
 		edits []edit
 		want  string // "": it is accepted
 	}{
-		{"host names", now, []edit{named}, ""},
-		{"host names", old, []edit{named}, "newer skep"},
-		{"host names", now, []edit{withLabels("skep.http.host", "example.com")}, ""},
-		{"host names", now, []edit{withLabels("skep.http.host", "Example.com/shop/")}, "example.com/shop is already in use by service 'shop'"},
-		{"host names", now, []edit{withLabels("skep.http.rate", "80")}, "skep.http.rate has no effect without skep.http.host"},
-		{"host names", now, []edit{named, job}, "a job cannot have a host name"},
-		{"host names", now, []edit{named, inNetworks(swarm.NetworkAttachmentConfig{Target: "host"})}, "cannot reach tasks in the network host"},
-		{"host names", now, []edit{withPorts(swarm.PortConfig{Protocol: "udp", TargetPort: 1, PublishedPort: 443, PublishMode: "host"})}, "port 443/udp is already in use by the gateway"},
-		{"gateway", now, []edit{asGateway(81)}, ""},
-		{"gateway", old, []edit{asGateway(81)}, "newer skep"},
-		{"gateway", now, []edit{asGateway(443)}, "two different ports"},
-		{"gateway", now, []edit{asGateway(8000)}, "port 8000/tcp is published by service 'shop'"},
-		{"gateway", now, []edit{asGateway(81), withLabels()}, "are for the service that `skep gateway enable` creates"},
-		{"gateway", now, []edit{withLabels("skep.gateway", "true")}, "are for the service that `skep gateway enable` creates"},
-		{"scaling", now, []edit{withLabels("skep.scale", "0..1"), tcp}, ""},
-		{"scaling", old, []edit{withLabels("skep.scale", "0..1"), tcp}, "newer skep"},
-		{"scaling", now, []edit{withLabels("skep.scale", "0..1")}, "nothing could start the service"},
-		{"scaling", now, []edit{withLabels("skep.scale", "0..2"), tcp}, "needs a target"},
-		{"scaling", now, []edit{withLabels("skep.scale", "1..2", "skep.scale.requests", "5"), tcp}, "has no host name"},
-		{"scaling", now, []edit{withLabels("skep.scale.idle", "1m")}, "has no effect without skep.scale=0..N"},
+		{"host names", []edit{named}, ""},
+		{"host names", []edit{withLabels("skep.http.host", "example.com")}, ""},
+		{"host names", []edit{withLabels("skep.http.host", "Example.com/shop/")}, "example.com/shop is already in use by service 'shop'"},
+		{"host names", []edit{withLabels("skep.http.rate", "80")}, "skep.http.rate has no effect without skep.http.host"},
+		{"host names", []edit{named, job}, "a job cannot have a host name"},
+		{"host names", []edit{named, inNetworks(swarm.NetworkAttachmentConfig{Target: "host"})}, "cannot reach tasks in the network host"},
+		{"host names", []edit{withPorts(swarm.PortConfig{Protocol: "udp", TargetPort: 1, PublishedPort: 443, PublishMode: "host"})}, "port 443/udp is already in use by the gateway"},
+		{"gateway", []edit{asGateway(81)}, ""},
+		{"gateway", []edit{asGateway(443)}, "two different ports"},
+		{"gateway", []edit{asGateway(8000)}, "port 8000/tcp is published by service 'shop'"},
+		{"gateway", []edit{asGateway(81), withLabels()}, "are for the service that `skep gateway enable` creates"},
+		{"gateway", []edit{withLabels("skep.gateway", "true")}, "are for the service that `skep gateway enable` creates"},
+		{"scaling", []edit{withLabels("skep.scale", "0..1"), tcp}, ""},
+		{"scaling", []edit{withLabels("skep.scale", "0..1")}, "nothing could start the service"},
+		{"scaling", []edit{withLabels("skep.scale", "0..2"), tcp}, "needs a target"},
+		{"scaling", []edit{withLabels("skep.scale", "1..2", "skep.scale.requests", "5"), tcp}, "has no host name"},
+		{"scaling", []edit{withLabels("skep.scale.idle", "1m")}, "has no effect without skep.scale=0..N"},
 	} {
-		got := broken(t, c.v, c.rule, nil, func(s *swarm.ServiceSpec) { *s = *editedSpec(c.edits...) })
+		got := broken(t, now, c.rule, nil, func(s *swarm.ServiceSpec) { *s = *editedSpec(c.edits...) })
 		if (len(got) == 0) != (c.want == "") || len(got) > 0 && !strings.Contains(got[0], c.want) {
 			t.Errorf("%s, %v: got %q, want %q", c.rule, editedSpec(c.edits...).Labels, got, c.want)
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -37,8 +36,6 @@ func (d *draft) checkRoutes() {
 		d.add(invalid("a job cannot have a host name (%s): its tasks end", labels.HTTPHost))
 	case d.v.WithoutInterfaces(d.spec):
 		d.add(invalid("the gateway cannot reach tasks in the network host or none (%s)", labels.HTTPHost))
-	case d.v.Format() < store.FormatThird:
-		d.add(errs.Unavailablef("host names need a newer skep on every manager"))
 	}
 	d.checkClaims()
 }
@@ -169,20 +166,9 @@ func (d *draft) checkGateway() {
 	}
 	settings, err := cluster.GatewaySettingsIn(&d.spec.TaskTemplate)
 	d.add(err)
-	if d.self != nil {
-		if old, _ := cluster.GatewaySettingsIn(&d.self.Spec.TaskTemplate); settings.Format < old.Format {
-			d.add(invalid("these settings of the gateway lack those of a newer skep, and could serve what is hidden now: " +
-				"use `skep gateway enable` of the managers' version"))
-		}
-	}
-	if d.v.Format() < store.FormatThird {
-		d.add(errs.Unavailablef("the gateway needs a newer skep on every manager"))
-	}
 	checkEntry(d, settings)
 	checkDashboardFree(d, settings)
-	if settings.Dashboard != "" && d.v.Format() < store.FormatSeventh {
-		d.add(errs.Unavailablef("--dashboard-name needs a newer skep on every manager"))
-	} else if c := d.v.Cluster(); c != nil {
+	if c := d.v.Cluster(); c != nil {
 		d.add(c.Remote.CheckDashboardName(settings.Dashboard))
 	}
 	for _, s := range d.v.Services() {
@@ -223,15 +209,9 @@ func checkDashboardFree(d *draft, settings cluster.GatewaySettings) {
 	}
 }
 
-// checkEntry checks the gateway's records and floating addresses against the nodes.
+// checkEntry checks the gateway's floating addresses against the nodes.
 func checkEntry(d *draft, s cluster.GatewaySettings) {
-	if (s.HasEntry() || s.DNS.RecordsOnly) && d.v.Format() < store.FormatSeventh {
-		d.add(errs.Unavailablef("--records and --float need a newer skep on every manager"))
-	}
 	for _, n := range d.v.Nodes() {
-		if s.Directory == "" && s.DNS.RecordsOnly && !n.Down() && n.Description != nil && n.SupportedFormat < store.FormatSeventh {
-			d.addConflict(precondition("--dns with --no-acme needs a newer skep on node %s", n.Hostname()))
-		}
 		for _, f := range s.Floats {
 			if f.Addr() == n.DataAddr || f.Addr().String() == n.Status.Addr {
 				d.addConflict(invalid("--float: %s is the address of node %s: choose one that no host has", f.Addr(), n.Hostname()))

@@ -19,7 +19,7 @@ func Warnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	problems := dashboardProblems(spec, sync.OnceValue(func() []string { return DashboardNames(v) }))
 	if v.Gateway() != nil {
 		routing := cmp.Or(v.RoutesOf(spec), &route.Service{})
-		problems = slices.Concat(routing.Problems, specProblems(spec), problems, routing.Unsafe)
+		problems = slices.Concat(routing.Problems, specProblems(spec), problems)
 		seals := v.Seals()
 		delete(seals, spec.Labels[cluster.LabelStack])
 		if p, admitted := store.RangeOfTasks(v, routing); admitted && len(seals) > 0 {

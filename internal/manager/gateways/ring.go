@@ -111,29 +111,20 @@ func peersOf(v store.View, node string) (peers []*cluster.Node) {
 	return peers
 }
 
-// supportsAllChecks reports whether a node makes checks other than feed.CheckPort. n may be nil.
-func supportsAllChecks(v store.View, n *cluster.Node) bool {
-	return n != nil && min(n.SupportedFormat, v.Format()) >= store.FormatEighth
-}
-
 // checksOf returns the checks of the addresses of a node's peers, and of its own links.
 func checksOf(v store.View, node string) (checks []check) {
-	if v.Gateway() == nil {
+	own := v.Node(node)
+	if v.Gateway() == nil || own == nil {
 		return nil
 	}
-	settings, own := store.GatewaySettings(v), v.Node(node)
+
+	settings := store.GatewaySettings(v)
 	// The Task of a check is the id of the gateway's task or, for a link or a floating address, that of the node.
 	add := func(n *cluster.Node, id string, kind feed.CheckKind, addr netip.Addr, port uint16) {
-		if kind == feed.CheckPort || supportsAllChecks(v, own) {
-			checks = append(checks, check{feed.Check{Task: id, Addr: netip.AddrPortFrom(addr, port), Kind: kind}, n.ID})
-		}
+		checks = append(checks, check{feed.Check{Task: id, Addr: netip.AddrPortFrom(addr, port), Kind: kind}, n.ID})
 	}
-	floatKind := feed.CheckPort
-	if supportsAllChecks(v, own) {
-		floatKind = feed.CheckPublished
-		for _, addr := range append(publishedAddrs(v, own), floatsOf(own, settings)...) {
-			add(own, own.ID, feed.CheckLink, addr, 0 /* no port */)
-		}
+	for _, addr := range append(publishedAddrs(v, own), floatsOf(own, settings)...) {
+		add(own, own.ID, feed.CheckLink, addr, 0 /* no port */)
 	}
 	for _, n := range peersOf(v, node) {
 		task := servingGateway(v, v.Gateway(), n).ID
@@ -146,7 +137,7 @@ func checksOf(v store.View, node string) (checks []check) {
 			}
 		}
 		for _, addr := range floatsOf(n, settings) {
-			add(n, n.ID, floatKind, addr, settings.HTTPSPort)
+			add(n, n.ID, feed.CheckPublished, addr, settings.HTTPSPort)
 		}
 	}
 	return checks
@@ -187,7 +178,7 @@ func (a *API) Reached(v store.View, holder string, addr netip.Addr) bool {
 		}
 	}
 	return g == nil || !slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool {
-		return n.SupportedFormat >= store.FormatSeventh && servingGateway(v, g, n) != nil && slices.ContainsFunc(checksOf(v, n.ID), succeeds)
+		return servingGateway(v, g, n) != nil && slices.ContainsFunc(checksOf(v, n.ID), succeeds)
 	})
 }
 

@@ -106,7 +106,7 @@ func newPublicSwarm(t *testing.T, nodes int) *publicSwarm {
 	s := &publicSwarm{state: &state{Store: a.calls.Store, t: t, index: v.Index()}}
 	for i, n := range v.Nodes() {
 		next := *n
-		next.SupportedFormat, next.PublicAddrs = store.Format, []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})}
+		next.PublicAddrs = []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})}
 		s.apply(store.Nodes.Update(&next))
 	}
 	s.elect()

@@ -35,8 +35,8 @@ func (a *API) status(ctx context.Context, r statusReq) (skepapi.GatewayStatus, e
 	defer cancel()
 	v, now := a.calls.Store.View(), time.Now()
 	isolated := a.isolatedGateways(v, now)
-	out := skepapi.GatewayStatus{Nodes: []skepapi.GatewayNode{}, Services: []skepapi.RoutedService{}, CountsRequests: true}
-	out.CanServeDashboard = store.CanServeDashboard(v)
+	out := skepapi.GatewayStatus{Nodes: []skepapi.GatewayNode{}, Services: []skepapi.RoutedService{}}
+	out.CountsRequests, out.CanServeDashboard = true, true
 	if g := v.Gateway(); g != nil {
 		out.Enabled = true
 		out.Settings, _ = cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
@@ -87,8 +87,8 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) skepapi.Gatewa
 	case !cluster.MatchAll(constraints, n):
 		out.Message = "the node does not meet the constraints"
 		return out
-	case n.SupportedFormat < store.FormatThird && n.Description != nil:
-		out.Message = "the node runs an older skep"
+	case n.TooOld():
+		out.Message = "the node runs a release before 1.3: upgrade it"
 		return out
 	}
 	out.State = skepapi.GatewayStarting
@@ -109,7 +109,7 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) skepapi.Gatewa
 
 func routedService(v store.View, s *cluster.Service, routing *route.Service, own []ownCertificate) skepapi.RoutedService {
 	out := skepapi.RoutedService{
-		ID: s.ID, Name: s.Spec.Name, URLs: []skepapi.RoutedURL{}, Unsafe: routing.Unsafe, Unattached: Unattached(v, s, v.Ingress()),
+		ID: s.ID, Name: s.Spec.Name, URLs: []skepapi.RoutedURL{}, Unattached: Unattached(v, s, v.Ingress()),
 		Idle: cluster.IdleTime(s.Options()) > 0 && scaledToZero(s.Spec), Serving: len(backends(v, s)),
 	}
 	for _, url := range routing.URLs() {

@@ -43,8 +43,7 @@ func gatewayMayRead(key string) bool {
 	return key == certstatus.RootKey || !strings.HasPrefix(key, certstatus.RootPrefix)
 }
 
-// rootDenied returns the error for a file of the local CA's root. It must not be "not found", after which a gateway
-// of 1.0.0 would try to create a root. With this error it waits, and then finds the leader's certificate.
+// rootDenied returns the error for a file of the local CA's root.
 func rootDenied(key string) error {
 	return errs.Deniedf("file %.255q belongs to the managers, which issue the certificates of the local CA", key)
 }

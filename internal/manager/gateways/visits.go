@@ -78,7 +78,7 @@ func visitOf(v store.View, service, location string, n *cluster.Node, reached []
 // assign returns the visits that a node should make now, for the sites that have waited longest. They go to the gateways of
 // its peers or, without peers, to its own; reached has the published addresses that the node can connect to.
 func (x *visits) assign(v store.View, node string, reached []cluster.NodeAddr, now time.Time) (checks []feed.Check) {
-	if !supportsAllChecks(v, v.Node(node)) || v.Gateway() == nil {
+	if v.Node(node) == nil || v.Gateway() == nil {
 		return nil
 	}
 	x.mu.Lock()

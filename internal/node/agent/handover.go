@@ -127,9 +127,7 @@ func (u volumeUser) precedes(next volumeUser) bool {
 	case old.ServiceID == t.ServiceID:
 		return stops && old.Slot == t.Slot && !t.StartsFirst
 	}
-	// A task of another service counts if that service was removed. Managers of 1.0.0 do not set ServiceRemoved, so a
-	// stopping task of a service with the same name counts too.
-	return old.ServiceRemoved || stops && old.ServiceName == t.ServiceName
+	return old.ServiceRemoved
 }
 
 // sharedWith returns storage that both tasks have and u can write, or "". Bind mounts count only for services of

@@ -42,22 +42,21 @@ func TestATaskWaitsForTheVolumeOfAStoppingOne(t *testing.T) {
 		old, next []change
 		shared    string // "" if the next task starts at once
 	}{
-		"update":                       {nil, nil, "volume data"},
-		"still in load balancers":      {[]change{balanced}, nil, "volume data"},
-		"removed service":              {[]change{removed}, []change{other}, "volume data"},
-		"just removed":                 {[]change{removed, wanted}, []change{other, startsFirst}, "volume data"},
-		"deployed again, older leader": {nil, []change{again, slot2}, "volume data"},
-		"template":                     {[]change{bySlot}, []change{bySlot}, "volume data1"},
-		"one writes":                   {nil, []change{readOnly}, "volume data"},
-		"bind mount":                   {[]change{bind, removed}, []change{bind, again}, "/srv"},
-		"start-first":                  {nil, []change{startsFirst}, ""},
-		"another replica":              {nil, []change{slot2}, ""},
-		"a service that shares it":     {nil, []change{other}, ""},
-		"another volume":               {[]change{bySlot, removed}, []change{bySlot, slot2, again}, ""},
-		"the old one only reads":       {[]change{readOnly}, nil, ""},
-		"both read":                    {[]change{readOnly}, []change{readOnly}, ""},
-		"unnamed":                      {[]change{unnamed}, []change{unnamed}, ""},
-		"bind mount of another":        {[]change{bind, removed}, []change{bind, other}, ""},
+		"update":                   {nil, nil, "volume data"},
+		"still in load balancers":  {[]change{balanced}, nil, "volume data"},
+		"removed service":          {[]change{removed}, []change{other}, "volume data"},
+		"just removed":             {[]change{removed, wanted}, []change{other, startsFirst}, "volume data"},
+		"template":                 {[]change{bySlot}, []change{bySlot}, "volume data1"},
+		"one writes":               {nil, []change{readOnly}, "volume data"},
+		"bind mount":               {[]change{bind, removed}, []change{bind, again}, "/srv"},
+		"start-first":              {nil, []change{startsFirst}, ""},
+		"another replica":          {nil, []change{slot2}, ""},
+		"a service that shares it": {nil, []change{other}, ""},
+		"another volume":           {[]change{bySlot, removed}, []change{bySlot, slot2, again}, ""},
+		"the old one only reads":   {[]change{readOnly}, nil, ""},
+		"both read":                {[]change{readOnly}, []change{readOnly}, ""},
+		"unnamed":                  {[]change{unnamed}, []change{unnamed}, ""},
+		"bind mount of another":    {[]change{bind, removed}, []change{bind, other}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *node) {

@@ -144,7 +144,7 @@ func listenIn(name string) (net.Listener, error) {
 	if err := os.MkdirAll(name, 0o700); err != nil {
 		return nil, err
 	}
-	// Daemons before 1.2 could create it with the mode 0600, which keeps out a container without capabilities.
+	// An existing directory may have the mode 0600, which keeps out a container without capabilities.
 	if err := os.Chmod(name, 0o700); err != nil {
 		return nil, err
 	}

@@ -12,17 +12,6 @@ import (
 // stackLabel is the label by which a service belongs to a stack.
 const stackLabel = "com.docker.stack.namespace"
 
-// GatewayLabels returns the Labels of a service, and those that decide which middlewares it finds.
-func GatewayLabels(all map[string]string) map[string]string {
-	subset := Labels(all)
-	for _, name := range []string{labels.Middlewares, stackLabel} {
-		if value, has := all[name]; has {
-			subset[name] = value
-		}
-	}
-	return subset
-}
-
 // Catalog has the services that define a middleware, by its name, the oldest first.
 type Catalog map[string][]*Config
 

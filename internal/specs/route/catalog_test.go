@@ -15,7 +15,7 @@ func TestWhichDefinitionARouterGets(t *testing.T) {
 		chain, member = "m.m.chain.middlewares=n ", "m.n.addprefix.prefix=/1 "
 	)
 	parse := func(text string) *Config {
-		return Parse("web", GatewayLabels(parseLines(strings.Join(strings.Fields(text+" m.other.compress=true"), "\n"))))
+		return Parse("web", parseLines(strings.Join(strings.Fields(text+" m.other.compress=true"), "\n")))
 	}
 	for _, c := range []struct {
 		name, user string

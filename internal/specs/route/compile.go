@@ -34,10 +34,8 @@ type Service struct {
 	// Local are the host names for which one of its routers asks the local CA. They get a certificate from it also if
 	// another router prefers ACME, which is served until that one is issued.
 	Local []string
-	// Problems say what is not served as the labels ask, and Unsafe what is served only because skep 1.0.0 did.
-	Problems, Unsafe []string
-	// Restricted means that a gateway of 1.0.0 would serve the labels with less protection.
-	Restricted bool
+	// Problems say what is not served as the labels ask.
+	Problems []string
 }
 
 // Route is a Router on the ports of the gateway.
@@ -133,12 +131,10 @@ func (c *compilation) add(s Source) {
 	u := &unit{Source: s, out: &Service{}}
 	c.units = append(c.units, u)
 	config := s.Config
-	hiddenReason, unsafeReason := c.settings.visibility(config)
+	hiddenReason := c.settings.whyHidden(config)
 	hasTraefikRouters := slices.ContainsFunc(config.Routers, func(r Router) bool { return r.Claim.Host == "" })
 	if u.hidden = hiddenReason != ""; u.hidden && hasTraefikRouters {
 		u.problem("its routers are not served, because %s", hiddenReason)
-	} else if unsafeReason != "" && hasTraefikRouters {
-		u.out.Unsafe = append(u.out.Unsafe, unsafeReason)
 	}
 	// If all routers of the service are hidden, the problem above is the only one that matters.
 	if !u.hidden || !hasTraefikRouters || len(config.options.HTTPHost) > 0 {
@@ -149,11 +145,7 @@ func (c *compilation) add(s Source) {
 	if s.Unreachable && !s.Gateway && Wanted(config.labels) {
 		u.problem("the gateway does not reach tasks in the network host or none")
 	}
-	// A gateway of 1.0.0 would serve hidden routers, and skip the middlewares of ports and the login.
-	u.out.Restricted = u.hidden && hasTraefikRouters || len(c.settings.Plain.Middlewares)+len(c.settings.Secure.Middlewares) > 0
 	for _, m := range config.Limits {
-		_, login := m.(*Login)
-		u.out.Restricted = u.out.Restricted || login
 		u.out.Limits = append(u.out.Limits, m)
 	}
 	if !u.hidden || config.Sharing.Shared {
@@ -195,7 +187,6 @@ func (c *compilation) compileRouter(u *unit, r Router) {
 	add := func(route Route, port Port) {
 		portMiddlewares, ok := c.resolve(u, c.gateway, port.Middlewares)
 		route.Middlewares, route.Refuse = slices.Concat(portMiddlewares, routerMiddlewares), route.Refuse || !ok
-		route.Middlewares = c.keepPlain(u, route)
 		u.out.Routes = append(u.out.Routes, route)
 	}
 	plain, secure := c.settings.Plain, c.settings.Secure

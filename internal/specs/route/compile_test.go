@@ -2,7 +2,6 @@ package route
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -25,7 +24,7 @@ func check(t *testing.T, all []expectation) {
 	t.Helper()
 	for _, c := range all {
 		s := compile(t, c.settings, c.services...)
-		said := strings.Join(slices.Concat(s.Problems, s.Unsafe), "\n")
+		said := strings.Join(s.Problems, "\n")
 		if got := summary(s); got != c.routes || !strings.Contains(said, c.says) || c.says == "" && said != "" {
 			t.Errorf("%s: routes %q, want %q; it says %q, want %q", c.name, got, c.routes, said, c.says)
 		}
@@ -50,12 +49,10 @@ func TestOnlyEnabledServicesAreServed(t *testing.T) {
 		{"another constraint", onlyPublic, []string{inner}, "", "may be meant for an inner proxy"},
 		{"no constraint", onlyPublic, []string{enabled + unmarked}, "", "only services with the label traefik.constraint-label=public"},
 		{"any constraint", with(func(s *Settings) { s.Constraints = []string{AnyConstraint} }), []string{inner}, served, ""},
-		{"upgraded, without traefik.enable", Settings{}, []string{unmarked}, served, "without traefik.enable=true"},
-		{"upgraded, with a constraint", Settings{}, []string{inner}, served, "is served on every node, although"},
 		{"a hidden definition", Defaults(), []string{"m.m.compress=true", site + "r.a.middlewares=m"}, "a:refuses", "that defines it is served"},
 	})
 	s := compile(t, Defaults(), inner+"\nskep.http.host=b.test")
-	if !s.Restricted || len(s.Routes) != 2 || !s.Routes[1].OnlyClaimed || s.Certificates["a.test"] != "" {
+	if len(s.Routes) != 2 || !s.Routes[1].OnlyClaimed || s.Certificates["a.test"] != "" {
 		t.Errorf("the hidden router of a service with a claim: %+v", s)
 	}
 }
@@ -70,8 +67,8 @@ func TestRoutersThatSayNothingAboutTLS(t *testing.T) {
 		{"only HTTP, which redirects", mode(HTTPSAlways), []string{site + "r.a.entrypoints=web"}, "", "redirects all HTTP"},
 		{"optional", mode(HTTPSOptional), []string{site}, "a:both:acme:80", ""},
 		{"explicit", mode(HTTPSExplicit), []string{site}, "a:80::80", ""},
-		{"upgraded", Settings{}, []string{site}, "a:both::80", "is served without TLS"},
-		{"upgraded, with skep.http.tls", Settings{}, []string{site + "skep.http.tls=acme"}, "a:redirect:acme:80", ""},
+		{"unset", Settings{}, []string{site}, "a:both::80", ""},
+		{"unset, with skep.http.tls", Settings{}, []string{site + "skep.http.tls=acme"}, "a:redirect:acme:80", ""},
 		{"skep.http.tls=off", Defaults(), []string{site + "skep.http.tls=off"}, "a:80::80", ""},
 		{"no CA", with(func(s *Settings) { s.CA.None = true }), []string{site}, "a:redirect:local:80", ""},
 		{"a private name", with(func(s *Settings) { s.CA.Public = true }), []string{site}, "a:redirect:local:80", ""},
@@ -116,8 +113,8 @@ func TestMiddlewaresOfTheGateway(t *testing.T) {
 			got = append(got, m.(*AddPrefix).Prefix)
 		}
 	}
-	if strings.Join(got, " ") != "true /gateway /own false /own" || !s.Restricted {
-		t.Errorf("routes %v, restricted: %v", got, s.Restricted)
+	if strings.Join(got, " ") != "true /gateway /own false /own" {
+		t.Errorf("routes %v", got)
 	}
 }
 

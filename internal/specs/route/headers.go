@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -133,19 +132,4 @@ func parseHeaderValues(s *section) *Headers {
 func settable(name string) bool {
 	_, err := token(name)
 	return err == nil && name != "content-length" && name != "transfer-encoding"
-}
-
-// keepPlain returns the middlewares of a route, without SSLRedirect if the route is served on HTTP and no admin has set
-// Settings.HTTPS yet. skep 1.0.0 ignored SSLRedirect, and a site that it served on HTTP may have no certificate.
-func (c *compilation) keepPlain(u *unit, route Route) []Middleware {
-	redirects := func(m Middleware) bool {
-		_, is := m.(*SSLRedirect)
-		return is
-	}
-	if c.settings.HTTPS != "" || !route.HTTP || route.ToHTTPS || !slices.ContainsFunc(route.Middlewares, redirects) {
-		return route.Middlewares
-	}
-	u.out.Unsafe = append(u.out.Unsafe, fmt.Sprintf("router %s is served without TLS in spite of headers.sslredirect: "+
-		"use the middleware redirectscheme, or choose with `skep gateway update --https preferred|explicit`", route.Name))
-	return slices.DeleteFunc(slices.Clone(route.Middlewares), redirects)
 }

@@ -170,7 +170,7 @@ func parseKind(kind string, s *section) Middleware {
 			return &RateLimit{float64(average) / period.Seconds(), int(max(burst, 1)), by}
 		}
 	case "inflightreq":
-		s.effect = ignored // skep 1.0.0 ignored invalid labels of this kind, and its sites must stay served
+		s.effect = ignored // the limit protects no content, so an invalid one does not take the site down
 		if amount, by := s.number("amount", 0, 1, math.MaxInt32), parseCriterion(s, Criterion{Host: true}); amount > 0 {
 			return &InFlightLimit{int(amount), by}
 		}

@@ -21,17 +21,6 @@ func TestOptionsAreRefusedByName(t *testing.T) {
 	})
 }
 
-func TestSSLRedirectWaitsForTheSettingsOfAnUpgradedGateway(t *testing.T) {
-	const text = site + "r.a.entrypoints=web\nr.a.middlewares=m\nm.m.headers.sslredirect=true"
-	for _, settings := range []Settings{{}, Defaults()} {
-		s, upgraded := compile(t, settings, text), settings.HTTPS == ""
-		redirects := slices.ContainsFunc(s.Routes[0].Middlewares, func(m Middleware) bool { return kindOf(m) == "SSLRedirect" })
-		if redirects == upgraded || (len(s.Unsafe) > 0) != upgraded {
-			t.Errorf("%+v: redirects: %v, unsafe: %q", settings, redirects, s.Unsafe)
-		}
-	}
-}
-
 func TestHealthCheckIsRunAsWrittenOrNotAtAll(t *testing.T) {
 	const prefix = "\ns.s.loadbalancer.healthcheck."
 	parse := func(option string) *Config {

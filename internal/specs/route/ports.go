@@ -2,7 +2,6 @@ package route
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -58,10 +57,6 @@ func (c *compilation) chooseForBoth(u *unit, r Router, middlewares []Middleware,
 	// Even in the mode explicit the router is on HTTPS if its service has skep.http.host: such a host may be served on
 	// HTTPS, and the router may protect one of its paths.
 	route.HTTPS = mode != HTTPSExplicit || len(u.Config.options.HTTPHost) > 0
-	if mode == "" && !slices.ContainsFunc(middlewares, redirectsAll) {
-		u.out.Unsafe = append(u.out.Unsafe, fmt.Sprintf("router %s is served without TLS, because it does not say otherwise: "+
-			"choose with `skep gateway update --https preferred|explicit`", r.Name))
-	}
 }
 
 func sameRule(a, b Router) bool { return a.Claim == b.Claim && a.Rule.String() == b.Rule.String() }

@@ -39,7 +39,7 @@ func compile(t *testing.T, settings Settings, services ...string) *Service {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Problems, s.Unsafe, s.Restricted = compiled.Problems, compiled.Unsafe, compiled.Restricted
+	s.Problems = compiled.Problems
 	return s
 }
 

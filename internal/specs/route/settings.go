@@ -10,15 +10,15 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// Settings hold what the static configuration of Traefik holds. Zero values are the behaviour of skep 1.0.0, for which
-// Compile reports Service.Unsafe.
+// Settings hold what the static configuration of Traefik holds.
 type Settings struct {
-	// Expose is ExposeEnabled or ExposeAll.
+	// Expose is ExposeEnabled or ExposeAll. If it is empty, all services are exposed.
 	Expose string `json:",omitempty"`
 	// Constraints are labels KEY=VALUE, of which a service needs one, or AnyConstraint. If there are none, a service
 	// is served unless it has the label traefik.constraint-label.
 	Constraints []string `json:",omitempty"`
-	// HTTPS is HTTPSAlways, HTTPSPreferred, HTTPSOptional or HTTPSExplicit.
+	// HTTPS is HTTPSAlways, HTTPSPreferred, HTTPSOptional or HTTPSExplicit. If it is empty, a router without a label for
+	// TLS is served on both ports, and gets a certificate only if it names its entry points.
 	HTTPS string `json:",omitempty"`
 	// Issuer is labels.TLSACME or labels.TLSLocal, for routers on HTTPS that have no label for TLS. If it is empty, ACME
 	// is used for the names that the CA can certify.
@@ -132,10 +132,10 @@ func oneOf(what, value string, words ...string) error {
 	return nil
 }
 
-// visibility returns why the labels traefik.… of a service are not served, or else why serving them is unsafe.
-func (s *Settings) visibility(c *Config) (hidden, unsafe string) {
+// whyHidden returns why the labels traefik.… of a service are not served, or "".
+func (s *Settings) whyHidden(c *Config) string {
 	if c.gateway {
-		return "", ""
+		return ""
 	}
 	value, constrained := c.labels[constraintLabel]
 	matches := slices.ContainsFunc(s.Constraints, func(constraint string) bool {
@@ -148,22 +148,16 @@ func (s *Settings) visibility(c *Config) (hidden, unsafe string) {
 	command := fmt.Sprintf("`skep gateway update --serve-label %s`", strings.Join(append(slices.Clip(s.Constraints), constraintLabel+"="+value), ","))
 	switch {
 	case matches:
-	// With neither Expose nor Constraints, the settings are those of skep 1.0.0, and the service is only reported as unsafe.
-	case constrained && (s.Expose != "" || len(s.Constraints) > 0):
-		return fmt.Sprintf("it has %s=%s, which may be meant for an inner proxy: if it is for the public, run %s", constraintLabel, value, command), ""
-	case len(s.Constraints) > 0:
-		return fmt.Sprintf("the gateway serves only services with the label %s: add it", strings.Join(s.Constraints, " or ")), ""
 	case constrained:
-		unsafe = fmt.Sprintf("it is served on every node, although %s=%s may be meant for an inner proxy: "+
-			"name the public value with `skep gateway update --serve-label %[1]s=VALUE`", constraintLabel, value)
+		return fmt.Sprintf("it has %s=%s, which may be meant for an inner proxy: if it is for the public, run %s", constraintLabel, value, command)
+	case len(s.Constraints) > 0:
+		return fmt.Sprintf("the gateway serves only services with the label %s: add it", strings.Join(s.Constraints, " or "))
 	}
-	switch {
-	case !enabled && s.Expose == ExposeEnabled:
-		return "it lacks the label traefik.enable=true: add it, or run `skep gateway update --expose all`", ""
-	case !enabled && s.Expose == "" && unsafe == "":
-		unsafe = "it is served on every node without traefik.enable=true: add that label, or choose with `skep gateway update --expose enabled|all`"
+
+	if !enabled && s.Expose == ExposeEnabled {
+		return "it lacks the label traefik.enable=true: add it, or run `skep gateway update --expose all`"
 	}
-	return "", unsafe
+	return ""
 }
 
 // defaultIssuer returns the issuer for a name of a router that has no label for TLS.

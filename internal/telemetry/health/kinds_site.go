@@ -9,7 +9,6 @@ const (
 	Routes             Kind = "service-routes"              // why the gateway cannot serve a route
 	Site               Kind = "site"                        // how many requests fail
 	TaskHangs          Kind = "task-hangs"                  // the task and its node
-	UnsafeRoutes       Kind = "service-routes-unsafe"       // what a new gateway would refuse
 	Certificate        Kind = "service-certificate"         // a host name, and why its order failed
 	CertificateExpires Kind = "service-certificate-expires" // the secrets; the service is the gateway's
 	CertificateExpired Kind = "service-certificate-expired" // a host name, and the date
@@ -53,12 +52,6 @@ var siteRules = []Rule{
 		Title:  "A task of service NAME hangs",
 		When:   "It answers no request, so the gateway uses the other tasks.",
 		Remedy: "Replace it with 'skep service update --force NAME'. With a health check, skep does that itself.",
-		text:   "service %[1]s: %[2]s",
-	},
-	{
-		Kind: UnsafeRoutes, Scope: Service, Check: "services",
-		Title:  "The gateway serves service NAME in an unsafe way",
-		Silent: "An upgraded gateway serves it as before, until its labels or `gateway update` say what is meant.",
 		text:   "service %[1]s: %[2]s",
 	},
 	{

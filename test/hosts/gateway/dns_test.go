@@ -71,7 +71,7 @@ func TestGatewayOrdersByDNS(t *testing.T) {
 		startDNSProvider(t, own, knot, &accepts)+"\n")
 	file("Dockerfile", "FROM busybox\nCOPY set /set\nENTRYPOINT [\"sh\", \"/set\"]\n")
 	f.Do("m1", "image build -q -t localhost/dns:1", dir)
-	f.Do("m1", "gateway enable --dns localhost/dns:1 --dns-secret token")
+	f.Do("m1", "gateway update --dns localhost/dns:1 --dns-secret token")
 	f.Do("m1", "service update -d --no-resolve-image --http-host-add private.a.test web")
 	f.Prints("m1", "gateway status", `the job "present" has failed`, "TOKEN=***", "403")
 	for _, command := range []string{"info", "doctor"} {

@@ -40,7 +40,7 @@ func TestEntryFollowsTheWorkingNodes(t *testing.T) {
 
 	f.Do(m, "gateway enable --records *.a.test --records-ttl 1s --dns rfc2136 --dns-secret tsig --dns-server "+knot+" "+ca.Flags+
 		" --float "+float+" --constraint node.hostname=="+leader)
-	f.Says(float+" on "+leader+"\n", m, "gateway enable --constraint= --float-image localhost/cloud:1 --float-secret token")
+	f.Says(float+" on "+leader+"\n", m, "gateway update --constraint= --float-image localhost/cloud:1 --float-secret token")
 	if wrong := checkRecords(f, knot, "old.a.test", gatewayHosts); wrong != "" {
 		t.Fatal(wrong)
 	}
@@ -80,12 +80,12 @@ func TestEntryFollowsTheWorkingNodes(t *testing.T) {
 	})
 	t.Logf("both certificates were issued after %v, with %d orders in all", time.Since(began), ca.Orders())
 
-	f.Refused(1, "have a problem", m, "gateway enable --float= --records alias.a.test")
+	f.Refused(1, "have a problem", m, "gateway update --float= --records alias.a.test")
 	f.Prints(m, "status", "CNAME")
 	if r := f.Try(m, "gateway status"); r.Exit != 2 {
 		t.Errorf("with a record that cannot be written: %v", r)
 	}
-	f.Do(m, "gateway enable --records a.test --dns localhost/cloud:1 --dns-secret token --dns-resolver "+knot)
+	f.Do(m, "gateway update --records a.test --dns localhost/cloud:1 --dns-secret token --dns-resolver "+knot)
 	if wrong := checkRecords(f, knot, "a.test", rest); wrong != "" {
 		t.Error(wrong)
 	}

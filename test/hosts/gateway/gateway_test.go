@@ -74,7 +74,8 @@ func enableGateway(f *fleet.Fleet, ca *testca.CA) {
 	f.Do("manager1", "service rm traefik")
 
 	f.Says("Service blog_web gets a rolling update", "manager2", "gateway enable --email admin@example.com "+ca.Flags)
-	f.Prints("manager1", "gateway status", "running on 3 of 3 nodes")
+	f.Says("running on 3 of 3 nodes", "manager1", "gateway enable --email admin@example.com "+ca.Flags)
+	f.Refused(1, "skep gateway update", "manager1", "gateway enable --email other@example.com")
 	f.Refused(1, "port 80/tcp is already in use by the gateway", "manager1", "service create -d --name traefik -p 80:80 skep/whoami")
 }
 
@@ -312,7 +313,7 @@ func TestGatewayWithManyNames(t *testing.T) {
 	}
 	t.Logf("%d certificates in %v, with %d orders", n, time.Since(began).Round(time.Second), ca.Orders())
 	began = time.Now()
-	f.Do("manager1", "gateway enable")
+	f.Do("manager1", "gateway update")
 	c := webclient.New(f.IP("manager2"), ca.Issued, false, false)
 	for _, name := range names {
 		if err := webclient.FromTask(webclient.Request(c, http.MethodGet, "https://"+name)); err != nil {

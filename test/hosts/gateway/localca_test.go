@@ -12,69 +12,24 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
-	"github.com/skep-dev/skep/test/hosts/fixtures/releases"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// TestLocalCAStaysOnManagers follows the local CA of a swarm from 1.0.0 through the upgrade of its manager and its
-// worker, to the loss of the worker.
+// TestLocalCAStaysOnManagers follows the local CA of a swarm to the loss of its worker.
 func TestLocalCAStaysOnManagers(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
-	old := releases.Build(t, releases.WithSigningGateways)
-	f, replace := releases.NewFleet(t, old, []string{"manager1", "worker1"})
+	f := fleet.New(t, "manager1", "worker1")
 	f.Swarm([]string{"manager1"}, []string{"worker1"})
-	host := "DOCKER_HOST=unix://" + f.Socket("manager1")
-	if r := f.Exec([]string{host}, old, "gateway", "enable", "--no-acme"); r.Exit != 0 { // the client writes the settings
-		t.Fatalf("%+v", r)
-	}
+	f.Do("manager1", "gateway enable --no-acme")
 	f.Do("manager1", "service create -d --no-resolve-image --name wiki --constraint node.role==manager "+
 		"--http-host wiki.internal --http-tls local skep/whoami")
-	f.Do("manager1", "service create -d --no-resolve-image --name plain --constraint node.role==manager "+
-		"--label traefik.http.routers.a.rule=Host(`plain.internal`) --label traefik.constraint-label=inner skep/whoami")
 	f.Prints("manager1", "gateway ca", "BEGIN CERTIFICATE")
 	root := f.Do("manager1", "gateway ca")
-	first := certificate(f, "worker1", "wiki.internal", root)
-	upgradeNode := func(f *fleet.Fleet, machine string) {
-		socket := gatewaySocket(f, machine)
-		replace(machine)
-		f.Eventually(machine+" has restarted", func() string {
-			if gatewaySocket(f, machine) == socket {
-				return "the socket for the gateway is the same"
-			}
-			_, err := gatewayStorage(f, machine).List(f.T.Context(), "", 0)
-			return fleet.ErrorText(err)
-		})
-	}
 
-	upgradeNode(f, "manager1")
-	gatewayStep(f, "gateways of 1.0.0 get certificates from the same root", func(f *fleet.Fleet) {
-		if !certificate(f, "worker1", "wiki.internal", root).Equal(first) {
-			f.T.Error("wiki.internal has another certificate")
-		}
-		webclient.Served(f, "worker1", "http://plain.internal/", nil, http.StatusOK)
-		f.Prints("manager1", "gateway status", "Gateways of skep 1.0.0 may still run")
-		f.Do("manager1", "service update -d --http-host-add second.internal wiki")
-		certificate(f, "worker1", "second.internal", root)
-		renewLocal(f, "worker1", "wiki.internal", root)
-	})
+	gatewayStep(f, "certificates are renewed from the same root", func(f *fleet.Fleet) { renewLocal(f, "worker1", "wiki.internal", root) })
 	gatewayStep(f, "a worker cannot read or change the root", func(f *fleet.Fleet) { checkRootIsGuarded(f, "worker1", root) })
-	upgradeNode(f, "worker1")
-	f.Do("manager1", "gateway enable")
-	gatewayStep(f, "new gateways get certificates from the same root", func(f *fleet.Fleet) {
-		f.Do("manager1", "service update -d --http-host-add third.internal wiki")
-		certificate(f, "worker1", "third.internal", root)
-		renewLocal(f, "worker1", "wiki.internal", root)
-		checkRootIsGuarded(f, "worker1", root)
-	})
-	gatewayStep(f, "a site of 1.0.0 is served until the gateway is told otherwise", func(f *fleet.Fleet) {
-		webclient.Served(f, "worker1", "http://plain.internal/", nil, http.StatusOK)
-		f.Prints("manager1", "gateway status", "Service plain: unsafe: it is served on every node", "is served without TLS")
-		f.Prints("manager1", "doctor", "service plain: it is served on every node")
-		f.Says("Service plain: its routers are not served", "manager1", "gateway enable --expose enabled")
-		webclient.Served(f, "worker1", "http://plain.internal/", nil, http.StatusNotFound)
-	})
 	gatewayStep(f, "the root is replaced after the loss of a worker", func(f *fleet.Fleet) {
 		known := certificate(f, "manager1", "wiki.internal", root)
 		f.Skep("machine", "kill", "worker1")
@@ -88,11 +43,6 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 			f.T.Error("the root or the key of wiki.internal is the same")
 		}
 	})
-}
-
-// gatewaySocket returns what identifies the socket of a machine's gateway until its daemon restarts.
-func gatewaySocket(f *fleet.Fleet, machine string) string {
-	return f.Inside(machine, "stat -c '%i %y' /run/skep/gateway/feed.sock || true")
 }
 
 // gatewayStorage returns the storage as the gateway of a machine sees it.

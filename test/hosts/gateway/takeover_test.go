@@ -100,19 +100,19 @@ func TestGatewayTakesOverFromTraefik(t *testing.T) {
 	}
 
 	// All commands go to the manager that does not have Traefik's files.
-	r := f.Try("m2", "gateway enable --dry-run")
+	r := f.Try("m2", "migrate traefik --dry-run")
 	if t.Log(r.Out, r.Err); r.Exit != 0 || !strings.Contains(r.Out, "1 will be imported; new ones are from "+ca.Directory) {
 		t.Fatalf("the preview lacks Traefik's CA or its certificate: %v", r)
 	}
 	f.Refused(1, "run `skep migrate traefik`", "m2", "gateway enable --no-acme")
 	f.Do("m2", "service create -d --no-resolve-image --replicas 0 --name db --network edge_default -l traefik.enable=true "+
 		"-l traefik.tcp.routers.db.entrypoints=tls skep/whoami")
-	f.Refused(1, "would not serve the same", "m2", "gateway enable --take-over")
+	f.Refused(1, "would not serve the same", "m2", "migrate traefik")
 	f.Do("m2", "service rm db")
 	f.Refused(1, "has no gateway", "m2", "gateway status")
 
 	f.Do("m2", "run -d --pull never --name squatter -p 443:80 skep/whoami")
-	f.Refused(1, "The takeover is undone", "m2", "gateway enable --take-over --constraint node.role==manager")
+	f.Refused(1, "The takeover is undone", "m2", "migrate traefik --constraint node.role==manager")
 	servedBy("traefik")
 	f.Do("m2", "rm -f squatter")
 
@@ -129,7 +129,7 @@ func TestGatewayTakesOverFromTraefik(t *testing.T) {
 	// This is the state if the command is killed after it has stopped Traefik.
 	f.Do("m2", "service update -d --constraint-add node.id==waits-for-edge_traefik skep-gateway")
 	f.Refused(1, "was interrupted", "m2", "gateway enable")
-	f.Do("m2", "gateway enable --take-over")
+	f.Do("m2", "migrate traefik")
 	servedBy("skep")
 
 	f.Do("m2", "gateway disable")

@@ -79,7 +79,7 @@ func TestGatewayAnswersAsTraefik(t *testing.T) {
 	}
 	f.Env = append(f.Env, "TRAEFIK_FLAGS="+flags)
 	deploy("proxy")
-	f.Do(m, "gateway enable --https always --default-tls local --https-middlewares stamp@file --trusted-proxies "+self)
+	f.Do(m, "gateway update --https always --default-tls local --https-middlewares stamp@file --trusted-proxies "+self)
 	c.run(f, "balanced", balancedProbes)
 
 	for i, d := range traefikDifferences {

@@ -2,7 +2,6 @@ package gatewaycmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/docker/cli/cli/command"
@@ -13,24 +12,17 @@ import (
 )
 
 // applyDashboard sets s.DashboardPublic, which makes the gateway serve the dashboard. Without the flag, it is turned on
-// only when the dashboard first gets a host name, so that a script from skep 1.2 does not open what a firewall hides.
-func (o *enableOptions) applyDashboard(s *cluster.GatewaySettings, flags *pflag.FlagSet) error {
+// only when the dashboard first gets a host name, so that another change does not open what a firewall hides.
+func (o *enableOptions) applyDashboard(s *cluster.GatewaySettings, flags *pflag.FlagSet) {
 	switch {
 	case flags.Changed("dashboard-public"):
-		if o.DashboardPublic && !o.before.Settings.DashboardPublic && !o.before.CanServeDashboard {
-			return errors.New("--dashboard-public needs a newer skep on every node")
-		}
 		s.DashboardPublic = o.DashboardPublic
 	case s.Dashboard == "":
 		s.DashboardPublic = false
 	case o.before.Settings.Dashboard == "":
 		// Validate refuses a public dashboard with middlewares, since its requests would bypass them.
-		s.DashboardPublic = o.before.CanServeDashboard && !s.HasSecureMiddlewares()
+		s.DashboardPublic = !s.HasSecureMiddlewares()
 	}
-	if s.DashboardPublic {
-		s.Format = max(s.Format, cluster.GatewayDashboardFormat)
-	}
-	return nil
 }
 
 // checkRedirectURI prints the URI that an OpenID provider must allow once the gateway serves the dashboard. If users

@@ -2,6 +2,7 @@ package gatewaycmd
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -25,7 +26,8 @@ import (
 )
 
 const enableHelp = `Start the gateway on every node, and wait until it runs. It also takes all other options
-of "skep gateway update", which changes them later.
+of "skep gateway update", which changes them later. If the gateway is already enabled
+with the given options, nothing changes.
 
 Certificates are ordered from Let's Encrypt, whose terms of service you thereby accept,
 unless --acme-directory or --no-acme says something else.
@@ -50,30 +52,36 @@ type enableOptions struct {
 	domain               string
 	takeover             takeover.Options
 	proxies, constraints []string
-	isUpdate             bool
+	creates, updates     bool                  // whether the command may create a gateway, and change one
 	before               skepapi.GatewayStatus // when the command began
 }
 
-// EnableCommand returns `skep gateway enable`. As in skep 1.1, it also updates a gateway and takes over from Traefik.
-func EnableCommand(docker command.Cli) *cobra.Command {
-	var o enableOptions
+// enableCommand returns `skep gateway enable`.
+func enableCommand(docker command.Cli) *cobra.Command {
+	o := enableOptions{creates: true}
 	cmd := o.command(docker, "enable [OPTIONS]", "Start the gateway on every node", enableHelp)
-	f := cmd.Flags()
-	f.BoolVar(&o.takeover.Wanted, "take-over", false, "")
-	f.StringVar(&o.takeover.Service, "traefik", "", "")
-	f.BoolVar(&o.takeover.DryRun, "dry-run", false, "")
-	showOnly(f, "email", "domain", "acme-directory", "acme-ca-cert", "no-acme", "http-port", "https-port", "trusted-proxies", "constraint")
+	showOnly(cmd.Flags(), "email", "domain", "acme-directory", "acme-ca-cert", "no-acme", "http-port", "https-port", "trusted-proxies", "constraint")
 	return cmd
 }
 
-func updateCommand(docker command.Cli) *cobra.Command {
-	o := enableOptions{isUpdate: true}
+// UpdateCommand returns `skep gateway update`.
+func UpdateCommand(docker command.Cli) *cobra.Command {
+	o := enableOptions{updates: true}
 	return o.command(docker, "update [OPTIONS]", "Change the options of the gateway", updateHelp)
 }
 
+// EnsureCommand returns a command that enables the gateway, or updates it if it is enabled. `skep node add` runs it.
+func EnsureCommand(docker command.Cli) *cobra.Command {
+	o := enableOptions{creates: true, updates: true}
+	return o.command(docker, "enable [OPTIONS]", "Start or update the gateway", enableHelp)
+}
+
+// EnableCommand is EnsureCommand.
+func EnableCommand(docker command.Cli) *cobra.Command { return EnsureCommand(docker) }
+
 // TraefikCommand returns `skep migrate traefik`.
 func TraefikCommand(docker command.Cli) *cobra.Command {
-	o := enableOptions{takeover: takeover.Options{Wanted: true}}
+	o := enableOptions{creates: true, updates: true, takeover: takeover.Options{Wanted: true}}
 	cmd := o.command(docker, "traefik [OPTIONS] [SERVICE]", "Replace a Traefik service with the gateway", traefikHelp)
 	cmd.Args = dockercli.RequiresMaxArgs(1)
 	cmd.PreRun = func(_ *cobra.Command, args []string) { o.takeover.Service = strings.Join(args, "") }
@@ -118,14 +126,13 @@ func (o *enableOptions) enable(ctx context.Context, docker command.Cli, flags *p
 	if err != nil {
 		return err
 	}
-	if o.isUpdate && !before.Enabled {
+	if !o.creates && !before.Enabled {
 		return gatewayclient.ErrDisabled
 	}
 	settings := gatewayclient.Defaults()
 	if before.Enabled {
 		settings = before.Settings
 	}
-	settings.Format = min(max(settings.Format, cluster.GatewayFormat), cluster.GatewayDashboardFormat)
 	o.before, o.entry.ConfirmedRestore = before, before.Entry.RestoredAt
 	o.applyPorts(&settings, flags)
 	t := o.takeoverOptions(docker, flags)
@@ -160,10 +167,7 @@ func (o *enableOptions) enable(ctx context.Context, docker command.Cli, flags *p
 			fmt.Fprintf(docker.Out(), "The records of %s stay as they are, and are no longer updated.\n", name)
 		}
 	}
-	switch {
-	case settings.HasEntry() && !after.Settings.HasEntry():
-		return errors.New("--records and --float need a newer skep on every manager")
-	case len(after.Entry.Problems) > 0:
+	if len(after.Entry.Problems) > 0 {
 		return errors.New("the gateway runs, but its DNS records or floating addresses have a problem; see: skep gateway status")
 	}
 	return nil
@@ -193,16 +197,48 @@ func (o *enableOptions) write(ctx context.Context, docker command.Cli, exists bo
 		if flags.Changed("domain") {
 			gatewayclient.SetDomain(spec, o.domain)
 		}
-		spec.TaskTemplate.ForceUpdate++ // replace the gateways even if no setting has changed
 		change(spec)
 	}
-	if exists {
-		return stack.UpdateService(ctx, docker.Client(), cluster.GatewayService, configure)
+
+	if exists && !o.updates {
+		return checkUnchanged(ctx, docker.Client(), configure)
 	}
+	if exists {
+		return stack.UpdateService(ctx, docker.Client(), cluster.GatewayService, func(spec *swarm.ServiceSpec) {
+			configure(spec)
+			spec.TaskTemplate.ForceUpdate++ // replace the gateways even if no setting has changed
+		})
+	}
+
 	spec := gatewayclient.Spec()
 	configure(&spec)
 	_, err := docker.Client().ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 	return err
+}
+
+// checkUnchanged returns an error if configure would change the gateway's service. A script can thus repeat
+// `gateway enable`, but cannot mistake it for an update.
+func checkUnchanged(ctx context.Context, api client.APIClient, configure func(*swarm.ServiceSpec)) error {
+	found, err := api.ServiceInspect(ctx, cluster.GatewayService, client.ServiceInspectOptions{})
+	if err != nil {
+		return err
+	}
+
+	spec := &found.Service.Spec
+	before := describeOptions(spec)
+	configure(spec)
+	if describeOptions(spec) != before {
+		return errors.New("the gateway is already enabled with other options: change them with `skep gateway update`")
+	}
+	return nil
+}
+
+// describeOptions returns what the flags of the command set in the gateway's spec, as a text to compare.
+func describeOptions(spec *swarm.ServiceSpec) string {
+	settings, _ := cluster.GatewaySettingsIn(&spec.TaskTemplate) // checked when they were written
+	settings.Format = 0
+	encoded, _ := json.Marshal(settings) // all its fields marshal
+	return fmt.Sprintf("%s %q %q", encoded, spec.Labels, cluster.ConstraintsOf(spec))
 }
 
 // applyPorts changes the ports for which flags were given.
@@ -245,9 +281,7 @@ func (o *enableOptions) configure(ctx context.Context, docker command.Cli, s *cl
 		}
 		s.TrustedProxies = append(s.TrustedProxies, network.Masked())
 	}
-	if err := o.applyDashboard(s, flags); err != nil {
-		return err
-	}
+	o.applyDashboard(s, flags)
 	if err := s.Validate(); err != nil {
 		return err
 	}

@@ -60,9 +60,6 @@ func (o *entryOptions) apply(s *cluster.GatewaySettings, flags *pflag.FlagSet) e
 	if flags.Changed("float-secret") || s.FloatImage == "" {
 		s.FloatSecret = o.FloatSecret
 	}
-	if s.HasEntry() {
-		s.Format = max(s.Format, cluster.GatewayEntryFormat)
-	}
 	return nil
 }
 

@@ -49,7 +49,7 @@ func Command(docker command.Cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return disableGateway(cmd.Context(), docker, purge) },
 	}
 	disable.Flags().BoolVar(&purge, "remove-certificates", false, "Also delete the certificates, the ACME account and the local CA")
-	dockerlib.Add(cmd, EnableCommand(docker), updateCommand(docker), disable, statusCommand(docker), importCommand(docker), rotateCommand(docker),
+	dockerlib.Add(cmd, enableCommand(docker), UpdateCommand(docker), disable, statusCommand(docker), importCommand(docker), rotateCommand(docker),
 		&cobra.Command{
 			Use: "ca", Short: "Print the root certificate of the swarm's local CA", Args: dockercli.NoArgs,
 			Long: "Print the certificate that clients must trust for services with --http-tls local.",
@@ -224,7 +224,7 @@ func addProblems(status skepapi.GatewayStatus, problems []skepapi.ProblemStatus)
 	}
 }
 
-// failing reports whether a status has a failure. It decides for a manager before 1.2, which has no list of problems.
+// failing reports whether a status has a failure. It decides if the list of problems cannot be read.
 func failing(status skepapi.GatewayStatus) bool {
 	return slices.ContainsFunc(status.Nodes, func(n skepapi.GatewayNode) bool { return n.State == skepapi.GatewayFailed }) ||
 		!slices.ContainsFunc(status.Nodes, func(n skepapi.GatewayNode) bool { return n.State != skepapi.GatewayAbsent }) ||

@@ -28,10 +28,11 @@ import (
 
 // Options are what a takeover needs of `skep gateway enable`.
 type Options struct {
-	Service               string // selects one of several Traefiks; may be empty
-	Wanted, Force, DryRun bool
-	HTTPPort, HTTPSPort   uint16 // the values of the flags, also if those were not given
-	Directory             string // of the ACME CA, likewise
+	Service             string // selects one of several Traefiks; may be empty
+	Wanted              bool   // the command is `skep migrate traefik`
+	Force, DryRun       bool
+	HTTPPort, HTTPSPort uint16 // the values of the flags, also if those were not given
+	Directory           string // of the ACME CA, likewise
 
 	// Changed reports whether a flag was given.
 	Changed func(flag string) bool
@@ -41,8 +42,6 @@ type Options struct {
 	// Write creates the gateway's service, or updates it if it exists. change edits the spec after settings and flags.
 	Write func(ctx context.Context, exists bool, settings cluster.GatewaySettings, change func(*swarm.ServiceSpec)) error
 }
-
-func (o *Options) isRequested() bool { return o.Wanted || o.DryRun || o.Service != "" }
 
 // takeover replaces a Traefik service with the gateway.
 type takeover struct {
@@ -69,7 +68,7 @@ func (o *Options) Run(ctx context.Context, docker command.Cli, settings cluster.
 	}
 	awaited := "" // the service of an interrupted takeover, for whose ports the gateway still waits
 	if t.gateway != nil {
-		if awaited = cluster.AwaitedService(&t.gateway.Spec); awaited == "" && !o.isRequested() {
+		if awaited = cluster.AwaitedService(&t.gateway.Spec); awaited == "" && !o.Wanted {
 			return false, nil
 		}
 	}
@@ -110,7 +109,7 @@ func (o *Options) Run(ctx context.Context, docker command.Cli, settings cluster.
 // withoutTraefik returns the results of Run if no Traefik has the ports. That is an error for a dry run, and for a
 // takeover without a gateway.
 func (t *takeover) withoutTraefik() (bool, error) {
-	if t.DryRun || t.isRequested() && t.gateway == nil {
+	if t.DryRun || t.Wanted && t.gateway == nil {
 		return true, fmt.Errorf("no Traefik service has port %d or %d, so there is nothing to take over: "+
 			"name its ports with --http-port and --https-port, or run `skep gateway enable`", t.settings.HTTPPort, t.settings.HTTPSPort)
 	}

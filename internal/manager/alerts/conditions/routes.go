@@ -9,20 +9,17 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// routes returns why the routes of services refuse requests, and why they are unsafe, by the names of the services.
-// These depend on other services too, so each pass asks for all.
-func routes(v store.View) (refusing, unsafe map[string]string) {
-	refusing, unsafe = map[string]string{}, map[string]string{}
+// routes returns why the routes of services refuse requests, by the names of the services. That depends on other
+// services too, so each pass asks for all.
+func routes(v store.View) map[string]string {
+	refusing := map[string]string{}
 	if v.Gateway() == nil {
-		return refusing, unsafe
+		return refusing
 	}
 	for id, routing := range v.Routes() {
 		name := v.Service(id).Spec.Name
 		if reason := routing.Refusal(); reason != "" {
 			refusing[name] = reason
-		}
-		if len(routing.Unsafe) > 0 {
-			unsafe[name] = routing.Unsafe[0]
 		}
 	}
 	constraints, _ := cluster.ParseConstraints(cluster.ConstraintsOf(v.Gateway().Spec)) // checked when they were written
@@ -32,7 +29,7 @@ func routes(v store.View) (refusing, unsafe map[string]string) {
 	} else if len(constraints) > 0 && !slices.ContainsFunc(v.Nodes(), fits) {
 		refusing[cluster.GatewayService] = "no host name is served, because no node that is up meets its constraints"
 	}
-	return refusing, unsafe
+	return refusing
 }
 
 // addGateways adds the conditions of gateways and sites to byKind. A gateway that keeps failing is one problem, which

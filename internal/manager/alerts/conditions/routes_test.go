@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-func TestRoutesThatRefuseOrAreUnsafe(t *testing.T) {
+func TestRoutesThatRefuse(t *testing.T) {
 	st, index := store.New(), uint64(0)
 	create := func(name string, env []string, pairs ...string) {
 		t.Helper()
@@ -26,19 +26,16 @@ func TestRoutesThatRefuseOrAreUnsafe(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check := func(wantRefusing, wantUnsafe string) {
+	check := func(want string) {
 		t.Helper()
-		refusing, unsafe := routes(st.View())
-		for _, c := range [][2]string{{refusing["web"], wantRefusing}, {unsafe["web"], wantUnsafe}} {
-			if !strings.Contains(c[0], c[1]) || (c[0] == "") != (c[1] == "") {
-				t.Errorf("got %q, want %q", c[0], c[1])
-			}
+		if got := routes(st.View())["web"]; !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 	create("web", nil, "traefik.http.routers.a.rule", "Host(`a.test`)", "traefik.http.routers.a.middlewares", "zip")
-	check("", "")
+	check("")
 	create(cluster.GatewayService, []string{`SKEP_GATEWAY={"HTTPPort":80,"HTTPSPort":443}`}, labels.Gateway, "true")
-	check("middleware zip", "without traefik.enable")
+	check("middleware zip")
 	create("edge", nil, "traefik.http.middlewares.zip.compress", "true")
-	check("", "without traefik.enable")
+	check("")
 }

@@ -9,7 +9,7 @@
 //
 // When users write a new spec, package control clears the update status, or sets it to
 // rollback_started with the message "manually requested rollback". A paused update stays paused
-// until then.
+// until then, or until users write the same spec again; see slot.Resume.
 package rollout
 
 import (
@@ -179,7 +179,9 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 			r.handOver(d.wantedTasks, newTasks)
 			continue
 		}
-		if last := pl.Tasks[len(pl.Tasks)-1]; d.serves && last.Status.State == cluster.StateRejected && last.SpecVersion == r.svc.SpecVersion {
+		newest := pl.Tasks[len(pl.Tasks)-1]
+		ofThisSpec := newest.SpecVersion == r.svc.SpecVersion && !r.outdated.Has(newest) // see slot.Resume
+		if d.serves && ofThisSpec && newest.Status.State == cluster.StateRejected {
 			continue // the restart policy allows no further attempt
 		}
 		if last := pl.Finished(r.policy); len(d.wantedTasks) > 0 || last != nil && r.restarts(last) {
@@ -252,7 +254,7 @@ func (r *rollout) frozen(t *cluster.Task) bool {
 	if n == nil {
 		return t.NodeID != "" // the node was removed, so package replicas replaces the task
 	}
-	if slot.AwaitsMove(r.v, t) {
+	if slot.AwaitsMove(r.v, t) || t.Slot == 0 && n.TooOld() { // such a node gets no new task
 		return true
 	}
 	// A pause matters only to global services (slot 0). The gateway also runs on drained and paused nodes.

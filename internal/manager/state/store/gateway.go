@@ -66,18 +66,10 @@ func RunsGateway(v View, node string) bool {
 	return g != nil && slices.ContainsFunc(v.TasksOn(node), func(t *cluster.Task) bool { return t.ServiceID == g.ID && t.MayBeAlive() })
 }
 
-// CanServeDashboard reports whether all nodes that are up can pass requests for the dashboard to the managers.
-func CanServeDashboard(v View) bool {
-	return v.Format() >= FormatEighth &&
-		!slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool {
-			return !n.Down() && n.Description != nil && n.SupportedFormat < FormatEighth
-		})
-}
-
 // PublicDashboard returns the host of the URLs at which all gateways serve the dashboard, sign-in and webhooks, or "".
 func PublicDashboard(v View) string {
 	// The managers serve the dashboard only while they serve the API on the network, which needs Remote.Port.
-	if s := GatewaySettings(v); s.DashboardPublic && CanServeDashboard(v) && v.Cluster().Remote.Port != 0 {
+	if s := GatewaySettings(v); s.DashboardPublic && v.Cluster().Remote.Port != 0 {
 		return s.DashboardAddr()
 	}
 	return ""
