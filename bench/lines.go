@@ -38,6 +38,8 @@ var lines = []line{
 
 	{text: "Failures"},
 	{text: "Host lost: its tasks run elsewhere", name: "host-lost", figures: []string{"host-lost-tasks-elsewhere"}, headline: true},
+	{text: "Host lost: the slowest request through the gateway, beyond the time until its node is Down", name: "gateway-host-lost",
+		figures: []string{"gateway-host-lost-beyond-down"}},
 	{text: "Leader lost: the next write succeeds", name: "leader-lost", figures: []string{"leader-lost-writes-again"}, headline: true},
 	{text: "Leader lost: its tasks run elsewhere", name: "leader-lost", figures: []string{"leader-lost-tasks-elsewhere"}},
 	{text: "Leader lost: 1,000 nodes connected to the next one", name: "sessions-lost", figures: []string{"sessions-lost-all-told"}},

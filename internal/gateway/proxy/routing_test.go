@@ -17,6 +17,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/route"
+)
 
 func TestRoutersAreChosenByClaimPriorityAndAge(t *testing.T) {
 	f := start(t, plainSite+"r.own.rule=Host('a.test') && Path('/own')\nr.own.middlewares=missing", says("web"))
