@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
@@ -240,6 +239,8 @@ func warnOfData(ctx context.Context, docker command.Cli, node string) {
 	if err != nil || rawapi.GetJSON(ctx, docker.Client(), "/skep/volumes", &all) != nil {
 		return
 	}
+
+	warnOfStops(ctx, docker, n.Node.ID, all)
 	for _, v := range all {
 		switch services := strings.Join(v.Services, ", "); {
 		case v.NodeID != n.Node.ID:
@@ -262,9 +263,7 @@ func warnOfData(ctx context.Context, docker command.Cli, node string) {
 // automatic move has kept failing for StuckTime.
 func (d *drain) moves(ctx context.Context) (string, error) {
 	var all []skepapi.TransferStatus
-	if err := rawapi.GetJSON(ctx, d.api, "/skep/transfers", &all); errdefs.IsNotImplemented(err) {
-		return "", nil
-	} else if err != nil {
+	if err := rawapi.GetJSON(ctx, d.api, "/skep/transfers", &all); err != nil {
 		return "", err
 	}
 	failure := ""
