@@ -86,3 +86,13 @@ func TestListsOfServicesShowTheAddressesOfPorts(t *testing.T) {
 		}
 	}
 }
+
+func TestAHugeRangeOfPortsIsRefusedBeforeItIsParsed(t *testing.T) {
+	env := echoingDaemon(t)
+	for _, flag := range []string{"create --publish", "update --publish-add", "update --publish-rm"} {
+		got := typed(t, NameSkep, env, strings.Fields("service "+flag+" 1000-60000:1000-60000 web")...)
+		if got.code == 0 || !strings.Contains(got.err, "has 59001 ports") {
+			t.Errorf("%s: %+v", flag, got)
+		}
+	}
+}

@@ -13,17 +13,34 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // docker's `service update` ignores the published port in --publish-rm, removes no ports in host mode, and
 // reports no error if there is no such port. So it does not see the flag, and the code below applies it to
 // the spec that the command sends.
 
+// LimitRemovedPorts makes --publish-rm of `service update` refuse a range of more ports than a service can have. Docker's
+// flag would take minutes to parse it.
+func LimitRemovedPorts(update *cobra.Command) {
+	own := update.Flags().Lookup("publish-rm").Value
+	InterceptFlag(update, "publish-rm", setter{own, func(text string) error {
+		if _, err := cluster.CountPorts(text); err != nil {
+			return err
+		}
+		return own.Set(text)
+	}})
+}
+
 // applyPublishRemovals implements --publish-rm.
 func applyPublishRemovals(cmd *cobra.Command, docker *command.DockerCli) {
 	rm := cmd.Flags().Lookup("publish-rm")
 	if rm == nil || !rm.Changed {
 		return
+	}
+	if limited, ok := rm.Value.(setter); ok { // see LimitRemovedPorts
+		rm.Value = limited.Value
 	}
 	removals, ok := rm.Value.(*swarmopts.PortOpt)
 	if !ok {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -34,6 +35,10 @@ func TakeAddresses(f *pflag.Flag) {
 
 // Set implements pflag.Value.
 func (a *addressed) Set(value string) error {
+	if _, err := cluster.CountPorts(value); err != nil {
+		return err
+	}
+
 	ip, rest := cutAddress(value)
 	if ip == "" {
 		return a.PortOpt.Set(value)

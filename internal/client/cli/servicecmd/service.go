@@ -16,6 +16,7 @@ func Extend(docker *command.DockerCli, group *cobra.Command) {
 	dockerlib.Add(group, runCommand(docker))
 	addSearchFlags(docker, dockerlib.Child(group, "logs"))
 	addHostFlags(docker, group)
+	dockerlib.LimitRemovedPorts(dockerlib.Child(group, "update"))
 	dockerlib.EndFailedWaits(docker, group)
 	showScaling(docker, dockerlib.Child(group, "ps"))
 	refuseScaled(docker, dockerlib.Child(group, "scale"))
