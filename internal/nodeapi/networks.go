@@ -126,6 +126,9 @@ type Endpoint struct {
 	Lost bool `json:",omitempty"`
 	// Hostname is a DNS name of the task, unless it is another name in the network.
 	Hostname string `json:",omitempty"`
+	// Stack is the stack of the task's service or, for a hook or one-off command, of the service that it is for. It is
+	// empty where the task has no DNS names.
+	Stack string `json:",omitempty"`
 	// PortOffset is that of its node.
 	PortOffset uint16 `json:",omitempty"`
 	// RoutedPorts are the TCP ports to which the gateway sends requests. They are only set in the ingress network.
@@ -139,6 +142,7 @@ type VirtualService struct {
 	ServiceID string
 	Name      string
 	Aliases   []string
+	Stack     string             `json:",omitempty"` // its tasks prefer the service's names; empty in the ingress network
 	VIP       netip.Addr         // zero for dnsrr
 	Ports     []swarm.PortConfig // published ports, in the ingress network
 	// Publishing limits the addresses at which Ports answer, and the clients. If it is nil, there

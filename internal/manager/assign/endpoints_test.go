@@ -90,3 +90,19 @@ func TestTasksAreLostOnlyIfTheirHostDoesNotAnswer(t *testing.T) {
 		}
 	}
 }
+
+func TestNodesLearnTheStacksOfServicesAndOfTheirCommands(t *testing.T) {
+	s := newTwoNodes(t)
+	s.apply(store.Services.Create(&cluster.Service{ID: "job", Spec: &swarm.ServiceSpec{}, HookOf: &cluster.HookJob{Service: "db"}}))
+	s.addTask("hook", "job", "a", "10.0.0.5")
+
+	for what, got := range map[string]string{
+		"the service": s.item(nodeapi.ItemService, "db").Service.Stack,
+		"its task":    s.item(nodeapi.ItemEndpoint, "a").Endpoint.Stack,
+		"its hook":    s.item(nodeapi.ItemEndpoint, "hook").Endpoint.Stack,
+	} {
+		if got != "shop" {
+			t.Errorf("%s is in the stack %q, want shop", what, got)
+		}
+	}
+}

@@ -38,6 +38,7 @@ type endpointInputs struct {
 	unready  bool
 	fallback bool
 	lost     bool
+	stack    string
 }
 
 // networkInputs are the inputs of a network on a node.

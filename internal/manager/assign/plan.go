@@ -231,7 +231,8 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 	unready := named && !serving && t.Active() && !node.Down()
 	fallback := unready && t.Status.State == cluster.StateStarting && t.Status.PID != 0 && svc.Spec.Labels[cluster.LabelStack] != "" &&
 		!w.v.Cluster().LoadsDump(svc.ID)
-	in := endpointInputs{t.DesiredVersion, version, node.DataAddr, node.PortOffset, node.Hostname(), serving, unready, fallback, node.Lost()}
+	in := endpointInputs{t.DesiredVersion, version, node.DataAddr, node.PortOffset, node.Hostname(), serving, unready, fallback,
+		node.Lost(), w.stackOf(svc)}
 	put(set, key{nodeapi.ItemEndpoint, n.ID + "/" + t.ID}, in, w.body(func() any {
 		e := &nodeapi.Endpoint{
 			NetworkID: n.ID, TaskID: t.ID, NodeID: t.NodeID, DataAddr: node.DataAddr, Addr: attachment.Addr,
@@ -243,6 +244,7 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 		}
 		if named {
 			e.Hostname = w.hostname(n, svc, t)
+			e.Stack = in.stack
 		}
 		if svc != nil {
 			e.Names = append(e.Names, t.Name(svc.Spec.Name))
@@ -256,6 +258,19 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 		}
 		return e
 	}))
+}
+
+// stackOf returns the stack of a service, which may be nil. The job of a hook or one-off command has no label of a stack,
+// and counts as part of the service that it is for.
+func (w *planning) stackOf(s *cluster.Service) string {
+	if s != nil && s.HookOf != nil {
+		s = w.v.Service(s.HookOf.Service)
+	}
+	if s == nil {
+		return ""
+	}
+
+	return s.Spec.Labels[cluster.LabelStack]
 }
 
 // maxDNSName is the length of the longest name that a query can have.
@@ -313,6 +328,7 @@ func (w *planning) service(set *itemSet, n *cluster.Network, s *cluster.Service)
 			}
 			return vs
 		}
+		vs.Stack = s.Spec.Labels[cluster.LabelStack]
 		for _, a := range s.Spec.TaskTemplate.Networks {
 			if a.Target == n.ID || a.Target == n.Spec.Name {
 				vs.Aliases = append(vs.Aliases, a.Aliases...)

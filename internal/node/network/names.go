@@ -20,9 +20,8 @@ type names struct {
 	borders *borders
 }
 
-// Addrs resolves a name as a container uses it: the first of its networks that has the name answers. NAME.NETWORK is
-// resolved in one network. For a name with a stack's prefix, that stack's networks are searched first, because any
-// container in another network could have the name as an alias.
+// Addrs resolves a name as a container uses it: the first network in searchOrder that has the name answers.
+// NAME.NETWORK is resolved in one network.
 func (n names) Addrs(container, name string) ([]netip.Addr, bool) {
 	s := n.store.sandbox(container)
 	if s == nil || name == "" {
@@ -32,7 +31,7 @@ func (n names) Addrs(container, name string) ([]netip.Addr, bool) {
 	// Try the whole name in all networks, unless it ends in the name of a stack's network (NAME.STACK_NETWORK): an alias
 	// in another network must not answer for that.
 	if named == nil || !strings.Contains(named.NetworkName, "_") {
-		for _, ep := range s.searchOrder(name) {
+		for _, ep := range s.searchOrder(name, n.overlay.InOwnStack) {
 			if addrs, ok := n.lookup(ep, name); ok {
 				return addrs, true
 			}
@@ -88,9 +87,19 @@ func (s *sandbox) networkIn(name string) (ep *endpoint, short string) {
 	return nil, ""
 }
 
-// searchOrder returns the endpoints of a container, first those whose network has the longest
-// prefix STACK_ in common with a name.
-func (s *sandbox) searchOrder(name string) []*endpoint {
+// searchOrder returns the endpoints of a container in the order in which their networks are searched for a name. First
+// come those whose network has the longest prefix STACK_ in common with the name, because any container in another
+// network could have the name as an alias. Among equals, those come first in which the container's own stack has the name.
+func (s *sandbox) searchOrder(name string, inOwnStack func(networkID, name string, asker netip.Addr) bool) []*endpoint {
+	var own, others []*endpoint
+	for i := range s.Endpoints {
+		if ep := &s.Endpoints[i]; inOwnStack(ep.NetworkID, name, ep.Addr.Addr()) {
+			own = append(own, ep)
+		} else {
+			others = append(others, ep)
+		}
+	}
+
 	name = strings.TrimPrefix(strings.ToLower(name), "tasks.")
 	commonPrefix := func(ep *endpoint) int {
 		network := strings.ToLower(ep.NetworkName)
@@ -100,10 +109,8 @@ func (s *sandbox) searchOrder(name string) []*endpoint {
 		}
 		return at
 	}
-	order := make([]*endpoint, len(s.Endpoints))
-	for i := range order {
-		order[i] = &s.Endpoints[i]
-	}
+
+	order := slices.Concat(own, others)
 	slices.SortStableFunc(order, func(a, b *endpoint) int { return commonPrefix(b) - commonPrefix(a) })
 	return order
 }

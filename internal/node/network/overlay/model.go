@@ -97,7 +97,8 @@ type view struct {
 	nodes       map[netip.AddrPort]bool       // where the other nodes of the network receive VXLAN
 	targets     map[string]*target            // by service id
 	ipv6Targets map[string]*target            // the same for IPv6, if the network has it
-	names       map[string]name
+	names       nameIndex
+	stackNames  map[string]nameIndex             // by stack: the part of names that belongs to it
 	pointers    map[netip.Addr]string            // names for reverse lookups, by address
 	owners      map[netip.Addr]*nodeapi.Endpoint // tasks, by address
 	open        map[netip.Addr]openPorts         // of this node's tasks, in the ingress network
@@ -256,7 +257,7 @@ func (v *view) inBoth(a netip.Addr) []netip.Addr {
 }
 
 func (t *target) equal(u *target) bool {
-	return t.svc.Name == u.svc.Name && t.svc.VIP == u.svc.VIP && t.svc.Idle == u.svc.Idle &&
+	return t.svc.Name == u.svc.Name && t.svc.Stack == u.svc.Stack && t.svc.VIP == u.svc.VIP && t.svc.Idle == u.svc.Idle &&
 		slices.Equal(t.svc.Aliases, u.svc.Aliases) &&
 		slices.Equal(t.svc.Ports, u.svc.Ports) &&
 		t.svc.Publishing.Equal(u.svc.Publishing) &&

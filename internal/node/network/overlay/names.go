@@ -18,93 +18,129 @@ type name struct {
 	services []string
 }
 
-// indexNames fills names, pointers and owners. Names of services take precedence over aliases and names of
+// nameIndex has DNS records by their names in lower case.
+type nameIndex map[string]name
+
+// indexNames fills names, stackNames, pointers and owners. Names of services take precedence over aliases and names of
 // single containers, and those over hostnames.
 func (v *view) indexNames() {
-	v.names = map[string]name{}
 	v.pointers = map[netip.Addr]string{}
 	v.owners = map[netip.Addr]*nodeapi.Endpoint{}
-	add := func(n string, to name) {
-		n = strings.ToLower(n)
-		if _, taken := v.names[n]; !taken && n != "" {
-			v.names[n] = to
-		}
-	}
-	ids := slices.Sorted(maps.Keys(v.targets))
-	for _, id := range ids {
+
+	var targets []*target
+	services := map[string]bool{}
+	for _, id := range slices.Sorted(maps.Keys(v.targets)) {
 		t := v.targets[id]
-		add(t.svc.Name, t.name())
-		add("tasks."+t.svc.Name, t.tasks())
+		targets = append(targets, t)
+		services[strings.ToLower(t.svc.Name)] = true
 		if t.svc.VIP.IsValid() {
 			v.pointers[t.svc.VIP] = t.svc.Name
 		}
 	}
-	for _, id := range ids {
-		t := v.targets[id]
-		for _, a := range t.svc.Aliases {
-			v.addShared(a, t.name())
-			v.addShared("tasks."+a, t.tasks())
-		}
-	}
+
+	v.names = nameIndex{}
+	v.names.addServices(targets, services)
 	for _, e := range v.endpoints {
 		if e.ServiceID != "" {
 			v.owners[e.Addr] = e
 		}
 		for _, n := range e.Names {
-			v.addShared(n, name{addrs: []netip.Addr{e.Addr}})
+			v.names.addShared(n, name{addrs: []netip.Addr{e.Addr}}, services)
 		}
 		if len(e.Names) > 0 {
 			v.pointers[e.Addr] = e.Names[0]
 		}
 	}
-	// Of the tasks that share a hostname, those that serve answer, or else those that start, or else those that stop.
-	v.addHostnames(func(e *nodeapi.Endpoint) bool { return e.Serving })
-	v.addHostnames(func(e *nodeapi.Endpoint) bool { return e.Unready })
-	v.addHostnames(func(*nodeapi.Endpoint) bool { return true })
+	v.names.addHostnames(v.endpoints, services)
+
+	v.stackNames = indexStacks(targets, v.endpoints)
 }
 
-// addHostnames adds the hostnames of the matching tasks, except names that exist already.
-func (v *view) addHostnames(match func(*nodeapi.Endpoint) bool) {
-	added := map[string]name{}
-	for _, e := range v.endpoints {
-		n := strings.ToLower(e.Hostname)
-		if _, taken := v.names[n]; n != "" && !taken && match(e) {
-			added[n] = name{addrs: append(added[n].addrs, e.Addr), shuffle: true}
+// indexStacks returns, by stack, the names that its own services and tasks have. They cannot hide the full name of
+// another stack's service.
+func indexStacks(targets []*target, endpoints []*nodeapi.Endpoint) map[string]nameIndex {
+	targetsOf, fullNames := map[string][]*target{}, map[string]bool{}
+	for _, t := range targets {
+		if t.svc.Stack != "" {
+			targetsOf[t.svc.Stack] = append(targetsOf[t.svc.Stack], t)
+			fullNames[strings.ToLower(t.svc.Name)] = true
 		}
 	}
-	maps.Copy(v.names, added)
+
+	endpointsOf := map[string][]*nodeapi.Endpoint{}
+	for _, e := range endpoints {
+		if e.Hostname != "" {
+			endpointsOf[e.Stack] = append(endpointsOf[e.Stack], e)
+		}
+	}
+
+	all := map[string]nameIndex{}
+	for stack, own := range targetsOf {
+		all[stack] = nameIndex{}
+		all[stack].addServices(own, fullNames)
+		all[stack].addHostnames(endpointsOf[stack], fullNames)
+	}
+
+	return all
 }
 
-// addShared adds an alias. As in Docker, several services or containers can share an alias, but not the
-// name of a service.
-func (v *view) addShared(alias string, to name) {
+// addServices adds the names of services, and their aliases except the reserved ones.
+func (x nameIndex) addServices(targets []*target, reserved map[string]bool) {
+	add := func(n string, to name) {
+		n = strings.ToLower(n)
+		if _, taken := x[n]; !taken && n != "" {
+			x[n] = to
+		}
+	}
+	for _, t := range targets {
+		add(t.svc.Name, t.name())
+		add("tasks."+t.svc.Name, t.tasks())
+	}
+
+	for _, t := range targets {
+		for _, a := range t.svc.Aliases {
+			x.addShared(a, t.name(), reserved)
+			x.addShared("tasks."+a, t.tasks(), reserved)
+		}
+	}
+}
+
+// addShared adds an alias, unless it is reserved. As in Docker, several services or containers can share an alias.
+func (x nameIndex) addShared(alias string, to name, reserved map[string]bool) {
 	alias = strings.ToLower(alias)
-	if alias == "" {
+	if !isFree(alias, reserved) {
 		return
 	}
-	if bare := strings.TrimPrefix(alias, "tasks."); v.isServiceName(bare) {
-		return
-	}
-	have := v.names[alias]
+
+	have := x[alias]
 	to.addrs = append(slices.Clone(have.addrs), to.addrs...)
 	to.services = append(slices.Clone(have.services), to.services...)
 	to.shuffle = true
-	v.names[alias] = to
+	x[alias] = to
 }
 
-// isServiceName reports whether n, in lower case, is the name of a service. The lookup of tasks.NAME only avoids the
-// search for most other names.
-func (v *view) isServiceName(n string) bool {
-	_, ok := v.names["tasks."+n]
-	if !ok {
-		return false
-	}
-	for _, t := range v.targets {
-		if strings.EqualFold(t.svc.Name, n) {
-			return true
+// addHostnames adds the hostnames of tasks, except names that exist or are reserved. Of the tasks that share a hostname,
+// those that serve answer, or else those that start, or else those that stop.
+func (x nameIndex) addHostnames(endpoints []*nodeapi.Endpoint, reserved map[string]bool) {
+	for _, match := range []func(*nodeapi.Endpoint) bool{
+		func(e *nodeapi.Endpoint) bool { return e.Serving },
+		func(e *nodeapi.Endpoint) bool { return e.Unready },
+		func(*nodeapi.Endpoint) bool { return true },
+	} {
+		added := nameIndex{}
+		for _, e := range endpoints {
+			n := strings.ToLower(e.Hostname)
+			if _, taken := x[n]; !taken && isFree(n, reserved) && match(e) {
+				added[n] = name{addrs: append(added[n].addrs, e.Addr), shuffle: true}
+			}
 		}
+		maps.Copy(x, added)
 	}
-	return false
+}
+
+// isFree reports whether n is a name, and neither one of the reserved names of services nor tasks.NAME of one.
+func isFree(n string, reserved map[string]bool) bool {
+	return n != "" && !reserved[strings.TrimPrefix(n, "tasks.")]
 }
 
 // name returns the record of the service's name: its virtual IP or, without one, its serving or fallback tasks.
@@ -127,14 +163,17 @@ func (t *target) tasks() name {
 // Lookup resolves a name in a network: the name or an alias of a service (to its virtual IP, or with dnsrr
 // to all serving tasks), tasks.NAME, or the name of a task or container. asker is the client's address: a
 // task finds itself among the tasks of its service before it serves, which programs that search for their
-// peers expect. Lookup also reports whether the name exists. A service without serving tasks exists,
-// possibly without an address.
+// peers expect, and a name that its own stack has leads only there. Lookup also reports whether the name exists. A
+// service without serving tasks exists, possibly without an address.
 func (o *Overlay) Lookup(networkID, n string, asker netip.Addr) ([]netip.Addr, bool) {
 	v := o.namesOf(networkID)
 	if v == nil {
 		return nil, false
 	}
-	found, ok := v.names[strings.ToLower(strings.TrimSuffix(n, "."))]
+	found, ok := v.stackNamesOf(asker).find(n)
+	if !ok {
+		found, ok = v.names.find(n)
+	}
 	if !ok {
 		return nil, false
 	}
@@ -149,6 +188,31 @@ func (o *Overlay) Lookup(networkID, n string, asker netip.Addr) ([]netip.Addr, b
 		addrs = append(addrs, v.inBoth(a)[1:]...) // the IPv6 address that belongs to a, if there is one
 	}
 	return addrs, true
+}
+
+// InOwnStack reports whether the stack of the task with the address asker has a name in a network.
+func (o *Overlay) InOwnStack(networkID, n string, asker netip.Addr) bool {
+	v := o.namesOf(networkID)
+	if v == nil {
+		return false
+	}
+
+	_, ok := v.stackNamesOf(asker).find(n)
+	return ok
+}
+
+// stackNamesOf returns the names of the stack of the task with an address. It is nil if there is no such stack.
+func (v *view) stackNamesOf(task netip.Addr) nameIndex {
+	if e := v.owners[task]; e != nil {
+		return v.stackNames[e.Stack]
+	}
+
+	return nil
+}
+
+func (x nameIndex) find(n string) (name, bool) {
+	found, ok := x[strings.ToLower(strings.TrimSuffix(n, "."))]
+	return found, ok
 }
 
 // withSelf returns the addresses of a name for a task that does not serve. If it is a name of the task's service, the task
