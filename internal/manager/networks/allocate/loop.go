@@ -21,7 +21,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	ledger := newLedger()
 	return reconcile.Loop{
 		Name: "allocate", Store: l.Store, Log: l.Log,
-		Kinds:   []store.Kind{store.KindCluster, store.KindNetwork, store.KindService, store.KindTask, store.KindNode},
+		Kinds:   []store.Kind{store.KindCluster, store.KindNetwork, store.KindService, store.KindTask, store.KindNode, store.KindStack},
 		Propose: l.Propose,
 		Plan: func(time.Time) (reconcile.Todo, time.Time) {
 			todo, ready := ledger.Plan(l.Store.View())

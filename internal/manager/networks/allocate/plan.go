@@ -35,7 +35,8 @@ const (
 func (l *ledger) Plan(v store.View) (todo reconcile.Todo, ready []store.Observation) {
 	l.follow(v)
 	l.refusals = l.refusals[:0]
-	p := &planner{ledger: l, v: v, ingress: v.Ingress(), newSubnets: map[string]bool{}, waitReason: map[string]string{}}
+	p := &planner{ledger: l, v: v, ingress: v.Ingress(), newSubnets: map[string]bool{}, waitReason: map[string]string{},
+		guests: map[string]guests{}}
 	p.networks()
 	p.services()
 	p.nodes()
@@ -54,6 +55,7 @@ type planner struct {
 	newSubnets map[string]bool   // networks that get a subnet in this pass
 	waitReason map[string]string // by network: why something waits for an address in it; becomes AllocErr
 	onHosts    map[port]bool     // see hostPorts
+	guests     map[string]guests // by network; see guestsOf
 	todo       reconcile.Todo
 	ready      []store.Observation
 }
@@ -446,30 +448,6 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 	}
 	guest, err := p.guestAttachments(s, sv.Spec, at)
 	return append(at, guest...), err == nil, err
-}
-
-// guestAttachments assigns addresses to a task of a sealed stack in the networks of the stack's doors, except those in has.
-// It takes none from a network that is half full, which keeps the rest for that network's own services.
-func (p *planner) guestAttachments(s *cluster.Service, spec *swarm.ServiceSpec, has []cluster.Attachment) (at []cluster.Attachment, err error) {
-	record := p.v.SealedStackOf(s)
-	if record == nil {
-		return nil, nil
-	}
-	for _, id := range store.GuestNetworks(p.v, record.Seal, spec) {
-		n, pool := p.v.Network(id), p.pools[id]
-		if pool == nil || slices.ContainsFunc(has, func(a cluster.Attachment) bool { return a.NetworkID == id }) {
-			continue
-		}
-		if halfFull := n.Plugin() == "" && pool.inRange >= pool.room/2; halfFull {
-			return nil, fmt.Errorf("network %s is half full, and has no more addresses for the doors of sealed stacks", n.Spec.Name)
-		}
-		a, ok := p.give(id)
-		if !ok {
-			return nil, p.exhausted(id)
-		}
-		at = append(at, cluster.Attachment{NetworkID: id, Addr: a})
-	}
-	return at, nil
 }
 
 // inherit assigns the fixed address (skep.ip) of a service with one replica to its next task t, once the previous task

@@ -17,6 +17,7 @@ type pool struct {
 	spans         []span          // ranges for automatic assignment, in order
 	reservedAddrs map[uint32]bool // addresses in spans that are reserved
 	room          int             // number of addresses for automatic assignment
+	size          int             // the same before an IPAM plugin has limited it
 	next          uint32          // where the search for a free address continues
 	held          map[uint32]int  // number of users; more than one only after an error
 	inRange       int             // how many of room are in use
@@ -47,6 +48,7 @@ func newPool(n *cluster.Network) *pool {
 	if len(p.spans) > 0 {
 		p.next = p.spans[0].lo
 	}
+	p.size = p.room
 	if n.Plugin() != "" {
 		p.offer(n.Leased)
 	}
@@ -54,6 +56,7 @@ func newPool(n *cluster.Network) *pool {
 		if a = p.four(a); a.IsValid() && p.inAutoRange(number(a)) {
 			p.reservedAddrs[number(a)] = true
 			p.room--
+			p.size--
 		}
 	}
 	for _, sub := range p.subnets {
