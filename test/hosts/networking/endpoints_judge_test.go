@@ -27,6 +27,14 @@ type lifespan struct {
 	up   time.Time // when it was first seen running
 }
 
+// end records the task's end, unless an earlier one is known. cut says that the leader has marked its host as down
+// without having heard of an end. That replaces an earlier exit, whose report the power cut has prevented.
+func (l *lifespan) end(at time.Time, cut bool) {
+	if !l.cut && (cut || l.gone.IsZero() || at.Before(l.gone)) {
+		l.gone, l.cut = at, cut
+	}
+}
+
 // timeline records what really happened. Answers are judged against it.
 type timeline struct {
 	tasks map[string]*lifespan
@@ -72,7 +80,8 @@ func (h *timeline) around(a workload.Answer) string {
 	return text
 }
 
-// known returns the earliest time at which the swarm could know that a task was gone.
+// known returns the earliest time at which the swarm could know that a task was gone. A node that loses its session within
+// staleAfter of an exit may not have reported it yet, and does so only when it has the next one.
 func (h *timeline) known(l *lifespan) (time.Time, bool) {
 	if l.gone.IsZero() {
 		return time.Time{}, false
@@ -82,7 +91,8 @@ func (h *timeline) known(l *lifespan) (time.Time, bool) {
 		return at, true
 	}
 	for _, s := range h.disconnected[l.node] {
-		if s.Contains(at) {
+		unreported := workload.Span{From: s.From.Add(-staleAfter), Until: s.Until}
+		if unreported.Contains(at) {
 			if s.Until.IsZero() {
 				return time.Time{}, false
 			}
@@ -246,6 +256,38 @@ func TestStaleAnswerDetection(t *testing.T) {
 	} {
 		if got := h.calm(workload.Answer{Asked: at(c.asked).UnixNano(), Took: int64(time.Second), Node: c.node}); got != c.calm {
 			t.Errorf("%s: calm is %v", c.what, got)
+		}
+	}
+}
+
+// TestAnExitJustBeforeItsNodeFails: the report of an exit can be lost with its node's daemon or power, the more likely the
+// busier the machine is. Other nodes then rightly answer with the task until that node is back or down.
+func TestAnExitJustBeforeItsNodeFails(t *testing.T) {
+	at := func(ms int) time.Time { return time.Unix(1000, 0).Add(time.Duration(ms) * time.Millisecond) }
+	for _, c := range []struct {
+		what                string
+		exit, down, staleAt int // milliseconds; the node fails at 2000 and is back at 6000
+	}{
+		{"its daemon is killed", 1900, 0, 7000},
+		{"its power is cut", 1900, 4600, 5600},
+		{"it had time to report", 900, 0, 1900},
+	} {
+		task := &lifespan{id: "t", node: "n2", addrs: []string{"10.0.0.3"}}
+		task.end(at(c.exit), false)
+		if c.down > 0 {
+			task.end(at(c.down), true)
+			task.end(at(c.down+500), true) // the next poll
+		}
+		h := &timeline{
+			tasks:        map[string]*lifespan{"t": task},
+			disconnected: map[string][]workload.Span{"n2": {{From: at(2000), Until: at(6000)}}},
+		}
+
+		for asked, stale := range map[int]bool{c.staleAt - 50: false, c.staleAt + 50: true} {
+			age, _, _ := h.judge(workload.Answer{Asked: at(asked).UnixNano(), Node: "n1", Kind: "tasks", Got: task.addrs})
+			if (age > staleAfter) != stale {
+				t.Errorf("%s: at %d ms, the answer is stale by %v", c.what, asked, age)
+			}
 		}
 	}
 }

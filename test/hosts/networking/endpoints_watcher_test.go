@@ -137,17 +137,14 @@ func (w *watcher) exited(ctx context.Context, machine string, e events.Message) 
 	return exact
 }
 
-// ended records a task's end, unless an earlier one is known.
+// ended records a task's end; see lifespan.end.
 func (w *watcher) ended(task string, at time.Time, cut bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if task == "" {
 		return
 	}
-	l := w.task(task)
-	if l.gone.IsZero() || at.Before(l.gone) && !l.cut {
-		l.gone, l.cut = at, cut
-	}
+	w.task(task).end(at, cut)
 }
 
 func (w *watcher) task(id string) *lifespan {
