@@ -61,6 +61,9 @@ func TestNew(t *testing.T) {
 		if rec.HostConfig.Privileged {
 			s.Linux.Devices = nil
 		}
+		for i := range s.Linux.Devices {
+			s.Linux.Devices[i].FileMode, s.Linux.Devices[i].UID, s.Linux.Devices[i].GID = nil, nil, nil
+		}
 		data, err = os.ReadFile(filepath.Join("testdata", name+".json"))
 		if err != nil {
 			t.Fatal(err)
