@@ -73,11 +73,11 @@ const (
 	ItemSecret   ItemKind = 6
 	ItemConfig   ItemKind = 7
 	// ItemProvided is a secret whose content is in a plugin on the managers. The node requests it
-	// for each task (Provided). Older nodes ignore this kind instead of using an empty secret.
+	// for each task (Provided).
 	ItemProvided ItemKind = 8
 	ItemHost     ItemKind = 9 // a host of the underlay, including this one; id: node
 	// ItemGuarded is a service whose ports only answer at some addresses or to some clients
-	// (Publishing). Older nodes do not publish its ports.
+	// (Publishing).
 	ItemGuarded ItemKind = 10
 	// ItemProxied is a service whose tasks expect the PROXY protocol.
 	ItemProxied ItemKind = 11

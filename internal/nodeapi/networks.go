@@ -62,9 +62,6 @@ type WantedNetwork struct {
 	Internal   bool
 	Attachable bool
 	Encrypted  bool
-	// Keys are the keys of an encrypted network, the oldest first. Only nodes of 1.0.0 encrypt with them, if
-	// IPsec is unavailable.
-	Keys []cluster.DataKey
 	// HostKeys are keys that all encrypted networks share, the oldest first. The keys between two kernels are
 	// derived from them and from the keys of the hosts. Nodes accept all of them and send with the one before
 	// the newest, which all nodes have had for a long time.
@@ -83,13 +80,15 @@ type WantedNetwork struct {
 	NodeAddr netip.Addr
 	// Floats are the floating IPs of this node. They are only set for the ingress network.
 	Floats []netip.Prefix
-	// ListsRoutedPorts means that the manager sets Endpoint.RoutedPorts, which 1.0.0 does not. It is only set for
-	// the ingress network.
+
+	// Only nodes of 1.3 read the following. They do not build an encrypted network without Keys, which are the HostKeys,
+	// and open all ports of tasks in the ingress network without ListsRoutedPorts.
+	Keys             []cluster.DataKey
 	ListsRoutedPorts bool `json:",omitempty"`
 }
 
-// FromNothing is a value of WantedNetwork.ConfigFrom that is not a valid name. Older nodes then
-// refuse the tasks instead of using an existing network.
+// FromNothing is the value of WantedNetwork.ConfigFrom for a network that hosts create without a config-only network. It
+// is not a valid name.
 const FromNothing = "/"
 
 // Peer is another node in a network.
@@ -99,7 +98,7 @@ type Peer struct {
 	DataAddr  netip.Addr // its VTEP
 	NodeAddr  netip.Addr // its address in the ingress network, or zero
 	ESP       []byte     // Node.ESP, for encrypted networks
-	// WireGuard is Node.WireGuard, for encrypted networks. Managers of 1.0.0 do not send it.
+	// WireGuard is Node.WireGuard, for encrypted networks.
 	WireGuard []byte `json:",omitempty"`
 	// PortOffset is Node.PortOffset.
 	PortOffset uint16 `json:",omitempty"`

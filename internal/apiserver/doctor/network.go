@@ -158,7 +158,7 @@ func (d *Doctor) examinePaths(ctx context.Context, sw *control.Swarm, nodes []sw
 	l.run(ctx, up, services)
 	for _, id := range slices.Sorted(maps.Keys(l.failed)) {
 		found = append(found, Finding{About: "nodes", Level: Warning, Text: fmt.Sprintf("node %s did not run the network test: %v", name(id), l.failed[id]),
-			Do: "read its daemon's log, and upgrade it if it runs an older version of skep"})
+			Do: "read its daemon's log"})
 	}
 	pathFindings := printable(l.paths.judge(int(cmp.Or(c.DataPathPort, dataPort)), name))
 	for i, f := range pathFindings {

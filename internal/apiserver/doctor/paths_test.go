@@ -16,13 +16,13 @@ type cable struct {
 	mtu    int
 	passes func(from, to string, size int, encrypted bool) bool
 	deaf   func(from, to string) bool
-	old    string // a node that does not support the request
+	fails  string // a node that cannot run the test
 }
 
 // Ask implements Nodes. A node reports every packet that could arrive; only those that were sent count.
 func (c *cable) Ask(_ context.Context, node, _ string, req any) ([]byte, error) {
 	p := req.(skepapi.Probe)
-	if node == c.old {
+	if node == c.fails {
 		return nil, fmt.Errorf("this node cannot answer")
 	}
 	out := skepapi.Probed{Unreachable: map[string]string{}}
@@ -82,7 +82,7 @@ func TestPathProblemsAreReportedOnce(t *testing.T) {
 		}},
 			[]string{"vxlan: VXLAN packets of overlay networks do not pass from a to b",
 				"encryption: packets of encrypted networks do not pass from a to b", "mtu: packets of more than 999 bytes do not pass from c to d"}},
-		"an older node": {cable{passes: all, old: "b"}, nil},
+		"a node that fails": {cable{passes: all, fails: "b"}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.cable.mtu = 1450
@@ -96,7 +96,7 @@ func TestPathProblemsAreReportedOnce(t *testing.T) {
 			if !ok {
 				t.Errorf("found %+v, want %q", found, c.want)
 			}
-			if (l.failed["b"] != nil) != (c.cable.old == "b") {
+			if (l.failed["b"] != nil) != (c.cable.fails == "b") {
 				t.Errorf("could not be asked: %v", l.failed)
 			}
 		})

@@ -364,7 +364,8 @@ func (w *planning) node(id string, hold func(*cluster.Task) bool) {
 		}
 		put(set, key{nodeapi.ItemNetwork, n.ID}, in, w.body(func() any {
 			wn := wantedNetwork(n, addr, port)
-			wn.Keys, wn.HostKeys, wn.ESP = networkKeys(keys, n.ID), networkKeys(keys, ""), espIn(n, node)
+			wn.HostKeys, wn.ESP = hostKeys(keys), espIn(n, node)
+			wn.Keys = wn.HostKeys
 			wn.Floats = floatsIn(n, node)
 			return wn
 		}))
@@ -421,12 +422,11 @@ func (w *planning) keysOf(n *cluster.Network) []cluster.DataKey {
 	return nil
 }
 
-// networkKeys derives the keys of a network from those of the swarm, so that a node only has the
-// keys of its networks. With an empty networkID it derives the keys that all networks share.
-func networkKeys(keys []cluster.DataKey, networkID string) (own []cluster.DataKey) {
+// hostKeys derives the keys that nodes get from those of the swarm.
+func hostKeys(keys []cluster.DataKey) (own []cluster.DataKey) {
 	for _, k := range keys {
 		// Key only fails if the requested length is too large for the hash.
-		key, err := hkdf.Key(sha256.New, k.Key, nil, "skep overlay "+networkID, 32)
+		key, err := hkdf.Key(sha256.New, k.Key, nil, "skep overlay ", 32)
 		if err == nil {
 			own = append(own, cluster.DataKey{ID: k.ID, At: k.At, Key: key})
 		}
@@ -485,7 +485,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	in := taskInputs{desired: t.DesiredVersion, held: held, resumes: t.Desired == cluster.StateShutdown && slot.MayResume(w.v, t)}
 	in.overdue, in.takesOver = slot.Overdue(w.v, t), w.takesOver(svc, t)
 	var data nodeapi.WantedData
-	if svc != nil && !t.Status.State.Terminal() && w.v.Format() >= store.FormatSixth {
+	if svc != nil && !t.Status.State.Terminal() {
 		if data = slot.DataOf(w.v, t); len(data.Volumes) > 0 || data.Anonymous {
 			in.data = fmt.Sprint(data)
 		}

@@ -140,9 +140,6 @@ func checkIngressSubnet(v store.View, subnet netip.Prefix) error {
 
 // checkRenumbering returns an error if a task in the ingress network might not start again in the subnet next.
 func checkRenumbering(v store.View, n *cluster.Network, next netip.Prefix) error {
-	if v.Format() < store.FormatSixth {
-		return errs.Unavailablef("renumbering needs a newer skep on every manager")
-	}
 	if n.Plugin() != "" {
 		return errs.Invalidf("network %s gets its subnet from the plugin %s", n.Spec.Name, n.Plugin())
 	}

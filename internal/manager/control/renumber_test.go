@@ -21,8 +21,8 @@ func (s *swarmOf) setIngress(t *testing.T, subnet string) {
 
 func TestRenumberingChangesOnlyWhatItCanImprove(t *testing.T) {
 	for name, c := range map[string]struct {
-		from, host, subnet, want  string
-		old, updating, nodePaused bool
+		from, host, subnet, want string
+		updating, nodePaused     bool
 	}{
 		"an old default":  {from: "10.0.0.0/24", want: "10.236.0.0/20"},
 		"too small":       {from: "10.236.0.0/24", want: "10.236.16.0/20"},
@@ -35,15 +35,11 @@ func TestRenumberingChangesOnlyWhatItCanImprove(t *testing.T) {
 		"a name server":   {from: "10.0.0.0/24", host: "10.5.0.2/32", subnet: "10.5.0.0/16", want: "of node manager1"},
 		"loopback":        {from: "10.0.0.0/24", subnet: "127.0.0.0/16", want: "not an IPv4 subnet"},
 		"no room":         {from: "10.0.0.0/24", subnet: "10.5.0.0/29", want: "5 addresses, but 6"},
-		"old managers":    {from: "10.0.0.0/24", old: true, want: "newer skep"},
 		"a failed update": {from: "10.0.0.0/24", updating: true, want: "unfinished update"},
 		"a paused node":   {from: "10.0.0.0/24", nodePaused: true, want: "is paused"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSwarm(t)
-			if c.old {
-				s = swarmIn(t, store.FormatFifth)
-			}
 			s.setIngress(t, c.from)
 			before, node := s.store.View().Ingress(), *s.store.View().Node("m1")
 			if c.host != "" {

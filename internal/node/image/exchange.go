@@ -8,7 +8,6 @@ import (
 
 	containerd "github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/images"
-	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/events"
@@ -200,7 +199,7 @@ func (x Exchange) neededBySwarm(ctx context.Context, unused []*entry) map[digest
 		return nil
 	}
 	needed, err := x.store.needed(ctx, refs)
-	if err != nil && !errdefs.IsNotImplemented(err) { // a leader of 1.0.0 shares no images
+	if err != nil {
 		x.store.log.Warn("prune keeps the images without a registry, since the swarm does not say which it needs", "err", err)
 		needed = refs
 	}

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
-	"github.com/skep-dev/skep/internal/node/network/overlay"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 )
 
@@ -258,11 +256,7 @@ func (m *Manager) adopt(ctx context.Context, containerID string, running bool) e
 		m.log.Info("removing sandbox: its container does not run or its network namespace is gone", "container", containerID)
 		return m.kernel.apply(ctx, s, nil)
 	}
-	for _, ep := range s.Endpoints { // skep 1.0.0 left the host accepting packets at the containers' bridge ports
-		if err := m.links.SealPort(cmp.Or(ep.HostLink, overlay.LinkName(ep.NetworkID, containerID))); err != nil {
-			m.log.Warn("the host still accepts packets at the port of a container", "container", containerID, "err", err)
-		}
-	}
+	m.sealPorts(s)
 	next := *s
 	next.served = true // apply binds the ports and opens the resolver again
 	return m.kernel.apply(ctx, s, &next)

@@ -186,8 +186,7 @@ func (s *sandbox) namesNetwork(name string) bool {
 	return ep != nil && ep.Kind == hostnet.DriverOverlay && !public
 }
 
-// Pending implements dns.Names. Names are pending after a restart if the previous daemon did not save them, as 1.0.0
-// does not.
+// Pending implements dns.Names. Names are pending after a restart if the previous daemon did not save them.
 func (n names) Pending(container string) <-chan struct{} {
 	s := n.store.sandbox(container)
 	if s == nil {

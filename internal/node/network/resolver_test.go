@@ -86,7 +86,7 @@ func TestQueriesWaitForTheNextDaemon(t *testing.T) {
 	wantResolves(t, sb.NetNS, "outside.example.org", "192.0.2.7")
 
 	h.stop()
-	must(t, os.RemoveAll(filepath.Join(h.dir, "run", "overlay", "names"))) // 1.0.0 saves none
+	must(t, os.RemoveAll(filepath.Join(h.dir, "run", "overlay", "names"))) // as if the disk had been full
 	udp = sendQuery(t, sb.NetNS, "udp", "web.1")
 	start(req.ContainerID)
 	must(t, h.Apply(ctx, true, items))

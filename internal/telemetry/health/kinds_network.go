@@ -68,8 +68,8 @@ var networkRules = []Rule{
 		Kind: EncryptionUnavailable, Scope: Host, Check: "kernel",
 		Title:  "Encrypted networks do not work on node NAME",
 		Remedy: "Run 'skep doctor' on NAME.",
-		text: "%[1]s do not reach %[2]s: IPsec is unavailable here or there, and WireGuard needs skep 1.1 or later there and on" +
-			" the managers; upgrade them, or load the modules esp4, esp6 and xfrm_user on both sides and restart skep",
+		text: "%[1]s do not reach %[2]s: IPsec is unavailable here or there, and the swarm has no WireGuard key from there;" +
+			" read the daemon's log there, or load the modules esp4, esp6 and xfrm_user on both sides and restart skep",
 	},
 	{
 		Kind: NotIsolated, Scope: Host,

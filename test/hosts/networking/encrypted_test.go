@@ -17,7 +17,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/test/hosts/fixtures/daemons"
-	"github.com/skep-dev/skep/test/hosts/fixtures/releases"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -53,63 +52,6 @@ func TestEncryptedNetwork(t *testing.T) {
 	f.Do("w1", "swarm leave")
 	if left := f.Inside("w1", "ip -o link show; ip6tables -S"); strings.Contains(left, "sk-wg") || strings.Contains(left, "skw-") {
 		t.Errorf("after leaving the swarm:\n%s", left)
-	}
-}
-
-// TestEncryptedNetworkDuringUpgrade upgrades two hosts without IPsec from 1.0.0, in both orders. While their versions
-// differ, containers do not reach each other and info says why. Afterwards the same containers do.
-func TestEncryptedNetworkDuringUpgrade(t *testing.T) {
-	fleet.OnlyInLongRun(t)
-	fleet.Parallel(t)
-	for _, order := range [][2]string{{"m1", "w1"}, {"w1", "m1"}} {
-		t.Run(order[0]+" first", func(t *testing.T) {
-			f, replace := releases.NewFleet(t, releases.Build(t, releases.V100), []string{"m1", "w1"})
-			f.Swarm([]string{"m1"}, []string{"w1"})
-			startPair(f, "secret", "--opt", "encrypted")
-			waitPair(f, "secret")
-			needWireGuard(f, "secret")
-			processes := func() string {
-				const inspect = "inspect --format {{.State.Pid}},{{.State.StartedAt}} secret"
-				return f.Do("m1", inspect) + " " + f.Do("w1", inspect)
-			}
-			before, stop := processes(), capture(f, "w1")
-			warns := func(machine, about string, want bool) {
-				t.Helper()
-				f.Eventually("the warnings of "+machine, func() string {
-					r := f.Try(machine, "info")
-					if r.Exit != 0 || strings.Contains(r.Out+r.Err, "encrypted networks do not reach "+f.IP(about)+": IPsec is unavailable") != want {
-						return r.Out + r.Err
-					}
-					return ""
-				})
-			}
-
-			daemons.WaitNew(f, order[0], func() { replace(order[0]) })
-			warns(order[0], order[1], true)
-			for _, m := range order {
-				if got := fetchFromPair(f, "secret", m); got != 0 {
-					t.Errorf("%s received %d lines from a host of another version", m, got)
-				}
-			}
-
-			daemons.WaitNew(f, order[1], func() { replace(order[1]) })
-			waitPair(f, "secret")
-			for i, m := range order {
-				warns(m, order[1-i], false)
-				if mtu := f.Do(m, "exec secret cat /sys/class/net/eth0/mtu"); mtu != "1370" {
-					t.Errorf("the container on %s has the MTU %s, want 1370", m, mtu)
-				}
-				if links := f.Inside(m, "ip -o link show"); strings.Contains(links, "-t:") {
-					t.Errorf("%s still has the TAP device of 1.0.0:\n%s", m, links)
-				}
-			}
-			if now := processes(); now != before {
-				t.Errorf("the containers were %s and are %s", before, now)
-			}
-			if got := stop(); got.readable > 0 || got.wireGuard == 0 {
-				t.Errorf("on the link: %+v", got)
-			}
-		})
 	}
 }
 

@@ -28,7 +28,7 @@ func TestAddressMovesFromLostNode(t *testing.T) {
 		made := []store.Change{store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}),
 			store.Services.Create(&cluster.Service{ID: "web", Spec: &swarm.ServiceSpec{}, Publishing: &cluster.Publishing{Floats: []netip.Prefix{f}}})}
 		for _, id := range []string{"a", "b"} {
-			made = append(made, store.Nodes.Create(&cluster.Node{ID: id, SupportedFormat: store.Format, Spec: &swarm.NodeSpec{}, Status: cluster.NodeStatus{State: swarm.NodeStateReady}}))
+			made = append(made, store.Nodes.Create(&cluster.Node{ID: id, Spec: &swarm.NodeSpec{}, Status: cluster.NodeStatus{State: swarm.NodeStateReady}}))
 		}
 		if err := propose(t.Context(), made...); err != nil {
 			t.Fatal(err)

@@ -65,8 +65,8 @@ func next(nodes []*cluster.Node, f netip.Prefix, held map[string][]netip.Prefix,
 	inSubnet := func(n *cluster.Node) bool { return f.Contains(n.DataAddr.Unmap()) }
 	var candidates []*cluster.Node
 	for _, n := range nodes {
-		// Older nodes do not support floating IPs. A node outside the subnet qualifies only if no node at all is in it.
-		if n.Ready() && fits(n) && n.SupportedFormat >= store.FormatSecond && (inSubnet(n) || !slices.ContainsFunc(nodes, inSubnet)) {
+		// A node outside the subnet qualifies only if no node at all is in it.
+		if n.Ready() && fits(n) && (inSubnet(n) || !slices.ContainsFunc(nodes, inSubnet)) {
 			candidates = append(candidates, n)
 		}
 	}

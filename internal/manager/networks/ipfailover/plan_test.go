@@ -10,14 +10,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
 // TestPlan checks that each address has one node, which keeps it as long as it can, and that an applied
 // plan leaves nothing to do.
 func TestPlan(t *testing.T) {
 	node := func(id, addr string) *cluster.Node {
-		return &cluster.Node{ID: id, DataAddr: netip.MustParseAddr(addr), SupportedFormat: store.FormatSecond, Spec: &swarm.NodeSpec{}, Status: cluster.NodeStatus{State: swarm.NodeStateReady}}
+		return &cluster.Node{ID: id, DataAddr: netip.MustParseAddr(addr), Spec: &swarm.NodeSpec{}, Status: cluster.NodeStatus{State: swarm.NodeStateReady}}
 	}
 	nodes := []*cluster.Node{node("a", "10.0.0.1"), node("b", "10.0.0.2"), node("c", "10.0.9.3")}
 	silent := map[string]bool{}
@@ -42,11 +41,10 @@ func TestPlan(t *testing.T) {
 				n.Status.State = swarm.NodeStateDown
 			}
 		}, "a:[10.0.0.50/32] b:[] c:[10.0.0.51/32]"},
-		{"a node with an older version returns", "10.0.0.50", func() { nodes[2].Status.State, nodes[2].SupportedFormat = swarm.NodeStateReady, store.FormatSecond-1 }, "a:[10.0.0.50/32] b:[] c:[]"},
 		{"no addresses are configured", "", nil, "a:[] b:[] c:[]"},
 		{"an address with a subnet is for its nodes", "10.0.9.50/24", func() {
 			for _, n := range nodes {
-				n.Status.State, n.SupportedFormat = swarm.NodeStateReady, store.FormatSecond
+				n.Status.State = swarm.NodeStateReady
 			}
 		}, "a:[] b:[] c:[10.0.9.50/24]"},
 		{"and waits for them", "10.0.9.50/24", func() { silent["c"] = true }, "a:[] b:[] c:[10.0.9.50/24]"},

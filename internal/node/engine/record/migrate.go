@@ -1,8 +1,20 @@
 package record
 
 import (
+	"errors"
+	"os"
+
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
+
+// This file converts the records of earlier releases, at the first start that finds them.
+
+// addDockerFile writes the dockerFile of a container that has none.
+func (s *Store) addDockerFile(id string) {
+	if _, err := os.Lstat(s.File(id, dockerFile)); errors.Is(err, os.ErrNotExist) {
+		s.entries[id].writeDockerFile()
+	}
+}
 
 // FindImage returns the id of the image that has a configuration, and its manifest with
 // that configuration. Of several images, the one with that name is preferred.

@@ -84,9 +84,7 @@ func Open(dataRoot string, board *health.Board, log *slog.Logger) (*Store, error
 		}
 		s.names[rec.Name] = id
 		s.entries[id] = s.Entry(rec)
-		if _, err := os.Lstat(s.File(id, dockerFile)); errors.Is(err, os.ErrNotExist) { // an earlier version created the container
-			s.entries[id].writeDockerFile()
-		}
+		s.addDockerFile(id)
 	}
 	return s, nil
 }

@@ -140,7 +140,7 @@ func BenchmarkEncrypted(b *testing.B) {
 	}
 	sealed := appPlan()
 	sealed.net.ID, sealed.net.VNI = "sealed", 0x3000
-	sealed.net.Encrypted, sealed.net.Keys = true, dataKeys(1, 2, 3)
+	sealed.net.Encrypted, sealed.net.HostKeys = true, dataKeys(1, 2, 3)
 	for i := range sealed.endpoints {
 		sealed.endpoints[i].NetworkID = "sealed"
 	}

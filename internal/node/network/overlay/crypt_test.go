@@ -47,7 +47,7 @@ func TestEncrypted(t *testing.T) {
 		t.Run(variant.name, func(t *testing.T) {
 			l := newLab(t)
 			p := dualStackPlan(variant.overIPv6)
-			p.net.Encrypted, p.net.Keys, p.net.HostKeys = true, dataKeys(1, 2, 3), dataKeys(1, 2, 3)
+			p.net.Encrypted, p.net.HostKeys = true, dataKeys(1, 2, 3)
 			for i, h := range l.hosts[1:] {
 				if variant.overIPv6 {
 					h.addr = underlayIPv6(h.addr)
@@ -90,7 +90,7 @@ func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 	much := func(t *testing.T) { testLargeTransfer(t, c); testLargeTransfer(t, d) }
 	t.Run("much at once", much)
 	t.Run("keys change", func(t *testing.T) {
-		p.net.Keys, p.net.HostKeys = dataKeys(2, 3, 4), dataKeys(2, 3, 4)
+		p.net.HostKeys = dataKeys(2, 3, 4)
 		for i, h := range l.hosts[1:] { // one host at a time, as in a real swarm
 			if err := h.Apply(context.Background(), false, p.items(i + 1)[:1]); err != nil {
 				t.Fatal(err)

@@ -65,7 +65,7 @@ func (o *Overlay) ensureDevice(v *view) error {
 	if !v.self.addr.IsValid() {
 		return errs.Unavailablef("network %s: this node's data path address is not known", v.net.Name)
 	}
-	if v.net.Encrypted && len(v.net.Keys) == 0 {
+	if v.net.Encrypted && len(v.net.HostKeys) == 0 {
 		return errs.Unavailablef("network %s: no manager has sent its keys yet", v.net.Name)
 	}
 	o.mu.Lock()
@@ -317,7 +317,7 @@ func (o *Overlay) deleteLinks(names ...string) error {
 }
 
 // sweepDevices removes interfaces that an earlier process made for networks that are no longer
-// wanted, and the TAP devices that 1.0.0 has in encrypted networks.
+// wanted, and those of any kind that this one does not make.
 func (o *Overlay) sweepDevices(views map[string]*view) error {
 	wanted := map[string]bool{o.place.get().tunnel(): o.tunnel.dev != nil}
 	for _, v := range views {

@@ -131,11 +131,10 @@ func (d *device) ensureVXLAN(v *view, br netlink.Link, name string, want *netlin
 	return l, d.setAliasAndMTU(l)
 }
 
-// checkOwner returns an error for an interface of another daemon. Such a clash of names is only possible with a release
-// that does not choose a place; see placement.
+// checkOwner returns an error for an interface of another daemon. Daemons avoid such a clash of names; see placement.
 func (d *device) checkOwner(l netlink.Link) error {
 	if isOverlay(l) && !strings.HasPrefix(l.Attrs().Alias, d.owner) {
-		return errs.Conflictf("interface %s belongs to another swarm node in this network namespace: upgrade that node's daemon, which then takes other names", l.Attrs().Name)
+		return errs.Conflictf("interface %s belongs to another swarm node in this network namespace", l.Attrs().Name)
 	}
 	return nil
 }

@@ -166,7 +166,7 @@ func TestIPv6Mesh(t *testing.T) {
 func testIPv6Mesh(t *testing.T, encrypted bool) {
 	l := newLab(t)
 	p := ingressPlan()
-	p.net.Encrypted, p.net.Keys = encrypted, dataKeys(1, 2, 3)
+	p.net.Encrypted, p.net.HostKeys = encrypted, dataKeys(1, 2, 3)
 	p.net.More = []cluster.Subnet{{Prefix: netip.MustParsePrefix("fd00:9::/64"), Gateway: netip.MustParseAddr("fd00:9::fe")}}
 	if encrypted { // cover hosts with and without the egress hook
 		l.hosts[2].noHook = true

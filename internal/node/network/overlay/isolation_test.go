@@ -42,7 +42,7 @@ type isolationLab struct {
 func newIsolationLab(t *testing.T, encrypted bool) *isolationLab {
 	l := &isolationLab{newLab(t), ingressPlan(), map[string]*GatewayInfo{}}
 	p := l.plan
-	p.net.Encrypted, p.net.Keys = encrypted, dataKeys(1, 2, 3)
+	p.net.Encrypted, p.net.HostKeys = encrypted, dataKeys(1, 2, 3)
 	p.net.More = []cluster.Subnet{{Prefix: netip.MustParsePrefix("fd00:9::/64"), Gateway: netip.MustParseAddr("fd00:9::fe")}}
 	p.services[0].VIP, p.endpoints = netip.MustParseAddr("10.0.9.100"), nil
 	for _, k := range ingressTasks {
@@ -326,11 +326,6 @@ func (l *isolationLab) testPortChanges(t *testing.T) {
 	l.expect(t, "skov-h2", true, "tcp 10.0.9.21:80")
 	l.expect(t, "skov-h2", false, "tcp 10.0.9.21:81")
 
-	old := *l.plan // as a manager of 1.0.0 sends it
-	old.net.ListsRoutedPorts = false
-	l.assign(&old)
-	l.expect(t, "skov-h1", true, "tcp 10.0.9.12:82", "tcp [fd00:9::c]:82")
-	l.expect(t, "skov-o1", false, "tcp 10.0.9.12:82")
 	l.assign(l.plan)
 	l.expect(t, "skov-h1", false, "tcp 10.0.9.12:82", "tcp 10.0.9.21:80")
 }

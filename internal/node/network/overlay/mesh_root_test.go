@@ -27,7 +27,7 @@ import (
 func ingressPlan() *plan {
 	p := &plan{
 		net: nodeapi.WantedNetwork{
-			ID: "ingress", Name: "ingress", Driver: "overlay", VNI: 0x1000, Port: 4789, Ingress: true, ListsRoutedPorts: true,
+			ID: "ingress", Name: "ingress", Driver: "overlay", VNI: 0x1000, Port: 4789, Ingress: true,
 			Subnet: netip.MustParsePrefix("10.0.9.0/24"), Gateway: netip.MustParseAddr("10.0.9.254"),
 		},
 		nodeAddrs: [4]string{"", "10.0.9.1", "10.0.9.2", "10.0.9.3"},

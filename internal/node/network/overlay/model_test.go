@@ -49,7 +49,7 @@ func TestIncrements(t *testing.T) {
 		opts := []cmp.Option{
 			cmp.AllowUnexported(*want, target{}, name{}, ownNode{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b }),
 			cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
-			cmpopts.IgnoreFields(*want, "gone", "rejects"), // the only field that depends on history
+			cmpopts.IgnoreFields(*want, "gone", "rejects"), // the only fields that depend on history
 			cmpopts.EquateEmpty(),
 			cmpopts.SortSlices(func(a, b netip.Addr) bool { return a.Less(b) }),
 		}

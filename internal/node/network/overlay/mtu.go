@@ -31,8 +31,8 @@ func (m *pathMTUs) network(v *view) (int, error) {
 }
 
 const (
-	// espOverhead is what an encrypted network reserves for ESP. It is more than ESP needs, but what nodes of
-	// 1.0.0 reserve, and the nodes of a network must agree.
+	// espOverhead is what an encrypted network reserves for ESP. It is more than ESP needs, and cannot
+	// change, because the nodes of a network must agree.
 	espOverhead = 46
 	// WireGuard pads a packet to a multiple of wireGuardBlock, and adds its header and tag and those of UDP and IP.
 	wireGuardBlock     = 16

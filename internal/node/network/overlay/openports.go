@@ -19,7 +19,7 @@ type taskPort struct {
 	port  uint16
 }
 
-// openPorts are the ports at which a task accepts connections in the ingress network. If it is nil, all are open.
+// openPorts are the ports at which a task accepts connections in the ingress network. It is nil for a task outside of it.
 type openPorts map[taskPort]bool
 
 func (p openPorts) equal(q openPorts) bool { return (p == nil) == (q == nil) && maps.Equal(p, q) }
@@ -72,10 +72,7 @@ func (v *view) indexOpenPorts() {
 
 // openAt returns the open ports of this node's task with an address in the ingress network.
 func (v *view) openAt(a netip.Addr) openPorts {
-	switch {
-	case !v.net.ListsRoutedPorts: // the ports that the gateway routes to are not known, so all are open
-		return nil
-	case v.open[a] == nil:
+	if v.open[a] == nil {
 		return openPorts{}
 	}
 	return v.open[a]

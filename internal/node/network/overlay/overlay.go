@@ -296,21 +296,6 @@ func (o *Overlay) choosePlace() bool {
 	return false
 }
 
-// reportOldManagers reports a problem if the managers are of a release that does not tell other nodes this node's port
-// offset.
-func reportOldManagers(report *health.Board, views map[string]*view) {
-	const about = "overlay networks of a node that shares its host"
-	for _, v := range views {
-		for _, e := range v.endpoints { // managers do not send a node its own peer
-			if e.NodeID == v.self.node && e.PortOffset != v.self.offset {
-				report.Set(health.DataPath, about, "other nodes do not reach containers here: the swarm's managers are of an earlier release, which does not support several nodes in one network namespace. Upgrade them")
-				return
-			}
-		}
-	}
-	report.Clear(health.DataPath, about)
-}
-
 // PortOffset returns what this node adds to the swarm's UDP ports; see cluster.Node.PortOffset.
 func (o *Overlay) PortOffset() uint16 { return o.place.get().Offset }
 
@@ -452,7 +437,6 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 		return nil // whether an earlier process left too much is not known yet
 	}
 	views := o.snapshot()
-	reportOldManagers(o.cfg.Health, views)
 	for id, v := range views {
 		// A valid network is made again if one of its interfaces is missing, or the WireGuard device that it uses is down.
 		if checkBuildable(v) == nil && (!o.devices[id].complete() || o.tunnelFor(v) != 0 && !o.tunnel.dev.Up()) {

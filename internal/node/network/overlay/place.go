@@ -61,7 +61,7 @@ func numberOf(name string) int {
 	if len(parts) != 3 {
 		return 0
 	}
-	n, err := strconv.Atoi(strings.TrimPrefix(parts[2], "t")) // TAP devices of 1.0.0 have this letter
+	n, err := strconv.Atoi(parts[2])
 	if err != nil {
 		return 0
 	}

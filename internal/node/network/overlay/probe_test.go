@@ -55,7 +55,7 @@ func TestProbe(t *testing.T) {
 		nodeAddrs: [4]string{"", "10.0.0.2", "10.0.0.3", "10.0.0.4"},
 	}
 	app := appPlan()
-	app.net.Encrypted, app.net.Keys = true, dataKeys(1, 2, 3)
+	app.net.Encrypted, app.net.HostKeys = true, dataKeys(1, 2, 3)
 	l.assign(in, app)
 	same := func(what string, want ...string) {
 		t.Helper()

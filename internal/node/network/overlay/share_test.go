@@ -28,6 +28,7 @@ type testSwarm struct {
 	app, ingress nodeapi.WantedNetwork
 	nodes        []*host
 	ports        []uint32 // published by the service
+	udp          bool     // the service also publishes 7777/udp
 	publishing   *cluster.Publishing
 	left         *host // one of the nodes, if it has left the swarm
 }
@@ -84,6 +85,9 @@ func (s *testSwarm) items(self *host) (all []nodeapi.Item) {
 			if n.Ingress {
 				service.Ports = append(service.Ports, swarm.PortConfig{Protocol: network.TCP, PublishedPort: port, TargetPort: 80, PublishMode: swarm.PortConfigPublishModeIngress})
 			}
+		}
+		if n.Ingress && s.udp {
+			service.Ports = append(service.Ports, swarm.PortConfig{Protocol: network.UDP, PublishedPort: 7777, TargetPort: 7777})
 		}
 		if n.Ingress {
 			service.Publishing = s.publishing
@@ -172,7 +176,7 @@ func TestSharedNamespace(t *testing.T) {
 			for _, s := range []*testSwarm{one, two} {
 				if encrypted {
 					one.publishing = &cluster.Publishing{Proxy: 1}
-					s.app.Encrypted, s.app.Keys, s.app.HostKeys = true, dataKeys(1, 2, 3), dataKeys(1, 2, 3)
+					s.app.Encrypted, s.app.HostKeys = true, dataKeys(1, 2, 3)
 				}
 				s.start()
 			}
@@ -243,7 +247,7 @@ func TestSharedNamespace(t *testing.T) {
 // testForeignSenders: the ports of a node that shares its host's address accept a network's VXLAN packets
 // only from the hosts of that network.
 func testForeignSenders(t *testing.T, s *testSwarm, node *host) {
-	s.ingress.ListsRoutedPorts = false // opens the port that the packets go to
+	s.udp = true
 	s.assign()
 	n := slices.Index(s.nodes, node)
 	inject := func(ns, text string) {

@@ -32,7 +32,7 @@ func tunnelAddr(nodeID string) netip.Addr {
 // IPsec does not reach. It exists only while there are such nodes.
 type hostTunnel struct {
 	cfg   underlay.Config
-	alias string // like that of a network's interfaces, so that any release deletes it when it is not wanted
+	alias string // like that of a network's interfaces, so that sweepDevices deletes it when it is not wanted
 	key   *tunnelKey
 	dev   *underlay.Device // nil if it is not open; belongs to the holder of Overlay.ioLock
 }

@@ -21,7 +21,7 @@ import (
 
 // startTunnelled starts a task on each host in an encrypted network without IPsec.
 func startTunnelled(l *lab, p *plan) {
-	p.net.Encrypted, p.net.Keys = true, dataKeys(1, 2, 3)
+	p.net.Encrypted, p.net.HostKeys = true, dataKeys(1, 2, 3)
 	for _, h := range l.hosts[1:] {
 		h.withoutESP()
 	}
@@ -63,7 +63,7 @@ func TestTunnelAdmitsOnlyVXLANOfMembers(t *testing.T) {
 	app, other := appPlan(), appPlan()
 	startTunnelled(l, app)
 	other.net.ID, other.net.VNI, other.endpoints, other.services = "other", 0x3000, nil, nil
-	other.net.Encrypted, other.net.Keys = true, app.net.Keys
+	other.net.Encrypted, other.net.HostKeys = true, app.net.HostKeys
 	l.assign(app, other)
 	// Host 3 stays a peer of the tunnel.
 	l.change(nodeapi.Item{Kind: nodeapi.ItemPeer, ID: "app/n3"}, nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: "app/t3"})

@@ -15,8 +15,8 @@ func TestMTUOfEncryptedNetworks(t *testing.T) {
 		ipv6        bool
 		path, want  int
 	}{
-		{"IPsec, as in 1.0.0", "10.99.0.1", key, key, false, 1500, 1404},
-		{"IPsec over IPv6, as in 1.0.0", "fd99::1", key, key, false, 1500, 1384},
+		{"IPsec", "10.99.0.1", key, key, false, 1500, 1404},
+		{"IPsec over IPv6", "fd99::1", key, key, false, 1500, 1384},
 		{"this node lacks IPsec", "10.99.0.1", nil, key, false, 1500, 1370},
 		{"another node lacks IPsec", "10.99.0.1", key, nil, false, 1500, 1370},
 		{"WireGuard over IPv6", "fd99::1", nil, nil, false, 1500, 1338},
