@@ -510,6 +510,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 			wt.TakesOver = in.takesOver
 		}
 		wt.Data, wt.StartsFirst, wt.Seal, wt.Overdue = data, wt.StartsFirst && !in.exclusive, in.seal, in.overdue
+		wt.Spec = withGatewayGrace(svc, t, wt.Spec)
 		if in.seal != "" {
 			wt.Spec = withSealedGrace(wt.Spec)
 		}
