@@ -95,9 +95,7 @@ func (inv Invocation) Run(ctx context.Context) int {
 		return exitcode.OK
 	}
 	if msg := dockerlib.WithoutSSHHost(err.Error()); msg != "" {
-		if _, isTerminal := term.GetFdInfo(inv.Stderr); isTerminal {
-			msg = sanitize.Text(msg)
-		}
+		msg = sanitize.Text(msg) // it may quote the output of a container
 		fmt.Fprintln(inv.Stderr, dockerlib.Hint(inv.Name, msg)+inv.whereDaemon(msg))
 	}
 	return exitCode(err)

@@ -141,7 +141,7 @@ func (r *tutorial) addNodes(l *sshservers.Laptop) {
 	l.Shows("skep service inspect skep-gateway", "second@example.com")
 	l.Sh("skep service update -d --constraint-add node.hostname==none skep-gateway")
 	l.Fails("skep node add ssh://root@c", "the gateway does not run")
-	l.Sh("skep gateway enable --constraint ''")
+	l.Sh("skep gateway update --constraint ''")
 }
 
 func (r *tutorial) deploy(l *sshservers.Laptop) {

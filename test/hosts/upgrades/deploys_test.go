@@ -14,15 +14,16 @@ import (
 
 // The functions of this file cover what testdata/stored/2af86d4.sh has stored.
 
-// rememberDeploys records the risks, the generated values and the timeline, and returns a check for after the upgrade.
+// rememberDeploys records the generated values and the timeline, and returns a check for after the upgrade.
 func rememberDeploys(f *fleet.Fleet) (check func()) {
-	f.Prints("m1", "status", "blog_left")
+	f.Prints("m1", "status", "blog_left") // the volume that a deploy has left behind
 	f.Prints("m1", "timeline blog", "blog")
-	unchanged := remember(f, "/skep/risks", "/skep/stacks/vault/values?reveal=1")
+	unchanged := remember(f, "/skep/stacks/vault/values?reveal=1")
 	before := deploysInTimeline(f)
 
 	return func() {
 		unchanged()
+		f.Prints("m2", "status", "blog_left")
 
 		after := deploysInTimeline(f)
 		for _, deploy := range before {

@@ -66,8 +66,8 @@ func addCommand(docker *command.DockerCli) *cobra.Command {
 	f.StringSliceVar(&pools, "default-addr-pool", nil, "Address ranges for the networks of a new swarm, in CIDR format")
 	f.StringVar(&name, "name", "", "Name of the context for the swarm (default: skep-HOST, after the first host)")
 	f.BoolVar(&newSwarm, "new-swarm", false, "Do not join the swarm of the current context")
-	enable := gatewaycmd.EnableCommand(docker)
-	wantsGateway := dockerlib.BorrowFlags(cmd, enable, "email", "acme-directory", "acme-ca-cert", "acme-ca")
+	enable := gatewaycmd.EnsureCommand(docker)
+	wantsGateway := dockerlib.BorrowFlags(cmd, enable, "email", "acme-directory", "acme-ca-cert")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := parseChoices(&o.Choices, pools); err != nil {

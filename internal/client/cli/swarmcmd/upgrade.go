@@ -78,7 +78,7 @@ func upgradeCommand(docker *command.DockerCli) *cobra.Command {
 			o.Backup = nil
 		}
 		o.ReplaceGateways = func(ctx context.Context, manager client.APIClient) error {
-			return dockerlib.RunOn(ctx, docker, manager, gatewaycmd.EnableCommand(docker))
+			return dockerlib.RunOn(ctx, docker, manager, gatewaycmd.UpdateCommand(docker))
 		}
 		if o.Chosen || len(args) == 0 { // otherwise the current context may be another swarm
 			defer statuscmd.Warn(cmd.Context(), docker.Err(), docker.Client(), statuscmd.OfInfrastructure)
