@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/gatewayclient"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -30,7 +29,6 @@ func (o *certificateOptions) add(cmd *cobra.Command) {
 	f.StringVar(&o.Email, "email", "", "Email address of the ACME account; do not rely on it for expiry warnings")
 	f.StringVar(&o.Directory, "acme-directory", gatewayclient.LetsEncrypt, "Directory URL of the ACME CA that issues certificates")
 	f.StringVar(&o.caFile, "acme-ca-cert", "", "File with the root certificate for the ACME server's HTTPS, if the hosts do not trust it")
-	dockerlib.OldFlag(f, "acme-ca", "acme-ca-cert")
 	f.StringVar(&o.Profile, "acme-profile", "", "ACME profile of the certificates to order (e.g., shortlived)")
 	f.StringVar(&o.EABKeyID, "acme-eab-id", "", "Key ID for external account binding (EAB)")
 	f.StringVar(&o.EABSecret, "acme-eab-secret", "", "Secret with the HMAC key for external account binding")

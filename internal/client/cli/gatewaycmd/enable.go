@@ -76,9 +76,6 @@ func EnsureCommand(docker command.Cli) *cobra.Command {
 	return o.command(docker, "enable [OPTIONS]", "Start or update the gateway", enableHelp)
 }
 
-// EnableCommand is EnsureCommand.
-func EnableCommand(docker command.Cli) *cobra.Command { return EnsureCommand(docker) }
-
 // TraefikCommand returns `skep migrate traefik`.
 func TraefikCommand(docker command.Cli) *cobra.Command {
 	o := enableOptions{creates: true, updates: true, takeover: takeover.Options{Wanted: true}}
