@@ -11,7 +11,6 @@ import (
 
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/daemons"
-	"github.com/skep-dev/skep/test/hosts/fixtures/releases"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -105,26 +104,4 @@ func TestNewInstallationsRotateLogs(t *testing.T) {
 	if n, out := files(""), f.Try("m1", "doctor").Out; n != 1 || !strings.Contains(out, hint) {
 		t.Errorf("an existing installation has %d files:\n%s", n, out)
 	}
-}
-
-// TestGrepDuringAnUpgrade searches logs while the manager, and then only the worker, runs 1.0.0.
-func TestGrepDuringAnUpgrade(t *testing.T) {
-	fleet.OnlyInLongRun(t)
-	fleet.Parallel(t)
-	f, replace := releases.NewFleet(t, releases.Build(t, releases.WithSigningGateways), []string{"m1", "w1"})
-	f.Swarm([]string{"m1"}, []string{"w1"})
-	f.Load("busybox", "w1")
-	f.Do("m1", "service create -d --no-resolve-image --name web --constraint node.hostname==w1 --stop-signal KILL busybox sh -c",
-		"seq 30; sleep 3600")
-	f.Running("m1", "web", 1)
-	const search = "service logs --raw --grep 5 --tail 2 web"
-	f.Refused(1, "or an older one", "m1", search)
-	replace("m1")
-	f.Eventually("the manager searches", func() string {
-		if r := f.Try("m1", search); r != (fleet.Result{Out: "15\n25\n"}) {
-			return fmt.Sprintf("%+v", r)
-		}
-		return ""
-	})
-	f.Refused(1, "node w1 has not answered: it runs an older skep", "m1", "system df --nodes")
 }

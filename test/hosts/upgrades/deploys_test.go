@@ -62,9 +62,12 @@ func checkWrittenUploads(f *fleet.Fleet, project string) {
 		f.T.Fatal(err)
 	}
 
-	// The step of the changelog for the labels that were renamed.
 	file := filepath.Join(project, "compose.yaml")
-	f.Run("sed", "-i", "s/skep.backup.pause/skep.backup.freeze-timeout/; s/skep.schedule.zone/skep.timezone/", file)
+	text, err := os.ReadFile(file)
+	if err != nil {
+		f.T.Fatal(err)
+	}
+	fleet.WriteFile(f.T, file, newLabelNames.Replace(string(text))) // as the changelog asks
 
 	db := f.Running("m1", "blog_db", 1)
 	f.Do("m2", "stack deploy --quiet -c "+file+" blog")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/version"
 	"github.com/skep-dev/skep/test/hosts/fixtures/cloud"
@@ -70,8 +71,13 @@ func upgradeFrom(t *testing.T, commit, bin string) {
 	f, s := newOldSwarm(t, commit, bin)
 	checkRemembered, checkData := s.remember(f)
 
+	updated := []string{"web"}
+	if commit == releases.V100 {
+		updated = append(updated, cluster.GatewayService) // a migration writes out its settings
+	}
+
 	f.Prioritize() // lookups wait for a restarting daemon, and glibc gives up after 10 seconds
-	before, pids := inspectAll(f, s.nodes()), sleepers(f, s.nodes())
+	before, pids := inspectAll(f, s.nodes(), updated), sleepers(f, s.nodes())
 	stored := identicalState(f, s.managers)
 
 	endRows := func() []workload.Answer { return nil }
@@ -92,10 +98,10 @@ func upgradeFrom(t *testing.T, commit, bin string) {
 		return fleet.Wants(store.Format, int(identicalState(f, s.managers).View().Format()), "as its format")
 	})
 	f.Running("m1", "web", 6)
-	after, rewritten := inspectAll(f, s.nodes()), identicalState(f, s.managers).View()
+	after, rewritten := inspectAll(f, s.nodes(), updated), identicalState(f, s.managers).View()
 	checkUnchanged(f, before, after)
 	checkVersions(f, s.managers[0], before, after, rewritten)
-	checkRewritten(f, stored, rewritten)
+	checkRewritten(f, stored, rewritten, updated)
 	if now := sleepers(f, s.nodes()); now != pids {
 		t.Errorf("the processes of containers were\n%s\nand are\n%s", pids, now)
 	}
