@@ -63,7 +63,7 @@ func TestValues(t *testing.T) {
 		{Registry, "a:1,,b:2", "[a:1 b:2]"},
 		{Underlay, "ipsec", ""},
 	} {
-		o := Parse(map[string]string{Timezone: c.value, "other": "x", "skep.unknown": "x"})
+		o := Parse(map[string]string{c.label: c.value, "other": "x", "skep.unknown": "x"})
 		var got string
 		if err := o.Err(c.label); err == nil {
 			row, _ := find(c.label)

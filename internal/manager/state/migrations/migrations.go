@@ -35,6 +35,7 @@ func table() []migration {
 		{3, 17, "tasks of specs with renamed labels", convertTaskSpecs},
 		{4, 17, "recovery without a list of restores", convertRecovery},
 		{5, 17, "backups of the registry", convertRegistryBackup},
+		{6, 17, "gateways enabled with 1.0.0", convertGateway},
 	}
 }
 
