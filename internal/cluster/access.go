@@ -135,8 +135,7 @@ type Grant struct {
 // GrantSessions describes the sessions of the dashboard that outlive a change of rights.
 type GrantSessions struct {
 	Version uint64 // of the grant, with which they are signed
-	// Secrets is a hash of the grant's secrets. It reveals when a leader of an older release has changed the secrets,
-	// since such a leader leaves this struct as it is.
+	// Secrets is a hash of the grant's secrets. Version counts only while the grant still has them.
 	Secrets []byte
 }
 

@@ -16,7 +16,7 @@ import (
 type Stack struct {
 	Name string
 	Meta
-	// Deploys has the last deploy of each revision, the newest last. Clients before 1.2 leave none.
+	// Deploys has the last deploy of each revision, the newest last.
 	Deploys []Deploy
 	// Open is what managers need to judge the last of Deploys. It is nil once that has served or failed.
 	Open *OpenDeploy `json:",omitempty"`
@@ -95,8 +95,7 @@ type Deploy struct {
 	RolledBackTo int `json:",omitempty"`
 	// Refused means that it failed because the swarm refused a write.
 	Refused bool `json:",omitempty"`
-	// RegistryOutage means that it failed because a registry did not answer, so that it may succeed later. Managers
-	// before 1.3 do not set it, and their deploys are not repeated.
+	// RegistryOutage means that it failed because a registry did not answer, so that it may succeed later.
 	RegistryOutage bool `json:",omitempty"`
 
 	Author string `json:",omitempty"` // see Submitter.Name
@@ -217,7 +216,7 @@ func RevisionName(stack string, number int) string {
 type StackCall[T any] struct {
 	Stack  string
 	Rights *ClientRights
-	Client string `json:",omitempty"` // the name of a limited client; managers of 1.2 send none
+	Client string `json:",omitempty"` // the name of a limited client
 	Body   T
 }
 

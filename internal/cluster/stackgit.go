@@ -120,7 +120,6 @@ type GitRun struct {
 func (r GitRun) Open() bool { return r.Outcome == OutcomeQueued || r.Outcome == OutcomeDeploying }
 
 // State returns the outcome to show to users, which is "held" or "cancelled" for a run that has failed for that reason.
-// Outcome itself cannot have these values, since clients of 1.2 wait for one that they know.
 func (r GitRun) State() string {
 	switch {
 	case r.Outcome != OutcomeFailed:

@@ -23,10 +23,10 @@ type DeployInput struct {
 	Follows bool                  `json:",omitempty"` // the stack has a git source
 	LocalCA bool                  `json:",omitempty"` // the gateway has no ACME CA, or prefers the local one
 	// DefaultHost is the host name that the stack gets on request: one below the gateway's domain, or else the swarm's
-	// address, while no other stack has it. If it is empty, NoDefaultHost says why, except in the answers of skep 1.2.
+	// address, while no other stack has it. If it is empty, NoDefaultHost says why.
 	DefaultHost, NoDefaultHost string `json:",omitempty"`
 	// Foreign has those of AllVariables that a limited client other than the caller has set, each with that client's
-	// name. It is nil if there are no variables, and in the answers of skep 1.2.
+	// name. It is nil if there are no variables.
 	Foreign map[string]string `json:",omitzero"`
 }
 

@@ -21,8 +21,8 @@ import (
 // MaxProposal is the maximum size of a plan that managers can check, since they forward it to the leader.
 const MaxProposal = 3 << 20
 
-// Check asks the managers to validate the whole plan before anything is written. Docker's managers cannot, and report
-// errors during the deployment. If the plan is not validated, the result is zero.
+// Check asks the managers to validate the whole plan before anything is written. If the plan is too large for that,
+// the result is zero.
 func (p *Plan) Check(ctx context.Context, api client.APIClient, have *State, warn func(string)) (result skepapi.ProposalResult, _ error) {
 	proposal := p.proposal(have)
 	if len(proposal.Removed)+len(proposal.Networks)+len(proposal.Secrets)+len(proposal.Configs)+len(proposal.Services) == 0 {
@@ -43,18 +43,14 @@ func (p *Plan) Check(ctx context.Context, api client.APIClient, have *State, war
 		return result, err
 	}
 	answer, err := rawapi.Do(ctx, api, "POST", "/swarm/check", nil, bytes.NewReader(body))
-	if errdefs.IsNotImplemented(err) {
-		return result, nil
-	} else if err != nil {
+	if err != nil {
 		return result, err
 	}
 	defer answer.Close()
 	// Host names may move between services only in a plan that the managers have accepted.
 	p.handover = proposal.Handover
-	if err := json.NewDecoder(io.LimitReader(answer, MaxProposal)).Decode(&result); !errors.Is(err, io.EOF) { // 1.1.0 sends no body
-		return result, err
-	}
-	return result, nil
+	err = json.NewDecoder(io.LimitReader(answer, MaxProposal)).Decode(&result)
+	return result, err
 }
 
 // proposal returns the plan's changes as a request for POST /swarm/check.

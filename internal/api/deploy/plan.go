@@ -1,5 +1,5 @@
 // Package deploy compares a revision of a stack with the swarm, and carries it out. It uses only the Engine API. So the
-// leader can run it with the rights of a client, and a client can run it against managers that do not.
+// leader can run it with the rights of a client, and a client can run it where the leader cannot.
 package deploy
 
 import (

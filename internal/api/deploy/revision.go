@@ -27,7 +27,7 @@ type Revision struct {
 	Note   string // describes its changes
 	Stack  *compose.Stack
 	File   string `json:",omitempty"` // the Compose file; it refers to no others
-	// Texts are the files from which File was made. It is empty if File is as it was written, and in revisions of 1.0.0.
+	// Texts are the files from which File was made. It is empty if File is as it was written.
 	Texts  []compose.Text `json:",omitempty"`
 	Commit string         `json:",omitempty"` // of the source that was built
 	// Back means that it has returned to an older version, whose jobs and hooks must not run.
@@ -42,7 +42,7 @@ type Revision struct {
 	// Author is the name of the limited client that has written it, or "" for a client with all rights.
 	Author string `json:"-"`
 
-	// Deploy is its last deploy. It is zero before a client has read the stack's record, and with managers before 1.2.
+	// Deploy is its last deploy. It is zero before a client has read the stack's record.
 	Deploy cluster.Deploy `json:"-"`
 
 	Limit  string            `json:"-"` // of a new revision; see Plan.LimitTo
@@ -73,8 +73,8 @@ func (r Revision) Summary() string {
 // Result returns the managers' reason for the outcome of a revision on one line, or "".
 func (r Revision) Result() string { return strings.ReplaceAll(r.Deploy.Reason, "\n", "; ") }
 
-// Outcome returns whether a revision has served, has failed or is unfinished, as its config records it for clients of
-// all versions. Deploy.Outcome tells more about the last attempt, but only managers since 1.2 have it.
+// Outcome returns whether a revision has served, has failed or is unfinished, as its config records it.
+// Deploy.Outcome tells more about the last attempt.
 func (r Revision) Outcome() cluster.Outcome { return cluster.RevisionOutcome(r.Labels) }
 
 const maxRevision = 1000<<10 - 1 // the maximum size of a config

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
@@ -106,7 +105,7 @@ func (a *Writer) CheckSites(ctx context.Context, plan *Plan) (state string) {
 	switch state = "serves"; {
 	case len(problems) > 0:
 		state = "runs, but not all of its sites work"
-	case err != nil && !errdefs.IsNotImplemented(err): // Docker has no gateway
+	case err != nil:
 		state, problems = "runs, but its sites were not checked", []string{"checking the sites: " + err.Error()}
 	}
 	a.warn(slices.DeleteFunc(problems, route.IsRefusal)) // warnOfRoutes has printed those

@@ -212,10 +212,7 @@ func (s *State) ReadData(ctx context.Context, api client.APIClient, stack string
 	}
 	s.tasks, s.readAt = map[string][]swarm.Task{}, time.Now()
 	return Concurrently(func() error {
-		if err := rawapi.GetJSON(ctx, api, "/skep/volumes", &s.Volumes); !errdefs.IsNotImplemented(err) { // Docker has no such list
-			return err
-		}
-		return nil
+		return rawapi.GetJSON(ctx, api, "/skep/volumes", &s.Volumes)
 	}, func() error {
 		tasks, err := api.TaskList(ctx, client.TaskListOptions{Filters: OfStack(stack)})
 		for _, t := range tasks.Items {

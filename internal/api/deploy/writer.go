@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -133,7 +132,8 @@ func (a *Writer) create(ctx context.Context, s Step) error {
 			a.Warn(err.Error()) // the deployment goes on without a revision
 			return nil
 		}
-		return a.createRevision(ctx, spec)
+		cluster.SetRevisionOutcome(spec.Labels, cluster.OutcomeUnfinished) // it stays so if this client dies
+		return a.createConfig(ctx, spec)
 	}
 	id, err := a.writeService(ctx, s)
 	a.addUndo(err, func(ctx context.Context) error {
@@ -222,7 +222,7 @@ func (a *Writer) writeService(ctx context.Context, s Step) (id string, err error
 	return answer.ID, err
 }
 
-// UpdateWithoutHooks gives a service a spec, and runs neither of its hooks. Managers before 1.3 run them.
+// UpdateWithoutHooks gives a service a spec, and runs neither of its hooks.
 func UpdateWithoutHooks(ctx context.Context, api client.APIClient, live *swarm.Service, spec swarm.ServiceSpec) error {
 	w := Writer{API: api, Warn: func(string) {}, skipHooks: true}
 	_, err := w.writeService(ctx, Step{Verb: Update, ID: live.ID, Version: live.Version, Service: &compose.Service{Spec: spec}})
@@ -329,16 +329,4 @@ func attachedContainer(ctx context.Context, api client.APIClient, err error) str
 		node = cmp.Or(n.Node.Description.Hostname, node)
 	}
 	return sanitize.Text(fmt.Sprintf(": that is the container %s on node %s; remove or disconnect it", name, node))
-}
-
-// createRevision stores a revision as unfinished, which it stays if this client dies.
-func (a *Writer) createRevision(ctx context.Context, spec swarm.ConfigSpec) error {
-	marked := spec
-	marked.Labels = maps.Clone(spec.Labels)
-	cluster.SetRevisionOutcome(marked.Labels, cluster.OutcomeUnfinished)
-	err := a.createConfig(ctx, marked)
-	if errdefs.IsInvalidArgument(err) { // managers of skep 1.0 refuse the label, which they do not know
-		return a.createConfig(ctx, spec)
-	}
-	return err
 }

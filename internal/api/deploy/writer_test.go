@@ -10,32 +10,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
-
-// oldManager refuses the label of outcomes, as managers of 1.0 do.
-type oldManager struct {
-	client.APIClient
-	created []swarm.ConfigSpec
-}
-
-func (m *oldManager) ConfigCreate(_ context.Context, opts client.ConfigCreateOptions) (client.ConfigCreateResult, error) {
-	if _, marked := opts.Spec.Labels[labels.StackOutcome]; marked {
-		return client.ConfigCreateResult{}, errs.Invalidf("unknown label")
-	}
-	m.created = append(m.created, opts.Spec)
-	return client.ConfigCreateResult{}, nil
-}
-
-func TestAnOldManagerGetsARevisionWithoutAMark(t *testing.T) {
-	m, a := &oldManager{}, NewWriter(&State{})
-	a.API, a.Undos = m, new(Undos)
-	err := a.createRevision(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Labels: map[string]string{LabelRevision: "1"}}})
-	if err != nil || len(m.created) != 1 {
-		t.Errorf("created %v: %v", m.created, err)
-	}
-}
 
 // oneService is a manager whose only service has an image.
 type oneService struct {

@@ -13,7 +13,7 @@ import (
 // showAlerts returns the alerts and mutes of a client's services and stacks, and a mute of the whole swarm.
 func (r view) showAlerts(ctx context.Context, list skepapi.AlertList) skepapi.AlertList {
 	list.Alerts = each(list.Alerts, func(a skepapi.AlertStatus) skepapi.AlertStatus {
-		if r.id.HidesData() && a.Kind == health.Commit.Alert() { // a reason that skep 1.2 has stored may quote a value
+		if r.id.HidesData() && a.Kind == health.Commit.Alert() { // the reason may quote the output of a build
 			a.Reason = "see 'skep stack history --commits " + a.Stack + "'"
 		}
 		return a

@@ -20,22 +20,13 @@ import (
 
 // The methods in this file tell whether an existing service has more rights than the client.
 
-// adminOnlyOptions returns the options that show that an admin has written the container of a service. It leaves out those
-// that skep 1.0.0 allowed limited clients, so that they can still expose and remove the services that they created then.
+// adminOnlyOptions returns the options that show that an admin has written the container of a service.
 func (r serviceCheck) adminOnlyOptions(ctx context.Context, spec *swarm.ServiceSpec) (found confine.Options) {
-	t := cloneSpec(spec).TaskTemplate
-	t.Resources = nil
+	t := spec.TaskTemplate
 	for _, m := range cmp.Or(t.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
 		// A task that is still waiting would expand the template in the source with the client's new labels.
 		if !template.Plain(m.Source) && r.id.Scoped() && cluster.StackOf(m.Source, r.id.Spaces(spec.Labels)...) == "" {
 			found = append(found, confine.Named("the mount of %s", m.Source)...)
-		}
-		// Remove what 1.0.0 allowed, like the resources above.
-		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
-			o.Labels = nil
-			if slices.Contains([]string{"tmpfs", "nfs", "nfs4", "cifs"}, o.DriverConfig.Options["type"]) {
-				o.DriverConfig.Options = nil
-			}
 		}
 	}
 	return append(found, r.taskOptions(ctx, &t)...)

@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
@@ -19,9 +18,7 @@ import (
 // Excess is a service that its author could not create today. It keeps running.
 type Excess struct {
 	Service, Client string
-	// Known is false if the service has no author, as those of skep 1.0.0. Client is then one that could have written it.
-	Known  bool
-	Reason error
+	Reason          error
 }
 
 // Review returns the services that have more than their authors may give them now. On other nodes than managers there are none.
@@ -35,7 +32,6 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 		return nil, err
 	}
 	clients = slices.DeleteFunc(clients, func(c Identity) bool { return !c.Role.Includes(operate) })
-	firstFormer := len(clients)
 	clients = append(clients, formerAuthors(all, clients)...)
 	checks := make([]serviceCheck, len(clients))
 	for i := range clients {
@@ -44,19 +40,17 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 	}
 	for i := range all {
 		spec := &all[i].Spec
-		// Skip services that an admin has approved, and the jobs of hooks.
-		if spec.Labels[labels.Author] == cluster.AuthorAdmin || spec.Labels[labels.HookOf] != "" {
+		a := cluster.AuthorOf(spec.Labels)
+		// Skip services that an admin has written or approved, and the jobs of hooks.
+		if a == nil || spec.Labels[labels.Author] == cluster.AuthorAdmin || spec.Labels[labels.HookOf] != "" {
 			continue
 		}
-		a := cluster.AuthorOf(spec.Labels)
-		for n, r := range checks {
-			// Check the service only against its author or, if it has none, against each current client that could have
-			// written it. r.id is nil for a client with all rights, which needs no check.
-			if r.id == nil || a != nil && !wrote(r.id, a) || a == nil && (n >= firstFormer || !r.mayHaveWritten(ctx, spec)) {
+		for _, r := range checks {
+			if r.id == nil || !wrote(r.id, a) { // r.id is nil for a client with all rights, which needs no check
 				continue
 			}
 			if err := r.checkAsNew(ctx, spec); errdefs.IsPermissionDenied(err) {
-				found = append(found, Excess{spec.Name, r.id.Name, a != nil, err})
+				found = append(found, Excess{spec.Name, r.id.Name, err})
 				break
 			}
 		}
@@ -101,13 +95,8 @@ func formerAuthors(all []swarm.Service, clients []Identity) (former []Identity) 
 	return former
 }
 
-// mayHaveWritten reports whether skep 1.0.0 would have accepted a service from the client.
-func (r serviceCheck) mayHaveWritten(ctx context.Context, spec *swarm.ServiceSpec) bool {
-	return r.id.Owns(spec.Labels) && r.id.Refuse(append(r.adminOnlyOptions(ctx, spec), confine.Labels(spec.Labels)...)) == nil
-}
-
 // checkAsNew checks a service as if the client wrote its container and its routes again. Its networks, secrets and configs
-// count as given, since skep has always checked them.
+// count as given, since they were checked when it was written.
 func (r serviceCheck) checkAsNew(ctx context.Context, spec *swarm.ServiceSpec) error {
 	spec = cloneSpec(spec)
 	if a, cs := cluster.AuthorOf(spec.Labels), spec.TaskTemplate.ContainerSpec; a != nil && cs != nil {
@@ -118,16 +107,6 @@ func (r serviceCheck) checkAsNew(ctx context.Context, spec *swarm.ServiceSpec) e
 	cs.Image = ""                               // the program then differs, so that check examines all of it
 	for key := range route.Labels(old.Labels) { // all routes are then new
 		delete(old.Labels, key)
-	}
-	// Without an author nothing records what an admin has given, so the log driver, the ports and the volumes of other
-	// stacks are checked as new too.
-	if cluster.AuthorOf(spec.Labels) == nil {
-		foreign, err := r.foreignStacks(ctx)
-		if err != nil {
-			return err
-		}
-		old.TaskTemplate.LogDriver, old.EndpointSpec = nil, nil
-		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool { return cluster.StackOf(m.Source, foreign...) != "" })
 	}
 	return r.check(ctx, &swarm.Service{Spec: *old}, spec)
 }

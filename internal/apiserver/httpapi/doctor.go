@@ -68,9 +68,6 @@ func (h *doctorHandlers) examineRights(ctx context.Context) (found []doctor.Find
 	all, err := h.guard.Review(ctx)
 	for _, x := range all {
 		text := fmt.Sprintf("%s is the author of the service %s and could not create it today: %v", x.Client, x.Service, x.Reason)
-		if !x.Known {
-			text = fmt.Sprintf("%s may have written the service %s and could not create it today: %v", x.Client, x.Service, x.Reason)
-		}
 		found = append(found, doctor.Finding{About: "access", Level: doctor.Warning, Text: text, Do: fmt.Sprintf(
 			"the service keeps running; remove it, grant the missing right with 'skep access update', or approve it: skep service update --label-add %s=%s %s",
 			labels.Author, cluster.AuthorAdmin, x.Service)})

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -24,9 +22,7 @@ type abilities struct {
 func (s *source) can(ctx context.Context) abilities {
 	all := cluster.ClientRights{Role: cluster.RoleAdmin}
 	rights, err := cached(ctx, s, "rights", func(ctx context.Context) (r cluster.ClientRights, err error) {
-		if err = s.get(ctx, "/skep/access/self", nil, &r); errdefs.IsNotImplemented(err) {
-			return all, nil
-		}
+		err = s.get(ctx, "/skep/access/self", nil, &r)
 		return r, err
 	})
 	if err != nil {

@@ -21,7 +21,7 @@ type application struct {
 	Name      string
 	Addresses []link
 	Git       gitStatus
-	Deploys   cluster.StackStatus // zero with managers before 1.2
+	Deploys   cluster.StackStatus
 }
 
 // newApplication describes a stack, given the rows of its services. The stack has the worst state of these services,
@@ -63,7 +63,6 @@ func (a application) Live() (d cluster.Deploy) {
 	now, servedBefore := a.Deploys.Deploy, d.Revision != 0
 	if now.Outcome != cluster.OutcomeDeploying && !now.Refused && (now.Outcome != cluster.OutcomeFailed || servedBefore) {
 		d = now
-		d.Commit = cmp.Or(d.Commit, a.Git.Live) // skep 1.2 has stored it only in the run
 	}
 	return d
 }
@@ -129,7 +128,7 @@ func showApplications(ctx context.Context, v *visit) (*view, error) {
 	}
 	slices.SortStableFunc(list.Others, func(a, b serviceRow) int { return badFirst(a.Mark, b.Mark) })
 	list.Others, list.More = list.Others[:min(len(list.Others), firstOthers)], max(0, len(list.Others)-firstOthers)
-	git, _ := readDetails[[]gitStatus](ctx, v.source, pathFollows) // managers before 1.2 lack the route
+	git, _ := readDetails[[]gitStatus](ctx, v.source, pathFollows)
 	for _, g := range git {
 		if g.Active() && byStack[g.Stack] == nil {
 			byStack[g.Stack] = nil // adds the key: the stack is listed although it has no services yet

@@ -8,8 +8,6 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -57,9 +55,7 @@ func restoreBackup(ctx context.Context, v *visit) (*change, error) {
 	}
 	b, req, plan := backups[at], skepapi.ServiceRestore{Service: backups[at].ID, DryRun: true}, skepapi.RestorePlan{}
 	route := pathBackups + "/restore"
-	if err := v.call(ctx, "POST", route, nil, req, &plan); errdefs.IsNotImplemented(err) { // managers before 1.3
-		route, b.Volumes = pathBackups+"/"+url.PathEscape(b.ID)+"/restore", b.Sources()
-	} else if err != nil {
+	if err := v.call(ctx, "POST", route, nil, req, &plan); err != nil {
 		return nil, err
 	}
 	for _, r := range plan.Restores {

@@ -178,8 +178,7 @@ func listBackups(ctx context.Context, v *visit, wanted func(service string) bool
 	return list, nil
 }
 
-// deploysByBackup names the deploy that has made each backup, by the backup's id. The map is empty with managers
-// before 1.3.
+// deploysByBackup names the deploy that has made each backup, by the backup's id.
 func deploysByBackup(ctx context.Context, s *source) map[string]string {
 	names := map[string]string{}
 	stacks, _ := readDetails[[]cluster.StackStatus](ctx, s, pathStacks)

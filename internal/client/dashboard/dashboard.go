@@ -7,8 +7,6 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
-	"net/url"
-	"strings"
 	"sync"
 	"time"
 
@@ -134,14 +132,7 @@ func (h *Handler) routes() {
 	} {
 		h.mux.HandleFunc("GET "+Path+pattern, h.signedIn(serve))
 	}
-	// All but the first are addresses of skep 1.2.
-	for from, to := range map[string]string{
-		"{$}": "stacks", "requests": "stacks", "stacks/{name}/git": "stacks/{name}/releases", "stacks/{name}/history": "stacks/{name}/releases",
-	} {
-		h.mux.HandleFunc("GET "+Path+from, func(w http.ResponseWriter, r *http.Request) {
-			http.Redirect(w, r, Path+strings.ReplaceAll(to, "{name}", url.PathEscape(r.PathValue("name"))), http.StatusFound)
-		})
-	}
+	h.mux.Handle("GET "+Path+"{$}", http.RedirectHandler(Path+"stacks", http.StatusFound))
 	h.mux.HandleFunc("GET "+Path+"static/{version}/{file}", serveStatic)
 	h.mux.HandleFunc(Path, h.signedIn(func(w http.ResponseWriter, _ *http.Request, v *visit) {
 		h.fail(w, v, errs.NotFoundf("there is no such page"))

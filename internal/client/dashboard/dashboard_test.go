@@ -68,15 +68,11 @@ func TestEveryPageOpens(t *testing.T) {
 	}
 }
 
-func TestReleasedAddressesLeadToTheirPages(t *testing.T) {
+func TestTheStartPageListsTheApplications(t *testing.T) {
 	b := open(t, swarmOfTwo())
 	b.CheckRedirect = nil
-	for path, text := range map[string]string{
-		"": "<h1>Applications", "requests": "<h1>Applications", "stacks/shop/git": `aria-current="page">Releases`, "stacks/shop/history": `aria-current="page">Releases`,
-	} {
-		_, page := b.get("/ui/" + path)
-		contains(t, page, text)
-	}
+	_, page := b.get("/ui/")
+	contains(t, page, "<h1>Applications")
 }
 
 var stamp = regexp.MustCompile(`name="apply" value="(\w+)"`)

@@ -5,8 +5,6 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
@@ -36,9 +34,7 @@ func disks(s *source, details bool) diskList {
 			return list, nil
 		}
 		var all []*disk
-		if err := s.get(ctx, "/skep/disks", query, &all); errdefs.IsNotImplemented(err) {
-			list.Err = "the manager needs a newer skep"
-		} else if err != nil {
+		if err := s.get(ctx, "/skep/disks", query, &all); err != nil {
 			list.Err = message(err)
 		}
 		list.ByNode = map[string]*disk{}

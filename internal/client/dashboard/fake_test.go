@@ -49,6 +49,7 @@ func swarmOfTwo() *daemon {
 		"/configs":      `[{"ID":"f1","Spec":{"Name":"rates","Data":"aHVudGVyMg=="}}]`, // hunter2
 		"/skep/gateway": `{"CountsRequests":true}`, "/skep/access": "{}", "/skep/access/log": "",
 		"/skep/backups": "[]", "/skep/backup-targets": "[]", "/skep/transfers": "[]", "/skep/alerts": "{}", "/skep/alert-receivers": "[]",
+		"/skep/volumes": "[]", "/skep/access/self": `{"Role":"admin"}`,
 		pathFollows: "[]", pathSeals: "[]", "/skep/stacks/shop/values": "{}", "/skep/stacks/blog/values": "{}",
 		"/doctor": `[{"About":"clock","Level":"warning","Text":"no time server","Do":"install chrony"}]`,
 	}}

@@ -219,10 +219,7 @@ func (s setup) run(ctx context.Context, v *visit, name string) (err error) {
 	}
 	var answer skepapi.FollowAnswer
 	route := map[bool]string{false: "follow", true: "draft"}[s.draft]
-	if err := v.call(ctx, "POST", stackRoute(name, route), nil, s.follow, &answer); s.draft && errdefs.IsNotImplemented(err) {
-		v.PostForm.Set("no-draft", "yes")
-		return errAskAgain
-	} else if err != nil || answer.UnknownHostKey == "" {
+	if err := v.call(ctx, "POST", stackRoute(name, route), nil, s.follow, &answer); err != nil || answer.UnknownHostKey == "" {
 		return err
 	}
 	v.PostForm.Set("host-key", answer.UnknownHostKey)

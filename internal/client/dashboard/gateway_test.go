@@ -1,7 +1,6 @@
 package dashboard
 
 import (
-	"net/http"
 	"net/url"
 	"slices"
 	"testing"
@@ -56,15 +55,4 @@ func TestTheFormForHTTPSCreatesTheGateway(t *testing.T) {
 	}
 	b.confirm("/ui/https", filled(page, "email", "me@shop.test", "domain", "*.Apps.test", "directory", "https://ca.test/dir"))
 	contains(t, d.sent(t, "POST /services/create"), `"Name":"`+cluster.GatewayService, `"skep.gateway.domain":"apps.test"`, "me@shop.test", "https://ca.test/dir")
-}
-
-func TestPagesSayThatTheDaemonIsTooOld(t *testing.T) {
-	d := swarmOfTwo()
-	delete(d.answers, pathBackups)
-	b := open(t, d)
-	code, page := b.get("/ui/backups")
-	if contains(t, page, "needs a newer skep"); code != http.StatusNotImplemented {
-		t.Errorf("status %d", code)
-	}
-	b.await("/ui/nodes", "The disks are not known: the manager needs a newer skep")
 }

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -20,9 +18,9 @@ const pathFollows = "/skep/follows"
 // gitStatus is a stack's git source with its runs. It is zero for a stack that never had one.
 type gitStatus struct{ skepapi.GitStatus }
 
-// gitStatusOf returns the status of a stack. It is zero with managers before 1.2.
+// gitStatusOf returns the status of a stack. It is zero if the managers do not answer.
 func gitStatusOf(ctx context.Context, s *source, name string) gitStatus {
-	all, _ := read[[]gitStatus](ctx, s, pathFollows) // managers before 1.2 lack the route
+	all, _ := read[[]gitStatus](ctx, s, pathFollows)
 	return findGitStatus(all, name)
 }
 
@@ -115,9 +113,6 @@ func pollStack(ctx context.Context, v *visit) (*change, error) {
 // as a note, since the values have been saved by then.
 func deployWantedCommit(ctx context.Context, s *source, name string) (notes []string) {
 	err := s.call(ctx, "POST", stackRoute(name, "commit"), nil, skepapi.CommitRequest{}, nil)
-	if errdefs.IsNotImplemented(err) { // managers of 1.2 know only the newest commit
-		err = s.call(ctx, "POST", stackRoute(name, "redeploy"), nil, nil, nil)
-	}
 	if err != nil {
 		return []string{"But nothing is deployed: " + message(err)}
 	}

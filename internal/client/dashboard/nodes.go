@@ -220,7 +220,7 @@ func removeNode(ctx context.Context, v *visit) (*change, error) {
 	}
 	name := cmp.Or(r.Node.Description.Hostname, r.Node.ID)
 	var volumes []skepapi.NodeVolume
-	_ = v.get(ctx, "/skep/volumes", nil, &volumes) // Docker has no such list
+	_ = v.get(ctx, "/skep/volumes", nil, &volumes) // without the list, the plan names no volumes
 	notes := advice.KeptOn(volumes, r.Node.ID, r.Node.Status.State == swarm.NodeStateDown)
 	if len(notes) > 0 {
 		notes = append([]string{advice.KeptHeading(name)}, notes...)

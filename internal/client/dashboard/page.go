@@ -14,8 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
@@ -158,11 +156,7 @@ func (h *Handler) fail(w http.ResponseWriter, v *visit, err error) {
 }
 
 func errorView(err error, code int) *view {
-	text := message(err)
-	if errdefs.IsNotImplemented(err) {
-		text = "This page needs a newer skep on the managers: " + text
-	}
-	return &view{Title: http.StatusText(code), Template: "error", Data: text, Status: code, Search: everything}
+	return &view{Title: http.StatusText(code), Template: "error", Data: message(err), Status: code, Search: everything}
 }
 
 // errorPrefixes match what Docker's API and client put in front of a message.

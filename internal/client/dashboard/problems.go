@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -46,7 +44,7 @@ func (l problemList) withNotesApart() problemList {
 func (s *source) problems(ctx context.Context) overview.Problems {
 	all, _ := cached(ctx, s, "problems", func(ctx context.Context) (overview.Problems, error) {
 		all, err := overview.ReadProblems(ctx, func(ctx context.Context, path string, to any) error { return s.get(ctx, path, nil, to) })
-		if err != nil && !errdefs.IsNotImplemented(err) {
+		if err != nil {
 			all.Add(skepapi.SeverityError, cluster.Problem{Title: "The problems are not known", Reason: message(err)})
 		}
 		return all, nil

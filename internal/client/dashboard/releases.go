@@ -109,9 +109,6 @@ func releasesOf(a application, revisions []deploy.Revision) (all []release) {
 		return b.At.Compare(a.At)
 	})
 	live := a.Live().Revision
-	if a.Deploys.Revision == 0 && len(revisions) > 0 { // before 1.2, managers know no deploys
-		live = revisions[0].Number
-	}
 	state := &deploy.State{Revisions: slices.Clone(revisions)}
 	slices.Reverse(state.Revisions)
 	seen := map[int]bool{0: true} // several runs may have one revision, and 0 stands for a run without any

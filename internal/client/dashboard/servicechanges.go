@@ -147,7 +147,7 @@ func outageWarning(ctx context.Context, s *source, gone ...swarm.Service) string
 		gone, _ = s.services(ctx) // the warning holds without the list
 	}
 	var sites []string
-	gateway, _ := read[skepapi.GatewayStatus](ctx, s, pathGateway) // Docker has no gateway
+	gateway, _ := read[skepapi.GatewayStatus](ctx, s, pathGateway)
 	addresses := addressesAt(gateway)
 	for _, svc := range gone {
 		for _, a := range addresses[svc.ID] {

@@ -37,12 +37,7 @@ func draftStack(ctx context.Context, v *visit) (*change, error) {
 	if name == "" {
 		return nil, errs.Invalidf("enter the address of a repository")
 	}
-	draft := v.text("no-draft") == "" // setup.run sets the field if a manager knows no drafts
-	c, err := planSource(ctx, v, name, draft)
-	if err == nil && !draft {
-		c.warn("A manager is too old to read the repository first, so it is deployed as it is. You can add variables and a host name afterwards.")
-	}
-	return c, err
+	return planSource(ctx, v, name, true /* draft */)
 }
 
 func discardDraft(ctx context.Context, v *visit) (*change, error) {

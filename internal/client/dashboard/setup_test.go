@@ -53,18 +53,6 @@ func TestANewApplicationIsReadWithoutAQuestion(t *testing.T) {
 	contains(t, answer, "there is an application shop already")
 }
 
-func TestWithOldManagersANewApplicationIsDeployedAfterAQuestion(t *testing.T) {
-	d := swarmOfTwo()
-	d.answers["POST /skep/stacks/blog/draft"] = unknownRoute
-	b := open(t, d)
-	_, page := b.get("/ui/follow")
-	_, question := b.send("/ui/draft", filled(page, "url", "https://git.test/blog"))
-	contains(t, question, "too old to read the repository first")
-	omits(t, strings.Join(d.changed(), "\n"), "/follow")
-	b.confirm("/ui/draft", filled(question))
-	d.sent(t, "POST /skep/stacks/blog/follow")
-}
-
 func TestExamplesCannotGrowThroughEachOther(t *testing.T) {
 	survey, e := &cluster.Survey{}, &valuesEdit{ValuesChange: skepapi.ValuesChange{Variables: map[string]*string{}}}
 	for i, example := range []string{strings.Repeat("x", 4000), strings.Repeat("${V0}", 20), strings.Repeat("${V1}", 20)} {

@@ -35,7 +35,7 @@ func (s *source) stacks(ctx context.Context) (names []string, services map[strin
 
 const pathSeals = "/skep/seals"
 
-// seal returns the seal of a stack, or nil if none is known. Managers before 1.2 answer with an error.
+// seal returns the seal of a stack, or nil if none is known.
 func (s *source) seal(ctx context.Context, name string) *cluster.Seal {
 	all, _ := read[[]skepapi.SealStatus](ctx, s, pathSeals)
 	if at := slices.IndexFunc(all, func(x skepapi.SealStatus) bool { return x.Stack == name }); at >= 0 {
@@ -85,7 +85,7 @@ func (h *Handler) stackTab(tab string, readPart func(context.Context, *visit, *s
 		if s.Rows, err = v.rows(ctx, services[name]); err != nil {
 			return nil, err
 		}
-		git, _ := read[[]gitStatus](ctx, v.source, pathFollows) // managers before 1.2 lack these routes
+		git, _ := read[[]gitStatus](ctx, v.source, pathFollows)
 		deploys, _ := readDetails[[]cluster.StackStatus](ctx, v.source, pathStacks)
 		s.application = newApplication(name, s.Rows, git, deploys)
 		s.Trusted = s.Can.Administer || s.Can.Change && v.seal(ctx, name) != nil
@@ -175,9 +175,7 @@ func readStackSettings(ctx context.Context, v *visit, s *stackView) (any, error)
 		return settings, nil
 	}
 	var in skepapi.DeployInput
-	if err := v.get(ctx, stackRoute(s.Name, "values"), nil, &in); errdefs.IsNotImplemented(err) { // managers before 1.2
-		return settings, nil
-	} else if err != nil {
+	if err := v.get(ctx, stackRoute(s.Name, "values"), nil, &in); err != nil {
 		return nil, err
 	}
 	settings.Site = s.valuesForm()

@@ -65,7 +65,7 @@ func TestAStackHasItsFileAsItWasWritten(t *testing.T) {
 	_, page = b.get("/ui/stacks/shop/file?resolved=1")
 	contains(t, page, "<textarea", "swordfish")
 
-	r.Texts = nil // as 1.0.0 stores it
+	r.Texts = nil // as in a revision that is too large for them
 	_, page = openRevision(t, r).get("/ui/stacks/shop/file")
 	contains(t, page, "<textarea", "134217728")
 }

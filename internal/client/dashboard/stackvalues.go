@@ -123,10 +123,8 @@ func editPairs[T string | []byte](v *visit, e *valuesEdit, noun string, changes 
 	}
 	*changes = map[string]*T{}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if values[name] != hidden { // as a form of skep 1.2 shows it
-			(*changes)[name] = new(T(values[name]))
-			e.addStep(noun, name, true)
-		}
+		(*changes)[name] = new(T(values[name]))
+		e.addStep(noun, name, true)
 	}
 	for _, name := range v.PostForm["remove."+noun] {
 		(*changes)[name] = nil

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -27,15 +25,12 @@ type nodeVolumeRow struct {
 	Note       string
 }
 
-// nodeVolumes returns the named volumes of all nodes, without their sizes. A daemon that lacks the route has none.
+// nodeVolumes returns the named volumes of all nodes, without their sizes.
 func (s *source) nodeVolumes(ctx context.Context) ([]skepapi.NodeVolume, error) {
 	ctx, cancel := context.WithTimeout(ctx, detailTime)
 	defer cancel()
 	return cached(ctx, s, "node volumes", func(ctx context.Context) (all []skepapi.NodeVolume, err error) {
 		err = s.get(ctx, "/skep/volumes", nil, &all)
-		if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
-			return nil, nil
-		}
 		return all, err
 	})
 }

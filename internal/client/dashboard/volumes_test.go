@@ -45,14 +45,6 @@ func TestTheVolumesOfAllNodesAreListed(t *testing.T) {
 	omits(t, page, "orders")
 }
 
-func TestADaemonWithoutTheRouteListsItsOwnVolumes(t *testing.T) {
-	d := swarmWithVolumes()
-	delete(d.answers, "/skep/volumes")
-	_, page := open(t, d).get("/ui/volumes")
-	contains(t, page, "/var/uploads", "csi.example")
-	omits(t, page, "not known")
-}
-
 func TestSizesAreReadOnceAndInTheBackground(t *testing.T) {
 	d := swarmWithVolumes()
 	d.sizes = make(chan string, 1)

@@ -7,10 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
-	apiversions "github.com/moby/moby/client/pkg/versions"
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
@@ -18,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -77,6 +77,9 @@ func readFacts(ctx context.Context, api client.APIClient, stack string) (*swarmF
 		return err
 	}, func() (err error) {
 		f.Seal, err = readSeal(ctx, api, stack)
+		if errdefs.IsNotImplemented(err) {
+			return errs.NotImplementedf("this daemon is not skep: use 'docker stack deploy', or move its swarm to skep with 'skep migrate'")
+		}
 		return err
 	}, func() (err error) {
 		if nodes, err = api.NodeList(ctx, client.NodeListOptions{}); err == nil {
@@ -93,14 +96,13 @@ func readFacts(ctx context.Context, api client.APIClient, stack string) (*swarmF
 	for _, r := range f.state.Revisions {
 		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.Outcome() == cluster.OutcomeFailed
 	}
-	f.Legacy = slices.ContainsFunc(f.Nodes, legacyManager)
 	return f, nil
 }
 
 // readPaths sets f.Volumes to the volumes of the nodes, and f.NodesWith and f.Unasked for the paths that the stack
 // mounts now or wants to mount.
 func (f *swarmFacts) readPaths(ctx context.Context, api client.APIClient, want *compose.Stack) error {
-	if f.Legacy || !translate.NeedsVolumes(want) {
+	if !translate.NeedsVolumes(want) {
 		return nil
 	}
 	var paths []string
@@ -122,11 +124,4 @@ func (f *swarmFacts) readPaths(ctx context.Context, api client.APIClient, want *
 		f.Unasked = f.NodesWith[""] // this key has the nodes that did not answer
 		return err
 	}, func() error { return rawapi.GetJSON(ctx, api, "/skep/volumes", &f.Volumes) })
-}
-
-// legacyManager reports whether a node is a manager with skep 1.1 or older, or with Docker, whose versions begin at 17.
-func legacyManager(n swarm.Node) bool {
-	v := n.Description.Engine.EngineVersion
-	return n.ManagerStatus != nil && n.Status.State == swarm.NodeStateReady && v != "" &&
-		(apiversions.LessThan(v, "1.2") || apiversions.GreaterThanOrEqualTo(v, "17"))
 }

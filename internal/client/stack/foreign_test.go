@@ -114,7 +114,5 @@ func TestValuesOfASealedStackStayInIt(t *testing.T) {
 	checkWords(t, load(in, "unsealed", true), "would choose services.web.image")
 	clear(in.Foreign)
 	checkWords(t, load(in, "", false), "would change its name to bank")
-	in.Foreign = nil // as from skep 1.2
-	checkWords(t, load(in, "app", false), "an unknown client")
 	checkWords(t, load(in, "unsealed", false), "<nil>")
 }

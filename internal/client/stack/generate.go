@@ -57,10 +57,10 @@ func (f *sourceFlags) generate(ctx context.Context, docker command.Cli, want *co
 		f.Stored.Variables = map[string]string{}
 	}
 	for _, name := range change.Generate {
-		if f.Stored.Variables[name] = stored.Variables[name]; stored.Variables[name] == "" {
-			return false, errs.NotImplementedf("x-skep.generate needs a newer skep on the managers. Until then, run: skep stack set %s %s=VALUE",
-				want.Name, name)
+		if stored.Variables[name] == "" {
+			return false, errs.Conflictf("x-skep.generate: another client has removed %s meanwhile: deploy again", name)
 		}
+		f.Stored.Variables[name] = stored.Variables[name]
 	}
 	fmt.Fprintf(docker.Out(), "Generated %s. 'skep stack set %s' shows the values of the stack.\n", strings.Join(change.Generate, ", "), want.Name)
 	return true, nil

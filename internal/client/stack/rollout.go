@@ -77,7 +77,7 @@ func (r *rollout) start(ctx context.Context) (err error) {
 	}
 	var d cluster.Deploy
 	switch err = rawapi.CallJSON(ctx, r.api, "POST", pathOf(r.plan.Stack.Name, "deploy"), sub, &d); {
-	case errdefs.IsNotImplemented(err):
+	case errdefs.IsNotImplemented(err): // the daemon has authorization plugins
 		return r.executeLocally(ctx, sub.DeployOptions)
 	case errdefs.IsConflict(err):
 		return r.awaitTurn(ctx, err)
@@ -186,7 +186,6 @@ func (r *rollout) finish(ctx, unlimited context.Context) error {
 	if err == nil && !r.detach && d.Outcome != cluster.OutcomeServed {
 		state, err = r.awaitUnjudged(ctx)
 	}
-	r.recordUnjudged(ctx, err)
 	if err != nil && !r.quiet { // the stack's ports may stay open, and a file may be the cause
 		printSource(r.docker.Err(), r.plan)
 	}

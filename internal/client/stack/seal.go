@@ -14,7 +14,6 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/opts"
@@ -112,22 +111,6 @@ func splitPort(text string) (string, uint16) {
 
 func sealPath(stack string) string { return "/skep/stacks/" + url.PathEscape(stack) + "/seal" }
 
-// checkDoors returns an error if the manager would ignore the doors of a request, as 1.2 does. Doors are what --service,
-// and --address with a port, allow the stack to reach.
-func checkDoors(ctx context.Context, api client.APIClient, stack string, req skepapi.SealRequest) error {
-	if len(req.Add.Doors) == 0 {
-		return nil
-	}
-	var st skepapi.SealStatus
-	req.DryRun = true
-	if err := rawapi.CallJSON(ctx, api, "POST", sealPath(stack), req, &st); err != nil {
-		return err
-	} else if len(st.Doors) == 0 {
-		return errs.NotImplementedf("--service, and --address with a port, need skep 1.3 or later on every manager")
-	}
-	return nil
-}
-
 func sealCommand(docker command.Cli) *cobra.Command {
 	var (
 		run         runFlags
@@ -153,8 +136,6 @@ func sealCommand(docker command.Cli) *cobra.Command {
 			req.Add, addErr = add.parse()
 			req.Remove, removeErr = remove.parse()
 			if err := cmp.Or(addErr, removeErr); err != nil {
-				return err
-			} else if err := checkDoors(cmd.Context(), docker.Client(), args[0], req); err != nil {
 				return err
 			}
 			return run.changeSeal(cmd.Context(), docker, args[0], "POST", req, func(st skepapi.SealStatus) {
@@ -275,14 +256,12 @@ func printSeal(out io.Writer, st skepapi.SealStatus) {
 	w.Flush()
 }
 
-// readSeal returns the seal of a stack, or nil if it has none or the managers are older than 1.2.
+// readSeal returns the seal of a stack, or nil if it has none.
 func readSeal(ctx context.Context, api client.APIClient, stack string) (*cluster.Seal, error) {
 	var all []skepapi.SealStatus
 	err := rawapi.CallJSON(ctx, api, "GET", "/skep/seals", nil, &all)
 	if at := slices.IndexFunc(all, func(s skepapi.SealStatus) bool { return s.Stack == stack }); at >= 0 {
 		return &all[at].Seal, nil
-	} else if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
-		return nil, nil
 	}
 	return nil, err
 }

@@ -23,13 +23,13 @@ import (
 // pathOf returns the path of a route about a stack.
 func pathOf(stack, route string) string { return "/skep/stacks/" + url.PathEscape(stack) + "/" + route }
 
-// readStored returns what the swarm adds to the files of a stack. That is nothing with managers before 1.2, and for
-// clients that cannot deploy.
+// readStored returns what the swarm adds to the files of a stack. That is nothing for clients that cannot deploy, and
+// with Docker's daemon, beside which `stack config` works too.
 func readStored(ctx context.Context, api client.APIClient, stack string) (in skepapi.DeployInput, err error) {
 	if stackName.MatchString(stack) {
 		err = rawapi.CallJSON(ctx, api, "GET", pathOf(stack, "values?reveal=1"), nil, &in)
 	}
-	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) || errdefs.IsPermissionDenied(err) {
+	if errdefs.IsNotImplemented(err) || errdefs.IsPermissionDenied(err) {
 		return in, nil
 	}
 	return in, err
@@ -109,14 +109,8 @@ func (f *sourceFlags) selectForeign(ctx context.Context, api client.APIClient, s
 		return nil, nil
 	}
 	seal, err := readSeal(ctx, api, stack)
-	switch {
-	case seal != nil && f.Cloned: // the job has no files, logins or rights that the stack's clients lack
+	if seal != nil && f.Cloned { // the job has no files, logins or rights that the stack's clients lack
 		in.Foreign = nil
-	case seal != nil && in.Foreign == nil: // managers of 1.2 do not say who has set a variable, so all are checked
-		in.Foreign = map[string]string{}
-		for name := range in.AllVariables() {
-			in.Foreign[name] = cluster.UnknownWriter
-		}
 	}
 	maps.DeleteFunc(in.Foreign, func(name, _ string) bool { return f.values.Sets(in.StackValues, name) })
 	return seal, err

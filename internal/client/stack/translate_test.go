@@ -277,7 +277,7 @@ func TestDifferentPathsGetDifferentVolumes(t *testing.T) {
 func TestABindStaysABind(t *testing.T) {
 	p := newProject(t, "n.conf")
 	file := "services: {web: {image: i, command: x, volumes: [./data:/d, ./n.conf:/n, v:/v]}, db: {image: i, volumes: [v:/v]}}\nvolumes: {v: }"
-	p.swarm.deploy(t, file, false) // without a translation, as skep 1.1 did
+	p.swarm.deploy(t, file, false) // without a translation, as docker stack deploy does
 	p.facts.NodesWith = map[string][]string{p.dir + "/data": {"a"}, p.dir + "/n.conf": {"a"}}
 	p.is(p.deploy(file).Changes(), "false")
 	p.warns("")

@@ -6,7 +6,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -29,8 +28,6 @@ func checkWatch(d *draft) {
 		unchanged = written.Labels[label] != "" && slot.SameRelease(written, d.spec) || d.self.Spec.Labels[label] != "" && slot.SameRelease(d.self.Spec, d.spec)
 	}
 	switch {
-	case d.v.Format() < store.FormatSeventh:
-		d.add(errs.Unavailablef("the label %s needs skep 1.2 or later on every manager", label))
 	case watch < time.Minute || watch > skepapi.RequestHistory:
 		d.add(invalid("the label %s must be between 1m and 1h", label))
 	case !route.Meant(d.spec.Labels):
@@ -38,7 +35,7 @@ func checkWatch(d *draft) {
 	case d.spec.Labels[labels.Follow] != "":
 		d.add(invalid("the label %s cannot be combined with %s, whose updates are not deploys", label, labels.Follow))
 	case !deploying && !unchanged:
-		d.addConflict(invalid("the label %s works only with 'skep stack deploy' 1.2 or later: deploy the stack, or remove the label", label))
+		d.addConflict(invalid("the label %s works only with 'skep stack deploy': deploy the stack, or remove the label", label))
 	}
 }
 

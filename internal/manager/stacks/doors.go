@@ -13,24 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/skepapi"
 )
-
-// checkDoorVersions returns an error if a request has doors, and a manager would drop them or a node not know them.
-func checkDoorVersions(v store.View, r skepapi.SealRequest) error {
-	if len(r.Add.Doors) == 0 {
-		return nil
-	}
-	for _, n := range v.Nodes() {
-		if n.Description != nil && n.SupportedFormat < store.FormatEighth {
-			return errs.Conflictf("--service, and --address with a port, need skep 1.3 or later on every node: upgrade or remove %s", n.Hostname())
-		}
-	}
-	if v.Format() < store.FormatEighth {
-		return errs.Unavailablef("--service, and --address with a port, need skep 1.3 or later on every manager")
-	}
-	return nil
-}
 
 // changedDoors returns the doors of a seal after a request. A door that is added again leads to the service that has its
 // name now.

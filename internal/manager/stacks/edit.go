@@ -19,8 +19,6 @@ var validName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]{0,60}[a-zA-Z0-9]
 func RecordOf(v store.View, name string) (*cluster.Stack, error) {
 	if !validName.MatchString(name) {
 		return nil, errs.Invalidf("invalid stack name: %.255q", name)
-	} else if v.Format() < store.FormatSeventh {
-		return nil, errs.NotImplementedf("the settings of stacks need skep 1.2 or later on every manager")
 	}
 	return new(*cmp.Or(store.Stacks.Get(v, name), &cluster.Stack{Name: name})), nil
 }

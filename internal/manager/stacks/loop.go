@@ -115,7 +115,7 @@ func (l *Loop) report(all []*record) {
 		describe := func(d cluster.Deploy) string {
 			return fmt.Sprintf("revision %d: %s", d.Revision, strings.ReplaceAll(cmp.Or(d.Reason, "its services are not ready"), "\n", "; "))
 		}
-		// If the last deploy is not that of the newest revision, an older client has deployed since.
+		// If the last deploy is not that of the newest revision, a client has stored another revision since.
 		if d, failed := x.Failure(); failed && reflect.DeepEqual(deployOf(&x.Stack, x.newest()), x.Last()) &&
 			(x.now.Sub(d.Ended) < failureAge || d.RolledBackTo == 0 && d.Progress.Planned && !d.Progress.Written) {
 			failures[x.Name] = describe(d)

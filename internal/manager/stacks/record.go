@@ -110,7 +110,7 @@ func (x *record) supersede() {
 	}
 }
 
-// labelRevision sets or removes the label by which clients of all versions tell the revisions that served from the others.
+// labelRevision sets or removes the label by which clients tell the revisions that served from the others.
 func (x *record) labelRevision(o cluster.Outcome) {
 	c := *store.Configs.Get(x.v, x.Last().ConfigID)
 	if cluster.RevisionOutcome(c.Spec.Labels) == o {

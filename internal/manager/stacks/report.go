@@ -18,11 +18,12 @@ type reportCall struct {
 	cluster.DeployReport
 	Config string
 	Rights *cluster.ClientRights
-	Client cluster.Submitter `json:",omitzero"` // managers of 1.2 send none
+	Client cluster.Submitter `json:",omitzero"`
 }
 
-// Report records a step of a client that writes a revision itself, as those of 1.2 do, given the id or name of its config.
-// rights is nil unless the client is limited. If a later deploy has begun, it changes nothing.
+// Report records a step of a client that writes a revision itself, as it must if the daemon has authorization plugins.
+// config is the id or name of the revision's config, and rights is nil unless the client is limited. If a later deploy has
+// begun, Report changes nothing.
 func (a *API) Report(ctx context.Context, config string, r cluster.DeployReport, rights *cluster.ClientRights,
 	by cluster.Submitter) (cluster.Deploy, error) {
 	return calls.Ask(ctx, a.calls, "stack.report", reportCall{r, config, rights, by}, a.report)
@@ -45,8 +46,6 @@ func (a *API) report(ctx context.Context, r reportCall) (d cluster.Deploy, err e
 			return nil, errs.Invalidf("the config %s is not a revision of a stack", c.Spec.Name)
 		case x.Removing:
 			return nil, errRemoving(&x.Stack)
-		case v.Format() < store.FormatSeventh:
-			return nil, errs.NotImplementedf("judging deploys needs skep 1.2 or later on every manager")
 		}
 		err := x.report(r, c, a.counts)
 		d = deployOf(&x.Stack, c)
@@ -62,8 +61,6 @@ func (x *record) report(r reportCall, c *cluster.Config, counts Counts) error {
 	case cluster.DeployBegin:
 		if x.restoring() {
 			return errRestoring
-		} else if r.Rights != nil && r.Client.Rights == nil {
-			r.Client = cluster.Submitter{Name: cluster.UnknownWriter, Rights: r.Rights}
 		}
 		if c == x.newest() {
 			x.begin(&cluster.OpenDeploy{Services: r.Services, Changed: r.Changed, Rights: r.Rights, Client: r.Client}, r.Watch, counts)

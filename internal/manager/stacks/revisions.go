@@ -30,8 +30,8 @@ func numberOf(revision *cluster.Config) int {
 	return n
 }
 
-// deployOf returns the last deploy of a revision. A client that judges its deploy itself, as those before 1.2 do, leaves
-// the outcome only in the revision's label. s may be nil.
+// deployOf returns the last deploy of a revision. The revision's label decides if no deploy is recorded, or if one has
+// served or failed and a later attempt came to no verdict. s may be nil.
 func deployOf(s *cluster.Stack, revision *cluster.Config) cluster.Deploy {
 	marked := cmp.Or(cluster.Outcome(revision.Spec.Labels[labels.StackOutcome]), cluster.OutcomeServed)
 	for _, d := range cmp.Or(s, &cluster.Stack{}).Deploys {

@@ -60,9 +60,6 @@ type sealCall struct {
 // Seal seals a stack, which need not exist yet, or changes its seal. A new seal replaces the stack's tasks as an update
 // does. If anything does not fit, the error lists it and nothing changes.
 func (a *API) Seal(ctx context.Context, stack string, r skepapi.SealRequest) (skepapi.SealStatus, error) {
-	if v := a.calls.Store.View(); v.Format() < store.FormatEighth && len(r.Add.Doors) > 0 { // the leader may not know doors
-		return skepapi.SealStatus{}, checkDoorVersions(v, r)
-	}
 	return calls.Ask(ctx, a.calls, "stack.seal", sealCall{r, stack}, a.seal)
 }
 
@@ -114,9 +111,6 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 	st skepapi.SealStatus, changes []store.Change, err error,
 ) {
 	v := fork.View()
-	if err := cmp.Or(CheckVersions(v), checkDoorVersions(v, r.SealRequest)); err != nil {
-		return st, nil, err
-	}
 	x := &record{Stack: *cmp.Or(store.Stacks.Get(v, r.Stack), &cluster.Stack{Name: r.Stack}), v: v}
 	if x.Preview != nil {
 		return st, nil, errs.Conflictf("the stack %s is a preview, and gets its seal from the settings of %s", x.Name, x.Preview.Of)
@@ -160,22 +154,6 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 		return st, nil, errs.Invalidf("nothing was changed, because this does not fit the seal of the stack %s:%s%s", r.Stack, seal.List(found), advice)
 	}
 	return st, x.changes(), nil
-}
-
-// CheckVersions returns an error if a node would not enforce seals.
-func CheckVersions(v store.View) error {
-	var old []string
-	for _, n := range v.Nodes() {
-		if n.Description != nil && n.SupportedFormat < store.FormatSeventh {
-			old = append(old, n.Hostname())
-		}
-	}
-	if len(old) > 0 {
-		return errs.Conflictf("sealed stacks need skep 1.2 or later on every node: upgrade or remove %s", strings.Join(old, ", "))
-	} else if v.Format() < store.FormatSeventh {
-		return errs.Unavailablef("sealed stacks need skep 1.2 or later on every manager")
-	}
-	return nil
 }
 
 // DefaultSeal returns a seal that leaves a quarter of the smallest node to others.

@@ -35,8 +35,6 @@ func (a *API) submit(ctx context.Context, c cluster.StackCall[cluster.Submission
 	err = editRecord(ctx, a.calls, func(v store.View) ([]store.Change, error) {
 		x := newRecord(time.Now(), v, c.Stack, revisions(v)[c.Stack])
 		switch {
-		case v.Format() < store.FormatSeventh:
-			return nil, errs.NotImplementedf("submitting a revision needs a newer skep on every manager")
 		case x.Removing:
 			return nil, errRemoving(&x.Stack)
 		case len(x.revisions) > 0 && !owns(c.Rights, x.newest().Spec.Labels):

@@ -480,16 +480,14 @@ func shrunkRights(f *fleet.Fleet, shop, op tenant.Client) {
 	f.Running("m1", "shop_files", 1)
 	shop.Do(fleet.CreateQuiet + "--name shop_beside --replicas 0 --weight shop_files=100" + sleeping)
 	f.Refused(1, "would take connections", "m1", "service update -d --no-resolve-image --cap-add NET_ADMIN shop_files")
-	// As skep 1.0.0 stored it for a limited client.
-	f.Do("m1", fleet.CreateQuiet+inShop+"--name shop_old --replicas 0 --log-driver gelf --log-opt gelf-address=udp://localhost:7946"+sleeping)
 	named := func(service string) bool {
 		return strings.Contains(strings.Join(strings.Fields(f.Try("m1", "doctor").Out), " "), "the service "+service+" and could not create it")
 	}
-	if !named("shop_files") || !named("shop_old") || named("shop_priv") || named("shop_guest") {
+	if !named("shop_files") || named("shop_priv") || named("shop_guest") {
 		f.T.Errorf("doctor says:\n%s", f.Try("m1", "doctor").Out)
 	}
 	f.Do("m1", "service update -d --label-add skep.author=admin shop_files")
-	if shop.Do("service rm shop_old"); named("shop_files") {
+	if named("shop_files") {
 		f.T.Error("doctor names a service that an admin has accepted")
 	}
 }

@@ -66,11 +66,7 @@ func followed(v store.View, c cluster.StackCall[none]) (*cluster.Stack, error) {
 
 // List lists the stacks that have a git source or runs.
 func (a *API) List(ctx context.Context, c cluster.StackCall[none]) ([]skepapi.GitStatus, error) {
-	all, err := calls.Ask(ctx, a.calls, "git.list", c, a.list)
-	for i := range all { // a leader of 1.2 may have answered
-		all[i].Runs = showRuns(a.calls.Store.View(), all[i].Runs, c.Rights)
-	}
-	return all, err
+	return calls.Ask(ctx, a.calls, "git.list", c, a.list)
 }
 
 func (a *API) list(_ context.Context, c cluster.StackCall[none]) ([]skepapi.GitStatus, error) {
@@ -125,11 +121,7 @@ func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, er
 
 // Log returns the output of the run whose id is the call's body.
 func (a *API) Log(ctx context.Context, c cluster.StackCall[string]) (cluster.RunLog, error) {
-	log, err := calls.Ask(ctx, a.calls, "git.log", c, a.log)
-	if err != nil {
-		return log, err
-	}
-	return showLog(log, c.Rights) // a leader of 1.2 does not check this
+	return calls.Ask(ctx, a.calls, "git.log", c, a.log)
 }
 
 func (a *API) log(_ context.Context, c cluster.StackCall[string]) (cluster.RunLog, error) {

@@ -44,8 +44,6 @@ func wanted(s *cluster.Stack) string {
 	return cmp.Or(filtered.WantedCommit(), s.WantedCommit())
 }
 
-var errOldManagers = errs.Conflictf("this needs skep 1.3 or later on every manager")
-
 // DeployCommit queues a run of a tag, of a commit, or of the commit that should run.
 func (a *API) DeployCommit(ctx context.Context, c cluster.StackCall[skepapi.CommitRequest]) (none, error) {
 	return calls.Ask(ctx, a.calls, "git.commit", c, a.deployCommit)
@@ -123,8 +121,6 @@ func queueCommit(v store.View, s *cluster.Stack, commit, tag, id string) (*clust
 	}
 	if commit == "" {
 		return nil, errs.Conflictf("the stack %s runs no commit: 'skep stack redeploy %[1]s' deploys the newest one", s.Name)
-	} else if commit != s.Head && v.Format() < store.FormatEighth {
-		return nil, errOldManagers
 	}
 	head := s.Head
 	endDraft(s)
@@ -147,8 +143,6 @@ func (a *API) pause(ctx context.Context, c cluster.StackCall[bool]) (none, error
 			return nil, err
 		case s.Preview != nil:
 			return nil, errs.Conflictf("the stack %s is a preview, and cannot be paused", s.Name)
-		case paused && v.Format() < store.FormatEighth:
-			return nil, errOldManagers
 		case !paused:
 			endDraft(s)
 		}

@@ -31,13 +31,8 @@ const (
 
 // Draft is Follow for a new stack, whose commits are only read until a user asks for the first deploy.
 func (a *API) Draft(ctx context.Context, c cluster.StackCall[skepapi.FollowRequest]) (skepapi.FollowAnswer, error) {
-	if a.calls.Store.View().Format() < store.FormatEighth { // the leader may not know the call
-		return skepapi.FollowAnswer{}, errNoDrafts
-	}
 	return calls.Ask(ctx, a.calls, "git.draft", c, a.draft)
 }
-
-var errNoDrafts = errs.NotImplementedf("drafts need skep 1.3 or later on every manager")
 
 func (a *API) draft(ctx context.Context, c cluster.StackCall[skepapi.FollowRequest]) (skepapi.FollowAnswer, error) {
 	return a.storeSource(ctx, c, setDraft)
@@ -46,8 +41,6 @@ func (a *API) draft(ctx context.Context, c cluster.StackCall[skepapi.FollowReque
 // setDraft is setSource for a draft.
 func setDraft(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 	switch {
-	case v.Format() < store.FormatEighth:
-		return errNoDrafts
 	case s.Follow != nil && !s.Follow.Draft:
 		return errs.Conflictf("the stack %s already follows a repository", s.Name)
 	case slices.ContainsFunc(v.Services(), func(x *cluster.Service) bool { return x.Spec.Labels[cluster.LabelStack] == s.Name }):

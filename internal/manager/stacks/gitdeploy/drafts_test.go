@@ -135,7 +135,7 @@ func TestOnlyAdminsSeeASurvey(t *testing.T) {
 	})
 }
 
-func TestADraftNeedsNewManagersAndAStackWithoutServices(t *testing.T) {
+func TestADraftNeedsAStackWithoutServices(t *testing.T) {
 	simulateDraft(t, func(w *world, api *API) {
 		spec := &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "shop_web", Labels: map[string]string{cluster.LabelStack: "shop"}}}
 		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{}
@@ -144,10 +144,6 @@ func TestADraftNeedsNewManagersAndAStackWithoutServices(t *testing.T) {
 			t.Errorf("with a service: %v", err)
 		}
 	})
-	old := &API{calls: &calls.Table{Store: store.New()}}
-	if _, err := old.Draft(t.Context(), shopSource); !errdefs.IsNotImplemented(err) {
-		t.Errorf("with an old format: %v", err)
-	}
 }
 
 func TestTheObstaclesOfARunAreLimitedTogether(t *testing.T) {

@@ -61,7 +61,7 @@ func checkPreviews(v store.View, s *cluster.Stack, p *cluster.PreviewSpec) error
 			return errs.NotFoundf("the login of the previews names %s, which is no user: create it with 'skep access create %[1]s --role none'", user)
 		}
 	}
-	return cmp.Or(stacks.CheckVersions(v), example.Seal.Validate(example.Name))
+	return example.Seal.Validate(example.Name)
 }
 
 // previewed reports whether a branch should have a preview.
@@ -118,7 +118,7 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 			skipped = append(skipped, overLimit(f, branch, p.Commits[branch]))
 		} else if planned || store.Stacks.Get(v, s.Name) != nil || store.Occupied(v, s.Name) {
 			skipped = append(skipped, fmt.Sprintf("%s: another stack has the name %s", branch, s.Name))
-		} else if err := cmp.Or(stacks.CheckVersions(v), p.fits(store.Stacks.Create(s))); err != nil {
+		} else if err := p.fits(store.Stacks.Create(s)); err != nil {
 			skipped = append(skipped, fmt.Sprintf("%s: %.300v", branch, err))
 		} else {
 			room, changes = room-1, append(changes, store.Stacks.Create(s))

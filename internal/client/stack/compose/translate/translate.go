@@ -38,8 +38,6 @@ type Facts struct {
 	ChecksSeeds bool
 	// Limited means that the client is no admin or that the stack is sealed, so that the nodes' paths are not asked for.
 	Limited bool
-	// Legacy means that the manager runs Docker or skep 1.1. Mounts and placement then stay as the files have them.
-	Legacy bool
 
 	NodesWith map[string][]string // the host names of the nodes that have a path
 	Unasked   []string            // the host names of the nodes whose paths are not known
@@ -97,18 +95,6 @@ func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 		t.grantRights(s)
 		t.letEnd(s)
 		t.useNameAsHostname(s)
-	}
-	if t.Legacy {
-		if stack.OneNode {
-			t.Ignored = append(t.Ignored, "x-skep.one_node")
-			t.warn("x-skep.one_node is ignored: it needs skep 1.2 on all nodes")
-		}
-		for _, p := range stack.Paths {
-			if p.OfProject() && p.Mode != compose.OnNode {
-				t.warn("%s is mounted from %s on the nodes: uploads need skep 1.2 on all nodes", p.Name, p.Source)
-			}
-		}
-		return t.Result, nil
 	}
 	if err := t.decidePaths(); err != nil {
 		return t.Result, err
