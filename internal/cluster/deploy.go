@@ -50,8 +50,7 @@ func JobClient(stack string) string { return "stack:" + stack }
 // DeployOrder is a submission that the leader has yet to write completely.
 type DeployOrder struct {
 	DeployOptions
-	// Started equals Deploy.Started of the order's deploy. An order with another time is stale: a leader of 1.2, which
-	// keeps unknown fields, has begun a later deploy.
+	// Started equals Deploy.Started of the order's deploy.
 	Started time.Time
 	// New means that the revision was stored for this deploy.
 	New bool `json:",omitempty"`

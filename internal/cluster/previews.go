@@ -3,7 +3,6 @@ package cluster
 import (
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -30,25 +29,15 @@ func hasPreviewForm(name string) bool {
 	return at > 0 && len(name[at+1:]) == 6 && strings.Trim(name[at+1:], "0123456789abcdef") == ""
 }
 
-// ResemblesPreview reports whether a preview of a stack could have a name. Any other stack can have it too.
-func ResemblesPreview(name, stack string) bool {
-	return hasPreviewForm(name) && strings.HasPrefix(name, previewSlug(stack)+"-")
-}
-
 // Previews is what a node knows about the previews of its swarm.
 type Previews struct {
 	// Of has the followed stack by the name of each preview that exists. Workers do not know that stack, and have "".
 	Of map[string]string
-	// MayHaveEnded reports whether a name is probably that of a removed preview. If it is nil, no name is.
-	MayHaveEnded func(name string) bool
 }
 
-// Previews returns what the seals alone say about previews. A name without a seal may be that of an ended preview if it
-// resembles a preview of a sealed stack.
+// Previews returns what the seals alone say about previews.
 func (all Seals) Previews() Previews {
-	p := Previews{Of: map[string]string{}, MayHaveEnded: func(name string) bool {
-		return all[name] == nil && slices.ContainsFunc(slices.Collect(maps.Keys(all)), func(s string) bool { return ResemblesPreview(name, s) })
-	}}
+	p := Previews{Of: map[string]string{}}
 	for stack, seal := range all {
 		if seal.Since.IsZero() { // only the seal of a preview has no time
 			p.Of[stack] = ""
@@ -66,19 +55,13 @@ func (p Previews) Exists(stack string) bool {
 // Mark returns stored rights with a complete and current ClientRights.Previews.
 func (p Previews) Mark(r ClientRights) ClientRights { return p.MarkChanged(r, r) }
 
-// MarkChanged is Mark for rights that replace old, which is zero for a new client. It uses MayHaveEnded only for stacks
-// in old that have no entry in old.Previews: skep 1.2 has stored those, and kept no record of removed previews.
+// MarkChanged is Mark for rights that replace old, which is zero for a new client.
 func (p Previews) MarkChanged(old, r ClientRights) ClientRights {
 	r.Previews = nil
 	for _, stack := range r.Stacks {
-		if !hasPreviewForm(stack) {
-			continue
+		if hasPreviewForm(stack) {
+			r.SetPreview(stack, old.Previews[stack] || p.Exists(stack))
 		}
-		wasPreview, known := old.Previews[stack]
-		if !known && p.MayHaveEnded != nil && slices.Contains(old.Stacks, stack) {
-			wasPreview = p.MayHaveEnded(stack)
-		}
-		r.SetPreview(stack, wasPreview || p.Exists(stack))
 	}
 	return r
 }

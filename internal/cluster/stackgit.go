@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -49,10 +48,10 @@ type StackFollow struct {
 	Changed time.Time
 	// Paused means that new commits of the branch are not deployed.
 	Paused bool `json:",omitempty"`
-	// HoldsAll means that every DeployRisk holds a commit, and turns on the checks of seeded folders (Facts.ChecksSeeds in
-	// package translate). It is false for a source that skep 1.2 has set, whose commits are held only for VariableEmptied
-	// and for DeployRisk.OfData (a swapped or unmounted volume of its own), so that stacks which share a volume on purpose
-	// keep deploying.
+	// AcceptedSeeds are paths of the project whose volumes keep their first files although commits change them. The
+	// deploy warns of that, instead of refusing the commit.
+	AcceptedSeeds []string `json:",omitempty"`
+	// HoldsAll is set in every new source, because managers of 1.3 otherwise hold fewer commits.
 	HoldsAll bool `json:",omitempty"`
 	// Draft means that commits are only read, until a user asks for the first deploy. Survey is nil until one has been read.
 	Draft  bool    `json:",omitempty"`
@@ -155,8 +154,8 @@ type RunLog struct {
 	Meta
 	Text    []byte
 	Dropped int `json:",omitempty"` // bytes in front of Text
-	// Redacted means that Text and the run's Reason have names in place of the stack's values. It is false in the logs of
-	// skep 1.2, which therefore need the role operate.
+	// Redacted means that Text and the run's Reason have names in place of the stack's values. Otherwise both need
+	// the role operate. A stored log cannot be redacted afterwards, since the values of its time are not known.
 	Redacted bool `json:",omitempty"`
 }
 
@@ -172,23 +171,12 @@ func (s *Stack) WantedCommit() string {
 		case deployDecides && d.Started.After(r.Queued) && !r.Open(): // the run has ended, and the last deploy is newer
 			return d.Commit
 		case r.RolledBackTo != 0:
-			return s.CommitOf(r.RolledBackTo)
+			return s.DeployOf(r.RolledBackTo).Commit
 		default:
 			return r.Commit
 		}
 	}
 	return d.Commit
-}
-
-// CommitOf returns the commit from which a revision was made, or "". It also searches the runs, because skep 1.2 did
-// not set Deploy.Commit.
-func (s *Stack) CommitOf(revision int) (commit string) {
-	for _, r := range s.Runs {
-		if r.Revision == revision && revision != 0 {
-			commit = r.Commit
-		}
-	}
-	return cmp.Or(s.DeployOf(revision).Commit, commit)
 }
 
 // StackJob is the work of a container that has the rights of one stack.
@@ -201,7 +189,7 @@ type StackJob struct {
 	Branch, Commit, Path string
 	Ref                  string       // see GitRun
 	Accepted             []DeployRisk // see GitRun
-	HoldsAll             bool         // see StackFollow
+	AcceptedSeeds        []string     // see StackFollow
 	// SurveyOnly means that the commit is read for JobReport.Survey, and not deployed.
 	SurveyOnly bool
 }

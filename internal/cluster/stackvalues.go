@@ -1,6 +1,10 @@
 package cluster
 
-import "maps"
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+)
 
 // StackValues are what each deploy of a stack adds to its Compose files.
 type StackValues struct {
@@ -13,17 +17,20 @@ type StackValues struct {
 	Site   StackSite         `json:",omitzero"`
 	// Backup is the schedule of the services that write to a volume and have no schedule of their own.
 	Backup string `json:",omitempty"`
-	// Writers says who has set each of AllVariables, except those that skep 1.2 has stored. Only managers see it.
+	// Writers says who has set each of AllVariables. Only managers see it.
 	Writers map[string]VariableWriter `json:",omitempty"`
 }
 
 // VariableWriter is the client that has set a variable.
 type VariableWriter struct {
 	Client string `json:",omitempty"` // If Client is empty, it had all rights.
-	Sum    string // of the value that it set, since a leader of 1.2 changes a value and keeps its writer
+	Sum    string // the VariableSum of the value that it set; the writer does not count for another value
 }
 
-// UnknownWriter stands for a client that may be limited, and whose name skep 1.2 has not recorded.
+// VariableSum returns the checksum of a variable's value.
+func VariableSum(value string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(value))) }
+
+// UnknownWriter stands for a client that may be limited, and whose name is not recorded.
 const UnknownWriter = "an unknown client"
 
 // HostVariable is the variable with the host name of a stack.

@@ -34,9 +34,10 @@ type Stack struct {
 	// Uploads has the number of files of each uploaded path, by its name.
 	Uploads map[string]int `json:",omitempty"`
 
-	// The other fields are not stored in revisions. Package translate reads the first three.
+	// The other fields are not stored in revisions. Package translate reads the first four.
 	Paths      []Path `json:"-"` // each after those that contain it
 	OneNode    bool   `json:"-"`
+	Owners     Owners `json:"-"` // empty unless the files choose
 	ForCompose bool   `json:"-"` // its files are written for Compose, not for a swarm
 	// Site is the service for which the files ask for a URL, or "".
 	Site string `json:"-"`
@@ -54,6 +55,15 @@ type Stack struct {
 	// Translations has the lines for the plan that say how an object differs from the files, by its kind and name.
 	Translations map[[2]string][]string `json:"-"`
 }
+
+// Owners says to whom uploaded files belong.
+type Owners string
+
+// The values of x-skep.owners.
+const (
+	KeepOwners Owners = "keep" // each file has its numeric owner
+	RootOwner  Owners = "root" // the files of the user who deploys belong to root
+)
 
 // Explain adds a line to Translations.
 func (s *Stack) Explain(kind, name, format string, args ...any) {
@@ -87,8 +97,7 @@ type Service struct {
 	Source string `json:",omitempty"`
 	// OneShot means that its program is expected to end, and is not started again after the exit code 0.
 	OneShot bool `json:",omitempty"`
-	// OwnersKept means that its uploads have the owners of their files. In a stack that began with skep 1.2, the files of
-	// the user who deploys belong to root.
+	// OwnersKept means that it was deployed with KeepOwners, and not with RootOwner.
 	OwnersKept bool `json:",omitempty"`
 	// KeepsData means that it has the label skep.keep-data because its files are meant for one host.
 	KeepsData bool `json:",omitempty"`

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"path"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -223,10 +222,7 @@ func (p *Plan) checkVariables(have *State, unset []string) {
 	}
 	last := have.Newest()
 	for _, name := range unset {
-		use := regexp.MustCompile(`\$\{?` + regexp.QuoteMeta(name) + `\b`)
-		// Revisions of 1.2 do not have Unset, so their texts are searched too.
-		usedBefore := slices.ContainsFunc(last.Texts, func(t compose.Text) bool { return use.MatchString(t.Content) })
-		if !slices.Contains(last.Unset, name) && !usedBefore {
+		if !slices.Contains(last.Unset, name) {
 			p.addRisk(cluster.VariableBlank, name, "", "the variable "+name+" is not set, and so is blank", strings.ReplaceAll(remedy, "NAME=", name+"="))
 		}
 	}

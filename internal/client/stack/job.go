@@ -47,33 +47,22 @@ func (j Job) Deploy(ctx context.Context) error {
 	return err
 }
 
-// hold returns a riskError with the risks that a user must accept before the commit is deployed. It does not accept the
-// other risks, so the rollout prints them as warnings. For a preview, which has nothing to lose, it accepts all risks.
-func (j Job) hold(risks []cluster.DeployRisk, preview bool) (accepted []cluster.DeployRisk, _ error) {
+// hold returns a riskError with the risks that a user must accept before the commit is deployed. For a preview, which has
+// nothing to lose, it accepts them.
+func hold(risks []cluster.DeployRisk, preview bool) (accepted []cluster.DeployRisk, _ error) {
 	if preview {
 		return risks, nil
 	}
-	risks = slices.DeleteFunc(risks, func(r cluster.DeployRisk) bool {
-		alwaysHolds := r.OfData() || r.Code == cluster.VariableEmptied
-		return !j.HoldsAll && !alwaysHolds
-	})
-	if len(risks) > 0 {
-		return nil, riskError(risks)
-	}
-	return nil, nil
+	return nil, riskError(risks)
 }
-
-// checksSeeds reports whether the commit is refused if it changes the files that have filled a volume. HoldsAll is false
-// only for a git source that skep 1.2 has set, and such commits must keep deploying after an upgrade.
-func (j Job) checksSeeds() bool { return j.HoldsAll }
 
 // deploy is `stack deploy --prune`.
 func (j Job) deploy(ctx context.Context) error {
-	src := sourceFlags{reader: j.Read, resolve: resolveAlways, prune: true, missing: j.Missing, checksSeeds: j.checksSeeds()}
+	src := sourceFlags{reader: j.Read, resolve: resolveAlways, prune: true, missing: j.Missing, acceptedSeeds: j.AcceptedSeeds}
 	run := runFlags{source: &src}
 	src.findings, src.builds = &run.findings, buildFlags{builder: j.Builder, commit: j.Commit[:7], named: true}
 	run.accepted, run.decide = j.Accepted, func(_ context.Context, risks []cluster.DeployRisk) ([]cluster.DeployRisk, error) {
-		return j.hold(risks, src.Stored.Preview != nil)
+		return hold(risks, src.Stored.Preview != nil)
 	}
 	defer run.flush(j.Docker.Err())
 	if err := j.enterProject(ctx, &src); err != nil {

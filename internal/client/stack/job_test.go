@@ -3,11 +3,13 @@ package stack
 import (
 	"cmp"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 func TestACommitDoesNotDropTheValuesOfAMissingEnvFile(t *testing.T) {
@@ -24,9 +26,29 @@ func TestACommitDoesNotDropTheValuesOfAMissingEnvFile(t *testing.T) {
 		}
 		_, _, unset := files.Remarks()
 		plan.FindRisks(&p.swarm.State, nil, unset)
-		if _, err := (Job{}).hold(plan.Risks, false); (err != nil) != refused {
-			t.Errorf("with %q: %v", env, err)
+		emptied := slices.ContainsFunc(plan.Risks, func(r cluster.DeployRisk) bool { return r.Code == cluster.VariableEmptied })
+		if emptied != refused {
+			t.Errorf("with %q: %v", env, plan.Risks)
 		}
+	}
+}
+
+func TestAVariableIsARiskUnlessItWasBlankBefore(t *testing.T) {
+	const text = `services: {web: {image: web, command: "serve $MODE"}}`
+	s := newSwarmed()
+	s.deploy(t, text, false, "MODE=live")
+	s.Revisions[0].Texts = []compose.Text{{Content: text}}
+	plan := deploy.NewPlan(stackOf(t, text), &s.State, false)
+
+	plan.FindRisks(&s.State, nil, []string{"MODE"})
+	if len(plan.Risks) != 1 || plan.Risks[0].Code != cluster.VariableBlank {
+		t.Errorf("after a value: %v", plan.Risks)
+	}
+
+	s.Revisions[0].Unset = []string{"MODE"}
+	plan.FindRisks(&s.State, nil, []string{"MODE"})
+	if len(plan.Risks) > 0 {
+		t.Errorf("after a blank: %v", plan.Risks)
 	}
 }
 

@@ -27,7 +27,7 @@ import (
 type sourceFlags struct {
 	compose.Source
 	strict, prune bool
-	checksSeeds   bool              // see translate.Facts
+	acceptedSeeds []string          // see translate.Facts
 	missing       map[string]string // see Job.Missing
 	resolve       string            // the mode of --resolve-image
 	*findings
@@ -112,9 +112,9 @@ func printNotes(docker command.Cli, p compose.Files) {
 
 // translate gives a stack its meaning in the swarm, and collects the warnings. With --strict it refuses ignored fields.
 func (f *sourceFlags) translate(ctx context.Context, want *compose.Stack) error {
-	files := &projectFiles{ctx: ctx, stack: want.Name, pasted: f.Pasted, cloned: f.Cloned, asRoot: !f.facts.KeepsOwners()}
+	files := &projectFiles{ctx: ctx, stack: want.Name, pasted: f.Pasted, cloned: f.Cloned, asRoot: !f.facts.KeepsOwners(want)}
 	f.facts.Computer, f.facts.Stored, f.facts.Pasted, f.facts.Cloned = files, f.Stored, f.Pasted, f.Cloned
-	f.facts.ChecksSeeds = f.checksSeeds
+	f.facts.AcceptedSeeds = f.acceptedSeeds
 	result, err := translate.Stack(want, f.facts.Facts)
 	if err != nil {
 		return err

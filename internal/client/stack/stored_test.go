@@ -128,7 +128,7 @@ volumes: {data: {}}`)
 
 func TestACommitCannotChangeASeedUnnoticed(t *testing.T) {
 	p, file := newProject(t, "data/prices.csv=1", ".gitignore="), mounting("./data:/d")
-	p.facts.ChecksSeeds = true
+	p.facts.Cloned = true
 	p.deploy(file + "x-skep: {paths: {./data: seed}}")
 	p.deploy(file)
 	p.write("data/prices.csv=2")
@@ -140,8 +140,9 @@ func TestACommitCannotChangeASeedUnnoticed(t *testing.T) {
 
 func TestAFileOfASeededFolderCanFollowCommits(t *testing.T) {
 	p := newProject(t, "data/prices.csv", ".gitignore=")
-	p.facts.Cloned = true
+	p.facts.Cloned, p.facts.AcceptedSeeds = true, []string{"./data"}
 	p.deploy(mounting("./data:/d") + "x-skep: {paths: {./data: seed}}")
+	p.write("data/prices.csv=changed")
 	p.deploy(mounting("./data:/d"))
 	checkWords(t, p.warnings, "in the commit", "./data/FILE:/d/FILE:ro", "!computer")
 	file := mounting("./data:/d, ./data/prices.csv:/d/prices.csv:ro")

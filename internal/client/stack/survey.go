@@ -23,7 +23,7 @@ import (
 func (j Job) Survey(ctx context.Context) error {
 	ctx = rawapi.KeepConnections(ctx)
 	survey, dir := &cluster.Survey{}, "."
-	src := sourceFlags{reader: j.Read, prune: true, missing: j.Missing, checksSeeds: j.checksSeeds(), findings: &findings{}}
+	src := sourceFlags{reader: j.Read, prune: true, missing: j.Missing, acceptedSeeds: j.AcceptedSeeds, findings: &findings{}}
 	src.Lenient, src.builds = true, buildFlags{builder: j.Builder, dryRun: true}
 	src.OnFirstFile = func(path string, content []byte) {
 		_, err := os.Stat(path)

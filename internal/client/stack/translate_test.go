@@ -580,3 +580,19 @@ func TestADeployRepairsBindsOfPathsThatNoNodeHas(t *testing.T) {
 	p.deploy(file)
 	p.mounts("web", "/d=DIR/data /n=DIR/n.conf")
 }
+
+func TestAStackKeepsItsChoiceOfOwners(t *testing.T) {
+	p, file := newProject(t, "conf/app.ini"), mounting("./conf:/conf:ro")
+	for _, step := range []struct {
+		choice string
+		kept   bool
+	}{
+		{"", true}, {"x-skep: {owners: root}", false}, {"", false}, {"x-skep: {owners: keep}", true}, {"", true},
+	} {
+		if got := p.deploy(file + step.choice).Stack.Services[0].OwnersKept; got != step.kept {
+			t.Errorf("after %q: owners kept: %t", step.choice, got)
+		}
+	}
+
+	p.refuses(file+"x-skep: {owners: me}", "keep or root")
+}

@@ -30,7 +30,7 @@ func (x *record) commitOfNewest() string {
 	}
 	r, err := parse(x.newest())
 	for _, c := range slices.Backward(x.revisions) {
-		if commit := x.CommitOf(numberOf(c)); commit != "" && err == nil && storesStack(c, r.Stack) {
+		if commit := x.DeployOf(numberOf(c)).Commit; commit != "" && err == nil && storesStack(c, r.Stack) {
 			return commit
 		}
 	}
@@ -44,7 +44,7 @@ func (x *record) precedes(commit string) bool {
 	// a later rollback has restored, if any.
 	migratedSince, inHistory, restoredTo := false, false, math.MaxInt
 	for _, d := range slices.Backward(x.Deploys) {
-		ofCommit, p := x.CommitOf(d.Revision) == commit, d.Progress
+		ofCommit, p := d.Commit == commit, d.Progress
 		switch {
 		case d.Revision > restoredTo: // a restore has undone it
 			if ofCommit && d.BackTo == 0 && !d.Older && !migratedSince {
@@ -55,10 +55,8 @@ func (x *record) precedes(commit string) bool {
 		case d.BackTo != 0 || d.Older: // a return to an older version does not count as a migration
 		case ofCommit:
 			return migratedSince && (p.Written || d.Outcome != cluster.OutcomeFailed) // its own migration may have failed
-		case p.Planned:
+		default:
 			migratedSince = migratedSince || p.Migrates
-		case d.Outcome != cluster.OutcomeSuperseded: // skep 1.2 did not record migrations, so any deploy of a commit counts
-			migratedSince = migratedSince || slices.ContainsFunc(x.Runs, func(r cluster.GitRun) bool { return r.Revision == d.Revision })
 		}
 		inHistory = inHistory || ofCommit
 	}

@@ -20,7 +20,7 @@ type Execute func(ctx context.Context, as cluster.Submitter, e *deploy.Executor)
 
 // order returns the order of the pending deploy while the leader has yet to write its services, or else nil.
 func (x *record) order() *cluster.DeployOrder {
-	if x.Open == nil || x.Open.Order == nil || !x.Last().Outcome.Pending() || !x.Open.Order.Started.Equal(x.Last().Started) {
+	if x.Open == nil || x.Open.Order == nil || !x.Last().Outcome.Pending() {
 		return nil
 	}
 	return x.Open.Order

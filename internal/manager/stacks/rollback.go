@@ -42,7 +42,7 @@ func (j *judge) fail(x *record, reason, service, taskID string, objection error)
 	x.set(cluster.OutcomeFailed, reason)
 	if x.deploy().Service, x.deploy().TaskID = service, taskID; rollback != nil {
 		x.start(rollback)
-		x.deploy().Commit = x.CommitOf(open.Fallback)
+		x.deploy().Commit = x.DeployOf(open.Fallback).Commit
 	}
 }
 
@@ -92,9 +92,6 @@ func (x *record) prepareRollback(id string) (*cluster.OpenDeploy, error) {
 	back := &cluster.OpenDeploy{
 		Services: (&deploy.Plan{Stack: r.Stack}).ServiceNames(), Order: &cluster.DeployOrder{DeployOptions: o, Started: x.now, New: true},
 		Rights: failed.Rights, Client: failed.Client, Grant: failed.Grant, GrantRights: failed.GrantRights,
-	}
-	if back.Rights != nil && back.Client.Rights == nil { // a leader of skep 1.2 began the deploy, and recorded no Client
-		back.Client = cluster.Submitter{Name: cluster.UnknownWriter, Rights: back.Rights}
 	}
 	return back, nil
 }

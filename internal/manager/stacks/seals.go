@@ -124,7 +124,6 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 		return st, nil, err
 	}
 	if first {
-		setMissingWriters(&x.Stack, admin)
 		x.Seal.Since, x.Images = now, imagesOf(v, r.Stack)
 		if err := keepDefaultHost(v, &x.Stack); err != nil {
 			return st, nil, err
@@ -319,7 +318,6 @@ func (a *API) unseal(ctx context.Context, stack string) (st skepapi.SealStatus, 
 			}
 		}
 		x.Seal, x.Images = nil, nil
-		setMissingWriters(&x.Stack, cluster.UnknownWriter)
 		x.others, st.Replacing = replaceTasks(v, stack, nil, (*cluster.Task).Active, time.Now().UTC())
 		return x.changes(), nil
 	})

@@ -2,8 +2,6 @@ package stacks
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"fmt"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -12,15 +10,12 @@ import (
 // admin is cluster.VariableWriter.Client for a client with all rights.
 const admin = ""
 
-// sumOf returns cluster.VariableWriter.Sum for a value.
-func sumOf(value string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(value))) }
-
 // withWriter returns v with client as the writer of the variables that isWriter selects. known says whether a writer is
 // recorded for the variable's present value. Writers of other values are dropped.
 func withWriter(v cluster.StackValues, client string, isWriter func(name string, known bool) bool) cluster.StackValues {
 	writers := map[string]cluster.VariableWriter{}
 	for name, value := range v.AllVariables() {
-		if old, sum := v.Writers[name], sumOf(value); isWriter(name, old.Sum == sum) {
+		if old, sum := v.Writers[name], cluster.VariableSum(value); isWriter(name, old.Sum == sum) {
 			writers[name] = cluster.VariableWriter{Client: client, Sum: sum}
 		} else if old.Sum == sum {
 			writers[name] = old
@@ -48,15 +43,9 @@ func applyChange(v cluster.StackValues, c cluster.StackCall[skepapi.ValuesChange
 	}), nil
 }
 
-// setMissingWriters makes client the writer of the variables that have none, as those of skep 1.2. It is called when a
-// stack is sealed or unsealed, since until then the seal tells whether a limited client may have set them.
-func setMissingWriters(s *cluster.Stack, client string) {
-	missing := func(_ string, known bool) bool { return !known }
-	s.Values, s.PreviewValues = withWriter(s.Values, client, missing), withWriter(s.PreviewValues, client, missing)
-}
-
 // foreignVariables returns the variables that a limited client other than the caller has set, each with that client's name.
-// A variable without a writer counts as the caller's own, unless an admin asks about a sealed stack.
+// A variable without a writer, such as a preview's generated one, counts as the caller's own, unless an admin asks about a
+// sealed stack.
 func foreignVariables(v cluster.StackValues, sealed bool, c cluster.StackCall[skepapi.ValuesQuery]) map[string]string {
 	vars, foreign := v.AllVariables(), map[string]string{}
 	if len(vars) == 0 {
@@ -64,7 +53,7 @@ func foreignVariables(v cluster.StackValues, sealed bool, c cluster.StackCall[sk
 	}
 	for name, value := range vars {
 		w := v.Writers[name]
-		switch known := w.Sum == sumOf(value); {
+		switch known := w.Sum == cluster.VariableSum(value); {
 		case known && w.Client != admin && w.Client != c.Client:
 			foreign[name] = w.Client
 		case !known && sealed && c.Rights == nil:

@@ -11,7 +11,7 @@ import (
 )
 
 func TestVariablesOfOtherLimitedClientsAreForeign(t *testing.T) {
-	s := &cluster.Stack{Values: cluster.StackValues{Variables: map[string]string{"OLD": "from 1.2"}}}
+	s := &cluster.Stack{Values: cluster.StackValues{Variables: map[string]string{"GENERATED": "without a writer"}}}
 	rights := map[string]*cluster.ClientRights{"dev": {}, "ci": {}}
 	set := func(client, name string, site *cluster.StackSite) {
 		change := skepapi.ValuesChange{Variables: map[string]*string{name: new("1")}, Site: site}
@@ -28,16 +28,13 @@ func TestVariablesOfOtherLimitedClientsAreForeign(t *testing.T) {
 	s.Seal = &cluster.Seal{}
 	set("dev", "DEV", &cluster.StackSite{HostName: "a.test"})
 	set(admin, "ADMIN", nil)
-	check(admin, "DEV OLD SKEP_HOST")
+	check(admin, "DEV GENERATED SKEP_HOST")
 	check("dev", "")
 	check("ci", "DEV SKEP_HOST")
 	set(admin, "DEV", &cluster.StackSite{HostName: "a.test"})
-	check(admin, "OLD")
+	check(admin, "GENERATED")
 	set("dev", "DEV", nil) // the same value
-	check(admin, "OLD")
-	s.Values.Variables["ADMIN"] = "changed through a leader of 1.2"
-	check(admin, "ADMIN OLD")
-	s.Seal = nil
-	setMissingWriters(s, cluster.UnknownWriter)
-	check(admin, "ADMIN OLD")
+	check(admin, "GENERATED")
+	s.Values.Site.HostName = "preview.test"
+	check(admin, "GENERATED SKEP_HOST")
 }

@@ -87,13 +87,16 @@ func (s *Sockets) Open() error {
 	return nil
 }
 
-// markPreviews records which stacks of the sockets are previews now, since skep 1.2 did not. It records nothing for the
-// other stacks, because a node that is starting knows too little about them.
+// markPreviews records which stacks of the sockets are previews now, since a socket may be older than its preview.
+//
+// It also converts the sockets that have no record for a stack with the name of a preview, as those from before 1.3. That
+// preview may have ended, and its client must not be left without a seal, so the stack counts as a preview.
 func (s *Sockets) markPreviews() error {
 	previews, changed := s.Previews(), false
 	for i, x := range s.all {
-		for _, stack := range x.Stacks {
-			if previews.Exists(stack) && !x.Previews[stack] {
+		for stack, isPreview := range previews.Mark(x.ClientRights).Previews {
+			wasPreview, recorded := x.Previews[stack]
+			if !recorded || isPreview && !wasPreview {
 				s.all[i].SetPreview(stack, true /* isPreview */)
 				changed = true
 			}

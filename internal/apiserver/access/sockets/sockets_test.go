@@ -36,15 +36,27 @@ func serve(t *testing.T, file string, previews ...string) (s *Sockets, stop func
 
 func TestAStoredSocketRemembersItsPreview(t *testing.T) {
 	const preview = "blog-cart-fa320e"
-	file := filepath.Join(t.TempDir(), "sockets.json")
-	if err := atomicfile.Save(file, fmt.Appendf(nil, `[{"Path": %q, "Role": "operate", "Stacks": [%q]}]`, file+".sock", preview)); err != nil {
-		t.Fatal(err)
-	}
-	_, stop := serve(t, file, preview)
-	stop()
-	s, stop := serve(t, file)
-	defer stop()
-	if x := s.List()[0]; !x.Previews[preview] {
-		t.Errorf("after the preview: %+v", x)
+	for name, c := range map[string]struct {
+		record   string
+		existing []string
+		want     bool
+	}{
+		"older than its preview": {`{"` + preview + `": false}`, []string{preview}, true},
+		"an ordinary stack":      {`{"` + preview + `": false}`, nil, false},
+		"without a record":       {"null", nil, true},
+	} {
+		file := filepath.Join(t.TempDir(), "sockets.json")
+		stored := fmt.Appendf(nil, `[{"Path": %q, "Role": "operate", "Stacks": ["blog", %q], "Previews": %s}]`, file+".sock", preview, c.record)
+		if err := atomicfile.Save(file, stored); err != nil {
+			t.Fatal(err)
+		}
+		_, stop := serve(t, file, c.existing...)
+		stop()
+
+		s, stop := serve(t, file)
+		if x := s.List()[0]; x.Previews[preview] != c.want || x.Previews["blog"] {
+			t.Errorf("%s: %+v", name, x)
+		}
+		stop()
 	}
 }

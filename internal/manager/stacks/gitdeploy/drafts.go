@@ -106,7 +106,7 @@ func (l *Loop) survey(ctx context.Context, draft *cluster.Stack) {
 	defer cancel()
 	job := cluster.StackJob{
 		Stack: draft.Name, Sealed: draft.Seal != nil, Access: f.Access(), Branch: f.Branch, Commit: draft.Head, Ref: f.DraftRef,
-		Path: f.Path, HoldsAll: f.HoldsAll, SurveyOnly: true,
+		Path: f.Path, AcceptedSeeds: f.AcceptedSeeds, SurveyOnly: true,
 	}
 	report, err := l.runJob(jobCtx, job, io.Discard, func(cluster.JobReport) {})
 	if report.Moved { // wait for a poll to find the new head, which makes this survey stale, before storing a failure

@@ -114,7 +114,7 @@ func (l *Loop) attempt(ctx context.Context, stack string, run cluster.GitRun, lo
 	}
 	f := sourceOf(v, s)
 	job := cluster.StackJob{Stack: stack, Sealed: s.Seal != nil, Access: f.Access(), Branch: run.Branch, Commit: run.Commit, Path: f.Path}
-	job.Ref, job.Accepted, job.HoldsAll = run.Ref, run.Accepted, f.HoldsAll
+	job.Ref, job.Accepted, job.AcceptedSeeds = run.Ref, run.Accepted, f.AcceptedSeeds
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, stop := context.WithCancelCause(ctx)

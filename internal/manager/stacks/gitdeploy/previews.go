@@ -210,7 +210,7 @@ func (p poll) updatePreview(v store.View, s, want *cluster.Stack) (changes []sto
 }
 
 // markGrants returns the changes that record in grants which of their stacks are previews. They are needed for a grant that
-// is older than its preview, or was written by skep 1.2.
+// is older than its preview.
 func markGrants(v store.View) (changes []store.Change) {
 	for _, old := range store.Grants.List(v) {
 		if rights := store.RightsOf(v, old); !maps.Equal(rights.Previews, old.Previews) {

@@ -16,25 +16,18 @@ import (
 func TestGrantsRememberTheirPreviews(t *testing.T) {
 	simulate(t, func(w *world) {
 		preview := cluster.PreviewName("shop", "f/1")
-		w.write(store.LocalVolumes.Create(&cluster.LocalVolume{Name: "shop-used-abcdef_data", Copies: []cluster.VolumeCopy{{}}}))
 		cases := map[string]struct {
-			stacks           []string
-			legacy, confined bool // legacy: skep 1.2 has stored it
+			stacks   []string
+			confined bool
 		}{
-			"stack and preview":    {[]string{"shop", preview}, true, true},
-			"before its preview":   {[]string{preview}, false, true},
-			"ended earlier":        {[]string{"shop-gone-abcdef"}, true, true},
-			"ended and used since": {[]string{"shop", "shop-used-abcdef"}, true, true},
-			"similar and in use":   {[]string{"shop-used-abcdef"}, true, false},
-			"similar and new":      {[]string{"shop-gone-abcdef"}, false, false},
-			"unrelated":            {[]string{"review-abcdef"}, true, false},
+			"stack and preview":  {[]string{"shop", preview}, true},
+			"before its preview": {[]string{preview}, true},
+			"similar":            {[]string{"shop-gone-abcdef"}, false},
 		}
 		sessions := map[string]uint64{}
 		for name, c := range cases {
 			rights := cluster.ClientRights{Role: cluster.RoleOperate, Stacks: c.stacks}
-			if !c.legacy {
-				rights = store.Previews(w.Store.View()).MarkChanged(cluster.ClientRights{}, rights)
-			}
+			rights = store.Previews(w.Store.View()).Mark(rights)
 			w.write(store.Grants.Create(&cluster.Grant{ID: name, Name: name, ClientRights: rights}))
 			sessions[name] = store.Grants.Get(w.Store.View(), name).SessionVersion()
 		}

@@ -25,7 +25,7 @@ func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) skep
 	st := skepapi.GitStatus{
 		Stack: s.Name, Preview: s.Preview, Runs: showRuns(v, s.Runs, rights),
 		Due: s.Head == "" && sourceOf(v, s) != nil && !isDraft(s), Revision: s.Last().Revision,
-		Live: s.CommitOf(s.Last().Revision), Wanted: wanted(s),
+		Live: s.Last().Commit, Wanted: wanted(s),
 	}
 	f := s.Follow
 	if f == nil {
@@ -56,7 +56,7 @@ func seesValues(rights *cluster.ClientRights) bool {
 // showLog returns a log, or an error if it may have values that the client may not see.
 func showLog(log cluster.RunLog, rights *cluster.ClientRights) (cluster.RunLog, error) {
 	if !log.Redacted && len(log.Text) > 0 && !seesValues(rights) {
-		return cluster.RunLog{}, errs.Deniedf("this log needs the role operate, because skep 1.2 wrote it and it may have the values of variables")
+		return cluster.RunLog{}, errs.Deniedf("this log needs the role operate, because the values of variables are not redacted in it")
 	}
 	return log, nil
 }

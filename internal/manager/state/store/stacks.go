@@ -105,15 +105,9 @@ func Occupied(v View, stack string) bool {
 		})
 }
 
-// Previews returns the previews of the swarm. A name counts as that of an ended preview if no object has it, and it resembles
-// a preview of a stack that has followed git.
+// Previews returns the previews of the swarm.
 func Previews(v View) cluster.Previews {
-	p := cluster.Previews{Of: map[string]string{}, MayHaveEnded: func(name string) bool {
-		return Stacks.Get(v, name) == nil && !Occupied(v, name) && slices.ContainsFunc(Stacks.List(v), func(s *cluster.Stack) bool {
-			hasFollowedGit := s.PreviewAgeKey != "" || len(s.Runs) > 0
-			return hasFollowedGit && cluster.ResemblesPreview(name, s.Name)
-		})
-	}}
+	p := cluster.Previews{Of: map[string]string{}}
 	for _, s := range Stacks.List(v) {
 		if s.Preview != nil {
 			p.Of[s.Name] = s.Preview.Of
@@ -124,14 +118,5 @@ func Previews(v View) cluster.Previews {
 
 // RightsOf returns the rights of a grant with its previews marked.
 func RightsOf(v View, g *cluster.Grant) cluster.ClientRights {
-	isSealed := func(stack string) bool {
-		s := Stacks.Get(v, stack)
-		return s != nil && s.Seal != nil
-	}
-	p := Previews(v)
-	if g.Role.Includes(cluster.RoleOperate) && slices.ContainsFunc(g.Stacks, isSealed) {
-		// All its stacks had to be sealed, so one without a seal was a preview, even if the client has deployed to it since.
-		p.MayHaveEnded = func(name string) bool { return !isSealed(name) }
-	}
-	return p.Mark(g.ClientRights)
+	return Previews(v).Mark(g.ClientRights)
 }

@@ -50,6 +50,7 @@ func (p *Project) Stack(name string) (*compose.Stack, error) {
 		return nil, err
 	}
 	out.OneNode, out.Site, out.ToGenerate = settings.OneNode, settings.Site, p.toGenerate
+	out.Owners = settings.Owners
 	for _, name := range slices.Sorted(maps.Keys(p.lacking)) {
 		out.Obstacles = append(out.Obstacles, p.lacking[name])
 	}

@@ -52,6 +52,7 @@ func (p *Project) merge(to, from model, at tree.Path) {
 type settings struct {
 	OneNode  bool                        `json:"one_node"`
 	Paths    map[string]compose.PathMode `json:"paths"`
+	Owners   compose.Owners              `json:"owners"`
 	Site     string                      `json:"site"`
 	Generate []string                    `json:"generate"`
 }
@@ -60,13 +61,16 @@ type settings struct {
 func (p *Project) settings() (s settings, err error) {
 	fields := model(p.project.Extensions).section(compose.Extension)
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
-		if !slices.Contains([]string{"one_node", "paths", "site", "generate"}, key) {
-			p.note("x-skep.%s is ignored: at the top of the file, x-skep has one_node, paths, site and generate", key)
+		if !slices.Contains([]string{"one_node", "paths", "owners", "site", "generate"}, key) {
+			p.note("x-skep.%s is ignored: at the top of the file, x-skep has one_node, paths, owners, site and generate", key)
 		}
 	}
 	if text, err := json.Marshal(fields); err != nil || json.Unmarshal(text, &s) != nil {
 		return s, errs.Invalidf("x-skep: one_node must be true or false, paths a mapping such as {./data: volume}, " +
-			"site the name of a service, and generate a list of variables")
+			"owners keep or root, site the name of a service, and generate a list of variables")
+	}
+	if !slices.Contains([]compose.Owners{"", compose.KeepOwners, compose.RootOwner}, s.Owners) {
+		return s, errs.Invalidf("x-skep.owners must be keep or root, not %q", s.Owners)
 	}
 	if _, exists := p.project.Services[s.Site]; s.Site != "" && !exists {
 		return s, errs.Invalidf("x-skep.site: the files have no active service %q", s.Site)

@@ -139,8 +139,9 @@ func (t *translator) volumeMount(p *hostPath, u use) (mount.Mount, error) {
 		m.VolumeOptions.Labels[cluster.LabelOwner] = p.content.Owner
 	}
 	seeded := v.mountedBy(u.current) && len(cluster.MountedImages([]mount.Mount{u.current})) > 0
+	mustMatchSeed := t.Cloned && !p.chosen && !slices.Contains(t.AcceptedSeeds, v.folder)
 	switch {
-	case seeded && t.ChecksSeeds && !p.chosen && p.content.Size > 0: // a warning would only be in the log
+	case seeded && mustMatchSeed && p.content.Size > 0: // a warning would only be in the log
 		packed, err := t.Computer.Pack(p.Path, u.skipped(), m)
 		if err != nil {
 			return m, err

@@ -34,8 +34,7 @@ type Facts struct {
 	Stored   skepapi.DeployInput
 	// Pasted and Cloned say that the files are from the dashboard, or from a commit.
 	Pasted, Cloned bool
-	// ChecksSeeds makes it an error if the files that have filled a volume have changed since.
-	ChecksSeeds bool
+	AcceptedSeeds  []string // see cluster.StackFollow
 	// Limited means that the client is no admin or that the stack is sealed, so that the nodes' paths are not asked for.
 	Limited bool
 
@@ -53,10 +52,13 @@ type Computer interface {
 	Pack(path compose.Path, skip []string, m mount.Mount) (mount.Mount, error)
 }
 
-// KeepsOwners reports whether uploads have the owners of their files, as they do in a new stack and in one that had them
-// before. See compose.Service.OwnersKept.
-func (f Facts) KeepsOwners() bool {
-	return len(f.Services) == 0 && len(f.Deployed) == 0 || slices.ContainsFunc(f.Deployed, func(s compose.Service) bool { return s.OwnersKept })
+// KeepsOwners reports whether the uploads of a stack have the owners of their files. Unless the Compose files choose, a
+// new stack keeps them, and an existing one stays as it was last deployed.
+func (f Facts) KeepsOwners(stack *compose.Stack) bool {
+	if stack.Owners != "" {
+		return stack.Owners == compose.KeepOwners
+	}
+	return len(f.Deployed) == 0 || f.Deployed[0].OwnersKept
 }
 
 // Result has what the user must know of a translation.
@@ -89,7 +91,7 @@ func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 		if err := t.prefixVolumes(s); err != nil {
 			return t.Result, err
 		}
-		s.OwnersKept = t.KeepsOwners()
+		s.OwnersKept = t.KeepsOwners(stack)
 		t.constrained[s.Name] = len(s.Spec.TaskTemplate.Placement.Constraints) > 0
 		t.addAliases(s)
 		t.grantRights(s)
