@@ -158,14 +158,19 @@ func planRestart(have *deploy.State, stack string, named []string) (steps []depl
 	planned, passed := map[string]bool{}, map[string][]compose.After{} // passed has the dependencies of the other services
 	for _, s := range candidates {
 		var after []compose.After
-		for _, a := range s.After {
-			if planned[compose.ServiceName(stack, a.Service)] {
+		seen := map[compose.After]bool{}
+		add := func(a compose.After) {
+			if !seen[a] {
+				seen[a] = true
 				after = append(after, a)
 			}
+		}
+		for _, a := range s.After {
+			if planned[compose.ServiceName(stack, a.Service)] {
+				add(a)
+			}
 			for _, indirect := range passed[a.Service] {
-				if !slices.Contains(after, indirect) {
-					after = append(after, indirect)
-				}
+				add(indirect)
 			}
 		}
 		if s.After = after; !selected[s.Spec.Name] {

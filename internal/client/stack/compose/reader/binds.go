@@ -112,7 +112,7 @@ func (c converter) paths(choices map[string]compose.PathMode) (out []compose.Pat
 
 // copyVolumesFrom replaces the field volumes_from with the mounts of the services that it names.
 func (p *Project) copyVolumesFrom() {
-	for _, name := range inOrder(p.project.Services) {
+	for _, name := range p.order {
 		s := p.project.Services[name]
 		for _, from := range s.VolumesFrom {
 			key, access, _ := strings.Cut(from, ":")

@@ -67,7 +67,7 @@ func (p *Project) Stack(name string) (*compose.Stack, error) {
 		return nil, err
 	}
 	aliases, keys := c.otherNames(), map[string]string{}
-	for _, key := range inOrder(p.project.Services) {
+	for _, key := range p.order {
 		s, err := c.service(p.project.Services[key])
 		if err != nil {
 			return nil, errs.Invalidf("service %s: %v", key, err)
@@ -304,25 +304,4 @@ func (p *Project) content(o types.FileObjectConfig, limit int) (data []byte, err
 		err = errs.Invalidf("holds %d bytes: it must be more than 0 and less than %d", len(data), limit)
 	}
 	return data, err
-}
-
-// inOrder sorts services so that each comes after its dependencies, and otherwise by name.
-func inOrder(all types.Services) (order []string) {
-	done := map[string]bool{}
-	var visit func(string)
-	visit = func(name string) {
-		s, there := all[name]
-		if !there || done[name] {
-			return
-		}
-		done[name] = true
-		for _, before := range slices.Sorted(maps.Keys(s.DependsOn)) {
-			visit(before)
-		}
-		order = append(order, name)
-	}
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		visit(name)
-	}
-	return order
 }

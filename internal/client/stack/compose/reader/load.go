@@ -32,6 +32,7 @@ const (
 // Project has the merged content of the files.
 type Project struct {
 	project *types.Project
+	order   []string        // the names of its services, each after its dependencies
 	named   map[string]bool // "networks.x" is set if network x has a name field
 	given   int             // number of given files, without includes
 	texts   []compose.Text  // of the given files
@@ -121,6 +122,9 @@ func loadProject(ctx context.Context, name string, src compose.Source) (*Project
 	}
 	if n := len(p.project.Services); n > maxServices {
 		return nil, errs.Invalidf("the files describe %d services: a stack may have %d", n, maxServices)
+	}
+	if p.order, err = inOrder(p.project.Services); err != nil {
+		return nil, errs.Invalidf("%v", err)
 	}
 	p.copyVolumesFrom()
 	p.stored.replaceSecrets(p)
@@ -244,7 +248,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 func (files *parsedFiles) decode(p *Project) (*types.Project, error) {
 	restore := p.listen()
 	defer restore()
-	project, err := loader.ModelToProject(files.model, files.options, files.details)
+	project, err := files.toProject()
 	if err != nil {
 		return nil, err
 	}
