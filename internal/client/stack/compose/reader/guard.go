@@ -14,6 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/tree"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -31,6 +32,7 @@ type guard struct {
 
 	literal bool // variables are not replaced, so compose-go calls no casts
 	pasted  bool // nothing may be read
+	ports   int  // in the files that were read so far
 }
 
 // Accept implements loader.ResourceLoader. It returns true for a file that must not be read. Load
@@ -62,7 +64,7 @@ func (g *guard) Accept(file string) bool {
 		if g.err == nil && g.literal {
 			var text []byte
 			if text, g.err = read(at, maxFile); g.err == nil {
-				g.err = g.checkIncludes(text)
+				g.err = g.checkLiteral(text)
 			}
 		}
 		if g.err != nil {
@@ -134,7 +136,26 @@ func (g *guard) casts(known map[tree.Path]interpolation.Cast) map[tree.Path]inte
 	all[include.Next("env_file")] = each(g.visitEnvFile)
 	all[include.Next("env_file").Next(tree.PathMatchList)] = each(g.visitEnvFile)
 	all[include.Next("project_directory")] = each(g.enter)
+	all[tree.NewPath("services", tree.PathMatchAll, "ports", tree.PathMatchList)] = g.countPorts
 	return all
+}
+
+// maxProjectPorts limits the ports in the ranges of all files, each of which becomes an object.
+const maxProjectPorts = 16 * cluster.MaxPorts
+
+// countPorts refuses ranges with too many ports, before compose-go expands them.
+func (g *guard) countPorts(mapping string) (any, error) {
+	n, err := cluster.CountPorts(mapping)
+	if err != nil {
+		return mapping, err
+	}
+
+	g.ports += n
+	if g.ports > maxProjectPorts {
+		return mapping, errs.Invalidf("the files publish more than %d ports", maxProjectPorts)
+	}
+
+	return mapping, nil
 }
 
 // errRefersTo returns the error for a Compose file that refers to another file, but must not.
@@ -142,18 +163,18 @@ func errRefersTo(file string) error {
 	return errs.Invalidf("it refers to the file %s, which is on another computer: write its content into this one, or use 'skep stack deploy' there", file)
 }
 
-// checkIncludes checks the env files in a file's include sections without replacing variables.
-func (g *guard) checkIncludes(text []byte) error {
+// checkLiteral checks the env files in a file's include sections, and its ports, without replacing variables.
+func (g *guard) checkLiteral(text []byte) error {
 	options := interpolation.Options{
 		Substitute:      func(value string, _ template.Mapping) (string, error) { return value, nil },
 		TypeCastMapping: g.casts(map[tree.Path]interpolation.Cast{}),
 	}
 	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var file struct{ Include any }
+		var file struct{ Include, Services any }
 		if documents.Decode(&file) != nil { // the end, or invalid YAML, which compose-go reports
 			return nil
 		}
-		if _, err := interpolation.Interpolate(map[string]any{"include": file.Include}, options); err != nil {
+		if _, err := interpolation.Interpolate(map[string]any{"include": file.Include, "services": file.Services}, options); err != nil {
 			return err
 		}
 	}

@@ -189,7 +189,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		}, literal: src.Literal, pasted: src.Pasted}
 	if src.Literal {
 		for _, f := range details.ConfigFiles {
-			if err := guard.checkIncludes(f.Content); err != nil {
+			if err := guard.checkLiteral(f.Content); err != nil {
 				return nil, err
 			}
 		}
