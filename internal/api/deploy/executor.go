@@ -202,7 +202,7 @@ func (p *Plan) resume(writes []cluster.ServiceWrite, have *State) {
 			force := have.Service(s.Name).Spec.TaskTemplate.ForceUpdate
 			s.Verb, s.Service = Update, new(*s.Service)
 			s.Service.Spec.TaskTemplate.ForceUpdate = max(force, writes[at].ForceUpdate)
-			tookEffect := len(s.Changes) == 0 && force >= writes[at].ForceUpdate && !s.retriesHook
+			tookEffect := len(s.Changes) == 0 && force >= writes[at].ForceUpdate && !s.retries
 			if tookEffect {
 				s.Verb, writes[at].Done = Keep, true
 			}

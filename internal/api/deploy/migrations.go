@@ -117,8 +117,8 @@ func Hooked(spec *swarm.ServiceSpec) bool {
 	return spec.Labels[labels.HookPre]+spec.Labels[labels.HookPost] != ""
 }
 
-// runsHook reports whether the step starts a hook of its service. An update with a Why restarts the service or repeats
-// its hook, so it counts even if no field changes.
+// runsHook reports whether the step starts a hook of its service. An update with a Why restarts the service, repeats
+// its hook or resumes an update, so it counts even if no field changes.
 func (s Step) runsHook() bool {
 	return s.WritesService() && Hooked(&s.Service.Spec) && (s.changesTasks() || s.Why != "")
 }

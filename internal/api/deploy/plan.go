@@ -58,10 +58,10 @@ type Step struct {
 	Service  *compose.Service
 	Revision *Revision
 
-	claimed     bool      // the service has claims (see claims), so managers check it even if it is unchanged
-	takesName   bool      // see takesHostName
-	retriesHook bool      // the update only runs a failed hook again
-	created     time.Time // of a network, secret or config that is removed
+	claimed   bool      // the service has claims (see claims), so managers check it even if it is unchanged
+	takesName bool      // see takesHostName
+	retries   bool      // the update only runs a failed hook again, or resumes a paused update
+	created   time.Time // of a network, secret or config that is removed
 }
 
 // Warn adds warnings to the step.
@@ -295,8 +295,8 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 		} else if have.Ended[h.ID] && !s.changesTasks() && (!want.OneShot || p.hasDependent(want.Name)) {
 			force++
 			s.Verb, s.Why = Update, "starts again: it has ended"
-		} else if u := h.UpdateStatus; statustext.ReasonOfUpdate(u) == statustext.HookFailed && u.State == swarm.UpdateStatePaused && len(s.Changes) == 0 {
-			s.Verb, s.Why, s.retriesHook = Update, "the command of its update runs again: it has failed", true
+		} else if why := whyRetried(h); why != "" && len(s.Changes) == 0 {
+			s.Verb, s.Why, s.retries = Update, why, true
 		}
 		if len(s.Changes) > 0 || s.Verb == Update {
 			s.Verb, changed[want.Name] = Update, true
@@ -318,6 +318,21 @@ func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []
 		p.rerunAwaited(have)
 	}
 	return after
+}
+
+// whyRetried returns why a service is written although its spec is unchanged, which resumes a paused update. It returns ""
+// if its update is not paused.
+func whyRetried(live swarm.Service) string {
+	u := live.UpdateStatus
+	switch {
+	case u == nil || u.State != swarm.UpdateStatePaused:
+		return ""
+	case statustext.ReasonOfUpdate(u) == statustext.HookFailed:
+		return "the command of its update runs again: it has failed"
+	case compose.Job(&live.Spec): // a write would run it again
+		return ""
+	}
+	return "its update resumes: it is paused"
 }
 
 // changesTasks reports whether a step creates a service, or changes more of one than its labels and its number of replicas.

@@ -517,3 +517,22 @@ func TestTheLastGoodRevisionOutlastsFailedOnes(t *testing.T) {
 		t.Errorf("of %d revisions, a rollback takes %+v: %v", len(s.Revisions), r, err)
 	}
 }
+
+func TestAnUnchangedDeployResumesAPausedUpdate(t *testing.T) {
+	const text = "services: {web: {image: web}}"
+	for state, want := range map[swarm.UpdateState]bool{
+		swarm.UpdateStatePaused: true, swarm.UpdateStateUpdating: false, swarm.UpdateStateCompleted: false,
+	} {
+		s := newSwarmed()
+		s.deploy(t, text, false)
+		s.Services[0].UpdateStatus = &swarm.UpdateStatus{State: state}
+
+		plan := s.deploy(t, text, false)
+		if plan.Changes() != want || strings.Contains(told(plan), "its update resumes") != want {
+			t.Errorf("%s:\n%s", state, told(plan))
+		}
+		if force := s.Services[0].Spec.TaskTemplate.ForceUpdate; force != 0 || len(s.Revisions) != 1 {
+			t.Errorf("%s: ForceUpdate is %d, with %d revisions", state, force, len(s.Revisions))
+		}
+	}
+}
