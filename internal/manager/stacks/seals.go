@@ -111,6 +111,10 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 	st skepapi.SealStatus, changes []store.Change, err error,
 ) {
 	v := fork.View()
+	// A node that is too old gets no assignments, so it would not confine the tasks that it runs.
+	if err := store.RequireFormat(v, cluster.PreviousFormat, "sealing a stack"); err != nil {
+		return st, nil, err
+	}
 	x := &record{Stack: *cmp.Or(store.Stacks.Get(v, r.Stack), &cluster.Stack{Name: r.Stack}), v: v}
 	if x.Preview != nil {
 		return st, nil, errs.Conflictf("the stack %s is a preview, and gets its seal from the settings of %s", x.Name, x.Preview.Of)
