@@ -32,6 +32,11 @@ func TestContainersAndImagesIncludeThoseOfTasksOnOtherNodes(t *testing.T) {
 	contains(t, page, ">manager1, worker1<", ">redis:7<", ">worker1<")
 }
 
+func TestADrainOfTheLastNodeNamesTheServicesThatItStops(t *testing.T) {
+	_, page := open(t, swarmOfTwo()).get("/ui/nodes/n1") // the other node is down
+	contains(t, page, "The drain stops shop_web")
+}
+
 func TestADrainEndsWhileTheGatewayStays(t *testing.T) {
 	for image, want := range map[string]string{"nginx": "Draining: 1 task", cluster.GatewayImage + ":latest": "Drained: only the gateway"} {
 		d := swarmOfTwo()

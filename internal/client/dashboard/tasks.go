@@ -54,14 +54,7 @@ func (s *source) names(ctx context.Context) (n names, err error) {
 // tasksOf returns the tasks that match a filter of the API, such as "service" with an ID, or all tasks if filter is
 // empty. Those that are meant to run come first.
 func (s *source) tasksOf(ctx context.Context, filter, value string) ([]taskRow, error) {
-	tasks, err := cached(ctx, s, "tasks "+filter+value, func(ctx context.Context) ([]swarm.Task, error) {
-		filters := make(client.Filters)
-		if filter != "" {
-			filters.Add(filter, value)
-		}
-		all, err := s.api.TaskList(ctx, client.TaskListOptions{Filters: filters})
-		return all.Items, err
-	})
+	tasks, err := s.listTasks(ctx, filter, value)
 	if err != nil {
 		return nil, err
 	}
@@ -104,4 +97,16 @@ func (n names) task(t swarm.Task) taskRow {
 		row.Image = overview.ShortImage(c.Image)
 	}
 	return row
+}
+
+// listTasks returns the tasks that match a filter, or all tasks if filter is empty.
+func (s *source) listTasks(ctx context.Context, filter, value string) ([]swarm.Task, error) {
+	return cached(ctx, s, "tasks "+filter+value, func(ctx context.Context) ([]swarm.Task, error) {
+		filters := make(client.Filters)
+		if filter != "" {
+			filters.Add(filter, value)
+		}
+		all, err := s.api.TaskList(ctx, client.TaskListOptions{Filters: filters})
+		return all.Items, err
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -147,9 +148,19 @@ func (s *source) drainedVolumes(ctx context.Context, nodeID, onDrain string) str
 	return strings.Join(volumes, ", ")
 }
 
-// drainWarning says which data a drain would leave on a node. It returns "" if there is none.
+// drainWarning says which services a drain would stop, and which data it would leave on a node. It returns "" if there are none.
 func (s *source) drainWarning(ctx context.Context, nodeID string) string {
+	// A drain does not depend on these lists.
+	drain := overview.Drain{NodeID: nodeID}
+	drain.Nodes, _ = s.nodes(ctx)
+	drain.Services, _ = s.services(ctx)
+	drain.Tasks, _ = s.listTasks(ctx, "node", nodeID)
+	drain.Volumes, _ = s.nodeVolumes(ctx)
+
 	var warnings []string
+	if stopped := drain.Warning(); stopped != "" {
+		warnings = append(warnings, stopped)
+	}
 	if volumes := s.drainedVolumes(ctx, nodeID, skepapi.DrainLeaves); volumes != "" {
 		warnings = append(warnings, "A drain leaves the data of these volumes behind, and their services start elsewhere without it: "+
 			volumes+". 'skep service update --keep-data' before the drain takes the data along.")
