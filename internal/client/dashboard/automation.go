@@ -93,9 +93,6 @@ func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic
 		for _, problem := range service.Problems {
 			all = append(all, automatic{Name: "Problem", Text: problem, Bad: true})
 		}
-		for _, problem := range service.Unsafe {
-			all = append(all, automatic{Name: "Unsafe", Text: problem, Bad: true})
-		}
 	}
 	return all
 }

@@ -50,6 +50,8 @@ func swarmOfTwo() *daemon {
 		"/skep/gateway": `{"CountsRequests":true}`, "/skep/access": "{}", "/skep/access/log": "",
 		"/skep/backups": "[]", "/skep/backup-targets": "[]", "/skep/transfers": "[]", "/skep/alerts": "{}", "/skep/alert-receivers": "[]",
 		"/skep/volumes": "[]", "/skep/access/self": `{"Role":"admin"}`,
+		"/skep/problems": `[{"Kind":"node","NodeID":"n2","Severity":"error","Title":"Node worker1 is down","Reason":"heartbeat failure"},
+			{"Kind":"replicas","ServiceID":"s1","Stack":"shop","Severity":"error","Title":"Service shop_web lacks replicas","Reason":"no suitable node (<b>rack</b> is full)"}]`,
 		pathFollows: "[]", pathSeals: "[]", "/skep/stacks/shop/values": "{}", "/skep/stacks/blog/values": "{}",
 		"/doctor": `[{"About":"clock","Level":"warning","Text":"no time server","Do":"install chrony"}]`,
 	}}

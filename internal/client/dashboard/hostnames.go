@@ -104,9 +104,10 @@ func showHostNames(ctx context.Context, v *visit) (*view, error) {
 		}
 	}
 	for _, s := range gateway.Services {
-		site, remarks := overview.SiteOf(s, gateway.Enabled, problems), s.Unsafe
+		site := overview.SiteOf(s, gateway.Enabled, problems)
+		var remarks []string
 		if !problems.OfService(s.ID, "").OfKind(health.Routes, health.Site).Wrong() {
-			remarks = slices.Concat(s.Problems, remarks) // such as a label without effect
+			remarks = s.Problems // such as a label without effect
 		}
 		for _, remark := range remarks {
 			problems.Add(skepapi.SeverityNote, cluster.Problem{ServiceID: s.ID, Title: s.Name, Reason: remark})
