@@ -26,6 +26,7 @@ type swarmFacts struct {
 	translate.Facts
 	stack     string
 	state     *deploy.State
+	shipped   *bundle.Deployed
 	clusterID string
 	self      string // id of the manager that the client talks to
 
@@ -92,6 +93,7 @@ func readFacts(ctx context.Context, api client.APIClient, stack string) (*swarmF
 	}
 	f.Services, f.Nodes, f.Limited = f.state.Services, nodes.Items, inspected.Swarm.JoinTokens.Worker == "" // only admins see tokens
 	f.Limited = f.Limited || f.Seal != nil
+	f.shipped = bundle.NewDeployed(api, stack, f.state.Services)
 	f.KeepData = labels.Parse(inspected.Swarm.Spec.Labels).KeepData
 	for _, r := range f.state.Revisions {
 		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.Outcome() == cluster.OutcomeFailed

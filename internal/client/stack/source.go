@@ -112,7 +112,7 @@ func printNotes(docker command.Cli, p compose.Files) {
 
 // translate gives a stack its meaning in the swarm, and collects the warnings. With --strict it refuses ignored fields.
 func (f *sourceFlags) translate(ctx context.Context, want *compose.Stack) error {
-	files := &projectFiles{ctx: ctx, stack: want.Name, pasted: f.Pasted, cloned: f.Cloned, asRoot: !f.facts.KeepsOwners(want)}
+	files := &projectFiles{ctx: ctx, stack: want.Name, shipped: f.facts.shipped, pasted: f.Pasted, cloned: f.Cloned, asRoot: !f.facts.KeepsOwners(want)}
 	f.facts.Computer, f.facts.Stored, f.facts.Pasted, f.facts.Cloned = files, f.Stored, f.Pasted, f.Cloned
 	f.facts.AcceptedSeeds = f.acceptedSeeds
 	result, err := translate.Stack(want, f.facts.Facts)

@@ -28,6 +28,7 @@ import (
 type projectFiles struct {
 	ctx     context.Context
 	stack   string
+	shipped *bundle.Deployed
 	pasted  bool // see compose.Source
 	cloned  bool // see compose.Source
 	asRoot  bool // see bundle.Scan
@@ -57,7 +58,7 @@ func (f *projectFiles) Pack(p compose.Path, skip []string, m mount.Mount) (mount
 	}
 	at := slices.IndexFunc(f.uploads, func(u upload) bool { return u.name == p.Name && slices.Equal(u.skip, skip) })
 	if at < 0 {
-		b, err := bundle.Scan(f.ctx, p.Source, skip, f.asRoot || f.cloned)
+		b, err := f.shipped.Scan(f.ctx, p.Source, skip, f.asRoot || f.cloned, m.Target)
 		if err != nil {
 			return m, err
 		}
@@ -76,6 +77,9 @@ func (f *sourceFlags) upload(ctx context.Context, docker command.Cli) error {
 	})
 	for _, u := range missing {
 		line := fmt.Sprintf("Uploading %s (%s)", u.name, units.HumanSize(float64(u.Size)))
+		if size, partial := u.Changes(); partial {
+			line = fmt.Sprintf("Uploading the changes of %s (%s)", u.name, units.HumanSize(float64(size)))
+		}
 		if !f.Cloned && u.Files > 1 {
 			if ignored := survey.Ignored(ctx, u.source, u.skip); ignored != "" {
 				line += ", with files that git ignores, such as " + ignored // Compose shows them to the container too
