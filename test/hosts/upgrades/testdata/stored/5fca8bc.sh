@@ -28,6 +28,10 @@ services:
     deploy: {update_config: {monitor: 100ms}}
 secrets: {token: {file: token}}
 END
+if [ "${0##*/}" = 5fca8bc.sh ]; then # later releases hold the first commit with a variable that is not set
+	# shellcheck disable=SC2016 # Compose expands it
+	sed -i 's/^    env_file:/    hostname: web${UNSET}\n&/' compose.yaml
+fi
 git init -q -b main
 git config user.name test
 git config user.email test@example.test
