@@ -84,8 +84,6 @@ type RoutedService struct {
 	Problems []string `json:",omitempty"`
 	// Failing means that requests get an error because of one of the Problems.
 	Failing bool `json:",omitempty"`
-	// Unsafe says what is served only because skep 1.0.0 did.
-	Unsafe []string `json:",omitempty"`
 	// Requests is nil if the service has had none in RequestHistory.
 	Requests *ServiceRequests `json:",omitempty"`
 }

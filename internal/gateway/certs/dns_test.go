@@ -34,7 +34,7 @@ func newDNSSwarm(t *testing.T) (*swarm, string, func(key string) func(*Config)) 
 				dns := certstatus.DNS{Provider: certstatus.ProviderRFC2136, Server: server, Credentials: key, Resolvers: []string{server}, Timeout: time.Minute}
 				switch {
 				case strings.HasSuffix(r.Name, ".invalid"):
-					return errs.NotImplementedf("the leader is too old")
+					return errs.NotFoundf("the secret is gone")
 				case !strings.HasSuffix(r.Name, ".test"):
 					dns = certstatus.DNS{Reason: "it is outside"}
 				}
@@ -68,7 +68,7 @@ func TestWildcardsAndPrivateNamesAreOrderedByDNS(t *testing.T) {
 func TestFailuresOfTheDNSChallengeReachTheStatus(t *testing.T) {
 	t.Parallel()
 	s, _, withKey := newDNSSwarm(t)
-	want := map[string]string{"x.a.test": "refuses the update of zone a.test.", "*.example.com": "it is outside", "x.invalid": "too old"}
+	want := map[string]string{"x.a.test": "refuses the update of zone a.test.", "*.example.com": "it is outside", "x.invalid": "secret is gone"}
 	manage(labels.TLSACME, []string{"x.a.test", "*.example.com", "x.invalid", shop}, s.start(withKey("acme:d3Jvbmc=")))
 	for name, text := range want {
 		eventually(t, "the order for "+name+" has failed", func() bool { return s.status(name).Failures > 0 })

@@ -124,7 +124,7 @@ func TestCommonFormsHaveNoProblems(t *testing.T) {
 			s.api.loadbalancer.server.port=2`, "a:both::1 b:both::2", "http://a.test http://b.test"},
 		{"only a port", "traefik.enable=true\ns.x.loadbalancer.server.port=81", "s0:both::81", "http://s0"},
 	} {
-		config := compile(t, Settings{}, c.labels)
+		config := compile(t, Settings{Constraints: []string{AnyConstraint}}, c.labels)
 		if got, urls := summary(config), strings.Join(config.URLs(), " "); got != c.routers || urls != c.urls || config.Problems != nil {
 			t.Errorf("%s: routers %q, URLs %q, problems %v", c.name, got, urls, config.Problems)
 		}

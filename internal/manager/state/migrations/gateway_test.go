@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -16,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // convertedGateway returns a state with a gateway and further objects after convertGateway, and the number of changes.
@@ -55,11 +57,11 @@ func TestAConvertedGatewayServesTheSameRoutes(t *testing.T) {
 		want     string
 		changes  int
 	}{
-		"without traefik.enable":    {"", nil, "served, 0 middlewares", 1},
-		"with any constraint":       {"", inner, "served, 0 middlewares", 1},
+		"without traefik.enable":    {"", nil, "served", 1},
+		"with any constraint":       {"", inner, "served", 1},
 		"with a chosen constraint":  {`,"Format":1,"Routing":{"Constraints":["a=b"]}`, inner, "hidden", 1},
-		"with an ignored redirect":  {"", redirect, "served, 0 middlewares", 2},
-		"with a redirect in effect": {current, redirect, "served, 1 middlewares", 0},
+		"with an ignored redirect":  {"", redirect, "served", 2},
+		"with a redirect in effect": {current, redirect, "redirected", 0},
 		"hidden by its settings":    {current, nil, "hidden", 0},
 	} {
 		web := &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web", Labels: map[string]string{router + "rule": "Host(`a.test`)"}}}
@@ -70,7 +72,10 @@ func TestAConvertedGatewayServesTheSameRoutes(t *testing.T) {
 		v, changes := convertedGateway(t, c.settings, store.Services.Create(&cluster.Service{ID: "web", Spec: web}))
 		got := "hidden"
 		if routes := v.Routes()["web"].Routes; len(routes) == 1 && !routes[0].Refuse {
-			got = fmt.Sprintf("served, %d middlewares", len(routes[0].Middlewares))
+			got = "served"
+			if slices.ContainsFunc(routes[0].Middlewares, route.RedirectsToHTTPS) {
+				got = "redirected"
+			}
 		}
 		if got != c.want || changes != c.changes {
 			t.Errorf("%s: %s after %d changes, want %s after %d", name, got, changes, c.want, c.changes)
