@@ -52,12 +52,3 @@ func Promised(t testing.TB, kind string) (lines []string) {
 	}
 	return lines
 }
-
-// Released returns the lines of one kind, without the kind, and the releases that have each.
-func Released(kind string) (map[string][]string, error) {
-	has := map[string][]string{}
-	for _, line := range Promised(new(testing.T), kind) {
-		has[line] = []string{"1.3.0"}
-	}
-	return has, nil
-}

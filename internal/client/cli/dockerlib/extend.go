@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strings"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -108,4 +109,10 @@ func Child(group *cobra.Command, name string) *cobra.Command {
 		}
 	}
 	return nil
+}
+
+// BeginHelpWith puts a section in front of the commands in the help of the root.
+func BeginHelpWith(root *cobra.Command, section string) {
+	const commands = "{{- if hasTopCommands .}}"
+	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), commands, commands+"\n\n"+section, 1))
 }

@@ -9,16 +9,6 @@ import (
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
-// OldFlag adds a hidden flag with the name of an earlier release, which sets the flag with the current name.
-func OldFlag(flags *pflag.FlagSet, old, current string) {
-	f := flags.Lookup(current)
-	value := setter{f.Value, func(text string) error {
-		f.Changed = true
-		return f.Value.Set(text)
-	}}
-	flags.AddFlag(&pflag.Flag{Name: old, Value: value, DefValue: f.DefValue, NoOptDefVal: f.NoOptDefVal, Hidden: true})
-}
-
 // HideDefaults removes the defaults from the help of an update, which keeps the settings that it is not given.
 func HideDefaults(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
@@ -57,9 +47,3 @@ type setter struct {
 
 // Set implements pflag.Value.
 func (s setter) Set(text string) error { return s.set(text) }
-
-// BeginHelpWith puts a section in front of the commands in the help of the root.
-func BeginHelpWith(root *cobra.Command, section string) {
-	const commands = "{{- if hasTopCommands .}}"
-	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), commands, commands+"\n\n"+section, 1))
-}
