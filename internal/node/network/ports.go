@@ -213,20 +213,27 @@ func union(a, b []netip.Addr) []netip.Addr {
 // reuse finds the existing bindings that match the requests. It returns them and what is still to be
 // bound: the same port at the other addresses.
 func reuse(requests []portRequest, previous []binding) (unbound []portRequest, reused []binding) {
+	unused := map[uint16][]binding{} // by container port
+	for _, b := range previous {
+		unused[b.ContainerPort] = append(unused[b.ContainerPort], b)
+	}
+
 	for _, r := range requests {
 		var at []netip.Addr
 		for _, a := range r.hostIPs {
 			// Find a binding of this container port at a, whose host port is in the requested range and not reused yet.
-			i := slices.IndexFunc(previous, func(b binding) bool {
-				return b.HostIP == a && b.Proto == r.proto && b.ContainerPort == r.containerPort && b.HostPort != 0 &&
-					(r.from == 0 || r.from <= b.HostPort && b.HostPort <= r.to) && !slices.Contains(reused, b)
+			candidates := unused[r.containerPort]
+			i := slices.IndexFunc(candidates, func(b binding) bool {
+				return b.HostIP == a && b.Proto == r.proto && b.HostPort != 0 &&
+					(r.from == 0 || r.from <= b.HostPort && b.HostPort <= r.to)
 			})
 			if i < 0 {
 				at = append(at, a)
 				continue
 			}
-			reused = append(reused, previous[i])
-			r.from, r.to = previous[i].HostPort, previous[i].HostPort
+			reused = append(reused, candidates[i])
+			r.from, r.to = candidates[i].HostPort, candidates[i].HostPort
+			unused[r.containerPort] = slices.Delete(candidates, i, i+1)
 		}
 		r.hostIPs = at
 		unbound = append(unbound, r)
@@ -254,6 +261,14 @@ func ParseHostPort(s string) (from, to uint16, err error) {
 
 // bind reserves host ports for a container: all requests, or none after an error.
 func (p *ports) bind(container string, requests []portRequest) ([]binding, error) {
+	sockets := 0
+	for _, r := range requests {
+		sockets += len(r.hostIPs)
+	}
+	if err := p.sockets.CheckRoom(sockets); err != nil {
+		return nil, err
+	}
+
 	var out []binding
 	for _, r := range requests {
 		for _, a := range r.routed {

@@ -9,12 +9,14 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 )
 
@@ -26,6 +28,12 @@ type Key struct {
 }
 
 func (k Key) String() string { return fmt.Sprintf("%d/%s", k.Port, protocolName(k.Proto)) }
+
+// at returns the same port at another address.
+func (k Key) at(addr netip.Addr) Key {
+	k.Addr = addr
+	return k
+}
 
 // Meets reports whether two keys conflict: a port at all addresses conflicts with the same port at a single
 // one.
@@ -56,6 +64,7 @@ type Table struct {
 
 	mu    sync.Mutex
 	owner map[Key]string
+	addrs map[Key][]netip.Addr // the addresses in owner, by their key without an address
 	held  map[Key]io.Closer
 }
 
@@ -64,7 +73,7 @@ type TargetFunc func(at Key, client netip.Addr) (netip.AddrPort, bool)
 
 // New returns the table of the host's network namespace ns. Relays connect to the targets that target returns.
 func New(ns netns.NsHandle, noRules bool, target TargetFunc) *Table {
-	return &Table{ns: ns, noRules: noRules, target: target, owner: map[Key]string{}, held: map[Key]io.Closer{}}
+	return &Table{ns: ns, noRules: noRules, target: target, owner: map[Key]string{}, addrs: map[Key][]netip.Addr{}, held: map[Key]io.Closer{}}
 }
 
 // HasIPv6 reports whether a namespace has IPv6.
@@ -120,7 +129,7 @@ func (t *Table) hold(owner string, key Key, r *relay) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err != nil {
-		delete(t.owner, key)
+		t.unclaim(key)
 		var errno unix.Errno
 		if errors.As(err, &errno) {
 			return errno
@@ -153,13 +162,50 @@ func resetEarly(l *net.TCPListener) {
 func (t *Table) claim(owner string, key Key) (other string, free bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for k, o := range t.owner {
-		if k.Meets(key) {
-			return o, false
+
+	port := key.at(netip.Addr{})
+	for _, addr := range t.addrs[port] {
+		if k := key.at(addr); k.Meets(key) {
+			return t.owner[k], false
 		}
 	}
+
 	t.owner[key] = owner
+	t.addrs[port] = append(t.addrs[port], key.Addr)
+
 	return owner, true
+}
+
+// unclaim undoes claim. t.mu must be held.
+func (t *Table) unclaim(key Key) {
+	delete(t.owner, key)
+
+	port := key.at(netip.Addr{})
+	t.addrs[port] = slices.DeleteFunc(t.addrs[port], func(a netip.Addr) bool { return a == key.Addr })
+	if len(t.addrs[port]) == 0 {
+		delete(t.addrs, port)
+	}
+}
+
+// spareFiles is the number of open files that published ports leave to the rest of the daemon.
+const spareFiles = 1024
+
+// CheckRoom returns an error if the daemon cannot open n more sockets. Trying would leave it without files for a while.
+func (t *Table) CheckRoom(n int) error {
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
+		return err
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if n > 0 && uint64(len(t.held)+n)+min(spareFiles, limit.Cur/2) > limit.Cur {
+		return errs.Invalidf("the published ports need %d sockets, and the daemon may have %d open files: publish fewer, or use the network host",
+			n, limit.Cur)
+	}
+
+	return nil
 }
 
 // Release closes the sockets of those ports that the owner holds. When it returns, the ports are free.
@@ -170,15 +216,15 @@ func (t *Table) Release(owner string, keys ...Key) error {
 		if t.owner[k] == owner && t.held[k] != nil {
 			socks = append(socks, t.held[k])
 			delete(t.held, k)
-			delete(t.owner, k)
+			t.unclaim(k)
 		}
 	}
 	t.mu.Unlock()
-	var errs []error
+	var failures []error
 	for _, s := range socks {
-		errs = append(errs, s.Close())
+		failures = append(failures, s.Close())
 	}
-	return errors.Join(errs...)
+	return errors.Join(failures...)
 }
 
 // Close closes the sockets of all ports.
@@ -186,12 +232,13 @@ func (t *Table) Close() error {
 	t.mu.Lock()
 	held := t.held
 	t.held, t.owner = map[Key]io.Closer{}, map[Key]string{}
+	clear(t.addrs)
 	t.mu.Unlock()
-	var errs []error
+	var failures []error
 	for _, s := range held {
-		errs = append(errs, s.Close())
+		failures = append(failures, s.Close())
 	}
-	return errors.Join(errs...)
+	return errors.Join(failures...)
 }
 
 // listen opens the socket of a port in the network namespace of the calling thread.
