@@ -506,7 +506,11 @@ func testConflict(t *testing.T, l *lab, p *plan) {
 			t.Errorf("conflicts: %s, want %s", s, want)
 		}
 	}
-	has(fmt.Sprintf("map[2222/tcp:overlay.test (pid %d)]", os.Getpid()))
+	program, err := os.ReadFile("/proc/self/comm")
+	if err != nil {
+		t.Fatal(err)
+	}
+	has(fmt.Sprintf("map[2222/tcp:%s (pid %d)]", strings.TrimSpace(string(program)), os.Getpid()))
 	// The port's owner keeps it on that host. The other hosts serve it.
 	go func() {
 		if c, err := ssh.Accept(); err == nil {
@@ -518,7 +522,7 @@ func testConflict(t *testing.T, l *lab, p *plan) {
 		t.Errorf("the owner of the port: %q, %v", got, err)
 	}
 	// Other programs cannot bind a published port.
-	err := l.in("skov-h2", func() error {
+	err = l.in("skov-h2", func() error {
 		s, err := net.Listen("tcp4", ":2222")
 		if err == nil {
 			s.Close()
