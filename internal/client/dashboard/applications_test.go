@@ -9,7 +9,7 @@ import (
 
 func TestTheFirstPageHasTheApplications(t *testing.T) {
 	d := swarmWithGateway()
-	d.answers["/skep/problems"] = `[{"Condition":"commit","Stack":"shop","Severity":"error","Title":"A <commit> failed"}]`
+	d.answers[pathProblemList] = `[{"Condition":"commit","Stack":"shop","Severity":"error","Title":"A <commit> failed"}]`
 	d.answers[pathFollows] = `[{"Stack":"shop","Follow":{},"Runs":[{"Commit":"c0ffee","Subject":"<b>Open"},{"Commit":"bad","Subject":"Break"}]}]`
 	d.answers[pathStacks] = `[{"Name":"shop","Revision":2,"Outcome":"deploying","Commit":"bad","History":[{"Revision":1,"Outcome":"served","Commit":"c0ffee"}]}]`
 	d.answers["/skep/figures"] = `{"Series":[{"Service":"shop_web","Requests":[null,30],"Failed":[null,2],"Seconds":[null,1]},

@@ -252,6 +252,7 @@ func TestALongListIsShownInPart(t *testing.T) {
 		all = append(all, one.Replace(strings.Replace(web, `"RunningTasks":1,"DesiredTasks":2`, `"RunningTasks":10,"DesiredTasks":10`, 1)))
 	}
 	d.set("/services", "["+strings.Join(all, ",")+"]")
+	d.set(pathProblemList, "[]")
 	page := open(t, d)
 	for path, last := range map[string]bool{"/ui/services": false, "/ui/services?all=1": true, "/ui/services?q=web99": true} {
 		_, text := page.get(path)
@@ -299,6 +300,7 @@ func TestACrashingServiceShowsItsLastLines(t *testing.T) {
 	d := swarmOfTwo()
 	d.answers["/tasks"] = `[{"ID":"t1","ServiceID":"s1","Slot":1,"DesiredState":"shutdown","Spec":{"ContainerSpec":{"TTY":true}},
 		"Status":{"State":"failed","Err":"non-zero exit (3)","ContainerStatus":{"ContainerID":"c1"}}}]`
+	d.answers[pathProblemList] = `[{"Kind":"replicas","ServiceID":"s1","Severity":"error","Reason":"non-zero exit (3)"}]`
 	d.answers["/tasks/t1/logs"] = "starting\r\n\x1b[31mno <database>\x1b[0m\r\n"
 	b := open(t, d)
 	for _, path := range []string{"/ui/services", "/ui/services/s1"} {
@@ -321,7 +323,8 @@ func TestAnOldFailureDoesNotExplainAProblem(t *testing.T) {
 
 func TestAnAcknowledgedWarningReturnsWhenItChanges(t *testing.T) {
 	d := swarmOfTwo()
-	d.answers["/info"] = `{"Warnings":["WARNING: 1 manager is left"]}`
+	const problems = `[{"NodeID":"n2","Severity":"error","Title":"Node worker1 is down"},{"Severity":"warning","Reason":"%s manager is left"}]`
+	d.answers[pathProblemList] = fmt.Sprintf(problems, "1")
 	b := open(t, d)
 	keys := regexp.MustCompile(`data-acknowledge="(\w+)"`).FindAllStringSubmatch(b.await("/ui/services", "3 problems"), -1)
 	if len(keys) != 2 {
@@ -330,7 +333,7 @@ func TestAnAcknowledgedWarningReturnsWhenItChanges(t *testing.T) {
 	b.Jar.(jar)[cookieAcknowledged] = &http.Cookie{Name: cookieAcknowledged, Value: keys[0][1] + "." + keys[1][1]}
 	_, page := b.get("/ui/services")
 	contains(t, page, ">1 problem<", "2 acknowledged warnings")
-	d.set("/info", `{"Warnings":["WARNING: no manager is left"]}`)
+	d.set(pathProblemList, fmt.Sprintf(problems, "no"))
 	b.renew()
 	_, page = b.get("/ui/services")
 	contains(t, page, "2 problems", "1 acknowledged warning")

@@ -12,12 +12,13 @@ func TestAFailedScheduledJobNeedsAttention(t *testing.T) {
 		`"JobStatus":{"LastExecution":"2026-12-24T03:00:00Z"},"ServiceStatus":{"DesiredTasks":1}`
 	d := swarmOfTwo()
 	d.answers["/services"] = job + `,"UpdateStatus":{"State":"paused","Message":"job failed: exit 7"}}]`
+	d.answers[pathProblemList] = `[{"ServiceID":"j","Reason":"job failed: exit 7"}]`
 	_, page := open(t, d).get("/ui/services")
 	contains(t, page, "needs attention", "job failed: exit 7")
 
 	d = swarmOfTwo()
 	d.answers["/services"] = job + `}]`
-	d.answers["/skep/problems"] = `[{"ServiceID":"j","Reason":"its scheduled run waits: no node"}]`
+	d.answers[pathProblemList] = `[{"ServiceID":"j","Reason":"its scheduled run waits: no node"}]`
 	_, page = open(t, d).get("/ui/services")
 	contains(t, page, "needs attention", "its scheduled run waits: no node")
 }

@@ -4,7 +4,7 @@ import "testing"
 
 func TestPagesFilterTheListOfProblems(t *testing.T) {
 	d := swarmWithGateway()
-	d.answers["/skep/problems"] = `[
+	d.answers[pathProblemList] = `[
 		{"Kind":"disk-full","NodeID":"n1","Severity":"error","Title":"The disk is full","Reason":"0 B are left"},
 		{"Kind":"site","ServiceID":"s1","Severity":"error","Title":"Requests fail","Reason":"<9> of 9","Cause":"disk-full/n1"},
 		{"Kind":"backup","ServiceID":"s1","Severity":"warning","Title":"No backup","Reason":"it is overdue"}]`

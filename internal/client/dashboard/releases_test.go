@@ -54,7 +54,8 @@ func TestAReleaseThatAnswersWithErrorsShowsThoseOfItsServices(t *testing.T) {
 
 func TestARunWithoutAChangeLeavesTheRowOfARollback(t *testing.T) {
 	a := application{Git: gitStatus{skepapi.GitStatus{Runs: []cluster.GitRun{{Revision: 2, Subject: "Open"}}}}}
-	got := releasesOf(a, []deploy.Revision{{Number: 2, Deploy: cluster.Deploy{BackTo: 1}}})
+	a.Deploys.Deploy = cluster.Deploy{Revision: 2, BackTo: 1, Outcome: cluster.OutcomeServed}
+	got := releasesOf(a, []deploy.Revision{{Number: 2, Deploy: a.Deploys.Deploy}})
 	if !slices.ContainsFunc(got, func(r release) bool { return r.Live && r.Run == nil && strings.HasPrefix(r.Title, "Back to") }) {
 		t.Errorf("%+v", got)
 	}

@@ -88,6 +88,7 @@ func TestAServiceThatWaitsForItsVolumeHasNotFailed(t *testing.T) {
 	d := swarmOfTwo()
 	task := `{"ID":"t2","ServiceID":"s1","Slot":2,"DesiredState":"running","Status":{"State":"pending","Err":"waits for volume orders, which is being moved"}}`
 	d.answers["/tasks"], d.answers["/tasks/t2"], d.answers["/nodes"] = "["+task+"]", task, "[]"
+	d.answers[pathProblemList] = "[]"
 	b := open(t, d)
 	for _, path := range []string{"services", "services/s1", "tasks", "tasks/t2"} {
 		_, page := b.get("/ui/" + path)
