@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
 // listLifetime is how long a list stays in memory for the further requests of a comparison.
@@ -105,7 +106,10 @@ func (s *Service) findFiles(ctx context.Context, stack string, id digest.Digest)
 	}
 
 	f := fetch{Service: s, ref: ref, platform: new(platforms.DefaultSpec())}
-	source := f.source(ctx, nil)
+	source, err := s.ask(ctx, nodeapi.ImageQuery{Op: nodeapi.ImageSource, Ref: ref, Platform: platforms.Format(*f.platform)})
+	if err != nil {
+		return nil, err
+	}
 	if source.Source.NodeID == "" {
 		return nil, missing
 	}
