@@ -98,7 +98,14 @@ func (o *Overlay) ensureDevice(v *view) error {
 	}
 	inherited, err := d.addRemotes(v)
 	if inherited != nil {
-		o.addGone(v, inherited)
+		next := v.withGone(inherited)
+		o.abandoned.add(next, next.abandonedEarlier())
+
+		o.mu.Lock()
+		if o.views[v.net.ID] == v {
+			o.views[v.net.ID] = next
+		}
+		o.mu.Unlock()
 	}
 	if err != nil {
 		return err

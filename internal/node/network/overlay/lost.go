@@ -108,27 +108,31 @@ func (v *view) abandonedEarlier() map[netip.Addr]bool {
 	return addrs
 }
 
-// noteAbandoned records addresses of a network for probeAbandoned. The mesh probes the clients of the ingress network.
-func (o *Overlay) noteAbandoned(v *view, addrs map[netip.Addr]bool) {
+// abandoned has, by network, the addresses whose connections have yet to be probed.
+type abandoned map[string]map[netip.Addr]bool
+
+// add records addresses of a network, except of the ingress network, whose clients the mesh probes.
+func (all abandoned) add(v *view, addrs map[netip.Addr]bool) {
 	if len(addrs) == 0 || v.net.Ingress {
 		return
 	}
 
-	maps.Copy(addrs, o.abandoned[v.net.ID])
-	o.abandoned[v.net.ID] = addrs
+	maps.Copy(addrs, all[v.net.ID])
+	all[v.net.ID] = addrs
 }
 
-// probeAbandoned probes the connections of containers to the recorded addresses, in the networks whose rules are up to date.
-func (o *Overlay) probeAbandoned(ctx context.Context) {
-	for id, addrs := range o.abandoned {
-		if o.dirty[id] {
+// probe probes the connections of containers to the recorded addresses, and forgets these. It skips the dirty networks,
+// whose rules may not reject the addresses yet.
+func (all abandoned) probe(ctx context.Context, dirty map[string]bool, sandboxesOf func(networks map[string]bool) []*sandbox) {
+	for id, addrs := range all {
+		if dirty[id] {
 			continue
 		}
-		delete(o.abandoned, id)
+		delete(all, id)
 
-		for _, sb := range o.sandboxesOf(map[string]bool{id: true}) {
+		for _, sb := range sandboxesOf(map[string]bool{id: true}) {
 			if err := sb.probe(ctx, addrs); err != nil && ctx.Err() == nil {
-				o.log.Warn("idle connections to a lost task stay open until they send", "network", id, "namespace", sb.path, "err", err)
+				sb.log.Warn("idle connections to a lost task stay open until they send", "network", id, "namespace", sb.path, "err", err)
 			}
 		}
 	}

@@ -101,17 +101,16 @@ type Overlay struct {
 	// ioLock is held while the host's part of the data path changes.
 	ioLock keylock.Mutex
 	// The following belong to the holder of ioLock.
-	complete bool            // a complete set was applied: what is not in the model is not wanted
-	dirty    map[string]bool // networks whose kernel state may differ from their view
-	sweep    bool            // interfaces of unknown networks have to be removed
-	mtus     *pathMTUs
-	senders  []*senderRules // one for each family
-	wire     *wire          // to the host's netfilter
-	rules    uint32         // the generation of the host's rules at the last Repair
-	tunnel   *hostTunnel
-	esp      *hostESP
-	// abandoned has, by network, the addresses whose connections probeAbandoned has yet to probe.
-	abandoned map[string]map[netip.Addr]bool
+	complete  bool            // a complete set was applied: what is not in the model is not wanted
+	dirty     map[string]bool // networks whose kernel state may differ from their view
+	sweep     bool            // interfaces of unknown networks have to be removed
+	mtus      *pathMTUs
+	senders   []*senderRules // one for each family
+	wire      *wire          // to the host's netfilter
+	rules     uint32         // the generation of the host's rules at the last Repair
+	tunnel    *hostTunnel
+	esp       *hostESP
+	abandoned abandoned
 
 	hook func() bool // whether nftables has an egress hook; it is tried once
 
@@ -162,7 +161,7 @@ func New(cfg Config) (*Overlay, error) {
 		probing:   make(chan struct{}, maxRunning),
 		ioLock:    keylock.NewMutex(),
 		dirty:     map[string]bool{},
-		abandoned: map[string]map[netip.Addr]bool{},
+		abandoned: abandoned{},
 		mtus:      &pathMTUs{links: cfg.Links, known: map[netip.Addr]int{}},
 		model:     model{},
 		views:     map[string]*view{},
@@ -262,7 +261,7 @@ func (o *Overlay) Apply(ctx context.Context, complete bool, items []nodeapi.Item
 			v := n.view(old, self)
 			o.views[id] = v
 			if old != nil {
-				o.noteAbandoned(v, v.abandonedSince(old))
+				o.abandoned.add(v, v.abandonedSince(old))
 			}
 		} else {
 			delete(o.views, id)
@@ -358,7 +357,7 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 		}
 	}
 	o.dirty = failed
-	o.probeAbandoned(ctx)
+	o.abandoned.probe(ctx, o.dirty, o.sandboxesOf)
 	reportSubnetConflict(o.cfg.Health, views, o.devices)
 	return errors.Join(errs...)
 }

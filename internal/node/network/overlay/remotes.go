@@ -41,9 +41,9 @@ func (d *device) addRemotes(v *view) (inherited map[netip.Addr]netip.AddrPort, e
 	return inherited, nil
 }
 
-// addGone adds addresses to a network's view that an earlier process had entries for and that no
+// withGone returns a copy of v in which the addresses are gone that an earlier process had entries for and that no
 // task has any more.
-func (o *Overlay) addGone(v *view, inherited map[netip.Addr]netip.AddrPort) {
+func (v *view) withGone(inherited map[netip.Addr]netip.AddrPort) *view {
 	known := map[netip.Addr]bool{}
 	for _, e := range v.endpoints {
 		known[e.Addr] = true
@@ -63,12 +63,7 @@ func (o *Overlay) addGone(v *view, inherited map[netip.Addr]netip.AddrPort) {
 	}
 	w.gone = w.gone[max(0, len(w.gone)-maxGone):]
 	w.rejects = w.rejected()
-	o.noteAbandoned(&w, w.abandonedEarlier())
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.views[v.net.ID] == v {
-		o.views[v.net.ID] = &w
-	}
+	return &w
 }
 
 // dropRemotes removes the entries for addresses that the view does not have. d may be nil.
