@@ -201,8 +201,13 @@ func (t *Tracker) access(v store.View, node, digest string) error {
 	return t.check(v, node, ref)
 }
 
-// check returns an error unless a node has a task for an image, or was told to copy it.
+// check returns an error unless a node has a task for an image, or was told to copy it. A manager may also get any
+// shipped files, since it compares uploads with them.
 func (t *Tracker) check(v store.View, node, ref string) error {
+	if n := v.Node(node); n != nil && n.Manager != nil && cluster.IsFiles(ref) {
+		return nil
+	}
+
 	t.mu.Lock()
 	copies := t.copying == [2]string{node, ref}
 	t.mu.Unlock()
