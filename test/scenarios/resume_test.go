@@ -46,7 +46,7 @@ func TestADrainNamesTheServicesThatItStops(t *testing.T) {
 		f.Do("m1", "node update --availability pause m1")
 		f.Do("m1", "service create --no-resolve-image --init --name free busybox sleep 1d")
 		f.Do("m1", "service create --no-resolve-image --init --name pinned --constraint node.role==worker busybox sleep 1d")
-		f.Do("m1", "service create --name held --keep-data --mount src=files,dst=/d"+volumeHolder)
+		f.Do("m1", "service create --name held --constraint node.role==worker --keep-data --mount src=files,dst=/d"+volumeHolder)
 		f.Prints("m1", "volume ls --nodes", "files")
 		f.Do("m1", "node update --availability active m1")
 

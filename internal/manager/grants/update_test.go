@@ -19,7 +19,7 @@ func TestOnlyNewSecretsEndTheSessionsOfAnUpdatedGrant(t *testing.T) {
 	for name, write := range map[string]func() error{
 		"a rotation":         func() error { _, err := a.RotateGrant(ctx, "shop"); return err },
 		"a removed password": func() error { return a.SetPassword(ctx, "shop", "") },
-		"a password from an older leader": func() error { // it preserves the fields that it does not know
+		"a new password": func() error {
 			changed := *stored()
 			changed.PasswordHash = []byte("new")
 			return a.calls.Propose(ctx, store.Grants.Update(&changed))

@@ -44,7 +44,7 @@ func (l *lead) claim(sess *session, n *cluster.Node, li *liveness, hello *Hello,
 	case hello.Refused:
 		l.noteRival(sess, li, now)
 		return Refusal(sess.node, n.Status.Addr)
-	case hello.Run == "" || holder == "" || hello.Run == holder: // a build without Run, or the same daemon
+	case hello.Run == "" || holder == "" || hello.Run == holder: // nothing to compare, or the same daemon
 		li.run = hello.Run
 		return nil
 	case li.down: // the first host is off and may be replaced

@@ -131,7 +131,7 @@ func Register[Req, Resp any](t *Table, name string, k Kind, f func(context.Conte
 func (t *Table) Handle(ctx context.Context, name string, body []byte) ([]byte, error) {
 	c, known := t.calls[name]
 	if !known {
-		return nil, errs.NotImplementedf("unknown call %q: does this manager run an older version of skep?", name)
+		return nil, errs.NotImplementedf("the leader does not know the call %q: finish the upgrade with 'skep swarm upgrade'", name)
 	}
 	if len(body) > maxForwarded {
 		return nil, errs.Invalidf("%s: a call of %d bytes is too long", name, len(body))

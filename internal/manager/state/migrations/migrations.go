@@ -36,6 +36,9 @@ func table() []migration {
 		{4, 17, "recovery without a list of restores", convertRecovery},
 		{5, 17, "backups of the registry", convertRegistryBackup},
 		{6, 17, "gateways enabled with 1.0.0", convertGateway},
+		{7, 17, "records of stacks", convertStackRecords},
+		{8, 17, "revisions of stacks", convertStackRevisions},
+		{9, 17, "previews in grants", convertPreviewGrants},
 	}
 }
 

@@ -16,7 +16,7 @@ func (x *tx) settleAllocation(old, n *cluster.Service, was, is specText) {
 		return
 	}
 	sameAllocation := old != nil && old.Allocated == old.SpecVersion && x.sameNeeds(was, is)
-	weighted := x.labelsNeedAllocation() && cluster.Shares(n.Spec) // needs the allocator even without ports and networks
+	weighted := labelsNeedAllocation(x.Format()) && cluster.Shares(n.Spec) // needs the allocator even without ports and networks
 	if sameAllocation || needsNothing(n) && !weighted {
 		n.Allocated, n.AllocErr = n.SpecVersion, ""
 	}
@@ -30,10 +30,10 @@ func needsNothing(s *cluster.Service) bool {
 // sameNeeds compares the parts of two specs that determine ports and addresses, in their logged
 // form.
 func (x *tx) sameNeeds(a, b specText) bool {
-	needsA, err1 := x.comparedForm(a).needs()
-	needsB, err2 := x.comparedForm(b).needs()
+	needsA, err1 := comparedForm(x.Format(), a).needs()
+	needsB, err2 := comparedForm(x.Format(), b).needs()
 	return err1 == nil && err2 == nil && bytes.Equal(needsA.TaskTemplate.Networks, needsB.TaskTemplate.Networks) &&
-		bytes.Equal(needsA.EndpointSpec, needsB.EndpointSpec) && (!x.labelsNeedAllocation() || needsA.sameLabels(needsB))
+		bytes.Equal(needsA.EndpointSpec, needsB.EndpointSpec) && (!labelsNeedAllocation(x.Format()) || needsA.sameLabels(needsB))
 }
 
 // needs has the parts of a spec's JSON that determine ports and addresses.

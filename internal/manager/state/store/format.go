@@ -21,18 +21,6 @@ const (
 	Format = cluster.CurrentFormat
 )
 
-// Deleted once nothing refers to them.
-const (
-	FormatFirst   = 1
-	FormatSecond  = 10
-	FormatThird   = 11
-	FormatFourth  = 12
-	FormatFifth   = 13
-	FormatSixth   = 14
-	FormatSeventh = 15
-	FormatEighth  = 16
-)
-
 // Format returns the format of the state.
 func (t *tables) Format() uint32 {
 	if t.cluster == nil {
@@ -54,12 +42,12 @@ func checkFormat(format uint32) error {
 
 // comparedForm returns a spec in the form in which it is compared with others. That is its logged text, but only its known
 // fields in the initial format.
-func (t *tables) comparedForm(s specText) specText {
-	if t.Format() == InitialFormat {
+func comparedForm(format uint32, s specText) specText {
+	if format == InitialFormat {
 		s.text = logged{}
 	}
 	return s
 }
 
 // labelsNeedAllocation reports whether labels, such as skep.weight, can make a spec wait for the allocator.
-func (t *tables) labelsNeedAllocation() bool { return t.Format() > InitialFormat }
+func labelsNeedAllocation(format uint32) bool { return format > InitialFormat }

@@ -150,8 +150,8 @@ func (x *tx) same(a, b specText) bool {
 	if a.spec == b.spec || a.spec == nil || b.spec == nil {
 		return a.spec == b.spec
 	}
-	textA, err1 := x.comparedForm(a).json()
-	textB, err2 := x.comparedForm(b).json()
+	textA, err1 := comparedForm(x.Format(), a).json()
+	textB, err2 := comparedForm(x.Format(), b).json()
 	return err1 == nil && err2 == nil && bytes.Equal(textA, textB)
 }
 
