@@ -86,7 +86,7 @@ func (x *exchange) forward() {
 			}
 			if x.status == http.StatusBadGateway {
 				x.count(b, x.status, time.Now())
-				x.countIfCut(b)
+				b.countIfCut(x)
 			}
 		}
 		return
@@ -134,7 +134,7 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 		defer func() {
 			broken := x.truncated && !x.clientGone()
 			if broken {
-				x.countIfCut(b)
+				b.countIfCut(x)
 			}
 			if broken && !b.retired.Load() {
 				resp.StatusCode = http.StatusBadGateway

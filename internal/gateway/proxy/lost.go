@@ -55,7 +55,7 @@ func (x *exchange) clientGone() bool {
 const lossDelay = 2 * time.Second
 
 // countIfCut records a request that has failed at b, if the reason is that its task was stopped or lost.
-func (x *exchange) countIfCut(b *backend) {
+func (b *backend) countIfCut(x *exchange) {
 	if x.check {
 		return
 	}
