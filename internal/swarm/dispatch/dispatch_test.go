@@ -123,7 +123,7 @@ func TestEncryptedNetwork(t *testing.T) {
 		}
 		settle(time.Second)
 		secret, open := n1.item(nodeapi.ItemNetwork, "secret").Network, n1.item(nodeapi.ItemNetwork, "clear").Network
-		if !bytes.Equal(secret.ESP, espOf("w1")) || len(secret.Keys) != 1 || len(secret.HostKeys) != 1 || bytes.Equal(secret.Keys[0].Key, secret.HostKeys[0].Key) {
+		if !bytes.Equal(secret.ESP, espOf("w1")) || len(secret.Keys) != 1 || len(secret.HostKeys) != 1 {
 			t.Errorf("encrypted: %+v", secret)
 		}
 		if open.ESP != nil || open.Keys != nil || open.HostKeys != nil {

@@ -36,7 +36,7 @@ const (
 	messageDown     = "heartbeat failure"
 	messageLeft     = cluster.NodeLeft
 	messageHalted   = cluster.NodeHalted
-	messageLost     = "the host does not answer"
+	messageLost     = cluster.NodeLost
 	planShare       = 4                      // planning takes at most 1/planShare of the time
 	firstIdle       = 250 * time.Microsecond // lower bound of lead.idle, unless that is zero
 	longestIdle     = 10 * time.Millisecond  // upper bound of lead.idle

@@ -31,7 +31,7 @@ type detector interface {
 }
 
 // deadHostFilter is an Agent that takes the tasks of dead hosts out of this node's load balancers, DNS answers and
-// gateway while no leader can. It passes their endpoints on as not serving.
+// gateway while no leader can. It passes their endpoints on as lost and not serving.
 //
 // A host is dead if gossip says so and its kernel does not answer either, since tasks outlive their daemon. It
 // counts as alive again only when gossip says so: a host that answers after a reboot has lost its tasks, and does
@@ -111,7 +111,8 @@ func (f *deadHostFilter) filter(items []nodeapi.Item) []nodeapi.Item {
 		switch {
 		case it.Endpoint != nil && tasks[it.Endpoint.TaskID]:
 			e := *it.Endpoint
-			e.Serving, items[i].Endpoint = false, &e
+			e.Serving, e.Lost = false, true
+			items[i].Endpoint = &e
 		case it.Route != nil:
 			r := *it.Route
 			r.Backends = slices.DeleteFunc(slices.Clone(r.Backends), func(b nodeapi.Backend) bool { return tasks[b.Task] })
@@ -218,7 +219,7 @@ func (f *deadHostFilter) setDead(ctx context.Context, dead map[string]netip.Addr
 	defer f.assigning.Unlock()
 	var items []nodeapi.Item
 	for _, id := range slices.Sorted(maps.Keys(f.endpoints)) {
-		if e := f.endpoints[id]; e.Serving && dead[e.NodeID] != f.dead[e.NodeID] {
+		if e := f.endpoints[id]; dead[e.NodeID] != f.dead[e.NodeID] {
 			items = append(items, nodeapi.Item{Kind: nodeapi.ItemEndpoint, ID: id, Endpoint: e})
 		}
 	}

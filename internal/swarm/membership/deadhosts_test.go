@@ -47,7 +47,7 @@ func (b *balancer) Assign(_ context.Context, _ bool, items []nodeapi.Item) error
 	defer b.mu.Unlock()
 	for _, it := range items {
 		if it.Endpoint != nil {
-			b.serving[it.Endpoint.TaskID] = it.Endpoint.Serving
+			b.serving[it.Endpoint.TaskID] = it.Endpoint.Serving || !it.Endpoint.Lost
 			continue
 		}
 		b.routed = nil
