@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -82,8 +83,8 @@ func (e *Engine) ExecCreate(_ context.Context, ref string, req container.ExecCre
 	}
 	id := newID()
 	e.execs.Store(id, container.ExecInspectResponse{
-		ID: id, ContainerID: rec.ID, OpenStdout: req.AttachStdout, OpenStderr: req.AttachStderr,
-		ProcessConfig: &container.ExecProcessConfig{Entrypoint: req.Cmd[0], Arguments: req.Cmd[1:]},
+		ID: id, ContainerID: rec.ID, OpenStdin: req.AttachStdin, OpenStdout: req.AttachStdout, OpenStderr: req.AttachStderr,
+		ProcessConfig: &container.ExecProcessConfig{Tty: req.Tty, Entrypoint: req.Cmd[0], Arguments: req.Cmd[1:]},
 	})
 	return id, nil
 }
@@ -104,6 +105,11 @@ func (e *Engine) ExecStart(ctx context.Context, id string, _ bool, _ *[2]uint, s
 	if ready != nil {
 		ready()
 	}
+	if x.ProcessConfig.Tty && streams.Stdin != nil {
+		x.ExitCode = new(b.runLines(ctx, streams))
+		e.execs.Store(id, x)
+		return nil
+	}
 	args := append([]string{x.ProcessConfig.Entrypoint}, x.ProcessConfig.Arguments...)
 	if streams.Stdin != nil {
 		input, err := io.ReadAll(streams.Stdin)
@@ -114,6 +120,15 @@ func (e *Engine) ExecStart(ctx context.Context, id string, _ bool, _ *[2]uint, s
 	x.ExitCode = new(b.run(ctx, args, cmp.Or(streams.Stdout, io.Discard), cmp.Or(streams.Stderr, io.Discard)))
 	e.execs.Store(id, x)
 	return nil
+}
+
+// runLines runs each line of the input as a script, and returns the last exit code. It stands for any command with a
+// terminal.
+func (b *box) runLines(ctx context.Context, streams engine.Streams) (code int) {
+	for lines := bufio.NewScanner(streams.Stdin); lines.Scan(); {
+		code = b.run(ctx, []string{"sh", "-c", lines.Text()}, streams.Stdout, streams.Stdout)
+	}
+	return code
 }
 
 // ExecInspect describes a command in a container.

@@ -57,6 +57,9 @@ func New(t *testing.T) *Fleet {
 // IP returns the address of a machine.
 func (f *Fleet) IP(name string) netip.Addr { return f.machines[name].ip }
 
+// OwnIP returns the address from which the test reaches the machines.
+func (f *Fleet) OwnIP() netip.Addr { return address(1) }
+
 // Runtime returns the containers of a machine, as its agent uses them.
 func (f *Fleet) Runtime(name string) agent.Runtime { return f.machines[name].runtime() }
 

@@ -36,6 +36,9 @@ func (f *Fleet) IP(machine string) string {
 
 // OwnAddr returns the address from which the test reaches a machine.
 func (f *Fleet) OwnAddr(machine string) string {
+	if f.sim != nil {
+		return f.sim.OwnIP().String()
+	}
 	c, err := net.Dial("udp", net.JoinHostPort(f.IP(machine), "9")) // sends nothing
 	if err != nil {
 		f.T.Fatal(err)

@@ -21,6 +21,8 @@ type Simulation interface {
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	Listen() (net.Listener, error)
 	IP(machine string) netip.Addr
+	// OwnIP returns the address of the test.
+	OwnIP() netip.Addr
 	RestartDaemon(machine string)
 	// Handle gives the containers that run `webserver -handler NAME` a handler of the test.
 	Handle(name string, handler http.Handler)
