@@ -21,10 +21,11 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// TestGatewayLosesNoRequest sends requests to the gateways of all hosts during routine operations. With
+// TestGatewayLosesNoRequest sends requests to the gateways of all hosts during routine operations. Without
+// SKEP_LONG it runs only those that depend on the kernel, and leaves the others to the scenario of this name. With
 // SKEP_REQUESTS=100000 it repeats them until that many were sent.
 func TestGatewayLosesNoRequest(t *testing.T) {
-	fleet.ParallelLong(t)
+	fleet.Parallel(t)
 	machines := []string{"manager1", "worker1", "worker2"}
 	f := fleet.New(t, machines...)
 	f.Swarm(machines[:1], machines[1:])
@@ -63,7 +64,7 @@ func TestGatewayLosesNoRequest(t *testing.T) {
 			}},
 			{"drain", func(f *fleet.Fleet) { f.Do("manager1", "node update --availability drain --wait worker1") }},
 			{"update of the gateway", func(f *fleet.Fleet) {
-				f.Says("running on 3 of 3 nodes", "manager1", "gateway enable")
+				f.Says("running on 3 of 3 nodes", "manager1", "gateway update")
 				f.Eventually("the old gateways have ended", func() string {
 					if tasks := f.Tasks("manager1", "skep-gateway", "desired-state=shutdown"); slices.ContainsFunc(tasks, func(t fleet.Task) bool { return strings.HasPrefix(t.State, "Running") }) {
 						return fmt.Sprint(tasks)
@@ -91,6 +92,11 @@ func TestGatewayLosesNoRequest(t *testing.T) {
 				})
 			}},
 		} {
+			needsKernel := step.name == "update of the gateway" || step.name == "restart of daemons"
+			if !needsKernel && os.Getenv("SKEP_LONG") == "" {
+				continue
+			}
+
 			gatewayStep(f, step.name, func(f *fleet.Fleet) {
 				end := gatewayClients(f, ca.Issued, machines)
 				defer func() { sent += end() }()

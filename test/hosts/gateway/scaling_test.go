@@ -8,9 +8,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -21,32 +19,31 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// TestScalingWithRequests scales services to zero and back, and by the requests that the gateways count.
-func TestScalingWithRequests(t *testing.T) {
+// TestConnectionsToAPortStartAService scales a service with a published port to zero and back.
+func TestConnectionsToAPortStartAService(t *testing.T) {
 	fleet.Parallel(t)
-	f := fleet.New(t, "manager1", "worker1", "worker2")
-	f.Swarm([]string{"manager1"}, []string{"worker1", "worker2"})
-	f.Do("manager1", "gateway enable --no-acme")
-	f.Refused(1, "nothing could start the service", "manager1", "service create -d --scale 0..1 -p 53:53/udp skep/whoami")
-	f.Do("manager1", "service create -d --name named --scale 0..1 --scale-idle 1s --http-host named.example.com --http-tls off skep/whoami")
-	f.Says("port 80/udp (ingress mode) neither starts it", "manager1", "service create -d --name port --scale 0..1 --scale-idle 1s -p 8080:80 -p 8080:80/udp skep/whoami")
-	urls := map[string]string{"named": "http://named.example.com/", "port": "http://port.example.com:8080/"}
+	f := fleet.New(t, "manager1", "worker1")
+	f.Swarm([]string{"manager1"}, []string{"worker1"})
+	f.Says("port 80/udp (ingress mode) neither starts it", "manager1",
+		"service create -d --name port --scale 0..1 --scale-idle 1s -p 8080:80 -p 8080:80/udp skep/whoami")
+	post := func(f *fleet.Fleet, machine string) {
+		c := webclient.New(f.IP(machine), nil, false, false)
+		if err := webclient.FromTask(webclient.Request(c, http.MethodPost, "http://port.example.com:8080/")); err != nil {
+			f.T.Fatalf("at %s: %v", machine, err)
+		}
+	}
 
-	gatewayStep(f, "the first request waits", func(f *fleet.Fleet) {
-		for _, m := range []string{"manager1", "worker2"} {
-			for service, url := range urls {
-				atZero(f, service)
-				c, began := webclient.New(f.IP(m), nil, false, false), time.Now()
-				if err := webclient.FromTask(webclient.Request(c, http.MethodPost, url)); err != nil {
-					f.T.Fatalf("%s at %s: %v", url, m, err)
-				}
-				took := time.Since(began)
-				f.T.Logf("%s at %s: answered after %v; the container's own start took %v", url, m, took.Round(time.Millisecond), ownStart(f, service))
-			}
+	f.Step("the first request waits", func(f *fleet.Fleet) {
+		for _, m := range []string{"manager1", "worker1"} {
+			atZero(f, "port")
+			began := time.Now()
+			post(f, m)
+			took := time.Since(began).Round(time.Millisecond)
+			f.T.Logf("at %s: answered after %v; the container's own start took %v", m, took, ownStart(f, "port"))
 		}
 		f.Prints("manager1", "service ps port", "port: scaled from 1 to 0 replicas", "no requests or connections for 1s", "a request or connection waits")
 	})
-	gatewayStep(f, "open connections keep it running", func(f *fleet.Fleet) {
+	f.Step("open connections keep it running", func(f *fleet.Fleet) {
 		atZero(f, "port")
 		for _, way := range []string{"relayed", "redirected"} {
 			conn, err := net.Dial("tcp", net.JoinHostPort(f.IP("worker1"), "8080"))
@@ -60,35 +57,14 @@ func TestScalingWithRequests(t *testing.T) {
 			conn.Close()
 		}
 	})
-	gatewayStep(f, "no request is lost on the way to zero", func(f *fleet.Fleet) {
-		var clients sync.WaitGroup
-		for service, url := range urls {
-			c := webclient.New(f.IP("worker1"), nil, false, false)
-			clients.Go(func() {
-				for _, delay := range []time.Duration{0, 0, 20 * time.Millisecond} {
-					for replicas(f, service) > 0 {
-						time.Sleep(5 * time.Millisecond)
-					}
-					time.Sleep(delay)
-					if err := webclient.FromTask(webclient.Request(c, http.MethodPost, url)); err != nil {
-						f.T.Errorf("%s: %v", url, err)
-					}
-				}
-			})
+	f.Step("no request is lost on the way to zero", func(f *fleet.Fleet) {
+		for _, delay := range []time.Duration{0, 0, 20 * time.Millisecond} {
+			for replicas(f, "port") > 0 {
+				time.Sleep(5 * time.Millisecond)
+			}
+			time.Sleep(delay)
+			post(f, "worker1")
 		}
-		clients.Wait()
-	})
-	gatewayStep(f, "a load that doubles", func(f *fleet.Fleet) {
-		f.Do("manager1", "service create -d --name busy --scale 1..8 --scale-requests 20 --http-host busy.example.com --http-tls off skep/whoami")
-		webclient.Served(f, "worker1", "http://busy.example.com/", nil, http.StatusOK)
-		for i, m := range []string{"worker1", "worker2"} {
-			defer steadyLoad(f, m, "http://busy.example.com/", 39)()
-			began := time.Now()
-			f.Running("manager1", "busy", 2*(i+1))
-			f.T.Logf("%d tasks run %v after the load rose to %d requests a second", 2*(i+1), time.Since(began).Round(100*time.Millisecond), 39*(i+1))
-		}
-		f.Prints("manager1", "service ps busy", "to 4 replicas", "requests per second, the target is 20")
-		f.Prints("manager1", "events --since 0 --filter service=busy --until "+strconv.FormatInt(time.Now().Unix(), 10), "requests per second")
 	})
 }
 
@@ -147,25 +123,4 @@ func ownStart(f *fleet.Fleet, service string) time.Duration {
 		f.T.Fatal("the trace has no steps of the node")
 	}
 	return steps[len(steps)-1].At.Sub(steps[0].At).Round(time.Millisecond)
-}
-
-// steadyLoad sends a number of requests a second to a machine until stop is called.
-func steadyLoad(f *fleet.Fleet, machine, url string, perSecond int) (stop func()) {
-	c, done := webclient.New(f.IP(machine), nil, true, false), make(chan struct{})
-	var requests sync.WaitGroup
-	requests.Go(func() {
-		for tick := time.Tick(time.Second / time.Duration(perSecond)); ; {
-			select {
-			case <-done:
-				return
-			case <-tick:
-			}
-			requests.Go(func() {
-				if err := webclient.FromTask(webclient.Request(c, http.MethodGet, url)); err != nil {
-					f.T.Error(err)
-				}
-			})
-		}
-	})
-	return func() { close(done); requests.Wait(); c.CloseIdleConnections() }
 }

@@ -61,7 +61,9 @@ func TestDashboard(t *testing.T) {
 	if r := f.Exec(nil, "curl", "-sSL", "--cookie", "", link); !strings.Contains(r.Out, "everywhere") {
 		t.Errorf("through ssh: %s%s", r.Out, r.Err)
 	}
-	browseUpkeep(f, socket)
+	if os.Getenv("SKEP_LONG") != "" { // scenarios use these pages too, but without their scripts and styles
+		browseUpkeep(f, socket)
+	}
 }
 
 // browseUpkeep gives the swarm a gateway, backups, alerts and a limited client, and uses their pages.
@@ -101,6 +103,7 @@ func browseUpkeep(f *fleet.Fleet, socket string) {
 // TestDashboardSetsApplicationsUp gets from an empty swarm to two sites in a browser: one from a private
 // repository, and one from an uploaded file.
 func TestDashboardSetsApplicationsUp(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "m1")
 	f.Swarm([]string{"m1"}, nil)
