@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 
@@ -17,6 +18,9 @@ import (
 
 // Contents works with what is in the volumes of a Store: the files of databases, and copies of shipped files.
 type Contents struct{ Store *Store }
+
+// manifestDir is the directory beside a volume's record in which package checkout describes a copy of shipped files.
+const manifestDir = "manifests"
 
 // unwritten reports whether the volume is a copy of shipped files in which no write has been found yet. Such a volume is not
 // reported to the swarm.
@@ -33,7 +37,7 @@ func (c Contents) withCopy(r *record, leaving string, do func(*checkout.Volume) 
 		// Drop the users that have ended. Until the store has adopted the running containers, it cannot tell them apart.
 		return c.Store.adopted.Load() && u.Container != leaving && !c.Store.using.has(r.Name, u.Container)
 	})
-	v, err := checkout.Open(c.Store.dataOf(*r), c.Store.manifests(r.Name), &r.Copy)
+	v, err := checkout.Open(c.Store.dataOf(*r), filepath.Join(c.Store.dir(r.Name), manifestDir), &r.Copy)
 	if err == nil {
 		err = do(v)
 		v.Close()

@@ -86,9 +86,6 @@ func (s *Store) dir(name string) string {
 func (s *Store) data(name string) string { return filepath.Join(s.dir(name), "_data") }
 func (s *Store) file(name string) string { return filepath.Join(s.dir(name), recordFile) }
 
-// manifests returns the directory in which package checkout describes a copy of shipped files.
-func (s *Store) manifests(name string) string { return filepath.Join(s.dir(name), "manifests") }
-
 var validName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
 
 const maxName = 255 // maximum length of a file name, in bytes
