@@ -10,6 +10,8 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"net/url"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -137,7 +139,7 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 			return
 		}
 		if r.Header.Get(headerPart) == "" { // a browser without scripts
-			http.Redirect(w, r, pageAfterChange(c.URL, r), http.StatusSeeOther)
+			http.Redirect(w, r, h.pageAfterChange(c.URL, r), http.StatusSeeOther)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -145,13 +147,21 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 	})
 }
 
-// pageAfterChange returns the page to open after a change that was made without scripts: url or, if that is empty, the
-// path of the form without its last element, such as services/ID for services/ID/scale.
-func pageAfterChange(url string, r *http.Request) string {
-	if url != "" {
-		return url
+// pageAfterChange returns the page to open after a change that was made without scripts: target or, if that is empty, the
+// nearest page above the path of the form, such as services/ID for services/ID/scale.
+func (h *Handler) pageAfterChange(target string, r *http.Request) string {
+	if target != "" {
+		return target
 	}
-	return strings.TrimSuffix(r.URL.Path, r.URL.Path[strings.LastIndexByte(r.URL.Path, '/'):])
+
+	for page := path.Dir(r.URL.Path); strings.HasPrefix(page, Path); page = path.Dir(page) {
+		_, pattern := h.mux.Handler(&http.Request{Method: http.MethodGet, URL: &url.URL{Path: page}})
+		if strings.HasPrefix(pattern, "GET ") {
+			return page
+		}
+	}
+
+	return Path
 }
 
 // fieldsOf returns the posted fields that the confirmation must send again: all but the token and the stamp.
