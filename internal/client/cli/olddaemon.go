@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/version"
 )
@@ -40,7 +40,7 @@ func refuseOldDaemon(docker *command.DockerCli, cancel context.CancelCauseFunc) 
 		}
 	}
 
-	return command.WithAPIClientOptions(client.WithHTTPResponseHook(check))(docker)
+	return dockerlib.WatchAnswers(docker, check)
 }
 
 // worksWithAnyDaemon reports whether cmd is in anyDaemon, or only shows help.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -115,4 +116,9 @@ func Child(group *cobra.Command, name string) *cobra.Command {
 func BeginHelpWith(root *cobra.Command, section string) {
 	const commands = "{{- if hasTopCommands .}}"
 	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), commands, commands+"\n\n"+section, 1))
+}
+
+// WatchAnswers calls f with each answer that docker's client gets. It must be called before the first request.
+func WatchAnswers(docker *command.DockerCli, f func(*http.Response)) error {
+	return command.WithAPIClientOptions(client.WithHTTPResponseHook(f))(docker)
 }
