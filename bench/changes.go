@@ -31,18 +31,6 @@ type changedFolder struct {
 // changes measures a deploy with one changed file in folders of three sizes, read-only and writable, by hand and from git.
 // CASES selects some of them, as in CASES="5000-ro-hand 1gb-rw-git".
 func changes(ctx context.Context, b *bench) error {
-	root, err := os.MkdirTemp("", "skep-bench-changes-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(root)
-
-	proxy, err := setUpChanges(ctx, b, root)
-	if err != nil {
-		return err
-	}
-	defer proxy.listener.Close()
-
 	selected := strings.Fields(os.Getenv("CASES"))
 	for _, how := range []string{"hand", "git"} {
 		for _, mode := range []string{"ro", "rw"} {
@@ -52,8 +40,7 @@ func changes(ctx context.Context, b *bench) error {
 					continue
 				}
 
-				c := &changedFolder{bench: b, name: name, dir: filepath.Join(root, how, name), git: how == "git", proxy: proxy}
-				if err := c.measure(ctx, size, mode); err != nil {
+				if err := measureChanges(ctx, b, size, mode, how); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
 				}
 			}
@@ -88,8 +75,22 @@ func setUpChanges(ctx context.Context, b *bench, root string) (*countingProxy, e
 	return newCountingProxy(filepath.Join(root, "proxy.sock"), manager.m.Socket())
 }
 
-func (c *changedFolder) measure(ctx context.Context, size, mode string) error {
-	defer os.RemoveAll(c.dir)
+// measureChanges measures one case in a new swarm, since a deploy also reads what other stacks have stored.
+func measureChanges(ctx context.Context, b *bench, size, mode, how string) (err error) {
+	root, err := os.MkdirTemp("", "skep-bench-changes-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.ours.clear(), os.RemoveAll(root)) }()
+
+	proxy, err := setUpChanges(ctx, b, root)
+	if err != nil {
+		return err
+	}
+	defer proxy.listener.Close()
+
+	name := size + "-" + mode + "-" + how
+	c := &changedFolder{bench: b, name: name, dir: filepath.Join(root, how, name), git: how == "git", proxy: proxy}
 	if err := c.create(ctx, size, mode); err != nil {
 		return err
 	}
@@ -105,8 +106,7 @@ func (c *changedFolder) measure(ctx context.Context, size, mode string) error {
 		}
 	}
 
-	_, err := c.cli(ctx, "service", "scale", "--detach", c.name+"_web=0")
-	return err
+	return nil
 }
 
 // create writes the project and deploys it.
