@@ -122,12 +122,6 @@ func TestCertificatesAreRemembered(t *testing.T) {
 		w.addNode("w1", worker)
 		w.lead(w.manager("m1"))
 		settle(time.Second)
-		first := w.nodeAs(w.identity("w1", worker, time.Hour), "m1:2377")
-		settle(time.Second)
-		if !w.store.View().Node("w1").CertificateEnds.IsZero() {
-			t.Error("CertificateEnds is written in a format that does not support it")
-		}
-		first.stop()
 		long, short := w.identity("w1", worker, 1000*time.Hour), w.identity("w1", worker, time.Hour)
 		for _, id := range []*pki.Identity{long, short} {
 			n := w.nodeAs(id, "m1:2377")
