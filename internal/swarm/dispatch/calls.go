@@ -3,6 +3,7 @@ package dispatch
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -73,7 +74,7 @@ func (s *Server) admit(ctx context.Context, in *IssueRequest) (*IssueReply, erro
 		return nil, errs.Invalidf("advertise address %s is not an address of this host", in.Forwarded)
 	}
 	n := &cluster.Node{
-		ID:     ident.New(),
+		ID:     in.nodeID(),
 		Spec:   &swarm.NodeSpec{Annotations: swarm.Annotations{Labels: map[string]string{}}, Role: role, Availability: avail},
 		Role:   role,
 		Status: cluster.NodeStatus{State: swarm.NodeStateUnknown},
@@ -82,12 +83,38 @@ func (s *Server) admit(ctx context.Context, in *IssueRequest) (*IssueReply, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Propose.Propose(ctx, store.Nodes.Create(n)); err != nil {
+	if err := s.createNode(ctx, n); err != nil {
 		return nil, err
 	}
 	s.Log.Info("node joined the swarm", "node", n.ID, "role", role)
 	rep.Underlay, rep.Managers = underlay, Managers(s.Store.View())
 	return rep, nil
+}
+
+// nodeID returns the id for the node that joins. It is a hash, so that a host cannot choose it.
+func (r *IssueRequest) nodeID() string {
+	if r.JoinID == "" {
+		return ident.New()
+	}
+
+	sum := sha256.Sum256([]byte(r.JoinID))
+
+	return ident.Base36(sum[:16], ident.Len)
+}
+
+// createNode writes the record of a node that joins, unless an earlier request of the same join has done so.
+func (s *Server) createNode(ctx context.Context, n *cluster.Node) error {
+	err := s.Propose.Propose(ctx, store.Nodes.Create(n))
+	if !errdefs.IsAlreadyExists(err) {
+		return err
+	}
+
+	old := s.Store.View().Node(n.ID)
+	if unused := old != nil && old.Description == nil; unused && old.Spec.Role == n.Spec.Role {
+		return nil
+	}
+
+	return err
 }
 
 // Renew signs a new certificate for this manager if it is the leader.

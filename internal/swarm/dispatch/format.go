@@ -100,7 +100,8 @@ func (l *lead) raiseFormat(ctx context.Context, g *errgroup.Group) {
 	for _, n := range v.Nodes() {
 		sess := l.sessions[n.ID]
 		reads := sess != nil && sess.supportedFormat >= store.Format
-		if CertificateRole(n) == swarm.NodeRoleManager && !reads {
+		neverJoined := n.Down() && n.Description == nil && n.Manager == nil
+		if CertificateRole(n) == swarm.NodeRoleManager && !reads && !neverJoined {
 			return
 		}
 	}

@@ -103,6 +103,7 @@ func TestTheFormatRisesWhenAllManagersReadIt(t *testing.T) {
 		}
 
 		w.addNode("m2", manager)
+		w.write(store.Nodes.Create(&cluster.Node{ID: "failed-join", Spec: &swarm.NodeSpec{Role: manager}}))
 		withTask(w)
 		w.node("m1", manager, "m1:2377")
 		expect("a manager is down", cluster.PreviousFormat)

@@ -166,6 +166,9 @@ type IssueRequest struct {
 	// Forwarded is the address at which other hosts reach this one, if it is forwarded and not an
 	// address of the host. It needs a swarm with an underlay.
 	Forwarded netip.Addr
+	// JoinID is a random secret that all requests of one join share. A request that is repeated because its answer was
+	// lost then gets the same node. If JoinID is empty, each request creates a node.
+	JoinID string `cbor:",omitempty"`
 }
 
 // IssueReply contains the certificate, or the address of the leader.

@@ -16,6 +16,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
@@ -66,7 +67,7 @@ func (n *Node) join(run context.Context, req api.JoinRequest) error {
 	if err != nil {
 		return err
 	}
-	issueReq := dispatch.IssueRequest{Token: req.JoinToken, Availability: avail}
+	issueReq := dispatch.IssueRequest{Token: req.JoinToken, Availability: avail, JoinID: ident.New()}
 	// Tell the manager about an address that this host does not have. The unspecified one is the placeholder.
 	for _, a := range []netip.Addr{provisional.Data, provisional.Advertise.Addr()} {
 		if !a.IsUnspecified() && !n.cfg.Host.IsLocal(a) {
