@@ -92,7 +92,7 @@ func (d *daemon) startNode(ctx context.Context) {
 	founded := make(chan struct{}, 1)
 	boot := uptime.Open(d.path("data/uptime.json"), ident.New(), d.log)
 	d.parts.Go(func() error { return boot.Run(ctx) })
-	d.usage = history.NewRecorder(nil)
+	d.usage = history.NewRecorder(func() []history.Counters { return nil }) // it records only requests
 	d.usage.Week = history.OpenWeek(d.path("data/figures"))
 	load := traffic.NewNode()
 	d.gateway = d.newFeedServer(load)
@@ -123,6 +123,7 @@ func (d *daemon) startNode(ctx context.Context) {
 	}))
 	d.parts.Go(func() error { return d.node.Run(ctx) })
 	d.parts.Go(func() error { return peers.Run(ctx) })
+	d.parts.Go(func() error { return d.usage.Run(ctx) })
 	d.parts.Go(func() error { return data.Run(ctx, d.node.ReportVolumes) })
 	d.parts.Go(func() error { return swarmapi.Events(d.node, d.engine.Events, founded).Run(ctx) })
 }
