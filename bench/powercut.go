@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -20,12 +19,12 @@ func gatewayHostLost(ctx context.Context, b *bench) error {
 	if err := b.swarms(ctx, 3, 1); err != nil {
 		return err
 	}
+	if _, err := b.ours.runCLI(ctx, b.ours.hosts[0], "gateway", "enable", "--no-acme"); err != nil {
+		return err
+	}
 
 	return b.each(ctx, func(run int, s *side) error {
 		lead, victim := s.hosts[0], s.hosts[1+run%2]
-		if _, err := s.runCLI(ctx, lead, strings.Fields("gateway enable --no-acme")...); err != nil {
-			return err
-		}
 		id, err := lead.startSite(ctx, uint64(len(s.hosts)))
 		if err != nil {
 			return err

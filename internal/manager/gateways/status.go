@@ -98,7 +98,7 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) skepapi.Gatewa
 		case t.ServiceID != g.ID || outdated.Has(t):
 		case t.Status.Serving && t.Active():
 			return skepapi.GatewayNode{ID: n.ID, Name: out.Name, State: skepapi.GatewayRunning}
-		case t.EndedByItself():
+		case t.EndedByItself() && !t.LostWithHost(): // after a power cut, its successor is starting
 			out.State, out.Message = skepapi.GatewayFailed, t.Status.Err
 		case t.Active() && out.State != skepapi.GatewayFailed:
 			out.Message = t.Status.Err
