@@ -201,7 +201,7 @@ func (w *world) begin(specs ...swarm.ServiceSpec) string {
 		}
 	}
 	r.Changed = slices.Concat(r.Services, pruned)
-	w.must(w.stacks.Report(ctx, name, r, w.rights, cluster.Submitter{}))
+	w.must(w.stacks.Report(ctx, name, r, w.rights, cluster.Submitter{Rights: w.rights}))
 	for _, s := range pruned {
 		w.must(nil, w.control.Services.Remove(ctx, s))
 	}
@@ -229,7 +229,7 @@ func (w *world) write(spec swarm.ServiceSpec) (err error) {
 // deploy deploys services, and waits for as long as a good deploy takes.
 func (w *world) deploy(specs ...swarm.ServiceSpec) {
 	w.t.Helper()
-	w.must(w.stacks.Report(w.t.Context(), w.begin(specs...), cluster.DeployReport{Step: cluster.DeployApplied}, w.rights, cluster.Submitter{}))
+	w.must(w.stacks.Report(w.t.Context(), w.begin(specs...), cluster.DeployReport{Step: cluster.DeployApplied}, w.rights, cluster.Submitter{Rights: w.rights}))
 	time.Sleep(2500 * time.Millisecond)
 }
 
