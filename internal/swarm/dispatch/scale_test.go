@@ -138,7 +138,7 @@ func (s *scale) join() {
 			caller := clusterport.Caller{Peer: pki.Peer{NodeID: n.id, Role: swarm.NodeRoleWorker, ClusterID: "c1"}, Addr: "10.9.0.1:1"}
 			n.say(func(u *fromNode) {
 				u.Hello = &Hello{Description: &swarm.NodeDescription{Hostname: n.id, Platform: swarm.Platform{OS: "linux", Architecture: "x86_64"},
-					Resources: swarm.Resources{NanoCPUs: 64e9, MemoryBytes: 256 << 30}}}
+					Resources: swarm.Resources{NanoCPUs: 64e9, MemoryBytes: 256 << 30}}, SupportedFormat: store.Format}
 			})
 			if err := s.srv.serveSession(caller, n); ctx.Err() == nil && !n.lost.Load() {
 				return err

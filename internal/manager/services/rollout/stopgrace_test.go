@@ -13,7 +13,7 @@ func TestALongStopDoesNotFailTheUpdate(t *testing.T) {
 	g, grace := newStage(t, 1, nil), time.Hour
 	g.service(func(s *cluster.Service) {
 		spec := *s.Spec
-		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: spec.TaskTemplate.ContainerSpec.Image, StopGracePeriod: &grace}
+		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "old", StopGracePeriod: &grace}
 		s.Spec = &spec
 	})
 	g.update()
