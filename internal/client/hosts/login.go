@@ -57,12 +57,6 @@ func (l *Login) Version() string {
 	return l.host.build.Version
 }
 
-// BackUp runs `skep backup run` with the host's own skep, which works with its daemon in every release.
-func (l *Login) BackUp(ctx context.Context) error {
-	_, err := l.host.run(ctx, backupTime, nil, remoteScript, "back_up")
-	return err
-}
-
 // Free returns the free bytes in /var/lib.
 func (l *Login) Free() int64 { return l.host.free }
 
@@ -91,6 +85,12 @@ func AdmitUser(ctx context.Context, l *Login) error {
 		return nil
 	}
 	return l.host.admitUser(ctx)
+}
+
+// BackUp runs `skep backup run` with the host's own skep, which works with its daemon in every release.
+func BackUp(ctx context.Context, l *Login) error {
+	_, err := l.host.run(ctx, backupTime, nil, remoteScript, "back_up")
+	return err
 }
 
 // Check returns an error unless there is something to install for all hosts.

@@ -57,7 +57,7 @@ func upgradeCommand(docker *command.DockerCli) *cobra.Command {
 		if !wantsFile() && slices.ContainsFunc(targets, func(t struct{ ReadOnly bool }) bool { return !t.ReadOnly }) {
 			if version.TooOld(host.Version()) {
 				fmt.Fprintln(docker.Out(), "Backing up the swarm to its target")
-				return host.BackUp(ctx)
+				return hosts.BackUp(ctx, host)
 			}
 			return dockerlib.RunOn(ctx, docker, manager, dockerlib.Child(backupcmd.Command(docker), "run"))
 		}
