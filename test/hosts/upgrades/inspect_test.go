@@ -125,7 +125,7 @@ var differences = []struct{ what, why string }{
 	{`/containers/\S+/json State Health `, "health checks go on"},
 	{`/images/\S+/json (Id|RepoDigests|Size|GraphDriver|Metadata)`, "an image is its index or manifest with all below it, as with Docker today"},
 	{`/images/\S+/json Descriptor platform `, "the build that made the image showed it until its daemon restarted"},
-	{`/images/skep/whoami:latest/json `, "each build has its own"},
+	{`/images/skep/(whoami|gateway):latest/json `, "each build has its own"},
 	{`/networks/\S+ Options com.docker.network.bridge.name: it was skep0 and is docker0`, "the default bridge has Docker's name once nothing is in it"},
 	{`/volumes/\S+ Labels com.docker.swarm.hostname\.`, "checkSealedVolume finds the host name where it is now"},
 	{`/nodes/\S+ (Description Engine (EngineVersion|Plugins)|UpdatedAt|Version)`, "the node has another program"},
@@ -133,6 +133,7 @@ var differences = []struct{ what, why string }{
 	{`/services/\S+ (UpdatedAt|Version)`, "checkVersions and checkRewritten judge what was written"},
 	{`/services/\S+ (Previous)?Spec Labels skep.(schedule.zone|backup.pause): .* and is <nil>`, "checkLabel finds their new names"},
 	{`/configs/\S+ (UpdatedAt|Version)`, "migrations add fields to revisions"},
+	{`/tasks/\S+ (UpdatedAt|Version)`, "a task moves to the converted version of its spec"},
 	{`/swarm (UpdatedAt|Version)`, "the state is in another format"},
 }
 
@@ -200,6 +201,12 @@ func checkRewritten(f *fleet.Fleet, before *store.Store, after store.View, updat
 		}
 		want := *old
 		want.Meta, want.FollowErr, want.ScaleErr = now.Meta, "", ""
+		if old.SpecVersion > before.View().Index() { // the leader has converted the spec in another entry
+			want.SpecVersion = now.SpecVersion
+			if old.Allocated == old.SpecVersion {
+				want.Allocated = now.SpecVersion
+			}
+		}
 		if now.FollowErr == old.FollowErr && now.ScaleErr == old.ScaleErr {
 			want.FollowErr, want.ScaleErr = old.FollowErr, old.ScaleErr
 		}

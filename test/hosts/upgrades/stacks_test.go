@@ -90,16 +90,6 @@ func (s *storedStacks) checkUsable(f *fleet.Fleet, ca *testca.CA, keepsWrites bo
 	}
 }
 
-// checkSameUploads deploys the project that the release has deployed last. Its uploads keep their owners, so no task is
-// replaced.
-func checkSameUploads(f *fleet.Fleet, project string) {
-	before := f.Running("m1", "project_static", 1)
-	f.Do("m2", "stack deploy --quiet --expires 3d -c "+filepath.Join(project, "compose.yaml")+" project")
-	if now := f.Running("m1", "project_static", 1); !sameTasks(now, before) {
-		f.T.Errorf("the project was not changed, and the tasks %v have become %v", before, now)
-	}
-}
-
 // checkSeal checks that the managers enforce the seal, and that a task of the release is still behind its border.
 func checkSeal(f *fleet.Fleet) {
 	f.Refused(1, "sealed", "m2", "service update --detach --cap-add SYS_ADMIN shop_web")

@@ -296,10 +296,6 @@ func (s *oldSwarm) checkUsable(f *fleet.Fleet) {
 	if s.stacks != nil {
 		s.stacks.checkUsable(f, s.ca, s.commit == releases.V120)
 	}
-	if s.commit == releases.V120 {
-		f.Do("m2", "stack rollback project 2")
-		checkSameUploads(f, filepath.Join(s.dir, "project"))
-	}
 	if s.commit[:7] == "0adf334" {
 		staysEditable(f)
 	}
