@@ -30,6 +30,7 @@ func Rows() (out []Row) {
 		"Replaced": func() any { return new(replacedRequest) }, "Volumes": func() any { return new(nodeapi.VolumeReport) },
 		"Connect": func() any { return new(watchRequest) }, "Storage": func() any { return new(nodeapi.StorageRequest) },
 		"Images": func() any { return new(nodeapi.ImageQuery) }, "Relay": func() any { return new(watchRequest) },
+		"Upgraded": func() any { return new(empty) },
 	}
 	for _, c := range (*Server)(nil).table() {
 		out = append(out, Row{c.Name, int(c.Access), c.Message, c.Field, c.Count, c.Streams(), messages[c.Name]})
