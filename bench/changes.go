@@ -29,7 +29,7 @@ type changedFolder struct {
 }
 
 // changes measures a deploy with one changed file in folders of three sizes, read-only and writable, by hand and from git.
-// CASES selects some of them, as in CASES="5000-ro-hand 1gb-rw-git".
+// CASES selects some of them, as in CASES="5000-ro-hand 50000-rw-git".
 func changes(ctx context.Context, b *bench) error {
 	selected := strings.Fields(os.Getenv("CASES"))
 	for _, how := range []string{"hand", "git"} {
@@ -37,6 +37,9 @@ func changes(ctx context.Context, b *bench) error {
 			for _, size := range []string{"5000", "50000", "1gb"} {
 				name := size + "-" + mode + "-" + how
 				if len(selected) > 0 && !slices.Contains(selected, name) {
+					continue
+				}
+				if size == "1gb" && how == "git" { // the file does not fit into the memory of a clone
 					continue
 				}
 

@@ -23,12 +23,15 @@ availability          availability            long Availability
 lost-servers-1        availability            long MoreLostServers/^[ab]$ -parallel 2
 lost-servers-2        availability            long MoreLostServers/^[cd]$ -parallel 2
 lost-servers-3        availability            long MoreLostServers/^[ef]$ -parallel 2
-upgrade-0.1           upgrades                long Upgrade/0adf334
-upgrade-0.2           upgrades                long Upgrade/cd4ab64
-upgrade-1.0           upgrades                long Upgrade/7109e26
-upgrade-1.1           upgrades                long Upgrade/da96f4e
-servers               nodes,upgrades          long SwarmGrowsFromOneServer|SwarmUpgrade
-mixed-versions        gateway,networking,operations,upgrades long .*(During|DuringAn|After)Upgrade|LocalCAStaysOnManagers
+upgrade-0.1           upgrades                upgrade 0adf334
+upgrade-0.2           upgrades                upgrade cd4ab64
+upgrade-1.0           upgrades                upgrade 7109e26
+upgrade-1.1           upgrades                upgrade da96f4e
+upgrade-1.2           upgrades                upgrade 5fca8bc
+upgrade-1.3           upgrades                upgrade 2af86d4
+servers               nodes,upgrades          servers
+gateway               gateway                 long ForwardAuth|GatewayLosesNoRequest|LocalCAStaysOnManagers
+dashboard             operations              long Dashboard|DashboardSetsApplicationsUp
 databases             data                    long DatabasesSurviveBackupsAndMoves|AMajorUpgradeOfPostgreSQL
 commands              data                    long OrdinaryCommandsKeepEveryRow|ATargetHasOneOwner
 power-cuts            data                    long PowerCutsLoseNoData
@@ -75,6 +78,25 @@ on_hosts() {
 }
 
 long() { SKEP_LONG=1 on_hosts "$@"; }
+
+# build_release COMMIT builds a release before the tests do, since they have no network for its modules.
+build_release() {
+	local commit
+	commit=$(git rev-parse "$1")
+	scripts/build-release.sh "$commit" "$PWD/.cache/releases/skep-$commit"
+}
+
+upgrade() {
+	build_release "$1"
+	long "Upgrade/$1"
+	[ "$1" != 7109e26 ] || long VirtualIPsFollowTasksAfterUpgrade
+}
+
+servers() {
+	build_release 7109e26
+	build_release 5fca8bc
+	long 'SwarmGrowsFromOneServer|SwarmUpgrade'
+}
 
 deploys() { SKEP_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfDeploys' ./test/scenarios; }
 
