@@ -122,12 +122,12 @@ test-vm: build images ## Stock Debian guests in QEMU, as root: one alone (PART=o
 
 .PHONY: nemesis
 nemesis: build ## Break a swarm's hosts while it is used, as root: TIME=30m; SKEP_SEED replays a run
-	@SKEP_NEMESIS=$(or $(TIME),30m) go test -tags grpcnotrace,root -v -count=1 -timeout 0 -run '^TestNemesis$$' ./test/hosts/nemesis
+	@SKEP_LONG=1 SKEP_NEMESIS=$(or $(TIME),30m) go test -tags grpcnotrace,root -v -count=1 -timeout 0 -run '^TestNemesis$$' ./test/hosts/nemesis
 
 .PHONY: dockerfiles
 dockerfiles: build images ## What BuildKit's own daemon makes of the tests' Dockerfiles, recorded again
 	@scripts/buildkit.sh .cache/buildkit
-	@go test -tags grpcnotrace,root -count=1 -run '^TestDockerfiles$$' ./test/hosts/builds -buildkit $(CURDIR)/.cache/buildkit
+	@SKEP_LONG=1 go test -tags grpcnotrace,root -count=1 -run '^TestDockerfiles$$' ./test/hosts/builds -buildkit $(CURDIR)/.cache/buildkit
 
 .PHONY: images
 images: build ## Build the images of real software that the tests use, as root

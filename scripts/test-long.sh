@@ -30,14 +30,20 @@ upgrade-1.1           upgrades                upgrade da96f4e
 upgrade-1.2           upgrades                upgrade 5fca8bc
 upgrade-1.3           upgrades                upgrade 2af86d4
 servers               nodes,upgrades          servers
-gateway               gateway                 long ForwardAuth|GatewayLosesNoRequest|LocalCAStaysOnManagers
+gateway               gateway                 long ForwardAuth|GatewayLosesNoRequest|LocalCAStaysOnManagers|ScalingWithCPU
+entry                 gateway                 long EntryFollowsTheWorkingNodes
+traefik               gateway                 long GatewayAnswersAsTraefik|GatewayTakesOverFromTraefik
+clouds                manual,networking       long Tutorial|UnderlayBetweenClouds|RenumberIngress
+images                builds,engineapi        long Dockerfiles|DaemonKilledMidTransfer|RegistryFollowsItsHost|AHostInAContainer
+plugins               data                    long ManagedPlugins|CSIPluginOutage
+targets               data                    long BadBackupTargets|BackupRestoreLoadsADump
 dashboard             operations              long Dashboard|DashboardSetsApplicationsUp
 databases             data                    long DatabasesSurviveBackupsAndMoves|AMajorUpgradeOfPostgreSQL
 commands              data                    long OrdinaryCommandsKeepEveryRow|ATargetHasOneOwner
 power-cuts            data                    long PowerCutsLoseNoData
 full-disks            builds                  long DisksNeverFill
 large-volumes         data                    long LargeVolumesOnExt4
-applications          stacks                  long ComposeApplications
+applications          stacks                  long ComposeApplications|WordPress|ExportsRun
 programs              stacks                  long ProgramsLoseNothing
 pushes                gitdeploys              long .* -skip AMonthOfCommits
 month                 gitdeploys              long AMonthOfCommits
@@ -102,9 +108,9 @@ deploys() { SKEP_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfD
 
 mounts() { SKEP_SEEDS=200 gotest -count=1 -timeout $limit -run '^TestNoMountOfAComposeProject' ./test/scenarios; }
 
-nemesis() { SKEP_NEMESIS=${TIME:-10m} on_hosts Nemesis -timeout 0; }
+nemesis() { SKEP_NEMESIS=${TIME:-10m} long Nemesis -timeout 0; }
 
-endpoints() { SKEP_CHANGES=100 on_hosts NoStaleEndpoints; }
+endpoints() { SKEP_CHANGES=100 long NoStaleEndpoints; }
 
 many_files() { SKEP_LONG=1 gotest -count=1 -timeout 30m -run '^TestAMillionFiles$' ./internal/node/volume/transfer; }
 

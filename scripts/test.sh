@@ -61,17 +61,6 @@ one_host() {
 	gotest -count=1 -timeout 20m "${packages[@]}"
 }
 
-# beside FIRST FUNCTION…: calls functions in turn while the function FIRST runs, which mostly waits. It judges delays,
-# so they have a lower priority. The pipe carries nothing: unlike &, it lets Ctrl-C reach both.
-beside() {
-	"$1" >&3 | {
-		renice -n 5 -p $BASHPID >/dev/null
-		for step in "${@:2}"; do "$step"; done
-	}
-} 3>&1
-
-nemesis() { gotest -count=1 -timeout 0 -run '^TestNemesis$' ./test/hosts/nemesis; }
-
 hosts() {
 	local subject subjects packages=()
 	read -ra subjects <<<"${SUBJECT:-$(scripts/prepare.sh list | xargs)}"
@@ -81,15 +70,9 @@ hosts() {
 	done
 	chosen() { [[ " ${subjects[*]} " = *" $1 "* ]]; }
 	if chosen transcripts; then stage transcripts gotest -count=1 -timeout 20m ./test/transcripts; fi
-	if chosen nemesis && chosen onehost; then
-		stage 'one host, nemesis' beside nemesis one_host
-	elif chosen nemesis; then
-		stage nemesis nemesis
-	elif chosen onehost; then
-		stage 'one host' one_host
-	fi
+	if chosen onehost; then stage 'one host' one_host; fi
 	# All packages start at once, since the harness limits how many of their tests run.
-	[ ${#packages[@]} = 0 ] || stage 'several hosts' gotest -count=1 -p 32 -timeout 65m -skip '^TestNemesis$' "${packages[@]}"
+	[ ${#packages[@]} = 0 ] || stage 'several hosts' gotest -count=1 -p 32 -timeout 65m "${packages[@]}"
 }
 
 # packages_of NAME prints the directories that have a test of that name, which may be followed by /SUBTEST. If $PKG

@@ -13,7 +13,7 @@ type NodeDisk struct {
 	Free int64
 	// Details is nil unless the request has details=1.
 	Details *DiskDetails `json:",omitempty"`
-	// Exists says for each of DiskQuery.Paths whether the node has it. A node of 1.1 leaves it empty.
+	// Exists says for each of DiskQuery.Paths whether the node has it.
 	Exists []bool `json:",omitempty"`
 }
 

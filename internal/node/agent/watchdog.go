@@ -27,7 +27,7 @@ const (
 )
 
 // watchGateway is watch, and also kills a gateway that cannot serve. A health check in the spec would start a process
-// each time, and adding one would replace the gateways of an upgraded swarm.
+// each time.
 func (r *stepRun) watchGateway(ctx context.Context) outcome {
 	watching, cancel := context.WithCancel(ctx)
 	fault := make(chan string, 1)

@@ -37,6 +37,7 @@ const dockerfiles = "testdata/dockerfiles"
 // as buildkitd: the same files in the same layers, and the same configuration. Each case is a txtar
 // archive of the context, with the build options in its first line.
 func TestDockerfiles(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "solo")
 	f.Load("busybox", "solo")

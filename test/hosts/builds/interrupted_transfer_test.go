@@ -25,6 +25,7 @@ const half = 16 << 20 // half the size of the data in transfer when the daemon i
 // TestDaemonKilledMidTransfer kills the daemon during a pull, push, load, import, build, commit or
 // copy. No existing data is lost, and no partial data remains after the restart.
 func TestDaemonKilledMidTransfer(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "--daemon-arg=--insecure-registry=0.0.0.0/0", "m1")
 	f.Load("busybox", "m1")

@@ -12,6 +12,7 @@ import (
 // TestRegistryFollowsItsHost lets the registry's host leave the swarm and join again, with and without the removal of
 // its former node.
 func TestRegistryFollowsItsHost(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "m1", "m2")
 	f.Swarm([]string{"m1", "m2"}, nil)

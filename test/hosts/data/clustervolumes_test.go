@@ -132,6 +132,7 @@ func TestClusterVolumes(t *testing.T) {
 // host where it is still mounted, or on another host if the volume has multi-node scope. When the
 // plugin returns, the unused volumes are unpublished.
 func TestCSIPluginOutage(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "m1", "w1")
 	f.CLI = "docker"

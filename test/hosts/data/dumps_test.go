@@ -80,6 +80,7 @@ func recipe(t *testing.T, label string) string {
 }
 
 func TestBackupRestoreLoadsADump(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t)
 	f.Env = []string{fleet.ShippedRestic}

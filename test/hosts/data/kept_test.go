@@ -5,7 +5,6 @@ package data
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -222,9 +221,10 @@ volumes: {data: }`)
 	f.Do("m1", "stack rm store")
 }
 
-// TestOrdinaryCommandsKeepEveryRow runs ordinary commands in a random order against PostgreSQL, while clients write. With
-// SKEP_LONG=1 it plays five orders. SKEP_SEED replays a run.
+// TestOrdinaryCommandsKeepEveryRow runs ordinary commands in a random order against PostgreSQL, while clients write. It
+// plays five orders. SKEP_SEED replays a run.
 func TestOrdinaryCommandsKeepEveryRow(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	seed := testenv.Seed(t)
 	f := fleet.New(t, "m1", "w1", "w2", "staging")
@@ -235,7 +235,7 @@ func TestOrdinaryCommandsKeepEveryRow(t *testing.T) {
 	u.create()
 	u.db.query(f, "create table entries (n integer primary key, filler text); create table total (amount bigint); insert into total values (0);")
 	u.writer = &rowWriter{db: u.db, f: f}
-	for round := range uint64(map[bool]int{true: 1, false: 5}[os.Getenv("SKEP_LONG") == ""]) {
+	for round := range uint64(5) {
 		commands := []func(){u.updateAndRollBack, u.prune, u.rename, u.drain, u.reboot, u.rejoin, u.restore, u.secondSwarm}
 		order := rand.New(rand.NewPCG(seed+round, 0)).Perm(len(commands))
 		t.Logf("SKEP_SEED=%d: %v", seed+round, order)

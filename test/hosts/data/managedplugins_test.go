@@ -25,6 +25,7 @@ import (
 // TestManagedPlugins takes a log plugin, a CSI plugin and rclone from a registry to three nodes, and uses, upgrades,
 // kills and removes them there.
 func TestManagedPlugins(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	nodes := []string{"m1", "w1", "w2"}
 	f := fleet.New(t, append([]string{"--daemon-arg=--insecure-registry=0.0.0.0/0"}, nodes...)...)

@@ -38,8 +38,9 @@ type powerCuts struct {
 var powerManagers = []string{"m1", "m2", "m3"}
 
 // TestPowerCutsLoseNoData cuts the power in the steps of moves, restores and backups. Afterwards the service runs on one
-// whole copy. With SKEP_LONG=1 it takes each step with each node, and otherwise some.
+// whole copy. It takes each step with each node.
 func TestPowerCutsLoseNoData(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	f := fleet.New(t, append(serverDisks(t, "ext4"), "m1", "m2", "m3", "w1", "w2")...)
 	f.Swarm(powerManagers, []string{"w1", "w2"})
@@ -54,9 +55,8 @@ func TestPowerCutsLoseNoData(t *testing.T) {
 		"--restart-delay 100ms --mount src=data,dst=/data --mount type=bind,src="+dir+",dst=/test busybox sh -c", counter)
 	p.verify()
 	f.Do("m1", "backup run")
-	usual := []string{"move/stopping/source", "move/installing/destination", "move/stopping/leader", "restore/installing/leader", "backup/freezing/daemon"}
 	run := func(name string, test func(powerCuts)) {
-		if (os.Getenv("SKEP_LONG") != "" || slices.Contains(usual, name)) && !t.Failed() {
+		if !t.Failed() {
 			t.Run(name, func(t *testing.T) { test(powerCuts{f.In(t), p.acknowledged, p.share}) })
 		}
 	}

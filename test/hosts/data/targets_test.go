@@ -23,6 +23,7 @@ import (
 
 // TestBadBackupTargets has an SFTP target that is wrong, slow, full and damaged. The service must not notice.
 func TestBadBackupTargets(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "m1", "nas")
 	f.Swarm([]string{"m1"}, nil)

@@ -14,6 +14,7 @@ import (
 // TestAHostInAContainer uses the image skep/skep like docker:dind. The daemon runs in a privileged
 // container, and other containers connect over TCP with the certificates that it generated.
 func TestAHostInAContainer(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "h1")
 	out := t.TempDir()

@@ -25,15 +25,16 @@ const sharedSlotName = "SKEP_TEST_SHARED_SLOT"
 // runSlots has the slots of this `go test` command. It is nil if the tests of this process take none.
 var runSlots *slots
 
-// Main is the TestMain of each package of tests. All packages of one `go test` command together run three tests for
-// each core, or as many as -parallel says: on average, a test keeps a core busy for a third of its time.
+// Main is the TestMain of each package of tests. All packages of one `go test` command together run two tests for
+// each core, or as many as -parallel says. On average, a test keeps a core busy for a third of its time, and the rest is
+// room for its peaks, in which real timers would otherwise expire.
 func Main(m *testing.M) {
 	flag.Parse()
 	if testing.Short() || os.Getenv(sharedSlotName) != "" {
 		m.Run()
 		return
 	}
-	n := 3 * runtime.GOMAXPROCS(0)
+	n := 2 * runtime.GOMAXPROCS(0)
 	flag.Visit(func(f *flag.Flag) {
 		if f.Name == "test.parallel" {
 			n = f.Value.(flag.Getter).Get().(int)

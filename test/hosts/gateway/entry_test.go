@@ -26,6 +26,7 @@ import (
 // TestEntryFollowsTheWorkingNodes kills the leader, which holds the floating address, and then orders and renews
 // certificates from a CA that connects to the dead server as long as DNS has it.
 func TestEntryFollowsTheWorkingNodes(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, gatewayHosts...)
 	f.Swarm(gatewayHosts, nil)

@@ -70,6 +70,7 @@ func TestConnectionsToAPortStartAService(t *testing.T) {
 
 // TestScalingWithCPU doubles the CPU time that busy tasks get.
 func TestScalingWithCPU(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "manager1")
 	f.Swarm([]string{"manager1"}, nil)

@@ -71,6 +71,7 @@ configs:
 `
 
 func TestGatewayTakesOverFromTraefik(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	conda.Program(t, "traefik")
 	f := fleet.New(t, "m1", "m2")

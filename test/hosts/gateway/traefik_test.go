@@ -33,6 +33,7 @@ import (
 // TestGatewayAnswersAsTraefik runs Traefik with its Swarm provider beside the gateway, and sends the same requests
 // through both. They may differ only as traefikDifferences says.
 func TestGatewayAnswersAsTraefik(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	const m, dir = "manager1", "testdata/beside-traefik/"
 	conda.Program(t, "traefik")

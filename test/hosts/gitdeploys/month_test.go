@@ -35,19 +35,16 @@ def upgrade() -> None:
     op.execute(%q)
 `
 
-// TestAMonthOfCommits pushes good and bad commits of examples/guestbook while visitors write rows: four commits, or
-// twenty with SKEP_LONG.
+// TestAMonthOfCommits pushes twenty good and bad commits of examples/guestbook while visitors write rows.
 func TestAMonthOfCommits(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	g := newGuestbook(t)
-	commits := []func(){g.follow, g.addColumn, g.answer500, g.deleteRows}
-	if os.Getenv("SKEP_LONG") != "" {
-		commits = []func(){
-			g.follow, g.changePage, g.addColumn, g.changeReadme, g.changePage,
-			g.crash, g.changePage, g.addIndex, g.changeNginx, g.changePage,
-			g.answer500, g.changePage, g.addVariable, g.addColumn, g.changePage,
-			g.deleteRows, g.changePage, g.addIndex, g.changeNginx, g.changePage,
-		}
+	commits := []func(){
+		g.follow, g.changePage, g.addColumn, g.changeReadme, g.changePage,
+		g.crash, g.changePage, g.addIndex, g.changeNginx, g.changePage,
+		g.answer500, g.changePage, g.addVariable, g.addColumn, g.changePage,
+		g.deleteRows, g.changePage, g.addIndex, g.changeNginx, g.changePage,
 	}
 	for _, commit := range commits {
 		g.day++

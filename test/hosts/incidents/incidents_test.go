@@ -5,7 +5,6 @@ package incidents
 import (
 	"fmt"
 	"net/http"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -25,16 +24,13 @@ const (
 	quietTime = 15 * time.Second
 )
 
-func long() bool { return os.Getenv("SKEP_LONG") != "" }
-
-// TestIncidents runs the table. With SKEP_LONG=1, -run TestIncidents/paths selects a swarm, and TestIncidents/paths/16 a row.
+// TestIncidents runs the table. The flag -run TestIncidents/paths selects a swarm, and TestIncidents/paths/16 a row.
 func TestIncidents(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	bySwarm := map[string][]incident{}
 	for _, row := range incidents {
-		if row.quick || long() {
-			bySwarm[row.swarm] = append(bySwarm[row.swarm], row)
-		}
+		bySwarm[row.swarm] = append(bySwarm[row.swarm], row)
 	}
 	for name, rows := range bySwarm {
 		t.Run(name, func(t *testing.T) {
@@ -130,20 +126,18 @@ func (x *trial) awaitMessage() {
 	if row.check != nil {
 		row.check(&x.site)
 	}
-	if long() { // the fault lasts, so that its consequences could be sent
-		time.Sleep(time.Until(x.began.Add(alertAfter + time.Minute)))
-	}
+	time.Sleep(time.Until(x.began.Add(alertAfter + time.Minute))) // the fault lasts, so that its consequences could be sent
 	if row.served {
 		x.Eventually("visitors are served", x.isServed)
 	}
 }
 
 // within is like Eventually, but gives up a minute and more after the delay of alerts. That limit needs a machine
-// without other tests, so it only holds with SKEP_LONG.
+// without other tests.
 func (x *trial) within(more time.Duration, what string, check func() string) {
 	x.Eventually(what, func() string {
 		complaint := check()
-		if complaint != "" && long() && time.Since(x.began) > alertAfter+time.Minute+more {
+		if complaint != "" && time.Since(x.began) > alertAfter+time.Minute+more {
 			x.T.Fatalf("%s: %s\n%s", what, complaint, x.Try("m1", "alert ls").Out)
 		}
 		return complaint

@@ -9,7 +9,6 @@ type incident struct {
 	name string
 	// swarm names the swarm of the row. The rows of "services" run side by side, and those of the others in turn.
 	swarm string
-	quick bool // it also runs without SKEP_LONG
 	// app is the row's own stack. If it is nil, the row uses the shop of its swarm.
 	app *app
 	// cause begins the incident, and repair ends it after its message. A row without repair leaves it to the end of the swarm.
@@ -31,28 +30,28 @@ const (
 
 // The leader is m1 at first, and the database runs on m3.
 var incidents = []incident{
-	{name: "01-deploy-crashes", swarm: services, quick: true, app: &app{replicas: 2},
+	{name: "01-deploy-crashes", swarm: services, app: &app{replicas: 2},
 		cause: deploy("1", "crash"), message: `^update: .*exit \(3\)`, served: true},
 	{name: "02-deploy-crashes-with-rollback", swarm: services,
 		app:   &app{replicas: 2, service: healthCheck, deploy: "update_config: {failure_action: rollback}"},
 		cause: deploy("1", "crash"), message: `^update: .*exit \(3\)`, served: true},
-	{name: "03-mistyped-tag", swarm: services, quick: true, app: &app{},
+	{name: "03-mistyped-tag", swarm: services, app: &app{},
 		cause: deploy("typo", "none"), message: `^update: .*shop:typo`, served: true},
-	{name: "04-deploy-answers-500", swarm: services, quick: true, app: &app{},
+	{name: "04-deploy-answers-500", swarm: services, app: &app{},
 		cause: deploy("1", "error"), message: `^(site|deploy): .*(500|5xx)`},
 	{name: "05-deploy-closes-connections", swarm: services, app: &app{},
 		cause: deploy("1", "close"), message: `^(site|deploy): .*(502|answer)`},
 	{name: "06-replica-hangs", swarm: services, app: &app{replicas: 2},
 		cause: fault("hang"), message: `^task-hangs: .*answers no requests`, delay: 2 * time.Minute, served: true},
 	{name: "07-replica-hangs-with-check", swarm: services, app: &app{replicas: 2, service: healthCheck}, cause: fault("hang")},
-	{name: "08-listener-dies", swarm: services, quick: true, app: &app{}, cause: fault("deaf"), message: `^routes: .*port 80`},
+	{name: "08-listener-dies", swarm: services, app: &app{}, cause: fault("deaf"), message: `^routes: .*port 80`},
 	{name: "09-out-of-memory", swarm: services, app: &app{},
 		cause: create("--limit-memory 32M --restart-delay 1s", "leak"), message: `^task-memory: .*row09_extra runs out of memory`},
 	{name: "10-restart-limit", swarm: services, app: &app{},
 		cause: create("--restart-max-attempts 1 --restart-delay 1s", "crash"), message: `^replicas: .*not restarted.*exit \(3\)`},
-	{name: "11-exit-0", swarm: services, quick: true, app: &app{deploy: "restart_policy: {condition: on-failure}"},
+	{name: "11-exit-0", swarm: services, app: &app{deploy: "restart_policy: {condition: on-failure}"},
 		cause: fault("exit"), message: `^(routes|replicas): .*(no running task|not restarted)`},
-	{name: "12-job-fails", swarm: services, quick: true, app: &app{}, cause: job("", "crash"), message: `^job: .*exit \(3\)`},
+	{name: "12-job-fails", swarm: services, app: &app{}, cause: job("", "crash"), message: `^job: .*exit \(3\)`},
 	{name: "13-job-hangs", swarm: services, app: &app{},
 		cause: steps(job("--job-timeout 1m", "hang"), lasts(time.Minute)), message: `^job: .*not ended within 1m`},
 	{name: "14-prune-without-registry", swarm: "healing", app: &app{tag: "2", deploy: "placement: {constraints: [node.hostname==m2]}"},
@@ -94,7 +93,7 @@ var incidents = []incident{
 	{name: "32-power-lost", swarm: "nodes", cause: steps(job("", "hang"), jobRuns, powerCycle("m1", "m2", "m3")),
 		message: `^job: Job shop_extra `, served: true, rebooted: true},
 	{name: "33-rejoin-after-unclean-leave", swarm: "healing", cause: rejoin},
-	{name: "34-site-answers-403", swarm: services, quick: true, app: &app{}, cause: steps(wasVisited, fault("forbid")),
+	{name: "34-site-answers-403", swarm: services, app: &app{}, cause: steps(wasVisited, fault("forbid")),
 		message: `^site: .*row34.test.* has worked before, and now answers with status 403`, finding: 30 * time.Second, check: remembered("got 4xx")},
 	{name: "35-release-loops", swarm: services, app: &app{}, cause: steps(wasVisited, watched("loop")),
 		message: `^deploy: .*in a loop.*rolled back`, finding: time.Minute, served: true},
@@ -112,7 +111,7 @@ var incidents = []incident{
 	{name: "47-tmpfs-full", swarm: services, app: &app{}, cause: create("--mount type=tmpfs,dst=/data,tmpfs-size=1m", "fill"),
 		message: `^task-disk-full: .*tmpfs, which is mounted at /data`, served: true},
 	{name: "42-log-server-stalls", swarm: services, app: &app{}, cause: stallLogs, message: `^task-log-stalled: .*syslog`, finding: 30 * time.Second},
-	{name: "48-worker-out-of-memory", swarm: services, quick: true, app: &app{}, cause: create("--limit-memory 32M", "worker-leaks"),
+	{name: "48-worker-out-of-memory", swarm: services, app: &app{}, cause: create("--limit-memory 32M", "worker-leaks"),
 		message: `^task-memory: .*killed 1 of the processes .* limit of 32MiB`, served: true},
 	{name: "49-database-refuses", swarm: services, app: &app{replicas: 3, database: true}, cause: refuseClients,
 		message: `^site: .*Errors of that time are in the logs of row49_db`},

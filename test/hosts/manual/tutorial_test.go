@@ -30,6 +30,7 @@ type tutorial struct {
 
 // TestTutorial types the tutorial and the guide for CI, against three servers without skep in a cloud's network.
 func TestTutorial(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	cloud.Run(t, typeTutorial)
 }

@@ -51,6 +51,7 @@ type pastFault struct {
 //
 // SKEP_NEMESIS sets the duration (default 2m). SKEP_SEED replays a run.
 func TestNemesis(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Alone(t)
 	cloud.Run(t, runNemesis)
 }

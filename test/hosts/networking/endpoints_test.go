@@ -41,6 +41,7 @@ const (
 //
 // SKEP_SEED replays a run. SKEP_CHANGES sets the number of changes (200 for a full run).
 func TestNoStaleEndpoints(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Alone(t)
 	seed := testenv.Seed(t)
 	changes, err := strconv.Atoi(cmp.Or(os.Getenv("SKEP_CHANGES"), strconv.Itoa(followShare)))

@@ -19,6 +19,7 @@ import (
 
 // TestRenumberIngress starts with the subnets of an earlier release, in a cloud whose name server is 10.0.0.2.
 func TestRenumberIngress(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	cloud.Run(t, renumberIngress)
 }

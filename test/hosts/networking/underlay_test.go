@@ -98,6 +98,7 @@ func TestUnderlay(t *testing.T) {
 // TestUnderlayBetweenClouds forms a swarm of a worker and two managers whose public addresses are
 // provided by NAT, as in clouds.
 func TestUnderlayBetweenClouds(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	nodes := []string{"manager1", "manager2", "worker1"}
 	f := fleet.New(t, nodes...)

@@ -60,6 +60,7 @@ type generator struct {
 // objects. Whatever is accepted must start with nothing of the host or of another stack. Checked fields get all values, and
 // the others some: SKEP_SEED chooses them.
 func TestGeneratedRequests(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	f := newTenants(t, "m1")
 	g := newGenerator(t, f)

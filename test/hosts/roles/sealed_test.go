@@ -38,6 +38,7 @@ type sealedGenerator struct {
 // TestRandomCommandsKeepASeal lets the client of a sealed stack and an admin create, update and roll back services with
 // generated specs. Each container must obey the seal, and nothing outside may change. SKEP_SEED chooses the commands.
 func TestRandomCommandsKeepASeal(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := newTenants(t, "m1")
 	g := &sealedGenerator{generator: newGenerator(t, f), admin: tenant.Client{Fleet: f, Socket: f.Socket("m1")}, fields: map[string][]textField{}}
@@ -50,10 +51,7 @@ func TestRandomCommandsKeepASeal(t *testing.T) {
 	g.client.Denied("is outside of it", "run --rm busybox:1 true")
 	g.client.Denied("is outside of it", "stack unseal shop")
 	g.client.Denied("a sealed stack cannot have", "network create shop_bridge")
-	outside, services := g.outside(), 60
-	if os.Getenv("SKEP_LONG") != "" {
-		services = 1000
-	}
+	outside, services := g.outside(), 1000
 	for range services {
 		g.createService()
 		if g.random.IntN(4) == 0 {

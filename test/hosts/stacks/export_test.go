@@ -12,6 +12,7 @@ const deployLoaded = "stack deploy --resolve-image never -c "
 
 // TestExportsRun deploys exported files: that of a stack with Docker 20.10, and that of a service with skep.
 func TestExportsRun(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	f := fleet.New(t, "m1")
 	f.Swarm([]string{"m1"}, nil)

@@ -63,6 +63,7 @@ services:
 
 // TestWordPress deploys WordPress as a stack on a swarm, and with Compose on one of its nodes.
 func TestWordPress(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
 	dir := t.TempDir()
 	for name, text := range map[string]string{"stack.yml": blogStack, "docker-compose.yml": blogCompose} {
