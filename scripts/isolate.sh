@@ -124,13 +124,24 @@ inventory() {
 	} | sort
 }
 
+# mount_run gives the run its own /run, into which /etc/resolv.conf may lead, and a name server that has no route.
+mount_run() {
+	local conf
+	mount -t tmpfs -o mode=755 tmpfs /run
+	mkdir -m 1777 /run/lock
+
+	conf=$(realpath -m /etc/resolv.conf)
+	[ -e "$conf" ] || install -D /dev/null "$conf"
+	echo 'nameserver 192.0.2.53' >/run/resolv.conf
+	mount --bind /run/resolv.conf "$conf"
+}
+
 inside() {
 	local dir=$1 before left code=0
 	mount_sys
 	mount_dev "$dir/dev"
 	mount_tmp "$dir/tmp" "$2"
-	mount -t tmpfs -o mode=755 tmpfs /run
-	mkdir -m 1777 /run/lock
+	mount_run
 	mount --bind "$dir/fleets" /var/lib/skep-test
 	ip link set lo up
 	cd "$PWD"

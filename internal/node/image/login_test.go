@@ -17,6 +17,9 @@ import (
 	"github.com/moby/moby/api/types/registry"
 )
 
+// unknownHost is a name for which Go asks no name server (RFC 7686), so that the result is the same on every machine.
+const unknownHost = "registry.onion"
+
 // basic is a registry with basic authentication for the user "me". It rejects others with a message.
 func basic(w http.ResponseWriter, r *http.Request) {
 	if user, pass, _ := r.BasicAuth(); user != "me" || pass != "right" {
@@ -88,7 +91,7 @@ func TestLogin(t *testing.T) {
 		{"a teapot", registry.AuthConfig{ServerAddress: broken}, "", nil, "login attempt to https://" + broken + "/v2/ failed with status: 418 I'm a teapot"},
 		{"an endless token", registry.AuthConfig{ServerAddress: endless}, "", nil, "is longer than 8388608 bytes"},
 		{"no address", registry.AuthConfig{ServerAddress: "http://[::1"}, "", errdefs.IsInvalidArgument, "unable to parse server address"},
-		{"unreachable registry", registry.AuthConfig{ServerAddress: "registry.invalid"}, "", errdefs.IsUnavailable, "no such host"},
+		{"unreachable registry", registry.AuthConfig{ServerAddress: unknownHost}, "", errdefs.IsUnavailable, "no such host"},
 	} {
 		resp, err := s.Login(t.Context(), c.auth)
 		switch {

@@ -239,7 +239,7 @@ func TestRegistryErrorsInDockersWords(t *testing.T) {
 		{"right password, no such image", host(locked.URL) + "/x", me("right"), "manifest for " + host(locked.URL) + "/x:latest not found: manifest unknown: manifest unknown"},
 		{"token without the scope", host(tokens.URL) + "/x:2", nil, "pull access denied for " + host(tokens.URL) + "/x, repository does not exist or may require 'docker login': denied: requested access to the resource is denied"},
 		{"connection refused", closed.Addr().String() + "/x", nil, fmt.Sprintf("Get \"https://%s/v2/\": dial tcp %s: connect: connection refused", closed.Addr(), closed.Addr())},
-		{"no such host", "registry.invalid/x", nil, "no such host"},
+		{"no such host", unknownHost + "/x", nil, "no such host"},
 		{"bad name", "a b", nil, "invalid reference format"},
 	} {
 		err := s.Pull(t.Context(), c.ref, nil, c.auth, nil)
