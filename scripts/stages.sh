@@ -94,5 +94,6 @@ prepare() {
 	stage preparation scripts/prepare.sh "$@"
 	with_root_tests
 	go list -deps -test ./... >/dev/null # downloads the modules, since the tests have no network
+	go -C packaging list -deps tool ./... >/dev/null
 	[ -n "${SKEP_KEEP:-}" ] || isolate=(scripts/isolate.sh "$work")
 }
