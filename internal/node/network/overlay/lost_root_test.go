@@ -37,6 +37,12 @@ func TestConnectionsToALostTaskAreReset(t *testing.T) {
 	l.serve(ns, "m2", ":80")
 	l.ip("skov-c1", "route replace default via 172.18.0.1")
 
+	// Linux answers one unexpected SYN-ACK in half a second, and a connection that is slow to open gets a real one. A host
+	// has been silent for seconds when it is found lost, but not in this test.
+	for _, client := range []string{"skov-cl2", "skov-h1", "skov-c1", "skov-c3"} {
+		l.write(client, "/proc/sys/net/ipv4/tcp_invalid_ratelimit", "0")
+	}
+
 	// The virtual IP leads to t2 for the connections that must be reset, and to t3 for one that must stay.
 	serves := func(i int, yes bool) {
 		app.endpoints[i].Serving = yes
