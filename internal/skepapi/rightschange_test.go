@@ -38,7 +38,10 @@ func TestChangesOfRights(t *testing.T) {
 		{RightsChange{Add: lists{Stacks: slices.Repeat(list("a"), 101)}}, "at most 100"},
 		{RightsChange{}, "nothing to change"},
 	} {
-		old := cluster.ClientRights{cluster.RoleOperate, list("shop lab"), list("team=red"), list("/srv"), list("shop.example"), nil, nil}
+		old := cluster.ClientRights{
+			Role: cluster.RoleOperate, Stacks: list("shop lab"), Labels: list("team=red"), HostPaths: list("/srv"),
+			HostNames: list("shop.example"),
+		}
 		r, err := c.change.Apply(old)
 		got := fmt.Sprint(r)
 		if errdefs.IsInvalidArgument(err) {

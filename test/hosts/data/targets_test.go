@@ -265,7 +265,7 @@ func TestLoseEveryServer(t *testing.T) {
 	f.Do("m1", "service create --detach --no-resolve-image --name unsaved --keep-data --mount src=unsaved,dst=/data skep/whoami")
 	addS3(f, "m1", s3)
 	f.Refused(1, "signature", "m1", "backup target add"+backups.PassphraseFlag(f)+
-		" --access-key the-access-key --secret-key-file "+backups.SecretFile(f, "wrong")+" s3 "+s3.url)
+		" --access-key the-access-key --secret-key-file "+backups.SecretFile(f, "wrong")+" wrong "+s3.url)
 	l.WaitServing(f, hosts...)
 	end := l.Write(f, hosts...)
 	eventually(f, "rows are written", func() bool { return len(l.Rows()) >= 20 })
