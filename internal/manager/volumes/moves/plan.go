@@ -236,6 +236,12 @@ func (p *planner) supersede(move *cluster.Transfer) (writes []store.Change, due 
 	return writes, true
 }
 
+// isFormerDirectory reports whether a volume stands for a directory of a node that its service no longer mounts.
+func isFormerDirectory(v store.View, o *cluster.LocalVolume) bool {
+	s := v.ServiceByName(o.Replica.Service)
+	return o.Directory() != "" && s != nil && !slot.Fits(s.Spec, o.Replica)
+}
+
 // Together returns a transfer of volumes from a node, with the other volumes there that their tasks need, and with the
 // services of these tasks. services are those with named volumes.
 func Together(v store.View, services []*cluster.Service, from string, names []string) *cluster.Transfer {
@@ -245,7 +251,8 @@ func Together(v store.View, services []*cluster.Service, from string, names []st
 	for known := 0; known < len(names); {
 		known = len(names)
 		for _, o := range v.ReplicaVolumes("") { // also if their service is removed or has no replica now
-			if o.Home == from && !o.Missing() && !slices.Contains(names, o.Name) && slices.ContainsFunc(names, o.AnchoredAt) {
+			isThere := o.Home == from && !o.Missing() && !isFormerDirectory(v, o)
+			if isThere && !slices.Contains(names, o.Name) && slices.ContainsFunc(names, o.AnchoredAt) {
 				names = append(names, o.Name)
 			}
 		}

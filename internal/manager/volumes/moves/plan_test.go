@@ -104,6 +104,24 @@ func TestADrainMovesTheVolumesThatBelongTogether(t *testing.T) {
 	})
 }
 
+func TestADirectoryThatIsNoLongerMountedDoesNotHoldAVolume(t *testing.T) {
+	s := volumetest.New(t, "a", "b")
+	s.AddDatabase("db", "a", keepData)
+
+	for _, service := range []string{"db", "removed"} {
+		marker := volumetest.Volume(service+".1-exports", "a", "a")
+		marker.Replica = &cluster.ReplicaMount{Service: service, Slot: 1, Target: "/exports", Directory: "/srv/exports"}
+		marker.Anchor = "db dbdata:/data"
+		s.Write(store.PutVolume(marker))
+	}
+
+	// A removed service may return with its directory.
+	move := Together(s.View(), s.View().Services(), "a", []string{"dbdata"})
+	if got, want := fmt.Sprint(move.Names()), "[dbdata removed.1-exports]"; got != want {
+		t.Errorf("the move has %s, want %s", got, want)
+	}
+}
+
 func TestPlanningAgainYieldsNothing(t *testing.T) {
 	for seed := range uint64(300) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
