@@ -103,7 +103,7 @@ func TestBackupMethods(t *testing.T) {
 	f.Swarm([]string{"m1"}, nil)
 	f.Load("busybox", "m1")
 	share := backups.AddShare(f, "m1")
-	f.Do("m1", "backup target add --min-keep none"+backups.PassphraseFlag(f)+" share "+share)
+	f.Do("m1", "backup target update --min-keep none share")
 	for _, part := range []struct {
 		name string
 		run  func(*fleet.Fleet)
