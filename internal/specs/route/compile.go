@@ -145,9 +145,7 @@ func (c *compilation) add(s Source) {
 	if s.Unreachable && !s.Gateway && Wanted(config.labels) {
 		u.problem("the gateway does not reach tasks in the network host or none")
 	}
-	for _, m := range config.Limits {
-		u.out.Limits = append(u.out.Limits, m)
-	}
+	u.out.Limits = append(u.out.Limits, config.Limits...)
 	if !u.hidden || config.Sharing.Shared {
 		c.catalog.Add(config)
 	}

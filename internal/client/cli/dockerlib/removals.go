@@ -114,11 +114,10 @@ func (r *remover) keepAddedMounts() {
 		return
 	}
 
-	for _, target := range slices.Clone(removed.GetSlice()) {
-		if slices.ContainsFunc(added.Value(), func(m mount.Mount) bool { return m.Target == target }) {
-			removed.Delete(target)
-		}
-	}
+	targets := slices.DeleteFunc(slices.Clone(removed.GetSlice()), func(target string) bool {
+		return slices.ContainsFunc(added.Value(), func(m mount.Mount) bool { return m.Target == target })
+	})
+	*removed = *opts.NewListOptsRef(&targets, nil)
 }
 
 // ServiceUpdate implements client.APIClient.
