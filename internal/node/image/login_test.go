@@ -17,8 +17,8 @@ import (
 	"github.com/moby/moby/api/types/registry"
 )
 
-// unknownHost is a name for which Go asks no name server (RFC 7686), so that the result is the same on every machine.
-const unknownHost = "registry.onion"
+// unknownHost has a label that is too long for DNS, so no name server is asked and every machine gives the same result.
+var unknownHost = strings.Repeat("x", 64) + ".invalid"
 
 // basic is a registry with basic authentication for the user "me". It rejects others with a message.
 func basic(w http.ResponseWriter, r *http.Request) {
