@@ -48,11 +48,11 @@ func (d Drain) Warning() string {
 		"their tasks. To keep them running, set the availability to pause."
 }
 
-// evicts reports whether the drain takes a task of a service from the node. The gateway stays there, and so does a service
-// until its data has moved.
+// evicts reports whether the drain takes a task of a service from the node, also one that is still starting. The gateway
+// stays there, and so does a service until its data has moved.
 func (d Drain) evicts(s swarm.Service) bool {
 	runs := slices.ContainsFunc(d.Tasks, func(t swarm.Task) bool {
-		return t.ServiceID == s.ID && t.NodeID == d.NodeID && t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning
+		return t.ServiceID == s.ID && t.NodeID == d.NodeID && t.DesiredState == swarm.TaskStateRunning
 	})
 	heldByData := slices.ContainsFunc(d.Volumes, func(v skepapi.NodeVolume) bool {
 		holds := v.OnDrain == skepapi.DrainMoves || v.OnDrain == skepapi.DrainStays
