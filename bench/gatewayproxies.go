@@ -148,6 +148,7 @@ func (fixedFeed) Watch(ctx context.Context, apply func(feed.Update)) error {
 	return ctx.Err()
 }
 
+func (fixedFeed) Checked(context.Context, feed.SiteAnswer) error          { return nil }
 func (fixedFeed) Applied(context.Context, uint64, []string) error         { return nil }
 func (fixedFeed) Report(context.Context, []feed.Load) error               { return nil }
 func (fixedFeed) Manage(map[string]string)                                {}

@@ -247,6 +247,8 @@ type Service struct {
 	// AllocErr is the error if Ports and VIPs could not be assigned for SpecVersion.
 	AllocErr string              `json:",omitzero"`
 	Update   *swarm.UpdateStatus `json:",omitzero"`
+	// LiveVersion identifies what the tasks of a site ran before the update that has not ended. Otherwise it is empty.
+	LiveVersion string `json:",omitempty"`
 	// ResumedAt is when users last resumed a paused update. It belongs to Update only if it equals its StartedAt.
 	ResumedAt time.Time `json:",omitzero"`
 	// JobIteration is the number of a job's current run, starting at 1, and JobStarted is its

@@ -36,6 +36,10 @@ type Task struct {
 	// Rejected is the reason why managers stop a task that does not fit its node any more. See
 	// StatusToRecord.
 	Rejected string
+	// Unchecked means that the task gets no connections until it has passed the site check. CheckFailure says how it has
+	// failed that for too long, and is empty before.
+	Unchecked    bool   `json:",omitempty"`
+	CheckFailure string `json:",omitempty"`
 	// Networks has the addresses of the task. Package allocate writes them.
 	Networks  []Attachment
 	Iteration uint64 // run of the job; 0 for other services
@@ -93,8 +97,7 @@ type Status struct {
 	PID         int
 	ExitCode    int
 	Ports       []swarm.PortConfig // ports in host mode with the assigned numbers
-	// Serving means that the task is running and, if it has a health check, healthy. Load
-	// balancers only use serving tasks.
+	// Serving means that the task is running and, if it has a health check, healthy. See Task.Serves.
 	Serving bool
 	// FitsIfReplaced means that no node has room for the task, but the node of an older task of the same slot
 	// would have room if that task ended.
@@ -120,6 +123,9 @@ func (s Status) Outcome() State {
 	}
 	return s.State
 }
+
+// Serves reports whether load balancers may use the task: it runs, is healthy and does not await the site check.
+func (t *Task) Serves() bool { return t.Status.Serving && !t.Unchecked }
 
 // Seen returns the task with its terminal state even if volumes are still mounted. In that case the result is a copy,
 // with Status.Message appended to Status.Err.

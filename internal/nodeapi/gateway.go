@@ -36,6 +36,8 @@ type Route struct {
 type Backend struct {
 	Task string
 	Addr netip.Addr
+	// Version is the version of the service's spec that the task has.
+	Version uint64 `json:",omitempty"`
 }
 
 // StorageOp is an operation on the files or locks of the gateways; see feed.Storage.

@@ -35,6 +35,9 @@ type Connections map[string][]netip.AddrPort
 // MaxConnections limits the destinations of a task in Connections.
 const MaxConnections = 64
 
+// KindSiteCheck is the kind of stream on which a node answers a feed.SiteCheck with its gateway's feed.Visit in JSON.
+const KindSiteCheck = "sitecheck"
+
 // KindFigures is the kind of stream on which a node answers a FigureQuery with a FigureSeries in JSON for each service.
 const KindFigures = "figures"
 

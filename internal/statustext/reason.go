@@ -22,6 +22,7 @@ const (
 	HookRuns         // the command before or after the update has not ended
 	HookUnplaced     // no node can run that command
 	HookFailed       // that command has failed; the update may have been rolled back since
+	CheckFailed      // a new task has failed the site check; the update may have been rolled back since
 	AwaitsAllocation // the ports or addresses cannot be assigned
 	AwaitsMove       // the data is moving to a node that meets the new constraints
 	MoveFailed       // the data cannot move there
@@ -65,6 +66,8 @@ func ReasonOfUpdate(u *swarm.UpdateStatus) Reason {
 		return AwaitsSchedule
 	case strings.Contains(u.Message, hookFailed): // a rollback puts its own words first
 		return HookFailed
+	case strings.Contains(u.Message, FailedCheck):
+		return CheckFailed
 	}
 	return ReasonOther
 }

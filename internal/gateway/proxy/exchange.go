@@ -35,6 +35,9 @@ type exchange struct {
 	payload []byte       // a short body
 	cookies []string     // the lines of Cookie as the client sent them, for the login and the dashboard
 
+	siteCheck         *siteCheck // nil unless the gateway itself has made the request
+	triedOtherVersion bool       // see otherVersion
+
 	dashboard bool // the request is for the dashboard, whose cookies pass
 
 	restorePath func() // undoes the cleaning of the path, see keepSentPath; nil if the task gets the cleaned one
@@ -52,8 +55,11 @@ type exchange struct {
 	truncated bool  // the task has not sent the end of the body
 }
 
-func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
-	x := &exchange{Request: route.Request{Request: r}, g: g, w: w, began: time.Now(), cookies: r.Header["Cookie"]}
+func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) { g.serveRequest(w, r, nil) }
+
+// serveRequest answers the request of a client or, unless check is nil, that of a check.
+func (g *Gateway) serveRequest(w http.ResponseWriter, r *http.Request, check *siteCheck) {
+	x := &exchange{Request: route.Request{Request: r}, g: g, w: w, began: time.Now(), cookies: r.Header["Cookie"], siteCheck: check}
 	x.TestPeer = g.config.Routing.AllowLists == route.TestPeer
 	defer x.finish()
 	if status := x.normalize(); status != 0 {
@@ -94,7 +100,12 @@ func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve runs the middlewares and forwards the request unless one of them has answered.
 func (x *exchange) serve() {
-	for _, step := range x.router.steps {
+	steps, checked := x.router.steps, x.siteCheck.covers(x.router)
+	if checked {
+		steps = x.siteCheck.steps(x.router)
+	}
+
+	for _, step := range steps {
 		if step(x); x.status != 0 {
 			return
 		}
@@ -106,6 +117,10 @@ func (x *exchange) serve() {
 		x.fail(http.StatusTeapot) // a router without targets answers as Traefik's service noop@internal does
 		return
 	}
+	if checked && x.siteCheck.forward(x) {
+		return
+	}
+
 	// A short body is read into memory, so that the request can go through a connPool.
 	if x.ContentLength > 0 && x.ContentLength <= maxPayload {
 		x.payload = make([]byte, x.ContentLength)

@@ -118,6 +118,8 @@ func (f *fixture) Watch(ctx context.Context, apply func(feed.Update)) error {
 	}
 }
 
+func (f *fixture) Checked(context.Context, feed.SiteAnswer) error { return nil }
+
 func (f *fixture) Applied(_ context.Context, version uint64, busy []string) error {
 	f.applied.Store(new(fmt.Sprint(version, busy)))
 	return nil

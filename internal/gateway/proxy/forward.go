@@ -120,6 +120,12 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 		return err
 	}
 	defer resp.Body.Close()
+
+	// If the other version does not answer, the client gets this response.
+	if other := x.otherVersion(b, resp.StatusCode); other != nil && x.try(other, other.cookie, w) == nil {
+		return nil
+	}
+
 	w.leave()
 	if sticky := &b.upstream.Sticky; sticky.Name != "" && cookie != b.cookie {
 		resp.Header.Add("Set-Cookie", x.stickyCookie(sticky, b.cookie))

@@ -2,10 +2,10 @@ package proxy
 
 import (
 	"log/slog"
-	"maps"
 	"math"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/route"
@@ -23,8 +23,10 @@ type pool struct {
 // members are the backends of a pool at one time.
 type members struct {
 	backends []*backend
-	replaced chan struct{} // closed when the pool has other members
-	closed   bool          // the pool is no longer in use, see successors
+	// lingering are the last backends of versions that have gone. They only get requests for static files.
+	lingering []*backend
+	replaced  chan struct{} // closed when the pool has other members
+	closed    bool          // the pool is no longer in use, see successors
 	// successors are the pools that take over the requests of a closed one, by the name of their router.
 	successors map[string]*pool
 }
@@ -35,7 +37,7 @@ func newPool(s *service, upstream route.Upstream, log *slog.Logger) *pool {
 	return p
 }
 
-// setBackends replaces the backends and returns those that it has retired.
+// setBackends replaces the backends and returns those that it has retired, or will retire after lingerTime.
 func (p *pool) setBackends(tasks []feed.Backend) []*backend {
 	old := map[feed.Backend]*backend{}
 	for _, b := range p.members.Load().backends {
@@ -55,7 +57,20 @@ func (p *pool) setBackends(tasks []feed.Backend) []*backend {
 			b.endStreams()
 		}
 	}
-	return p.replace(next, slices.Collect(maps.Values(old)))
+
+	next.lingering = slices.DeleteFunc(slices.Clone(p.members.Load().lingering), func(b *backend) bool { return b.retired.Load() })
+	var leaving, lingering []*backend
+	for _, b := range old {
+		if lingers(b, tasks) {
+			time.AfterFunc(lingerTime, b.retire)
+			lingering = append(lingering, b)
+		} else {
+			leaving = append(leaving, b)
+		}
+	}
+	next.lingering = append(next.lingering, lingering...)
+
+	return append(p.replace(next, leaving), lingering...)
 }
 
 // close retires all backends and returns them.

@@ -38,6 +38,11 @@ func (u *updater) watch(ctx context.Context) {
 	for delay := shortest; ; delay = min(2*delay, longest) {
 		err := u.g.config.Source.Watch(ctx, func(update feed.Update) {
 			u.apply(update)
+			for _, check := range update.Checks {
+				s := u.services[check.Service]
+				go u.g.check(ctx, check, s != nil && feed.RoutesSum(s.encoded) == check.Routes)
+			}
+
 			if update.Complete {
 				u.g.log.Info("routes received", "services", len(u.services))
 				delay = shortest

@@ -50,6 +50,8 @@ type Visit struct {
 	Took   time.Duration `json:",omitempty"`
 	// Certified means that the certificate was for the host name, and valid at that time. Its issuer is not checked.
 	Certified bool `json:",omitempty"`
+	// Guarded means that a SiteCheck has skipped a guard, such as a login, whose headers the task may need.
+	Guarded bool `json:",omitempty"`
 }
 
 // VisitEnd says how a Visit has ended.
@@ -59,6 +61,7 @@ type VisitEnd string
 const (
 	VisitComplete    VisitEnd = "complete"    // with the end of a body, whatever the status
 	VisitUnreachable VisitEnd = "unreachable" // the address accepts no connection
+	VisitClosed      VisitEnd = "closed"      // the task of a SiteCheck refuses connections
 	VisitRefused     VisitEnd = "refused"     // by the gateway
 	VisitLeft        VisitEnd = "left"        // with a redirect to another site
 	VisitLoop        VisitEnd = "loop"        // of redirects

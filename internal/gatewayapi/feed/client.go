@@ -23,9 +23,10 @@ import (
 
 // Paths of the daemon's routes. Parameters are in the query, bodies are JSON, and errors are plain text.
 const (
-	PathUpdates = "/skep/gateway/updates" // GET watcher: a stream of Updates
+	PathUpdates = "/skep/gateway/updates" // GET watcher, checks: a stream of Updates
 	PathApplied = "/skep/gateway/applied" // POST watcher, version, and a list of tasks
 	PathLoad    = "/skep/gateway/load"    // POST a list of Loads
+	PathChecked = "/skep/gateway/checked" // POST a SiteAnswer
 	PathFiles   = "/skep/gateway/files"   // GET key, after: a list of Files
 	PathFile    = "/skep/gateway/file"    // GET, PUT the data, DELETE key
 	PathCall    = "/skep/gateway/call"    // POST key: the name of a call of the leader
@@ -82,7 +83,7 @@ func NewClientWith(dial func(context.Context) (net.Conn, error)) *Client {
 
 // Watch implements Source.
 func (c *Client) Watch(ctx context.Context, apply func(Update)) error {
-	body, err := c.send(ctx, http.MethodGet, PathUpdates, url.Values{"watcher": {c.watcher}}, nil)
+	body, err := c.send(ctx, http.MethodGet, PathUpdates, url.Values{"watcher": {c.watcher}, "checks": {"1"}}, nil)
 	if err != nil {
 		return err
 	}
@@ -114,6 +115,16 @@ func (c *Client) Report(ctx context.Context, load []Load) error {
 		return err
 	}
 	return c.call(ctx, http.MethodPost, PathLoad, nil, body, nil)
+}
+
+// Checked implements Source.
+func (c *Client) Checked(ctx context.Context, answer SiteAnswer) error {
+	body, err := json.Marshal(answer)
+	if err != nil {
+		return err
+	}
+
+	return c.call(ctx, http.MethodPost, PathChecked, nil, body, nil)
 }
 
 // Get implements Storage.

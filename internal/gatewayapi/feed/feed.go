@@ -23,6 +23,8 @@ type Update struct {
 	Certificates *[]Certificate `json:",omitempty"`
 	// StorageVersion is the highest File.Version in the Storage.
 	StorageVersion uint64 `json:",omitempty"`
+	// Checks are run after the update is applied, and each is answered with Source.Checked.
+	Checks []SiteCheck `json:",omitempty"`
 }
 
 // Service is a service that has routes.
@@ -49,6 +51,8 @@ type Service struct {
 type Backend struct {
 	Task string
 	Addr netip.Addr
+	// Version is the version of the service's spec that the task has.
+	Version uint64 `json:",omitempty"`
 }
 
 // Certificate is a secret with a certificate chain and its key.
@@ -80,6 +84,8 @@ type Source interface {
 	// Report passes on the load of counted services. It is called once a second while they have any, and at once
 	// when a request finds no backend.
 	Report(ctx context.Context, load []Load) error
+	// Checked passes on the result of one of Update.Checks.
+	Checked(ctx context.Context, answer SiteAnswer) error
 }
 
 // Leader runs the calls that package gateways registers below nodeapi.GatewayCalls.

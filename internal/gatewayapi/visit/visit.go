@@ -1,4 +1,4 @@
-// Package visit requests a site as a browser does, at one address of a gateway.
+// Package visit requests a site as a browser does: at one address of a gateway, or inside the gateway.
 package visit
 
 import (
@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"net/netip"
-	"net/url"
 	"strings"
 	"time"
 
@@ -49,11 +48,8 @@ func (dial Dialer) IsGateway(ctx context.Context, addr netip.AddrPort) bool {
 	return dial.Visit(ctx, addr, "http://"+addr.String()+feed.CheckPath).Status == http.StatusNoContent
 }
 
-// Visit requests a URL at addr, to the end of the body. It follows redirects that keep the host name and the scheme.
-func (dial Dialer) Visit(ctx context.Context, addr netip.AddrPort, location string) (v feed.Visit) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	began := time.Now()
+// Visit is Through with connections to addr. It ends with feed.VisitUnreachable if the first one fails.
+func (dial Dialer) Visit(ctx context.Context, addr netip.AddrPort, location string) feed.Visit {
 	first, err := dial.connect(ctx, addr)
 	if err != nil {
 		return feed.Visit{End: feed.VisitUnreachable}
@@ -74,15 +70,32 @@ func (dial Dialer) Visit(ctx context.Context, addr netip.AddrPort, location stri
 		DisableCompression: true, MaxResponseHeaderBytes: 256 << 10,
 	}
 	defer transport.CloseIdleConnections()
+
+	return request(ctx, transport, location, false /* anyScheme */) // addr is the port of one scheme
+}
+
+// Through requests a URL, to the end of the body. It follows the redirects that stay in the site.
+func Through(ctx context.Context, transport http.RoundTripper, location string) feed.Visit {
+	return request(ctx, transport, location, true /* anyScheme */)
+}
+
+// request is Through. Without anyScheme, a redirect between HTTP and HTTPS counts as leaving the site.
+func request(ctx context.Context, transport http.RoundTripper, location string, anyScheme bool) (v feed.Visit) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	began := time.Now()
 	jar, _ := cookiejar.New(nil) // it has no errors
 	client := http.Client{Transport: transport, Jar: jar, CheckRedirect: func(next *http.Request, via []*http.Request) error {
-		if !sameSite(next.URL, via[0].URL) {
+		switch {
+		case !strings.EqualFold(next.URL.Hostname(), via[0].URL.Hostname()), !anyScheme && next.URL.Scheme != via[0].URL.Scheme:
 			v.End = feed.VisitLeft
-		} else if len(via) > maxRedirects {
+		case len(via) > maxRedirects:
 			v.End = feed.VisitLoop
-		} else {
+		default:
 			return nil
 		}
+
 		return http.ErrUseLastResponse
 	}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, location, nil)
@@ -100,10 +113,6 @@ func (dial Dialer) Visit(ctx context.Context, addr netip.AddrPort, location stri
 	}
 	v.Status, v.Took, v.Certified = resp.StatusCode, time.Since(began), certified(resp)
 	return v
-}
-
-func sameSite(a, b *url.URL) bool {
-	return a.Scheme == b.Scheme && strings.EqualFold(a.Hostname(), b.Hostname())
 }
 
 func readBody(resp *http.Response) feed.VisitEnd {

@@ -73,7 +73,7 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 			lost = append(lost, t.ID)
 			ids.WriteString("!" + t.ID)
 		case node != nil && w.serves(t, node):
-			backends = append(backends, nodeapi.Backend{Task: t.ID, Addr: t.AddrIn(ingress.ID)})
+			backends = append(backends, nodeapi.Backend{Task: t.ID, Addr: t.AddrIn(ingress.ID), Version: t.SpecVersion})
 			ids.WriteString(t.ID)
 		}
 	}
@@ -109,7 +109,7 @@ func withGatewayGrace(svc *cluster.Service, t *cluster.Task, template *swarm.Tas
 
 // takesOver reports whether a task of a site starts while another task of its replica serves.
 func (w *planning) takesOver(s *cluster.Service, t *cluster.Task) bool {
-	serves := func(old *cluster.Task) bool { return old.Desired == cluster.StateRunning && old.Status.Serving }
+	serves := func(old *cluster.Task) bool { return old.Desired == cluster.StateRunning && old.Serves() }
 	return s != nil && t.Desired == cluster.StateRunning && t.Status.State < cluster.StateRunning &&
 		w.v.RoutedIn(s.Spec) != nil && slices.ContainsFunc(w.v.TasksAt(s.ID, t.Key()), serves)
 }

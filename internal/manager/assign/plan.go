@@ -229,7 +229,8 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 	serving := w.serves(t, node)
 	named := svc != nil && !n.Spec.Ingress
 	unready := named && !serving && t.Active() && !node.Down()
-	fallback := unready && t.Status.State == cluster.StateStarting && t.Status.PID != 0 && svc.Spec.Labels[cluster.LabelStack] != "" &&
+	started := t.Status.State == cluster.StateStarting && t.Status.PID != 0 || t.Status.Serving && t.Unchecked
+	fallback := unready && started && svc.Spec.Labels[cluster.LabelStack] != "" &&
 		!w.v.Cluster().LoadsDump(svc.ID)
 	in := endpointInputs{t.DesiredVersion, version, node.DataAddr, node.PortOffset, node.Hostname(), serving, unready, fallback,
 		node.Lost(), w.stackOf(svc)}
@@ -301,7 +302,7 @@ func (w *planning) addressReused(t *cluster.Task, attachment cluster.Attachment)
 // serves reports whether load balancers may send new connections to a task: it is running and
 // healthy, should keep running, its node is not down, and it does not wait for its dump.
 func (w *planning) serves(t *cluster.Task, node *cluster.Node) bool {
-	return t.Status.Serving && t.Status.State == cluster.StateRunning &&
+	return t.Serves() && t.Status.State == cluster.StateRunning &&
 		t.Desired <= cluster.StateRunning && node.Status.State != swarm.NodeStateDown && !w.v.Cluster().LoadsDump(t.ServiceID)
 }
 
@@ -477,7 +478,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	// The stop of a task can be delayed while load balancers may still send connections to it: it should stop, but still
 	// runs and serves in a network. Its node is then told to keep it running.
 	held := t.Desired > cluster.StateRunning && t.Status.State == cluster.StateRunning &&
-		t.Status.Serving && len(t.Networks) > 0 && hold(t)
+		t.Serves() && len(t.Networks) > 0 && hold(t)
 	if held {
 		w.held[t.NodeID] = true
 	}

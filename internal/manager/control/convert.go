@@ -173,6 +173,9 @@ func bareTaskAPI(v store.View, t *cluster.Task) swarm.Task {
 		},
 	}
 	out.Status.Message, _, _ = strings.Cut(out.Status.Message, statustext.LastCheck) // taskErr shows the rest
+	if t.Unchecked && t.Status.State == cluster.StateRunning {
+		out.Status.State, out.Status.Message = swarm.TaskStateStarting, statustext.AwaitsCheck
+	}
 	if t.Iteration > 0 {
 		out.JobIteration = runAPI(t.Iteration)
 	}

@@ -35,7 +35,7 @@ func TestJobs(t *testing.T) {
 		t.Errorf("a new job: %+v", j)
 	}
 	for i, state := range []cluster.State{cluster.StateComplete, cluster.StateRunning} {
-		task := slot.NewTask(s.store.View().Service(svc.ID), cluster.SlotKey{Slot: i + 1}, cluster.StateRunning, time.Time{})
+		task := slot.NewTask(store.View{}, s.store.View().Service(svc.ID), cluster.SlotKey{Slot: i + 1}, cluster.StateRunning, time.Time{})
 		task.ID, task.NodeID = string(rune('a'+i)), "m1"
 		if err := (seat{s.group, "m1"}).Propose(t.Context(), store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: state})); err != nil {
 			t.Fatal(err)
@@ -87,7 +87,7 @@ func TestJobs(t *testing.T) {
 		if u := get().UpdateStatus; u != nil {
 			t.Errorf("after %d of 3 failures: %+v", i, u)
 		}
-		task := slot.NewTask(s.store.View().Service(svc.ID), cluster.SlotKey{Slot: i + 1}, cluster.StateShutdown, time.Time{})
+		task := slot.NewTask(store.View{}, s.store.View().Service(svc.ID), cluster.SlotKey{Slot: i + 1}, cluster.StateShutdown, time.Time{})
 		task.ID = string(rune('p' + i))
 		if err := (seat{s.group, "m1"}).Propose(t.Context(), store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: cluster.StateFailed, Err: "exit 3"})); err != nil {
 			t.Fatal(err)

@@ -78,6 +78,10 @@ func awaitPortConflicts(ctx context.Context, st *store.Store, ports []swarm.Port
 // taskErr returns the error of a task. If there is none and the task is running, it returns the
 // messages about its published ports. For a replacement that waits, it names the old task.
 func (t takenPorts) taskErr(v store.View, task *cluster.Task) string {
+	if task.CheckFailure != "" {
+		return statustext.FailedCheck + task.CheckFailure
+	}
+
 	task = task.Seen()
 	if reason := awaitedTask(v, task); reason != "" {
 		return reason

@@ -117,7 +117,7 @@ func statusOf(v store.View, s *cluster.Service) *swarm.ServiceStatus {
 			continue
 		case completed:
 			st.CompletedTasks++
-		case t.Status.Outcome() == cluster.StateRunning && t.Desired <= cluster.StateRunning:
+		case t.Status.Outcome() == cluster.StateRunning && t.Desired <= cluster.StateRunning && !t.Unchecked:
 			st.RunningTasks++
 		}
 		if t.Desired == cluster.StateRunning && !completed {

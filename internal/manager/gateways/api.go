@@ -17,6 +17,8 @@ import (
 type API struct {
 	// Tail returns the last lines of a task's log, or "". It may be nil, and is set before the first call.
 	Tail func(ctx context.Context, task string) string
+	// AskNode returns a node's answer to a request. It must be set before a site is checked.
+	AskNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
 	// Dial connects to a task. It may be replaced before the first call.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 

@@ -130,7 +130,7 @@ func routedService(v store.View, s *cluster.Service, routing *route.Service, own
 func backends(v store.View, s *cluster.Service) (all []netip.Addr) {
 	ingress := v.Ingress()
 	for _, t := range v.TasksOf(s.ID) {
-		if ingress != nil && t.Active() && t.Status.Serving && t.AddrIn(ingress.ID).IsValid() && !v.Node(t.NodeID).Down() {
+		if ingress != nil && t.Active() && t.Serves() && t.AddrIn(ingress.ID).IsValid() && !v.Node(t.NodeID).Down() {
 			all = append(all, t.AddrIn(ingress.ID))
 		}
 	}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
-	"github.com/skep-dev/skep/internal/gatewayapi/visit"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
@@ -43,6 +42,36 @@ type siteVisits struct {
 	failures int             // in a row
 	since    time.Time       // of the first of them
 	reason   string          // of the last
+	last     Answer          // of a task with visitors; zero if there is none
+}
+
+// of returns the state of a site, which it adds if there is none. x.mu must be held.
+func (x *visits) of(serviceID string) *siteVisits {
+	if x.byService == nil {
+		x.byService = map[string]*siteVisits{}
+	}
+	if x.byService[serviceID] == nil {
+		x.byService[serviceID] = &siteVisits{visitors: map[string]bool{}}
+	}
+
+	return x.byService[serviceID]
+}
+
+// remember records the answer of a task with visitors.
+func (x *visits) remember(serviceID string, answer Answer) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+
+	x.of(serviceID).last = answer
+}
+
+// lastGrade returns the grade of the last answer of a site at a URL, if there is one.
+func (x *visits) lastGrade(serviceID, location string) (_ Grade, known bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+
+	last := x.of(serviceID).last
+	return last.Grade(), last.URL == location && location != ""
 }
 
 // urlOf returns the URL at which a service is visited. It is "" for one without a fixed host name, and for one that sleeps
@@ -83,16 +112,10 @@ func (x *visits) assign(v store.View, node string, reached []cluster.NodeAddr, n
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.byService == nil {
-		x.byService = map[string]*siteVisits{}
-	}
 	maps.DeleteFunc(x.byService, func(id string, _ *siteVisits) bool { return v.Routes()[id] == nil })
 	var due []string
 	for id := range v.Routes() {
-		if x.byService[id] == nil {
-			x.byService[id] = &siteVisits{visitors: map[string]bool{}}
-		}
-		site, every := x.byService[id], visitEvery
+		site, every := x.of(id), visitEvery
 		if store.Stacks.Get(v, v.Service(id).Spec.Labels[cluster.LabelStack]).Last().Outcome.Pending() || site.failures > 0 {
 			every = frequentVisitEvery
 		}
@@ -132,6 +155,10 @@ func (a *API) recordVisits(v store.View, node string, results []feed.Check, now 
 		if c.Kind != feed.CheckSite || site == nil || !site.visitors[node] || c.Visit.End == feed.VisitUnreachable || c.URL != urlOf(v, v.Service(c.Task)) {
 			continue
 		}
+		if c.Visit.End != feed.VisitRefused {
+			site.last = Answer{c.URL, c.Visit}
+		}
+
 		good := goodVisit(v, c.Task, c.URL)
 		regression := compare(good, c.Visit)
 		if regression == "" {
@@ -188,24 +215,18 @@ func updateGoodVisit(v store.View, c feed.Check) []store.Change {
 	return []store.Change{store.GoodVisits.Update(&next)}
 }
 
-// compare says how a visit is worse than the good one, or returns "". A login, a limit, and a page that says that it has
-// moved to another site or is gone count as intended.
+// compare says how a visit is worse than the good one, or returns "".
 func compare(good *cluster.GoodVisit, got feed.Visit) string {
 	if good == nil {
 		return ""
 	}
+
 	var now string
-	switch intended := []int{http.StatusUnauthorized, http.StatusGone, http.StatusTooManyRequests}; {
-	case got.End == feed.VisitLoop:
-		now = "redirects in a loop"
-	case got.End == feed.VisitUnanswered:
-		now = "gives no answer"
-	case got.End == feed.VisitTruncated:
-		now = "breaks off before its end"
-	case got.End != feed.VisitComplete, slices.Contains(intended, got.Status):
-		return ""
+	switch answer := (Answer{Visit: got}); {
+	case answer.Grade() != Works:
+		now = answer.Symptom()
 	case !isPage(got):
-		now = fmt.Sprint("answers with status ", got.Status)
+		return ""
 	case good.Certified && !got.Certified:
 		now = "has a certificate that has expired or is for another name"
 	case good.Quick && got.Took >= slowVisit:
@@ -213,6 +234,7 @@ func compare(good *cluster.GoodVisit, got feed.Visit) string {
 	default:
 		return ""
 	}
+
 	return good.URL + " has worked before, and now " + now
 }
 
@@ -259,22 +281,4 @@ func (a *API) acceptFailures(ctx context.Context, hosts []string, rights *cluste
 		}
 	}
 	return accepted, err
-}
-
-// Visit requests the page of a service through a gateway, and returns an error if it is worse than it was. The status 404
-// is no error, since the page may have been removed on purpose; see removedOnPurpose.
-func (a *API) Visit(ctx context.Context, serviceID string) error {
-	v := a.calls.Store.View()
-	location, working := urlOf(v, v.Service(serviceID)), slices.Collect(maps.Keys(a.Working(v)))
-	good := goodVisit(v, serviceID, location)
-	if good == nil || len(working) == 0 {
-		return nil
-	}
-	c := visitOf(v, serviceID, location, v.Node(working[rand.N(len(working))]), nil)
-	got := visit.Dialer(a.Dial).Visit(ctx, c.Addr, c.URL)
-	got.Certified = good.Certified // a bad certificate is not the fault of a deploy, so it does not count
-	if reason := compare(good, got); reason != "" && got.Status != http.StatusNotFound {
-		return errors.New(reason)
-	}
-	return nil
 }

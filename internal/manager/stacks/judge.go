@@ -26,7 +26,7 @@ type judge struct {
 	since   time.Time // when this leader first saw it
 	active  time.Time // when the deploy last had a reason to take long; see stalled
 	tracker *readiness.Tracker
-	sites   *siteCheck // nil while a service is not ready
+	sites   map[string]*siteCheck // by service; nil while a service is not ready
 	watch   watch
 }
 

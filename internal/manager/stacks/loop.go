@@ -39,8 +39,7 @@ type Loop struct {
 	Execute     Execute
 	Counts      Counts
 	Problems    func(time.Time, store.View) []skepapi.ProblemStatus
-	Dial        Dialer                                            // reaches the ingress network
-	Visit       func(ctx context.Context, serviceID string) error // see gateways.API.Visit
+	Sites       Sites
 	Health      *health.Board
 	Log         *slog.Logger
 

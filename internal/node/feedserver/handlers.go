@@ -37,6 +37,7 @@ func (h *handlers) mux() http.Handler {
 	for pattern, serve := range map[string]func(http.ResponseWriter, *http.Request) error{
 		"GET " + feed.PathUpdates:    h.updates,
 		"POST " + feed.PathApplied:   h.applied,
+		"POST " + feed.PathChecked:   h.checked,
 		"POST " + feed.PathLoad:      h.load,
 		"POST " + feed.PathDashboard: h.dashboard,
 		"GET " + feed.PathFiles:      h.storage(nodeapi.StorageList),
@@ -57,7 +58,7 @@ func (h *handlers) mux() http.Handler {
 }
 
 func (h *handlers) updates(w http.ResponseWriter, r *http.Request) error {
-	watcher, err := h.routes.watch(r.URL.Query().Get("watcher"))
+	watcher, err := h.routes.watch(r.URL.Query().Get("watcher"), r.URL.Query().Has("checks"))
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,9 @@ type routes struct {
 	certificates map[string]*cluster.Secret
 	storage      uint64 // the gateway's StorageVersion
 	watchers     map[*watcher]struct{}
-	removed      []removal // backends to which a gateway may still send requests, the oldest first
+	removed      []removal                    // backends to which a gateway may still send requests, the oldest first
+	lastCheck    uint64                       // the highest id of a check
+	answers      map[uint64]chan<- feed.Visit // of the checks that have not ended, by id
 }
 
 // watcher is the stream of one gateway. routes.mu guards its fields.
@@ -40,9 +42,20 @@ type watcher struct {
 	applied uint64
 	busy    []string // see feed.Source.Applied
 
+	// checksSites is false for a gateway of 1.3.
+	checksSites bool
 	// The next fields say what the gateway has not been sent yet.
 	complete, certificates bool
 	services               map[string]bool
+	checks                 []feed.SiteCheck
+}
+
+// signal has the stream send an update.
+func (w *watcher) signal() {
+	select {
+	case w.wake <- struct{}{}:
+	default:
+	}
 }
 
 type removal struct {
@@ -54,6 +67,7 @@ type removal struct {
 func newRoutes(t *traffic.Node) *routes {
 	return &routes{
 		traffic: t, services: map[string]*nodeapi.Route{}, certificates: map[string]*cluster.Secret{}, watchers: map[*watcher]struct{}{},
+		answers: map[uint64]chan<- feed.Visit{},
 		version: uint64(time.Now().UnixNano()), // higher than the versions that a gateway has from an earlier daemon
 	}
 }
@@ -95,12 +109,8 @@ func (r *routes) apply(complete bool, items []nodeapi.Item) {
 		for id := range changes {
 			w.services[id] = true
 		}
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
+		w.signal()
 	}
-
 	r.reportDraining()
 	if len(r.removed) > 0 {
 		time.AfterFunc(applyTime, r.expireRemovals)
@@ -159,13 +169,13 @@ func (r *routes) reportDraining() {
 }
 
 // watch adds a watcher, whose first update is complete.
-func (r *routes) watch(id string) (*watcher, error) {
+func (r *routes) watch(id string, checksSites bool) (*watcher, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.watchers) == maxWatchers {
 		return nil, errs.Unavailablef("%d gateways are connected already", maxWatchers)
 	}
-	w := &watcher{id: id, wake: make(chan struct{}, 1), complete: true, certificates: true, services: map[string]bool{}}
+	w := &watcher{id: id, checksSites: checksSites, wake: make(chan struct{}, 1), complete: true, certificates: true, services: map[string]bool{}}
 	for id := range r.services {
 		w.services[id] = true
 	}
@@ -206,7 +216,8 @@ func (r *routes) applied(id string, version uint64, busy []string) {
 func (r *routes) next(w *watcher) feed.Update {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	u := feed.Update{Version: r.version, Complete: w.complete, StorageVersion: r.storage}
+	u := feed.Update{Version: r.version, Complete: w.complete, StorageVersion: r.storage, Checks: w.checks}
+	w.checks = nil
 	for _, id := range slices.Sorted(maps.Keys(w.services)) {
 		s := r.services[id]
 		if s == nil {

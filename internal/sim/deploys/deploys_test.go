@@ -19,15 +19,15 @@ import (
 const watched = labels.UpdateWatch + "=5m"
 
 func TestASiteThatStaysDeadFailsItsDeploy(t *testing.T) {
-	for reason, status := range map[string]uint64{"refuse connections": refuses, "do not answer": hangs, "status 500": 500} {
+	for reason, status := range map[string]uint64{"refuses connections": refuses, "gives no answer": hangs, "status 500": 500} {
 		simulate(t, reason, func(w *world) {
 			w.deploy(web("web:1"))
 			w.status.Store(status)
 			w.deploy(web("web:2"))
 			w.elect()
 			time.Sleep(55 * time.Second)
-			w.expect(2, cluster.OutcomeDeploying, reason)
-			time.Sleep(10 * time.Second)
+			w.expect(2, cluster.OutcomeDeploying, "")
+			time.Sleep(15 * time.Second)
 			if s := w.expect(2, cluster.OutcomeFailed, reason); s.LastGood != 1 {
 				w.t.Errorf("the last good revision is %d", s.LastGood)
 			}
@@ -50,18 +50,6 @@ func TestUnusualSitesDoNotFailTheirDeploy(t *testing.T) {
 		time.Sleep(50 * time.Second)
 		w.status.Store(404)
 		time.Sleep(5 * time.Second)
-		w.expect(1, cluster.OutcomeServed, "")
-	})
-	simulate(t, "gRPC", func(w *world) {
-		w.status.Store(hangs)
-		w.deploy(web("web:1", labels.HTTPScheme+"=h2c"))
-		w.expect(1, cluster.OutcomeServed, "")
-	})
-	simulate(t, "only the root fails", func(w *world) {
-		w.status.Store(500)
-		w.perMinute.Store(60)
-		w.deploy(web("web:1"))
-		time.Sleep(time.Minute)
 		w.expect(1, cluster.OutcomeServed, "")
 	})
 }
@@ -223,18 +211,5 @@ func TestAWatchOutlastsAnOldOrShortProblem(t *testing.T) {
 		w.expect(2, cluster.OutcomeWatching, "")
 		time.Sleep(5 * time.Minute)
 		w.expect(2, cluster.OutcomeServed, "had no problem")
-	})
-}
-
-func TestAWorsePageFailsOnlyADeployThatIsUndone(t *testing.T) {
-	simulate(t, "403", func(w *world) {
-		w.forbidden.Store(true)
-		w.deploy(web("web:1"))
-		w.expect(1, cluster.OutcomeServed, "")
-		w.perMinute.Store(60)
-		w.lost.Store(true)
-		w.deploy(web("web:2", watched))
-		time.Sleep(65 * time.Second)
-		w.expect(2, cluster.OutcomeFailed, "status 403\nthe stack was rolled back")
 	})
 }

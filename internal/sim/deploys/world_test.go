@@ -2,15 +2,11 @@
 package deploys
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/netip"
 	"reflect"
@@ -19,7 +15,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,8 +24,10 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -54,7 +51,7 @@ type world struct {
 	depose  func()
 
 	status, perMinute, failingPercent atomic.Uint64
-	slow, lost, forbidden             atomic.Bool // all answers, and the visit
+	slow, lost                        atomic.Bool // all answers
 }
 
 func (*world) IsLeader() bool                            { return true }
@@ -91,7 +88,7 @@ func (w *world) elect() {
 	running.Go(func() {
 		_ = (&stacks.Loop{
 			Store: w.Store, Propose: w.Propose, NewID: w.NewID, ShowService: control.ShowService, ShowTasks: control.ShowTasks,
-			Execute: w.execute, Counts: w.counts, Problems: w.source.List, Dial: w.dial, Visit: w.visit,
+			Execute: w.execute, Counts: w.counts, Problems: w.source.List, Sites: w,
 			Health: w.source.Health, Log: quiet,
 		}).Run(ctx)
 	})
@@ -130,27 +127,21 @@ func (w *world) counts(_ string, from, to time.Time) cluster.RequestCounts {
 	return c
 }
 
-func (w *world) visit(context.Context, string) error {
-	if w.forbidden.Load() {
-		return errors.New("status 403")
+// CheckSite implements stacks.Sites.
+func (w *world) CheckSite(context.Context, string) (gateways.Answer, error) {
+	answer := gateways.Answer{URL: "https://shop.test/", Visit: feed.Visit{End: feed.VisitComplete, Status: int(w.status.Load())}}
+	switch answer.Status {
+	case refuses:
+		answer.End = feed.VisitClosed
+	case hangs:
+		answer.End = feed.VisitUnanswered
 	}
-	return nil
+
+	return answer, nil
 }
 
-func (w *world) dial(context.Context, string, string) (net.Conn, error) {
-	status := w.status.Load()
-	if status == refuses {
-		return nil, syscall.ECONNREFUSED
-	}
-	client, task := net.Pipe()
-	go func() {
-		if _, err := http.ReadRequest(bufio.NewReader(task)); err == nil && status != hangs {
-			fmt.Fprintf(task, "HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n", status)
-		}
-		_, _ = io.Copy(io.Discard, task)
-	}()
-	return client, nil
-}
+// LastGrade implements stacks.Sites.
+func (*world) LastGrade(store.View, string) gateways.Grade { return gateways.Works }
 
 // service returns the spec of a service of the stack. Its labels are KEY=VALUE.
 func service(name, image string, more ...string) swarm.ServiceSpec {

@@ -103,7 +103,8 @@ func (d *daemon) startNode(ctx context.Context) {
 		Accept: map[string]func(net.Conn){swarmapi.Kind: d.managers.Add, datacall.Kind: target.accept(ctx, d.engine.Volumes, data.Accept)},
 		Restic: target.runner(), Rebooter: noRebooter(boot.Start()), AcceptPeer: peers.Accept, Traffic: load,
 		Streams: map[string]dispatch.StreamHandler{
-			nodeapi.KindFigures: swarmapi.ServeFigures(d.usage.Week),
+			nodeapi.KindSiteCheck: d.gateway.ServeSiteCheck,
+			nodeapi.KindFigures:   swarmapi.ServeFigures(d.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(func(context.Context, nodeapi.ConnectionQuery) (nodeapi.Connections, error) {
 				return nil, nil // its containers do not connect to each other
 			}),

@@ -225,6 +225,7 @@ func (m *member) newManager() (*manager, error) {
 	mgr.control.Services.Registry = m.cfg.SealedRegistry
 	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
 	mgr.gateways.Tail, mgr.gateways.Dial = m.cfg.Tail, m.cfg.DialOther
+	mgr.gateways.AskNode = mgr.askNode
 	mgr.moves = &moves.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
 	mgr.data = volumes.New(mgr.control.Calls, volumes.Config{Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.moves.Progress})
 	mgr.sender = &notify.Sender{Manager: m.cfg.Describe().Hostname, Send: mgr.deliver, Tail: m.cfg.Tail, Lines: m.cfg.Lines}
@@ -433,6 +434,7 @@ func (mgr *manager) loops() []leader.Loop {
 		(&lease.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Plugins, Log: log}).Run,
 		(&replicas.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&rollout.Loop{Store: st, Propose: propose, NewID: ident.New, CheckRollback: mgr.control.Services.Rules.CheckRollback, Log: log}).Run,
+		(&gateways.Admission{Gateways: mgr.gateways, Store: st, Propose: propose, Log: log}).Run,
 		(&schedule.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&autoscale.Loop{Store: st, Propose: propose, Load: mgr.load, Log: log}).Run,
 		(&cron.Loop{Store: st, Propose: propose, Log: log}).Run,

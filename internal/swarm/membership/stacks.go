@@ -27,15 +27,19 @@ func (mgr *manager) newStackParts() stackParts {
 		loop.List = mgr.m.cfg.ListBranches
 	}
 	api := stacks.New(mgr.control.Calls, mgr.gateways.Counts)
-	api.AskNode = func(ctx context.Context, nodeID, kind string, req any) ([]byte, error) {
-		frames, err := mgr.server.Open(ctx, nodeID, kind, req)
-		if err != nil {
-			return nil, err
-		}
-		defer frames.Close()
-		return frames.Next()
-	}
+	api.AskNode = mgr.askNode
 	return stackParts{api, gitdeploy.New(mgr.control.Calls, loop), loop}
+}
+
+// askNode returns the one answer of a node to a request.
+func (mgr *manager) askNode(ctx context.Context, nodeID, kind string, req any) ([]byte, error) {
+	frames, err := mgr.server.Open(ctx, nodeID, kind, req)
+	if err != nil {
+		return nil, err
+	}
+	defer frames.Close()
+
+	return frames.Next()
 }
 
 // GitDeploys returns the calls of a node about stacks that follow git. Its errors are those of Node.Control.
@@ -60,7 +64,7 @@ func (mgr *manager) stackLoop() *stacks.Loop {
 	return &stacks.Loop{
 		Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New,
 		ShowService: control.ShowService, ShowTasks: control.ShowTasks, Execute: mgr.m.cfg.Execute,
-		Counts: mgr.gateways.Counts, Problems: mgr.problems().List, Dial: mgr.m.cfg.DialOther, Visit: mgr.gateways.Visit,
+		Counts: mgr.gateways.Counts, Problems: mgr.problems().List, Sites: mgr.gateways,
 		Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
 	}
 }

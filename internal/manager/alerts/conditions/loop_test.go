@@ -57,7 +57,7 @@ func (m *manager) change(edit func(*cluster.Service)) {
 func (m *manager) run(state cluster.State, err string) string {
 	m.t.Helper()
 	m.change(func(s *cluster.Service) { s.Run(time.Now()) })
-	task := slot.NewTask(m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	task := slot.NewTask(store.View{}, m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
 	task.ID = fmt.Sprint("t", task.Iteration)
 	m.write(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: state, Err: err, At: time.Now()}))
 	return task.ID

@@ -16,7 +16,7 @@ import (
 // start creates the next task of the first replica, in one entry with other changes, and returns its id.
 func (m *manager) start(state cluster.State, err string, with ...store.Change) string {
 	m.t.Helper()
-	task := slot.NewTask(m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	task := slot.NewTask(store.View{}, m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
 	task.ID = fmt.Sprintf("t%03d", m.st.View().Index())
 	m.write(append(with, store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: state, Err: err, At: time.Now()}))...)
 	return task.ID
@@ -101,7 +101,7 @@ func TestAProgramThatExitsAtOnceKeepsFailing(t *testing.T) {
 func TestALongRestartDelayIsShown(t *testing.T) {
 	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
 		m.write(m.ending(m.start(cluster.StateRunning, ""), cluster.StateFailed)...)
-		next := slot.NewTask(m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateReady, time.Now().Add(time.Hour))
+		next := slot.NewTask(store.View{}, m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateReady, time.Now().Add(time.Hour))
 		next.ID = "z"
 		m.write(store.CreateTask(next))
 		m.shows("a replica has failed and waits for its restart delay: exit t")

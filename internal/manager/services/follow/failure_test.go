@@ -41,7 +41,7 @@ func TestAFailedImageIsRecordedUntilTheNextOne(t *testing.T) {
 		w.digest = second
 		w.run(2 * time.Hour)
 		s := *w.st.View().Service("web")
-		task := slot.NewTask(&s, cluster.SlotKey{Slot: 1}, cluster.StateShutdown, time.Time{})
+		task := slot.NewTask(store.View{}, &s, cluster.SlotKey{Slot: 1}, cluster.StateShutdown, time.Time{})
 		task.ID = "t"
 		w.write(store.CreateTask(task), store.SetStatus("t", cluster.Status{State: state, Err: "exit 3"}))
 		s.Spec, s.Previous, s.Update = s.Previous, s.Spec, &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted}

@@ -38,7 +38,7 @@ func TestACommandIsRepeatedAfterAPowerCut(t *testing.T) {
 	write(store.Services.Create(&cluster.Service{ID: "s", Spec: spec, Hook: &cluster.Hook{Next: spec}}))
 	pass("first")
 	cut := func(job, next string) *cluster.Hook {
-		task := slot.NewTask(st.View().Service(job), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+		task := slot.NewTask(store.View{}, st.View().Service(job), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
 		task.ID = "task-" + job
 		write(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: cluster.StateFailed, Err: statustext.HostWentDown}))
 		pass("")

@@ -190,7 +190,7 @@ func (s *servicePlan) successor(pl slot.Place, deadTasks []*cluster.Task, delay 
 	if len(pl.Wanted()) > len(deadTasks) && slices.ContainsFunc(deadTasks, func(t *cluster.Task) bool { return t.Desired == slot.Standby }) {
 		desired = slot.Standby
 	}
-	return slot.NewTask(s.svc, pl.Key, desired, notBefore)
+	return slot.NewTask(s.v, s.svc, pl.Key, desired, notBefore)
 }
 
 // alive reports whether a task is active on a node that exists and is not down.
@@ -209,7 +209,7 @@ func (s *servicePlan) replaceDrained(pl slot.Place, good, deadTasks, leavingTask
 	if len(leavingTasks) == 0 {
 		return
 	}
-	if slices.ContainsFunc(good, func(t *cluster.Task) bool { return t.Status.Serving || s.hasNoNode(t) }) {
+	if slices.ContainsFunc(good, func(t *cluster.Task) bool { return t.Serves() || s.hasNoNode(t) }) {
 		for _, t := range leavingTasks {
 			s.want(t, cluster.StateShutdown)
 		}
@@ -221,7 +221,7 @@ func (s *servicePlan) replaceDrained(pl slot.Place, good, deadTasks, leavingTask
 	// The old task is written even if nothing changes in it. If package rollout replaces it at the
 	// same time, one of the two writes fails.
 	s.todo.Add(s.desire(leavingTasks[0], leavingTasks[0].Desired),
-		store.CreateTask(slot.NewTask(s.svc, pl.Key, cluster.StateRunning, time.Time{})))
+		store.CreateTask(slot.NewTask(s.v, s.svc, pl.Key, cluster.StateRunning, time.Time{})))
 }
 
 // hasNoNode reports whether a task is pending with an error and older than slot.RoomTimeout, and schedules a check if it
@@ -253,7 +253,7 @@ func (s *servicePlan) stopDuplicates(good []*cluster.Task) {
 	}
 	best := slices.MinFunc(upToDate, func(a, b *cluster.Task) int { return int(b.Status.State) - int(a.Status.State) })
 	if newest := upToDate[len(upToDate)-1]; s.startFirst(best) && newest != best {
-		if newest.Status.Serving {
+		if newest.Serves() {
 			best = newest
 		} else if !s.hasNoNode(newest) {
 			upToDate = upToDate[:len(upToDate)-1]

@@ -212,7 +212,7 @@ func (s *servicePlan) fill(key cluster.SlotKey) {
 	if found && slices.ContainsFunc(s.places[i].Tasks, blocks) {
 		desired = cluster.StateReady
 	}
-	s.todo.Add(store.CreateTask(slot.NewTask(s.svc, key, desired, time.Time{})))
+	s.todo.Add(store.CreateTask(slot.NewTask(s.v, s.svc, key, desired, time.Time{})))
 }
 
 func (s *servicePlan) global() {

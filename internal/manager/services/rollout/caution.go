@@ -16,6 +16,10 @@ const trial = 2 * time.Second
 
 // onTrial reports whether new tasks without a health check run, but none has done so for long enough.
 func (r *rollout) onTrial() bool {
+	if slot.Checked(r.v, r.svc) { // the site check has shown that it starts
+		return false
+	}
+
 	if c := r.svc.Spec.TaskTemplate.ContainerSpec; c == nil || r.svc.Scheduled != nil || cluster.IsGateway(r.svc.Spec) ||
 		c.Healthcheck != nil && len(c.Healthcheck.Test) > 1 {
 		return false
@@ -56,7 +60,7 @@ func (r *rollout) spare(dirty []outdatedPlace) (n int) {
 // awaitsImages reports whether an old task serves until its successor has its images; see slot.Standby.
 func (r *rollout) awaitsImages(t *cluster.Task) bool {
 	old := r.v.SpecOf(t.ServiceID, t.SpecVersion)
-	return t.Status.Serving && old != nil && !slices.Equal(images(old.Spec), images(r.svc.Spec))
+	return t.Serves() && old != nil && !slices.Equal(images(old.Spec), images(r.svc.Spec))
 }
 
 func images(spec *swarm.ServiceSpec) []string {

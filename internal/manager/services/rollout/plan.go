@@ -114,6 +114,10 @@ func (p *planner) service(s *cluster.Service, tasks []*cluster.Task) time.Time {
 	default:
 		if slices.ContainsFunc(dirty, func(d outdatedPlace) bool { return !d.frozen }) || r.begunByRestart() {
 			r.status(swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &p.now, Message: updating})
+		} else if s.LiveVersion != "" && len(dirty) == 0 { // no task had to be replaced
+			c := *s
+			c.LiveVersion = ""
+			r.todo.Add(store.Services.Update(&c))
 		}
 	}
 	return p.wakeAt
@@ -169,7 +173,7 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 		for _, t := range pl.Wanted() {
 			if r.outdated.Has(t) {
 				d.wantedTasks = append(d.wantedTasks, t)
-				d.serves = d.serves || t.Status.Serving
+				d.serves = d.serves || t.Serves()
 				d.frozen = d.frozen || r.frozen(t)
 			} else {
 				newTasks = append(newTasks, t)
@@ -197,14 +201,14 @@ func (r *rollout) handOver(oldTasks, newTasks []*cluster.Task) {
 	if len(oldTasks) == 0 {
 		return
 	}
-	serves := slices.ContainsFunc(oldTasks, func(t *cluster.Task) bool { return t.Status.Serving })
+	serves := slices.ContainsFunc(oldTasks, func(t *cluster.Task) bool { return t.Serves() })
 	stop := false
 	for _, t := range newTasks {
 		switch {
 		case t.Desired == slot.Standby:
 			stop = stop || !serves || r.takesOver(t)
 		case !r.stuck(t):
-			stop = stop || slices.ContainsFunc(oldTasks, r.stopsFirst) || t.Status.Serving && (!serves || !r.unproven())
+			stop = stop || slices.ContainsFunc(oldTasks, r.stopsFirst) || t.Serves() && (!serves || !r.unproven())
 		case slices.ContainsFunc(oldTasks, r.awaitsImages):
 			c := *t
 			c.Desired, r.noRoom = slot.Standby, true
@@ -273,6 +277,9 @@ func (r *rollout) stop(tasks []*cluster.Task) {
 func (r *rollout) status(st swarm.UpdateStatus) {
 	c := *r.svc
 	c.Update = &st
+	if st.CompletedAt != nil {
+		c.LiveVersion = ""
+	}
 	r.todo.Add(store.Services.Update(&c))
 }
 
@@ -358,7 +365,7 @@ func (r *rollout) replace(d outdatedPlace) {
 		c := *t
 		if r.stopsFirst(t) && r.awaitsImages(t) {
 			standby = true
-		} else if r.stopsFirst(t) || t.Status.State != cluster.StateRunning {
+		} else if r.stopsFirst(t) || t.Status.State != cluster.StateRunning || t.Unchecked {
 			c.Desired = cluster.StateShutdown
 		}
 		// The old task is written even if nothing changes in it. If package replicas replaces it
@@ -380,7 +387,7 @@ func (r *rollout) replace(d outdatedPlace) {
 	if len(d.wantedTasks) == 0 {
 		group = append(group, store.UpdateTask(d.Tasks[len(d.Tasks)-1])) // fails if the last task is replaced at the same time
 	}
-	group = append(group, store.CreateTask(slot.NewTask(r.svc, d.Key, desired, time.Time{})))
+	group = append(group, store.CreateTask(slot.NewTask(r.v, r.svc, d.Key, desired, time.Time{})))
 	r.todo.Add(group...)
 }
 
@@ -397,12 +404,12 @@ func (r *rollout) handleFailure(failedTask *cluster.Task) bool {
 			r.rollBack(failedTask)
 			return true
 		}
-		st.State, st.Message = swarm.UpdateStatePaused, fmt.Sprintf(pausedFor, failedTask.ID)
+		st.State, st.Message = swarm.UpdateStatePaused, blame(pausedFor, failedTask)
 		if inRollback { // a rollback is never rolled back
-			st.State, st.Message = swarm.UpdateStateRollbackPaused, fmt.Sprintf(backPausedFor, failedTask.ID)
+			st.State, st.Message = swarm.UpdateStateRollbackPaused, blame(backPausedFor, failedTask)
 		}
 	default:
-		st.State, st.Message = swarm.UpdateStatePaused, fmt.Sprintf(pausedFor, failedTask.ID)
+		st.State, st.Message = swarm.UpdateStatePaused, blame(pausedFor, failedTask)
 		if inRollback {
 			st.State = swarm.UpdateStateRollbackPaused
 		}
@@ -411,19 +418,29 @@ func (r *rollout) handleFailure(failedTask *cluster.Task) bool {
 	return true
 }
 
+// blame returns a message about a failed task. It adds the failure of the site check, for which no task has ended.
+func blame(format string, t *cluster.Task) string {
+	message := fmt.Sprintf(format, t.ID)
+	if t.CheckFailure != "" {
+		message += ": " + statustext.FailedCheck + t.CheckFailure
+	}
+
+	return message
+}
+
 // rollBack makes the previous spec the current one. If its tasks could not start, it pauses the update instead, so that
 // the remaining ones go on running.
 func (r *rollout) rollBack(failedTask *cluster.Task) {
 	if r.check != nil {
 		if err := r.check(r.v, r.svc); err != nil {
 			st := *r.svc.Update
-			st.State, st.Message = swarm.UpdateStatePaused, statustext.NotRolledBack(fmt.Sprintf(pausedFor, failedTask.ID), err)
+			st.State, st.Message = swarm.UpdateStatePaused, statustext.NotRolledBack(blame(pausedFor, failedTask), err)
 			r.status(st)
 			return
 		}
 	}
 	c := *r.svc
-	slot.RollBack(&c, fmt.Sprintf(rollingBack, failedTask.ID), r.now)
+	slot.RollBack(&c, blame(rollingBack, failedTask), r.now)
 	r.todo.Add(store.Services.Update(&c))
 }
 
@@ -434,7 +451,7 @@ func (r *rollout) complete() {
 	st.State, st.Message = swarm.UpdateStateCompleted, updated
 	if state(r.svc) == swarm.UpdateStateRollbackStarted {
 		st.State, st.Message = swarm.UpdateStateRollbackCompleted, rolledBack
-		if statustext.ReasonOfUpdate(r.svc.Update) == statustext.HookFailed { // keep the reason, since no task of the service shows it
+		if reason := statustext.ReasonOfUpdate(r.svc.Update); reason == statustext.HookFailed || reason == statustext.CheckFailed { // keep the reason, since no task of the service shows it
 			st.Message += ": " + strings.TrimSuffix(r.svc.Update.Message, stopsFirst)
 		}
 	}

@@ -39,7 +39,7 @@ func newStage(t testing.TB, n int, cfg *swarm.UpdateConfig) *stage {
 	}}))
 	g.service(func(s *cluster.Service) { s.Allocated = s.SpecVersion })
 	for i := 1; i <= n; i++ {
-		task := slot.NewTask(g.svc(), cluster.SlotKey{Slot: i}, cluster.StateRunning, time.Time{})
+		task := slot.NewTask(store.View{}, g.svc(), cluster.SlotKey{Slot: i}, cluster.StateRunning, time.Time{})
 		task.ID = fmt.Sprintf("old%d", i)
 		g.apply(store.CreateTask(task))
 		g.run(task.ID)

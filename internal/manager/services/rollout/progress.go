@@ -57,7 +57,7 @@ func (r *rollout) underway(pl slot.Place) bool {
 		}
 	}
 	for _, t := range pl.Wanted() {
-		if t.Status.Serving || t.Status.State.Terminal() {
+		if t.Serves() || t.Status.State.Terminal() {
 			return false
 		}
 		if deadline := r.deadlineOf(t); !r.outdated.Has(t) && deadline.After(r.now) {
@@ -71,10 +71,11 @@ func (r *rollout) underway(pl slot.Place) bool {
 // evaluatePlace adds a place to the progress. Its new tasks are sorted, the oldest first.
 func (r *rollout) evaluatePlace(f *progress, newTasks []*cluster.Task) {
 	for _, t := range newTasks {
-		if t.Status.Serving && t.Status.State == cluster.StateRunning {
+		if t.Serves() && t.Status.State == cluster.StateRunning {
 			if _, known := r.began[t.ID]; !known {
 				r.began[t.ID] = t.Status.At
-				if t.Status.At.After(r.now) { // the clock of its node is ahead
+				// The clock of its node may be ahead, and a task that was checked has served only since then.
+				if t.Status.At.After(r.now) || slot.Checked(r.v, r.svc) {
 					r.began[t.ID] = r.now
 				}
 			}
@@ -113,7 +114,7 @@ func (r *rollout) settled(newTasks []*cluster.Task) (time.Time, bool) {
 		}
 	}
 	first := newTasks[0]
-	if first.Status.State.Terminal() {
+	if first.Status.State.Terminal() || first.CheckFailure != "" {
 		return first.Status.At, true
 	}
 	deadline := r.deadlineOf(first)
@@ -124,9 +125,12 @@ func (r *rollout) settled(newTasks []*cluster.Task) (time.Time, bool) {
 	return deadline, true
 }
 
-// failed reports whether a new task ended before it served or within the monitoring period, or did
-// not serve in time.
+// failed reports whether a new task ended before it served or within the monitoring period, failed the site
+// check, or did not serve in time.
 func (r *rollout) failed(t *cluster.Task) bool {
+	if t.CheckFailure != "" && t.Desired <= cluster.StateRunning {
+		return true
+	}
 	if !t.Status.State.Terminal() {
 		_, served := r.began[t.ID]
 		// The deadline does not apply to a task with a restart delay (NotBefore), or to one that is no longer wanted.

@@ -52,7 +52,7 @@ func TestAnUpdateThatARestartBeginsIsRolledBack(t *testing.T) {
 	g := rollingBackStage(t, 1)
 	g.end("old1", cluster.StateFailed)
 	g.update()
-	old, next := *g.s.View().Task("old1"), slot.NewTask(g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	old, next := *g.s.View().Task("old1"), slot.NewTask(store.View{}, g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
 	old.Desired, next.ID, g.now = cluster.StateShutdown, "restarted", g.now.Add(time.Second)
 	g.apply(store.UpdateTask(&old), store.CreateTask(next))
 	g.pass()
@@ -67,7 +67,7 @@ func TestAPowerCutDoesNotFailAnUpdate(t *testing.T) {
 	g.update()
 	g.pass()
 	g.run("new1")
-	lost, next := *g.s.View().Task("new1"), slot.NewTask(g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	lost, next := *g.s.View().Task("new1"), slot.NewTask(store.View{}, g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
 	lost.Desired, next.ID, g.now = cluster.StateShutdown, "restarted", g.now.Add(time.Second)
 	g.apply(store.UpdateTask(&lost), store.CreateTask(next),
 		store.SetStatus("new1", cluster.Status{State: cluster.StateFailed, At: g.now, Err: statustext.HostWentDown + " (exit code 137)"}))

@@ -143,7 +143,7 @@ func (b *balancer) standing(svc *cluster.Service, budget int) *balance {
 // steady reports whether the only active task in a place is running and serving.
 func (b *balancer) steady(pl slot.Place, wanted []*cluster.Task) bool {
 	t := wanted[0]
-	return len(wanted) == 1 && t.Desired == cluster.StateRunning && t.Status.State == cluster.StateRunning && t.Status.Serving &&
+	return len(wanted) == 1 && t.Desired == cluster.StateRunning && t.Status.State == cluster.StateRunning && t.Serves() &&
 		b.v.Node(t.NodeID).Ready() && !b.v.Node(t.NodeID).TooOld() &&
 		!slices.ContainsFunc(pl.Tasks, func(o *cluster.Task) bool { return o != t && o.MayBeAlive() && !b.v.Node(o.NodeID).Down() })
 }
@@ -198,16 +198,16 @@ func (b *balancer) move(s *balance) []store.Change {
 	}
 	b.load[from]--
 	b.assume(to, version{s.svc.ID, s.svc.SpecVersion}, s.need)
-	return relocate(s.svc, movers[from], to.node.ID, startFirst)
+	return relocate(b.v, s.svc, movers[from], to.node.ID, startFirst)
 }
 
 // relocate replaces a task as a rolling update does. If node is empty, the next pass places the new task.
-func relocate(svc *cluster.Service, t *cluster.Task, node string, startFirst bool) []store.Change {
+func relocate(v store.View, svc *cluster.Service, t *cluster.Task, node string, startFirst bool) []store.Change {
 	old, desired := *t, cluster.StateRunning
 	if !startFirst {
 		old.Desired, desired = cluster.StateShutdown, cluster.StateReady // package replicas starts it when the old task has ended
 	}
-	replacement := slot.NewTask(svc, t.Key(), desired, time.Time{})
+	replacement := slot.NewTask(v, svc, t.Key(), desired, time.Time{})
 	replacement.NodeID = node
 	// The old task is written even if nothing changes in it. If another loop replaces it at the
 	// same time, one of the two writes fails.

@@ -74,7 +74,7 @@ func (b *balancer) joinCopy(svc *cluster.Service) []store.Change {
 			switch s := b.standing(svc, 1 /* budget */); {
 			case s.free <= 0 || !slices.Contains(s.steady, t): // the task must not move now
 			case home.node.Draining(), s.need.obstacleOn(home, b.running(svc.ID, home)) == none:
-				return relocate(svc, t, "" /* the next pass chooses the node */, cluster.StartsFirst(svc.Spec) && !u.Own)
+				return relocate(b.v, svc, t, "" /* the next pass chooses the node */, cluster.StartsFirst(svc.Spec) && !u.Own)
 			}
 		}
 	}

@@ -162,7 +162,7 @@ func (b *balancer) gather(g slot.Group) (writes [][]store.Change) {
 		if t != nil && movable(s) && n.obstacleOn(h, b.running(s.ID, h)) == none &&
 			b.settled(s.UpdatedAt, reportTime) && b.settled(t.Status.At, reportTime) {
 			b.assume(h, of, n)
-			writes = append(writes, relocate(s, t, "", cluster.StartsFirst(s.Spec) && slot.MayOverlap(b.v, t)))
+			writes = append(writes, relocate(b.v, s, t, "", cluster.StartsFirst(s.Spec) && slot.MayOverlap(b.v, t)))
 		}
 	}
 	return writes

@@ -28,7 +28,7 @@ func (b *balancer) evacuate(h *host) (todo reconcile.Todo) {
 		if !t.Active() || !b.atRest(s) || !b.settled(t.Status.At, reportTime) {
 			busy = true
 		} else if b.refuge(t) != nil {
-			todo.Add(relocate(s, t, "", slot.MovesStartFirst(s))...)
+			todo.Add(relocate(b.v, s, t, "", slot.MovesStartFirst(s))...)
 		}
 	}
 	if !busy && len(todo) == 0 {

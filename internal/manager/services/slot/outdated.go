@@ -106,7 +106,7 @@ func (o Outdated) failedBeforeResume(t *cluster.Task) bool {
 	s := o.svc
 	resumed := s.Updating() && s.Update.StartedAt != nil && s.Update.StartedAt.Equal(s.ResumedAt)
 
-	return resumed && t.CreatedAt.Before(s.ResumedAt) && !t.Status.Serving
+	return resumed && t.CreatedAt.Before(s.ResumedAt) && !t.Serves()
 }
 
 // same compares templates in their stored form, in which empty and missing lists are equal.

@@ -29,7 +29,7 @@ func RunsToEnd(s *cluster.Service) bool { return cluster.Job(s.Spec) || RunsByFo
 
 // Serves reports whether a task is healthy and should stay, on a node that is not down.
 func Serves(v DataView, t *cluster.Task) bool {
-	return t.Active() && t.Status.Serving && !v.Node(t.NodeID).Down()
+	return t.Active() && t.Serves() && !v.Node(t.NodeID).Down()
 }
 
 // Healthy reports whether each replica of a service that should run has a task that serves.

@@ -66,6 +66,7 @@ func Release(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.
 	case h.Before():
 		s.Hook = h.Cancel()
 	}
+	noteLiveVersion(s, spec)
 	if joinsUpdate(s, spec) {
 		s.Spec, s.RegistryAuth = spec, auth
 		return
@@ -206,7 +207,7 @@ func KeepRollbackTarget(s, old *cluster.Service, v tasksView, now time.Time) {
 	current := slices.DeleteFunc(slices.Clone(tasks), NewOutdated(old, v).Has)
 	failed := slices.ContainsFunc(current, (*cluster.Task).EndedByItself)
 	// After a failure, a task that serves may only be between two crashes.
-	works := func(t *cluster.Task) bool { return t.Status.Serving && (!failed || now.Sub(t.Status.At) > time.Minute) }
+	works := func(t *cluster.Task) bool { return t.Serves() && (!failed || now.Sub(t.Status.At) > time.Minute) }
 	if !slices.ContainsFunc(current, works) {
 		s.Previous, s.PreviousAuth = old.Previous, old.PreviousAuth
 	}

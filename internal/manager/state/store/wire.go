@@ -36,6 +36,8 @@ type wireTask struct {
 	Updated        int64         `cbor:"15,keyasint,omitempty"`
 	Generic        []wireGeneric `cbor:"16,keyasint,omitempty"`
 	Volumes        []packedID    `cbor:"17,keyasint,omitempty"`
+	Unchecked      bool          `cbor:"18,keyasint,omitempty"`
+	CheckFailure   string        `cbor:"19,keyasint,omitempty"`
 }
 
 // wireGeneric is a generic resource: named, or discrete with a count.
@@ -87,6 +89,7 @@ func wireTaskOf(t *cluster.Task) *wireTask {
 	w := &wireTask{
 		Service: packedID(t.ServiceID), Spec: t.SpecVersion, Slot: t.Slot, Desired: uint16(t.Desired),
 		NotBefore: nanos(t.NotBefore), Iteration: t.Iteration, Rejected: t.Rejected, Status: wireStatusOf(&t.Status),
+		Unchecked: t.Unchecked, CheckFailure: t.CheckFailure,
 	}
 	if t.NodeID != "" {
 		id := packedID(t.NodeID)
@@ -115,6 +118,7 @@ func (w *wireTask) task(id string) (*cluster.Task, error) {
 	t := &cluster.Task{
 		ID: id, ServiceID: string(w.Service), SpecVersion: w.Spec, Slot: w.Slot, Desired: cluster.State(w.Desired),
 		NotBefore: instant(w.NotBefore), Iteration: w.Iteration, Rejected: w.Rejected,
+		Unchecked: w.Unchecked, CheckFailure: w.CheckFailure,
 		Version: w.Version, DesiredVersion: w.DesiredVersion, CreatedAt: instant(w.Created), UpdatedAt: instant(w.Updated),
 	}
 	if w.Slot < 0 {

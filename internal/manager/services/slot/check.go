@@ -1,0 +1,40 @@
+package slot
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// Checked reports whether the new tasks of a service must pass the site check before they get connections. Those of the
+// version that had visitors before the update need not, so that neither a restart nor a rollback keeps it out.
+func Checked(v store.View, s *cluster.Service) bool {
+	if s.LiveVersion == "" || v.Gateway() == nil || v.Routes()[s.ID] == nil {
+		return false
+	}
+
+	// A manager of the previous release would drop the mark of a task.
+	return v.Format() >= cluster.CurrentFormat && s.LiveVersion != versionOf(s.Spec)
+}
+
+// noteLiveVersion sets LiveVersion before a site gets a new spec, unless an earlier update has not ended.
+func noteLiveVersion(s *cluster.Service, next *swarm.ServiceSpec) {
+	switch {
+	case !route.Meant(s.Spec.Labels) || cluster.Job(next) || ScheduleIn(next) != nil:
+		s.LiveVersion = ""
+	case s.LiveVersion == "" && versionOf(s.Spec) != versionOf(next):
+		s.LiveVersion = versionOf(s.Spec)
+	}
+}
+
+// versionOf returns the checksum of what the tasks of a spec run.
+func versionOf(spec *swarm.ServiceSpec) string {
+	template, _ := json.Marshal(spec.TaskTemplate) // a spec can always be encoded
+	return fmt.Sprintf("%.8x", sha256.Sum256(template))
+}
