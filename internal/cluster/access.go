@@ -218,3 +218,9 @@ type AuditBatch struct {
 	// that it records. Managers only decode it for a client that lists the records.
 	Records []byte
 }
+
+// Credentials returns a checksum of what authenticates the client. It changes when the access is rotated.
+func (g *Grant) Credentials() []byte {
+	sum := sha256.Sum256(slices.Concat(g.TokenHash, g.Certificate))
+	return sum[:]
+}

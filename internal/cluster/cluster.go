@@ -44,6 +44,8 @@ type Cluster struct {
 	DataKeys []DataKey `json:",omitempty"`
 	// Format is the format of the replicated state; see store.Format. Zero means the first format.
 	Format uint32 `json:",omitempty"`
+	// Converted is the last format whose late migrations are done; see package migrations.
+	Converted uint32 `json:",omitempty"`
 	// Remote says how managers serve the API on the network.
 	Remote RemoteAPI `json:",omitzero"`
 	// OIDC is nil if users cannot sign in through an OpenID provider.
@@ -249,6 +251,8 @@ type Service struct {
 	Update   *swarm.UpdateStatus `json:",omitzero"`
 	// LiveVersion identifies what the tasks of a site ran before the update that has not ended. Otherwise it is empty.
 	LiveVersion string `json:",omitempty"`
+	// Hold says why no task of the service may run. It is empty unless a rollback is restoring the data of its stack.
+	Hold string `json:",omitempty"`
 	// ResumedAt is when users last resumed a paused update. It belongs to Update only if it equals its StartedAt.
 	ResumedAt time.Time `json:",omitzero"`
 	// JobIteration is the number of a job's current run, starting at 1, and JobStarted is its

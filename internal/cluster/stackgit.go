@@ -81,102 +81,16 @@ type StackPreview struct {
 	HostName, Login string
 }
 
-// OutcomeQueued is the outcome of a GitRun that has not begun.
-const OutcomeQueued Outcome = "queued"
-
-// GitRun is the clone, build and deploy of one commit.
-type GitRun struct {
-	ID             string
-	Commit, Branch string
-	// Author and Subject are empty until the commit is cloned.
-	Author, Subject string  `json:",omitempty"`
-	Outcome         Outcome // queued, deploying, served, failed or superseded
-	Reason          string  `json:",omitempty"`
-	// Revision is the one that the commit became, and RolledBackTo the one that was restored after it. Each may be 0.
-	Revision, RolledBackTo int       `json:",omitempty"`
-	Queued, Started, Ended time.Time `json:",omitzero"`
-	Attempts               int       `json:",omitempty"` // each new leader begins it again
-	// Ref is the tag or commit that was asked for. If it is empty, Commit was the head of Branch.
-	Ref string `json:",omitempty"`
-	// Submitted means that its job has ended, and that it gets the outcome of the deploy of Revision.
-	Submitted bool `json:",omitempty"`
-	Cancelled bool `json:",omitempty"`
-	// Held are the risks for which the run has failed before it changed anything. Accepted are those that a user has
-	// accepted, which do not stop it.
-	Held, Accepted []DeployRisk `json:",omitempty"`
-	// Obstacles are the parts of Reason, if a setting would remove at least one of them.
-	Obstacles []Obstacle `json:",omitempty"`
-	// Retries counts the runs of this commit before it that were Unreachable.
-	Retries int `json:",omitempty"`
-	// Unreachable means that the repository or a registry has failed. It is repeated after a growing pause.
-	Unreachable bool `json:",omitempty"`
-	// Reported is the last outcome that was sent to the forge, and StatusErr says why that failed.
-	Reported  Outcome `json:",omitempty"`
-	StatusErr string  `json:",omitempty"`
-}
-
-// Open reports whether the run has yet to end.
-func (r GitRun) Open() bool { return r.Outcome == OutcomeQueued || r.Outcome == OutcomeDeploying }
-
-// State returns the outcome to show to users, which is "held" or "cancelled" for a run that has failed for that reason.
-func (r GitRun) State() string {
-	switch {
-	case r.Outcome != OutcomeFailed:
-	case len(r.Held) > 0:
-		return "held"
-	case r.Cancelled:
-		return "cancelled"
-	}
-	return string(r.Outcome)
-}
-
-// ReasonLine returns Reason on one line.
-func (r GitRun) ReasonLine() string {
-	return strings.Join(strings.Fields(strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(r.Reason)), " ")
-}
-
-// FailedRun returns the newest run that has served or failed, and whether it failed. s may be nil.
-func (s *Stack) FailedRun() (GitRun, bool) {
-	if s != nil {
-		for _, r := range slices.Backward(s.Runs) {
-			if r.Outcome == OutcomeServed || r.Outcome == OutcomeFailed && !r.Cancelled {
-				return r, r.Outcome == OutcomeFailed
-			}
-		}
-	}
-	return GitRun{}, false
-}
-
-// RunLog is the end of the output of a GitRun. GET /skep/stacks/{name}/runs/{run}/log returns it to the role logs, also
+// RunLog is the end of the output of a Build. GET /skep/stacks/{name}/runs/{run}/log returns it to the role logs, also
 // while it grows.
 type RunLog struct {
-	ID string // of the run
+	ID string // of the Build
 	Meta
 	Text    []byte
 	Dropped int `json:",omitempty"` // bytes in front of Text
-	// Redacted means that Text and the run's Reason have names in place of the stack's values. Otherwise both need
+	// Redacted means that Text and the revision's failure have names in place of the stack's values. Otherwise both need
 	// the role operate. A stored log cannot be redacted afterwards, since the values of its time are not known.
 	Redacted bool `json:",omitempty"`
-}
-
-// WantedCommit returns the commit that should run: that of the newest run which was not cancelled, unless the stack was
-// rolled back since. It returns "" if there is none.
-func (s *Stack) WantedCommit() string {
-	d := s.Last()
-	// A revision that was not made from the repository changes the wanted commit only if it is a rollback.
-	deployDecides := d.BackTo != 0 || d.Commit != ""
-	for _, r := range slices.Backward(s.Runs) {
-		switch {
-		case r.Cancelled: // look at the run before it
-		case deployDecides && d.Started.After(r.Queued) && !r.Open(): // the run has ended, and the last deploy is newer
-			return d.Commit
-		case r.RolledBackTo != 0:
-			return s.DeployOf(r.RolledBackTo).Commit
-		default:
-			return r.Commit
-		}
-	}
-	return d.Commit
 }
 
 // StackJob is the work of a container that has the rights of one stack.
@@ -187,8 +101,7 @@ type StackJob struct {
 	Remove               bool
 	Access               GitAccess
 	Branch, Commit, Path string
-	Ref                  string       // see GitRun
-	Accepted             []DeployRisk // see GitRun
+	Ref                  string       // see Commit
 	AcceptedSeeds        []string     // see StackFollow
 	// SurveyOnly means that the commit is read for JobReport.Survey, and not deployed.
 	SurveyOnly bool
@@ -198,8 +111,7 @@ type StackJob struct {
 type JobReport struct {
 	Author, Subject string
 	Moved           bool // the branch is no longer at the commit, so nothing was done
-	Unreachable     bool // see GitRun
-	Held            []DeployRisk
+	Unreachable     bool // see FailedUnreachable
 	Ended           bool
 	Err             string
 	Obstacles       []Obstacle // the parts of Err

@@ -21,6 +21,8 @@ type Transfer struct {
 	Services []string `json:",omitempty"`
 	// After has the ids of the earlier transfers of the same restore. This one begins when none of them is busy.
 	After []string `json:",omitempty"`
+	// Staged means that it stops no task until that is cleared. Fetched is set when it has come that far.
+	Staged, Fetched bool `json:",omitempty"`
 	// Automatic means that a drain or a constraint has caused it.
 	Automatic bool `json:",omitempty"`
 	// DirectoriesCopied means that a user has said that To has the directories which the tasks write to.

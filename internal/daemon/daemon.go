@@ -212,6 +212,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Managers: managers, ManagedPlugins: parts.plugins, Borrowed: volume.Borrower{Store: parts.volumes},
 	}
 	swarmapi.Connect(api, node, swarmapi.Host{Networks: parts.networks, Usage: parts.usage, Doctor: hostDoctor, Seals: parts.sealed.Seals})
+	parts.permitter.API.Store(api)
 	group.Go(func() error { return hostDoctor.Watch(ctx) })
 	limited := newClients(c, &host, node, parts, log)
 	parts.remote.Store(limited.remote)

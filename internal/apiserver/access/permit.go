@@ -33,8 +33,11 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, id, v) })
 	case *swarm.ConfigSpec:
 		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, id, v) })
-	case *cluster.Submission: // each write that the leader makes for it is checked like one of the client
-		return r.Permit(req, &v.Revision)
+	case *skepapi.Submission: // the leader calls PermitProposal for each write that it makes for the client
+		if v.Content == nil {
+			return nil
+		}
+		return r.Permit(req, v.Content)
 	case *network.CreateRequest:
 		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.checkNewNetwork(ctx, v) })
 	case *skepapi.Proposal:
@@ -50,7 +53,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	switch v := body.(type) {
 	case *container.ExecStartRequest, *registry.AuthConfig:
 		return nil
-	case *skepapi.MoveRequest, *skepapi.RestoreRequest, *skepapi.ServiceRestore, *skepapi.MuteRequest, *cluster.DeployReport: // see OnData
+	case *skepapi.MoveRequest, *skepapi.RestoreRequest, *skepapi.ServiceRestore, *skepapi.MuteRequest: // see OnData
 		return nil
 	case *skepapi.ValuesChange, *skepapi.ExpiryRequest, *skepapi.CommitRequest: // see OnOwn
 		return nil
@@ -334,64 +337,3 @@ func (r *Request) checkClusterVolumeRefs(ctx context.Context, spec *volume.Clust
 	return r.checkName(ctx, kindVolume, spec.Group)
 }
 
-// checkProposal checks the objects of a proposal as they will be checked when they are written, so that a deploy is refused before
-// its first step.
-func (r *Request) checkProposal(ctx context.Context, p *skepapi.Proposal) error {
-	r.proposal = p
-	err := r.asLimited(ctx, withLabel(nil, labels.AuthorRevision, p.Revision), func(r *Request) error {
-		for i, ref := range p.Removed {
-			s, err := r.service(ctx, ref)
-			// Only a client of the whole swarm may remove a missing service: for others it may be a foreign one.
-			if err != nil && (r.id.Scoped() || !errdefs.IsNotFound(err)) {
-				return err
-			}
-			if err := (serviceCheck{r.scope}).remove(ctx, &s); err != nil {
-				return withName(kindService, s.Spec.Name, err)
-			}
-			p.Removed[i] = cmp.Or(s.ID, ref)
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	for i := range p.Networks {
-		v := &p.Networks[i]
-		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.checkNewNetwork(ctx, v) }); err != nil {
-			return withName(kindNetwork, v.Name, err)
-		}
-	}
-	for i := range p.Secrets {
-		v := &p.Secrets[i]
-		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, "", v) }); err != nil {
-			return withName(kindSecret, v.Name, err)
-		}
-	}
-	for i := range p.Configs {
-		v := &p.Configs[i]
-		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, "", v) }); err != nil {
-			return withName(kindConfig, v.Name, err)
-		}
-	}
-	for i := range p.Services {
-		v := &p.Services[i]
-		err := r.asLimited(ctx, v.Spec.Labels, func(r *Request) error {
-			var old swarm.Service
-			if v.ID != "" {
-				var err error
-				if old, err = r.service(ctx, v.ID); err != nil {
-					return err
-				}
-				v.ID = old.ID
-			}
-			return serviceCheck{r.scope}.check(ctx, &old, &v.Spec)
-		})
-		if err != nil {
-			return withName(kindService, v.Spec.Name, err)
-		}
-	}
-	return nil
-}
-
-// withName adds the name of an object to an error.
-func withName(k kind, name string, err error) error { return fmt.Errorf("%s %.255s: %w", k, name, err) }

@@ -206,7 +206,6 @@ var rights = map[string]Right{
 	"POST /skep/recovery":                    {admin, Whole, closed},
 	"POST /skep/recovery/start":              {admin, Whole, closed},
 
-	"POST /skep/revisions/{id}/deploy": {operate, OnConfig, open},
 	"GET /skep/seals":                  {read, OnList, open},
 	"POST /skep/stacks/{name}/seal":    {admin, Whole, closed},
 	"DELETE /skep/stacks/{name}/seal":  {admin, Whole, closed},
@@ -221,7 +220,9 @@ var rights = map[string]Right{
 	"DELETE /skep/stacks/{name}/follow":      {admin, Whole, closed},
 	"POST /skep/stacks/{name}/poll":          {cluster.RoleWebhook, OnOwn, open},
 	"POST /skep/stacks/{name}/redeploy":      {operate, OnOwn, open},
-	"POST /skep/stacks/{name}/deploy":        {operate, InBody, open},
+	"POST /skep/stacks/{name}/deploy":        {operate, OnOwn, open},
+	"GET /skep/stacks/{name}/revisions": {read, OnOwn, open},
+	"POST /skep/stacks/{name}/revisions": {operate, InBody, open},
 	"POST /skep/stacks/{name}/cancel":        {operate, OnOwn, open},
 	"POST /skep/stacks/{name}/accept":        {operate, OnOwn, open},
 	"POST /skep/stacks/{name}/commit":        {operate, OnOwn, open},

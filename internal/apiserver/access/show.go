@@ -46,12 +46,12 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 		// They describe the host and the swarm.
 	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,
-		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job, skepapi.TransferStatus, cluster.Mute, cluster.Deploy:
+		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job, skepapi.TransferStatus, cluster.Mute:
 		// They describe the object that has been checked.
 	case container.PruneReport, image.PruneReport, network.PruneReport, volume.PruneReport, []image.DeleteResponse,
 		registry.DistributionInspect, registry.AuthResponse, []registry.SearchResult:
 		// They report what the request has done.
-	case []cluster.StackStatus, skepapi.RestorePlan, skepapi.Figures:
+	case []skepapi.StackStatus, skepapi.RestorePlan, skepapi.Figures:
 		// The manager has filtered it; see Request.Rights.
 	case container.ExecCreateResponse:
 		r.guard.execs.add(r.id, v.ID) // only this client may use the exec

@@ -17,12 +17,7 @@ func (s *Server) withPlugins(serve handler) handler {
 		if !s.hasPlugins() {
 			return serve(w, r)
 		}
-		x := authz.New(r, "", "")
-		if id := access.Of(r.Context()); id != nil {
-			x.User, x.UserAuthNMethod = id.Name, "skep"
-		} else if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
-			x.User, x.UserAuthNMethod = r.TLS.PeerCertificates[0].Subject.CommonName, "TLS"
-		}
+		x := exchangeFor(r)
 		e := exchangeOf(r)
 		if authz.SendsRequestBody(r.URL.Path, r.Header) && r.ContentLength != 0 {
 			raw, err := e.readBody(r, max(e.maxJSON, spec)) // spec is a size, for routes with a smaller limit or none
@@ -57,6 +52,18 @@ func (s *Server) withPlugins(serve handler) handler {
 		_, err := w.Write(held.body.Bytes())
 		return err
 	}
+}
+
+// exchangeFor returns a request as plugins see it, without its body.
+func exchangeFor(r *http.Request) *authz.Exchange {
+	if id := access.Of(r.Context()); id != nil {
+		return authz.New(r, id.Name, "skep")
+	}
+	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
+		return authz.New(r, r.TLS.PeerCertificates[0].Subject.CommonName, "TLS")
+	}
+
+	return authz.New(r, "", "")
 }
 
 // tellPlugins reports an answer that plugins cannot refuse any more. If err is set, its status replaces code.

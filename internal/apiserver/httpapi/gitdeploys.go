@@ -18,7 +18,6 @@ type GitDeploys interface {
 	Redeploy(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
 	DeployCommit(context.Context, cluster.StackCall[skepapi.CommitRequest]) (struct{}, error)
 	Pause(context.Context, cluster.StackCall[bool]) (struct{}, error)
-	Accept(context.Context, cluster.StackCall[struct{}]) (cluster.GitRun, error)
 	Log(context.Context, cluster.StackCall[string]) (cluster.RunLog, error)
 }
 
@@ -36,7 +35,6 @@ func gitDeployRoutes(control func() (GitDeploys, error)) []route {
 		{"POST /skep/stacks/{name}/commit", writes, slow, tiny, stackCall(control, GitDeploys.DeployCommit, jsonBody)},
 		{"POST /skep/stacks/{name}/pause", writes, slow, 0, stackCall(control, GitDeploys.Pause, paused)},
 		{"DELETE /skep/stacks/{name}/pause", writes, slow, 0, stackCall(control, GitDeploys.Pause, paused)},
-		{"POST /skep/stacks/{name}/accept", writes, slow, 0, stackCall(control, GitDeploys.Accept, noBody)},
 		{"GET /skep/stacks/{name}/runs/{run}/log", reads, slow, 0, stackCall(control, GitDeploys.Log, run)},
 	}
 }

@@ -14,9 +14,10 @@ import (
 
 // Stacks keeps the records of stacks. *stacks.API implements it.
 type Stacks interface {
-	List(ctx context.Context, rights *cluster.ClientRights) ([]cluster.StackStatus, error)
-	Report(ctx context.Context, config string, r cluster.DeployReport, rights *cluster.ClientRights, by cluster.Submitter) (cluster.Deploy, error)
-	Submit(context.Context, cluster.StackCall[cluster.Submission]) (cluster.Deploy, error)
+	List(ctx context.Context, rights *cluster.ClientRights) ([]skepapi.StackStatus, error)
+	History(context.Context, cluster.StackCall[int]) (skepapi.History, error)
+	Submit(context.Context, cluster.StackCall[skepapi.Submission]) (skepapi.Plan, error)
+	Accept(context.Context, cluster.StackCall[struct{}]) (*cluster.Revision, error)
 	Cancel(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
 	Seals(ctx context.Context) ([]skepapi.SealStatus, error)
 	Seal(ctx context.Context, stack string, r skepapi.SealRequest) (skepapi.SealStatus, error)
@@ -31,14 +32,16 @@ type Stacks interface {
 // stackHandlers serves stacks and their deploys.
 type stackHandlers struct {
 	control    func() (Stacks, error)
-	hasPlugins func() bool // of authorization
+	server *Server // for its authorization plugins
 }
 
 func (h *stackHandlers) routes() []route {
 	return []route{
 		{"GET /skep/stacks", reads, listing, 0, h.list},
-		{"POST /skep/revisions/{id}/deploy", writes, slow, spec, h.report},
-		{"POST /skep/stacks/{name}/deploy", writes, slow, huge, stackCall(h.control, Stacks.Submit, h.submission)},
+		{"GET /skep/stacks/{name}/revisions", reads, listing, 0, stackCall(h.control, Stacks.History, firstRevision)},
+		{"POST /skep/stacks/{name}/revisions", writes, slow, huge, stackCall(h.control, Stacks.Submit, h.submission)},
+		{"POST /skep/stacks/{name}/deploy", writes, slow, 0, refuseOldDeploy},
+		{"POST /skep/stacks/{name}/accept", writes, slow, 0, stackCall(h.control, Stacks.Accept, noBody)},
 		{"POST /skep/stacks/{name}/cancel", writes, slow, 0, stackCall(h.control, Stacks.Cancel, noBody)},
 		{"GET /skep/seals", reads, listing, 0, callHandler(h.control, Stacks.Seals)},
 		{"POST /skep/stacks/{name}/seal", writes, slow, spec, h.seal},
@@ -59,11 +62,17 @@ func stackCall[C, In, Out any](control func() (C, error), call func(C, context.C
 			return err
 		}
 		return callHandler(control, func(c C, ctx context.Context) (access.Public, error) {
-			out, err := call(c, ctx, cluster.StackCall[In]{
-				Stack: r.PathValue("name"), Rights: rightsOf(r).Rights(), Client: access.ClientName(rightsOf(r)), Body: body,
-			})
+			out, err := call(c, ctx, callOf(r, body))
 			return access.Public{Value: out}, err
 		})(w, r)
+	}
+}
+
+// callOf returns the call of a request about the stack in its path.
+func callOf[T any](r *http.Request, body T) cluster.StackCall[T] {
+	return cluster.StackCall[T]{
+		Stack: r.PathValue("name"), Rights: rightsOf(r).Rights(), Client: access.ClientName(rightsOf(r)),
+		Who: cmp.Or(submitterOf(r).Name, cluster.Root), Body: body,
 	}
 }
 
@@ -74,43 +83,14 @@ func jsonBody[T any](r *http.Request) (body T, err error) {
 
 func noBody(*http.Request) (struct{}, error) { return struct{}{}, nil }
 
-// submission reads a submitted revision. On a daemon with authorization plugins only the stack's own job may submit one,
-// since the plugins would not see the writes that the leader makes for a client. Other clients get "not implemented",
-// upon which they write the services themselves.
-func (h *stackHandlers) submission(r *http.Request) (cluster.Submission, error) {
-	s, err := jsonBody[cluster.Submission](r)
-	if s.Client = submitterOf(r); err == nil && h.hasPlugins() && s.Client.Name != cluster.JobClient(r.PathValue("name")) {
-		err = errs.NotImplementedf("a daemon with authorization plugins takes no revisions")
-	}
-	return s, err
-}
-
-// submitterOf returns the client of a request. The result is zero for the daemon's own socket, which has all rights.
-func submitterOf(r *http.Request) (s cluster.Submitter) {
-	if id := access.Of(r.Context()); id != nil {
-		s.Name, s.Rights = id.Name, &id.ClientRights
-	}
-	return s
-}
-
 func valuesQuery(r *http.Request) (skepapi.ValuesQuery, error) {
 	q := r.URL.Query()
 	return skepapi.ValuesQuery{Previews: q.Get("previews") == "1", Reveal: q.Get("reveal") == "1"}, nil
 }
 
 func (h *stackHandlers) list(w http.ResponseWriter, r *http.Request) error {
-	return callHandler(h.control, func(c Stacks, ctx context.Context) ([]cluster.StackStatus, error) {
+	return callHandler(h.control, func(c Stacks, ctx context.Context) ([]skepapi.StackStatus, error) {
 		return c.List(ctx, rightsOf(r).Rights())
-	})(w, r)
-}
-
-func (h *stackHandlers) report(w http.ResponseWriter, r *http.Request) error {
-	var report cluster.DeployReport
-	if err := readJSON(r, &report); err != nil {
-		return err
-	}
-	return callHandler(h.control, func(c Stacks, ctx context.Context) (cluster.Deploy, error) {
-		return c.Report(ctx, r.PathValue("id"), report, rightsOf(r).Rights(), submitterOf(r))
 	})(w, r)
 }
 

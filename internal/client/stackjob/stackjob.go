@@ -53,7 +53,7 @@ func Main(builder stack.Builder) int {
 	if report.Ended = true; err != nil {
 		err = errors.New(sanitize.WithoutRPC(err.Error()))
 		fmt.Fprintln(log, err)
-		report.Err = sanitize.Cut(log.Redact(deploy.Message(err)), 8000)
+		report.Err = sanitize.Cut(log.Redact(stack.Message(err)), 8000)
 	}
 	if redactObstacles(&report, log); out.Encode(report) != nil || err != nil {
 		return 1

@@ -34,23 +34,50 @@ func Kind(f *cluster.StackFollow) string {
 type Status struct {
 	Stack, Commit string
 	Branch        string // If Branch is empty, GitLab picks one that has the commit.
-	Outcome       cluster.Outcome
-	State         string // of cluster.GitRun.State, or OverLimit; if it is empty, Outcome is used
+	State State
 	Link          string // to the site; it may be empty
 }
 
-// OverLimit is the state of a commit whose branch has no preview, because its stack has as many as it may.
-const OverLimit = "over limit"
+// State says what has become of a commit.
+type State string
 
-var states = map[cluster.Outcome]struct{ github, gitlab, description string }{
-	cluster.OutcomeDeploying: {"pending", "running", "Deploying to %s"},
-	cluster.OutcomeServed:    {"success", "success", "Deployed to %s"},
-	cluster.OutcomeFailed:    {"failure", "failed", "Failed. See: skep stack history --log %s"},
-	"held":                   {"failure", "failed", "Held until its risks are accepted. See: skep stack history %s"},
-	"cancelled":              {"error", "canceled", "The deploy to %s was cancelled"},
+// The states.
+const (
+	Deploying  State = "deploying"
+	Served     State = "served"
+	Failed     State = "failed"
+	Held       State = "held"
+	Cancelled  State = "cancelled"
+	Superseded State = "superseded"
+	// OverLimit means that its branch has no preview, because its stack has as many as it may.
+	OverLimit State = "over limit"
+)
+
+// StateOf returns the state of a revision's commit, or "" if its job has not begun.
+func StateOf(r *cluster.Revision) State {
+	switch {
+	case r.Phase == cluster.Queued:
+		return ""
+	case r.FailedWith(cluster.FailedCancelled):
+		return Cancelled
+	case r.Phase.Serves():
+		return Served
+	case r.Phase.Ended(), r.Phase == cluster.Held:
+		return State(r.Phase)
+	}
+
+	return Deploying
+}
+
+var states = map[State]struct{ github, gitlab, description string }{
+	Deploying: {"pending", "running", "Deploying to %s"},
+	Served:    {"success", "success", "Deployed to %s"},
+	Failed:    {"failure", "failed", "Failed. See: skep stack history --log %s"},
+	Held:      {"failure", "failed", "Held until its risks are accepted. See: skep stack history %s"},
+	Cancelled: {"error", "canceled", "The deploy to %s was cancelled"},
 	// GitHub has no neutral state: "error" is red, and "pending" would never end.
-	cluster.OutcomeSuperseded: {"success", "canceled", "Skipped: a newer deploy to %s has superseded this one"},
-	OverLimit:                 {"pending", "skipped", "Waiting: the limit of previews leaves no room for %s"},
+	Superseded: {"success", "canceled", "Skipped: a newer deploy to %s has superseded this one"},
+	OverLimit:  {"pending", "skipped", "Waiting: the limit of previews leaves no room for %s"},
 }
 
 // Send sets a status.
@@ -59,7 +86,7 @@ func Send(ctx context.Context, f *cluster.StackFollow, s Status) error {
 	if err != nil {
 		return err
 	}
-	kind, state := Kind(f), states[cmp.Or(cluster.Outcome(s.State), s.Outcome)]
+	kind, state := Kind(f), states[s.State]
 	repo := repository{remote, apiOf(kind, f.ForgeURL, remote.URL)}
 	body := map[string]any{"state": state.github, "context": s.name(), "description": fmt.Sprintf(state.description, s.Stack)}
 	if kind == GitLab {

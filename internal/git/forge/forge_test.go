@@ -47,7 +47,7 @@ func TestStatusesFitTheAPIs(t *testing.T) {
 			}
 		}
 		f.Token = "revoked"
-		if err := Send(t.Context(), f, Status{Commit: "abc", Outcome: cluster.OutcomeServed}); err == nil || !strings.Contains(err.Error(), "401") {
+		if err := Send(t.Context(), f, Status{Commit: "abc", State: Served}); err == nil || !strings.Contains(err.Error(), "401") {
 			t.Errorf("%s with a revoked token: %v", kind, err)
 		}
 	}
@@ -81,8 +81,8 @@ func TestGitLabEndsAStatusInItsPipeline(t *testing.T) {
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	f := &cluster.StackFollow{FollowSpec: cluster.FollowSpec{URL: server.URL + "/shop", Forge: GitLab}, Token: "token"}
-	for _, outcome := range []cluster.Outcome{cluster.OutcomeDeploying, cluster.OutcomeServed} {
-		if err := Send(t.Context(), f, Status{Stack: "shop", Commit: "abc", Branch: "fix/cart", Outcome: outcome}); err != nil {
+	for _, outcome := range []State{Deploying, Served} {
+		if err := Send(t.Context(), f, Status{Stack: "shop", Commit: "abc", Branch: "fix/cart", State: outcome}); err != nil {
 			t.Fatal(err)
 		}
 	}

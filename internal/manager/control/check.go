@@ -52,7 +52,6 @@ func (a *Proposals) check(_ context.Context, p skepapi.Proposal) (none, error) {
 	fork := a.store.Fork()
 	trial := New(fork, trialRaft{fork}, nil, slog.New(slog.DiscardHandler))
 	trial.Services.Rules = *a.rules
-	trial.Services.Rules.proposed = true
 	// Nothing runs on the copy, so waits must end at once.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

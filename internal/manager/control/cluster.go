@@ -280,7 +280,7 @@ func Bootstrap(f Founding) ([]store.Change, error) {
 	}
 	spec.CAConfig.ExternalCAs = withDefaultRoot(f.RootCA.Cert, spec.CAConfig.ExternalCAs)
 	c := &cluster.Cluster{
-		ID: f.ClusterID, Spec: &spec, RootCA: f.RootCA, UnlockKey: f.UnlockKey, Format: store.Format,
+		ID: f.ClusterID, Spec: &spec, RootCA: f.RootCA, UnlockKey: f.UnlockKey, Format: store.Format, Converted: store.Format,
 		DefaultAddrPool: f.Request.DefaultAddrPool, SubnetSize: f.Request.SubnetSize, DataPathPort: f.Request.DataPathPort,
 	}
 	if c.SubnetSize == 0 {

@@ -122,3 +122,6 @@ func unknown(format string, args ...any) error {
 }
 
 func outOfSequence() error { return calls.DockerError(errs.ErrStale) }
+
+// IsOutOfSequence reports whether an update has failed because its object had changed.
+func IsOutOfSequence(err error) bool { return err != nil && strings.HasSuffix(err.Error(), outOfSequence().Error()) }

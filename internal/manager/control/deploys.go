@@ -16,28 +16,23 @@ import (
 // checkWatch refuses the label skep.update.watch where no deploy of a stack would honour it.
 func checkWatch(d *draft) {
 	const label = labels.UpdateWatch
+
 	watch := d.options().UpdateWatch
-	if watch == 0 || d.rollback {
-		return
-	}
-	stack := store.Stacks.Get(d.v, d.spec.Labels[cluster.LabelStack])
-	deploying := d.proposed || stack != nil && stack.Open != nil && !stack.Open.Renewed.IsZero() && stack.Last().Outcome.Pending()
-	unchanged := false
-	if d.self != nil {
-		written, _ := d.self.Written()
-		unchanged = written.Labels[label] != "" && slot.SameRelease(written, d.spec) || d.self.Spec.Labels[label] != "" && slot.SameRelease(d.self.Spec, d.spec)
-	}
 	switch {
+	case watch <= 0 || d.rollback:
 	case watch < time.Minute || watch > skepapi.RequestHistory:
-		d.add(invalid("the label %s must be between 1m and 1h", label))
+		d.add(invalid("the label %s must be between 1m and 1h, or off", label))
 	case !route.Meant(d.spec.Labels):
 		d.add(invalid("the label %s has no effect without a host name (%s): it judges the gateway's requests", label, labels.HTTPHost))
 	case d.spec.Labels[labels.Follow] != "":
 		d.add(invalid("the label %s cannot be combined with %s, whose updates are not deploys", label, labels.Follow))
-	case !deploying && !unchanged:
-		d.addConflict(invalid("the label %s works only with 'skep stack deploy': deploy the stack, or remove the label", label))
+	case d.spec.Labels[cluster.LabelStack] == "":
+		d.add(invalid("the label %s works only with 'skep stack deploy': deploy the service in a stack, or remove the label", label))
 	}
 }
+
+// ShowNetwork returns a network as the Engine API does.
+func ShowNetwork(n *cluster.Network) network.Summary { return network.Summary{Network: networkAPI(n).Network} }
 
 // ShowService returns a service as the Engine API does.
 func ShowService(v store.View, s *cluster.Service) swarm.Service { return serviceAPI(v, s, false) }

@@ -32,7 +32,7 @@ func (d *draft) checkHooks() {
 // firstHookWarnings warns that a new service starts without its pre-update command, unless the label labels.HookOnCreate
 // shows that the user has made a choice.
 func firstHookWarnings(spec *swarm.ServiceSpec) []string {
-	if _, decided := spec.Labels[labels.HookOnCreate]; decided || spec.Labels[labels.HookPre] == "" {
+	if _, decided := spec.Labels[labels.HookOnCreate]; decided || spec.Labels[labels.HookPre] == "" || spec.Labels[cluster.LabelStack] != "" {
 		return nil
 	}
 	return []string{"service " + spec.Name + ": its pre-update command does not run until the next update. " +

@@ -14,7 +14,6 @@ type Rules struct {
 	// CheckTask returns the errors with which every node would reject a task. If it is nil, there are none.
 	CheckTask func(*swarm.TaskSpec) []error
 
-	proposed bool // the specs are those of a Proposal, whose deploy has not begun
 }
 
 // CheckRollback returns the error that an update of a service to its previous spec would get. The service must have one.

@@ -1,37 +1,33 @@
-// Package stacks keeps the records of stacks. A client submits a revision. The leader carries it out with that client's
-// rights, decides whether it works, and rolls back a commit or a watched deploy that does not. An admin can seal a stack;
-// package seal has the rules.
+// Package stacks keeps the records of stacks and their revisions. A client submits a revision, and the leader carries it
+// out with that client's rights, checks it, and undoes it if it fails. advance is the state machine, and package plan
+// compares a revision with the swarm. An admin can seal a stack; package seal has the rules.
 package stacks
 
-import (
-	"context"
-	"maps"
-	"slices"
-
-	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/calls"
-	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
-)
+// Config has what the API needs besides the state.
+type Config struct {
+	Control  *control.API
+	Gateways Gateways
+	Permit   Permit
+	// AskNode returns a node's answer to a request. If it is nil, a new seal does not check the connections of tasks.
+	AskNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
+}
 
 // API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
 // the work there. All are safe for concurrent use.
 type API struct {
-	// AskNode returns a node's answer to a request. If it is nil, a new seal does not check the connections of tasks. It
-	// must be set before the first call.
-	AskNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
-
-	calls  *calls.Table
-	counts Counts
+	Config
+	calls    *calls.Table
+	contents contentCache
 }
 
 // New adds the calls to the table of a manager.
-func New(t *calls.Table, counts Counts) *API {
+func New(t *calls.Table, cfg Config) *API {
 	return calls.Add(t, func(t *calls.Table) *API {
-		a := &API{calls: t, counts: counts}
+		a := &API{Config: cfg, calls: t}
 		calls.Register(t, "stacks", calls.Reads, a.list)
-		calls.Register(t, "stack.report", calls.Writes, a.report)
-		calls.Register(t, "stack.submit", calls.Writes, a.submit)
+		calls.Register(t, "stack.history", calls.ReadsObserved, a.history)
+		calls.Register(t, "stack.revise", calls.Writes, a.submit)
+		calls.Register(t, "stack.accept", calls.Writes, a.accept)
 		calls.Register(t, "stack.cancel", calls.Writes, a.cancel)
 		calls.Register(t, "seals", calls.ReadsObserved, a.seals)
 		calls.Register(t, "stack.seal", calls.Writes, a.seal)
@@ -46,37 +42,66 @@ func New(t *calls.Table, counts Counts) *API {
 }
 
 // List lists the stacks that have revisions. rights is nil unless the client is limited. It also answers without a leader.
-func (a *API) List(ctx context.Context, rights *cluster.ClientRights) ([]cluster.StackStatus, error) {
+func (a *API) List(ctx context.Context, rights *cluster.ClientRights) ([]skepapi.StackStatus, error) {
 	return calls.Ask(ctx, a.calls, "stacks", rights, a.list)
 }
 
-func (a *API) list(_ context.Context, rights *cluster.ClientRights) ([]cluster.StackStatus, error) {
-	v := a.calls.Store.View()
-	all, byStack := []cluster.StackStatus{}, revisions(v)
-	for _, name := range slices.Sorted(maps.Keys(byStack)) {
-		st := cluster.StackStatus{Name: name}
-		if s := store.Stacks.Get(v, name); s != nil {
-			if st.Expires = s.Expires; rights.HasStack(name) {
-				st.Risks = s.Risks
-			}
-		}
-		for _, c := range byStack[name] {
-			if !owns(rights, c.Spec.Labels) {
-				continue
-			}
-			st.Deploy = deployOf(store.Stacks.Get(v, name), c)
-			st.History = append(st.History, st.Deploy)
-			if c.Spec.Labels[labels.StackOutcome] == "" {
-				st.LastGood = st.Revision
-			}
-		}
-		if len(st.History) > 0 {
-			all = append(all, st)
+func (a *API) list(_ context.Context, rights *cluster.ClientRights) ([]skepapi.StackStatus, error) {
+	v, all := a.calls.Store.View(), []skepapi.StackStatus{}
+
+	for _, s := range store.Stacks.List(v) {
+		h := visible(store.History(v, s.Name), rights, "")
+		if newest := h.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" }); newest.Number != 0 {
+			all = append(all, skepapi.StackStatus{
+				Name: s.Name, Newest: *newest.ShownTo(rights), Expires: s.Expires,
+				Live: h.Live().Number, LastGood: h.Find(func(r *cluster.Revision) bool { return r.Phase.Serves() }).Number,
+			})
 		}
 	}
+	slices.SortFunc(all, func(a, b skepapi.StackStatus) int { return cmp.Compare(a.Name, b.Name) })
+
 	return all, nil
 }
 
-func owns(rights *cluster.ClientRights, object map[string]string) bool {
-	return rights == nil || rights.Owns(object)
+// History returns the revisions of a stack from the number in the call's body on. If that is not 0, it adds the state of
+// the services. It also answers without a leader.
+func (a *API) History(ctx context.Context, c cluster.StackCall[int]) (skepapi.History, error) {
+	return calls.Ask(ctx, a.calls, "stack.history", c, a.history)
 }
+
+func (a *API) history(_ context.Context, c cluster.StackCall[int]) (skepapi.History, error) {
+	v := a.calls.Store.View()
+	h := visible(store.History(v, c.Stack), c.Rights, c.Client)
+	out := skepapi.History{LiveConfig: h.Live().ConfigID, NoLeader: !a.Control.Raft.IsLeader()}
+
+	for _, r := range h {
+		if r.Number >= c.Body {
+			out.Revisions = append(out.Revisions, r.ShownTo(c.Rights))
+		}
+	}
+	if c.Body == 0 {
+		return out, nil
+	}
+
+	for _, s := range ownServices(v, c.Stack, c.Rights) {
+		st := readiness.Of(control.ShowService(v, s), control.ShowTasks(v, s.ID, true))
+		if st.RolledBack { // the revisions say whether that is news
+			st.Why = ""
+		}
+
+		why, _, _ := strings.Cut(st.Why, statustext.LastCheck)
+		why, _, _ = strings.Cut(why, "\n") // what a hook has printed follows
+		out.Services = append(out.Services, skepapi.ServiceProgress{
+			Name: s.Spec.Name, Serving: st.Serving, Wanted: st.Wanted, Ended: st.Ended, Job: st.Job, Now: st.Now, Why: why,
+		})
+	}
+	slices.SortFunc(out.Services, func(a, b skepapi.ServiceProgress) int { return cmp.Compare(a.Name, b.Name) })
+
+	return out, nil
+}
+
+// visible returns the revisions that a client owns, or has asked for. client may be empty.
+func visible(h cluster.History, rights *cluster.ClientRights, client string) cluster.History {
+	return slices.DeleteFunc(h, func(r *cluster.Revision) bool { return !r.OwnedBy(rights) && (client == "" || r.Who != client) })
+}
+

@@ -31,7 +31,7 @@ func Edit(ctx context.Context, t *calls.Table, name string, f func(store.View, *
 			return nil, err
 		}
 		err = f(v, s)
-		return (&record{Stack: *s, v: v}).changes(), err
+		return []store.Change{putRecord(v, s)}, err
 	})
 }
 
@@ -52,4 +52,13 @@ func checkClient(rights *cluster.ClientRights, s *cluster.Stack, action string) 
 		return errs.Deniedf("the stack %s is not sealed, so only an admin can %s. An admin can seal it: skep stack seal %[1]s", s.Name, action)
 	}
 	return nil
+}
+
+// putRecord returns the write that creates or updates the record of a stack.
+func putRecord(v store.View, s *cluster.Stack) store.Change {
+	if store.Stacks.Get(v, s.Name) == nil {
+		return store.Stacks.Create(s)
+	}
+
+	return store.Stacks.Update(s)
 }

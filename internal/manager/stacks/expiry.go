@@ -33,7 +33,7 @@ func (a *API) setExpiry(ctx context.Context, c cluster.StackCall[skepapi.ExpiryR
 			return errs.Invalidf("a stack can expire in a second at the earliest, and in a year at the latest")
 		case s.Follow != nil || s.Preview != nil:
 			return errs.Conflictf("the stack %s follows git, and cannot expire", s.Name)
-		case (s.Expires.IsZero() || len(s.Deploys) == 0) && store.Occupied(v, s.Name):
+		case (s.Expires.IsZero() || s.Revision == 0) && store.Occupied(v, s.Name):
 			return errs.Conflictf("only a new stack can expire, because its volumes are then deleted, and %s has services, "+
 				"networks or volumes: choose another name", s.Name)
 		}

@@ -1,61 +1,36 @@
 package stacks
 
-import (
-	"cmp"
-	"context"
-	"fmt"
-	"log/slog"
-	"reflect"
-	"strings"
-	"time"
-
-	"github.com/moby/moby/api/types/swarm"
-
-	"github.com/skep-dev/skep/internal/api/readiness"
-	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/reconcile"
-	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/skepapi"
-	"github.com/skep-dev/skep/internal/telemetry/health"
-)
-
 const (
-	// The time between two passes grows with the age of the youngest pending deploy.
-	minInterval, maxInterval = 100 * time.Millisecond, time.Second
-	// failureAge is how long a failed deploy is a condition. It may be repaired without another deploy, unless it
-	// has written only a part of its revision.
+	// failureAge is how long a failed revision is a condition. It may be repaired without another deploy, unless the
+	// stack has only a part of it.
 	failureAge = 24 * time.Hour
-	slowAge    = 30 * time.Minute // of a deploy that is a condition because it does not end
+	slowAge    = 30 * time.Minute // of a revision that is a condition because it does not end
 )
 
-// Loop carries out and judges deploys, stops the tasks that a sealed stack had before its seal, and removes the records of stacks that are gone.
+// Loop carries out revisions, stops the tasks that a sealed stack had before its seal, and removes the records of stacks
+// that are gone.
 type Loop struct {
+	API     *API
 	Store   *store.Store
 	Propose reconcile.Propose
-	NewID   func() string
-	// ShowService and ShowTasks are those of package control.
-	ShowService func(store.View, *cluster.Service) swarm.Service
-	ShowTasks   func(v store.View, serviceID string, present bool) []swarm.Task
-	Execute     Execute
-	Counts      Counts
-	Problems    func(time.Time, store.View) []skepapi.ProblemStatus
-	Sites       Sites
-	Health      *health.Board
-	Log         *slog.Logger
-
-	judges map[string]*judge // by stack
+	Volumes *volumes.API
+	// Tail returns the last lines of a task's log, or "". It may be nil.
+	Tail     func(ctx context.Context, task string) string
+	Problems func(time.Time, store.View) []skepapi.ProblemStatus
+	Health   *health.Board
+	Log      *slog.Logger
 }
 
 // Run runs the loop until ctx ends or this manager stops leading.
 func (l *Loop) Run(ctx context.Context) error {
-	defer l.report(nil)
+	defer l.report(time.Now(), nil)
 	workers := reconcile.NewWorkers()
 	defer workers.Close()
-	ctx, cancel := context.WithCancel(ctx) // only this ends an executor; see errObsolete
+	ctx, cancel := context.WithCancel(ctx) // only this ends a driver, whose write might otherwise arrive late
 	defer cancel()
-	l.judges = nil
+
 	return reconcile.Loop{
-		Name: "stacks", Store: l.Store, Kinds: []store.Kind{store.KindStack, store.KindConfig, store.KindLocalVolume},
+		Name: "stacks", Store: l.Store, Kinds: []store.Kind{store.KindStack, store.KindConfig, store.KindCluster},
 		Wake: workers.Ended, Propose: l.Propose, Log: l.Log,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) { return l.pass(ctx, now, workers) },
 	}.Run(ctx)
@@ -63,74 +38,99 @@ func (l *Loop) Run(ctx context.Context) error {
 
 func (l *Loop) pass(ctx context.Context, now time.Time, workers *reconcile.Workers) (todo reconcile.Todo, again time.Time) {
 	v := l.Store.View()
-	byStack, work, judges := revisions(v), map[string]func(context.Context){}, map[string]*judge{}
-	var deployed []*record
+	work, histories := map[string]func(context.Context){}, map[string]cluster.History{}
+
+	hasContent := map[string]bool{}
+	for _, c := range store.Configs.List(v) {
+		if c.Spec.Labels[labels.StackRevision] != "" {
+			hasContent[c.Spec.Labels[cluster.LabelStack]] = true
+		}
+	}
+
 	for _, s := range store.Stacks.List(v) {
-		x := newRecord(now, v, s.Name, byStack[s.Name])
 		if s.Seal != nil {
 			again = reconcile.Sooner(again, stopUnsealed(now, v, s, &todo))
 		}
-		if len(x.revisions) == 0 {
-			if !s.Configured() {
-				todo.Add(store.Stacks.Delete(s))
-			} else if len(s.Deploys) > 0 {
-				if !s.Removing { // a user has removed it, and the next stack of this name must not expire
-					x.Expires = time.Time{}
-				}
-				x.Risks = nil
-				todo.Add(x.changes()...)
-			}
+		if !HasRevisions(v) {
 			continue
 		}
-		deployed = append(deployed, newRecord(now, v, s.Name, x.revisions))
-		if x.order() != nil && v.Cluster().Recovery != nil { // its migration may be the reason for the restore
-			x.set(cluster.OutcomeUnfinished, "the swarm was restored from a backup made during the deploy: deploy again, or roll back")
-		} else if x.order() != nil && !x.Removing {
-			work[s.Name] = func(context.Context) { l.execute(ctx, s.Name) }
-		}
-		if d := x.Last(); d.Outcome.Pending() && v.Cluster().Recovery == nil {
-			j := l.judges[s.Name]
-			if j == nil || !j.started.Equal(d.Started) {
-				j = &judge{Loop: l, started: d.Started, since: now, tracker: readiness.NewTracker(l.tasks)}
+
+		h := store.History(v, s.Name)
+		histories[s.Name] = h
+		switch {
+		case h.Current().Number != 0:
+			work[s.Name] = func(context.Context) { l.drive(ctx, s.Name) }
+		case !hasContent[s.Name]:
+			if changes := forgetRemoved(NewLedger(now, v, s.Name)); len(changes) > 0 {
+				todo.Add(changes...)
 			}
-			judges[s.Name] = j
-			j.decide(ctx, x)
-			again = reconcile.Sooner(again, now.Add(min(max(now.Sub(j.since)/100, minInterval), maxInterval)))
-		}
-		if x.dropEndedRisks(); x.changed() {
-			todo.Add(x.changes()...)
 		}
 	}
-	l.judges = judges
+
 	workers.Sync(ctx, work)
-	l.report(deployed)
+	l.report(now, histories)
+
 	return todo, again
 }
 
-// report sets the conditions of the stacks that have revisions.
-func (l *Loop) report(all []*record) {
-	failures, risks, slow := map[string]string{}, map[string]string{}, map[string]string{}
-	for _, x := range all {
-		describe := func(d cluster.Deploy) string {
-			return fmt.Sprintf("revision %d: %s", d.Revision, strings.ReplaceAll(cmp.Or(d.Reason, "its services are not ready"), "\n", "; "))
+// forgetRemoved returns the writes for a stack without contents. Once it has been removed, its revisions go, and its
+// record too unless that has settings. Commits that were never built stay while it follows git.
+func forgetRemoved(l *Ledger) []store.Change {
+	ranContent := func(r *cluster.Revision) bool { return r.ConfigID != "" }
+	removed := slices.ContainsFunc(l.History, ranContent)
+	if !removed && len(servicesOf(l.v, l.Stack.Name)) > 0 && len(l.History) > 0 { // Docker's commands have deployed it
+		return nil
+	}
+
+	follows := l.Stack.Follow != nil || l.Stack.Preview != nil
+	l.History = slices.DeleteFunc(l.History, func(r *cluster.Revision) bool {
+		return r.Build == nil || r.Build.Ended && (removed || !follows) || !follows && !r.Phase.Unbuilt()
+	})
+	l.Stack.Revision = l.History.Newest().Number
+
+	if removed && !l.Stack.Removing { // a user has removed it, and the next stack of this name must not expire
+		l.Stack.Expires = time.Time{}
+	}
+
+	changes := l.Changes()
+	if len(l.History) > 0 || l.Stack.Configured() {
+		return changes
+	}
+
+	changes = slices.DeleteFunc(changes, func(c store.Change) bool { return c.Kind == store.KindStack })
+	return append(changes, store.Stacks.Delete(l.Stack))
+}
+
+// report sets the conditions of stacks from their histories. Package gitdeploy reports the commits that fail or are held.
+func (l *Loop) report(now time.Time, histories map[string]cluster.History) {
+	failed, held, slow := map[string]string{}, map[string]string{}, map[string]string{}
+
+	for name, h := range histories {
+		describe := func(r *cluster.Revision) string {
+			return fmt.Sprintf("revision %d: %s", r.Number, cmp.Or(revision.ExplainInLine(h, r), "its services are not ready"))
 		}
-		// If the last deploy is not that of the newest revision, a client has stored another revision since.
-		if d, failed := x.Failure(); failed && reflect.DeepEqual(deployOf(&x.Stack, x.newest()), x.Last()) &&
-			(x.now.Sub(d.Ended) < failureAge || d.RolledBackTo == 0 && d.Progress.Planned && !d.Progress.Written) {
-			failures[x.Name] = describe(d)
+
+		r := h.Trouble()
+		partial := r.Applied && r.UndoneBy == 0 && slices.ContainsFunc(r.Writes, func(w cluster.ServiceWrite) bool { return !w.Done })
+		switch {
+		case r.Phase == cluster.Held && r.Build == nil:
+			held[name] = describe(r)
+		case r.Phase == cluster.Failed && r.ConfigID != "" && (now.Sub(r.Settled()) < failureAge || partial) && !replaced(h, r):
+			failed[name] = describe(r)
 		}
-		if d := x.Last(); d.Outcome == cluster.OutcomeDeploying && x.now.Sub(d.Started) > slowAge {
-			slow[x.Name] = describe(d)
-		}
-		for _, r := range x.Risks {
-			risks[x.Name] = strings.TrimPrefix(risks[x.Name]+"; "+r.Text, "; ")
+
+		if r := h.Current(); r.Phase.UnderWay() && now.Sub(r.Entered(cluster.Waiting)) > slowAge {
+			slow[name] = describe(r)
 		}
 	}
-	l.Health.Replace(health.Deploy, failures)
-	l.Health.Replace(health.DeployRisk, risks)
+
+	l.Health.Replace(health.Deploy, failed)
+	l.Health.Replace(health.DeployRisk, held)
 	l.Health.Replace(health.DeploySlow, slow)
 }
 
-func (l *Loop) tasks(_ context.Context, s swarm.Service, present bool) ([]swarm.Task, error) {
-	return l.ShowTasks(l.Store.View(), s.ID, present), nil
+// replaced reports whether a user's next attempt after a failed revision is under way.
+func replaced(h cluster.History, failed *cluster.Revision) bool {
+	current := h.Current()
+	return current.Number > failed.Number && current.Cause != cluster.ByUndo && current.Cause != cluster.ByRestart
 }

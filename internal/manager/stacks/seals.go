@@ -115,7 +115,7 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 	if err := store.RequireFormat(v, cluster.PreviousFormat, "sealing a stack"); err != nil {
 		return st, nil, err
 	}
-	x := &record{Stack: *cmp.Or(store.Stacks.Get(v, r.Stack), &cluster.Stack{Name: r.Stack}), v: v}
+	x := new(*cmp.Or(store.Stacks.Get(v, r.Stack), &cluster.Stack{Name: r.Stack}))
 	if x.Preview != nil {
 		return st, nil, errs.Conflictf("the stack %s is a preview, and gets its seal from the settings of %s", x.Name, x.Preview.Of)
 	}
@@ -129,20 +129,21 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 	}
 	if first {
 		x.Seal.Since, x.Images = now, imagesOf(v, r.Stack)
-		if err := keepDefaultHost(v, &x.Stack); err != nil {
+		if err := keepDefaultHost(v, x); err != nil {
 			return st, nil, err
 		}
 	}
 	if first || len(r.Add.Doors) > 0 {
 		outdated := func(t *cluster.Task) bool { return first && t.Active() || lacksDoor(v, x.Seal, t) }
-		x.others, st.Replacing = replaceTasks(v, r.Stack, cluster.Seals{r.Stack: x.Seal}, outdated, now)
+		changes, st.Replacing = replaceTasks(v, r.Stack, cluster.Seals{r.Stack: x.Seal}, outdated, now)
 	}
 	if x.Follow != nil {
 		x.Follow = new(*x.Follow)
 		x.Follow.PushersAreAdmins = false
 	}
 	st.Stack, st.Seal, st.Warnings = r.Stack, *x.Seal, sealWarnings(v, r.Stack, x.Seal)
-	if err := fork.Apply(v.Index()+1, store.Entry{Changes: x.changes()}); err != nil {
+	changes = append(changes, putRecord(v, x))
+	if err := fork.Apply(v.Index()+1, store.Entry{Changes: changes}); err != nil {
 		return st, nil, err
 	}
 	found := seal.Beyond(v, seal.Violations(fork.View()))
@@ -156,7 +157,7 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 	if len(found) > 0 {
 		return st, nil, errs.Invalidf("nothing was changed, because this does not fit the seal of the stack %s:%s%s", r.Stack, seal.List(found), advice)
 	}
-	return st, x.changes(), nil
+	return st, changes, nil
 }
 
 // DefaultSeal returns a seal that leaves a quarter of the smallest node to others.
@@ -309,7 +310,7 @@ func (a *API) unseal(ctx context.Context, stack string) (st skepapi.SealStatus, 
 					"and run 'skep access update %[1]s --stack-rm %[2]s'", g.Name, stack)
 			}
 		}
-		x := &record{Stack: *store.Stacks.Get(v, stack), v: v}
+		x := new(*store.Stacks.Get(v, stack))
 		if x.Preview != nil {
 			return nil, errs.Conflictf("the stack %s is a preview, which is always sealed", stack)
 		} else if x.Follow != nil {
@@ -322,8 +323,9 @@ func (a *API) unseal(ctx context.Context, stack string) (st skepapi.SealStatus, 
 			}
 		}
 		x.Seal, x.Images = nil, nil
-		x.others, st.Replacing = replaceTasks(v, stack, nil, (*cluster.Task).Active, time.Now().UTC())
-		return x.changes(), nil
+		changes, replacing := replaceTasks(v, stack, nil, (*cluster.Task).Active, time.Now().UTC())
+		st.Replacing = replacing
+		return append(changes, store.Stacks.Update(x)), nil
 	})
 	return st, err
 }

@@ -1,222 +1,254 @@
 package stacks
 
-import (
-	"context"
-	"fmt"
-	"maps"
-	"slices"
-	"time"
+// Limits of a submission. The logins are in bytes.
+const maxServices, maxName, maxRisks, maxLogins = 2000, 255, 1000, 256 << 10
 
-	"github.com/moby/moby/api/types/swarm"
-
-	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
-	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/manager/state/calls"
-	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/skepapi"
-	"github.com/skep-dev/skep/internal/specs/labels"
-)
-
-const maxRisks, maxLogins = 50, 256 << 10 // in a submission; the logins in bytes
-
-// Submit stores a revision and begins its deploy. The caller must have checked that the client may create its config.
-func (a *API) Submit(ctx context.Context, c cluster.StackCall[cluster.Submission]) (cluster.Deploy, error) {
-	return calls.Ask(ctx, a.calls, "stack.submit", c, a.submit)
-}
-
-func (a *API) submit(ctx context.Context, c cluster.StackCall[cluster.Submission]) (d cluster.Deploy, err error) {
-	r, err := parseSubmission(c.Stack, c.Body)
-	if err != nil {
-		return d, err
-	}
-	err = editRecord(ctx, a.calls, func(v store.View) ([]store.Change, error) {
-		x := newRecord(time.Now(), v, c.Stack, revisions(v)[c.Stack])
-		switch {
-		case x.Removing:
-			return nil, errRemoving(&x.Stack)
-		case len(x.revisions) > 0 && !owns(c.Rights, x.newest().Spec.Labels):
-			return nil, errs.Deniedf("the newest revision of the stack %s is outside of your part of the swarm", x.Name)
-		}
-		err := x.submit(r, c.Body, c.Rights, a.counts)
-		d = x.Last()
-		return x.changes(), err
-	})
-	return d, err
-}
-
-// parseSubmission returns the revision of a submission, or an error if the submission is malformed or too large.
-func parseSubmission(stack string, s cluster.Submission) (deploy.Revision, error) {
-	r, err := deploy.ParseRevision(swarm.Config{Spec: s.Revision})
-	size := 0
-	for image, auth := range s.RegistryAuth {
-		size += len(image) + len(auth)
-	}
-	switch {
-	case err != nil || r.Stack.Name != stack || s.Revision.Name != cluster.RevisionName(stack, r.Number),
-		// A revision's name may be longer than validName allows, so only its start is checked, with an x for the rest.
-		!validName.MatchString(fmt.Sprintf("%.60sx", s.Revision.Name)):
-		return r, errs.Invalidf("the request has no revision of the stack %.255s", stack)
-	case len(r.Stack.Services) > maxServices, size > maxLogins, len(s.Limit) > maxName:
-		return r, errs.Invalidf("a deploy can have %d services, and %d KiB of logins", maxServices, maxLogins>>10)
-	case s.Edit != nil && (s.Edit.Spec.TaskTemplate.ContainerSpec == nil || s.BackTo != 0 ||
-		slices.Contains(s.Edit.Spec.TaskTemplate.ContainerSpec.Secrets, nil) || slices.Contains(s.Edit.Spec.TaskTemplate.ContainerSpec.Configs, nil)):
-		return r, errs.Invalidf("the edit of a deploy needs a valid container, and cannot be a rollback")
-	case s.BackTo < 0, s.BackTo == 0 && (s.Data || s.RunJobs):
-		return r, errs.Invalidf("the options Data and RunJobs need a revision in BackTo")
-	}
-	return r, labels.Check(labels.Config, s.Revision.Labels, nil)
-}
+// upgradeWait is how long a submission waits for the history of the previous release to be converted.
+const upgradeWait = 5 * time.Second
 
 var errRestoring = errs.Conflictf("the stack is being rolled back with its data")
 
-// submit begins the deploy of a revision in place of a pending one. It stores the revision unless the newest one has the
-// same stack. rights is nil for all rights.
-func (x *record) submit(r deploy.Revision, s cluster.Submission, rights *cluster.ClientRights, counts Counts) (err error) {
-	isNew := len(x.revisions) == 0 || !storesStack(x.newest(), r.Stack)
-	order := &cluster.DeployOrder{DeployOptions: s.DeployOptions, Started: x.now, New: isNew}
-	open := &cluster.OpenDeploy{Services: (&deploy.Plan{Stack: r.Stack}).ServiceNames(), Rights: rights, Client: s.Client, Order: order}
-	run := x.runOf(s.Client)
-	inPending := func(name string) bool { return slices.Contains(x.Open.Services, name) }
-	switch pending := x.order(); {
-	case run == nil && s.Client.Name == cluster.JobClient(x.Name):
-		return errs.Invalidf("the run has been cancelled or superseded")
-	case pending == nil:
-	case !order.New && run == nil && sameJSON(pending.DeployOptions, s.DeployOptions) && sameJSON(x.Open.Client, s.Client):
-		return nil // the client repeats the pending submission, such as after a lost answer
-	case x.restoring():
-		return errRestoring
-	case s.Edit != nil, !s.Prune && !slices.ContainsFunc(open.Services, inPending): // this deploy would not complete the pending one
-		return errs.Conflictf("revision %d is still being deployed; 'skep stack cancel %s' gives that up", x.Last().Revision, x.Name)
-	}
-	var restores []cluster.DeployRestore
-	if s.Data {
-		if restores, err = deploy.RestoresFor(x.Deploys, s.BackTo); err != nil {
-			return err
-		}
-	}
-	if run != nil {
-		open.Run, order.Older = run.ID, x.precedes(run.Commit)
-	} else if s.BackTo != 0 && rights.HasStack(x.Name) {
-		x.cancelRuns("the stack was rolled back by hand")
-	}
-	if r.Back = r.Back || order.Older; order.New {
-		if err := x.addRevision(r, ident.New()); err != nil {
-			return err
-		}
-	}
-	rollBackOnFailure := s.BackTo == 0 && s.Edit == nil && (run != nil || deploy.Watched(r.Stack))
-	x.begin(open, rollBackOnFailure, counts)
-	d := x.deploy()
-	if s.Data {
-		d.Progress.Restores = restores
-	}
-	if run != nil {
-		d.Commit, run.Revision = run.Commit, d.Revision
-	}
-	x.addRisks(s.Risks)
-	return nil
+// Submit plans a revision and, unless it is a dry run, stores it for the loop. The caller must have checked that the
+// client may create the config of its content.
+func (a *API) Submit(ctx context.Context, c cluster.StackCall[skepapi.Submission]) (skepapi.Plan, error) {
+	return calls.Ask(ctx, a.calls, "stack.revise", c, a.submit)
 }
 
-// storesStack reports whether the revision in a config equals stack.
-func storesStack(c *cluster.Config, stack *compose.Stack) bool {
-	r, err := parse(c)
-	return err == nil && deploy.EqualStacks(r.Stack, stack)
-}
-
-func parse(c *cluster.Config) (deploy.Revision, error) {
-	return deploy.ParseRevision(swarm.Config{ID: c.ID, Spec: *c.Spec})
-}
-
-// addRevision stores a revision under the next number, as a config with the given id.
-func (x *record) addRevision(r deploy.Revision, id string) error {
-	if r.Number, r.Served = 1, x.servedCommits(); len(x.revisions) > 0 {
-		r.Number += numberOf(x.newest())
+func (a *API) submit(ctx context.Context, c cluster.StackCall[skepapi.Submission]) (skepapi.Plan, error) {
+	if err := cmp.Or(checkSubmission(c.Stack, c.Body), a.awaitUpgrade(ctx)); err != nil {
+		return skepapi.Plan{}, err
 	}
-	spec, err := deploy.RevisionSpec(&r)
+
+	l := NewLedger(time.Now(), a.calls.Store.View(), c.Stack)
+	if earlier := submitted(l.History, c.Body); earlier.Number != 0 {
+		return skepapi.Plan{Stack: c.Stack, BackTo: earlier.BackTo, Revision: earlier.ShownTo(c.Rights)}, nil
+	}
+
+	d, err := a.newDraft(l, c)
 	if err != nil {
-		return errs.Invalidf("%v", err)
-	} else if store.Configs.Named(x.v, spec.Name) != nil {
-		return errs.Invalidf("another config has the name %s", spec.Name)
+		return skepapi.Plan{}, err
 	}
-	cluster.SetRevisionOutcome(spec.Labels, cluster.OutcomeUnfinished)
-	c := &cluster.Config{ID: id, Spec: &spec}
-	x.revisions, x.others = append(slices.Clip(x.revisions), c), append(x.others, store.Configs.Create(c))
+
+	answer := a.describe(d)
+	refusal := a.check(ctx, d)
+	switch {
+	case c.Body.DryRun && refusal != nil && !errdefs.IsUnavailable(refusal):
+		answer.Refusal = sanitize.WithoutRPC(refusal.Error())
+		return answer, nil
+	case refusal != nil, c.Body.DryRun:
+		return answer, refusal
+	}
+
+	err = editRecord(ctx, a.calls, func(v store.View) ([]store.Change, error) {
+		l := NewLedger(time.Now(), v, c.Stack)
+		r, err := l.submit(d, answer)
+		if err != nil {
+			return nil, err
+		}
+
+		answer.Revision = r.ShownTo(c.Rights)
+		l.renewLogins(d)
+		if changes := l.Changes(); len(changes) > 0 {
+			return changes, nil
+		}
+
+		return nil, errUnchanged
+	})
+	if errors.Is(err, errUnchanged) {
+		err = nil
+	}
+
+	return answer, err
+}
+
+// errUnchanged ends an edit that has nothing to write.
+var errUnchanged = errors.New("nothing has changed")
+
+// checkSubmission returns an error if a submission is malformed or too large.
+func checkSubmission(stack string, s skepapi.Submission) error {
+	logins := 0
+	for image, auth := range s.RegistryAuth {
+		logins += len(image) + len(auth)
+	}
+
+	hasFiles := s.Cause == cluster.ByHand || s.Cause == cluster.ByValues
+	tooLarge := len(s.Services) > maxServices || len(s.Accepted) > maxRisks || logins > maxLogins
+	switch {
+	// A revision's name may be longer than validName allows, so only its start is checked, with an x for the rest.
+	case !validName.MatchString(fmt.Sprintf("%.60sx", cluster.RevisionName(stack, 1))):
+		return errs.Invalidf("invalid stack name: %.255q", stack)
+	case !hasFiles && s.Cause != cluster.ByRollback && s.Cause != cluster.ByRestart:
+		return errs.Invalidf("a client cannot submit a revision with the cause %.32q", s.Cause)
+	case hasFiles && s.Content == nil && !s.DryRun, !hasFiles && (s.Content != nil || s.Edit != nil):
+		return errs.Invalidf("a deploy needs a content, and a rollback and a restart have none")
+	case tooLarge, len(s.Key) > maxName, len(s.Limit) > maxName:
+		return errs.Invalidf("a revision can have %d services, %d risks and %d KiB of logins", maxServices, maxRisks, maxLogins>>10)
+	case s.Edit != nil && !revision.HasContainer(&s.Edit.Spec):
+		return errs.Invalidf("the edit of a deploy needs a valid container")
+	case s.BackTo < 0, s.Cause != cluster.ByRollback && (s.Data || s.BackTo != 0), hasFiles && s.RunJobs:
+		return errs.Invalidf("only a rollback has the options BackTo and Data, and a deploy always runs its jobs")
+	}
+
 	return nil
 }
 
-// begin opens a deploy of the newest revision, whose failure is rolled back if undo is set. If it supersedes a pending
-// deploy with the same rights, that rollback covers the changes of both.
-func (x *record) begin(open *cluster.OpenDeploy, undo bool, counts Counts) {
-	last, commit := x.Open, x.commitOfNewest()
-	x.supersede()
-	if g := store.Grants.Named(x.v, cluster.GrantOf(open.Client.Name)); g != nil {
-		open.Grant, open.GrantRights = g.ID, g.ClientRights
+// awaitUpgrade returns an error while the swarm cannot have revisions. That ends moments after its last manager is upgraded.
+func (a *API) awaitUpgrade(ctx context.Context) error {
+	if HasRevisions(a.calls.Store.View()) {
+		return nil
 	}
-	if undo = undo && (open.Order != nil || len(open.Changed) > 0 || last != nil && last.Before != nil); undo {
-		open.Before = map[string]cluster.FormerService{}
+
+	ctx, cancel := context.WithTimeout(ctx, upgradeWait)
+	defer cancel()
+
+	err := reconcile.Await(ctx, a.calls.Store, func(v store.View) (bool, error) { return HasRevisions(v), nil }, store.KindCluster)
+	if err != nil {
+		return errs.Conflictf("a deploy needs skep %s on every manager: finish the upgrade with 'skep swarm upgrade'", cluster.CurrentRelease)
 	}
-	sameRevision := x.Last().ConfigID == x.newest().ID
-	if last != nil && sameJSON(last.Rights, open.Rights) && (sameRevision || undo && last.Before != nil) && len(last.Changed) <= maxServices {
-		if open.Changed = union(open.Changed, last.Changed); undo {
-			maps.Copy(open.Before, last.Before)
-		}
-	}
-	for _, c := range x.revisions {
-		if hasServed(c) {
-			open.Fallback = numberOf(c)
-		}
-	}
-	if open.Fallback == numberOf(x.newest()) {
-		open.Fallback = 0
-	}
-	x.start(open)
-	if x.deploy().Commit = commit; !undo {
-		return
-	}
-	r, _ := parse(x.newest())
-	// Without a watch, a rollback needs only the registry credentials of the former services.
-	watched := r.Stack == nil || deploy.Watched(r.Stack)
-	for _, s := range x.v.Services() {
-		if _, saved := open.Before[s.Spec.Name]; !saved && x.service(s.Spec.Name) != nil && (watched || s.RegistryAuth != "") {
-			open.Before[s.Spec.Name] = cluster.FormerService{
-				Spec: s.Spec, RegistryAuth: s.RegistryAuth, Baseline: counts(s.ID, x.now.Add(-skepapi.RequestHistory), x.now),
-			}
-		}
-	}
+
+	return nil
 }
 
-func union(a, b []string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
-}
+// HasRevisions reports whether the histories of a swarm's stacks are revisions, and not those of the previous release.
+func HasRevisions(v store.View) bool { return v.Cluster() != nil && v.Cluster().Converted >= cluster.CurrentFormat }
 
-// Cancel ends the runs of a stack that have changed nothing yet or, if there is none, fails its pending deploy.
-func (a *API) Cancel(ctx context.Context, c cluster.StackCall[struct{}]) (struct{}, error) {
-	return calls.Ask(ctx, a.calls, "stack.cancel", c, a.cancel)
-}
-
-func (a *API) cancel(ctx context.Context, c cluster.StackCall[struct{}]) (struct{}, error) {
-	return struct{}{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		x := newRecord(time.Now(), v, c.Stack, revisions(v)[c.Stack])
-		pending := x.Last().Outcome.Pending()
-		cancelledRuns := x.cancelRuns("a user has cancelled it")
-		ownDeploy := !cancelledRuns && pending && x.Open.Client.Name == c.Client
-		switch denied := checkClient(c.Rights, &x.Stack, "cancel the deploys of others"); {
-		case !cancelledRuns && !pending, !ownDeploy && !c.Rights.HasStack(x.Name):
-			return nil, errs.Conflictf("no build or deploy of the stack %.255s is under way", x.Name)
-		case !ownDeploy && denied != nil:
-			return nil, denied
-		case cancelledRuns:
-		case x.restoring():
-			return nil, errRestoring
-		default:
-			x.Open.Blocked, x.Open.Order = "a user has cancelled the deploy", nil
-			if at := slices.IndexFunc(x.Runs, func(r cluster.GitRun) bool { return r.ID == x.Open.Run }); at >= 0 {
-				x.Runs[at].Cancelled = true
-			}
-		}
-		return x.changes(), nil
+// submitted returns the open revision that a repeated submission has made, or a zero one.
+func submitted(h cluster.History, s skepapi.Submission) *cluster.Revision {
+	return h.Find(func(r *cluster.Revision) bool {
+		return s.Key != "" && r.Order != nil && r.Order.Key == s.Key && r.Order.Client.Name == s.Client.Name
 	})
+}
+
+// submit stores the revision of a draft, and holds or begins it. If nothing has to change, it returns the live one.
+func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error) {
+	if err := l.checkTurn(d); err != nil {
+		return nil, err
+	}
+	if answer.Settled && d.build == "" && l.History.Trouble().Number == 0 {
+		return l.History.Live(), nil
+	}
+
+	r, err := l.addDraft(d)
+	if err != nil {
+		return nil, err
+	}
+
+	l.supersedeHeld(r)
+	r.Held = slices.DeleteFunc(cluster.OpenRisks(answer.Risks, r.Accepted), func(risk cluster.Risk) bool {
+		holds := l.holds(r, risk)
+		if !holds {
+			warn(r, risk.String())
+		}
+		return !holds
+	})
+	if len(r.Held) > 0 {
+		r.Enter(cluster.Held, l.Now)
+	} else {
+		l.begin(r)
+	}
+
+	switch {
+	case d.build != "":
+	case r.Cause == cluster.ByRollback && d.Rights.HasStack(r.Stack):
+		l.cancelCommits("the stack was rolled back by hand")
+	default:
+		l.postpone(cluster.Phase.Unbuilt)
+	}
+
+	return r, nil
+}
+
+// holds reports whether a risk stops a revision until a user accepts it. A preview has nothing to lose, and a rollback is
+// a remedy that must not wait.
+func (l *Ledger) holds(r *cluster.Revision, risk cluster.Risk) bool {
+	if l.Stack.Preview != nil || r.Cause == cluster.ByRollback {
+		return false
+	}
+
+	return risk.OfData() || r.Build != nil
+}
+
+// checkTurn returns an error if a draft cannot take the place of the revision that is under way.
+func (l *Ledger) checkTurn(d *draft) error {
+	current := l.History.Current()
+	if l.Stack.Removing {
+		return errRemoving(l.Stack)
+	}
+	if !current.Phase.UnderWay() {
+		return nil
+	}
+	if restoring(current) {
+		return errRestoring
+	}
+
+	// Only a whole revision of the same project completes what the other one has begun.
+	other := d.have.Content(current.ConfigID)
+	shares := func(s compose.Service) bool { return other.Service(s.Spec.Name) != nil }
+	whole := d.revision.Cause != cluster.ByRestart && d.Body.Edit == nil
+	if whole && (d.Body.Prune || other == nil || slices.ContainsFunc(d.plan.Stack.Services, shares)) {
+		return nil
+	}
+
+	return errs.Conflictf("revision %d is still being deployed; 'skep stack cancel %s' gives that up", current.Number, l.Stack.Name)
+}
+
+// addDraft adds the revision of a draft, or completes that of its commit, and stores its content if that is new. The
+// caller must give the revision its phase.
+func (l *Ledger) addDraft(d *draft) (*cluster.Revision, error) {
+	var r *cluster.Revision
+	if d.build == "" {
+		r = l.Add(*clone(&d.revision), "")
+	} else {
+		built := l.History.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Building && r.Build.ID == d.build })
+		if built.Number == 0 {
+			return nil, errSuperseded
+		}
+
+		r = l.Edit(built.Number)
+		next := clone(&d.revision)
+		r.ConfigID, r.Labels, r.Trusted, r.Older, r.Changes, r.Order = next.ConfigID, next.Labels, next.Trusted, next.Older, next.Changes, next.Order
+	}
+
+	if d.Body.Content != nil {
+		r.Values = l.Stack.ChangedValues
+	}
+	if r.ConfigID != "" || d.content == nil {
+		return r, nil
+	}
+
+	content := *d.content
+	content.Number = r.Number
+	spec, err := content.Spec()
+	if err != nil {
+		return nil, err
+	}
+	if store.Configs.Named(l.v, spec.Name) != nil {
+		return nil, errs.Invalidf("another config has the name %s", spec.Name)
+	}
+
+	r.ConfigID = ident.New()
+	l.write(store.Configs.Create(&cluster.Config{ID: r.ConfigID, Spec: &spec}))
+	l.dropContents(contentConfigs(l.v, r.Stack))
+
+	return r, nil
+}
+
+// renewLogins gives the services that a draft does not change its credentials for their images, which replaces no task.
+func (l *Ledger) renewLogins(d *draft) {
+	none, _ := authconfig.Encode(registry.AuthConfig{}) // it has only strings
+
+	for _, step := range d.plan.Steps {
+		s := l.v.Service(step.ID)
+		if step.Verb != skepapi.Keep || step.Service == nil || s == nil {
+			continue
+		}
+
+		image := step.Service.Spec.TaskTemplate.ContainerSpec.Image
+		auth := d.Body.RegistryAuth[image]
+		if auth != "" && auth != none && auth != s.RegistryAuth && confine.SameRegistry(s.Spec.TaskTemplate.ContainerSpec.Image, image) {
+			next := *s
+			next.RegistryAuth = auth
+			l.write(store.Services.Update(&next))
+		}
+	}
 }

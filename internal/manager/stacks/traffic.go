@@ -19,93 +19,12 @@ const (
 	reportEvery = 10 * time.Second // of gateways
 	minFailures = 5
 	minRequests = 20 // before and after a deploy, for it to count as judged
-	// problemTime is how long requests must fail for their problem to fail a watch. Few bursts of errors last so long.
-	problemTime = 100 * time.Second
 	// A burst of errors may fill burstPeriods periods. Each is a tenth of the watch, and at least reportEvery.
 	burstPeriods = 3
 )
 
 // Counts returns the requests that gateways reported for a service in a period; see gateways.API.Counts.
 type Counts func(serviceID string, from, to time.Time) cluster.RequestCounts
-
-// watch has the times of the comparison of a deploy's requests.
-type watch struct {
-	start time.Time
-	from  time.Time // start, or the last time at which a node was failing
-}
-
-// checkTraffic ends a deploy that serves, once the watches of its services are over or one has found it worse.
-func (j *judge) checkTraffic(x *record) {
-	w := &j.watch
-	if w.start.IsZero() {
-		w.start, w.from = x.now, x.now
-	}
-	if x.Open.Before != nil && j.nodeFails(x) {
-		w.from = x.now
-	}
-	var results, pending []string
-	if problem := j.newProblem(x); problem != nil {
-		if problem.Condition == string(health.Replicas) || x.now.Sub(problem.Since) >= problemTime {
-			j.fail(x, "service "+problem.Name+": "+problem.Reason, "", "", x.objection())
-			return
-		}
-		pending = append(pending, "service "+problem.Name+" has a problem, which may yet pass")
-	}
-	for _, name := range x.Open.Services {
-		s, before := x.service(name), x.Open.Before[name].Baseline
-		length := s.Options().UpdateWatch
-		if length == 0 || x.Open.Before == nil {
-			continue
-		}
-		end := w.start.Add(length)
-		periods := j.Counts.periods(s.ID, w.from, min(x.now.Sub(w.from), end.Sub(w.from)), length)
-		after := sum(periods)
-		numbers := fmt.Sprintf("%d of %d requests failed after the deploy, and %d of %d in the hour before",
-			after.Failed, after.Requests, before.Failed, before.Requests)
-		decline := declineOf(before, periods, store.GoodVisits.Get(x.v, s.ID) != nil)
-		switch {
-		case decline != "" || worse(before, periods):
-			j.fail(x, "service "+name+": "+cmp.Or(decline, numbers), "", "", x.objection())
-			return
-		case x.Open.Before[name].Spec == nil:
-			results = append(results, "service "+name+" was not judged: it had no requests before the deploy")
-		case x.now.Before(end):
-			pending = append(pending, "the requests of service "+name+" are watched for "+s.Spec.Labels[labels.UpdateWatch])
-		case w.from.Sub(w.start) > length/4:
-			results = append(results, "service "+name+" was not judged: a node was failing")
-		case min(before.Requests, after.Requests) < minRequests:
-			results = append(results, "service "+name+" had no problem, but was not judged for too little traffic: "+numbers)
-		case after.Failed >= minFailures && rises(before, after):
-			results = append(results, "service "+name+" was not judged, since its errors may be chance: "+numbers)
-		default:
-			results = append(results, "service "+name+" passed its watch: "+numbers)
-		}
-	}
-	if len(pending) > 0 {
-		x.set(cluster.OutcomeWatching, strings.Join(pending, "\n"))
-	} else {
-		x.set(cluster.OutcomeServed, strings.Join(results, "\n"))
-	}
-}
-
-// newProblem returns the oldest problem that a changed service has got since a watched deploy began, or nil. What a
-// failing node may have caused does not count.
-func (j *judge) newProblem(x *record) (oldest *skepapi.ProblemStatus) {
-	watched := func(name string) bool { return x.service(name).Options().UpdateWatch > 0 }
-	if rollsBack := x.Open.Before != nil; !rollsBack || !slices.ContainsFunc(x.Open.Services, watched) {
-		return nil
-	}
-	for _, p := range j.Problems(x.now, x.v) {
-		ofRelease := slices.Contains([]health.Kind{health.Replicas, health.Routes, health.Site, health.TaskHangs}, health.Kind(p.Condition))
-		noNodeFailed := j.watch.from.Equal(j.watch.start)
-		afterNodeFailures := noNodeFailed || p.Since.After(j.watch.from)
-		if ofRelease && afterNodeFailures && p.Since.After(j.started) && slices.Contains(x.Open.Changed, p.Name) &&
-			(oldest == nil || p.Since.Before(oldest.Since)) {
-			oldest = &p
-		}
-	}
-	return oldest
-}
 
 // declineOf says how the answers after a deploy are worse than before although they are no errors, or returns "". visited
 // means that the site has a GoodVisit, so that visits and not these counts decide whether its pages are lost.

@@ -80,8 +80,12 @@ func (a *API) setValues(ctx context.Context, c cluster.StackCall[skepapi.ValuesC
 			s.PreviewValues, err = applyChange(s.PreviewValues, c)
 			return err
 		}
+		before := s.Values
 		if s.Values, err = applyChange(s.Values, withGenerated(c, s.Values)); err != nil {
 			return err
+		}
+		if s.Revision > 0 {
+			s.ChangedValues = changedValues(s.ChangedValues, before, s.Values)
 		}
 		host := cmp.Or(c.Body.Site, &cluster.StackSite{}).HostName
 		if offered, _ := defaultHost(v, s.Name); c.Body.UseDefaultHost || host != "" && host == offered {
@@ -107,4 +111,29 @@ func withGenerated(c cluster.StackCall[skepapi.ValuesChange], stored cluster.Sta
 		}
 	}
 	return c
+}
+
+// changedValues returns earlier with the names of the variables and secrets that differ, sorted and at most 50.
+func changedValues(earlier []string, before, after cluster.StackValues) []string {
+	const most = 50
+
+	flat := func(v cluster.StackValues) map[string]string {
+		all := v.AllVariables()
+		for name, secret := range v.Secrets {
+			all[name] += "\x00" + string(secret)
+		}
+		return all
+	}
+
+	names, old, next := slices.Clone(earlier), flat(before), flat(after)
+	for _, name := range slices.Concat(slices.Collect(maps.Keys(old)), slices.Collect(maps.Keys(next))) {
+		if old[name] != next[name] {
+			names = append(names, name)
+		}
+	}
+
+	slices.Sort(names)
+	names = slices.Compact(names)
+
+	return names[:min(len(names), most)]
 }

@@ -26,7 +26,11 @@ func (a *API) Backups(ctx context.Context) ([]cluster.Backup, error) {
 }
 
 func (a *API) backups(context.Context, none) ([]cluster.Backup, error) {
-	v := a.calls.Store.View()
+	return ShowBackups(a.calls.Store.View()), nil
+}
+
+// ShowBackups returns all backups as the API does, the oldest first.
+func ShowBackups(v store.View) []cluster.Backup {
 	list, owners := values(store.Backups.List(v)), slot.NewOwners(v)
 	for i := range list {
 		if s := owners.Of(&list[i]); s != nil {
@@ -37,7 +41,7 @@ func (a *API) backups(context.Context, none) ([]cluster.Backup, error) {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b cluster.Backup) int { return a.Time().Compare(b.Time()) })
-	return list, nil
+	return list
 }
 
 func values(all []*cluster.Backup) []cluster.Backup {

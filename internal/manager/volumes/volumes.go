@@ -37,7 +37,11 @@ func (a *API) Volumes(ctx context.Context) ([]skepapi.NodeVolume, error) {
 }
 
 func (a *API) volumes(context.Context, none) ([]skepapi.NodeVolume, error) {
-	v := a.calls.Store.View()
+	return ShowVolumes(a.calls.Store.View()), nil
+}
+
+// ShowVolumes returns the volumes of all nodes as the API does, without their sizes.
+func ShowVolumes(v store.View) []skepapi.NodeVolume {
 	users, onDrain, obstacles := map[[2]string][]string{}, map[[2]string]string{}, map[[2]string]string{} // by volume and node
 	for _, s := range slot.WithReplicaVolumes(v, withVolumes(v)) {
 		for _, t := range v.TasksOf(s.ID) {
@@ -80,7 +84,7 @@ func (a *API) volumes(context.Context, none) ([]skepapi.NodeVolume, error) {
 	slices.SortFunc(list, func(a, b skepapi.NodeVolume) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node))
 	})
-	return list, nil
+	return list
 }
 
 // drainObstacle returns why a drain cannot move the kept volumes of a task, or "". It does not foresee a lack of resources.

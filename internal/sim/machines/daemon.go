@@ -57,6 +57,7 @@ type daemon struct {
 	remote   atomic.Pointer[remote.Server] // nil until the API is served
 	usage    *history.Recorder
 	gateway  *feedserver.Server
+	permitter swarmapi.Permitter
 
 	parts  errgroup.Group
 	cancel context.CancelFunc
@@ -116,7 +117,7 @@ func (d *daemon) startNode(ctx context.Context) {
 		Lines: func(ctx context.Context, task string, n int, since time.Time) []string {
 			return swarmapi.Lines(ctx, d.node, task, n, since)
 		},
-		Execute: swarmapi.Execute(d.clients), RunJob: d.runJob, ListBranches: listBranches,
+		Permit: d.permitter.Permit, RunJob: d.runJob, ListBranches: listBranches,
 		Registry: digestOf,
 		SealedRegistry: func(ctx context.Context, _ nodeapi.ImageRights, ref, auth string) (string, error) {
 			return digestOf(ctx, ref, auth)
@@ -200,6 +201,7 @@ func (d *daemon) startAPI(ctx context.Context) {
 		Networks: noNetworks{}, Usage: d.usage, Seals: func() cluster.Seals { return nil },
 		Doctor: &doctor.Doctor{Host: &d.host.Host, Health: d.health, Underlay: func() string { return "" }},
 	})
+	d.permitter.API.Store(api)
 	socket, err := d.fleet.listenUnix(d.machine, d.path("skep.sock"))
 	limited.Previews = api.Previews
 	d.fleet.must(errors.Join(err, limited.Open()))

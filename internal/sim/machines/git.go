@@ -89,7 +89,7 @@ func (d *daemon) runJob(ctx context.Context, job cluster.StackJob, log io.Writer
 	if err := poll.Sleep(ctx, cloneTime); err != nil {
 		return err
 	}
-	return swarmapi.WithClient(d.clients, swarmapi.JobPeer(job), func(api client.APIClient) error {
+	return withClient(d.clients, swarmapi.JobPeer(job), func(api client.APIClient) error {
 		docker, err := command.NewDockerCli(command.WithCombinedStreams(log))
 		if err != nil {
 			return err
@@ -106,7 +106,7 @@ func (d *daemon) runJob(ctx context.Context, job cluster.StackJob, log io.Writer
 			return ctx.Err()
 		} else if err != nil {
 			fmt.Fprintln(log, err)
-			j.Report.Err = deploy.Message(err)
+			j.Report.Err = stack.Message(err)
 		}
 		report(*j.Report)
 		return nil
@@ -120,3 +120,20 @@ type jobCli struct {
 }
 
 func (c jobCli) Client() client.APIClient { return c.api }
+
+// withClient calls use with a client that reaches the API inside this process, as peer.
+func withClient(group *listeners.Group, peer access.Peer, use func(client.APIClient) error) error {
+	l := inbound.NewListener("deploys")
+	defer group.Add(l, peer, nil).Close()
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		near, far := net.Pipe()
+		return near, l.Offer(ctx, far)
+	}
+	api, err := client.New(client.WithDialContext(dial), client.WithAPIVersion(client.MaxAPIVersion))
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	return use(api)
+}
+

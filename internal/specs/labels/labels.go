@@ -87,7 +87,6 @@ const (
 	SchedulePaused     = "skep.schedule.paused"
 	SecretEnv          = "skep.secret.env"
 	ShareData          = "skep.share-data"
-	StackOutcome       = "skep.stack.outcome"
 	StackRevision      = "skep.stack.revision"
 	SSH                = "skep.ssh"
 	StackSum           = "skep.stack.sum"
@@ -215,11 +214,6 @@ func nearest(on Noun, name string) (best Label, similar bool) {
 	return best, least/2 <= 1+(len(name)-len(prefix))/4 // one edit, and one more for every four characters
 }
 
-// Values of StackOutcome.
-const (
-	OutcomeFailed     = "failed"
-	OutcomeUnfinished = "unfinished"
-)
 
 // Values of OneOff.
 const (

@@ -87,7 +87,6 @@ type Options struct {
 	SchedulePaused     bool
 	SecretEnv          []SecretVar
 	ShareData          bool
-	StackOutcome       string // OutcomeFailed, OutcomeUnfinished
 	StackRevision      int
 	SSH                string
 	StackSum           string
@@ -95,7 +94,7 @@ type Options struct {
 	UTS                bool
 	Underlay           bool // WireGuard
 	UnreadyGrace       time.Duration
-	UpdateWatch        time.Duration
+	UpdateWatch        time.Duration // negative for off
 	Weight             *Share
 	Whoami             string
 

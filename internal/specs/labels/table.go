@@ -208,7 +208,7 @@ var generalRows = []Label{
 		Name: HookOnCreate, On: []Noun{Service}, Example: "true",
 		parse:   func(o *Options, v string) error { return set(&o.HookOnCreate, v, boolean) },
 		Values:  "`true`, `false`",
-		Default: "`false`",
+		Default: "`true` in a stack, otherwise `false`",
 		Help:    "Also runs the command of `skep.hook.pre-update` when the service is created. No task starts until it has succeeded.",
 		Flag:    "hook-on-create", Usage: "Also run the command of --pre-update before the first task of a new service (true, false)",
 	},
@@ -501,15 +501,6 @@ var generalRows = []Label{
 		Help:    "Set by `skep node add`: where that command and `skep swarm upgrade` log in to the node's host.",
 	},
 	{
-		Name: StackOutcome, On: []Noun{Config}, Example: OutcomeFailed, Internal: true,
-		parse: func(o *Options, v string) error {
-			return set(&o.StackOutcome, v, oneOf(OutcomeFailed, OutcomeUnfinished))
-		},
-		Values:  "`failed`, `unfinished`",
-		Default: "",
-		Help:    "Set by `skep stack deploy` on a revision that did not serve, or whose deploy runs or was interrupted.",
-	},
-	{
 		Name: StackRevision, On: []Noun{Config}, Example: "1", Internal: true,
 		parse:   func(o *Options, v string) error { return set(&o.StackRevision, v, number(1, math.MaxInt)) },
 		Values:  "Number",
@@ -548,11 +539,18 @@ var generalRows = []Label{
 	},
 	{
 		Name: UpdateWatch, On: []Noun{Service}, Example: "5m",
-		parse:   func(o *Options, v string) error { return set(&o.UpdateWatch, v, duration) },
-		Values:  "Duration, 1m to 1h",
-		Default: "A deploy is not watched",
-		Help: "After `skep stack deploy`, compares the service's failed requests with the hour before for this long, and rolls " +
-			"the stack back if the deploy fails.",
+		parse: func(o *Options, v string) error {
+			if v == "off" {
+				o.UpdateWatch = -1
+				return nil
+			}
+
+			return set(&o.UpdateWatch, v, duration)
+		},
+		Values:  "Duration, 1m to 1h, or `off`",
+		Default: "Five minutes, for which the command does not wait",
+		Help: "After `skep stack deploy`, compares the site's failed requests with the hour before for this long, and rolls " +
+			"the stack back if clearly more fail. With a duration, the command waits for that.",
 	},
 	{
 		Name: UTS, On: []Noun{Task}, Example: "host",

@@ -89,8 +89,8 @@ type Config struct {
 	RunJob gitdeploy.RunJob
 	// ListBranches polls repositories. If it is nil, git.List does.
 	ListBranches func(context.Context, cluster.GitAccess) (git.Branches, error)
-	// Execute carries out the revisions of stacks.
-	Execute stacks.Execute
+	// Permit checks what the leader writes for the client of a revision.
+	Permit stacks.Permit
 	// Tail reads the logs of commands around updates that have failed. Optional.
 	Tail hooks.Tail
 	// Lines reads the logs of tasks for messages about sites. Optional.

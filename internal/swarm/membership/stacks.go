@@ -26,8 +26,7 @@ func (mgr *manager) newStackParts() stackParts {
 	if mgr.m.cfg.ListBranches != nil {
 		loop.List = mgr.m.cfg.ListBranches
 	}
-	api := stacks.New(mgr.control.Calls, mgr.gateways.Counts)
-	api.AskNode = mgr.askNode
+	api := stacks.New(mgr.control.Calls, stacks.Config{Control: mgr.control, Gateways: mgr.gateways, Permit: mgr.m.cfg.Permit, AskNode: mgr.askNode})
 	return stackParts{api, gitdeploy.New(mgr.control.Calls, loop), loop}
 }
 
@@ -62,9 +61,7 @@ func (n *Node) Stacks() (*stacks.API, error) {
 
 func (mgr *manager) stackLoop() *stacks.Loop {
 	return &stacks.Loop{
-		Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New,
-		ShowService: control.ShowService, ShowTasks: control.ShowTasks, Execute: mgr.m.cfg.Execute,
-		Counts: mgr.gateways.Counts, Problems: mgr.problems().List, Sites: mgr.gateways,
+		API: mgr.stacks.api, Store: mgr.store, Propose: mgr.raft.Propose, Volumes: mgr.data, Tail: mgr.m.cfg.Tail, Problems: mgr.problems().List,
 		Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
 	}
 }

@@ -48,7 +48,7 @@ type watchedService struct {
 	before, after stack.Snapshot // the spec before and after the command's write; before is nil for a new service
 	written       bool
 	rollsBack     bool // the command has asked for a rollback
-	watch         deploy.ServiceWatch
+	watch         taskwait.ServiceWatch
 	checked       time.Time // zero unless the command waits for the service
 }
 
@@ -71,7 +71,7 @@ func (c *watchingClient) ServiceUpdate(ctx context.Context, id string, opts clie
 
 // NodeList implements client.APIClient. Docker's command lists the nodes while it waits.
 func (c *watchingClient) NodeList(ctx context.Context, opts client.NodeListOptions) (client.NodeListResult, error) {
-	return deploy.NodesWithLeader(ctx, c.APIClient, opts)
+	return taskwait.NodesWithLeader(ctx, c.APIClient, opts)
 }
 
 // announce says what a slow write waits for.
@@ -98,7 +98,7 @@ func (c *watchingClient) ServiceInspect(ctx context.Context, ref string, opts cl
 		if s.rollsBack { // the watch must not take the requested rollback for a failure
 			s.last = r.Service
 		}
-		s.watch = deploy.WatchService(c.APIClient, s.last)
+		s.watch = taskwait.WatchService(c.APIClient, s.last)
 	}
 	if s.last = r.Service; time.Since(s.checked) >= checkInterval {
 		_, err = c.check(ctx, s)
@@ -112,7 +112,7 @@ func (c *watchingClient) check(ctx context.Context, s *watchedService) (trouble 
 		return "", nil
 	}
 	trouble, err = s.watch.Check(ctx, s.last)
-	c.failed = c.failed || deploy.Failed(err)
+	c.failed = c.failed || taskwait.Failed(err)
 	return trouble, err
 }
 

@@ -160,7 +160,7 @@ func statusCommand(docker command.Cli) *cobra.Command {
 			} else if err := json.NewEncoder(docker.Out()).Encode(status); err != nil {
 				return err
 			}
-			if _, err := deploy.NodesWithLeader(cmd.Context(), docker.Client(), client.NodeListOptions{}); errors.Is(err, deploy.ErrNoLeader) {
+			if _, err := taskwait.NodesWithLeader(cmd.Context(), docker.Client(), client.NodeListOptions{}); errors.Is(err, taskwait.ErrNoLeader) {
 				return dockercli.StatusError{StatusCode: exitcode.NotWorking,
 					Status: "the swarm has no leader, so this status may be outdated; see 'skep info'"}
 			}

@@ -71,7 +71,7 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet,
 		if r.State == string(swarm.TaskStateComplete) {
 			return nil
 		}
-		if _, err := deploy.NodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil { // fails without a leader
+		if _, err := taskwait.NodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil { // fails without a leader
 			return err
 		}
 		if err := poll.Sleep(ctx, runPoll); err != nil {

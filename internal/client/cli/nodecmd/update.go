@@ -46,7 +46,7 @@ func drainWaits(docker command.Cli, update *cobra.Command) {
 		if !*wait {
 			return run(cmd, args)
 		}
-		d := &drain{api: docker.Client(), out: docker.Err(), services: map[string]bool{}, watches: map[string]deploy.ServiceWatch{}}
+		d := &drain{api: docker.Client(), out: docker.Err(), services: map[string]bool{}, watches: map[string]taskwait.ServiceWatch{}}
 		if err := d.begin(cmd.Context(), args[0]); err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ type drain struct {
 	stuck       time.Time                      // since when a move from the node fails
 	repeated    bool                           // the node was drained already, so its tasks may have ended
 	services    map[string]bool                // ids of the services that had tasks on the node
-	watches     map[string]deploy.ServiceWatch // of the services that have lacked tasks, by id
+	watches     map[string]taskwait.ServiceWatch // of the services that have lacked tasks, by id
 }
 
 // begin records which services have tasks on the node before it is drained.
@@ -115,7 +115,7 @@ func (d *drain) wait(ctx context.Context) error {
 	var complete time.Time // since when nothing is left
 	for {
 		left, err := d.left(ctx)
-		if deploy.Failed(err) {
+		if taskwait.Failed(err) {
 			return dockercli.StatusError{StatusCode: exitcode.NotWorking, Status: "the node stays drained, but " + err.Error()}
 		}
 		if err != nil {
@@ -149,7 +149,7 @@ func (d *drain) left(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("the node is no longer drained: another client has set its availability to %s", availability)
 	}
 	if n.Node.Status.State == swarm.NodeStateUnknown { // without a leader, the state of every node is unknown
-		if _, err := deploy.NodesWithLeader(ctx, d.api, client.NodeListOptions{}); err != nil {
+		if _, err := taskwait.NodesWithLeader(ctx, d.api, client.NodeListOptions{}); err != nil {
 			return "", err
 		}
 	}
@@ -211,7 +211,7 @@ func (d *drain) lack(ctx context.Context, s swarm.Service) (string, error) {
 		return "", nil
 	}
 	if !watched {
-		d.watches[s.ID] = deploy.WatchService(d.api, s)
+		d.watches[s.ID] = taskwait.WatchService(d.api, s)
 	}
 	s.UpdateStatus = nil // only its tasks count
 	trouble, err := d.watches[s.ID].Check(ctx, s)

@@ -68,6 +68,8 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 		s.replicatedJob(mode.ReplicatedJob)
 	case mode.Global != nil || mode.GlobalJob != nil:
 		s.global()
+	case mode.Replicated != nil && s.svc.Hold != "":
+		s.replicated(0)
 	case mode.Replicated != nil && mode.Replicated.Replicas != nil:
 		s.replicated(int(*mode.Replicated.Replicas))
 	default:

@@ -20,7 +20,7 @@ func Checked(v store.View, s *cluster.Service) bool {
 	}
 
 	// A manager of the previous release would drop the mark of a task.
-	return v.Format() >= cluster.CurrentFormat && s.LiveVersion != versionOf(s.Spec)
+	return v.Format() >= cluster.CurrentFormat && s.LiveVersion != VersionOf(s.Spec)
 }
 
 // noteLiveVersion sets LiveVersion before a site gets a new spec, unless an earlier update has not ended.
@@ -28,13 +28,13 @@ func noteLiveVersion(s *cluster.Service, next *swarm.ServiceSpec) {
 	switch {
 	case !route.Meant(s.Spec.Labels) || cluster.Job(next) || ScheduleIn(next) != nil:
 		s.LiveVersion = ""
-	case s.LiveVersion == "" && versionOf(s.Spec) != versionOf(next):
-		s.LiveVersion = versionOf(s.Spec)
+	case s.LiveVersion == "" && VersionOf(s.Spec) != VersionOf(next):
+		s.LiveVersion = VersionOf(s.Spec)
 	}
 }
 
-// versionOf returns the checksum of what the tasks of a spec run.
-func versionOf(spec *swarm.ServiceSpec) string {
+// VersionOf returns the checksum of what the tasks of a spec run.
+func VersionOf(spec *swarm.ServiceSpec) string {
 	template, _ := json.Marshal(spec.TaskTemplate) // a spec can always be encoded
 	return fmt.Sprintf("%.8x", sha256.Sum256(template))
 }

@@ -24,8 +24,11 @@ func Create(s *cluster.Service, now time.Time) {
 	}
 }
 
+// hookedOnCreate reports whether the command before updates also runs before the first task. In a stack it does by
+// default, since the first deploy has a new database to migrate.
 func hookedOnCreate(spec *swarm.ServiceSpec) bool {
-	return spec.Labels[labels.HookPre] != "" && labels.Parse(spec.Labels).HookOnCreate
+	byDefault := spec.Labels[labels.HookOnCreate] == "" && spec.Labels[cluster.LabelStack] != "" && !cluster.Job(spec) && ScheduleIn(spec) == nil
+	return spec.Labels[labels.HookPre] != "" && (byDefault || labels.Parse(spec.Labels).HookOnCreate)
 }
 
 // Update gives a service a new spec. If the spec replaces the tasks and has a command to run before that, the spec
@@ -169,10 +172,13 @@ func (o Outdated) UpToDate(tasks []*cluster.Task) bool {
 }
 
 // FailureAction returns what happens if an update of a service to spec fails. An update to a followed image is rolled
-// back if the labels for following ask for that. Otherwise the spec decides, but a rollback becomes a pause if the
+// back if the labels for following ask for that, or if it has skep.follow and no action. Otherwise the spec decides, but a rollback becomes a pause if the
 // spec's author is marked as revoked.
 func FailureAction(s *cluster.Service, spec *swarm.ServiceSpec) swarm.FailureAction {
-	if f := FollowOf(s, spec); f != nil && f.Rollback && s.Followed != nil && s.Followed.Used && DigestOf(spec) == s.Followed.Digest {
+	f := FollowOf(s, spec)
+	followed := f != nil && s.Followed != nil && s.Followed.Used && DigestOf(spec) == s.Followed.Digest
+	unchosen := spec.UpdateConfig == nil || spec.UpdateConfig.FailureAction == ""
+	if followed && (f.Rollback || spec.Labels[labels.Follow] != "" && unchosen) {
 		return swarm.UpdateFailureActionRollback
 	}
 	action := UpdateOf(spec.UpdateConfig).FailureAction

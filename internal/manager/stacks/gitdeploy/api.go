@@ -34,7 +34,6 @@ func New(t *calls.Table, loop *Loop) *API {
 		calls.Register(t, "git.redeploy", calls.Writes, a.redeploy)
 		calls.Register(t, "git.commit", calls.Writes, a.deployCommit)
 		calls.Register(t, "git.pause", calls.Writes, a.pause)
-		calls.Register(t, "git.accept", calls.Writes, a.accept)
 		calls.Register(t, "git.log", calls.ReadsObserved, a.log)
 		return a
 	})
@@ -72,7 +71,7 @@ func (a *API) List(ctx context.Context, c cluster.StackCall[none]) ([]skepapi.Gi
 func (a *API) list(_ context.Context, c cluster.StackCall[none]) ([]skepapi.GitStatus, error) {
 	v, all := a.calls.Store.View(), []skepapi.GitStatus{}
 	for _, s := range store.Stacks.List(v) {
-		if (s.Follow != nil || len(s.Runs) > 0) && visible(c.Rights, s) {
+		if visible(c.Rights, s) && (s.Follow != nil || len(store.History(v, s.Name).Commits()) > 0) {
 			all = append(all, statusOf(v, s, c.Rights))
 		}
 	}
@@ -107,7 +106,8 @@ func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, er
 			return nil, err
 		}
 		endDraft(s)
-		if s.Head = ""; s.Follow != nil {
+		s.Head, s.AskedBy = "", c.Who
+		if s.Follow != nil {
 			s.Follow = new(*s.Follow)
 			s.Follow.Polled = false
 		}
@@ -119,7 +119,7 @@ func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, er
 	return a.poll(ctx, c)
 }
 
-// Log returns the output of the run whose id is the call's body.
+// Log returns the output of the build whose id is the call's body.
 func (a *API) Log(ctx context.Context, c cluster.StackCall[string]) (cluster.RunLog, error) {
 	return calls.Ask(ctx, a.calls, "git.log", c, a.log)
 }
@@ -128,10 +128,15 @@ func (a *API) log(_ context.Context, c cluster.StackCall[string]) (cluster.RunLo
 	live, runs := a.loop.logs.Load(c.Body) // before the view: a log is stored before it is dropped here
 	v := a.calls.Store.View()
 	s := store.Stacks.Get(v, c.Stack)
-	if s == nil || !visible(c.Rights, s) || !slices.ContainsFunc(s.Runs, func(r cluster.GitRun) bool { return r.ID == c.Body }) {
+	if s == nil || !visible(c.Rights, s) || withBuild(store.History(v, c.Stack), c.Body).Number == 0 {
 		return cluster.RunLog{}, errs.NotFoundf("the stack %.255s has no run %.64s", c.Stack, c.Body)
 	} else if runs {
 		return *live.(*logTail).snapshot(), nil
 	}
 	return showLog(*cmp.Or(store.RunLogs.Get(v, c.Body), &cluster.RunLog{ID: c.Body}), c.Rights)
+}
+
+// withBuild returns the revision whose build has an id, or a zero one. Its number may change until it is submitted.
+func withBuild(h cluster.History, id string) *cluster.Revision {
+	return h.Find(func(r *cluster.Revision) bool { return r.Build != nil && r.Build.ID == id })
 }

@@ -31,20 +31,7 @@ func deployable(v store.View, stack string, rights *cluster.ClientRights) (*clus
 	return s, nil
 }
 
-// wanted returns the commit to deploy when the stack's values change. It skips the runs that ended without a revision,
-// except for the newest one if that is held only for missing variables.
-func wanted(s *cluster.Stack) string {
-	filtered := *s
-	filtered.Runs = slices.DeleteFunc(slices.Clone(s.Runs), func(r cluster.GitRun) bool {
-		lacksValues := len(r.Held) > 0 && !slices.ContainsFunc(r.Held, func(risk cluster.DeployRisk) bool {
-			return risk.Code != cluster.VariableBlank && risk.Code != cluster.VariableEmptied
-		})
-		return !r.Open() && r.Revision == 0 && !(lacksValues && r.ID == lastRun(s).ID)
-	})
-	return cmp.Or(filtered.WantedCommit(), s.WantedCommit())
-}
-
-// DeployCommit queues a run of a tag, of a commit, or of the commit that should run.
+// DeployCommit queues the revision of a tag, of a commit, or of the commit that should run.
 func (a *API) DeployCommit(ctx context.Context, c cluster.StackCall[skepapi.CommitRequest]) (none, error) {
 	return calls.Ask(ctx, a.calls, "git.commit", c, a.deployCommit)
 }
@@ -62,16 +49,36 @@ func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[skepapi.Comm
 		defer a.loop.pollNow(s.Name)
 	}
 	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		s, err := deployable(v, c.Stack, c.Rights)
-		if err == nil && commit == "" && isDraft(s) { // the request names no commit, so the next poll deploys the branch
-			endDraft(s)
-		} else if err == nil {
-			_, err = queueCommit(v, s, cmp.Or(commit, wanted(s)), ref, a.loop.NewID())
-		}
-		if err != nil {
+		if _, err := deployable(v, c.Stack, c.Rights); err != nil {
 			return nil, err
 		}
-		return []store.Change{store.Stacks.Update(s)}, nil
+
+		l := stacks.NewLedger(time.Now(), v, c.Stack)
+		if commit == "" && isDraft(l.Stack) { // the request names no commit, so the next poll deploys the branch
+			endDraft(l.Stack)
+			l.Stack.AskedBy = c.Who
+			return l.Changes(), nil
+		}
+
+		r := cluster.Revision{Cause: cluster.ByCommit, Who: c.Who, Build: &cluster.Build{ID: a.loop.NewID()}}
+		if commit == "" && len(l.Stack.ChangedValues) > 0 {
+			r.Cause = cluster.ByValues
+		}
+		r.Commit = cluster.Commit{ID: cmp.Or(commit, l.History.WantedCommit()), Branch: sourceOf(v, l.Stack).Branch}
+		r.Commit.Ref = cmp.Or(ref, r.Commit.ID)
+		if l.Stack.Preview != nil {
+			r.Commit.Branch = l.Stack.Preview.Branch
+		}
+		if r.Commit.ID == "" {
+			return nil, errs.Conflictf("the stack %s runs no commit: 'skep stack redeploy %[1]s' deploys the newest one", c.Stack)
+		}
+
+		head := l.Stack.Head
+		endDraft(l.Stack)
+		l.Stack.Head = head // endDraft may have cleared it, and the next poll would then replace this commit
+		l.QueueCommit(r)
+
+		return l.Changes(), nil
 	})
 }
 
@@ -89,11 +96,8 @@ func (a *API) resolve(ctx context.Context, s *cluster.Stack, f *cluster.StackFol
 		return strings.ToLower(name), "", nil
 	}
 	known := slices.AppendSeq(slices.Collect(maps.Values(found.Commits)), maps.Values(found.Tags))
-	for _, r := range s.Runs {
-		known = append(known, r.Commit)
-	}
-	for _, d := range s.Deploys {
-		known = append(known, d.Commit)
+	for _, r := range store.History(a.calls.Store.View(), s.Name) {
+		known = append(known, r.Commit.ID)
 	}
 	commit, err = completeCommit(name, known)
 	return commit, "", err
@@ -111,22 +115,6 @@ func completeCommit(name string, known []string) (string, error) {
 		return known[0], nil
 	}
 	return "", errs.Invalidf("%q is the beginning of %d commits, such as %s and %s: give more digits", name, len(known), known[0], known[1])
-}
-
-// queueCommit adds a run of a commit that need not be the head of the branch. tag may be empty.
-func queueCommit(v store.View, s *cluster.Stack, commit, tag, id string) (*cluster.GitRun, error) {
-	run := cluster.GitRun{ID: id, Commit: commit, Branch: sourceOf(v, s).Branch, Ref: cmp.Or(tag, commit)}
-	if s.Preview != nil {
-		run.Branch = s.Preview.Branch
-	}
-	if commit == "" {
-		return nil, errs.Conflictf("the stack %s runs no commit: 'skep stack redeploy %[1]s' deploys the newest one", s.Name)
-	}
-	head := s.Head
-	endDraft(s)
-	s.Head = head // endDraft may have cleared it, and the next poll would then replace this run
-	queue(s, run, time.Now().UTC())
-	return lastRun(s), nil
 }
 
 // Pause stops or, if the call's body is false, resumes the deploys of a stack's new commits.
@@ -156,31 +144,3 @@ func (a *API) pause(ctx context.Context, c cluster.StackCall[bool]) (none, error
 	return none{}, err
 }
 
-// Accept runs a held commit again, or else forgets the risks that deploys have taken. The result has the accepted risks,
-// and an id only in the first case.
-func (a *API) Accept(ctx context.Context, c cluster.StackCall[none]) (cluster.GitRun, error) {
-	return calls.Ask(ctx, a.calls, "git.accept", c, a.accept)
-}
-
-func (a *API) accept(ctx context.Context, c cluster.StackCall[none]) (result cluster.GitRun, err error) {
-	err = stacks.Edit(ctx, a.calls, c.Stack, func(v store.View, s *cluster.Stack) error {
-		switch held := len(s.Runs) > 0 && len(lastRun(s).Held) > 0 && sourceOf(v, s) != nil; {
-		case !c.Rights.HasStack(s.Name) || !held && len(s.Risks) == 0:
-			return errs.NotFoundf("the stack %s has nothing to accept", s.Name)
-		case !held:
-			result.Accepted, s.Risks = s.Risks, nil
-			return nil
-		}
-		if _, err := deployable(v, s.Name, c.Rights); err != nil {
-			return err
-		}
-		last := *lastRun(s)
-		run, err := queueCommit(v, s, last.Commit, last.Ref, a.loop.NewID())
-		if err == nil {
-			run.Accepted = slices.Concat(last.Accepted, last.Held)
-			result = *run
-		}
-		return err
-	})
-	return result, err
-}

@@ -96,7 +96,8 @@ func setSource(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 		r.ForgeURL = ""
 	}
 	r.Branch = strings.TrimPrefix(r.Branch, "refs/heads/")
-	if _, failed := s.FailedRun(); failed && !f.Paused || f.Branch != r.Branch || f.Path != r.Path {
+	failed := store.History(v, s.Name).Trouble().Build != nil
+	if failed && !f.Paused || f.Branch != r.Branch || f.Path != r.Path {
 		s.Head = "" // the next poll deploys its commit, even if that is not new
 	}
 	f.FollowSpec, f.Changed, f.PollResult = r.FollowSpec, time.Now().UTC(), cluster.PollResult{}

@@ -21,62 +21,65 @@ const (
 	// maxAttempts keeps a build that takes its host down from doing so to one leader after another.
 	maxAttempts  = 3
 	removalRetry = time.Minute
-	maxHeld      = 100
 	maxLog       = 64 << 10
 )
 
-// supersededError says why a run was stopped.
-type supersededError string
+// errObsolete stops a job whose commit is no longer wanted, or that has only been following the leader's work.
+var errObsolete = errors.New("a later commit, or a change of the stack, has taken its place")
 
-func (e supersededError) Error() string { return string(e) }
-
-// deploy makes an attempt at a run, and stores its outcome. If ctx ends first, the next leader makes another.
-func (l *Loop) deploy(ctx context.Context, stack, id string) {
+// build makes an attempt at the job of a commit, and stores its outcome. If ctx ends first, the next leader makes another.
+func (l *Loop) build(ctx context.Context, stack, id string) {
 	l.awaitNodes(ctx)
-	var run cluster.GitRun
-	if !l.editRun(ctx, stack, id, func(r *cluster.GitRun) bool { r.Attempts++; run = *r; return needsJob(*r) }) {
+
+	var r cluster.Revision
+	if !l.editBuild(ctx, stack, id, func(x *cluster.Revision, _ time.Time) { x.Build.Attempts++; r = *x }) {
 		return
 	}
+
 	log := &logTail{log: cluster.RunLog{ID: id}}
 	l.logs.Store(id, log)
 	defer l.logs.Delete(id)
-	report, err := l.attempt(ctx, stack, run, log)
-	if err != nil && ctx.Err() == nil {
-		fmt.Fprintln(log, "Stopped:", err)
 
-	}
-	outcome, reason := cluster.OutcomeServed, ""
-	switch {
-	case ctx.Err() != nil:
+	report, err := l.attempt(ctx, &r, log)
+	if ctx.Err() != nil {
 		return
-	case errors.As(err, new(supersededError)):
-		outcome, reason = cluster.OutcomeSuperseded, err.Error()
-	case err != nil:
-		outcome, reason = cluster.OutcomeFailed, sanitize.WithoutRPC(err.Error())
-	case report.Moved:
-		outcome, reason = cluster.OutcomeSuperseded, "the branch has moved on"
+	}
+	if err != nil {
+		fmt.Fprintln(log, "Stopped:", err)
+	}
+	if report.Moved {
 		l.forgetHead(ctx, stack, id)
 		l.pollNow(stack)
-
-	case report.Err != "":
-		outcome, reason = cluster.OutcomeFailed, report.Err
 	}
-	l.Log.Info("the job of a commit ended", "stack", stack, "commit", run.Commit, "outcome", outcome)
-	l.editRun(ctx, stack, id, func(r *cluster.GitRun) bool {
-		switch r.Unreachable = report.Unreachable; {
-		case r.Revision != 0: // the leader carries it out, whatever has become of the job
-			r.Submitted = true
-		case r.Cancelled:
-			r.Outcome, r.Ended = cluster.OutcomeFailed, time.Now().UTC()
-		default:
-			r.Outcome, r.Reason, r.Ended = outcome, sanitize.Shorten(sanitize.Text(reason), maxReason), time.Now().UTC()
-			r.Held = report.Held[:min(len(report.Held), maxHeld)]
-			if outcome == cluster.OutcomeFailed && slices.ContainsFunc(report.Obstacles, func(o cluster.Obstacle) bool { return o.Needs != "" }) {
-				r.Obstacles = cleanObstacles(report.Obstacles)
-			}
-		}
-		return true
-	}, store.RunLogs.Create(log.snapshot()))
+
+	l.Log.Info("the job of a commit has ended", "stack", stack, "commit", r.Commit.ID)
+	l.editBuild(ctx, stack, id, func(r *cluster.Revision, now time.Time) { endBuild(r, report, err, now) }, store.RunLogs.Create(log.snapshot()))
+}
+
+// endBuild records the end of a job. Once it has submitted its revision, the leader carries that out, whatever has become
+// of the job.
+func endBuild(r *cluster.Revision, report cluster.JobReport, err error, now time.Time) {
+	if r.Build.Ended = true; r.Phase != cluster.Building {
+		return
+	}
+	if report.Moved || errors.Is(err, errObsolete) {
+		r.Enter(cluster.Superseded, now)
+		return
+	}
+
+	failure := cluster.Failure{Code: cluster.FailedBuild, Detail: cmp.Or(report.Err, "its job has submitted nothing")}
+	if err != nil {
+		failure.Detail = sanitize.WithoutRPC(err.Error())
+	}
+	if report.Unreachable {
+		failure.Code = cluster.FailedUnreachable
+	}
+	if slices.ContainsFunc(report.Obstacles, func(o cluster.Obstacle) bool { return o.Needs != "" }) {
+		r.Build.Obstacles = cleanObstacles(report.Obstacles)
+	}
+
+	failure.Detail = sanitize.Shorten(sanitize.Text(failure.Detail), maxReason)
+	r.Fail(failure, now)
 }
 
 // awaitNodes gives the nodes time to report to a new leader. Until then, a job could only build on the leader.
@@ -91,8 +94,8 @@ func (l *Loop) awaitNodes(ctx context.Context) {
 
 // forgetHead has the next poll queue its commit, which may again be the one of a run that found the branch elsewhere.
 func (l *Loop) forgetHead(ctx context.Context, stack, id string) {
-	l.edit(ctx, stack, func(_ store.View, s *cluster.Stack) []store.Change {
-		if lastRun(s).ID != id || s.Follow != nil && s.Follow.Paused {
+	l.edit(ctx, stack, func(v store.View, s *cluster.Stack) []store.Change {
+		if obsolete(v, s, id) || s.Follow != nil && s.Follow.Paused {
 			return nil
 		}
 		s.Head = ""
@@ -100,43 +103,43 @@ func (l *Loop) forgetHead(ctx context.Context, stack, id string) {
 	})
 }
 
-// attempt runs the job of a run, and stops it when the run is obsolete.
-func (l *Loop) attempt(ctx context.Context, stack string, run cluster.GitRun, log io.Writer) (cluster.JobReport, error) {
-	v := l.Store.View()
-	s := store.Stacks.Get(v, stack)
-	if run.Revision != 0 {
-		fmt.Fprintf(log, "The log was lost with the leader. The new one continues with revision %d.\n", run.Revision)
+// attempt runs the job of a revision, and stops it when that is obsolete.
+func (l *Loop) attempt(ctx context.Context, r *cluster.Revision, log io.Writer) (cluster.JobReport, error) {
+	v, id := l.Store.View(), r.Build.ID
+	s := store.Stacks.Get(v, r.Stack)
+
+	switch {
+	case r.ConfigID != "":
+		fmt.Fprintf(log, "The log was lost with the leader. The new one continues with revision %d.\n", r.Number)
 		return cluster.JobReport{}, nil
-	} else if reason := obsolete(v, s, run.ID); reason != "" {
-		return cluster.JobReport{}, supersededError(reason)
-	} else if run.Attempts > maxAttempts {
+	case obsolete(v, s, id):
+		return cluster.JobReport{}, errObsolete
+	case r.Build.Attempts > maxAttempts:
 		return cluster.JobReport{}, fmt.Errorf("the leader was lost in each of %d attempts: check whether the build exhausts its host", maxAttempts)
 	}
+
 	f := sourceOf(v, s)
-	job := cluster.StackJob{Stack: stack, Sealed: s.Seal != nil, Access: f.Access(), Branch: run.Branch, Commit: run.Commit, Path: f.Path}
-	job.Ref, job.Accepted, job.AcceptedSeeds = run.Ref, run.Accepted, f.AcceptedSeeds
+	job := cluster.StackJob{
+		Stack: r.Stack, Sealed: s.Seal != nil, Access: f.Access(), Branch: r.Commit.Branch, Commit: r.Commit.ID, Ref: r.Commit.Ref,
+		Path: f.Path, AcceptedSeeds: f.AcceptedSeeds,
+	}
+
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	watcher.Go(func() {
 		stop(reconcile.Await(ctx, l.Store, func(v store.View) (bool, error) {
-			s := store.Stacks.Get(v, stack)
-			if s == nil {
-				return true, supersededError("the stack is gone")
-			}
-			if reason := obsolete(v, s, run.ID); reason != "" {
-				return true, supersededError(reason)
+			if obsolete(v, store.Stacks.Get(v, r.Stack), id) {
+				return true, errObsolete
 			}
 			return false, nil
 		}, store.KindStack))
 	})
+
 	return l.runJob(ctx, job, log, func(report cluster.JobReport) {
-		author, subject := sanitize.Shorten(sanitize.Line(report.Author), 100), sanitize.Shorten(sanitize.Line(report.Subject), 200)
-		l.editRun(ctx, stack, run.ID, func(r *cluster.GitRun) bool {
-			changed := r.Author != author || r.Subject != subject
-			r.Author, r.Subject = author, subject
-			return changed
+		l.editBuild(ctx, r.Stack, id, func(r *cluster.Revision, _ time.Time) {
+			r.Commit.Author, r.Commit.Subject = cleanLine(report.Author, 100), cleanLine(report.Subject, 200)
 		})
 	})
 }
@@ -169,9 +172,9 @@ func (l *Loop) remove(ctx context.Context, stack string) {
 	if err != nil {
 		report.Err = sanitize.WithoutRPC(err.Error())
 	}
-	l.edit(ctx, stack, func(_ store.View, s *cluster.Stack) []store.Change {
+	l.edit(ctx, stack, func(v store.View, s *cluster.Stack) []store.Change {
 		if s.RemovalErr = sanitize.Shorten(sanitize.Line(report.Err), 500); report.Err == "" && s.Preview != nil {
-			return []store.Change{store.Stacks.Delete(s)}
+			return deleteStack(v, s)
 		} else if report.Err == "" {
 			s.Expires, s.Removing = time.Time{}, false
 		}
@@ -184,6 +187,15 @@ func (l *Loop) remove(ctx context.Context, stack string) {
 	if l.Log.Info("removed a stack with its volumes", "stack", stack); s.Preview != nil {
 		l.pollNow(s.Preview.Of) // its branch may be back
 	}
+}
+
+// deleteStack returns the writes that delete the record of a stack with its revisions.
+func deleteStack(v store.View, s *cluster.Stack) (changes []store.Change) {
+	for _, r := range store.History(v, s.Name) {
+		changes = append(changes, store.Revisions.Delete(r))
+	}
+
+	return append(changes, store.Stacks.Delete(s))
 }
 
 // logTail keeps the end of a job's output.

@@ -81,14 +81,14 @@ func (l *Loop) work(v store.View) map[string]func(context.Context) {
 		if s.Follow != nil {
 			work["poll "+s.Name+" "+s.Follow.Changed.String()] = func(ctx context.Context) { l.keepPolling(ctx, s.Name, s.Follow) }
 		}
-		if at := slices.IndexFunc(s.Runs, func(r cluster.GitRun) bool { return r.Outcome == cluster.OutcomeDeploying && !r.Submitted }); at >= 0 {
-			work["job "+s.Name] = func(ctx context.Context) { l.deploy(ctx, s.Name, s.Runs[at].ID) }
+		if r := withJob(store.History(v, s.Name)); r != nil {
+			work["job "+s.Name] = func(ctx context.Context) { l.build(ctx, s.Name, r.Build.ID) }
 		} else if s.Removing {
 			work["job "+s.Name] = func(ctx context.Context) { l.remove(ctx, s.Name) }
 		} else if needsSurvey(s) {
 			work["job "+s.Name] = func(ctx context.Context) { l.survey(ctx, s) }
 		}
-		if _, due := unreported(v, s); due {
+		if unreported(v, s) != nil {
 			work["status "+s.Name] = func(ctx context.Context) { l.sendStatus(ctx, s.Name) }
 		}
 	}
@@ -127,7 +127,7 @@ func (l *Loop) keepPolling(ctx context.Context, stack string, f *cluster.StackFo
 				return nil
 			}
 			old = s.Follow
-			return p.plan(v, s)
+			return p.plan(v, s.Name)
 		})
 		if now := l.source(stack); written && now != nil && forge.Kind(now) != "" {
 			senders.Go(func() {
@@ -180,43 +180,51 @@ func (l *Loop) edit(ctx context.Context, stack string, f func(store.View, *clust
 	return written && err == nil
 }
 
-// editRun lets f change a run, and writes it with other changes unless f returns false.
-func (l *Loop) editRun(ctx context.Context, stack, id string, f func(*cluster.GitRun) bool, with ...store.Change) bool {
-	return l.edit(ctx, stack, func(_ store.View, s *cluster.Stack) []store.Change {
-		s.Runs = slices.Clone(s.Runs)
-		if at := slices.IndexFunc(s.Runs, func(r cluster.GitRun) bool { return r.ID == id }); at < 0 || !f(&s.Runs[at]) {
+// editBuild lets f change the revision of a build, and writes it with other changes. It reports whether it has written.
+func (l *Loop) editBuild(ctx context.Context, stack, id string, f func(*cluster.Revision, time.Time), with ...store.Change) bool {
+	return l.edit(ctx, stack, func(v store.View, _ *cluster.Stack) []store.Change {
+		ledger := stacks.NewLedger(time.Now(), v, stack)
+		r := withBuild(ledger.History, id)
+		if r.Number == 0 {
 			return nil
 		}
-		return append(with, store.Stacks.Update(s))
+
+		f(ledger.Edit(r.Number), ledger.Now)
+		return append(ledger.Changes(), with...)
 	})
 }
 
-// unreported returns the oldest run whose outcome the forge has yet to get. s may be nil.
-func unreported(v store.View, s *cluster.Stack) (_ cluster.GitRun, found bool) {
-	if f := sourceOf(v, s); f != nil && !f.Draft && forge.Kind(f) != "" {
-		for _, r := range s.Runs {
-			if r.Outcome != cluster.OutcomeQueued && r.Reported != r.Outcome {
-				return r, true
-			}
+// unreported returns the oldest of the last commits whose state the forge has yet to get, or nil. s may be nil.
+func unreported(v store.View, s *cluster.Stack) *cluster.Revision {
+	if f := sourceOf(v, s); f == nil || f.Draft || forge.Kind(f) == "" {
+		return nil
+	}
+
+	for _, r := range lastCommits(store.History(v, s.Name)) {
+		if r.Build.Reported != string(forge.StateOf(r)) {
+			return r
 		}
 	}
-	return cluster.GitRun{}, false
+
+	return nil
 }
 
 func (l *Loop) sendStatus(ctx context.Context, stack string) {
 	v := l.Store.View()
 	s := store.Stacks.Get(v, stack)
-	run, found := unreported(v, s)
-	if !found {
+	r := unreported(v, s)
+	if r == nil {
 		return
 	}
-	status, failure := forge.Status{Stack: stack, Commit: run.Commit, Branch: run.Branch, Outcome: run.Outcome, State: run.State(), Link: siteOf(v, s)}, ""
+
+	status := forge.Status{Stack: stack, Commit: r.Commit.ID, Branch: r.Commit.Branch, State: forge.StateOf(r), Link: siteOf(v, s)}
+	failure := ""
 	if err := retryStatus(ctx, func(ctx context.Context) error { return l.SendStatus(ctx, sourceOf(v, s), status) }); err != nil {
-		failure = sanitize.Shorten(sanitize.Line(err.Error()), 500)
+		failure = cleanLine(err.Error(), 500)
 	}
-	l.editRun(ctx, stack, run.ID, func(r *cluster.GitRun) bool {
-		r.Reported, r.StatusErr = run.Outcome, failure
-		return true
+
+	l.editBuild(ctx, stack, r.Build.ID, func(r *cluster.Revision, _ time.Time) {
+		r.Build.Reported, r.Build.StatusErr = string(status.State), failure
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	maxRuns   = 10 // that a stack keeps
+	maxLogs = 10 // that a stack keeps
 	maxReason = 2000
 	// Previews have their own limit of concurrent builds, so that they cannot delay production.
 	maxBuilds, maxPreviewBuilds = 2, 1
@@ -28,26 +28,13 @@ const (
 	minRetry, maxRetry = 30 * time.Second, time.Hour
 )
 
-// suspended reports whether stacks must stay as a backup had them.
+// suspended reports whether stacks must stay as a backup or the previous release had them.
 func suspended(v store.View) bool {
 	c := v.Cluster()
-	return c == nil || c.Drill || c.Recovery != nil
+	return c == nil || c.Drill || c.Recovery != nil || !stacks.HasRevisions(v)
 }
 
-var errSuspended = errs.Conflictf("the swarm is a drill or is being restored, and deploys no commits")
-
-// queue adds a run to a copy of a stack, in place of one that has not begun.
-func queue(s *cluster.Stack, run cluster.GitRun, now time.Time) {
-	run.Outcome, run.Queued = cluster.OutcomeQueued, now
-	runs := slices.DeleteFunc(slices.Clone(s.Runs), func(r cluster.GitRun) bool {
-		return r.Outcome == cluster.OutcomeQueued || r.Commit == run.Commit && r.Unreachable && r.Retries+1 < run.Retries
-	})
-	if len(runs) >= maxRuns { // a series of quick pushes must not displace the commits that were deployed
-		at := max(0, slices.IndexFunc(runs[:len(runs)-2], func(r cluster.GitRun) bool { return r.Outcome == cluster.OutcomeSuperseded }))
-		runs = slices.Delete(runs, at, at+1)
-	}
-	s.Runs = append(runs, run)
-}
+var errSuspended = errs.Conflictf("the swarm is a drill, or is being restored or upgraded, and deploys no commits")
 
 // poll is the answer of a repository.
 type poll struct {
@@ -61,33 +48,38 @@ type poll struct {
 	before    map[string]string // the commits of this leader's last good poll, or nil
 }
 
-// queueHead adds a run of the commit that a branch has. A followed tag counts as a branch.
-func (p poll) queueHead(s *cluster.Stack, branch string) {
-	run := cluster.GitRun{ID: p.newID(), Branch: branch, Commit: p.Commits[branch]}
-	if run.Commit == "" {
-		run.Commit, run.Ref = p.Tags[branch], branch
+// queueHead adds the revision of the commit that a branch has. A followed tag counts as a branch.
+func (p poll) queueHead(l *stacks.Ledger, branch string) {
+	commit := cluster.Commit{ID: p.Commits[branch], Branch: branch}
+	if commit.ID == "" {
+		commit.ID, commit.Ref = p.Tags[branch], branch
 	}
-	s.Head = run.Commit
-	queue(s, run, p.now)
+
+	l.QueueCommit(cluster.Revision{Cause: cluster.ByCommit, Who: l.Stack.AskedBy, Commit: commit, Build: &cluster.Build{ID: p.newID()}})
+	l.Stack.Head, l.Stack.AskedBy = commit.ID, ""
 }
 
-// retry repeats the newest run if it has failed for an outage of the repository or a registry, its pause is over, and
+// retry repeats the newest commit if it has failed for an outage of the repository or a registry, its pause is over, and
 // nobody has deployed since.
-func (p poll) retry(s *cluster.Stack) {
-	if len(s.Runs) == 0 {
+func (p poll) retry(l *stacks.Ledger) {
+	r := l.History.Find(func(r *cluster.Revision) bool { return r.Cause != cluster.ByUndo && r.Cause != cluster.ByRestart })
+	if r.Build == nil || !r.FailedWith(cluster.FailedUnreachable) {
 		return
 	}
-	r := lastRun(s)
-	due := p.recovered || p.now.Sub(r.Ended) >= min(minRetry<<min(r.Retries, 10), maxRetry) // 10 prevents an overflow
-	if r.Outcome == cluster.OutcomeFailed && r.Unreachable && !r.Cancelled && due && !s.Last().Started.After(r.Ended) {
-		queue(s, cluster.GitRun{ID: p.newID(), Branch: r.Branch, Commit: r.Commit, Ref: r.Ref, Accepted: r.Accepted, Retries: r.Retries + 1}, p.now)
+
+	pause := min(minRetry<<min(r.Build.Retries, 10), maxRetry) // 10 prevents an overflow
+	if p.recovered || p.now.Sub(r.Settled()) >= pause {
+		l.QueueCommit(cluster.Revision{
+			Cause: r.Cause, Who: r.Who, Commit: r.Commit, Accepted: r.Accepted, Build: &cluster.Build{ID: p.newID(), Retries: r.Build.Retries + 1},
+		})
 	}
 }
 
 // plan returns the changes of a followed stack and its previews. An answer without the followed branch counts as an
 // error, since it may come from an empty or wrong repository, and an error changes no stack.
-func (p poll) plan(v store.View, old *cluster.Stack) (changes []store.Change) {
-	s, f := *old, *old.Follow
+func (p poll) plan(v store.View, stack string) (changes []store.Change) {
+	l := stacks.NewLedger(p.now, v, stack)
+	s, f := l.Stack, *l.Stack.Follow
 	p.recovered, f.KeyRefused = f.Err != "", errdefs.IsPermissionDenied(p.err)
 	s.Follow, f.Polled, f.Err, f.Branch = &f, true, "", cmp.Or(f.Branch, p.Default)
 	switch commit := cmp.Or(p.Commits[f.Branch], p.Tags[f.Branch]); {
@@ -105,108 +97,114 @@ func (p poll) plan(v store.View, old *cluster.Stack) (changes []store.Change) {
 		}
 	default:
 		if s.Head == "" || commit != s.Head && !f.Paused { // without a head, a user has asked for it
-			p.queueHead(&s, f.Branch)
+			p.queueHead(l, f.Branch)
 		} else if !f.Paused {
-			p.retry(&s)
+			p.retry(l)
 		}
-		changes, f.Skipped = p.planPreviews(v, &s)
+		changes, f.Skipped = p.planPreviews(v, s)
 	}
-	if f.Err = sanitize.Shorten(sanitize.Line(f.Err), 500); len(changes) > 0 || !reflect.DeepEqual(&s, old) {
-		changes = append(changes, store.Stacks.Update(&s))
-	}
-	return changes
+	f.Err = cleanLine(f.Err, 500)
+
+	return append(changes, l.Changes()...)
 }
 
-// plan marks the previews in grants, begins the runs and removals that are due, and deletes the logs of runs that are gone.
+// plan marks the previews in grants, begins the builds and removals that are due, and deletes old logs.
 func plan(v store.View, now time.Time) (todo reconcile.Todo, again time.Time) {
 	for _, c := range markGrants(v) {
 		todo.Add(c)
 	}
-	var waiting []*cluster.Stack
-	runs := map[string]bool{}
+
+	var waiting []*cluster.Revision
+	logs := map[string]bool{}
 	free := map[bool]int{false: maxBuilds, true: maxPreviewBuilds} // by whether they are for previews
-	for _, old := range store.Stacks.List(v) {
-		for _, r := range old.Runs {
-			runs[r.ID] = true
+
+	for _, s := range store.Stacks.List(v) {
+		h := store.History(v, s.Name)
+		for _, r := range lastCommits(h) {
+			logs[r.Build.ID] = true
 		}
-		s, f, at := new(*old), sourceOf(v, old), slices.IndexFunc(old.Runs, needsJob)
-		expires := !s.Expires.IsZero()
-		switch {
-		case settle(s, now):
-			todo.Add(store.Stacks.Update(s))
-		case s.Removing:
-		case expires && now.Before(s.Expires):
+
+		if s.Expires.After(now) {
 			again = reconcile.Sooner(again, s.Expires)
-		case expires && len(s.Deploys) == 0: // its deploy never began, so what has its name is not what was meant
-			s.Expires = time.Time{}
-			todo.Add(store.Stacks.Update(s))
-		case expires, s.Preview != nil && (f == nil || !previewed(f, s.Preview.Branch)):
-			s.Removing = true
-			todo.Add(store.Stacks.Update(s))
-		case at < 0:
-		case s.Runs[at].Outcome == cluster.OutcomeQueued:
-			waiting = append(waiting, s)
-		case s.Runs[at].Revision != 0: // one that only waits for its tasks costs little
-		case s.Preview != nil || now.Sub(s.Runs[at].Started) < longBuild:
+		}
+		if ending := planEnd(v, s, now); ending != nil {
+			todo.Add(store.Stacks.Update(ending))
+			continue
+		}
+
+		queued, job := h.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Queued }), withJob(h)
+		switch {
+		case s.Removing:
+		case job == nil && queued.Number != 0:
+			waiting = append(waiting, queued)
+		case job == nil, job.Phase != cluster.Building: // a job that only follows the leader's work costs little
+		case s.Preview != nil || now.Sub(job.Entered(cluster.Building)) < longBuild:
 			again = reconcile.Sooner(again, now.Add(time.Minute))
 			free[s.Preview != nil]--
 		}
 	}
-	slices.SortStableFunc(waiting, func(a, b *cluster.Stack) int { return lastRun(a).Queued.Compare(lastRun(b).Queued) })
-	for _, s := range waiting {
-		if free[s.Preview != nil]--; free[s.Preview != nil] >= 0 {
-			s.Runs = slices.Clone(s.Runs)
-			lastRun(s).Outcome, lastRun(s).Started = cluster.OutcomeDeploying, now.UTC()
-			todo.Add(store.Stacks.Update(s))
+
+	slices.SortStableFunc(waiting, func(a, b *cluster.Revision) int { return a.Began().Compare(b.Began()) })
+	for _, r := range waiting {
+		l := stacks.NewLedger(now, v, r.Stack)
+		if preview := l.Stack.Preview != nil; free[preview] > 0 {
+			free[preview]--
+			l.Edit(r.Number).Enter(cluster.Building, now)
+			todo.Add(l.Changes()...)
 		}
 	}
+
 	for _, log := range store.RunLogs.List(v) {
-		if !runs[log.ID] {
+		if !logs[log.ID] {
 			todo.Add(store.RunLogs.Delete(log))
 		}
 	}
+
 	return todo, again
 }
 
-// needsJob reports whether a run waits for its job, or has one.
-func needsJob(r cluster.GitRun) bool { return r.Open() && !r.Submitted }
+// planEnd returns the changed record of a stack that has expired, or of a preview that is no longer wanted. Otherwise it
+// returns nil.
+func planEnd(v store.View, old *cluster.Stack, now time.Time) *cluster.Stack {
+	s, f := new(*old), sourceOf(v, old)
+	expired := !s.Expires.IsZero() && !s.Expires.After(now)
 
-// settle ends the submitted runs whose deploys have ended, and the queued runs that were cancelled. It changes s, which must
-// be a copy of the stored record, and reports whether it has ended a run.
-func settle(s *cluster.Stack, now time.Time) (ended bool) {
-	s.Runs = slices.Clone(s.Runs)
-	for i := range s.Runs {
-		r := &s.Runs[i]
-		d := s.DeployOf(r.Revision)
-		switch rollingBack := d.RolledBackTo != 0 && s.Last().Started.Equal(d.Ended) && s.Last().Outcome.Pending(); {
-		case r.Outcome == cluster.OutcomeQueued && r.Cancelled:
-			r.Outcome = cluster.OutcomeFailed
-		case !r.Open() || !r.Submitted || d.Outcome.Pending() || rollingBack:
-			continue
-		case d.Outcome == cluster.OutcomeServed:
-			r.Outcome = d.Outcome
-		case d.Outcome == cluster.OutcomeFailed, d.Outcome == cluster.OutcomeUnfinished:
-			r.Outcome, r.RolledBackTo, r.Reason = cluster.OutcomeFailed, d.RolledBackTo, sanitize.Shorten(d.Reason, maxReason)
-			r.Unreachable = r.Unreachable || d.RegistryOutage // the job may have ended with a former leader
-		default:
-			r.Outcome, r.Reason = cluster.OutcomeSuperseded, "the stack was changed again before it served"
-		}
-		r.Ended, ended = now.UTC(), true
+	switch {
+	case s.Removing:
+		return nil
+	case expired && s.Revision == 0: // its deploy never began, so what has its name is not what was meant
+		s.Expires = time.Time{}
+	case expired, s.Preview != nil && (f == nil || !previewed(f, s.Preview.Branch)):
+		s.Removing = true
+	default:
+		return nil
 	}
-	return ended
+
+	return s
 }
 
-func lastRun(s *cluster.Stack) *cluster.GitRun { return &s.Runs[len(s.Runs)-1] }
+// lastCommits returns the revisions of the commits whose logs are kept.
+func lastCommits(h cluster.History) cluster.History {
+	commits := h.Commits()
+	return commits[max(0, len(commits)-maxLogs):]
+}
 
-// obsolete returns why a run of a stack is no longer wanted, or "".
-func obsolete(v store.View, s *cluster.Stack, runID string) string {
-	switch f := sourceOf(v, s); {
-	case f == nil, f.Draft, s.Removing, s.Seal == nil && !f.PushersAreAdmins:
-		return "the stack no longer follows the branch"
-	case slices.ContainsFunc(s.Runs, func(r cluster.GitRun) bool { return r.ID == runID && r.Cancelled && r.Revision == 0 }):
-		return "the run was cancelled"
-	case lastRun(s).ID != runID:
-		return fmt.Sprintf("a later run deploys %.7s", lastRun(s).Commit)
+// withJob returns the oldest revision whose job has to run or to be ended, or nil.
+func withJob(h cluster.History) *cluster.Revision {
+	at := slices.IndexFunc(h, func(r *cluster.Revision) bool { return r.Build != nil && !r.Build.Ended && r.Phase != cluster.Queued })
+	if at < 0 {
+		return nil
 	}
-	return ""
+
+	return h[at]
+}
+
+// obsolete reports whether the job of a build is no longer wanted. s may be nil.
+func obsolete(v store.View, s *cluster.Stack, id string) bool {
+	if f := sourceOf(v, s); f == nil || f.Draft || s.Removing || s.Seal == nil && !f.PushersAreAdmins {
+		return true
+	}
+
+	newest := store.History(v, s.Name).Commits().Newest()
+	return newest.Number == 0 || newest.Build.ID != id || newest.ConfigID == "" && newest.Phase != cluster.Building
 }

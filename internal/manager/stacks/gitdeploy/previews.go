@@ -96,14 +96,13 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		if old.Preview == nil || old.Preview.Of != of.Name {
 			continue
 		}
-		s, branch := *old, old.Preview.Branch
+		l, branch := stacks.NewLedger(p.now, v, old.Name), old.Preview.Branch
+		s := l.Stack
 		has[branch] = true
 		if s.Removing = s.Removing || p.Commits[branch] == "" || !previewed(f, branch) || room == 0 || s.Name == displaced; !s.Removing {
-			room, changes = room-1, append(changes, p.updatePreview(v, &s, previewOf(v, of, f.Previews, branch))...)
+			room, changes = room-1, append(changes, p.updatePreview(v, l, previewOf(v, of, f.Previews, branch))...)
 		}
-		if !reflect.DeepEqual(&s, old) {
-			changes = append(changes, store.Stacks.Update(&s))
-		}
+		changes = append(changes, l.Changes()...)
 	}
 	branches := slices.Sorted(maps.Keys(p.Commits))
 	for _, branch := range append(slices.DeleteFunc(slices.Clone(branches), func(b string) bool { return !p.pushed(b) }), branches...) {
@@ -112,7 +111,6 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		}
 		has[branch] = true
 		s := previewOf(v, of, f.Previews, branch)
-		p.queueHead(s, branch)
 		planned := slices.ContainsFunc(changes, func(c store.Change) bool { return c.ID == s.Name })
 		if room == 0 {
 			skipped = append(skipped, overLimit(f, branch, p.Commits[branch]))
@@ -121,7 +119,10 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		} else if err := p.fits(store.Stacks.Create(s)); err != nil {
 			skipped = append(skipped, fmt.Sprintf("%s: %.300v", branch, err))
 		} else {
-			room, changes = room-1, append(changes, store.Stacks.Create(s))
+			l := stacks.NewLedger(p.now, v, s.Name)
+			l.Stack = s
+			p.queueHead(l, branch)
+			room, changes = room-1, append(changes, l.Changes()...)
 		}
 	}
 	return changes, skipped
@@ -152,19 +153,23 @@ func (p poll) pushed(branch string) bool {
 }
 
 // displaced returns the name of the preview to remove so that a pushed branch gets one within the limit, or "". That is the
-// one with the oldest last run among those that have never worked, or have had no run for idlePreview.
+// one with the oldest last commit among those that have never worked, or have had no commit for idlePreview.
 func (p poll) displaced(v store.View, of *cluster.Stack) (name string) {
 	hasPreview, live, oldest := map[string]bool{}, 0, p.now
 	for _, s := range store.Stacks.List(v) {
 		if s.Preview == nil || s.Preview.Of != of.Name {
 			continue
-		} else if hasPreview[s.Preview.Branch] = true; s.Removing || p.Commits[s.Preview.Branch] == "" || len(s.Runs) == 0 {
+		}
+
+		commits := store.History(v, s.Name).Commits()
+		if hasPreview[s.Preview.Branch] = true; s.Removing || p.Commits[s.Preview.Branch] == "" || len(commits) == 0 {
 			continue
 		}
 		live++
-		// A run that has not failed may yet serve, and a rollback shows that an earlier one did.
-		worked := slices.ContainsFunc(s.Runs, func(r cluster.GitRun) bool { return r.Outcome != cluster.OutcomeFailed || r.RolledBackTo != 0 })
-		if at := lastRun(s).Queued; at.Before(oldest) && !p.pushed(s.Preview.Branch) && (!worked || p.now.Sub(at) > idlePreview) {
+
+		// A commit that has not failed may yet serve, and an undo shows that an earlier one did.
+		worked := slices.ContainsFunc(commits, func(r *cluster.Revision) bool { return r.Phase != cluster.Failed || r.UndoneBy != 0 })
+		if at := commits.Newest().Began(); at.Before(oldest) && !p.pushed(s.Preview.Branch) && (!worked || p.now.Sub(at) > idlePreview) {
 			name, oldest = s.Name, at
 		}
 	}
@@ -176,13 +181,14 @@ func (p poll) displaced(v store.View, of *cluster.Stack) (name string) {
 	return ""
 }
 
-// updatePreview gives a copy of a preview the settings of want and the commit of its branch. It returns the changes of
+// updatePreview gives the ledger of a preview the settings of want and the commit of its branch. It returns the changes of
 // services that get another login, which must not wait for a deploy that may fail.
-func (p poll) updatePreview(v store.View, s, want *cluster.Stack) (changes []store.Change) {
+func (p poll) updatePreview(v store.View, l *stacks.Ledger, want *cluster.Stack) (changes []store.Change) {
+	s := l.Stack
 	if p.Commits[s.Preview.Branch] != s.Head || *want.Preview != *s.Preview {
-		p.queueHead(s, s.Preview.Branch)
+		p.queueHead(l, s.Preview.Branch)
 	} else {
-		p.retry(s)
+		p.retry(l)
 	}
 	// Its services have their former host names until they are deployed.
 	both := *want.Seal

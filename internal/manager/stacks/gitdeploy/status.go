@@ -22,11 +22,18 @@ import (
 
 // statusOf returns what a client sees of a stack's git source.
 func statusOf(v store.View, s *cluster.Stack, rights *cluster.ClientRights) skepapi.GitStatus {
+	h := store.History(v, s.Name)
 	st := skepapi.GitStatus{
-		Stack: s.Name, Preview: s.Preview, Runs: showRuns(v, s.Runs, rights),
-		Due: s.Head == "" && sourceOf(v, s) != nil && !isDraft(s), Revision: s.Last().Revision,
-		Live: s.Last().Commit, Wanted: wanted(s),
+		Stack: s.Name, Preview: s.Preview, Due: s.Head == "" && sourceOf(v, s) != nil && !isDraft(s),
+		Wanted: h.WantedCommit(),
 	}
+	if live := h.Live(); store.Configs.Get(v, live.ConfigID) != nil {
+		st.Revision, st.Live = live.Number, live.Commit.ID
+	}
+	for _, r := range lastCommits(h) {
+		st.Runs = append(st.Runs, r.ShownTo(rights))
+	}
+
 	f := s.Follow
 	if f == nil {
 		return st
@@ -59,28 +66,6 @@ func showLog(log cluster.RunLog, rights *cluster.ClientRights) (cluster.RunLog, 
 		return cluster.RunLog{}, errs.Deniedf("this log needs the role operate, because the values of variables are not redacted in it")
 	}
 	return log, nil
-}
-
-// showRuns returns what a client sees of runs.
-func showRuns(v store.View, runs []cluster.GitRun, rights *cluster.ClientRights) []cluster.GitRun {
-	if seesValues(rights) {
-		return runs
-	}
-	runs = slices.Clone(runs)
-	for i, r := range runs {
-		runs[i] = withoutValues(v, r)
-		// Risks may quote values. The empty ones still make State return "held", and Reason describes them without values.
-		runs[i].Held, runs[i].Accepted = make([]cluster.DeployRisk, len(r.Held)), nil
-	}
-	return runs
-}
-
-// withoutValues returns a run without the reason of its failure if that may quote a value.
-func withoutValues(v store.View, r cluster.GitRun) cluster.GitRun {
-	if log := store.RunLogs.Get(v, r.ID); r.Outcome == cluster.OutcomeFailed && !r.Cancelled && (log == nil || !log.Redacted) {
-		r.Reason, r.Obstacles = "'skep stack history' shows the reason to the role operate", nil
-	}
-	return r
 }
 
 func recipientOf(key string) string {
@@ -118,11 +103,10 @@ func conditionsOf(v store.View, all []*cluster.Stack) map[health.Kind]map[string
 		if isDraft(s) {
 			continue
 		}
-		if r, failed := s.FailedRun(); failed && (s.Follow != nil || s.Preview != nil) {
-			if slices.ContainsFunc(s.Deploys, func(d cluster.Deploy) bool { return d.Started.After(r.Ended) && deploy.Restored(d) }) {
-				r.Reason = strings.Replace(r.Reason, deploy.RestoreAdvice(s.Name), "\nthe data has been restored", 1)
-			}
-			found[health.Commit][s.Name] = fmt.Sprintf("commit %.7s: %s", r.Commit, withoutValues(v, r).ReasonLine())
+
+		h := store.History(v, s.Name)
+		if r := h.Trouble(); r.Build != nil && (s.Follow != nil || s.Preview != nil) {
+			found[health.Commit][s.Name] = fmt.Sprintf("commit %.7s: %s", r.Commit.ID, revision.ExplainInLine(h, r))
 		}
 		if s.Follow == nil {
 			continue
@@ -130,11 +114,11 @@ func conditionsOf(v store.View, all []*cluster.Stack) map[health.Kind]map[string
 		if s.Follow.Err != "" {
 			found[health.Repository][s.Name] = s.Follow.Err
 		}
-		for _, r := range slices.Backward(s.Runs) {
-			if r.StatusErr != "" && r.Queued.After(s.Follow.Changed) {
-				found[health.CommitStatus][s.Name] = r.StatusErr
+		for _, r := range slices.Backward(h.Commits()) {
+			if r.Build.StatusErr != "" && r.Began().After(s.Follow.Changed) {
+				found[health.CommitStatus][s.Name] = r.Build.StatusErr
 			}
-			if r.Reported != "" {
+			if r.Build.Reported != "" {
 				break
 			}
 		}

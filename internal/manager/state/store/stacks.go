@@ -15,7 +15,30 @@ var Stacks = &Noun[cluster.Stack]{
 	Summarize: func(_ *cluster.Stack, t *Summary) { t.Gone = true },
 }
 
-// RunLogs has the output of the runs in Stacks, whose records are written far more often.
+// Revisions has the revisions of stacks.
+var Revisions = &Noun[cluster.Revision]{
+	Kind: KindRevision, Name: "revision", Taken: "revision %s already exists",
+	Head:      func(o *cluster.Revision) Head { return Head{ID: cluster.RevisionID(o.Stack, o.Number), Meta: &o.Meta} },
+	Summarize: func(_ *cluster.Revision, t *Summary) { t.Gone = true },
+}
+
+// History returns the revisions of a stack.
+func History(v View, stack string) (h cluster.History) {
+	s := Stacks.Get(v, stack)
+	if s == nil {
+		return nil
+	}
+
+	for n := s.Oldest; n <= s.Revision; n++ {
+		if r := Revisions.Get(v, cluster.RevisionID(stack, n)); r != nil {
+			h = append(h, r)
+		}
+	}
+
+	return h
+}
+
+// RunLogs has the output of the builds of Revisions, whose records are written far more often.
 var RunLogs = &Noun[cluster.RunLog]{
 	Kind: KindRunLog, Name: "log", Taken: "log %s already exists",
 	Head:      func(o *cluster.RunLog) Head { return Head{ID: o.ID, Meta: &o.Meta} },

@@ -102,7 +102,7 @@ func (r *run) prepare(ctx context.Context) error {
 		settled := func(n *cluster.Node) bool { return n.Up() || n.Down() }
 		return settled(v.Node(r.t.From)) && settled(v.Node(r.t.To)), nil
 	}, store.KindNode)
-	for _, step := range []func(context.Context) error{r.undoEarlier, r.check, r.copy, r.stopTasks, r.copyRest, r.commit} {
+	for _, step := range []func(context.Context) error{r.undoEarlier, r.check, r.copy, r.awaitRelease, r.stopTasks, r.copyRest, r.commit} {
 		if err == nil {
 			err = step(ctx)
 		}
@@ -229,6 +229,31 @@ func (r *run) strays() (nodes []string) {
 		}
 	}
 	return nodes
+}
+
+// awaitRelease reports that a staged transfer has its data, and waits until it may go on.
+func (r *run) awaitRelease(ctx context.Context) error {
+	if !r.t.Staged {
+		return nil
+	}
+
+	err := r.write(ctx, func(_ store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
+		next := *t
+		next.Fetched = true
+		return &next, nil, nil
+	})
+	if err != nil {
+		return err
+	}
+
+	return reconcile.Await(ctx, r.Store, func(v store.View) (bool, error) {
+		t := store.Transfers.Get(v, r.t.ID)
+		if t == nil || !t.Busy() {
+			return false, errSuperseded
+		}
+
+		return !t.Staged, nil
+	}, store.KindTransfer)
 }
 
 // stopTasks holds the volumes, and waits until their tasks have stopped.

@@ -56,7 +56,7 @@ type Swarm struct {
 // New returns a swarm with nodes that are up.
 func New(t testing.TB, nodes ...string) *Swarm {
 	s := &Swarm{Store: store.New(), t: t}
-	s.Write(store.PutCluster(&cluster.Cluster{ID: "swarm", Spec: &swarm.Spec{}, Format: store.Format}))
+	s.Write(store.PutCluster(&cluster.Cluster{ID: "swarm", Spec: &swarm.Spec{}, Format: store.Format, Converted: store.Format}))
 	for _, id := range nodes {
 		s.Write(store.Nodes.Create(&cluster.Node{
 			ID: id, Spec: &swarm.NodeSpec{Availability: swarm.NodeAvailabilityActive}, Description: &swarm.NodeDescription{Hostname: id},

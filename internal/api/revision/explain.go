@@ -1,0 +1,116 @@
+package revision
+
+// The sentences about a revision are made when they are shown, since they depend on what has happened since.
+
+// Title says what a revision is, as in "commit 1a2b3c4" or "back to 3".
+func Title(r *cluster.Revision) string {
+	switch r.Cause {
+	case cluster.ByRollback, cluster.ByUndo:
+		return fmt.Sprint("back to ", r.BackTo)
+	case cluster.ByRestart:
+		return "restart"
+	case cluster.ByValues:
+		return strings.TrimSuffix("values: "+strings.Join(r.Values, ", "), ": ")
+	case cluster.ByCommit:
+		return fmt.Sprintf("commit %.7s", r.Commit.ID)
+	}
+
+	return "by hand"
+}
+
+// Who returns the client that has asked for a revision, "git" for a push, or "skep" for an undo.
+func Who(r *cluster.Revision) string {
+	if r.Cause == cluster.ByUndo {
+		return "skep"
+	}
+
+	return cmp.Or(r.Who, "git")
+}
+
+// State returns the phase of a revision for users, who would not call a cancelled one failed.
+func State(r *cluster.Revision) string {
+	if r.FailedWith(cluster.FailedCancelled) {
+		return "cancelled"
+	}
+
+	return string(r.Phase)
+}
+
+// Explain returns the lines that say why a revision has failed and what has become of it, why it is held, what it waits
+// for, or what its checks have found. They have nothing that a task has printed.
+func Explain(h cluster.History, r *cluster.Revision) []string {
+	switch {
+	case r.Failure != nil:
+		return explainFailure(h, r)
+	case r.Phase == cluster.Held:
+		return []string{"it is held because of these risks:" + RiskLines(r.Held)}
+	case r.Waits != "":
+		return []string{"it waits for " + r.Waits}
+	case r.Phase.Serves() && Irreversible(r):
+		return slices.Concat(r.Unanswered, r.Remarks, []string{"its migration cannot be undone, since no backup was made before it"})
+	}
+
+	return slices.Concat(r.Unanswered, r.Remarks)
+}
+
+// ExplainInLine is Explain on one line.
+func ExplainInLine(h cluster.History, r *cluster.Revision) string {
+	text := strings.Join(Explain(h, r), "\n")
+	return strings.Join(strings.Fields(strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(text)), " ")
+}
+
+// Irreversible reports whether a revision has migrated data of which it has no restore point.
+func Irreversible(r *cluster.Revision) bool {
+	return r.Migrates && r.Applied && !r.BackedUp() && r.BackTo == 0 && r.Number > 1
+}
+
+// RiskLines returns an indented line for each risk, each after a line break.
+func RiskLines(all []cluster.Risk) (lines string) {
+	for _, r := range all {
+		lines += "\n  " + sanitize.Line(r.String())
+	}
+
+	return lines
+}
+
+func explainFailure(h cluster.History, r *cluster.Revision) []string {
+	lines := []string{r.Failure.Detail}
+
+	if r.Applied && r.BackedUp() && r.Failure.Stays != cluster.StaysFirst {
+		if h.Reverted(r) {
+			lines = append(lines, "the data has been restored")
+		} else {
+			lines = append(lines, "if its migration has harmed data, 'skep stack rollback --data "+r.Stack+"' restores it, without the later writes")
+		}
+	}
+
+	if r.UndoneBy != 0 {
+		return append(lines, explainUndo(h.Get(r.UndoneBy))...)
+	}
+	if reason := stayReasons[r.Failure.Stays]; reason != "" {
+		lines = append(lines, "the stack was not rolled back: "+reason)
+	}
+
+	return lines
+}
+
+var stayReasons = map[cluster.StayReason]string{
+	cluster.StaysAsked:     "its files have another failure_action",
+	cluster.StaysEarlier:   "that service had failed before, and this revision has not changed it",
+	cluster.StaysNewVolume: "a service would lose what it has written to its new volume",
+	cluster.StaysMigrated: "it has a hook or job that may have migrated data; with update_config.failure_action: rollback, " +
+		"a watched service is rolled back anyway",
+}
+
+func explainUndo(undo *cluster.Revision) []string {
+	switch {
+	case undo.Failure != nil:
+		return []string{fmt.Sprintf("the rollback to revision %d failed too: %s", undo.BackTo, undo.Failure.Detail)}
+	case undo.Phase.Serves():
+		return append(slices.Clip(undo.Warnings), fmt.Sprintf("the stack was rolled back to revision %d", undo.BackTo))
+	case undo.Phase.UnderWay():
+		return []string{fmt.Sprintf("the stack is being rolled back to revision %d", undo.BackTo)}
+	}
+
+	return nil
+}

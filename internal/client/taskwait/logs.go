@@ -1,0 +1,35 @@
+package taskwait
+
+const lastLines = 10 // of a failed container's log
+
+// Indented returns the lines of a log as the end of an error.
+func Indented(log string) string {
+	var b strings.Builder
+	for line := range strings.Lines(log) {
+		fmt.Fprintf(&b, "\n  | %s", strings.TrimRight(line, "\r\n"))
+	}
+	return b.String()
+}
+
+// Tail returns the last lines of a task's log, or "" if it cannot be read.
+func Tail(ctx context.Context, api client.APIClient, t swarm.Task) string {
+	if t.Status.ContainerStatus == nil || t.Status.ContainerStatus.ContainerID == "" {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	r, err := api.TaskLogs(ctx, t.ID, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: fmt.Sprint(lastLines)})
+	if err != nil {
+		return ""
+	}
+	defer r.Close()
+	var out bytes.Buffer
+	limited := io.LimitReader(r, 64<<10)
+	if t.Spec.ContainerSpec != nil && t.Spec.ContainerSpec.TTY {
+		_, _ = io.Copy(&out, limited)
+	} else {
+		_, _ = stdcopy.StdCopy(&out, &out, limited)
+	}
+	return out.String()
+}
+

@@ -1,0 +1,51 @@
+package cluster
+
+// Risk is something that a revision would take away. Code and Subject identify it.
+type Risk struct {
+	Code    RiskCode
+	Subject string // VOLUME:PATH, or the name of an anonymous volume, a host, a service, a port or a variable
+	Service string `json:",omitempty"`
+	Text    string
+	Remedy  string `json:",omitempty"`
+}
+
+// RiskCode is the kind of a Risk.
+type RiskCode string
+
+// The codes.
+const (
+	DataSwapped     RiskCode = "data-swapped" // for an empty volume
+	DataUnmounted   RiskCode = "data-unmounted"
+	DataOfOther     RiskCode = "data-of-other" // of another stack or project
+	DataNotBackedUp RiskCode = "data-not-backed-up"
+	DatabasePublic  RiskCode = "database-public"
+	HostNameRemoved RiskCode = "host-name-removed"
+	LoginRemoved    RiskCode = "login-removed"
+	BackupsRemoved  RiskCode = "backups-removed"
+	VariableBlank   RiskCode = "variable-blank"
+	VariableEmptied RiskCode = "variable-emptied" // a service had a value for it
+)
+
+// OfData reports whether the risk is one to data, which stops a script too.
+func (r Risk) OfData() bool {
+	return slices.Contains([]RiskCode{DataSwapped, DataUnmounted, DataOfOther, DataNotBackedUp, DatabasePublic}, r.Code)
+}
+
+// OfVariable reports whether a stored value would remove the risk.
+func (r Risk) OfVariable() bool { return r.Code == VariableBlank || r.Code == VariableEmptied }
+
+// Is reports whether r and other are the same risk, whatever their texts say, so that accepting one accepts the other.
+func (r Risk) Is(other Risk) bool { return r.Code == other.Code && r.Subject == other.Subject }
+
+func (r Risk) String() string {
+	if r.Remedy == "" {
+		return r.Text
+	}
+
+	return r.Text + ". " + r.Remedy
+}
+
+// OpenRisks returns the risks that are not among the accepted ones.
+func OpenRisks(all, accepted []Risk) []Risk {
+	return slices.DeleteFunc(slices.Clone(all), func(r Risk) bool { return slices.ContainsFunc(accepted, r.Is) })
+}

@@ -1,0 +1,225 @@
+package stacks
+
+var errSuperseded = errs.Invalidf("the commit has been cancelled or superseded")
+
+// draft is a submission with its plan, before it is stored.
+type draft struct {
+	cluster.StackCall[skepapi.Submission]
+
+	v    store.View
+	have *plan.State
+	plan *plan.Plan
+
+	// revision has no number and no phase. Its ConfigID is empty if content is new, or nil.
+	revision cluster.Revision
+	content  *revision.Content
+	build    string // the Build.ID of the commit whose job submits it, or ""
+}
+
+// newDraft plans a submission.
+func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*draft, error) {
+	s := c.Body
+	d := &draft{StackCall: c, v: l.v, have: a.stateOf(l, c.Rights)}
+	d.revision = cluster.Revision{
+		Stack: c.Stack, Cause: s.Cause, Who: c.Who, Accepted: s.Accepted,
+		Order: &cluster.Order{Key: s.Key, Client: s.Client, Rights: c.Rights, OrderOptions: s.OrderOptions, Limit: s.Limit},
+	}
+	if g := store.Grants.Named(l.v, cluster.GrantOf(s.Client.Name)); g != nil {
+		d.revision.Order.Grant, d.revision.Order.Credentials = g.ID, g.Credentials()
+	}
+
+	live := store.Configs.Get(l.v, d.have.LiveID)
+	if live != nil && !owns(c.Rights, live.Spec.Labels) && s.Cause != cluster.ByRestart {
+		return nil, errs.Deniedf("the newest revision of the stack %s is outside of your part of the swarm", c.Stack)
+	}
+
+	var err error
+	switch {
+	case s.Cause == cluster.ByRestart:
+		err = d.restart(l.History.Live())
+	case s.Cause == cluster.ByRollback:
+		err = d.rollBack()
+	case s.Content == nil:
+		err = d.repeatLive(l.History.Live())
+	default:
+		err = d.deploy(l)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	d.plan = planOf(&d.revision, d.content, d.have)
+	if s.OwnRights && d.content != nil && d.content.Author != "" {
+		d.plan.Distrust()
+	}
+
+	d.revision.Older, d.revision.Changes = d.plan.Older, clean(d.plan.Summary())
+	if d.content != nil {
+		d.revision.Labels = revision.WithoutAuthor(d.content.Labels)
+	}
+
+	return d, nil
+}
+
+// runs makes the draft run the stored content of another revision.
+func (d *draft) runs(r *cluster.Revision) {
+	d.content = d.have.Content(r.ConfigID)
+	d.revision.ConfigID, d.revision.Commit, d.revision.Trusted = r.ConfigID, r.Commit, r.Trusted
+}
+
+func (d *draft) restart(live *cluster.Revision) (err error) {
+	d.runs(live)
+	d.revision.Older = live.Older
+	d.revision.Order.Only, err = plan.Restarted(d.have, d.Stack, d.Body.Services)
+
+	return err
+}
+
+func (d *draft) rollBack() error {
+	if !d.Rights.HasStack(d.Stack) && len(d.have.Contents) == 0 { // it must not learn of the history
+		return errs.NotFoundf("nothing found in stack: %s", d.Stack)
+	}
+
+	target, err := d.have.RollbackTarget(d.Stack, d.Body.BackTo, d.Body.OrderOptions)
+	if err != nil {
+		return err
+	}
+
+	d.runs(target)
+	r := &d.revision
+	r.BackTo, r.Trusted, r.Order.Prune = target.Number, r.Trusted || d.Body.OwnRights && d.Rights == nil, true
+	if d.content.Author != "" && !d.Body.OwnRights && !target.Trusted {
+		r.Order.Limit = target.ConfigID
+	}
+	if !d.Body.Data {
+		return nil
+	}
+
+	migration, err := plan.RestorePointsOf(d.have.History, target.Number)
+	if err == nil {
+		err = d.have.ChooseRestores(migration, backupsOf(d.v, d.Rights))
+	}
+	for _, b := range d.have.Restores {
+		r.Restores = append(r.Restores, cluster.Restore{Backup: b.ID})
+	}
+
+	return err
+}
+
+// repeatLive plans a deploy of the live content, which shows what has been changed by hand.
+func (d *draft) repeatLive(live *cluster.Revision) error {
+	d.runs(live)
+	d.revision.Order.Prune = true
+
+	switch {
+	case d.content != nil:
+		return nil
+	case d.have.Empty():
+		return errs.NotFoundf("nothing found in stack: %s", d.Stack)
+	}
+
+	return errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", d.Stack)
+}
+
+func (d *draft) deploy(l *Ledger) error {
+	spec := d.Body.Content
+	content, err := revision.Parse(swarm.Config{Spec: *spec})
+	if err != nil || content.Stack.Name != d.Stack || spec.Name != cluster.RevisionName(d.Stack, content.Number) {
+		return errs.Invalidf("the request has no revision of the stack %.255s", d.Stack)
+	}
+	if len(content.Stack.Services) > maxServices {
+		return errs.Invalidf("a revision can have %d services", maxServices)
+	}
+	if err := labels.Check(labels.Config, spec.Labels, nil); err != nil {
+		return err
+	}
+
+	d.content = &content
+	live := l.History.Live()
+	if stored := d.have.Content(live.ConfigID); stored != nil && revision.EqualStacks(stored.Stack, content.Stack) {
+		d.revision.ConfigID, d.revision.Commit, d.revision.Trusted = live.ConfigID, live.Commit, content.Author == ""
+	}
+
+	// Only the leader relates a revision to a commit. A client that could name one would choose what a job deploys next.
+	if d.Body.Client.Name != cluster.JobClient(d.Stack) {
+		return nil
+	}
+
+	built := l.History.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Building })
+	if built.Number == 0 {
+		return errSuperseded
+	}
+	d.build, d.revision.Older = built.Build.ID, l.precedes(built.Commit.ID)
+
+	return nil
+}
+
+// describe returns the answer for a draft.
+func (a *API) describe(d *draft) skepapi.Plan {
+	p := d.plan
+	proposal := p.Proposal(d.Body.Templates, payloadIDs(d.v))
+	answer := skepapi.Plan{
+		Stack: d.Stack, BackTo: p.BackTo, Risks: p.Risks(), Warnings: p.Exceptions, Overwritten: p.Overwritten(d.have),
+		MissingVolumes: a.Control.Proposals.MissingVolumes(proposal), Settled: a.settled(d),
+	}
+
+	for _, s := range p.Steps {
+		answer.Steps = append(answer.Steps, s.Shown())
+	}
+	if p.Data {
+		answer.Losses = d.have.Losses()
+	} else {
+		answer.Risks = append(answer.Risks, p.Unprotected(func(service string) bool {
+			return slices.ContainsFunc(store.Backups.List(d.v), func(b *cluster.Backup) bool { return b.Service == service && b.Stored() })
+		})...)
+	}
+	if d.Body.WithWrites {
+		answer.Writes = &proposal
+	}
+
+	return answer
+}
+
+// settled reports whether a draft is the live revision, which serves with all its tasks and sites.
+func (a *API) settled(d *draft) bool {
+	live := d.have.History.Live()
+	if d.plan.Changes() || d.plan.Data || d.revision.ConfigID != live.ConfigID || !live.Phase.Serves() || d.have.History.Current().Phase.UnderWay() {
+		return false
+	}
+
+	return !slices.ContainsFunc(d.plan.Stack.Services, func(want compose.Service) bool {
+		s := d.have.Service(want.Spec.Name)
+		if s == nil || slices.Contains(d.plan.Skipped, want.Spec.Name) {
+			return false
+		}
+
+		status := readiness.Of(*s, control.ShowTasks(d.v, s.ID, true))
+		answers := d.v.Routes()[s.ID] == nil || a.Gateways.LastGrade(d.v, s.ID) >= gateways.Missing
+
+		return !status.Serves() || status.Probation > 0 && status.Failures > 0 || !answers
+	})
+}
+
+// check returns the error with which the swarm would refuse a step of a draft. It changes nothing.
+func (a *API) check(ctx context.Context, d *draft) error {
+	if err := d.plan.CheckPossible(); err != nil {
+		return err
+	}
+
+	// The client of a dry run has yet to create the secrets and configs of its files.
+	if !d.Body.DryRun || d.Body.Content == nil {
+		if err := d.plan.CheckPayloads(); err != nil {
+			return err
+		}
+	}
+
+	proposal := d.plan.Proposal(d.Body.Templates, payloadIDs(d.v))
+	if len(proposal.Removed)+len(proposal.Networks)+len(proposal.Secrets)+len(proposal.Configs)+len(proposal.Services) == 0 {
+		return nil
+	}
+	if err := a.Permit(ctx, d.Body.Client, &proposal); err != nil {
+		return err
+	}
+
+	return a.Control.Proposals.Check(ctx, proposal)
+}

@@ -1,0 +1,108 @@
+package plan
+
+// databasePorts has the usual ports of database servers, by the last part of the names of their images.
+var databasePorts = map[string]uint32{
+	"postgres": 5432, "postgis": 5432, "pgvector": 5432, "mysql": 3306, "mariadb": 3306, "redis": 6379, "valkey": 6379,
+	"mongo": 27017, "memcached": 11211,
+}
+
+// checkDatabases adds the risks of the services that are, or will be, databases.
+func (p *Plan) checkDatabases(have *State) {
+	for _, s := range p.Steps {
+		if !s.WritesService() {
+			continue
+		}
+
+		live := have.Service(s.Name)
+		p.checkPublicPorts(s, live)
+		if live != nil {
+			p.checkMajorVersion(s, live, have)
+		}
+	}
+}
+
+// checkPublicPorts adds a risk if the port of a database becomes public. live may be nil.
+func (p *Plan) checkPublicPorts(s Step, live *swarm.Service) {
+	port, isDatabase := databasePorts[path.Base(repositoryOf(&s.Service.Spec))]
+	if !isDatabase || !revision.IsPublic(&s.Service.Spec, port) || live != nil && revision.IsPublic(&live.Spec, port) {
+		return
+	}
+
+	p.addRisk(cluster.DatabasePublic, s.Name, s.Name, fmt.Sprintf("its port %d would be open to everyone who can reach a node", port),
+		"Remove the port, since other services need none to reach it, or publish it at 127.0.0.1")
+}
+
+// checkMajorVersion adds a risk if a database gets another major version that may not find its files. Images differ in
+// their VOLUME, and PostgreSQL opens only the files of its own version.
+func (p *Plan) checkMajorVersion(s Step, live *swarm.Service, have *State) {
+	from, to := majorVersion(&live.Spec), majorVersion(&s.Service.Spec)
+	if from == to || p.Older && !s.Shown().ImageChanges() {
+		return
+	}
+
+	databases := have.Databases(s.Name)
+	for _, v := range have.Volumes {
+		_, named := revision.MountOf(&live.Spec, v.Name)
+		if slices.Contains(databases, v.Name) && !s.Service.Built && (!named || v.Database == "PostgreSQL") {
+			p.addRisk(cluster.DataSwapped, v.Name, s.Name,
+				fmt.Sprintf("its image changes from %s to %s, which may not find the data of %s in %s and start empty", from, to, v.Database, v.Name),
+				"Keep the version, or load a dump into the new one")
+		}
+	}
+}
+
+// majorVersion returns the image of a spec with only the first number of its tag, as in "postgres:17".
+func majorVersion(spec *swarm.ServiceSpec) string {
+	repository := repositoryOf(spec)
+	name, _, _ := strings.Cut(spec.TaskTemplate.ContainerSpec.Image, "@")
+	_, tag, _ := strings.Cut(path.Base(name), ":")
+
+	if end := strings.IndexAny(tag, ".-"); end > 0 {
+		tag = tag[:end]
+	}
+
+	return path.Base(repository) + ":" + cmp.Or(tag, "latest")
+}
+
+// repositoryOf returns the name of a spec's image without its tag and digest.
+func repositoryOf(spec *swarm.ServiceSpec) string {
+	named, err := reference.ParseNormalizedNamed(spec.TaskTemplate.ContainerSpec.Image)
+	if err != nil {
+		return ""
+	}
+
+	return reference.FamiliarName(named)
+}
+
+// Unprotected returns a risk for each service that is created on a volume with data and has had backups, if the plan
+// migrates. No backup can be made without the service. hadBackups reports whether one with a name has any.
+func (p *Plan) Unprotected(hadBackups func(service string) bool) (risks []cluster.Risk) {
+	if !p.Migrates() {
+		return nil
+	}
+
+	for _, s := range p.Steps {
+		if s.Verb != skepapi.Create || s.Service == nil || !hadBackups(s.Name) {
+			continue
+		}
+
+		mounted := func(v skepapi.NodeVolume) bool {
+			_, named := revision.MountOf(&s.Service.Spec, v.Name)
+			return named && revision.HoldsData(v)
+		}
+		if slices.ContainsFunc(p.have.Volumes, mounted) {
+			risks = append(risks, NoRestorePoint(s.Name, "it does not run yet, but its volume has data",
+				"Deploy it without the migration first"))
+		}
+	}
+
+	return risks
+}
+
+// NoRestorePoint returns the risk of a migration before which a service cannot be backed up.
+func NoRestorePoint(service, reason, remedy string) cluster.Risk {
+	return cluster.Risk{
+		Code: cluster.DataNotBackedUp, Subject: service, Service: service, Remedy: remedy,
+		Text: "service " + service + " gets no backup before the migration: " + reason,
+	}
+}

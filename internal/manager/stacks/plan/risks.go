@@ -1,0 +1,241 @@
+package plan
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
+// Risks returns what the plan takes away.
+func (p *Plan) Risks() []cluster.Risk {
+	if p.risks = nil; !p.Changes() {
+		return nil
+	}
+
+	have := p.have
+	after := map[string]*swarm.ServiceSpec{}
+	for _, live := range have.Services {
+		after[live.Spec.Name] = &live.Spec
+	}
+	for _, s := range p.Steps {
+		if s.WritesService() {
+			after[s.Name] = &s.Service.Spec
+		} else if s.Kind == skepapi.KindService && s.Verb == skepapi.Remove {
+			delete(after, s.Name)
+		}
+	}
+	for _, live := range have.Services {
+		for _, v := range have.Volumes {
+			if revision.HoldsData(v) {
+				p.checkVolume(have, v, &live.Spec, after)
+			}
+		}
+		p.checkLabels(&live.Spec, after, slices.Contains(have.Visited, live.Spec.Name))
+	}
+	p.checkOwners(have)
+	p.checkDatabases(have)
+	p.checkVariables(have, p.Content.Unset)
+
+	return p.risks
+}
+
+// checkOwners adds a risk if a service would begin to write to data that the files do not seem to mean: that of another
+// stack, without calling it external, or that of another project with the same name.
+func (p *Plan) checkOwners(have *State) {
+	// The files seem to be of another project if none of their services has the name or image of an existing one.
+	otherProject := len(have.Services) > 0 && !slices.ContainsFunc(have.Services, func(live swarm.Service) bool {
+		return slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {
+			return s.Spec.Name == live.Spec.Name || cluster.ImageName(&s.Spec) == cluster.ImageName(&live.Spec)
+		})
+	})
+	for _, s := range p.Steps {
+		if !s.WritesService() || labels.Parse(s.Service.Spec.Labels).ShareData {
+			continue
+		}
+		for _, v := range have.Volumes {
+			m, named := revision.MountOf(&s.Service.Spec, v.Name)
+			alreadyUses := have.Service(s.Name) != nil && revision.UsedBy(v, s.Name)
+			if !named || m.ReadOnly || !revision.HoldsData(v) || !v.HoldsReplica() || alreadyUses {
+				continue
+			}
+			users, owner := strings.Join(v.Services, ", "), v.Labels[compose.LabelStack]
+			// Only the mounts of volumes that the files do not declare as external have the stack's label.
+			external := m.VolumeOptions == nil || m.VolumeOptions.Labels[compose.LabelStack] == ""
+			usedByThisStack := slices.ContainsFunc(v.Services, func(name string) bool { return have.Service(name) != nil })
+			if !external && owner != "" && owner != p.Stack.Name && !usedByThisStack {
+				p.addRisk(cluster.DataOfOther, v.Name, s.Name, "it would write to the volume "+v.Name+", which has the data of "+users+" in the stack "+owner,
+					"skepapi.Remove its fixed name, or declare it external if both should have it")
+			} else if otherProject && !external && owner == p.Stack.Name {
+				p.addRisk(cluster.DataOfOther, v.Name, s.Name, "it would write to the volume "+v.Name+" of "+users+", and the files have none of the stack's services",
+					"If this is another project, give it another name")
+			}
+		}
+	}
+}
+
+// addRisk adds a risk, unless the plan has one with the same code and subject. service and remedy may be empty.
+func (p *Plan) addRisk(code cluster.RiskCode, subject, service, text, remedy string) {
+	if service != "" {
+		text = "service " + service + ": " + text
+	}
+	if r := (cluster.Risk{Code: code, Subject: subject, Service: service, Text: text, Remedy: remedy}); !slices.ContainsFunc(p.risks, r.Is) {
+		p.risks = append(p.risks, r)
+	}
+}
+
+// checkVolume adds a risk if a service uses a volume, and the stack would no longer find that data. after has the specs
+// that the services have after the plan, by name, and lacks the removed ones.
+func (p *Plan) checkVolume(have *State, v skepapi.NodeVolume, live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec) {
+	next, all := after[live.Name], slices.Collect(maps.Values(after))
+	present, named := revision.MountOf(live, v.Name)
+	subject, unmounted := v.Name+":"+present.Target, "its volume "+v.Name+" is no longer mounted"
+	const stays = "Its data stays on the node"
+	if !named { // the volume is anonymous, or not one of this service
+		renamed := slices.ContainsFunc(all, func(s *swarm.ServiceSpec) bool {
+			return have.Service(s.Name) == nil && cluster.ImageName(s) == cluster.ImageName(live)
+		})
+		removed := next == nil && !renamed
+		databaseMountsChange := next != nil && v.Database != "" && !slices.Equal(volumePaths(live), volumePaths(next))
+		if revision.UsedBy(v, live.Name) && (removed || databaseMountsChange) {
+			p.addRisk(cluster.DataUnmounted, v.Name, live.Name, "its mounts change, and may leave out the data in "+v.Name, stays)
+		}
+		return
+	}
+	if next != nil {
+		isCopyOfUpload := cluster.IsCopy(v.Name) // the volume is the writable copy of files that the deploy has uploaded
+		if isCopyOfUpload && next.TaskTemplate.ContainerSpec.Labels[cluster.CopyLabel(present.Target)] == cluster.NoCopy {
+			return // the files say that these writes may be dropped
+		}
+		for _, m := range cluster.MountsOf(next) {
+			had := slices.ContainsFunc(cluster.MountsOf(live), func(old mount.Mount) bool { return old.Target == m.Target })
+			if isCopyOfUpload && !had && !m.ReadOnly && strings.HasPrefix(m.Target, path.Clean(present.Target)+"/") {
+				p.addRisk(cluster.DataSwapped, subject, live.Name, "the new mount at "+m.Target+" hides what it has written there",
+					"Those files stay in the volume "+v.Name+", and are not copied")
+			}
+			if have.swapsForEmpty(present, m) {
+				p.addRisk(cluster.DataSwapped, subject, live.Name, fmt.Sprintf("a new volume %s takes the place of %s, without its data", m.Source, v.Name),
+					fmt.Sprintf("skepapi.Keep the old name, or run 'skep volume rename %s %s' after the deploy", v.Name, m.Source))
+				return
+			}
+		}
+		if m, found := revision.MountOf(next, v.Name); found && v.Database != "" && !present.ReadOnly && path.Clean(m.Target) != path.Clean(present.Target) {
+			p.addRisk(cluster.DataSwapped, subject, live.Name,
+				fmt.Sprintf("the volume %s moves from %s to %s, so %s may start empty", v.Name, present.Target, m.Target, v.Database), stays)
+		}
+	}
+	usedOutsideStack := slices.ContainsFunc(v.Services, func(name string) bool { return revision.UsedBy(v, name) && have.Service(name) == nil })
+	staysMounted := slices.ContainsFunc(all, func(s *swarm.ServiceSpec) bool {
+		m, found := revision.MountOf(s, v.Name)
+		return found && (!m.ReadOnly || present.ReadOnly || s == next) // another service that only reads does not replace a writer
+	})
+	if !usedOutsideStack && !staysMounted {
+		p.addRisk(cluster.DataUnmounted, subject, live.Name, unmounted, stays)
+	}
+}
+
+// volumePaths returns SOURCE:TARGET for the writable volumes of a spec, sorted.
+func volumePaths(spec *swarm.ServiceSpec) (all []string) {
+	for _, m := range cluster.MountsOf(spec) {
+		if m.Type == mount.TypeVolume && !m.ReadOnly {
+			all = append(all, m.Source+":"+path.Clean(m.Target))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// checkLabels adds the risks to the backups, the login and the host names of a service. after is as for checkVolume,
+// and visited means that a site of the service has had requests recently.
+func (p *Plan) checkLabels(live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec, visited bool) {
+	addRiskIfRemoved := func(code cluster.RiskCode, label string, next *swarm.ServiceSpec) {
+		for _, text := range labels.SwitchedOff(map[string]string{label: live.Labels[label]}, next.Labels) {
+			p.addRisk(code, live.Name, live.Name, text, "")
+		}
+	}
+	sites, hostsAfter := sitesOf(live), map[string]bool{}
+	if after[live.Name] != nil && reflect.DeepEqual(after[live.Name].Labels, live.Labels) {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		next := after[name]
+		// A service with the same volumes as a removed one is that service under a new name.
+		isSuccessor := after[live.Name] == nil && len(volumePaths(live)) > 0 && slices.Equal(volumePaths(live), volumePaths(next))
+		if name == live.Name || isSuccessor {
+			addRiskIfRemoved(cluster.BackupsRemoved, labels.Backup, next)
+		}
+		if name == live.Name {
+			addRiskIfRemoved(cluster.LoginRemoved, labels.HTTPLogin, next)
+		}
+		for _, site := range sitesOf(next) {
+			host, _, _ := strings.Cut(site, "/")
+			if hostsAfter[host] = true; slices.Contains(sites, site) { // the service that gets the site must keep its login
+				addRiskIfRemoved(cluster.LoginRemoved, labels.HTTPLogin, next)
+			}
+		}
+	}
+	for _, site := range sites {
+		if host, _, _ := strings.Cut(site, "/"); visited && !hostsAfter[host] {
+			p.addRisk(cluster.HostNameRemoved, host, live.Name, "it has visitors, and its host name "+host+" goes away", "")
+		}
+	}
+}
+
+// sitesOf returns the host names of a service with their paths.
+func sitesOf(spec *swarm.ServiceSpec) (sites []string) {
+	if !route.Meant(spec.Labels) {
+		return nil
+	}
+	source := route.Source{ID: spec.Name, Config: route.Parse(spec.Name, spec.Labels), Port: 80} // any port yields the URLs
+	for _, s := range route.Compile(route.Defaults(), []route.Source{source}) {
+		for _, address := range s.URLs() {
+			_, site, _ := strings.Cut(address, "://")
+			sites = append(sites, site)
+		}
+	}
+	return sites
+}
+
+// checkVariables adds the variables that are blank for the first time, and the values that services lose for that reason.
+func (p *Plan) checkVariables(have *State, unset []string) {
+	if len(unset) == 0 {
+		return
+	}
+	remedy := fmt.Sprintf("Store it with 'skep stack set %s NAME=VALUE', or as NAME= if it should be empty", p.Stack.Name)
+	for _, s := range p.Steps {
+		if s.Verb != skepapi.Update || s.Service == nil {
+			continue
+		}
+
+		before, after := specdiff.Fields(have.Service(s.Name).Spec, nil), specdiff.Fields(s.Service.Spec, nil)
+		for _, c := range s.Changes {
+			_, wasSet := before[c.Field]
+			value, isSet := after[c.Field]
+			emptied := strings.HasPrefix(c.Field, "environment.") && isSet && value == ""
+
+			// Without its address, a port would be published at all addresses.
+			if wasSet && (emptied || strings.HasSuffix(c.Field, labels.PublishAddress)) {
+				p.addRisk(cluster.VariableEmptied, s.Name+" "+c.Field, s.Name,
+					"it would lose the value of "+c.Field+", and these variables are not set: "+strings.Join(unset, ", "), remedy)
+			}
+		}
+	}
+
+	last := have.Live()
+	for _, name := range unset {
+		if !slices.Contains(last.Unset, name) {
+			p.addRisk(cluster.VariableBlank, name, "", "the variable "+name+" is not set, and so is blank", strings.ReplaceAll(remedy, "NAME=", name+"="))
+		}
+	}
+}

@@ -1,0 +1,37 @@
+package plan
+
+// State is what a plan knows of a stack.
+type State struct {
+	revision.State
+	History cluster.History
+	Now     time.Time
+
+	// Tasks has those of all specs, by the id of their service.
+	Tasks map[string][]swarm.Task
+	// FailedJobs has the jobs whose last run has failed, and Ended the services that restart only after failures and
+	// have a completed replica. Both are by id.
+	FailedJobs, Ended map[string]bool
+	// OneOffs are the specs of one-off commands, which keep their networks, secrets and configs.
+	OneOffs []swarm.ServiceSpec
+	// Visited has the names of the services whose sites have had requests recently.
+	Visited []string
+	// Restores are the backups that a rollback with data restores.
+	Restores []cluster.Backup
+}
+
+// deployed reports whether a stack equals the live content.
+func (s *State) deployed(stack *compose.Stack) bool {
+	live := s.Live().Stack
+	return live != nil && revision.EqualStacks(live, stack)
+}
+
+// applied returns the revisions that have written services and whose content is kept, each with that, the newest first.
+func (s *State) applied() iter.Seq2[*cluster.Revision, *revision.Content] {
+	return func(yield func(*cluster.Revision, *revision.Content) bool) {
+		for _, r := range slices.Backward(s.History) {
+			if c := s.Content(r.ConfigID); c != nil && r.Applied && !yield(r, c) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package stacks
+
+const (
+	// backupWait is how long a revision tries to make its restore points before it is held.
+	backupWait = 10 * time.Minute
+	// backupRetry is the shortest time between two attempts. The pause grows to a fifth of the time so far.
+	backupRetry = 10 * time.Second
+)
+
+// backUp makes the restore points of a migration. It never lets the migration run without one, unless a user has
+// accepted that.
+func (s *step) backUp() {
+	r := s.r
+	waited := s.Now.Sub(r.Entered(cluster.BackingUp))
+	var missing []cluster.Risk
+	running := false
+
+	r.Waits = ""
+	for i := range r.RestorePoints {
+		point := &r.RestorePoints[i]
+		risk := plan.NoRestorePoint(point.Service, "", "")
+		if point.Done || slices.ContainsFunc(r.Accepted, risk.Is) || s.service(point.Service) == nil {
+			continue
+		}
+
+		running = s.followBackups(point) || running
+		if point.Done {
+			continue
+		}
+		if len(point.Backups) == 0 && s.Now.Sub(point.Tried) >= max(backupRetry, waited/5) {
+			s.do(backUp{point.Service})
+		}
+
+		r.Waits = cmp.Or(r.Waits, strings.TrimSuffix("the backup of "+point.Service+": "+point.Err, ": "))
+		missing = append(missing, plan.NoRestorePoint(point.Service, cmp.Or(point.Err, "it has not begun"), "Correct the cause and deploy again"))
+	}
+
+	switch {
+	case len(missing) == 0:
+		if p := s.plan(); p != nil {
+			s.apply(p)
+		}
+	case waited >= backupWait && !running: // a large backup may take longer
+		r.Held = missing
+		r.Enter(cluster.Held, s.Now)
+	}
+}
+
+// followBackups updates a restore point from its backups, and reports whether one of them is being made. After a failure,
+// the point has none.
+func (s *step) followBackups(point *cluster.RestorePoint) (running bool) {
+	var stored []string
+	pending := false
+
+	for _, id := range point.Backups {
+		b := store.Backups.Get(s.v, id)
+		switch {
+		case b == nil:
+			point.Backups, point.Err = nil, "it was cancelled"
+			return false
+		case b.Stored() && b.Spare: // a dump that is not needed, since the same request has copied all volumes
+		case b.Stored():
+			stored = append(stored, id)
+		case b.Over():
+			point.Backups, point.Err = nil, sanitize.Shorten(sanitize.Line(b.Err), maxWarning)
+			return false
+		default:
+			pending, running = true, running || b.State == cluster.BackupRunning
+			point.Err = cmp.Or(sanitize.Shorten(sanitize.Line(b.Err), maxWarning), point.Err)
+		}
+	}
+
+	if len(point.Backups) > 0 && !pending {
+		point.Backups, point.Done, point.Err = stored, true, ""
+	}
+
+	return running
+}

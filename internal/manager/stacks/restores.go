@@ -1,0 +1,209 @@
+package stacks
+
+const (
+	obstacleWait = 2 * time.Minute  // for a restore that cannot begin
+	stopTime     = 2 * time.Minute  // for the tasks that a restore waits for
+	loadTime     = 15 * time.Minute // for the task into which a dump is loaded, and for a swap that reports an obstacle
+)
+
+// holdReason is the cluster.Service.Hold of the services that a rollback with data has stopped.
+const holdReason = "the data of its stack is being restored"
+
+// restoring reports whether a rollback with data has stopped services, and has not written all of them again. Nothing may
+// take its place then.
+func restoring(r *cluster.Revision) bool {
+	pending := slices.ContainsFunc(r.Writes, func(w cluster.ServiceWrite) bool { return !w.Done })
+	return r.Phase == cluster.Restoring || r.Phase.UnderWay() && r.Restored() && pending
+}
+
+// fetch has the nodes fetch and verify all backups while the stack still runs. A failure changes nothing.
+func (s *step) fetch() {
+	r := s.r
+	fetched := true
+
+	for i := range r.Restores {
+		x := &r.Restores[i]
+		if x.Transfer == "" { // one at a time, since each must see the ones before it
+			s.stage(x)
+			return
+		}
+
+		t := store.Transfers.Get(s.v, x.Transfer)
+		switch {
+		case t == nil:
+			s.failRestore(*x, "its transfer was removed")
+			return
+		case t.Phase == cluster.TransferFailed, t.Phase == cluster.TransferRequested && t.Err != "" && s.Now.Sub(t.Since) > obstacleWait:
+			s.failRestore(*x, t.Err)
+			return
+		case !t.Fetched && len(t.After) == 0 && fetched:
+			fetched, r.Waits = false, fmt.Sprintf("the download of backup %.12s", x.Backup)
+		}
+	}
+
+	if fetched {
+		r.Enter(cluster.Restoring, s.Now)
+	}
+}
+
+// stage begins the transfer of a restore. If an earlier one has one of its volumes, it comes after that.
+func (s *step) stage(x *cluster.Restore) {
+	have := s.state()
+	at := slices.IndexFunc(have.Restores, func(b cluster.Backup) bool { return b.ID == x.Backup })
+	if at < 0 {
+		s.failRestore(*x, "it no longer exists")
+		return
+	}
+
+	b := have.Restores[at]
+	var after []string
+	for _, earlier := range s.r.Restores {
+		t := store.Transfers.Get(s.v, earlier.Transfer)
+		if t != nil && slices.ContainsFunc(b.Sources(), func(v cluster.TransferVolume) bool { return t.Has(v.Name) }) {
+			after = append(after, t.ID)
+		}
+	}
+
+	id, changes, err := volumes.StageRestore(s.v, b.ID, have.VolumeFor(b), after, s.r.Order.Rights)
+	if err != nil {
+		s.failRestore(*x, err.Error())
+		return
+	}
+
+	x.Transfer = id
+	s.Ledger.write(changes...)
+}
+
+func (s *step) failRestore(x cluster.Restore, reason string) {
+	detail := fmt.Sprintf("backup %.12s was not restored: %s", x.Backup, reason)
+	if s.r.Phase == cluster.Fetching {
+		detail += "\nnothing was changed"
+	}
+
+	s.failWith(cluster.Failure{Code: cluster.FailedRestore, Detail: detail})
+}
+
+// restore stops the services that the revision replaces, so that they cannot touch the restored data, and then lets the
+// transfers swap the data. The services stay stopped until they have their older specs.
+func (s *step) restore() {
+	r := s.r
+	if s.holdServices() && s.Now.Sub(r.Entered(cluster.Restoring)) < stopTime {
+		r.Waits = "the newer version to stop"
+		return
+	}
+
+	r.Waits = ""
+	for i := range r.Restores {
+		x := &r.Restores[i]
+		if x.Done {
+			continue
+		}
+
+		if reason := s.followRestore(x); reason != "" {
+			s.failRestore(*x, reason)
+			return
+		}
+		if !x.Done {
+			r.Waits = cmp.Or(r.Waits, fmt.Sprintf("the restore of backup %.12s", x.Backup))
+		}
+	}
+
+	if r.Restored() {
+		if p := s.plan(); p != nil {
+			s.apply(p)
+		}
+	}
+}
+
+// holdServices holds the services that the revision updates or removes, and reports whether one of their tasks may still run.
+func (s *step) holdServices() (running bool) {
+	for _, w := range s.r.Writes {
+		service := s.service(w.Name)
+		loadsDump := slices.ContainsFunc(s.state().Restores, func(b cluster.Backup) bool { return b.Kind == cluster.BackupDump && b.Owner == w.Name })
+		if service == nil || service.Spec.Mode.Replicated == nil || loadsDump { // a dump needs its server
+			continue
+		}
+
+		if service.Hold == "" {
+			next := *service
+			next.Hold = holdReason
+			s.Ledger.write(store.Services.Update(&next))
+		}
+
+		alive := func(t *cluster.Task) bool { return t.MayBeAlive() && !s.v.Node(t.NodeID).Down() }
+		running = running || service.Hold == "" || slices.ContainsFunc(s.v.TasksOf(service.ID), alive)
+	}
+
+	return running
+}
+
+// followRestore releases the transfer of a restore, and sets x.Done once its data is in place. It returns why that will
+// not happen, or "".
+func (s *step) followRestore(x *cluster.Restore) string {
+	t := store.Transfers.Get(s.v, x.Transfer)
+	overdue := s.Now.Sub(s.r.Entered(cluster.Restoring)) > loadTime
+
+	switch {
+	case t == nil:
+		return "its transfer was removed"
+	case t.Phase == cluster.TransferFailed, t.Busy() && t.Err != "" && overdue:
+		return t.Err
+	case t.Staged:
+		next := *t
+		next.Staged = false
+		s.Ledger.write(store.Transfers.Update(&next))
+		return ""
+	case t.Busy():
+		return ""
+	}
+
+	at := slices.IndexFunc(s.state().Restores, func(b cluster.Backup) bool { return b.ID == x.Backup && b.Load != nil })
+	if x.Done = at < 0; x.Done { // no dump is left to load
+		return ""
+	}
+
+	// The load has failed, is left to the user, or has not started in time.
+	b := s.state().Restores[at]
+	if !b.Load.Active() || b.Load.State == cluster.BackupPending && overdue {
+		return advice.LoadDumpHint(b.Owner, &b, *b.Load)
+	}
+
+	return ""
+}
+
+// releaseHolds lets the held services of a revision's stack run again if free holds for their names.
+func (l *Ledger) releaseHolds(r *cluster.Revision, free func(name string) bool) {
+	if len(r.Restores) == 0 {
+		return
+	}
+
+	removed := func(name string) bool {
+		return slices.ContainsFunc(r.Writes, func(w cluster.ServiceWrite) bool { return w.Name == name && w.Verb == string(skepapi.Remove) })
+	}
+	for _, s := range servicesOf(l.v, r.Stack) {
+		if s.Hold != "" && free(s.Spec.Name) && (r.Phase.Ended() || !removed(s.Spec.Name)) {
+			next := *s
+			next.Hold = ""
+			l.write(store.Services.Update(&next))
+		}
+	}
+}
+
+// abandonRestores ends what a revision that will not go on has begun for its restores. It replaces the ledger's writes of
+// other objects, which may be about the same ones.
+func (l *Ledger) abandonRestores(r *cluster.Revision) {
+	if len(r.Restores) == 0 {
+		return
+	}
+
+	l.others = slices.DeleteFunc(l.others, func(c store.Change) bool { return c.Kind == store.KindService || c.Kind == store.KindTransfer })
+	for _, x := range r.Restores {
+		if t := store.Transfers.Get(l.v, x.Transfer); t != nil && t.Staged && t.Busy() {
+			l.write(store.Transfers.Update(t.Fail("its rollback has ended", l.Now)))
+		}
+	}
+
+	ended := *r
+	ended.Phase = cluster.Failed
+	l.releaseHolds(&ended, func(string) bool { return true })
+}

@@ -1,0 +1,161 @@
+package stacks
+
+// contentCache has the parsed contents of revisions by the ids of their configs, which never change. It is safe for
+// concurrent use, and its results must not be changed.
+type contentCache struct {
+	mu   sync.Mutex
+	byID map[string]*revision.Content // nil for a config that has none
+}
+
+// maxCached is the number of contents at which the cache begins again.
+const maxCached = 20 * cluster.MaxContents
+
+func (c *contentCache) get(config *cluster.Config) *revision.Content {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if content, known := c.byID[config.ID]; known {
+		return content
+	}
+	if c.byID == nil || len(c.byID) >= maxCached {
+		c.byID = map[string]*revision.Content{}
+	}
+
+	c.byID[config.ID] = nil
+	if content, err := revision.Parse(showConfig(config)); err == nil {
+		c.byID[config.ID] = &content
+	}
+
+	return c.byID[config.ID]
+}
+
+func showConfig(c *cluster.Config) swarm.Config {
+	return swarm.Config{ID: c.ID, Meta: c.API(), Spec: *c.Spec}
+}
+
+// contentConfigs returns the configs with the contents of a stack, the oldest first.
+func contentConfigs(v store.View, stack string) (all []*cluster.Config) {
+	number := func(c *cluster.Config) int { return labels.Parse(c.Spec.Labels).StackRevision }
+
+	for _, c := range store.Configs.List(v) {
+		// Only a client with rights for the stack can give a config this name.
+		if c.Spec.Labels[cluster.LabelStack] == stack && c.Spec.Name == cluster.RevisionName(stack, number(c)) {
+			all = append(all, c)
+		}
+	}
+	slices.SortFunc(all, func(a, b *cluster.Config) int { return cmp.Compare(number(a), number(b)) })
+
+	return all
+}
+
+// ownServices returns the services of a stack that a client owns, without the jobs of their hooks. rights is nil for all
+// rights.
+func ownServices(v store.View, stack string, rights *cluster.ClientRights) []*cluster.Service {
+	return slices.DeleteFunc(servicesOf(v, stack), func(s *cluster.Service) bool { return s.HookOf != nil || !owns(rights, s.Spec.Labels) })
+}
+
+func owns(rights *cluster.ClientRights, object map[string]string) bool {
+	return rights == nil || rights.Owns(object)
+}
+
+// stateOf returns what a client sees of a stack. rights is nil for all rights.
+func (a *API) stateOf(l *Ledger, rights *cluster.ClientRights) *plan.State {
+	v, stack := l.v, l.Stack.Name
+	s := &plan.State{
+		History: l.History, Now: l.Now,
+		Tasks: map[string][]swarm.Task{}, FailedJobs: map[string]bool{}, Ended: map[string]bool{},
+	}
+	s.LiveID = l.History.Live().ConfigID
+
+	for _, stored := range ownServices(v, stack, rights) {
+		a.addService(s, v, stored)
+	}
+	for _, job := range v.Services() {
+		if job.OneOff() && s.Tasks[job.HookOf.Service] != nil {
+			s.OneOffs = append(s.OneOffs, *job.Spec)
+		}
+	}
+
+	addObjects(s, v, stack, rights)
+	for _, config := range contentConfigs(v, stack) {
+		if c := a.contents.get(config); c != nil && owns(rights, config.Spec.Labels) {
+			s.Contents = append(s.Contents, *c)
+		}
+	}
+
+	seals := v.Seals()
+	s.Volumes = slices.DeleteFunc(volumes.ShowVolumes(v), func(x skepapi.NodeVolume) bool {
+		return rights != nil && !confine.SeesVolume(rights, x.Name, x.Labels, seals, v.Stacks)
+	})
+
+	return s
+}
+
+// addService adds a service with its tasks to a state.
+func (a *API) addService(s *plan.State, v store.View, stored *cluster.Service) {
+	shown := control.ShowService(v, stored)
+	s.Services = append(s.Services, shown)
+	s.Tasks[stored.ID] = append([]swarm.Task{}, control.ShowTasks(v, stored.ID, false)...)
+
+	policy := cmp.Or(shown.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	if cluster.Job(&shown.Spec) || policy.Condition == swarm.RestartPolicyConditionOnFailure {
+		present := control.ShowTasks(v, stored.ID, true)
+		s.FailedJobs[stored.ID], s.Ended[stored.ID] = readiness.JobFailed(shown, present), readiness.Of(shown, present).Ended > 0
+	}
+
+	if a.Gateways.Counts(stored.ID, s.Now.Add(-skepapi.RequestHistory), s.Now).Requests > 0 {
+		s.Visited = append(s.Visited, shown.Spec.Name)
+	}
+}
+
+// addObjects adds the networks, secrets and configs of a stack to its state.
+func addObjects(s *plan.State, v store.View, stack string, rights *cluster.ClientRights) {
+	belongs := func(object map[string]string) bool { return object[cluster.LabelStack] == stack && owns(rights, object) }
+
+	s.NetworkNames = map[string]string{}
+	for _, n := range v.Networks() {
+		s.NetworkNames[n.ID] = n.Spec.Name
+		if belongs(n.Spec.Labels) && !n.PendingDelete {
+			s.Networks = append(s.Networks, control.ShowNetwork(n))
+		}
+	}
+
+	for _, x := range store.Secrets.List(v) {
+		if belongs(x.Spec.Labels) {
+			s.Secrets = append(s.Secrets, revision.SecretPayload(swarm.Secret{ID: x.ID, Meta: x.API(), Spec: *x.Spec}))
+		}
+	}
+
+	for _, x := range store.Configs.List(v) {
+		if belongs(x.Spec.Labels) && x.Spec.Labels[labels.StackRevision] == "" {
+			s.Configs = append(s.Configs, revision.ConfigPayload(showConfig(x)))
+		}
+	}
+}
+
+// payloadIDs returns the function for plan.Step.Spec. The check of rights decides whether a client may use what it finds.
+func payloadIDs(v store.View) func(skepapi.ObjectKind, string) string {
+	return func(kind skepapi.ObjectKind, name string) string {
+		if kind == skepapi.KindSecret {
+			return cmp.Or(store.Secrets.Named(v, name), &cluster.Secret{}).ID
+		}
+
+		return cmp.Or(store.Configs.Named(v, name), &cluster.Config{}).ID
+	}
+}
+
+// planOf returns what is left to do of a revision. content is the one that it runs, or nil for a restart without one.
+func planOf(r *cluster.Revision, content *revision.Content, have *plan.State) *plan.Plan {
+	o := r.Order
+
+	return plan.New(plan.Order{
+		Content: cmp.Or(content, &revision.Content{Stack: &compose.Stack{Name: r.Stack}}), OrderOptions: o.OrderOptions,
+		Cause: r.Cause, BackTo: r.BackTo, Older: r.Older, Only: o.Only, Culprit: o.Culprit, Planned: o.Planned, Writes: r.Writes,
+		Limit: o.Limit,
+	}, have)
+}
+
+// backupsOf returns the backups of a client.
+func backupsOf(v store.View, rights *cluster.ClientRights) []cluster.Backup {
+	return slices.DeleteFunc(volumes.ShowBackups(v), func(b cluster.Backup) bool { return !owns(rights, b.Labels) })
+}

@@ -1,0 +1,150 @@
+package skepapi
+
+// Submission is the body of POST /skep/stacks/{name}/revisions, which adds a revision or, with DryRun, only plans it. The
+// leader carries it out with the rights of the client. Its networks, secrets, configs, images and files must exist.
+type Submission struct {
+	// Cause is ByHand, ByValues, ByRollback or ByRestart. The job of a commit leaves it to the leader.
+	Cause cluster.Cause
+	// Key makes a submission that is repeated return the revision of the first.
+	Key    string `json:",omitempty"`
+	DryRun bool   `json:",omitempty"`
+
+	// Content is the config with what should run. The leader chooses its number. It is nil for a rollback and a restart,
+	// and for a dry run of the live revision.
+	Content *swarm.ConfigSpec `json:",omitempty"`
+	// Templates has the data of those secrets and configs of a dry run that are templates or are empty, by kind and name.
+	Templates map[string][]byte `json:",omitempty"`
+
+	// Limit is the id of a config whose author's rights also limit the deploy, or "".
+	Limit string `json:",omitempty"`
+
+	// BackTo is the revision of a rollback. If it is 0, that is the last one that served and differs from the live one.
+	BackTo int `json:",omitempty"`
+	// OwnRights applies a limited client's revision without the limits of its author.
+	OwnRights bool `json:",omitempty"`
+	// Services are those of a restart. Without any, all but the jobs are restarted.
+	Services []string `json:",omitempty"`
+
+	cluster.OrderOptions
+	// Accepted are the risks that do not hold the revision.
+	Accepted []cluster.Risk `json:",omitempty"`
+
+	// The manager that receives the request sets Client, and WithWrites if it needs Plan.Writes.
+	Client cluster.Submitter `json:",omitzero"`
+	WithWrites bool `json:",omitempty"`
+}
+
+// Plan is the answer to a Submission.
+type Plan struct {
+	Stack string
+	Steps []PlanStep
+	// BackTo is the revision to which a rollback returns.
+	BackTo int            `json:",omitempty"`
+	Risks  []cluster.Risk `json:",omitempty"`
+	// Warnings say what a return to an older version leaves as it is, and which migration cannot be undone.
+	Warnings []string `json:",omitempty"`
+	// Losses say which writes a rollback with data gives up.
+	Losses []string `json:",omitempty"`
+	// Overwritten lists the changes by hand that the plan undoes, each as "FIELD of SERVICE".
+	Overwritten []string `json:",omitempty"`
+	// MissingVolumes are the named volumes of the written services that no node has.
+	MissingVolumes []string `json:",omitempty"`
+	// Refusal says why the swarm would refuse the plan. Only a dry run has one, so that it can also return the risks.
+	Refusal string `json:",omitempty"`
+
+	// Settled means that the plan changes nothing, and that the stack serves.
+	Settled bool `json:",omitempty"`
+	// Revision is nil after a dry run. If nothing had to change, it is the live one.
+	Revision *cluster.Revision `json:",omitempty"`
+	// Writes has the changes of services, for the authorization plugins of the manager that got the request.
+	Writes *Proposal `json:",omitempty"`
+}
+
+// Changes reports whether the plan changes an object.
+func (p *Plan) Changes() bool {
+	return slices.ContainsFunc(p.Steps, func(s PlanStep) bool { return s.Verb != Keep })
+}
+
+// PlanStep is an action on one object.
+type PlanStep struct {
+	Verb    Verb
+	Kind    ObjectKind
+	Name    string
+	ID      string        `json:",omitempty"`
+	Version swarm.Version `json:",omitzero"`
+	Changes []FieldChange `json:",omitempty"` // of an update
+	Why     string        `json:",omitempty"` // explains an action that the changes do not explain
+	Warning string        `json:",omitempty"` // a difference between the files and the result
+}
+
+// WritesService reports whether the step creates or updates a service.
+func (s PlanStep) WritesService() bool {
+	return s.Kind == KindService && (s.Verb == Create || s.Verb == Update)
+}
+
+// ImageChanges reports whether an update gives its service another image.
+func (s PlanStep) ImageChanges() bool {
+	return slices.ContainsFunc(s.Changes, func(c FieldChange) bool { return c.Field == "image" })
+}
+
+// Warn adds a warning to the step.
+func (s *PlanStep) Warn(warning string) { s.Warning = strings.TrimPrefix(s.Warning+"; "+warning, "; ") }
+
+// FieldChange is a changed field, with the name that a Compose file has for it. From and To are for display.
+type FieldChange struct{ Field, From, To string }
+
+// Verb is the action of a step.
+type Verb string
+
+// The verbs of a plan.
+const (
+	Create Verb = "create"
+	Update Verb = "update"
+	Remove Verb = "remove"
+	Keep   Verb = "keep"
+)
+
+// ObjectKind is the kind of object that a step changes.
+type ObjectKind string
+
+// The kinds of objects in a stack, in the order of their creation.
+const (
+	KindNetwork ObjectKind = "network"
+	KindSecret  ObjectKind = "secret"
+	KindConfig  ObjectKind = "config"
+	KindService ObjectKind = "service"
+)
+
+// History is the answer of GET /skep/stacks/{name}/revisions. With from=N it has only the revisions from N on.
+type History struct {
+	Revisions cluster.History
+	// LiveConfig is the id of the config of the live revision, or "".
+	LiveConfig string `json:",omitempty"`
+	// Services has the state of the stack's services. It is empty without the parameter from.
+	Services []ServiceProgress `json:",omitempty"`
+	// NoLeader means that the answer is from a manager that has none, so that nothing moves on.
+	NoLeader bool `json:",omitempty"`
+}
+
+// ServiceProgress says how many tasks of a service have its present spec and serve.
+type ServiceProgress struct {
+	Name            string
+	Serving, Wanted int
+	// Ended counts the tasks among Serving that have completed, although the service is no job.
+	Ended int  `json:",omitempty"`
+	Job   bool `json:",omitempty"`
+	// Now is the state of a task that does not run yet, and Why says why tasks are missing.
+	Now, Why string `json:",omitempty"`
+}
+
+// Serves reports whether all tasks run, or have completed.
+func (p ServiceProgress) Serves() bool { return p.Serving >= p.Wanted && p.Why == "" }
+
+// StackStatus is an item of GET /skep/stacks.
+type StackStatus struct {
+	Name string
+	// Newest is the last revision. Live is the number of the one that runs, and LastGood that of the last one that served.
+	Newest         cluster.Revision
+	Live, LastGood int       `json:",omitempty"`
+	Expires        time.Time `json:",omitzero"`
+}
