@@ -1,5 +1,10 @@
 package cluster
 
+import (
+	"cmp"
+	"slices"
+)
+
 // MaxRevisions is the number of revisions that are kept for a stack, and MaxContents that of their configs, and so of the
 // versions whose images stay.
 const MaxRevisions, MaxContents = 100, 10

@@ -1,5 +1,11 @@
 package cluster
 
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
 // Order has what the leader needs to carry out a revision, besides what the revision shows.
 type Order struct {
 	// Key is chosen by the client, so that a submission that is repeated makes no second revision.
@@ -27,13 +33,13 @@ type Order struct {
 	// Ailing are the services that it does not change, and that did not serve when it began.
 	Ailing []string `json:",omitempty"`
 	// Planned means that Revision.Writes is set.
-	Planned   bool `json:",omitempty"`
+	Planned bool `json:",omitempty"`
 	// Cleaned means that what is no longer needed has been removed.
 	Cleaned bool `json:",omitempty"`
 	// Watched has the services of the watch, by their names. Their requests count from CalmSince on, which is its start,
 	// or the last time at which a node was failing.
-	Watched map[string]WatchedService `json:",omitempty"`
-	CalmSince time.Time `json:",omitzero"`
+	Watched   map[string]WatchedService `json:",omitempty"`
+	CalmSince time.Time                 `json:",omitzero"`
 }
 
 // WatchedService is a service at the start of a watch.

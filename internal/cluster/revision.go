@@ -1,5 +1,12 @@
 package cluster
 
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"time"
+)
+
 // Revision is one attempt to change a stack. Its phase only moves forward, except for the hold after a failed backup.
 type Revision struct {
 	Meta
@@ -123,7 +130,9 @@ func (p Phase) Serves() bool { return p == Watching || p == Served }
 func (p Phase) Unbuilt() bool { return p == Queued || p == Building }
 
 // UnderWay reports whether the leader is carrying out a revision in this phase, which does not serve yet.
-func (p Phase) UnderWay() bool { return p != "" && !p.Unbuilt() && p != Held && !p.Serves() && !p.Ended() }
+func (p Phase) UnderWay() bool {
+	return p != "" && !p.Unbuilt() && p != Held && !p.Serves() && !p.Ended()
+}
 
 // PhaseStep is the start of a phase.
 type PhaseStep struct {
@@ -172,7 +181,7 @@ const (
 	StaysAsked     StayReason = "failure-action" // the files say so
 	StaysMigrated  StayReason = "migrated"       // it has served after a migration
 	StaysNewVolume StayReason = "new-volume"     // it has served with one
-	StaysEarlier StayReason = "earlier" // a service that it has not changed had failed before
+	StaysEarlier   StayReason = "earlier"        // a service that it has not changed had failed before
 	StaysByUser    StayReason = "user"           // a user is at work
 	StaysRollback  StayReason = "rollback"       // it is a rollback or a restart itself
 )
@@ -243,7 +252,9 @@ func (r *Revision) Fail(f Failure, now time.Time) {
 }
 
 // FailedWith reports whether the revision has failed with a code.
-func (r *Revision) FailedWith(code FailureCode) bool { return r.Failure != nil && r.Failure.Code == code }
+func (r *Revision) FailedWith(code FailureCode) bool {
+	return r.Failure != nil && r.Failure.Code == code
+}
 
 // Entered returns when the revision last began a phase, or the zero time.
 func (r *Revision) Entered(phase Phase) time.Time {

@@ -1,5 +1,7 @@
 package cluster
 
+import "slices"
+
 // Risk is something that a revision would take away. Code and Subject identify it.
 type Risk struct {
 	Code    RiskCode

@@ -1,14 +1,8 @@
 package cluster
 
 import (
-	"cmp"
-	"slices"
-	"strconv"
+	"encoding/json"
 	"time"
-
-	"github.com/moby/moby/api/types/swarm"
-
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Stack is the managers' record of a stack that `skep stack` deploys. It exists as long as the stack has a revision or
@@ -71,8 +65,8 @@ type StackCall[T any] struct {
 	Rights *ClientRights
 	Client string `json:",omitempty"` // the name of a limited client
 	// Who is the name of any client, as in Revision.Who.
-	Who string `json:",omitempty"`
-	Body   T
+	Who  string `json:",omitempty"`
+	Body T
 }
 
 // HasStack reports whether rights are for all of a stack. If r is nil, they are.

@@ -1,10 +1,6 @@
 package cluster
 
-import (
-	"slices"
-	"strings"
-	"time"
-)
+import "time"
 
 // FollowSpec says which commits are deployed to a stack.
 type FollowSpec struct {
@@ -101,8 +97,8 @@ type StackJob struct {
 	Remove               bool
 	Access               GitAccess
 	Branch, Commit, Path string
-	Ref                  string       // see Commit
-	AcceptedSeeds        []string     // see StackFollow
+	Ref                  string   // see Commit
+	AcceptedSeeds        []string // see StackFollow
 	// SurveyOnly means that the commit is read for JobReport.Survey, and not deployed.
 	SurveyOnly bool
 }

@@ -1,5 +1,15 @@
 package skepapi
 
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
 // Submission is the body of POST /skep/stacks/{name}/revisions, which adds a revision or, with DryRun, only plans it. The
 // leader carries it out with the rights of the client. Its networks, secrets, configs, images and files must exist.
 type Submission struct {
@@ -30,8 +40,8 @@ type Submission struct {
 	Accepted []cluster.Risk `json:",omitempty"`
 
 	// The manager that receives the request sets Client, and WithWrites if it needs Plan.Writes.
-	Client cluster.Submitter `json:",omitzero"`
-	WithWrites bool `json:",omitempty"`
+	Client     cluster.Submitter `json:",omitzero"`
+	WithWrites bool              `json:",omitempty"`
 }
 
 // Plan is the answer to a Submission.

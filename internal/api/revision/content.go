@@ -2,6 +2,27 @@
 // that the stack has now.
 package revision
 
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
 // Content is what a revision should run. It is stored as a config, which never changes.
 type Content struct {
 	// Number is that of the first revision with this content.
@@ -140,4 +161,3 @@ func HasContainer(spec *swarm.ServiceSpec) bool {
 	c := spec.TaskTemplate.ContainerSpec
 	return c != nil && !slices.Contains(c.Secrets, nil) && !slices.Contains(c.Configs, nil)
 }
-

@@ -1,5 +1,19 @@
 package revision
 
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
 // Databases returns the volumes with the files of a database server that a service writes to.
 func (s *State) Databases(service string) (names []string) {
 	live := s.Service(service)
@@ -45,7 +59,6 @@ func (s *State) IsDatabase(want *compose.Service) bool {
 
 // HoldsData reports whether a volume is kept or has a database, and does not just stand for a directory of its node.
 func HoldsData(v skepapi.NodeVolume) bool { return (v.Kept || v.Database != "") && v.Directory == "" }
-
 
 // IsPublic reports whether a spec publishes a port of its tasks at an address other than the loopback.
 func IsPublic(spec *swarm.ServiceSpec, target uint32) bool {

@@ -1,5 +1,15 @@
 package revision
 
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
 // The sentences about a revision are made when they are shown, since they depend on what has happened since.
 
 // Title says what a revision is, as in "commit 1a2b3c4" or "back to 3".

@@ -3,12 +3,14 @@ package revision
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/crypto/scrypt"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // The content of secrets and configs cannot change, so new content needs a new object: a version.
@@ -126,4 +128,3 @@ func SecretSpec(p *compose.Payload) swarm.SecretSpec {
 func ConfigSpec(p *compose.Payload) swarm.ConfigSpec {
 	return swarm.ConfigSpec{Annotations: swarm.Annotations{Name: p.Name, Labels: LabelsWithSum(p)}, Data: p.Data, Templating: p.Templating}
 }
-

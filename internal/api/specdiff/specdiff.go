@@ -20,6 +20,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 

@@ -3,7 +3,6 @@ package access
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -336,4 +335,3 @@ func (r *Request) checkClusterVolumeRefs(ctx context.Context, spec *volume.Clust
 	}
 	return r.checkName(ctx, kindVolume, spec.Group)
 }
-

@@ -1,5 +1,18 @@
 package access
 
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
 // PermitProposal checks the changes that the leader makes for a client, as if that had sent a request for each. id is nil
 // for all rights.
 func (g *Guard) PermitProposal(ctx context.Context, id *Identity, p *skepapi.Proposal) error {
@@ -91,4 +104,3 @@ func (r *Request) checkProposal(ctx context.Context, p *skepapi.Proposal) error 
 
 // withName adds the name of an object to an error.
 func withName(k kind, name string, err error) error { return fmt.Errorf("%s %.255s: %w", k, name, err) }
-

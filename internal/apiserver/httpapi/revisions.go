@@ -1,5 +1,21 @@
 package httpapi
 
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strconv"
+
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/apiserver/access"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
 // PermitProposal implements stacks.Permit.
 func (s *Server) PermitProposal(ctx context.Context, as cluster.Submitter, p *skepapi.Proposal) error {
 	var id *access.Identity

@@ -1,13 +1,13 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
@@ -31,8 +31,8 @@ type Stacks interface {
 
 // stackHandlers serves stacks and their deploys.
 type stackHandlers struct {
-	control    func() (Stacks, error)
-	server *Server // for its authorization plugins
+	control func() (Stacks, error)
+	server  *Server // for its authorization plugins
 }
 
 func (h *stackHandlers) routes() []route {

@@ -16,7 +16,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/errs"
 )
 

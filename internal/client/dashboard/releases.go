@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"

@@ -13,7 +13,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"

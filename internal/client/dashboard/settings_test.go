@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )

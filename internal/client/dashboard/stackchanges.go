@@ -9,7 +9,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"

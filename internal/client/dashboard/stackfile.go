@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/errs"
 )

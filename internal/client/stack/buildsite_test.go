@@ -8,7 +8,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 )
 
 func TestAnImageIsBuiltOnThePlatformOfItsTasks(t *testing.T) {

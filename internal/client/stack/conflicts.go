@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 )
 
 // checkSuperseded returns an error if a deployment or rollback that began after the plan has given one of its services

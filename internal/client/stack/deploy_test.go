@@ -17,7 +17,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/errs"
 )

@@ -1,5 +1,19 @@
 package stack
 
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
 // checkExternal returns an error for each network, secret and config that the stack refers to, that does not exist and
 // that it does not create. It sets the ids in the references to external secrets and configs.
 func checkExternal(ctx context.Context, api client.APIClient, want *compose.Stack) error {
@@ -93,4 +107,3 @@ func checkNetwork(ctx context.Context, api client.APIClient, name string, own ma
 	}
 	return nil
 }
-

@@ -12,7 +12,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"

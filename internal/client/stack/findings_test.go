@@ -7,7 +7,6 @@ import (
 
 	"github.com/docker/cli/cli/streams"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 )

@@ -14,8 +14,6 @@ import (
 	flagshelp "github.com/docker/cli/cli/flags"
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
-
-	"github.com/skep-dev/skep/internal/api/deploy"
 )
 
 func historyCommand(docker command.Cli) *cobra.Command {

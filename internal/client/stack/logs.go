@@ -17,7 +17,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/logmerge"
 	"github.com/skep-dev/skep/internal/client/loglines"
 	"github.com/skep-dev/skep/internal/errs"

@@ -9,7 +9,6 @@ import (
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/node/image"
 )
 

@@ -15,7 +15,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 )

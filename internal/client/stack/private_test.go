@@ -3,7 +3,6 @@ package stack
 import (
 	"testing"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 

@@ -18,7 +18,6 @@ import (
 	"github.com/moby/moby/client"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 )

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/errs"

@@ -17,7 +17,6 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/pflag"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/exitcode"

@@ -17,7 +17,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"

@@ -12,7 +12,6 @@ import (
 	"github.com/docker/cli/cli/command"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/cluster"

@@ -14,7 +14,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"

@@ -20,7 +20,6 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"

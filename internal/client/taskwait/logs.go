@@ -1,5 +1,18 @@
 package taskwait
 
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/pkg/stdcopy"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
 const lastLines = 10 // of a failed container's log
 
 // Indented returns the lines of a log as the end of an error.
@@ -32,4 +45,3 @@ func Tail(ctx context.Context, api client.APIClient, t swarm.Task) string {
 	}
 	return out.String()
 }
-

@@ -1,5 +1,19 @@
 package taskwait
 
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/api/readiness"
+)
+
 // notReadyError is the error of a service that does not start, or of a job that does not complete.
 type notReadyError string
 

@@ -3,21 +3,19 @@ package swarmapi
 import (
 	"context"
 	"fmt"
-	"net"
+	"sync/atomic"
 
-	"github.com/moby/moby/client"
-
-	"github.com/skep-dev/skep/internal/api/deploy"
-	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/apiserver/access"
-	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
+	"github.com/skep-dev/skep/internal/apiserver/httpapi"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/limit/inbound"
-	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Permitter passes the leader's checks of rights to the API, which is made after the node.
-type Permitter struct{ API atomic.Pointer[httpapi.Server] }
+type Permitter struct {
+	API atomic.Pointer[httpapi.Server]
+}
 
 // Permit implements stacks.Permit.
 func (p *Permitter) Permit(ctx context.Context, as cluster.Submitter, proposal *skepapi.Proposal) error {

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"github.com/containerd/errdefs"
 
@@ -124,4 +125,6 @@ func unknown(format string, args ...any) error {
 func outOfSequence() error { return calls.DockerError(errs.ErrStale) }
 
 // IsOutOfSequence reports whether an update has failed because its object had changed.
-func IsOutOfSequence(err error) bool { return err != nil && strings.HasSuffix(err.Error(), outOfSequence().Error()) }
+func IsOutOfSequence(err error) bool {
+	return err != nil && strings.HasSuffix(err.Error(), outOfSequence().Error())
+}

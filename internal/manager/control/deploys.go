@@ -3,10 +3,10 @@ package control
 import (
 	"time"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -32,7 +32,9 @@ func checkWatch(d *draft) {
 }
 
 // ShowNetwork returns a network as the Engine API does.
-func ShowNetwork(n *cluster.Network) network.Summary { return network.Summary{Network: networkAPI(n).Network} }
+func ShowNetwork(n *cluster.Network) network.Summary {
+	return network.Summary{Network: networkAPI(n).Network}
+}
 
 // ShowService returns a service as the Engine API does.
 func ShowService(v store.View, s *cluster.Service) swarm.Service { return serviceAPI(v, s, false) }

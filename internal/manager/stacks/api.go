@@ -3,6 +3,21 @@
 // compares a revision with the swarm. An admin can seal a stack; package seal has the rules.
 package stacks
 
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/statustext"
+)
+
 // Config has what the API needs besides the state.
 type Config struct {
 	Control  *control.API
@@ -104,4 +119,3 @@ func (a *API) history(_ context.Context, c cluster.StackCall[int]) (skepapi.Hist
 func visible(h cluster.History, rights *cluster.ClientRights, client string) cluster.History {
 	return slices.DeleteFunc(h, func(r *cluster.Revision) bool { return !r.OwnedBy(rights) && (client == "" || r.Who != client) })
 }
-

@@ -1,5 +1,25 @@
 package stacks
 
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
 // Permit returns an error unless a client may make the changes of a proposal, and adds what the API adds to a client's
 // specs, such as their author. It is the code that checks the requests of that client.
 type Permit func(ctx context.Context, as cluster.Submitter, p *skepapi.Proposal) error

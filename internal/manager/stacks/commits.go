@@ -1,5 +1,12 @@
 package stacks
 
+import (
+	"math"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
 // maxServed limits cluster.Stack.Served.
 const maxServed = 500
 

@@ -1,5 +1,13 @@
 package stacks
 
+import (
+	"fmt"
+	"path"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
 // warnOfConflicts adds a warning for each copy of shipped files in which a deploy has set files aside.
 func (l *Ledger) warnOfConflicts(r *cluster.Revision) {
 	for _, o := range store.LocalVolumes.List(l.v) {
@@ -22,4 +30,3 @@ func (l *Ledger) warnOfConflicts(r *cluster.Revision) {
 		}
 	}
 }
-

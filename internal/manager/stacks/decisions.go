@@ -1,5 +1,15 @@
 package stacks
 
+import (
+	"context"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
 // Accept accepts the risks of the held revision of a stack, which then goes on.
 func (a *API) Accept(ctx context.Context, c cluster.StackCall[struct{}]) (*cluster.Revision, error) {
 	return calls.Ask(ctx, a.calls, "stack.accept", c, a.accept)

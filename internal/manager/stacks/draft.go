@@ -1,5 +1,24 @@
 package stacks
 
+import (
+	"context"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/gateways"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
 var errSuperseded = errs.Invalidf("the commit has been cancelled or superseded")
 
 // draft is a submission with its plan, before it is stored.

@@ -1,5 +1,25 @@
 package stacks
 
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
 const (
 	// The time between two steps without a change of the store grows with the age of the revision.
 	minInterval, maxInterval = 100 * time.Millisecond, time.Second

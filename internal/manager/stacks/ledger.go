@@ -1,5 +1,19 @@
 package stacks
 
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
 // Ledger is a copy of a stack's record and revisions, which a call or a step of the loop changes. Changes returns the
 // writes, so all of them take effect together or not at all.
 type Ledger struct {

@@ -1,5 +1,23 @@
 package stacks
 
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
 const (
 	// failureAge is how long a failed revision is a condition. It may be repaired without another deploy, unless the
 	// stack has only a part of it.

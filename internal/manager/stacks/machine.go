@@ -1,5 +1,24 @@
 package stacks
 
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/gateways"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
 // lostNodeWait is how long a migration waits for a node of its stack that has gone down.
 const lostNodeWait = 10 * time.Minute
 

@@ -1,5 +1,24 @@
 package stacks
 
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
+)
+
 // serviceStatus is what the leader has seen of a service since a revision has written it.
 type serviceStatus struct {
 	// serves means that all its tasks run, and ready that they have done so for long enough.
@@ -81,7 +100,7 @@ func (o *observer) statusOf(r *cluster.Revision, stored *cluster.Service) servic
 		ready:     tracker.Ready(name, changed && !checked && !st.Job) && replaced && !(hookRuns && changed),
 		started:   st.Wanted > 0 && (st.Started >= st.Wanted || crashed),
 		healthy:   tracker.Ready(name, changed && !hasHealthCheck(stored.Spec)), // without a check, it must keep running for a while
-		completed: st.Serves() && st.Wanted > 0,                                  // Serves is also true if no task is wanted
+		completed: st.Serves() && st.Wanted > 0,                                 // Serves is also true if no task is wanted
 		migrates:  st.Job && !st.Serves() || stored.Hook.Before(),
 		busy:      hookRuns || st.Job && st.Started > st.Serving || st.Reason == statustext.AwaitsMove,
 		explain:   func() cluster.Failure { return o.explain(s, stored, hookOutput) },

@@ -1,5 +1,17 @@
 package stacks
 
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+)
+
 const (
 	// backupWait is how long a revision tries to make its restore points before it is held.
 	backupWait = 10 * time.Minute

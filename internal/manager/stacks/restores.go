@@ -1,5 +1,18 @@
 package stacks
 
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/api/advice"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
 const (
 	obstacleWait = 2 * time.Minute  // for a restore that cannot begin
 	stopTime     = 2 * time.Minute  // for the tasks that a restore waits for

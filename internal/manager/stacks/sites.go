@@ -1,5 +1,18 @@
 package stacks
 
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/gateways"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/route"
+)
+
 // Gateways is what revisions need to know of sites. *gateways.API implements it.
 type Gateways interface {
 	Counts(serviceID string, from, to time.Time) cluster.RequestCounts

@@ -1,5 +1,20 @@
 package stacks
 
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
 // wanted returns the names of the services that must be ready for a revision to serve. content may be nil.
 func wanted(r *cluster.Revision, content *revision.Content) (names []string) {
 	switch {

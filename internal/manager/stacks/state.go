@@ -1,5 +1,25 @@
 package stacks
 
+import (
+	"cmp"
+	"slices"
+	"sync"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
 // contentCache has the parsed contents of revisions by the ids of their configs, which never change. It is safe for
 // concurrent use, and its results must not be changed.
 type contentCache struct {
@@ -110,7 +130,9 @@ func (a *API) addService(s *plan.State, v store.View, stored *cluster.Service) {
 
 // addObjects adds the networks, secrets and configs of a stack to its state.
 func addObjects(s *plan.State, v store.View, stack string, rights *cluster.ClientRights) {
-	belongs := func(object map[string]string) bool { return object[cluster.LabelStack] == stack && owns(rights, object) }
+	belongs := func(object map[string]string) bool {
+		return object[cluster.LabelStack] == stack && owns(rights, object)
+	}
 
 	s.NetworkNames = map[string]string{}
 	for _, n := range v.Networks() {

@@ -1,5 +1,30 @@
 package stacks
 
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/pkg/authconfig"
+	"github.com/moby/moby/api/types/registry"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
 // Limits of a submission. The logins are in bytes.
 const maxServices, maxName, maxRisks, maxLogins = 2000, 255, 1000, 256 << 10
 
@@ -110,7 +135,9 @@ func (a *API) awaitUpgrade(ctx context.Context) error {
 }
 
 // HasRevisions reports whether the histories of a swarm's stacks are revisions, and not those of the previous release.
-func HasRevisions(v store.View) bool { return v.Cluster() != nil && v.Cluster().Converted >= cluster.CurrentFormat }
+func HasRevisions(v store.View) bool {
+	return v.Cluster() != nil && v.Cluster().Converted >= cluster.CurrentFormat
+}
 
 // submitted returns the open revision that a repeated submission has made, or a zero one.
 func submitted(h cluster.History, s skepapi.Submission) *cluster.Revision {

@@ -5,14 +5,9 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/skepapi"
-	"github.com/skep-dev/skep/internal/specs/labels"
-	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 const (

@@ -1,5 +1,17 @@
 package stacks
 
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
 // fail ends a revision with a failure. It adds an undo, unless f.Stays or the revision says why there is none.
 func (l *Ledger) fail(r *cluster.Revision, f cluster.Failure, have *plan.State) {
 	order := r.Order
@@ -71,4 +83,3 @@ func undoOf(failed *cluster.Revision, order *cluster.Order, target *cluster.Revi
 
 	return undo
 }
-

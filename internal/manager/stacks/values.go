@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"maps"
 	"reflect"
+	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"

@@ -1,5 +1,23 @@
 package stacks
 
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
 const (
 	// defaultWatch is how long a site without the label labels.UpdateWatch is watched.
 	defaultWatch = 5 * time.Minute

@@ -22,7 +22,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"

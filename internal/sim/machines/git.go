@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,12 +18,14 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
+	"github.com/skep-dev/skep/internal/apiserver/access"
+	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/daemon/swarmapi"
 	"github.com/skep-dev/skep/internal/git"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
@@ -136,4 +139,3 @@ func withClient(group *listeners.Group, peer access.Peer, use func(client.APICli
 	defer api.Close()
 	return use(api)
 }
-

@@ -6,7 +6,6 @@ import (
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/forge"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
 )

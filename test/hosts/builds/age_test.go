@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )

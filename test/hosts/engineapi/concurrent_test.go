@@ -22,7 +22,6 @@ import (
 	"time"
 
 	stacktypes "github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"

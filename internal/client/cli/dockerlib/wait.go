@@ -12,9 +12,9 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/exitcode"
 	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
 

@@ -19,12 +19,12 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/exitcode"
 	"github.com/skep-dev/skep/internal/client/gatewayclient"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/skepapi"

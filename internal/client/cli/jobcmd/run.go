@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/client/stack"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
 

@@ -15,7 +15,6 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/statuscmd"
@@ -23,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/exitcode"
 	"github.com/skep-dev/skep/internal/client/gatewayclient"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
@@ -72,9 +72,9 @@ type drain struct {
 	out         io.Writer // gets a line whenever the progress changes
 	lastMessage string
 	node        string
-	stuck       time.Time                      // since when a move from the node fails
-	repeated    bool                           // the node was drained already, so its tasks may have ended
-	services    map[string]bool                // ids of the services that had tasks on the node
+	stuck       time.Time                        // since when a move from the node fails
+	repeated    bool                             // the node was drained already, so its tasks may have ended
+	services    map[string]bool                  // ids of the services that had tasks on the node
 	watches     map[string]taskwait.ServiceWatch // of the services that have lacked tasks, by id
 }
 

@@ -6,7 +6,6 @@ package gitdeploy
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"

@@ -12,10 +12,10 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/forge"
+	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 

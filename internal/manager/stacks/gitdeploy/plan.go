@@ -3,7 +3,6 @@ package gitdeploy
 import (
 	"cmp"
 	"fmt"
-	"reflect"
 	"slices"
 	"time"
 
@@ -12,13 +11,13 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/git"
+	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const (
-	maxLogs = 10 // that a stack keeps
+	maxLogs   = 10 // that a stack keeps
 	maxReason = 2000
 	// Previews have their own limit of concurrent builds, so that they cannot delay production.
 	maxBuilds, maxPreviewBuilds = 2, 1

@@ -10,7 +10,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/skep-dev/skep/internal/api/deploy"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/git"

@@ -1,19 +1,14 @@
 package plan
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
+	"cmp"
 	"errors"
-	"fmt"
-	"io"
+	"maps"
 	"slices"
 
-	"github.com/containerd/errdefs"
-	"github.com/moby/moby/client"
-
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
@@ -85,4 +80,3 @@ func (p *Plan) CheckPayloads() error {
 	}
 	return nil
 }
-

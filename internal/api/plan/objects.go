@@ -1,5 +1,21 @@
 package plan
 
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/api/specdiff"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
 func (p *Plan) networks(have *State) {
 	for i := range p.Stack.Networks {
 		want := &p.Stack.Networks[i]
@@ -111,4 +127,3 @@ func (p *Plan) removeUnused(kind skepapi.ObjectKind, have []revision.Payload, af
 		}
 	}
 }
-

@@ -1,5 +1,16 @@
 package plan
 
+import (
+	"cmp"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/statustext"
+)
+
 // Restarted returns the services of a restart: the named ones or, without names, all but the jobs.
 func Restarted(have *State, stack string, named []string) (names []string, _ error) {
 	if len(have.Services) == 0 {

@@ -1,5 +1,19 @@
 package plan
 
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
 // unlisted plans the services that are not in the content. It returns the present and previous specs of those that stay.
 func (p *Plan) unlisted(have *State) (after []swarm.ServiceSpec) {
 	for _, live := range have.Services {
@@ -111,4 +125,3 @@ func claimsOf(spec *swarm.ServiceSpec) []string {
 
 	return claims
 }
-

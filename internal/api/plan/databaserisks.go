@@ -1,5 +1,20 @@
 package plan
 
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
 // databasePorts has the usual ports of database servers, by the last part of the names of their images.
 var databasePorts = map[string]uint32{
 	"postgres": 5432, "postgis": 5432, "pgvector": 5432, "mysql": 3306, "mariadb": 3306, "redis": 6379, "valkey": 6379,

@@ -71,4 +71,3 @@ func sameDriver(a, b *mount.Driver) bool {
 	x, y := cmp.Or(a, &mount.Driver{}), cmp.Or(b, &mount.Driver{})
 	return cmp.Or(x.Name, "local") == cmp.Or(y.Name, "local") && maps.Equal(x.Options, y.Options)
 }
-

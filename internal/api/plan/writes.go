@@ -1,5 +1,22 @@
 package plan
 
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/specdiff"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
 // ServiceWrites returns the plan's changes of services.
 func (p *Plan) ServiceWrites() (all []cluster.ServiceWrite) {
 	for _, s := range p.Steps {

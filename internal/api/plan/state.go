@@ -1,5 +1,17 @@
 package plan
 
+import (
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
 // State is what a plan knows of a stack.
 type State struct {
 	revision.State

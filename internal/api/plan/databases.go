@@ -12,9 +12,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
-	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // keepData adapts the older version of a service, to which a rollback returns, to the present data, and adds what it

@@ -12,6 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -76,7 +78,7 @@ func (p *Plan) checkOwners(have *State) {
 			usedByThisStack := slices.ContainsFunc(v.Services, func(name string) bool { return have.Service(name) != nil })
 			if !external && owner != "" && owner != p.Stack.Name && !usedByThisStack {
 				p.addRisk(cluster.DataOfOther, v.Name, s.Name, "it would write to the volume "+v.Name+", which has the data of "+users+" in the stack "+owner,
-					"skepapi.Remove its fixed name, or declare it external if both should have it")
+					"Remove its fixed name, or declare it external if both should have it")
 			} else if otherProject && !external && owner == p.Stack.Name {
 				p.addRisk(cluster.DataOfOther, v.Name, s.Name, "it would write to the volume "+v.Name+" of "+users+", and the files have none of the stack's services",
 					"If this is another project, give it another name")
@@ -126,7 +128,7 @@ func (p *Plan) checkVolume(have *State, v skepapi.NodeVolume, live *swarm.Servic
 			}
 			if have.swapsForEmpty(present, m) {
 				p.addRisk(cluster.DataSwapped, subject, live.Name, fmt.Sprintf("a new volume %s takes the place of %s, without its data", m.Source, v.Name),
-					fmt.Sprintf("skepapi.Keep the old name, or run 'skep volume rename %s %s' after the deploy", v.Name, m.Source))
+					fmt.Sprintf("Keep the old name, or run 'skep volume rename %s %s' after the deploy", v.Name, m.Source))
 				return
 			}
 		}

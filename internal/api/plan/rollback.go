@@ -1,5 +1,18 @@
 package plan
 
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
 // LastServed returns the newest revision that has served, whose content is kept, and for which fits holds. It returns a
 // zero revision if there is none. This is the one rule for the target of an undo and of a rollback.
 func (s *State) LastServed(fits func(*revision.Content) bool) *cluster.Revision {
@@ -32,7 +45,9 @@ func (s *State) RollbackTarget(stack string, number int, o cluster.OrderOptions)
 	}
 
 	// After a rollback, --data is for its revision, and a restore that has failed is repeated as it was.
-	last := s.History.Find(func(r *cluster.Revision) bool { return r.Cause != cluster.ByRestart && (r.Applied || len(r.Restores) > 0) })
+	last := s.History.Find(func(r *cluster.Revision) bool {
+		return r.Cause != cluster.ByRestart && (r.Applied || len(r.Restores) > 0)
+	})
 	chosen := number != 0 || len(last.Restores) > 0
 	swapped := !last.Entered(cluster.Restoring).IsZero()
 

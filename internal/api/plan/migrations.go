@@ -11,6 +11,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/specdiff"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 	"github.com/skep-dev/skep/internal/statustext"

@@ -2,6 +2,25 @@
 // pure: package stacks reads the state and carries the steps out.
 package plan
 
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/api/specdiff"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/statustext"
+)
+
 // Step is an action on one object, with all that it needs. The first fields are those of skepapi.PlanStep.
 type Step struct {
 	Verb    skepapi.Verb
@@ -312,4 +331,3 @@ func restartsWith(s *compose.Service, changed map[string]bool) string {
 	}
 	return ""
 }
-

@@ -2,10 +2,11 @@ package plan
 
 import (
 	"maps"
-	"slices"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -72,4 +73,3 @@ func dropClaims(current, file, claims map[string]string, prefixes ...string) (dr
 	}
 	return dropped
 }
-
