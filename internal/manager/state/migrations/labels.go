@@ -27,7 +27,7 @@ func convertLabels(v store.View) ([]store.Change, error) {
 	}
 
 	for _, old := range store.Stacks.List(v) {
-		if open := deployWithNewLabels(old.Open); open != old.Open {
+		if open := deployWithNewLabels(old.Open); !bytes.Equal(open, old.Open) {
 			s := *old
 			s.Open = open
 			changes = append(changes, store.Stacks.Update(&s))
@@ -108,34 +108,18 @@ func serviceWithNewLabels(old *cluster.Service) *cluster.Service {
 	return &s
 }
 
-func deployWithNewLabels(old *cluster.OpenDeploy) *cluster.OpenDeploy {
-	if old == nil {
-		return nil
-	}
+func deployWithNewLabels(open json.RawMessage) json.RawMessage {
+	specLabels := func(of json.RawMessage) json.RawMessage { return editJSON(of, []string{"Spec", "Labels"}, newLabels) }
 
-	open, changed := *old, false
-	open.Before = maps.Clone(old.Before)
-	for name, former := range old.Before {
-		if spec := specWithNewLabels(former.Spec); spec != former.Spec {
-			former.Spec = spec
-			open.Before[name] = former
-			changed = true
+	open = editJSON(open, []string{"Before"}, func(old map[string]json.RawMessage) map[string]json.RawMessage {
+		before := maps.Clone(old)
+		for name, service := range old {
+			before[name] = specLabels(service)
 		}
-	}
+		return before
+	})
 
-	if old.Order != nil && old.Order.Edit != nil && hasRenamed(old.Order.Edit.Spec.Labels) {
-		order, edit := *old.Order, *old.Order.Edit
-		edit.Spec.Labels = newLabels(edit.Spec.Labels)
-		order.Edit = &edit
-		open.Order = &order
-		changed = true
-	}
-
-	if !changed {
-		return old
-	}
-
-	return &open
+	return editJSON(open, []string{"Order", "Edit"}, specLabels)
 }
 
 func specWithNewLabels(old *swarm.ServiceSpec) *swarm.ServiceSpec {
@@ -149,7 +133,7 @@ func specWithNewLabels(old *swarm.ServiceSpec) *swarm.ServiceSpec {
 	return &spec
 }
 
-// revisionWithNewLabels converts the services and the Compose files in the JSON of a deploy.Revision, and keeps all its
+// revisionWithNewLabels converts the services and the Compose files in the JSON of a revision, and keeps all its
 // other fields.
 func revisionWithNewLabels(data []byte) []byte {
 	if !bytes.Contains(data, []byte(labels.OldScheduleZone)) && !bytes.Contains(data, []byte(labels.OldBackupPause)) {
@@ -161,60 +145,6 @@ func revisionWithNewLabels(data []byte) []byte {
 	data = editJSON(data, []string{"File"}, names.Replace)
 
 	return editJSON(data, []string{"Texts", eachElement, "Content"}, names.Replace)
-}
-
-// eachElement stands for all elements of a list in the path of editJSON.
-const eachElement = "[]"
-
-// editJSON applies edit to the values at a path of fields. It returns data itself if there is no such value of the type
-// T, or if edit changes none.
-func editJSON[T any](data json.RawMessage, path []string, edit func(T) T) json.RawMessage {
-	var edited any
-
-	switch {
-	case len(path) == 0:
-		var old T
-		if json.Unmarshal(data, &old) != nil {
-			return data
-		}
-		if edited = edit(old); reflect.DeepEqual(edited, old) {
-			return data
-		}
-
-	case path[0] == eachElement:
-		var list []json.RawMessage
-		if json.Unmarshal(data, &list) != nil {
-			return data
-		}
-		changed := false
-		for i, old := range list {
-			list[i] = editJSON(old, path[1:], edit)
-			changed = changed || !bytes.Equal(list[i], old)
-		}
-		if !changed {
-			return data
-		}
-		edited = list
-
-	default:
-		var object map[string]json.RawMessage
-		if json.Unmarshal(data, &object) != nil {
-			return data
-		}
-		field := editJSON(object[path[0]], path[1:], edit)
-		if bytes.Equal(field, object[path[0]]) {
-			return data
-		}
-		object[path[0]] = field
-		edited = object
-	}
-
-	out, err := json.Marshal(edited)
-	if err != nil {
-		return data // it was made from parsed JSON
-	}
-
-	return out
 }
 
 func hasRenamed(all map[string]string) bool {

@@ -1,9 +1,11 @@
 package migrations
 
 import (
+	"encoding/json"
 	"maps"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/mount"
 
@@ -55,30 +57,36 @@ func withWriters(values cluster.StackValues, client string) cluster.StackValues 
 
 // deploysWithCommits returns the deploys of a stack, each with the commit of the run that has made it. 1.2 stored that
 // only in the run. It did not record migrations either, so each of its commits counts as one.
-func deploysWithCommits(v store.View, s *cluster.Stack) []cluster.Deploy {
-	deploys := slices.Clone(s.Deploys)
-	for i := range deploys {
-		d := &deploys[i]
+func deploysWithCommits(v store.View, s *cluster.Stack) json.RawMessage {
+	runs := decoded[[]formerRun](s.Runs)
+
+	return editJSON(s.Deploys, []string{eachElement}, func(data json.RawMessage) json.RawMessage {
+		d := decoded[formerDeploy](data)
 		if d.Commit != "" {
-			continue
+			return data
 		}
 
-		for _, r := range s.Runs {
-			if hasMade(v, r, *d) {
+		for _, r := range runs {
+			if hasMade(v, r, d) {
 				d.Commit = r.Commit
 			}
 		}
-		if d.Commit != "" && !d.Progress.Planned && d.Outcome != cluster.OutcomeSuperseded {
-			d.Progress.Migrates = true
+		if d.Commit == "" {
+			return data
 		}
-	}
 
-	return deploys
+		data = withField(data, "Commit", d.Commit)
+		if !d.Progress.Planned && d.Outcome != outcomeSuperseded {
+			data = withField(data, "Progress", withField(fieldOf(data, "Progress"), "Migrates", true))
+		}
+
+		return data
+	})
 }
 
 // hasMade reports whether a run has made the revision of a deploy. The number alone does not tell, since the revisions
 // of a stack that was removed begin at 1 again.
-func hasMade(v store.View, r cluster.GitRun, d cluster.Deploy) bool {
+func hasMade(v store.View, r formerRun, d formerDeploy) bool {
 	revision := store.Configs.Get(v, d.ConfigID)
 	if revision == nil || r.Revision != d.Revision {
 		return false
@@ -89,20 +97,24 @@ func hasMade(v store.View, r cluster.GitRun, d cluster.Deploy) bool {
 
 // openWithClient returns the open deploy of a stack, or nil. A leader of 1.2 recorded the rights of its client but no
 // Client, which would give the rollback all rights. It also kept the order of an earlier deploy, which it did not know.
-func openWithClient(s *cluster.Stack) *cluster.OpenDeploy {
-	if s.Open == nil {
-		return nil
-	}
+func openWithClient(s *cluster.Stack) json.RawMessage {
+	open := decoded[struct {
+		Rights *cluster.ClientRights
+		Client cluster.Submitter
+		Order  *struct{ Started time.Time }
+	}](s.Open)
 
-	open := *s.Open
+	data := s.Open
 	if open.Rights != nil && open.Client.Rights == nil {
-		open.Client = cluster.Submitter{Name: cluster.UnknownWriter, Rights: open.Rights}
-	}
-	if open.Order != nil && !open.Order.Started.Equal(s.Last().Started) {
-		open.Order = nil
+		data = withField(data, "Client", cluster.Submitter{Name: cluster.UnknownWriter, Rights: open.Rights})
 	}
 
-	return &open
+	deploys := decoded[[]formerDeploy](s.Deploys)
+	if open.Order != nil && (len(deploys) == 0 || !open.Order.Started.Equal(deploys[len(deploys)-1].Started)) {
+		data = withField(data, "Order", nil)
+	}
+
+	return data
 }
 
 // followWithSeeds returns the git source of a stack, or nil. With a source that 1.2 has set, commits could change the
