@@ -71,7 +71,7 @@ func New(t testing.TB, seed int64) *Swarm {
 		fleet.Wait()
 	})
 	s.term, s.lastTerm = 1, 1
-	s.Must(store.PutCluster(&cluster.Cluster{ID: s.NewID(), Spec: &swarm.Spec{}, Format: store.Format}))
+	s.Must(store.PutCluster(&cluster.Cluster{ID: s.NewID(), Spec: &swarm.Spec{}, Format: store.Format, Converted: store.Format}))
 	s.Must(store.Networks.Create(&cluster.Network{ID: s.NewID(), Spec: &swarm.NetworkSpec{
 		Annotations: swarm.Annotations{Name: "ingress"}, Ingress: true,
 	}}))
