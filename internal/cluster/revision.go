@@ -276,6 +276,9 @@ func (r *Revision) Began() time.Time {
 	return r.Steps[0].At
 }
 
+// Started returns when the leader began to carry out the revision, which is after its build and its hold.
+func (r *Revision) Started() time.Time { return cmp.Or(r.Entered(Waiting), r.Began()) }
+
 // Settled returns when the revision began to serve or, if it has failed or was superseded, when it did. Before that it
 // returns the zero time.
 func (r *Revision) Settled() time.Time {

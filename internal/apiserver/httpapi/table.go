@@ -101,7 +101,7 @@ func (s *Server) clusterRoutes() []route {
 	gateway := gatewayHandlers{s.Gateway}
 	data := dataHandlers{s.Data}
 	alerts := alertHandlers{s.Alerts}
-	stacks := stackHandlers{s.Stacks, s.hasPlugins}
+	stacks := stackHandlers{s.Stacks, s}
 	builds := sealedBuildHandlers{s.Builds, s.Stacks, s.newForwarder().transport}
 	plugins := swarmPluginHandlers{s.SwarmPlugins, s.ManagedPlugins}
 	disks := diskHandlers{s.Disks}

@@ -50,11 +50,13 @@ func (d *draft) checkDataLabels() {
 
 // checkDatabases refuses a second server on the files of a database.
 func checkDatabases(d *draft) {
-	s, stack := withSpec(d.self, d.spec), store.Stacks.Get(d.v, d.spec.Labels[cluster.LabelStack])
+	s := withSpec(d.self, d.spec)
 	if !slot.HasVolumes(s) {
 		return
 	}
-	if reason := slot.SecondServer(d.v, s, stack, d.v.Services()); reason != "" {
+
+	history := store.History(d.v, d.spec.Labels[cluster.LabelStack])
+	if reason := slot.SecondServer(d.v, s, history, d.v.Services()); reason != "" {
 		d.addConflict(invalid("%s. Only if the service is no database server, set the label %s=true", reason, labels.ShareData))
 	}
 }
@@ -91,7 +93,7 @@ func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	if warning := slot.ContentionWarning(v, s); warning != "" {
 		add("%s", warning)
 	}
-	if twin, volume, _ := slot.Twin(v, s, store.Stacks.Get(v, spec.Labels[cluster.LabelStack]), v.Services()); twin != nil {
+	if twin, volume, _ := slot.Twin(v, s, store.History(v, spec.Labels[cluster.LabelStack]), v.Services()); twin != nil {
 		add("service %s runs the same program on the volume %s, which destroys a database. If this service replaces it, remove "+
 			"it. If both can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
 	}

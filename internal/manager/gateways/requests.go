@@ -95,10 +95,14 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 	return nil
 }
 
-// hasBaseline reports whether a service is in a watched deploy, and gave good answers before that.
+// hasBaseline reports whether a service is in a revision that is carried out or watched, and gave good answers before that.
 func hasBaseline(v store.View, s *cluster.Service) bool {
-	stack := store.Stacks.Get(v, s.Spec.Labels[cluster.LabelStack])
-	return stack != nil && stack.Open != nil && sample{RequestCounts: stack.Open.Before[s.Spec.Name].Baseline}.hasGood()
+	order := store.History(v, s.Spec.Labels[cluster.LabelStack]).Current().Order
+	if order == nil {
+		return false
+	}
+
+	return sample{RequestCounts: cmp.Or(order.Watched[s.Spec.Name].Baseline, order.Before[s.Spec.Name].Baseline)}.hasGood()
 }
 
 // prune drops old minutes, and the services and nodes that are gone. The caller holds the lock.
@@ -160,9 +164,11 @@ func (r *requests) failure(v store.View, s *cluster.Service, alerted string, now
 // repaired reports whether a deploy has changed a service and found that it serves, and no request has failed since. A quiet
 // site may get no good answer for hours.
 func repaired(v store.View, s *cluster.Service, site *Site, now time.Time) bool {
-	d := store.Stacks.Get(v, s.Spec.Labels[cluster.LabelStack]).Last()
-	reported := d.Ended.Add(reportTime)
-	return d.Outcome == cluster.OutcomeServed && !s.UpdatedAt.Before(d.Started) && now.After(reported) && site.Counts(reported, now).Failed == 0
+	live := store.History(v, s.Spec.Labels[cluster.LabelStack]).Live()
+	changed := live.Phase.Serves() && !s.UpdatedAt.Before(live.Started())
+	reported := live.Settled().Add(reportTime)
+
+	return changed && now.After(reported) && site.Counts(reported, now).Failed == 0
 }
 
 // excuse makes the judgement of a site ignore its past requests, and those that gateways report within reportTime. It is

@@ -45,6 +45,16 @@ type siteVisits struct {
 	last     Answer          // of a task with visitors; zero if there is none
 }
 
+// due reports whether the site of a service has waited long enough for its next visit.
+func (site *siteVisits) due(v store.View, s *cluster.Service, now time.Time) bool {
+	waited := now.Sub(site.assigned).Abs()
+	if waited < frequentVisitEvery {
+		return false
+	}
+
+	return waited >= visitEvery || site.failures > 0 || store.History(v, s.Spec.Labels[cluster.LabelStack]).Current().Number != 0
+}
+
 // of returns the state of a site, which it adds if there is none. x.mu must be held.
 func (x *visits) of(serviceID string) *siteVisits {
 	if x.byService == nil {
@@ -115,11 +125,7 @@ func (x *visits) assign(v store.View, node string, reached []cluster.NodeAddr, n
 	maps.DeleteFunc(x.byService, func(id string, _ *siteVisits) bool { return v.Routes()[id] == nil })
 	var due []string
 	for id := range v.Routes() {
-		site, every := x.of(id), visitEvery
-		if store.Stacks.Get(v, v.Service(id).Spec.Labels[cluster.LabelStack]).Last().Outcome.Pending() || site.failures > 0 {
-			every = frequentVisitEvery
-		}
-		if now.Sub(site.assigned).Abs() >= every {
+		if x.of(id).due(v, v.Service(id), now) {
 			due = append(due, id)
 		}
 	}

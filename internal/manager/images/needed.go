@@ -1,7 +1,6 @@
 package images
 
 import (
-	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -45,7 +45,7 @@ func (n *needs) list(v store.View) []string {
 		}
 		refs, known := n.revisions[c.ID]
 		if !known {
-			refs = revisionImages(c.Spec.Data)
+			refs = revisionImages(c)
 		}
 		current[c.ID] = refs
 		add(refs)
@@ -54,17 +54,17 @@ func (n *needs) list(v store.View) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// revisionImages returns the images in a revision that package stack has written.
-func revisionImages(data []byte) (refs []string) {
-	var revision struct {
-		Stack struct {
-			Services []struct{ Spec *swarm.ServiceSpec }
-		}
+// revisionImages returns the images in the content of a revision.
+func revisionImages(c *cluster.Config) (refs []string) {
+	content, err := revision.Parse(swarm.Config{ID: c.ID, Spec: *c.Spec})
+	if err != nil { // a config that is no revision needs no images
+		return nil
 	}
-	_ = json.Unmarshal(data, &revision) // a config that is no revision needs no images
-	for _, s := range revision.Stack.Services {
-		refs = append(refs, imageref.Of(s.Spec)...)
+
+	for _, s := range content.Stack.Services {
+		refs = append(refs, imageref.Of(&s.Spec)...)
 	}
+
 	return refs
 }
 

@@ -255,14 +255,17 @@ func pauseFollowing(v store.View, r *cluster.Recovery, now time.Time) (changes [
 			continue
 		}
 		s := *old
-		s.Follow, s.Runs = new(*old.Follow), slices.Clone(old.Runs)
+		s.Follow = new(*old.Follow)
 		s.Follow.Paused = true
-		for i := range s.Runs {
-			if run := &s.Runs[i]; run.Open() && !run.Submitted {
-				run.Outcome, run.Cancelled, run.Ended = cluster.OutcomeFailed, true, now.UTC()
-				run.Reason = "the swarm was restored to an earlier time"
+
+		for _, commit := range store.History(v, s.Name) {
+			if commit.Phase.Unbuilt() {
+				cancelled := *commit
+				cancelled.Fail(cluster.Failure{Code: cluster.FailedCancelled, Detail: "the swarm was restored to an earlier time"}, now)
+				changes = append(changes, store.Revisions.Update(&cancelled))
 			}
 		}
+
 		changes = append(changes, store.Stacks.Update(&s))
 		r.Warnings = append(r.Warnings, fmt.Sprintf("deploys from git are paused for stack %s, since its newest commit "+
 			"could undo the restore. To deploy commits again, run 'skep stack resume %[1]s'", s.Name))

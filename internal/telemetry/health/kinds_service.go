@@ -59,9 +59,9 @@ var serviceRules = []Rule{
 	},
 	{
 		Kind: DeployRisk, Scope: Stack, Check: "services", Delay: Prompt,
-		Title:  "A deploy of stack NAME has left data behind",
-		When:   "It ends when the volume is mounted again or removed, or when you accept it.",
-		Remedy: "Run 'skep stack rollback NAME' to mount the data again, or 'skep stack accept NAME' if this is intended.",
+		Title:  "A deploy of stack NAME is held",
+		When:   "A revision by hand has a risk that nobody has accepted. It ends when you accept, cancel or replace that revision.",
+		Remedy: "Correct the cause and deploy again. 'skep stack accept NAME' continues with these risks, and 'skep stack cancel NAME' gives up.",
 		text:   "stack %[1]s: %[2]s",
 	},
 	{

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -46,9 +47,9 @@ type item struct {
 	State  overview.Mark
 	Detail string
 	Last   time.Time `json:",omitzero"` // of the newest good backup
-	// Revision and Outcome describe the last deploy of a stack.
-	Revision int             `json:",omitempty"`
-	Outcome  cluster.Outcome `json:",omitempty"`
+	// Revision is the number of the newest revision of a stack, and Outcome is its phase.
+	Revision int           `json:",omitempty"`
+	Outcome  cluster.Phase `json:",omitempty"`
 }
 
 // answers is what the daemon has answered.
@@ -57,7 +58,7 @@ type answers struct {
 	nodes    []swarm.Node
 	services []swarm.Service
 	tasks    map[string][]swarm.Task // see oneShotTasks
-	stacks   []cluster.StackStatus
+	stacks   []skepapi.StackStatus
 	gateway  skepapi.GatewayStatus
 	backups  []cluster.Backup
 	alerts   *skepapi.AlertList
@@ -186,21 +187,33 @@ func (a *answers) stackItems() (stacks, services []item) {
 		stack.Add(svc, s)
 		byName[name] = stack
 	}
-	deploys := map[string]cluster.Deploy{}
+	deploys := map[string]skepapi.StackStatus{}
 	for _, s := range a.stacks {
-		deploys[s.Name] = s.Deploy
+		deploys[s.Name] = s
 	}
 	for name, s := range byName {
 		it := item{Name: name, State: s.Mark, Detail: fmt.Sprintf("%s, %d/%d tasks", english.Count(s.Services, "service"), s.Running, s.Wanted)}
-		if it.Revision, it.Outcome = deploys[name].Revision, deploys[name].Outcome; it.Revision > 0 {
-			it.Detail += strings.TrimSpace(fmt.Sprintf(", revision %d %s", it.Revision, it.Outcome))
-		}
-		if it.State == overview.Good && it.Outcome.Pending() {
-			it.State = overview.Busy
+		if record, known := deploys[name]; known {
+			it.setRevision(record)
 		}
 		stacks = append(stacks, it)
 	}
 	return stacks, services
+}
+
+// setRevision adds the newest revision to the item of a stack, and the live one if that is another.
+func (it *item) setRevision(s skepapi.StackStatus) {
+	r := &s.Newest
+	it.Revision, it.Outcome = r.Number, r.Phase
+
+	if s.Live != 0 && s.Live != r.Number {
+		it.Detail += fmt.Sprintf(", revision %d runs", s.Live)
+	}
+	it.Detail += fmt.Sprintf(", revision %d %s", r.Number, revision.State(r))
+
+	if it.State == overview.Good && (r.Phase.UnderWay() || r.Phase.Unbuilt()) {
+		it.State = overview.Busy
+	}
 }
 
 // unreadyServices names the services that lack tasks or are being updated. Managers report that only if it lasts or fails.

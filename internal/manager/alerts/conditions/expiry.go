@@ -41,7 +41,8 @@ func expiring(now time.Time, v store.View) (accesses, stacks map[string]string, 
 	}
 	for _, s := range store.Stacks.List(v) {
 		// A stack that expires soon after its last deploy is probably for a test, and is not reported.
-		if s.Expires.Sub(s.Last().Started) > 2*expiryNotice && len(s.Deploys) > 0 && within(s.Expires.Add(-expiryNotice), s.Expires) {
+		last := store.History(v, s.Name).Live()
+		if last.Number != 0 && s.Expires.Sub(last.Started()) > 2*expiryNotice && within(s.Expires.Add(-expiryNotice), s.Expires) {
 			stacks[s.Name] = "it is removed with its volumes at " + s.Expires.UTC().Format(expiryLayout)
 		}
 	}

@@ -56,13 +56,11 @@ func (s *Sender) loggedErrors(ctx context.Context, v store.View, a *cluster.Aler
 // suspects returns the services whose logs may explain an alert, and the time from which to read these logs. The service
 // that has failed is the first, and the others are of the alert's stack. Only alerts about a deploy or a site have any.
 func suspects(v store.View, a *cluster.Alert) (services []*cluster.Service, since time.Time) {
-	stack := store.Stacks.Get(v, a.Stack)
-	run, _ := stack.FailedRun()
-	d, failed := stack.Failure()
-	ofDeploy := failed && (a.Kind == health.Deploy.Alert() || a.Kind == health.Commit.Alert() && run.Commit == d.Commit)
+	r := store.History(v, a.Stack).Trouble()
+	ofDeploy := r.Failure != nil && r.Applied && (a.Kind == health.Deploy.Alert() || a.Kind == health.Commit.Alert())
 	subject := v.Service(a.ServiceID)
 	if ofDeploy {
-		since = d.Started
+		since = r.Started()
 	} else if subject != nil && (a.Kind == health.Site.Alert() || a.Kind == health.Routes.Alert()) {
 		services, since = append(services, subject), a.Since.Add(-lead)
 	} else {
@@ -73,7 +71,7 @@ func suspects(v store.View, a *cluster.Alert) (services []*cluster.Service, sinc
 			services = append(services, s)
 		}
 	}
-	if i := slices.IndexFunc(services, func(s *cluster.Service) bool { return s.Spec.Name == d.Service }); ofDeploy && i > 0 {
+	if i := slices.IndexFunc(services, func(s *cluster.Service) bool { return ofDeploy && s.Spec.Name == r.Failure.Service }); i > 0 {
 		services[0], services[i] = services[i], services[0]
 	}
 	return services, since

@@ -79,6 +79,9 @@ func (s *Sender) sendNext(ctx context.Context, v store.View, r *cluster.Receiver
 		} else if r.Logs {
 			m.Log = s.lastLines(ctx, v, a)
 		}
+		if r.Logs && a.Kind == health.Deploy.Alert() {
+			m.Log = withOutput(m.Log, store.History(v, a.Stack).Trouble().Failure)
+		}
 	}
 	return s.Send(ctx, &r.ReceiverSpec, m)
 }
@@ -88,13 +91,7 @@ func (s *Sender) lastLines(ctx context.Context, v store.View, a *cluster.Alert) 
 	var text string
 	switch service := v.Service(a.ServiceID); {
 	case a.Kind == health.Commit.Alert():
-		run, _ := store.Stacks.Get(v, a.Stack).FailedRun()
-		if log := store.RunLogs.Get(v, run.ID); log != nil && log.Redacted {
-			all := slices.Collect(strings.Lines(string(log.Text)))
-			for _, line := range all[max(0, len(all)-20):] {
-				text += strings.TrimRight(sanitize.Line(sanitize.Cut(line, 300)), " ") + "\n"
-			}
-		}
+		text = buildLog(v, store.History(v, a.Stack).Trouble())
 	case service == nil:
 	case a.Kind == health.Hook.Alert() && service.Hook != nil:
 		_, text, _ = strings.Cut(service.Hook.Failure, "\n")
@@ -120,6 +117,41 @@ func (s *Sender) lastLines(ctx context.Context, v store.View, a *cluster.Alert) 
 		lines = append(lines, "health check: "+check)
 	}
 	return lines
+}
+
+// buildLog returns the end of the log of a commit's job, or "" if that may have values of the stack.
+func buildLog(v store.View, r *cluster.Revision) (text string) {
+	if r.Build == nil {
+		return ""
+	}
+
+	log := store.RunLogs.Get(v, r.Build.ID)
+	if log == nil || !log.Redacted {
+		return ""
+	}
+
+	all := slices.Collect(strings.Lines(string(log.Text)))
+	for _, line := range all[max(0, len(all)-20):] {
+		text += strings.TrimRight(sanitize.Line(sanitize.Cut(line, 300)), " ") + "\n"
+	}
+
+	return text
+}
+
+// withOutput returns logged errors with those lines of a failure's output that are not among them. f may be nil.
+func withOutput(errs []string, f *cluster.Failure) []string {
+	if f == nil {
+		return errs
+	}
+
+	for line := range strings.Lines(f.Output) {
+		line = f.Service + ": " + strings.TrimPrefix(strings.TrimSuffix(line, "\n"), "  | ")
+		if !slices.Contains(errs, line) {
+			errs = append(errs, line)
+		}
+	}
+
+	return errs
 }
 
 // lastCrash returns the last task of the alert's service that has failed since shortly before the problem, or nil. If

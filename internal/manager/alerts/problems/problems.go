@@ -204,14 +204,7 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 		p.About, p.Reason = node.Hostname(), p.Warning
 	case health.Stack:
 		p.Stack = name
-		if d, failed := store.Stacks.Get(v, name).Failure(); failed && p.Is(health.Deploy) {
-			p.setDeploy(v, store.Stacks.Get(v, name), d)
-		}
-		if run, failed := store.Stacks.Get(v, name).FailedRun(); failed && p.Is(health.Commit) {
-			if p.Attempt = run.Ended; len(run.Held) > 0 {
-				p.Advice = "Nothing was changed. Push a correction, or run 'skep stack accept " + name + "' if this is intended."
-			}
-		}
+		p.setRevision(store.History(v, name))
 	}
 	if s != nil {
 		p.setService(v, s, usual)
@@ -232,11 +225,12 @@ func (p *Found) setService(v store.View, s *cluster.Service, usual time.Duration
 		job := Describe(health.Condition{Kind: health.Schedule}, p.Name)
 		p.Kind, p.Title = job.Kind, job.Title
 	}
-	if stack := store.Stacks.Get(v, p.Stack); p.Is(health.Site) && stack != nil && stack.Open != nil && stack.Open.Before != nil {
-		p.Delay = max(p.Delay, health.DefaultDelay) // the deploy is rolled back before that, and its message has the reason
-	}
 	if p.Is(health.Site) {
-		p.Advice += precedingDeploy(v, store.Stacks.Get(v, p.Stack), p.Since)
+		h := store.History(v, p.Stack)
+		p.Advice += precedingDeploy(v, h, p.Since)
+		if mayBeUndone(h) {
+			p.Delay = max(p.Delay, health.DefaultDelay) // the deploy is undone before that, and its message has the reason
+		}
 	}
 	if p.Is(health.Replicas) || p.Is(health.Update) {
 		p.Check = slot.FailedCheck(v.TasksOf(s.ID))

@@ -1,13 +1,12 @@
 package timeline
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -40,10 +39,12 @@ func facts(now time.Time, v store.View) (all []cluster.TimelineEntry) {
 		}
 	}
 	for _, s := range store.Stacks.List(v) {
-		for i, d := range s.Deploys {
-			// Older deploys already have their entries, which can expire only once they are no longer listed here.
-			if d.Ended.IsZero() || i >= len(s.Deploys)-2 || now.Sub(d.Ended) < time.Hour {
-				add("deploy/"+s.Name+"/"+strconv.Itoa(d.Revision), stamp(d.Started), deploy(s, d))
+		h := store.History(v, s.Name)
+		for i, r := range h {
+			// Older revisions already have their entries, which can expire only once they are no longer listed here.
+			recent := r.Settled().IsZero() || i >= len(h)-2 || now.Sub(r.Settled()) < time.Hour
+			if recent && !r.Phase.Unbuilt() { // until it is built, a commit may lose its number
+				add("deploy/"+s.Name+"/"+strconv.Itoa(r.Number), stamp(r.Began()), deploy(h, r))
 			}
 		}
 	}
@@ -61,7 +62,7 @@ func update(now time.Time, v store.View, s *cluster.Service) (h cluster.Happenin
 		return h, false
 	}
 	at, stack := s.Update.StartedAt.UTC(), s.Spec.Labels[cluster.LabelStack]
-	if d := store.Stacks.Get(v, stack).Last(); d.Outcome.Pending() || !at.After(d.Ended) {
+	if history := store.History(v, stack); history.Current().Phase.UnderWay() || !at.After(history.Live().Settled()) {
 		return h, false
 	}
 	return cluster.Happening{Kind: cluster.HappenedDeploy, Time: at, Ended: at, Stack: stack, ServiceID: s.ID, Title: "Update of service " + s.Spec.Name}, true
@@ -106,29 +107,25 @@ func restore(v store.View, t *cluster.Transfer) cluster.Happening {
 	return h
 }
 
-// deploy returns the entry for a deploy. One without an author came through the daemon's own socket, and is shown as root's.
-func deploy(s *cluster.Stack, d cluster.Deploy) cluster.Happening {
+// deploy returns the entry for a revision. Its author is the client that has asked for it, never that of its commit.
+func deploy(history cluster.History, r *cluster.Revision) cluster.Happening {
 	h := cluster.Happening{
-		Kind: cluster.HappenedDeploy, Time: d.Started, Ended: d.Ended, Stack: s.Name, Author: cmp.Or(d.Author, "root"),
-		Title: fmt.Sprintf("Deploy of stack %s, revision %d", s.Name, d.Revision), Trouble: d.Outcome == cluster.OutcomeFailed,
+		Kind: cluster.HappenedDeploy, Time: r.Began(), Ended: r.Settled(), Stack: r.Stack, Author: revision.Who(r),
+		Title:   fmt.Sprintf("Deploy of stack %s, revision %d", r.Stack, r.Number),
+		Trouble: r.Phase == cluster.Failed && (r.Applied || !r.FailedWith(cluster.FailedCancelled)),
 	}
-	if d.Commit != "" {
-		h.Title += fmt.Sprintf(", commit %.8s", d.Commit)
+
+	if r.Cause != cluster.ByHand {
+		h.Title += ", " + revision.Title(r)
 	}
-	if i := slices.IndexFunc(s.Runs, func(r cluster.GitRun) bool { return r.Commit == d.Commit }); i >= 0 && d.Author == cluster.JobClient(s.Name) {
-		h.Author = cmp.Or(s.Runs[i].Author, d.Author)
+	if r.Cause == cluster.ByCommit && r.Commit.Author != "" {
+		h.Title += " of " + r.Commit.Author
 	}
-	if d.BackTo != 0 {
-		h.Title += fmt.Sprintf(", back to %d", d.BackTo)
+
+	if !r.Phase.UnderWay() {
+		h.Title += ": " + revision.State(r)
+		h.Detail = revision.ExplainInLine(history, r)
 	}
-	triggeredRollback := func(before cluster.Deploy) bool { // an automatic rollback starts when the failed deploy ends
-		return before.Outcome == cluster.OutcomeFailed && before.Ended.Equal(d.Started)
-	}
-	if d.BackTo != 0 && slices.ContainsFunc(s.Deploys, triggeredRollback) {
-		h.Author = "skep"
-	}
-	if !d.Outcome.Pending() {
-		h.Title, h.Detail = h.Title+": "+string(d.Outcome), strings.ReplaceAll(d.Reason, "\n", "; ")
-	}
+
 	return h
 }

@@ -90,7 +90,7 @@ func (p *planner) work(n *cluster.Node) string {
 		}
 	}
 	for _, s := range store.Stacks.List(p.v) {
-		if slices.ContainsFunc(s.Deploys, func(d cluster.Deploy) bool { return d.Outcome.Pending() }) || slices.ContainsFunc(s.Runs, cluster.GitRun.Open) {
+		if slices.ContainsFunc(store.History(p.v, s.Name), func(r *cluster.Revision) bool { return !r.Phase.Ended() && r.Phase != cluster.Held }) {
 			return "the deploy of stack " + s.Name
 		}
 	}

@@ -119,7 +119,7 @@ func (p *planner) otherWriter(t *cluster.Task) string {
 		return ""
 	}
 	s := p.v.Service(t.ServiceID)
-	if twin, volume, exact := slot.Twin(p.v, s, store.Stacks.Get(p.v, s.Spec.Labels[cluster.LabelStack]), p.v.Services()); exact {
+	if twin, volume, exact := slot.Twin(p.v, s, store.History(p.v, s.Spec.Labels[cluster.LabelStack]), p.v.Services()); exact {
 		return fmt.Sprintf("service %s runs the same program on its volume %s. If this service replaces it, remove it. If both "+
 			"can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
 	}

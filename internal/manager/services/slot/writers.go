@@ -56,18 +56,20 @@ const oneDeploy = 5 * time.Second
 
 // createdAfter reports whether s was created after other, and not by the same deploy. Services of one deploy are meant to
 // run side by side, however long it waits between them.
-func createdAfter(s, other *cluster.Service, stack *cluster.Stack) bool {
-	together := stack != nil && other.Spec.Labels[cluster.LabelStack] == stack.Name && slices.ContainsFunc(stack.Deploys, func(d cluster.Deploy) bool {
-		return !other.CreatedAt.Before(d.Started) && (d.Ended.IsZero() || !s.CreatedAt.After(d.Ended))
-	})
-	return !together && s.CreatedAt.Sub(other.CreatedAt) >= oneDeploy
+func createdAfter(s, other *cluster.Service, history cluster.History) bool {
+	createdBoth := func(r *cluster.Revision) bool {
+		during := !other.CreatedAt.Before(r.Started()) && (r.Settled().IsZero() || !s.CreatedAt.After(r.Settled()))
+		return r.Applied && r.Stack == other.Spec.Labels[cluster.LabelStack] && during
+	}
+
+	return s.CreatedAt.Sub(other.CreatedAt) >= oneDeploy && !slices.ContainsFunc(history, createdBoth)
 }
 
 // Twin returns an older one of services that runs the same image and command as s and writes to one of its kept volumes
 // at the same path, and that volume. That is usually s itself under its former name. exact means that the variables
 // are the same too. It returns nil if there is none, or if one of the two declares its data safe to share.
-// stack is the record of the stack of s, or nil.
-func Twin(v DataView, s *cluster.Service, stack *cluster.Stack, services []*cluster.Service) (twin *cluster.Service, volume string, exact bool) {
+// history is that of the stack of s.
+func Twin(v DataView, s *cluster.Service, history cluster.History, services []*cluster.Service) (twin *cluster.Service, volume string, exact bool) {
 	runs := func(x *cluster.Service) bool {
 		r := x.Spec.Mode.Replicated
 		return r != nil && (r.Replicas == nil || *r.Replicas > 0) && !x.Options().ShareData && x.Spec.TaskTemplate.ContainerSpec != nil
@@ -79,7 +81,7 @@ func Twin(v DataView, s *cluster.Service, stack *cluster.Stack, services []*clus
 	a := s.Spec.TaskTemplate.ContainerSpec
 	for _, other := range services {
 		b := other.Spec.TaskTemplate.ContainerSpec
-		if !runs(other) || !createdAfter(s, other, stack) ||
+		if !runs(other) || !createdAfter(s, other, history) ||
 			cluster.ImageName(other.Spec) != cluster.ImageName(s.Spec) || !slices.Equal(a.Command, b.Command) || !slices.Equal(a.Args, b.Args) {
 			continue
 		}
@@ -95,10 +97,10 @@ func Twin(v DataView, s *cluster.Service, stack *cluster.Stack, services []*clus
 }
 
 // SecondServer says how a service would start a second server on the files of a database, or returns "". It reports only
-// what the specs show, and leaves uncertain cases to the node. stack is the record of the stack of s, or nil.
-func SecondServer(v DataView, s *cluster.Service, stack *cluster.Stack, services []*cluster.Service) string {
+// what the specs show, and leaves uncertain cases to the node. history is that of the stack of s.
+func SecondServer(v DataView, s *cluster.Service, history cluster.History, services []*cluster.Service) string {
 	// An exact twin is the same service under a new name, and waits for the removal of the other.
-	if twin, name, exact := Twin(v, s, stack, services); twin != nil && !exact && v.LocalVolume(name).Database() != "" {
+	if twin, name, exact := Twin(v, s, history, services); twin != nil && !exact && v.LocalVolume(name).Database() != "" {
 		return fmt.Sprintf("the volume %s has the files of %s, and service %s runs the same program on them. A second server "+
 			"would destroy them: give this service a volume of its own", name, v.LocalVolume(name).Database(), twin.Spec.Name)
 	}
