@@ -42,7 +42,8 @@ type formerDeploy struct {
 type formerProgress struct {
 	Planned, Written bool
 	Writes           []cluster.ServiceWrite
-	Migrates         bool
+	// BackedUp means that it no longer waited for backups, whether or not it had made any.
+	Migrates, BackedUp bool
 	// Backups has the ids of the backups that were complete before the migration.
 	Backups                    []string
 	Restores                   []formerRestore
@@ -63,13 +64,36 @@ type formerRun struct {
 	Outcome             outcome
 	Reason              string
 	// Revision is the one that the commit became, or 0.
-	Revision, RolledBackTo int
+	Revision               int
 	Queued, Started, Ended time.Time
 	Attempts, Retries      int
-	// Submitted means that its job had ended, and that it was to get the outcome of the deploy of Revision.
-	Submitted, Cancelled, Unreachable bool
-	Held, Accepted                    []cluster.Risk
-	Obstacles                         []cluster.Obstacle
-	Reported                          outcome
-	StatusErr                         string
+	Cancelled, Unreachable bool
+	Held, Accepted         []cluster.Risk
+	Obstacles              []cluster.Obstacle
+	Reported               outcome
+	StatusErr              string
+}
+
+// open reports whether the run had yet to end.
+func (r *formerRun) open() bool { return r.Outcome == outcomeQueued || r.Outcome == outcomeDeploying }
+
+func (r *formerRun) commit() cluster.Commit {
+	return cluster.Commit{ID: r.Commit, Branch: r.Branch, Ref: r.Ref, Author: r.Author, Subject: r.Subject}
+}
+
+// formerOpen is FormerHistory.Open: the state of the last deploy, until that had served or failed.
+type formerOpen struct {
+	// Order is nil unless the leader was writing the services. New means that the revision was stored for this deploy.
+	Order *struct{ New bool }
+	// Blocked says why the deploy was about to fail.
+	Blocked string
+}
+
+// formerContent has the fields in the config of a revision that a revision.Content no longer has.
+type formerContent struct {
+	Note string
+	// Back means that it has returned to an older version, whose jobs and hooks must not run.
+	Back bool
+	// Served has the beginnings of the commits that have served before it, the newest last.
+	Served []string
 }

@@ -4,6 +4,8 @@
 // A migration is done when the state has its format, which the leader raises only when all managers read it. Until
 // then a manager of the previous release may lead and write old data again, so every new leader repeats the migration.
 // That also completes one that a crash has interrupted, and converts the state of an old backup.
+//
+// A late migration writes what the previous release cannot use, so Loop runs it after the format has been raised.
 package migrations
 
 import (
