@@ -144,7 +144,7 @@ func (f *formerStack) history() (h cluster.History) {
 	}
 	if live := h.Live(); live.Number != 0 {
 		for _, risk := range decoded[[]cluster.Risk](f.Risks) {
-			live.Warnings = append(live.Warnings, risk.String())
+			live.Remarks = append(live.Remarks, risk.Text)
 		}
 	}
 

@@ -171,7 +171,7 @@ func endedBuild(r *cluster.Revision, run *formerRun) *cluster.Build {
 		ID: run.ID, Attempts: run.Attempts, Ended: true, Retries: run.Retries, Reported: string(run.Reported), StatusErr: run.StatusErr,
 	}
 	if !run.open() && run.Reported == run.Outcome {
-		b.Reported = revision.State(r)
+		b.Reported = revision.Status(r)
 	}
 
 	return b
