@@ -138,6 +138,32 @@ func TestTheDashboardDeploysAndRollsBackAStack(t *testing.T) {
 	})
 }
 
+func TestTheDashboardDecidesAboutAHeldDeploy(t *testing.T) {
+	file := func(volume string) string {
+		return fmt.Sprintf("services: {db: {image: busybox, command: sleep 1d, volumes: ['%s:/data']}}\nvolumes: {%[1]s: {}}\n", volume)
+	}
+	inDashboard(t, "m1", func(t *testing.T, f *fleet.Fleet, b *browser.Browser) {
+		const releases, mounted = "/ui/stacks/shop/releases", "service inspect shop_db -f"
+		const source = "{{range .Spec.TaskTemplate.ContainerSpec.Mounts}}{{.Source}}{{end}}"
+		f.Do("m1", "stack deploy -c "+f.File(file("orders"))+" shop")
+		swap := "stack deploy -c " + f.File(file("empty")) + " shop"
+
+		f.Refused(1, "shop_orders", "m1", swap)
+		b.Open(releases)
+		b.Row("Revision 2", "held", "shop_orders").Change("Cancel", "skep stack cancel shop", "Cancel the deploy")
+		b.Open(releases)
+		b.Row("Revision 2", "cancelled")
+		f.OutputIs("shop_orders", "m1", mounted, source)
+
+		f.Refused(1, "shop_orders", "m1", swap)
+		b.Open(releases)
+		b.Row("Revision 3", "held").Change("Accept", "skep stack accept shop", "Accept and deploy")
+		b.Open(releases)
+		b.Row("Revision 3", "served", "live")
+		f.OutputIs("shop_empty", "m1", mounted, source)
+	})
+}
+
 // turnOnHTTPS enables the gateway in the dashboard, and returns a visitor that trusts its CA.
 func turnOnHTTPS(f *fleet.Fleet, b *browser.Browser, url string) visitors.Visitor {
 	ca := simca.Start(f, "m1", ninetyDays)
@@ -215,7 +241,7 @@ func TestTheDashboardSetsARepositoryUp(t *testing.T) {
 		}
 		b.Fill("Secret key", "sesame", "Images of the nodes that it may use", "busybox")
 		b.Change(preview, "The stack is sealed", "Deploy")
-		b.Row("served", "live").Follow("Build log")
+		b.Row("watching", "live").Follow("Build log")
 		b.Sees("Creating service shop_web")
 		serves(f, shop, "open sesame")
 
@@ -234,7 +260,7 @@ func TestTheDashboardSetsARepositoryUp(t *testing.T) {
 		b.Fill("key", "wide")
 		b.Change(preview, "is then deployed", "Save")
 		serves(f, shop, "open wide")
-		b.Row("Revision 4", "served")
+		b.Row("Revision 4", "Values: key", "by root", "live")
 		b.Row("Revision 1 ").Change("Roll back", "rollback shop 1", "Roll back")
 		serves(f, shop, "open sesame")
 

@@ -21,14 +21,16 @@ type application struct {
 	Name      string
 	Addresses []link
 	Git       gitStatus
-	Deploys   cluster.StackStatus
+	Deploys   skepapi.StackStatus
+	// Live is the revision that visitors get. It is zero if there is none.
+	Live *cluster.Revision
 }
 
 // newApplication describes a stack, given the rows of its services. The stack has the worst state of these services,
 // apart from busy jobs, so it counts as healthy after a failed release has been rolled back.
-func newApplication(name string, rows []serviceRow, git []gitStatus, deploys []cluster.StackStatus) application {
+func newApplication(name string, rows []serviceRow, git []gitStatus, deploys []skepapi.StackStatus) application {
 	a := application{Name: name, Git: findGitStatus(git, name), Status: overview.Status{Mark: overview.Off, Word: "not deployed yet"}}
-	if at := slices.IndexFunc(deploys, func(s cluster.StackStatus) bool { return s.Name == name }); at >= 0 {
+	if at := slices.IndexFunc(deploys, func(s skepapi.StackStatus) bool { return s.Name == name }); at >= 0 {
 		a.Deploys = deploys[at]
 	}
 	for _, worse := range []overview.Status{ // from best to worst, since the last match counts
@@ -39,10 +41,10 @@ func newApplication(name string, rows []serviceRow, git []gitStatus, deploys []c
 			a.Status = worse
 		}
 	}
-	run := cmp.Or(a.Git.Newest(), &cluster.GitRun{})
+	deploying := a.Git.Runs.Newest().Phase.Unbuilt() || a.Deploys.Newest.Phase.UnderWay()
 	if a.Git.Draft() {
 		a.Word = "not set up yet"
-	} else if a.Mark != overview.Bad && (run.Open() || a.Deploys.Outcome == cluster.OutcomeDeploying) {
+	} else if a.Mark != overview.Bad && deploying {
 		a.Mark, a.Word = overview.Busy, "deploying"
 	}
 	for _, r := range rows {
@@ -52,23 +54,21 @@ func newApplication(name string, rows []serviceRow, git []gitStatus, deploys []c
 	return a
 }
 
-// Live returns the deploy whose services run now, or a zero Deploy if there is none. A failed deploy counts as live,
-// unless the swarm has refused it or no deploy has served before it.
-func (a application) Live() (d cluster.Deploy) {
-	for _, earlier := range a.Deploys.History {
-		if earlier.Outcome == cluster.OutcomeServed {
-			d = earlier
-		}
+// readLive sets Live. It reads the history only if the newest revision does not serve.
+func (a *application) readLive(ctx context.Context, s *source) {
+	a.Live = &a.Deploys.Newest
+	if a.Live.Number == 0 || a.Live.Phase.Serves() {
+		return
 	}
-	now, servedBefore := a.Deploys.Deploy, d.Revision != 0
-	if now.Outcome != cluster.OutcomeDeploying && !now.Refused && (now.Outcome != cluster.OutcomeFailed || servedBefore) {
-		d = now
-	}
-	return d
+
+	history, _ := readDetails[skepapi.History](ctx, s, stackRoute(a.Name, "revisions"))
+	a.Live = liveRevision(history.Revisions)
 }
 
 // Subject returns the subject line of the live commit, or "" if it is not known.
-func (a application) Subject() string { return a.Git.runOf(a.Live().Commit).Subject }
+func (a application) Subject() string {
+	return cmp.Or(a.Live.Commit.Subject, a.Git.subjectOf(a.Live.Commit.ID))
+}
 
 // applicationRow is an application in the list.
 type applicationRow struct {
@@ -156,7 +156,7 @@ func showApplications(ctx context.Context, v *visit) (*view, error) {
 
 // applicationRows describes stacks by their services. Those with problems come first.
 func applicationRows(ctx context.Context, s *source, services map[string][]serviceRow, git []gitStatus, problems overview.Problems) []applicationRow {
-	deploys, _ := readDetails[[]cluster.StackStatus](ctx, s, pathStacks)
+	deploys, _ := readDetails[[]skepapi.StackStatus](ctx, s, pathStacks)
 	figures := cachedInBackground(s, "a day of figures", 20*time.Second, func(ctx context.Context) (skepapi.Figures, error) {
 		const allStacks, hours = "", 24 // the last hour is the one that has begun
 		return s.figures(ctx, allStacks, time.Now().Truncate(time.Hour).Add(-(hours-1)*time.Hour), hours)
@@ -168,6 +168,7 @@ func applicationRows(ctx context.Context, s *source, services map[string][]servi
 			return slices.ContainsFunc(services[name], func(r serviceRow) bool { return r.FullName() == service })
 		}
 		row := applicationRow{application: newApplication(name, services[name], git, deploys), Problems: ofStack(problems, name).Incidents()}
+		row.readLive(ctx, s)
 		if len(row.Addresses) > 0 && len(figures.Series) > 0 {
 			row.Day = newDayOfRequests(sumOfFigures(figures, owns))
 		}

@@ -10,8 +10,9 @@ import (
 func TestTheFirstPageHasTheApplications(t *testing.T) {
 	d := swarmWithGateway()
 	d.answers[pathProblemList] = `[{"Condition":"commit","Stack":"shop","Severity":"error","Title":"A <commit> failed"}]`
-	d.answers[pathFollows] = `[{"Stack":"shop","Follow":{},"Runs":[{"Commit":"c0ffee","Subject":"<b>Open"},{"Commit":"bad","Subject":"Break"}]}]`
-	d.answers[pathStacks] = `[{"Name":"shop","Revision":2,"Outcome":"deploying","Commit":"bad","History":[{"Revision":1,"Outcome":"served","Commit":"c0ffee"}]}]`
+	starting := &cluster.Revision{Number: 2, Phase: cluster.Starting, Applied: true, ConfigID: "f2"}
+	d.answers[pathFollows] = `[{"Stack":"shop","Follow":{}}]`
+	d.setHistory(cluster.History{ofCommit(served(1, "f1"), "c0ffee", "<b>Open"), ofCommit(starting, "bad", "Break")})
 	d.answers["/skep/figures"] = `{"Series":[{"Service":"shop_web","Requests":[null,30],"Failed":[null,2],"Seconds":[null,1]},
 		{"Service":"shop_web","Requests":[5,7],"Failed":[0,1],"Seconds":[1,1]},{"Service":"other","Requests":[9,9],"Seconds":[1,1]}]}`
 	d.answers["/skep/volumes"] = `[{"Kept":true,"Services":["shop_web"],"LastBackup":"2026-03-04T00:00:00Z"},
@@ -57,12 +58,25 @@ func TestAdviceForTheCommandLineIsSetApart(t *testing.T) {
 	}
 }
 
-func TestARefusedDeployIsNotLive(t *testing.T) {
-	var a application
-	a.Deploys.History = []cluster.Deploy{{Revision: 1, Outcome: cluster.OutcomeServed}}
-	a.Deploys.Deploy = cluster.Deploy{Revision: 2, Outcome: cluster.OutcomeFailed, Refused: true}
-	if live := a.Live().Revision; live != 1 {
-		t.Errorf("revision %d is live", live)
+func TestTheLiveRevisionIsTheOneThatVisitorsGet(t *testing.T) {
+	for name, c := range map[string]struct {
+		second cluster.Revision
+		want   int
+	}{
+		"refused":      {cluster.Revision{Phase: cluster.Failed}, 1},
+		"checked":      {cluster.Revision{Phase: cluster.Checking, Applied: true}, 1},
+		"being undone": {cluster.Revision{Phase: cluster.Failed, Applied: true, UndoneBy: 3}, 1},
+		"not undone":   {cluster.Revision{Phase: cluster.Failed, Applied: true}, 2},
+		"watched":      {cluster.Revision{Phase: cluster.Watching, Applied: true}, 2},
+	} {
+		c.second.Number = 2
+		if live := liveRevision(cluster.History{served(1, "f1"), &c.second}).Number; live != c.want {
+			t.Errorf("%s: revision %d is live", name, live)
+		}
+	}
+
+	if liveRevision(cluster.History{{Number: 1, Phase: cluster.Failed, Applied: true}}).Number != 0 {
+		t.Error("a stack that has never served has a live revision")
 	}
 }
 

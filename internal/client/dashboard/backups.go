@@ -132,7 +132,7 @@ func listBackups(ctx context.Context, v *visit, wanted func(service string) bool
 	if err := errors.Join(errTransfers, errServices); err != nil {
 		return nil, err
 	}
-	list := &backupList{Query: v.FormValue("q"), All: v.FormValue("all") != "", Before: deploysByBackup(ctx, v.source)}
+	list := &backupList{Query: v.FormValue("q"), All: v.FormValue("all") != ""}
 	if v.can(ctx).Administer {
 		if list.Targets, err = read[[]skepapi.TargetStatus](ctx, v.source, pathTargets); err != nil {
 			return nil, err
@@ -175,19 +175,35 @@ func listBackups(ctx context.Context, v *visit, wanted func(service string) bool
 		}
 	}
 	list.Rows, list.Truncated = firstRows(list.Rows)
+	list.Before = revisionsByBackup(ctx, v.source, backups, wanted)
 	return list, nil
 }
 
-// deploysByBackup names the deploy that has made each backup, by the backup's id.
-func deploysByBackup(ctx context.Context, s *source) map[string]string {
+// revisionsByBackup names the revision that has made each restore point, by the backup's id. It reads the history of only
+// those stacks that have one of a wanted service.
+func revisionsByBackup(ctx context.Context, s *source, backups []cluster.Backup, wanted func(service string) bool) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, detailTime)
+	defer cancel()
+
 	names := map[string]string{}
-	stacks, _ := readDetails[[]cluster.StackStatus](ctx, s, pathStacks)
+	stacks, _ := read[[]skepapi.StackStatus](ctx, s, pathStacks) // the page has a general phrase for a backup without a name
 	for _, stack := range stacks {
-		for _, d := range stack.History {
-			for _, id := range d.Progress.Backups {
-				names[id] = gitStatusOf(ctx, s, stack.Name).nameOf(d)
+		isRestorePoint := func(b cluster.Backup) bool {
+			return b.BeforeDeploy && strings.HasPrefix(b.Service, stack.Name+"_") && wanted(b.Service)
+		}
+		if !slices.ContainsFunc(backups, isRestorePoint) {
+			continue
+		}
+
+		history, _ := s.history(ctx, stack.Name)
+		for _, r := range history.Revisions {
+			for _, point := range r.RestorePoints {
+				for _, id := range point.Backups {
+					names[id] = nameOf(r)
+				}
 			}
 		}
 	}
+
 	return names
 }

@@ -17,13 +17,14 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // change is what a form asks for. The page shows it first, and makes it when the user agrees.
 type change struct {
 	Title       string
 	Commands    []labelled // command lines that make the same change
-	Differences []deploy.Change
+	Differences []skepapi.FieldChange
 	Steps       []step // of a stack
 	Notes       []string
 	Warning     string // stands out from the notes
@@ -53,7 +54,7 @@ func equivalentCommand(words ...string) []labelled {
 type step struct {
 	Sign, Verb, Kind, Name, Note string
 	Details                      []string
-	Differences                  []deploy.Change
+	Differences                  []skepapi.FieldChange
 }
 
 // warn adds a line to the warning.
@@ -62,7 +63,7 @@ func (c *change) warn(line string) { c.Warning = strings.TrimSpace(c.Warning + "
 // compare adds a field to the differences if its values differ.
 func (c *change) compare(field, from, to string) {
 	if from != to {
-		c.Differences = append(c.Differences, deploy.Change{Field: field, From: cmp.Or(from, "none"), To: cmp.Or(to, "none")})
+		c.Differences = append(c.Differences, skepapi.FieldChange{Field: field, From: cmp.Or(from, "none"), To: cmp.Or(to, "none")})
 	}
 }
 

@@ -116,13 +116,13 @@ func (h *Handler) routes() {
 		"secrets/add": addPayload("secret"), "secrets/{name}/remove": removePayload("secret"),
 		"configs/add": addPayload("config"), "configs/{name}/remove": removePayload("config"),
 		"deploy": h.deployStack, "stacks/{name}/deploy": h.deployStack, "stacks/{name}/remove": h.removeStack,
-		"stacks/{name}/rollback":      h.rollbackStack(cluster.DeployOptions{}),
-		"stacks/{name}/rollback-data": h.rollbackStack(cluster.DeployOptions{Data: true}),
-		"stacks/{name}/rollback-jobs": h.rollbackStack(cluster.DeployOptions{RunJobs: true}),
+		"stacks/{name}/rollback":      h.rollbackStack(cluster.OrderOptions{}),
+		"stacks/{name}/rollback-data": h.rollbackStack(cluster.OrderOptions{Data: true}),
+		"stacks/{name}/rollback-jobs": h.rollbackStack(cluster.OrderOptions{RunJobs: true}),
 		"draft":                       draftStack, "stacks/{name}/setup": setUpStack, "stacks/{name}/discard": discardDraft, "stacks/{name}/port": allowPort,
 		"follow": followStack, "stacks/{name}/follow": followStack, "stacks/{name}/unfollow": unfollowStack,
 		"stacks/{name}/poll": pollStack, "stacks/{name}/redeploy": redeployStack, "stacks/{name}/values": setValues,
-		"stacks/{name}/accept": acceptRisks, "stacks/{name}/cancel": cancelRun, "stacks/{name}/pause": pauseStack, "stacks/{name}/resume": resumeStack,
+		"stacks/{name}/accept": acceptRisks, "stacks/{name}/cancel": cancelRevision, "stacks/{name}/pause": pauseStack, "stacks/{name}/resume": resumeStack,
 	} {
 		h.mux.HandleFunc("POST "+Path+pattern, h.change(c))
 	}

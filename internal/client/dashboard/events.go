@@ -80,7 +80,7 @@ func isRedundant(e events.Message) bool {
 	case events.ContainerEventType:
 		return e.Actor.Attributes["com.docker.swarm.task.id"] != "" || e.Action == events.ActionCreate
 	case events.ConfigEventType:
-		return e.Action != events.ActionCreate && revision.MatchString(e.Actor.Attributes["name"])
+		return e.Action != events.ActionCreate && contentName.MatchString(e.Actor.Attributes["name"])
 	case events.NetworkEventType:
 		return e.Action == events.ActionConnect || e.Action == events.ActionDisconnect
 	}
@@ -131,8 +131,8 @@ func (s *source) pastEvents(ctx context.Context) (all []events.Message, err erro
 	}
 }
 
-// revision matches the names of the configs in which stacks keep their history.
-var revision = regexp.MustCompile(`^(.+)\.revision\.(\d+)$`)
+// contentName matches the names of the configs in which revisions store what should run.
+var contentName = regexp.MustCompile(`^(.+)\.revision\.(\d+)$`)
 
 // pastTense returns the past tense of an action, such as "created" for "create".
 func pastTense(action string) string {
@@ -154,8 +154,8 @@ func eventOf(e events.Message) eventRow {
 		ID: fmt.Sprintf("e%d-%s", e.TimeNano, e.Actor.ID[:min(12, len(e.Actor.ID))]), At: time.Unix(0, e.TimeNano), Times: 1,
 		Kind: string(e.Type), Name: cmp.Or(attrs["name"], e.Actor.ID), What: pastTense(string(e.Action)),
 	}
-	if m := revision.FindStringSubmatch(row.Name); m != nil && e.Type == events.ConfigEventType {
-		row.Kind, row.Name, row.URL, row.What = "stack", m[1], Path+"stacks/"+m[1], "deployed as revision "+m[2]
+	if m := contentName.FindStringSubmatch(row.Name); m != nil && e.Type == events.ConfigEventType {
+		row.Kind, row.Name, row.URL, row.What = "stack", m[1], Path+"stacks/"+m[1], "got revision "+m[2]
 	}
 	switch e.Type {
 	case events.ServiceEventType, events.NodeEventType, events.ContainerEventType:

@@ -52,7 +52,7 @@ func swarmOfTwo() *daemon {
 		"/skep/volumes": "[]", "/skep/access/self": `{"Role":"admin"}`,
 		pathProblemList: `[{"Kind":"node","NodeID":"n2","Severity":"error","Title":"Node worker1 is down","Reason":"heartbeat failure"},
 			{"Kind":"replicas","ServiceID":"s1","Stack":"shop","Severity":"error","Title":"Service shop_web lacks replicas","Reason":"no suitable node (<b>rack</b> is full)"}]`,
-		pathFollows: "[]", pathSeals: "[]", "/skep/stacks/shop/values": "{}", "/skep/stacks/blog/values": "{}",
+		pathRevisions: "{}", pathFollows: "[]", pathSeals: "[]", "/skep/stacks/shop/values": "{}", "/skep/stacks/blog/values": "{}",
 		"/doctor": `[{"About":"clock","Level":"warning","Text":"no time server","Do":"install chrony"}]`,
 	}}
 }
@@ -61,7 +61,7 @@ const web = `{"ID":"s1","Version":{"Index":7},"Spec":{"Name":"shop_web","Labels"
 	"TaskTemplate":{"ContainerSpec":{"Image":"nginx:1","Env":["COLOUR=green","DB_PASSWORD=hunter2"]}},"Mode":{"Replicated":{"Replicas":2}}},
 	"Endpoint":{"Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":8080,"PublishMode":"ingress"}]},"ServiceStatus":{"RunningTasks":1,"DesiredTasks":2}}`
 
-const pathProblemList = "/skep/problems"
+const pathProblemList, pathRevisions = "/skep/problems", "/skep/stacks/shop/revisions"
 
 const unknownRoute = `{"message":"page not found"}`
 

@@ -18,7 +18,6 @@ import (
 var functions = template.FuncMap{
 	"static":  func(name string) string { return Path + "static/" + version() + "/" + name },
 	"cron":    scheduleText,
-	"mark":    markOf,
 	"icon":    icon,
 	"when":    when,
 	"bytes":   bytesText,

@@ -1,13 +1,11 @@
 package dashboard
 
 import (
-	"cmp"
 	"context"
 	"net/url"
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -15,7 +13,7 @@ import (
 
 const pathFollows = "/skep/follows"
 
-// gitStatus is a stack's git source with its runs. It is zero for a stack that never had one.
+// gitStatus is a stack's git source with the revisions of its commits. It is zero for a stack that never had one.
 type gitStatus struct{ skepapi.GitStatus }
 
 // gitStatusOf returns the status of a stack. It is zero if the managers do not answer.
@@ -42,33 +40,9 @@ func (g gitStatus) Active() bool { return g.Follow != nil || g.Preview != nil }
 // Draft reports whether the stack waits for its first deploy to be set up.
 func (g gitStatus) Draft() bool { return g.Follow != nil && g.Follow.Draft }
 
-// runOf returns the oldest run of a commit that knows the commit's subject, or a zero run if there is none.
-func (g gitStatus) runOf(commit string) cluster.GitRun {
-	if at := slices.IndexFunc(g.Runs, func(r cluster.GitRun) bool { return r.Commit == commit && r.Subject != "" }); at >= 0 {
-		return g.Runs[at]
-	}
-	return cluster.GitRun{}
-}
-
-// Newest returns the newest run, or nil.
-func (g gitStatus) Newest() *cluster.GitRun {
-	if len(g.Runs) == 0 {
-		return nil
-	}
-	return &g.Runs[len(g.Runs)-1]
-}
-
-// markOf returns the condition of a deploy or a run.
-func markOf(o cluster.Outcome) string {
-	switch {
-	case o == cluster.OutcomeFailed:
-		return string(overview.Bad)
-	case o == cluster.OutcomeServed:
-		return string(overview.Good)
-	case o.Pending(), o == cluster.OutcomeQueued:
-		return string(overview.Busy)
-	}
-	return string(overview.Off)
+// subjectOf returns the subject line of a commit, or "" if it is not known.
+func (g gitStatus) subjectOf(commit string) string {
+	return g.Runs.Find(func(r *cluster.Revision) bool { return r.Commit.ID == commit && r.Commit.Subject != "" }).Commit.Subject
 }
 
 // warnOfNextCommit adds a warning to a change by hand if the stack follows git, and reports whether it does.
@@ -84,7 +58,7 @@ func runLogRoute(name, run string) string {
 	return stackRoute(name, "runs/"+url.PathEscape(run)+"/log")
 }
 
-// showRun is the page with the log of a run.
+// showRun is the page with the log of the job that has built a commit.
 func showRun(ctx context.Context, v *visit) (*view, error) {
 	name, id := v.PathValue("name"), v.PathValue("run")
 	log, err := read[cluster.RunLog](ctx, v.source, runLogRoute(name, id))
@@ -92,12 +66,13 @@ func showRun(ctx context.Context, v *visit) (*view, error) {
 		return nil, err
 	}
 	data := map[string]any{"Stack": name, "Log": strings.Join(plainLines(string(log.Text)), "\n"), "Dropped": int64(log.Dropped)}
-	for _, r := range gitStatusOf(ctx, v.source, name).Runs {
-		if r.ID == id {
-			data["Run"] = r
-		}
+
+	history, _ := v.history(ctx, name) // the log is of use without its heading
+	if r := history.Revisions.Find(func(r *cluster.Revision) bool { return r.Build != nil && r.Build.ID == id }); r.Number != 0 {
+		data["Release"] = newRelease(history.Revisions, r)
 	}
-	return &view{Title: "A run of " + name, Section: "stacks", Template: "git-log", Data: data, Search: everything}, nil
+
+	return &view{Title: "A build of " + name, Section: "stacks", Template: "git-log", Data: data, Search: everything}, nil
 }
 
 func pollStack(ctx context.Context, v *visit) (*change, error) {
@@ -145,33 +120,6 @@ func redeployStack(_ context.Context, v *visit) (*change, error) {
 		Title: "Deploy " + name + " again", Button: "Deploy again", Said: name + " is being deployed",
 		Notes: []string{"The newest commit is deployed with the stack's current values. That undoes changes by hand and rollbacks, and runs its migrations."},
 		apply: v.request("POST", stackRoute(name, "redeploy"), nil),
-	}, nil
-}
-
-// acceptRisks returns the change that deploys a commit which is held because of its risks. If there is none, the change
-// ends the problem health.DeployRisk of an earlier deploy instead.
-func acceptRisks(ctx context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	c := &change{
-		Title: "Deploy the held commit of " + name, Button: "Accept and deploy", Danger: true, Said: name + " is being deployed",
-		Commands: equivalentCommand("stack", "accept", name), apply: v.request("POST", stackRoute(name, "accept"), nil),
-	}
-	risks := cmp.Or(gitStatusOf(ctx, v.source, name).Newest(), &cluster.GitRun{}).Held
-	if len(risks) == 0 { // no commit is held
-		c.Title, c.Button, c.Said = "Accept that "+name+" has left data behind", "Accept", "The problem has ended"
-	}
-	for _, r := range risks {
-		c.warn("Risk: " + r.Text + ".")
-	}
-	return c, nil
-}
-
-func cancelRun(_ context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	return &change{
-		Title: "Cancel the run of " + name, Button: "Cancel the run", Said: "The run was cancelled",
-		Notes:    []string{"If it has changed the stack, that is rolled back. A running migration ends first."},
-		Commands: equivalentCommand("stack", "cancel", name), apply: v.request("POST", stackRoute(name, "cancel"), nil),
 	}, nil
 }
 

@@ -7,11 +7,16 @@ import (
 )
 
 func swarmThatFollows() *daemon {
+	const failedCommit = `{"Stack":"shop","Number":1,"Cause":"commit","Build":{"ID":"r1"},"Phase":"failed","Failure":{"Code":"build"},
+		"Commit":{"ID":"c0ffee","Author":"<b>Ann","Subject":"<b>Fix"}}`
+
 	d := swarmOfTwo()
+	d.answers[pathRevisions] = `{"Revisions":[` + failedCommit + `]}`
 	d.answers[pathSeals] = `[{"Stack":"shop","Images":["busybox"]}]`
 	d.answers[pathFollows] = `[{"Stack":"shop","Follow":{"URL":"git@git.test:shop","Branch":"<b>main","DeployKey":"ssh-ed25519 AAAA",
-		"Previews":{"Branches":["*"],"Limit":7}},"Runs":[{"ID":"r1","Commit":"c0ffee","Author":"<b>Ann","Subject":"<b>Fix","Outcome":"failed"}]},
-		{"Stack":"shop-new","Preview":{"Of":"shop","Branch":"<b>new","HostName":"new.shop.test"}}]`
+		"Previews":{"Branches":["*"],"Limit":7}},"Runs":[` + failedCommit + `]},
+		{"Stack":"shop-new","Preview":{"Of":"shop","Branch":"<b>new","HostName":"new.shop.test"},
+		"Runs":[{"Number":1,"Cause":"commit","Phase":"building","Commit":{"ID":"d00d","Subject":"<b>Try"}}]}]`
 	d.answers["/skep/stacks/shop/values"] = `{"Variables":{"A":"swordfish","B":""},"Secrets":{"key":null,"old":null}}`
 	return d
 }
@@ -23,6 +28,7 @@ func TestAStackShowsWhatItFollows(t *testing.T) {
 	b := open(t, d)
 	page := b.await("/ui/stacks/shop/releases", "2030-01-01") + b.await("/ui/stacks/shop/settings", "ssh-ed25519 AAAA")
 	contains(t, page, "&lt;b&gt;main", "&lt;b&gt;Ann", "&lt;b&gt;Fix", "&lt;b&gt;new", "c0ffee", ">failed<", "https://new.shop.test")
+	contains(t, page, "&lt;b&gt;Try", ">building<")
 	omits(t, page+b.await("/ui/stacks", "preview of shop")+b.await("/ui/stacks/shop/runs/r1/logs", ">&lt;b&gt;</pre>"), "<b>")
 	_, plan := b.send("/ui/stacks/shop/unfollow", url.Values{})
 	contains(t, plan, "removed with their volumes: shop-new")

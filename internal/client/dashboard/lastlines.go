@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/client/loglines"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
@@ -43,7 +44,7 @@ func lastLinesOf(s *source, service string) lastLines {
 		}
 		tasks, err := s.api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", service)})
 		if t := lastFailed(tasks.Items, time.Now()); t != nil {
-			lines = lastLines{t.ID, strings.Join(plainLines(deploy.Tail(ctx, s.api, *t)), "\n")}
+			lines = lastLines{t.ID, strings.Join(plainLines(taskwait.Tail(ctx, s.api, *t)), "\n")}
 		}
 		return lines, err
 	})
@@ -75,44 +76,65 @@ const maxLastLines = 12 // of a release
 // failedStep matches the line with which BuildKit ends a step that has failed.
 var failedStep = regexp.MustCompile(`^#\d+ ERROR`)
 
-// lastWords returns the end of what a failed release has printed, in its build or in its services. It returns ""
-// until the lines have been read in the background.
-func lastWords(s *source, stack *stackView, r release) string {
-	return cachedInBackground(s, "last words "+stack.Name+" "+r.ID(), time.Minute, func(ctx context.Context) (_ string, err error) {
+// logLinesOf returns what the logs say about a failed revision, besides Failure.Output. It returns "" until the lines
+// have been read in the background.
+func logLinesOf(s *source, stack *stackView, r *cluster.Revision) string {
+	key := "log lines " + stack.Name + " " + r.Began().String()
+
+	return cachedInBackground(s, key, time.Minute, func(ctx context.Context) (_ string, err error) {
 		var lines []string
-		if r.Deploy.Outcome == cluster.OutcomeFailed && !r.Deploy.Refused { // no task is to blame if the swarm refused a write
-			lines = linesOfDeploy(ctx, s, r.Deploy, stack.Rows)
-		} else if r.Run != nil && r.Number == 0 { // the run has failed before it made a revision
-			var log cluster.RunLog
-			err = s.get(ctx, runLogRoute(stack.Name, r.Run.ID), nil, &log)
-			reason, _, _ := strings.Cut(r.Run.Reason, "\n")
-			lines = plainLines(string(log.Text))
-			if at := slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, reason) }); at >= 0 && reason != "" {
-				lines = lines[:at] // the page shows the reason separately
-			}
-			if !slices.ContainsFunc(lines, failedStep.MatchString) { // the lines of a good build explain nothing
-				lines = nil
-			}
+		switch r.Failure.Code {
+		case cluster.FailedBuild, cluster.FailedUnreachable:
+			lines, err = linesOfBuild(ctx, s, r)
+		case cluster.FailedCheck, cluster.FailedWatch, cluster.FailedTimeout:
+			lines = errorsOfServices(ctx, s, r, stack.Rows)
 		}
+
 		return strings.Trim(strings.Join(lines[max(0, len(lines)-maxLastLines):], "\n"), "\n"), err
 	})
 }
 
-// linesOfDeploy returns the last log lines of the task that made a deploy fail. Without such a task, it returns the end
-// of the standard error of all services until the failure, since a proxy may only pass on the error of another service.
-func linesOfDeploy(ctx context.Context, s *source, d cluster.Deploy, services []serviceRow) (lines []string) {
-	if t, err := s.api.TaskInspect(ctx, d.TaskID, client.TaskInspectOptions{}); err == nil && t.Task.Status.State == swarm.TaskStateFailed {
-		return plainLines(deploy.Tail(ctx, s.api, t.Task))
+// linesOfBuild returns the log of the job of a commit until its failure, if a step of a build has failed.
+func linesOfBuild(ctx context.Context, s *source, r *cluster.Revision) ([]string, error) {
+	if r.Build == nil {
+		return nil, nil
 	}
+
+	var log cluster.RunLog
+	if err := s.get(ctx, runLogRoute(r.Stack, r.Build.ID), nil, &log); err != nil {
+		return nil, err
+	}
+
+	lines := plainLines(string(log.Text))
+	reason, _, _ := strings.Cut(r.Failure.Detail, "\n")
+	if at := slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, reason) }); at >= 0 && reason != "" {
+		lines = lines[:at] // the page shows the reason separately
+	}
+	if !slices.ContainsFunc(lines, failedStep.MatchString) { // the lines of a good build explain nothing
+		return nil, nil
+	}
+
+	return lines, nil
+}
+
+// errorsOfServices returns the end of the standard error of the services until a revision failed, since a proxy may only
+// pass on the error of another service. It skips the service whose output the failure has.
+func errorsOfServices(ctx context.Context, s *source, r *cluster.Revision, services []serviceRow) (lines []string) {
+	options := client.ServiceLogsOptions{ShowStderr: true, Timestamps: true, Since: r.Began().Format(time.RFC3339Nano)}
+
 	var all []loglines.Line
 	for _, svc := range services[:min(len(services), maxStackLogs)] {
-		log, err := s.api.ServiceLogs(ctx, svc.ID, client.ServiceLogsOptions{ShowStderr: true, Timestamps: true, Since: d.Started.Format(time.RFC3339Nano)})
+		if svc.FullName() == r.Failure.Service && r.Failure.Output != "" {
+			continue
+		}
+
+		log, err := s.api.ServiceLogs(ctx, svc.ID, options)
 		if err != nil { // the tab Logs shows the error
 			continue
 		}
 		var own []loglines.Line
 		_ = loglines.Format{}.Read(log, func(line loglines.Line) error { // the lines before an error are of use
-			if line.Time.After(d.Ended) {
+			if line.Time.After(r.Settled()) {
 				return io.EOF
 			}
 			line.Text = svc.Name + " | " + plain(line.Text)

@@ -5,23 +5,41 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// release is a run of a commit, a revision, or both.
+// releaseList is the tab Releases.
+type releaseList struct {
+	Rows     []release // the newest first
+	Previews []previewRow
+}
+
+// previewRow is a preview with the release of its newest commit, which is nil if it has none.
+type previewRow struct {
+	gitStatus
+	Release *release
+}
+
+// release is a revision as the dashboard shows it.
 type release struct {
-	deploy.Revision                 // zero if the run has made none
-	Run             *cluster.GitRun // nil for a deploy by hand, and for a rollback
-	Title, By       string
-	At              time.Time
-	Outcome         cluster.Outcome
-	State, Reason   string
-	Live            bool
-	LastWords       string // the end of the output of a failed release
+	*cluster.Revision
+	Title, State, AskedBy string
+	Mark                  overview.Mark
+	Explanation           string
+	// Irreversible means that it has migrated data without a backup.
+	Irreversible bool
+
+	Live, Newest bool
+	// HasFile means that its content is kept, and that the client may read it.
+	HasFile              bool
+	CanAccept, CanCancel bool
+	LastWords            string // the end of the output of a failed release
 	// Back has a button for each kind of rollback to the release.
 	Back []rollbackButton
 }
@@ -32,138 +50,196 @@ type rollbackButton struct {
 	Revision     int
 }
 
-// ID identifies the release on its page.
-func (r release) ID() string {
-	if r.Run != nil {
-		return r.Run.ID
-	}
-	return "revision-" + strconv.Itoa(r.Number)
-}
+const maxWithLogLines = 3 // failed releases whose logs are read
 
-// nameOf returns the number of a revision for a sentence, with the subject of its commit if that is known.
-func (g gitStatus) nameOf(d cluster.Deploy) string {
-	if subject := g.runOf(d.Commit).Subject; subject != "" {
-		return fmt.Sprintf("revision %d, “%s”", d.Revision, subject)
-	}
-	return fmt.Sprint("revision ", d.Revision)
+// history returns the revisions of a stack.
+func (s *source) history(ctx context.Context, name string) (skepapi.History, error) {
+	return read[skepapi.History](ctx, s, stackRoute(name, "revisions"))
 }
-
-// releaseList is the tab Releases.
-type releaseList struct {
-	Rows     []release // the newest first
-	Previews []gitStatus
-}
-
-const maxWithLastWords = 3 // failed releases
 
 func readReleases(ctx context.Context, v *visit, s *stackView) (any, error) {
-	var revisions []deploy.Revision
-	if s.Can.Change { // a revision has the values of variables
-		revisions, _ = s.revisions(ctx, v) // the page File shows the error
+	history, err := v.history(ctx, s.Name)
+	if err != nil {
+		return nil, err
 	}
-	revisions = slices.Clone(revisions)
-	for _, d := range s.Deploys.History { // the history may be newer than the revisions, which are cached for longer
-		if at := slices.IndexFunc(revisions, func(r deploy.Revision) bool { return r.Number == d.Revision }); at >= 0 {
-			revisions[at].Deploy = d
-		} else {
-			revisions = slices.Insert(revisions, 0, deploy.Revision{Number: d.Revision, Made: d.Started, Deploy: d})
-		}
+
+	var contents []revision.Content
+	if s.Can.Change { // a content has the values of variables
+		contents, _ = s.contents(ctx, v, history) // the page File shows the error
 	}
-	all, _ := read[[]gitStatus](ctx, v.source, pathFollows)
-	list := releaseList{Rows: releasesOf(s.application, revisions), Previews: previewsOf(all, s.Name)}
-	left := maxWithLastWords
+
+	list := releaseList{Rows: releasesOf(s, history.Revisions, contents)}
+	left := maxWithLogLines
 	for i, r := range list.Rows {
-		if r.State == string(cluster.OutcomeFailed) && (r.Run == nil || len(r.Run.Obstacles) == 0) && s.Can.Logs && left > 0 {
-			list.Rows[i].LastWords = lastWords(v.source, s, r)
+		if r.Failure != nil && len(r.Obstacles()) == 0 && s.Can.Logs && left > 0 {
+			lines := logLinesOf(v.source, s, r.Revision)
+			list.Rows[i].LastWords = strings.Trim(r.LastWords+"\n"+lines, "\n")
 			left--
 		}
 	}
+
+	all, _ := read[[]gitStatus](ctx, v.source, pathFollows)
+	for _, p := range previewsOf(all, s.Name) {
+		row := previewRow{gitStatus: p}
+		if len(p.Runs) > 0 {
+			row.Release = new(newRelease(p.Runs, p.Runs.Newest()))
+		}
+		list.Previews = append(list.Previews, row)
+	}
+
 	return list, nil
 }
 
-// releasesOf merges the runs of an application with its revisions. Both revisions and the result are sorted newest first.
-func releasesOf(a application, revisions []deploy.Revision) (all []release) {
-	for _, run := range slices.Backward(a.Git.Runs) {
-		r := release{Run: &run, Title: run.Subject, By: run.Author, At: run.Queued, Outcome: run.Outcome, State: run.State(), Reason: run.Reason}
-		// A run that changes nothing after a rollback has the number of the rollback's revision. The two are not merged,
-		// so that the rollback keeps its own row.
-		if at := slices.IndexFunc(revisions, func(x deploy.Revision) bool { return x.Number == run.Revision && x.Deploy.BackTo == 0 }); at >= 0 {
-			r.Revision = revisions[at]
+// releasesOf returns the rows for the revisions of a stack, the newest first. contents are those that are kept.
+func releasesOf(s *stackView, h cluster.History, contents []revision.Content) (all []release) {
+	state := &plan.State{History: h, State: revision.State{Contents: contents}}
+	live := liveRevision(h)
+	held := h.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Held })
+	open := h.Find(func(r *cluster.Revision) bool { return !r.Phase.Ended() && !r.Phase.Serves() })
+
+	for _, r := range slices.Backward(h) {
+		row := newRelease(h, r)
+		row.Live, row.Newest = r == live, r == h.Newest()
+		row.HasFile = state.Content(r.ConfigID) != nil
+		row.Back = rollbackButtons(state, r)
+
+		if s.mayDecide(r) {
+			row.CanAccept = r == held
+			row.CanCancel = r == open && r.Phase != cluster.Restoring && r.Cause != cluster.ByUndo
 		}
-		r.Commit, r.Title = run.Commit, cmp.Or(r.Title, "A new commit")
-		if run.Open() && r.Deploy.Outcome.Pending() {
-			r.State, r.Reason = string(r.Deploy.Outcome), r.Deploy.Reason
-		}
-		all = append(all, r)
+		all = append(all, row)
 	}
-	for _, revision := range revisions {
-		if !slices.ContainsFunc(all, func(r release) bool { return r.Number == revision.Number }) {
-			all = append(all, releaseWithoutRun(a, revision))
-		}
-	}
-	slices.SortStableFunc(all, func(a, b release) int {
-		if a.Number != 0 && b.Number != 0 && a.Number != b.Number { // a run may wait for the rollback of the one before it
-			return b.Number - a.Number
-		}
-		return b.At.Compare(a.At)
-	})
-	live := a.Live().Revision
-	state := &deploy.State{Revisions: slices.Clone(revisions)}
-	slices.Reverse(state.Revisions)
-	seen := map[int]bool{0: true} // several runs may have one revision, and 0 stands for a run without any
-	for i := range all {
-		if r := &all[i]; !seen[r.Number] {
-			seen[r.Number], r.Live = true, r.Number == live
-			r.Back = rollbackButtons(*r, state, a.Deploys.History)
-		}
-	}
+
 	return all
 }
 
-// releaseWithoutRun returns the release for a revision that no known run has made, such as a deploy by hand or a rollback.
-func releaseWithoutRun(a application, revision deploy.Revision) release {
-	d := revision.Deploy
-	r := release{Revision: revision, By: d.Author, At: revision.Made, Reason: d.Reason}
-	r.Outcome = cmp.Or(d.Outcome, revision.Outcome())
-	r.Commit, r.State = cmp.Or(d.Commit, r.Commit), string(r.Outcome)
-	if r.By == cluster.JobClient(a.Name) { // the job that deploys commits is not shown as an author
-		r.By = ""
-	}
-	if r.By != "" { // a user may have deployed the revision again, long after it was made
-		r.At = d.Started
-	}
-	subject := a.Git.runOf(r.Commit).Subject
-	if r.Title = cmp.Or(revision.Note, subject, "A deploy"); d.BackTo != 0 {
-		r.Title = "Back to revision " + strconv.Itoa(d.BackTo)
-		if len(d.Progress.Restores) > 0 {
-			r.Title += " with its data"
-		}
-		r.Title = strings.TrimSuffix(r.Title+": "+subject, ": ")
-	}
-	return r
+// mayDecide reports whether the client is offered to accept or cancel a revision. A client that is not trusted may
+// decide about its own deploys, but the page does not know its name.
+func (s *stackView) mayDecide(r *cluster.Revision) bool {
+	byLimitedClient := r.Build == nil && r.Who != cluster.Root
+	return s.Trusted || s.Can.Change && byLimitedClient
 }
 
-// rollbackButtons returns the rollbacks to a release that the managers would accept.
-func rollbackButtons(r release, state *deploy.State, history []cluster.Deploy) (all []rollbackButton) {
-	withData := rollbackButton{"Roll back with data", "rollback-data", r.Number}
-	switch {
-	case r.Outcome == cluster.OutcomeFailed, r.Outcome == cluster.OutcomeUnfinished, r.Outcome.Pending():
+// newRelease describes a revision of a history, without its buttons.
+func newRelease(h cluster.History, r *cluster.Revision) release {
+	row := release{
+		Revision: r, Title: titleOf(r), State: revision.Status(r), AskedBy: revision.Who(r), Mark: markOf(r),
+		Explanation: strings.Join(revision.Explain(h, r), "\n"), Irreversible: revision.Irreversible(r),
+	}
+	if r.Failure != nil {
+		row.LastWords = strings.Join(plainLines(r.Failure.Output), "\n")
+	}
+
+	return row
+}
+
+// Obstacles returns the parts of the failure of a commit, if a setting would remove one of them.
+func (r release) Obstacles() []cluster.Obstacle { return obstaclesOf(r.Revision) }
+
+// Risks returns the risks for which the release is held now.
+func (r release) Risks() []cluster.Risk { return heldFor(r.Revision) }
+
+// HasBuildLog reports whether the job of its commit has begun.
+func (r release) HasBuildLog() bool { return r.Build != nil && !r.Entered(cluster.Building).IsZero() }
+
+func obstaclesOf(r *cluster.Revision) []cluster.Obstacle {
+	if r.Build == nil {
 		return nil
-	case r.Number == state.Newest().Number:
-		// The newest revision has a button only if it is a rollback that has not restored the data. After several failed
-		// migrations CheckDataOf refuses that too, and the user must choose the row whose data is good.
-		rollbackWithoutData := r.Deploy.BackTo != 0 && !deploy.Restored(r.Deploy)
-		if !rollbackWithoutData || state.CheckDataOf(r.Deploy.BackTo) != nil {
+	}
+
+	return r.Build.Obstacles
+}
+
+// heldFor returns the risks for which a revision is held now. It keeps them after they were accepted.
+func heldFor(r *cluster.Revision) []cluster.Risk {
+	if r.Phase != cluster.Held {
+		return nil
+	}
+
+	return r.Held
+}
+
+// titleOf returns the heading of a revision. Only the deploy of a commit is named after that commit, which is not to
+// blame for what a value or a rollback does.
+func titleOf(r *cluster.Revision) string {
+	switch r.Cause {
+	case cluster.ByCommit:
+		return cmp.Or(r.Commit.Subject, "A new commit")
+	case cluster.ByRollback, cluster.ByUndo:
+		if len(r.Restores) > 0 {
+			return fmt.Sprintf("Back to revision %d with its data", r.BackTo)
+		}
+		return fmt.Sprint("Back to revision ", r.BackTo)
+	}
+
+	title := revision.Title(r)
+
+	return strings.ToUpper(title[:1]) + title[1:]
+}
+
+// nameOf returns the number of a revision for a sentence, with the subject of the commit that has caused it.
+func nameOf(r *cluster.Revision) string {
+	if r.Cause == cluster.ByCommit && r.Commit.Subject != "" {
+		return fmt.Sprintf("revision %d, “%s”", r.Number, r.Commit.Subject)
+	}
+
+	return fmt.Sprint("revision ", r.Number)
+}
+
+// markOf returns the condition of a revision.
+func markOf(r *cluster.Revision) overview.Mark {
+	switch {
+	case r.Phase == cluster.Superseded, r.FailedWith(cluster.FailedCancelled):
+		return overview.Off
+	case r.Phase == cluster.Failed, r.Phase == cluster.Held:
+		return overview.Bad
+	case r.Phase.Serves() && !revision.Irreversible(r):
+		return overview.Good
+	}
+
+	return overview.Busy
+}
+
+// liveRevision returns the revision that visitors get, or a zero one. A failed revision counts if it has stayed, unless
+// none has ever served.
+func liveRevision(h cluster.History) *cluster.Revision {
+	if h.Find((*cluster.Revision).HasServed).Number == 0 {
+		return &cluster.Revision{}
+	}
+
+	return h.Find(func(r *cluster.Revision) bool {
+		stays := r.Phase == cluster.Failed && r.Applied && r.UndoneBy == 0
+		return r.Phase.Serves() || stays
+	})
+}
+
+// rollbackButtons returns the rollbacks to a revision that the managers would accept.
+func rollbackButtons(state *plan.State, r *cluster.Revision) (all []rollbackButton) {
+	h, content := state.History, state.Content(r.ConfigID)
+	if !r.Phase.Serves() || r.Cause == cluster.ByRestart || content == nil {
+		return nil
+	}
+
+	last := h.Find(func(r *cluster.Revision) bool { return r.Applied && r.Cause != cluster.ByRestart })
+	running := state.Content(last.ConfigID)
+	withData := rollbackButton{"Roll back with data", "rollback-data", r.Number}
+
+	switch {
+	case r == last && r.BackTo != 0:
+		// After several failed migrations the managers choose no data, and the user must choose the row whose data is good.
+		if _, err := state.RollbackTarget(r.Stack, 0, cluster.OrderOptions{Data: true}); err != nil {
 			return nil
 		}
-		withData.Revision, withData.Text = r.Deploy.BackTo, "Restore its data too"
-	case state.Undone(r.Revision): // the data was restored to a time before its migrations
+		withData.Revision, withData.Text = r.BackTo, "Restore its data too"
+	case h.Reverted(r):
 		all = append(all, rollbackButton{"Deploy with its migrations", "rollback-jobs", r.Number})
-	case r.Stack == nil || !deploy.EqualStacks(r.Stack, state.Newest().Stack): // Stack is nil if only the history has the revision
+	case running == nil || !revision.EqualStacks(content.Stack, running.Stack):
 		all = append(all, rollbackButton{"Roll back", "rollback", r.Number})
 	}
-	if _, err := deploy.RestoresFor(history, withData.Revision); err == nil {
+
+	if _, err := plan.RestorePointsOf(h, withData.Revision); err == nil {
 		all = append(all, withData)
 	}
+
 	return all
 }

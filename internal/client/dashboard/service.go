@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -109,7 +110,7 @@ func showSettings(ctx context.Context, v *visit) (*view, error) {
 		return nil, err
 	}
 	shown.Values = v.FormValue("values") != ""
-	shown.Settings = deploy.Settings(svc.Spec, networks)
+	shown.Settings = specdiff.Fields(svc.Spec, networks)
 	if svc.Spec.TaskTemplate.ContainerSpec != nil && v.can(ctx).Change {
 		shown.Edit = settingsForm(svc, shown.Values)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -39,10 +40,10 @@ func (v *visit) update(ctx context.Context, svc swarm.Service, o client.ServiceU
 	}
 	restarts := o.Spec.TaskTemplate.ForceUpdate != svc.Spec.TaskTemplate.ForceUpdate // a forced update changes no setting
 	if o.Rollback == "" && !restarts {
-		c.Differences = deploy.Compare(svc.Spec, o.Spec, networks)
+		c.Differences = specdiff.Compare(svc.Spec, o.Spec, networks)
 	} else if o.Rollback != "" && svc.PreviousSpec != nil {
-		c.Differences = deploy.Compare(svc.Spec, *svc.PreviousSpec, networks)
-		c.Differences = slices.DeleteFunc(c.Differences, func(d deploy.Change) bool { return d.Field == "force_update" })
+		c.Differences = specdiff.Compare(svc.Spec, *svc.PreviousSpec, networks)
+		c.Differences = slices.DeleteFunc(c.Differences, func(d skepapi.FieldChange) bool { return d.Field == "force_update" })
 	}
 	if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && !restarts && !warnOfNextCommit(ctx, v.source, ns, c) {
 		c.Notes = append(c.Notes, fmt.Sprintf("The next deploy of the stack %s sets it back, unless its file says the same.", ns))

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -339,8 +340,8 @@ func (h *Handler) updateService(ctx context.Context, v *visit) (*change, error) 
 }
 
 // effectOnTasks says what an update with these differences does to the tasks of a service.
-func effectOnTasks(spec *swarm.ServiceSpec, differences []deploy.Change) []string {
-	inTasks := func(c deploy.Change) bool {
+func effectOnTasks(spec *swarm.ServiceSpec, differences []skepapi.FieldChange) []string {
+	inTasks := func(c skepapi.FieldChange) bool {
 		return !strings.HasPrefix(c.Field, "deploy.labels.") && c.Field != "constraints"
 	}
 	switch {

@@ -10,7 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -70,14 +71,14 @@ func TestSettingsOfAStackBecomeARevision(t *testing.T) {
 		b := open(t, d)
 		_, page := b.get("/ui/services/s1/settings")
 		b.confirm("/ui/services/s1/update", filled(page, "memory", "64M", "env", "COLOUR=blue\nDB_PASSWORD=(hidden)"))
-		body := d.sent(t, "POST /skep/stacks/shop/deploy")
+		body := d.sent(t, "POST /skep/stacks/shop/revisions")
 		contains(t, body, "COLOUR=blue", "hunter2", `"Replicas":2`)
-		var sub cluster.Submission
-		var r deploy.Revision
-		config := &sub.Revision
-		if err := json.Unmarshal([]byte(body), &sub); err != nil || json.Unmarshal(config.Data, &r) != nil {
+		var sub skepapi.Submission
+		var r revision.Content
+		if err := json.Unmarshal([]byte(body), &sub); err != nil || json.Unmarshal(sub.Content.Data, &r) != nil {
 			t.Fatal(err, body)
 		}
+		config := sub.Content
 		contains(t, r.File, "# the shop", "COLOUR=blue", `memory: "64M"`)
 		omits(t, string(config.Data), "hunter2", "mem_limit", "green")
 		if limited := config.Labels[labels.AuthorRevision] == "r1"; limited != (author != "") {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/client/overview"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -52,7 +53,7 @@ func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
 	}
 	stacks := h.stackClient(v)
 	stacks.KeepImages, stacks.Values = v.text("resolve") == "", values.ValuesChange
-	plan, err := stacks.Deploy(ctx, name, file, revision, prune)
+	d, err := stacks.Deploy(ctx, name, file, revision, prune)
 	if err != nil {
 		return nil, err
 	}
@@ -60,25 +61,25 @@ func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
 	if prune {
 		words = append(words, "--prune")
 	}
-	if stacks.KeepImages && plan.Exists {
+	if stacks.KeepImages && d.Exists {
 		words = append(words, "--resolve-image", "changed")
 	}
 	c := &change{
 		Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...),
 		Said: name + " is being deployed", URL: Path + "stacks/" + name,
 	}
-	if v.PathValue("name") == "" && plan.Exists {
+	if v.PathValue("name") == "" && d.Exists {
 		warnOfTakenName(name, c)
 	}
 	warnOfNextCommit(ctx, v.source, name, c)
-	if withDeployment(plan, c).CanApply() && len(values.steps) > 0 {
+	if withDeployment(d, c).CanApply() && len(values.steps) > 0 {
 		values.describe(ctx, v.source, c)
 		c.Commands = nil // no single command does the same
 		c.apply = func(ctx context.Context) ([]string, error) {
 			if err := values.store(ctx, v.source); err != nil {
 				return nil, err
 			}
-			return plan.Run(ctx)
+			return d.Run(ctx)
 		}
 	}
 	return c, nil
@@ -91,49 +92,84 @@ func warnOfTakenName(name string, c *change) {
 }
 
 // rollbackStack returns the change that goes back to the posted revision with some options.
-func (h *Handler) rollbackStack(options cluster.DeployOptions) func(context.Context, *visit) (*change, error) {
-	return func(ctx context.Context, v *visit) (_ *change, err error) {
-		name, o := v.PathValue("name"), options
-		if o.BackTo, err = strconv.Atoi(v.PostFormValue("revision")); err != nil || o.BackTo < 1 {
+func (h *Handler) rollbackStack(o cluster.OrderOptions) func(context.Context, *visit) (*change, error) {
+	return func(ctx context.Context, v *visit) (*change, error) {
+		name := v.PathValue("name")
+		backTo, err := strconv.Atoi(v.PostFormValue("revision"))
+		if err != nil || backTo < 1 {
 			return nil, errs.Invalidf("the form names no revision")
 		}
-		plan, err := h.stackClient(v).Rollback(ctx, name, o)
+		d, err := h.stackClient(v).Rollback(ctx, name, backTo, o)
 		if err != nil {
 			return nil, err
 		}
 		git, words := gitStatusOf(ctx, v.source, name), []string{"stack", "rollback"}
-		c := withDeployment(plan, &change{
-			Title: fmt.Sprintf("Roll back %s to revision %d", name, o.BackTo), Button: "Roll back",
+		c := withDeployment(d, &change{
+			Title: fmt.Sprintf("Roll back %s to revision %d", name, backTo), Button: "Roll back",
 			Said: name + " is being rolled back", URL: stackURL(name) + "/releases",
 		})
 		note := "The data stays as it is, and no migration runs."
 		if o.RunJobs {
-			c.Title, c.Button = fmt.Sprintf("Deploy revision %d of %s with its migrations", o.BackTo, name), "Deploy"
+			c.Title, c.Button = fmt.Sprintf("Deploy revision %d of %s with its migrations", backTo, name), "Deploy"
 			c.warn("Its migrations run again. If one of them was the reason to restore the data, it does the same harm again.")
 			note, words, c.Danger = "The data was restored to a time before this revision.", append(words, "--run-jobs"), true
 		} else if o.Data {
-			c.Title, c.Button, c.Danger, c.apply = c.Title+" with its data", "Roll back with data", true, plan.Run
+			c.Title, c.Button, c.Danger, c.apply = c.Title+" with its data", "Roll back with data", true, d.Run
 			c.Notes = slices.DeleteFunc(c.Notes, func(note string) bool { return note == noChange })
-			c.warn("The data returns to how it was just before " + migrationAfter(ctx, v.source, name, o.BackTo) + ".\n" + strings.Join(plan.Losses, "\n"))
+			c.warn("The data returns to how it was just before " + migrationAfter(ctx, v.source, name, backTo) + ".\n" + strings.Join(d.Losses, "\n"))
 			note, words = "Remove a harmful migration from the project, or the next deploy runs it again.", append(words, "--data")
 		}
 		if git.Active() {
 			note += " The rollback holds until the next push."
 		}
-		c.Notes, c.Commands = slices.Insert(c.Notes, 0, note), equivalentCommand(append(words, name, strconv.Itoa(o.BackTo))...)
+		c.Notes, c.Commands = slices.Insert(c.Notes, 0, note), equivalentCommand(append(words, name, strconv.Itoa(backTo))...)
 		return c, nil
 	}
 }
 
-// migrationAfter names the first deploy with backups after a revision. Those backups have the data of the revision.
-func migrationAfter(ctx context.Context, s *source, name string, revision int) string {
-	all, _ := read[[]cluster.StackStatus](ctx, s, pathStacks) // after an error, the result is the general phrase below
-	for _, d := range newApplication(name, nil, nil, all).Deploys.History {
-		if d.Revision > revision && len(d.Progress.Backups) > 0 {
-			return gitStatusOf(ctx, s, name).nameOf(d)
-		}
+// migrationAfter names the revision whose restore points have the data of an earlier one.
+func migrationAfter(ctx context.Context, s *source, name string, number int) string {
+	history, _ := s.history(ctx, name) // after an error, the result is the general phrase below
+	migration, err := plan.RestorePointsOf(history.Revisions, number)
+	if err != nil {
+		return "the next migration"
 	}
-	return "the next migration"
+
+	return nameOf(migration)
+}
+
+// acceptRisks returns the change that lets a held revision go on.
+func acceptRisks(ctx context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	history, err := v.history(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+
+	held := history.Revisions.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Held })
+	if held.Number == 0 {
+		return nil, errs.NotFoundf("the stack %s has nothing to accept", name)
+	}
+
+	c := &change{
+		Title: fmt.Sprintf("Deploy the held revision %d of %s", held.Number, name), Button: "Accept and deploy", Danger: true,
+		Said: name + " is being deployed", Commands: equivalentCommand("stack", "accept", name),
+		apply: v.request("POST", stackRoute(name, "accept"), nil),
+	}
+	for _, r := range held.Held {
+		c.warn("Risk: " + r.Text + ".")
+	}
+
+	return c, nil
+}
+
+func cancelRevision(_ context.Context, v *visit) (*change, error) {
+	name := v.PathValue("name")
+	return &change{
+		Title: "Cancel the deploy of " + name, Button: "Cancel the deploy", Said: "The deploy was cancelled",
+		Notes:    []string{"If it has changed the stack, that is rolled back. A running migration ends first."},
+		Commands: equivalentCommand("stack", "cancel", name), apply: v.request("POST", stackRoute(name, "cancel"), nil),
+	}, nil
 }
 
 func (h *Handler) removeStack(ctx context.Context, v *visit) (*change, error) {
@@ -159,23 +195,17 @@ const noChange = "Nothing would change."
 
 // withDeployment fills in what a deployment changes.
 func withDeployment(d *stack.Deployment, c *change) *change {
-	signs := map[deploy.Verb]string{deploy.Create: "+", deploy.Update: "~", deploy.Remove: "−", deploy.Keep: ""}
+	signs := map[skepapi.Verb]string{skepapi.Create: "+", skepapi.Update: "~", skepapi.Remove: "−", skepapi.Keep: ""}
 	unchangedCount := 0
 	for _, s := range d.Steps {
-		if s.Kind == deploy.KindRevision {
-			continue
-		}
-		if s.Verb == deploy.Keep && s.Warning == "" {
+		if s.Verb == skepapi.Keep && s.Warning == "" {
 			unchangedCount++
 			continue
 		}
 		note := strings.Join(slices.DeleteFunc([]string{s.Why, s.Warning}, func(s string) bool { return s == "" }), "; ")
-		details := d.Stack.Translations[[2]string{string(s.Kind), s.Name}]
-		if s.Verb == deploy.Create && s.Service != nil {
-			details = append(summaryOf(s.Service.Spec, strings.Join(details, "\n")), details...)
-		}
 		c.Steps = append(c.Steps, step{
-			Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: explain(note).Text, Details: details, Differences: s.Changes,
+			Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: explain(note).Text,
+			Details: detailsOf(d, s), Differences: s.Changes,
 		})
 	}
 	for _, r := range d.Risks {
@@ -197,6 +227,20 @@ func withDeployment(d *stack.Deployment, c *change) *change {
 		c.Notes = []string{noChange}
 	}
 	return c
+}
+
+// detailsOf returns how the files were translated for the object of a step, and the main settings of a new service.
+func detailsOf(d *stack.Deployment, s skepapi.PlanStep) []string {
+	if d.Want == nil { // a rollback has no files
+		return nil
+	}
+
+	details := d.Want.Translations[[2]string{string(s.Kind), s.Name}]
+	if service := d.Service(s.Name); service != nil && s.Kind == skepapi.KindService && s.Verb == skepapi.Create {
+		return append(summaryOf(service.Spec, strings.Join(details, "\n")), details...)
+	}
+
+	return details
 }
 
 // summaryOf returns the main settings of a new service, without the labels whose values another text has already.

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -85,8 +86,9 @@ func (h *Handler) stackTab(tab string, readPart func(context.Context, *visit, *s
 			return nil, err
 		}
 		git, _ := read[[]gitStatus](ctx, v.source, pathFollows)
-		deploys, _ := readDetails[[]cluster.StackStatus](ctx, v.source, pathStacks)
+		deploys, _ := readDetails[[]skepapi.StackStatus](ctx, v.source, pathStacks)
 		s.application = newApplication(name, s.Rows, git, deploys)
+		s.readLive(ctx, v.source)
 		s.Trusted = s.Can.Administer || s.Can.Change && v.seal(ctx, name) != nil
 		shown := &view{Title: name, Section: "stacks", Template: "stack", Data: s, Search: everything}
 		if s.Git.Draft() && tab != "variables" {
@@ -99,10 +101,12 @@ func (h *Handler) stackTab(tab string, readPart func(context.Context, *visit, *s
 	}
 }
 
-// revisions returns the revisions of the stack, the newest first.
-func (s *stackView) revisions(ctx context.Context, v *visit) ([]deploy.Revision, error) {
-	all, err := cached(ctx, v.source, "revisions "+s.Name, func(ctx context.Context) ([]deploy.Revision, error) {
-		return s.client.Revisions(ctx, s.Name)
+// contents returns the contents of the revisions in a history that are kept, the newest first.
+func (s *stackView) contents(ctx context.Context, v *visit, history skepapi.History) ([]revision.Content, error) {
+	// Contents take long to read, so they are cached for longer than the history. The key keeps the two in step.
+	newest := history.Revisions.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" })
+	all, err := cached(ctx, v.source, "contents "+s.Name+" "+newest.ConfigID, func(ctx context.Context) ([]revision.Content, error) {
+		return s.client.Contents(ctx, s.Name)
 	})
 	if errdefs.IsNotFound(err) && s.Git.Active() { // no commit was deployed yet
 		return nil, nil
@@ -180,8 +184,15 @@ func readStackSettings(ctx context.Context, v *visit, s *stackView) (any, error)
 	settings.Site = s.valuesForm()
 	settings.Site.addSiteInputs(in.StackValues)
 	s.addRedeployInput(settings.Site)
-	if all, _ := s.revisions(ctx, v); len(all) > 0 && len(all[0].Texts) > 0 && s.Git.Follow != nil { // the page File shows the error
-		settings.Databases = newDatabaseRecipes(all[0].Texts[0].Name, all[0].Texts[0].Content)
+	if s.Git.Follow == nil {
+		return settings, nil
 	}
+
+	history, _ := v.history(ctx, s.Name) // the page File shows the errors
+	all, _ := s.contents(ctx, v, history)
+	if texts := liveContent(history, all).Texts; len(texts) > 0 {
+		settings.Databases = newDatabaseRecipes(texts[0].Name, texts[0].Content)
+	}
+
 	return settings, nil
 }

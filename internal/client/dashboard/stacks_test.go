@@ -8,12 +8,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// deployed returns the revision that the command line stores for a file.
-func deployed(t *testing.T, text string, environ ...string) deploy.Revision {
+// deployed returns the content that the command line stores for a file.
+func deployed(t *testing.T, text string, environ ...string) revision.Content {
 	t.Helper()
 	files, err := reader.Read(t.Context(), "shop", compose.Source{Files: []string{"-"}, Stdin: strings.NewReader(text), Environ: environ})
 	if err != nil {
@@ -27,16 +29,16 @@ func deployed(t *testing.T, text string, environ ...string) deploy.Revision {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return deploy.Revision{Number: 1, Stack: want, File: string(resolved), Texts: files.Texts()}
+	return revision.Content{Number: 1, Stack: want, File: string(resolved), Texts: files.Texts()}
 }
 
-func openRevision(t *testing.T, r deploy.Revision) *browser {
+func openRevision(t *testing.T, r revision.Content) *browser {
 	t.Helper()
 	return open(t, swarmWithRevision(r, ""))
 }
 
 // swarmWithRevision has a revision of the stack shop. author is its label, and is empty for an admin.
-func swarmWithRevision(r deploy.Revision, author string) *daemon {
+func swarmWithRevision(r revision.Content, author string) *daemon {
 	config := swarm.Config{ID: "r1"}
 	config.Spec.Labels = map[string]string{compose.LabelStack: "shop", labels.StackRevision: "1"}
 	if author != "" {
@@ -46,6 +48,7 @@ func swarmWithRevision(r deploy.Revision, author string) *daemon {
 	list, _ := json.Marshal([]swarm.Config{config})
 	d := swarmOfTwo()
 	d.answers["/configs"] = string(list)
+	d.setHistory(cluster.History{{Number: 1, Cause: cluster.ByHand, Phase: cluster.Served, Applied: true, ConfigID: "r1"}})
 	return d
 }
 
@@ -72,4 +75,25 @@ func TestAStackHasItsFileAsItWasWritten(t *testing.T) {
 func TestTheFileOfAnUnknownRevisionIsNotFound(t *testing.T) {
 	_, page := openRevision(t, deployed(t, "services: {web: {image: nginx}}")).get("/ui/stacks/shop/file?revision=99")
 	contains(t, page, "shop has no revision 99")
+}
+
+func TestTheFileIsTheOneThatRuns(t *testing.T) {
+	d := swarmOfTwo()
+	d.setContents(t, "# the first\nservices: {web: {image: a}}", "# the second\nservices: {web: {image: b}}")
+	d.setHistory(cluster.History{
+		served(1, "f1"),
+		{Number: 2, Cause: cluster.ByHand, Phase: cluster.Failed, Applied: true, UndoneBy: 3, ConfigID: "f2"},
+		undo(3, 1, "f1"),
+	})
+	b := open(t, d)
+
+	const old = "This is the file of revision"
+	for _, query := range []string{"", "?revision=1", "?revision=3"} {
+		_, page := b.get("/ui/stacks/shop/file" + query)
+		contains(t, page, "# the first")
+		omits(t, page, old)
+	}
+
+	_, page := b.get("/ui/stacks/shop/file?revision=2")
+	contains(t, page, "# the second", old+" 2")
 }

@@ -226,7 +226,7 @@ func setValues(ctx context.Context, v *visit) (*change, error) {
 	case redeploy:
 		note := "The newest commit is then deployed with them."
 		if git := gitStatusOf(ctx, v.source, name); git.Wanted != "" && !newest {
-			note = strings.TrimSuffix(fmt.Sprintf("Commit %.7s is then deployed with them: %s", git.Wanted, git.runOf(git.Wanted).Subject), ": ")
+			note = strings.TrimSuffix(fmt.Sprintf("Commit %.7s is then deployed with them: %s", git.Wanted, git.subjectOf(git.Wanted)), ": ")
 		}
 		c.Notes, c.URL = []string{note}, stackURL(name)+"/releases"
 	case e.Previews:

@@ -1,7 +1,6 @@
 package dashboard
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"net/url"
@@ -41,9 +40,9 @@ func (s *stackView) addRedeployInput(f *form) {
 		return
 	}
 	f.Inputs = append(f.Inputs, input{Name: "redeploy", Label: "Deploy the change now", Kind: kindCheckbox, Value: "yes"})
-	if run := s.Git.Newest(); run.Outcome == cluster.OutcomeFailed && run.Commit != s.Git.Wanted {
-		in := input{Name: "newest", Label: "Try the failed commit again with it: " + run.Subject, Kind: kindCheckbox}
-		if in.Hint = "Otherwise the live commit gets the change."; len(run.Obstacles) > 0 {
+	if r := s.Git.Runs.Newest(); (r.Phase == cluster.Failed || r.Phase == cluster.Held) && r.Commit.ID != s.Git.Wanted {
+		in := input{Name: "newest", Label: "Try the failed commit again with it: " + r.Commit.Subject, Kind: kindCheckbox}
+		if in.Hint = "Otherwise the live commit gets the change."; len(obstaclesOf(r)) > 0 {
 			in.Value = "yes" // checked by default, since the new values may remove the commit's obstacles
 		}
 		f.Inputs = append(f.Inputs, in)
@@ -63,7 +62,7 @@ func readVariables(ctx context.Context, v *visit, s *stackView) (any, error) {
 		t.Form.Inputs = append(t.Form.Inputs, input{Name: "previews", Kind: kindHidden, Value: "1"})
 	} else {
 		s.addRedeployInput(t.Form)
-		t.Rows = missingValues(cmp.Or(s.Git.Newest(), &cluster.GitRun{}), in.StackValues)
+		t.Rows = missingValues(s.Git.Runs.Newest(), in.StackValues)
 	}
 	for _, name := range slices.Sorted(maps.Keys(in.Variables)) {
 		row := valueRow{Noun: "variable", Name: name}
@@ -81,11 +80,11 @@ func readVariables(ctx context.Context, v *visit, s *stackView) (any, error) {
 	return t, err
 }
 
-// missingValues returns the variables and secrets for lack of which a run has failed or is held, and which are still
+// missingValues returns the variables and secrets for lack of which a commit has failed or is held, and which are still
 // not stored.
-func missingValues(run *cluster.GitRun, stored cluster.StackValues) (rows []valueRow) {
-	obstacles := slices.Clone(run.Obstacles)
-	for _, r := range run.Held {
+func missingValues(commit *cluster.Revision, stored cluster.StackValues) (rows []valueRow) {
+	obstacles := slices.Clone(obstaclesOf(commit))
+	for _, r := range heldFor(commit) {
 		if r.Code == cluster.VariableBlank {
 			obstacles = append(obstacles, cluster.Obstacle{Needs: cluster.NeedsVariable, Subject: r.Subject})
 		}
