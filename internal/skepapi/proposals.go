@@ -16,8 +16,7 @@ type Proposal struct {
 	Secrets  []swarm.SecretSpec      `json:",omitempty"`
 	Configs  []swarm.ConfigSpec      `json:",omitempty"`
 	Services []ProposedService       `json:",omitempty"`
-	// Handover lets services of a stack share host names between the changes, but not after them. The client then writes
-	// the services with the parameter handover.
+	// Handover lets services of a stack share host names between the changes, but not after them.
 	Handover bool `json:",omitempty"`
 }
 

@@ -130,6 +130,9 @@ type History struct {
 	Revisions cluster.History
 	// LiveConfig is the id of the config of the live revision, or "".
 	LiveConfig string `json:",omitempty"`
+	// LivePhase is the phase of that revision, and Newest the number of the last one, also if Revisions lacks them.
+	LivePhase cluster.Phase `json:",omitempty"`
+	Newest    int           `json:",omitempty"`
 	// Services has the state of the stack's services. It is empty without the parameter from.
 	Services []ServiceProgress `json:",omitempty"`
 	// NoLeader means that the answer is from a manager that has none, so that nothing moves on.

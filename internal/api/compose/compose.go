@@ -39,6 +39,8 @@ type Stack struct {
 	OneNode    bool   `json:"-"`
 	Owners     Owners `json:"-"` // empty unless the files choose
 	ForCompose bool   `json:"-"` // its files are written for Compose, not for a swarm
+	// Inactive has the names in the swarm of the services whose profiles are not enabled.
+	Inactive []string `json:"-"`
 	// Site is the service for which the files ask for a URL, or "".
 	Site string `json:"-"`
 	// ToGenerate has the variables that the files want generated, and that neither the shell nor the stack has. Each

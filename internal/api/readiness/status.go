@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/statustext"
 )
 
@@ -33,6 +34,11 @@ type Status struct {
 
 // Serves reports whether all tasks run, or have completed.
 func (s Status) Serves() bool { return s.Serving >= s.Wanted && s.Why == "" }
+
+// Progress returns the status of the named service for clients.
+func (s Status) Progress(name string) skepapi.ServiceProgress {
+	return skepapi.ServiceProgress{Name: name, Serving: s.Serving, Wanted: s.Wanted, Ended: s.Ended, Job: s.Job, Now: s.Now, Why: s.Why}
+}
 
 // Limits of the wait for a service.
 const (

@@ -37,8 +37,8 @@ func Who(r *cluster.Revision) string {
 	return cmp.Or(r.Who, "git")
 }
 
-// State returns the phase of a revision for users, who would not call a cancelled one failed.
-func State(r *cluster.Revision) string {
+// Status returns the phase of a revision for users, who would not call a cancelled one failed.
+func Status(r *cluster.Revision) string {
 	if r.FailedWith(cluster.FailedCancelled) {
 		return "cancelled"
 	}

@@ -26,7 +26,7 @@ type State struct {
 	// Contents has those of the revisions, the newest last. LiveID is the id of the one that runs, or "".
 	Contents []Content
 	LiveID   string
-	// Volumes has those of all nodes. A client has to read them with ReadVolumes.
+	// Volumes has those of all nodes.
 	Volumes []skepapi.NodeVolume
 
 	NetworkNames map[string]string // of all networks, by id
@@ -95,16 +95,6 @@ func Read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 	slices.SortFunc(s.Contents, func(a, b Content) int { return a.Number - b.Number })
 
 	return s, s.setNetworks(ctx, api, stack, networks.Items)
-}
-
-// ReadVolumes sets Volumes, unless it has done so before.
-func (s *State) ReadVolumes(ctx context.Context, api client.APIClient) error {
-	if s.Volumes != nil {
-		return nil
-	}
-
-	s.Volumes = []skepapi.NodeVolume{}
-	return rawapi.GetJSON(ctx, api, "/skep/volumes", &s.Volumes)
 }
 
 // OfStack returns the filter for the objects of a stack.

@@ -19,6 +19,8 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -54,16 +56,16 @@ type buildFlags struct {
 const unbuiltTag = ":to-be-built"
 
 // buildImages gives the services that are built their images. A source that a revision has built already is not built again.
-func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *compose.Stack, facts *swarmFacts, resolve string) error {
+func (f *buildFlags) buildImages(ctx context.Context, user caller, want *compose.Stack, facts *swarmFacts, resolve string) error {
 	var todo []*compose.Service
 	f.done = map[string]string{}
 	for i := range want.Services {
 		switch s := &want.Services[i]; {
 		case s.Build == nil:
-		case !s.Build.Named || f.all || f.named && hasSource(s.Build) && !strings.Contains(s.Build.Image, "@") || needsBuild(ctx, docker, s, facts, resolve):
+		case !s.Build.Named || f.all || f.named && hasSource(s.Build) && !strings.Contains(s.Build.Image, "@") || needsBuild(ctx, user, s, facts, resolve):
 			todo = append(todo, s)
 		default:
-			fmt.Fprintf(docker.Err(), "Service %s runs the image %s. To build it first, add --build.\n", s.Name, s.Build.Image)
+			fmt.Fprintf(user.notes, "Service %s runs the image %s. To build it first, add --build.\n", s.Name, s.Build.Image)
 		}
 	}
 	for _, s := range todo {
@@ -75,12 +77,12 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 		return f.before() // it returns the obstacles together with the errors of the plan
 	}
 	if len(todo) > 1 && !f.all {
-		facts.images = availableBuilds(ctx, docker.Client(), facts)
+		facts.images = availableBuilds(ctx, user.api, facts)
 	}
 	for _, s := range todo {
 		site, err := chooseSite(s, facts.Nodes, facts.self, f.node)
 		if err == nil {
-			err = f.buildImage(ctx, docker, s, site, facts, want.SecretFiles)
+			err = f.buildImage(ctx, user, s, site, facts, want.SecretFiles)
 		}
 		if refusal, early := errors.AsType[earlyError](err); early {
 			return refusal.error
@@ -113,7 +115,7 @@ func fitSealedBuild(want *compose.Stack, s *compose.Service) {
 
 // needsBuild reports whether a service with both build and image runs its build: the file prefers that, an earlier deploy
 // has built it, or neither the manager nor a registry has the image.
-func needsBuild(ctx context.Context, docker command.Cli, s *compose.Service, facts *swarmFacts, resolve string) bool {
+func needsBuild(ctx context.Context, user caller, s *compose.Service, facts *swarmFacts, resolve string) bool {
 	b := s.Build
 	if facts.Limited && facts.Seal == nil || !hasSource(b) || strings.Contains(b.Image, "@") {
 		return false
@@ -123,7 +125,7 @@ func needsBuild(ctx context.Context, docker command.Cli, s *compose.Service, fac
 	}
 	// An image that the service has run must not be replaced because its registry is down.
 	if old := facts.state.Service(s.Spec.Name); old != nil && old.Spec.Labels[compose.LabelImage] == b.Image {
-		tasks, err := docker.Client().TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", old.ID)})
+		tasks, err := user.api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", old.ID)})
 		if err != nil || len(tasks.Items) == 0 || slices.ContainsFunc(tasks.Items, func(t swarm.Task) bool {
 			return t.Status.ContainerStatus != nil && t.Status.ContainerStatus.ContainerID != ""
 		}) {
@@ -131,10 +133,10 @@ func needsBuild(ctx context.Context, docker command.Cli, s *compose.Service, fac
 		}
 	}
 	if facts.Seal != nil {
-		return resolveSealed(ctx, docker, facts.stack, b.Image, false /* withholdsAuth */).refusal != nil
+		return resolveSealed(ctx, user, facts.stack, b.Image, false /* withholdsAuth */).refusal != nil
 	}
-	_, err := docker.Client().ImageInspect(ctx, b.Image)
-	return err != nil && resolve != resolveNever && !resolveImage(ctx, docker.Client(), docker.ConfigFile(), b.Image).known
+	_, err := user.api.ImageInspect(ctx, b.Image)
+	return err != nil && resolve != resolveNever && !resolveImage(ctx, user.api, user.logins, b.Image).known
 }
 
 // hasSource reports whether a build has its Dockerfile. Files are often deployed without the rest of their project.
@@ -147,7 +149,7 @@ func hasSource(b *compose.Build) bool {
 
 // buildImage sets the image of a service to one that is built on site, and limits the service to the architecture of
 // site. Without --build it reuses an earlier build of the same source, if that image is still available.
-func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *compose.Service, site buildSite, facts *swarmFacts, secretFiles []string) error {
+func (f *buildFlags) buildImage(ctx context.Context, user caller, s *compose.Service, site buildSite, facts *swarmFacts, secretFiles []string) error {
 	named, err := reference.ParseNormalizedNamed(s.Build.Image)
 	if _, pinned := named.(reference.Digested); err != nil || pinned {
 		return errs.Invalidf("a build cannot be named %s", s.Build.Image)
@@ -157,14 +159,14 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 		return err
 	}
 	if len(site.excluded) > 0 {
-		fmt.Fprintf(docker.Err(), "Service %s is built for %s, and will not run on %s.\n", s.Name, site.arch, strings.Join(site.excluded, ", "))
+		fmt.Fprintf(user.notes, "Service %s is built for %s, and will not run on %s.\n", s.Name, site.arch, strings.Join(site.excluded, ", "))
 	}
 	task := &s.Spec.TaskTemplate
 	task.Placement.Platforms, s.Built = []swarm.Platform{{OS: "linux", Architecture: site.arch}}, true
 	if sum != "" {
 		s.Source = site.arch + ":" + sum
 	}
-	if image := builtFrom(facts.state, s, facts.Seal != nil); image != "" && !f.all && available(ctx, docker.Client(), facts, image) {
+	if image := builtFrom(facts.state, s, facts.Seal != nil); image != "" && !f.all && available(ctx, user.api, facts, image) {
 		task.ContainerSpec.Image = image
 		return nil
 	}
@@ -182,7 +184,7 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 		task.ContainerSpec.Image = reference.FamiliarName(named) + unbuiltTag
 		return nil
 	}
-	digest, err := f.build(ctx, docker, s, site, facts)
+	digest, err := f.build(ctx, user, s, site, facts)
 	if err != nil {
 		return err
 	}
@@ -198,19 +200,19 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 type earlyError struct{ error }
 
 // build returns the digest of a service's image. Equal builds run once.
-func (f *buildFlags) build(ctx context.Context, docker command.Cli, s *compose.Service, site buildSite, facts *swarmFacts) (digest string, err error) {
+func (f *buildFlags) build(ctx context.Context, user caller, s *compose.Service, site buildSite, facts *swarmFacts) (digest string, err error) {
 	key := buildKey(*s.Build, site)
 	if digest := f.done[key]; digest != "" {
 		return digest, nil
 	} else if err := f.before(); err != nil {
 		return "", earlyError{err}
 	}
-	fmt.Fprintf(docker.Out(), "Building %s on %s\n", s.Name, site.hostname)
+	fmt.Fprintf(user.out, "Building %s on %s\n", s.Name, site.hostname)
 	facts.freshUntil = time.Time{} // a build takes long, so the plan must read the swarm's state again
 	if facts.Seal != nil {
-		digest, err = f.builder.BuildSealed(ctx, docker, facts.stack, s.Build, site.nodeID, f.quiet)
+		digest, err = f.builder.BuildSealed(ctx, user.docker, facts.stack, s.Build, site.nodeID, f.quiet)
 	} else {
-		digest, err = f.builder.Build(ctx, docker, s.Build, site.nodeID, f.quiet)
+		digest, err = f.builder.Build(ctx, user.docker, s.Build, site.nodeID, f.quiet)
 	}
 	f.done[key] = digest
 	return digest, err
@@ -227,14 +229,10 @@ func buildKey(b compose.Build, site buildSite) string {
 	return site.arch + string(key)
 }
 
-// availableBuilds returns the built images of the newest revision that the stack can still run.
+// availableBuilds returns the built images of the live revision that the stack can still run.
 func availableBuilds(ctx context.Context, api client.APIClient, facts *swarmFacts) []string {
-	revisions := facts.state.Revisions
-	if len(revisions) == 0 {
-		return nil
-	}
 	var images []string
-	for _, s := range revisions[len(revisions)-1].Stack.Services {
+	for _, s := range cmp.Or(facts.state.Live().Stack, &compose.Stack{}).Services {
 		if image := builtFrom(facts.state, &s, facts.Seal != nil); image != "" && !slices.Contains(images, image) {
 			images = append(images, image)
 		}
@@ -243,7 +241,7 @@ func availableBuilds(ctx context.Context, api client.APIClient, facts *swarmFact
 	if facts.Seal != nil { // each request has its own connection, which sshd still counts while it closes
 		limit /= 2
 	}
-	return deploy.FilterConcurrently(images, limit, func(image string) bool { return available(ctx, api, facts, image) })
+	return rawapi.FilterConcurrently(images, limit, func(image string) bool { return available(ctx, api, facts, image) })
 }
 
 // available reports whether the stack can still run an image that it has built.
@@ -261,8 +259,8 @@ func available(ctx context.Context, api client.APIClient, facts *swarmFacts, ima
 
 // builtFrom returns the image that was last built from the source of a service, or "". Revisions of limited clients could
 // claim any image, so they count only in a sealed stack, whose record decides what may run.
-func builtFrom(s *deploy.State, want *compose.Service, sealed bool) string {
-	for _, r := range slices.Backward(s.Revisions) {
+func builtFrom(s *revision.State, want *compose.Service, sealed bool) string {
+	for _, r := range slices.Backward(s.Contents) {
 		trusted := r.Author == "" || sealed // only the revisions of limited clients have an Author
 		for _, old := range r.Stack.Services {
 			if trusted && want.Source != "" && old.Source == want.Source {

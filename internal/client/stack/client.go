@@ -1,20 +1,20 @@
 package stack
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/config/configfile"
-	"github.com/docker/cli/cli/streams"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
@@ -29,144 +29,65 @@ type Client struct {
 	Values skepapi.ValuesChange
 }
 
-// Deployment is a plan that can be carried out.
-type Deployment struct {
-	*deploy.Plan
-	Notes  []string // what the user should know of the file
-	Exists bool     // the stack has services already
-	// Overwritten lists the changes since the last deploy that the plan undoes.
-	Overwritten []string
-	// Losses says which writes a rollback with data gives up.
-	Losses []string
-
-	out  *output
-	plan func(context.Context) (*deploy.Plan, *deploy.State, error)
+// caller returns the caller for a Compose file that may refer to no other files. It writes its notes to notes.
+func (c Client) caller(file string, notes io.Writer) caller {
+	return caller{api: c.API, logins: cmp.Or(c.Config, configfile.New("")), in: strings.NewReader(file), out: notes, notes: notes}
 }
 
-// Revisions returns the revisions of a stack, the newest first.
-func (c Client) Revisions(ctx context.Context, stack string) ([]deploy.Revision, error) {
-	have, err := deploy.Read(ctx, c.API, stack)
+// Contents returns what the kept revisions of a stack run, the newest first.
+func (c Client) Contents(ctx context.Context, stack string) ([]revision.Content, error) {
+	have, err := revision.Read(ctx, c.API, stack)
+	switch {
+	case err != nil:
+		return nil, err
+	case have.Hidden:
+		return nil, errs.Deniedf("the files of stack %s need the role operate, since they have the values of variables", stack)
+	case have.Empty():
+		return nil, errs.NotFoundf("nothing found in stack: %s", stack)
+	case len(have.Contents) == 0:
+		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
+	}
+
+	slices.Reverse(have.Contents)
+	return have.Contents, nil
+}
+
+// Deploy plans the deployment of a Compose file, which may refer to no other files. With prune, services and networks
+// that it does not have are removed. If the file comes from a limited client's content, limit is the id of that, and the
+// deployment has no more rights than that client.
+func (c Client) Deploy(ctx context.Context, stack, file, limit string, prune bool) (*Deployment, error) {
+	var notes strings.Builder
+	src, user := c.pasted(file), c.caller(file, &notes)
+	src.limit, src.prune = limit, prune
+
+	want, err := src.want(ctx, user, stack)
 	if err != nil {
 		return nil, err
 	}
-	if err := have.CheckHistory(stack); err != nil {
-		return nil, err
-	}
-	readDeploys(ctx, have, c.API, stack)
-	slices.Reverse(have.Revisions)
-	return have.Revisions, nil
-}
-
-// Deploy plans the deployment of a Compose file, which may refer to no other files. With prune,
-// services and networks that it does not have are removed. If the file comes from a limited
-// client's revision, revision is its id, and the deployment has no more rights than that client.
-func (c Client) Deploy(ctx context.Context, stack, file, revision string, prune bool) (*Deployment, error) {
-	src, out := c.pasted(file)
-	src.revision, src.prune = revision, prune
-	want, err := src.want(ctx, out, stack)
+	d, err := src.plan(ctx, user, want)
 	if err != nil {
 		return nil, err
 	}
-	out.run.source = src
-	return out.deployment(ctx, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) { return src.plan(ctx, out, want) })
-}
 
-// pasted returns the source of a Compose file that may refer to no other files.
-func (c Client) pasted(file string) (*sourceFlags, *output) {
-	out := &output{client: c, in: file}
-	src := &sourceFlags{Source: compose.Source{Files: []string{"-"}, Pasted: true}, resolve: resolveAlways, findings: &out.run.findings, reader: c.Read, text: file}
-	src.values = c.Values
-	if c.KeepImages {
-		src.resolve = resolveChanged
-	}
-	return src, out
-}
-
-// SelfContained reports whether a revision has one text that Deploy understands as it was meant. That is not so if the
-// text needs variables that the stack does not store, other files or a build.
-func (c Client) SelfContained(ctx context.Context, r deploy.Revision) bool {
-	if len(r.Texts) != 1 {
-		return false
-	}
-	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Pasted: true}, reader: c.Read}
-	files, err := src.loadStored(ctx, &output{client: c, in: r.Texts[0].Content}, r.Stack.Name)
-	if err != nil {
-		return false
-	}
-	resolved, err := files.Portable(&compose.Stack{Name: r.Stack.Name}, nil)
-	return err == nil && string(resolved) == r.File
-}
-
-// Rollback plans the return to the revision o.BackTo.
-func (c Client) Rollback(ctx context.Context, stack string, o cluster.DeployOptions) (*Deployment, error) {
-	out := &output{client: c}
-	return out.deployment(ctx, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
-		return planRollback(ctx, out, stack, o, false /* ownRights */, &out.run.findings)
-	})
-}
-
-// Remove removes all that a stack has. It does not wait until its tasks have ended.
-func (c Client) Remove(ctx context.Context, stack string) error {
-	out := &output{client: c}
-	if err := removeStack(ctx, out, stack, true /* detach */); err != nil {
-		return fmt.Errorf("%w: %s", err, strings.Join(out.lines(), "; "))
-	}
-	return nil
-}
-
-// ParseSealLists parses the lists of a seal, which are written as in the flags of `stack seal`.
-func ParseSealLists(hostNames, ports, addresses, registries, images []string) (cluster.SealLists, error) {
-	return (&sealLists{hostNames: hostNames, ports: ports, addresses: addresses, registries: registries, images: images}).parse()
-}
-
-// Run carries the plan out and returns its warnings: the output without the lines that announce each step. It does
-// not wait until the services run, except for those that others depend on.
-func (d *Deployment) Run(ctx context.Context) (lines []string, err error) {
-	d.out.reset()
-	run := &d.out.run
-	run.detach, run.quiet, run.accepted, run.warnings = true, true, d.Risks, nil // the user has seen the risks and warnings
-	err = run.carryOut(ctx, d.out, d.plan)
-	for _, line := range append(d.out.lines(), run.warnings...) {
-		if !strings.HasPrefix(line, "Creating ") && !strings.HasPrefix(line, "Updating ") && !strings.HasPrefix(line, "Removing ") &&
-			!slices.Contains(lines, line) {
-			lines = append(lines, line)
-		}
-	}
-	return lines, err
-}
-
-// output is the part of docker's command line that a deployment uses. It keeps what is printed.
-type output struct {
-	command.Cli // nil, since nothing else is used
-	client      Client
-	run         runFlags
-	in          string
-	text        bytes.Buffer
-}
-
-// deployment makes a plan now. The first try of Run uses that plan, and later tries make new ones.
-func (o *output) deployment(ctx context.Context, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) (*Deployment, error) {
-	plan, have, err := planNow(ctx)
-	if err != nil {
-		return nil, err
-	}
-	first := true
-	d := &Deployment{Plan: plan, Notes: slices.Concat(o.lines(), o.run.warnings, plan.Exceptions), Exists: len(have.Services) > 0, Overwritten: overwritten(plan, have), out: o}
-	if len(have.Restores) > 0 {
-		d.Losses = lossesOf(have)
-	}
-	d.plan = func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
-		if first {
-			first = false
-			return plan, have, nil
-		}
-		return planNow(ctx)
-	}
+	d.Notes = slices.Concat(linesOf(notes.String()), src.warnings, d.Warnings)
 	return d, nil
 }
 
-func (o *output) lines() (all []string) {
-	for line := range strings.Lines(o.text.String()) {
+// pasted returns the source of a Compose file that may refer to no other files.
+func (c Client) pasted(file string) *sourceFlags {
+	src := &sourceFlags{
+		Source: compose.Source{Files: []string{"-"}, Pasted: true}, resolve: resolveAlways, findings: &findings{},
+		reader: c.Read, text: file, values: c.Values,
+	}
+	if c.KeepImages {
+		src.resolve = resolveChanged
+	}
+	return src
+}
+
+// linesOf returns the lines of a text that are not blank.
+func linesOf(text string) (all []string) {
+	for line := range strings.Lines(text) {
 		if line = strings.TrimSpace(line); line != "" {
 			all = append(all, line)
 		}
@@ -174,24 +95,46 @@ func (o *output) lines() (all []string) {
 	return all
 }
 
-func (o *output) reset() { o.text.Reset() }
-
-// Client implements command.Cli.
-func (o *output) Client() client.APIClient { return o.client.API }
-
-// In implements command.Cli.
-func (o *output) In() *streams.In { return streams.NewIn(io.NopCloser(strings.NewReader(o.in))) }
-
-// Out implements command.Cli.
-func (o *output) Out() *streams.Out { return streams.NewOut(&o.text) }
-
-// Err implements command.Cli.
-func (o *output) Err() *streams.Out { return streams.NewOut(&o.text) }
-
-// ConfigFile implements command.Cli.
-func (o *output) ConfigFile() *configfile.ConfigFile {
-	if o.client.Config == nil {
-		return configfile.New("")
+// SelfContained reports whether a revision has one text that Deploy understands as it was meant. That is not so if the
+// text needs variables that the stack does not store, other files or a build.
+func (c Client) SelfContained(ctx context.Context, r revision.Content) bool {
+	if len(r.Texts) != 1 {
+		return false
 	}
-	return o.client.Config
+	if r.Texts[0].Content == r.File {
+		return true
+	}
+
+	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Pasted: true}, reader: c.Read}
+	files, err := src.loadStored(ctx, c.caller(r.Texts[0].Content, io.Discard), r.Stack.Name)
+	if err != nil {
+		return false
+	}
+	resolved, err := files.Portable(&compose.Stack{Name: r.Stack.Name}, nil)
+	return err == nil && string(resolved) == r.File
+}
+
+// Rollback plans the return to a revision.
+func (c Client) Rollback(ctx context.Context, stack string, backTo int, o cluster.OrderOptions) (*Deployment, error) {
+	d, err := planRollback(ctx, c.API, stack, skepapi.Submission{BackTo: backTo, OrderOptions: o})
+	if err != nil {
+		return nil, err
+	}
+
+	d.Notes, d.Exists = d.Warnings, true
+	return d, nil
+}
+
+// Remove removes all that a stack has. It does not wait until its tasks have ended.
+func (c Client) Remove(ctx context.Context, stack string) error {
+	var notes strings.Builder
+	if err := removeStack(ctx, c.caller("", &notes), stack, true /* detach */); err != nil {
+		return fmt.Errorf("%w: %s", err, strings.Join(linesOf(notes.String()), "; "))
+	}
+	return nil
+}
+
+// ParseSealLists parses the lists of a seal, which are written as in the flags of `stack seal`.
+func ParseSealLists(hostNames, ports, addresses, registries, images []string) (cluster.SealLists, error) {
+	return (&sealLists{hostNames: hostNames, ports: ports, addresses: addresses, registries: registries, images: images}).parse()
 }

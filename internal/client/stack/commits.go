@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -31,6 +32,10 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 		Use: "redeploy [OPTIONS] STACK [TAG|COMMIT]", Short: "Deploy a commit of a stack that follows git", Long: redeployLong,
 		Args: dockercli.RequiresRangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if w.docker, err = w.withFormat(docker); err != nil {
+				return err
+			}
+
 			ctx, ref := cmd.Context(), cmp.Or(args[1:]...)
 			switch w.stack = args[0]; {
 			case len(args) == 2 && (current || ref == ""):
@@ -51,6 +56,7 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	w.addFlags(cmd.Flags())
+	w.addFormat(cmd.Flags())
 	cmd.Flags().BoolVar(&current, "current", false, "Deploy the commit that should run, also after a rollback, with the present values")
 	return cmd
 }
@@ -58,8 +64,8 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 // newestHead returns the last commit that was run as the head of the branch, or "".
 func newestHead(st skepapi.GitStatus) (commit string) {
 	for _, r := range st.Runs {
-		if wasHead := r.Ref == ""; wasHead {
-			commit = r.Commit
+		if wasHead := r.Commit.Ref == ""; wasHead {
+			commit = r.Commit.ID
 		}
 	}
 	return commit
@@ -105,18 +111,29 @@ func cancelCommand(docker command.Cli) *cobra.Command {
 func acceptCommand(docker command.Cli) *cobra.Command {
 	w := runWaiter{docker: docker}
 	cmd := &cobra.Command{
-		Use: "accept [OPTIONS] STACK", Short: "Accept the risks of a held commit, or of a deploy that has left data behind",
+		Use: "accept [OPTIONS] STACK", Short: "Accept the risks of a held revision, and deploy it",
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var run cluster.GitRun
-			w.stack = args[0]
-			if err := callStack(cmd.Context(), docker, "POST", w.stack, "accept", nil, &run); err != nil {
+			var r cluster.Revision
+			if err := callStack(cmd.Context(), docker, "POST", args[0], "accept", nil, &r); err != nil {
 				return err
 			}
-			if fmt.Fprintln(docker.Out(), "Accepted:"+riskLines(run.Accepted)); run.ID == "" { // no commit was held, so there is no deploy to wait for
+			fmt.Fprintln(docker.Out(), "Accepted:"+revision.RiskLines(r.Held))
+			if w.detach {
 				return nil
 			}
-			return w.await(cmd.Context(), skepapi.GitStatus{})
+
+			ctx := rawapi.KeepConnections(cmd.Context())
+			limited, cancel := w.withTimeout(ctx)
+			defer cancel()
+			defer w.flush(docker.Err())
+
+			accepted := newRollout(&w.runFlags, docker, &Deployment{Plan: skepapi.Plan{Stack: args[0]}, api: docker.Client()})
+			accepted.number = r.Number
+			if have, err := revision.Read(ctx, docker.Client(), args[0]); err == nil { // only for the summary
+				accepted.plan.target = cmp.Or(have.Content(r.ConfigID), &revision.Content{}).Stack
+			}
+			return accepted.finish(limited, ctx)
 		},
 	}
 	w.addFlags(cmd.Flags())

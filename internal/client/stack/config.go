@@ -18,11 +18,11 @@ func configCommand(docker command.Cli, read Reader) *cobra.Command {
 		Use: "config [OPTIONS]", Short: "Outputs the final config file, after doing merges and interpolations",
 		Args: dockercli.NoArgs, ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			project, err := src.loadConfig(cmd.Context(), docker)
+			project, err := src.loadConfig(cmd.Context(), callerOf(docker))
 			if err != nil {
 				return err
 			}
-			printNotes(docker, project)
+			printNotes(callerOf(docker), project)
 			text, err := project.YAML()
 			if err != nil {
 				return err
@@ -40,24 +40,24 @@ func configCommand(docker command.Cli, read Reader) *cobra.Command {
 const configWait = 5 * time.Second
 
 // loadConfig is load with the stack's variables, if a swarm answers. Secrets keep the sources that the files name.
-func (f *sourceFlags) loadConfig(ctx context.Context, docker command.Cli) (compose.Files, error) {
+func (f *sourceFlags) loadConfig(ctx context.Context, user caller) (compose.Files, error) {
 	if f.Literal {
-		return f.load(ctx, docker, "")
+		return f.load(ctx, user, "")
 	}
-	name, err := f.projectName(ctx, docker)
+	name, err := f.projectName(ctx, user)
 	if err != nil {
 		return nil, err
 	} else if name == "" {
-		return f.load(ctx, docker, "")
+		return f.load(ctx, user, "")
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, configWait)
 	defer cancel()
-	if stored, err := readStored(waitCtx, docker.Client(), name); err == nil {
+	if stored, err := readStored(waitCtx, user.api, name); err == nil {
 		f.Stored = stored
 		f.Stored.Secrets = nil
 		f.Stored.Follows = false // nothing is deployed, so the warning that the next commit replaces it does not apply
 	} else if waitCtx.Err() != nil && ctx.Err() == nil {
-		fmt.Fprintf(docker.Err(), "The swarm does not answer, so the variables that it stores for %s are not used.\n", name)
+		fmt.Fprintf(user.notes, "The swarm does not answer, so the variables that it stores for %s are not used.\n", name)
 	}
-	return f.loadWithValues(ctx, docker, "", name)
+	return f.loadWithValues(ctx, user, "", name)
 }

@@ -4,25 +4,28 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/api/types/swarm"
+	"github.com/docker/cli/cli/streams"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/client/exitcode"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/limit/poll"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // runFlags are the flags about carrying out a plan.
@@ -33,7 +36,9 @@ type runFlags struct {
 
 	source *sourceFlags // nil unless files are deployed
 	findings
-	undos deploy.Undos
+
+	format string    // --format
+	result io.Writer // gets the JSON; it is nil unless the format is json
 }
 
 func (f *runFlags) add(flags *pflag.FlagSet) {
@@ -44,6 +49,34 @@ func (f *runFlags) add(flags *pflag.FlagSet) {
 	flags.DurationVar(&f.timeout, "timeout", readiness.DefaultTimeout,
 		"Maximum time to wait until the stack is ready, not counting skep.update.watch; 0 for no limit")
 	flags.BoolVar(&f.sendAuth, "with-registry-auth", false, "Send registry authentication details to Swarm agents")
+	f.addFormat(flags)
+}
+
+func (f *runFlags) addFormat(flags *pflag.FlagSet) {
+	flags.StringVar(&f.format, "format", "", `"json" prints the result as JSON, and all else to stderr`)
+}
+
+// withFormat returns the command line that prints what is meant for people.
+func (f *runFlags) withFormat(docker command.Cli) (command.Cli, error) {
+	if f.format != "json" {
+		return docker, checkJSONFlag(f.format)
+	}
+	f.result = docker.Out()
+	return stderrOnly{docker}, nil
+}
+
+// stderrOnly is a command line whose standard output is reserved.
+type stderrOnly struct{ command.Cli }
+
+// Out implements command.Cli.
+func (c stderrOnly) Out() *streams.Out { return c.Err() }
+
+// printResult prints a plan or a revision if the format is json.
+func (f *runFlags) printResult(v any) error {
+	if f.result == nil {
+		return nil
+	}
+	return json.NewEncoder(f.result).Encode(v)
 }
 
 const deployLong = `Deploy a new stack or update an existing stack
@@ -54,18 +87,19 @@ uploaded, and its data folders become volumes.
 
 Objects that already match the Compose files are not changed. The command waits
 until all services are ready and all jobs are done. With --detach it still waits
-for those that other services depend on. The leader carries the deploy out and
-judges it, so --timeout and Ctrl-C end only the wait. A deploy also fails if a
-site does not answer for a minute.
+for those that other services depend on. The leader carries the deploy out, so
+--timeout and Ctrl-C end only the wait. A new task gets visitors only after its
+site has answered, and a deploy that fails is undone.
 
 On a terminal it asks before it leaves data unmounted, removes a host name with
-visitors, a login or backups, or uses a new variable that is not set.
+visitors, a login or backups, or uses a new variable that is not set. Without a
+terminal, a risk to data stops it, unless --yes accepts that.
 
 A service with "build" is built on the swarm if its source has changed, unless
 a registry has its "image". The nodes get the image from each other.
 
 The exit code is 0 if the stack is ready, 1 if it was refused or could not be
-changed, and 2 if it was changed but is not ready.`
+changed, and 2 if the new version does not serve.`
 
 // optionalStack accepts the name of a stack, or no argument. An empty name, as from an unset variable, is an error.
 func optionalStack(cmd *cobra.Command, args []string) error {
@@ -83,23 +117,27 @@ func deployCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comm
 		Use: "deploy [OPTIONS] [STACK]", Aliases: []string{"up"}, Short: "Deploy a new stack or update an existing stack", Long: deployLong,
 		Args: optionalStack,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			src.builds.dryRun, src.builds.quiet, src.withholdsAuth = run.dryRun, run.quiet, !run.sendAuth
-			run.decideByHand(docker, src.strict)
-			defer run.flush(docker.Err())
-			ctx := rawapi.KeepConnections(cmd.Context())
-			want, err := src.want(ctx, docker, cmp.Or(args...))
+			docker, err := run.withFormat(docker)
 			if err != nil {
 				return err
 			}
-			return run.carryOut(ctx, docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
-				return src.plan(ctx, docker, want)
-			})
+			src.builds.dryRun, src.builds.quiet, src.withholdsAuth = run.dryRun, run.quiet, !run.sendAuth
+			run.decideByHand(docker, src.strict, false /* remedy */)
+			defer run.flush(docker.Err())
+
+			ctx, user := rawapi.KeepConnections(cmd.Context()), callerOf(docker)
+			want, err := src.want(ctx, user, cmp.Or(args...))
+			if err != nil {
+				return err
+			}
+			return run.carryOut(ctx, docker, func(ctx context.Context) (*Deployment, error) { return src.plan(ctx, user, want) })
 		},
 	}
 	src.add(cmd.Flags())
 	src.addPinning(cmd.Flags())
 	src.addBuilding(cmd.Flags())
 	run.add(cmd.Flags())
+	cmd.Flags().BoolVarP(&run.yes, "yes", "y", false, "Accept the risks of the deploy")
 	cmd.Flags().StringVar(&src.expires, "expires", "", `Remove a new stack with its volumes after this time, such as 72h or 3d; "never" keeps it`)
 	cmd.Flags().BoolVar(&src.prune, "prune", false, "Prune services and networks that are no longer referenced")
 	return cmd
@@ -107,6 +145,7 @@ func deployCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comm
 
 func diffCommand(docker command.Cli, read Reader, builder Builder) *cobra.Command {
 	src := sourceFlags{findings: &findings{}, reader: read, builds: buildFlags{builder: builder, dryRun: true, diff: true}}
+	var run runFlags
 	var exitCode bool
 	cmd := &cobra.Command{
 		Use: "diff [OPTIONS] [STACK]", Short: "Show what a deploy would change",
@@ -114,12 +153,19 @@ func diffCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comman
 			"With STACK and without -c, show what has changed in the swarm since the last deploy,\nwhich deploying again would revert.",
 		Args: optionalStack,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			defer src.flush(docker.Err())
-			plan, err := src.compare(cmd.Context(), docker, cmp.Or(args...))
+			docker, err := run.withFormat(docker)
 			if err != nil {
 				return err
 			}
-			printPlan(plan, docker.Out(), painter(docker.Out()))
+			defer src.flush(docker.Err())
+
+			plan, err := src.compare(rawapi.KeepConnections(cmd.Context()), callerOf(docker), cmp.Or(args...))
+			if err != nil {
+				return err
+			}
+			if err := run.showPlan(docker, plan); err != nil {
+				return err
+			}
 			if exitCode && plan.Changes() {
 				return dockercli.StatusError{StatusCode: exitcode.Differs}
 			}
@@ -130,113 +176,99 @@ func diffCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comman
 	src.addPinning(cmd.Flags())
 	src.addBuilding(cmd.Flags())
 	cmd.Flags().BoolVar(&src.prune, "prune", false, "Prune services and networks that are no longer referenced")
+	run.addFormat(cmd.Flags())
 	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "Exit with 2 if anything would change")
 	return cmd
 }
 
-// compare returns the plan for `stack diff`: to the Compose files or, if only the stack is named, to its newest revision.
-func (f *sourceFlags) compare(ctx context.Context, docker command.Cli, stack string) (*deploy.Plan, error) {
-	if len(f.Files) > 0 || stack == "" {
-		want, err := f.want(ctx, docker, stack)
-		if err != nil {
-			return nil, err
-		}
-		plan, _, err := f.plan(ctx, docker, want)
-		return plan, err
+// compare returns the plan for `stack diff`: to the Compose files or, if only the stack is named, to its live revision.
+func (f *sourceFlags) compare(ctx context.Context, user caller, stack string) (*Deployment, error) {
+	if len(f.Files) == 0 && stack != "" {
+		return newDeployment(ctx, user.api, stack, skepapi.Submission{Cause: cluster.ByHand})
 	}
-	plan, _, err := planRevision(ctx, docker.Client(), stack, cluster.DeployOptions{}, true /* newest */)
-	return plan, err
+
+	want, err := f.want(ctx, user, stack)
+	if err != nil {
+		return nil, err
+	}
+	return f.plan(ctx, user, want)
 }
 
-// carryOut prints the plan, asks for confirmation, applies the plan and waits for its services, as
-// the flags say.
-func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) error {
-	plan, have, err := planNow(ctx)
+// showPlan prints a plan that is not carried out.
+func (f *runFlags) showPlan(docker command.Cli, d *Deployment) error {
+	if f.result != nil {
+		return f.printResult(d.Plan)
+	}
+	printPlan(d, docker.Out(), painter(docker.Out()))
+	return nil
+}
+
+// planner asks the leader for a new plan.
+type planner func(context.Context) (*Deployment, error)
+
+// carryOut prints the plan, asks for confirmation, submits the revision and waits for it, as the flags say.
+func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow planner) error {
+	d, err := planNow(ctx)
 	if err != nil {
 		return err
 	}
-	if f.dryRun || f.confirm {
-		printPlan(plan, docker.Out(), painter(docker.Out()))
-	}
 	if f.dryRun {
-		return nil
+		return f.showPlan(docker, d)
 	}
-	if f.confirm && plan.Changes() {
-		fmt.Fprintln(docker.Out())
-		if err := Confirm(ctx, docker); err != nil {
-			return err
-		}
-		was := plan
-		if plan, have, err = planNow(ctx); err != nil {
-			return err
-		}
-		if !was.Equal(plan) {
-			return errs.Conflictf("the stack has been changed since the plan was made: nothing was done; see the new plan first")
-		}
+	if d, err = f.confirmed(ctx, docker, d, planNow); err != nil {
+		return err
 	}
+
 	if f.source != nil {
-		if settled(plan, have) { // the nodes have the files
+		if d.Settled { // the nodes have the files
 			f.source.uploads = nil
 		}
-		if err := f.source.upload(ctx, docker); err != nil {
+		if err := f.source.upload(ctx, callerOf(docker)); err != nil {
 			return err
-		} else if err := f.source.setExpiry(ctx, docker); err != nil {
+		}
+		if err := f.source.setExpiry(ctx, callerOf(docker)); err != nil {
 			return err
 		}
 	}
-	timeoutCtx, cancel := f.withTimeout(ctx) // questions, builds and uploads do not count
+
+	limited, cancel := f.withTimeout(ctx) // questions, builds and uploads do not count
 	defer cancel()
-	for try := 1; ; try++ {
-		r := newRollout(f, docker, plan, have)
-		r.resumed = try > 1
-		err := r.start(timeoutCtx)
-		switch busy := errors.Is(err, errBusy); {
-		case err == nil:
-			return notServing(r.finish(timeoutCtx, ctx))
-		case timeoutCtx.Err() != nil, deploy.Failed(err), errors.As(err, new(deploy.SupersededError)):
-			return notServing(err)
-		case !busy && !deploy.Temporary(err), try == maxTries:
-			return f.undos.Run(ctx, err)
-		case !busy:
-			fmt.Fprintf(docker.Err(), "%v\nThe deploy goes on once the managers answer again.\n", err)
-		}
-		// The new plan continues with what has been created.
-		if plan, have, err = f.replan(timeoutCtx, planNow); err != nil {
-			return err
-		}
+	r := newRollout(f, docker, d)
+	if err := r.start(limited, planNow); err != nil {
+		return err
 	}
+	return r.finish(limited, ctx)
 }
 
-// settled reports whether a plan changes nothing, and each service runs all its tasks.
-func settled(plan *deploy.Plan, have *deploy.State) bool {
-	return !plan.Changes() && !slices.ContainsFunc(have.Services, func(s swarm.Service) bool {
-		st := s.ServiceStatus
-		return st == nil || st.RunningTasks == 0 || st.RunningTasks != st.DesiredTasks
-	})
+// confirmed prints a plan and asks about it, if --confirm says so. It returns the plan to carry out.
+func (f *runFlags) confirmed(ctx context.Context, docker command.Cli, d *Deployment, planNow planner) (*Deployment, error) {
+	if !f.confirm {
+		return d, nil
+	}
+	printPlan(d, docker.Out(), painter(docker.Out()))
+	if !d.Changes() {
+		return d, nil
+	}
+
+	fmt.Fprintln(docker.Out())
+	if err := Confirm(ctx, docker); err != nil {
+		return nil, err
+	}
+	again, err := planNow(ctx)
+	if err == nil && !again.samePlan(d) {
+		err = errs.Conflictf("the stack has been changed since the plan was made: nothing was done; see the new plan first")
+	}
+	return again, err
 }
+
+// errTimeout is the cause with which --timeout ends a wait.
+var errTimeout = errors.New("the stack does not serve in time")
 
 func (f *runFlags) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if f.timeout <= 0 {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeoutCause(ctx, f.timeout, deploy.ErrTimeout)
-}
-
-// maxTries limits the tries to submit a revision after a temporary error, such as the loss of the leader.
-const maxTries = 5
-
-// replan makes a new plan as soon as the managers answer.
-func (f *runFlags) replan(ctx context.Context, planNow func(context.Context) (*deploy.Plan, *deploy.State, error)) (plan *deploy.Plan, have *deploy.State, err error) {
-	deadline := time.Now().Add(deploy.MaxOutage)
-	err = poll.Until(ctx, deploy.PollInterval, func() (bool, error) {
-		var err error
-		plan, have, err = planNow(ctx)
-		if deploy.Temporary(err) && time.Now().Before(deadline) {
-			return false, nil
-		}
-		return err == nil, err
-	})
-	return plan, have, err
+	return context.WithTimeoutCause(ctx, f.timeout, errTimeout)
 }
 
 // Confirm asks on the terminal whether to carry out a plan. It returns an error if there is none.
@@ -267,20 +299,31 @@ func Ask(ctx context.Context, docker command.Cli, question string) error {
 }
 
 // logins returns the encoded registry credentials by image. There are none without --with-registry-auth.
-func (f *runFlags) logins(docker command.Cli, plan *deploy.Plan) (all map[string]string, err error) {
-	all = map[string]string{}
-	for _, s := range plan.Stack.Services {
-		if image := s.Spec.TaskTemplate.ContainerSpec.Image; f.sendAuth && err == nil {
-			all[image], err = command.RetrieveAuthTokenFromImage(docker.ConfigFile(), image)
-		}
+func (f *runFlags) logins(docker command.Cli, d *Deployment) (map[string]string, error) {
+	if !f.sendAuth {
+		return nil, nil
 	}
-	return all, err
+
+	all := map[string]string{}
+	for _, s := range cmp.Or(d.Want, d.target, &compose.Stack{}).Services {
+		image := s.Spec.TaskTemplate.ContainerSpec.Image
+		auth, err := command.RetrieveAuthTokenFromImage(docker.ConfigFile(), image)
+		if err != nil {
+			return nil, err
+		}
+		all[image] = auth
+	}
+	return all, nil
 }
 
 // notServing adds the exit code to an error about services that do not run.
 func notServing(err error) error {
-	if deploy.Failed(err) || errors.As(err, new(deploy.SupersededError)) || errors.Is(err, deploy.ErrTimeout) {
-		return dockercli.StatusError{StatusCode: exitcode.NotWorking, Status: err.Error()}
+	if taskwait.Failed(err) || errors.Is(err, errTimeout) {
+		return notWorking(err.Error())
 	}
 	return err
+}
+
+func notWorking(text string) error {
+	return dockercli.StatusError{StatusCode: exitcode.NotWorking, Status: sanitize.Text(text)}
 }

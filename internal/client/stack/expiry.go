@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/docker/cli/cli/command"
-
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -25,13 +23,13 @@ func parseExpiry(text string) (time.Duration, error) {
 }
 
 // planExpiry checks --expires, and sets f.expiry if the deploy must change the stack's expiry.
-func (f *sourceFlags) planExpiry(ctx context.Context, docker command.Cli, stack string) error {
+func (f *sourceFlags) planExpiry(ctx context.Context, user caller, stack string) error {
 	switch at := f.Stored.Expires; {
 	case f.expires != "":
 	case at.IsZero():
 		return nil
-	case len(f.facts.state.Revisions) > 0:
-		fmt.Fprintf(docker.Err(), "Stack %s will be removed with its volumes at %s. To keep it, deploy it with --expires never.\n",
+	case len(f.facts.state.Contents) > 0:
+		fmt.Fprintf(user.notes, "Stack %s will be removed with its volumes at %s. To keep it, deploy it with --expires never.\n",
 			stack, at.Local().Format(timeLayout))
 		return nil
 	default: // it is left from a deploy that never began
@@ -42,18 +40,18 @@ func (f *sourceFlags) planExpiry(ctx context.Context, docker command.Cli, stack 
 		return err
 	}
 	f.expiry = &skepapi.ExpiryRequest{After: after}
-	return rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(stack, "expiry"), skepapi.ExpiryRequest{After: after, DryRun: true}, nil)
+	return rawapi.CallJSON(ctx, user.api, "POST", pathOf(stack, "expiry"), skepapi.ExpiryRequest{After: after, DryRun: true}, nil)
 }
 
 // setExpiry changes the expiry of the stack if the plan says so.
-func (f *sourceFlags) setExpiry(ctx context.Context, docker command.Cli) error {
+func (f *sourceFlags) setExpiry(ctx context.Context, user caller) error {
 	if f.expiry == nil {
 		return nil
 	}
 	var at time.Time
-	err := rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(f.facts.stack, "expiry"), f.expiry, &at)
+	err := rawapi.CallJSON(ctx, user.api, "POST", pathOf(f.facts.stack, "expiry"), f.expiry, &at)
 	if err == nil && !at.IsZero() {
-		fmt.Fprintf(docker.Out(), "Stack %s will be removed with its volumes at %s.\n", f.facts.stack, at.Local().Format(timeLayout))
+		fmt.Fprintf(user.out, "Stack %s will be removed with its volumes at %s.\n", f.facts.stack, at.Local().Format(timeLayout))
 	}
 	return err
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack/compose/writer"
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -70,7 +71,7 @@ const anyStack = "STACK"
 type export struct {
 	stack     string
 	services  []swarm.Service
-	have      *deploy.State // of the whole stack
+	have      *revision.State // of the whole stack
 	configs   []swarm.ConfigSpec
 	cluster   swarm.ClusterInfo
 	configDir string
@@ -83,13 +84,21 @@ func readExport(ctx context.Context, api client.APIClient, names []string) (e *e
 		return nil, err
 	}
 	if e.stack == "" {
-		e.stack, e.have = anyStack, &deploy.State{Services: e.services}
+		e.stack, e.have = anyStack, &revision.State{Services: e.services}
 		return e, e.have.ReadNetworks(ctx, api, "")
 	}
-	if e.have, err = deploy.Read(ctx, api, e.stack); err != nil {
+	if e.have, err = revision.Read(ctx, api, e.stack); err != nil {
 		return nil, err
 	}
-	configs, err := api.ConfigList(ctx, client.ConfigListOptions{Filters: deploy.OfStack(e.stack)})
+	if len(e.have.Contents) > 0 { // Docker's daemon has neither these nor the route
+		h, err := readHistory(ctx, api, e.stack, noRevisions)
+		if err != nil {
+			return err
+		}
+		e.have.LiveID = h.LiveConfig
+	}
+
+	configs, err := api.ConfigList(ctx, client.ConfigListOptions{Filters: revision.OfStack(e.stack)})
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +116,7 @@ func selectServices(ctx context.Context, api client.APIClient, names []string) (
 		if err := checkName(names[0]); err != nil {
 			return "", nil, err
 		}
-		list, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: deploy.OfStack(names[0])})
+		list, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: revision.OfStack(names[0])})
 		if err != nil || len(list.Items) > 0 {
 			return names[0], list.Items, err
 		}

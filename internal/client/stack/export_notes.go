@@ -12,8 +12,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack/compose/writer"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // members returns the services of the file, sorted. The notes name those that the file cannot have, and those whose
@@ -60,18 +63,18 @@ func (e *export) scoped(spec swarm.ServiceSpec) swarm.ServiceSpec {
 // deployNotes returns what a deploy of the file would change. Since it reads the file and plans that deploy, it also
 // finds the fields that the writer does not know.
 func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File, services []swarm.Service) (notes []string) {
-	plan, err := e.plan(ctx, read, file, services)
+	p, err := e.plan(ctx, read, file, services)
 	if err != nil {
 		return []string{fmt.Sprintf("The file needs a correction before it can be deployed: %v", err)}
 	}
-	for _, s := range plan.Steps {
+	for _, s := range p.Steps {
 		name := s.Name
 		if s.Service != nil {
 			name = s.Service.Name
 		}
 		switch {
-		case s.Verb == deploy.Keep || s.Kind == deploy.KindRevision:
-		case s.Verb == deploy.Remove && e.have.Hidden: // a revision that the client may not read may still need the object
+		case s.Verb == skepapi.Keep:
+		case s.Verb == skepapi.Remove && e.have.Hidden: // a revision that the client may not read may still need the object
 		case len(s.Changes) == 0:
 			note := fmt.Sprintf("%s %s: a deploy will %s it: %s", s.Kind, name, s.Verb, s.Why)
 			notes = append(notes, strings.TrimSuffix(note, ": ")+".")
@@ -90,7 +93,7 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 }
 
 // plan returns the plan of a deploy that asks no registry.
-func (e *export) plan(ctx context.Context, read Reader, file *writer.File, services []swarm.Service) (*deploy.Plan, error) {
+func (e *export) plan(ctx context.Context, read Reader, file *writer.File, services []swarm.Service) (*plan.Plan, error) {
 	src := compose.Source{Files: []string{"-"}, Stdin: bytes.NewReader(file.Text), Environ: file.Hidden,
 		Pasted: len(file.Configs) == 0}
 	files, err := read(ctx, e.stack, src)
@@ -101,16 +104,16 @@ func (e *export) plan(ctx context.Context, read Reader, file *writer.File, servi
 	if err != nil {
 		return nil, err
 	}
-	if err := deploy.SetSums(want, e.cluster.ID); err != nil {
+	if err := revision.SetSums(want, e.cluster.ID); err != nil {
 		return nil, err
 	}
 	have := *e.have
 	have.Services = slices.Concat(services, have.Services) // of two services with one name, the plan uses the first
-	want = deploy.WithVersionNames(want, &have)
-	if err := pinImages(ctx, nil, want, &have, resolveNever); err != nil {
+	want = revision.WithVersionNames(want, &have)
+	if err := pinImages(ctx, nil, want, &have, false /* sealed */, resolveNever); err != nil {
 		return nil, err
 	}
-	return deploy.NewPlan(want, &have, false), nil
+	return plan.New(plan.Order{Content: &revision.Content{Stack: want}}, &plan.State{State: have}), nil
 }
 
 // authorNotes names the limited clients that have written services. A file has no authors, so its deploy can make a part
@@ -138,10 +141,8 @@ func authorNotes(services []swarm.Service) (notes []string) {
 
 // sourceNotes returns what the specs do not have of the files that were deployed, and names the images without digests.
 func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
-	var deployed []compose.Service
-	if n := len(e.have.Revisions); n > 0 {
-		deployed = e.have.Revisions[n-1].Stack.Services
-	}
+	deployed := cmp.Or(e.have.Live().Stack, &compose.Stack{}).Services
+
 	var unpinnedImages []string
 	for _, s := range services {
 		if image := s.Spec.TaskTemplate.ContainerSpec.Image; !resolved(s.Spec.TaskTemplate) && !slices.Contains(unpinnedImages, image) {

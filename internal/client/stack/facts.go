@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"path"
 	"path/filepath"
@@ -13,10 +14,12 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -24,7 +27,7 @@ import (
 type swarmFacts struct {
 	translate.Facts
 	stack     string
-	state     *deploy.State
+	state     *revision.State
 	shipped   *bundle.Deployed
 	clusterID string
 	self      string // id of the manager that the client talks to
@@ -37,12 +40,14 @@ type swarmFacts struct {
 const freshTime = 3 * time.Second
 
 // currentState returns the state for a plan. Only the first plan can do without reading it again.
-func (f *swarmFacts) currentState(ctx context.Context, api client.APIClient) (*deploy.State, error) {
+func (f *swarmFacts) currentState(ctx context.Context, api client.APIClient) (*revision.State, error) {
 	if time.Now().Before(f.freshUntil) {
 		f.freshUntil = time.Time{}
 		return f.state, nil
 	}
-	return deploy.Read(ctx, api, f.stack)
+
+	have, _, err := readState(ctx, api, f.stack, noRevisions)
+	return have, err
 }
 
 // factsOf begins to read the facts of a stack, and returns a function that waits for them. They arrive while the stack's
@@ -63,25 +68,23 @@ func factsOf(ctx context.Context, api client.APIClient, stack string) func() (*s
 
 func readFacts(ctx context.Context, api client.APIClient, stack string) (*swarmFacts, error) {
 	f := &swarmFacts{stack: stack}
+	var history skepapi.History
 	var nodes client.NodeListResult
 	var inspected client.SwarmInspectResult
-	err := deploy.Concurrently(func() error {
+	err := rawapi.Concurrently(func() error {
 		info, err := api.Info(ctx, client.InfoOptions{})
 		if f.self = info.Info.Swarm.NodeID; err == nil {
 			f.clusterID, err = clusterID(ctx, api, info.Info.Swarm)
 		}
 		return err
 	}, func() (err error) {
-		f.state, err = deploy.Read(ctx, api, stack)
+		f.state, history, err = readState(ctx, api, stack, noRevisions)
 		f.freshUntil = time.Now().Add(freshTime)
-		return err
+		return notSkep(err)
 	}, func() (err error) {
-		f.Seal, err = readSeal(ctx, api, stack)
-		if errdefs.IsNotImplemented(err) {
-			return errs.NotImplementedf("this daemon is not skep: use 'docker stack deploy', or move its swarm to skep with 'skep migrate'")
+		if f.Seal, err = readSeal(ctx, api, stack); err != nil {
+			return notSkep(err)
 		}
-		return err
-	}, func() (err error) {
 		if nodes, err = api.NodeList(ctx, client.NodeListOptions{}); err == nil {
 			inspected, err = api.SwarmInspect(ctx, client.SwarmInspectOptions{})
 		}
@@ -94,10 +97,24 @@ func readFacts(ctx context.Context, api client.APIClient, stack string) (*swarmF
 	f.Limited = f.Limited || f.Seal != nil
 	f.shipped = bundle.NewDeployed(api, stack, f.state.Services)
 	f.KeepData = labels.Parse(inspected.Swarm.Spec.Labels).KeepData
-	for _, r := range f.state.Revisions {
-		f.Deployed, f.Failed = slices.Concat(r.Stack.Services, f.Deployed), r.Outcome() == cluster.OutcomeFailed
+
+	for _, c := range f.state.Contents {
+		if c.ID != f.state.LiveID {
+			f.Deployed = slices.Concat(c.Stack.Services, f.Deployed)
+		}
 	}
+	f.Deployed = slices.Concat(cmp.Or(f.state.Live().Stack, &compose.Stack{}).Services, f.Deployed)
+	f.Failed = history.LivePhase == cluster.Failed
 	return f, nil
+}
+
+// notSkep explains the error of a daemon that lacks skep's routes.
+func notSkep(err error) error {
+	if errdefs.IsNotImplemented(err) {
+		return errs.NotImplementedf("this daemon is not skep 1.4 or later: upgrade it. For Docker's, use 'docker stack deploy', " +
+			"or move its swarm to skep with 'skep migrate'")
+	}
+	return err
 }
 
 // readPaths sets f.Volumes to the volumes of the nodes, and f.NodesWith and f.Unasked for the paths that the stack
@@ -120,9 +137,8 @@ func (f *swarmFacts) readPaths(ctx context.Context, api client.APIClient, want *
 		}
 	}
 	slices.Sort(paths)
-	return deploy.Concurrently(func() (err error) {
-		f.NodesWith, err = bundle.NodesWith(ctx, api, slices.Compact(paths))
-		f.Unasked = f.NodesWith[""] // this key has the nodes that did not answer
-		return err
-	}, func() error { return rawapi.GetJSON(ctx, api, "/skep/volumes", &f.Volumes) })
+
+	nodesWith, err := bundle.NodesWith(ctx, api, slices.Compact(paths))
+	f.Volumes, f.NodesWith, f.Unasked = f.state.Volumes, nodesWith, nodesWith[""] // that key has the nodes that did not answer
+	return err
 }

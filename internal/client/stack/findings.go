@@ -3,7 +3,6 @@ package stack
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -12,18 +11,18 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
-	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // findings collects what the user of a deploy must hear or decide, so that each is shown once.
 type findings struct {
 	warnings []string
-	accepted []cluster.DeployRisk
+	accepted []cluster.Risk
 	// decide returns the risks that the user accepts, or an error that stops the deploy. If it is nil, none is accepted.
-	decide func(context.Context, []cluster.DeployRisk) ([]cluster.DeployRisk, error)
+	decide func(context.Context, []cluster.Risk) ([]cluster.Risk, error)
 }
 
 func (f *findings) warn(text string) {
@@ -40,17 +39,14 @@ func (f *findings) flush(out *streams.Out) {
 	f.warnings = nil
 }
 
-// open returns the risks of a plan that are not accepted.
-func (f *findings) open(p *deploy.Plan) []cluster.DeployRisk {
-	return slices.DeleteFunc(slices.Clone(p.Risks), func(r cluster.DeployRisk) bool { return slices.ContainsFunc(f.accepted, r.Is) })
-}
-
-// review passes the open risks of a plan to decide, and records those that are accepted.
-func (f *findings) review(ctx context.Context, p *deploy.Plan) error {
-	if f.decide == nil || len(f.open(p)) == 0 {
+// review passes the risks that are not accepted yet to decide, and records its answer.
+func (f *findings) review(ctx context.Context, risks []cluster.Risk) error {
+	open := cluster.OpenRisks(risks, f.accepted)
+	if f.decide == nil || len(open) == 0 {
 		return nil
 	}
-	accepted, err := f.decide(ctx, f.open(p))
+
+	accepted, err := f.decide(ctx, open)
 	if err == nil {
 		f.accepted = append(f.accepted, accepted...)
 	}
@@ -58,65 +54,30 @@ func (f *findings) review(ctx context.Context, p *deploy.Plan) error {
 }
 
 // riskError refuses a deploy for its risks.
-type riskError []cluster.DeployRisk
+type riskError []cluster.Risk
 
 func (e riskError) Error() string {
-	return "nothing was changed, because of these risks:" + riskLines(e)
+	return "nothing was changed, because of these risks:" + revision.RiskLines(e)
 }
 
-func riskLines(all []cluster.DeployRisk) (lines string) {
-	for _, r := range all {
-		lines += "\n  " + sanitize.Line(r.String())
-	}
-	return lines
-}
-
-// decideByHand makes a command refuse risks if it is strict, and ask about them on a terminal. Without a terminal, the
-// deploy goes on and the risks stay open.
-func (f *runFlags) decideByHand(docker command.Cli, strict bool) {
-	f.decide = func(ctx context.Context, risks []cluster.DeployRisk) ([]cluster.DeployRisk, error) {
+// decideByHand makes a command refuse risks if it is strict, and ask about them on a terminal. Without a terminal, a risk
+// to data stops it, unless it is a remedy, as a rollback is. Other risks only become warnings.
+func (f *runFlags) decideByHand(docker command.Cli, strict, remedy bool) {
+	f.decide = func(ctx context.Context, risks []cluster.Risk) ([]cluster.Risk, error) {
 		switch {
 		case strict:
 			return nil, riskError(risks)
 		case f.yes, f.confirm: // --confirm prints the plan with its risks, and asks then
 			return risks, nil
-		case f.dryRun, !docker.In().IsTerminal(), !docker.Out().IsTerminal():
+		case f.dryRun:
 			return nil, nil
+		case docker.In().IsTerminal() && docker.Out().IsTerminal():
+			return risks, Ask(ctx, docker, "This has risks:"+revision.RiskLines(risks)+"\nContinue?")
+		case !remedy && slices.ContainsFunc(risks, cluster.Risk.OfData):
+			return nil, fmt.Errorf("%w\nIf that is intended, add --yes", riskError(risks))
 		}
-		return risks, Ask(ctx, docker, "This has risks:"+riskLines(risks)+"\nContinue?")
+		return nil, nil
 	}
-}
-
-// findRisks reads what Plan.FindRisks needs, and calls it. unset has the variables that the files use and nothing sets.
-func findRisks(ctx context.Context, api client.APIClient, p *deploy.Plan, have *deploy.State, unset []string) error {
-	if !p.Changes() {
-		return nil
-	}
-	var visited []string // the services whose sites have had requests recently
-	changesRoutes := slices.ContainsFunc(p.Steps, func(s deploy.Step) bool {
-		live := have.Service(s.Name)
-		return s.Kind == deploy.KindService && live != nil && route.Meant(live.Spec.Labels) &&
-			(s.Verb == deploy.Remove || s.Verb == deploy.Update && !maps.Equal(route.Labels(live.Spec.Labels), route.Labels(s.Service.Spec.Labels)))
-	})
-	if changesRoutes {
-		for _, s := range routedServices(ctx, api) {
-			if s.Requests != nil {
-				visited = append(visited, s.Name)
-			}
-		}
-	}
-	changesMounts := slices.ContainsFunc(p.Steps, func(s deploy.Step) bool {
-		addsOrRemovesService := s.Kind == deploy.KindService && s.Verb != deploy.Keep && s.Verb != deploy.Update
-		return addsOrRemovesService ||
-			slices.ContainsFunc(s.Changes, func(c deploy.Change) bool { return strings.HasPrefix(c.Field, "volumes.") })
-	})
-	if changesMounts {
-		if err := have.ReadData(ctx, api, p.Stack.Name); err != nil {
-			return err
-		}
-	}
-	p.FindRisks(have, visited, unset)
-	return nil
 }
 
 // routedServices returns the services that the gateway serves. It returns none if there is no gateway, or no answer.
@@ -128,5 +89,5 @@ func routedServices(ctx context.Context, api client.APIClient) []skepapi.RoutedS
 	return status.Services
 }
 
-// noteSum returns the checksum by which Revision.Notes records a line of Stack.Translations for an object.
-func noteSum(object, line string) string { return deploy.ConfigSum([]byte(object + "\n" + line)) }
+// noteSum returns the checksum by which Content.Notes records a line of Stack.Translations for an object.
+func noteSum(object, line string) string { return revision.ConfigSum([]byte(object + "\n" + line)) }

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -41,10 +42,9 @@ stack follows the repository but has not deployed its commit.`
 
 type followFlags struct {
 	runWaiter
-	spec                               cluster.FollowSpec
-	tokenFile, caFile, hostKey, format string
-	paths                              []string
-	yes                                bool
+	spec                       cluster.FollowSpec
+	tokenFile, caFile, hostKey string
+	paths                      []string
 }
 
 func followCommand(docker command.Cli) *cobra.Command {
@@ -126,7 +126,7 @@ func (f *followFlags) confirmReplacement(ctx context.Context, old skepapi.GitSta
 	if f.yes || old.Follow != nil && name(old.Follow.URL) == name(url) {
 		return nil
 	}
-	have, err := deploy.Read(ctx, f.docker.Client(), f.stack)
+	have, err := revision.Read(ctx, f.docker.Client(), f.stack)
 	if err != nil || len(have.Services) == 0 {
 		return err
 	}
@@ -202,13 +202,13 @@ func (f *followFlags) list(all []skepapi.GitStatus) error {
 	}
 	w := display.Table(f.docker.Out(), "STACK\tBRANCH\tCOMMIT\tOUTCOME\tSOURCE")
 	for _, st := range all {
-		run, source := newestRun(st), ""
+		run, source := st.Runs.Newest().Commit, ""
 		if st.Preview != nil {
 			source = "preview of " + st.Preview.Of + " at https://" + st.Preview.HostName
 		} else if run.Branch, source = st.Follow.Branch, st.Follow.URL; st.Follow.Err != "" {
 			source += " (cannot be read)"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%.7s\t%s\t%s\n", st.Stack, display.Cell(run.Branch), run.Commit, stateOf(st), sanitize.Line(source))
+		fmt.Fprintf(w, "%s\t%s\t%.7s\t%s\t%s\n", st.Stack, display.Cell(run.Branch), run.ID, stateOf(st), sanitize.Line(source))
 	}
 	return w.Flush()
 }
@@ -223,10 +223,10 @@ func printFollow(out io.Writer, st skepapi.GitStatus, others []skepapi.GitStatus
 		}
 	}
 	fmt.Fprintf(out, "Stack %s follows %s.\n", st.Stack, sanitize.Line(cmp.Or(f.Branch, "the default branch")+" of "+f.URL))
-	if run := newestRun(st); f.Draft {
+	if run := st.Runs.Newest(); f.Draft {
 		row("Draft", "not deployed yet: 'skep stack redeploy "+st.Stack+"' deploys it")
-	} else if run.Commit != "" && !st.Due {
-		row("Newest commit", fmt.Sprintf("%.7s, %s", run.Commit, stateOf(st)))
+	} else if run.Number != 0 && !st.Due {
+		row("Newest commit", fmt.Sprintf("%.7s, %s", run.Commit.ID, stateOf(st)))
 	}
 	row("Path", f.Path)
 	row("Deploy key (read-only)", f.DeployKey)

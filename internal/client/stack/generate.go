@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/api/compose"
@@ -22,12 +21,12 @@ import (
 
 // generate has the managers make the random values that the files ask for, and reports whether the files must be read
 // again. It makes no value for a service that already has data, such as a database that still expects its old password.
-func (f *sourceFlags) generate(ctx context.Context, docker command.Cli, want *compose.Stack) (again bool, err error) {
+func (f *sourceFlags) generate(ctx context.Context, user caller, want *compose.Stack) (again bool, err error) {
 	if len(want.ToGenerate) == 0 || len(want.Obstacles) > 0 {
 		return false, nil
 	}
 	var volumes []skepapi.NodeVolume
-	if err := rawapi.GetJSON(ctx, docker.Client(), "/skep/volumes", &volumes); err != nil {
+	if err := rawapi.GetJSON(ctx, user.api, "/skep/volumes", &volumes); err != nil {
 		return false, fmt.Errorf("x-skep.generate: %w", err)
 	}
 	var change skepapi.ValuesChange
@@ -46,10 +45,10 @@ func (f *sourceFlags) generate(ctx context.Context, docker command.Cli, want *co
 	if refusals != nil || len(change.Generate) == 0 || f.builds.dryRun {
 		return again, errors.Join(refusals...)
 	}
-	if err := rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(want.Name, "values"), change, nil); err != nil {
+	if err := rawapi.CallJSON(ctx, user.api, "POST", pathOf(want.Name, "values"), change, nil); err != nil {
 		return false, fmt.Errorf("x-skep.generate: %w", err)
 	}
-	stored, err := readStored(ctx, docker.Client(), want.Name)
+	stored, err := readStored(ctx, user.api, want.Name)
 	if err != nil {
 		return false, err
 	}
@@ -62,7 +61,7 @@ func (f *sourceFlags) generate(ctx context.Context, docker command.Cli, want *co
 		}
 		f.Stored.Variables[name] = stored.Variables[name]
 	}
-	fmt.Fprintf(docker.Out(), "Generated %s. 'skep stack set %s' shows the values of the stack.\n", strings.Join(change.Generate, ", "), want.Name)
+	fmt.Fprintf(user.out, "Generated %s. 'skep stack set %s' shows the values of the stack.\n", strings.Join(change.Generate, ", "), want.Name)
 	return true, nil
 }
 
@@ -106,11 +105,11 @@ func existingData(want *compose.Stack, g compose.Generated, volumes []skepapi.No
 }
 
 // useDefaultHost has the managers add the swarm's default host name to the seal of a stack that has asked for it.
-func (f *sourceFlags) useDefaultHost(ctx context.Context, docker command.Cli, want *compose.Stack) error {
+func (f *sourceFlags) useDefaultHost(ctx context.Context, user caller, want *compose.Stack) error {
 	host, seal := f.Stored.DefaultHost, f.facts.Seal
 	if want.Site == "" || seal == nil || host == "" || seal.HasHostName(host) || f.builds.dryRun ||
 		!slices.ContainsFunc(want.Services, func(s compose.Service) bool { return s.Spec.Labels[labels.HTTPHost] == host }) {
 		return nil
 	}
-	return rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(want.Name, "values"), skepapi.ValuesChange{UseDefaultHost: true}, nil)
+	return rawapi.CallJSON(ctx, user.api, "POST", pathOf(want.Name, "values"), skepapi.ValuesChange{UseDefaultHost: true}, nil)
 }

@@ -2,25 +2,32 @@ package stack
 
 import (
 	"cmp"
+	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/command/formatter"
 	flagshelp "github.com/docker/cli/cli/flags"
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/client/display"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 func historyCommand(docker command.Cli) *cobra.Command {
 	var format string
 	var commits, log bool
 	cmd := &cobra.Command{
-		Use: "history [OPTIONS] STACK [COMMIT]", Short: "List the revisions and commits of a stack",
+		Use: "history [OPTIONS] STACK [COMMIT]", Short: "List the revisions of a stack",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if log {
 				return dockercli.RequiresRangeArgs(1, 2)(cmd, args)
@@ -31,27 +38,20 @@ func historyCommand(docker command.Cli) *cobra.Command {
 			if err := checkName(args[0]); err != nil {
 				return err
 			}
-			statuses, err := gitStatuses(cmd.Context(), docker.Client())
-			git := findStatus(statuses, args[0])
+
+			h, err := readHistory(cmd.Context(), docker.Client(), args[0], 0)
 			switch {
-			case err != nil && (log || commits):
+			case err != nil:
 				return err
 			case log:
-				return writeRunLog(cmd.Context(), docker, git, cmp.Or(args[1:]...))
+				return writeRunLog(cmd.Context(), docker, args[0], h.Revisions.Commits(), cmp.Or(args[1:]...))
 			case commits:
-				return writeRuns(docker.Out(), git.Runs, format)
-			}
-			all, err := Client{API: docker.Client()}.Revisions(cmd.Context(), args[0])
-			if len(git.Runs) > 0 && format == "" {
-				if writeErr := writeRuns(docker.Out(), git.Runs, ""); writeErr != nil || errdefs.IsNotFound(err) {
-					return writeErr
-				}
-				fmt.Fprintln(docker.Out())
-			}
-			if err != nil {
+				return writeHistory(cmd.Context(), docker, args[0], h.Revisions, h.Revisions.Commits(), format)
+			case len(h.Revisions) == 0:
+				_, err := Client{API: docker.Client()}.Contents(cmd.Context(), args[0]) // says why there are none
 				return err
 			}
-			return writeHistory(docker, all, format)
+			return writeHistory(cmd.Context(), docker, args[0], h.Revisions, h.Revisions, format)
 		},
 	}
 	cmd.Flags().StringVar(&format, "format", "", flagshelp.FormatHelp)
@@ -60,29 +60,36 @@ func historyCommand(docker command.Cli) *cobra.Command {
 	return cmd
 }
 
-const (
-	historyTable formatter.Format = "table {{.Revision}}\t{{.Deployed}}\t{{.Services}}\t{{.Changes}}"
-	commitsTable formatter.Format = "table {{.Revision}}\t{{.Deployed}}\t{{.Services}}\t{{.Commit}}\t{{.Changes}}"
-)
+// writeHistory lists some revisions of a stack's history, the newest first.
+func writeHistory(ctx context.Context, docker command.Cli, stack string, h, listed cluster.History, format string) error {
+	listed = slices.Clone(listed)
+	slices.Reverse(listed)
+	if format == formatter.JSONFormatKey {
+		return display.JSONLines(docker.Out(), listed)
+	}
 
-func writeHistory(docker command.Cli, all []deploy.Revision, format string) error {
+	// Only the contents have the number of services, and the commit of a deploy by hand. Not every client may read them.
+	have, err := revision.Read(ctx, docker.Client(), stack)
+	if err != nil {
+		return err
+	}
+	var lines []*revisionLine
+	for _, r := range listed {
+		lines = append(lines, &revisionLine{h: h, r: r, content: cmp.Or(have.Content(r.ConfigID), &revision.Content{})})
+	}
+
 	f := formatter.Format(format)
 	if f == "" || f == formatter.TableFormatKey {
-		f = historyTable
-		if slices.ContainsFunc(all, func(r deploy.Revision) bool { return r.Commit != "" }) {
-			f = commitsTable
-		}
-		if slices.ContainsFunc(all, func(r deploy.Revision) bool { return r.Result() != "" }) {
-			f += "\t{{.Result}}"
-		}
+		f = defaultColumns(lines)
 	}
 	head := &revisionLine{HeaderContext: formatter.HeaderContext{Header: formatter.SubHeaderContext{
-		"Revision": "REVISION", "Deployed": "DEPLOYED", "Services": "SERVICES", "Commit": "COMMIT", "Changes": "CHANGES", "Result": "RESULT",
+		"Revision": "REVISION", "Deployed": "DEPLOYED", "By": "BY", "Phase": "PHASE", "Services": "SERVICES", "Commit": "COMMIT",
+		"Changes": "CHANGES", "Result": "RESULT",
 	}}}
 	out := formatter.Context{Output: docker.Out(), Format: f}
-	return out.Write(head, func(line func(formatter.SubContext) error) error {
-		for _, r := range all {
-			if err := line(&revisionLine{r: r}); err != nil {
+	return out.Write(head, func(write func(formatter.SubContext) error) error {
+		for _, line := range lines {
+			if err := write(line); err != nil {
 				return err
 			}
 		}
@@ -90,31 +97,72 @@ func writeHistory(docker command.Cli, all []deploy.Revision, format string) erro
 	})
 }
 
+// defaultColumns returns the format of the table, without the columns that would be empty.
+func defaultColumns(lines []*revisionLine) formatter.Format {
+	f := formatter.Format("table {{.Revision}}\t{{.Deployed}}\t{{.By}}")
+	if slices.ContainsFunc(lines, func(l *revisionLine) bool { return l.Commit() != "" }) {
+		f += "\t{{.Commit}}"
+	}
+	f += "\t{{.Changes}}"
+	if slices.ContainsFunc(lines, func(l *revisionLine) bool { return l.Result() != "" }) {
+		f += "\t{{.Result}}"
+	}
+	return f
+}
+
 // revisionLine has the fields of a revision for templates of --format, as methods.
 type revisionLine struct {
 	formatter.HeaderContext
-	r deploy.Revision
+	h       cluster.History
+	r       *cluster.Revision
+	content *revision.Content // zero if it is not kept, or the client may not read it
 }
 
-// MarshalJSON writes the line's fields.
-func (l *revisionLine) MarshalJSON() ([]byte, error) { return formatter.MarshalJSON(l) }
+// MarshalJSON writes the revision.
+func (l *revisionLine) MarshalJSON() ([]byte, error) { return json.Marshal(l.r) }
 
 // Revision returns the revision's number.
 func (l *revisionLine) Revision() string { return strconv.Itoa(l.r.Number) }
 
 // Deployed returns the revision's age.
 func (l *revisionLine) Deployed() string {
-	return units.HumanDuration(time.Since(l.r.Made)) + " ago"
+	return units.HumanDuration(time.Since(l.r.Began())) + " ago"
 }
 
-// Services returns the number of services.
-func (l *revisionLine) Services() string { return strconv.Itoa(len(l.r.Stack.Services)) }
+// By returns who has asked for the revision.
+func (l *revisionLine) By() string { return sanitize.Line(revision.Who(l.r)) }
+
+// Phase returns how far the revision is, or how it has ended.
+func (l *revisionLine) Phase() string { return revision.Status(l.r) }
+
+// Services returns the number of services, or "" if that is not known.
+func (l *revisionLine) Services() string {
+	if l.content.Stack == nil {
+		return ""
+	}
+	return strconv.Itoa(len(l.content.Stack.Services))
+}
 
 // Commit returns the git commit of the source that was built.
-func (l *revisionLine) Commit() string { return l.r.Commit }
+func (l *revisionLine) Commit() string {
+	return cmp.Or(fmt.Sprintf("%.7s", l.r.Commit.ID), l.content.Commit)
+}
 
-// Changes returns the description of the changes.
-func (l *revisionLine) Changes() string { return l.r.Summary() }
+// Changes says what the revision is and changes, after its phase unless it serves.
+func (l *revisionLine) Changes() string {
+	text := l.r.Changes
+	switch commit := l.r.Commit; {
+	case l.r.Cause == cluster.ByCommit && commit.Subject != "":
+		text = display.Cell(commit.Subject) + " (" + display.Cell(commit.Author) + ")"
+	case l.r.Cause != cluster.ByHand:
+		text = revision.Title(l.r)
+	}
 
-// Result returns why the deploy failed, or what its watch found.
-func (l *revisionLine) Result() string { return l.r.Result() }
+	if !l.r.Phase.Serves() {
+		text = "(" + l.Phase() + ") " + text
+	}
+	return sanitize.Line(strings.TrimSpace(text))
+}
+
+// Result returns why the revision has failed or waits, or what its checks have found.
+func (l *revisionLine) Result() string { return sanitize.Line(revision.ExplainInLine(l.h, l.r)) }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
 )
@@ -26,9 +27,6 @@ const (
 	resolveChanged = "changed"
 	resolveNever   = "never"
 )
-
-// resolveButDatabases is the mode of commits. A moved tag must not upgrade a database, since that cannot be undone.
-const resolveButDatabases = "all but databases"
 
 const maxRequests = 6 // about images at the same time; with a deploy's idle connections, fewer than sshd allows
 
@@ -44,16 +42,20 @@ type resolvedImage struct {
 // pinImages adds to each image the digest that its registry returns, so that a plan shows what will
 // run. If the registry does not answer, or mode skips it, the service keeps its present image,
 // unless the file names another one.
-func pinImages(ctx context.Context, resolve func(context.Context, string) resolvedImage, want *compose.Stack, have *deploy.State, mode string) error {
+func pinImages(ctx context.Context, resolve func(context.Context, string) resolvedImage, want *compose.Stack, have *revision.State,
+	sealed bool, mode string,
+) error {
 	found := map[string]*resolvedImage{}
+	// A moved tag must not upgrade a database, since that cannot be undone.
 	pinned := func(s *compose.Service) bool {
-		return mode == resolveButDatabases && !s.PullAlways && have.IsDatabase(s) && keepsImage(have, have.Service(s.Spec.Name), &s.Spec)
+		return !s.PullAlways && have.IsDatabase(s) && keepsImage(sealed, have.Service(s.Spec.Name), &s.Spec)
 	}
+
 	ask, askCtx := errgroup.WithContext(ctx)
 	ask.SetLimit(maxRequests)
 	for _, s := range want.Services {
 		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, have.Service(s.Spec.Name)
-		unchanged := keepsImage(have, old, &s.Spec)
+		unchanged := keepsImage(sealed, old, &s.Spec)
 		// No registry is asked about an image that is built, that the service already runs by its digest, that was
 		// asked about for another service, or that mode skips.
 		if s.Built || pinned(&s) || runsDigest(old, name) || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
@@ -78,11 +80,11 @@ func pinImages(ctx context.Context, resolve func(context.Context, string) resolv
 		}
 		switch {
 		case s.Built:
-		case p != nil && p.refusal != nil && !runs(old, p.image) && (p.known || !keepsImage(have, old, &s.Spec)):
+		case p != nil && p.refusal != nil && !runs(old, p.image) && (p.known || !keepsImage(sealed, old, &s.Spec)):
 			return fmt.Errorf("service %s: %w", s.Name, p.refusal)
 		case p != nil && p.known && !runsDigest(old, t.ContainerSpec.Image):
 			t.ContainerSpec.Image, t.Placement.Platforms = p.image, p.platforms
-		case keepsImage(have, old, &s.Spec):
+		case keepsImage(sealed, old, &s.Spec):
 			t.ContainerSpec.Image = old.Spec.TaskTemplate.ContainerSpec.Image
 			if old.Spec.TaskTemplate.Placement != nil {
 				t.Placement.Platforms = old.Spec.TaskTemplate.Placement.Platforms
@@ -97,7 +99,7 @@ func pinImages(ctx context.Context, resolve func(context.Context, string) resolv
 // keepsImage reports whether a service may keep the digest that it has. An image that a limited client has chosen is
 // not kept if the wanted spec would give it more rights: the host's network, a new mount, or anything else that the
 // client's rights forbid and that the old spec lacks. A sealed stack needs no such check, since its seal forbids those.
-func keepsImage(s *deploy.State, old *swarm.Service, want *swarm.ServiceSpec) bool {
+func keepsImage(sealed bool, old *swarm.Service, want *swarm.ServiceSpec) bool {
 	if runs(old, want.TaskTemplate.ContainerSpec.Image) {
 		return true
 	}
@@ -105,7 +107,7 @@ func keepsImage(s *deploy.State, old *swarm.Service, want *swarm.ServiceSpec) bo
 		return false
 	}
 	a := cluster.AuthorOf(old.Spec.Labels)
-	if !a.Limited() || s.Sealed {
+	if !a.Limited() || sealed {
 		return true
 	}
 	onHost := slices.ContainsFunc(want.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == "host" })

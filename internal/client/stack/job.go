@@ -3,7 +3,6 @@ package stack
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"os"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -25,7 +25,7 @@ type Job struct {
 	Docker  command.Cli
 	Read    Reader
 	Builder Builder
-	Report  *cluster.JobReport // gets Held, Unreachable, Obstacles and Survey
+	Report  *cluster.JobReport // gets Unreachable, Obstacles and Survey
 	// Missing has the absolute paths that the checkout could not get, each with the reason.
 	Missing map[string]string
 }
@@ -38,36 +38,22 @@ func (j Job) RemoveStack(ctx context.Context) error {
 // Deploy submits the commit, and prints how the leader carries it out.
 func (j Job) Deploy(ctx context.Context) error {
 	err := j.deploy(rawapi.KeepConnections(ctx))
-	if risks, held := errors.AsType[riskError](err); held {
-		j.Report.Held = risks
-	} else if err != nil {
-		j.Report.Unreachable, j.Report.Obstacles = deploy.IsRegistryOutage(deploy.Message(err)), obstaclesOf(err)
+	if err != nil {
+		j.Report.Unreachable, j.Report.Obstacles = revision.IsRegistryOutage(Message(err)), obstaclesOf(err)
 	}
 	return err
 }
 
-// hold returns a riskError with the risks that a user must accept before the commit is deployed. For a preview, which has
-// nothing to lose, it accepts them.
-func hold(risks []cluster.DeployRisk, preview bool) (accepted []cluster.DeployRisk, _ error) {
-	if preview {
-		return risks, nil
-	}
-	return nil, riskError(risks)
-}
-
-// deploy is `stack deploy --prune`.
+// deploy is `stack deploy --prune`. It accepts no risk, so the leader holds a commit that has one.
 func (j Job) deploy(ctx context.Context) error {
 	src := sourceFlags{reader: j.Read, resolve: resolveAlways, prune: true, missing: j.Missing, acceptedSeeds: j.AcceptedSeeds}
 	run := runFlags{source: &src}
 	src.findings, src.builds = &run.findings, buildFlags{builder: j.Builder, commit: j.Commit[:7], named: true}
-	run.accepted, run.decide = j.Accepted, func(_ context.Context, risks []cluster.DeployRisk) ([]cluster.DeployRisk, error) {
-		return hold(risks, src.Stored.Preview != nil)
-	}
 	defer run.flush(j.Docker.Err())
 	if err := j.enterProject(ctx, &src); err != nil {
 		return err
 	}
-	want, err := src.want(ctx, j.Docker, j.Stack)
+	want, err := src.want(ctx, callerOf(j.Docker), j.Stack)
 	if err != nil {
 		if src.facts == nil { // the files could not be read, perhaps for this reason
 			for _, file := range slices.Sorted(maps.Keys(j.Missing))[:min(len(j.Missing), 5)] {
@@ -77,7 +63,9 @@ func (j Job) deploy(ctx context.Context) error {
 		return err
 	}
 	run.sendAuth = len(j.Docker.ConfigFile().GetAuthConfigs()) > 0
-	return run.carryOut(ctx, j.Docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) { return src.plan(ctx, j.Docker, want) })
+	return run.carryOut(ctx, j.Docker, func(ctx context.Context) (*Deployment, error) {
+		return src.plan(ctx, callerOf(j.Docker), want)
+	})
 }
 
 // enterProject changes to the project's folder, and gives src the files and variables of the commit. j.Path names a

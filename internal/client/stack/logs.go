@@ -18,6 +18,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/logmerge"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/loglines"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/sanitize"
@@ -220,7 +221,7 @@ func (l *log) slot(ctx context.Context, task string) string {
 
 // pick returns the stack's services, or those of them that are named.
 func pick(ctx context.Context, api client.APIClient, stack string, only []string) ([]swarm.Service, error) {
-	all, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: deploy.OfStack(stack)})
+	all, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: revision.OfStack(stack)})
 	if err != nil {
 		return nil, err
 	}

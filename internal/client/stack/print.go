@@ -12,6 +12,7 @@ import (
 	"github.com/docker/cli/cli/streams"
 
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // paint adds colours to text, if the output is a terminal and the environment does not disable
@@ -36,24 +37,22 @@ func (p paint) in(colour, text string) string {
 	return "\x1b[" + colour + "m" + text + "\x1b[0m"
 }
 
-var signs = map[deploy.Verb]struct{ sign, colour, done string }{
-	deploy.Create: {"+", green, "to create"},
-	deploy.Update: {"~", yellow, "to change"},
-	deploy.Remove: {"-", red, "to remove"},
-	deploy.Keep:   {" ", grey, "as they are"},
+var signs = map[skepapi.Verb]struct{ sign, colour, done string }{
+	skepapi.Create: {"+", green, "to create"},
+	skepapi.Update: {"~", yellow, "to change"},
+	skepapi.Remove: {"-", red, "to remove"},
+	skepapi.Keep:   {" ", grey, "as they are"},
 }
 
 // printPlan writes the plan for users.
-func printPlan(p *deploy.Plan, w io.Writer, paint paint) {
+func printPlan(p *Deployment, w io.Writer, paint paint) {
 	width := 0
 	for _, s := range p.Steps {
 		width = max(width, len(s.Kind))
 	}
-	counts := map[deploy.Verb]int{}
+
+	counts := map[skepapi.Verb]int{}
 	for _, s := range p.Steps {
-		if s.Kind == deploy.KindRevision {
-			continue
-		}
 		counts[s.Verb]++
 		style := signs[s.Verb]
 		line := fmt.Sprintf("%s %-*s  %s", style.sign, width, s.Kind, s.Name)
@@ -64,31 +63,31 @@ func printPlan(p *deploy.Plan, w io.Writer, paint paint) {
 		}
 		fmt.Fprintln(w, paint.in(style.colour, sanitize.Text(line)))
 		printChanges(w, s.Changes, width)
-		for _, line := range p.Stack.Translations[[2]string{string(s.Kind), s.Name}] {
+		for _, line := range p.translations(s) {
 			fmt.Fprintf(w, "%*s%s\n", width+4, "", sanitize.Text(line))
 		}
 	}
 	printSource(w, p)
-	for _, text := range p.Exceptions {
+	for _, text := range p.Warnings {
 		fmt.Fprintln(w, paint.in(yellow, "Warning:"), sanitize.Line(text))
 	}
 	for _, r := range p.Risks {
 		fmt.Fprintln(w, paint.in(red, "Risk:"), sanitize.Line(r.String()))
 	}
-	if !p.Changes() && !p.Data {
-		fmt.Fprintf(w, "\nNothing to change in stack %s.\n", p.Stack.Name)
+	if !p.Changes() && !p.request.Data {
+		fmt.Fprintf(w, "\nNothing to change in stack %s.\n", p.Stack)
 		return
 	}
 	var sums []string
-	for _, v := range []deploy.Verb{deploy.Create, deploy.Update, deploy.Remove, deploy.Keep} {
+	for _, v := range []skepapi.Verb{skepapi.Create, skepapi.Update, skepapi.Remove, skepapi.Keep} {
 		if counts[v] > 0 {
 			sums = append(sums, fmt.Sprintf("%d %s", counts[v], signs[v].done))
 		}
 	}
-	fmt.Fprintf(w, "\nStack %s: %s.\n", p.Stack.Name, strings.Join(sums, ", "))
+	fmt.Fprintf(w, "\nStack %s: %s.\n", p.Stack, strings.Join(sums, ", "))
 }
 
-func printChanges(w io.Writer, all []deploy.Change, indent int) {
+func printChanges(w io.Writer, all []skepapi.FieldChange, indent int) {
 	width := 0
 	for _, c := range all {
 		width = max(width, len(c.Field))
@@ -109,60 +108,59 @@ type progress struct {
 	logged time.Time // of the last line, without a terminal
 }
 
-func (p *progress) show(w *deploy.Watcher, names []string) {
+func (p *progress) show(all []skepapi.ServiceProgress) {
 	if p.quiet {
 		return
 	} else if !p.redraws() {
-		p.log(w, names)
+		p.log(all)
 		return
 	}
+	if len(all) == 0 {
+		p.clear()
+		return
+	}
+
 	_, columns := p.out.GetTtySize()
 	width, text := 0, []string{}
-	for _, n := range names {
-		width = max(width, len(n))
+	for _, st := range all {
+		width = max(width, len(st.Name))
 	}
-	for _, n := range names {
-		st := w.State[n]
+	for _, st := range all {
 		colour, note := yellow, cmp.Or(st.Why, st.Now)
 		if st.Serves() {
 			colour, note = green, "runs"
 			if st.Job || st.Ended > 0 {
 				note = "complete"
 			}
-		} else if st.GiveUpAfter != 0 {
+		} else if st.Why != "" {
 			colour = red
 		}
-		line := fmt.Sprintf("%-*s  %d/%d  %s", width, n, st.Serving, st.Wanted, note)
+		line := fmt.Sprintf("%-*s  %d/%d  %s", width, st.Name, st.Serving, st.Wanted, note)
 		if r := []rune(line); columns > 1 && len(r) >= int(columns) {
 			line = string(r[:columns-2]) + "…"
 		}
 		text = append(text, p.paint.in(colour, sanitize.Text(strings.TrimRight(line, " "))))
 	}
-	if all := strings.Join(text, "\n"); all != p.last {
+	if shown := strings.Join(text, "\n"); shown != p.last {
 		p.clear()
-		fmt.Fprintln(p.out, all)
-		p.lines, p.last = len(text), all
+		fmt.Fprintln(p.out, shown)
+		p.lines, p.last = len(text), shown
 	}
 }
 
 // redraws reports whether the output is a terminal on which the progress can be updated in place.
 func (p *progress) redraws() bool { return p.out.IsTerminal() && os.Getenv("TERM") != "dumb" }
 
-// due reports whether show would write something.
-func (p *progress) due() bool {
+// log prints a line for each service that does not serve yet, if a line is due.
+func (p *progress) log(all []skepapi.ServiceProgress) {
 	const logEvery = 30 * time.Second
-	return !p.quiet && (p.redraws() || time.Since(p.logged) >= logEvery)
-}
-
-// log prints a line for each of the named services that does not serve yet, if a line is due.
-func (p *progress) log(w *deploy.Watcher, names []string) {
-	if !p.due() {
+	if time.Since(p.logged) < logEvery {
 		return
 	}
 	p.logged = time.Now()
-	for _, name := range names {
-		if st := w.State[name]; !st.Serves() {
-			fmt.Fprintf(p.out, "Waiting for %s: %d/%d %s\n", name, st.Serving, st.Wanted, sanitize.Line(cmp.Or(st.Why, st.Now)))
+	for _, st := range all {
+		if !st.Serves() {
+			fmt.Fprintf(p.out, "Waiting for %s: %d/%d %s\n", st.Name, st.Serving, st.Wanted, sanitize.Line(cmp.Or(st.Why, st.Now)))
 		}
 	}
 }

@@ -20,6 +20,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
@@ -41,7 +43,7 @@ func removeCommand(docker command.Cli) *cobra.Command {
 			}
 			var errs []error
 			for _, name := range args {
-				errs = append(errs, removeStack(cmd.Context(), docker, name, detach))
+				errs = append(errs, removeStack(cmd.Context(), callerOf(docker), name, detach))
 			}
 			return errors.Join(errs...)
 		},
@@ -65,14 +67,14 @@ func noteFollowed(ctx context.Context, docker command.Cli, stacks []string) {
 }
 
 // removeStack removes all objects of a stack: services first, because they use the others.
-func removeStack(ctx context.Context, docker command.Cli, name string, detach bool) error {
-	api := docker.Client()
-	have, err := deploy.Read(ctx, api, name)
+func removeStack(ctx context.Context, user caller, name string, detach bool) error {
+	api := user.api
+	have, err := revision.Read(ctx, api, name)
 	if err != nil {
 		return err
 	}
 	if have.Empty() {
-		fmt.Fprintln(docker.Err(), "Nothing found in stack:", name)
+		fmt.Fprintln(user.notes, "Nothing found in stack:", name)
 		return nil
 	}
 	if err := checkRemoval(ctx, api, have); err != nil {
@@ -80,10 +82,12 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 	}
 	var failed bool
 	for _, s := range removal(have) {
-		a := deploy.Writer{API: api, Out: docker.Out()}
-		if err := a.Remove(ctx, s); err != nil {
+		if !slices.ContainsFunc(have.Contents, func(c revision.Content) bool { return c.ID == s.ID }) {
+			fmt.Fprintln(user.out, "Removing", s.Kind, s.Name)
+		}
+		if err := removeObject(ctx, api, s); err != nil {
 			failed = true
-			fmt.Fprintln(docker.Err(), err)
+			fmt.Fprintln(user.notes, err)
 		}
 	}
 	if failed {
@@ -96,7 +100,7 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 }
 
 // checkRemoval returns an error if the client may not remove one of the services, so that the others and the history stay too.
-func checkRemoval(ctx context.Context, api client.APIClient, have *deploy.State) error {
+func checkRemoval(ctx context.Context, api client.APIClient, have *revision.State) error {
 	var p skepapi.Proposal
 	for _, s := range have.Services {
 		p.Removed = append(p.Removed, s.ID)
@@ -115,29 +119,30 @@ func checkRemoval(ctx context.Context, api client.APIClient, have *deploy.State)
 	return nil // Docker has no such route, and the removal reports other errors itself
 }
 
-func removal(have *deploy.State) (steps []deploy.Step) {
+func removal(have *revision.State) (steps []skepapi.PlanStep) {
 	slices.SortFunc(have.Services, func(a, b swarm.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
 	slices.SortFunc(have.Networks, func(a, b network.Summary) int { return cmp.Compare(a.Name, b.Name) })
 	for _, s := range have.Services {
-		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindService, Name: s.Spec.Name, ID: s.ID})
+		steps = append(steps, skepapi.PlanStep{Verb: skepapi.Remove, Kind: skepapi.KindService, Name: s.Spec.Name, ID: s.ID})
 	}
 	for _, p := range have.Secrets {
-		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindSecret, Name: p.Name, ID: p.ID})
+		steps = append(steps, skepapi.PlanStep{Verb: skepapi.Remove, Kind: skepapi.KindSecret, Name: p.Name, ID: p.ID})
 	}
 	for _, p := range have.Configs {
-		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindConfig, Name: p.Name, ID: p.ID})
+		steps = append(steps, skepapi.PlanStep{Verb: skepapi.Remove, Kind: skepapi.KindConfig, Name: p.Name, ID: p.ID})
 	}
-	for _, r := range have.Revisions {
-		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindRevision, ID: r.ID})
+	for _, c := range have.Contents {
+		name := cluster.RevisionName(c.Stack.Name, c.Number)
+		steps = append(steps, skepapi.PlanStep{Verb: skepapi.Remove, Kind: skepapi.KindConfig, Name: name, ID: c.ID})
 	}
 	for _, n := range have.Networks {
-		steps = append(steps, deploy.Step{Verb: deploy.Remove, Kind: deploy.KindNetwork, Name: n.Name, ID: n.ID})
+		steps = append(steps, skepapi.PlanStep{Verb: skepapi.Remove, Kind: skepapi.KindNetwork, Name: n.Name, ID: n.ID})
 	}
 	return steps
 }
 
 // awaitStopped waits until the containers of removed services have stopped.
-func awaitStopped(ctx context.Context, api client.APIClient, was *deploy.State) error {
+func awaitStopped(ctx context.Context, api client.APIClient, was *revision.State) error {
 	if len(was.Services) == 0 {
 		return nil
 	}

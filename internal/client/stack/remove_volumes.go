@@ -19,12 +19,15 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // removeWithVolumes removes stacks and their volumes. It removes nothing unless the user agrees.
@@ -48,10 +51,10 @@ func removeWithVolumes(ctx context.Context, docker command.Cli, stacks []string,
 		}
 	}
 	for _, stack := range stacks {
-		if have, err := deploy.Read(ctx, api, stack); err == nil && have.Empty() && len(volumes) > 0 {
+		if have, err := revision.Read(ctx, api, stack); err == nil && have.Empty() && len(volumes) > 0 {
 			continue // only its volumes are left
 		}
-		if err := removeStack(ctx, docker, stack, detach); err != nil {
+		if err := removeStack(ctx, callerOf(docker), stack, detach); err != nil {
 			return fmt.Errorf("%w; no volume was removed", err)
 		}
 	}
@@ -74,7 +77,7 @@ func planVolumeRemoval(stacks []string, all []skepapi.NodeVolume, services []swa
 	own := func(of map[string]string) bool { return slices.Contains(stacks, of[cluster.LabelStack]) }
 	reasons, mounted := map[string]string{}, map[string]bool{} // by volume
 	for _, s := range services {
-		if deploy.CommandOf(s) != "" {
+		if s.Spec.Labels[labels.HookOf] != "" {
 			continue // it goes with its service, and has the same mounts
 		}
 		for _, m := range cluster.MountsOf(&s.Spec) {
@@ -147,7 +150,7 @@ func removeVolume(ctx context.Context, api client.APIClient, v skepapi.NodeVolum
 		return !readiness.Wanted(t) && !readiness.Ended(t) && c != nil && c.Labels[cluster.LabelStack] == v.Labels[cluster.LabelStack]
 	}
 	deadline := time.Now().Add(releaseTime)
-	return poll.Until(ctx, deploy.PollInterval, func() (bool, error) {
+	return poll.Until(ctx, taskwait.PollInterval, func() (bool, error) {
 		if n, err := api.NodeInspect(ctx, v.NodeID, client.NodeInspectOptions{}); err == nil && n.Node.Status.State == swarm.NodeStateDown {
 			return false, errors.New("the node is down; repeat the command when it is back")
 		}

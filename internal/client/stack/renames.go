@@ -10,30 +10,29 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// checkRenames looks in have.Volumes, which ReadData sets, for the data of a service or stack that seems to be renamed. It
-// refuses a plan that would run a service under both names, and warns of a new volume beside the data of a former stack.
-func checkRenames(p *deploy.Plan, have *deploy.State) (err error) {
-	for i := range p.Steps {
-		if s := &p.Steps[i]; s.WritesService() {
-			err = errors.Join(err, checkRenamed(p, s, have, have.Volumes))
-		}
+// checkRenames looks in have.Volumes for the data of a service or stack that seems to be renamed. It refuses a plan that
+// would run a service under both names, and warns of a new volume beside the data of a former stack.
+func checkRenames(d *Deployment, have *revision.State) (err error) {
+	for s, service := range d.written() {
+		err = errors.Join(err, checkRenamed(d, s, &service.Spec, have))
 	}
 	return err
 }
 
 // checkRenamed is checkRenames for one service.
-func checkRenamed(p *deploy.Plan, s *deploy.Step, have *deploy.State, volumes []skepapi.NodeVolume) error {
-	spec := &s.Service.Spec
+func checkRenamed(d *Deployment, s *skepapi.PlanStep, spec *swarm.ServiceSpec, have *revision.State) error {
+	volumes := have.Volumes
 	for _, m := range cluster.NamedVolumes(spec) {
 		named := slices.DeleteFunc(slices.Clone(volumes), func(v skepapi.NodeVolume) bool { return v.Name != m.Source })
 		if len(named) == 0 {
-			if former := formerVolume(p.Stack.Name, m, volumes); former != "" {
+			if former := formerVolume(d.Stack, m, volumes); former != "" {
 				start := "empty"
 				if len(cluster.MountedImages([]mount.Mount{m})) > 0 {
 					start = "with its seed"
@@ -45,14 +44,12 @@ func checkRenamed(p *deploy.Plan, s *deploy.Step, have *deploy.State, volumes []
 		}
 		// A renamed service shows as a new one that mounts an existing kept volume.
 		kept := slices.ContainsFunc(named, func(v skepapi.NodeVolume) bool { return v.Kept })
-		if s.Verb != deploy.Create || labels.Parse(spec.Labels).ShareData || !kept {
+		if s.Verb != skepapi.Create || labels.Parse(spec.Labels).ShareData || !kept {
 			continue
 		}
 		for _, old := range have.Services {
-			notPruned := slices.ContainsFunc(p.Steps, func(x deploy.Step) bool {
-				return x.Name == old.Spec.Name && x.Verb == deploy.Keep && x.Service == nil
-			})
-			inFiles := slices.ContainsFunc(p.Stack.Services, func(x compose.Service) bool { return x.Spec.Name == old.Spec.Name })
+			notPruned := slices.ContainsFunc(d.Steps, func(x skepapi.PlanStep) bool { return x.Name == old.Spec.Name && x.Verb == skepapi.Keep })
+			inFiles := d.Service(old.Spec.Name) != nil
 			if notPruned && !inFiles && writesAlike(&old.Spec, spec, m) {
 				return errs.Conflictf("service %s would write to the volume %s beside %s, which is in none of the files. If you have renamed it, "+
 					"deploy with --prune. If both can safely write there, set the label %s=true", s.Name, m.Source, old.Spec.Name, labels.ShareData)

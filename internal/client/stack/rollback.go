@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 
 	dockercli "github.com/docker/cli/cli"
@@ -16,12 +15,13 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 const rollbackLong = `Roll back a stack to an earlier revision
 
-The default is the newest revision before the last one, skipping those that
-failed, are unfinished or equal the last one. Later revisions stay in the history.
+The default is the last revision that has served and differs from the one that
+runs. Later revisions stay in the history.
 
 No hook and no job runs, and a working database stays on its newer image.
 With --data, the backups from before the next migration are restored too, and
@@ -31,8 +31,7 @@ The exit codes are those of 'skep stack deploy'.`
 
 func rollbackCommand(docker command.Cli) *cobra.Command {
 	var run runFlags
-	var ownRights bool
-	var o cluster.DeployOptions
+	var o skepapi.Submission
 	cmd := &cobra.Command{
 		Use: "rollback [OPTIONS] STACK [REVISION]", Short: "Roll back a stack to an earlier revision",
 		Long: rollbackLong,
@@ -48,17 +47,25 @@ func rollbackCommand(docker command.Cli) *cobra.Command {
 				}
 				o.BackTo = n
 			}
-			run.decideByHand(docker, false)
+			docker, err := run.withFormat(docker)
+			if err != nil {
+				return err
+			}
+			run.decideByHand(docker, false /* strict */, true /* remedy */)
 			defer run.flush(docker.Err())
+
 			mustAsk := o.Data
-			return run.carryOut(rawapi.KeepConnections(cmd.Context()), docker, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
-				plan, have, err := planRollback(ctx, docker, args[0], o, ownRights, &run.findings)
+			return run.carryOut(rawapi.KeepConnections(cmd.Context()), docker, func(ctx context.Context) (*Deployment, error) {
+				d, err := planRollback(ctx, docker.Client(), args[0], o)
 				if err != nil {
-					return nil, nil, err
-				} else if o.BackTo = plan.BackTo; mustAsk { // another try must not go back further
-					mustAsk, err = false, run.confirmRestore(ctx, docker, plan, have)
+					return nil, err
 				}
-				return plan, have, err
+				o.BackTo = d.BackTo // another try must not go back further
+
+				if err = run.review(ctx, d.Risks); err == nil && mustAsk {
+					mustAsk, err = false, run.confirmRestore(ctx, docker, d)
+				}
+				return d, err
 			})
 		},
 	}
@@ -66,35 +73,18 @@ func rollbackCommand(docker command.Cli) *cobra.Command {
 	cmd.Flags().BoolVar(&o.Data, "data", false, "Also restore the data that the revision had, from the backups before the next migration")
 	cmd.Flags().BoolVar(&o.RunJobs, "run-jobs", false, "Run the hooks and jobs of the revision")
 	cmd.Flags().BoolVarP(&run.yes, "yes", "y", false, "Do not ask before writes are given up, and accept the risks")
-	cmd.Flags().BoolVar(&ownRights, "own-rights", false, "Apply a limited client's revision with your rights instead of its own; check it with --dry-run first")
+	cmd.Flags().BoolVar(&o.OwnRights, "own-rights", false, "Apply a limited client's revision with your rights instead of its own; check it with --dry-run first")
 	return cmd
 }
 
-// lossesOf says in sentences which writes a rollback with data gives up, and which volumes stay.
-func lossesOf(have *deploy.State) (lines []string) {
-	for _, b := range have.Restores {
-		lines = append(lines, fmt.Sprintf("%s gives up its writes since %s (backup %.12s). They are set aside in a volume *%s*.",
-			sanitize.Line(cmp.Or(b.Owner, b.Service)), b.Started.UTC().Format(cluster.BackupTime), b.ID, cluster.AsideMark))
-	}
-	for _, v := range have.Volumes {
-		restored := slices.ContainsFunc(have.Restores, func(b cluster.Backup) bool {
-			return slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool { return x.Name == v.Name || x.ID != "" && x.ID == v.ID })
-		})
-		if v.Kept && !restored && slices.ContainsFunc(v.Services, func(name string) bool { return have.Service(name) != nil }) {
-			lines = append(lines, "The volume "+sanitize.Line(v.Name)+" has no such backup, and stays as it is.")
-		}
-	}
-	return lines
-}
-
 // confirmRestore says which writes a rollback with data gives up and which services it removes, and asks.
-func (f *runFlags) confirmRestore(ctx context.Context, docker command.Cli, plan *deploy.Plan, have *deploy.State) error {
-	fmt.Fprintf(docker.Out(), "Stack %s returns to revision %d with its data.\n", plan.Stack.Name, plan.BackTo)
-	for _, line := range lossesOf(have) {
-		fmt.Fprintln(docker.Out(), " ", line)
+func (f *runFlags) confirmRestore(ctx context.Context, docker command.Cli, plan *Deployment) error {
+	fmt.Fprintf(docker.Out(), "Stack %s returns to revision %d with its data.\n", plan.Stack, plan.BackTo)
+	for _, line := range plan.Losses {
+		fmt.Fprintln(docker.Out(), " ", sanitize.Line(line))
 	}
 	for _, s := range plan.Steps {
-		if s.Kind == deploy.KindService && s.Verb == deploy.Remove {
+		if s.Kind == skepapi.KindService && s.Verb == skepapi.Remove {
 			fmt.Fprintf(docker.Out(), "  The service %s is removed: %s.\n", s.Name, cmp.Or(s.Why, "that revision does not have it"))
 		}
 	}
@@ -107,72 +97,25 @@ func (f *runFlags) confirmRestore(ctx context.Context, docker command.Cli, plan 
 	return Ask(ctx, docker, "Continue?")
 }
 
-// planRollback plans and checks the return to a revision; see planRevision. With ownRights, a limited client's revision
-// is applied with the caller's rights instead of those of its author.
-func planRollback(ctx context.Context, docker command.Cli, stack string, o cluster.DeployOptions, ownRights bool,
-	f *findings) (*deploy.Plan, *deploy.State, error) {
-	api := docker.Client()
-	plan, have, err := planRevision(ctx, api, stack, o, false /* newest */)
+// planRollback asks the leader for the plan of a rollback, and checks that what its target needs outside of the stack's
+// record still exists.
+func planRollback(ctx context.Context, api client.APIClient, stack string, s skepapi.Submission) (*Deployment, error) {
+	s.Cause = cluster.ByRollback
+	d, err := newDeployment(ctx, api, stack, s)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	r, _ := have.Revision(stack, plan.BackTo, false /* newest */) // planRevision has found it
-	if byLimitedClient := r.Author != ""; byLimitedClient && ownRights {
-		plan.Distrust(have)
-	} else if byLimitedClient {
-		plan.LimitTo(r.ID)
-	}
-	if err := cmp.Or(checkSealedBuilds(ctx, plan, api), checkPlan(ctx, plan, docker, have, f.warn), findRisks(ctx, api, plan, have, nil)); err != nil {
-		return nil, nil, err
-	}
-	return plan, have, f.review(ctx, plan)
-}
 
-// planRevision plans the return to the revision o.BackTo. If that is 0, it takes the last one that differs from the newest
-// and has neither failed nor is unfinished. With newest, it plans a deploy of the newest revision instead.
-func planRevision(ctx context.Context, api client.APIClient, stack string, o cluster.DeployOptions, newest bool) (*deploy.Plan, *deploy.State, error) {
-	have, err := deploy.Read(ctx, api, stack)
+	have, h, err := readState(ctx, api, stack, d.BackTo)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	readDeploys(ctx, have, api, stack)
-	last := have.Newest().Deploy
-	chosen := o.BackTo != 0 || len(last.Progress.Restores) > 0 // a failed restore is repeated as it was
-	if o.Data && o.BackTo == 0 {
-		if o.BackTo = last.BackTo; deploy.Restored(last) {
-			return nil, nil, errs.Conflictf("the data of revision %d has been restored already: name a revision to give up the writes since then", last.BackTo)
-		}
-	} else if o.BackTo == 0 && !newest && len(last.Progress.Restores) > 0 && !deploy.Restored(last) {
-		return nil, nil, errs.Conflictf("the data of revision %d has not been restored: add --data to try again, or name a revision", last.BackTo)
+	target := have.Content(h.Revisions.Get(d.BackTo).ConfigID)
+	if target == nil {
+		return nil, errs.Conflictf("revision %d has been removed meanwhile", d.BackTo)
 	}
-	r, err := have.Revision(stack, o.BackTo, newest)
-	if err != nil {
-		return nil, nil, err
-	} else if have.Undone(*r) && !o.RunJobs && !o.Data {
-		return nil, nil, errs.Conflictf("the data has been restored to a time before revision %d: add --run-jobs to migrate it again", r.Number)
-	} else if err := cmp.Or(deploy.CheckExternal(ctx, api, r.Stack), have.ReadData(ctx, api, stack)); err != nil {
-		return nil, nil, err
-	}
-	if o.Data && !chosen {
-		if err := have.CheckDataOf(r.Number); err != nil {
-			return nil, nil, err
-		}
-	}
-	if o.Data {
-		var history []cluster.Deploy
-		for _, r := range have.Revisions {
-			history = append(history, r.Deploy)
-		}
-		restores, err := deploy.RestoresFor(history, r.Number)
-		if err = cmp.Or(err, have.ReadRestores(ctx, api, restores)); err != nil {
-			return nil, nil, err
-		}
-	}
-	if o.BackTo, o.Prune = r.Number, true; newest {
-		o.RunJobs = !r.Back
-	}
-	plan := deploy.PlanOrder(r.Stack, have, cluster.DeployOrder{DeployOptions: o})
-	plan.KeepSource(r.File, r.Texts, r.Commit)
-	plan.Revision.Unset, plan.Revision.Notes = r.Unset, r.Notes
-	return plan, have, cmp.Or(plan.CheckPayloads(r.Number), plan.CheckPossible(), checkUploads(ctx, plan, api))
+
+	d.target = target.Stack
+	return d, cmp.Or(checkExternal(ctx, api, d.target), checkSealedBuilds(ctx, api, d.Steps, d.target), d.refusal(),
+		checkUploads(ctx, api, d.Steps, d.target))
 }

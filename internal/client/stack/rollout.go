@@ -1,111 +1,125 @@
 package stack
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// rollout submits the revision of a plan, and shows how it is carried out.
+// rollout submits a revision, and shows how the leader carries it out.
 type rollout struct {
 	*runFlags
-	docker  command.Cli
-	api     client.APIClient
-	plan    *deploy.Plan
-	was     *deploy.State
-	resumed bool // an earlier try may have made changes
+	docker command.Cli
+	plan   *Deployment
 
-	watcher  *deploy.Watcher
 	progress *progress
-	writer   *deploy.Writer
 	shown    map[string]bool // lines about the progress
-	// configID is the id of the revision's config. It is empty if the managers do not judge the deploy.
-	configID string
-	// written means that all services are written, and skipped are the jobs that did not run.
-	written bool
-	skipped []string
+
+	// number is that of the revision. unchanged means that it is an earlier one, which has all that was asked for.
+	number    int
+	unchanged bool
+	// history is the last answer about the revisions from number on.
+	history skepapi.History
 }
 
-func newRollout(f *runFlags, docker command.Cli, plan *deploy.Plan, have *deploy.State) *rollout {
-	r := &rollout{runFlags: f, docker: docker, api: docker.Client(), plan: plan, was: have, shown: map[string]bool{}}
-	r.watcher, r.progress, r.writer = deploy.NewWatcher(r.api, plan.Stack.Name, have), newProgress(docker, f.quiet), deploy.NewWriter(have)
-	r.writer.API, r.writer.Out, r.writer.Warn, r.writer.Undos = r.api, docker.Out(), f.warn, &f.undos
-	return r
+func newRollout(f *runFlags, docker command.Cli, d *Deployment) *rollout {
+	return &rollout{runFlags: f, docker: docker, plan: d, progress: newProgress(docker, f.quiet), shown: map[string]bool{}}
 }
 
-// errBusy means that the revision had to wait for another deploy, and needs a new plan.
-var errBusy = errors.New("other deploys keep changing the stack")
+func (r *rollout) revision() *cluster.Revision { return r.history.Revisions.Get(r.number) }
 
-// start creates the networks, secrets and configs, which change nothing that runs, and submits the revision.
-func (r *rollout) start(ctx context.Context) (err error) {
-	for _, s := range r.plan.Steps {
+// start submits the revision. It waits for managers that have no leader, and for a revision that cannot be replaced.
+func (r *rollout) start(ctx context.Context, planNow planner) error {
+	objects := &objectWriter{api: r.plan.api, out: r.docker.Out(), warn: r.warn}
+	key, answered := r.plan.request.Key, time.Now()
+	mayHaveArrived, waited := false, false
+
+	for err := r.submit(ctx, objects); err != nil; {
+		switch {
+		case ctx.Err() != nil:
+			return notServing(context.Cause(ctx))
+		case taskwait.Temporary(err) && time.Since(answered) < taskwait.MaxOutage:
+			if !mayHaveArrived {
+				fmt.Fprintf(r.docker.Err(), "%v\nThe deploy goes on once the managers answer again.\n", err)
+			}
+			mayHaveArrived = true
+			_ = poll.Sleep(ctx, taskwait.PollInterval) // the next request reports the end of ctx
+		case errdefs.IsConflict(err) && (r.awaitTurn(ctx, err) || !waited && ctx.Err() == nil): // the other one may just have ended
+			waited, answered = true, time.Now()
+		case mayHaveArrived: // and then it needs the objects that were created for it
+			return err
+		default:
+			return objects.undo(context.WithoutCancel(ctx), err)
+		}
+
+		// The new plan continues with what has been created.
+		var next *Deployment
+		if next, err = planNow(ctx); err == nil {
+			r.plan, next.request.Key = next, key
+			err = r.submit(ctx, objects)
+		}
+	}
+	return nil
+}
+
+// submit creates the networks, secrets and configs of the plan, and submits its revision.
+func (r *rollout) submit(ctx context.Context, objects *objectWriter) (err error) {
+	d := r.plan
+	for _, s := range d.Steps {
 		if s.Warning != "" {
 			r.warn(fmt.Sprintf("%s %s: %s", s.Kind, s.Name, s.Warning))
 		}
-		if s.Network != nil || s.Payload != nil {
-			if err := r.writer.Write(ctx, s); err != nil {
-				return err
-			}
+		if err := objects.write(ctx, s, d.Want); err != nil {
+			return err
+		}
+		if s.Kind != skepapi.KindService {
 			r.printNotes(s)
 		}
 	}
-	sub := cluster.Submission{DeployOptions: r.plan.DeployOptions}
-	if sub.RegistryAuth, err = r.logins(r.docker, r.plan); err != nil {
+
+	d.request.Accepted = r.accepted
+	if d.request.RegistryAuth, err = r.logins(r.docker, d); err != nil {
 		return err
 	}
-	for _, risk := range r.open(r.plan) {
-		r.warn(risk.String())
-		// The managers report these risks as a problem, except for a rollback, which is its remedy.
-		if risk.OfData() && sub.BackTo == 0 {
-			sub.Risks = append(sub.Risks, risk)
-		}
+	submitted, err := d.submit(ctx)
+	if err != nil {
+		return err
 	}
-	if sub.Revision, err = deploy.RevisionSpec(r.plan.Revision); err != nil { // it is too large to be submitted
-		return r.executeLocally(ctx, sub.DeployOptions)
-	}
-	var d cluster.Deploy
-	switch err = rawapi.CallJSON(ctx, r.api, "POST", pathOf(r.plan.Stack.Name, "deploy"), sub, &d); {
-	case errdefs.IsNotImplemented(err): // the daemon has authorization plugins
-		return r.executeLocally(ctx, sub.DeployOptions)
-	case errdefs.IsConflict(err):
-		return r.awaitTurn(ctx, err)
-	case deploy.Temporary(err): // the revision may have arrived, and then needs the objects that were created for it
-		r.undos = nil
-	}
-	r.configID = d.ConfigID
-	return err
+
+	r.number, r.history.Revisions = submitted.Number, cluster.History{submitted}
+	r.unchanged = d.Settled && submitted.Phase.Serves()
+	return nil
 }
 
-// awaitTurn waits while the leader writes another revision, and then returns errBusy. If the leader writes none and this
-// is not the first try, the conflict has another cause, and awaitTurn returns refusal.
-func (r *rollout) awaitTurn(ctx context.Context, refusal error) error {
-	result := refusal
-	err := deploy.Poll(ctx, func() (bool, error) {
-		st, err := statusOf(ctx, r.api, r.plan.Stack.Name)
-		if err != nil || !st.Outcome.Pending() || st.Progress.Written {
+// awaitTurn waits while the leader carries out another revision. It reports whether there was one, and that has ended.
+func (r *rollout) awaitTurn(ctx context.Context, refusal error) (ended bool) {
+	busy := false
+	err := poll.Until(ctx, taskwait.PollInterval, func() (bool, error) {
+		h, err := readHistory(ctx, r.plan.api, r.plan.Stack, 0)
+		if err != nil || !h.Revisions.Current().Phase.UnderWay() {
 			return true, err
 		}
-		result = errBusy
-		r.printOnce(r.docker.Err(), "Waiting: "+deploy.Message(refusal))
+
+		busy = true
+		r.printOnce(r.docker.Err(), "Waiting: "+Message(refusal))
 		return false, nil
 	})
-	if err != nil {
-		return fmt.Errorf("nothing was changed: %w", refusal)
-	} else if !r.resumed { // the other deploy may just have ended
-		return errBusy
-	}
-	return result
+	return busy && err == nil
 }
 
 // printOnce prints a line unless this rollout has printed it before, and reports whether this call has printed it.
@@ -119,86 +133,81 @@ func (r *rollout) printOnce(w io.Writer, line string) (printed bool) {
 }
 
 // printNotes says how the object of a step differs from the files, unless the last deploy has said that.
-func (r *rollout) printNotes(s deploy.Step) {
-	for _, line := range r.plan.Stack.Translations[[2]string{string(s.Kind), s.Name}] {
-		if !slices.Contains(r.was.Newest().Notes, noteSum(s.Name, line)) {
+func (r *rollout) printNotes(s skepapi.PlanStep) {
+	for _, line := range r.plan.translations(s) {
+		if !slices.Contains(r.plan.live.Notes, noteSum(s.Name, line)) {
 			fmt.Fprintln(r.docker.Out(), " ", sanitize.Text(line))
 		}
 	}
 }
 
-// show prints what is new in the progress of the deploy, and sets r.written once the leader has written all services.
-func (r *rollout) show(p cluster.DeployProgress) {
-	if p.Planned {
-		r.written, r.skipped = p.Written, p.Skipped
+// show prints what is new in the revision.
+func (r *rollout) show() {
+	now := r.revision()
+	if r.unchanged {
+		return
 	}
-	if p.Waits != "" && !r.quiet {
-		r.printOnce(r.docker.Err(), "Waiting for "+p.Waits)
+
+	if now.Waits != "" && !r.quiet {
+		r.printOnce(r.docker.Err(), "Waiting for "+now.Waits)
 	}
-	for _, w := range p.Writes {
-		line := map[deploy.Verb]string{
-			deploy.Create: "Creating service " + w.Name,
-			deploy.Update: "Updating service " + w.Name + " (id: " + w.ID + ")",
-			deploy.Remove: "Removing service " + w.Name,
-		}[deploy.Verb(w.Verb)]
-		at := slices.IndexFunc(r.plan.Steps, func(s deploy.Step) bool { return s.WritesService() && s.Name == w.Name })
-		if !w.Done || !r.printOnce(r.docker.Out(), line) || at < 0 {
-			continue
+	for _, w := range now.Writes {
+		if w.Done {
+			r.showWrite(w)
 		}
-		s := r.plan.Steps[at]
-		if image := s.Service.Spec.TaskTemplate.ContainerSpec.Image; r.plan.DigestsResolved && s.ImageChanges() && !strings.Contains(image, "@") {
-			fmt.Fprintln(r.docker.Err(), sanitize.Text(unpinned(image)))
-		}
-		// The log of a deploy from git is stored, so it gets only the names of changed fields: values may contain secrets.
-		if r.source != nil && r.source.Cloned {
-			for _, c := range s.Changes {
-				fmt.Fprintln(r.docker.Out(), "  ~", sanitize.Line(c.Field))
-			}
-		}
-		r.printNotes(s)
 	}
-	for _, object := range p.Removed {
+	for _, object := range now.Removed {
 		r.printOnce(r.docker.Out(), "Removing "+object)
 	}
-	for _, w := range p.Warnings {
+	for _, w := range now.Warnings {
 		r.warn(w)
 	}
+
+	if now.Phase.UnderWay() || r.progress.lines > 0 && now.Phase.Serves() {
+		r.progress.show(r.services())
+	}
 }
 
-// services returns the names of the services that must serve.
-func (r *rollout) services() []string {
-	return slices.DeleteFunc(r.plan.ServiceNames(), func(name string) bool { return slices.Contains(r.skipped, name) })
+func (r *rollout) showWrite(w cluster.ServiceWrite) {
+	line := map[skepapi.Verb]string{
+		skepapi.Create: "Creating service " + w.Name,
+		skepapi.Update: "Updating service " + w.Name + " (id: " + w.ID + ")",
+		skepapi.Remove: "Removing service " + w.Name,
+	}[skepapi.Verb(w.Verb)]
+	if r.revision().Cause == cluster.ByRestart {
+		line = "Restarting service " + w.Name
+	}
+	if !r.printOnce(r.docker.Out(), line) {
+		return
+	}
+
+	at := slices.IndexFunc(r.plan.Steps, func(s skepapi.PlanStep) bool { return s.WritesService() && s.Name == w.Name })
+	service := r.plan.Service(w.Name)
+	if at < 0 || service == nil {
+		return
+	}
+
+	s, image := r.plan.Steps[at], service.Spec.TaskTemplate.ContainerSpec.Image
+	if r.plan.resolved && (s.Verb == skepapi.Create || s.ImageChanges()) && !strings.Contains(image, "@") {
+		fmt.Fprintln(r.docker.Err(), sanitize.Text(unpinned(image)))
+	}
+	// The log of a deploy from git is stored, so it gets only the names of changed fields: values may contain secrets.
+	if r.source != nil && r.source.Cloned {
+		for _, c := range s.Changes {
+			fmt.Fprintln(r.docker.Out(), "  ~", sanitize.Line(c.Field))
+		}
+	}
+	r.printNotes(s)
 }
 
-// finish waits for the outcome, or with --detach until all services are written. unlimited is ctx without the timeout,
-// which does not apply to a watch.
-func (r *rollout) finish(ctx, unlimited context.Context) error {
-	name, state := r.plan.Stack.Name, "serves"
-	d, err := r.await(ctx, cluster.OutcomeDeploying)
-	if err == nil && d.Outcome == cluster.OutcomeWatching && !r.quiet && !r.detach {
-		r.printOnce(r.docker.Out(), fmt.Sprintf("Stack %s runs, and %s.", name, strings.ReplaceAll(d.Reason, "\n", "; ")))
-	}
-	for err == nil && d.Outcome.Pending() && !r.detach {
-		ctx = unlimited
-		d, err = r.await(ctx, d.Outcome)
-	}
-	if err == nil && !r.detach && d.Outcome != cluster.OutcomeServed {
-		state, err = r.awaitUnjudged(ctx)
-	}
-	if err != nil && !r.quiet { // the stack's ports may stay open, and a file may be the cause
-		printSource(r.docker.Err(), r.plan)
-	}
-	notRolledBack := d.Outcome == cluster.OutcomeFailed && d.RolledBackTo == 0 && d.BackTo == 0
-	served := func(earlier deploy.Revision) bool { return earlier.Outcome() == cluster.OutcomeServed }
-	switch {
-	case err != nil && ctx.Err() != nil:
-		fmt.Fprintf(r.docker.Err(), "Stopped waiting. The deploy goes on in the background: see 'skep stack ps %s'.\n", name)
-	case err != nil && notRolledBack && slices.ContainsFunc(r.was.Revisions, served) && r.plan.Changes():
-		r.warn("the stack stays as this deploy has left it: correct the cause, or run 'skep stack rollback " + name + "'")
-	case err == nil && !r.detach && !r.quiet:
-		r.summarize(ctx, state, d)
-	case err == nil && d.Outcome == cluster.OutcomeServed && d.Reason != "": // the reason may say that a watch came to no verdict
-		fmt.Fprintln(r.docker.Err(), d.Reason)
-	}
-	return err
+// services returns the state of the services that must serve, as far as the revision has written them or keeps them.
+func (r *rollout) services() []skepapi.ServiceProgress {
+	now, wanted := r.revision(), &revision.Content{Stack: cmp.Or(r.plan.Want, r.plan.target, &compose.Stack{})}
+	return slices.DeleteFunc(slices.Clone(r.history.Services), func(s skepapi.ServiceProgress) bool {
+		at := slices.IndexFunc(now.Writes, func(w cluster.ServiceWrite) bool { return w.Name == s.Name })
+		if at >= 0 {
+			return !now.Writes[at].Done || now.Writes[at].Verb == string(skepapi.Remove)
+		}
+		return !now.Applied || wanted.Service(s.Name) == nil || slices.Contains(now.Skipped, s.Name)
+	})
 }

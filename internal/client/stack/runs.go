@@ -5,21 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/docker/go-units"
 	"github.com/moby/moby/client"
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/display"
-	"github.com/skep-dev/skep/internal/client/exitcode"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/poll"
@@ -46,23 +43,17 @@ func findStatus(all []skepapi.GitStatus, stack string) skepapi.GitStatus {
 	return skepapi.GitStatus{Stack: stack}
 }
 
-// newestRun returns the last run of a stack, or a zero one.
-func newestRun(st skepapi.GitStatus) cluster.GitRun {
-	if len(st.Runs) == 0 {
-		return cluster.GitRun{}
-	}
-	return st.Runs[len(st.Runs)-1]
-}
-
-// stateOf describes the newest run of a stack, and says if its revision no longer runs.
+// stateOf describes the newest commit of a stack, and says if it no longer runs.
 func stateOf(st skepapi.GitStatus) string {
-	switch run := newestRun(st); {
+	switch run := st.Runs.Newest(); {
 	case st.Follow != nil && st.Follow.Draft:
 		return "draft"
 	case st.Follow != nil && st.Follow.Paused:
 		return "paused"
-	case run.Outcome != cluster.OutcomeServed || run.Revision == st.Revision:
-		return run.State()
+	case !run.Phase.Serves():
+		return revision.Status(run)
+	case run.Commit.ID == st.Live:
+		return string(cluster.Served)
 	case st.Revision == 0:
 		return "removed by hand"
 	}
@@ -87,66 +78,99 @@ func (w *runWaiter) addFlags(flags *pflag.FlagSet) {
 	flags.DurationVar(&w.timeout, "timeout", 0, "Maximum time to wait; 0 for no limit")
 }
 
-// await prints the log of the newest run until that has ended. before is the stack's status before the command.
+// await prints the log of the newest commit until that serves or has failed. before is the stack's status before the command.
 func (w *runWaiter) await(ctx context.Context, before skepapi.GitStatus) error {
 	if w.detach {
 		return nil
 	}
 	ctx, cancel := w.withTimeout(ctx)
 	defer cancel()
-	var run cluster.GitRun
-	endedBefore := func() bool { return run.ID == newestRun(before).ID && !newestRun(before).Open() }
+
+	run, isNew, err := w.awaitJob(ctx, before.Runs.Newest())
+	history := cluster.History{run}
+	if err == nil {
+		err = awaitHistory(ctx, w.docker.Client(), w.stack, run.Number, func(h skepapi.History) bool {
+			// The undo of an earlier revision gives a held one a new number.
+			history, run = h.Revisions, h.Revisions.Find(func(r *cluster.Revision) bool { return r.Build != nil && r.Build.ID == run.Build.ID })
+			return isOver(history, run)
+		})
+	}
+
+	switch {
+	case errors.Is(err, errTimeout):
+		return notWorking(cmp.Or(w.pollErr, "the deploy has not ended") + "\nThe swarm goes on: see 'skep stack history " + w.stack + "'.")
+	case err != nil && ctx.Err() != nil:
+		return err
+	case err != nil:
+		return notWorking(err.Error())
+	case run.Number == 0:
+		return notWorking("another client has removed the stack " + w.stack + " meanwhile")
+	}
+	return cmp.Or(w.printResult(run), w.report(history, run, isNew))
+}
+
+// awaitJob prints the log of the newest commit until its job has ended. It returns the commit's revision, and whether that
+// is another one than before, or was not over then.
+func (w *runWaiter) awaitJob(ctx context.Context, before *cluster.Revision) (run *cluster.Revision, isNew bool, err error) {
 	began, answered := time.Now(), time.Now()
-	err := poll.Until(ctx, deploy.PollInterval, func() (bool, error) {
+	err = poll.Until(ctx, taskwait.PollInterval, func() (bool, error) {
 		all, err := gitStatuses(ctx, w.docker.Client())
-		if deploy.Temporary(err) && time.Since(answered) < deploy.MaxOutage {
+		if taskwait.Temporary(err) && time.Since(answered) < taskwait.MaxOutage {
 			return false, nil
 		}
+
 		st := findStatus(all, w.stack)
 		if st.Preview != nil {
 			st.Follow = findStatus(all, st.Preview.Of).Follow // nil for a client of the preview alone
 		}
-		switch run, answered = newestRun(st), time.Now(); {
+		run, answered = st.Runs.Newest(), time.Now()
+		building := run.Phase.Unbuilt() || run.Build != nil && run.Build.Attempts > 0 && !run.Build.Ended
+		isNew = run.Number != before.Number || before.Phase.Unbuilt() || before.Phase.UnderWay()
+
+		switch {
 		case err != nil:
 			return false, err
 		case st.Follow == nil && st.Preview == nil:
 			return false, errors.New("the stack no longer follows git")
 		case st.Follow != nil && !st.Follow.Polled:
 			return false, nil
-		case st.Follow != nil && st.Follow.Err != "" && !run.Open():
+		case st.Follow != nil && st.Follow.Err != "" && !building && !run.Phase.UnderWay():
 			return false, w.awaitKey(ctx, st.Follow, began)
-		case st.Due:
+		case st.Due, run.Number == 0:
 			return false, nil
-		case !endedBefore():
-			w.printLog(ctx, run)
+		case isNew:
+			w.printLog(ctx, run.Build)
 		}
 		w.pollErr = ""
-		return run.Outcome == cluster.OutcomeServed || run.Outcome == cluster.OutcomeFailed || run.Submitted && !run.Open(), nil
+		return !building, nil
 	})
+	return run, isNew, err
+}
+
+// report says what has become of a commit, and returns an error unless it serves.
+func (w *runWaiter) report(h cluster.History, run *cluster.Revision, isNew bool) error {
+	commit, logged := fmt.Sprintf("%.7s", run.Commit.ID), w.printed > 0 // a log ends with the reason
 	switch {
-	case errors.Is(err, deploy.ErrTimeout):
-		err = errors.New(cmp.Or(w.pollErr, "the deploy has not ended") + "\nThe swarm goes on: see 'skep stack history " + w.stack + "'.")
-	case err != nil && ctx.Err() != nil:
-		return err
-	case err == nil && run.Outcome == cluster.OutcomeServed && endedBefore():
+	case run.Phase.Serves() && !isNew:
 		fmt.Fprintln(w.docker.Out(), "There is no new commit.")
 		return nil
-	case err == nil && run.Outcome == cluster.OutcomeServed:
-		fmt.Fprintf(w.docker.Out(), "Commit %.7s is deployed.\n", run.Commit)
+	case run.Phase.Serves():
+		fmt.Fprintf(w.docker.Out(), "Commit %s is deployed.\n", commit)
 		return nil
-	case err == nil && len(run.Held) > 0:
-		err = fmt.Errorf("commit %.7s is held: push a correction, or run 'skep stack accept %s'", run.Commit, w.stack)
-		if w.printed == 0 {
-			err = fmt.Errorf("%w%s", err, riskLines(run.Held))
+	case run.Phase == cluster.Held:
+		text := fmt.Sprintf("commit %s is held: push a correction, or run 'skep stack accept %s'", commit, w.stack)
+		if !logged {
+			text += revision.RiskLines(run.Held)
 		}
-	case err == nil && run.Cancelled:
-		err = fmt.Errorf("commit %.7s was cancelled", run.Commit)
-	case err == nil && w.printed > 0: // the log ends with the reason
-		err = fmt.Errorf("commit %.7s failed: push a correction, or run 'skep stack redeploy %s'", run.Commit, w.stack)
-	case err == nil:
-		err = fmt.Errorf("commit %.7s failed: %s", run.Commit, run.Reason)
+		return notWorking(text)
+	case run.Failure == nil:
+		return notWorking("commit " + commit + " was replaced by a later revision")
+	case run.FailedWith(cluster.FailedCancelled):
+		return notWorking("commit " + commit + " was cancelled")
+	case logged:
+		return notWorking(fmt.Sprintf("commit %s failed: push a correction, or run 'skep stack redeploy %s'", commit, w.stack))
 	}
-	return dockercli.StatusError{StatusCode: exitcode.NotWorking, Status: sanitize.Text(err.Error())}
+	return notWorking("commit " + commit + " failed: " + failureText(h, run))
 }
 
 // awaitKey handles a failed poll. It returns an error unless the user may be about to add the deploy key.
@@ -165,7 +189,7 @@ func (w *runWaiter) awaitKey(ctx context.Context, f *skepapi.FollowStatus, began
 }
 
 // printLog prints the lines that the log of a run has gained.
-func (w *runWaiter) printLog(ctx context.Context, run cluster.GitRun) {
+func (w *runWaiter) printLog(ctx context.Context, run *cluster.Build) {
 	var log cluster.RunLog
 	if w.quiet || run.Attempts == 0 || rawapi.GetJSON(ctx, w.docker.Client(), pathOf(w.stack, "runs/"+run.ID+"/log"), &log) != nil {
 		return
@@ -180,13 +204,14 @@ func (w *runWaiter) printLog(ctx context.Context, run cluster.GitRun) {
 }
 
 // writeRunLog prints the log of the newest run whose commit begins with prefix.
-func writeRunLog(ctx context.Context, docker command.Cli, st skepapi.GitStatus, prefix string) error {
-	for _, run := range slices.Backward(st.Runs) {
-		if !strings.HasPrefix(run.Commit, prefix) || run.Outcome == cluster.OutcomeQueued {
+func writeRunLog(ctx context.Context, docker command.Cli, stack string, commits cluster.History, prefix string) error {
+	for _, run := range slices.Backward(commits) {
+		if !strings.HasPrefix(run.Commit.ID, prefix) || run.Build.Attempts == 0 {
 			continue
 		}
+
 		var log cluster.RunLog
-		if err := rawapi.GetJSON(ctx, docker.Client(), pathOf(st.Stack, "runs/"+run.ID+"/log"), &log); err != nil {
+		if err := rawapi.GetJSON(ctx, docker.Client(), pathOf(stack, "runs/"+run.Build.ID+"/log"), &log); err != nil {
 			return err
 		} else if log.Dropped > 0 {
 			fmt.Fprintf(docker.Err(), "The first %s of the log were dropped.\n", display.Size(int64(log.Dropped)))
@@ -194,28 +219,5 @@ func writeRunLog(ctx context.Context, docker command.Cli, st skepapi.GitStatus, 
 		_, err := fmt.Fprint(docker.Out(), sanitize.Text(string(log.Text)))
 		return err
 	}
-	return errs.NotFoundf("the stack %s has no log of such a commit: 'skep stack history --commits %[1]s' lists them", st.Stack)
-}
-
-// writeRuns lists the runs of a stack, the newest first.
-func writeRuns(out io.Writer, runs []cluster.GitRun, format string) error {
-	slices.Reverse(runs)
-	if err := checkJSONFlag(format); err != nil {
-		return err
-	} else if format == "json" {
-		return display.JSONLines(out, runs)
-	}
-	w := display.Table(out, "COMMIT\tFOUND\tAUTHOR\tSUBJECT\tREVISION\tOUTCOME")
-	for _, r := range runs {
-		outcome := r.State()
-		if r.RolledBackTo != 0 {
-			outcome += ", back to " + strconv.Itoa(r.RolledBackTo)
-		}
-		if r.Reason != "" {
-			outcome += ": " + display.Cell(r.ReasonLine())
-		}
-		fmt.Fprintf(w, "%.7s\t%s ago\t%s\t%s\t%s\t%s\n", r.Commit, units.HumanDuration(time.Since(r.Queued)), display.Cell(r.Author),
-			display.Cell(r.Subject), strings.TrimPrefix(strconv.Itoa(r.Revision), "0"), outcome)
-	}
-	return w.Flush()
+	return errs.NotFoundf("the stack %s has no log of such a commit: 'skep stack history --commits %[1]s' lists them", stack)
 }

@@ -24,7 +24,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/display"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -187,7 +189,7 @@ func (f *runFlags) addWaiting(flags *pflag.FlagSet) {
 func (f *runFlags) changeSeal(ctx context.Context, docker command.Cli, stack, method string, body any, report func(skepapi.SealStatus)) error {
 	ctx, cancel := f.withTimeout(ctx)
 	defer cancel()
-	have, err := deploy.Read(ctx, docker.Client(), stack)
+	have, err := revision.Read(ctx, docker.Client(), stack)
 	if err != nil {
 		return err
 	}
@@ -203,7 +205,7 @@ func (f *runFlags) changeSeal(ctx context.Context, docker command.Cli, stack, me
 		return nil
 	}
 	show := &progress{out: docker.Err(), paint: painter(docker.Err()), quiet: f.quiet}
-	return notServing(deploy.NewWatcher(docker.Client(), stack, have).AwaitServing(ctx, st.Replacing, true /* changed */, show.show))
+	return notServing(taskwait.AwaitServices(ctx, docker.Client(), have.Services, st.Replacing, show.show))
 }
 
 func listSeals(cmd *cobra.Command, docker command.Cli, asJSON bool) error {

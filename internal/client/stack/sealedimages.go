@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // checkSealedBuild returns an error that names the options of a build which a sealed stack cannot have.
@@ -55,6 +56,8 @@ func dropCacheHints(b *compose.Build) bool {
 	return hadCaches || len(b.Args) < argsBefore
 }
 
+const maxAnswer = 1 << 20 // about an image
+
 // inspectSealed returns the image that a sealed stack would get for a name. It has no digest if nodes use the name as it is.
 func inspectSealed(ctx context.Context, api client.APIClient, stack, image, auth string) (d registry.DistributionInspect, err error) {
 	answer, err := rawapi.DoWithHeader(ctx, api, http.MethodGet, "/distribution/"+image+"/json", url.Values{"stack": {stack}},
@@ -63,37 +66,38 @@ func inspectSealed(ctx context.Context, api client.APIClient, stack, image, auth
 		return d, err
 	}
 	defer answer.Close()
-	return d, json.NewDecoder(io.LimitReader(answer, deploy.MaxProposal)).Decode(&d)
+	return d, json.NewDecoder(io.LimitReader(answer, maxAnswer)).Decode(&d)
 }
 
 // checkSealedBuilds returns an error if the rollback of a sealed stack needs a built image that the stack no longer has.
-func checkSealedBuilds(ctx context.Context, p *deploy.Plan, api client.APIClient) error {
-	seal, err := readSeal(ctx, api, p.Stack.Name)
+func checkSealedBuilds(ctx context.Context, api client.APIClient, steps []skepapi.PlanStep, target *compose.Stack) error {
+	seal, err := readSeal(ctx, api, target.Name)
 	if seal == nil {
 		return err
 	}
-	for _, s := range p.Steps {
-		if !s.WritesService() || !s.Service.Built || s.Verb == deploy.Update && !s.ImageChanges() {
+
+	for s, service := range writtenIn(steps, target) {
+		if !service.Built || s.Verb == skepapi.Update && !s.ImageChanges() {
 			continue
 		}
-		_, err := inspectSealed(ctx, api, p.Stack.Name, s.Service.Spec.TaskTemplate.ContainerSpec.Image, "")
+		_, err := inspectSealed(ctx, api, target.Name, service.Spec.TaskTemplate.ContainerSpec.Image, "")
 		if rawapi.IsNoAnswer(err) { // which says nothing about the image
 			return err
 		} else if err != nil {
 			return errs.NotFoundf("the image that this revision built for service %s is not available to the stack (%s): deploy its files, "+
-				"which builds it again", s.Name, deploy.Message(err))
+				"which builds it again", s.Name, Message(err))
 		}
 	}
 	return nil
 }
 
 // resolveSealed is resolveImage for a sealed stack. withholdsAuth means that the managers will not get the client's login.
-func resolveSealed(ctx context.Context, docker command.Cli, stack, image string, withholdsAuth bool) resolvedImage {
+func resolveSealed(ctx context.Context, user caller, stack, image string, withholdsAuth bool) resolvedImage {
 	refuse := func(format string, args ...any) error {
 		return errs.Invalidf("the stack %s is sealed, and cannot pull the image %s%s", stack, image, fmt.Sprintf(format, args...))
 	}
-	auth, _ := command.RetrieveAuthTokenFromImage(docker.ConfigFile(), image) // without a login, only a public image is found
-	d, err := inspectSealed(ctx, docker.Client(), stack, withTag(image), auth)
+	auth, _ := command.RetrieveAuthTokenFromImage(user.logins, image) // without a login, only a public image is found
+	d, err := inspectSealed(ctx, user.api, stack, withTag(image), auth)
 	switch {
 	case err != nil:
 		return resolvedImage{image: withTag(image), refusal: refuse(": %s\nIf only the nodes have that image, an admin can allow it with --image "+
@@ -103,7 +107,7 @@ func resolveSealed(ctx context.Context, docker command.Cli, stack, image string,
 	}
 	out := resolvedAs(image, d)
 	if login, err := authconfig.Decode(auth); err == nil && *login != (registry.AuthConfig{ServerAddress: login.ServerAddress}) && withholdsAuth {
-		if _, err := inspectSealed(ctx, docker.Client(), stack, out.image, ""); err != nil {
+		if _, err := inspectSealed(ctx, user.api, stack, out.image, ""); err != nil {
 			out.refusal = refuse(" without your login: add --with-registry-auth")
 		}
 	}

@@ -11,13 +11,14 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
@@ -47,7 +48,7 @@ type sourceFlags struct {
 	facts   *swarmFacts // once the files are read
 	uploads []upload
 
-	revision string // id of the revision that text is from, or ""; see Plan.LimitTo
+	limit string // the id of the content that text is from, or ""; see skepapi.Submission.Limit
 }
 
 // Reader reads the Compose files of a stack.
@@ -72,9 +73,9 @@ func (f *sourceFlags) addBuilding(flags *pflag.FlagSet) {
 }
 
 // load reads the Compose files. It returns as soon as ctx ends, although the reader ignores ctx.
-func (f *sourceFlags) load(ctx context.Context, docker command.Cli, stack string) (compose.Files, error) {
+func (f *sourceFlags) load(ctx context.Context, user caller, stack string) (compose.Files, error) {
 	if f.Stdin == nil {
-		f.Stdin = docker.In()
+		f.Stdin = user.in
 	}
 	if !f.Pasted && !f.Cloned {
 		f.Environ = os.Environ()
@@ -102,10 +103,10 @@ func (f *sourceFlags) load(ctx context.Context, docker command.Cli, stack string
 }
 
 // printNotes prints the reader's notes about the files.
-func printNotes(docker command.Cli, p compose.Files) {
+func printNotes(user caller, p compose.Files) {
 	_, notes, _ := p.Remarks()
 	for _, n := range notes {
-		fmt.Fprintln(docker.Err(), n)
+		fmt.Fprintln(user.notes, n)
 	}
 }
 
@@ -134,15 +135,15 @@ var stackName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?$`)
 
 // want reads the files, builds their images and returns the wanted stack. Errors in files are reported
 // before those of the swarm. If name is empty, the stack has the name of the project.
-func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string) (*compose.Stack, error) {
+func (f *sourceFlags) want(ctx context.Context, user caller, name string) (*compose.Stack, error) {
 	if !slices.Contains([]string{resolveAlways, resolveChanged, resolveNever}, f.resolve) {
 		return nil, fmt.Errorf("invalid option %s for flag --resolve-image", f.resolve)
 	}
 	factsCtx, cancel := context.WithCancel(ctx)
 	defer cancel() // after an error in the files, nothing waits for the facts
 	facts := map[string]func() (*swarmFacts, error){}
-	f.onName = func(stack string) { facts[stack] = factsOf(factsCtx, docker.Client(), stack) }
-	project, err := f.loadStored(ctx, docker, name)
+	f.onName = func(stack string) { facts[stack] = factsOf(factsCtx, user.api, stack) }
+	project, err := f.loadStored(ctx, user, name)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +156,7 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 		return nil, errs.Invalidf("invalid stack name: %q: name must be valid as a DNS name component", name)
 	}
 	want, err := project.Stack(name)
-	printNotes(docker, project)
+	printNotes(user, project)
 	if err != nil || f.strictErr != nil && len(want.Obstacles) == 0 {
 		return nil, cmp.Or(f.strictErr, err)
 	}
@@ -165,131 +166,136 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 	if f.facts, err = facts[name](); err != nil || f.storedErr != nil {
 		return nil, cmp.Or(errors.Join(want.Obstacles...), err, f.storedErr)
 	}
-	if again, err := f.generate(ctx, docker, want); err != nil {
+	if again, err := f.generate(ctx, user, want); err != nil {
 		return nil, err
 	} else if again {
-		if f.files, err = f.load(ctx, docker, name); err != nil {
+		if f.files, err = f.load(ctx, user, name); err != nil {
 			return nil, err
 		} else if want, err = f.files.Stack(name); err != nil {
 			return nil, err
 		}
 	}
-	return want, f.complete(ctx, docker, want)
+	return want, f.complete(ctx, user, want)
 }
 
 // complete translates a stack from the files for this swarm, and builds its images. It reports all obstacles that it can
 // find before it builds.
-func (f *sourceFlags) complete(ctx context.Context, docker command.Cli, want *compose.Stack) error {
+func (f *sourceFlags) complete(ctx context.Context, user caller, want *compose.Stack) error {
 	for _, step := range []func() error{
-		func() error { return f.facts.readPaths(ctx, docker.Client(), want) },
-		func() error { return f.planExpiry(ctx, docker, want.Name) },
+		func() error { return f.facts.readPaths(ctx, user.api, want) },
+		func() error { return f.planExpiry(ctx, user, want.Name) },
 		func() error { return f.translate(ctx, want) },
 		func() error { return f.checkMissing(want) },
-		func() error { return f.useDefaultHost(ctx, docker, want) },
+		func() error { return f.useDefaultHost(ctx, user, want) },
 	} {
 		if err := step(); err != nil {
 			return errors.Join(append(want.Obstacles, err)...)
 		}
 	}
-	f.builds.warn, f.builds.before = f.warn, sync.OnceValue(func() error { return f.examineUnbuilt(ctx, docker.Client(), want) })
-	return f.builds.buildImages(ctx, docker, want, f.facts, f.resolve)
+	f.builds.warn, f.builds.before = f.warn, sync.OnceValue(func() error { return f.examineUnbuilt(ctx, user.api, want) })
+	return f.builds.buildImages(ctx, user, want, f.facts, f.resolve)
 }
 
 // examineUnbuilt plans and examines a stack whose images are not built yet, so that errors and questions come before
 // the slow builds.
 func (f *sourceFlags) examineUnbuilt(ctx context.Context, api client.APIClient, want *compose.Stack) error {
 	have := f.facts.state
-	err := cmp.Or(deploy.CheckExternal(ctx, api, want), deploy.SetSums(want, f.facts.clusterID))
-	draft := deploy.WithVersionNames(want, have)
+	found := cmp.Or(checkExternal(ctx, api, want), revision.SetSums(want, f.facts.clusterID))
+
+	draft := revision.WithVersionNames(want, have)
 	for i := range draft.Services { // pinImages sets the platforms in Placement, which want must not share
 		task := &draft.Services[i].Spec.TaskTemplate
 		task.Placement = new(*task.Placement)
 	}
-	have.Sealed = f.facts.Seal != nil
-	err = cmp.Or(err, pinImages(ctx, nil /* resolve */, draft, have, resolveNever))
-	plan := deploy.NewPlan(draft, have, f.prune)
-	if plan.LimitTo(f.revision); err == nil && plan.CheckPossible() == nil { // examine returns the error of CheckPossible
-		_, err = plan.Check(ctx, api, have, f.warn)
+	found = cmp.Or(found, pinImages(ctx, nil /* resolve */, draft, have, f.facts.Seal != nil, resolveNever))
+
+	d, err := f.planContent(ctx, api, revision.Content{Stack: draft}, have)
+	if err != nil {
+		return errors.Join(append(want.Obstacles, cmp.Or(found, err))...)
 	}
-	return f.examine(ctx, api, plan, have, errors.Join(append(want.Obstacles, err)...))
+	return f.examine(ctx, d, have, errors.Join(append(want.Obstacles, cmp.Or(found, d.refusal()))...))
+}
+
+// planContent completes a content from the files, and asks the leader for its plan.
+func (f *sourceFlags) planContent(ctx context.Context, api client.APIClient, c revision.Content, have *revision.State) (*Deployment, error) {
+	_, _, c.Unset = f.files.Remarks()
+	c.Texts, c.Inactive, c.Commit = f.files.Texts(), c.Stack.Inactive, f.builds.commit
+	for object, lines := range c.Stack.Translations {
+		for _, line := range lines {
+			c.Notes = append(c.Notes, noteSum(object[1], line))
+		}
+	}
+	slices.Sort(c.Notes)
+
+	return planContent(ctx, api, c, have, skepapi.Submission{Limit: f.limit, OrderOptions: cluster.OrderOptions{Prune: f.prune}})
 }
 
 // examine returns all errors of a plan at once, joined with those that the caller has found, and adds the plan's risks to
-// the warnings. If there is no error, it calls review for the risks instead. It also sets plan.Revision.Unset.
-func (f *sourceFlags) examine(ctx context.Context, api client.APIClient, plan *deploy.Plan, have *deploy.State, found error) error {
-	_, _, plan.Revision.Unset = f.files.Remarks()
-	err := errors.Join(found, plan.CheckPossible(), findRisks(ctx, api, plan, have, plan.Revision.Unset), checkRenames(plan, have))
+// the warnings. If there is no error, it calls review for the risks instead.
+func (f *sourceFlags) examine(ctx context.Context, d *Deployment, have *revision.State, found error) error {
+	err := errors.Join(found, checkRenames(d, have))
 	if err == nil {
-		return f.review(ctx, plan)
+		return f.review(ctx, d.Risks)
 	}
-	for _, r := range plan.Risks {
+
+	for _, r := range d.Risks {
 		f.warn(r.String())
 	}
-	if f.Cloned && len(plan.Risks) > 0 {
+	if f.Cloned && len(d.Risks) > 0 {
 		f.warn("once the errors are corrected, these risks may hold the commit: remove them too, or accept them then with 'skep stack accept'")
 	}
 	return err
 }
 
-// plan compares the wanted stack with the present one.
-func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compose.Stack) (*deploy.Plan, *deploy.State, error) {
-	api := docker.Client()
-	external := deploy.CheckExternal(ctx, api, want)
-	have, err := f.facts.currentState(ctx, api)
+// plan pins the images of the wanted stack, and asks the leader for its plan.
+func (f *sourceFlags) plan(ctx context.Context, user caller, want *compose.Stack) (*Deployment, error) {
+	external := checkExternal(ctx, user.api, want)
+	have, err := f.facts.currentState(ctx, user.api)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	if err := deploy.SetSums(want, f.facts.clusterID); err != nil {
-		return nil, nil, err
+	if err := revision.SetSums(want, f.facts.clusterID); err != nil {
+		return nil, err
 	}
-	if external != nil {
-		return nil, nil, f.examine(ctx, api, deploy.NewPlan(want, have, f.prune), have, external)
-	} else if f.Cloned || have.Newest().Back { // the plan of a commit or after a rollback must know the databases
-		if err := have.ReadData(ctx, api, want.Name); err != nil {
-			return nil, nil, err
+
+	versioned := revision.WithVersionNames(want, have)
+	if external == nil {
+		if err := f.pinImages(ctx, user, versioned, have); err != nil {
+			return nil, err
 		}
 	}
-	have.Sealed = f.facts.Seal != nil
-	versioned := deploy.WithVersionNames(want, have)
-	stop := func() {}
-	if !f.Pasted { // the dashboard shows the output only afterwards
-		stop = Announce(docker.Err(), "Waiting for the registries of the images (--resolve-image never skips this)")
+
+	d, err := f.planContent(ctx, user.api, revision.Content{Stack: versioned, File: f.portable(want, versioned)}, have)
+	if err != nil {
+		return nil, cmp.Or(external, err)
 	}
-	mode := f.resolve
-	if f.Cloned {
-		mode = resolveButDatabases
+	d.resolved = f.resolve != resolveNever
+
+	warnOfStorage(ctx, d)
+	missing := warnOfMissingVolumes(ctx, d)
+	if err = cmp.Or(external, d.refusal()); err == nil && f.strict && len(missing) > 0 {
+		err = errs.NotFoundf("no node has these external volumes; check their names, or create them with 'skep volume create':\n  %s",
+			strings.Join(missing, "\n  "))
 	}
-	if f.facts.Seal != nil && mode == resolveNever { // the managers would ask about a new image, in the middle of the deploy
+	return d, f.examine(ctx, d, have, err)
+}
+
+// pinImages asks the registries about the images of a stack, as --resolve-image and the seal say.
+func (f *sourceFlags) pinImages(ctx context.Context, user caller, want *compose.Stack, have *revision.State) error {
+	if !f.Pasted { // the dashboard shows the notes only afterwards
+		defer Announce(user.notes, "Waiting for the registries of the images (--resolve-image never skips this)")()
+	}
+
+	sealed, mode := f.facts.Seal != nil, f.resolve
+	if sealed && mode == resolveNever { // the managers would ask about a new image, in the middle of the deploy
 		mode = resolveChanged
 	}
-	err = pinImages(ctx, func(ctx context.Context, image string) resolvedImage {
-		if f.facts.Seal != nil {
-			return resolveSealed(ctx, docker, want.Name, image, f.withholdsAuth)
+	return pinImages(ctx, func(ctx context.Context, image string) resolvedImage {
+		if sealed {
+			return resolveSealed(ctx, user, want.Name, image, f.withholdsAuth)
 		}
-		return resolveImage(ctx, api, docker.ConfigFile(), image)
-	}, versioned, have, mode)
-	if stop(); err != nil {
-		return nil, nil, err
-	}
-	plan := deploy.NewPlan(versioned, have, f.prune)
-	plan.KeepSource(f.portable(want, versioned), f.files.Texts(), f.builds.commit)
-	plan.LimitTo(f.revision)
-	plan.DigestsResolved = f.resolve != resolveNever
-	warnOfStorage(ctx, plan, api)
-	for object, lines := range want.Translations {
-		for _, line := range lines {
-			plan.Revision.Notes = append(plan.Revision.Notes, noteSum(object[1], line))
-		}
-	}
-	slices.Sort(plan.Revision.Notes)
-	if plan.CheckPossible() == nil { // the managers would repeat that error
-		err = checkPlan(ctx, plan, docker, have, f.warn)
-	}
-	if err == nil && f.strict && len(plan.MissingVolumes) > 0 {
-		err = errs.NotFoundf("no node has these external volumes; check their names, or create them with 'skep volume create':\n  %s",
-			strings.Join(plan.MissingVolumes, "\n  "))
-	}
-	return plan, have, f.examine(ctx, api, plan, have, err)
+		return resolveImage(ctx, user.api, user.logins, image)
+	}, want, have, sealed, mode)
 }
 
 // portable returns the Compose files as one file, for the history of the stack. versioned is the stack with

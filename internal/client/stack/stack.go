@@ -1,5 +1,5 @@
 // Package stack implements the stack commands, which deploy Compose files to a swarm. They read the
-// files, build and upload, submit a revision to the leader, and show how package deploy carries it out. They use only the
+// files, build and upload, submit a revision to the leader, and show how that carries it out. They use only the
 // Engine API. cmd/skep adds them to the command line.
 package stack
 

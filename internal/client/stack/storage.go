@@ -19,31 +19,27 @@ import (
 
 // warnOfStorage adds warnings to the services that the plan writes, if their data may not be where users expect it.
 // What the client cannot read yields no warning.
-func warnOfStorage(ctx context.Context, p *deploy.Plan, api client.APIClient) {
+func warnOfStorage(ctx context.Context, d *Deployment) {
 	var others []swarm.Service
-	listed := false
-	for i := range p.Steps {
-		s := &p.Steps[i]
-		if s.Kind != deploy.KindService || s.Verb != deploy.Create && s.Verb != deploy.Update {
-			continue
-		}
-		c := s.Service.Spec.TaskTemplate.ContainerSpec
+	api, listed := d.api, false
+	for s, service := range d.written() {
+		c := service.Spec.TaskTemplate.ContainerSpec
 		warnings := []string{s.Warning}
 		var imageVolumes map[string]struct{}
 		ref := c.Image
-		if _, digest, pinned := strings.Cut(ref, "@"); pinned && s.Service.Built { // a built image is found only by its digest
+		if _, digest, pinned := strings.Cut(ref, "@"); pinned && service.Built { // a built image is found only by its digest
 			ref = digest
 		}
 		if image, err := api.ImageInspect(ctx, ref); err == nil && image.Config != nil {
 			imageVolumes = image.Config.Volumes
 		}
-		if lost := uncovered(imageVolumes, c.Mounts); lost != "" && !keepsAnonymous(ctx, api, &s.Service.Spec) {
+		if lost := uncovered(imageVolumes, c.Mounts); lost != "" && !keepsAnonymous(ctx, api, &service.Spec) {
 			warnings = append(warnings, lost)
 		}
-		warnings = append(warnings, roamingSocket(&s.Service.Spec))
+		warnings = append(warnings, roamingSocket(&service.Spec))
 		for _, m := range c.Mounts {
 			// Only a volume that this stack has named can collide, if its name splits into STACK_VOLUME in several ways.
-			if scopedBy(m) != p.Stack.Name || strings.Count(m.Source, "_") < 2 {
+			if scopedBy(m) != d.Stack || strings.Count(m.Source, "_") < 2 {
 				continue
 			}
 			if !listed {

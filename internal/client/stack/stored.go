@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/containerd/errdefs"
-	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
@@ -37,29 +36,29 @@ func readStored(ctx context.Context, api client.APIClient, stack string) (in ske
 
 // loadStored is load with what the swarm adds. An error of the swarm is kept in storedErr, so that errors in the files
 // are reported first.
-func (f *sourceFlags) loadStored(ctx context.Context, docker command.Cli, stack string) (files compose.Files, err error) {
+func (f *sourceFlags) loadStored(ctx context.Context, user caller, stack string) (files compose.Files, err error) {
 	name := stack
 	if f.Contents = map[string][]byte{}; name == "" {
-		if name, err = f.projectName(ctx, docker); err != nil {
+		if name, err = f.projectName(ctx, user); err != nil {
 			return nil, err
 		}
 	}
 	if f.onName != nil && stackName.MatchString(name) {
 		f.onName(name)
 	}
-	f.Stored, f.storedErr = readStored(ctx, docker.Client(), name)
+	f.Stored, f.storedErr = readStored(ctx, user.api, name)
 	if f.Stored.StackValues, err = f.values.Apply(f.Stored.StackValues); err != nil {
 		return nil, err
 	}
-	return f.loadWithValues(ctx, docker, stack, name)
+	return f.loadWithValues(ctx, user, stack, name)
 }
 
 // projectName returns the name that the files give the stack, or "".
-func (f *sourceFlags) projectName(ctx context.Context, docker command.Cli) (string, error) {
+func (f *sourceFlags) projectName(ctx context.Context, user caller) (string, error) {
 	f.Contents = map[string][]byte{}
 	first := sourceFlags{Source: f.Source, reader: f.reader}
 	first.NameOnly = true
-	files, err := first.load(ctx, docker, "")
+	files, err := first.load(ctx, user, "")
 	if err != nil {
 		return "", err
 	}
@@ -68,25 +67,25 @@ func (f *sourceFlags) projectName(ctx context.Context, docker command.Cli) (stri
 
 // loadWithValues reads the files with f.Stored, which must have the values of the stack called name. stack is the name
 // that the user has given, or "".
-func (f *sourceFlags) loadWithValues(ctx context.Context, docker command.Cli, stack, name string) (files compose.Files, err error) {
+func (f *sourceFlags) loadWithValues(ctx context.Context, user caller, stack, name string) (files compose.Files, err error) {
 	if !f.Cloned { // another client may have stored a variable such as COMPOSE_FILE, and must not choose files of this computer
 		maps.DeleteFunc(f.Stored.Variables, func(name, _ string) bool { return strings.HasPrefix(name, "COMPOSE_") && name != "COMPOSE_PROFILES" })
 	}
 	if names := slices.AppendSeq(slices.Collect(maps.Keys(f.Stored.Variables)), maps.Keys(f.Stored.Secrets)); len(names) > 0 && !f.Pasted {
 		slices.Sort(names)
-		fmt.Fprintln(docker.Err(), "Values of the stack:", strings.Join(names, ", "))
+		fmt.Fprintln(user.notes, "Values of the stack:", strings.Join(names, ", "))
 	}
 	if f.Stored.Follows && !f.Cloned && !f.builds.diff {
-		fmt.Fprintf(docker.Err(), "Stack %s follows git: the next commit replaces this deploy.\n", name)
+		fmt.Fprintf(user.notes, "Stack %s follows git: the next commit replaces this deploy.\n", name)
 	}
-	seal, err := f.selectForeign(ctx, docker.Client(), name)
+	seal, err := f.selectForeign(ctx, user.api, name)
 	if err != nil {
 		return nil, err
 	}
-	if files, err = f.load(ctx, docker, stack); err != nil && f.onName != nil && ctx.Err() == nil {
+	if files, err = f.load(ctx, user, stack); err != nil && f.onName != nil && ctx.Err() == nil {
 		// onName is set only for a deploy or diff. Those record what is missing as obstacles, and go on to find all others.
 		f.Lenient, f.strictErr = true, err
-		if files, err = f.load(ctx, docker, cmp.Or(stack, name)); err != nil {
+		if files, err = f.load(ctx, user, cmp.Or(stack, name)); err != nil {
 			err = f.strictErr
 		}
 	}

@@ -10,59 +10,82 @@ import (
 	"strings"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
-// summarize prints the last lines of a deployment that has not failed. state follows the name of the stack in the last
-// line, as in "serves".
-func (r *rollout) summarize(ctx context.Context, state string, d cluster.Deploy) {
-	out, names := r.docker.Out(), r.services()
-	printSource(out, r.plan)
-	uncertified := r.printURLs(ctx)
-	if len(d.Progress.Backups) > 0 && r.plan.Changes() {
-		fmt.Fprintf(out, "Backed up before the migration. 'skep stack rollback --data %s' returns to that.\n", r.plan.Stack.Name)
+// summarize prints the last lines of a revision that serves.
+func (r *rollout) summarize(ctx context.Context) {
+	now, out, services := r.revision(), r.docker.Out(), r.services()
+	remarks := now.Remarks
+	if r.unchanged || !now.Awaited && now.Phase == cluster.Watching {
+		remarks = nil
 	}
-	for _, crash := range d.Crashes {
-		r.warn("a task failed on the way: " + crash)
+
+	switch {
+	case r.quiet:
+		for _, line := range slices.Concat(now.Unanswered, remarks) {
+			fmt.Fprintln(r.docker.Err(), sanitize.Text(line))
+		}
+		return
+	case now.Cause == cluster.ByRestart && !r.unchanged:
+		fmt.Fprintf(out, "Stack %s: %s restarted\n", now.Stack, english.Count(len(now.Writes), "service"))
+		return
+	}
+
+	printSource(out, r.plan)
+	uncertified := r.printURLs(ctx, services)
+	switch {
+	case r.unchanged:
+	case now.BackedUp():
+		fmt.Fprintf(out, "Backed up before the migration. 'skep stack rollback --data %s' returns to that.\n", now.Stack)
+	case revision.Irreversible(now):
+		fmt.Fprintln(out, "No backup was made before the migration, so it cannot be undone.")
 	}
 	r.flush(r.docker.Err())
-	if d.Outcome == cluster.OutcomeServed && d.Reason != "" {
-		fmt.Fprintln(out, d.Reason)
+	for _, line := range remarks {
+		fmt.Fprintln(out, sanitize.Text(line))
 	}
-	tasks, remarks := 0, ""
-	for _, name := range names {
-		st := r.watcher.State[name]
-		if tasks += st.Serving - st.Ended; st.Ended > 0 {
-			remarks += "; " + name + " has ended"
+
+	state, tasks, notes := "serves", 0, ""
+	if len(now.Unanswered) > 0 {
+		state = "runs, but " + strings.Join(now.Unanswered, "; ")
+	}
+	for _, s := range services {
+		if tasks += s.Serving - s.Ended; s.Ended > 0 {
+			notes += "; " + s.Name + " has ended"
 		}
 	}
-	if !r.plan.Changes() && len(d.Progress.Writes) == 0 && !r.resumed && !r.plan.Data {
-		remarks += "; nothing had to change"
+	if r.unchanged || len(now.Writes) == 0 && !r.plan.Changes() && !now.Restored() {
+		notes += "; nothing had to change"
 	}
 	if len(uncertified) > 0 {
-		remarks += "; no certificate yet for " + sanitize.Line(strings.Join(uncertified, ", "))
+		notes += "; no certificate yet for " + strings.Join(uncertified, ", ")
 	}
-	services := len(r.plan.Stack.Services)
-	if r.plan.Data { // it removes the jobs whose work it has undone
-		services = len(names)
+
+	count := len(services)
+	if !now.Restored() { // a restore removes the jobs whose work it has undone
+		count = max(count, len(cmp.Or(r.plan.Want, r.plan.target, &compose.Stack{}).Services))
 	}
-	fmt.Fprintf(out, "Stack %s %s: %s, %s%s\n", r.plan.Stack.Name, state, english.Count(services, "service"),
-		english.Count(tasks, "task"), remarks)
+	fmt.Fprintln(out, sanitize.Line(fmt.Sprintf("Stack %s %s: %s, %s%s", now.Stack, state, english.Count(count, "service"),
+		english.Count(tasks, "task"), notes)))
 }
 
 // printURLs prints the URLs of the stack, and returns the host names that have no certificate. Those do not fail a deploy,
 // since an order may wait for DNS records that the user has yet to make.
-func (r *rollout) printURLs(ctx context.Context) (uncertified []string) {
-	if !slices.ContainsFunc(r.plan.Stack.Services, func(s compose.Service) bool { return route.Meant(s.Spec.Labels) }) {
+func (r *rollout) printURLs(ctx context.Context, services []skepapi.ServiceProgress) (uncertified []string) {
+	wanted := cmp.Or(r.plan.Want, r.plan.target, &compose.Stack{})
+	if !slices.ContainsFunc(wanted.Services, func(s compose.Service) bool { return route.Meant(s.Spec.Labels) }) {
 		return nil
 	}
-	names := r.services()
-	for _, s := range routedServices(ctx, r.api) {
-		if !slices.Contains(names, s.Name) {
+
+	for _, s := range routedServices(ctx, r.plan.api) {
+		if !slices.ContainsFunc(services, func(own skepapi.ServiceProgress) bool { return own.Name == s.Name }) {
 			continue
 		}
 		for _, u := range s.URLs {
@@ -81,25 +104,26 @@ func (r *rollout) printURLs(ctx context.Context) (uncertified []string) {
 
 // printSource names the files of a plan, and the ports that it opens. Both reveal an override file that is meant for
 // development.
-func printSource(w io.Writer, p *deploy.Plan) {
-	if len(p.Stack.Read) > 0 {
-		fmt.Fprintln(w, "Files:", sanitize.Line(strings.Join(p.Stack.Read, ", ")))
+func printSource(w io.Writer, d *Deployment) {
+	if d.Want != nil && len(d.Want.Read) > 0 {
+		fmt.Fprintln(w, "Files:", sanitize.Line(strings.Join(d.Want.Read, ", ")))
 	}
+
 	var ports []string
-	for _, s := range p.Steps {
-		if !s.WritesService() || s.Service.Spec.EndpointSpec == nil {
+	for s, service := range writtenIn(d.Steps, cmp.Or(d.Want, d.target, &compose.Stack{})) {
+		if service.Spec.EndpointSpec == nil {
 			continue
 		}
-		for _, port := range s.Service.Spec.EndpointSpec.Ports {
+		for _, port := range service.Spec.EndpointSpec.Ports {
 			published, protocol := "any", cmp.Or(string(port.Protocol), "tcp")
 			if port.PublishedPort != 0 {
 				published = fmt.Sprint(port.PublishedPort)
 			}
-			isNew := s.Verb == deploy.Create || slices.ContainsFunc(s.Changes, func(c deploy.Change) bool {
+			isNew := s.Verb == skepapi.Create || slices.ContainsFunc(s.Changes, func(c skepapi.FieldChange) bool {
 				return c.Field == fmt.Sprintf("ports.%s:%d/%s", published, port.TargetPort, protocol) || strings.HasSuffix(c.Field, labels.PublishAddress)
 			})
-			publishing, _ := cluster.PublishingOf(s.Service.Spec.Labels) // the managers refuse a bad label
-			addrs := publishing.Where(port)                              // empty for all addresses
+			publishing, _ := cluster.PublishingOf(service.Spec.Labels) // the managers refuse a bad label
+			addrs := publishing.Where(port)                            // empty for all addresses
 			isPublic := len(addrs) == 0 || slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !a.IsLoopback() })
 			if isNew && isPublic {
 				ports = append(ports, fmt.Sprintf("%s/%s (%s)", published, protocol, s.Name))

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/docker/cli/cli/command"
-
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
@@ -35,10 +33,10 @@ func (j Job) Survey(ctx context.Context) error {
 		j.Report.Survey = &cluster.Survey{Obstacles: obstaclesOf(err)}
 		return nil
 	}
-	want, err := src.readUntranslated(ctx, j.Docker, j.Stack)
+	want, err := src.readUntranslated(ctx, callerOf(j.Docker), j.Stack)
 	if survey.Site.HostName = src.Stored.DefaultHost; err == nil {
 		survey.Services, survey.Site = translate.Describe(want, src.Stored)
-		err = src.examineDraft(ctx, j.Docker, want)
+		err = src.examineDraft(ctx, callerOf(j.Docker), want)
 		for i := range want.Services {
 			survey.Services[i].HasData = translate.HasData(&want.Services[i])
 		}
@@ -57,8 +55,8 @@ func (j Job) Survey(ctx context.Context) error {
 }
 
 // readUntranslated returns the stack as the files have it, with the stack's values.
-func (f *sourceFlags) readUntranslated(ctx context.Context, docker command.Cli, stack string) (_ *compose.Stack, err error) {
-	if f.files, err = f.loadStored(ctx, docker, stack); err != nil || f.storedErr != nil {
+func (f *sourceFlags) readUntranslated(ctx context.Context, user caller, stack string) (_ *compose.Stack, err error) {
+	if f.files, err = f.loadStored(ctx, user, stack); err != nil || f.storedErr != nil {
 		return nil, cmp.Or(err, f.storedErr)
 	}
 	return f.files.Stack(stack)
@@ -66,11 +64,11 @@ func (f *sourceFlags) readUntranslated(ctx context.Context, docker command.Cli, 
 
 // examineDraft translates a stack, and returns the errors that a deploy would find before its builds. Host names that the
 // seal lacks are not among them.
-func (f *sourceFlags) examineDraft(ctx context.Context, docker command.Cli, want *compose.Stack) error {
-	api := docker.Client()
+func (f *sourceFlags) examineDraft(ctx context.Context, user caller, want *compose.Stack) error {
+	api := user.api
 	for _, step := range []func() error{
 		func() (err error) { f.facts, err = readFacts(ctx, api, want.Name); return err },
-		func() error { _, err := f.generate(ctx, docker, want); return err }, // in a dry run it only checks
+		func() error { _, err := f.generate(ctx, user, want); return err }, // in a dry run it only checks
 		func() error { return f.facts.readPaths(ctx, api, want) },
 		func() error { return f.translate(ctx, want) },
 		func() error { return f.checkMissing(want) },
@@ -129,7 +127,7 @@ func obstaclesOf(err error) (all []cluster.Obstacle) {
 	} else if typed, is := errors.AsType[compose.ObstacleError](err); is {
 		all = append(all, typed.Obstacle)
 	} else if err != nil {
-		all = append(all, cluster.Obstacle{Text: strings.ReplaceAll(deploy.Message(err), "Error response from daemon: ", "")})
+		all = append(all, cluster.Obstacle{Text: strings.ReplaceAll(Message(err), "Error response from daemon: ", "")})
 	}
 	return all
 }

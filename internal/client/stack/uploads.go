@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -8,19 +9,20 @@ import (
 	"slices"
 
 	"github.com/containerd/errdefs"
-	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
 	"github.com/skep-dev/skep/internal/client/stack/compose/survey"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // projectFiles reads the mounted paths of a project for one translation, and records what the deploy must upload.
@@ -70,9 +72,9 @@ func (f *projectFiles) Pack(p compose.Path, skip []string, m mount.Mount) (mount
 }
 
 // upload sends the files that the swarm does not have.
-func (f *sourceFlags) upload(ctx context.Context, docker command.Cli) error {
-	missing := deploy.FilterConcurrently(f.uploads, http.DefaultMaxIdleConnsPerHost, func(u upload) bool {
-		return rawapi.CallJSON(ctx, docker.Client(), "GET", u.Route(f.facts.stack), nil, nil) != nil // Upload reports errors
+func (f *sourceFlags) upload(ctx context.Context, user caller) error {
+	missing := rawapi.FilterConcurrently(f.uploads, http.DefaultMaxIdleConnsPerHost, func(u upload) bool {
+		return rawapi.CallJSON(ctx, user.api, "GET", u.Route(f.facts.stack), nil, nil) != nil // Upload reports errors
 	})
 	for _, u := range missing {
 		line := fmt.Sprintf("Uploading %s (%s)", u.name, units.HumanSize(float64(u.Size)))
@@ -84,10 +86,10 @@ func (f *sourceFlags) upload(ctx context.Context, docker command.Cli) error {
 				line += ", with files that git ignores, such as " + ignored // Compose shows them to the container too
 			}
 		}
-		if sent, err := bundle.Upload(ctx, docker.Client(), f.facts.stack, u.Bundle); err != nil {
+		if sent, err := bundle.Upload(ctx, user.api, f.facts.stack, u.Bundle); err != nil {
 			return err
 		} else if sent {
-			fmt.Fprintln(docker.Out(), sanitize.Text(line))
+			fmt.Fprintln(user.out, sanitize.Text(line))
 		}
 	}
 	return nil
@@ -95,15 +97,16 @@ func (f *sourceFlags) upload(ctx context.Context, docker command.Cli) error {
 
 // count sets the field Uploads of a stack, and returns a warning for each path that has lost files. Another clone of a
 // project lacks those that git ignores.
-func (f *projectFiles) count(want *compose.Stack, have *deploy.State) (warnings []string) {
+func (f *projectFiles) count(want *compose.Stack, have *revision.State) (warnings []string) {
 	want.Uploads = map[string]int{}
 	for _, u := range f.uploads {
 		want.Uploads[u.name] = max(want.Uploads[u.name], u.Files)
 	}
+	before := cmp.Or(have.Live().Stack, &compose.Stack{}).Uploads
 	for _, name := range slices.Sorted(maps.Keys(want.Uploads)) {
-		if n := len(have.Revisions); n > 0 && have.Revisions[n-1].Stack.Uploads[name] > want.Uploads[name] {
+		if before[name] > want.Uploads[name] {
 			warnings = append(warnings, fmt.Sprintf("%s has %s, and had %d at the last deploy: the missing ones are removed on the servers",
-				name, english.Count(want.Uploads[name], "file"), have.Revisions[n-1].Stack.Uploads[name]))
+				name, english.Count(want.Uploads[name], "file"), before[name]))
 		}
 	}
 	return warnings
@@ -111,12 +114,9 @@ func (f *projectFiles) count(want *compose.Stack, have *deploy.State) (warnings 
 
 // checkUploads returns an error if the plan of a revision mounts uploaded files that no node has. After a restore of the
 // swarm, the files of earlier revisions are lost.
-func checkUploads(ctx context.Context, p *deploy.Plan, api client.APIClient) error {
-	for _, s := range p.Steps {
-		if !s.WritesService() {
-			continue
-		}
-		for _, m := range cluster.MountsOf(&s.Service.Spec) {
+func checkUploads(ctx context.Context, api client.APIClient, steps []skepapi.PlanStep, target *compose.Stack) error {
+	for s, service := range writtenIn(steps, target) {
+		for _, m := range cluster.MountsOf(&service.Spec) {
 			if !bundle.Shipped(m) {
 				continue
 			}

@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,150 +9,145 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/api/rawapi"
-	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// refreshEvery is how often the tasks are read while nobody sees them.
-const refreshEvery = 5 * time.Second
+// finish waits for the outcome, or with --detach until all services are written. unlimited is ctx without the timeout,
+// which does not apply to a watch and an undo.
+func (r *rollout) finish(ctx, unlimited context.Context) error {
+	name := r.plan.Stack
+	err := r.await(ctx, func(now *cluster.Revision) bool { return !now.Phase.UnderWay() || r.detach && allWritten(now) })
 
-// await shows the progress of the deploy while its outcome equals pending or its automatic rollback runs. With --detach it
-// returns once all services are written. It returns a zero Deploy if the managers do not judge the deploy, and an error
-// if the deploy has failed or was superseded, or if the wait ends early.
-func (r *rollout) await(ctx context.Context, pending cluster.Outcome) (d cluster.Deploy, err error) {
-	if r.configID == "" || r.detach && r.written {
-		return d, nil
+	watched := r.revision().Phase == cluster.Watching && r.revision().Awaited && !r.detach
+	if err == nil && watched && !r.quiet {
+		r.printOnce(r.docker.Out(), "Stack "+name+" runs, and is watched.")
 	}
-	w, lastAnswer := r.watcher, time.Now()
-	var refreshed time.Time
-	if settled(r.plan, r.was) && len(w.State) == 0 { // on the first call, the plan's state saves round trips
-		for _, s := range r.was.Services {
-			w.Record(s.Spec.Name, readiness.Status{Serving: int(s.ServiceStatus.RunningTasks), Wanted: int(s.ServiceStatus.DesiredTasks)})
-		}
-		refreshed = time.Now()
+	if err == nil && (watched || r.revision().UndoneBy != 0) {
+		ctx = unlimited
+		err = r.await(ctx, func(now *cluster.Revision) bool { return isOver(r.history.Revisions, now) })
 	}
-	err = deploy.Poll(ctx, func() (bool, error) {
-		var deploys map[string]cluster.Deploy
-		err := deploy.Concurrently(func() (err error) {
-			deploys, err = deploysOf(ctx, r.api, w.Stack)
+
+	now := r.revision()
+	stopped := err != nil && ctx.Err() != nil && now.Phase != cluster.Failed
+	err = r.verdict(err)
+	if err != nil && !r.quiet { // the stack's ports may stay open, and a file may be the cause
+		printSource(r.docker.Err(), r.plan)
+	}
+
+	switch {
+	case stopped:
+		fmt.Fprintf(r.docker.Err(), "Stopped waiting. The deploy goes on in the background: see 'skep stack history %s'.\n", name)
+	case err != nil && now.Failure != nil && now.Failure.Stays != "" && now.Failure.Stays != cluster.StaysFirst && now.Failure.Stays != cluster.StaysRollback:
+		r.warn("the stack stays as this deploy has left it: correct the cause, or run 'skep stack rollback " + name + "'")
+	case err == nil && !r.detach:
+		r.summarize(ctx)
+	}
+
+	if now.Number == 0 {
+		return err
+	}
+	return cmp.Or(err, r.printResult(now))
+}
+
+// allWritten reports whether a revision has created and updated all its services.
+func allWritten(r *cluster.Revision) bool {
+	return r.Applied && !slices.ContainsFunc(r.Writes, func(w cluster.ServiceWrite) bool { return !w.Done && w.Verb != string(skepapi.Remove) })
+}
+
+// isOver reports whether a command has nothing more to wait for: the leader has finished a revision, the watch that its
+// files ask for, and its undo.
+func isOver(h cluster.History, r *cluster.Revision) bool {
+	watched := r.Phase == cluster.Watching && r.Awaited
+	undoing := r.UndoneBy != 0 && h.Get(r.UndoneBy).Phase.UnderWay()
+	return !r.Phase.UnderWay() && !watched && !undoing
+}
+
+// await reads and shows the revision until done holds for it.
+func (r *rollout) await(ctx context.Context, done func(*cluster.Revision) bool) error {
+	return awaitHistory(ctx, r.plan.api, r.plan.Stack, r.number, func(h skepapi.History) bool {
+		r.history = h
+		r.show()
+		return done(r.revision())
+	})
+}
+
+// awaitHistory reads the revisions of a stack from a number on until done holds. It bears a short loss of the leader.
+func awaitHistory(ctx context.Context, api client.APIClient, stack string, from int, done func(skepapi.History) bool) error {
+	const firstPause, usualPause, longestPause = 10 * time.Millisecond, 50 * time.Millisecond, 2 * time.Second
+
+	began, answered := time.Now(), time.Now()
+	for pause := firstPause; ; pause = min(2*pause, usualPause) {
+		h, err := readHistory(ctx, api, stack, from)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil && !taskwait.Temporary(err):
 			return err
-		}, func() error {
-			if !r.progress.due() && time.Since(refreshed) < refreshEvery {
+		case err == nil && !h.NoLeader:
+			if answered = time.Now(); done(h) {
 				return nil
 			}
-			refreshed = time.Now()
-			return w.Refresh(ctx)
-		})
-		switch {
-		case err != nil && !deploy.Temporary(err):
-			return false, err
-		case err == nil && !w.Leaderless:
-			d, lastAnswer = deploys[r.configID], time.Now()
-			r.show(d.Progress)
-			r.progress.show(w, r.started(d.Progress))
-			decided := d.Outcome != pending && !rollingBack(d, deploys)
-			return decided || r.detach && r.written, nil
-		case time.Since(lastAnswer) < deploy.MaxOutage:
-			return false, nil
-		case err == nil: // the swarm has had no leader for too long
-			return false, deploy.NotReadyError{Text: deploy.ErrNoLeader.Error()}
+		case time.Since(answered) < taskwait.MaxOutage:
+		case err == nil:
+			return notWorking(taskwait.ErrNoLeader.Error())
+		default:
+			return fmt.Errorf("the outcome of the deploy is not known: %s", err)
 		}
-		return false, fmt.Errorf("the outcome of the deploy is not known: %s", err)
-	})
+
+		if err := poll.Sleep(ctx, min(pause+time.Since(began)/30, longestPause)); err != nil {
+			return err
+		}
+	}
+}
+
+// verdict returns the error of the command, with its exit code. waitErr is the error that has ended the wait, or nil.
+func (r *rollout) verdict(waitErr error) error {
+	now, name := r.revision(), r.plan.Stack
 	switch {
-	case r.detach && r.written:
-		return d, nil
-	case d.Refused:
-		return d, errors.New(d.Reason)
-	case d.Outcome == cluster.OutcomeFailed:
-		return d, errorOf(context.WithoutCancel(ctx), w, d)
-	case errors.Is(err, deploy.ErrTimeout) && d.Reason != "" && d.Service == "": // the deploy waits, but not for a service
-		return d, fmt.Errorf("%w: %s", err, d.Reason)
-	case err != nil:
-		if errors.Is(err, deploy.ErrTimeout) {
-			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), refreshEvery)
-			defer cancel()
-			_ = w.Refresh(last) // if this fails, the timeout is explained from the last known state
-		}
-		return d, w.ExplainTimeout(ctx, r.services(), err)
-	case !r.written && d.Outcome == cluster.OutcomeUnfinished:
-		return d, deploy.SupersededError(d.Reason)
-	case !r.written:
-		return d, deploy.SupersededError("another client has changed the stack meanwhile: see 'skep stack history " + w.Stack + "'")
+	case now.FailedWith(cluster.FailedRefused) && now.Failure.Stays == "":
+		return errors.New(sanitize.Text(failureText(r.history.Revisions, now)))
+	case now.Failure != nil:
+		return notWorking(failureText(r.history.Revisions, now))
+	case errors.Is(waitErr, errTimeout):
+		return notWorking(r.explainTimeout())
+	case waitErr != nil:
+		return waitErr
+	case now.Number == 0:
+		return notWorking("another client has removed the stack " + name + " meanwhile")
+	case now.Phase == cluster.Superseded:
+		return notWorking("another client has changed the stack meanwhile: see 'skep stack history " + name + "'")
+	case now.Phase == cluster.Held:
+		return fmt.Errorf("revision %d is held, because of these risks:%s\nCorrect that, or run 'skep stack accept %s'",
+			now.Number, revision.RiskLines(now.Held), name)
 	}
-	if r.plan.Changes() || slices.ContainsFunc(r.services(), func(name string) bool { return !w.State[name].Serves() }) {
-		_ = w.Refresh(ctx) // only for the summary, whose counts may be older than the verdict
-		r.progress.show(w, r.services())
-	}
-	return d, nil
+	return nil
 }
 
-// started returns the services that the deploy has already written, or does not change.
-func (r *rollout) started(p cluster.DeployProgress) []string {
-	return slices.DeleteFunc(r.services(), func(name string) bool {
-		return !r.written && (!p.Planned || slices.ContainsFunc(p.Writes, func(w cluster.ServiceWrite) bool { return w.Name == name && !w.Done }))
-	})
+// failureText explains a failed revision, with what its task has printed.
+func failureText(h cluster.History, r *cluster.Revision) string {
+	lines := revision.Explain(h, r)
+	lines[0] += taskwait.Output(r.Failure.Output, r.Failure.TaskID)
+	return strings.Join(lines, "\n")
 }
 
-// rollingBack reports whether the automatic rollback of a deploy has yet to end. That rollback is the deploy which started
-// at the moment when d ended.
-func rollingBack(d cluster.Deploy, all map[string]cluster.Deploy) bool {
-	for _, other := range all {
-		if d.RolledBackTo != 0 && other.Started.Equal(d.Ended) && other.Outcome.Pending() {
-			return true
+// explainTimeout says what the revision still waits for.
+func (r *rollout) explainTimeout() string {
+	if waits := r.revision().Waits; waits != "" {
+		return errTimeout.Error() + ": it waits for " + waits
+	}
+
+	text := errTimeout.Error()
+	for _, s := range r.services() {
+		if !s.Serves() {
+			text += strings.TrimRight(fmt.Sprintf("\nservice %s does not serve: %d/%d %s", s.Name, s.Serving, s.Wanted, cmp.Or(s.Why, s.Now)), " ")
 		}
 	}
-	return false
-}
-
-// deploysOf returns the last deploy of each revision of a stack, by the id of its config.
-func deploysOf(ctx context.Context, api client.APIClient, stack string) (map[string]cluster.Deploy, error) {
-	st, err := statusOf(ctx, api, stack)
-	deploys := map[string]cluster.Deploy{}
-	for _, d := range st.History {
-		d.Reason = sanitize.Text(d.Reason)
-		deploys[d.ConfigID] = d
-	}
-	return deploys, err
-}
-
-// statusOf returns the deploys of a stack. They are zero if it has no revision.
-func statusOf(ctx context.Context, api client.APIClient, stack string) (cluster.StackStatus, error) {
-	var all []cluster.StackStatus
-	err := rawapi.CallJSON(ctx, api, "GET", "/skep/stacks", nil, &all)
-	if at := slices.IndexFunc(all, func(s cluster.StackStatus) bool { return s.Name == stack }); at >= 0 {
-		return all[at], err
-	}
-	return cluster.StackStatus{}, err
-}
-
-// errorOf returns the error for a failed deployment, with the logs that the client may read.
-func errorOf(ctx context.Context, w *deploy.Watcher, d cluster.Deploy) error {
-	if d.Service != "" {
-		if r, err := w.API.ServiceInspect(ctx, d.Service, client.ServiceInspectOptions{}); err == nil && r.Service.UpdateStatus != nil {
-			if _, hookLog, found := strings.Cut(r.Service.UpdateStatus.Message, "\n"); found {
-				d.Reason += "\n" + hookLog
-			}
-		}
-	}
-	var task *swarm.Task
-	if d.TaskID != "" {
-		if r, err := w.API.TaskInspect(ctx, d.TaskID, client.TaskInspectOptions{}); err == nil {
-			task = &r.Task
-		}
-	}
-	return w.WithLog(ctx, d.Reason, task)
-}
-
-// readDeploys adds the managers' verdicts to the revisions. Without them, the labels still say which ones served.
-func readDeploys(ctx context.Context, s *deploy.State, api client.APIClient, stack string) {
-	deploys, _ := deploysOf(ctx, api, stack)
-	for i, r := range s.Revisions {
-		s.Revisions[i].Deploy = deploys[r.ID]
-	}
+	return text
 }

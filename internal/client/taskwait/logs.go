@@ -24,6 +24,14 @@ func Indented(log string) string {
 	return b.String()
 }
 
+// Output is Indented for the log of a task. If that may have been cut, it says how to get the rest.
+func Output(log, task string) string {
+	if task != "" && strings.Count(log, "\n") >= lastLines { // a stack trace may have pushed the cause out
+		log = strings.TrimSuffix(log, "\n") + fmt.Sprintf("\n('skep service logs %.12s' shows all lines)", task)
+	}
+	return Indented(log)
+}
+
 // Tail returns the last lines of a task's log, or "" if it cannot be read.
 func Tail(ctx context.Context, api client.APIClient, t swarm.Task) string {
 	if t.Status.ContainerStatus == nil || t.Status.ContainerStatus.ContainerID == "" {

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -30,17 +28,18 @@ type ServiceWatch struct {
 
 // WatchService returns a ServiceWatch. before is the service before the command has changed it, and empty for a new one.
 func WatchService(api client.APIClient, before swarm.Service) ServiceWatch {
-	tasks := func(ctx context.Context, s swarm.Service, presentSpecOnly bool) ([]swarm.Task, error) {
+	return ServiceWatch{api, readiness.NewTracker(tasksOf(api), before)}
+}
+
+func tasksOf(api client.APIClient) readiness.TaskLister {
+	return func(ctx context.Context, s swarm.Service, presentSpecOnly bool) ([]swarm.Task, error) {
 		filters := make(client.Filters).Add("service", s.ID)
 		if presentSpecOnly {
 			filters.Add("_up-to-date", "true")
 		}
-
 		r, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
 		return r.Items, err
 	}
-
-	return ServiceWatch{api, readiness.NewTracker(tasks, before)}
 }
 
 // Check reads the tasks of the service. trouble says why a task is missing or that a rollback runs, and is empty
@@ -73,16 +72,16 @@ func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble stri
 		return trouble, nil
 	}
 
+	return trouble, explain(ctx, sw.api, w, s)
+}
+
+// explain returns the error of a service that will not serve, with the end of a task's log.
+func explain(ctx context.Context, api client.APIClient, w *readiness.Tracker, s swarm.Service) error {
 	text, task := w.Explain(ctx, s)
 	if task != nil {
-		log := Tail(ctx, sw.api, *task)
-		if strings.Count(log, "\n") >= lastLines { // a stack trace may have pushed the cause out
-			log += fmt.Sprintf("('skep service logs %.12s' shows all lines)", task.ID)
-		}
-		text += Indented(log)
+		text += Output(Tail(ctx, api, *task), task.ID)
 	}
-
-	return trouble, notReadyError(text)
+	return notReadyError(text)
 }
 
 func limitsAttempts(p *swarm.RestartPolicy) bool {

@@ -87,7 +87,9 @@ func (a *API) History(ctx context.Context, c cluster.StackCall[int]) (skepapi.Hi
 func (a *API) history(_ context.Context, c cluster.StackCall[int]) (skepapi.History, error) {
 	v := a.calls.Store.View()
 	h := visible(store.History(v, c.Stack), c.Rights, c.Client)
-	out := skepapi.History{LiveConfig: h.Live().ConfigID, NoLeader: !a.Control.Raft.IsLeader()}
+	out := skepapi.History{
+		LiveConfig: h.Live().ConfigID, LivePhase: h.Live().Phase, Newest: h.Newest().Number, NoLeader: !a.Control.Raft.IsLeader(),
+	}
 
 	for _, r := range h {
 		if r.Number >= c.Body {
@@ -104,11 +106,9 @@ func (a *API) history(_ context.Context, c cluster.StackCall[int]) (skepapi.Hist
 			st.Why = ""
 		}
 
-		why, _, _ := strings.Cut(st.Why, statustext.LastCheck)
-		why, _, _ = strings.Cut(why, "\n") // what a hook has printed follows
-		out.Services = append(out.Services, skepapi.ServiceProgress{
-			Name: s.Spec.Name, Serving: st.Serving, Wanted: st.Wanted, Ended: st.Ended, Job: st.Job, Now: st.Now, Why: why,
-		})
+		st.Why, _, _ = strings.Cut(st.Why, statustext.LastCheck)
+		st.Why, _, _ = strings.Cut(st.Why, "\n") // what a hook has printed follows
+		out.Services = append(out.Services, st.Progress(s.Spec.Name))
 	}
 	slices.SortFunc(out.Services, func(a, b skepapi.ServiceProgress) int { return cmp.Compare(a.Name, b.Name) })
 

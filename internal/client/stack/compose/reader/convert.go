@@ -40,6 +40,9 @@ func (p *Project) ownName(kind, key, name string) string {
 // Stack converts the project to a stack with the given name.
 func (p *Project) Stack(name string) (*compose.Stack, error) {
 	out := &compose.Stack{Name: name, ForCompose: p.discovered || composeStyle(p.project.Services), SecretFiles: p.secretFiles()}
+	for _, inactive := range slices.Sorted(maps.Keys(p.project.DisabledServices)) {
+		out.Inactive = append(out.Inactive, compose.ServiceName(name, inactive))
+	}
 	out.Read, out.Inputs = inputs(p)
 	c := converter{Project: p, stack: name, out: out}
 	if err := c.checkSupported(); err != nil {

@@ -25,8 +25,8 @@ import (
 // Facts is what a translation knows of the swarm and of this computer.
 type Facts struct {
 	Services []swarm.Service   // of the stack
-	Deployed []compose.Service // of its revisions, the newest first
-	Failed   bool              // the newest revision did not serve
+	Deployed []compose.Service // of its revisions: the live one, and then the newest first
+	Failed   bool              // the live revision has failed
 	KeepData *bool             // the swarm's label skep.keep-data, or nil
 	Nodes    []swarm.Node
 	Volumes  []skepapi.NodeVolume
