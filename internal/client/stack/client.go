@@ -44,8 +44,6 @@ func (c Client) Contents(ctx context.Context, stack string) ([]revision.Content,
 		return nil, errs.Deniedf("the files of stack %s need the role operate, since they have the values of variables", stack)
 	case have.Empty():
 		return nil, errs.NotFoundf("nothing found in stack: %s", stack)
-	case len(have.Contents) == 0:
-		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
 	}
 
 	slices.Reverse(have.Contents)

@@ -93,7 +93,7 @@ func readExport(ctx context.Context, api client.APIClient, names []string) (e *e
 	if len(e.have.Contents) > 0 { // Docker's daemon has neither these nor the route
 		h, err := readHistory(ctx, api, e.stack, noRevisions)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		e.have.LiveID = h.LiveConfig
 	}

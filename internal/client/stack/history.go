@@ -48,8 +48,9 @@ func historyCommand(docker command.Cli) *cobra.Command {
 			case commits:
 				return writeHistory(cmd.Context(), docker, args[0], h.Revisions, h.Revisions.Commits(), format)
 			case len(h.Revisions) == 0:
-				_, err := Client{API: docker.Client()}.Contents(cmd.Context(), args[0]) // says why there are none
-				return err
+				if _, err := (Client{API: docker.Client()}).Contents(cmd.Context(), args[0]); err != nil { // there is no such stack
+					return err
+				}
 			}
 			return writeHistory(cmd.Context(), docker, args[0], h.Revisions, h.Revisions, format)
 		},
