@@ -92,8 +92,11 @@ func (c checkSite) run(ctx context.Context, g Gateways) siteResult {
 			result.failure = answer.String()
 		}
 
-		if time.Since(began) >= gateways.CheckLimit || !reconcile.Sleep(ctx, gateways.CheckPause(time.Since(began))) {
+		if time.Since(began) >= gateways.CheckLimit {
 			return result
+		}
+		if !reconcile.Sleep(ctx, gateways.CheckPause(time.Since(began))) {
+			return siteResult{} // a check that was cut short has no verdict
 		}
 	}
 }
