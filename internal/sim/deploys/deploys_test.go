@@ -20,24 +20,44 @@ const watched = labels.UpdateWatch + "=5m"
 
 func TestASiteThatStaysDeadFailsItsDeploy(t *testing.T) {
 	for reason, status := range map[string]uint64{"refuses connections": refuses, "gives no answer": hangs, "status 500": 500} {
-		simulate(t, reason, func(w *world) {
-			w.deploy(web("web:1"))
+		simulate(t, "first version/"+reason, func(w *world) {
 			w.status.Store(status)
 			w.deploy(web("web:2"))
-			w.elect()
-			time.Sleep(55 * time.Second)
-			w.expect(2, cluster.OutcomeDeploying, "")
-			time.Sleep(15 * time.Second)
-			if s := w.expect(2, cluster.OutcomeFailed, reason); s.LastGood != 1 {
-				w.t.Errorf("the last good revision is %d", s.LastGood)
+
+			if r := w.expect(1, cluster.Failed, reason); r.Failure.Code != cluster.FailedCheck || r.Failure.Stays != cluster.StaysFirst {
+				w.t.Errorf("the failure is %+v", r.Failure)
 			}
+			w.runs("web:2")
 			if p := w.source.Find(w.View()); len(p) != 1 || !p[0].Is(health.Deploy) || p[0].Undone || p[0].Attempt.IsZero() {
 				w.t.Errorf("problems: %+v", p)
 			}
+		})
+
+		simulate(t, "new route/"+reason, func(w *world) {
+			w.deploy(web("web:1"))
+			w.status.Store(status)
+			moved := web("web:2")
+			moved.Labels[labels.HTTPPort] = "81"
+
+			w.submit(moved)
+			time.Sleep(10 * time.Second)
+			w.elect()
+			time.Sleep(55 * time.Second)
+			w.expect(2, cluster.Checking, "")
+
+			time.Sleep(15 * time.Second)
+			w.expect(2, cluster.Failed, reason)
+			w.expect(3, cluster.Served, "")
+			w.runs("web:1")
+			if p := w.source.Find(w.View()); len(p) != 1 || !p[0].Is(health.Deploy) || !p[0].Undone || p[0].Attempt.IsZero() {
+				w.t.Errorf("problems: %+v", p)
+			}
+
 			w.status.Store(401)
-			w.deploy(web("web:3"))
-			if w.expect(3, cluster.OutcomeServed, ""); len(w.source.Find(w.View())) > 0 {
-				w.t.Error("the problem outlasts a good deploy")
+			w.deploy(moved)
+			w.expect(4, cluster.Watching, "")
+			if p := w.source.Find(w.View()); len(p) > 0 {
+				w.t.Errorf("problems outlast a good deploy: %+v", p)
 			}
 		})
 	}
@@ -46,28 +66,32 @@ func TestASiteThatStaysDeadFailsItsDeploy(t *testing.T) {
 func TestUnusualSitesDoNotFailTheirDeploy(t *testing.T) {
 	simulate(t, "slow start", func(w *world) {
 		w.status.Store(refuses)
-		w.deploy(web("web:1"))
+		w.submit(web("web:2"))
 		time.Sleep(50 * time.Second)
 		w.status.Store(404)
 		time.Sleep(5 * time.Second)
-		w.expect(1, cluster.OutcomeServed, "")
+		w.expect(1, cluster.Served, "answers with status 404")
 	})
 }
 
 func TestTheRecordFollowsItsStack(t *testing.T) {
-	simulate(t, "with a client that dies", func(w *world) {
-		revision := w.begin(web("web:1"))
-		time.Sleep(2 * cluster.DeployLease)
-		w.expect(1, cluster.OutcomeUnfinished, "its client stopped")
+	simulate(t, "until it is removed", func(w *world) {
+		w.status.Store(500)
+		w.deploy(web("web:2"))
+		r := w.expect(1, cluster.Failed, "")
+
 		if all, err := w.stacks.List(w.t.Context(), &cluster.ClientRights{Stacks: []string{"blog"}}); err != nil || len(all) > 0 {
 			w.t.Errorf("a client of another stack sees %v, %v", all, err)
 		}
-		if restored, err := w.Freeze().Thaw(); err != nil || store.Stacks.Get(restored.View(), "shop").Last().Revision != 1 {
-			w.t.Errorf("a backup lacks the record: %v", err)
+		if restored, err := w.Freeze().Thaw(); err != nil || store.History(restored.View(), "shop").Newest().Number != 1 {
+			w.t.Errorf("a backup lacks the revision: %v", err)
 		}
-		w.must(nil, w.control.Configs.Remove(w.t.Context(), revision))
-		if time.Sleep(time.Second); len(store.Stacks.List(w.View()))+len(w.source.Find(w.View())) > 0 {
-			w.t.Error("the record or its problem outlasts the stack")
+
+		w.must(nil, w.control.Services.Remove(w.t.Context(), "shop_web"))
+		w.must(nil, w.control.Configs.Remove(w.t.Context(), r.ConfigID))
+		time.Sleep(time.Second)
+		if v := w.View(); len(store.Stacks.List(v))+len(store.Revisions.List(v))+len(w.source.Find(v)) > 0 {
+			w.t.Error("the record, its revision or its problem outlasts the stack")
 		}
 	})
 }
@@ -84,7 +108,7 @@ func TestABadReleaseIsUndone(t *testing.T) {
 			w.failingPercent.Store(30)
 			w.elect()
 			time.Sleep(3 * time.Minute)
-			w.expect(2, cluster.OutcomeFailed, "36 of 120 requests failed after the deploy, and 0 of 3600 in the hour before\nthe stack was rolled back to revision 1")
+			w.expect(2, cluster.Failed, "36 of 120 requests failed after the deploy, and 0 of 3600 in the hour before\nthe stack was rolled back to revision 1")
 			w.runs("api:1", "old:1", "web:1")
 			if p := w.source.Find(w.View()); len(p) != 1 || !p[0].Undone || strings.Contains(p[0].Advice, "stack rollback") {
 				w.t.Errorf("problems: %+v", p)
@@ -94,11 +118,11 @@ func TestABadReleaseIsUndone(t *testing.T) {
 }
 
 func TestWhatAWatchDecides(t *testing.T) {
-	const served, failed = cluster.OutcomeServed, cluster.OutcomeFailed
+	const served, failed = cluster.Served, cluster.Failed
 	hook := func(_ *world, s *swarm.ServiceSpec) { s.Labels[labels.HookPost] = "migrate" }
 	for reason, c := range map[string]struct {
 		failing uint64
-		outcome cluster.Outcome
+		phase   cluster.Phase
 		prepare func(*world, *swarm.ServiceSpec)
 	}{
 		"passed its watch":   {0, served, func(*world, *swarm.ServiceSpec) {}},
@@ -122,28 +146,43 @@ func TestWhatAWatchDecides(t *testing.T) {
 			w.deploy(next)
 			w.failingPercent.Store(c.failing)
 			time.Sleep(6 * time.Minute)
-			if s := w.expect(2, c.outcome, reason); s.Revision == 3 != (reason == "was rolled back") {
-				w.t.Errorf("the stack is at revision %d", s.Revision)
+
+			w.expect(2, c.phase, reason)
+			if live := w.history().Live().Number; live == 3 != (reason == "was rolled back") {
+				w.t.Errorf("the stack is at revision %d", live)
 			}
 		})
 	}
 }
 
-func TestAWatchIsRefusedOutsideADeploy(t *testing.T) {
-	simulate(t, "create and update", func(w *world) {
-		refused := func(spec swarm.ServiceSpec) {
-			w.t.Helper()
-			if err := w.write(spec); err == nil || !strings.Contains(err.Error(), labels.UpdateWatch) {
-				w.t.Errorf("got %v", err)
+func TestASiteIsWatchedWithoutALabel(t *testing.T) {
+	for label, phase := range map[string]cluster.Phase{"team=shop": cluster.Failed, labels.UpdateWatch + "=off": cluster.Served} {
+		simulate(t, label, func(w *world) {
+			w.deploy(web("web:1"))
+			w.perMinute.Store(60)
+			w.deploy(web("web:2", label))
+			w.failingPercent.Store(30)
+			time.Sleep(4 * time.Minute)
+
+			if w.expect(2, phase, "").Awaited {
+				w.t.Error("the command waits for the watch")
 			}
-		}
-		refused(web("web:1", watched))
+		})
+	}
+}
+
+func TestAServiceUpdateEndsTheWatch(t *testing.T) {
+	simulate(t, "and is not undone", func(w *world) {
 		w.deploy(web("web:1", watched))
+		w.perMinute.Store(60)
 		w.deploy(web("web:2", watched))
-		refused(web("web:3", watched))
-		restarted := web("web:2", watched)
-		restarted.TaskTemplate.ForceUpdate++
-		w.must(nil, w.write(restarted))
+
+		w.update(web("web:3", watched), control.ServiceOptions{})
+		w.failingPercent.Store(30)
+		time.Sleep(4 * time.Minute)
+
+		w.expect(2, cluster.Served, "its watch has ended with a change of service shop_web")
+		w.runs("web:3")
 	})
 }
 
@@ -152,21 +191,20 @@ func TestARollbackByHandFailsTheWatch(t *testing.T) {
 		w.deploy(web("web:1"))
 		w.perMinute.Store(60)
 		w.deploy(web("web:2", watched))
-		s := w.View().ServiceByName("shop_web")
-		w.must(w.control.Services.Update(w.t.Context(), s.ID, s.Version, *s.Spec, control.ServiceOptions{Rollback: "previous"}))
+		w.update(web("web:2", watched), control.ServiceOptions{Rollback: "previous"})
 		time.Sleep(time.Minute)
-		w.expect(2, cluster.OutcomeFailed, "rolled back during the watch")
+		w.expect(2, cluster.Failed, "rolled back during the watch")
 	})
 }
 
 func TestAReleaseIsNotUndoneAgainstItsSeal(t *testing.T) {
 	simulate(t, "a network", func(w *world) {
+		w.deploy(web("web:1"))
 		fits := web("web:2", watched)
 		fits.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "shop_net"}}
 		w.must(w.control.Networks.Create(w.t.Context(), network.CreateRequest{
 			Name: "shop_net", Driver: "overlay", Labels: map[string]string{cluster.LabelStack: "shop"},
 		}))
-		w.deploy(web("web:1"))
 		w.perMinute.Store(60)
 		w.deploy(fits)
 		record := *store.Stacks.Get(w.View(), "shop")
@@ -174,7 +212,7 @@ func TestAReleaseIsNotUndoneAgainstItsSeal(t *testing.T) {
 		w.Write(store.Stacks.Update(&record))
 		w.failingPercent.Store(30)
 		time.Sleep(4 * time.Minute)
-		w.expect(2, cluster.OutcomeFailed, "the rollback to revision 1 failed too: service shop_web: the stack shop is sealed")
+		w.expect(2, cluster.Failed, "the rollback to revision 1 failed too: failed to update service shop_web: the stack shop is sealed")
 	})
 }
 
@@ -194,7 +232,7 @@ func TestAWatchFailsWithoutServerErrors(t *testing.T) {
 			w.deploy(web("web:2", watched))
 			spoil(w)
 			time.Sleep(4 * time.Minute)
-			w.expect(2, cluster.OutcomeFailed, reason)
+			w.expect(2, cluster.Failed, reason)
 			w.runs("web:1")
 		})
 	}
@@ -208,8 +246,8 @@ func TestAWatchOutlastsAnOldOrShortProblem(t *testing.T) {
 		w.source.Health.Set(health.Site, "shop_web", "a burst")
 		time.Sleep(time.Minute)
 		w.source.Health.Clear(health.Site, "shop_web")
-		w.expect(2, cluster.OutcomeWatching, "")
+		w.expect(2, cluster.Watching, "")
 		time.Sleep(5 * time.Minute)
-		w.expect(2, cluster.OutcomeServed, "had no problem")
+		w.expect(2, cluster.Served, "had no problem")
 	})
 }

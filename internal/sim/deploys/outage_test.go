@@ -2,19 +2,26 @@ package deploys
 
 import (
 	"testing"
-	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-func TestAFailedDeployRecordsAnOutageOfARegistry(t *testing.T) {
-	for reason, want := range map[string]bool{"No such image: app: 503 Service Unavailable": true, "non-zero exit (1)": false} {
-		simulate(t, reason, func(w *world) {
-			blocked := cluster.DeployReport{Step: cluster.DeployBlocked, Reason: reason}
-			w.must(w.stacks.Report(w.t.Context(), w.begin(web("web:1")), blocked, w.rights, cluster.Submitter{Rights: w.rights}))
-			time.Sleep(5 * time.Second)
-			if d := w.expect(1, cluster.OutcomeFailed, reason).History[0]; d.RegistryOutage != want {
-				w.t.Errorf("RegistryOutage is %t", d.RegistryOutage)
+func TestOnlyAFailedPullCountsAsAnOutageOfARegistry(t *testing.T) {
+	for name, c := range map[string]struct {
+		state cluster.State
+		err   string
+		want  cluster.FailureCode
+	}{
+		"outage":               {cluster.StateRejected, "No such image: app: 503 Service Unavailable", cluster.FailedUnreachable},
+		"crash":                {cluster.StateFailed, "non-zero exit (1)", cluster.FailedStart},
+		"words of the program": {cluster.StateFailed, "fetcher: No such image: app: 503 Service Unavailable", cluster.FailedStart},
+	} {
+		simulate(t, name, func(w *world) {
+			w.failure.Store(&cluster.Status{State: c.state, Err: c.err})
+			w.deploy(web("broken"))
+
+			if got := w.expect(1, cluster.Failed, c.err).Failure.Code; got != c.want {
+				w.t.Errorf("the code is %s, want %s", got, c.want)
 			}
 		})
 	}

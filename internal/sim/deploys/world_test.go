@@ -2,16 +2,12 @@
 package deploys
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"log/slog"
 	"net/http"
 	"net/netip"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,13 +18,21 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/alerts/problems"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/gateways"
+	"github.com/skep-dev/skep/internal/manager/networks/allocate"
+	"github.com/skep-dev/skep/internal/manager/services/hooks"
+	"github.com/skep-dev/skep/internal/manager/services/replicas"
+	"github.com/skep-dev/skep/internal/manager/services/rollout"
+	"github.com/skep-dev/skep/internal/manager/services/schedule"
 	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -39,7 +43,7 @@ import (
 // Values of world.status besides those of HTTP.
 const refuses, hangs = 0, 1
 
-// world is a manager with the stack shop, whose tasks run as soon as they are deployed.
+// world is a manager with the stack shop, whose tasks run as soon as they have a node.
 type world struct {
 	*volumetest.Swarm
 	t       *testing.T
@@ -49,8 +53,11 @@ type world struct {
 	rights  *cluster.ClientRights
 	depose  func()
 
+	// status is the answer of a site, unless its image is web:1. That one always works.
 	status, perMinute, failingPercent atomic.Uint64
 	slow, lost                        atomic.Bool // all answers
+	// failure is the status in which the tasks of the image "broken" end.
+	failure atomic.Pointer[cluster.Status]
 }
 
 func (*world) IsLeader() bool                            { return true }
@@ -60,6 +67,15 @@ func (*world) Members() []raftlog.Member                 { return nil }
 func (*world) CheckRemove(context.Context, string) error { return nil }
 func (w *world) OnDisk() (store.Frozen, error)           { return w.Freeze(), nil }
 
+// Propose refuses what a seal forbids, as the leader's log does.
+func (w *world) Propose(ctx context.Context, changes ...store.Change) error {
+	if err := seal.Check(w.Store, changes); err != nil {
+		return err
+	}
+
+	return w.Swarm.Propose(ctx, changes...)
+}
+
 var quiet = slog.New(slog.DiscardHandler)
 
 func simulate(t *testing.T, name string, play func(*world)) {
@@ -68,54 +84,85 @@ func simulate(t *testing.T, name string, play func(*world)) {
 			w := &world{Swarm: volumetest.New(t, "a", "b"), t: t, depose: func() {}}
 			w.status.Store(http.StatusOK)
 			w.control = control.New(w.Store, w, nil, quiet)
-			w.stacks = stacks.New(w.control.Calls, w.counts)
+			w.stacks = stacks.New(w.control.Calls, stacks.Config{Control: w.control, Gateways: w, Permit: w.permit})
 			w.source = problems.Source{Health: health.New(quiet), Reports: func() (map[string][]health.Condition, bool) { return nil, true }}
 			w.Write(store.Networks.Create(&cluster.Network{ID: "ingress", Subnet: netip.MustParsePrefix("10.0.0.0/24"), Spec: &swarm.NetworkSpec{Ingress: true}}))
 			w.AddService(cluster.GatewayService, 0, nil, labels.Gateway+"=true")
+
 			w.elect()
+			defer func() { w.depose() }()
 			play(w)
 		})
 	})
 }
 
-// elect replaces the leader's loop by one that knows only the store.
+// elect replaces the leader's loops by ones that know only the store.
 func (w *world) elect() {
 	w.depose()
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var running sync.WaitGroup
 	w.depose = func() { cancel(); running.Wait() }
-	running.Go(func() {
-		_ = (&stacks.Loop{
-			Store: w.Store, Propose: w.Propose, NewID: w.NewID, ShowService: control.ShowService, ShowTasks: control.ShowTasks,
-			Execute: w.execute, Counts: w.counts, Problems: w.source.List, Sites: w,
-			Health: w.source.Health, Log: quiet,
-		}).Run(ctx)
-	})
+
+	for _, run := range []func(context.Context) error{
+		(&stacks.Loop{API: w.stacks, Store: w.Store, Propose: w.Propose, Problems: w.source.List, Health: w.source.Health, Log: quiet}).Run,
+		(&allocate.Loop{Store: w.Store, Propose: w.Propose, Log: quiet}).Run,
+		(&replicas.Loop{Store: w.Store, Propose: w.Propose, NewID: w.NewID, Log: quiet}).Run,
+		(&schedule.Loop{Store: w.Store, Propose: w.Propose, NewID: w.NewID, Log: quiet}).Run,
+		(&rollout.Loop{Store: w.Store, Propose: w.Propose, NewID: w.NewID, Log: quiet}).Run,
+		(&hooks.Loop{Store: w.Store, Propose: w.Propose, NewID: w.NewID, Log: quiet}).Run,
+		reconcile.Loop{Name: "nodes", Store: w.Store, Kinds: []store.Kind{store.KindTask}, Propose: w.Propose, Log: quiet, Plan: w.runTasks}.Run,
+	} {
+		running.Go(func() { _ = run(ctx) }) // it ends with ctx
+	}
 }
 
-// execute stands for the executor, which test/scenarios runs with the API. It writes the services of a rollback.
-func (w *world) execute(ctx context.Context, as cluster.Submitter, e *deploy.Executor) (err error) {
-	if !reflect.DeepEqual(as.Rights, w.rights) || e.Order.BackTo == 0 || !e.Order.Prune {
-		w.t.Errorf("the order %+v is carried out as %+v", e.Order, as)
-	}
-	names := (&deploy.Plan{Stack: e.Revision.Stack}).ServiceNames()
-	for _, s := range w.View().Services() {
-		if !cluster.IsGateway(s.Spec) && !slices.Contains(names, s.Spec.Name) {
-			err = errors.Join(err, w.control.Services.Remove(ctx, s.ID))
+// runTasks stands for the agents, and for the check of new tasks, which test/scenarios runs with real gateways.
+func (w *world) runTasks(now time.Time) (todo reconcile.Todo, _ time.Time) {
+	v := w.View()
+
+	for _, s := range v.Services() {
+		for _, t := range v.TasksOf(s.ID) {
+			next := cluster.Status{State: cluster.StateRunning, Serving: true}
+			switch {
+			case t.NodeID == "" || t.Status.State.Terminal():
+				continue
+			case t.Desired > cluster.StateRunning:
+				next = cluster.Status{State: cluster.StateShutdown}
+			case t.Desired < cluster.StateRunning:
+				next = cluster.Status{State: cluster.StateReady}
+			case t.Unchecked:
+				admitted := *t
+				admitted.Unchecked = false
+				todo.Add(store.UpdateTask(&admitted))
+			case cluster.Job(s.Spec):
+				next = cluster.Status{State: cluster.StateComplete}
+			case imageOf(s) == "broken" && t.SpecVersion == s.SpecVersion:
+				next = *w.failure.Load()
+			}
+
+			if next.State > t.Status.State {
+				next.At = now
+				todo.Add(store.SetStatus(t.ID, next))
+			}
 		}
 	}
-	for _, s := range e.Revision.Stack.Services {
-		proposed := skepapi.ProposedService{ID: cmp.Or(w.View().ServiceByName(s.Spec.Name), &cluster.Service{}).ID, Spec: s.Spec}
-		if err := cmp.Or(err, w.control.Proposals.Check(ctx, skepapi.Proposal{Services: []skepapi.ProposedService{proposed}})); err != nil {
-			return err
-		} else if err := w.write(s.Spec); err != nil {
-			return err
-		}
-	}
-	return e.Save(ctx, cluster.DeployProgress{Planned: true, Written: true})
+
+	return todo, time.Time{}
 }
 
-func (w *world) counts(_ string, from, to time.Time) cluster.RequestCounts {
+func imageOf(s *cluster.Service) string { return s.Spec.TaskTemplate.ContainerSpec.Image }
+
+// permit is a stacks.Permit that allows everything, if it is asked with the rights of the client.
+func (w *world) permit(_ context.Context, as cluster.Submitter, _ *skepapi.Proposal) error {
+	if !reflect.DeepEqual(as.Rights, w.rights) {
+		w.t.Errorf("a write is checked as %+v, and the client has the rights %+v", as, w.rights)
+	}
+
+	return nil
+}
+
+// Counts implements stacks.Gateways.
+func (w *world) Counts(_ string, from, to time.Time) cluster.RequestCounts {
 	n := uint64(max(0, to.Sub(from).Minutes()) * float64(w.perMinute.Load()))
 	c := cluster.RequestCounts{Requests: n, Failed: n * w.failingPercent.Load() / 100}
 	if c.Served = n - c.Failed; w.slow.Load() {
@@ -126,9 +173,13 @@ func (w *world) counts(_ string, from, to time.Time) cluster.RequestCounts {
 	return c
 }
 
-// CheckSite implements stacks.Sites.
-func (w *world) CheckSite(context.Context, string) (gateways.Answer, error) {
+// CheckSite implements stacks.Gateways.
+func (w *world) CheckSite(_ context.Context, serviceID string) (gateways.Answer, error) {
 	answer := gateways.Answer{URL: "https://shop.test/", Visit: feed.Visit{End: feed.VisitComplete, Status: int(w.status.Load())}}
+	if imageOf(w.View().Service(serviceID)) == "web:1" {
+		answer.Status = http.StatusOK
+	}
+
 	switch answer.Status {
 	case refuses:
 		answer.End = feed.VisitClosed
@@ -139,7 +190,7 @@ func (w *world) CheckSite(context.Context, string) (gateways.Answer, error) {
 	return answer, nil
 }
 
-// LastGrade implements stacks.Sites.
+// LastGrade implements stacks.Gateways.
 func (*world) LastGrade(store.View, string) gateways.Grade { return gateways.Works }
 
 // service returns the spec of a service of the stack. Its labels are KEY=VALUE.
@@ -166,71 +217,64 @@ func (w *world) must(_ any, err error) {
 	}
 }
 
-// begin does what `stack deploy --prune` of 1.2 does, up to its last report. It returns the name of the revision.
-func (w *world) begin(specs ...swarm.ServiceSpec) string {
+// submit submits the services as `stack deploy --prune` does.
+func (w *world) submit(specs ...swarm.ServiceSpec) *cluster.Revision {
 	w.t.Helper()
-	ctx, n := w.t.Context(), len(store.Configs.List(w.View()))+1
-	name := cluster.RevisionName("shop", n)
-	stored := deploy.Revision{Number: n, Stack: &compose.Stack{Name: "shop"}}
+
+	content := revision.Content{Number: 1, Stack: &compose.Stack{Name: "shop"}}
 	for _, spec := range specs {
-		stored.Stack.Services = append(stored.Stack.Services, compose.Service{Spec: spec})
+		content.Stack.Services = append(content.Stack.Services, compose.Service{Name: strings.TrimPrefix(spec.Name, "shop_"), Spec: spec})
 	}
-	data, err := json.Marshal(stored)
+	config, err := content.Spec()
 	w.must(nil, err)
-	w.must(w.control.Configs.Create(ctx, swarm.ConfigSpec{Data: data, Annotations: swarm.Annotations{Name: name, Labels: map[string]string{
-		cluster.LabelStack: "shop", labels.StackRevision: strconv.Itoa(n), labels.StackOutcome: labels.OutcomeUnfinished,
-	}}}))
-	r := cluster.DeployReport{Step: cluster.DeployBegin, Watch: specs[0].Labels[labels.UpdateWatch] != ""}
-	for _, spec := range specs {
-		r.Services = append(r.Services, spec.Name)
-	}
-	var pruned []string
-	for _, s := range w.View().Services() {
-		if !cluster.IsGateway(s.Spec) && !slices.Contains(r.Services, s.Spec.Name) {
-			pruned = append(pruned, s.Spec.Name)
-		}
-	}
-	r.Changed = slices.Concat(r.Services, pruned)
-	w.must(w.stacks.Report(ctx, name, r, w.rights, cluster.Submitter{Rights: w.rights}))
-	for _, s := range pruned {
-		w.must(nil, w.control.Services.Remove(ctx, s))
-	}
-	for _, spec := range specs {
-		w.must(nil, w.write(spec))
-		s := *w.View().ServiceByName(spec.Name)
-		s.Hook = nil // it has succeeded
-		w.Write(store.Services.Update(&s))
-		t := &cluster.Task{ID: w.NewID(), ServiceID: s.ID, SpecVersion: s.SpecVersion, Slot: 1, NodeID: "a", Desired: cluster.StateRunning,
-			Networks: []cluster.Attachment{{NetworkID: "ingress", Addr: netip.AddrFrom4([4]byte{10, 0, 0, byte(w.View().Index())})}}}
-		w.Write(store.CreateTask(t), store.SetStatus(t.ID, cluster.Status{State: cluster.StateRunning, At: time.Now(), Serving: true}))
-	}
-	return name
+
+	answer, err := w.stacks.Submit(w.t.Context(), cluster.StackCall[skepapi.Submission]{Stack: "shop", Rights: w.rights, Body: skepapi.Submission{
+		Cause: cluster.ByHand, Content: &config, Client: cluster.Submitter{Rights: w.rights}, OrderOptions: cluster.OrderOptions{Prune: true},
+	}})
+	w.must(nil, err)
+
+	return answer.Revision
 }
 
-func (w *world) write(spec swarm.ServiceSpec) (err error) {
-	if s := w.View().ServiceByName(spec.Name); s != nil {
-		_, err = w.control.Services.Update(w.t.Context(), s.ID, s.Version, spec, control.ServiceOptions{})
-	} else {
-		_, err = w.control.Services.Create(w.t.Context(), spec, control.ServiceOptions{})
-	}
-	return err
-}
-
-// deploy deploys services, and waits for as long as a good deploy takes.
+// deploy submits the services, and waits until the revision serves or has ended.
 func (w *world) deploy(specs ...swarm.ServiceSpec) {
 	w.t.Helper()
-	w.must(w.stacks.Report(w.t.Context(), w.begin(specs...), cluster.DeployReport{Step: cluster.DeployApplied}, w.rights, cluster.Submitter{Rights: w.rights}))
-	time.Sleep(2500 * time.Millisecond)
+	number := w.submit(specs...).Number
+
+	for began := time.Now(); w.history().Get(number).Phase.UnderWay(); time.Sleep(100 * time.Millisecond) {
+		if time.Since(began) > 10*time.Minute {
+			w.t.Fatalf("the deploy does not end: %+v", w.history().Get(number))
+		}
+	}
 }
 
-func (w *world) expect(revision int, outcome cluster.Outcome, reason string) cluster.StackStatus {
+// update replaces the spec of a service, as `service update` does.
+func (w *world) update(spec swarm.ServiceSpec, o control.ServiceOptions) {
 	w.t.Helper()
-	all, err := w.stacks.List(w.t.Context(), w.rights)
+	s := w.View().ServiceByName(spec.Name)
+	w.must(w.control.Services.Update(w.t.Context(), s.ID, s.Version, spec, o))
+}
+
+// history returns the revisions that the client sees.
+func (w *world) history() cluster.History {
+	w.t.Helper()
+	answer, err := w.stacks.History(w.t.Context(), cluster.StackCall[int]{Stack: "shop", Rights: w.rights})
 	w.must(nil, err)
-	if d := all[0].History[revision-1]; d.Outcome != outcome || !strings.Contains(d.Reason, reason) {
-		w.t.Fatalf("revision %d is %s (%q), want %s (%q)", revision, d.Outcome, d.Reason, outcome, reason)
+
+	return answer.Revisions
+}
+
+// expect checks the phase of a revision, and that its explanation has some words.
+func (w *world) expect(number int, phase cluster.Phase, words string) *cluster.Revision {
+	w.t.Helper()
+	h := w.history()
+	r := h.Get(number)
+
+	if text := strings.Join(revision.Explain(h, r), "\n"); r.Phase != phase || !strings.Contains(text, words) {
+		w.t.Fatalf("revision %d is %s (%q), want %s (%q)", number, r.Phase, text, phase, words)
 	}
-	return all[0]
+
+	return r
 }
 
 // runs checks the images of the stack's services.
@@ -239,7 +283,7 @@ func (w *world) runs(want ...string) {
 	var got []string
 	for _, s := range w.View().Services() {
 		if !cluster.IsGateway(s.Spec) {
-			got = append(got, s.Spec.TaskTemplate.ContainerSpec.Image)
+			got = append(got, imageOf(s))
 		}
 	}
 	if slices.Sort(got); !slices.Equal(got, want) {
