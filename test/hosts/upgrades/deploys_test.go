@@ -5,7 +5,7 @@ package upgrades
 import (
 	"os"
 	"path/filepath"
-	"slices"
+	"strings"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
@@ -23,21 +23,26 @@ func rememberDeploys(f *fleet.Fleet) (check func()) {
 
 	return func() {
 		unchanged()
-		f.Prints("m2", "status", "blog_left")
+		f.Prints("m2", "stack history --format json blog", "blog_left")
 
 		after := deploysInTimeline(f)
-		for _, deploy := range before {
-			if !slices.Contains(after, deploy) {
-				f.T.Errorf("the timeline has lost %q", deploy)
+		for deploy, n := range before {
+			if after[deploy] != n {
+				f.T.Errorf("the timeline had %q %d times, and has it %d times", deploy, n, after[deploy])
 			}
 		}
 	}
 }
 
-func deploysInTimeline(f *fleet.Fleet) (all []string) {
+// deploysInTimeline counts the entries of each deploy. That of a commit is known by its number, since it now begins with
+// the build.
+func deploysInTimeline(f *fleet.Fleet) map[string]int {
+	all := map[string]int{}
 	for _, h := range apiclient.List[cluster.Happening](f, "m1", "/skep/timeline") {
-		if h.Kind == cluster.HappenedDeploy {
-			all = append(all, h.Time.String()+" "+h.Stack)
+		if name, _, ofCommit := strings.Cut(h.Title, ", commit "); h.Kind == cluster.HappenedDeploy && ofCommit {
+			all[name]++
+		} else if h.Kind == cluster.HappenedDeploy {
+			all[h.Time.String()+" "+h.Stack]++
 		}
 	}
 	if len(all) == 0 {

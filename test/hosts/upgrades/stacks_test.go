@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
+	"github.com/skep-dev/skep/internal/git/forge"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
@@ -49,15 +49,33 @@ func (s *storedStacks) env(f *fleet.Fleet) []string {
 
 // remember records the deploys, seals, values and git sources of stacks, and returns a check for after the upgrade.
 func (s *storedStacks) remember(f *fleet.Fleet) (check func()) {
-	s.awaitCommit(f, "main")
-	s.awaitCommit(f, "feature/cart")
+	s.awaitRun(f, "main")
+	s.awaitRun(f, "feature/cart")
 	log := f.Do("m1", "stack history --log shop")
 	unchanged := remember(f, "/skep/stacks", "/skep/seals", "/skep/follows", "/skep/reboots",
 		"/skep/stacks/shop/values?reveal=1", "/skep/stacks/shop/values?reveal=1&previews=1")
 	return func() {
 		unchanged()
+		s.awaitCommit(f, "main")
+		s.awaitCommit(f, "feature/cart")
 		f.OutputIs(log, "m2", "stack history --log shop")
 	}
+}
+
+// awaitRun is awaitCommit for the API of the release.
+func (s *storedStacks) awaitRun(f *fleet.Fleet, branch string) {
+	type run struct{ Branch, Commit, Reported string }
+	want := run{branch, fleet.Output(f.T, s.repo, nil, "git", "rev-parse", branch), "served"}
+
+	f.Eventually(branch+" is deployed", func() string {
+		all := apiclient.List[struct{ Runs []run }](f, "m1", "/skep/follows")
+		for _, stack := range all {
+			if slices.Contains(stack.Runs, want) {
+				return ""
+			}
+		}
+		return fmt.Sprintf("%+v", all)
+	})
 }
 
 // awaitCommit waits until the commit of a branch serves, and the forge was told so.
@@ -67,7 +85,7 @@ func (s *storedStacks) awaitCommit(f *fleet.Fleet, branch string) {
 		all := apiclient.List[skepapi.GitStatus](f, "m1", "/skep/follows")
 		for _, stack := range all {
 			for _, run := range stack.Runs {
-				if run.Branch == branch && run.Commit == commit && run.Reported == cluster.OutcomeServed {
+				if run.Commit.Branch == branch && run.Commit.ID == commit && run.Build.Reported == string(forge.Served) {
 					return ""
 				}
 			}

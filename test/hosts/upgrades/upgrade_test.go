@@ -95,7 +95,8 @@ func upgradeFrom(t *testing.T, commit, bin string) {
 	}
 
 	f.Eventually("the state rises to the newest format", func() string {
-		return fleet.Wants(store.Format, int(identicalState(f, s.managers).View().Format()), "as its format")
+		c := identicalState(f, s.managers).View().Cluster()
+		return fleet.Wants(store.Format, int(min(c.Format, c.Converted)), "as the format to which it is converted")
 	})
 	f.Running("m1", "web", 6)
 	after, rewritten := inspectAll(f, s.nodes(), updated), identicalState(f, s.managers).View()
@@ -107,6 +108,9 @@ func upgradeFrom(t *testing.T, commit, bin string) {
 	}
 
 	checkRemembered()
+	if commit[:7] != "0adf334" { // it had no revisions
+		checkNextRevisions(f, s.dir)
+	}
 	if s.ledger != nil {
 		s.checkLedger(f)
 	}
@@ -165,6 +169,7 @@ func (s *oldSwarm) remember(f *fleet.Fleet) (check, checkData func()) {
 	}
 
 	// These come first, since later checks deploy.
+	checks = slices.Insert(checks, 0, rememberRevisions(f))
 	if s.stacks != nil {
 		checks = slices.Insert(checks, 0, s.stacks.remember(f))
 	}

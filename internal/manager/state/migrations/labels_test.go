@@ -68,10 +68,10 @@ func TestRenamedLabelsAreConvertedWhereverTheyAreStored(t *testing.T) {
 		store.Services.Update(&cluster.Service{
 			ID: "job", Spec: spec("v2"), Previous: spec("v1"), Hook: &cluster.Hook{Next: spec("v3")}, JobIteration: 7,
 		}),
-		store.Stacks.Create(&cluster.Stack{Name: "shop", Open: &cluster.OpenDeploy{
-			Before: map[string]cluster.FormerService{"job": {Spec: spec("v1")}, "new": {}},
-			Order:  &cluster.DeployOrder{DeployOptions: cluster.DeployOptions{Edit: &cluster.ServiceEdit{Spec: *spec("v3")}}},
-		}}),
+		store.Stacks.Create(&cluster.Stack{Name: "shop", FormerHistory: cluster.FormerHistory{Open: encoded(t, fields{
+			"Before": fields{"job": fields{"Spec": spec("v1")}, "new": fields{}},
+			"Order":  fields{"Edit": cluster.ServiceEdit{Spec: *spec("v3")}},
+		})}}),
 		config("revision", revision, skepLabels("stack.revision=1")),
 		config("damaged", "skep.backup.pause", skepLabels("stack.revision=2")),
 		config("own", revision, nil),

@@ -109,8 +109,11 @@ func openWithClient(s *cluster.Stack) json.RawMessage {
 		data = withField(data, "Client", cluster.Submitter{Name: cluster.UnknownWriter, Rights: open.Rights})
 	}
 
-	deploys := decoded[[]formerDeploy](s.Deploys)
-	if open.Order != nil && (len(deploys) == 0 || !open.Order.Started.Equal(deploys[len(deploys)-1].Started)) {
+	var last formerDeploy
+	if deploys := decoded[[]formerDeploy](s.Deploys); len(deploys) > 0 {
+		last = deploys[len(deploys)-1]
+	}
+	if open.Order != nil && !open.Order.Started.Equal(last.Started) {
 		data = withField(data, "Order", nil)
 	}
 

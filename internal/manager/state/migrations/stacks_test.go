@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cluster/imageref"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -44,6 +45,19 @@ func convertedStacks(t *testing.T, convert func(store.View) ([]store.Change, err
 	return st.View()
 }
 
+// fields is a JSON object as an earlier release has stored it.
+type fields = map[string]any
+
+func encoded(t *testing.T, value any) json.RawMessage {
+	t.Helper()
+	data, err := json.Marshal(value)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return data
+}
+
 func specInStack(stack string, mounts ...mount.Mount) swarm.ServiceSpec {
 	return swarm.ServiceSpec{
 		Annotations:  swarm.Annotations{Name: stack + "_web", Labels: map[string]string{cluster.LabelStack: stack}},
@@ -62,10 +76,12 @@ func seededMount(folder string) mount.Mount {
 func oldRevision(t *testing.T, number int, text string, spec swarm.ServiceSpec) store.Change {
 	t.Helper()
 	stack := &compose.Stack{Name: spec.Labels[cluster.LabelStack], Services: []compose.Service{{Name: "web", Spec: spec}}}
-	config, err := deploy.RevisionSpec(&deploy.Revision{Number: number, Note: "note", Stack: stack, Texts: []compose.Text{{Content: text}}})
+	config, err := (&revision.Content{Number: number, Stack: stack, Texts: []compose.Text{{Content: text}}}).Spec()
 	if err != nil {
 		t.Fatal(err)
 	}
+	config.Data = withField(config.Data, "Note", "note")
+
 	return store.Configs.Create(&cluster.Config{ID: config.Name, Spec: &config})
 }
 
@@ -98,26 +114,30 @@ func TestOldDeploysGetTheCommitsOfTheirRuns(t *testing.T) {
 	later, earlier := stacksStored.Add(time.Minute), stacksStored.Add(-time.Minute)
 	cases := []struct {
 		name   string
-		deploy cluster.Deploy
-		run    cluster.GitRun
+		deploy formerDeploy
+		run    formerRun
 		want   string // the commit, and whether it has migrated
 	}{
-		{"served", cluster.Deploy{Outcome: cluster.OutcomeServed}, cluster.GitRun{Commit: "a", Ended: later}, "a true"},
-		{"superseded", cluster.Deploy{Outcome: cluster.OutcomeSuperseded}, cluster.GitRun{Commit: "b", Ended: later}, "b false"},
-		{"after a removal", cluster.Deploy{Outcome: cluster.OutcomeServed}, cluster.GitRun{Commit: "c", Ended: earlier}, " false"},
-		{"of 1.3", cluster.Deploy{Outcome: cluster.OutcomeFailed, Commit: "d"}, cluster.GitRun{Commit: "other", Ended: later}, "d false"},
-		{"pending", cluster.Deploy{Outcome: cluster.OutcomeDeploying}, cluster.GitRun{Commit: "e"}, "e true"},
+		{"served", formerDeploy{Outcome: outcomeServed}, formerRun{Commit: "a", Ended: later}, "a true"},
+		{"superseded", formerDeploy{Outcome: outcomeSuperseded}, formerRun{Commit: "b", Ended: later}, "b false"},
+		{"after a removal", formerDeploy{Outcome: outcomeServed}, formerRun{Commit: "c", Ended: earlier}, " false"},
+		{"of 1.3", formerDeploy{Outcome: outcomeFailed, Commit: "d"}, formerRun{Commit: "other", Ended: later}, "d false"},
+		{"pending", formerDeploy{Outcome: outcomeDeploying}, formerRun{Commit: "e"}, "e true"},
 	}
-	s := &cluster.Stack{Name: "shop"}
+	var deploys []formerDeploy
+	var runs []formerRun
 	var objects []store.Change
 	for i, c := range cases {
 		c.deploy.Revision, c.deploy.ConfigID, c.run.Revision = i+1, cluster.RevisionName("shop", i+1), i+1
-		s.Deploys, s.Runs = append(s.Deploys, c.deploy), append(s.Runs, c.run)
+		deploys, runs = append(deploys, c.deploy), append(runs, c.run)
 		objects = append(objects, oldRevision(t, i+1, "", specInStack("shop")))
 	}
 
+	s := &cluster.Stack{Name: "shop", FormerHistory: cluster.FormerHistory{Deploys: encoded(t, deploys), Runs: encoded(t, runs)}}
 	v := convertedStacks(t, convertStackRecords, append(objects, store.Stacks.Create(s))...)
-	for i, d := range store.Stacks.Get(v, "shop").Deploys {
+	deploys = decoded[[]formerDeploy](store.Stacks.Get(v, "shop").Deploys)
+	for i := range cases {
+		d := deploys[i]
 		if got := fmt.Sprint(d.Commit, " ", d.Progress.Migrates); got != cases[i].want {
 			t.Errorf("%s: got %q, want %q", cases[i].name, got, cases[i].want)
 		}
@@ -126,15 +146,23 @@ func TestOldDeploysGetTheCommitsOfTheirRuns(t *testing.T) {
 
 func TestAnOldOpenDeployKeepsTheLimitsOfItsClient(t *testing.T) {
 	rights := &cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"old"}}
-	deploys := []cluster.Deploy{{Started: stacksStored}}
+	stack := func(name string, open fields) store.Change {
+		former := cluster.FormerHistory{Deploys: encoded(t, []fields{{"Started": stacksStored}}), Open: encoded(t, open)}
+		return store.Stacks.Create(&cluster.Stack{Name: name, FormerHistory: former})
+	}
 	v := convertedStacks(t, convertStackRecords,
-		store.Stacks.Create(&cluster.Stack{Name: "old", Deploys: deploys, Open: &cluster.OpenDeploy{Rights: rights, Order: &cluster.DeployOrder{}}}),
-		store.Stacks.Create(&cluster.Stack{Name: "new", Deploys: deploys, Open: &cluster.OpenDeploy{Order: &cluster.DeployOrder{Started: stacksStored}}}))
+		stack("old", fields{"Rights": rights, "Order": fields{}, "Fallback": 3}), stack("new", fields{"Order": fields{"Started": stacksStored}}))
 
-	if open := store.Stacks.Get(v, "old").Open; !reflect.DeepEqual(open.Client.Rights, rights) || open.Order != nil {
+	type openDeploy struct {
+		Client   cluster.Submitter
+		Order    *struct{}
+		Fallback int
+	}
+	open := decoded[openDeploy](store.Stacks.Get(v, "old").Open)
+	if !reflect.DeepEqual(open.Client.Rights, rights) || open.Order != nil || open.Fallback != 3 {
 		t.Errorf("of 1.2: %+v", open)
 	}
-	if open := store.Stacks.Get(v, "new").Open; open.Client.Rights != nil || open.Order == nil {
+	if open = decoded[openDeploy](store.Stacks.Get(v, "new").Open); open.Client.Rights != nil || open.Order == nil {
 		t.Errorf("of 1.3: %+v", open)
 	}
 }
@@ -178,7 +206,10 @@ func TestOldRevisionsGetTheirBlankVariablesAndOwners(t *testing.T) {
 		"files.revision.2":  {nil, false},
 		"seeded.revision.1": {nil, false},
 	} {
-		var r deploy.Revision
+		var r struct {
+			revision.Content
+			Note string
+		}
 		if err := json.Unmarshal(store.Configs.Get(v, id).Spec.Data, &r); err != nil {
 			t.Fatal(err)
 		}
