@@ -17,7 +17,8 @@ import (
 
 // databasePorts has the usual ports of database servers, by the last part of the names of their images.
 var databasePorts = map[string]uint32{
-	"postgres": 5432, "postgis": 5432, "pgvector": 5432, "mysql": 3306, "mariadb": 3306, "redis": 6379, "valkey": 6379,
+	"postgres": 5432, "postgis": 5432, "pgvector": 5432, "timescaledb": 5432,
+	"mysql": 3306, "mariadb": 3306, "redis": 6379, "valkey": 6379,
 	"mongo": 27017, "memcached": 11211,
 }
 
@@ -55,10 +56,12 @@ func (p *Plan) checkMajorVersion(s Step, live *swarm.Service, have *State) {
 		return
 	}
 
+	// Other services may mount the volume of a database too, for backups.
+	isPostgres := databasePorts[path.Base(repositoryOf(&live.Spec))] == databasePorts["postgres"]
 	databases := have.Databases(s.Name)
 	for _, v := range have.Volumes {
 		_, named := revision.MountOf(&live.Spec, v.Name)
-		if slices.Contains(databases, v.Name) && !s.Service.Built && (!named || v.Database == "PostgreSQL") {
+		if slices.Contains(databases, v.Name) && !s.Service.Built && (!named || isPostgres) {
 			p.addRisk(cluster.DataSwapped, v.Name, s.Name,
 				fmt.Sprintf("its image changes from %s to %s, which may not find the data of %s in %s and start empty", from, to, v.Database, v.Name),
 				"Keep the version, or load a dump into the new one")
