@@ -189,7 +189,8 @@ func revisionsByBackup(ctx context.Context, s *source, backups []cluster.Backup,
 	stacks, _ := read[[]skepapi.StackStatus](ctx, s, pathStacks) // the page has a general phrase for a backup without a name
 	for _, stack := range stacks {
 		isRestorePoint := func(b cluster.Backup) bool {
-			return b.BeforeDeploy && strings.HasPrefix(b.Service, stack.Name+"_") && wanted(b.Service)
+			service := cmp.Or(b.Owner, b.Service)
+			return b.BeforeDeploy && strings.HasPrefix(service, stack.Name+"_") && wanted(service)
 		}
 		if !slices.ContainsFunc(backups, isRestorePoint) {
 			continue

@@ -214,13 +214,13 @@ func TestAReleaseThatAnswersWithErrorsShowsThoseOfItsServices(t *testing.T) {
 	failed := failedMigration(1, "f1")
 	failed.Failure = &cluster.Failure{Code: cluster.FailedCheck, Service: "shop_proxy", Output: "bad gateway"}
 	d := swarmWithHistory(t, failed)
-	for _, line := range []string{"2026-01-02T00:00:00.000000000Z no template\n", "2026-01-04T00:00:00.000000000Z later\n"} {
+	for _, line := range []string{"2026-01-02T00:00:00.000000000Z no template\n", "2026-01-04T00:00:00.000000000Z afterwards\n"} {
 		d.answers["/services/s1/logs"] += "\x02\x00\x00\x00\x00\x00\x00" + string(rune(len(line))) + line
 	}
 
 	page := open(t, d).await("/ui/stacks/shop/releases", "web | no template")
 	contains(t, page, "bad gateway")
-	omits(t, page, "later")
+	omits(t, page, "afterwards")
 }
 
 func TestAFailedBuildShowsTheEndOfItsLog(t *testing.T) {
@@ -260,7 +260,7 @@ func TestARestorePointNamesItsRevision(t *testing.T) {
 	d := swarmWithReleases(t)
 	d.setJSON(pathBackups, []cluster.Backup{{ID: "b1", Service: "shop_db", BeforeDeploy: true, State: cluster.BackupDone}})
 
-	_, page := open(t, d).get("/ui/backups")
+	_, page := open(t, d).get("/ui/backups?all=1")
 	contains(t, page, "Made before revision 2, “Migrate”")
 }
 

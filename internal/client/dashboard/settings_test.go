@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -68,10 +69,15 @@ const shopFile = "# the shop\nservices:\n  web:\n    image: nginx:1\n    mem_lim
 func TestSettingsOfAStackBecomeARevision(t *testing.T) {
 	for _, author := range []string{"", `{"Name":"ci","Role":"operate"}`} {
 		d := swarmWithRevision(deployed(t, shopFile), author)
+		d.setJSON("POST "+pathRevisions, skepapi.Plan{
+			Stack: "shop", Revision: &cluster.Revision{Number: 2},
+			Steps: []skepapi.PlanStep{{Verb: skepapi.Update, Kind: skepapi.KindService, Name: "shop_web"}},
+		})
 		b := open(t, d)
 		_, page := b.get("/ui/services/s1/settings")
 		b.confirm("/ui/services/s1/update", filled(page, "memory", "64M", "env", "COLOUR=blue\nDB_PASSWORD=(hidden)"))
-		body := d.sent(t, "POST /skep/stacks/shop/revisions")
+		body := d.sent(t, "POST "+pathRevisions)
+		omits(t, body, "DryRun")
 		contains(t, body, "COLOUR=blue", "hunter2", `"Replicas":2`)
 		var sub skepapi.Submission
 		var r revision.Content
@@ -88,7 +94,12 @@ func TestSettingsOfAStackBecomeARevision(t *testing.T) {
 }
 
 func TestTheDeployOfAFileStatesItsConsequences(t *testing.T) {
-	b := openRevision(t, deployed(t, shopFile))
+	d := swarmWithRevision(deployed(t, shopFile), "")
+	d.setJSON("POST "+pathRevisions, skepapi.Plan{
+		Stack: "shop", Overwritten: []string{"environment.DB_PASSWORD of shop_web"},
+		Steps: []skepapi.PlanStep{{Verb: skepapi.Create, Kind: skepapi.KindService, Name: "shop_blog"}},
+	})
+	b := open(t, d)
 	b.get("/ui/stacks")
 	file := shopFile + "  blog: {image: ghost, ports: ['81:80'], deploy: {labels: {skep.http.host: blog.test}}}\n"
 	_, plan := b.send("/ui/deploy", url.Values{"name": {"shop"}, "file": {file}})

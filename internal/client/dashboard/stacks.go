@@ -133,7 +133,8 @@ type happening struct {
 const firstHappenings = 8
 
 func readOverview(ctx context.Context, v *visit, s *stackView) (any, error) {
-	if len(s.Rows) == 0 && s.Git.Stack == "" { // the stack has neither services nor a git status
+	// The leader creates the services of a first revision some time after it has stored that.
+	if exists := len(s.Rows) > 0 || s.Deploys.Name != "" || s.Git.Stack != ""; !exists {
 		return nil, errs.NotFoundf("nothing found in stack: %s", s.Name)
 	}
 	addLastLines(v.source, s.Rows)

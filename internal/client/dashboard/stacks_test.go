@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"encoding/json"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -96,4 +97,16 @@ func TestTheFileIsTheOneThatRuns(t *testing.T) {
 
 	_, page := b.get("/ui/stacks/shop/file?revision=2")
 	contains(t, page, "# the second", old+" 2")
+}
+
+func TestAStackHasAPageBeforeItsFirstService(t *testing.T) {
+	d := swarmOfTwo()
+	d.set("/services", "[]")
+	if code, _ := open(t, d).get("/ui/stacks/shop"); code != http.StatusNotFound {
+		t.Errorf("a stack without revisions has the status %d", code)
+	}
+
+	d.setHistory(cluster.History{{Number: 1, Cause: cluster.ByHand, Phase: cluster.Starting, ConfigID: "f1"}})
+	_, page := open(t, d).get("/ui/stacks/shop")
+	contains(t, page, ">deploying<", "See the releases")
 }
