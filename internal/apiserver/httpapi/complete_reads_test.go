@@ -151,7 +151,12 @@ func newReader(leader *reader, entries *[][]byte) *reader {
 	m.grants, m.gateway = grants.New(m.api.Calls), gateways.New(m.api.Calls, m)
 	m.data = volumes.New(m.api.Calls, volumes.Config{Progress: func(string) (int64, int64) { return 0, 0 }})
 	m.git = gitdeploy.New(m.api.Calls, &gitdeploy.Loop{Store: m.store, NewID: func() string { return "run" }})
-	m.stacks = stacks.New(m.api.Calls, nil)
+	m.stacks = stacks.New(m.api.Calls, stacks.Config{
+		Control: m.api, Gateways: m.gateway,
+		Permit: func(ctx context.Context, as cluster.Submitter, p *skepapi.Proposal) error {
+			return m.server().PermitProposal(ctx, as, p)
+		},
+	})
 	m.nodes = nodes.New(m.api.Calls, "", m.api.Nodes.Get)
 	m.health = health.New(slog.New(slog.DiscardHandler))
 	m.alerts = alerts.New(m.api.Calls, problems.Source{
@@ -307,7 +312,8 @@ func TestReadsAreCompleteOrRefused(t *testing.T) {
 				if status == wantStatus && body == want {
 					continue
 				}
-				then.cut = !m.leads && strings.HasPrefix(path, "/nodes") // their states are unknown without a leader
+				// Without a leader the states of nodes are unknown, and a history says that there is none.
+				then.cut = !m.leads && (strings.HasPrefix(path, "/nodes") || strings.HasSuffix(path, "/revisions"))
 				then.leads = !then.cut
 				pastStatus, old, _ := get(past, path)
 				if alone := m.cut || m.breaks > 0; !alone || m.Complete() != nil || status != pastStatus || body != old {
@@ -371,8 +377,10 @@ func fill(t *testing.T, m *reader) map[string]string {
 		newest["volumes"], newest["backups"] = vol.Name, name("b").Name
 		ok(m.Propose(ctx, store.Backups.Create(&cluster.Backup{ID: newest["backups"], Kind: cluster.BackupDump, State: cluster.BackupFailed})))
 	}
-	shop := &cluster.Stack{Name: "shop", Values: cluster.StackValues{Backup: "@daily"}, Runs: []cluster.GitRun{{ID: "{run}"}}}
-	if err := m.Propose(t.Context(), store.Stacks.Create(shop), store.RunLogs.Create(&cluster.RunLog{ID: "{run}", Text: []byte("log")})); err != nil {
+	shop := &cluster.Stack{Name: "shop", Values: cluster.StackValues{Backup: "@daily"}, Oldest: 1, Revision: 1}
+	commit := &cluster.Revision{Stack: "shop", Number: 1, ConfigID: "content", Phase: cluster.Served, Build: &cluster.Build{ID: "{run}"}}
+	log := &cluster.RunLog{ID: "{run}", Text: []byte("log")}
+	if err := m.Propose(t.Context(), store.Stacks.Create(shop), store.Revisions.Create(commit), store.RunLogs.Create(log)); err != nil {
 		t.Fatal(err)
 	}
 	newest["stacks"] = shop.Name

@@ -100,7 +100,6 @@ func (h *dataHandlers) removeVolume(w http.ResponseWriter, r *http.Request) erro
 func (h *dataHandlers) run(kind cluster.BackupKind) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		req := volumes.RunRequest{Kind: kind, Service: r.PathValue("id"), Rights: rightsOf(r).Rights()}
-		req.BeforeDeploy = kind == cluster.BackupVolumes && boolParam(r.URL.Query(), "deploy")
 		if kind == cluster.BackupCheck && !boolParam(r.URL.Query(), "quick") {
 			req.Percent = 100 // the check reads all of the data
 		}

@@ -11,7 +11,7 @@ import (
 
 // Gateway contains the state of the swarm's gateway and its certificates. *gateways.API implements it.
 type Gateway interface {
-	Status(ctx context.Context, probe ...string) (skepapi.GatewayStatus, error)
+	Status(ctx context.Context) (skepapi.GatewayStatus, error)
 	CA(ctx context.Context) (pem string, err error)
 	RetryCertificates(ctx context.Context, names []string, rights *cluster.ClientRights) (retried []string, err error)
 	RotateKeys(ctx context.Context, localCA bool) (names []string, err error)
@@ -38,7 +38,7 @@ func (h *gatewayHandlers) status(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	status, err := c.Status(r.Context(), r.URL.Query()["probe"]...)
+	status, err := c.Status(r.Context())
 	if err != nil {
 		return err
 	}

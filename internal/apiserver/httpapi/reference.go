@@ -33,9 +33,11 @@ var notes = map[string]string{
 	"POST /skep/stacks/{name}/follow":        "skep only. Sets the git source of a stack: `skep stack follow`.",
 	"DELETE /skep/stacks/{name}/follow":      "skep only. Removes it, and the previews. `keys=1` also deletes the age keys.",
 	"POST /skep/stacks/{name}/poll":          "skep only. The webhook: asks the repository now, and ignores the body. `token=TOKEN` authenticates it.",
-	"POST /skep/stacks/{name}/deploy":        "skep only. Submits a revision, which the leader carries out with the client's rights.",
+	"GET /skep/stacks/{name}/revisions":      "skep only. The history of a stack. `from=N` begins at revision N, and adds the state of the services.",
+	"POST /skep/stacks/{name}/revisions":     "skep only. Plans or submits a revision, which the leader carries out with the client's rights.",
+	"POST /skep/stacks/{name}/deploy":        "skep only. Tells a client of 1.3 that it is too old to deploy.",
 	"POST /skep/stacks/{name}/cancel":        "skep only. Cancels a build or deploy. Without a seal, only an admin cancels those of others.",
-	"POST /skep/stacks/{name}/accept":        "skep only. Accepts risks. Without a seal, a held commit needs admin.",
+	"POST /skep/stacks/{name}/accept":        "skep only. Accepts the risks of a held revision. Without a seal, only an admin accepts those of others.",
 	"POST /skep/stacks/{name}/commit":        "skep only. Deploys a tag, a commit, or the one that should run. Without a seal it needs admin.",
 	"POST /skep/stacks/{name}/pause":         "skep only. Stops deploying new commits. Without a seal it needs admin.",
 	"DELETE /skep/stacks/{name}/pause":       "skep only. Deploys new commits again. Without a seal it needs admin.",
@@ -64,8 +66,7 @@ var notes = map[string]string{
 	"POST /skep/services/{id}/run": "skep only. Creates the job of a [one-off command](../apps/jobs.md#run-a-one-off-command). " +
 		"Without `Detach`, the client attaches to its container and starts it.",
 	"POST /skep/services/{id}/renew":           "skep only. Lets the job of an attached one-off command run for another minute.",
-	"POST /skep/revisions/{id}/deploy":         "skep only. Reports a step of the deploy of a stack's revision, which the managers then judge.",
-	"GET /skep/stacks":                         "skep only. Lists the stacks that have revisions, with the outcomes of their deploys. It also answers without a leader.",
+	"GET /skep/stacks":                         "skep only. Lists the stacks that have revisions, each with its newest one. It also answers without a leader.",
 	"GET /skep/risks":                          "skep only. Lists what the loss of one server would cost, each with `Kind`, `Text` and `Advice`.",
 	"GET /skep/reboots":                        "skep only. Lists the nodes with the `Phase` of their reboot, and whether one is `Needed`.",
 	"POST /skep/reboots":                       "skep only. Queues the reboots of `Nodes`, or of `All`, and returns their `Outages`. `DryRun` changes nothing.",
@@ -83,8 +84,7 @@ var notes = map[string]string{
 	"GET /skep/jobs/{id}":                      "skep only. Returns one of them, as `skep job history` does.",
 	"GET /skep/services/{id}/scaling":          "skep only. Returns the last ten changes of the number of replicas with the load, with their reasons.",
 	"GET /skep/gateway": "skep only. Returns the gateway's settings, its state on each node, " +
-		"and the URLs of services with their certificates, as `skep gateway status` does. " +
-		"For each service named in `probe`, the leader first tries the ports of its routes.",
+		"and the URLs of services with their certificates, as `skep gateway status` does.",
 	"GET /skep/gateway/ca":              "skep only. Returns the root certificate of the gateway's local CA.",
 	"POST /skep/gateway/retry":          "skep only. Ends the wait after failed orders of certificates: for each `name`, or for all of the client.",
 	"POST /skep/gateway/rotate":         "skep only. Renews all certificates with new keys and a new ACME account. `local-ca=1` also replaces the local CA.",

@@ -94,11 +94,7 @@ func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	opts := ServiceOptions{RegistryAuth: r.Header.Get(registry.AuthHeader), Handover: r.URL.Query().Get("handover") == "true"}
-	if opts.SkipHooks, err = skipsHooks(r); err != nil {
-		return err
-	}
-	resp, err := c.Create(r.Context(), spec, opts)
+	resp, err := c.Create(r.Context(), spec, ServiceOptions{RegistryAuth: r.Header.Get(registry.AuthHeader)})
 	if err != nil {
 		return err
 	}
@@ -118,10 +114,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	opts := ServiceOptions{
 		RegistryAuth: r.Header.Get(registry.AuthHeader), AuthFrom: q.Get("registryAuthFrom"), Rollback: q.Get("rollback"),
-		ExactVersion: rightsOf(r).ExactVersion(), Handover: q.Get("handover") == "true",
-	}
-	if opts.SkipHooks, err = skipsHooks(r); err != nil {
-		return err
+		ExactVersion: rightsOf(r).ExactVersion(),
 	}
 	switch opts.AuthFrom {
 	case "", "spec", "previous-spec":
@@ -146,15 +139,6 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	}
 	resp.Warnings = append(resp.Warnings, warnings...)
 	return writeJSON(w, r, http.StatusOK, resp)
-}
-
-// skipsHooks reports whether a request has the parameter hooks=none, with which a write runs no hook of the service.
-func skipsHooks(r *http.Request) (bool, error) {
-	value := r.URL.Query().Get("hooks")
-	if value != "" && value != "none" {
-		return false, errs.Invalidf("the parameter hooks can only be none")
-	}
-	return value != "", nil
 }
 
 // pinRebuiltImage gives a forced update the image that was last built or loaded under the service's tag. Clients do not

@@ -4,7 +4,6 @@ package gateways
 
 import (
 	"context"
-	"net"
 	"sync/atomic"
 
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
@@ -19,8 +18,6 @@ type API struct {
 	Tail func(ctx context.Context, task string) string
 	// AskNode returns a node's answer to a request. It must be set before a site is checked.
 	AskNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
-	// Dial connects to a task. It may be replaced before the first call.
-	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
 	calls    *calls.Table
 	raft     calls.Raft
@@ -36,7 +33,6 @@ type API struct {
 func New(t *calls.Table, raft calls.Raft) *API {
 	return calls.Add(t, func(t *calls.Table) *API {
 		a := &API{calls: t, raft: raft, ring: ring{byNode: map[string]checkReport{}}, changed: make(chan struct{}, 1)}
-		a.Dial = new(net.Dialer).DialContext
 		calls.Register(t, "gateway", calls.ReadsObserved, a.status)
 		calls.Register(t, "gateway.ca", calls.Reads, a.authority)
 		calls.Register(t, "gateway.retry", calls.Writes, a.retry)

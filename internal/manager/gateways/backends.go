@@ -2,13 +2,10 @@ package gateways
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -93,36 +90,6 @@ func (a *API) backendProblems(v store.View, s *cluster.Service, isolated map[str
 		}
 	}
 	return slices.Sorted(maps.Values(byPort))
-}
-
-// probeTime bounds the connections of one status, and dialTime each of them.
-const probeTime, dialTime = 3 * time.Second, 500 * time.Millisecond
-
-// refusedPorts connects to the tasks of a service, and returns a problem for each port of its routes that all of them refuse.
-func (a *API) refusedPorts(ctx context.Context, v store.View, s *cluster.Service, routing *route.Service) (problems []string) {
-	tasks, ports := backends(v, s), map[uint16]bool{}
-	for _, r := range routing.Routes {
-		for _, target := range r.Targets {
-			if target.Service == s.ID && !r.MayAnswerAll() {
-				ports[target.Upstream.Port] = true
-			}
-		}
-	}
-	for _, port := range slices.Sorted(maps.Keys(ports)) {
-		mayListen := func(task netip.Addr) bool {
-			ctx, cancel := context.WithTimeout(ctx, dialTime)
-			defer cancel()
-			conn, err := a.Dial(ctx, "tcp", netip.AddrPortFrom(task, port).String())
-			if err == nil {
-				conn.Close()
-			}
-			return !errors.Is(err, syscall.ECONNREFUSED)
-		}
-		if len(tasks) > 0 && !slices.ContainsFunc(tasks, mayListen) {
-			problems = append(problems, describeOutage(feed.Outage{Port: port, Refused: true}, ""))
-		}
-	}
-	return problems
 }
 
 func describeOutage(o feed.Outage, node string) string {

@@ -94,7 +94,10 @@ func TestADeployThatServesEndsTheFailureOfAQuietSite(t *testing.T) {
 	for minute := range 3 {
 		site.Add(at(minute), cluster.RequestCounts{Requests: 5, Failed: 5})
 	}
-	state.apply(store.Stacks.Create(&cluster.Stack{Name: "shop", Deploys: []cluster.Deploy{{Outcome: cluster.OutcomeServed, Started: at(3), Ended: at(4)}}}))
+	served := &cluster.Revision{Stack: "shop", Number: 1, Applied: true}
+	served.Enter(cluster.Waiting, at(3))
+	served.Enter(cluster.Watching, at(4))
+	state.apply(store.Stacks.Create(&cluster.Stack{Name: "shop", Oldest: 1, Revision: 1}), store.Revisions.Create(served))
 	fails := func() bool { return r.failure(state.View(), s, "", at(9)) != "" }
 	if !fails() {
 		t.Error("a deploy of other services has ended the failure")

@@ -82,7 +82,7 @@ func TestAPortIsClosedIfAllItsChecksFail(t *testing.T) {
 
 func TestRedirectsOfTheGatewayNeedNoTask(t *testing.T) {
 	a, _ := withGateways(t, 1)
-	if status, err := a.status(t.Context(), statusReq{}); err != nil || status.Services[0].Failing {
+	if status, err := a.status(t.Context(), none{}); err != nil || status.Services[0].Failing {
 		t.Errorf("got %+v, %v", status.Services, err)
 	}
 }

@@ -20,19 +20,12 @@ import (
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
-type statusReq struct {
-	Probe []string `json:",omitempty"`
+// Status returns the state of the gateways, and the services with routes.
+func (a *API) Status(ctx context.Context) (skepapi.GatewayStatus, error) {
+	return calls.Ask(ctx, a.calls, "gateway", none{}, a.status)
 }
 
-// Status returns the state of the gateways, and the services with routes. The leader connects to the tasks of the services
-// named in probe, since gateways need about ten seconds to report a wrong port.
-func (a *API) Status(ctx context.Context, probe ...string) (skepapi.GatewayStatus, error) {
-	return calls.Ask(ctx, a.calls, "gateway", statusReq{probe}, a.status)
-}
-
-func (a *API) status(ctx context.Context, r statusReq) (skepapi.GatewayStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
-	defer cancel()
+func (a *API) status(context.Context, none) (skepapi.GatewayStatus, error) {
 	v, now := a.calls.Store.View(), time.Now()
 	isolated := a.isolatedGateways(v, now)
 	out := skepapi.GatewayStatus{Nodes: []skepapi.GatewayNode{}, Services: []skepapi.RoutedService{}}
@@ -48,11 +41,7 @@ func (a *API) status(ctx context.Context, r statusReq) (skepapi.GatewayStatus, e
 	own, routes, dashboard := ownCertificates(v), v.Routes(), sync.OnceValue(func() []string { return DashboardNames(v) })
 	for _, s := range v.Services() {
 		routing := cmp.Or(routes[s.ID], &route.Service{})
-		outages := a.backendProblems(v, s, isolated)
-		if out.Enabled && len(outages) == 0 && slices.Contains(r.Probe, s.Spec.Name) {
-			outages = a.refusedPorts(ctx, v, s, routing)
-		}
-		failures := slices.Concat(outages, loginProblems(v, s.Spec, s.Options()))
+		failures := slices.Concat(a.backendProblems(v, s, isolated), loginProblems(v, s.Spec, s.Options()))
 		if out.Enabled && lacksTasks(v, s, routing) {
 			failures = append(failures, noTask(s))
 		}

@@ -1,9 +1,7 @@
 package gateways
 
 import (
-	"net"
 	"net/netip"
-	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -28,7 +26,7 @@ func site(t *testing.T, mode swarm.ServiceMode, of map[string]string, tasks ...c
 			Desired: cluster.StateRunning, Networks: []cluster.Attachment{{NetworkID: "ingress", Addr: netip.MustParseAddr("127.0.0.1")}}}
 		s.apply(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: state, Serving: state == cluster.StateRunning}))
 	}
-	status, err := (&API{calls: &calls.Table{Store: s.Store}, Dial: new(net.Dialer).DialContext}).status(t.Context(), statusReq{Probe: []string{"web"}})
+	status, err := (&API{calls: &calls.Table{Store: s.Store}}).status(t.Context(), none{})
 	if err != nil || !status.Enabled || len(status.Services) != 1 {
 		t.Fatalf("status %+v, %v", status, err)
 	}
@@ -40,8 +38,7 @@ func replicas(n uint64) swarm.ServiceMode {
 }
 
 func TestASiteWithoutTasksFails(t *testing.T) {
-	_, port := listen(t)
-	plain := map[string]string{labels.HTTPHost: "a.test", labels.HTTPPort: port}
+	plain := map[string]string{labels.HTTPHost: "a.test", labels.HTTPPort: "80"}
 	idle := map[string]string{labels.HTTPHost: "a.test", labels.Scale: "0..1"}
 	for name, c := range map[string]struct {
 		got  skepapi.RoutedService
@@ -60,35 +57,5 @@ func TestASiteWithoutTasksFails(t *testing.T) {
 		if c.got.Failing != c.want || c.want && len(c.got.Problems) == 0 {
 			t.Errorf("%s: failing: %t, with the problems %q", name, c.got.Failing, c.got.Problems)
 		}
-	}
-}
-
-func listen(t *testing.T) (l net.Listener, port string) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { l.Close() })
-	_, port, _ = net.SplitHostPort(l.Addr().String())
-	return l, port
-}
-
-func TestAProbeFindsAWrongPort(t *testing.T) {
-	l, port := listen(t)
-	of := map[string]string{labels.HTTPHost: "a.test", labels.HTTPPort: port}
-	if got := site(t, replicas(1), of, cluster.StateRunning); got.Failing {
-		t.Errorf("a task that listens has the problems %q", got.Problems)
-	}
-	l.Close()
-	if got := site(t, replicas(1), of, cluster.StateRunning); !got.Failing || !strings.Contains(got.Problems[0], "refuse connections on port "+port) {
-		t.Errorf("a task that does not listen has the problems %q", got.Problems)
-	}
-	redirect := map[string]string{
-		"traefik.enable": "true", "traefik.http.routers.r.rule": "Host(`a.test`)", "traefik.http.routers.r.middlewares": "m",
-		"traefik.http.middlewares.m.redirectregex.regex": ".*", "traefik.http.middlewares.m.redirectregex.replacement": "https://b.test",
-		"traefik.http.services.s.loadbalancer.server.port": port,
-	}
-	if got := site(t, replicas(1), redirect, cluster.StateRunning); got.Failing || len(got.URLs) == 0 {
-		t.Errorf("a router that only redirects: %+v", got)
 	}
 }

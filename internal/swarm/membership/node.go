@@ -110,7 +110,7 @@ type Config struct {
 	Host      Host
 	Listen    func(addr string) (net.Listener, error)
 	Dial      clusterport.Dialer
-	DialOther func(ctx context.Context, network, addr string) (net.Conn, error) // connects to gateways, tasks and receivers of alerts
+	DialOther func(ctx context.Context, network, addr string) (net.Conn, error) // connects to receivers of alerts
 	Gossip    memberlist.Transport
 	Answers   func(ctx context.Context, host netip.AddrPort) bool
 	// Underlay sets up this host's WireGuard interface for the underlay, if necessary, and returns
