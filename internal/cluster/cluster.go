@@ -253,6 +253,8 @@ type Service struct {
 	LiveVersion string `json:",omitempty"`
 	// Hold says why no task of the service may run. It is empty unless a rollback is restoring the data of its stack.
 	Hold string `json:",omitempty"`
+	// CrampedUpdate is the StartedAt of the last update that had to stop tasks first, because nodes lacked room.
+	CrampedUpdate time.Time `json:",omitzero"`
 	// ResumedAt is when users last resumed a paused update. It belongs to Update only if it equals its StartedAt.
 	ResumedAt time.Time `json:",omitzero"`
 	// JobIteration is the number of a job's current run, starting at 1, and JobStarted is its

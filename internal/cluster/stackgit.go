@@ -64,6 +64,8 @@ type PollResult struct {
 	KeyRefused bool   `json:",omitempty"` // Err may end when the repository gets the deploy key
 	// Skipped says, for at most 20 branches, why each has no preview.
 	Skipped []string `json:",omitempty"`
+	// OverLimit has the commits of those of them that only the limit of previews keeps out, by their branches.
+	OverLimit map[string]string `json:",omitempty"`
 }
 
 // Access returns what reads the repository.

@@ -104,10 +104,8 @@ func (p *planner) service(s *cluster.Service, tasks []*cluster.Task) time.Time {
 	switch state(s) {
 	case swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused:
 	case swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted:
-		if r.noRoom && !strings.HasSuffix(s.Update.Message, stopsFirst) {
-			st := *s.Update
-			st.Message += stopsFirst
-			r.status(st) // this write starts another pass
+		if r.noRoom && s.Update.StartedAt != nil && !r.cramped() {
+			r.noteCramped() // this write starts another pass
 			return p.wakeAt
 		}
 		r.step(dirty)
@@ -444,6 +442,20 @@ func (r *rollout) rollBack(failedTask *cluster.Task) {
 	r.todo.Add(store.Services.Update(&c))
 }
 
+// cramped reports whether the update has had to stop tasks first.
+func (r *rollout) cramped() bool {
+	started := r.svc.Update.StartedAt
+	return started != nil && r.svc.CrampedUpdate.Equal(*started)
+}
+
+// noteCramped writes that the update has to stop tasks first.
+func (r *rollout) noteCramped() {
+	c := *r.svc
+	c.Update, c.CrampedUpdate = new(*c.Update), *c.Update.StartedAt
+	c.Update.Message += stopsFirst
+	r.todo.Add(store.Services.Update(&c))
+}
+
 // complete writes that the update or rollback has completed.
 func (r *rollout) complete() {
 	st := *r.svc.Update
@@ -451,11 +463,13 @@ func (r *rollout) complete() {
 	st.State, st.Message = swarm.UpdateStateCompleted, updated
 	if state(r.svc) == swarm.UpdateStateRollbackStarted {
 		st.State, st.Message = swarm.UpdateStateRollbackCompleted, rolledBack
-		if reason := statustext.ReasonOfUpdate(r.svc.Update); reason == statustext.HookFailed || reason == statustext.CheckFailed { // keep the reason, since no task of the service shows it
+
+		// These reasons are kept, since no task of the service shows them.
+		if reason := statustext.ReasonOfUpdate(r.svc.Update); reason == statustext.HookFailed || reason == statustext.CheckFailed {
 			st.Message += ": " + strings.TrimSuffix(r.svc.Update.Message, stopsFirst)
 		}
 	}
-	if strings.HasSuffix(r.svc.Update.Message, stopsFirst) {
+	if r.cramped() {
 		st.Message += stopsFirst
 	}
 	r.status(st)

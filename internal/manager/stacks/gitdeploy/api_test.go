@@ -14,16 +14,12 @@ func TestOutputThatMayHaveValuesNeedsTheRoleOperate(t *testing.T) {
 	simulate(t, func(w *world) {
 		w.push("main=bad")
 		w.expect("bad")
-		api, id := &API{&calls.Table{Store: w.Store}, w.Loop}, lastRun(store.Stacks.Get(w.Store.View(), "shop")).ID
+		api, id := &API{&calls.Table{Store: w.Store}, w.Loop}, w.history().Newest().Build.ID
 		sees := func(rights *cluster.ClientRights, want bool) {
 			t.Helper()
 			log, err := api.log(w.t.Context(), cluster.StackCall[string]{Stack: "shop", Rights: rights, Body: id})
-			all, _ := api.list(w.t.Context(), cluster.StackCall[none]{Rights: rights})
-			if reason := all[0].Runs[1].Reason; (len(log.Text) > 0) != want || (err == nil) != want || (reason == "failure") != want {
-				t.Errorf("%+v gets %d bytes, %v, and the reason %q", rights, len(log.Text), err, reason)
-			}
-			if obstacles := all[0].Runs[1].Obstacles; (len(obstacles) > 0) != want {
-				t.Errorf("%+v gets the obstacles %+v", rights, obstacles)
+			if (len(log.Text) > 0) != want || (err == nil) != want {
+				t.Errorf("%+v gets %d bytes, %v", rights, len(log.Text), err)
 			}
 		}
 		sees(&cluster.ClientRights{Role: cluster.RoleLogs}, true)
@@ -34,9 +30,24 @@ func TestOutputThatMayHaveValuesNeedsTheRoleOperate(t *testing.T) {
 		sees(&cluster.ClientRights{Role: cluster.RoleLogs}, false)
 		sees(&cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}, true)
 		sees(nil, true)
-		w.elect()
-		w.expect("")
-		if got := w.Health.Details(health.Commit)["shop"]; got == "" || strings.Contains(got, "failure") {
+	})
+}
+
+func TestWhatATaskOfACommitHasPrintedNeedsTheRoleLogs(t *testing.T) {
+	simulate(t, func(w *world) {
+		w.push("main=b")
+		w.submit("shop", &cluster.Failure{Code: cluster.FailedStart, Detail: "it is unhealthy", Output: "hunter2"})
+		w.expect("b")
+
+		api := &API{&calls.Table{Store: w.Store}, w.Loop}
+		for role, want := range map[cluster.Role]string{cluster.RoleRead: "", cluster.RoleLogs: "hunter2"} {
+			all, err := api.list(w.t.Context(), cluster.StackCall[none]{Rights: &cluster.ClientRights{Role: role}})
+			if got := all[0].Runs.Newest().Failure.Output; got != want || err != nil {
+				t.Errorf("the role %s gets %q, %v", role, got, err)
+			}
+		}
+
+		if got := w.Health.Details(health.Commit)["shop"]; !strings.Contains(got, "unhealthy") || strings.Contains(got, "hunter2") {
 			t.Errorf("the problem, which all roles see: %q", got)
 		}
 	})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -132,7 +131,7 @@ func (l *Loop) keepPolling(ctx context.Context, stack string, f *cluster.StackFo
 		if now := l.source(stack); written && now != nil && forge.Kind(now) != "" {
 			senders.Go(func() {
 				for _, branch := range p.newlyOverLimit(old, now) {
-					l.sendOverLimit(ctx, stack, branch, p.Commits[branch])
+					l.sendOverLimit(ctx, stack, branch, now.OverLimit[branch])
 				}
 			})
 		}
@@ -233,7 +232,7 @@ func (l *Loop) sendStatus(ctx context.Context, stack string) {
 func (l *Loop) sendOverLimit(ctx context.Context, stack, branch, commit string) {
 	status := forge.Status{Stack: cluster.PreviewName(stack, branch), Commit: commit, Branch: branch, State: forge.OverLimit}
 	err := retryStatus(ctx, func(ctx context.Context) error {
-		if f := l.source(stack); f != nil && slices.Contains(f.Skipped, overLimit(f, branch, commit)) {
+		if f := l.source(stack); f != nil && f.OverLimit[branch] == commit {
 			return l.SendStatus(ctx, f, status)
 		}
 		return nil // the commit is no longer over the limit

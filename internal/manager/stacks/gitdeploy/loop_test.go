@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -43,7 +42,7 @@ func simulate(t *testing.T, test func(*world)) {
 		w := &world{t: t, stop: func() {}, branches: map[string]string{"main": "a"}}
 		w.Loop = &Loop{Store: store.New(), Propose: w.propose, NewID: ident.New, List: w.listBranches, RunJob: w.job, Health: health.New(log), Log: log,
 			SendStatus: w.receiveStatus}
-		w.write(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}))
+		w.write(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format, Converted: store.Format}))
 		w.follow("shop")
 		w.elect()
 		defer func() { w.stop() }()
@@ -75,7 +74,7 @@ func (w *world) listBranches(context.Context, cluster.GitAccess) (git.Branches, 
 
 // receiveStatus refuses the statuses of runs.
 func (w *world) receiveStatus(_ context.Context, _ *cluster.StackFollow, s forge.Status) error {
-	if s.Outcome != "" {
+	if s.State != forge.OverLimit {
 		return errors.New("refused")
 	}
 	w.mu.Lock()
@@ -109,9 +108,31 @@ func (w *world) job(ctx context.Context, job cluster.StackJob, log io.Writer, re
 		r.Err, r.Unreachable = "failure", job.Commit != "bad"
 		r.Obstacles = []cluster.Obstacle{{Text: r.Err, Needs: cluster.NeedsSite}}
 	}
+	if r.Err == "" && !job.Remove && !job.SurveyOnly {
+		w.submit(job.Stack, nil)
+	}
 	report(r)
 	return nil
 }
+
+// submit does what the leader does with the commit that is being built, if there is one. It serves if failure is nil.
+func (w *world) submit(stack string, failure *cluster.Failure) {
+	building := store.History(w.Store.View(), stack).Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Building })
+	if building.Number == 0 {
+		return
+	}
+
+	w.editBuild(w.t.Context(), stack, building.Build.ID, func(r *cluster.Revision, now time.Time) {
+		r.ConfigID, r.Applied = r.Commit.ID, true
+		if failure != nil {
+			r.Fail(*failure, now)
+		} else {
+			r.Enter(cluster.Served, now)
+		}
+	})
+}
+
+func (w *world) history() cluster.History { return store.History(w.Store.View(), "shop") }
 
 func (w *world) follow(name string) {
 	w.write(store.Stacks.Create(&cluster.Stack{Name: name, Seal: &cluster.Seal{Memory: 1 << 30, NanoCPUs: 1e9}, Follow: &cluster.StackFollow{
@@ -189,11 +210,11 @@ func TestTheNewestCommitWins(t *testing.T) {
 			w.push("main=" + commit)
 		}
 		w.expect(commits)
-		runs, logs := store.Stacks.Get(w.Store.View(), "shop").Runs, store.RunLogs.List(w.Store.View())
-		if len(runs) != maxRuns || runs[0].Commit != "a" || runs[8].Outcome != cluster.OutcomeSuperseded || runs[9].Outcome != cluster.OutcomeServed {
+		runs, logs := w.history(), store.RunLogs.List(w.Store.View())
+		if len(runs) != 13 || runs[0].Commit.ID != "a" || runs[11].Phase != cluster.Superseded || runs[12].Phase != cluster.Served {
 			t.Errorf("runs: %+v", runs)
 		}
-		if len(logs) != maxRuns || len(logs[0].Text) != maxLog {
+		if len(logs) != maxLogs || len(logs[0].Text) != maxLog {
 			t.Errorf("%d logs of %d bytes", len(logs), len(logs[0].Text))
 		}
 	})
@@ -216,20 +237,15 @@ func TestARunEndsAlthoughItHangsOrLosesItsLeaders(t *testing.T) {
 	})
 }
 
-// submit does what the leader does with the revision of a job.
-func submit(s *cluster.Stack, outcome cluster.Outcome) {
-	s.Deploys, s.Runs = []cluster.Deploy{{Revision: 1, Outcome: outcome, Reason: "it crashes"}}, slices.Clone(s.Runs)
-	lastRun(s).Revision = 1
-}
-
-func TestARunHasTheOutcomeOfItsDeployAlthoughItsJobDies(t *testing.T) {
-	for outcome, condition := range map[cluster.Outcome]string{"": "out of memory", cluster.OutcomeServed: "", cluster.OutcomeFailed: "it crashes"} {
+func TestACommitHasTheOutcomeOfItsDeployAlthoughItsJobDies(t *testing.T) {
+	for outcome, condition := range map[cluster.Phase]string{"": "out of memory", cluster.Served: "", cluster.Failed: "it crashes"} {
 		simulate(t, func(w *world) {
-			if w.push("main=killed"); outcome != "" {
-				w.edit(w.t.Context(), "shop", func(_ store.View, s *cluster.Stack) []store.Change {
-					submit(s, outcome)
-					return []store.Change{store.Stacks.Update(s)}
-				})
+			w.push("main=killed")
+			switch outcome {
+			case cluster.Served:
+				w.submit("shop", nil)
+			case cluster.Failed:
+				w.submit("shop", &cluster.Failure{Code: cluster.FailedStart, Detail: "it crashes"})
 			}
 			w.expect("killed")
 			w.reports(health.Commit, condition)
@@ -244,7 +260,7 @@ func TestACommitWhoseRegistryFailsIsRepeatedWithAGrowingPause(t *testing.T) {
 		time.Sleep(time.Hour)
 		w.expect("outage outage outage outage outage") // after pauses of 2, 4, 8, 16 and 32 minutes
 		w.reports(health.Commit, "failure")
-		if runs := store.Stacks.Get(w.Store.View(), "shop").Runs; len(runs) != 3 {
+		if runs := w.history(); len(runs) != 3 {
 			t.Errorf("the repetitions fill the history: %+v", runs)
 		}
 	})
@@ -320,31 +336,34 @@ func TestAPreviewTakesOverNoStack(t *testing.T) {
 }
 
 func TestUnfollowingLetsADeployEndButNoBuild(t *testing.T) {
-	for changed, want := range map[bool]cluster.Outcome{true: cluster.OutcomeFailed, false: cluster.OutcomeSuperseded} {
+	for submitted, want := range map[bool]cluster.Phase{true: cluster.Starting, false: cluster.Superseded} {
 		simulate(t, func(w *world) {
 			w.push("main=bad")
+			if submitted {
+				w.editBuild(w.t.Context(), "shop", w.history().Newest().Build.ID, func(r *cluster.Revision, now time.Time) {
+					r.ConfigID = "content"
+					r.Enter(cluster.Starting, now)
+				})
+			}
 			w.edit(w.t.Context(), "shop", func(_ store.View, s *cluster.Stack) []store.Change {
-				if s.Follow = nil; changed {
-					submit(s, cluster.OutcomeFailed)
-				}
+				s.Follow = nil
 				return []store.Change{store.Stacks.Update(s)}
 			})
+
 			w.expect("bad")
-			if run := lastRun(store.Stacks.Get(w.Store.View(), "shop")); run.Outcome != want {
-				t.Errorf("want %s, got %+v", want, run)
+			if r := w.history().Newest(); r.Phase != want || !r.Build.Ended {
+				t.Errorf("want %s, got %+v", want, r)
 			}
 		})
 	}
 }
 
-func TestAPullOutageIsRecognizedWithoutTheJob(t *testing.T) {
-	for _, want := range []bool{true, false} {
-		s := &cluster.Stack{
-			Deploys: []cluster.Deploy{{Revision: 1, Outcome: cluster.OutcomeFailed, RegistryOutage: want}},
-		}
-		s.Runs = []cluster.GitRun{{Revision: 1, Outcome: cluster.OutcomeDeploying, Submitted: true}}
-		if settle(s, time.Now()); s.Runs[0].Unreachable != want {
-			t.Errorf("%+v", s.Runs[0])
-		}
+func TestOnlyTheCodeOfAFailureRepeatsACommit(t *testing.T) {
+	for code, jobs := range map[cluster.FailureCode]string{cluster.FailedUnreachable: "b b", cluster.FailedStart: "b"} {
+		simulate(t, func(w *world) {
+			w.push("main=b")
+			w.submit("shop", &cluster.Failure{Code: code, Detail: "service fetcher: connection refused"})
+			w.expect(jobs)
+		})
 	}
 }

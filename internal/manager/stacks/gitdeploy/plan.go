@@ -100,7 +100,7 @@ func (p poll) plan(v store.View, stack string) (changes []store.Change) {
 		} else if !f.Paused {
 			p.retry(l)
 		}
-		changes, f.Skipped = p.planPreviews(v, s)
+		changes = p.planPreviews(v, s)
 	}
 	f.Err = cleanLine(f.Err, 500)
 

@@ -88,9 +88,13 @@ func previewOf(v store.View, of *cluster.Stack, spec cluster.PreviewSpec, branch
 	}
 }
 
-// planPreviews returns the changes that give each branch its preview, and why some have none. Existing previews come first.
-func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Change, skipped []string) {
+// planPreviews returns the changes that give each branch its preview, and notes in of.Follow why some have none.
+// Existing previews come first.
+func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Change) {
 	f, has := of.Follow, map[string]bool{}
+	var skipped []string
+	overLimit := map[string]string{}
+
 	room, displaced := f.Previews.Limit, p.displaced(v, of)
 	for _, old := range store.Stacks.List(v) {
 		if old.Preview == nil || old.Preview.Of != of.Name {
@@ -113,7 +117,8 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		s := previewOf(v, of, f.Previews, branch)
 		planned := slices.ContainsFunc(changes, func(c store.Change) bool { return c.ID == s.Name })
 		if room == 0 {
-			skipped = append(skipped, overLimit(f, branch, p.Commits[branch]))
+			overLimit[branch] = p.Commits[branch]
+			skipped = append(skipped, fmt.Sprintf("%s: the limit of previews is %d (commit %.7s)", branch, f.Previews.Limit, p.Commits[branch]))
 		} else if planned || store.Stacks.Get(v, s.Name) != nil || store.Occupied(v, s.Name) {
 			skipped = append(skipped, fmt.Sprintf("%s: another stack has the name %s", branch, s.Name))
 		} else if err := p.fits(store.Stacks.Create(s)); err != nil {
@@ -125,22 +130,21 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 			room, changes = room-1, append(changes, l.Changes()...)
 		}
 	}
-	return changes, skipped
-}
 
-// overLimit returns the line of PollResult.Skipped for a branch that gets no preview because of the limit. The line names
-// the commit, so that later polls and leaders send no second status.
-func overLimit(f *cluster.StackFollow, branch, commit string) string {
-	return fmt.Sprintf("%s: the limit of previews is %d (commit %.7s)", branch, f.Previews.Limit, commit)
+	f.Skipped, f.OverLimit = skipped, nil
+	if len(overLimit) > 0 { // an empty map is stored as nil, and would look like a change
+		f.OverLimit = overLimit
+	}
+
+	return changes
 }
 
 // newlyOverLimit returns the branches whose commits are over the limit after the poll, and were not before it.
 func (p poll) newlyOverLimit(before, after *cluster.StackFollow) (branches []string) {
-	for _, line := range after.Skipped {
-		branch, _, _ := strings.Cut(line, ":") // git allows none in a name
+	for _, branch := range slices.Sorted(maps.Keys(after.OverLimit)) {
 		// A full list may have left the branch out, so only a push then shows that its commit is new.
-		known := slices.Contains(before.Skipped, line) || len(before.Skipped) == maxSkipped && !p.pushed(branch)
-		if !known && line == overLimit(after, branch, p.Commits[branch]) {
+		known := before.OverLimit[branch] == after.OverLimit[branch] || len(before.Skipped) == maxSkipped && !p.pushed(branch)
+		if !known {
 			branches = append(branches, branch)
 		}
 	}
