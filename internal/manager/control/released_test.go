@@ -31,9 +31,6 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 		s.propose(t, store.Nodes.Update(&node), store.Networks.Create(&cluster.Network{
 			ID: "app", Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "app"}}, Subnet: netip.MustParsePrefix("10.0.1.0/24"),
 		}))
-		s.propose(t, store.Stacks.Create(&cluster.Stack{ // skep.update.watch is only accepted during a deploy
-			Name: "shop", Deploys: []cluster.Deploy{{Outcome: cluster.OutcomeDeploying}}, Open: &cluster.OpenDeploy{Renewed: time.Now()},
-		}))
 		noun, label, _ := strings.Cut(line, " ")
 		name, value, _ := strings.Cut(label, "=")
 		labels := map[string]string{name: value}

@@ -145,19 +145,38 @@ func TestASiteGetsTimeToRecoverAfterARollback(t *testing.T) {
 		c.Spec = &swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{labels.AlertAfter: "15s"}}}
 		w.Write(store.PutCluster(&c))
 		s := w.addSite("shop_web", 1)
-		w.Write(store.Stacks.Create(&cluster.Stack{Name: "shop", Open: &cluster.OpenDeploy{Before: map[string]cluster.FormerService{}}}))
+		w.AddRevision(cluster.Revision{Stack: "shop", Applied: true}, cluster.Served)
+		w.AddRevision(cluster.Revision{Stack: "shop", Applied: true, Order: &cluster.Order{Fallback: 1}}, cluster.Watching)
 		s.failFor(90 * time.Second)
 
-		stack, now := *store.Stacks.Get(w.View(), "shop"), time.Now()
-		stack.Open, stack.Deploys = nil, []cluster.Deploy{
-			{Revision: 2, Outcome: cluster.OutcomeFailed, Ended: now, RolledBackTo: 1},
-			{Revision: 3, Outcome: cluster.OutcomeServed, Started: now, BackTo: 1},
-		}
+		failed := *store.History(w.View(), "shop").Newest()
+		failed.UndoneBy = 3
+		failed.Fail(cluster.Failure{Code: cluster.FailedWatch}, time.Now())
 		w.source.Health.Set(health.Deploy, "shop", "its site fails")
-		w.Write(store.Stacks.Update(&stack))
+		w.Write(store.Revisions.Update(&failed))
+		w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByUndo, BackTo: 1, Applied: true}, cluster.Served)
 		s.failFor(30 * time.Second)
 		w.expect("all", "firing deploy shop")
 		s.failFor(time.Minute) // the rollback has not helped
 		w.expect("all", "firing site shop_web")
+	})
+}
+
+func TestAServiceThatARollbackHoldsIsAnOutage(t *testing.T) {
+	simulate(t, 1, func(w *world) {
+		hold := func(reason string) {
+			s := *w.View().Service("shop_db")
+			s.Hold = reason
+			w.Write(store.Services.Update(&s))
+			time.Sleep(5 * time.Minute)
+		}
+
+		hold("its data is being restored")
+		if m := w.expect("all", "firing replicas shop_db")[0]; !strings.Contains(m.Reason, "being restored") || !strings.Contains(m.Advice, "stack history shop") {
+			t.Errorf("the message is %+v", m)
+		}
+
+		hold("")
+		w.expect("all", "resolved replicas shop_db")
 	})
 }

@@ -7,21 +7,18 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// push ends the run of a commit to the stack shop, and lets some time pass.
-func (w *world) push(outcome cluster.Outcome, then time.Duration) {
-	runs := []cluster.GitRun{{ID: w.NewID(), Outcome: outcome, Ended: time.Now()}}
-	if old := store.Stacks.Get(w.View(), "shop"); old == nil {
-		w.Write(store.Stacks.Create(&cluster.Stack{Name: "shop", Runs: runs}))
-	} else {
-		s := *old
-		s.Runs = runs
-		w.Write(store.Stacks.Update(&s))
+// push adds the ended revision of a commit to the stack shop, and lets some time pass.
+func (w *world) push(outcome cluster.Phase, then time.Duration) {
+	r := cluster.Revision{Stack: "shop", Cause: cluster.ByCommit, Build: &cluster.Build{ID: w.NewID()}}
+	if outcome == cluster.Failed {
+		r.Failure = &cluster.Failure{Code: cluster.FailedBuild}
 	}
-	if outcome == cluster.OutcomeFailed {
+	w.AddRevision(r, outcome)
+
+	if outcome == cluster.Failed {
 		w.source.Health.Set(health.Commit, "shop", "it has failed")
 	} else {
 		w.source.Health.Clear(health.Commit, "shop")
@@ -40,8 +37,8 @@ func (w *world) expectAge(want time.Duration) {
 func TestEachFailedCommitIsSentAndTheLastIsResolvedSoon(t *testing.T) {
 	simulate(t, 1, func(w *world) {
 		for range 4 {
-			w.push(cluster.OutcomeFailed, 25*time.Second)
-			w.push(cluster.OutcomeServed, time.Minute)
+			w.push(cluster.Failed, 25*time.Second)
+			w.push(cluster.Served, time.Minute)
 			w.expect("all", "firing commit shop")
 		}
 		time.Sleep(90 * time.Second)
@@ -52,12 +49,12 @@ func TestEachFailedCommitIsSentAndTheLastIsResolvedSoon(t *testing.T) {
 func TestAFailedCommitListsNoConsequenceOfAnEarlierOne(t *testing.T) {
 	simulate(t, 1, func(w *world) {
 		w.source.Health.Set(health.Deploy, "shop", "the migration has failed")
-		w.push(cluster.OutcomeFailed, time.Minute)
+		w.push(cluster.Failed, time.Minute)
 		if m := w.expect("all", "firing commit shop")[0]; len(m.Affected) != 1 {
 			t.Errorf("the first message lists %q", m.Affected)
 		}
 		w.source.Health.Clear(health.Deploy, "shop")
-		w.push(cluster.OutcomeFailed, time.Minute)
+		w.push(cluster.Failed, time.Minute)
 		if m := w.expect("all", "firing commit shop")[0]; len(m.Affected) > 0 {
 			t.Errorf("the second message lists %q", m.Affected)
 		}
@@ -66,10 +63,10 @@ func TestAFailedCommitListsNoConsequenceOfAnEarlierOne(t *testing.T) {
 
 func TestTheAgeOfAProblemIsThatOfItsLatestFault(t *testing.T) {
 	simulate(t, 1, func(w *world) {
-		w.push(cluster.OutcomeFailed, time.Minute)
-		w.push(cluster.OutcomeFailed, time.Second)
+		w.push(cluster.Failed, time.Minute)
+		w.push(cluster.Failed, time.Second)
 		w.expectAge(time.Second)
-		w.push(cluster.OutcomeServed, time.Hour)
+		w.push(cluster.Served, time.Hour)
 
 		w.setNode("a", swarm.NodeStateDown, "heartbeat failure")
 		time.Sleep(10 * time.Minute)
@@ -83,11 +80,11 @@ func TestTheAgeOfAProblemIsThatOfItsLatestFault(t *testing.T) {
 
 func TestAFailedCommitAndItsDeployAreOneMessageAfterAnEarlierFailure(t *testing.T) {
 	simulate(t, 1, func(w *world) {
-		w.push(cluster.OutcomeFailed, 10*time.Minute)
+		w.push(cluster.Failed, 10*time.Minute)
 		w.expect("all", "firing commit shop")
 		w.source.Health.Set(health.Deploy, "shop", "the migration has failed")
 		time.Sleep(10 * time.Second) // the run ends with the rollback
-		w.push(cluster.OutcomeFailed, time.Minute)
+		w.push(cluster.Failed, time.Minute)
 		if m := w.expect("all", "firing commit shop")[0]; len(m.Affected) != 1 {
 			t.Errorf("the message lists %q", m.Affected)
 		}

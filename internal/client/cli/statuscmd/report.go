@@ -193,7 +193,7 @@ func (a *answers) stackItems() (stacks, services []item) {
 	}
 	for name, s := range byName {
 		it := item{Name: name, State: s.Mark, Detail: fmt.Sprintf("%s, %d/%d tasks", english.Count(s.Services, "service"), s.Running, s.Wanted)}
-		if record, known := deploys[name]; known {
+		if record := deploys[name]; record.Newest.Number != 0 {
 			it.setRevision(record)
 		}
 		stacks = append(stacks, it)
@@ -209,9 +209,9 @@ func (it *item) setRevision(s skepapi.StackStatus) {
 	if s.Live != 0 && s.Live != r.Number {
 		it.Detail += fmt.Sprintf(", revision %d runs", s.Live)
 	}
-	it.Detail += fmt.Sprintf(", revision %d %s", r.Number, revision.State(r))
+	it.Detail += fmt.Sprintf(", revision %d %s", r.Number, revision.Status(r))
 
-	if it.State == overview.Good && (r.Phase.UnderWay() || r.Phase.Unbuilt()) {
+	if it.State == overview.Good && r.Phase.UnderWay() {
 		it.State = overview.Busy
 	}
 }

@@ -48,7 +48,7 @@ func status(t *testing.T, changes daemon, args ...string) (text string, exit int
 			"ServiceStatus":{"RunningTasks":1,"DesiredTasks":1}}`),
 		"/skep/gateway":  `{"Enabled":true,"Services":` + array(100, `{"ID":"s#","Serving":1,"URLs":[{"URL":"https://#.test"}]}`) + "}",
 		"/skep/backups":  array(100, `{"Owner":"web#","State":"done","Snapshot":"a","Started":"2020-01-01T00:00:00Z"}`),
-		"/skep/problems": "[]", "/skep/alerts": "{}", "/skep/stacks": `[{"Name":"shop0","Revision":3,"Outcome":"watching"}]`,
+		"/skep/problems": "[]", "/skep/alerts": "{}", "/skep/stacks": `[{"Name":"shop0","Live":3,"Newest":{"Number":3,"Phase":"starting"}}]`,
 	}
 	maps.Copy(d, changes)
 	server := httptest.NewServer(d)
@@ -92,7 +92,7 @@ func TestStatusFitsAScreenAndTellsWhatItKnows(t *testing.T) {
 		"well":       {nil, 0, "Nodes ok 50 of 50|Backups ok 100 of 100 the oldest|No receiver|Nothing is wrong", "node7"},
 		"update":     {daemon{"/services": updating}, 0, "may not answer yet: db (0/1 tasks).", "Nothing is wrong"},
 		"job":        {daemon{"/services": runningJob}, 0, "job runs|Nothing is wrong", "may not answer"},
-		"deploy":     {daemon{problems: `[{"Condition":"deploy","Stack":"shop5"}]`}, 2, "bad shop5|busy shop0|revision 3 watching", "shop6"},
+		"deploy":     {daemon{problems: `[{"Condition":"deploy","Stack":"shop5"}]`}, 2, "bad shop5|busy shop0|revision 3 starting", "shop6"},
 		"note":       {daemon{problems: `[{"NodeID":"n1","Severity":"note","Title":"Set"}]`}, 0, "Note: Set", "bad"},
 		"outage":     {daemon{problems: outage}, 2, "bad node7|bad https://0.test|a [2J b|Leads to: web0|37 more|Start it.|1 problem.", "\x1b"},
 		"no leader":  {daemon{problems: `[{"Kind":"no-leader","Severity":"error"}]`}, 2, "Sites unknown", " ok "},
@@ -133,5 +133,17 @@ func TestAnEndedOneShotDoesNotKeepItsStackBusy(t *testing.T) {
 	var r report
 	if err := json.Unmarshal([]byte(text), &r); err != nil || len(r.Stacks) != 1 || r.Stacks[0].State != "ok" {
 		t.Errorf("stacks %+v, error %v", r.Stacks, err)
+	}
+}
+
+func TestAStackIsBusyOnlyWhileARevisionIsUnderWay(t *testing.T) {
+	for stack, want := range map[string]string{
+		`"Live":3,"Newest":{"Number":3,"Phase":"watching"}`:   "ok shop0 1 service, 1/1 tasks, revision 3 watching",
+		`"Live":2,"Newest":{"Number":3,"Phase":"backing-up"}`: "busy shop0 1 service, 1/1 tasks, revision 2 runs, revision 3 backing-up",
+	} {
+		text, _ := status(t, daemon{"/skep/stacks": `[{"Name":"shop0",` + stack + `}]`}, "--all")
+		if !strings.Contains(strings.Join(strings.Fields(text), " "), want) {
+			t.Errorf("no %q in\n%s", want, text)
+		}
 	}
 }

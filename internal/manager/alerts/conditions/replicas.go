@@ -29,8 +29,12 @@ const (
 	slowStart = 10 * time.Minute
 )
 
-// replicas returns what keeps a replica with the current spec from running: it has no node, does not start, or fails.
+// replicas returns what keeps a replica with the current spec from running: it has no node, does not start, or fails,
+// or its service is held.
 func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (detail string, wakeAt time.Time) {
+	if r := s.Spec.Mode.Replicated; s.Hold != "" && r != nil && (r.Replicas == nil || *r.Replicas > 0) {
+		return "it is stopped, since " + s.Hold, wakeAt
+	}
 	if !slices.ContainsFunc(tasks, func(t *cluster.Task) bool { return unplaced(t) || starting(t) || t.Seen().EndedByItself() }) {
 		return "", wakeAt
 	}
@@ -158,7 +162,9 @@ func reason(v store.View, t *cluster.Task) string {
 	if t.Status.State == cluster.StateComplete {
 		return "its program exits" + onNode(v, t)
 	}
-	return cmp.Or(t.Status.Err, t.Status.Message) + onNode(v, t)
+
+	message, _, _ := strings.Cut(t.Status.Message, statustext.LastCheck) // only the role logs gets the rest
+	return cmp.Or(t.Status.Err, message) + onNode(v, t)
 }
 
 func onNode(v store.View, t *cluster.Task) string {

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -9,7 +10,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/alerts/send"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -20,7 +20,7 @@ func TestAMessageQuotesEachErrorOnceAndOnlyOfItsStack(t *testing.T) {
 		w.AddService(name, 1, nil, cluster.LabelStack+"="+stack)
 		w.Start(name, 1, "a", cluster.StateRunning)
 	}
-	w.Write(store.Stacks.Create(&cluster.Stack{Name: "shop", Deploys: []cluster.Deploy{{Revision: 2, Outcome: cluster.OutcomeFailed}}}))
+	w.AddRevision(cluster.Revision{Stack: "shop", Applied: true, Failure: &cluster.Failure{}}, cluster.Failed)
 	s := &Sender{Lines: func(context.Context, string, int, time.Time) []string {
 		return []string{"03:00 KeyError: price", "03:01 FATAL: too many clients", "03:02 FATAL: too many clients", "03:03 GET /terror-films 200"}
 	}}
@@ -38,7 +38,9 @@ func TestAMessageAboutACommitQuotesNoTask(t *testing.T) {
 		w.AddService(name, 1, nil, cluster.LabelStack+"=shop")
 	}
 	w.Start("shop_web", 1, "a", cluster.StateRunning)
-	w.Write(store.Stacks.Create(&cluster.Stack{Name: "shop", Deploys: []cluster.Deploy{{Revision: 2, Outcome: cluster.OutcomeFailed, Service: "shop_web"}}}))
+	w.AddRevision(cluster.Revision{
+		Stack: "shop", Applied: true, Build: &cluster.Build{}, Failure: &cluster.Failure{Service: "shop_web", Output: "bad key sk_live"},
+	}, cluster.Failed)
 	var got send.Message
 	s := &Sender{
 		Lines: func(context.Context, string, int, time.Time) []string { return []string{"error: bad key sk_live"} },
@@ -51,5 +53,24 @@ func TestAMessageAboutACommitQuotesNoTask(t *testing.T) {
 	err := s.sendNext(t.Context(), w.View(), &cluster.Receiver{ReceiverSpec: cluster.ReceiverSpec{Logs: true}}, a)
 	if err != nil || len(got.Log) > 0 || !strings.Contains(got.Advice, "logs of shop_web") {
 		t.Errorf("got %q and %q, %v", got.Advice, got.Log, err)
+	}
+}
+
+func TestOnlyAReceiverOfLogsGetsTheOutputOfAFailedDeploy(t *testing.T) {
+	w := volumetest.New(t, "a")
+	w.AddRevision(cluster.Revision{Stack: "shop", Applied: true, Failure: &cluster.Failure{Service: "shop_web", Output: "no postgres://hunter2"}}, cluster.Failed)
+
+	for _, logs := range []bool{true, false} {
+		var got send.Message
+		s := &Sender{Send: func(_ context.Context, _ *cluster.ReceiverSpec, m send.Message) error {
+			got = m
+			return nil
+		}}
+
+		a := &cluster.Alert{Problem: cluster.Problem{Kind: health.Deploy.Alert(), Stack: "shop"}}
+		err := s.sendNext(t.Context(), w.View(), &cluster.Receiver{ReceiverSpec: cluster.ReceiverSpec{Logs: logs}}, a)
+		if err != nil || strings.Contains(fmt.Sprint(got), "hunter2") != logs {
+			t.Errorf("with logs %t: %+v, %v", logs, got, err)
+		}
 	}
 }

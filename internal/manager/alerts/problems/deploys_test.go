@@ -10,26 +10,26 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 func TestAFailingSiteNamesTheDeployBeforeIt(t *testing.T) {
 	w := volumetest.New(t, "a")
-	spec := func(env ...string) *swarm.ServiceSpec {
-		return &swarm.ServiceSpec{
-			Annotations:  swarm.Annotations{Name: "shop_web"},
-			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Env: env}},
-		}
-	}
-	w.Write(store.Services.Create(&cluster.Service{ID: "web", Spec: spec("SAME=1", "KEY=new"), Previous: spec("SAME=1", "KEY=old", "GONE=1")}))
 	began := time.Now()
-	s := &cluster.Stack{Deploys: []cluster.Deploy{{Revision: 2, Started: began, Ended: began.Add(time.Minute), Progress: cluster.DeployProgress{
-		Writes: []cluster.ServiceWrite{{Name: "shop_web", Done: true}}, Migrates: true,
-	}}}}
-	const want = "3m0s after the start of the deploy of revision 2. That deploy has changed the variable GONE, the variable KEY. It has a migration"
+	r := &cluster.Revision{Stack: "shop", Number: 2, Applied: true, Changes: "web: environment.GONE, environment.KEY", Migrates: true}
+	r.Enter(cluster.Waiting, began)
+	r.Enter(cluster.Served, began.Add(time.Minute))
+
+	if got := precedingDeploy(w.View(), cluster.History{{Number: 1, Phase: cluster.Failed}, r}, began); got != "" {
+		t.Errorf("the first revision that was built: %s", got)
+	}
+
+	s := cluster.History{{Number: 1, Applied: true}, r}
+	const want = "3m0s after the start of the deploy of revision 2. That deploy has these changes: web: environment.GONE, environment.KEY. It has a migration"
 	if got := precedingDeploy(w.View(), s, began.Add(3*time.Minute)); !strings.Contains(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	s.Deploys[0].Outcome, s.Deploys[0].Progress.Migrates = cluster.OutcomeServed, false
+	r.Migrates = false
 	if got := precedingDeploy(w.View(), s, began); !strings.Contains(got, "skep stack rollback") {
 		t.Errorf("without a migration: %s", got)
 	}
@@ -43,5 +43,21 @@ func TestAFailingSiteNamesTheDeployBeforeIt(t *testing.T) {
 	w.Write(store.Nodes.Update(&lost))
 	if got := precedingDeploy(w.View(), s, began.Add(3*time.Minute)); got != "" {
 		t.Errorf("after the loss of a node: %s", got)
+	}
+}
+
+func TestTheAdviceForAFailedDeployFollowsItsUndo(t *testing.T) {
+	for undo, want := range map[cluster.Phase]string{
+		cluster.Starting: "needs no further rollback", cluster.Served: "needs no further rollback", cluster.Failed: "The rollback has failed",
+	} {
+		p := Found{ProblemStatus: Describe(health.Condition{Kind: health.Deploy}, "shop")}
+		p.setRevision(cluster.History{
+			{Number: 2, Phase: cluster.Failed, Applied: true, Failure: &cluster.Failure{}, UndoneBy: 3},
+			{Number: 3, Phase: undo, Cause: cluster.ByUndo, BackTo: 1},
+		})
+
+		if !strings.Contains(p.Advice, want) || p.Undone == (undo == cluster.Failed) || (p.Delay > 0) != (undo == cluster.Starting) {
+			t.Errorf("the undo is %s: %+v", undo, p)
+		}
 	}
 }

@@ -115,6 +115,10 @@ func deploy(history cluster.History, r *cluster.Revision) cluster.Happening {
 		Trouble: r.Phase == cluster.Failed && (r.Applied || !r.FailedWith(cluster.FailedCancelled)),
 	}
 
+	if r.Phase == cluster.Held { // nothing happens until a user decides
+		h.Ended = r.Entered(cluster.Held)
+	}
+
 	if r.Cause != cluster.ByHand {
 		h.Title += ", " + revision.Title(r)
 	}
@@ -123,7 +127,7 @@ func deploy(history cluster.History, r *cluster.Revision) cluster.Happening {
 	}
 
 	if !r.Phase.UnderWay() {
-		h.Title += ": " + revision.State(r)
+		h.Title += ": " + revision.Status(r)
 		h.Detail = revision.ExplainInLine(history, r)
 	}
 

@@ -45,15 +45,16 @@ func TestServicesOfOneSlowDeployRunSideBySide(t *testing.T) {
 		s := volumetest.New(t, "a")
 		s.AddService("shop_web", 1, []string{"shop_data"}, labels.KeepData+"=true")
 		first := s.View().Service("shop_web")
-		d := cluster.Deploy{Started: first.CreatedAt.Add(c.started)}
+		r := &cluster.Revision{Stack: "shop", Applied: true}
+		r.Enter(cluster.Building, first.CreatedAt.Add(-time.Hour))
+		r.Enter(cluster.Waiting, first.CreatedAt.Add(c.started))
 		if c.ended != 0 {
-			d.Ended = first.CreatedAt.Add(c.ended)
+			r.Enter(cluster.Served, first.CreatedAt.Add(c.ended))
 		}
-		stack := &cluster.Stack{Name: "shop", Deploys: []cluster.Deploy{d}}
 		spec := *first.Spec
 		spec.Name = "shop_worker"
 		second := &cluster.Service{Spec: &spec, Meta: cluster.Meta{CreatedAt: first.CreatedAt.Add(time.Minute)}}
-		if _, _, waits := slot.Twin(s.View(), second, stack, s.View().Services()); waits != c.waits {
+		if _, _, waits := slot.Twin(s.View(), second, cluster.History{r}, s.View().Services()); waits != c.waits {
 			t.Errorf("%s: waits is %v", name, waits)
 		}
 	}

@@ -148,3 +148,17 @@ func (s *Swarm) AddDatabase(name, node string, labels ...string) {
 	s.Write(store.PutVolume(Volume(name+"data", node, node)))
 	s.Start(name, 1, node, cluster.StateRunning)
 }
+
+// AddRevision adds the next revision of a stack, and the record of the stack if there is none. It enters its phase now.
+func (s *Swarm) AddRevision(r cluster.Revision, phase cluster.Phase) {
+	old := store.Stacks.Get(s.View(), r.Stack)
+	record, write := cluster.Stack{Name: r.Stack}, store.Stacks.Create
+	if old != nil {
+		record, write = *old, store.Stacks.Update
+	}
+
+	record.Oldest, record.Revision = 1, record.Revision+1
+	r.Number = record.Revision
+	r.Enter(phase, time.Now())
+	s.Write(write(&record), store.Revisions.Create(&r))
+}
