@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -22,7 +23,7 @@ func TestImagesGoWithTheirLastRevision(t *testing.T) {
 	fleet.WriteFile(t, filepath.Join(dir, "Dockerfile"), "FROM busybox\nCOPY version /\n")
 	fleet.WriteFile(t, filepath.Join(dir, "compose.yaml"), "services: {app: {build: ., deploy: {replicas: 0}}}")
 	var images []string
-	for i := range deploy.MaxRevisions + 2 {
+	for i := range cluster.MaxContents + 2 {
 		fleet.WriteFile(t, filepath.Join(dir, "version"), fmt.Sprint(i))
 		f.Do("m1", "stack deploy -q -c "+filepath.Join(dir, "compose.yaml")+" shop")
 		_, digest, _ := strings.Cut(f.Do("m1", "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_app"), "@")

@@ -22,7 +22,9 @@ import (
 	"time"
 
 	stacktypes "github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
 	"github.com/skep-dev/skep/test/hosts/fleet"
@@ -99,7 +101,7 @@ var elsewhere = map[string]string{
 	"POST /skep/backups/{id}/restore":                  "as a move",
 	"POST /skep/backup-targets":                        "the last one of a name wins: TestBadBackupTargets",
 	"DELETE /skep/backup-targets/{name}":               "needs a target: TestBackupMethods",
-	"POST /skep/revisions/{id}/deploy":                 "the newest revision wins: TestFailedDeploysAreNotTakenForGood",
+	"POST /skep/stacks/{name}/deploy":                  "refused",
 	"POST /skep/alerts/mute":                           "the last one of a target wins: TestAlerts",
 	"POST /skep/alert-receivers":                       "the last one of a name wins: TestAlerts",
 	"POST /skep/alert-receivers/{name}/test":           "needs a receiver: TestAlerts",
@@ -358,20 +360,14 @@ var plays = map[string]func(*crowd){
 		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
 		c.one(c.together("DELETE", "/skep/stacks/NAME/follow", ""))
 	},
-	"POST /skep/stacks/{name}/redeploy": followedCase("POST", "redeploy", "", 200),
-	"POST /skep/stacks/{name}/pause":    followedCase("POST", "pause", "", 200),
-	"DELETE /skep/stacks/{name}/pause":  followedCase("DELETE", "pause", "", 200),
-	"POST /skep/stacks/{name}/commit":   followedCase("POST", "commit", "{}", 409),
-	"POST /skep/stacks/{name}/cancel":   followedCase("POST", "cancel", "", 409),
-	"POST /skep/stacks/{name}/accept":   followedCase("POST", "accept", "", 404),
-	"POST /skep/stacks/{name}/deploy": func(c *crowd) {
-		spec, _ := deploy.RevisionSpec(&deploy.Revision{Number: 1, Stack: &stacktypes.Stack{Name: c.name}})
-		body, _ := json.Marshal(cluster.Submission{Revision: spec})
-		c.each(200, c.together("POST", "/skep/stacks/NAME/deploy", string(body)))
-		c.holds(c.name+".revision.", 1, "/configs")
-		c.must("DELETE", "/configs/NAME.revision.1", "")
-	},
-	"POST /skep/stacks/{name}/poll": followedCase("POST", "poll", "", 200),
+	"POST /skep/stacks/{name}/redeploy":  followedCase("POST", "redeploy", "", 200),
+	"POST /skep/stacks/{name}/pause":     followedCase("POST", "pause", "", 200),
+	"DELETE /skep/stacks/{name}/pause":   followedCase("DELETE", "pause", "", 200),
+	"POST /skep/stacks/{name}/commit":    followedCase("POST", "commit", "{}", 409),
+	"POST /skep/stacks/{name}/cancel":    followedCase("POST", "cancel", "", 409),
+	"POST /skep/stacks/{name}/accept":    followedCase("POST", "accept", "", 404),
+	"POST /skep/stacks/{name}/revisions": submitTogether,
+	"POST /skep/stacks/{name}/poll":      followedCase("POST", "poll", "", 200),
 	"DELETE /skep/stacks/{name}/seal": func(c *crowd) {
 		c.must("POST", "/skep/stacks/NAME/seal", "{}")
 		c.one(c.together("DELETE", "/skep/stacks/NAME/seal", ""))
@@ -383,6 +379,35 @@ const (
 	idle    = `{"Name":"NAME","TaskTemplate":{"ContainerSpec":{"Image":"busybox"}},"Mode":{"Replicated":{"Replicas":0}}}`
 	payload = `{"Name":"NAME","Data":"eA=="}`
 )
+
+// submitTogether checks that revisions which arrive together get numbers of their own, and that the last one serves.
+func submitTogether(c *crowd) {
+	spec, _ := (&revision.Content{Number: 1, Stack: &stacktypes.Stack{Name: c.name}}).Spec()
+	body, _ := json.Marshal(skepapi.Submission{Cause: cluster.ByHand, Content: &spec, OrderOptions: cluster.OrderOptions{Prune: true}})
+	c.each(200, c.together("POST", "/skep/stacks/NAME/revisions", string(body)))
+
+	var h skepapi.History
+	c.api.Fleet.Eventually("the last revision serves", func() string {
+		h = skepapi.History{}
+		raw := c.must("GET", "/skep/stacks/NAME/revisions", "")
+		if json.Unmarshal(raw, &h) != nil || h.Revisions.Newest().Phase != cluster.Served {
+			return string(raw)
+		}
+		return ""
+	})
+
+	configs := map[string]bool{}
+	for i, r := range h.Revisions {
+		if r.Number != i+1 || r.Phase != cluster.Served && r.Phase != cluster.Superseded {
+			c.errorf("revision %d has the number %d and the phase %s", i+1, r.Number, r.Phase)
+		}
+		configs[r.ConfigID] = true
+	}
+
+	for id := range configs {
+		c.must("DELETE", "/configs/"+id, "")
+	}
+}
 
 func createCase(noun, spec string) func(*crowd) {
 	return func(c *crowd) {

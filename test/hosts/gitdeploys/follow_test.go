@@ -92,18 +92,18 @@ func (p *pusher) goodCommits() {
 		commit = p.push(fmt.Sprint("quick ", i))
 	}
 	seen := map[string]bool{}
-	for _, run := range p.ends(commit, cluster.OutcomeServed, "").Runs {
-		if seen[run.Commit] && run.Author != "" || run.Outcome == cluster.OutcomeFailed {
+	for _, run := range p.ends(commit, cluster.Served, "").Runs {
+		if seen[run.Commit.ID] && run.Commit.Author != "" || run.Phase == cluster.Failed {
 			p.T.Errorf("a commit ran twice or failed: %+v", run)
 		}
-		seen[run.Commit] = run.Author != "" // it was cloned
+		seen[run.Commit.ID] = run.Commit.Author != "" // it was cloned
 	}
 	p.serves("quick 9")
 
 	p.repo.Git("reset", "-q", "--hard", "HEAD~5")
-	p.ends(p.repo.Push("$(id) <b>\x1b[2J{{.}}\n\nbody", "page", page("200 OK", "forced")), cluster.OutcomeServed, "")
+	p.ends(p.repo.Push("$(id) <b>\x1b[2J{{.}}\n\nbody", "page", page("200 OK", "forced")), cluster.Served, "")
 	p.serves("forced")
-	p.Says("$(id) <b> [2J{{.}}  ", p.manager, "stack history shop")
+	p.Says("$(id) <b> [2J{{.}} (team)", p.manager, "stack history shop")
 
 	p.do("stack rollback shop")
 	p.Says("There is no new commit", p.manager, "stack follow shop --branch main") // waits for a poll
@@ -115,7 +115,7 @@ func (p *pusher) failBuild() {
 	in := inbox.Start(p.Fleet, "m1")
 	p.do("alert receiver add --no-test --logs phone " + in.URL + "/phone")
 	commit := p.repo.Push("does not build", "Dockerfile", dockerfile+"RUN echo missing $((6*7)); false\n")
-	p.ends(commit, cluster.OutcomeFailed, "exit code: 1")
+	p.ends(commit, cluster.Failed, "exit code: 1")
 	p.serves("quick 9")
 	p.repo.AwaitStatus(commit, "failure")
 	p.Says("missing 42", p.manager, "stack history --log shop "+commit[:7])
@@ -127,9 +127,7 @@ func (p *pusher) failBuild() {
 
 func (p *pusher) answer500() {
 	commit := p.repo.Push("answers 500", "Dockerfile", dockerfile, "page", page("500 Error", "broken"))
-	if run := newest(p.ends(commit, cluster.OutcomeFailed, "status 500")); run.RolledBackTo == 0 {
-		p.T.Errorf("not rolled back: %+v", run)
-	}
+	p.isUndone(commit, "status 500")
 	p.serves("quick 9")
 	p.Refused(2, "was not deployed", p.manager, "status")
 }
@@ -140,24 +138,25 @@ func (p *pusher) loseLeader() {
 	p.Do(leader, "build -q -t busybox:1 -f "+marked+" "+p.T.TempDir())
 	commit := p.repo.Push("slow", "Dockerfile", dockerfile+"RUN echo waiting $((6*7)); ! [ -e /leader ] || sleep 3600\n", "page", page("200 OK", "slow"),
 		"compose.yaml", strings.Replace(project, `volumes: ["data:/data"]`, "", 1))
-	p.ends(commit, cluster.OutcomeFailed, "shop_data is no longer mounted")
-	p.do("stack accept -d shop")
 	p.Prints(p.manager, "stack history --log shop", "waiting 42")
 	p.Skep("machine", "kill", leader)
 	p.manager = slices.DeleteFunc([]string{"m3", "m2"}, func(m string) bool { return m == leader })[0]
-	if run := newest(p.ends(commit, cluster.OutcomeServed, "")); run.Attempts < 2 {
-		p.T.Errorf("the new leader did not repeat the run: %+v", run)
+
+	if build := p.ends(commit, cluster.Held, "shop_data is no longer mounted").Runs.Newest().Build; build.Attempts < 2 {
+		p.T.Errorf("the new leader did not repeat the build: %+v", build)
 	}
+	p.do("stack accept -d shop")
+	p.ends(commit, cluster.Served, "")
 	p.serves("slow")
 	p.lacks("info", "commit ")
 }
 
 func (p *pusher) loseAccess() {
-	before := newest(p.status())
+	before := p.status().Runs.Newest()
 	p.revoke()
 	p.push("unread")
 	p.Prints(p.manager, "info", "its repository cannot be read")
-	if run := newest(p.status()); run.ID != before.ID {
+	if run := p.status().Runs.Newest(); run.Number != before.Number {
 		p.T.Errorf("a run without access: %+v", run)
 	}
 	p.do("stack unfollow shop")
@@ -178,8 +177,8 @@ func TestADeployWhoseContainerIsKilledIsRolledBack(t *testing.T) {
 	s.do("stack follow -d shop --branch main") // polls at once
 	s.Prints("m1", "exec shop_web cat /www/cgi-bin/index.cgi", "broken")
 	s.do("kill skep-deploy-shop")
-	if run := newest(s.ends(commit, cluster.OutcomeFailed, "status 500")); run.RolledBackTo != 1 {
-		t.Errorf("not rolled back: %+v", run)
+	if _, undo := s.isUndone(commit, "status 500"); undo.BackTo != 1 {
+		t.Errorf("the stack is back at revision %d, want 1", undo.BackTo)
 	}
 	s.serves("first")
 }
@@ -194,9 +193,13 @@ func TestACommitOutlastsAReboot(t *testing.T) {
 	s.Prints("m1", "stack history --log shop", "waiting 42")
 	s.Skep("machine", "stop", "m1")
 	s.Skep("machine", "start", "m1")
-	st := s.await("another attempt", func(st skepapi.GitStatus) bool { return newest(st).Attempts > 1 || !newest(st).Open() })
-	if !newest(st).Open() {
-		t.Fatalf("the shutdown has ended the run: %+v", newest(st))
+
+	st := s.await("another attempt", func(st skepapi.GitStatus) bool {
+		r := st.Runs.Newest()
+		return r.Build != nil && r.Build.Attempts > 1 || r.Phase.Ended()
+	})
+	if r := st.Runs.Newest(); r.Phase != cluster.Building {
+		t.Fatalf("the shutdown has ended the build: %s, %+v", r.Phase, r.Failure)
 	}
 	s.Prints("m1", "stack history --log shop", "waiting 42")
 }

@@ -12,6 +12,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
@@ -89,18 +90,52 @@ func (s *site) status() skepapi.GitStatus {
 	return s.await("shop", func(st skepapi.GitStatus) bool { return st.Stack == "shop" })
 }
 
-func newest(st skepapi.GitStatus) cluster.GitRun {
-	return slices.Concat([]cluster.GitRun{{}}, st.Runs)[len(st.Runs)]
+// isOver reports whether a commit serves, has failed or is held, and its job has stored the log.
+func isOver(r *cluster.Revision) bool {
+	return r.Build != nil && r.Build.Ended && !r.Phase.Unbuilt() && !r.Phase.UnderWay()
 }
 
-// ends waits until the newest run of a stack is that of a commit, and checks how it has ended.
-func (s *site) ends(commit string, outcome cluster.Outcome, reason string) skepapi.GitStatus {
+// ends waits until a commit is the newest of a stack and is over, and checks its phase and the explanation of that. A
+// commit that is watched counts as served.
+func (s *site) ends(commit string, phase cluster.Phase, reason string) skepapi.GitStatus {
 	s.T.Helper()
-	st := s.await("the end of "+commit, func(st skepapi.GitStatus) bool { return newest(st).Commit == commit && !newest(st).Open() })
-	if run := newest(st); run.Outcome != outcome || !strings.Contains(run.Reason, reason) {
-		s.T.Fatalf("want %s and %q, got %+v\n%s", outcome, reason, run, s.do("stack history --log "+st.Stack))
+	st := s.await("the end of "+commit, func(st skepapi.GitStatus) bool {
+		return st.Runs.Newest().Commit.ID == commit && isOver(st.Runs.Newest())
+	})
+
+	r := st.Runs.Newest()
+	explained := revision.ExplainInLine(st.Runs, r)
+	if r.Failure != nil {
+		explained += "\n" + r.Failure.Output
 	}
+
+	inPhase := r.Phase == phase || phase == cluster.Served && r.Phase.Serves()
+	if !inPhase || !strings.Contains(explained, reason) {
+		s.T.Fatalf("stack %s: want %s and %q, got %s: %s\n%s", st.Stack, phase, reason, r.Phase, explained, s.do("stack history --log "+st.Stack))
+	}
+
 	return st
+}
+
+// isUndone waits for the undo of a commit that fails, and returns the revisions of both.
+func (s *site) isUndone(commit, reason string) (failed, undo *cluster.Revision) {
+	s.T.Helper()
+	failed = s.ends(commit, cluster.Failed, reason).Runs.Newest()
+
+	s.Eventually("the undo of "+commit, func() string {
+		var h skepapi.History
+		err := s.Call(s.manager, "GET", "/skep/stacks/"+failed.Stack+"/revisions", nil, &h)
+		undo = h.Revisions.Get(failed.UndoneBy)
+		if undo.Phase.UnderWay() {
+			return "it is " + string(undo.Phase)
+		}
+		return fleet.ErrorText(err)
+	})
+	if undo.Cause != cluster.ByUndo || !undo.Phase.Serves() {
+		s.T.Fatalf("revision %d of %s is not undone:\n%s", failed.Number, failed.Stack, s.do("stack history "+failed.Stack))
+	}
+
+	return failed, undo
 }
 
 // serves waits until production answers with a text.

@@ -91,7 +91,7 @@ func (g *guestbook) logFailure() {
 	if !g.T.Failed() {
 		return
 	}
-	for _, line := range []string{"stack history --log", "stack history --commits", "stack history", "stack ps --no-trunc"} {
+	for _, line := range []string{"stack history --log", "stack history", "stack ps --no-trunc"} {
 		r := g.Try(g.manager, line, "guestbook")
 		g.T.Logf("--- %s, at commit %d\n%s%s", line, g.day, r.Out, r.Err)
 	}
@@ -101,7 +101,7 @@ func (g *guestbook) follow() {
 	g.heading = g.editHeading()
 	commit := g.repo.Push("Add a guestbook")
 	g.do("stack follow guestbook " + g.repo.HTTPS + " --branch main --ca-cert " + g.forge.CAFile + " --token-file " + g.forge.TokenFile)
-	g.checkRun(commit, cluster.OutcomeServed, "", 1)
+	g.checkRun(commit, cluster.Served, "", 1)
 	g.roots.AppendCertsFromPEM([]byte(g.do("gateway ca")))
 	webclient.Served(g.Fleet, g.manager, guestbookURL, g.roots, http.StatusOK)
 }
@@ -200,7 +200,7 @@ func (g *guestbook) writeMigration(sql string) (file string) {
 }
 
 func (g *guestbook) pushGood(subject string, builds int) {
-	if _, lost := g.push(subject, cluster.OutcomeServed, "", builds); len(lost) > 0 {
+	if _, lost := g.push(subject, cluster.Served, "", builds); len(lost) > 0 {
 		g.T.Errorf("%s: %d requests were lost, from\n%s\nto\n%s", subject, len(lost), lost[0], lost[len(lost)-1])
 	}
 }
@@ -209,33 +209,32 @@ func (g *guestbook) pushGood(subject string, builds int) {
 func (g *guestbook) pushBroken(subject, word, typo, reason string) {
 	g.editHeading()
 	g.edit("web.py", word, typo)
-	if run, _ := g.push(subject, cluster.OutcomeFailed, reason, 1); run.RolledBackTo == 0 {
-		g.T.Fatalf("%s: not rolled back: %+v", subject, run)
-	}
+	failed, _ := g.push(subject, cluster.Failed, reason, 1)
+	g.isUndone(failed.Commit.ID, reason)
 	g.Prints(g.manager, "status", "was not deployed")
 	g.edit("web.py", typo, word)
 }
 
-// push deploys the work tree while a visitor uses the site. It returns the run, and the visitor's errors.
-func (g *guestbook) push(subject string, outcome cluster.Outcome, reason string, builds int) (cluster.GitRun, []string) {
+// push deploys the work tree while a visitor uses the site. It returns the commit's revision, and the visitor's errors.
+func (g *guestbook) push(subject string, phase cluster.Phase, reason string, builds int) (*cluster.Revision, []string) {
 	ctx, stop := context.WithCancel(g.T.Context())
 	lost := make(chan []string, 1)
 	interval := 200 * time.Millisecond
-	if outcome == cluster.OutcomeFailed { // requests may fail, so there is no short outage to find
+	if phase == cluster.Failed { // requests may fail, so there is no short outage to find
 		interval = time.Second
 	}
 	go func() { lost <- g.visit(interval, ctx.Done()) }()
 
 	commit := g.repo.Push(subject)
 	g.Try(g.manager, "stack follow guestbook --branch main") // polls at once, and waits for the run
-	run := g.checkRun(commit, outcome, reason, builds)
+	run := g.checkRun(commit, phase, reason, builds)
 	stop()
 	return run, <-lost
 }
 
-// checkRun checks how the run of a commit ends, and how many images it has built.
-func (g *guestbook) checkRun(commit string, outcome cluster.Outcome, reason string, builds int) cluster.GitRun {
-	run := newest(g.ends(commit, outcome, reason))
+// checkRun checks how the revision of a commit ends, and how many images it has built.
+func (g *guestbook) checkRun(commit string, phase cluster.Phase, reason string, builds int) *cluster.Revision {
+	run := g.ends(commit, phase, reason).Runs.Newest()
 	if len(run.Held) > 0 {
 		g.T.Fatalf("the commit is held: %v", run.Held)
 	}

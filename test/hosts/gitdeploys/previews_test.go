@@ -28,7 +28,7 @@ func TestPreviews(t *testing.T) {
 	live, trial := encrypt(t, source.AgeRecipient, "live"), encrypt(t, source.PreviewAgeRecipient, "trial")
 	s.ends(repo.Push("first", "compose.yaml", project, "Dockerfile", dockerfile, "page", page("200 OK", "first"),
 		"more.yaml", "services: {web: {environment: {MORE: more}}}",
-		"token.age", live, "token.preview.age", trial, ".env.age", encrypt(t, source.AgeRecipient, "KEY=key\n")), cluster.OutcomeServed, "")
+		"token.age", live, "token.preview.age", trial, ".env.age", encrypt(t, source.AgeRecipient, "KEY=key\n")), cluster.Served, "")
 	const show = "echo $MODE $KEY $(cat /run/secrets/token) $(ls /data)"
 	s.do("exec shop_web touch /data/orders")
 	s.OutputIs("more", "m1", "exec shop_web sh -c", "echo $MORE")
@@ -36,7 +36,7 @@ func TestPreviews(t *testing.T) {
 
 	const branch = "feature/$(id);<b>"
 	repo.Git("switch", "-q", "-c", branch)
-	preview := s.ends(repo.Push("try", "Dockerfile", dockerfile+"VOLUME /cache\n"), cluster.OutcomeServed, "")
+	preview := s.ends(repo.Push("try", "Dockerfile", dockerfile+"VOLUME /cache\n"), cluster.Served, "")
 	s.OutputIs("preview trial", "m1", "exec "+preview.Stack+"_web sh -c", show)
 	webclient.Served(s.Fleet, "m1", "https://"+preview.Preview.HostName+"/", s.roots, 401)
 	s.Refused(1, "is in a preview", "m1", "service update -d --label-rm skep.http.login "+preview.Stack+"_web")
@@ -45,7 +45,7 @@ func TestPreviews(t *testing.T) {
 	s.do("exec " + preview.Stack + "_web touch /data/draft")
 	s.do("stack follow shop --preview-login editor,group:staff --preview-domain other.test")
 	s.Says("editor,group:staff", "m1", "service inspect "+preview.Stack+"_web")
-	s.ends(newest(preview).Commit, cluster.OutcomeServed, "") // the deploy of these settings must not get the next values
+	s.ends(preview.Runs.Newest().Commit.ID, cluster.Served, "") // the deploy of these settings must not get the next values
 	s.do("stack set --previews shop SK=sk_live_abc PIN=x7z")
 	s.Says("is deployed", "m1", "stack redeploy "+preview.Stack)
 	if log := s.do("stack history --log " + preview.Stack); !strings.Contains(log, "environment.PIN\n") || strings.Contains(log, "sk_live") {
@@ -63,7 +63,7 @@ func TestPreviews(t *testing.T) {
 		{"SIGKILL", "SIGKILL\n    stop_grace_period: $SK", "${SK}"},
 		{"{file: token.age}", "{x-command: id}", "x-command"},
 	} {
-		s.ends(repo.Push(c.new, "compose.yaml", strings.Replace(project, c.old, c.new, 1), "copy.preview.age", live), cluster.OutcomeFailed, c.reason)
+		s.ends(repo.Push(c.new, "compose.yaml", strings.Replace(project, c.old, c.new, 1), "copy.preview.age", live), cluster.Failed, c.reason)
 	}
 	checkRoles(s, preview.Stack)
 
@@ -76,7 +76,7 @@ func TestPreviews(t *testing.T) {
 	s.OutputIs("preview trial", "m1", "exec "+preview.Stack+"_web sh -c", show)
 
 	repo.Git("push", "-q", "origin", ":"+branch)
-	s.ends(second, cluster.OutcomeServed, "")
+	s.ends(second, cluster.Served, "")
 	s.lacks("volume ls", preview.Stack)
 	s.lacks("stack seal", preview.Stack)
 	tenant.Of(s.Fleet, "m1", "other").Denied("has ended", "run --rm --pull never busybox:1 true")
@@ -108,7 +108,7 @@ func checkRoles(s *site, preview string) {
 	reader.Denied("role operate", "stack set shop")
 	other.Denied("outside", "stack set shop MODE=x")
 	other.Denied("follows no repository", "stack redeploy shop")
-	other.Answers(404, "GET", "/skep/stacks/shop/runs/"+newest(s.status()).ID+"/log", "")
+	other.Answers(404, "GET", "/skep/stacks/shop/runs/"+s.status().Runs.Newest().Build.ID+"/log", "")
 	if got := other.Answers(200, "GET", "/skep/stacks/shop/values?reveal=1", ""); strings.TrimSpace(got) != "{}" {
 		s.T.Errorf("a preview reads production's values: %s", got)
 	}

@@ -42,7 +42,7 @@ func TestSmallServer(t *testing.T) {
 
 	next(func() {
 		g.edit("Dockerfile", "USER nobody", greedyStep+"USER nobody")
-		if _, lost := g.push("Build greedily", cluster.OutcomeFailed, "out of memory", 1); len(lost) > 0 {
+		if _, lost := g.push("Build greedily", cluster.Failed, "out of memory", 1); len(lost) > 0 {
 			t.Errorf("the build has cost requests: %q", lost)
 		}
 		g.edit("Dockerfile", greedyStep, "")

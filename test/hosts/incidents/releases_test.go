@@ -72,6 +72,7 @@ func stallLogs(s *site) {
 	}
 	s.T.Cleanup(func() { l.Close() })
 	s.app.service = fmt.Sprintf(`logging: {driver: syslog, options: {syslog-address: "tcp://%s"}}`, l.Addr())
+	s.app.labels = `skep.update.watch: "off"` // a watch would blame the fault on this deploy
 	s.deploy("1", "none")
 	s.Prints("m1", "timeline "+s.stack, "revision 2: served")
 	fault("print")(s)

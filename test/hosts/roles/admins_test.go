@@ -387,59 +387,62 @@ func forgedRevisions(f *fleet.Fleet, _, _ tenant.Client) {
 	f.Do("m1", "access socket --role operate --stack cafe "+tenant.Of(f, "m1", "cafe").Socket)
 	cafe := tenant.Of(f, "m1", "cafe")
 	const app = "services:\n  app:\n    image: localhost:5999/busybox\n    deploy: {replicas: 0}\n"
-	cafe.Do("stack deploy -d --resolve-image never -c", f.File(app), "cafe")
-	cafe.Do("stack deploy -d --resolve-image never -c", f.File(app+"  extra:\n    image: busybox:1\n    deploy: {replicas: 0}\n"), "cafe")
-	var revision map[string]any
-	if err := json.Unmarshal([]byte(cafe.Do("config inspect cafe.revision.1 --format", `{{printf "%s" .Spec.Data}}`)), &revision); err != nil {
-		f.T.Fatal(err)
-	}
+	const deploy = "stack deploy --resolve-image never -c"
+	const idle = ":\n    image: busybox:1\n    deploy: {replicas: 0}\n"
+
+	// The client can store a host path in revision 2, since the service has it from an admin and does not change.
 	forged := app + "    volumes: [/run/hostonly:/h]\n"
-	revision["File"] = forged
-	text, _ := json.Marshal(revision)
-	bind := `"ContainerSpec":{"Mounts":[{"Type":"bind","Source":"/run/hostonly","Target":"/h"}],`
-	cafe.Do("config rm cafe.revision.1")
-	cafe.Do("config create --label skep.stack.revision=1 cafe.revision.1", f.File(strings.Replace(string(text), `"ContainerSpec":{`, bind, 1)))
+	f.Do("m1", deploy, f.File(forged), "cafe")
+	cafe.Do(deploy, f.File(forged+"  spare"+idle), "cafe")
+	f.Do("m1", "service rm cafe_app")
+	cafe.Do(deploy, f.File(app+"  extra"+idle), "cafe")
+
 	cafe.Do("config create --label skep.author=admin cafe_posing " + f.File("x"))
 	if labels := cafe.Do("config inspect cafe_posing --format {{.Spec.Labels}}"); !strings.Contains(labels, "cafe.sock") {
 		f.T.Errorf("the client has chosen the author: %s", labels)
 	}
 
-	cafe.Denied(needsAdmin, "stack rollback -d cafe 1")
+	cafe.Denied(needsAdmin, "stack rollback -d cafe 2")
 	cafe.Do("service inspect cafe_extra") // the rollback has not begun
-	if r := f.Try("m1", "stack rollback -d cafe 1"); !strings.Contains(r.Err, "is applied with no more rights") || strings.Contains(r.Err, "access update") {
+	if r := f.Try("m1", "stack rollback -d cafe 2"); !strings.Contains(r.Err, "is applied with no more rights") || strings.Contains(r.Err, "access update") {
 		f.T.Errorf("the refusal must name --own-rights as the only remedy: %s", r.Err)
 	}
 
 	page := page(f, f.Socket("m1"))
-	if text := page.submit("stacks/cafe/file?revision=1&resolved=1", "stacks/cafe/deploy", "file", forged); !strings.Contains(text, "no more rights") {
+	if text := page.submit("stacks/cafe/file?revision=2&resolved=1", "stacks/cafe/deploy", "file", forged); !strings.Contains(text, "no more rights") {
 		f.T.Errorf("the dashboard deploys the stored file with an admin's rights: %.2000s", text)
 	}
-	page.submit("stacks/cafe/file?revision=1&resolved=1", "stacks/cafe/deploy", "file", forged, "own", "yes")
-	f.Says("/run/hostonly", "m1", "service inspect cafe_app")
+	page.submit("stacks/cafe/file?revision=2&resolved=1", "stacks/cafe/deploy", "file", forged, "own", "yes")
+	f.Prints("m1", "service inspect cafe_app", "/run/hostonly")
 
-	// A plan that is too large to check in advance removes no more than its author could.
-	f.Do("m1", fleet.CreateQuiet+"--name cafe_guard --replicas 0 --label com.docker.stack.namespace=cafe --cap-add NET_ADMIN"+sleeping)
-	padded := strings.Replace(string(text), `"ContainerSpec":{`, `"ContainerSpec":{"Env":["P=`+strings.Repeat("<", 600_000)+`"],`, 1)
-	cafe.Do("config create --label skep.stack.revision=90 cafe.revision.90", f.File(strings.Replace(padded, `"Number":1,`, `"Number":90,`, 1)))
-	f.Refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 90")
-	f.Do("m1", "service rm cafe_guard")
+	// A config does not become a revision by its name.
+	content := cafe.Do("config inspect cafe.revision.2 --format", `{{printf "%s" .Spec.Data}}`)
+	cafe.Do("config create --label skep.stack.revision=90 cafe.revision.90", f.File(strings.Replace(content, `"Number":2,`, `"Number":90,`, 1)))
+	f.Refused(1, "has no revision 90", "m1", "stack rollback -d cafe 90")
 	cafe.Do("config rm cafe.revision.90")
 
 	// An honest revision keeps its author when an admin goes back to it.
 	f.Do("m1", "service update -d --no-resolve-image --mount-rm /h --env-add BY=admin cafe_app")
-	f.Do("m1", "stack rollback -d cafe 2")
+	f.Do("m1", "stack rollback cafe 3")
 	f.Says("cafe.sock", "m1", "service inspect cafe_app --format {{.Spec.Labels}}")
-	f.Says("cafe.sock", "m1", "config inspect cafe.revision.4 --format {{.Spec.Labels}}")
 
 	f.Do("m1", fleet.CreateQuiet+"--name cafe_agent --replicas 0 --label com.docker.stack.namespace=cafe --cap-add SYS_ADMIN"+sleeping)
-	f.Refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 2")
+	f.Refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 3")
 	f.Do("m1", "service rm cafe_app")
-	f.Prints("m1", "stack rollback --dry-run --own-rights cafe 1", "/run/hostonly")
-	f.Do("m1", "stack rollback -d --own-rights cafe 2")
-	f.Do("m1", "stack rollback -d --own-rights cafe 1")
-	if text := f.Do("m1", "config inspect cafe.revision.5 --format", `{{printf "%s" .Spec.Data}}`); strings.Contains(text, "services:") {
-		f.T.Errorf("the admin's revision has the client's file: %s", text)
+	f.Prints("m1", "stack rollback --dry-run --own-rights cafe 2", "/run/hostonly")
+	f.Do("m1", "stack rollback --own-rights cafe 3")
+	f.Do("m1", "stack rollback --own-rights cafe 2")
+
+	// The admin has seen the plan of that revision, and not its file.
+	wider := app + "    volumes: [/run/hostonly:/h, /run/hostonly:/more]\n"
+	if text := page.submit("stacks/cafe/file?resolved=1", "stacks/cafe/deploy", "file", wider); !strings.Contains(text, "no more rights") {
+		f.T.Errorf("after a rollback with --own-rights, the client's file has the admin's rights: %.2000s", text)
 	}
+
+	// A config does not take the place of a removed one.
+	cafe.Do("config rm cafe.revision.3")
+	cafe.Do("config create --label skep.stack.revision=3 cafe.revision.3", f.File(strings.Replace(content, `"Number":2,`, `"Number":3,`, 1)))
+	f.Refused(1, "are not kept", "m1", "stack rollback -d cafe 3")
 
 	// The revision of a colleague does not lend its author's host names.
 	f.Do("m1", "access socket --role operate --stack cafe --host-name *.test "+tenant.Of(f, "m1", "chef").Socket)

@@ -119,7 +119,9 @@ networks: {bank: {external: true, name: bank_ov}}
 	red.Do(deploy, redFile(3000, ""), "red")
 	f.Do("m1", "access update --stack-add red "+red.Socket)
 	red.Do("stack deploy -q --resolve-image never -c", redFile(4000, ""), "red")
-	tenant.Of(f, "m1", "rd").Denied("needs the role operate", "stack history red")
+	if out := tenant.Of(f, "m1", "rd").Do("stack history --format json red"); !strings.Contains(out, "db: command") || strings.Contains(out, "sleep") {
+		f.T.Errorf("the role read must see which fields have changed, and not their values:\n%s", out)
+	}
 	blog.Do("create --name wiki-web-1 --label com.docker.compose.project=wiki busybox:1")
 	red.Denied("may not use the volume", fleet.CreateQuiet+"--name guest --label com.docker.stack.namespace=red --mount src=bank_pg,dst=/d"+sleeping)
 }
@@ -129,8 +131,9 @@ func workAsShop(f *fleet.Fleet, way string) {
 		f.CLI = way
 	}
 	shop := tenant.Of(f, "m1", "shop")
+	detach := fmt.Sprint(" --detach=", way == "docker") // a rollback returns only to a revision that has served
 	deploy := func(version int) {
-		shop.Do("stack deploy -d --resolve-image never -c", f.File(shopStack(version, "ls /data")), "shop")
+		shop.Do("stack deploy"+detach+" --resolve-image never -c", f.File(shopStack(version, "ls /data")), "shop")
 	}
 	rollback, remove := func() { shop.Do("stack rollback -d shop") }, func() { shop.Do("stack rm shop") }
 	switch way {

@@ -23,7 +23,6 @@ services:
       update_config: {monitor: 1s}
       labels:
         skep.keep-data: "true"
-        skep.hook.on-create: "true"
         skep.hook.pre-update: sh -c 'echo no such table; test -e /data/ok'
   tool:
     image: busybox
