@@ -35,7 +35,7 @@ func deploy(ctx context.Context, b *bench) error {
 		}
 	}
 	local := func(s *side, args ...string) (string, error) { return s.runCLI(ctx, s.hosts[0], args...) }
-	if err := b.changedLines(ctx, dir, "deploy-changed-line", true, local); err != nil {
+	if err := b.changedLines(ctx, dir, "deploy-changed-line", pageStack, true, local); err != nil {
 		return err
 	}
 	if err := b.secondNode(ctx, dir); err != nil {
@@ -98,9 +98,20 @@ services:
     deploy: {mode: global}
 `
 
+// siteStack is pageStack with a host name, which Docker ignores.
+const siteStack = `
+services:
+  web:
+    %s
+    ports: [{target: 80, published: 8080, mode: host}]
+    deploy: {mode: global, labels: {skep.http.host: site.test, skep.http.port: "80", skep.http.tls: "off"}}
+`
+
 // changedLines measures from a changed page until the commands have returned and all three nodes serve it. skep deploys,
-// and Docker builds, pushes and deploys.
-func (b *bench) changedLines(ctx context.Context, dir, figure string, detach bool, cli func(*side, ...string) (string, error)) error {
+// and Docker builds, pushes and deploys. stack is the Compose file, with a verb for the source of the image.
+func (b *bench) changedLines(ctx context.Context, dir, figure, stack string, detach bool,
+	cli func(*side, ...string) (string, error),
+) error {
 	version := 0
 	change := func(s *side) (seconds float64, err error) {
 		version++
@@ -110,7 +121,7 @@ func (b *bench) changedLines(ctx context.Context, dir, figure string, detach boo
 		if s.daemon != "" {
 			how, commands = "image: "+image, append([][]string{{"build", "-t", image, source}, {"push", image}}, commands...)
 		}
-		if err := errors.Join(os.MkdirAll(source, 0o755), os.WriteFile(file, fmt.Appendf(nil, pageStack, how), 0o644),
+		if err := errors.Join(os.MkdirAll(source, 0o755), os.WriteFile(file, fmt.Appendf(nil, stack, how), 0o644),
 			os.WriteFile(filepath.Join(source, "Dockerfile"), []byte(pageDockerfile), 0o644),
 			os.WriteFile(filepath.Join(source, "index.html"), []byte(page), 0o644)); err != nil {
 			return 0, err

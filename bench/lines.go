@@ -69,10 +69,13 @@ var lines = []line{
 
 	{text: "Through ssh, with round trips of 100 ms"},
 	{text: "A changed line until `stack deploy` returns", name: "deploy-ssh", figures: []string{"deploy-ssh-changed-line"}},
+	{text: "The same for a service with a host name", name: "deploy-ssh-site", figures: []string{"deploy-ssh-changed-site"}},
 	{text: "An unchanged deploy of 20 services", name: "deploy-ssh", figures: []string{"deploy-ssh-unchanged", "deploy-ssh-round-trips"}},
 
 	{text: "Compose projects"},
 	{text: "20 services are up, and the command has ended", name: "compose", figures: []string{"compose-up", "compose-command"}},
+	{text: "A deploy of 100 new services, and one that changes one of them", name: "many-services",
+		figures: []string{"many-services-new", "many-services-changed"}},
 	{text: "All requests of an unchanged deploy with a folder of 900 MB", name: "compose", figures: []string{"compose-sent-unchanged-900MB"},
 		beside: "with 10 MB:", other: "compose-sent-unchanged-10MB"},
 	{text: "Peak memory of the client that uploads this folder", name: "compose", figures: []string{"compose-memory-client-900MB"},
@@ -135,5 +138,6 @@ var lines = []line{
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
 	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, "data": 3,
-	"installation": 3, "copies": 5, "deploy": 5, "deploy-ssh": 3, "compose": 5, "push": 7, // and one of the others
+	"installation": 3, "copies": 5, "deploy": 5, "deploy-ssh": 3, "deploy-ssh-site": 3, "compose": 5, "push": 7,
+	"many-services": 3, // and one of the others
 }

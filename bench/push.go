@@ -82,7 +82,8 @@ func (p *pushes) setUp(ctx context.Context) error {
 func (p *pushes) change(ctx context.Context, s *side, command string) error {
 	p.version++
 	page := strconv.Itoa(p.version)
-	_, err := p.shell("while $0 stack history shop | grep -q deploying; do sleep 0.5; done; echo " + page + " >index.html; git commit -qam change")
+	const settle = "while $0 stack history --format {{.Phase}} shop | grep -qvE 'served|superseded|failed'; do sleep 0.5; done; "
+	_, err := p.shell(settle + "echo " + page + " >index.html; git commit -qam change")
 	if err = cmp.Or(err, p.waitIdle(ctx)); err != nil {
 		return err
 	}

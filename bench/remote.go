@@ -17,6 +17,42 @@ const roundTrip = 100 * time.Millisecond
 
 // deploySSH measures deploys by a client that reaches the manager through ssh over a slow link.
 func deploySSH(ctx context.Context, b *bench) error {
+	return throughSSH(ctx, b, func(dir string, remotes remotes) error {
+		if err := b.changedLines(ctx, dir, "deploy-ssh-changed-line", pageStack, false, remotes.cli(ctx)); err != nil {
+			return err
+		}
+
+		return unchangedDeploys(ctx, b, remotes)
+	})
+}
+
+// deploySiteSSH measures the changed line of deploySSH for a service with a host name, which skep checks in place of
+// observing it for some seconds.
+func deploySiteSSH(ctx context.Context, b *bench) error {
+	return throughSSH(ctx, b, func(dir string, remotes remotes) error {
+		for _, s := range b.sides() {
+			if s.daemon != "" {
+				continue
+			}
+			if _, err := s.runCLI(ctx, s.hosts[0], "gateway", "enable", "--no-acme"); err != nil {
+				return err
+			}
+		}
+
+		return b.changedLines(ctx, dir, "deploy-ssh-changed-site", siteStack, false, remotes.cli(ctx))
+	})
+}
+
+// remotes has the way of each side's client.
+type remotes map[*side]*remote
+
+// cli returns a function that runs the client of a side through ssh.
+func (r remotes) cli(ctx context.Context) func(*side, ...string) (string, error) {
+	return func(s *side, args ...string) (string, error) { return r[s].runCLI(ctx, args...) }
+}
+
+// throughSSH starts a swarm of three hosts with sshd on each side, and calls measure with a temporary directory.
+func throughSSH(ctx context.Context, b *bench, measure func(dir string, _ remotes) error) error {
 	dir, err := os.MkdirTemp("", "skep-bench-ssh-")
 	if err != nil {
 		return err
@@ -25,7 +61,7 @@ func deploySSH(ctx context.Context, b *bench) error {
 	if err := errors.Join(b.swarms(ctx, 3, 1), b.linkBuildx()); err != nil {
 		return err
 	}
-	remotes := map[*side]*remote{}
+	remotes := remotes{}
 	for _, s := range b.sides() {
 		r := &remote{side: s, dir: filepath.Join(dir, filepath.Base(s.root))}
 		if r.listener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
@@ -37,18 +73,12 @@ func deploySSH(ctx context.Context, b *bench) error {
 		}
 		remotes[s] = r
 	}
-	err = b.changedLines(ctx, dir, "deploy-ssh-changed-line", false, func(s *side, args ...string) (string, error) {
-		return remotes[s].runCLI(ctx, args...)
-	})
-	if err != nil {
-		return err
-	}
-	return unchangedDeploys(ctx, b, remotes)
+	return measure(dir, remotes)
 }
 
 // unchangedDeploys counts the round trips of deploys that change nothing in a project of 20 services. Docker cannot
 // deploy this project as a stack.
-func unchangedDeploys(ctx context.Context, b *bench, remotes map[*side]*remote) error {
+func unchangedDeploys(ctx context.Context, b *bench, remotes remotes) error {
 	return b.each(ctx, func(run int, s *side) error {
 		if s.daemon != "" {
 			return nil
