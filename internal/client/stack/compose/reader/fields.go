@@ -87,7 +87,7 @@ var fieldTable = []Fields{
 	{Harmless, "", "version", ""},
 	{Harmless, "services", "annotations attach develop expose isolation networks.*.priority", ""},
 	{Harmless, "services", "platform pull_policy pull_refresh_after",
-		"`platform` and `pull_policy: build` apply to builds, and `always` lets a commit update the image of a database. " +
+		"`platform` and `pull_policy: build` apply to builds, and `always` lets a deploy update the image of a database. " +
 			"Otherwise nodes pull what `--resolve-image` pins, for their own platform"},
 
 	{Ignored, "services", "gpus deploy.resources.reservations.devices", "its tasks get no GPU; the label skep.devices gives them one"},
