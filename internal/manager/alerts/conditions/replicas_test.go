@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // start creates the next task of the first replica, in one entry with other changes, and returns its id.
@@ -189,5 +190,16 @@ func TestARunFarLongerThanUsual(t *testing.T) {
 		m.run(cluster.StateRunning, "")
 		time.Sleep(14 * time.Hour)
 		m.shows("it is still running after 13h")
+	})
+}
+
+func TestAnUpdateThatFailsTheSiteCheckSaysWhatTheSiteAnswered(t *testing.T) {
+	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+		const failure = statustext.FailedCheck + "http://a.test answers with status 500"
+		m.change(func(s *cluster.Service) {
+			s.Update = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: new(time.Now()), Message: "update paused: " + failure}
+		})
+
+		m.shows("its update has failed and is paused: " + failure)
 	})
 }

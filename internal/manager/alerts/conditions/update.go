@@ -46,7 +46,10 @@ func update(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Ta
 			last = t
 		}
 	}
-	if last != nil {
+	if _, answer, checked := strings.Cut(u.Message, statustext.FailedCheck); checked { // no task has ended for that
+		answer, _, _ = strings.Cut(answer, statustext.NoRollback)
+		detail += ": " + statustext.FailedCheck + answer
+	} else if last != nil {
 		detail += ": " + reason(v, last)
 	}
 	if _, cause, refused := strings.Cut(u.Message, statustext.NoRollback); refused {

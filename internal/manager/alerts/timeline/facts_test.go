@@ -11,7 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 )
 
-func TestARevisionNamesWhoAskedForItAndQuotesNoTask(t *testing.T) {
+func TestARevisionNamesWhoAskedForItAndStoresNeitherOutputNorAdvice(t *testing.T) {
 	w := volumetest.New(t)
 	commit := cluster.Commit{ID: "1a2b3c4d5e", Author: "root"}
 	failure := &cluster.Failure{Code: cluster.FailedStart, Detail: "web is unhealthy", Output: "hunter2"}
@@ -19,6 +19,7 @@ func TestARevisionNamesWhoAskedForItAndQuotesNoTask(t *testing.T) {
 	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByCommit, Commit: commit}, cluster.Served)
 	w.AddRevision(cluster.Revision{
 		Stack: "shop", Cause: cluster.ByValues, Who: "ann", Commit: commit, Values: []string{"KEY"}, Failure: failure, UndoneBy: 3,
+		Applied: true, RestorePoints: []cluster.RestorePoint{{Done: true}},
 	}, cluster.Failed)
 	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByUndo, Commit: commit, BackTo: 1}, cluster.Served)
 	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByHand, Who: "bob", Held: []cluster.Risk{{Text: "it loses data"}}}, cluster.Held)
