@@ -46,7 +46,8 @@ func (p *Plan) keepData(old *compose.Service, have *State) *compose.Service {
 	}
 
 	// The older image returns if it gets the files that it wrote, or if the newer one does not work and no data is restored.
-	if !have.IsDatabase(want) || getsOldFiles || !p.Data && !have.imageWorks(live) {
+	works := have.imageWorks(live) || p.Cause == cluster.ByUndo && have.imageServedAfter(live, p.BackTo)
+	if !have.IsDatabase(want) || getsOldFiles || !p.Data && !works {
 		return want
 	}
 
@@ -104,6 +105,19 @@ func (s *State) imageWorks(live *swarm.Service) bool {
 		started, crashed = started || t.Status.ContainerStatus != nil && t.Status.ContainerStatus.ContainerID != "", crashed || failed(t)
 	}
 	return started && !crashed
+}
+
+// imageServedAfter reports whether a revision after the one with a number has served with the present image of a service.
+func (s *State) imageServedAfter(live *swarm.Service, number int) bool {
+	image := live.Spec.TaskTemplate.ContainerSpec.Image
+	for r, c := range s.applied() {
+		service := c.Service(live.Spec.Name)
+		hasImage := service != nil && service.Spec.TaskTemplate.ContainerSpec.Image == image
+		if hasImage && r.Number > number && r.HasServed() {
+			return true
+		}
+	}
+	return false
 }
 
 // restores reports whether a rollback with data restores a backup of a kind for a service.
