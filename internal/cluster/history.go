@@ -56,7 +56,7 @@ func (h History) Trouble() *Revision {
 		case r.Cause == ByUndo, r.Cause == ByRestart && r.Phase != Failed:
 			return false
 		case r.FailedWith(FailedCancelled):
-			return r.Applied && r.UndoneBy == 0
+			return r.Applied && (r.UndoneBy == 0 || r.Migrates)
 		}
 
 		return r.Phase == Held || r.Phase == Failed || r.Phase.Serves()

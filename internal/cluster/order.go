@@ -32,6 +32,8 @@ type Order struct {
 	Before map[string]FormerService `json:",omitempty"`
 	// Ailing are the services that it does not change, and that did not serve when it began.
 	Ailing []string `json:",omitempty"`
+	// Working are the services that it does not change, and whose sites worked when it began.
+	Working []string `json:",omitempty"`
 	// Planned means that Revision.Writes is set.
 	Planned bool `json:",omitempty"`
 	// Cleaned means that what is no longer needed has been removed.

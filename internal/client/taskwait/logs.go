@@ -26,8 +26,8 @@ func Indented(log string) string {
 
 // Output is Indented for the log of a task. If that may have been cut, it says how to get the rest.
 func Output(log, task string) string {
-	if task != "" && strings.Count(log, "\n") >= lastLines { // a stack trace may have pushed the cause out
-		log = strings.TrimSuffix(log, "\n") + fmt.Sprintf("\n('skep service logs %.12s' shows all lines)", task)
+	if log = strings.TrimSuffix(log, "\n"); task != "" && strings.Count(log, "\n")+1 >= lastLines { // a stack trace may have pushed the cause out
+		log += fmt.Sprintf("\n('skep service logs %.12s' shows all lines)", task)
 	}
 	return Indented(log)
 }

@@ -39,7 +39,8 @@ const (
 
 // Answer is what the site check has found at a task.
 type Answer struct {
-	URL string
+	URL  string
+	Port uint16 // of the task; 0 if it is not known
 	feed.Visit
 }
 
@@ -69,8 +70,9 @@ func (a Answer) Grade() Grade {
 func (a Answer) Symptom() string {
 	switch a.End {
 	case feed.VisitClosed:
-		return "refuses connections: the program must listen on 0.0.0.0 at the port of the label " + labels.HTTPPort +
-			", and needs a health check if it takes more than a minute to start"
+		return fmt.Sprintf("refuses connections%s: the program must listen on 0.0.0.0 at the port of the label %s, "+
+			"and needs a health check if it takes more than a minute to start",
+			strings.TrimSuffix(fmt.Sprint(" on port ", a.Port), " on port 0"), labels.HTTPPort)
 	case feed.VisitLoop:
 		return "redirects in a loop"
 	case feed.VisitUnanswered:
@@ -134,6 +136,7 @@ func (a *API) checkTask(ctx context.Context, v store.View, t *cluster.Task) (Ans
 		return answer, ErrNoCheck
 	}
 
+	answer.Port = v.Routes()[t.ServiceID].Upstreams[0].Port
 	addr := t.AddrIn(ingress.ID)
 	if !addr.IsValid() {
 		return answer, ErrNoCheck

@@ -162,7 +162,7 @@ func (a *API) recordVisits(v store.View, node string, results []feed.Check, now 
 			continue
 		}
 		if c.Visit.End != feed.VisitRefused {
-			site.last = Answer{c.URL, c.Visit}
+			site.last = Answer{URL: c.URL, Visit: c.Visit}
 		}
 
 		good := goodVisit(v, c.Task, c.URL)

@@ -75,6 +75,7 @@ func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*dra
 	d.revision.Older, d.revision.Changes = d.plan.Older, clean(d.plan.Summary())
 	if d.content != nil {
 		d.revision.Labels = revision.WithoutAuthor(d.content.Labels)
+		delete(d.revision.Labels, labels.StackRevision)
 	}
 
 	return d, nil
@@ -165,7 +166,10 @@ func (d *draft) deploy(l *Ledger) error {
 	}
 
 	built := l.History.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Building })
-	if built.Number == 0 {
+	switch {
+	case built.Number == 0 && d.Body.DryRun: // the survey of a draft
+		return nil
+	case built.Number == 0:
 		return errSuperseded
 	}
 	d.build, d.revision.Older = built.Build.ID, l.precedes(built.Commit.ID)

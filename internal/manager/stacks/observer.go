@@ -3,9 +3,11 @@ package stacks
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -14,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/services/rollout"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/statustext"
@@ -149,6 +152,10 @@ func (o *observer) explain(s swarm.Service, stored *cluster.Service, hookOutput 
 	}
 
 	unchecked := slices.IndexFunc(o.v.TasksOf(stored.ID), func(t *cluster.Task) bool { return t.CheckFailure != "" && t.Active() })
+	overdue := slices.IndexFunc(o.v.TasksOf(stored.ID), func(t *cluster.Task) bool {
+		return t.Active() && !t.Serves() && time.Since(t.CreatedAt) >= rollout.ProgressDeadline
+	})
+
 	switch {
 	case st.Job, st.Reason.AtHook():
 		f.Code = cluster.FailedMigration
@@ -157,6 +164,11 @@ func (o *observer) explain(s swarm.Service, stored *cluster.Service, hookOutput 
 		f.Code, f.TaskID, f.Detail = cluster.FailedCheck, t.ID, "service "+s.Spec.Name+": "+t.CheckFailure
 	case st.Reason == statustext.CheckFailed:
 		f.Code = cluster.FailedCheck
+	case task == nil && overdue >= 0:
+		t := o.v.TasksOf(stored.ID)[overdue]
+		f.Code, f.TaskID = cluster.FailedTimeout, t.ID
+		f.Detail = fmt.Sprintf("service %s does not serve within %.0f minutes: its new task does not become ready",
+			s.Spec.Name, rollout.ProgressDeadline.Minutes())
 	case task == nil:
 	case task.Status.State == swarm.TaskStateRejected && revision.IsRegistryOutage(task.Status.Err):
 		f.Code = cluster.FailedUnreachable
@@ -173,8 +185,11 @@ func (o *observer) explain(s swarm.Service, stored *cluster.Service, hookOutput 
 	if f.TaskID != "" && o.tail != nil {
 		log = o.tail(o.ctx, f.TaskID)
 	}
-	f.Output = strings.Join(slices.DeleteFunc([]string{checkOutput, hookOutput, log}, func(s string) bool { return s == "" }), "\n")
-
+	for line := range strings.Lines(checkOutput + "\n" + hookOutput + "\n" + log) {
+		if line != "\n" {
+			f.Output += strings.TrimSuffix(strings.TrimPrefix(line, "  | "), "\n") + "\n"
+		}
+	}
 	return f
 }
 
