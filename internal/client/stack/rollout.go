@@ -30,6 +30,8 @@ type rollout struct {
 	progress *progress
 	shown    map[string]bool // lines about the progress
 
+	// mayHaveArrived means that the managers have not said whether they have stored a submission.
+	mayHaveArrived bool
 	// number is that of the revision. unchanged means that it is an earlier one, which has all that was asked for.
 	number    int
 	unchanged bool
@@ -47,21 +49,21 @@ func (r *rollout) revision() *cluster.Revision { return r.history.Revisions.Get(
 func (r *rollout) start(ctx context.Context, planNow planner) error {
 	objects := &objectWriter{api: r.plan.api, out: r.docker.Out(), warn: r.warn}
 	key, answered := r.plan.request.Key, time.Now()
-	mayHaveArrived, waited := false, false
+	announced, waited := false, false
 
 	for err := r.submit(ctx, objects); err != nil; {
 		switch {
 		case ctx.Err() != nil:
 			return notServing(context.Cause(ctx))
 		case taskwait.Temporary(err) && time.Since(answered) < taskwait.MaxOutage:
-			if !mayHaveArrived {
+			if !announced {
 				fmt.Fprintf(r.docker.Err(), "%v\nThe deploy goes on once the managers answer again.\n", err)
 			}
-			mayHaveArrived = true
+			announced = true
 			_ = poll.Sleep(ctx, taskwait.PollInterval) // the next request reports the end of ctx
 		case errdefs.IsConflict(err) && (r.awaitTurn(ctx, err) || !waited && ctx.Err() == nil): // the other one may just have ended
 			waited, answered = true, time.Now()
-		case mayHaveArrived: // and then it needs the objects that were created for it
+		case r.mayHaveArrived: // and then it needs the objects that were created for it
 			return err
 		default:
 			return objects.undo(context.WithoutCancel(ctx), err)
@@ -98,6 +100,7 @@ func (r *rollout) submit(ctx context.Context, objects *objectWriter) (err error)
 	}
 	submitted, err := d.submit(ctx)
 	if err != nil {
+		r.mayHaveArrived = r.mayHaveArrived || taskwait.Temporary(err)
 		return err
 	}
 
