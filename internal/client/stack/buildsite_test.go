@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 )
 
 func TestAnImageIsBuiltOnThePlatformOfItsTasks(t *testing.T) {
@@ -38,12 +39,12 @@ func TestAnImageIsBuiltOnThePlatformOfItsTasks(t *testing.T) {
 }
 
 func TestALimitedClientCannotSupplyTheImageOfASource(t *testing.T) {
-	revision := func(author, image string) deploy.Revision {
+	content := func(author, image string) revision.Content {
 		s := compose.Service{Source: "sum"}
 		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: image}
-		return deploy.Revision{Author: author, Stack: &compose.Stack{Services: []compose.Service{s}}}
+		return revision.Content{Author: author, Stack: &compose.Stack{Services: []compose.Service{s}}}
 	}
-	have := deploy.State{Revisions: []deploy.Revision{revision("", "old"), revision("", "built"), revision("ci", "claimed")}}
+	have := revision.State{Contents: []revision.Content{content("", "old"), content("", "built"), content("ci", "claimed")}}
 	if got := builtFrom(&have, &compose.Service{Source: "sum"}, false); got != "built" {
 		t.Errorf("got the image %q", got)
 	}

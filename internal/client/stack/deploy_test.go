@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/config/configfile"
 	"github.com/docker/cli/cli/streams"
@@ -17,8 +19,10 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan/plantest"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // fakeDocker is a command line whose daemon only has networks.
@@ -27,6 +31,7 @@ type fakeDocker struct {
 	client.APIClient
 	in       io.ReadCloser
 	out      bytes.Buffer
+	terminal bool
 	networks []string
 	fails    map[string]error // once, by network
 }
@@ -35,8 +40,19 @@ func (f *fakeDocker) Client() client.APIClient { return f }
 func (f *fakeDocker) ConfigFile() *configfile.ConfigFile {
 	return &configfile.ConfigFile{}
 }
-func (f *fakeDocker) In() *streams.In   { return streams.NewIn(f.in) }
-func (f *fakeDocker) Out() *streams.Out { return streams.NewOut(&f.out) }
+
+func (f *fakeDocker) In() *streams.In {
+	in := streams.NewIn(f.in)
+	in.SetIsTerminal(f.terminal)
+	return in
+}
+
+func (f *fakeDocker) Out() *streams.Out {
+	out := streams.NewOut(&f.out)
+	out.SetIsTerminal(f.terminal)
+	return out
+}
+
 func (f *fakeDocker) Err() *streams.Out { return streams.NewOut(&f.out) }
 
 func (f *fakeDocker) NetworkCreate(_ context.Context, name string, _ client.NetworkCreateOptions) (client.NetworkCreateResult, error) {
@@ -62,28 +78,30 @@ func (f *fakeDocker) NetworkRemove(_ context.Context, id string, _ client.Networ
 }
 
 // plan plans the creation of those of the networks a, b and c that do not exist.
-func (f *fakeDocker) plan(context.Context) (*deploy.Plan, *deploy.State, error) {
-	if err := f.fails["plan"]; err != nil {
-		delete(f.fails, "plan")
-		return nil, nil, err
-	}
-	p := deploy.NewPlan(&compose.Stack{Name: "x"}, &deploy.State{}, false)
+func (f *fakeDocker) plan(context.Context) (*Deployment, error) {
+	d := &Deployment{Plan: skepapi.Plan{Stack: "app"}, Want: &compose.Stack{Name: "app"}, api: f}
 	for _, n := range []string{"a", "b", "c"} {
+		d.Want.Networks = append(d.Want.Networks, network.CreateRequest{Name: n})
 		if !slices.Contains(f.networks, n) {
-			p.Add(deploy.Step{Verb: deploy.Create, Kind: deploy.KindNetwork, Name: n, Network: &network.CreateRequest{Name: n}})
+			d.Steps = append(d.Steps, skepapi.PlanStep{Verb: skepapi.Create, Kind: skepapi.KindNetwork, Name: n})
 		}
 	}
-	return p, &deploy.State{}, nil
+	return d, nil
 }
 
-func TestDeploySurvivesLeaderLoss(t *testing.T) {
+func TestDeploySurvivesLeaderLoss(t *testing.T) { synctest.Test(t, testLeaderLoss) }
+
+func testLeaderLoss(t *testing.T) {
+	s := plantest.New()
+	deploy(t, s, "services: {web: {image: web}}", false)
+
 	gone := errs.Unavailablef("The swarm does not have a leader.")
-	f := &fakeDocker{APIClient: new(countingDaemon).start(t), fails: map[string]error{"b": gone}}
+	f := &fakeDocker{APIClient: managerOf(t, s).start(t), fails: map[string]error{"b": gone}}
 	run := runFlags{detach: true}
-	err := run.carryOut(t.Context(), f, func(ctx context.Context) (*deploy.Plan, *deploy.State, error) {
+	err := run.carryOut(t.Context(), f, func(ctx context.Context) (*Deployment, error) {
 		if len(f.networks) == 1 && f.fails["told"] == nil { // there is still no leader at the first retry
 			f.fails["told"] = gone
-			return nil, nil, gone
+			return nil, gone
 		}
 		return f.plan(ctx)
 	})
@@ -96,36 +114,29 @@ func TestDeploySurvivesLeaderLoss(t *testing.T) {
 	}
 
 	// A later refusal removes everything that the deployment has created.
-	f = &fakeDocker{APIClient: new(countingDaemon).start(t), fails: map[string]error{"b": gone, "c": errs.Invalidf("no")}}
+	f = &fakeDocker{APIClient: managerOf(t, s).start(t), fails: map[string]error{"b": gone, "c": errs.Invalidf("no")}}
 	run = runFlags{detach: true}
 	if err := run.carryOut(t.Context(), f, f.plan); err == nil || len(f.networks) > 0 {
 		t.Errorf("left %v, %v", f.networks, err)
 	}
 }
 
-func TestPlanTooLargeToCheckIsReported(t *testing.T) {
-	for size, checked := range map[int]bool{1 << 10: true, deploy.MaxProposal: false} {
-		d, warning := new(countingDaemon), ""
-		const text = "services: {web: {image: busybox, environment: {A: '${A}', B: '${A}', C: '${A}'}}}"
-		plan := deploy.NewPlan(stackOf(t, text, "A="+strings.Repeat("x", size/3)), &deploy.State{}, false)
-		_, err := plan.Check(t.Context(), d.start(t), &deploy.State{}, func(text string) { warning = text })
-		if err != nil || (d.requests["/swarm/check"] > 0) != checked || strings.Contains(warning, "too large to validate in advance") == checked {
-			t.Errorf("%d bytes: requests %v, error %v, warning %q", size, d.requests, err, warning)
-		}
-	}
-}
+func TestObjectsStayIfTheirRevisionMayHaveArrived(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hangUp := func(*http.Request) any { panic(http.ErrAbortHandler) }
+		f := &fakeDocker{APIClient: (&countingDaemon{answers: map[string]any{pathOf("app", "revisions"): hangUp}}).start(t)}
 
-// A macvlan network is local to a host, so the plan is refused before anything is created, also in a diff
-// and a dry run.
-func TestHostLocalNetworkIsRefused(t *testing.T) {
-	for driver, refused := range map[string]bool{"bridge": false, "macvlan": true, "overlay": false, `""`: false} {
-		s := newSwarmed()
-		text := "services: {web: {image: busybox, networks: [front]}}\nnetworks: {front: {driver: " + driver + "}}"
-		err := deploy.NewPlan(deploy.WithVersionNames(stackOf(t, text), &s.State), &s.State, false).CheckPossible()
-		if (err != nil) != refused || refused && err.Error() != "network app_front: the driver "+driver+" makes a network of one host, which services cannot use: leave it out, and it is an overlay network" {
-			t.Errorf("%s: %v", driver, err)
+		run := runFlags{detach: true}
+		err := run.carryOut(t.Context(), f, func(ctx context.Context) (*Deployment, error) {
+			if len(f.networks) > 0 {
+				return nil, errs.Invalidf("no")
+			}
+			return f.plan(ctx)
+		})
+		if !errdefs.IsInvalidArgument(err) || len(f.networks) != 3 {
+			t.Errorf("left %v, %v", f.networks, err)
 		}
-	}
+	})
 }
 
 // One Ctrl-C, which cancels the context, ends the command while it reads the files.

@@ -21,6 +21,9 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan/plantest"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 )
 
@@ -101,7 +104,7 @@ func comparesWithDocker(t *testing.T, dir string, env []string, files ...string)
 			t.Errorf("%s: docker has no such service", s.Name)
 			continue
 		}
-		for _, c := range deploy.Changes(deploy.Fields(want, nil), deploy.Fields(s.Spec, nil)) {
+		for _, c := range specdiff.Changes(specdiff.Fields(want, nil), specdiff.Fields(s.Spec, nil)) {
 			t.Errorf("%s: %s: docker has %s, this stack %s", s.Name, c.Field, c.From, c.To)
 		}
 		if a, b := userSettings(&want), userSettings(&s.Spec); a != b {
@@ -129,23 +132,23 @@ func userSettings(s *swarm.ServiceSpec) string {
 // changesNothingTheSecondTime deploys a stack twice.
 func changesNothingTheSecondTime(t *testing.T, want *compose.Stack) {
 	t.Helper()
-	s := newSwarmed()
+	s := plantest.New()
 	own := map[string]bool{}
 	for i, p := range want.Secrets {
-		want.Secrets[i].Sum, own[p.Name] = deploy.ConfigSum(p.Data), true
+		want.Secrets[i].Sum, own[p.Name] = revision.ConfigSum(p.Data), true
 	}
 	for i, p := range want.Configs {
-		want.Configs[i].Sum = deploy.ConfigSum(p.Data)
+		want.Configs[i].Sum = revision.ConfigSum(p.Data)
 	}
 	for _, service := range want.Services {
 		for _, ref := range service.Spec.TaskTemplate.ContainerSpec.Secrets {
 			if !own[ref.SecretName] { // an object that exists before the stack
-				s.Secrets, own[ref.SecretName] = append(s.Secrets, deploy.Payload{ID: s.id(), Name: ref.SecretName}), true
+				s.Secrets, own[ref.SecretName] = append(s.Secrets, revision.Payload{ID: ref.SecretName, Name: ref.SecretName}), true
 			}
 		}
 	}
-	s.do(t, deploy.NewPlan(deploy.WithVersionNames(want, &s.State), &s.State, false))
-	if again := deploy.NewPlan(deploy.WithVersionNames(want, &s.State), &s.State, false); again.Changes() {
+	s.Apply(t, s.Plan(want, false))
+	if again := s.Plan(want, false); again.Changes() {
 		t.Errorf("a second deploy changes something:\n%s", told(again))
 	}
 }
@@ -168,7 +171,7 @@ func readsItsOwnConfig(t *testing.T, p *reader.Project, want *compose.Stack) {
 		return
 	}
 	for i, s := range got.Services {
-		for _, c := range deploy.Changes(deploy.Fields(want.Services[i].Spec, nil), deploy.Fields(s.Spec, nil)) {
+		for _, c := range specdiff.Changes(specdiff.Fields(want.Services[i].Spec, nil), specdiff.Fields(s.Spec, nil)) {
 			t.Errorf("%s: %s: %s in the files, %s in what config prints", s.Name, c.Field, c.From, c.To)
 		}
 	}

@@ -19,13 +19,15 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // exportOf returns the export of the stack app with these services, and the networks app_default and app_host.
 func exportOf(specs ...swarm.ServiceSpec) *export {
-	e := &export{stack: "app", have: &deploy.State{}}
+	e := &export{stack: "app", have: &revision.State{}}
 	for _, spec := range specs {
 		e.services = append(e.services, swarm.Service{Spec: spec})
 	}
@@ -100,10 +102,10 @@ func TestTheExportOfDockersServicesChangesNothing(t *testing.T) {
 		resolve := func(ctx context.Context, image string) resolvedImage {
 			return resolveImage(ctx, otherPlatforms{}, configfile.New(""), image)
 		}
-		if err := pinImages(t.Context(), resolve, want, e.have, mode); err != nil {
+		if err := pinImages(t.Context(), resolve, want, e.have, false /* sealed */, mode); err != nil {
 			t.Fatal(err)
 		}
-		if p := deploy.NewPlan(want, e.have, false); p.Changes() {
+		if p := planFor(want, e.have, false); p.Changes() {
 			t.Errorf("with --resolve-image %s:\n%s", mode, told(p))
 		}
 	}
@@ -136,7 +138,7 @@ func TestHiddenValuesAreNotExportedAsValues(t *testing.T) {
 		t.Errorf("the file can be deployed without the values:\n%s", text)
 	}
 	c := stackOf(t, text, "SHARE_O=1", "WEB_A_B=2", "WEB_A_B_=3").Services[0].Spec.TaskTemplate.ContainerSpec
-	if !slices.Equal(c.Env, []string{"a.b=2", "a_b=3"}) || deploy.DriverOf(c.Mounts[0]).Options["o"] != "1" {
+	if !slices.Equal(c.Env, []string{"a.b=2", "a_b=3"}) || plan.DriverOf(c.Mounts[0]).Options["o"] != "1" {
 		t.Errorf("the variables have no effect in\n%s", text)
 	}
 }
@@ -149,7 +151,7 @@ func TestExportedConfigsKeepTheirContent(t *testing.T) {
 		e := exportOf(webSpec(t, "configs: [c]"))
 		of := map[string]string{compose.LabelStack: "app", "a": "b"}
 		e.configs = []swarm.ConfigSpec{{Annotations: swarm.Annotations{Name: "app_c", Labels: of}, Data: []byte(c.content)}}
-		e.have.Configs, e.configDir = []deploy.Payload{{Name: "app_c", Labels: of, Sum: deploy.ConfigSum([]byte(c.content))}}, c.dir
+		e.have.Configs, e.configDir = []revision.Payload{{Name: "app_c", Labels: of, Sum: revision.ConfigSum([]byte(c.content))}}, c.dir
 		text, notes := exported(t, e)
 		if c.note == "is binary" {
 			wantNotes(t, notes, c.note, "create these first: config app_c")
@@ -203,7 +205,7 @@ func TestAnExportSaysWhatDiffers(t *testing.T) {
 	spec.TaskTemplate.ContainerSpec.Image, spec.TaskTemplate.Networks = "skep/whoami:latest", nil
 	e := exportOf(spec)
 	deployed := compose.Service{Name: "web", Spec: spec, Built: true, After: []compose.After{{Service: "db"}}}
-	e.have.Revisions = []deploy.Revision{{Stack: &compose.Stack{Services: []compose.Service{deployed}}}}
+	e.have.Contents = []revision.Content{{Stack: &compose.Stack{Services: []compose.Service{deployed}}}}
 	e.have.Services = append(e.have.Services, swarm.Service{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "app_db"}}})
 	_, notes := exported(t, e)
 	wantNotes(t, notes, "--prune removes", "it joins app_default", "lacks depends_on", "lacks build", "--resolve-image never",

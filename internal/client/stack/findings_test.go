@@ -1,80 +1,51 @@
 package stack
 
 import (
-	"cmp"
+	"io"
 	"strings"
 	"testing"
 
-	"github.com/docker/cli/cli/streams"
-
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-func TestWhichChangesAreRisks(t *testing.T) {
-	const text = `volumes: {data: {}, other: {}}
-services:
-  web: {image: web, deploy: {labels: {skep.http.host: shop.test, skep.http.login: staff, x: y}}}
-  db: {image: db, volumes: ["data:/data"], deploy: {labels: {skep.backup: "@daily"}}}`
-	for _, c := range []struct {
-		old, next string
-		want      cluster.RiskCode
-	}{
-		{"image: db", "image: 'db:2'", ""},
-		{"  db:", "  postgres:", ""},
-		{"  web:", "  front:", ""},
-		{"shop.test", "'shop.test,www.shop.test'", ""},
-		{`"data:/data"`, `"data:/data", "other:/other"`, ""},
-		{"data:/data", "other:/data", cluster.DataSwapped},
-		{"data:/data", "data:/var/data", cluster.DataSwapped},
-		{"  db:", "# db:", cluster.DataUnmounted},
-		{"shop.test", "store.test", cluster.HostNameRemoved},
-		{"skep.http.login: staff,", "", cluster.LoginRemoved},
-		{"skep.backup", "x", cluster.BackupsRemoved},
-	} {
-		s := newSwarmed()
-		s.deploy(t, text, false)
-		s.Volumes = []skepapi.NodeVolume{{Name: "app_data", Kept: true, Database: "MySQL"}}
-		plan := deploy.NewPlan(stackOf(t, strings.Replace(text, c.old, c.next, 1)), &s.State, true)
-		plan.FindRisks(&s.State, []string{"app_web"}, nil)
-		if len(plan.Risks) > 1 || cmp.Or(plan.Risks...).Code != c.want {
-			t.Errorf("%s becomes %s: risks %v, want %q", c.old, c.next, plan.Risks, c.want)
+func TestATerminalAsksOnceAboutARisk(t *testing.T) {
+	risks := []cluster.Risk{{Code: cluster.VariableBlank, Subject: "KEY", Text: "the variable KEY is not set"}}
+	for answer, accepted := range map[string]bool{"y\n": true, " Yes\r\n": true, "n\n": false, "\n": false, "": false} {
+		docker, run := &fakeDocker{in: io.NopCloser(strings.NewReader(answer)), terminal: true}, runFlags{}
+		run.decideByHand(docker, false /* strict */, false /* remedy */)
+
+		err := run.review(t.Context(), risks)
+		if err == nil { // a deploy reviews its plan before and after the builds
+			err = run.review(t.Context(), risks)
+		}
+
+		shown := docker.out.String()
+		askedOnce := strings.Count(shown, "Continue? [y/N]") == 1 && strings.Contains(shown, risks[0].Text)
+		if (err == nil) != accepted || (len(run.accepted) == 1) != accepted || !askedOnce {
+			t.Errorf("answer %q: error %v, accepted risks %v, output %q", answer, err, run.accepted, shown)
 		}
 	}
 }
 
-// terminal is an output whose streams count as terminals.
-type terminal struct{ *output }
+func TestARiskToDataStopsAScript(t *testing.T) {
+	for name, c := range map[string]struct {
+		code                cluster.RiskCode
+		yes, strict, remedy bool
+		stops, accepted     bool
+	}{
+		"an empty volume":         {code: cluster.DataSwapped, stops: true},
+		"a public database":       {code: cluster.DatabasePublic, stops: true},
+		"with --yes":              {code: cluster.DataSwapped, yes: true, accepted: true},
+		"a rollback":              {code: cluster.DataUnmounted, remedy: true},
+		"a host name":             {code: cluster.HostNameRemoved},
+		"a host name, and strict": {code: cluster.HostNameRemoved, strict: true, stops: true},
+	} {
+		run := runFlags{yes: c.yes}
+		run.decideByHand(&fakeDocker{}, c.strict, c.remedy)
 
-func (c terminal) In() *streams.In {
-	in := c.output.In()
-	in.SetIsTerminal(true)
-	return in
-}
-
-func (c terminal) Out() *streams.Out {
-	out := c.output.Out()
-	out.SetIsTerminal(true)
-	return out
-}
-
-func TestATerminalAsksOnceAboutARisk(t *testing.T) {
-	const text = `services: {web: {image: web, environment: {KEY: $SKEP_TEST_UNSET}}}`
-	for answer, accepted := range map[string]bool{"y\n": true, " Yes\r\n": true, "n\n": false, "\n": false, "": false} {
-		s := newSwarmed()
-		s.deploy(t, "services: {web: {image: web}}", false)
-		plan := deploy.NewPlan(stackOf(t, text), &s.State, false)
-		plan.FindRisks(&s.State, nil, []string{"SKEP_TEST_UNSET"})
-		docker, run := terminal{&output{in: answer}}, runFlags{}
-		run.decideByHand(docker, false)
-		err := run.review(t.Context(), plan)
-		if err == nil { // a deploy reviews its plan before and after the builds
-			err = run.review(t.Context(), plan)
-		}
-		shown := docker.text.String()
-		if (err == nil) != accepted || (len(run.open(plan)) == 0) != accepted ||
-			strings.Count(shown, "Continue? [y/N]") != 1 || !strings.Contains(shown, "SKEP_TEST_UNSET") {
-			t.Errorf("answer %q: error %v, open risks %v, output %q", answer, err, run.open(plan), shown)
+		err := run.review(t.Context(), []cluster.Risk{{Code: c.code}})
+		if (err != nil) != c.stops || (len(run.accepted) > 0) != c.accepted {
+			t.Errorf("%s: error %v, accepted risks %v", name, err, run.accepted)
 		}
 	}
 }

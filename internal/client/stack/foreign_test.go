@@ -3,6 +3,7 @@ package stack
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -103,9 +104,12 @@ func TestValuesOfASealedStackStayInIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		src, out := Client{API: api, Read: reader.Read}.pasted(`{name: "${X:-app}", services: {web: {image: "${X:-web}"}}}`)
+
+		const file = `{name: "${X:-app}", services: {web: {image: "${X:-web}"}}}`
+		c := Client{API: api, Read: reader.Read}
+		src := c.pasted(file)
 		src.Cloned = cloned
-		_, err = src.loadStored(t.Context(), out, stack)
+		_, err = src.loadStored(t.Context(), c.caller(file, io.Discard), stack)
 		return fmt.Sprint(err)
 	}
 	in := setByDev("X=bank")

@@ -24,43 +24,10 @@ func TestACommitDoesNotDropTheValuesOfAMissingEnvFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _, unset := files.Remarks()
-		plan.FindRisks(&p.swarm.State, nil, unset)
-		emptied := slices.ContainsFunc(plan.Risks, func(r cluster.DeployRisk) bool { return r.Code == cluster.VariableEmptied })
+		plan.Content.Unset = unset
+		emptied := slices.ContainsFunc(plan.Risks(), func(r cluster.Risk) bool { return r.Code == cluster.VariableEmptied })
 		if emptied != refused {
-			t.Errorf("with %q: %v", env, plan.Risks)
-		}
-	}
-}
-
-func TestAVariableIsARiskUnlessItWasBlankBefore(t *testing.T) {
-	const text = `services: {web: {image: web, command: "serve $MODE"}}`
-	s := newSwarmed()
-	s.deploy(t, text, false, "MODE=live")
-	s.Revisions[0].Texts = []compose.Text{{Content: text}}
-	plan := deploy.NewPlan(stackOf(t, text), &s.State, false)
-
-	plan.FindRisks(&s.State, nil, []string{"MODE"})
-	if len(plan.Risks) != 1 || plan.Risks[0].Code != cluster.VariableBlank {
-		t.Errorf("after a value: %v", plan.Risks)
-	}
-
-	s.Revisions[0].Unset = []string{"MODE"}
-	plan.FindRisks(&s.State, nil, []string{"MODE"})
-	if len(plan.Risks) > 0 {
-		t.Errorf("after a blank: %v", plan.Risks)
-	}
-}
-
-func TestOnlyAnOutageOfARegistryRepeatsACommit(t *testing.T) {
-	for text, want := range map[string]bool{
-		"unexpected status from HEAD request to https://r.test/v2/base/manifests/1: 503 Service Unavailable":       true,
-		"failed to resolve source metadata for r.test/base:1: dial tcp 192.0.2.1:443: connect: connection refused": true,
-		"failed to resolve source metadata for r.test/base:9: not found":                                           false,
-		`process "/bin/sh -c git fetch --timeout 5" did not complete successfully: exit code: 1`:                   false,
-		"service shop_registry: its tasks answer GET / on port 80 with status 503":                                 false,
-	} {
-		if deploy.IsRegistryOutage(text) != want {
-			t.Errorf("%s: want %t", text, want)
+			t.Errorf("with %q: %v", env, plan.Risks())
 		}
 	}
 }

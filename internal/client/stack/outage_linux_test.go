@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
@@ -52,7 +53,7 @@ func TestOutagesAreRecognizedInTheErrorsOfRegistryClients(t *testing.T) {
 				ref = server.Listener.Addr().String() + "/web:429" // the number of a build is no status
 			}
 			check := func(format string, err error) {
-				if text := fmt.Sprintf(format, ref, err); err == nil || deploy.IsRegistryOutage(text) != c.outage {
+				if text := fmt.Sprintf(format, ref, err); err == nil || revision.IsRegistryOutage(text) != c.outage {
 					t.Errorf("want outage %t: %s", c.outage, text)
 				}
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
@@ -39,18 +40,16 @@ func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
 		"stack":                   {"store", spec("store_db", "postgres:15", "store_data"), nil, unused, false, "rename shop_data store_data"},
 		"a copy beside the stack": {"staging", spec("staging_db", "postgres:15", "staging_data"), nil, inUse, false, ""},
 	} {
-		have := &deploy.State{Services: c.have, Volumes: []skepapi.NodeVolume{c.volume}}
-		p := deploy.NewPlan(&compose.Stack{Name: c.stack, Services: []compose.Service{{Spec: c.want}}}, have, c.prune)
-		p.FindRisks(have, nil, nil)
-		got := riskLines(p.Risks)
-		for i, s := range p.Steps {
-			if s.Name != c.want.Name {
-				continue
-			}
-			if err := checkRenamed(p, &p.Steps[i], have, []skepapi.NodeVolume{c.volume}); err != nil {
-				got = err.Error()
-			}
-			got += p.Steps[i].Warning
+		have := &revision.State{Services: c.have, Volumes: []skepapi.NodeVolume{c.volume}}
+		p := planFor(&compose.Stack{Name: c.stack, Services: []compose.Service{{Spec: c.want}}}, have, c.prune)
+		d := deploymentOf(p)
+
+		got := revision.RiskLines(p.Risks())
+		if err := checkRenames(d, have); err != nil {
+			got = err.Error()
+		}
+		for _, s := range d.Steps {
+			got += s.Warning
 		}
 		if !strings.Contains(got, c.message) || (got == "") != (c.message == "") {
 			t.Errorf("%s: %q, want %q", name, got, c.message)

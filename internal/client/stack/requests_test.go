@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"net/http"
@@ -18,8 +19,10 @@ import (
 	"github.com/moby/moby/client"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/skep-dev/skep/internal/api/plan/plantest"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // roundTrip is what a request and a new connection each take on the fake clock, as they do through ssh.
@@ -27,7 +30,7 @@ const roundTrip = time.Millisecond
 
 // countingDaemon counts requests. It has fixed answers, and answers others with null.
 type countingDaemon struct {
-	answers map[string]any // by path
+	answers map[string]any // by path; a func(*http.Request) any makes its answer
 
 	mu       sync.Mutex
 	requests map[string]int // by path
@@ -41,7 +44,12 @@ func (d *countingDaemon) start(t *testing.T) client.APIClient {
 		defer d.mu.Unlock()
 		path := strings.TrimPrefix(r.URL.Path, "/v"+client.MaxAPIVersion)
 		d.requests[path]++
-		json.NewEncoder(w).Encode(d.answers[path])
+
+		answer := d.answers[path]
+		if answerTo, ok := answer.(func(*http.Request) any); ok {
+			answer = answerTo(r)
+		}
+		json.NewEncoder(w).Encode(answer)
 	})}
 	listener := bufconn.Listen(1 << 20)
 	go server.Serve(listener)
@@ -57,6 +65,44 @@ func (d *countingDaemon) start(t *testing.T) client.APIClient {
 	return api
 }
 
+// managerOf returns a daemon that shows the stack app of a swarm, and plans its deploys. It carries out none.
+func managerOf(t *testing.T, s *plantest.Swarm) *countingDaemon {
+	var configs []swarm.Config
+	for _, c := range s.Contents {
+		spec, err := c.Spec()
+		if err != nil {
+			t.Fatal(err)
+		}
+		configs = append(configs, swarm.Config{ID: c.ID, Spec: spec})
+	}
+
+	revisions := func(r *http.Request) any {
+		if r.Method == http.MethodGet {
+			return skepapi.History{Revisions: s.History, LiveConfig: s.LiveID}
+		}
+
+		var submission skepapi.Submission
+		if err := json.NewDecoder(r.Body).Decode(&submission); err != nil || !submission.DryRun {
+			return skepapi.Plan{Revision: s.History.Live()}
+		}
+		content, err := revision.Parse(swarm.Config{Spec: *submission.Content})
+		if err != nil {
+			t.Error(err)
+			return nil
+		}
+		answer := deploymentOf(s.PlanContent(content, submission.Prune)).Plan
+		answer.Settled = !answer.Changes()
+		return answer
+	}
+
+	return &countingDaemon{answers: map[string]any{
+		"/info":     system.Info{Swarm: swarm.Info{ControlAvailable: true, Cluster: &swarm.ClusterInfo{}}},
+		"/swarm":    swarm.Swarm{JoinTokens: swarm.JoinTokens{Worker: "token"}},
+		"/services": s.Services, "/networks": s.Networks, "/configs": configs, "/skep/volumes": s.Volumes,
+		pathOf("app", "revisions"): revisions,
+	}}
+}
+
 func TestAnUnchangedDeploySendsFewRequests(t *testing.T) { synctest.Test(t, testUnchangedDeploy) }
 
 func testUnchangedDeploy(t *testing.T) {
@@ -64,50 +110,35 @@ func testUnchangedDeploy(t *testing.T) {
 	for i := range 20 {
 		text += fmt.Sprintf("  web%d: {image: busybox, secrets: [key]}\n", i)
 	}
-	submit := pathOf("app", "deploy")
-	served := cluster.Deploy{ConfigID: "first", Outcome: cluster.OutcomeServed, Progress: cluster.DeployProgress{Planned: true, Written: true}}
-	d := &countingDaemon{answers: map[string]any{
-		"/info":        system.Info{Swarm: swarm.Info{ControlAvailable: true, Cluster: &swarm.ClusterInfo{}}},
-		"/swarm":       swarm.Swarm{JoinTokens: swarm.JoinTokens{Worker: "token"}},
-		"/secrets/key": swarm.Secret{ID: "id"},
-		"/skep/stacks": []cluster.StackStatus{{Name: "app", History: []cluster.Deploy{served}}},
-		submit:         served,
-	}}
-	c := Client{API: d.start(t), Read: reader.Read}
 
-	first, err := c.Deploy(t.Context(), "app", text, "", false)
+	s := plantest.New()
+	s.Secrets = []revision.Payload{{ID: "id", Name: "key"}}
+	manager := func() *countingDaemon {
+		d := managerOf(t, s)
+		d.answers["/secrets/key"] = swarm.Secret{ID: "id"}
+		return d
+	}
+	first, err := Client{API: manager().start(t), Read: reader.Read}.Deploy(t.Context(), "app", text, "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	deployed := newSwarmed()
-	deployed.Secrets = []deploy.Payload{{ID: "id", Name: "key"}}
-	deployed.do(t, first.Plan)
-	revision, err := deploy.RevisionSpec(&deployed.Revisions[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	deployed.Networks[0].Scope, deployed.Networks[0].Labels = "swarm", first.Stack.Networks[0].Labels
-	d = &countingDaemon{answers: maps.Clone(d.answers)}
-	d.answers["/services"], d.answers["/networks"] = deployed.Services, deployed.Networks
-	for i := range deployed.Services {
-		deployed.Services[i].ServiceStatus = &swarm.ServiceStatus{RunningTasks: 1, DesiredTasks: 1}
-	}
-	d.answers["/configs"] = []swarm.Config{{ID: served.ConfigID, Spec: revision}}
+	s.Apply(t, s.Plan(first.Want, false))
 
-	out := &output{client: Client{API: d.start(t)}, in: text}
-	cmd := deployCommand(out, reader.Read, nil)
+	d := manager()
+	docker := &fakeDocker{APIClient: d.start(t), in: io.NopCloser(strings.NewReader(text))}
+	cmd := deployCommand(docker, reader.Read, nil)
 	cmd.SetArgs([]string{"-c", "-", "app"})
 	began := time.Now()
-	if err := cmd.ExecuteContext(t.Context()); err != nil || !strings.Contains(out.text.String(), "nothing had to change") {
-		t.Fatalf("error %v, output:\n%s", err, &out.text)
+	if err := cmd.ExecuteContext(t.Context()); err != nil || !strings.Contains(docker.out.String(), "nothing had to change") {
+		t.Fatalf("error %v, output:\n%s", err, &docker.out)
 	}
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	want := map[string]int{
 		"/skep/stacks/app/values": 1, "/info": 1, "/skep/seals": 1, "/nodes": 1, "/swarm": 1, "/networks": 1, "/secrets": 1,
-		"/configs": 1, "/secrets/key": 1, "/distribution/busybox:latest/json": 1, submit: 1, "/skep/stacks": 1,
-		"/services": 2, // those of the stack, and one-off commands
+		"/configs": 1, "/secrets/key": 1, "/distribution/busybox:latest/json": 1, "/services": 1, "/skep/volumes": 1,
+		pathOf("app", "revisions"): 4, // the history, the plan, the submission and its outcome
 	}
 	if !maps.Equal(d.requests, want) {
 		t.Errorf("requests:\n%v\nwant:\n%v", d.requests, want)
@@ -128,10 +159,10 @@ func testStateReuse(t *testing.T) {
 		}
 		return state == f.state
 	}
-	if f := (&swarmFacts{state: &deploy.State{}, freshUntil: time.Now().Add(time.Hour)}); !reuses(f) || reuses(f) {
+	if f := (&swarmFacts{state: &revision.State{}, freshUntil: time.Now().Add(time.Hour)}); !reuses(f) || reuses(f) {
 		t.Error("the state must be reused once")
 	}
-	if reuses(&swarmFacts{state: &deploy.State{}, freshUntil: time.Now()}) {
+	if reuses(&swarmFacts{state: &revision.State{}, freshUntil: time.Now()}) {
 		t.Error("an old state was reused")
 	}
 }

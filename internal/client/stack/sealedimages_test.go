@@ -17,7 +17,7 @@ import (
 func TestASealedRollbackAdvisesABuildOnlyForAMissingImage(t *testing.T) {
 	web := &compose.Service{Built: true}
 	web.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "web"}
-	plan := &deploy.Plan{Stack: &compose.Stack{Name: "app"}, Steps: []deploy.Step{{Verb: deploy.Create, Kind: deploy.KindService, Service: web}}}
+	d := creationOf(web)
 	for _, answers := range []bool{true, false} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
@@ -34,7 +34,7 @@ func TestASealedRollbackAdvisesABuildOnlyForAMissingImage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := checkSealedBuilds(t.Context(), plan, api); err == nil || strings.Contains(err.Error(), "builds it again") != answers {
+		if err := checkSealedBuilds(t.Context(), api, d.Steps, d.Want); err == nil || strings.Contains(err.Error(), "builds it again") != answers {
 			t.Errorf("the daemon answers: %t, the error: %v", answers, err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 func TestTheSocketOfAnyNodeGetsAWarning(t *testing.T) {
@@ -29,9 +30,16 @@ func TestTheVolumeOfABuiltImageGetsAWarning(t *testing.T) {
 		d := countingDaemon{answers: map[string]any{"/images/sha256:1/json": json.RawMessage(`{"Config": {"Volumes": {"/data": {}}}}`)}}
 		s := &compose.Service{Built: true}
 		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "app_web:1@sha256:1"}
-		p := deploy.Plan{Steps: []deploy.Step{{Kind: deploy.KindService, Verb: deploy.Create, Service: s}}}
-		if warnOfStorage(t.Context(), &p, d.start(t)); !strings.Contains(p.Steps[0].Warning, "VOLUME /data") {
+		p := creationOf(s)
+		p.api = d.start(t)
+		if warnOfStorage(t.Context(), p); !strings.Contains(p.Steps[0].Warning, "VOLUME /data") {
 			t.Errorf("the warning is %q", p.Steps[0].Warning)
 		}
 	})
+}
+
+// creationOf returns the deployment that creates a service in the stack app.
+func creationOf(s *compose.Service) *Deployment {
+	steps := []skepapi.PlanStep{{Verb: skepapi.Create, Kind: skepapi.KindService, Name: s.Spec.Name}}
+	return &Deployment{Plan: skepapi.Plan{Stack: "app", Steps: steps}, Want: &compose.Stack{Name: "app", Services: []compose.Service{*s}}}
 }

@@ -3,6 +3,7 @@ package stack
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -120,7 +121,7 @@ volumes: {data: {}}`)
 	if !plan.Stack.Services[0].KeepsData {
 		t.Error("the volume of db is not kept")
 	}
-	p.swarm.do(p, plan)
+	p.swarm.Apply(p, plan)
 	p.write("public/index.html")
 	_, err = p.plan(src)
 	checkWords(t, fmt.Sprint(err), "./public", "would not reach the kept volume")
@@ -175,7 +176,7 @@ func TestStoredValuesAreFoundByTheProjectsName(t *testing.T) {
 		text, _ := files.YAML()
 		checkWords(t, string(text), "db://stored")
 	}
-	_, out := Client{API: api}.pasted("")
+	out := Client{API: api}.caller("", io.Discard)
 	check((&sourceFlags{reader: reader.Read}).loadStored(t.Context(), out, ""))
 	check((&sourceFlags{reader: reader.Read}).loadConfig(t.Context(), out))
 	server.Close()

@@ -15,6 +15,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/plan/plantest"
 	"github.com/skep-dev/skep/internal/client/stack/bundle"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/client/stack/compose/translate"
@@ -27,14 +29,14 @@ import (
 type project struct {
 	*testing.T
 	dir      string
-	swarm    *swarmed
+	swarm    *plantest.Swarm
 	facts    translate.Facts
 	warnings string // of the last deploy
 	portable string // of the last deploy
 }
 
 func newProject(t *testing.T, files ...string) *project {
-	p := &project{T: t, dir: t.TempDir(), swarm: newSwarmed(), facts: translate.Facts{KeepData: new(true)}}
+	p := &project{T: t, dir: t.TempDir(), swarm: plantest.New(), facts: translate.Facts{KeepData: new(true)}}
 	t.Chdir(p.dir)
 	t.Setenv("HOME", t.TempDir())
 	for _, name := range []string{"a", "b", "c"} {
@@ -64,7 +66,7 @@ func (p *project) write(files ...string) {
 }
 
 // plan translates the project and plans its deploy.
-func (p *project) plan(src compose.Source) (*deploy.Plan, error) {
+func (p *project) plan(src compose.Source) (*plan.Plan, error) {
 	files, err := reader.Load(p.Context(), "app", src)
 	if err != nil {
 		return nil, err
@@ -76,7 +78,7 @@ func (p *project) plan(src compose.Source) (*deploy.Plan, error) {
 	facts := p.facts
 	computer := &projectFiles{ctx: p.Context(), stack: "app", pasted: src.Pasted, cloned: src.Cloned}
 	facts.Services, facts.Computer = p.swarm.Services, computer
-	if all := p.swarm.Revisions; len(all) > 0 {
+	if all := p.swarm.Contents; len(all) > 0 {
 		facts.Deployed = all[len(all)-1].Stack.Services
 	}
 	result, err := translate.Stack(want, facts)
@@ -84,19 +86,19 @@ func (p *project) plan(src compose.Source) (*deploy.Plan, error) {
 		return nil, err
 	}
 	text, err := files.Portable(want, nil)
-	p.warnings, p.portable = strings.Join(slices.Concat(files.Notes, result.Warnings, computer.count(want, &p.swarm.State)), "\n"), string(text)
-	return deploy.NewPlan(want, &p.swarm.State, false), err
+	p.warnings, p.portable = strings.Join(slices.Concat(files.Notes, result.Warnings, computer.count(want, &p.swarm.State.State)), "\n"), string(text)
+	return p.swarm.Plan(want, false), err
 }
 
 // deploy deploys a Compose file, and checks that neither it nor the dashboard's form of it changes anything afterwards.
-func (p *project) deploy(text string) *deploy.Plan {
+func (p *project) deploy(text string) *plan.Plan {
 	p.Helper()
 	p.write("compose.yaml=" + text)
 	plan, err := p.plan(compose.Source{})
 	if err != nil {
 		p.Fatal(err)
 	}
-	p.swarm.do(p, plan)
+	p.swarm.Apply(p, plan)
 	p.swarm.Ended = nil
 	later := *p
 	for _, src := range []compose.Source{{}, {Files: []string{"-"}, Stdin: strings.NewReader(p.portable), Pasted: true}} {
@@ -163,9 +165,9 @@ func mounting(volumes string) string {
 	return "services: {web: {image: i, volumes: [" + volumes + "]}}\n"
 }
 
-func updated(p *deploy.Plan) (names []string) {
+func updated(p *plan.Plan) (names []string) {
 	for _, s := range p.Steps {
-		if s.Verb == deploy.Update {
+		if s.Verb == skepapi.Update {
 			names = append(names, s.Service.Name)
 		}
 	}
@@ -257,7 +259,7 @@ func TestAVolumeStaysAVolume(t *testing.T) {
 	p.mounts("web", "/db=app_x-db /all=app_x /all/db=app_x-db")
 	p.refuses(mounting("./x:/all, x:/other")+"volumes: {x: }", "also declare a volume")
 
-	p.swarm = newSwarmed() // the stack was removed
+	p.swarm = plantest.New() // the stack was removed
 	p.facts.Volumes = []skepapi.NodeVolume{{Name: "app_x-db", Labels: map[string]string{cluster.LabelFolder: "./x/db"}}}
 	p.deploy(mounting("./x/db:/db, ./x/db/wal:/wal"))
 	p.mounts("web", "/db=app_x-db /wal=app_x-db/wal")
@@ -276,7 +278,7 @@ func TestDifferentPathsGetDifferentVolumes(t *testing.T) {
 func TestABindStaysABind(t *testing.T) {
 	p := newProject(t, "n.conf")
 	file := "services: {web: {image: i, command: x, volumes: [./data:/d, ./n.conf:/n, v:/v]}, db: {image: i, volumes: [v:/v]}}\nvolumes: {v: }"
-	p.swarm.deploy(t, file, false) // without a translation, as docker stack deploy does
+	deploy(t, p.swarm, file, false) // without a translation, as docker stack deploy does
 	p.facts.NodesWith = map[string][]string{p.dir + "/data": {"a"}, p.dir + "/n.conf": {"a"}}
 	p.is(p.deploy(file).Changes(), "false")
 	p.warns("")
@@ -386,7 +388,7 @@ func TestVolumesOfAProjectAreKeptInAnySwarm(t *testing.T) {
 	for name, want := range map[string]string{"db": "true", "files": "true", "web": ""} {
 		p.is(p.spec(name).Labels[labels.KeepData], want)
 	}
-	p.swarm = newSwarmed()
+	p.swarm = plantest.New()
 	if _, err := p.plan(compose.Source{Files: []string{"compose.yaml"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -414,7 +416,7 @@ func TestAMountKeepsItsCopy(t *testing.T) {
 	p.deploy(mounting("./www:/s"))
 	p.mounts("web", "/s=copy:"+key)
 
-	p.swarm = newSwarmed() // the stack was removed
+	p.swarm = plantest.New() // the stack was removed
 	p.facts.Volumes = []skepapi.NodeVolume{{Name: cluster.CopyVolume("app", key)}}
 	p.deploy(mounting("./www:/s"))
 	p.mounts("web", "/s=copy:"+key)
@@ -461,13 +463,15 @@ services:
   reset: {image: i, restart: "no"}
   migrate: {image: i, depends_on: {db: {condition: service_healthy}}}
   web: {image: i, depends_on: {migrate: {condition: service_completed_successfully}}}`)
-	p.swarm.Ended = map[string]bool{p.swarm.State.Service("app_reset").ID: true}
-	steps, err := planRestart(&p.swarm.State, "app", nil)
+	p.swarm.Ended = map[string]bool{p.swarm.Service("app_reset").ID: true}
+	only, err := plan.Restarted(&p.swarm.State, "app", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.is(updated(&deploy.Plan{Steps: steps}), "[db web]")
-	p.is(steps[len(steps)-1].Service.After, fmt.Sprint([]compose.After{{Service: "db", Healthy: true}}))
+
+	restart := plan.New(plan.Order{Content: new(p.swarm.Live()), Cause: cluster.ByRestart, Only: only}, &p.swarm.State)
+	p.is(updated(restart), "[db web]")
+	p.is(restart.Steps[len(restart.Steps)-1].Service.After, fmt.Sprint([]compose.After{{Service: "db", Healthy: true}}))
 }
 
 func TestANamedFileMayBeWrittenForASwarm(t *testing.T) {
@@ -541,7 +545,7 @@ func TestAStoredHostNameMakesASiteStartFirst(t *testing.T) {
 
 func TestAnExistingSiteKeepsItsOrder(t *testing.T) {
 	p := newProject(t)
-	p.swarm.deploy(t, siteFile("", "", ""), false)
+	deploy(t, p.swarm, siteFile("", "", ""), false)
 	plan := p.deploy(siteFile("", "", ""))
 	p.is(plan.Changes(), "false")
 	checkWords(t, fmt.Sprint(plan.Stack.Translations), "updates interrupt its site", "update_config.order")

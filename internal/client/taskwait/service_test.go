@@ -1,4 +1,4 @@
-package stack
+package taskwait
 
 import (
 	"context"
@@ -78,7 +78,7 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := swarm.Service{ID: "s", Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web"}, Mode: c.mode}, UpdateStatus: c.before}
 				s.Spec.TaskTemplate.RestartPolicy = c.policy
-				watch, start := deploy.WatchService(taskLister{current: c.current, outdated: c.outdated}, s), time.Now()
+				watch, start := WatchService(taskLister{current: c.current, outdated: c.outdated}, s), time.Now()
 				s.UpdateStatus = c.now
 				var err error
 				for time.Since(start) < never {
@@ -87,26 +87,12 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 				}
-				if time.Since(start) != c.after || c.want != "" && !(deploy.Failed(err) && strings.Contains(err.Error(), c.want)) {
+				if time.Since(start) != c.after || c.want != "" && !(Failed(err) && strings.Contains(err.Error(), c.want)) {
 					t.Errorf("after %v: %v\nwant after %v: %s", time.Since(start), err, c.after, c.want)
 				}
 			})
 		})
 	}
-}
-
-func TestOnlyALongWaitIsAnnounced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var out strings.Builder
-		for _, d := range []time.Duration{time.Second, time.Minute} {
-			stop := Announce(&out, d.String())
-			time.Sleep(d)
-			stop()
-		}
-		if out.String() != "1m0s\n" {
-			t.Errorf("printed %q", out.String())
-		}
-	})
 }
 
 // task returns a task of a service with the given age in seconds.
