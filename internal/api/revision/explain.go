@@ -86,12 +86,15 @@ func RiskLines(all []cluster.Risk) (lines string) {
 func explainFailure(h cluster.History, r *cluster.Revision) []string {
 	lines := []string{r.Failure.Detail}
 
-	if r.Applied && r.BackedUp() && r.Failure.Stays != cluster.StaysFirst {
-		if h.Reverted(r) {
-			lines = append(lines, "the data has been restored")
-		} else {
-			lines = append(lines, "if its migration has harmed data, 'skep stack rollback --data "+r.Stack+"' restores it, without the later writes")
-		}
+	overtaken := h.Find(func(x *cluster.Revision) bool {
+		return x.Phase.Serves() && x.BackTo == 0 && x.Cause != cluster.ByRestart
+	}).Number > r.Number
+	switch {
+	case !r.Applied || !r.BackedUp() || r.Failure.Stays == cluster.StaysFirst:
+	case h.Reverted(r):
+		lines = append(lines, "the data has been restored")
+	case !overtaken:
+		lines = append(lines, "if its migration has harmed data, 'skep stack rollback --data "+r.Stack+"' restores it, without the later writes")
 	}
 
 	if r.UndoneBy != 0 {
