@@ -213,6 +213,11 @@ func (s *step) apply(p *plan.Plan) {
 		if status, known := s.services[x.Name]; x.Verb == skepapi.Keep && known && !status.serves {
 			order.Ailing = append(order.Ailing, x.Name)
 		}
+
+		isSite := s.v.Routes()[x.ID] != nil
+		if x.Verb == skepapi.Keep && isSite && s.gateways.LastGrade(s.v, x.ID) == gateways.Works {
+			order.Working = append(order.Working, x.Name)
+		}
 	}
 
 	r.Applied = true

@@ -28,8 +28,8 @@ type siteResult struct {
 }
 
 // checkSites reports whether the sites of the revision have passed their check, and fails it if one has not. The new
-// tasks of an update have passed before they got visitors. This finds what that cannot: a first version, and a change
-// of routes.
+// tasks of an update have passed before they got visitors. This finds what that cannot: a first version, a change of
+// routes, and a site that fails with a service behind it.
 func (s *step) checkSites() (passed bool) {
 	r := s.r
 	var remarks []string
@@ -39,7 +39,8 @@ func (s *step) checkSites() (passed bool) {
 		service := s.service(name)
 		routes := s.v.Routes()[service.ID]
 		before, changed := r.Order.Before[name]
-		if s.v.Gateway() == nil || routes == nil || !changed && len(r.Writes) > 0 && r.Order.Fallback != 0 {
+		untouched := !changed && len(r.Writes) > 0 && r.Order.Fallback != 0
+		if s.v.Gateway() == nil || routes == nil || untouched && !slices.Contains(r.Order.Working, name) {
 			continue
 		}
 
@@ -56,7 +57,7 @@ func (s *step) checkSites() (passed bool) {
 		case result.failure != "":
 			s.failWith(cluster.Failure{Code: cluster.FailedCheck, Service: name, Detail: "service " + name + ": " + result.failure})
 			return false
-		case !begun && r.Order.Fallback == 0 && r.Cause != cluster.ByRestart:
+		case !begun && (untouched || r.Order.Fallback == 0 && r.Cause != cluster.ByRestart):
 			s.do(checkSite{service, gateways.Missing})
 		case !begun:
 			s.do(checkSite{service, max(gateways.Broken, gateways.Grade(before.Grade))})
