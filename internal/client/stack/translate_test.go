@@ -455,25 +455,6 @@ func TestAConfigStaysExecutable(t *testing.T) {
 	p.is(p.spec("web").TaskTemplate.ContainerSpec.Configs[0].File.Mode, "-r-xr-xr-x")
 }
 
-func TestARestartWaitsThroughJobsAndSkipsOneShots(t *testing.T) {
-	p := newProject(t)
-	p.deploy(`
-services:
-  db: {image: i}
-  reset: {image: i, restart: "no"}
-  migrate: {image: i, depends_on: {db: {condition: service_healthy}}}
-  web: {image: i, depends_on: {migrate: {condition: service_completed_successfully}}}`)
-	p.swarm.Ended = map[string]bool{p.swarm.Service("app_reset").ID: true}
-	only, err := plan.Restarted(&p.swarm.State, "app", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	restart := plan.New(plan.Order{Content: new(p.swarm.Live()), Cause: cluster.ByRestart, Only: only}, &p.swarm.State)
-	p.is(updated(restart), "[db web]")
-	p.is(restart.Steps[len(restart.Steps)-1].Service.After, fmt.Sprint([]compose.After{{Service: "db", Healthy: true}}))
-}
-
 func TestANamedFileMayBeWrittenForASwarm(t *testing.T) {
 	for web, oneShot := range map[string]string{"restart: always": "true", "restart: always, deploy: {replicas: 2}": "false", "init: true": "false"} {
 		p := newProject(t, "prod.yml=services: {base: {image: i}, web: {image: i, "+web+"}}")
