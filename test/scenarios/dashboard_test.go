@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skep-dev/skep/internal/sim/machines"
 	"github.com/skep-dev/skep/test/hosts/fixtures/browser"
@@ -139,28 +140,30 @@ func TestTheDashboardDeploysAndRollsBackAStack(t *testing.T) {
 }
 
 func TestTheDashboardDecidesAboutAHeldDeploy(t *testing.T) {
-	file := func(volume string) string {
-		return fmt.Sprintf("services: {db: {image: busybox, command: sleep 1d, volumes: ['%s:/data']}}\nvolumes: {%[1]s: {}}\n", volume)
-	}
-	inDashboard(t, "m1", func(t *testing.T, f *fleet.Fleet, b *browser.Browser) {
-		const releases, mounted = "/ui/stacks/shop/releases", "service inspect shop_db -f"
-		const source = "{{range .Spec.TaskTemplate.ContainerSpec.Mounts}}{{.Source}}{{end}}"
-		f.Do("m1", "stack deploy -c "+f.File(file("orders"))+" shop")
-		swap := "stack deploy -c " + f.File(file("empty")) + " shop"
+	inShop(t, "m1", func(s shop) {
+		const releases, risk = "/ui/stacks/shop/releases", "gets no backup before the migration"
+		b := browser.Dashboard(s.Fleet, "m1", "root", "--role admin")
+		s.addBackupTarget()
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Skep("machine", "kill", "w1")
+		hold := func() {
+			s.Refused(2, "the backup of shop_db", "m1", s.deploy(release{version: 2})+" --timeout 1m")
+			time.Sleep(10 * time.Minute) // until the backup is given up
+		}
 
-		f.Refused(1, "shop_orders", "m1", swap)
+		hold()
 		b.Open(releases)
-		b.Row("Revision 2", "held", "shop_orders").Change("Cancel", "skep stack cancel shop", "Cancel the deploy")
+		b.Row("Revision 2", "held", risk).Change("Cancel", "skep stack cancel shop", "Cancel the deploy")
 		b.Open(releases)
 		b.Row("Revision 2", "cancelled")
-		f.OutputIs("shop_orders", "m1", mounted, source)
 
-		f.Refused(1, "shop_orders", "m1", swap)
+		hold()
+		s.Skep("machine", "start", "w1")
 		b.Open(releases)
-		b.Row("Revision 3", "held").Change("Accept", "skep stack accept shop", "Accept and deploy")
+		b.Row("Revision 3", "held").Change("Accept", risk, "Accept and deploy")
+		s.runs(2, 1, 2)
 		b.Open(releases)
-		b.Row("Revision 3", "served", "live")
-		f.OutputIs("shop_empty", "m1", mounted, source)
+		b.Row("Revision 3", "live", "migration without a backup")
 	})
 }
 
@@ -241,7 +244,7 @@ func TestTheDashboardSetsARepositoryUp(t *testing.T) {
 		}
 		b.Fill("Secret key", "sesame", "Images of the nodes that it may use", "busybox")
 		b.Change(preview, "The stack is sealed", "Deploy")
-		b.Row("watching", "live").Follow("Build log")
+		b.Row("served", "live").Follow("Build log")
 		b.Sees("Creating service shop_web")
 		serves(f, shop, "open sesame")
 
