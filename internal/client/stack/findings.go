@@ -67,7 +67,12 @@ func (f *runFlags) decideByHand(docker command.Cli, strict, remedy bool) {
 		switch {
 		case strict:
 			return nil, riskError(risks)
-		case f.yes, f.confirm: // --confirm prints the plan with its risks, and asks then
+		case f.confirm, f.yes && f.dryRun: // the plan is printed with its risks, and --confirm asks then
+			return risks, nil
+		case f.yes:
+			for _, risk := range risks {
+				f.warn(risk.String())
+			}
 			return risks, nil
 		case f.dryRun:
 			return nil, nil
