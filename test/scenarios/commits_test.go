@@ -16,37 +16,33 @@ func TestACommitWithRisksIsHeldUntilItIsAccepted(t *testing.T) {
 		s.follow(release{version: 1})
 		s.push(strings.NewReplacer("${LOG:-info}", "$KEY", `skep.backup: "@yearly"`, "").Replace(renamed(release{version: 2})))
 		s.runs(1, 1)
-		_, run := s.settle()
-		contains(s.t, run.State()+run.Reason, "held", "takes the place of shop_data", "KEY is not set", "backups are switched off")
+		contains(s.t, s.Do("m1", "stack history shop"), "(held)", "takes the place of shop_data", "KEY is not set", "backups are switched off")
 		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
 		s.Do("m1", "stack redeploy --current shop") // values still reach the commit that runs
 		s.Refused(2, "is held", "m1", "stack redeploy shop")
-		s.Says("is deployed", "m1", "stack accept shop")
+		s.Says("Stack shop serves", "m1", "stack accept shop")
 		s.runs(2, 1, 2)
 		s.Refused(1, "nothing to accept", "m1", "stack accept shop")
 	})
 }
 
-func TestAScriptThatLeavesDataBehindCausesAProblem(t *testing.T) {
+func TestARiskToDataStopsAScript(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.Do("m1", s.deploy(release{version: 1}))
 		line := "stack deploy shop -c " + s.File(renamed(release{version: 2}))
 		s.Refused(1, "nothing was changed", "m1", line+" --strict")
-		for _, remedy := range []string{"rollback", "accept"} {
-			contains(s.t, s.Try("m1", line).Err, "Warning: service shop_", "shop_data")
-			contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
-			s.Do("m1", "stack "+remedy+" shop")
-			if st, _ := s.settle(); len(st.Risks) > 0 {
-				s.t.Errorf("after %s: %v", remedy, st.Risks)
-			}
-		}
+		s.Refused(1, "takes the place of shop_data", "m1", line)
+		s.runs(1, 1)
+
+		s.Do("m1", line+" --yes")
+		s.runs(2, 1, 2)
 	})
 }
 
 func TestARollbackKeepsARenamedVolume(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.Do("m1", s.deploy(release{version: 1}))
-		s.Do("m1", "stack deploy shop -c "+s.File(renamed(release{version: 2})))
+		s.Do("m1", "stack deploy --yes shop -c "+s.File(renamed(release{version: 2})))
 		s.Do("m1", "volume rename shop_data shop_pgdata")
 		contains(s.t, s.Try("m1", "stack rollback shop").Err, "keeps the volume shop_pgdata")
 		contains(s.t, s.Do("m1", "exec shop_db.1 cat /d/schema"), "1")
@@ -112,18 +108,18 @@ func TestARollbackOfACommitYieldsToTheNextDeploy(t *testing.T) {
 		s.push(slow)
 		s.settle()
 		s.push(strings.Replace(release{version: 2, broken: true}.String(), "  web:\n", "  web:\n    deploy: {update_config: {order: stop-first}}\n", 1))
-		back, _ := s.await(func(st cluster.StackStatus, _ cluster.GitRun) bool { return st.BackTo != 0 })
+		back, _ := s.await(func(st, _ *cluster.Revision) bool { return st.BackTo != 0 })
 		s.push(release{version: 3}.String())
 		s.runs(3, 1, 1, 2, 3)
-		if !back.Outcome.Pending() || time.Since(back.Started) > 4*time.Minute {
-			s.t.Errorf("the commit did not overtake the rollback %+v", back.Deploy)
+		if !back.Phase.UnderWay() || time.Since(back.Began()) > 4*time.Minute {
+			s.t.Errorf("the commit did not overtake the rollback %+v", back)
 		}
 
 		s.push(release{version: 4, seconds: 30}.String())
-		s.await(func(_ cluster.StackStatus, run cluster.GitRun) bool { return run.Revision != 0 })
+		s.await(func(_, run *cluster.Revision) bool { return run.Phase.UnderWay() })
 		s.Refused(2, "exit (3)", "m1", s.deploy(release{version: 5, broken: true}))
-		if st, run := s.settle(); st.BackTo != 0 || run.Outcome != cluster.OutcomeSuperseded || run.RolledBackTo != 0 {
-			s.t.Errorf("the deploy by hand %+v counts for the run %+v", st.Deploy, run)
+		if st, run := s.settle(); st.Undoes <= run.Number || run.Phase != cluster.Superseded || run.UndoneBy != 0 {
+			s.t.Errorf("the deploy by hand %+v counts for the run %+v", st, run)
 		}
 	})
 }

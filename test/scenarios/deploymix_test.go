@@ -65,7 +65,7 @@ func (m *mix) play() {
 			})
 			m.Skep("machine", "kill", leader)
 			m.Skep("machine", "start", leader)
-			m.await(func(cluster.StackStatus, cluster.GitRun) bool { return true })
+			m.await(func(_, _ *cluster.Revision) bool { return true })
 		}
 		time.Sleep(m.moment())
 	}
@@ -95,8 +95,8 @@ func (m *mix) impatiently(line string) {
 }
 
 func (m *mix) awaitPush() {
-	m.await(func(_ cluster.StackStatus, run cluster.GitRun) bool {
-		return (m.pushed == "" || run.Commit == m.pushed) && (!run.Open() || run.Revision != 0)
+	m.await(func(_, run *cluster.Revision) bool {
+		return (m.pushed == "" || run.Commit.ID == m.pushed) && !run.Phase.Unbuilt()
 	})
 	m.pushed = ""
 }
@@ -107,8 +107,8 @@ func (m *mix) check() {
 	st, _ := m.settle()
 	m.Do("m1", "stack history shop") // for the log of a failure
 	m.migrations()
-	if st.Outcome != cluster.OutcomeServed {
-		contains(m.t, st.Reason, "exit (3)")
+	if !st.Phase.Serves() {
+		contains(m.t, st.Failure.Detail, "exit (3)")
 		m.Eventually("a problem", func() string {
 			if r := m.Try("m1", "status"); r.Exit == 0 || !strings.Contains(r.Out, "shop") {
 				return r.Out

@@ -88,7 +88,7 @@ services:
 
 		s.Do("m1", "stack redeploy --detach shop")
 		time.Sleep(time.Minute)
-		s.equal(s.source().Runs[0].Obstacles, want)
+		s.equal(s.source().Runs[0].Build.Obstacles, want)
 	})
 }
 

@@ -45,14 +45,18 @@ func TestHooks(t *testing.T) {
 		deploy := "stack deploy --detach=false --resolve-image never -c " + file + " shop"
 
 		f.Env = []string{"TOKEN=first line", "VERSION=1"}
-		f.Says("its pre-update command does not run until the next update", "m1", deploy)
+		f.Refused(2, "the pre-update command has failed", "m1", deploy) // a new database is migrated too
+		data("touch /data/ok")
+		f.Do("m1", deploy)
+		contains(t, data("cat /data/log; rm /data/ok; rm /data/log"), "pre 1\npre 1")
+
 		f.Env = []string{"TOKEN=first line", "VERSION=2"}
 		failed := f.Try("m1", deploy)
 		if failed.Exit != 2 {
 			t.Errorf("exit code %d after a failed command, want 2", failed.Exit)
 		}
 		contains(t, failed.Err, "the pre-update command has failed: task: non-zero exit (1)", "| first line")
-		contains(t, f.Do("m1", "service logs shop_app-pre-update"), "first line")
+		contains(t, failed.Err, "rolled back to revision 2")
 		contains(t, versions(), "11")
 
 		data("touch /data/ok")

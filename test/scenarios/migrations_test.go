@@ -1,9 +1,7 @@
 package scenarios
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"regexp"
@@ -16,10 +14,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
-	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
-	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -44,8 +41,8 @@ func TestRollbacksAndRestartsRunNoMigration(t *testing.T) {
 	withJobAndHook(t, func(s shop, hook bool) {
 		s.Do("m1", s.deploy(release{version: 1, hook: hook}))
 		time.Sleep(10 * time.Second) // the node finds the database
-		s.Refused(2, "no such column", "m1", s.deploy(release{version: 2, hook: hook, broken: true, database: "2"}))
-		contains(s.t, s.Try("m1", "stack rollback shop").Err, "is skipped", "shop_db stays on its newer image")
+		contains(s.t, s.Try("m1", s.deploy(release{version: 2, hook: hook, broken: true, database: "2"})).Err,
+			"no such column", "is skipped", "shop_db stays on its newer image", "rolled back to revision 1")
 		s.Says("busybox:2", "m1", "service ls -f name=shop_db")
 		s.Do("m1", "stack restart shop")
 		s.Says("nothing had to change", "m1", s.deploy(release{version: 1, hook: hook}))
@@ -62,9 +59,8 @@ func TestABrokenCommitUndoesItselfAndStaysUndone(t *testing.T) {
 		s.follow(release{version: 1, hook: hook})
 		s.push(release{version: 2, hook: hook, broken: true, database: "2"}.String())
 		s.runs(1, 1, 2)
-		_, run := s.settle()
-		contains(s.t, run.Reason, "is skipped, since a later version", "shop_db stays on its newer image", "rolled back to revision 1")
-		s.Says("failed, back to 1", "m1", "stack history shop")
+		contains(s.t, s.Do("m1", "stack history shop"),
+			"(failed)", "back to 1", "is skipped, since a later version", "shop_db stays on its newer image", "rolled back to revision 1")
 		s.Says("no such column", "m1", "stack history --log shop")
 		s.Do("m1", "stack set shop LOG=debug")
 		s.Do("m1", "stack redeploy --current shop")
@@ -90,8 +86,8 @@ func TestARestartWaitsForAMigration(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.Do("m1", s.deploy(release{version: 1}))
 		s.Refused(2, "in the background", "m1", s.deploy(release{version: 2, seconds: 60})+" --timeout 12s")
-		s.Refused(1, "nothing was restarted", "m1", "stack restart --timeout 10s shop db")
-		s.Says("Waiting for the job shop_migrate", "m1", "stack restart shop db")
+		s.Refused(1, "is still being deployed", "m1", "stack restart --timeout 10s shop db")
+		s.Says("Waiting: revision 2 is still being deployed", "m1", "stack restart shop db")
 		s.runs(2, 1, 2)
 	})
 }
@@ -102,16 +98,16 @@ func TestAMigrationRunsAgainAfterAPowerCut(t *testing.T) {
 		s.Do("m1", s.deploy(release{version: 1}))
 		for i, c := range []struct {
 			cuts int
-			want cluster.Outcome
-		}{{1, cluster.OutcomeServed}, {3, cluster.OutcomeFailed}} {
+			want cluster.Cause
+		}{{1, cluster.ByHand}, {3, cluster.ByUndo}} {
 			s.Refused(2, "in the background", "m1", s.deploy(release{version: 2 + i, seconds: 60})+" --timeout 12s")
 			for range c.cuts {
 				s.Skep("machine", "kill", "m1")
 				s.Skep("machine", "start", "m1")
 				time.Sleep(40 * time.Second)
 			}
-			if st, _ := s.settle(); st.Outcome != c.want {
-				t.Fatalf("after %d power cuts: %+v", c.cuts, st.Deploy)
+			if st, _ := s.settle(); st.Cause != c.want || !st.Phase.Serves() {
+				t.Fatalf("after %d power cuts: %+v", c.cuts, st)
 			}
 		}
 	})
@@ -122,8 +118,8 @@ func TestAFailedMigrationIsNoProblemAfterItsRollback(t *testing.T) {
 		s.addBackupTarget()
 		s.Do("m1", s.deploy(release{version: 2}))
 		s.Refused(2, "(9)", "m1", s.deploy(release{version: 1}))
-		s.Prints("m1", "status", "has failed and is not restarted")
-		s.Do("m1", "stack rollback shop")
+		s.Prints("m1", "status", "rolled back to revision 1")
+		s.Do("m1", s.deploy(release{version: 2}))
 		time.Sleep(5 * time.Second)
 		s.Says("Nothing is wrong", "m1", "status")
 	})
@@ -140,7 +136,7 @@ func TestARollbackIsAdvisedOnlyAfterARevisionHasServed(t *testing.T) {
 		}
 		s.Do("m1", s.deploy(release{version: 3}))
 		contains(s.t, s.Try("m1", s.deploy(release{version: 4, broken: true})).Err,
-			"run 'skep stack rollback shop'", "'skep stack rollback --data shop' restores it, without the later writes")
+			"rolled back to revision 3", "'skep stack rollback --data shop' restores it, without the later writes")
 	})
 }
 
@@ -178,7 +174,8 @@ func TestARollbackWithDataNamesWhatItRemovesAndIsNotAdvisedAgain(t *testing.T) {
 		contains(s.t, s.Try("m1", "stack rollback --data shop").Out, "The service shop_migrate is removed: its work is undone")
 		s.Do("m1", "stack rollback --data --yes shop")
 		time.Sleep(5 * time.Second)
-		s.Prints("m1", "status", "the data has been restored")
+		s.Says("Nothing is wrong", "m1", "status")
+		s.Says("the data has been restored", "m1", "stack history shop")
 	})
 }
 
@@ -210,34 +207,50 @@ func TestAFailedJobSaysWhereItsEarlierLinesAre(t *testing.T) {
 	})
 }
 
-func TestAFailedBackupBeforeAMigrationIsAProblem(t *testing.T) {
+func TestAMigrationWaitsForItsBackup(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.addBackupTarget()
 		s.Do("m1", s.deploy(release{version: 1}))
-		s.Do("m1", "backup run shop_db")
 		time.Sleep(10 * time.Second) // the node finds the database
+
+		// A short loss of the database's node only delays the deploy.
 		s.Skep("machine", "kill", "w1")
-		s.Says("got no backup", "m1", "stack deploy -d shop -c "+s.File(release{version: 1, database: "2"}.String()))
+		s.Refused(2, "the backup of shop_db", "m1", s.deploy(release{version: 2})+" --timeout 1m")
 		s.Skep("machine", "start", "w1")
-		s.settle()
-		s.Prints("m1", "status", "shop_db is not backed up")
-		s.Do("m1", "backup run shop_db")
-		await.Warning(s.Fleet, "m1", false, "its backup of")
+		s.runs(2, 1, 2)
+		if last, _ := s.settle(); !last.BackedUp() {
+			s.t.Fatalf("%+v has no restore point", last)
+		}
+
+		// After a long one it is held, also when the node is back, until a user decides.
+		s.Skep("machine", "kill", "w1")
+		s.Refused(2, "the backup of shop_db", "m1", s.deploy(release{version: 3})+" --timeout 1m")
+		time.Sleep(10 * time.Minute)
+		s.Says("gets no backup before the migration", "m1", "stack history shop")
+		s.Skep("machine", "start", "w1")
+		s.Prints("m1", "status", "skep stack accept shop")
+		time.Sleep(5 * time.Minute)
+		s.equal(s.migrations(), []int{1, 2})
+
+		s.Says("cannot be undone", "m1", "stack accept shop")
+		s.runs(3, 1, 2, 3)
+		s.Says("its migration cannot be undone", "m1", "stack history shop")
 	})
 }
 
-func TestAFailedRestoreCanBeRepeatedAsAdvised(t *testing.T) {
+func TestARestoreThatCannotFetchChangesNothing(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.addBackupTarget()
 		for version := range 3 {
 			s.Do("m1", s.deploy(release{version: 1 + version}))
 		}
 		s.Skep("machine", "kill", "w1")
-		s.Refused(2, "was not restored", "m1", "stack rollback --data --yes --timeout 0 shop")
+		s.Refused(2, "nothing was changed", "m1", "stack rollback --data --yes --timeout 0 shop")
 		s.Skep("machine", "start", "w1")
-		s.Prints("m1", "status", "skep stack rollback --data shop 2")
+		s.Prints("m1", "status", "was not restored")
 		s.Running("m1", "shop_db", 1)
-		s.Refused(1, "add --data", "m1", "stack rollback shop")
+		s.Running("m1", "shop_web", 1)
+		s.Says("V=3", "m1", "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Env}} shop_web")
 		s.Do("m1", "stack rollback --data --yes shop 2")
 		contains(s.t, s.read("data", "schema"), "2")
 	})
@@ -247,9 +260,9 @@ func TestARollbackWithDataFindsARenamedVolume(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.addBackupTarget()
 		s.Do("m1", s.deploy(release{version: 1}))
-		s.Do("m1", "stack deploy shop -c "+s.File(renamed(release{version: 2})))
+		s.Do("m1", "stack deploy --yes shop -c "+s.File(renamed(release{version: 2})))
 		s.Do("m1", "volume rename shop_data shop_pgdata")
-		if out := s.Do("m1", "stack rollback --data --yes shop"); strings.Contains(out, "shop_pgdata has no such backup") {
+		if out := s.Do("m1", "stack rollback --data --yes shop"); strings.Contains(out, "shop_pgdata is not restored") {
 			s.t.Error(out)
 		}
 		contains(s.t, s.read("pgdata", "schema"), "1")
@@ -282,7 +295,7 @@ func TestACancelledCommitIsUndoneOnlyAfterItsMigration(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		s.Do("m1", "stack cancel shop")
 		s.runs(1, 1, 1)
-		s.Prints("m1", "status", "The code is rolled back, but not the data")
+		s.Prints("m1", "status", "rolled back to revision 1", "skep stack rollback --data shop")
 	})
 }
 
@@ -295,20 +308,21 @@ func TestTheLeaderWritesNothingThatItsClientMayNot(t *testing.T) {
 			s := compose.Service{Name: "a"}
 			c.Image, s.Spec.Name, s.Spec.Labels = "busybox", service, map[string]string{cluster.LabelStack: stack}
 			s.Spec.TaskTemplate.ContainerSpec = &c
-			spec, err := deploy.RevisionSpec(&deploy.Revision{Number: 1, Stack: &compose.Stack{Name: stack, Services: []compose.Service{s}}})
-			sub := cluster.Submission{Revision: spec, Client: cluster.Submitter{Rights: &cluster.ClientRights{Role: cluster.RoleAdmin}}}
-			return cmp.Or(err, f.Call("ci", "POST", "/skep/stacks/"+stack+"/deploy", sub, nil))
+			spec, err := (&revision.Content{Number: 1, Stack: &compose.Stack{Name: stack, Services: []compose.Service{s}}}).Spec()
+			admin := cluster.Submitter{Rights: &cluster.ClientRights{Role: cluster.RoleAdmin}}
+			sub := skepapi.Submission{Cause: cluster.ByHand, Content: &spec, Client: admin}
+			return cmp.Or(err, f.Call("ci", "POST", "/skep/stacks/"+stack+"/revisions", sub, nil))
 		}
+
 		contains(t, errorText(submit("bank", "bank_a", swarm.ContainerSpec{})), "may not")
 		for service, c := range map[string]swarm.ContainerSpec{
 			"shop_a": {Mounts: []mount.Mount{{Type: mount.TypeBind, Source: "/", Target: "/host"}}}, "bank_db": {},
 		} {
-			if err := submit("shop", service, c); err != nil {
-				t.Fatal(err)
-			} else if st, _ := (shop{Fleet: f, t: t}).settle(); !st.Refused {
-				t.Errorf("%s: %+v", service, st.Deploy)
+			if err := submit("shop", service, c); err == nil {
+				t.Errorf("%s was accepted", service)
 			}
 		}
+		time.Sleep(time.Minute)
 		f.OutputIs("bank_db", "m1", "service ls --format {{.Name}}")
 	})
 }
@@ -317,17 +331,7 @@ func TestADeployEndsWithTheAccessOfItsClient(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.Do("m1", s.deploy(release{version: 1, seconds: 30}))
 		s.Do("m1", "access enable")
-		var grant struct{ Token string }
-		var config swarm.Config
-		rights := cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}
-		err := cmp.Or(s.Call("m1", "POST", "/skep/access/create", cluster.Grant{Name: "ci", ClientRights: rights}, &grant),
-			s.Call("m1", "GET", "/configs/shop.revision.1", nil, &config))
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		config.Spec.Data = bytes.ReplaceAll(config.Spec.Data, []byte("V=1"), []byte("V=2"))
-		body, _ := json.Marshal(cluster.Submission{Revision: config.Spec})
-		apiclient.OnNetwork(s.Fleet, "m1", grant.Token).Expect(200, "POST", "/skep/stacks/shop/deploy", string(body))
+		s.submitAs(s.Do("m1", "access create ci --no-context -q --role operate --stack shop"), "V=2")
 		time.Sleep(10 * time.Second)
 		s.Do("m1", "access rm ci")
 		time.Sleep(time.Minute)

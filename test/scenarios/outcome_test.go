@@ -25,15 +25,15 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 		f.Refused(2, "non-zero exit (3)", "m1", deployShop(f, crash))
 		f.Refused(2, "non-zero exit (3)", "m1", deployShop(f, crash)) // the same file again
 
-		f.Says("Stack shop serves", "m1", "stack rollback shop")
-		want := "4 back to 1\n3 (failed) a: args\n2 (failed) a: args\n1 a is new"
+		f.Says("nothing had to change", "m1", "stack rollback shop") // as a script does after a failure
+		want := "8 back to 5\n7 back to 5\n6 (failed) a: args\n5 back to 3\n4 (failed) a: args\n3 back to 1\n2 (failed) a: args\n1 a is new"
 		if got := f.Do("m1", "stack history shop --format", "{{.Revision}} {{.Changes}}"); strings.ReplaceAll(got, "command", "args") != want {
 			t.Errorf("history:\n%s\nwant:\n%s", got, want)
 		}
 		f.Refused(1, "equal the last", "m1", "stack rollback shop")
 
 		f.Do("m1", deployShop(f, "false")+" --detach")
-		f.Prints("m1", "stack history shop --format {{.Revision}}{{.Changes}}", "5(failed)")
+		f.Prints("m1", "stack history shop --format {{.Revision}}{{.Changes}}", "9(failed)")
 	})
 }
 
@@ -59,7 +59,7 @@ func TestAnInterruptedDeployGoesOn(t *testing.T) {
 		f.Prints("m1", "ps", "slow_a")
 		interrupt()
 		command.EndsWith(f, wait, 143, "")
-		f.Says("(deploying) a is new", "m1", "stack history slow")
+		f.Says("(starting) a is new", "m1", "stack history slow")
 	})
 }
 

@@ -88,11 +88,11 @@ func TestADeployThatAnotherClientUndoesFails(t *testing.T) {
 			return f.File(fmt.Sprintf("services: {a: {image: 'busybox', command: sleep 1d, stop_signal: KILL, "+
 				"healthcheck: {test: '%s', start_period: 1h, start_interval: 1s}}}", health))
 		}
-		f.Do("m1", deployLocal+file("true")+" -d undone")
+		f.Do("m1", deployLocal+file("true")+" undone")
 		_, wait := command.Start(f, "m1", deployLocal+file("false")+" undone")
 		f.Prints("m1", "service inspect undone_a --format {{.Spec.TaskTemplate.ContainerSpec.Healthcheck.Test}}", "false")
 		f.Do("m1", "stack rollback -d undone")
-		command.EndsWith(f, wait, 2, "another client has changed service undone_a meanwhile: the stack is at revision 3 (back to 1)")
+		command.EndsWith(f, wait, 2, "another client has changed the stack meanwhile")
 	})
 }
 

@@ -92,8 +92,8 @@ func TestADeployWithAWrongPortSaysSo(t *testing.T) {
 		}
 		f.Do("m1", "gateway enable --no-acme")
 		f.Do("m1", deploy("3001")+" --detach")
-		f.Prints("m1", "stack history port", "port_web: its tasks refuse connections on port 3001")
-		f.Refused(2, "refuse connections on port 3001", "m1", deploy("3001")+" --timeout 6s")
+		f.Prints("m1", "stack history port", "port_web: http://port.test refuses connections on port 3001")
+		f.Refused(2, "refuses connections on port 3001", "m1", deploy("3001"))
 		f.Says("Stack port serves", "m1", deploy("80"))
 
 		f.Do("m1", "service update -d --update-order stop-first --constraint-add node.labels.a==b port_web")

@@ -103,30 +103,29 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// await waits until the stack is in a state, and returns that.
-func (s shop) await(reached func(cluster.StackStatus, cluster.GitRun) bool) (st cluster.StackStatus, run cluster.GitRun) {
+// await waits until the stack is in a state. reached gets the newest revision that is built and not held, and the
+// newest one of a commit, which await also returns.
+func (s shop) await(reached func(last, run *cluster.Revision) bool) (last, run *cluster.Revision) {
 	s.t.Helper()
 	for range 1000 {
-		var stacks []cluster.StackStatus
-		var sources []skepapi.GitStatus
-		if cmp.Or(s.Call("m1", "GET", "/skep/follows", nil, &sources), s.Call("m1", "GET", "/skep/stacks", nil, &stacks)) == nil {
-			if st = stacks[0]; len(sources) > 0 {
-				run = sources[0].Runs[len(sources[0].Runs)-1]
-			}
-			if reached(st, run) {
-				return st, run
+		var h skepapi.History
+		if s.Call("m1", "GET", "/skep/stacks/shop/revisions", nil, &h) == nil && !h.NoLeader {
+			last = h.Revisions.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" && r.Phase != cluster.Held })
+			run = h.Revisions.Commits().Newest()
+			if reached(last, run) {
+				return last, run
 			}
 		}
 		time.Sleep(2 * time.Second)
 	}
-	s.t.Fatalf("the stack stays at %+v with the run %+v", st.Deploy, run)
-	return st, run
+	s.t.Fatalf("the stack stays at %+v with the commit %+v", last, run)
+	return last, run
 }
 
-// settle waits until nothing is being deployed.
-func (s shop) settle() (cluster.StackStatus, cluster.GitRun) {
+// settle waits until nothing is being built or deployed.
+func (s shop) settle() (last, run *cluster.Revision) {
 	s.t.Helper()
-	return s.await(func(st cluster.StackStatus, run cluster.GitRun) bool { return !st.Outcome.Pending() && !run.Open() })
+	return s.await(func(last, run *cluster.Revision) bool { return !last.Phase.UnderWay() && !run.Phase.Unbuilt() })
 }
 
 // read returns a file of a volume.
@@ -156,8 +155,8 @@ func (s shop) migrations() (versions []int) {
 // runs checks that the stack comes to serve a version, after these migrations.
 func (s shop) runs(version int, migrations ...int) {
 	s.t.Helper()
-	if st, _ := s.settle(); st.Outcome != cluster.OutcomeServed {
-		s.t.Fatalf("the deploy is %+v", st.Deploy)
+	if st, _ := s.settle(); !st.Phase.Serves() {
+		s.t.Fatalf("the deploy is %+v", st)
 	}
 	for _, name := range []string{"web", "worker"} {
 		s.Says(fmt.Sprintf("V=%d]", version), "m1", "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Env}} shop_"+name)

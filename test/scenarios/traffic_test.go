@@ -147,7 +147,6 @@ services:
 networks: {%[1]s: {}}`, name, status))
 		}
 		f.Says("shop_web was not judged", "m1", deploy(http.StatusOK, "old"))
-		f.Refused(1, "skep.update.watch works only with", "m1", "service update -d --env-add A=b shop_web")
 
 		traffic := visitors.Visitor{URL: shopURL, Every: 100 * time.Millisecond}.Start(f, "m1")
 		time.Sleep(90 * time.Second) // the leader then has a baseline
@@ -161,7 +160,7 @@ networks: {%[1]s: {}}`, name, status))
 		traffic.Stop().WantNoFailure(t, "after the undo")
 
 		f.Prints("m1", "stack history shop --format {{.Revision}}{{.Changes}}{{.Result}}", "3back to 1", "2(failed)", "requests failed")
-		f.Says("Nothing to change", "m1", "stack diff shop") // the new service stays until the next --prune
+		f.Says("Nothing to change", "m1", "stack diff shop")
 		f.Prints("m1", "info", "stack shop: revision 2: service shop_web: ")
 	})
 }

@@ -147,10 +147,9 @@ func TestWritesFollowARenamedFolderAndService(t *testing.T) {
 		p.write(strings.Replace(file, "/www]", "/www, ./new:/www/new]", 1))
 		f.Refused(1, "hides what it has written there", "m1", p.deployLine()+" --strict")
 		p.write(strings.Replace(file, "./public:/www", "./www:/other", 1))
-		f.Do("m1", p.deployLine())
-		await.Warning(f, "m1", true, "no longer mounted")
+		f.Refused(1, "no longer mounted", "m1", p.deployLine())
+		f.Do("m1", p.deployLine()+" --yes")
 		f.Do("m1", "stack rollback app")
-		await.Warning(f, "m1", false, "no longer mounted")
 
 		p.write(strings.Replace(file, "./public", "./www", 1))
 		f.Do("m1", p.deployLine())

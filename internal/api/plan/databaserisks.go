@@ -17,9 +17,9 @@ import (
 
 // databasePorts has the usual ports of database servers, by the last part of the names of their images.
 var databasePorts = map[string]uint32{
-	"postgres": 5432, "postgis": 5432, "pgvector": 5432, "timescaledb": 5432,
+	"postgres": 5432, "postgis": 5432, "pgvector": 5432, "timescaledb": 5432, "postgresql": 5432,
 	"mysql": 3306, "mariadb": 3306, "redis": 6379, "valkey": 6379,
-	"mongo": 27017, "memcached": 11211,
+	"redis-stack": 6379, "redis-stack-server": 6379, "mongo": 27017, "mongodb": 27017, "memcached": 11211,
 }
 
 // checkDatabases adds the risks of the services that are, or will be, databases.

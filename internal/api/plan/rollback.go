@@ -57,6 +57,8 @@ func (s *State) RollbackTarget(stack string, number int, o cluster.OrderOptions)
 		return nil, errs.Conflictf("the data of revision %d has been restored already: name a revision to give up the writes since then", last.BackTo)
 	case o.Data:
 		number = last.BackTo
+	case last.Cause == cluster.ByUndo && s.History.Get(last.Undoes).Cause == cluster.ByHand:
+		number = last.BackTo // a script that rolls back after a failed deploy must not go back twice
 	case swapped && !last.Restored():
 		return nil, errs.Conflictf("the data of revision %d has not been restored: add --data to try again, or name a revision", last.BackTo)
 	}

@@ -69,6 +69,12 @@ func (p *Plan) Pending(late bool) []Step {
 	})
 }
 
+// MissingNetworks returns the steps that create networks. A client has created those of its files, so these are networks
+// that were removed after the revision to which a rollback returns.
+func (p *Plan) MissingNetworks() []Step {
+	return slices.DeleteFunc(slices.Clone(p.Steps), func(s Step) bool { return s.Kind != skepapi.KindNetwork || s.Verb != skepapi.Create })
+}
+
 // Cleanup returns the steps that remove networks, secrets and configs. An object that is newer than began belongs to the
 // next revision, and stays.
 func (p *Plan) Cleanup(began time.Time) []Step {

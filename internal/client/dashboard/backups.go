@@ -196,7 +196,7 @@ func revisionsByBackup(ctx context.Context, s *source, backups []cluster.Backup,
 			continue
 		}
 
-		history, _ := s.history(ctx, stack.Name)
+		history, _ := historyOf(ctx, s, stack.Name)
 		for _, r := range history.Revisions {
 			for _, point := range r.RestorePoints {
 				for _, id := range point.Backups {

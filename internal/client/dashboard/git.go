@@ -67,7 +67,7 @@ func showRun(ctx context.Context, v *visit) (*view, error) {
 	}
 	data := map[string]any{"Stack": name, "Log": strings.Join(plainLines(string(log.Text)), "\n"), "Dropped": int64(log.Dropped)}
 
-	history, _ := v.history(ctx, name) // the log is of use without its heading
+	history, _ := historyOf(ctx, v.source, name) // the log is of use without its heading
 	if r := history.Revisions.Find(func(r *cluster.Revision) bool { return r.Build != nil && r.Build.ID == id }); r.Number != 0 {
 		data["Release"] = newRelease(history.Revisions, r)
 	}

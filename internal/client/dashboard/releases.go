@@ -52,13 +52,13 @@ type rollbackButton struct {
 
 const maxWithLogLines = 3 // failed releases whose logs are read
 
-// history returns the revisions of a stack.
-func (s *source) history(ctx context.Context, name string) (skepapi.History, error) {
+// historyOf returns the revisions of a stack.
+func historyOf(ctx context.Context, s *source, name string) (skepapi.History, error) {
 	return read[skepapi.History](ctx, s, stackRoute(name, "revisions"))
 }
 
 func readReleases(ctx context.Context, v *visit, s *stackView) (any, error) {
-	history, err := v.history(ctx, s.Name)
+	history, err := historyOf(ctx, v.source, s.Name)
 	if err != nil {
 		return nil, err
 	}

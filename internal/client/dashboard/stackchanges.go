@@ -129,7 +129,7 @@ func (h *Handler) rollbackStack(o cluster.OrderOptions) func(context.Context, *v
 
 // migrationAfter names the revision whose restore points have the data of an earlier one.
 func migrationAfter(ctx context.Context, s *source, name string, number int) string {
-	history, _ := s.history(ctx, name) // after an error, the result is the general phrase below
+	history, _ := historyOf(ctx, s, name) // after an error, the result is the general phrase below
 	migration, err := plan.RestorePointsOf(history.Revisions, number)
 	if err != nil {
 		return "the next migration"
@@ -141,7 +141,7 @@ func migrationAfter(ctx context.Context, s *source, name string, number int) str
 // acceptRisks returns the change that lets a held revision go on.
 func acceptRisks(ctx context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
-	history, err := v.history(ctx, name)
+	history, err := historyOf(ctx, v.source, name)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ type stackFile struct {
 
 // readFile returns the file that runs, unless the request names a revision.
 func readFile(ctx context.Context, v *visit, s *stackView) (any, error) {
-	history, err := v.history(ctx, s.Name)
+	history, err := historyOf(ctx, v.source, s.Name)
 	if err != nil {
 		return nil, err
 	}

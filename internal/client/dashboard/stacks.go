@@ -189,7 +189,7 @@ func readStackSettings(ctx context.Context, v *visit, s *stackView) (any, error)
 		return settings, nil
 	}
 
-	history, _ := v.history(ctx, s.Name) // the page File shows the errors
+	history, _ := historyOf(ctx, v.source, s.Name) // the page File shows the errors
 	all, _ := s.contents(ctx, v, history)
 	if texts := liveContent(history, all).Texts; len(texts) > 0 {
 		settings.Databases = newDatabaseRecipes(texts[0].Name, texts[0].Content)

@@ -26,7 +26,7 @@ func lingers(b *backend, staying []feed.Backend) bool {
 
 // otherVersion returns an acquired backend of another version than b if b has not found the static file that a request
 // asks for. Otherwise it returns nil.
-func (x *exchange) otherVersion(b *backend, status int) *backend {
+func otherVersion(x *exchange, b *backend, status int) *backend {
 	if status != http.StatusNotFound || x.triedOtherVersion || x.check {
 		return nil
 	}

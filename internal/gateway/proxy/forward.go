@@ -122,7 +122,7 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 	defer resp.Body.Close()
 
 	// If the other version does not answer, the client gets this response.
-	if other := x.otherVersion(b, resp.StatusCode); other != nil && x.try(other, other.cookie, w) == nil {
+	if other := otherVersion(x, b, resp.StatusCode); other != nil && x.try(other, other.cookie, w) == nil {
 		return nil
 	}
 

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/network"
 
 	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -27,16 +29,20 @@ type Permit func(ctx context.Context, as cluster.Submitter, p *skepapi.Proposal)
 // applyStep carries out a step of a plan, and returns what to record. If it fails, it sets d.failingSince, and d.refusal
 // once it is given up.
 func (d *driver) applyStep(ctx context.Context, v store.View, r *cluster.Revision, op applyStep) func(*cluster.Revision) {
-	if op.Kind != skepapi.KindService {
+	if op.Kind != skepapi.KindService && op.Verb == skepapi.Remove {
 		return d.cleanUp(ctx, op.Step)
 	}
 
-	warnings, err := d.writeService(ctx, v, r, op)
+	warnings, err := d.write(ctx, v, r, op)
 	if err != nil {
-		d.noteFailure(fmt.Errorf("failed to %s service %s: %w", op.Verb, op.Name, err), r.Order.Edit != nil)
+		d.noteFailure(fmt.Errorf("failed to %s %s %s: %w", op.Verb, op.Kind, op.Name, err), r.Order.Edit != nil)
 		return nil
 	}
+
 	d.failingSince = time.Time{}
+	if op.Kind != skepapi.KindService {
+		return nil
+	}
 
 	return func(r *cluster.Revision) {
 		r.Writes[slices.IndexFunc(r.Writes, func(w cluster.ServiceWrite) bool { return w.Name == op.Name })].Done = true
@@ -64,10 +70,15 @@ func (d *driver) noteFailure(err error, exact bool) {
 	}
 }
 
-// writeService creates, updates or removes a service, if the revision's client may.
-func (d *driver) writeService(ctx context.Context, v store.View, r *cluster.Revision, op applyStep) (warnings []string, _ error) {
+// write creates a network, or creates, updates or removes a service, if the revision's client may.
+func (d *driver) write(ctx context.Context, v store.View, r *cluster.Revision, op applyStep) (warnings []string, _ error) {
 	proposal, err := d.permit(ctx, v, r, op)
 	if err != nil {
+		return nil, err
+	}
+
+	if op.Network != nil {
+		_, err := d.API.Control.Networks.Create(ctx, proposal.Networks[0])
 		return nil, err
 	}
 
@@ -108,9 +119,13 @@ func (d *driver) permit(ctx context.Context, v store.View, r *cluster.Revision, 
 
 	for _, client := range clients {
 		proposal = skepapi.Proposal{Revision: r.Order.Limit}
-		if op.Verb == skepapi.Remove {
+		switch {
+		case op.Verb == skepapi.Remove:
 			proposal.Removed = []string{op.ID}
-		} else {
+		case op.Network != nil:
+			proposal.Networks = []network.CreateRequest{*op.Network}
+			proposal.Networks[0].Labels = maps.Clone(op.Network.Labels) // the check adds the author
+		default:
 			proposal.Services = []skepapi.ProposedService{{ID: op.ID, Spec: op.Spec(payloadIDs(v))}}
 		}
 

@@ -84,6 +84,13 @@ func (s *step) write() bool {
 		return false
 	}
 
+	for _, x := range p.MissingNetworks() {
+		s.do(applyStep{x, p})
+	}
+	if len(s.operations) > 0 {
+		return true
+	}
+
 	// A former leader may have made a write without recording it.
 	pending := p.Pending(false)
 	left := slices.Concat(pending, p.Pending(true))

@@ -148,7 +148,13 @@ func (p *planner) result(job *cluster.Service) result {
 	var r result
 	var last cluster.Status
 	if places := slot.Places(p.v.TasksOf(job.ID)); len(places) > 0 {
-		t := places[0].Tasks[len(places[0].Tasks)-1]
+		// A task that seemed lost with its node may have completed after a second one was created.
+		tasks := places[0].Tasks
+		t := tasks[len(tasks)-1]
+		if at := slices.IndexFunc(tasks, func(t *cluster.Task) bool { return t.Status.State == cluster.StateComplete }); at >= 0 {
+			t = tasks[at]
+		}
+
 		r.task, last = t.ID, t.Status
 		if t.EndedByItself() {
 			r.ended, r.lost = true, t.LostWithHost()

@@ -8,13 +8,19 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
+// SiteView is what Checked needs of the state.
+type SiteView interface {
+	Gateway() *cluster.Service
+	Routes() map[string]*route.Service
+	Format() uint32
+}
+
 // Checked reports whether the new tasks of a service must pass the site check before they get connections. Those of the
 // version that had visitors before the update need not, so that neither a restart nor a rollback keeps it out.
-func Checked(v store.View, s *cluster.Service) bool {
+func Checked(v SiteView, s *cluster.Service) bool {
 	if s.LiveVersion == "" || v.Gateway() == nil || v.Routes()[s.ID] == nil {
 		return false
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/statustext"
 )
 
@@ -108,7 +107,7 @@ const Standby = cluster.StateAccepted
 
 // NewTask returns a task for a place, with the current spec of the service. The id is set when it
 // is written.
-func NewTask(v store.View, svc *cluster.Service, key cluster.SlotKey, desired cluster.State, notBefore time.Time) *cluster.Task {
+func NewTask(v SiteView, svc *cluster.Service, key cluster.SlotKey, desired cluster.State, notBefore time.Time) *cluster.Task {
 	return &cluster.Task{
 		ServiceID: svc.ID, SpecVersion: svc.SpecVersion, Slot: key.Slot, NodeID: key.NodeID,
 		Desired: desired, NotBefore: notBefore, Iteration: svc.JobIteration, Unchecked: Checked(v, svc),

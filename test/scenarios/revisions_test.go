@@ -1,0 +1,231 @@
+package scenarios
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
+	"github.com/skep-dev/skep/test/hosts/fixtures/inbox"
+	"github.com/skep-dev/skep/test/hosts/fixtures/tenant"
+	"github.com/skep-dev/skep/test/hosts/fixtures/visitors"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+// sitesFile is a stack whose only service is a site with some flags.
+func sitesFile(version, flags string) string {
+	return fmt.Sprintf(`services: {web: {image: "site:%s", command: %q,
+  deploy: {labels: {skep.http.host: shop.test, skep.http.tls: local, skep.http.port: "80"}}}}`, version, flags)
+}
+
+func TestAFirstVersionSaysWhatItsSiteAnswers(t *testing.T) {
+	for flags, want := range map[string]struct {
+		exit int
+		text string
+	}{
+		"-status 400": {0, "Stack shop runs, but https://shop.test answers with status 400"},
+		"-status 500": {2, "answers with status 500"},
+		"-redirect /": {2, "redirects in a loop"},
+	} {
+		t.Run(flags, func(t *testing.T) {
+			inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+				f.Do("m1", "gateway enable --no-acme")
+				f.Running("m1", cluster.GatewayService, 1)
+
+				r := f.Try("m1", deployLocal+f.File(sitesFile("v1", flags))+" shop")
+				if r.Exit != want.exit || !strings.Contains(r.Out+r.Err, want.text) || strings.Contains(r.Out, "Stack shop serves") {
+					t.Errorf("%+v, want %+v", r, want)
+				}
+				f.Running("m1", "shop_web", 1) // it stays for inspection
+			})
+		})
+	}
+}
+
+func TestASiteWhoseWritesFailIsUndoneWithoutALabel(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", deployLocal+f.File(sitesFile("v1", "-port 80"))+" shop")
+		traffic := visitors.Visitor{URL: shopURL + "orders", Every: 500 * time.Millisecond}.Start(f, "m1")
+		time.Sleep(2 * time.Minute) // the leader then has a baseline
+
+		f.Says("Stack shop serves", "m1", deployLocal+f.File(sitesFile("v2", "-path /orders -status 500"))+" shop")
+		time.Sleep(3 * time.Minute)
+		f.Says("rolled back to revision 1", "m1", "stack history shop")
+
+		traffic.Take()
+		time.Sleep(10 * time.Second)
+		traffic.Stop().WantNoFailure(t, "after the undo")
+	})
+}
+
+func TestScriptsGetRevisionsAsJSON(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		parse := func(exit int, line string, into any) {
+			t.Helper()
+			r := f.Try("m1", line+" --format json")
+			if err := json.Unmarshal([]byte(r.Out), into); err != nil || r.Exit != exit {
+				t.Fatalf("%s: %v: %+v", line, err, r)
+			}
+		}
+
+		var first, failed, back cluster.Revision
+		var plan skepapi.Plan
+		parse(0, deployShop(f, "sleep 1d"), &first)
+		parse(0, deployShop(f, "sleep 2d")+" --dry-run", &plan)
+		f.Do("m1", deployShop(f, "sleep 2d"))
+		parse(2, deployShop(f, "sh -c 'echo no such table; exit 3'"), &failed)
+		parse(0, "stack rollback shop 1", &back)
+
+		if first.Phase != cluster.Served || first.Who != cluster.Root || first.Began().IsZero() || !plan.Changes() || back.BackTo != 1 {
+			t.Errorf("got %+v\n%+v\n%+v", first, plan, back)
+		}
+		if !failed.FailedWith(cluster.FailedStart) || failed.Failure.Output != "no such table\n" || failed.UndoneBy != 4 {
+			t.Errorf("got %+v with %+v", failed, failed.Failure)
+		}
+
+		parse(0, "stack diff shop", &plan)
+		if plan.Changes() {
+			t.Errorf("after the rollback: %+v", plan)
+		}
+		newest, _, _ := strings.Cut(f.Do("m1", "stack history shop --format json"), "\n")
+		contains(t, newest, `"Number":5`, `"At":"2000-01-01T`)
+	})
+}
+
+func TestADeployRemovesWhatItsFilesNoLongerHave(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		const service = `%s: {image: busybox, init: true, command: %q, profiles: [%s]}`
+		web, worker, tool := fmt.Sprintf(service, "web", "sleep 1d", ""), fmt.Sprintf(service, "worker", "sleep 1d", ""),
+			fmt.Sprintf(service, "tool", "sleep 1d", "tools")
+		deploy := func(services ...string) string {
+			return deployLocal + f.File("services: {"+strings.Join(services, ", ")+"}") + " shop"
+		}
+		f.Do("m1", deploy(web, worker, tool)+" --profile tools")
+		task := f.Running("m1", "shop_worker", 1)[0]
+
+		f.Refused(2, "rolled back", "m1", deploy(fmt.Sprintf(service, "web", "sh -c 'exit 3'", ""), tool))
+		if now := f.Running("m1", "shop_worker", 1)[0]; now.ID != task.ID {
+			t.Error("a deploy that has failed has removed the worker")
+		}
+
+		f.Says("Removing service shop_worker", "m1", deploy(web, tool))
+		f.OutputIs("shop_tool\nshop_web", "m1", "service ls --format {{.Name}}")
+	})
+}
+
+func TestOnlyTheRoleLogsGetsTheOutputOfAHealthCheck(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		in, reader := inbox.Start(f, "m1"), tenant.Of(f, "m1", "reader")
+		f.Do("m1", "swarm update --alert-after 5s")
+		f.Do("m1", "alert receiver add all "+in.URL+"/all")
+		f.Do("m1", "access socket --role read "+reader.Socket)
+
+		f.Refused(2, "connect to hunter2", "m1", deployLocal+f.File(`services: {web: {image: busybox, command: sleep 1d, stop_signal: KILL,
+  environment: {URL: hunter2}, healthcheck: {test: "echo could not connect to $$URL; false", interval: 1s}}}`)+" shop")
+		in.Await("all", "firing replicas shop_web")
+		time.Sleep(time.Minute)
+
+		texts := []string{fmt.Sprintf("%#v", in.Calls("all")), reader.Answers(http.StatusOK, "GET", "/skep/stacks/shop/revisions", "")}
+		for _, line := range []string{"status", "timeline", "alert ls", "info", "stack history shop", "stack history --format json shop"} {
+			r := reader.Try(line)
+			texts = append(texts, r.Out+r.Err)
+		}
+		for _, text := range texts {
+			if strings.Contains(text, "hunter2") {
+				t.Errorf("the output is in:\n%s", text)
+			}
+		}
+	})
+}
+
+func TestARollbackWithDataStopsNothingWhileItsBackupIsAway(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.addBackupTarget()
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Do("m1", s.deploy(release{version: 2}))
+		web := s.Running("m1", "shop_web", 1)[0]
+
+		s.Skep("machine", "partition", "w1")
+		s.Refused(2, "it waits for", "m1", "stack rollback --data --yes --timeout 2s shop")
+		s.Do("m1", "stack cancel shop")
+		s.Skep("machine", "heal")
+		time.Sleep(time.Minute)
+
+		if now := s.Running("m1", "shop_web", 1)[0]; now.ID != web.ID || s.read("data", "schema") != "2" {
+			s.t.Errorf("the cancelled rollback has changed the stack: the schema is %s", s.read("data", "schema"))
+		}
+	})
+}
+
+func TestAMigrationOutlastsAShortPartition(t *testing.T) {
+	withJobAndHook(t, func(s shop, hook bool) {
+		s.Do("m1", s.deploy(release{version: 1, hook: hook}))
+		s.Refused(2, "in the background", "m1", s.deploy(release{version: 2, seconds: 60, hook: hook})+" --timeout 12s")
+
+		s.Skep("machine", "partition", "w1")
+		time.Sleep(85 * time.Second)
+		s.Skep("machine", "heal")
+
+		s.runs(2, 1, 2)
+	})
+}
+
+func TestMoreRightsKeepADeployAndNewCredentialsEndIt(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", s.deploy(release{version: 1, seconds: 30}))
+		s.Do("m1", "access enable")
+		token := s.Do("m1", "access create dev --no-context -q --role operate --stack shop")
+
+		for _, c := range []struct{ version, command string }{{"2", "access update dev --stack-add blog"}, {"3", "access rotate --no-context dev"}} {
+			s.submitAs(token, "V="+c.version)
+			time.Sleep(10 * time.Second)
+			s.Do("m1", c.command)
+			s.settle()
+			s.Says("V=2", "m1", "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Env}} shop_web")
+		}
+		s.Says("the access of dev has ended or was rotated", "m1", "stack history shop")
+	})
+}
+
+// submitAs submits the first revision again with another version, as the client with a token.
+func (s shop) submitAs(token, version string) {
+	s.t.Helper()
+	var config swarm.Config
+	if err := s.Call("m1", "GET", "/configs/shop.revision.1", nil, &config); err != nil {
+		s.t.Fatal(err)
+	}
+
+	config.Spec.Data = bytes.ReplaceAll(config.Spec.Data, []byte("V=1"), []byte(version))
+	body, _ := json.Marshal(skepapi.Submission{Cause: cluster.ByHand, Content: &config.Spec})
+	apiclient.OnNetwork(s.Fleet, "m1", token).Expect(http.StatusOK, "POST", "/skep/stacks/shop/revisions", string(body))
+}
+
+func TestTheHistorySaysWhoHasChangedWhichValue(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.follow(release{version: 1})
+		s.Do("m1", "stack set shop LOG=debug")
+		s.Do("m1", "stack redeploy --current shop")
+
+		contains(s.t, s.Do("m1", "stack history shop --format", "{{.Revision}} {{.By}} {{.Changes}}"), "2 root values: LOG")
+	})
+}
+
+func TestOnlyARegistrysOutageRepeatsACommit(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.follow(release{version: 1})
+		s.push(release{version: 2}.String() + `  fetcher: {image: busybox, command: sleep 1d, stop_signal: KILL,
+    healthcheck: {test: "echo fetch: Connection refused; false", interval: 1s}}`)
+
+		time.Sleep(15 * time.Minute)
+		s.runs(1, 1, 2)
+	})
+}
