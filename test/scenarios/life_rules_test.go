@@ -38,7 +38,8 @@ func (l *life) checkRules() {
 
 func (l *life) violates(rule, format string, args ...any) {
 	l.t.Helper()
-	l.t.Fatalf("%s: %s\n%s", rule, fmt.Sprintf(format, args...), l.Try("m1", "stack history shop").Out)
+	history, tasks := l.Try("m1", "stack history shop"), l.Try("m1", "stack ps --no-trunc shop")
+	l.t.Fatalf("%s: %s\n%s%s", rule, fmt.Sprintf(format, args...), history.Out, tasks.Out)
 }
 
 // stackChange is a command that may change what the stack runs.
@@ -156,14 +157,19 @@ func (l *life) awaitRecovery() {
 	}
 }
 
-// checkRevision compares the services with the live revision, and their tasks with the live version. Then it stops all
-// tasks, and waits for new ones.
+// checkRevision compares the services with the live revision, and their tasks with the live version. Once for each
+// revision it kills all tasks, and waits for new ones.
 func (l *life) checkRevision() {
 	if r := l.Try("m1", "stack diff --exit-code shop"); r.Exit != 0 {
 		l.violates(ruleRevision, "the services differ from the live revision:\n%s%s", r.Out, r.Err)
 	}
 
 	tasks := l.awaitTasks(nil)
+	live := l.history().Live().Number
+	if live == l.restarted { // a watch would take a second round for a crash loop
+		return
+	}
+	l.restarted = live
 	l.awaitUpdates()
 
 	nodes := l.Nodes("m1")
@@ -189,7 +195,7 @@ func (l *life) awaitUpdates() {
 		}
 
 		if time.Since(began) > 3*time.Minute {
-			l.violates(ruleRevision, "an update does not end (%v):\n%s", err, l.Try("m1", "stack ps --no-trunc shop").Out)
+			l.violates(ruleRevision, "an update does not end: %v\n%s", err, l.Try("m1", "service inspect --pretty shop_web").Out)
 		}
 	}
 }
@@ -210,7 +216,7 @@ func (l *life) awaitTasks(stopped []swarm.Task) (tasks []swarm.Task) {
 		}
 
 		if time.Since(began) > 3*time.Minute {
-			l.violates(ruleRevision, "%s\n%s", complaint, l.Try("m1", "stack ps --no-trunc shop").Out)
+			l.violates(ruleRevision, "%s", complaint)
 		}
 	}
 }

@@ -49,6 +49,8 @@ type life struct {
 	// live is what the stack must run, and served has what each revision has run that has served, by its number.
 	live   appVersion
 	served map[int]appVersion
+	// restarted is the last revision whose tasks have shown that they can be started again.
+	restarted int
 	// newest is the number of the last version that was written, and color is the stored value of COLOR.
 	newest int
 	color  string

@@ -98,7 +98,9 @@ services:
     init: true
     command: sh -c 'touch /d/PG_VERSION; touch /d/rows; sleep 1000d'
     volumes: ["%[3]s:/d"]
-    deploy: {replicas: 1, labels: {skep.backup: "@yearly"}, placement: {constraints: [node.role==worker]}}
+    deploy:
+      labels: {skep.backup: "@yearly", skep.keep-data: "true"}
+      placement: {constraints: [node.role==worker]}
   web:
     <<: *app
     command: [sh, -c, %[4]q]
