@@ -31,7 +31,6 @@ type mistake struct {
 // The first mistake is found soonest, which leaves time for the good updates of its stack.
 var mistakes = []mistake{
 	{"crash", "web.py", "import flask", "import flsak", cluster.FailedStart, "No module named 'flsak'"},
-	{"late-crash", "web.py", "return page", "os.kill(os.getppid(), 3); os._exit(1)", cluster.FailedStart, "late-crash_web"},
 	{"error", "web.py", "index.html", "idnex.html", cluster.FailedCheck, "status 500"},
 	{"database", "compose.yaml", "@db/postgres", "@db/postgers", cluster.FailedCheck, "status 500"},
 	{"loop", "web.py", "return page", `return flask.redirect("/")`, cluster.FailedCheck, "in a loop"},
@@ -40,6 +39,7 @@ var mistakes = []mistake{
 		`return flask.abort(500) if flask.request.headers.get("X-Forwarded-Proto") == "https" else page`,
 		cluster.FailedCheck, "status 500",
 	},
+	{"late-crash", "web.py", "return page", "os.kill(os.getppid(), 3); os._exit(1)", cluster.FailedStart, "late-crash_web"},
 	{"port", "Dockerfile", ":8000", ":8080", cluster.FailedCheck, "refuses connections"},
 	{"host", "web.py", "[script] =", `app.config["TRUSTED_HOSTS"] = ["localhost"]; [script] =`, cluster.FailedCheck, "status 400"},
 	{"cut", "web.py", "return page", "return (part.encode() for part in [page, None])", cluster.FailedCheck, "breaks off"},
@@ -47,9 +47,15 @@ var mistakes = []mistake{
 }
 
 // TestBrokenCommitsMeetNoVisitor pushes each mistake to a stack of its own, since a check takes a minute to fail.
+// Only the long form has more than four.
 func TestBrokenCommitsMeetNoVisitor(t *testing.T) {
 	fleet.ParallelLong(t)
 	n := newNotes(t)
+
+	mistakes := mistakes
+	if os.Getenv("SKEP_LONG") == "" {
+		mistakes = mistakes[:4]
+	}
 
 	commits := map[string]string{}
 	for _, m := range mistakes {
