@@ -49,8 +49,8 @@ func (l *life) loseLeader() {
 
 // loseNode cuts off the node of the database for so long that its other tasks move.
 func (l *life) loseNode() {
-	l.note("fault: w1 is cut off for 25 s")
-	l.Skep("machine", "partition", "w1")
+	l.note("fault: %s is cut off for 25 s", l.dataNode())
+	l.Skep("machine", "partition", l.dataNode())
 	time.Sleep(25 * time.Second)
 	l.Skep("machine", "heal")
 }

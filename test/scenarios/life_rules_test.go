@@ -242,6 +242,9 @@ func (l *life) runningTasks() (running []swarm.Task, complaint string) {
 			if t.ServiceID != s.ID || t.Status.State != swarm.TaskStateRunning {
 				continue
 			}
+			if t.DesiredState != swarm.TaskStateRunning {
+				return nil, "a task of " + s.Spec.Name + " does not stop"
+			}
 			if c := t.Spec.ContainerSpec; !l.live.describes(s.Spec.Name, c) {
 				return nil, fmt.Sprintf("want %+v, and %s runs %s with %v and %+v", l.live, s.Spec.Name, c.Image, c.Env, c.Mounts)
 			}

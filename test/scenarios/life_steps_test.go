@@ -48,7 +48,7 @@ func (l *life) deploy(v appVersion) stackChange {
 }
 
 func (l *life) perhapsDisturb(c stackChange) stackChange {
-	if !l.oneIn(5) {
+	if !l.oneIn(3) {
 		return c
 	}
 

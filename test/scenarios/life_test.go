@@ -25,7 +25,7 @@ const stepsPerLife = 3
 func TestTheLifeOfAStack(t *testing.T) {
 	for _, seed := range testenv.Seeds(t, 6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			names := "m1 w1"
+			names := []string{"m1 w1", "m1"}[seed%2]
 			if seed%16 == 6 { // three managers take longer to simulate
 				names = "m1 m2 m3 w1"
 			}
@@ -40,7 +40,7 @@ type life struct {
 	*fleet.Fleet
 	*rand.Rand
 	t     *testing.T
-	nodes []string
+	nodes []string // the last one has the database
 
 	repository *machines.Repository // nil if the stack is deployed by hand
 	file       string               // the Compose file of deploys by hand
@@ -128,11 +128,11 @@ func (l *life) create() {
 func (l *life) publish(v appVersion) string {
 	l.note("  files: %+v", v)
 	if l.repository != nil {
-		l.repository.Push(v.composeFile())
+		l.repository.Push(v.composeFile(l.dataNode()))
 		return "stack redeploy shop"
 	}
 
-	fleet.WriteFile(l.t, l.file, v.composeFile())
+	fleet.WriteFile(l.t, l.file, v.composeFile(l.dataNode()))
 	return "stack deploy -c " + l.file + " shop"
 }
 
@@ -191,6 +191,8 @@ func (l *life) awaitHistory(what string, reached func(cluster.History) bool) clu
 func (l *life) visit() *visitors.Traffic {
 	return visitors.Visitor{URL: lifeURL, Every: time.Second, Patience: 3 * time.Minute}.Start(l.Fleet, "m1")
 }
+
+func (l *life) dataNode() string { return l.nodes[len(l.nodes)-1] }
 
 func (l *life) oneIn(n int) bool { return l.IntN(n) == 0 }
 

@@ -66,7 +66,7 @@ func (v appVersion) tasks() map[string]int {
 	return counts
 }
 
-func (v appVersion) composeFile() string {
+func (v appVersion) composeFile(dataNode string) string {
 	site, worker, script := "webserver -graceful -version $$(cat /version)-$$COLOR", "cat /version && sleep 1000d", "sleep 3"
 	switch v.flaw {
 	case siteCrashes:
@@ -100,7 +100,7 @@ services:
     volumes: ["%[3]s:/d"]
     deploy:
       labels: {skep.backup: "@yearly", skep.keep-data: "true"}
-      placement: {constraints: [node.role==worker]}
+      placement: {constraints: [node.hostname==%[7]s]}
   web:
     <<: *app
     command: [sh, -c, %[4]q]
@@ -111,7 +111,7 @@ services:
         skep.http.host: shop.test
         skep.http.port: "80"
         skep.http.tls: "off"
-`, v.number, defaultColor, v.volume, site, v.replicas, v.order)
+`, v.number, defaultColor, v.volume, site, v.replicas, v.order, dataNode)
 
 	switch v.migration {
 	case byHook:
