@@ -49,11 +49,11 @@ func (h History) Commits() History {
 }
 
 // Trouble returns the revision that is held or has failed, unless a later one has served. An undo does not count for
-// that, and neither does a restart.
+// that, and neither does a restart or a rollback that only repeats an undo.
 func (h History) Trouble() *Revision {
 	r := h.Find(func(r *Revision) bool {
 		switch {
-		case r.Cause == ByUndo, r.Cause == ByRestart && r.Phase != Failed:
+		case r.Cause == ByUndo, r.Phase != Failed && (r.Cause == ByRestart || h.repeatsUndo(r)):
 			return false
 		case r.FailedWith(FailedCancelled):
 			return r.Applied && (r.UndoneBy == 0 || r.Migrates)
@@ -68,6 +68,12 @@ func (h History) Trouble() *Revision {
 	}
 
 	return r
+}
+
+// repeatsUndo reports whether a revision is a rollback to what the undo before it has returned to.
+func (h History) repeatsUndo(r *Revision) bool {
+	undo := h.Get(r.Number - 1)
+	return r.Cause == ByRollback && len(r.Restores) == 0 && undo.Cause == ByUndo && undo.Phase.Serves() && undo.ConfigID == r.ConfigID
 }
 
 // Reverted reports whether a later rollback has restored the data to a time before a revision, so that the data may

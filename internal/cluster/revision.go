@@ -64,6 +64,8 @@ type Revision struct {
 
 	// Unanswered says what its sites have answered in place of a page, if that was no failure.
 	Unanswered []string `json:",omitempty"`
+	// SiteDown means that one of these answers is a server error. The site was no better before.
+	SiteDown bool `json:",omitempty"`
 	// Awaited means that its files ask for a watch, so that a command waits for the end of that.
 	Awaited bool `json:",omitempty"`
 

@@ -18,6 +18,8 @@ func TestACommitWithRisksIsHeldUntilItIsAccepted(t *testing.T) {
 		s.runs(1, 1)
 		contains(s.t, s.Do("m1", "stack history shop"), "(held)", "takes the place of shop_data", "KEY is not set", "backups are switched off")
 		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
+		s.Do("m1", "stack restart shop web")
+		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
 		s.Do("m1", "stack redeploy --current shop") // values still reach the commit that runs
 		s.Refused(2, "is held", "m1", "stack redeploy shop")
 		s.Says("Stack shop serves", "m1", "stack accept shop")

@@ -153,6 +153,7 @@ func TestARollbackWithDataReturnsCodeAndDataTogether(t *testing.T) {
 		s.Says("shop_db gives up its writes since", "m1", "stack rollback --data --yes shop")
 		s.runs(1, 1, 2)
 		contains(s.t, s.read("data", "schema"), "1")
+		s.Says("back to 1 with its data", "m1", "stack history shop")
 		s.Says("busybox:1", "m1", "service ls -f name=shop_db")
 		s.Says("shop_data.replaced-", "w1", "volume ls")
 		s.Refused(1, "restored already", "m1", "stack rollback --data --yes shop")

@@ -26,6 +26,7 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 		f.Refused(2, "non-zero exit (3)", "m1", deployShop(f, crash)) // the same file again
 
 		f.Says("nothing had to change", "m1", "stack rollback shop") // as a script does after a failure
+		f.Prints("m1", "status", "revision 6: service shop_a")
 		want := "8 back to 5\n7 back to 5\n6 (failed) a: args\n5 back to 3\n4 (failed) a: args\n3 back to 1\n2 (failed) a: args\n1 a is new"
 		if got := f.Do("m1", "stack history shop --format", "{{.Revision}} {{.Changes}}"); strings.ReplaceAll(got, "command", "args") != want {
 			t.Errorf("history:\n%s\nwant:\n%s", got, want)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -64,6 +65,27 @@ func TestASiteWhoseWritesFailIsUndoneWithoutALabel(t *testing.T) {
 		traffic.Take()
 		time.Sleep(10 * time.Second)
 		traffic.Stop().WantNoFailure(t, "after the undo")
+	})
+}
+
+func TestNoCommandSucceedsWhileItsSiteIsDown(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		var down atomic.Bool
+		f.Simulation().Handle("database", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if down.Load() {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+		}))
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", deployLocal+f.File(sitesFile("v1", "-handler database"))+" shop")
+		down.Store(true)
+
+		// It is no worse than before, so it stays.
+		f.Refused(2, "runs revision 2, but https://shop.test answers with status 500", "m1", deployLocal+f.File(sitesFile("v2", "-handler database"))+" shop")
+		f.Refused(2, "rolled back to revision 2, but https://shop.test answers", "m1", deployLocal+f.File(sitesFile("v3", "-port 81"))+" shop")
+
+		down.Store(false)
+		f.Says("Stack shop serves", "m1", "stack rollback shop 1")
 	})
 }
 

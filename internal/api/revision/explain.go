@@ -16,6 +16,9 @@ import (
 func Title(r *cluster.Revision) string {
 	switch r.Cause {
 	case cluster.ByRollback, cluster.ByUndo:
+		if len(r.Restores) > 0 {
+			return fmt.Sprintf("back to %d with its data", r.BackTo)
+		}
 		return fmt.Sprint("back to ", r.BackTo)
 	case cluster.ByRestart:
 		return "restart"
@@ -120,7 +123,11 @@ func explainUndo(undo *cluster.Revision) []string {
 	case undo.Failure != nil:
 		return []string{fmt.Sprintf("the rollback to revision %d failed too: %s", undo.BackTo, undo.Failure.Detail)}
 	case undo.Phase.Serves():
-		return append(slices.Clip(undo.Warnings), fmt.Sprintf("the stack was rolled back to revision %d", undo.BackTo))
+		text := fmt.Sprint("the stack was rolled back to revision ", undo.BackTo)
+		if undo.SiteDown {
+			text += ", but " + strings.Join(undo.Unanswered, "; ")
+		}
+		return append(slices.Clip(undo.Warnings), text)
 	case undo.Phase.UnderWay():
 		return []string{fmt.Sprintf("the stack is being rolled back to revision %d", undo.BackTo)}
 	}

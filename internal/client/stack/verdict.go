@@ -123,11 +123,18 @@ func (r *rollout) verdict(waitErr error) error {
 		return notWorking("another client has removed the stack " + name + " meanwhile")
 	case now.Phase == cluster.Superseded:
 		return notWorking("another client has changed the stack meanwhile: see 'skep stack history " + name + "'")
+	case now.SiteDown:
+		return siteDown(now)
 	case now.Phase == cluster.Held:
 		return fmt.Errorf("revision %d is held, because of these risks:%s\nCorrect that, or run 'skep stack accept %s'",
 			now.Number, revision.RiskLines(now.Held), name)
 	}
 	return nil
+}
+
+// siteDown returns the error of a revision that stays although a site fails, since that was no better before.
+func siteDown(r *cluster.Revision) error {
+	return notWorking(fmt.Sprintf("stack %s runs revision %d, but %s", r.Stack, r.Number, strings.Join(r.Unanswered, "; ")))
 }
 
 // failureText explains a failed revision, with what its task has printed.

@@ -160,6 +160,9 @@ func (l *Ledger) postpone(waits func(cluster.Phase) bool) {
 	}
 }
 
+// awaitsTurn reports whether a revision in a phase may still run after an undo or a restart.
+func awaitsTurn(p cluster.Phase) bool { return p.Unbuilt() || p == cluster.Held }
+
 // dropContents removes the configs of all but the last cluster.MaxContents contents. Those that the live revision, the
 // last that served or an open one needs outlast any number of failures.
 func (l *Ledger) dropContents(stored []*cluster.Config) {

@@ -25,16 +25,16 @@ type siteResult struct {
 	ended   bool
 	failure string // If failure is empty, the site has passed.
 	remark  string // what the site answers, if that is no page
+	down    bool   // the remark is about a server error
 }
 
 // checkSites reports whether the sites of the revision have passed their check, and fails it if one has not. The new
 // tasks of an update have passed before they got visitors. This finds what that cannot: a first version, a change of
 // routes, and a site that fails with a service behind it.
-func (s *step) checkSites() (passed bool) {
+func (s *step) checkSites() bool {
 	r := s.r
 	var remarks []string
-
-	passed = true
+	down, passed := false, true
 	for _, name := range wanted(r, s.content) {
 		service := s.service(name)
 		routes := s.v.Routes()[service.ID]
@@ -62,13 +62,13 @@ func (s *step) checkSites() (passed bool) {
 		case !begun:
 			s.do(checkSite{service, max(gateways.Broken, gateways.Grade(before.Grade))})
 		case result.remark != "":
-			remarks = append(remarks, result.remark)
+			remarks, down = append(remarks, result.remark), down || result.down
 		}
 		passed = passed && result.ended
 	}
 
 	if passed {
-		r.Unanswered = remarks
+		r.Unanswered, r.SiteDown = remarks, down
 	}
 
 	return passed
@@ -87,8 +87,10 @@ func (c checkSite) run(ctx context.Context, g Gateways) siteResult {
 			return siteResult{ended: true}
 		case err != nil:
 			result.remark = "the site of service " + c.service.Spec.Name + " was not checked: " + err.Error()
-		case grade >= c.least, grade == gateways.Broken && answer.Guarded: // it may need the user that a login names
+		case grade >= max(c.least, gateways.Missing), grade == gateways.Broken && answer.Guarded: // it may need the user that a login names
 			return siteResult{ended: true, remark: answer.String()}
+		case grade >= c.least: // it is no worse than before, and may yet warm up
+			result = siteResult{ended: true, remark: answer.String(), down: true}
 		default:
 			result.failure = answer.String()
 		}

@@ -160,7 +160,9 @@ func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error
 		return nil, err
 	}
 
-	l.supersedeHeld(r)
+	if r.Cause != cluster.ByRestart {
+		l.supersedeHeld(r)
+	}
 	r.Held = slices.DeleteFunc(cluster.OpenRisks(answer.Risks, r.Accepted), func(risk cluster.Risk) bool {
 		holds := l.holds(r, risk)
 		if !holds {
@@ -178,6 +180,8 @@ func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error
 	case d.build != "":
 	case r.Cause == cluster.ByRollback && d.Rights.HasStack(r.Stack):
 		l.cancelCommits("the stack was rolled back by hand")
+	case r.Cause == cluster.ByRestart:
+		l.postpone(awaitsTurn)
 	default:
 		l.postpone(cluster.Phase.Unbuilt)
 	}

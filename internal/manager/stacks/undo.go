@@ -33,7 +33,7 @@ func (l *Ledger) fail(r *cluster.Revision, f cluster.Failure, have *plan.State) 
 	r.Fail(f, l.Now)
 	if f.Stays == "" {
 		r.UndoneBy = l.Add(undoOf(r, order, target, have), cluster.Waiting).Number
-		l.postpone(func(p cluster.Phase) bool { return p.Unbuilt() || p == cluster.Held })
+		l.postpone(awaitsTurn)
 	}
 }
 
