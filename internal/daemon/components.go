@@ -77,7 +77,7 @@ type components struct {
 	founded  chan struct{}               // signals swarmevents that this node has created a swarm
 	closers  []func() error
 
-	permitter swarmapi.Permitter
+	permitter    swarmapi.Permitter
 	apiListeners *listeners.Group              // of the clients that are not at the daemon's own sockets
 	remote       atomic.Pointer[remote.Server] // nil until the API is served
 	plugins      *plugin.Store

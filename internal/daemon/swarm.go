@@ -91,7 +91,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Lines: func(ctx context.Context, task string, n int, since time.Time) []string {
 			return swarmapi.Lines(ctx, r.link.node.Load(), task, n, since)
 		},
-		Permit: r.permitter.Permit,
+		Permit:           r.permitter.Permit,
 		RunJob:           stackJobs{r, c.ExecRoot}.run,
 		CheckTask:        agent.CheckTask,
 		DefaultAdvertise: c.DefaultAdvertiseAddr,

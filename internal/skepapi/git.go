@@ -26,7 +26,7 @@ type GitStatus struct {
 	Stack   string
 	Follow  *FollowStatus         `json:",omitempty"`
 	Preview *cluster.StackPreview `json:",omitempty"`
-	Runs cluster.History // the revisions of commits
+	Runs    cluster.History       // the revisions of commits
 	// Due means that the next poll adds a run. Revision is the current one, or 0.
 	Due      bool `json:",omitempty"`
 	Revision int  `json:",omitempty"`

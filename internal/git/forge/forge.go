@@ -34,7 +34,7 @@ func Kind(f *cluster.StackFollow) string {
 type Status struct {
 	Stack, Commit string
 	Branch        string // If Branch is empty, GitLab picks one that has the commit.
-	State State
+	State         State
 	Link          string // to the site; it may be empty
 }
 

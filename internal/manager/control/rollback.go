@@ -13,7 +13,6 @@ import (
 type Rules struct {
 	// CheckTask returns the errors with which every node would reject a task. If it is nil, there are none.
 	CheckTask func(*swarm.TaskSpec) []error
-
 }
 
 // CheckRollback returns the error that an update of a service to its previous spec would get. The service must have one.

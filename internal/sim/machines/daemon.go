@@ -48,15 +48,15 @@ import (
 // daemon is one run of a machine's daemon. Its parts are connected as in package daemon.
 type daemon struct {
 	*machine
-	host     httpapi.Host
-	health   *health.Board
-	node     *membership.Node
-	agent    atomic.Pointer[agent.Agent] // nil until the node is in a swarm
-	managers *httpapi.ManagerListener
-	clients  *listeners.Group
-	remote   atomic.Pointer[remote.Server] // nil until the API is served
-	usage    *history.Recorder
-	gateway  *feedserver.Server
+	host      httpapi.Host
+	health    *health.Board
+	node      *membership.Node
+	agent     atomic.Pointer[agent.Agent] // nil until the node is in a swarm
+	managers  *httpapi.ManagerListener
+	clients   *listeners.Group
+	remote    atomic.Pointer[remote.Server] // nil until the API is served
+	usage     *history.Recorder
+	gateway   *feedserver.Server
 	permitter swarmapi.Permitter
 
 	parts  errgroup.Group

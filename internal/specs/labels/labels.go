@@ -214,7 +214,6 @@ func nearest(on Noun, name string) (best Label, similar bool) {
 	return best, least/2 <= 1+(len(name)-len(prefix))/4 // one edit, and one more for every four characters
 }
 
-
 // Values of OneOff.
 const (
 	OneOffAttached = "attached"

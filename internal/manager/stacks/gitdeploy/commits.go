@@ -143,4 +143,3 @@ func (a *API) pause(ctx context.Context, c cluster.StackCall[bool]) (none, error
 	}
 	return none{}, err
 }
-

@@ -45,7 +45,7 @@ const (
 
 	KindGoodVisit Kind = 23
 	KindTimeline  Kind = 24
-	KindRevision Kind = 25
+	KindRevision  Kind = 25
 
 	kindLimit = 32 // all kinds are below it
 )
