@@ -47,15 +47,9 @@ var mistakes = []mistake{
 }
 
 // TestBrokenCommitsMeetNoVisitor pushes each mistake to a stack of its own, since a check takes a minute to fail.
-// Only the long form has more than four.
 func TestBrokenCommitsMeetNoVisitor(t *testing.T) {
 	fleet.ParallelLong(t)
 	n := newNotes(t)
-
-	mistakes := mistakes
-	if os.Getenv("SKEP_LONG") == "" {
-		mistakes = mistakes[:4]
-	}
 
 	commits := map[string]string{}
 	for _, m := range mistakes {
