@@ -8,6 +8,8 @@ type RequestCounts struct {
 	// Of the others, Served got a page, Lost a redirect or a refusal in place of a page that was served before, and Slow
 	// waited five seconds or more.
 	Served, Lost, Slow uint64 `json:",omitempty"`
+	// Doubtful are failures beyond Requests, which a single client may have provoked.
+	Doubtful uint64 `json:",omitempty"`
 }
 
 // Add adds other to c.
@@ -17,6 +19,7 @@ func (c *RequestCounts) Add(other RequestCounts) {
 	c.Served += other.Served
 	c.Lost += other.Lost
 	c.Slow += other.Slow
+	c.Doubtful += other.Doubtful
 }
 
 // GoodVisit is the best that the checks of a site have found since it got its URL. Its ID is that of the service.

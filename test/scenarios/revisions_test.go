@@ -68,6 +68,23 @@ func TestASiteWhoseWritesFailIsUndoneWithoutALabel(t *testing.T) {
 	})
 }
 
+func TestAWatchSaysThatOneClientHasGotErrors(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", deployLocal+f.File(sitesFile("v1", "-port 80"))+" shop")
+		pages := visitors.Visitor{URL: shopURL, Every: time.Second}.Start(f, "m1")
+		defer pages.Stop()
+		time.Sleep(2 * time.Minute)
+
+		f.Do("m1", deployLocal+f.File(sitesFile("v2", "-path /unknown -status 500"))+" shop")
+		errors := visitors.Visitor{URL: shopURL + "unknown", Every: time.Second}.Start(f, "m1")
+		defer errors.Stop()
+		time.Sleep(6 * time.Minute)
+
+		f.Says("but for too few clients to count", "m1", "stack history shop")
+	})
+}
+
 func TestNoCommandSucceedsWhileItsSiteIsDown(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		var down atomic.Bool
@@ -141,6 +158,25 @@ func TestADeployRemovesWhatItsFilesNoLongerHave(t *testing.T) {
 
 		f.Says("Removing service shop_worker", "m1", deploy(web, tool))
 		f.OutputIs("shop_tool\nshop_web", "m1", "service ls --format {{.Name}}")
+	})
+}
+
+func TestARenamedServiceRunsUntilTheMigrationHasEnded(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		file := func(r release, name string) string {
+			text := strings.Replace(r.String(), "  web:\n", "  "+name+":\n    deploy: {labels: {skep.http.host: shop.test}}\n", 1)
+			return "stack deploy shop -c " + s.File(text)
+		}
+		s.Do("m1", file(release{version: 2}, "web"))
+		web := s.Running("m1", "shop_web", 1)[0]
+
+		// The migration of an older version fails.
+		contains(s.t, s.Try("m1", file(release{version: 1}, "site")).Err, "(9)", "it stops before shop_site can be checked")
+		if now := s.Running("m1", "shop_web", 1)[0]; now.ID != web.ID {
+			s.t.Error("the site has stopped for a migration that has failed")
+		}
+
+		s.Says("Removing service shop_web", "m1", file(release{version: 3}, "site"))
 	})
 }
 

@@ -38,11 +38,12 @@ type Step struct {
 	// TakesName means that the service gets a host name that another one of the stack has until now.
 	TakesName bool
 
-	claimed bool      // the service has claims (see claims), so it is checked even if it is unchanged
-	retries bool      // the update only runs a failed hook again, or resumes a paused update
-	late    bool      // the removal waits until the rest has passed its check
-	givesUp []string  // see claimsOf
-	created time.Time // of a network, secret or config that is removed
+	claimed    bool      // the service has claims (see claims), so it is checked even if it is unchanged
+	retries    bool      // the update only runs a failed hook again, or resumes a paused update
+	late       bool      // the removal waits until the rest has passed its check
+	successors []string  // of a removal that cannot wait; see successorsOf
+	givesUp    []string  // see claimsOf
+	created    time.Time // of a network, secret or config that is removed
 }
 
 // Shown returns the step for clients.

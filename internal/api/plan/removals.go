@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -24,7 +25,14 @@ func (p *Plan) unlisted(have *State) (after []swarm.ServiceSpec) {
 
 		step := Step{Verb: skepapi.Remove, Kind: skepapi.KindService, Name: name, ID: live.ID}
 		if step.Why = p.whyStays(live, have); step.Why == "" {
-			step.late = p.BackTo == 0 && !p.needsRoomOf(&live.Spec)
+			if p.BackTo == 0 {
+				step.successors = p.successorsOf(&live.Spec)
+				step.late = len(step.successors) == 0
+			}
+			if len(step.successors) > 0 && len(sitesOf(&live.Spec)) > 0 {
+				step.Warning = "it stops before " + strings.Join(step.successors, " and ") + " can be checked, so its site is interrupted, " +
+					"and a broken version would get visitors. Rename a site in a deploy without other changes"
+			}
 			p.add(step)
 			continue
 		}
@@ -93,15 +101,17 @@ func fileNames(c *revision.Content) (names []string) {
 	return names
 }
 
-// needsRoomOf reports whether a service of the content may need what a removed one has, so that the removal cannot wait
+// successorsOf returns the services of the content that may need what a removed one has, so that the removal cannot wait
 // until the rest has passed its check. That is a port, an address, a host name or a volume.
-func (p *Plan) needsRoomOf(old *swarm.ServiceSpec) bool {
+func (p *Plan) successorsOf(old *swarm.ServiceSpec) (names []string) {
 	held := claimsOf(old)
-
-	return slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {
+	for _, s := range p.Stack.Services {
 		renamed := p.isNew(s.Spec.Name) && cluster.ImageName(&s.Spec) == cluster.ImageName(old) // it takes over anonymous volumes
-		return renamed || slices.ContainsFunc(claimsOf(&s.Spec), func(claim string) bool { return slices.Contains(held, claim) })
-	})
+		if renamed || slices.ContainsFunc(claimsOf(&s.Spec), func(claim string) bool { return slices.Contains(held, claim) }) {
+			names = append(names, s.Spec.Name)
+		}
+	}
+	return names
 }
 
 // claimsOf returns what a service has that another cannot have at the same time. The strings are only for comparisons.

@@ -83,11 +83,12 @@ func (p *Plan) Cleanup(began time.Time) []Step {
 	})
 }
 
-// Precedes reports whether s must be carried out before a later step. A removal comes first, and so does a service that
+// Precedes reports whether s must be carried out before a later step. A removal comes before its successors, and in a
+// rollback before all. So does a service that
 // the later one depends on, or that gives up what the later one gets.
 func (s Step) Precedes(later Step) bool {
 	if s.Verb == skepapi.Remove || later.Service == nil {
-		return s.Verb == skepapi.Remove && later.Service != nil
+		return s.Verb == skepapi.Remove && later.Service != nil && (s.successors == nil || s.MakesRoomFor(later))
 	}
 
 	dependency := func(a compose.After) bool { return a.Service == s.Service.Name }
@@ -95,6 +96,9 @@ func (s Step) Precedes(later Step) bool {
 
 	return slices.ContainsFunc(later.Service.After, dependency) || len(s.givesUp) > 0 && slices.ContainsFunc(claimsOf(&later.Service.Spec), given)
 }
+
+// MakesRoomFor reports whether s removes a service because another step needs something of it.
+func (s Step) MakesRoomFor(other Step) bool { return slices.Contains(s.successors, other.Name) }
 
 // givenUp returns the claims that a service loses with a new spec.
 func givenUp(old, next *swarm.ServiceSpec) []string {

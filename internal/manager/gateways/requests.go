@@ -73,7 +73,7 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 		}
 		r.sites[id].Add(now, cluster.RequestCounts{
 			Requests: uint64(counts.Good) + uint64(counts.Failed), Failed: uint64(counts.Failed),
-			Served: uint64(counts.Served), Lost: uint64(counts.Lost), Slow: uint64(counts.Slow),
+			Served: uint64(counts.Served), Lost: uint64(counts.Lost), Slow: uint64(counts.Slow), Doubtful: uint64(counts.Doubtful),
 		})
 		if counts.Doubtful > 0 {
 			r.sites[id].addDoubtful(now, uint64(counts.Doubtful), hasBaseline(v, v.Service(id)))

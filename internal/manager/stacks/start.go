@@ -103,7 +103,7 @@ func (s *step) write() bool {
 			continue
 		}
 
-		ready, failure := s.dependenciesReady(x)
+		ready, failure := s.mayWrite(x, pending)
 		switch {
 		case failure != nil:
 			s.failWithService(*failure)
@@ -116,6 +116,26 @@ func (s *step) write() bool {
 	}
 
 	return true
+}
+
+// mayWrite is dependenciesReady, except that a service is not removed before one of its successors can take its place. So
+// it still serves while a migration runs.
+func (s *step) mayWrite(x plan.Step, pending []plan.Step) (ready bool, failure *cluster.Failure) {
+	waits := false
+	for _, next := range pending {
+		if !x.MakesRoomFor(next) {
+			continue
+		}
+		if ready, failure = s.dependenciesReady(next); ready || failure != nil {
+			return ready, failure
+		}
+		waits = true
+	}
+
+	if waits {
+		return false, nil
+	}
+	return s.dependenciesReady(x)
 }
 
 // dependenciesReady reports whether the services that a step depends on meet their conditions. It returns a failure if

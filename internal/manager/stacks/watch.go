@@ -242,6 +242,8 @@ func (s *step) judgeRequests(service *cluster.Service) verdict {
 		return verdict{remark: "was not judged: a node was failing"}
 	case min(before.Requests, after.Requests) < minRequests:
 		return verdict{remark: "had no problem, but was not judged for too little traffic: " + numbers}
+	case after.Doubtful >= minFailures && after.Doubtful > before.Doubtful:
+		return verdict{remark: fmt.Sprintf("was not judged: %d requests failed after the deploy, but for too few clients to count", after.Doubtful)}
 	case after.Failed >= minFailures && rises(before, after):
 		return verdict{remark: "was not judged, since its errors may be chance: " + numbers}
 	}

@@ -25,6 +25,10 @@ func (p *Found) setRevision(h cluster.History) {
 		p.Advice = "Nothing was changed. Push a correction, or run 'skep stack accept " + p.Name + "' if this is intended."
 	case r.Phase == cluster.Failed && p.Is(health.Commit):
 		p.Attempt = r.Settled()
+		if r.HasServed() && r.UndoneBy == 0 {
+			p.Title = "A commit to stack " + p.Name + " serves worse than the one before"
+			p.Advice = "It still runs. Push a correction, or run 'skep stack rollback " + p.Name + "' if the former version fits the data."
+		}
 	case r.Phase == cluster.Failed && p.Is(health.Deploy):
 		p.setFailure(h, r)
 	}
@@ -54,6 +58,8 @@ func (p *Found) setFailure(h cluster.History, r *cluster.Revision) {
 			p.Name + "'. " + again
 	case p.Undone:
 		p.Advice = "The stack needs no further rollback. " + again
+	case r.Failure.Stays == cluster.StaysFirst:
+		p.Advice = "No earlier revision has served. Correct the cause and deploy again."
 	case !r.Applied:
 		p.Advice = "No service was changed. " + again
 	default:
