@@ -106,6 +106,9 @@ servers() {
 
 deploys() { SKEP_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfDeploys' ./test/scenarios; }
 
+# A process grows with its lives, so each plays 50.
+life() { for seed in $(seq 1 50 1000); do SKEP_SEED=$seed SKEP_SEEDS=50 gotest -count=1 -timeout $limit -run '^TestTheLifeOfAStack$' ./test/scenarios; done; }
+
 mounts() { SKEP_SEEDS=200 gotest -count=1 -timeout $limit -run '^TestNoMountOfAComposeProject' ./test/scenarios; }
 
 nemesis() { SKEP_NEMESIS=${TIME:-10m} long Nemesis -timeout 0; }

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -141,8 +142,10 @@ func failureOf(answer Answer) string {
 // stop first, the last one that is known. A task that refuses connections never matches.
 func (l *Admission) runningGrade(ctx context.Context, v store.View, s *cluster.Service) Grade {
 	if tasks := servingTasks(v, s.ID); len(tasks) > 0 {
-		// A closed port says nothing, since the update may have changed the port of the route.
-		if answer, err := l.Gateways.checkTask(ctx, v, tasks[0]); err == nil && answer.Grade() != Closed {
+		// A closed port says nothing, since the update may have changed the port of the route. Nor does silence, since the
+		// task may have gone with a reboot that the leader has yet to learn of.
+		answer, err := l.Gateways.checkTask(ctx, v, tasks[0])
+		if err == nil && answer.Grade() != Closed && answer.End != feed.VisitUnanswered {
 			l.Gateways.visits.remember(s.ID, answer)
 			return answer.Grade()
 		}

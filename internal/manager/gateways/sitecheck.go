@@ -128,10 +128,27 @@ func checker(v store.View, t *cluster.Task) string {
 	return all[rand.N(len(all))]
 }
 
+// gatewayStarts reports whether a gateway can be expected to serve soon, as after a reboot: it has tasks, and none has
+// crashed.
+func gatewayStarts(v store.View) bool {
+	g := v.Gateway()
+	if g == nil {
+		return false
+	}
+
+	tasks := v.TasksOf(g.ID)
+	crashed := func(t *cluster.Task) bool { return t.EndedByItself() && !t.LostWithHost() }
+
+	return len(tasks) > 0 && !slices.ContainsFunc(tasks, crashed)
+}
+
 // checkTask has a gateway request the first URL of a site from one task. An error other than ErrNoCheck may pass.
 func (a *API) checkTask(ctx context.Context, v store.View, t *cluster.Task) (Answer, error) {
 	answer := Answer{URL: checkedURL(v, t.ServiceID)}
 	node, ingress := checker(v, t), v.Ingress()
+	if answer.URL != "" && node == "" && gatewayStarts(v) {
+		return answer, errors.New("no gateway serves yet")
+	}
 	if answer.URL == "" || node == "" || ingress == nil {
 		return answer, ErrNoCheck
 	}

@@ -24,6 +24,8 @@ const (
 	// The time between two steps without a change of the store grows with the age of the revision.
 	minInterval, maxInterval = 100 * time.Millisecond, time.Second
 	watchInterval            = 5 * time.Second
+	// maxInARow limits the steps without a pause, so that a write which keeps conflicting cannot occupy the leader.
+	maxInARow = 20
 	// outageLimit is how long a write is repeated after errors that may pass.
 	outageLimit = time.Minute
 )
@@ -71,16 +73,20 @@ func (d *driver) run(ctx context.Context) {
 	objects, stopObjects := d.Store.Watch(store.KindService, store.KindTask, store.KindBackup, store.KindTransfer)
 	defer stopObjects()
 
-	for ctx.Err() == nil {
+	for inARow := 0; ctx.Err() == nil; {
 		began := time.Now()
 		l := NewLedger(began, d.Store.View(), d.stack)
 		r := l.History.Current()
 		if r.Number != d.number {
 			return
 		}
-		if d.step(ctx, l, r) {
+		if inARow++; d.step(ctx, l, r) && inARow < maxInARow {
 			continue
 		}
+		if inARow >= maxInARow {
+			reconcile.Sleep(ctx, minInterval)
+		}
+		inARow = 0
 
 		wake, wait := objects, min(max(time.Since(d.since)/100, minInterval), maxInterval)
 		switch r.Phase {

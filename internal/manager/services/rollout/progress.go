@@ -31,9 +31,12 @@ func (r *rollout) evaluate() progress {
 			return !r.ofThisUpdate(t) || t.Desired == cluster.StateRemove || r.outdated.Has(t) || t.LostWithHost()
 		})
 		if len(newTasks) == 0 {
-			if r.underway(pl) {
+			// The successor of a lost task has yet to show that the spec works.
+			lost := slices.ContainsFunc(pl.Wanted(), func(t *cluster.Task) bool { return t.LostWithHost() && !r.outdated.Has(t) })
+			if lost || r.underway(pl) {
 				f.busy++
 			}
+			f.unsettled = f.unsettled || lost
 			continue
 		}
 		f.updatedPlaces++
@@ -42,9 +45,17 @@ func (r *rollout) evaluate() progress {
 	return f
 }
 
-// ofThisUpdate reports whether a task has the current spec, or another that was written since the previous one.
+// ofThisUpdate reports whether a task has the current spec, or another that was written since the previous one. A task of
+// another spec that had ended before the update began says nothing about it.
 func (r *rollout) ofThisUpdate(t *cluster.Task) bool {
-	return t.SpecVersion == r.svc.SpecVersion || r.svc.PrevVersion != 0 && t.SpecVersion > r.svc.PrevVersion
+	if t.SpecVersion == r.svc.SpecVersion {
+		return true
+	}
+
+	u := r.svc.Update
+	endedBefore := t.Status.State.Terminal() && u != nil && u.StartedAt != nil && t.UpdatedAt.Before(*u.StartedAt)
+
+	return r.svc.PrevVersion != 0 && t.SpecVersion > r.svc.PrevVersion && !endedBefore
 }
 
 // underway reports whether a place waits for a new task that was created before the last change of
@@ -91,7 +102,7 @@ func (r *rollout) evaluatePlace(f *progress, newTasks []*cluster.Task) {
 		}
 	}
 	settled, ok := r.settled(newTasks)
-	if !ok {
+	if !ok || r.awaitsCheck(newTasks) {
 		f.busy++
 		f.unsettled = true
 		return
@@ -103,6 +114,21 @@ func (r *rollout) evaluatePlace(f *progress, newTasks []*cluster.Task) {
 	if deadline := reconcile.After(settled, r.cfg.Monitor, r.now); deadline.After(f.watchUntil) {
 		f.watchUntil = deadline
 	}
+}
+
+// awaitsCheck reports whether a place without a failure has a task that has yet to pass the site check, as after a reboot
+// has stopped its first one. The end of the update would let that task have visitors.
+func (r *rollout) awaitsCheck(newTasks []*cluster.Task) bool {
+	last := newTasks[len(newTasks)-1]
+	if !last.Unchecked || last.Desired > cluster.StateRunning || slices.ContainsFunc(newTasks, r.failed) {
+		return false
+	}
+
+	if deadline := r.deadlineOf(last); deadline.After(r.now) {
+		r.wakeAt = reconcile.Sooner(r.wakeAt, deadline)
+	}
+
+	return true
 }
 
 // settled returns when the update of a place ended: a new task served, or the first one ended or

@@ -111,3 +111,41 @@ func TestAChangeDuringAnUpdateKeepsTheTargetOfItsRollback(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUpdateWaitsForTheSuccessorOfALostTask(t *testing.T) {
+	g := rollingBackStage(t, 1)
+	g.update()
+	g.pass()
+
+	g.apply(store.SetStatus("new1", cluster.Status{State: cluster.StateFailed, At: g.now, Err: statustext.HostWentDown + " (exit code 137)"}))
+	g.pass()
+
+	g.want(swarm.UpdateStateUpdating, "new1 1 ready")
+}
+
+func TestAnEarlierCrashDoesNotFailTheReturnToItsSpec(t *testing.T) {
+	g := rollingBackStage(t, 1)
+	g.update()
+	g.pass()
+	crashed := *g.s.View().Task("new1")
+	crashed.Desired = cluster.StateShutdown
+	g.apply(store.UpdateTask(&crashed))
+	g.end("new1", cluster.StateFailed)
+
+	// A deploy and its undo both keep the previous spec, as slot.KeepRollbackTarget does after a crash.
+	g.now = g.now.Add(10 * time.Second)
+	former := g.svc().Spec
+	other := *former
+	other.TaskTemplate.ForceUpdate++
+	g.service(func(s *cluster.Service) { s.Spec = &other })
+	g.service(func(s *cluster.Service) {
+		s.Spec, s.Update = former, &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: new(g.now)}
+	})
+	g.service(func(s *cluster.Service) { s.Allocated = s.SpecVersion })
+	next := slot.NewTask(store.View{}, g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	next.ID = "returned"
+	g.apply(store.CreateTask(next))
+	g.pass()
+
+	g.want(swarm.UpdateStateUpdating, "returned 1 running")
+}
