@@ -8,6 +8,7 @@ table() {
 	cat <<'END'
 fuzzers               -                       fuzzers
 deploys               -                       deploys
+life                  -                       life
 mounts                -                       mounts
 racing-units          -                       racing_units
 racing-host           onehost                 racing_host

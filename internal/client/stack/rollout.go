@@ -104,6 +104,12 @@ func (r *rollout) submit(ctx context.Context, objects *objectWriter) (err error)
 		return err
 	}
 
+	for _, s := range d.Steps {
+		if d.Want == nil && s.Kind == skepapi.KindNetwork && s.Verb == skepapi.Create { // the leader does that in a rollback
+			r.printOnce(r.docker.Out(), "Creating network "+s.Name)
+		}
+	}
+
 	r.number, r.history.Revisions = submitted.Number, cluster.History{submitted}
 	r.unchanged = d.Settled && submitted.Phase.Serves()
 	return nil
@@ -191,7 +197,7 @@ func (r *rollout) showWrite(w cluster.ServiceWrite) {
 	}
 
 	s, image := r.plan.Steps[at], service.Spec.TaskTemplate.ContainerSpec.Image
-	if r.plan.resolved && (s.Verb == skepapi.Create || s.ImageChanges()) && !strings.Contains(image, "@") {
+	if r.plan.resolved && s.ImageChanges() && !strings.Contains(image, "@") {
 		fmt.Fprintln(r.docker.Err(), sanitize.Text(unpinned(image)))
 	}
 	// The log of a deploy from git is stored, so it gets only the names of changed fields: values may contain secrets.
