@@ -24,10 +24,10 @@ func manyServices(ctx context.Context, b *bench) error {
 
 	project, few := filepath.Join(dir, "app"), &side{name: "10 services:"}
 	for range b.m.runs {
-		if err := b.deployServices(ctx, project, 10, few); err != nil {
+		if err := deployServices(ctx, b, project, 10, few); err != nil {
 			return err
 		}
-		if err := b.deployServices(ctx, project, 100, b.ours); err != nil {
+		if err := deployServices(ctx, b, project, 100, b.ours); err != nil {
 			return err
 		}
 	}
@@ -37,7 +37,7 @@ func manyServices(ctx context.Context, b *bench) error {
 
 // deployServices deploys a new stack of n services, changes one of them, and removes the stack. It records the times
 // for figures.
-func (b *bench) deployServices(ctx context.Context, project string, n int, figures *side) error {
+func deployServices(ctx context.Context, b *bench, project string, n int, figures *side) error {
 	s, h := b.ours, b.ours.hosts[0]
 
 	for _, step := range []string{"new", "changed"} {

@@ -100,12 +100,13 @@ func (l *Ledger) Changes() []store.Change {
 		l.Stack.Oldest = l.History[0].Number
 	}
 
-	// The record is written with each change, so that two steps which have read the same history conflict.
+	// The record is written with each change, so that two steps which have read the same history conflict. It comes first,
+	// since only its error makes the later step try again.
 	switch old := store.Stacks.Get(l.v, l.Stack.Name); {
 	case old == nil:
-		changes = append(changes, store.Stacks.Create(l.Stack))
+		changes = slices.Insert(changes, 0, store.Stacks.Create(l.Stack))
 	case len(changes) > 0 || !reflect.DeepEqual(old, l.Stack):
-		changes = append(changes, store.Stacks.Update(l.Stack))
+		changes = slices.Insert(changes, 0, store.Stacks.Update(l.Stack))
 	}
 
 	return changes
