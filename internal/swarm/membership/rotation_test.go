@@ -7,6 +7,7 @@ import (
 
 	api "github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/pki"
 )
@@ -102,10 +103,13 @@ func TestRootRotation(t *testing.T) {
 	all["host6"] = "worker ready"
 	expectNodes(t, hosts[0], all)
 
-	after := hosts[0].view().Cluster()
-	if after.RootCA.WorkerToken == token || after.RootCA.Next != nil {
-		t.Errorf("the rotation has ended with %+v", after.RootCA)
-	}
+	// The leader has answered for the nodes. A manager that has restarted may still be reading its log.
+	var after *cluster.Cluster
+	eventually(t, "the rotation has ended with new tokens", func() (bool, any) {
+		after = hosts[0].view().Cluster()
+		return after != nil && after.RootCA.WorkerToken != token && after.RootCA.Next == nil, after
+	})
+
 	seventh := newHost(t, "82.0", 7)
 	if err := seventh.tryJoin(hosts[0], token); err == nil || !strings.Contains(err.Error(), "remote CA does not match fingerprint") {
 		t.Errorf("joined with a token of the old root: %v", err)
