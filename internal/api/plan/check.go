@@ -34,7 +34,7 @@ func (p *Plan) Proposal(templates map[string][]byte, idOf func(skepapi.ObjectKin
 			out.Removed = append(out.Removed, s.ID)
 		case s.Kind == skepapi.KindService && (s.Verb != skepapi.Keep || s.claimed):
 			out.Services = append(out.Services, skepapi.ProposedService{ID: s.ID, Spec: s.Spec(idOf)})
-			out.Handover = out.Handover || s.TakesName
+			out.Handover = out.Handover || s.TakesNameOf != ""
 		case s.Verb != skepapi.Create: // only new objects of the other kinds are checked
 		case s.Kind == skepapi.KindNetwork:
 			n := *s.Network

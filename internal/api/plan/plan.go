@@ -35,8 +35,8 @@ type Step struct {
 	Network *network.CreateRequest
 	Payload *compose.Payload
 	Service *compose.Service
-	// TakesName means that the service gets a host name that another one of the stack has until now.
-	TakesName bool
+	// TakesNameOf is the id of a service of the stack whose host name this one gets, or "".
+	TakesNameOf string
 
 	claimed    bool      // the service has claims (see claims), so it is checked even if it is unchanged
 	retries    bool      // the update only runs a failed hook again, or resumes a paused update
@@ -184,7 +184,7 @@ func (p *Plan) services(have *State) (after []swarm.ServiceSpec) {
 		}
 		if s.Verb != skepapi.Keep {
 			changed[want.Name] = true
-			s.TakesName = takesHostName(&want.Spec, have)
+			s.TakesNameOf = holderOfHostName(&want.Spec, have)
 		}
 
 		after = append(append(after, want.Spec), formerSpecs(live, s.Verb)...)

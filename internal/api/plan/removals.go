@@ -25,13 +25,15 @@ func (p *Plan) unlisted(have *State) (after []swarm.ServiceSpec) {
 
 		step := Step{Verb: skepapi.Remove, Kind: skepapi.KindService, Name: name, ID: live.ID}
 		if step.Why = p.whyStays(live, have); step.Why == "" {
+			successors := p.successorsOf(&live.Spec)
 			if p.BackTo == 0 {
-				step.successors = p.successorsOf(&live.Spec)
-				step.late = len(step.successors) == 0
+				step.successors = successors
 			}
+			step.late = len(successors) == 0 && (p.BackTo == 0 || p.takesSiteOf(&live.Spec))
+
 			if len(step.successors) > 0 && len(sitesOf(&live.Spec)) > 0 {
-				step.Warning = "it stops before " + strings.Join(step.successors, " and ") + " can be checked, so its site is interrupted, " +
-					"and a broken version would get visitors. Rename a site in a deploy without other changes"
+				step.Warning = "it stops before " + strings.Join(step.successors, " and ") + " can be checked, since they cannot share " +
+					"a port, an address or a volume. So its site is interrupted, and a broken version would get visitors"
 			}
 			p.add(step)
 			continue
@@ -102,21 +104,35 @@ func fileNames(c *revision.Content) (names []string) {
 }
 
 // successorsOf returns the services of the content that may need what a removed one has, so that the removal cannot wait
-// until the rest has passed its check. That is a port, an address, a host name or a volume.
+// until the rest has passed its check. A host name is no such need: the older of two services gets its visitors.
 func (p *Plan) successorsOf(old *swarm.ServiceSpec) (names []string) {
-	held := claimsOf(old)
+	held, isSite := exclusivesOf(old), len(sitesOf(old)) > 0
+
 	for _, s := range p.Stack.Services {
-		renamed := p.isNew(s.Spec.Name) && cluster.ImageName(&s.Spec) == cluster.ImageName(old) // it takes over anonymous volumes
-		if renamed || slices.ContainsFunc(claimsOf(&s.Spec), func(claim string) bool { return slices.Contains(held, claim) }) {
+		renamed := p.isNew(s.Spec.Name) && cluster.ImageName(&s.Spec) == cluster.ImageName(old) // a worker must not run twice
+		if renamed && !isSite || overlap(exclusivesOf(&s.Spec), held) {
 			names = append(names, s.Spec.Name)
 		}
 	}
+
 	return names
 }
 
-// claimsOf returns what a service has that another cannot have at the same time. The strings are only for comparisons.
-func claimsOf(spec *swarm.ServiceSpec) []string {
-	claims := sitesOf(spec)
+// takesSiteOf reports whether a service of the content has a URL of a removed one.
+func (p *Plan) takesSiteOf(old *swarm.ServiceSpec) bool {
+	sites := sitesOf(old)
+	return len(sites) > 0 && slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool { return overlap(sitesOf(&s.Spec), sites) })
+}
+
+func overlap[T comparable](a, b []T) bool {
+	return slices.ContainsFunc(a, func(x T) bool { return slices.Contains(b, x) })
+}
+
+// claimsOf returns the URLs of a service and its exclusives.
+func claimsOf(spec *swarm.ServiceSpec) []string { return append(sitesOf(spec), exclusivesOf(spec)...) }
+
+// exclusivesOf returns what a service has that another cannot have at the same time. The strings are only for comparisons.
+func exclusivesOf(spec *swarm.ServiceSpec) (claims []string) {
 	if ip := spec.Labels[labels.IP]; ip != "" {
 		claims = append(claims, "address "+ip)
 	}

@@ -85,7 +85,7 @@ func TestARemovalWaitsForTheCheckUnlessItMakesRoom(t *testing.T) {
 	}{
 		"nothing in common":  {"image: a, ports: ['80:80']", "image: b, ports: ['81:80']", false},
 		"a port":             {"image: a, ports: ['80:80']", "image: b, ports: ['80:81']", true},
-		"a host name":        {"image: a, " + site, "image: b, " + site, true},
+		"a host name":        {"image: a, " + site, "image: a, " + site, false},
 		"a volume":           {"image: a, volumes: [data:/d]", "image: b, volumes: [data:/d]", true},
 		"a volume, for read": {"image: a, volumes: [data:/d]", "image: b, volumes: [data:/d:ro]", false},
 		"it is renamed":      {"image: 'a:1'", "image: 'a:2'", true},

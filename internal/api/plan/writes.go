@@ -92,9 +92,8 @@ func (s Step) Precedes(later Step) bool {
 	}
 
 	dependency := func(a compose.After) bool { return a.Service == s.Service.Name }
-	given := func(claim string) bool { return slices.Contains(s.givesUp, claim) }
 
-	return slices.ContainsFunc(later.Service.After, dependency) || len(s.givesUp) > 0 && slices.ContainsFunc(claimsOf(&later.Service.Spec), given)
+	return slices.ContainsFunc(later.Service.After, dependency) || len(s.givesUp) > 0 && overlap(claimsOf(&later.Service.Spec), s.givesUp)
 }
 
 // MakesRoomFor reports whether s removes a service because another step needs something of it.
@@ -123,14 +122,20 @@ func (s Step) Spec(idOf func(kind skepapi.ObjectKind, name string) string) swarm
 	return spec
 }
 
-// takesHostName reports whether a spec has a host name that another service of the stack has until now.
-func takesHostName(want *swarm.ServiceSpec, have *State) bool {
+// holderOfHostName returns the id of another service of the stack that has a host name of a spec until now, or "".
+func holderOfHostName(want *swarm.ServiceSpec, have *State) string {
 	wanted := labels.Parse(want.Labels).HTTPHost
+	if len(wanted) == 0 {
+		return ""
+	}
 
-	return len(wanted) > 0 && slices.ContainsFunc(have.Services, func(s swarm.Service) bool {
-		return s.Spec.Name != want.Name && s.Spec.Labels[labels.HTTPHost] != "" &&
-			slices.ContainsFunc(labels.Parse(s.Spec.Labels).HTTPHost, func(claim labels.HostPath) bool { return slices.Contains(wanted, claim) })
-	})
+	for _, s := range have.Services {
+		if s.Spec.Name != want.Name && s.Spec.Labels[labels.HTTPHost] != "" && overlap(labels.Parse(s.Spec.Labels).HTTPHost, wanted) {
+			return s.ID
+		}
+	}
+
+	return ""
 }
 
 const maxNoted = 4 // fields of a service that Summary lists

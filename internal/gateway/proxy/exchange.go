@@ -81,7 +81,11 @@ func (g *Gateway) serveRequest(w http.ResponseWriter, r *http.Request, check *si
 	if x.serveLogin() {
 		return
 	}
-	m, unambiguous := x.choose(g.table.Load())
+	routers := g.table.Load()
+	if check != nil {
+		routers = routers.favouring(check.Service, x.Hostname)
+	}
+	m, unambiguous := x.choose(routers)
 	x.router = m.router
 	switch {
 	case !unambiguous:

@@ -60,6 +60,27 @@ func newTable(services []*service) (*table, map[string]string) {
 	return t, issuers
 }
 
+// favouring returns a table for one host name, in which a service comes before older ones with the same priority. So a
+// service can be checked before it takes a site over.
+func (t *table) favouring(serviceID, host string) *table {
+	position := func(r ranked) int {
+		if r.service.id == serviceID {
+			return 0
+		}
+		return 1
+	}
+
+	routers := slices.Clone(t.byHost[host])
+	slices.SortStableFunc(routers, func(a, b ranked) int {
+		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(position(a), position(b)))
+	})
+
+	out := *t
+	out.byHost = map[string][]ranked{host: routers}
+
+	return &out
+}
+
 // find returns the router for a request on the port for HTTP or HTTPS, or nil.
 func (t *table) find(req *route.Request, https bool) *router {
 	best := first(t.byHost[req.Hostname], req, https)

@@ -93,7 +93,7 @@ func (d *driver) write(ctx context.Context, v store.View, r *cluster.Revision, o
 	spec := proposal.Services[0].Spec
 	options := control.ServiceOptions{
 		RegistryAuth: r.Order.RegistryAuth[op.Service.Spec.TaskTemplate.ContainerSpec.Image],
-		Handover:     op.TakesName, SkipHooks: op.plan.SkipsJobs(),
+		Handover:     op.TakesNameOf != "", SkipHooks: op.plan.SkipsJobs(),
 	}
 	if op.Verb == skepapi.Create {
 		answer, err := services.Create(ctx, spec, options)

@@ -231,6 +231,9 @@ func (s *step) apply(p *plan.Plan) {
 // former describes the service of a step before that.
 func (s *step) former(x plan.Step) cluster.FormerService {
 	live := s.service(x.Name)
+	if live == nil && x.TakesNameOf != "" {
+		return cluster.FormerService{New: true, Grade: int(s.gateways.LastGrade(s.v, x.TakesNameOf))}
+	}
 	if live == nil {
 		return cluster.FormerService{New: true, Grade: int(gateways.Missing)}
 	}
