@@ -189,7 +189,9 @@ func (l *life) awaitUpdates() {
 	for began := time.Now(); ; time.Sleep(time.Second) {
 		var services []swarm.Service
 		err := l.Call("m1", "GET", "/services"+ofShop, nil, &services)
-		unfinished := slices.IndexFunc(services, func(s swarm.Service) bool { return s.UpdateStatus != nil && s.UpdateStatus.CompletedAt == nil })
+		unfinished := slices.IndexFunc(services, func(s swarm.Service) bool { // a failed job shows as a paused update
+			return s.UpdateStatus != nil && s.UpdateStatus.CompletedAt == nil && s.Spec.Mode.ReplicatedJob == nil
+		})
 		if err == nil && unfinished < 0 {
 			return
 		}

@@ -80,7 +80,7 @@ func (o *observer) observe(v store.View, r *cluster.Revision, content *revision.
 func (o *observer) statusOf(r *cluster.Revision, stored *cluster.Service) serviceStatus {
 	name, tracker := stored.Spec.Name, o.tracker
 	s, hookOutput := o.show(r, stored)
-	st := tracker.Observe(s, control.ShowTasks(o.v, s.ID, true))
+	st := tracker.Observe(s, o.presentTasks(stored))
 
 	// A site is checked and watched, and a health check has shown that a task works. Neither needs to be observed for the
 	// time of the update's monitor, unless the files set that.
@@ -113,6 +113,25 @@ func (o *observer) statusOf(r *cluster.Revision, stored *cluster.Service) servic
 	}
 
 	return status
+}
+
+// presentTasks returns the tasks that have the spec of a service. It skips those that had ended before a task of another
+// spec took their slot, which an undo would otherwise take for its own.
+func (o *observer) presentTasks(s *cluster.Service) []swarm.Task {
+	outdated := slot.NewOutdated(s, o.v)
+	replaced := map[cluster.SlotKey]time.Time{}
+	for _, pl := range slot.Places(o.v.TasksOf(s.ID)) {
+		for _, t := range pl.Tasks {
+			if outdated.Has(t) {
+				replaced[pl.Key] = t.CreatedAt
+			}
+		}
+	}
+
+	return slices.DeleteFunc(control.ShowTasks(o.v, s.ID, true), func(shown swarm.Task) bool {
+		t := o.v.Task(shown.ID)
+		return t.Status.State.Terminal() && t.Status.At.Before(replaced[t.Key()])
+	})
 }
 
 // show returns a service as the tracker needs it, and what its hook has printed. It tells the tracker what the service

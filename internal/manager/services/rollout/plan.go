@@ -127,14 +127,30 @@ func (r *rollout) begunByRestart() bool {
 	if r.svc.Update != nil || r.svc.Previous == nil || slot.ScheduleOf(r.svc) != nil {
 		return false
 	}
+
 	for _, pl := range r.places {
 		for i := 1; i < len(pl.Tasks); i++ {
-			if t := pl.Tasks[i]; t.SpecVersion == r.svc.SpecVersion && t.Desired <= cluster.StateRunning && r.outdated.Has(pl.Tasks[i-1]) {
+			t := pl.Tasks[i]
+			if t.SpecVersion == r.svc.SpecVersion && t.Desired <= cluster.StateRunning && r.outdated.Has(predecessor(pl.Tasks[:i])) {
 				return true
 			}
 		}
 	}
+
 	return false
+}
+
+// predecessor returns the one of a place's earlier tasks whose state has changed last. That is not the newest one if it
+// has outlived the tasks of an update that was taken back.
+func predecessor(earlier []*cluster.Task) *cluster.Task {
+	last := earlier[0]
+	for _, t := range earlier {
+		if !t.Status.At.Before(last.Status.At) {
+			last = t
+		}
+	}
+
+	return last
 }
 
 func state(s *cluster.Service) swarm.UpdateState {
