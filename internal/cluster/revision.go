@@ -179,13 +179,14 @@ type StayReason string
 
 // The reasons.
 const (
-	StaysFirst     StayReason = "first"          // no earlier revision has served
-	StaysAsked     StayReason = "failure-action" // the files say so
-	StaysMigrated  StayReason = "migrated"       // it has served after a migration
-	StaysNewVolume StayReason = "new-volume"     // it has served with one
-	StaysEarlier   StayReason = "earlier"        // a service that it has not changed had failed before
-	StaysByUser    StayReason = "user"           // a user is at work
-	StaysRollback  StayReason = "rollback"       // it is a rollback or a restart itself
+	StaysFirst      StayReason = "first"          // no earlier revision has served
+	StaysAsked      StayReason = "failure-action" // the files say so
+	StaysMigrated   StayReason = "migrated"       // it has served after a migration
+	StaysNewVolume  StayReason = "new-volume"     // it has served with one
+	StaysFewClients StayReason = "few-clients"    // one or two clients have got the errors, and may have provoked them
+	StaysEarlier    StayReason = "earlier"        // a service that it has not changed had failed before
+	StaysByUser     StayReason = "user"           // a user is at work
+	StaysRollback   StayReason = "rollback"       // it is a rollback or a restart itself
 )
 
 // ServiceWrite is the creation, update or removal of a service in a revision.

@@ -68,7 +68,7 @@ func TestASiteWhoseWritesFailIsUndoneWithoutALabel(t *testing.T) {
 	})
 }
 
-func TestAWatchSaysThatOneClientHasGotErrors(t *testing.T) {
+func TestErrorsOfOneClientCauseAnAlertAndNoUndo(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		f.Do("m1", "gateway enable --no-acme")
 		f.Do("m1", deployLocal+f.File(sitesFile("v1", "-port 80"))+" shop")
@@ -81,7 +81,8 @@ func TestAWatchSaysThatOneClientHasGotErrors(t *testing.T) {
 		defer errors.Stop()
 		time.Sleep(6 * time.Minute)
 
-		f.Says("but for too few clients to count", "m1", "stack history shop")
+		f.Says("not rolled back: only one or two clients have got these errors", "m1", "stack history shop")
+		contains(t, f.Try("m1", "status").Out, "requests failed after the deploy")
 	})
 }
 
@@ -171,12 +172,36 @@ func TestARenamedServiceRunsUntilTheMigrationHasEnded(t *testing.T) {
 		web := s.Running("m1", "shop_web", 1)[0]
 
 		// The migration of an older version fails.
-		contains(s.t, s.Try("m1", file(release{version: 1}, "site")).Err, "(9)", "it stops before shop_site can be checked")
+		contains(s.t, s.Try("m1", file(release{version: 1}, "site")).Err, "(9)")
 		if now := s.Running("m1", "shop_web", 1)[0]; now.ID != web.ID {
 			s.t.Error("the site has stopped for a migration that has failed")
 		}
 
 		s.Says("Removing service shop_web", "m1", file(release{version: 3}, "site"))
+	})
+}
+
+func TestARenamedSiteIsCheckedBeforeItGetsVisitors(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		deploy := func(name, version, flags string) string {
+			return deployLocal + f.File(strings.Replace(sitesFile(version, flags), "web:", name+":", 1)) + " --prune shop"
+		}
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", deploy("web", "v1", "-port 80"))
+		traffic := visitors.Visitor{URL: shopURL, Every: 100 * time.Millisecond}.Start(f, "m1")
+
+		f.Refused(2, "answers with status 500", "m1", deploy("site", "v2", "-status 500"))
+		f.Refused(2, "answers with status 404", "m1", deploy("site", "v2", "-status 404"))
+		f.OutputIs("shop_web", "m1", "stack services --format {{.Name}} shop")
+
+		f.Do("m1", deploy("site", "v3", "-port 80"))
+		f.OutputIs("shop_site", "m1", "stack services --format {{.Name}} shop")
+
+		f.Do("m1", "stack rollback shop")
+		f.OutputIs("shop_web", "m1", "stack services --format {{.Name}} shop")
+
+		time.Sleep(10 * time.Second)
+		traffic.Stop().WantNoFailure(t, "while the site was renamed")
 	})
 }
 

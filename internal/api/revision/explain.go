@@ -111,9 +111,10 @@ func explainFailure(h cluster.History, r *cluster.Revision) []string {
 }
 
 var stayReasons = map[cluster.StayReason]string{
-	cluster.StaysAsked:     "its files have another failure_action",
-	cluster.StaysEarlier:   "that service had failed before, and this revision has not changed it",
-	cluster.StaysNewVolume: "a service would lose what it has written to its new volume",
+	cluster.StaysAsked:      "its files have another failure_action",
+	cluster.StaysEarlier:    "that service had failed before, and this revision has not changed it",
+	cluster.StaysFewClients: "only one or two clients have got these errors, and may have caused them",
+	cluster.StaysNewVolume:  "a service would lose what it has written to its new volume",
 	cluster.StaysMigrated: "it has a hook or job that may have migrated data; with update_config.failure_action: rollback, " +
 		"a watched service is rolled back anyway",
 }

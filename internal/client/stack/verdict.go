@@ -146,8 +146,13 @@ func failureText(h cluster.History, r *cluster.Revision) string {
 
 // explainTimeout says what the revision still waits for.
 func (r *rollout) explainTimeout() string {
-	if waits := r.revision().Waits; waits != "" {
-		return errTimeout.Error() + ": it waits for " + waits
+	now := r.revision()
+	if now.Phase == cluster.BackingUp && now.Waits != "" {
+		return fmt.Sprintf("%v: it waits for %s\nIf the backup keeps failing, the revision is held, and 'skep stack accept %s' migrates without it",
+			errTimeout, now.Waits, now.Stack)
+	}
+	if now.Waits != "" {
+		return errTimeout.Error() + ": it waits for " + now.Waits
 	}
 
 	text := errTimeout.Error()

@@ -31,10 +31,7 @@ func declineOf(before cluster.RequestCounts, periods []cluster.RequestCounts, vi
 	slowness := func(c cluster.RequestCounts) cluster.RequestCounts { // counts slow answers as Failed, for rate and worse
 		return cluster.RequestCounts{Requests: c.Requests - c.Failed, Failed: c.Slow}
 	}
-	var slow []cluster.RequestCounts
-	for _, p := range periods {
-		slow = append(slow, slowness(p))
-	}
+	slow := mapCounts(periods, slowness)
 	// Long polls are always slow, and their share rises when other traffic falls. So a rise counts only if it is from under
 	// a tenth of the answers to more than half.
 	if rate(slowness(after)) > 0.5 && rate(slowness(before)) < 0.1 && before.Served > 0 && worse(slowness(before), slow) {
@@ -42,6 +39,25 @@ func declineOf(before cluster.RequestCounts, periods []cluster.RequestCounts, vi
 			after.Slow, after.Requests-after.Failed, before.Slow, before.Requests-before.Failed)
 	}
 	return ""
+}
+
+// withDoubtful counts the errors that too few clients have got as Failed.
+func withDoubtful(c cluster.RequestCounts) cluster.RequestCounts {
+	return cluster.RequestCounts{Requests: c.Requests + c.Doubtful, Failed: c.Failed + c.Doubtful}
+}
+
+func mapCounts(periods []cluster.RequestCounts, f func(cluster.RequestCounts) cluster.RequestCounts) (out []cluster.RequestCounts) {
+	for _, p := range periods {
+		out = append(out, f(p))
+	}
+
+	return out
+}
+
+// compare says how many requests have failed after a deploy and before it.
+func compare(before, after cluster.RequestCounts) string {
+	return fmt.Sprintf("%d of %d requests failed after the deploy, and %d of %d in the hour before",
+		after.Failed, after.Requests, before.Failed, before.Requests)
 }
 
 // periods returns the requests of each complete period within elapsed after from, for a watch of a length.

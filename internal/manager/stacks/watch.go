@@ -91,7 +91,7 @@ func (s *step) watch() {
 	open := false
 	if problem := s.newProblem(); problem != nil {
 		if problem.Condition == string(health.Replicas) || s.Now.Sub(problem.Since) >= problemTime {
-			s.failWatch(problem.Name, problem.Reason)
+			s.failWatch(problem.Name, problem.Reason, "")
 			return
 		}
 		open = true // it may yet pass
@@ -101,7 +101,7 @@ func (s *step) watch() {
 	for _, name := range slices.Sorted(maps.Keys(order.Watched)) {
 		verdict := s.judgeRequests(s.service(name))
 		if verdict.worse != "" {
-			s.failWatch(name, verdict.worse)
+			s.failWatch(name, verdict.worse, verdict.stays)
 			return
 		}
 
@@ -135,7 +135,7 @@ func (s *step) watchedServiceChanged() bool {
 				Code: cluster.FailedWatch, Service: name, Stays: cluster.StaysByUser, Detail: "service " + name + " was rolled back during the watch",
 			})
 		case rolledBack, unchanged && ofRevision && u.State == swarm.UpdateStatePaused:
-			s.failWatch(name, "its "+u.Message)
+			s.failWatch(name, "its "+u.Message, "")
 		case !unchanged:
 			r.Remarks = append(r.Remarks, "its watch has ended with a change of service "+name)
 			r.Enter(cluster.Served, s.Now)
@@ -149,10 +149,11 @@ func (s *step) watchedServiceChanged() bool {
 	return false
 }
 
-// failWatch fails a revision that serves, but worse than the version before it. It is undone only if that is safe for the data.
-func (s *step) failWatch(name, reason string) {
+// failWatch fails a revision that serves, but worse than the version before it. It is undone only if that is safe for the data,
+// and stays is empty.
+func (s *step) failWatch(name, reason string, stays cluster.StayReason) {
 	r := s.r
-	f := cluster.Failure{Code: cluster.FailedWatch, Service: name, Detail: "service " + name + ": " + reason}
+	f := cluster.Failure{Code: cluster.FailedWatch, Service: name, Detail: "service " + name + ": " + reason, Stays: stays}
 
 	asked := false
 	for watched := range r.Order.Watched {
@@ -213,10 +214,11 @@ func (s *step) nodeFails() bool {
 	})
 }
 
-// verdict is what the watch of a service has found so far. At most one field is set.
+// verdict is what the watch of a service has found so far. At most one of the first three fields is set.
 type verdict struct {
 	open          bool
 	worse, remark string
+	stays         cluster.StayReason // why worse is no reason for an undo, or ""
 }
 
 // judgeRequests compares the requests of a service with those of the hour before the revision.
@@ -230,14 +232,15 @@ func (s *step) judgeRequests(service *cluster.Service) verdict {
 	end, before := start.Add(length), r.Order.Watched[name].Baseline
 	periods := Counts(s.gateways.Counts).periods(service.ID, from, min(s.Now.Sub(from), end.Sub(from)), length)
 	after := sum(periods)
-	numbers := fmt.Sprintf("%d of %d requests failed after the deploy, and %d of %d in the hour before",
-		after.Failed, after.Requests, before.Failed, before.Requests)
+	numbers := compare(before, after)
 
 	switch decline := declineOf(before, periods, store.GoodVisits.Get(s.v, service.ID) != nil); {
 	case decline != "" || worse(before, periods):
 		return verdict{worse: cmp.Or(decline, numbers)}
 	case s.Now.Before(end):
 		return verdict{open: true}
+	case worse(withDoubtful(before), mapCounts(periods, withDoubtful)):
+		return verdict{worse: compare(withDoubtful(before), withDoubtful(after)), stays: cluster.StaysFewClients}
 	case from.Sub(start) > length/4:
 		return verdict{remark: "was not judged: a node was failing"}
 	case min(before.Requests, after.Requests) < minRequests:
