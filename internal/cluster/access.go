@@ -58,16 +58,19 @@ type ClientRights struct {
 	HostNames []string `json:",omitempty"`
 	// Devices are the kinds of CDI devices that containers may have although the role is not admin, such as vendor.com/gpu.
 	Devices []string `json:",omitempty"`
-	// Previews says, for those of Stacks whose names have the form of a preview's, whether they have been previews. Such
-	// a stack counts only while it is one, so that the client gains nothing when its seal goes. Only daemons set it.
+	// Confined means that each of Stacks counts only while it is sealed. Daemons set it when all of them are sealed,
+	// and only an admin's update clears it.
+	Confined bool `json:",omitempty"`
+	// Previews is true for single stacks that count only while they are sealed: the preview in which an author has
+	// written an object, and the previews in the rights that 1.3 has stored.
 	Previews map[string]bool `json:",omitempty"`
 }
 
-// Equal reports whether two rights have the same role and the same lists.
+// Equal reports whether two rights have the same role, the same lists and the same confinement.
 func (r ClientRights) Equal(other ClientRights) bool {
 	return r.Role == other.Role && slices.Equal(r.Stacks, other.Stacks) && slices.Equal(r.Labels, other.Labels) &&
 		slices.Equal(r.HostPaths, other.HostPaths) && slices.Equal(r.HostNames, other.HostNames) &&
-		slices.Equal(r.Devices, other.Devices)
+		slices.Equal(r.Devices, other.Devices) && r.Confined == other.Confined
 }
 
 // MaxSelectors is the number of stacks, labels, paths, host names and devices that rights may have.

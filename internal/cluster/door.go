@@ -89,3 +89,10 @@ func SuitsDoor(to netip.AddrPort) bool {
 	const ssh = 22
 	return to.Addr().IsGlobalUnicast() && to.Port() != 0 && (to.Port() == ssh || !slices.Contains(ReservedPorts(), to.Port()))
 }
+
+// Refusal is a destination that a seal has refused to a task, as the door that it lacks.
+type Refusal struct {
+	Door
+	// OfNode means that Address belongs to a node. skep then suggests no door, since the task may be looking for a way out.
+	OfNode bool
+}

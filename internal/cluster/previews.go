@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -23,8 +22,8 @@ func previewSlug(text string) string {
 	return strings.Trim(slug[:min(len(slug), maxLen)], "-")
 }
 
-// hasPreviewForm reports whether a name ends as the results of PreviewName do: with a hyphen and six hexadecimal digits.
-func hasPreviewForm(name string) bool {
+// HasPreviewForm reports whether a name ends as the results of PreviewName do: with a hyphen and six hexadecimal digits.
+func HasPreviewForm(name string) bool {
 	at := strings.LastIndex(name, "-")
 	return at > 0 && len(name[at+1:]) == 6 && strings.Trim(name[at+1:], "0123456789abcdef") == ""
 }
@@ -50,31 +49,4 @@ func (all Seals) Previews() Previews {
 func (p Previews) Exists(stack string) bool {
 	_, found := p.Of[stack]
 	return found
-}
-
-// Mark returns stored rights with a complete and current ClientRights.Previews.
-func (p Previews) Mark(r ClientRights) ClientRights { return p.MarkChanged(r, r) }
-
-// MarkChanged is Mark for rights that replace old, which is zero for a new client.
-func (p Previews) MarkChanged(old, r ClientRights) ClientRights {
-	r.Previews = nil
-	for _, stack := range r.Stacks {
-		if hasPreviewForm(stack) {
-			r.SetPreview(stack, old.Previews[stack] || p.Exists(stack))
-		}
-	}
-	return r
-}
-
-// CurrentStacks returns the stacks of r, which must be a result of Mark, without the previews that have ended.
-func (p Previews) CurrentStacks(r ClientRights) []string {
-	return slices.DeleteFunc(slices.Clone(r.Stacks), func(s string) bool { return r.Previews[s] && !p.Exists(s) })
-}
-
-// SetPreview sets an entry of r.Previews. It changes the map in place, so no other ClientRights may share that map.
-func (r *ClientRights) SetPreview(stack string, isPreview bool) {
-	if r.Previews == nil {
-		r.Previews = map[string]bool{}
-	}
-	r.Previews[stack] = isPreview
 }

@@ -20,6 +20,10 @@ type Seal struct {
 	// Since is when the stack was sealed. Tasks that were created earlier do not have the limits. It is zero only for
 	// a preview, by which workers recognise one.
 	Since time.Time
+	// ForDraft means that the seal was made for a draft and has not been changed since. It goes if that draft is discarded.
+	ForDraft bool `json:",omitempty"`
+	// NoDefaultHost means that an admin has removed the stack's default host name, so that no deploy adds it again.
+	NoDefaultHost bool `json:",omitempty"`
 }
 
 // SealLists are the settings of a seal that are lists.
@@ -46,7 +50,8 @@ const (
 	SealGrace = 15 * time.Minute
 
 	minSealMemory, minSealCPUs = 32 << 20, 1e8
-	maxSealItems               = 100 // in each list
+	maxSealItems               = 100 // in each list but that of host names
+	maxSealHostNames           = MaxAddedHostNames + maxSealItems
 )
 
 // FirstDynamicPort and LastDynamicPort are the range from which the swarm assigns published ports.
@@ -67,8 +72,10 @@ func (s *Seal) Validate(stack string) error {
 		return errs.Invalidf("a sealed stack needs at least %d MiB of memory", minSealMemory>>20)
 	case s.NanoCPUs < minSealCPUs:
 		return errs.Invalidf("a sealed stack needs at least %g CPUs", minSealCPUs/1e9)
-	case max(len(s.HostNames), len(s.Ports), len(s.Addresses), len(s.Doors), len(s.Registries), len(s.Images)) > maxSealItems:
+	case max(len(s.Ports), len(s.Addresses), len(s.Doors), len(s.Registries), len(s.Images)) > maxSealItems:
 		return errs.Invalidf("each list of a seal has at most %d items", maxSealItems)
+	case len(s.HostNames) > maxSealHostNames:
+		return errs.Invalidf("a seal has at most %d host names", maxSealHostNames)
 	case len(s.DoorNetworks()) > maxDoorNetworks:
 		return errs.Invalidf("the services that a seal opens can be in at most %d networks", maxDoorNetworks)
 	}
@@ -127,12 +134,6 @@ func (all Seals) OwnerOf(name string) string {
 		return stack
 	}
 	return ""
-}
-
-// Confine reports whether rights are only for sealed stacks and for previews, which may have ended.
-func (all Seals) Confine(r *ClientRights) bool {
-	return len(r.Stacks) > 0 && len(r.Labels) == 0 &&
-		!slices.ContainsFunc(r.Stacks, func(s string) bool { return all[s] == nil && !r.Previews[s] })
 }
 
 // StackOfRevision reverses RevisionName. The name of the stack may have been shortened.

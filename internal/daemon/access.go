@@ -55,6 +55,8 @@ func (s *clients) serve(ctx context.Context, group *errgroup.Group, current *ato
 	api.TaskFiles = []string{filepath.Join(c.ExecRoot, "agent"), filepath.Join(c.DataRoot, "agent"), filepath.Join(c.DataRoot, "csi")}
 	group.Go(func() error { return s.remote.Run(ctx) })
 	group.Go(func() error { return s.audit.Run(ctx) })
-	s.sockets.Previews = api.Previews
-	return s.sockets.Open()
+	s.sockets.Seals = api.Seals
+	err := s.sockets.Open()
+	group.Go(func() error { return s.sockets.Run(ctx) })
+	return err
 }

@@ -211,7 +211,7 @@ func (r *components) openBuilds(c *Config, conf engine.Config, log *slog.Logger)
 func (r *components) openNetworks(c *Config, id string, records *record.Store, log *slog.Logger) (err error) {
 	r.sealed = sealed.Open(sealed.Config{
 		File: filepath.Join(c.DataRoot, "seals.json"), Host: r.host, CgroupParent: cmp.Or(c.CgroupParent, "/skep"), Containers: records.All,
-		Refused: func() map[string][]cluster.Door { return r.networks.Refused() }, // created below
+		Refused: func() map[string][]cluster.Refusal { return r.networks.Refused() }, // created below
 		Health:  r.health, Log: log.With("component", "sealed"),
 	})
 	nets := c.networks()

@@ -134,6 +134,7 @@ type WantedTask struct {
 	SecretEnv     []labels.SecretVar      // secrets that are also environment variables
 	Author        *cluster.Author         `json:",omitempty"` // of Spec; nil if it had all rights
 	Seal          string                  `json:",omitempty"` // its stack, if that is sealed
+	NoLinkLocal   bool                    `json:",omitempty"` // link-local addresses are closed to it, except for DNS
 	// RegistryAuth has the credentials for the image, in the format of the API's header. It may be
 	// empty.
 	RegistryAuth string

@@ -19,6 +19,8 @@ type RightsChange struct {
 	// be removed, because that gives the client more rights.
 	WholeSwarm  bool `json:",omitempty"`
 	AnyHostName bool `json:",omitempty"`
+	// Unconfine lets a confined client use its stacks also without a seal.
+	Unconfine bool `json:",omitempty"`
 	// Expires is the new end of a grant, which Apply leaves to its caller. The zero time means never.
 	Expires *time.Time `json:",omitempty"`
 }
@@ -69,6 +71,9 @@ func (c RightsChange) String() string {
 	if c.AnyHostName {
 		flags = append(flags, "--any-host-name")
 	}
+	if c.Unconfine {
+		flags = append(flags, "--unconfine")
+	}
 	if c.Expires != nil && c.Expires.IsZero() {
 		flags = append(flags, "--expires 0")
 	} else if c.Expires != nil {
@@ -85,9 +90,12 @@ func (c RightsChange) String() string {
 	return strings.Join(flags, " ")
 }
 
-// Apply returns the changed rights, which are valid.
-func (c RightsChange) Apply(old cluster.ClientRights) (cluster.ClientRights, error) {
-	r := old
+// Apply returns the changed rights, which are valid, and confined if all their stacks are sealed.
+func (c RightsChange) Apply(old cluster.ClientRights, seals cluster.Seals) (cluster.ClientRights, error) {
+	r := seals.Mark(old)
+	if c.Unconfine || c.WholeSwarm {
+		r.Confined, r.Previews = false, nil
+	}
 	r.Role = cmp.Or(c.Role, old.Role)
 	for _, l := range c.lists(&r) {
 		if err := l.apply(); err != nil {
@@ -114,6 +122,15 @@ func (c RightsChange) Apply(old cluster.ClientRights) (cluster.ClientRights, err
 		return old, errs.Invalidf("without a host name the access would allow all names that no other client has: " +
 			"add --any-host-name if that is intended")
 	}
+
+	r, err := seals.MarkChanged(old, r)
+	if err != nil {
+		return old, err
+	}
+	if c.Unconfine && r.Confined {
+		return old, errs.Conflictf("--unconfine: a client of sealed stacks is always confined. Run 'skep stack unseal %s' first", r.Stacks[0])
+	}
+
 	return r, r.Validate()
 }
 

@@ -42,7 +42,7 @@ func TestChangesOfRights(t *testing.T) {
 			Role: cluster.RoleOperate, Stacks: list("shop lab"), Labels: list("team=red"), HostPaths: list("/srv"),
 			HostNames: list("shop.example"),
 		}
-		r, err := c.change.Apply(old)
+		r, err := c.change.Apply(old, nil)
 		got := fmt.Sprint(r)
 		if errdefs.IsInvalidArgument(err) {
 			got = err.Error()

@@ -116,10 +116,10 @@ type Request struct {
 func (g *Guard) Begin(id *Identity, pattern string) *Request {
 	if id.Unrestricted() {
 		id = nil
-	} else if g.Previews != nil && len(id.Stacks) > 0 {
-		id = id.withPreviews(g.Previews())
+	} else if len(id.Stacks) > 0 {
+		id = id.withSeals(g.seals(), g.previews())
 	}
-	if id != nil && g.seals().Confine(&id.ClientRights) {
+	if id.Sealed() {
 		id = id.inSeal()
 	}
 	return &Request{scope: &scope{guard: g, id: id, pattern: pattern}}
@@ -131,6 +131,14 @@ func (g *Guard) seals() cluster.Seals {
 		return nil
 	}
 	return g.Seals()
+}
+
+// previews returns the previews that this node knows.
+func (g *Guard) previews() cluster.Previews {
+	if g.Previews == nil {
+		return cluster.Previews{}
+	}
+	return g.Previews()
 }
 
 // Limited reports whether the client lacks any right.
@@ -173,7 +181,7 @@ func (r *Request) Authorize(req *http.Request) error {
 	if r.id == nil {
 		return nil
 	}
-	if err := cmp.Or(r.id.refuseEnded(), r.id.refuseImageSupply(r.pattern)); err != nil {
+	if err := cmp.Or(r.id.refuseUnsealed(), r.id.refuseImageSupply(r.pattern)); err != nil {
 		return err
 	}
 	need := RightOf(r.pattern)

@@ -20,20 +20,19 @@ type Identity struct {
 	cluster.ClientRights
 
 	// Guard.Begin sets these.
-	sealed  bool     // see Sealed
-	covered []string // the previews that were added to Stacks because the client has their stack
-	ended   bool     // all its stacks are previews that have ended
+	covered  []string // the previews that were added to Stacks because the client has their stack
+	unsealed bool     // it is confined, and none of its stacks has a seal
 }
 
-// Sealed reports whether all stacks of a client are sealed. Guard.Begin finds that out.
-func (id *Identity) Sealed() bool { return id != nil && id.sealed }
+// Sealed reports whether a client is confined to sealed stacks. Guard.Begin leaves it no others.
+func (id *Identity) Sealed() bool { return id != nil && id.Confined }
 
 // inSeal returns the client as one of sealed stacks. The leader refuses a grant with more rights, but knows no sockets.
 func (id Identity) inSeal() *Identity {
 	if id.Role == admin {
 		id.Role = operate
 	}
-	id.HostPaths, id.Devices, id.sealed = nil, nil, true
+	id.HostPaths, id.Devices = nil, nil
 	return &id
 }
 
@@ -54,7 +53,7 @@ func (id *Identity) Check(request string, need cluster.Role, whole bool) error {
 	if need == cluster.RoleWebhook { // suggest operate, which includes it: with webhook the client would lose its other rights
 		need = cluster.RoleOperate
 	}
-	if id.sealed && (whole || need == admin) {
+	if id.Confined && (whole || need == admin) {
 		return id.refuseInSeal(request)
 	}
 	where := ""
@@ -73,7 +72,7 @@ func (id *Identity) Refuse(found confine.Options) error {
 	if id == nil {
 		return nil
 	}
-	if id.sealed && len(found) > 0 {
+	if id.Confined && len(found) > 0 {
 		return errs.Deniedf("a sealed stack cannot have %s, whoever deploys it", found)
 	}
 	return found.Refuse(id.Name, id.Role)
@@ -158,7 +157,7 @@ func (id *Identity) withStackLabel(name string, labels map[string]string) map[st
 // refuseLabel returns the error for a label by which an object would belong to another part of the swarm.
 func (id *Identity) refuseLabel(key, value string) error {
 	hint := confine.Hint(id.Name, "--label-add", key+"="+value)
-	if id.sealed {
+	if id.Confined {
 		hint = askAdmin
 	} else if key == cluster.LabelStack {
 		hint = confine.Hint(id.Name, "--stack-add", value)
@@ -171,6 +170,7 @@ func (id *Identity) refuseLabel(key, value string) error {
 func (id *Identity) author(objectLabels map[string]string) *cluster.Author {
 	a := &cluster.Author{Name: id.Name, ClientRights: id.ClientRights}
 	a.Stacks, a.Previews = id.namedStacks(), maps.Clone(id.Previews)
+	a.Confined = false // what it has written stays in use when an admin unseals the stack
 	if stack := objectLabels[cluster.LabelStack]; slices.Contains(id.covered, stack) {
 		a.Stacks = append(a.Stacks, stack)
 	}
@@ -194,7 +194,7 @@ func (id *Identity) intersect(a *cluster.Author) (*Identity, error) {
 	if !slices.Contains(strings.Split(a.Name, " and "), id.Name) { // a may itself be a result of intersect
 		both.Name += " and " + id.Name
 	}
-	both.Previews = id.Previews
+	both.Confined, both.Previews = id.Confined, id.Previews
 	if !a.Scoped() {
 		both.Stacks, both.Labels = id.namedStacks(), id.Labels
 	} else if id.Scoped() {

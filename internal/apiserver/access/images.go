@@ -41,7 +41,7 @@ func (id *Identity) refuseImageSupply(pattern string) error {
 	if len(id.Stacks) == 0 || !slices.Contains(imageSupply, pattern) {
 		return nil
 	}
-	if id.sealed {
+	if id.Confined {
 		return errs.Deniedf("%s is a client of a sealed stack, and %s is outside of it: 'skep stack deploy' builds the services that have 'build'",
 			id.Name, pattern)
 	}

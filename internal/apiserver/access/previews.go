@@ -8,35 +8,48 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// withPreviews returns a copy of the identity whose Stacks also has the previews of those stacks, and lacks the previews
-// that have ended. If that leaves neither stacks nor labels, the copy keeps its stacks but loses its role; see refuseEnded.
-func (id Identity) withPreviews(all cluster.Previews) *Identity {
-	id.ClientRights = all.Mark(id.ClientRights)
-	current := all.CurrentStacks(id.ClientRights)
+// withSeals returns a copy of the identity whose Stacks has those that count now, and their previews. If that leaves
+// neither stacks nor labels, the copy keeps its stacks but loses its role; see refuseUnsealed.
+func (id Identity) withSeals(seals cluster.Seals, previews cluster.Previews) *Identity {
+	id.ClientRights = seals.Mark(id.ClientRights)
+	current := seals.StacksOf(id.ClientRights)
 	if len(current)+len(id.Labels) == 0 { // empty lists would mean the whole swarm
-		id.Role, id.ended = cluster.RoleNone, true
+		id.Role, id.unsealed = cluster.RoleNone, true
 		return &id
 	}
-	for _, preview := range slices.Sorted(maps.Keys(all.Of)) {
-		if slices.Contains(current, all.Of[preview]) && !slices.Contains(current, preview) {
+
+	id.Previews = map[string]bool{}
+	for _, preview := range slices.Sorted(maps.Keys(previews.Of)) {
+		switch {
+		case slices.Contains(current, preview):
+			id.Previews[preview] = true
+		case slices.Contains(current, previews.Of[preview]):
+			id.Previews[preview] = true
 			id.covered = append(id.covered, preview)
-			id.SetPreview(preview, true /* isPreview */)
 		}
 	}
 	id.Stacks = append(current, id.covered...)
+
 	return &id
 }
 
-// namedStacks returns the stacks that the client's rights name, without the previews that withPreviews has added.
+// namedStacks returns the stacks that the client's rights name, without the previews that withSeals has added.
 func (id *Identity) namedStacks() []string {
 	return slices.DeleteFunc(slices.Clone(id.Stacks), func(s string) bool { return slices.Contains(id.covered, s) })
 }
 
-// refuseEnded returns an error if all stacks of the client are previews that have ended.
-func (id *Identity) refuseEnded() error {
-	if !id.ended {
+// refuseUnsealed returns an error if the client is confined, and none of its stacks has a seal. id may be nil.
+func (id *Identity) refuseUnsealed() error {
+	if id == nil || !id.unsealed {
 		return nil
 	}
-	return errs.Deniedf("%s is only for the preview %s, which has ended. An admin can remove the access and create it again: "+
-		"one for a stack covers its previews", id.Name, id.Stacks[0])
+
+	stack := id.Stacks[0]
+	if cluster.HasPreviewForm(stack) {
+		return errs.Deniedf("%s is confined to %s, which has no seal. If that was a preview, it has ended. An admin can give the "+
+			"access the stack instead, which covers its previews", id.Name, stack)
+	}
+
+	return errs.Deniedf("%s is confined to sealed stacks, and %s has no seal. An admin can seal it with 'skep stack seal %[2]s', or "+
+		"trust the client without a seal: skep access update %s --unconfine", id.Name, stack, cluster.GrantOf(id.Name))
 }

@@ -42,7 +42,7 @@ func TestAClientStaysConfinedAfterItsPreview(t *testing.T) {
 	const create = "POST /containers/create"
 	for _, stacks := range [][]string{{"blog"}, {"blog", cart}, {cart}} {
 		g, end := previewGuard()
-		id := &Identity{ClientRights: g.Previews().Mark(cluster.ClientRights{Role: operate, Stacks: stacks})}
+		id := &Identity{ClientRights: g.Seals().Mark(cluster.ClientRights{Role: operate, Stacks: stacks})}
 		end()
 		r := g.Begin(id, create)
 		if r.Authorize(httptest.NewRequest("POST", "/", nil)) == nil || !r.id.Sealed() || r.id.Role.Includes(read) && r.id.Owns(inStack(cart)) {

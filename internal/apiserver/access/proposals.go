@@ -19,7 +19,7 @@ func (g *Guard) PermitProposal(ctx context.Context, id *Identity, p *skepapi.Pro
 	const pattern = "a deploy"
 
 	r := g.Begin(id, pattern)
-	if err := r.id.Check(pattern, operate, false); err != nil {
+	if err := cmp.Or(r.id.refuseUnsealed(), r.id.Check(pattern, operate, false)); err != nil {
 		return err
 	}
 

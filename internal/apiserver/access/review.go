@@ -35,6 +35,7 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 	clients = append(clients, formerAuthors(all, clients)...)
 	checks := make([]serviceCheck, len(clients))
 	for i := range clients {
+		clients[i].Confined = false // its services stay in use in a stack that has lost its seal
 		checks[i] = serviceCheck{g.Begin(&clients[i], "").scope}
 		checks[i].services = all
 	}

@@ -179,6 +179,7 @@ func planSource(ctx context.Context, v *visit, name string, draft bool) (*change
 			return nil, err
 		}
 		req.Add.HostNames = append(req.Add.HostNames, wordsOf(s.values.hostName())...)
+		req.ForDraft = draft
 		s.seal = new(req) // a copy, which does not get DryRun
 		req.DryRun = true
 		var trial skepapi.SealStatus

@@ -46,10 +46,13 @@ func discardDraft(ctx context.Context, v *visit) (*change, error) {
 	if err := v.get(ctx, stackRoute(name, "values"), nil, &stored); err != nil || !gitStatusOf(ctx, v.source, name).Draft() {
 		return nil, cmp.Or(err, errs.Conflictf("%s has been set up", name))
 	}
-	// Stored values show that the name was in use before this draft. They stay, and so does the seal.
-	unseal, note := stored.IsZero() && v.seal(ctx, name) != nil, "Nothing of it was deployed."
+	// Stored values stay, and the seal that guards them stays too.
+	seal := v.seal(ctx, name)
+	unseal, note := stored.IsZero() && seal != nil && seal.ForDraft, "Nothing of it was deployed."
 	if unseal {
 		note += " Its seal is removed, with all that it allows."
+	} else if seal != nil {
+		note += " Its seal stays."
 	}
 	return &change{
 		Title: "Discard " + name, Button: "Discard", Said: name + " was discarded", URL: Path + "stacks", Notes: []string{note},

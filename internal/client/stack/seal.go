@@ -48,6 +48,12 @@ Run again, it adds to the seal. Without a stack, it lists all seals.
 The exit code is 0 if the stack is sealed and ready, 1 if nothing was changed,
 and 2 if it was sealed but its new tasks are not ready.`
 
+const unsealLong = `Remove the seal of a stack
+
+Its tasks are replaced as in an update. Clients that are confined to it can no
+longer use it, until it is sealed again or you run
+'skep access update NAME --unconfine'. The command names them.`
+
 // sealLists are the flags that add to the lists of a seal, or remove from them.
 type sealLists struct{ hostNames, ports, services, addresses, registries, images []string }
 
@@ -164,7 +170,7 @@ func unsealCommand(docker command.Cli) *cobra.Command {
 	var run runFlags
 	cmd := &cobra.Command{
 		Use: "unseal [OPTIONS] STACK", Short: "Remove the seal of a stack", Args: dockercli.ExactArgs(1),
-		Long: "Remove the seal of a stack\n\nIts tasks are replaced as in an update. Its clients keep their roles, but can no\nlonger build.",
+		Long: unsealLong,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkName(args[0]); err != nil {
 				return err
@@ -172,11 +178,25 @@ func unsealCommand(docker command.Cli) *cobra.Command {
 			return run.changeSeal(cmd.Context(), docker, args[0], "DELETE", nil, func(st skepapi.SealStatus) {
 				fmt.Fprintf(docker.Out(), "Stack %s is no longer sealed. A new seal will not remember these settings:\n", st.Stack)
 				printSeal(docker.Out(), st)
+				printConfined(docker.Out(), st)
 			})
 		},
 	}
 	run.addWaiting(cmd.Flags())
 	return cmd
+}
+
+// printConfined names the clients that have lost a stack with its seal.
+func printConfined(out io.Writer, st skepapi.SealStatus) {
+	if len(st.Confined) == 0 {
+		return
+	}
+
+	fmt.Fprintf(out, "These clients are confined, and cannot use the stack until it is sealed again: %s\n", strings.Join(st.Confined, ", "))
+	fmt.Fprintln(out, "Without a seal, a client that deploys can reach the nodes and the images of other stacks. To trust one with that:")
+	for _, name := range st.Confined {
+		fmt.Fprintf(out, "  skep access update %s --unconfine\n", name)
+	}
 }
 
 func (f *runFlags) addWaiting(flags *pflag.FlagSet) {

@@ -32,7 +32,7 @@ func (p *Permitter) Permit(ctx context.Context, as cluster.Submitter, proposal *
 func JobPeer(job cluster.StackJob) access.Peer {
 	id := &access.Identity{Name: cluster.JobClient(job.Stack), ClientRights: cluster.ClientRights{Role: cluster.RoleAdmin}}
 	if job.Sealed {
-		id.ClientRights = cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{job.Stack}}
+		id.ClientRights = cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{job.Stack}, Confined: true}
 	}
 	from := fmt.Sprintf("commit %.7s", job.Commit)
 	if job.Remove { // a removal has no commit

@@ -37,7 +37,7 @@ func (a *API) mute(ctx context.Context, req muteCall) (m cluster.Mute, err error
 		return m, errs.Invalidf("a mute lasts at most %d days", longestMute/(24*time.Hour))
 	}
 	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		if req.For > longestSealedMute && req.Rights != nil && v.Seals().Confine(req.Rights) {
+		if req.For > longestSealedMute && req.Rights != nil && req.Rights.Confined {
 			return nil, errs.Deniedf("the client of a sealed stack can mute alerts for %.0f hours at a time. An admin can mute them for longer",
 				longestSealedMute.Hours())
 		}

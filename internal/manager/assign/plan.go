@@ -504,6 +504,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	if w.nets[allSeals] != nil {
 		in.seal = sealedStackOf(w.v, spec)
 	}
+	in.noLinkLocal = closesLinkLocal(w.v, svc)
 	put(set, key{nodeapi.ItemTask, t.ID}, in, w.body(func() any {
 		wt := wantedTask(t, spec, svc, c)
 		if svc != nil && w.v.RoutedIn(svc.Spec) != nil {
@@ -511,6 +512,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 			wt.TakesOver = in.takesOver
 		}
 		wt.Data, wt.StartsFirst, wt.Seal, wt.Overdue = data, wt.StartsFirst && !in.exclusive, in.seal, in.overdue
+		wt.NoLinkLocal = in.noLinkLocal && !asksForLinkLocal(wt.Spec)
 		wt.Spec = withGatewayGrace(svc, t, wt.Spec)
 		if in.seal != "" {
 			wt.Spec = withSealedGrace(wt.Spec)

@@ -52,7 +52,8 @@ func HashSecret(b []byte) []byte {
 // Listed is a grant without the hashes of its secrets.
 type Listed struct {
 	cluster.Grant
-	HasPassword bool `json:",omitempty"`
+	HasPassword     bool `json:",omitempty"`
+	HasSecondFactor bool `json:",omitempty"`
 }
 
 // Grants lists the grants by name.
@@ -61,8 +62,9 @@ func (a *API) Grants(ctx context.Context) ([]Listed, error) {
 }
 
 func (a *API) list(context.Context, none) (out []Listed, err error) {
-	for _, g := range store.Grants.List(a.calls.Store.View()) {
-		shown := Listed{*g, g.PasswordHash != nil}
+	v := a.calls.Store.View()
+	for _, g := range store.Grants.List(v) {
+		shown := Listed{*g, g.PasswordHash != nil, store.AccountOf(v, g.ID).HasSecondFactor()}
 		shown.TokenHash, shown.Certificate, shown.PasswordHash, shown.Sessions = nil, nil, nil, nil
 		out = append(out, shown)
 	}
@@ -141,7 +143,7 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 	if len(store.Grants.List(v)) >= maxGrants {
 		return none{}, precondition("there are %d accesses, which is the maximum: remove some", maxGrants)
 	}
-	g.ClientRights = store.Previews(v).MarkChanged(cluster.ClientRights{}, g.ClientRights)
+	g.ClientRights = v.Seals().MarkNew(g.ClientRights)
 	return none{}, a.calls.Propose(ctx, store.Grants.Create(&g))
 }
 
@@ -180,11 +182,19 @@ func (a *API) RemoveGrant(ctx context.Context, name string) error {
 }
 
 func (a *API) remove(ctx context.Context, r refReq) (none, error) {
-	g, err := findGrant(a.calls.Store.View(), r.Ref)
-	if err != nil {
-		return none{}, err
-	}
-	return none{}, a.calls.Propose(ctx, store.Grants.Delete(g))
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		g, err := findGrant(v, r.Ref)
+		if err != nil {
+			return nil, err
+		}
+
+		changes := []store.Change{store.Grants.Delete(g)}
+		if account := store.Accounts.Get(v, g.ID); account != nil {
+			changes = append(changes, store.Accounts.Delete(account))
+		}
+
+		return changes, nil
+	})
 }
 
 // findGrant returns a grant by its name or id.

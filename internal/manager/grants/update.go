@@ -27,7 +27,7 @@ func (a *API) update(ctx context.Context, r updateReq) (rights cluster.ClientRig
 		if err != nil {
 			return nil, err
 		}
-		if rights, err = r.Change.Apply(old.ClientRights); err != nil {
+		if rights, err = r.Change.Apply(old.ClientRights, v.Seals()); err != nil {
 			return nil, err
 		}
 		g := *old // written even if it is the same, which shows that this manager still leads
@@ -39,7 +39,6 @@ func (a *API) update(ctx context.Context, r updateReq) (rights cluster.ClientRig
 				return nil, errs.Invalidf("--expires: %s is in the past", end.UTC().Format(time.RFC3339))
 			}
 		}
-		rights = store.Previews(v).MarkChanged(store.RightsOf(v, old), rights)
 		g.SetRights(rights)
 		return []store.Change{store.Grants.Update(&g)}, checkGroupRole(&g)
 	})

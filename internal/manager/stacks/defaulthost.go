@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
@@ -44,6 +45,30 @@ func defaultHost(v store.View, stack string) (host, reason string) {
 	return addresses[0], ""
 }
 
+// offeredHost is defaultHost for the deploys of a client. A seal gets no name that an admin has removed from it. The swarm
+// has only one site at its address, so only an admin gives that to a sealed stack, by a deploy or by having it follow git.
+func offeredHost[T any](v store.View, c cluster.StackCall[T]) (host, reason string) {
+	host, reason = defaultHost(v, c.Stack)
+	own := v.Seals()[c.Stack]
+	if host == "" || own == nil || own.HasHostName(host) {
+		return host, reason
+	}
+
+	_, err := netip.ParseAddr(host)
+	isAddress := err == nil
+	byAdmin := c.Rights == nil || c.Client == cluster.JobClient(c.Stack)
+	allow := "skep stack seal " + c.Stack + " --host-name " + host
+	switch {
+	case own.NoDefaultHost:
+		return "", "an admin has removed its default host name from its seal. An admin allows it again with: " + allow
+	case isAddress && !byAdmin:
+		return "", "its seal does not have the swarm's address. An admin gives the gateway a domain with " +
+			"'skep gateway update --domain DOMAIN', or runs: " + allow
+	}
+
+	return host, ""
+}
+
 // hostNamesOf returns the host names in the routes and the seal of a stack, and those of all others.
 func hostNamesOf(v store.View, stack string) (own, others []string) {
 	add := func(of string, names []string) {
@@ -58,8 +83,8 @@ func hostNamesOf(v store.View, stack string) (own, others []string) {
 			add(s.Spec.Labels[cluster.LabelStack], route.Parse(s.Spec.Name, s.Spec.Labels).Hosts())
 		}
 	}
-	for name, seal := range v.Seals() {
-		add(name, seal.HostNames)
+	for name, s := range seal.InForce(v, stack) {
+		add(name, s.HostNames)
 	}
 	return own, others
 }

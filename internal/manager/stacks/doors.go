@@ -85,6 +85,13 @@ func withoutDoorNetworks(seal *cluster.Seal, spec *swarm.ServiceSpec) []swarm.Ne
 	})
 }
 
+// closedDoors returns the doors of a seal that no longer lead to their service.
+func closedDoors(v store.View, seal *cluster.Seal) []cluster.Door {
+	return slices.DeleteFunc(slices.Clone(seal.Doors), func(d cluster.Door) bool {
+		return d.Service == "" || store.DoorService(v, d) != nil
+	})
+}
+
 // sealWarnings returns what an admin should know about the seal of a stack.
 func sealWarnings(v store.View, stack string, seal *cluster.Seal) (all []string) {
 	for _, p := range seal.Addresses {
@@ -93,11 +100,9 @@ func sealWarnings(v store.View, stack string, seal *cluster.Seal) (all []string)
 				"needs with --service NAME:PORT or --address HOST:PORT, and then use --address-rm %[1]s", p, v.Nodes()[at].Hostname()))
 		}
 	}
-	for _, d := range seal.Doors {
-		if d.Service != "" && store.DoorService(v, d) == nil {
-			all = append(all, fmt.Sprintf("the door to %s is closed, because that service was removed or has left its network. To open it to "+
-				"the service that has this name now, run '%s'", d, advice.OpenCommand(stack, d)))
-		}
+	for _, d := range closedDoors(v, seal) {
+		all = append(all, fmt.Sprintf("the door to %s is closed, because that service was removed or has left its network. To open it to "+
+			"the service that has this name now, run '%s'", d, advice.OpenCommand(stack, d)))
 	}
 	for _, id := range seal.DoorNetworks() {
 		n := v.Network(id)
@@ -114,5 +119,27 @@ func sealWarnings(v store.View, stack string, seal *cluster.Seal) (all []string)
 				spec.Name, p))
 		}
 	}
+	return all
+}
+
+// doorWarnings returns a warning for each door of another stack that closes if a stack is removed. They name no stack
+// that is outside of rights.
+func doorWarnings(v store.View, stack string, rights *cluster.ClientRights) (all []string) {
+	seals := v.Seals()
+	for _, guest := range slices.Sorted(maps.Keys(seals)) {
+		for _, d := range seals[guest].Doors {
+			if s := store.DoorService(v, d); s == nil || s.Spec.Labels[cluster.LabelStack] != stack {
+				continue
+			}
+
+			if rights.HasStack(guest) {
+				all = append(all, fmt.Sprintf("the stack %s loses its door to %s. After the next deploy, an admin opens it again with '%s'",
+					guest, d, advice.OpenCommand(guest, d)))
+			} else {
+				all = append(all, fmt.Sprintf("another stack loses its door to %s. After the next deploy, an admin has to open it again", d))
+			}
+		}
+	}
+
 	return all
 }

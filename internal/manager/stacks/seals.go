@@ -42,7 +42,7 @@ func (a *API) seals(context.Context, struct{}) ([]skepapi.SealStatus, error) {
 		if s.Seal == nil {
 			continue
 		}
-		st := skepapi.SealStatus{Stack: s.Name, Seal: *s.Seal, Warnings: sealWarnings(v, s.Name, s.Seal)}
+		st := skepapi.SealStatus{Stack: s.Name, Seal: *s.Seal, Closed: closedDoors(v, s.Seal), Warnings: sealWarnings(v, s.Name, s.Seal)}
 		for _, t := range tasksBefore(v, s) {
 			st.Replacing = append(st.Replacing, v.Service(t.ServiceID).Spec.Name)
 		}
@@ -120,12 +120,17 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 		return st, nil, errs.Conflictf("the stack %s is a preview, and gets its seal from the settings of %s", x.Name, x.Preview.Of)
 	}
 	first := x.Seal == nil
+	draftOwnsSeal := first || x.Seal.ForDraft && x.Follow != nil && x.Follow.Draft
 	if x.Seal, err = changedSeal(cmp.Or(x.Seal, DefaultSeal(v)), r.SealRequest); err != nil {
 		return st, nil, err
 	} else if x.Seal.Doors, err = changedDoors(v, x.Seal.Doors, r); err != nil {
 		return st, nil, err
 	} else if err := x.Seal.Validate(r.Stack); err != nil {
 		return st, nil, err
+	}
+	x.Seal.ForDraft = r.ForDraft && draftOwnsSeal
+	if host, _ := defaultHost(v, r.Stack); slices.Contains(r.Remove.HostNames, host) {
+		x.Seal.NoDefaultHost = true
 	}
 	if first {
 		x.Seal.Since, x.Images = now, imagesOf(v, r.Stack)
@@ -157,7 +162,7 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 	if len(found) > 0 {
 		return st, nil, errs.Invalidf("nothing was changed, because this does not fit the seal of the stack %s:%s%s", r.Stack, seal.List(found), advice)
 	}
-	return st, changes, nil
+	return st, append(changes, store.ConfineGrants(v, fork.View().Seals())...), nil
 }
 
 // DefaultSeal returns a seal that leaves a quarter of the smallest node to others.
@@ -289,45 +294,6 @@ func unsettled(before, after store.View, stack string) (found []seal.Violation) 
 		}
 	}
 	return found
-}
-
-// Unseal removes the seal of a stack, and replaces its tasks as an update does.
-func (a *API) Unseal(ctx context.Context, stack string) (skepapi.SealStatus, error) {
-	return calls.Ask(ctx, a.calls, "stack.unseal", stack, a.unseal)
-}
-
-func (a *API) unseal(ctx context.Context, stack string) (st skepapi.SealStatus, err error) {
-	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		seals := v.Seals()
-		if seals[stack] == nil {
-			return nil, errs.NotFoundf("the stack %.255s is not sealed", stack)
-		}
-		st = skepapi.SealStatus{Stack: stack, Seal: *seals[stack]}
-		for _, g := range store.Grants.List(v) { // it would no longer be confined in its other stacks
-			current := store.Previews(v).CurrentStacks(g.ClientRights)
-			if slices.Contains(current, stack) && g.Role.Includes(cluster.RoleOperate) && len(current) > 1 {
-				return nil, errs.Conflictf("the access %s is also for another sealed stack, and cannot have both kinds: create another access for %s, "+
-					"and run 'skep access update %[1]s --stack-rm %[2]s'", g.Name, stack)
-			}
-		}
-		x := new(*store.Stacks.Get(v, stack))
-		if x.Preview != nil {
-			return nil, errs.Conflictf("the stack %s is a preview, which is always sealed", stack)
-		} else if x.Follow != nil {
-			return nil, errs.Conflictf("the stack %s follows git, so everyone who can push would be root: run 'skep stack unfollow %[1]s' first", stack)
-		}
-		for _, d := range x.Seal.Doors {
-			if store.DoorService(v, d) != nil {
-				st.Warnings = append(st.Warnings, fmt.Sprintf("its tasks no longer reach %s. Add the external network %s to the services that need it",
-					d, v.Network(d.NetworkID).Spec.Name))
-			}
-		}
-		x.Seal, x.Images = nil, nil
-		changes, replacing := replaceTasks(v, stack, nil, (*cluster.Task).Active, time.Now().UTC())
-		st.Replacing = replacing
-		return append(changes, store.Stacks.Update(x)), nil
-	})
-	return st, err
 }
 
 // tasksBefore returns the tasks of a sealed stack that have not ended and are older than its seal, by service.

@@ -84,7 +84,7 @@ func (a *API) Dump(ctx context.Context, id string, rights *cluster.ClientRights,
 		return errs.Invalidf("backup %.255s has volumes: use 'skep backup restore'", id)
 	}
 	queue := ""
-	if rights != nil && v.Seals().Confine(rights) {
+	if rights != nil && rights.Confined {
 		queue = b.Labels[cluster.LabelStack]
 	}
 	unlock, err := a.dumping.Lock(ctx, queue)

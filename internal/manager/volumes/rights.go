@@ -38,7 +38,7 @@ func checkNewName(v store.View, rights *cluster.ClientRights, serviceLabels map[
 	switch owner := seals.OwnerOf(name); {
 	case owner != "" && slices.Contains(rights.Stacks, owner):
 		return nil
-	case owner != "" || seals.Confine(rights):
+	case owner != "" || rights.Confined:
 		return errs.Deniedf("the new name must begin with the client's stack and _")
 	case !(&cluster.ClientRights{Stacks: rights.Spaces(serviceLabels)}).OwnsUnambiguousName(name):
 		return errs.Deniedf("the new name must be STACK_NAME, with the client's stack and no further _")
@@ -50,7 +50,7 @@ func checkNewName(v store.View, rights *cluster.ClientRights, serviceLabels map[
 // does not count as busy.
 func checkShare(v store.View, next *cluster.Transfer, rights *cluster.ClientRights) error {
 	seals := v.Seals()
-	if rights == nil || !seals.Confine(rights) {
+	if rights == nil || !rights.Confined {
 		return nil
 	}
 	isOwn := func(x cluster.TransferVolume) bool {

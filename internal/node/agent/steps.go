@@ -185,6 +185,7 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 	node := r.a.cfg.Describe()
 	req, err := request(r.task, img, nets, &node)
 	if err == nil {
+		req.NoLinkLocal = r.task.NoLinkLocal
 		err = seal(r.task, &req, nets, r.sealing())
 	}
 	if err != nil {

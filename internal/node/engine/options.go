@@ -23,6 +23,8 @@ type CreateRequest struct {
 	EnvFile string
 	// Origin limits the volumes and networks that the container gets.
 	Origin confine.Origin
+	// NoLinkLocal closes link-local addresses to the container, except for DNS.
+	NoLinkLocal bool
 	// Ran is set for a container whose process has already run. It is created in the state exited.
 	Ran *Ran
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/node/network/border"
 	"github.com/skep-dev/skep/internal/node/network/claims"
 	"github.com/skep-dev/skep/internal/node/network/dns"
 	"github.com/skep-dev/skep/internal/node/network/firewall"
@@ -148,6 +149,8 @@ func (k *kernel) run(ctx context.Context, st step, old, next *sandbox) error {
 	switch st.action {
 	case installBorder:
 		return k.borders.install(ctx, next)
+	case closeLinkLocal:
+		return namespace.DoAt(next.NetNS, border.CloseLinkLocal)
 	case closeResolver:
 		k.resolver.Close(old.ContainerID)
 	case withdrawPorts:

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/net/publicsuffix"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/dns"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/overlay"
@@ -60,7 +61,7 @@ func (n names) behindDoor(s *sandbox, name string) (addrs []netip.Addr, exists b
 		switch {
 		case !hasTarget || s.in(d.NetworkID) == nil: // the service is gone, or the container is not in its network
 			if named {
-				n.borders.refusals.add(s, d)
+				n.borders.refusals.add(s, cluster.Refusal{Door: cluster.Door{Service: d.Service, Port: d.Port}})
 			}
 		case named && target.VIP.IsValid():
 			return []netip.Addr{target.VIP}, true

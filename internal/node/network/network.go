@@ -45,6 +45,8 @@ type SandboxRequest struct {
 	// Seal names the sealed stack whose rules limit what the container reaches. The container must have neither
 	// CAP_NET_ADMIN nor CAP_NET_RAW.
 	Seal string
+	// NoLinkLocal closes link-local addresses, except for DNS. It has no effect in the host's network namespace.
+	NoLinkLocal bool
 	// Plain is set for a container that is not a task. In networks of the swarm, its addresses are
 	// requests, and those of a task are already assigned.
 	Plain bool

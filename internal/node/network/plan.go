@@ -26,6 +26,7 @@ type action string
 
 const (
 	installBorder   action = "install border"
+	closeLinkLocal  action = "close link-local addresses"
 	closeResolver   action = "close resolver"
 	withdrawPorts   action = "withdraw ports"
 	guardSources    action = "guard sources"
@@ -49,7 +50,7 @@ const (
 //
 // What old alone has is deleted first, then what next adds is created. Within that, the order is:
 //
-//   - The rules of a sealed stack are there before any interface.
+//   - The rules of a sealed stack, and those for link-local addresses, are there before any interface.
 //   - The resolver closes first, since it waits for queries that still need the networks.
 //   - Ports are withdrawn before their endpoint is detached, and published last: no rule leads to an
 //     address that is not there.
@@ -82,8 +83,8 @@ func planSandbox(old, next planned) (stages [][]step) {
 		withdrawn, published = old.targets, next.targets
 	}
 
-	if starts && next.Seal != "" {
-		addStage(step{action: installBorder})
+	if starts {
+		addStage(borderSteps(next.sandbox)...)
 	}
 	if old.Resolver && !next.Resolver {
 		addStage(step{action: closeResolver})
@@ -139,13 +140,24 @@ func planSandbox(old, next planned) (stages [][]step) {
 	return stages
 }
 
+// borderSteps returns the steps that limit what a new sandbox reaches. A seal has its own rules for link-local addresses.
+func borderSteps(s *sandbox) []step {
+	switch {
+	case s.Seal != "":
+		return []step{{action: installBorder}}
+	case s.NoLinkLocal && s.NetNS != "":
+		return []step{{action: closeLinkLocal}}
+	}
+	return nil
+}
+
 // removals returns the steps that come before new endpoints are attached.
 func removals(old, next *sandbox, withdrawn firewall.Ports) (steps []step) {
 	gone := old.without(next)
 	if len(withdrawn) > 0 || old.exists() && len(gone)+len(next.without(old)) > 0 {
 		steps = append(steps, step{action: withdrawPorts, ports: withdrawn})
 	}
-	if !maps.EqualFunc(old.sources(), next.sources(), slices.Equal) {
+	if !maps.EqualFunc(old.sources(), next.sources(), firewall.Source.Equal) {
 		steps = append(steps, step{action: guardSources})
 	}
 	for _, ep := range gone {

@@ -28,7 +28,7 @@ const (
 // refusal is a door that the tasks of a service have needed.
 type refusal struct {
 	stack, service string
-	door           cluster.Door
+	door           cluster.Refusal
 }
 
 // refusals has the time at which each refusal last occurred. The zero value is ready.
@@ -48,10 +48,10 @@ func (s *sandbox) service() string {
 
 // add records that the service of a sandbox has needed a door. It ignores containers that are no tasks, and new refusals
 // beyond the limits.
-func (r *refusals) add(s *sandbox, d cluster.Door) {
+func (r *refusals) add(s *sandbox, d cluster.Refusal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	x, ofService := refusal{s.Seal, s.service(), cluster.Door{Service: d.Service, Address: d.Address, Port: d.Port}}, 0
+	x, ofService := refusal{s.Seal, s.service(), d}, 0
 	for other := range r.last {
 		if other.service == x.service {
 			ofService++
@@ -80,12 +80,21 @@ func (b *borders) collect(s *sandbox) {
 	for _, to := range refused {
 		doorIndex := slices.IndexFunc(seal.Doors, func(d cluster.Door) bool { return nodes.Targets[d.Target()].Has(to.Addr()) })
 		if ep := s.overlayOf(to.Addr()); ep != nil && doorIndex >= 0 { // a door leads to this service, but at another port
-			b.refusals.add(s, cluster.Door{Service: seal.Doors[doorIndex].Service, Port: to.Port()})
+			b.refusals.add(s, cluster.Refusal{Door: cluster.Door{Service: seal.Doors[doorIndex].Service, Port: to.Port()}})
 		} else if ep == nil && cluster.SuitsDoor(to) {
 			// Addresses in overlay networks are not recorded, since the stack must not learn what else is in the network of a door.
-			b.refusals.add(s, cluster.DoorTo(to))
+			b.refusals.add(s, cluster.Refusal{Door: cluster.DoorTo(to), OfNode: b.isNode(to.Addr(), nodes)})
 		}
 	}
+}
+
+// isNode reports whether an address is that of a node, or of any interface of this host, such as a bridge. If the
+// interfaces cannot be read, any address may be.
+func (b *borders) isNode(a netip.Addr, nodes *nodeapi.Border) bool {
+	own, err := b.links.Addresses()
+	_, isOwn := own[a]
+
+	return err != nil || isOwn || slices.Contains(nodes.Nodes, a)
 }
 
 // overlayOf returns the endpoint in an overlay network whose subnet has an address, or nil.
@@ -111,17 +120,17 @@ func (b *borders) resolved(x refusal) bool {
 	return slices.ContainsFunc(seal.Doors, func(d cluster.Door) bool {
 		_, exists := nodes.Targets[d.Target()]
 		lacksNetwork := func(s *sandbox) bool { return s.service() == x.service && s.in(d.NetworkID) == nil }
-		return d.Same(x.door) && exists && !slices.ContainsFunc(b.store.all(), lacksNetwork)
+		return d.Same(x.door.Door) && exists && !slices.ContainsFunc(b.store.all(), lacksNetwork)
 	})
 }
 
 // Refused returns the doors that sealed tasks have lacked in the last hour and still lack, by the name of their service.
-func (m *Manager) Refused() map[string][]cluster.Door {
+func (m *Manager) Refused() map[string][]cluster.Refusal {
 	b := m.kernel.borders
 	b.refusals.mu.Lock()
 	defer b.refusals.mu.Unlock()
 	maps.DeleteFunc(b.refusals.last, func(x refusal, last time.Time) bool { return time.Since(last) > refusalLifetime || b.resolved(x) })
-	all := map[string][]cluster.Door{}
+	all := map[string][]cluster.Refusal{}
 	for x := range b.refusals.last {
 		all[x.service] = append(all[x.service], x.door)
 	}

@@ -37,6 +37,7 @@ type sandbox struct {
 	Guarded     bool // see SandboxRequest
 	NoIPv6      bool
 	Seal        string `json:",omitempty"` // see SandboxRequest
+	NoLinkLocal bool   `json:",omitempty"` // see SandboxRequest
 
 	// served is set if this process has the sandbox's sockets: those of its published ports and its
 	// resolver. After a restart of the daemon nothing has them until Adopt.
@@ -69,7 +70,8 @@ func newSandbox(req SandboxRequest) (*sandbox, error) {
 		return nil, errs.Invalidf("invalid container id %q", req.ContainerID)
 	}
 	return &sandbox{ContainerID: req.ContainerID, Name: req.ContainerName, Hostname: req.Hostname, Domainname: req.Domainname, Dir: req.Dir,
-		Guarded: req.Guarded, Seal: req.Seal, NoIPv6: req.NoIPv6, Published: req.Ports, Clients: req.Clients, Exposed: req.Exposed,
+		Guarded: req.Guarded, Seal: req.Seal, NoLinkLocal: req.NoLinkLocal, NoIPv6: req.NoIPv6,
+		Published: req.Ports, Clients: req.Clients, Exposed: req.Exposed,
 		DNS: req.DNS, DNSSearch: req.DNSSearch, DNSOptions: req.DNSOptions, ExtraHosts: req.ExtraHosts, sysctls: req.Sysctls}, nil
 }
 
@@ -227,7 +229,7 @@ func (s *sandbox) sources() firewall.Sources {
 	out := firewall.Sources{}
 	for i := range s.Endpoints {
 		if ep := &s.Endpoints[i]; s.Guarded && ep.Kind == hostnet.DriverBridge {
-			out[ep.HostLink] = own
+			out[ep.HostLink] = firewall.Source{Addrs: own, NoLinkLocal: s.NoLinkLocal}
 		}
 	}
 	return out

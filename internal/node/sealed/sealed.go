@@ -39,7 +39,7 @@ type Config struct {
 	// Containers returns the records of the host's containers.
 	Containers func() []record.Record
 	// Refused returns the doors that sealed tasks lack, by the name of their service.
-	Refused func() map[string][]cluster.Door
+	Refused func() map[string][]cluster.Refusal
 	Health  *health.Board
 	Log     *slog.Logger
 }
@@ -178,25 +178,36 @@ const maxNamed = 3
 
 // refusals returns a message for each service whose tasks lack doors, by the service's id. lacking has those doors by
 // the service's name.
-func refusals(seals cluster.Seals, containers []record.Record, lacking map[string][]cluster.Door) map[string]string {
+func refusals(seals cluster.Seals, containers []record.Record, lacking map[string][]cluster.Refusal) map[string]string {
 	found := map[string]string{}
 	for _, c := range containers {
 		service, stack := c.Config.Labels[cluster.LabelServiceName], c.Config.Labels[cluster.LabelStack]
-		doors := lacking[service]
-		if !c.Swarm || len(doors) == 0 || seals[stack] == nil {
-			continue
+		if refused := lacking[service]; c.Swarm && len(refused) > 0 && seals[stack] != nil {
+			found[c.Config.Labels[cluster.LabelServiceID]] = service + describeRefusals(stack, seals[stack], refused)
 		}
-		slices.SortFunc(doors, func(a, b cluster.Door) int { return strings.Compare(a.String(), b.String()) })
-		doors = doors[:min(len(doors), maxNamed)]
-		var names []string
-		for _, d := range doors {
-			names = append(names, d.String())
-		}
-		text := fmt.Sprintf("%s was refused %s by its seal", service, strings.Join(names, ", "))
-		if !seals[stack].Since.IsZero() { // Since is zero for a preview, which can have no doors
-			text += fmt.Sprintf("; if it needs that, an admin runs '%s'", advice.OpenCommand(stack, doors...))
-		}
-		found[c.Config.Labels[cluster.LabelServiceID]] = text
 	}
 	return found
+}
+
+// describeRefusals returns the end of a sentence about a service. It suggests no door to a node.
+func describeRefusals(stack string, seal *cluster.Seal, refused []cluster.Refusal) string {
+	slices.SortFunc(refused, func(a, b cluster.Refusal) int { return strings.Compare(a.String(), b.String()) })
+
+	var names []string
+	var doors []cluster.Door
+	for _, x := range refused[:min(len(refused), maxNamed)] {
+		if x.OfNode {
+			names = append(names, x.String()+" (a node)")
+			continue
+		}
+		names = append(names, x.String())
+		doors = append(doors, x.Door)
+	}
+
+	text := fmt.Sprintf(" was refused %s by its seal", strings.Join(names, ", "))
+	if len(doors) > 0 && !seal.Since.IsZero() { // Since is zero for a preview, which can have no doors
+		text += fmt.Sprintf("; if it needs that, an admin runs '%s'", advice.OpenCommand(stack, doors...))
+	}
+
+	return text
 }

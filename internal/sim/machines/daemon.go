@@ -104,8 +104,9 @@ func (d *daemon) startNode(ctx context.Context) {
 		Accept: map[string]func(net.Conn){swarmapi.Kind: d.managers.Add, datacall.Kind: target.accept(ctx, d.engine.Volumes, data.Accept)},
 		Restic: target.runner(), Rebooter: noRebooter(boot.Start()), AcceptPeer: peers.Accept, Traffic: load,
 		Streams: map[string]dispatch.StreamHandler{
-			nodeapi.KindSiteCheck: d.gateway.ServeSiteCheck,
-			nodeapi.KindFigures:   swarmapi.ServeFigures(d.usage.Week),
+			nodeapi.KindSiteCheck:   d.gateway.ServeSiteCheck,
+			nodeapi.KindMaintenance: d.gateway.ServeMaintenance,
+			nodeapi.KindFigures:     swarmapi.ServeFigures(d.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(func(context.Context, nodeapi.ConnectionQuery) (nodeapi.Connections, error) {
 				return nil, nil // its containers do not connect to each other
 			}),
@@ -203,8 +204,9 @@ func (d *daemon) startAPI(ctx context.Context) {
 	})
 	d.permitter.API.Store(api)
 	socket, err := d.fleet.listenUnix(d.machine, d.path("skep.sock"))
-	limited.Previews = api.Previews
+	limited.Seals = api.Seals
 	d.fleet.must(errors.Join(err, limited.Open()))
+	d.parts.Go(func() error { return limited.Run(ctx) })
 	d.parts.Go(func() error { return audit.Run(ctx) })
 	d.parts.Go(func() error { return server.Run(ctx) })
 	d.parts.Go(func() error { return api.Serve(ctx, socket, group) })

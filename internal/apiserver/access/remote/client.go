@@ -31,9 +31,12 @@ type client struct {
 	User string `json:",omitempty"`
 	// Until is the end of a session. It is zero for other clients.
 	Until time.Time `json:",omitzero"`
+	// Session is the random id by which a session is signed out.
+	Session string `json:",omitempty"`
 
 	key    []byte               // what currentKey returned when it was authenticated
 	rights cluster.ClientRights // what identity returned then
+	stacks []string             // those of rights that counted then
 }
 
 // currentKey returns a hash of everything that the client's access depends on, or nil if the access has ended. The hash
@@ -59,9 +62,11 @@ func (c *client) currentKey(v store.View, now time.Time) []byte {
 		fmt.Fprintln(h, swarm.OIDC.ID)
 	}
 	if !c.Until.IsZero() {
-		if !now.Before(c.Until) {
+		account := store.AccountOf(v, c.Grants[0])
+		if !now.Before(c.Until) || account.HasEnded(cluster.Session{ID: c.Session, Until: c.Until}) {
 			return nil
 		}
+		fmt.Fprintln(h, account.Generation)
 		// Only managers know these secrets, and they are replaced after a manager was lost. So neither the owner of
 		// a token nor that of an old copy of the state can sign a cookie.
 		fmt.Fprintf(h, "%x %s\n", swarm.RootCA.Key, swarm.RootCA.ManagerToken)
@@ -71,7 +76,11 @@ func (c *client) currentKey(v store.View, now time.Time) []byte {
 
 // valid reports whether the client still has the access and the rights with which it was authenticated.
 func (c *client) valid(v store.View, now time.Time) bool {
-	return c.key != nil && bytes.Equal(c.key, c.currentKey(v, now)) && c.rights.Equal(c.identity(v).ClientRights)
+	if c.key == nil || !bytes.Equal(c.key, c.currentKey(v, now)) {
+		return false
+	}
+
+	return c.rights.Equal(c.identity(v).ClientRights) && slices.Equal(c.stacks, v.Seals().StacksOf(c.rights))
 }
 
 // identity returns the name and the rights of a valid client. Only its grants with the highest role count, and
@@ -84,16 +93,15 @@ func (c *client) identity(v store.View) *access.Identity {
 	for _, grant := range c.Grants {
 		all = append(all, store.Grants.Get(v, grant))
 	}
-	for _, g := range withHighestRole(all) { // roles may have changed since the user signed in
+	counted := withHighestRole(all) // roles may have changed since the user signed in
+	for _, g := range counted {
 		names, whole = append(names, g.Name), whole || len(g.Stacks)+len(g.Labels) == 0
 		id.Role = g.Role
 		id.Devices = union(id.Devices, g.Devices)
 		id.HostNames, anyName = union(id.HostNames, g.HostNames), anyName || len(g.HostNames) == 0
-		id.Stacks, id.Labels, id.HostPaths = union(id.Stacks, g.Stacks), union(id.Labels, g.Labels), union(id.HostPaths, g.HostPaths)
-		for stack, isPreview := range store.RightsOf(v, g).Previews {
-			id.SetPreview(stack, isPreview || id.Previews[stack])
-		}
+		id.Labels, id.HostPaths = union(id.Labels, g.Labels), union(id.HostPaths, g.HostPaths)
 	}
+	id.Stacks, id.Confined = stacksOf(v.Seals(), counted)
 	if whole { // one grant is for the whole swarm, which empty lists stand for
 		id.Stacks, id.Labels = nil, nil
 	}
@@ -105,6 +113,24 @@ func (c *client) identity(v store.View) *access.Identity {
 		id.Name = c.User + " (" + id.Name + ")"
 	}
 	return &id
+}
+
+// stacksOf returns the stacks of grants together, and whether all of the grants are confined. A grant that is not confined
+// does not free the stacks of another.
+func stacksOf(seals cluster.Seals, grants []*cluster.Grant) (stacks []string, confined bool) {
+	var named, current []string
+	confined = len(grants) > 0
+	for _, g := range grants {
+		rights := seals.Mark(g.ClientRights)
+		named, current = union(named, rights.Stacks), union(current, seals.StacksOf(rights))
+		confined = confined && rights.Confined
+	}
+
+	if confined {
+		return named, true // the guard leaves out those without a seal
+	}
+
+	return current, false
 }
 
 // withHighestRole returns the grants that have the highest role among all.
@@ -160,7 +186,7 @@ func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 		return nil, errUnauthorized
 	}
 	id := c.identity(v)
-	c.rights = id.ClientRights
+	c.rights, c.stacks = id.ClientRights, v.Seals().StacksOf(id.ClientRights)
 	if conn, ok := access.PeerOf(r.Context()).Conn.(*listeners.Conn); ok {
 		conn.Use(c) // so that apply closes the connection when the client's access ends or changes
 	}

@@ -49,12 +49,15 @@ type Sockets struct {
 	InMemory bool
 	Group    *listeners.Group
 	Log      *slog.Logger
-	// Previews returns the previews that this node knows.
-	Previews func() cluster.Previews
+	// Seals returns the seals that this node knows.
+	Seals func() cluster.Seals
 
 	mu   sync.Mutex // held while sockets are opened and the file is written
 	all  []Socket   // sorted by path
 	open map[string]*listeners.Member
+	// stacks has the stacks of each socket that counted at the last call of Confine, by its path.
+	stacks  map[string][]string
+	unsaved bool // Confine has changed all, and could not write the file
 }
 
 // Open reads the file and opens its sockets. One that cannot be opened is logged and stays in the file.
@@ -71,13 +74,10 @@ func (s *Sockets) Open() error {
 		s.Log.Warn("the list of sockets with limited rights was repaired", "err", damage)
 	}
 	if err == nil {
-		err = json.Unmarshal(raw, &s.all)
+		s.all, err = decode(raw)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.File, err)
-	}
-	if err := s.markPreviews(); err != nil {
-		s.Log.Error("cannot write the list of sockets with limited rights", "err", err)
 	}
 	for _, x := range s.all {
 		if err := s.serve(x); err != nil {
@@ -85,27 +85,6 @@ func (s *Sockets) Open() error {
 		}
 	}
 	return nil
-}
-
-// markPreviews records which stacks of the sockets are previews now, since a socket may be older than its preview.
-//
-// It also converts the sockets that have no record for a stack with the name of a preview, as those from before 1.3. That
-// preview may have ended, and its client must not be left without a seal, so the stack counts as a preview.
-func (s *Sockets) markPreviews() error {
-	previews, changed := s.Previews(), false
-	for i, x := range s.all {
-		for stack, isPreview := range previews.Mark(x.ClientRights).Previews {
-			wasPreview, recorded := x.Previews[stack]
-			if !recorded || isPreview && !wasPreview {
-				s.all[i].SetPreview(stack, true /* isPreview */)
-				changed = true
-			}
-		}
-	}
-	if !changed {
-		return nil
-	}
-	return s.save(s.all)
 }
 
 func (s *Sockets) serve(x Socket) error {
@@ -164,7 +143,7 @@ func (s *Sockets) Create(x Socket) error {
 	if err := x.Validate(); err != nil {
 		return err
 	}
-	x.ClientRights = s.Previews().MarkChanged(cluster.ClientRights{}, x.ClientRights)
+	x.ClientRights = s.Seals().MarkNew(x.ClientRights)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, found := s.find(x.Path)
@@ -197,11 +176,10 @@ func (s *Sockets) Update(path string, c skepapi.RightsChange) (cluster.ClientRig
 	if c.Expires != nil {
 		return cluster.ClientRights{}, errs.Invalidf("--expires: a socket does not expire; remove it with 'skep access rm'")
 	}
-	rights, err := c.Apply(s.all[at].ClientRights)
+	rights, err := c.Apply(s.all[at].ClientRights, s.Seals())
 	if err != nil || rights.Equal(s.all[at].ClientRights) {
 		return rights, err
 	}
-	rights = s.Previews().MarkChanged(s.all[at].ClientRights, rights)
 	all := slices.Clone(s.all)
 	all[at].ClientRights = rights
 	if err := s.save(all); err != nil {
@@ -248,7 +226,7 @@ func (s *Sockets) closeSocket(path string) error {
 }
 
 func (s *Sockets) save(all []Socket) error {
-	raw, err := json.MarshalIndent(all, "", "  ")
+	raw, err := encode(all)
 	if err != nil {
 		return err
 	}

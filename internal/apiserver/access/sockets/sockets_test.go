@@ -15,15 +15,15 @@ import (
 )
 
 // serve serves the sockets of a file as a daemon does.
-func serve(t *testing.T, file string, previews ...string) (s *Sockets, stop func()) {
+func serve(t *testing.T, file string, sealed ...string) (s *Sockets, stop func()) {
 	t.Helper()
 	seals := cluster.Seals{}
-	for _, name := range previews {
+	for _, name := range sealed {
 		seals[name] = &cluster.Seal{}
 	}
 	log := slog.New(slog.DiscardHandler)
 	s = &Sockets{File: file, Group: listeners.New(log), Log: log, Listen: func(path, _ string) (net.Listener, error) { return net.Listen("unix", path) }}
-	s.Previews = seals.Previews
+	s.Seals = func() cluster.Seals { return seals }
 	if err := s.Open(); err != nil {
 		t.Fatal(err)
 	}
@@ -34,27 +34,32 @@ func serve(t *testing.T, file string, previews ...string) (s *Sockets, stop func
 	return s, func() { srv.Close() }
 }
 
-func TestAStoredSocketRemembersItsPreview(t *testing.T) {
+func TestAStoredSocketStaysConfinedWithoutItsSeals(t *testing.T) {
 	const preview = "blog-cart-fa320e"
 	for name, c := range map[string]struct {
-		record   string
-		existing []string
-		want     bool
+		record string
+		sealed []string
+		want   bool
 	}{
-		"older than its preview": {`{"` + preview + `": false}`, []string{preview}, true},
-		"an ordinary stack":      {`{"` + preview + `": false}`, nil, false},
-		"without a record":       {"null", nil, true},
+		"older than its preview": {`{"` + preview + `": false}`, []string{"blog", preview}, true},
+		"an ordinary stack":      {`{"` + preview + `": false}`, []string{"blog"}, false},
+		"an ended preview":       {`{"` + preview + `": true}`, []string{"blog"}, true},
+		"without a record":       {"null", []string{"blog"}, true},
+		"a marked socket":        {`null, "Marked": true`, []string{"blog"}, false},
 	} {
 		file := filepath.Join(t.TempDir(), "sockets.json")
 		stored := fmt.Appendf(nil, `[{"Path": %q, "Role": "operate", "Stacks": ["blog", %q], "Previews": %s}]`, file+".sock", preview, c.record)
 		if err := atomicfile.Save(file, stored); err != nil {
 			t.Fatal(err)
 		}
-		_, stop := serve(t, file, c.existing...)
+		s, stop := serve(t, file, c.sealed...)
+		if err := s.Confine(); err != nil {
+			t.Fatal(err)
+		}
 		stop()
 
-		s, stop := serve(t, file)
-		if x := s.List()[0]; x.Previews[preview] != c.want || x.Previews["blog"] {
+		s, stop = serve(t, file)
+		if x := s.List()[0]; x.Confined != c.want {
 			t.Errorf("%s: %+v", name, x)
 		}
 		stop()

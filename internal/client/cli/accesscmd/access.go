@@ -25,6 +25,7 @@ type rights struct {
 	HostPaths []string `json:",omitempty"`
 	HostNames []string `json:",omitempty"`
 	Devices   []string `json:",omitempty"`
+	Confined  bool     `json:",omitempty"`
 }
 
 func (r *rights) flags(cmd *cobra.Command) {
@@ -53,6 +54,9 @@ func (r *rights) scope() string {
 	var all []string
 	for _, s := range r.Stacks {
 		all = append(all, "stack "+s)
+	}
+	if r.Confined {
+		return strings.Join(all, ", ") + " (confined)"
 	}
 	return cmp.Or(strings.Join(append(all, r.Labels...), ", "), "everything")
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-func TestGrantsRememberTheirPreviews(t *testing.T) {
+func TestGrantsStayConfinedAfterTheirPreviews(t *testing.T) {
 	simulate(t, func(w *world) {
 		preview := cluster.PreviewName("shop", "f/1")
 		cases := map[string]struct {
@@ -27,7 +27,7 @@ func TestGrantsRememberTheirPreviews(t *testing.T) {
 		sessions := map[string]uint64{}
 		for name, c := range cases {
 			rights := cluster.ClientRights{Role: cluster.RoleOperate, Stacks: c.stacks}
-			rights = store.Previews(w.Store.View()).Mark(rights)
+			rights = w.Store.View().Seals().MarkNew(rights)
 			w.write(store.Grants.Create(&cluster.Grant{ID: name, Name: name, ClientRights: rights}))
 			sessions[name] = store.Grants.Get(w.Store.View(), name).SessionVersion()
 		}
@@ -37,7 +37,7 @@ func TestGrantsRememberTheirPreviews(t *testing.T) {
 		w.expect("remove")
 		for name, c := range cases {
 			v := w.Store.View()
-			if g := store.Grants.Get(v, name); v.Seals().Confine(&g.ClientRights) != c.confined || g.SessionVersion() != sessions[name] {
+			if g := store.Grants.Get(v, name); g.Confined != c.confined || g.SessionVersion() != sessions[name] {
 				t.Errorf("%s: %+v", name, g)
 			}
 		}
@@ -53,7 +53,7 @@ func TestNoObjectOutlivesThePreviewsSeal(t *testing.T) {
 		running, ended := cluster.PreviewName("shop", "f/1"), cluster.PreviewName("shop", "f/2")
 		network := func(stack string) store.Change {
 			a := cluster.Author{ClientRights: cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{stack}}}
-			a.SetPreview(stack, true)
+			a.Previews = map[string]bool{stack: true}
 			return store.Networks.Create(&cluster.Network{ID: stack, Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{
 				Name: stack + "_late", Labels: map[string]string{cluster.LabelStack: stack, labels.Author: a.Label()},
 			}}})

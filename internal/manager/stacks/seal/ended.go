@@ -10,7 +10,7 @@ import (
 // while the preview is being removed, or complete a request after the removal that it began before.
 func checkEnded(v store.View, changes []store.Change) error {
 	for _, c := range changes {
-		if removesSeal(v, c) && store.Occupied(v, c.ID) {
+		if removesSeal(v, c) && occupied(v, c.ID) {
 			return errs.Invalidf("the stack %s keeps its seal, because it still has a service, a network or a volume", c.ID)
 		}
 		if c.Op != store.OpCreate {
@@ -22,6 +22,14 @@ func checkEnded(v store.View, changes []store.Change) error {
 		}
 	}
 	return nil
+}
+
+// occupied reports whether a stack still needs its seal. A purge may spare volumes.
+func occupied(v store.View, stack string) bool {
+	if store.Stacks.Get(v, stack).Purge.Active() {
+		return store.HasServicesOrNetworks(v, stack)
+	}
+	return store.Occupied(v, stack)
 }
 
 // removesSeal reports whether a change deletes the record of a sealed stack.

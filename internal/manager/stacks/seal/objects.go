@@ -103,7 +103,7 @@ func (a *audit) grants() {
 				s.violates(Clients, "may have at most the role operate")
 			case len(g.HostPaths)+len(g.Devices) > 0:
 				s.violates(Clients, "cannot have host paths or devices")
-			case !a.seals.Confine(&g.ClientRights):
+			case !a.seals.Mark(g.ClientRights).Confined:
 				s.violates(Clients, "cannot also be for a label or for a stack that is not sealed")
 			}
 		}

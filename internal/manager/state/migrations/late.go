@@ -38,6 +38,9 @@ func planLate(now time.Time, v store.View) (todo reconcile.Todo) {
 		return nil
 	}
 
+	if todo = confineGrants(v); len(todo) > 0 {
+		return todo
+	}
 	if todo = removeTaskOutput(v); len(todo) > 0 {
 		return todo
 	}

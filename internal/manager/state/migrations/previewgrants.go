@@ -1,6 +1,7 @@
 package migrations
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,10 +14,15 @@ import (
 func convertPreviewGrants(v store.View) ([]store.Change, error) {
 	var changes []store.Change
 	for _, old := range store.Grants.List(v) {
-		rights, changed := store.RightsOf(v, old), false
-		for stack, isPreview := range rights.Previews {
-			if _, recorded := old.Previews[stack]; !recorded {
-				rights.Previews[stack] = isPreview || wasPreview(v, old, stack)
+		if old.Confined {
+			continue
+		}
+
+		rights, changed := old.ClientRights, false
+		rights.Previews = maps.Collect(maps.All(old.Previews))
+		for _, stack := range old.Stacks {
+			if _, recorded := old.Previews[stack]; !recorded && cluster.HasPreviewForm(stack) {
+				rights.Previews[stack] = store.Previews(v).Exists(stack) || wasPreview(v, old, stack)
 				changed = true
 			}
 		}

@@ -117,10 +117,7 @@ func (v View) Stacks() []string {
 
 // Occupied reports whether a service, a network or a volume has the label of a stack, or a volume has its prefix.
 func Occupied(v View, stack string) bool {
-	return slices.ContainsFunc(v.Services(), func(s *cluster.Service) bool { return s.Spec.Labels[cluster.LabelStack] == stack }) ||
-		slices.ContainsFunc(Networks.List(v), func(n *cluster.Network) bool {
-			return !n.PendingDelete && n.Spec.Labels[cluster.LabelStack] == stack
-		}) ||
+	return HasServicesOrNetworks(v, stack) ||
 		slices.ContainsFunc(LocalVolumes.List(v), func(o *cluster.LocalVolume) bool {
 			return slices.ContainsFunc(o.Copies, func(c cluster.VolumeCopy) bool {
 				return c.Labels[cluster.LabelStack] == stack || strings.HasPrefix(o.Name, stack+"_")
@@ -137,9 +134,4 @@ func Previews(v View) cluster.Previews {
 		}
 	}
 	return p
-}
-
-// RightsOf returns the rights of a grant with its previews marked.
-func RightsOf(v View, g *cluster.Grant) cluster.ClientRights {
-	return Previews(v).Mark(g.ClientRights)
 }

@@ -41,9 +41,11 @@ type Record struct {
 	EnvFile    string `json:",omitempty"` // a file of secret variables, which the record does not have
 	RemoteLog  bool   `json:",omitempty"` // its logger must not connect to the host; see confine.Origin.LimitsLog
 	Seal       string `json:",omitempty"` // the sealed stack whose cgroup and network rules it has
-	State      State
-	Restarts   int
-	Sandbox    Sandbox
+	// NoLinkLocal closes link-local addresses to it, except for DNS.
+	NoLinkLocal bool `json:",omitempty"`
+	State       State
+	Restarts    int
+	Sandbox     Sandbox
 	// ProcessLabel and MountLabel are the SELinux labels of its processes and of its files.
 	ProcessLabel, MountLabel string `json:",omitempty"`
 }

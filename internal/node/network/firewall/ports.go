@@ -70,7 +70,7 @@ func (r *Rules) change(changes []change) error {
 	}
 	removedPorts, addedPorts := oldPorts.Without(r.forward), r.forward.Without(oldPorts)
 	before, after := oldPorts.atContainers(), r.forward.atContainers()
-	removedSources, addedSources := without(oldSources, r.sources, slices.Equal), without(r.sources, oldSources, slices.Equal)
+	removedSources, addedSources := without(oldSources, r.sources, Source.Equal), without(r.sources, oldSources, Source.Equal)
 	if len(removedPorts)+len(addedPorts)+len(removedSources)+len(addedSources) == 0 {
 		return nil
 	}

@@ -11,9 +11,22 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/nft"
 )
 
-// Sources are the source addresses that packets may have, by the bridge port on which they arrive. Ports
-// without an entry accept any.
-type Sources map[string][]netip.Addr
+// Sources has the limits of packets by the bridge port on which they arrive. Ports without an entry accept any.
+type Sources map[string]Source
+
+// Source limits what a container sends to a bridge.
+type Source struct {
+	// Addrs are the source addresses that its packets may have.
+	Addrs []netip.Addr
+	// NoLinkLocal drops its TCP connections to link-local addresses, except to name servers. The rules in its own
+	// namespace refuse them too, but do not see what it writes to a packet socket.
+	NoLinkLocal bool
+}
+
+// Equal reports whether two sources have the same limits.
+func (s Source) Equal(other Source) bool {
+	return slices.Equal(s.Addrs, other.Addrs) && s.NoLinkLocal == other.NoLinkLocal
+}
 
 // SetSources replaces the entries in old by those in next.
 func (r *Rules) SetSources(old, next Sources) error {
@@ -28,12 +41,18 @@ func sourceSets(t *nft.Table) (ports, four, six *nft.Set) {
 	return t.Set("ports", nft.IifName), t.SetOf(nft.IP4, "sources", nft.IifName, nft.Source), t.SetOf(nft.IP6, "sources6", nft.IifName, nft.Source)
 }
 
+// noLinkLocalSet returns the set of the ports with Source.NoLinkLocal.
+func noLinkLocalSet(t *nft.Table) *nft.Set { return t.Set("no-link-local", nft.IifName) }
+
 // eachSource calls do with the elements of the sets of sources.
 func eachSource(t *nft.Table, s Sources, do func(*nft.Set, ...nft.Element)) {
 	ports, four, six := sourceSets(t)
 	for _, port := range slices.Sorted(maps.Keys(s)) {
 		do(ports, nft.Element{Key: nft.IfKey(port)})
-		for _, a := range s[port] {
+		if s[port].NoLinkLocal {
+			do(noLinkLocalSet(t), nft.Element{Key: nft.IfKey(port)})
+		}
+		for _, a := range s[port].Addrs {
 			of := four
 			if a.Is6() {
 				of = six
@@ -65,7 +84,7 @@ func (r *Rules) writeSources(b *nft.Batch) map[string]int {
 	t := b.RecreateTable(nft.Bridge, r.table())
 	g := &builder{Batch: b, f: nft.Bridge, t: t, rules: map[string]int{b.SetOwner(t, r.cfg.Owner).Name: 0}}
 	ports, four, six := sourceSets(t)
-	for _, s := range []*nft.Set{ports, four, six} {
+	for _, s := range []*nft.Set{ports, four, six, noLinkLocalSet(t)} {
 		b.Set(s)
 	}
 	eachSource(t, r.sources, b.Add)
@@ -86,7 +105,17 @@ func (r *Rules) writeSources(b *nft.Batch) map[string]int {
 	g.rule(in, nft.EtherType(unix.ETH_P_IPV6), nft.Within(nft.Source, link), nft.Accept())
 	g.rule(in, nft.EtherType(unix.ETH_P_IPV6), nft.Is(nft.Source, netip.IPv6Unspecified()), nft.Accept())
 	g.rule(in, nft.EtherType(unix.ETH_P_IPV6), nft.Drop())
+	g.closeLinkLocal()
 	return g.rules
+}
+
+// closeLinkLocal writes the rules for Source.NoLinkLocal.
+func (b *builder) closeLinkLocal() {
+	in := b.chain("link-local", nft.BridgePrerouting)
+	b.rule(in, nft.NotIn(noLinkLocalSet(b.t)), nft.Accept())
+	b.rule(in, nft.Transport(unix.IPPROTO_TCP), nft.ToPort(nft.DNSPort), nft.Accept())
+	b.rule(in, nft.EtherType(unix.ETH_P_IP), nft.Within(nft.Dest, nft.LinkLocalOf(nft.IP4)), nft.SYN(), nft.Drop())
+	b.rule(in, nft.EtherType(unix.ETH_P_IPV6), nft.Within(nft.Dest, nft.LinkLocalOf(nft.IP6)), nft.SYN(), nft.Drop())
 }
 
 // dropBridgeTable deletes a table for bridged frames, if it exists.
