@@ -160,7 +160,7 @@ func TestAWorkerServesTheDashboard(t *testing.T) {
 		}
 		logs := request(f, alice, http.StatusOK, "GET", dashboardURL+"/ui/logs?container=box", "", "Accept", "text/event-stream")
 		readUntil(t, logs.Body, "hello")
-		typeInTerminal(f, alice.Jar, &tls.Config{RootCAs: ca.Roots, ServerName: "ui.example.com"})
+		openTerminal(f, f.IP("w1")+":443", "ui.example.com", alice.Jar, &tls.Config{RootCAs: ca.Roots, ServerName: "ui.example.com"}).Close()
 		callWebhooks(f, form)
 
 		f.Do("m1", "service rm all")
@@ -192,20 +192,21 @@ func readUntil(t *testing.T, stream io.Reader, text string) {
 	t.Fatalf("the stream ended without %q: %v", text, lines.Err())
 }
 
-// typeInTerminal runs a command in the container box, through the gateway of w1 and with the session in jar.
-func typeInTerminal(f *fleet.Fleet, jar http.CookieJar, trust *tls.Config) {
-	config, errConfig := websocket.NewConfig("wss://ui.example.com/ui/containers/box/shell", dashboardURL)
-	conn, errDial := f.Dial(f.T.Context(), "tcp", f.IP("w1")+":443")
+// openTerminal runs a command in the container box, at an address of the dashboard and with the session in jar. It
+// returns the open terminal.
+func openTerminal(f *fleet.Fleet, addr, host string, jar http.CookieJar, trust *tls.Config) *websocket.Conn {
+	config, errConfig := websocket.NewConfig("wss://"+host+"/ui/containers/box/shell", "https://"+host)
+	conn, errDial := f.Dial(f.T.Context(), "tcp", addr)
 	if err := cmp.Or(errConfig, errDial); err != nil {
 		f.T.Fatal(err)
 	}
-	defer conn.Close()
+	f.T.Cleanup(func() { conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(10 * time.Second)) // it never fails in a simulation
 
 	token := ""
-	for _, c := range jar.Cookies(&url.URL{Scheme: "https", Host: "ui.example.com", Path: "/ui/"}) {
+	for _, c := range jar.Cookies(&url.URL{Scheme: "https", Host: host, Path: "/ui/"}) {
 		config.Header.Add("Cookie", c.String())
-		if c.Name == "skep-token" {
+		if c.Name == "__Host-skep-token" {
 			token = c.Value
 		}
 	}
@@ -219,6 +220,8 @@ func typeInTerminal(f *fleet.Fleet, jar http.CookieJar, trust *tls.Config) {
 		f.T.Fatal(err)
 	}
 	readUntil(f.T, ws, "42nd")
+
+	return ws
 }
 
 // callWebhooks calls the URLs that skep prints for webhooks, at the gateway of w1 and at the port of m1.

@@ -27,6 +27,7 @@ type Grants interface {
 	UpdateGrant(ctx context.Context, name string, c skepapi.RightsChange) (cluster.ClientRights, error)
 	RemoveGrant(ctx context.Context, name string) error
 	SetPassword(ctx context.Context, name, password string) error
+	RemoveSecondFactor(ctx context.Context, name string) error
 	SetOIDC(ctx context.Context, o *cluster.OIDC) error
 	UpdateOIDC(ctx context.Context, o cluster.OIDC) error
 	Remote(ctx context.Context) (grants.Remote, error)
@@ -41,6 +42,7 @@ type Sockets interface {
 	Create(s sockets.Socket) error
 	Update(path string, c skepapi.RightsChange) (cluster.ClientRights, error)
 	Remove(path string) error
+	Confine() error
 }
 
 // accessHandlers serves `skep access`.
@@ -57,6 +59,7 @@ func (h *accessHandlers) routes() []route {
 		{"POST /skep/access/update", writes, slow, spec, h.update},
 		{"POST /skep/access/{id}/rotate", writes, slow, 0, h.rotate},
 		{"POST /skep/access/{id}/password", writes, slow, spec, h.setPassword},
+		{"POST /skep/access/{id}/remove-second-factor", writes, slow, 0, h.removeSecondFactor},
 		{"DELETE /skep/access/{id}", writes, slow, 0, h.remove},
 		{"POST /skep/access/remote", writes, slow, spec, h.setRemote},
 		{"POST /skep/access/oidc", writes, slow, spec, h.setOIDC},
@@ -185,6 +188,20 @@ func (h *accessHandlers) setPassword(w http.ResponseWriter, r *http.Request) err
 		return err
 	}
 	return noContent(w, c.SetPassword(r.Context(), r.PathValue("id"), *req.Password))
+}
+
+// removeSecondFactor is for users who have lost their second factor. No session, token or certificate is enough for it.
+func (h *accessHandlers) removeSecondFactor(w http.ResponseWriter, r *http.Request) error {
+	if access.Of(r.Context()) != nil {
+		return errs.Deniedf("a second factor is removed only through the daemon's own socket: run the command on a manager, or through ssh")
+	}
+
+	c, err := h.grants()
+	if err != nil {
+		return err
+	}
+
+	return noContent(w, c.RemoveSecondFactor(r.Context(), r.PathValue("id")))
 }
 
 // setOIDC stores a provider if it answers, so that wrong settings fail now and not when a user signs in.

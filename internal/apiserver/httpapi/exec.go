@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"io"
 	"net/http"
 
 	"github.com/moby/moby/api/types/container"
@@ -69,6 +70,16 @@ func (h *execHandlers) start(w http.ResponseWriter, r *http.Request) error {
 	}
 	conn, ctx := newLazyConn(w, r, streamType(r, req.Tty), exec.OpenStdin)
 	streams := streamsOf(conn, req.Tty, exec.OpenStdout, exec.OpenStderr)
+	if boolParam(r.URL.Query(), "kill") {
+		var hangUp context.CancelFunc
+		ctx, hangUp = context.WithCancel(ctx)
+		defer hangUp()
+
+		streams.Kill = true
+		if streams.Stdin != nil {
+			streams.Stdin = finalInput{streams.Stdin, hangUp}
+		}
+	}
 	err = h.engine.ExecStart(ctx, id, false, req.ConsoleSize, streams, conn.open)
 	if err != nil && conn.opened() && conn.err == nil && ctx.Err() == nil {
 		// As in Docker, an error after the upgrade is written to the stream, unless the upgrade has failed or the client
@@ -80,6 +91,21 @@ func (h *execHandlers) start(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	return conn.finish(err)
+}
+
+// finalInput is the input of a client that has gone when its input ends. That shows at once, on any kind of connection.
+type finalInput struct {
+	io.ReadCloser
+	hangUp func()
+}
+
+func (in finalInput) Read(p []byte) (int, error) {
+	n, err := in.ReadCloser.Read(p)
+	if err != nil {
+		in.hangUp()
+	}
+
+	return n, err
 }
 
 func (h *execHandlers) resize(w http.ResponseWriter, r *http.Request) error {

@@ -111,11 +111,6 @@ func (f *forwarder) handler(rt route) handler {
 				}
 				return rt.serve(w, r)
 			}
-			if path == "/containers/{id}/exec" {
-				if err := permitExec(r, rt.maxJSON); err != nil {
-					return err
-				}
-			}
 		}
 		id := r.PathValue("id")
 		to, err := f.find(r.Context(), id, isExec)
@@ -132,6 +127,11 @@ func (f *forwarder) handler(rt route) handler {
 			r.SetPathValue("id", to.id)
 			return rt.serve(w, r)
 		}
+		if path == "/containers/{id}/exec" {
+			if err := permitExec(r, rt.maxJSON); err != nil {
+				return err
+			}
+		}
 		version, _ := r.Context().Value(versionKey{}).(string)
 		target := &url.URL{
 			Scheme: "http", Host: to.node, RawQuery: r.URL.RawQuery,
@@ -145,7 +145,7 @@ func (f *forwarder) handler(rt route) handler {
 }
 
 // permitExec checks the body of a request that creates an exec, and replaces the body by the checked value, encoded
-// again. The node thus gets no field that this version does not know.
+// again. The node thus gets no field that this version does not know, and the audit log gets the command.
 func permitExec(r *http.Request, maxBytes int64) error {
 	raw, err := exchangeOf(r).readBody(r, maxBytes)
 	if err != nil {

@@ -22,7 +22,7 @@ type accessAnswer struct {
 	}
 	Grants []struct {
 		cluster.Grant
-		HasPassword bool
+		HasPassword, HasSecondFactor bool
 	}
 	Sockets []struct {
 		Path string
@@ -45,6 +45,8 @@ func (c clientRow) Scope() string {
 		return "signs in to services"
 	case !c.Scoped():
 		return "the whole swarm"
+	case c.Confined:
+		return strings.Join(c.Stacks, ", ") + " (confined)"
 	}
 	return strings.Join(slices.Concat(c.Stacks, c.Labels), ", ")
 }
@@ -64,6 +66,8 @@ func showAccess(ctx context.Context, v *visit) (*view, error) {
 		by := "token or certificate"
 		if g.Group != "" {
 			by = "group " + g.Group
+		} else if g.HasPassword && g.HasSecondFactor {
+			by = "password with a second factor, token or certificate"
 		} else if g.HasPassword {
 			by = "password, token or certificate"
 		}

@@ -92,14 +92,29 @@ const (
 	headerPart  = "Skep-Part" // set by scripts, which want a part of a page
 )
 
+// tokenCookie returns the cookie of the token, without a value. With HTTPS it has the prefix __Host-, so that browsers
+// let no other host set it.
+func tokenCookie(r *http.Request) *http.Cookie {
+	c := &http.Cookie{Name: cookieToken, Path: Path, HttpOnly: true, SameSite: http.SameSiteStrictMode}
+	if r.TLS != nil {
+		c.Name = "__Host-" + cookieToken
+		c.Path, c.Secure = "/", true // as the prefix requires
+	}
+
+	return c
+}
+
 // tokenOf returns the token of a browser, which gets one if it has none.
 func tokenOf(w http.ResponseWriter, r *http.Request) string {
-	if c, err := r.Cookie(cookieToken); err == nil && len(c.Value) >= 26 { // the length of rand.Text
+	cookie := tokenCookie(r)
+	if c, err := r.Cookie(cookie.Name); err == nil && len(c.Value) >= 26 { // the length of rand.Text
 		return c.Value
 	}
-	token := rand.Text()
-	http.SetCookie(w, &http.Cookie{Name: cookieToken, Value: token, Path: Path, HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: r.TLS != nil})
-	return token
+
+	cookie.Value = rand.Text()
+	http.SetCookie(w, cookie)
+
+	return cookie.Value
 }
 
 // checkToken refuses a change that no page of ours has sent.
@@ -107,7 +122,7 @@ func (h *Handler) checkToken(r *http.Request) error {
 	if err := h.origin.Check(r); err != nil {
 		return errs.Deniedf("a page of another site may change nothing here")
 	}
-	c, err := r.Cookie(cookieToken)
+	c, err := r.Cookie(tokenCookie(r).Name)
 	if err != nil || subtle.ConstantTimeCompare([]byte(c.Value), []byte(r.FormValue(fieldToken))) != 1 {
 		return errs.Deniedf("the page was opened in another session: load it again")
 	}

@@ -98,6 +98,11 @@ func (h *Handler) page(p page) http.HandlerFunc {
 // main renders the main part of a page.
 func (h *Handler) main(v *visit, shown *view) (html []byte, sum string, err error) {
 	var out bytes.Buffer
+	if h.asksForSecondFactor(v, shown) {
+		if err := h.templates.named("ask-second-factor").Execute(&out, secondFactorKey); err != nil {
+			return nil, "", err
+		}
+	}
 	if err := h.templates.named(shown.Template).Execute(&out, content{shown.Data, v.token}); err != nil {
 		return nil, "", err
 	}

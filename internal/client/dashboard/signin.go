@@ -3,10 +3,13 @@ package dashboard
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"net/http"
 	"net/url"
 	"strings"
 
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -21,7 +24,9 @@ const (
 // Sessions signs browsers in and out. It sets the cookie that Config.Authenticate reads.
 type Sessions interface {
 	SignInByToken(w http.ResponseWriter, r *http.Request, token string) error
+	// SignInByPassword returns a *skepapi.CodeRequired if the password has a second factor. SignInByCode then takes its proof.
 	SignInByPassword(w http.ResponseWriter, r *http.Request, name, password string) error
+	SignInByCode(w http.ResponseWriter, r *http.Request, proof, code string) error
 	// Provider returns the name of the OpenID provider, or "" if there is none.
 	Provider() string
 	// ProviderURL returns the provider's page at which a browser signs in, and from which it returns to redirect.
@@ -29,12 +34,20 @@ type Sessions interface {
 	ProviderURL(w http.ResponseWriter, r *http.Request, redirect string, service url.Values) (string, error)
 	ProviderService(r *http.Request) url.Values
 	SignInByProvider(w http.ResponseWriter, r *http.Request, redirect string) error
-	SignOut(w http.ResponseWriter)
+	// SignOut ends the session. After an error, it has ended only in this browser.
+	SignOut(w http.ResponseWriter, r *http.Request) error
+
+	// BeginSecondFactor asks for the code with which ChangeSecondFactor sets up a second factor, or removes it.
+	BeginSecondFactor(r *http.Request, name, password string) (*skepapi.CodeRequired, error)
+	ChangeSecondFactor(w http.ResponseWriter, r *http.Request, proof, code string) (isOn bool, err error)
+	// LacksSecondFactor reports whether the user of a session should be asked to set one up.
+	LacksSecondFactor(r *http.Request) bool
 
 	// These sign a browser in to a service behind the gateway, and not to the dashboard. service has the parameters of
-	// route.LoginPage. ServiceHost checks them; the other two methods return the URL to redirect the browser to.
+	// route.LoginPage. ServiceHost checks them; the other methods return the URL to redirect the browser to.
 	ServiceHost(service url.Values) (string, error)
-	ServiceByPassword(r *http.Request, service url.Values, name, password string) (string, error)
+	ServiceByPassword(w http.ResponseWriter, r *http.Request, service url.Values, name, password string) (string, error)
+	ServiceByCode(w http.ResponseWriter, r *http.Request, service url.Values, proof, code string) (string, error)
 	ServiceByProvider(w http.ResponseWriter, r *http.Request, service url.Values, redirect string) (string, error)
 }
 
@@ -57,13 +70,18 @@ func (h *Handler) signInRoutes() {
 		h.redirectOrShow(w, r, Path, h.Sessions.SignInByProvider(w, r, "https://"+r.Host+callbackPath))
 	})
 	h.serviceSignInRoutes()
+	h.secondFactorRoutes()
 	h.mux.HandleFunc("POST "+signOutPath, func(w http.ResponseWriter, r *http.Request) {
 		if err := h.origin.Check(r); err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
-		h.Sessions.SignOut(w)
-		http.Redirect(w, r, signInPath, http.StatusSeeOther)
+
+		err := h.Sessions.SignOut(w, r)
+		if err != nil {
+			err = errs.Unavailablef("this browser is signed out, but its terminals and copies of its session work until it expires: %v", err)
+		}
+		h.redirectOrShow(w, r, signInPath, err)
 	})
 }
 
@@ -76,13 +94,20 @@ func (h *Handler) serviceSignInRoutes() {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
-		to, err := h.Sessions.ServiceByPassword(r, r.URL.Query(), strings.TrimSpace(r.PostFormValue("name")), r.PostFormValue("password"))
+		to, err := h.signInToService(w, r)
 		h.continueToService(w, r, r.URL.Query(), to, err)
 	})
 	h.mux.HandleFunc("GET "+route.LoginPage+"/provider", func(w http.ResponseWriter, r *http.Request) {
 		to, err := h.Sessions.ProviderURL(w, r, "https://"+r.Host+callbackPath, r.URL.Query())
 		h.continueToService(w, r, r.URL.Query(), to, err)
 	})
+}
+
+func (h *Handler) signInToService(w http.ResponseWriter, r *http.Request) (to string, err error) {
+	if proof := r.PostFormValue("proof"); proof != "" {
+		return h.Sessions.ServiceByCode(w, r, r.URL.Query(), proof, r.PostFormValue("code"))
+	}
+	return h.Sessions.ServiceByPassword(w, r, r.URL.Query(), strings.TrimSpace(r.PostFormValue("name")), r.PostFormValue("password"))
 }
 
 // continueToService is redirectOrShow for the form of a service.
@@ -113,6 +138,9 @@ func (h *Handler) signInByForm(w http.ResponseWriter, r *http.Request) error {
 	if token := r.PostFormValue("token"); token != "" {
 		return h.Sessions.SignInByToken(w, r, strings.TrimSpace(token))
 	}
+	if proof := r.PostFormValue("proof"); proof != "" {
+		return h.Sessions.SignInByCode(w, r, proof, r.PostFormValue("code"))
+	}
 	return h.Sessions.SignInByPassword(w, r, strings.TrimSpace(r.PostFormValue("name")), r.PostFormValue("password"))
 }
 
@@ -135,6 +163,11 @@ type signInView struct {
 	Action, ProviderPage string // URLs
 	Host                 string // of the service; empty for the dashboard
 	Closed               bool   // there is nothing to sign in to
+
+	Code    *skepapi.CodeRequired // if it is set, the form asks for a code and not for the password
+	Manage  bool                  // the form sets up or removes a second factor
+	Changed bool                  // it has done so
+	IsOn    bool                  // the password now has a second factor
 }
 
 // showSignIn shows the form of the dashboard.
@@ -145,6 +178,10 @@ func (h *Handler) showSignIn(w http.ResponseWriter, r *http.Request, failed erro
 // showForm shows a form, with the error of the last attempt.
 func (h *Handler) showForm(w http.ResponseWriter, r *http.Request, failed error, form signInView) {
 	form.Name, form.Provider = r.PostForm.Get("name"), h.Sessions.Provider()
+	if prompt, is := errors.AsType[*skepapi.CodeRequired](failed); is {
+		form.Code, failed = prompt, prompt.Cause
+	}
+
 	code := http.StatusOK
 	if failed != nil {
 		form.Error, code = message(failed), status(failed)

@@ -28,8 +28,9 @@ func (t oneToken) SignInByToken(w http.ResponseWriter, _ *http.Request, token st
 	return nil
 }
 
-func (oneToken) SignOut(w http.ResponseWriter) {
+func (oneToken) SignOut(w http.ResponseWriter, _ *http.Request) error {
 	http.SetCookie(w, &http.Cookie{Name: "in", Path: "/", MaxAge: -1})
+	return nil
 }
 
 func TestSignIn(t *testing.T) {

@@ -1,16 +1,21 @@
 package dashboard
 
 import (
+	"bytes"
 	"context"
 	"crypto/subtle"
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/url"
+	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 	"golang.org/x/net/websocket"
 
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -91,7 +96,7 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 	if err != nil {
 		return err
 	}
-	shell, err := v.API.ExecAttach(ctx, exec.ID, client.ExecAttachOptions{TTY: true, ConsoleSize: console})
+	shell, err := v.startShell(ctx, exec.ID, termSize)
 	if err != nil {
 		return err
 	}
@@ -100,7 +105,7 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 		defer ws.Close()
 		buf := make([]byte, 32<<10)
 		for {
-			n, err := shell.Reader.Read(buf)
+			n, err := shell.Read(buf)
 			if n > 0 && frames.Send(ws, buf[:n]) != nil || err != nil {
 				return
 			}
@@ -109,11 +114,14 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 	for {
 		var in frameIn
 		if err := frames.Receive(ws, &in); err != nil {
-			_, _ = shell.Conn.Write([]byte("\x03\x04")) // Ctrl-C and Ctrl-D end the shell, which would stay otherwise
-			return nil
+			return nil // the browser has gone, or its session has ended
 		}
 		if !in.text {
-			if _, err := shell.Conn.Write(in.data); err != nil {
+			// A shell that reads nothing would keep this loop from noticing the end of the browser.
+			stalled := time.AfterFunc(writeTime, func() { shell.Close() })
+			_, err := shell.Write(in.data)
+			stalled.Stop()
+			if err != nil {
 				return nil // the shell has ended
 			}
 			continue
@@ -122,6 +130,28 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 			_, _ = v.API.ExecResize(ctx, exec.ID, client.ExecResizeOptions{Height: termSize.Rows, Width: termSize.Cols}) // the shell may have ended
 		}
 	}
+}
+
+// startShell starts an exec and returns its terminal. When that is closed, the daemon kills the shell and its children.
+func (v *visit) startShell(ctx context.Context, exec string, s size) (io.ReadWriteCloser, error) {
+	body, err := json.Marshal(container.ExecStartRequest{Tty: true, ConsoleSize: &[2]uint{s.Rows, s.Cols}})
+	if err != nil {
+		return nil, err
+	}
+
+	upgrade := http.Header{"Connection": {"Upgrade"}, "Upgrade": {"tcp"}}
+	answer, err := rawapi.DoWithHeader(ctx, v.API, "POST", "/exec/"+exec+"/start", url.Values{"kill": {"1"}}, upgrade, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+
+	terminal, upgraded := answer.(io.ReadWriteCloser)
+	if !upgraded {
+		answer.Close()
+		return nil, errs.Unavailablef("the daemon has not opened a terminal")
+	}
+
+	return terminal, nil
 }
 
 // containerOf returns the container that a request is about.

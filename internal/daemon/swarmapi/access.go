@@ -31,7 +31,7 @@ func AuditLog(node *membership.Node, hostname string, bus *eventbus.Bus, log *sl
 // Remote returns the server of the API on the network, which is open while node is a manager.
 func Remote(node *membership.Node, hostname string, group *listeners.Group, records *audit.Log, log *slog.Logger) *remote.Server {
 	return &remote.Server{
-		State: storeOf(node), Group: group, Audit: records.Record, Log: log.With("component", "access"),
+		State: storeOf(node), Accounts: node.Grants, Group: group, Audit: records.Record, Log: log.With("component", "access"),
 		DashboardCertificate: gateways.DashboardCertificate,
 		Names:                func() []string { return remote.Names(hostname) },
 	}

@@ -43,7 +43,12 @@ const maxPageClients = 64
 // Page returns the handler of the web page on the network.
 func Page(server *remote.Server, group *listeners.Group, pipe Pipe, log *slog.Logger) http.Handler {
 	p := &pages{remote: server, group: group, pipe: pipe, clients: map[string]*pageClient{}}
-	return dashboard.New(dashboard.Config{Authenticate: p.authenticate, Sessions: server, Compose: reader.Read, Log: log.With("component", "dashboard")})
+	page := dashboard.New(dashboard.Config{Authenticate: p.authenticate, Sessions: server, Compose: reader.Read, Log: log.With("component", "dashboard")})
+
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server.SetHSTS(w, r)
+		page.ServeHTTP(w, r)
+	})
 }
 
 func (p *pages) authenticate(r *http.Request) (dashboard.Session, error) {

@@ -176,16 +176,29 @@ func (x *exchange) signIn() {
 	x.answerWithCookies(http.StatusSeeOther, "")
 }
 
-// signOut removes the sessions that a browser has at this host name.
+// signOut ends the sessions that a browser has at this host name.
 func (x *exchange) signOut() {
 	if site := x.Header.Get("Sec-Fetch-Site"); site == "cross-site" || site == "same-site" {
 		x.failBecause(http.StatusForbidden, "a page of another host name may not sign you out")
 		return
 	}
+
+	var err error
 	for _, c := range (&http.Request{Header: http.Header{"Cookie": x.cookies}}).Cookies() {
 		if strings.HasPrefix(c.Name, route.LoginCookie) {
 			x.setLoginCookie(c.Name, "", -time.Second)
 		}
+
+		isSession := strings.HasPrefix(c.Name, route.LoginCookie+"-") && len(c.Value) <= maxCookie
+		if isSession && err == nil {
+			err = x.g.sessions.end(x.g.config.Leader, c.Value, x.Client)
+		}
+	}
+
+	if err != nil {
+		x.answerWithCookies(http.StatusServiceUnavailable,
+			"This browser is signed out, but a copy of its session stays valid until it expires: "+err.Error()+".\n")
+		return
 	}
 	x.answerWithCookies(http.StatusOK, "You have signed out.\n")
 }

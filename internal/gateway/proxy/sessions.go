@@ -122,6 +122,24 @@ func (s *sessions) redeem(leader feed.Leader, code route.CodeRedemption, client 
 	return s.call(leader, route.CallRedeemCode, code)
 }
 
+// end signs a session out. This gateway refuses it at once, and the others when they next ask the leader.
+func (s *sessions) end(leader feed.Leader, signed string, client netip.Addr) error {
+	s.mu.Lock()
+	allowed := s.allow(client)
+	s.mu.Unlock()
+	if !allowed {
+		return errTooManyCalls
+	}
+
+	_, err := s.call(leader, route.CallEndSession, route.SessionEnd{Session: signed})
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.known, func(key sessionKey, _ *session) bool { return key.Session == signed })
+
+	return err
+}
+
 // call runs a call on the leader. allow must have been called before, because it creates the semaphore.
 func (s *sessions) call(leader feed.Leader, name string, request any) (answer route.LoginAnswer, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)

@@ -3,6 +3,7 @@ package gateways
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"net"
@@ -33,6 +34,19 @@ func (a *API) registerLogin(t *calls.Table) {
 		func(_ context.Context, c nodeapi.GatewayCall[route.CodeRedemption]) (route.LoginAnswer, error) {
 			return used.redeem(a.calls.Store.View(), c.Body, time.Now()), nil
 		})
+	calls.Register(t, nodeapi.GatewayCalls+route.CallEndSession, calls.Writes, a.endSession)
+}
+
+// endSession signs a session out. One that is not valid needs no record.
+func (a *API) endSession(ctx context.Context, c nodeapi.GatewayCall[route.SessionEnd]) (route.LoginAnswer, error) {
+	t, ok := ticket.Read(a.calls.Store.View(), c.Body.Session, time.Now())
+	if !ok || t.Challenge != "" {
+		return route.LoginAnswer{}, nil
+	}
+
+	return route.LoginAnswer{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		return store.EndSession(v, t.Account(), t.Session(), time.Now())
+	})
 }
 
 // checkSession returns the user of a session, or else where to sign in.
@@ -106,6 +120,7 @@ func (u *usedCodes) redeem(v store.View, c route.CodeRedemption, now time.Time) 
 		return route.LoginAnswer{Problem: "this sign-in has expired, or it began in another browser"}
 	}
 	t.Challenge, t.Until = "", now.Add(ticket.SessionTime).Truncate(time.Second)
+	t.ID = rand.Text()
 	session, err := t.Sign(v, now)
 	if err != nil {
 		return route.LoginAnswer{Problem: err.Error()}

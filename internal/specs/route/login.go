@@ -46,10 +46,11 @@ func Challenge(verifier string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// The calls of a gateway to the leader. Both have a LoginAnswer.
+// The calls of a gateway to the leader. All have a LoginAnswer.
 const (
 	CallCheckSession = "login.check"  // with a SessionCheck
 	CallRedeemCode   = "login.redeem" // with a CodeRedemption
+	CallEndSession   = "login.end"    // with a SessionEnd
 )
 
 // SessionCheck asks for the user of a session, which may be empty or not valid.
@@ -57,6 +58,9 @@ type SessionCheck struct{ Service, Host, Session string }
 
 // CodeRedemption exchanges a code for a session.
 type CodeRedemption struct{ Host, Code, Verifier string }
+
+// SessionEnd signs a session out.
+type SessionEnd struct{ Session string }
 
 // LoginAnswer has a User, or else a Page or a Problem.
 type LoginAnswer struct {

@@ -128,7 +128,8 @@ func TestDashboardSetsApplicationsUp(t *testing.T) {
 		"NAMES=MAP *.example.com "+f.IP("m1")+", MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost")
 }
 
-// TestDashboardSignIn signs in to the page that managers serve: by password, by token and through an OpenID provider.
+// TestDashboardSignIn signs in to the page that managers serve: by password, with a second factor, by token and
+// through an OpenID provider.
 func TestDashboardSignIn(t *testing.T) {
 	fleet.Parallel(t)
 	f := fleet.New(t, "m1", "m2")
@@ -136,7 +137,11 @@ func TestDashboardSignIn(t *testing.T) {
 	for _, stack := range []string{"shop", "bank"} {
 		f.Do("m1", "service create -d -q --no-resolve-image --constraint node.labels.none==1 --name "+stack+"_web --label com.docker.stack.namespace="+stack+" skep/whoami")
 	}
+	f.Load("busybox", "m1")
+	f.Do("m1", "service create -d -q --no-resolve-image --stop-grace-period 0s --init --constraint node.hostname==m1 --name box busybox sleep 1000")
+	box := f.Container(f.Running("m2", "box", 1)[0])
 	f.Do("m1", "access enable")
+	f.Do("m1", "access create chief --role admin --no-context")
 	f.Do("m1", "access create oncall --role operate --no-context")
 	token := f.Do("m1", "access create watch --role read --no-context -q")
 	var host string // this machine's address in the network of the fleet
@@ -153,7 +158,7 @@ func TestDashboardSignIn(t *testing.T) {
 	}
 	// The commands go to m2, because the browser uses it next: it has applied a change when it answers.
 	chromium.RunScript(f, "signin.js", "MANAGERS="+f.IP("m1")+" "+f.IP("m2"), "TOKEN="+token, "HOST="+host, "TLS="+chromium.ProviderCertificate(f, host),
-		"DOCKER_HOST=unix://"+f.Socket("m2"))
+		"DOCKER_HOST=unix://"+f.Socket("m2"), "BOX="+box)
 	f.Eventually("the audit log has the users and their address", func() string {
 		log := f.Do("m1", "access log")
 		for _, want := range []string{

@@ -1,5 +1,5 @@
-// Package audit records requests that changed something or were refused: in the journal, as events, and in the
-// state of the swarm, which has the records of all managers.
+// Package audit records requests that changed something, read secrets or were refused: in the journal, as events, and
+// in the state of the swarm, which has the records of all managers.
 package audit
 
 import (
@@ -68,9 +68,10 @@ func New(node string, publish func(events.Type, events.Action, events.Actor), re
 	return &Log{node: node, publish: publish, replicate: replicate, log: log, wake: make(chan struct{}, 1)}
 }
 
-// Record adds a request. The repetitions of a failure or a sign-in are only counted, and reported together.
+// Record adds a request. The repetitions of a failure, a sign-in or a read are only counted, and reported together.
 func (l *Log) Record(r skepapi.Audited) {
-	if (r.Status >= http.StatusBadRequest || grants.IsSignIn(&r)) && l.repeats.fold(r, time.Now()) {
+	mayRepeat := r.Status >= http.StatusBadRequest || grants.IsSignIn(&r) || isRead(&r)
+	if mayRepeat && l.repeats.fold(r, time.Now()) {
 		return
 	}
 	l.add(r)

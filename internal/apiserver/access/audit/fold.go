@@ -60,6 +60,11 @@ func keysOf(r *skepapi.Audited) [3]seriesKey {
 	return [3]seriesKey{{sender, request}, {sender, action}, {client, fmt.Sprint(r.Status >= http.StatusBadRequest)}}
 }
 
+// isRead reports whether a record is of a read of secrets. An open page of the dashboard repeats it every few seconds.
+func isRead(r *skepapi.Audited) bool {
+	return r.Method == http.MethodGet && r.Status == http.StatusOK && !grants.IsSignIn(r)
+}
+
 // fold reports whether a record was counted as a repetition.
 func (f *folder) fold(r skepapi.Audited, now time.Time) bool {
 	keys := keysOf(&r)
@@ -69,6 +74,9 @@ func (f *folder) fold(r skepapi.Audited, now time.Time) bool {
 		f.series, f.counts = map[seriesKey]*series{}, map[string]int{}
 	}
 	for level, key := range keys {
+		if level > 0 && isRead(&r) { // the log must name all that was read
+			return false
+		}
 		if s := f.series[key]; s != nil {
 			if s.omitted == 0 {
 				s.since = now

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/apiserver/access/listeners"
 	"github.com/skep-dev/skep/internal/apiserver/access/openid"
 	"github.com/skep-dev/skep/internal/limit/wakeup"
+	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
@@ -26,7 +27,9 @@ import (
 type Server struct {
 	// State returns the state of the swarm, or an error if this node is not a manager.
 	State func() (*store.Store, error)
-	Group *listeners.Group
+	// Accounts returns the calls that store codes and sign-outs. Its errors are those of State.
+	Accounts func() (*grants.API, error)
+	Group    *listeners.Group
 	// Listen opens the port. If it is nil, net.Listen is used.
 	Listen func(network, addr string) (net.Listener, error)
 	// Names returns the names and addresses of this host.
@@ -42,6 +45,7 @@ type Server struct {
 
 	certificate certificate
 	forBrowsers browserCertificate
+	trust       trust
 	port        uint16
 	member      *listeners.Member // nil while the port is closed
 	lastErr     string            // the last error, which is logged once
@@ -67,7 +71,7 @@ func (s *Server) Run(ctx context.Context) error {
 			}
 			continue
 		}
-		changed, stop := st.Watch(store.KindCluster, store.KindGrant)
+		changed, stop := st.Watch(store.KindCluster, store.KindGrant, store.KindAccount)
 		for sameStore := true; sameStore && ctx.Err() == nil; {
 			s.apply(st.View())
 			select {

@@ -83,10 +83,20 @@ func (s *Server) signInToService(r *http.Request, service url.Values, find func(
 	return to, err
 }
 
-// ServiceByPassword returns the URL at which the gateway starts the user's session of a service.
-func (s *Server) ServiceByPassword(r *http.Request, service url.Values, name, password string) (string, error) {
+// ServiceByPassword returns the URL at which the gateway starts the user's session of a service. If the password has a
+// second factor, it returns a *skepapi.CodeRequired instead.
+func (s *Server) ServiceByPassword(w http.ResponseWriter, r *http.Request, service url.Values, name, password string) (string, error) {
+	return s.signInUserToService(r, service, s.byPassword(w, r, name, password))
+}
+
+// ServiceByCode is ServiceByPassword for a browser that was asked for a code.
+func (s *Server) ServiceByCode(w http.ResponseWriter, r *http.Request, service url.Values, proof, code string) (string, error) {
+	return s.signInUserToService(r, service, s.byCode(w, r, proof, code))
+}
+
+func (s *Server) signInUserToService(r *http.Request, service url.Values, check userCheck) (string, error) {
 	return s.signInToService(r, service, func(v store.View, record *skepapi.Audited, t *ticket.Ticket) error {
-		g, err := s.checkPassword(r, v, record, name, password)
+		g, err := check(v, record)
 		if err == nil {
 			t.Grant, t.User = g.ID, route.User{ID: g.Name, Name: g.Name}
 		}

@@ -39,15 +39,14 @@ func TestCodesGoOnlyToTheGatewayAndOpenNoDashboard(t *testing.T) {
 		}
 	}
 
-	const password = "the password"
 	made, err := s.api.CreateGrant(t.Context(), cluster.Grant{Name: "alice", ClientRights: cluster.ClientRights{Role: cluster.RoleNone}})
 	s.must(err)
 	s.must(s.api.SetPassword(t.Context(), "alice", password))
 	wiki := link("wiki", "https://a.test//b.test?q=1")
-	if _, err := s.ServiceByPassword(from("192.0.2.1"), wiki, "alice", "a guess"); !errdefs.IsUnauthorized(err) {
+	if _, err := s.ServiceByPassword(httptest.NewRecorder(), from("192.0.2.1"), wiki, "alice", "a guess"); !errdefs.IsUnauthorized(err) {
 		t.Errorf("a wrong password: %v", err)
 	}
-	to, err := s.ServiceByPassword(from("192.0.2.1"), wiki, "alice", password)
+	to, err := s.ServiceByPassword(httptest.NewRecorder(), from("192.0.2.1"), wiki, "alice", password)
 	s.must(err)
 	query, _ := url.ParseQuery(strings.TrimPrefix(to, "https://a.test/.skep/sign-in?"))
 	if code, ok := ticket.Read(s.api.Store.View(), query.Get("code"), time.Now()); !ok || code.User.ID != "alice" || query.Get("to") != "//b.test?q=1" {

@@ -12,20 +12,17 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errhttp"
-	"golang.org/x/crypto/bcrypt"
 
 	"github.com/skep-dev/skep/internal/apiserver/access/openid"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 var (
-	errWrongToken    = errdefs.ErrUnauthenticated.WithMessage("this token is not valid, or no longer")
-	errWrongPassword = errdefs.ErrUnauthenticated.WithMessage("the name or the password is wrong")
-	errNoProvider    = errs.NotFoundf("this swarm has no OpenID provider")
+	errWrongToken = errdefs.ErrUnauthenticated.WithMessage("this token is not valid, or no longer")
+	errNoProvider = errs.NotFoundf("this swarm has no OpenID provider")
 )
 
 // signIn starts the session of the client that find returns. errEnded is the error for a client whose access has ended.
@@ -72,10 +69,20 @@ func (s *Server) SignInByToken(w http.ResponseWriter, r *http.Request, token str
 	})
 }
 
-// SignInByPassword starts the session of a browser.
+// SignInByPassword starts the session of a browser. If the password has a second factor, it returns a
+// *skepapi.CodeRequired instead.
 func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, password string) error {
+	return s.signInUser(w, r, s.byPassword(w, r, name, password))
+}
+
+// SignInByCode starts the session of a browser that SignInByPassword has asked for a code.
+func (s *Server) SignInByCode(w http.ResponseWriter, r *http.Request, proof, code string) error {
+	return s.signInUser(w, r, s.byCode(w, r, proof, code))
+}
+
+func (s *Server) signInUser(w http.ResponseWriter, r *http.Request, check userCheck) error {
 	return s.signIn(w, r, errWrongPassword, func(v store.View, record *skepapi.Audited) (*client, error) {
-		g, err := s.checkPassword(r, v, record, name, password)
+		g, err := check(v, record)
 		if err != nil {
 			return nil, err
 		}
@@ -84,26 +91,6 @@ func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, 
 		}
 		return &client{Grants: []string{g.ID}}, nil
 	})
-}
-
-// checkPassword returns the grant of a user. An unknown name takes as long as a wrong password and has the same error.
-func (s *Server) checkPassword(r *http.Request, v store.View, record *skepapi.Audited, name, password string) (*cluster.Grant, error) {
-	end, err := s.attempts.begin(r, passwordCheck)
-	if err != nil {
-		return nil, err
-	}
-	g := store.Grants.Named(v, name)
-	// Without a password to compare with, hash is a dummy of the same cost.
-	known, hash := g != nil && g.PasswordHash != nil, fmt.Appendf(nil, "$2a$%d$%053d", grants.PasswordCost, 0)
-	if known {
-		hash, record.Object = g.PasswordHash, name // an unknown name is not recorded: it may be a password in the wrong field
-	}
-	correct := bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil && known && !g.Expired(time.Now())
-	end(correct)
-	if !correct {
-		return nil, errWrongPassword
-	}
-	return g, nil
 }
 
 func providerOf(v store.View) *cluster.OIDC {
@@ -129,7 +116,7 @@ func (s *Server) Provider() string {
 
 // attemptCookie has the openid.Attempt of a browser while it is at the provider.
 const (
-	attemptCookie = "skep-sign-in"
+	attemptCookie = "__Host-skep-sign-in"
 	attemptTime   = 15 * time.Minute
 )
 
@@ -139,7 +126,7 @@ func (s *Server) withProvider(r *http.Request, v store.View, f func(*openid.Prov
 	if settings == nil {
 		return errNoProvider
 	}
-	end, err := s.attempts.begin(r, providerCall)
+	end, err := s.attempts.begin(r, budget{work: providerCall})
 	if err != nil {
 		return err
 	}

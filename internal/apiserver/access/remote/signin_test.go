@@ -40,11 +40,14 @@ type site struct {
 	records []skepapi.Audited
 }
 
-func newSite(t *testing.T) *site {
-	s := &site{t: t, api: newManager(t)}
+func newSite(t *testing.T) *site { return newSiteOf(t, newManager(t)) }
+
+func newSiteOf(t *testing.T, m manager) *site {
+	s := &site{t: t, api: m}
 	s.Server = &Server{
-		State: func() (*store.Store, error) { return s.api.Store, nil },
-		Audit: func(a skepapi.Audited) { s.records = append(s.records, a) },
+		State:    func() (*store.Store, error) { return s.api.Store, nil },
+		Accounts: func() (*grants.API, error) { return s.api.API, nil },
+		Audit:    func(a skepapi.Audited) { s.records = append(s.records, a) },
 	}
 	s.must(s.api.SetRemote(t.Context(), grants.RemoteChange{API: &cluster.RemoteAPI{Port: 2376}}))
 	return s
@@ -109,7 +112,7 @@ func TestFailuresSlowDownTheirSourceOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var a attempts
 		try := func(addr string, ok bool) error {
-			end, err := a.begin(from(addr), passwordCheck)
+			end, err := a.begin(from(addr), budget{work: passwordCheck, account: "oncall"})
 			if err == nil {
 				end(ok)
 			}

@@ -58,11 +58,11 @@ func logCommand(docker command.Cli) *cobra.Command {
 	var follow bool
 	cmd := &cobra.Command{
 		Use: "log [OPTIONS]", Short: "Show the audit log of changes and refused requests",
-		Long: `Show the audit log: which client changed what through the API, and which requests were
-refused. A manager shows the records of all managers. Any other host shows its own
-records since its daemon started.
+		Long: `Show the audit log: which client changed what through the API or read secrets, and which
+requests were refused. A manager shows the records of all managers. Any other host shows
+its own records since its daemon started.
 
-Repeated failures and sign-ins are merged into one line: "[N more like this since TIME]".
+Repeated failures, sign-ins and reads are merged into one line: "[N more like this since TIME]".
 When the log is full, each client gets an equal share of it, and a line says how many of
 its records were dropped.`,
 		Args: dockercli.NoArgs,

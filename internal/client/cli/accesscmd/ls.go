@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -25,8 +26,8 @@ type accessList struct {
 		OIDC    *provider
 	}
 	Grants []struct {
-		Name, Group string
-		HasPassword bool
+		Name, Group                  string
+		HasPassword, HasSecondFactor bool
 		rights
 		Expires time.Time
 	}
@@ -45,6 +46,27 @@ func (l *accessList) dashboardHosts() []string {
 		return l.Remote.Hosts
 	}
 	return append([]string{l.Remote.Gateway}, l.Remote.Hosts...)
+}
+
+// secondFactorAdvice asks the admins whose password has no second factor to set one up, or returns "". If name is not
+// empty, it asks only that admin.
+func (l *accessList) secondFactorAdvice(name string) string {
+	var admins []string
+	for _, g := range l.Grants {
+		isExposed := g.Role == "admin" && g.HasPassword && !g.HasSecondFactor
+		hasExpired := !g.Expires.IsZero() && time.Now().After(g.Expires)
+		if isExposed && !hasExpired && (name == "" || name == g.Name) {
+			admins = append(admins, g.Name)
+		}
+	}
+
+	hosts := l.dashboardHosts()
+	if len(admins) == 0 || len(hosts) == 0 {
+		return ""
+	}
+
+	return fmt.Sprintf("A password alone gives full access to %s. Set up a second factor at https://%s/ui/sign-in/second-factor",
+		strings.Join(admins, ", "), hosts[0])
 }
 
 func listCommand(docker command.Cli) *cobra.Command {
@@ -85,6 +107,8 @@ func (l *accessList) print(w io.Writer) error {
 		by := "network"
 		if g.Group != "" {
 			by = "group " + g.Group
+		} else if g.HasPassword && g.HasSecondFactor {
+			by = "network, password and code"
 		} else if g.HasPassword {
 			by = "network, password"
 		}
@@ -95,6 +119,9 @@ func (l *accessList) print(w io.Writer) error {
 	}
 	if err := t.Flush(); err != nil {
 		return err
+	}
+	if advice := l.secondFactorAdvice(""); advice != "" {
+		fmt.Fprintf(w, "\n%s\n", advice)
 	}
 	if l.Remote != nil && l.Remote.OIDC != nil {
 		fmt.Fprintf(w, "\nGroups are those of the OpenID provider %s.\n", l.Remote.OIDC.Issuer)

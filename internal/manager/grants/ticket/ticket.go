@@ -3,6 +3,7 @@
 package ticket
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -27,16 +29,24 @@ const (
 // maxTicket bounds a signed ticket, because a cookie has at most 4 KB.
 const maxTicket = 3800
 
-// Ticket lets a user open one service at one host name. Managers sign it and store nothing about it.
+// Ticket lets a user open one service at one host name. Managers sign it, and store it only once it is signed out.
 type Ticket struct {
 	Service, Host string
 	// Grant is the id of the user's grant. It is empty for a user of the OpenID provider.
 	Grant string `json:",omitempty"`
 	User  route.User
 	Until time.Time
+	// ID is the random id by which a session is signed out.
+	ID string `json:",omitempty"`
 	// Challenge is set in a code, which only the browser with the verifier can exchange for a session.
 	Challenge string `json:",omitempty"`
 }
+
+// Account returns the id of the account that stores the end of the ticket's session.
+func (t *Ticket) Account() string { return cmp.Or(t.Grant, cluster.ProviderAccount) }
+
+// Session returns what identifies the ticket's session.
+func (t *Ticket) Session() cluster.Session { return cluster.Session{ID: t.ID, Until: t.Until} }
 
 // LoginOf returns the login of a service at a host name. Anonymous clients may see the error.
 func LoginOf(v store.View, service, host string) (*route.Login, error) {
@@ -78,7 +88,16 @@ func (t *Ticket) key(v store.View, now time.Time) []byte {
 	if swarm == nil || !now.Before(t.Until) {
 		return nil
 	}
+
+	account := store.AccountOf(v, t.Account())
+	if t.Challenge == "" && account.HasEnded(t.Session()) {
+		return nil
+	}
+
 	h := sha256.New()
+	if account.Generation > 0 { // sessions from before the upgrade have none in their key
+		fmt.Fprintln(h, account.Generation)
+	}
 	fmt.Fprintf(h, "ticket of a service\n%x %s\n", swarm.RootCA.Key, swarm.RootCA.ManagerToken)
 	if g := store.Grants.Get(v, t.Grant); g != nil && !g.Expired(now) {
 		fmt.Fprintf(h, "%x %x\n", g.TokenHash, g.PasswordHash)
