@@ -66,6 +66,8 @@ type Backup struct {
 	Shrunk  bool   `json:",omitempty"`
 	// BeforeDeploy means that a deploy has asked for it. Such backups push out only each other.
 	BeforeDeploy bool `json:",omitempty"`
+	// Purged is the stack whose purge has asked for this backup of the state, which retention then keeps for its values.
+	Purged string `json:",omitempty"`
 	// Final means that a user has accepted that no backups follow this one.
 	Final bool `json:",omitempty"`
 

@@ -95,8 +95,9 @@ type RunLog struct {
 type StackJob struct {
 	Stack  string
 	Sealed bool // otherwise the job has all rights
-	// Remove means that the stack is removed with its volumes. The other fields are then zero.
+	// Remove means that the stack is removed with its volumes. The fields after KeptVolumes are then zero.
 	Remove               bool
+	KeptVolumes          []string // see StackPurge
 	Access               GitAccess
 	Branch, Commit, Path string
 	Ref                  string   // see Commit

@@ -22,6 +22,7 @@ type application struct {
 	Addresses []link
 	Git       gitStatus
 	Deploys   skepapi.StackStatus
+	Removal   skepapi.RemovedStack
 	// Live is the revision that visitors get. It is zero if there is none.
 	Live *cluster.Revision
 }
@@ -134,6 +135,12 @@ func showApplications(ctx context.Context, v *visit) (*view, error) {
 			byStack[g.Stack] = nil // adds the key: the stack is listed although it has no services yet
 		}
 	}
+	removals, _ := readDetails[[]skepapi.RemovedStack](ctx, v.source, pathRemovals)
+	for _, r := range removals {
+		if byStack[r.Name] == nil {
+			byStack[r.Name] = nil
+		}
+	}
 	problems := v.allProblems(ctx)
 	list.Problems = v.listProblems(problems.Filter(func(p *skepapi.ProblemStatus) bool {
 		_, listed := byStack[p.Stack]
@@ -143,7 +150,7 @@ func showApplications(ctx context.Context, v *visit) (*view, error) {
 	allowed := v.can(ctx).Stacks // empty if any name is allowed
 	list.CanAdd = len(allowed) == 0 || slices.ContainsFunc(allowed, func(name string) bool {
 		_, listed := byStack[name]
-		return !listed
+		return !listed || slices.ContainsFunc(removals, func(r skepapi.RemovedStack) bool { return r.Name == name && !r.Removed.IsZero() })
 	})
 	if list.Total > 0 {
 		list.Rows = applicationRows(ctx, v.source, byStack, git, problems.WithoutNotes())
@@ -169,11 +176,12 @@ func applicationRows(ctx context.Context, s *source, services map[string][]servi
 		}
 		row := applicationRow{application: newApplication(name, services[name], git, deploys), Problems: ofStack(problems, name).Incidents()}
 		row.readLive(ctx, s)
+		row.readRemoval(ctx, s)
 		if len(row.Addresses) > 0 && len(figures.Series) > 0 {
 			row.Day = newDayOfRequests(sumOfFigures(figures, owns))
 		}
 		for _, o := range volumes {
-			if hasData(o) && slices.ContainsFunc(o.Services, owns) {
+			if keepsDataOf(o, name, services[name]) {
 				// A volume without a backup has the zero time, which is before all others.
 				if row.Data.Volumes++; row.Data.Volumes == 1 || o.LastBackup.Before(row.Data.Oldest) {
 					row.Data.Oldest = o.LastBackup

@@ -83,6 +83,7 @@ type backupList struct {
 	Restores  []skepapi.TransferStatus // the newest first
 	Services  []scheduledBackup
 	Uncovered []string    // the volumes of an application that no schedule covers
+	Left      []string    // the volumes of an application without services
 	Rows      []backupRow // the newest first
 	// Before names the deploy that has made a backup, by the backup's id.
 	Before    map[string]string
@@ -103,7 +104,11 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 
 // readStackBackups returns the backups of an application.
 func readStackBackups(ctx context.Context, v *visit, s *stackView) (any, error) {
+	backups, _ := read[[]cluster.Backup](ctx, v.source, pathBackups) // listBackups reports the error
 	owns := func(service string) bool {
+		if len(s.Rows) == 0 { // it has been removed
+			return slices.ContainsFunc(backups, func(b cluster.Backup) bool { return b.Service == service && b.Labels[cluster.LabelStack] == s.Name })
+		}
 		return slices.ContainsFunc(s.Rows, func(r serviceRow) bool { return r.FullName() == service })
 	}
 	list, err := listBackups(ctx, v, owns)
@@ -113,8 +118,12 @@ func readStackBackups(ctx context.Context, v *visit, s *stackView) (any, error) 
 	volumes, _ := v.nodeVolumes(ctx) // the page of volumes shows the error
 	for _, o := range volumes {
 		scheduled := slices.ContainsFunc(list.Services, func(b scheduledBackup) bool { return slices.Contains(o.Services, b.Name) })
-		if hasData(o) && !scheduled && slices.ContainsFunc(o.Services, owns) {
+		switch {
+		case !keepsDataOf(o, s.Name, s.Rows) || scheduled:
+		case len(s.Rows) > 0:
 			list.Uncovered = append(list.Uncovered, o.Name)
+		case !slices.Contains(list.Left, o.Name):
+			list.Left = append(list.Left, o.Name)
 		}
 	}
 	return list, nil

@@ -116,6 +116,7 @@ func (h *Handler) routes() {
 		"secrets/add": addPayload("secret"), "secrets/{name}/remove": removePayload("secret"),
 		"configs/add": addPayload("config"), "configs/{name}/remove": removePayload("config"),
 		"deploy": h.deployStack, "stacks/{name}/deploy": h.deployStack, "stacks/{name}/remove": h.removeStack,
+		"stacks/{name}/purge":         h.purgeStack,
 		"stacks/{name}/rollback":      h.rollbackStack(cluster.OrderOptions{}),
 		"stacks/{name}/rollback-data": h.rollbackStack(cluster.OrderOptions{Data: true}),
 		"stacks/{name}/rollback-jobs": h.rollbackStack(cluster.OrderOptions{RunJobs: true}),

@@ -172,25 +172,6 @@ func cancelRevision(_ context.Context, v *visit) (*change, error) {
 	}, nil
 }
 
-func (h *Handler) removeStack(ctx context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	_, services, err := v.stacks(ctx)
-	if err != nil {
-		return nil, err
-	}
-	c := &change{
-		Warning: outageWarning(ctx, v.source, services[name]...),
-		Title:   "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name),
-		Said: name + " is removed", URL: Path + "stacks",
-		Notes: []string{"All its services, networks, secrets and configs go, and so does its history. Its volumes, values and seal stay."},
-		apply: func(ctx context.Context) ([]string, error) { return nil, h.stackClient(v).Remove(ctx, name) },
-	}
-	if gitStatusOf(ctx, v.source, name).Active() {
-		c.warn("It follows git, so the next commit deploys it again. To stop that, unfollow the repository or delete the branch.")
-	}
-	return c, nil
-}
-
 const noChange = "Nothing would change."
 
 // withDeployment fills in what a deployment changes.

@@ -37,9 +37,17 @@ const pathSeals = "/skep/seals"
 
 // seal returns the seal of a stack, or nil if none is known.
 func (s *source) seal(ctx context.Context, name string) *cluster.Seal {
+	if st := s.sealStatus(ctx, name); st != nil {
+		return &st.Seal
+	}
+	return nil
+}
+
+// sealStatus is like seal, and adds what the managers say about it.
+func (s *source) sealStatus(ctx context.Context, name string) *skepapi.SealStatus {
 	all, _ := read[[]skepapi.SealStatus](ctx, s, pathSeals)
 	if at := slices.IndexFunc(all, func(x skepapi.SealStatus) bool { return x.Stack == name }); at >= 0 {
-		return &all[at].Seal
+		return &all[at]
 	}
 	return nil
 }
@@ -89,6 +97,7 @@ func (h *Handler) stackTab(tab string, readPart func(context.Context, *visit, *s
 		deploys, _ := readDetails[[]skepapi.StackStatus](ctx, v.source, pathStacks)
 		s.application = newApplication(name, s.Rows, git, deploys)
 		s.readLive(ctx, v.source)
+		s.readRemoval(ctx, v.source)
 		s.Trusted = s.Can.Administer || s.Can.Change && v.seal(ctx, name) != nil
 		shown := &view{Title: name, Section: "stacks", Template: "stack", Data: s, Search: everything}
 		if s.Git.Draft() && tab != "variables" {
@@ -108,7 +117,7 @@ func (s *stackView) contents(ctx context.Context, v *visit, history skepapi.Hist
 	all, err := cached(ctx, v.source, "contents "+s.Name+" "+newest.ConfigID, func(ctx context.Context) ([]revision.Content, error) {
 		return s.client.Contents(ctx, s.Name)
 	})
-	if errdefs.IsNotFound(err) && s.Git.Active() { // no commit was deployed yet
+	if errdefs.IsNotFound(err) && (s.Git.Active() || s.Removal.Name != "") { // nothing is deployed
 		return nil, nil
 	}
 	return all, err
@@ -134,7 +143,7 @@ const firstHappenings = 8
 
 func readOverview(ctx context.Context, v *visit, s *stackView) (any, error) {
 	// The leader creates the services of a first revision some time after it has stored that.
-	if exists := len(s.Rows) > 0 || s.Deploys.Name != "" || s.Git.Stack != ""; !exists {
+	if exists := len(s.Rows) > 0 || s.Deploys.Name != "" || s.Git.Stack != "" || s.Removal.Name != ""; !exists {
 		return nil, errs.NotFoundf("nothing found in stack: %s", s.Name)
 	}
 	addLastLines(v.source, s.Rows)
@@ -168,13 +177,13 @@ func readOverview(ctx context.Context, v *visit, s *stackView) (any, error) {
 
 // stackSettings is the tab Settings.
 type stackSettings struct {
-	Site      *form // nil if the client may not set values
-	Sealed    bool
+	Site      *form               // nil if the client may not set values
+	Seal      *skepapi.SealStatus // nil unless the stack is sealed
 	Databases *databaseRecipes
 }
 
 func readStackSettings(ctx context.Context, v *visit, s *stackView) (any, error) {
-	settings := stackSettings{Sealed: v.seal(ctx, s.Name) != nil}
+	settings := stackSettings{Seal: v.sealStatus(ctx, s.Name)}
 	if !s.CanSetValues() {
 		return settings, nil
 	}

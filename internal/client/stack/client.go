@@ -123,10 +123,15 @@ func (c Client) Rollback(ctx context.Context, stack string, backTo int, o cluste
 	return d, nil
 }
 
-// Remove removes all that a stack has. It does not wait until its tasks have ended.
+// PlanRemoval returns what Remove leaves of a stack, as far as that is known.
+func (c Client) PlanRemoval(ctx context.Context, stack string) skepapi.StackInventory {
+	return announceRemoval(ctx, c.API, stack, skepapi.RemovalRequest{DryRun: true})
+}
+
+// Remove removes the services, networks, secrets and configs of a stack. It does not wait until its tasks have ended.
 func (c Client) Remove(ctx context.Context, stack string) error {
 	var notes strings.Builder
-	if err := removeStack(ctx, c.caller("", &notes), stack, true /* detach */); err != nil {
+	if err := (removeFlags{detach: true}).removeStack(ctx, c.caller("", &notes), stack); err != nil {
 		return fmt.Errorf("%w: %s", err, strings.Join(linesOf(notes.String()), "; "))
 	}
 	return nil

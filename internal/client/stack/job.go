@@ -32,7 +32,7 @@ type Job struct {
 
 // RemoveStack removes the stack with its volumes.
 func (j Job) RemoveStack(ctx context.Context) error {
-	return removeWithVolumes(ctx, j.Docker, []string{j.Stack}, true /* detach */, true /* yes */)
+	return removeFlags{volumes: true, detach: true, yes: true, keptVolumes: j.KeptVolumes}.removeWithVolumes(ctx, j.Docker, []string{j.Stack})
 }
 
 // Deploy submits the commit, and prints how the leader carries it out.

@@ -19,7 +19,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
-	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/taskwait"
@@ -31,35 +30,30 @@ import (
 )
 
 // removeWithVolumes removes stacks and their volumes. It removes nothing unless the user agrees.
-func removeWithVolumes(ctx context.Context, docker command.Cli, stacks []string, detach, yes bool) error {
+func (f removeFlags) removeWithVolumes(ctx context.Context, docker command.Cli, stacks []string) error {
 	api := docker.Client()
-	var all []skepapi.NodeVolume
-	if err := rawapi.GetJSON(ctx, api, "/skep/volumes?size=1", &all); err != nil {
-		return err
-	}
-	services, err := api.ServiceList(ctx, client.ServiceListOptions{})
+	plan, err := readVolumeRemoval(ctx, api, stacks, f.keptVolumes)
 	if err != nil {
 		return err
 	}
-	volumes, notes := planVolumeRemoval(stacks, all, services.Items)
-	for _, note := range notes {
+
+	for _, note := range plan.notes {
 		fmt.Fprintln(docker.Err(), sanitize.Text(note))
 	}
-	if len(volumes) > 0 {
-		if err := confirmVolumeRemoval(ctx, docker, volumes, yes); err != nil {
+	if len(plan.removed) > 0 {
+		if err := confirmVolumeRemoval(ctx, docker, plan.removed, f.yes); err != nil {
 			return err
 		}
 	}
+
 	for _, stack := range stacks {
-		if have, err := revision.Read(ctx, api, stack); err == nil && have.Empty() && len(volumes) > 0 {
-			continue // only its volumes are left
-		}
-		if err := removeStack(ctx, callerOf(docker), stack, detach); err != nil {
+		if err := f.removeStack(ctx, callerOf(docker), stack); err != nil {
 			return fmt.Errorf("%w; no volume was removed", err)
 		}
 	}
+
 	var failures []error
-	for _, v := range volumes {
+	for _, v := range plan.removed {
 		name := sanitize.Text("volume " + v.Name + " on node " + v.Node)
 		fmt.Fprintln(docker.Out(), "Removing", name)
 		if err := removeVolume(ctx, api, v); ctx.Err() != nil {
@@ -69,6 +63,37 @@ func removeWithVolumes(ctx context.Context, docker command.Cli, stacks []string,
 		}
 	}
 	return errors.Join(failures...)
+}
+
+// volumeRemoval is what the removal of stacks does with their volumes.
+type volumeRemoval struct {
+	removed []skepapi.NodeVolume
+	kept    []string // the names of the others that have the label of one of the stacks
+	notes   []string // say why volumes stay
+}
+
+// readVolumeRemoval plans the removal of the volumes of stacks, apart from those with the names in spared.
+func readVolumeRemoval(ctx context.Context, api client.APIClient, stacks, spared []string) (plan volumeRemoval, _ error) {
+	var all []skepapi.NodeVolume
+	if err := rawapi.GetJSON(ctx, api, "/skep/volumes?size=1", &all); err != nil {
+		return plan, err
+	}
+	services, err := api.ServiceList(ctx, client.ServiceListOptions{})
+	if err != nil {
+		return plan, err
+	}
+
+	all = slices.DeleteFunc(all, func(v skepapi.NodeVolume) bool { return slices.Contains(spared, v.Name) })
+	plan.removed, plan.notes = planVolumeRemoval(stacks, all, services.Items)
+
+	for _, v := range all {
+		goes := slices.ContainsFunc(plan.removed, func(x skepapi.NodeVolume) bool { return x.Name == v.Name })
+		if !goes && slices.Contains(stacks, v.Labels[cluster.LabelStack]) && !slices.Contains(plan.kept, v.Name) {
+			plan.kept = append(plan.kept, v.Name)
+		}
+	}
+
+	return plan, nil
 }
 
 // planVolumeRemoval returns the volumes that the stacks have created and that nothing else needs, and a note for each
@@ -152,7 +177,7 @@ func removeVolume(ctx context.Context, api client.APIClient, v skepapi.NodeVolum
 	deadline := time.Now().Add(releaseTime)
 	return poll.Until(ctx, taskwait.PollInterval, func() (bool, error) {
 		if n, err := api.NodeInspect(ctx, v.NodeID, client.NodeInspectOptions{}); err == nil && n.Node.Status.State == swarm.NodeStateDown {
-			return false, errors.New("the node is down; repeat the command when it is back")
+			return false, errors.New("the node is down, and must be back or removed first")
 		}
 		err := rawapi.CallJSON(ctx, api, "DELETE", "/skep/volumes/"+v.Name+"?node="+url.QueryEscape(v.NodeID), nil, nil)
 		if err == nil || errdefs.IsNotFound(err) {

@@ -30,6 +30,9 @@ func Edit(ctx context.Context, t *calls.Table, name string, f func(store.View, *
 		if err != nil {
 			return nil, err
 		}
+		if s.Purge.Active() { // its backup would lack the change
+			return nil, errRemoving(s)
+		}
 		err = f(v, s)
 		return []store.Change{putRecord(v, s)}, err
 	})

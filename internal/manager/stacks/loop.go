@@ -25,8 +25,7 @@ const (
 	slowAge    = 30 * time.Minute // of a revision that is a condition because it does not end
 )
 
-// Loop carries out revisions, stops the tasks that a sealed stack had before its seal, and removes the records of stacks
-// that are gone.
+// Loop carries out revisions, stops the tasks that a sealed stack had before its seal, and follows the removal of stacks.
 type Loop struct {
 	API     *API
 	Store   *store.Store
@@ -48,7 +47,10 @@ func (l *Loop) Run(ctx context.Context) error {
 	defer cancel()
 
 	return reconcile.Loop{
-		Name: "stacks", Store: l.Store, Kinds: []store.Kind{store.KindStack, store.KindConfig, store.KindCluster},
+		Name: "stacks", Store: l.Store,
+		Kinds: []store.Kind{
+			store.KindStack, store.KindConfig, store.KindCluster, store.KindService, store.KindBackup, store.KindLocalVolume,
+		},
 		Wake: workers.Ended, Propose: l.Propose, Log: l.Log,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) { return l.pass(ctx, now, workers) },
 	}.Run(ctx)
@@ -65,6 +67,11 @@ func (l *Loop) pass(ctx context.Context, now time.Time, workers *reconcile.Worke
 		}
 	}
 
+	hasServices := map[string]bool{}
+	for _, s := range v.Services() {
+		hasServices[s.Spec.Labels[cluster.LabelStack]] = true
+	}
+
 	for _, s := range store.Stacks.List(v) {
 		if s.Seal != nil {
 			again = reconcile.Sooner(again, stopUnsealed(now, v, s, &todo))
@@ -75,13 +82,16 @@ func (l *Loop) pass(ctx context.Context, now time.Time, workers *reconcile.Worke
 
 		h := store.History(v, s.Name)
 		histories[s.Name] = h
-		switch {
-		case h.Current().Number != 0:
+		if h.Current().Number != 0 {
 			work[s.Name] = func(context.Context) { l.drive(ctx, s.Name) }
-		case !hasContent[s.Name]:
-			if changes := forgetRemoved(NewLedger(now, v, s.Name)); len(changes) > 0 {
-				todo.Add(changes...)
-			}
+		}
+
+		changes := planRemoval(now, v, s, hasServices[s.Name])
+		if len(changes) == 0 && h.Current().Number == 0 && !hasContent[s.Name] {
+			changes = forgetRemoved(NewLedger(now, v, s.Name))
+		}
+		if len(changes) > 0 {
+			todo.Add(changes...)
 		}
 	}
 
@@ -92,7 +102,7 @@ func (l *Loop) pass(ctx context.Context, now time.Time, workers *reconcile.Worke
 }
 
 // forgetRemoved returns the writes for a stack without contents. Once it has been removed, its revisions go, and its
-// record too unless that has settings. Commits that were never built stay while it follows git.
+// record too unless it has settings or volumes. Commits that were never built stay while it follows git.
 func forgetRemoved(l *Ledger) []store.Change {
 	ranContent := func(r *cluster.Revision) bool { return r.ConfigID != "" }
 	removed := slices.ContainsFunc(l.History, ranContent)
@@ -111,7 +121,9 @@ func forgetRemoved(l *Ledger) []store.Change {
 	}
 
 	changes := l.Changes()
-	if len(l.History) > 0 || l.Stack.Configured() {
+	hasData := l.Stack.IsRemoved() && store.Occupied(l.v, l.Stack.Name)
+	hasPurge := l.Stack.Purge.Active() || l.Stack.Purge != nil && hasObjects(l.v, l.Stack.Name)
+	if len(l.History) > 0 || l.Stack.Configured() || hasData || hasPurge {
 		return changes
 	}
 
@@ -128,13 +140,15 @@ func (l *Loop) report(now time.Time, histories map[string]cluster.History) {
 			return fmt.Sprintf("revision %d: %s", r.Number, cmp.Or(revision.ExplainInLine(h, r), "its services are not ready"))
 		}
 
-		r := h.Trouble()
+		r, undone := h.Trouble(), cmp.Or(store.Stacks.Get(l.Store.View(), name), &cluster.Stack{}).Undone
 		partial := r.Applied && r.UndoneBy == 0 && slices.ContainsFunc(r.Writes, func(w cluster.ServiceWrite) bool { return !w.Done })
 		switch {
 		case r.Phase == cluster.Held && r.Build == nil:
 			held[name] = describe(r)
 		case r.Phase == cluster.Failed && r.ConfigID != "" && (now.Sub(r.Settled()) < failureAge || partial) && !replaced(h, r):
 			failed[name] = describe(r)
+		case len(undone) > 0 && h.Live().Number != 0 && !h.Current().Phase.UnderWay(): // the former values may have leaked
+			failed[name] = revision.ExplainUndoneValues(undone)
 		}
 
 		if r := h.Current(); r.Phase.UnderWay() && now.Sub(r.Entered(cluster.Waiting)) > slowAge {

@@ -1,13 +1,18 @@
 package membership
 
 import (
+	"bytes"
 	"context"
 
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/forge"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 )
 
 // stackParts are the parts of a manager that concern stacks.
@@ -25,8 +30,29 @@ func (mgr *manager) newStackParts() stackParts {
 	if mgr.m.cfg.ListBranches != nil {
 		loop.List = mgr.m.cfg.ListBranches
 	}
-	api := stacks.New(mgr.control.Calls, stacks.Config{Control: mgr.control, Gateways: mgr.gateways, Permit: mgr.m.cfg.Permit, AskNode: mgr.askNode})
+	api := stacks.New(mgr.control.Calls, stacks.Config{
+		Control: mgr.control, Gateways: mgr.gateways, Permit: mgr.m.cfg.Permit, AskNode: mgr.askNode, ReadBackup: mgr.readBackup,
+	})
 	return stackParts{api, gitdeploy.New(mgr.control.Calls, loop), loop}
+}
+
+// readBackup returns the state in a backup of the swarm.
+func (mgr *manager) readBackup(ctx context.Context, b *cluster.Backup) (store.View, error) {
+	target := mgr.store.View().Target(b.Target)
+	if target == nil {
+		return store.View{}, errs.NotFoundf("the target %s has been removed", b.Target)
+	}
+
+	var dump bytes.Buffer
+	if err := mgr.m.cfg.Restic.Open(target.Repository(b.Repository)).Dump(ctx, b.Snapshot, backup.StateFile, &dump); err != nil {
+		return store.View{}, err
+	}
+
+	state, err := readState(&dump)
+	if err != nil {
+		return store.View{}, err
+	}
+	return state.View(), nil
 }
 
 // askNode returns the one answer of a node to a request.

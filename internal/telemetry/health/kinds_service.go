@@ -46,7 +46,8 @@ var serviceRules = []Rule{
 	},
 	{
 		Kind: StackRemoval, Scope: Stack, Check: "services", Delay: Patient,
-		Title:  "Stack NAME has expired or lost its branch, and cannot be removed",
+		Title:  "Stack NAME cannot be removed",
+		When:   "It has expired, has lost its branch, or is being purged.",
 		Remedy: "The leader tries again each minute. If a node with its volumes is gone for good, run 'skep node rm'.",
 		text:   "stack %[1]s cannot be removed: %[2]s",
 	},

@@ -346,6 +346,9 @@ var plays = map[string]func(*crowd){
 		c.each(200, c.together("POST", "/skep/stacks/NAME/expiry", `{"After":3600000000000}`))
 		c.holds("Expires", 1, "/skep/stacks/NAME/values")
 	},
+	"POST /skep/stacks/{name}/remove":         followedCase("POST", "remove", "{}", 200),
+	"POST /skep/stacks/{name}/purge":          followedCase("POST", "purge", `{"DryRun":true}`, 200),
+	"POST /skep/stacks/{name}/restore-values": followedCase("POST", "restore-values", "{}", 404),
 	"POST /skep/stacks/{name}/draft": func(c *crowd) {
 		c.each(200, c.together("POST", "/skep/stacks/NAME/draft", closedRepository))
 		c.holds(`"`+c.name+`"`, 1, "/skep/follows")

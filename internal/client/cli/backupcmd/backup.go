@@ -74,6 +74,8 @@ func getBackups(ctx context.Context, docker command.Cli) (all []cluster.Backup, 
 // subject names what a run backs up, checks or prunes. The slot of a replica is omitted if it is 1.
 func subject(b cluster.Backup) string {
 	switch {
+	case b.Purged != "":
+		return "the swarm's state before the purge of " + b.Purged
 	case b.Kind == cluster.BackupSwarm:
 		return "the swarm's state"
 	case b.Kind == cluster.BackupImage:

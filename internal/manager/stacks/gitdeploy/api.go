@@ -1,5 +1,5 @@
 // Package gitdeploy deploys the commits of stacks that follow git, keeps their previews, and removes stacks that have
-// expired. The leader only lists branches. A job with the stack's rights reads the repository, builds and
+// expired or are purged. The leader only lists branches. A job with the stack's rights reads the repository, builds and
 // submits a revision.
 package gitdeploy
 
@@ -56,7 +56,7 @@ func sourceOf(v store.View, s *cluster.Stack) *cluster.StackFollow {
 // followed returns a copy of a client's stack that has a git source.
 func followed(v store.View, c cluster.StackCall[none]) (*cluster.Stack, error) {
 	s := store.Stacks.Get(v, c.Stack)
-	if sourceOf(v, s) == nil || !visible(c.Rights, s) || s.Removing {
+	if sourceOf(v, s) == nil || !visible(c.Rights, s) || s.Ending() {
 		return nil, errs.NotFoundf("the stack %.255s follows no repository", c.Stack)
 	}
 	return new(*s), nil
@@ -109,6 +109,7 @@ func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, er
 		if s.Follow != nil {
 			s.Follow = new(*s.Follow)
 			s.Follow.Polled = false
+			s.Follow.Paused = s.Follow.Paused && !s.IsRemoved()
 		}
 		return []store.Change{store.Stacks.Update(s)}, nil
 	})

@@ -96,6 +96,9 @@ func setSource(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 		r.ForgeURL = ""
 	}
 	r.Branch = strings.TrimPrefix(r.Branch, "refs/heads/")
+	if s.IsRemoved() { // its removal has paused it
+		f.Paused, s.Head = false, ""
+	}
 	failed := store.History(v, s.Name).Trouble().Build != nil
 	if failed && !f.Paused || f.Branch != r.Branch || f.Path != r.Path {
 		s.Head = "" // the next poll deploys its commit, even if that is not new

@@ -19,9 +19,8 @@ import (
 const (
 	jobTime = 3 * time.Hour // a build and a watch may each take one
 	// maxAttempts keeps a build that takes its host down from doing so to one leader after another.
-	maxAttempts  = 3
-	removalRetry = time.Minute
-	maxLog       = 64 << 10
+	maxAttempts = 3
+	maxLog      = 64 << 10
 )
 
 // errObsolete stops a job whose commit is no longer wanted, or that has only been following the leader's work.
@@ -153,49 +152,6 @@ func (l *Loop) runJob(ctx context.Context, job cluster.StackJob, log io.Writer, 
 		return last, nil
 	}
 	return last, cmp.Or(context.Cause(ctx), err, errors.New("its container ended without a result"))
-}
-
-// remove makes an attempt to remove a stack with its volumes. The seal and the values of an expired stack stay.
-func (l *Loop) remove(ctx context.Context, stack string) {
-	l.awaitNodes(ctx)
-	s := store.Stacks.Get(l.Store.View(), stack)
-	if s == nil || !s.Removing {
-		return
-	}
-	report, err := l.runJob(ctx, cluster.StackJob{Stack: stack, Sealed: s.Seal != nil, Remove: true}, io.Discard, func(cluster.JobReport) {})
-	if err == nil && report.Err == "" && s.Preview != nil { // its name is free only when nodes have reported the removals
-		waitCtx, cancel := context.WithTimeoutCause(ctx, requestTime, errors.New("a volume or a network is left"))
-		defer cancel()
-		err = reconcile.Await(waitCtx, l.Store, func(v store.View) (bool, error) { return !store.Occupied(v, stack), nil },
-			store.KindLocalVolume, store.KindNetwork)
-	}
-	if err != nil {
-		report.Err = sanitize.WithoutRPC(err.Error())
-	}
-	l.edit(ctx, stack, func(v store.View, s *cluster.Stack) []store.Change {
-		if s.RemovalErr = sanitize.Shorten(sanitize.Line(report.Err), 500); report.Err == "" && s.Preview != nil {
-			return deleteStack(v, s)
-		} else if report.Err == "" {
-			s.Expires, s.Removing = time.Time{}, false
-		}
-		return []store.Change{store.Stacks.Update(s)}
-	})
-	if report.Err != "" {
-		reconcile.Sleep(ctx, removalRetry)
-		return
-	}
-	if l.Log.Info("removed a stack with its volumes", "stack", stack); s.Preview != nil {
-		l.pollNow(s.Preview.Of) // its branch may be back
-	}
-}
-
-// deleteStack returns the writes that delete the record of a stack with its revisions.
-func deleteStack(v store.View, s *cluster.Stack) (changes []store.Change) {
-	for _, r := range store.History(v, s.Name) {
-		changes = append(changes, store.Revisions.Delete(r))
-	}
-
-	return append(changes, store.Stacks.Delete(s))
 }
 
 // logTail keeps the end of a job's output.

@@ -94,6 +94,10 @@ func (p poll) plan(v store.View, stack string) (changes []store.Change) {
 		if s.Head, f.DraftRef = commit, ""; p.Commits[f.Branch] == "" {
 			f.DraftRef = f.Branch
 		}
+	case s.Purge.Active():
+	case s.IsRemoved() && f.Paused:
+		s.Head, s.AskedBy = commit, "" // also if a user had asked for a deploy before the removal
+		changes = p.planPreviews(v, s)
 	default:
 		if s.Head == "" || commit != s.Head && !f.Paused { // without a head, a user has asked for it
 			p.queueHead(l, f.Branch)
@@ -107,9 +111,9 @@ func (p poll) plan(v store.View, stack string) (changes []store.Change) {
 	return append(changes, l.Changes()...)
 }
 
-// plan marks the previews in grants, begins the builds and removals that are due, and deletes old logs.
+// plan confines the grants that are older than their previews, begins the builds and removals that are due, and deletes old logs.
 func plan(v store.View, now time.Time) (todo reconcile.Todo, again time.Time) {
-	for _, c := range markGrants(v) {
+	for _, c := range store.ConfineGrants(v, v.Seals()) {
 		todo.Add(c)
 	}
 

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -51,8 +52,8 @@ func checkPreviews(v store.View, s *cluster.Stack, p *cluster.PreviewSpec) error
 		return errs.Conflictf("visitors of previews sign in on the managers: run 'skep access enable' first")
 	}
 	example := previewOf(v, s, *p, "x")
-	for stack, seal := range v.Seals() {
-		if seal.HasHostName("*." + p.Domain) {
+	for stack, other := range seal.InForce(v, "") {
+		if other.HasHostName("*." + p.Domain) {
 			return errs.Conflictf("the seal of %s has all names below %s: choose another domain for the previews", stack, p.Domain)
 		}
 	}
@@ -89,7 +90,7 @@ func previewOf(v store.View, of *cluster.Stack, spec cluster.PreviewSpec, branch
 }
 
 // planPreviews returns the changes that give each branch its preview, and notes in of.Follow why some have none.
-// Existing previews come first.
+// Existing previews come first, and a removed stack gets no others.
 func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Change) {
 	f, has := of.Follow, map[string]bool{}
 	var skipped []string
@@ -110,7 +111,7 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 	}
 	branches := slices.Sorted(maps.Keys(p.Commits))
 	for _, branch := range append(slices.DeleteFunc(slices.Clone(branches), func(b string) bool { return !p.pushed(b) }), branches...) {
-		if has[branch] || !previewed(f, branch) || len(skipped) == maxSkipped {
+		if has[branch] || !previewed(f, branch) || len(skipped) == maxSkipped || of.IsRemoved() && f.Paused {
 			continue
 		}
 		has[branch] = true
@@ -159,6 +160,10 @@ func (p poll) pushed(branch string) bool {
 // displaced returns the name of the preview to remove so that a pushed branch gets one within the limit, or "". That is the
 // one with the oldest last commit among those that have never worked, or have had no commit for idlePreview.
 func (p poll) displaced(v store.View, of *cluster.Stack) (name string) {
+	if of.IsRemoved() {
+		return ""
+	}
+
 	hasPreview, live, oldest := map[string]bool{}, 0, p.now
 	for _, s := range store.Stacks.List(v) {
 		if s.Preview == nil || s.Preview.Of != of.Name {
@@ -216,18 +221,5 @@ func (p poll) updatePreview(v store.View, l *stacks.Ledger, want *cluster.Stack)
 		}
 	}
 	s.Preview = want.Preview
-	return changes
-}
-
-// markGrants returns the changes that record in grants which of their stacks are previews. They are needed for a grant that
-// is older than its preview.
-func markGrants(v store.View) (changes []store.Change) {
-	for _, old := range store.Grants.List(v) {
-		if rights := store.RightsOf(v, old); !maps.Equal(rights.Previews, old.Previews) {
-			g := *old
-			g.SetRights(rights)
-			changes = append(changes, store.Grants.Update(&g))
-		}
-	}
 	return changes
 }

@@ -100,7 +100,7 @@ func conditionsOf(v store.View, all []*cluster.Stack) map[health.Kind]map[string
 		if s.RemovalErr != "" {
 			found[health.StackRemoval][s.Name] = s.RemovalErr
 		}
-		if isDraft(s) {
+		if isDraft(s) || s.IsRemoved() && s.Follow != nil && s.Follow.Paused {
 			continue
 		}
 

@@ -18,7 +18,8 @@ import (
 // CheckEntrances returns an error if a spec of a sealed stack has a host name or port that its seal lacks. Unlike the error
 // for a conflict, it does not tell which service has it.
 func CheckEntrances(v store.View, spec *swarm.ServiceSpec) error {
-	s := subject{&audit{v: v, seals: v.Seals()}, "service " + spec.Name, spec.Labels[cluster.LabelStack]}
+	stack := spec.Labels[cluster.LabelStack]
+	s := subject{&audit{v: v, seals: InForce(v, stack)}, "service " + spec.Name, stack}
 	if s.seals[s.stack] == nil {
 		return nil
 	}

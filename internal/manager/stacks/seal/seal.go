@@ -64,7 +64,7 @@ func Violations(v store.View) []Violation { return violations(v, v.Services()) }
 
 // violations is like Violations, for a swarm with other services.
 func violations(v store.View, services []*cluster.Service) []Violation {
-	a := &audit{v: v, seals: v.Seals(), usage: map[string]*usage{}}
+	a := &audit{v: v, seals: InForce(v, ""), usage: map[string]*usage{}}
 	if len(a.seals) == 0 {
 		return nil
 	}

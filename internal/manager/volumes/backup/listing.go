@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -43,6 +44,9 @@ func tags(v store.View, b *cluster.Backup) []string {
 	}
 	if b.BeforeDeploy {
 		all = append(all, deployTag)
+	}
+	if b.Purged != "" {
+		all = append(all, "purged="+b.Purged)
 	}
 	if b.Image != "" {
 		all = append(all, "image="+b.Image)
@@ -98,6 +102,9 @@ func backupOf(v store.View, s *restic.Snapshot, repository string) *cluster.Back
 		Image: tag("image"),
 	}
 	b.BeforeDeploy = b.OfService() && slices.Contains(s.Tags, deployTag)
+	if b.Kind == cluster.BackupSwarm {
+		b.Purged = fmt.Sprintf("%.64s", tag("purged"))
+	}
 	if tag("swarm") != v.Cluster().ID || !v.Cluster().Wrote(tag("writer"), s.Time) {
 		b.Swarm = cmp.Or(tag("swarm"), "unknown")
 	}

@@ -39,6 +39,9 @@ func Expired(now time.Time, v store.View, target *cluster.BackupTarget, all []*c
 			retain(kept, good, labels.Retention{"last": deployKeep})
 		case newest.Kind == cluster.BackupSwarm:
 			retain(kept, good, labels.Retention{"last": 10, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6})
+			for _, b := range series {
+				kept[b] = kept[b] || hasPurgedValues(now, v, b)
+			}
 		case newest.Kind == cluster.BackupImage:
 			used := imageInUse(v, newest.Image)
 			for _, b := range series[:min(2, len(series))] {
@@ -60,6 +63,21 @@ func Expired(now time.Time, v store.View, target *cluster.BackupTarget, all []*c
 		}
 	}
 	return expired
+}
+
+// purgeKeep is how long the values of a purged stack are kept at least.
+const purgeKeep = 366 * 24 * time.Hour
+
+// hasPurgedValues reports whether a backup of the state must stay for the values of a purged stack. The backups of that
+// stack's data may be useless without them.
+func hasPurgedValues(now time.Time, v store.View, state *cluster.Backup) bool {
+	if state.Purged == "" {
+		return false
+	}
+
+	return now.Sub(state.Ended) <= purgeKeep || slices.ContainsFunc(store.Backups.List(v), func(b *cluster.Backup) bool {
+		return b.OfService() && b.Snapshot != "" && b.Labels[cluster.LabelStack] == state.Purged && b.Started.Before(state.Ended)
+	})
 }
 
 // successors returns the good backups that continue the series of b in another repository of its target, as after a

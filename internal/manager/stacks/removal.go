@@ -1,0 +1,227 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
+// Remove stops the deploys of a stack whose objects a client removes, and stores that it is removed once it has no service.
+// It returns what stays.
+func (a *API) Remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalRequest]) (skepapi.StackInventory, error) {
+	return calls.Ask(ctx, a.calls, "stack.remove", c, a.remove)
+}
+
+func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalRequest]) (skepapi.StackInventory, error) {
+	if !c.Rights.HasStack(c.Stack) { // it may own some of the services by their labels
+		return skepapi.StackInventory{}, nil
+	}
+
+	inventory := inventoryOf(a.calls.Store.View(), c.Stack, c.Rights)
+	if c.Body.DryRun {
+		return inventory, nil
+	}
+
+	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		if store.Stacks.Get(v, c.Stack) == nil || !HasRevisions(v) {
+			return nil, errUnchanged
+		}
+
+		l := NewLedger(time.Now(), v, c.Stack)
+		hasServices := len(servicesOf(v, c.Stack)) > 0
+		switch trusted := checkClient(c.Rights, l.Stack, "stop its deploys") == nil; {
+		case trusted && hasServices:
+			l.halt()
+		case trusted, !hasServices && l.lostServices():
+			l.markRemoved()
+		}
+
+		if changes := l.Changes(); len(changes) > 0 {
+			return changes, nil
+		}
+		return nil, errUnchanged
+	})
+	if errors.Is(err, errUnchanged) {
+		err = nil
+	}
+
+	return inventory, err
+}
+
+// inventoryOf describes the record of a stack, which need not exist.
+func inventoryOf(v store.View, name string, rights *cluster.ClientRights) skepapi.StackInventory {
+	s := cmp.Or(store.Stacks.Get(v, name), &cluster.Stack{})
+	in := skepapi.StackInventory{
+		Keys: s.AgeKey != "", Sealed: s.Seal != nil, Revisions: len(store.History(v, name)), Warnings: doorWarnings(v, name, rights),
+		Settings: !s.Settings.IsZero() || s.Maintenance != nil || s.Values.Backup != "",
+	}
+
+	if s.Follow != nil {
+		in.Source = s.Follow.URL
+	}
+	if s.Preview != nil {
+		in.PreviewOf = s.Preview.Of
+	}
+
+	for _, values := range []cluster.StackValues{s.Values, s.PreviewValues} {
+		in.Values = slices.AppendSeq(in.Values, maps.Keys(values.Variables))
+		in.Values = slices.AppendSeq(in.Values, maps.Keys(values.Secrets))
+		in.Values = slices.AppendSeq(in.Values, maps.Keys(values.Logins))
+	}
+	slices.Sort(in.Values)
+	in.Values = slices.Compact(in.Values)
+
+	if s.Seal != nil {
+		in.HostNames = slices.Clone(s.Seal.HostNames)
+	}
+	if host := s.Values.Site.HostName; host != "" && !slices.Contains(in.HostNames, host) {
+		in.HostNames = append(in.HostNames, host)
+	}
+
+	for _, o := range store.LocalVolumes.List(v) {
+		if slices.ContainsFunc(o.Copies, func(c cluster.VolumeCopy) bool { return c.Labels[cluster.LabelStack] == name }) {
+			in.Volumes++
+		}
+	}
+
+	for preview, of := range store.Previews(v).Of {
+		if of == name {
+			in.Previews = append(in.Previews, preview)
+		}
+	}
+	slices.Sort(in.Previews)
+
+	return in
+}
+
+// Removals lists the stacks that are removed or have a purge. It also answers without a leader.
+func (a *API) Removals(ctx context.Context, c cluster.StackCall[struct{}]) ([]skepapi.RemovedStack, error) {
+	return calls.Ask(ctx, a.calls, "stack.removals", c, a.removals)
+}
+
+func (a *API) removals(_ context.Context, c cluster.StackCall[struct{}]) ([]skepapi.RemovedStack, error) {
+	all := []skepapi.RemovedStack{}
+
+	for _, s := range store.Stacks.List(a.calls.Store.View()) {
+		if !c.Rights.HasStack(s.Name) || !s.IsRemoved() && s.Purge == nil {
+			continue
+		}
+
+		shown := skepapi.RemovedStack{Name: s.Name, Removed: s.Removed, Purging: s.Purge.Active()}
+		if s.Purge != nil && c.Rights == nil { // the error may have the address of a backup target
+			shown.Err = cmp.Or(s.Purge.Err, s.RemovalErr)
+		}
+		all = append(all, shown)
+	}
+
+	return all, nil
+}
+
+// lostServices reports whether a stack without services has been removed, rather than not deployed yet.
+func (l *Ledger) lostServices() bool {
+	lacksContent := func(r *cluster.Revision) bool { return r.ConfigID != "" && store.Configs.Get(l.v, r.ConfigID) == nil }
+	if newest := l.History.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" }); lacksContent(newest) {
+		return true
+	}
+
+	hadServices := slices.ContainsFunc(l.History, func(r *cluster.Revision) bool {
+		return r.HasServed() || slices.ContainsFunc(r.Writes, func(w cluster.ServiceWrite) bool { return w.Done })
+	})
+
+	return hadServices && !l.History.Current().Phase.UnderWay()
+}
+
+// halt pauses following, and ends the revisions that could still create a service. A restore ends with its content.
+func (l *Ledger) halt() {
+	if f := l.Stack.Follow; f != nil && !f.Paused && !f.Draft {
+		l.Stack.Follow = new(*f)
+		l.Stack.Follow.Paused = true
+	}
+
+	l.cancelCommits("the stack was removed")
+	l.supersedeHeld(nil)
+	if r := l.History.Current(); r.Number != 0 && !restoring(r) {
+		l.supersede(l.Edit(r.Number), nil)
+	}
+}
+
+// markRemoved halts a stack without services, and frees its host names. A preview keeps its own, and returns with the next
+// commit of its branch. A draft has nothing to remove.
+func (l *Ledger) markRemoved() {
+	l.halt()
+
+	isDraft := l.Stack.Follow != nil && l.Stack.Follow.Draft
+	if l.Stack.Preview == nil && !isDraft && !l.Stack.IsRemoved() {
+		l.Stack.Removed = l.Now
+	}
+}
+
+// takeBack ends the removal of a stack that gets services again. It keeps the host names that are still free, and returns
+// the others.
+func (l *Ledger) takeBack() (lost []string) {
+	s := l.Stack
+	if !s.Purge.Active() {
+		s.Purge = nil
+	}
+	if !s.IsRemoved() {
+		return nil
+	}
+
+	before := inventoryOf(l.v, s.Name, nil).HostNames
+	free := seal.FreeHostNames(l.v, s.Name, before)
+	isLost := func(name string) bool { return !slices.Contains(free, name) }
+
+	s.Values.Site = freeSite(l.v, s)
+	if s.Seal != nil {
+		kept := slices.DeleteFunc(slices.Clone(s.Seal.HostNames), isLost)
+
+		// The site keeps its name if another stack has only a different part of the wildcard that covered it.
+		if host := s.Values.Site.HostName; host != "" && s.Seal.HasHostName(host) && !cluster.CoversHostName(kept, host) {
+			kept = append(kept, host)
+		}
+
+		s.Seal = new(*s.Seal)
+		s.Seal.HostNames = kept
+	}
+	s.Removed = time.Time{}
+
+	return slices.DeleteFunc(before, func(name string) bool { return !isLost(name) })
+}
+
+// freeSite returns the site of a stack, or none if another stack has taken its host name since it was removed.
+func freeSite(v store.View, s *cluster.Stack) cluster.StackSite {
+	site := s.Values.Site
+	if s.IsRemoved() && site.HostName != "" && len(seal.FreeHostNames(v, s.Name, []string{site.HostName})) == 0 {
+		return cluster.StackSite{}
+	}
+
+	return site
+}
+
+// planRemoval returns the writes that advance the purge of a stack, and that follow its services, however those are removed
+// or created.
+func planRemoval(now time.Time, v store.View, s *cluster.Stack, hasServices bool) []store.Change {
+	if s.IsRemoved() != hasServices && !s.Purge.Active() {
+		return nil
+	}
+
+	l := NewLedger(now, v, s.Name)
+	switch {
+	case s.IsRemoved() && hasServices:
+		l.takeBack()
+	case !s.IsRemoved() && !hasServices && s.Preview == nil && l.lostServices():
+		l.markRemoved()
+	}
+	l.advancePurge()
+
+	return l.Changes()
+}
