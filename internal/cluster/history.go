@@ -49,9 +49,15 @@ func (h History) Commits() History {
 }
 
 // Trouble returns the revision that is held or has failed, unless a later one has served. An undo does not count for
-// that, and neither does a restart or a rollback that only repeats an undo.
+// that, and neither does a restart, a rollback that only repeats an undo, or a change of values after other failures.
 func (h History) Trouble() *Revision {
+	valuesServe := false // a later change of values has served, which repairs only another one
 	r := h.Find(func(r *Revision) bool {
+		if r.Cause == ByValues && r.Build == nil && (valuesServe || r.Phase.Serves()) {
+			valuesServe = true
+			return false
+		}
+
 		switch {
 		case r.Cause == ByUndo, r.Phase != Failed && (r.Cause == ByRestart || h.repeatsUndo(r)):
 			return false

@@ -21,7 +21,14 @@ type Order struct {
 	Credentials []byte `json:",omitempty"`
 
 	OrderOptions
-	// Only limits an undo or a restart to the services with these names.
+	// Values are filled into the revision's references. FormerValues are those that an undo returns to. They are nil
+	// until it writes services.
+	Values       BoundValues  `json:",omitzero"`
+	FormerValues *BoundValues `json:",omitempty"`
+	// OnlyValues means that it changes nothing of its services but the values.
+	OnlyValues bool `json:",omitempty"`
+
+	// Only limits an undo, a restart or a change of values to the services with these names.
 	Only []string `json:",omitempty"`
 	// Culprit is the service whose failure has caused an undo, or "".
 	Culprit string `json:",omitempty"`

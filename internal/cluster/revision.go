@@ -20,7 +20,7 @@ type Revision struct {
 	BackTo, Undoes int `json:",omitempty"`
 	// Commit is the commit of the followed repository that should run.
 	Commit Commit `json:",omitzero"`
-	// Values has the names of the stored values that have changed since the last revision that served.
+	// Values has the names of the stored values that it changes.
 	Values []string `json:",omitempty"`
 
 	// ConfigID is the config with what should run, which several revisions may share. It is empty until a commit is

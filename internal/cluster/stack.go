@@ -12,12 +12,14 @@ type Stack struct {
 	Meta
 	// Oldest and Revision are the numbers of the first and the last revision that are kept, or 0.
 	Oldest, Revision int `json:",omitempty"`
-	// ChangedValues has the names of the values that were set since a revision last served.
-	ChangedValues []string `json:",omitempty"`
 	// Served has the beginnings of the commits that have served, the newest last. It reaches further back than the
 	// revisions, since a tag may be months old.
 	Served []string `json:",omitempty"`
 	FormerHistory
+
+	// NoLinkLocal closes link-local addresses to the stack's tasks. Its first revision sets it, unless the stack has
+	// services already, which may need them.
+	NoLinkLocal bool `json:",omitempty"`
 
 	// Seal is nil unless the stack is sealed.
 	Seal *Seal `json:",omitempty"`
@@ -26,6 +28,15 @@ type Stack struct {
 	Images []string `json:",omitempty"`
 
 	Values, PreviewValues StackValues `json:",omitzero"`
+	// Running has the values of the live revision.
+	Running BoundValues `json:",omitzero"`
+	// Undone has the names of those Values that a failed revision has tried, and that have not been set or served since.
+	Undone []string `json:",omitempty"`
+
+	Settings StackSettings `json:",omitzero"`
+	// Maintenance is nil unless visitors get a page about that.
+	Maintenance *Maintenance `json:",omitempty"`
+
 	// AgeKey and PreviewAgeKey are set when the stack first follows git. They stay, since files are encrypted for them.
 	AgeKey, PreviewAgeKey string `json:",omitempty"`
 	// At most one of Follow and Preview is set.
@@ -38,14 +49,22 @@ type Stack struct {
 	AskedBy string `json:",omitempty"`
 	// Expires is when the stack is removed with its volumes. If it is zero, the stack stays.
 	Expires time.Time `json:",omitzero"`
-	// Removing means that this removal, or that of a preview, has begun. RemovalErr is the error of its last attempt.
+	// Removed is when the stack lost its last service. Until the next deploy sets it to zero, its host names are free.
+	Removed time.Time `json:",omitzero"`
+	// Purge is nil unless a purge is under way or has failed.
+	Purge *StackPurge `json:",omitempty"`
+	// Removing means that the removal of an expired stack, of a preview or by a purge has begun.
+	// RemovalErr is the error of its last attempt.
 	Removing   bool   `json:",omitempty"`
 	RemovalErr string `json:",omitempty"`
 }
 
 // Configured reports whether the record has settings that outlive the stack's services.
 func (s *Stack) Configured() bool {
-	return s.Seal != nil || s.AgeKey != "" || !s.Expires.IsZero() || !s.Values.IsZero() || !s.PreviewValues.IsZero()
+	hasValues := !s.Values.IsZero() || !s.PreviewValues.IsZero() || s.AgeKey != ""
+	hasSettings := !s.Settings.IsZero() || s.Maintenance != nil || !s.Expires.IsZero()
+
+	return s.Seal != nil || hasValues || hasSettings
 }
 
 // FormerHistory is what releases up to 1.3 have stored in place of revisions. Package migrations converts it as soon as no

@@ -57,3 +57,23 @@ type StackSite struct {
 func (v StackValues) IsZero() bool {
 	return len(v.Variables)+len(v.Secrets)+len(v.Logins) == 0 && v.Site == StackSite{} && v.Backup == ""
 }
+
+// BoundValues are the values that the leader fills into the references of a revision.
+type BoundValues struct {
+	Variables map[string]string `json:",omitempty"`
+	// HostName is that of the site; see HostVariable.
+	HostName string `json:",omitempty"`
+	// Secrets are by their keys in the Compose files.
+	Secrets map[string]BoundSecret `json:",omitempty"`
+}
+
+// BoundSecret is a stored secret, with the checksum that names its version.
+type BoundSecret struct {
+	Data []byte
+	Sum  string
+}
+
+// AllVariables is as for StackValues.
+func (v BoundValues) AllVariables() map[string]string {
+	return StackValues{Variables: v.Variables, Site: StackSite{HostName: v.HostName}}.AllVariables()
+}

@@ -20,10 +20,13 @@ type Submission struct {
 	DryRun bool   `json:",omitempty"`
 
 	// Content is the config with what should run. The leader chooses its number. It is nil for a rollback and a restart,
-	// and for a dry run of the live revision.
+	// for a dry run of the live revision, and for ByValues, which gives that revision the stored values.
 	Content *swarm.ConfigSpec `json:",omitempty"`
 	// Templates has the data of those secrets and configs of a dry run that are templates or are empty, by kind and name.
 	Templates map[string][]byte `json:",omitempty"`
+
+	// Values is a change that a dry run assumes to be stored.
+	Values ValuesChange `json:",omitzero"`
 
 	// Limit is the id of a config whose author's rights also limit the deploy, or "".
 	Limit string `json:",omitempty"`
@@ -103,6 +106,11 @@ func (s *PlanStep) Warn(warning string) { s.Warning = strings.TrimPrefix(s.Warni
 // FieldChange is a changed field, with the name that a Compose file has for it. From and To are for display.
 type FieldChange struct{ Field, From, To string }
 
+// ReplacesTasks reports whether the change is about more than the labels and the number of replicas of a service.
+func (c FieldChange) ReplacesTasks() bool {
+	return c.Field != "replicas" && !strings.HasPrefix(c.Field, "deploy.labels.")
+}
+
 // Verb is the action of a step.
 type Verb string
 
@@ -135,6 +143,8 @@ type History struct {
 	Newest    int           `json:",omitempty"`
 	// Services has the state of the stack's services. It is empty without the parameter from.
 	Services []ServiceProgress `json:",omitempty"`
+	// Maintenance is nil unless the stack is in maintenance. It also needs the parameter from.
+	Maintenance *Maintenance `json:",omitempty"`
 	// NoLeader means that the answer is from a manager that has none, so that nothing moves on.
 	NoLeader bool `json:",omitempty"`
 }
@@ -160,4 +170,6 @@ type StackStatus struct {
 	Newest         cluster.Revision
 	Live, LastGood int       `json:",omitempty"`
 	Expires        time.Time `json:",omitzero"`
+	// Maintenance is nil unless the stack is in maintenance.
+	Maintenance *Maintenance `json:",omitempty"`
 }

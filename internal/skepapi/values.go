@@ -14,7 +14,8 @@ import (
 )
 
 // DeployInput is the answer of GET /skep/stacks/{name}/values, which needs the role operate. With ?previews=1 it has the
-// values of the stack's previews. Without ?reveal=1, secrets and logins have no content, and AgeKey is empty.
+// values of the stack's previews. Without ?reveal=1, secrets have no content, and AgeKey is empty. Only the job of a commit
+// gets the content of logins.
 type DeployInput struct {
 	cluster.StackValues
 	AgeKey  string                `json:",omitempty"` // decrypts the project's files *.age
@@ -28,13 +29,66 @@ type DeployInput struct {
 	// Foreign has those of AllVariables that a limited client other than the caller has set, each with that client's
 	// name. It is nil if there are no variables.
 	Foreign map[string]string `json:",omitzero"`
+	// Deployed means that the stack has a live revision. Pending has the values that this does not run with.
+	Deployed bool           `json:",omitempty"`
+	Pending  []PendingValue `json:",omitempty"`
+}
+
+// Has reports whether a pending value is stored. Otherwise its removal is pending.
+func (in DeployInput) Has(p PendingValue) bool {
+	switch p.Kind {
+	case KindVariable:
+		_, stored := in.AllVariables()[p.Name]
+		return stored
+	case KindStoredSecret:
+		_, stored := in.Secrets[p.Name]
+		return stored
+	}
+
+	return true
+}
+
+// PendingValue is a stored value that differs from what runs, or one that was removed and still runs.
+type PendingValue struct {
+	Kind   ValueKind
+	Name   string
+	Reason PendingReason
+}
+
+// ValueKind is the kind of a stored value.
+type ValueKind string
+
+// The kinds. The host name and the schedule of backups have no Name.
+const (
+	KindVariable     ValueKind = "variable"
+	KindStoredSecret ValueKind = "secret"
+	KindHostName     ValueKind = "host name"
+	KindBackup       ValueKind = "backup"
+)
+
+// PendingReason says what a pending value waits for.
+type PendingReason string
+
+// The reasons. A revision with the cause ByValues applies the first two.
+const (
+	NotApplied  PendingReason = "not-applied"
+	Undone      PendingReason = "undone"       // the revision with it has failed
+	NeedsDeploy PendingReason = "needs-deploy" // it takes effect when the files are read, or in a build
+	Unused      PendingReason = "unused"       // the files of the live revision do not refer to it
+)
+
+// Describe returns the state of a value for users.
+func (r PendingReason) Describe() string {
+	return map[PendingReason]string{
+		NotApplied: "pending", Undone: "pending (was undone)", NeedsDeploy: "pending (needs a deploy)", Unused: "not used",
+	}[r]
 }
 
 // ValuesQuery has the parameters of a request for a DeployInput.
 type ValuesQuery struct{ Previews, Reveal bool }
 
 // ValuesChange is the body of POST /skep/stacks/{name}/values. The stack need not exist, and only an admin changes the
-// values of one that is not sealed. They apply from the next deploy.
+// values of one that is not sealed. They are pending until the next deploy, or a revision with the cause ByValues.
 type ValuesChange struct {
 	Previews bool `json:",omitempty"` // change the values of the stack's previews, not its own
 	// In these maps, null removes an item.

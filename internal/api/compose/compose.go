@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 const (
@@ -33,12 +34,18 @@ type Stack struct {
 	Services []Service               `json:",omitempty"` // each after the services that it depends on
 	// Uploads has the number of files of each uploaded path, by its name.
 	Uploads map[string]int `json:",omitempty"`
+	// Fixed has the variables that only a deploy of the files can change, such as the tag of an image or the argument of a
+	// build. For those that the stack stored, it has the cluster.VariableSum of the value that was used.
+	Fixed map[string]string `json:",omitempty"`
 
 	// The other fields are not stored in revisions. Package translate reads the first four.
 	Paths      []Path `json:"-"` // each after those that contain it
 	OneNode    bool   `json:"-"`
 	Owners     Owners `json:"-"` // empty unless the files choose
 	ForCompose bool   `json:"-"` // its files are written for Compose, not for a swarm
+	// Variables has the values of those that the files use, and Stored the names of those that the stack stores.
+	Variables map[string]string `json:"-"`
+	Stored    []string          `json:"-"`
 	// Inactive has the names in the swarm of the services whose profiles are not enabled.
 	Inactive []string `json:"-"`
 	// Site is the service for which the files ask for a URL, or "".
@@ -85,6 +92,8 @@ type Payload struct {
 	Templating *swarm.Driver     `json:",omitempty"`
 	Data       []byte            `json:"-"` // not stored in revisions
 	Sum        string            // checksum of the content
+	// Key is the name of a secret in the files, if a stored secret can replace it.
+	Key string `json:",omitempty"`
 }
 
 // Service is a service of the stack, with its dependencies.
@@ -99,6 +108,8 @@ type Service struct {
 	Source string `json:",omitempty"`
 	// OneShot means that its program is expected to end, and is not started again after the exit code 0.
 	OneShot bool `json:",omitempty"`
+	// NamesReplicas means that the files say how many replicas it has.
+	NamesReplicas bool `json:",omitempty"`
 	// OwnersKept means that it was deployed with KeepOwners, and not with RootOwner.
 	OwnersKept bool `json:",omitempty"`
 	// KeepsData means that it has the label skep.keep-data because its files are meant for one host.
@@ -106,6 +117,12 @@ type Service struct {
 	// PrefersStartFirst means that it was created with a host name, so that its default order is start-first while
 	// two of its tasks can run at once.
 	PrefersStartFirst bool `json:",omitempty"`
+
+	// AllVariables means that it gets all variables of the stack, through env_file, except those in OwnVariables.
+	AllVariables bool     `json:",omitempty"`
+	OwnVariables []string `json:",omitempty"`
+	// Templates has the texts of Spec that have the values of variables, with references in their place.
+	Templates map[references.Place]string `json:"-"`
 
 	// These say what the files ask for and Spec lacks, until package translate has decided on them.
 	Aliases []string          `json:"-"` // from container_name and links

@@ -3,6 +3,8 @@ package plan
 import (
 	"maps"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -43,7 +45,7 @@ func (p *Plan) limit() {
 func (p *Plan) Distrust() {
 	for i, s := range p.Steps {
 		if s.Verb == skepapi.Create && s.Service != nil {
-			p.Steps[i].Changes = specdiff.Changes(map[string]string{}, specdiff.Fields(s.Service.Spec, p.have.NetworkNames))
+			p.Steps[i].Changes = specdiff.Compare(swarm.ServiceSpec{}, s.Service.Spec, p.have.NetworkNames)
 		}
 	}
 }

@@ -5,7 +5,6 @@ package plan
 import (
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
@@ -60,13 +59,15 @@ type Order struct {
 	Content *revision.Content
 	cluster.OrderOptions
 	// These are those of cluster.Revision and cluster.Order.
-	Cause   cluster.Cause
-	BackTo  int
-	Older   bool
-	Only    []string
-	Culprit string
-	Planned bool
-	Writes  []cluster.ServiceWrite
+	Cause                cluster.Cause
+	BackTo               int
+	Older                bool
+	Only                 []string
+	Culprit              string
+	Planned              bool
+	Writes               []cluster.ServiceWrite
+	Values, FormerValues cluster.BoundValues
+	OnlyValues           bool
 	// Limit is the id of the config whose author's rights limit the writes, or "".
 	Limit string
 }
@@ -74,6 +75,7 @@ type Order struct {
 // Plan has the steps that change the swarm to a content, in their order.
 type Plan struct {
 	Order
+	// Stack is that of the content, with the values and settings of this installation.
 	Stack *compose.Stack
 	Steps []Step
 	// Exceptions say what a return to an older version leaves as it is.
@@ -87,23 +89,29 @@ type Plan struct {
 
 // New compares a content with the stack's state. After a plan is applied, the next one is empty.
 func New(o Order, have *State) *Plan {
-	p := &Plan{Order: o, Stack: o.Content.Stack, have: have}
+	p := &Plan{Order: o, Stack: revision.Bind(o.Content.Stack, o.Values, &have.State), have: have}
 	if !o.Planned && o.Edit == nil {
-		p.Older = o.Older || o.BackTo != 0 || have.staysBack(p.Stack)
+		p.Older = o.Older || o.BackTo != 0 || have.staysBack(o.Content.Stack)
 	}
+
+	p.applySettings()
 
 	switch {
 	case o.Cause == cluster.ByRestart:
 		p.restart(have)
 	case o.Edit != nil:
 		p.edit(have)
+	case o.OnlyValues:
+		p.values(have)
 	default:
 		p.whole(have)
+		p.noteBlank()
 	}
 
 	if o.Planned {
 		p.resume(have)
 	}
+	p.replaceRedisCommands()
 	p.limit()
 
 	return p
@@ -140,7 +148,7 @@ func (p *Plan) Changes() bool {
 
 // covers reports whether the plan may change a service.
 func (p *Plan) covers(name string) bool {
-	limited := p.Cause == cluster.ByUndo || p.Cause == cluster.ByRestart
+	limited := p.Cause == cluster.ByUndo || p.Cause == cluster.ByRestart || p.OnlyValues
 	return !limited || slices.Contains(p.Only, name)
 }
 
@@ -233,7 +241,7 @@ func compare(s *Step, live *swarm.Service, have *State, restartedBy string, awai
 	}
 
 	s.claimed = dropClaims(current, file, claims(live.Spec.Labels), "deploy.labels.", "labels.")
-	s.Changes = specdiff.Changes(current, file)
+	s.Changes = specdiff.Mask(specdiff.Changes(current, file), live.Spec, want.Spec)
 
 	force := live.Spec.TaskTemplate.ForceUpdate // files do not have this field
 	unchanged := len(s.Changes) == 0
@@ -289,9 +297,7 @@ func whyRetried(live swarm.Service) string {
 
 // changesTasks reports whether a step creates a service, or changes more of one than its labels and its number of replicas.
 func (s Step) changesTasks() bool {
-	return s.Verb == skepapi.Create || slices.ContainsFunc(s.Changes, func(c skepapi.FieldChange) bool {
-		return c.Field != "replicas" && !strings.HasPrefix(c.Field, "deploy.labels.")
-	})
+	return s.Verb == skepapi.Create || slices.ContainsFunc(s.Changes, skepapi.FieldChange.ReplacesTasks)
 }
 
 // hasDependent reports whether another service of the stack depends on the named one.
@@ -312,7 +318,7 @@ func (p *Plan) rerunAwaited(have *State) {
 			s.Verb, s.Why, s.Service = skepapi.Update, "runs again before "+by, new(*s.Service)
 			s.Service.Spec.TaskTemplate.ForceUpdate = have.Service(s.Name).Spec.TaskTemplate.ForceUpdate + 1
 			p.Steps[i] = s
-		} else if !s.changesTasks() || s.Verb == skepapi.Create && have.deployed(p.Stack) { // an interrupted first deploy has run the job
+		} else if !s.changesTasks() || s.Verb == skepapi.Create && have.deployed(p.Content.Stack) { // an interrupted first deploy has run the job
 			continue
 		}
 		for _, a := range s.Service.After {

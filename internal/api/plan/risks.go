@@ -48,7 +48,9 @@ func (p *Plan) Risks() []cluster.Risk {
 	}
 	p.checkOwners(have)
 	p.checkDatabases(have)
-	p.checkVariables(have, p.Content.Unset)
+	if p.BackTo == 0 && !p.OnlyValues {
+		p.checkVariables(have, p.Content.Unset)
+	}
 
 	return p.risks
 }

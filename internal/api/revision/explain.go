@@ -101,13 +101,22 @@ func explainFailure(h cluster.History, r *cluster.Revision) []string {
 	}
 
 	if r.UndoneBy != 0 {
-		return append(lines, explainUndo(h.Get(r.UndoneBy))...)
+		lines = append(lines, explainUndo(h.Get(r.UndoneBy))...)
+		if len(r.Values) > 0 && h.Live().Number == r.UndoneBy {
+			lines = append(lines, ExplainUndoneValues(r.Values))
+		}
+		return lines
 	}
 	if reason := stayReasons[r.Failure.Stays]; reason != "" {
 		lines = append(lines, "the stack was not rolled back: "+reason)
 	}
 
 	return lines
+}
+
+// ExplainUndoneValues says what an undo has done to the values with some names.
+func ExplainUndoneValues(names []string) string {
+	return "the former values of " + strings.Join(names, ", ") + " still run, and the new ones are pending"
 }
 
 var stayReasons = map[cluster.StayReason]string{

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/crypto/scrypt"
@@ -23,23 +24,33 @@ const (
 	sumBytes = 6
 )
 
-// SetSums sets the checksums of secrets and configs. The checksum of a secret can be read by users
-// who cannot read the secret. So it is expensive to compute and depends on the swarm and the name,
-// which makes guessing the content impractical.
+// SetSums sets the checksums of secrets and configs.
 func SetSums(want *compose.Stack, swarmID string) error {
-	const cost, blockSize, parallelism = 1 << 14, 8, 1 // scrypt's N, r and p; other values would change all stored sums
 	for i, p := range want.Secrets {
-		sum, err := scrypt.Key(p.Data, []byte(swarmID+"/"+p.Name), cost, blockSize, parallelism, sumBytes)
+		sum, err := SecretSum(p.Data, p.Name, swarmID)
 		if err != nil {
 			return err
 		}
-		want.Secrets[i].Sum = hex.EncodeToString(sum)
+		want.Secrets[i].Sum = sum
 	}
+
 	for i, p := range want.Configs {
 		want.Configs[i].Sum = ConfigSum(p.Data)
 	}
 	return nil
 }
+
+// SecretSum returns the checksum of a secret, which users can read who cannot read the secret. So it is expensive to
+// compute and depends on the swarm and the name, which makes guessing the content impractical.
+func SecretSum(data []byte, name, swarmID string) (string, error) {
+	const cost, blockSize, parallelism = 1 << 14, 8, 1 // scrypt's N, r and p; other values would change all stored sums
+
+	sum, err := scrypt.Key(data, []byte(swarmID+"/"+name), cost, blockSize, parallelism, sumBytes)
+	return hex.EncodeToString(sum), err
+}
+
+// PlainName returns the name of the first version of a secret or config.
+func PlainName(p *compose.Payload) string { return strings.TrimSuffix(p.Name, "-"+p.Sum) }
 
 // ConfigSum returns the checksum of data that is not secret.
 func ConfigSum(data []byte) string {
@@ -57,12 +68,7 @@ func WithVersionNames(want *compose.Stack, have *State) *compose.Stack {
 	out.Services = slices.Clone(want.Services)
 	for i, s := range out.Services {
 		c := *s.Spec.TaskTemplate.ContainerSpec
-		c.Secrets, c.Configs = slices.Clone(c.Secrets), slices.Clone(c.Configs)
-		for j, ref := range c.Secrets {
-			if name := secrets[ref.SecretName]; name != "" {
-				c.Secrets[j] = &swarm.SecretReference{File: ref.File, SecretName: name}
-			}
-		}
+		c.Secrets, c.Configs = withSecretNames(c.Secrets, secrets), slices.Clone(c.Configs)
 		for j, ref := range c.Configs {
 			if name := configs[ref.ConfigName]; name != "" {
 				c.Configs[j] = &swarm.ConfigReference{File: ref.File, ConfigName: name}
@@ -71,6 +77,18 @@ func WithVersionNames(want *compose.Stack, have *State) *compose.Stack {
 		out.Services[i].Spec.TaskTemplate.ContainerSpec = &c
 	}
 	return &out
+}
+
+// withSecretNames returns a copy of references with the new names of those secrets that have one.
+func withSecretNames(refs []*swarm.SecretReference, names map[string]string) []*swarm.SecretReference {
+	refs = slices.Clone(refs)
+	for i, ref := range refs {
+		if name := names[ref.SecretName]; name != "" {
+			refs[i] = &swarm.SecretReference{File: ref.File, SecretName: name}
+		}
+	}
+
+	return refs
 }
 
 func versions(want []compose.Payload, have []Payload) (out []compose.Payload, byName map[string]string) {

@@ -21,7 +21,9 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 // To compare service specs, fields converts each to a flat map with the names of Compose fields.
@@ -57,6 +59,8 @@ var names = strings.NewReplacer(
 
 // Fields returns the fields of a spec. networks has the names of networks by id.
 func Fields(s swarm.ServiceSpec, networks map[string]string) map[string]string {
+	s.TaskTemplate.ContainerSpec = dbpassword.WithoutArgument(s.TaskTemplate.ContainerSpec) // both commands do the same
+
 	raw, _ := json.Marshal(s) // a spec can always be encoded
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	dec.UseNumber()
@@ -250,35 +254,74 @@ func (f flat) element(list string, i int, o map[string]any) (key, value string) 
 	return key, cmp.Or(strings.Join(rest, " "), "yes")
 }
 
-var sensitiveName = regexp.MustCompile(`(?i)pass|secret|token|key|credential`)
+// referencesField is the label with the masks of a service.
+const referencesField = "deploy.labels." + labels.StackReferences
 
-// urlPassword matches the user and the password of a URL.
-var urlPassword = regexp.MustCompile(`(://[^:/@\s]*:)\S+@`)
-
-// keyPassword matches the password in a connection string of keys and values, or in a query.
-var keyPassword = regexp.MustCompile(`(?i)\b(password=|pwd=)('[^']*'|[^\s;&]+)`)
-
-func withoutPasswords(value string) string {
-	return keyPassword.ReplaceAllString(urlPassword.ReplaceAllString(value, "${1}(hidden)@"), "${1}(hidden)")
-}
-
-// Changes returns the fields that differ, with their values as users see them: passwords are hidden. from must not be nil.
+// Changes returns the fields that differ. It shows no value of a variable. from must not be nil.
 func Changes(from, to map[string]string) (out []skepapi.FieldChange) {
 	keys := maps.Clone(from)
 	maps.Copy(keys, to)
+
 	for _, k := range slices.Sorted(maps.Keys(keys)) {
 		a, inFrom := from[k]
 		b, inTo := to[k]
-		if a == b && inFrom == inTo {
+		if a == b && inFrom == inTo || k == referencesField {
 			continue
 		}
-		if strings.HasPrefix(k, "environment.") && sensitiveName.MatchString(k) { // a precaution for terminals and CI
+
+		if strings.HasPrefix(k, "environment.") {
 			a, b = hidden(a, inFrom), hidden(b, inTo)
 		}
-		a, b = withoutPasswords(a), withoutPasswords(b)
 		out = append(out, skepapi.FieldChange{Field: k, From: shown(k, a, inFrom), To: shown(k, b, inTo)})
 	}
+
+	// New masks alone need a write, unless that would run a job.
+	a, inFrom := from[referencesField]
+	b, inTo := to[referencesField]
+	if len(out) == 0 && a != b && !strings.HasSuffix(to["mode"], "-job") {
+		out = append(out, skepapi.FieldChange{Field: referencesField, From: shown("", hidden(a, inFrom), inFrom), To: shown("", hidden(b, inTo), inTo)})
+	}
+
 	return out
+}
+
+// Mask gives the changes between two specs the names of variables in place of their values. A text that has a mask
+// only afterwards may have had the value before, and is hidden.
+func Mask(changes []skepapi.FieldChange, from, to swarm.ServiceSpec) []skepapi.FieldChange {
+	before, after := maskedFields(from), maskedFields(to)
+
+	for i := range changes {
+		c := &changes[i]
+		if mask, masked := after[c.Field]; masked {
+			c.To = mask
+			if c.From != shown(c.Field, "", false) {
+				c.From = hidden(c.From, true)
+			}
+		}
+		c.From = cmp.Or(before[c.Field], c.From)
+	}
+
+	return changes
+}
+
+// maskedFields returns the fields of a spec that have masks, with those.
+func maskedFields(spec swarm.ServiceSpec) map[string]string {
+	masks := references.MasksOf(spec.Labels)
+	if len(masks) == 0 {
+		return nil
+	}
+
+	fields := Fields(references.Mask(spec), nil)
+	maps.DeleteFunc(fields, func(field, _ string) bool {
+		for place := range masks {
+			if place == field || strings.HasPrefix(place, field+".") {
+				return false
+			}
+		}
+		return true
+	})
+
+	return fields
 }
 
 // hidden returns a placeholder for a value, unless the field is not set or is empty.
@@ -299,5 +342,5 @@ func shown(field, value string, isSet bool) string {
 
 // Compare returns the fields that differ between two specs of a service. networks has the names of networks by id.
 func Compare(from, to swarm.ServiceSpec, networks map[string]string) []skepapi.FieldChange {
-	return Changes(Fields(from, networks), Fields(to, networks))
+	return Mask(Changes(Fields(from, networks), Fields(to, networks)), from, to)
 }

@@ -206,6 +206,10 @@ var rights = map[string]Right{
 	"POST /skep/recovery":                    {admin, Whole, closed},
 	"POST /skep/recovery/start":              {admin, Whole, closed},
 
+	"GET /skep/stacks/{name}/maintenance":    {read, OnOwn, open},
+	"POST /skep/stacks/{name}/maintenance":   {operate, OnOwn, open},
+	"DELETE /skep/stacks/{name}/maintenance": {operate, OnOwn, open},
+
 	"GET /skep/seals":                 {read, OnList, open},
 	"POST /skep/stacks/{name}/seal":   {admin, Whole, closed},
 	"DELETE /skep/stacks/{name}/seal": {admin, Whole, closed},
@@ -213,6 +217,8 @@ var rights = map[string]Right{
 
 	"GET /skep/stacks/{name}/values":         {operate, OnOwn, open},
 	"POST /skep/stacks/{name}/values":        {operate, OnOwn, open},
+	"GET /skep/stacks/{name}/settings":       {read, OnOwn, open},
+	"POST /skep/stacks/{name}/settings":      {operate, OnOwn, open},
 	"POST /skep/stacks/{name}/expiry":        {operate, OnOwn, open},
 	"GET /skep/follows":                      {read, OnOwn, open},
 	"POST /skep/stacks/{name}/draft":         {admin, Whole, closed},
@@ -229,6 +235,11 @@ var rights = map[string]Right{
 	"POST /skep/stacks/{name}/pause":         {operate, OnOwn, open},
 	"DELETE /skep/stacks/{name}/pause":       {operate, OnOwn, open},
 	"GET /skep/stacks/{name}/runs/{run}/log": {logs, OnOwn, open},
+
+	"GET /skep/removals":                      {read, OnOwn, open},
+	"POST /skep/stacks/{name}/remove":         {operate, OnOwn, open},
+	"POST /skep/stacks/{name}/purge":          {admin, Whole, closed},
+	"POST /skep/stacks/{name}/restore-values": {admin, Whole, closed},
 
 	"GET /skep/risks":           {read, OnList, open},
 	"GET /skep/reboots":         {read, Whole, closed},
@@ -286,6 +297,8 @@ var rights = map[string]Right{
 	"DELETE /skep/access/sockets/{name...}": {admin, Whole, closed},
 	"GET /skep/access/self":                 {read, NoObject, open},
 	"GET /skep/access/log":                  {admin, Whole, closed},
+
+	"POST /skep/access/{id}/remove-second-factor": {admin, Whole, closed}, // and only through the daemon's own socket
 
 	"GET /skep/usage":                 {read, Whole, closed},
 	"GET /skep/disks":                 {read, Whole, closed},

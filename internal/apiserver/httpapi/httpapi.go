@@ -368,6 +368,7 @@ func (s *Server) callWithRecover(h handler, w http.ResponseWriter, r *http.Reque
 	defer func() {
 		if p := recover(); p != nil {
 			if p == http.ErrAbortHandler {
+				s.audit(r, http.StatusOK, errors.New("the answer was cut off"))
 				panic(p)
 			}
 			s.Log.Error("request panicked", "method", r.Method, "path", r.URL.Path, "err", p, "stack", string(debug.Stack()))

@@ -20,14 +20,25 @@ type Route struct {
 
 // notes has the routes that Docker does not have, and those that answer with an error.
 var notes = map[string]string{
+	"GET /skep/stacks/{name}/maintenance":    "skep only. Whether a stack is in maintenance, with its sites and published ports.",
+	"POST /skep/stacks/{name}/maintenance":   "skep only. Begins it, or replaces its page: `skep stack maintenance`.",
+	"DELETE /skep/stacks/{name}/maintenance": "skep only. Ends it.",
+
 	"GET /skep/seals":                 "skep only. Lists the sealed stacks.",
 	"POST /skep/stacks/{name}/seal":   "skep only. Seals a stack or changes its seal: `skep stack seal`.",
 	"DELETE /skep/stacks/{name}/seal": "skep only. Removes the seal of a stack.",
 
-	"GET /skep/stacks/{name}/values":  "skep only. What `skep stack set` has stored. `reveal=1` adds the secrets; `previews=1` selects those of previews.",
-	"POST /skep/stacks/{name}/values": "skep only. Changes them. Without a seal it needs admin.",
-	"POST /skep/stacks/{name}/expiry": "skep only. `skep stack deploy --expires`. Without a seal it needs admin.",
-	"GET /skep/follows":               "skep only. Lists the stacks that follow git and their previews, with their commits.",
+	"GET /skep/stacks/{name}/values":    "skep only. What `skep stack set` has stored. `reveal=1` adds the secrets; `previews=1` selects those of previews.",
+	"POST /skep/stacks/{name}/values":   "skep only. Changes them. Without a seal it needs admin.",
+	"GET /skep/stacks/{name}/settings":  "skep only. The host names of a stack with their services, its main name, and the replicas that it keeps.",
+	"POST /skep/stacks/{name}/settings": "skep only. Adds and removes host names, and sets the main name. Without a seal it needs admin.",
+	"POST /skep/stacks/{name}/expiry":   "skep only. `skep stack deploy --expires`. Without a seal it needs admin.",
+	"GET /skep/follows":                 "skep only. Lists the stacks that follow git and their previews, with their commits.",
+
+	"GET /skep/removals":                      "skep only. Lists the stacks that are removed and keep data or settings, or are being purged.",
+	"POST /skep/stacks/{name}/remove":         "skep only. Stops the deploys of a stack, as `skep stack rm` does around the removal of its objects, and says what stays.",
+	"POST /skep/stacks/{name}/purge":          "skep only. Has the leader back up the values and remove everything else: `skep stack rm --purge`.",
+	"POST /skep/stacks/{name}/restore-values": "skep only. Gets the values of a purged stack back: `skep stack restore-values`.",
 
 	"POST /skep/stacks/{name}/draft":         "skep only. Sets the git source of a new stack, whose commits are read but not yet deployed.",
 	"POST /skep/stacks/{name}/follow":        "skep only. Sets the git source of a stack: `skep stack follow`.",
@@ -58,8 +69,12 @@ var notes = map[string]string{
 	"DELETE /skep/access/sockets/{name...}": "skep only.",
 	"GET /skep/access/self":                 "skep only. Returns the role and the limits of the client itself.",
 	"GET /skep/access/log":                  "skep only. Streams the audit log as lines of JSON.",
-	"GET /doctor":                           "skep only. Checks this host and its part in the swarm, as `skep doctor` does.",
-	"GET /doctor/network":                   "skep only. Checks the networks between all nodes, as `skep network doctor` does.",
+
+	"POST /skep/access/{id}/remove-second-factor": "skep only. Lets the password alone sign in again. Only through the daemon's own socket.",
+	"POST /exec/{id}/start":                       "With `kill=1`, which only skep has, the process and its children are killed when the client's input ends.",
+
+	"GET /doctor":         "skep only. Checks this host and its part in the swarm, as `skep doctor` does.",
+	"GET /doctor/network": "skep only. Checks the networks between all nodes, as `skep network doctor` does.",
 	"POST /skep/images/pushed": "skep only. `image=NAME[:TAG]`: services that " +
 		"[follow](../apps/git-and-ci.md#update-right-after-a-push) the image look for a new version now. `token=TOKEN` authenticates the role " +
 		"`webhook`; `operate` includes that role.",

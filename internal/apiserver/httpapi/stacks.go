@@ -26,7 +26,16 @@ type Stacks interface {
 	Built(ctx context.Context, stack, digest string) error
 	Values(context.Context, cluster.StackCall[skepapi.ValuesQuery]) (skepapi.DeployInput, error)
 	SetValues(context.Context, cluster.StackCall[skepapi.ValuesChange]) (struct{}, error)
+	Maintenance(context.Context, cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error)
+	BeginMaintenance(context.Context, cluster.StackCall[skepapi.MaintenanceRequest]) (skepapi.MaintenanceStatus, error)
+	EndMaintenance(context.Context, cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error)
+	Settings(context.Context, cluster.StackCall[struct{}]) (skepapi.StackSettings, error)
+	SetSettings(context.Context, cluster.StackCall[skepapi.SettingsChange]) (skepapi.StackSettings, error)
 	SetExpiry(context.Context, cluster.StackCall[skepapi.ExpiryRequest]) (time.Time, error)
+	Remove(context.Context, cluster.StackCall[skepapi.RemovalRequest]) (skepapi.StackInventory, error)
+	Removals(context.Context, cluster.StackCall[struct{}]) ([]skepapi.RemovedStack, error)
+	Purge(context.Context, cluster.StackCall[skepapi.PurgeRequest]) (skepapi.PurgePlan, error)
+	RestoreValues(context.Context, cluster.StackCall[skepapi.ValuesRestore]) (skepapi.StackInventory, error)
 }
 
 // stackHandlers serves stacks and their deploys.
@@ -48,7 +57,16 @@ func (h *stackHandlers) routes() []route {
 		{"DELETE /skep/stacks/{name}/seal", writes, slow, 0, h.unseal},
 		{"GET /skep/stacks/{name}/values", reads, slow, 0, stackCall(h.control, Stacks.Values, valuesQuery)},
 		{"POST /skep/stacks/{name}/values", writes, slow, huge, stackCall(h.control, Stacks.SetValues, jsonBody)},
+		{"GET /skep/stacks/{name}/maintenance", reads, listing, 0, stackCall(h.control, Stacks.Maintenance, noBody)},
+		{"POST /skep/stacks/{name}/maintenance", writes, slow, 2 * cluster.MaxMaintenancePage, stackCall(h.control, Stacks.BeginMaintenance, jsonBody)},
+		{"DELETE /skep/stacks/{name}/maintenance", writes, slow, 0, stackCall(h.control, Stacks.EndMaintenance, noBody)},
+		{"GET /skep/stacks/{name}/settings", reads, slow, 0, stackCall(h.control, Stacks.Settings, noBody)},
+		{"POST /skep/stacks/{name}/settings", writes, slow, spec, stackCall(h.control, Stacks.SetSettings, jsonBody)},
 		{"POST /skep/stacks/{name}/expiry", writes, slow, tiny, stackCall(h.control, Stacks.SetExpiry, jsonBody)},
+		{"GET /skep/removals", reads, listing, 0, stackCall(h.control, Stacks.Removals, noBody)},
+		{"POST /skep/stacks/{name}/remove", writes, slow, tiny, stackCall(h.control, Stacks.Remove, jsonBody)},
+		{"POST /skep/stacks/{name}/purge", writes, slow, spec, stackCall(h.control, Stacks.Purge, jsonBody)},
+		{"POST /skep/stacks/{name}/restore-values", writes, slow, tiny, stackCall(h.control, Stacks.RestoreValues, jsonBody)},
 	}
 }
 
@@ -106,6 +124,6 @@ func (h *stackHandlers) seal(w http.ResponseWriter, r *http.Request) error {
 
 func (h *stackHandlers) unseal(w http.ResponseWriter, r *http.Request) error {
 	return callHandler(h.control, func(c Stacks, ctx context.Context) (skepapi.SealStatus, error) {
-		return c.Unseal(ctx, r.PathValue("name"))
+		return unsealStack(ctx, c, h.server.Sockets, r.PathValue("name"))
 	})(w, r)
 }

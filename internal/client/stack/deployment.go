@@ -63,7 +63,12 @@ func planContent(ctx context.Context, api client.APIClient, c revision.Content, 
 		c.Labels = maps.Collect(maps.All(c.Labels))
 		c.Labels[labels.AuthorRevision] = s.Limit
 	}
-	spec, err := c.Spec()
+
+	stored := c
+	if s.Edit == nil { // the content of an edit has its references already
+		stored.Stack = revision.WithReferences(c.Stack)
+	}
+	spec, err := stored.Spec()
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"slices"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -18,7 +19,7 @@ const restartLong = `Restart the services of a stack
 Each service replaces its tasks as in an update, after those that it depends on.
 Services that have ended start again. Jobs and finished one-shot services run
 only if they are named, and hooks only with --run-jobs. A running migration
-ends first.
+ends first. Without SERVICE, pending values are applied first.
 
 The exit code is 0 if the services are ready, 1 if the restart was refused, and
 2 if they were restarted but are not ready.`
@@ -36,13 +37,12 @@ func restartCommand(docker command.Cli) *cobra.Command {
 			s.Services = args[1:]
 			defer run.flush(docker.Err())
 
-			return run.carryOut(rawapi.KeepConnections(cmd.Context()), docker, func(ctx context.Context) (*Deployment, error) {
-				d, err := newDeployment(ctx, docker.Client(), args[0], s)
-				if err != nil {
-					return nil, err
-				}
-				return d, d.refusal()
-			})
+			ctx := rawapi.KeepConnections(cmd.Context())
+			if len(s.Services) == 0 {
+				return run.restartAll(ctx, docker, args[0], s)
+			}
+
+			return run.restart(ctx, docker, args[0], s)
 		},
 	}
 	cmd.Flags().BoolVarP(&run.detach, "detach", "d", false, "Wait only for the services that others depend on")
@@ -50,4 +50,45 @@ func restartCommand(docker command.Cli) *cobra.Command {
 	cmd.Flags().DurationVar(&run.timeout, "timeout", readiness.DefaultTimeout, "Maximum time to wait until the services are ready; 0 for no limit")
 	cmd.Flags().BoolVar(&s.RunJobs, "run-jobs", false, "Run the hooks of the services")
 	return cmd
+}
+
+func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string, s skepapi.Submission) error {
+	return f.carryOut(ctx, docker, func(ctx context.Context) (*Deployment, error) {
+		d, err := newDeployment(ctx, docker.Client(), stack, s)
+		if err != nil {
+			return nil, err
+		}
+		return d, d.refusal()
+	})
+}
+
+// restartAll applies the pending values of a stack, and restarts the services whose tasks that has not replaced. Values
+// that have failed before stay pending, so that they cannot keep a stack from being restarted.
+func (f *runFlags) restartAll(ctx context.Context, docker command.Cli, stack string, s skepapi.Submission) error {
+	in, err := readValues(ctx, docker.Client(), stack, false)
+	applies := len(pendingNames(in.Pending, skepapi.NotApplied)) > 0 && len(pendingNames(in.Pending, skepapi.Undone)) == 0
+	if err != nil || !applies { // the restart reports the error
+		printPending(docker.Err(), stack, in)
+		return f.restart(ctx, docker, stack, s)
+	}
+
+	all, err := newDeployment(ctx, docker.Client(), stack, s)
+	if err != nil {
+		return err
+	}
+	written, err := f.applyValues(ctx, docker, stack)
+	if err != nil {
+		return err
+	}
+
+	for _, step := range all.Steps {
+		if !slices.Contains(written, step.Name) {
+			s.Services = append(s.Services, step.Name)
+		}
+	}
+	if len(s.Services) == 0 {
+		return nil
+	}
+
+	return f.restart(ctx, docker, stack, s)
 }

@@ -31,15 +31,20 @@ The swarm keeps them, and each later deploy adds them to the Compose files: from
 git, from the dashboard or from your computer. The stack need not exist yet.
 
 Variables count as lines of the project's .env. A secret replaces the source of
-the secret with its name in the files. Without changes, the command lists all.`
+the secret with its name in the files. Without changes, the command lists all.
+
+A changed value is pending until the next deploy. --apply gives it to the running
+services at once, without the project's folder or a build. If they then fail,
+the former values run again.`
 
 // EnvReader reads a file of variables as Compose reads .env.
 type EnvReader func(file string) (map[string]string, error)
 
 type setFlags struct {
 	envFiles, secrets, logins, remove []string
-	hostName, service, backup, format string
-	previews                          bool
+	service, backup, format           string
+	hosts                             hostFlags
+	previews, apply, yes              bool
 }
 
 func setCommand(docker command.Cli, readEnv EnvReader) *cobra.Command {
@@ -48,7 +53,7 @@ func setCommand(docker command.Cli, readEnv EnvReader) *cobra.Command {
 		Use: "set [OPTIONS] STACK [NAME=VALUE...]", Short: "Set or list the variables and secrets of a stack", Long: setLong,
 		Args: dockercli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return f.run(cmd.Context(), docker, cmd.Flags(), readEnv, args[0], args[1:])
+			return f.run(rawapi.KeepConnections(cmd.Context()), docker, cmd.Flags(), readEnv, args[0], args[1:])
 		},
 	}
 	flags := cmd.Flags()
@@ -56,10 +61,12 @@ func setCommand(docker command.Cli, readEnv EnvReader) *cobra.Command {
 	flags.StringArrayVar(&f.secrets, "secret", nil, `Set a secret, as NAME=FILE; the file "-" is stdin`)
 	flags.StringArrayVar(&f.logins, "registry-auth", nil, "Let deploys from git use your present login at a registry")
 	flags.StringArrayVar(&f.remove, "rm", nil, "Remove the variable, secret or login with a name")
-	flags.StringVar(&f.hostName, "host-name", "", `Serve the stack at a host name; "" removes it`)
+	f.hosts.register(flags)
 	flags.StringVar(&f.service, "http-service", "", "SERVICE[:PORT] for the host name (default: the one that publishes a port)")
 	flags.StringVar(&f.backup, "backup", "", `Back up the stack's named volumes on a schedule, such as @daily; "" removes it`)
 	flags.BoolVar(&f.previews, "previews", false, "Set or list the values of the stack's previews instead")
+	flags.BoolVar(&f.apply, "apply", false, "Give the pending values to the running services, and wait until they are ready")
+	flags.BoolVarP(&f.yes, "yes", "y", false, "Accept the risks of --apply")
 	addJSONFlag(flags, &f.format)
 	return cmd
 }
@@ -68,37 +75,92 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	if !stackName.MatchString(stack) {
 		return errs.Invalidf("the first argument must be the name of a stack")
 	}
-	var old skepapi.DeployInput
-	path := pathOf(stack, "values")
-	if f.previews {
-		path += "?previews=1"
+	if f.apply && f.previews {
+		return errs.Invalidf("--apply is for one stack: run 'skep stack set PREVIEW --apply' for each preview")
 	}
-	if err := cmp.Or(checkJSONFlag(f.format), rawapi.GetJSON(ctx, docker.Client(), path, &old)); err != nil {
+
+	old, err := readValues(ctx, docker.Client(), stack, f.previews)
+	if err := cmp.Or(checkJSONFlag(f.format), err); err != nil {
 		return err
 	}
+
+	hosts, err := f.hosts.change(ctx, docker, stack, old.Site, f.previews)
+	if err != nil {
+		return err
+	}
+
 	c := skepapi.ValuesChange{Previews: f.previews, Variables: map[string]*string{}, Secrets: map[string]*[]byte{}, Logins: map[string]*[]byte{}}
 	if flags.Changed("backup") {
 		c.Backup = &f.backup
 	}
-	err := cmp.Or(f.addRemovals(&c, old), f.addVariables(&c, readEnv, pairs), f.addSecrets(&c, docker), f.addSite(&c, flags, old.Site))
+	err = cmp.Or(f.addRemovals(&c, old), f.addVariables(&c, readEnv, pairs), f.addSecrets(&c, docker), f.addSite(&c, flags, old.Site, hosts.own))
 	if err != nil {
 		return err
-	} else if len(c.Variables)+len(c.Secrets)+len(c.Logins) == 0 && c.Site == nil && c.Backup == nil {
-		return printValues(docker.Out(), old.StackValues, f.format)
-	} else if err := rawapi.CallJSON(ctx, docker.Client(), "POST", path, c, nil); err != nil {
+	}
+
+	changes := len(c.Variables)+len(c.Secrets)+len(c.Logins) > 0 || c.Site != nil || c.Backup != nil
+	if changes {
+		if err := rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(stack, "values"), c, nil); err != nil {
+			return err
+		}
+	}
+	if err := hosts.send(ctx, docker, old.Site.HostName); err != nil {
 		return err
 	}
-	switch deployed, err := countStacks(ctx, docker.Client()); {
-	case f.previews:
-		fmt.Fprintln(docker.Out(), "Saved. A preview gets this with its next commit, or with 'skep stack redeploy PREVIEW'.")
-	case old.Follows:
-		fmt.Fprintf(docker.Out(), "Saved. The stack gets this with its next commit, or with 'skep stack redeploy --current %s'.\n", stack)
-	case err == nil && deployed[stack] == 0: // the name may be mistyped
-		fmt.Fprintf(docker.Out(), "Saved. There is no stack %s yet: it gets this with its first deploy.\n", stack)
-	default:
-		fmt.Fprintln(docker.Out(), "Saved. The stack gets this with its next deploy.")
+
+	switch {
+	case changes:
+		return f.afterChange(ctx, docker, stack, c)
+	case f.apply:
+		return applyAll(ctx, docker, stack, old, f.yes)
+	case hosts.changesSettings():
+		return nil
 	}
+
+	return f.list(ctx, docker, stack, old)
+}
+
+// afterChange applies a change that has been stored, or says when it takes effect.
+func (f *setFlags) afterChange(ctx context.Context, docker command.Cli, stack string, c skepapi.ValuesChange) error {
+	if f.previews {
+		fmt.Fprintln(docker.Out(), "Saved. A preview gets this with its next commit, or with 'skep stack set PREVIEW --apply'.")
+		return nil
+	}
+
+	now, err := readValues(ctx, docker.Client(), stack, false)
+	if err != nil {
+		return err
+	}
+	if !now.Deployed {
+		printUndeployed(ctx, docker, stack, now)
+		return nil
+	}
+
+	fmt.Fprintln(docker.Out(), "Saved.")
+	unused := slices.DeleteFunc(pendingNames(now.Pending, skepapi.Unused), func(name string) bool {
+		return c.Variables[name] == nil && c.Secrets[name] == nil
+	})
+	if len(unused) > 0 {
+		fmt.Fprintln(docker.Out(), "The files that are deployed do not use:", strings.Join(unused, ", "))
+	}
+
+	if f.apply {
+		return applyAll(ctx, docker, stack, now, f.yes)
+	}
+	printPending(docker.Out(), stack, now)
+
 	return nil
+}
+
+// printUndeployed says when a stack without a live revision gets its values.
+func printUndeployed(ctx context.Context, docker command.Cli, stack string, in skepapi.DeployInput) {
+	deployed, err := countStacks(ctx, docker.Client())
+	if err == nil && deployed[stack] == 0 && !in.Follows { // the name may be mistyped
+		fmt.Fprintf(docker.Out(), "Saved. There is no stack %s yet: it gets this with its first deploy.\n", stack)
+		return
+	}
+
+	fmt.Fprintf(docker.Out(), "Saved. The stack gets this with %s.\n", nextDeploy(stack, in))
 }
 
 func (f *setFlags) addRemovals(c *skepapi.ValuesChange, old skepapi.DeployInput) error {
@@ -180,9 +242,9 @@ func readInput(docker command.Cli, file string) (data []byte, err error) {
 	return data, err
 }
 
-func (f *setFlags) addSite(c *skepapi.ValuesChange, flags *pflag.FlagSet, site cluster.StackSite) error {
-	if flags.Changed("host-name") {
-		c.Site, site.HostName = &site, strings.ToLower(strings.TrimSuffix(f.hostName, "."))
+func (f *setFlags) addSite(c *skepapi.ValuesChange, flags *pflag.FlagSet, site cluster.StackSite, hostName *string) error {
+	if hostName != nil {
+		c.Site, site.HostName = &site, *hostName
 	}
 	if flags.Changed("http-service") {
 		service, text, hasPort := strings.Cut(f.service, ":")
@@ -195,26 +257,49 @@ func (f *setFlags) addSite(c *skepapi.ValuesChange, flags *pflag.FlagSet, site c
 	return nil
 }
 
-func printValues(out io.Writer, v cluster.StackValues, format string) error {
-	if format == "json" {
-		return json.NewEncoder(out).Encode(v)
+// list prints the values and settings of a stack.
+func (f *setFlags) list(ctx context.Context, docker command.Cli, stack string, v skepapi.DeployInput) (err error) {
+	var settings skepapi.StackSettings
+	if !f.previews {
+		if settings, err = readSettings(ctx, docker, stack); err != nil {
+			return err
+		}
 	}
-	w := display.Table(out, "KIND\tNAME\tVALUE")
+
+	if f.format == "json" {
+		return json.NewEncoder(docker.Out()).Encode(struct {
+			cluster.StackValues
+			Pending  []skepapi.PendingValue `json:",omitempty"`
+			Settings skepapi.StackSettings  `json:",omitzero"`
+		}{v.StackValues, v.Pending, settings})
+	}
+
+	w := display.Table(docker.Out(), "KIND\tNAME\tVALUE\tSTATE")
 	for _, name := range slices.Sorted(maps.Keys(v.Variables)) {
-		fmt.Fprintf(w, "variable\t%s\t%s\n", name, display.Cell(strings.ReplaceAll(v.Variables[name], "\n", `\n`)))
+		value := display.Cell(strings.ReplaceAll(v.Variables[name], "\n", `\n`))
+		fmt.Fprintf(w, "variable\t%s\t%s\t%s\n", name, value, stateOfValue(v, skepapi.KindVariable, name))
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.Secrets)) {
-		fmt.Fprintf(w, "secret\t%s\t(hidden)\n", name)
+		fmt.Fprintf(w, "secret\t%s\t(hidden)\t%s\n", name, stateOfValue(v, skepapi.KindStoredSecret, name))
+	}
+	for _, p := range v.Pending {
+		if !v.Has(p) {
+			fmt.Fprintf(w, "%s\t%s\t(removed)\t%s\n", p.Kind, p.Name, p.Reason.Describe())
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.Logins)) {
-		fmt.Fprintf(w, "login\t%s\t(hidden)\n", name)
+		fmt.Fprintf(w, "login\t%s\t(hidden)\t\n", name)
 	}
+
 	if s := v.Site; s != (cluster.StackSite{}) {
-		fmt.Fprintf(w, "host name\t%s\t%s\n", s.HostName, display.Cell(strings.TrimSuffix(fmt.Sprintf("%s:%d", s.Service, s.Port), ":0")))
+		service := display.Cell(strings.TrimSuffix(fmt.Sprintf("%s:%d", s.Service, s.Port), ":0"))
+		fmt.Fprintf(w, "host name\t%s\t%s\t%s\n", s.HostName, service, stateOfValue(v, skepapi.KindHostName, ""))
 	}
+	printSettings(w, settings)
 	if v.Backup != "" {
-		fmt.Fprintf(w, "backup\t\t%s\n", display.Cell(v.Backup))
+		fmt.Fprintf(w, "backup\t\t%s\t%s\n", display.Cell(v.Backup), stateOfValue(v, skepapi.KindBackup, ""))
 	}
+
 	return w.Flush()
 }
 

@@ -227,7 +227,7 @@ func (f *sourceFlags) planContent(ctx context.Context, api client.APIClient, c r
 	}
 	slices.Sort(c.Notes)
 
-	return planContent(ctx, api, c, have, skepapi.Submission{Limit: f.limit, OrderOptions: cluster.OrderOptions{Prune: f.prune}})
+	return planContent(ctx, api, c, have, skepapi.Submission{Limit: f.limit, Values: f.values, OrderOptions: cluster.OrderOptions{Prune: f.prune}})
 }
 
 // examine returns all errors of a plan at once, joined with those that the caller has found, and adds the plan's risks to

@@ -26,9 +26,10 @@ func Commands(read Reader, readEnv EnvReader, builder Builder) func(docker comma
 // WithoutFiles returns the commands that read no Compose files.
 func WithoutFiles(docker command.Cli) []*cobra.Command {
 	return []*cobra.Command{
-		removeCommand(docker), restartCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker),
+		removeCommand(docker), restoreValuesCommand(docker),
+		restartCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker),
 		sealCommand(docker), unsealCommand(docker), followCommand(docker), unfollowCommand(docker), redeployCommand(docker),
-		pauseCommand(docker), resumeCommand(docker), cancelCommand(docker), acceptCommand(docker),
+		pauseCommand(docker), resumeCommand(docker), cancelCommand(docker), acceptCommand(docker), maintenanceCommand(docker),
 	}
 }
 

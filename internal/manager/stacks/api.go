@@ -25,6 +25,8 @@ type Config struct {
 	Permit   Permit
 	// AskNode returns a node's answer to a request. If it is nil, a new seal does not check the connections of tasks.
 	AskNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
+	// ReadBackup returns the state in a backup of the swarm.
+	ReadBackup func(context.Context, *cluster.Backup) (store.View, error)
 }
 
 // API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
@@ -37,7 +39,7 @@ type API struct {
 
 // New adds the calls to the table of a manager.
 func New(t *calls.Table, cfg Config) *API {
-	return calls.Add(t, func(t *calls.Table) *API {
+	api := calls.Add(t, func(t *calls.Table) *API {
 		a := &API{Config: cfg, calls: t}
 		calls.Register(t, "stacks", calls.Reads, a.list)
 		calls.Register(t, "stack.history", calls.ReadsObserved, a.history)
@@ -52,8 +54,20 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "stack.values", calls.Reads, a.values)
 		calls.Register(t, "stack.set", calls.Writes, a.setValues)
 		calls.Register(t, "stack.expiry", calls.Writes, a.setExpiry)
+		calls.Register(t, "stack.remove", calls.Writes, a.remove)
+		calls.Register(t, "stack.removals", calls.Reads, a.removals)
+		calls.Register(t, "stack.purge", calls.Writes, a.purge)
+		calls.Register(t, "stack.restore.values", calls.Writes, a.restoreValues)
+		calls.Register(t, "stack.maintenance", calls.Reads, a.maintenance)
+		calls.Register(t, "stack.maintenance.begin", calls.Writes, a.beginMaintenance)
+		calls.Register(t, "stack.maintenance.end", calls.Writes, a.endMaintenance)
+		calls.Register(t, "stack.settings", calls.Reads, a.settings)
+		calls.Register(t, "stack.settings.set", calls.Writes, a.setSettings)
 		return a
 	})
+	cfg.Control.Services.KeepSettings = api.keepSettings
+
+	return api
 }
 
 // List lists the stacks that have revisions. rights is nil unless the client is limited. It also answers without a leader.
@@ -68,7 +82,7 @@ func (a *API) list(_ context.Context, rights *cluster.ClientRights) ([]skepapi.S
 		h := visible(store.History(v, s.Name), rights, "")
 		if newest := h.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" }); newest.Number != 0 {
 			all = append(all, skepapi.StackStatus{
-				Name: s.Name, Newest: *newest.ShownTo(rights), Expires: s.Expires,
+				Name: s.Name, Newest: *newest.ShownTo(rights), Expires: s.Expires, Maintenance: skepapi.MaintenanceOf(s),
 				Live: h.Live().Number, LastGood: h.Find(func(r *cluster.Revision) bool { return r.Phase.Serves() }).Number,
 			})
 		}
@@ -98,6 +112,10 @@ func (a *API) history(_ context.Context, c cluster.StackCall[int]) (skepapi.Hist
 	}
 	if c.Body == 0 {
 		return out, nil
+	}
+
+	if c.Rights.HasStack(c.Stack) {
+		out.Maintenance = skepapi.MaintenanceOf(store.Stacks.Get(v, c.Stack))
 	}
 
 	for _, s := range ownServices(v, c.Stack, c.Rights) {

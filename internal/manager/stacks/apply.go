@@ -11,8 +11,10 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
@@ -70,7 +72,7 @@ func (d *driver) noteFailure(err error, exact bool) {
 	}
 }
 
-// write creates a network, or creates, updates or removes a service, if the revision's client may.
+// write creates a network or a secret, or creates, updates or removes a service, if the revision's client may.
 func (d *driver) write(ctx context.Context, v store.View, r *cluster.Revision, op applyStep) (warnings []string, _ error) {
 	proposal, err := d.permit(ctx, v, r, op)
 	if err != nil {
@@ -79,6 +81,11 @@ func (d *driver) write(ctx context.Context, v store.View, r *cluster.Revision, o
 
 	if op.Network != nil {
 		_, err := d.API.Control.Networks.Create(ctx, proposal.Networks[0])
+		return nil, err
+	}
+
+	if op.Payload != nil {
+		_, err := d.API.Control.Secrets.Create(ctx, proposal.Secrets[0])
 		return nil, err
 	}
 
@@ -93,7 +100,7 @@ func (d *driver) write(ctx context.Context, v store.View, r *cluster.Revision, o
 	spec := proposal.Services[0].Spec
 	options := control.ServiceOptions{
 		RegistryAuth: r.Order.RegistryAuth[op.Service.Spec.TaskTemplate.ContainerSpec.Image],
-		Handover:     op.TakesNameOf != "", SkipHooks: op.plan.SkipsJobs(),
+		Handover:     op.TakesNameOf != "", SkipHooks: op.plan.SkipsJobs(), ByHand: r.Order.Edit != nil,
 	}
 	if op.Verb == skepapi.Create {
 		answer, err := services.Create(ctx, spec, options)
@@ -125,6 +132,8 @@ func (d *driver) permit(ctx context.Context, v store.View, r *cluster.Revision, 
 		case op.Network != nil:
 			proposal.Networks = []network.CreateRequest{*op.Network}
 			proposal.Networks[0].Labels = maps.Clone(op.Network.Labels) // the check adds the author
+		case op.Payload != nil:
+			proposal.Secrets = []swarm.SecretSpec{revision.SecretSpec(op.Payload)}
 		default:
 			proposal.Services = []skepapi.ProposedService{{ID: op.ID, Spec: op.Spec(payloadIDs(v))}}
 		}

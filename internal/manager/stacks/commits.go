@@ -44,15 +44,15 @@ func (l *Ledger) precedes(commit string) bool {
 	return inHistory || commit != l.Stack.Head && slices.Contains(l.Stack.Served, shortCommit(commit))
 }
 
-// noteServed adds the commit of a revision to those that have served, and forgets the values that it has applied.
+// noteServed adds the commit of a revision to those that have served, and forgets which values have failed.
 func (l *Ledger) noteServed(r *cluster.Revision) {
 	if commit := shortCommit(r.Commit.ID); commit != "" && !slices.Contains(l.Stack.Served, commit) {
 		served := append(slices.Clip(l.Stack.Served), commit)
 		l.Stack.Served = served[max(0, len(served)-maxServed):]
 	}
 
-	if len(r.Values) > 0 {
-		l.Stack.ChangedValues = slices.DeleteFunc(slices.Clone(l.Stack.ChangedValues), func(name string) bool { return slices.Contains(r.Values, name) })
+	if r.BackTo == 0 && r.Cause != cluster.ByRestart && r.Order.Edit == nil {
+		l.Stack.Undone = nil
 	}
 }
 
@@ -80,7 +80,6 @@ func (l *Ledger) QueueCommit(r cluster.Revision) {
 		l.supersede(l.Edit(held.Number), nil)
 	}
 
-	r.Values = l.Stack.ChangedValues
 	l.Add(r, cluster.Queued)
 }
 

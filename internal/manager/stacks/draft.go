@@ -58,10 +58,15 @@ func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*dra
 		err = d.restart(l.History.Live())
 	case s.Cause == cluster.ByRollback:
 		err = d.rollBack()
+	case s.Cause == cluster.ByValues && s.Content == nil:
+		err = d.applyValues(l.History.Live())
 	case s.Content == nil:
 		err = d.repeatLive(l.History.Live())
 	default:
 		err = d.deploy(l)
+	}
+	if err == nil {
+		err = d.bind(l)
 	}
 	if err != nil {
 		return nil, err
@@ -76,6 +81,9 @@ func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*dra
 	if d.content != nil {
 		d.revision.Labels = revision.WithoutAuthor(d.content.Labels)
 		delete(d.revision.Labels, labels.StackRevision)
+	}
+	if live != nil && d.content != nil {
+		d.revision.Values = changedValues(d.content.Stack, l.Stack.Running, d.revision.Order.Values)
 	}
 
 	return d, nil
@@ -126,6 +134,30 @@ func (d *draft) rollBack() error {
 	return err
 }
 
+// applyValues plans the live content with the stored values.
+func (d *draft) applyValues(live *cluster.Revision) error {
+	d.runs(live)
+	switch {
+	case !d.Rights.HasStack(d.Stack):
+		return errs.Deniedf("the stack %s is outside of your part of the swarm", d.Stack)
+	case d.content == nil:
+		return errs.NotFoundf("stack %s has no revision: it gets its values with its next 'skep stack deploy'", d.Stack)
+	}
+
+	order := d.revision.Order
+	order.OnlyValues, order.Prune, d.revision.Older = true, false, live.Older
+	if d.content.Author != "" && !live.Trusted {
+		order.Limit = live.ConfigID
+	}
+	for _, s := range d.content.Stack.Services {
+		if d.have.Service(s.Spec.Name) != nil {
+			order.Only = append(order.Only, s.Spec.Name)
+		}
+	}
+
+	return nil
+}
+
 // repeatLive plans a deploy of the live content, which shows what has been changed by hand.
 func (d *draft) repeatLive(live *cluster.Revision) error {
 	d.runs(live)
@@ -152,6 +184,10 @@ func (d *draft) deploy(l *Ledger) error {
 	}
 	if err := labels.Check(labels.Config, spec.Labels, nil); err != nil {
 		return err
+	}
+
+	if !d.Rights.HasStack(d.Stack) { // it may not read the stack's values
+		content.Stack = revision.WithoutReferences(content.Stack)
 	}
 
 	d.content = &content

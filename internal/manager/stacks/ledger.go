@@ -47,6 +47,10 @@ func (l *Ledger) Edit(number int) *cluster.Revision {
 // Add adds a revision in a phase under the next number, and drops the oldest beyond cluster.MaxRevisions. The live one
 // and the last that served outlast any number of failures.
 func (l *Ledger) Add(r cluster.Revision, phase cluster.Phase) *cluster.Revision {
+	if l.Stack.Revision == 0 && len(servicesOf(l.v, l.Stack.Name)) == 0 {
+		l.Stack.NoLinkLocal = true
+	}
+
 	l.Stack.Revision++
 	r.Meta, r.Stack, r.Number = cluster.Meta{}, l.Stack.Name, l.Stack.Revision
 	r.Enter(phase, l.Now)
@@ -119,6 +123,10 @@ func (l *Ledger) begin(r *cluster.Revision) {
 		l.supersede(l.Edit(current.Number), r)
 	}
 
+	for _, name := range l.takeBack() {
+		warn(r, "the stack no longer has the host name "+name+": another one has taken it since the removal")
+	}
+
 	r.Order.Planned = false
 	r.Enter(cluster.Waiting, l.Now)
 }
@@ -134,7 +142,7 @@ func (l *Ledger) supersede(r, by *cluster.Revision) {
 	if r.Order != nil && by != nil && len(r.Order.Before) > 0 {
 		before := maps.Collect(maps.All(by.Order.Before))
 		maps.Copy(before, r.Order.Before)
-		by.Order.Before = before
+		by.Order.Before, by.Order.FormerValues = before, r.Order.FormerValues
 	}
 
 	l.abandonRestores(r)

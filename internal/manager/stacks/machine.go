@@ -221,6 +221,7 @@ func (s *step) apply(p *plan.Plan) {
 	}
 
 	r.Applied = true
+	s.runValues(r)
 	if r.Migrates {
 		r.Enter(cluster.Migrating, s.Now)
 	} else {

@@ -26,7 +26,7 @@ func wanted(r *cluster.Revision, content *revision.Content) (names []string) {
 
 	for _, s := range content.Stack.Services {
 		name := s.Spec.Name
-		concerned := r.Cause != cluster.ByUndo || slices.Contains(r.Order.Only, name)
+		concerned := r.Cause != cluster.ByUndo && !r.Order.OnlyValues || slices.Contains(r.Order.Only, name)
 		if r.Order.Edit != nil {
 			concerned = name == r.Order.Edit.Spec.Name
 		}
@@ -84,7 +84,7 @@ func (s *step) write() bool {
 		return false
 	}
 
-	for _, x := range p.MissingNetworks() {
+	for _, x := range p.MissingObjects() {
 		s.do(applyStep{x, p})
 	}
 	if len(s.operations) > 0 {

@@ -82,7 +82,7 @@ func owns(rights *cluster.ClientRights, object map[string]string) bool {
 func (a *API) stateOf(l *Ledger, rights *cluster.ClientRights) *plan.State {
 	v, stack := l.v, l.Stack.Name
 	s := &plan.State{
-		History: l.History, Now: l.Now,
+		Record: l.Stack, Obstacle: hostNameObstacle(v, l.Stack, rights), History: l.History, Now: l.Now,
 		Tasks: map[string][]swarm.Task{}, FailedJobs: map[string]bool{}, Ended: map[string]bool{},
 	}
 	s.LiveID = l.History.Live().ConfigID
@@ -173,7 +173,7 @@ func planOf(r *cluster.Revision, content *revision.Content, have *plan.State) *p
 	return plan.New(plan.Order{
 		Content: cmp.Or(content, &revision.Content{Stack: &compose.Stack{Name: r.Stack}}), OrderOptions: o.OrderOptions,
 		Cause: r.Cause, BackTo: r.BackTo, Older: r.Older, Only: o.Only, Culprit: o.Culprit, Planned: o.Planned, Writes: r.Writes,
-		Limit: o.Limit,
+		Limit: o.Limit, Values: o.Values, FormerValues: *cmp.Or(o.FormerValues, &have.Record.Running), OnlyValues: o.OnlyValues,
 	}, have)
 }
 

@@ -104,7 +104,7 @@ func checkSubmission(stack string, s skepapi.Submission) error {
 		return errs.Invalidf("invalid stack name: %.255q", stack)
 	case !hasFiles && s.Cause != cluster.ByRollback && s.Cause != cluster.ByRestart:
 		return errs.Invalidf("a client cannot submit a revision with the cause %.32q", s.Cause)
-	case hasFiles && s.Content == nil && !s.DryRun, !hasFiles && (s.Content != nil || s.Edit != nil):
+	case s.Cause == cluster.ByHand && s.Content == nil && !s.DryRun, s.Content == nil && s.Edit != nil, !hasFiles && (s.Content != nil || s.Edit != nil):
 		return errs.Invalidf("a deploy needs a content, and a rollback and a restart have none")
 	case tooLarge, len(s.Key) > maxName, len(s.Limit) > maxName:
 		return errs.Invalidf("a revision can have %d services, %d risks and %d KiB of logins", maxServices, maxRisks, maxLogins>>10)
@@ -152,6 +152,7 @@ func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error
 		return nil, err
 	}
 	if answer.Settled && d.build == "" && l.History.Trouble().Number == 0 {
+		l.Stack.Running, l.Stack.Undone = d.revision.Order.Values, nil // no service uses those that differ
 		return l.History.Live(), nil
 	}
 
@@ -160,9 +161,6 @@ func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error
 		return nil, err
 	}
 
-	if r.Cause != cluster.ByRestart {
-		l.supersedeHeld(r)
-	}
 	r.Held = slices.DeleteFunc(cluster.OpenRisks(answer.Risks, r.Accepted), func(risk cluster.Risk) bool {
 		holds := l.holds(r, risk)
 		if !holds {
@@ -170,6 +168,15 @@ func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error
 		}
 		return !holds
 	})
+
+	// A restart and a change of values leave the code as it is, so the code that waits still comes next.
+	keepsCode := r.Cause == cluster.ByRestart || r.Order.OnlyValues && len(r.Held) == 0
+	if keepsCode {
+		l.shareValues(r)
+	} else {
+		l.supersedeHeld(r)
+	}
+
 	if len(r.Held) > 0 {
 		r.Enter(cluster.Held, l.Now)
 	} else {
@@ -180,7 +187,7 @@ func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error
 	case d.build != "":
 	case r.Cause == cluster.ByRollback && d.Rights.HasStack(r.Stack):
 		l.cancelCommits("the stack was rolled back by hand")
-	case r.Cause == cluster.ByRestart:
+	case keepsCode:
 		l.postpone(awaitsTurn)
 	default:
 		l.postpone(cluster.Phase.Unbuilt)
@@ -202,7 +209,7 @@ func (l *Ledger) holds(r *cluster.Revision, risk cluster.Risk) bool {
 // checkTurn returns an error if a draft cannot take the place of the revision that is under way.
 func (l *Ledger) checkTurn(d *draft) error {
 	current := l.History.Current()
-	if l.Stack.Removing {
+	if l.Stack.Ending() {
 		return errRemoving(l.Stack)
 	}
 	if !current.Phase.UnderWay() {
@@ -215,7 +222,8 @@ func (l *Ledger) checkTurn(d *draft) error {
 	// Only a whole revision of the same project completes what the other one has begun.
 	other := d.have.Content(current.ConfigID)
 	shares := func(s compose.Service) bool { return other.Service(s.Spec.Name) != nil }
-	whole := d.revision.Cause != cluster.ByRestart && d.Body.Edit == nil
+	onlyValues := d.revision.Order.OnlyValues && !current.Order.OnlyValues
+	whole := d.revision.Cause != cluster.ByRestart && d.Body.Edit == nil && !onlyValues
 	if whole && (d.Body.Prune || other == nil || slices.ContainsFunc(d.plan.Stack.Services, shares)) {
 		return nil
 	}
@@ -238,11 +246,9 @@ func (l *Ledger) addDraft(d *draft) (*cluster.Revision, error) {
 		r = l.Edit(built.Number)
 		next := clone(&d.revision)
 		r.ConfigID, r.Labels, r.Trusted, r.Older, r.Changes, r.Order = next.ConfigID, next.Labels, next.Trusted, next.Older, next.Changes, next.Order
+		r.Values = next.Values
 	}
 
-	if d.Body.Content != nil {
-		r.Values = l.Stack.ChangedValues
-	}
 	if r.ConfigID != "" || d.content == nil {
 		return r, nil
 	}

@@ -29,10 +29,15 @@ func (l *Ledger) fail(r *cluster.Revision, f cluster.Failure, have *plan.State) 
 		target = have.LastServed(func(*revision.Content) bool { return true })
 	}
 
+	if order.FormerValues == nil {
+		order.FormerValues = new(l.Stack.Running)
+	}
+
 	f.Stays = cmp.Or(f.Stays, stayReason(r, target, f, have))
 	r.Fail(f, l.Now)
 	if f.Stays == "" {
 		r.UndoneBy = l.Add(undoOf(r, order, target, have), cluster.Waiting).Number
+		l.Stack.Undone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(l.Stack.Undone, r.Values))))
 		l.postpone(awaitsTurn)
 	}
 }
@@ -42,7 +47,7 @@ func stayReason(r, target *cluster.Revision, f cluster.Failure, have *plan.State
 	switch {
 	case r.Cause == cluster.ByUndo, r.Cause == cluster.ByRestart, len(r.Restores) > 0:
 		return cluster.StaysRollback
-	case have.Content(target.ConfigID) == nil, target.ConfigID == r.ConfigID:
+	case have.Content(target.ConfigID) == nil, !differsFrom(r, target):
 		return cluster.StaysFirst
 	}
 
@@ -55,6 +60,11 @@ func stayReason(r, target *cluster.Revision, f cluster.Failure, have *plan.State
 	return ""
 }
 
+// differsFrom reports whether a revision that has written services runs other code or values than target did.
+func differsFrom(r, target *cluster.Revision) bool {
+	return target.ConfigID != r.ConfigID || !sameJSON(r.Order.Values, r.Order.FormerValues)
+}
+
 // undoOf returns the revision that returns the services of a failed one to target. It has the rights with which the failed
 // one began, whatever has become of them, and no more than the author of target had.
 func undoOf(failed *cluster.Revision, order *cluster.Order, target *cluster.Revision, have *plan.State) cluster.Revision {
@@ -64,6 +74,7 @@ func undoOf(failed *cluster.Revision, order *cluster.Order, target *cluster.Revi
 		Order: &cluster.Order{
 			Client: order.Client, Rights: order.Rights, Only: slices.Sorted(maps.Keys(order.Before)), Culprit: failed.Failure.Service,
 			OrderOptions: cluster.OrderOptions{Prune: true, RegistryAuth: map[string]string{}},
+			Values:       *order.FormerValues, OnlyValues: order.OnlyValues && target.ConfigID == failed.ConfigID,
 		},
 	}
 

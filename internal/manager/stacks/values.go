@@ -28,20 +28,19 @@ func (a *API) values(_ context.Context, c cluster.StackCall[skepapi.ValuesQuery]
 	if !c.Rights.HasStack(c.Stack) {
 		return in, nil
 	}
-	in = skepapi.DeployInput{StackValues: s.Values, AgeKey: s.AgeKey, Preview: s.Preview, Expires: s.Expires, Follows: s.Follow != nil}
-	if s.Preview != nil {
-		of := cmp.Or(store.Stacks.Get(v, s.Preview.Of), &cluster.Stack{})
-		in.StackValues, in.AgeKey, in.Site = of.PreviewValues, of.PreviewAgeKey, of.Values.Site
-		in.Site.HostName = s.Preview.HostName
-		if generated := s.Values.Variables; len(generated) > 0 {
-			in.Variables = maps.Collect(maps.All(in.Variables))
-			maps.Copy(in.Variables, generated)
-		}
-	} else if c.Body.Previews {
+
+	in = inputOf(v, s)
+	switch {
+	case s.Preview != nil:
+	case c.Body.Previews:
 		in.StackValues, in.AgeKey = s.PreviewValues, s.PreviewAgeKey
-	} else {
-		in.DefaultHost, in.NoDefaultHost = defaultHost(v, c.Stack)
+	default:
+		in.DefaultHost, in.NoDefaultHost = offeredHost(v, c)
 	}
+	if s.Preview != nil || !c.Body.Previews {
+		in.Pending, in.Deployed = a.pendingValues(v, s, in.StackValues)
+	}
+
 	in.Foreign = foreignVariables(in.StackValues, s.Seal != nil, c)
 	in.Writers = nil
 	if g := v.Gateway(); g != nil {
@@ -49,9 +48,33 @@ func (a *API) values(_ context.Context, c cluster.StackCall[skepapi.ValuesQuery]
 		in.LocalCA = settings.Directory == "" || settings.Routing.Issuer == labels.TLSLocal
 	}
 	if !c.Body.Reveal {
-		in.Secrets, in.Logins, in.AgeKey = onlyNames(in.Secrets), onlyNames(in.Logins), ""
+		in.Secrets, in.AgeKey = onlyNames(in.Secrets), ""
 	}
+	if !c.Body.Reveal || c.Who != cluster.JobClient(c.Stack) {
+		in.Logins = onlyNames(in.Logins)
+	}
+
 	return in, nil
+}
+
+// inputOf returns the values and keys of a stack. A preview has those that its stack has for previews.
+func inputOf(v store.View, s *cluster.Stack) skepapi.DeployInput {
+	in := skepapi.DeployInput{StackValues: s.Values, AgeKey: s.AgeKey, Preview: s.Preview, Expires: s.Expires, Follows: s.Follow != nil}
+	if s.Preview == nil {
+		in.Site = freeSite(v, s)
+		return in
+	}
+
+	of := cmp.Or(store.Stacks.Get(v, s.Preview.Of), &cluster.Stack{})
+	in.StackValues, in.AgeKey, in.Site = of.PreviewValues, of.PreviewAgeKey, of.Values.Site
+	in.Site.HostName = s.Preview.HostName
+
+	if generated := s.Values.Variables; len(generated) > 0 {
+		in.Variables = maps.Collect(maps.All(in.Variables))
+		maps.Copy(in.Variables, generated)
+	}
+
+	return in
 }
 
 func onlyNames(all map[string][]byte) map[string][]byte {
@@ -68,7 +91,7 @@ func (a *API) SetValues(ctx context.Context, c cluster.StackCall[skepapi.ValuesC
 }
 
 func (a *API) setValues(ctx context.Context, c cluster.StackCall[skepapi.ValuesChange]) (struct{}, error) {
-	return struct{}{}, Edit(ctx, a.calls, c.Stack, func(v store.View, s *cluster.Stack) (err error) {
+	return struct{}{}, a.editValues(ctx, c.Stack, c.Rights, func(v store.View, s *cluster.Stack) (err error) {
 		if err := checkClient(c.Rights, s, "set its values"); err != nil {
 			return err
 		}
@@ -81,15 +104,17 @@ func (a *API) setValues(ctx context.Context, c cluster.StackCall[skepapi.ValuesC
 			s.PreviewValues, err = applyChange(s.PreviewValues, c)
 			return err
 		}
-		before := s.Values
 		if s.Values, err = applyChange(s.Values, withGenerated(c, s.Values)); err != nil {
 			return err
 		}
-		if s.Revision > 0 {
-			s.ChangedValues = changedValues(s.ChangedValues, before, s.Values)
-		}
+		s.Undone = slices.DeleteFunc(slices.Clone(s.Undone), func(name string) bool {
+			_, variable := c.Body.Variables[name]
+			_, secret := c.Body.Secrets[name]
+			return variable || secret
+		})
+
 		host := cmp.Or(c.Body.Site, &cluster.StackSite{}).HostName
-		if offered, _ := defaultHost(v, s.Name); c.Body.UseDefaultHost || host != "" && host == offered {
+		if offered, _ := offeredHost(v, c); offered != "" && (c.Body.UseDefaultHost || host == offered) {
 			return allowDefaultHost(v, s)
 		} else if host != "" && s.Seal != nil && !s.Seal.HasHostName(host) {
 			return errs.Invalidf("the seal must have the host name. An admin adds it with: skep stack seal %s --host-name %s", s.Name, host)
@@ -112,29 +137,4 @@ func withGenerated(c cluster.StackCall[skepapi.ValuesChange], stored cluster.Sta
 		}
 	}
 	return c
-}
-
-// changedValues returns earlier with the names of the variables and secrets that differ, sorted and at most 50.
-func changedValues(earlier []string, before, after cluster.StackValues) []string {
-	const most = 50
-
-	flat := func(v cluster.StackValues) map[string]string {
-		all := v.AllVariables()
-		for name, secret := range v.Secrets {
-			all[name] += "\x00" + string(secret)
-		}
-		return all
-	}
-
-	names, old, next := slices.Clone(earlier), flat(before), flat(after)
-	for _, name := range slices.Concat(slices.Collect(maps.Keys(old)), slices.Collect(maps.Keys(next))) {
-		if old[name] != next[name] {
-			names = append(names, name)
-		}
-	}
-
-	slices.Sort(names)
-	names = slices.Compact(names)
-
-	return names[:min(len(names), most)]
 }

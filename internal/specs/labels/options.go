@@ -46,7 +46,8 @@ type Options struct {
 	HookTimeout        time.Duration
 	HTTPHost           []HostPath
 	HTTPLogin          []string // names of grants, and groups after LoginGroup
-	HTTPMaxBody        int64    // bytes
+	HTTPMainHost       string
+	HTTPMaxBody        int64 // bytes
 	HTTPPort           int
 	HTTPRate           int // requests per second of one client
 	HTTPRawPath        bool
@@ -59,6 +60,7 @@ type Options struct {
 	JobTimeout         time.Duration
 	KeepData           *bool
 	LabelTemplates     bool
+	LinkLocal          bool
 	Middlewares        Sharing
 	OneNode            string // the name of a group, or ""
 	OneOff             string // OneOffAttached, OneOffDetached
@@ -86,7 +88,9 @@ type Options struct {
 	ScheduleOverlap    string // OverlapForbid, OverlapReplace, OverlapAllow
 	SchedulePaused     bool
 	SecretEnv          []SecretVar
+	SetPassword        *bool
 	ShareData          bool
+	StackReferences    string
 	StackRevision      int
 	SSH                string
 	StackSum           string

@@ -278,6 +278,13 @@ var generalRows = []Label{
 		Help:    "Expands templates in the labels of the container, as in its environment variables.",
 	},
 	{
+		Name: LinkLocal, On: []Noun{Task}, Example: "true",
+		parse:   func(o *Options, v string) error { return set(&o.LinkLocal, v, anyCase("true")) },
+		Values:  "`true`",
+		Default: "Tasks of stacks that skep 1.4 or later has created reach such addresses only at port 53",
+		Help:    "Lets the tasks reach link-local addresses, at which clouds serve the credentials of a server.",
+	},
+	{
 		Name: Middlewares, On: []Noun{Service}, Example: "shared",
 		parse:   func(o *Options, v string) error { return set(&o.Middlewares, v, sharing) },
 		Values:  "`shared`, `private:GROUP`",
@@ -485,6 +492,15 @@ var generalRows = []Label{
 		Help:    "Gives the tasks the secret with this target as an environment variable as well, without trailing newlines. `inspect` does not show it, and workers do not write it to disk.",
 	},
 	{
+		Name: SetPassword, On: []Noun{Service}, Example: "true",
+		parse:   func(o *Options, v string) error { return set(&o.SetPassword, v, optionalBoolean) },
+		Values:  "`true`, `false`",
+		Default: "`true` for a database from `skep stack add`",
+		Help: "Gives the official image of PostgreSQL or MariaDB the password from `POSTGRES_PASSWORD`, or from `MARIADB_PASSWORD` and " +
+			"`MARIADB_ROOT_PASSWORD`, at each start and not only at the first. It has no effect with an `entrypoint`, a command that " +
+			"is not the server, or `--init-file`.",
+	},
+	{
 		Name: ShareData, On: []Noun{Service, Container}, Example: "true",
 		parse:   func(o *Options, v string) error { return set(&o.ShareData, v, boolean) },
 		Values:  "`true`, `false`",
@@ -499,6 +515,13 @@ var generalRows = []Label{
 		Values:  "URL",
 		Default: "The commands need the host as an argument",
 		Help:    "Set by `skep node add`: where that command and `skep swarm upgrade` log in to the node's host.",
+	},
+	{
+		Name: StackReferences, On: []Noun{Service}, Example: `{"command.1":"${PASSWORD}"}`, Internal: true,
+		parse:   func(o *Options, v string) error { return set(&o.StackReferences, v, text) },
+		Values:  "JSON",
+		Default: "",
+		Help:    "Set by `skep stack deploy`: the commands and labels with the names of their variables, which plans and the role `read` get in place of the values.",
 	},
 	{
 		Name: StackRevision, On: []Noun{Config}, Example: "1", Internal: true,

@@ -61,7 +61,7 @@ func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[skepapi.Comm
 		}
 
 		r := cluster.Revision{Cause: cluster.ByCommit, Who: c.Who, Build: &cluster.Build{ID: a.loop.NewID()}}
-		if commit == "" && len(l.Stack.ChangedValues) > 0 {
+		if commit == "" && l.ValuesChanged() {
 			r.Cause = cluster.ByValues
 		}
 		r.Commit = cluster.Commit{ID: cmp.Or(commit, l.History.WantedCommit()), Branch: sourceOf(v, l.Stack).Branch}
@@ -131,6 +131,8 @@ func (a *API) pause(ctx context.Context, c cluster.StackCall[bool]) (none, error
 			return nil, err
 		case s.Preview != nil:
 			return nil, errs.Conflictf("the stack %s is a preview, and cannot be paused", s.Name)
+		case !paused && s.IsRemoved(): // the next poll brings it back
+			s.Head, s.AskedBy = "", c.Who
 		case !paused:
 			endDraft(s)
 		}

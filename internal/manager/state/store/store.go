@@ -46,6 +46,7 @@ const (
 	KindGoodVisit Kind = 23
 	KindTimeline  Kind = 24
 	KindRevision  Kind = 25
+	KindAccount   Kind = 26
 
 	kindLimit = 32 // all kinds are below it
 )

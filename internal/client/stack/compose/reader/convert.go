@@ -84,6 +84,8 @@ func (p *Project) Stack(name string) (*compose.Stack, error) {
 	for _, warning := range slices.Sorted(slices.Values(p.warnings)) {
 		p.note("%s", warning)
 	}
+
+	p.addReferences(out)
 	return out, nil
 }
 
@@ -241,6 +243,9 @@ func payloads[T types.SecretConfig | types.ConfigObjConfig](c converter, noun st
 		}
 		if o.TemplateDriver != "" {
 			p.Templating = &swarm.Driver{Name: o.TemplateDriver}
+		}
+		if noun == "secret" && p.Driver == nil && p.Templating == nil {
+			p.Key = key
 		}
 		if p.Data, err = c.content(o, limit); err != nil && o.Extensions[commandField] == nil && !c.uses(noun, key) {
 			c.note("%s %s is skipped, since no service uses it: %v", noun, key, err)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 // These limits apply because Compose files may come from untrusted sources.
@@ -56,6 +57,12 @@ type Project struct {
 
 	stored  storedValues
 	outline outline // nil unless there are foreign variables
+
+	src       compose.Source
+	variables map[string]string                      // those that the stack stores, with its host name
+	markers   types.Mapping                          // win over all other values, in a search for references
+	templates map[string]map[references.Place]string // by service
+	fixed     []string                               // see compose.Stack.Fixed
 
 	composeFiles, envFiles []string // the paths of those that were read
 
@@ -104,38 +111,54 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 	if err != nil {
 		return nil, err
 	}
-	return withHostVariable(ctx, p, name, src), nil
+
+	variables := src.Stored.AllVariables()
+	p = withHostVariable(ctx, p, name, src)
+	if !src.Literal {
+		p.variables = variables
+		findReferences(ctx, p)
+	}
+
+	return p, nil
 }
 
 func loadProject(ctx context.Context, name string, src compose.Source) (*Project, error) {
 	p := newProject(src)
+	return p, p.read(ctx, name)
+}
+
+// read reads the files of p.src.
+func (p *Project) read(ctx context.Context, name string) error {
 	p.stack = name
-	files, err := parseFiles(ctx, p, name, src)
+	files, err := parseFiles(ctx, p, name, p.src)
 	if err == nil && p.outline != nil { // another client has stored variables
-		err = checkForeign(ctx, name, src, p.outline)
+		err = checkForeign(ctx, name, p.src, p.outline)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
+
 	if p.project, err = files.decode(p); err != nil {
-		return nil, errs.Invalidf("%s", plain(err, files.details))
+		return errs.Invalidf("%s", plain(err, files.details))
 	}
 	if n := len(p.project.Services); n > maxServices {
-		return nil, errs.Invalidf("the files describe %d services: a stack may have %d", n, maxServices)
+		return errs.Invalidf("the files describe %d services: a stack may have %d", n, maxServices)
 	}
 	if p.order, err = inOrder(p.project.Services); err != nil {
-		return nil, errs.Invalidf("%v", err)
+		return errs.Invalidf("%v", err)
 	}
+
 	p.copyVolumesFrom()
 	p.stored.replaceSecrets(p)
 	noteUnusedVariables(p)
-	return p, nil
+
+	return nil
 }
 
 func newProject(src compose.Source) *Project {
-	p := &Project{named: map[string]bool{}, referred: map[string]string{}, outputs: map[string][]byte{},
+	p := &Project{src: src, named: map[string]bool{}, referred: map[string]string{}, outputs: map[string][]byte{},
 		used: map[string]bool{}, rooted: rootedSources{}, pasted: src.Pasted, lenient: src.Lenient, lacking: map[string]error{},
-		stored: storedValues{DeployInput: src.Stored, pasted: src.Pasted, cloned: src.Cloned}}
+		stored: storedValues{DeployInput: src.Stored, pasted: src.Pasted, cloned: src.Cloned, ownVariables: map[string][]string{}}}
 	if len(src.Stored.Foreign) > 0 {
 		p.outline = outline{}
 	}

@@ -29,6 +29,8 @@ type storedValues struct {
 	pasted, cloned bool          // see compose.Source
 	merged         types.Mapping // the last result of variables
 	envFiles       []string      // those that were decrypted
+	// ownVariables has the names in the environment of each service that gets all variables of the stack.
+	ownVariables map[string][]string
 }
 
 // variables returns the variables of the swarm's record and, for other names, those of .env.age in dir.
@@ -112,9 +114,16 @@ func (v *storedValues) addToService(s *types.ServiceConfig, dir string) {
 	isDotEnv := func(f types.EnvFile) bool {
 		return f.Path == filepath.Join(dir, dotenv.DotEnv) || v.pasted && filepath.Clean(f.Path) == dotenv.DotEnv
 	}
-	if len(v.merged) == 0 || !slices.ContainsFunc(s.EnvFiles, isDotEnv) {
+	at := slices.IndexFunc(s.EnvFiles, isDotEnv)
+	if at < 0 {
 		return
 	}
+
+	v.ownVariables[s.Name] = slices.Sorted(maps.Keys(s.Environment))
+	if len(v.merged) == 0 && bool(s.EnvFiles[at].Required) {
+		return
+	}
+
 	s.Environment = v.merged.ToMappingWithEquals().OverrideBy(s.Environment)
 	if v.pasted || len(existing(dir, []string{dotenv.DotEnv})) == 0 {
 		s.EnvFiles = slices.DeleteFunc(s.EnvFiles, isDotEnv)
@@ -138,6 +147,11 @@ func (v *storedValues) replaceSecrets(p *Project) {
 
 // noteUnusedVariables adds a note for each variable of the swarm's record that has no effect.
 func noteUnusedVariables(p *Project) {
+	isSet := func(name string) bool {
+		_, set := p.project.Environment[name]
+		return set
+	}
+
 	for _, s := range p.project.Secrets {
 		p.used[s.Environment] = true
 	}
@@ -147,7 +161,7 @@ func noteUnusedVariables(p *Project) {
 	for _, s := range p.project.Services {
 		for _, vars := range []types.MappingWithEquals{s.Environment, cmp.Or(s.Build, &types.BuildConfig{}).Args} {
 			for name, value := range vars { // a name without a value has got that of the variable by now
-				p.used[name] = p.used[name] || value != nil && *value == p.project.Environment[name]
+				p.used[name] = p.used[name] || value == nil || *value == p.project.Environment[name] && isSet(name)
 			}
 		}
 	}

@@ -38,7 +38,7 @@ func (p *Project) environment(src compose.Source, dir string) (_ types.Mapping, 
 	if p.stored.merged, err = p.stored.variables(dir); err != nil {
 		return nil, err
 	}
-	vars := types.NewMapping(src.Environ).Merge(p.stored.merged).Merge(p.stored.AllVariables())
+	vars := types.Mapping{}.Merge(p.markers).Merge(types.NewMapping(src.Environ)).Merge(p.stored.merged).Merge(p.stored.AllVariables())
 	if addPlaceholders(p, src, vars); src.Pasted {
 		return vars, nil
 	}

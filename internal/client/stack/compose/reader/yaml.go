@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 // YAML returns the project as one Compose file. It omits names that were derived from the stack's
@@ -58,7 +59,7 @@ func (p *Project) Portable(deployed *compose.Stack, names map[string]string) ([]
 	}
 	for name, s := range project.Services {
 		s.Profiles, s.Build = nil, nil // its profiles were active
-		project.Services[name] = s
+		project.Services[name] = p.withStoredReferences(s)
 	}
 	for _, d := range deployed.Services {
 		s, c := project.Services[d.Name], d.Spec.TaskTemplate.ContainerSpec
@@ -135,7 +136,7 @@ func (p *Project) withMounts(written []types.ServiceVolumeConfig, mounts []mount
 // escaped replaces each $ in values with $$, so that no variables are replaced when the file is
 // read again.
 func escaped(text []byte) ([]byte, error) {
-	if !bytes.Contains(text, []byte("$")) {
+	if !bytes.ContainsAny(text, `$\`) { // YAML escapes the separators of references
 		return text, nil
 	}
 	var doc yaml.Node
@@ -153,10 +154,10 @@ func escaped(text []byte) ([]byte, error) {
 }
 
 // escapeValues replaces $ with $$ in all values below a node, but not in keys, where variables are
-// not replaced.
+// not replaced. References become variables again.
 func escapeValues(n *yaml.Node) {
 	if n.Kind == yaml.ScalarNode {
-		n.Value = strings.ReplaceAll(n.Value, "$", "$$")
+		n.Value = references.Display(strings.ReplaceAll(n.Value, "$", "$$"))
 	}
 	for i, child := range n.Content {
 		if n.Kind != yaml.MappingNode || i%2 == 1 {
