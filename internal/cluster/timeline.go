@@ -29,7 +29,7 @@ type Happening struct {
 	// Condition is the health.Kind of a problem, and Name is that of its subject.
 	Condition, Name          string `json:",omitempty"`
 	Stack, ServiceID, NodeID string `json:",omitempty"`
-	Author                   string `json:",omitempty"` // of a deploy
+	Author                   string `json:",omitempty"` // of a deploy or a maintenance
 }
 
 // HappeningKind is the kind of a Happening.
@@ -37,10 +37,11 @@ type HappeningKind string
 
 // The kinds.
 const (
-	HappenedProblem HappeningKind = "problem"
-	HappenedBoot    HappeningKind = "boot"
-	HappenedLeader  HappeningKind = "leader"
-	HappenedAddress HappeningKind = "address"
-	HappenedRestore HappeningKind = "restore"
-	HappenedDeploy  HappeningKind = "deploy"
+	HappenedProblem     HappeningKind = "problem"
+	HappenedBoot        HappeningKind = "boot"
+	HappenedLeader      HappeningKind = "leader"
+	HappenedAddress     HappeningKind = "address"
+	HappenedRestore     HappeningKind = "restore"
+	HappenedDeploy      HappeningKind = "deploy"
+	HappenedMaintenance HappeningKind = "maintenance"
 )

@@ -72,6 +72,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			nodeapi.KindFigures:     swarmapi.ServeFigures(r.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(r.networks.Connections),
 			nodeapi.KindSiteCheck:   r.gateway.ServeSiteCheck,
+			nodeapi.KindMaintenance: r.gateway.ServeMaintenance,
 			nodeapi.KindPlugins:     r.servePlugins,
 			doctor.KindProbe:        doctor.ServeProbe(r.networks.Probe),
 			servicelogs.Kind:        servicelogs.Serve(r.engine, r.stores.Logs),

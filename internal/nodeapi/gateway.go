@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // WantedGateway is what a node with a gateway task must know besides routes and certificates.
@@ -30,6 +32,33 @@ type Route struct {
 	Counted bool
 	// Interrupted means that no task serves during an update or rollback.
 	Interrupted bool `json:",omitempty"`
+	// Maintenance is that of the service's stack.
+	Maintenance Maintenance `json:",omitzero"`
+}
+
+// Maintenance is what gateways know of a cluster.Maintenance. The zero value means that there is none.
+type Maintenance struct {
+	On   bool   `json:",omitempty"`
+	Page string `json:",omitempty"`
+}
+
+// MaintenanceOf returns what gateways know of m, which may be nil.
+func MaintenanceOf(m *cluster.Maintenance) Maintenance {
+	if m == nil {
+		return Maintenance{}
+	}
+
+	return Maintenance{On: true, Page: m.Page}
+}
+
+// KindMaintenance is the kind of stream on which a node answers a MaintenanceQuery, as soon as its gateways serve what
+// that wants. The error is "not implemented" if one of them ignores maintenance.
+const KindMaintenance = "maintenance"
+
+// MaintenanceQuery names services by their ids, and the Route.Maintenance that they should have.
+type MaintenanceQuery struct {
+	Services []string
+	Want     Maintenance
 }
 
 // Backend is a serving task with its address in the ingress network.

@@ -80,6 +80,8 @@ type RoutedService struct {
 	Unattached int `json:",omitempty"`
 	// Idle means that the service has no replicas until the next request.
 	Idle bool `json:",omitempty"`
+	// Maintenance means that visitors get the maintenance page of its stack.
+	Maintenance bool `json:",omitempty"`
 	// Problems says what is not served as the labels ask.
 	Problems []string `json:",omitempty"`
 	// Failing means that requests get an error because of one of the Problems.

@@ -78,6 +78,9 @@ func printURLs(out io.Writer, status skepapi.GatewayStatus, now time.Time) (note
 		if s.Idle {
 			tasks = "0 (idle)"
 		}
+		if s.Maintenance {
+			tasks = strconv.Itoa(s.Serving) + " (in maintenance)"
+		}
 		for _, u := range s.URLs {
 			issuer, expires := describeCertificate(u.Certificate)
 			if expires == "" && strings.HasPrefix(u.URL, "https://~") { // ~ marks a HostRegexp, which has no certificate of its own

@@ -184,6 +184,8 @@ func SiteOf(s skepapi.RoutedService, gatewayEnabled bool, problems Problems) Sta
 		return Status{Mark: Bad, Word: "fails"}
 	case !gatewayEnabled:
 		return Status{Mark: Off, Word: "no gateway"}
+	case s.Maintenance:
+		return Status{Mark: Off, Word: "in maintenance"}
 	case s.Failing:
 		return Status{Mark: Busy, Word: "not served yet"}
 	case s.Idle:

@@ -32,9 +32,11 @@ func (r *rollout) summarize(ctx context.Context) {
 		for _, line := range slices.Concat(now.Unanswered, remarks) {
 			fmt.Fprintln(r.docker.Err(), sanitize.Text(line))
 		}
+		r.remindOfMaintenance(r.docker.Err())
 		return
 	case now.Cause == cluster.ByRestart && !r.unchanged:
 		fmt.Fprintf(out, "Stack %s: %s restarted\n", now.Stack, english.Count(len(now.Writes), "service"))
+		r.remindOfMaintenance(out)
 		return
 	}
 
@@ -74,6 +76,14 @@ func (r *rollout) summarize(ctx context.Context) {
 	}
 	fmt.Fprintln(out, sanitize.Line(fmt.Sprintf("Stack %s %s: %s, %s%s", now.Stack, state, english.Count(count, "service"),
 		english.Count(tasks, "task"), notes)))
+	r.remindOfMaintenance(out)
+}
+
+// remindOfMaintenance prints that visitors do not get the revision yet, if the stack is in maintenance.
+func (r *rollout) remindOfMaintenance(w io.Writer) {
+	if m := r.history.Maintenance; m != nil {
+		printMaintenance(w, r.revision().Stack, m)
+	}
 }
 
 // printURLs prints the URLs of the stack, and returns the host names that have no certificate. Those do not fail a deploy,

@@ -52,6 +52,14 @@ func (t *Tally) noteError(r *Request, timingKey uint64, status int, now time.Tim
 	}
 }
 
+// ForgetBroken forgets the series of server errors of all pages.
+func (t *Tally) ForgetBroken() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	clear(t.broken)
+}
+
 // Broken returns the page that has worked and now fails for all clients, or nil. Of several, it is the one that failed last.
 func (t *Tally) Broken(now time.Time) (found *BrokenPage) {
 	t.mu.Lock()

@@ -38,7 +38,8 @@ type exchange struct {
 	siteCheck         *siteCheck // nil unless the gateway itself has made the request
 	triedOtherVersion bool       // see otherVersion
 
-	dashboard bool // the request is for the dashboard, whose cookies pass
+	dashboard   bool // the request is for the dashboard, whose cookies pass
+	maintenance bool // the site is in maintenance, so its statistics leave the request out
 
 	restorePath func() // undoes the cleaning of the path, see keepSentPath; nil if the task gets the cleaned one
 
@@ -97,6 +98,8 @@ func (g *Gateway) serveRequest(w http.ResponseWriter, r *http.Request, check *si
 	// A router with targets and no pools refers to services that this gateway does not know.
 	case x.router.Refuse || len(x.router.pools) == 0 && len(x.router.Targets) > 0:
 		x.fail(http.StatusServiceUnavailable)
+	case x.router.maintenance != nil && check == nil:
+		x.serveMaintenance()
 	default:
 		x.serve()
 	}
@@ -159,7 +162,7 @@ func (x *exchange) finish() {
 	if x.router != nil {
 		stats = &x.router.service.stats
 	}
-	if !x.check {
+	if !x.check && !x.maintenance {
 		stats.observe(x.status, took)
 	}
 	if x.g.accessLog != nil {

@@ -233,6 +233,11 @@ const (
 // longer, wait answers the client with an error and returns false.
 func (w *waiter) wait(m *members) bool {
 	x, g := w.x, w.x.g
+	if now := w.service.maintenance.Load(); now.On && x.siteCheck == nil {
+		x.sendMaintenancePage(now.Page)
+		return false
+	}
+
 	left := g.bounds.wait + x.held - time.Since(x.began)
 	if w.service.interrupted.Load() && len(m.backends) == 0 {
 		left = g.bounds.updateWait - time.Since(x.began)

@@ -23,6 +23,7 @@ type service struct {
 	waiting atomic.Int64  // those of them that wait for a task
 
 	interrupted atomic.Bool // see feed.Service.Interrupted
+	maintenance atomic.Pointer[maintenance]
 
 	reported      uint64        // the part of began that was reported; owned by Gateway.report
 	reportedStats feed.Requests // the part of stats that was reported; owned by Gateway.reportRequests
@@ -49,6 +50,8 @@ type router struct {
 	anyHost     bool               // the rule also matches hosts that are not in hosts
 	guards      []route.Middleware // those of the limits and middlewares that can refuse a request
 	steps       []step
+	firstAuth   int            // see firstForwardAuth
+	maintenance *maintenance   // nil unless visitors get its page
 	pools       []*pool        // of its targets
 	turn        *atomic.Uint32 // the round-robin position among the tasks of several pools
 }
@@ -99,7 +102,7 @@ func (s *service) replacePools(log *slog.Logger) {
 	}
 }
 
-// link creates the routers that are new, and gives every router the current pools of its targets.
+// link creates the routers that are new, and gives every router the current pools of its targets and its maintenance.
 func (s *service) link(pools map[route.Target]*pool) {
 	for i, old := range s.routers {
 		r, linked := &s.compiled.Routes[i], router{}
@@ -111,6 +114,7 @@ func (s *service) link(pools map[route.Target]*pool) {
 			linked = router{
 				Route: r, service: s, serviceName: s.name, hosts: hosts, anyHost: !only, guards: guards,
 				steps: slices.Concat(s.limits, newSteps(r.Middlewares, s.network)), turn: new(atomic.Uint32),
+				firstAuth: firstForwardAuth(s.compiled.Limits, r),
 			}
 		}
 		linked.pools = nil
@@ -119,6 +123,7 @@ func (s *service) link(pools map[route.Target]*pool) {
 				linked.pools = append(linked.pools, p)
 			}
 		}
+		linked.maintenance = maintenanceOf(&linked)
 		s.routers[i] = &linked
 	}
 }

@@ -25,8 +25,8 @@ func isStream(resp *http.Response) bool {
 
 // watchStream releases b, since a stream does not delay the stop of its task. It ends the stream in two cases, in which
 // it would hold up a successor: a gateway has drained for streamDrainTime; or b is retired with no other backend left,
-// its requests have ended, and streamGrace has passed. x.endStream must be set, and the caller must call release instead
-// of b.release.
+// its requests have ended, and streamGrace has passed. Maintenance ends it too. x.endStream must be set, and the caller
+// must call release instead of b.release.
 func (x *exchange) watchStream(b *backend, resp *http.Response) (release func()) {
 	b.openStreams.Add(1)
 	b.release()
@@ -39,6 +39,7 @@ func (x *exchange) watchStream(b *backend, resp *http.Response) (release func())
 	}
 	open, cancel := context.WithCancel(context.Background()) // ends with the stream
 	detachGateway := context.AfterFunc(x.g.streams, end)
+	detachService := context.AfterFunc(x.pool.service.maintenance.Load().streams, end)
 	detachBackend := context.AfterFunc(b.streams, func() {
 		select {
 		case <-b.drained:
@@ -52,6 +53,7 @@ func (x *exchange) watchStream(b *backend, resp *http.Response) (release func())
 	return func() {
 		cancel()
 		detachGateway()
+		detachService()
 		detachBackend()
 		b.openStreams.Add(-1)
 	}

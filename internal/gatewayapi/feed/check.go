@@ -13,7 +13,7 @@ const (
 )
 
 // A gateway does not count requests with the user agent CheckAgent, and answers those for CheckPath with status 204. If
-// it refuses one itself, as for a missing password, it sets RefusedHeader.
+// it refuses one itself, as for a missing password or in maintenance, it sets RefusedHeader.
 const (
 	CheckAgent    = "skep-check"
 	CheckPath     = "/.well-known/skep/check"

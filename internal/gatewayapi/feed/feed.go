@@ -45,6 +45,15 @@ type Service struct {
 	Counted bool `json:",omitempty"`
 	// Interrupted means that no task serves during an update or rollback, so requests wait longer.
 	Interrupted bool `json:",omitempty"`
+	// Maintenance is that of the service's stack.
+	Maintenance Maintenance `json:",omitzero"`
+}
+
+// Maintenance says whether visitors get status 503 and a page in place of a service. A SiteCheck still reaches its tasks.
+type Maintenance struct {
+	On bool `json:",omitempty"`
+	// Page is HTML. If it is empty, the gateway has a plain one.
+	Page string `json:",omitempty"`
 }
 
 // Backend is a task of a service.

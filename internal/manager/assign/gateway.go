@@ -1,6 +1,7 @@
 package assign
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -80,17 +81,29 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 	ids.WriteString(strconv.FormatBool(withLabels))
 
 	interrupted := len(backends) == 0 && s.Updating()
-	put(set, key{nodeapi.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled, interrupted}, w.body(func() any {
+	maintenance := nodeapi.MaintenanceOf(store.MaintenanceOf(w.v, s))
+	put(set, key{nodeapi.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled, interrupted, maintenance}, w.body(func() any {
 		o := s.Options()
 		r := &nodeapi.Route{
 			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(),
 			Backends: backends, Lost: lost, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0, Interrupted: interrupted,
+			Maintenance: maintenance,
 		}
 		if withLabels {
 			addLabels(r, s, compiled)
 		}
 		return r
 	}))
+}
+
+// maintenanceDiffers reports whether the maintenance of a stack has begun, changed or ended.
+func maintenanceDiffers(old, current store.View) bool {
+	in := func(v store.View, stack string) nodeapi.Maintenance {
+		return nodeapi.MaintenanceOf(cmp.Or(store.Stacks.Get(v, stack), &cluster.Stack{}).Maintenance)
+	}
+
+	written, deleted := store.Diff(store.Stacks.List(old), store.Stacks.List(current), func(s *cluster.Stack) string { return s.Name })
+	return slices.ContainsFunc(append(written, deleted...), func(s *cluster.Stack) bool { return in(old, s.Name) != in(current, s.Name) })
 }
 
 // withGatewayGrace returns the template of a task. A gateway that stops while its successor serves gets the time to

@@ -64,6 +64,8 @@ type taskInputs struct {
 	exclusive bool   // its data overrides the order start-first
 	data      string // nodeapi.WantedData
 	seal      string // its sealed stack
+
+	noLinkLocal bool
 }
 
 // gatewayInputs are the inputs of the gateway's own item.
@@ -78,6 +80,7 @@ type routeInputs struct {
 	backends    string // ids of the serving tasks, whose addresses never change
 	compiled    *route.Service
 	interrupted bool // an update has stopped the last serving task
+	maintenance nodeapi.Maintenance
 }
 
 // sealInputs are the inputs of a seal, which is replaced and never changed.

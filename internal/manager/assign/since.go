@@ -11,7 +11,7 @@ import (
 type changed struct {
 	nets, nodes map[string]bool
 	hosts       bool // an attribute of any node
-	routes      bool // any service, or a secret for the gateway
+	routes      bool // any service, the maintenance of a stack, or a secret for the gateway
 	files       bool // the files of the gateway
 	seals       bool // a seal, or what nodeapi.Border is computed from
 }
@@ -27,7 +27,7 @@ func (p *Planner) since(v store.View) changed {
 		c.markAll(p, v)
 		return c
 	}
-	c.routes = len(services) > 0
+	c.routes = len(services) > 0 || maintenanceDiffers(p.last, v)
 	written, deleted := store.Diff(store.GatewayFiles.List(p.last), store.GatewayFiles.List(v), func(f *cluster.GatewayFile) string { return f.ID })
 	c.files = len(written)+len(deleted) > 0
 	gateway := v.Gateway()

@@ -132,6 +132,11 @@ func (a *API) siteFailure(v store.View, s *cluster.Service, alerted string, now 
 	if s.Spec.Mode.Global == nil && scaledToZero(s.Spec) && cluster.IdleTime(s.Options()) == 0 { // a job, or stopped on purpose
 		return ""
 	}
+	if store.MaintenanceOf(v, s) != nil {
+		a.requests.excuse(s.ID, now) // no request can show that earlier failures are over
+		return ""
+	}
+
 	visitFailure, visitsDecide := a.visits.failure(v, s)
 	if visitsDecide {
 		alerted = ""

@@ -49,6 +49,7 @@ func (a *API) status(context.Context, none) (skepapi.GatewayStatus, error) {
 		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
 			service := routedService(v, s, routing, own)
 			service.Problems, service.Failing = problems, len(failures) > 0 || routing.Refusal() != ""
+			service.Maintenance = store.MaintenanceOf(v, s) != nil
 			service.Requests = a.requests.of(s.ID, now)
 			out.Services = append(out.Services, service)
 		}

@@ -226,6 +226,7 @@ func (r *routes) next(w *watcher) feed.Update {
 		}
 		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Compiled: s.Compiled, Labels: s.Labels, Port: s.Port, Counted: s.Counted}
 		service.Interrupted, service.Lost = s.Interrupted, s.Lost
+		service.Maintenance = feed.Maintenance(s.Maintenance)
 		for _, b := range s.Backends {
 			service.Backends = append(service.Backends, feed.Backend(b))
 		}

@@ -8,6 +8,7 @@ const (
 	Entry              Kind = "entry"                       // a DNS name or a floating address; what has failed
 	Routes             Kind = "service-routes"              // why the gateway cannot serve a route
 	Site               Kind = "site"                        // how many requests fail
+	Maintenance        Kind = "stack-maintenance"           // a stack's name; since when, and by whom
 	TaskHangs          Kind = "task-hangs"                  // the task and its node
 	Certificate        Kind = "service-certificate"         // a host name, and why its order failed
 	CertificateExpires Kind = "service-certificate-expires" // the secrets; the service is the gateway's
@@ -45,6 +46,12 @@ var siteRules = []Rule{
 		When:   "A fifth of its recent requests got a status of 5xx or no answer, or a page that has worked [now fails](site-checks.md#when-a-site-counts-as-failing).",
 		Remedy: "See 'skep service logs NAME'.",
 		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: Maintenance, Scope: Stack, Silent: "A user has asked for it.",
+		Title:  "Stack NAME is in maintenance",
+		Remedy: "End it with 'skep stack maintenance NAME off'.",
+		text:   "visitors of stack %[1]s get status 503 %[2]s; end that with 'skep stack maintenance %[1]s off'",
 	},
 	{
 		Kind: TaskHangs, Scope: Service, Check: "services", MinDelay: DefaultDelay, // a health check may replace it first

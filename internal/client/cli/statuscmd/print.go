@@ -71,7 +71,8 @@ func (p printer) report(r report) {
 	printFirst(p, incidents, maxIncidents, "", p.incident)
 	notes := problems.Filter(func(n *skepapi.ProblemStatus) bool { return n.Severity == skepapi.SeverityNote })
 	printFirst(p, notes.List, maxRows, "      ", func(n skepapi.ProblemStatus) {
-		if p.line("Note: %s", n.Title); p.all || n.Condition == string(health.Writes) {
+		p.line("Note: %s", n.Title)
+		if kind := health.Kind(n.Condition); p.all || kind == health.Writes || kind == health.Maintenance {
 			p.line("      %s", n.Warning)
 		}
 	})

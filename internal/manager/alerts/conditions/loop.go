@@ -94,6 +94,7 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 	accesses, stacks, soon := expiring(now, v)
 	l.Health.Replace(health.AccessExpires, accesses)
 	l.Health.Replace(health.StackExpires, stacks)
+	l.Health.Replace(health.Maintenance, inMaintenance(v))
 	wakeAt = reconcile.Sooner(wakeAt, soon)
 	for _, s := range slot.WithReplicaVolumes(v, l.withData.In(v)) {
 		detail, at := backups(now, v, s)

@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
-// facts returns a timeline entry for each boot, address, restore, deploy and update that the swarm's state shows. The
-// Time of an entry is zero if the state does not say when it began.
+// facts returns a timeline entry for each boot, address, restore, maintenance, deploy and update that the swarm's state
+// shows. The Time of an entry is zero if the state does not say when it began.
 func facts(now time.Time, v store.View) (all []cluster.TimelineEntry) {
 	add := func(key, state string, h cluster.Happening) {
 		all = append(all, cluster.TimelineEntry{Key: key, State: state, Happening: h})
@@ -39,6 +39,12 @@ func facts(now time.Time, v store.View) (all []cluster.TimelineEntry) {
 		}
 	}
 	for _, s := range store.Stacks.List(v) {
+		if m := s.Maintenance; m != nil {
+			add("maintenance/"+s.Name, stamp(m.Since), cluster.Happening{
+				Kind: cluster.HappenedMaintenance, Time: m.Since, Stack: s.Name, Author: m.Who, Title: "Maintenance of stack " + s.Name,
+			})
+		}
+
 		h := store.History(v, s.Name)
 		for i, r := range h {
 			// Older revisions already have their entries, which can expire only once they are no longer listed here.

@@ -98,7 +98,7 @@ func (p *planner) plan(now time.Time, v store.View, m measurements) (todo reconc
 	waiting := slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool { return n.Status.State == swarm.NodeStateUnknown })
 	for _, id := range slices.Sorted(maps.Keys(p.services)) {
 		s, w := v.Service(id), p.services[id]
-		if waiting || s.Updating() {
+		if waiting || s.Updating() || store.MaintenanceOf(v, s) != nil {
 			w.blind = now
 		}
 		current := *s.Spec.Mode.Replicated.Replicas
@@ -155,6 +155,9 @@ func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m me
 	}
 	if !known {
 		return current, ""
+	}
+	if store.MaintenanceOf(v, s) != nil { // the load returns all at once when it ends
+		desiredReplicas = max(desiredReplicas, current)
 	}
 	return w.steady(now, current, min(max(desiredReplicas, o.Scale.Lowest, 1), o.Scale.Highest)), cause
 }
