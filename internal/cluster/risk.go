@@ -21,6 +21,7 @@ const (
 	DataOfOther     RiskCode = "data-of-other" // of another stack or project
 	DataNotBackedUp RiskCode = "data-not-backed-up"
 	DatabasePublic  RiskCode = "database-public"
+	DatabaseLocked  RiskCode = "database-locked" // a variable changes that is read only at the first start
 	HostNameRemoved RiskCode = "host-name-removed"
 	LoginRemoved    RiskCode = "login-removed"
 	BackupsRemoved  RiskCode = "backups-removed"
@@ -30,7 +31,7 @@ const (
 
 // OfData reports whether the risk is one to data, which stops a script too.
 func (r Risk) OfData() bool {
-	return slices.Contains([]RiskCode{DataSwapped, DataUnmounted, DataOfOther, DataNotBackedUp, DatabasePublic}, r.Code)
+	return slices.Contains([]RiskCode{DataSwapped, DataUnmounted, DataOfOther, DataNotBackedUp, DatabasePublic, DatabaseLocked}, r.Code)
 }
 
 // OfVariable reports whether a stored value would remove the risk.

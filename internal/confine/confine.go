@@ -112,13 +112,13 @@ var allowedLabels = []string{
 	labels.Affinity, labels.Author, labels.Fence, labels.Follow, labels.FollowAge, labels.FollowWindow, labels.HookOnCreate,
 	labels.Backup, labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupTarget,
 	labels.BackupTimeout, labels.HookPost, labels.HookPre, labels.HookTimeout, labels.KeepData, labels.OneNode, labels.ShareData,
-	labels.HTTPHost, labels.HTTPLogin, labels.HTTPMaxBody, labels.HTTPPort, labels.HTTPRate, labels.HTTPRawPath,
+	labels.HTTPHost, labels.HTTPLogin, labels.HTTPMainHost, labels.HTTPMaxBody, labels.HTTPPort, labels.HTTPRate, labels.HTTPRawPath,
 	labels.HTTPScheme, labels.HTTPSources, labels.HTTPSticky, labels.HTTPTLS, labels.IP, labels.LabelTemplates, labels.Middlewares,
 	labels.PublishAddress, labels.PublishProxy, labels.PublishSources, labels.Rebalance, labels.RestartBackoff,
 	labels.RestartUnhealthy, labels.Scale, labels.ScaleCPU, labels.ScaleIdle, labels.ScaleMemory, labels.ScaleRequests,
 	labels.BackupFreezeLimit, labels.BackupLoadCommand, labels.Timezone,
 	labels.JobTimeout, labels.Schedule, labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused,
-	labels.SecretEnv, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.UpdateWatch,
+	labels.SecretEnv, labels.SetPassword, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.UpdateWatch,
 	labels.Weight,
 }
 

@@ -19,7 +19,7 @@ const module = "github.com/skep-dev/skep/"
 var basic = []string{"errs", "ident", "limit/keylock", "disk/faultfs", "specs/template", "telemetry/health",
 	"pki/unlockkey", "telemetry/counters", "api/filebatch", "api/compose",
 	"specs/labels", "specs/cronspec", "embedded", "specs/route", "testenv", "disk/socketfile", "sanitize", "limit/wakeup",
-	"limit/poll", "client/english", "client/exitcode", "specs/days", "statustext"}
+	"limit/poll", "client/english", "client/exitcode", "specs/days", "specs/dbpassword", "statustext"}
 
 // aroundCluster lists the packages that come with cluster: a package that may import it may import these too.
 var aroundCluster = []string{"skepapi", "nodeapi", "api/advice"}
@@ -59,6 +59,7 @@ var packages = []importRule{
 	{"api/eventbus", []string{"api/filters"}, "it delivers events that other packages make"},
 	{"specs/cronspec", nil, "it computes times, whatever happens at them"},
 	{"specs/days", nil, "it only parses durations"},
+	{"specs/dbpassword", nil, "it reads the spec of a container; nodes, plans and restores act on the result"},
 	{"specs/labels", nil, "it has the names of labels, not the objects that have them"},
 	{"specs/route", nil, "it compiles labels, wherever they are stored; the gateway serves the routes"},
 	{"gatewayapi/tunnel", nil, "it passes bytes on, whatever they mean"},

@@ -56,7 +56,7 @@ func (p *Plan) CheckPossible() error {
 		return p.checkRestart(p.have)
 	}
 
-	var all []error
+	all := p.checkPasswords()
 	for _, s := range p.Steps {
 		switch {
 		case s.Kind == skepapi.KindNetwork && s.Verb == skepapi.Create && slices.Contains([]string{"macvlan", "ipvlan", "host", "null", "none"}, s.Network.Driver):
@@ -73,7 +73,7 @@ func (p *Plan) CheckPossible() error {
 // CheckPayloads returns an error if the plan of a stored revision creates a secret or config, whose content it lacks.
 func (p *Plan) CheckPayloads() error {
 	for _, s := range p.Steps {
-		if s.Verb == skepapi.Create && s.Payload != nil {
+		if s.Verb == skepapi.Create && s.Payload != nil && s.Payload.Data == nil {
 			return errs.NotFoundf("revision %d needs the %s %s, which has been removed: deploy its Compose files again",
 				cmp.Or(p.BackTo, p.Content.Number), s.Kind, s.Name)
 		}

@@ -13,6 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // databasePorts has the usual ports of database servers, by the last part of the names of their images.
@@ -33,6 +35,7 @@ func (p *Plan) checkDatabases(have *State) {
 		p.checkPublicPorts(s, live)
 		if live != nil {
 			p.checkMajorVersion(s, live, have)
+			p.checkFirstStart(s, live, have)
 		}
 	}
 }
@@ -67,6 +70,105 @@ func (p *Plan) checkMajorVersion(s Step, live *swarm.Service, have *State) {
 				"Keep the version, or load a dump into the new one")
 		}
 	}
+}
+
+// initialVariable is a setting that an official image reads only when it creates its database.
+type initialVariable struct {
+	names      []string // the first that is set counts
+	fallback   string
+	isPassword bool
+}
+
+var mysqlVariables = []initialVariable{
+	{names: []string{"MARIADB_USER", "MYSQL_USER"}},
+	{names: []string{"MARIADB_DATABASE", "MYSQL_DATABASE"}},
+	{names: []string{"MARIADB_PASSWORD", "MYSQL_PASSWORD"}, isPassword: true},
+	{names: []string{"MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"}, isPassword: true},
+}
+
+// initialVariables has the keys of skepapi.NodeVolume.Database.
+var initialVariables = map[string][]initialVariable{
+	"PostgreSQL": {
+		{names: []string{"POSTGRES_USER"}, fallback: "postgres"},
+		{names: []string{"POSTGRES_DB", "POSTGRES_USER"}, fallback: "postgres"},
+		{names: []string{"POSTGRES_PASSWORD"}, isPassword: true},
+	},
+	"MariaDB": mysqlVariables,
+	"MySQL":   mysqlVariables,
+	"MongoDB": {
+		{names: []string{"MONGO_INITDB_ROOT_USERNAME"}},
+		{names: []string{"MONGO_INITDB_ROOT_PASSWORD"}, isPassword: true},
+	},
+	"RabbitMQ": {
+		{names: []string{"RABBITMQ_DEFAULT_USER"}, fallback: "guest"},
+		{names: []string{"RABBITMQ_DEFAULT_VHOST"}, fallback: "/"},
+		{names: []string{"RABBITMQ_DEFAULT_PASS"}, fallback: "guest", isPassword: true},
+	},
+}
+
+// in returns the variable that gives the setting in a spec, and its value. If there is none, name is "". The value of
+// NAME_FILE is the name of the secret in that file, which changes with its content.
+func (v initialVariable) in(spec *swarm.ServiceSpec) (name, value string) {
+	for _, name := range v.names {
+		if value, _ := dbpassword.Lookup(envOf(spec), name); value != "" {
+			return name, value
+		}
+
+		file, _ := dbpassword.Lookup(envOf(spec), name+"_FILE")
+		if file == "" {
+			continue
+		}
+		for _, ref := range spec.TaskTemplate.ContainerSpec.Secrets {
+			if ref.File != nil && (ref.File.Name == file || path.Join("/run/secrets", ref.File.Name) == file) {
+				return name + "_FILE", ref.SecretName
+			}
+		}
+
+		return name + "_FILE", file
+	}
+
+	return "", v.fallback
+}
+
+// checkFirstStart adds a risk for each changed variable that a database with data would ignore.
+func (p *Plan) checkFirstStart(s Step, live *swarm.Service, have *State) {
+	if !have.IsDatabase(s.Service) {
+		return
+	}
+
+	databases, followed := have.Databases(s.Name), followedPasswords(&s.Service.Spec)
+	for _, v := range have.Volumes {
+		if !slices.Contains(databases, v.Name) {
+			continue
+		}
+
+		for _, variable := range initialVariables[v.Database] {
+			_, from := variable.in(&live.Spec)
+			name, to := variable.in(&s.Service.Spec)
+			if name == "" || from == to || slices.Contains(followed, name) {
+				continue
+			}
+
+			p.addRisk(cluster.DatabaseLocked, s.Name+" "+name, s.Name,
+				fmt.Sprintf("%s changes, but %s reads it only at its first start, so applications with the new value would be locked out", name, v.Database),
+				firstStartRemedy(s, variable, name))
+		}
+	}
+}
+
+// firstStartRemedy says how to change the variable with a name in the database of a step.
+func firstStartRemedy(s Step, variable initialVariable, name string) string {
+	if !variable.isPassword {
+		return "Keep the former name, or accept this once the database has the new one"
+	}
+
+	remedy := "Change the password in the database first, and then accept this"
+	labelled := withLabel(s.Service, labels.SetPassword, "true")
+	if slices.Contains(followedPasswords(&labelled.Spec), name) {
+		remedy += ", or give the service the label " + labels.SetPassword + "=true"
+	}
+
+	return remedy
 }
 
 // majorVersion returns the image of a spec with only the first number of its tag, as in "postgres:17".

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -96,7 +97,26 @@ func config(t *nodeapi.WantedTask, img Image, f *templateData) (*container.Confi
 	if len(cs.Command) > 0 {
 		c.Entrypoint = cs.Command
 	}
+	setPassword(c, t, img)
 	return c, nil
+}
+
+// setPassword makes the container of a database from `skep stack add` take its password from its variable.
+func setPassword(c *container.Config, t *nodeapi.WantedTask, img Image) {
+	c.Cmd = dbpassword.WithoutArgument(t.Spec.ContainerSpec).Args
+
+	server := dbpassword.ServerOf(t.ServiceLabels, t.Spec.ContainerSpec)
+	if server == nil {
+		return
+	}
+
+	command := c.Cmd
+	if len(command) == 0 {
+		command = img.Cmd
+	}
+	if entrypoint, command := server.Entrypoint(img.Entrypoint, command); entrypoint != nil {
+		c.Entrypoint, c.Cmd = entrypoint, command
+	}
 }
 
 // genericEnv returns the variables that list the generic resources assigned to a task:

@@ -54,7 +54,9 @@ func (h Host) Image(ctx context.Context, ref string) (Image, error) {
 			return err
 		})
 	}
-	return Image{Env: img.Config.Config.Env, Labels: img.Config.Config.Labels, Volumes: img.Config.Config.Volumes, Shared: img.Shared}, err
+
+	c := img.Config.Config
+	return Image{Entrypoint: c.Entrypoint, Cmd: c.Cmd, Env: c.Env, Labels: c.Labels, Volumes: c.Volumes, Shared: img.Shared}, err
 }
 
 // Pull implements Runtime.

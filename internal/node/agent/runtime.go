@@ -38,6 +38,8 @@ type Runtime interface {
 
 // Image is the part of an image's configuration that the agent uses.
 type Image struct {
+	Entrypoint, Cmd []string
+
 	Env     []string
 	Labels  map[string]string
 	Volumes map[string]struct{}

@@ -35,7 +35,13 @@ func ConfirmDump(v store.View, s *cluster.Service) ([]store.Change, error) {
 	if slices.ContainsFunc(dumps, func(id string) bool { return v.Cluster().DumpLoads[id].Active() }) {
 		return nil, errs.Conflictf("service %s: %v", s.Spec.Name, awaited)
 	}
-	return markLoaded(v, s.ID, dumps...), nil
+
+	changes := markLoaded(v, s.ID, dumps...)
+	for _, id := range dumps {
+		changes = append(changes, stopForPassword(v, s, id)...)
+	}
+
+	return changes, nil
 }
 
 // markLoaded returns the write that ends the wait of a service for these dumps.
@@ -223,7 +229,11 @@ func (l *load) do(ctx context.Context) (none datacall.Reply, err error) {
 	ctx, cancel := r.withTimeout(ctx)
 	defer cancel()
 	req.Repository, req.Snapshot = r.target.Repository(r.b.Repository), r.b.Snapshot
-	return r.call(ctx, req)
+	if reply, err := r.call(ctx, req); err != nil {
+		return reply, err
+	}
+
+	return none, l.resetPassword(ctx)
 }
 
 // awaitDatabase returns when the program in the replica's task is ready for the dump.

@@ -1,6 +1,7 @@
 package dbguard
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -8,8 +9,11 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/node/engine/record"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 type content string
@@ -99,5 +103,17 @@ func TestANewVolumeDoesNotHideARefusal(t *testing.T) {
 	second.ID = "second"
 	if _, err := (&Guard{Records: beside(first), Volumes: beside(first)}).Admit(second); !errdefs.IsConflict(err) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestAServerIsRecognizedBehindTheScriptThatSetsItsPassword(t *testing.T) {
+	for variable, want := range map[string]string{"POSTGRES_PASSWORD": "postgres", "MARIADB_PASSWORD": "mysql"} {
+		server := dbpassword.ServerOf(map[string]string{labels.SetPassword: "true"}, &swarm.ContainerSpec{Env: []string{variable + "=a"}})
+		entrypoint, command := server.Entrypoint([]string{"docker-entrypoint.sh"}, []string{"--max-connections=5"})
+
+		rec := record.Record{Path: entrypoint[0], Args: slices.Concat(entrypoint[1:], command)}
+		if got := serverOf(rec); got != want {
+			t.Errorf("with %s, the server is %q, want %q", variable, got, want)
+		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // database is a service with an official image. Its paths and variables are those of that image's documentation.
@@ -29,7 +31,7 @@ environment:
 volumes:
   - postgres-data:/var/lib/postgresql
 healthcheck:
-  test: [CMD, pg_isready, --host=127.0.0.1, --username=app]`},
+  test: [CMD, pg_isready, --host=127.0.0.1, --username=app]` + commonFields + setPassword},
 	{"mariadb", "MARIADB_PASSWORD", "DATABASE_URL", "mysql://app:${MARIADB_PASSWORD}@mariadb:3306/app", `
 image: mariadb:11.8
 environment:
@@ -41,16 +43,23 @@ environment:
 volumes:
   - mariadb-data:/var/lib/mysql
 healthcheck:
-  test: [CMD, healthcheck.sh, --connect, --innodb_initialized]`},
+  test: [CMD, healthcheck.sh, --connect, --innodb_initialized]` + commonFields + setPassword},
 	{"redis", "REDIS_PASSWORD", "REDIS_URL", "redis://default:${REDIS_PASSWORD}@redis:6379", `
 image: redis:8
-command: [redis-server, --appendonly, "yes", --requirepass, "${REDIS_PASSWORD:?}"]
+command:
+  - sh
+  - -c
+  - |
+    ` + redisScript + `
+  - redis-server
+  - --appendonly
+  - "yes"
 environment:
   REDISCLI_AUTH: ${REDIS_PASSWORD:?}
 volumes:
   - redis-data:/data
 healthcheck:
-  test: redis-cli ping | grep -q PONG`},
+  test: redis-cli ping | grep -q PONG` + commonFields},
 }
 
 const commonFields = `
@@ -58,6 +67,12 @@ restart: unless-stopped
 deploy:
   labels:
     skep.backup: "0 3 * * *"`
+
+const setPassword = `
+    ` + labels.SetPassword + `: "true"`
+
+// redisScript is the text of a block scalar, in which Compose replaces no variables.
+var redisScript = strings.NewReplacer("$", "$$", "\n", "\n    ").Replace(strings.TrimSpace(dbpassword.RedisScript))
 
 // Names returns the databases that Add knows.
 func Names() (names []string) {
@@ -81,7 +96,7 @@ func Add(text []byte, name string) (_ []byte, notes []string, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	fields := d.service + commonFields
+	fields := d.service
 	clients := apps
 	if apps == nil { // any service may need it
 		clients = namesIn(f.at("services"))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
 )
 
 var files = map[string]string{
@@ -113,4 +114,25 @@ func FuzzAdd(f *testing.F) {
 			t.Errorf("no database in:\n%s", added)
 		}
 	})
+}
+
+func TestEachDatabaseTakesItsPasswordFromItsVariable(t *testing.T) {
+	for _, name := range Names() {
+		for style, original := range files {
+			text, _, err := Add([]byte(original), name)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			services := load(t, text).Services
+			spec := services[slices.IndexFunc(services, func(s compose.Service) bool { return s.Name == name })].Spec
+			c := spec.TaskTemplate.ContainerSpec
+			c.Healthcheck = nil // users may change it
+
+			follows := dbpassword.IsRedis(c) || dbpassword.ServerOf(spec.Labels, c) != nil
+			if !follows || strings.Contains(strings.Join(c.Args, " "), "_PASSWORD") {
+				t.Errorf("%s, %s: it follows its password: %t, with the command %q:\n%s", name, style, follows, c.Args, text)
+			}
+		}
+	}
 }

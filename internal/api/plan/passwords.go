@@ -1,0 +1,128 @@
+package plan
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/specdiff"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
+)
+
+// replaceRedisCommands takes the password out of the command of a Redis that release 1.3 added, in the steps that replace
+// its task anyway. The other steps keep the command that runs.
+func (p *Plan) replaceRedisCommands() {
+	for i, s := range p.Steps {
+		if !s.WritesService() || !dbpassword.IsRedis(s.Service.Spec.TaskTemplate.ContainerSpec) {
+			continue
+		}
+
+		next := *s.Service
+		c := *dbpassword.WithoutArgument(next.Spec.TaskTemplate.ContainerSpec)
+		if live := p.have.Service(s.Name); live != nil && p.sameTasks(&live.Spec, &next.Spec) {
+			c.Args = live.Spec.TaskTemplate.ContainerSpec.Args
+		}
+
+		next.Spec.TaskTemplate.ContainerSpec = &c
+		p.Steps[i].Service = &next
+	}
+}
+
+// sameTasks reports whether the task templates of two specs have the same effect.
+func (p *Plan) sameTasks(a, b *swarm.ServiceSpec) bool {
+	from, to := swarm.ServiceSpec{TaskTemplate: a.TaskTemplate}, swarm.ServiceSpec{TaskTemplate: b.TaskTemplate}
+	return len(specdiff.Compare(from, to, p.have.NetworkNames)) == 0
+}
+
+// followedPasswords returns the variables from which a database takes its passwords at each start.
+func followedPasswords(spec *swarm.ServiceSpec) []string {
+	c := spec.TaskTemplate.ContainerSpec
+	if dbpassword.IsRedis(c) {
+		return []string{dbpassword.RedisVariable}
+	}
+	if server := dbpassword.ServerOf(spec.Labels, c); server != nil {
+		return server.Variables
+	}
+
+	return nil
+}
+
+// maxPassword keeps a password well within the lines that the servers read.
+const maxPassword = 512
+
+// urlPassword matches the passwords that RFC 3986 allows in a URL without escapes.
+var urlPassword = regexp.MustCompile(`^[\w.~!$&'()*+,;=:-]*$`)
+
+// checkPasswords returns an error for each new password that would not work in a database from `skep stack add`.
+func (p *Plan) checkPasswords() (all []error) {
+	if p.Cause == cluster.ByUndo {
+		return nil
+	}
+
+	for _, s := range p.Steps {
+		if !s.WritesService() {
+			continue
+		}
+
+		var known []string
+		if live := p.have.Service(s.Name); live != nil {
+			known = envOf(&live.Spec)
+		}
+
+		for i, name := range followedPasswords(&s.Service.Spec) {
+			password, _ := dbpassword.Lookup(envOf(&s.Service.Spec), name)
+			isOptional := i > 0 && password == ""
+			if isOptional || slices.Contains(known, name+"="+password) {
+				continue
+			}
+
+			if fault := p.faultOf(password); fault != "" {
+				all = append(all, errs.Invalidf("service %s: the password in %s %s", s.Name, name, fault))
+				break
+			}
+		}
+	}
+
+	return all
+}
+
+// faultOf says why a password would not work, or returns "".
+func (p *Plan) faultOf(password string) string {
+	switch {
+	case password == "":
+		return "is empty"
+	case len(password) > maxPassword:
+		return fmt.Sprintf("is longer than %d bytes", maxPassword)
+	case strings.ContainsFunc(password, unicode.IsControl):
+		return "has a line break or another control character"
+	case urlPassword.MatchString(password):
+		return ""
+	}
+
+	for _, s := range p.Stack.Services {
+		for _, variable := range envOf(&s.Spec) {
+			name, value, _ := strings.Cut(variable, "=")
+			if _, rest, _ := strings.Cut(value, "://"); strings.Contains(rest, ":"+password+"@") {
+				return fmt.Sprintf("has a character that would break the URL in %s of %s: use only letters of ASCII, digits and "+
+					"-._~!$&'()*+,;=:", name, s.Spec.Name)
+			}
+		}
+	}
+
+	return ""
+}
+
+// envOf returns the variables of a spec's containers.
+func envOf(spec *swarm.ServiceSpec) []string {
+	if c := spec.TaskTemplate.ContainerSpec; c != nil {
+		return c.Env
+	}
+
+	return nil
+}
