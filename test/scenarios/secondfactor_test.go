@@ -21,7 +21,8 @@ const (
 	alicesWiki     = "https://wiki.example.test/env"
 )
 
-// serveAlice creates an admin with a password, and a wiki on m1 that admits her. It returns her token.
+// serveAlice creates an admin with a password, and a wiki on m1 that admits her. It returns her token when all
+// nodes serve the dashboard.
 func serveAlice(f *fleet.Fleet) (token string) {
 	f.Do("m1", "gateway enable --no-acme")
 	f.Do("m1", "access enable")
@@ -32,6 +33,16 @@ func serveAlice(f *fleet.Fleet) (token string) {
 
 	f.Do("m1", "service create -d --name wiki --http-host wiki.example.test --http-tls local --http-login alice site")
 	visitors.Visitor{URL: alicesWiki, Roots: visitors.LocalCA(f, "m1")}.Await(f, "m1", http.StatusUnauthorized)
+
+	for _, n := range f.Nodes("m1") {
+		f.Eventually("the dashboard is served", func() string {
+			conn, err := f.Dial(f.T.Context(), "tcp", f.IP(n.Description.Hostname)+":2376")
+			if err == nil {
+				conn.Close()
+			}
+			return fleet.ErrorText(err)
+		})
+	}
 
 	return token
 }
