@@ -15,6 +15,11 @@ import (
 // State is what a plan knows of a stack.
 type State struct {
 	revision.State
+	// Record is nil only in the plans of clients, which then have no settings.
+	Record *cluster.Stack
+	// Obstacle is asked about the host names of the record. If it is nil, all are free.
+	Obstacle Obstacle
+
 	History cluster.History
 	Now     time.Time
 

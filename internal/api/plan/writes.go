@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -69,10 +70,10 @@ func (p *Plan) Pending(late bool) []Step {
 	})
 }
 
-// MissingNetworks returns the steps that create networks. A client has created those of its files, so these are networks
-// that were removed after the revision to which a rollback returns.
-func (p *Plan) MissingNetworks() []Step {
-	return slices.DeleteFunc(slices.Clone(p.Steps), func(s Step) bool { return s.Kind != skepapi.KindNetwork || s.Verb != skepapi.Create })
+// MissingObjects returns the steps that create networks and secrets. A client has created those of its files, so these are
+// networks that were removed after the revision to which a rollback returns, and the versions of stored secrets.
+func (p *Plan) MissingObjects() []Step {
+	return slices.DeleteFunc(slices.Clone(p.Steps), func(s Step) bool { return s.Kind == skepapi.KindService || s.Verb != skepapi.Create })
 }
 
 // Cleanup returns the steps that remove networks, secrets and configs. An object that is newer than began belongs to the
@@ -171,6 +172,14 @@ func (p *Plan) Summary() string {
 // "FIELD of SERVICE".
 func (p *Plan) Overwritten(have *State) (all []string) {
 	live := have.Content(have.LiveID)
+	if live == nil {
+		return nil
+	}
+
+	// The settings are no changes by hand.
+	bound := revision.Bind(live.Stack, have.Record.Running, &have.State)
+	live = &revision.Content{Stack: p.settingsOf(bound, true).stack}
+
 	for _, s := range p.Steps {
 		deployed := live.Service(s.Name)
 		if s.Kind != skepapi.KindService || s.Verb != skepapi.Update || deployed == nil {

@@ -118,7 +118,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 
 	opts := ServiceOptions{
 		RegistryAuth: r.Header.Get(registry.AuthHeader), AuthFrom: q.Get("registryAuthFrom"), Rollback: q.Get("rollback"),
-		ExactVersion: rightsOf(r).ExactVersion(),
+		ExactVersion: rightsOf(r).ExactVersion(), ByHand: true,
 	}
 	switch opts.AuthFrom {
 	case "", "spec", "previous-spec":

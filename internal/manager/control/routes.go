@@ -22,6 +22,7 @@ import (
 func (d *draft) checkRoutes() {
 	d.checkGatewayPortsFree()
 	d.checkDashboardNames()
+	d.checkHostLabels()
 	if _, named := d.spec.Labels[labels.HTTPHost]; !named {
 		routed := route.Wanted(d.spec.Labels) && len(route.Parse(d.spec.Name, d.spec.Labels).Routers) > 0
 		for _, name := range slices.Sorted(maps.Keys(d.spec.Labels)) {
@@ -38,6 +39,26 @@ func (d *draft) checkRoutes() {
 		d.add(invalid("the gateway cannot reach tasks in the network host or none (%s)", labels.HTTPHost))
 	}
 	d.checkClaims()
+}
+
+// checkHostLabels refuses a main host name that the service does not have, and what an older manager would not serve.
+func (d *draft) checkHostLabels() {
+	const formerLimit = 64 // entries of the label in the previous release
+
+	if d.spec.Labels[labels.HTTPHost] == "" && d.spec.Labels[labels.HTTPMainHost] == "" {
+		return
+	}
+
+	o := d.options()
+	if o.HTTPMainHost != "" && !slices.ContainsFunc(o.HTTPHost, func(claim labels.HostPath) bool { return claim.Host == o.HTTPMainHost }) {
+		d.add(invalid("the service lacks its main host name %s: change the label %s first, in a stack with 'skep stack set --main-host-name'",
+			o.HTTPMainHost, labels.HTTPMainHost))
+	}
+
+	if (o.HTTPMainHost != "" || len(o.HTTPHost) > formerLimit) && d.v.Format() < cluster.CurrentFormat {
+		d.add(precondition("a main host name, and more than %d host names, need skep %s on every manager: finish the upgrade with 'skep swarm upgrade'",
+			formerLimit, cluster.CurrentRelease))
+	}
 }
 
 // checkDashboardNames refuses routes and certificates for a name of the dashboard, unless the service has them

@@ -30,6 +30,8 @@ type ServiceOptions struct {
 	ExactVersion bool   // the update fails after any change of the service, not only of its spec
 	Handover     bool   // the service may take host names that another one of its stack gives up next
 	SkipHooks    bool   `json:",omitempty"` // the write runs no command before or after it
+	// ByHand means that a user has changed the spec, and no deploy. See Services.KeepSettings.
+	ByHand bool `json:",omitempty"`
 }
 
 type listServices struct {
@@ -60,6 +62,9 @@ type Services struct {
 	Rules Rules
 	// Registry admits images to sealed stacks. If it is nil, they get no new ones.
 	Registry seal.Registry
+	// KeepSettings returns the writes that make a change by hand outlast the next deploy of the service's stack. If it is
+	// nil, none does.
+	KeepSettings func(v store.View, old, next *swarm.ServiceSpec, rollback bool) ([]store.Change, error)
 
 	calls *calls.Table
 	store *store.Store
@@ -226,7 +231,14 @@ func (a *Services) update(ctx context.Context, r updateService) (resp swarm.Serv
 		if n.Spec.Labels[labels.Scale] != "" && r.Opts.Rollback != "previous" && replicasOf(&r.Spec) != replicasOf(n.Spec) {
 			resp.Warnings = append(resp.Warnings, fmt.Sprintf("the service has %d replicas, because their number follows the load (%s)", replicasOf(n.Spec), labels.Scale))
 		}
-		return []store.Change{store.Services.Update(&n)}, nil
+
+		changes := []store.Change{store.Services.Update(&n)}
+		if !r.Opts.ByHand || a.KeepSettings == nil {
+			return changes, nil
+		}
+
+		kept, err := a.KeepSettings(v, formerSpec, latestSpec, r.Opts.Rollback == "previous")
+		return append(changes, kept...), err
 	})
 	return resp, err
 }

@@ -70,8 +70,24 @@ func PublicAuthority(hostname string) bool {
 	return slices.ContainsFunc(domains, func(d string) bool { return strings.HasSuffix("."+hostname, "."+d) })
 }
 
+// HTTPPrefix begins the labels that the gateway reads.
+const HTTPPrefix = "skep.http."
+
+// maxHostPaths limits the entries of the label HTTPHost. A service may have two paths at each name of a large stack.
+const maxHostPaths = 2500
+
+// mainHost parses a host name without a path.
+func mainHost(s string) (string, error) {
+	h, err := ParseHostPath(s)
+	if err == nil && h.Path != "" {
+		return "", badValue(s)
+	}
+
+	return h.Host, err
+}
+
 func hostPaths(s string) (all []HostPath, err error) {
-	entries, err := list(func(entry string) (string, bool) { return entry, true })(s) // only splits and limits them
+	entries, err := listUpTo(maxHostPaths, func(entry string) (string, bool) { return entry, true })(s) // only splits and limits them
 	for _, entry := range entries {
 		h, err := ParseHostPath(entry)
 		if err != nil {

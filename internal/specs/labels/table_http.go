@@ -19,6 +19,13 @@ var httpRows = []Label{
 		Flag:    "http-login", Usage: "Users and groups that the gateway admits after they have signed in (e.g., alice,group:staff)",
 	},
 	{
+		Name: HTTPMainHost, On: []Noun{Service}, Example: "shop.example.com",
+		parse:   func(o *Options, v string) error { return set(&o.HTTPMainHost, v, mainHost) },
+		Values:  "One of the names in `skep.http.host`",
+		Default: "The tasks get the requests for all names",
+		Help:    "Redirects the other host names of the service to this one, permanently and with path and query.",
+	},
+	{
 		Name: HTTPMaxBody, On: []Noun{Service}, Example: "10m",
 		parse:   func(o *Options, v string) error { return set(&o.HTTPMaxBody, v, size) },
 		Values:  "Size, such as `512k` or `10m`",

@@ -36,6 +36,8 @@ type Service struct {
 	Local []string
 	// Problems say what is not served as the labels ask.
 	Problems []string
+
+	firstHost string // see URLs
 }
 
 // Route is a Router on the ports of the gateway.
@@ -128,7 +130,7 @@ func (c *compilation) add(s Source) {
 		s.Config = s.Config.asGateway()
 		c.gateway = s.Config
 	}
-	u := &unit{Source: s, out: &Service{}}
+	u := &unit{Source: s, out: &Service{firstHost: s.Config.firstHost()}}
 	c.units = append(c.units, u)
 	config := s.Config
 	hiddenReason := c.settings.whyHidden(config)
@@ -168,6 +170,9 @@ func (c *compilation) compileRouter(u *unit, r Router) {
 		return
 	}
 	routerMiddlewares, ok := c.resolve(u, u.Config, r.Middlewares)
+	if r.redirect != nil {
+		routerMiddlewares = append(routerMiddlewares, r.redirect)
+	}
 	if !c.choosePorts(u, r, routerMiddlewares, &route) {
 		return
 	}

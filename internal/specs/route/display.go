@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// URLs returns the addresses of the service for display, sorted. It prefers HTTPS where a certificate is issued. A
-// HostRegexp stands as ~EXPRESSION, and other rules without a host are left out.
+// URLs returns the addresses of the service for display. They are sorted, except that those of its main host name, or else
+// of the first one in its label, come first. It prefers HTTPS where a certificate is issued. A HostRegexp stands as
+// ~EXPRESSION, and other rules without a host are left out.
 func (s *Service) URLs() (urls []string) {
 	secure := map[string]bool{}
 	for _, r := range s.Routes {
@@ -24,7 +25,17 @@ func (s *Service) URLs() (urls []string) {
 			secure[place] = secure[place] || r.HTTPS && (r.ToHTTPS || !r.HTTP)
 		}
 	}
+
+	var first, others []string
 	for _, place := range slices.Sorted(maps.Keys(secure)) {
+		if host, _, _ := strings.Cut(place, "/"); host == s.firstHost {
+			first = append(first, place)
+		} else {
+			others = append(others, place)
+		}
+	}
+
+	for _, place := range append(first, others...) {
 		if secure[place] {
 			urls = append(urls, "https://"+place)
 		} else {

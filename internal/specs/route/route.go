@@ -21,7 +21,7 @@ const (
 )
 
 const (
-	ownPrefix        = "skep.http."
+	ownPrefix        = labels.HTTPPrefix
 	traefikPrefix    = "traefik."
 	routerPrefix     = "traefik.http.routers."
 	servicePrefix    = "traefik.http.services."
@@ -78,7 +78,8 @@ type Router struct {
 	// Refuse means that the requests get status 503 because of one of the Problems.
 	Refuse bool
 
-	label string // one of its labels, for problems
+	label    string         // one of its labels, for problems
+	redirect *RedirectRegex // to the main host name, or nil
 }
 
 // Problem is a label that is not understood or not valid.
@@ -228,6 +229,7 @@ func (p *parser) parseOwn(all map[string]string) {
 		}
 		p.Routers = append(p.Routers, r)
 	}
+	p.redirectToMain()
 }
 
 // hostName joins the letters and digits of a name with hyphens, as Traefik does for its default rule.
@@ -239,9 +241,10 @@ func hostName(name string) string {
 
 // Claims returns the host names and paths that no other service may claim.
 func (c *Config) Claims() (claims []labels.HostPath) {
+	seen := map[labels.HostPath]bool{}
 	for _, r := range c.Routers {
-		if r.Claim.Host != "" && !slices.Contains(claims, r.Claim) {
-			claims = append(claims, r.Claim)
+		if r.Claim.Host != "" && !seen[r.Claim] {
+			claims, seen[r.Claim] = append(claims, r.Claim), true
 		}
 	}
 	return claims

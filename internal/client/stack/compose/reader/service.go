@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -50,6 +49,7 @@ func (c converter) service(s types.ServiceConfig) (out compose.Service, err erro
 	if out.Spec.Mode, err = mode(s, d); err != nil {
 		return out, err
 	}
+	out.NamesReplicas = d.Replicas != nil || s.Scale != nil
 	if compose.Job(&out.Spec) {
 		c.withoutUpdates(s.Name, &out.Spec)
 	}
@@ -356,27 +356,12 @@ func dns(s types.ServiceConfig) (*swarm.DNSConfig, error) {
 func environment(vars types.MappingWithEquals) (out []string) {
 	for name, value := range vars {
 		if value != nil {
-			name += "=" + escapeBraces(*value)
+			name += "=" + template.Escape(*value)
 		}
 		out = append(out, name)
 	}
 	slices.Sort(out)
 	return out
-}
-
-var swarmPlaceholder = regexp.MustCompile(`\{\{[^}]*\.(Service|Node|Task)\b`)
-
-// escapeBraces returns a value that a swarm expands to text, unless text is meant as a template of the swarm.
-func escapeBraces(text string) string {
-	if !strings.Contains(text, "{{") || swarmPlaceholder.MatchString(text) {
-		return text
-	}
-	if t, err := template.ForTask(text); err == nil {
-		if _, err := t.Expand(&template.Task{}); err == nil {
-			return text
-		}
-	}
-	return strings.ReplaceAll(text, "{{", `{{"{{"}}`)
 }
 
 // hosts returns extra hosts in the format of /etc/hosts.

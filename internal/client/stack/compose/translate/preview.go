@@ -40,7 +40,7 @@ func (t *translator) renameHosts() {
 	}
 	for _, s := range t.stack.Services {
 		for label, value := range route.Labels(s.Spec.Labels) {
-			if label == labels.HTTPHost || strings.HasSuffix(strings.ToLower(label), ".rule") {
+			if label == labels.HTTPHost || label == labels.HTTPMainHost || strings.HasSuffix(strings.ToLower(label), ".rule") {
 				s.Spec.Labels[label] = hostLike.ReplaceAllStringFunc(value, func(word string) string { return cmp.Or(renamed[strings.ToLower(word)], word) })
 			} else if strings.Contains(strings.ToLower(label), ".tls.domains") {
 				delete(s.Spec.Labels, label)

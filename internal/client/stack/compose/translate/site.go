@@ -76,6 +76,7 @@ func (t *translator) addSite() error {
 	port := t.sitePort(s)
 	if s.Spec.Labels[labels.HTTPPort] = strconv.Itoa(int(port)); !slices.Contains(hostsOf(s), site.HostName) {
 		s.Spec.Labels[labels.HTTPHost] = site.HostName
+		delete(s.Spec.Labels, labels.HTTPMainHost) // it was one of the replaced names
 		t.chooseIssuer(s)
 	}
 	t.explain(s, "host name of the stack: %s, to its port %d", site.HostName, port)
@@ -144,7 +145,7 @@ func (t *translator) siteService() (*compose.Service, error) {
 	signs := []func(*compose.Service) bool{
 		func(s *compose.Service) bool { return s.Spec.Labels[labels.HTTPHost] != "" },
 		func(s *compose.Service) bool { // it has the name now
-			return t.running(s) != nil && t.running(s).Labels[labels.HTTPHost] == site.HostName
+			return t.running(s) != nil && slices.Contains(labels.Parse(t.running(s).Labels).HTTPHost, labels.HostPath{Host: site.HostName})
 		},
 		func(s *compose.Service) bool { return slices.Contains(targetPorts(s), uint32(site.Port)) },
 		func(s *compose.Service) bool { return len(targetPorts(s)) > 0 },
