@@ -13,7 +13,7 @@ type StackInventory struct {
 	// Source is the URL of the repository that it follows, or "". PreviewOf is "" unless it is a preview.
 	Source, PreviewOf string `json:",omitempty"`
 	// Values are the names of its variables, secrets and logins, also of those for previews. HostNames are those of its
-	// site and its seal.
+	// site, its settings and its seal.
 	Values, HostNames, Previews []string `json:",omitempty"`
 	Keys, Sealed, Settings      bool     `json:",omitempty"`
 	Revisions, Volumes          int      `json:",omitempty"` // their numbers

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -170,5 +171,21 @@ func TestASealedStackIsPurgedAlthoughAVolumeStays(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.Says("shop_data", "m1", "volume ls --nodes")
 		s.equal(removals(t, s.Fleet), []skepapi.RemovedStack{})
+	})
+}
+
+func TestASwarmThatIsRestoredFromThePurgesBackupKeepsTheStack(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		restore := "swarm restore --state-only --yes --advertise-addr eth0 --target " + backups.AddShare(s.Fleet, "m1") + backups.PassphraseFlag(s.Fleet)
+		password := s.deployWithData()
+		s.Do("m1", "stack rm --purge --yes shop")
+
+		s.Skep("machine", "rm", "-f", "m1")
+		s.Skep("machine", "create", "m1")
+		s.Do("m1", restore)
+		time.Sleep(10 * time.Minute)
+
+		s.OutputIs("shop_db", "m1", "service ls --format {{.Name}}")
+		s.equal(valuesOf(t, s.Fleet, "shop").Variables["PASSWORD"], password)
 	})
 }

@@ -103,6 +103,26 @@ func TestARemovedStackTakesBackTheHostNamesThatAreStillFree(t *testing.T) {
 	})
 }
 
+func TestAnAddedHostNameTakesThePlaceOfALostOne(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		deploy := "stack deploy --resolve-image never -c " + f.File(idleSite) + " shop"
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", "stack set shop --http-service web:80 --host-name first.test --host-name second.test")
+		f.Do("m1", deploy)
+		own, added := "first.test", "second.test"
+		if valuesOf(t, f, "shop").Site.HostName == added {
+			own, added = added, own
+		}
+
+		f.Do("m1", "stack rm shop")
+		f.Do("m1", fleet.CreateQuiet+"--replicas 0 --http-port 80 --name rival --http-host "+own+" busybox")
+		f.Do("m1", deploy)
+		if spec := f.Do("m1", "service inspect shop_web"); strings.Contains(spec, own) || !strings.Contains(spec, added) {
+			t.Errorf("want only %s in:\n%s", added, spec)
+		}
+	})
+}
+
 func TestAClientStopsOnlyTheDeploysOfItsOwnSealedStack(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.addBackupTarget()
@@ -113,6 +133,17 @@ func TestAClientStopsOnlyTheDeploysOfItsOwnSealedStack(t *testing.T) {
 			operator(s.Fleet, stack).Answers(200, "POST", "/skep/stacks/shop/remove", "{}")
 			s.equal(s.source().Follow.Paused, false)
 		}
+
+		s.Do("m1", "stack seal blog --image busybox")
+		s.Do("m1", "stack set blog TITLE=news")
+		s.Do("m1", "stack deploy --resolve-image never blog -c", s.File(idleSite))
+		blogger := operator(s.Fleet, "blog")
+		contains(t, blogger.Try("stack rm blog").Err, "keeps 1 value, its seal")
+		s.Do("m1", "stack rm shop")
+		if list := blogger.Answers(200, "GET", "/skep/removals", ""); !strings.Contains(list, "blog") || strings.Contains(list, "shop") {
+			t.Errorf("the client's removed stacks are %s", list)
+		}
+		blogger.Answers(403, "POST", "/skep/stacks/blog/restore-values", "{}")
 	})
 }
 

@@ -115,7 +115,7 @@ func RemovalNotes(stack string, stays skepapi.StackInventory) (notes []string) {
 	}
 
 	notes = append(notes, fmt.Sprintf("Stack %s keeps %s.", stack, strings.Join(kept, ", ")))
-	if len(stays.HostNames) > 0 || stays.Settings {
+	if len(stays.HostNames) > 0 {
 		notes = append(notes, "Its host names become free. Its next deploy takes back those that still are.")
 	}
 	if stays.Source != "" {

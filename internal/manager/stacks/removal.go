@@ -80,12 +80,12 @@ func inventoryOf(v store.View, name string, rights *cluster.ClientRights) skepap
 	slices.Sort(in.Values)
 	in.Values = slices.Compact(in.Values)
 
-	if s.Seal != nil {
-		in.HostNames = slices.Clone(s.Seal.HostNames)
+	in.HostNames = ownHostNames(s)
+	for _, added := range s.Settings.HostNames {
+		in.HostNames = append(in.HostNames, added.Name)
 	}
-	if host := s.Values.Site.HostName; host != "" && !slices.Contains(in.HostNames, host) {
-		in.HostNames = append(in.HostNames, host)
-	}
+	slices.Sort(in.HostNames)
+	in.HostNames = slices.Compact(in.HostNames)
 
 	for _, o := range store.LocalVolumes.List(v) {
 		if slices.ContainsFunc(o.Copies, func(c cluster.VolumeCopy) bool { return c.Labels[cluster.LabelStack] == name }) {
@@ -101,6 +101,18 @@ func inventoryOf(v store.View, name string, rights *cluster.ClientRights) skepap
 	slices.Sort(in.Previews)
 
 	return in
+}
+
+// ownHostNames returns the host names in the seal and the site of a stack.
+func ownHostNames(s *cluster.Stack) (names []string) {
+	if s.Seal != nil {
+		names = slices.Clone(s.Seal.HostNames)
+	}
+	if host := s.Values.Site.HostName; host != "" && !slices.Contains(names, host) {
+		names = append(names, host)
+	}
+
+	return names
 }
 
 // Removals lists the stacks that are removed or have a purge. It also answers without a leader.
@@ -165,8 +177,8 @@ func (l *Ledger) markRemoved() {
 	}
 }
 
-// takeBack ends the removal of a stack that gets services again. It keeps the host names that are still free, and returns
-// the others.
+// takeBack ends the removal of a stack that gets services again. Its seal and its site keep the host names that are
+// still free, and it returns the others. Added names stay in the settings, and a plan skips those that are taken.
 func (l *Ledger) takeBack() (lost []string) {
 	s := l.Stack
 	if !s.Purge.Active() {
@@ -176,7 +188,7 @@ func (l *Ledger) takeBack() (lost []string) {
 		return nil
 	}
 
-	before := inventoryOf(l.v, s.Name, nil).HostNames
+	before := ownHostNames(s)
 	free := seal.FreeHostNames(l.v, s.Name, before)
 	isLost := func(name string) bool { return !slices.Contains(free, name) }
 
@@ -197,10 +209,16 @@ func (l *Ledger) takeBack() (lost []string) {
 	return slices.DeleteFunc(before, func(name string) bool { return !isLost(name) })
 }
 
-// freeSite returns the site of a stack, or none if another stack has taken its host name since it was removed.
+// freeSite returns the site of a stack. If another stack has taken its host name since it was removed, an added name takes
+// the place of that, or else it has no site.
 func freeSite(v store.View, s *cluster.Stack) cluster.StackSite {
 	site := s.Values.Site
-	if s.IsRemoved() && site.HostName != "" && len(seal.FreeHostNames(v, s.Name, []string{site.HostName})) == 0 {
+	if !s.IsRemoved() || site.HostName == "" || len(seal.FreeHostNames(v, s.Name, []string{site.HostName})) > 0 {
+		return site
+	}
+
+	site.HostName = nextOwnName(v, s)
+	if site.HostName == "" {
 		return cluster.StackSite{}
 	}
 

@@ -342,6 +342,10 @@ var plays = map[string]func(*crowd){
 		c.each(200, c.together("POST", "/skep/stacks/NAME/values", `{"Variables":{"VEACH":"stored"}}`))
 		c.holds("stored", c.n, "/skep/stacks/NAME/values")
 	},
+	"POST /skep/stacks/{name}/settings": func(c *crowd) {
+		c.each(200, c.together("POST", "/skep/stacks/NAME/settings", `{"AddHostNames":["added-EACH.test"]}`))
+		c.holds(`.test"`, c.n, "/skep/stacks/NAME/settings")
+	},
 	"POST /skep/stacks/{name}/expiry": func(c *crowd) {
 		c.each(200, c.together("POST", "/skep/stacks/NAME/expiry", `{"After":3600000000000}`))
 		c.holds("Expires", 1, "/skep/stacks/NAME/values")
@@ -364,6 +368,8 @@ var plays = map[string]func(*crowd){
 		c.one(c.together("DELETE", "/skep/stacks/NAME/follow", ""))
 	},
 	"POST /skep/stacks/{name}/redeploy":  followedCase("POST", "redeploy", "", 200),
+	"POST /skep/stacks/{name}/maintenance":   followedCase("POST", "maintenance", "{}", 200),
+	"DELETE /skep/stacks/{name}/maintenance": followedCase("DELETE", "maintenance", "", 200),
 	"POST /skep/stacks/{name}/pause":     followedCase("POST", "pause", "", 200),
 	"DELETE /skep/stacks/{name}/pause":   followedCase("DELETE", "pause", "", 200),
 	"POST /skep/stacks/{name}/commit":    followedCase("POST", "commit", "{}", 409),
