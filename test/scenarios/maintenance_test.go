@@ -206,6 +206,7 @@ func TestMaintenanceNeedsTheRoleOperateForTheStack(t *testing.T) {
 		shop.Do("stack maintenance shop on --page " + f.File(largest))
 		wantMaintenancePage(t, visitors.Await(f, "m1", shopURL, http.StatusServiceUnavailable), largest)
 
+		time.Sleep(5 * time.Second) // the problems and the timeline follow
 		reader.Answers(http.StatusForbidden, "DELETE", path, "")
 		contains(t, reader.Do("stack maintenance shop"), "is in maintenance", "shop.sock")
 		contains(t, reader.Answers(http.StatusOK, "GET", "/skep/problems", ""), "Stack shop is in maintenance")
