@@ -14,21 +14,21 @@ import (
 func TestChangesOfRights(t *testing.T) {
 	type lists = RightsLists
 	list := strings.Fields
-	const before = "{operate [shop lab] [team=red] [/srv] [shop.example] [] map[]}"
+	const before = "{operate [shop lab] [team=red] [/srv] [shop.example] [] false map[]}"
 	for _, c := range []struct {
 		change RightsChange
 		want   string // the rights, or a part of the error
 	}{
-		{RightsChange{Role: cluster.RoleRead}, "{read [shop lab] [team=red] [/srv] [shop.example] [] map[]}"},
+		{RightsChange{Role: cluster.RoleRead}, "{read [shop lab] [team=red] [/srv] [shop.example] [] false map[]}"},
 		{RightsChange{Add: lists{Stacks: list("shop")}}, before},
-		{RightsChange{Add: lists{list("a a"), list("b=c"), list("/d"), list("*.e"), list("a/b")}}, "{operate [shop lab a] [team=red b=c] [/srv /d] [shop.example *.e] [a/b] map[]}"},
-		{RightsChange{Remove: lists{Stacks: list("shop lab"), HostPaths: list("/srv")}}, "{operate [] [team=red] [] [shop.example] [] map[]}"},
-		{RightsChange{Add: lists{Stacks: list("a"), HostNames: list("b")}, Remove: lists{list("shop lab"), list("team=red"), nil, list("shop.example"), nil}}, "{operate [a] [] [/srv] [b] [] map[]}"},
+		{RightsChange{Add: lists{list("a a"), list("b=c"), list("/d"), list("*.e"), list("a/b")}}, "{operate [shop lab a] [team=red b=c] [/srv /d] [shop.example *.e] [a/b] false map[]}"},
+		{RightsChange{Remove: lists{Stacks: list("shop lab"), HostPaths: list("/srv")}}, "{operate [] [team=red] [] [shop.example] [] false map[]}"},
+		{RightsChange{Add: lists{Stacks: list("a"), HostNames: list("b")}, Remove: lists{list("shop lab"), list("team=red"), nil, list("shop.example"), nil}}, "{operate [a] [] [/srv] [b] [] false map[]}"},
 		{RightsChange{Remove: lists{Stacks: list("shop lab"), Labels: list("team=red")}}, "add --whole-swarm"},
 		{RightsChange{Remove: lists{Stacks: list("shop lab"), Labels: list("team=red")}, AnyHostName: true}, "add --whole-swarm"},
 		{RightsChange{Remove: lists{HostNames: list("shop.example")}, WholeSwarm: true}, "add --any-host-name"},
-		{RightsChange{Remove: lists{Stacks: list("shop")}, WholeSwarm: true}, "{operate [] [] [/srv] [shop.example] [] map[]}"},
-		{RightsChange{AnyHostName: true}, "{operate [shop lab] [team=red] [/srv] [] [] map[]}"},
+		{RightsChange{Remove: lists{Stacks: list("shop")}, WholeSwarm: true}, "{operate [] [] [/srv] [shop.example] [] false map[]}"},
+		{RightsChange{AnyHostName: true}, "{operate [shop lab] [team=red] [/srv] [] [] false map[]}"},
 		{RightsChange{Add: lists{Stacks: list("a")}, WholeSwarm: true}, "conflicts"},
 		{RightsChange{Add: lists{HostNames: list("a")}, AnyHostName: true}, "conflicts"},
 		{RightsChange{Add: lists{Stacks: list("lab")}, Remove: lists{Stacks: list("lab")}}, "both have"},

@@ -3,6 +3,7 @@ package scenarios
 import (
 	"testing"
 
+	"github.com/skep-dev/skep/test/hosts/fixtures/browser"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -38,5 +39,20 @@ func TestAnAllowListThatAdmitsASealedStackIsNamed(t *testing.T) {
 		if r := f.Try("m1", "service update -d --label-add "+list+"192.0.2.0/24 wiki"); r.Exit != 0 || r.Err != "" {
 			t.Errorf("with a range that has no node: %+v", r)
 		}
+	})
+}
+
+func TestAClosingDoorIsAnnouncedAndShown(t *testing.T) {
+	inDashboard(t, "m1", func(t *testing.T, f *fleet.Fleet, b *browser.Browser) {
+		f.Do("m1", deployLocal+f.File(sleeper)+" bank")
+		f.Do("m1", "stack seal shop --image busybox --service bank_web:5432 --address 10.0.5.7:25 --address 10.0.6.0/24")
+		f.Do("m1", deployLocal+f.File(sleeper)+" shop")
+		b.Open("/ui/stacks/shop/settings")
+		b.Sees("Doors", "bank_web:5432", "10.0.5.7:25", "10.0.6.0/24 at all ports")
+		b.Lacks("is closed")
+
+		f.Says("the stack shop loses its door to bank_web:5432", "m1", "stack rm --detach=false bank")
+		b.Open("/ui/stacks/shop/settings")
+		b.Sees("bank_web:5432 is closed")
 	})
 }

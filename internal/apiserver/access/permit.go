@@ -54,7 +54,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		return nil
 	case *skepapi.MoveRequest, *skepapi.RestoreRequest, *skepapi.ServiceRestore, *skepapi.MuteRequest: // see OnData
 		return nil
-	case *skepapi.ValuesChange, *skepapi.RemovalRequest, *skepapi.ExpiryRequest, *skepapi.CommitRequest: // see OnOwn
+	case *skepapi.ValuesChange, *skepapi.SettingsChange, *skepapi.RemovalRequest, *skepapi.ExpiryRequest, *skepapi.MaintenanceRequest, *skepapi.CommitRequest: // see OnOwn
 		return nil
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil

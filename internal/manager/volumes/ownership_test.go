@@ -105,7 +105,7 @@ func TestASealedStackOwnsAllVolumesWithItsPrefix(t *testing.T) {
 }
 
 func TestASealedStackHasFewRestoresAtATime(t *testing.T) {
-	l, shop := newLeader(t), &cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}
+	l, shop := newLeader(t), &cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}, Confined: true}
 	l.Write(store.PutVolume(volumetest.Volume("shop_data", "a", "a")), store.Stacks.Create(&cluster.Stack{Name: "shop", Seal: &cluster.Seal{}}))
 	l.AddService("shop_app", 1, nil)
 	l.addBackup("old", "shop_app", "a", "shop_data")

@@ -60,6 +60,9 @@ func TestADoorOpensOnePort(t *testing.T) {
 		f.Prints("m1", "status", "shop_web was refused", "skep stack seal shop --address "+mail.name, "--service bank_db:7001")
 		f.Do("m1", borderService("shop", "once", "w1")+"--restart-condition none busybox:1 "+borderConnect(borderPrivate, "25"))
 		f.Prints("m1", "status", "shop_once was refused "+borderPrivate+":25")
+		f.Do("m1", borderService("shop", "curious", "w1")+"--restart-condition none busybox:1 sh -c",
+			borderConnect(f.IP("m1"), "22")+"; "+borderConnect(`$(ip route | awk '/^default/ {print $3}')`, "9100"))
+		f.Prints("m1", "status", "shop_curious was refused", f.IP("m1")+":22 (a node)", ":9100 (a node)")
 
 		f.Do("m1", "service update -q --force bank_db")
 		f.Do("m1", "stack seal shop --address "+mail.name+" --address-rm "+managed.name)
