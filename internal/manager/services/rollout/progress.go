@@ -55,7 +55,8 @@ func (r *rollout) ofThisUpdate(t *cluster.Task) bool {
 	u := r.svc.Update
 	endedBefore := t.Status.State.Terminal() && u != nil && u.StartedAt != nil && t.UpdatedAt.Before(*u.StartedAt)
 
-	return r.svc.PrevVersion != 0 && t.SpecVersion > r.svc.PrevVersion && !endedBefore
+	// A previous spec that was edited, as for a new host name of its stack, has the version 0.
+	return r.svc.Previous != nil && t.SpecVersion > r.svc.PrevVersion && !endedBefore
 }
 
 // underway reports whether a place waits for a new task that was created before the last change of

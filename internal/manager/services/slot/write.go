@@ -97,13 +97,18 @@ func onlyStartsRun(s *cluster.Service, spec *swarm.ServiceSpec) bool {
 	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
-// joinsUpdate reports whether a spec that replaces no task arrives during an update that may still be rolled back.
-// As an update of its own, it would make the unproven spec the target of that rollback.
+// joinsUpdate reports whether a spec that replaces no task arrives during an update that may still be rolled back, or
+// whose tasks must pass the site check. As an update of its own, it would make the unproven spec the target of that
+// rollback, and end the check.
 func joinsUpdate(s *cluster.Service, spec *swarm.ServiceSpec) bool {
-	return s.Update != nil && s.Update.State == swarm.UpdateStateUpdating && s.Previous != nil &&
-		FailureAction(s, s.Spec) == swarm.UpdateFailureActionRollback &&
-		FailureAction(s, spec) == swarm.UpdateFailureActionRollback &&
-		compareSpecs(spec, s.Spec) == specSame && compareSpecs(s.Spec, s.Previous) != specSame
+	if s.Update == nil || s.Update.State != swarm.UpdateStateUpdating || s.Previous == nil {
+		return false
+	}
+
+	rollsBack := FailureAction(s, s.Spec) == swarm.UpdateFailureActionRollback && FailureAction(s, spec) == swarm.UpdateFailureActionRollback
+	unproven := rollsBack || s.LiveVersion != ""
+
+	return unproven && compareSpecs(spec, s.Spec) == specSame && compareSpecs(s.Spec, s.Previous) != specSame
 }
 
 // pinned returns the spec to which a rollback from next returns. If next has a followed image, a tag without a digest
