@@ -76,6 +76,8 @@ var lines = []line{
 	{text: "20 services are up, and the command has ended", name: "compose", figures: []string{"compose-up", "compose-command"}},
 	{text: "A deploy of 100 new services, and one that changes one of them", name: "many-services",
 		figures: []string{"many-services-new", "many-services-changed"}},
+	{text: "A stack with 500 host names serves one more, and the tasks that this replaces", name: "host-names",
+		figures: []string{"host-name-served", "host-name-new-tasks"}},
 	{text: "All requests of an unchanged deploy with a folder of 900 MB", name: "compose", figures: []string{"compose-sent-unchanged-900MB"},
 		beside: "with 10 MB:", other: "compose-sent-unchanged-10MB"},
 	{text: "Peak memory of the client that uploads this folder", name: "compose", figures: []string{"compose-memory-client-900MB"},
@@ -138,6 +140,6 @@ var lines = []line{
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
 	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, "data": 3,
-	"installation": 3, "copies": 5, "deploy": 5, "deploy-ssh": 3, "deploy-ssh-site": 3, "compose": 5, "push": 7,
+	"installation": 3, "copies": 5, "deploy": 5, "deploy-ssh": 3, "deploy-ssh-site": 3, "compose": 5, "push": 7, "host-names": 5,
 	"many-services": 3, // and one of the others
 }
