@@ -49,9 +49,8 @@ var siteRules = []Rule{
 	},
 	{
 		Kind: Maintenance, Scope: Stack, Silent: "A user has asked for it.",
-		Title:  "Stack NAME is in maintenance",
-		Remedy: "End it with 'skep stack maintenance NAME off'.",
-		text:   "visitors of stack %[1]s get status 503 %[2]s; end that with 'skep stack maintenance %[1]s off'",
+		Title: "Stack NAME is in maintenance",
+		text:  "visitors of stack %[1]s get status 503 %[2]s; end that with 'skep stack maintenance %[1]s off'",
 	},
 	{
 		Kind: TaskHangs, Scope: Service, Check: "services", MinDelay: DefaultDelay, // a health check may replace it first
