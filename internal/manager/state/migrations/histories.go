@@ -107,12 +107,31 @@ func (f *formerStack) changes() (changes []store.Change) {
 	if len(f.configs) == 0 && len(f.deploys) > 0 && !s.Removing { // a user has removed it, and the next one must not expire
 		s.Expires = time.Time{}
 	}
+	if f.wasRemoved() {
+		s.Follow, s.Removed = new(*s.Follow), f.now
+		s.Follow.Paused = true
+	}
 
 	if store.Stacks.Get(f.v, s.Name) == nil {
 		return append(changes, store.Stacks.Create(&s))
 	}
 
 	return append(changes, store.Stacks.Update(&s))
+}
+
+// wasRemoved reports whether a user has removed a stack that follows git. Under earlier releases the next push brought it
+// back. It does not count if a commit has been tried or asked for since.
+func (f *formerStack) wasRemoved() bool {
+	if f.Follow == nil || f.Follow.Draft || len(f.runs) == 0 || len(f.configs) > 0 {
+		return false
+	}
+
+	last := f.runs[len(f.runs)-1]
+	deployed := !last.open() && (last.Revision != 0 || last.Outcome == outcomeServed)
+	asked := f.Head == "" && !f.Follow.Paused
+	isOwn := func(s *cluster.Service) bool { return s.Spec.Labels[cluster.LabelStack] == f.Name }
+
+	return deployed && !asked && !slices.ContainsFunc(f.v.Services(), isOwn)
 }
 
 // timelineChanges returns the writes that keep the timeline from listing a deploy twice. It knows a revision by the time at
