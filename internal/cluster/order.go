@@ -41,6 +41,9 @@ type Order struct {
 	Ailing []string `json:",omitempty"`
 	// Working are the services that it does not change, and whose sites worked when it began.
 	Working []string `json:",omitempty"`
+	// Overtakes has the services for which it has another spec than the one that waits for a hook. That one is dropped
+	// when the hook ends.
+	Overtakes []string `json:",omitempty"`
 	// Planned means that Revision.Writes is set.
 	Planned bool `json:",omitempty"`
 	// Cleaned means that what is no longer needed has been removed.
@@ -98,3 +101,6 @@ type Submitter struct {
 
 // JobClient returns the name under which the jobs of a stack use the API. No grant can have it.
 func JobClient(stack string) string { return "stack:" + stack }
+
+// NewSite reports whether the service did not exist, and has not taken over the visitors of another.
+func (f FormerService) NewSite() bool { return f.New && f.Baseline.Requests == 0 }

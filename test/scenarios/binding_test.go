@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/test/hosts/fixtures/tenant"
 	"github.com/skep-dev/skep/test/hosts/fixtures/visitors"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -246,5 +247,33 @@ func TestOnlyTheJobOfACommitReadsLogins(t *testing.T) {
 
 		answer := operator(f, "app").Answers(http.StatusOK, "GET", "/skep/stacks/app/values?reveal=1", "")
 		contains(t, answer, `"Logins":{"registry.test":null}`)
+	})
+}
+
+func TestTheRoleReadGetsReferences(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		reader := tenant.Of(f, "m1", "reader")
+		f.Do("m1", "access socket --role read "+reader.Socket)
+		file := f.File(`services:
+  web:
+    image: busybox
+    command: [sh, -c, "true ${DSN}; sleep 1d"]
+    stop_signal: KILL
+    healthcheck: {test: "true ${DSN}", interval: 1s}
+    labels: {dsn: "${DSN}"}
+    deploy: {labels: {dsn: "${DSN}", skep.hook.pre-update: "sh -c 'true ${DSN}'"}}`)
+
+		f.Do("m1", "stack set shop DSN=first-marker")
+		f.Do("m1", deployLocal+file+" shop")
+		f.Do("m1", "stack set shop DSN=second-marker --apply")
+		id := f.Container(f.Running("m1", "shop_web", 1)[0])
+
+		contains(t, f.Do("m1", "service inspect shop_web"), "true second-marker;")
+		for _, path := range []string{"/services", "/tasks", "/containers/json?all=1", "/containers/" + id + "/json", "/events?since=1&until=0"} {
+			answer := reader.Answers(http.StatusOK, "GET", path, "")
+			if strings.Contains(answer, "marker") || !strings.Contains(answer, "${DSN}") {
+				t.Errorf("%s answers: %s", path, answer)
+			}
+		}
 	})
 }

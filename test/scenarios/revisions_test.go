@@ -205,6 +205,60 @@ func TestARenamedSiteIsCheckedBeforeItGetsVisitors(t *testing.T) {
 	})
 }
 
+func TestARenamedSiteIsWatched(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", deployLocal+f.File(sitesFile("v1", "-port 80"))+" shop")
+		traffic := visitors.Visitor{URL: shopURL + "orders", Every: 500 * time.Millisecond}.Start(f, "m1")
+		defer traffic.Stop()
+		time.Sleep(2 * time.Minute)
+
+		renamed := strings.Replace(sitesFile("v2", "-path /orders -status 500"), "web:", "site:", 1)
+		f.Do("m1", deployLocal+f.File(renamed)+" --prune shop")
+		time.Sleep(4 * time.Minute)
+
+		f.Says("rolled back to revision 1", "m1", "stack history shop")
+		f.OutputIs("shop_web", "m1", "stack services --format {{.Name}} shop")
+	})
+}
+
+// versionsOf returns the images that the tasks of a service have had.
+func versionsOf(f *fleet.Fleet, service string) string {
+	return f.Do("m1", "service ps --format {{.Image}} "+service)
+}
+
+func TestACancelledVersionNeverStartsAfterItsHook(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		deploy := func(version int) string {
+			return deployLocal + s.File(release{version: version, seconds: 20, hook: true}.String()) + " shop"
+		}
+		s.Do("m1", deploy(1))
+		s.Refused(2, "goes on in the background", "m1", deploy(2), "--timeout=5s")
+
+		s.Do("m1", "stack cancel shop")
+		s.Do("m1", deploy(3))
+
+		for _, service := range []string{"shop_web", "shop_worker"} {
+			if all := versionsOf(s.Fleet, service); strings.Contains(all, "app2") || !strings.Contains(all, "app3") {
+				s.t.Errorf("%s has had %s", service, all)
+			}
+		}
+	})
+}
+
+func TestARollbackRunsTheHookThatAnEarlierOneHasSkipped(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		for _, log := range []string{"info", "debug"} {
+			s.Do("m1", deployLocal+s.File(strings.Replace(release{version: 1, hook: true}.String(), "${LOG:-info}", log, 1))+" shop")
+		}
+		s.Do("m1", "stack rollback shop")
+
+		s.Says("its hook runs", "m1", "stack rollback --run-jobs --dry-run shop 1")
+		s.Says("Updating service shop_web", "m1", "stack rollback --run-jobs shop 1")
+		s.Says("nothing had to change", "m1", "stack rollback --run-jobs shop 1")
+	})
+}
+
 func TestOnlyTheRoleLogsGetsTheOutputOfAHealthCheck(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		in, reader := inbox.Start(f, "m1"), tenant.Of(f, "m1", "reader")

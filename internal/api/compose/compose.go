@@ -37,6 +37,9 @@ type Stack struct {
 	// Fixed has the variables that only a deploy of the files can change, such as the tag of an image or the argument of a
 	// build. For those that the stack stored, it has the cluster.VariableSum of the value that was used.
 	Fixed map[string]string `json:",omitempty"`
+	// Untraced means that the stack is from a release up to 1.3, and has parts of files that were not kept. These may
+	// have used any variable.
+	Untraced bool `json:",omitempty"`
 
 	// The other fields are not stored in revisions. Package translate reads the first four.
 	Paths      []Path `json:"-"` // each after those that contain it

@@ -187,11 +187,14 @@ func (p *Plan) services(have *State) (after []swarm.ServiceSpec) {
 		if live != nil {
 			compare(&s, live, have, restartsWith(want, changed), p.hasDependent(want.Name))
 		}
+		if s.Verb == skepapi.Keep && p.RunJobs && p.BackTo != 0 && !p.Planned && Hooked(&want.Spec) && have.History.Live().Older && !have.History.Live().Migrates {
+			s.force(live, "its hook runs") // an earlier rollback has skipped it
+		}
 		if !p.covers(s.Name) {
 			s.Verb, s.Changes, s.Why = skepapi.Keep, nil, ""
 		}
 		if s.Verb != skepapi.Keep {
-			changed[want.Name] = true
+			changed[want.Name] = !s.changesOnlyMasks()
 			s.TakesNameOf = holderOfHostName(&want.Spec, have)
 		}
 
@@ -266,6 +269,12 @@ func compare(s *Step, live *swarm.Service, have *State, restartedBy string, awai
 	}
 }
 
+// force turns a step that keeps a service into one that replaces its tasks.
+func (s *Step) force(live *swarm.Service, why string) {
+	s.Verb, s.Why, s.Service = skepapi.Update, why, new(*s.Service)
+	s.Service.Spec.TaskTemplate.ForceUpdate = live.Spec.TaskTemplate.ForceUpdate + 1
+}
+
 // withManagedLabels returns a service with the labels that the swarm has set, and that a deploy keeps.
 func withManagedLabels(want *compose.Service, live *swarm.Service) *compose.Service {
 	paused := live.Spec.Labels[labels.SchedulePaused]
@@ -300,6 +309,11 @@ func (s Step) changesTasks() bool {
 	return s.Verb == skepapi.Create || slices.ContainsFunc(s.Changes, skepapi.FieldChange.ReplacesTasks)
 }
 
+// changesOnlyMasks reports whether a step changes nothing but how the variables of a service are shown.
+func (s Step) changesOnlyMasks() bool {
+	return s.Why == "" && len(s.Changes) == 1 && s.Changes[0].Field == "deploy.labels."+labels.StackReferences
+}
+
 // hasDependent reports whether another service of the stack depends on the named one.
 func (p *Plan) hasDependent(name string) bool {
 	return slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {
@@ -315,8 +329,7 @@ func (p *Plan) rerunAwaited(have *State) {
 			continue
 		}
 		if by := awaitedBy[s.Service.Name]; by != "" && s.Verb == skepapi.Keep && !readiness.Scheduled(&s.Service.Spec) {
-			s.Verb, s.Why, s.Service = skepapi.Update, "runs again before "+by, new(*s.Service)
-			s.Service.Spec.TaskTemplate.ForceUpdate = have.Service(s.Name).Spec.TaskTemplate.ForceUpdate + 1
+			s.force(have.Service(s.Name), "runs again before "+by)
 			p.Steps[i] = s
 		} else if !s.changesTasks() || s.Verb == skepapi.Create && have.deployed(p.Content.Stack) { // an interrupted first deploy has run the job
 			continue

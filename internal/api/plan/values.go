@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
 	"github.com/skep-dev/skep/internal/specs/references"
 )
 
@@ -32,6 +33,8 @@ func (p *Plan) values(have *State) {
 
 // withValues returns the present spec of a service with those fields of its bound one that have values.
 func (p *Plan) withValues(live swarm.ServiceSpec, bound *compose.Service) swarm.ServiceSpec {
+	live.TaskTemplate.ContainerSpec = dbpassword.WithoutArgument(live.TaskTemplate.ContainerSpec) // it would keep the former password
+
 	stored := p.Content.Service(live.Name)
 	templates, texts := references.Texts(stored.Spec), references.Texts(bound.Spec)
 

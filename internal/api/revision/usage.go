@@ -39,7 +39,12 @@ func UsageOf(stack *compose.Stack) Usage {
 
 // Uses reports whether a variable has any effect.
 func (u Usage) Uses(name string) bool {
-	return u.IsFixed(name) || u.referred[name] || slices.ContainsFunc(u.stack.Services, func(s compose.Service) bool { return Inherits(&s, name) })
+	return u.IsFixed(name) || u.isBound(name)
+}
+
+// isBound reports whether the leader fills in a variable anywhere.
+func (u Usage) isBound(name string) bool {
+	return u.referred[name] || slices.ContainsFunc(u.stack.Services, func(s compose.Service) bool { return Inherits(&s, name) })
 }
 
 // UsesSecret reports whether a stored secret replaces one of the files.
@@ -58,7 +63,9 @@ func (u Usage) CanBind(name, value string) bool {
 // IsFixed reports whether only a deploy of the files can change a variable.
 func (u Usage) IsFixed(name string) bool {
 	_, fixed := u.stack.Fixed[name]
-	return fixed
+	isSetting := name == cluster.HostVariable || strings.HasPrefix(name, "COMPOSE_")
+
+	return fixed || u.stack.Untraced && !isSetting && !u.isBound(name)
 }
 
 // IsStale reports whether a variable is fixed to another value. The empty value also stands for none.

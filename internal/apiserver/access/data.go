@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -51,6 +52,10 @@ func (r view) showData(ctx context.Context, answer any) any {
 		})
 	case []cluster.Backup:
 		return each(filter(v, func(b *cluster.Backup) bool { return r.id.Owns(b.Labels) }), func(b cluster.Backup) cluster.Backup {
+			if r.id.HidesData() { // the other labels of its service may have the values of variables
+				b.Labels = maps.Clone(b.Labels)
+				maps.DeleteFunc(b.Labels, func(key, _ string) bool { return key != cluster.LabelStack })
+			}
 			if !r.id.Role.Includes(cluster.RoleLogs) {
 				b.Output = ""
 				if b.Load != nil {

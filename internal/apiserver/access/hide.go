@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/specs/references"
 	"github.com/skep-dev/skep/internal/statustext"
 )
 
@@ -26,6 +27,8 @@ func (r view) hide(answer any) any {
 	switch v := answer.(type) {
 	case container.InspectResponse:
 		return r.hideInContainer(v)
+	case container.TopResponse:
+		return r.hideInProcesses(v)
 	case swarm.Service:
 		return r.hideInService(v)
 	case swarm.Task:
@@ -153,6 +156,7 @@ func (r view) hideInContainer(c container.InspectResponse) container.InspectResp
 	if r.id.HidesData() && c.Config != nil {
 		config := *c.Config
 		config.Env, c.Config = withoutValues(config.Env), &config
+		c = maskContainer(c)
 	}
 	if r.id.HidesData() && c.HostConfig != nil {
 		hc := *c.HostConfig
@@ -182,17 +186,27 @@ func (r view) hideInTaskSpec(t swarm.TaskSpec) swarm.TaskSpec {
 
 func (r view) hideInTask(t swarm.Task) swarm.Task {
 	t.Spec = r.hideInTaskSpec(t.Spec)
+	if r.id.HidesData() {
+		t = maskTask(t)
+	}
 	if !r.id.Role.Includes(logs) {
 		t.Status.Err, _, _ = strings.Cut(t.Status.Err, statustext.LastCheck)
 	}
 	return t
 }
 
+func (r view) hideInServiceSpec(spec swarm.ServiceSpec) swarm.ServiceSpec {
+	spec.TaskTemplate = r.hideInTaskSpec(spec.TaskTemplate)
+	if r.id.HidesData() {
+		return references.Mask(spec)
+	}
+	return spec
+}
+
 func (r view) hideInService(s swarm.Service) swarm.Service {
-	s.Spec.TaskTemplate = r.hideInTaskSpec(s.Spec.TaskTemplate)
+	s.Spec = r.hideInServiceSpec(s.Spec)
 	if s.PreviousSpec != nil {
-		old := *s.PreviousSpec
-		old.TaskTemplate, s.PreviousSpec = r.hideInTaskSpec(old.TaskTemplate), &old
+		s.PreviousSpec = new(r.hideInServiceSpec(*s.PreviousSpec))
 	}
 	if s.UpdateStatus != nil && !r.id.Role.Includes(logs) {
 		status := *s.UpdateStatus
@@ -227,6 +241,10 @@ func (r view) hideInUsage(u system.DiskUsage) system.DiskUsage {
 	if u.VolumeUsage != nil {
 		volumes := *u.VolumeUsage
 		volumes.Items, u.VolumeUsage = each(volumes.Items, r.hideInVolume), &volumes
+	}
+	if u.ContainerUsage != nil {
+		containers := *u.ContainerUsage
+		containers.Items, u.ContainerUsage = each(containers.Items, r.hideInSummary), &containers
 	}
 	if u.BuildCacheUsage != nil {
 		cache := *u.BuildCacheUsage

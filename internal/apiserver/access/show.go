@@ -44,7 +44,7 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 	switch v := answer.(type) {
 	case Public, system.VersionResponse, []swarm.Node, swarm.Node, skepapi.Usage, []skepapi.NodeDisk, []skepapi.RebootStatus:
 		// They describe the host and the swarm.
-	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
+	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,
 		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job, skepapi.TransferStatus, cluster.Mute:
 		// They describe the object that has been checked.
@@ -91,7 +91,7 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 func (r view) showList(ctx context.Context, answer any) any {
 	switch v := answer.(type) {
 	case []container.Summary:
-		return filter(v, func(c *container.Summary) bool { return r.ownsContainer(ctx, c.Labels) })
+		return each(filter(v, func(c *container.Summary) bool { return r.ownsContainer(ctx, c.Labels) }), r.hideInSummary)
 	case []swarm.Service:
 		return each(filter(v, func(s *swarm.Service) bool { return r.ownsService(ctx, s) }), r.hideInService)
 	case []swarm.Task:

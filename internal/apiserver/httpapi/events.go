@@ -55,6 +55,8 @@ func (h *eventHandlers) events(w http.ResponseWriter, r *http.Request) error {
 		if skipImageCreate && m.Type == events.ImageEventType && m.Action == events.ActionCreate {
 			return nil // Docker does not send it to these clients
 		}
+
+		m = rightsOf(r).HideInEvent(m)
 		var v any = m
 		if legacy {
 			v = legacyEvent(m)

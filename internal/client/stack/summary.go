@@ -86,6 +86,9 @@ func (r *rollout) remindOfMaintenance(w io.Writer) {
 	}
 }
 
+// maxPrintedURLs is the number of URLs that a deploy prints for each service.
+const maxPrintedURLs = 64
+
 // printURLs prints the URLs of the stack, and returns the host names that have no certificate. Those do not fail a deploy,
 // since an order may wait for DNS records that the user has yet to make.
 func (r *rollout) printURLs(ctx context.Context, services []skepapi.ServiceProgress) (uncertified []string) {
@@ -98,8 +101,13 @@ func (r *rollout) printURLs(ctx context.Context, services []skepapi.ServiceProgr
 		if !slices.ContainsFunc(services, func(own skepapi.ServiceProgress) bool { return own.Name == s.Name }) {
 			continue
 		}
-		for _, u := range s.URLs {
-			fmt.Fprintln(r.docker.Out(), "URL:", sanitize.Line(u.URL))
+		for i, u := range s.URLs {
+			if i < maxPrintedURLs {
+				fmt.Fprintln(r.docker.Out(), "URL:", sanitize.Line(u.URL))
+			} else if i == maxPrintedURLs {
+				fmt.Fprintf(r.docker.Out(), "%s has %d more URLs: see 'skep gateway status'\n", sanitize.Line(s.Name), len(s.URLs)-i)
+			}
+
 			host, _, _ := strings.Cut(strings.TrimPrefix(u.URL, "https://"), "/")
 			isRegexp := strings.HasPrefix(host, "~") // each matching name has its own certificate
 			if c := u.Certificate; c != nil && c.Expires.IsZero() && !isRegexp && !slices.Contains(uncertified, host) {

@@ -26,6 +26,7 @@ import (
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/checkout"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 const (
@@ -128,8 +129,10 @@ func redactingReader(log *sanitize.Redactor, dir string) stack.Reader {
 				log.Add(name, value)
 			}
 		})
-		if host := src.Stored.DefaultHost; host != "" { // the default host name is not derived from a value
-			log.Keep(host)
+		for _, host := range []string{src.Stored.DefaultHost, src.Stored.Site.HostName} { // host names are public
+			if host != "" {
+				log.Keep(host)
+			}
 		}
 		files, err := reader.Read(ctx, stackName, src)
 		if err != nil {
@@ -162,7 +165,8 @@ func (f loggedFiles) Stack(name string) (*compose.Stack, error) {
 		f.log.Keep(kind + " " + name + "_")
 	}
 	for _, s := range want.Services {
-		for _, phrase := range []string{s.Spec.Name, "service " + s.Spec.Name, "Building " + s.Name + " on "} {
+		hosts := route.Parse(s.Spec.Name, s.Spec.Labels).Hosts()
+		for _, phrase := range append(hosts, s.Spec.Name, "service "+s.Spec.Name, "Building "+s.Name+" on ") {
 			f.log.Keep(phrase)
 		}
 	}

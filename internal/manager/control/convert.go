@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/statustext"
 )
 
@@ -176,6 +177,9 @@ func bareTaskAPI(v store.View, t *cluster.Task) swarm.Task {
 	if t.Unchecked && t.Status.State == cluster.StateRunning {
 		out.Status.State, out.Status.Message = swarm.TaskStateStarting, statustext.AwaitsCheck
 	}
+	if masks := masksOf(v, t); masks != "" {
+		out.Labels[labels.StackReferences] = masks
+	}
 	if t.Iteration > 0 {
 		out.JobIteration = runAPI(t.Iteration)
 	}
@@ -226,6 +230,18 @@ func taskAPI(v store.View, t *cluster.Task) swarm.Task {
 		out.NetworksAttachments = append(out.NetworksAttachments, na)
 	}
 	return out
+}
+
+// masksOf returns the label labels.StackReferences for the spec of a task. The service may have got it after the task.
+func masksOf(v store.View, t *cluster.Task) string {
+	if version := v.SpecOf(t.ServiceID, t.SpecVersion); version != nil && version.Spec.Labels[labels.StackReferences] != "" {
+		return version.Spec.Labels[labels.StackReferences]
+	}
+	if s := v.Service(t.ServiceID); s != nil {
+		return s.Spec.Labels[labels.StackReferences]
+	}
+
+	return ""
 }
 
 // optionWaits is the network option that shows why a network is not ready. The API has no field for it.

@@ -170,7 +170,14 @@ func (s *step) awaitTurn() {
 	if p == nil {
 		return
 	}
+
+	r.Order.Overtakes = nil
 	if r.Waits = p.Endangered(); r.Waits != "" {
+		for _, w := range p.ServiceWrites() {
+			if live := s.service(w.Name); live != nil && live.Hook.Before() {
+				r.Order.Overtakes = append(r.Order.Overtakes, w.Name)
+			}
+		}
 		return
 	}
 
@@ -233,7 +240,10 @@ func (s *step) apply(p *plan.Plan) {
 func (s *step) former(x plan.Step) cluster.FormerService {
 	live := s.service(x.Name)
 	if live == nil && x.TakesNameOf != "" {
-		return cluster.FormerService{New: true, Grade: int(s.gateways.LastGrade(s.v, x.TakesNameOf))}
+		return cluster.FormerService{
+			New: true, Grade: int(s.gateways.LastGrade(s.v, x.TakesNameOf)),
+			Baseline: s.gateways.Counts(x.TakesNameOf, s.Now.Add(-skepapi.RequestHistory), s.Now),
+		}
 	}
 	if live == nil {
 		return cluster.FormerService{New: true, Grade: int(gateways.Missing)}

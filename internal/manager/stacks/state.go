@@ -20,11 +20,16 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// contentCache has the parsed contents of revisions by the ids of their configs, which never change. It is safe for
-// concurrent use, and its results must not be changed.
+// contentCache has the parsed contents of revisions by the versions of their configs, which only a migration changes.
+// It is safe for concurrent use, and its results must not be changed.
 type contentCache struct {
-	mu   sync.Mutex
-	byID map[string]*revision.Content // nil for a config that has none
+	mu       sync.Mutex
+	byConfig map[configVersion]*revision.Content // nil for a config that has none
+}
+
+type configVersion struct {
+	id      string
+	version uint64
 }
 
 // maxCached is the number of contents at which the cache begins again.
@@ -34,19 +39,20 @@ func (c *contentCache) get(config *cluster.Config) *revision.Content {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if content, known := c.byID[config.ID]; known {
+	key := configVersion{config.ID, config.Version}
+	if content, known := c.byConfig[key]; known {
 		return content
 	}
-	if c.byID == nil || len(c.byID) >= maxCached {
-		c.byID = map[string]*revision.Content{}
+	if c.byConfig == nil || len(c.byConfig) >= maxCached {
+		c.byConfig = map[configVersion]*revision.Content{}
 	}
 
-	c.byID[config.ID] = nil
+	c.byConfig[key] = nil
 	if content, err := revision.Parse(showConfig(config)); err == nil {
-		c.byID[config.ID] = &content
+		c.byConfig[key] = &content
 	}
 
-	return c.byID[config.ID]
+	return c.byConfig[key]
 }
 
 func showConfig(c *cluster.Config) swarm.Config {

@@ -517,7 +517,7 @@ var generalRows = []Label{
 		Help:    "Set by `skep node add`: where that command and `skep swarm upgrade` log in to the node's host.",
 	},
 	{
-		Name: StackReferences, On: []Noun{Service}, Example: `{"command.1":"${PASSWORD}"}`, Internal: true,
+		Name: StackReferences, On: []Noun{Service, Container}, Example: `{"command.1":"${PASSWORD}"}`, Internal: true,
 		parse:   func(o *Options, v string) error { return set(&o.StackReferences, v, text) },
 		Values:  "JSON",
 		Default: "",

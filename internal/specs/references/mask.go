@@ -44,3 +44,14 @@ func NeedsMask(at Place) bool {
 	hasHostNames := at.Key == labels.HTTPHost || strings.HasSuffix(at.Key, ".rule")
 	return at.Field != Environment && !(at.Field == ServiceLabels && hasHostNames)
 }
+
+// Covers reports whether a field has a mask.
+func (m Masks) Covers(field string) bool {
+	for place := range m {
+		if strings.HasPrefix(place, field+".") {
+			return true
+		}
+	}
+
+	return false
+}

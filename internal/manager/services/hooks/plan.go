@@ -202,6 +202,8 @@ func (p *planner) watch(s *cluster.Service) {
 		retry := *h
 		retry.Lost++
 		retry.Job, c.Hook = "", &retry // the next pass starts another job
+	case h.Before() && !h.Initial && p.overtaken(s):
+		c.Hook = h.Cancel()
 	case h.Before() && !h.Initial:
 		slot.Release(&c, slot.WithScale(h.Next, s.Spec), h.NextAuth, p.now)
 		slot.KeepRollbackTarget(&c, s, p.v, p.now)
@@ -209,6 +211,13 @@ func (p *planner) watch(s *cluster.Service) {
 		c.Hook = nil
 	}
 	p.todo.Add(append(group, store.Services.Update(&c))...)
+}
+
+// overtaken reports whether a revision of a service's stack waits for the hook, and will then replace the spec that waits
+// for it. That spec would otherwise get the visitors until then.
+func (p *planner) overtaken(s *cluster.Service) bool {
+	next := store.History(p.v, s.Spec.Labels[cluster.LabelStack]).Current()
+	return next.Order != nil && slices.Contains(next.Order.Overtakes, s.Spec.Name)
 }
 
 // fail pauses or rolls back the update of a service. The failure action "continue" is about tasks, and pauses too.
