@@ -48,7 +48,7 @@ type Config struct {
 // Handler serves the page. New creates it.
 type Handler struct {
 	Config
-	mux    *http.ServeMux
+	mux    *router
 	origin *http.CrossOriginProtection
 
 	templates templateSet
@@ -62,7 +62,7 @@ type Handler struct {
 // New returns a handler for Path and everything below it.
 func New(cfg Config) *Handler {
 	h := &Handler{
-		Config: cfg, mux: http.NewServeMux(), origin: http.NewCrossOriginProtection(), sources: map[client.APIClient]*source{},
+		Config: cfg, mux: &router{}, origin: http.NewCrossOriginProtection(), sources: map[client.APIClient]*source{},
 		streams: newLimiter(maxStreams), terminals: newLimiter(maxTerminals),
 	}
 	h.routes()

@@ -37,14 +37,14 @@ const pathSeals = "/skep/seals"
 
 // seal returns the seal of a stack, or nil if none is known.
 func (s *source) seal(ctx context.Context, name string) *cluster.Seal {
-	if st := s.sealStatus(ctx, name); st != nil {
+	if st := sealStatus(ctx, s, name); st != nil {
 		return &st.Seal
 	}
 	return nil
 }
 
 // sealStatus is like seal, and adds what the managers say about it.
-func (s *source) sealStatus(ctx context.Context, name string) *skepapi.SealStatus {
+func sealStatus(ctx context.Context, s *source, name string) *skepapi.SealStatus {
 	all, _ := read[[]skepapi.SealStatus](ctx, s, pathSeals)
 	if at := slices.IndexFunc(all, func(x skepapi.SealStatus) bool { return x.Stack == name }); at >= 0 {
 		return &all[at]
@@ -183,7 +183,7 @@ type stackSettings struct {
 }
 
 func readStackSettings(ctx context.Context, v *visit, s *stackView) (any, error) {
-	settings := stackSettings{Seal: v.sealStatus(ctx, s.Name)}
+	settings := stackSettings{Seal: sealStatus(ctx, v.source, s.Name)}
 	if !s.CanSetValues() {
 		return settings, nil
 	}
