@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -49,14 +50,15 @@ func TestSignIn(t *testing.T) {
 	}))
 	post := func(path, origin string, form url.Values) *http.Response {
 		t.Helper()
-		r, err := b.PostForm(b.url+path, form)
-		if origin != "" {
-			var req *http.Request
-			if req, err = http.NewRequest("POST", b.url+path, nil); err == nil {
-				req.Header.Set("Origin", origin)
-				r, err = b.Do(req)
-			}
+		req, err := http.NewRequest("POST", b.url+path, strings.NewReader(form.Encode()))
+		if err != nil {
+			t.Fatal(err)
 		}
+		req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		if origin != "" {
+			req.Header.Set("Origin", origin)
+		}
+		r, err := b.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +76,7 @@ func TestSignIn(t *testing.T) {
 	if r := post(signInPath, "", url.Values{"token": {"open barley"}}); r.StatusCode != http.StatusUnauthorized {
 		t.Errorf("a wrong token: %s", r.Status)
 	}
-	if r := post(signInPath, "https://other.example", nil); r.StatusCode == http.StatusSeeOther {
+	if r := post(signInPath, "https://other.example", url.Values{"token": {"open sesame"}}); r.StatusCode == http.StatusSeeOther {
 		t.Errorf("from another site: %s", r.Status)
 	}
 	if r := post(signInPath, "", url.Values{"token": {" open sesame\n"}}); r.StatusCode != http.StatusSeeOther || r.Header.Get("Location") != Path {
