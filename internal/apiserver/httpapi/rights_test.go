@@ -274,6 +274,10 @@ func TestRights(t *testing.T) {
 							if other && role.Includes(need.Role) && need.On == access.Whole && !strings.Contains(body, "for the whole swarm") {
 								t.Errorf("does not say which role is needed: %s", what)
 							}
+						case pattern == "POST /skep/access/{id}/remove-second-factor": // no role is enough
+							if code != http.StatusForbidden {
+								t.Errorf("is not refused: %s", what)
+							}
 						case other && object:
 							if code != http.StatusNotFound {
 								t.Errorf("shows that it exists: %s", what)
