@@ -56,7 +56,9 @@ func TestUnsealingFreesNoGrant(t *testing.T) {
 		contains(t, f.Do("m1", "stack unseal wiki"), "until it is sealed again: both, ci\n", "skep access update ci --unconfine")
 		b.Open("/ui/services")
 		b.Sees("shop_web")
-		b.Lacks("wiki_web")
+		if b.Has("wiki_web") {
+			t.Errorf("the client still sees the stack: %v", b)
+		}
 
 		f.Refused(1, "(rule 7)", "m1", "access update ci --unconfine")
 		f.Do("m1", "access update both --unconfine")
