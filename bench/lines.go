@@ -70,6 +70,7 @@ var lines = []line{
 	{text: "Through ssh, with round trips of 100 ms"},
 	{text: "A changed line until `stack deploy` returns", name: "deploy-ssh", figures: []string{"deploy-ssh-changed-line"}},
 	{text: "The same for a service with a host name", name: "deploy-ssh-site", figures: []string{"deploy-ssh-changed-site"}},
+	{text: "A changed value until it is live", name: "values", figures: []string{"value-live"}},
 	{text: "An unchanged deploy of 20 services", name: "deploy-ssh", figures: []string{"deploy-ssh-unchanged", "deploy-ssh-round-trips"}},
 
 	{text: "Compose projects"},
@@ -141,5 +142,5 @@ var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
 	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, "data": 3,
 	"installation": 3, "copies": 5, "deploy": 5, "deploy-ssh": 3, "deploy-ssh-site": 3, "compose": 5, "push": 7, "host-names": 5,
-	"many-services": 3, // and one of the others
+	"values": 5, "many-services": 3, // and one of the others
 }

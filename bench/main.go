@@ -73,6 +73,7 @@ func measurements() []measurement {
 		{"deploy-ssh", "through ssh with 100 ms round trips: a changed line, and an unchanged deploy of 20 services", 3, deploySSH},
 		{"deploy-ssh-site", "the same changed line for a service with a host name", 3, deploySiteSSH},
 		{"host-names", "one more host name on a stack that has 500, until three nodes serve it", 5, hostNames},
+		{"values", "through ssh: a changed value until it is live, beside a deploy from the folder", 5, changedValue},
 		{"many-services", "stack deploy of 100 services beside one of ten: new, and with one changed service", 3, manyServices},
 		{"good-deploys", "how many of 200 good deploys are undone on a loaded machine; DEPLOYS=40 for fewer, SPINNERS=N", 1, goodDeploys},
 		{"push", "a push until the new page is served, beside stack deploy; the containers that 50 idle followed stacks start", 7, push},

@@ -195,7 +195,9 @@ type ServiceWrite struct {
 	ID         string `json:",omitempty"`
 	// ForceUpdate is the value that the service gets. It shows whether a write without other changes has arrived.
 	ForceUpdate uint64 `json:",omitempty"`
-	Done        bool   `json:",omitempty"`
+	// Migrates means that it runs a hook or a job, or changes the image of a database.
+	Migrates bool `json:",omitempty"`
+	Done     bool `json:",omitempty"`
 }
 
 // RestorePoint has the backups of one service from before a migration.
@@ -297,6 +299,14 @@ func (r *Revision) Settled() time.Time {
 
 // HasServed reports whether the revision has passed its checks, whatever its watch has found.
 func (r *Revision) HasServed() bool { return r.Phase.Serves() || !r.Entered(Watching).IsZero() }
+
+// MigrationBegan reports whether the revision may have changed data. One from before 1.4 does not say which writes migrate.
+func (r *Revision) MigrationBegan() bool {
+	planned := slices.ContainsFunc(r.Writes, func(w ServiceWrite) bool { return w.Migrates })
+	written := slices.ContainsFunc(r.Writes, func(w ServiceWrite) bool { return w.Migrates && w.Done })
+
+	return r.Migrates && r.Applied && (written || !planned)
+}
 
 // BackedUp reports whether the revision has made a restore point for its migration.
 func (r *Revision) BackedUp() bool {

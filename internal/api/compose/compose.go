@@ -46,9 +46,10 @@ type Stack struct {
 	OneNode    bool   `json:"-"`
 	Owners     Owners `json:"-"` // empty unless the files choose
 	ForCompose bool   `json:"-"` // its files are written for Compose, not for a swarm
-	// Variables has the values of those that the files use, and Stored the names of those that the stack stores.
-	Variables map[string]string `json:"-"`
-	Stored    []string          `json:"-"`
+	// Variables has the values of those that the files use, and Stored the names of those that the stack stores. Unbound has
+	// those that the reader has found to be fixed.
+	Variables       map[string]string `json:"-"`
+	Stored, Unbound []string          `json:"-"`
 	// Inactive has the names in the swarm of the services whose profiles are not enabled.
 	Inactive []string `json:"-"`
 	// Site is the service for which the files ask for a URL, or "".

@@ -103,6 +103,14 @@ func (p *Plan) pruneNetworks(have *State, after []swarm.ServiceSpec) {
 	}
 }
 
+// KeepOldVersions drops the steps that remove unused versions of secrets and configs. A change of values leaves such a
+// version behind once no service can return to it.
+func (p *Plan) KeepOldVersions() {
+	p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool {
+		return s.Verb == skepapi.Remove && (s.Kind == skepapi.KindSecret || s.Kind == skepapi.KindConfig)
+	})
+}
+
 // removeUnused removes old versions of secrets or configs that no service, previous spec or
 // revision uses. It leaves those without the checksum label, which a deploy of skep has not written.
 func (p *Plan) removeUnused(kind skepapi.ObjectKind, have []revision.Payload, after []swarm.ServiceSpec, history []revision.Content) {

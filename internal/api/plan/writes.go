@@ -25,7 +25,7 @@ func (p *Plan) ServiceWrites() (all []cluster.ServiceWrite) {
 			continue
 		}
 
-		w := cluster.ServiceWrite{Verb: string(s.Verb), Name: s.Name, ID: s.ID}
+		w := cluster.ServiceWrite{Verb: string(s.Verb), Name: s.Name, ID: s.ID, Migrates: p.migratesIn(s)}
 		if s.WritesService() {
 			w.ForceUpdate = s.Service.Spec.TaskTemplate.ForceUpdate
 		}

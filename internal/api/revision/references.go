@@ -21,14 +21,19 @@ const minMasked = 8
 // leader can fill in. Bind reverses that.
 func WithReferences(want *compose.Stack) *compose.Stack {
 	out := *want
-	out.Fixed, out.Services = maps.Clone(want.Fixed), slices.Clone(want.Services)
+	out.Fixed, out.Services = map[string]string{}, slices.Clone(want.Services)
+	for _, name := range want.Unbound {
+		out.Fixed[name] = FixedSum(want, name)
+	}
 
 	// A variable is fixed in all places if the translation for the swarm has changed one of them.
 	for _, s := range want.Services {
 		texts := references.Texts(s.Spec)
 		for at, template := range s.Templates {
 			if texts[at] != fill(at, template, want.Variables) {
-				fix(&out, template)
+				for _, r := range references.In(template) {
+					out.Fixed[r.Name] = FixedSum(want, r.Name)
+				}
 			}
 		}
 	}
@@ -38,16 +43,6 @@ func WithReferences(want *compose.Stack) *compose.Stack {
 	}
 
 	return &out
-}
-
-// fix adds the variables of a template to stack.Fixed.
-func fix(stack *compose.Stack, template string) {
-	stack.Fixed = maps.Collect(maps.All(stack.Fixed))
-
-	references.Replace(template, func(r references.Reference) string {
-		stack.Fixed[r.Name] = FixedSum(stack, r.Name)
-		return ""
-	})
 }
 
 // FixedSum returns the entry of a variable in compose.Stack.Fixed.

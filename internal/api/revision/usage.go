@@ -25,12 +25,11 @@ func UsageOf(stack *compose.Stack) Usage {
 
 	for _, s := range stack.Services {
 		for at, text := range references.Texts(s.Spec) {
-			references.Replace(text, func(r references.Reference) string {
+			for _, r := range references.In(text) {
 				u.referred[r.Name] = true
 				u.required[r.Name] = u.required[r.Name] || !r.Optional
 				u.words[r.Name] = u.words[r.Name] || at.Field == references.Command || at.Field == references.Entrypoint
-				return ""
-			})
+			}
 		}
 	}
 

@@ -86,6 +86,8 @@ func (h *Handler) routes() {
 		"stacks/{name}/logs": h.stackTab("logs", nil), "stacks/{name}/values": h.stackTab("variables", readVariables),
 		"stacks/{name}/backups": h.stackTab("backups", readStackBackups), "stacks/{name}/settings": h.stackTab("settings", readStackSettings),
 		"stacks/{name}/file": h.stackTab("file", readFile), "stacks/{name}/runs/{run}/logs": showRun,
+		"stacks/{name}/hostnames": h.stackTab("hostnames", readSiteNames),
+
 		"deploy": showDeploy, "nodes": showNodes, "nodes/{id}": showNode,
 		"tasks": showTasks, "tasks/{id}": taskTab(""), "tasks/{id}/logs": taskTab("logs"), "tasks/{id}/terminal": taskTab("terminal"),
 		"containers/{id}": containerTab("logs"), "containers/{id}/logs": containerTab("logs"), "containers/{id}/terminal": containerTab("terminal"),
@@ -124,6 +126,13 @@ func (h *Handler) routes() {
 		"follow": followStack, "stacks/{name}/follow": followStack, "stacks/{name}/unfollow": unfollowStack,
 		"stacks/{name}/poll": pollStack, "stacks/{name}/redeploy": redeployStack, "stacks/{name}/values": setValues,
 		"stacks/{name}/accept": acceptRisks, "stacks/{name}/cancel": cancelRevision, "stacks/{name}/pause": pauseStack, "stacks/{name}/resume": resumeStack,
+
+		"stacks/{name}/values/apply":     applyValues,
+		"stacks/{name}/hostnames/add":    addSiteNames,
+		"stacks/{name}/hostnames/remove": removeSiteName,
+		"stacks/{name}/hostnames/main":   setMainName,
+		"stacks/{name}/maintenance":      beginMaintenance,
+		"stacks/{name}/maintenance/end":  endMaintenance,
 	} {
 		h.mux.HandleFunc("POST "+Path+pattern, h.change(c))
 	}

@@ -193,7 +193,7 @@ func readStackSettings(ctx context.Context, v *visit, s *stackView) (any, error)
 	}
 	settings.Site = s.valuesForm()
 	settings.Site.addSiteInputs(in.StackValues)
-	s.addRedeployInput(settings.Site)
+	s.addApplyInputs(settings.Site)
 	if s.Git.Follow == nil {
 		return settings, nil
 	}

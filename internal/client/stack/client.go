@@ -104,6 +104,7 @@ func (c Client) SelfContained(ctx context.Context, r revision.Content) bool {
 	}
 
 	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Pasted: true}, reader: c.Read}
+	src.values = c.withoutStoredSince(ctx, r) // File was made without them
 	files, err := src.loadStored(ctx, c.caller(r.Texts[0].Content, io.Discard), r.Stack.Name)
 	if err != nil {
 		return false

@@ -48,7 +48,7 @@ func maintenanceCommand(docker command.Cli) *cobra.Command {
 			}
 
 			printMaintenance(docker.Out(), stack, status.Maintenance)
-			for _, warning := range maintenanceWarnings(status) {
+			for _, warning := range MaintenanceWarnings(status) {
 				fmt.Fprintln(docker.Err(), "WARNING:", sanitize.Line(warning))
 			}
 
@@ -118,8 +118,8 @@ func printMaintenance(w io.Writer, stack string, m *skepapi.Maintenance) {
 	fmt.Fprintf(w, "Visitors get status 503 and %s until: skep stack maintenance %s off\n", page, stack)
 }
 
-// maintenanceWarnings returns how visitors get something other than the state says.
-func maintenanceWarnings(status skepapi.MaintenanceStatus) (warnings []string) {
+// MaintenanceWarnings returns how visitors get something other than the state says.
+func MaintenanceWarnings(status skepapi.MaintenanceStatus) (warnings []string) {
 	on := status.Maintenance != nil
 
 	if on && len(status.Sites) == 0 {

@@ -100,7 +100,7 @@ Stack app: 7 to create.
 - service  app_old
 ~ service  app_db
            configs.c             app_c → app_c-SUM
-           environment.MODE      x → y
+           environment.MODE      (hidden) → (hidden)
            environment.PASSWORD  (hidden) → (hidden)
            replicas              1 → 3
 ~ service  app_web
@@ -126,8 +126,8 @@ Stack app: 2 to create, 2 to change, 1 to remove, 2 as they are.
 // remain.
 func TestPlanHasNoControlCharacters(t *testing.T) {
 	s := plantest.New()
-	deploy(t, s, `services: {web: {image: nginx, environment: {A: "x"}}}`, false)
-	p := s.Plan(stackOf(t, `services: {web: {image: nginx, environment: {A: "\e[2Jy"}}}`), false)
+	deploy(t, s, `services: {web: {image: nginx, labels: {A: "x"}}}`, false)
+	p := s.Plan(stackOf(t, `services: {web: {image: nginx, labels: {A: "\e[2Jy"}}}`), false)
 	var b strings.Builder
 	printPlan(deploymentOf(p), &b, true)
 	if text := b.String(); !strings.Contains(text, "?[2Jy") || strings.Contains(text, "\x1b[2J") || !strings.Contains(text, "\x1b["+yellow+"m") {

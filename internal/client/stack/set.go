@@ -79,8 +79,12 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 		return errs.Invalidf("--apply is for one stack: run 'skep stack set PREVIEW --apply' for each preview")
 	}
 
+	if err := checkJSONFlag(f.format); err != nil {
+		return err
+	}
+
 	old, err := readValues(ctx, docker.Client(), stack, f.previews)
-	if err := cmp.Or(checkJSONFlag(f.format), err); err != nil {
+	if err != nil {
 		return err
 	}
 

@@ -77,6 +77,10 @@ func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*dra
 		d.plan.Distrust()
 	}
 
+	if s.Cause == cluster.ByHand && s.Content == nil && s.DryRun { // it asks for what has changed since the last deploy
+		d.plan.KeepOldVersions()
+	}
+
 	d.revision.Older, d.revision.Changes = d.plan.Older, clean(d.plan.Summary())
 	if d.content != nil {
 		d.revision.Labels = revision.WithoutAuthor(d.content.Labels)

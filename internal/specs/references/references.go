@@ -42,6 +42,16 @@ func Replace(template string, f func(Reference) string) string {
 	return strings.Join(parts, "")
 }
 
+// In returns the references of a template.
+func In(template string) (all []Reference) {
+	Replace(template, func(r Reference) string {
+		all = append(all, r)
+		return ""
+	})
+
+	return all
+}
+
 // Fill returns a template with values in place of its references.
 func Fill(template string, values map[string]string) string {
 	return Replace(template, func(r Reference) string { return cmp.Or(values[r.Name], r.Default) })

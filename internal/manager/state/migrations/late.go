@@ -50,6 +50,9 @@ func planLate(now time.Time, v store.View) (todo reconcile.Todo) {
 	if todo = removeOutcomeLabels(v); len(todo) > 0 {
 		return todo
 	}
+	if todo = convertStacks(v); len(todo) > 0 {
+		return todo
+	}
 
 	c := *v.Cluster()
 	c.SpecVersion, c.Converted = c.UserVersion(), cluster.CurrentFormat

@@ -16,7 +16,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/skep-dev/skep/internal/api/compose"
-	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/specs/references"
 )
 
@@ -209,16 +208,12 @@ func shapingVariables(texts []compose.Text) map[string]bool {
 
 // addReferences gives a stack what revision.WithReferences needs.
 func (p *Project) addReferences(stack *compose.Stack) {
+	stack.Unbound = p.fixed
 	stack.Variables, stack.Stored = map[string]string{}, slices.Sorted(maps.Keys(p.variables))
 	for name, used := range p.used {
 		if used {
 			stack.Variables[name] = p.project.Environment[name]
 		}
-	}
-
-	for _, name := range p.fixed {
-		stack.Fixed = maps.Collect(maps.All(stack.Fixed))
-		stack.Fixed[name] = revision.FixedSum(stack, name)
 	}
 
 	for i := range stack.Services {
