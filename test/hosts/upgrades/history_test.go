@@ -4,11 +4,14 @@ package upgrades
 
 import (
 	"path/filepath"
+	"slices"
 	"strconv"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/test/hosts/fixtures/apiclient"
@@ -41,6 +44,34 @@ func rememberRevisions(f *fleet.Fleet) (check func()) {
 			served := c.Spec.Labels["skep.stack.outcome"] == ""
 			if r.ConfigID != c.ID || !r.Applied || !r.Phase.Ended() || served && r.Phase != cluster.Served {
 				f.T.Errorf("the config %s with the labels %v has become the revision %+v", c.Spec.Name, c.Spec.Labels, r)
+			}
+		}
+	}
+}
+
+// checkContents checks that the services of each revision get the environment that they had before the upgrade. None of
+// their values has been changed.
+func checkContents(f *fleet.Fleet, before, after store.View) {
+	parse := func(c *cluster.Config) (revision.Content, error) {
+		return revision.Parse(swarm.Config{Spec: *c.Spec})
+	}
+
+	for _, old := range store.Configs.List(before) {
+		was, err := parse(old)
+		if err != nil {
+			continue // it is another config
+		}
+
+		is, err := parse(store.Configs.Get(after, old.ID))
+		if err != nil || (is.File == "") != (was.File == "") {
+			f.T.Fatalf("%s has become %+v: %v", old.Spec.Name, is, err)
+		}
+
+		bound := revision.Bind(is.Stack, store.Stacks.Get(after, is.Stack.Name).Running, &revision.State{})
+		for i, s := range bound.Services {
+			got, want := s.Spec.TaskTemplate.ContainerSpec.Env, was.Stack.Services[i].Spec.TaskTemplate.ContainerSpec.Env
+			if !slices.Equal(got, want) {
+				f.T.Errorf("in %s, %s had %q and has %q", old.Spec.Name, s.Name, want, got)
 			}
 		}
 	}

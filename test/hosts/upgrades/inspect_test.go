@@ -133,6 +133,7 @@ var differences = []struct{ what, why string }{
 	{`/services/\S+ (UpdatedAt|Version)`, "checkVersions and checkRewritten judge what was written"},
 	{`/services/\S+ (Previous)?Spec Labels skep.(schedule.zone|backup.pause): .* and is <nil>`, "checkLabel finds their new names"},
 	{`/configs/\S+ (UpdatedAt|Version)`, "migrations add fields to revisions"},
+	{`/configs/\S+ Spec Data (File: |Stack Services \d+ Spec TaskTemplate ContainerSpec Env\b)`, "checkContents fills in their references"},
 	{`/configs/\S+ Spec Labels skep.stack.outcome: .* and is <nil>`, "rememberRevisions finds the outcome in the history"},
 	{`/skep/stacks \d+ (Revision|ConfigID|Outcome|Reason|Started|Ended|Author|Commit|Crashes|Progress|History|Risks)\b`, "they are in the history"},
 	{`/skep/follows \d+ Runs\b`, "runs are revisions, which awaitCommit finds"},

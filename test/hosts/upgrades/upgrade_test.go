@@ -103,6 +103,7 @@ func upgradeFrom(t *testing.T, commit, bin string) {
 	checkUnchanged(f, before, after)
 	checkVersions(f, s.managers[0], before, after, rewritten)
 	checkRewritten(f, stored, rewritten, updated)
+	checkContents(f, stored.View(), rewritten)
 	if now := sleepers(f, s.nodes()); now != pids {
 		t.Errorf("the processes of containers were\n%s\nand are\n%s", pids, now)
 	}

@@ -123,19 +123,21 @@ func (k *keptStack) hasWholeAuthor(c *revision.Content) bool {
 	return author == nil || author.Name == cluster.JobClient(k.Name) || author.HasStack(k.Name)
 }
 
-// converted returns the config of a content with references, or nil if it stays as it is. It keeps all other fields.
+// converted returns the config of a content with references, or nil if it stays as it is.
 func (k *keptStack) converted(c *revision.Content, running cluster.BoundValues) *cluster.Config {
 	config := *store.Configs.Get(k.v, c.ID)
 	config.Spec = new(*config.Spec)
 	data := config.Spec.Data
 
 	if !k.hasWholeAuthor(c) { // the earlier release has stored whatever the client sent
-		stack := revision.WithoutReferences(c.Stack)
-		if revision.EqualStacks(stack, c.Stack) {
+		plain := *c
+		plain.Stack = revision.WithoutReferences(c.Stack)
+		if revision.EqualStacks(plain.Stack, c.Stack) {
 			return nil
 		}
 
-		config.Spec.Data = withField(data, "Stack", stack)
+		spec, _ := plain.Spec() // one that is too large has no data, and cannot be run
+		config.Spec.Data = spec.Data
 		return &config
 	}
 
