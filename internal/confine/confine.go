@@ -118,7 +118,7 @@ var allowedLabels = []string{
 	labels.RestartUnhealthy, labels.Scale, labels.ScaleCPU, labels.ScaleIdle, labels.ScaleMemory, labels.ScaleRequests,
 	labels.BackupFreezeLimit, labels.BackupLoadCommand, labels.Timezone,
 	labels.JobTimeout, labels.Schedule, labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused,
-	labels.SecretEnv, labels.SetPassword, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.UpdateWatch,
+	labels.SecretEnv, labels.SetPassword, labels.StackReferences, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.UpdateWatch,
 	labels.Weight,
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // replaceRedisCommands takes the password out of the command of a Redis that release 1.3 added, in the steps that replace
-// its task anyway. The other steps keep the command that runs.
+// its task anyway.
 func (p *Plan) replaceRedisCommands() {
 	for i, s := range p.Steps {
 		if !s.WritesService() || !dbpassword.IsRedis(s.Service.Spec.TaskTemplate.ContainerSpec) {
@@ -24,20 +24,24 @@ func (p *Plan) replaceRedisCommands() {
 		}
 
 		next := *s.Service
-		c := *dbpassword.WithoutArgument(next.Spec.TaskTemplate.ContainerSpec)
 		if live := p.have.Service(s.Name); live != nil && p.sameTasks(&live.Spec, &next.Spec) {
-			c.Args = live.Spec.TaskTemplate.ContainerSpec.Args
+			continue
 		}
 
-		next.Spec.TaskTemplate.ContainerSpec = &c
+		next.Spec.TaskTemplate.ContainerSpec = dbpassword.WithoutArgument(next.Spec.TaskTemplate.ContainerSpec)
 		p.Steps[i].Service = &next
 	}
 }
 
-// sameTasks reports whether the task templates of two specs have the same effect.
+// sameTasks reports whether the task templates of two specs are equal.
 func (p *Plan) sameTasks(a, b *swarm.ServiceSpec) bool {
 	from, to := swarm.ServiceSpec{TaskTemplate: a.TaskTemplate}, swarm.ServiceSpec{TaskTemplate: b.TaskTemplate}
-	return len(specdiff.Compare(from, to, p.have.NetworkNames)) == 0
+	if len(specdiff.Compare(from, to, p.have.NetworkNames)) > 0 {
+		return false
+	}
+
+	// Compare takes the two commands of Redis for one.
+	return slices.Equal(a.TaskTemplate.ContainerSpec.Args, b.TaskTemplate.ContainerSpec.Args)
 }
 
 // followedPasswords returns the variables from which a database takes its passwords at each start.

@@ -13,11 +13,11 @@ const RedisVariable = "REDISCLI_AUTH"
 
 // RedisScript starts Redis with the password on its standard input. Its arguments are the server's. It is part of the
 // spec, since Redis would accept every client on a node that did not add it.
-const RedisScript = `# Keeps the password out of all arguments. The options of the server follow this script.
-set -e
+const RedisScript = `# Keeps the password out of all arguments. More options can follow the name of the server below.
 password=$(printf %s "$REDISCLI_AUTH" | sed 's/[\\"]/\\&/g')
-exec docker-entrypoint.sh redis-server - "$@" <<END
-requirepass "${password:?}"
+: "${password:?REDISCLI_AUTH is empty}"
+exec docker-entrypoint.sh redis-server - --appendonly yes "$@" <<END
+requirepass "$password"
 END
 `
 
@@ -44,8 +44,9 @@ func WithoutArgument(c *swarm.ContainerSpec) *swarm.ContainerSpec {
 		return c
 	}
 
+	// Further options keep their positions, by which the values in them are masked.
 	out := *c
-	out.Args = slices.Concat([]string{"sh", "-c", RedisScript, "redis-server", "--appendonly", "yes"}, c.Args[len(former):])
+	out.Args = slices.Concat([]string{"sh", "-e", "-c", RedisScript, "redis-server"}, c.Args[len(former):])
 
 	return &out
 }

@@ -48,12 +48,11 @@ healthcheck:
 image: redis:8
 command:
   - sh
+  - -e
   - -c
   - |
     ` + redisScript + `
   - redis-server
-  - --appendonly
-  - "yes"
 environment:
   REDISCLI_AUTH: ${REDIS_PASSWORD:?}
 volumes:
