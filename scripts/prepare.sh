@@ -9,7 +9,7 @@ table() {
 	cat <<'END'
 availability | dns filesystems             | postgres-ha                      | conda
 builds       | filesystems                 | nginx registry                   | plugins
-data         | filesystems ssh             | cron fuse3 mysql php postgres sqlite | conda plugins restic
+data         | filesystems ssh             | cron fuse3 mysql php postgres redis-8.0 sqlite | conda plugins restic
 engineapi    | node sdks                   | nginx                            | docker-debian node plugins targets
 fleet        |                             |                                  |
 gateway      | browser dns firewalls node  | haproxy                          | conda node
