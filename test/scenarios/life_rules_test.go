@@ -21,13 +21,21 @@ const (
 	ruleVisitors = "rule 1 (visitors get the intended version after exit code 0, and otherwise the former one)"
 	ruleRevision = "rule 2 (the stack runs one whole revision, whose tasks can be started again)"
 	ruleWrites   = "rule 3 (an acknowledged write is there, unless a command has named its loss)"
+	ruleShown    = "rule 4 (what stack set, history and status show is what runs)"
+	ruleMarkers  = "rule 5 (no value and no output of a task gets to the role read, or to a receiver without --logs)"
+	ruleConfined = "rule 6 (a confined client is still confined)"
+	rulePurged   = "rule 7 (after a purge, nothing is left but backups)"
 )
 
 // ofShop is the query for the objects of the stack.
 const ofShop = `?filters={"label":["` + cluster.LabelStack + `=shop"]}`
 
-// lifeRules are checked after each step, in this order. life.change also checks the first rule during each command.
-var lifeRules = []func(*life){(*life).checkVisitors, (*life).checkRevision, (*life).checkWrites}
+// lifeRules are checked after each step, in this order. life.change also checks the first rule during each command. The
+// fifth is also checked by life.run and life.searchRoutesAndPages, and the seventh by the step that purges.
+var lifeRules = []func(*life){
+	(*life).checkVisitors, (*life).checkHostNames, (*life).checkRevision, (*life).checkWrites,
+	(*life).checkShown, (*life).checkMessages, (*life).checkConfined,
+}
 
 func (l *life) checkRules() {
 	l.followWatches()
@@ -40,6 +48,20 @@ func (l *life) violates(rule, format string, args ...any) {
 	l.t.Helper()
 	history, tasks := l.Try("m1", "stack history shop"), l.Try("m1", "stack ps --no-trunc shop")
 	l.t.Fatalf("%s: %s\n%s%s", rule, fmt.Sprintf(format, args...), history.Out, tasks.Out)
+}
+
+// await waits until complain returns "", and otherwise fails a rule.
+func (l *life) await(rule string, patience time.Duration, complain func() string) {
+	l.t.Helper()
+	for began := time.Now(); ; time.Sleep(time.Second + time.Since(began)/4) {
+		complaint := complain()
+		if complaint == "" {
+			return
+		}
+		if time.Since(began) > patience {
+			l.violates(rule, "%s", complaint)
+		}
+	}
 }
 
 // stackChange is a command that may change what the stack runs.
@@ -64,7 +86,7 @@ func (l *life) change(c stackChange) bool {
 
 	h := l.history()
 	if c.goesBack {
-		c.intended = l.served[h.Newest().BackTo]
+		c.intended = l.returnTo(h.Newest().BackTo)
 	}
 	if r.Exit == 0 {
 		l.live = c.intended
@@ -72,6 +94,9 @@ func (l *life) change(c stackChange) bool {
 	}
 	if h.Live().Phase.Serves() { // that may be an undo
 		l.served[h.Live().Number] = l.live
+	}
+	if values := h.Get(h.Live().Number - 1); values.Cause == cluster.ByValues && h.Live().Cause == cluster.ByRestart && values.Phase.Serves() {
+		l.served[values.Number] = l.live // a restart may have made both
 	}
 
 	broken := c.intended.flaw != "" && c.intended.flaw != failsVisitors
@@ -95,7 +120,7 @@ func (l *life) change(c stackChange) bool {
 func (l *life) checkAnswers(answers visitors.Answers, former appVersion, c stackChange) {
 	for _, a := range answers {
 		switch {
-		case former.gave(a), c.intended.gave(a):
+		case l.gave(former, a), l.gave(c.intended, a):
 		case a.Version == "" && (c.stops || c.interrupts): // the gateway had no task, or was down itself
 		default:
 			l.violates(ruleVisitors, "between %s and %s, a request was %v", former.name(), c.intended.name(), a)
@@ -103,8 +128,12 @@ func (l *life) checkAnswers(answers visitors.Answers, former appVersion, c stack
 	}
 }
 
-// gave reports whether an answer is one that the version may give to a visitor.
-func (v appVersion) gave(a visitors.Answer) bool {
+// gave reports whether an answer is one that a visitor may get while a version runs.
+func (l *life) gave(v appVersion, a visitors.Answer) bool {
+	if l.settings.maintenance {
+		return a.Status == http.StatusServiceUnavailable && strings.Contains(a.Text, plainMaintenancePage)
+	}
+
 	return a.Version == v.name() && (a.Status == http.StatusOK || v.flaw == failsVisitors)
 }
 
@@ -134,8 +163,8 @@ func (l *life) followWatches() {
 // checkVisitors asks each gateway for as many pages as the site has tasks.
 func (l *life) checkVisitors() {
 	for _, node := range l.nodes {
-		for range l.live.replicas {
-			if a := visitors.Get(l.Fleet, node, lifeURL); !l.live.gave(a) {
+		for range l.replicas() {
+			if a := visitors.Get(l.Fleet, node, l.url()); !l.gave(l.live, a) {
 				l.violates(ruleVisitors, "want %s, and a request was %v", l.live.name(), a)
 			}
 		}
@@ -149,7 +178,8 @@ func (l *life) awaitRecovery() {
 
 	for _, node := range l.nodes {
 		l.Eventually(ruleVisitors+": after a fault", func() string {
-			if a := (visitors.Visitor{URL: lifeURL, Patience: 5 * time.Second}).Send(l.Fleet, node); a.Version == "" {
+			a := visitors.Visitor{URL: l.url(), Patience: 5 * time.Second}.Send(l.Fleet, node)
+			if a.Version == "" && !l.gave(l.live, a) {
 				return a.String()
 			}
 			return ""
@@ -248,7 +278,7 @@ func (l *life) runningTasks() (running []swarm.Task, complaint string) {
 				return nil, "a task of " + s.Spec.Name + " does not stop"
 			}
 			if c := t.Spec.ContainerSpec; !l.live.describes(s.Spec.Name, c) {
-				return nil, fmt.Sprintf("want %+v, and %s runs %s with %v and %+v", l.live, s.Spec.Name, c.Image, c.Env, c.Mounts)
+				return nil, fmt.Sprintf("want %+v, and %s runs %+v", l.live, s.Spec.Name, c)
 			}
 
 			counts[s.Spec.Name]++
@@ -256,8 +286,8 @@ func (l *life) runningTasks() (running []swarm.Task, complaint string) {
 		}
 	}
 
-	if !maps.Equal(counts, l.live.tasks()) {
-		return nil, fmt.Sprintf("want the tasks %v, got %v", l.live.tasks(), counts)
+	if !maps.Equal(counts, l.tasks()) {
+		return nil, fmt.Sprintf("want the tasks %v, got %v", l.tasks(), counts)
 	}
 
 	return running, ""
@@ -270,7 +300,9 @@ func (v appVersion) describes(service string, c *swarm.ContainerSpec) bool {
 	}
 
 	image, _, _ := strings.Cut(c.Image, "@")
-	return image == fmt.Sprint("busybox:v", v.number) && slices.Contains(c.Env, "COLOR="+v.color)
+	hasKey := c.Labels["key"] == v.values.key && strings.Contains(strings.Join(c.Args, " "), "true "+v.values.key+";")
+
+	return image == fmt.Sprint("busybox:v", v.number) && slices.Contains(c.Env, "COLOR="+v.values.color) && hasKey
 }
 
 // dataRow is an acknowledged write.

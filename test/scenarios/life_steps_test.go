@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/test/hosts/fixtures/visitors"
 )
 
 // lifeStep is something that a user does to a stack. Its weight says how often it is chosen.
@@ -21,7 +23,9 @@ var lifeSteps = []lifeStep{
 	{"deploy a broken version", 8, (*life).deployBrokenVersion},
 	{"deploy a version that only a watch finds broken", 1, (*life).deployWatchedFailure},
 	{"remove or add a service", 4, (*life).toggleWorker},
-	{"change a value", 5, (*life).changeValue},
+	{"change values", 8, (*life).changeValues},
+	{"store values", 2, (*life).storeValues},
+	{"apply a bad value", 4, (*life).applyBadValue},
 	{"restart", 4, (*life).restart},
 	{"roll back", 7, (*life).rollBack},
 	{"roll back with data", 3, (*life).rollBackWithData},
@@ -29,6 +33,16 @@ var lifeSteps = []lifeStep{
 	{"migrate without the backup target", 3, (*life).migrateWithoutTarget},
 	{"give the database a new volume", 4, (*life).swapVolume},
 	{"cancel a deploy", 5, (*life).cancelDeploy},
+	{"replace a deploy during its hook", 3, (*life).replaceDuringHook},
+	{"add a host name", 2, (*life).addHostName},
+	{"add a host name during a deploy", 3, (*life).addHostNameDuringDeploy},
+	{"remove a host name", 3, (*life).removeHostName},
+	{"change the main name", 2, (*life).changeMainName},
+	{"scale", 2, (*life).scale},
+	{"maintain", 5, (*life).maintain},
+	{"remove, and deploy again", 5, (*life).removeAndReturn},
+	{"purge, and begin again", 4, (*life).purgeAndReturn},
+	{"seal or unseal", 5, (*life).toggleSeal},
 }
 
 func (l *life) chooseStep() lifeStep {
@@ -72,14 +86,21 @@ func (l *life) deployGoodVersion() {
 
 func (l *life) deployBrokenVersion() {
 	v := l.nextVersion()
-	v.flaw = anyOf(l, siteCrashes, siteCrashes, siteAnswers500, workerCrashes, migrationFails)
+	v.flaw = anyOf(l, siteCrashes, siteCrashes, siteAnswers500, siteUnhealthy, workerCrashes, migrationFails)
 	v.migration = anyOf(l, "", "", byJob, byHook)
 	v.worker = v.flaw == workerCrashes || l.oneIn(2)
 	if v.flaw == migrationFails {
 		v.migration = anyOf(l, byJob, byHook)
 	}
 
-	l.change(l.deploy(v))
+	c := l.deploy(v)
+	if !c.interrupts && l.oneIn(2) { // some messages are shown only until the undo
+		c.meanwhile = func() {
+			time.Sleep(3*time.Second + l.moment())
+			l.searchRoutesAndPages()
+		}
+	}
+	l.change(c)
 }
 
 func (l *life) deployWatchedFailure() {
@@ -103,32 +124,34 @@ func (l *life) toggleWorker() {
 	l.change(c)
 }
 
-func (l *life) changeValue() {
-	l.newest++
-	l.color = fmt.Sprint("color", l.newest)
-	l.Do("m1", "stack set shop COLOR="+l.color)
-
-	c := stackChange{line: "stack redeploy --current shop", intended: l.live, mustSucceed: true}
-	c.intended.color = l.color
-	if l.repository == nil {
-		c.line = l.publish(c.intended)
+// restart applies the pending values too, unless one of them has failed before.
+func (l *life) restart() {
+	c := stackChange{line: "stack restart shop", intended: l.live, mustSucceed: true}
+	if l.stored == l.live.values || strings.Contains(l.Do("m1", "stack set shop"), "was undone") {
+		l.change(l.perhapsDisturb(c))
+		return
 	}
 
-	l.change(l.perhapsDisturb(c))
-}
-
-func (l *life) restart() {
-	l.change(l.perhapsDisturb(stackChange{line: "stack restart shop", intended: l.live, mustSucceed: true}))
+	c.intended.values = l.stored
+	l.change(c) // it makes two revisions, so after a fault neither the intended nor the former one need run
 }
 
 func (l *life) rollBack() {
 	c := stackChange{line: "stack rollback shop", goesBack: true}
 	if l.oneIn(2) {
 		number := anyOf(l, slices.Sorted(maps.Keys(l.served))...)
-		c = stackChange{line: fmt.Sprint("stack rollback shop ", number), intended: l.served[number]}
+		c = stackChange{line: fmt.Sprint("stack rollback shop ", number), intended: l.returnTo(number)}
 	}
 
 	l.change(l.perhapsDisturb(c))
+}
+
+// returnTo returns what must run after a rollback: the code of a revision, with the values that run.
+func (l *life) returnTo(number int) appVersion {
+	v := l.served[number]
+	v.values = l.live.values
+
+	return v
 }
 
 func (l *life) rollBackWithData() {
@@ -150,6 +173,7 @@ func (l *life) undoHarmfulMigration() {
 		}
 	}
 	l.change(c)
+	back.intended.values = l.live.values
 
 	if l.oneIn(4) { // until it has the backup, a rollback must not stop the site
 		bringBack := l.takeTargetAway()
@@ -218,4 +242,25 @@ func (l *life) cancelDeploy() {
 		time.Sleep(l.moment())
 		l.run("stack cancel shop", nil)
 	}})
+}
+
+// replaceDuringHook cancels a deploy while its hook runs, and at once deploys another version.
+func (l *life) replaceDuringHook() {
+	traffic := visitors.Visitor{URL: l.url(), Every: 250 * time.Millisecond, Patience: 3 * time.Minute}.Start(l.Fleet, "m1")
+
+	cancelled := l.nextVersion()
+	cancelled.migration, cancelled.slow = byHook, true
+	l.must(l.publish(cancelled) + " --detach")
+	l.awaitHistory("the hook", func(h cluster.History) bool { return h.Newest().Phase == cluster.Migrating })
+	time.Sleep(l.moment() / 4)
+
+	next, former := l.nextVersion(), l.live
+	next.migration = anyOf(l, "", byHook)
+	c := stackChange{line: l.publish(next), intended: next, mustSucceed: true}
+
+	l.run("stack cancel shop", func() {
+		time.Sleep(200 * time.Millisecond)
+		l.change(c)
+	})
+	l.checkAnswers(traffic.Stop(), former, c)
 }

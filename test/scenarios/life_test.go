@@ -13,6 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/sim/machines"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/testenv"
+	"github.com/skep-dev/skep/test/hosts/fixtures/inbox"
+	"github.com/skep-dev/skep/test/hosts/fixtures/tenant"
 	"github.com/skep-dev/skep/test/hosts/fixtures/visitors"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
@@ -23,7 +25,7 @@ const stepsPerLife = 3
 // TestTheLifeOfAStack takes a stack through random steps and faults, and checks every rule after each step. To extend it,
 // add to lifeSteps, lifeFaults or lifeRules.
 func TestTheLifeOfAStack(t *testing.T) {
-	for _, seed := range testenv.Seeds(t, 6, 779, 888) {
+	for _, seed := range testenv.Seeds(t, 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			names := []string{"m1 w1", "m1"}[seed%2]
 			if seed%16 == 6 { // three managers take longer to simulate
@@ -46,14 +48,25 @@ type life struct {
 	file       string               // the Compose file of deploys by hand
 	sealed     bool
 
+	// colleague has the role operate for the stack. It is confined once the stack has had a seal.
+	colleague tenant.Client
+	confined  bool
+	// inbox gets the messages of a receiver without --logs, and search is nil until it is first needed.
+	inbox  *inbox.Server
+	search *markerSearch
+
 	// live is what the stack must run, and served has what each revision has run that has served, by its number.
 	live   appVersion
 	served map[int]appVersion
 	// restarted is the last revision whose tasks have shown that they can be started again.
 	restarted int
-	// newest is the number of the last version that was written, and color is the stored value of COLOR.
+	// newest is the number of the last version, value or host name that was made up.
 	newest int
-	color  string
+	// commits has the last commit of each version, by its number.
+	commits map[int]string
+
+	stored   appValues
+	settings lifeSettings
 
 	// rows has the acknowledged writes whose loss no command has named.
 	rows    []dataRow
@@ -65,7 +78,7 @@ type life struct {
 func newLife(t *testing.T, f *fleet.Fleet, seed uint64, nodes []string) *life {
 	l := &life{
 		Fleet: f, Rand: rand.New(rand.NewPCG(seed, 0)), t: t, nodes: nodes,
-		file: filepath.Join(t.TempDir(), "compose.yaml"), served: map[int]appVersion{}, color: defaultColor,
+		file: filepath.Join(t.TempDir(), "compose.yaml"), commits: map[int]string{},
 	}
 
 	l.sealed = l.oneIn(2)
@@ -84,51 +97,75 @@ func newLife(t *testing.T, f *fleet.Fleet, seed uint64, nodes []string) *life {
 }
 
 func (l *life) play() {
+	l.Do("m1", "gateway enable --no-acme")
+	l.Do("m1", "backup target add --passphrase-file "+l.File("a passphrase of some length")+" local "+l.t.TempDir())
+
+	l.inbox, l.colleague = inbox.Start(l.Fleet, "m1"), operator(l.Fleet, "shop")
+	l.Do("m1", "swarm update --alert-after 5s")
+	l.Do("m1", "alert receiver add --no-test plain "+l.inbox.URL+"/plain")
+
+	l.storeFirstValues()
 	l.create()
 	l.checkWrites() // writes the first row
 
-	for range stepsPerLife {
+	// These are cheap, and most faults show only when a later step meets them.
+	for _, prepare := range []func(){l.addHostName, l.changeMainName, l.scale, l.storeValues} {
 		if l.oneIn(3) {
-			l.fault()
-			l.awaitRecovery()
+			prepare()
 		}
+	}
+
+	for range stepsPerLife {
+		l.perhapsFault()
 
 		step := l.chooseStep()
 		l.note("step: %s", step.name)
 		step.run(l)
 		l.checkRules()
 	}
+
+	l.searchSettledStack()
+}
+
+func (l *life) perhapsFault() {
+	if l.oneIn(3) {
+		l.fault()
+		l.awaitRecovery()
+	}
 }
 
 // create deploys the first version.
 func (l *life) create() {
-	l.Do("m1", "gateway enable --no-acme")
-	l.Do("m1", "backup target add --passphrase-file "+l.File("a passphrase of some length")+" local "+l.t.TempDir())
-
 	follow := "stack follow --pushers-are-admins shop "
 	if l.sealed {
-		l.Do("m1", "stack seal shop --host-name shop.test")
+		l.seal()
 		follow = "stack follow shop "
 	}
+	if l.oneIn(6) {
+		l.discardDraft()
+	}
 
-	l.live = appVersion{volume: "data", worker: l.oneIn(2), replicas: anyOf(l, 1, 1, 1, 2), order: anyOf(l, "start-first", "start-first", "stop-first")}
+	l.settings = lifeSettings{replicas: 1}
+	l.live = appVersion{
+		volume: "data", worker: l.oneIn(2), healthCheck: l.oneIn(3), report: l.oneIn(5),
+		replicas: anyOf(l, 0, 0, 0, 0, 1, 2), order: anyOf(l, "start-first", "start-first", "stop-first"),
+	}
 	l.live = l.nextVersion()
+
 	line := l.publish(l.live)
 	if l.repository != nil {
 		line = follow + l.repository.URL
 	}
 
-	if r := l.run(line, nil); r.Exit != 0 {
-		l.t.Fatalf("the first deploy has failed:\n%s", r.Out)
-	}
-	l.served[l.history().Live().Number] = l.live
+	l.must(line)
+	l.served, l.restarted = map[int]appVersion{l.history().Live().Number: l.live}, 0
 }
 
 // publish writes the files of a version, and returns the command that deploys them.
 func (l *life) publish(v appVersion) string {
 	l.note("  files: %+v", v)
 	if l.repository != nil {
-		l.repository.Push(v.composeFile(l.dataNode()))
+		l.commits[v.number] = l.repository.Push(v.composeFile(l.dataNode()))
 		return "stack redeploy shop"
 	}
 
@@ -136,7 +173,18 @@ func (l *life) publish(v appVersion) string {
 	return "stack deploy -c " + l.file + " shop"
 }
 
-// run runs a command at m1, and calls meanwhile unless it is nil. The field Out of the result has all output.
+// must runs a command that must succeed, and returns all its output.
+func (l *life) must(line string) string {
+	r := l.run(line, nil)
+	if r.Exit != 0 {
+		l.t.Fatalf("%s has failed:\n%s", line, r.Out)
+	}
+
+	return r.Out
+}
+
+// run runs a command at m1, and calls meanwhile unless it is nil. The field Out of the result has all output, which must
+// have no value.
 func (l *life) run(line string, meanwhile func()) fleet.Result {
 	var out bytes.Buffer
 	shown := strings.ReplaceAll(line, l.file, filepath.Base(l.file))
@@ -156,6 +204,7 @@ func (l *life) run(line string, meanwhile func()) fleet.Result {
 		r := fleet.Result{Out: out.String(), Exit: code}
 		l.LogCommand(shown, r)
 		l.note("  exit code %d", code)
+		l.wantNoMarker("the output of "+shown, r.Out, valueMarker)
 		return r
 	case <-time.After(30 * time.Minute):
 		l.t.Fatalf("%s does not end", shown)
@@ -189,7 +238,7 @@ func (l *life) awaitHistory(what string, reached func(cluster.History) bool) clu
 
 // visit starts steady visitors.
 func (l *life) visit() *visitors.Traffic {
-	return visitors.Visitor{URL: lifeURL, Every: time.Second, Patience: 3 * time.Minute}.Start(l.Fleet, "m1")
+	return visitors.Visitor{URL: l.url(), Every: time.Second, Patience: 3 * time.Minute}.Start(l.Fleet, "m1")
 }
 
 func (l *life) dataNode() string { return l.nodes[len(l.nodes)-1] }

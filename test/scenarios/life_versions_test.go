@@ -1,29 +1,28 @@
 package scenarios
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 )
 
-const (
-	lifeURL      = "http://shop.test/"
-	defaultColor = "white"
-)
-
 // appVersion is a version of the stack of a life: a site, a database and perhaps a worker. Their tasks read their version
-// from a config, and a color from a stored value.
+// from a config, and have the stored values.
 type appVersion struct {
 	number   int
-	color    string
-	replicas int // of the site
+	values   appValues
+	replicas int // of the site; if it is zero, the file names none
 	worker   bool
 	volume   string // of the database
 	order    string // of the site's updates
 
+	healthCheck bool // of the site
+	report      bool // a scheduled job, which fails
+
 	flaw      appFlaw
 	migration migrationKind
-	// harmful means that its job deletes all rows.
-	harmful bool
+	// harmful means that its job deletes all rows, and slow that its migration takes 15 seconds.
+	harmful, slow bool
 }
 
 // appFlaw is what is wrong with a version. The zero value is nothing.
@@ -32,6 +31,8 @@ type appFlaw string
 const (
 	siteCrashes    appFlaw = "the site crashes"
 	siteAnswers500 appFlaw = "the site answers 500"
+	siteUnhealthy  appFlaw = "the health check fails"
+	valueIsBad     appFlaw = "a value makes the site answer 500"
 	workerCrashes  appFlaw = "the worker crashes"
 	migrationFails appFlaw = "the migration fails"
 	failsVisitors  appFlaw = "the site answers 500 to all but the check"
@@ -47,27 +48,39 @@ func (l *life) nextVersion() appVersion {
 	l.newest++
 
 	v := l.live
-	v.number, v.color = l.newest, l.color
-	v.flaw, v.migration, v.harmful = "", "", false
+	v.number, v.values = l.newest, l.stored
+	v.flaw, v.migration, v.harmful, v.slow = "", "", false, false
 
 	return v
 }
 
 // name returns what the tasks of the version call themselves.
-func (v appVersion) name() string { return fmt.Sprintf("v%d-%s", v.number, v.color) }
+func (v appVersion) name() string { return fmt.Sprintf("v%d-%s", v.number, v.values.color) }
 
-// tasks returns the number of tasks of each service that is no job.
-func (v appVersion) tasks() map[string]int {
-	counts := map[string]int{"shop_db": 1, "shop_web": v.replicas}
-	if v.worker {
+// replicas returns the number of tasks that the site must have.
+func (l *life) replicas() int { return cmp.Or(l.live.replicas, l.settings.replicas) }
+
+// tasks returns the number of tasks that each service must have that is no job.
+func (l *life) tasks() map[string]int {
+	counts := map[string]int{"shop_db": 1, "shop_web": l.replicas()}
+	if l.live.worker {
 		counts["shop_worker"] = 1
 	}
 
 	return counts
 }
 
-func (v appVersion) composeFile(dataNode string) string {
-	site, worker, script := "webserver -graceful -version $$(cat /version)-$$COLOR", "cat /version && sleep 1000d", "sleep 3"
+// preamble begins each script. It has a variable, and prints outputMarker without containing it.
+const preamble = "true ${KEY}; m=marker; echo output-$$m; "
+
+// scripts returns what the site, its health check, the worker and the migration run.
+func (v appVersion) scripts() (site, check, worker, migration string) {
+	site = "webserver -graceful -version $$(cat /version)-$$COLOR -page output-$$m -status ${STATUS:-200}"
+	check, worker, migration = "true", "cat /version && sleep 1000d", "sleep 3"
+	if v.slow {
+		migration = "sleep 15"
+	}
+
 	switch v.flaw {
 	case siteCrashes:
 		site = "exit 3"
@@ -75,13 +88,32 @@ func (v appVersion) composeFile(dataNode string) string {
 		site += " -status 500"
 	case failsVisitors:
 		site += " -status 500 -visitors-only"
+	case siteUnhealthy:
+		check = "false"
 	case workerCrashes:
 		worker = "exit 3"
 	case migrationFails:
-		script += "; exit 9"
+		migration += "; exit 9"
 	}
 	if v.harmful {
-		script = "echo >/d/rows; " + script
+		migration = "echo >/d/rows; " + migration
+	}
+
+	return preamble + site, preamble + check, preamble + worker, preamble + migration
+}
+
+func (v appVersion) composeFile(dataNode string) string {
+	site, check, worker, script := v.scripts()
+
+	var healthCheck, replicas, secrets string
+	if v.values.token != "" {
+		secrets = "secrets: [token]\nsecrets: {token: {file: ./token}}"
+	}
+	if v.healthCheck || v.flaw == siteUnhealthy {
+		healthCheck = fmt.Sprintf("healthcheck: {test: %q, interval: 4s, retries: 2}", check)
+	}
+	if v.replicas > 0 {
+		replicas = fmt.Sprint("replicas: ", v.replicas)
 	}
 
 	var file strings.Builder
@@ -89,7 +121,9 @@ func (v appVersion) composeFile(dataNode string) string {
   image: busybox:v%[1]d
   init: true
   environment: {COLOR: "${COLOR:-%[2]s}"}
+  labels: {key: "${KEY}"}
   configs: [{source: version, target: /version}]
+  %[9]s
 configs: {version: {content: v%[1]d}}
 volumes: {%[3]s: {}}
 services:
@@ -104,14 +138,16 @@ services:
   web:
     <<: *app
     command: [sh, -c, %[4]q]
+    %[8]s
     deploy:
-      replicas: %[5]d
+      %[5]s
       update_config: {order: %[6]s}
       labels:
+        key: ${KEY}
         skep.http.host: shop.test
         skep.http.port: "80"
         skep.http.tls: "off"
-`, v.number, defaultColor, v.volume, site, v.replicas, v.order, dataNode)
+`, v.number, defaultColor, v.volume, site, replicas, v.order, dataNode, healthCheck, secrets)
 
 	switch v.migration {
 	case byHook:
@@ -124,6 +160,9 @@ services:
 
 	if v.worker {
 		fmt.Fprintf(&file, "  worker: {<<: *app, command: [sh, -c, %q]}\n", worker)
+	}
+	if v.report {
+		fmt.Fprintf(&file, "  report: {<<: *app, command: [sh, -c, %q], deploy: {labels: {skep.schedule: '* * * * *'}}}\n", preamble+"exit 4")
 	}
 
 	return file.String()

@@ -1,0 +1,108 @@
+package scenarios
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sim/machines"
+	"github.com/skep-dev/skep/test/hosts/fixtures/browser"
+)
+
+// socketDelay is the time in which a node confines its sockets.
+const socketDelay = 3 * time.Second
+
+func (l *life) seal() {
+	l.must("stack seal shop --image busybox --host-name shop.test --host-name *.shop.test")
+	time.Sleep(socketDelay)
+	l.sealed, l.confined = true, true
+}
+
+// toggleSeal seals the stack, perhaps lets the colleague change it, and perhaps removes the seal.
+func (l *life) toggleSeal() {
+	wasSealed := l.sealed
+	if !wasSealed {
+		l.seal()
+	}
+
+	if l.oneIn(2) {
+		v := l.nextVersion()
+		l.change(stackChange{line: "-H unix://" + l.colleague.Socket + " " + l.publish(v), intended: v, mustSucceed: true})
+	}
+	if !wasSealed && l.oneIn(2) {
+		return
+	}
+
+	if l.repository != nil { // without a seal, each commit has an admin's rights
+		l.must("stack unfollow shop")
+	}
+	l.must("stack unseal shop")
+	l.sealed = false
+	l.checkConfined()
+
+	follow := "stack follow --pushers-are-admins shop "
+	if l.oneIn(2) {
+		l.seal()
+		follow = "stack follow shop "
+	}
+	if l.repository != nil {
+		v := l.nextVersion()
+		l.publish(v)
+		l.change(stackChange{line: follow + l.repository.URL, intended: v, mustSucceed: true})
+	}
+}
+
+// discardDraft begins an application with the name of the stack in the dashboard, which seals it, and discards it.
+func (l *life) discardDraft() {
+	l.note("  a draft is discarded")
+	repository := machines.NewRepository(l.t)
+	repository.Push(sleeper)
+
+	l.newest++
+	b := browser.Dashboard(l.Fleet, "m1", fmt.Sprint("admin", l.newest), "--role admin")
+	b.Open("/ui/follow")
+	b.Fill("Repository", repository.URL, "Name", "shop")
+	b.Press("Read the repository")
+	b.Sees("Discard")
+	time.Sleep(socketDelay)
+	b.Change("Discard", "Its seal", "Discard")
+
+	l.confined = true
+	l.checkConfined()
+
+	if !l.sealed && strings.Contains(l.Do("m1", "stack seal"), "shop") { // it stays if the stack has values
+		l.must("stack unseal shop")
+	}
+}
+
+// beyondSeal are requests that the role operate allows for a stack, and a seal does not.
+var beyondSeal = []struct{ method, path, body string }{
+	{"GET", "/plugins", ""},
+	{"POST", "/volumes/create", `{"Name": "shop_own", "Labels": {"` + cluster.LabelStack + `": "shop"}}`},
+	{"POST", "/services/create", `{"Name": "shop_own", "Labels": {"` + cluster.LabelStack + `": "shop"},
+		"TaskTemplate": {"ContainerSpec": {"Image": "skep/whoami"}}, "Mode": {"Replicated": {"Replicas": 0}}}`},
+}
+
+// checkConfined checks that the colleague can do nothing beyond the seal, and nothing at all without one.
+func (l *life) checkConfined() {
+	if !l.confined {
+		return
+	}
+
+	for _, r := range beyondSeal {
+		status, text := l.colleague.Send(r.method, r.path, r.body)
+		if status != http.StatusForbidden && !strings.Contains(text, "the stack shop is sealed") {
+			l.violates(ruleConfined, "%s %s answers with %d: %s", r.method, r.path, status, text)
+		}
+	}
+
+	hasSeal := strings.Contains(l.Do("m1", "stack seal"), "shop")
+	if l.sealed && !hasSeal {
+		l.violates(ruleConfined, "the seal is gone")
+	}
+	if status, text := l.colleague.Send("GET", "/services", ""); (status == http.StatusOK) != hasSeal {
+		l.violates(ruleConfined, "that there is a seal is %t, and the list of services answers with %d: %.200s", hasSeal, status, text)
+	}
+}
