@@ -19,7 +19,7 @@ const module = "github.com/skep-dev/skep/"
 var basic = []string{"errs", "ident", "limit/keylock", "disk/faultfs", "specs/template", "telemetry/health",
 	"pki/unlockkey", "telemetry/counters", "api/filebatch", "api/compose",
 	"specs/labels", "specs/cronspec", "embedded", "specs/route", "testenv", "disk/socketfile", "sanitize", "limit/wakeup",
-	"limit/poll", "client/english", "client/exitcode", "specs/days", "specs/dbpassword", "statustext"}
+	"limit/poll", "client/english", "client/exitcode", "specs/days", "specs/dbpassword", "specs/references", "statustext"}
 
 // aroundCluster lists the packages that come with cluster: a package that may import it may import these too.
 var aroundCluster = []string{"skepapi", "nodeapi", "api/advice"}
@@ -61,6 +61,7 @@ var packages = []importRule{
 	{"specs/days", nil, "it only parses durations"},
 	{"specs/dbpassword", nil, "it reads the spec of a container; nodes, plans and restores act on the result"},
 	{"specs/labels", nil, "it has the names of labels, not the objects that have them"},
+	{"specs/references", nil, "it rewrites the texts of a spec, wherever their values are stored"},
 	{"specs/route", nil, "it compiles labels, wherever they are stored; the gateway serves the routes"},
 	{"gatewayapi/tunnel", nil, "it passes bytes on, whatever they mean"},
 	{"gatewayapi/feed", []string{"gatewayapi/tunnel"}, "it defines what a gateway and its node exchange"},
@@ -145,7 +146,7 @@ var packages = []importRule{
 		"it writes requests for moves and backups, which the loops carry out"},
 	{"manager/images", []string{"api/revision", "cluster", "cluster/imageref", "manager/state/store", "manager/state/reconcile"},
 		"a control loop is a plan over the store; this one asks nodes which images they have"},
-	{"manager/alerts/problems", []string{"cluster", "manager/state/store", "manager/services/slot"}, "it only lists what is wrong"},
+	{"manager/alerts/problems", []string{"api/revision", "cluster", "manager/state/store", "manager/services/slot"}, "it only lists what is wrong"},
 	{"manager/alerts/notify", []string{"manager/alerts/problems", "manager/services/slot",
 		"manager/alerts/send", "cluster", "manager/state/store", "manager/state/reconcile"},
 		"a control loop is a plan over the store; this one reads conditions and sends messages"},
@@ -180,7 +181,7 @@ var packages = []importRule{
 	{"swarm/gossip", []string{"limit/inbound"}, "it detects failures and carries no other state"},
 	{"swarm/peerapi", []string{"limit/inbound"}, "the daemon gives it its routes"},
 	{"manager/state/calls", []string{"manager/state/store", "manager/state/raftlog", "cluster"}, "it decides which manager answers a call, whatever the call does"},
-	{"manager/state/migrations", []string{"api/revision", "cluster", "gatewayapi/certstatus", "manager/state/store",
+	{"manager/state/migrations", []string{"specs/references", "api/plan", "api/revision", "cluster", "gatewayapi/certstatus", "manager/state/store",
 		"manager/state/reconcile", "manager/volumes/backup"}, "it converts the stored state with pure functions"},
 	{"manager/grants", []string{"manager/state/calls", "cluster", "manager/state/store", "pki"},
 		"it stores rights and the audit log; access enforces the rights"},
