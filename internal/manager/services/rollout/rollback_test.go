@@ -149,3 +149,33 @@ func TestAnEarlierCrashDoesNotFailTheReturnToItsSpec(t *testing.T) {
 
 	g.want(swarm.UpdateStateUpdating, "returned 1 running")
 }
+
+// The task of an update that was taken back is newer than the one that has served all the time.
+func TestARestartAfterAnUpdateThatWasTakenBackIsNoUpdate(t *testing.T) {
+	g := newStage(t, 1, &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst})
+	former := g.svc().Spec
+	stop := func(id string, state cluster.State) {
+		g.now = g.now.Add(time.Second)
+		task := *g.s.View().Task(id)
+		task.Desired = cluster.StateShutdown
+		g.apply(store.UpdateTask(&task))
+		g.end(id, state)
+	}
+
+	g.now = g.now.Add(time.Second)
+	g.update()
+	g.pass()
+	stop("new1", cluster.StateShutdown)
+	g.service(func(s *cluster.Service) { s.Previous, s.Spec, s.Update = s.Spec, former, nil })
+	g.service(func(s *cluster.Service) { s.Allocated = s.SpecVersion })
+	g.pass()
+	g.want("", "old1 1 running")
+
+	stop("old1", cluster.StateFailed)
+	next := slot.NewTask(store.View{}, g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	next.ID = "restarted"
+	g.apply(store.CreateTask(next))
+	g.pass()
+
+	g.want("", "restarted 1 running")
+}
