@@ -42,7 +42,7 @@ func TestRollbacksAndRestartsRunNoMigration(t *testing.T) {
 		s.Do("m1", s.deploy(release{version: 1, hook: hook}))
 		time.Sleep(10 * time.Second) // the node finds the database
 		contains(s.t, s.Try("m1", s.deploy(release{version: 2, hook: hook, broken: true, database: "2"})).Err,
-			"no such column", "is skipped", "shop_db stays on its newer image", "rolled back to revision 1")
+			"no such column", "shop_db stays on its newer image", "rolled back to revision 1")
 		s.Says("busybox:2", "m1", "service ls -f name=shop_db")
 		s.Do("m1", "stack restart shop")
 		s.Says("nothing had to change", "m1", s.deploy(release{version: 1, hook: hook}))
@@ -60,7 +60,7 @@ func TestABrokenCommitUndoesItselfAndStaysUndone(t *testing.T) {
 		s.push(release{version: 2, hook: hook, broken: true, database: "2"}.String())
 		s.runs(1, 1, 2)
 		contains(s.t, s.Do("m1", "stack history shop"),
-			"(failed)", "back to 1", "is skipped, since a later version", "shop_db stays on its newer image", "rolled back to revision 1")
+			"(failed)", "back to 1", "shop_db stays on its newer image", "rolled back to revision 1")
 		s.Says("no such column", "m1", "stack history --log shop")
 		s.Do("m1", "stack set shop LOG=debug")
 		s.Do("m1", "stack redeploy --current shop")

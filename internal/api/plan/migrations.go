@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -91,7 +92,7 @@ func (p *Plan) skipJob(want *compose.Service, have *State) []swarm.ServiceSpec {
 	p.Skipped = append(p.Skipped, name)
 	differs := live == nil ||
 		slices.ContainsFunc(specdiff.Compare(live.Spec, want.Spec, have.NetworkNames), func(c skepapi.FieldChange) bool { return c.Field != "force_update" })
-	if p.covers(name) && (differs || p.hasDependent(want.Name)) { // a deploy may also run an unchanged job, for a service that waits for it
+	if p.covers(name) && (differs || hasDependent(p.Stack, want.Name)) { // a deploy may also run an unchanged job, for a service that waits for it
 		p.noteSkipped("the job " + name)
 	}
 	switch {
@@ -113,13 +114,18 @@ func (p *Plan) noteSkippedHooks() {
 	}
 }
 
-// noteSkipped adds an exception for a job or hook that a rollback does not run.
+// noteSkipped adds an exception for a job or hook that a rollback does not run. An undo never runs one.
 func (p *Plan) noteSkipped(what string) {
-	if p.Data { // the job or hook had already run on the data that is restored
+	if p.Data || p.Cause == cluster.ByUndo { // with data, the job or hook had already run on what is restored
 		return
 	}
+
+	number := "REVISION"
+	if p.BackTo != 0 {
+		number = strconv.Itoa(p.BackTo)
+	}
 	p.Exceptions = append(p.Exceptions, what+" is skipped, since a later version may have migrated the data. "+
-		"'skep stack rollback --run-jobs "+p.Stack.Name+" REVISION' runs it")
+		"'skep stack rollback --run-jobs "+p.Stack.Name+" "+number+"' runs it")
 }
 
 // Hooked reports whether a service has a command before or after its updates.
@@ -134,10 +140,48 @@ func (s Step) runsHook() bool {
 }
 
 // Migrates reports whether the plan runs a hook or a job, or changes the image of a database.
-func (p *Plan) Migrates() bool {
-	return !p.SkipsJobs() && slices.ContainsFunc(p.Steps, func(s Step) bool {
-		return s.WritesService() && (s.runsHook() || p.have.runsOnce(s.Service) || s.Shown().ImageChanges() && p.have.IsDatabase(s.Service))
-	})
+func (p *Plan) Migrates() bool { return slices.ContainsFunc(p.Steps, p.migratesIn) }
+
+func (p *Plan) migratesIn(s Step) bool {
+	if p.SkipsJobs() || !s.WritesService() {
+		return false
+	}
+
+	return s.runsHook() || p.have.runsOnce(s.Service) || s.Shown().ImageChanges() && p.have.IsDatabase(s.Service)
+}
+
+// RunsHook reports whether a step of the plan starts a hook.
+func (p *Plan) RunsHook(s Step) bool { return !p.SkipsJobs() && s.runsHook() }
+
+// HooksBefore returns the services whose pre-update hooks must end before a step. They have the same code as its service,
+// which therefore needs their migration, and they do not wait for it.
+func (p *Plan) HooksBefore(s Step) (names []string) {
+	if p.SkipsJobs() || s.Verb != skepapi.Update || len(s.givesUp) > 0 || s.Service.Spec.Labels[labels.HookPre] != "" || isJob(&s.Service.Spec) {
+		return nil
+	}
+
+	dependents := map[string]bool{s.Service.Name: true}
+	for _, other := range p.Stack.Services { // each comes after those that it depends on
+		if slices.ContainsFunc(other.After, func(a compose.After) bool { return dependents[a.Service] }) {
+			dependents[other.Name] = true
+		}
+	}
+
+	for _, other := range p.Stack.Services {
+		if other.Spec.Labels[labels.HookPre] == "" {
+			continue
+		}
+		if dependents[other.Name] { // a wait for another hook might close a circle
+			return nil
+		}
+
+		sameImage := other.Spec.TaskTemplate.ContainerSpec.Image == s.Service.Spec.TaskTemplate.ContainerSpec.Image
+		if sameImage || other.Source != "" && other.Source == s.Service.Source {
+			names = append(names, other.Spec.Name)
+		}
+	}
+
+	return names
 }
 
 // Busy reports whether a step would interrupt a job, whose failed run may have restarted since the first plan.
@@ -179,7 +223,7 @@ func (p *Plan) Endangered() string {
 			return "the hook of " + name
 		}
 		awaitedOrDependencyChanges := slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {
-			return s.Spec.Name == name && (p.hasDependent(s.Name) ||
+			return s.Spec.Name == name && (hasDependent(p.Stack, s.Name) ||
 				slices.ContainsFunc(s.After, func(a compose.After) bool { return changed[compose.ServiceName(p.Stack.Name, a.Service)] }))
 		})
 		affected := touchesData || changed[name] || awaitedOrDependencyChanges

@@ -50,8 +50,12 @@ func Status(r *cluster.Revision) string {
 }
 
 // Explain returns the lines that say why a revision has failed and what has become of it, why it is held, what it waits
-// for, or what its checks have found. They have nothing that a task has printed.
+// for, or what its checks have found. The commands that may help come last. They have nothing that a task has printed.
 func Explain(h cluster.History, r *cluster.Revision) []string {
+	return slices.Concat(facts(h, r), remedies(h, r))
+}
+
+func facts(h cluster.History, r *cluster.Revision) []string {
 	switch {
 	case r.Failure != nil:
 		return explainFailure(h, r)
@@ -67,9 +71,20 @@ func Explain(h cluster.History, r *cluster.Revision) []string {
 }
 
 // ExplainInLine is Explain on one line.
-func ExplainInLine(h cluster.History, r *cluster.Revision) string {
-	text := strings.Join(Explain(h, r), "\n")
+func ExplainInLine(h cluster.History, r *cluster.Revision) string { return inLine(Explain(h, r)) }
+
+// Result is ExplainInLine without the commands, for lists and for what is stored. They are right only until the next deploy.
+func Result(h cluster.History, r *cluster.Revision) string { return inLine(facts(h, r)) }
+
+func inLine(lines []string) string {
+	text := strings.Join(lines, "\n")
 	return strings.Join(strings.Fields(strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(text)), " ")
+}
+
+// Restorable reports whether a revision has begun a migration that a rollback with data can undo.
+func Restorable(h cluster.History, r *cluster.Revision) bool {
+	hasTarget := slices.ContainsFunc(h, func(x *cluster.Revision) bool { return x.Number < r.Number && x.HasServed() })
+	return hasTarget && r.BackedUp() && r.MigrationBegan()
 }
 
 // Irreversible reports whether a revision has migrated data of which it has no restore point.
@@ -89,19 +104,12 @@ func RiskLines(all []cluster.Risk) (lines string) {
 func explainFailure(h cluster.History, r *cluster.Revision) []string {
 	lines := []string{r.Failure.Detail}
 
-	overtaken := h.Find(func(x *cluster.Revision) bool {
-		return x.Phase.Serves() && x.BackTo == 0 && x.Cause != cluster.ByRestart
-	}).Number > r.Number
-	switch {
-	case !r.Applied || !r.BackedUp() || r.Failure.Stays == cluster.StaysFirst:
-	case h.Reverted(r):
+	if Restorable(h, r) && h.Reverted(r) {
 		lines = append(lines, "the data has been restored")
-	case !overtaken:
-		lines = append(lines, "if its migration has harmed data, 'skep stack rollback --data "+r.Stack+"' restores it, without the later writes")
 	}
 
 	if r.UndoneBy != 0 {
-		lines = append(lines, explainUndo(h.Get(r.UndoneBy))...)
+		lines = append(lines, explainUndo(h, h.Get(r.UndoneBy))...)
 		if len(r.Values) > 0 && h.Live().Number == r.UndoneBy {
 			lines = append(lines, ExplainUndoneValues(r.Values))
 		}
@@ -109,6 +117,30 @@ func explainFailure(h cluster.History, r *cluster.Revision) []string {
 	}
 	if reason := stayReasons[r.Failure.Stays]; reason != "" {
 		lines = append(lines, "the stack was not rolled back: "+reason)
+	}
+
+	return lines
+}
+
+// remedies returns the commands for a failed revision, the one that loses no writes first.
+func remedies(h cluster.History, r *cluster.Revision) (lines []string) {
+	if r.Failure == nil || r.Failure.Stays == cluster.StaysFirst || h.Reverted(r) {
+		return nil
+	}
+
+	stillRuns := r.FailedWith(cluster.FailedWatch) && r.UndoneBy == 0 && h.Live().Number == r.Number
+	if stillRuns && r.Failure.Stays != cluster.StaysByUser {
+		lines = append(lines, "'skep stack rollback "+r.Stack+"' returns to the former version, and keeps the data")
+	}
+	if r.Failure.Stays == cluster.StaysMigrated && stillRuns {
+		lines = append(lines, "with update_config.failure_action: rollback, skep does that by itself")
+	}
+
+	overtaken := h.Find(func(x *cluster.Revision) bool {
+		return x.Phase.Serves() && x.BackTo == 0 && x.Cause != cluster.ByRestart
+	}).Number > r.Number
+	if Restorable(h, r) && !overtaken {
+		lines = append(lines, "if its migration has harmed data, 'skep stack rollback --data "+r.Stack+"' restores it, without the later writes")
 	}
 
 	return lines
@@ -124,16 +156,18 @@ var stayReasons = map[cluster.StayReason]string{
 	cluster.StaysEarlier:    "that service had failed before, and this revision has not changed it",
 	cluster.StaysFewClients: "only one or two clients have got these errors, and may have caused them",
 	cluster.StaysNewVolume:  "a service would lose what it has written to its new volume",
-	cluster.StaysMigrated: "it has a hook or job that may have migrated data; with update_config.failure_action: rollback, " +
-		"a watched service is rolled back anyway",
+	cluster.StaysMigrated:   "it has a hook or job that may have migrated data",
 }
 
-func explainUndo(undo *cluster.Revision) []string {
+func explainUndo(h cluster.History, undo *cluster.Revision) []string {
 	switch {
 	case undo.Failure != nil:
 		return []string{fmt.Sprintf("the rollback to revision %d failed too: %s", undo.BackTo, undo.Failure.Detail)}
 	case undo.Phase.Serves():
 		text := fmt.Sprint("the stack was rolled back to revision ", undo.BackTo)
+		if h.Get(undo.BackTo).Phase == cluster.Failed {
+			text += ", which had failed too"
+		}
 		if undo.SiteDown {
 			text += ", but " + strings.Join(undo.Unanswered, "; ")
 		}

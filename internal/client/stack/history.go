@@ -76,7 +76,7 @@ func writeHistory(ctx context.Context, docker command.Cli, stack string, h, list
 	}
 	var lines []*revisionLine
 	for _, r := range listed {
-		lines = append(lines, &revisionLine{h: h, r: r, content: cmp.Or(have.Content(r.ConfigID), &revision.Content{})})
+		lines = append(lines, &revisionLine{h: h, record: r, content: cmp.Or(have.Content(r.ConfigID), &revision.Content{})})
 	}
 
 	f := formatter.Format(format)
@@ -85,7 +85,7 @@ func writeHistory(ctx context.Context, docker command.Cli, stack string, h, list
 	}
 	head := &revisionLine{HeaderContext: formatter.HeaderContext{Header: formatter.SubHeaderContext{
 		"Revision": "REVISION", "Deployed": "DEPLOYED", "By": "BY", "Phase": "PHASE", "Services": "SERVICES", "Commit": "COMMIT",
-		"Changes": "CHANGES", "Result": "RESULT",
+		"Changes": "CHANGES", "Result": "RESULT", "Number": "NUMBER", "Stack": "STACK", "Cause": "CAUSE", "Who": "WHO",
 	}}}
 	out := formatter.Context{Output: docker.Out(), Format: f}
 	return out.Write(head, func(write func(formatter.SubContext) error) error {
@@ -111,30 +111,33 @@ func defaultColumns(lines []*revisionLine) formatter.Format {
 	return f
 }
 
-// revisionLine has the fields of a revision for templates of --format, as methods.
+// record lets revisionLine embed a revision beside its method Revision.
+type record = cluster.Revision
+
+// revisionLine is a revision for templates of --format. They get the fields of its JSON, unless a column has that name.
 type revisionLine struct {
 	formatter.HeaderContext
+	*record
 	h       cluster.History
-	r       *cluster.Revision
 	content *revision.Content // zero if it is not kept, or the client may not read it
 }
 
 // MarshalJSON writes the revision.
-func (l *revisionLine) MarshalJSON() ([]byte, error) { return json.Marshal(l.r) }
+func (l *revisionLine) MarshalJSON() ([]byte, error) { return json.Marshal(l.record) }
 
 // Revision returns the revision's number.
-func (l *revisionLine) Revision() string { return strconv.Itoa(l.r.Number) }
+func (l *revisionLine) Revision() string { return strconv.Itoa(l.record.Number) }
 
 // Deployed returns the revision's age.
 func (l *revisionLine) Deployed() string {
-	return units.HumanDuration(time.Since(l.r.Began())) + " ago"
+	return units.HumanDuration(time.Since(l.record.Began())) + " ago"
 }
 
 // By returns who has asked for the revision.
-func (l *revisionLine) By() string { return sanitize.Line(revision.Who(l.r)) }
+func (l *revisionLine) By() string { return sanitize.Line(revision.Who(l.record)) }
 
 // Phase returns how far the revision is, or how it has ended.
-func (l *revisionLine) Phase() string { return revision.Status(l.r) }
+func (l *revisionLine) Phase() string { return revision.Status(l.record) }
 
 // Services returns the number of services, or "" if that is not known.
 func (l *revisionLine) Services() string {
@@ -146,24 +149,24 @@ func (l *revisionLine) Services() string {
 
 // Commit returns the git commit of the source that was built.
 func (l *revisionLine) Commit() string {
-	return cmp.Or(fmt.Sprintf("%.7s", l.r.Commit.ID), l.content.Commit)
+	return cmp.Or(fmt.Sprintf("%.7s", l.record.Commit.ID), l.content.Commit)
 }
 
 // Changes says what the revision is and changes, after its phase unless it serves.
 func (l *revisionLine) Changes() string {
-	text := l.r.Changes
-	switch commit := l.r.Commit; {
-	case l.r.Cause == cluster.ByCommit && commit.Subject != "":
+	text := l.record.Changes
+	switch commit := l.record.Commit; {
+	case l.record.Cause == cluster.ByCommit && commit.Subject != "":
 		text = display.Cell(commit.Subject) + " (" + display.Cell(commit.Author) + ")"
-	case l.r.Cause != cluster.ByHand:
-		text = revision.Title(l.r)
+	case l.record.Cause != cluster.ByHand:
+		text = revision.Title(l.record)
 	}
 
-	if !l.r.Phase.Serves() {
+	if !l.record.Phase.Serves() {
 		text = "(" + l.Phase() + ") " + text
 	}
 	return sanitize.Line(strings.TrimSpace(text))
 }
 
 // Result returns why the revision has failed or waits, or what its checks have found.
-func (l *revisionLine) Result() string { return sanitize.Line(revision.ExplainInLine(l.h, l.r)) }
+func (l *revisionLine) Result() string { return sanitize.Line(revision.Result(l.h, l.record)) }

@@ -71,11 +71,29 @@ func isOver(h cluster.History, r *cluster.Revision) bool {
 
 // await reads and shows the revision until done holds for it.
 func (r *rollout) await(ctx context.Context, done func(*cluster.Revision) bool) error {
-	return awaitHistory(ctx, r.plan.api, r.plan.Stack, r.number, func(h skepapi.History) bool {
+	err := awaitHistory(ctx, r.plan.api, r.plan.Stack, r.number, func(h skepapi.History) bool {
 		r.history = h
 		r.show()
 		return done(r.revision())
 	})
+
+	if now := r.revision(); err == nil && (now.UndoneBy != 0 || now.BackedUp()) {
+		r.readEarlier(ctx)
+	}
+
+	return err
+}
+
+// readEarlier adds the earlier revisions to the history, since they decide which way back there is. After an error the
+// command gives no advice about that.
+func (r *rollout) readEarlier(ctx context.Context) {
+	h, err := readHistory(ctx, r.plan.api, r.plan.Stack, 0)
+	if err != nil {
+		return
+	}
+
+	earlier := slices.DeleteFunc(h.Revisions, func(x *cluster.Revision) bool { return x.Number >= r.number })
+	r.history.Revisions = slices.Concat(earlier, r.history.Revisions)
 }
 
 // awaitHistory reads the revisions of a stack from a number on until done holds. It bears a short loss of the leader.

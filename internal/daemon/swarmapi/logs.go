@@ -33,7 +33,7 @@ func (t taskLogs) Logs(ctx context.Context, service, task string, opts servicelo
 
 // Tail returns the last lines of a task's log, for hooks.Tail. Each line begins with "  | ".
 func Tail(ctx context.Context, node *membership.Node, task string) string {
-	lines := Lines(ctx, node, task, 10, time.Time{})
+	lines := sanitize.EndOfLog(Lines(ctx, node, task, sanitize.CrashLines, time.Time{}))
 	for i := range lines {
 		lines[i] = "  | " + lines[i]
 	}

@@ -28,6 +28,8 @@ type serviceStatus struct {
 	serves, ready bool
 	// started, healthy and completed are the conditions of depends_on.
 	started, healthy, completed bool
+	// awaitsCheck means that it has a health check, which its tasks have yet to pass.
+	awaitsCheck bool
 	// migrates means that its job or its hook has not ended, and busy that this or a move of its data is in progress.
 	migrates, busy bool
 	// failure is nil unless it will not run.
@@ -108,6 +110,11 @@ func (o *observer) statusOf(r *cluster.Revision, stored *cluster.Service) servic
 		busy:      hookRuns || st.Job && st.Started > st.Serving || st.Reason == statustext.AwaitsMove,
 		explain:   func() cluster.Failure { return o.explain(s, stored, hookOutput) },
 	}
+
+	// The health check of an image shows only in a task that has started and does not serve.
+	checkedByImage := st.Started > st.Serving && o.v.Routes()[s.ID] == nil
+	status.awaitsCheck = !st.Job && st.Wanted > 0 && !st.Serves() && (hasHealthCheck(stored.Spec) || checkedByImage)
+
 	if tracker.GivesUp(o.ctx, s) {
 		status.failure = new(status.explain())
 	}

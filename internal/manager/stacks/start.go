@@ -103,7 +103,11 @@ func (s *step) write() bool {
 			continue
 		}
 
-		ready, failure := s.mayWrite(x, pending)
+		ready, failure := s.mayWrite(p, x, pending)
+		if ready {
+			ready, failure = s.hooksEnded(p.HooksBefore(x))
+		}
+
 		switch {
 		case failure != nil:
 			s.failWithService(*failure)
@@ -120,13 +124,13 @@ func (s *step) write() bool {
 
 // mayWrite is dependenciesReady, except that a service is not removed before one of its successors can take its place. So
 // it still serves while a migration runs.
-func (s *step) mayWrite(x plan.Step, pending []plan.Step) (ready bool, failure *cluster.Failure) {
+func (s *step) mayWrite(p *plan.Plan, x plan.Step, pending []plan.Step) (ready bool, failure *cluster.Failure) {
 	waits := false
 	for _, next := range pending {
 		if !x.MakesRoomFor(next) {
 			continue
 		}
-		if ready, failure = s.dependenciesReady(next); ready || failure != nil {
+		if ready, failure = s.dependenciesReady(p, next); ready || failure != nil {
 			return ready, failure
 		}
 		waits = true
@@ -135,12 +139,28 @@ func (s *step) mayWrite(x plan.Step, pending []plan.Step) (ready bool, failure *
 	if waits {
 		return false, nil
 	}
-	return s.dependenciesReady(x)
+	return s.dependenciesReady(p, x)
+}
+
+// hooksEnded reports whether the pre-update hooks of some services have succeeded, or need not run.
+func (s *step) hooksEnded(names []string) (ended bool, _ *cluster.Failure) {
+	for _, name := range names {
+		status := s.services[name]
+		switch {
+		case !status.migrates && !unwritten(s.r, name):
+		case s.awaitsLostNode():
+			return false, nil
+		default:
+			return false, status.failure
+		}
+	}
+
+	return true, nil
 }
 
 // dependenciesReady reports whether the services that a step depends on meet their conditions. It returns a failure if
 // one that it needs never will.
-func (s *step) dependenciesReady(x plan.Step) (ready bool, _ *cluster.Failure) {
+func (s *step) dependenciesReady(p *plan.Plan, x plan.Step) (ready bool, _ *cluster.Failure) {
 	if x.Service == nil {
 		return true, nil
 	}
@@ -149,6 +169,11 @@ func (s *step) dependenciesReady(x plan.Step) (ready bool, _ *cluster.Failure) {
 	for _, a := range x.Service.After {
 		name := compose.ServiceName(s.r.Stack, a.Service)
 		status, observed := s.services[name]
+
+		// A task that starts too early is restarted, but a hook has one attempt.
+		if status.awaitsCheck && p.RunsHook(x) && !slices.Contains(s.r.Order.Ailing, name) {
+			a.Healthy = true
+		}
 
 		switch {
 		case !observed && !unwritten(s.r, name), status.satisfies(a): // the first is skipped, or is no part of an undo

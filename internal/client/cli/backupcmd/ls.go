@@ -68,6 +68,9 @@ func printBackups(out io.Writer, all []cluster.Backup) error {
 // backupState returns the state of a run, with all that limits its use.
 func backupState(b cluster.Backup) string {
 	state := strings.TrimSuffix(string(b.State)+": "+b.Err, ": ")
+	if b.State == cluster.BackupFailed && b.Output != "" {
+		state += ": " + strings.Join(strings.Fields(b.Output), " ")
+	}
 	if b.Suspect != "" && b.Snapshot != "" {
 		state = "suspect: " + b.Suspect
 	}

@@ -69,18 +69,15 @@ func (s *Sender) sendNext(ctx context.Context, v store.View, r *cluster.Receiver
 		m.Affected = append(m.Affected[:maxAffected], "and more: see 'skep alert ls'")
 	}
 	if a.Open() {
-		errs, services := s.loggedErrors(ctx, v, a)
+		lines, services := s.loggedErrors(ctx, v, a)
 		if len(services) > 0 {
 			m.Advice += " Errors of that time are in the logs of " + strings.Join(services, ", ") + "."
 		}
-		// The message about a commit quotes only the log of its run, which has no values of the stack.
-		if r.Logs && len(errs) > 0 && a.Kind != health.Commit.Alert() {
-			m.Log = errs
+
+		if r.Logs && len(lines) > 0 {
+			m.Log = lines
 		} else if r.Logs {
 			m.Log = s.lastLines(ctx, v, a)
-		}
-		if r.Logs && a.Kind == health.Deploy.Alert() {
-			m.Log = withOutput(m.Log, store.History(v, a.Stack).Trouble().Failure)
 		}
 	}
 	return s.Send(ctx, &r.ReceiverSpec, m)
@@ -93,6 +90,8 @@ func (s *Sender) lastLines(ctx context.Context, v store.View, a *cluster.Alert) 
 	case a.Kind == health.Commit.Alert():
 		text = buildLog(v, store.History(v, a.Stack).Trouble())
 	case service == nil:
+	case a.Kind == health.Backup.Alert():
+		text = dumpOutput(v, service)
 	case a.Kind == health.Hook.Alert() && service.Hook != nil:
 		_, text, _ = strings.Cut(service.Hook.Failure, "\n")
 	case a.Kind == health.Hook.Alert() && service.Update != nil:
@@ -119,9 +118,10 @@ func (s *Sender) lastLines(ctx context.Context, v store.View, a *cluster.Alert) 
 	return lines
 }
 
-// buildLog returns the end of the log of a commit's job, or "" if that may have values of the stack.
+// buildLog returns the end of the log of a commit's job. It returns "" if that may have values of the stack, or if the
+// commit has failed after its build.
 func buildLog(v store.View, r *cluster.Revision) (text string) {
-	if r.Build == nil {
+	if r.Build == nil || r.Applied {
 		return ""
 	}
 
@@ -138,20 +138,16 @@ func buildLog(v store.View, r *cluster.Revision) (text string) {
 	return text
 }
 
-// withOutput returns logged errors with those lines of a failure's output that are not among them. f may be nil.
-func withOutput(errs []string, f *cluster.Failure) []string {
-	if f == nil {
-		return errs
+// dumpOutput returns what the dump command of a service has printed, if its last backup has failed.
+func dumpOutput(v store.View, s *cluster.Service) string {
+	batch := slot.LastBatch(store.Backups.List(v), func(b *cluster.Backup) bool {
+		return b.OfService() && b.Service == s.Spec.Name && b.Over() && !b.Requested.Before(s.CreatedAt)
+	})
+	if b := slot.Failure(batch); b != nil {
+		return sanitize.Text(b.Output)
 	}
 
-	for line := range strings.Lines(f.Output) {
-		line = f.Service + ": " + strings.TrimPrefix(strings.TrimSuffix(line, "\n"), "  | ")
-		if !slices.Contains(errs, line) {
-			errs = append(errs, line)
-		}
-	}
-
-	return errs
+	return ""
 }
 
 // lastCrash returns the last task of the alert's service that has failed since shortly before the problem, or nil. If

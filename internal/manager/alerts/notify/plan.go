@@ -88,6 +88,7 @@ func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (tod
 		if old := store.Alerts.Get(v, a.ID); old == nil {
 			created = append(created, store.Alerts.Create(a))
 		} else if !a.Open() || a.Cause != old.Cause || a.Repeats != old.Repeats || !maps.Equal(a.Deliveries, old.Deliveries) {
+			x.refresh(a)
 			todo.Add(store.Alerts.Update(a))
 		}
 	}
@@ -105,6 +106,18 @@ func edit(a *cluster.Alert) *cluster.Alert {
 	c := *a
 	c.Deliveries = maps.Collect(maps.All(a.Deliveries))
 	return &c
+}
+
+// refresh gives an open alert the present words of its problem, since a message may be due long after the alert began.
+func (x *pass) refresh(a *cluster.Alert) {
+	if p := x.seen[a.Key()].problem; a.Open() && x.present[a.Key()] && !isLaterFailure(p, a) {
+		a.Title, a.Reason, a.Advice = p.Title, p.Reason, p.Advice
+	}
+}
+
+// isLaterFailure reports whether a problem is about another update, deploy or commit than its open alert.
+func isLaterFailure(p problems.Found, a *cluster.Alert) bool {
+	return p.Attempt.After(a.Since.Add(boardLag))
 }
 
 // observe records the present problems, and forgets those that have been gone for long enough.
@@ -167,7 +180,7 @@ func (x *pass) resolveDelay(key string) time.Duration {
 // The new failure is due in the same pass: after a quick correction, receivers would otherwise get no news of either.
 func (x *pass) replace(found []problems.Found) {
 	for _, p := range found {
-		if a := x.open[p.Key()]; a != nil && p.Attempt.After(a.Since.Add(boardLag)) && x.now.Sub(p.Attempt) >= max(p.Delay, boardLag) {
+		if a := x.open[p.Key()]; a != nil && isLaterFailure(p, a) && x.now.Sub(p.Attempt) >= max(p.Delay, boardLag) {
 			a.Ended, a.Deliveries = x.now, map[string]cluster.Delivery{}
 			x.replaced[a.ID], x.seen[p.Key()] = a, sighting{x.now.Add(-p.Delay), x.now, p}
 			delete(x.open, p.Key())
@@ -186,8 +199,7 @@ func (x *pass) begin(found []problems.Found) {
 	}
 	for i, p := range found {
 		found[i].Since = x.seen[p.Key()].first
-		// A later commit explains what fails with it, also in the seconds before its alert replaces the open one.
-		if p.Is(health.Commit) && x.open[p.Key()] != nil && p.Attempt.After(found[i].Since) {
+		if p.Attempt.After(found[i].Since) { // the sighting began with an earlier failure, and only the latest gets a message
 			found[i].Since = p.Attempt
 		}
 	}
@@ -204,9 +216,6 @@ func (x *pass) begin(found []problems.Found) {
 	}
 	for _, p := range found {
 		if x.open[p.Key()] == nil && p.Cause == "" && due[p.Key()] && x.present[p.Key()] {
-			if p.Is(health.Commit) && p.Attempt.After(p.Since) { // the message is about the latest failure, which needs no second one
-				p.Since = p.Attempt
-			}
 			x.openAlert(p, x.forerunner(p, found))
 		}
 	}
@@ -260,10 +269,13 @@ func (x *pass) update(a *cluster.Alert) {
 		return store.Receivers.Get(x.v, id) == nil || muted && d == cluster.DeliveryDue && a.Repeats == 0
 	})
 	if last := cmp.Or(a.RepeatedAt, a.CreatedAt); !last.IsZero() && x.now.Sub(last) >= repeatEvery && a.Open() && x.present[a.Key()] && !muted {
-		a.Repeats, a.RepeatedAt, a.Reason = a.Repeats+1, x.now.UTC(), x.seen[a.Key()].problem.Reason
+		a.Repeats, a.RepeatedAt = a.Repeats+1, x.now.UTC()
 		for id := range a.Deliveries {
 			a.Deliveries[id] = cluster.DeliveryDue
 		}
+	}
+	if isLaterFailure(x.seen[a.Key()].problem, a) { // see replace
+		return
 	}
 	for _, r := range store.Receivers.List(x.v) {
 		// The message about the cause stands for this alert, but a receiver limited to stacks may not get that message.

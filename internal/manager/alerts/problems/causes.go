@@ -54,7 +54,8 @@ func causeOf(v store.View, p *Found, byKind map[health.Kind][]*Found) *Found {
 		for _, c := range byKind[kind] {
 			// A change that was undone explains only the failure of its deploy, and what led to the rollback of a stack.
 			applies := !c.Undone || r.Scope == health.Stack || c.Is(health.Deploy) && p.Since.Before(c.Attempt)
-			if applies && beganTogether(c, p) && reaches(v, c, p) {
+			sameRevision := c.Is(health.Commit) && p.Is(health.Deploy) && c.Attempt.Equal(p.Attempt)
+			if applies && (sameRevision || beganTogether(c, p)) && reaches(v, c, p) {
 				return c
 			}
 		}

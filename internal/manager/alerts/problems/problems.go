@@ -126,7 +126,7 @@ func (s Source) Find(v store.View) (all []Found) {
 			add(c, nil)
 		}
 	}
-	return all
+	return withoutUpdatesOfRevisions(v, all)
 }
 
 // appendProblem appends p to all, except that a service has one problem of memory and one of its seal for all nodes. A
