@@ -214,10 +214,12 @@ volumes:
 		serves(f, blog, "dear diary again")
 		b.Open("/ui/stacks/blog/values")
 		b.Fill("WORD", "my")
-		b.Change(preview, "apply from the next deploy", "Save")
-		contains(t, b.Value("Compose file"), "# the blog", "MORE: again")
-		b.Change(preview, "environment.WORD", "Deploy")
+		b.Change(preview, "environment.WORD", "Save and apply")
 		serves(f, blog, "my diary again")
+		b.Open("/ui/stacks/blog/file")
+		contains(t, b.Value("Compose file"), "# the blog", "MORE: again", "${WORD:?}")
+		b.Press(preview)
+		b.Sees("Nothing would change.")
 	})
 }
 
@@ -226,7 +228,8 @@ func TestTheDashboardSetsARepositoryUp(t *testing.T) {
 		return map[string]string{
 			".env.example": "# The <b>first</b> word\nWORD=open\n",
 			"compose.yaml": "x-skep: {site: web}\nsecrets: {key: {file: key.txt}}\n" +
-				"services: {web: {image: busybox, expose: [80], environment: [WORD], secrets: [key], command: [sh, -c, '" + command + "']}}\n",
+				"services: {web: {image: busybox, expose: [80], environment: [WORD], secrets: [key], stop_signal: '${STOP:-TERM}', " +
+				"command: [sh, -c, '" + command + "']}}\n",
 		}
 	}
 	inDashboard(t, "m1", func(t *testing.T, f *fleet.Fleet, b *browser.Browser) {
@@ -257,15 +260,26 @@ func TestTheDashboardSetsARepositoryUp(t *testing.T) {
 		b.Lacks("<b>ledger")
 		b.Row("Back to revision 1", "live")
 
-		// A new secret is deployed, and rolled back.
+		// A new secret is applied without a build, and a rollback keeps it.
 		b.Open("/ui/stacks/shop/values")
 		b.Lacks("sesame")
 		b.Fill("key", "wide")
-		b.Change(preview, "is then deployed", "Save")
+		b.Change(preview, "update service shop_web", "Save and apply")
 		serves(f, shop, "open wide")
-		b.Row("Revision 4", "Values: key", "by root", "live")
+		if row := b.Row("Revision 4", "Values: key", "by root", "live"); row.Has("Build log") {
+			t.Errorf("a change of a secret has a build: %s", row.Text())
+		}
+
+		// The files are read again for a value that needs them.
+		b.Open("/ui/stacks/shop/values")
+		b.Fill("Add variables", "STOP=KILL")
+		b.Change(preview, "is then deployed with them", "Save and apply")
+		b.Row("Revision 5", "live", "Build log")
+		f.OutputIs("KILL", "m1", "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.StopSignal}} shop_web")
+
 		b.Row("Revision 1 ").Change("Roll back", "rollback shop 1", "Roll back")
-		serves(f, shop, "open sesame")
+		b.Row("Revision 6", "live")
+		serves(f, shop, "open wide")
 
 		b.Open("/ui/stacks/shop/settings")
 		b.Sees("/skep/stacks/shop/poll")
@@ -392,7 +406,7 @@ func muteAndTestAlerts(b *browser.Browser, in *inbox.Server) {
 // showLittleToAReader opens the pages as a client that may read the stack shop, and finds its refusal as the admin.
 func showLittleToAReader(f *fleet.Fleet, admin *browser.Browser) {
 	reader := browser.Dashboard(f, "m1", "ann", "--role read --stack shop")
-	for _, path := range strings.Fields("stacks stacks/shop stacks/shop/releases stacks/shop/backups stacks/shop/settings " +
+	for _, path := range strings.Fields("stacks stacks/shop stacks/shop/releases stacks/shop/backups stacks/shop/settings stacks/shop/hostnames " +
 		"services hostnames backups alerts services/shop_nightly") {
 		reader.Open("/ui/" + path)
 		reader.Sees("shop")

@@ -289,9 +289,8 @@ func TestTheValuesOfVariablesAreHiddenUntilAskedFor(t *testing.T) {
 	contains(t, page, "DATABASE_URL=(hidden)", "environment.DATABASE_URL")
 	omits(t, page, "swordfish")
 	_, plan := b.send("/ui/services/s1/update", url.Values{"env": {"DATABASE_URL=sqlite"}})
-	contains(t, plan, "postgres://u:(hidden)@db/x")
-	_, plan = b.send("/ui/services/s1/update", url.Values{"env": {"DATABASE_URL=host=db password=marlin user=u"}})
-	contains(t, plan, "<ins>host=db password=(hidden) user=u")
+	contains(t, plan, "<del>(hidden)</del>", "<ins>(hidden)</ins>")
+	omits(t, plan, "swordfish", "postgres")
 	_, page = b.get("/ui/services/s1/settings?values=1")
 	contains(t, page, "DATABASE_URL=postgres://u:swordfish@db/x", ">hunter2<")
 }

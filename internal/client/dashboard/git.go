@@ -84,16 +84,6 @@ func pollStack(ctx context.Context, v *visit) (*change, error) {
 	}, nil
 }
 
-// deployWantedCommit deploys GitStatus.Wanted again with the present values, which keeps a rollback. A failure is returned
-// as a note, since the values have been saved by then.
-func deployWantedCommit(ctx context.Context, s *source, name string) (notes []string) {
-	err := s.call(ctx, "POST", stackRoute(name, "commit"), nil, skepapi.CommitRequest{}, nil)
-	if err != nil {
-		return []string{"But nothing is deployed: " + message(err)}
-	}
-	return nil
-}
-
 func allowPort(_ context.Context, v *visit) (*change, error) {
 	name, port := v.PathValue("name"), v.text("port")
 	lists, err := stack.ParseSealLists(nil, []string{port}, nil, nil, nil) // the other lists stay empty

@@ -38,12 +38,20 @@ func TestAStackShowsWhatItFollows(t *testing.T) {
 
 func TestOnlyEditedValuesAreSent(t *testing.T) {
 	d := swarmThatFollows()
+	d.answers["/skep/stacks/shop/values"] = strings.Replace(d.answers["/skep/stacks/shop/values"], "{", `{"Deployed":true,`, 1)
+	d.answers[pathFollows] = strings.Replace(d.answers[pathFollows], "{", `{"Wanted":"abc",`, 1)
+	d.answers[pathStacks] = `[{"Name":"shop","Live":1}]`
+	d.answers[pathRevisions] = `{"LiveConfig":"f1"}`
+	d.answers["POST "+pathRevisions] = `{"Stack":"shop","Revision":{"Number":2}}`
+	d.setContents(t, shopFile)
 	b := open(t, d)
-	page := b.await("/ui/stacks/shop/values", "redeploy")
+	_, page := b.get("/ui/stacks/shop/values")
 	omits(t, page, "swordfish")
 	const pasted = "# a comment\r\nexport C=\"$2\r\nlines\" # two"
 	b.confirm("/ui/stacks/shop/values", filled(page, "variable.B", "2", "variables", pasted, "remove.secret", "old"))
 	contains(t, d.sent(t, "POST /skep/stacks/shop/values"), `{"Variables":{"B":"2","C":"$2\nlines"},"Secrets":{"old":null}}`)
+	contains(t, d.sent(t, "POST "+pathRevisions), `"Cause":"values"`)
+	omits(t, strings.Join(d.changed(), "\n"), "/commit", "/redeploy")
 	_, answer := b.send("/ui/stacks/shop/values", filled(page, "variables", "D=1\nhunter2"))
 	contains(t, answer, "line 2 of the variables")
 	omits(t, answer, "hunter2")

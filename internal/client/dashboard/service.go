@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 // serviceView is the page of a service. Its tabs share it.
@@ -110,7 +111,12 @@ func showSettings(ctx context.Context, v *visit) (*view, error) {
 		return nil, err
 	}
 	shown.Values = v.FormValue("values") != ""
-	shown.Settings = specdiff.Fields(svc.Spec, networks)
+	spec := svc.Spec
+	if !shown.Values {
+		spec = references.Mask(spec)
+	}
+	shown.Settings = specdiff.Fields(spec, networks)
+	delete(shown.Settings, "deploy.labels."+labels.StackReferences)
 	if svc.Spec.TaskTemplate.ContainerSpec != nil && v.can(ctx).Change {
 		shown.Edit = settingsForm(svc, shown.Values)
 	}

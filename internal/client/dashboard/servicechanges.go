@@ -13,10 +13,13 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/api/specdiff"
+	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // current returns the service that a form is about, read past the cache, and a deep copy of its spec to modify.
@@ -45,15 +48,46 @@ func (v *visit) update(ctx context.Context, svc swarm.Service, o client.ServiceU
 		c.Differences = specdiff.Compare(svc.Spec, *svc.PreviousSpec, networks)
 		c.Differences = slices.DeleteFunc(c.Differences, func(d skepapi.FieldChange) bool { return d.Field == "force_update" })
 	}
-	if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && !restarts && !warnOfNextCommit(ctx, v.source, ns, c) {
+
+	switch ns := svc.Spec.Labels[compose.LabelStack]; {
+	case ns == "" || restarts:
+	case o.Rollback == "" && becomesSetting(ctx, v, svc.Spec, o.Spec, c.Differences):
+		c.Notes = append(c.Notes, fmt.Sprintf("The stack %s stores this, and deploys keep it. Its file does not change.", ns))
+	case !warnOfNextCommit(ctx, v.source, ns, c):
 		c.Notes = append(c.Notes, fmt.Sprintf("The next deploy of the stack %s sets it back, unless its file says the same.", ns))
 	}
+
 	o.Version, o.RegistryAuthFrom = svc.Version, swarm.RegistryAuthFromSpec
 	c.apply = func(ctx context.Context) ([]string, error) {
 		r, err := v.API.ServiceUpdate(ctx, svc.ID, o)
 		return r.Warnings, err
 	}
 	return c, nil
+}
+
+// becomesSetting reports whether the managers store the whole update of a service with its stack.
+func becomesSetting(ctx context.Context, v *visit, from, to swarm.ServiceSpec, differences []skepapi.FieldChange) bool {
+	scales := len(differences) == 1 && differences[0].Field == "replicas"
+	if !scales && !onlyAddsHostNames(from, to, differences) {
+		return false
+	}
+
+	live, err := stack.Client{API: v.API}.Live(ctx, from.Labels[compose.LabelStack])
+	if err != nil || live.Service(from.Name) == nil {
+		return false
+	}
+
+	return !scales || plan.Scalable(live.Service(from.Name))
+}
+
+// onlyAddsHostNames reports whether an update keeps the host names of a service, and changes nothing but their label.
+func onlyAddsHostNames(from, to swarm.ServiceSpec, differences []skepapi.FieldChange) bool {
+	if len(differences) != 1 || differences[0].Field != "deploy.labels."+labels.HTTPHost {
+		return false
+	}
+
+	before, after := plan.ClaimsIn(&from), plan.ClaimsIn(&to)
+	return len(after) > len(before) && !slices.ContainsFunc(before, func(claim labels.HostPath) bool { return !slices.Contains(after, claim) })
 }
 
 func scaleService(ctx context.Context, v *visit) (*change, error) {

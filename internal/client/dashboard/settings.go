@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 // hidden stands for the value of an environment variable until the user asks for it.
@@ -49,9 +50,10 @@ func withDefaults(spec *swarm.ServiceSpec) {
 	t.Resources.Limits = cmp.Or(t.Resources.Limits, &swarm.Limit{})
 }
 
-// settingsForm returns the form of a service with containers, with or without the values of variables.
+// settingsForm returns the form of a service with containers, with or without the values of its environment. The command
+// and the labels have the names of the stack's variables, so that an edit keeps them.
 func settingsForm(svc swarm.Service, values bool) *form {
-	spec := svc.Spec
+	spec, _ := references.Separate(svc.Spec)
 	withDefaults(&spec)
 	c, limits := spec.TaskTemplate.ContainerSpec, spec.TaskTemplate.Resources.Limits
 	image, _, _ := strings.Cut(c.Image, "@")
@@ -89,7 +91,7 @@ func settingsForm(svc swarm.Service, values bool) *form {
 
 // managedLabel reports whether deploys or managers set a label, and not users.
 func managedLabel(key string) bool {
-	return key == compose.LabelStack || key == compose.LabelImage || key == labels.Author
+	return key == compose.LabelStack || key == compose.LabelImage || key == labels.Author || key == labels.StackReferences
 }
 
 // withShown returns inputs with their hidden copies; see prefixShown.
@@ -208,14 +210,47 @@ func applySettings(v *visit, spec *swarm.ServiceSpec) (flags []string, err error
 		}
 	}
 	for _, in := range labelInputs {
-		if value, ok := v.edited(in.Name); ok && (value == "" || value == "none") {
+		value, edited := v.edited(in.Name)
+		if value == "none" {
+			value = ""
+		}
+		if edited && in.Name == labels.HTTPHost {
+			value = editedHostNames(spec.Labels[in.Name], v.text(prefixShown+in.Name), value)
+		}
+
+		if edited && value == "" {
 			labelEdit.removed = append(labelEdit.removed, in.Name)
-		} else if ok {
+		} else if edited {
 			labelEdit.added = append(labelEdit.added, in.Name+"="+value)
 		}
 	}
 	c.Env, placement.Constraints, spec.Labels = env.on(c.Env), constraints.on(placement.Constraints), labelEdit.onMap(spec.Labels)
 	return slices.Concat(flags, env.flags("--env"), limitFlags, constraints.flags("--constraint"), portFlags, labelEdit.flags("--label")), nil
+}
+
+// editedHostNames returns the entered list of host names, with those that the present one has got or lost since the form
+// was shown.
+func editedHostNames(present, shown, entered string) string {
+	has, had := setOf(wordsOf(present)), setOf(wordsOf(shown))
+
+	names := slices.DeleteFunc(wordsOf(entered), func(name string) bool { return had[name] && !has[name] })
+	listed := setOf(names)
+	for _, name := range wordsOf(present) {
+		if !had[name] && !listed[name] {
+			names = append(names, name)
+		}
+	}
+
+	return strings.Join(names, ",")
+}
+
+func setOf(words []string) map[string]bool {
+	set := map[string]bool{}
+	for _, word := range words {
+		set[word] = true
+	}
+
+	return set
 }
 
 func applyLimits(v *visit, limits *swarm.Limit) (flags []string, err error) {
@@ -306,10 +341,16 @@ func (h *Handler) updateService(ctx context.Context, v *visit) (*change, error) 
 	if spec.TaskTemplate.ContainerSpec == nil {
 		return nil, errs.Invalidf("the service %s runs no containers", spec.Name)
 	}
-	flags, err := applySettings(v, &spec)
-	if err != nil {
+
+	var flags []string
+	edit := stack.Edit(func(s *swarm.ServiceSpec) (err error) {
+		flags, err = applySettings(v, s)
+		return err
+	})
+	if spec, err = edit.OnRunning(spec); err != nil {
 		return nil, err
 	}
+
 	_, newImage := v.edited("image")
 	c, err := v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec, QueryRegistry: newImage}, &change{
 		Title: "Update " + spec.Name, Button: "Update", Said: spec.Name + " is being updated",
@@ -320,11 +361,13 @@ func (h *Handler) updateService(ctx context.Context, v *visit) (*change, error) 
 	} else if len(c.Differences) == 0 {
 		return nil, errs.Invalidf("nothing was changed in the form")
 	}
-	if name := spec.Labels[compose.LabelStack]; name != "" && !gitStatusOf(ctx, v.source, name).Active() {
-		d, err := h.stackClient(v).Edit(ctx, name, spec.Name, func(s *swarm.ServiceSpec) error {
-			_, err := applySettings(v, s)
-			return err
-		})
+	if _, values := references.Separate(svc.Spec); references.Unmask(strings.Join(flags, " "), values) != strings.Join(flags, " ") {
+		c.Commands = nil // the command would write the names of the variables
+	}
+
+	name := spec.Labels[compose.LabelStack]
+	if name != "" && !gitStatusOf(ctx, v.source, name).Active() && !onlyAddsHostNames(svc.Spec, spec, c.Differences) {
+		d, err := h.stackClient(v).Edit(ctx, name, spec.Name, edit)
 		if errors.Is(err, stack.ErrNotInFile) {
 			c.Warning = "Only the service is updated, since " + message(err) + "."
 		} else if err != nil {

@@ -15,10 +15,11 @@ import (
 // stackFile is the Compose file of a revision.
 type stackFile struct {
 	revision.Content
-	Revision int   // the one that was asked for, or 0
-	Resolved bool  // the user has asked for the resolved form
-	Old      bool  // it is not the file that runs
-	Form     *form // deploys it; nil if Texts are shown instead
+	Revision int    // the one that was asked for, or 0
+	Resolved bool   // the user has asked for the resolved form
+	Old      bool   // it is not the file that runs
+	Form     *form  // deploys it; nil if Texts are shown instead
+	Stale    string // names the stored variables of which the form has other values
 }
 
 // readFile returns the file that runs, unless the request names a revision.
@@ -44,13 +45,20 @@ func readFile(ctx context.Context, v *visit, s *stackView) (any, error) {
 		file.Content, file.Old = all[at], id != file.ID
 	}
 
+	content := file.Content
 	if len(file.Texts) == 1 && file.Texts[0].Content == file.File { // it was written in the resolved form
 		file.Texts = nil
 	}
 
 	// File is the resolved form, and Texts are the files as they were written.
 	if file.Resolved || len(file.Texts) == 0 {
-		file.Form = fileForm(s.Name, file.File, file.Content)
+		current, err := cached(ctx, v.source, "file "+file.ID, func(ctx context.Context) (stack.StoredFile, error) {
+			return s.client.File(ctx, content)
+		})
+		if err != nil {
+			return nil, err
+		}
+		file.Form, file.Stale = fileForm(s.Name, current.Text, file.Content), joinNames(current.Stale)
 	} else if selfContained(ctx, v, s.client, file.Content) {
 		file.Form = fileForm(s.Name, file.Texts[0].Content, file.Content)
 	}

@@ -3,7 +3,6 @@ package dashboard
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"net/url"
 	"slices"
@@ -101,7 +100,7 @@ func (e *valuesEdit) check(ctx context.Context, v *visit) error {
 	if len(e.steps) == 0 {
 		return nil
 	}
-	if seal, host := v.seal(ctx, e.stack), e.hostName(); seal != nil && host != "" && !seal.HasHostName(host) && !v.can(ctx).Administer {
+	if host := e.hostName(); len(outsideOfSeal(ctx, v.source, e.stack, host)) > 0 && !v.can(ctx).Administer {
 		return errs.Deniedf("only an admin can give %s the host name %s", e.stack, host)
 	}
 	err := v.get(ctx, stackRoute(e.stack, "values"), url.Values{"previews": {v.text("previews")}}, &e.old)
@@ -171,9 +170,7 @@ func (e *valuesEdit) hostName() string { return cmp.Or(e.Site, &cluster.StackSit
 func (e *valuesEdit) describe(ctx context.Context, s *source, c *change) {
 	c.Steps = slices.Concat(e.steps, c.Steps)
 	if e.hostName() != "" {
-		if gateway, err := read[skepapi.GatewayStatus](ctx, s, pathGateway); err == nil && !gateway.Enabled {
-			c.warn("The host name is not served until an admin turns on HTTPS, under Host names.")
-		}
+		warnWithoutGateway(ctx, s, c)
 	}
 	if e.Backup != nil && *e.Backup != "" && s.can(ctx).Administer {
 		if targets, err := read[[]skepapi.TargetStatus](ctx, s, pathTargets); err == nil && len(targets) == 0 {
@@ -187,8 +184,8 @@ func (e *valuesEdit) store(ctx context.Context, s *source) error {
 	if len(e.steps) == 0 {
 		return nil
 	}
-	if seal, host := s.seal(ctx, e.stack), e.hostName(); seal != nil && host != "" && !seal.HasHostName(host) && s.can(ctx).Administer {
-		req := skepapi.SealRequest{Add: cluster.SealLists{HostNames: []string{host}}}
+	if hosts := outsideOfSeal(ctx, s, e.stack, e.hostName()); len(hosts) > 0 && s.can(ctx).Administer {
+		req := skepapi.SealRequest{Add: cluster.SealLists{HostNames: hosts}}
 		if err := s.call(ctx, "POST", stackRoute(e.stack, "seal"), nil, req, nil); err != nil {
 			return err
 		}
@@ -209,41 +206,4 @@ func withNil[T any](m map[string]*T) map[string]*T {
 		keys[key] = nil
 	}
 	return keys
-}
-
-func setValues(ctx context.Context, v *visit) (*change, error) {
-	name := v.PathValue("name")
-	e, err := editOfValues(ctx, v, name)
-	if err != nil {
-		return nil, err
-	} else if len(e.steps) == 0 {
-		return nil, errs.Invalidf("nothing was changed in the form")
-	}
-	c := &change{Title: "Change the values of " + name, Button: "Save", Said: "The values were saved"}
-	newest := v.text("newest") != ""
-	redeploy := v.text("redeploy") != "" || newest
-	switch {
-	case redeploy:
-		note := "The newest commit is then deployed with them."
-		if git := gitStatusOf(ctx, v.source, name); git.Wanted != "" && !newest {
-			note = strings.TrimSuffix(fmt.Sprintf("Commit %.7s is then deployed with them: %s", git.Wanted, git.subjectOf(git.Wanted)), ": ")
-		}
-		c.Notes, c.URL = []string{note}, stackURL(name)+"/releases"
-	case e.Previews:
-		c.Notes = []string{"Each preview gets them with its next deploy. Everyone who can push a branch can read them."}
-	case gitStatusOf(ctx, v.source, name).Follow != nil:
-		c.Notes = []string{"They apply from the next commit."}
-	default:
-		c.Notes, c.URL = []string{"They apply from the next deploy, which you can start on the page that follows."}, stackURL(name)+"/file"
-	}
-	e.describe(ctx, v.source, c)
-	c.apply = func(ctx context.Context) ([]string, error) {
-		if err := e.store(ctx, v.source); err != nil || !redeploy {
-			return nil, err
-		} else if newest {
-			return v.request("POST", stackRoute(name, "redeploy"), nil)(ctx)
-		}
-		return deployWantedCommit(ctx, v.source, name), nil
-	}
-	return c, nil
 }

@@ -37,7 +37,7 @@ func (e Edit) On(spec swarm.ServiceSpec) (edited swarm.ServiceSpec, err error) {
 }
 
 // Edit plans the update of one service, and a revision whose Compose file has the same edit. Unlike Deploy, it leaves
-// alone what else differs between the swarm and the file.
+// alone what else differs between the swarm and the file. The revision keeps its references to variables.
 func (c Client) Edit(ctx context.Context, stack, service string, edit Edit) (*Deployment, error) {
 	have, _, err := readState(ctx, c.API, stack, noRevisions)
 	if err != nil {
@@ -53,17 +53,24 @@ func (c Client) Edit(ctx context.Context, stack, service string, edit Edit) (*De
 	next.Stack.Services = slices.Clone(last.Stack.Services)
 	stored := next.Service(service)
 
-	spec, err := edit.On(live.Spec)
+	spec, err := edit.OnRunning(live.Spec)
 	if err != nil {
 		return nil, err
 	}
-	file, reordered, err := c.editFile(ctx, last, stored.Name, edit)
+	if edit, err = edit.withoutAddedHostNames(stored.Spec, live.Spec, spec); err != nil {
+		return nil, err
+	}
+
+	before, texts := stored.Spec, storedTexts(stored.Spec, live.Spec)
+	file, reordered, err := c.editFile(ctx, last, stored.Name, edit, texts)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrNotInFile, err)
 	}
-	if stored.Spec, err = edit.On(stored.Spec); err != nil {
+	if stored.Spec, err = edit.resolved(before, texts); err != nil {
 		return nil, err
 	}
+	noteOwnVariables(stored, before)
+
 	if reordered != nil {
 		spec.UpdateConfig, spec.RollbackConfig = reordered.UpdateConfig, reordered.RollbackConfig
 		stored.Spec.UpdateConfig, stored.Spec.RollbackConfig = reordered.UpdateConfig, reordered.RollbackConfig
@@ -110,11 +117,16 @@ func (c Client) pinImage(ctx context.Context, stack, image string, specs ...*swa
 // editFile returns the Compose file of a revision with an edit of one service. It reads the result, and returns an error
 // unless a deploy would find this edit and no other. If the edit changes the default order of updates, reordered is the
 // spec that the deploy finds.
-func (c Client) editFile(ctx context.Context, r revision.Content, service string, edit Edit) (_ string, reordered *swarm.ServiceSpec, _ error) {
-	file := r.File
-	if c.SelfContained(ctx, r) {
-		file = r.Texts[0].Content
+func (c Client) editFile(ctx context.Context, r revision.Content, service string, edit Edit, texts variableTexts) (_ string, reordered *swarm.ServiceSpec, _ error) {
+	file, err := c.fileToEdit(ctx, r)
+	if err != nil {
+		return "", nil, err
 	}
+	in, err := readValues(ctx, c.API, r.Stack.Name, false)
+	if err != nil {
+		return "", nil, err
+	}
+
 	want, err := c.specsIn(ctx, r.Stack.Name, file)
 	if err != nil {
 		return "", nil, err
@@ -123,12 +135,18 @@ func (c Client) editFile(ctx context.Context, r revision.Content, service string
 	if !found {
 		return "", nil, errors.New("it does not have the service")
 	}
-	if want[service], err = edit.On(before); err != nil {
+
+	after, err := edit.resolved(before, texts.inFile(in.AllVariables()))
+	if err != nil {
 		return "", nil, err
 	}
-	if file, err = writer.Patch(file, service, before, want[service]); err != nil {
+	if file, err = writer.Patch(file, service, before, after); err != nil {
 		return "", nil, err
 	}
+
+	alone := &compose.Stack{Services: []compose.Service{{Spec: after}}}
+	want[service] = revision.Bind(alone, cluster.BoundValues{Variables: in.AllVariables()}, &revision.State{}).Services[0].Spec
+
 	got, err := c.specsIn(ctx, r.Stack.Name, file)
 	if err != nil {
 		return "", nil, err
@@ -140,10 +158,20 @@ func (c Client) editFile(ctx context.Context, r revision.Content, service string
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if differ := specdiff.Compare(want[name], got[name], nil); len(differ) > 0 {
-			return "", nil, fmt.Errorf("with the stack's values, a deploy would set %s of %s to %s", differ[0].Field, name, differ[0].To)
+			return "", nil, fmt.Errorf("with the stack's values, a deploy would give %s of %s another value", differ[0].Field, name)
 		}
 	}
 	return file, reordered, nil
+}
+
+// fileToEdit returns the file of a revision as it was written, or else its resolved form.
+func (c Client) fileToEdit(ctx context.Context, r revision.Content) (string, error) {
+	if c.SelfContained(ctx, r) {
+		return r.Texts[0].Content, nil
+	}
+
+	file, err := c.File(ctx, r)
+	return file.Text, err
 }
 
 // specsIn returns the services that Deploy finds in a file, by their names there.

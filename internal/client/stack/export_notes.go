@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -17,6 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack/compose/writer"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 // members returns the services of the file, sorted. The notes name those that the file cannot have, and those whose
@@ -80,6 +83,9 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 			notes = append(notes, strings.TrimSuffix(note, ": ")+".")
 		}
 		for _, c := range s.Changes {
+			if c.Field == "deploy.labels."+labels.StackReferences { // sourceNotes explains it
+				continue
+			}
 			if joined := compose.Scoped(e.stack, "default"); c.Field == "networks."+joined && c.From == "none" {
 				notes = append(notes, fmt.Sprintf("service %s: the file cannot say that it has no network: it joins %s.",
 					name, joined))
@@ -153,6 +159,10 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 			notes = append(notes, fmt.Sprintf("service %s: the file lacks depends_on, which is no part of a service.",
 				deployed[at].Name))
 		}
+		if at >= 0 && hasVariables(&deployed[at]) {
+			notes = append(notes, fmt.Sprintf("service %s: the file has the present values of its variables. "+
+				"A deploy of it sets these, whatever 'stack set' has stored by then.", deployed[at].Name))
+		}
 		if at >= 0 && deployed[at].Built {
 			notes = append(notes, fmt.Sprintf("service %s: the file lacks build, and names the image that this swarm has built.",
 				deployed[at].Name))
@@ -163,6 +173,11 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 			"since a digest would replace their tasks.", strings.Join(unpinnedImages, ", ")))
 	}
 	return notes
+}
+
+// hasVariables reports whether a stored service gets values of its stack's variables.
+func hasVariables(s *compose.Service) bool {
+	return s.AllVariables || slices.ContainsFunc(slices.Collect(maps.Values(references.Texts(s.Spec))), references.Has)
 }
 
 // resolved reports whether a deploy finds nothing to add to an image. skep's own images get platforms, but no digest.

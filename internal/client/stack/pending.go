@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
@@ -74,6 +76,50 @@ func (c Client) ApplyValues(ctx context.Context, stack string) (*Deployment, err
 	return planValues(ctx, c.API, stack, c.Values)
 }
 
+// Live returns the content of a stack's live revision. It is nil if there is none, or if the client may not read it.
+func (c Client) Live(ctx context.Context, stack string) (*revision.Content, error) {
+	have, _, err := readState(ctx, c.API, stack, noRevisions)
+	if err != nil {
+		return nil, err
+	}
+
+	return have.Content(have.LiveID), nil
+}
+
+// DeferredValues names the parts of c.Values that ApplyValues leaves for a deploy. stored has the values before them.
+func (c Client) DeferredValues(ctx context.Context, stack string, stored cluster.StackValues) (names []string, _ error) {
+	live, err := c.Live(ctx, stack)
+	if err != nil || live == nil {
+		return nil, err
+	}
+	next, err := c.Values.Apply(stored)
+	if err != nil {
+		return nil, err
+	}
+
+	usage := revision.UsageOf(live.Stack)
+	for _, name := range slices.Sorted(maps.Keys(c.Values.Variables)) {
+		value := next.Variables[name]
+		if usage.IsStale(name, value) || !usage.IsFixed(name) && !usage.CanBind(name, value) {
+			names = append(names, name)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(c.Values.Secrets)) {
+		if c.Values.Secrets[key] == nil && usage.UsesSecret(key) {
+			names = append(names, key)
+		}
+	}
+
+	if next.Site != stored.Site { // a site gets a new name at once, but keeps the former one
+		names = append(names, string(skepapi.KindHostName))
+	}
+	if next.Backup != stored.Backup {
+		names = append(names, string(skepapi.KindBackup))
+	}
+
+	return names, nil
+}
+
 // applyValues gives a stack its pending values, and waits as run says. It returns the services that it has written.
 func (f *runFlags) applyValues(ctx context.Context, docker command.Cli, stack string) (written []string, err error) {
 	f.decideByHand(docker, false /* strict */, false /* remedy */)
@@ -98,17 +144,20 @@ func (f *runFlags) applyValues(ctx context.Context, docker command.Cli, stack st
 	return written, err
 }
 
-// applyAll is `stack set --apply`. It fails if a value is left that needs a deploy.
-func applyAll(ctx context.Context, docker command.Cli, stack string, in skepapi.DeployInput, yes bool) error {
+// applyAll is `stack set --apply`. It fails if one of the values that the command has changed needs a deploy. If changed
+// is nil, that holds for all.
+func applyAll(ctx context.Context, docker command.Cli, stack string, in skepapi.DeployInput, changed *skepapi.ValuesChange, yes bool) error {
 	run := runFlags{yes: yes, timeout: readiness.DefaultTimeout}
 	if _, err := run.applyValues(ctx, docker, stack); err != nil {
 		return err
 	}
 
-	if names := pendingNames(in.Pending, skepapi.NeedsDeploy); len(names) > 0 {
+	in.Pending = slices.DeleteFunc(in.Pending, func(p skepapi.PendingValue) bool { return p.Reason != skepapi.NeedsDeploy })
+	if slices.ContainsFunc(in.Pending, func(p skepapi.PendingValue) bool { return changed == nil || changed.Touches(p) }) {
 		return notWorking(fmt.Sprintf("the files or a build need these values, so the stack gets them with %s: %s",
-			nextDeploy(stack, in), strings.Join(names, ", ")))
+			nextDeploy(stack, in), strings.Join(pendingNames(in.Pending, skepapi.NeedsDeploy), ", ")))
 	}
+	printPending(docker.Err(), stack, in)
 
 	return nil
 }

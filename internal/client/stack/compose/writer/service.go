@@ -15,6 +15,7 @@ import (
 
 // service returns the fields of a service, and declares the objects that it uses.
 func (w *writer) service(key string, spec swarm.ServiceSpec) mapping {
+	spec = w.withStandIns(key, spec)
 	t, c := spec.TaskTemplate, spec.TaskTemplate.ContainerSpec
 	dns, health := cmp.Or(c.DNSConfig, &swarm.DNSConfig{}), cmp.Or(c.Healthcheck, &container.HealthConfig{})
 	logging, security := cmp.Or(t.LogDriver, &swarm.Driver{}), securityOptions(c.Privileges)

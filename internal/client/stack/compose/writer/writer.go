@@ -17,6 +17,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 // version is the newest version of the format that Docker 20.10 reads.
@@ -117,6 +118,25 @@ func (w *writer) visible(owner, key, value string) any {
 	if !strings.HasSuffix(value, hidden) {
 		return value
 	}
+
+	return variable("${" + w.standIn(owner, key, value) + "}")
+}
+
+// withStandIns returns a spec with a variable in place of each text of which the client's role gets only the mask.
+func (w *writer) withStandIns(service string, spec swarm.ServiceSpec) swarm.ServiceSpec {
+	masks := references.MasksOf(spec.Labels)
+
+	return references.Rewrite(spec, func(at references.Place, text string) string {
+		if text == "" || masks[at.String()] != text {
+			return text
+		}
+
+		return references.Reference{Name: w.standIn(service, at.String(), text)}.String()
+	})
+}
+
+// standIn returns what is between the braces of a variable without a default, for a value that is hidden.
+func (w *writer) standIn(owner, key, value string) string {
 	origin := owner + " " + key
 	if w.variables[origin] == "" {
 		name := strings.ToUpper(regexp.MustCompile(`^\d|\W`).ReplaceAllString(origin, "_"))
@@ -125,13 +145,13 @@ func (w *writer) visible(owner, key, value string) any {
 		}
 		w.variables[origin], w.file.Hidden = name, append(w.file.Hidden, name+"="+value)
 	}
-	return variable("${" + w.variables[origin] + "?the value was hidden from the export}")
+	return w.variables[origin] + "?the value was hidden from the export"
 }
 
 // userLabels returns labels without those that a deploy or a manager sets.
 func userLabels(all map[string]string) map[string]string {
 	all = maps.Clone(all)
-	for _, key := range []string{compose.LabelStack, compose.LabelImage, labels.Author, labels.StackSum} {
+	for _, key := range []string{compose.LabelStack, compose.LabelImage, labels.Author, labels.StackSum, labels.StackReferences} {
 		delete(all, key)
 	}
 	return all

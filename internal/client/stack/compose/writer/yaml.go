@@ -13,6 +13,8 @@ import (
 	"unicode"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/skep-dev/skep/internal/specs/references"
 )
 
 // mapping is a YAML mapping that keeps the order of its fields.
@@ -123,7 +125,8 @@ func node(value any) *yaml.Node {
 	return literal(fmt.Sprint(value)) // a number or a boolean
 }
 
-func escape(s string) string { return strings.ReplaceAll(s, "$", "$$") }
+// escape returns a text in which Compose replaces only its references to variables.
+func escape(s string) string { return references.Display(strings.ReplaceAll(s, "$", "$$")) }
 
 // text returns a string in a style that YAML 1.1 and 1.2 read alike. Docker 20.10 has a parser of 1.1, for which on
 // and 22:22 are no strings.
