@@ -219,7 +219,7 @@ func (l *life) objects(node string) map[string][]string {
 	all := map[string][]string{"containers": nil, "volumes": strings.Fields(l.Do(node, "volume ls -q"))}
 
 	var containers []container.Summary
-	if err := l.Call(node, "GET", "/containers/json"+ofShop+"&all=1", nil, &containers); err != nil {
+	if err := l.Call(node, "GET", "/containers/json?all=1", nil, &containers); err != nil {
 		l.t.Fatal(err)
 	}
 

@@ -60,7 +60,6 @@ func (l *life) purgeAndReturn() {
 
 	backups := l.backups()
 	l.must("stack rm --purge --yes shop")
-	wasSealed := l.sealed
 	l.sealed, l.rows = false, nil
 
 	if l.oneIn(2) {
@@ -78,10 +77,10 @@ func (l *life) purgeAndReturn() {
 	if l.oneIn(2) {
 		l.must("stack restore-values shop")
 	} else {
+		l.perhapsDiscardDraft()
 		l.storeFirstValues()
 	}
 
-	l.sealed = wasSealed
 	l.create()
 	if rows := l.Do("m1", "exec shop_db.1 cat /d/rows"); rows != "" {
 		l.violates(rulePurged, "the next stack has the rows %q", rows)

@@ -29,7 +29,8 @@ func (l *life) toggleSeal() {
 
 	if l.oneIn(2) {
 		v := l.nextVersion()
-		l.change(stackChange{line: "-H unix://" + l.colleague.Socket + " " + l.publish(v), intended: v, mustSucceed: true})
+		l.note("  the colleague deploys")
+		l.change(stackChange{line: l.publish(v), socket: l.colleague.Socket, intended: v, mustSucceed: true})
 	}
 	if !wasSealed && l.oneIn(2) {
 		return
@@ -50,12 +51,16 @@ func (l *life) toggleSeal() {
 	if l.repository != nil {
 		v := l.nextVersion()
 		l.publish(v)
-		l.change(stackChange{line: follow + l.repository.URL, intended: v, mustSucceed: true})
+		l.change(stackChange{line: follow + l.repository.URL + " --yes", intended: v, mustSucceed: true})
 	}
 }
 
-// discardDraft begins an application with the name of the stack in the dashboard, which seals it, and discards it.
-func (l *life) discardDraft() {
+// perhapsDiscardDraft begins an application with the name of the stack in the dashboard, which seals it, and discards it.
+func (l *life) perhapsDiscardDraft() {
+	if !l.oneIn(6) {
+		return
+	}
+
 	l.note("  a draft is discarded")
 	repository := machines.NewRepository(l.t)
 	repository.Push(sleeper)
@@ -71,10 +76,6 @@ func (l *life) discardDraft() {
 
 	l.confined = true
 	l.checkConfined()
-
-	if !l.sealed && strings.Contains(l.Do("m1", "stack seal"), "shop") { // it stays if the stack has values
-		l.must("stack unseal shop")
-	}
 }
 
 // beyondSeal are requests that the role operate allows for a stack, and a seal does not.
@@ -98,11 +99,7 @@ func (l *life) checkConfined() {
 		}
 	}
 
-	hasSeal := strings.Contains(l.Do("m1", "stack seal"), "shop")
-	if l.sealed && !hasSeal {
-		l.violates(ruleConfined, "the seal is gone")
-	}
-	if status, text := l.colleague.Send("GET", "/services", ""); (status == http.StatusOK) != hasSeal {
-		l.violates(ruleConfined, "that there is a seal is %t, and the list of services answers with %d: %.200s", hasSeal, status, text)
+	if status, text := l.colleague.Send("GET", "/services", ""); (status == http.StatusOK) != l.sealed {
+		l.violates(ruleConfined, "that there is a seal is %t, and the list of services answers with %d: %.200s", l.sealed, status, text)
 	}
 }

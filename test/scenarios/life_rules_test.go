@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
@@ -68,6 +69,7 @@ func (l *life) await(rule string, patience time.Duration, complain func() string
 type stackChange struct {
 	line      string
 	meanwhile func() // may be nil
+	socket    string // if it is empty, root runs the command
 
 	// intended is what it asks for. If goesBack is set, the command chooses that among the revisions that have served.
 	intended appVersion
@@ -82,7 +84,7 @@ type stackChange struct {
 // whether it has succeeded.
 func (l *life) change(c stackChange) bool {
 	former, traffic := l.live, l.visit()
-	r := l.run(c.line, c.meanwhile)
+	r := l.runAt(cmp.Or(c.socket, l.Socket("m1")), c.line, c.meanwhile)
 
 	h := l.history()
 	if c.goesBack {

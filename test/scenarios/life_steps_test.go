@@ -250,17 +250,21 @@ func (l *life) replaceDuringHook() {
 
 	cancelled := l.nextVersion()
 	cancelled.migration, cancelled.slow = byHook, true
-	l.must(l.publish(cancelled) + " --detach")
-	l.awaitHistory("the hook", func(h cluster.History) bool { return h.Newest().Phase == cluster.Migrating })
-	time.Sleep(l.moment() / 4)
+	first := l.publish(cancelled)
 
 	next, former := l.nextVersion(), l.live
 	next.migration = anyOf(l, "", byHook)
-	c := stackChange{line: l.publish(next), intended: next, mustSucceed: true}
+	c := stackChange{intended: next, mustSucceed: true}
 
-	l.run("stack cancel shop", func() {
-		time.Sleep(200 * time.Millisecond)
-		l.change(c)
+	l.run(first, func() {
+		l.awaitHistory("the hook", func(h cluster.History) bool { return h.Newest().Phase == cluster.Migrating })
+		time.Sleep(l.moment() / 4)
+
+		c.line = l.publish(next)
+		l.run("stack cancel shop", func() {
+			time.Sleep(200 * time.Millisecond)
+			l.change(c)
+		})
 	})
 	l.checkAnswers(traffic.Stop(), former, c)
 }

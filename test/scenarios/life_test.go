@@ -81,11 +81,10 @@ func newLife(t *testing.T, f *fleet.Fleet, seed uint64, nodes []string) *life {
 		file: filepath.Join(t.TempDir(), "compose.yaml"), commits: map[int]string{},
 	}
 
-	l.sealed = l.oneIn(2)
 	if l.oneIn(2) {
 		l.repository = machines.NewRepository(t)
 	}
-	l.note("nodes: %v, sealed: %t, from git: %t", nodes, l.sealed, l.repository != nil)
+	l.note("nodes: %v, from git: %t", nodes, l.repository != nil)
 
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -104,6 +103,7 @@ func (l *life) play() {
 	l.Do("m1", "swarm update --alert-after 5s")
 	l.Do("m1", "alert receiver add --no-test plain "+l.inbox.URL+"/plain")
 
+	l.perhapsDiscardDraft()
 	l.storeFirstValues()
 	l.create()
 	l.checkWrites() // writes the first row
@@ -137,12 +137,10 @@ func (l *life) perhapsFault() {
 // create deploys the first version.
 func (l *life) create() {
 	follow := "stack follow --pushers-are-admins shop "
-	if l.sealed {
+	if l.oneIn(2) {
 		l.seal()
+		l.perhapsDiscardDraft()
 		follow = "stack follow shop "
-	}
-	if l.oneIn(6) {
-		l.discardDraft()
 	}
 
 	l.settings = lifeSettings{replicas: 1}
@@ -186,12 +184,17 @@ func (l *life) must(line string) string {
 // run runs a command at m1, and calls meanwhile unless it is nil. The field Out of the result has all output, which must
 // have no value.
 func (l *life) run(line string, meanwhile func()) fleet.Result {
+	return l.runAt(l.Socket("m1"), line, meanwhile)
+}
+
+// runAt is run for the client of a socket.
+func (l *life) runAt(socket, line string, meanwhile func()) fleet.Result {
 	var out bytes.Buffer
 	shown := strings.ReplaceAll(line, l.file, filepath.Base(l.file))
 	l.note("  $ skep %s", shown)
 
 	args := append([]string{fleet.SkepBin()}, strings.Fields(line)...)
-	wait := l.Start(l.t.Context(), []string{"DOCKER_HOST=unix://" + l.Socket("m1")}, args, &out, &out)
+	wait := l.Start(l.t.Context(), []string{"DOCKER_HOST=unix://" + socket}, args, &out, &out)
 	if meanwhile != nil {
 		meanwhile()
 	}
