@@ -46,6 +46,9 @@ func setValues(ctx context.Context, v *visit) (*change, error) {
 		}
 		c.Button = "Save and apply"
 	}
+	if e.old.Deployed && e.hostName() != "" && e.hostName() != e.old.Site.HostName {
+		c.Notes = append(c.Notes, "If the stack has a site, that gets the new host name at once, and keeps the former one until the next deploy.")
+	}
 	e.describe(ctx, v.source, c)
 
 	afterSave := c.apply
