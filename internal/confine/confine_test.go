@@ -67,6 +67,7 @@ var adminLabels = slices.Concat(
 	[]string{labels.EnvTemplates, labels.Gateway, labels.GatewayCert, labels.GatewayCredentials, labels.HookOf, labels.OneOff},
 	[]string{labels.GatewayDomain, labels.Registry, labels.RegistryCA, labels.Whoami},
 	[]string{labels.AuthorRevision}, // package access removes it before the check
+	[]string{labels.LinkLocal},
 )
 
 func TestEachLabelIsAllowedOrKeptForAdmins(t *testing.T) {

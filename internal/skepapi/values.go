@@ -140,6 +140,19 @@ func (c ValuesChange) Apply(v cluster.StackValues) (_ cluster.StackValues, err e
 	return v, nil
 }
 
+// Touches reports whether the change sets or removes a value.
+func (c ValuesChange) Touches(p PendingValue) bool {
+	_, variable := c.Variables[p.Name]
+	_, secret := c.Secrets[p.Name]
+
+	return map[ValueKind]bool{
+		KindVariable:     variable || p.Name == cluster.HostVariable && c.Site != nil,
+		KindStoredSecret: secret,
+		KindHostName:     c.Site != nil,
+		KindBackup:       c.Backup != nil,
+	}[p.Kind]
+}
+
 // Sets reports whether the change sets the variable name, directly or, for HostVariable, through the site. v must be the
 // result of Apply.
 func (c ValuesChange) Sets(v cluster.StackValues, name string) bool {

@@ -193,7 +193,7 @@ func TestMaintenanceNeedsTheRoleOperateForTheStack(t *testing.T) {
 		const path = "/skep/stacks/shop/maintenance"
 
 		for _, method := range []string{"GET", "POST", "DELETE"} {
-			cafe.Answers(http.StatusForbidden, method, path, "{}")
+			cafe.Answers(http.StatusNotFound, method, path, "{}")
 		}
 		reader.Answers(http.StatusForbidden, "POST", path, "{}")
 

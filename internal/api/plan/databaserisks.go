@@ -25,37 +25,37 @@ var databasePorts = map[string]uint32{
 }
 
 // checkDatabases adds the risks of the services that are, or will be, databases.
-func (p *Plan) checkDatabases(have *State) {
-	for _, s := range p.Steps {
+func (f *riskFinder) checkDatabases(have *State) {
+	for _, s := range f.plan.Steps {
 		if !s.WritesService() {
 			continue
 		}
 
 		live := have.Service(s.Name)
-		p.checkPublicPorts(s, live)
+		f.checkPublicPorts(s, live)
 		if live != nil {
-			p.checkMajorVersion(s, live, have)
-			p.checkFirstStart(s, live, have)
+			f.checkMajorVersion(s, live, have)
+			f.checkFirstStart(s, live, have)
 		}
 	}
 }
 
 // checkPublicPorts adds a risk if the port of a database becomes public. live may be nil.
-func (p *Plan) checkPublicPorts(s Step, live *swarm.Service) {
+func (f *riskFinder) checkPublicPorts(s Step, live *swarm.Service) {
 	port, isDatabase := databasePorts[path.Base(repositoryOf(&s.Service.Spec))]
 	if !isDatabase || !revision.IsPublic(&s.Service.Spec, port) || live != nil && revision.IsPublic(&live.Spec, port) {
 		return
 	}
 
-	p.addRisk(cluster.DatabasePublic, s.Name, s.Name, fmt.Sprintf("its port %d would be open to everyone who can reach a node", port),
+	f.addRisk(cluster.DatabasePublic, s.Name, s.Name, fmt.Sprintf("its port %d would be open to everyone who can reach a node", port),
 		"Remove the port, since other services need none to reach it, or publish it at 127.0.0.1")
 }
 
 // checkMajorVersion adds a risk if a database gets another major version that may not find its files. Images differ in
 // their VOLUME, and PostgreSQL opens only the files of its own version.
-func (p *Plan) checkMajorVersion(s Step, live *swarm.Service, have *State) {
+func (f *riskFinder) checkMajorVersion(s Step, live *swarm.Service, have *State) {
 	from, to := majorVersion(&live.Spec), majorVersion(&s.Service.Spec)
-	if from == to || p.Older && !s.Shown().ImageChanges() {
+	if from == to || f.plan.Older && !s.Shown().ImageChanges() {
 		return
 	}
 
@@ -65,7 +65,7 @@ func (p *Plan) checkMajorVersion(s Step, live *swarm.Service, have *State) {
 	for _, v := range have.Volumes {
 		_, named := revision.MountOf(&live.Spec, v.Name)
 		if slices.Contains(databases, v.Name) && !s.Service.Built && (!named || isPostgres) {
-			p.addRisk(cluster.DataSwapped, v.Name, s.Name,
+			f.addRisk(cluster.DataSwapped, v.Name, s.Name,
 				fmt.Sprintf("its image changes from %s to %s, which may not find the data of %s in %s and start empty", from, to, v.Database, v.Name),
 				"Keep the version, or load a dump into the new one")
 		}
@@ -131,7 +131,7 @@ func (v initialVariable) in(spec *swarm.ServiceSpec) (name, value string) {
 }
 
 // checkFirstStart adds a risk for each changed variable that a database with data would ignore.
-func (p *Plan) checkFirstStart(s Step, live *swarm.Service, have *State) {
+func (f *riskFinder) checkFirstStart(s Step, live *swarm.Service, have *State) {
 	if !have.IsDatabase(s.Service) {
 		return
 	}
@@ -149,7 +149,7 @@ func (p *Plan) checkFirstStart(s Step, live *swarm.Service, have *State) {
 				continue
 			}
 
-			p.addRisk(cluster.DatabaseLocked, s.Name+" "+name, s.Name,
+			f.addRisk(cluster.DatabaseLocked, s.Name+" "+name, s.Name,
 				fmt.Sprintf("%s changes, but %s reads it only at its first start, so applications with the new value would be locked out", name, v.Database),
 				firstStartRemedy(s, variable, name))
 		}

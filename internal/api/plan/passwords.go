@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -24,7 +25,7 @@ func (p *Plan) replaceRedisCommands() {
 		}
 
 		next := *s.Service
-		if live := p.have.Service(s.Name); live != nil && p.sameTasks(&live.Spec, &next.Spec) {
+		if live := p.have.Service(s.Name); live != nil && sameTasks(&live.Spec, &next.Spec, p.have) {
 			continue
 		}
 
@@ -34,9 +35,9 @@ func (p *Plan) replaceRedisCommands() {
 }
 
 // sameTasks reports whether the task templates of two specs are equal.
-func (p *Plan) sameTasks(a, b *swarm.ServiceSpec) bool {
+func sameTasks(a, b *swarm.ServiceSpec, have *State) bool {
 	from, to := swarm.ServiceSpec{TaskTemplate: a.TaskTemplate}, swarm.ServiceSpec{TaskTemplate: b.TaskTemplate}
-	if len(specdiff.Compare(from, to, p.have.NetworkNames)) > 0 {
+	if len(specdiff.Compare(from, to, have.NetworkNames)) > 0 {
 		return false
 	}
 
@@ -86,7 +87,7 @@ func (p *Plan) checkPasswords() (all []error) {
 				continue
 			}
 
-			if fault := p.faultOf(password); fault != "" {
+			if fault := passwordFault(password, p.Stack); fault != "" {
 				all = append(all, errs.Invalidf("service %s: the password in %s %s", s.Name, name, fault))
 				break
 			}
@@ -96,8 +97,8 @@ func (p *Plan) checkPasswords() (all []error) {
 	return all
 }
 
-// faultOf says why a password would not work, or returns "".
-func (p *Plan) faultOf(password string) string {
+// passwordFault says why a password would not work, or returns "".
+func passwordFault(password string, stack *compose.Stack) string {
 	switch {
 	case password == "":
 		return "is empty"
@@ -109,7 +110,7 @@ func (p *Plan) faultOf(password string) string {
 		return ""
 	}
 
-	for _, s := range p.Stack.Services {
+	for _, s := range stack.Services {
 		for _, variable := range envOf(&s.Spec) {
 			name, value, _ := strings.Cut(variable, "=")
 			if _, rest, _ := strings.Cut(value, "://"); strings.Contains(rest, ":"+password+"@") {

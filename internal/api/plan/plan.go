@@ -83,8 +83,7 @@ type Plan struct {
 	// Skipped are the jobs that do not run.
 	Skipped []string
 
-	have  *State
-	risks []cluster.Risk
+	have *State
 }
 
 // New compares a content with the stack's state. After a plan is applied, the next one is empty.
@@ -152,9 +151,6 @@ func (p *Plan) covers(name string) bool {
 	return !limited || slices.Contains(p.Only, name)
 }
 
-// isNew reports whether the stack does not have a service yet.
-func (p *Plan) isNew(name string) bool { return p.have.Service(name) == nil }
-
 func (p *Plan) add(s Step) { p.Steps = append(p.Steps, s) }
 
 // withLabel returns a copy of a service with a label that files do not have.
@@ -185,11 +181,12 @@ func (p *Plan) services(have *State) (after []swarm.ServiceSpec) {
 
 		s := Step{Verb: skepapi.Create, Kind: skepapi.KindService, Name: want.Spec.Name, Service: want, Warning: warning}
 		if live != nil {
-			compare(&s, live, have, restartsWith(want, changed), p.hasDependent(want.Name))
+			compare(&s, live, have, restartsWith(want, changed), hasDependent(p.Stack, want.Name))
 		}
 		if s.Verb == skepapi.Keep && p.RunJobs && p.BackTo != 0 && !p.Planned && Hooked(&want.Spec) && have.History.Live().Older && !have.History.Live().Migrates {
 			s.force(live, "its hook runs") // an earlier rollback has skipped it
 		}
+		p.restartForRestore(&s, live)
 		if !p.covers(s.Name) {
 			s.Verb, s.Changes, s.Why = skepapi.Keep, nil, ""
 		}
@@ -315,8 +312,8 @@ func (s Step) changesOnlyMasks() bool {
 }
 
 // hasDependent reports whether another service of the stack depends on the named one.
-func (p *Plan) hasDependent(name string) bool {
-	return slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {
+func hasDependent(stack *compose.Stack, name string) bool {
+	return slices.ContainsFunc(stack.Services, func(s compose.Service) bool {
 		return slices.ContainsFunc(s.After, func(a compose.After) bool { return a.Service == name })
 	})
 }

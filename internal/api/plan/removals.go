@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -29,12 +28,9 @@ func (p *Plan) unlisted(have *State) (after []swarm.ServiceSpec) {
 			if p.BackTo == 0 {
 				step.successors = successors
 			}
-			step.late = len(successors) == 0 && (p.BackTo == 0 || p.takesSiteOf(&live.Spec))
+			step.late = len(successors) == 0 && (p.BackTo == 0 || takesSiteOf(p.Stack, &live.Spec))
 
-			if len(step.successors) > 0 && len(sitesOf(&live.Spec)) > 0 {
-				step.Warning = "it stops before " + strings.Join(step.successors, " and ") + " can be checked, since they cannot share " +
-					"a port, an address or a volume. So its site is interrupted, and a broken version would get visitors"
-			}
+			step.Warning = p.interruption(step, &live.Spec, successors)
 			p.add(step)
 			continue
 		}
@@ -109,7 +105,7 @@ func (p *Plan) successorsOf(old *swarm.ServiceSpec) (names []string) {
 	held, isSite := exclusivesOf(old), len(sitesOf(old)) > 0
 
 	for _, s := range p.Stack.Services {
-		renamed := p.isNew(s.Spec.Name) && cluster.ImageName(&s.Spec) == cluster.ImageName(old) // a worker must not run twice
+		renamed := p.have.Service(s.Spec.Name) == nil && cluster.ImageName(&s.Spec) == cluster.ImageName(old) // a worker must not run twice
 		if renamed && !isSite || overlap(exclusivesOf(&s.Spec), held) {
 			names = append(names, s.Spec.Name)
 		}
@@ -119,9 +115,9 @@ func (p *Plan) successorsOf(old *swarm.ServiceSpec) (names []string) {
 }
 
 // takesSiteOf reports whether a service of the content has a URL of a removed one.
-func (p *Plan) takesSiteOf(old *swarm.ServiceSpec) bool {
+func takesSiteOf(stack *compose.Stack, old *swarm.ServiceSpec) bool {
 	sites := sitesOf(old)
-	return len(sites) > 0 && slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool { return overlap(sitesOf(&s.Spec), sites) })
+	return len(sites) > 0 && slices.ContainsFunc(stack.Services, func(s compose.Service) bool { return overlap(sitesOf(&s.Spec), sites) })
 }
 
 func overlap[T comparable](a, b []T) bool {

@@ -20,12 +20,19 @@ import (
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
+// riskFinder collects the risks of a plan.
+type riskFinder struct {
+	plan  *Plan
+	risks []cluster.Risk
+}
+
 // Risks returns what the plan takes away.
 func (p *Plan) Risks() []cluster.Risk {
-	if p.risks = nil; !p.Changes() {
+	if !p.Changes() {
 		return nil
 	}
 
+	f := &riskFinder{plan: p}
 	have := p.have
 	after := map[string]*swarm.ServiceSpec{}
 	for _, live := range have.Services {
@@ -41,30 +48,30 @@ func (p *Plan) Risks() []cluster.Risk {
 	for _, live := range have.Services {
 		for _, v := range have.Volumes {
 			if revision.HoldsData(v) {
-				p.checkVolume(have, v, &live.Spec, after)
+				f.checkVolume(have, v, &live.Spec, after)
 			}
 		}
-		p.checkLabels(&live.Spec, after, slices.Contains(have.Visited, live.Spec.Name))
+		f.checkLabels(&live.Spec, after, slices.Contains(have.Visited, live.Spec.Name))
 	}
-	p.checkOwners(have)
-	p.checkDatabases(have)
+	f.checkOwners(have)
+	f.checkDatabases(have)
 	if p.BackTo == 0 && !p.OnlyValues {
-		p.checkVariables(have, p.Content.Unset)
+		f.checkVariables(have, p.Content.Unset)
 	}
 
-	return p.risks
+	return f.risks
 }
 
 // checkOwners adds a risk if a service would begin to write to data that the files do not seem to mean: that of another
 // stack, without calling it external, or that of another project with the same name.
-func (p *Plan) checkOwners(have *State) {
+func (f *riskFinder) checkOwners(have *State) {
 	// The files seem to be of another project if none of their services has the name or image of an existing one.
 	otherProject := len(have.Services) > 0 && !slices.ContainsFunc(have.Services, func(live swarm.Service) bool {
-		return slices.ContainsFunc(p.Stack.Services, func(s compose.Service) bool {
+		return slices.ContainsFunc(f.plan.Stack.Services, func(s compose.Service) bool {
 			return s.Spec.Name == live.Spec.Name || cluster.ImageName(&s.Spec) == cluster.ImageName(&live.Spec)
 		})
 	})
-	for _, s := range p.Steps {
+	for _, s := range f.plan.Steps {
 		if !s.WritesService() || labels.Parse(s.Service.Spec.Labels).ShareData {
 			continue
 		}
@@ -78,30 +85,30 @@ func (p *Plan) checkOwners(have *State) {
 			// Only the mounts of volumes that the files do not declare as external have the stack's label.
 			external := m.VolumeOptions == nil || m.VolumeOptions.Labels[compose.LabelStack] == ""
 			usedByThisStack := slices.ContainsFunc(v.Services, func(name string) bool { return have.Service(name) != nil })
-			if !external && owner != "" && owner != p.Stack.Name && !usedByThisStack {
-				p.addRisk(cluster.DataOfOther, v.Name, s.Name, "it would write to the volume "+v.Name+", which has the data of "+users+" in the stack "+owner,
+			if !external && owner != "" && owner != f.plan.Stack.Name && !usedByThisStack {
+				f.addRisk(cluster.DataOfOther, v.Name, s.Name, "it would write to the volume "+v.Name+", which has the data of "+users+" in the stack "+owner,
 					"Remove its fixed name, or declare it external if both should have it")
-			} else if otherProject && !external && owner == p.Stack.Name {
-				p.addRisk(cluster.DataOfOther, v.Name, s.Name, "it would write to the volume "+v.Name+" of "+users+", and the files have none of the stack's services",
+			} else if otherProject && !external && owner == f.plan.Stack.Name {
+				f.addRisk(cluster.DataOfOther, v.Name, s.Name, "it would write to the volume "+v.Name+" of "+users+", and the files have none of the stack's services",
 					"If this is another project, give it another name")
 			}
 		}
 	}
 }
 
-// addRisk adds a risk, unless the plan has one with the same code and subject. service and remedy may be empty.
-func (p *Plan) addRisk(code cluster.RiskCode, subject, service, text, remedy string) {
+// addRisk adds a risk, unless there is one with the same code and subject. service and remedy may be empty.
+func (f *riskFinder) addRisk(code cluster.RiskCode, subject, service, text, remedy string) {
 	if service != "" {
 		text = "service " + service + ": " + text
 	}
-	if r := (cluster.Risk{Code: code, Subject: subject, Service: service, Text: text, Remedy: remedy}); !slices.ContainsFunc(p.risks, r.Is) {
-		p.risks = append(p.risks, r)
+	if r := (cluster.Risk{Code: code, Subject: subject, Service: service, Text: text, Remedy: remedy}); !slices.ContainsFunc(f.risks, r.Is) {
+		f.risks = append(f.risks, r)
 	}
 }
 
 // checkVolume adds a risk if a service uses a volume, and the stack would no longer find that data. after has the specs
 // that the services have after the plan, by name, and lacks the removed ones.
-func (p *Plan) checkVolume(have *State, v skepapi.NodeVolume, live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec) {
+func (f *riskFinder) checkVolume(have *State, v skepapi.NodeVolume, live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec) {
 	next, all := after[live.Name], slices.Collect(maps.Values(after))
 	present, named := revision.MountOf(live, v.Name)
 	subject, unmounted := v.Name+":"+present.Target, "its volume "+v.Name+" is no longer mounted"
@@ -113,7 +120,7 @@ func (p *Plan) checkVolume(have *State, v skepapi.NodeVolume, live *swarm.Servic
 		removed := next == nil && !renamed
 		databaseMountsChange := next != nil && v.Database != "" && !slices.Equal(volumePaths(live), volumePaths(next))
 		if revision.UsedBy(v, live.Name) && (removed || databaseMountsChange) {
-			p.addRisk(cluster.DataUnmounted, v.Name, live.Name, "its mounts change, and may leave out the data in "+v.Name, stays)
+			f.addRisk(cluster.DataUnmounted, v.Name, live.Name, "its mounts change, and may leave out the data in "+v.Name, stays)
 		}
 		return
 	}
@@ -125,17 +132,17 @@ func (p *Plan) checkVolume(have *State, v skepapi.NodeVolume, live *swarm.Servic
 		for _, m := range cluster.MountsOf(next) {
 			had := slices.ContainsFunc(cluster.MountsOf(live), func(old mount.Mount) bool { return old.Target == m.Target })
 			if isCopyOfUpload && !had && !m.ReadOnly && strings.HasPrefix(m.Target, path.Clean(present.Target)+"/") {
-				p.addRisk(cluster.DataSwapped, subject, live.Name, "the new mount at "+m.Target+" hides what it has written there",
+				f.addRisk(cluster.DataSwapped, subject, live.Name, "the new mount at "+m.Target+" hides what it has written there",
 					"Those files stay in the volume "+v.Name+", and are not copied")
 			}
 			if have.swapsForEmpty(present, m) {
-				p.addRisk(cluster.DataSwapped, subject, live.Name, fmt.Sprintf("a new volume %s takes the place of %s, without its data", m.Source, v.Name),
+				f.addRisk(cluster.DataSwapped, subject, live.Name, fmt.Sprintf("a new volume %s takes the place of %s, without its data", m.Source, v.Name),
 					fmt.Sprintf("Keep the old name, or run 'skep volume rename %s %s' after the deploy", v.Name, m.Source))
 				return
 			}
 		}
 		if m, found := revision.MountOf(next, v.Name); found && v.Database != "" && !present.ReadOnly && path.Clean(m.Target) != path.Clean(present.Target) {
-			p.addRisk(cluster.DataSwapped, subject, live.Name,
+			f.addRisk(cluster.DataSwapped, subject, live.Name,
 				fmt.Sprintf("the volume %s moves from %s to %s, so %s may start empty", v.Name, present.Target, m.Target, v.Database), stays)
 		}
 	}
@@ -145,7 +152,7 @@ func (p *Plan) checkVolume(have *State, v skepapi.NodeVolume, live *swarm.Servic
 		return found && (!m.ReadOnly || present.ReadOnly || s == next) // another service that only reads does not replace a writer
 	})
 	if !usedOutsideStack && !staysMounted {
-		p.addRisk(cluster.DataUnmounted, subject, live.Name, unmounted, stays)
+		f.addRisk(cluster.DataUnmounted, subject, live.Name, unmounted, stays)
 	}
 }
 
@@ -162,10 +169,10 @@ func volumePaths(spec *swarm.ServiceSpec) (all []string) {
 
 // checkLabels adds the risks to the backups, the login and the host names of a service. after is as for checkVolume,
 // and visited means that a site of the service has had requests recently.
-func (p *Plan) checkLabels(live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec, visited bool) {
+func (f *riskFinder) checkLabels(live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec, visited bool) {
 	addRiskIfRemoved := func(code cluster.RiskCode, label string, next *swarm.ServiceSpec) {
 		for _, text := range labels.SwitchedOff(map[string]string{label: live.Labels[label]}, next.Labels) {
-			p.addRisk(code, live.Name, live.Name, text, "")
+			f.addRisk(code, live.Name, live.Name, text, "")
 		}
 	}
 	sites, hostsAfter := sitesOf(live), map[string]bool{}
@@ -191,7 +198,7 @@ func (p *Plan) checkLabels(live *swarm.ServiceSpec, after map[string]*swarm.Serv
 	}
 	for _, site := range sites {
 		if host, _, _ := strings.Cut(site, "/"); visited && !hostsAfter[host] {
-			p.addRisk(cluster.HostNameRemoved, host, live.Name, "it has visitors, and its host name "+host+" goes away", "")
+			f.addRisk(cluster.HostNameRemoved, host, live.Name, "it has visitors, and its host name "+host+" goes away", "")
 		}
 	}
 }
@@ -212,12 +219,12 @@ func sitesOf(spec *swarm.ServiceSpec) (sites []string) {
 }
 
 // checkVariables adds the variables that are blank for the first time, and the values that services lose for that reason.
-func (p *Plan) checkVariables(have *State, unset []string) {
+func (f *riskFinder) checkVariables(have *State, unset []string) {
 	if len(unset) == 0 {
 		return
 	}
-	remedy := fmt.Sprintf("Store it with 'skep stack set %s NAME=VALUE', or as NAME= if it should be empty", p.Stack.Name)
-	for _, s := range p.Steps {
+	remedy := fmt.Sprintf("Store it with 'skep stack set %s NAME=VALUE', or as NAME= if it should be empty", f.plan.Stack.Name)
+	for _, s := range f.plan.Steps {
 		if s.Verb != skepapi.Update || s.Service == nil {
 			continue
 		}
@@ -230,7 +237,7 @@ func (p *Plan) checkVariables(have *State, unset []string) {
 
 			// Without its address, a port would be published at all addresses.
 			if wasSet && (emptied || strings.HasSuffix(c.Field, labels.PublishAddress)) {
-				p.addRisk(cluster.VariableEmptied, s.Name+" "+c.Field, s.Name,
+				f.addRisk(cluster.VariableEmptied, s.Name+" "+c.Field, s.Name,
 					"it would lose the value of "+c.Field+", and these variables are not set: "+strings.Join(unset, ", "), remedy)
 			}
 		}
@@ -239,7 +246,7 @@ func (p *Plan) checkVariables(have *State, unset []string) {
 	last := have.Live()
 	for _, name := range unset {
 		if !slices.Contains(last.Unset, name) {
-			p.addRisk(cluster.VariableBlank, name, "", "the variable "+name+" is not set, and so is blank", strings.ReplaceAll(remedy, "NAME=", name+"="))
+			f.addRisk(cluster.VariableBlank, name, "", "the variable "+name+" is not set, and so is blank", strings.ReplaceAll(remedy, "NAME=", name+"="))
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (p *Plan) applySettings() {
 	}
 
 	// An undo keeps the former name of the stack, since the new one may be what has failed.
-	s := p.settingsOf(p.Stack, p.Cause == cluster.ByUndo)
+	s := newSettings(p, p.Stack, p.Cause == cluster.ByUndo)
 	p.Stack, p.Exceptions = s.stack, append(p.Exceptions, s.warnings...)
 }
 
@@ -37,9 +37,9 @@ type settings struct {
 	obstacle Obstacle
 }
 
-// settingsOf returns a stack with the settings of the record. If the stack's own name has changed since its files were
+// newSettings returns a stack with the settings of the record. If the stack's own name has changed since its files were
 // read, keepFormer adds the new name to the former one, which it otherwise replaces.
-func (p *Plan) settingsOf(stack *compose.Stack, keepFormer bool) *settings {
+func newSettings(p *Plan, stack *compose.Stack, keepFormer bool) *settings {
 	s := &settings{stack: stack, have: p.have}
 	record := p.have.Record
 	if record == nil || record.Settings.IsZero() && record.Values.Site.HostName == "" {
@@ -48,7 +48,7 @@ func (p *Plan) settingsOf(stack *compose.Stack, keepFormer bool) *settings {
 
 	s.stack = new(*stack)
 	s.stack.Services = slices.Clone(stack.Services)
-	s.obstacle = p.obstacleFor(stack)
+	s.obstacle = obstacleFor(p, stack)
 
 	s.setReplicas()
 	s.setHostNames(keepFormer)
@@ -57,7 +57,7 @@ func (p *Plan) settingsOf(stack *compose.Stack, keepFormer bool) *settings {
 }
 
 // obstacleFor returns State.Obstacle with the host names of the services that stay beside those of a stack.
-func (p *Plan) obstacleFor(stack *compose.Stack) Obstacle {
+func obstacleFor(p *Plan, stack *compose.Stack) Obstacle {
 	holders := map[labels.HostPath]string{}
 	for _, live := range p.have.Services {
 		listed := slices.ContainsFunc(stack.Services, func(s compose.Service) bool { return s.Spec.Name == live.Spec.Name })

@@ -14,14 +14,22 @@ import (
 	"github.com/skep-dev/skep/internal/specs/references"
 )
 
+// valueChange gives running services the values of an order.
+type valueChange struct {
+	order *Order
+	// secrets are those of the stack, bound to these values.
+	secrets []compose.Payload
+}
+
 // values plans a change of values. The services in p.Only get those, and keep what has been changed by hand.
 func (p *Plan) values(have *State) {
 	stack := *p.Stack
 	stack.Services = nil
+	change := valueChange{order: &p.Order, secrets: p.Stack.Secrets}
 
 	for _, s := range p.Stack.Services {
 		if live := have.Service(s.Spec.Name); live != nil && p.covers(s.Spec.Name) {
-			s.Spec = p.withValues(live.Spec, &s)
+			s.Spec = change.withValues(live.Spec, &s)
 			stack.Services = append(stack.Services, s)
 		}
 	}
@@ -32,10 +40,10 @@ func (p *Plan) values(have *State) {
 }
 
 // withValues returns the present spec of a service with those fields of its bound one that have values.
-func (p *Plan) withValues(live swarm.ServiceSpec, bound *compose.Service) swarm.ServiceSpec {
+func (v valueChange) withValues(live swarm.ServiceSpec, bound *compose.Service) swarm.ServiceSpec {
 	live.TaskTemplate.ContainerSpec = dbpassword.WithoutArgument(live.TaskTemplate.ContainerSpec) // it would keep the former password
 
-	stored := p.Content.Service(live.Name)
+	stored := v.order.Content.Service(live.Name)
 	templates, texts := references.Texts(stored.Spec), references.Texts(bound.Spec)
 
 	spec := references.Rewrite(live, func(at references.Place, text string) string {
@@ -57,11 +65,11 @@ func (p *Plan) withValues(live swarm.ServiceSpec, bound *compose.Service) swarm.
 		c.Healthcheck.Test = want.Healthcheck.Test
 	}
 
-	c.Env = p.boundEnv(c.Env, want.Env, stored)
+	c.Env = v.boundEnv(c.Env, want.Env, stored)
 	c.Secrets = slices.Clone(c.Secrets)
 	for i, ref := range c.Secrets {
 		for _, next := range want.Secrets {
-			if ref.File != nil && next.File != nil && ref.File.Name == next.File.Name && p.isStoredSecret(next.SecretName) {
+			if ref.File != nil && next.File != nil && ref.File.Name == next.File.Name && v.isStoredSecret(next.SecretName) {
 				c.Secrets[i] = next
 			}
 		}
@@ -71,12 +79,12 @@ func (p *Plan) withValues(live swarm.ServiceSpec, bound *compose.Service) swarm.
 }
 
 // boundEnv returns the present environment of a service with the entries of its bound one that are values, or have some.
-func (p *Plan) boundEnv(present, bound []string, stored *compose.Service) []string {
+func (v valueChange) boundEnv(present, bound []string, stored *compose.Service) []string {
 	templates := references.Texts(stored.Spec)
 	hasValue := func(entry string) bool {
 		name, _, _ := strings.Cut(entry, "=")
-		_, stays := p.Values.Variables[name]
-		_, was := p.FormerValues.Variables[name]
+		_, stays := v.order.Values.Variables[name]
+		_, was := v.order.FormerValues.Variables[name]
 
 		return references.Has(templates[references.Place{Field: references.Environment, Key: name}]) || (stays || was) && revision.Inherits(stored, name)
 	}
@@ -92,8 +100,8 @@ func (p *Plan) boundEnv(present, bound []string, stored *compose.Service) []stri
 	return env
 }
 
-func (p *Plan) isStoredSecret(name string) bool {
-	return slices.ContainsFunc(p.Stack.Secrets, func(s compose.Payload) bool { return s.Name == name && p.Values.Secrets[s.Key].Sum != "" })
+func (v valueChange) isStoredSecret(name string) bool {
+	return slices.ContainsFunc(v.secrets, func(s compose.Payload) bool { return s.Name == name && v.order.Values.Secrets[s.Key].Sum != "" })
 }
 
 // noteBlank adds an exception if an older version needs variables that the stack has lost since.

@@ -178,7 +178,7 @@ func (p *Plan) Overwritten(have *State) (all []string) {
 
 	// The settings are no changes by hand.
 	bound := revision.Bind(live.Stack, have.Record.Running, &have.State)
-	live = &revision.Content{Stack: p.settingsOf(bound, true).stack}
+	live = &revision.Content{Stack: newSettings(p, bound, true).stack}
 
 	for _, s := range p.Steps {
 		deployed := live.Service(s.Name)

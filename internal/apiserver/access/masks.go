@@ -73,11 +73,11 @@ func (r view) hideInProcesses(top container.TopResponse) container.TopResponse {
 	return top
 }
 
-// HideInEvent returns an event as the client's role may see it. Its attributes have the labels of its container, and its
+// MaskEvent returns an event for a role that hides data. Its attributes have the labels of its container, and its
 // action may have the command of a health check.
-func (r *Request) HideInEvent(m events.Message) events.Message {
+func MaskEvent(m events.Message) events.Message {
 	masks := references.MasksOf(m.Actor.Attributes)
-	if !r.HidesData() || len(masks) == 0 {
+	if len(masks) == 0 {
 		return m
 	}
 

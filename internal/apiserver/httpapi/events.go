@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/api/filters"
+	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -56,7 +57,10 @@ func (h *eventHandlers) events(w http.ResponseWriter, r *http.Request) error {
 			return nil // Docker does not send it to these clients
 		}
 
-		m = rightsOf(r).HideInEvent(m)
+		if rightsOf(r).HidesData() {
+			m = access.MaskEvent(m)
+		}
+
 		var v any = m
 		if legacy {
 			v = legacyEvent(m)

@@ -199,7 +199,7 @@ func TestSwarmRoutes(t *testing.T) {
 	want := []string{
 		"init 0.0.0.0:2377", "update swarm 7 {RotateWorkerToken:true RotateManagerToken:false RotateUnlockKey:false}",
 		"services map[name:map[a:true]] true", "services map[] false", "create api",
-		"update api 9 {RegistryAuth: AuthFrom:spec Rollback:previous ExactVersion:false Handover:false SkipHooks:false}", "secret s1 x",
+		"update api 9 {RegistryAuth: AuthFrom:spec Rollback:previous ExactVersion:false Handover:false SkipHooks:false ByHand:true}", "secret s1 x",
 	}
 	if diff := cmp.Diff(want, sw.calls); diff != "" {
 		t.Error(diff)

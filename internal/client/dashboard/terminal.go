@@ -96,7 +96,7 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 	if err != nil {
 		return err
 	}
-	shell, err := v.startShell(ctx, exec.ID, termSize)
+	shell, err := startShell(ctx, v.API, exec.ID, termSize)
 	if err != nil {
 		return err
 	}
@@ -133,14 +133,14 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 }
 
 // startShell starts an exec and returns its terminal. When that is closed, the daemon kills the shell and its children.
-func (v *visit) startShell(ctx context.Context, exec string, s size) (io.ReadWriteCloser, error) {
+func startShell(ctx context.Context, api client.APIClient, exec string, s size) (io.ReadWriteCloser, error) {
 	body, err := json.Marshal(container.ExecStartRequest{Tty: true, ConsoleSize: &[2]uint{s.Rows, s.Cols}})
 	if err != nil {
 		return nil, err
 	}
 
 	upgrade := http.Header{"Connection": {"Upgrade"}, "Upgrade": {"tcp"}}
-	answer, err := rawapi.DoWithHeader(ctx, v.API, "POST", "/exec/"+exec+"/start", url.Values{"kill": {"1"}}, upgrade, bytes.NewReader(body))
+	answer, err := rawapi.DoWithHeader(ctx, api, "POST", "/exec/"+exec+"/start", url.Values{"kill": {"1"}}, upgrade, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

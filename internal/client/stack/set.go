@@ -116,7 +116,7 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	case changes:
 		return f.afterChange(ctx, docker, stack, c)
 	case f.apply:
-		return applyAll(ctx, docker, stack, old, f.yes)
+		return applyAll(ctx, docker, stack, old, nil, f.yes)
 	case hosts.changesSettings():
 		return nil
 	}
@@ -149,7 +149,7 @@ func (f *setFlags) afterChange(ctx context.Context, docker command.Cli, stack st
 	}
 
 	if f.apply {
-		return applyAll(ctx, docker, stack, now, f.yes)
+		return applyAll(ctx, docker, stack, now, &c, f.yes)
 	}
 	printPending(docker.Out(), stack, now)
 

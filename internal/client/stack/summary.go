@@ -44,7 +44,7 @@ func (r *rollout) summarize(ctx context.Context) {
 	uncertified := r.printURLs(ctx, services)
 	switch {
 	case r.unchanged:
-	case now.BackedUp():
+	case revision.Restorable(r.history.Revisions, now):
 		fmt.Fprintf(out, "Backed up before the migration. 'skep stack rollback --data %s' returns to that.\n", now.Stack)
 	case revision.Irreversible(now):
 		fmt.Fprintln(out, "No backup was made before the migration, so it cannot be undone.")

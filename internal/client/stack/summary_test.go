@@ -23,7 +23,7 @@ func summaryOf(t *testing.T, served cluster.Revision, urls ...skepapi.RoutedURL)
 		r := newRollout(&runFlags{}, docker, &Deployment{Want: &compose.Stack{Name: "app", Services: []compose.Service{web}}, api: docker})
 		served.Stack, served.Applied = "app", true
 		r.number = served.Number
-		r.history = skepapi.History{Revisions: cluster.History{&served}, Services: []skepapi.ServiceProgress{{Name: web.Spec.Name}}}
+		r.history = skepapi.History{Revisions: cluster.History{{Number: served.Number - 1, Phase: cluster.Served}, &served}, Services: []skepapi.ServiceProgress{{Name: web.Spec.Name}}}
 		r.summarize(t.Context())
 		text = docker.out.String()
 	})

@@ -99,7 +99,7 @@ func (g *Gateway) serveRequest(w http.ResponseWriter, r *http.Request, check *si
 	case x.router.Refuse || len(x.router.pools) == 0 && len(x.router.Targets) > 0:
 		x.fail(http.StatusServiceUnavailable)
 	case x.router.maintenance != nil && check == nil:
-		x.serveMaintenance()
+		x.router.serveMaintenance(x)
 	default:
 		x.serve()
 	}

@@ -128,7 +128,7 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 
 	w.leave()
 	if sticky := &b.upstream.Sticky; sticky.Name != "" && cookie != b.cookie {
-		resp.Header.Add("Set-Cookie", x.stickyCookie(sticky, b.cookie))
+		resp.Header.Add("Set-Cookie", stickyCookie(sticky, b.cookie))
 	}
 	stream := x.endStream != nil && isStream(resp)
 	if stream {
@@ -206,7 +206,7 @@ func (x *exchange) stickyValue(sticky *route.Cookie) string {
 }
 
 // stickyCookie returns the value of the Set-Cookie header that binds the client to a task.
-func (x *exchange) stickyCookie(sticky *route.Cookie, value string) string {
+func stickyCookie(sticky *route.Cookie, value string) string {
 	c := http.Cookie{
 		Name: sticky.Name, Value: value, Path: sticky.Path, Domain: sticky.Domain, MaxAge: sticky.MaxAge,
 		Secure: sticky.Secure, HttpOnly: sticky.HTTPOnly,

@@ -93,21 +93,21 @@ func firstForwardAuth(limits []route.Middleware, r *route.Route) int {
 // serveMaintenance answers a request whose router is in maintenance. The middlewares still apply, so a private site shows
 // its page only to its users. The server of a forwardauth may be down with the stack, so it is not asked, and all
 // clients of such a route get the plain page.
-func (x *exchange) serveMaintenance() {
+func (r *router) serveMaintenance(x *exchange) {
 	x.maintenance = true
 
-	for _, step := range x.router.steps[:x.router.firstAuth] {
+	for _, step := range r.steps[:r.firstAuth] {
 		if step(x); x.status != 0 {
 			return
 		}
 	}
 
-	if x.router.firstAuth < len(x.router.steps) {
+	if r.firstAuth < len(r.steps) {
 		x.sendMaintenancePage("")
 		return
 	}
 
-	x.sendMaintenancePage(x.router.maintenance.Page)
+	x.sendMaintenancePage(r.maintenance.Page)
 }
 
 // sendMaintenancePage answers with status 503. If page is empty, it sends the plain one.

@@ -107,7 +107,7 @@ func (d *draft) checkSecretReferences() {
 		case r.File == nil || r.File.Name == "":
 			d.add(invalid("malformed file secret reference, invalid secret target"))
 		default:
-			d.checkTarget("secret", r.SecretName, r.File.Name, files)
+			d.add(checkTarget("secret", r.SecretName, r.File.Name, files))
 		}
 	}
 }
@@ -125,17 +125,20 @@ func (d *draft) checkConfigReferences() {
 		case r.File == nil || r.File.Name == "":
 			d.add(invalid("malformed file config reference, invalid config target"))
 		default:
-			d.checkTarget("config", r.ConfigName, r.File.Name, files)
+			d.add(checkTarget("config", r.ConfigName, r.File.Name, files))
 		}
 	}
 }
 
 // checkTarget refuses a file that another secret or config has. files holds their names by file.
-func (d *draft) checkTarget(noun, name, file string, files map[string]string) {
-	if other, exists := files[file]; exists {
-		d.add(invalid("%s references '%s' and '%s' have a conflicting target: '%s'", noun, other, name, file))
-	}
+func checkTarget(noun, name, file string, files map[string]string) error {
+	other, exists := files[file]
 	files[file] = name
+	if exists {
+		return invalid("%s references '%s' and '%s' have a conflicting target: '%s'", noun, other, name, file)
+	}
+
+	return nil
 }
 
 // missingSecrets returns the names of the secrets in the spec that do not exist.

@@ -33,14 +33,15 @@ type Config struct {
 // the work there. All are safe for concurrent use.
 type API struct {
 	Config
-	calls    *calls.Table
-	contents contentCache
+	calls      *calls.Table
+	contents   contentCache
+	maintainer maintainer
 }
 
 // New adds the calls to the table of a manager.
 func New(t *calls.Table, cfg Config) *API {
 	api := calls.Add(t, func(t *calls.Table) *API {
-		a := &API{Config: cfg, calls: t}
+		a := &API{Config: cfg, calls: t, maintainer: maintainer{calls: t, askNode: cfg.AskNode}}
 		calls.Register(t, "stacks", calls.Reads, a.list)
 		calls.Register(t, "stack.history", calls.ReadsObserved, a.history)
 		calls.Register(t, "stack.revise", calls.Writes, a.submit)
@@ -58,9 +59,9 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "stack.removals", calls.Reads, a.removals)
 		calls.Register(t, "stack.purge", calls.Writes, a.purge)
 		calls.Register(t, "stack.restore.values", calls.Writes, a.restoreValues)
-		calls.Register(t, "stack.maintenance", calls.Reads, a.maintenance)
-		calls.Register(t, "stack.maintenance.begin", calls.Writes, a.beginMaintenance)
-		calls.Register(t, "stack.maintenance.end", calls.Writes, a.endMaintenance)
+		calls.Register(t, "stack.maintenance", calls.Reads, a.maintainer.status)
+		calls.Register(t, "stack.maintenance.begin", calls.Writes, a.maintainer.begin)
+		calls.Register(t, "stack.maintenance.end", calls.Writes, a.maintainer.end)
 		calls.Register(t, "stack.settings", calls.Reads, a.settings)
 		calls.Register(t, "stack.settings.set", calls.Writes, a.setSettings)
 		return a

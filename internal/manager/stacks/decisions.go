@@ -22,7 +22,7 @@ func (a *API) accept(ctx context.Context, c cluster.StackCall[struct{}]) (accept
 		if held.Number == 0 || !held.OwnedBy(c.Rights) {
 			return nil, errs.NotFoundf("the stack %.255s has nothing to accept", c.Stack)
 		}
-		if err := l.checkDecider(c, held, "accept the risks of others"); err != nil {
+		if err := checkDecider(l.Stack, c, held, "accept the risks of others"); err != nil {
 			return nil, err
 		}
 		if restoring(l.History.Current()) {
@@ -41,12 +41,12 @@ func (a *API) accept(ctx context.Context, c cluster.StackCall[struct{}]) (accept
 }
 
 // checkDecider returns an error unless a client has submitted a revision, or may decide about the stack's revisions.
-func (l *Ledger) checkDecider(c cluster.StackCall[struct{}], r *cluster.Revision, action string) error {
+func checkDecider(s *cluster.Stack, c cluster.StackCall[struct{}], r *cluster.Revision, action string) error {
 	if r.Order != nil && r.Build == nil && c.Client != "" && r.Order.Client.Name == c.Client {
 		return nil
 	}
 
-	return checkClient(c.Rights, l.Stack, action)
+	return checkClient(c.Rights, s, action)
 }
 
 // Cancel ends the commits of a stack that are not built yet or, if there is none, fails its revision that is held or
@@ -66,7 +66,7 @@ func (a *API) cancel(ctx context.Context, c cluster.StackCall[struct{}]) (struct
 		if open.Number == 0 || !open.OwnedBy(c.Rights) {
 			return nil, errs.Conflictf("no build or deploy of the stack %.255s is under way", c.Stack)
 		}
-		if err := l.checkDecider(c, open, "cancel the deploys of others"); err != nil {
+		if err := checkDecider(l.Stack, c, open, "cancel the deploys of others"); err != nil {
 			return nil, err
 		}
 

@@ -23,13 +23,19 @@ import (
 // gatewayAnswerTime is how long a change of maintenance waits for the gateways, before and after it is stored.
 const gatewayAnswerTime = 3 * time.Second
 
-// Maintenance returns whether a stack is in maintenance, and what that covers. It also answers without a leader.
-func (a *API) Maintenance(ctx context.Context, c cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error) {
-	return calls.Ask(ctx, a.calls, "stack.maintenance", c, a.maintenance)
+// maintainer begins and ends the maintenance of stacks.
+type maintainer struct {
+	calls   *calls.Table
+	askNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
 }
 
-func (a *API) maintenance(_ context.Context, c cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error) {
-	v := a.calls.Store.View()
+// Maintenance returns whether a stack is in maintenance, and what that covers. It also answers without a leader.
+func (a *API) Maintenance(ctx context.Context, c cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error) {
+	return calls.Ask(ctx, a.calls, "stack.maintenance", c, a.maintainer.status)
+}
+
+func (m maintainer) status(_ context.Context, c cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error) {
+	v := m.calls.Store.View()
 	if err := checkMaintainer(v, c.Stack, c.Rights); err != nil {
 		return skepapi.MaintenanceStatus{}, err
 	}
@@ -39,15 +45,15 @@ func (a *API) maintenance(_ context.Context, c cluster.StackCall[struct{}]) (ske
 
 // BeginMaintenance has the gateways answer the visitors of a stack with a page. If they do so already, it replaces the page.
 func (a *API) BeginMaintenance(ctx context.Context, c cluster.StackCall[skepapi.MaintenanceRequest]) (skepapi.MaintenanceStatus, error) {
-	return calls.Ask(ctx, a.calls, "stack.maintenance.begin", c, a.beginMaintenance)
+	return calls.Ask(ctx, a.calls, "stack.maintenance.begin", c, a.maintainer.begin)
 }
 
-func (a *API) beginMaintenance(ctx context.Context, c cluster.StackCall[skepapi.MaintenanceRequest]) (skepapi.MaintenanceStatus, error) {
-	if err := a.checkBeginning(ctx, c); err != nil {
+func (m maintainer) begin(ctx context.Context, c cluster.StackCall[skepapi.MaintenanceRequest]) (skepapi.MaintenanceStatus, error) {
+	if err := m.checkBeginning(ctx, c); err != nil {
 		return skepapi.MaintenanceStatus{}, err
 	}
 
-	err := Edit(ctx, a.calls, c.Stack, func(_ store.View, s *cluster.Stack) error {
+	err := Edit(ctx, m.calls, c.Stack, func(_ store.View, s *cluster.Stack) error {
 		if s.Removing {
 			return errRemoving(s)
 		}
@@ -65,12 +71,12 @@ func (a *API) beginMaintenance(ctx context.Context, c cluster.StackCall[skepapi.
 		return skepapi.MaintenanceStatus{}, err
 	}
 
-	return a.awaitMaintenance(ctx, c.Stack), nil
+	return m.await(ctx, c.Stack), nil
 }
 
 // checkBeginning returns an error if a client may not begin a maintenance, or a gateway would ignore it.
-func (a *API) checkBeginning(ctx context.Context, c cluster.StackCall[skepapi.MaintenanceRequest]) error {
-	v := a.calls.Store.View()
+func (m maintainer) checkBeginning(ctx context.Context, c cluster.StackCall[skepapi.MaintenanceRequest]) error {
+	v := m.calls.Store.View()
 	if err := checkMaintainer(v, c.Stack, c.Rights); err != nil {
 		return err
 	}
@@ -87,7 +93,7 @@ func (a *API) checkBeginning(ctx context.Context, c cluster.StackCall[skepapi.Ma
 	}
 
 	// A gateway keeps running when the daemon of its node is upgraded.
-	failures := a.askGateways(ctx, v, nodeapi.MaintenanceQuery{})
+	failures := m.askGateways(ctx, v, nodeapi.MaintenanceQuery{})
 	maps.DeleteFunc(failures, func(_ string, err error) bool { return !errdefs.IsNotImplemented(err) })
 	if len(failures) > 0 {
 		return errs.Conflictf("maintenance needs the gateway of skep %s on node %s: finish the upgrade with 'skep gateway update'",
@@ -99,11 +105,11 @@ func (a *API) checkBeginning(ctx context.Context, c cluster.StackCall[skepapi.Ma
 
 // EndMaintenance lets the visitors of a stack reach its services again.
 func (a *API) EndMaintenance(ctx context.Context, c cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error) {
-	return calls.Ask(ctx, a.calls, "stack.maintenance.end", c, a.endMaintenance)
+	return calls.Ask(ctx, a.calls, "stack.maintenance.end", c, a.maintainer.end)
 }
 
-func (a *API) endMaintenance(ctx context.Context, c cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error) {
-	v := a.calls.Store.View()
+func (m maintainer) end(ctx context.Context, c cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error) {
+	v := m.calls.Store.View()
 	if err := checkMaintainer(v, c.Stack, c.Rights); err != nil {
 		return skepapi.MaintenanceStatus{}, err
 	}
@@ -112,7 +118,7 @@ func (a *API) endMaintenance(ctx context.Context, c cluster.StackCall[struct{}])
 		return status, nil
 	}
 
-	err := Edit(ctx, a.calls, c.Stack, func(_ store.View, s *cluster.Stack) error {
+	err := Edit(ctx, m.calls, c.Stack, func(_ store.View, s *cluster.Stack) error {
 		s.Maintenance = nil
 		return nil
 	})
@@ -120,16 +126,14 @@ func (a *API) endMaintenance(ctx context.Context, c cluster.StackCall[struct{}])
 		return skepapi.MaintenanceStatus{}, err
 	}
 
-	return a.awaitMaintenance(ctx, c.Stack), nil
+	return m.await(ctx, c.Stack), nil
 }
 
 // checkMaintainer returns an error if a stack is not a client's, or does not exist. It asks for no seal, since maintenance
 // runs nothing with an admin's rights.
 func checkMaintainer(v store.View, stack string, rights *cluster.ClientRights) error {
-	if !rights.HasStack(stack) {
-		return errs.Deniedf("the stack %.255s is outside of your part of the swarm", stack)
-	}
-	if store.Stacks.Get(v, stack) == nil && len(servicesOf(v, stack)) == 0 {
+	exists := store.Stacks.Get(v, stack) != nil || len(servicesOf(v, stack)) > 0
+	if !exists || !rights.HasStack(stack) {
 		return errs.NotFoundf("stack %.255s not found", stack)
 	}
 
@@ -170,10 +174,10 @@ func sitesOf(v store.View, stack string) []*cluster.Service {
 	})
 }
 
-// awaitMaintenance returns the status of a stack's maintenance once the gateways act on it, so that a script can go on
+// await returns the status of a stack's maintenance once the gateways act on it, so that a script can go on
 // with work that no visitor may disturb.
-func (a *API) awaitMaintenance(ctx context.Context, stack string) skepapi.MaintenanceStatus {
-	v := a.calls.Store.View()
+func (m maintainer) await(ctx context.Context, stack string) skepapi.MaintenanceStatus {
+	v := m.calls.Store.View()
 
 	var query nodeapi.MaintenanceQuery
 	for _, s := range sitesOf(v, stack) {
@@ -182,13 +186,13 @@ func (a *API) awaitMaintenance(ctx context.Context, stack string) skepapi.Mainte
 	}
 
 	status := maintenanceStatus(v, stack)
-	status.Unconfirmed = slices.Sorted(maps.Keys(a.askGateways(ctx, v, query)))
+	status.Unconfirmed = slices.Sorted(maps.Keys(m.askGateways(ctx, v, query)))
 
 	return status
 }
 
 // askGateways sends a query to each node whose gateway serves, and returns the errors by the host names of the nodes.
-func (a *API) askGateways(ctx context.Context, v store.View, query nodeapi.MaintenanceQuery) map[string]error {
+func (m maintainer) askGateways(ctx context.Context, v store.View, query nodeapi.MaintenanceQuery) map[string]error {
 	if v.Gateway() == nil {
 		return nil
 	}
@@ -208,7 +212,7 @@ func (a *API) askGateways(ctx context.Context, v store.View, query nodeapi.Maint
 	failures := map[string]error{}
 	for n := range nodes {
 		group.Go(func() {
-			if _, err := a.AskNode(ctx, n.ID, nodeapi.KindMaintenance, query); err != nil {
+			if _, err := m.askNode(ctx, n.ID, nodeapi.KindMaintenance, query); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				failures[n.Hostname()] = err

@@ -180,7 +180,7 @@ func checkUnshared(v store.View, stack string) error {
 }
 
 // advancePurge begins the removal of a purge once its backup is stored, and gives the purge up if that has failed.
-func (l *Ledger) advancePurge() {
+func (l removal) advancePurge() {
 	s := l.Stack
 	if !s.Purge.Active() || s.Removing {
 		return

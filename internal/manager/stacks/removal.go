@@ -36,7 +36,7 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 			return nil, errUnchanged
 		}
 
-		l := NewLedger(time.Now(), v, c.Stack)
+		l := removal{NewLedger(time.Now(), v, c.Stack)}
 		hasServices := len(servicesOf(v, c.Stack)) > 0
 		switch trusted := checkClient(c.Rights, l.Stack, "stop its deploys") == nil; {
 		case trusted && hasServices:
@@ -138,8 +138,11 @@ func (a *API) removals(_ context.Context, c cluster.StackCall[struct{}]) ([]skep
 	return all, nil
 }
 
+// removal is the ledger of a stack that loses its services or is purged.
+type removal struct{ *Ledger }
+
 // lostServices reports whether a stack without services has been removed, rather than not deployed yet.
-func (l *Ledger) lostServices() bool {
+func (l removal) lostServices() bool {
 	lacksContent := func(r *cluster.Revision) bool { return r.ConfigID != "" && store.Configs.Get(l.v, r.ConfigID) == nil }
 	if newest := l.History.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" }); lacksContent(newest) {
 		return true
@@ -153,7 +156,7 @@ func (l *Ledger) lostServices() bool {
 }
 
 // halt pauses following, and ends the revisions that could still create a service. A restore ends with its content.
-func (l *Ledger) halt() {
+func (l removal) halt() {
 	if f := l.Stack.Follow; f != nil && !f.Paused && !f.Draft {
 		l.Stack.Follow = new(*f)
 		l.Stack.Follow.Paused = true
@@ -168,7 +171,7 @@ func (l *Ledger) halt() {
 
 // markRemoved halts a stack without services, and frees its host names. A preview keeps its own, and returns with the next
 // commit of its branch. A draft has nothing to remove.
-func (l *Ledger) markRemoved() {
+func (l removal) markRemoved() {
 	l.halt()
 
 	isDraft := l.Stack.Follow != nil && l.Stack.Follow.Draft
@@ -232,7 +235,7 @@ func planRemoval(now time.Time, v store.View, s *cluster.Stack, hasServices bool
 		return nil
 	}
 
-	l := NewLedger(now, v, s.Name)
+	l := removal{NewLedger(now, v, s.Name)}
 	switch {
 	case s.IsRemoved() && hasServices:
 		l.takeBack()

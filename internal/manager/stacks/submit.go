@@ -66,13 +66,13 @@ func (a *API) submit(ctx context.Context, c cluster.StackCall[skepapi.Submission
 
 	err = editRecord(ctx, a.calls, func(v store.View) ([]store.Change, error) {
 		l := NewLedger(time.Now(), v, c.Stack)
-		r, err := l.submit(d, answer)
+		r, err := d.submit(l, answer)
 		if err != nil {
 			return nil, err
 		}
 
 		answer.Revision = r.ShownTo(c.Rights)
-		l.renewLogins(d)
+		d.renewLogins(l)
 		if changes := l.Changes(); len(changes) > 0 {
 			return changes, nil
 		}
@@ -147,8 +147,8 @@ func submitted(h cluster.History, s skepapi.Submission) *cluster.Revision {
 }
 
 // submit stores the revision of a draft, and holds or begins it. If nothing has to change, it returns the live one.
-func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error) {
-	if err := l.checkTurn(d); err != nil {
+func (d *draft) submit(l *Ledger, answer skepapi.Plan) (*cluster.Revision, error) {
+	if err := d.checkTurn(l); err != nil {
 		return nil, err
 	}
 	if answer.Settled && d.build == "" && l.History.Trouble().Number == 0 {
@@ -156,7 +156,7 @@ func (l *Ledger) submit(d *draft, answer skepapi.Plan) (*cluster.Revision, error
 		return l.History.Live(), nil
 	}
 
-	r, err := l.addDraft(d)
+	r, err := d.addTo(l)
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +207,7 @@ func (l *Ledger) holds(r *cluster.Revision, risk cluster.Risk) bool {
 }
 
 // checkTurn returns an error if a draft cannot take the place of the revision that is under way.
-func (l *Ledger) checkTurn(d *draft) error {
+func (d *draft) checkTurn(l *Ledger) error {
 	current := l.History.Current()
 	if l.Stack.Ending() {
 		return errRemoving(l.Stack)
@@ -231,9 +231,9 @@ func (l *Ledger) checkTurn(d *draft) error {
 	return errs.Conflictf("revision %d is still being deployed; 'skep stack cancel %s' gives that up", current.Number, l.Stack.Name)
 }
 
-// addDraft adds the revision of a draft, or completes that of its commit, and stores its content if that is new. The
+// addTo adds the revision of a draft, or completes that of its commit, and stores its content if that is new. The
 // caller must give the revision its phase.
-func (l *Ledger) addDraft(d *draft) (*cluster.Revision, error) {
+func (d *draft) addTo(l *Ledger) (*cluster.Revision, error) {
 	var r *cluster.Revision
 	if d.build == "" {
 		r = l.Add(*clone(&d.revision), "")
@@ -271,7 +271,7 @@ func (l *Ledger) addDraft(d *draft) (*cluster.Revision, error) {
 }
 
 // renewLogins gives the services that a draft does not change its credentials for their images, which replaces no task.
-func (l *Ledger) renewLogins(d *draft) {
+func (d *draft) renewLogins(l *Ledger) {
 	none, _ := authconfig.Encode(registry.AuthConfig{}) // it has only strings
 
 	for _, step := range d.plan.Steps {

@@ -39,7 +39,7 @@ func TestAnUnchangedServiceGetsOnlyNewCredentials(t *testing.T) {
 		d := &draft{plan: &plan.Plan{Steps: []plan.Step{keep}}}
 		d.Body.RegistryAuth = map[string]string{image: c.login}
 		l := NewLedger(time.Now(), s.View(), "shop")
-		l.renewLogins(d)
+		d.renewLogins(l)
 		s.Write(l.Changes()...)
 
 		after := s.View().Service("web")
@@ -53,7 +53,8 @@ func TestTheLastGoodRevisionOutlastsFailedOnes(t *testing.T) {
 	s := volumetest.New(t)
 	for i := range cluster.MaxRevisions + 5 {
 		l := NewLedger(time.Now(), s.View(), "shop")
-		r, err := l.addDraft(&draft{content: &revision.Content{Stack: &compose.Stack{Name: "shop"}}})
+		d := &draft{content: &revision.Content{Stack: &compose.Stack{Name: "shop"}}}
+		r, err := d.addTo(l)
 		if err != nil {
 			t.Fatal(err)
 		}

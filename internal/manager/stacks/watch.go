@@ -47,7 +47,7 @@ func (s *step) beginWatch() {
 		before, changed := order.Before[name]
 		length, labelled := watchTime(s.v, service), service.Options().UpdateWatch > 0
 
-		if labelled && len(order.Before) > 0 && r.BackTo == 0 && (!undoable || before.New) {
+		if labelled && len(order.Before) > 0 && r.BackTo == 0 && (!undoable || before.NewSite()) {
 			r.Remarks = append(r.Remarks, "service "+name+" was not judged: it had no requests before the deploy")
 		}
 		if !undoable || len(order.Before) == 0 || before.New && length == 0 {
@@ -60,7 +60,7 @@ func (s *step) beginWatch() {
 		}
 		if length > 0 || changed && service.Updating() {
 			order.Watched[name] = cluster.WatchedService{Version: slot.VersionOf(service.Spec), Baseline: before.Baseline}
-			r.Awaited = r.Awaited || labelled && !before.New
+			r.Awaited = r.Awaited || labelled && !before.NewSite()
 		}
 	}
 
@@ -225,7 +225,7 @@ type verdict struct {
 func (s *step) judgeRequests(service *cluster.Service) verdict {
 	r, length := s.r, watchTime(s.v, service)
 	name, start, from := service.Spec.Name, r.Entered(cluster.Watching), r.Order.CalmSince
-	if length == 0 || r.Order.Before[name].New {
+	if length == 0 || r.Order.Before[name].NewSite() {
 		return verdict{open: service.Updating() && s.Now.Sub(start) < defaultWatch}
 	}
 

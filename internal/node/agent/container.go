@@ -156,6 +156,9 @@ func (f *templateData) labels(t *nodeapi.WantedTask) (all map[string]string, err
 	if labels.Parse(t.ServiceLabels).ShareData { // for package dbguard
 		all[labels.ShareData] = "true"
 	}
+	if masks := t.ServiceLabels[labels.StackReferences]; masks != "" { // for the role read
+		all[labels.StackReferences] = masks
+	}
 	if from := t.Publishing.From(); len(from) > 0 { // for host-mode ports, which the engine publishes
 		words := make([]string, len(from))
 		for i, f := range from {

@@ -74,7 +74,7 @@ var serviceRules = []Rule{
 	},
 	{
 		Kind: Deploy, Scope: Stack, Check: "services", Delay: Prompt,
-		Causes: []Kind{Commit, Update, Hook},
+		Causes: []Kind{Commit},
 		Title:  "The deploy of stack NAME failed",
 		Remedy: "See 'skep stack history NAME'. Correct the cause and deploy again, or run 'skep stack rollback NAME'.",
 		text:   "stack %[1]s: %[2]s",
@@ -91,14 +91,14 @@ var serviceRules = []Rule{
 	{
 		Kind: Update, Scope: Service, Check: "services", Alert: "update", Delay: Prompt,
 		Title:  "The update of service NAME has failed",
-		When:   "It ends with the next update, or a day after a rollback.",
+		When:   "It ends with the next update, or a day after a rollback. An update by a revision is reported as its deploy.",
 		Remedy: "See 'skep service ps --no-trunc NAME', correct the cause and deploy again.",
 		text:   "service %[1]s: %[2]s; see 'skep service ps %[1]s'",
 	},
 	{
 		Kind: Hook, Scope: Service, Check: "services", Alert: "hook", Delay: Prompt,
 		Title:  "A command of the update of service NAME has failed",
-		When:   "It ends with the next update, or a day after a rollback.",
+		When:   "It ends with the next update, or a day after a rollback. An update by a revision is reported as its deploy.",
 		Remedy: "Correct the cause and deploy again.",
 		text:   "service %[1]s: %[2]s; the next update or deploy tries again",
 	},

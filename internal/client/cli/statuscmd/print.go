@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -72,7 +73,7 @@ func (p printer) report(r report) {
 	notes := problems.Filter(func(n *skepapi.ProblemStatus) bool { return n.Severity == skepapi.SeverityNote })
 	printFirst(p, notes.List, maxRows, "      ", func(n skepapi.ProblemStatus) {
 		p.line("Note: %s", n.Title)
-		if kind := health.Kind(n.Condition); p.all || kind == health.Writes || kind == health.Maintenance {
+		if kind := health.Kind(n.Condition); p.all || slices.Contains([]health.Kind{health.Writes, health.Maintenance, health.Deploy}, kind) {
 			p.line("      %s", n.Warning)
 		}
 	})

@@ -134,21 +134,8 @@ func deploy(history cluster.History, r *cluster.Revision) cluster.Happening {
 
 	if !r.Phase.UnderWay() {
 		h.Title += ": " + revision.Status(r)
-		h.Detail = revision.ExplainInLine(history, withoutAdvice(r))
+		h.Detail = revision.Result(history, r)
 	}
 
 	return h
-}
-
-// withoutAdvice returns a revision whose explanation does not advise a restore of its data. An entry is stored, and that
-// advice is right only until the next deploy.
-func withoutAdvice(r *cluster.Revision) *cluster.Revision {
-	if r.Failure == nil {
-		return r
-	}
-
-	plain := *r
-	plain.RestorePoints = nil
-
-	return &plain
 }

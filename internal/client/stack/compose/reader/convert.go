@@ -85,7 +85,7 @@ func (p *Project) Stack(name string) (*compose.Stack, error) {
 		p.note("%s", warning)
 	}
 
-	p.addReferences(out)
+	addReferences(out, p)
 	return out, nil
 }
 

@@ -175,7 +175,7 @@ type parsedFiles struct {
 // parseFiles finds and merges the Compose files. It does not read the files of services, secrets and configs.
 func parseFiles(ctx context.Context, p *Project, name string, src compose.Source) (_ *parsedFiles, err error) {
 	acceptCommands()
-	restore := p.listen() // compose-go's log messages become notes
+	restore := listen(p) // compose-go's log messages become notes
 	defer restore()
 	if src, err = p.discover(src); err != nil {
 		return nil, err
@@ -269,7 +269,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 
 // decode converts the model to compose-go's types, and adds the env files and label files.
 func (files *parsedFiles) decode(p *Project) (*types.Project, error) {
-	restore := p.listen()
+	restore := listen(p)
 	defer restore()
 	project, err := files.toProject()
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // loadName returns a project that has only its name. The rest may need the values that the swarm stores under that name.
 func loadName(src compose.Source) (*Project, error) {
 	p := newProject(src)
-	restore := p.listen()
+	restore := listen(p)
 	defer restore()
 	src, err := p.discover(src)
 	if err != nil {

@@ -207,7 +207,7 @@ func shapingVariables(texts []compose.Text) map[string]bool {
 }
 
 // addReferences gives a stack what revision.WithReferences needs.
-func (p *Project) addReferences(stack *compose.Stack) {
+func addReferences(stack *compose.Stack, p *Project) {
 	stack.Unbound = p.fixed
 	stack.Variables, stack.Stored = map[string]string{}, slices.Sorted(maps.Keys(p.variables))
 	for name, used := range p.used {
@@ -224,7 +224,7 @@ func (p *Project) addReferences(stack *compose.Stack) {
 }
 
 // withStoredReferences returns a service for a portable file, which refers to the variables that the stack stores.
-func (p *Project) withStoredReferences(s types.ServiceConfig) types.ServiceConfig {
+func withStoredReferences(s types.ServiceConfig, p *Project) types.ServiceConfig {
 	s = rewrite(s, func(at references.Place, text string) string {
 		return references.Replace(cmp.Or(p.templates[s.Name][at], text), func(r references.Reference) string {
 			if p.variables[r.Name] == "" || slices.Contains(p.fixed, r.Name) {

@@ -50,8 +50,8 @@ func (p *Project) note(format string, args ...any) {
 // listening is held by the reader that receives the messages of the global logger.
 var listening sync.Mutex
 
-// listen turns compose-go's log messages into notes.
-func (p *Project) listen() (restore func()) {
+// listen turns compose-go's log messages into notes of a project.
+func listen(p *Project) (restore func()) {
 	listening.Lock()
 	log := logrus.StandardLogger()
 	out, hooks := log.Out, log.ReplaceHooks(logrus.LevelHooks{})

@@ -79,7 +79,7 @@ func (p *Project) environment(src compose.Source, dir string) (_ types.Mapping, 
 func ReadEnv(file string) (map[string]string, error) {
 	src := compose.Source{EnvFiles: []string{file}}
 	p := newProject(src)
-	restore := p.listen()
+	restore := listen(p)
 	defer restore()
 	vars, err := p.environment(src, "")
 	if err != nil || len(p.unset) == 0 {

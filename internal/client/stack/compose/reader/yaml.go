@@ -59,7 +59,7 @@ func (p *Project) Portable(deployed *compose.Stack, names map[string]string) ([]
 	}
 	for name, s := range project.Services {
 		s.Profiles, s.Build = nil, nil // its profiles were active
-		project.Services[name] = p.withStoredReferences(s)
+		project.Services[name] = withStoredReferences(s, p)
 	}
 	for _, d := range deployed.Services {
 		s, c := project.Services[d.Name], d.Spec.TaskTemplate.ContainerSpec
