@@ -101,3 +101,20 @@ func (h History) WantedCommit() string {
 
 	return cmp.Or(h.Find(func(r *Revision) bool { return r.Applied && r.Commit.ID != "" }).Commit.ID, newest.Commit.ID)
 }
+
+// RolledBack reports whether the stack has returned to its live content from another one. The undo of a change of values
+// is no such return.
+func (h History) RolledBack() bool {
+	live := h.Live()
+	for _, r := range slices.Backward(h) {
+		switch {
+		case !r.Applied:
+		case r.ConfigID != live.ConfigID:
+			return live.Older
+		case !r.Older:
+			return false
+		}
+	}
+
+	return live.Older
+}

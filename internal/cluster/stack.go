@@ -15,6 +15,9 @@ type Stack struct {
 	// Served has the beginnings of the commits that have served, the newest last. It reaches further back than the
 	// revisions, since a tag may be months old.
 	Served []string `json:",omitempty"`
+	// Migrated is a checksum of the jobs and hooks that have last run on the data, or "" if that is not known. It outlasts
+	// the revisions.
+	Migrated string `json:",omitempty"`
 	FormerHistory
 
 	// NoLinkLocal closes link-local addresses to the stack's tasks. Its first revision sets it, unless the stack has

@@ -265,7 +265,8 @@ func TestTheRoleReadGetsReferences(t *testing.T) {
 
 		f.Do("m1", "stack set shop DSN=first-marker")
 		f.Do("m1", deployLocal+file+" shop")
-		f.Do("m1", "stack set shop DSN=second-marker --apply")
+		f.Do("m1", "stack set shop DSN=second-marker")
+		f.Do("m1", deployLocal+file+" shop") // unlike --apply, this runs the hook
 		id := f.Container(f.Running("m1", "shop_web", 1)[0])
 
 		contains(t, f.Do("m1", "service inspect shop_web"), "true second-marker;")
@@ -275,5 +276,56 @@ func TestTheRoleReadGetsReferences(t *testing.T) {
 				t.Errorf("%s answers: %s", path, answer)
 			}
 		}
+	})
+}
+
+func TestARefusedValueIsNotSaved(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "stack set shop SCHEDULE=@daily")
+		f.Do("m1", deployLocal+f.File(`services: {job: {image: busybox, deploy: {labels: {skep.schedule: "${SCHEDULE}"}}}}`)+" shop")
+
+		f.Refused(1, "nothing was saved", "m1", "stack set shop SCHEDULE=sometimes --apply")
+		f.Says("@daily", "m1", "stack set shop")
+
+		f.Do("m1", "stack set shop SCHEDULE=sometimes")
+		contains(t, f.Try("m1", "stack restart shop").Err, "cannot be applied")
+	})
+}
+
+func TestAChangeOfValuesRunsNoHook(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", s.deploy(release{version: 1, hook: true}))
+		s.Do("m1", "stack set shop LOG=debug --apply")
+
+		s.Says("LOG=debug", "m1", "service inspect shop_web")
+		if versions := s.migrations(); len(versions) != 1 {
+			s.t.Errorf("the hook has run for %v", versions)
+		}
+	})
+}
+
+func TestADeployRunsItsHookAfterAChangeOfValuesWasUndone(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		deploy := deployLocal + f.File(`services: {web: {image: busybox, command: sh -c 'test $$V != crash && sleep 1d', init: true,
+  environment: {V: "${V:-good}"}, deploy: {labels: {skep.hook.pre-update: "sh -c 'test $$V != bad'"}}}}`) + " shop"
+		f.Do("m1", deploy)
+		f.Refused(2, "rolled back", "m1", "stack set shop V=crash --apply")
+
+		f.Do("m1", "stack set shop V=bad")
+		f.Refused(2, "pre-update", "m1", deploy)
+	})
+}
+
+func TestARemovedStackComesBackWithTheMigrationsThatItHad(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", "stack set shop LOG=debug")
+		s.addBackupTarget()
+		s.Do("m1", s.deploy(release{version: 1}))
+		time.Sleep(10 * time.Second) // the node finds the database
+		s.Do("m1", s.deploy(release{version: 2}))
+		s.Do("m1", "stack rm --detach=false shop")
+
+		s.Refused(1, "gets no backup before the migration", "m1", s.deploy(release{version: 3}))
+		s.Do("m1", s.deploy(release{version: 2}))
 	})
 }

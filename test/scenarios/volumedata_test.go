@@ -176,10 +176,10 @@ volumes: {data: {external: true, name: `+volume+`}, other: {external: true, name
 		}
 		warns("m1", deploy("typo", "")+" --dry-run", "no node has", "external volume typo, so /data will be a new, empty volume")
 
-		const keeps, noBackups, login = `skep.keep-data: "true"`, "its backups are switched off", "its login is switched off"
+		const keeps, noBackups, login = `skep.keep-data: "true", skep.http.host: shop.test`, "its backups are switched off", "its login is switched off"
 		backups.AddShare(f, "m1")
 		f.Do("m1", deploy("rows", keeps)+" --strict")
-		protect := "service update --detach --backup @yearly --http-login ann --label-add skep.http.host=shop.test shop_db"
+		protect := "service update --detach --backup @yearly --http-login ann shop_db"
 		f.Do("m1", protect)
 		warns("m1", deploy("rows", keeps)+" --dry-run", noBackups, login)
 		warns("m1", deploy("rows", keeps), "service shop_db: "+noBackups, login)

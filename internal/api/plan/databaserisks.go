@@ -196,8 +196,9 @@ func repositoryOf(spec *swarm.ServiceSpec) string {
 
 // Unprotected returns a risk for each service that is created on a volume with data and has had backups, if the plan
 // migrates. No backup can be made without the service. hadBackups reports whether one with a name has any.
+// A stack that comes back with the migrations that it had is at no risk.
 func (p *Plan) Unprotected(hadBackups func(service string) bool) (risks []cluster.Risk) {
-	if !p.Migrates() {
+	if !p.Migrates() || p.have.Record != nil && p.have.Record.Migrated == MigrationSum(p.Content.Stack) {
 		return nil
 	}
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -26,12 +27,15 @@ import (
 // SkipsJobs reports whether the plan runs no hook and no job, other than those that a restart names.
 func (p *Plan) SkipsJobs() bool { return (p.Older || p.Cause == cluster.ByRestart) && !p.RunJobs }
 
+// SkipsHooks reports whether the plan runs no hook. A change of values brings no code that could have a new migration.
+func (p *Plan) SkipsHooks() bool { return p.SkipsJobs() || p.OnlyValues }
+
 // staysBack reports whether the live revision is a rollback and want is still that older version, perhaps with other
 // values, so that its jobs and hooks stay skipped. If want differs from that revision, it must have the same
 // migrationCode, and the version that was rolled back must have another.
 func (s *State) staysBack(want *compose.Stack) bool {
 	live := s.Live().Stack
-	if live == nil || !s.History.Live().Older {
+	if live == nil || !s.History.RolledBack() {
 		return false
 	}
 	if s.deployed(want) {
@@ -58,7 +62,7 @@ func migrationCode(stack *compose.Stack) (code string) {
 	for _, s := range stack.Services {
 		c := s.Spec.TaskTemplate.ContainerSpec
 		if isJob(&s.Spec) || Hooked(&s.Spec) {
-			text, _ := json.Marshal([]any{s.Name, c.Image, c.Command, c.Args, c.Mounts, c.Configs, s.Spec.Labels[labels.HookPre], s.Spec.Labels[labels.HookPost]})
+			text, _ := json.Marshal([]any{s.Name, cmp.Or(s.Source, c.Image), c.Command, c.Args, c.Mounts, c.Configs, s.Spec.Labels[labels.HookPre], s.Spec.Labels[labels.HookPost]})
 			code += string(text)
 		}
 	}
@@ -68,6 +72,11 @@ func migrationCode(stack *compose.Stack) (code string) {
 		}
 	}
 	return code
+}
+
+// MigrationSum returns the value of cluster.Stack.Migrated for a stored stack.
+func MigrationSum(stack *compose.Stack) string {
+	return revision.ConfigSum([]byte(migrationCode(stack)))
 }
 
 // isJob reports whether writing a spec starts a job.
@@ -147,16 +156,16 @@ func (p *Plan) migratesIn(s Step) bool {
 		return false
 	}
 
-	return s.runsHook() || p.have.runsOnce(s.Service) || s.Shown().ImageChanges() && p.have.IsDatabase(s.Service)
+	return p.RunsHook(s) || p.have.runsOnce(s.Service) || s.Shown().ImageChanges() && p.have.IsDatabase(s.Service)
 }
 
 // RunsHook reports whether a step of the plan starts a hook.
-func (p *Plan) RunsHook(s Step) bool { return !p.SkipsJobs() && s.runsHook() }
+func (p *Plan) RunsHook(s Step) bool { return !p.SkipsHooks() && s.runsHook() }
 
 // HooksBefore returns the services whose pre-update hooks must end before a step. They have the same code as its service,
 // which therefore needs their migration, and they do not wait for it.
 func (p *Plan) HooksBefore(s Step) (names []string) {
-	if p.SkipsJobs() || s.Verb != skepapi.Update || len(s.givesUp) > 0 || s.Service.Spec.Labels[labels.HookPre] != "" || isJob(&s.Service.Spec) {
+	if p.SkipsHooks() || s.Verb != skepapi.Update || len(s.givesUp) > 0 || s.Service.Spec.Labels[labels.HookPre] != "" || isJob(&s.Service.Spec) {
 		return nil
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/dbpassword"
 )
 
@@ -56,6 +57,24 @@ func followedPasswords(spec *swarm.ServiceSpec) []string {
 	}
 
 	return nil
+}
+
+// warnOfNewPasswords adds a warning to the steps that change the password of a database from `skep stack add`.
+func warnOfNewPasswords(steps []Step, have *State) {
+	for i, s := range steps {
+		if s.Verb != skepapi.Update || s.Service == nil || s.Warning != "" {
+			continue
+		}
+
+		differs := func(name string) bool {
+			former, _ := dbpassword.Lookup(envOf(&have.Service(s.Name).Spec), name)
+			next, _ := dbpassword.Lookup(envOf(&s.Service.Spec), name)
+			return former != next
+		}
+		if slices.ContainsFunc(followedPasswords(&s.Service.Spec), differs) {
+			steps[i].Warning = "it restarts with a new password, so its clients fail until their own tasks are replaced"
+		}
+	}
 }
 
 // maxPassword keeps a password well within the lines that the servers read.

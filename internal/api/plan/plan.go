@@ -111,6 +111,7 @@ func New(o Order, have *State) *Plan {
 		p.resume(have)
 	}
 	p.replaceRedisCommands()
+	warnOfNewPasswords(p.Steps, have)
 	p.limit()
 
 	return p
@@ -199,9 +200,11 @@ func (p *Plan) services(have *State) (after []swarm.ServiceSpec) {
 		p.add(s)
 	}
 
-	if p.SkipsJobs() {
+	switch {
+	case p.OnlyValues: // only the jobs that get a value run again
+	case p.SkipsJobs():
 		p.noteSkippedHooks()
-	} else {
+	default:
 		p.rerunAwaited(have)
 	}
 

@@ -21,7 +21,7 @@ const minMasked = 8
 // leader can fill in. Bind reverses that.
 func WithReferences(want *compose.Stack) *compose.Stack {
 	out := *want
-	out.Fixed, out.Services = map[string]string{}, slices.Clone(want.Services)
+	out.Fixed, out.Services = maps.Collect(maps.All(want.Fixed)), slices.Clone(want.Services)
 	for _, name := range want.Unbound {
 		out.Fixed[name] = FixedSum(want, name)
 	}

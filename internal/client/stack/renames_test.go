@@ -34,7 +34,7 @@ func TestARenameDoesNotLeaveDataBehindOrDoubleItsWriter(t *testing.T) {
 		message string // part of the error or the warning; empty for neither
 	}{
 		"service":                 {"shop", spec("shop_pg", "postgres:16", "shop_data"), running, inUse, false, "deploy with --prune"},
-		"service with --prune":    {"shop", spec("shop_pg", "postgres:16", "shop_data"), running, inUse, true, ""},
+		"service with --prune":    {"shop", spec("shop_pg", "postgres:16", "shop_data"), running, inUse, true, "neither serves for a while"},
 		"another program":         {"shop", spec("shop_cron", "busybox", "shop_data"), running, inUse, false, ""},
 		"volume":                  {"shop", spec("shop_db", "postgres:15", "shop_pg"), running, inUse, false, "rename shop_data shop_pg"},
 		"stack":                   {"store", spec("store_db", "postgres:15", "store_data"), nil, unused, false, "rename shop_data store_data"},

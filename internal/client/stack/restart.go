@@ -63,11 +63,16 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 }
 
 // restartAll applies the pending values of a stack, and restarts the services whose tasks that has not replaced. Values
-// that have failed before stay pending, so that they cannot keep a stack from being restarted.
+// that are refused or have failed before stay pending, so that they cannot keep a stack from being restarted.
 func (f *runFlags) restartAll(ctx context.Context, docker command.Cli, stack string, s skepapi.Submission) error {
 	in, err := readValues(ctx, docker.Client(), stack, false)
 	applies := len(pendingNames(in.Pending, skepapi.NotApplied)) > 0 && len(pendingNames(in.Pending, skepapi.Undone)) == 0
-	if err != nil || !applies { // the restart reports the error
+	if err == nil && applies {
+		if _, err = planValues(ctx, docker.Client(), stack, skepapi.ValuesChange{}); err != nil {
+			f.warn("the pending values cannot be applied: " + Message(err))
+		}
+	}
+	if err != nil || !applies {
 		printPending(docker.Err(), stack, in)
 		return f.restart(ctx, docker, stack, s)
 	}

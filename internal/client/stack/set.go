@@ -103,6 +103,11 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	}
 
 	changes := len(c.Variables)+len(c.Secrets)+len(c.Logins) > 0 || c.Site != nil || c.Backup != nil
+	if changes && f.apply && old.Deployed { // a value that is refused would keep the next deploy back
+		if _, err := planValues(ctx, docker.Client(), stack, c); err != nil {
+			return fmt.Errorf("nothing was saved: %w", err)
+		}
+	}
 	if changes {
 		if err := rawapi.CallJSON(ctx, docker.Client(), "POST", pathOf(stack, "values"), c, nil); err != nil {
 			return err
@@ -287,6 +292,9 @@ func (f *setFlags) list(ctx context.Context, docker command.Cli, stack string, v
 		fmt.Fprintf(w, "secret\t%s\t(hidden)\t%s\n", name, stateOfValue(v, skepapi.KindStoredSecret, name))
 	}
 	for _, p := range v.Pending {
+		if _, listed := v.Variables[p.Name]; p.Name == cluster.HostVariable && !listed && v.Has(p) {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Kind, p.Name, v.Site.HostName, p.Reason.Describe())
+		}
 		if !v.Has(p) {
 			fmt.Fprintf(w, "%s\t%s\t(removed)\t%s\n", p.Kind, p.Name, p.Reason.Describe())
 		}

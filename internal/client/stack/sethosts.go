@@ -146,7 +146,10 @@ func (c hostChange) report(out io.Writer, settings skepapi.StackSettings) {
 	for _, h := range settings.HostNames {
 		kept[h.Name] = true
 
-		switch isNew := added[h.Name] || c.own != nil && h.Name == *c.own; {
+		isOwn := c.own != nil && h.Name == *c.own
+		switch isNew := added[h.Name] || isOwn; {
+		case isOwn && h.Service != "" && len(c.RemoveHostNames) > 0:
+			fmt.Fprintln(out, sanitize.Line(h.Name+" is now the stack's own name, in "+cluster.HostVariable+"."))
 		case isNew && h.Service != "":
 			fmt.Fprintln(out, sanitize.Line(h.Name+" leads to service "+h.Service+"."))
 		case isNew:
@@ -174,13 +177,13 @@ func (c hostChange) report(out io.Writer, settings skepapi.StackSettings) {
 // printSettings prints rows of the table of `stack set`, but none for the stack's own name.
 func printSettings(w io.Writer, settings skepapi.StackSettings) {
 	for _, h := range settings.HostNames {
-		state := h.Service
+		state := "live"
 		if h.Service == "" {
 			state = "(not served: " + h.Problem + ")"
 		}
 
 		if h.Origin == skepapi.AddedHostName {
-			fmt.Fprintf(w, "host name\t%s\t%s\n", display.Cell(h.Name), display.Cell(state))
+			fmt.Fprintf(w, "host name\t%s\t%s\t%s\n", display.Cell(h.Name), display.Cell(h.Service), display.Cell(state))
 		}
 	}
 

@@ -100,7 +100,7 @@ func (d *driver) write(ctx context.Context, v store.View, r *cluster.Revision, o
 	spec := proposal.Services[0].Spec
 	options := control.ServiceOptions{
 		RegistryAuth: r.Order.RegistryAuth[op.Service.Spec.TaskTemplate.ContainerSpec.Image],
-		Handover:     op.TakesNameOf != "", SkipHooks: op.plan.SkipsJobs(), ByHand: r.Order.Edit != nil,
+		Handover:     op.TakesNameOf != "", SkipHooks: op.plan.SkipsHooks(), ByHand: r.Order.Edit != nil,
 	}
 	if op.Verb == skepapi.Create {
 		answer, err := services.Create(ctx, spec, options)

@@ -101,7 +101,7 @@ func (d *draft) runs(r *cluster.Revision) {
 
 func (d *draft) restart(live *cluster.Revision) (err error) {
 	d.runs(live)
-	d.revision.Older = live.Older
+	d.revision.Older = d.have.History.RolledBack()
 	d.revision.Order.Only, err = plan.Restarted(d.have, d.Stack, d.Body.Services)
 
 	return err
@@ -149,7 +149,7 @@ func (d *draft) applyValues(live *cluster.Revision) error {
 	}
 
 	order := d.revision.Order
-	order.OnlyValues, order.Prune, d.revision.Older = true, false, live.Older
+	order.OnlyValues, order.Prune, d.revision.Older = true, false, d.have.History.RolledBack()
 	if d.content.Author != "" && !live.Trusted {
 		order.Limit = live.ConfigID
 	}

@@ -227,6 +227,10 @@ func (s *step) apply(p *plan.Plan) {
 		}
 	}
 
+	if r.Migrates || len(r.Restores) > 0 {
+		s.Stack.Migrated = ""
+	}
+
 	r.Applied = true
 	s.runValues(r)
 	if r.Migrates {
@@ -295,6 +299,10 @@ func (s *step) check() {
 		if r.Order.Cleaned = len(s.operations) == 0; !r.Order.Cleaned {
 			return
 		}
+	}
+
+	if r.Migrates && !r.Older && s.content != nil {
+		s.Stack.Migrated = plan.MigrationSum(s.content.Stack)
 	}
 
 	s.warnOfConflicts(r)

@@ -15,7 +15,7 @@ func TestAddressesOfOverlaysAreNoSourcesOnBridges(t *testing.T) {
 		s.Endpoints[i].Kind, s.Endpoints[i].Addr = kind, netip.PrefixFrom(netip.AddrFrom4([4]byte{172, 18, 0, byte(2 + i)}), 24)
 	}
 	s.Endpoints[0].HostLink, s.Endpoints[1].Ingress = "port", true
-	if got := fmt.Sprint(s.sources()); got != "map[port:[172.18.0.2 172.18.0.3]]" {
+	if got := fmt.Sprint(s.sources()); got != "map[port:{[172.18.0.2 172.18.0.3] false}]" {
 		t.Errorf("sources: %s", got)
 	}
 }

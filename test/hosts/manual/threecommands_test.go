@@ -83,7 +83,7 @@ func typeThreeCommands(t *testing.T) {
 	l.Shows(curl+"shop.example.com", "Welcome, visitor 3\n")
 	l.Sh(blocks[3])
 
-	l.Shows("cd shop; skep stack rm --detach=false shop; skep stack deploy --yes", "Stack shop serves")
+	l.Shows("cd shop; skep stack rm --detach=false shop; skep stack deploy", "Stack shop serves")
 	l.Shows(curl+"shop.example.com", "Welcome, visitor 4\n")
 	l.Fails("cd shop; skep stack set shop --rm POSTGRES_PASSWORD; skep stack deploy", "the volume shop_postgres-data exists already")
 }
