@@ -367,16 +367,16 @@ var plays = map[string]func(*crowd){
 		c.must("POST", "/skep/stacks/NAME/follow", closedRepository)
 		c.one(c.together("DELETE", "/skep/stacks/NAME/follow", ""))
 	},
-	"POST /skep/stacks/{name}/redeploy":  followedCase("POST", "redeploy", "", 200),
+	"POST /skep/stacks/{name}/redeploy":      followedCase("POST", "redeploy", "", 200),
 	"POST /skep/stacks/{name}/maintenance":   followedCase("POST", "maintenance", "{}", 200),
 	"DELETE /skep/stacks/{name}/maintenance": followedCase("DELETE", "maintenance", "", 200),
-	"POST /skep/stacks/{name}/pause":     followedCase("POST", "pause", "", 200),
-	"DELETE /skep/stacks/{name}/pause":   followedCase("DELETE", "pause", "", 200),
-	"POST /skep/stacks/{name}/commit":    followedCase("POST", "commit", "{}", 409),
-	"POST /skep/stacks/{name}/cancel":    followedCase("POST", "cancel", "", 409),
-	"POST /skep/stacks/{name}/accept":    followedCase("POST", "accept", "", 404),
-	"POST /skep/stacks/{name}/revisions": submitTogether,
-	"POST /skep/stacks/{name}/poll":      followedCase("POST", "poll", "", 200),
+	"POST /skep/stacks/{name}/pause":         followedCase("POST", "pause", "", 200),
+	"DELETE /skep/stacks/{name}/pause":       followedCase("DELETE", "pause", "", 200),
+	"POST /skep/stacks/{name}/commit":        followedCase("POST", "commit", "{}", 409),
+	"POST /skep/stacks/{name}/cancel":        followedCase("POST", "cancel", "", 409),
+	"POST /skep/stacks/{name}/accept":        followedCase("POST", "accept", "", 404),
+	"POST /skep/stacks/{name}/revisions":     submitTogether,
+	"POST /skep/stacks/{name}/poll":          followedCase("POST", "poll", "", 200),
 	"DELETE /skep/stacks/{name}/seal": func(c *crowd) {
 		c.must("POST", "/skep/stacks/NAME/seal", "{}")
 		c.one(c.together("DELETE", "/skep/stacks/NAME/seal", ""))
