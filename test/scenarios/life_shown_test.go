@@ -43,7 +43,7 @@ func (l *life) checkList() string {
 	}
 
 	for _, name := range l.settings.added {
-		want = append(want, "host name "+name+" shop_web")
+		want = append(want, "host name "+name+" shop_web live")
 	}
 	if l.settings.main != "" {
 		want = append(want, "main host name "+l.settings.main)

@@ -25,6 +25,7 @@ const maxSearches = 40
 var (
 	markerPattern   = regexp.MustCompile(`skepvariable(\d+)x`)
 	variablePattern = regexp.MustCompile(`\$\{?(\w+)`)
+	switchPattern   = regexp.MustCompile(`\$\{(\w+):?\+`)
 )
 
 // referenceSearch finds the places where the values of variables end up, by reading the files with a marker for each.
@@ -186,10 +187,14 @@ func sameProjects(a, b *types.Project) bool {
 }
 
 // shapingVariables returns the variables that the given files use in other fields of their services than those with
-// references. It only spares the search most of its reads.
+// references, which spares the search most of its reads. It also returns those in ${NAME:+text}, where no marker shows.
 func shapingVariables(texts []compose.Text) map[string]bool {
 	found := map[string]bool{}
 	for _, t := range texts {
+		for _, m := range switchPattern.FindAllStringSubmatch(t.Content, -1) {
+			found[m[1]] = true
+		}
+
 		var file struct{ Services map[string]map[string]any }
 		_ = yaml.Unmarshal([]byte(t.Content), &file) // the search finds what this misses
 
