@@ -33,6 +33,8 @@ type Stack struct {
 	Values, PreviewValues StackValues `json:",omitzero"`
 	// Running has the values of the live revision.
 	Running BoundValues `json:",omitzero"`
+	// Replaced has the values before the last revision that has served with other ones.
+	Replaced BoundValues `json:",omitzero"`
 	// Undone has the names of those Values that a failed revision has tried, and that have not been set or served since.
 	Undone []string `json:",omitempty"`
 

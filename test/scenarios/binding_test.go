@@ -329,3 +329,17 @@ func TestARemovedStackComesBackWithTheMigrationsThatItHad(t *testing.T) {
 		s.Do("m1", s.deploy(release{version: 2}))
 	})
 }
+
+func TestARollbackWithoutOtherCodeTakesADeployOfValuesBack(t *testing.T) {
+	inBoundShop(t, func(s boundShop) {
+		s.Do("m1", "stack set shop PASSWORD=second")
+		s.deploy()
+
+		s.Do("m1", "stack rollback shop")
+		s.wantEnv("web", "DSN=postgres://app:first-password@db/app VERSION=v1")
+		s.wantState("PASSWORD", "pending")
+
+		s.Do("m1", "stack set shop --apply")
+		s.Refused(1, "a rollback keeps the values", "m1", "stack rollback shop")
+	})
+}

@@ -77,6 +77,20 @@ func (s *State) RollbackTarget(stack string, number int, o cluster.OrderOptions)
 	return target, nil
 }
 
+// BeforeValues returns the revision that served before the live one, if that is a deploy that has changed only values, and
+// no other code has served. A rollback can then only mean the values. Otherwise it returns a zero revision.
+func (s *State) BeforeValues() *cluster.Revision {
+	live := s.History.Live()
+	otherCode := s.LastServed(func(c *revision.Content) bool { return !s.deployed(c.Stack) })
+	if live.Cause != cluster.ByHand || len(live.Values) == 0 || !live.Phase.Serves() || otherCode.Number != 0 {
+		return &cluster.Revision{}
+	}
+
+	return s.History.Find(func(r *cluster.Revision) bool {
+		return r.Number < live.Number && r.Phase.Serves() && r.ConfigID == live.ConfigID
+	})
+}
+
 // checkTarget returns an error if a stack cannot return to the revision that was found for a number.
 func (s *State) checkTarget(stack string, number int, target *cluster.Revision, o cluster.OrderOptions) error {
 	switch {
@@ -84,6 +98,9 @@ func (s *State) checkTarget(stack string, number int, target *cluster.Revision, 
 		return errs.NotFoundf("stack %s has no revision %d: 'skep stack history %[1]s' lists them", stack, number)
 	case target.Number == 0 && len(s.History) == 1:
 		return errs.NotFoundf("stack %s has one revision only: there is none before it", stack)
+	case target.Number == 0 && len(s.History.Live().Values) > 0:
+		return errs.NotFoundf("stack %s has no other code to return to, and a rollback keeps the values: "+
+			"store the former ones with 'skep stack set %[1]s NAME=VALUE --apply'", stack)
 	case target.Number == 0:
 		return errs.NotFoundf("all earlier revisions of stack %s have failed or equal the last: name one to deploy it anyway", stack)
 	case s.Content(target.ConfigID) == nil:

@@ -14,10 +14,13 @@ import (
 const maxNamedValues = 50
 
 // bind chooses the values of a draft. A deploy gets the stored ones, and a change of values those of them that need no
-// deploy. All other revisions keep those that run.
+// deploy. Other revisions keep those that run, except the rollback of a deploy that had only new values.
 func (d *draft) bind(l *Ledger) (err error) {
 	order, running := d.revision.Order, l.Stack.Running
 	order.Values = running
+	if d.revertsValues {
+		order.Values = l.Stack.Replaced
+	}
 
 	deploys := d.Body.Content != nil && d.Body.Edit == nil && d.Rights.HasStack(d.Stack)
 	if !deploys && !order.OnlyValues {

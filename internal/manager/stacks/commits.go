@@ -51,6 +51,9 @@ func (l *Ledger) noteServed(r *cluster.Revision) {
 		l.Stack.Served = served[max(0, len(served)-maxServed):]
 	}
 
+	if len(r.Values) > 0 && r.Order.FormerValues != nil {
+		l.Stack.Replaced = *r.Order.FormerValues
+	}
 	if r.BackTo == 0 && r.Cause != cluster.ByRestart && r.Order.Edit == nil {
 		l.Stack.Undone = nil
 	}

@@ -32,7 +32,9 @@ type draft struct {
 	// revision has no number and no phase. Its ConfigID is empty if content is new, or nil.
 	revision cluster.Revision
 	content  *revision.Content
-	build    string // the Build.ID of the commit whose job submits it, or ""
+	// revertsValues means that a rollback returns to cluster.Stack.Replaced.
+	revertsValues bool
+	build         string // the Build.ID of the commit whose job submits it, or ""
 }
 
 // newDraft plans a submission.
@@ -112,7 +114,12 @@ func (d *draft) rollBack() error {
 		return errs.NotFoundf("nothing found in stack: %s", d.Stack)
 	}
 
-	target, err := d.have.RollbackTarget(d.Stack, d.Body.BackTo, d.Body.OrderOptions)
+	number := d.Body.BackTo
+	if before := d.have.BeforeValues().Number; before != 0 && (number == 0 || number == before) && d.Rights.HasStack(d.Stack) {
+		number, d.revertsValues = before, true
+	}
+
+	target, err := d.have.RollbackTarget(d.Stack, number, d.Body.OrderOptions)
 	if err != nil {
 		return err
 	}
