@@ -33,7 +33,7 @@ func (r *run) waitForExit() (stdio.Exit, bool) {
 		case d.ctx.Err() != nil:
 			return stdio.Exit{}, false
 		case err == nil:
-			return stdio.Exit{Code: int(resp.ExitStatus), At: resp.ExitedAt.AsTime()}, true
+			return stdio.Exit{Code: r.exitCode(int(resp.ExitStatus)), At: resp.ExitedAt.AsTime()}, true
 		case errdefs.IsNotFound(err):
 			r.c.log().Warn("shim has exited, its container is lost", "shim", r.shim.Name, "err", err)
 			return d.bundles.Exit(r.c.View()), true

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/shims"
+	"github.com/skep-dev/skep/internal/node/engine/stopsignal"
 	"github.com/skep-dev/skep/internal/node/engine/storage"
 )
 
@@ -24,6 +26,8 @@ type run struct {
 	// unmountCtx ends soon after KILL was sent. Until then, the exit waits for plugins to unmount the volumes.
 	unmountCtx    context.Context
 	cancelUnmount context.CancelFunc
+	// endedBy is the signal that has ended the container: KILL, or a stop signal after which relay has killed its shells.
+	endedBy atomic.Int32
 }
 
 func newRun(c *Container, shim *shims.Shim) *run {
@@ -41,6 +45,7 @@ func (r *run) hasExited() bool { return r != nil && isClosed(r.exited) }
 // signal sends a signal to the container's first process, and publishes that.
 func (r *run) signal(ctx context.Context, sig syscall.Signal) error {
 	if sig == syscall.SIGKILL {
+		r.endedBy.CompareAndSwap(0, int32(sig))
 		time.AfterFunc(storage.PluginGrace, r.cancelUnmount)
 	}
 	if r.shim == nil {
@@ -53,20 +58,69 @@ func (r *run) signal(ctx context.Context, sig syscall.Signal) error {
 	if err := r.process().kill(ctx, sig, all); err != nil {
 		return err
 	}
-	r.c.deps.publish(rec, events.ActionKill, map[string]string{"signal": strconv.Itoa(int(sig))})
+	r.publishSignal(sig)
 	return nil
+}
+
+func (r *run) publishSignal(sig syscall.Signal) {
+	r.c.deps.publish(r.c.View(), events.ActionKill, map[string]string{"signal": strconv.Itoa(int(sig))})
 }
 
 // terminate sends the stop signal, waits timeout seconds for the exit, and then sends KILL. A
 // negative timeout waits for ever.
 func (r *run) terminate(ctx context.Context, sig syscall.Signal, timeout int) error {
-	if err := r.signal(r.c.deps.detached(ctx), sig); err != nil && !errdefs.IsNotFound(err) {
-		r.c.log().Warn("stop signal not sent", "err", err)
+	isGraceful := sig != syscall.SIGKILL && timeout != 0
+	if r.c.View().Swarm && isGraceful {
+		r.c.deps.work.Go(func() { r.relay(sig) })
+	} else {
+		r.signalStop(ctx, sig)
 	}
+
 	if err := r.c.resumeIfPaused(ctx); err != nil {
 		return err
 	}
 	return r.waitOrKill(ctx, timeout)
+}
+
+func (r *run) signalStop(ctx context.Context, sig syscall.Signal) {
+	if err := r.signal(r.c.deps.detached(ctx), sig); err != nil && !errdefs.IsNotFound(err) {
+		r.c.log().Warn("stop signal not sent", "err", err)
+	}
+}
+
+// relay sends the stop signal of a task. If shells would withhold it, their programs get it, and the container ends when
+// those have. The grace period runs meanwhile, also since a process can block the reading of its files in /proc.
+func (r *run) relay(sig syscall.Signal) {
+	d, rec := r.c.deps, r.c.View()
+	relay := stopsignal.Begin(d.bundles.Cgroup(rec).Processes, rec.State.Pid, sig)
+	if relay == nil {
+		if !r.hasExited() { // or the signal could reach the next run
+			r.signalStop(d.ctx, sig)
+		}
+		return
+	}
+	defer relay.Close()
+
+	r.publishSignal(sig)
+	if relay.Run(d.ctx) != nil || !r.endedBy.CompareAndSwap(0, int32(sig)) {
+		return
+	}
+
+	err := r.process().kill(d.detached(d.ctx), syscall.SIGKILL, !rec.HostConfig.PidMode.IsPrivate())
+	if err != nil && !errdefs.IsNotFound(err) {
+		r.c.log().Warn("KILL not sent", "err", err)
+	}
+}
+
+// exitCode returns the container's exit code for that of its first process. A shell that relay has killed counts as
+// ended by the stop signal.
+func (r *run) exitCode(status int) int {
+	const bySignal = 128
+	if sig := r.endedBy.Load(); sig != 0 && status == bySignal+int(syscall.SIGKILL) {
+		return bySignal + int(sig)
+	}
+
+	return status
 }
 
 // waitOrKill waits for the exit, and sends KILL after timeout seconds. A negative timeout waits
