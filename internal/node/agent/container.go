@@ -97,6 +97,7 @@ func config(t *nodeapi.WantedTask, img Image, f *templateData) (*container.Confi
 	if len(cs.Command) > 0 {
 		c.Entrypoint = cs.Command
 	}
+	keepCommand(c, t, img)
 	setPassword(c, t, img)
 	return c, nil
 }

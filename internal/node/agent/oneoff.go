@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/shellargs"
 )
 
 // clientInterval is the time between two checks whether a client has started its container.
@@ -19,6 +20,26 @@ const clientInterval = 100 * time.Millisecond
 // first, and so gets all output.
 func startedByClient(t *nodeapi.WantedTask) bool {
 	return t.ServiceLabels[labels.OneOff] == labels.OneOffAttached
+}
+
+// keepCommand removes the part of an entrypoint that would run instead of a one-off command or a hook.
+func keepCommand(c *container.Config, t *nodeapi.WantedTask, img Image) {
+	if t.ServiceLabels[labels.HookOf] == "" || len(c.Cmd) == 0 {
+		return
+	}
+
+	entrypoint := c.Entrypoint
+	if len(entrypoint) == 0 {
+		entrypoint = img.Entrypoint
+	}
+
+	switch kept := shellargs.EntrypointFor(entrypoint, c.Cmd); len(kept) {
+	case len(entrypoint):
+	case 0:
+		c.Entrypoint = []string{""} // an empty list would mean that of the image
+	default:
+		c.Entrypoint = kept
+	}
 }
 
 // awaitClient returns the task's container. If a client starts it, awaitClient waits for that; the managers remove the
