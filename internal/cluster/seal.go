@@ -85,7 +85,7 @@ func (s *Seal) Validate(stack string) error {
 		}
 	}
 	for _, n := range s.HostNames {
-		if !labels.ValidHost(strings.TrimPrefix(n, "*.")) {
+		if !labels.ValidHost(strings.TrimPrefix(n, "*.")) && !labels.ValidSiteHost(n) {
 			return errs.Invalidf("invalid host name %.255q: write a DNS name in lower case, such as shop.example.com or *.example.com", n)
 		}
 	}

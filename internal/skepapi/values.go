@@ -130,7 +130,7 @@ func (c ValuesChange) Apply(v cluster.StackValues) (_ cluster.StackValues, err e
 		return v, errs.Invalidf("the variables and secrets of a stack may have %d KiB together", MaxStackValues>>10)
 	case c.Previews && (c.Site != nil || c.Backup != nil):
 		return v, errs.Invalidf("previews get their host names from their branches, and have no backups")
-	case v.Site.HostName != "" && !labels.ValidHost(v.Site.HostName):
+	case v.Site.HostName != "" && !labels.ValidSiteHost(v.Site.HostName):
 		return v, errs.Invalidf("invalid host name %.255q: write a DNS name in lower case, such as shop.example.com", v.Site.HostName)
 	case v.Backup != "":
 		if _, err := cronspec.Parse(v.Backup, ""); err != nil {

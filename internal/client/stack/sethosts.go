@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -44,7 +45,13 @@ type hostChange struct {
 	skepapi.SettingsChange
 }
 
-func canonicalHost(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
+func canonicalHost(name string) string {
+	if addr, err := netip.ParseAddr(strings.Trim(name, "[]")); err == nil {
+		return labels.AddrHost(addr)
+	}
+
+	return strings.ToLower(strings.TrimSuffix(name, "."))
+}
 
 // change returns the change that the flags ask for. The first --host-name is the stack's own name, and the others are
 // added. If the own name is removed, the next one takes its place.

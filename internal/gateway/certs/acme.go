@@ -134,7 +134,7 @@ func (r refusal) Error() string {
 
 // order places one order and returns the chain in PEM. If dns is nil, it uses the HTTP challenge.
 func (a *acmeAuthority) order(ctx context.Context, h host, key *ecdsa.PrivateKey, dns *dnsSolver) ([]byte, error) {
-	csr, err := acmez.NewCSR(key, []string{h.name})
+	csr, err := acmez.NewCSR(key, []string{strings.Trim(h.name, "[]")})
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -398,5 +400,25 @@ func TestOnlyPublicAddressesGetTheShortProfile(t *testing.T) {
 	}
 	if !slices.Equal(got, []string{"shortlived", "", "", ""}) {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestAnIPv6AddressGetsACertificate(t *testing.T) {
+	t.Parallel()
+	port, err := net.Listen("tcp", "[::1]:0")
+	if err != nil {
+		t.Skipf("the loopback interface has no IPv6: %v", err)
+	}
+
+	s := newSwarm(t, 0, func(c *acmetest.Config) { c.HTTPPort = port.Addr().(*net.TCPAddr).Port })
+	server := &http.Server{Handler: s}
+	go func() { _ = server.Serve(port) }()
+	t.Cleanup(func() { server.Close() })
+
+	n := s.start()
+	manage(labels.TLSACME, []string{"[::1]"}, n)
+	s.waitIssued("[::1]")
+	if err := n.handshake(t, "::1", s.ca.Issued); err != nil {
+		t.Error(err)
 	}
 }

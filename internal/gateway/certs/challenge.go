@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"regexp"
 	"strings"
 	"time"
@@ -33,11 +34,11 @@ func (m *Manager) HandleChallenge(w http.ResponseWriter, r *http.Request) bool {
 		return false
 	}
 	name := r.Host
-	if h, _, err := net.SplitHostPort(name); err == nil {
-		name = h
+	if host, _, err := net.SplitHostPort(name); err == nil {
+		name = host
 	}
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	if !labels.ValidHost(name) {
+	name = nameOf(strings.ToLower(strings.TrimSuffix(name, ".")))
+	if !labels.ValidSiteHost(name) {
 		return false
 	}
 	response := m.mirror.keyAuthorization(name, token)
@@ -53,4 +54,13 @@ func (m *Manager) HandleChallenge(w http.ResponseWriter, r *http.Request) bool {
 	w.Header().Set("Content-Type", "text/plain")
 	_, _ = io.WriteString(w, response)
 	return true
+}
+
+// nameOf returns the managed name for an identifier of ACME, in which an IPv6 address has no brackets.
+func nameOf(identifier string) string {
+	if addr, err := netip.ParseAddr(identifier); err == nil {
+		return labels.AddrHost(addr)
+	}
+
+	return identifier
 }

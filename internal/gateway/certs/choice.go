@@ -55,7 +55,7 @@ func (m *Manager) addressOf(conn net.Conn) string {
 	}
 	if conn != nil {
 		local, _ := netip.ParseAddrPort(conn.LocalAddr().String())
-		if name := local.Addr().Unmap().String(); m.names[name] != "" {
+		if name := labels.AddrHost(local.Addr()); m.names[name] != "" {
 			return name
 		}
 	}
@@ -176,7 +176,7 @@ func (h *host) replacesExpiredSecret(now time.Time) bool {
 
 // publicAddress reports whether a name is an IP address on the internet, which some profiles certify.
 func publicAddress(name string) bool {
-	addr, _ := netip.ParseAddr(name)
+	addr := labels.HostAddr(name)
 	return addr.IsGlobalUnicast() && !addr.IsPrivate()
 }
 

@@ -161,13 +161,13 @@ func (m *Manager) Manage(names map[string]string) {
 	var queued [localQueue + 1][]string
 	var addresses []string
 	for name, source := range names {
-		if !labels.ValidHost(strings.TrimPrefix(name, "*.")) || source != labels.TLSACME && source != labels.TLSLocal {
+		if !labels.ValidSiteHost(strings.TrimPrefix(name, "*.")) || source != labels.TLSACME && source != labels.TLSLocal {
 			continue
 		}
 		valid[name] = source
 		i := queueOf(name, source)
 		queued[i] = append(queued[i], name)
-		if net.ParseIP(name) != nil {
+		if labels.HostAddr(name).IsValid() {
 			addresses = append(addresses, name)
 		}
 	}

@@ -138,11 +138,7 @@ func (h host) failed(err error, now time.Time, initial time.Duration) certstatus
 	s := h.describe(now)
 	s.Error, s.Failures = shorten(err.Error()), h.failures()+1
 	if _, isDNSError := errors.AsType[dnsError](err); !isDNSError && !h.byDNS {
-		if h.notByDNS != "" {
-			s.Error += "; the DNS challenge was not used, because " + h.notByDNS
-		} else if !labels.PublicHost(h.name) {
-			s.Error += "; for a private name, use the DNS challenge (skep gateway update --dns), " + localHint
-		}
+		s.Error += h.adviceAfter(err)
 	}
 	backoff := func(base time.Duration, after int) time.Duration {
 		return min(base<<min(max(s.Failures-after, 0), 20), maxBackoff)
@@ -158,6 +154,28 @@ func (h host) failed(err error, now time.Time, initial time.Duration) certstatus
 	}
 	s.NextAttempt = now.Add(wait).UTC()
 	return s
+}
+
+// adviceAfter returns what is appended to the error of an order with the HTTP challenge, or "".
+func (h host) adviceAfter(err error) (advice string) {
+	isAddress := labels.HostAddr(h.name).IsValid()
+	isPublic := labels.PublicHost(h.name) || publicAddress(h.name)
+	if r, _ := errors.AsType[refusal](err); isPublic && notListening(r.problem) {
+		advice = "; the CA must reach the port 80: open the ports 80 and 443 in the firewall of your cloud provider, " +
+			"and run 'skep gateway retry'"
+	}
+
+	switch {
+	case isAddress && !isPublic: // the DNS challenge cannot prove an address
+		advice += "; for a private address, " + localHint
+	case isAddress:
+	case h.notByDNS != "":
+		advice += "; the DNS challenge was not used, because " + h.notByDNS
+	case !isPublic:
+		advice += "; for a private name, use the DNS challenge (skep gateway update --dns), " + localHint
+	}
+
+	return advice
 }
 
 // notListening reports whether the authority's connection for the HTTP challenge was refused or timed out.

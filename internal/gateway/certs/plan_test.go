@@ -102,3 +102,15 @@ func TestOnlyAConnectionOrTheAuthorityShortensTheFirstWait(t *testing.T) {
 		}
 	}
 }
+
+func TestAFailedOrderNamesTheFirewallForPublicNames(t *testing.T) {
+	timeout := refusal{problem: acme.Problem{Type: acme.ProblemTypeConnection, Detail: "Timeout during connect"}}
+	for name, want := range map[string]string{
+		"203.0.113.1": "firewall", "[2001:db8::1]": "firewall", shop: "firewall", "10.0.0.1": "private address", "nas.local": "private name",
+	} {
+		text := acmeHost(name).failed(timeout, time.Now(), time.Minute).Error
+		if !strings.Contains(text, want) || strings.Contains(text, "--dns") != (want == "private name") {
+			t.Errorf("%s: want %q in: %s", name, want, text)
+		}
+	}
+}

@@ -30,11 +30,13 @@ func (s httpSolver) Present(ctx context.Context, c acme.Challenge) error {
 	if err != nil {
 		return err
 	}
-	return s.storage.retry(ctx, func(ctx context.Context) error { return s.storage.put(ctx, challengePrefix+c.Identifier.Value, data) })
+	key := challengePrefix + nameOf(c.Identifier.Value)
+	return s.storage.retry(ctx, func(ctx context.Context) error { return s.storage.put(ctx, key, data) })
 }
 
 func (s httpSolver) CleanUp(_ context.Context, c acme.Challenge) error {
-	return s.storage.retry(s.running, func(ctx context.Context) error { return s.storage.delete(ctx, challengePrefix+c.Identifier.Value) })
+	key := challengePrefix + nameOf(c.Identifier.Value)
+	return s.storage.retry(s.running, func(ctx context.Context) error { return s.storage.delete(ctx, key) })
 }
 
 // dnsSolver answers the DNS challenge of one order.

@@ -27,6 +27,9 @@ const (
 	RootPrivateKey = RootPrefix + "root.key"
 )
 
+// LocalIssuer begins the common name of the local authority.
+const LocalIssuer = "skep local authority"
+
 // Certificate is the file of a certificate. Key and chain are in one file, so that they always match.
 type Certificate struct {
 	PEM     string

@@ -59,6 +59,12 @@ func (d *draft) checkHostLabels() {
 		d.add(precondition("a main host name, and more than %d host names, need skep %s on every manager: finish the upgrade with 'skep swarm upgrade'",
 			formerLimit, cluster.CurrentRelease))
 	}
+
+	if slices.ContainsFunc(o.HTTPHost, func(claim labels.HostPath) bool { return labels.HostAddr(claim.Host).Is6() }) {
+		if err := store.RequireFormat(d.v, cluster.CurrentFormat, "a site at an IPv6 address"); err != nil {
+			d.add(precondition("%v", err))
+		}
+	}
 }
 
 // checkDashboardNames refuses routes and certificates for a name of the dashboard, unless the service has them

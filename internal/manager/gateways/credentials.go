@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -128,7 +127,7 @@ func (a *API) dns(_ context.Context, c lockedCall) (out certstatus.DNS, err erro
 
 // dnsObstacle returns why the credentials for DNS are not used for a name, or "".
 func dnsObstacle(v store.View, s cluster.DNSSettings, name string) string {
-	if _, err := netip.ParseAddr(name); err == nil {
+	if labels.HostAddr(name).IsValid() {
 		return "the name is an address"
 	}
 	switch {

@@ -38,7 +38,7 @@ func defaultHost(v store.View, stack string) (host, reason string) {
 	case inUse >= 0: // the stack keeps the address that it has
 		return addresses[inUse], ""
 	case len(addresses) == 0:
-		return "", "no node has an IPv4 address. " + advice
+		return "", "no node has an address for it. " + advice
 	case slices.ContainsFunc(addresses, func(a string) bool { return slices.Contains(others, a) }):
 		return "", "another site has the swarm's address. " + advice
 	}
@@ -54,8 +54,7 @@ func offeredHost[T any](v store.View, c cluster.StackCall[T]) (host, reason stri
 		return host, reason
 	}
 
-	_, err := netip.ParseAddr(host)
-	isAddress := err == nil
+	isAddress := labels.HostAddr(host).IsValid()
 	byAdmin := c.Rights == nil || c.Client == cluster.JobClient(c.Stack)
 	allow := "skep stack seal " + c.Stack + " --host-name " + host
 	switch {
@@ -89,8 +88,8 @@ func hostNamesOf(v store.View, stack string) (own, others []string) {
 	return own, others
 }
 
-// swarmAddresses returns the IPv4 addresses at which visitors reach the swarm, the most lasting first: the floating ones,
-// those of the nodes that are up, and those of the other nodes. Older nodes come first.
+// swarmAddresses returns the addresses at which visitors reach the swarm as hosts of URLs, the most lasting first: the
+// floating ones, those of the nodes that are up, and those of the other nodes. Older nodes come first, and IPv6 last.
 func swarmAddresses(v store.View, settings cluster.GatewaySettings) (all []string) {
 	var addrs, down []netip.Addr
 	for _, f := range settings.Floats {
@@ -103,12 +102,20 @@ func swarmAddresses(v store.View, settings cluster.GatewaySettings) (all []strin
 			down = append(down, n.PublishedAddrs(settings.Floats)...)
 		}
 	}
+
+	var ipv6 []string
 	for _, a := range append(addrs, down...) {
 		if a.Is4() {
-			all = append(all, a.String())
+			all = append(all, labels.AddrHost(a))
+		} else {
+			ipv6 = append(ipv6, labels.AddrHost(a))
 		}
 	}
-	return all
+	if store.RequireFormat(v, cluster.CurrentFormat, "a site at an IPv6 address") != nil {
+		return all
+	}
+
+	return append(all, ipv6...)
 }
 
 // allowDefaultHost adds the default host name of a stack to its seal, if it has both. That needs no admin, since the admin

@@ -91,7 +91,7 @@ func nextOwnName(v store.View, s *cluster.Stack) string {
 	obstacle := hostNameObstacle(v, s, nil)
 	for _, h := range s.Settings.HostNames {
 		ofSite := h.Site == s.Values.Site.HostName || h.ServiceRef == cluster.ServiceRef{}
-		if ofSite && labels.ValidHost(h.Name) && obstacle(labels.HostPath{Host: h.Name}) == "" {
+		if ofSite && labels.ValidSiteHost(h.Name) && obstacle(labels.HostPath{Host: h.Name}) == "" {
 			return h.Name
 		}
 	}

@@ -2,6 +2,7 @@ package labels
 
 import (
 	"fmt"
+	"net/netip"
 	"path"
 	"regexp"
 	"slices"
@@ -44,6 +45,28 @@ func ValidHost(name string) bool {
 	return len(name) <= 253
 }
 
+// ValidSiteHost reports whether a site can have a name: a ValidHost, or an IPv6 address as AddrHost writes it.
+func ValidSiteHost(name string) bool { return ValidHost(name) || HostAddr(name).IsValid() }
+
+// AddrHost returns an address as the host of a URL, where IPv6 has brackets. Sites, seals and certificates use that form.
+func AddrHost(a netip.Addr) string {
+	if a = a.Unmap().WithZone(""); a.Is6() {
+		return "[" + a.String() + "]"
+	}
+
+	return a.String()
+}
+
+// HostAddr reverses AddrHost. It returns the zero Addr for a DNS name, and for any other spelling of an address.
+func HostAddr(host string) netip.Addr {
+	a, err := netip.ParseAddr(strings.Trim(host, "[]"))
+	if err != nil || AddrHost(a) != host {
+		return netip.Addr{}
+	}
+
+	return a
+}
+
 // domain parses the gateway's domain. It must not look like an IPv4 address, and must be short enough that NAME.DOMAIN is a
 // valid host name even if NAME is a DNS label of the greatest length.
 func domain(s string) (string, error) {
@@ -55,7 +78,7 @@ func domain(s string) (string, error) {
 }
 
 // PublicHost reports whether a name is below a top-level domain that can exist in the public DNS. It is false for a
-// name without a dot, and for an IPv4 address.
+// name without a dot, and for an address.
 func PublicHost(name string) bool {
 	i := strings.LastIndexByte(name, '.')
 	tld := name[i+1:]
@@ -98,7 +121,8 @@ func hostPaths(s string) (all []HostPath, err error) {
 	return all, err
 }
 
-// ParseHostPath parses NAME or NAME/PATH. It converts an international name to its ASCII form.
+// ParseHostPath parses NAME or NAME/PATH. It converts an international name to its ASCII form, and an IPv6 address to
+// that of AddrHost.
 func ParseHostPath(s string) (HostPath, error) {
 	host, below, _ := strings.Cut(s, "/")
 	h := HostPath{Host: strings.ToLower(strings.TrimSuffix(host, ".")), Path: strings.TrimSuffix("/"+below, "/")}
@@ -106,6 +130,9 @@ func ParseHostPath(s string) (HostPath, error) {
 		if ascii, err := idna.Lookup.ToASCII(host); err == nil {
 			h.Host = strings.TrimSuffix(ascii, ".")
 		}
+	}
+	if a, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil && a.Is6() && a.Zone() == "" {
+		h.Host = AddrHost(a)
 	}
 	name, port, _ := strings.Cut(host, ":")
 	switch domain, wildcard := strings.CutPrefix(h.Host, "*."); {
@@ -116,7 +143,7 @@ func ParseHostPath(s string) (HostPath, error) {
 	case wildcard && ValidHost(domain):
 		return h, fmt.Errorf("%s is a wildcard, and each of these names belongs to one service and has its own certificate: list the names, "+
 			"or use the labels traefik.enable=true and traefik.http.routers.NAME.rule=HostRegexp(`^[^.]+\\.%s$`)", h.Host, regexp.QuoteMeta(domain))
-	case !ValidHost(h.Host) || h.Path != "" && (h.Path != path.Clean(h.Path) || strings.ContainsAny(h.Path, " ?#%")):
+	case !ValidSiteHost(h.Host) || h.Path != "" && (h.Path != path.Clean(h.Path) || strings.ContainsAny(h.Path, " ?#%")):
 		return h, badValue(s)
 	}
 	return h, nil

@@ -149,7 +149,7 @@ func (c *compilation) askForCertificates(u *unit, r Router, route Route) {
 		if choice.beats(c.issuers[name]) {
 			c.issuers[name] = choice
 		}
-		if choice.name == labels.TLSLocal && labels.ValidHost(name) {
+		if choice.name == labels.TLSLocal && labels.ValidSiteHost(name) {
 			u.out.Local = append(u.out.Local, name)
 		}
 		if u.out.Certificates == nil {

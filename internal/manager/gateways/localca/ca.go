@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gatewayapi/certstatus"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 const (
@@ -29,7 +30,7 @@ const (
 func newRoot(now time.Time) ([]byte, error) {
 	return newPair(nil, &x509.Certificate{
 		// The suffix distinguishes the roots of several swarms in a trust store.
-		Subject:               pkix.Name{CommonName: "skep local authority " + rand.Text()[:8]},
+		Subject:               pkix.Name{CommonName: certstatus.LocalIssuer + " " + rand.Text()[:8]},
 		NotBefore:             now.Add(-backdating),
 		NotAfter:              now.Add(rootLifetime),
 		KeyUsage:              x509.KeyUsageCertSign,
@@ -48,8 +49,8 @@ func newLeaf(root *tls.Certificate, name string, now time.Time) ([]byte, error) 
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true,
 	}
-	if ip := net.ParseIP(name); ip != nil {
-		template.IPAddresses = []net.IP{ip}
+	if addr := labels.HostAddr(name); addr.IsValid() {
+		template.IPAddresses = []net.IP{addr.AsSlice()}
 	} else {
 		template.DNSNames = []string{name}
 	}

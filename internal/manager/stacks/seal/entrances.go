@@ -90,7 +90,7 @@ func (s subject) checkHostNames(names []string) {
 		case owner == s.stack:
 		case !s.sealed():
 			s.violatesSealOf(owner, Entrances, "is outside of the stack, and has its host name %s", name)
-		case labels.ValidHost(strings.TrimPrefix(name, "*.")): // an admin may paste the command
+		case labels.ValidSiteHost(strings.TrimPrefix(name, "*.")): // an admin may paste the command
 			s.violates(Entrances, "has the host name %s, which the seal must have. An admin adds it with: skep stack seal %s --host-name '%[1]s'", name, s.stack)
 		default:
 			s.violates(Entrances, "has the host name %q", name)

@@ -112,8 +112,8 @@ func (t *translator) sitePort(s *compose.Service) uint32 {
 // if it is the swarm's private address.
 func (t *translator) chooseIssuer(s *compose.Service) {
 	host := s.Spec.Labels[labels.HTTPHost]
-	addr, err := netip.ParseAddr(host)
-	private := err == nil && host == t.Stored.DefaultHost && !cluster.IsPublicAddr(addr)
+	addr := labels.HostAddr(host)
+	private := addr.IsValid() && host == t.Stored.DefaultHost && !cluster.IsPublicAddr(addr)
 	if (t.Stored.LocalCA || private) && host != "" && s.Spec.Labels[labels.HTTPTLS] == "" {
 		s.Spec.Labels[labels.HTTPTLS] = labels.TLSLocal
 	}
