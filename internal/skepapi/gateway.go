@@ -46,6 +46,9 @@ type GatewayStatus struct {
 	Services     []RoutedService         // sorted by name; also without a gateway
 	Certificates CertificateOverview     `json:",omitzero"`
 	Entry        EntryStatus             `json:",omitzero"`
+	// PublishedAddrs are the floating addresses, and those at which visitors reach the nodes. A client that is limited to
+	// a stack gets none.
+	PublishedAddrs []netip.Addr `json:",omitempty"`
 	// Addresses is the number of addresses in the ingress network for nodes, virtual IPs and tasks.
 	Addresses, UsedAddresses int
 	// CountsRequests and CanServeDashboard are always true. Clients of 1.3 read them.

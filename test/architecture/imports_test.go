@@ -19,7 +19,8 @@ const module = "github.com/skep-dev/skep/"
 var basic = []string{"errs", "ident", "limit/keylock", "disk/faultfs", "specs/template", "telemetry/health",
 	"pki/unlockkey", "telemetry/counters", "api/filebatch", "api/compose",
 	"specs/labels", "specs/cronspec", "embedded", "specs/route", "testenv", "disk/socketfile", "sanitize", "limit/wakeup",
-	"limit/poll", "client/english", "client/exitcode", "specs/days", "specs/dbpassword", "specs/references", "statustext"}
+	"limit/poll", "client/english", "client/exitcode", "specs/days", "specs/dbpassword", "specs/references", "specs/shellargs",
+	"statustext"}
 
 // aroundCluster lists the packages that come with cluster: a package that may import it may import these too.
 var aroundCluster = []string{"skepapi", "nodeapi", "api/advice"}
@@ -62,6 +63,7 @@ var packages = []importRule{
 	{"specs/dbpassword", nil, "it reads the spec of a container; nodes, plans and restores act on the result"},
 	{"specs/labels", nil, "it has the names of labels, not the objects that have them"},
 	{"specs/references", nil, "it rewrites the texts of a spec, wherever their values are stored"},
+	{"specs/shellargs", nil, "it reads the words of a command, wherever it runs"},
 	{"specs/route", nil, "it compiles labels, wherever they are stored; the gateway serves the routes"},
 	{"gatewayapi/tunnel", nil, "it passes bytes on, whatever they mean"},
 	{"gatewayapi/feed", []string{"gatewayapi/tunnel"}, "it defines what a gateway and its node exchange"},
@@ -251,7 +253,9 @@ var packages = []importRule{
 	{"api/rawapi", nil, "it sends requests and does not know the routes"},
 	{"client/loglines", []string{"client/display", "api/rawapi"}, "it searches and splits logs, whatever shows them"},
 	{"client/sshconn", nil, "it reaches hosts and daemons, whatever runs there"},
-	{"client/hosts", []string{"cluster", "api/rawapi", "client/sshconn", "version"}, "it uses ssh and the Engine API only"},
+	{"client/reach", []string{"cluster", "client/sshconn", "gatewayapi/certstatus", "gatewayapi/feed", "gatewayapi/visit"},
+		"it requests sites as a visitor, for whichever command"},
+	{"client/hosts", []string{"cluster", "api/rawapi", "client/reach", "client/sshconn", "version"}, "it uses ssh and the Engine API only"},
 	{"client/migrate", []string{"cluster", "client/hosts", "api/rawapi", "client/stack", "version"},
 		"it uses ssh and the Engine APIs of Docker and skep only"},
 	{"client/taskwait", []string{"api/readiness", "cluster"}, "it waits through the Engine API, for whichever command"},
@@ -260,7 +264,7 @@ var packages = []importRule{
 		"commands and the takeover share it, so it knows neither"},
 	{"client/cli", []string{"api/revision", "client/taskwait", "api/restore", "cluster", "limit/gctune", "client/cli/dockerlib", "client/display", "client/gatewayclient",
 		"client/hosts", "client/loglines", "client/migrate", "client/migrate/takeover", "client/migrate/traefik",
-		"client/overview", "api/rawapi", "client/sshconn", "client/stack", "version"},
+		"client/overview", "api/rawapi", "client/reach", "client/sshconn", "client/stack", "version"},
 		"the command line uses the Engine API only, so that every client can do the same"},
 	{"client/cli/dockerlib", []string{"client/taskwait", "client/display", "client/stack", "cluster"}, "it adapts docker/cli, and the groups of commands use it"},
 	{"client/migrate/traefik", []string{"cluster"}, "it converts a configuration, and needs no swarm"},
@@ -272,7 +276,7 @@ var packages = []importRule{
 		"api/plan", "api/specdiff", "client/gatewayclient", "client/taskwait"},
 		"it uses the Engine API only, so that the same page comes from a laptop and from a manager"},
 	{"client/stack", []string{"api/plan", "api/revision", "api/specdiff", "api/readiness", "cluster/imageref", "confine", "cluster", "client/loglines",
-		"client/taskwait", "api/logmerge", "api/rawapi", "client/display", "api/filelist"},
+		"client/taskwait", "api/logmerge", "api/rawapi", "client/display", "client/reach", "api/filelist"},
 		"it uses the Engine API only and stores its data in the swarm"},
 	{"client/stackjob", []string{"cluster", "git", "client/stack"}, "it has a repository and the Engine API only"},
 	{"client/registry", []string{"client/display", "cluster", "api/rawapi"}, "it uses the Engine API only; managers tell the nodes of the registry"},

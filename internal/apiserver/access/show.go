@@ -112,6 +112,7 @@ func (r view) showList(ctx context.Context, answer any) any {
 		if r.id.Scoped() { // the errors of wildcards may quote a provider
 			v.Certificates, v.Entry = skepapi.CertificateOverview{}, skepapi.EntryStatus{}
 			v.Settings.EntrySettings = cluster.EntrySettings{} // it has the names of other stacks
+			v.PublishedAddrs = nil
 			v.Nodes = each(v.Nodes, func(n skepapi.GatewayNode) skepapi.GatewayNode {
 				if n.State == skepapi.GatewayFailed { // the reason may name the objects of any stack
 					n.Message = forAdmins

@@ -28,6 +28,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 	"github.com/skep-dev/skep/internal/client/cli/sshcontext"
 	"github.com/skep-dev/skep/internal/client/exitcode"
+	"github.com/skep-dev/skep/internal/client/reach"
 	"github.com/skep-dev/skep/internal/client/sshconn"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
@@ -71,6 +72,8 @@ type Invocation struct {
 	// the process are used.
 	Dial    func(ctx context.Context, network, addr string) (net.Conn, error)
 	Signals chan os.Signal
+	// Network is how commands check sites. If it is nil, that of the process is used.
+	Network *reach.Network
 }
 
 // Run runs one command line with the standard streams of the process and returns the exit code.
@@ -90,7 +93,7 @@ func (inv Invocation) Run(ctx context.Context) int {
 	defer stop()
 	ctx, logout := sshconn.WithLogins(ctx)
 	defer logout()
-	err := inv.run(ctx)
+	err := inv.run(reach.WithNetwork(ctx, cmp.Or(inv.Network, reach.System())))
 	if err == nil || errdefs.IsCanceled(err) && !errors.As(err, &signalled{}) {
 		return exitcode.OK
 	}

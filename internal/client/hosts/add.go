@@ -31,8 +31,8 @@ type AddOptions struct {
 	// NewContext means that the user has named a context other than the current one.
 	NewContext bool
 	// PlanContext returns a line about the context for a manager, and a function that writes it. It is not called if the
-	// swarm is that of the current context.
-	PlanContext func(hostname, endpoint string) (line string, write func() error, err error)
+	// swarm is that of the current context. nodeID is empty for a new swarm.
+	PlanContext func(hostname, nodeID, endpoint string) (line string, write func() error, err error)
 	// Finish is called when all hosts are in the swarm, with their daemons by their names.
 	Finish func(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) error
 }
@@ -80,7 +80,7 @@ func Add(ctx context.Context, o AddOptions) error {
 	}
 	if err == nil && (a.manager == nil || a.managerHost != nil) { // a new swarm, or that of a named host
 		var line string
-		line, a.writeContext, err = o.PlanContext(a.named[0].hostname, a.named[0].endpoint())
+		line, a.writeContext, err = o.PlanContext(a.named[0].hostname, a.named[0].swarm.NodeID, a.named[0].endpoint())
 		a.notes = append(a.notes, line)
 	} else if err == nil && o.NewContext {
 		err = errors.New("--name: the hosts would join the swarm of the current context, so no other is written. For a new swarm, add --new-swarm")
@@ -170,6 +170,7 @@ func (a *adder) plan(ctx context.Context) error {
 		return err
 	}
 	a.planEncryption()
+	a.planPublicAddresses(ctx)
 	if len(a.joining()) > 0 && managers < safeManagers && len(a.members) >= safeManagers {
 		a.note("The swarm needs three managers to survive the loss of one: see `skep node promote`.")
 	}

@@ -50,6 +50,7 @@ type facts struct {
 	routes                         []netip.Prefix // of IPv4, except to containers
 	resolvers                      []netip.Addr
 	addresses                      []address
+	noIPv4Route                    bool // it has no default route for IPv4
 
 	build     version.Build // of the daemon; zero if it does not answer
 	daemonErr error         // why an installed daemon does not answer
@@ -71,7 +72,7 @@ func parseFacts(v values) facts {
 		interrupted: v["interrupted"] != nil, swarmState: v["swarm"] != nil, dockerSwarm: v["docker-swarm"] != nil,
 		docker: v.first("docker"), inGroup: v["in-group"] != nil, firewall: v.first("firewall"),
 		programSum: v.first("sum"), blocking: v.first("blocking"), dropsIPv6: v["drops-ipv6"] != nil,
-		dropsOutgoing: v["drops-outgoing"] != nil,
+		dropsOutgoing: v["drops-outgoing"] != nil, noIPv4Route: v["no-ipv4-route"] != nil,
 	}
 	if name, known := map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[f.arch]; known {
 		f.arch = name

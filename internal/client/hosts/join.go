@@ -134,6 +134,9 @@ func (a *adder) join(ctx context.Context, m *member) error {
 	if joins {
 		a.say("%s: has joined", m)
 	}
+	if err := a.storeMove(ctx, m); err != nil {
+		return err
+	}
 	if err := a.storePublicAddress(ctx, m.host); err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ type member struct {
 	replaces *swarm.Node  // the node that the host was before it was reinstalled, or nil
 	install  *payload     // nil if it keeps what it has
 	openFor  []netip.Addr // the nodes for which its firewall lacks rules
+	move     addressMove  // zero unless its public address has changed
 }
 
 // String returns the name for messages.
@@ -169,6 +170,9 @@ func (m *member) steps(first bool) (steps []string) {
 	}
 	if m.replaces != nil {
 		steps = append(steps, "replace its former node")
+	}
+	if m.move.former.IsValid() {
+		steps = append(steps, fmt.Sprintf("change its public address from %s to %s", m.move.former, m.move.present))
 	}
 	if m.needsAdmission() && m.sudo {
 		steps = append(steps, "let "+m.user+" use the daemon")

@@ -52,6 +52,7 @@ facts() {
 	has ip || return 0
 	ip -o addr show up scope global | awk '{print "address=" $2 " " $4}'
 	ip -4 route show | sed -n 's/^\([0-9][^ ]*\) .*dev \([^ ]*\).*/route=\2 \1/p'
+	ip -4 route show default | grep -q . || echo no-ipv4-route=yes
 	{ ip -4 route show default && ip -6 route show default; } | sed -n 's/.* dev \([^ ]*\).*/default=\1/p'
 }
 

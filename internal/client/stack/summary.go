@@ -128,6 +128,7 @@ func printSource(w io.Writer, d *Deployment) {
 	}
 
 	var ports []string
+	var hint string
 	for s, service := range writtenIn(d.Steps, cmp.Or(d.Want, d.target, &compose.Stack{})) {
 		if service.Spec.EndpointSpec == nil {
 			continue
@@ -146,9 +147,15 @@ func printSource(w io.Writer, d *Deployment) {
 			if isNew && isPublic {
 				ports = append(ports, fmt.Sprintf("%s/%s (%s)", published, protocol, s.Name))
 			}
+			if isNew && isPublic && protocol == "tcp" {
+				hint = cmp.Or(hint, urlHint(d.Want, service))
+			}
 		}
 	}
 	if len(ports) > 0 {
 		fmt.Fprintln(w, "New public ports:", sanitize.Line(strings.Join(ports, ", ")))
+	}
+	if hint != "" {
+		fmt.Fprintln(w, sanitize.Line(hint))
 	}
 }

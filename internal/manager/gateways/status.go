@@ -34,6 +34,7 @@ func (a *API) status(context.Context, none) (skepapi.GatewayStatus, error) {
 		out.Enabled = true
 		out.Settings, _ = cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
 		out.Nodes = append(out.Nodes, a.gatewayNodes(v, isolated, now)...)
+		out.PublishedAddrs = swarmAddrs(v, out.Settings)
 	}
 	if n := v.Ingress(); n != nil {
 		out.Addresses, out.UsedAddresses = Addresses(v, n)
@@ -58,6 +59,18 @@ func (a *API) status(context.Context, none) (skepapi.GatewayStatus, error) {
 	slices.SortFunc(out.Nodes, func(a, b skepapi.GatewayNode) int { return cmp.Compare(a.Name, b.Name) })
 	slices.SortFunc(out.Services, func(a, b skepapi.RoutedService) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
+}
+
+// swarmAddrs returns the sorted addresses at which visitors reach the swarm.
+func swarmAddrs(v store.View, settings cluster.GatewaySettings) (all []netip.Addr) {
+	for _, f := range settings.Floats {
+		all = append(all, f.Addr())
+	}
+	for _, n := range v.Nodes() {
+		all = append(all, n.PublishedAddrs(settings.Floats)...)
+	}
+
+	return cluster.SortedAddrs(all)
 }
 
 // gatewayOn returns the state of the gateway g on a node.

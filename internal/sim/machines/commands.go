@@ -71,6 +71,7 @@ func (f *Fleet) Start(ctx context.Context, env, args []string, stdout, stderr io
 	inv := commandtree.All(name)
 	inv.Args, inv.Version = append([]string{"--host=unix://" + socket}, args...), version.Read().Version
 	inv.Stdin, inv.Stdout, inv.Stderr, inv.Signals = http.NoBody, stdout, stderr, make(chan os.Signal, 1)
+	inv.Network = &f.Network
 	inv.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := f.Dial(ctx, "unix", socket)
 		if err == nil {

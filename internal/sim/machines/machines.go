@@ -5,6 +5,7 @@ package machines
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"maps"
 	"net"
@@ -19,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-dev/skep/internal/client/reach"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/sim/lan"
 	"github.com/skep-dev/skep/internal/testenv"
@@ -28,6 +30,8 @@ import (
 type Fleet struct {
 	// Root has a directory for each machine, with its daemon.log and the path of its socket.
 	Root string
+	// Network is how commands check sites. Unless a test changes it, no name has a record and no CA is trusted.
+	Network reach.Network
 
 	t        *testing.T
 	lan      *lan.LAN
@@ -43,6 +47,10 @@ type Fleet struct {
 func New(t *testing.T) *Fleet {
 	f := &Fleet{Root: testenv.MemoryDir(t), t: t, lan: lan.New(), machines: map[string]*machine{}}
 	f.clients = f.lan.NewProcess(address(1))
+	f.Network = reach.Network{
+		Dial: f.Dial, Roots: x509.NewCertPool(),
+		Lookup: func(context.Context, string) ([]netip.Addr, error) { return nil, &net.DNSError{IsNotFound: true} },
+	}
 	f.isolateCommands()
 	t.Cleanup(func() {
 		for _, m := range f.machines {

@@ -44,7 +44,7 @@ func Command(docker *command.DockerCli) *cobra.Command {
 	)
 	o.PlanContext = func(hostname, endpoint string) (string, migrate.ContextWriter, error) {
 		name := cmp.Or(contextName, "skep-"+hostname)
-		line, write, err := sshcontext.Plan(docker, name, endpoint)
+		line, write, err := sshcontext.Plan(docker, name, "" /* nodeID */, endpoint)
 		if err != nil && contextName == "" { // a name that the user did not choose must not stop a migration
 			line, err = fmt.Sprintf("No context is written: %v.", err), nil
 		}

@@ -90,9 +90,9 @@ func addCommand(docker *command.DockerCli) *cobra.Command {
 			return common.Yes || !docker.In().IsTerminal() ||
 				stack.Ask(ctx, docker, "This computer runs a swarm of one node. Add the hosts to it, instead of making a new swarm?") == nil
 		}
-		o.PlanContext = func(hostname, endpoint string) (string, func() error, error) {
+		o.PlanContext = func(hostname, nodeID, endpoint string) (string, func() error, error) {
 			common.NewContext = cmp.Or(name, "skep-"+hostname)
-			return sshcontext.Plan(docker, common.NewContext, endpoint)
+			return sshcontext.Plan(docker, common.NewContext, nodeID, endpoint)
 		}
 		o.Finish = func(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) error {
 			dockerlib.UseClient(docker, manager)

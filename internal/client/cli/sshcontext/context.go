@@ -69,13 +69,15 @@ func (c swarmContext) write(docker command.Cli, name string) error {
 	return docker.ContextStore().CreateOrUpdate(meta)
 }
 
-// Plan returns a line about a context, and a function that writes it and makes it the current one.
-func Plan(docker *command.DockerCli, name, endpoint string) (line string, write func() error, err error) {
+// Plan returns a line about a context, and a function that writes it and makes it the current one. nodeID is that
+// of the host at endpoint, or "". A context that knows the node follows it to a new address.
+func Plan(docker *command.DockerCli, name, nodeID, endpoint string) (line string, write func() error, err error) {
 	if err := store.ValidateContextName(name); err != nil || name == command.DefaultContextName {
 		return "", nil, fmt.Errorf("a context cannot be named %q: choose another name with --name", name)
 	}
 	old, _ := readSwarmContext(docker, name)
-	if old.Endpoint != "" && old.Endpoint != endpoint && !slices.Contains(slices.Collect(maps.Values(old.Addresses)), endpoint) {
+	knowsHost := old.Addresses[nodeID] != "" || slices.Contains(slices.Collect(maps.Values(old.Addresses)), endpoint)
+	if old.Endpoint != "" && old.Endpoint != endpoint && !knowsHost {
 		return "", nil, fmt.Errorf("the context %s leads to %s: choose another name with --name", name, old.Endpoint)
 	}
 	line = fmt.Sprintf("The context %s, for %s, becomes the current one of skep and docker.", name, endpoint)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/client/reach"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -70,6 +71,10 @@ func (p printer) report(r report) {
 	problems := overview.Problems{List: r.Problems}
 	incidents := problems.WithoutNotes().Incidents()
 	printFirst(p, incidents, maxIncidents, "", p.incident)
+	printFirst(p, r.Unreached, maxRows, "", func(site reach.Result) { site.Print(p.out) })
+	if r.Moved != "" && len(r.Unreached) == 0 { // otherwise it is in their advice
+		p.line("Note: %s", r.Moved)
+	}
 	notes := problems.Filter(func(n *skepapi.ProblemStatus) bool { return n.Severity == skepapi.SeverityNote })
 	printFirst(p, notes.List, maxRows, "      ", func(n skepapi.ProblemStatus) {
 		p.line("Note: %s", n.Title)
@@ -96,6 +101,10 @@ func (p printer) report(r report) {
 	case r.State == overview.Bad:
 		p.line("%s.", english.Count(len(incidents), "problem"))
 	case r.State != overview.Good:
+	case len(r.Unreached) > 0:
+		p.line("The swarm reports no problem, but this computer does not reach %s.", english.Count(len(r.Unreached), "site"))
+	case r.Moved != "":
+		p.line("The swarm reports no problem, but its public address may have changed.")
 	case len(r.unready) > 0:
 		p.line("No problem is reported, but services that are starting or updating may not answer yet: %s.", strings.Join(r.unready, ", "))
 	default:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/english"
 	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/client/reach"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -37,6 +39,9 @@ type report struct {
 	Mutes                                   []cluster.Mute
 	Unknown                                 []string
 	LastDay                                 string `json:",omitempty"` // see pastTrouble
+	// Unreached and Moved are what this computer has found. They do not change State, which is the same everywhere.
+	Unreached []reach.Result `json:",omitempty"`
+	Moved     string         `json:",omitempty"`
 
 	unready []string // see answers.unreadyServices
 }
@@ -65,6 +70,9 @@ type answers struct {
 	risks    []skepapi.Risk
 	timeline []cluster.Happening
 	failures []string // of the requests that got no answer
+
+	unreached map[string]reach.Result // by the name of the service
+	moved     string                  // see reach.Checker.Moved
 }
 
 // fetch sends all requests at once, since each waits for an election if there is no leader. Only the problems are required.
@@ -122,7 +130,10 @@ func (a *answers) report(now time.Time) report {
 	r := report{
 		State: overview.Good, Sites: a.siteItems(), Backups: a.backupItems(now), Mutes: []cluster.Mute{}, Risks: append([]skepapi.Risk{}, a.risks...),
 		Problems: append([]skepapi.ProblemStatus{}, a.problems.List...), Unknown: append([]string{}, a.failures...),
-		LastDay: pastTrouble(a.timeline), unready: a.unreadyServices(),
+		LastDay: pastTrouble(a.timeline), unready: a.unreadyServices(), Moved: a.moved,
+	}
+	for _, service := range slices.Sorted(maps.Keys(a.unreached)) {
+		r.Unreached = append(r.Unreached, a.unreached[service])
 	}
 	for _, n := range a.nodes {
 		node := overview.NodeOf(n, a.problems)
@@ -242,6 +253,12 @@ func (a *answers) siteItems() (all []item) {
 			it.Detail += fmt.Sprintf(", %d of %d recent answers were 5xx", r.Recent.ServerErrors, r.Recent.Count)
 			if it.State == overview.Good && 2*r.Recent.ServerErrors > r.Recent.Count { // no problem, but worth a line
 				it.State = overview.Busy
+			}
+		}
+		if _, unreached := a.unreached[s.Name]; unreached {
+			it.Detail += ", not reached from this computer"
+			if it.State == overview.Good {
+				it.State = unknown
 			}
 		}
 		all = append(all, it)

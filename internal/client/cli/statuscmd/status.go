@@ -36,6 +36,9 @@ func Command(docker command.Cli) *cobra.Command {
 and what to do. Hints say what the loss of one server would cost. Run it on any manager. It also
 answers without a leader.
 
+It also connects to the sites from this computer, to find a closed firewall or a changed
+address. That does not change the exit code.
+
 The exit code is 0 if nothing is wrong, 2 if something is, and 1 if the command cannot tell.`,
 		Args: dockercli.NoArgs, ValidArgsFunction: cobra.NoFileCompletions, DisableFlagsInUseLine: true,
 	}
@@ -46,6 +49,7 @@ The exit code is 0 if nothing is wrong, 2 if something is, and 1 if the command 
 		if err != nil {
 			return explainNoAnswer(cmd.Context(), docker, err)
 		}
+		a.checkSites(cmd.Context(), docker)
 		r := a.report(time.Now())
 		if !*asJSON {
 			printer{docker.Out(), *all}.report(r)
