@@ -28,17 +28,6 @@ printf 'Content-Type: text/plain\r\n\r\n%s, visitor %s\n' "${GREETING:-Hello}" "
 `,
 }
 
-// postgres18 gives the stand-in of PostgreSQL the path and the variables of the official image, and makes it ask for the password.
-const postgres18 = `FROM postgres:15
-ENV PGDATA=/var/lib/postgresql/18/docker
-COPY <<'END' /init
-echo "$POSTGRES_PASSWORD" >/run/postgresql/password
-initdb --auth=trust --username="$POSTGRES_USER" --pwfile=/run/postgresql/password --encoding=UTF8 --locale=C
-echo "CREATE DATABASE $POSTGRES_USER" | postgres --single postgres
-END
-RUN sed -i 's,initdb .*,. /init,; s,all trust,all scram-sha-256,' /usr/bin/start-postgres
-`
-
 // TestThreeCommands types docs/start/tutorial.md, against one server without skep.
 func TestThreeCommands(t *testing.T) {
 	fleet.ParallelLong(t)
@@ -72,8 +61,9 @@ func typeThreeCommands(t *testing.T) {
 	add, rest, _ := strings.Cut(blocks[0], "skep stack add")
 	l.Sh(add)
 	l.Load("postgres", "a") // there is no Docker Hub
-	l.Sh("skep build -q -t postgres:18 - <" + l.File(postgres18))
-	l.Shows("cd shop\nskep stack add"+rest, "Generated POSTGRES_PASSWORD", "URL: https://"+publicAddress, "Stack shop serves")
+	l.Load("postgres-official", "a")
+	l.Shows("cd shop\nskep stack add"+rest, "Generated POSTGRES_PASSWORD", "URL: https://"+publicAddress, "Stack shop serves",
+		"From this computer, https://"+publicAddress)
 	l.Shows(curl+publicAddress, "Hello, visitor 1\n")
 	l.Shows("skep status || true", "the swarm has no target")
 
