@@ -28,7 +28,7 @@ const (
 )
 
 // LocalIssuer begins the common name of the local authority.
-const LocalIssuer = "skep local authority"
+const LocalIssuer = "skep local authority "
 
 // Certificate is the file of a certificate. Key and chain are in one file, so that they always match.
 type Certificate struct {

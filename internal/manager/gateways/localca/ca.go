@@ -30,7 +30,7 @@ const (
 func newRoot(now time.Time) ([]byte, error) {
 	return newPair(nil, &x509.Certificate{
 		// The suffix distinguishes the roots of several swarms in a trust store.
-		Subject:               pkix.Name{CommonName: certstatus.LocalIssuer + " " + rand.Text()[:8]},
+		Subject:               pkix.Name{CommonName: certstatus.LocalIssuer + rand.Text()[:8]},
 		NotBefore:             now.Add(-backdating),
 		NotAfter:              now.Add(rootLifetime),
 		KeyUsage:              x509.KeyUsageCertSign,
