@@ -71,6 +71,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			nodeapi.KindDisk:        serveDisk(c.DataRoot, r.stores),
 			nodeapi.KindFigures:     swarmapi.ServeFigures(r.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(r.networks.Connections),
+			nodeapi.KindListeners:   swarmapi.ServeListeners(r.engine),
 			nodeapi.KindSiteCheck:   r.gateway.ServeSiteCheck,
 			nodeapi.KindMaintenance: r.gateway.ServeMaintenance,
 			nodeapi.KindPlugins:     r.servePlugins,

@@ -38,6 +38,18 @@ const MaxConnections = 64
 // KindSiteCheck is the kind of stream on which a node answers a feed.SiteCheck with its gateway's feed.Visit in JSON.
 const KindSiteCheck = "sitecheck"
 
+// KindListeners is the kind of stream on which a node answers a ListenerQuery with a list of addresses in JSON.
+const KindListeners = "listeners"
+
+// ListenerQuery asks for the addresses at which a container listens on a TCP port.
+type ListenerQuery struct {
+	Container string
+	Port      uint16
+}
+
+// MaxListeners is the number of addresses after which a node ends its answer to a ListenerQuery.
+const MaxListeners = 16
+
 // KindFigures is the kind of stream on which a node answers a FigureQuery with a FigureSeries in JSON for each service.
 const KindFigures = "figures"
 

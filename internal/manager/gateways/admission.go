@@ -80,8 +80,8 @@ func awaitsCheck(v store.View, t *cluster.Task) bool {
 	return s != nil && !slot.NewOutdated(s, v).Has(t)
 }
 
-// examine checks a task until it passes. After CheckLimit it records the failure, which fails the update, and goes on,
-// since an update may stay paused until the cause is gone.
+// examine checks a task until it passes. After Answer.Limit it records the failure, which fails the update, and goes
+// on, since an update may stay paused until the cause is gone.
 func (l *Admission) examine(ctx context.Context, taskID string) {
 	began := time.Now()
 	excused := false // the last answer was bad, and so was that of the running version
@@ -95,7 +95,7 @@ func (l *Admission) examine(ctx context.Context, taskID string) {
 
 		s := v.Service(t.ServiceID)
 		answer, err := l.Gateways.checkTask(ctx, v, t)
-		overdue := time.Since(began) >= CheckLimit
+		overdue := time.Since(began) >= answer.Limit()
 		passes := false
 
 		switch {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -41,6 +42,8 @@ const (
 type Answer struct {
 	URL  string
 	Port uint16 // of the task; 0 if it is not known
+	// Listener is the address at which a task that refuses connections listens instead. It is zero if none is known.
+	Listener netip.Addr
 	feed.Visit
 }
 
@@ -70,9 +73,13 @@ func (a Answer) Grade() Grade {
 func (a Answer) Symptom() string {
 	switch a.End {
 	case feed.VisitClosed:
-		return fmt.Sprintf("refuses connections%s: the program must listen on 0.0.0.0 at the port of the label %s, "+
-			"and needs a health check if it takes more than a minute to start",
-			strings.TrimSuffix(fmt.Sprint(" on port ", a.Port), " on port 0"), labels.HTTPPort)
+		refusal := strings.TrimSuffix(fmt.Sprint("refuses connections on port ", a.Port), " on port 0")
+		if a.Listener.IsValid() {
+			return refusal + ": " + listenAdvice(a.Listener)
+		}
+
+		return fmt.Sprintf("%s: the program must listen on 0.0.0.0 at the port of the label %s, "+
+			"and needs a health check if it takes more than a minute to start", refusal, labels.HTTPPort)
 	case feed.VisitLoop:
 		return "redirects in a loop"
 	case feed.VisitUnanswered:
@@ -178,6 +185,9 @@ func (a *API) checkTask(ctx context.Context, v store.View, t *cluster.Task) (Ans
 	}
 	if answer.End == feed.VisitUnreachable {
 		return answer, errors.New("the gateway does not have the routes of the service yet")
+	}
+	if answer.End == feed.VisitClosed {
+		answer.Listener = a.findWrongListener(ctx, t, answer.Port, addr)
 	}
 
 	return answer, nil

@@ -74,7 +74,7 @@ func (s *step) checkSites() bool {
 	return passed
 }
 
-// run repeats the check until the site passes, or gateways.CheckLimit is over.
+// run repeats the check until the site passes, or the limit for its answer is over.
 func (c checkSite) run(ctx context.Context, g Gateways) siteResult {
 	result := siteResult{ended: true}
 
@@ -95,7 +95,7 @@ func (c checkSite) run(ctx context.Context, g Gateways) siteResult {
 			result.failure = answer.String()
 		}
 
-		if time.Since(began) >= gateways.CheckLimit {
+		if time.Since(began) >= answer.Limit() {
 			return result
 		}
 		if !reconcile.Sleep(ctx, gateways.CheckPause(time.Since(began))) {
