@@ -9,25 +9,26 @@ table() {
 	cat <<'END'
 availability | dns filesystems             | postgres-ha                      | conda
 builds       | filesystems                 | nginx registry                   | plugins
-data         | filesystems ssh             | cron fuse3 mysql php postgres redis-8.0 sqlite | conda plugins restic
+data         | filesystems ssh             | cron fuse3 mysql php postgres postgres-official postgres-official-17 redis-8.0 sqlite | conda plugins restic
 engineapi    | node sdks                   | nginx                            | docker-debian node plugins targets
 fleet        |                             |                                  |
 gateway      | browser dns firewalls node  | haproxy                          | conda node
 gitdeploys   | filesystems ssh             | nginx postgres python            | conda restic
 incidents    | filesystems dns             | postgres                         |
-manual       | dns firewalls ssh           | postgres redis-8.0               |
+manual       | dns firewalls ssh           | postgres postgres-official redis-8.0 |
 migration    | firewalls registry ssh systemd | mysql php                     | dockerd plugins
 nemesis      | filesystems                 | mysql php                        |
 networking   |                             | mysql php                        |
 nodes        | firewalls shells ssh        |                                  | cfssl
 onehost      | dns filesystems firewalls registry rpm shells ssh systemd | cron |
 operations   | browser node ssh            |                                  | conda node
+projects     |                             |                                  |
 roles        |                             |                                  |
 sealed       |                             |                                  |
-services     |                             | nginx redis-7.0 redis-8.0        |
+services     |                             | dash nginx redis-7.0 redis-8.0   |
 stacks       | sdks | cron haproxy mysql nginx redis-7.0 redis-8.0 registry visualizer wordpress | docker-debian dockerd plugins restic
 transcripts  |                             |                                  |
-upgrades     | dns firewalls ssh           | mysql php                        | release
+upgrades     | dns firewalls ssh           | mysql php postgres-official      | release
 END
 }
 
