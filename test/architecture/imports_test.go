@@ -231,6 +231,7 @@ var packages = []importRule{
 	{"node/uptime", []string{"cluster", "disk/atomicfile"}, "it keeps one file, and the daemon reports what that says"},
 	{"node/pressure", []string{"cluster", "disk/atomicfile", "node/engine", "telemetry/history"}, "it reads counters, and sets conditions"},
 	{"node/keptlog", nil, "it keeps files, and does not read them"},
+	{"node/layerdb", []string{"cluster", "disk/atomicfile", "node/engine", "node/volume"}, "it finds databases, and the leader decides what becomes of them"},
 	{"node/reclaim", []string{"node/build", "cluster", "node/engine", "node/image", "cluster/imageref", "node/keptlog", "node/volume"},
 		"it clears the stores of one host, and asks the leader through a function"},
 	{"node/feedserver", []string{"gatewayapi/tunnel", "cluster", "gatewayapi/feed", "gatewayapi/visit", "node/image", "telemetry/traffic"},
