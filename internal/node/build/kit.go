@@ -26,7 +26,6 @@ import (
 	"github.com/moby/buildkit/executor/resources"
 	"github.com/moby/buildkit/executor/runcexecutor"
 	"github.com/moby/buildkit/frontend"
-	dockerfile "github.com/moby/buildkit/frontend/dockerfile/builder"
 	"github.com/moby/buildkit/frontend/gateway"
 	"github.com/moby/buildkit/frontend/gateway/forwarder"
 	"github.com/moby/buildkit/session"
@@ -158,8 +157,8 @@ func newController(ctx context.Context, cfg Config, w *builtWorker, sessions *se
 	c, err := control.NewController(control.Opt{
 		SessionManager: sessions, WorkerController: workers,
 		Frontends: map[string]frontend.Frontend{
-			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), dockerfile.Build),
-			"gateway.v0":    gatewayFrontend,
+			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), buildDockerfile),
+			imageFrontend:   gatewayFrontend,
 			sealedFrontend:  forwarder.NewGatewayForwarder(workers.Infos(), w.sealed.frontend),
 		},
 		CacheManager: solver.NewCacheManager(ctx, "local", store, worker.NewCacheResultStorage(workers)), CacheStore: store,
