@@ -15,7 +15,7 @@ override SIGNING_KEY := $(patsubst ~/%,$(HOME)/%,$(SIGNING_KEY))
 export SIGNING_KEY
 LDFLAGS += -X github.com/skep-dev/skep/internal/client/hosts.releaseKey=$(or $(word 2,$(file <$(SIGNING_KEY).pub)),$(error $(SIGNING_KEY).pub is no SSH public key))
 endif
-IMAGES  ?= nginx busybox fuse3 redis-7.0 redis-8.0 cron haproxy mysql php postgres postgres-ha python sqlite registry visualizer wordpress
+IMAGES  ?= nginx busybox fuse3 redis-7.0 redis-8.0 cron dash haproxy mysql php postgres postgres-ha postgres-official postgres-official-17 python sqlite registry visualizer wordpress
 FLEET   ?= /var/lib/skep-machines
 # Programs are built into $(OUT): bin, or bin/ARCH if $GOARCH is not this machine's architecture.
 OUT     ?= bin$(if $(filter-out $(shell go env GOHOSTARCH),$(GOARCH)),/$(GOARCH))
