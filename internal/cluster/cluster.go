@@ -176,6 +176,8 @@ type Node struct {
 	PublicAddrs []netip.Addr `json:",omitempty"`
 	// Disk is what the node has last said of its disk.
 	Disk DiskState `json:",omitzero"`
+	// Databases are those in the layers of its containers. Package stacks writes them.
+	Databases []LayerDatabase `json:",omitempty"`
 	// Addrs has the node's own address in the ingress network, by network id. The allocator writes
 	// it.
 	Addrs map[string]netip.Addr
@@ -251,7 +253,7 @@ type Service struct {
 	Update   *swarm.UpdateStatus `json:",omitzero"`
 	// LiveVersion identifies what the tasks of a site ran before the update that has not ended. Otherwise it is empty.
 	LiveVersion string `json:",omitempty"`
-	// Hold says why no task of the service may run. It is empty unless a rollback is restoring the data of its stack.
+	// Hold says why no task of the service may run. It is empty unless a revision is restoring or upgrading data.
 	Hold string `json:",omitempty"`
 	// CrampedUpdate is the StartedAt of the last update that had to stop tasks first, because nodes lacked room.
 	CrampedUpdate time.Time `json:",omitzero"`

@@ -81,6 +81,8 @@ type VolumeCopy struct {
 	SealedBy string `json:",omitempty"`
 	// Database is the kind of server whose files the volume has, such as "PostgreSQL", or "".
 	Database string `json:",omitempty"`
+	// DatabaseVersion is N if PostgreSQL's files are in the folder N/docker, as its image has them from 18 on. Otherwise it is 0.
+	DatabaseVersion int `json:",omitempty"`
 	// Empty means that the volume stands for a folder of a project, and has nothing in it.
 	Empty bool `json:",omitempty"`
 	// External means that the data is not on the node's disk: the volume has a plugin or mount options.

@@ -198,7 +198,31 @@ type ServiceWrite struct {
 	// Migrates means that it runs a hook or a job, or changes the image of a database.
 	Migrates bool `json:",omitempty"`
 	Done     bool `json:",omitempty"`
+	// Upgrade is zero unless the write gives PostgreSQL another major version.
+	Upgrade Upgrade `json:",omitzero"`
 }
+
+// Upgrade is the copy of a database into another major version. It comes before all writes of its revision.
+type Upgrade struct {
+	From, To int
+	Stage    UpgradeStage
+	// Job is the id of the one-off command of Stage. It is empty until that has been created.
+	Job string `json:",omitempty"`
+}
+
+// UpgradeStage says how far an Upgrade is.
+type UpgradeStage string
+
+// The stages, in their order. The database runs only during the first.
+const (
+	UpgradeCheck  UpgradeStage = "check"
+	UpgradeDump   UpgradeStage = "dump"
+	UpgradeLoad   UpgradeStage = "load"
+	UpgradeLoaded UpgradeStage = "loaded"
+)
+
+// Active reports whether there is an upgrade that has a stage left.
+func (u Upgrade) Active() bool { return u.Stage != "" && u.Stage != UpgradeLoaded }
 
 // RestorePoint has the backups of one service from before a migration.
 type RestorePoint struct {

@@ -20,8 +20,10 @@ const (
 	DataUnmounted   RiskCode = "data-unmounted"
 	DataOfOther     RiskCode = "data-of-other" // of another stack or project
 	DataNotBackedUp RiskCode = "data-not-backed-up"
+	DataInContainer RiskCode = "data-in-container" // a database in the layer of a container that is replaced
 	DatabasePublic  RiskCode = "database-public"
-	DatabaseLocked  RiskCode = "database-locked" // a variable changes that is read only at the first start
+	DatabaseLocked  RiskCode = "database-locked"  // a variable changes that is read only at the first start
+	DatabaseUpgrade RiskCode = "database-upgrade" // it stops until its data is in another major version
 	HostNameRemoved RiskCode = "host-name-removed"
 	LoginRemoved    RiskCode = "login-removed"
 	BackupsRemoved  RiskCode = "backups-removed"
@@ -31,7 +33,9 @@ const (
 
 // OfData reports whether the risk is one to data, which stops a script too.
 func (r Risk) OfData() bool {
-	return slices.Contains([]RiskCode{DataSwapped, DataUnmounted, DataOfOther, DataNotBackedUp, DatabasePublic, DatabaseLocked}, r.Code)
+	return slices.Contains([]RiskCode{
+		DataSwapped, DataUnmounted, DataOfOther, DataNotBackedUp, DataInContainer, DatabasePublic, DatabaseLocked, DatabaseUpgrade,
+	}, r.Code)
 }
 
 // OfVariable reports whether a stored value would remove the risk.

@@ -11,10 +11,12 @@ type StackSettings struct {
 	MainHostName string `json:",omitempty"`
 	// Replicas count for services whose files name none.
 	Replicas []ServiceReplicas `json:",omitempty"`
+	// Kept are the paths that `skep stack keep` has put into volumes.
+	Kept []KeptPath `json:",omitempty"`
 }
 
 // Limits of StackSettings.
-const MaxAddedHostNames, MaxServiceReplicas = 1000, 2000
+const MaxAddedHostNames, MaxServiceReplicas, MaxKeptPaths = 1000, 2000, 100
 
 // ServiceRef names a service of a stack in a way that outlasts a change of its name.
 type ServiceRef struct {
@@ -42,7 +44,7 @@ type ServiceReplicas struct {
 
 // IsZero reports whether nothing is set.
 func (s StackSettings) IsZero() bool {
-	return len(s.HostNames)+len(s.Replicas) == 0 && s.MainHostName == ""
+	return len(s.HostNames)+len(s.Replicas)+len(s.Kept) == 0 && s.MainHostName == ""
 }
 
 // HasHostName reports whether a name was added.

@@ -3,10 +3,12 @@ package cluster
 // Survey is what a job has read in the newest commit of a draft, without building or changing anything.
 type Survey struct {
 	Commit, Subject string
-	// File is the text of the project's first Compose file, which FileName names. For a folder with only a Dockerfile it
+	// File is the text of the project's first Compose file, which FileName names. For a folder without one it
 	// is the implied file, and Implied is set. It is empty if it has more than MaxSurveyFile bytes.
 	File, FileName string `json:",omitempty"`
 	Implied        bool   `json:",omitempty"`
+	// Evidence says what was recognised and why, if skep generates the Dockerfile.
+	Evidence []string `json:",omitempty"`
 
 	Services []SurveyedService `json:",omitempty"`
 	// Site is the service and port that a host name would lead to. Its HostName is the swarm's default for the stack, or

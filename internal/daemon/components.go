@@ -30,6 +30,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/image/share"
 	"github.com/skep-dev/skep/internal/node/image/whoami"
+	"github.com/skep-dev/skep/internal/node/layerdb"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/node/network/pool"
 	"github.com/skep-dev/skep/internal/node/plugin"
@@ -59,6 +60,7 @@ type components struct {
 	traffic  *traffic.Node
 	gateway  *feedserver.Server
 	data     *dataserver.Server
+	layerDB  *layerdb.Watcher
 	events   *eventbus.Bus
 	engine   *engine.Engine
 	images   *image.Store
@@ -164,10 +166,13 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	conf.HoldSealed = r.sealed.Hold
 	conf.Events, conf.Images, conf.Volumes, conf.Networks = r.events, r.images, r.volumes, r.networks
 	conf.Contents = volume.Contents{Store: r.volumes}
+	r.layerDB = layerdb.New(layerdb.Config{Records: conf.Records, Report: r.reportDatabases, Log: log.With("component", "layerdb")})
+	conf.Holds = r.layerDB.Holds
 	if r.engine, err = engine.New(ctx, conf); err != nil {
 		return r, err
 	}
 	r.closers = append(r.closers, r.engine.Close)
+	r.layerDB.Containers, r.stores.Holds = engine.LayerData{Engine: r.engine}, r.layerDB.Holds
 	r.usage = history.NewRecorder(r.engine.Counters)
 	r.usage.Week = history.OpenWeek(filepath.Join(c.DataRoot, "figures"))
 	r.gateway = feedserver.New(feedserver.Config{

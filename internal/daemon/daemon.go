@@ -198,6 +198,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	})
 	group.Go(func() error { return node.Run(swarmCtx) })
 	group.Go(func() error { return parts.data.Run(ctx, node.ReportVolumes) })
+	group.Go(func() error { return parts.layerDB.Run(ctx) })
 	group.Go(func() error { return parts.peers.Run(ctx) })
 	group.Go(func() error { return parts.disk.Run(ctx) })
 	group.Go(func() error { return swarmapi.Events(node, parts.events, parts.founded).Run(ctx) })

@@ -99,6 +99,11 @@ func (r *components) beforeRemoval(log *slog.Logger) func(context.Context, recor
 	}
 }
 
+// reportDatabases implements layerdb.Config.Report.
+func (r *components) reportDatabases(ctx context.Context, report nodeapi.DatabaseReport) ([]nodeapi.DatabaseOrder, error) {
+	return r.link.node.Load().ReportDatabases(ctx, report)
+}
+
 // neededImages implements reclaim.Stores.Needed. A host outside of a swarm keeps all images, since the swarm may be
 // about to be restored on it.
 func (r *components) neededImages(ctx context.Context, refs []string) ([]string, error) {

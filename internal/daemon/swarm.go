@@ -49,7 +49,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull, MakeRoom: r.disk.Fetch}, Network: r.networks,
 				NodeID: nodeID, Describe: describeHost, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided,
 				Volumes: r.csiMounts, LocalVolumes: volume.Keeper{Store: r.volumes}, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
-				PortOwner: r.networks.PortOwner, Sealed: r.sealed,
+				PortOwner: r.networks.PortOwner, Sealed: r.sealed, Retain: r.layerDB.Retain,
 			})
 			r.agent.Store(a)
 			return a
@@ -72,6 +72,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			nodeapi.KindFigures:     swarmapi.ServeFigures(r.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(r.networks.Connections),
 			nodeapi.KindListeners:   swarmapi.ServeListeners(r.engine),
+			nodeapi.KindDatabases:   swarmapi.ServeDatabases(r.layerDB.Refresh),
 			nodeapi.KindSiteCheck:   r.gateway.ServeSiteCheck,
 			nodeapi.KindMaintenance: r.gateway.ServeMaintenance,
 			nodeapi.KindPlugins:     r.servePlugins,

@@ -132,6 +132,7 @@ type WantedTask struct {
 	Volumes       []string                // Task.Volumes
 	LogDriver     *swarm.Driver           // default of the swarm if the spec has none
 	SecretEnv     []labels.SecretVar      // secrets that are also environment variables
+	Links         []labels.FileLink       `json:",omitempty"` // of the label skep.link
 	Author        *cluster.Author         `json:",omitempty"` // of Spec; nil if it had all rights
 	Seal          string                  `json:",omitempty"` // its stack, if that is sealed
 	NoLinkLocal   bool                    `json:",omitempty"` // link-local addresses are closed to it, except for DNS

@@ -27,4 +27,6 @@ type ReportedVolume struct {
 	Empty    bool             `json:",omitempty"`
 	Written  string           `json:",omitempty"`
 	Conflict cluster.Conflict `json:",omitzero"`
+
+	DatabaseVersion int `json:",omitempty"`
 }

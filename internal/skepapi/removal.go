@@ -6,6 +6,8 @@ import "time"
 // stack, so that no deploy creates them again, and afterwards, so that the host names are free when it returns.
 type RemovalRequest struct {
 	DryRun bool `json:",omitempty"`
+	// Volumes means that the client goes on to remove the stack's volumes. That gives up the databases in its containers too.
+	Volumes bool `json:",omitempty"`
 }
 
 // StackInventory is what a stack has besides its services, networks, secrets and configs.

@@ -37,6 +37,11 @@ type Submission struct {
 	OwnRights bool `json:",omitempty"`
 	// Services are those of a restart. Without any, all but the jobs are restarted.
 	Services []string `json:",omitempty"`
+	// Keep makes a restart move the databases in the containers of Services, or of all, into volumes. It restarts only the
+	// services that get these.
+	Keep bool `json:",omitempty"`
+	// KeepFrom is the beginning of the id of the container that counts if several have a database at one path, or "".
+	KeepFrom string `json:",omitempty"`
 
 	cluster.OrderOptions
 	// Accepted are the risks that do not hold the revision.
@@ -58,6 +63,8 @@ type Plan struct {
 	Warnings []string `json:",omitempty"`
 	// Losses say which writes a rollback with data gives up.
 	Losses []string `json:",omitempty"`
+	// Kept says which databases are moved into volumes.
+	Kept []string `json:",omitempty"`
 	// Overwritten lists the changes by hand that the plan undoes, each as "FIELD of SERVICE".
 	Overwritten []string `json:",omitempty"`
 	// MissingVolumes are the named volumes of the written services that no node has.

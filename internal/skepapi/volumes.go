@@ -27,6 +27,8 @@ type NodeVolume struct {
 	Database string           `json:",omitempty"`
 	Empty    bool             `json:",omitempty"`
 	Conflict cluster.Conflict `json:",omitzero"`
+	// DatabaseVersion is that of VolumeCopy too.
+	DatabaseVersion int `json:",omitempty"`
 	// Lost means that the volume is kept, and that its node is down or removed, or does not have it.
 	Lost       bool      `json:",omitempty"`
 	LastBackup time.Time `json:",omitzero"`

@@ -34,7 +34,7 @@ const ofShop = `?filters={"label":["` + cluster.LabelStack + `=shop"]}`
 // lifeRules are checked after each step, in this order. life.change also checks the first rule during each command. The
 // fifth is also checked by life.run and life.searchRoutesAndPages, and the seventh by the step that purges.
 var lifeRules = []func(*life){
-	(*life).checkVisitors, (*life).checkHostNames, (*life).checkRevision, (*life).checkWrites,
+	(*life).checkVisitors, (*life).checkHostNames, (*life).checkRevision, (*life).checkWrites, (*life).checkKeptFiles,
 	(*life).checkShown, (*life).checkMessages, (*life).checkConfined,
 }
 

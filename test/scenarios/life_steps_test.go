@@ -32,6 +32,7 @@ var lifeSteps = []lifeStep{
 	{"undo a harmful migration", 4, (*life).undoHarmfulMigration},
 	{"migrate without the backup target", 3, (*life).migrateWithoutTarget},
 	{"give the database a new volume", 4, (*life).swapVolume},
+	{"keep a database that is in a container", 3, (*life).keepDatabase},
 	{"cancel a deploy", 5, (*life).cancelDeploy},
 	{"replace a deploy during its hook", 3, (*life).replaceDuringHook},
 	{"add a host name", 2, (*life).addHostName},

@@ -71,6 +71,8 @@ type life struct {
 	// rows has the acknowledged writes whose loss no command has named.
 	rows    []dataRow
 	lastRow int
+	// keptFiles are the databases that were moved from a container into volumes.
+	keptFiles []string
 
 	journal []string
 }
@@ -143,7 +145,7 @@ func (l *life) create() {
 		follow = "stack follow shop "
 	}
 
-	l.settings = lifeSettings{replicas: 1}
+	l.settings, l.keptFiles = lifeSettings{replicas: 1}, nil
 	l.live = appVersion{
 		volume: "data", worker: l.oneIn(2), healthCheck: l.oneIn(3), report: l.oneIn(5),
 		replicas: anyOf(l, 0, 0, 0, 0, 1, 2), order: anyOf(l, "start-first", "start-first", "stop-first"),

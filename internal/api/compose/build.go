@@ -22,6 +22,8 @@ type Build struct {
 	Named bool
 	// Preferred means that the build is used even if a registry has the image (pull_policy: build).
 	Preferred bool
+	// Excludes returns patterns that apply after those of .dockerignore. It may be nil.
+	Excludes func() []string `json:"-"`
 	// Secrets returns the content of each secret by its id. It may run a command.
 	Secrets map[string]func() ([]byte, error) `json:"-"`
 }

@@ -37,6 +37,10 @@ type Stack struct {
 	// Fixed has the variables that only a deploy of the files can change, such as the tag of an image or the argument of a
 	// build. For those that the stack stored, it has the cluster.VariableSum of the value that was used.
 	Fixed map[string]string `json:",omitempty"`
+	// FixedPrefixes begin the names of further such variables, which the build would get if the stack stored them.
+	FixedPrefixes []string `json:",omitempty"`
+	// Recipe is nil unless skep has generated the project's Dockerfile.
+	Recipe *Recipe `json:",omitempty"`
 	// Untraced means that the stack is from a release up to 1.3, and has parts of files that were not kept. These may
 	// have used any variable.
 	Untraced bool `json:",omitempty"`
@@ -114,6 +118,8 @@ type Service struct {
 	OneShot bool `json:",omitempty"`
 	// NamesReplicas means that the files say how many replicas it has.
 	NamesReplicas bool `json:",omitempty"`
+	// StartsStopped means that it has no replicas until it is scaled, like most lines of a Procfile.
+	StartsStopped bool `json:",omitempty"`
 	// OwnersKept means that it was deployed with KeepOwners, and not with RootOwner.
 	OwnersKept bool `json:",omitempty"`
 	// KeepsData means that it has the label skep.keep-data because its files are meant for one host.
@@ -135,6 +141,14 @@ type Service struct {
 	Expose  []string          `json:"-"`
 	// PullAlways means that the files ask for the newest image of its tag (pull_policy: always).
 	PullAlways bool `json:"-"`
+}
+
+// DefaultReplicas returns the number of replicas that the service has if neither the files nor a setting name one.
+func (s *Service) DefaultReplicas() uint64 {
+	if s.StartsStopped {
+		return 0
+	}
+	return 1
 }
 
 // After is a dependency on another service of the stack.
@@ -222,7 +236,11 @@ type Source struct {
 	// Lenient makes missing variables, env files and files of secrets Stack.Obstacles instead of errors.
 	Lenient bool
 	// OnFirstFile is called with the first Compose file before it is parsed. It may be nil.
-	OnFirstFile func(path string, content []byte)
+	OnFirstFile func(path string, content []byte, implied bool)
+	// Name is that of the stack whose values are in Stored. Running is called for an implied project, which keeps what
+	// that stack relies on. If it is nil, the stack is new.
+	Name    string
+	Running func() Running
 	// NotGenerated are variables that keep their values from .env, although the files want them generated.
 	NotGenerated []string
 	NameOnly     bool // read only what Files.Name needs; the result's other methods must not be called

@@ -58,6 +58,10 @@ func (p *Plan) CheckPossible() error {
 
 	all := p.checkPasswords()
 	for _, s := range p.Steps {
+		if _, err := p.upgradeIn(s); err != nil {
+			all = append(all, err)
+		}
+
 		switch {
 		case s.Kind == skepapi.KindNetwork && s.Verb == skepapi.Create && slices.Contains([]string{"macvlan", "ipvlan", "host", "null", "none"}, s.Network.Driver):
 			all = append(all, errs.Invalidf("network %s: the driver %s makes a network of one host, which services cannot use: "+

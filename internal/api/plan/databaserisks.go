@@ -54,13 +54,22 @@ func (f *riskFinder) checkPublicPorts(s Step, live *swarm.Service) {
 // checkMajorVersion adds a risk if a database gets another major version that may not find its files. Images differ in
 // their VOLUME, and PostgreSQL opens only the files of its own version.
 func (f *riskFinder) checkMajorVersion(s Step, live *swarm.Service, have *State) {
+	if u, _ := f.plan.upgradeIn(s); u.Active() {
+		f.addRisk(cluster.DatabaseUpgrade, fmt.Sprintf("%s %d", s.Name, u.To), s.Name,
+			fmt.Sprintf("it stops while its data is copied from PostgreSQL %d to %d, and a rollback does not undo that", u.From, u.To),
+			fmt.Sprintf("The old files stay in %s/replaced/%d", dbpassword.PostgresVolume, u.From))
+	}
+	if have.dataVersion(&s.Service.Spec) != 0 { // it is upgraded or refused, if the versions differ
+		return
+	}
+
 	from, to := majorVersion(&live.Spec), majorVersion(&s.Service.Spec)
 	if from == to || f.plan.Older && !s.Shown().ImageChanges() {
 		return
 	}
 
 	// Other services may mount the volume of a database too, for backups.
-	isPostgres := databasePorts[path.Base(repositoryOf(&live.Spec))] == databasePorts["postgres"]
+	isPostgres := hasPostgresImage(&live.Spec)
 	databases := have.Databases(s.Name)
 	for _, v := range have.Volumes {
 		_, named := revision.MountOf(&live.Spec, v.Name)

@@ -45,6 +45,13 @@ func (p *Plan) keepData(old *compose.Service, have *State) *compose.Service {
 		return p.keepImage(want, live, "service", "since it is healthy and may have upgraded its data")
 	}
 
+	// No other major version of PostgreSQL can read the files, however badly the present one works.
+	if version := have.dataVersion(&live.Spec); version != 0 && have.IsDatabase(want) && !getsOldFiles {
+		if postgresVersion(&live.Spec) == version && postgresVersion(&want.Spec) != version {
+			return p.keepImage(want, live, "database", "whose files no other major version can read")
+		}
+	}
+
 	// The older image returns if it gets the files that it wrote, or if the newer one does not work and no data is restored.
 	works := have.imageWorks(live) || p.Cause == cluster.ByUndo && have.imageServedAfter(live, p.BackTo)
 	if !have.IsDatabase(want) || getsOldFiles || !p.Data && !works {

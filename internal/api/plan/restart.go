@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/statustext"
@@ -37,7 +40,7 @@ func Restarted(have *State, stack string, named []string) (names []string, _ err
 }
 
 // restart plans a forced update of the services in p.Only. They have the order of the live content, and depend only on
-// each other.
+// each other. One that lacks the volume of a kept path gets that instead.
 func (p *Plan) restart(have *State) {
 	candidates := slices.Clone(p.Stack.Services)
 	for _, s := range have.Services {
@@ -45,6 +48,9 @@ func (p *Plan) restart(have *State) {
 			candidates = append(candidates, compose.Service{Spec: s.Spec})
 		}
 	}
+
+	specs := have.Specs()
+	getVolumes := KeepPaths(specs, have.Record)
 
 	planned := map[string]bool{}           // by the names in the file
 	passed := map[string][]compose.After{} // the dependencies of the other services
@@ -69,6 +75,11 @@ func (p *Plan) restart(have *State) {
 		s.Spec.TaskTemplate.ForceUpdate++
 
 		step := Step{Verb: skepapi.Update, Kind: skepapi.KindService, Name: s.Spec.Name, ID: live.ID, Version: live.Version, Service: &s, Why: "restarts"}
+		if slices.Contains(getVolumes, s.Spec.Name) {
+			// It waits for no other service, which might wait for a volume that is filled only after this one has stopped.
+			s.Spec, s.After = *specs[slices.IndexFunc(specs, func(x *swarm.ServiceSpec) bool { return x.Name == live.Spec.Name })], nil
+			step.Changes = specdiff.Compare(live.Spec, s.Spec, have.NetworkNames)
+		}
 		if Hooked(&s.Spec) && !p.RunJobs {
 			step.Warning = "its hook is skipped (--run-jobs runs it)"
 		}

@@ -55,6 +55,7 @@ func (p *Plan) Risks() []cluster.Risk {
 	}
 	f.checkOwners(have)
 	f.checkDatabases(have)
+	f.checkLayers(have)
 	if p.BackTo == 0 && !p.OnlyValues {
 		f.checkVariables(have, p.Content.Unset)
 	}

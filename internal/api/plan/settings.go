@@ -51,6 +51,7 @@ func newSettings(p *Plan, stack *compose.Stack, keepFormer bool) *settings {
 	s.obstacle = obstacleFor(p, stack)
 
 	s.setReplicas()
+	s.keepPaths()
 	s.setHostNames(keepFormer)
 
 	return s
@@ -95,7 +96,7 @@ func (s *settings) sites() *Sites {
 // label has the swarm choose it.
 func Scalable(s *compose.Service) bool {
 	r := s.Spec.Mode.Replicated
-	named := s.NamesReplicas || r == nil || r.Replicas != nil && *r.Replicas != 1 // contents of 1.3 lack NamesReplicas
+	named := s.NamesReplicas || r == nil || r.Replicas != nil && *r.Replicas != s.DefaultReplicas() // contents of 1.3 lack NamesReplicas
 	_, isCronjob := labels.ParseCronjob(s.Spec.Labels)
 	automatic := isCronjob || s.Spec.Labels[labels.Scale] != "" || s.Spec.Labels[labels.Schedule] != ""
 

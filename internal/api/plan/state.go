@@ -32,8 +32,19 @@ type State struct {
 	OneOffs []swarm.ServiceSpec
 	// Visited has the names of the services whose sites have had requests recently.
 	Visited []string
+	// LayerDatabases are those of the services that have not been released.
+	LayerDatabases []cluster.LayerDatabase
 	// Restores are the backups that a rollback with data restores.
 	Restores []cluster.Backup
+}
+
+// Specs returns a copy of the spec of each service. The copies share their maps and lists with the state.
+func (s *State) Specs() (all []*swarm.ServiceSpec) {
+	for _, live := range s.Services {
+		all = append(all, &live.Spec)
+	}
+
+	return all
 }
 
 // deployed reports whether a stack equals the live content.

@@ -26,6 +26,7 @@ func (p *Plan) ServiceWrites() (all []cluster.ServiceWrite) {
 		}
 
 		w := cluster.ServiceWrite{Verb: string(s.Verb), Name: s.Name, ID: s.ID, Migrates: p.migratesIn(s)}
+		w.Upgrade, _ = p.upgradeIn(s) // CheckPossible returns the error
 		if s.WritesService() {
 			w.ForceUpdate = s.Service.Spec.TaskTemplate.ForceUpdate
 		}

@@ -62,9 +62,10 @@ func (u Usage) CanBind(name, value string) bool {
 // IsFixed reports whether only a deploy of the files can change a variable.
 func (u Usage) IsFixed(name string) bool {
 	_, fixed := u.stack.Fixed[name]
+	forBuild := slices.ContainsFunc(u.stack.FixedPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	isSetting := name == cluster.HostVariable || strings.HasPrefix(name, "COMPOSE_")
 
-	return fixed || u.stack.Untraced && !isSetting && !u.isBound(name)
+	return fixed || !isSetting && (forBuild || u.stack.Untraced && !u.isBound(name))
 }
 
 // IsStale reports whether a variable is fixed to another value. The empty value also stands for none.

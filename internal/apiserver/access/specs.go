@@ -25,7 +25,7 @@ import (
 // happens to its data.
 var programLabels = []string{
 	labels.Backup, labels.KeepData, labels.Follow, labels.HookOnCreate, labels.HookPre, labels.HookPost, labels.SecretEnv, labels.Weight,
-	labels.SetPassword, "gantry.", "shepherd.", "com.centurylinklabs.watchtower.", "swarmpit.",
+	labels.SetPassword, labels.Link, "gantry.", "shepherd.", "com.centurylinklabs.watchtower.", "swarmpit.",
 }
 
 // pacingLabels are the prefixes of the labels that decide how many tasks run and when, and of those that managers and

@@ -86,7 +86,7 @@ func (h *Handler) routes() {
 		"stacks/{name}/logs": h.stackTab("logs", nil), "stacks/{name}/values": h.stackTab("variables", readVariables),
 		"stacks/{name}/backups": h.stackTab("backups", readStackBackups), "stacks/{name}/settings": h.stackTab("settings", readStackSettings),
 		"stacks/{name}/file": h.stackTab("file", readFile), "stacks/{name}/runs/{run}/logs": showRun,
-		"stacks/{name}/hostnames": h.stackTab("hostnames", readSiteNames),
+		"stacks/{name}/hostnames": h.stackTab("hostnames", readSiteNames), "services/{id}/keep": showKeep,
 
 		"deploy": showDeploy, "nodes": showNodes, "nodes/{id}": showNode,
 		"tasks": showTasks, "tasks/{id}": taskTab(""), "tasks/{id}/logs": taskTab("logs"), "tasks/{id}/terminal": taskTab("terminal"),
@@ -127,6 +127,7 @@ func (h *Handler) routes() {
 		"stacks/{name}/poll": pollStack, "stacks/{name}/redeploy": redeployStack, "stacks/{name}/values": setValues,
 		"stacks/{name}/accept": acceptRisks, "stacks/{name}/cancel": cancelRevision, "stacks/{name}/pause": pauseStack, "stacks/{name}/resume": resumeStack,
 
+		"services/{id}/keep":             h.keepDatabases,
 		"stacks/{name}/values/apply":     applyValues,
 		"stacks/{name}/hostnames/add":    addSiteNames,
 		"stacks/{name}/hostnames/remove": removeSiteName,

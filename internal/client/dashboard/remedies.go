@@ -47,6 +47,10 @@ func (p problemRow) Remedy() link {
 		return link{"See the logs", service + "/logs"}
 	case health.TaskHangs, health.TaskMemory, health.Follow, health.Scale:
 		return link{"Open the service", service}
+	case health.Database:
+		if p.Stack != "" {
+			return link{"Keep the data", service + "/keep"}
+		}
 	case health.Routes, health.Gateway, health.Certificate, health.CertificateExpired:
 		return link{"See the host names", Path + "hostnames"}
 	case health.Backup, health.SwarmBackup:

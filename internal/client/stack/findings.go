@@ -61,7 +61,8 @@ func (e riskError) Error() string {
 }
 
 // decideByHand makes a command refuse risks if it is strict, and ask about them on a terminal. Without a terminal, a risk
-// to data stops it, unless it is a remedy, as a rollback is. Other risks only become warnings.
+// to data stops it, unless it is a remedy, as a rollback is. The loss of a database in a container stops that too.
+// Other risks only become warnings.
 func (f *runFlags) decideByHand(docker command.Cli, strict, remedy bool) {
 	f.decide = func(ctx context.Context, risks []cluster.Risk) ([]cluster.Risk, error) {
 		switch {
@@ -78,7 +79,7 @@ func (f *runFlags) decideByHand(docker command.Cli, strict, remedy bool) {
 			return nil, nil
 		case docker.In().IsTerminal() && docker.Out().IsTerminal():
 			return risks, Ask(ctx, docker, "This has risks:"+revision.RiskLines(risks)+"\nContinue?")
-		case !remedy && slices.ContainsFunc(risks, cluster.Risk.OfData):
+		case slices.ContainsFunc(risks, func(r cluster.Risk) bool { return r.OfData() && !remedy || r.Code == cluster.DataInContainer }):
 			return nil, fmt.Errorf("%w\nIf that is intended, add --yes", riskError(risks))
 		}
 		return nil, nil

@@ -143,7 +143,7 @@ func (f removeFlags) removeStack(ctx context.Context, user caller, name string) 
 		return err
 	}
 
-	stays := announceRemoval(ctx, user.api, name, skepapi.RemovalRequest{})
+	stays := announceRemoval(ctx, user.api, name, skepapi.RemovalRequest{Volumes: f.volumes})
 	printWarnings(user.notes, stays.Warnings)
 	if stays.Revisions > 0 { // a deploy may have added objects until it was stopped
 		if have, err = revision.Read(ctx, user.api, name); err != nil {

@@ -35,6 +35,7 @@ func restartCommand(docker command.Cli) *cobra.Command {
 				return err
 			}
 			s.Services = args[1:]
+			run.decideByHand(docker, false /* strict */, false /* remedy */)
 			defer run.flush(docker.Err())
 
 			ctx := rawapi.KeepConnections(cmd.Context())
@@ -49,6 +50,7 @@ func restartCommand(docker command.Cli) *cobra.Command {
 	cmd.Flags().BoolVarP(&run.quiet, "quiet", "q", false, "Suppress progress output")
 	cmd.Flags().DurationVar(&run.timeout, "timeout", readiness.DefaultTimeout, "Maximum time to wait until the services are ready; 0 for no limit")
 	cmd.Flags().BoolVar(&s.RunJobs, "run-jobs", false, "Run the hooks of the services")
+	cmd.Flags().BoolVarP(&run.yes, "yes", "y", false, "Accept the risks, such as the loss of a database that is in no volume")
 	return cmd
 }
 
@@ -58,7 +60,10 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 		if err != nil {
 			return nil, err
 		}
-		return d, d.refusal()
+		if err := d.refusal(); err != nil {
+			return nil, err
+		}
+		return d, f.review(ctx, d.Risks)
 	})
 }
 

@@ -27,7 +27,7 @@ func Commands(read Reader, readEnv EnvReader, builder Builder) func(docker comma
 func WithoutFiles(docker command.Cli) []*cobra.Command {
 	return []*cobra.Command{
 		removeCommand(docker), restoreValuesCommand(docker),
-		restartCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker),
+		restartCommand(docker), keepCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker),
 		sealCommand(docker), unsealCommand(docker), followCommand(docker), unfollowCommand(docker), redeployCommand(docker),
 		pauseCommand(docker), resumeCommand(docker), cancelCommand(docker), acceptCommand(docker), maintenanceCommand(docker),
 	}

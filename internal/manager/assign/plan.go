@@ -539,7 +539,7 @@ func wantedTask(t *cluster.Task, spec *cluster.ServiceSpecVersion, svc *cluster.
 		Spec: taskSpec(spec.Spec, current), Networks: t.Networks, Generic: t.Generic, Volumes: t.Volumes,
 		ServiceRemoved: svc == nil, StartsFirst: cluster.StartsFirst(current),
 	}
-	wt.SecretEnv, wt.Author = spec.Options().SecretEnv, cluster.AuthorOf(spec.Spec.Labels)
+	wt.SecretEnv, wt.Links, wt.Author = spec.Options().SecretEnv, spec.Options().Link, cluster.AuthorOf(spec.Spec.Labels)
 	if e := spec.Spec.EndpointSpec; e != nil {
 		for _, p := range e.Ports {
 			if cluster.HostPort(p) {

@@ -23,7 +23,8 @@ type Config struct {
 	Control  *control.API
 	Gateways Gateways
 	Permit   Permit
-	// AskNode returns a node's answer to a request. If it is nil, a new seal does not check the connections of tasks.
+	// AskNode returns a node's answer to a request. If it is nil, a new seal does not check the connections of tasks,
+	// and a revision knows only the databases that nodes have reported by themselves.
 	AskNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
 	// ReadBackup returns the state in a backup of the swarm.
 	ReadBackup func(context.Context, *cluster.Backup) (store.View, error)
@@ -36,12 +37,15 @@ type API struct {
 	calls      *calls.Table
 	contents   contentCache
 	maintainer maintainer
+	databases  layerDatabases
 }
 
 // New adds the calls to the table of a manager.
 func New(t *calls.Table, cfg Config) *API {
 	api := calls.Add(t, func(t *calls.Table) *API {
 		a := &API{Config: cfg, calls: t, maintainer: maintainer{calls: t, askNode: cfg.AskNode}}
+		a.databases = layerDatabases{calls: t, askNode: cfg.AskNode}
+		calls.Register(t, "stack.databases", calls.Writes, a.databases.report)
 		calls.Register(t, "stacks", calls.Reads, a.list)
 		calls.Register(t, "stack.history", calls.ReadsObserved, a.history)
 		calls.Register(t, "stack.revise", calls.Writes, a.submit)

@@ -44,7 +44,8 @@ func (l *Ledger) precedes(commit string) bool {
 	return inHistory || commit != l.Stack.Head && slices.Contains(l.Stack.Served, shortCommit(commit))
 }
 
-// noteServed adds the commit of a revision to those that have served, and forgets which values have failed.
+// noteServed adds the commit of a revision to those that have served, and forgets which values have failed and
+// which databases it has given up.
 func (l *Ledger) noteServed(r *cluster.Revision) {
 	if commit := shortCommit(r.Commit.ID); commit != "" && !slices.Contains(l.Stack.Served, commit) {
 		served := append(slices.Clip(l.Stack.Served), commit)
@@ -57,6 +58,8 @@ func (l *Ledger) noteServed(r *cluster.Revision) {
 	if r.BackTo == 0 && r.Cause != cluster.ByRestart && r.Order.Edit == nil {
 		l.Stack.Undone = nil
 	}
+
+	l.releaseDatabases(r)
 }
 
 // shortCommit abbreviates a commit id as in cluster.Stack.Served.

@@ -34,6 +34,7 @@ type draft struct {
 	content  *revision.Content
 	// revertsValues means that a rollback returns to cluster.Stack.Replaced.
 	revertsValues bool
+	keeps         []keeping
 	build         string // the Build.ID of the commit whose job submits it, or ""
 }
 
@@ -56,6 +57,8 @@ func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*dra
 
 	var err error
 	switch {
+	case s.Keep:
+		err = d.keep(l.History.Live())
 	case s.Cause == cluster.ByRestart:
 		err = d.restart(l.History.Live())
 	case s.Cause == cluster.ByRollback:
@@ -235,6 +238,9 @@ func (a *API) describe(d *draft) skepapi.Plan {
 
 	for _, s := range p.Steps {
 		answer.Steps = append(answer.Steps, s.Shown())
+	}
+	for _, k := range d.keeps {
+		answer.Kept = append(answer.Kept, k.String())
 	}
 	if p.Data {
 		answer.Losses = d.have.Losses()

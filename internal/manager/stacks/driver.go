@@ -134,7 +134,7 @@ func (d *driver) decide(l *Ledger, r *cluster.Revision) []operation {
 			d.Log.Error("a revision cannot be carried out", "stack", d.stack, "revision", d.number, "err", p, "trace", string(debug.Stack()))
 			*l = *NewLedger(l.Now, l.v, d.stack)
 			failed := l.Edit(d.number)
-			l.abandonRestores(failed)
+			l.abandon(failed)
 			failed.Fail(cluster.Failure{Code: cluster.FailedRefused, Detail: clean(fmt.Sprint("the revision cannot be carried out: ", p))}, l.Now)
 		}
 	}()
@@ -153,7 +153,7 @@ func (d *driver) decide(l *Ledger, r *cluster.Revision) []operation {
 func (d *driver) facts(l *Ledger, r *cluster.Revision) facts {
 	v := l.v
 	f := facts{
-		refusal: d.refusal, since: d.since, gateways: d.API.Gateways,
+		refusal: d.refusal, since: d.since, gateways: d.API.Gateways, tail: d.observer.logOf,
 		problems: sync.OnceValue(func() []skepapi.ProblemStatus { return d.Problems(l.Now, v) }),
 		state: sync.OnceValue(func() *plan.State {
 			have := d.API.stateOf(l, r.Order.Rights)
@@ -182,6 +182,9 @@ func (d *driver) facts(l *Ledger, r *cluster.Revision) facts {
 			d.active = l.Now
 		}
 	}
+	if slices.ContainsFunc(r.Writes, awaitsUpgrade) {
+		d.active = l.Now
+	}
 	f.active = d.active
 
 	d.mu.Lock()
@@ -207,6 +210,8 @@ func (d *driver) carryOut(ctx context.Context, v store.View, r *cluster.Revision
 			d.beginCheck(ctx, op)
 		case backUp:
 			result = d.backUp(ctx, op)
+		case runUpgradeJob:
+			d.runUpgradeJob(ctx, op)
 		case applyStep:
 			result = d.applyStep(ctx, v, r, op)
 		}

@@ -145,7 +145,7 @@ func (l *Ledger) supersede(r, by *cluster.Revision) {
 		by.Order.Before, by.Order.FormerValues = before, r.Order.FormerValues
 	}
 
-	l.abandonRestores(r)
+	l.abandon(r)
 	r.Enter(cluster.Superseded, l.Now)
 }
 

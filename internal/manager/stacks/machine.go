@@ -61,6 +61,8 @@ type facts struct {
 	// since is when this leader first saw the revision, and active when that last had a reason to take long.
 	since, active time.Time
 
+	// tail returns the last lines of a task's log, or "".
+	tail     func(task string) string
 	gateways Gateways
 	problems func() []skepapi.ProblemStatus
 }

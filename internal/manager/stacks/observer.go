@@ -207,16 +207,21 @@ func (o *observer) explain(s swarm.Service, stored *cluster.Service, hookOutput 
 		f.Detail, checkOutput = "service "+s.Spec.Name+" does not serve: a task waits for its data", task.Status.Err
 	}
 
-	var log string
-	if f.TaskID != "" && o.tail != nil {
-		log = o.tail(o.ctx, f.TaskID)
-	}
-	for line := range strings.Lines(checkOutput + "\n" + hookOutput + "\n" + log) {
+	for line := range strings.Lines(checkOutput + "\n" + hookOutput + "\n" + o.logOf(f.TaskID)) {
 		if line != "\n" {
 			f.Output += strings.TrimSuffix(strings.TrimPrefix(line, "  | "), "\n") + "\n"
 		}
 	}
 	return f
+}
+
+// logOf returns the last lines of a task's log, or "". task may be empty.
+func (o *observer) logOf(task string) string {
+	if task == "" || o.tail == nil {
+		return ""
+	}
+
+	return strings.ReplaceAll("\n"+o.tail(o.ctx, task), "\n  | ", "\n")[1:]
 }
 
 // crashes describes, for at most ten services, the last task that has failed since a revision began.

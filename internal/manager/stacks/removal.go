@@ -31,6 +31,8 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 		return inventory, nil
 	}
 
+	a.databases.refresh(ctx, c.Stack, c.Rights) // a node's report counts only while its tasks are known
+
 	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		if store.Stacks.Get(v, c.Stack) == nil || !HasRevisions(v) {
 			return nil, errUnchanged
@@ -43,6 +45,10 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 			l.halt()
 		case trusted, !hasServices && l.lostServices():
 			l.markRemoved()
+		}
+
+		if c.Body.Volumes {
+			l.write(store.EditLayerDatabases(v, func(d *cluster.LayerDatabase) { d.Released = d.Released || d.Stack == c.Stack })...)
 		}
 
 		if changes := l.Changes(); len(changes) > 0 {

@@ -137,17 +137,28 @@ func (s *step) holdServices() (running bool) {
 			continue
 		}
 
-		if service.Hold == "" {
-			next := *service
-			next.Hold = holdReason
-			s.Ledger.write(store.Services.Update(&next))
-		}
-
-		alive := func(t *cluster.Task) bool { return t.MayBeAlive() && !s.v.Node(t.NodeID).Down() }
-		running = running || service.Hold == "" || slices.ContainsFunc(s.v.TasksOf(service.ID), alive)
+		running = s.hold(service, holdReason) || running
 	}
 
 	return running
+}
+
+// hold stops a replicated service, and reports whether one of its tasks may still run.
+func (s *step) hold(service *cluster.Service, reason string) (running bool) {
+	if service.Hold == "" {
+		next := *service
+		next.Hold = reason
+		s.Ledger.write(store.Services.Update(&next))
+
+		return true
+	}
+
+	return slices.ContainsFunc(s.v.TasksOf(service.ID), func(t *cluster.Task) bool { return t.MayBeAlive() && !s.v.Node(t.NodeID).Down() })
+}
+
+// stopsServices reports whether a revision may hold services.
+func stopsServices(r *cluster.Revision) bool {
+	return len(r.Restores) > 0 || slices.ContainsFunc(r.Writes, hasUpgrade)
 }
 
 // followRestore releases the transfer of a restore, and sets x.Done once its data is in place. It returns why that will
@@ -186,7 +197,7 @@ func (s *step) followRestore(x *cluster.Restore) string {
 
 // releaseHolds lets the held services of a revision's stack run again if free holds for their names.
 func (l *Ledger) releaseHolds(r *cluster.Revision, free func(name string) bool) {
-	if len(r.Restores) == 0 {
+	if !stopsServices(r) {
 		return
 	}
 
@@ -202,10 +213,10 @@ func (l *Ledger) releaseHolds(r *cluster.Revision, free func(name string) bool) 
 	}
 }
 
-// abandonRestores ends what a revision that will not go on has begun for its restores. It replaces the ledger's writes of
-// other objects, which may be about the same ones.
-func (l *Ledger) abandonRestores(r *cluster.Revision) {
-	if len(r.Restores) == 0 {
+// abandon ends what a revision that will not go on has begun for its restores and upgrades. It replaces the ledger's writes
+// of other objects, which may be about the same ones.
+func (l *Ledger) abandon(r *cluster.Revision) {
+	if !stopsServices(r) {
 		return
 	}
 
@@ -215,6 +226,8 @@ func (l *Ledger) abandonRestores(r *cluster.Revision) {
 			l.write(store.Transfers.Update(t.Fail("its rollback has ended", l.Now)))
 		}
 	}
+
+	l.removeUpgradeJobs(r)
 
 	ended := *r
 	ended.Phase = cluster.Failed

@@ -253,7 +253,7 @@ func keepReplicas(settings *cluster.StackSettings, deployed *compose.Service, ol
 		return r.Service == ref.Service || r.Site != "" && r.Site == ref.Site
 	})
 
-	if *replicas != 1 {
+	if *replicas != deployed.DefaultReplicas() {
 		all := append(settings.Replicas, cluster.ServiceReplicas{ServiceRef: ref, Replicas: *replicas})
 		settings.Replicas = all[max(0, len(all)-cluster.MaxServiceReplicas):] // the oldest are of services that are gone
 	}

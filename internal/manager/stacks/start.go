@@ -98,6 +98,12 @@ func (s *step) write() bool {
 		r.Writes[i].Done = !slices.ContainsFunc(left, func(x plan.Step) bool { return x.Name == w.Name })
 	}
 
+	// Other services may need the database, so an upgrade comes before all writes.
+	if at := slices.IndexFunc(r.Writes, awaitsUpgrade); at >= 0 {
+		w := &r.Writes[at]
+		return s.upgrade(p, pending[slices.IndexFunc(pending, func(x plan.Step) bool { return x.Name == w.Name })], &w.Upgrade)
+	}
+
 	for i, x := range pending {
 		if slices.ContainsFunc(pending[:i], func(earlier plan.Step) bool { return earlier.Precedes(x) }) {
 			continue

@@ -102,6 +102,12 @@ func (a *API) stateOf(l *Ledger, rights *cluster.ClientRights) *plan.State {
 		}
 	}
 
+	for _, d := range store.LayerDatabases(v) {
+		if s.Service(d.Service) != nil {
+			s.LayerDatabases = append(s.LayerDatabases, d.LayerDatabase)
+		}
+	}
+
 	addObjects(s, v, stack, rights)
 	for _, config := range contentConfigs(v, stack) {
 		if c := a.contents.get(config); c != nil && owns(rights, config.Spec.Labels) {

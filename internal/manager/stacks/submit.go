@@ -44,6 +44,8 @@ func (a *API) submit(ctx context.Context, c cluster.StackCall[skepapi.Submission
 		return skepapi.Plan{}, err
 	}
 
+	a.databases.refresh(ctx, c.Stack, c.Rights)
+
 	l := NewLedger(time.Now(), a.calls.Store.View(), c.Stack)
 	if earlier := submitted(l.History, c.Body); earlier.Number != 0 {
 		return skepapi.Plan{Stack: c.Stack, BackTo: earlier.BackTo, Revision: earlier.ShownTo(c.Rights)}, nil
@@ -108,6 +110,8 @@ func checkSubmission(stack string, s skepapi.Submission) error {
 		return errs.Invalidf("a deploy needs a content, and a rollback and a restart have none")
 	case tooLarge, len(s.Key) > maxName, len(s.Limit) > maxName:
 		return errs.Invalidf("a revision can have %d services, %d risks and %d KiB of logins", maxServices, maxRisks, maxLogins>>10)
+	case s.Keep && (s.Cause != cluster.ByRestart || s.RunJobs), !s.Keep && s.KeepFrom != "":
+		return errs.Invalidf("only a restart without jobs has the options Keep and KeepFrom")
 	case s.Edit != nil && !revision.HasContainer(&s.Edit.Spec):
 		return errs.Invalidf("the edit of a deploy needs a valid container")
 	case s.BackTo < 0, s.Cause != cluster.ByRollback && (s.Data || s.BackTo != 0), hasFiles && s.RunJobs:
@@ -169,8 +173,15 @@ func (d *draft) submit(l *Ledger, answer skepapi.Plan) (*cluster.Revision, error
 		return !holds
 	})
 
+	if d.Body.Keep && len(r.Held) > 0 { // the setting must not be stored before the restart is certain
+		return nil, errs.Conflictf("nothing was changed, because of these risks:%s", revision.RiskLines(r.Held))
+	}
+	if err := d.storeKept(l); err != nil {
+		return nil, err
+	}
+
 	// A restart and a change of values leave the code as it is, so the code that waits still comes next.
-	keepsCode := r.Cause == cluster.ByRestart || r.Order.OnlyValues && len(r.Held) == 0
+	keepsCode := (r.Cause == cluster.ByRestart || r.Order.OnlyValues) && len(r.Held) == 0
 	if keepsCode {
 		l.shareValues(r)
 	} else {
@@ -197,9 +208,9 @@ func (d *draft) submit(l *Ledger, answer skepapi.Plan) (*cluster.Revision, error
 }
 
 // holds reports whether a risk stops a revision until a user accepts it. A preview has nothing to lose, and a rollback is
-// a remedy that must not wait.
+// a remedy that must not wait, unless it would delete a database.
 func (l *Ledger) holds(r *cluster.Revision, risk cluster.Risk) bool {
-	if l.Stack.Preview != nil || r.Cause == cluster.ByRollback {
+	if l.Stack.Preview != nil || r.Cause == cluster.ByRollback && risk.Code != cluster.DataInContainer {
 		return false
 	}
 

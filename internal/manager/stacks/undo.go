@@ -16,7 +16,7 @@ import (
 func (l *Ledger) fail(r *cluster.Revision, f cluster.Failure, have *plan.State) {
 	order := r.Order
 	f.Detail, f.Output = clean(f.Detail), clean(f.Output)
-	l.abandonRestores(r)
+	l.abandon(r)
 	l.warnOfConflicts(r)
 
 	if len(order.Before) == 0 { // no service has changed

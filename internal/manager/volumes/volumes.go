@@ -68,7 +68,7 @@ func ShowVolumes(v store.View) []skepapi.NodeVolume {
 			}
 			row := skepapi.NodeVolume{
 				Name: o.Name, ID: o.IDOn(c.NodeID), Directory: o.Directory(), Database: c.Database, Target: o.Target, Empty: c.Empty, Conflict: c.Conflict,
-				NodeID: c.NodeID, Node: slot.NodeName(v, o, c.NodeID), Labels: c.Labels, Size: -1,
+				NodeID: c.NodeID, Node: slot.NodeName(v, o, c.NodeID), Labels: c.Labels, Size: -1, DatabaseVersion: c.DatabaseVersion,
 				Services: users[[2]string{o.Name, c.NodeID}], OnDrain: onDrain[[2]string{o.Name, c.NodeID}], Note: note(v, o, c.NodeID),
 			}
 			row.DrainObstacle = obstacles[[2]string{o.Name, c.NodeID}]

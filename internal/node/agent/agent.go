@@ -65,6 +65,9 @@ type Config struct {
 	Volumes Volumes
 	// LocalVolumes guards and keeps the data of tasks. If it is nil, nodeapi.WantedData has no effect.
 	LocalVolumes LocalVolumes
+	// Retain reports whether the stopped container of a removed task must stay, and then sees to its removal. If it is nil,
+	// none stays.
+	Retain func(ctx context.Context, id string) bool
 	// PortOwner names the program that listens on a TCP port of the host, or returns "". If it is nil, none is named.
 	PortOwner func(port uint16) string
 	// Gateway serves the tasks of the gateway. If it is nil, they fail.

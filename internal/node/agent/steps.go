@@ -185,7 +185,7 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 	node := r.a.cfg.Describe()
 	req, err := request(r.task, img, nets, &node)
 	if err == nil {
-		req.NoLinkLocal = r.task.NoLinkLocal
+		req.NoLinkLocal, req.Links = r.task.NoLinkLocal, r.task.Links
 		err = seal(r.task, &req, nets, r.sealing())
 	}
 	if err != nil {
@@ -541,27 +541,6 @@ func grace(t *nodeapi.WantedTask) *int {
 	}
 	s := int((*t.Spec.ContainerSpec.StopGracePeriod + time.Second - 1) / time.Second)
 	return &s
-}
-
-// removeContainer stops and removes a task's container. It is idempotent.
-func (a *Agent) removeContainer(ctx context.Context, t *nodeapi.WantedTask) error {
-	c, err := a.cfg.Runtime.Inspect(ctx, t.Name)
-	switch {
-	case errdefs.IsNotFound(err):
-		return nil
-	case err != nil:
-		return err
-	case c.Labels[cluster.LabelTaskID] != t.ID:
-		return nil // the container belongs to another task or to a user
-	}
-	a.drainAcceptQueue(ctx, t, c.PID)
-	if err := a.cfg.Runtime.Stop(ctx, c.ID, a.fence.grace(t)); err != nil && !errdefs.IsNotFound(err) {
-		return err
-	}
-	if err := a.cfg.Runtime.Remove(ctx, c.ID); err != nil && !errdefs.IsNotFound(err) {
-		return err
-	}
-	return nil
 }
 
 // boundPorts returns the host-mode ports with the numbers that they were bound to.

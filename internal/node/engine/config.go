@@ -69,6 +69,8 @@ type Config struct {
 	// HoldSealed creates the cgroup of a sealed stack, and keeps it until release is called. If it is nil, the containers
 	// of such stacks do not start.
 	HoldSealed func(stack string) (parent string, release func(), err error)
+	// Holds reports whether a prune must spare a container that has ended. It may be nil.
+	Holds func(ctx context.Context, id string) bool
 	// BeforeRemoval is called for a container that has ended, before its files are removed. It may be nil.
 	BeforeRemoval func(context.Context, record.Record)
 	// Killed is called when the kernel has killed processes of a container for want of memory. atLimit means that the

@@ -237,6 +237,11 @@ func (n *creation) save(ctx context.Context) (entry *record.Entry, err error) {
 	if err := d.storage.Create(ctx, rec, n.req.Origin); err != nil {
 		return nil, err
 	}
+	for _, l := range n.req.Links {
+		if err := d.storage.Link(ctx, *rec, l); err != nil {
+			return nil, err
+		}
+	}
 	if n.req.Ran != nil {
 		if err := n.applyRun(ctx); err != nil {
 			return nil, err

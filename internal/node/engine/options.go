@@ -8,6 +8,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // CreateRequest describes the container that Create creates.
@@ -25,6 +26,8 @@ type CreateRequest struct {
 	Origin confine.Origin
 	// NoLinkLocal closes link-local addresses to the container, except for DNS.
 	NoLinkLocal bool
+	// Links are created in the container's layer; see labels.Link.
+	Links []labels.FileLink
 	// Ran is set for a container whose process has already run. It is created in the state exited.
 	Ran *Ran
 }

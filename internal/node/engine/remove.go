@@ -181,7 +181,7 @@ func (e *Engine) Prune(ctx context.Context, f filters.Filters, keep []string) (c
 		return report, err
 	}
 	for _, rec := range e.deps.records.All() {
-		if !matches(rec) || slices.Contains(keep, rec.ID) {
+		if !matches(rec) || slices.Contains(keep, rec.ID) || e.cfg.Holds != nil && e.cfg.Holds(ctx, rec.ID) {
 			continue
 		}
 		size := e.deps.storage.Written(e.deps.ctx, rec)

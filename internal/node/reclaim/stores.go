@@ -45,6 +45,9 @@ type Stores struct {
 	// Tasks returns the ids of this node's tasks that have ended, and the images of those that have not.
 	Tasks func() (ended, images []string)
 
+	// Holds reports whether the container of an ended task has a database that is still needed. It may be nil.
+	Holds func(ctx context.Context, id string) bool
+
 	Started time.Time // of the daemon
 
 	mu        sync.Mutex
@@ -120,7 +123,7 @@ func (s *Stores) Items(ctx context.Context) ([]Item, error) {
 		// The containers of ended tasks, except those with an anonymous volume: the volume would have to be removed
 		// with its container, or stay for ever.
 		if rec.Swarm && rec.State.Status == container.StateExited && slices.Contains(ended, rec.Config.Labels[cluster.LabelTaskID]) &&
-			!slices.ContainsFunc(rec.Mounts, func(m record.Mount) bool { return m.Anonymous }) {
+			!slices.ContainsFunc(rec.Mounts, func(m record.Mount) bool { return m.Anonymous }) && (s.Holds == nil || !s.Holds(ctx, rec.ID)) {
 			items = append(items, Item{Kind: Container, ID: rec.ID, LastUsed: rec.State.Finished})
 		}
 	}

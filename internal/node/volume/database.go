@@ -4,6 +4,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -48,13 +49,14 @@ type DatabaseFinder struct {
 type search struct {
 	copyID  string
 	kind    string // of databaseFiles; empty if no database was found
+	version int    // see cluster.VolumeCopy.DatabaseVersion
 	empty   bool   // see cluster.VolumeCopy
 	holders []string
 	since   time.Time // when holders last changed
 	next    time.Time // the earliest repetition while they stay the same
 }
 
-// Fill sets Database and Empty in the volumes of a report, and tracks these volumes from then on.
+// Fill sets Database, DatabaseVersion and Empty in the volumes of a report, and tracks these volumes from then on.
 func (f *DatabaseFinder) Fill(volumes []nodeapi.ReportedVolume) {
 	searches := map[string]*search{}
 	for i, v := range volumes {
@@ -67,6 +69,7 @@ func (f *DatabaseFinder) Fill(volumes []nodeapi.ReportedVolume) {
 			s.run(f.Store, v.Name)
 		}
 		searches[v.Name], volumes[i].Database, volumes[i].Empty = s, s.kind, s.empty
+		volumes[i].DatabaseVersion = s.version
 	}
 	f.searches = searches
 }
@@ -78,7 +81,7 @@ func (f *DatabaseFinder) Refresh() (changed bool) {
 		if !slices.Equal(holders, s.holders) || len(holders) > 0 && !time.Now().Before(s.next) {
 			s.run(f.Store, name)
 		}
-		changed = changed || s.kind != before.kind || s.empty != before.empty
+		changed = changed || s.kind != before.kind || s.version != before.version || s.empty != before.empty
 	}
 	return changed
 }
@@ -96,6 +99,10 @@ func (s *search) run(store *Store, name string) {
 	kind, dirs := findDatabase(data.Path, ".")
 	replacesFolder := data.Labels[cluster.LabelFolder] != "" // the volume stands for a folder of a project
 	s.kind, s.next, s.empty = kind, now, replacesFolder && isEmpty(data.Path)
+	s.version = 0
+	if kind == "PostgreSQL" {
+		s.version = postgresVersion(data.Path)
+	}
 	if dirs > cheapDirs && now.Sub(s.since) > startupTime {
 		s.next = now.Add(slowSearch)
 	}
@@ -135,6 +142,26 @@ func findDatabase(dataPath, folder string) (kind string, dirs int) {
 		}
 	}
 	return kind, dirs
+}
+
+// postgresVersion returns the highest N for which the folder N/docker of a volume has the files of PostgreSQL, or 0.
+func postgresVersion(dataPath string) (version int) {
+	root, err := unix.Open(dataPath, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return 0
+	}
+	defer unix.Close(root)
+
+	_, subdirs := searchDir(root, ".")
+	for _, dir := range subdirs {
+		if n, _ := strconv.Atoi(path.Base(dir)); n > version {
+			if kind, _ := searchDir(root, dir+"/docker"); kind == "PostgreSQL" {
+				version = n
+			}
+		}
+	}
+
+	return version
 }
 
 // searchDir returns the kind of server whose files a directory below root has, or else its subdirectories. A container

@@ -42,6 +42,21 @@ func TestADatabaseIsRecognisedByItsFiles(t *testing.T) {
 	}
 }
 
+func TestTheVersionOfPostgreSQLIsThatOfItsNewestFolder(t *testing.T) {
+	for files, want := range map[string]int{
+		"PG_VERSION": 0,
+		"18/docker/PG_VERSION skep-upgrade/19/docker/PG_VERSION 19/docker/none": 18,
+		"19/docker/PG_VERSION replaced/18/docker/PG_VERSION":                    19,
+		"9/docker/PG_VERSION 19/docker/PG_VERSION":                              19,
+	} {
+		dir := t.TempDir()
+		createFiles(t, dir, strings.Fields(files)...)
+		if got := postgresVersion(dir); got != want {
+			t.Errorf("%s: %d, want %d", files, got, want)
+		}
+	}
+}
+
 func TestTheSearchForADatabaseIsBoundedAndFollowsNoLink(t *testing.T) {
 	dir, outside := t.TempDir(), t.TempDir()
 	createFiles(t, outside, "PG_VERSION")

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/probes"
 	"github.com/skep-dev/skep/internal/node/engine/record"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // startTime is how long a start takes. Without it, a loop of restarts would stop the fake clock.
@@ -28,6 +29,7 @@ type box struct {
 	root   string // the directory with its files
 	engine *Engine
 	addrs  []netip.Addr // in overlay networks
+	links  []labels.FileLink
 
 	// Entry.Mu guards the fields below.
 	changed chan struct{} // closed and replaced at each change

@@ -102,6 +102,7 @@ func (e *Engine) Create(ctx context.Context, req engine.CreateRequest) (none con
 		return none, err
 	}
 	b := newBox(e.Records.Entry(rec), e.Records.File(id, "rootfs"), e, addresses(req.Request))
+	b.links = req.Links
 	e.boxes.Store(id, b)
 	e.Records.Add(b.Entry)
 	b.publish(events.ActionCreate)

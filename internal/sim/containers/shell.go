@@ -25,7 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
-var programs = []string{"sh", "sleep", "cat", "touch", "rm", webserverProgram, gatewayProgram}
+var programs = []string{"sh", "sleep", "cat", "touch", "rm", "mkdir", webserverProgram, gatewayProgram}
 
 // isProgram reports whether containers have a program: a builtin of the shell, or one that box.program implements.
 func isProgram(name string) bool {
@@ -109,6 +109,8 @@ func (b *box) program(ctx context.Context, parent interp.HandlerContext, name st
 		return err
 	case name == "touch":
 		return b.shell(ctx, parent, `: >>"$1"`, args...)
+	case name == "mkdir":
+		return os.MkdirAll(b.path(args[0], true /* write */), 0o700)
 	case name == "rm":
 		return os.Remove(b.path(args[0], true /* write */))
 	}
@@ -118,7 +120,7 @@ func (b *box) program(ctx context.Context, parent interp.HandlerContext, name st
 // path returns where a file of the container is on this computer. A write outside of volumes goes to the container's
 // root directory, because the source of a bind mount could be any directory of this computer.
 func (b *box) path(name string, write bool) string {
-	name = filepath.Join("/", name)
+	name = b.follow(filepath.Join("/", name))
 	path, depth := filepath.Join(b.root, name), 0
 	for _, m := range b.View().Mounts {
 		rest, below := strings.CutPrefix(name+"/", m.Destination+"/")

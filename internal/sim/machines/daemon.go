@@ -28,6 +28,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/feedserver"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/keptlog"
+	"github.com/skep-dev/skep/internal/node/layerdb"
 	"github.com/skep-dev/skep/internal/node/plugin/pluginclient"
 	"github.com/skep-dev/skep/internal/node/uptime"
 	"github.com/skep-dev/skep/internal/node/volume"
@@ -58,6 +59,7 @@ type daemon struct {
 	usage     *history.Recorder
 	gateway   *feedserver.Server
 	permitter swarmapi.Permitter
+	layerDB   *layerdb.Watcher
 
 	parts  errgroup.Group
 	cancel context.CancelFunc
@@ -98,6 +100,7 @@ func (d *daemon) startNode(ctx context.Context) {
 	load := traffic.NewNode()
 	d.gateway = d.newFeedServer(load)
 	peers := peerapi.New([]peerapi.Route{swarmapi.DashboardRoute(d.remote.Load)}, d.log)
+	d.layerDB = layerdb.New(layerdb.Config{Records: d.engine.Records, Containers: d.engine, Log: d.log})
 	d.node = membership.New(d.fleet.lan.Attach(d.ip, membership.Config{
 		Dir: d.path("data/swarm"), Founded: founded, NewAgent: d.newAgent, Describe: d.describe,
 		CheckTask: agent.CheckTask, Connected: data.Connected, Health: d.health, Log: d.log,
@@ -106,6 +109,7 @@ func (d *daemon) startNode(ctx context.Context) {
 		Streams: map[string]dispatch.StreamHandler{
 			nodeapi.KindSiteCheck:   d.gateway.ServeSiteCheck,
 			nodeapi.KindMaintenance: d.gateway.ServeMaintenance,
+			nodeapi.KindDatabases:   swarmapi.ServeDatabases(d.layerDB.Refresh),
 			nodeapi.KindFigures:     swarmapi.ServeFigures(d.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(func(context.Context, nodeapi.ConnectionQuery) (nodeapi.Connections, error) {
 				return nil, nil // its containers do not connect to each other
@@ -124,7 +128,9 @@ func (d *daemon) startNode(ctx context.Context) {
 			return digestOf(ctx, ref, auth)
 		},
 	}))
+	d.layerDB.Report = d.node.ReportDatabases
 	d.parts.Go(func() error { return d.node.Run(ctx) })
+	d.parts.Go(func() error { return d.layerDB.Run(ctx) })
 	d.parts.Go(func() error { return peers.Run(ctx) })
 	d.parts.Go(func() error { return d.usage.Run(ctx) })
 	d.parts.Go(func() error { return data.Run(ctx, d.node.ReportVolumes) })
@@ -166,7 +172,7 @@ func (d *daemon) newAgent(nodeID string) membership.Agent {
 	a := agent.New(agent.Config{
 		Dir: d.path("data/agent"), RunDir: d.path("run/agent"), NodeID: nodeID, Describe: d.describe,
 		Runtime: d.runtime(), Network: &agenttest.Network{}, LocalVolumes: volume.Keeper{Store: d.engine.Volumes},
-		Gateway: d.gateway, Sockets: containers.Sockets{Engine: d.engine},
+		Gateway: d.gateway, Sockets: containers.Sockets{Engine: d.engine}, Retain: d.layerDB.Retain,
 		Chown: func(string, int, int) error { return nil }, Health: d.health, Log: d.log,
 	})
 	d.agent.Store(a)

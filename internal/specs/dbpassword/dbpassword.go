@@ -2,7 +2,8 @@
 // official images of PostgreSQL and MariaDB read it only at the first, and then keep it in the data.
 //
 // The node puts a script before the image's entrypoint when it creates a task's container. The script is no part of the
-// service's spec, so it replaces no task, and is there whatever has caused the start.
+// service's spec, so it replaces no task, and is there whatever has caused the start. That of PostgreSQL also completes
+// an upgrade to another major version, whose other scripts are here too.
 package dbpassword
 
 import (

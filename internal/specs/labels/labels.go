@@ -60,6 +60,7 @@ const (
 	JobTimeout         = "skep.job.timeout"
 	KeepData           = "skep.keep-data"
 	LabelTemplates     = "skep.labels.templates"
+	Link               = "skep.link"
 	LinkLocal          = "skep.link-local"
 	Middlewares        = "skep.middlewares"
 	OneNode            = "skep.one-node"

@@ -60,6 +60,7 @@ type Options struct {
 	JobTimeout         time.Duration
 	KeepData           *bool
 	LabelTemplates     bool
+	Link               []FileLink
 	LinkLocal          bool
 	Middlewares        Sharing
 	OneNode            string // the name of a group, or ""

@@ -9,7 +9,7 @@ import (
 // table has one row for each label: its name, type, check, default and texts. The type is that of the field
 // of Options. The reference, docs/reference/labels.md, and the flags of `skep service` are made from it. It is
 // sorted by name.
-var table = slices.SortedFunc(slices.Values(slices.Concat(generalRows, httpRows)), func(a, b Label) int {
+var table = slices.SortedFunc(slices.Values(slices.Concat(generalRows, httpRows, linkRows)), func(a, b Label) int {
 	return strings.Compare(a.Name, b.Name)
 })
 
@@ -497,8 +497,8 @@ var generalRows = []Label{
 		Values:  "`true`, `false`",
 		Default: "`true` for a database from `skep stack add`",
 		Help: "Gives the official image of PostgreSQL or MariaDB the password from `POSTGRES_PASSWORD`, or from `MARIADB_PASSWORD` and " +
-			"`MARIADB_ROOT_PASSWORD`, at each start and not only at the first. It has no effect with an `entrypoint`, a command that " +
-			"is not the server, or `--init-file`.",
+			"`MARIADB_ROOT_PASSWORD`, at each start and not only at the first. PostgreSQL sets it for the role in `POSTGRES_USER`, " +
+			"or else in `PGUSER`. It has no effect with an `entrypoint`, a command that is not the server, or `--init-file`.",
 	},
 	{
 		Name: ShareData, On: []Noun{Service, Container}, Example: "true",

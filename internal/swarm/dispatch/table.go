@@ -28,6 +28,8 @@ func (s *Server) table() []*clusterport.Call {
 		{Name: "Storage", Access: clusterport.Nodes, Message: 80 * kb, Field: 64 * kb, Pace: bulk, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.storage)},
 		{Name: "Volumes", Access: clusterport.Nodes, Message: 2048 * kb, Field: 4 * kb, Count: nodeapi.MaxReportedVolumes,
 			Pace: seldom, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.volumes)},
+		{Name: "Databases", Access: clusterport.Nodes, Message: 1024 * kb, Field: 4 * kb, Count: nodeapi.MaxReportedDatabases,
+			Pace: seldom, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.databases)},
 		{Name: "Images", Access: clusterport.Nodes, Message: 128 * kb, Field: kb, Count: nodeapi.MaxImageRefs, Pace: often,
 			Within: 30 * time.Second, Do: clusterport.Unary(s.images)},
 		{Name: "Leave", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.leave)},

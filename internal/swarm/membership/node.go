@@ -373,6 +373,15 @@ func (n *Node) ReportVolumes(ctx context.Context, report nodeapi.VolumeReport) e
 	return nil
 }
 
+// ReportDatabases tells the leader which databases this node's containers have in their layers, and returns its orders.
+func (n *Node) ReportDatabases(ctx context.Context, report nodeapi.DatabaseReport) ([]nodeapi.DatabaseOrder, error) {
+	m := n.cur.Load()
+	if m == nil {
+		return nil, errNoSwarm
+	}
+	return m.client.ReportDatabases(ctx, report)
+}
+
 // Detach releases the address of a container that Attach has connected. Idempotent.
 func (n *Node) Detach(ctx context.Context, taskID string) error {
 	m := n.cur.Load()

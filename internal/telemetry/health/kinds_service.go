@@ -11,6 +11,7 @@ const (
 	Scale    Kind = "service-scale"    // why the tasks cannot follow the load
 	Data     Kind = "service-data"     // why a task lacks its data, or the data cannot move
 	Writes   Kind = "service-writes"   // what it has written to uploaded files, and what follows
+	Database Kind = "service-database" // which databases its containers have outside of volumes
 	Backup   Kind = "service-backup"   // what is wrong with the backups
 )
 
@@ -131,6 +132,13 @@ var serviceRules = []Rule{
 		Causes: []Kind{NodeDown, DiskReadOnly, DiskFull, DiskFilling},
 		Title:  "Service NAME is not where its data is",
 		Remedy: "See 'skep volume ls --nodes'.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: Database, Scope: Service, Check: "services", Alert: "database", Delay: Prompt,
+		Title:  "Service NAME has a database outside of its volumes",
+		When:   "It is deleted with its container.",
+		Remedy: "Mount a volume there. In a stack that skep has deployed, 'skep stack keep' does that and copies the data.",
 		text:   "service %[1]s: %[2]s",
 	},
 	{

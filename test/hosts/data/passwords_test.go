@@ -26,7 +26,7 @@ const writeNote = "DROP TABLE IF EXISTS notes; CREATE TABLE notes AS SELECT %d A
 
 var addedDatabases = []addedDatabase{
 	{
-		name: "postgres", base: "postgres", image: "postgres:18", variable: "POSTGRES_PASSWORD",
+		name: "postgres", base: "postgres-official", image: "postgres:18", variable: "POSTGRES_PASSWORD",
 		ping: "SELECT 1", put: writeNote, read: "SELECT n FROM notes",
 		dump: "pg_dumpall -U app --clean --if-exists",
 		load: `sh -c "sed -E '/^(CREATE|DROP) ROLE (IF EXISTS )?app;/d' | psql -U app -q -v ON_ERROR_STOP=1 postgres"`,

@@ -94,7 +94,7 @@ func newOldShop(f *fleet.Fleet) oldShop {
 	backups.AddShare(f, "m1")
 	f.Do("m1", "gateway enable --no-acme")
 
-	for _, db := range []struct{ name, base, image string }{{"postgres", "postgres", "postgres:18"}, {"redis", "redis-8.0", "redis:8"}} {
+	for _, db := range []struct{ name, base, image string }{{"postgres", "postgres-official", "postgres:18"}, {"redis", "redis-8.0", "redis:8"}} {
 		f.Load(db.base, "m1")
 		f.Do("m1", "build -q -t "+db.image+" -t "+db.name+"-client "+filepath.Join(fleet.Repo(), "test/hosts/data/testdata/passwords", db.name))
 	}

@@ -83,7 +83,7 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 			byKind[kind][s.Spec.Name] = detail
 		}
 	}
-	byKind[health.Routes] = routes(v)
+	byKind[health.Routes], byKind[health.Database] = routes(v), layerDatabases(v)
 	if l.Gateways != nil && v.Gateway() != nil {
 		l.addGateways(v, byKind)
 		wakeAt = reconcile.Sooner(wakeAt, now.Add(outagePoll))

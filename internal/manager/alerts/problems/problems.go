@@ -221,8 +221,10 @@ func (p *Found) setService(v store.View, s *cluster.Service, usual time.Duration
 	switch u := s.Update; {
 	case (p.Is(health.Update) || p.Is(health.Hook)) && u != nil && u.StartedAt != nil && u.State != swarm.UpdateStateUpdating:
 		p.Attempt, p.Undone = *u.StartedAt, u.State == swarm.UpdateStateRollbackCompleted
+	case p.Is(health.Database):
+		p.Advice = databaseAdvice(v, s)
 	case p.Is(health.Replicas) && s.Hold != "":
-		p.Advice = "It starts again when the rollback ends. 'skep stack history " + p.Stack + "' shows what that waits for."
+		p.Advice = "It starts again when its data is in place. 'skep stack history " + p.Stack + "' shows what that waits for."
 	case p.Is(health.Replicas) && cluster.Job(s.Spec): // a job without a schedule
 		job := Describe(health.Condition{Kind: health.Schedule}, p.Name)
 		p.Kind, p.Title = job.Kind, job.Title

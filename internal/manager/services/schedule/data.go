@@ -133,6 +133,8 @@ func (p *planner) volumesBlocked(uses []slot.Use) string {
 		case u.Volume == nil:
 		case u.Volume.Hold != nil:
 			return statustext.WaitsFor + "volume " + u.Name + ", which " + u.Volume.Hold.Reason
+		case u.Volume.Awaited && slices.ContainsFunc(store.LayerDatabases(p.v), func(d store.DatabaseOn) bool { return d.Volume == u.Name }):
+			return statustext.WaitsFor + "volume " + u.Name + ", which gets the database of a former task"
 		case u.Volume.Awaited:
 			reason := "no restore is under way" // a failed transfer is deleted after a day
 			if t := p.transferOf(u.Name); t != nil && t.Busy() {

@@ -24,7 +24,7 @@ func CommandSpec(serviceID string, service *swarm.ServiceSpec, command []string)
 		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
 	}
 	spec.Labels = map[string]string{labels.HookOf: serviceID} // not the stack's label, or a deploy would remove the job
-	for _, name := range []string{labels.SecretEnv, labels.Author, labels.KeepData, labels.ShareData} {
+	for _, name := range []string{labels.SecretEnv, labels.Link, labels.Author, labels.KeepData, labels.ShareData} {
 		if value := service.Labels[name]; value != "" {
 			spec.Labels[name] = value
 		}

@@ -29,6 +29,7 @@ func compareSpecs(cur, other *swarm.ServiceSpec) specChange {
 		return specSame
 	}
 	if !sameEndpoint(cur.EndpointSpec, other.EndpointSpec) || cur.Labels[labels.SecretEnv] != other.Labels[labels.SecretEnv] ||
+		cur.Labels[labels.Link] != other.Labels[labels.Link] ||
 		cluster.Shares(cur) != cluster.Shares(other) || // with skep.weight, tasks join the ingress network
 		cluster.DNSRR(cur) && cur.Labels[labels.IP] != other.Labels[labels.IP] || // with dnsrr, skep.ip is the address of the task
 		cluster.HostPorts(cur) && (cur.Labels[labels.PublishAddress] != other.Labels[labels.PublishAddress] ||

@@ -40,6 +40,13 @@ func written(s *cluster.Service, uses []Use, own bool) (names []string) {
 
 // MayOverlap reports whether the data of a task lets its successor start before it has stopped.
 func MayOverlap(v DataView, t *cluster.Task) bool {
+	if n := v.Node(t.NodeID); n != nil {
+		fillsVolume := func(d cluster.LayerDatabase) bool { return d.Task == t.ID && d.Volume != "" }
+		if slices.ContainsFunc(n.Databases, fillsVolume) {
+			return false
+		}
+	}
+
 	s := v.Service(t.ServiceID)
 	return s == nil || s.Options().ShareData || len(Exclusive(s, Uses(v, t))) == 0 && !(BeginsKeeping(v, t) && single(s, s.Options()))
 }

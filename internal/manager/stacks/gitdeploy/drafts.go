@@ -144,6 +144,9 @@ func cleanSurvey(commit string, report cluster.JobReport) *cluster.Survey {
 	if len(in.File) <= cluster.MaxSurveyFile {
 		out.File = sanitize.Text(strings.ReplaceAll(in.File, "\r\n", "\n"))
 	}
+	for _, line := range first(in.Evidence, maxPerService) {
+		out.Evidence = append(out.Evidence, cleanLine(line, maxName))
+	}
 	for _, s := range first(in.Services, maxServices) {
 		hosts := s.HostNames
 		s.Name, s.Image, s.Backup = cleanLine(s.Name, maxName), cleanLine(s.Image, 2*maxName), cleanLine(s.Backup, maxName)

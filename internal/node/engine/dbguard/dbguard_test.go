@@ -117,3 +117,12 @@ func TestAServerIsRecognizedBehindTheScriptThatSetsItsPassword(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheCheckOfAnUpgradeMayRunBesideAServer(t *testing.T) {
+	for stage, want := range map[string]string{"check": "", "dump": "postgres", "load": "postgres"} {
+		words := append(dbpassword.UpgradeEntrypoint(stage, 18, 19), "postgres", "-c", "jit=off")
+		if got := serverOf(record.Record{Path: words[0], Args: words[1:]}); got != want {
+			t.Errorf("the server of the %s is %q, want %q", stage, got, want)
+		}
+	}
+}

@@ -30,11 +30,19 @@ func Written(rootfs []mount.Mount) int64 {
 	if len(rootfs) != 1 {
 		return 0
 	}
+	return faultfs.TreeSize(WrittenDir(rootfs)) // which ignores files that are removed meanwhile
+}
+
+// WrittenDir returns the directory that gets the writes of a container, or "" if its snapshotter has none.
+func WrittenDir(rootfs []mount.Mount) string {
+	if len(rootfs) != 1 {
+		return ""
+	}
 	upper := rootfs[0].Source
 	for _, o := range rootfs[0].Options {
 		if v, ok := strings.CutPrefix(o, "upperdir="); ok {
 			upper = v
 		}
 	}
-	return faultfs.TreeSize(upper) // which ignores files that are removed meanwhile
+	return upper
 }

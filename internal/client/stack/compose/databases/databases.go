@@ -2,6 +2,7 @@
 package databases
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,18 +21,23 @@ type database struct {
 	variable string // for the application
 	url      string
 	service  string // its fields
+	role     string // the fields of its config NAME-role, or "" if it has none
 }
 
 var all = []database{
 	{"postgres", "POSTGRES_PASSWORD", "DATABASE_URL", "postgresql://app:${POSTGRES_PASSWORD}@postgres:5432/app", `
 image: postgres:18
 environment:
-  POSTGRES_USER: app
+  POSTGRES_DB: app
   POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?}
+  PGUSER: app
+configs:
+  - {source: postgres-role, target: /docker-entrypoint-initdb.d/0-role.sql}
+shm_size: 1gb
 volumes:
   - postgres-data:/var/lib/postgresql
 healthcheck:
-  test: [CMD, pg_isready, --host=127.0.0.1, --username=app]` + commonFields + setPassword},
+  test: [CMD, pg_isready, --host=127.0.0.1, --username=app]` + commonFields + setPassword, postgresRole},
 	{"mariadb", "MARIADB_PASSWORD", "DATABASE_URL", "mysql://app:${MARIADB_PASSWORD}@mariadb:3306/app", `
 image: mariadb:11.8
 environment:
@@ -40,10 +46,11 @@ environment:
   MARIADB_PASSWORD: ${MARIADB_PASSWORD:?}
   MARIADB_ROOT_PASSWORD: ${MARIADB_PASSWORD:?}
   MARIADB_ROOT_HOST: localhost
+  MARIADB_AUTO_UPGRADE: "1"
 volumes:
   - mariadb-data:/var/lib/mysql
 healthcheck:
-  test: [CMD, healthcheck.sh, --connect, --innodb_initialized]` + commonFields + setPassword},
+  test: [CMD, healthcheck.sh, --connect, --innodb_initialized]` + commonFields + setPassword, ""},
 	{"redis", "REDIS_PASSWORD", "REDIS_URL", "redis://default:${REDIS_PASSWORD}@redis:6379", `
 image: redis:8
 command:
@@ -58,10 +65,22 @@ environment:
 volumes:
   - redis-data:/data
 healthcheck:
-  test: redis-cli ping | grep -q PONG` + commonFields},
+  test: redis-cli ping | grep -q PONG` + commonFields, ""},
 }
 
+// postgresRole runs at the first start. It keeps the application from being the superuser, who can run programs. The
+// superuser keeps no password, so that it can connect only from its own container.
+const postgresRole = `
+content: |
+  \getenv password POSTGRES_PASSWORD
+  SET log_statement = none;
+  CREATE ROLE app LOGIN CREATEDB PASSWORD :'password';
+  ALTER DATABASE app OWNER TO app;
+  ALTER ROLE postgres PASSWORD NULL;`
+
+// A database writes what it has in memory before it stops, which may take minutes.
 const commonFields = `
+stop_grace_period: 5m
 restart: unless-stopped
 deploy:
   labels:
@@ -81,20 +100,56 @@ func Names() (names []string) {
 	return names
 }
 
-// Add returns a Compose file with a database, and sentences that say which services get its URL.
-func Add(text []byte, name string) (_ []byte, notes []string, err error) {
+// Connection returns the variable and the URL by which applications reach a service that Add or AddAlone has written. The
+// image may have any tag, or be a variant such as pgvector/pgvector.
+func Connection(service, image string) (variable, url string, ok bool) {
+	at := slices.Index(Names(), service)
+	if at < 0 || image == "" {
+		return "", "", false
+	}
+
+	return all[at].variable, all[at].url, true
+}
+
+// AddAlone returns a Compose file with a database, its volume and its password, and changes no other service. text may
+// be empty, or have only comments.
+func AddAlone(text []byte, name string) ([]byte, error) {
+	d, err := named(name)
+	if err != nil {
+		return nil, err
+	}
+
+	f := newFile(text)
+	if errors.Is(f.err, errEmpty) {
+		f.lines = append(slices.DeleteFunc(f.lines, func(line string) bool { return line == "" }), "services:")
+		f.err = nil
+		f.parse()
+	}
+
+	_, err = d.insert(f)
+
+	return f.bytes(), err
+}
+
+// named returns the database with a name.
+func named(name string) (database, error) {
 	at := slices.Index(Names(), name)
 	if at < 0 {
-		return nil, nil, errs.Invalidf("unknown database %.64q: choose one of %s", name, strings.Join(Names(), ", "))
+		return database{}, errs.Invalidf("unknown database %.64q: choose one of %s", name, strings.Join(Names(), ", "))
 	}
-	d, f := all[at], newFile(text)
+
+	return all[at], nil
+}
+
+// insert adds the service, its volume and its password to a file. It returns the result of applications.
+func (d database) insert(f *file) (apps []string, err error) {
 	if f.err != nil {
-		return nil, nil, f.err
+		return nil, f.err
 	}
-	apps, err := d.applications(f)
-	if err != nil {
-		return nil, nil, err
+	if apps, err = d.applications(f); err != nil {
+		return nil, err
 	}
+
 	fields := d.service
 	clients := apps
 	if apps == nil { // any service may need it
@@ -103,11 +158,32 @@ func Add(text []byte, name string) (_ []byte, notes []string, err error) {
 	if networks := networksOf(f, clients); !slices.Equal(networks, []string{"default"}) && networks != nil {
 		fields += "\nnetworks: [" + strings.Join(networks, ", ") + "]"
 	}
+
 	f.put([]string{"services"}, d.name, fields)
 	f.put([]string{"volumes"}, d.name+"-data", "{}")
+	if d.role != "" {
+		f.put([]string{"configs"}, d.name+"-role", d.role)
+	}
 	if !slices.Contains(namesIn(f.at("x-skep", "generate")), d.password) {
 		f.add([]string{"x-skep", "generate"}, d.password)
 	}
+
+	return apps, f.err
+}
+
+// Add returns a Compose file with a database, and sentences that say which services get its URL.
+func Add(text []byte, name string) (_ []byte, notes []string, err error) {
+	d, err := named(name)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	f := newFile(text)
+	apps, err := d.insert(f)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	line := d.variable + ": " + d.url
 	var served []string
 	for _, app := range apps {

@@ -1,4 +1,4 @@
-package databases
+package databases_test
 
 import (
 	"os"
@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/client/stack/compose/databases"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/specs/dbpassword"
 )
@@ -49,7 +50,7 @@ func TestADatabaseIsAddedToEveryStyle(t *testing.T) {
 			text := []byte(original)
 			for _, database := range []string{"postgres", "redis"} {
 				var err error
-				if text, _, err = Add(text, database); err != nil {
+				if text, _, err = databases.Add(text, database); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -91,17 +92,34 @@ func TestNothingIsOverwritten(t *testing.T) {
 		"services: &s\n  <<: *s\n":                          "contains itself",
 		"":                                                  "no Compose file",
 	} {
-		if _, _, err := Add([]byte(text), "postgres"); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := databases.Add([]byte(text), "postgres"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %s", text, err, want)
 		}
 	}
-	text, notes, err := Add([]byte("services:\n  web:\n    build: .\n    environment: [DATABASE_URL=sqlite:///db]\n"), "mariadb")
+	text, notes, err := databases.Add([]byte("services:\n  web:\n    build: .\n    environment: [DATABASE_URL=sqlite:///db]\n"), "mariadb")
 	if err != nil || strings.Contains(string(text), "mysql://") || len(notes) != 1 || !strings.Contains(notes[0], "change it to: DATABASE_URL: mysql://") {
 		t.Errorf("%v, %q:\n%s", err, notes, text)
 	}
 	load(t, text)
-	if text, _, _ := Add([]byte("services:\n  web: {image: web, networks: [back]}\nnetworks: {back: {}}\n"), "redis"); strings.Count(string(text), "[back]") != 2 {
+	if text, _, _ := databases.Add([]byte("services:\n  web: {image: web, networks: [back]}\nnetworks: {back: {}}\n"), "redis"); strings.Count(string(text), "[back]") != 2 {
 		t.Errorf("no service reaches the database:\n%s", text)
+	}
+}
+
+func TestADatabaseIsAddedAloneToAFileWithoutServices(t *testing.T) {
+	for _, original := range []string{"", "\n", "# ours\r\n", "services:\n  web: {image: web}\n"} {
+		for _, name := range databases.Names() {
+			text, err := databases.AddAlone([]byte(original), name)
+			if err != nil || !strings.HasPrefix(string(text), strings.TrimSpace(original)) || strings.Contains(string(text), "://") {
+				t.Fatalf("%q: %v:\n%s", original, err, text)
+			}
+
+			services := load(t, text).Services
+			added := services[slices.IndexFunc(services, func(s compose.Service) bool { return s.Name == name })]
+			if _, url, ok := databases.Connection(name, added.Spec.TaskTemplate.ContainerSpec.Image); !ok || !strings.Contains(url, "@"+name+":") {
+				t.Errorf("the URL of %s is %q", name, url)
+			}
+		}
 	}
 }
 
@@ -110,16 +128,21 @@ func FuzzAdd(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if added, _, err := Add(text, "postgres"); err == nil && newFile(added).at("services", "postgres", "image") == nil {
+		added, _, err := databases.Add(text, "postgres")
+		if err != nil {
+			return
+		}
+
+		if _, _, err := databases.Add(added, "postgres"); err == nil || !strings.Contains(err.Error(), "has postgres already") {
 			t.Errorf("no database in:\n%s", added)
 		}
 	})
 }
 
 func TestEachDatabaseTakesItsPasswordFromItsVariable(t *testing.T) {
-	for _, name := range Names() {
+	for _, name := range databases.Names() {
 		for style, original := range files {
-			text, _, err := Add([]byte(original), name)
+			text, _, err := databases.Add([]byte(original), name)
 			if err != nil {
 				t.Fatal(err)
 			}

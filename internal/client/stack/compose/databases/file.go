@@ -15,6 +15,9 @@ import (
 
 const byteOrderMark = "\ufeff"
 
+// errEmpty means that a text has nothing but comments.
+var errEmpty = errs.Invalidf("it is no Compose file")
+
 // file is a YAML text that grows by insertions. After an error, it no longer changes.
 type file struct {
 	mark, newline string // mark is the byte order mark, or "" if the text has none
@@ -51,7 +54,9 @@ func (f *file) parse() {
 		f.err = document.Decode(new(any)) // refuses repeated keys, and aliases that never end
 	}
 	switch {
-	case errors.Is(f.err, io.EOF), f.err == nil && document.Content[0].Kind != yaml.MappingNode:
+	case errors.Is(f.err, io.EOF):
+		f.err = errEmpty
+	case f.err == nil && document.Content[0].Kind != yaml.MappingNode:
 		f.err = errs.Invalidf("it is no Compose file")
 	case f.err == nil && !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF):
 		f.err = errs.Invalidf("it has several documents")

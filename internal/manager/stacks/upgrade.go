@@ -1,0 +1,137 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
+)
+
+// An upgrade gives PostgreSQL another major version. Each of its stages is a one-off command on the database's volume,
+// which leaves the old files alone. The service keeps its old spec until all have succeeded, so a failure only has to let
+// it run again.
+
+// upgradeReason is the cluster.Service.Hold of a database during its dump and load.
+const upgradeReason = "its data is being copied into a new major version"
+
+var upgradeStages = []cluster.UpgradeStage{cluster.UpgradeCheck, cluster.UpgradeDump, cluster.UpgradeLoad, cluster.UpgradeLoaded}
+
+// runUpgradeJob creates the job for the present stage of the upgrade that comes before a step.
+type runUpgradeJob struct{ applyStep }
+
+func (runUpgradeJob) isOperation() {}
+
+func hasUpgrade(w cluster.ServiceWrite) bool { return w.Upgrade.Stage != "" }
+
+func awaitsUpgrade(w cluster.ServiceWrite) bool { return w.Upgrade.Active() && !w.Done }
+
+// upgrade continues the upgrade that comes before a step. It returns false if the revision has failed.
+func (s *step) upgrade(p *plan.Plan, x plan.Step, u *cluster.Upgrade) bool {
+	s.r.Waits = fmt.Sprintf("the %s of %s, for PostgreSQL %d", u.Stage, x.Name, u.To)
+	fail := func(reason, task string) bool {
+		s.failWith(cluster.Failure{
+			Code: cluster.FailedMigration, Service: x.Name, Output: s.tail(task),
+			Detail: fmt.Sprintf("service %s stays at PostgreSQL %d, with all its data: the %s for version %d has failed: %s",
+				x.Name, u.From, u.Stage, u.To, reason),
+		})
+
+		return false
+	}
+
+	service, job := s.service(x.Name), s.v.Service(u.Job)
+	switch {
+	case service == nil:
+		return fail("the service was removed", "")
+	case u.Stage != cluster.UpgradeCheck && s.hold(service, upgradeReason):
+		return true
+	case u.Job == "":
+		s.do(runUpgradeJob{applyStep{x, p}})
+		return true
+	case job == nil:
+		return fail("its job was removed", "")
+	}
+
+	for _, t := range s.v.TasksOf(job.ID) {
+		switch {
+		case t.Status.State == cluster.StateComplete:
+			s.Ledger.write(store.Services.Delete(job))
+			u.Stage, u.Job = upgradeStages[slices.Index(upgradeStages, u.Stage)+1], ""
+			return true
+		case t.Status.State.Terminal():
+			return fail(cmp.Or(t.Status.Err, t.Status.Message), t.ID)
+		case t.NodeID != "" && s.v.Node(t.NodeID).Down():
+			return fail("its node is down", "")
+		}
+	}
+
+	return true
+}
+
+// removeUpgradeJobs ends the jobs of a revision that will not go on.
+func (l *Ledger) removeUpgradeJobs(r *cluster.Revision) {
+	for _, w := range r.Writes {
+		if job := l.v.Service(w.Upgrade.Job); job != nil {
+			l.write(store.Services.Delete(job))
+		}
+	}
+}
+
+// runUpgradeJob stores the job and its id in one write, so that a stage runs once, whichever manager leads.
+func (d *driver) runUpgradeJob(ctx context.Context, op runUpgradeJob) {
+	err := reconcile.Edit(ctx, d.Store, d.Propose, func(v store.View) ([]store.Change, error) {
+		l := NewLedger(time.Now(), v, d.stack)
+		service := v.Service(op.ID)
+		if l.History.Current().Number != d.number || service == nil {
+			return nil, nil
+		}
+
+		r := l.Edit(d.number)
+		u := &r.Writes[slices.IndexFunc(r.Writes, func(w cluster.ServiceWrite) bool { return w.Name == op.Name })].Upgrade
+		if u.Job != "" {
+			return nil, nil
+		}
+
+		spec, auth := service.Spec, service.RegistryAuth
+		if u.Stage != cluster.UpgradeDump {
+			proposal, err := d.permit(ctx, v, r, op.applyStep)
+			if err != nil {
+				return nil, err
+			}
+
+			spec = &proposal.Services[0].Spec
+			if cluster.ImageName(spec) != cluster.ImageName(service.Spec) { // the login may be for another registry
+				auth = ""
+			}
+			auth = cmp.Or(r.Order.RegistryAuth[op.Service.Spec.TaskTemplate.ContainerSpec.Image], auth)
+		}
+
+		job, err := d.API.Control.Services.CommandJob(v, service, spec, dbpassword.UpgradeEntrypoint(string(u.Stage), u.From, u.To))
+		if err != nil {
+			return nil, err
+		}
+
+		// The old files survive a kill as they do a power cut. The check needs room beside the server.
+		t := &job.Spec.TaskTemplate
+		t.ContainerSpec.User, t.ContainerSpec.StopSignal = cmp.Or(t.ContainerSpec.User, "postgres"), "SIGKILL"
+		t.Resources = &swarm.ResourceRequirements{Limits: cmp.Or(t.Resources, &swarm.ResourceRequirements{}).Limits}
+		job.RegistryAuth, u.Job = auth, job.ID
+		l.write(store.Services.Create(job))
+
+		return l.Changes(), nil
+	})
+	if err != nil {
+		d.noteFailure(fmt.Errorf("the upgrade of service %s: %w", op.Name, err), false)
+		return
+	}
+
+	d.failingSince = time.Time{}
+}
