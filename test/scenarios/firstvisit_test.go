@@ -167,7 +167,7 @@ func TestStatusNoticesASiteAtAFormerAddress(t *testing.T) {
 		in.change(func() { in.public = "203.0.113.2" })
 		f.Do("m1", "node update --label-add skep.public-address=203.0.113.2 m1")
 		const repair = "stack set shop --host-name 203.0.113.2"
-		contains(t, f.Do("m1", "status"), "203.0.113.1, which is not an address of the swarm", "skep "+repair)
+		contains(t, f.Do("m1", "status"), "https://203.0.113.1 does not lead to the swarm", "skep "+repair)
 
 		f.Do("m1", repair)
 		visitors.Await(f, "m1", "https://203.0.113.2/", http.StatusOK)

@@ -91,6 +91,9 @@ func (c *Checker) symptom(site Site, r Result) string {
 	case NoLookup:
 		return "cannot be looked up: the name server gives no answer"
 	case Elsewhere:
+		if labels.HostAddr(site.Host()).IsValid() {
+			return "does not lead to the swarm, which has another address"
+		}
 		return fmt.Sprintf("leads to %s, which is not an address of the swarm", r.Address)
 	case Timeout:
 		return "times out at " + ports

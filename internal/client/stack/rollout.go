@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/client/reach"
 	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
@@ -37,6 +38,8 @@ type rollout struct {
 	unchanged bool
 	// history is the last answer about the revisions from number on.
 	history skepapi.History
+	// visit is the result of the request for a new site, or nil.
+	visit *reach.Result
 }
 
 func newRollout(f *runFlags, docker command.Cli, d *Deployment) *rollout {

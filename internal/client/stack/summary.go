@@ -110,7 +110,7 @@ func (r *rollout) printURLs(ctx context.Context, services []skepapi.ServiceProgr
 
 			host, _, _ := strings.Cut(strings.TrimPrefix(u.URL, "https://"), "/")
 			isRegexp := strings.HasPrefix(host, "~") // each matching name has its own certificate
-			if c := u.Certificate; c != nil && c.Expires.IsZero() && !isRegexp && !slices.Contains(uncertified, host) {
+			if c := u.Certificate; r.awaitsCertificate(u) && !isRegexp && !slices.Contains(uncertified, host) {
 				if uncertified = append(uncertified, host); c.Error != "" {
 					r.warn(host + " gets no certificate: " + c.Error + "; see 'skep gateway status'")
 				}

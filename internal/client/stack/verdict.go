@@ -12,7 +12,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/api/revision"
-	"github.com/skep-dev/skep/internal/client/reach"
 	"github.com/skep-dev/skep/internal/client/taskwait"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
@@ -42,22 +41,21 @@ func (r *rollout) finish(ctx, unlimited context.Context) error {
 		printSource(r.docker.Err(), r.plan)
 	}
 
-	var visit *reach.Result
 	switch {
 	case stopped:
 		fmt.Fprintf(r.docker.Err(), "Stopped waiting. The deploy goes on in the background: see 'skep stack history %s'.\n", name)
 	case err != nil && now.Failure != nil && now.Failure.Stays != "" && now.Failure.Stays != cluster.StaysFirst && now.Failure.Stays != cluster.StaysRollback:
 		r.warn("the stack stays as this deploy has left it: correct the cause, or run 'skep stack rollback " + name + "'")
 	case err == nil && !r.detach:
-		visit = r.visitNewSite(unlimited) // first, since a certificate may arrive meanwhile
+		r.visit = r.visitNewSite(unlimited) // first, since a certificate may arrive meanwhile
 		r.summarize(ctx)
-		r.printVisit(visit)
+		r.printVisit()
 	}
 
 	if now.Number == 0 {
 		return err
 	}
-	return cmp.Or(err, r.printResult(visitedRevision{now, visit}))
+	return cmp.Or(err, r.printResult(visitedRevision{now, r.visit}))
 }
 
 // allWritten reports whether a revision has created and updated all its services.

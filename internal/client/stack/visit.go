@@ -77,15 +77,25 @@ func (r *rollout) newHosts() map[string]bool {
 	return hosts
 }
 
-// printVisit prints the result of a visit, which may be nil. With --quiet it prints only one that has got no page.
-func (r *rollout) printVisit(result *reach.Result) {
+// printVisit prints the result of the visit. With --quiet it prints only one that has got no page.
+func (r *rollout) printVisit() {
 	switch {
-	case result == nil:
+	case r.visit == nil:
 	case !r.quiet:
-		result.Print(r.docker.Out())
-	case result.Status == 0:
-		result.Print(r.docker.Err())
+		r.visit.Print(r.docker.Out())
+	case r.visit.Status == 0:
+		r.visit.Print(r.docker.Err())
 	}
+}
+
+// awaitsCertificate reports whether a URL has no certificate yet. The visit may have got one of which the leader has yet
+// to hear.
+func (r *rollout) awaitsCertificate(u skepapi.RoutedURL) bool {
+	if r.visit != nil && r.visit.URL == u.URL && (r.visit.Outcome == reach.Answered || r.visit.Outcome == reach.Untrusted) {
+		return false
+	}
+
+	return u.Certificate != nil && u.Certificate.Expires.IsZero()
 }
 
 // urlHint says how a service that was built and has a new public port gets a URL. It returns "" if the stack has one.

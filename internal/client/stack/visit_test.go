@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/client/reach"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -30,4 +31,14 @@ func TestABuiltServiceWithOnlyAPortGetsAHintAtAURL(t *testing.T) {
 	checkWords(t, printed(func(s *compose.Service, _ *skepapi.PlanStep) {
 		s.Spec.Labels = map[string]string{labels.HTTPHost: "a.test"}
 	}), "!x-skep")
+}
+
+func TestACertificateThatTheVisitHasGotIsNotAwaited(t *testing.T) {
+	u := skepapi.RoutedURL{URL: "https://a.test", Certificate: &skepapi.CertificateStatus{}}
+	for outcome, want := range map[reach.Outcome]bool{reach.Answered: false, reach.Untrusted: false, reach.NoCertificate: true, reach.Timeout: true} {
+		r := &rollout{visit: &reach.Result{URL: u.URL, Outcome: outcome}}
+		if r.awaitsCertificate(u) != want {
+			t.Errorf("after the outcome %s, want %v", outcome, want)
+		}
+	}
 }
