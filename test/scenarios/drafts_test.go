@@ -2,6 +2,7 @@ package scenarios
 
 import (
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -52,6 +53,15 @@ func TestTheSurveyOfADockerfileHasItsSite(t *testing.T) {
 		got := s.draft(map[string]string{"Dockerfile": "FROM busybox\nEXPOSE 3000\n"})
 		if !got.Implied || !strings.Contains(got.File, "build") || got.Site.Service != "web" || got.Site.Port != 3000 ||
 			len(got.Services) != 1 || got.Services[0].Image != "" || len(got.Obstacles)+len(got.Variables) > 0 {
+			s.t.Errorf("%+v", got)
+		}
+	})
+}
+
+func TestTheSurveyOfAProjectWithoutADockerfileHasItsEvidence(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		got := s.draft(map[string]string{"package.json": `{"scripts": {"start": "node a.js"}}`, ".nvmrc": "22"})
+		if !slices.Contains(got.Evidence, "Node 22: .nvmrc has 22") || got.Site.Port != 3000 || len(got.Obstacles) > 0 {
 			s.t.Errorf("%+v", got)
 		}
 	})

@@ -19,7 +19,7 @@ import (
 func newApplicationForm() form {
 	f := form{
 		Title: "New application", Action: "draft", Button: "Read the repository",
-		About: "skep reads the repository's Dockerfile or Compose file, and then asks for what it needs.",
+		About: "skep reads the repository, and then asks for what it needs.",
 	}
 	f.addSourceInputs(cluster.FollowSpec{})
 	f.Inputs = slices.Insert(f.Inputs, 1, input{Name: "name", Label: "Name", Example: "that of the repository"})
@@ -251,7 +251,7 @@ func setUpStack(ctx context.Context, v *visit) (*change, error) {
 	survey := git.Follow.Survey
 	v.PostForm.Set("backup", schedules[v.text("schedule")]) // editOfValues reads the schedule from this field
 	if survey.Implied && v.text("host") == "" && survey.Site.HostName != "" {
-		return nil, errs.Invalidf("a project with only a Dockerfile is always served, at %s unless you enter another host name", survey.Site.HostName)
+		return nil, errs.Invalidf("a project without a Compose file is always served, at %s unless you enter another host name", survey.Site.HostName)
 	} else if v.text("host") == "" && v.text("port") != "" {
 		return nil, errs.Invalidf("a port needs a host name that leads to it")
 	}

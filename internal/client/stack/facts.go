@@ -66,6 +66,27 @@ func factsOf(ctx context.Context, api client.APIClient, stack string) func() (*s
 	}
 }
 
+// running returns what a stack runs, from a result of factsOf, which may be nil. It is zero after an error, which the deploy
+// reports once it has read the files. As in builtFrom, what a limited client has written counts only in a sealed stack.
+func running(wait func() (*swarmFacts, error)) compose.Running {
+	if wait == nil {
+		return compose.Running{}
+	}
+
+	facts, err := wait()
+	if err != nil {
+		return compose.Running{}
+	}
+
+	live := facts.state.Live()
+	if live.Author != "" && facts.Seal == nil {
+		live.Stack = new(*live.Stack)
+		live.Stack.Recipe = nil
+	}
+
+	return compose.Running{Stack: live.Stack, Services: facts.Services}
+}
+
 func readFacts(ctx context.Context, api client.APIClient, stack string) (*swarmFacts, error) {
 	f := &swarmFacts{stack: stack}
 	var history skepapi.History

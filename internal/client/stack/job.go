@@ -69,15 +69,13 @@ func (j Job) deploy(ctx context.Context) error {
 }
 
 // enterProject changes to the project's folder, and gives src the files and variables of the commit. j.Path names a
-// folder, a Dockerfile, or Compose files separated by commas.
+// folder, or the files that -c takes, separated by commas.
 func (j Job) enterProject(ctx context.Context, src *sourceFlags) error {
 	src.Cloned, src.Environ = true, []string{"SKEP_COMMIT=" + j.Commit, "SKEP_BRANCH=" + j.Branch}
 	paths := strings.Split(j.Path, ",")
 	dir := filepath.Clean(paths[0])
 	if info, err := os.Stat(dir); err != nil {
 		return errs.NotFoundf("the commit has no file or folder %s", dir)
-	} else if filepath.Base(j.Path) == "Dockerfile" && len(paths) == 1 {
-		dir = filepath.Dir(dir)
 	} else if !info.IsDir() || len(paths) > 1 {
 		for _, file := range paths {
 			file, _ = filepath.Abs(file) // the working directory exists

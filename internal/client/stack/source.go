@@ -55,7 +55,8 @@ type sourceFlags struct {
 type Reader func(ctx context.Context, stack string, src compose.Source) (compose.Files, error)
 
 func (f *sourceFlags) add(flags *pflag.FlagSet) {
-	flags.StringSliceVarP(&f.Files, "compose-file", "c", nil, `Path to a Compose file, or "-" to read from stdin (default: those that Compose finds)`)
+	flags.StringSliceVarP(&f.Files, "compose-file", "c", nil,
+		`Path to a Compose file, a Dockerfile or a file such as package.json, or "-" to read from stdin (default: those that Compose finds)`)
 	flags.StringSliceVar(&f.EnvFiles, "env-file", nil, "File with variables for the Compose files (default: .env next to the first Compose file)")
 	flags.StringSliceVar(&f.Profiles, "profile", nil, "Enable a profile of the Compose files")
 }
@@ -143,6 +144,7 @@ func (f *sourceFlags) want(ctx context.Context, user caller, name string) (*comp
 	defer cancel() // after an error in the files, nothing waits for the facts
 	facts := map[string]func() (*swarmFacts, error){}
 	f.onName = func(stack string) { facts[stack] = factsOf(factsCtx, user.api, stack) }
+	f.Running = func() compose.Running { return running(facts[f.Name]) }
 	project, err := f.loadStored(ctx, user, name)
 	if err != nil {
 		return nil, err

@@ -43,6 +43,7 @@ func (f *sourceFlags) loadStored(ctx context.Context, user caller, stack string)
 			return nil, err
 		}
 	}
+	f.Name = name
 	if f.onName != nil && stackName.MatchString(name) {
 		f.onName(name)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,9 +21,8 @@ func (j Job) Survey(ctx context.Context) error {
 	survey, dir := &cluster.Survey{}, "."
 	src := sourceFlags{reader: j.Read, prune: true, missing: j.Missing, acceptedSeeds: j.AcceptedSeeds, findings: &findings{}}
 	src.Lenient, src.builds = true, buildFlags{builder: j.Builder, dryRun: true}
-	src.OnFirstFile = func(path string, content []byte) {
-		_, err := os.Stat(path)
-		dir, survey.FileName, survey.Implied = filepath.Dir(path), filepath.Base(path), errors.Is(err, os.ErrNotExist)
+	src.OnFirstFile = func(path string, content []byte, implied bool) {
+		dir, survey.FileName, survey.Implied = filepath.Dir(path), filepath.Base(path), implied
 		if len(content) <= cluster.MaxSurveyFile {
 			survey.File = string(content)
 		}
@@ -36,6 +34,7 @@ func (j Job) Survey(ctx context.Context) error {
 	want, err := src.readUntranslated(ctx, callerOf(j.Docker), j.Stack)
 	if survey.Site.HostName = src.Stored.DefaultHost; err == nil {
 		survey.Services, survey.Site = translate.Describe(want, src.Stored)
+		survey.Evidence = cmp.Or(want.Recipe, &compose.Recipe{}).Evidence
 		err = src.examineDraft(ctx, callerOf(j.Docker), want)
 		for i := range want.Services {
 			survey.Services[i].HasData = translate.HasData(&want.Services[i])

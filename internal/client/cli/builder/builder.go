@@ -47,6 +47,7 @@ type buildOptions struct {
 	ulimits                                                          *opts.UlimitOpt
 
 	node         string            // id of the node that builds instead of the daemon, or ""; see httpapi
+	excludes     []string          // patterns that apply to the context after those of .dockerignore
 	secretValues map[string][]byte // contents of secrets by id, for callers that have no --secret flags
 }
 

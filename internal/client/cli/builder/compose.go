@@ -29,6 +29,9 @@ func (ForStacks) Build(ctx context.Context, docker command.Cli, b *compose.Build
 		outputs: []string{"type=moby," + skepapi.BuildForSwarm + "=true"},
 		node:    node, secretValues: map[string][]byte{},
 	}
+	if b.Excludes != nil {
+		o.excludes = b.Excludes()
+	}
 	if b.Inline != "" {
 		if remoteContext.MatchString(b.Context) {
 			return "", errors.New("dockerfile_inline needs a context on this computer")

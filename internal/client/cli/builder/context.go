@@ -51,6 +51,12 @@ func (o *buildOptions) addContext(opt *client.SolveOpt, stdin io.ReadCloser, fro
 	if opt.LocalMounts["context"], err = directory(from); err != nil {
 		return cleanup, fmt.Errorf("unable to prepare context: %w", err)
 	}
+	if dir, is := opt.LocalMounts["context"].(filebatch.Directory); is && len(o.excludes) > 0 {
+		if dir.FS, err = fsutil.NewFilterFS(dir.FS, &fsutil.FilterOpt{ExcludePatterns: o.excludes}); err != nil {
+			return cleanup, err
+		}
+		opt.LocalMounts["context"] = dir
+	}
 	if opt.SharedKey, err = keyOf(from); err != nil {
 		return cleanup, err
 	}

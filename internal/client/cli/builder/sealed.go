@@ -102,13 +102,19 @@ func sealedRequest(docker command.Cli, b *compose.Build) (skepapi.BuildRequest, 
 	return req, nil
 }
 
-// ignorePatterns returns the patterns of the .dockerignore that applies to a build.
+// ignorePatterns returns the patterns of the .dockerignore that applies to a build, and the build's own.
 func ignorePatterns(b *compose.Build) ([]string, error) {
 	files := []string{cmp.Or(b.Dockerfile, defaultDockerfile(b.Context)) + ".dockerignore", filepath.Join(b.Context, ".dockerignore")}
 	if b.Inline != "" {
 		files = files[1:]
 	}
-	return readIgnored(files...)
+
+	patterns, err := readIgnored(files...)
+	if b.Excludes != nil {
+		patterns = append(patterns, b.Excludes()...)
+	}
+
+	return patterns, err
 }
 
 // contextFiles returns the files, directories and links of a build's context that are not ignored.

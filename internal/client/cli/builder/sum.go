@@ -39,7 +39,11 @@ func (ForStacks) Sum(ctx context.Context, b *compose.Build) (string, error) {
 	h := sha256.New()
 	fmt.Fprintf(h, "%q %q %q %q %q %q %q %q %q\n", text, b.Target, b.Network, b.Provenance, b.SBOM, b.Args, b.Labels, b.Hosts, b.Tags)
 	fmt.Fprintln(h, b.Image)
-	if err := sumFiles(ctx, h, b.Context, file+".dockerignore", filepath.Join(b.Context, ".dockerignore")); err != nil {
+	ignored, err := ignorePatterns(b)
+	if err != nil {
+		return "", err
+	}
+	if err := sumFiles(ctx, h, b.Context, ignored); err != nil {
 		return "", err
 	}
 	for _, c := range b.Contexts {
@@ -48,20 +52,19 @@ func (ForStacks) Sum(ctx context.Context, b *compose.Build) (string, error) {
 			return "", nil
 		}
 		fmt.Fprintf(h, "context %q\n", name)
-		if err := sumFiles(ctx, h, dir, filepath.Join(dir, ".dockerignore")); err != nil {
+		ignored, err := readIgnored(filepath.Join(dir, ".dockerignore"))
+		if err != nil {
+			return "", err
+		}
+		if err := sumFiles(ctx, h, dir, ignored); err != nil {
 			return "", err
 		}
 	}
 	return hex.EncodeToString(h.Sum(nil)), nil
 }
 
-// sumFiles writes the names, modes and contents of a context to h. It skips .git, and what the first of the ignore files
-// that exists lists.
-func sumFiles(ctx context.Context, h io.Writer, dir string, ignoreFiles ...string) error {
-	ignored, err := readIgnored(ignoreFiles...)
-	if err != nil {
-		return err
-	}
+// sumFiles writes the names, modes and contents of a context to h. It skips .git, and what the patterns match.
+func sumFiles(ctx context.Context, h io.Writer, dir string, ignored []string) error {
 	all, err := directory(dir)
 	if err != nil {
 		return err

@@ -1,171 +1,178 @@
-// Package implied writes the Compose file of a project that has only a Dockerfile, and perhaps a Procfile.
+// Package implied writes the Compose file of a project that has none. It follows from the project's Dockerfile, which
+// package recipe generates if there is none, from its Procfile and its frameworks.
 package implied
 
 import (
-	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
-	"io"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/client/stack/compose/implied/folder"
+	"github.com/skep-dev/skep/internal/client/stack/compose/implied/framework"
+	"github.com/skep-dev/skep/internal/client/stack/compose/implied/recipe"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-const (
-	maxFile      = 1 << 20 // bytes
-	maxProcesses = 50
-	// defaultPort is where both the images of web servers and programs that read PORT listen.
-	defaultPort = 80
-	// The processes of a Procfile that have a meaning.
-	web, release = "web", "release"
-)
+// ErrNoProject is returned by Read for a folder in which it recognises nothing.
+var ErrNoProject = recipe.ErrNoProject
 
-// ErrNoDockerfile is returned by Read.
-var ErrNoDockerfile = errors.New("the folder has no Dockerfile")
+// Input is all that an implied file follows from.
+type Input struct {
+	Dir string
+	// File is the name of the Dockerfile or manifest in Dir that the user has chosen, or "".
+	File  string
+	Stack string
+	// Override is the text of compose.skep.yaml.
+	Override []byte
 
-// Project is an implied Compose file.
+	// Stored has the names of the stack's variables, and FromEnvFile those of the others that its services get.
+	Stored, FromEnvFile []string
+	// HasHost means that ${SKEP_HOST} has a value, and HasPort that the stack stores the port of its site.
+	HasHost, HasPort bool
+	Running          compose.Running
+}
+
+// Project is an implied Compose file, with what such a file cannot say.
 type Project struct {
-	Text []byte
-	From []string // the paths of the files from which it follows
-	// GuessesPort means that nothing in these files names the port of the site.
-	GuessesPort bool
+	Text  []byte
+	From  []string // the paths of the files that describe it
+	Notes []string
+	// Recipe is nil if the project has its own Dockerfile.
+	Recipe *compose.Recipe
+
+	// Services are those that are built, and Stopped those of them that have no replicas until they are scaled.
+	Services, Stopped []string
+	// DataFiles are the databases beside the code, relative to the folder.
+	DataFiles []string
+
+	// BuildSecrets are the variables that the Dockerfile mounts as secrets. SumsSecrets means that it has recipe.ValuesArg.
+	BuildSecrets []string
+	SumsSecrets  bool
+	// Fixed are variables that need a deploy when they are stored, since Text would then be another.
+	Fixed []string
+	// Missing says for each variable that a new stack lacks why it needs it.
+	Missing map[string]string
+}
+
+var dockerfileName = regexp.MustCompile(`(?i)^((docker|container)file(\.[\w.-]+)?|[\w.-]+\.dockerfile)$`)
+
+// Describes reports whether a file with this name describes a project in place of a Compose file.
+func Describes(name string) bool {
+	isYAML := slices.Contains([]string{".yaml", ".yml"}, filepath.Ext(name))
+
+	return dockerfileName.MatchString(name) && !isYAML || recipe.IsManifest(name)
+}
+
+// Dockerfile returns the name of a folder's Dockerfile, or "".
+func Dockerfile(dir string) string { return folder.New(dir).First("Dockerfile", "dockerfile") }
+
+// MainFile returns the name of a file in a folder for which Describes is true, or "".
+func MainFile(dir string) string { return cmp.Or(Dockerfile(dir), recipe.Manifest(dir)) }
+
+// reader collects the parts of a Project.
+type reader struct {
+	Input
+	out      Project
+	files    *folder.Folder
+	override override
+
+	dockerfile string // its name, or "" if it is generated
+	image      image
+	processes  []process
+	frameworks []framework.Found
+
+	env      map[string]string // of all services, as written in Compose files
+	generate []string
+	data     []dataPath
 }
 
 // Read returns the project in a folder.
-func Read(dir string) (p Project, _ error) {
-	dockerfile, procfile := filepath.Join(dir, "Dockerfile"), filepath.Join(dir, "Procfile")
-	data, err := read(dockerfile)
-	if errors.Is(err, os.ErrNotExist) {
-		dockerfile = filepath.Join(dir, "dockerfile") // the build finds that too
-		data, err = read(dockerfile)
-	}
-	if errors.Is(err, os.ErrNotExist) {
-		return p, ErrNoDockerfile
-	} else if err != nil {
-		return p, err
-	}
-	img, err := imageOf(data)
-	if p.From = []string{dockerfile}; err != nil {
-		return p, errs.Invalidf("%s: %v", filepath.Base(dockerfile), err)
-	}
-	if data, err = read(procfile); err == nil {
-		p.From = append(p.From, procfile)
-	} else if !errors.Is(err, os.ErrNotExist) {
-		return p, err
-	}
-	processes, err := processesOf(string(data))
-	if err != nil {
-		return p, err
-	}
-	// A Procfile with only workers describes no site, unless the image has a port.
-	hasLongRunning := slices.ContainsFunc(processes, func(p process) bool { return p.name != release })
-	if !hasProcess(processes, web) && (len(img.ports) > 0 || !hasLongRunning) {
-		processes = slices.Insert(processes, 0, process{name: web})
-	}
-	p.Text = write(img, processes)
-	p.GuessesPort = slices.ContainsFunc(processes, func(p process) bool { return p.name == web && img.port(p.command) == 0 })
-	return p, nil
-}
-
-// read returns a plain file without its byte order mark.
-func read(file string) ([]byte, error) {
-	if info, err := os.Stat(file); err != nil {
-		return nil, err
-	} else if !info.Mode().IsRegular() || info.Size() > maxFile {
-		return nil, errs.Invalidf("%s is no plain file of at most 1 MiB", file)
-	}
-	f, err := os.Open(file)
-	if err != nil {
+func Read(in Input) (*Project, error) {
+	r := &reader{Input: in, files: folder.New(in.Dir), override: parseOverride(in.Override), env: map[string]string{}}
+	if err := cmp.Or(r.readDockerfile(), r.readProcfile()); err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxFile))
-	if bytes.ContainsRune(data, 0) {
-		return nil, errs.Invalidf("%s is not in UTF-8: save it with that encoding", file)
+
+	r.readFrameworks()
+	r.setVariables()
+	if r.dockerfile == "" {
+		if err := r.generateDockerfile(); err != nil {
+			return nil, err
+		}
 	}
-	return bytes.TrimPrefix(data, []byte("\ufeff")), err
+
+	r.completeProcesses()
+	r.findData()
+
+	var err error
+	r.out.Text, err = r.write()
+
+	return &r.out, err
 }
 
-// process is a line of a Procfile. If command is empty, the image's runs.
-type process struct{ name, command string }
-
-func hasProcess(all []process, name string) bool {
-	return slices.ContainsFunc(all, func(p process) bool { return p.name == name })
+func (r *reader) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(r.out.Notes, text) {
+		r.out.Notes = append(r.out.Notes, text)
+	}
 }
 
-func processesOf(procfile string) (all []process, _ error) {
-	form := regexp.MustCompile(`^([a-zA-Z0-9][\w-]*)\s*:\s*(.+)$`)
-	for i, line := range regexp.MustCompile(`\r\n?|\n`).Split(procfile, -1) {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
-			continue
-		}
-		switch m := form.FindStringSubmatch(line); {
-		case m == nil:
-			return nil, errs.Invalidf("Procfile: line %d must have the form NAME: COMMAND", i+1)
-		case hasProcess(all, strings.ToLower(m[1])):
-			return nil, errs.Invalidf("Procfile: line %d names %s a second time", i+1, m[1])
-		case len(all) == maxProcesses:
-			return nil, errs.Invalidf("Procfile: it has more than %d processes", maxProcesses)
-		default:
-			all = append(all, process{strings.ToLower(m[1]), m[2]})
-		}
+func (r *reader) readDockerfile() (err error) {
+	if r.dockerfile = cmp.Or(r.File, Dockerfile(r.Dir)); r.dockerfile == "" || recipe.IsManifest(r.dockerfile) {
+		r.dockerfile, r.image = "", image{app: "/app"}
+		return nil
 	}
-	return all, nil
+
+	r.out.From = []string{filepath.Join(r.Dir, r.dockerfile)}
+	text := r.files.Text(r.dockerfile)
+	if err := r.files.Err(); err != nil {
+		return err
+	}
+
+	if r.image, err = imageOf([]byte(text)); err != nil {
+		return errs.Invalidf("%s: %v", r.dockerfile, err)
+	}
+
+	return nil
 }
 
-// quote returns a text as a string of YAML in which Compose replaces no variable.
-func quote(text string) string { return strconv.Quote(strings.ReplaceAll(text, "$", "$$")) }
+// readFrameworks recognises the frameworks. A file that it cannot read is no reason to refuse a project with a Dockerfile.
+func (r *reader) readFrameworks() {
+	files := folder.New(r.Dir)
+	r.frameworks = framework.NewProject(files).Frameworks()
 
-// volumeName returns the name of the volume for a path, such as var-data for /var/data.
-func volumeName(path string) string {
-	return strings.Trim(regexp.MustCompile(`[^a-z0-9]+`).ReplaceAllString(strings.ToLower(path), "-"), "-")
+	if err := files.Err(); err != nil && r.dockerfile != "" {
+		r.note("A file is skipped, so a framework may not be recognised: %v", err)
+	}
 }
 
-// write returns the Compose file for an image and its processes. It uses no anchors, so that the file is easy to extend
-// once it is saved.
-func write(img image, processes []process) []byte {
-	var b bytes.Buffer
-	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
-	if hasProcess(processes, web) {
-		line("x-skep:\n  site: %s\n", web)
+func (r *reader) generateDockerfile() (err error) {
+	options := recipe.Options{Manifest: r.File, Variables: r.buildVariables()}
+	options.Web = r.has(web)
+
+	// Beside lines such as "console", the site is still the framework's.
+	hasOthers := slices.ContainsFunc(r.processes, func(p process) bool { return p.name != web && p.name != release })
+	options.Workers = slices.ContainsFunc(r.processes, r.startsAsWorker) || hasOthers && len(r.frameworks) == 0
+
+	if other := r.files.First("Dockerfile.txt", "Containerfile", "Dockerfile.prod", "Dockerfile.production"); other != "" && r.File == "" {
+		r.note("%s is not read: to build it, rename it to Dockerfile, or name it with -c", other)
 	}
-	line("services:")
-	for _, p := range processes {
-		line("  %s:\n    build: .", p.name)
-		if p.command != "" {
-			line("    entrypoint: [sh, -c, %s]", quote(p.command)) // the image's own might ignore a command
-		}
-		if p.name != release {
-			line("    restart: unless-stopped")
-		}
-		line("    env_file:\n      - {path: .env, required: false}")
-		if p.name == web {
-			line("    environment:\n      PORT: \"%d\"\n    expose: [\"%[1]d\"]", cmp.Or(img.port(p.command), defaultPort))
-		}
-		if p.name != release && hasProcess(processes, release) {
-			line("    depends_on:\n      %s: {condition: service_completed_successfully}", release)
-		}
-		for i, path := range img.volumes {
-			if i == 0 {
-				line("    volumes:")
-			}
-			line("      - %s", quote(volumeName(path)+":"+path))
-		}
-		if p.name == web && len(img.volumes) > 0 {
-			line("    deploy:\n      labels:\n        skep.backup: \"0 3 * * *\"")
-		}
+
+	made, err := recipe.Generate(r.Dir, options, cmp.Or(r.Running.Stack, &compose.Stack{}).Recipe)
+	if err != nil {
+		return err
 	}
-	for i, path := range img.volumes {
-		if i == 0 {
-			line("\nvolumes:")
-		}
-		line("  %s:", quote(volumeName(path)))
+
+	r.out.Recipe = made
+	r.note("There is no Dockerfile, so skep generates one, which 'skep stack config --dockerfile' prints:")
+	for _, line := range made.Evidence {
+		r.note("  %s", line)
 	}
-	return b.Bytes()
+
+	r.image, err = imageOf([]byte(made.Dockerfile))
+	r.image.app = "/app"
+
+	return err
 }

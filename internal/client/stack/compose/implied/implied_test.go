@@ -1,10 +1,7 @@
 package implied
 
 import (
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 )
 
@@ -20,6 +17,8 @@ var ports = map[string]uint32{
 	"FROM x\nRUN <<END\nEXPOSE 1\nEND\nEXPOSE \\\n 2":        2,
 	"FROM x\nCMD [\"uvicorn\", \"--port\", \"8000\", \"a\"]": 8000,
 	"FROM x\nCMD gunicorn -b 0.0.0.0:${PORT:-5001} app":      5001,
+	"FROM x\nCMD mkdir -p 2024 && node server.js":            0,
+	"FROM x\nCMD wait-for -p 5432; rails server -p 3001":     3001,
 }
 
 func TestThePortFollowsFromTheLastStage(t *testing.T) {
@@ -30,36 +29,13 @@ func TestThePortFollowsFromTheLastStage(t *testing.T) {
 	}
 }
 
-func fileOf(t *testing.T, dockerfile, procfile string) (string, error) {
-	dir := t.TempDir()
-	for name, text := range map[string]string{"Dockerfile": dockerfile, "Procfile": procfile} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	p, err := Read(dir)
-	return string(p.Text), err
-}
-
-func TestAProcfileAddsWorkersAndAMigration(t *testing.T) {
-	text, err := fileOf(t, "\ufeffFROM x\r\nEXPOSE 3000\r\nVOLUME [\"/app/storage\", \"/tmp\"]\r\n",
-		"\ufeff# processes\r\nrelease: migrate\r\nWorker:work \"$QUEUE\"\r\n")
-	for _, want := range []string{
-		"site: web", `PORT: "3000"`, `entrypoint: [sh, -c, "work \"$$QUEUE\""]`, "  worker:", `- "app-storage:/app/storage"`, "skep.backup",
+func TestThePortOfAProcfileOutranksExpose(t *testing.T) {
+	img := image{ports: []uint32{3000}}
+	for command, want := range map[string]uint32{
+		"gunicorn --bind=:8000 app": 8000, "PORT=5000 node .": 5000, "puma -p ${PORT:-5001}": 3000, "mkdir -p 2024 && puma": 3000,
 	} {
-		if err != nil || !strings.Contains(text, want) || strings.Contains(text, "/tmp") || strings.Count(text, "release: {condition: service_completed_successfully}") != 2 {
-			t.Fatalf("%v, want %s in:\n%s", err, want, text)
-		}
-	}
-	if text, err := fileOf(t, "FROM x", "bot: run"); err != nil || strings.Contains(text, "web") {
-		t.Errorf("only a worker: %v\n%s", err, text)
-	}
-	if _, err := fileOf(t, "FROM x\rEXPOSE 3000\r", ""); err == nil {
-		t.Error("a Dockerfile with carriage returns is read as one line")
-	}
-	for procfile, want := range map[string]string{"web run": "line 1 must have", "a: x\na: y": "line 2 names a", "w\x00e\x00": "UTF-8"} {
-		if _, err := fileOf(t, "FROM x", procfile); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want %s", procfile, err, want)
+		if got := img.port(command); got != want {
+			t.Errorf("%q: got %d, want %d", command, got, want)
 		}
 	}
 }
@@ -68,9 +44,24 @@ func FuzzImageOf(f *testing.F) {
 	for dockerfile := range ports {
 		f.Add([]byte(dockerfile))
 	}
+	f.Add([]byte("FROM x\nWORKDIR a\nCOPY . .\nCOPY a b /c\nRUN --mount=type=secret,id=A x\nENTRYPOINT []\nWORKDIR"))
+
 	f.Fuzz(func(t *testing.T, dockerfile []byte) {
-		if img, err := imageOf(dockerfile); err == nil && (img.port("") > 65535 || slices.Contains(img.volumes, "")) {
+		if img, err := imageOf(dockerfile); err == nil && (img.port("") > 65535 || slices.Contains(img.secrets, "")) {
 			t.Errorf("%+v", img)
+		}
+	})
+}
+
+func FuzzProcessesOf(f *testing.F) {
+	f.Add("# a\nweb: a \\\n b:c\nworker:x\\")
+
+	f.Fuzz(func(t *testing.T, procfile string) {
+		all, _ := processesOf(procfile)
+		for _, p := range all {
+			if p.name == "" || len(p.words()) == 0 {
+				t.Errorf("%+v", p)
+			}
 		}
 	})
 }

@@ -86,6 +86,8 @@ func (p *Project) Stack(name string) (*compose.Stack, error) {
 	}
 
 	addReferences(out, p)
+	completeImplied(out, p)
+
 	return out, nil
 }
 

@@ -2,7 +2,7 @@ package reader
 
 import (
 	"cmp"
-	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,12 +29,12 @@ func overridesIn(dir string) []string {
 }
 
 // discover returns src with the files that Compose reads if none is named: those of COMPOSE_FILE, or else the default
-// file and its override in the working directory or the nearest one above it.
+// file and its override in the working directory or the nearest one above it. Without any, the project is implied.
 func (p *Project) discover(src compose.Source) (compose.Source, error) {
 	if len(src.Files) > 0 {
-		p.noteSkippedOverride(src.Files)
-		return src, nil
+		return p.useNamed(src)
 	}
+
 	dir, err := os.Getwd()
 	if err != nil {
 		return src, err
@@ -43,55 +43,84 @@ func (p *Project) discover(src compose.Source) (compose.Source, error) {
 	if err != nil {
 		return src, err
 	}
+
 	p.discovered, src.Environ = true, vars.Values()
 	if list := vars[consts.ComposeFilePath]; list != "" {
 		src.Files = strings.Split(list, cmp.Or(vars[consts.ComposePathSeparator], string(os.PathListSeparator)))
 		return src, nil
 	}
-	for start := dir; ; {
-		if found := existing(dir, cli.DefaultFileNames); len(found) > 0 {
-			overrides := overridesIn(dir)
-			src.Files = slices.Concat(found[:1], overrides[:min(1, len(overrides))])
-			for _, file := range slices.Concat(found, overrides) {
-				if !slices.Contains(src.Files, file) {
-					p.note("%s is not read, because Compose prefers another file in its folder", filepath.Base(file))
-				}
-			}
-			if len(existing(dir, []string{"Procfile"})) > 0 {
-				p.note("Procfile is not read, because its folder has %s: change the services there", filepath.Base(found[0]))
-			}
-			return src, nil
+
+	found := nearestComposeFiles(dir, src.Cloned)
+	if len(found) == 0 {
+		return imply(p, src, dir, "", nil)
+	}
+
+	at := filepath.Dir(found[0])
+	isOwnProject := implied.Dockerfile(dir) != "" || len(existing(dir, serverFileNames)) > 0
+	if at != dir && isOwnProject {
+		p.note("%s is not read, because this folder is a project of its own. To deploy that file, run the command in its folder.", found[0])
+		return imply(p, src, dir, "", nil)
+	}
+
+	overrides := overridesIn(at)
+	src.Files = slices.Concat(found[:1], overrides[:min(1, len(overrides))])
+	for _, file := range slices.Concat(found, overrides) {
+		if !slices.Contains(src.Files, file) {
+			p.note("%s is not read, because Compose prefers another file in its folder", filepath.Base(file))
 		}
-		if src.Cloned || dir == filepath.Dir(dir) { // a file above a commit belongs to another project
-			return imply(p, src, start)
+	}
+	if len(existing(at, []string{"Procfile"})) > 0 {
+		p.note("Procfile is not read, because its folder has %s: change the services there", filepath.Base(found[0]))
+	}
+	p.unbuilt = implied.MainFile(dir)
+
+	return src, nil
+}
+
+// nearestComposeFiles returns the default files in a folder, or else in the nearest one above it that has any. A file above
+// a commit belongs to another project.
+func nearestComposeFiles(dir string, cloned bool) []string {
+	for {
+		found := existing(dir, cli.DefaultFileNames)
+		if len(found) > 0 || cloned || dir == filepath.Dir(dir) {
+			return found
 		}
 		dir = filepath.Dir(dir)
 	}
 }
 
-// imply returns src with the Compose file that follows from the Dockerfile in dir, and with its compose.skep.yaml.
-func imply(p *Project, src compose.Source, dir string) (compose.Source, error) {
-	project, err := implied.Read(dir)
-	switch {
-	case errors.Is(err, implied.ErrNoDockerfile) && src.Cloned:
-		return src, errors.New("the commit has no compose.yaml in this folder, and no Dockerfile: add one, " +
-			"or name another folder or file with 'skep stack follow --path'")
-	case errors.Is(err, implied.ErrNoDockerfile):
-		return src, errors.New("no compose.yaml in this folder or above it, and no Dockerfile: specify a Compose file (with --compose-file)")
-	case err != nil:
+// useNamed returns src for the files that the user has named. The first may be a Dockerfile, or a manifest such as package.json.
+func (p *Project) useNamed(src compose.Source) (compose.Source, error) {
+	if src.Pasted || !implied.Describes(filepath.Base(src.Files[0])) {
+		p.noteSkippedOverride(src.Files)
+		return src, nil
+	}
+
+	file, err := filepath.Abs(src.Files[0])
+	if err == nil {
+		err = checkFile(file)
+	}
+	if err != nil {
 		return src, err
 	}
-	file, overrides := filepath.Join(dir, cli.DefaultFileNames[0]), existing(dir, serverFileNames)
-	p.implied, src.Contents[file] = project.From, project.Text
-	if project.GuessesPort && len(overrides) == 0 && src.Stored.Site.Port == 0 {
-		p.note("The Dockerfile names no port, so the site is expected at port 80, which is also in the variable PORT. "+
-			"For another one, add EXPOSE, or run: skep stack set %s --http-service web:PORT", cmp.Or(p.stack, fallbackName(p, "", dir)))
+
+	return imply(p, src, filepath.Dir(file), filepath.Base(file), src.Files[1:])
+}
+
+// noteUnbuilt says how to deploy the working directory if the Compose files that were found build nothing. Such files often
+// have only the databases for development.
+func noteUnbuilt(p *Project) {
+	builds := slices.ContainsFunc(slices.Collect(maps.Values(p.project.AllServices())), func(s types.ServiceConfig) bool {
+		return s.Build != nil || slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Source == p.project.WorkingDir })
+	})
+
+	flag := "-c"
+	if p.src.Cloned {
+		flag = "'skep stack follow --path'"
 	}
-	if hasProcfile := len(project.From) > 1; hasProcfile {
-		p.note("The lines of the Procfile run in place of the image's entrypoint and command. If they are for another platform, remove the file.")
+	if p.unbuilt != "" && !builds {
+		p.note("The Compose files build nothing. To deploy the project of %s in their place, name that file with %s.", p.unbuilt, flag)
 	}
-	src.Files = append([]string{file}, overrides[:min(1, len(overrides))]...)
-	return src, nil
 }
 
 // noteSkippedOverride names the override file that would have been read if the only given file had not been named.

@@ -24,6 +24,7 @@ var wordings = []struct {
 	{`(^|: ) ?additional properties ('.+') not allowed$`, "${1}at the top of the file: Additional properties $2 are not allowed"},
 	{`construct errors:\n\s*`, ""},
 	{`line \d+: (line \d+(, column \d+)?: )`, "$1"},
+	{`failed to read (.+): line 1: unexpected character .*\\x00.*`, "$1 is in UTF-16: save it as UTF-8"},
 	{`must be a array`, "must be an array"},
 }
 

@@ -47,8 +47,9 @@ type Project struct {
 	unset      []string // variables
 	rooted     rootedSources
 
-	implied    []string // the files from which the first Compose file follows, if it does not exist
-	generate   []string // see generatedNames
+	implied    *impliedProject // nil unless the first Compose file is implied
+	unbuilt    string          // the file that describes the working directory's project, if Compose files were found in its place
+	generate   []string        // see generatedNames
 	toGenerate []compose.Generated
 
 	stack   string           // the name that was given, or ""
@@ -151,6 +152,7 @@ func (p *Project) read(ctx context.Context, name string) error {
 	p.copyVolumesFrom()
 	p.stored.replaceSecrets(p)
 	noteUnusedVariables(p)
+	noteUnbuilt(p)
 
 	return nil
 }
@@ -184,11 +186,12 @@ func parseFiles(ctx context.Context, p *Project, name string, src compose.Source
 	if err != nil {
 		return nil, err
 	}
-	for _, f := range details.ConfigFiles {
+	for i, f := range details.ConfigFiles {
 		if err := checkAnchors(f.Content); err != nil {
 			return nil, err
 		}
 		p.texts = append(p.texts, compose.Text{Name: filepath.Base(f.Filename), Content: string(f.Content)})
+		details.ConfigFiles[i].Content = quoteScalars(f.Content)
 	}
 	p.given, p.literal = len(details.ConfigFiles), src.Literal
 	files, err := p.load(ctx, name, details, src)
@@ -246,6 +249,9 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 	}
 	delete(loaded, "include")
 	p.composeFiles = append(p.composeFiles, slices.Sorted(maps.Keys(guard.seen))...)
+	for _, file := range slices.Sorted(maps.Keys(guard.seen)) {
+		noteAlteredScalars(p, file)
+	}
 	merged := model(loaded)
 	for _, kind := range []string{"networks", "volumes", "secrets", "configs"} {
 		for key, v := range merged.section(kind) {
@@ -314,13 +320,13 @@ func (p *Project) details(src compose.Source) (d types.ConfigDetails, err error)
 		d.ConfigFiles = append(d.ConfigFiles, f)
 	}
 	if src.OnFirstFile != nil {
-		src.OnFirstFile(d.ConfigFiles[0].Filename, d.ConfigFiles[0].Content)
+		src.OnFirstFile(d.ConfigFiles[0].Filename, d.ConfigFiles[0].Content, p.implied != nil)
 	}
 	if !src.Literal {
 		p.generate = generatedNames(d.ConfigFiles)
 	}
 	if p.implied != nil {
-		p.composeFiles = append(slices.Clone(p.implied), p.composeFiles[1:]...)
+		p.composeFiles = append(slices.Clone(p.implied.From), p.composeFiles[1:]...)
 	}
 	d.Environment, err = p.environment(src, d.WorkingDir)
 	return d, err

@@ -49,6 +49,7 @@ func (v *storedValues) variables(dir string) (types.Mapping, error) {
 // decryptEnv reads an encrypted file of variables.
 func (v *storedValues) decryptEnv(file string) (map[string]string, error) {
 	text, err := v.decrypt(file, maxFile)
+	text = utf8Text(text)
 	if err = cmp.Or(err, sizes{}.add(file, text, map[string]string{})); err != nil {
 		return nil, err
 	}
@@ -172,17 +173,23 @@ func noteUnusedVariables(p *Project) {
 	}
 }
 
+// target returns the arguments of `stack set` that choose the values of a stack. A preview has those of all previews.
+func (v *storedValues) target(stack string) string {
+	if v.Preview != nil {
+		return "--previews " + v.Preview.Of
+	}
+
+	return stack
+}
+
 // advise says how to supply a file that a commit lacks. argument is that of `stack set`. It and file may be empty.
 func (v *storedValues) advise(err error, stack, file, argument string) error {
 	var ways []string
-	if v.Preview != nil {
-		stack = "--previews " + v.Preview.Of
-	}
 	if file != "" && errors.Is(err, os.ErrNotExist) {
 		ways = append(ways, "commit it encrypted as "+filepath.Base(v.ageFile(file)))
 	}
 	if argument != "" {
-		ways = append(ways, "store it with: skep stack set "+stack+" "+argument)
+		ways = append(ways, "store it with: skep stack set "+v.target(stack)+" "+argument)
 	}
 	if !v.cloned || len(ways) == 0 {
 		return err

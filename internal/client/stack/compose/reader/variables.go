@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -16,7 +15,6 @@ import (
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
-	"github.com/docker/cli/pkg/kvfile"
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -56,17 +54,17 @@ func (p *Project) environment(src compose.Source, dir string) (_ types.Mapping, 
 			return nil, err
 		}
 	}
-	fromFiles, err := dotenv.GetEnvFromFile(vars, files)
+	fromFiles, err := readVariables(vars, files)
 	for range maxRequired {
 		missing, is := errors.AsType[*template.MissingRequiredError](err)
 		if !is || !src.NameOnly {
 			break
 		}
 		vars[missing.Variable] = "?" // the swarm may store it; this sign adds nothing to a name
-		fromFiles, err = dotenv.GetEnvFromFile(vars, files)
+		fromFiles, err = readVariables(vars, files)
 	}
 	if err != nil {
-		return nil, errs.Invalidf("%v", err)
+		return nil, errs.Invalidf("%s", plain(err, types.ConfigDetails{}))
 	}
 	for i, g := range p.toGenerate {
 		p.toGenerate[i].InEnvFile = fromFiles[g.Name] != ""
@@ -100,6 +98,7 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 		s.PreStart = nil // a swarm ignores pre_start hooks, and compose-go would read their files
 		s.Environment = s.Environment.Resolve(project.Environment.Resolve)
 		p.stored.addToService(&s, project.WorkingDir)
+		p.implied.withhold(&s, project.WorkingDir)
 		p.stored.useEncryptedEnvFiles(&s)
 		project.Services[name] = s
 		if p.pasted && len(s.EnvFiles) > 0 {
@@ -109,6 +108,7 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 			return nil, fmt.Errorf("service %s: label_file: %w", name, errRefersTo(s.LabelFiles[0]))
 		}
 		for i, f := range s.EnvFiles {
+			s.EnvFiles[i].Format = cmp.Or(f.Format, formatText)
 			if _, err := os.Stat(f.Path); !bool(f.Required) && errors.Is(err, os.ErrNotExist) {
 				continue
 			}
@@ -136,21 +136,12 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 		return project, nil
 	}
 	dotenv.RegisterFormat("raw", rawVariables)
+	dotenv.RegisterFormat(formatText, textVariables)
 	project, err := project.WithServicesEnvironmentResolved(true)
 	if err != nil {
 		return nil, err
 	}
 	return project.WithServicesLabelsResolved(true)
-}
-
-// rawVariables parses an env file with format: raw. Only the first = of a line has a meaning.
-func rawVariables(r io.Reader, _ string, vars map[string]string, lookup func(string) (string, bool)) error {
-	all, err := kvfile.ParseFromReader(r, lookup)
-	for _, line := range all {
-		key, value, _ := strings.Cut(line, "=")
-		vars[key] = value
-	}
-	return err
 }
 
 // sizes has the maximum length of each variable.
@@ -176,7 +167,7 @@ func (p *Project) checkEnvFile(file string, s sizes) error {
 		return err
 	}
 	referred := map[string]string{}
-	err = s.add(file, data, referred)
+	err = s.add(file, utf8Text(data), referred)
 	for name, line := range referred {
 		p.referred[name], p.used[name] = line, true
 	}
