@@ -75,6 +75,8 @@ func measurements() []measurement {
 		{"host-names", "one more host name on a stack that has 500, until three nodes serve it", 5, hostNames},
 		{"values", "through ssh: a changed value until it is live, beside a deploy from the folder", 5, changedValue},
 		{"many-services", "stack deploy of 100 services beside one of ten: new, and with one changed service", 3, manyServices},
+		{"generated", "a changed line in a project without a Dockerfile, beside a good Dockerfile: time and installs; PEER=no", 7, generatedDockerfiles},
+		{"recognition", "stack config in a repository of 100,000 files, beside one of 100; PEER=no", 21, recognition},
 		{"good-deploys", "how many of 200 good deploys are undone on a loaded machine; DEPLOYS=40 for fewer, SPINNERS=N", 1, goodDeploys},
 		{"push", "a push until the new page is served, beside stack deploy; the containers that 50 idle followed stacks start", 7, push},
 		{"age", "a job, a deploy and the daemon's memory after 1,000 deploys, beside a host with 15; DEPLOYS=200 for fewer", 9, age},

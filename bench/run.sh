@@ -55,6 +55,7 @@ if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway && $name != data* ]] || [ "$na
 	bench/peer.sh "$work/peer"
 fi
 [[ -n ${PEER:-} || -n $name && $name != compose ]] || scripts/build-clients.sh plugins
+[ "$name" != generated ] || scripts/generate-projects.sh >&2
 if [ -z "$name" ] || [ "$name" = gateway ]; then
 	bench/peer.sh "$work/proxies" proxies
 	# Debian has no Traefik.

@@ -46,6 +46,7 @@ full-disks            builds                  long DisksNeverFill
 large-volumes         data                    long LargeVolumesOnExt4
 applications          stacks                  long ComposeApplications|WordPress|ExportsRun
 programs              stacks                  long ProgramsLoseNothing
+projects              projects                projects
 pushes                gitdeploys              long .* -skip AMonthOfCommits
 month                 gitdeploys              long AMonthOfCommits
 roles                 roles                   long GeneratedRequests|RandomCommandsKeepASeal
@@ -103,6 +104,12 @@ servers() {
 	build_release 7109e26
 	build_release 5fca8bc
 	long 'SwarmGrowsFromOneServer|SwarmUpgrade'
+}
+
+# projects has its large images built here, so that the subject costs `make test-hosts` nothing.
+projects() {
+	scripts/generate-projects.sh
+	long GeneratedProjects
 }
 
 deploys() { SKEP_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfDeploys' ./test/scenarios; }
