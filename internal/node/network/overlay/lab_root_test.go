@@ -304,6 +304,10 @@ func familySuffix(addr string) string {
 
 const patience = 5 * time.Second
 
+// firstContact is patience for the first packets to a host. Both ends of a new WireGuard tunnel begin a handshake at once. If
+// the two cross, both fail, and the protocol tries again after five seconds.
+const firstContact = patience + 2*6*time.Second
+
 // ask makes one exchange from a namespace: tcp, udp (connected) or udpun
 // (unconnected, from a wildcard socket).
 func (l *lab) ask(ns, kind, addr string) (answer string, err error) {
@@ -348,7 +352,7 @@ func (l *lab) connect(ns, addr string) *tcpConn {
 // connectFrom is like connect, from a local address that another connection may share.
 func (l *lab) connectFrom(ns string, from net.Addr, addr string) *tcpConn {
 	l.t.Helper()
-	c, err := l.dialFrom(ns, from, addr, patience)
+	c, err := l.dialFrom(ns, from, addr, firstContact)
 	if err != nil {
 		l.t.Fatal(err)
 	}

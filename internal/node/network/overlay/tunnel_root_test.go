@@ -86,7 +86,7 @@ func TestTunnelAdmitsOnlyVXLANOfMembers(t *testing.T) {
 	// first returns the end of the first packet that a socket has received.
 	first := func(c net.PacketConn) string {
 		b := make([]byte, 100)
-		_ = c.SetReadDeadline(time.Now().Add(patience))
+		_ = c.SetReadDeadline(time.Now().Add(firstContact))
 		n, _, err := c.ReadFrom(b)
 		if err != nil {
 			return err.Error()
@@ -100,7 +100,7 @@ func TestTunnelAdmitsOnlyVXLANOfMembers(t *testing.T) {
 		before := l.ip("skov-h2", "-s link show sk-wg")
 		l.sendTogether(ns, "sk-wg", two, 4789, packets...)
 		for start := time.Now(); l.ip("skov-h2", "-s link show sk-wg") == before; {
-			if time.Since(start) > patience {
+			if time.Since(start) > firstContact {
 				t.Fatalf("nothing arrives from %s", ns)
 			}
 		}
