@@ -220,6 +220,7 @@ func TestAHeldContainerGoesWhenItsDataIsGivenUp(t *testing.T) {
 				held := n.containerOf("web.1")
 				n.in("web.1", insertRow(besideCode, "1"))
 				n.Do("m1", "stack rm app")
+				n.wantContainer("m1", held, true)
 				n.Do("m1", n.deployLine())
 				n.wantContainer("m1", held, true)
 

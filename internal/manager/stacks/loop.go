@@ -49,7 +49,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	return reconcile.Loop{
 		Name: "stacks", Store: l.Store,
 		Kinds: []store.Kind{
-			store.KindStack, store.KindConfig, store.KindCluster, store.KindService, store.KindBackup, store.KindLocalVolume,
+			store.KindStack, store.KindConfig, store.KindCluster, store.KindService, store.KindBackup, store.KindLocalVolume, store.KindNode,
 		},
 		Wake: workers.Ended, Propose: l.Propose, Log: l.Log,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) { return l.pass(ctx, now, workers) },
@@ -102,7 +102,7 @@ func (l *Loop) pass(ctx context.Context, now time.Time, workers *reconcile.Worke
 }
 
 // forgetRemoved returns the writes for a stack without contents. Once it has been removed, its revisions go, and its
-// record too unless it has settings or volumes. Commits that were never built stay while it follows git.
+// record too unless it has settings or data. Commits that were never built stay while it follows git.
 func forgetRemoved(l *Ledger) []store.Change {
 	ranContent := func(r *cluster.Revision) bool { return r.ConfigID != "" }
 	removed := slices.ContainsFunc(l.History, ranContent)
@@ -121,7 +121,8 @@ func forgetRemoved(l *Ledger) []store.Change {
 	}
 
 	changes := l.Changes()
-	hasData := l.Stack.IsRemoved() && store.Occupied(l.v, l.Stack.Name)
+	hasDatabase := slices.ContainsFunc(store.LayerDatabases(l.v), func(d store.DatabaseOn) bool { return d.Stack == l.Stack.Name })
+	hasData := hasDatabase || l.Stack.IsRemoved() && store.Occupied(l.v, l.Stack.Name)
 	hasPurge := l.Stack.Purge.Active() || l.Stack.Purge != nil && hasObjects(l.v, l.Stack.Name)
 	if len(l.History) > 0 || l.Stack.Configured() || hasData || hasPurge {
 		return changes
