@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/image/whoami"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/version"
 )
@@ -197,7 +198,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		return nil
 	})
 	group.Go(func() error { return node.Run(swarmCtx) })
-	group.Go(func() error { return parts.data.Run(ctx, node.ReportVolumes) })
+	group.Go(func() error { return parts.data.Run(ctx, membership.Reporter{Node: node}.Volumes) })
 	group.Go(func() error { return parts.layerDB.Run(ctx) })
 	group.Go(func() error { return parts.peers.Run(ctx) })
 	group.Go(func() error { return parts.disk.Run(ctx) })

@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
+	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
 // rotateFile is in the data roots whose logs are rotated by default. Those of 1.0.0 lack it, and keep all lines.
@@ -101,7 +102,7 @@ func (r *components) beforeRemoval(log *slog.Logger) func(context.Context, recor
 
 // reportDatabases implements layerdb.Config.Report.
 func (r *components) reportDatabases(ctx context.Context, report nodeapi.DatabaseReport) ([]nodeapi.DatabaseOrder, error) {
-	return r.link.node.Load().ReportDatabases(ctx, report)
+	return membership.Reporter{Node: r.link.node.Load()}.Databases(ctx, report)
 }
 
 // neededImages implements reclaim.Stores.Needed. A host outside of a swarm keeps all images, since the swarm may be

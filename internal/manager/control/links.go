@@ -11,7 +11,7 @@ import (
 )
 
 // checkLinks refuses an entry of the label skep.link that a node could not create, or whose file would not be kept.
-func (d *draft) checkLinks() {
+func checkLinks(d *draft) {
 	links, mounts := d.options().Link, cluster.MountsOf(d.spec)
 	if len(links) == 0 {
 		return

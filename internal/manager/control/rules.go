@@ -105,7 +105,7 @@ var serviceRules = []rule{
 		}
 	}},
 	{"secrets as variables", (*draft).checkSecretEnv},
-	{"links", (*draft).checkLinks},
+	{"links", checkLinks},
 
 	{"swap", func(d *draft) {
 		if r := d.resources(); r.SwapBytes != nil && *r.SwapBytes > 0 && r.Limits.MemoryBytes == 0 {

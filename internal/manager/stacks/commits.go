@@ -59,7 +59,7 @@ func (l *Ledger) noteServed(r *cluster.Revision) {
 		l.Stack.Undone = nil
 	}
 
-	l.releaseDatabases(r)
+	releaseDatabases(l, r)
 }
 
 // shortCommit abbreviates a commit id as in cluster.Stack.Served.

@@ -235,23 +235,23 @@ func volumeLabels(v store.View, service string) map[string]string {
 }
 
 // releaseDatabases gives up the databases whose loss a revision has accepted, once it has replaced their containers and serves.
-func (l *Ledger) releaseDatabases(r *cluster.Revision) {
+func releaseDatabases(l *Ledger, r *cluster.Revision) {
 	l.write(store.EditLayerDatabases(l.v, func(d *cluster.LayerDatabase) {
 		t := l.v.Task(d.Task)
 		replaced := t == nil || !t.Active() || l.v.Service(t.ServiceID) == nil
 		accepted := slices.ContainsFunc(r.Accepted, cluster.Risk{Code: cluster.DataInContainer, Subject: d.Subject()}.Is)
 
-		if accepted && replaced && d.Stack == r.Stack && d.Volume == "" && owns(r.Order.Rights, l.labelsOf(d.Service)) {
+		if accepted && replaced && d.Stack == r.Stack && d.Volume == "" && owns(r.Order.Rights, labelsOf(l.v, *d)) {
 			d.Released = true
 		}
 	})...)
 }
 
-// labelsOf returns the labels of a service of the stack. Of one that is gone, only that of the stack is known.
-func (l *Ledger) labelsOf(service string) map[string]string {
-	if s := l.v.ServiceByName(service); s != nil {
+// labelsOf returns the labels of a database's service. Of one that is gone, only that of the stack is known.
+func labelsOf(v store.View, d cluster.LayerDatabase) map[string]string {
+	if s := v.ServiceByName(d.Service); s != nil {
 		return s.Spec.Labels
 	}
 
-	return map[string]string{cluster.LabelStack: l.Stack.Name}
+	return map[string]string{cluster.LabelStack: d.Stack}
 }

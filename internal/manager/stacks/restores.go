@@ -227,7 +227,7 @@ func (l *Ledger) abandon(r *cluster.Revision) {
 		}
 	}
 
-	l.removeUpgradeJobs(r)
+	removeUpgradeJobs(l, r)
 
 	ended := *r
 	ended.Phase = cluster.Failed

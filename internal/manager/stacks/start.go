@@ -101,7 +101,7 @@ func (s *step) write() bool {
 	// Other services may need the database, so an upgrade comes before all writes.
 	if at := slices.IndexFunc(r.Writes, awaitsUpgrade); at >= 0 {
 		w := &r.Writes[at]
-		return s.upgrade(p, pending[slices.IndexFunc(pending, func(x plan.Step) bool { return x.Name == w.Name })], &w.Upgrade)
+		return continueUpgrade(s, p, pending[slices.IndexFunc(pending, func(x plan.Step) bool { return x.Name == w.Name })], &w.Upgrade)
 	}
 
 	for i, x := range pending {

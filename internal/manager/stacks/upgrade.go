@@ -34,8 +34,8 @@ func hasUpgrade(w cluster.ServiceWrite) bool { return w.Upgrade.Stage != "" }
 
 func awaitsUpgrade(w cluster.ServiceWrite) bool { return w.Upgrade.Active() && !w.Done }
 
-// upgrade continues the upgrade that comes before a step. It returns false if the revision has failed.
-func (s *step) upgrade(p *plan.Plan, x plan.Step, u *cluster.Upgrade) bool {
+// continueUpgrade continues the upgrade that comes before a step. It returns false if the revision has failed.
+func continueUpgrade(s *step, p *plan.Plan, x plan.Step, u *cluster.Upgrade) bool {
 	s.r.Waits = fmt.Sprintf("the %s of %s, for PostgreSQL %d", u.Stage, x.Name, u.To)
 	fail := func(reason, task string) bool {
 		s.failWith(cluster.Failure{
@@ -77,7 +77,7 @@ func (s *step) upgrade(p *plan.Plan, x plan.Step, u *cluster.Upgrade) bool {
 }
 
 // removeUpgradeJobs ends the jobs of a revision that will not go on.
-func (l *Ledger) removeUpgradeJobs(r *cluster.Revision) {
+func removeUpgradeJobs(l *Ledger, r *cluster.Revision) {
 	for _, w := range r.Writes {
 		if job := l.v.Service(w.Upgrade.Job); job != nil {
 			l.write(store.Services.Delete(job))

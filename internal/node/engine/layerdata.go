@@ -10,7 +10,7 @@ import (
 )
 
 // LayerData works with the data that containers have written to their own layers.
-type LayerData struct{ *Engine }
+type LayerData struct{ Engine *Engine }
 
 // LayerDirs are the directories of a container's file system. The container may change Written at any time.
 type LayerDirs struct {
@@ -20,12 +20,12 @@ type LayerDirs struct {
 
 // Dirs returns the directories of a container.
 func (l LayerData) Dirs(ctx context.Context, id string) (dirs LayerDirs, _ error) {
-	c, err := l.find(id)
+	c, err := l.Engine.find(id)
 	if err != nil {
 		return dirs, err
 	}
 
-	layer, err := l.deps.storage.Layer(l.deps.namespaced(ctx), c.View())
+	layer, err := l.Engine.deps.storage.Layer(l.Engine.deps.namespaced(ctx), c.View())
 	if err != nil {
 		return dirs, err
 	}
@@ -40,7 +40,7 @@ func (l LayerData) Dirs(ctx context.Context, id string) (dirs LayerDirs, _ error
 // CopyToVolume creates a volume, and copies a directory or a SQLite file of a container that has ended to its top. After an
 // interruption, another call completes the copy.
 func (l LayerData) CopyToVolume(ctx context.Context, id, path string, to volume.CreateRequest) error {
-	c, err := l.find(id)
+	c, err := l.Engine.find(id)
 	if err != nil {
 		return err
 	}
@@ -53,6 +53,11 @@ func (l LayerData) CopyToVolume(ctx context.Context, id, path string, to volume.
 			return err
 		}
 
-		return l.deps.storage.CopyToVolume(l.deps.namespaced(ctx), c.View(), path, to)
+		return l.Engine.deps.storage.CopyToVolume(l.Engine.deps.namespaced(ctx), c.View(), path, to)
 	})
+}
+
+// Remove removes a container whose data is no longer needed.
+func (l LayerData) Remove(ctx context.Context, id string, opts RemoveOptions) error {
+	return l.Engine.Remove(ctx, id, opts)
 }

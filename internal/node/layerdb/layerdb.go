@@ -163,10 +163,12 @@ func (w *Watcher) Refresh(ctx context.Context, q nodeapi.DatabaseQuery) error {
 		}
 	}
 
-	err := w.report(ctx, reportTimeout)
-	w.hurry()
+	if list := w.list(w.tasks()); len(list) == 0 && !w.reportIsDue(list) {
+		return nil
+	}
 
-	return err
+	defer w.hurry()
+	return w.report(ctx, reportTimeout)
 }
 
 // Holds reports whether a container that has ended must not be deleted yet.

@@ -128,12 +128,13 @@ func (d *daemon) startNode(ctx context.Context) {
 			return digestOf(ctx, ref, auth)
 		},
 	}))
-	d.layerDB.Report = d.node.ReportDatabases
+	reporter := membership.Reporter{Node: d.node}
+	d.layerDB.Report = reporter.Databases
 	d.parts.Go(func() error { return d.node.Run(ctx) })
 	d.parts.Go(func() error { return d.layerDB.Run(ctx) })
 	d.parts.Go(func() error { return peers.Run(ctx) })
 	d.parts.Go(func() error { return d.usage.Run(ctx) })
-	d.parts.Go(func() error { return data.Run(ctx, d.node.ReportVolumes) })
+	d.parts.Go(func() error { return data.Run(ctx, reporter.Volumes) })
 	d.parts.Go(func() error { return swarmapi.Events(d.node, d.engine.Events, founded).Run(ctx) })
 }
 

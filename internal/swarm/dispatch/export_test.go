@@ -28,7 +28,8 @@ func Rows() (out []Row) {
 		"Secret": func() any { return new(secretRequest) }, "Halt": func() any { return new(leaveRequest) },
 		"Join": func() any { return new(JoinRequest) }, "Forward": func() any { return new(forwardRequest) }, "Watch": func() any { return new(watchRequest) },
 		"Replaced": func() any { return new(replacedRequest) }, "Volumes": func() any { return new(nodeapi.VolumeReport) },
-		"Connect": func() any { return new(watchRequest) }, "Storage": func() any { return new(nodeapi.StorageRequest) },
+		"Databases": func() any { return new(nodeapi.DatabaseReport) },
+		"Connect":   func() any { return new(watchRequest) }, "Storage": func() any { return new(nodeapi.StorageRequest) },
 		"Images": func() any { return new(nodeapi.ImageQuery) }, "Relay": func() any { return new(watchRequest) },
 		"Upgraded": func() any { return new(empty) },
 	}

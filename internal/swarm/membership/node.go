@@ -365,23 +365,6 @@ func (n *Node) Storage(ctx context.Context, req nodeapi.StorageRequest) ([]clust
 	return m.client.Storage(ctx, req)
 }
 
-// ReportVolumes tells the leader which named volumes this node has. Outside of a swarm it does nothing.
-func (n *Node) ReportVolumes(ctx context.Context, report nodeapi.VolumeReport) error {
-	if m := n.cur.Load(); m != nil {
-		return m.client.ReportVolumes(ctx, report)
-	}
-	return nil
-}
-
-// ReportDatabases tells the leader which databases this node's containers have in their layers, and returns its orders.
-func (n *Node) ReportDatabases(ctx context.Context, report nodeapi.DatabaseReport) ([]nodeapi.DatabaseOrder, error) {
-	m := n.cur.Load()
-	if m == nil {
-		return nil, errNoSwarm
-	}
-	return m.client.ReportDatabases(ctx, report)
-}
-
 // Detach releases the address of a container that Attach has connected. Idempotent.
 func (n *Node) Detach(ctx context.Context, taskID string) error {
 	m := n.cur.Load()

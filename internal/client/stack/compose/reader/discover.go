@@ -32,7 +32,7 @@ func overridesIn(dir string) []string {
 // file and its override in the working directory or the nearest one above it. Without any, the project is implied.
 func (p *Project) discover(src compose.Source) (compose.Source, error) {
 	if len(src.Files) > 0 {
-		return p.useNamed(src)
+		return useNamed(p, src)
 	}
 
 	dir, err := os.Getwd()
@@ -90,7 +90,7 @@ func nearestComposeFiles(dir string, cloned bool) []string {
 }
 
 // useNamed returns src for the files that the user has named. The first may be a Dockerfile, or a manifest such as package.json.
-func (p *Project) useNamed(src compose.Source) (compose.Source, error) {
+func useNamed(p *Project, src compose.Source) (compose.Source, error) {
 	if src.Pasted || !implied.Describes(filepath.Base(src.Files[0])) {
 		p.noteSkippedOverride(src.Files)
 		return src, nil
