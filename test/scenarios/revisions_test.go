@@ -291,8 +291,10 @@ func TestARollbackWithDataStopsNothingWhileItsBackupIsAway(t *testing.T) {
 		s.Do("m1", s.deploy(release{version: 2}))
 		web := s.Running("m1", "shop_web", 1)[0]
 
+		s.Refused(2, "it waits for", "m1", "stack rollback --data --yes --timeout 50ms shop")
 		s.Skep("machine", "partition", "w1")
-		s.Refused(2, "it waits for", "m1", "stack rollback --data --yes --timeout 2s shop")
+		time.Sleep(time.Second)
+		s.Says("fetching", "m1", "stack history shop")
 		s.Do("m1", "stack cancel shop")
 		s.Skep("machine", "heal")
 		time.Sleep(time.Minute)

@@ -101,6 +101,7 @@ func (b bucket) accept(ctx context.Context, volumes *volume.Store, server func(n
 			}
 			reply.Size = faultfs.TreeSize(b.path(reply.Snapshot))
 		case datacall.Fetch:
+			err = poll.Sleep(ctx, 100*time.Millisecond) // so that a fault can come during the download
 			for _, v := range req.Volumes {
 				dir := volumes.Incoming(v.Name, req.Transfer)
 				err = errors.Join(err, os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(b.path(req.Snapshot, v.Original))))
