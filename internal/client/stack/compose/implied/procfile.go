@@ -102,9 +102,8 @@ func (r *reader) startsAsWorker(p process) bool {
 
 // completeProcesses adds the site and the framework's migration, and finds the lines that get no replicas.
 func (r *reader) completeProcesses() {
-	if made := r.out.Recipe; made != nil && made.Release != "" && len(r.processes) == 0 {
-		r.note("  migration: %s", made.Release)
-		r.processes = []process{{release, made.Release}}
+	if r.out.Recipe != nil && len(r.processes) == 0 {
+		r.addMigration()
 	}
 
 	// A Procfile without web describes no site, unless the image has a port or the Procfile has only a migration.
@@ -125,6 +124,22 @@ func (r *reader) completeProcesses() {
 		r.out.Stopped = append(r.out.Stopped, p.name)
 		if r.replicas(p.name) == 0 {
 			r.note("The Procfile's line %s gets no replicas. To start it: skep service scale %s=1", p.name, compose.ServiceName(r.Stack, p.name))
+		}
+	}
+}
+
+// addMigration runs the framework's migration as the process release, or says why there is none.
+func (r *reader) addMigration() {
+	if command := r.out.Recipe.Release; command != "" {
+		r.note("  migration: %s", command)
+		r.processes = []process{{release, command}}
+		return
+	}
+
+	for _, f := range r.frameworks {
+		if f.LacksMigrations {
+			r.note("%s has no migrations in %s, so skep does not create its tables. Run '%s', and deploy again. "+
+				"For another command, add a Procfile with the line 'release: COMMAND'.", f.Name, f.Migrations.Folder, f.Migrations.Generate)
 		}
 	}
 }

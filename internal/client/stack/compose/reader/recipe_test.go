@@ -72,6 +72,14 @@ func TestADockerfileIsGeneratedFromTheProjectsFiles(t *testing.T) {
 			folderOf{"requirements.txt": "-r deps/base.txt", "deps/base.txt": "Flask\ngunicorn", "flaskr/__init__.py": "def create_app():"},
 			[]string{"COPY deps/base.txt", "'flaskr:create_app()'", "!install gunicorn"},
 		},
+		"a package in src": {
+			folderOf{"requirements.txt": "flask", "src/blog/__init__.py": "def create_app(config=None):", "tests/__init__.py": ""},
+			[]string{"'blog:create_app()'"},
+		},
+		"a package's wsgi.py": {
+			folderOf{"requirements.txt": "flask", "blog/__init__.py": "def create_app(config):", "blog/wsgi.py": "app = create_app(Live)"},
+			[]string{"'blog.wsgi:app'"},
+		},
 		"Go":                 {goProject, []string{"FROM golang:1.23 ", "-o /out/server ./cmd/api\n", "EXPOSE 4000"}},
 		"Go with a Procfile": {with(goProject, "Procfile", "web: bin/api"), []string{"-o /out/ ./cmd/api ./cmd/seed"}},
 	} {
@@ -85,6 +93,32 @@ func TestADockerfileIsGeneratedFromTheProjectsFiles(t *testing.T) {
 				_, _, err = instructions.Parse(parsed.AST, nil)
 			}
 			equal(t, "the error of BuildKit's parser", err, nil)
+		})
+	}
+}
+
+func TestMigrationsRunOrAreAskedFor(t *testing.T) {
+	drizzle := node(`"start": "a"`, `"drizzle-kit": "1"`, "drizzle.config.ts", "")
+	prisma := node(`"start": "a"`, `"prisma": "7"`, "prisma/schema.prisma", `provider = "sqlite"`)
+
+	for name, c := range map[string]struct {
+		project folderOf
+		want    []string
+	}{
+		"Drizzle": {with(drizzle, "drizzle/meta/_journal.json", ""), []string{"migration: drizzle-kit migrate", "!no migrations"}},
+		"Drizzle's out": {
+			with(drizzle, "drizzle.config.ts", "out: './src/db/migrations/',", "src/db/migrations/a/migration.sql", ""),
+			[]string{"migration: drizzle-kit migrate"},
+		},
+		"Drizzle without": {with(drizzle, "drizzle/schema.ts", ""), []string{"no migrations in drizzle,", "npx drizzle-kit generate", "!migration:"}},
+		"a Procfile":      {with(drizzle, "Procfile", "release: drizzle-kit push"), []string{"!migration"}},
+		"Prisma":          {with(prisma, "prisma/migrations/a/migration.sql", ""), []string{"migration: prisma migrate deploy"}},
+		"Prisma without":  {prisma, []string{"npx prisma migrate dev", "!migration:"}},
+		"MongoDB":         {with(prisma, "prisma/schema.prisma", `provider = "mongodb"`), []string{"!migration"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newImplied(t, c.project).read()
+			s.has(s.notes, c.want...)
 		})
 	}
 }

@@ -27,10 +27,22 @@ type Framework struct {
 	SinglePage bool
 	// Prepare runs before the project's own build, and BuildEnv is set for both.
 	Prepare, BuildEnv string
-	// Release is its migration.
-	Release string
+	// Release is the command that applies its Migrations.
+	Release    string
+	Migrations Migrations
 	// Refusal says why it cannot run on a server, and what to do.
 	Refusal string
+}
+
+// Migrations says where a framework has the files that create its tables. If it is zero, Release always applies.
+type Migrations struct {
+	// Folder is the usual one. The group in the pattern of Setting replaces it.
+	Folder  string
+	Setting Sign
+	// Generate is the command that writes them.
+	Generate string
+	// NeededIf fits unless the database does without them.
+	NeededIf Sign
 }
 
 // Sign is evidence in a project. All of its parts must fit, so the zero Sign always does.
@@ -77,6 +89,8 @@ type Found struct {
 	Framework
 	// Evidence says how it was recognised.
 	Evidence string
+	// LacksMigrations means that it needs migrations, but Migrations.Folder has none. Release is then empty.
+	LacksMigrations bool
 }
 
 // Project is a folder with what was read of its dependencies.
@@ -107,11 +121,31 @@ func (p *Project) Frameworks() (all []Found) {
 
 		if m := p.match(row.Sign); m != nil {
 			seen[row.Name] = true
-			all = append(all, Found{p.narrow(row), m.evidence})
+			found := Found{Framework: p.narrow(row), Evidence: m.evidence}
+			p.findMigrations(&found)
+			all = append(all, found)
 		}
 	}
 
 	return all
+}
+
+// findMigrations sets the folder of a framework's migrations, and removes its Release if there are none.
+func (p *Project) findMigrations(f *Found) {
+	migrations := &f.Migrations
+	if m := p.match(migrations.Setting); m != nil && m.group != "" {
+		migrations.Folder = path.Clean(m.group)
+	}
+
+	if migrations.Folder != "" && !p.hasMigrations(migrations.Folder) {
+		f.Release = ""
+		f.LacksMigrations = p.match(migrations.NeededIf) != nil
+	}
+}
+
+// hasMigrations reports whether a folder has the index of Drizzle or Prisma, or a migration in a folder of its own.
+func (p *Project) hasMigrations(dir string) bool {
+	return p.First(dir+"/meta/_journal.json", dir+"/migration_lock.toml") != "" || len(p.Glob(dir+"/*/migration.sql")) > 0
 }
 
 // narrow returns a row with the Data and Variables that apply.

@@ -6,7 +6,7 @@ const (
 	svelteConfig  = "svelte.config.js svelte.config.ts vite.config.ts vite.config.js"
 	astroConfig   = "astro.config.mjs astro.config.ts astro.config.js"
 	prismaSchema  = "prisma/schema.prisma"
-	drizzleConfig = "drizzle.config.ts drizzle.config.js"
+	drizzleConfig = "drizzle.config.ts drizzle.config.js drizzle.config.mjs"
 	railsDB       = "config/database.yml"
 	laravelDB     = "config/database.php"
 )
@@ -108,13 +108,19 @@ var table = []Framework{
 	{Name: "Vite", Sign: Sign{Package: "npm:vite", Files: "index.html"}, Site: "dist", SinglePage: true},
 
 	{
-		Name: "Prisma", Sign: Sign{Package: "npm:prisma", Files: "prisma/migrations"}, Data: prismaData, Variables: prismaVariables,
+		Name: "Prisma", Sign: Sign{Package: "npm:prisma", Files: prismaSchema + " prisma/migrations"}, Data: prismaData, Variables: prismaVariables,
 		Prepare: "prisma generate", Release: "prisma migrate deploy",
+		Migrations: Migrations{
+			Folder: "prisma/migrations", Generate: "npx prisma migrate dev",
+			NeededIf: Sign{Files: prismaSchema, Pattern: `provider\s*=\s*"(?:sqlite|postgres|mysql)`},
+		},
 	},
-	{Name: "Prisma", Sign: Sign{Package: "npm:prisma", Files: prismaSchema}, Data: prismaData, Variables: prismaVariables, Prepare: "prisma generate"},
 	{
-		Name: "Drizzle", Sign: Sign{Package: "npm:drizzle-kit", Files: "drizzle/meta/_journal.json"}, Data: drizzleData, Variables: drizzleVariables,
+		Name: "Drizzle", Sign: Sign{Package: "npm:drizzle-kit", Files: drizzleConfig}, Data: drizzleData, Variables: drizzleVariables,
 		Release: "drizzle-kit migrate",
+		Migrations: Migrations{
+			Folder: "drizzle", Generate: "npx drizzle-kit generate",
+			Setting: Sign{Files: drizzleConfig, Pattern: `\bout:\s*['"](?:\./)?(\w[\w/-]*)['"]`},
+		},
 	},
-	{Name: "Drizzle", Sign: Sign{Package: "npm:drizzle-kit", Files: drizzleConfig}, Data: drizzleData, Variables: drizzleVariables},
 }

@@ -48,6 +48,18 @@ var (
 	modulePath       = regexp.MustCompile(`^[\w/]+\.py$`)
 )
 
+// applicationFiles has the patterns of the files that may create the application. Earlier groups have the more usual
+// names. Within a group, no file is preferred.
+var applicationFiles = []string{
+	"wsgi.py asgi.py",
+	"main.py",
+	"app.py",
+	"app/main.py src/main.py",
+	"*/wsgi.py */asgi.py src/*/wsgi.py src/*/asgi.py",
+	"*/main.py */app.py */__init__.py src/*/main.py src/*/app.py src/*/__init__.py",
+	"*.py",
+}
+
 func writePython(g *generator) error {
 	manifest, main, django := g.Pyproject(), g.mainFramework("python:"), g.Django()
 	if main.Name != "" {
@@ -60,7 +72,7 @@ func writePython(g *generator) error {
 	}
 
 	required, _ := manifest.Tool.Poetry.Dependencies["python"].(string)
-	tag, err := g.pythonTag(manifest.Project.RequiresPython + " " + required)
+	tag, err := g.pythonTag(strings.TrimSpace(manifest.Project.RequiresPython + " " + required))
 	if err != nil {
 		return err
 	}
@@ -105,8 +117,7 @@ func (g *generator) pythonCommand(main framework.Found, django framework.Django)
 		return "", errs.Invalidf("%s has none of Django with its wsgi.py, FastAPI and Flask: %s", g.First("requirements.txt", "pyproject.toml"), advice)
 	}
 
-	// Earlier groups have the more usual names. Within a group, no file is preferred.
-	for _, group := range []string{"wsgi.py asgi.py", "main.py", "app.py", "app/main.py src/main.py", "*/main.py */app.py */__init__.py src/*/main.py", "*.py"} {
+	for _, group := range applicationFiles {
 		var files, apps []string
 		for pattern := range strings.FieldsSeq(group) {
 			for _, file := range g.Glob(pattern) {
