@@ -109,8 +109,8 @@ func impliedInput(p *Project, src compose.Source, dir string, overrides []string
 	return in, err
 }
 
-// readDotEnv decides whether the services get .env, and returns the names of the variables that they get from it. A file
-// that git ignores is for this computer. Only those of its variables are sent that the stack runs with already.
+// readDotEnv decides whether the services get .env, and returns the names of the variables that they get from it. Of a file
+// that is for development, only those variables are sent that the stack runs with already.
 func readDotEnv(p *Project, in implied.Input, stored types.Mapping) (sent []string, _ error) {
 	file := filepath.Join(in.Dir, dotenv.DotEnv)
 	if info, err := os.Stat(file); err != nil || info.IsDir() {
@@ -125,7 +125,10 @@ func readDotEnv(p *Project, in implied.Input, stored types.Mapping) (sent []stri
 	if err != nil {
 		return nil, errs.Invalidf("%s", plain(err, types.ConfigDetails{}))
 	}
-	if p.src.Cloned || namesDotEnv(in.Override) || !survey.IsIgnored(context.Background(), file) {
+
+	isIgnored := !p.src.Cloned && survey.IsIgnored(context.Background(), file)
+	isForDevelopment := isIgnored || isHerokuApp(in.Dir)
+	if !isForDevelopment || namesDotEnv(in.Override) {
 		return slices.Collect(maps.Keys(all)), nil
 	}
 
@@ -141,16 +144,32 @@ func readDotEnv(p *Project, in implied.Input, stored types.Mapping) (sent []stri
 		}
 	}
 
-	if sent != nil {
-		p.note("The stack runs with these variables of .env, which git ignores: %s. They are sent until you remove them there, or store "+
-			"them with 'skep stack set %s NAME=VALUE'. After that, builds no longer get the file.", strings.Join(sent, ", "), in.Stack)
-	}
-	if withheld != nil {
-		p.note("These variables of .env are not sent, because git ignores that file: %s. Store those that the server needs with "+
-			"'skep stack set %s NAME=VALUE', or all with 'skep stack set %[2]s --env-file .env'.", strings.Join(withheld, ", "), in.Stack)
-	}
+	noteDotEnv(p, in.Stack, sent, withheld, isIgnored)
 
 	return sent, nil
+}
+
+// isHerokuApp reports whether a folder has the files of Heroku. Its starters commit a .env with settings for
+// development, which only 'heroku local' reads.
+func isHerokuApp(dir string) bool {
+	return len(existing(dir, []string{"Procfile", "app.json"})) == 2
+}
+
+// noteDotEnv names the variables of a .env for development. If git does not ignore the file, it is Heroku's.
+func noteDotEnv(p *Project, stack string, sent, withheld []string, isIgnored bool) {
+	kind, reason, effect := "is for 'heroku local'", "beside Procfile and app.json that file is for 'heroku local'", ""
+	if isIgnored {
+		kind, reason, effect = "git ignores", "git ignores that file", " After that, builds no longer get the file."
+	}
+
+	if sent != nil {
+		p.note("The stack runs with these variables of .env, which %s: %s. They are sent until you remove them there, or store "+
+			"them with 'skep stack set %s NAME=VALUE'.%s", kind, strings.Join(sent, ", "), stack, effect)
+	}
+	if withheld != nil {
+		p.note("These variables of .env are not sent, because %s: %s. Store those that the server needs with "+
+			"'skep stack set %s NAME=VALUE', or all with 'skep stack set %[3]s --env-file .env'.", reason, strings.Join(withheld, ", "), stack)
+	}
 }
 
 // runsWithFromFile reports whether a service of the live revision has a variable from .env. The variables of the stack are not
@@ -207,12 +226,12 @@ func (p *impliedProject) excluded(dir string, cloned bool) []string {
 		return nil
 	}
 
-	files := slices.DeleteFunc(slices.Clone(p.DataFiles), func(file string) bool { return !survey.IsIgnored(ctx, filepath.Join(dir, file)) })
+	files := slices.Clone(p.DataFiles)
 	if p.withholdsDotEnv && len(p.fromDotEnv) == 0 {
 		files = append(files, dotenv.DotEnv)
 	}
 
-	return files
+	return slices.DeleteFunc(files, func(file string) bool { return !survey.IsIgnored(ctx, filepath.Join(dir, file)) })
 }
 
 // completeImplied adds to a stack what the implied file cannot say.

@@ -223,6 +223,24 @@ func TestAnIgnoredDotEnvStaysOnThisComputer(t *testing.T) {
 	}
 }
 
+func TestTheDotEnvOfAHerokuAppIsForDevelopment(t *testing.T) {
+	for _, cloned := range []bool{false, true} {
+		s := newImplied(t, folderOf{"Dockerfile": "FROM x", "Procfile": "web: a", ".env": "ENVIRONMENT=development"})
+		s.src.Cloned = cloned
+		s.has(s.read().describe("web"), "ENVIRONMENT=")
+		withFile := s.stack
+
+		s.write("app.json", "{}")
+		s.has(s.read().describe("web"), "!ENVIRONMENT=")
+		s.has(s.notes, "is for 'heroku local': ENVIRONMENT.", "skep stack set app --env-file .env")
+		equal(t, "excluded", len(s.service("web").Build.Excludes()), 0)
+
+		s.stack = withFile
+		s.goLive()
+		s.has(s.read().describe("web"), "ENVIRONMENT=")
+	}
+}
+
 func TestStoredValuesReachTheArgumentsAndSecretsOfADockerfile(t *testing.T) {
 	s := newImplied(t, folderOf{"Dockerfile": "FROM x AS a\nARG API USER LATER=1\nRUN --mount=type=secret,id=TOKEN,env=T b\nFROM y"})
 	s.src.Environ = []string{"USER=me"}
