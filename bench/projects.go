@@ -47,7 +47,7 @@ func generatedDockerfiles(ctx context.Context, b *bench) error {
 	defer os.RemoveAll(dir)
 
 	b.peer = nil
-	if err := b.projectHost(ctx); err != nil {
+	if err := projectHost(ctx, b); err != nil {
 		return err
 	}
 
@@ -61,7 +61,7 @@ func generatedDockerfiles(ctx context.Context, b *bench) error {
 }
 
 // projectHost makes a host with a gateway, the stand-ins for the base images, and the mirror that they use.
-func (b *bench) projectHost(ctx context.Context) error {
+func projectHost(ctx context.Context, b *bench) error {
 	if err := b.swarms(ctx, 1, 1); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (b *bench) projectHost(ctx context.Context) error {
 		return err
 	}
 
-	const start = `ip address add 192.0.2.88/32 dev lo && { setsid "$0/mirror" 192.0.2.88:80 "$0/packages" >/dev/null 2>&1 & }`
+	const start = `ip address add 192.0.2.88/32 dev lo && { setsid "$0/mirror" 192.0.2.88:8088 "$0/packages" >/dev/null 2>&1 & }`
 	_, err := h.inside("sh", "-c", start, filepath.Join(b.work, "..", "projects"))
 	return err
 }

@@ -2,7 +2,7 @@
 # official-node, -python, -golang, -debian and -nginx: stand-ins for the images that generated Dockerfiles start from.
 # Like those they are Debian, with dash, bash and coreutils, and have the same users, paths and entrypoints. Each has
 # one version under several tags. Their package managers use test/hosts/projects/mirror.
-mirror=192.0.2.88
+mirror=192.0.2.88:8088 # the gateway has port 80
 path=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
 # debian PACKAGE…: fills $dst with a base system and the packages.

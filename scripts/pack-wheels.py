@@ -31,8 +31,17 @@ def write_wheel(name: str, version: str, metadata: dict[str, str], files: dict[s
             entry.external_attr = 0o100755 << 16
             wheel.writestr(entry, content)
 
-    digest = hashlib.sha256(path.read_bytes()).hexdigest()
-    path.with_name("index.html").write_text(f'<!DOCTYPE html><a href="{path.name}#sha256={digest}">{path.name}</a>\n')
+    write_index(path.parent)
+
+
+def write_index(folder: pathlib.Path) -> None:
+    """Lists the wheels of a distribution, including versions from other environments."""
+    page = "<!DOCTYPE html>\n"
+    for wheel in sorted(folder.glob("*.whl")):
+        digest = hashlib.sha256(wheel.read_bytes()).hexdigest()
+        page += f'<a href="{wheel.name}#sha256={digest}">{wheel.name}</a>\n'
+
+    (folder / "index.html").write_text(page)
 
 
 def pack_distribution(dist: importlib.metadata.Distribution) -> None:

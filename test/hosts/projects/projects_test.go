@@ -84,7 +84,7 @@ func TestGeneratedProjects(t *testing.T) {
 	}
 
 	f.Inside("m1", "ip address add 192.0.2.88/32 dev lo")
-	f.Background("m1", generated("mirror")+" 192.0.2.88:80 "+generated("packages"))
+	f.Background("m1", generated("mirror")+" 192.0.2.88:8088 "+generated("packages"))
 
 	for _, p := range projects {
 		t.Run(p.name, func(t *testing.T) { p.deployTwice(f.In(t)) })

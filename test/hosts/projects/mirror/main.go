@@ -1,5 +1,5 @@
 // Command mirror serves packages to builds that have no internet. The images of images/official.sh expect it at
-// 192.0.2.88, port 80.
+// 192.0.2.88, port 8088.
 //
 //	mirror ADDRESS FOLDER
 //
