@@ -1,10 +1,11 @@
 package implied
 
 import (
-	"cmp"
+	"fmt"
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
@@ -133,7 +134,7 @@ type foreignMount struct{ file, path string }
 func (r *reader) otherPlatforms() (mounts []foreignMount, port uint32) {
 	const flyFile, kamalFile = "fly.toml", "config/deploy.yml"
 	type flyService struct {
-		Port uint16 `toml:"internal_port"`
+		Port any `toml:"internal_port"` // a number, or one in quotes
 	}
 	var fly struct {
 		Mounts      any        // a table, or a list of them
@@ -168,7 +169,16 @@ func (r *reader) otherPlatforms() (mounts []foreignMount, port uint32) {
 	}
 
 	proxy, _ := kamal.Proxy.(map[string]any)
-	kamalPort, _ := proxy["app_port"].(int)
+	ports := []any{fly.HTTPService.Port}
+	for _, s := range fly.Services {
+		ports = append(ports, s.Port)
+	}
 
-	return mounts, uint32(cmp.Or(fly.HTTPService.Port, cmp.Or(fly.Services...).Port, uint16(kamalPort)))
+	for _, value := range append(ports, proxy["app_port"]) {
+		if number, err := strconv.ParseUint(fmt.Sprint(value), 10, 16); err == nil {
+			return mounts, uint32(number)
+		}
+	}
+
+	return mounts, 0
 }

@@ -332,7 +332,7 @@ func TestKnownFrameworksKeepTheirDataAndGetTheirVariables(t *testing.T) {
 		"Fly.io": {
 			folderOf{
 				"Dockerfile": "FROM x\nENV DATABASE_URL=file:/data/sqlite.db",
-				"fly.toml":   "[[mounts]]\ndestination = '/data'\n[http_service]\ninternal_port = 8081",
+				"fly.toml":   "[[mounts]]\ndestination = '/data'\n[http_service]\ninternal_port = '8081'",
 			},
 			[]string{"link= mount=/data ", "PORT=8081"},
 		},
