@@ -47,6 +47,14 @@ func TestADockerfileIsGeneratedFromTheProjectsFiles(t *testing.T) {
 			node(`"build": "b", "prepare": "svelte-kit sync"`, `"@sveltejs/kit": "2"`, "svelte.config.js", "adapter-node"),
 			[]string{"npm pkg delete scripts.prepare && npm install", "npm run prepare && npm run build", `"node build"]`},
 		},
+		"adapter-auto": {
+			node(`"build": "b"`, `"@sveltejs/kit": "2", "@sveltejs/adapter-auto": "^7.0.1"`, "svelte.config.js", "adapter-auto"),
+			[]string{"&& npm add -D @sveltejs/adapter-node@5\nCOPY", "GCP_BUILDPACKS=true npm run build"},
+		},
+		"a later adapter-auto": {
+			node(`"build": "b"`, `"@sveltejs/kit": "3", "@sveltejs/adapter-auto": "^8.0.0"`, "svelte.config.js", "adapter-auto"),
+			[]string{"!add -D", "GCP_BUILDPACKS=true"},
+		},
 		"a fixed port":   {with(express, "index.js", "app.listen(4567)"), []string{"EXPOSE 4567"}},
 		"a default port": {with(express, "index.js", "const port = 4567 || process.env.PORT"), []string{"EXPOSE 3000"}},
 		"a worker":       {with(express, "Procfile", "worker: node bot.js"), []string{"!EXPOSE", "!CMD"}},

@@ -27,11 +27,18 @@ type Framework struct {
 	SinglePage bool
 	// Prepare runs before the project's own build, and BuildEnv is set for both.
 	Prepare, BuildEnv string
+	Extra             ExtraPackage
 	// Release is the command that applies its Migrations.
 	Release    string
 	Migrations Migrations
 	// Refusal says why it cannot run on a server, and what to do.
 	Refusal string
+}
+
+// ExtraPackage is an npm package that a framework would otherwise install in each build. Name may be empty.
+type ExtraPackage struct {
+	If   Sign
+	Name string
 }
 
 // Migrations says where a framework has the files that create its tables. If it is zero, Release always applies.
@@ -148,10 +155,13 @@ func (p *Project) hasMigrations(dir string) bool {
 	return p.First(dir+"/meta/_journal.json", dir+"/migration_lock.toml") != "" || len(p.Glob(dir+"/*/migration.sql")) > 0
 }
 
-// narrow returns a row with the Data and Variables that apply.
+// narrow returns a row with the Data, Variables and Extra that apply.
 func (p *Project) narrow(row Framework) Framework {
 	found := row
 	found.Data, found.Variables = nil, nil
+	if p.match(row.Extra.If) == nil {
+		found.Extra = ExtraPackage{}
+	}
 
 	for _, d := range row.Data {
 		m := p.match(d.If)

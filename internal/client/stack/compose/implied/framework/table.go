@@ -94,7 +94,13 @@ var table = []Framework{
 	{Name: "SvelteKit", Sign: Sign{"npm:@sveltejs/kit", svelteConfig, `fallback:`}, Site: "build", SinglePage: true},
 	{Name: "SvelteKit", Sign: Sign{"npm:@sveltejs/kit", svelteConfig, `adapter-static`}, Site: "build"},
 	// adapter-auto takes adapter-node if it finds this variable.
-	{Name: "SvelteKit", Sign: Sign{"npm:@sveltejs/kit", svelteConfig, `adapter-auto`}, Start: "node build", BuildEnv: "GCP_BUILDPACKS=true"},
+	{
+		Name: "SvelteKit", Sign: Sign{"npm:@sveltejs/kit", svelteConfig, `adapter-auto`}, Start: "node build", BuildEnv: "GCP_BUILDPACKS=true",
+		Extra: ExtraPackage{
+			If:   Sign{Files: "package.json", Pattern: `"@sveltejs/adapter-auto":\s*"[~^]?[3-7]\.`},
+			Name: "@sveltejs/adapter-node@5",
+		},
+	},
 	{Name: "SvelteKit", Sign: Sign{Package: "npm:@sveltejs/kit"}, Refusal: "its adapter is for another platform: use @sveltejs/adapter-node"},
 	{Name: "Astro", Sign: Sign{"npm:astro", astroConfig, `@astrojs/node`}, Start: "node dist/server/entry.mjs"},
 	{Name: "Astro", Sign: Sign{"npm:astro", astroConfig, `adapter:`}, Refusal: "its adapter is for another platform: use @astrojs/node"},

@@ -172,6 +172,13 @@ func (g *generator) installNodePackages(manifest framework.PackageJSON, m packag
 		install = "npm pkg delete" + removed + " && " + install
 	}
 
+	// The copy of the project restores package.json and the lock file.
+	for _, f := range g.frameworks {
+		if f.Extra.Name != "" {
+			install += " && " + m.name + " add -D " + f.Extra.Name
+		}
+	}
+
 	g.line("%s%s", run, install)
 	g.line("COPY --chown=node:node . .")
 
