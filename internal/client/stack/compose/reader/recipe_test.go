@@ -10,6 +10,7 @@ import (
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
 	"github.com/moby/buildkit/frontend/dockerfile/parser"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/revision"
 )
 
@@ -207,4 +208,19 @@ func TestAGeneratedDockerfileGetsWhatACommitWouldHave(t *testing.T) {
 	}
 	equal(t, "git", exec.Command("sh", "-c", "git init -q && git add -f seed.db").Run(), nil)
 	s.has(fmt.Sprint(s.read().service("web").Build.Excludes()), "data/[[]id].db dist ", "!seed.db")
+}
+
+func TestAPackageThatNeedsOthersOfItsWorkspaceIsRefused(t *testing.T) {
+	for dependency, refused := range map[string]bool{"@club/ui": true, "hono": false} {
+		dir := files(t, folderOf{
+			"package.json":             `{"workspaces": ["apps/*", "./packages/*"]}`,
+			"packages/ui/package.json": `{"name": "@club/ui"}`,
+			"apps/page/package.json":   `{"scripts": {"start": "a"}, "dependencies": {"` + dependency + `": "*"}}`,
+		})
+
+		_, err := Load(t.Context(), "app", compose.Source{Files: []string{dir + "/apps/page/package.json"}})
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "needs the workspace above") {
+			t.Errorf("with %s: %v", dependency, err)
+		}
+	}
 }

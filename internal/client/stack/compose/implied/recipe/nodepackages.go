@@ -41,6 +41,8 @@ func (g *generator) packageManager(manifest framework.PackageJSON) (m packageMan
 	})
 	if len(locks) > 0 {
 		m.lock = locks[0]
+	} else if err := checkNoWorkspace(g.Dir, manifest); err != nil {
+		return m, err
 	}
 
 	switch {
@@ -49,7 +51,7 @@ func (g *generator) packageManager(manifest framework.PackageJSON) (m packageMan
 		return m, nil
 	case m.lock == "":
 		g.explain("npm", "there is no lock file, so versions may change with each installation")
-		return packageManager{name: "npm"}, g.checkNoWorkspace(manifest)
+		return packageManager{name: "npm"}, nil
 	case lockFiles[m.lock] != lockFiles[locks[len(locks)-1]]:
 		return m, errs.Invalidf("the folder has %s, so it is not clear which package manager it uses: "+
 			"remove the lock file that is out of date, or set packageManager in package.json", strings.Join(locks, " and "))
@@ -74,16 +76,6 @@ func dependsOn(manifest framework.PackageJSON, prefixes ...string) bool {
 	return slices.ContainsFunc(versions, func(version string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(version, prefix) })
 	})
-}
-
-// checkNoWorkspace returns an error if a project needs other packages of a workspace above it.
-func (g *generator) checkNoWorkspace(manifest framework.PackageJSON) error {
-	if dependsOn(manifest, "workspace:", "catalog:") {
-		return errs.Invalidf("package.json needs the workspace above this folder: deploy from the workspace's folder, " +
-			"with a build script and a start script for this package in its package.json")
-	}
-
-	return nil
 }
 
 // tool returns the npm package that has the manager, or "" if the image has it.
