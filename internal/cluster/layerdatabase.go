@@ -16,8 +16,9 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// SQLite is the LayerDatabase.Kind of the only database that has no server.
-const SQLite = "SQLite"
+// These values of LayerDatabase.Kind have no server. Uploads is a folder with files to which a database of the same
+// container may refer.
+const SQLite, Uploads = "SQLite", "uploads"
 
 // LayerRetention is how long a node keeps an ended container because of a LayerDatabase.
 const LayerRetention = 30 * 24 * time.Hour
@@ -26,7 +27,7 @@ const LayerRetention = 30 * 24 * time.Hour
 type LayerDatabase struct {
 	// The node reports the first fields. Container and Task are ids, and Service is a name.
 	Container, Task, Service string
-	// Kind is SQLite, or the kind of server as in VolumeCopy.Database.
+	// Kind is SQLite, Uploads, or the kind of server as in VolumeCopy.Database.
 	Kind string
 	// Path is a directory that a volume can replace or, if IsFile is set, a file that lies beside others of the image.
 	Path   string
@@ -57,12 +58,18 @@ func (d LayerDatabase) Subject() string { return d.Service + ":" + d.Path }
 
 // String returns words such as "the SQLite database /app/db.sqlite3".
 func (d LayerDatabase) String() string {
-	if d.IsFile {
+	switch {
+	case d.Kind == Uploads:
+		return "the folder " + d.Path
+	case d.IsFile:
 		return "the " + d.Kind + " database " + d.Path
 	}
 
 	return "the " + d.Kind + " database in " + d.Path
 }
+
+// Shareable reports whether several processes can write to the database at the same time.
+func (d LayerDatabase) Shareable() bool { return d.Kind == SQLite || d.Kind == Uploads }
 
 // KeptPath is a path of a service that a setting of its stack puts into a volume.
 type KeptPath struct {

@@ -122,6 +122,14 @@ func TestADatabaseInAContainerStopsEveryRevisionUntilItIsKept(t *testing.T) {
 	})
 }
 
+func TestUploadsAreKeptWithTheirDatabase(t *testing.T) {
+	inNotes(t, "m1", "", func(n notesApp) {
+		n.in("web.1", insertRow(besideCode, "1")+"; mkdir /app/uploads; echo photo >/app/uploads/1")
+		n.Says("the folder /app/uploads moves", "m1", "stack keep app")
+		n.OutputIs("photo", "m1", "exec app_web.1 cat /app/uploads/1")
+	})
+}
+
 func TestKeepingLosesNoWriteThatWasAcknowledged(t *testing.T) {
 	inNotes(t, "m1 w1", "", func(n notesApp) {
 		rows := []string{"0"}
@@ -336,6 +344,8 @@ func TestAPlainServiceWithADatabaseOnlyGetsTheProblem(t *testing.T) {
 
 		await.Warning(f, "m1", true, outsideVolumes)
 		contains(t, f.Try("m1", "status").Out, "mount a volume there")
+
+		contains(t, f.Try("m1", "service update -d --label-add a=b app_web").Err, "a new task starts without it")
 
 		f.Do("m1", "service rm app_web")
 		n.wantContainer("m1", id, false)

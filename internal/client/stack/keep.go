@@ -23,6 +23,9 @@ service, copies the database to a new volume and starts the service with that.
 Other services with the same image share a SQLite database. The volume is backed
 up daily, and is a setting of the stack: its files need no change.
 
+A folder named uploads, upload, media or attachments is kept in the same way.
+Other files that the container has written are deleted with it.
+
 The exit codes are those of 'skep stack restart'.`
 
 func keepCommand(docker command.Cli) *cobra.Command {

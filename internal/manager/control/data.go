@@ -97,6 +97,11 @@ func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 		add("service %s runs the same program on the volume %s, which destroys a database. If this service replaces it, remove "+
 			"it. If both can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
 	}
+	for _, d := range store.LayerDatabases(v) {
+		if d.Service == spec.Name && d.Runs() && d.Volume == "" {
+			add("%s is in no volume, and a new task starts without it: see 'skep status'", d.LayerDatabase)
+		}
+	}
 	if old == nil {
 		for _, o := range slot.Abandoned(v, s) {
 			next := cluster.ReplicaMount{Service: spec.Name, Slot: o.Replica.Slot, Target: o.Replica.Target}

@@ -135,7 +135,7 @@ func filter[T any](all []T, keep func(T) bool) []T {
 
 // shareVolume reports whether two databases would get the same volume. The files of a server are never shared.
 func (d *draft) shareVolume(a, b store.DatabaseOn) bool {
-	sameProgram := a.Kind == cluster.SQLite && cluster.SameImage(&d.have.Service(a.Service).Spec, &d.have.Service(b.Service).Spec)
+	sameProgram := a.Shareable() && cluster.SameImage(&d.have.Service(a.Service).Spec, &d.have.Service(b.Service).Spec)
 	return a.Path == b.Path && (a.Service == b.Service || sameProgram)
 }
 
@@ -184,7 +184,7 @@ func (d *draft) newKeeping(source store.DatabaseOn) (keeping, error) {
 	}
 
 	k := keeping{source: source, path: cluster.KeptPath{
-		ServiceRef: plan.RefTo(owner.Spec), Path: source.Path, IsFile: source.IsFile, Shared: source.Kind == cluster.SQLite,
+		ServiceRef: plan.RefTo(owner.Spec), Path: source.Path, IsFile: source.IsFile, Shared: source.Shareable(),
 	}}
 	for _, s := range d.have.Services {
 		isOther := s.ID != owner.ID && (cluster.SameImage(&s.Spec, owner.Spec) && k.path.Shared || s.Spec.Name == source.Service)

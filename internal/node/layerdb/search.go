@@ -33,6 +33,8 @@ var (
 
 	// rewrittenFiles are written at each start of a server, also if the image has its other files.
 	rewrittenFiles = map[string]string{"postmaster.opts": "PostgreSQL", "WiredTiger.turtle": "MongoDB"}
+	// uploadDirs are the usual names of folders for the files of users.
+	uploadDirs = []string{"uploads", "upload", "media", "attachments"}
 	// placeholders keep an empty directory in git.
 	placeholders = []string{".keep", ".gitkeep", ".gitignore"}
 )
@@ -49,6 +51,7 @@ type search struct {
 	root    int
 	entries int // read so far
 	found   []cluster.LayerDatabase
+	uploads []cluster.LayerDatabase
 }
 
 // run searches the layer, the directories nearest to the top first.
@@ -65,8 +68,25 @@ func (s *search) run() (err error) {
 		}
 	}
 
+	// Without a database, a folder with such a name may as well have temporary files.
+	if len(s.found) > 0 {
+		s.addUploads()
+	}
+
 	s.found = s.found[:min(len(s.found), maxFound)]
 	return nil
+}
+
+// addUploads adds the folders of uploads to the result, unless one of its paths lies in such a folder or contains it.
+func (s *search) addUploads() {
+	for _, folder := range s.uploads {
+		overlaps := func(d cluster.LayerDatabase) bool {
+			return cluster.Within(folder.Path, d.Path) || cluster.Within(d.Path, folder.Path)
+		}
+		if !slices.ContainsFunc(s.found, overlaps) {
+			s.found = append(s.found, folder)
+		}
+	}
 }
 
 // searchDir adds the databases of a directory, and returns its subdirectories.
@@ -102,6 +122,12 @@ func (s *search) searchDir(name string) (subdirs []string) {
 		s.found = append(s.found, cluster.LayerDatabase{Kind: cluster.SQLite, Path: name})
 		return nil
 	}
+
+	isWritten := func(e os.DirEntry) bool { return s.written(dir, e.Name()) }
+	if slices.Contains(uploadDirs, path.Base(name)) && slices.ContainsFunc(entries, isWritten) && s.isForData(name) {
+		s.uploads = append(s.uploads, cluster.LayerDatabase{Kind: cluster.Uploads, Path: name})
+	}
+
 	for _, file := range files {
 		s.found = append(s.found, cluster.LayerDatabase{Kind: cluster.SQLite, Path: path.Join(name, file), IsFile: true})
 	}

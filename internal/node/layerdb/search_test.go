@@ -67,6 +67,8 @@ func TestOnlyDatabasesThatATaskHasWrittenAreFound(t *testing.T) {
 		"in a directory for data":   {files{"rails/storage/a.sqlite3": sqlite(2), "rails/storage/x/b.sqlite3": sqlite(2)}, "SQLite database in /rails/storage"},
 		"in a hidden directory":     {files{"app/.tmp/data.db": sqlite(2)}, "SQLite database in /app/.tmp"},
 		"commits only in the WAL":   {files{"app/db(old)": sqlite(1), "app/db-wal": "frames"}, "SQLite database /app/db"},
+		"with uploads":              {files{"app/db": sqlite(2), "app/uploads/media/1.png": "x"}, "SQLite database /app/db, folder /app/uploads"},
+		"only uploads":              {files{"app/uploads/1.png": "x"}, ""},
 		"only opened":               {files{"app/geo.db(old)": sqlite(9), "app/geo.db-wal": ""}, ""},
 		"without a table":           {files{"app/db.sqlite3": sqlite(1), "app/new.sqlite3": ""}, ""},
 		"another kind of file":      {files{"app/db.sqlite3": strings.Repeat("x", 1024)}, ""},
