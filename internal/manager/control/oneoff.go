@@ -108,6 +108,7 @@ func selectData(v store.View, s *cluster.Service, spec *swarm.ServiceSpec, wante
 		isUse := func(m mount.Mount) bool {
 			return path.Clean(m.Target) == u.Target || m.Type == mount.TypeVolume && m.Source == u.Name
 		}
+		wanted := wanted || isShared(spec, u)
 		switch i := slices.IndexFunc(c.Mounts, isUse); {
 		case !u.Keep && (!u.Own || !u.Writes || slot.KeepsNothing(s)), u.Copy && (wanted || !u.Own):
 		case !wanted:
@@ -122,6 +123,14 @@ func selectData(v store.View, s *cluster.Service, spec *swarm.ServiceSpec, wante
 		}
 	}
 	return skipped
+}
+
+// isShared reports whether a second process can use a volume: the service says so, or has a link to a SQLite file in it.
+func isShared(spec *swarm.ServiceSpec, u slot.Use) bool {
+	options := labels.Parse(spec.Labels)
+	isLinked := slices.ContainsFunc(options.Link, func(l labels.FileLink) bool { return cluster.Within(l.Target, u.Target) })
+
+	return isLinked || options.ShareData && u.Volume.Database() == ""
 }
 
 // oneOffJob returns the job that runs the command in a spec once.

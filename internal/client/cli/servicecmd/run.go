@@ -36,7 +36,8 @@ const runLong = `Run a one-off command with the settings of a service
 
 The command runs once, in a new container with the service's image, variables,
 secrets and networks. It gets none of the service's connections, and its kept
-volumes only with --volumes. The service itself need not be running.
+volumes only with --volumes, unless they are known to be safe to share. The
+service itself need not be running.
 
 The exit code is that of the command, or 125 if it could not run to its end.`
 

@@ -21,6 +21,8 @@ import (
 type dataPath struct {
 	path   string
 	isFile bool
+	// isShared means that it is known to have SQLite files or uploads, which several processes can write to.
+	isShared bool
 }
 
 // sqliteURL matches the address of a SQLite file with an absolute path.
@@ -38,7 +40,7 @@ func (r *reader) findData() {
 	}
 
 	if m := sqliteURL.FindStringSubmatch(r.image.env[databaseURL]); m != nil && r.env[databaseURL] == "" && !slices.Contains(r.Stored, databaseURL) {
-		r.keep(dataPath{path: m[1], isFile: true}, r.dockerfile+" names it in "+databaseURL)
+		r.keep(dataPath{path: m[1], isFile: true, isShared: true}, r.dockerfile+" names it in "+databaseURL)
 	}
 
 	for _, f := range r.frameworks {
@@ -69,7 +71,7 @@ func (r *reader) keepOfFramework(f framework.Found, d framework.Data) {
 		}
 	}
 
-	r.keep(dataPath{path: target, isFile: d.File}, "this is "+f.Name+", since "+f.Evidence)
+	r.keep(dataPath{path: target, isFile: d.File, isShared: true}, "this is "+f.Name+", since "+f.Evidence)
 }
 
 // runsWithVolume reports whether the site of the live revision has a volume at a path.
@@ -87,12 +89,17 @@ func (r *reader) keep(d dataPath, reason string) {
 	d.path = path.Clean(d.path)
 
 	isTemporary := slices.Contains([]string{"/", "/tmp", "/var/tmp", "/run", "/var/run"}, d.path)
-	isCovered := slices.ContainsFunc(r.data, func(other dataPath) bool {
+	covering := slices.IndexFunc(r.data, func(other dataPath) bool {
 		inOther := reason != "" && cluster.Within(d.path, other.path) // the Dockerfile's own volumes may be nested
 		return inOther || cluster.VolumeNameOf(other.path) == cluster.VolumeNameOf(d.path)
 	})
+	if covering >= 0 {
+		r.data[covering].isShared = r.data[covering].isShared || d.isShared
+		return
+	}
+
 	isOverridden := reason != "" && slices.ContainsFunc(r.override.targets(), func(dir string) bool { return cluster.Within(d.path, dir) })
-	if isTemporary || isCovered || isOverridden || strings.Contains(d.path, ":") || d.isFile && !labels.Linkable(d.path) {
+	if isTemporary || isOverridden || strings.Contains(d.path, ":") || d.isFile && !labels.Linkable(d.path) {
 		return
 	}
 

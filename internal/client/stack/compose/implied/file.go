@@ -159,6 +159,12 @@ func (r *reader) mountData(s fields, p process) map[string]string {
 		own[labels.Link] = strings.Join(links, ",")
 	}
 
+	// The old task then serves until the new one does, and one-off commands get the data.
+	hasUnknown := slices.ContainsFunc(r.data, func(d dataPath) bool { return !d.isShared }) || len(r.override.Services[p.name].Volumes) > 0
+	if !hasUnknown {
+		own[labels.ShareData] = "true"
+	}
+
 	first := slices.IndexFunc(r.processes, func(p process) bool { return p.name != release && !slices.Contains(r.out.Stopped, p.name) })
 	if p.name == web || !r.has(web) && first >= 0 && p == r.processes[first] {
 		own[labels.Backup] = "0 3 * * *"

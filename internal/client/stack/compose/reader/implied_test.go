@@ -98,6 +98,9 @@ func (s *impliedStack) describe(name string) string {
 	service := s.service(name)
 	c := service.Spec.TaskTemplate.ContainerSpec
 	text := fmt.Sprintf("entrypoint=%q command=%q init=%t env=%q link=%s", c.Command, c.Args, c.Init != nil, c.Env, service.Spec.Labels[labels.Link])
+	if labels.Parse(service.Spec.Labels).ShareData {
+		text = "shares " + text
+	}
 	for _, m := range c.Mounts {
 		text += " mount=" + m.Target + " "
 	}
@@ -308,7 +311,7 @@ func TestKnownFrameworksKeepTheirDataAndGetTheirVariables(t *testing.T) {
 		project folderOf
 		want    []string
 	}{
-		"Rails": {rails, []string{"mount=/rails/storage ", "RAILS_MASTER_KEY is not set: Rails needs it"}},
+		"Rails": {rails, []string{"shares ", "mount=/rails/storage ", "RAILS_MASTER_KEY is not set: Rails needs it"}},
 		"Rails with PostgreSQL": {
 			with(rails, "compose.skep.yaml", string(added), "config/database.yml", "adapter: postgresql\nproduction:\n  queue:\n"),
 			[]string{"!mount", `"DATABASE_URL=` + url, "QUEUE_DATABASE_URL=" + url + "_queue", "!CACHE"},
@@ -334,12 +337,12 @@ func TestKnownFrameworksKeepTheirDataAndGetTheirVariables(t *testing.T) {
 				"Dockerfile": "FROM x\nENV DATABASE_URL=file:/data/sqlite.db",
 				"fly.toml":   "[[mounts]]\ndestination = '/data'\n[http_service]\ninternal_port = '8081'",
 			},
-			[]string{"link= mount=/data ", "PORT=8081"},
+			[]string{"shares ", "link= mount=/data ", "PORT=8081"},
 		},
 		"only a URL": {folderOf{"Dockerfile": "FROM x\nENV DATABASE_URL=sqlite:////srv/a.db"}, []string{"link=/srv/a.db="}},
 		"Kamal": {
 			folderOf{"Dockerfile": "FROM x", "config/deploy.yml": "proxy: {app_port: 3000}\nvolumes: ['a:/up', '/etc/b:/b:ro']"},
-			[]string{"link= mount=/up ", "!/b", "PORT=3000"},
+			[]string{"!shares ", "link= mount=/up ", "!/b", "PORT=3000"},
 		},
 		"an unreadable fly.toml": {folderOf{"Dockerfile": "FROM x", "fly.toml": "["}, []string{"skipped, with the volumes and the port that it may name: fly.toml"}},
 	} {
