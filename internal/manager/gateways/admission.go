@@ -85,6 +85,7 @@ func awaitsCheck(v store.View, t *cluster.Task) bool {
 func (l *Admission) examine(ctx context.Context, taskID string) {
 	began := time.Now()
 	excused := false // the last answer was bad, and so was that of the running version
+	var telling Answer
 
 	for {
 		v := l.Store.View()
@@ -97,6 +98,9 @@ func (l *Admission) examine(ctx context.Context, taskID string) {
 		answer, err := l.Gateways.checkTask(ctx, v, t)
 		overdue := time.Since(began) >= answer.Limit()
 		passes := false
+		if answer.End != feed.VisitUnanswered || telling.Status == 0 { // a status says more than a later timeout
+			telling = answer
+		}
 
 		switch {
 		case ctx.Err() != nil:
@@ -120,7 +124,7 @@ func (l *Admission) examine(ctx context.Context, taskID string) {
 			l.write(ctx, taskID, false, "")
 			return
 		case overdue && err == nil && !excused:
-			l.write(ctx, taskID, true, failureOf(answer))
+			l.write(ctx, taskID, true, failureOf(telling))
 		}
 
 		if !reconcile.Sleep(ctx, CheckPause(time.Since(began))) {
