@@ -28,8 +28,9 @@ var addedDatabases = []addedDatabase{
 	{
 		name: "postgres", base: "postgres-official", image: "postgres:18", variable: "POSTGRES_PASSWORD",
 		ping: "SELECT 1", put: writeNote, read: "SELECT n FROM notes",
+		// The dump is of data from 1.3, whose superuser is app. It is loaded into a new database, where that is postgres.
 		dump: "pg_dumpall -U app --clean --if-exists",
-		load: `sh -c "sed -E '/^(CREATE|DROP) ROLE (IF EXISTS )?app;/d' | psql -U app -q -v ON_ERROR_STOP=1 postgres"`,
+		load: `sh -c "sed -E '/^(CREATE|DROP) ROLE (IF EXISTS )?app;/d' | psql -U postgres -q -v ON_ERROR_STOP=1 postgres"`,
 	},
 	{
 		name: "mariadb", base: "mysql", image: "mariadb:11.8", variable: "MARIADB_PASSWORD",

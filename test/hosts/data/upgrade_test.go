@@ -14,7 +14,7 @@ import (
 // upgradeApp writes a row several times a second, and notes each that the database has confirmed.
 const upgradeApp = `services:
   app:
-    image: postgres:18
+    image: client
     entrypoint: [sh, -c, 'while sleep 0.2; do psql "$$URL" -qAtc "INSERT INTO visits DEFAULT VALUES RETURNING id" >>/tmp/confirmed; done']
     stop_signal: SIGKILL
     environment: {URL: "postgresql://app:${POSTGRES_PASSWORD}@postgres:5432/app?connect_timeout=2"}
@@ -27,10 +27,11 @@ func TestAnAddedPostgreSQLGetsANewMajorVersion(t *testing.T) {
 	f.Swarm([]string{"m1"}, nil)
 	f.Load("postgres-official", "m1")
 	f.Load("postgres-official-17", "m1")
+	f.Do("m1", "tag postgres:18 client")
 
 	file := f.File(upgradeApp)
 	f.Do("m1", "stack add -c "+file+" postgres")
-	f.Do("m1", "stack seal --image postgres:18 --image postgres:19 shop")
+	f.Do("m1", "stack seal --image client --image postgres:18 --image postgres:19 shop")
 	deploy := "stack deploy --resolve-image never -c " + file + " shop"
 	f.Do("m1", deploy)
 

@@ -107,6 +107,7 @@ var elsewhere = map[string]string{
 	"POST /skep/alert-receivers/{name}/test":           "needs a receiver: TestAlerts",
 	"POST /skep/alert-receivers/{name}/update":         "needs a receiver: TestAlerts",
 	"DELETE /skep/alert-receivers/{name}":              "needs a receiver: TestAlerts",
+	"POST /skep/access/{id}/remove-second-factor":      "it is idempotent",
 	"POST /skep/reboots":                               "it is idempotent: TestRebootsKeepServices",
 	"POST /skep/reboots/cancel":                        "it is idempotent",
 	"POST /skep/ingress/renumber":                      "it is idempotent: TestRenumberIngress",

@@ -25,7 +25,7 @@ func TestCommandsInDebiansShell(t *testing.T) {
 	f.Step("a server at the address of its host name is told why it fails", func(f *fleet.Fleet) {
 		f.CLI = "skep"
 		f.Do("m1", "gateway enable --no-acme")
-		file := f.File(`services: {web: {image: dash, stop_grace_period: 0s, command: [sh, -c, "httpd -f -p $$HOSTNAME:3000"],
+		file := f.File(`services: {web: {image: dash, stop_grace_period: 0s, command: [sh, -c, "httpd -f -p $$(hostname -i):3000"],
 			deploy: {labels: {skep.http.host: next.test, skep.http.port: 3000, skep.http.tls: local}}}}`)
 		f.Refused(2, "HOSTNAME=0.0.0.0", "m1", "stack deploy --resolve-image never -c "+file+" next")
 	})
