@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// expressDockerfile is what a careful user writes for the project that express-generator makes.
+// expressDockerfile is what a careful user writes for the project that express-generator makes. The program
+// has no handler for SIGTERM, so as the first process it would delay each deploy.
 const expressDockerfile = `FROM node:lts
 ENV NODE_ENV=production PORT=3000
 WORKDIR /app
@@ -19,6 +20,7 @@ RUN --mount=type=cache,target=/root/.npm npm ci
 COPY . .
 USER node
 EXPOSE 3000
+STOPSIGNAL SIGKILL
 CMD ["node", "bin/www"]
 `
 
@@ -35,8 +37,14 @@ COPY --from=build /app/dist /usr/share/nginx/html
 EXPOSE 80
 `
 
-// generatedProject is a project of scripts/generate-projects.sh. page is the file in which a line changes.
-type generatedProject struct{ name, page, dockerfile string }
+// generatedProject is a project of scripts/generate-projects.sh. page is the file that gets a new line, and line
+// is its format for a number.
+type generatedProject struct{ name, page, line, dockerfile string }
+
+var generatedProjects = []generatedProject{
+	{"express", "views/index.pug", "  p %s", expressDockerfile},
+	{"vite", "index.html", "<!-- %s -->", viteDockerfile},
+}
 
 // generatedDockerfiles measures the deploy of a changed line without a Dockerfile, beside one with a good Dockerfile.
 func generatedDockerfiles(ctx context.Context, b *bench) error {
@@ -51,7 +59,7 @@ func generatedDockerfiles(ctx context.Context, b *bench) error {
 		return err
 	}
 
-	for _, p := range []generatedProject{{"express", "views/index.pug", expressDockerfile}, {"vite", "index.html", viteDockerfile}} {
+	for _, p := range generatedProjects {
 		if err := p.changeLines(ctx, b, dir); err != nil {
 			return fmt.Errorf("%s: %w", p.name, err)
 		}
@@ -119,7 +127,7 @@ const npmInstalled = " packages in "
 // deployChange adds a line to the page and deploys. It returns the time of the command, and how often npm has installed.
 func (p generatedProject) deployChange(ctx context.Context, b *bench, folder string) (time.Duration, int, error) {
 	s := b.ours
-	if _, err := s.run(ctx, "sh", "-c", `printf '\n<!-- %s -->\n' "$(date +%N)" >>"$0"`, filepath.Join(folder, p.page)); err != nil {
+	if _, err := s.run(ctx, "sh", "-c", `printf "$1\n" "$(date +%N)" >>"$0"`, filepath.Join(folder, p.page), p.line); err != nil {
 		return 0, 0, err
 	}
 	if err := b.waitIdle(ctx); err != nil {
