@@ -10,7 +10,7 @@ tag=18
 put "$pg/lib/pg_trgm.so"
 tools cut df du cp od tr sync rmdir
 rm "$dst/usr/bin/sh" "$dst/usr/bin/start-postgres"
-rm -r "$src"/{bin,sbin,lib,lib64}
+rm -r "${src:?}"/{bin,sbin,lib,lib64}
 fetch "$suite" dash coreutils
 put /usr/bin/dash /usr/bin/cksum
 ln -s dash "$dst/usr/bin/sh"

@@ -15,9 +15,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
-// admitImage records the image of a spec in a sealed stack, if the stack can pull it with the credentials of the request.
+// AdmitImage records the image of a spec in a sealed stack, if the stack can pull it with the credentials of the request.
 // It adds the digest to the spec. old is nil for a new service.
-func (a *Services) admitImage(ctx context.Context, spec *swarm.ServiceSpec, old *cluster.Service, auth string) error {
+func (a *Services) AdmitImage(ctx context.Context, spec *swarm.ServiceSpec, old *cluster.Service, auth string) error {
 	v := a.store.View()
 	stack, image := v.SealedStackOf(&cluster.Service{Spec: spec}), cluster.OwnBuild(imageOf(spec))
 	if a.Registry == nil || stack == nil || image == "" || seal.MayRun(stack, image) {

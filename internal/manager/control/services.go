@@ -159,7 +159,7 @@ func (a *Services) Create(ctx context.Context, spec swarm.ServiceSpec, opts Serv
 
 func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCreateResponse, error) {
 	spec := r.Spec
-	if err := a.admitImage(ctx, &spec, nil, r.Opts.RegistryAuth); err != nil {
+	if err := a.AdmitImage(ctx, &spec, nil, r.Opts.RegistryAuth); err != nil {
 		return swarm.ServiceCreateResponse{}, err
 	}
 	v := a.store.View()
@@ -193,7 +193,7 @@ func (a *Services) Update(ctx context.Context, ref string, version uint64, spec 
 
 func (a *Services) update(ctx context.Context, r updateService) (resp swarm.ServiceUpdateResponse, err error) {
 	if old, err := findService(a.store.View(), r.Ref); err == nil && r.Opts.Rollback != "previous" {
-		if err := a.admitImage(ctx, &r.Spec, old, r.Opts.RegistryAuth); err != nil {
+		if err := a.AdmitImage(ctx, &r.Spec, old, r.Opts.RegistryAuth); err != nil {
 			return resp, err
 		}
 	}

@@ -211,7 +211,7 @@ func (d *driver) carryOut(ctx context.Context, v store.View, r *cluster.Revision
 		case backUp:
 			result = d.backUp(ctx, op)
 		case runUpgradeJob:
-			d.runUpgradeJob(ctx, op)
+			d.runUpgradeJob(ctx, v, r, op)
 		case applyStep:
 			result = d.applyStep(ctx, v, r, op)
 		}

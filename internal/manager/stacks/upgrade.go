@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/dbpassword"
@@ -26,7 +27,10 @@ const upgradeReason = "its data is being copied into a new major version"
 var upgradeStages = []cluster.UpgradeStage{cluster.UpgradeCheck, cluster.UpgradeDump, cluster.UpgradeLoad, cluster.UpgradeLoaded}
 
 // runUpgradeJob creates the job for the present stage of the upgrade that comes before a step.
-type runUpgradeJob struct{ applyStep }
+type runUpgradeJob struct {
+	applyStep
+	stage cluster.UpgradeStage
+}
 
 func (runUpgradeJob) isOperation() {}
 
@@ -54,7 +58,7 @@ func continueUpgrade(s *step, p *plan.Plan, x plan.Step, u *cluster.Upgrade) boo
 	case u.Stage != cluster.UpgradeCheck && s.hold(service, upgradeReason):
 		return true
 	case u.Job == "":
-		s.do(runUpgradeJob{applyStep{x, p}})
+		s.do(runUpgradeJob{applyStep{x, p}, u.Stage})
 		return true
 	case job == nil:
 		return fail("its job was removed", "")
@@ -85,9 +89,46 @@ func removeUpgradeJobs(l *Ledger, r *cluster.Revision) {
 	}
 }
 
-// runUpgradeJob stores the job and its id in one write, so that a stage runs once, whichever manager leads.
-func (d *driver) runUpgradeJob(ctx context.Context, op runUpgradeJob) {
-	err := reconcile.Edit(ctx, d.Store, d.Propose, func(v store.View) ([]store.Change, error) {
+// runUpgradeJob creates the job of a stage. A failure is repeated, or fails the revision.
+func (d *driver) runUpgradeJob(ctx context.Context, v store.View, r *cluster.Revision, op runUpgradeJob) {
+	spec, auth, err := d.upgradeSpec(ctx, v, r, op)
+	if err == nil {
+		err = d.storeUpgradeJob(ctx, op, spec, auth)
+	}
+	if err != nil {
+		d.noteFailure(fmt.Errorf("the upgrade of service %s: %w", op.Name, err), false)
+		return
+	}
+
+	d.failingSince = time.Time{}
+}
+
+// upgradeSpec returns the spec and the registry login for a stage: the present ones for the dump, and else the new ones.
+func (d *driver) upgradeSpec(ctx context.Context, v store.View, r *cluster.Revision, op runUpgradeJob) (*swarm.ServiceSpec, string, error) {
+	service := v.Service(op.ID)
+	if service == nil {
+		return nil, "", errs.NotFoundf("the service was removed")
+	}
+	if op.stage == cluster.UpgradeDump {
+		return service.Spec, service.RegistryAuth, nil
+	}
+
+	proposal, err := d.permit(ctx, v, r, op.applyStep)
+	if err != nil {
+		return nil, "", err
+	}
+
+	spec, auth := &proposal.Services[0].Spec, r.Order.RegistryAuth[op.Service.Spec.TaskTemplate.ContainerSpec.Image]
+	if cluster.ImageName(spec) == cluster.ImageName(service.Spec) { // else its login may be for another registry
+		auth = cmp.Or(auth, service.RegistryAuth)
+	}
+
+	return spec, auth, d.API.Control.Services.AdmitImage(ctx, spec, service, auth)
+}
+
+// storeUpgradeJob stores the job and its id in one write, so that a stage runs once, whichever manager leads.
+func (d *driver) storeUpgradeJob(ctx context.Context, op runUpgradeJob, spec *swarm.ServiceSpec, auth string) error {
+	return reconcile.Edit(ctx, d.Store, d.Propose, func(v store.View) ([]store.Change, error) {
 		l := NewLedger(time.Now(), v, d.stack)
 		service := v.Service(op.ID)
 		if l.History.Current().Number != d.number || service == nil {
@@ -96,22 +137,8 @@ func (d *driver) runUpgradeJob(ctx context.Context, op runUpgradeJob) {
 
 		r := l.Edit(d.number)
 		u := &r.Writes[slices.IndexFunc(r.Writes, func(w cluster.ServiceWrite) bool { return w.Name == op.Name })].Upgrade
-		if u.Job != "" {
+		if u.Job != "" || u.Stage != op.stage {
 			return nil, nil
-		}
-
-		spec, auth := service.Spec, service.RegistryAuth
-		if u.Stage != cluster.UpgradeDump {
-			proposal, err := d.permit(ctx, v, r, op.applyStep)
-			if err != nil {
-				return nil, err
-			}
-
-			spec = &proposal.Services[0].Spec
-			if cluster.ImageName(spec) != cluster.ImageName(service.Spec) { // the login may be for another registry
-				auth = ""
-			}
-			auth = cmp.Or(r.Order.RegistryAuth[op.Service.Spec.TaskTemplate.ContainerSpec.Image], auth)
 		}
 
 		job, err := d.API.Control.Services.CommandJob(v, service, spec, dbpassword.UpgradeEntrypoint(string(u.Stage), u.From, u.To))
@@ -128,10 +155,4 @@ func (d *driver) runUpgradeJob(ctx context.Context, op runUpgradeJob) {
 
 		return l.Changes(), nil
 	})
-	if err != nil {
-		d.noteFailure(fmt.Errorf("the upgrade of service %s: %w", op.Name, err), false)
-		return
-	}
-
-	d.failingSince = time.Time{}
 }
