@@ -98,7 +98,8 @@ func (r *reader) keep(d dataPath, reason string) {
 		return
 	}
 
-	isOverridden := reason != "" && slices.ContainsFunc(r.override.targets(), func(dir string) bool { return cluster.Within(d.path, dir) })
+	mounted, _ := r.override.targets(web)
+	isOverridden := reason != "" && slices.ContainsFunc(mounted, func(dir string) bool { return cluster.Within(d.path, dir) })
 	if isTemporary || isOverridden || strings.Contains(d.path, ":") || d.isFile && !labels.Linkable(d.path) {
 		return
 	}
@@ -118,20 +119,48 @@ func (d dataPath) mount() (volume, target, link string) {
 	return cluster.VolumeNameOf(d.path), d.path, ""
 }
 
-// targets returns the paths at which compose.skep.yaml mounts something into the site.
-func (o override) targets() (all []string) {
-	for _, volume := range o.Services[web].Volumes {
-		switch v := volume.(type) {
+// targets returns the paths at which compose.skep.yaml mounts something into a service, and those of them that are volumes.
+func (o override) targets(service string) (all, volumes []string) {
+	for _, entry := range o.Services[service].Volumes {
+		var source, target string
+		switch v := entry.(type) {
 		case string:
 			parts := strings.Split(v, ":")
-			all = append(all, parts[min(1, len(parts)-1)])
+			if target = parts[0]; len(parts) > 1 {
+				source, target = parts[0], parts[1]
+			}
 		case map[string]any:
-			target, _ := v["target"].(string)
-			all = append(all, target)
+			source, _ = v["source"].(string)
+			target, _ = v["target"].(string)
+		}
+
+		if !path.IsAbs(target) {
+			continue
+		}
+		all = append(all, target)
+		if isHostPath := strings.Contains(source, "/") || strings.HasPrefix(source, "."); !isHostPath {
+			volumes = append(volumes, target)
 		}
 	}
 
-	return slices.DeleteFunc(all, func(target string) bool { return !path.IsAbs(target) })
+	return all, volumes
+}
+
+// ownVolumes returns the sorted paths at which the user's files give a volume to the services that are built.
+func (r *reader) ownVolumes() (paths []string) {
+	for name, s := range r.override.Services {
+		if _, volumes := r.override.targets(name); s.Image == "" {
+			paths = append(paths, volumes...)
+		}
+	}
+
+	mounts, _ := r.otherPlatforms()
+	for _, m := range mounts {
+		paths = append(paths, m.path)
+	}
+
+	slices.Sort(paths)
+	return slices.Compact(paths)
 }
 
 // foreignMount is a volume in the file of another platform.

@@ -149,7 +149,7 @@ func (r *reader) readFrameworks() {
 }
 
 func (r *reader) generateDockerfile() (err error) {
-	options := recipe.Options{Manifest: r.File, Variables: r.buildVariables()}
+	options := recipe.Options{Manifest: r.File, Variables: r.buildVariables(), Volumes: r.ownVolumes()}
 	options.Web = r.has(web)
 
 	// Beside lines such as "console", the site is still the framework's.

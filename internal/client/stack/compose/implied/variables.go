@@ -77,10 +77,14 @@ func (r *reader) setVariables() {
 			continue
 		}
 
-		r.env[d.variable] = d.url
+		// A stored URL leads to the data, until the user has moved that.
 		if slices.Contains(r.Stored, d.variable) {
-			r.note("The stack's variable %s is not used, since it leads to the service %s", d.variable, d.service)
+			r.note("The services use the stack's variable %s, and not the service %s. To switch to that, run "+
+				"'skep stack set %s --rm %[1]s', and deploy again.", d.variable, d.service, r.Stack)
+			continue
 		}
+
+		r.env[d.variable], r.out.Fixed = d.url, append(r.out.Fixed, d.variable)
 	}
 
 	added := r.env[databaseURL]

@@ -17,6 +17,7 @@ type foreignCheck struct {
 	name string
 	src  compose.Source // without the variables that have passed
 	want outline        // with all variables
+	all  []string       // the names of those
 }
 
 // checkForeign returns an error if a variable that another client has stored changes more than harmless fields. want is
@@ -24,7 +25,7 @@ type foreignCheck struct {
 func checkForeign(ctx context.Context, name string, src compose.Source, want outline) error {
 	// The site's host name becomes a plain variable, so that it can be removed like the others.
 	src.Stored.Variables, src.Stored.Site = src.Stored.AllVariables(), cluster.StackSite{}
-	c := &foreignCheck{name: name, src: src, want: want}
+	c := &foreignCheck{name: name, src: src, want: want, all: slices.Collect(maps.Keys(src.Stored.Variables))}
 	return c.remove(ctx, slices.Sorted(maps.Keys(src.Stored.Foreign)))
 }
 
@@ -65,6 +66,7 @@ func (c *foreignCheck) changedField(ctx context.Context, vars map[string]string)
 	src := c.src
 	src.Stored.Variables = vars
 	p := newProject(src)
+	p.removed = c.all
 	if _, err := parseFiles(ctx, p, c.name, src); err != nil {
 		return "", err
 	}

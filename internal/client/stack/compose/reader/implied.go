@@ -103,7 +103,9 @@ func impliedInput(p *Project, src compose.Source, dir string, overrides []string
 	if err != nil {
 		return in, err
 	}
-	in.Stored = slices.Sorted(maps.Keys(stored))
+	in.Stored = slices.AppendSeq(slices.Clone(p.removed), maps.Keys(stored))
+	slices.Sort(in.Stored)
+	in.Stored = slices.Compact(in.Stored)
 
 	in.FromEnvFile, err = readDotEnv(p, in, stored)
 	return in, err

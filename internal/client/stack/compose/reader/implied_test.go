@@ -364,3 +364,16 @@ func TestARunningStackGetsNoNewKey(t *testing.T) {
 
 	s.has(fmt.Sprint(s.read().describe("web"), s.stack.Obstacles), "!SECRET_KEY_BASE", "!APP_KEY")
 }
+
+func TestAStoredURLOutranksAnAddedDatabase(t *testing.T) {
+	added, err := databases.AddAlone(nil, "postgres")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	s := newImplied(t, folderOf{"Dockerfile": "FROM x", "compose.skep.yaml": string(added)})
+	s.src.Stored.Variables = map[string]string{"DATABASE_URL": "postgres://old.test/shop"}
+
+	s.has(s.read().describe("web"), "!@postgres")
+	s.has(s.notes, "skep stack set app --rm DATABASE_URL")
+}

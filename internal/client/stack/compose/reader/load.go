@@ -49,6 +49,7 @@ type Project struct {
 
 	implied    *impliedProject // nil unless the first Compose file is implied
 	unbuilt    string          // the file that describes the working directory's project, if Compose files were found in its place
+	removed    []string        // variables for which an implied file is written, although a foreignCheck may have taken them out
 	generate   []string        // see generatedNames
 	toGenerate []compose.Generated
 

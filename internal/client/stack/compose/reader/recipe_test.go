@@ -81,6 +81,13 @@ func TestADockerfileIsGeneratedFromTheProjectsFiles(t *testing.T) {
 			folderOf{"requirements.txt": "-r deps/base.txt", "deps/base.txt": "Flask\ngunicorn", "flaskr/__init__.py": "def create_app():"},
 			[]string{"COPY deps/base.txt", "'flaskr:create_app()'", "!install gunicorn"},
 		},
+		"volumes": {
+			folderOf{
+				"requirements.txt": "flask", "app.py": "app = Flask()", "fly.toml": "[mounts]\ndestination = '/data'",
+				"compose.skep.yaml": "services: {web: {volumes: ['up:/app/up', './app.py:/app/own.py']}}\nvolumes: {up: {}}",
+			},
+			[]string{"WORKDIR /app/up\nWORKDIR /data\nWORKDIR /app\n", "!own.py"},
+		},
 		"a package in src": {
 			folderOf{"requirements.txt": "flask", "src/blog/__init__.py": "def create_app(config=None):", "tests/__init__.py": ""},
 			[]string{"'blog:create_app()'"},
@@ -223,4 +230,11 @@ func TestAPackageThatNeedsOthersOfItsWorkspaceIsRefused(t *testing.T) {
 			t.Errorf("with %s: %v", dependency, err)
 		}
 	}
+}
+
+func TestTheNameOfAnotherClientsVariableMayBeInAGeneratedDockerfile(t *testing.T) {
+	s := newImplied(t, node(`"build": "a", "start": "b"`, ""))
+	s.src.Stored.Variables, s.src.Stored.Foreign = map[string]string{"TOKEN": "a"}, map[string]string{"TOKEN": "stack:app"}
+
+	s.has(s.read().stack.Recipe.Dockerfile, "id=TOKEN")
 }

@@ -31,6 +31,8 @@ type Options struct {
 	Web, Workers bool
 	// Variables has the sorted names of those that the build can get.
 	Variables []string
+	// Volumes are the paths at which the user mounts volumes.
+	Volumes []string
 }
 
 // kind is a language, or static files.
@@ -91,6 +93,8 @@ func Generate(dir string, o Options, kept *compose.Recipe) (*compose.Recipe, err
 	if err = cmp.Or(f.Err(), err); err != nil {
 		return nil, err
 	}
+
+	g.lines = append(g.lines, volumeLines(g.lines, o.Volumes)...)
 
 	recipe := g.recipe
 	recipe.Dockerfile, recipe.Inputs, recipe.Options = g.dockerfile(), f.Inputs(), options
@@ -227,6 +231,32 @@ func (g *generator) createUploads() {
 			}
 		}
 	}
+}
+
+var volumePath = regexp.MustCompile(`^/[\w./-]+$`)
+
+// volumeLines returns the lines that create the folders of volumes, to which the program could not write otherwise. A new
+// volume gets the owner of its folder, and WORKDIR creates that for the present user.
+func volumeLines(before, volumes []string) (lines []string) {
+	var workDir string
+	for _, line := range before {
+		if strings.HasPrefix(line, "FROM ") {
+			workDir = ""
+		} else if strings.HasPrefix(line, "WORKDIR ") {
+			workDir = line
+		}
+	}
+
+	for _, dir := range volumes {
+		if volumePath.MatchString(dir) {
+			lines = append(lines, "WORKDIR "+dir)
+		}
+	}
+	if workDir == "" || lines == nil { // a static site has no folder, and writes nothing
+		return nil
+	}
+
+	return slices.Concat([]string{"# The folders of volumes must belong to the user."}, lines, []string{workDir})
 }
 
 // serve writes the port and the command. Without a command, only the lines of a Procfile run.
