@@ -55,7 +55,13 @@ func (s *step) checkSites() bool {
 
 		switch {
 		case result.failure != "":
-			s.failWith(cluster.Failure{Code: cluster.FailedCheck, Service: name, Detail: "service " + name + ": " + result.failure})
+			f := cluster.Failure{Code: cluster.FailedCheck, Service: name, Detail: "service " + name + ": " + result.failure}
+			tasks := s.v.TasksOf(service.ID)
+			if at := slices.IndexFunc(tasks, func(t *cluster.Task) bool { return t.Active() && t.Status.Serving }); at >= 0 {
+				f.TaskID, f.Output = tasks[at].ID, s.tail(tasks[at].ID)
+			}
+
+			s.failWith(f)
 			return false
 		case !begun && (untouched || r.Order.Fallback == 0 && r.Cause != cluster.ByRestart):
 			s.do(checkSite{service, gateways.Missing})
