@@ -221,6 +221,8 @@ func (p *Found) setService(v store.View, s *cluster.Service, usual time.Duration
 	switch u := s.Update; {
 	case (p.Is(health.Update) || p.Is(health.Hook)) && u != nil && u.StartedAt != nil && u.State != swarm.UpdateStateUpdating:
 		p.Attempt, p.Undone = *u.StartedAt, u.State == swarm.UpdateStateRollbackCompleted
+	case p.Is(health.Backup) && v.Target("") == nil:
+		p.Advice = "Add a place for backups with 'skep backup target add'."
 	case p.Is(health.Database):
 		p.Advice = databaseAdvice(v, s)
 	case p.Is(health.Replicas) && s.Hold != "":
