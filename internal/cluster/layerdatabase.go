@@ -35,6 +35,8 @@ type LayerDatabase struct {
 	// Started and Ended are the times of the container by its node's clock. Ended is zero while it runs.
 	Started time.Time
 	Ended   time.Time `json:",omitzero"`
+	// Written is the time of the last write that the node knew of when it last reported. It is zero except for SQLite.
+	Written time.Time `json:",omitzero"`
 	// Err is the error of the last attempt to copy the database to Volume.
 	Err string `json:",omitempty"`
 

@@ -189,7 +189,7 @@ func TestAContainerWithADatabaseOutlastsItsTask(t *testing.T) {
 		contains(n.T, n.Try("m1", "status").Out, first+" on node m1, which has ended")
 
 		r := n.Try("m1", "stack keep app")
-		if listed := regexp.MustCompile(`app_web on m1, started`).FindAllString(r.Err, -1); r.Exit != 1 || len(listed) != 3 {
+		if listed := regexp.MustCompile(`app_web on m1, started .*, last written`).FindAllString(r.Err, -1); r.Exit != 1 || len(listed) != 3 {
 			n.T.Fatalf("want three containers to choose from: %+v", r)
 		}
 
@@ -227,9 +227,9 @@ func TestAHeldContainerGoesWhenItsDataIsGivenUp(t *testing.T) {
 			inNotes(t, "m1", "", func(n notesApp) {
 				held := n.containerOf("web.1")
 				n.in("web.1", insertRow(besideCode, "1"))
-				n.Do("m1", "stack rm app")
+				contains(t, n.Try("m1", "stack rm app").Err, "Its container "+held+" stays for 30 days")
 				n.wantContainer("m1", held, true)
-				n.Do("m1", n.deployLine())
+				contains(t, n.Try("m1", n.deployLine()).Err, "skep stack keep --from "+held+" app")
 				n.wantContainer("m1", held, true)
 
 				giveUp(n)

@@ -75,6 +75,14 @@ func mountKept(spec *swarm.ServiceSpec, kept cluster.KeptPath, stack string) {
 		spec.Labels[labels.Link] = strings.TrimPrefix(spec.Labels[labels.Link]+","+link, ",")
 	}
 
+	// The old task now has to stop first. With the order left as it is, each deploy would warn of that.
+	for _, config := range []**swarm.UpdateConfig{&spec.UpdateConfig, &spec.RollbackConfig} {
+		if *config != nil && !labels.Parse(spec.Labels).ShareData {
+			*config = new(**config)
+			(*config).Order = swarm.UpdateOrderStopFirst
+		}
+	}
+
 	container := *spec.TaskTemplate.ContainerSpec
 	container.Mounts = append(slices.Clip(container.Mounts), m)
 	spec.TaskTemplate.ContainerSpec = &container
@@ -100,7 +108,19 @@ func (f *riskFinder) checkLayers(have *State) {
 		if slices.ContainsFunc(have.LayerDatabases, func(o cluster.LayerDatabase) bool { return o.Path == d.Path && o.Volume != "" }) && d.Volume == "" {
 			remedy = "The volume gets that of another container"
 		}
-		f.addRisk(cluster.DataInContainer, d.Subject(), d.Service, fmt.Sprintf("%s is in no volume, and would be deleted with the container %s", d, d.ShortID()), remedy)
+
+		var containers []string
+		for _, o := range have.LayerDatabases {
+			if o.Subject() == d.Subject() && o.Volume == "" && o.Container != d.Container {
+				containers = append(containers, o.ShortID())
+			}
+		}
+
+		text := fmt.Sprintf("%s is in no volume, and would be deleted with the container %s", d, d.ShortID())
+		if containers != nil {
+			text += ", and so would those of " + strings.Join(containers, ", ")
+		}
+		f.addRisk(cluster.DataInContainer, d.Subject(), d.Service, text, remedy)
 	}
 }
 

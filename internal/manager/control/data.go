@@ -98,8 +98,13 @@ func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 			"it. If both can safely write there, set the label %s=true", twin.Spec.Name, volume, labels.ShareData)
 	}
 	for _, d := range store.LayerDatabases(v) {
-		if d.Service == spec.Name && d.Runs() && d.Volume == "" {
+		switch {
+		case d.Service != spec.Name || d.Volume != "":
+		case d.Runs():
 			add("%s is in no volume, and a new task starts without it: see 'skep status'", d.LayerDatabase)
+		case old == nil && d.Stack != "":
+			add("it starts without %s of its former container %s. To get that back, run 'skep stack keep --from %[2]s %s'",
+				d.LayerDatabase, d.ShortID(), d.Stack)
 		}
 	}
 	if old == nil {

@@ -149,6 +149,9 @@ func (d *draft) checkSource(rivals []store.DatabaseOn) error {
 		if !x.Runs() {
 			until = "ended " + x.Ended.UTC().Format(time.DateTime)
 		}
+		if !x.Written.IsZero() {
+			until += ", last written " + x.Written.UTC().Format(time.DateTime)
+		}
 		lines += fmt.Sprintf("\n  %s  %s on %s, started %s, %s", x.ShortID(), x.Service, x.Node.Hostname(), x.Started.UTC().Format(time.DateTime), until)
 	}
 

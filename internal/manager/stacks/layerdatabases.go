@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -254,4 +255,17 @@ func labelsOf(v store.View, d cluster.LayerDatabase) map[string]string {
 	}
 
 	return map[string]string{cluster.LabelStack: d.Stack}
+}
+
+// databaseWarnings says what the removal of a stack does to the databases in its containers.
+func databaseWarnings(v store.View, stack string) (warnings []string) {
+	for _, d := range store.LayerDatabases(v) {
+		if d.Stack == stack && d.Runs() {
+			warnings = append(warnings, fmt.Sprintf("service %s: %s is in no volume. Its container %s stays for %d days: "+
+				"to use the data again, deploy the stack and run 'skep stack keep %s'",
+				d.Service, d.LayerDatabase, d.ShortID(), cluster.LayerRetention/(24*time.Hour), stack))
+		}
+	}
+
+	return warnings
 }

@@ -26,12 +26,15 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 		return skepapi.StackInventory{}, nil
 	}
 
+	a.databases.refresh(ctx, c.Stack, c.Rights) // a node's report counts only while its tasks are known
+
 	inventory := inventoryOf(a.calls.Store.View(), c.Stack, c.Rights)
 	if c.Body.DryRun {
 		return inventory, nil
 	}
-
-	a.databases.refresh(ctx, c.Stack, c.Rights) // a node's report counts only while its tasks are known
+	if !c.Body.Volumes {
+		inventory.Warnings = append(inventory.Warnings, databaseWarnings(a.calls.Store.View(), c.Stack)...)
+	}
 
 	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		if store.Stacks.Get(v, c.Stack) == nil || !HasRevisions(v) {

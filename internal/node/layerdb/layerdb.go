@@ -343,7 +343,12 @@ func (w *Watcher) reportIsDue(list []nodeapi.ReportedDatabase) bool {
 		return d.Copied || !d.Runs() && time.Since(w.answered) >= interval
 	}
 
-	return w.answered.IsZero() || !slices.Equal(list, w.reported) || slices.ContainsFunc(list, awaitsOrder)
+	sameExceptWrites := func(a, b nodeapi.ReportedDatabase) bool {
+		a.Written = b.Written
+		return a == b
+	}
+
+	return w.answered.IsZero() || !slices.EqualFunc(list, w.reported, sameExceptWrites) || slices.ContainsFunc(list, awaitsOrder)
 }
 
 // report sends the list to the leader, and leaves its orders to Run.

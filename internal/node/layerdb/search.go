@@ -119,7 +119,7 @@ func (s *search) searchDir(name string) (subdirs []string) {
 	}
 
 	if len(files) > 0 && s.isForData(name) {
-		s.found = append(s.found, cluster.LayerDatabase{Kind: cluster.SQLite, Path: name})
+		s.found = append(s.found, cluster.LayerDatabase{Kind: cluster.SQLite, Path: name, Written: lastWrite(dir, files...)})
 		return nil
 	}
 
@@ -129,7 +129,9 @@ func (s *search) searchDir(name string) (subdirs []string) {
 	}
 
 	for _, file := range files {
-		s.found = append(s.found, cluster.LayerDatabase{Kind: cluster.SQLite, Path: path.Join(name, file), IsFile: true})
+		s.found = append(s.found, cluster.LayerDatabase{
+			Kind: cluster.SQLite, Path: path.Join(name, file), IsFile: true, Written: lastWrite(dir, file),
+		})
 	}
 
 	return subdirs
@@ -191,6 +193,20 @@ func (s *search) isSQLite(dir *os.File, name string) bool {
 	}
 
 	return hasCommits || st.Size > pageSize // the first page has only the list of tables
+}
+
+// lastWrite returns when one of the SQLite databases of a directory was last written to.
+func lastWrite(dir *os.File, names ...string) time.Time {
+	var last int64
+	for _, name := range names {
+		for _, file := range []string{name, name + "-wal"} {
+			if st, exists := lstat(dir, file); exists && st.Size > 0 {
+				last = max(last, st.Mtim.Sec)
+			}
+		}
+	}
+
+	return time.Unix(min(last, time.Now().Unix()), 0).UTC() // the container may have set any time
 }
 
 // isForData reports whether a volume can replace a directory without hiding code: the image has nothing in it.
