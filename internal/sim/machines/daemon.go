@@ -91,6 +91,9 @@ func (d *daemon) startNode(ctx context.Context) {
 	data := dataserver.New(dataserver.Config{
 		VolumeRoot: d.path("volumes"), RunDir: d.path("run/data"), Volumes: d.engine.Volumes, Log: d.log,
 		Engine: d.engine, Restic: target.runner(), MakeRoom: func(context.Context, string, int64) {},
+		Dial: func(context.Context, string, string) (net.Conn, error) {
+			return nil, errors.New("transfers between nodes are not simulated")
+		},
 	})
 	founded := make(chan struct{}, 1)
 	boot := uptime.Open(d.path("data/uptime.json"), ident.New(), d.log)
