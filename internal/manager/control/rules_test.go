@@ -162,6 +162,8 @@ func labelAndLimitCases() []ruleCase {
 		{"values of labels", containerLabelled("skep.pid", "1"), inv + `ContainerSpec: the label skep.pid: "1" is not valid. Valid values: host. Example: host`, containerLabelled("skep.pid", "host")},
 		{"secrets as variables", labelled("skep.secret.env", "A=db"), inv + "the label skep.secret.env has A=db, but no secret of the service is to be db (--secret source=NAME,target=db)",
 			both(labelled("skep.secret.env", "A=db"), secretRefs(secretAs("key", "db")))},
+		{"links", labelled("skep.link", "/db=/data/db"), inv + "the label skep.link: /data/db must lie in a volume that the service mounts",
+			both(labelled("skep.link", "/db=/data/db"), withMounts(mount.Mount{Type: mount.TypeVolume, Source: "data", Target: "/data"}))},
 		{"swap", withLimits(swarm.ResourceRequirements{SwapBytes: ptr(int64(1))}), inv + "You should always set the Memory limit when using Memoryswap limit, see usage",
 			withLimits(swarm.ResourceRequirements{SwapBytes: ptr(int64(1)), Limits: &swarm.Limit{MemoryBytes: 4 << 20}})},
 		{"swappiness", withLimits(swarm.ResourceRequirements{MemorySwappiness: ptr(int64(101))}), inv + "Invalid value: 101, valid memory swappiness range is 0-100", withLimits(swarm.ResourceRequirements{MemorySwappiness: ptr(int64(-1))})},

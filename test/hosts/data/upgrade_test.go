@@ -76,7 +76,7 @@ func TestAnAddedPostgreSQLGetsANewMajorVersion(t *testing.T) {
 	// This view keeps the load busy until it is cancelled.
 	f.Do("m1", asSuperuser, "DROP VIEW obsolete; CREATE MATERIALIZED VIEW slow AS "+
 		"SELECT 1 FROM pg_sleep(current_setting('server_version_num')::int / 170000 * 999)")
-	f.Do("m1", deploy+" --yes --detach")
+	f.Refused(2, "it waits for", "m1", deploy+" --yes --timeout 1s")
 	f.Eventually("the load runs", func() string {
 		if ps := f.Do("m1", "ps --no-trunc"); !strings.Contains(ps, "upgrade load") {
 			return ps
