@@ -202,7 +202,7 @@ var recognisedKinds = []projectKind{
 	{"node", map[string]string{"package.json": `{"scripts": {"start": "node server.js"}}`, "server.js": ""}},
 	{"static", map[string]string{"index.html": "<p>Hello"}},
 	{"python", map[string]string{"requirements.txt": "flask\n", "app.py": "from flask import Flask\napp = Flask(__name__)\n"}},
-	{"go", map[string]string{"go.mod": "module example.com/app\ngo 1.26\n", "cmd/app/main.go": "package main\nfunc main() {}\n"}},
+	{"go", map[string]string{"go.mod": "module example.com/app\ngo 1.27\n", "cmd/app/main.go": "package main\nfunc main() {}\n"}},
 }
 
 // recognise adds the files of the kind to a repository for one stack config, and returns the time of that.

@@ -66,10 +66,9 @@ http { include /etc/nginx/mime.types; access_log /var/log/nginx/access.log; incl
 node)
 	debian ca-certificates g++ make python3
 	# Debian's Node is older than the frameworks allow.
-	micromamba create -y -q -p "$work/node" --override-channels -c conda-forge nodejs=24 >&2
-	PATH=$work/node/bin:$PATH npm install --global --silent --prefix "$work/node" yarn@1
+	micromamba create -y -q -p "$work/node" --override-channels -c conda-forge nodejs=26 >&2
 	mkdir "$dst"/usr/local/{include,lib}
-	cp -a "$work"/node/bin/{node,npm,npx,yarn} "$dst/usr/local/bin"
+	cp -a "$work"/node/bin/{node,npm,npx} "$dst/usr/local/bin"
 	cp -a "$work"/node/lib/{node_modules,*.so*} "$dst/usr/local/lib"
 	cp -a "$work"/node/include/{node,uv,uv.h} "$dst/usr/local/include"
 	sed -i '1s|.*|#!/usr/bin/env node|' "$dst"/usr/local/lib/node_modules/npm/bin/np[mx]-cli.js
@@ -81,7 +80,7 @@ node)
 command -v -- "$1" >/dev/null || set -- node "$@"
 exec "$@"
 SCRIPT
-	tags="node:lts node:24"
+	tags="node:lts node:26"
 	config='{"Entrypoint":["docker-entrypoint.sh"],"Cmd":["node"],"Env":["PATH='$path'","npm_package_config_node_gyp_nodedir=/usr/local",
 "npm_config_registry=http://'$mirror'/npm/","pnpm_config_registry=http://'$mirror'/npm/","YARN_REGISTRY=http://'$mirror'/npm/"]}'
 	;;

@@ -12,6 +12,12 @@ want_static() { # want_static PACKAGE COMMAND: containers have no libraries for 
 	command -v "$2" >/dev/null 2>&1 && ! ldd "$(command -v "$2")" >/dev/null 2>&1 || need="$need $1"
 }
 
+want_node() { # Debian's is too old
+	[ "$(node -p 'parseInt(process.versions.node) >= 26' 2>/dev/null)" = true ] && command -v npm >/dev/null 2>&1 && return
+	echo "The linters and some tests need Node.js 26 or later, with npm: put it in your PATH." >&2
+	exit 1
+}
+
 want gcc gcc
 want git git # it applies the patch of runc
 want libc6-dev /usr/include/stdio.h
@@ -39,8 +45,7 @@ for group; do
 	lint)
 		want shellcheck shellcheck
 		want mypy mypy
-		want nodejs node
-		want npm npm
+		want_node
 		;;
 	hosts)
 		want_static busybox-static busybox
@@ -70,10 +75,7 @@ for group; do
 		want dbus dbus-daemon
 		want firewalld firewalld
 		;;
-	node)
-		want nodejs node
-		want npm npm
-		;;
+	node) want_node ;;
 	registry) want docker-registry docker-registry ;;
 	rpm) want rpm rpm ;;
 	sdks)

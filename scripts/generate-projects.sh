@@ -9,7 +9,7 @@ repo=$PWD out=$PWD/.cache/projects
 images/build.sh official-{debian,golang,nginx,node,python}
 rm -rf "$out"
 go build -o "$out/mirror" ./test/hosts/projects/mirror
-micromamba create -y -q -p "$out/tools" --override-channels -c conda-forge nodejs=24 python=3.13 django gunicorn whitenoise uv
+micromamba create -y -q -p "$out/tools" --override-channels -c conda-forge python=3.13 django gunicorn whitenoise uv
 export PATH=$out/tools/bin:$PATH npm_config_cache=$out/packages/npm npm_config_loglevel=error PYTHONDONTWRITEBYTECODE=1
 cd "$out"
 

@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 120 # with empty caches
     # The tests need root on Debian 12. Containers cannot keep their layers on overlayfs, so two directories are volumes.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --cgroupns=host --init
       volumes: [/var/lib, /tmp]
     env:
@@ -38,6 +38,9 @@ jobs:
         with:
           fetch-depth: 0 # the tests of upgrades build the earlier releases
           persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -25,7 +25,7 @@ jobs:
     needs: [test, long]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     environment: release # only this job gets the signing key
     permissions:
       contents: write

@@ -20,7 +20,7 @@ func TestABuildStopsWithAnOlderGo(t *testing.T) {
 	for have, want := range map[string]struct {
 		toolchain string
 		good      bool
-	}{"go1.26.2": {named, false}, named: {"local", true}, "go1.99.1": {"local", true}} {
+	}{"go1.27.1": {named, false}, named: {"local", true}, "go1.99.1": {"local", true}} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, "go"), []byte("#!/bin/sh\necho "+have+"\n"), 0o700); err != nil {
 			t.Fatal(err)

@@ -1,8 +1,8 @@
 module github.com/skep-dev/skep/test/tools
 
-go 1.26.8
+go 1.27
 
-toolchain go1.26.12
+toolchain go1.27.5
 
 tool (
 	github.com/rhysd/actionlint/cmd/actionlint

@@ -21,7 +21,7 @@ import (
 )
 
 // PinnedRunc is the version of the embedded runc, which third_party/runc pins.
-const PinnedRunc = "1.5.2"
+const PinnedRunc = "1.6.1"
 
 // File names of the programs. When skep is invoked by one of these names, it acts as that program.
 const (

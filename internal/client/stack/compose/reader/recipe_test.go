@@ -60,6 +60,7 @@ func TestADockerfileIsGeneratedFromTheProjectsFiles(t *testing.T) {
 		"a default port": {with(express, "index.js", "const port = 4567 || process.env.PORT"), []string{"EXPOSE 3000"}},
 		"a worker":       {with(express, "Procfile", "worker: node bot.js"), []string{"!EXPOSE", "!CMD"}},
 		"pnpm":           {with(express, "pnpm-lock.yaml", "lockfileVersion: '6.0'"), []string{"--force pnpm@8", "pnpm install --frozen-lockfile"}},
+		"Yarn 1":         {with(express, "yarn.lock", ""), []string{"--force yarn@1\n", "yarn install --frozen-lockfile"}},
 		"Yarn 4":         {with(express, "yarn.lock", "__metadata:"), []string{"cli-dist@4", "--immutable"}},
 		"packageManager": {
 			folderOf{"package.json": `{"packageManager": "pnpm@9.1.0+sha1.a", "main": "a.js"}`, "a.js": "", "yarn.lock": ""},

@@ -81,8 +81,10 @@ func dependsOn(manifest framework.PackageJSON, prefixes ...string) bool {
 // tool returns the npm package that has the manager, or "" if the image has it.
 func (m packageManager) tool() string {
 	switch {
-	case m.name == "npm" && m.version == "", m.name == "yarn" && !m.isBerry():
+	case m.name == "npm" && m.version == "":
 		return ""
+	case m.name == "yarn" && m.version == "": // not all images of Node have it
+		return "yarn@1"
 	case m.isBerry():
 		return "@yarnpkg/cli-dist@" + m.version
 	}
