@@ -29,21 +29,15 @@ func runRegistry(ctx context.Context) error {
 
 // serveRegistry serves until ctx ends, then gives requests in flight up to 5 s to finish.
 func serveRegistry(ctx context.Context, l net.Listener, data, certFile string) error {
-	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	registry, err := olareg.New(config.Config{
+	enabled, log := true, slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	registry := olareg.New(config.Config{
 		Storage: config.ConfigStorage{StoreType: config.StoreDir, RootDir: data},
-		API: config.ConfigAPI{
-			DeleteEnabled: new(true),
-			Manifest:      config.ConfigAPIManifest{SparseIndex: new(true)}, // an index may lack the manifests of other platforms
-			TagHistory:    config.ConfigAPITagHistory{Enabled: new(false)},
-		},
+		API:     config.ConfigAPI{DeleteEnabled: &enabled, Manifest: config.ConfigAPIManifest{SparseIndex: &enabled}}, // an index may lack the manifests of other platforms
+
 		Log: log,
 	})
-	if err != nil {
-		return err
-	}
-
 	server := &http.Server{Handler: registry, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10}
+	var err error
 	if server.TLSConfig, err = tlsConfig(certFile); err != nil {
 		return errors.Join(err, registry.Close())
 	}

@@ -227,6 +227,9 @@ func (r *reader) name(t types.Type) string {
 		}
 		return r.fields(fmt.Sprintf("struct%d", len(r.known)), t)
 	case *types.Named:
+		if t.String() == "encoding/json/jsontext.Value" {
+			return "RawMessage" // its alias, which the source has
+		}
 		for _, method := range []string{"MarshalJSON", "MarshalText"} {
 			if m, _, _ := types.LookupFieldOrMethod(types.NewPointer(t), true, t.Obj().Pkg(), method); m != nil {
 				return t.Obj().Name() // it has a custom encoding

@@ -21,8 +21,10 @@ import (
 
 	"github.com/moby/moby/api/types/common"
 	"github.com/moby/moby/client"
+	"github.com/moby/moby/client/pkg/versions"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // MaxMessage is the number of bytes that are read of an error.
@@ -86,7 +88,12 @@ func DoWithHeader(ctx context.Context, api client.APIClient, method, path string
 // Do sends a request and returns the answer.
 func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
 	api := s.api
-	to := url.URL{Scheme: "http", Host: "skep", Path: "/v" + api.ClientVersion() + path, RawQuery: query.Encode()}
+	version := api.ClientVersion()
+	if versions.GreaterThan(version, skepapi.APIVersion) { // it has not negotiated yet
+		version = skepapi.APIVersion
+	}
+
+	to := url.URL{Scheme: "http", Host: "skep", Path: "/v" + version + path, RawQuery: query.Encode()}
 	req, err := http.NewRequestWithContext(ctx, method, to.String(), body)
 	if err != nil {
 		return nil, err

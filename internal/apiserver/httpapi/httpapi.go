@@ -42,7 +42,7 @@ import (
 // The Engine API versions served.
 const (
 	MinAPIVersion = "1.24"
-	MaxAPIVersion = "1.56"
+	MaxAPIVersion = skepapi.APIVersion
 )
 
 // Server serves the Engine API. All fields must be set, unless their comment allows nil.

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -63,7 +62,7 @@ func (h *stackHandlers) submission(r *http.Request) (skepapi.Submission, error) 
 func (s *Server) askAboutWrites(r *http.Request, writes *skepapi.Proposal) error {
 	ask := func(method, path string, body []byte) error {
 		x := exchangeFor(r)
-		x.RequestMethod, x.RequestURI, x.RequestBody = method, "/v"+client.MaxAPIVersion+path, body
+		x.RequestMethod, x.RequestURI, x.RequestBody = method, "/v"+MaxAPIVersion+path, body
 		return s.Plugins.Request(r.Context(), x)
 	}
 

@@ -42,7 +42,7 @@ func (d *countingDaemon) start(t *testing.T) client.APIClient {
 		time.Sleep(roundTrip)
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		path := strings.TrimPrefix(r.URL.Path, "/v"+client.MaxAPIVersion)
+		path := strings.TrimPrefix(r.URL.Path, "/v"+skepapi.APIVersion)
 		d.requests[path]++
 
 		answer := d.answers[path]
@@ -58,7 +58,7 @@ func (d *countingDaemon) start(t *testing.T) client.APIClient {
 		time.Sleep(roundTrip)
 		return listener.Dial()
 	}
-	api, err := client.New(client.WithDialContext(dial), client.WithAPIVersion(client.MaxAPIVersion))
+	api, err := client.New(client.WithDialContext(dial), client.WithAPIVersion(skepapi.APIVersion))
 	if err != nil {
 		t.Fatal(err)
 	}

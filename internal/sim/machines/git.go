@@ -132,7 +132,7 @@ func withClient(group *listeners.Group, peer access.Peer, use func(client.APICli
 		near, far := net.Pipe()
 		return near, l.Offer(ctx, far)
 	}
-	api, err := client.New(client.WithDialContext(dial), client.WithAPIVersion(client.MaxAPIVersion))
+	api, err := client.New(client.WithDialContext(dial))
 	if err != nil {
 		return err
 	}

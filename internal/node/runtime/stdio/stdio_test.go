@@ -191,7 +191,6 @@ func TestFormat(t *testing.T) {
 	}
 	got, err := os.ReadFile(path)
 	want := `{"log":"a \"q\" \u0000` + "\ufffd" + `\u003c\n","stream":"stderr","time":"2026-01-02T03:04:05.0000006Z"}` + "\n"
-	want = strings.ReplaceAll(want, "\ufffd", `\ufffd`)
 	if err != nil || string(got) != want {
 		t.Errorf("got  %swant %s", got, want)
 	}

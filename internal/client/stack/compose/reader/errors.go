@@ -22,7 +22,7 @@ var wordings = []struct {
 	{`^yaml: while parsing [^:]*: `, "yaml: "},
 	{`(^|: ) ?additional properties '([^']+)' not allowed$`, "${1}at the top of the file: Additional property $2 is not allowed"},
 	{`(^|: ) ?additional properties ('.+') not allowed$`, "${1}at the top of the file: Additional properties $2 are not allowed"},
-	{`construct errors:\n\s*`, ""},
+	{`construct errors:\s*`, ""},
 	{`line \d+: (line \d+(, column \d+)?: )`, "$1"},
 	{`failed to read (.+): line 1: unexpected character .*\\x00.*`, "$1 is in UTF-16: save it as UTF-8"},
 	{`must be a array`, "must be an array"},

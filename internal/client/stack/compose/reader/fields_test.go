@@ -133,8 +133,9 @@ func TestSecurityOptions(t *testing.T) {
 
 func TestFileModes(t *testing.T) {
 	for mode, want := range map[string]uint32{`0400`: 0o400, `"0o400"`: 0o400, `"0400"`: 0o400, `0o400`: 0o400, `"400"`: 0o400, `256`: 0o400, `400`: 0o620} {
+		ofTmpfs := strings.Replace(mode, `"0o`, `"0`, 1) // Compose refuses that text there
 		s, notes := noted(t, map[string]string{"c.yml": `
-services: {a: {image: b, configs: [{source: c, mode: ` + mode + `}], secrets: [{source: c, mode: ` + mode + `}], volumes: [{type: tmpfs, target: /t, tmpfs: {mode: ` + mode + `}}]}}
+services: {a: {image: b, configs: [{source: c, mode: ` + mode + `}], secrets: [{source: c, mode: ` + mode + `}], volumes: [{type: tmpfs, target: /t, tmpfs: {mode: ` + ofTmpfs + `}}]}}
 configs: {c: {content: x}}
 secrets: {c: {environment: KEY}}`}, nil)
 		c := service(t, s, "a").Spec.TaskTemplate.ContainerSpec
