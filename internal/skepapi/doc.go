@@ -1,6 +1,3 @@
 // Package skepapi defines the requests and answers of the routes that skep adds to the Engine API, most of them below
 // /skep/. Their fields are part of the documented API. None of these types is replicated.
 package skepapi
-
-// APIVersion is the newest version of the Engine API that skep serves. Docker's client library may know a newer one.
-const APIVersion = "1.56"

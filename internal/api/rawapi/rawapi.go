@@ -24,8 +24,11 @@ import (
 	"github.com/moby/moby/client/pkg/versions"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/skepapi"
 )
+
+// MaxVersion is the newest version of the Engine API that requests name. Docker's client may not have negotiated one
+// yet, and a daemon of the last release refuses its default.
+const MaxVersion = "1.56"
 
 // MaxMessage is the number of bytes that are read of an error.
 const MaxMessage = 64 << 10
@@ -89,8 +92,8 @@ func DoWithHeader(ctx context.Context, api client.APIClient, method, path string
 func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
 	api := s.api
 	version := api.ClientVersion()
-	if versions.GreaterThan(version, skepapi.APIVersion) { // it has not negotiated yet
-		version = skepapi.APIVersion
+	if versions.GreaterThan(version, MaxVersion) {
+		version = MaxVersion
 	}
 
 	to := url.URL{Scheme: "http", Host: "skep", Path: "/v" + version + path, RawQuery: query.Encode()}

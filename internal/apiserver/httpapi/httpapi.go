@@ -42,7 +42,7 @@ import (
 // The Engine API versions served.
 const (
 	MinAPIVersion = "1.24"
-	MaxAPIVersion = skepapi.APIVersion
+	MaxAPIVersion = "1.57"
 )
 
 // Server serves the Engine API. All fields must be set, unless their comment allows nil.

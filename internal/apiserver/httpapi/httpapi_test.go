@@ -60,7 +60,7 @@ func TestRequestsThatAreRefused(t *testing.T) {
 		message            string
 	}{
 		{"GET", "/v1.23/version", "", 400, "client version 1.23 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version"},
-		{"GET", "/v1.99/version", "", 400, "client version 1.99 is too new. Maximum supported API version is 1.56"},
+		{"GET", "/v1.99/version", "", 400, "client version 1.99 is too new. Maximum supported API version is 1.57"},
 		{"GET", "/v1.41/nowhere", "", 404, "page not found"},
 		{"GET", "/nowhere", "", 404, "page not found"},
 		{"PATCH", "/v1.41/containers/json", "", 404, "page not found"},

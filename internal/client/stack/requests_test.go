@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/skep-dev/skep/internal/api/plan/plantest"
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -42,7 +43,7 @@ func (d *countingDaemon) start(t *testing.T) client.APIClient {
 		time.Sleep(roundTrip)
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		path := strings.TrimPrefix(r.URL.Path, "/v"+skepapi.APIVersion)
+		path := strings.TrimPrefix(r.URL.Path, "/v"+rawapi.MaxVersion)
 		d.requests[path]++
 
 		answer := d.answers[path]
@@ -58,7 +59,7 @@ func (d *countingDaemon) start(t *testing.T) client.APIClient {
 		time.Sleep(roundTrip)
 		return listener.Dial()
 	}
-	api, err := client.New(client.WithDialContext(dial), client.WithAPIVersion(skepapi.APIVersion))
+	api, err := client.New(client.WithDialContext(dial), client.WithAPIVersion(rawapi.MaxVersion))
 	if err != nil {
 		t.Fatal(err)
 	}

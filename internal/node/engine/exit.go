@@ -84,9 +84,13 @@ func (r *run) handleExit(exit stdio.Exit) {
 		c.exits++
 		c.notify()
 	})
-	d.publish(rec, events.ActionDie, map[string]string{
-		"exitCode": strconv.Itoa(exit.Code), "execDuration": strconv.Itoa(int(uptime.Seconds())),
-	})
+
+	attributes := map[string]string{"exitCode": strconv.Itoa(exit.Code), "execDuration": strconv.Itoa(int(uptime.Seconds()))}
+	if restart || restarting {
+		attributes["restarting"] = "true"
+	}
+	d.publish(rec, events.ActionDie, attributes)
+
 	c.log().Debug("container exited", "code", exit.Code)
 	close(r.released)
 	switch {

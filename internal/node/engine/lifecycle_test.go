@@ -5,6 +5,7 @@ package engine
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -247,6 +249,17 @@ func TestRestartPolicy(t *testing.T) {
 	if got := r.logs(id); got != "run\nrun\nrun\n" {
 		t.Errorf("log of three runs: %q", got)
 	}
+	eventually(t, "the first two exits announce a restart", func() bool {
+		var announced []string
+		collect := func(m events.Message) error {
+			announced = append(announced, m.Actor.Attributes["restarting"])
+			return nil
+		}
+		r.must(r.cfg.Events.Listen(t.Context(), time.Unix(1, 0), time.Now(), map[string]map[string]bool{"event": {"die": true}}, collect))
+
+		return slices.Equal(announced, []string{"true", "true", ""})
+	})
+
 	id = r.run([]string{"sh", "-c", "sleep 1000"}, policy(container.RestartPolicyAlways, 0))
 	pid := r.inspect(id).State.Pid
 	if _, code := r.exec(id, "kill", "-9", "1"); code == 0 {
