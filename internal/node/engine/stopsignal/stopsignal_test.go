@@ -88,6 +88,16 @@ func (s session) members() map[string]bool {
 	return all
 }
 
+func (s session) runs(program string) bool {
+	for pid := range s.members() {
+		if content("/proc/"+pid+"/comm") == program+"\n" {
+			return true
+		}
+	}
+
+	return false
+}
+
 // stop relays a signal, and returns the sorted lines of the log.
 func (s session) stop(members Members, signal syscall.Signal) string {
 	relay := Begin(members, s.first, signal)
@@ -130,6 +140,10 @@ func TestProgramsBelowShellsEndAndNothingFollows(t *testing.T) {
 	} {
 		t.Run(strings.Join(c.words, " "), func(t *testing.T) {
 			s := start(t, c.workers, c.words...)
+			if strings.Contains(t.Name(), "cat") {
+				s.await("the shell has started cat too", func() bool { return s.runs("cat") })
+			}
+
 			if got := s.stop(s.members, syscall.SIGTERM); got != c.want {
 				t.Errorf("the log has %q, want %q", got, c.want)
 			}
