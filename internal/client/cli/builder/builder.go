@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -190,7 +191,7 @@ func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Clie
 			all[skepapi.BuildNodeHeader] = []string{node}
 		}
 		conn, err := api.DialHijack(ctx, path, proto, all)
-		if err != nil && strings.HasSuffix(err.Error(), "received 403") { // docker's client drops the daemon's reason
+		if errdefs.IsPermissionDenied(err) {
 			err = errNotAdmin
 		}
 		return conn, err
