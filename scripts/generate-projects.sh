@@ -19,6 +19,10 @@ for project in express vite; do
 	(cd $project && npm install --ignore-scripts && rm -r node_modules)
 done
 
+# The images of Node have no Yarn.
+cp -r express yarn
+(cd yarn && rm package-lock.json && npm pkg set packageManager=yarn@1.22.22 && npm cache add yarn@1.22.22)
+
 python "$repo/scripts/pack-wheels.py" packages/python
 mkdir django
 django-admin startproject mysite django

@@ -59,11 +59,16 @@ type project struct {
 	hasAsset bool
 	// hasRows is true if the project has the paths /add and /rows.
 	hasRows bool
+	// isStatic is true if no program of the project runs. The others get the volume of uploadsFile, unless they have rows.
+	isStatic bool
 }
+
+const uploadsFile = "services: {web: {volumes: [uploads:/app/uploads]}}\nvolumes: {uploads: {}}\n"
 
 var projects = []project{
 	{name: "express", file: "views/index.pug", text: "Welcome to", hasAsset: true},
-	{name: "vite", file: "index.html", text: "<title>vite", hasAsset: true},
+	{name: "yarn", file: "views/index.pug", text: "Welcome to", hasAsset: true},
+	{name: "vite", file: "index.html", text: "<title>vite", hasAsset: true, isStatic: true},
 	{name: "django", file: "mysite/urls.py", text: "Hello", content: djangoURLs, hasAsset: true, hasRows: true},
 	{name: "go", file: "main.go", text: "Hello", content: goProgram},
 }
@@ -108,6 +113,10 @@ func (p project) deployTwice(f *fleet.Fleet) {
 	}
 	if p.hasRows {
 		visitors.Await(f, "m1", p.url("/add"), http.StatusOK)
+		f.Says("rows: 1", "m1", "service run "+p.name+"_web python manage.py shell -c",
+			"from django.contrib.auth.models import Group; print('rows:', Group.objects.count())")
+	} else if !p.isStatic {
+		f.Do("m1", "exec "+p.name+"_web.1 touch uploads/photo")
 	}
 
 	fleet.Output(t, dir, nil, "sed", "-i", "s/"+p.text+"/& again/", p.file)
@@ -132,6 +141,9 @@ func (p project) checkOut(t *testing.T) string {
 
 	if p.content != "" {
 		fleet.WriteFile(t, filepath.Join(dir, p.file), p.content)
+	}
+	if !p.isStatic && !p.hasRows {
+		fleet.WriteFile(t, filepath.Join(dir, "compose.skep.yaml"), uploadsFile)
 	}
 	fleet.WriteFile(t, filepath.Join(dir, ".env"), "TOKEN=of-the-laptop\n")
 	fleet.Output(t, dir, nil, "sh", "-ec", "echo .env >>.gitignore; git init -q; git add .")
