@@ -19,9 +19,10 @@ for project in express vite; do
 	(cd $project && npm install --ignore-scripts && rm -r node_modules)
 done
 
-# The images of Node have no Yarn.
+# npm fills a yarn.lock that exists, so Yarn needs the same packages. That file has whole URLs.
 cp -r express yarn
-(cd yarn && rm package-lock.json && npm pkg set packageManager=yarn@1.22.22 && npm cache add yarn@1.22.22)
+(cd yarn && touch yarn.lock && npm install --ignore-scripts && rm -r node_modules package-lock.json && npm cache add yarn@1)
+sed -i 's|https://[^/]*/|http://192.0.2.88:8088/npm/|' yarn/yarn.lock
 
 python "$repo/scripts/pack-wheels.py" packages/python
 mkdir django

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"strconv"
 
-
 	"github.com/skep-dev/skep/internal/apiserver/access"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
