@@ -19,6 +19,7 @@ import (
 // TestBackupFile checks that a backup is written completely and only readable by its owner, or else the
 // previous file is kept.
 func TestBackupFile(t *testing.T) {
+	//lint:ignore SA1019 users have such keys
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
@@ -101,6 +102,7 @@ func TestKeysWithAPassphrase(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	//lint:ignore SA1019 users have such keys
 	own, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

@@ -91,6 +91,7 @@ func TestTheGatewayReplacesOnlyItsPort(t *testing.T) {
 }
 
 func TestAnEncryptedFileStandsInForAMissingOne(t *testing.T) {
+	//lint:ignore SA1019 users have such keys
 	key, _ := age.GenerateX25519Identity()
 	var text strings.Builder
 	w, _ := age.Encrypt(&text, key.Recipient())

@@ -18,6 +18,7 @@ import (
 
 func TestTheLogHasNoValueThatTheFilesWereReadWith(t *testing.T) {
 	dir := t.TempDir()
+	//lint:ignore SA1019 users have such keys
 	key, _ := age.GenerateX25519Identity()
 	for name, text := range map[string]string{".env.age": "A_LONG_VARIABLE='second'\n", "token.age": "third=fourth\n"} {
 		var data bytes.Buffer

@@ -162,6 +162,7 @@ func (s *site) lacks(line, text string) {
 }
 
 func encrypt(t *testing.T, recipient, text string) string {
+	//lint:ignore SA1019 users have such keys
 	r, err := age.ParseX25519Recipient(recipient)
 	if err != nil {
 		t.Fatal(err)

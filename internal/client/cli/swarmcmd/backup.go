@@ -93,6 +93,7 @@ func sealFor(docker command.Cli, recipients []string, file string) ([]age.Recipi
 	var to []age.Recipient
 	for _, r := range recipients {
 		if strings.HasPrefix(r, "ssh-") {
+			//lint:ignore SA1019 users have such keys
 			key, err := agessh.ParseRecipient(r)
 			if err != nil {
 				return nil, fmt.Errorf("--recipient %q: %w", r, err)
@@ -100,6 +101,7 @@ func sealFor(docker command.Cli, recipients []string, file string) ([]age.Recipi
 			to = append(to, key)
 			continue
 		}
+		//lint:ignore SA1019 users have such keys
 		keys, err := age.ParseRecipients(strings.NewReader(r))
 		if err != nil {
 			return nil, fmt.Errorf("--recipient %q is no public key of age (age1…) or SSH (ssh-ed25519 …)", r)

@@ -112,6 +112,7 @@ func setSource(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 	}
 	s.Follow = &f
 	for _, key := range []*string{&s.AgeKey, &s.PreviewAgeKey} {
+		//lint:ignore SA1019 the age of Debian reads no hybrid recipient
 		identity, err := age.GenerateX25519Identity()
 		if err != nil {
 			return err
