@@ -19,9 +19,13 @@ for project in express vite; do
 	(cd $project && npm install --ignore-scripts && rm -r node_modules)
 done
 
-# npm fills a yarn.lock that exists, so Yarn needs the same packages. That file has whole URLs.
+# The mirror serves npm's cache, and yarn.lock has whole URLs.
 cp -r express yarn
-(cd yarn && touch yarn.lock && npm install --ignore-scripts && rm -r node_modules package-lock.json && npm cache add yarn@1)
+rm yarn/package-lock.json
+registry=$(npm config get registry)
+YARN_REGISTRY=$registry YARN_CACHE_FOLDER=$out/yarn-cache npx --yes yarn@1 --cwd yarn --silent --ignore-scripts install
+rm -r yarn/node_modules yarn-cache
+sed -n 's|^  resolved "https://[^/]*/\([^#]*\)#.*|'"$registry"'\1|p' yarn/yarn.lock | xargs npm cache add
 sed -i 's|https://[^/]*/|http://192.0.2.88:8088/npm/|' yarn/yarn.lock
 
 python "$repo/scripts/pack-wheels.py" packages/python
