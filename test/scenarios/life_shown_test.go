@@ -112,12 +112,15 @@ func (l *life) compareStatus(undone bool) string {
 	status := l.Try("m1", "status").Out
 	row := fmt.Sprintf("%d/%[1]d tasks, revision %d ", tasks, l.history().Live().Number)
 
+	// The user who has cancelled a deploy gets only a note.
+	notesCancel := strings.Contains(status, "was cancelled") && strings.Contains(status, "the new ones are pending")
+
 	switch {
 	case !strings.Contains(status, row), !strings.Contains(status, strings.TrimSuffix(l.url(), "/")):
 		return fmt.Sprintf("want %q and %s in:\n%s", row, l.url(), status)
 	case strings.Contains(status, "Stack shop is in maintenance") != l.settings.maintenance:
 		return fmt.Sprintf("the maintenance is %t, and the status is:\n%s", l.settings.maintenance, status)
-	case undone && strings.Contains(status, "Nothing is wrong"):
+	case undone && strings.Contains(status, "Nothing is wrong") && !notesCancel:
 		return "values were undone, and the status is:\n" + status
 	}
 

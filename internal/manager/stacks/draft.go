@@ -177,6 +177,11 @@ func (d *draft) repeatLive(live *cluster.Revision) error {
 	d.runs(live)
 	d.revision.Order.Prune = true
 
+	// An undo writes no job, also that of a change of values. Such a job has not been changed by hand.
+	if d.Body.DryRun {
+		d.revision.Older = d.have.History.Find(func(r *cluster.Revision) bool { return r.Applied && r.Cause != cluster.ByRestart }).Older
+	}
+
 	switch {
 	case d.content != nil:
 		return nil

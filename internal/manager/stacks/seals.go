@@ -217,7 +217,13 @@ func servicesOf(v store.View, stack string) []*cluster.Service {
 // imagesOf returns the images that the services of a stack have, or can roll back to.
 func imagesOf(v store.View, stack string) []string {
 	images := map[string]bool{}
-	for _, s := range servicesOf(v, stack) {
+	own := servicesOf(v, stack)
+	for _, s := range v.Services() {
+		isHook := s.HookOf != nil && slices.Contains(own, v.Service(s.HookOf.Service)) // the job of a failed one stays
+		if !isHook && !slices.Contains(own, s) {
+			continue
+		}
+
 		for _, spec := range s.Specs() {
 			images[seal.ImageKey(cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Image)] = true
 		}
