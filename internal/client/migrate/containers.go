@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -24,7 +25,7 @@ import (
 // refers exist before it.
 func (n *node) createContainers(ctx context.Context) error {
 	for _, c := range n.movedContainers() {
-		_, err := n.Skep().ContainerInspect(ctx, nameOf(c), client.ContainerInspectOptions{})
+		_, err := inspectNamed(ctx, n.Skep(), nameOf(c))
 		if errdefs.IsNotFound(err) {
 			o := n.containerOptions(c)
 			// Compose replaces a container unless this label matches its image. The id of an image may change when it is
@@ -59,11 +60,28 @@ func (n *node) restoreContainers(ctx context.Context, timeout time.Duration) err
 	return errors.Join(failed, n.startContainers(ctx, n.docker, timeout, retryTime))
 }
 
+// inspectNamed inspects the container that has a name. The API would take a name such as "db" for the beginning of an id.
+func inspectNamed(ctx context.Context, api client.APIClient, name string) (client.ContainerInspectResult, error) {
+	named := make(client.Filters).Add("name", "^/?"+regexp.QuoteMeta(name)+"$")
+	list, err := api.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: named})
+	if err != nil {
+		return client.ContainerInspectResult{}, err
+	}
+
+	for _, c := range list.Items {
+		if slices.Contains(c.Names, "/"+name) {
+			return api.ContainerInspect(ctx, c.ID, client.ContainerInspectOptions{})
+		}
+	}
+
+	return client.ContainerInspectResult{}, errdefs.ErrNotFound
+}
+
 // restoreContainer creates a container in Docker unless one has its name.
 func (n *node) restoreContainer(ctx context.Context, c container.InspectResponse) error {
 	o := n.containerOptions(c)
 	endpoints := maps.Clone(o.NetworkingConfig.EndpointsConfig)
-	got, err := n.docker.ContainerInspect(ctx, o.Name, client.ContainerInspectOptions{})
+	got, err := inspectNamed(ctx, n.docker, o.Name)
 	if errdefs.IsNotFound(err) {
 		// Before version 25, Docker creates a container with one network only.
 		maps.DeleteFunc(o.NetworkingConfig.EndpointsConfig, func(name string, _ *network.EndpointSettings) bool {
