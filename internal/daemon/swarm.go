@@ -72,7 +72,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			nodeapi.KindFigures:     swarmapi.ServeFigures(r.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(r.networks.Connections),
 			nodeapi.KindListeners:   swarmapi.ServeListeners(r.engine),
-			nodeapi.KindDatabases:   swarmapi.ServeDatabases(r.layerDB.Refresh),
+			nodeapi.KindDatabases:   swarmapi.ServeDatabases(r.layerDB.Refresh, r.data.Refresh),
 			nodeapi.KindSiteCheck:   r.gateway.ServeSiteCheck,
 			nodeapi.KindMaintenance: r.gateway.ServeMaintenance,
 			nodeapi.KindPlugins:     r.servePlugins,

@@ -104,6 +104,23 @@ func TestADatabaseGetsNoSecondServer(t *testing.T) {
 	})
 }
 
+func TestADeployKnowsADatabaseThatIsOnlyAMomentOld(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		const file = `volumes: {data: {}}
+services:
+  db:
+    image: busybox
+    restart: always
+    environment: {POSTGRES_USER: %s}
+    volumes: [data:/d]
+    command: [sleep, 1d]`
+
+		f.Do("m1", deployLocal+f.File(fmt.Sprintf(file, "first"))+" shop")
+		f.Do("m1", "exec shop_db.1 touch /d/PG_VERSION")
+		f.Refused(1, "reads it only at its first start", "m1", deployLocal+f.File(fmt.Sprintf(file, "second"))+" shop")
+	})
+}
+
 func TestReplicasShareAFolderOfUploads(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		f.Do("m1", "service create -q --name web --replicas 3 --keep-data --mount src=uploads,dst=/u busybox sh -c", "touch /u/$HOSTNAME; sleep 1d")

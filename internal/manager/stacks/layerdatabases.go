@@ -39,7 +39,7 @@ type layerDatabases struct {
 	askNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
 }
 
-// refresh has the nodes search the containers of a stack, so that the store has a database that is only seconds old.
+// refresh has the nodes search the containers and volumes of a stack, so that the store has a database that is only seconds old.
 func (k layerDatabases) refresh(ctx context.Context, stack string, rights *cluster.ClientRights) {
 	if k.askNode == nil {
 		return

@@ -74,11 +74,21 @@ func (f *DatabaseFinder) Fill(volumes []nodeapi.ReportedVolume) {
 	f.searches = searches
 }
 
+// Searches says which volumes DatabaseFinder.Refresh searches.
+type Searches bool
+
+// The selections.
+const (
+	AllSearches Searches = true
+	DueSearches Searches = false // large volumes are searched less often
+)
+
 // Refresh searches the volumes that containers may have changed, and reports whether a result differs.
-func (f *DatabaseFinder) Refresh() (changed bool) {
+func (f *DatabaseFinder) Refresh(which Searches) (changed bool) {
 	for name, s := range f.searches {
 		holders, before := f.Store.using.of(name), *s
-		if !slices.Equal(holders, s.holders) || len(holders) > 0 && !time.Now().Before(s.next) {
+		due := which == AllSearches || !time.Now().Before(s.next)
+		if !slices.Equal(holders, s.holders) || len(holders) > 0 && due {
 			s.run(f.Store, name)
 		}
 		changed = changed || s.kind != before.kind || s.version != before.version || s.empty != before.empty

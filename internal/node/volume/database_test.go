@@ -80,7 +80,7 @@ func TestADatabaseIsFoundWhileItsVolumeIsMounted(t *testing.T) {
 	report, _ := Keeper{r.Store}.Report()
 	finder.Fill(report.Volumes)
 	createFiles(t, r.data("data"), "PG_VERSION")
-	if first, second := finder.Refresh(), finder.Refresh(); !first || second {
+	if first, second := finder.Refresh(DueSearches), finder.Refresh(); !first || second {
 		t.Errorf("changes: %t, then %t", first, second)
 	}
 	if finder.Fill(report.Volumes); report.Volumes[0].Database != "PostgreSQL" {

@@ -112,7 +112,7 @@ func (d *daemon) startNode(ctx context.Context) {
 		Streams: map[string]dispatch.StreamHandler{
 			nodeapi.KindSiteCheck:   d.gateway.ServeSiteCheck,
 			nodeapi.KindMaintenance: d.gateway.ServeMaintenance,
-			nodeapi.KindDatabases:   swarmapi.ServeDatabases(d.layerDB.Refresh),
+			nodeapi.KindDatabases:   swarmapi.ServeDatabases(d.layerDB.Refresh, data.Refresh),
 			nodeapi.KindFigures:     swarmapi.ServeFigures(d.usage.Week),
 			nodeapi.KindConnections: swarmapi.ServeConnections(func(context.Context, nodeapi.ConnectionQuery) (nodeapi.Connections, error) {
 				return nil, nil // its containers do not connect to each other

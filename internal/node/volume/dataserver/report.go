@@ -29,11 +29,29 @@ func (s *Server) Connected() {
 	}
 }
 
+// Refresh searches all mounted volumes for databases, and returns when the leader has the result or a report has failed.
+func (s *Server) Refresh(ctx context.Context) error {
+	done := make(chan struct{})
+	select {
+	case s.refreshes <- done:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
 // report reports the volumes after each change, and deletes the still copies that are not needed.
 func (s *Server) report(ctx context.Context, send Report) {
 	databases := volume.DatabaseFinder{Store: s.Volumes}
 	search := time.NewTicker(searchEvery)
 	defer search.Stop()
+	var refreshed chan struct{} // of the Refresh that waits for the next report
 	for retry := minRetry; ; {
 		report, err := s.keeper().Report()
 		if err == nil {
@@ -51,6 +69,10 @@ func (s *Server) report(ctx context.Context, send Report) {
 			cancel()
 			s.sweep(ctx)
 		}
+		if refreshed != nil {
+			close(refreshed)
+			refreshed = nil
+		}
 		wait := sweepEvery
 		if err == nil {
 			retry = minRetry
@@ -61,9 +83,15 @@ func (s *Server) report(ctx context.Context, send Report) {
 		for timeout := time.After(wait); ; {
 			select {
 			case <-search.C:
-				if !databases.Refresh() {
+				if !databases.Refresh(volume.DueSearches) {
 					continue
 				}
+			case done := <-s.refreshes:
+				if !databases.Refresh(volume.AllSearches) && len(s.keeper().Changed()) == 0 && err == nil {
+					close(done)
+					continue
+				}
+				refreshed = done
 			case <-s.keeper().Changed():
 			case <-s.connected:
 			case <-timeout:

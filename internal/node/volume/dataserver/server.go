@@ -65,6 +65,7 @@ type Server struct {
 	conns     chan net.Conn
 	stopped   chan struct{}
 	connected chan struct{} // capacity 1
+	refreshes chan chan struct{}
 	transfers keylock.Keyed // a step of a former leader ends before that of the next one begins
 	offers    sync.Map      // of waitingSend, by offer
 
@@ -83,8 +84,8 @@ func New(cfg Config) *Server {
 	viewDir := filepath.Join(cfg.RunDir, "view")
 	return &Server{
 		Config: cfg, viewDir: viewDir, conns: make(chan net.Conn), stopped: make(chan struct{}), connected: make(chan struct{}, 1),
-		backingUp: keylock.NewMutex(),
-		stills:    still.Copies{Root: filepath.Join(cfg.VolumeRoot, ".still"), RunDir: filepath.Join(cfg.RunDir, "still"), Point: viewDir},
+		refreshes: make(chan chan struct{}), backingUp: keylock.NewMutex(),
+		stills: still.Copies{Root: filepath.Join(cfg.VolumeRoot, ".still"), RunDir: filepath.Join(cfg.RunDir, "still"), Point: viewDir},
 	}
 }
 
