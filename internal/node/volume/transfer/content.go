@@ -18,10 +18,10 @@ const (
 type content struct {
 	*walker
 	fd        int
-	exists    bool // the destination has the blocks of the previous manifest
-	writeBack bool // dirty pages must be written back before they are read
-	clone     bool // the file is large enough for a reflink to be faster than a copy
-	compare   bool // the file is probably unchanged, and a reflink would change the destination's ctime
+	exists    bool    // the destination has the blocks of the previous manifest
+	writeBack bool    // dirty pages must be written back before they are read
+	clone     bool    // the file is large enough for a reflink to be faster than a copy
+	shared    sharing // zero unless the destination has a reflinked copy of the file
 }
 
 // regular handles a regular file that may have changed.
@@ -38,15 +38,12 @@ func (w *walker) regular(f *file, e entry) error {
 	if err != nil {
 		return markVanished(err)
 	}
-	size, old := e.version.size, f.old.version
+	size := e.version.size
 	// Mapped writes may go unnoticed if the file system does not track them, or if the file has dirty pages in a still
 	// pass, which does not write them back. The next pass then reads the file again.
 	e.reread = e.reread || !w.tracksMmap || w.still && !isClean(fd, size)
 	w.after.entry(e)
-	c := content{
-		walker: w, fd: fd, exists: f.old.typ == unix.S_IFREG, writeBack: !e.reread && !w.still,
-		clone: size > blockSize, compare: old.size == size && old.mtime == e.version.mtime,
-	}
+	c := content{walker: w, fd: fd, exists: f.old.typ == unix.S_IFREG, writeBack: !e.reread && !w.still, clone: size > blockSize}
 	if c.exists {
 		err = w.change(operation{code: opOpen})
 	} else {
@@ -55,9 +52,19 @@ func (w *walker) regular(f *file, e entry) error {
 	if err != nil {
 		return err
 	}
-	if size, err = c.scan(size); err != nil {
+
+	if c.exists && c.clone && w.cloner != nil {
+		c.shared = sharing{newExtentReader(fd), newExtentReader(w.cloner.file)}
+	}
+	if w.known.isOpen() {
+		err = c.sendKnown()
+	} else {
+		size, err = c.scan(size)
+	}
+	if err != nil {
 		return err
 	}
+
 	w.after.block(block{}) // ends the blocks of the file
 	if err := w.emit(operation{code: opClose, length: size}); err != nil {
 		return err
@@ -90,16 +97,20 @@ func (c content) scan(size int64) (offset int64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if hole := (block{kind: holeBlock, offset: offset, length: start - offset}); hole.length > 0 {
-			c.record(hole)
-			if c.exists && !c.before.has(hole) {
-				if err := c.emit(operation{code: opPunch, offset: offset, length: hole.length}); err != nil {
-					return 0, err
-				}
+		if start > offset {
+			if err := c.hole(block{kind: holeBlock, offset: offset, length: start - offset}); err != nil {
+				return 0, err
 			}
 		}
 		for offset = start; offset < end; {
-			want := span(offset, end, windowSize)
+			kept, until := c.sharedBlock(offset, end)
+			if kept.length > 0 {
+				c.record(kept)
+				offset = until
+				continue
+			}
+
+			want := span(offset, until, windowSize)
 			n, err := c.window(offset, want)
 			if offset += n; err != nil || n < want {
 				return offset, err
@@ -107,6 +118,63 @@ func (c content) scan(size int64) (offset int64, err error) {
 		}
 	}
 	return size, nil
+}
+
+// hole records a hole, and punches it into the destination unless that has it.
+func (c content) hole(b block) error {
+	c.record(b)
+	if !c.exists || c.before.has(b) {
+		return nil
+	}
+
+	return c.emit(operation{code: opPunch, offset: b.offset, length: b.length})
+}
+
+// sharedBlock returns the block from offset on that the destination still shares with the file, and its end. If there
+// is none, the block is zero and the data up to until has changed.
+func (c content) sharedBlock(offset, end int64) (_ block, until int64) {
+	if c.shared.source == nil {
+		return block{}, end
+	}
+
+	shared, until := c.shared.at(offset)
+	until = min(until, end)
+	old := c.before.blockAt(offset)
+	if !shared || old.kind != clonedBlock {
+		return block{}, until
+	}
+
+	until = min(until, old.end())
+
+	return block{kind: clonedBlock, offset: offset, length: until - offset, hash: old.hash}, until
+}
+
+// sendKnown handles a file whose blocks the known manifest lists. It reads only those that the destination may lack.
+func (c content) sendKnown() error {
+	for ; c.known.block.length > 0; c.known.nextBlock() {
+		b := c.known.block
+		if b.kind == holeBlock {
+			if err := c.hole(b); err != nil {
+				return err
+			}
+			continue
+		}
+
+		c.record(b)
+		if c.exists && c.before.has(b) {
+			continue
+		}
+
+		n, err := c.read(b.offset, b.length)
+		if err != nil {
+			return err
+		}
+		if n < b.length {
+			return errNotAsKnown
+		}
+	}
+
+	return c.known.err()
 }
 
 // span returns the distance from offset to the next multiple of unit, or to end if that comes first.
@@ -135,9 +203,10 @@ func (c content) window(start, length int64) (int64, error) {
 		}
 	}
 	if c.clone && c.cloner != nil {
-		switch err := c.cloner.clone(c.fd, start, length, c.exists && c.compare); {
+		switch err := c.cloner.clone(c.fd, start, length); {
 		case err == nil:
-			c.record(block{kind: clonedBlock, length: length})
+			c.record(block{kind: clonedBlock, length: length, hash: c.stamp})
+			c.stats.Modified = true
 			return length, nil
 		case errors.Is(err, errors.ErrUnsupported), errors.Is(err, unix.EXDEV), errors.Is(err, unix.ENOTTY):
 			c.cloner = nil // reflinks are not possible: copy for the rest of the pass
@@ -145,6 +214,12 @@ func (c content) window(start, length int64) (int64, error) {
 			return 0, err
 		}
 	}
+
+	return c.read(start, length)
+}
+
+// read reads a range of data, and emits what the destination lacks of it. Its result is that of window.
+func (c content) read(start, length int64) (int64, error) {
 	offset, end := start, start+length
 	for offset < end {
 		if err := c.ctx.Err(); err != nil {
@@ -170,6 +245,7 @@ func (c content) blocks(offset int64, data []byte) error {
 			return nil
 		}
 		c.stats.Changed += end - run
+		c.stats.Modified = true
 		return c.emit(operation{code: opWrite, offset: offset + run, data: data[run:end]})
 	}
 	size := int64(len(data))
@@ -179,7 +255,9 @@ func (c content) blocks(offset int64, data []byte) error {
 		hash.ResetWithSeed(c.seed)
 		_, _ = hash.Write(data[i : i+n])
 		b := block{offset: offset + i, length: n, hash: hash.Sum64()}
-		c.record(b)
+		if !c.known.isOpen() {
+			c.record(b)
+		}
 		if c.exists && c.before.has(b) {
 			if err := write(i); err != nil {
 				return err

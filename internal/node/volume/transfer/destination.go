@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -19,6 +18,8 @@ import (
 type destination struct {
 	ctx       context.Context
 	writeBack bool // start to write large files back, so that a later sync is shorter
+	replays   bool // see Replay
+	simulated bool // see trees
 
 	dirs    []int // from the root to the current directory; empty after the last operation
 	file    int   // the open file, or -1
@@ -29,9 +30,9 @@ type destination struct {
 	name    string   // of the last operation that had one
 }
 
-func openDestination(ctx context.Context) (*destination, error) {
-	root, err := open(unix.AT_FDCWD, destTarget, unix.O_DIRECTORY)
-	return &destination{ctx: ctx, dirs: []int{root}, file: -1, buf: make([]byte, 2*readSize)}, err
+func openDestination(ctx context.Context, t trees) (*destination, error) {
+	root, err := open(unix.AT_FDCWD, t.dest, unix.O_DIRECTORY)
+	return &destination{ctx: ctx, simulated: t.simulated, dirs: []int{root}, file: -1, buf: make([]byte, maxXattr)}, err
 }
 
 func (d *destination) close() {
@@ -48,7 +49,7 @@ func (d *destination) apply(op operation) error {
 		return err
 	}
 	if op.code.needsFile() != (d.file >= 0) {
-		return fmt.Errorf("%w: operation %d is out of order", errDamaged, op.code)
+		return fmt.Errorf("%w: operation %d is out of order", ErrDamaged, op.code)
 	}
 	if d.file < 0 {
 		d.name = op.name
@@ -63,6 +64,16 @@ func (d *destination) apply(op operation) error {
 }
 
 func (d *destination) applyToDir(dir int, op operation) (err error) {
+	// A pass that creates a name also sends all that is in and below it, so a replay can begin that again.
+	if d.replays && (op.code == opRemove || op.code.creates()) {
+		if err := d.remove(dir, op.name); err != nil && !errors.Is(err, unix.ENOENT) {
+			return err
+		}
+		if op.code == opRemove {
+			return nil
+		}
+	}
+
 	switch op.code {
 	case opRemove:
 		return d.remove(dir, op.name)
@@ -78,7 +89,7 @@ func (d *destination) applyToDir(dir int, op operation) (err error) {
 		}
 		return err
 	case opLeave:
-		if err := op.attrs.apply(dir, ".", d.buf); err != nil {
+		if err := d.setAttrs(dir, ".", op.attrs); err != nil {
 			return err
 		}
 		d.dirs, d.path = d.dirs[:len(d.dirs)-1], d.path[:max(len(d.path)-1, 0)]
@@ -99,7 +110,7 @@ func (d *destination) applyToDir(dir int, op operation) (err error) {
 	case opMknod:
 		return os.NewSyscallError("mknod", unix.Mknodat(dir, op.name, uint32(fileType(op.attrs.mode)), int(op.offset)))
 	default: // opSetAttrs
-		return op.attrs.apply(dir, op.name, d.buf)
+		return d.setAttrs(dir, op.name, op.attrs)
 	}
 }
 
@@ -146,34 +157,14 @@ func (d *destination) write(offset int64, data []byte) error {
 	return os.NewSyscallError("sync_file_range", unix.SyncFileRange(d.file, 0, offset, unix.SYNC_FILE_RANGE_WRITE))
 }
 
-// clone reflinks a range of source into the open file. If compare is set, it leaves an equal range alone.
-func (d *destination) clone(source int, offset, length int64, compare bool) error {
-	if compare && d.equal(source, offset, offset+length) {
-		return nil
-	}
+// clone reflinks a range of source into the open file.
+func (d *destination) clone(source int, offset, length int64) error {
 	if err := cmp.Or(d.ctx.Err(), d.reserve(metadataCost)); err != nil {
 		return err
 	}
 	return os.NewSyscallError("reflink", unix.IoctlFileCloneRange(d.file, &unix.FileCloneRange{
 		Src_fd: int64(source), Src_offset: uint64(offset), Src_length: uint64(length), Dest_offset: uint64(offset),
 	}))
-}
-
-// equal reports whether a range is known to have the same data in source and in the open file, and no hole.
-func (d *destination) equal(source int, offset, end int64) bool {
-	if hole, err := unix.Seek(d.file, offset, unix.SEEK_HOLE); err != nil || hole < end {
-		return false
-	}
-	for ; offset < end; offset += readSize {
-		n := int(min(end-offset, readSize))
-		a, b := d.buf[:n], d.buf[n:2*n]
-		na, _ := unix.Pread(source, a, offset)
-		nb, _ := unix.Pread(d.file, b, offset)
-		if na != n || nb != n || !bytes.Equal(a, b) || d.ctx.Err() != nil {
-			return false
-		}
-	}
-	return true
 }
 
 func (d *destination) remove(dir int, name string) error {

@@ -89,9 +89,8 @@ func collectXattrs[F string | int](file F, listKeys func(F, []byte) (int, error)
 	return list, nil
 }
 
-// apply gives name in dir the attributes, using buf of maxXattr bytes. It sets only those that differ, so that an
-// unchanged file keeps its ctime.
-func (a attrs) apply(dir int, name string, buf []byte) error {
+// setAttrs gives name in dir attributes. It sets only those that differ, so that an unchanged file keeps its ctime.
+func (d *destination) setAttrs(dir int, name string, a attrs) error {
 	st, err := stat(dir, name)
 	if err != nil {
 		return err
@@ -106,8 +105,10 @@ func (a attrs) apply(dir int, name string, buf []byte) error {
 			return os.NewSyscallError("chown", err)
 		}
 	}
-	if err := a.applyXattrs(dir, name, buf); err != nil {
-		return err
+	if !d.simulated {
+		if err := a.applyXattrs(dir, name, d.buf); err != nil {
+			return err
+		}
 	}
 	if fileType(st.Mode) != unix.S_IFLNK && (chown || st.Mode != a.mode) {
 		if err := unix.Fchmodat(dir, name, uint32(a.mode&0o7777), 0); err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 	"strings"
 )
 
@@ -25,7 +26,8 @@ const (
 	lastFrame = 1 << 31
 )
 
-var errDamaged = errors.New("damaged")
+// ErrDamaged is the error for a stream or a manifest that is not as it was written.
+var ErrDamaged = errors.New("damaged")
 
 func checksum(sum uint32, p []byte) uint32 {
 	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), p)
@@ -43,7 +45,7 @@ type encoder struct {
 // newEncoder returns an encoder whose goroutine runs until ctx ends.
 func newEncoder(ctx context.Context, w io.Writer, format string) *encoder {
 	e := &encoder{
-		ctx: ctx, frame: make([]byte, 4, frameSize+8), spare: make([]byte, 4, frameSize+8),
+		ctx: ctx, frame: make([]byte, 4), spare: make([]byte, 4),
 		frames: make(chan []byte, 1), results: make(chan error, 1),
 	}
 	e.results <- nil
@@ -133,9 +135,10 @@ type frame struct {
 func newDecoder(ctx context.Context, r io.Reader, format string) *decoder {
 	d := &decoder{ctx: ctx, format: format, frames: make(chan frame)}
 	go func() {
-		buf, spare, sum := make([]byte, frameSize+8), make([]byte, frameSize+8), uint32(0)
+		var buf, spare []byte
+		sum := uint32(0)
 		for f := (frame{}); !f.last && f.err == nil; buf, spare = spare, buf {
-			f = readFrame(r, buf, &sum)
+			f = readFrame(r, &buf, &sum)
 			select {
 			case d.frames <- f:
 			case <-ctx.Done():
@@ -149,22 +152,43 @@ func newDecoder(ctx context.Context, r io.Reader, format string) *decoder {
 	return d
 }
 
-func readFrame(r io.Reader, buf []byte, sum *uint32) frame {
-	if _, err := io.ReadFull(r, buf[:4]); err != nil {
+// readFrame reads the next frame into *whole, which it enlarges as needed.
+func readFrame(r io.Reader, whole *[]byte, sum *uint32) frame {
+	buf := slices.Grow((*whole)[:0], 4)[:4]
+	if _, err := io.ReadFull(r, buf); err != nil {
 		return frame{err: err}
 	}
 	header := binary.LittleEndian.Uint32(buf)
 	n := header &^ lastFrame
 	if n == 0 || n > frameSize {
-		return frame{err: fmt.Errorf("%w: frame of %d bytes", errDamaged, n)}
+		return frame{err: fmt.Errorf("%w: frame of %d bytes", ErrDamaged, n)}
 	}
-	if _, err := io.ReadFull(r, buf[4:n+8]); err != nil {
+
+	buf = slices.Grow(buf, int(n)+4)[:n+8]
+	*whole = buf
+	if _, err := io.ReadFull(r, buf[4:]); err != nil {
 		return frame{err: err}
 	}
 	if *sum = checksum(*sum, buf[:n+4]); *sum != binary.LittleEndian.Uint32(buf[n+4:]) {
-		return frame{err: fmt.Errorf("%w: wrong checksum", errDamaged)}
+		return frame{err: fmt.Errorf("%w: wrong checksum", ErrDamaged)}
 	}
 	return frame{payload: buf[4 : n+4], last: header&lastFrame != 0}
+}
+
+// Spool copies one pass from r to a journal for Replay, and verifies its checksums. It reads nothing after that pass.
+func Spool(journal io.Writer, r io.Reader) error {
+	var whole []byte
+	var sum uint32
+
+	for {
+		f := readFrame(r, &whole, &sum)
+		if f.err != nil {
+			return f.err
+		}
+		if _, err := journal.Write(whole); err != nil || f.last {
+			return err
+		}
+	}
 }
 
 func (d *decoder) fail(err error) {
@@ -217,7 +241,7 @@ func (d *decoder) int() int64 {
 func (d *decoder) upTo(limit int64) int64 {
 	v := d.int()
 	if v < 0 || v > limit {
-		d.fail(fmt.Errorf("%w: %d is not between 0 and %d", errDamaged, v, limit))
+		d.fail(fmt.Errorf("%w: %d is not between 0 and %d", ErrDamaged, v, limit))
 		return 0
 	}
 	return v
@@ -235,7 +259,7 @@ func (d *decoder) string(limit int64) string {
 // close returns the first error, or one if data is left.
 func (d *decoder) close() error {
 	if len(d.frame.payload) > 0 || !d.frame.last {
-		d.fail(fmt.Errorf("%w: data after the end", errDamaged))
+		d.fail(fmt.Errorf("%w: data after the end", ErrDamaged))
 	}
 	return d.err
 }

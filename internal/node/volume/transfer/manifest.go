@@ -1,8 +1,10 @@
 package transfer
 
 import (
+	"context"
 	"math"
 	"math/rand/v2"
+	"os"
 
 	"golang.org/x/sys/unix"
 )
@@ -32,8 +34,11 @@ type version struct{ inode, ctime, mtime, size int64 }
 type block struct {
 	kind           blockKind
 	offset, length int64
-	hash           uint64 // of a dataBlock
+	// hash is that of a dataBlock's data. For a clonedBlock it is a random number of the pass that has cloned it.
+	hash uint64
 }
+
+func (b block) end() int64 { return b.offset + b.length }
 
 type blockKind int64
 
@@ -59,10 +64,33 @@ func (e *encoder) block(b block) {
 
 // manifestReader reads a manifest in step with a walk. If in is nil, the manifest is empty.
 type manifestReader struct {
+	file    *os.File
 	in      *decoder
 	entry   entry
 	pending bool  // entry has not been taken yet
 	block   block // the current block of entry, or one of length 0 after the last
+}
+
+// openManifest opens a manifest, or an empty one if path is "".
+func openManifest(ctx context.Context, path string) (*manifestReader, error) {
+	if path == "" {
+		return &manifestReader{}, nil
+	}
+
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+
+	return &manifestReader{file: f, in: newDecoder(ctx, f, manifestFormat)}, nil
+}
+
+func (m *manifestReader) isOpen() bool { return m.in != nil }
+
+func (m *manifestReader) close() {
+	if m.isOpen() {
+		m.file.Close()
+	}
 }
 
 // seed reads the hash seed, which comes first.
@@ -109,12 +137,23 @@ func (m *manifestReader) nextBlock() {
 	}
 }
 
-// has reports whether the entry that was taken has b. Calls must be in the order of offsets.
-func (m *manifestReader) has(b block) bool {
-	for m.block.length > 0 && m.block.offset < b.offset {
+// blockAt returns the block at an offset of the entry that was taken, or one of length 0. Offsets must not decrease.
+func (m *manifestReader) blockAt(offset int64) block {
+	for m.block.length > 0 && m.block.end() <= offset {
 		m.nextBlock()
 	}
-	return m.block == b
+
+	return m.block
+}
+
+// has reports whether the entry that was taken has b. Calls must be in the order of offsets.
+func (m *manifestReader) has(b block) bool {
+	old := m.blockAt(b.offset)
+	if b.kind == clonedBlock && old.kind == clonedBlock { // later passes may have replaced the rest of old
+		return old.hash == b.hash && old.end() >= b.end()
+	}
+
+	return old == b
 }
 
 func (m *manifestReader) err() error {

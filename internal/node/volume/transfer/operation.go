@@ -3,6 +3,7 @@ package transfer
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -44,6 +45,10 @@ type operation struct {
 func (c opcode) hasName() bool   { return c <= opSetAttrs }
 func (c opcode) needsFile() bool { return c >= opWrite }
 func (c opcode) hasAttrs() bool  { return c == opMknod || c == opSetAttrs || c == opLeave }
+
+func (c opcode) creates() bool {
+	return slices.Contains([]opcode{opMkdir, opCreate, opSymlink, opLink, opMknod}, c)
+}
 
 // operation writes op. Data is split so that none crosses the end of a frame, which lets the receiver write it
 // without a copy.
@@ -94,7 +99,7 @@ func (d *decoder) operation() (operation, error) {
 	}
 	if op.code == opWrite {
 		if op.data = d.read(op.length); int64(len(op.data)) != op.length {
-			d.fail(fmt.Errorf("%w: data crosses the end of a frame", errDamaged))
+			d.fail(fmt.Errorf("%w: data crosses the end of a frame", ErrDamaged))
 		}
 	}
 	return op, d.err
@@ -102,7 +107,7 @@ func (d *decoder) operation() (operation, error) {
 
 func (d *decoder) checkName(name string) {
 	if name == "" || name == "." || name == ".." || len(name) > maxName || strings.ContainsAny(name, "/\x00") {
-		d.fail(fmt.Errorf("%w: invalid name %.255q", errDamaged, name))
+		d.fail(fmt.Errorf("%w: invalid name %.255q", ErrDamaged, name))
 	}
 }
 

@@ -6,8 +6,6 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 )
 
 // diskBlock is the unit in which file systems usually allocate space.
@@ -23,8 +21,8 @@ func Floor(fs *unix.Statfs_t) int64 { return min(int64(fs.Blocks)*int64(fs.Frsiz
 // copy can share the data of source. point is as in Pass.
 func Measure(ctx context.Context, point, source string, reflinks bool) (int64, error) {
 	m := measurer{walker: walker{ctx: ctx, buf: make([]byte, readSize), links: map[inode]firstLink{}}, reflinks: reflinks}
-	err := rootfs.Within(point, func() error {
-		root, err := open(unix.AT_FDCWD, sourceTarget, unix.O_DIRECTORY)
+	_, err := trees{source: source}.within(point, func(t trees) error {
+		root, err := open(unix.AT_FDCWD, t.source, unix.O_DIRECTORY)
 		if err != nil {
 			return err
 		}
@@ -36,7 +34,7 @@ func Measure(ctx context.Context, point, source string, reflinks bool) (int64, e
 			return fileError(m.path, err)
 		}
 		return nil
-	}, rootfs.Bind{Source: source, Target: sourceTarget, ReadOnly: true})
+	})
 	return m.stats.Space, err
 }
 

@@ -12,30 +12,29 @@ import (
 	"io"
 	"io/fs"
 	"math"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"time"
-
-	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 )
 
 const (
-	// sourceTarget and destTarget are the paths of the two trees in the view.
-	sourceTarget = "/source"
-	destTarget   = "/dest"
-
 	// maxDepth limits the nesting of directories, each of which takes a descriptor.
 	maxDepth = 2048
 
 	// minAge is how old a ctime must be to show all later changes. It covers the kernel's coarse clock, and
 	// direct writes, which set the ctime when they are submitted.
 	minAge = time.Second
+
+	// hotAge is for how long after a change a file is expected to change again.
+	hotAge = 10 * time.Second
 )
 
 // Pass is one pass over a tree. After a pass that failed, its manifest must be discarded, and Describe must replace
 // it if the destination is used again.
 type Pass struct {
-	Point  string // an empty directory for the mounts of a rootfs.View
+	// Point is an empty directory for the mounts of a rootfs.View. Simulations, which are not root, leave it empty.
+	Point  string
 	Source string // the directory to read; a running container may change it at any time
 	// Before is the manifest file that the previous complete pass to the same destination wrote. If it is
 	// empty, the destination must be empty. After is where this pass writes its own.
@@ -43,6 +42,10 @@ type Pass struct {
 	// Still means that nothing writes to Source during this pass (its containers are frozen or stopped), and
 	// that the pass must be as short as possible.
 	Still bool
+	// SkipHot leaves the files that keep changing to the still pass that follows, which would read them again.
+	SkipHot bool
+	// Known is the manifest of the Copy that has made Source, or "". With it, only the blocks that are sent are read.
+	Known string
 }
 
 // Stats describes a tree and what a pass copied of it.
@@ -51,6 +54,9 @@ type Stats struct {
 	Size    int64 // bytes of data in the whole tree, without holes and further hard links
 	Changed int64 // bytes of data sent or written; reflinks do not count
 	Space   int64 // estimate of the disk space that the destination does not share with the source
+	// Modified is false if the source was still what the previous pass had found when this one began.
+	Modified bool
+	CPU      time.Duration
 }
 
 // Send writes the changes since Before to w, for Receive. It does not wait for a blocked Write when it fails or
@@ -63,7 +69,7 @@ func (p Pass) send(ctx context.Context, w io.Writer, minAge time.Duration) (Stat
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	out := newEncoder(ctx, w, streamFormat)
-	stats, err := p.run(ctx, &walker{emit: out.operation, minAge: minAge}, (*walker).walk)
+	stats, err := p.run(ctx, &walker{emit: out.operation, minAge: minAge}, "", (*walker).walk)
 	if err != nil {
 		return stats, err
 	}
@@ -79,8 +85,8 @@ func (p Pass) Copy(ctx context.Context, dest string) (Stats, error) {
 func (p Pass) copy(ctx context.Context, dest string, minAge time.Duration) (Stats, error) {
 	// A range that is unchanged counts as cloned without an attempt, so support for reflinks must be known beforehand.
 	reflinks := CanReflink(dest, p.Source)
-	return p.run(ctx, &walker{minAge: minAge}, func(w *walker) error {
-		d, err := openDestination(ctx)
+	return p.run(ctx, &walker{minAge: minAge, stamp: rand.Uint64()}, dest, func(w *walker) error {
+		d, err := openDestination(ctx, w.trees)
 		if err != nil {
 			return err
 		}
@@ -89,7 +95,7 @@ func (p Pass) copy(ctx context.Context, dest string, minAge time.Duration) (Stat
 			w.cloner = d
 		}
 		return w.walk()
-	}, destBind(dest))
+	})
 }
 
 // Describe writes a manifest of what is in dest, which nothing else changes. A pass with it as Before reads all files of
@@ -97,22 +103,25 @@ func (p Pass) copy(ctx context.Context, dest string, minAge time.Duration) (Stat
 func Describe(ctx context.Context, point, dest, manifest string) (Stats, error) {
 	// No file is old enough to be trusted, since its inode and ctime say nothing about the source.
 	w := &walker{emit: func(operation) error { return nil }, minAge: math.MaxInt64 / 2}
-	return Pass{Point: point, Source: dest, After: manifest, Still: true}.run(ctx, w, (*walker).walk)
+	return Pass{Point: point, Source: dest, After: manifest, Still: true}.run(ctx, w, "", (*walker).walk)
 }
 
-// run gives w its manifests and calls walk in a view of the source and the further binds.
-func (p Pass) run(ctx context.Context, w *walker, walk func(*walker) error, binds ...rootfs.Bind) (Stats, error) {
+// run gives w its manifests and calls walk in a view of the source and of dest, which may be empty.
+func (p Pass) run(ctx context.Context, w *walker, dest string, walk func(*walker) error) (Stats, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w.ctx, w.still, w.before = ctx, p.Still, &manifestReader{}
-	if p.Before != "" {
-		f, err := os.Open(p.Before)
-		if err != nil {
-			return Stats{}, err
-		}
-		defer f.Close()
-		w.before.in = newDecoder(ctx, f, manifestFormat)
+	w.ctx, w.still, w.skipsHot = ctx, p.Still, p.SkipHot
+
+	var err error
+	if w.before, err = openManifest(ctx, p.Before); err != nil {
+		return Stats{}, err
 	}
+	defer w.before.close()
+	if w.known, err = openManifest(ctx, p.Known); err != nil {
+		return Stats{}, err
+	}
+	defer w.known.close()
+
 	// After gets a new inode, since it may be the same file as Before.
 	if err := os.Remove(p.After); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Stats{}, err
@@ -124,8 +133,11 @@ func (p Pass) run(ctx context.Context, w *walker, walk func(*walker) error, bind
 	defer after.Close()
 	w.after = newEncoder(ctx, after, manifestFormat)
 
-	binds = append(binds, rootfs.Bind{Source: p.Source, Target: sourceTarget, ReadOnly: true})
-	if err := rootfs.Within(p.Point, func() error { return walk(w) }, binds...); err != nil {
+	w.stats.CPU, err = trees{source: p.Source, dest: dest}.within(p.Point, func(t trees) error {
+		w.trees = t
+		return walk(w)
+	})
+	if err != nil {
 		return w.stats, err
 	}
 	if err := w.after.close(); err != nil {
@@ -138,16 +150,28 @@ func (p Pass) run(ctx context.Context, w *walker, walk func(*walker) error, bind
 // pass and does not sync. It does not wait for a blocked Read when it fails or ctx ends, so the caller must then
 // close r.
 func Receive(ctx context.Context, point, dest string, r io.Reader) error {
+	_, err := receive(ctx, point, dest, r, false)
+	return err
+}
+
+// Replay is like Receive, but dest may have any part of the same pass already. It returns the CPU time that it took.
+func Replay(ctx context.Context, point, dest string, journal io.Reader) (time.Duration, error) {
+	return receive(ctx, point, dest, journal, true)
+}
+
+func receive(ctx context.Context, point, dest string, r io.Reader, replays bool) (time.Duration, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	in := newDecoder(ctx, r, streamFormat)
-	return rootfs.Within(point, func() error {
-		d, err := openDestination(ctx)
+
+	return trees{dest: dest}.within(point, func(t trees) error {
+		d, err := openDestination(ctx, t)
 		if err != nil {
 			return err
 		}
 		defer d.close()
-		d.writeBack = true
+
+		d.writeBack, d.replays = true, replays
 		for len(d.dirs) > 0 {
 			op, err := in.operation()
 			if err != nil {
@@ -157,12 +181,9 @@ func Receive(ctx context.Context, point, dest string, r io.Reader) error {
 				return fileError(append(d.path, d.name), err)
 			}
 		}
-		return in.close()
-	}, destBind(dest))
-}
 
-func destBind(dest string) rootfs.Bind {
-	return rootfs.Bind{Source: dest, Target: destTarget, NonRecursive: true}
+		return in.close()
+	})
 }
 
 // fileError adds the path of a file in the tree to an error, shortened if it is very long.

@@ -154,8 +154,8 @@ func TestRandomChangesBetweenPasses(t *testing.T) {
 
 // interrupt applies the first n operations of a pass, and describes the destination for the next one.
 func (p *pair) interrupt(n int) {
-	_, _ = p.run(p.Context(), &walker{}, func(w *walker) error {
-		d, err := openDestination(w.ctx)
+	_, _ = p.run(p.Context(), &walker{}, p.dest, func(w *walker) error {
+		d, err := openDestination(w.ctx, w.trees)
 		if err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func (p *pair) interrupt(n int) {
 			return d.apply(op)
 		}
 		return w.walk()
-	}, destBind(p.dest))
+	})
 	_, err := Describe(p.Context(), p.Point, p.dest, p.After)
 	check(p, err)
 	p.Before = p.After

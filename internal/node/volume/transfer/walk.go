@@ -18,15 +18,22 @@ import (
 // errVanished means that a name no longer leads to the file whose status was read.
 var errVanished = errors.New("changed during the pass")
 
+// errNotAsKnown means that the source differs from Pass.Known.
+var errNotAsKnown = fmt.Errorf("%w: the copy differs from its manifest", ErrDamaged)
+
 // walker compares the source with the previous manifest, emits the differences and writes the next manifest.
 type walker struct {
-	ctx    context.Context
-	still  bool
-	minAge time.Duration
-	before *manifestReader
-	after  *encoder
-	emit   func(operation) error
-	cloner *destination // nil without reflinks
+	ctx      context.Context
+	trees    trees
+	still    bool
+	skipsHot bool
+	minAge   time.Duration
+	before   *manifestReader
+	known    *manifestReader
+	after    *encoder
+	emit     func(operation) error
+	cloner   *destination // nil without reflinks
+	stamp    uint64       // the hash of the blocks that this pass clones
 
 	root       unix.Statx_t
 	tracksMmap bool // a mapped write to a clean page updates the ctime
@@ -55,7 +62,7 @@ type file struct {
 }
 
 func (w *walker) walk() error {
-	root, err := open(unix.AT_FDCWD, sourceTarget, unix.O_DIRECTORY)
+	root, err := open(unix.AT_FDCWD, w.trees.source, unix.O_DIRECTORY)
 	if err != nil {
 		return err
 	}
@@ -72,7 +79,11 @@ func (w *walker) walk() error {
 		return err
 	}
 	w.seed, w.buf, w.links = w.before.seed(), make([]byte, readSize), map[inode]firstLink{}
-	w.after.ints(int64(w.seed))
+	if w.known.isOpen() { // the next manifest gets its hashes
+		w.after.ints(int64(w.known.seed()))
+	} else {
+		w.after.ints(int64(w.seed))
+	}
 	if err := w.children(root, w.root); err != nil {
 		return fileError(w.path, err)
 	}
@@ -97,6 +108,7 @@ func (w *walker) change(op operation) error {
 		return err
 	}
 	op.name = w.path[len(w.path)-1]
+	w.stats.Modified = w.stats.Modified || op.code == opRemove || op.code == opLink
 	return w.emit(op)
 }
 
@@ -154,6 +166,12 @@ func (w *walker) children(dir int, st unix.Statx_t) error {
 
 // child handles a name that was listed. If its file vanished, the name is missing until the next pass.
 func (w *walker) child(f *file) error {
+	if w.known.isOpen() {
+		if w.known.peek(len(w.path)) == nil || w.known.take().name != f.name {
+			return cmp.Or(w.known.err(), errNotAsKnown)
+		}
+	}
+
 	err := w.visit(f)
 	if err == nil {
 		w.stats.Files++
@@ -161,6 +179,7 @@ func (w *walker) child(f *file) error {
 	if w.still || !errors.Is(err, errVanished) { // in a still pass, a vanished file is an error
 		return err
 	}
+	w.stats.Modified = true
 	if f.old.typ == 0 {
 		return nil
 	}
@@ -195,9 +214,10 @@ func (w *walker) visit(f *file) (err error) {
 		return w.replace(f, operation{code: opLink, target: first.path})
 	}
 	e := w.entry(f)
+	w.stats.Modified = w.stats.Modified || e.version != f.old.version
 	created := f.old.typ != e.typ
 	switch {
-	case f.old.describes(e):
+	case f.old.describes(e), w.leavesToStillPass(f, e):
 		err = w.unchanged(f.old)
 	case e.typ == unix.S_IFREG:
 		err = w.regular(f, e)
@@ -208,6 +228,15 @@ func (w *walker) visit(f *file) (err error) {
 		w.links[id] = firstLink{strings.Join(w.path, "/"), created}
 	}
 	return err
+}
+
+// leavesToStillPass reports whether a file is skipped because of Pass.SkipHot. One that has grown much is not, since
+// writing that would prolong the still pass.
+func (w *walker) leavesToStillPass(f *file, e entry) bool {
+	isChangedFile := e.typ == unix.S_IFREG && f.old.typ == unix.S_IFREG && e.version != f.old.version
+	isHot := time.Since(timeOf(f.stat.Ctime)) < hotAge && e.version.size < f.old.version.size+windowSize
+
+	return w.skipsHot && w.cloner == nil && isChangedFile && isHot
 }
 
 // status reads the status of a file, and refuses what cannot be copied.
@@ -277,6 +306,10 @@ func (w *walker) attrs(fd int, st unix.Statx_t) (attrs, error) {
 // attrsByName returns the attributes of a symbolic link, FIFO, socket or device node, which cannot be opened. Its name may
 // lead to a file of another type by now. The next pass corrects that; this one leaves out what the destination would refuse.
 func (w *walker) attrsByName(f *file) (attrs, error) {
+	if w.trees.simulated {
+		return attrsOf(f.stat, nil), nil
+	}
+
 	xattrs, err := readXattrs(f.dir, f.name, w.buf)
 	xattrs = slices.DeleteFunc(xattrs, func(x xattr) bool {
 		return strings.HasPrefix(x.name, "user.") || x.name == defaultACL || x.name == accessACL && fileType(f.stat.Mode) == unix.S_IFLNK
@@ -303,6 +336,7 @@ func (f *file) open(flags int) (int, error) {
 
 func (w *walker) directory(f *file) error {
 	e := w.entry(f)
+	w.stats.Modified = w.stats.Modified || e.version != f.old.version
 	fd, err := f.open(unix.O_DIRECTORY)
 	if err != nil {
 		return err
