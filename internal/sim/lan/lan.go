@@ -227,6 +227,3 @@ func (r *transport) DialTimeout(addr string, d time.Duration) (net.Conn, error) 
 		return nil, errors.Join(near.Close(), syscall.ECONNREFUSED)
 	}
 }
-
-// Shutdown implements memberlist.Transport. The next daemon uses the same transport.
-func (r *transport) Shutdown() error { return nil }

@@ -48,7 +48,7 @@ type Config struct {
 	// TLS takes over the connections to the port that begin a TLS handshake, and returns after it. It may be nil.
 	TLS func(net.Conn)
 	// Transport replaces the network in tests. It may be nil.
-	Transport memberlist.Transport
+	Transport NewTransport
 	Log       *slog.Logger
 }
 
@@ -204,7 +204,9 @@ func (g *Gossip) Run(ctx context.Context) error {
 		return errs.Invalidf("gossip: there is no key")
 	}
 	conf := g.config(ring)
-	if conf.Transport == nil {
+	if g.cfg.Transport != nil {
+		conf.Transport = g.cfg.Transport(g.cfg.TLS)
+	} else {
 		t, err := newTransport(conf.BindAddr, conf.BindPort, g.cfg.TLS, conf.Logger)
 		if err != nil {
 			return fmt.Errorf("gossip: %w", err)
@@ -252,7 +254,6 @@ func (g *Gossip) config(ring *memberlist.Keyring) *memberlist.Config {
 	c.Name = g.cfg.NodeID
 	c.BindAddr, c.AdvertiseAddr = g.cfg.Addr.String(), g.cfg.Addr.String()
 	c.BindPort, c.AdvertisePort = int(g.cfg.Port), int(g.cfg.Port)
-	c.Transport = g.cfg.Transport
 	c.Keyring = ring
 	c.Events = events{g}
 	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = probeInterval, probeTimeout, suspicionMult

@@ -169,7 +169,7 @@ func TestHostsWithoutTheKeyCannotJoin(t *testing.T) {
 	a, b, c, d := netip.MustParseAddr("127.46.0.1"), netip.MustParseAddr("127.46.0.2"), netip.MustParseAddr("127.46.0.3"), netip.MustParseAddr("127.46.0.4")
 	wire := &tap{}
 	ga := New(Config{NodeID: "secret-a", Addr: a, Port: 17946, Log: slog.New(slog.DiscardHandler), Peers: func() []netip.Addr { return nil }})
-	ga.cfg.Transport = wire.over(t, a)
+	ga.cfg.Transport = func(func(net.Conn)) memberlist.Transport { return wire.over(t, a) }
 	run(t, ga, key)
 	gc, _ := node(t, "secret-c", c, other, a)
 	clear := memberlist.DefaultLANConfig()

@@ -189,3 +189,6 @@ func (s *stream) Close() error {
 	s.leave()
 	return s.Conn.Close()
 }
+
+// NewTransport returns a transport that passes connections to tls; see Config.TLS.
+type NewTransport func(tls func(net.Conn)) memberlist.Transport

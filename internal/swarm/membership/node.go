@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/hashicorp/memberlist"
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -111,7 +110,7 @@ type Config struct {
 	Listen    func(addr string) (net.Listener, error)
 	Dial      clusterport.Dialer
 	DialOther func(ctx context.Context, network, addr string) (net.Conn, error) // connects to receivers of alerts
-	Gossip    memberlist.Transport
+	Gossip    gossip.NewTransport
 	Answers   func(ctx context.Context, host netip.AddrPort) bool
 	// Underlay sets up this host's WireGuard interface for the underlay, if necessary, and returns
 	// its public key. Without it the host cannot be in a swarm with an underlay. Optional.
