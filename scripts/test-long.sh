@@ -9,6 +9,7 @@ table() {
 fuzzers               -                       fuzzers
 deploys               -                       deploys
 life                  -                       life
+frequent-backups      -                       frequent_backups
 mounts                -                       mounts
 racing-units          -                       racing_units
 racing-host           onehost                 racing_host
@@ -42,6 +43,7 @@ dashboard             operations              long Dashboard|DashboardSetsApplic
 databases             data                    long DatabasesSurviveBackupsAndMoves|AMajorUpgradeOfPostgreSQL
 commands              data                    long OrdinaryCommandsKeepEveryRow|ATargetHasOneOwner
 power-cuts            data                    long PowerCutsLoseNoData
+standbys              data                    long ServersAreLostAtAnyMoment
 full-disks            builds                  long DisksNeverFill
 large-volumes         data                    long LargeVolumesOnExt4
 applications          stacks                  long ComposeApplications|WordPress|ExportsRun
@@ -118,6 +120,8 @@ deploys() { SKEP_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfD
 life() { for seed in $(seq 1 50 1000); do SKEP_SEED=$seed SKEP_SEEDS=50 gotest -count=1 -timeout $limit -run '^TestTheLifeOfAStack$' ./test/scenarios; done; }
 
 mounts() { SKEP_SEEDS=200 gotest -count=1 -timeout $limit -run '^TestNoMountOfAComposeProject' ./test/scenarios; }
+
+frequent_backups() { SKEP_LONG=1 gotest -count=1 -timeout $limit -run '^TestFrequentBackupsDoNotPileUp$' ./internal/sim/durability; }
 
 nemesis() { SKEP_NEMESIS=${TIME:-10m} long Nemesis -timeout 0; }
 

@@ -66,6 +66,12 @@ type Backup struct {
 	Shrunk  bool   `json:",omitempty"`
 	// BeforeDeploy means that a deploy has asked for it. Such backups push out only each other.
 	BeforeDeploy bool `json:",omitempty"`
+	// Frequent means that it stores the snapshot of a pass, and is of no schedule. Such backups push out only each other too.
+	Frequent bool `json:",omitempty"`
+	// Unasked means that it is the first backup of a service whose volumes get no passes. Its freeze is short.
+	Unasked bool `json:",omitempty"`
+	// CPU is the time that restic has taken, for Frequent.
+	CPU time.Duration `json:",omitempty"`
 	// Purged is the stack whose purge has asked for this backup of the state, which retention then keeps for its values.
 	Purged string `json:",omitempty"`
 	// Final means that a user has accepted that no backups follow this one.
@@ -123,8 +129,17 @@ func (b *Backup) Time() time.Time {
 // OfService reports whether the run backs up a service.
 func (b *Backup) OfService() bool { return b.Kind == BackupVolumes || b.Kind == BackupDump }
 
-// Stored reports whether the backup has a snapshot that this swarm has made.
-func (b *Backup) Stored() bool { return b.Snapshot != "" && b.Swarm == "" }
+// OfSchedule reports whether a run of a service is one of its schedule, or one that counts as such, as a user's does.
+func (b *Backup) OfSchedule() bool { return !b.BeforeDeploy && !b.Frequent }
+
+// Stored reports whether the backup has a snapshot in a target, which this swarm has made.
+func (b *Backup) Stored() bool { return b.Snapshot != "" && b.Swarm == "" && !b.Local() }
+
+// LocalTarget is the Backup.Target of a local restore point. No target can have this name.
+const LocalTarget = "(local)"
+
+// Local reports whether the backup is a restore point on the disk of its node, and so is lost with that.
+func (b *Backup) Local() bool { return b.Target == LocalTarget }
 
 // Sources returns the volumes whose data the backup has, as files or as a dump.
 func (b *Backup) Sources() []TransferVolume {

@@ -126,3 +126,13 @@ func (s Subnets) Overlap(host []netip.Prefix) (Overlap, bool) {
 	}
 	return Overlap{}, false
 }
+
+// UsedSubnets returns the subnets of networks, including removed ones that still have tasks.
+func UsedSubnets(networks []*Network) (all []netip.Prefix) {
+	for _, n := range networks {
+		for _, sub := range n.Subnets() {
+			all = append(all, sub.Prefix)
+		}
+	}
+	return all
+}

@@ -43,6 +43,8 @@ type LocalVolume struct {
 	// Awaited means that no task may use the volume before it has been restored.
 	Awaited bool  `json:",omitempty"`
 	Hold    *Hold `json:",omitempty"`
+	// LostWrites has those of the last recoveries, the oldest first.
+	LostWrites []LostWrites `json:",omitempty"`
 }
 
 // ReplicaMount is a mount of one replica whose data has no name in the spec: an anonymous volume, a VOLUME of the image,
@@ -83,6 +85,8 @@ type VolumeCopy struct {
 	Database string `json:",omitempty"`
 	// DatabaseVersion is N if PostgreSQL's files are in the folder N/docker, as its image has them from 18 on. Otherwise it is 0.
 	DatabaseVersion int `json:",omitempty"`
+	// Volatile means that the server has its newest writes only in memory, as a Redis without its append-only file does.
+	Volatile bool `json:",omitempty"`
 	// Empty means that the volume stands for a folder of a project, and has nothing in it.
 	Empty bool `json:",omitempty"`
 	// External means that the data is not on the node's disk: the volume has a plugin or mount options.

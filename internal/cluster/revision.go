@@ -227,6 +227,8 @@ func (u Upgrade) Active() bool { return u.Stage != "" && u.Stage != UpgradeLoade
 // RestorePoint has the backups of one service from before a migration.
 type RestorePoint struct {
 	Service string
+	// Local means that the copies stay on the node, since the service has no target. The migration does not depend on them.
+	Local bool `json:",omitempty"`
 	// Backups has their ids. They may still be running or may have failed, unless Done is set.
 	Backups []string `json:",omitempty"`
 	Done    bool     `json:",omitempty"`

@@ -2,10 +2,11 @@ package cluster
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
-// Transfer gives volumes that belong together new data on one node: a move or a restore. Package schedule selects and
+// Transfer gives volumes that belong together new data on one node: a move, a restore or a recovery. Package schedule selects and
 // checks the node, and package moves does the rest.
 type Transfer struct {
 	ID string
@@ -23,6 +24,10 @@ type Transfer struct {
 	After []string `json:",omitempty"`
 	// Staged means that it stops no task until that is cleared. Fetched is set when it has come that far.
 	Staged, Fetched bool `json:",omitempty"`
+	// Recovers is zero unless the transfer is a recovery, which fails if From has its data again. It is the time of the data.
+	Recovers time.Time `json:",omitzero"`
+	// LostCopies has the VolumeCopy.ID of each volume that a recovery replaces, by name.
+	LostCopies map[string]string `json:",omitempty"`
 	// Automatic means that a drain or a constraint has caused it.
 	Automatic bool `json:",omitempty"`
 	// DirectoriesCopied means that a user has said that To has the directories which the tasks write to.
@@ -47,6 +52,7 @@ const (
 	FromBackup   TransferSource = "backup"
 	FromEmpty    TransferSource = "empty"
 	FromExisting TransferSource = "existing" // the copy that To has
+	FromStandby  TransferSource = "standby"  // the standbys that To has
 )
 
 // TransferVolume is a volume of a Transfer.
@@ -94,6 +100,15 @@ const (
 
 // AsideMark begins the suffix that a transfer appends to the name of a volume which it sets aside.
 const AsideMark = ".replaced-"
+
+// FormerName returns the name that a volume had before it was set aside. For any other it returns the name itself.
+func FormerName(name string) string {
+	if at := strings.LastIndex(name, AsideMark); at > 0 {
+		return name[:at]
+	}
+
+	return name
+}
 
 // Reinstalls reports whether the transfer restores volumes that were set aside, or renames one. In such a transfer, a volume without an
 // Original was empty at that time, and becomes empty again.

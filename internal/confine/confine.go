@@ -116,7 +116,7 @@ var allowedLabels = []string{
 	labels.HTTPScheme, labels.HTTPSources, labels.HTTPSticky, labels.HTTPTLS, labels.IP, labels.LabelTemplates, labels.Middlewares,
 	labels.PublishAddress, labels.PublishProxy, labels.PublishSources, labels.Rebalance, labels.RestartBackoff,
 	labels.RestartUnhealthy, labels.Scale, labels.ScaleCPU, labels.ScaleIdle, labels.ScaleMemory, labels.ScaleRequests,
-	labels.BackupFreezeLimit, labels.BackupLoadCommand, labels.Timezone,
+	labels.AutoRecover, labels.BackupFreezeLimit, labels.BackupFrequent, labels.BackupLoadCommand, labels.Standby, labels.Timezone,
 	labels.JobTimeout, labels.Schedule, labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused,
 	labels.SecretEnv, labels.SetPassword, labels.StackReferences, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.UpdateWatch,
 	labels.Link, labels.Weight,

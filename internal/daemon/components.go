@@ -233,11 +233,9 @@ func (r *components) openNetworks(c *Config, id string, records *record.Store, l
 
 // peerRoutes returns what other nodes can ask of this one, and who may.
 func (r *components) peerRoutes() []peerapi.Route {
-	return []peerapi.Route{
-		{Pattern: share.BlobRoute, Allow: r.share.AllowBlob, Serve: r.share.ServeBlob},
-		{Pattern: dataserver.PassRoute, Allow: r.data.AllowPass, Serve: r.data.ServePass},
-		swarmapi.DashboardRoute(r.remote.Load),
-	}
+	return append(swarmapi.DataRoutes(r.data),
+		peerapi.Route{Pattern: share.BlobRoute, Allow: r.share.AllowBlob, Serve: r.share.ServeBlob},
+		swarmapi.DashboardRoute(r.remote.Load))
 }
 
 // openImages creates the image store, and the service that shares its images with other nodes.

@@ -49,7 +49,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull, MakeRoom: r.disk.Fetch}, Network: r.networks,
 				NodeID: nodeID, Describe: describeHost, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided,
 				Volumes: r.csiMounts, LocalVolumes: volume.Keeper{Store: r.volumes}, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
-				PortOwner: r.networks.PortOwner, Sealed: r.sealed, Retain: r.layerDB.Retain,
+				PortOwner: r.networks.PortOwner, Sealed: r.sealed, Retain: r.layerDB.Retain, Leases: r.data.Leases,
 			})
 			r.agent.Store(a)
 			return a

@@ -160,6 +160,8 @@ type WantedData struct {
 	// writable directory on its disk. Directories is set for the tasks whose data is kept.
 	Anonymous   bool `json:",omitempty"`
 	Directories bool `json:",omitempty"`
+	// Databases makes it do so only for the anonymous volumes in which it finds a database.
+	Databases bool `json:",omitempty"`
 	// Predecessor is the id of the replica's last container, if that is on this node. Its anonymous volumes are taken over.
 	Predecessor string `json:",omitempty"`
 }

@@ -28,5 +28,6 @@ type ReportedVolume struct {
 	Written  string           `json:",omitempty"`
 	Conflict cluster.Conflict `json:",omitzero"`
 
-	DatabaseVersion int `json:",omitempty"`
+	DatabaseVersion int  `json:",omitempty"`
+	Volatile        bool `json:",omitempty"`
 }

@@ -15,7 +15,7 @@ type RestoreRequest struct {
 
 // ServiceRestore is the body of POST /skep/backups/restore.
 type ServiceRestore struct {
-	Service string // a name, or the id of one backup
+	Service string // the name of a service or a stack, or the id of one backup
 	// Until is the time of the latest backup that counts. If it is zero, all do.
 	Until time.Time `json:",omitzero"`
 	RestoreRequest

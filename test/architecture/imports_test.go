@@ -29,7 +29,7 @@ var loops = []string{"manager/services/replicas", "manager/services/rollout", "m
 	"manager/gateways/entry",
 	"manager/services/gc", "manager/networks/ipfailover", "manager/carotation", "manager/volumes/clustervolumes", "manager/services/cron",
 	"manager/services/hooks", "manager/services/follow", "manager/services/autoscale", "manager/gateways/localca", "manager/alerts/conditions", "manager/volumes/moves",
-	"manager/volumes/backup", "manager/images", "manager/alerts/notify", "manager/alerts/timeline", "manager/nodes/reboot"}
+	"manager/volumes/backup", "manager/volumes/standby", "manager/images", "manager/alerts/notify", "manager/alerts/timeline", "manager/nodes/reboot"}
 
 type importRule struct {
 	name string
@@ -143,8 +143,11 @@ var packages = []importRule{
 		"a control loop is a plan over the store; this one has nodes copy volumes"},
 	{"manager/volumes/backup", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile", "volumedata/datacall",
 		"volumedata/restic"}, "a control loop is a plan over the store; this one runs restic"},
+	{"manager/volumes/standby", []string{"cluster", "manager/state/store", "manager/services/slot", "manager/state/reconcile", "volumedata/datacall"},
+		"a control loop is a plan over the store; this one has nodes copy volumes"},
 	{"manager/volumes", []string{"api/restore", "manager/state/calls", "cluster", "confine", "manager/state/store", "manager/services/slot",
-		"manager/state/reconcile", "manager/volumes/moves", "manager/volumes/backup", "volumedata/datacall", "volumedata/restic"},
+		"manager/state/reconcile", "manager/volumes/moves", "manager/volumes/backup", "manager/volumes/standby", "manager/services/schedule",
+		"volumedata/datacall", "volumedata/restic"},
 		"it writes requests for moves and backups, which the loops carry out"},
 	{"manager/images", []string{"api/revision", "cluster", "cluster/imageref", "manager/state/store", "manager/state/reconcile"},
 		"a control loop is a plan over the store; this one asks nodes which images they have"},
@@ -175,7 +178,9 @@ var packages = []importRule{
 	{"volumedata/datacall", []string{"cluster"}, "managers and nodes both speak it, and it does not do the work"},
 	{"volumedata/restic", []string{"cluster"}, "managers and nodes both run the program, and it decides nothing"},
 	{"node/volume/dataserver", []string{"cluster", "confine", "volumedata/datacall", "volumedata/restic", "node/engine",
-		"node/image", "cluster/imageref", "node/volume"}, "it does the steps that managers ask for"},
+		"node/image", "cluster/imageref", "node/volume", "node/volume/mirror", "disk/atomicfile"}, "it does the steps that managers ask for"},
+	{"node/volume/mirror", []string{"cluster", "volumedata/datacall", "node/volume", "disk/atomicfile"},
+		"it stores standbys, whoever sends them"},
 	{"manager/state/leader", nil, "it starts and stops loops, whatever they do"},
 	{"manager/state/raftlog", []string{"manager/state/store", "disk/atomicfile", "disk/boltfile"},
 		"it replicates entries and does not interpret them"},

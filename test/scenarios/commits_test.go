@@ -16,7 +16,7 @@ func TestACommitWithRisksIsHeldUntilItIsAccepted(t *testing.T) {
 		s.follow(release{version: 1})
 		s.push(strings.NewReplacer("${LOG:-info}", "$KEY", `skep.backup: "@yearly"`, "").Replace(renamed(release{version: 2})))
 		s.runs(1, 1)
-		contains(s.t, s.Do("m1", "stack history shop"), "(held)", "takes the place of shop_data", "KEY is not set", "backups are switched off")
+		contains(s.t, s.Do("m1", "stack history shop"), "(held)", "takes the place of shop_data", "KEY is not set", "its schedule of backups ends")
 		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
 		s.Do("m1", "stack restart shop web")
 		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")

@@ -337,7 +337,7 @@ func (l *life) checkWrites() {
 
 // The sentences by which commands name a loss.
 var (
-	lossOfWrites = regexp.MustCompile(`shop_db gives up its writes since (.*) \(backup`)
+	lossOfWrites = regexp.MustCompile(`(?:shop_db gives up its writes since|shop_db.*without what was written after|Restoring shop_db from backup \w+ of) (.* UTC)`)
 	lossOfVolume = regexp.MustCompile(`service shop_db: (a new volume \w+ takes the place of|its volume \w+ is no longer mounted)`)
 )
 

@@ -33,6 +33,8 @@ var lifeSteps = []lifeStep{
 	{"migrate without the backup target", 3, (*life).migrateWithoutTarget},
 	{"give the database a new volume", 4, (*life).swapVolume},
 	{"keep a database that is in a container", 3, (*life).keepDatabase},
+	{"recover the database's server", 5, (*life).recoverServer},
+	{"restore the stack to a time", 2, (*life).restoreToTime},
 	{"cancel a deploy", 5, (*life).cancelDeploy},
 	{"replace a deploy during its hook", 3, (*life).replaceDuringHook},
 	{"add a host name", 2, (*life).addHostName},

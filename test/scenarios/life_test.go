@@ -99,6 +99,7 @@ func newLife(t *testing.T, f *fleet.Fleet, seed uint64, nodes []string) *life {
 
 func (l *life) play() {
 	l.Do("m1", "gateway enable --no-acme")
+	l.Do("m1", "node update --label-add data=yes "+l.dataNode())
 	l.Do("m1", "backup target add --passphrase-file "+l.File("a passphrase of some length")+" local "+l.t.TempDir())
 
 	l.inbox, l.colleague = inbox.Start(l.Fleet, "m1"), operator(l.Fleet, "shop")
@@ -165,11 +166,11 @@ func (l *life) create() {
 func (l *life) publish(v appVersion) string {
 	l.note("  files: %+v", v)
 	if l.repository != nil {
-		l.commits[v.number] = l.repository.Push(v.composeFile(l.dataNode()))
+		l.commits[v.number] = l.repository.Push(v.composeFile())
 		return "stack redeploy shop"
 	}
 
-	fleet.WriteFile(l.t, l.file, v.composeFile(l.dataNode()))
+	fleet.WriteFile(l.t, l.file, v.composeFile())
 	return "stack deploy -c " + l.file + " shop"
 }
 

@@ -102,7 +102,7 @@ func (v appVersion) scripts() (site, check, worker, migration string) {
 	return preamble + site, preamble + check, preamble + worker, preamble + migration
 }
 
-func (v appVersion) composeFile(dataNode string) string {
+func (v appVersion) composeFile() string {
 	site, check, worker, script := v.scripts()
 
 	var healthCheck, replicas, secrets string
@@ -134,7 +134,7 @@ services:
     volumes: ["%[3]s:/d"]
     deploy:
       labels: {skep.backup: "@yearly", skep.keep-data: "true"}
-      placement: {constraints: [node.hostname==%[7]s]}
+      placement: {constraints: [%[7]s]}
   web:
     <<: *app
     command: [sh, -c, %[4]q]
@@ -147,7 +147,7 @@ services:
         skep.http.host: shop.test
         skep.http.port: "80"
         skep.http.tls: "off"
-`, v.number, defaultColor, v.volume, site, replicas, v.order, dataNode, healthCheck, secrets)
+`, v.number, defaultColor, v.volume, site, replicas, v.order, onDataNodes, healthCheck, secrets)
 
 	switch v.migration {
 	case byHook:

@@ -50,11 +50,11 @@ services:
 `, r.version, cmp.Or(r.database, "1"), site)
 	if r.hook {
 		return text + fmt.Sprintf(`    volumes: ["data:/d", "journal:/j"]
-    deploy: {labels: {skep.hook.pre-update: "sh -c '%s'", skep.hook.on-create: "true"}}
+    deploy: {labels: {skep.hook.pre-update: "sh -c '%s'", skep.hook.on-create: "true", skep.backup: "false"}}
 `, script)
 	}
 	return text + fmt.Sprintf(`    depends_on: {migrate: {condition: service_completed_successfully}}
-  migrate: {<<: *app, command: [sh, -c, %q], volumes: ["data:/d", "journal:/j"], depends_on: [db]}
+  migrate: {<<: *app, command: [sh, -c, %q], volumes: ["data:/d", "journal:/j"], depends_on: [db], deploy: {labels: {skep.backup: "false"}}}
 `, script)
 }
 

@@ -17,6 +17,7 @@ const volumeHolder = " --quiet --no-resolve-image busybox sleep 1d"
 
 func TestATaskPrefersTheNodeWithItsData(t *testing.T) {
 	inSwarm(t, "m1 w1 w2", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "swarm update --keep-data=false")
 		f.Do("m1", "node update --availability drain m1")
 		backups.AddShare(f, "m1")
 		for _, node := range []string{"w2", "w1"} { // one of them is not the scheduler's first choice
@@ -63,6 +64,7 @@ func TestNoBackupHidesTheDataOfARemovedNode(t *testing.T) {
 	inSwarm(t, "m1 w1 w2", func(t *testing.T, f *fleet.Fleet) {
 		f.Do("m1", "node update --availability drain m1")
 		backups.AddShare(f, "m1")
+		f.Do("m1", "swarm update --keep-data=false")
 		f.Do("m1", "service create --name loose --backup @yearly --mount src=loose,dst=/data"+volumeHolder)
 		node := f.Running("m1", "loose", 1)[0].Node
 		other := map[string]string{"w1": "w2", "w2": "w1"}[node]
@@ -176,7 +178,7 @@ volumes: {data: {external: true, name: `+volume+`}, other: {external: true, name
 		}
 		warns("m1", deploy("typo", "")+" --dry-run", "no node has", "external volume typo, so /data will be a new, empty volume")
 
-		const keeps, noBackups, login = `skep.keep-data: "true", skep.http.host: shop.test`, "its backups are switched off", "its login is switched off"
+		const keeps, noBackups, login = `skep.keep-data: "true", skep.http.host: shop.test`, "its schedule of backups ends", "its login is switched off"
 		backups.AddShare(f, "m1")
 		f.Do("m1", deploy("rows", keeps)+" --strict")
 		protect := "service update --detach --backup @yearly --http-login ann shop_db"

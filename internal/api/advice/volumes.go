@@ -28,15 +28,15 @@ func KeptOn(all []skepapi.NodeVolume, nodeID string, down bool) (lines []string)
 		if v.Directory != "" {
 			text, remedy = "Directory "+v.Directory, "Stop its service and copy it to another node, then run: skep volume move --existing "+v.Name+" NODE"
 		} else if down {
-			remedy = "Bring the node back, and move it: skep volume move " + v.Name + " NODE"
+			remedy = "Bring the node back, and move it: skep volume move " + v.Name + " NODE. Or continue from its newest copy: skep node recover " + v.Node
 		}
 		if len(v.Services) > 0 {
 			text += " of " + strings.Join(v.Services, ", ")
 		}
 		if v.LastBackup.IsZero() {
 			text += " has no backup. "
-		} else if text += " was last backed up at " + v.LastBackup.UTC().Format(cluster.BackupTime) + ". "; down {
-			remedy += ". Or restore it with 'skep backup restore'"
+		} else {
+			text += " was last backed up at " + v.LastBackup.UTC().Format(cluster.BackupTime) + ". "
 		}
 		lines = append(lines, text+remedy)
 	}

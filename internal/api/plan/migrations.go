@@ -198,14 +198,14 @@ func (p *Plan) Busy(s Step) bool {
 	return s.Verb == skepapi.Update && p.have.runsOnce(s.Service) && jobIsActive(p.have.Tasks[s.ID])
 }
 
-// RestorePoints returns the services to back up before a migration: those that have backups, and have data or run.
-func (p *Plan) RestorePoints() (points []cluster.RestorePoint) {
+// RestorePoints returns the services to back up before a migration: those that want backups, and have data or run.
+func (p *Plan) RestorePoints(wantsBackups func(serviceID string) bool) (points []cluster.RestorePoint) {
 	for _, s := range p.have.Services {
 		name := s.Spec.Name
 		hasVolume := slices.ContainsFunc(p.have.Volumes, func(v skepapi.NodeVolume) bool { return slices.Contains(v.Services, name) })
 		runs := slices.ContainsFunc(p.have.Tasks[s.ID], func(t swarm.Task) bool { return t.Status.State == swarm.TaskStateRunning })
 
-		if labels.Parse(s.Spec.Labels).Backup != "" && (hasVolume || runs) {
+		if wantsBackups(s.ID) && (hasVolume || runs) {
 			points = append(points, cluster.RestorePoint{Service: name})
 		}
 	}

@@ -172,7 +172,7 @@ func volumePaths(spec *swarm.ServiceSpec) (all []string) {
 // and visited means that a site of the service has had requests recently.
 func (f *riskFinder) checkLabels(live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec, visited bool) {
 	addRiskIfRemoved := func(code cluster.RiskCode, label string, next *swarm.ServiceSpec) {
-		for _, text := range labels.SwitchedOff(map[string]string{label: live.Labels[label]}, next.Labels) {
+		for _, text := range labels.SwitchedOff(only(label, live.Labels), only(label, next.Labels)) {
 			f.addRisk(code, live.Name, live.Name, text, "")
 		}
 	}
@@ -202,6 +202,15 @@ func (f *riskFinder) checkLabels(live *swarm.ServiceSpec, after map[string]*swar
 			f.addRisk(cluster.HostNameRemoved, host, live.Name, "it has visitors, and its host name "+host+" goes away", "")
 		}
 	}
+}
+
+// only returns the labels that have a name.
+func only(name string, all map[string]string) map[string]string {
+	if value, found := all[name]; found {
+		return map[string]string{name: value}
+	}
+
+	return nil
 }
 
 // sitesOf returns the host names of a service with their paths.

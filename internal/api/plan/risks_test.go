@@ -188,7 +188,7 @@ func TestAMigrationOfDataWithoutItsServiceIsARisk(t *testing.T) {
 
 			p := s.Plan(stackOf(t, db+c.migration), false)
 			wantDataRisk(t, p.Unprotected(func(service string) bool { return c.hadBackups && service == "app_db" }), c.want)
-			if points := p.RestorePoints(); (len(points) == 1) != c.runs {
+			if points := p.RestorePoints(func(string) bool { return true }); (len(points) == 1) != c.runs {
 				t.Errorf("the restore points are %v", points)
 			}
 		})

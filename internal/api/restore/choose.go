@@ -1,4 +1,4 @@
-// Package restore chooses the backups that restore a service, from the lists of the API. The leader runs it.
+// Package restore chooses the backups that restore a service or a stack, from the lists of the API. The leader runs it.
 package restore
 
 import (
@@ -13,8 +13,17 @@ import (
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// Choose returns the plan for a request, without its transfers. all has the oldest backup first.
-func Choose(all []cluster.Backup, volumes []skepapi.NodeVolume, r skepapi.ServiceRestore) (plan skepapi.RestorePlan, _ error) {
+// Choose returns the plan for a request, without its transfers. all has the oldest backup first. existed reports whether a
+// service is older than r.Until.
+func Choose(all []cluster.Backup, volumes []skepapi.NodeVolume, r skepapi.ServiceRestore, existed func(service string) bool) (skepapi.RestorePlan, error) {
+	if services := servicesOfStack(all, r.Service); len(services) > 0 {
+		return chooseForStack(all, volumes, r, services, existed)
+	}
+
+	return chooseForService(all, volumes, r)
+}
+
+func chooseForService(all []cluster.Backup, volumes []skepapi.NodeVolume, r skepapi.ServiceRestore) (plan skepapi.RestorePlan, _ error) {
 	if all = slices.Clone(all); r.Until.IsZero() {
 		all = withoutReplaced(all, r.Service, volumes)
 	}
@@ -182,7 +191,7 @@ func chooseByID(all []cluster.Backup, id string, until time.Time) ([]cluster.Bac
 	chosen := slices.DeleteFunc(all, func(b cluster.Backup) bool { return !b.OfService() || len(id) < 4 || !strings.HasPrefix(b.ID, id) })
 	switch {
 	case len(chosen) != 1:
-		return nil, errs.NotFoundf("%.255s is neither a service with backups nor the id of one; see 'skep backup ls'", id)
+		return nil, errs.NotFoundf("%.255s is neither a service with backups, nor such a stack, nor the id of a backup; see 'skep backup ls'", id)
 	case !until.IsZero():
 		return nil, errs.Invalidf("--time goes with a service, not with the id of a backup")
 	}

@@ -184,6 +184,8 @@ var rights = map[string]Right{
 	"GET /skep/volumes":                      {read, OnList, open},
 	"DELETE /skep/volumes/{name}":            {operate, OnData, open},
 	"POST /skep/volumes/{name}/move":         {operate, OnData, open},
+	"GET /skep/losses":                       {read, OnList, open},
+	"POST /skep/nodes/{id}/recover":          {admin, Whole, closed},
 	"GET /skep/transfers":                    {read, OnList, open},
 	"GET /skep/backups":                      {read, OnList, open},
 	"POST /skep/services/{id}/backup":        {operate, OnService, open},

@@ -104,6 +104,11 @@ func (r view) showList(ctx context.Context, answer any) any {
 		return r.showProblems(ctx, v)
 	case []cluster.Happening:
 		return r.showTimeline(ctx, v)
+	case []skepapi.Loss:
+		return filter(v, func(x *skepapi.Loss) bool {
+			isForeign := func(id string) bool { return !r.id.Owns(r.serviceLabels(ctx)[id]) }
+			return !r.id.Scoped() || len(x.ServiceIDs) > 0 && !slices.ContainsFunc(x.ServiceIDs, isForeign)
+		})
 	case []skepapi.Risk:
 		return filter(v, func(x *skepapi.Risk) bool { return x.ServiceID == "" || r.id.Owns(r.serviceLabels(ctx)[x.ServiceID]) })
 	case skepapi.AlertList:

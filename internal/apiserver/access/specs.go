@@ -24,7 +24,8 @@ import (
 // programLabels are the prefixes of the labels that decide which image or command runs, which requests it gets, or what
 // happens to its data.
 var programLabels = []string{
-	labels.Backup, labels.KeepData, labels.Follow, labels.HookOnCreate, labels.HookPre, labels.HookPost, labels.SecretEnv, labels.Weight,
+	labels.Backup, labels.KeepData, labels.Standby, labels.AutoRecover,
+	labels.Follow, labels.HookOnCreate, labels.HookPre, labels.HookPost, labels.SecretEnv, labels.Weight,
 	labels.SetPassword, labels.Link, "gantry.", "shepherd.", "com.centurylinklabs.watchtower.", "swarmpit.",
 }
 

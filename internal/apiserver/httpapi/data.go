@@ -17,6 +17,8 @@ type Data interface {
 	Move(ctx context.Context, volume string, req skepapi.MoveRequest, rights *cluster.ClientRights) (skepapi.TransferStatus, error)
 	RemoveVolume(ctx context.Context, volume, node string, rights *cluster.ClientRights) error
 	Transfers(ctx context.Context) ([]skepapi.TransferStatus, error)
+	Losses(ctx context.Context) ([]skepapi.Loss, error)
+	RecoverNode(ctx context.Context, node string, req skepapi.RecoverRequest) (skepapi.NodeRecovery, error)
 
 	Targets(ctx context.Context) ([]skepapi.TargetStatus, error)
 	PutTarget(ctx context.Context, r skepapi.TargetRequest) (skepapi.TargetStatus, error)
@@ -41,6 +43,8 @@ func (h *dataHandlers) routes() []route {
 		{"POST /skep/volumes/{name}/move", writes, slow, tiny, h.move},
 		{"DELETE /skep/volumes/{name}", writes, slow, 0, h.removeVolume},
 		{"GET /skep/transfers", reads, listing, 0, callHandler(h.control, Data.Transfers)},
+		{"GET /skep/losses", reads, listing, 0, callHandler(h.control, Data.Losses)},
+		{"POST /skep/nodes/{id}/recover", writes, slow, tiny, h.recoverNode},
 		{"GET /skep/backups", reads, listing, 0, callHandler(h.control, Data.Backups)},
 		{"POST /skep/services/{id}/backup", writes, slow, 0, h.run(cluster.BackupVolumes)},
 		{"POST /skep/backups/run", writes, slow, 0, h.run(cluster.BackupSwarm)},
@@ -86,6 +90,17 @@ func (h *dataHandlers) move(w http.ResponseWriter, r *http.Request) error {
 	}
 	return callHandler(h.control, func(c Data, ctx context.Context) (skepapi.TransferStatus, error) {
 		return c.Move(ctx, r.PathValue("name"), req, rightsOf(r).Rights())
+	})(w, r)
+}
+
+func (h *dataHandlers) recoverNode(w http.ResponseWriter, r *http.Request) error {
+	var req skepapi.RecoverRequest
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+
+	return callHandler(h.control, func(c Data, ctx context.Context) (skepapi.NodeRecovery, error) {
+		return c.RecoverNode(ctx, r.PathValue("id"), req)
 	})(w, r)
 }
 

@@ -163,7 +163,7 @@ func stretched(rt route, more int) map[string][]string {
 	all[fmt.Sprintf("headers are %d bytes long, more than %d", maxHead+1, maxHead)] = []string{head(method, path, 0, auth)}
 	unfiltered := path == "/skep/stacks" || path == "/skep/transfers" || path == "/skep/backups" || path == "/skep/alerts" || path == "/skep/problems" ||
 		path == "/skep/risks" || path == "/skep/seals" || path == "/skep/follows" || strings.HasPrefix(path, "/info") || strings.HasPrefix(path, "/system") ||
-		strings.HasSuffix(path, "/revisions") || strings.HasSuffix(path, "/maintenance") || path == "/skep/removals"
+		strings.HasSuffix(path, "/revisions") || strings.HasSuffix(path, "/maintenance") || path == "/skep/removals" || path == "/skep/losses"
 	if rt.class == listing && !unfiltered {
 		few := `?filters={"label":[""` + strings.Repeat(`,""`, maxFilters-2+more) + `]}`
 		all[fmt.Sprintf("%d values are more than %d", maxFilters+1, maxFilters)] = []string{head(method, path+few, 0, "")}

@@ -82,6 +82,8 @@ var notes = map[string]string{
 		"Without `Detach`, the client attaches to its container and starts it.",
 	"POST /skep/services/{id}/renew":           "skep only. Lets the job of an attached one-off command run for another minute.",
 	"GET /skep/stacks":                         "skep only. Lists the stacks that have revisions, each with its newest one. It also answers without a leader.",
+	"GET /skep/losses":                         "skep only. Lists the kept volumes with the `Source` of their newest copy, and the `Seconds` of writes that it lacks.",
+	"POST /skep/nodes/{id}/recover":            "skep only. Starts the services of a lost node from the newest copies of their volumes. `DryRun` only returns the `Losses`.",
 	"GET /skep/risks":                          "skep only. Lists what the loss of one server would cost, each with `Kind`, `Text` and `Advice`.",
 	"GET /skep/reboots":                        "skep only. Lists the nodes with the `Phase` of their reboot, and whether one is `Needed`.",
 	"POST /skep/reboots":                       "skep only. Queues the reboots of `Nodes`, or of `All`, and returns their `Outages`. `DryRun` changes nothing.",

@@ -288,7 +288,7 @@ func TestRights(t *testing.T) {
 						if stacks != nil && stack == own && need.On != access.NoObject && strings.Contains(body, foreign) {
 							t.Errorf("shows another stack: %s", what)
 						}
-						empty := pattern == "GET /events" || pattern == "GET /skep/seals"
+						empty := pattern == "GET /events" || pattern == "GET /skep/seals" || pattern == "GET /skep/losses"
 						if need.On == access.OnList && role.Includes(need.Role) && !empty && !strings.Contains(body, own) {
 							t.Errorf("lacks the client's objects: %s", what)
 						}

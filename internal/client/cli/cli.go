@@ -263,7 +263,8 @@ const gettingStarted = `Getting Started:
   stack rollback     Return to an earlier revision
   backup target add  Choose where backups are stored
   backup run         Make a backup now
-  backup restore     Restore the volumes of a service
+  backup restore     Restore the volumes of a service or stack
+  node recover       Bring back the services of a lost node
   volume ls          List volumes
   service ps         Show where the tasks of a service run
   node demote        Turn a manager into a worker

@@ -164,14 +164,14 @@ func listBackups(ctx context.Context, v *visit, wanted func(service string) bool
 	for _, b := range slices.Backward(backups) {
 		ofOtherSwarm, good := b.Swarm != "", b.State == cluster.BackupDone && b.Suspect == ""
 		switch service := cmp.Or(b.Owner, b.Service); {
-		case ofOtherSwarm || scheduleWorks[service] || b.BeforeDeploy && !good:
+		case ofOtherSwarm || b.Local() || scheduleWorks[service] || !b.OfSchedule() && !good:
 			// The backup says nothing about the schedule, or a newer scheduled one has succeeded.
 		case b.State == cluster.BackupFailed:
 			failure[service] = cmp.Or(failure[service], "has failed: "+b.Err)
 		case b.Suspect != "":
 			failure[service] = cmp.Or(failure[service], "is suspect: "+b.Suspect)
 		case b.State == cluster.BackupDone:
-			lastDone[service], scheduleWorks[service] = cmp.Or(lastDone[service], b.Time()), !b.BeforeDeploy
+			lastDone[service], scheduleWorks[service] = cmp.Or(lastDone[service], b.Time()), b.OfSchedule()
 		}
 		row, listed := backupRow{b}, list.All || b.OfService() || b.State == cluster.BackupFailed
 		if listed && wanted(cmp.Or(b.Owner, b.Service)) && matches(list.Query, row.Subject(), b.Owner, volumeNames(b.Volumes), row.Word(), b.Target, b.ID) {
@@ -179,7 +179,11 @@ func listBackups(ctx context.Context, v *visit, wanted func(service string) bool
 		}
 	}
 	for _, s := range services {
-		if name, schedule := s.Spec.Name, s.Spec.Labels[labels.Backup]; schedule != "" && wanted(name) && matches(list.Query, name) {
+		name, schedule := s.Spec.Name, s.Spec.Labels[labels.Backup]
+		if !lastDone[name].IsZero() {
+			schedule = cmp.Or(schedule, labels.DefaultBackup)
+		}
+		if schedule != "" && !labels.Parse(s.Spec.Labels).NoBackup() && wanted(name) && matches(list.Query, name) {
 			list.Services = append(list.Services, scheduledBackup{s.ID, name, schedule, lastDone[name], failure[name]})
 		}
 	}

@@ -69,6 +69,7 @@ type nodeView struct {
 	DrainWarning     string
 	Labels           string
 	Platform         string
+	AtRisk           nodeData
 }
 
 func showNode(ctx context.Context, v *visit) (*view, error) {
@@ -85,6 +86,7 @@ func showNode(ctx context.Context, v *visit) (*view, error) {
 		Labels:   strings.Join(labelLines(n.Spec.Labels), "\n"),
 		Platform: n.Description.Platform.OS + "/" + n.Description.Platform.Architecture,
 	}
+	shown.AtRisk = dataOf(ctx, v, n.ID)
 	shown.Disk = disks(v.source, true).ByNode[n.ID]
 	if n.Spec.Availability == swarm.NodeAvailabilityActive {
 		shown.DrainWarning = v.drainWarning(ctx, n.ID)

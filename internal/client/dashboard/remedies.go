@@ -55,6 +55,10 @@ func (p problemRow) Remedy() link {
 		return link{"See the host names", Path + "hostnames"}
 	case health.Backup, health.SwarmBackup:
 		return link{"See the backups", Path + "backups"}
+	case health.NodeDown:
+		return link{"Open the node", Path + "nodes/" + p.NodeID}
+	case health.LostWrites:
+		return link{"See the volumes", Path + "volumes"}
 	case health.Receiver:
 		return link{"See the receivers", Path + "alerts"}
 	}

@@ -6,8 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/api/rawapi"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -64,6 +71,7 @@ func Upgrade(ctx context.Context, o UpgradeOptions) error {
 			return withHint(ctx, fmt.Errorf("the backup: %w", err), unchanged+" To go on without a backup, use --no-backup.")
 		}
 	}
+	tiedBefore, known := u.tiedVolumes(ctx)
 	err = u.apply(ctx)
 	if err == nil {
 		err = u.replaceGateways(ctx, o.ReplaceGateways)
@@ -72,7 +80,28 @@ func Upgrade(ctx context.Context, o UpgradeOptions) error {
 		return withHint(ctx, err, "The upgrade has stopped. Fix that, and run the same command again to go on.")
 	}
 	u.say("All nodes run skep %s.", describe(u.release.Build))
+
+	tied, _ := u.tiedVolumes(ctx)
+	if tied = slices.DeleteFunc(tied, func(x string) bool { return slices.Contains(tiedBefore, x) }); known && len(tied) > 0 {
+		u.say("These services now stay with their data, and wait if its node is lost. The label %s=false ends that:\n  %s",
+			labels.KeepData, strings.Join(tied, "\n  "))
+	}
+
 	return nil
+}
+
+// tiedVolumes describes the volumes that tie services to their nodes. known is false if the managers cannot say that.
+func (u *upgrader) tiedVolumes(ctx context.Context) (tied []string, known bool) {
+	var all []skepapi.NodeVolume
+	err := rawapi.GetJSON(ctx, u.manager, "/skep/volumes", &all)
+
+	for _, v := range all {
+		if v.OnDrain == skepapi.DrainMoves || v.OnDrain == skepapi.DrainStays {
+			tied = append(tied, sanitize.Line(fmt.Sprintf("%s: %s on %s", strings.Join(v.Services, ", "), cmp.Or(v.Directory, v.Name), v.Node)))
+		}
+	}
+
+	return tied, err == nil || errdefs.IsNotImplemented(err) || errdefs.IsNotFound(err)
 }
 
 // plan logs in to all nodes and verifies their packages. It changes nothing.

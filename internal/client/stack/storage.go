@@ -90,7 +90,7 @@ func keepsAnonymous(ctx context.Context, api client.APIClient, spec *swarm.Servi
 	r := spec.Mode.Replicated
 	s, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
 	byDefault := labels.Parse(s.Swarm.Spec.Labels).KeepData
-	return err == nil && byDefault != nil && *byDefault && r != nil && (r.Replicas == nil || *r.Replicas <= 1)
+	return err == nil && !labels.IsOff(byDefault) && r != nil && (r.Replicas == nil || *r.Replicas <= 1)
 }
 
 // scopedBy returns the stack that has given a volume its name, or "".

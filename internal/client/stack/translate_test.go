@@ -537,13 +537,11 @@ func TestAnExistingSiteKeepsItsOrder(t *testing.T) {
 func TestThePlanNamesItsDefaults(t *testing.T) {
 	p := newProject(t, "compose.yaml={services: {db: {image: i, command: x, volumes: [data:/d]}}, volumes: {data: {}}}")
 	p.facts.KeepData = nil
-	for file, words := range map[string]string{"": "Compose's default", "compose.yaml": "a swarm's default"} {
-		plan, err := p.plan(compose.Source{Files: strings.Fields(file)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		p.is(strings.Count(fmt.Sprint(plan.Stack.Translations), words), "2")
+	plan, err := p.plan(compose.Source{})
+	if err != nil {
+		t.Fatal(err)
 	}
+	p.is(strings.Count(fmt.Sprint(plan.Stack.Translations), "Compose's default"), "2")
 }
 
 func TestADeployRepairsBindsOfPathsThatNoNodeHas(t *testing.T) {

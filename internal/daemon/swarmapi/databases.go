@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 
+	"github.com/skep-dev/skep/internal/node/volume/dataserver"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
+	"github.com/skep-dev/skep/internal/swarm/peerapi"
 )
 
 // ServeDatabases returns the handler for streams of the kind nodeapi.KindDatabases.
@@ -21,4 +23,13 @@ func ServeDatabases(inLayers func(context.Context, nodeapi.DatabaseQuery) error,
 
 		return send([]byte("{}"))
 	}
+}
+
+// DataRoutes returns the routes by which other nodes reach a data server.
+func DataRoutes(server *dataserver.Server) (routes []peerapi.Route) {
+	for _, r := range server.PeerRoutes() {
+		routes = append(routes, peerapi.Route(r))
+	}
+
+	return routes
 }

@@ -3,6 +3,7 @@ package keylock
 
 import (
 	"context"
+	"slices"
 	"sync"
 )
 
@@ -75,4 +76,25 @@ func (k *Keyed) Lock(ctx context.Context, key string) (unlock func(), err error)
 		return nil, err
 	}
 	return func() { t.Unlock(); leave() }, nil
+}
+
+// LockAll locks several keys. It does so in their sorted order, so that two callers cannot wait for each other.
+func (k *Keyed) LockAll(ctx context.Context, keys []string) (unlock func(), err error) {
+	var unlocks []func()
+	unlockAll := func() {
+		for _, unlock := range unlocks {
+			unlock()
+		}
+	}
+
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
+		unlock, err := k.Lock(ctx, key)
+		if err != nil {
+			unlockAll()
+			return nil, err
+		}
+		unlocks = append(unlocks, unlock)
+	}
+
+	return unlockAll, nil
 }

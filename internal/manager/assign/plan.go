@@ -487,7 +487,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	in.overdue, in.takesOver = slot.Overdue(w.v, t), w.takesOver(svc, t)
 	var data nodeapi.WantedData
 	if svc != nil && !t.Status.State.Terminal() {
-		if data = slot.DataOf(w.v, t); len(data.Volumes) > 0 || data.Anonymous {
+		if data = slot.DataOf(w.v, t); len(data.Volumes) > 0 || data.Anonymous || data.Databases {
 			in.data = fmt.Sprint(data)
 		}
 		in.exclusive = cluster.StartsFirst(svc.Spec) && !slot.MayOverlap(w.v, t)

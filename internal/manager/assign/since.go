@@ -79,6 +79,7 @@ func (p *Planner) since(v store.View) changed {
 			}
 		}
 	}
+	c.adoptedStacks(p.last, v)
 	// A delayed stop can be released without a change in the store.
 	for id := range p.held {
 		c.nodes[id] = true
@@ -127,6 +128,27 @@ func (c *changed) markAll(p *Planner, v store.View) {
 	}
 	for id := range p.nodes {
 		c.nodes[id] = true
+	}
+}
+
+// adoptedStacks adds the services of each stack that has got its first revision or lost its last: they keep other data by
+// default.
+func (c *changed) adoptedStacks(last, v store.View) {
+	hasRevision := func(v store.View, name string) bool {
+		return cmp.Or(store.Stacks.Get(v, name), &cluster.Stack{}).Revision > 0
+	}
+
+	written, deleted := store.Diff(store.Stacks.List(last), store.Stacks.List(v), func(s *cluster.Stack) string { return s.Name })
+	for _, stack := range append(written, deleted...) {
+		if hasRevision(last, stack.Name) == hasRevision(v, stack.Name) {
+			continue
+		}
+
+		for _, s := range v.Services() {
+			if s.Spec.Labels[cluster.LabelStack] == stack.Name {
+				c.service(nil, s, v)
+			}
+		}
 	}
 }
 

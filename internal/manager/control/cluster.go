@@ -227,6 +227,7 @@ func specViolations(s swarm.Spec) (found violations) {
 	_, err := cluster.Underlay(&s)
 	found.add(err)
 	found.add(labels.Parse(s.Labels).Err(labels.KeepData))
+	found.add(labels.Parse(s.Labels).Err(labels.AutoRecover))
 	found.add(labels.Parse(s.Labels).Err(labels.AlertAfter))
 	found.add(labels.Parse(s.Labels).Err(labels.RebootWindow))
 	found.add(labels.Parse(s.Labels).Err(labels.AvoidSubnets))

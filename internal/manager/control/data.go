@@ -40,9 +40,17 @@ func (d *draft) checkDataLabels() {
 	if o.OneNode != "" && d.spec.Labels[cluster.LabelStack] == "" {
 		d.add(invalid("the label %s is for the services of a stack", labels.OneNode))
 	}
-	for _, name := range []string{labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupFreezeLimit,
-		labels.BackupTarget, labels.BackupTimeout} {
-		if _, has := d.spec.Labels[name]; has && d.spec.Labels[labels.Backup] == "" {
+	if o.AutoRecover != nil && *o.AutoRecover && (labels.IsOff(o.Standby) || labels.IsOff(o.KeepData)) {
+		d.add(invalid("the label %s needs a standby of a kept volume, and another label turns that off", labels.AutoRecover))
+	}
+
+	// Without a schedule, only the copies of kept volumes are backed up.
+	needSchedule := []string{labels.BackupCommand, labels.BackupMethod}
+	if o.NoBackup() || labels.IsOff(o.KeepData) || len(cluster.NamedVolumes(d.spec)) == 0 && !keeps {
+		needSchedule = append(needSchedule, labels.BackupKeep, labels.BackupFreezeLimit, labels.BackupTarget, labels.BackupTimeout)
+	}
+	for _, name := range needSchedule {
+		if _, has := d.spec.Labels[name]; has && o.Backup == "" {
 			d.add(invalid("the label %s needs the label %s", name, labels.Backup))
 		}
 	}

@@ -40,7 +40,9 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 		{labels: "backup=@daily backup.load-command=load", want: "needs the label skep.backup.command"},
 		{labels: "backup=@daily backup.command=dump backup.method=stop", want: "needs a task that runs"},
 		{labels: "backup=@daily backup.method=stop backup.freeze-timeout=5s", want: "limits a freeze"},
-		{labels: "backup.keep=last=3", want: "needs the label skep.backup"},
+		{labels: "backup.keep=last=3"},
+		{labels: "backup.keep=last=3 keep-data=false", want: "needs the label skep.backup"},
+		{labels: "backup.keep=last=3 backup=false", want: "needs the label skep.backup"},
 		{labels: "backup=@daily backup.keep=last=0", want: "skep.backup.keep"},
 	} {
 		spec := webSpec("db")

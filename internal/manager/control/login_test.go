@@ -29,7 +29,7 @@ func TestUpdatesAndRollbacksSayWhatTheySwitchOff(t *testing.T) {
 		says   string
 	}{
 		{[]string{"skep.http.host", "a.test", "skep.http.login", "alice"}, "its login is switched off"},
-		{[]string{"skep.backup", "@daily", "skep.backup.command", "true"}, "its backups are switched off"},
+		{[]string{"skep.backup", "@daily", "skep.backup.command", "true"}, "its schedule of backups ends"},
 	} {
 		api, with, without := swarmWithObjects(t, store.Format).apis["m1"], editedSpec(withLabels(c.labels...)), editedSpec(withLabels())
 		created, err := api.Services.Create(t.Context(), *with, ServiceOptions{})

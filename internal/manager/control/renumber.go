@@ -95,7 +95,7 @@ func nextIngressSubnet(v store.View, n *cluster.Network, requested netip.Prefix)
 		return requested, checkIngressSubnet(v, requested)
 	}
 	pools, bits := v.Cluster().AddressPools(false)
-	next := cluster.ChooseLargeSubnet(pools, bits, v.UsedSubnets(), v.HostSubnets())
+	next := cluster.ChooseLargeSubnet(pools, bits, cluster.UsedSubnets(v.Networks()), v.HostSubnets())
 	switch current := riskOf(v, n.Subnet); {
 	case next.IsValid() && riskOf(v, next) != overlapsHost &&
 		(!isAutomatic(n) || riskOf(v, next) < current || next.Bits() < n.Subnet.Bits()):
@@ -195,7 +195,7 @@ func isAutomatic(n *cluster.Network) bool {
 // new hosts may use. The networks keep their ids, so the changes must be applied before any loop or node sees them.
 func RenumberRestored(v store.View) (changes []store.Change) {
 	pools, bits := v.Cluster().AddressPools(false)
-	used, hosts := v.UsedSubnets(), v.HostSubnets()
+	used, hosts := cluster.UsedSubnets(v.Networks()), v.HostSubnets()
 	networks := slices.Clone(v.Networks())
 	if i := slices.Index(networks, v.Ingress()); i > 0 { // it is first, as in a new swarm
 		networks[0], networks[i] = networks[i], networks[0]

@@ -8,11 +8,15 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
 // the work there.
 type API struct {
+	// Losses says what the loss of their node would cost of the kept volumes. It may be nil.
+	Losses func(context.Context) ([]skepapi.Loss, error)
+
 	calls *calls.Table
 	self  string
 	find  func(ctx context.Context, ref string) (swarm.Node, error)
@@ -23,7 +27,7 @@ type none struct{}
 // New adds the calls to the table of the manager with the node id self. find returns a node by its name or id.
 func New(t *calls.Table, self string, find func(context.Context, string) (swarm.Node, error)) *API {
 	return calls.Add(t, func(t *calls.Table) *API {
-		a := &API{t, self, find}
+		a := &API{calls: t, self: self, find: find}
 		calls.Register(t, "risks", calls.ReadsObserved, a.risks)
 		calls.Register(t, "reboots", calls.Reads, a.reboots)
 		calls.Register(t, "reboot.request", calls.Writes, a.request)

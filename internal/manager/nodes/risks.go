@@ -25,9 +25,13 @@ func (a *API) Risks(ctx context.Context) ([]skepapi.Risk, error) {
 	return calls.Ask(ctx, a.calls, "risks", none{}, a.risks)
 }
 
-func (a *API) risks(context.Context, none) ([]skepapi.Risk, error) {
+func (a *API) risks(ctx context.Context, _ none) ([]skepapi.Risk, error) {
 	now, v := time.Now(), a.calls.Store.View()
 	r := &riskList{now: now, v: v, all: []skepapi.Risk{}, stranded: schedule.Stranded(now, v)}
+	if a.Losses != nil {
+		r.losses, _ = a.Losses(ctx) // without a leader, only the backups are known
+	}
+
 	alone, routes := len(v.Nodes()) == 1, v.Routes()
 	if alone {
 		r.add(skepapi.RiskManagers, nil, "Add two servers with 'skep node add'.", "Everything stops: the swarm has one server.")
@@ -59,6 +63,7 @@ type riskList struct {
 	now      time.Time
 	v        store.View
 	stranded map[string]schedule.Obstacle
+	losses   []skepapi.Loss
 	all      []skepapi.Risk
 }
 
@@ -94,6 +99,19 @@ func (r *riskList) data(s *cluster.Service, tasks []*cluster.Task) bool {
 		backup = "its last backup is " + strings.ToLower(units.HumanDuration(r.now.Sub(oldest))) + " old"
 		advice = "Back it up more often, or replicate it: see docs/operate/availability.md."
 	}
+
+	loss := r.lossOf(s)
+	if loss.Source == cluster.FromStandby {
+		backup = fmt.Sprintf("its standby on %s is %s old", loss.Standby, time.Duration(loss.Seconds)*time.Second)
+		advice = "'skep node recover " + loss.Node + "' then starts it there."
+	}
+	if loss.Automatic {
+		advice = "It then starts there by itself, after three minutes."
+	}
+	if loss.Reason != "" {
+		advice += " It could be safer: " + loss.Reason + "."
+	}
+
 	switch node := r.v.Node(tasks[0].NodeID).Hostname(); {
 	case !onOneNode(tasks):
 		r.add(skepapi.RiskVolume, s, "A replicated database needs nothing more than its own backups. Otherwise: "+advice,
@@ -105,6 +123,17 @@ func (r *riskList) data(s *cluster.Service, tasks []*cluster.Task) bool {
 			"%s starts elsewhere without its data on %s (%s); %s.", s.Spec.Name, node, list, backup)
 	}
 	return true
+}
+
+// lossOf returns the worst loss of a service's kept volumes, or a zero one.
+func (r *riskList) lossOf(s *cluster.Service) (worst skepapi.Loss) {
+	for _, l := range r.losses {
+		if slices.Contains(l.ServiceIDs, s.ID) && (worst.Node == "" || l.At.Before(worst.At)) {
+			worst = l
+		}
+	}
+
+	return worst
 }
 
 // lastBackup returns the time of the newest good backup or dump of a volume on a node, or zero.

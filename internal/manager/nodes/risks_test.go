@@ -37,6 +37,9 @@ func TestRisksAndOutages(t *testing.T) {
 	add("big", nil, swarm.TaskSpec{Resources: &swarm.ResourceRequirements{Reservations: &swarm.Resources{MemoryBytes: 2 << 30}}}, "a", "b")
 	s.AddDatabase("db", "a", "skep.keep-data=true")
 	s.AddDatabase("loose", "b")
+	c := *s.View().Cluster()
+	c.Spec = &swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{"skep.keep-data": "false"}}}
+	s.Write(store.PutCluster(&c))
 	s.Write(store.Backups.Create(&cluster.Backup{
 		ID: "x", Kind: cluster.BackupDump, State: cluster.BackupDone, Snapshot: "x", Started: time.Now().Add(-9 * time.Hour),
 		Dumped: []cluster.TransferVolume{{Name: "dbdata"}},

@@ -269,13 +269,16 @@ func (d *driver) beginCheck(ctx context.Context, op checkSite) {
 
 // backUp asks for the backups of a restore point.
 func (d *driver) backUp(ctx context.Context, op backUp) func(*cluster.Revision) {
-	runs, err := d.Volumes.Run(ctx, volumes.RunRequest{Kind: cluster.BackupVolumes, Service: op.service, BeforeDeploy: true})
+	runs, err := d.Volumes.Run(ctx, volumes.RunRequest{Kind: cluster.BackupVolumes, Service: op.service, BeforeDeploy: true, Local: op.local})
 	now := time.Now().UTC()
 
 	return func(r *cluster.Revision) {
 		point := &r.RestorePoints[slices.IndexFunc(r.RestorePoints, func(p cluster.RestorePoint) bool { return p.Service == op.service })]
 		point.Tried, point.Backups = now, nil
-		point.Done = err == nil && len(runs) == 0 // it has nothing to back up
+		point.Done = err == nil && len(runs) == 0 && !op.local // it has nothing to back up
+		if op.local {
+			point.Err = "it has no volume to copy" // unless the runs or err say otherwise
+		}
 
 		if err != nil {
 			point.Err = sanitize.Shorten(sanitize.Line(sanitize.WithoutRPC(err.Error())), maxWarning)

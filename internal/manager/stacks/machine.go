@@ -35,7 +35,10 @@ type (
 		plan *plan.Plan
 	}
 	// backUp asks for the backups of a service.
-	backUp struct{ service string }
+	backUp struct {
+		service string
+		local   bool // see cluster.RestorePoint
+	}
 	// checkSite begins the check of a service's site, which must answer at least as well as the grade least.
 	checkSite struct {
 		service *cluster.Service
@@ -190,8 +193,8 @@ func (s *step) awaitTurn() {
 	}
 
 	r.RestorePoints = nil
-	if r.Migrates && s.v.Target("") != nil { // without a target, the stack has no backups
-		r.RestorePoints = p.RestorePoints()
+	if r.Migrates {
+		r.RestorePoints = restorePoints(s.v, p)
 	}
 
 	switch {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
 )
@@ -19,8 +20,18 @@ const (
 	backupRetry = 10 * time.Second
 )
 
+// restorePoints returns those that a migration needs. They are local for the services that have no target.
+func restorePoints(v store.View, p *plan.Plan) []cluster.RestorePoint {
+	points := p.RestorePoints(func(id string) bool { return slot.WantsBackups(v, v.Service(id)) })
+	for i := range points {
+		points[i].Local = v.Target("") == nil || !slot.HasBackups(v, v.ServiceByName(points[i].Service))
+	}
+
+	return points
+}
+
 // backUp makes the restore points of a migration. It never lets the migration run without one, unless a user has
-// accepted that.
+// accepted that. A local one is tried only once, since a stack without backups is not held.
 func (s *step) backUp() {
 	r := s.r
 	waited := s.Now.Sub(r.Entered(cluster.BackingUp))
@@ -39,8 +50,12 @@ func (s *step) backUp() {
 		if point.Done {
 			continue
 		}
+		if point.Local && !point.Tried.IsZero() && len(point.Backups) == 0 {
+			warn(r, "service "+point.Service+" has no restore point, so the migration cannot be undone for it: "+point.Err)
+			continue
+		}
 		if len(point.Backups) == 0 && s.Now.Sub(point.Tried) >= max(backupRetry, waited/5) {
-			s.do(backUp{point.Service})
+			s.do(backUp{point.Service, point.Local})
 		}
 
 		r.Waits = cmp.Or(r.Waits, strings.TrimSuffix("the backup of "+point.Service+": "+point.Err, ": "))
@@ -71,7 +86,7 @@ func (s *step) followBackups(point *cluster.RestorePoint) (running bool) {
 			point.Backups, point.Err = nil, "it was cancelled"
 			return false
 		case b.Stored() && b.Spare: // a dump that is not needed, since the same request has copied all volumes
-		case b.Stored():
+		case b.Stored(), b.Local() && b.State == cluster.BackupDone:
 			stored = append(stored, id)
 		case b.Over():
 			point.Backups, point.Err = nil, sanitize.Shorten(sanitize.Line(b.Err), maxWarning)

@@ -59,7 +59,7 @@ func (s *step) fetch() {
 	}
 }
 
-// stage begins the transfer of a restore. If an earlier one has one of its volumes, it comes after that.
+// stage begins the transfer of a restore.
 func (s *step) stage(x *cluster.Restore) {
 	have := s.state()
 	at := slices.IndexFunc(have.Restores, func(b cluster.Backup) bool { return b.ID == x.Backup })
@@ -69,15 +69,7 @@ func (s *step) stage(x *cluster.Restore) {
 	}
 
 	b := have.Restores[at]
-	var after []string
-	for _, earlier := range s.r.Restores {
-		t := store.Transfers.Get(s.v, earlier.Transfer)
-		if t != nil && slices.ContainsFunc(b.Sources(), func(v cluster.TransferVolume) bool { return t.Has(v.Name) }) {
-			after = append(after, t.ID)
-		}
-	}
-
-	id, changes, err := volumes.StageRestore(s.v, b.ID, have.VolumeFor(b), after, s.r.Order.Rights)
+	id, changes, err := volumes.StageRestore(s.v, b.ID, have.VolumeFor(b), s.r.Restores, s.r.Order.Rights)
 	if err != nil {
 		s.failRestore(*x, err.Error())
 		return

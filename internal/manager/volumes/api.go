@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes/standby"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
@@ -23,6 +24,8 @@ import (
 type Config struct {
 	Nodes  datacall.Connect
 	Restic *restic.Runner
+	// Standbys is the loop of this manager.
+	Standbys *standby.Loop
 	// Progress returns the bytes of a transfer that have been copied, and all of them.
 	Progress func(id string) (copied, total int64)
 }
@@ -45,6 +48,8 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "data.move", calls.Writes, a.move)
 		calls.Register(t, "data.remove", calls.Writes, a.removeVolume)
 		calls.Register(t, "data.transfers", calls.ReadsObserved, a.transfers)
+		calls.Register(t, "data.losses", calls.ReadsObserved, recoveries{a}.losses)
+		calls.Register(t, "data.recover", calls.Writes, recoveries{a}.recoverNode)
 		calls.Register(t, "backup.targets", calls.Reads, a.targets)
 		calls.Register(t, "backup.target.put", calls.Writes, a.putTarget)
 		calls.Register(t, "backup.target.remove", calls.Writes, a.removeTarget)

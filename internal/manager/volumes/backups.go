@@ -64,7 +64,7 @@ func findBackup(v store.View, ref string, rights *cluster.ClientRights) (*cluste
 		return nil, errs.Invalidf("backup %.255s is ambiguous (%d matches found)", ref, len(found))
 	case found[0].Snapshot == "":
 		return nil, errs.Conflictf("backup %.255s has no data: it is %s", ref, found[0].State)
-	case v.Target(found[0].Target) == nil:
+	case v.Target(found[0].Target) == nil && !found[0].Local():
 		return nil, errs.NotFoundf("the target %s has been removed", found[0].Target)
 	}
 	return found[0], nil
@@ -103,6 +103,8 @@ type RunRequest struct {
 	Percent int    // of the data that a check reads
 	// BeforeDeploy asks for backups of Service with Backup.BeforeDeploy.
 	BeforeDeploy bool `json:",omitempty"`
+	// Local asks for local restore points instead.
+	Local bool `json:",omitempty"`
 	// If Rights are those for a part of the swarm, BackupSwarm stands for the services in that part.
 	Rights *cluster.ClientRights `json:",omitempty"`
 }
@@ -135,7 +137,7 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 			samePending := func(x *cluster.Backup) bool {
 				return x.State == cluster.BackupPending && x.Kind == b.Kind && x.Target == b.Target && x.Repository == b.Repository &&
 					x.Service == b.Service && x.Slot == b.Slot && x.Percent == b.Percent && x.BeforeDeploy == b.BeforeDeploy &&
-					b.Kind != cluster.BackupSwarm
+					!x.Frequent && b.Kind != cluster.BackupSwarm
 			}
 			if at := slices.IndexFunc(store.Backups.List(v), samePending); at >= 0 {
 				runs[i] = store.Backups.List(v)[at]
@@ -163,7 +165,7 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 	return list, err
 }
 
-// errWaiting ends the edit in API.run without a write. Clients do not get it.
+// errWaiting ends an edit without a write, since its work has been requested before. Clients do not get it.
 var errWaiting = errors.New("all runs wait already")
 
 // runsOf returns the runs that a request asks for, without ids.
@@ -171,6 +173,12 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 	switch {
 	case v.Recovery() != nil:
 		return nil, errRecovering
+	case r.Local:
+		s, err := findService(v, r.Service)
+		if err != nil {
+			return nil, err
+		}
+		return backup.PointsOf(v, s), backup.CheckBeforeDeploy(v, s)
 	case v.Target("") == nil:
 		return nil, errs.Conflictf("the swarm has no backup target: an admin adds one with 'skep backup target add'")
 	case r.Kind == cluster.BackupVolumes:
@@ -181,7 +189,7 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 		return runsOfService(v, s, r.BeforeDeploy)
 	}
 	for _, s := range v.Services() {
-		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) && (!r.ofPart() || r.Rights.Owns(s.Spec.Labels)) {
+		if r.Kind == cluster.BackupSwarm && slot.HasBackups(v, s) && (!r.ofPart() || r.Rights.Owns(s.Spec.Labels)) {
 			serviceRuns, err := runsOfService(v, s, false)
 			if err = cmp.Or(err, store.AwaitsDump(v, s)); err != nil { // the other services are still backed up
 				serviceRuns = []*cluster.Backup{{
@@ -279,8 +287,8 @@ func runsOfService(v store.View, s *cluster.Service, beforeDeploy bool) ([]*clus
 		}
 	}
 	switch {
-	case !backup.Wanted(s):
-		return nil, errs.Invalidf("service %s has no backups: give it the label %s, or use 'skep service update --backup'", s.Spec.Name, labels.Backup)
+	case !slot.HasBackups(v, s):
+		return nil, errs.Invalidf("service %s has no backups: give it a schedule in the label %s, or use 'skep service update --backup'", s.Spec.Name, labels.Backup)
 	case target == nil:
 		return nil, errs.NotFoundf("backup target %.255s not found", s.Options().BackupTarget)
 	case target.ReadOnly:

@@ -65,7 +65,10 @@ func (a *API) planServiceRestore(ctx context.Context, r serviceRestoreReq) (skep
 			return r.Rights != nil && s != nil && !r.Rights.Owns(s.Spec.Labels)
 		})
 	}
-	plan, err := restore.Choose(backups, volumes, r.ServiceRestore)
+	plan, err := restore.Choose(backups, volumes, r.ServiceRestore, func(name string) bool {
+		s := v.ServiceByName(name)
+		return r.Until.IsZero() || s != nil && s.CreatedAt.Before(r.Until)
+	})
 	for i := 0; i < len(plan.Restores) && err == nil; i++ {
 		b := plan.Restores[i].Backup
 		var t *cluster.Transfer
@@ -78,7 +81,7 @@ func (a *API) planServiceRestore(ctx context.Context, r serviceRestoreReq) (skep
 			continue
 		}
 		warnings, notMountedErr := restore.CheckUsers(volumes, cmp.Or(b.Owner, b.Service), t.Volumes)
-		notMountedErr = cmp.Or(notMountedErr, checkCopies(v, v.ServiceByName(r.Service), t))
+		notMountedErr = cmp.Or(notMountedErr, checkCopies(v, v.ServiceByName(b.Owner), t))
 		// A user who names the id of a backup gets it restored, even if the service does not mount its volumes.
 		namesID := r.Service != b.Owner && r.Service != b.Service && strings.HasPrefix(b.ID, r.Service)
 		if plan.Warnings = append(plan.Warnings, warnings...); !namesID {

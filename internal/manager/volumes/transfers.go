@@ -73,6 +73,9 @@ func (a *API) move(ctx context.Context, r moveReq) (status skepapi.TransferStatu
 		if err != nil {
 			return nil, err
 		}
+		if t.Source == cluster.FromNode {
+			t.Prefer = a.Standbys.NodeWith(r.Volume)
+		}
 		if status = a.status(v, t); t.Source != cluster.FromNode || t.From != t.To {
 			return begin(v, t, r.Rights)
 		}
@@ -150,7 +153,7 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 		return nil, errs.Conflictf("%d nodes have a volume %s, each with its own data: choose the one that counts with "+
 			"'skep volume move --existing %[2]s NODE'", len(o.Copies), o.Name)
 	case from.Down():
-		return nil, errs.Conflictf("volume %s is on node %s, which is lost. Bring it back, restore a backup with 'skep backup restore', "+
+		return nil, errs.Conflictf("volume %s is on node %s, which is lost. Bring it back, run 'skep node recover %[2]s', "+
 			"or start empty with 'skep volume move --empty %[1]s NODE'", o.Name, slot.NodeName(v, o, t.From))
 	}
 	return t.In(cluster.TransferRequested, time.Now()), nil
@@ -329,7 +332,12 @@ func planRestore(v store.View, r restoreReq) (*cluster.Transfer, error) {
 		}
 		t.To = n.ID
 	}
+	if b.Local() {
+		t.To = cmp.Or(t.To, b.NodeID)
+	}
 	switch nameErr := checkNewName(v, r.Rights, b.Labels, r.As); {
+	case b.Local() && (t.To != b.NodeID || v.Node(b.NodeID).Down()):
+		return nil, errs.Conflictf("backup %.12s is a restore point on the disk of node %s, and can be restored only there", b.ID, b.Node)
 	case b.Kind == cluster.BackupDump:
 		err := planLoad(v, b, t, r)
 		return t.In(cluster.TransferRequested, time.Now()), err

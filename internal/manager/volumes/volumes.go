@@ -125,7 +125,7 @@ func lastBackup(v store.View, row skepapi.NodeVolume) (last time.Time) {
 		if aside && b.Started.After(v.EditVolume(row.Name).CreatedAt) && !b.HasVolume(row.Name, "") {
 			continue
 		}
-		if has && b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk && b.Started.After(last) {
+		if has && b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk && !b.Local() && b.Started.After(last) {
 			last = b.Started
 		}
 	}

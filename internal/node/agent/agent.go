@@ -52,6 +52,8 @@ type Config struct {
 	NodeID  string
 	// Describe returns the node's description. Templates use its host name and platform.
 	Describe func() swarm.NodeDescription
+	// Leases is nil if no volume can be recovered automatically.
+	Leases Leases
 	// Starts is a semaphore that limits how many tasks are created or started at once. It is shared with the
 	// engine. If it is nil, the agent uses its own.
 	Starts chan struct{}
@@ -182,6 +184,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.spawn(ctx, records)
 	fenced := make(chan struct{}, 1)
 	a.wg.Go(func() { a.enforceFences(ctx, fenced) })
+	if a.cfg.Leases != nil {
+		a.wg.Go(func() { a.renewLeases(ctx) })
+	}
 	a.wg.Go(func() { a.reportPaused(ctx) })
 	defer a.cfg.Health.Replace(health.TaskPullsFail, nil)
 	for {

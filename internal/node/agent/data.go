@@ -26,6 +26,8 @@ type LocalVolumes interface {
 	// Attach returns the name of the volume for a mount of a replica, and creates it if necessary. known is its name if the
 	// managers have one, and previous is an anonymous volume that may be taken over. Both may be empty.
 	Attach(ctx context.Context, m cluster.ReplicaMount, known, previous string, labels map[string]string) (string, error)
+	// AttachIfDatabase is like Attach for the anonymous volume of a running task, once that has a database.
+	AttachIfDatabase(m cluster.ReplicaMount, anonymous string, labels map[string]string)
 	// Hostname returns the host name that a volume has stored for a replica, or "". SetHostname does nothing unless the
 	// volume is on the node's disk.
 	Hostname(name, replica string) string
@@ -90,7 +92,7 @@ func (r *stepRun) wouldShare(previous Container, volume string) bool {
 // adoptData makes the anonymous volumes of a container that was created before its service kept its data those of the
 // replica, and records its directories.
 func (r *stepRun) adoptData(ctx context.Context, c Container) error {
-	if r.a.cfg.LocalVolumes == nil || !r.task.Data.Anonymous {
+	if r.a.cfg.LocalVolumes == nil || !r.task.Data.Anonymous && !r.task.Data.Databases {
 		return nil
 	}
 	node := r.a.cfg.Describe()
@@ -109,10 +111,14 @@ func (r *stepRun) adoptData(ctx context.Context, c Container) error {
 			m = specified[i]
 		}
 		// A volume that the managers know may have been removed or set aside, and must not be created again.
-		if m.Type == point.Type && r.knownVolume(point.Destination) == "" {
-			if _, err := r.attach(ctx, m, o, c.Mounts); err != nil {
-				return err
-			}
+		if m.Type != point.Type || r.knownVolume(point.Destination) != "" {
+			continue
+		}
+
+		if !r.task.Data.Anonymous && m.Source == "" && cluster.OnNodeDisk(m) {
+			r.a.cfg.LocalVolumes.AttachIfDatabase(r.replicaMount(m), point.Name, r.replicaLabels(m, o))
+		} else if _, err := r.attach(ctx, m, o, c.Mounts); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -131,7 +137,7 @@ func (r *stepRun) knownVolume(target string) string {
 // attach returns the name of the replica's volume for a mount, or "" if the mount needs none. previous are the mounts of a
 // container whose anonymous volumes may be taken over.
 func (r *stepRun) attach(ctx context.Context, m mount.Mount, origin confine.Origin, previous []container.MountPoint) (string, error) {
-	replica := cluster.ReplicaMount{Service: r.task.ServiceName, Slot: r.task.Slot, Target: path.Clean(m.Target)}
+	replica := r.replicaMount(m)
 	known, anonymous := r.knownVolume(replica.Target), ""
 	switch data := r.task.Data; {
 	case m.Source == "" && cluster.OnNodeDisk(m) && (data.Anonymous && !m.ReadOnly || known != ""):
@@ -143,6 +149,15 @@ func (r *stepRun) attach(ctx context.Context, m mount.Mount, origin confine.Orig
 	default:
 		return "", nil
 	}
+	return r.a.cfg.LocalVolumes.Attach(ctx, replica, known, anonymous, r.replicaLabels(m, origin))
+}
+
+func (r *stepRun) replicaMount(m mount.Mount) cluster.ReplicaMount {
+	return cluster.ReplicaMount{Service: r.task.ServiceName, Slot: r.task.Slot, Target: path.Clean(m.Target)}
+}
+
+// replicaLabels returns the labels of the replica's volume for a mount.
+func (r *stepRun) replicaLabels(m mount.Mount, origin confine.Origin) map[string]string {
 	labels := map[string]string{}
 	if m.VolumeOptions != nil {
 		maps.Copy(labels, m.VolumeOptions.Labels)
@@ -150,7 +165,7 @@ func (r *stepRun) attach(ctx context.Context, m mount.Mount, origin confine.Orig
 	if stack := r.task.ServiceLabels[cluster.LabelStack]; stack != "" {
 		labels[cluster.LabelStack] = stack
 	}
-	return r.a.cfg.LocalVolumes.Attach(ctx, replica, known, anonymous, r.sealing().VolumeLabels(origin.VolumeLabels("", labels)))
+	return r.sealing().VolumeLabels(origin.VolumeLabels("", labels))
 }
 
 // holdsData reports whether what is written to a mount outlasts its container.

@@ -22,13 +22,16 @@ func (a *Agent) Connected(yes bool) {
 	a.fence.change(func(f *fence) {
 		if yes {
 			f.lostAt = time.Time{}
+			for _, t := range f.tasks {
+				t.leased = time.Time{}
+			}
 		} else if f.lostAt.IsZero() {
 			f.lostAt = time.Now()
 		}
 	})
 }
 
-// fence has the tasks with the label skep.fence, and the time from which their deadlines count.
+// fence has the tasks with the label skep.fence or with kept volumes, and the time from which their deadlines count.
 type fence struct {
 	changed chan struct{} // capacity 1
 
@@ -37,13 +40,16 @@ type fence struct {
 	tasks  map[string]*fencedTask // by id
 }
 
-// fencedTask is a task that gets its stop signal after stopAfter without a manager, and KILL after killAfter.
+// fencedTask is a task that is killed at a deadline without a manager. It gets its stop signal before that.
 type fencedTask struct {
-	container            string
-	stopAfter, killAfter time.Duration
-	overdue              bool   // see nodeapi.WantedTask.Overdue
-	err                  string // why it must stop; empty until then
-	killed               bool
+	container string
+	grace     time.Duration
+	limit     time.Duration // its label skep.fence, or 0
+	volumes   []string      // its kept volumes
+	leased    time.Time     // the start of its last lease; zero if it needs none
+	overdue   bool          // see nodeapi.WantedTask.Overdue
+	err       string        // why it must stop; empty until then
+	killed    bool
 }
 
 func (f *fence) change(edit func(*fence)) {
@@ -56,10 +62,16 @@ func (f *fence) change(edit func(*fence)) {
 	}
 }
 
-// track records the deadline of a task. Its grace period comes before the deadline, and takes a third of the time at most.
+// track records what decides the deadline of a task.
 func (f *fence) track(t *nodeapi.WantedTask) {
 	limit := labels.Parse(t.ServiceLabels).Fence
-	if limit == 0 {
+	var volumes []string
+	for _, v := range t.Data.Volumes {
+		if v.Copy != "" {
+			volumes = append(volumes, v.Name)
+		}
+	}
+	if limit == 0 && len(volumes) == 0 {
 		f.forget(t.ID)
 		return
 	}
@@ -72,8 +84,31 @@ func (f *fence) track(t *nodeapi.WantedTask) {
 			f.tasks[t.ID] = &fencedTask{container: t.Name}
 		}
 		x := f.tasks[t.ID]
-		x.stopAfter, x.killAfter, x.overdue = limit-min(period, limit/3), limit, t.Overdue
+		x.grace, x.limit, x.volumes, x.overdue = period, limit, volumes, t.Overdue
 	})
+}
+
+// deadline returns when a task gets its stop signal and when it is killed, with the reason. The times are zero if it may
+// go on. Its grace period takes a third of the time at most.
+func (t *fencedTask) deadline(lostAt time.Time) (stop, kill time.Time, reason string) {
+	if lostAt.IsZero() {
+		return stop, kill, ""
+	}
+
+	if t.limit > 0 {
+		kill = lostAt.Add(t.limit)
+		stop = kill.Add(-min(t.grace, t.limit/3))
+		reason = fmt.Sprintf("no manager has answered this node since %s (%s)", lostAt.UTC().Format(time.TimeOnly), labels.Fence)
+	}
+
+	if end := t.leased.Add(cluster.LeaseTime); !t.leased.IsZero() && (kill.IsZero() || end.Before(kill)) {
+		kill = end
+		stop = kill.Add(-min(t.grace, cluster.LeaseTime/3))
+		reason = fmt.Sprintf("neither a manager nor its standby has answered this node since %s (%s)",
+			t.leased.UTC().Format(time.TimeOnly), labels.AutoRecover)
+	}
+
+	return stop, kill, reason
 }
 
 func (f *fence) forget(id string) {
@@ -115,22 +150,25 @@ func (f *fence) advance(now time.Time) fenceStep {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := fenceStep{next: 24 * time.Hour}
-	due := func(after time.Duration) bool {
-		left := f.lostAt.Add(after).Sub(now)
+	due := func(at time.Time) bool {
+		left := at.Sub(now)
 		if left > 0 {
 			s.next = min(s.next, left)
 		}
-		return !f.lostAt.IsZero() && left <= 0
+		return !at.IsZero() && left <= 0
 	}
+
 	for _, t := range f.tasks {
-		if s.lostAt = f.lostAt; t.err == "" && due(t.stopAfter) {
-			s.stop = true
-			t.err = fmt.Sprintf("no manager has answered this node since %s (%s)", f.lostAt.UTC().Format(time.TimeOnly), labels.Fence)
+		s.lostAt = f.lostAt
+		stop, kill, reason := t.deadline(f.lostAt)
+		if t.err == "" && due(stop) {
+			s.stop, t.err = true, reason
 		}
-		if !t.killed && (t.overdue || due(t.killAfter)) {
+		if !t.killed && (t.overdue || due(kill)) {
 			t.killed, s.kill = true, append(s.kill, t.container)
 		}
 	}
+
 	return s
 }
 
@@ -146,7 +184,7 @@ func (a *Agent) enforceFences(ctx context.Context, stop chan<- struct{}) {
 	for {
 		s := a.fence.advance(time.Now())
 		if s.stop {
-			a.log.Warn("no manager is reachable: stopping tasks with the label "+labels.Fence, "since", s.lostAt)
+			a.log.Warn("no manager is reachable: stopping the tasks that another node may replace", "since", s.lostAt)
 			select {
 			case stop <- struct{}{}:
 			default:
@@ -155,7 +193,7 @@ func (a *Agent) enforceFences(ctx context.Context, stop chan<- struct{}) {
 		for _, name := range s.kill {
 			a.wg.Go(func() {
 				if err := a.cfg.Runtime.Kill(ctx, name); err != nil && !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
-					a.log.Error("cannot kill a task at the deadline of "+labels.Fence, "container", name, "err", err)
+					a.log.Error("cannot kill a task that another node may replace", "container", name, "err", err)
 				}
 			})
 		}

@@ -21,11 +21,20 @@ var databaseFiles = []struct{ kind, dir, name string }{
 	{"MariaDB", "", "aria_log_control"},
 	{"MySQL", "", "ibdata1"},
 	{"MongoDB", "", "WiredTiger"},
-	{"Redis", "", "dump.rdb"},
 	{"Redis", "", "appendonly.aof"},
 	{"Redis", "", "appendonlydir"},
+	{"Redis", "", volatileFile},
 	{"etcd", "member", "wal"},
 	{"RabbitMQ", "msg_stores", "vhosts"},
+}
+
+// volatileFile is all that a Redis without its append-only file writes.
+const volatileFile = "dump.rdb"
+
+// database is the server whose files a search has found. If there is none, it is zero.
+type database struct {
+	kind     string // of databaseFiles
+	volatile bool   // see cluster.VolumeCopy
 }
 
 const (
@@ -47,10 +56,10 @@ type DatabaseFinder struct {
 
 // search is the last search of a volume.
 type search struct {
+	database
 	copyID  string
-	kind    string // of databaseFiles; empty if no database was found
-	version int    // see cluster.VolumeCopy.DatabaseVersion
-	empty   bool   // see cluster.VolumeCopy
+	version int  // see cluster.VolumeCopy.DatabaseVersion
+	empty   bool // see cluster.VolumeCopy
 	holders []string
 	since   time.Time // when holders last changed
 	next    time.Time // the earliest repetition while they stay the same
@@ -69,7 +78,7 @@ func (f *DatabaseFinder) Fill(volumes []nodeapi.ReportedVolume) {
 			s.run(f.Store, v.Name)
 		}
 		searches[v.Name], volumes[i].Database, volumes[i].Empty = s, s.kind, s.empty
-		volumes[i].DatabaseVersion = s.version
+		volumes[i].DatabaseVersion, volumes[i].Volatile = s.version, s.volatile
 	}
 	f.searches = searches
 }
@@ -91,7 +100,7 @@ func (f *DatabaseFinder) Refresh(which Searches) (changed bool) {
 		if !slices.Equal(holders, s.holders) || len(holders) > 0 && due {
 			s.run(f.Store, name)
 		}
-		changed = changed || s.kind != before.kind || s.version != before.version || s.empty != before.empty
+		changed = changed || s.database != before.database || s.version != before.version || s.empty != before.empty
 	}
 	return changed
 }
@@ -106,11 +115,11 @@ func (s *search) run(store *Store, name string) {
 	if !slices.Equal(holders, s.holders) {
 		s.holders, s.since = holders, now
 	}
-	kind, dirs := findDatabase(data.Path, ".")
+	found, dirs := findDatabase(data.Path, ".")
 	replacesFolder := data.Labels[cluster.LabelFolder] != "" // the volume stands for a folder of a project
-	s.kind, s.next, s.empty = kind, now, replacesFolder && isEmpty(data.Path)
+	s.database, s.next, s.empty = found, now, replacesFolder && isEmpty(data.Path)
 	s.version = 0
-	if kind == "PostgreSQL" {
+	if s.kind == "PostgreSQL" {
 		s.version = postgresVersion(data.Path)
 	}
 	if dirs > cheapDirs && now.Sub(s.since) > startupTime {
@@ -123,35 +132,35 @@ const freshTime = time.Minute
 
 // Content returns the kind of server whose files are at or below subpath in a volume, or "". fresh means that the volume is
 // new or empty. It finds no files in a volume that is neither on the disk nor mounted. It implements dbguard.Volumes.
-func (c Contents) Content(name, subpath string) (database string, fresh bool) {
+func (c Contents) Content(name, subpath string) (kind string, fresh bool) {
 	s := c.Store
 	r, err := s.read(name)
 	if err != nil || r.Driver != "" { // a volume with a driver belongs to a plugin
 		return "", false
 	} else if cluster.IsCopy(name) { // a copy is never fresh, since it begins with the project's files
-		database, _ = findDatabase(s.dataOf(r), ".")
-		return database, false
+		found, _ := findDatabase(s.dataOf(r), ".")
+		return found.kind, false
 	}
-	database, _ = findDatabase(s.dataOf(r), path.Clean(subpath))
-	return database, time.Since(r.Created) < freshTime || isEmpty(s.dataOf(r))
+	found, _ := findDatabase(s.dataOf(r), path.Clean(subpath))
+	return found.kind, time.Since(r.Created) < freshTime || isEmpty(s.dataOf(r))
 }
 
-// findDatabase returns the kind of server whose files are nearest to a folder of a volume, or "", and the number of
+// findDatabase returns the server whose files are nearest to a folder of a volume, and the number of
 // directories that it has searched.
-func findDatabase(dataPath, folder string) (kind string, dirs int) {
+func findDatabase(dataPath, folder string) (found database, dirs int) {
 	root, err := unix.Open(dataPath, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return "", 0
+		return found, 0
 	}
 	defer unix.Close(root)
-	for queue := []string{folder}; kind == "" && dirs < min(len(queue), searchDirs); dirs++ {
+	for queue := []string{folder}; found.kind == "" && dirs < min(len(queue), searchDirs); dirs++ {
 		var subdirs []string
-		kind, subdirs = searchDir(root, queue[dirs])
+		found, subdirs = searchDir(root, queue[dirs])
 		if isTop := dirs == 0; isTop || len(subdirs) <= maxSubdirs {
 			queue = append(queue, subdirs...)
 		}
 	}
-	return kind, dirs
+	return found, dirs
 }
 
 // postgresVersion returns the highest N for which the folder N/docker of a volume has the files of PostgreSQL, or 0.
@@ -165,7 +174,7 @@ func postgresVersion(dataPath string) (version int) {
 	_, subdirs := searchDir(root, ".")
 	for _, dir := range subdirs {
 		if n, _ := strconv.Atoi(path.Base(dir)); n > version {
-			if kind, _ := searchDir(root, dir+"/docker"); kind == "PostgreSQL" {
+			if found, _ := searchDir(root, dir+"/docker"); found.kind == "PostgreSQL" {
 				version = n
 			}
 		}
@@ -174,15 +183,15 @@ func postgresVersion(dataPath string) (version int) {
 	return version
 }
 
-// searchDir returns the kind of server whose files a directory below root has, or else its subdirectories. A container
+// searchDir returns the server whose files a directory below root has, or else its subdirectories. A container
 // may change them meanwhile, so the kernel refuses every link and mount on the way.
-func searchDir(root int, name string) (kind string, subdirs []string) {
+func searchDir(root int, name string) (none database, subdirs []string) {
 	fd, err := unix.Openat2(root, name, &unix.OpenHow{
 		Flags:   unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV,
 	})
 	if err != nil {
-		return "", nil
+		return none, nil
 	}
 	dir := os.NewFile(uintptr(fd), name)
 	defer dir.Close()
@@ -192,11 +201,11 @@ func searchDir(root int, name string) (kind string, subdirs []string) {
 		}
 		var st unix.Stat_t
 		if unix.Fstatat(fd, file.name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil && st.Mode&unix.S_IFMT != unix.S_IFLNK {
-			return file.kind, nil
+			return database{file.kind, file.name == volatileFile}, nil
 		}
 	}
 	if strings.Count(name, "/") >= searchDepth {
-		return "", nil
+		return none, nil
 	}
 	entries, _ := dir.ReadDir(searchEntries) // those before an error still count
 	for _, e := range entries {
@@ -205,5 +214,5 @@ func searchDir(root int, name string) (kind string, subdirs []string) {
 		}
 	}
 	slices.Sort(subdirs)
-	return "", subdirs
+	return none, subdirs
 }

@@ -36,7 +36,7 @@ func TestADatabaseIsRecognisedByItsFiles(t *testing.T) {
 		for i := range searchDirs {
 			createFiles(t, dir, fmt.Sprintf("cache/%d/file", i))
 		}
-		if got, _ := findDatabase(dir, "."); got != want {
+		if got, _ := findDatabase(dir, "."); got.kind != want {
 			t.Errorf("%s: %q, want %q", files, got, want)
 		}
 	}
@@ -66,7 +66,7 @@ func TestTheSearchForADatabaseIsBoundedAndFollowsNoLink(t *testing.T) {
 	for i := range 2 * searchDirs {
 		createFiles(t, dir, fmt.Sprintf("d%d/file", i))
 	}
-	if kind, dirs := findDatabase(dir, "."); kind != "" || dirs != searchDirs {
+	if kind, dirs := findDatabase(dir, "."); kind != (database{}) || dirs != searchDirs {
 		t.Errorf("found %q in %d directories", kind, dirs)
 	}
 }
@@ -80,7 +80,7 @@ func TestADatabaseIsFoundWhileItsVolumeIsMounted(t *testing.T) {
 	report, _ := Keeper{r.Store}.Report()
 	finder.Fill(report.Volumes)
 	createFiles(t, r.data("data"), "PG_VERSION")
-	if first, second := finder.Refresh(DueSearches), finder.Refresh(); !first || second {
+	if first, second := finder.Refresh(DueSearches), finder.Refresh(DueSearches); !first || second {
 		t.Errorf("changes: %t, then %t", first, second)
 	}
 	if finder.Fill(report.Volumes); report.Volumes[0].Database != "PostgreSQL" {

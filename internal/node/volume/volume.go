@@ -74,6 +74,7 @@ type Store struct {
 	readers readerSet // see Lender
 
 	unwrittenCopies sync.Map      // has the names of the volumes for WatchCopies
+	candidates      sync.Map      // of candidate, by volume
 	newCopy         chan struct{} // wakes WatchCopies; capacity 1
 	adopted         atomic.Bool   // using has the containers that an earlier daemon has started
 

@@ -140,7 +140,7 @@ func (e *Engine) ExecInspect(_ context.Context, id string) (container.ExecInspec
 	return x.(container.ExecInspectResponse), nil
 }
 
-// Freeze is not simulated, since a copy takes no time.
+// Freeze freezes nothing, since the fake clock stands still during a copy.
 func (e *Engine) Freeze(ctx context.Context, volumes []string, limit time.Duration, do func(context.Context) error) (time.Duration, error) {
-	return 0, errs.NotImplementedf("freezes are not simulated")
+	return 0, do(ctx)
 }

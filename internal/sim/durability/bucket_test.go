@@ -54,6 +54,18 @@ func (b *bucket) all() (all []snapshot) {
 	return all
 }
 
+// count returns the number of snapshots that have not been deleted.
+func (b *bucket) count() (n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, s := range b.snapshots {
+		if s.forgotten == nil {
+			n++
+		}
+	}
+	return n
+}
+
 func (b *bucket) files(repository, id string) (map[string][]byte, error) {
 	for _, s := range b.all() {
 		if s.repository == repository && s.ID == id && s.forgotten == nil {

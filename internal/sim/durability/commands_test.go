@@ -25,6 +25,7 @@ type app struct {
 	replicas               uint64
 	version                int
 	keep, startFirst, cron bool
+	keepsBackups           bool // it has no labels about backups, and so the default retention
 
 	restored     bool     // the present data is from a backup, which newer backups of the same volume may push out
 	finalBackups []string // the last snapshots of volumes that were given up
@@ -45,7 +46,9 @@ func (a app) specs() []swarm.ServiceSpec {
 		}
 	}
 	db := spec(a.name(), "db", a.replicas)
-	db.Labels[labels.Backup], db.Labels[labels.BackupKeep] = "@daily", "last=1"
+	if !a.keepsBackups {
+		db.Labels[labels.Backup], db.Labels[labels.BackupKeep] = "@daily", "last=1"
+	}
 	if a.keep {
 		db.Labels[labels.KeepData] = "true"
 	}

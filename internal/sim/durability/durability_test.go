@@ -56,6 +56,7 @@ type world struct {
 	image          agent.Image
 	app            app
 	lostDisk       bool // a host has run without the disk of its volumes
+	recoveries     recoveries
 	history        []string
 	failure        atomic.Pointer[string]
 }
@@ -109,6 +110,7 @@ func (w *world) pass(d time.Duration) {
 	w.t.Helper()
 	for end := time.Now().Add(d); ; time.Sleep(500 * time.Millisecond) {
 		synctest.Wait()
+		w.followRecoveries()
 		if w.model.write(w.prod, true); w.other != nil {
 			w.model.write(w.other, false)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -13,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -21,6 +21,7 @@ import (
 	apivolume "github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/daemon/swarmapi"
 	"github.com/skep-dev/skep/internal/manager/assign"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/node/agent"
@@ -32,6 +33,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/volume/dataserver"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/statustext"
+	"github.com/skep-dev/skep/internal/swarm/peerapi"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
@@ -45,6 +47,8 @@ type host struct {
 	unmounted bool // the disk with its volumes is not mounted
 	stop      func()
 	databases *dbguard.Guard
+	isolated  atomic.Bool // it reaches no other host
+	full      atomic.Bool // its disk has no room for copies
 
 	mu      sync.Mutex // guards the fields below
 	nodeID  string     // empty if it is in no swarm
@@ -53,6 +57,8 @@ type host struct {
 	cut     context.CancelFunc
 	volumes *volume.Store
 	server  *dataserver.Server
+	peers   *peerapi.Server
+	daemon  context.Context // ends with its daemon
 	agent   *agent.Agent
 	mounts  map[string][]container.MountPoint // by container
 	unnamed map[string]bool                   // the volumes that were created without a name
@@ -108,18 +114,23 @@ func (h *host) boot() {
 	h.databases = &dbguard.Guard{Records: h, Volumes: volume.Contents{Store: volumes}}
 	server := dataserver.New(dataserver.Config{
 		VolumeRoot: root, RunDir: filepath.Join(h.dir, "run"), Volumes: volumes, Log: discard, MakeRoom: func(context.Context, string, int64) {},
+		Engine: unfrozen{}, Dial: h.dialPeer, Simulated: h.diskUse,
 	})
+	peers := peerapi.New(swarmapi.DataRoutes(server), discard)
 	a := agent.New(withVolumes(volumes, agent.Config{
 		Dir: filepath.Join(h.dir, "agent"), RunDir: filepath.Join(h.dir, "run", "agent"), Runtime: h, Network: &agenttest.Network{},
 		NodeID: h.nodeID, Describe: func() swarm.NodeDescription { return swarm.NodeDescription{Hostname: h.name} }, Log: discard,
+		Leases: server.Leases,
 	}))
+	ctx, cancel := context.WithCancel(context.Background())
 	h.mu.Lock()
 	h.on, h.volumes, h.server, h.agent = true, volumes, server, a
+	h.peers, h.daemon = peers, ctx
 	h.mu.Unlock()
-	ctx, cancel := context.WithCancel(context.Background())
 	var daemon sync.WaitGroup
 	h.stop = func() { cancel(); daemon.Wait() }
 	daemon.Go(func() { _ = a.Run(ctx) })
+	daemon.Go(func() { _ = peers.Run(ctx) })
 	daemon.Go(func() { _ = server.Run(ctx, reporter(h.report)) })
 	h.connect()
 }
@@ -136,6 +147,7 @@ func (h *host) shutDown() {
 
 func (h *host) cutPower() {
 	h.shutDown()
+	h.site.world.must(os.RemoveAll(filepath.Join(h.dir, "run", "still")))
 	for _, c := range h.Running() {
 		h.Lose(c.Labels[cluster.LabelTaskName], statustext.HostWentDown)
 	}
@@ -149,11 +161,16 @@ func (h *host) connect() {
 	h.link, h.cut = link, func() { cancel(); <-done }
 	h.mu.Unlock()
 	h.site.setState(h.nodeID, swarm.NodeStateReady)
+	h.isolated.Store(false)
+	h.agent.Connected(true)
 	h.server.Connected()
 	go func() { defer close(done); h.session(link, h.nodeID, h.agent) }()
 }
 
-func (h *host) disconnect() { h.cut() }
+func (h *host) disconnect() {
+	h.cut()
+	h.agent.Connected(false)
+}
 
 func (h *host) connected() bool {
 	h.mu.Lock()
@@ -311,6 +328,15 @@ func (h *host) Stop(ctx context.Context, ref string, timeout *int) error {
 	return err
 }
 
+func (h *host) Kill(ctx context.Context, ref string) error {
+	c, _ := h.Runtime.Inspect(ctx, ref)
+	err := h.Runtime.Kill(ctx, ref)
+	if err == nil {
+		h.unmount(c.ID)
+	}
+	return err
+}
+
 func (h *host) unmount(id string) {
 	for _, m := range h.mountsOf(id) {
 		_ = h.store().Unmount(context.Background(), m.Name, id)
@@ -364,7 +390,7 @@ func (h *host) dial() (net.Conn, error) {
 	return halfCloser{near}, nil
 }
 
-// handle does the steps that would need root or restic, and passes the others to the data server.
+// handle does the steps that would need restic, and passes the others to the data server.
 func (h *host) handle(ctx context.Context, req datacall.Request, _ io.Reader, out io.Writer) (reply datacall.Reply, err error) {
 	select {
 	case <-time.After(200 * time.Millisecond):
@@ -374,18 +400,6 @@ func (h *host) handle(ctx context.Context, req datacall.Request, _ io.Reader, ou
 	switch req.Op {
 	case datacall.Pull, datacall.Identify, datacall.Find, datacall.Stage:
 		return reply, nil
-	case datacall.Send:
-		data, err := h.store().Data(req.Volumes[0].Name)
-		content, _, _ := h.read(req.Volumes[0].Name)
-		if err == nil {
-			ticket := fmt.Sprint(req.Transfer, req.Volumes[0].Name, req.Pass)
-			h.site.passes.Store(ticket, content)
-			_, err = io.WriteString(out, ticket)
-		}
-		return datacall.Reply{Labels: data.Labels}, err
-	case datacall.Receive:
-		content, _ := h.site.passes.Load(req.Peer.Ticket)
-		return reply, h.receive(req.Volumes[0].Name, req.Transfer, content.([]byte))
 	case datacall.Fetch:
 		files, err := h.site.world.bucket.files(req.Repository.Path, req.Snapshot)
 		for _, v := range req.Volumes {
@@ -395,6 +409,12 @@ func (h *host) handle(ctx context.Context, req datacall.Request, _ io.Reader, ou
 	case datacall.Freeze:
 		return reply, h.freeze(req.Volumes)
 	case datacall.Upload:
+		if req.Recent {
+			if err := h.freeze(req.Volumes); err != nil {
+				return reply, err
+			}
+			reply.Taken = 200 * time.Millisecond
+		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		reply.Snapshot, reply.Sizes = h.site.world.bucket.add(h.site, req.Repository.Path, req.Tags, h.still), map[string]int64{}
@@ -410,7 +430,7 @@ func (h *host) handle(ctx context.Context, req datacall.Request, _ io.Reader, ou
 		near, far := net.Pipe()
 		server.Accept(far)
 		return halfCloser{near}, nil
-	}).Call(ctx, &cluster.Node{ID: h.name}, req, nil, nil)
+	}).Call(ctx, &cluster.Node{ID: h.name}, req, nil, out)
 }
 
 func (h *host) receive(name, transfer string, content []byte) error {

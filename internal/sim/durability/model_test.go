@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -28,6 +29,8 @@ type model struct {
 	sharing bool
 	// givenUp has the tasks that were cut off when the user went on without their data. They run until their host returns.
 	givenUp []string
+	// written has the time of each write, by its number less one.
+	written []time.Time
 }
 
 // key returns what identifies the data at a path of a task. Each slot has an anonymous volume of its own.
@@ -58,6 +61,7 @@ func (m *model) write(s *site, judge bool) {
 					return
 				}
 				m.count++
+				m.written = append(m.written, time.Now())
 				content = fmt.Appendln(content, m.count)
 				if os.WriteFile(path, content, 0o600) == nil && judge {
 					m.acked[key(task, mount.Destination)] = content

@@ -30,18 +30,18 @@ import (
 	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 	"github.com/skep-dev/skep/internal/manager/volumes/moves"
+	"github.com/skep-dev/skep/internal/manager/volumes/standby"
 )
 
 // site is a swarm: a store with the real calls and loops of a leader, and its hosts.
 type site struct {
-	passes sync.Map // the content that hosts send each other, by ticket
-
 	control.Raft // only for the methods that the simulation does not need
 	world        *world
 	dir          string
 	store        *store.Store
 	control      *control.API
 	data         *volumes.API
+	standbys     *standby.Loop
 	depose       func()
 
 	mu    sync.Mutex // guards hosts, and orders the entries
@@ -60,7 +60,11 @@ var (
 func (w *world) newSite(st *store.Store, hosts ...string) *site {
 	s := &site{world: w, dir: filepath.Join(w.dir, w.newID()), store: st}
 	s.control = control.New(st, s, nil, discard)
-	s.data = volumes.New(s.control.Calls, volumes.Config{Nodes: s.dial, Restic: w.bucket.runner(s), Progress: func(string) (_, _ int64) { return }})
+	s.standbys = &standby.Loop{Store: st, Propose: s.Propose, NewID: w.newID, Nodes: s.dial, Log: discard}
+	s.data = volumes.New(s.control.Calls, volumes.Config{
+		Nodes: s.dial, Restic: w.bucket.runner(s), Standbys: s.standbys, Progress: func(string) (_, _ int64) { return },
+	})
+	s.standbys.Rules = volumes.StandbyRules(s.data)
 	s.elect()
 	w.t.Cleanup(s.destroy)
 	for _, name := range hosts {
@@ -75,7 +79,9 @@ func (w *world) newState(labels map[string]string) *store.Store {
 	w.must(err)
 	st := store.New()
 	w.must(st.Apply(1, store.Entry{At: time.Now(), Changes: []store.Change{
-		store.PutCluster(&cluster.Cluster{ID: w.newID(), Spec: &swarm.Spec{Annotations: swarm.Annotations{Labels: labels}}, Format: store.Format}),
+		store.PutCluster(&cluster.Cluster{
+			ID: w.newID(), Spec: &swarm.Spec{Annotations: swarm.Annotations{Labels: labels}}, Format: store.Format, Converted: store.Format,
+		}),
 		store.BackupTargets.Create(withoutFloor(&cluster.BackupTarget{
 			ID: w.newID(), Name: "offsite", TargetAccess: targetAccess, Passphrase: passphrase, Secret: secret, Schedule: "@daily",
 		})),
@@ -131,7 +137,8 @@ func (s *site) elect() {
 		(&schedule.Loop{Store: st, Propose: propose, NewID: newID, Log: discard}).Run,
 		(&rollout.Loop{Store: st, Propose: propose, NewID: newID, Log: discard}).Run,
 		(&gc.Loop{Store: st, Propose: propose, Log: discard}).Run,
-		(&moves.Loop{Store: st, Propose: propose, NewID: newID, Nodes: s.dial, Log: discard}).Run,
+		(&moves.Loop{Store: st, Propose: propose, NewID: newID, Nodes: s.dial, StandbyOf: s.standbys.NodeWith, Log: discard}).Run,
+		s.standbys.Run,
 		(&backup.Loop{Store: st, Propose: propose, NewID: newID, Nodes: s.dial, Restic: s.world.bucket.runner(s), Log: discard,
 			WriteState: func(_ context.Context, w io.Writer) error { return st.Snapshot(w) }}).Run,
 	} {

@@ -90,6 +90,13 @@ func (b bucket) accept(ctx context.Context, volumes *volume.Store, server func(n
 		server(far)
 		return near, nil
 	})
+	relay := func(ctx context.Context, req datacall.Request, out io.Writer) (datacall.Reply, error) {
+		reply, err := connect.Call(ctx, &cluster.Node{}, req, nil, out)
+		if reply.Err != "" {
+			return reply, nil // the reply has the error already, and err would add the node's name again
+		}
+		return reply, err
+	}
 	handle := func(ctx context.Context, req datacall.Request, _ io.Reader, out io.Writer) (reply datacall.Reply, err error) {
 		switch req.Op {
 		case datacall.Find, datacall.Identify, datacall.Pull, datacall.Stage, datacall.Freeze: // succeed without effect
@@ -101,15 +108,16 @@ func (b bucket) accept(ctx context.Context, volumes *volume.Store, server func(n
 			}
 			reply.Size = faultfs.TreeSize(b.path(reply.Snapshot))
 		case datacall.Fetch:
+			if req.Backup != "" { // a local restore point
+				return relay(ctx, req, out)
+			}
 			err = poll.Sleep(ctx, 100*time.Millisecond) // so that a fault can come during the download
 			for _, v := range req.Volumes {
 				dir := volumes.Incoming(v.Name, req.Transfer)
 				err = errors.Join(err, os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(b.path(req.Snapshot, v.Original))))
 			}
 		default:
-			if reply, err = connect.Call(ctx, &cluster.Node{}, req, nil, out); reply.Err != "" {
-				err = nil // the reply has the error already, and err would add the node's name again
-			}
+			return relay(ctx, req, out)
 		}
 		return reply, err
 	}

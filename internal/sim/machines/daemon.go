@@ -60,6 +60,7 @@ type daemon struct {
 	gateway   *feedserver.Server
 	permitter swarmapi.Permitter
 	layerDB   *layerdb.Watcher
+	leases    *dataserver.Leases
 
 	parts  errgroup.Group
 	cancel context.CancelFunc
@@ -91,10 +92,12 @@ func (d *daemon) startNode(ctx context.Context) {
 	data := dataserver.New(dataserver.Config{
 		VolumeRoot: d.path("volumes"), RunDir: d.path("run/data"), Volumes: d.engine.Volumes, Log: d.log,
 		Engine: d.engine, Restic: target.runner(), MakeRoom: func(context.Context, string, int64) {},
-		Dial: func(context.Context, string, string) (net.Conn, error) {
-			return nil, errors.New("transfers between nodes are not simulated")
+		Dial: func(ctx context.Context, nodeID, addr string) (net.Conn, error) {
+			return d.node.DialPeer(ctx, nodeID, addr)
 		},
+		Simulated: d.diskUse,
 	})
+	d.leases = data.Leases
 	founded := make(chan struct{}, 1)
 	boot := uptime.Open(d.path("data/uptime.json"), ident.New(), d.log)
 	d.parts.Go(func() error { return boot.Run(ctx) })
@@ -102,7 +105,7 @@ func (d *daemon) startNode(ctx context.Context) {
 	d.usage.Week = history.OpenWeek(d.path("data/figures"))
 	load := traffic.NewNode()
 	d.gateway = d.newFeedServer(load)
-	peers := peerapi.New([]peerapi.Route{swarmapi.DashboardRoute(d.remote.Load)}, d.log)
+	peers := peerapi.New(append(swarmapi.DataRoutes(data), swarmapi.DashboardRoute(d.remote.Load)), d.log)
 	d.layerDB = layerdb.New(layerdb.Config{Records: d.engine.Records, Containers: d.engine, Log: d.log})
 	d.node = membership.New(d.fleet.lan.Attach(d.ip, membership.Config{
 		Dir: d.path("data/swarm"), Founded: founded, NewAgent: d.newAgent, Describe: d.describe,
@@ -176,7 +179,7 @@ func (d *daemon) newAgent(nodeID string) membership.Agent {
 	a := agent.New(agent.Config{
 		Dir: d.path("data/agent"), RunDir: d.path("run/agent"), NodeID: nodeID, Describe: d.describe,
 		Runtime: d.runtime(), Network: &agenttest.Network{}, LocalVolumes: volume.Keeper{Store: d.engine.Volumes},
-		Gateway: d.gateway, Sockets: containers.Sockets{Engine: d.engine}, Retain: d.layerDB.Retain,
+		Gateway: d.gateway, Sockets: containers.Sockets{Engine: d.engine}, Retain: d.layerDB.Retain, Leases: d.leases,
 		Chown: func(string, int, int) error { return nil }, Health: d.health, Log: d.log,
 	})
 	d.agent.Store(a)

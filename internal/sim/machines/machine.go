@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing/synctest"
 	"time"
 
@@ -19,13 +20,20 @@ import (
 
 // machine is a simulated host.
 type machine struct {
-	fleet     *Fleet
-	name, dir string
-	ip        netip.Addr
-	labels    map[string]string // of its engine
-	log       *slog.Logger
-	engine    *containers.Engine
-	daemon    *daemon // nil while the machine is off
+	fleet       *Fleet
+	name, dir   string
+	ip          netip.Addr
+	labels      map[string]string // of its engine
+	log         *slog.Logger
+	engine      *containers.Engine
+	daemon      *daemon      // nil while the machine is off
+	diskPercent atomic.Int64 // see Fleet.FillDisk
+}
+
+// diskUse describes the disk of the volumes, which has 100 GB.
+func (m *machine) diskUse() (used, free int64) {
+	used = m.diskPercent.Load() * 1e9
+	return used, 100e9 - used
 }
 
 // newMachine creates a machine and starts it.

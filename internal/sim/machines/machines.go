@@ -74,6 +74,9 @@ func (f *Fleet) Runtime(name string) agent.Runtime { return f.machines[name].run
 // RestartDaemon restarts the daemon of a machine, while its containers keep running.
 func (f *Fleet) RestartDaemon(name string) { f.machines[name].restartDaemon() }
 
+// FillDisk makes the disk of a machine's volumes seem used to a percentage, for the copies that skep makes.
+func (f *Fleet) FillDisk(name string, percent int64) { f.machines[name].diskPercent.Store(percent) }
+
 // Handle makes the containers that run `webserver -handler NAME` answer with a handler of the test.
 func (f *Fleet) Handle(name string, handler http.Handler) { f.handlers.Store(name, handler) }
 

@@ -64,3 +64,22 @@ func optionalBoolean(s string) (*bool, error) {
 	}
 	return &b, nil
 }
+
+// DefaultBackup is the schedule of a service that has a kept volume and no label Backup.
+const DefaultBackup = "0 3 * * *"
+
+// setBackup parses the label Backup.
+func (o *Options) setBackup(value string) error {
+	if on, err := boolean(value); err == nil && !on {
+		o.noBackup = true
+		return nil
+	}
+
+	return set(&o.Backup, value, schedule)
+}
+
+// IsOff reports whether a label that is true by default is set to false.
+func IsOff(value *bool) bool { return value != nil && !*value }
+
+// NoBackup reports whether the label Backup is false.
+func (o *Options) NoBackup() bool { return o.noBackup }

@@ -20,8 +20,11 @@ type Options struct {
 	Allow              []string // AllowPrivileged, AllowDevices, AllowHost
 	Author             string   // see cluster.AuthorOf
 	AuthorRevision     string   // id of a config
+	AutoRecover        *bool
 	AvoidSubnets       []netip.Prefix
-	Backup             string // valid for package cronspec
+	Backup             string // a schedule; empty with false
+	noBackup           bool
+	BackupFrequent     *bool
 	BackupCommand      []string
 	BackupLoadCommand  []string
 	BackupFreezeLimit  time.Duration
@@ -95,6 +98,7 @@ type Options struct {
 	StackRevision      int
 	SSH                string
 	StackSum           string
+	Standby            *bool
 	Timezone           string // Parse applies it to Backup and FollowWindow
 	UTS                bool
 	Underlay           bool // WireGuard

@@ -48,6 +48,7 @@ func (mgr *manager) loops() []leader.Loop {
 		(&entry.Loop{Store: st, Propose: propose, VerifyLeader: mgr.raft.VerifyLeader, Gateways: mgr.gateways, Tail: mgr.m.cfg.Tail, Log: log}).Run,
 		(&clustervolumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,
 		mgr.moves.Run,
+		mgr.standbys.Run,
 		mgr.images.Run,
 		(&migrations.Loop{Store: st, Propose: propose, Log: log}).Run,
 		mgr.stackLoop().Run,

@@ -37,6 +37,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/manager/volumes/moves"
+	"github.com/skep-dev/skep/internal/manager/volumes/standby"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -74,6 +75,7 @@ type manager struct {
 	gateways *gateways.API
 	data     *volumes.API
 	moves    *moves.Loop
+	standbys *standby.Loop
 	images   *images.Tracker
 	alerts   *alerts.API
 	plugins  *plugins.API
@@ -210,11 +212,16 @@ func (m *member) newManager() (*manager, error) {
 	mgr.gateways.Tail = m.cfg.Tail
 	mgr.gateways.AskNode = mgr.askNode
 	mgr.moves = &moves.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
-	mgr.data = volumes.New(mgr.control.Calls, volumes.Config{Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.moves.Progress})
+	mgr.standbys = &standby.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
+	mgr.data = volumes.New(mgr.control.Calls, volumes.Config{
+		Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.moves.Progress, Standbys: mgr.standbys,
+	})
+	mgr.moves.StandbyOf, mgr.standbys.Rules = mgr.standbys.NodeWith, volumes.StandbyRules(mgr.data)
 	mgr.sender = &notify.Sender{Manager: m.cfg.Describe().Hostname, Send: mgr.deliver, Tail: m.cfg.Tail, Lines: m.cfg.Lines}
 	mgr.alerts = alerts.New(mgr.control.Calls, mgr.problems(), mgr.sender)
 	mgr.plugins = plugins.New(mgr.control.Calls)
 	mgr.nodes = nodes.New(mgr.control.Calls, st.NodeID, mgr.control.Nodes.Get)
+	mgr.nodes.Losses = mgr.data.Losses
 	mgr.stacks = mgr.newStackParts()
 	return mgr, nil
 }
@@ -393,6 +400,7 @@ func (mgr *manager) run(ctx context.Context) error {
 	g.Go(func() error {
 		return (&conditions.Loop{
 			Store: mgr.store, Complete: mgr.raft.Complete, Health: m.cfg.Health, Gateways: mgr.gateways.Conditions, GatewaysChanged: mgr.gateways.Changed(),
+			Standbys: mgr.standbys.Conditions,
 		}).Run(ctx)
 	})
 	g.Go(func() error {

@@ -2,17 +2,20 @@ package health
 
 // The kinds about services and stacks. Each comment gives Detail, and About if that is not a service's name.
 const (
-	Deploy   Kind = "deploy"           // a stack's name; how its last deploy failed
-	Replicas Kind = "service-replicas" // why a replica does not run
-	Update   Kind = "service-update"   // why the update was paused or rolled back
-	Hook     Kind = "service-hook"     // the failure of the command
-	Schedule Kind = "service-schedule" // why the last run failed, waits, is overdue or was skipped
-	Follow   Kind = "service-follow"   // the error of the registry or of the update
-	Scale    Kind = "service-scale"    // why the tasks cannot follow the load
-	Data     Kind = "service-data"     // why a task lacks its data, or the data cannot move
-	Writes   Kind = "service-writes"   // what it has written to uploaded files, and what follows
-	Database Kind = "service-database" // which databases its containers have outside of volumes
-	Backup   Kind = "service-backup"   // what is wrong with the backups
+	Deploy     Kind = "deploy"              // a stack's name; how its last deploy failed
+	Replicas   Kind = "service-replicas"    // why a replica does not run
+	Update     Kind = "service-update"      // why the update was paused or rolled back
+	Hook       Kind = "service-hook"        // the failure of the command
+	Schedule   Kind = "service-schedule"    // why the last run failed, waits, is overdue or was skipped
+	Follow     Kind = "service-follow"      // the error of the registry or of the update
+	Scale      Kind = "service-scale"       // why the tasks cannot follow the load
+	Data       Kind = "service-data"        // why a task lacks its data, or the data cannot move
+	Writes     Kind = "service-writes"      // what it has written to uploaded files, and what follows
+	Database   Kind = "service-database"    // which databases its containers have outside of volumes
+	Backup     Kind = "service-backup"      // what is wrong with the backups
+	Standby    Kind = "service-standby"     // why its standby is old or missing
+	Nightly    Kind = "service-nightly"     // why it gets no frequent backups
+	LostWrites Kind = "service-lost-writes" // which copy has the writes that a recovery has given up
 )
 
 // The conditions of stacks that follow git or expire. Each is about a stack's name, and has the error.
@@ -155,5 +158,27 @@ var serviceRules = []Rule{
 		When:   "A backup or its check failed, or is overdue.",
 		Remedy: "See 'skep backup ls NAME'. 'skep backup run NAME' tries again.",
 		text:   "service %[1]s: %[2]s; see 'skep backup ls %[1]s'",
+	},
+	{
+		Kind: Standby, Scope: Service, Check: "services", Alert: "standby", Delay: Patient,
+		Causes: []Kind{NodeDown, DiskReadOnly, DiskFull, DiskFilling, Path},
+		Title:  "Service NAME has no recent standby",
+		When:   "The copy of its volumes on another node is ten minutes old, has no room, or would need too long a freeze.",
+		Remedy: "Correct the cause. If the service needs no standby, give it the label skep.standby=false.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: Nightly, Scope: Service,
+		Title:  "Service NAME is backed up only by its schedule",
+		When:   "Its volumes are too large for a freeze of a second, or the disk has no room for their copy.",
+		Silent: "Its scheduled backups go on.",
+		text:   "service %[1]s: %[2]s",
+	},
+	{
+		Kind: LostWrites, Scope: Service, Check: "services", Alert: "lost-writes", Delay: Prompt,
+		Title:  "A node that has returned has writes that service NAME lacks",
+		When:   "After a recovery, until the copy of the lost node is removed or used again.",
+		Remedy: "Mount that copy in a second service, and take from it what you need. Then remove it.",
+		text:   "service %[1]s: %[2]s",
 	},
 }

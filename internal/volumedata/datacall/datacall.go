@@ -42,13 +42,15 @@ const (
 	requestTimeout = 30 * time.Second
 )
 
+var errLeft = errors.New("the node has left the swarm")
+
 // Connect connects to the handler of a kind on a node.
 type Connect func(ctx context.Context, nodeID, kind string) (net.Conn, error)
 
 // Call runs a request on a node. in and out may be nil. An error of the node begins with its name, and comes with the reply.
 func (connect Connect) Call(ctx context.Context, n *cluster.Node, req Request, in io.Reader, out io.Writer) (reply Reply, err error) {
 	if n == nil {
-		return reply, errors.New("the node has left the swarm")
+		return reply, errLeft
 	}
 	defer func() {
 		if err != nil && ctx.Err() != nil {
@@ -124,6 +126,9 @@ func Serve(ctx context.Context, conn net.Conn, handle Handler) {
 	in.Close()
 	if err != nil {
 		reply.Err = Clip(err.Error())
+	}
+	if obstructed, is := errors.AsType[Obstructed](err); is {
+		reply.Obstacle = obstructed.Obstacle
 	}
 	_ = w.json(reply) // the manager notices a lost connection itself
 }

@@ -14,11 +14,11 @@ type Op string
 const (
 	Send      Op = "send"      // writes a ticket, and sends Peer one pass over the only volume; with Still it must be sealed
 	Receive   Op = "receive"   // gets that from Peer, and writes the number of bytes now and then
-	Fetch     Op = "fetch"     // restores Snapshot, and writes the number of bytes now and then
+	Fetch     Op = "fetch"     // restores Snapshot, or the restore point Backup, and writes the number of bytes now and then
 	Empty     Op = "empty"     // makes empty directories
 	Seal      Op = "seal"      // keeps containers from mounting the volumes, because of Reason
 	Prepare   Op = "prepare"   // writes what has arrived to disk
-	Install   Op = "install"   // puts it in place
+	Install   Op = "install"   // puts it in place, or Standbys if there are any
 	Reinstall Op = "reinstall" // gives volumes that were set aside their names back
 	Reuse     Op = "reuse"     // unseals the volumes, whichever transfer has sealed them
 	Unseal    Op = "unseal"    // undoes Seal
@@ -37,6 +37,58 @@ const (
 	Load   Op = "load"   // runs it with the dump in Snapshot as its input
 	Verify Op = "verify" // only reads that dump
 )
+
+// The steps of passes, standbys and local restore points.
+const (
+	// Snapshot makes the still copies of Standbys crash-consistent, in a freeze of Pause at most, unless they are so and
+	// their volumes have not changed. Peer is the node that has the standbys, if there is one.
+	Snapshot Op = "snapshot"
+	Offer    Op = "offer"   // writes a ticket, and sends Peer what has changed in those copies since Bases
+	Mirror   Op = "mirror"  // gets that from Peer, and so makes Standbys
+	Confirm  Op = "confirm" // gives Standbys, which the node has, their new times
+	// Claim completes Standbys for a recovery, and ends the promises to their source. With Automatic it fails until those
+	// have run out.
+	Claim     Op = "claim"
+	Retire    Op = "retire"    // deletes Standbys, or with a Suffix makes them volumes that are set aside
+	SavePoint Op = "savepoint" // stores a snapshot of Volumes on the node, as the restore point Backup
+	DropPoint Op = "droppoint" // deletes the restore point Backup
+	Inventory Op = "inventory" // lists the node's standbys and restore points
+)
+
+// Standby describes the copy of a volume on another node.
+type Standby struct {
+	cluster.TransferVolume
+	// Copy is the VolumeCopy.ID of the volume on the node Source.
+	Copy, Source string
+	// Snapshot is the same for volumes that were copied in one freeze. It is empty while the standby is incomplete.
+	Snapshot string `json:",omitempty"`
+	// At is the last time at which the volume is known to have been the same, by the leader's clock.
+	At time.Time `json:",omitzero"`
+	// Automatic means that Source stops its tasks when it reaches neither a manager nor this standby.
+	Automatic bool `json:",omitempty"`
+	// Replaces is the Copy of another complete standby of that name, which a pass may overwrite. Any other may have writes
+	// that no volume has.
+	Replaces string `json:",omitempty"`
+}
+
+// Obstacle is a cause of an error that the leader acts on.
+type Obstacle string
+
+// The obstacles of a pass.
+const (
+	NoRoom  Obstacle = "no-room"  // the copy would take the disk past its limit
+	TooSlow Obstacle = "too-slow" // the freeze has reached its limit
+	// Outdated means that a backup is using the still copies, or that the leader's facts about a standby are outdated.
+	Outdated Obstacle = "outdated"
+)
+
+// Obstructed is an error with its Obstacle.
+type Obstructed struct {
+	Obstacle Obstacle
+	Err      error
+}
+
+func (e Obstructed) Error() string { return e.Err.Error() }
 
 // Other requests.
 const (
@@ -68,6 +120,16 @@ type Request struct {
 	Named    bool                     `json:",omitempty"` // a service names the volume
 	Suffix   string                   `json:",omitempty"` // of the names of volumes that are set aside
 	Size     int64                    `json:",omitempty"` // bytes that will arrive; 0 if unknown
+
+	Standbys []Standby `json:",omitempty"`
+	// Bases has the Standby.Snapshot from which the changes of each volume are sent. Without one, the node with the standby
+	// first describes what it has.
+	Bases     map[string]string `json:",omitempty"`
+	Automatic bool              `json:",omitempty"`
+	// Thorough makes a Snapshot copy all changes before its freeze, which is then shorter, but reads files a second time.
+	Thorough bool `json:",omitempty"`
+	// Recent makes an Upload store the last Snapshot, or a new one if that is old.
+	Recent bool `json:",omitempty"`
 
 	Repository cluster.Repository `json:",omitzero"`
 	Snapshot   string             `json:",omitempty"`
@@ -108,4 +170,18 @@ type Reply struct {
 	Snapshot string            `json:",omitempty"`
 	Pause    time.Duration     `json:",omitempty"`
 	ImageID  string            `json:",omitempty"`
+
+	Obstacle Obstacle `json:",omitempty"`
+	// Taken is the time of a snapshot, from the start of the request. It is negative for one that was made before.
+	Taken time.Duration `json:",omitempty"`
+	CPU   time.Duration `json:",omitempty"`
+	// Bases has those of the request for which the node has a manifest.
+	Bases    map[string]string `json:",omitempty"`
+	Standbys []Standby         `json:",omitempty"`
+	Points   []string          `json:",omitempty"`
+}
+
+// TakenAt returns the time of the snapshot in the reply to a call that began at a time. It is never in the future.
+func (r Reply) TakenAt(began time.Time) time.Time {
+	return began.Add(min(r.Taken, time.Since(began))).UTC()
 }

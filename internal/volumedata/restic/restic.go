@@ -106,6 +106,8 @@ type Summary struct {
 	Snapshot string `json:"snapshot_id"`
 	Size     int64  `json:"total_bytes_processed"`
 	Added    int64  `json:"data_added_packed"`
+
+	CPU time.Duration `json:"-"`
 }
 
 // Backup stores directories of dir, which become the top of the snapshot. The snapshot parent says which files need not
@@ -132,7 +134,9 @@ func (r *Repo) backup(ctx context.Context, tags []string, c command) (Summary, e
 	for _, tag := range tags {
 		c.args = append(c.args, "--tag", tag)
 	}
+	c.cpu = new(time.Duration)
 	s, err := decode[Summary](ctx, r.run, c)
+	s.CPU = *c.cpu
 	switch {
 	case Code(err) == codeIncomplete && s.Snapshot != "": // the snapshot lacks files, and must not pass for a backup later
 		return Summary{}, errors.Join(err, r.Forget(ctx, s.Snapshot))

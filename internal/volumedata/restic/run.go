@@ -27,6 +27,7 @@ import (
 
 // command is one run of restic.
 type command struct {
+	cpu    *time.Duration // gets the CPU time of the run; may be nil
 	args   []string
 	env    []string
 	dir    string
@@ -103,6 +104,9 @@ func (r *Repo) run(ctx context.Context, c command) error {
 	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = append(env, c.env...), c.dir, c.stdout, &lines{each: log.add}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, endTimeout
 	err = r.runner.execute(ctx, cancel, cmd, c, stall)
+	if state := cmd.ProcessState; state != nil && c.cpu != nil {
+		*c.cpu = state.UserTime() + state.SystemTime()
+	}
 	r.learnHostKey(dir)
 	exit, exited := errors.AsType[*exec.ExitError](err)
 	switch cause := context.Cause(ctx); {

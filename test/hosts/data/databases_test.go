@@ -26,6 +26,8 @@ type database struct {
 	setup        string
 	check        []string // of its own files; prints sound if all is well
 	sound        string
+	// write returns the statements that add a row and then print its number. It is nil for SQL.
+	write func(n int) string
 }
 
 var databases = []database{
@@ -74,8 +76,7 @@ func TestDatabasesSurviveBackupsAndMoves(t *testing.T) {
 func (db database) survive(f *fleet.Fleet, rounds int) {
 	f.Do("m1", "service create --detach --no-resolve-image --keep-data --backup @yearly --name "+db.name+" "+db.create)
 	node := f.Running("m1", db.name, 1)[0].Node
-	db.query(f, "select 1;")
-	db.query(f, db.setup+"create table entries (n integer primary key, filler text); create table total (amount bigint); insert into total values (0);")
+	db.createTables(f)
 	w := &rowWriter{db: db, f: f}
 	for range rounds {
 		stop := w.start()
@@ -99,6 +100,11 @@ func (db database) survive(f *fleet.Fleet, rounds int) {
 		db.verify(f, w.acknowledged)
 	}
 	f.T.Logf("%d rows were acknowledged and kept", len(w.acknowledged))
+}
+
+func (db database) createTables(f *fleet.Fleet) {
+	db.query(f, "select 1;")
+	db.query(f, db.setup+"create table entries (n integer primary key, filler text); create table total (amount bigint); insert into total values (0);")
 }
 
 func (db database) command(f *fleet.Fleet, args []string) *exec.Cmd {
@@ -147,15 +153,18 @@ func (db database) verify(f *fleet.Fleet, want []int) (rows []int) {
 
 // rowWriter writes one transaction after the other, and connects again when its task is replaced.
 type rowWriter struct {
-	db   database
-	f    *fleet.Fleet
-	last int
+	db    database
+	f     *fleet.Fleet
+	last  int
+	pause time.Duration // between two rows, beyond the least
 
 	mu           sync.Mutex
 	acknowledged []int
+	times        map[int]time.Time // of the acknowledgements
 }
 
 func (w *rowWriter) start() (stop func()) {
+	w.times = map[int]time.Time{}
 	ending := make(chan struct{})
 	var writing sync.WaitGroup
 	writing.Go(func() {
@@ -178,25 +187,33 @@ func (w *rowWriter) session(ending <-chan struct{}) bool {
 	}
 	defer cmd.Wait()
 	defer in.Close()
-	for answers := bufio.NewScanner(out); ; time.Sleep(10 * time.Millisecond) {
+	for answers := bufio.NewScanner(out); ; time.Sleep(10*time.Millisecond + w.pause) {
 		select {
 		case <-ending:
 			return false
 		default:
 		}
 		w.last++
-		fmt.Fprintf(in, "begin; insert into entries values (%[1]d, '%[2]s'); update entries set filler = '%[1]d%[2]s' where n = %[3]d; "+
-			"update total set amount = amount + %[1]d; commit; select %[1]d;\n", w.last, strings.Repeat("filler", 200), w.last/2)
+		fmt.Fprintln(in, w.db.statements(w.last))
 		if !answers.Scan() || answers.Text() != strconv.Itoa(w.last) {
 			return true
 		}
 		w.mu.Lock()
-		w.acknowledged = append(w.acknowledged, w.last)
+		w.acknowledged, w.times[w.last] = append(w.acknowledged, w.last), time.Now()
 		w.mu.Unlock()
 	}
 }
 
-// AwaitRows waits for some more acknowledged rows, and returns all.
+func (db database) statements(n int) string {
+	if db.write != nil {
+		return db.write(n)
+	}
+
+	return fmt.Sprintf("begin; insert into entries values (%[1]d, '%[2]s'); update entries set filler = '%[1]d%[2]s' where n = %[3]d; "+
+		"update total set amount = amount + %[1]d; commit; select %[1]d;", n, strings.Repeat("filler", 200), n/2)
+}
+
+// awaitRows waits for some more acknowledged rows, and returns all.
 func (w *rowWriter) awaitRows() (rows []int) {
 	w.f.T.Helper()
 	want := -1

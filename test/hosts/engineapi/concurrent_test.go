@@ -82,6 +82,7 @@ var elsewhere = map[string]string{
 	"POST /skep/gateway/certificates":                  "the certificate that expires last wins: TestImportKeepsTheLaterCertificate",
 	"DELETE /skep/gateway/certificates":                "it is idempotent: TestGateway",
 	"POST /skep/containers/{id}/connect":               "a stream of its client's own",
+	"POST /skep/nodes/{id}/recover":                    "one transfer of a volume at a time: TestALostNodeIsRecoveredFromItsStandby",
 	"POST /skep/volumes/{name}/move":                   "one transfer of a volume at a time: TestDataStaysWithItsService",
 	"POST /skep/borrowed-volumes":                      "holds the lock of the volume, as POST /volumes/create",
 	"DELETE /skep/borrowed-volumes":                    "as DELETE /volumes/{name...}",

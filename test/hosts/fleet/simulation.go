@@ -24,6 +24,8 @@ type Simulation interface {
 	// OwnIP returns the address of the test.
 	OwnIP() netip.Addr
 	RestartDaemon(machine string)
+	// FillDisk makes the disk of a machine seem used to a percentage, for standbys and still copies.
+	FillDisk(machine string, percent int64)
 	// Handle gives the containers that run `webserver -handler NAME` a handler of the test.
 	Handle(name string, handler http.Handler)
 }

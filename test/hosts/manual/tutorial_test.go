@@ -215,10 +215,10 @@ func (r *tutorial) loseServer(l *sshservers.Laptop) {
 	l.T.Logf("the next command ended %.1f s after the context's server was killed", time.Since(killed).Seconds())
 	dockerUsesContext(l, "b", "c")
 
-	l.Prints("b", "service ps --no-trunc shop_db", "skep backup restore")
+	l.Prints("b", "service ps --no-trunc shop_db", "skep node recover a")
 	l.Shows(r.next(l), "is down")
 	l.Running("b", "shop_web", 3)
-	l.Shows(r.next(l), "Hello, visitor 4\n")
+	l.Shows(strings.Replace(r.next(l), "--yes c", "--yes a", 1), "Hello, visitor 4\n")
 	if len(r.blocks) > 0 {
 		l.T.Errorf("%s was not typed", r.blocks[0].at)
 	}

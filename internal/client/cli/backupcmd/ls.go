@@ -32,7 +32,7 @@ func listCommand(docker command.Cli) *cobra.Command {
 				return err
 			}
 			all = slices.DeleteFunc(all, func(b cluster.Backup) bool {
-				return !b.OfService() && !everything || len(args) > 0 && b.Service != args[0] && b.Owner != args[0]
+				return !b.OfService() && !everything || len(args) > 0 && !slices.Contains([]string{b.Service, b.Owner, b.Labels[cluster.LabelStack]}, args[0])
 			})
 			if format == "json" {
 				return display.JSONLines(docker.Out(), all)

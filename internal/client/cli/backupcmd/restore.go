@@ -21,8 +21,9 @@ import (
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
-const restoreHelp = `Restore the newest good backup of a service, or the backup with the given ID. The backup is
-downloaded and verified while the tasks run. Then they restart with the restored volumes.
+const restoreHelp = `Restore the newest good backup of a service, those of all services of a stack, or the backup
+with the given ID. A backup is downloaded and verified while the tasks run. Then they restart
+with the restored volumes.
 The previous volumes are kept as NAME.replaced-TIME. If the node with the volumes is lost,
 they are restored on another node. A backup that has lost data, or that another swarm has
 made, is restored only by its ID. A dump is loaded into an empty volume, with the
@@ -40,11 +41,11 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 		req    skepapi.ServiceRestore
 	)
 	cmd := &cobra.Command{
-		Use: "restore [OPTIONS] SERVICE|ID", Short: "Restore the data of a service", Long: restoreHelp,
+		Use: "restore [OPTIONS] SERVICE|STACK|ID", Short: "Restore the data of a service or a stack", Long: restoreHelp,
 		Args: dockercli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if len(args) == 0 || args[0] == "" {
-				return errors.New("name a service or the id of a backup; see 'skep backup ls'")
+				return errors.New("name a service, a stack or the id of a backup; see 'skep backup ls'")
 			}
 			if req.Until, err = parseUntil(before, time.Now()); err != nil {
 				return err

@@ -28,6 +28,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -224,6 +225,16 @@ func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClien
 			return errors.Join(err, errors.New("the hosts are in the swarm, but a check has failed: correct the error above, and run the command again"))
 		}
 		fmt.Fprintln(docker.Out(), "The swarm is ready.")
+		mentionAutoRecover(ctx, docker, manager)
 		return nil
+	}
+}
+
+// mentionAutoRecover names the setting for automatic recoveries, if the swarm has three managers and has not decided about it.
+func mentionAutoRecover(ctx context.Context, docker command.Cli, manager client.APIClient) {
+	got, err := manager.Info(ctx, client.InfoOptions{})
+	if s := got.Info.Swarm; err == nil && s.Managers >= 3 && s.Cluster != nil && s.Cluster.Spec.Labels[labels.AutoRecover] == "" {
+		fmt.Fprintln(docker.Out(), "If a server is lost, 'skep node recover' brings its databases back, without their last minute.\n"+
+			"To let the swarm do that by itself, run 'skep swarm update --auto-recover'.")
 	}
 }

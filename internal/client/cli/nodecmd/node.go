@@ -1,4 +1,4 @@
-// Package nodecmd has what skep adds to docker's `node`: add, reboot, the wait for a drain, and warnings about volumes.
+// Package nodecmd has what skep adds to docker's `node`: add, reboot, recover, the wait for a drain, and warnings about volumes.
 package nodecmd
 
 import (
@@ -19,9 +19,12 @@ func Extend(docker *command.DockerCli, group *cobra.Command) {
 	closesFirewalls(docker, dockerlib.Child(group, "rm"))
 	WarnOfLostVolumes(docker, dockerlib.Child(group, "rm"))
 	showsNodeWarnings(docker, dockerlib.Child(group, "ls"))
-	reboot := rebootCommand(docker)
-	reboot.ValidArgsFunction = dockerlib.Child(group, "inspect").ValidArgsFunction
-	group.AddCommand(addCommand(docker), reboot)
+
+	group.AddCommand(addCommand(docker))
+	for _, c := range []*cobra.Command{rebootCommand(docker), recoverCommand(docker)} {
+		c.ValidArgsFunction = dockerlib.Child(group, "inspect").ValidArgsFunction
+		group.AddCommand(c)
+	}
 }
 
 // showsNodeWarnings makes docker's `node ls` print messages of managers about nodes that are ready, such as that

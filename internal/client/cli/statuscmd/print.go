@@ -62,6 +62,9 @@ func (p printer) report(r report) {
 	if table.section("Backups", r.Backups); len(r.Backups) == 0 && len(r.Unknown) == 0 {
 		table.line("Backups\tnone")
 	}
+	if r.costs != "" {
+		table.line("At risk\t%s", r.costs)
+	}
 	w.Flush()
 	p.line("")
 	if p.all || r.State != overview.Bad { // an outage needs the screen
@@ -78,7 +81,7 @@ func (p printer) report(r report) {
 	notes := problems.Filter(func(n *skepapi.ProblemStatus) bool { return n.Severity == skepapi.SeverityNote })
 	printFirst(p, notes.List, maxRows, "      ", func(n skepapi.ProblemStatus) {
 		p.line("Note: %s", n.Title)
-		if kind := health.Kind(n.Condition); p.all || slices.Contains([]health.Kind{health.Writes, health.Maintenance, health.Deploy}, kind) {
+		if kind := health.Kind(n.Condition); p.all || slices.Contains([]health.Kind{health.Writes, health.Maintenance, health.Deploy, health.Nightly}, kind) {
 			p.line("      %s", n.Warning)
 		}
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/english"
@@ -35,6 +36,7 @@ type report struct {
 	Nodes, Stacks, Services, Sites, Backups []item
 	Problems                                []skepapi.ProblemStatus
 	Risks                                   []skepapi.Risk
+	Losses                                  []skepapi.Loss
 	Receivers                               *int // nil if the number is unknown
 	Mutes                                   []cluster.Mute
 	Unknown                                 []string
@@ -44,6 +46,7 @@ type report struct {
 	Moved     string         `json:",omitempty"`
 
 	unready []string // see answers.unreadyServices
+	costs   string   // see answers.costs
 }
 
 // item is a node, a stack, a service without a stack, a site, or what is backed up.
@@ -68,6 +71,7 @@ type answers struct {
 	backups  []cluster.Backup
 	alerts   *skepapi.AlertList
 	risks    []skepapi.Risk
+	losses   []skepapi.Loss
 	timeline []cluster.Happening
 	failures []string // of the requests that got no answer
 
@@ -93,6 +97,7 @@ func fetch(ctx context.Context, api client.APIClient) (*answers, error) {
 		group.Go(func() { failures[i] = rawapi.GetJSON(ctx, api, r.path, r.answer) })
 	}
 	group.Go(func() { _ = rawapi.GetJSON(ctx, api, "/skep/risks", &a.risks) }) // hints do not change the state
+	group.Go(func() { _ = rawapi.GetJSON(ctx, api, "/skep/losses", &a.losses) })
 	group.Go(func() { _ = rawapi.GetJSON(ctx, api, "/skep/timeline?since=24h", &a.timeline) })
 	var err error
 	if a.problems, err = Problems(ctx, api); err != nil || a.leaderless() {
@@ -131,6 +136,7 @@ func (a *answers) report(now time.Time) report {
 		State: overview.Good, Sites: a.siteItems(), Backups: a.backupItems(now), Mutes: []cluster.Mute{}, Risks: append([]skepapi.Risk{}, a.risks...),
 		Problems: append([]skepapi.ProblemStatus{}, a.problems.List...), Unknown: append([]string{}, a.failures...),
 		LastDay: pastTrouble(a.timeline), unready: a.unreadyServices(), Moved: a.moved,
+		Losses: append([]skepapi.Loss{}, a.losses...), costs: a.costs(),
 	}
 	for _, service := range slices.Sorted(maps.Keys(a.unreached)) {
 		r.Unreached = append(r.Unreached, a.unreached[service])
@@ -158,6 +164,21 @@ func (a *answers) report(now time.Time) report {
 		r.State = unknown
 	}
 	return r
+}
+
+// costs says in one line which writes the loss of each node with kept volumes would cost, or returns "".
+func (a *answers) costs() string {
+	byName := map[string]string{}
+	for _, l := range a.losses {
+		byName[l.Node] = l.NodeID
+	}
+
+	var parts []string
+	for _, name := range slices.SortedFunc(maps.Keys(byName), sortorder.NaturalCompare) {
+		parts = append(parts, name+": "+advice.CostOfNode(a.losses, byName[name]))
+	}
+
+	return strings.Join(parts, "; ")
 }
 
 // states returns the states of items, those that need a look first.
@@ -266,7 +287,7 @@ func (a *answers) siteItems() (all []item) {
 	return all
 }
 
-// backupItems returns the last backups of the swarm's state and of the services that ask for backups.
+// backupItems returns the last backups of the swarm's state and of the services that have backups.
 func (a *answers) backupItems(now time.Time) (all []item) {
 	if a.backups == nil && len(a.failures) > 0 {
 		return nil
@@ -299,7 +320,9 @@ func (a *answers) backupItems(now time.Time) (all []item) {
 		add(state, problems)
 	}
 	for _, s := range a.services {
-		if s.Spec.Labels[labels.Backup] != "" {
+		o := labels.Parse(s.Spec.Labels)
+		failsByDefault := a.problems.OfService(s.ID, "").OfKind(health.Backup).Wrong()
+		if o.Backup != "" || !o.NoBackup() && (!last[s.Spec.Name].IsZero() || failsByDefault) {
 			add(s.Spec.Name, a.problems.OfService(s.ID, "").OfKind(health.Backup))
 			if it := &all[len(all)-1]; it.State == overview.Busy && len(cluster.Copies(&s.Spec)) > 0 && len(cluster.NamedVolumes(&s.Spec)) == 0 &&
 				len(a.problems.OfService(s.ID, "").OfKind(health.Writes).List) == 0 {

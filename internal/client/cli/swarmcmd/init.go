@@ -3,7 +3,6 @@ package swarmcmd
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
@@ -25,21 +24,6 @@ func takesUnderlay(docker *command.DockerCli, init *cobra.Command) {
 		}
 		dockerlib.UseClient(docker, &underlayClient{APIClient: docker.Client(), underlay: *underlay})
 		return run(cmd, args)
-	})
-}
-
-const dataNotKept = `As in Docker, a task whose node is lost starts on another node with empty volumes. To keep
-databases with their data, run 'skep swarm update --keep-data'.`
-
-// warnsOfEmptyVolumes makes docker's `swarm init` say that the new swarm does not keep data.
-// The default stays Docker's, since scripts may rely on tasks that fail over without their volumes.
-func warnsOfEmptyVolumes(docker command.Cli, init *cobra.Command) {
-	dockerlib.Wrap(init, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
-		err := run(cmd, args)
-		if force, _ := cmd.Flags().GetBool("force-new-cluster"); err == nil && !force {
-			fmt.Fprintln(docker.Err(), dataNotKept)
-		}
-		return err
 	})
 }
 

@@ -15,7 +15,6 @@ import (
 // Extend adds skep's flags and commands to docker's group.
 func Extend(docker *command.DockerCli, group *cobra.Command) {
 	takesUnderlay(docker, dockerlib.Child(group, "init"))
-	warnsOfEmptyVolumes(docker, dockerlib.Child(group, "init"))
 	takesSwarmLabels(docker, dockerlib.Child(group, "update"))
 	nodecmd.WarnOfLostVolumes(docker, dockerlib.Child(group, "leave"))
 	needsTokens(docker, dockerlib.Child(group, "join-token"))

@@ -18,13 +18,16 @@ import (
 // takesSwarmLabels adds flags to docker's `swarm update` that set labels of the swarm.
 func takesSwarmLabels(docker *command.DockerCli, update *cobra.Command) {
 	f := update.Flags()
-	f.Bool("keep-data", false, "Make --keep-data the default for services whose replicas have their own volumes")
+	f.Bool("keep-data", false, "Keep all data of each replica, also in services that 'skep stack' has not deployed; false keeps none")
+	f.Bool("auto-recover", false, "Recover the services of a node that has been down for three minutes, without their last writes")
 	f.Duration("alert-after", 2*time.Minute, "How long a problem must last before an alert is sent, and be gone before the alert is resolved")
 	window := f.String("reboot-window", "", `Weekly hours in which nodes that need it reboot (e.g., "Sun 03:00-05:00 Europe/Berlin"; "" for none)`)
 	yes := f.BoolP("yes", "y", false, "Do not ask before setting a reboot window")
 	dockerlib.Wrap(update, func(cmd *cobra.Command, args []string, run dockerlib.Run) error {
 		set := map[string]string{}
-		for name, label := range map[string]string{"keep-data": labels.KeepData, "alert-after": labels.AlertAfter, "reboot-window": labels.RebootWindow} {
+		for name, label := range map[string]string{
+			"keep-data": labels.KeepData, "auto-recover": labels.AutoRecover, "alert-after": labels.AlertAfter, "reboot-window": labels.RebootWindow,
+		} {
 			if f.Changed(name) {
 				set[label] = f.Lookup(name).Value.String()
 			}

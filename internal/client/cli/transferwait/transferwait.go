@@ -34,6 +34,9 @@ func Progress(t skepapi.TransferStatus) string {
 	case cluster.TransferRequested:
 		return text + "looking for a node"
 	case cluster.TransferCopying:
+		if t.Source == cluster.FromStandby {
+			return text + "completing its standby on " + t.To
+		}
 		if text += "copying to " + t.To; t.Copied > 0 && t.Copied <= t.Total {
 			text += ", " + display.Size(t.Copied) + " of " + display.Size(t.Total)
 		} else if t.Copied > 0 {

@@ -45,7 +45,7 @@ func concerns(v store.View, s *cluster.Service) string {
 			b.Started.UTC().Format(cluster.BackupTime), b.Suspect, remedy, accept)
 	}
 	if c.Last != nil {
-		off = fmt.Sprintf("its backups were switched off, and the last one is of %s. Give it the label %s again, or run %s",
+		off = fmt.Sprintf("its backups were switched off, and the last one is of %s. Give it a schedule in the label %s, or run %s",
 			c.Last.Started.UTC().Format(cluster.BackupTime), labels.Backup, accept)
 	}
 	return joinDetails(missing, suspect, off)
@@ -53,7 +53,7 @@ func concerns(v store.View, s *cluster.Service) string {
 
 // scheduledBackups returns why the runs of a service's schedule fail or are overdue; see backups.
 func scheduledBackups(now time.Time, v store.View, s *cluster.Service) (detail string, again time.Time) {
-	schedule, name := s.Options().Backup, s.Options().BackupTarget
+	schedule, name := slot.BackupSchedule(v, s), s.Options().BackupTarget
 	target := v.Target(name)
 	switch {
 	case schedule == "":
@@ -66,13 +66,46 @@ func scheduledBackups(now time.Time, v store.View, s *cluster.Service) (detail s
 		return "it is not backed up: the target " + target.Name + " is read-only", again
 	}
 	own := func(b *cluster.Backup) bool {
-		return b.OfService() && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt)
+		return b.OfService() && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt) && !b.Local()
 	}
-	detail, again = runs(now, v, schedule, func(b *cluster.Backup) bool { return own(b) && !b.BeforeDeploy })
+
+	// A frequent backup makes up for the default one, but not for one that a user has asked for.
+	detail, again = runs(now, v, schedule, func(b *cluster.Backup) bool {
+		return own(b) && (b.OfSchedule() || b.Frequent && b.Stored() && s.Options().Backup == "")
+	})
 	if detail == "" { // the failure of a deploy's backup counts too, but its success makes up for no other
-		detail, _ = runs(now, v, schedule, func(b *cluster.Backup) bool { return own(b) && b.Over() })
+		detail, _ = runs(now, v, schedule, func(b *cluster.Backup) bool { return own(b) && b.Over() && (!b.Frequent || b.Stored()) })
 	}
+	detail = cmp.Or(detail, frequentFailure(v, own))
 	return cmp.Or(detail, maintenanceFailure(v, target, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))), again
+}
+
+// maxFrequentFailures is how many frequent backups in a row must fail to be a problem, since the next one follows soon.
+const maxFrequentFailures = 3
+
+// frequentFailure returns how the frequent backups that match keep failing, or "".
+func frequentFailure(v store.View, match func(*cluster.Backup) bool) string {
+	var lastGood time.Time
+	var failed []*cluster.Backup
+
+	for _, b := range store.Backups.List(v) {
+		switch {
+		case !match(b):
+		case b.Stored() && b.Requested.After(lastGood):
+			lastGood = b.Requested
+		case b.Frequent && b.State == cluster.BackupFailed && b.Missing == "":
+			failed = append(failed, b)
+		}
+	}
+
+	failed = slices.DeleteFunc(failed, func(b *cluster.Backup) bool { return b.Requested.Before(lastGood) })
+	if len(failed) < maxFrequentFailures {
+		return ""
+	}
+
+	last := slices.MaxFunc(failed, func(a, b *cluster.Backup) int { return a.Requested.Compare(b.Requested) })
+
+	return fmt.Sprintf("its last %d backups have failed: %s", maxFrequentFailures, last.Err)
 }
 
 // overdue is how long a run may wait, or last beyond the next time of its schedule.

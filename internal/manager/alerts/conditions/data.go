@@ -9,12 +9,11 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // hasData reports whether a service has named volumes, backups or a group, and so can have a condition about them.
 func hasData(s *cluster.Service) bool {
-	return slot.HasVolumes(s) || s.Spec.Labels[labels.Backup] != "" || slot.InGroup(s)
+	return slot.HasVolumes(s) || s.Options().Backup != "" || slot.InGroup(s)
 }
 
 // data returns why a task runs without its data, why its data does not move, or what else puts it at risk.
@@ -63,4 +62,28 @@ func data(v store.View, s *cluster.Service) string {
 		return cmp.Or(apart(v, s), slot.ContentionWarning(v, s))
 	}
 	return apart(v, s)
+}
+
+// lostWrites names a copy of a service's volume that a recovery has replaced and whose node has returned, or returns "".
+func lostWrites(v store.View, s *cluster.Service) string {
+	for _, o := range store.LocalVolumes.List(v) {
+		inUse := v.LocalVolume(cluster.FormerName(o.Name))
+		if inUse == nil || inUse.Service != s.Spec.Name {
+			continue
+		}
+
+		for _, c := range o.Copies {
+			at := slices.IndexFunc(inUse.LostWrites, func(lost cluster.LostWrites) bool { return lost.Copy == c.ID })
+			if at < 0 || c.ID == inUse.Copy || !v.Node(c.NodeID).Up() {
+				continue
+			}
+
+			lost := inUse.LostWrites[at]
+			return fmt.Sprintf("only the volume %s on node %s has what was written there after %s. The node was lost by %s. "+
+				"When you no longer need it: skep volume rm --node %[2]s %[1]s", o.Name, c.Hostname,
+				lost.Since.UTC().Format(cluster.BackupTime), lost.Until.UTC().Format(cluster.BackupTime))
+		}
+	}
+
+	return ""
 }

@@ -20,6 +20,9 @@ const minInterval = time.Second
 // outagePoll is the time between two passes at most while there is a gateway, since its outages are not in the store.
 const outagePoll = 10 * time.Second
 
+// standbyPoll is the same for standbys.
+const standbyPoll = 30 * time.Second
+
 // Loop keeps the conditions of services on a manager's board.
 type Loop struct {
 	Store *store.Store
@@ -29,6 +32,8 @@ type Loop struct {
 	// Gateways returns the conditions of gateways and sites, and GatewaysChanged signals news of them. Both may be nil.
 	Gateways        func(store.View) map[health.Kind]map[string]string
 	GatewaysChanged <-chan struct{}
+	// Standbys returns the conditions of passes, or nil if there are no passes. It may be nil.
+	Standbys func() map[health.Kind]map[string]string
 
 	withData reconcile.ServiceSet
 }
@@ -100,12 +105,20 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 		detail, at := backups(now, v, s)
 		first, until := firstWrite(now, v, s)
 		without, due := unseenWrites(now, v, s)
-		for kind, detail := range (details{health.Data: cmp.Or(data(v, s), without), health.Backup: detail, health.Writes: first}) {
+		for kind, detail := range (details{health.Data: cmp.Or(data(v, s), without), health.Backup: detail, health.Writes: first, health.LostWrites: lostWrites(v, s)}) {
 			if detail != "" {
 				byKind[kind][s.Spec.Name] = detail
 			}
 		}
 		wakeAt = reconcile.Sooner(reconcile.Sooner(wakeAt, at), reconcile.Sooner(until, due))
+	}
+	if l.Standbys != nil && len(store.LocalVolumes.List(v)) > 0 {
+		for kind, found := range l.Standbys() {
+			for name, detail := range found {
+				byKind[kind][name] = joinDetails(byKind[kind][name], detail)
+			}
+		}
+		wakeAt = reconcile.Sooner(wakeAt, now.Add(standbyPoll))
 	}
 	ofTargets, at := swarmBackups(now, v)
 	unfinished, due := unfinishedPassphrases(now, v)

@@ -2,8 +2,8 @@
 // fail. Every manager runs it.
 //
 // It reads only the replicated state, so all managers show the same and a change of the leader loses nothing. A loop
-// records in the service what only the leader can know, such as the error of a registry. The exception is what
-// gateways report, which they repeat to each leader.
+// records in the service what only the leader can know, such as the error of a registry. The exceptions are what
+// gateways report, which they repeat to each leader, and the standbys, for which each leader asks.
 package conditions
 
 import (

@@ -57,6 +57,10 @@ func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, dela
 		p.Advice = "Start the host or its daemon, and unlock it if the swarm has autolock. If it is gone for good, run " +
 			"'skep node demote " + name + "' and 'skep node rm " + name + "', and add another manager."
 	}
+	if n.Down() && slices.ContainsFunc(store.LocalVolumes.List(v), func(o *cluster.LocalVolume) bool { return o.Kept && o.Home == n.ID }) {
+		p.Advice = "Services wait for its volumes. If it will not be back soon, 'skep node recover " + n.Hostname() +
+			"' says what the newest copies lack, and starts them from these. " + p.Advice
+	}
 	return p, true
 }
 

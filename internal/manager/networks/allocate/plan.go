@@ -88,7 +88,7 @@ func (p *planner) networks() {
 		}
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 	})
-	usedSubnets := p.v.UsedSubnets()
+	usedSubnets := cluster.UsedSubnets(p.v.Networks())
 	vnis := maps.Clone(p.vnis)
 	for _, n := range wait {
 		c := *n

@@ -222,8 +222,8 @@ func (p *planner) lostVolumeReason(u slot.Use, home string) string {
 		return fmt.Sprintf("its directory %s is on node %s, which %s. Bring the node back, or put the directory on another node and "+
 			"run 'skep volume move --existing %s NODE'", dir, node, state, u.Name)
 	}
-	return fmt.Sprintf("its volume %s is on node %s, which %s. Bring the node back%s, or start empty with 'skep volume move --empty %[1]s NODE'",
-		u.Name, node, state, slot.RestoreAdvice(p.v.LastBackup(u.Name)))
+	return fmt.Sprintf("its volume %s is on node %s, which %s. Bring the node back, continue from the newest copy with "+
+		"'skep node recover %[2]s', or start empty with 'skep volume move --empty %[1]s NODE'", u.Name, node, state)
 }
 
 // placeFirst places a task that keeps its data and has no volume with a home.

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -32,9 +33,7 @@ func dataStage(t *testing.T, volumes ...*cluster.LocalVolume) *stage {
 func withData(replicas uint64, keep bool) func(*swarm.ServiceSpec) {
 	return func(s *swarm.ServiceSpec) {
 		s.Mode.Replicated, s.TaskTemplate.ContainerSpec = &swarm.ReplicatedService{Replicas: &replicas}, volumetest.Mounts("data")
-		if keep {
-			s.Labels = map[string]string{labels.KeepData: "true"}
-		}
+		s.Labels = map[string]string{labels.KeepData: strconv.FormatBool(keep)}
 	}
 }
 
@@ -57,11 +56,12 @@ func TestATaskRunsWhereItsDataIs(t *testing.T) {
 		"a home without any": {volume("a", "c"), nil, "c", "c"},
 		"no home":            {volume("", "b", "c"), nil, "b", "2 nodes have a volume data"},
 		"drained":            {volume("c", "c"), drain, "a", "its volume data is on node c (1 node not available"},
-		"down":               {volume("c", "c"), down, "a", "its volume data is on node c, which is down. Bring the node back (it has no backup)"},
+		"down":               {volume("c", "c"), down, "a", "its volume data is on node c, which is down. Bring the node back, continue from the newest copy"},
 		"reconnecting":       {volume("c", "c"), unknown, statustext.WaitsFor + "node c", "its volume data is on node c"},
-		"removed":            {volume("gone", "gone"), nil, "a", "its volume data is on node gone, which has left the swarm"},
-		"held":               {held, nil, statustext.WaitsFor + "volume data", statustext.WaitsFor + "volume data, which is being moved"},
-		"never restored":     {awaited, nil, "its volume data could not be restored", "its volume data could not be restored"},
+		"removed": {volume("gone", "gone"), nil, "a", "its volume data is on node gone, which has left the swarm. Bring the node back, " +
+			"continue from the newest copy with 'skep node recover gone'"},
+		"held":           {held, nil, statustext.WaitsFor + "volume data", statustext.WaitsFor + "volume data, which is being moved"},
+		"never restored": {awaited, nil, "its volume data could not be restored", "its volume data could not be restored"},
 	} {
 		for keep, want := range map[bool]string{false: c.prefers, true: c.pinned} {
 			g := dataStage(t, c.volume)
@@ -78,20 +78,6 @@ func TestATaskRunsWhereItsDataIs(t *testing.T) {
 				t.Errorf("%s, keep-data=%v: node %q, reason %q; want %q", name, keep, task.NodeID, task.Status.Err, want)
 			}
 		}
-	}
-}
-
-func TestTheReasonForALostNodeNamesTheLastBackup(t *testing.T) {
-	g := dataStage(t, volumetest.Volume("data", "gone", "gone"))
-	for id, state := range map[string]cluster.BackupState{"good": cluster.BackupDone, "bad": cluster.BackupFailed} {
-		g.apply(store.Backups.Create(&cluster.Backup{ID: id, State: state, Started: g.now, Volumes: []cluster.TransferVolume{{Name: "data"}}}))
-	}
-	g.service("db", withData(1, true))
-	id := g.pending("db", 1)[0]
-	g.schedule()
-	if got := g.errOf(id); !strings.HasSuffix(got, "restore the backup of 1970-01-01 00:16:40 UTC with 'skep backup restore good', "+
-		"or start empty with 'skep volume move --empty data NODE'") {
-		t.Error(got)
 	}
 }
 

@@ -147,6 +147,17 @@ func (n *requirements) classObstacle(c *class) obstacle {
 	return none
 }
 
+// Suits reports whether a service could run on a node if that were active and had room.
+func Suits(spec *swarm.ServiceSpec, node *cluster.Node) bool {
+	active := *node
+	active.Status.State = swarm.NodeStateReady
+
+	n := needOf(spec)
+	n.anyNode = true
+
+	return n.classObstacle(&class{like: &active}) == none && cluster.MatchAll(n.ofOneNode, node)
+}
+
 // hostObstacle returns why one node cannot run the task although its class can. ofService is the number of the
 // service's active tasks on the node.
 func (n *requirements) hostObstacle(h *host, ofService int) obstacle {

@@ -41,11 +41,12 @@ func (p *planner) placeTransfers() {
 }
 
 // nodeOfReplica returns the node to which an earlier transfer of a restore has brought other volumes of its replica, or "".
+// The transfers of one recovery all go to one node.
 func nodeOfReplica(v store.View, t *cluster.Transfer) string {
 	b := store.Backups.Get(v, t.Backup)
 	for _, id := range t.After {
 		if earlier := store.Transfers.Get(v, id); b != nil && earlier != nil && earlier.Phase != cluster.TransferFailed {
-			if other := store.Backups.Get(v, earlier.Backup); other != nil && other.Slot == b.Slot {
+			if other := store.Backups.Get(v, earlier.Backup); other != nil && other.Slot == b.Slot || !t.Recovers.IsZero() {
 				return earlier.To
 			}
 		}
@@ -90,7 +91,8 @@ func (p *planner) groupsOf(t *cluster.Transfer) (groups []slot.Group, joins stri
 
 // destination returns the best node for a transfer, or why there is none.
 func (p *planner) destination(t *cluster.Transfer) (best *host, reason string) {
-	if h := p.hosts[t.To]; h != nil && t.To == t.From && h.node.Up() {
+	// A standby is put in place even if its tasks have no room there, since a move can then take it further.
+	if h := p.hosts[t.To]; h != nil && (t.To == t.From || t.Source == cluster.FromStandby) && h.node.Up() {
 		return h, ""
 	}
 	var counts [obstacles]int

@@ -22,6 +22,8 @@ type DataView interface {
 	ServiceByName(name string) *cluster.Service
 	LocalVolume(name string) *cluster.LocalVolume
 	ReplicaVolumes(service string) []*cluster.LocalVolume
+	StackOf(s *cluster.Service) *cluster.Stack
+	Target(name string) *cluster.BackupTarget
 }
 
 // Use is a volume of a task, with its data on a node's disk.
@@ -88,10 +90,10 @@ func uses(v DataView, s *cluster.Service, spec *swarm.ServiceSpec, t *cluster.Ta
 		}
 	}
 	add := func(u Use, portable bool) {
-		// The service's label decides. Without it, skep.one-node, the swarm's default and the volume do.
+		// The service's label decides. Without it, skep.one-node, the default and the volume do.
 		if o.KeepData != nil {
 			u.Keep = *o.KeepData && portable
-		} else if u.Keep = u.Keep && (InGroup(s) || keepsByDefault(v.Cluster())); !u.Keep && portable && u.Volume != nil && u.Volume.Kept {
+		} else if u.Keep = u.Keep && (InGroup(s) || defaultOf(v, s).covers(u, alone)); !u.Keep && portable && u.Volume != nil && u.Volume.Kept {
 			u.Keep, u.Follows = true, u.Volume.Service != s.Spec.Name
 		}
 		if i := slices.IndexFunc(all, func(x Use) bool { return x.Name == u.Name }); i >= 0 {
@@ -115,7 +117,7 @@ func uses(v DataView, s *cluster.Service, spec *swarm.ServiceSpec, t *cluster.Ta
 	named := all
 	for _, volume := range replicaVolumes(v, s, spec, t) {
 		u := Use{Name: volume.Name, Volume: volume, Target: volume.Replica.Target, Writes: true, Own: t.Slot > 0}
-		u.Keep = keepsData(v, s, t, named)
+		u.Keep = keepsData(v, s, t, named) || u.Own && !cluster.Job(spec) && defaultOf(v, s).coversDatabase(volume, alone)
 		add(u, u.Own)
 	}
 	return withCopies(v, s, spec, t, alone, all)
@@ -164,11 +166,11 @@ func keepsData(v DataView, s *cluster.Service, t *cluster.Task, uses []Use) bool
 		return *o.KeepData
 	default:
 		return !cluster.Job(s.Spec) &&
-			(slices.ContainsFunc(uses, func(u Use) bool { return u.Own && u.Keep }) || single(s, o) && keepsByDefault(v.Cluster()))
+			(slices.ContainsFunc(uses, func(u Use) bool { return u.Own && u.Keep }) || single(s, o) && defaultOf(v, s) >= keepAll)
 	}
 }
 
-// MayKeepData reports whether a label of a service or of the swarm makes KeepsData true for its replicas.
+// MayKeepData reports whether a label or the default makes KeepsData true for its replicas.
 func MayKeepData(v DataView, s *cluster.Service) bool {
 	return keepsData(v, s, &cluster.Task{Slot: 1}, nil)
 }
@@ -182,14 +184,6 @@ func single(s *cluster.Service, o *labels.Options) bool {
 		replicas = j.MaxConcurrent
 	}
 	return (replicas == nil || *replicas <= 1) && o.Scale.Highest <= 1
-}
-
-// keepsByDefault reports whether the swarm's label skep.keep-data is true. c may be nil.
-func keepsByDefault(c *cluster.Cluster) bool {
-	if c == nil || c.Spec == nil {
-		return false
-	}
-	return c.Spec.Labels[labels.KeepData] != "" && keeps(labels.Parse(c.Spec.Labels))
 }
 
 func keeps(o *labels.Options) bool { return o.KeepData != nil && *o.KeepData }

@@ -120,14 +120,14 @@ func MissingReason(v DataView, o *cluster.LocalVolume, backup *cluster.Backup) s
 	}
 	if o.CopyOn(o.Home) != nil {
 		return fmt.Sprintf("its volume %s on node %s has been replaced by another one. Mount the right disk there%s, or go on with "+
-			"the present data with 'skep volume move --existing %[1]s %[2]s'", o.Name, node, RestoreAdvice(backup))
+			"the present data with 'skep volume move --existing %[1]s %[2]s'", o.Name, node, restoreAdvice(backup))
 	}
 	return fmt.Sprintf("its volume %s is missing on node %s. Mount its disk there%s, or start empty with "+
-		"'skep volume move --empty %[1]s %[2]s'", o.Name, node, RestoreAdvice(backup))
+		"'skep volume move --empty %[1]s %[2]s'", o.Name, node, restoreAdvice(backup))
 }
 
-// RestoreAdvice returns the part of a list of remedies that names the last backup of a volume. backup may be nil.
-func RestoreAdvice(backup *cluster.Backup) string {
+// restoreAdvice returns the part of a list of remedies that names the last backup of a volume. backup may be nil.
+func restoreAdvice(backup *cluster.Backup) string {
 	if backup == nil {
 		return " (it has no backup)"
 	}

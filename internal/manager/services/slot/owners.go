@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // OwnerView is the part of store.View that Owners needs.
@@ -102,7 +101,7 @@ func (o *Owners) Of(b *cluster.Backup) *cluster.Service {
 	slices.SortFunc(users, func(a, b *cluster.Service) int {
 		return cmp.Or(cmp.Compare(mounted[b], mounted[a]), cmp.Compare(a.Spec.Name, b.Spec.Name))
 	})
-	switch i := slices.IndexFunc(users, func(s *cluster.Service) bool { return HasBackups(s) && mounted[s] == mounted[users[0]] }); {
+	switch i := slices.IndexFunc(users, func(s *cluster.Service) bool { return HasBackups(o.v, s) && mounted[s] == mounted[users[0]] }); {
 	case len(users) > 0:
 		return users[max(i, 0)]
 	case maker != nil && cluster.RepositoryOf(b.Service, maker.Spec.Labels) == b.Repository:
@@ -147,9 +146,6 @@ func Named(v OwnerView, o *cluster.LocalVolume) bool {
 	return mounts(v.ServiceByName(o.Service)) || slices.ContainsFunc(v.Services(), func(s *cluster.Service) bool { return HasVolumes(s) && mounts(s) })
 }
 
-// HasBackups reports whether a service has a schedule for backups.
-func HasBackups(s *cluster.Service) bool { return s.Spec.Labels[labels.Backup] != "" }
-
 // Concerns are the backups of a service about which a user must decide. `skep backup accept` ends them.
 type Concerns struct {
 	// Missing are those whose snapshots have disappeared.
@@ -167,7 +163,8 @@ func (o *Owners) Concerns(s *cluster.Service, all []*cluster.Backup) (c Concerns
 		c.Missing = slices.DeleteFunc(slices.Clone(all), func(b *cluster.Backup) bool { return b.Missing == "" || o.Of(b) != nil })
 		return c
 	}
-	backedUp := func(x cluster.TransferVolume) bool { return slices.ContainsFunc(o.Users(x.ID), HasBackups) }
+	hasBackups := func(s *cluster.Service) bool { return HasBackups(o.v, s) }
+	backedUp := func(x cluster.TransferVolume) bool { return slices.ContainsFunc(o.Users(x.ID), hasBackups) }
 	slots := map[string]*cluster.Backup{} // the newest of each
 	for _, b := range slices.Backward(o.Backups(s, all)) {
 		if b.Missing != "" {
@@ -177,10 +174,10 @@ func (o *Owners) Concerns(s *cluster.Service, all []*cluster.Backup) (c Concerns
 		if newest := slots[b.Slot]; !b.Stored() || newest != nil && (newest.Kind == b.Kind || !newest.Requested.Equal(b.Requested)) {
 			continue
 		}
-		if b.Suspect != "" && HasBackups(s) {
+		if b.Suspect != "" && hasBackups(s) {
 			c.Suspect = append(c.Suspect, b)
 		}
-		if len(slots) == 0 && !HasBackups(s) && !b.Final && o.Mounts(s, b) && slices.ContainsFunc(o.v.TasksOf(s.ID), (*cluster.Task).Active) &&
+		if len(slots) == 0 && !hasBackups(s) && !b.Final && o.Mounts(s, b) && slices.ContainsFunc(o.v.TasksOf(s.ID), (*cluster.Task).Active) &&
 			slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool { return !backedUp(x) }) {
 			c.Last = b
 		}

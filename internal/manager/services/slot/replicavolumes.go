@@ -11,13 +11,12 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/nodeapi"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // replicaVolumes returns the volumes of a task that have no name in its spec, at most one for each path.
 func replicaVolumes(v DataView, s *cluster.Service, spec *swarm.ServiceSpec, t *cluster.Task) (all []*cluster.LocalVolume) {
 	candidates := v.ReplicaVolumes(s.Spec.Name)
-	if len(candidates) == 0 || KeepsNothing(s) && s.Spec.Labels[labels.Backup] == "" {
+	if len(candidates) == 0 || KeepsNothing(s) && s.Options().Backup == "" {
 		return nil
 	}
 	slices.SortStableFunc(candidates, func(a, b *cluster.LocalVolume) int { return a.CreatedAt.Compare(b.CreatedAt) })
@@ -144,7 +143,9 @@ func DataOf(v DataView, t *cluster.Task) (data nodeapi.WantedData) {
 		}
 	}
 	data.Directories = keepsData(v, s, t, all)
-	if data.Anonymous = data.Directories || s.Spec.Labels[labels.Backup] != ""; data.Anonymous {
+	data.Anonymous = data.Directories || s.Options().Backup != ""
+	data.Databases = !data.Anonymous && looksForDatabases(v, s, t)
+	if data.Anonymous {
 		if last := Predecessor(v, t); last != nil && last.NodeID == t.NodeID {
 			data.Predecessor = last.Status.ContainerID
 		}

@@ -135,7 +135,7 @@ func (s subject) preview(spec *swarm.ServiceSpec) {
 	if len(route.Parse(spec.Name, spec.Labels).Routers) > 0 && spec.Labels[labels.HTTPLogin] != p.Login {
 		s.violates(Entrances, "is in a preview, and needs the label %s=%s", labels.HTTPLogin, p.Login)
 	}
-	if schedule := slot.ScheduleIn(spec); schedule != nil && !schedule.Paused || spec.Labels[labels.Backup] != "" {
+	if schedule := slot.ScheduleIn(spec); schedule != nil && !schedule.Paused || labels.Parse(spec.Labels).Backup != "" {
 		s.violates(Limits, "is in a preview, which runs no schedules or backups")
 	}
 }

@@ -17,16 +17,6 @@ func (v View) HostSubnets() []netip.Prefix {
 	return hosts
 }
 
-// UsedSubnets returns the subnets of all networks, including removed ones that still have tasks.
-func (v View) UsedSubnets() (all []netip.Prefix) {
-	for _, n := range v.Networks() {
-		for _, sub := range n.Subnets() {
-			all = append(all, sub.Prefix)
-		}
-	}
-	return all
-}
-
 // StaleAddr reports whether an address was assigned in a network that has since been removed or renumbered.
 func (v View) StaleAddr(networkID string, a netip.Addr) bool {
 	if !a.IsValid() {

@@ -58,6 +58,11 @@ func (v View) ReplicaVolumes(service string) (all []*cluster.LocalVolume) {
 	return all
 }
 
+// StackOf returns the record of a service's stack, or nil.
+func (v View) StackOf(s *cluster.Service) *cluster.Stack {
+	return Stacks.Get(v, s.Spec.Labels[cluster.LabelStack])
+}
+
 // EditVolume returns a copy of a volume's record, or a new one, to be written with PutVolume.
 func (v View) EditVolume(name string) *cluster.LocalVolume {
 	if o := v.LocalVolume(name); o != nil {
@@ -122,7 +127,7 @@ func (v View) LastBackup(volume string) (last *cluster.Backup) {
 		id = o.IDOn(o.Copies[0].NodeID)
 	}
 	for _, b := range Backups.in(v.tables).list() {
-		good := b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk
+		good := b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk && !b.Local()
 		sources := cluster.Backup{Volumes: b.Sources()}
 		if good && sources.HasVolume(volume, id) && (last == nil || b.Started.After(last.Started)) {
 			last = b

@@ -23,6 +23,9 @@ import (
 // maxUnlisted is how many snapshots that the store lacks are taken from one repository, the newest first.
 const maxUnlisted = 5000
 
+// frequentTag marks the snapshots of frequent backups.
+const frequentTag = "frequent=true"
+
 // tags returns the tags of the snapshot of a run. With them, it can be listed again without the store.
 func tags(v store.View, b *cluster.Backup) []string {
 	all := []string{"swarm=" + v.Cluster().ID, "kind=" + string(b.Kind)}
@@ -44,6 +47,9 @@ func tags(v store.View, b *cluster.Backup) []string {
 	}
 	if b.BeforeDeploy {
 		all = append(all, deployTag)
+	}
+	if b.Frequent {
+		all = append(all, frequentTag)
 	}
 	if b.Purged != "" {
 		all = append(all, "purged="+b.Purged)
@@ -102,6 +108,7 @@ func backupOf(v store.View, s *restic.Snapshot, repository string) *cluster.Back
 		Image: tag("image"),
 	}
 	b.BeforeDeploy = b.OfService() && slices.Contains(s.Tags, deployTag)
+	b.Frequent = b.OfService() && slices.Contains(s.Tags, frequentTag)
 	if b.Kind == cluster.BackupSwarm {
 		b.Purged = fmt.Sprintf("%.64s", tag("purged"))
 	}

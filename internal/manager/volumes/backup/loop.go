@@ -31,7 +31,8 @@ type Loop struct {
 	ReadState func(io.Reader) (*store.Store, error)
 	Log       *slog.Logger
 
-	keys sync.Map // cluster.Repository.KeyID of the repositories that are known to work, by target id and path
+	keys  sync.Map // cluster.Repository.KeyID of the repositories that are known to work, by target id and path
+	owned sync.Map // of time.Time: when the swarm was last found to own a target, by its id
 }
 
 // maxAttempts is how often a run starts if leaders are lost or its data moves during it. The run may be the cause.
@@ -44,7 +45,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 	workers := reconcile.NewWorkers()
 	defer workers.Close()
-	services := reconcile.ServiceSet{Has: Wanted}
+	services := reconcile.ServiceSet{Has: mayHaveBackups}
 	return reconcile.Loop{
 		Name: "backup", Store: l.Store, Log: l.Log, Propose: l.Propose, Wake: workers.Ended,
 		Kinds: []store.Kind{

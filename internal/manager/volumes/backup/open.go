@@ -19,6 +19,7 @@ func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path stri
 		if err := l.owner().Check(ctx, target.Name); err != nil {
 			return nil, err
 		}
+		l.owned.Store(target.ID, time.Now())
 	}
 	repo := l.Restic.Open(target.Repository(path))
 	if key, known := l.keys.Load(target.ID + path); known || path == cluster.SwarmRepository {
@@ -57,6 +58,26 @@ func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path stri
 	}
 	l.keys.Store(target.ID+path, repo.KeyID)
 	return repo, nil
+}
+
+// ownedTime is how long frequent backups rely on a check of their target's owner, which must derive a key from its passphrase.
+const ownedTime = 4 * time.Minute
+
+// reopen is open for a frequent backup. It fails soon if the target does not answer, since its node makes no passes over
+// the volumes while it uploads them.
+func (l *Loop) reopen(ctx context.Context, target *cluster.BackupTarget, path string) (*restic.Repo, error) {
+	checked, _ := l.owned.Load(target.ID)
+	at, _ := checked.(time.Time)
+	key, known := l.keys.Load(target.ID + path)
+	if !known || time.Since(at) > ownedTime {
+		return l.open(ctx, target, path)
+	}
+
+	repo := l.Restic.Open(target.Repository(path))
+	repo.KeyID, _ = key.(string)
+	_, err := repo.ID(ctx)
+
+	return repo, err
 }
 
 var lockHolder = regexp.MustCompile(`locked (?:exclusively )?by PID \d+ on (\S+) by`)

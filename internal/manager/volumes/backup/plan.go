@@ -7,10 +7,8 @@ package backup
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -39,10 +37,11 @@ const (
 	maxDumps = 4
 )
 
-// Wanted reports whether a service has backups.
-func Wanted(s *cluster.Service) bool { return slot.HasBackups(s) }
+// mayHaveBackups reports whether the spec of a service gives it backups, or volumes that may be kept.
+func mayHaveBackups(s *cluster.Service) bool { return s.Options().Backup != "" || slot.HasVolumes(s) }
 
-// Plan returns the writes and the time of the next check. services are those that are Wanted.
+// Plan returns the writes and the time of the next check. services has at least those with a label for backups
+// or with named volumes.
 func Plan(now time.Time, v store.View, services []*cluster.Service, newID func() string) (reconcile.Todo, time.Time) {
 	if v.Recovery() != nil {
 		return nil, time.Time{}
@@ -51,14 +50,8 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 	p.past = slices.DeleteFunc(slices.Clone(p.all), func(b *cluster.Backup) bool {
 		return b.Swarm != "" || b.Over() && b.Requested.Sub(now) > reconcile.ClockSkew
 	})
-	for _, s := range services {
-		ofService := func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name }
-		batch := slot.LastBatch(p.past, func(b *cluster.Backup) bool { return ofService(b) && !b.BeforeDeploy })
-		target := TargetOf(v, s)
-		if target == nil || target.ReadOnly || store.AwaitsDump(v, s) != nil {
-			continue
-		}
-		if p.due(s.Options().Backup, s.CreatedAt, batch) || p.restoredSince(slot.LastBatch(p.past, ofService)) {
+	for _, s := range slot.WithReplicaVolumes(v, services) {
+		if target := TargetOf(v, s); target != nil && !target.ReadOnly && store.AwaitsDump(v, s) == nil && p.serviceIsDue(s) {
 			p.request(OfService(v, s, target)...)
 		}
 	}
@@ -81,6 +74,31 @@ type planner struct {
 	newID func() string
 	todo  reconcile.Todo
 	again time.Time // of the next check; zero if none is needed
+}
+
+// serviceIsDue reports whether a service needs a run of its schedule.
+func (p *planner) serviceIsDue(s *cluster.Service) bool {
+	schedule := slot.BackupSchedule(p.v, s)
+	if schedule == "" {
+		return false
+	}
+
+	ofService := func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name }
+	batch := slot.LastBatch(p.past, func(b *cluster.Backup) bool { return ofService(b) && b.OfSchedule() })
+	if s.Options().Backup != "" {
+		return p.due(schedule, s.CreatedAt, batch) || p.restoredSince(slot.LastBatch(p.past, ofService))
+	}
+
+	// No user has asked for the default, whose freeze may be long. So it is neither made up for nor repeated by day.
+	if slices.ContainsFunc(batch, func(b *cluster.Backup) bool { return !b.Over() }) {
+		return false
+	}
+	starts := []time.Time{s.CreatedAt, TargetOf(p.v, s).CreatedAt, p.now.Add(-time.Hour)}
+	if len(batch) > 0 {
+		starts = append(starts, batch[0].Requested)
+	}
+
+	return p.due(schedule, slices.MaxFunc(starts, time.Time.Compare), nil)
 }
 
 // due reports whether a schedule needs another run after its last batch, or after start. Missed times lead to one run.
@@ -156,128 +174,6 @@ func Request(runs []*cluster.Backup, now time.Time, newID func() string) (change
 	return changes
 }
 
-// TargetOf returns the target of a service, or nil.
-func TargetOf(v store.View, s *cluster.Service) *cluster.BackupTarget {
-	return v.Target(s.Options().BackupTarget)
-}
-
-// OfService returns the runs that back up a service: a dump for each replica if it has a dump command, and a copy of each
-// set of volumes on a node that no dump stands for. A replica without a node also gets a run, which fails at its start and
-// so reports the reason.
-func OfService(v store.View, s *cluster.Service, target *cluster.BackupTarget) (runs []*cluster.Backup) {
-	for _, t := range replicas(v, s) {
-		mounts := slot.Coverage(v, t)
-		b := cluster.Backup{
-			Kind: cluster.BackupVolumes, Target: target.Name, Repository: cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels),
-			Service: s.Spec.Name, Labels: cluster.OwnerLabels(s.Spec.Labels), Slot: slotOf(v, t), Uncovered: uncovered(mounts),
-			NodeID: slot.DataNode(v, t), Volumes: volumesOf(v, s, t),
-		}
-		if s.Options().BackupCommand != nil {
-			dump := b
-			dump.Kind, dump.NodeID, dump.Volumes, dump.Dumped = cluster.BackupDump, t.NodeID, nil, dumpedOf(v, s, t)
-			dump.Spare = len(mounts) > 0 && !slices.ContainsFunc(mounts, func(d slot.DataMount) bool { return d.Cover != slot.ByCopy })
-			b.Volumes = slices.DeleteFunc(b.Volumes, func(x cluster.TransferVolume) bool {
-				return !slices.ContainsFunc(mounts, func(d slot.DataMount) bool { return d.Use.Name == x.Name && d.Cover == slot.ByCopy })
-			})
-			if runs = append(runs, &dump); len(b.Volumes) == 0 {
-				continue
-			}
-		}
-		if len(b.Volumes)+len(b.Uncovered) == 0 && slot.HasCopies(s) && len(cluster.NamedVolumes(s.Spec)) == 0 {
-			continue // it has written nothing yet
-		}
-		same := func(x *cluster.Backup) bool {
-			return x.Kind == b.Kind && x.NodeID == b.NodeID &&
-				slices.EqualFunc(x.Volumes, b.Volumes, func(a, b cluster.TransferVolume) bool { return a.Name == b.Name })
-		}
-		if !slices.ContainsFunc(runs, same) {
-			runs = append(runs, &b)
-		}
-	}
-	return runs
-}
-
-// replicas returns the current task of each replica. For a service without tasks it returns placeholders for slot 1, and
-// for the other slots that have kept volumes.
-func replicas(v store.View, s *cluster.Service) (tasks []*cluster.Task) {
-	for _, pl := range slot.Places(v.TasksOf(s.ID)) {
-		t := pl.Tasks[len(pl.Tasks)-1]
-		if i := slices.IndexFunc(pl.Wanted(), (*cluster.Task).MayBeAlive); i >= 0 {
-			t = pl.Wanted()[i]
-		}
-		if t.Desired != cluster.StateRemove {
-			tasks = append(tasks, t)
-		}
-	}
-	if len(tasks) > 0 {
-		return tasks
-	}
-	slots := map[int]bool{1: true}
-	for _, o := range store.LocalVolumes.List(v) {
-		if o.Kept && o.Service == s.Spec.Name {
-			slots[max(1, slot.SlotWith(v, s, o.Name))] = true
-		}
-	}
-	for _, n := range slices.Sorted(maps.Keys(slots)) {
-		tasks = append(tasks, &cluster.Task{ServiceID: s.ID, SpecVersion: s.SpecVersion, Slot: n})
-	}
-	return tasks
-}
-
-// slotOf returns the name of a task's replica: its slot number, or the name of its node for a global service.
-func slotOf(v store.View, t *cluster.Task) string {
-	if t.Slot == 0 {
-		return slot.NodeName(v, nil, t.NodeID)
-	}
-	return strconv.Itoa(t.Slot)
-}
-
-// volumesOf returns the service's own volumes on the node with the data of a replica.
-func volumesOf(v store.View, s *cluster.Service, t *cluster.Task) (volumes []cluster.TransferVolume) {
-	nodeID := slot.DataNode(v, t)
-	for _, u := range slot.Uses(v, t) {
-		if !slot.Copyable(s, t, u, nodeID) {
-			continue
-		}
-		x := cluster.TransferVolume{Name: u.Name}
-		if c := u.Volume.CopyOn(nodeID); c != nil { // or the node has yet to report the volume
-			if x.ID, x.Labels = u.Volume.IDOn(nodeID), c.Labels; u.Volume.Replica != nil {
-				x.Target = u.Target
-			}
-		}
-		volumes = append(volumes, x)
-	}
-	slices.SortFunc(volumes, func(a, b cluster.TransferVolume) int { return cmp.Compare(a.Name, b.Name) })
-	return volumes
-}
-
-// dumpedOf returns the name and id of the volume that the dump of a replica stands for, or nil.
-func dumpedOf(v store.View, s *cluster.Service, t *cluster.Task) []cluster.TransferVolume {
-	name := slot.DumpedVolume(slot.Coverage(v, t))
-	for _, x := range volumesOf(v, s, t) {
-		if x.Labels = nil; x.Name == name {
-			return []cluster.TransferVolume{x}
-		}
-	}
-	return nil
-}
-
-// maxUncovered is how many mounts a backup names as not covered.
-const maxUncovered = 10
-
-// uncovered describes the mounts that are in no backup.
-func uncovered(mounts []slot.DataMount) (found []string) {
-	for _, d := range mounts {
-		if d.Cover == slot.NotCovered {
-			found = append(found, d.Description)
-		}
-	}
-	if len(found) > maxUncovered {
-		found = append(found[:maxUncovered], fmt.Sprintf("%d more", len(found)-maxUncovered))
-	}
-	return found
-}
-
 // maintain requests the backups of the swarm's state, and the checks and prunes of a target.
 func (p *planner) maintain(target *cluster.BackupTarget) {
 	last := func(kind cluster.BackupKind, repository string) []*cluster.Backup {
@@ -285,25 +181,55 @@ func (p *planner) maintain(target *cluster.BackupTarget) {
 			return b.Kind == kind && b.Target == target.Name && b.Repository == repository
 		})
 	}
-	// The swarm's state lists the backups of services, so it is backed up again after each of them. Those before
-	// deploys are too frequent for that, and a restore finds them by their tags.
+	// The swarm's state lists the backups of services, so it is backed up again after each of them. Those of no schedule
+	// are too many for that, and a restore finds them by their tags, unless the state lacks their service.
 	state := last(cluster.BackupSwarm, cluster.SwarmRepository)
 	// The first backup of the state is due at once. If the last one has no snapshot, due decides on the retry.
 	outdated := len(state) == 0 || state[0].Snapshot != "" && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
-		return b.OfService() && !b.BeforeDeploy && b.State == cluster.BackupDone && b.Target == target.Name &&
-			b.Ended.After(state[0].Started) && b.Ended.Before(p.now)
+		isNews := b.OfService() && b.State == cluster.BackupDone && b.Target == target.Name && b.Ended.After(state[0].Started) && b.Ended.Before(p.now)
+		if !isNews || b.OfSchedule() {
+			return isNews
+		}
+
+		s := p.v.ServiceByName(b.Service)
+		return b.Frequent && s != nil && s.CreatedAt.After(state[0].Started) && s.CreatedAt.Before(p.now)
 	})
 	if outdated || p.due(target.Schedule, target.CreatedAt, state) {
 		p.request(&cluster.Backup{Kind: cluster.BackupSwarm, Target: target.Name, Repository: cluster.SwarmRepository})
 	}
 	for _, repository := range Repositories(p.all, target.Name) {
-		if p.due(pruneEvery, target.CreatedAt, last(cluster.BackupPrune, repository)) {
+		pruned := last(cluster.BackupPrune, repository)
+		if p.due(pruneEvery, target.CreatedAt, pruned) || p.hasPiledUp(target, repository, pruned) {
 			p.request(&cluster.Backup{Kind: cluster.BackupPrune, Target: target.Name, Repository: repository})
 		}
 		if p.due(target.Check, target.CreatedAt, last(cluster.BackupCheck, repository)) {
 			p.request(&cluster.Backup{Kind: cluster.BackupCheck, Target: target.Name, Repository: repository, Percent: checkPercent})
 		}
 	}
+}
+
+// maxUnpruned is the number of frequent backups after which a repository is pruned early. Each one adds a record to the state,
+// and an index file that all later ones read.
+const maxUnpruned = 72
+
+// hasPiledUp reports whether a repository has got maxUnpruned frequent backups since its last prune, an hour or more ago.
+func (p *planner) hasPiledUp(target *cluster.BackupTarget, repository string, pruned []*cluster.Backup) bool {
+	since := target.CreatedAt
+	if len(pruned) > 0 {
+		since = pruned[0].Ended
+	}
+	if len(pruned) > 0 && !pruned[0].Over() || p.now.Sub(since) < time.Hour {
+		return false
+	}
+
+	count := 0
+	for _, b := range p.past {
+		if b.Frequent && b.Stored() && b.Target == target.Name && b.Repository == repository && b.Ended.After(since) {
+			count++
+		}
+	}
+
+	return count >= maxUnpruned
 }
 
 // Repositories returns the repositories of a target that have snapshots or should have some, sorted.
@@ -322,7 +248,7 @@ func Repositories(all []*cluster.Backup, target string) []string {
 func PossibleRepositories(v store.View, target *cluster.BackupTarget) []string {
 	all := append(Repositories(store.Backups.List(v), target.Name), cluster.SwarmRepository)
 	for _, s := range v.Services() {
-		if Wanted(s) && TargetOf(v, s) == target {
+		if slot.HasBackups(v, s) && TargetOf(v, s) == target {
 			all = append(all, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))
 		}
 	}
@@ -456,7 +382,7 @@ func (p *planner) awaitsTransfer(b *cluster.Backup, t *cluster.Transfer) bool {
 func (p *planner) awaitsServices(state *cluster.Backup) bool {
 	return state.Kind == cluster.BackupSwarm && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
 		return b.OfService() && b.Target == state.Target && !b.Over() && b.Err == "" && !b.Requested.After(state.Requested) &&
-			!b.BeforeDeploy && p.within(b.Requested, statePatience)
+			b.OfSchedule() && p.within(b.Requested, statePatience)
 	})
 }
 
@@ -469,18 +395,22 @@ func (p *planner) within(start time.Time, d time.Duration) bool {
 	return end.After(p.now)
 }
 
-// forget deletes old runs without a snapshot, and those of removed targets.
+// forget deletes old runs without a snapshot, old local restore points, and the runs of removed targets.
 func (p *planner) forget() {
 	type series struct {
 		kind                              cluster.BackupKind
 		target, repository, service, slot string
-		beforeDeploy                      bool
+		beforeDeploy, frequent            bool
 	}
-	newer := map[series]int{}
+	newer, points := map[series]int{}, map[series]int{}
 	byAge := slices.SortedStableFunc(slices.Values(p.all), func(a, b *cluster.Backup) int { return b.Requested.Compare(a.Requested) })
 	for _, b := range byAge {
-		switch key := (series{b.Kind, b.Target, b.Repository, b.Service + b.Image, b.Slot, b.BeforeDeploy}); {
-		case p.v.Target(b.Target) == nil && b.Over():
+		switch key := (series{b.Kind, b.Target, b.Repository, b.Service + b.Image, b.Slot, b.BeforeDeploy, b.Frequent}); {
+		case b.Local() && b.State == cluster.BackupDone:
+			if points[key]++; p.pointHasExpired(b, points[key]) {
+				p.todo.Add(store.Backups.Delete(b))
+			}
+		case p.v.Target(b.Target) == nil && !b.Local() && b.Over():
 			p.todo.Add(store.Backups.Delete(b))
 		case b.Over() && b.Snapshot+b.Missing == "":
 			// See keepRuns for the first two limits. The runs of a removed service stay for an hour.

@@ -23,7 +23,7 @@ const grace = 35 * 24 * time.Hour
 func Expired(now time.Time, v store.View, target *cluster.BackupTarget, all []*cluster.Backup) (expired []*cluster.Backup) {
 	owners, bySeries := slot.NewOwners(v), map[string][]*cluster.Backup{}
 	for _, b := range all {
-		if s := owners.Of(b); b.Stored() && (!b.OfService() || s != nil && Wanted(s)) {
+		if s := owners.Of(b); b.Stored() && (!b.OfService() || s != nil && slot.HasBackups(v, s)) {
 			key := seriesOf(s, b)
 			bySeries[key] = append(bySeries[key], b)
 		}
@@ -55,14 +55,34 @@ func Expired(now time.Time, v store.View, target *cluster.BackupTarget, all []*c
 			retain(kept, good, owners.Of(newest).Options().Retention())
 			retain(kept, good, floor)
 			retainFirsts(kept, good, max(floor["daily"], floor["last"]-1))
+			if newest.Frequent { // suspect ones are thinned out too, or a month of them would stay
+				retain(kept, good, frequentKeep())
+				retain(kept, series, frequentKeep())
+				retain(kept, series, owners.Of(newest).Options().Retention())
+			}
+			if owners.Of(newest).Options().Backup == "" {
+				retainEnded(kept, series)
+			}
 		}
 		for i, b := range series {
-			if b.Repository == repository && !kept[b] && (b.Suspect == "" || b.BeforeDeploy || i > 0 && now.Sub(b.Ended) > grace) {
+			if b.Repository == repository && !kept[b] && (b.Suspect == "" || !b.OfSchedule() || i > 0 && now.Sub(b.Ended) > grace) {
 				expired = append(expired, b)
 			}
 		}
 	}
 	return expired
+}
+
+// frequentKeep returns what is kept of frequent backups beside the retention of their service.
+func frequentKeep() labels.Retention { return labels.Retention{"last": 12, "hourly": 24} }
+
+// retainEnded adds to kept the backups of a schedule that a user has ended, whose retention is no longer known.
+func retainEnded(kept map[*cluster.Backup]bool, series []*cluster.Backup) {
+	if last := slices.IndexFunc(series, func(b *cluster.Backup) bool { return b.Final }); last >= 0 {
+		for _, b := range series[last:] {
+			kept[b] = true
+		}
+	}
 }
 
 // purgeKeep is how long the values of a purged stack are kept at least.
@@ -111,6 +131,9 @@ func seriesOf(owner *cluster.Service, b *cluster.Backup) string {
 	}
 	if b.BeforeDeploy {
 		key = append(key, deployTag)
+	}
+	if b.Frequent {
+		key = append(key, frequentTag)
 	}
 	return string(b.Kind) + " " + owner.ID + " " + strings.Join(key, " ")
 }

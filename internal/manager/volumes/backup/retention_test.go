@@ -222,7 +222,7 @@ func TestWhichBackupsAreSuspect(t *testing.T) {
 		"a blank dump is the only": {&cluster.Backup{}, dump(20), true},
 	} {
 		c.next.ID = "next"
-		if judgeSize(c.next, []*cluster.Backup{c.last}); (c.next.Suspect != "") != c.suspect {
+		if judgeSize(c.next, []*cluster.Backup{c.last}, true); (c.next.Suspect != "") != c.suspect {
 			t.Errorf("%s: %q", name, c.next.Suspect)
 		}
 	}

@@ -32,6 +32,11 @@ type run struct {
 }
 
 func (r *run) do(ctx context.Context) (err error) {
+	if r.b.Local() {
+		ctx, cancel := r.withTimeout(ctx)
+		defer cancel()
+		return r.savePoint(ctx)
+	}
 	if r.target == nil {
 		return errors.New("its target has been removed")
 	}
@@ -43,6 +48,7 @@ func (r *run) do(ctx context.Context) (err error) {
 	defer func() {
 		if err != nil {
 			r.keys.Delete(r.target.ID + r.b.Repository)
+			r.owned.Delete(r.target.ID)
 		}
 	}()
 	if r.b.BeforeDeploy { // the other commands retry a failing target for minutes
@@ -53,7 +59,11 @@ func (r *run) do(ctx context.Context) (err error) {
 	var opening errgroup.Group
 	path := r.b.Repository
 	opening.Go(func() (err error) {
-		r.repo, err = r.open(ctx, r.target, path)
+		if r.b.Frequent {
+			r.repo, err = r.reopen(ctx, r.target, path)
+		} else {
+			r.repo, err = r.open(ctx, r.target, path)
+		}
 		return err
 	})
 	if r.opened = opening.Wait; r.b.Kind == cluster.BackupVolumes { // its node begins to copy meanwhile
@@ -144,10 +154,14 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 		return fmt.Errorf("node %s is down", cmp.Or(r.b.Node, r.b.NodeID))
 	}
 	req := datacall.Request{Op: datacall.Upload, Tags: tags(v, &r.b)}
-	if r.b.Kind == cluster.BackupDump {
+	switch {
+	case r.b.Kind == cluster.BackupDump:
 		req.Op, req.Command, req.Author = datacall.Dump, o.BackupCommand, limitedAuthor(s)
 		req.Container, err = r.container(v, s)
-	} else {
+	case r.b.Frequent:
+		req.Parent, req.Recent, req.Pause, req.Thorough = r.parent(v), true, r.freezeLimit(o), true
+		err = r.opened()
+	default:
 		req.Parent = r.parent(v)
 		err = r.makeStillCopy(ctx, o)
 	}
@@ -156,7 +170,11 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 	}
 	req.Repository = r.repo.Repository
 	return r.withLockRetry(ctx, func() error {
+		began := time.Now()
 		reply, err := r.call(ctx, req)
+		if err == nil && r.b.Frequent {
+			r.b.Started, r.b.Pause, r.b.CPU = reply.TakenAt(began), reply.Pause, reply.CPU
+		}
 		if err == nil && !snapshotID.MatchString(reply.Snapshot) {
 			return fmt.Errorf("node %s has named no snapshot", r.b.Node)
 		}
@@ -264,13 +282,21 @@ func (r *run) makeStillCopy(ctx context.Context, o *labels.Options) (err error) 
 			return err
 		}
 	}
-	limit := labels.DefaultPause
-	if r.b.BeforeDeploy {
-		limit = deployPause
-	}
-	reply, err := r.call(ctx, datacall.Request{Op: datacall.Freeze, Pause: cmp.Or(o.BackupFreezeLimit, limit)})
+	reply, err := r.call(ctx, datacall.Request{Op: datacall.Freeze, Pause: r.freezeLimit(o)})
 	r.b.Pause = reply.Pause
 	return err
+}
+
+// freezeLimit returns for how long the run may freeze the tasks of a service.
+func (r *run) freezeLimit(o *labels.Options) time.Duration {
+	switch {
+	case r.b.Frequent:
+		return min(cmp.Or(o.BackupFreezeLimit, cluster.MaxPassPause), cluster.MaxPassPause)
+	case r.b.BeforeDeploy, r.b.Unasked:
+		return cmp.Or(o.BackupFreezeLimit, deployPause)
+	}
+
+	return cmp.Or(o.BackupFreezeLimit, labels.DefaultPause)
 }
 
 // maxStageAge is how old a copy may be when the tasks are frozen. The freeze lasts until all later changes are copied.

@@ -20,8 +20,8 @@ const (
 )
 
 // judgeSize sets Suspect if a new backup is empty, or has less than half of what the last good one had. history has the
-// other backups.
-func judgeSize(b *cluster.Backup, history []*cluster.Backup) {
+// other backups. Unless expectsData is set, volumes may have been empty from the start.
+func judgeSize(b *cluster.Backup, history []*cluster.Backup, expectsData bool) {
 	flagIfHalved := func(what string, size, before int64, last *cluster.Backup) {
 		lost := before - size
 		if b.Suspect == "" && lost > size && (size == 0 || lost >= minShrink) {
@@ -55,7 +55,7 @@ func judgeSize(b *cluster.Backup, history []*cluster.Backup) {
 	longEmpty := func(old *cluster.Backup) bool {
 		return old.Kind == cluster.BackupVolumes && old.Stored() && sameData(old, b) && b.Started.Sub(old.Started) >= emptyForGood
 	}
-	if b.Suspect == "" && last == nil && content(b) == 0 && !slices.ContainsFunc(history, longEmpty) {
+	if b.Suspect == "" && expectsData && last == nil && content(b) == 0 && !slices.ContainsFunc(history, longEmpty) {
 		b.Suspect = "the backup is empty"
 	}
 }

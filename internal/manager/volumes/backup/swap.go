@@ -12,12 +12,13 @@ import (
 
 // judge sets Suspect if a new backup may lack the data of its service. history has the other backups.
 func judge(v store.View, b *cluster.Backup, history []*cluster.Backup) {
+	s := v.ServiceByName(b.Service)
 	if reason := swapReason(v, b, history); reason != "" {
 		b.Shrunk, b.Suspect = true, reason // Shrunk makes restores skip it, whatever its size
 	} else {
-		judgeSize(b, history)
+		judgeSize(b, history, s == nil || s.Options().Backup != "")
 	}
-	if s := v.ServiceByName(b.Service); !b.Shrunk && b.Kind == cluster.BackupVolumes && s != nil && s.Options().BackupCommand != nil {
+	if !b.Shrunk && b.Kind == cluster.BackupVolumes && s != nil && s.Options().BackupCommand != nil {
 		b.Suspect = "" // the volumes beside a database may always be empty
 	}
 }

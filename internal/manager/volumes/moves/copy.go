@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"sync"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
@@ -25,9 +24,6 @@ const (
 // maxLosses is how often in a row the nodes may lose their connection without getting any further.
 const maxLosses = 3
 
-// peerLost is the error of a node that has lost its connection to the other one.
-type peerLost struct{ error }
-
 // copyWhileRunning copies nearly all data. After a lost connection it continues with what has arrived.
 func (r *run) copyWhileRunning(ctx context.Context) error {
 	// Without a size, the receiver only stops when its disk runs short.
@@ -38,7 +34,7 @@ func (r *run) copyWhileRunning(ctx context.Context) error {
 		if copied := min(r.progress.copied.Load(), reply.Size); copied > furthest {
 			losses, furthest = 0, copied
 		}
-		if !errors.As(err, new(peerLost)) || losses == maxLosses || !reconcile.Sleep(ctx, retryAfter) {
+		if !errors.As(err, new(datacall.PeerLost)) || losses == maxLosses || !reconcile.Sleep(ctx, retryAfter) {
 			return err
 		}
 		r.Log.Warn("move of volumes was interrupted, will continue", "volumes", r.t.Names(), "err", err)
@@ -84,42 +80,19 @@ func (r *run) pass(ctx context.Context, sealed bool) (changed int64, err error) 
 	return changed, nil
 }
 
-// copyVolume has the two nodes copy one pass over a volume, and returns the reply of the source. Both stop when their call
-// ends, so a former leader leaves no copy running.
+// copyVolume has the two nodes copy one pass over a volume, and returns the reply of the source.
 func (r *run) copyVolume(ctx context.Context, req datacall.Request) (datacall.Reply, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	from, to := r.Store.View().Node(r.t.From), r.Store.View().Node(r.t.To)
-	call := func(n *cluster.Node, op datacall.Op, peer datacall.Peer, out writerFunc) datacall.Reply {
-		req := req
-		req.Op, req.Peer = op, peer
-		reply, err := r.Nodes.Call(ctx, n, req, nil, out)
-		if err != nil && reply.PeerLost {
-			cancel(peerLost{err})
-		} else if err != nil {
-			cancel(err)
-		}
-		return reply
-	}
-	var receiving sync.WaitGroup
-	offered := false
-	reply := call(from, datacall.Send, datacall.Peer{NodeID: r.t.To}, func(ticket []byte) (int, error) {
-		if !offered {
-			peer := datacall.Peer{NodeID: from.ID, Addr: from.Status.Addr, Ticket: datacall.Clip(string(ticket))}
-			receiving.Go(func() { call(to, datacall.Receive, peer, r.countBytes()) })
-		}
-		offered = true
-		return len(ticket), nil
-	})
-	if !offered {
-		cancel(errors.New("the source has sent nothing"))
-	}
-	receiving.Wait()
-	return reply, context.Cause(ctx)
+	v := r.Store.View()
+	pair := datacall.Pair{From: v.Node(r.t.From), To: v.Node(r.t.To), Send: req, Receive: req, Progress: r.countBytes()}
+	pair.Send.Op, pair.Receive.Op = datacall.Send, datacall.Receive
+
+	reply, _, err := r.Nodes.CallPair(ctx, pair)
+
+	return reply, err
 }
 
 // countBytes returns a writer for the progress of a call. Each write is the number of bytes that it has copied so far.
-func (r *run) countBytes() writerFunc {
+func (r *run) countBytes() datacall.WriterFunc {
 	before := r.progress.copied.Load()
 	return func(p []byte) (int, error) {
 		copied, err := strconv.ParseInt(string(p), 10, 64)
@@ -128,25 +101,25 @@ func (r *run) countBytes() writerFunc {
 	}
 }
 
-type writerFunc func([]byte) (int, error)
-
-func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
-
 var errNoBackup = errors.New("the backup or its target has been removed")
 
 // fetch has the node restore the volumes of a backup, and verify them.
 func (r *run) fetch(ctx context.Context) error {
 	v := r.Store.View()
 	b := store.Backups.Get(v, r.t.Backup)
-	if b == nil || v.Target(b.Target) == nil {
+	if b == nil || v.Target(b.Target) == nil && !b.Local() {
 		return errNoBackup
 	}
 	// Only the size of the whole backup is known.
 	if len(r.t.Volumes) == len(b.Volumes) {
 		r.progress.total.Store(b.Size)
 	}
-	req := datacall.Request{
-		Op: datacall.Fetch, Transfer: r.t.ID, Volumes: r.t.Volumes, Snapshot: b.Snapshot, Repository: v.Target(b.Target).Repository(b.Repository),
+
+	req := datacall.Request{Op: datacall.Fetch, Transfer: r.t.ID, Volumes: r.t.Volumes}
+	if b.Local() {
+		req.Backup = b.ID
+	} else {
+		req.Snapshot, req.Repository = b.Snapshot, v.Target(b.Target).Repository(b.Repository)
 	}
 	_, err := r.Nodes.Call(ctx, v.Node(r.t.To), req, nil, r.countBytes())
 	return err

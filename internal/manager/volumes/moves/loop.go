@@ -24,6 +24,8 @@ type Loop struct {
 	NewID   func() string
 	Nodes   datacall.Connect
 	Log     *slog.Logger
+	// StandbyOf returns the host name of the node with the standby of a volume, or "". It may be nil.
+	StandbyOf func(volume string) string
 
 	progress sync.Map // of *progress, by the id of a transfer
 }
@@ -53,9 +55,22 @@ func (l *Loop) Run(ctx context.Context) error {
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()
 			workers.Sync(ctx, l.work(v))
-			return Plan(now, v, services.In(v), l.NewID)
+			todo, again := Plan(now, v, services.In(v), l.NewID)
+			l.preferStandbys(todo)
+			return todo, again
 		},
 	}.Run(ctx)
+}
+
+// preferStandbys makes the moves that a plan begins go to the nodes that have most of their data already.
+func (l *Loop) preferStandbys(todo reconcile.Todo) {
+	for _, group := range todo {
+		for _, c := range group {
+			if t, isTransfer := c.Object.(*cluster.Transfer); isTransfer && c.Op == store.OpCreate && l.StandbyOf != nil {
+				t.Prefer = l.StandbyOf(t.Volumes[0].Name)
+			}
+		}
+	}
 }
 
 // work returns the goroutines that should run beside the plan, by a key that identifies each: one for each transfer

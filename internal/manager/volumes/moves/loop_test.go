@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
+	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
@@ -271,7 +272,8 @@ func TestNewDataEndsTheChoiceBetweenCopies(t *testing.T) {
 	for _, source := range []cluster.TransferSource{cluster.FromBackup, cluster.FromEmpty} {
 		simulate(t, func(w *world) {
 			s := *w.View().Service("db")
-			s.Spec = &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "db"}, Mode: s.Spec.Mode, TaskTemplate: s.Spec.TaskTemplate}
+			loose := swarm.Annotations{Name: "db", Labels: map[string]string{labels.KeepData: "false"}}
+			s.Spec = &swarm.ServiceSpec{Annotations: loose, Mode: s.Spec.Mode, TaskTemplate: s.Spec.TaskTemplate}
 			w.Write(store.Services.Update(&s), store.BackupTargets.Create(&cluster.BackupTarget{ID: "t", Name: "t"}),
 				store.Backups.Create(&cluster.Backup{ID: "backup", Target: "t"}))
 			synctest.Wait()

@@ -18,7 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-const keepData = labels.KeepData + "=true"
+const keepData, looseData = labels.KeepData + "=true", labels.KeepData + "=false"
 
 // settle applies the plan until it yields nothing. A pass writes a volume once, and moves begin after that.
 func settle(s *volumetest.Swarm) time.Time {
@@ -46,7 +46,7 @@ func TestTheHomeOfAVolumeFollowsItsData(t *testing.T) {
 			t.Fatalf("%s: %+v, want home %q, left %q and %d copies", step, o, home, left, copies)
 		}
 	}
-	s.AddService("db", 1, []string{"data"})
+	s.AddService("db", 1, []string{"data"}, looseData)
 	s.Start("db", 1, "a", cluster.StateRunning)
 	report(s, "a", "data:1", "data:twice", "../name:1")
 	want("first start", "a", "", 1)
@@ -83,8 +83,8 @@ func TestADrainMovesTheVolumesThatBelongTogether(t *testing.T) {
 				t.Fatalf("%s: transfers %q, want %q", step, got, transfers)
 			}
 		}
-		s.AddDatabase("cache", "a")
-		s.AddDatabase("db", "a", keepData)
+		s.AddDatabase("cache", "a", looseData)
+		s.AddDatabase("db", "a")
 		s.AddService("shipper", 1, []string{"dbdata", "log"}, keepData)
 		s.Start("shipper", 1, "a", cluster.StateRunning)
 		s.Write(store.PutVolume(volumetest.Volume("log", "a", "a")))

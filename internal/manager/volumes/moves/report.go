@@ -70,7 +70,7 @@ func recordCopy(v store.View, n *cluster.Node, o *cluster.LocalVolume, r nodeapi
 		c.SealedBy = r.SealedBy
 	}
 	if validDatabase.MatchString(r.Database) { // clients print it
-		c.Database, c.DatabaseVersion = r.Database, r.DatabaseVersion
+		c.Database, c.DatabaseVersion, c.Volatile = r.Database, r.DatabaseVersion, r.Volatile
 	}
 	o.Copies = append(slices.DeleteFunc(o.Copies, onNode(n.ID)), c)
 	rejoin(v, o)
@@ -101,7 +101,7 @@ func sameCopy(a, b *cluster.VolumeCopy) bool {
 	}
 	return a.ID == b.ID && a.VolumeID == b.VolumeID && a.Kept == b.Kept && a.Named == b.Named && a.SealedBy == b.SealedBy && a.Hostname == b.Hostname &&
 		a.External == b.External && a.Database == b.Database && a.Empty == b.Empty && a.Written == b.Written && a.Conflict.At.Equal(b.Conflict.At) &&
-		a.DatabaseVersion == b.DatabaseVersion && maps.Equal(a.Labels, b.Labels)
+		a.DatabaseVersion == b.DatabaseVersion && a.Volatile == b.Volatile && maps.Equal(a.Labels, b.Labels)
 }
 
 // Forget returns the write for a user's removal of a volume from a node that has left the swarm or has lost the volume.

@@ -142,6 +142,9 @@ func (r *run) nodes() []string {
 // It runs before the tasks are stopped.
 func (r *run) check(ctx context.Context) error {
 	v := r.Store.View()
+	if err := checkStillLost(v, r.t); err != nil {
+		return err
+	}
 	for _, volume := range r.t.Volumes {
 		switch o, c := v.LocalVolume(volume.Name), v.LocalVolume(volume.Name).CopyOn(r.t.To); {
 		case o.Directory() != "" && r.t.Source == cluster.FromNode && !r.t.DirectoriesCopied:
@@ -163,17 +166,23 @@ func (r *run) check(ctx context.Context) error {
 	}
 	for _, id := range r.t.Services {
 		if s := v.Service(id); s != nil && s.Spec.TaskTemplate.ContainerSpec != nil {
-			req := datacall.Request{Op: datacall.Pull, Image: s.Spec.TaskTemplate.ContainerSpec.Image, Auth: s.RegistryAuth}
-			if stack := v.SealedStackOf(s); stack != nil {
-				req.Sealed = new(seal.ImageRights(v, stack))
-				req.Sealed.Admitted = nil // the node does not need them
-			}
-			if _, err := r.Nodes.Call(ctx, v.Node(r.t.To), req, nil, nil); err != nil {
+			if _, err := r.Nodes.Call(ctx, v.Node(r.t.To), PullRequest(v, s), nil, nil); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// PullRequest returns the request by which a node gets the image of a service, which must have a container.
+func PullRequest(v store.View, s *cluster.Service) datacall.Request {
+	req := datacall.Request{Op: datacall.Pull, Image: s.Spec.TaskTemplate.ContainerSpec.Image, Auth: s.RegistryAuth}
+	if stack := v.SealedStackOf(s); stack != nil {
+		req.Sealed = new(seal.ImageRights(v, stack))
+		req.Sealed.Admitted = nil // the node does not need them
+	}
+
+	return req
 }
 
 // copy brings the data to the node while the tasks run.
@@ -183,6 +192,8 @@ func (r *run) copy(ctx context.Context) (err error) {
 		err = r.copyWhileRunning(ctx)
 	case cluster.FromBackup:
 		err = r.fetch(ctx)
+	case cluster.FromStandby:
+		_, err = r.call(ctx, r.t.To, datacall.Request{Op: datacall.Claim, Standbys: standbysOf(r.t)})
 	case cluster.FromEmpty:
 		if err = r.verifyDump(ctx); err == nil {
 			_, err = r.call(ctx, r.t.To, datacall.Request{Op: datacall.Empty})
@@ -266,7 +277,7 @@ func (r *run) stopTasks(ctx context.Context) error {
 		hold.Nodes = slices.Compact([]string{r.t.From, r.t.To})
 	}
 	hold.Nodes = append(hold.Nodes, r.strays()...)
-	if r.t.Backup == "" {
+	if r.t.Backup == "" && r.t.Source != cluster.FromStandby {
 		hold.Reason = "is being moved"
 	}
 	errHeld := errs.Unavailablef("held")
@@ -312,6 +323,8 @@ func (r *run) copyRest(ctx context.Context) error {
 			err = fmt.Errorf("node %s has no %s any more", slot.NodeName(r.Store.View(), nil, r.t.To), slot.Volumes(r.t.Names()))
 		}
 		return err
+	case cluster.FromStandby: // they stay standbys until they are installed, since a failure deletes the files of a transfer
+		return nil
 	case cluster.FromNode:
 		if _, err := r.pass(ctx, true); err != nil {
 			return err
@@ -324,6 +337,10 @@ func (r *run) copyRest(ctx context.Context) error {
 // commit makes the node the home of the volumes.
 func (r *run) commit(ctx context.Context) error {
 	return r.write(ctx, func(v store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
+		if err := checkStillLost(v, t); err != nil {
+			return nil, nil, err
+		}
+
 		next, changes := t.In(cluster.TransferInstalling, time.Now()), settleEarlier(v, t)
 		for _, volume := range t.Volumes {
 			name := volume.Name
@@ -350,6 +367,7 @@ func (r *run) commit(ctx context.Context) error {
 				o.Left = ""
 			}
 			o.Home, o.Awaited = t.To, false
+			noteLostWrites(v, t, o)
 			changes = append(changes, identifyResult(v, t, volume, o)...)
 			changes = append(changes, store.PutVolume(o))
 		}
@@ -413,7 +431,7 @@ func (r *run) install(ctx context.Context) error {
 	} else if r.t.Source == cluster.FromExisting {
 		op = datacall.Reuse
 	}
-	reply, err := r.call(ctx, r.t.To, datacall.Request{Op: op})
+	reply, err := r.call(ctx, r.t.To, datacall.Request{Op: op, Standbys: standbysOf(r.t)})
 	if err == nil && op != datacall.Reuse {
 		err = r.awaitReport(ctx)
 	}

@@ -6,16 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/disk/faultfs"
-	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 	"github.com/skep-dev/skep/internal/node/volume"
-	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/node/volume/still"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
@@ -25,10 +23,14 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 		return reply, err
 	}
 	defer s.backingUp.Unlock()
-	var names []string
-	for _, v := range req.Volumes {
-		names = append(names, v.Name)
+
+	names := namesOf(req.Volumes)
+	unlock, err := s.stills.Lock(ctx, names)
+	if err != nil {
+		return reply, err
 	}
+	defer unlock()
+
 	switch direct := s.direct == req.Backup; {
 	case direct && req.Op == datacall.Freeze:
 		return reply, nil
@@ -42,7 +44,7 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 	s.stills.Hold(names, time.Time{})
 	switch req.Op {
 	case datacall.Stage:
-		s.frozenFor, s.direct = "", ""
+		s.direct = ""
 		var source backupSource
 		if source, err = s.prepareSource(ctx, names); source == fromVolumes {
 			s.direct = req.Backup
@@ -50,10 +52,7 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 			err = s.stage(ctx, names)
 		}
 	case datacall.Freeze:
-		s.frozenFor = ""
-		if reply.Pause, err = s.freeze(ctx, names, req.Pause); err == nil {
-			s.frozenFor = req.Backup
-		}
+		reply.Pause, err = s.passes.freezeForBackup(ctx, names, req)
 	case datacall.Upload:
 		reply, err = s.uploadCopies(ctx, cancel, req, names)
 	default:
@@ -82,7 +81,7 @@ const nextStepWait = 10 * time.Minute
 // upload stores the directories of the volumes in s.stills.Dir.
 func (s *Server) upload(ctx context.Context, req datacall.Request, names []string) (datacall.Reply, error) {
 	stored, err := s.Restic.Open(req.Repository).Backup(ctx, req.Tags, s.stills.Dir(), names, req.Parent)
-	reply := datacall.Reply{Snapshot: stored.Snapshot, Size: stored.Size, Changed: stored.Added}
+	reply := datacall.Reply{Snapshot: stored.Snapshot, Size: stored.Size, Changed: stored.Added, CPU: stored.CPU}
 	if err == nil {
 		reply.Sizes = map[string]int64{}
 		for _, name := range names {
@@ -95,9 +94,22 @@ func (s *Server) upload(ctx context.Context, req datacall.Request, names []strin
 
 // uploadCopies stores the still copies. It gives up if services meanwhile use half of the space that was left for them.
 func (s *Server) uploadCopies(ctx context.Context, cancel context.CancelCauseFunc, req datacall.Request, names []string) (datacall.Reply, error) {
-	if s.frozenFor != req.Backup || slices.ContainsFunc(names, func(name string) bool { return !s.stills.Complete(name) }) {
+	defer s.passes.awaitsUpload.Store(nil)
+
+	began := time.Now()
+	var pass datacall.Reply
+	if req.Recent && time.Since(s.stills.Snapshot(names).At) > recentTime {
+		var err error
+		if pass, err = s.passes.take(ctx, names, req); err != nil {
+			return pass, err
+		}
+	}
+
+	snapshot := s.stills.Snapshot(names)
+	if !req.Recent && snapshot.ID != req.Backup {
 		return datacall.Reply{}, errors.New("the still copy is gone: its daemon has restarted, or needed the disk space")
 	}
+
 	if d, err := s.disk(); err == nil && d.room() >= 0 {
 		defer s.watchDisk(ctx, 250*time.Millisecond, func(d disk) {
 			if d.free < d.floor/2 {
@@ -105,8 +117,15 @@ func (s *Server) uploadCopies(ctx context.Context, cancel context.CancelCauseFun
 			}
 		})()
 	}
-	return s.upload(ctx, req, names)
+
+	reply, err := s.upload(ctx, req, names)
+	reply.Pause, reply.Taken = pass.Pause, snapshot.At.Sub(began)
+
+	return reply, err
 }
+
+// recentTime is how old a snapshot may be for datacall.Request.Recent.
+const recentTime = time.Minute
 
 // readerTimeout is how long a container waits for restic to stop reading its volume. restic has been killed by then.
 const readerTimeout = 10 * time.Second
@@ -145,51 +164,12 @@ func (s *Server) uploadDirectly(ctx context.Context, req datacall.Request, names
 	return reply, err
 }
 
-// update brings the still copies, the copies of volumes that backups read, up to date, and returns the bytes that have
-// changed. frozen means that no container writes to the volumes meanwhile.
-func (s *Server) update(ctx context.Context, names []string, frozen bool) (changed int64, err error) {
-	for _, name := range names {
-		data, err := s.Volumes.Data(name)
-		if err != nil {
-			return 0, err
-		}
-		stats, err := s.stills.Update(ctx, name, data.Path, frozen)
-		if err != nil {
-			return 0, fmt.Errorf("the still copy of volume %s: %w", name, err)
-		}
-		// The volume must still exist, be the same one, and not be sealed by a transfer.
-		if after, err := s.Volumes.Data(name); err != nil || after.ID != data.ID || after.SealedBy != "" {
-			return 0, fmt.Errorf("volume %s was removed or replaced during the copy", name)
-		}
-		changed += stats.Changed
-	}
-	return changed, nil
-}
-
-// stage copies volumes while they are in use. If the first pass has copied more than 64 MiB, a second one catches up with
+// stage copies volumes while they are in use. If the first pass has copied more than catchUp, a second one catches up with
 // what has changed meanwhile.
 func (s *Server) stage(ctx context.Context, names []string) error {
-	changed, err := s.update(ctx, names, false)
-	if err == nil && changed > 64<<20 {
-		_, err = s.update(ctx, names, false)
+	stats, err := s.passes.update(ctx, names, still.Running)
+	if err == nil && stats.Changed > catchUp {
+		_, err = s.passes.update(ctx, names, still.Running)
 	}
 	return err
-}
-
-// freeze completes the still copies. All are made in one freeze, since a database may have its log in a second volume.
-func (s *Server) freeze(ctx context.Context, names []string, limit time.Duration) (pause time.Duration, err error) {
-	// Freeze returns errdefs.ErrUnavailable if a container has started during the freeze, which is then repeated.
-	for range 3 { // a container may start meanwhile
-		pause, err = s.Engine.Freeze(ctx, names, limit, func(ctx context.Context) error {
-			_, err := s.update(ctx, names, true)
-			return err
-		})
-		if !errdefs.IsUnavailable(err) {
-			break
-		}
-	}
-	if errors.Is(err, engine.ErrFrozenTooLong) {
-		err = fmt.Errorf("the changes could not be copied within a freeze of %s: raise %s, or use %s", limit, labels.BackupFreezeLimit, labels.BackupCommand)
-	}
-	return pause, err
 }

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/node/volume/transfer"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
@@ -132,7 +133,7 @@ func (s *Server) receive(ctx context.Context, req datacall.Request, leader io.Wr
 	}
 	// Sync after each pass that runs while the volume is still in use.
 	if !req.Still { // the final sync, for which the service waits, then has little to do
-		return syncFS(s.VolumeRoot)
+		return atomicfile.SyncFS(s.VolumeRoot)
 	}
 	return nil
 }
@@ -141,6 +142,9 @@ func (s *Server) receive(ctx context.Context, req datacall.Request, leader io.Wr
 func (s *Server) describeIncoming(ctx context.Context, req datacall.Request, manifest string) (none transfer.Stats, err error) {
 	dir := s.Volumes.Incoming(req.Volumes[0].Name, req.Transfer)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return none, err
+	}
+	if err := s.standbys.seed(ctx, req.Volumes[0].Name, dir); err != nil {
 		return none, err
 	}
 	if req.Size > 0 {

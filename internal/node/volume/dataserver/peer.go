@@ -16,9 +16,9 @@ import (
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
-// PassRoute is the route by which the destination of a move connects to its source. After the answer 101, the connection
+// passRoute is the route by which the destination of a move connects to its source. After the answer 101, the connection
 // carries one pass.
-const PassRoute = "POST /passes/{ticket}"
+const passRoute = "POST /passes/{ticket}"
 
 // causeTime is how long a node waits before it reports a lost connection. If the other node has failed, its error
 // reaches the leader in that time.
@@ -35,16 +35,16 @@ type waitingSend struct {
 
 var errNoOffer = errors.New("the leader has ordered no such copy")
 
-// AllowPass returns an error unless the leader is having this node send to the caller.
-func (s *Server) AllowPass(r *http.Request, nodeID string) error {
+// allowPass returns an error unless the leader is having this node send to the caller.
+func (s *Server) allowPass(r *http.Request, nodeID string) error {
 	if _, found := s.offers.Load(offer{r.PathValue("ticket"), nodeID}); !found {
 		return errNoOffer
 	}
 	return nil
 }
 
-// ServePass gives the connection of a request to the Send that waits for it. A ticket works once.
-func (s *Server) ServePass(w http.ResponseWriter, r *http.Request, nodeID string) {
+// servePass gives the connection of a request to the Send that waits for it. A ticket works once.
+func (s *Server) servePass(w http.ResponseWriter, r *http.Request, nodeID string) {
 	waiting, found := s.offers.LoadAndDelete(offer{r.PathValue("ticket"), nodeID})
 	if !found {
 		http.Error(w, errNoOffer.Error(), http.StatusForbidden)
@@ -87,20 +87,28 @@ func (s *Server) dialPeer(ctx context.Context, peer datacall.Peer) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	head := bufio.NewReader(io.LimitReader(conn, 4<<10))
-	_, _ = fmt.Fprintf(conn, "POST /passes/%s HTTP/1.1\r\nHost: node\r\n\r\n", peer.Ticket) // after an error, the read fails too
-	resp, err := http.ReadResponse(head, nil)
-	if err == nil && resp.StatusCode != http.StatusSwitchingProtocols {
-		err = fmt.Errorf("it answers %q", resp.Status)
-	}
+	head, err := post(ctx, conn, "/passes/"+peer.Ticket, http.StatusSwitchingProtocols)
 	if err != nil {
 		conn.Close()
 		return nil, err
 	}
 	return bufferedConn{conn, head}, nil
+}
+
+// post makes a request without a body to another node, and returns a reader for what follows the head of its answer.
+func post(ctx context.Context, conn net.Conn, path string, status int) (*bufio.Reader, error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+
+	head := bufio.NewReader(io.LimitReader(conn, 4<<10))
+	_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: node\r\n\r\n", path) // after an error, the read fails too
+	resp, err := http.ReadResponse(head, nil)
+	if err == nil && resp.StatusCode != status {
+		err = fmt.Errorf("it answers %q", resp.Status)
+	}
+
+	return head, err
 }
 
 // bufferedConn is a connection whose next bytes may have been read into a buffer.

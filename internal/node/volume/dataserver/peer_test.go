@@ -27,7 +27,7 @@ func TestOnlyTheDestinationMayUseATicket(t *testing.T) {
 	} {
 		r := httptest.NewRequest("POST", "/", nil)
 		r.SetPathValue("ticket", caller.ticket)
-		if err := s.AllowPass(r, caller.nodeID); err != want {
+		if err := s.allowPass(r, caller.nodeID); err != want {
 			t.Errorf("%+v: %v, want %v", caller, err, want)
 		}
 	}

@@ -83,6 +83,9 @@ func (s *Server) report(ctx context.Context, send Report) {
 		for timeout := time.After(wait); ; {
 			select {
 			case <-search.C:
+				if err := s.keeper().AttachDatabases(ctx); err != nil && ctx.Err() == nil {
+					s.Log.Warn("cannot keep an anonymous volume that has a database", "err", err)
+				}
 				if !databases.Refresh(volume.DueSearches) {
 					continue
 				}

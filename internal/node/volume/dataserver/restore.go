@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
@@ -24,7 +25,11 @@ func (s *Server) fetch(ctx context.Context, req datacall.Request, out io.Writer)
 	for _, v := range req.Volumes {
 		names = append(names, v.Original)
 	}
-	if err := s.restore(ctx, req, names, dir, out); err != nil {
+	restore := s.restore
+	if req.Backup != "" {
+		restore = s.points.restore
+	}
+	if err := restore(ctx, req, names, dir, out); err != nil {
 		return errors.Join(err, os.RemoveAll(dir)) // at once, since the disk may be short
 	}
 	for _, v := range req.Volumes {
@@ -36,7 +41,7 @@ func (s *Server) fetch(ctx context.Context, req datacall.Request, out io.Writer)
 			return err
 		}
 	}
-	return syncFS(dir)
+	return atomicfile.SyncFS(dir)
 }
 
 // restore writes volumes of a snapshot into dir, if they fit. It stops when the disk runs short all the same.

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/volume/still"
 	"github.com/skep-dev/skep/internal/node/volume/transfer"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
 // errRoomNeeded ends a backup whose still copy is in the way.
@@ -28,8 +29,8 @@ var errRoomNeeded = errors.New("the still copy was deleted, since services, a re
 
 // disk describes the file system of the volumes, in bytes.
 type disk struct {
-	free  int64
-	floor int64 // see transfer.Floor
+	used, free int64
+	floor      int64 // see transfer.Floor
 	// copies is the space of a running backup's still copies, which makeRoom has not freed since it would not be enough.
 	copies int64
 }
@@ -47,9 +48,36 @@ func (d disk) tooSmall(what string, need int64, advice string) error {
 func size(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
 
 func (s *Server) disk() (disk, error) {
+	if s.Simulated != nil {
+		used, free := s.Simulated()
+		return disk{used: used, free: free}, nil
+	}
+
 	var fs unix.Statfs_t
 	err := unix.Statfs(s.VolumeRoot, &fs)
-	return disk{free: int64(fs.Bavail) * int64(fs.Frsize), floor: transfer.Floor(&fs)}, os.NewSyscallError("statfs", err)
+	unit := int64(fs.Frsize)
+
+	return disk{used: int64(fs.Blocks-fs.Bfree) * unit, free: int64(fs.Bavail) * unit, floor: transfer.Floor(&fs)}, os.NewSyscallError("statfs", err)
+}
+
+// maxUse is the percentage of the disk up to which skep makes the copies that no user has asked for.
+const maxUse = 80
+
+// spareRoom returns the bytes that are left below maxUse after need more, or an error if there are none.
+func (s *Server) spareRoom(what string, need int64) (int64, error) {
+	d, err := s.disk()
+	if err != nil {
+		return 0, err
+	}
+
+	all := d.used + d.free
+	room := all/100*maxUse - d.used - need
+	if room < 0 {
+		return 0, datacall.Obstructed{Obstacle: datacall.NoRoom, Err: fmt.Errorf("%s does not fit below %d %% of its disk: %s of %s are used, and it needs %s more",
+			what, maxUse, size(d.used), size(all), size(need))}
+	}
+
+	return room, nil
 }
 
 // compresses reports whether the file system of the volumes compresses files, so that only writing tells whether they fit.

@@ -1,4 +1,4 @@
-// Package dataserver does a node's part of moves, backups and restores, as managers ask through package datacall. It
+// Package dataserver does a node's part of moves, standbys, backups and restores, as managers ask through package datacall. It
 // decides nothing, and keeps no credentials. It also tells the leader which volumes the node has.
 package dataserver
 
@@ -8,10 +8,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +29,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/node/volume/mirror"
 	"github.com/skep-dev/skep/internal/node/volume/still"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
@@ -55,6 +59,8 @@ type Config struct {
 	MakeRoom func(ctx context.Context, dir string, free int64)
 	Restic   *restic.Runner
 	Log      *slog.Logger
+	// Simulated is nil on a host. A simulation, which is not root, describes the disk of the volumes with it.
+	Simulated func() (used, free int64)
 }
 
 // Server answers the calls of managers.
@@ -69,10 +75,15 @@ type Server struct {
 	transfers keylock.Keyed // a step of a former leader ends before that of the next one begins
 	offers    sync.Map      // of waitingSend, by offer
 
-	backingUp keylock.Mutex // guards direct, frozenFor and changes of stills; one restic at a time also limits the memory
-	stills    still.Copies
+	stills   still.Copies
+	passes   passes
+	standbys standbys
+	points   points
+	// Leases says how long tasks may run without a manager.
+	Leases *Leases
+
+	backingUp keylock.Mutex // guards direct, and the holds of stills; one restic at a time also limits the memory
 	sweeps    sync.WaitGroup
-	frozenFor string // the backup for which the still copies are complete
 	direct    string // the backup that reads its volumes in place of still copies
 
 	// interrupt cancels the last step of a backup that has held still copies.
@@ -82,11 +93,36 @@ type Server struct {
 // New returns a Server. It does no I/O.
 func New(cfg Config) *Server {
 	viewDir := filepath.Join(cfg.RunDir, "view")
-	return &Server{
+	if cfg.Simulated != nil {
+		viewDir = ""
+	}
+
+	s := &Server{
 		Config: cfg, viewDir: viewDir, conns: make(chan net.Conn), stopped: make(chan struct{}), connected: make(chan struct{}, 1),
 		refreshes: make(chan chan struct{}), backingUp: keylock.NewMutex(),
 		stills: still.Copies{Root: filepath.Join(cfg.VolumeRoot, ".still"), RunDir: filepath.Join(cfg.RunDir, "still"), Point: viewDir},
+		Leases: &Leases{file: filepath.Join(cfg.VolumeRoot, ".leases.json"), dial: cfg.Dial, saving: keylock.NewMutex()},
 	}
+	s.passes = passes{server: s, freezing: keylock.NewMutex()}
+	s.standbys = standbys{server: s, store: mirror.New(filepath.Join(cfg.VolumeRoot, ".standby"), viewDir)}
+	s.points = points{server: s, root: filepath.Join(cfg.VolumeRoot, ".points")}
+
+	return s
+}
+
+// PeerRoutes returns what other nodes can ask of this one.
+func (s *Server) PeerRoutes() []PeerRoute {
+	return []PeerRoute{
+		{passRoute, s.allowPass, s.servePass},
+		{promiseRoute, func(*http.Request, string) error { return nil }, s.standbys.servePromise}, // it checks the node itself
+	}
+}
+
+// PeerRoute has the fields of peerapi.Route.
+type PeerRoute struct {
+	Pattern string
+	Allow   func(r *http.Request, nodeID string) error
+	Serve   func(w http.ResponseWriter, r *http.Request, nodeID string)
 }
 
 // StillCopies returns the copies of volumes that backups read.
@@ -104,7 +140,7 @@ func (s *Server) Accept(conn net.Conn) {
 // Run answers calls and reports the volumes until ctx ends.
 func (s *Server) Run(ctx context.Context, report Report) error {
 	defer close(s.stopped)
-	if err := os.MkdirAll(s.viewDir, 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(s.RunDir, "view"), 0o700); err != nil {
 		s.Log.Error("moves and backups of volumes will fail", "err", err)
 	}
 	defer s.sweeps.Wait()
@@ -112,6 +148,11 @@ func (s *Server) Run(ctx context.Context, report Report) error {
 	defer calls.Wait()
 	calls.Go(func() { s.report(ctx, report) })
 	calls.Go(func() { volume.Contents{Store: s.Volumes}.WatchCopies(ctx) })
+	calls.Go(func() {
+		if err := s.standbys.store.Sweep(ctx); err != nil && ctx.Err() == nil {
+			s.Log.Warn("cannot delete the files of a removed standby", "err", err)
+		}
+	})
 	for {
 		select {
 		case conn := <-s.conns:
@@ -126,12 +167,30 @@ var validID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
 
 // handle routes a request: a step of a transfer or backup by its id, and any other request by its Op.
 func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader, out io.Writer) (reply datacall.Reply, err error) {
-	for _, v := range req.Volumes {
-		if !cluster.ValidVolumeName(v.Name) || v.Original != "" && !cluster.ValidVolumeName(v.Original) {
-			return reply, errs.Invalidf("%q is no name of a volume", v.Name)
-		}
+	if err := checkRequest(req); err != nil {
+		return reply, err
 	}
+
 	switch {
+	case req.Op == datacall.Snapshot && len(req.Standbys) > 0:
+		reply, err = s.passes.snapshot(ctx, req)
+	case req.Op == datacall.Offer && len(req.Standbys) > 0:
+		reply, err = s.passes.offer(ctx, req, out)
+	case req.Op == datacall.Mirror && len(req.Standbys) > 0:
+		reply, err = s.standbys.receive(ctx, req)
+	case req.Op == datacall.Confirm:
+		err = s.standbys.store.Confirm(req.Standbys)
+	case req.Op == datacall.Claim:
+		err = s.standbys.store.Claim(ctx, req.Standbys, req.Automatic)
+	case req.Op == datacall.Retire:
+		err = s.standbys.retire(ctx, req)
+	case req.Op == datacall.Inventory:
+		reply.Standbys, err = s.standbys.store.List()
+		reply.Points = s.points.list()
+	case req.Op == datacall.SavePoint && req.Backup != "":
+		reply, err = s.points.save(ctx, req)
+	case req.Op == datacall.DropPoint && req.Backup != "":
+		err = s.points.drop(req.Backup)
 	case validID.MatchString(req.Transfer) && len(req.Volumes) > 0:
 		reply, err = s.transferStep(ctx, req, out)
 	case validID.MatchString(req.Backup) && req.Op == datacall.Dump:
@@ -159,6 +218,31 @@ func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader,
 	}
 	reply.Code, reply.PeerLost = restic.Code(err), errors.Is(err, errPeerLost)
 	return reply, err
+}
+
+// checkRequest returns an error unless the names and ids of a request can be the names of files.
+func checkRequest(req datacall.Request) error {
+	volumes, ids := slices.Clone(req.Volumes), slices.Collect(maps.Values(req.Bases))
+	for _, x := range req.Standbys {
+		volumes, ids = append(volumes, x.TransferVolume), append(ids, x.Snapshot, x.Copy)
+	}
+
+	for _, v := range volumes {
+		if !cluster.ValidVolumeName(v.Name) || v.Original != "" && !cluster.ValidVolumeName(v.Original) {
+			return errs.Invalidf("%q is no name of a volume", v.Name)
+		}
+	}
+	for _, id := range append(ids, req.Backup) {
+		if id != "" && !validID.MatchString(id) {
+			return errs.Invalidf("%.100q is no valid id", id)
+		}
+	}
+
+	return nil
+}
+
+func namesOf(volumes []cluster.TransferVolume) []string {
+	return (&cluster.Transfer{Volumes: volumes}).Names()
 }
 
 func unknown(op datacall.Op) error {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/poll"
@@ -31,6 +30,10 @@ func (s *Server) transferStep(ctx context.Context, req datacall.Request, out io.
 		return reply, s.receive(ctx, req, out)
 	case datacall.Fetch:
 		return reply, s.fetch(ctx, req, out)
+	case datacall.Install:
+		if err := s.standbys.prepare(ctx, req.Standbys, req.Transfer); err != nil {
+			return reply, err
+		}
 	}
 	for _, v := range req.Volumes {
 		if err := s.volumeStep(ctx, req, v); err != nil {
@@ -101,13 +104,4 @@ func whenUnmounted(ctx context.Context, do func() error) error {
 func (s *Server) makeIncoming(name, id string) error {
 	dir := s.Volumes.Incoming(name, id)
 	return errors.Join(os.RemoveAll(filepath.Dir(dir)), os.MkdirAll(filepath.Dir(dir), 0o700), os.Mkdir(dir, 0o755))
-}
-
-func syncFS(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd())))
 }

@@ -1,5 +1,5 @@
-// Package still keeps the copies of volumes that backups read. A copy stays between two backups, so that the next
-// one only copies what has changed.
+// Package still keeps the copies of volumes that backups and standbys are made from. A copy stays between two passes,
+// so that the next one only copies what has changed.
 package still
 
 import (
@@ -15,11 +15,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/volume/transfer"
 )
 
-// Copies are the still copies of a host. Hold, Update, Remove and Sweep are for one goroutine at a time. The other
-// methods may be called at any time.
+// Copies are the still copies of a host. Update, Send, SetSnapshot and Remove need the Lock of their volumes, and Hold
+// is for one goroutine at a time. The other methods may be called at any time.
 type Copies struct {
 	// Root is on the file system of the volumes.
 	Root string
@@ -28,8 +29,61 @@ type Copies struct {
 	// Point is an empty directory; see transfer.Pass.
 	Point string
 
-	dropping sync.Mutex // held by Drop, so that Hold waits for it
-	hold     atomic.Pointer[hold]
+	dropping  sync.Mutex // held by Drop, so that Hold and Lock wait for it
+	hold      atomic.Pointer[hold]
+	locks     keylock.Keyed
+	locked    sync.Map // of struct{}, by volume
+	snapshots sync.Map // of Snapshot, by volume
+}
+
+// Snapshot says that copies were completed in one freeze.
+type Snapshot struct {
+	ID string
+	At time.Time // the last time at which the volumes are known to have been the same
+}
+
+// SetSnapshot records that the copies of volumes are a snapshot, until an Update changes them.
+func (c *Copies) SetSnapshot(names []string, s Snapshot) {
+	for _, name := range names {
+		c.snapshots.Store(name, s)
+	}
+}
+
+// Snapshot returns the snapshot that the copies of volumes are, or a zero one.
+func (c *Copies) Snapshot(names []string) (common Snapshot) {
+	for _, name := range names {
+		value, _ := c.snapshots.Load(name)
+		s, found := value.(Snapshot)
+		if !found || common.ID != "" && s.ID != common.ID {
+			return Snapshot{}
+		}
+		if common.ID == "" || s.At.Before(common.At) {
+			common = s
+		}
+	}
+
+	return common
+}
+
+// Lock waits until nothing else works on the copies of volumes, and keeps Drop from them.
+func (c *Copies) Lock(ctx context.Context, names []string) (unlock func(), err error) {
+	release, err := c.locks.LockAll(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+
+	c.dropping.Lock()
+	defer c.dropping.Unlock()
+	for _, name := range names {
+		c.locked.Store(name, struct{}{})
+	}
+
+	return func() {
+		for _, name := range names {
+			c.locked.Delete(name)
+		}
+		release()
+	}, nil
 }
 
 // hold names the copies that a backup uses.
@@ -46,6 +100,10 @@ func (c *Copies) Hold(names []string, until time.Time) {
 }
 
 func (c *Copies) held(name string) bool {
+	if _, locked := c.locked.Load(name); locked {
+		return true
+	}
+
 	h := c.hold.Load()
 	return h != nil && slices.Contains(h.names, name) && (h.until.IsZero() || time.Now().Before(h.until))
 }
@@ -116,10 +174,28 @@ func (c *Copies) files(name string) (copy, manifest, mark string) {
 	return filepath.Join(c.Dir(), name), filepath.Join(c.Root, key), filepath.Join(c.RunDir, key)
 }
 
-// Update brings the copy of a volume up to date. frozen means that nothing writes to source meanwhile.
-func (c *Copies) Update(ctx context.Context, name, source string, frozen bool) (transfer.Stats, error) {
+// Mode says what happens to a volume during an Update.
+type Mode int
+
+// The modes.
+const (
+	Running      Mode = iota // containers may write to it
+	BeforeFreeze             // the same, and an Update with Frozen follows at once
+	Frozen                   // nothing writes to it
+)
+
+// Update brings the copy of a volume up to date.
+func (c *Copies) Update(ctx context.Context, name, source string, mode Mode) (stats transfer.Stats, err error) {
+	defer func() {
+		if err != nil || stats.Modified {
+			c.snapshots.Delete(name)
+		}
+	}()
+
 	dest, manifest, mark := c.files(name)
-	pass := transfer.Pass{Point: c.Point, Source: source, Before: manifest, After: manifest + ".new", Still: frozen}
+	pass := transfer.Pass{
+		Point: c.Point, Source: source, Before: manifest, After: manifest + ".new", Still: mode == Frozen, SkipHot: mode == BeforeFreeze,
+	}
 	// The mark is removed for the time of the pass. If there is none, the copy cannot be trusted and is made anew.
 	if os.Remove(mark) != nil {
 		pass.Before = ""
@@ -127,8 +203,7 @@ func (c *Copies) Update(ctx context.Context, name, source string, frozen bool) (
 			return transfer.Stats{}, err
 		}
 	}
-	stats, err := pass.Copy(ctx, dest)
-	if err != nil {
+	if stats, err = pass.Copy(ctx, dest); err != nil {
 		return stats, err
 	}
 	if err := os.Rename(pass.After, manifest); err != nil {
@@ -139,8 +214,10 @@ func (c *Copies) Update(ctx context.Context, name, source string, frozen bool) (
 
 // Remove deletes the copy of a volume.
 func (c *Copies) Remove(name string) (err error) {
+	c.snapshots.Delete(name)
+
 	dest, manifest, mark := c.files(name)
-	for _, path := range []string{mark, manifest, manifest + ".new", dest} {
+	for _, path := range []string{mark, manifest, manifest + ".new", c.sentDir(name), dest} {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	return err
@@ -158,7 +235,8 @@ func (c *Copies) Sweep(exists func(name string) bool) error {
 	for _, e := range entries {
 		_, _, mark := c.files(e.Name())
 		if st, statErr := os.Stat(mark); statErr != nil || time.Since(st.ModTime()) > maxUnused || !exists(e.Name()) {
-			err = errors.Join(err, c.Remove(e.Name()))
+			_, dropErr := c.Drop(e.Name())
+			err = errors.Join(err, dropErr)
 		}
 	}
 	return err

@@ -83,8 +83,6 @@ func (t *translator) keepData(s *compose.Service) {
 	case several && uncovered && old == nil:
 		t.warn("service %s: unless the volume %s is kept, each node has its own. The label %s=true gives all replicas the same one",
 			s.Name, shared[0].Source, labels.KeepData)
-	case uncovered && old == nil && len(shared) > 0:
-		t.explain(s, "volumes: a task on another node may get empty ones (a swarm's default); the label %s=true keeps them", labels.KeepData)
 	}
 }
 

@@ -1,0 +1,119 @@
+package standby
+
+import (
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+)
+
+// facts is what the leader has learned from nodes since its election.
+type facts struct {
+	nodes map[string]*inventory // by id
+	sets  map[string]*history   // by Set.key
+	// tried has the time of the last attempt of jobs that are repeated after a pause, by their keys.
+	tried map[string]time.Time
+}
+
+func newFacts() *facts {
+	return &facts{nodes: map[string]*inventory{}, sets: map[string]*history{}, tried: map[string]time.Time{}}
+}
+
+// inventory is the standbys and the local restore points of a node.
+type inventory struct {
+	standbys map[string]datacall.Standby // by volume
+	points   []string
+	read     time.Time // zero if it must be read again
+	basis    string    // what it was read after; see inventoryBases
+	failed   bool      // the node has not answered, and may have more
+}
+
+// history is what the passes over a set have shown.
+type history struct {
+	since   time.Time // when this leader first wanted a pass
+	began   time.Time // the last attempt
+	running bool
+	target  string // the node that was last chosen for its standby
+
+	snapshot string
+	changed  time.Time // when snapshot was made
+	same     time.Time // when the volumes were last the same as snapshot
+
+	pause    time.Duration
+	cpu      [2]time.Duration // of the last two passes
+	thorough bool             // see datacall.Request.Thorough
+	slow     int              // freezes in a row that have reached their limit
+
+	obstacle datacall.Obstacle // of the last attempt, on the set's own node
+	err      string            // of the last attempt, on either node
+	failures int               // attempts in a row that have not reached the standby
+	refusals map[string]refusal
+}
+
+// refusal says why a node could not take a standby.
+type refusal struct {
+	at     time.Time
+	noRoom bool
+}
+
+// tooSlow is the number of freezes in a row after which a set counts as too large for passes.
+const tooSlow = 3
+
+func (f *facts) history(s *Set) *history {
+	key := s.key()
+	if f.sets[key] == nil {
+		f.sets[key] = &history{refusals: map[string]refusal{}}
+	}
+
+	return f.sets[key]
+}
+
+// standbyOn returns the time of the standby of a set on a node, or zero unless that has all volumes from one snapshot.
+func (f *facts) standbyOn(s *Set, nodeID string) (at time.Time, automatic bool) {
+	have := f.nodes[nodeID]
+	if have == nil {
+		return at, false
+	}
+
+	first := have.standbys[s.Volumes[0].Name]
+	for _, o := range s.Volumes {
+		if x := have.standbys[o.Name]; x.Snapshot == "" || x.Snapshot != first.Snapshot || x.Copy != o.Copy {
+			return at, false
+		}
+	}
+
+	return first.At, first.Automatic
+}
+
+// newestStandby returns the node that is up and has the newest standby of a set, or nil.
+func (f *facts) newestStandby(v store.View, s *Set) (node *cluster.Node, at time.Time) {
+	for _, n := range v.Nodes() {
+		if x, _ := f.standbyOn(s, n.ID); n.Up() && x.After(at) {
+			node, at = n, x
+		}
+	}
+
+	return node, at
+}
+
+// hasPart reports whether a node has any standby of a unit's volumes, which a pass could begin with.
+func (f *facts) hasPart(u *Unit, nodeID string) bool {
+	have := f.nodes[nodeID]
+
+	return have != nil && slices.ContainsFunc(u.Sets, func(s *Set) bool {
+		return slices.ContainsFunc(s.Volumes, func(o *cluster.LocalVolume) bool { return have.standbys[o.Name].Name != "" })
+	})
+}
+
+// complete reports whether all nodes that are not down have been asked for their standbys since they connected.
+func (f *facts) complete(v store.View) bool {
+	return !slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool {
+		have := f.nodes[n.ID]
+		return !n.Down() && takesPart(n) && (have == nil || !n.Up())
+	})
+}
+
+// takesPart reports whether a node has a release that knows standbys.
+func takesPart(n *cluster.Node) bool { return n.SupportedFormat >= cluster.CurrentFormat }

@@ -1,0 +1,260 @@
+package dataserver
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/volume/mirror"
+	"github.com/skep-dev/skep/internal/node/volume/still"
+	"github.com/skep-dev/skep/internal/node/volume/transfer"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+)
+
+const (
+	// catchUp is the number of copied bytes after which the volumes are copied again before they are frozen.
+	catchUp = 64 << 20
+	// uploadWait is how long passes leave the snapshot of a backup alone, for its upload to begin.
+	uploadWait = 30 * time.Second
+)
+
+// passes makes crash-consistent snapshots of this node's volumes in their still copies, and sends them to standbys.
+type passes struct {
+	server *Server
+	// freezing allows one freeze at a time, since the end of one would thaw a container that another has frozen too.
+	freezing     keylock.Mutex
+	awaitsUpload atomic.Pointer[still.Snapshot]
+}
+
+var errInUse = datacall.Obstructed{Obstacle: datacall.Outdated, Err: errors.New("a backup is using the still copies")}
+
+// snapshot answers datacall.Snapshot.
+func (p *passes) snapshot(ctx context.Context, req datacall.Request) (reply datacall.Reply, err error) {
+	s, began, names := p.server, time.Now(), mirror.Names(req.Standbys)
+	unlock, err := s.stills.Lock(ctx, names)
+	if err != nil {
+		return reply, err
+	}
+	defer unlock()
+
+	if err := p.checkCopies(req.Standbys); err != nil {
+		return reply, err
+	}
+	if err := s.Leases.record(names, req.Peer, req.Automatic); err != nil {
+		return reply, err
+	}
+
+	if reply, err = p.take(ctx, names, req); err != nil {
+		return reply, err
+	}
+
+	snapshot := s.stills.Snapshot(names)
+	reply.Snapshot, reply.Taken, reply.Bases = snapshot.ID, snapshot.At.Sub(began), map[string]string{}
+	for name, base := range req.Bases {
+		if s.stills.HasSent(name, base) {
+			reply.Bases[name] = base
+		}
+	}
+
+	return reply, p.checkCopies(req.Standbys)
+}
+
+// checkCopies returns an error unless this node has the volumes that standbys are of. An empty volume of the same name, as
+// on a disk that is not mounted, must not replace a standby.
+func (p *passes) checkCopies(standbys []datacall.Standby) error {
+	for _, x := range standbys {
+		if err := p.server.keeper().Check(x.Name, x.Copy); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// take makes the still copies of volumes a snapshot of the present. It freezes nothing if they are one already. The caller
+// holds their lock.
+func (p *passes) take(ctx context.Context, names []string, req datacall.Request) (reply datacall.Reply, err error) {
+	s := p.server
+	if frozen := p.awaitsUpload.Load(); frozen != nil && time.Since(frozen.At) < uploadWait {
+		if slices.ContainsFunc(names, func(name string) bool { return s.stills.Snapshot([]string{name}).ID == frozen.ID }) {
+			return reply, errInUse
+		}
+	}
+	if err := p.checkRoom(ctx, names); err != nil {
+		return reply, err
+	}
+
+	mode := still.BeforeFreeze
+	if req.Thorough {
+		mode = still.Running
+	}
+
+	began := time.Now()
+	stats, err := p.update(ctx, names, mode)
+	if err == nil && (stats.Changed > catchUp || time.Since(began) > req.Pause) {
+		reply.CPU = stats.CPU
+		stats, err = p.update(ctx, names, mode)
+	}
+	reply.CPU, reply.Size = reply.CPU+stats.CPU, stats.Space
+	if err != nil {
+		return reply, err
+	}
+
+	if same := s.stills.Snapshot(names); same.ID != "" {
+		s.stills.SetSnapshot(names, still.Snapshot{ID: same.ID, At: began})
+		return reply, nil
+	}
+
+	// A pass that outlasts the freeze goes on, so that the copies need not be made anew and the leader learns its length.
+	var copying time.Duration
+	reply.Pause, err = p.freeze(ctx, names, ident.New(), req.Pause, func(context.Context) error {
+		began := time.Now()
+		stats, err := p.update(ctx, names, still.Frozen)
+		reply.CPU, copying = reply.CPU+stats.CPU, time.Since(began)
+		return err
+	})
+	if errors.Is(err, engine.ErrFrozenTooLong) {
+		reply.Pause = max(reply.Pause, copying)
+		err = datacall.Obstructed{Obstacle: datacall.TooSlow, Err: fmt.Errorf("the changes could not be copied within a freeze of %s", req.Pause)}
+	}
+
+	return reply, err
+}
+
+// checkRoom returns an error if the still copies of volumes would take the disk past its limit.
+func (p *passes) checkRoom(ctx context.Context, names []string) error {
+	s, need := p.server, int64(0)
+
+	if missing := slices.DeleteFunc(slices.Clone(names), s.stills.Complete); len(missing) > 0 {
+		all, have, err := s.spaceOfCopies(ctx, missing)
+		if err != nil {
+			return err
+		}
+		need = all - have
+	}
+
+	_, err := s.spareRoom("the still copy", need)
+
+	return err
+}
+
+// update brings the still copies of volumes up to date, and returns the sum of their statistics. Space is that of a copy on
+// another node.
+func (p *passes) update(ctx context.Context, names []string, mode still.Mode) (sum transfer.Stats, err error) {
+	s := p.server
+
+	for _, name := range names {
+		data, err := s.Volumes.Data(name)
+		if err != nil {
+			return sum, err
+		}
+
+		stats, err := s.stills.Update(ctx, name, data.Path, mode)
+		if err != nil {
+			return sum, fmt.Errorf("the still copy of volume %s: %w", name, err)
+		}
+
+		// The volume must still exist, be the same one, and not be sealed by a transfer.
+		if after, err := s.Volumes.Data(name); err != nil || after.ID != data.ID || after.SealedBy != "" {
+			return sum, fmt.Errorf("volume %s was removed or replaced during the copy", name)
+		}
+
+		sum.Changed += stats.Changed
+		sum.CPU += stats.CPU
+		sum.Space += max(stats.Space, stats.Size)
+	}
+
+	return sum, nil
+}
+
+// freeze calls update while no container can write to the volumes, and so makes their copies the snapshot with an id. All
+// are made in one freeze, since a database may have its log in a second volume.
+func (p *passes) freeze(ctx context.Context, names []string, id string, limit time.Duration, update func(context.Context) error) (pause time.Duration, err error) {
+	if err := p.freezing.LockContext(ctx); err != nil {
+		return 0, err
+	}
+	defer p.freezing.Unlock()
+
+	for range 3 { // Freeze returns errdefs.ErrUnavailable if a container has started meanwhile
+		began := time.Now()
+		if pause, err = p.server.Engine.Freeze(ctx, names, limit, update); err == nil {
+			p.server.stills.SetSnapshot(names, still.Snapshot{ID: id, At: began})
+		}
+		if !errdefs.IsUnavailable(err) {
+			break
+		}
+	}
+
+	return pause, err
+}
+
+// freezeForBackup answers datacall.Freeze.
+func (p *passes) freezeForBackup(ctx context.Context, names []string, req datacall.Request) (time.Duration, error) {
+	pause, err := p.freeze(ctx, names, req.Backup, req.Pause, func(ctx context.Context) error {
+		_, err := p.update(ctx, names, still.Frozen)
+		return err
+	})
+	if errors.Is(err, engine.ErrFrozenTooLong) {
+		return pause, fmt.Errorf("the changes could not be copied within a freeze of %s: raise %s, or use %s",
+			req.Pause, labels.BackupFreezeLimit, labels.BackupCommand)
+	}
+
+	p.awaitsUpload.Store(&still.Snapshot{ID: req.Backup, At: time.Now()})
+
+	return pause, err
+}
+
+// offer answers datacall.Offer. The peer first sends a manifest for each volume that has no base.
+func (p *passes) offer(ctx context.Context, req datacall.Request, leader io.Writer) (reply datacall.Reply, err error) {
+	s, names := p.server, mirror.Names(req.Standbys)
+	conn, err := s.awaitPeer(ctx, req.Peer.NodeID, leader) // without the lock, since the peer may first read all that it has
+	if err != nil {
+		return reply, err
+	}
+	defer conn.Close()
+
+	unlock, err := s.stills.Lock(ctx, names)
+	if err != nil {
+		return reply, err
+	}
+	defer unlock()
+	if s.stills.Snapshot(names).ID != req.Standbys[0].Snapshot {
+		return reply, errInUse
+	}
+
+	err = withDestination(ctx, conn, func(peer io.ReadWriter) error {
+		manifests := bufio.NewReader(peer)
+		for _, name := range slices.DeleteFunc(slices.Clone(names), func(name string) bool { return req.Bases[name] != "" }) {
+			path, err := s.stills.DescriptionPath(name)
+			if err == nil {
+				err = s.saveManifest(path, manifests)
+			}
+			if err != nil {
+				return err
+			}
+		}
+
+		for _, name := range names {
+			stats, err := s.stills.Send(ctx, name, req.Bases[name], peer)
+			if err != nil {
+				return fmt.Errorf("volume %s: %w", name, err)
+			}
+			reply.Changed += stats.Changed
+			reply.CPU += stats.CPU
+		}
+		return nil
+	})
+
+	return reply, err
+}
