@@ -278,12 +278,19 @@ func (d *dataBench) move(ctx context.Context, v *volume) (m moveResult, err erro
 
 // daemonMemory returns the anonymous memory of the host's daemon in MB.
 func (h *host) daemonMemory() (float64, error) {
-	root := fmt.Sprintf("/proc/%d/root", h.m.Pid)
-	pid, err := os.ReadFile(root + "/run/skep.pid")
+	process, err := h.daemonProcess()
 	if err != nil {
 		return 0, err
 	}
-	return anonymousMemory(filepath.Join(root, "proc", strings.TrimSpace(string(pid))))
+	return anonymousMemory(process)
+}
+
+// daemonProcess returns the directory in /proc of the host's daemon.
+func (h *host) daemonProcess() (string, error) {
+	root := fmt.Sprintf("/proc/%d/root", h.m.Pid)
+	pid, err := os.ReadFile(root + "/run/skep.pid")
+
+	return filepath.Join(root, "proc", strings.TrimSpace(string(pid))), err
 }
 
 // anonymousMemory returns the anonymous memory in MB of the process with that directory in /proc.

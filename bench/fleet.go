@@ -22,10 +22,11 @@ import (
 type side struct {
 	name   string
 	root   string
-	skep   string // the binary that creates hosts
-	cli    string // the command that users run; may be a wrapper script
-	client string // the client binary that cli executes
-	daemon string // if set, hosts run it instead of skep's daemon
+	skep   string   // the binary that creates hosts
+	cli    string   // the command that users run; may be a wrapper script
+	client string   // the client binary that cli executes
+	daemon string   // if set, hosts run it instead of skep's daemon
+	flags  []string // of machine create
 	fleet  *machine.Fleet
 	hosts  []*host
 }
@@ -50,7 +51,7 @@ func (s *side) clear() error {
 
 // create creates n hosts named h1, h2, ….
 func (s *side) create(ctx context.Context, n int) error {
-	args := []string{"machine", "create"}
+	args := append([]string{"machine", "create"}, s.flags...)
 	if s.daemon != "" {
 		args = append(args, "--daemon", s.daemon)
 	}

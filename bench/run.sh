@@ -56,6 +56,7 @@ if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway && $name != data* ]] || [ "$na
 fi
 [[ -n ${PEER:-} || -n $name && $name != compose ]] || scripts/build-clients.sh plugins
 [ "$name" != generated ] || scripts/generate-projects.sh >&2
+[[ $name != data-pass* && $name != data-latency ]] || images/build.sh postgres >&2
 if [ -z "$name" ] || [ "$name" = gateway ]; then
 	bench/peer.sh "$work/proxies" proxies
 	# Debian has no Traefik.
