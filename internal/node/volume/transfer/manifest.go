@@ -85,7 +85,7 @@ func openManifest(ctx context.Context, path string) (*manifestReader, error) {
 	return &manifestReader{file: f, in: newDecoder(ctx, f, manifestFormat)}, nil
 }
 
-func (m *manifestReader) isOpen() bool { return m.in != nil }
+func (m *manifestReader) isOpen() bool { return m != nil && m.in != nil }
 
 func (m *manifestReader) close() {
 	if m.isOpen() {
