@@ -48,7 +48,9 @@ func checkRenamed(d *Deployment, s *skepapi.PlanStep, spec *swarm.ServiceSpec, h
 			continue
 		}
 		for _, old := range have.Services {
-			notPruned := slices.ContainsFunc(d.Steps, func(x skepapi.PlanStep) bool { return x.Name == old.Spec.Name && x.Verb == skepapi.Keep })
+			notPruned := slices.ContainsFunc(d.Steps, func(x skepapi.PlanStep) bool {
+				return x.Kind == skepapi.KindService && x.Name == old.Spec.Name && x.Verb == skepapi.Keep
+			})
 			inFiles := d.Service(old.Spec.Name) != nil
 			if notPruned && !inFiles && writesAlike(&old.Spec, spec, m) {
 				return errs.Conflictf("service %s would write to the volume %s beside %s, which is in none of the files. If you have renamed it, "+
