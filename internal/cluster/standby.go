@@ -26,3 +26,6 @@ type LostWrites struct {
 
 // MaxLostWrites is how many of its recoveries a volume remembers.
 const MaxLostWrites = 8
+
+// StandbyMark ends the name of a standby that was set aside as a volume.
+const StandbyMark = "-standby"

@@ -156,7 +156,7 @@ func TestARecoveryTakesABackupIfNoStandbyIsLeft(t *testing.T) {
 
 		// The standby has a row that no other copy has.
 		j.Skep("machine", "start", holder)
-		j.Prints(holder, "volume ls -q", "-standby")
+		await.Warning(j.Fleet, "m1", true, "-standby on node "+holder)
 		j.OutputIs("backed-up\nonly-in-the-standby", holder, "run --rm -v "+j.Do(holder, "volume ls -q")+":/d busybox cat /d/rows")
 	})
 }
@@ -378,6 +378,78 @@ func wantInBoth(f *fleet.Fleet, text string) {
 		f.Running("m1", service, 1)
 		f.OutputIs(text, "m1", "exec "+service+".1 cat /d/file")
 	}
+}
+
+// twoVolumes has a network with the name of its first service.
+const twoVolumes = `volumes: {rows: {}, files: {}}
+networks: {app: {}}
+services:
+  %s:
+    image: busybox
+    restart: always
+    command: [sleep, 1000d]
+    volumes: ["rows:/d", "files:/f"]
+    networks: [app]
+    deploy: {placement: {constraints: [node.role==worker]}}`
+
+func TestARemovedStackIsRecoveredFromItsStandbysAndItsRemovedHostReturns(t *testing.T) {
+	inSwarm(t, "m1 w1 w2", func(t *testing.T, f *fleet.Fleet) {
+		deploy := deployLocal + f.File(fmt.Sprintf(twoVolumes, "app")) + " --detach shop"
+		f.Do("m1", deploy)
+		lost := f.Running("m1", "shop_app", 1)[0].Node
+		time.Sleep(40 * time.Second)
+		f.Do("m1", "exec shop_app.1 sh -c", "echo row >/d/file; echo upload >/f/file")
+		f.Do("m1", "stack rm shop")
+		time.Sleep(2 * time.Minute)
+
+		f.Skep("machine", "kill", lost)
+		time.Sleep(time.Minute)
+		f.Do("m1", "node rm "+lost)
+		said := f.Do("m1", "node recover --dry-run "+lost)
+		contains(t, said, "(shop_files, shop_rows): from its standby")
+		time.Sleep(time.Minute)
+		f.OutputIs(said, "m1", "node recover --dry-run "+lost)
+
+		f.Do("m1", deploy)
+		f.Says("from its standby", "m1", "node recover --yes "+lost)
+		f.Running("m1", "shop_app", 1)
+		f.OutputIs("row\nupload", "m1", "exec shop_app.1 sh -c", "cat /d/file; cat /f/file")
+
+		f.Skep("machine", "start", lost)
+		f.Do(lost, "swarm leave --force")
+		f.Do(lost, "swarm join --advertise-addr eth0 --token "+f.Do("m1", "swarm join-token -q worker")+" "+f.IP("m1")+":2377")
+		await.Warning(f, "m1", true, "only the volume shop_files.replaced-", "only the volume shop_rows.replaced-")
+
+		// Looking at such a copy puts nothing at risk.
+		f.Do("m1", "service create --name check --mount dst=/d,src="+f.Do(lost, "volume ls -q --filter name=shop_rows")+volumeHolder)
+		f.Do("m1", "service rm check")
+		if status := f.Try("m1", "status").Out; strings.Contains(status, lost+": ") {
+			t.Error(status)
+		}
+
+		f.Do("m1", deployLocal+f.File(fmt.Sprintf(twoVolumes, "renamed"))+" --prune shop")
+		f.OutputIs("row", "m1", "exec shop_renamed.1 cat /d/file")
+	})
+}
+
+func TestARestorePointOnALostNodeIsNotOffered(t *testing.T) {
+	inSwarm(t, "m1 w1 w2", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "node update --availability pause m1")
+		for version := range 2 {
+			f.Do("m1", deployLocal+f.File(fmt.Sprintf(twoDatabases, version))+" shop")
+		}
+		time.Sleep(time.Minute)
+
+		lost := f.Running("m1", "shop_db", 1)[0].Node
+		f.Says("only on "+lost, "m1", "backup ls shop_db")
+		f.Skep("machine", "kill", lost)
+		f.Prints("m1", "service ps --no-trunc shop_db", "skep node recover")
+		f.Do("m1", "node recover --yes "+lost)
+
+		before := f.Do("m1", "stack history --format {{.Revision}} shop")
+		f.Refused(1, "on the disk of node "+lost, "m1", "stack rollback --data --yes shop")
+		f.OutputIs(before, "m1", "stack history --format {{.Revision}} shop")
+	})
 }
 
 func TestAWholeStackIsRestoredToATime(t *testing.T) {

@@ -142,6 +142,10 @@ func (d *draft) rollBack() error {
 		err = d.have.ChooseRestores(migration, backupsOf(d.v, d.Rights))
 	}
 	for _, b := range d.have.Restores {
+		if b.Local() && d.v.Node(b.NodeID).Down() {
+			return errs.Conflictf("the restore point of %s is on the disk of node %s, which is down or removed: bring it back, or roll back without --data",
+				b.Service, b.Node)
+		}
 		r.Restores = append(r.Restores, cluster.Restore{Backup: b.ID})
 	}
 

@@ -276,8 +276,8 @@ func (d *driver) backUp(ctx context.Context, op backUp) func(*cluster.Revision) 
 		point := &r.RestorePoints[slices.IndexFunc(r.RestorePoints, func(p cluster.RestorePoint) bool { return p.Service == op.service })]
 		point.Tried, point.Backups = now, nil
 		point.Done = err == nil && len(runs) == 0 && !op.local // it has nothing to back up
-		if op.local {
-			point.Err = "it has no volume to copy" // unless the runs or err say otherwise
+		if op.local && len(runs) == 0 {
+			point.Err = "it has no volume to copy"
 		}
 
 		if err != nil {

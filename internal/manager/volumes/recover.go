@@ -126,7 +126,7 @@ func lostOn(v store.View, ref string, all []standby.Option) ([]standby.Option, e
 	case err != nil:
 		return nil, err
 	case n.Down():
-		return nil, errs.Conflictf("node %s has no kept volumes, so there is nothing to recover", n.Hostname())
+		return nil, errs.Conflictf("no service waits for a volume on node %s: it had none, or they have been recovered", n.Hostname())
 	}
 
 	return nil, errs.Conflictf("node %s is not down, and has its data. To move its services with all their writes, run "+

@@ -56,6 +56,9 @@ func printBackups(out io.Writer, all []cluster.Backup) error {
 		if b.BeforeDeploy {
 			state += " (before a deploy)"
 		}
+		if b.Local() {
+			state += ", only on " + b.Node
+		}
 		if b.Kind == cluster.BackupDump {
 			volumes = "(dump)"
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -64,24 +65,41 @@ func data(v store.View, s *cluster.Service) string {
 	return apart(v, s)
 }
 
-// lostWrites names a copy of a service's volume that a recovery has replaced and whose node has returned, or returns "".
+// maxLostCopies is how many copies lostWrites names.
+const maxLostCopies = 6
+
+// lostWrites names the copies that have writes which recoveries of a service have given up, or returns "".
 func lostWrites(v store.View, s *cluster.Service) string {
+	var found []string
+
 	for _, o := range store.LocalVolumes.List(v) {
 		inUse := v.LocalVolume(cluster.FormerName(o.Name))
-		if inUse == nil || inUse.Service != s.Spec.Name {
+		if inUse == nil || inUse == o || inUse.Service != s.Spec.Name || len(inUse.LostWrites) == 0 {
 			continue
 		}
 
 		for _, c := range o.Copies {
-			at := slices.IndexFunc(inUse.LostWrites, func(lost cluster.LostWrites) bool { return lost.Copy == c.ID })
-			if at < 0 || c.ID == inUse.Copy || !v.Node(c.NodeID).Up() {
-				continue
+			if period := lostPeriod(inUse, o.Name, c); period != "" && v.Node(c.NodeID).Up() {
+				found = append(found, fmt.Sprintf("only the volume %s on node %s has %s", o.Name, c.Hostname, period))
 			}
+		}
+	}
+	if len(found) > maxLostCopies {
+		found = append(found[:maxLostCopies], fmt.Sprintf("and %d more", len(found)-maxLostCopies))
+	}
 
-			lost := inUse.LostWrites[at]
-			return fmt.Sprintf("only the volume %s on node %s has what was written there after %s. The node was lost by %s. "+
-				"When you no longer need it: skep volume rm --node %[2]s %[1]s", o.Name, c.Hostname,
-				lost.Since.UTC().Format(cluster.BackupTime), lost.Until.UTC().Format(cluster.BackupTime))
+	return strings.Join(found, "; ")
+}
+
+// lostPeriod describes the writes that a copy with a name has and the volume in use lacks, or returns "".
+func lostPeriod(inUse *cluster.LocalVolume, name string, c cluster.VolumeCopy) string {
+	if strings.HasSuffix(name, cluster.StandbyMark) {
+		return "what a standby had that was not used"
+	}
+
+	for _, lost := range inUse.LostWrites {
+		if lost.Copy == c.ID {
+			return fmt.Sprintf("what was written between %s and %s", lost.Since.UTC().Format(time.DateTime), lost.Until.UTC().Format(cluster.BackupTime))
 		}
 	}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -59,7 +60,7 @@ func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, dela
 	}
 	if n.Down() && slices.ContainsFunc(store.LocalVolumes.List(v), func(o *cluster.LocalVolume) bool { return o.Kept && o.Home == n.ID }) {
 		p.Advice = "Services wait for its volumes. If it will not be back soon, 'skep node recover " + n.Hostname() +
-			"' says what the newest copies lack, and starts them from these. " + p.Advice
+			"' says what the newest copies lack, and starts them from these. " + automaticRecovery(v) + p.Advice
 	}
 	return p, true
 }
@@ -121,4 +122,15 @@ func (p *Found) fromReboot(v store.View) bool {
 		return r.Err == "" && (r.Begun() || p.Since.Before(r.Completed.Add(detection))) &&
 			slices.ContainsFunc(r.Services, func(id string) bool { return connected(v, id, p.ServiceID) })
 	})
+}
+
+// automaticRecovery returns a sentence if the swarm has asked for automatic recoveries.
+func automaticRecovery(v store.View) string {
+	if c := v.Cluster(); c != nil && c.Spec != nil {
+		if asks := labels.Parse(c.Spec.Labels).AutoRecover; asks != nil && *asks {
+			return "After three minutes that happens by itself, where the standbys are recent. "
+		}
+	}
+
+	return ""
 }

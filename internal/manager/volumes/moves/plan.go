@@ -40,6 +40,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 	}
 	for _, o := range store.LocalVolumes.List(v) {
 		p.tidy(o)
+		p.setAsideReturned(o)
 	}
 	for _, t := range store.Transfers.List(v) {
 		p.follow(t)

@@ -40,6 +40,28 @@ func noteLostWrites(v store.View, t *cluster.Transfer, o *cluster.LocalVolume) {
 	o.LostWrites = slices.Concat(o.LostWrites[max(0, len(o.LostWrites)-cluster.MaxLostWrites+1):], []cluster.LostWrites{lost})
 }
 
+// setAsideReturned sets aside the copies that a recovery has replaced, if their host has joined again as a new node. The
+// chore of the recovery was for the former one.
+func (p *planner) setAsideReturned(o *cluster.LocalVolume) {
+	for _, c := range o.Copies {
+		wasReplaced := slices.ContainsFunc(o.LostWrites, func(lost cluster.LostWrites) bool { return lost.Copy == c.ID })
+		if !wasReplaced || c.ID == o.Copy || c.NodeID == o.Home || !p.v.Node(c.NodeID).Up() {
+			continue
+		}
+
+		decides := func(t *cluster.Transfer) bool { return t.Has(o.Name) && (t.Busy() || t.From == c.NodeID) }
+		if slices.ContainsFunc(store.Transfers.List(p.v), decides) {
+			continue
+		}
+
+		t := &cluster.Transfer{
+			ID: p.newID(), Source: cluster.FromExisting, From: c.NodeID, To: o.Home, Automatic: true,
+			Volumes: []cluster.TransferVolume{{Name: o.Name}}, Chores: chores(p.v, cluster.ChoreSetAside, c.NodeID, []string{o.Name}),
+		}
+		p.todo.Add(store.Transfers.Create(t.In(cluster.TransferDone, p.now)))
+	}
+}
+
 // standbysOf returns the standbys that a transfer puts in place, or nil if it has another source.
 func standbysOf(t *cluster.Transfer) (all []datacall.Standby) {
 	if t.Source != cluster.FromStandby {

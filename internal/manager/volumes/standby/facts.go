@@ -15,6 +15,8 @@ type facts struct {
 	sets  map[string]*history   // by Set.key
 	// tried has the time of the last attempt of jobs that are repeated after a pause, by their keys.
 	tried map[string]time.Time
+	// lost has when the hosts of kept volumes have stopped answering, by node. It outlasts the removal of a node.
+	lost map[string]time.Time
 }
 
 func newFacts() *facts {
@@ -70,21 +72,26 @@ func (f *facts) history(s *Set) *history {
 	return f.sets[key]
 }
 
-// standbyOn returns the time of the standby of a set on a node, or zero unless that has all volumes from one snapshot.
+// standbyOn returns the time of the standby of a set on a node, or zero unless that has all volumes. They are of different
+// snapshots only if no pass has been made since a task connects them, and the oldest then counts.
 func (f *facts) standbyOn(s *Set, nodeID string) (at time.Time, automatic bool) {
 	have := f.nodes[nodeID]
 	if have == nil {
 		return at, false
 	}
 
-	first := have.standbys[s.Volumes[0].Name]
+	oldest := have.standbys[s.Volumes[0].Name]
 	for _, o := range s.Volumes {
-		if x := have.standbys[o.Name]; x.Snapshot == "" || x.Snapshot != first.Snapshot || x.Copy != o.Copy {
+		x := have.standbys[o.Name]
+		if x.Snapshot == "" || x.Copy != o.Copy {
 			return at, false
+		}
+		if x.At.Before(oldest.At) {
+			oldest = x
 		}
 	}
 
-	return first.At, first.Automatic
+	return oldest.At, oldest.Automatic
 }
 
 // newestStandby returns the node that is up and has the newest standby of a set, or nil.
@@ -96,6 +103,18 @@ func (f *facts) newestStandby(v store.View, s *Set) (node *cluster.Node, at time
 	}
 
 	return node, at
+}
+
+// lostAt returns when the host of a node has stopped answering. It is zero if it may go on writing.
+func (f *facts) lostAt(v store.View, nodeID string) time.Time {
+	switch n := v.Node(nodeID); {
+	case n == nil:
+		return f.lost[nodeID]
+	case n.Lost():
+		return n.Status.Since
+	}
+
+	return time.Time{}
 }
 
 // hasPart reports whether a node has any standby of a unit's volumes, which a pass could begin with.

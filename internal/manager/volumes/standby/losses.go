@@ -90,11 +90,7 @@ func (f *facts) optionsOf(now time.Time, v store.View, u *Unit) (all []Option) {
 			o.Source, o.Standby, o.At, o.Backups = cluster.FromBackup, "", at, backups
 		}
 
-		end := now
-		if n := v.Node(u.Home); n != nil && n.Lost() { // a host that still answers may go on writing
-			end = n.Status.Since
-		}
-		if o.Source != "" {
+		if end := cmp.Or(f.lostAt(v, u.Home), now); o.Source != "" {
 			o.Seconds = int64(max(end.Sub(o.At)+time.Second-1, 0) / time.Second)
 		}
 

@@ -120,13 +120,15 @@ func plan(now time.Time, v store.View, units []*Unit, f *facts, rules *Rules) *p
 
 // forget drops the facts about what is gone.
 func (p *planner) forget(units []*Unit) {
-	present := map[string]bool{}
+	present, lost := map[string]bool{}, map[string]time.Time{}
 	for _, u := range units {
+		lost[u.Home] = p.lostAt(p.v, u.Home)
 		for _, s := range u.Sets {
 			present[s.key()] = true
 		}
 	}
 
+	p.lost = lost
 	maps.DeleteFunc(p.sets, func(key string, _ *history) bool { return !present[key] })
 	maps.DeleteFunc(p.nodes, func(id string, _ *inventory) bool { return p.v.Node(id).Down() })
 	maps.DeleteFunc(p.tried, func(_ string, at time.Time) bool { return p.now.Sub(at) > maxBackoff })

@@ -58,7 +58,7 @@ func isKept(o *cluster.LocalVolume) bool {
 	return o != nil && o.Kept && o.Home != "" && o.Copy != "" && !o.External()
 }
 
-// unitsOf returns the kept volumes of a swarm, without those of previews.
+// unitsOf returns the kept volumes of a swarm, without those of previews, and the unused ones that were set aside.
 func (r *Rules) unitsOf(v store.View) []*Unit {
 	users, inSet := usersOf(v)
 	inUnit := maps.Clone(inSet)
@@ -74,7 +74,8 @@ func (r *Rules) unitsOf(v store.View) []*Unit {
 	sets, units := map[string]*Set{}, map[string]*Unit{}
 	for _, o := range slices.SortedFunc(slices.Values(store.LocalVolumes.List(v)), byName) {
 		inPreview := slices.ContainsFunc(users[o.Name], func(s *cluster.Service) bool { return slot.InPreview(v, s) })
-		if !isKept(o) || inPreview {
+		isAside := len(users[o.Name]) == 0 && cluster.FormerName(o.Name) != o.Name
+		if !isKept(o) || inPreview || isAside {
 			continue
 		}
 
@@ -125,6 +126,12 @@ func usersOf(v store.View) (users map[string][]*cluster.Service, together partit
 					together.join(u.Name, uses[0].Name)
 				}
 			}
+		}
+	}
+
+	for _, o := range store.LocalVolumes.List(v) { // the volumes of a removed service are of one moment when it returns
+		if isKept(o) && len(users[o.Name]) == 0 && o.Service != "" {
+			together.join(o.Name, "/"+o.Home+"/"+o.Service+"/") // no volume or group has such a name
 		}
 	}
 
