@@ -99,7 +99,7 @@ func movesItsData(f *fleet.Fleet) {
 func waitsForItsData(f *fleet.Fleet) {
 	f.Do("m1", "exec shop_db.1 sh -c", "echo newer >/data/late")
 	f.Skep("machine", "kill", "w1")
-	waitsWith(f, "m1", "shop_db", "is on node w1, which is down", "restore the backup of 20", "volume move --empty")
+	waitsWith(f, "m1", "shop_db", "is on node w1, which is down", "skep node recover w1", "volume move --empty")
 	f.Do("m1", "stack rm shop") // the task that waits must not be placed on its way out
 	deployShop(f, "--detach=true")
 	waitsWith(f, "m1", "shop_db", "is on node w1, which is down")

@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// TestWhatStaysOnANode checks that a node's networks work without its daemon, and that its volumes do not move.
+// TestWhatStaysOnANode checks that a node's networks work without its daemon, and that volumes which are not kept do not move.
 func TestWhatStaysOnANode(t *testing.T) {
 	fleet.Parallel(t)
 	cloud.Run(t, func(t *testing.T) {
@@ -20,7 +20,7 @@ func TestWhatStaysOnANode(t *testing.T) {
 		f.Swarm([]string{"m1"}, []string{"w1"})
 		f.Load("busybox", "m1", "w1")
 		f.Do("m1", "network create -d overlay --attachable inner")
-		f.Do("m1", "service create --quiet --no-resolve-image --name pages --init --constraint node.hostname==w1 --network inner --publish 8080:80",
+		f.Do("m1", "service create --quiet --no-resolve-image --name pages --keep-data=false --init --constraint node.hostname==w1 --network inner --publish 8080:80",
 			"--update-monitor", "100ms", "--mount", "src=pages,dst=/www", "--hostname", "{{.Node.Hostname}}",
 			"busybox", "sh", "-c", "hostname >>/www/index.html; exec httpd -f -h /www")
 		serves := func(f *fleet.Fleet, machine, want string) {

@@ -179,7 +179,7 @@ func keepsGoodBackups(f *fleet.Fleet, share string) {
 	await.Warning(f, "m1", false, "service app_db")
 
 	f.Do("m1", "backup run app_db")
-	f.Do("m1", "service update --detach --label-rm skep.backup --label-rm skep.backup.keep app_db")
+	f.Do("m1", "service update --detach --label-add skep.backup=false --label-rm skep.backup.keep app_db")
 	await.Warning(f, "m1", true, "service app_db: its backups were switched off")
 }
 
@@ -262,7 +262,7 @@ func TestLoseEveryServer(t *testing.T) {
 	l.Deploy(f)
 	f.Do("m1", "node update --label-add disk=fast w2")
 	f.Do("m1", "service update --detach --keep-data --backup @yearly --constraint-add node.labels.disk==fast ledger_db")
-	f.Do("m1", "service create --detach --no-resolve-image --name unsaved --keep-data --mount src=unsaved,dst=/data skep/whoami")
+	f.Do("m1", "service create --detach --no-resolve-image --name unsaved --backup false --mount src=unsaved,dst=/data skep/whoami")
 	addS3(f, "m1", s3)
 	f.Refused(1, "signature", "m1", "backup target add"+backups.PassphraseFlag(f)+
 		" --access-key the-access-key --secret-key-file "+backups.SecretFile(f, "wrong")+" wrong "+s3.url)
@@ -311,7 +311,7 @@ func TestLoseEveryServer(t *testing.T) {
 	await.TaskOn(f, "m1", "ledger_db", "w2")
 	l.WaitServing(f, hosts...)
 	l.CheckRows(f)
-	waitsWith(f, "m1", "unsaved", "has left the swarm", "it has no backup")
+	waitsWith(f, "m1", "unsaved", "has left the swarm", "volume move --empty unsaved")
 	if got := f.Do("m1", "swarm ca"); got != root {
 		t.Errorf("the root CA has changed:\n%s", got)
 	}

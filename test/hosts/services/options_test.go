@@ -144,7 +144,8 @@ func stackMessages(f *fleet.Fleet) {
 	f.Do("m1", "create --name plain busybox")
 	f.Do("m1", "commit --change", `VOLUME ["/data", "/covered"]`, "plain", "localhost:5999/data")
 	file := func(volume string) string {
-		return f.File(fmt.Sprintf("services: {s: {image: 'localhost:5999/data', deploy: {replicas: 0}, volumes: ['%[1]s:/covered/']}}\n"+
+		return f.File(fmt.Sprintf("services: {s: {image: 'localhost:5999/data', volumes: ['%[1]s:/covered/'],"+
+			" deploy: {mode: global, placement: {constraints: [node.hostname==none]}}}}\n"+
 			"volumes: {%[1]s: }\nnetworks: {default: {attachable: true}}", volume))
 	}
 	f.Says("no mount covers the image's VOLUME /data, so", "m1", deploy+file("b_v")+" -d a")

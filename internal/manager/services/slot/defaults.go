@@ -34,6 +34,9 @@ func defaultOf(v DataView, s *cluster.Service) keepDefault {
 	if stack := v.StackOf(s); stack != nil && stack.Revision > 0 {
 		return keepAll
 	}
+	if s.Spec.Name == cluster.RegistryService { // a constraint ties it to its node, and `registry enable` replaces a lost one
+		return keepNone
+	}
 
 	return keepNamed
 }
