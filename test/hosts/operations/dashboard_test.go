@@ -38,6 +38,7 @@ func TestDashboard(t *testing.T) {
 	} {
 		f.Do("m1", "service create -d -q --no-resolve-image --stop-grace-period 0s "+line, "sh", "-c", "n=0; while :; do n=$((n+1)); echo line $n; sleep 1; done")
 	}
+	f.Do("m1", "swarm update --keep-data=false") // so that a drain warns of its data
 	f.Do("m1", "service create -d -q --no-resolve-image --stop-grace-period 0s --name ledger --constraint node.hostname==w1 "+
 		"--mount src=ledger_of_all_orders_and_invoices_since_the_shop_was_opened,dst=/data busybox sh -c",
 		"head -c 2097152 /dev/urandom >/data/orders; exec sleep 1000")
