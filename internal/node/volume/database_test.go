@@ -37,7 +37,7 @@ func TestADatabaseIsRecognisedByItsFiles(t *testing.T) {
 			createFiles(t, dir, fmt.Sprintf("cache/%d/file", i))
 		}
 		if got, _ := findDatabase(dir, "."); got.kind != want {
-			t.Errorf("%s: %q, want %q", files, got, want)
+			t.Errorf("%s: %q, want %q", files, got.kind, want)
 		}
 	}
 }
@@ -66,8 +66,8 @@ func TestTheSearchForADatabaseIsBoundedAndFollowsNoLink(t *testing.T) {
 	for i := range 2 * searchDirs {
 		createFiles(t, dir, fmt.Sprintf("d%d/file", i))
 	}
-	if kind, dirs := findDatabase(dir, "."); kind != (database{}) || dirs != searchDirs {
-		t.Errorf("found %q in %d directories", kind, dirs)
+	if found, dirs := findDatabase(dir, "."); found.kind != "" || dirs != searchDirs {
+		t.Errorf("found %q in %d directories", found.kind, dirs)
 	}
 }
 
