@@ -124,16 +124,32 @@ func sumOf(numbers []string) (sum float64) {
 	return sum
 }
 
-// recordPasses records the CPU time of the daemons from one pass to the next under light writes. after is called each time.
+// cpuAtRest returns the CPU seconds that the daemons use in a second without passes, while awaitPass asks them.
+func (p *postgresBench) cpuAtRest(ctx context.Context) (float64, error) {
+	const seconds = 30
+	waiting, cancel := context.WithTimeout(ctx, seconds*time.Second)
+	defer cancel()
+
+	before, errBefore := p.daemonsCPU()
+	_ = p.awaitPass(waiting) // none comes
+	after, err := p.daemonsCPU()
+
+	return (after - before) / seconds, errors.Join(errBefore, err, ctx.Err())
+}
+
+// recordPasses records the CPU time of the daemons from one pass to the next under light writes, beyond that at rest. after
+// is called each time.
 func (p *postgresBench) recordPasses(ctx context.Context, s *side, after func(counts bool) error) error {
 	if _, err := p.data.ours.runCLI(ctx, p.data.leader, strings.Fields("exec --detach db.1 "+lightWrites+"--time 3600")...); err != nil {
 		return err
 	}
-	if err := p.protect(ctx); err != nil {
+	atRest, err := p.cpuAtRest(ctx)
+	if err = errors.Join(err, p.protect(ctx)); err != nil {
 		return err
 	}
 
 	for run := -1; run < p.data.m.runs; run++ { // the first has the writes during the first copy
+		began := time.Now()
 		before, err := p.daemonsCPU()
 		if err = errors.Join(err, p.awaitPass(ctx)); err != nil {
 			return err
@@ -141,7 +157,7 @@ func (p *postgresBench) recordPasses(ctx context.Context, s *side, after func(co
 
 		now, err := p.daemonsCPU()
 		if run >= 0 {
-			p.data.record(s, p.data.m.name, "CPU s", now-before)
+			p.data.record(s, p.data.m.name, "CPU s", now-before-atRest*time.Since(began).Seconds())
 		}
 		if err = errors.Join(err, after(run >= 0)); err != nil {
 			return err

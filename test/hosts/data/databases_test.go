@@ -164,7 +164,9 @@ type rowWriter struct {
 }
 
 func (w *rowWriter) start() (stop func()) {
-	w.times = map[int]time.Time{}
+	if w.times == nil {
+		w.times = map[int]time.Time{}
+	}
 	ending := make(chan struct{})
 	var writing sync.WaitGroup
 	writing.Go(func() {

@@ -71,6 +71,7 @@ type writtenServer struct {
 	home, standby string
 	writers       []*rowWriter
 	isAutomatic   bool
+	fed           time.Time // all standbys are newer
 }
 
 func newWrittenServer(t *testing.T, fs string, managers []string, all ...database) *writtenServer {
@@ -105,7 +106,8 @@ func (s *writtenServer) recoverAfter(moment func()) {
 		stops = append(stops, w.start())
 		w.awaitRows()
 	}
-	s.awaitStandbys(time.Now())
+	s.fed = time.Now()
+	s.awaitStandbys(s.fed)
 
 	moment()
 	smalldisk.CutPower(s.Fleet, s.home)
@@ -120,7 +122,7 @@ func (s *writtenServer) recoverAfter(moment func()) {
 		time.Sleep(cluster.RecoveryWait - time.Since(cut))
 	} else {
 		began = time.Now()
-		s.T.Log(s.Do("m1", "node recover --yes "+s.home))
+		s.Do("m1", "node recover --yes "+s.home)
 	}
 
 	for _, w := range s.writers {
@@ -198,6 +200,9 @@ func (s *writtenServer) checkRows(w *rowWriter, said skepapi.Loss) {
 
 	if slices.ContainsFunc(lost, func(n int) bool { return !isLost(n) }) {
 		s.T.Errorf("%s lacks row %d, and has a later one", w.db.name, lost[0])
+	}
+	if said.At.Before(s.fed) {
+		s.T.Errorf("%s is recovered from a copy that is older than its standby: %+v", w.db.name, said)
 	}
 	if from.Before(said.At) || to.Sub(from).Seconds() > float64(said.Seconds) {
 		s.T.Errorf("%s lacks the rows from %s to %s, and skep said %+v", w.db.name, from, to, said)

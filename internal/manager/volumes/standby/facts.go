@@ -29,7 +29,8 @@ type inventory struct {
 	points   []string
 	read     time.Time // zero if it must be read again
 	basis    string    // what it was read after; see inventoryBases
-	failed   bool      // the node has not answered, and may have more
+	// failing is zero if the node has answered. Otherwise it has not since then, and the rest is what it said last.
+	failing time.Time
 }
 
 // history is what the passes over a set have shown.
@@ -126,11 +127,14 @@ func (f *facts) hasPart(u *Unit, nodeID string) bool {
 	})
 }
 
-// complete reports whether all nodes that are not down have been asked for their standbys since they connected.
+// answerWait is how long recoveries wait for a node that does not say which standbys it has, as while it reboots.
+const answerWait = 45 * time.Second
+
+// complete reports whether all nodes that are not down have named their standbys since they connected.
 func (f *facts) complete(v store.View) bool {
 	return !slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool {
 		have := f.nodes[n.ID]
-		return !n.Down() && takesPart(n) && (have == nil || !n.Up())
+		return !n.Down() && takesPart(n) && (have == nil || !n.Up() || time.Since(have.failing) < answerWait)
 	})
 }
 

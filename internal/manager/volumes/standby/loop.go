@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -145,7 +146,7 @@ func (l *Loop) outdate(nodeID string) {
 
 func (l *Loop) readInventory(ctx context.Context, j readInventory) {
 	reply, err := l.call(ctx, callTimeout, j.nodeID, datacall.Request{Op: datacall.Inventory})
-	have := &inventory{standbys: map[string]datacall.Standby{}, read: time.Now(), basis: j.basis, failed: err != nil}
+	have := &inventory{standbys: map[string]datacall.Standby{}, read: time.Now(), basis: j.basis}
 	have.points = reply.Points[:min(len(reply.Points), maxInventory)]
 
 	for _, x := range reply.Standbys[:min(len(reply.Standbys), maxInventory)] {
@@ -157,7 +158,13 @@ func (l *Loop) readInventory(ctx context.Context, j readInventory) {
 		}
 	}
 
-	l.edit(func() { l.facts.nodes[j.nodeID] = have })
+	l.edit(func() {
+		if err != nil {
+			last := cmp.Or(l.facts.nodes[j.nodeID], have)
+			have.standbys, have.points, have.failing = last.standbys, last.points, cmp.Or(last.failing, have.read)
+		}
+		l.facts.nodes[j.nodeID] = have
+	})
 }
 
 // recoverUnit recovers a unit if the nodes with its standbys consent.

@@ -162,7 +162,7 @@ func (p *planner) readInventories() {
 		have, basis := p.nodes[n.ID], fmt.Sprint(n.Status.Since, bases[n.ID])
 		if have == nil || have.basis != basis || p.passed(have.read, inventoryEvery) {
 			p.jobs = append(p.jobs, readInventory{n.ID, basis})
-		} else if have.failed && p.passed(have.read, retryAfter) {
+		} else if !have.failing.IsZero() && p.passed(have.read, retryAfter) {
 			p.jobs = append(p.jobs, readInventory{n.ID, basis})
 		}
 		if have != nil {
