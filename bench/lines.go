@@ -100,11 +100,6 @@ var lines = []line{
 	{text: "A move, and the first backup", name: "data-large", figures: []string{"large-move", "large-backup"}},
 	{text: "Peak memory of a daemon in each", name: "data-large", figures: []string{"large-move-memory", "large-backup-memory"}},
 
-	{text: "A PostgreSQL of 1 GB with a standby, under 20 updates a second"},
-	{text: "CPU time of a pass on ext4, on both nodes", name: "data-pass", figures: []string{"data-pass"}},
-	{text: "The same on XFS with 10 GB", name: "data-pass-xfs", figures: []string{"data-pass-xfs"}},
-	{text: "Median and worst latency on ext4, with frequent backups too", name: "data-latency", figures: []string{"data-latency", "data-latency-worst"}},
-
 	{text: "Dashboard"},
 	{text: "First page of 100 stacks with 1,000 services and 10,000 tasks loaded in Chromium", name: "dashboard", figures: []string{"dashboard-list"}},
 	{text: "CPU time of the manager for each browser with this page", name: "dashboard", figures: []string{"dashboard-cpu-a-browser"}},

@@ -5,6 +5,7 @@ package data
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -77,6 +78,7 @@ type writtenServer struct {
 func newWrittenServer(t *testing.T, fs string, managers []string, all ...database) *writtenServer {
 	f := fleet.New(t, slices.Concat(serverDisks(t, fs), managers, []string{"w1", "w2"})...)
 	f.Swarm(managers, []string{"w1", "w2"})
+	f.Prioritize()
 	s := &writtenServer{Fleet: f, home: "w1", standby: "w2"}
 
 	f.Do("m1", "node update --availability pause w2")
@@ -155,14 +157,21 @@ func (s *writtenServer) losses() map[string]skepapi.Loss {
 	return all
 }
 
+// awaitStandbys waits until all standbys are of a later time. That takes longer than other waits if the machine is so busy
+// that freezes reach their limit, since the next pass then comes after 100 seconds or more.
 func (s *writtenServer) awaitStandbys(after time.Time) {
-	for _, w := range s.writers {
-		s.Eventually("the standby of "+w.db.name, func() string {
-			if l := s.losses()[w.db.name]; l.Standby != s.standby || l.At.Before(after) || l.Automatic != s.isAutomatic {
-				return fmt.Sprintf("%+v", l)
-			}
-			return ""
-		})
+	lags := func(l skepapi.Loss) bool {
+		return l.Standby != s.standby || l.At.Before(after) || l.Automatic != s.isAutomatic
+	}
+
+	for began := time.Now(); ; time.Sleep(250 * time.Millisecond) {
+		all := slices.Collect(maps.Values(s.losses()))
+		if len(all) == len(s.writers) && !slices.ContainsFunc(all, lags) {
+			return
+		}
+		if time.Since(began) > 5*fleet.Patience {
+			s.T.Fatalf("the standbys are %+v", all)
+		}
 	}
 }
 
