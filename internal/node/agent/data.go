@@ -34,20 +34,29 @@ type LocalVolumes interface {
 	SetHostname(ctx context.Context, name, replica, hostname string) error
 }
 
-// prepareData returns a temporary error if a kept volume of the task is not on this node. It gives the anonymous volumes
+// checkData returns a temporary error if a kept volume of the task is not on this node.
+func (r *stepRun) checkData() error {
+	for _, v := range r.task.Data.Volumes {
+		if v.Copy == "" || r.a.cfg.LocalVolumes == nil {
+			continue
+		}
+		if err := r.a.cfg.LocalVolumes.Check(v.Name, v.Copy); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// prepareData calls checkData. It gives the anonymous volumes
 // in the request for its container the names of the replica's volumes, and records its directories.
 func (r *stepRun) prepareData(ctx context.Context, req *engine.CreateRequest, img Image) error {
 	data, host := r.task.Data, req.Request.HostConfig
 	if r.a.cfg.LocalVolumes == nil {
 		return nil
 	}
-	for _, v := range data.Volumes {
-		if v.Copy == "" {
-			continue
-		}
-		if err := r.a.cfg.LocalVolumes.Check(v.Name, v.Copy); err != nil {
-			return err
-		}
+	if err := r.checkData(); err != nil {
+		return err
 	}
 	var previous Container
 	if data.Predecessor != "" {

@@ -351,6 +351,9 @@ func (r *stepRun) start(ctx context.Context) outcome {
 		if err := r.checkSealed(c); err != nil {
 			return outcome{err: err}
 		}
+		if err := r.checkData(); err != nil { // the host may have booted with another disk since the container was created
+			return outcome{err: err}
+		}
 		if _, err := r.networks(); err != nil { // only to check that the networks are set up
 			return outcome{err: err}
 		}

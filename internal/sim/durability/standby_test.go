@@ -23,7 +23,8 @@ import (
 // TestARecoveryLosesOnlyWhatItHasNamed loses, partitions and hangs hosts and fills their disks, also during passes. Nothing is
 // lost without a recovery. One gives up only the writes after the time that it names, and those stay on some disk.
 func TestARecoveryLosesOnlyWhatItHasNamed(t *testing.T) {
-	for _, n := range testenv.Seeds(t, 10) {
+	const otherDiskBeforeAStart = 119
+	for _, n := range append(testenv.Seeds(t, 10), otherDiskBeforeAStart) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -196,7 +197,7 @@ func (w *world) checkFence(t *cluster.Transfer) {
 
 // checkGivenUpWrites fails unless each write that a recovery has given up is still in a volume.
 func (w *world) checkGivenUpWrites() {
-	files, err := filepath.Glob(filepath.Join(w.prod.dir, "*/disk/*/_data", dataFile))
+	files, err := filepath.Glob(filepath.Join(w.prod.dir, "*/*/*/_data", dataFile)) // also below the mount point of a disk
 	w.must(err)
 
 	for _, acked := range w.recoveries.givenUp {
