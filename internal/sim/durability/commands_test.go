@@ -2,6 +2,7 @@ package durability
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -305,8 +306,8 @@ func (w *world) returnTo(b cluster.Backup, writer *site) {
 	if s.writer != writer && s.writer == w.other {
 		w.fatal("the backup %.8s of another swarm is restored", s.ID)
 	}
-	for name, content := range s.files {
-		w.model.replace(w.prod, pathOf(name), content)
+	for _, x := range b.Volumes { // a recovery may take the other volumes of the snapshot from other backups
+		w.model.replace(w.prod, pathOf(x.Name), s.files[cmp.Or(x.Original, x.Name)])
 	}
 	w.app.restored, w.app.finalBackups = true, nil
 }

@@ -97,11 +97,15 @@ func (c *choice) findVolumes() {
 	}
 }
 
-// idsOf returns the ids of the data that nodes have under the name of a volume. o may be nil.
+// idsOf returns the ids of the data that counts under the name of a volume. o may be nil.
 func idsOf(o *cluster.LocalVolume) (ids []string) {
-	if o == nil {
+	switch {
+	case o == nil:
 		return nil
+	case o.Kept && o.ID != "" && o.Left == "" && !o.Diverged: // other nodes may still have data that was given up
+		return []string{o.ID}
 	}
+
 	ids = []string{o.ID}
 	for _, c := range o.Copies {
 		ids = append(ids, o.IDOn(c.NodeID))

@@ -66,3 +66,24 @@ func TestEachNodeGetsItsOwnDataBack(t *testing.T) {
 		t.Errorf("it restores %+v, and %q are lost", r.Restores, r.Lost)
 	}
 }
+
+func TestARecoveryDoesNotBringBackDataThatWasGivenUp(t *testing.T) {
+	s := volumetest.New(t, "a", "b")
+	s.AddDatabase("db", "b")
+
+	o := s.View().EditVolume("dbdata")
+	o.Kept, o.ID = true, "new"
+	o.Copies = volumetest.Volume("dbdata", "b", "a", "b").Copies
+	o.Copies[0].VolumeID, o.Copies[1].VolumeID = "old", "new" // node a has not yet set its copy aside
+	s.Write(store.PutVolume(o))
+
+	newest := stored("db", 2, "dbdata:new")
+	newest.Suspect, newest.Shrunk = "it has less than before", true
+	s.Write(store.Backups.Create(stored("db", 1, "dbdata:old")), store.Backups.Create(newest))
+
+	var r cluster.Recovery
+	Choose(s.View(), &r, hour(10), nil)
+	if len(r.Restores) != 1 || r.Restores[0].Backup != newest.ID {
+		t.Errorf("it restores %+v, want only %s", r.Restores, newest.ID)
+	}
+}
