@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -97,6 +98,11 @@ func Copies(spec *swarm.ServiceSpec) (all []mount.Mount) {
 		}
 	}
 	return all
+}
+
+// WritesToVolume reports whether the tasks of a spec may write to a volume on their node's disk, or to a copy.
+func WritesToVolume(spec *swarm.ServiceSpec) bool {
+	return slices.ContainsFunc(slices.Concat(MountsOf(spec), Copies(spec)), func(m mount.Mount) bool { return OnNodeDisk(m) && !m.ReadOnly })
 }
 
 // WithCopiesOf returns the container labels of a spec, with a label for the key of each copy. A service of another name

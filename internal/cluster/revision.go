@@ -20,6 +20,9 @@ type Revision struct {
 	BackTo, Undoes int `json:",omitempty"`
 	// Commit is the commit of the followed repository that should run.
 	Commit Commit `json:",omitzero"`
+	// Promotes is the revision of another stack that it runs, and PromotedTo has the last of those that run this one.
+	Promotes   RevisionRef   `json:",omitzero"`
+	PromotedTo []RevisionRef `json:",omitempty"`
 	// Values has the names of the stored values that it changes.
 	Values []string `json:",omitempty"`
 
@@ -53,6 +56,8 @@ type Revision struct {
 	RestorePoints []RestorePoint `json:",omitempty"`
 	// Restores are those of a rollback with data.
 	Restores []Restore `json:",omitempty"`
+	// Copy is nil unless it gives the stack the data of another.
+	Copy *DataCopy `json:",omitempty"`
 
 	// Applied means that it has begun to write services, so that it runs until another revision does.
 	Applied bool           `json:",omitempty"`
@@ -81,12 +86,14 @@ type Cause string
 
 // The causes.
 const (
-	ByHand     Cause = "hand"
-	ByCommit   Cause = "commit"
-	ByValues   Cause = "values"
-	ByRestart  Cause = "restart"
-	ByRollback Cause = "rollback"
-	ByUndo     Cause = "undo" // the leader's rollback of a revision that has failed
+	ByHand      Cause = "hand"
+	ByCommit    Cause = "commit"
+	ByValues    Cause = "values"
+	ByRestart   Cause = "restart"
+	ByRollback  Cause = "rollback"
+	ByPromotion Cause = "promotion"
+	ByCopy      Cause = "copy" // makes a closed copy; the copy into an existing stack is a restart
+	ByUndo      Cause = "undo" // the leader's rollback of a revision that has failed
 )
 
 // Root is the Who of a client of the daemon's own socket.
@@ -111,7 +118,8 @@ const (
 	Held       Phase = "held"
 	Waiting    Phase = "waiting" // for a migration of an earlier revision
 	BackingUp  Phase = "backing-up"
-	Fetching   Phase = "fetching"  // the backups that it restores
+	Preparing  Phase = "preparing" // the data that it copies; see DataCopy.Via
+	Fetching   Phase = "fetching"  // the backups that it restores, or that data
 	Restoring  Phase = "restoring" // its services are stopped, so it cannot be cancelled or replaced
 	Migrating  Phase = "migrating"
 	Starting   Phase = "starting"
@@ -167,6 +175,8 @@ const (
 	FailedCancelled   FailureCode = "cancelled"
 	FailedInterrupted FailureCode = "interrupted" // a user has removed a service, or the swarm was restored or upgraded
 	FailedRestore     FailureCode = "restore"
+	FailedNoRoom      FailureCode = "no-room"   // a disk lacks the space for a copy
+	FailedCleaning    FailureCode = "cleaning"  // so the copy was not used
 	FailedMigration   FailureCode = "migration" // a hook or a job
 	FailedStart       FailureCode = "start"
 	FailedCheck       FailureCode = "check"
@@ -344,6 +354,15 @@ func (r *Revision) Restored() bool {
 	return len(r.Restores) > 0 && !slices.ContainsFunc(r.Restores, func(x Restore) bool { return !x.Done })
 }
 
+// Swaps returns the restores of a rollback with data or of a copy. The caller may change them.
+func (r *Revision) Swaps() []Restore {
+	if r.Copy != nil {
+		return r.Copy.Restores
+	}
+
+	return r.Restores
+}
+
 // OwnedBy reports whether a client may see the revision. rights is nil for all rights.
 func (r *Revision) OwnedBy(rights *ClientRights) bool {
 	return rights.HasStack(r.Stack) || r.Labels != nil && rights.Owns(r.Labels)
@@ -360,12 +379,19 @@ func RevisionName(stack string, number int) string {
 // ShownTo returns what a client sees of the revision. rights is nil for all rights.
 func (r *Revision) ShownTo(rights *ClientRights) *Revision {
 	shown := *r
-	shown.Order = nil
+	shown.Order, shown.Failure = nil, r.Failure.shownTo(rights)
 
-	if r.Failure != nil && rights != nil && !rights.Role.Includes(RoleLogs) {
-		shown.Failure = new(*r.Failure)
-		shown.Failure.Output = ""
+	return &shown
+}
+
+// shownTo returns a failure, which may be nil, without its output unless a client may read logs.
+func (f *Failure) shownTo(rights *ClientRights) *Failure {
+	if f == nil || rights == nil || rights.Role.Includes(RoleLogs) {
+		return f
 	}
+
+	shown := *f
+	shown.Output = ""
 
 	return &shown
 }

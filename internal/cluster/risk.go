@@ -18,7 +18,9 @@ type RiskCode string
 const (
 	DataSwapped     RiskCode = "data-swapped" // for an empty volume
 	DataUnmounted   RiskCode = "data-unmounted"
-	DataOfOther     RiskCode = "data-of-other" // of another stack or project
+	DataOfOther     RiskCode = "data-of-other"    // of another stack or project
+	DataReplaced    RiskCode = "data-replaced"    // by a copy
+	DataNotCleaned  RiskCode = "data-not-cleaned" // a copy has the personal data of its source
 	DataNotBackedUp RiskCode = "data-not-backed-up"
 	DataInContainer RiskCode = "data-in-container" // a database in the layer of a container that is replaced
 	DatabasePublic  RiskCode = "database-public"
@@ -34,7 +36,8 @@ const (
 // OfData reports whether the risk is one to data, which stops a script too.
 func (r Risk) OfData() bool {
 	return slices.Contains([]RiskCode{
-		DataSwapped, DataUnmounted, DataOfOther, DataNotBackedUp, DataInContainer, DatabasePublic, DatabaseLocked, DatabaseUpgrade,
+		DataSwapped, DataUnmounted, DataOfOther, DataReplaced, DataNotCleaned, DataNotBackedUp, DataInContainer,
+		DatabasePublic, DatabaseLocked, DatabaseUpgrade,
 	}, r.Code)
 }
 

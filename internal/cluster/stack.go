@@ -47,6 +47,9 @@ type Stack struct {
 	// At most one of Follow and Preview is set.
 	Follow  *StackFollow  `json:",omitempty"`
 	Preview *StackPreview `json:",omitempty"`
+	// Temporary is nil unless the stack is a closed copy that no user has asked for by its name.
+	Temporary    *TemporaryCopy `json:",omitempty"`
+	RestoreCheck RestoreCheck   `json:",omitzero"`
 	// Head is the commit that the stack's branch had at the last poll. If it is empty, the next poll treats the branch's
 	// commit as new.
 	Head string `json:",omitempty"`
@@ -66,6 +69,10 @@ type Stack struct {
 
 // Configured reports whether the record has settings that outlive the stack's services.
 func (s *Stack) Configured() bool {
+	if s.IsClosed() { // its values are those of its source, and its seal is needed only for the removal
+		return s.Removing || s.Temporary != nil
+	}
+
 	hasValues := !s.Values.IsZero() || !s.PreviewValues.IsZero() || s.AgeKey != ""
 	hasSettings := !s.Settings.IsZero() || s.Maintenance != nil || !s.Expires.IsZero()
 

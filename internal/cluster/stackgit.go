@@ -25,6 +25,8 @@ type PreviewSpec struct {
 	Login    string   // who may visit them, as in the label skep.http.login
 	Limit    int      // If Limit is zero, it is 3.
 	Memory   int64    // of each on a node. If it is zero, it is 1 GiB.
+	// Data means that a preview starts with a cleaned copy of the data of its stack.
+	Data bool `json:",omitempty"`
 }
 
 // GitAccess is what reads a repository.

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Transfer gives volumes that belong together new data on one node: a move, a restore or a recovery. Package schedule selects and
-// checks the node, and package moves does the rest.
+// Transfer gives volumes that belong together new data on one node: a move, a restore, a recovery or a copy. Package
+// schedule selects and checks the node, and package moves does the rest.
 type Transfer struct {
 	ID string
 	Meta
@@ -28,6 +28,8 @@ type Transfer struct {
 	Recovers time.Time `json:",omitzero"`
 	// LostCopies has the VolumeCopy.ID of each volume that a recovery replaces, by name.
 	LostCopies map[string]string `json:",omitempty"`
+	// Copy is nil unless the volumes get the data of those of another stack, which TransferVolume.Original names.
+	Copy *TransferCopy `json:",omitempty"`
 	// Automatic means that a drain or a constraint has caused it.
 	Automatic bool `json:",omitempty"`
 	// DirectoriesCopied means that a user has said that To has the directories which the tasks write to.
@@ -37,10 +39,21 @@ type Transfer struct {
 	Since time.Time // start of the phase
 	// Err is why it has failed, or why the current phase does not end.
 	Err string `json:",omitempty"`
+	// NoRoom means that a copy has failed because it would have filled a disk too far.
+	NoRoom bool `json:",omitempty"`
 	// SetAside has the new names of the volumes that To had under the same names.
 	SetAside []string `json:",omitempty"`
 	// Chores are left to do on nodes. A node that is down does them when it returns.
 	Chores []Chore `json:",omitempty"`
+}
+
+// TransferCopy is what a Transfer needs to know for the volumes of another stack.
+type TransferCopy struct {
+	// NodeID has the volumes of FromVolumes, whose tasks are frozen for Pause at most.
+	NodeID string        `json:",omitempty"`
+	Pause  time.Duration `json:",omitempty"`
+	// Mounts has LocalVolume.Replica for the new volumes that no spec names.
+	Mounts map[string]ReplicaMount `json:",omitempty"`
 }
 
 // TransferSource says where the data of a Transfer comes from.
@@ -53,6 +66,7 @@ const (
 	FromEmpty    TransferSource = "empty"
 	FromExisting TransferSource = "existing" // the copy that To has
 	FromStandby  TransferSource = "standby"  // the standbys that To has
+	FromVolumes  TransferSource = "volumes"  // a snapshot of other volumes; see Transfer.Copy
 )
 
 // TransferVolume is a volume of a Transfer.
@@ -155,7 +169,11 @@ func (t *Transfer) Fail(reason string, now time.Time) *Transfer {
 		return c
 	}
 	c.Chores = slices.Clone(t.Chores)
-	for _, node := range slices.Compact([]string{t.From, t.To}) {
+	nodes := slices.Compact([]string{t.From, t.To})
+	if t.Copy != nil && !slices.Contains(nodes, t.Copy.NodeID) {
+		nodes = append(nodes, t.Copy.NodeID)
+	}
+	for _, node := range nodes {
 		for _, name := range t.Names() {
 			if node != "" {
 				c.Chores = append(c.Chores, Chore{NodeID: node, Op: ChoreCancel, Volume: name})

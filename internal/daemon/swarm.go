@@ -95,6 +95,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			return swarmapi.Lines(ctx, r.link.node.Load(), task, n, since)
 		},
 		Permit:           r.permitter.Permit,
+		CopyFiles:        r.share.CopyFiles,
 		RunJob:           stackJobs{r, c.ExecRoot}.run,
 		CheckTask:        agent.CheckTask,
 		DefaultAdvertise: c.DefaultAdvertiseAddr,

@@ -13,7 +13,7 @@ import (
 // Submission is the body of POST /skep/stacks/{name}/revisions, which adds a revision or, with DryRun, only plans it. The
 // leader carries it out with the rights of the client. Its networks, secrets, configs, images and files must exist.
 type Submission struct {
-	// Cause is ByHand, ByValues, ByRollback or ByRestart. The job of a commit leaves it to the leader.
+	// Cause is ByHand, ByValues, ByRollback, ByRestart, ByPromotion or ByCopy. The job of a commit leaves it to the leader.
 	Cause cluster.Cause
 	// Key makes a submission that is repeated return the revision of the first.
 	Key    string `json:",omitempty"`
@@ -43,6 +43,12 @@ type Submission struct {
 	// KeepFrom is the beginning of the id of the container that counts if several have a database at one path, or "".
 	KeepFrom string `json:",omitempty"`
 
+	// From is the stack whose live revision a promotion runs, or whose data a copy gets. If FromRevision is not 0, a promotion
+	// fails unless From still runs that. If Time is not zero, a copy uses the last backups up to then.
+	From         string    `json:",omitempty"`
+	FromRevision int       `json:",omitempty"`
+	Time         time.Time `json:",omitzero"`
+
 	cluster.OrderOptions
 	// Accepted are the risks that do not hold the revision.
 	Accepted []cluster.Risk `json:",omitempty"`
@@ -65,6 +71,11 @@ type Plan struct {
 	Losses []string `json:",omitempty"`
 	// Kept says which databases are moved into volumes.
 	Kept []string `json:",omitempty"`
+	// From is the live revision of Submission.From. Copied says which volumes get which data, and Closed that the stack is
+	// created as a closed copy.
+	From   cluster.RevisionRef `json:",omitzero"`
+	Copied []string            `json:",omitempty"`
+	Closed bool                `json:",omitempty"`
 	// Overwritten lists the changes by hand that the plan undoes, each as "FIELD of SERVICE".
 	Overwritten []string `json:",omitempty"`
 	// MissingVolumes are the named volumes of the written services that no node has.
@@ -177,6 +188,9 @@ type StackStatus struct {
 	Newest         cluster.Revision
 	Live, LastGood int       `json:",omitempty"`
 	Expires        time.Time `json:",omitzero"`
+	// Closed means that the stack is a closed copy, and Temporary that the leader has made it and will remove it.
+	Closed, Temporary bool                 `json:",omitempty"`
+	RestoreCheck      cluster.RestoreCheck `json:",omitzero"`
 	// Maintenance is nil unless the stack is in maintenance.
 	Maintenance *Maintenance `json:",omitempty"`
 }

@@ -37,6 +37,8 @@ type Stack struct {
 	// Fixed has the variables that only a deploy of the files can change, such as the tag of an image or the argument of a
 	// build. For those that the stack stored, it has the cluster.VariableSum of the value that was used.
 	Fixed map[string]string `json:",omitempty"`
+	// Given has the checksums of the other variables in Fixed, which came from the shell or from .env.
+	Given map[string]string `json:",omitempty"`
 	// FixedPrefixes begin the names of further such variables, which the build would get if the stack stored them.
 	FixedPrefixes []string `json:",omitempty"`
 	// Recipe is nil unless skep has generated the project's Dockerfile.

@@ -10,6 +10,7 @@ import (
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -163,6 +164,38 @@ func (f *riskFinder) checkFirstStart(s Step, live *swarm.Service, have *State) {
 				firstStartRemedy(s, variable, name))
 		}
 	}
+}
+
+// LockedByCopy returns a risk for each setting in the files of a database that differs from the spec which gets these
+// files. secret returns the content of a secret.
+func LockedByCopy(database string, source, target *swarm.ServiceSpec, secret func(name string) string) (risks []cluster.Risk) {
+	setting := func(variable initialVariable, spec *swarm.ServiceSpec) (name, value string) {
+		if name, value = variable.in(spec); strings.HasSuffix(name, "_FILE") {
+			value = cmp.Or(strings.TrimSpace(secret(value)), value)
+		}
+		return name, value
+	}
+
+	for _, variable := range initialVariables[database] {
+		_, from := setting(variable, source)
+		name, to := setting(variable, target)
+		if name == "" || from == to || slices.Contains(followedPasswords(target), name) {
+			continue
+		}
+
+		remedy := "Give both stacks the same value"
+		labelled := withLabel(&compose.Service{Spec: *target}, labels.SetPassword, "true")
+		if slices.Contains(followedPasswords(&labelled.Spec), name) {
+			remedy = "Give the service the label " + labels.SetPassword + "=true"
+		}
+
+		risks = append(risks, cluster.Risk{
+			Code: cluster.DatabaseLocked, Subject: target.Name + " " + name, Service: target.Name, Remedy: remedy,
+			Text: fmt.Sprintf("the copied data has the %s of %s, so the clients of %s would be locked out", name, source.Name, target.Name),
+		})
+	}
+
+	return risks
 }
 
 // firstStartRemedy says how to change the variable with a name in the database of a step.

@@ -57,7 +57,7 @@ func (s *State) RollbackTarget(stack string, number int, o cluster.OrderOptions)
 		return nil, errs.Conflictf("the data of revision %d has been restored already: name a revision to give up the writes since then", last.BackTo)
 	case o.Data:
 		number = last.BackTo
-	case last.Cause == cluster.ByUndo && s.History.Get(last.Undoes).Cause == cluster.ByHand:
+	case last.Cause == cluster.ByUndo && slices.Contains([]cluster.Cause{cluster.ByHand, cluster.ByPromotion}, s.History.Get(last.Undoes).Cause):
 		number = last.BackTo // a script that rolls back after a failed deploy must not go back twice
 	case swapped && !last.Restored():
 		return nil, errs.Conflictf("the data of revision %d has not been restored: add --data to try again, or name a revision", last.BackTo)
@@ -150,7 +150,7 @@ func RestorePointsOf(h cluster.History, number int) (migration *cluster.Revision
 		if r.Number <= number {
 			continue
 		}
-		if r.Restored() || r.Applied && r.Migrates && !r.BackedUp() {
+		if r.Restored() || r.Copy.InPlace() || r.Applied && r.Migrates && !r.BackedUp() {
 			break
 		}
 		if r.Applied && r.BackedUp() {

@@ -14,7 +14,13 @@ import (
 
 // Title says what a revision is, as in "commit 1a2b3c4" or "back to 3".
 func Title(r *cluster.Revision) string {
+	if c := r.Copy; c != nil && r.Cause != cluster.ByCommit {
+		return copyTitle(c)
+	}
+
 	switch r.Cause {
+	case cluster.ByPromotion:
+		return fmt.Sprintf("promotion of %s %d", r.Promotes.Stack, r.Promotes.Number)
 	case cluster.ByRollback, cluster.ByUndo:
 		if len(r.Restores) > 0 {
 			return fmt.Sprintf("back to %d with its data", r.BackTo)
@@ -31,9 +37,21 @@ func Title(r *cluster.Revision) string {
 	return "by hand"
 }
 
-// Who returns the client that has asked for a revision, "git" for a push, or "skep" for an undo.
+func copyTitle(c *cluster.DataCopy) string {
+	title := "copy of " + c.From
+	if c.Cleans {
+		title = "cleaned " + title
+	}
+	if !c.Time.IsZero() {
+		title += " as of " + c.Time.UTC().Format(cluster.BackupTime)
+	}
+
+	return title
+}
+
+// Who returns the client that has asked for a revision, "git" for a push, or "skep" for an undo or a check.
 func Who(r *cluster.Revision) string {
-	if r.Cause == cluster.ByUndo {
+	if r.Cause == cluster.ByUndo || r.Cause == cluster.ByCopy && r.Who == "" {
 		return "skep"
 	}
 
@@ -55,6 +73,19 @@ func Explain(h cluster.History, r *cluster.Revision) []string {
 	return slices.Concat(facts(h, r), remedies(h, r))
 }
 
+// promotions returns a line about the stacks to which a revision was promoted, or none.
+func promotions(r *cluster.Revision) []string {
+	var targets []string
+	for _, to := range r.PromotedTo {
+		targets = append(targets, fmt.Sprintf("%s %d", to.Stack, to.Number))
+	}
+	if targets == nil {
+		return nil
+	}
+
+	return []string{"promoted to " + strings.Join(targets, ", ")}
+}
+
 func facts(h cluster.History, r *cluster.Revision) []string {
 	switch {
 	case r.Failure != nil:
@@ -74,7 +105,9 @@ func facts(h cluster.History, r *cluster.Revision) []string {
 func ExplainInLine(h cluster.History, r *cluster.Revision) string { return inLine(Explain(h, r)) }
 
 // Result is ExplainInLine without the commands, for lists and for what is stored. They are right only until the next deploy.
-func Result(h cluster.History, r *cluster.Revision) string { return inLine(facts(h, r)) }
+func Result(h cluster.History, r *cluster.Revision) string {
+	return inLine(slices.Concat(facts(h, r), promotions(r)))
+}
 
 func inLine(lines []string) string {
 	text := strings.Join(lines, "\n")
@@ -89,7 +122,7 @@ func Restorable(h cluster.History, r *cluster.Revision) bool {
 
 // Irreversible reports whether a revision has migrated data of which it has no restore point.
 func Irreversible(r *cluster.Revision) bool {
-	return r.Migrates && r.Applied && !r.BackedUp() && r.BackTo == 0 && r.Number > 1
+	return r.Migrates && r.Applied && !r.BackedUp() && r.BackTo == 0 && r.Copy == nil && r.Number > 1
 }
 
 // RiskLines returns an indented line for each risk, each after a line break.

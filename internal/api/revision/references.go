@@ -38,6 +38,13 @@ func WithReferences(want *compose.Stack) *compose.Stack {
 		}
 	}
 
+	out.Given = map[string]string{}
+	for name, sum := range out.Fixed {
+		if sum == "" {
+			out.Given[name] = cluster.VariableSum(want.Variables[name])
+		}
+	}
+
 	for i, s := range want.Services {
 		out.Services[i].Spec = withReferences(s, &out)
 	}

@@ -232,6 +232,7 @@ var rights = map[string]Right{
 	"GET /skep/stacks/{name}/revisions":      {read, OnOwn, open},
 	"POST /skep/stacks/{name}/revisions":     {operate, InBody, open},
 	"POST /skep/stacks/{name}/cancel":        {operate, OnOwn, open},
+	"POST /skep/stacks/{name}/check":         {operate, OnOwn, open},
 	"POST /skep/stacks/{name}/accept":        {operate, OnOwn, open},
 	"POST /skep/stacks/{name}/commit":        {operate, OnOwn, open},
 	"POST /skep/stacks/{name}/pause":         {operate, OnOwn, open},

@@ -25,7 +25,7 @@ import (
 // happens to its data.
 var programLabels = []string{
 	labels.Backup, labels.KeepData, labels.Standby, labels.AutoRecover,
-	labels.Follow, labels.HookOnCreate, labels.HookPre, labels.HookPost, labels.SecretEnv, labels.Weight,
+	labels.Follow, labels.HookOnCreate, labels.HookPre, labels.HookPost, labels.HookPostCopy, labels.SecretEnv, labels.Weight,
 	labels.SetPassword, labels.Link, "gantry.", "shepherd.", "com.centurylinklabs.watchtower.", "swarmpit.",
 }
 

@@ -31,6 +31,7 @@ type Stacks interface {
 	EndMaintenance(context.Context, cluster.StackCall[struct{}]) (skepapi.MaintenanceStatus, error)
 	Settings(context.Context, cluster.StackCall[struct{}]) (skepapi.StackSettings, error)
 	SetSettings(context.Context, cluster.StackCall[skepapi.SettingsChange]) (skepapi.StackSettings, error)
+	CheckRestore(context.Context, cluster.StackCall[struct{}]) (cluster.RestoreCheck, error)
 	SetExpiry(context.Context, cluster.StackCall[skepapi.ExpiryRequest]) (time.Time, error)
 	Remove(context.Context, cluster.StackCall[skepapi.RemovalRequest]) (skepapi.StackInventory, error)
 	Removals(context.Context, cluster.StackCall[struct{}]) ([]skepapi.RemovedStack, error)
@@ -50,6 +51,7 @@ func (h *stackHandlers) routes() []route {
 		{"GET /skep/stacks/{name}/revisions", reads, listing, 0, stackCall(h.control, Stacks.History, firstRevision)},
 		{"POST /skep/stacks/{name}/revisions", writes, slow, huge, stackCall(h.control, Stacks.Submit, h.submission)},
 		{"POST /skep/stacks/{name}/deploy", writes, slow, 0, refuseOldDeploy},
+		{"POST /skep/stacks/{name}/check", writes, slow, 0, stackCall(h.control, Stacks.CheckRestore, noBody)},
 		{"POST /skep/stacks/{name}/accept", writes, slow, 0, stackCall(h.control, Stacks.Accept, noBody)},
 		{"POST /skep/stacks/{name}/cancel", writes, slow, 0, stackCall(h.control, Stacks.Cancel, noBody)},
 		{"GET /skep/seals", reads, listing, 0, callHandler(h.control, Stacks.Seals)},

@@ -67,6 +67,7 @@ func followCommand(docker command.Cli) *cobra.Command {
 	flags.StringVar(&previews.Login, "preview-login", "", "Users and group:NAME that may visit previews")
 	flags.IntVar(&previews.Limit, "preview-limit", 0, "Number of previews (default 3)")
 	flags.Var((*opts.MemBytes)(&previews.Memory), "preview-memory", "Memory for the tasks and builds of a preview on each node (default 1g)")
+	flags.BoolVar(&previews.Data, "preview-data", false, "Start each preview with a cleaned copy of the stack's data")
 	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not ask before a repository replaces the stack's services")
 	addJSONFlag(flags, &f.format)
 	f.addFlags(flags)
@@ -168,6 +169,7 @@ func (f *followFlags) request(flags *pflag.FlagSet, old cluster.FollowSpec) (r s
 		"preview-login":      func() { r.Previews.Login = f.spec.Previews.Login },
 		"preview-limit":      func() { r.Previews.Limit = f.spec.Previews.Limit },
 		"preview-memory":     func() { r.Previews.Memory = f.spec.Previews.Memory },
+		"preview-data":       func() { r.Previews.Data = f.spec.Previews.Data },
 	} {
 		if flags.Changed(name) {
 			set()

@@ -74,7 +74,7 @@ func printPlan(p *Deployment, w io.Writer, paint paint) {
 	for _, r := range p.Risks {
 		fmt.Fprintln(w, paint.in(red, "Risk:"), sanitize.Line(r.String()))
 	}
-	if !p.Changes() && !p.request.Data {
+	if !p.Changes() && !p.request.Data && len(p.Copied) == 0 {
 		fmt.Fprintf(w, "\nNothing to change in stack %s.\n", p.Stack)
 		return
 	}

@@ -108,9 +108,13 @@ func (r *rollout) submit(ctx context.Context, objects *objectWriter) (err error)
 	}
 
 	for _, s := range d.Steps {
-		if d.Want == nil && s.Kind == skepapi.KindNetwork && s.Verb == skepapi.Create { // the leader does that in a rollback
+		if d.Want == nil && s.Kind == skepapi.KindNetwork && s.Verb == skepapi.Create { // the leader does that unless files are deployed
 			r.printOnce(r.docker.Out(), "Creating network "+s.Name)
 		}
+	}
+
+	if d.request.Cause == cluster.ByPromotion {
+		d.target = storedStack(ctx, d.api, submitted)
 	}
 
 	r.number, r.history.Revisions = submitted.Number, cluster.History{submitted}

@@ -28,6 +28,7 @@ func WithoutFiles(docker command.Cli) []*cobra.Command {
 	return []*cobra.Command{
 		removeCommand(docker), restoreValuesCommand(docker),
 		restartCommand(docker), keepCommand(docker), logsCommand(docker), historyCommand(docker), rollbackCommand(docker),
+		copyCommand(docker), promoteCommand(docker),
 		sealCommand(docker), unsealCommand(docker), followCommand(docker), unfollowCommand(docker), redeployCommand(docker),
 		pauseCommand(docker), resumeCommand(docker), cancelCommand(docker), acceptCommand(docker), maintenanceCommand(docker),
 	}

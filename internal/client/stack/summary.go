@@ -34,6 +34,11 @@ func (r *rollout) summarize(ctx context.Context) {
 		}
 		r.remindOfMaintenance(r.docker.Err())
 		return
+	case r.plan.request.Cause == cluster.ByCopy:
+		r.flush(r.docker.Err())
+		summarizeCopy(out, now, len(services))
+		r.remindOfMaintenance(out)
+		return
 	case now.Cause == cluster.ByRestart && !r.unchanged:
 		fmt.Fprintf(out, "Stack %s: %s restarted\n", now.Stack, english.Count(len(now.Writes), "service"))
 		r.remindOfMaintenance(out)

@@ -21,7 +21,7 @@ func (d *draft) checkHooks() {
 	case o.HookOnCreate && o.HookPre == nil:
 		d.add(invalid("the label %s has no effect without %s (--pre-update)", labels.HookOnCreate, labels.HookPre))
 	case o.HookPre == nil && o.HookPost == nil:
-		if o.HookTimeout > 0 {
+		if o.HookTimeout > 0 && o.HookPostCopy == nil {
 			d.add(invalid("the label %s has no effect without %s (--pre-update) or %s (--post-update)", labels.HookTimeout, labels.HookPre, labels.HookPost))
 		}
 	case cluster.Job(d.spec) || slot.ScheduleIn(d.spec) != nil:

@@ -41,7 +41,7 @@ func (a *API) risks(ctx context.Context, _ none) ([]skepapi.Risk, error) {
 	}
 	for _, s := range v.Services() {
 		tasks := replicasOf(v, s)
-		if stack := store.Stacks.Get(v, s.Spec.Labels[cluster.LabelStack]); len(tasks) == 0 || stack != nil && stack.Preview != nil {
+		if stack := store.Stacks.Get(v, s.Spec.Labels[cluster.LabelStack]); len(tasks) == 0 || stack.IsDisposable() {
 			continue
 		}
 		if hasData := r.data(s, tasks); !hasData && !alone {

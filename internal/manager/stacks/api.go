@@ -28,6 +28,8 @@ type Config struct {
 	AskNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
 	// ReadBackup returns the state in a backup of the swarm.
 	ReadBackup func(context.Context, *cluster.Backup) (store.View, error)
+	// CopyFiles returns the reference by which another stack mounts the uploaded files of ref.
+	CopyFiles func(ctx context.Context, ref, stack string) (string, error)
 }
 
 // API implements the calls on one manager. An exported method asks the leader if necessary, and an unexported one does
@@ -51,6 +53,7 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "stack.revise", calls.Writes, a.submit)
 		calls.Register(t, "stack.accept", calls.Writes, a.accept)
 		calls.Register(t, "stack.cancel", calls.Writes, a.cancel)
+		calls.Register(t, "stack.check", calls.Writes, a.checkRestore)
 		calls.Register(t, "seals", calls.ReadsObserved, a.seals)
 		calls.Register(t, "stack.seal", calls.Writes, a.seal)
 		calls.Register(t, "stack.unseal", calls.Writes, a.unseal)
@@ -86,10 +89,15 @@ func (a *API) list(_ context.Context, rights *cluster.ClientRights) ([]skepapi.S
 	for _, s := range store.Stacks.List(v) {
 		h := visible(store.History(v, s.Name), rights, "")
 		if newest := h.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" }); newest.Number != 0 {
-			all = append(all, skepapi.StackStatus{
+			status := skepapi.StackStatus{
 				Name: s.Name, Newest: *newest.ShownTo(rights), Expires: s.Expires, Maintenance: skepapi.MaintenanceOf(s),
 				Live: h.Live().Number, LastGood: h.Find(func(r *cluster.Revision) bool { return r.Phase.Serves() }).Number,
-			})
+				Closed: s.IsClosed(), Temporary: s.Temporary != nil,
+			}
+			if rights.HasStack(s.Name) {
+				status.RestoreCheck = s.RestoreCheck.ShownTo(rights)
+			}
+			all = append(all, status)
 		}
 	}
 	slices.SortFunc(all, func(a, b skepapi.StackStatus) int { return cmp.Compare(a.Name, b.Name) })

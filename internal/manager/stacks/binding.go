@@ -22,7 +22,8 @@ func (d *draft) bind(l *Ledger) (err error) {
 		order.Values = l.Stack.Replaced
 	}
 
-	deploys := d.Body.Content != nil && d.Body.Edit == nil && d.Rights.HasStack(d.Stack)
+	takesContent := d.Body.From != "" && d.revision.Cause != cluster.ByRestart
+	deploys := (d.Body.Content != nil || takesContent) && d.Body.Edit == nil && d.Rights.HasStack(d.Stack)
 	if !deploys && !order.OnlyValues {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package stacks
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/gateways"
@@ -36,12 +38,17 @@ type draft struct {
 	revertsValues bool
 	keeps         []keeping
 	build         string // the Build.ID of the commit whose job submits it, or ""
+
+	taken     takeover
+	temporary temporary
+	// limitedBy is the author because of whom a promotion runs with fewer rights than its client has, or "".
+	limitedBy string
 }
 
 // newDraft plans a submission.
-func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*draft, error) {
+func (a *API) newDraft(ctx context.Context, l *Ledger, c cluster.StackCall[skepapi.Submission], t temporary) (*draft, error) {
 	s := c.Body
-	d := &draft{StackCall: c, v: l.v, have: a.stateOf(l, c.Rights)}
+	d := &draft{StackCall: c, v: l.v, have: a.stateOf(l, c.Rights), temporary: t}
 	d.revision = cluster.Revision{
 		Stack: c.Stack, Cause: s.Cause, Who: c.Who, Accepted: s.Accepted,
 		Order: &cluster.Order{Key: s.Key, Client: s.Client, Rights: c.Rights, OrderOptions: s.OrderOptions, Limit: s.Limit},
@@ -57,6 +64,8 @@ func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*dra
 
 	var err error
 	switch {
+	case s.From != "":
+		err = a.takeFromSource(ctx, l, d)
 	case s.Keep:
 		err = d.keep(l.History.Live())
 	case s.Cause == cluster.ByRestart:
@@ -78,8 +87,11 @@ func (a *API) newDraft(l *Ledger, c cluster.StackCall[skepapi.Submission]) (*dra
 	}
 
 	d.plan = planOf(&d.revision, d.content, d.have)
-	if s.OwnRights && d.content != nil && d.content.Author != "" {
+	if s.OwnRights && d.content != nil && (d.content.Author != "" || s.Cause == cluster.ByPromotion) {
 		d.plan.Distrust()
+	}
+	if err := a.seedPreview(ctx, l, d); err != nil {
+		return nil, err
 	}
 
 	if s.Cause == cluster.ByHand && s.Content == nil && s.DryRun { // it asks for what has changed since the last deploy
@@ -241,7 +253,8 @@ func (a *API) describe(d *draft) skepapi.Plan {
 	p := d.plan
 	proposal := p.Proposal(d.Body.Templates, payloadIDs(d.v))
 	answer := skepapi.Plan{
-		Stack: d.Stack, BackTo: p.BackTo, Risks: p.Risks(), Warnings: p.Exceptions, Overwritten: p.Overwritten(d.have),
+		Stack: d.Stack, BackTo: p.BackTo, Risks: slices.Concat(d.taken.risks, p.Risks()), Overwritten: p.Overwritten(d.have),
+		Warnings: slices.Concat(d.taken.notes, p.Exceptions), From: d.taken.from, Copied: d.taken.copied, Closed: d.taken.closed != nil,
 		MissingVolumes: a.Control.Proposals.MissingVolumes(proposal), Settled: a.settled(d),
 	}
 
@@ -268,7 +281,8 @@ func (a *API) describe(d *draft) skepapi.Plan {
 // settled reports whether a draft is the live revision, which serves with all its tasks and sites.
 func (a *API) settled(d *draft) bool {
 	live := d.have.History.Live()
-	if d.plan.Changes() || d.plan.Data || d.revision.ConfigID != live.ConfigID || !live.Phase.Serves() || d.have.History.Current().Phase.UnderWay() {
+	changesData := d.plan.Data || d.revision.Copy != nil
+	if d.plan.Changes() || changesData || d.revision.ConfigID != live.ConfigID || !live.Phase.Serves() || d.have.History.Current().Phase.UnderWay() {
 		return false
 	}
 
@@ -287,7 +301,7 @@ func (a *API) settled(d *draft) bool {
 
 // check returns the error with which the swarm would refuse a step of a draft. It changes nothing.
 func (a *API) check(ctx context.Context, d *draft) error {
-	if err := d.plan.CheckPossible(); err != nil {
+	if err := cmp.Or(d.plan.CheckPossible(), a.permitTaken(ctx, d)); err != nil {
 		return err
 	}
 
@@ -302,7 +316,11 @@ func (a *API) check(ctx context.Context, d *draft) error {
 	if len(proposal.Removed)+len(proposal.Networks)+len(proposal.Secrets)+len(proposal.Configs)+len(proposal.Services) == 0 {
 		return nil
 	}
-	if err := a.Permit(ctx, d.Body.Client, &proposal); err != nil {
+	switch err := a.Permit(ctx, d.revision.Order.Client, &proposal); {
+	case err != nil && d.limitedBy != "":
+		return errs.Deniedf("the revision was written by %s, and is promoted with rights for %s only unless you add --own-rights: %s",
+			d.limitedBy, d.Stack, confine.WithoutHint(err))
+	case err != nil:
 		return err
 	}
 

@@ -42,9 +42,10 @@ type driver struct {
 	refusal       error
 
 	checks sync.WaitGroup
-	woken  chan struct{} // a check has ended; capacity 1
+	woken  chan struct{} // a check or a load has ended; capacity 1
 	mu     sync.Mutex
 	sites  map[string]siteResult
+	loads  map[string]loadResult
 }
 
 // drive carries out the revisions of a stack until it has no current one, or ctx ends. One goroutine does that for all of
@@ -56,7 +57,8 @@ func (l *Loop) drive(ctx context.Context, stack string) {
 			return
 		}
 
-		d := &driver{Loop: l, stack: stack, number: r.Number, woken: make(chan struct{}, 1), sites: map[string]siteResult{}}
+		d := &driver{Loop: l, stack: stack, number: r.Number, woken: make(chan struct{}, 1)}
+		d.sites, d.loads = map[string]siteResult{}, map[string]loadResult{}
 		d.since, d.active = time.Now().UTC(), time.Now()
 		d.run(ctx)
 	}
@@ -182,14 +184,14 @@ func (d *driver) facts(l *Ledger, r *cluster.Revision) facts {
 			d.active = l.Now
 		}
 	}
-	if slices.ContainsFunc(r.Writes, awaitsUpgrade) {
+	if slices.ContainsFunc(r.Writes, awaitsUpgrade) || isLoading(r, f.services) {
 		d.active = l.Now
 	}
 	f.active = d.active
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	f.sites = maps.Clone(d.sites)
+	f.sites, f.loads = maps.Clone(d.sites), maps.Clone(d.loads)
 
 	return f
 }
@@ -210,6 +212,10 @@ func (d *driver) carryOut(ctx context.Context, v store.View, r *cluster.Revision
 			d.beginCheck(ctx, op)
 		case backUp:
 			result = d.backUp(ctx, op)
+		case makeTemporary:
+			d.makeTemporary(ctx, r)
+		case loadDump:
+			result = d.beginLoad(ctx, op)
 		case runUpgradeJob:
 			d.runUpgradeJob(ctx, v, r, op)
 		case applyStep:
@@ -260,11 +266,15 @@ func (d *driver) beginCheck(ctx context.Context, op checkSite) {
 	set(siteResult{})
 	d.checks.Go(func() {
 		set(op.run(ctx, d.API.Gateways))
-		select {
-		case d.woken <- struct{}{}:
-		default:
-		}
+		d.wake()
 	})
+}
+
+func (d *driver) wake() {
+	select {
+	case d.woken <- struct{}{}:
+	default:
+	}
 }
 
 // backUp asks for the backups of a restore point.

@@ -179,7 +179,7 @@ func identify(v store.View, n *cluster.Node, d cluster.LayerDatabase) (_ cluster
 // guardsDatabases reports whether the databases in the containers of a stack outlast their tasks.
 func guardsDatabases(v store.View, stack string) bool {
 	record := store.Stacks.Get(v, stack)
-	return record != nil && record.Revision > 0 && record.Preview == nil
+	return record != nil && record.Revision > 0 && !record.IsDisposable()
 }
 
 // usersOfJobsImage returns the services of a job's stack that keep running with its image. If there is one, a database of the

@@ -25,7 +25,8 @@ const (
 	slowAge    = 30 * time.Minute // of a revision that is a condition because it does not end
 )
 
-// Loop carries out revisions, stops the tasks that a sealed stack had before its seal, and follows the removal of stacks.
+// Loop carries out revisions, stops the tasks that a sealed stack had before its seal, follows the removal of stacks, and
+// checks their backups.
 type Loop struct {
 	API     *API
 	Store   *store.Store
@@ -34,13 +35,19 @@ type Loop struct {
 	// Tail returns the last lines of a task's log, or "". It may be nil.
 	Tail     func(ctx context.Context, task string) string
 	Problems func(time.Time, store.View) []skepapi.ProblemStatus
+	// LoadDump loads a dump into a service of a closed copy. output is the end of what a failed command has written.
+	LoadDump func(ctx context.Context, serviceID, dumpID string) (output string, _ error)
 	Health   *health.Board
 	Log      *slog.Logger
+
+	elected time.Time
 }
 
 // Run runs the loop until ctx ends or this manager stops leading.
 func (l *Loop) Run(ctx context.Context) error {
+	l.elected = time.Now()
 	defer l.report(time.Now(), nil)
+	defer l.Health.Replace(health.RestoreCheck, nil)
 	workers := reconcile.NewWorkers()
 	defer workers.Close()
 	ctx, cancel := context.WithCancel(ctx) // only this ends a driver, whose write might otherwise arrive late
@@ -81,12 +88,19 @@ func (l *Loop) pass(ctx context.Context, now time.Time, workers *reconcile.Worke
 		}
 
 		h := store.History(v, s.Name)
-		histories[s.Name] = h
+		if s.Temporary == nil { // the stack that it serves reports its failure
+			histories[s.Name] = h
+		} else {
+			again = reconcile.Sooner(again, now.Add(time.Minute))
+		}
 		if h.Current().Number != 0 {
 			work[s.Name] = func(context.Context) { l.drive(ctx, s.Name) }
 		}
 
 		changes := planRemoval(now, v, s, hasServices[s.Name])
+		if len(changes) == 0 && s.Temporary != nil {
+			changes = endTemporary(NewLedger(now, v, s.Name))
+		}
 		if len(changes) == 0 && h.Current().Number == 0 && !hasContent[s.Name] {
 			changes = forgetRemoved(NewLedger(now, v, s.Name))
 		}
@@ -95,8 +109,17 @@ func (l *Loop) pass(ctx context.Context, now time.Time, workers *reconcile.Worke
 		}
 	}
 
+	switch stack, due := nextCheck(v, l.elected.Add(measureTime)); {
+	case stack == "":
+	case due.After(now):
+		again = reconcile.Sooner(again, due)
+	default:
+		work["check of "+stack] = func(ctx context.Context) { l.beginCheck(ctx, stack) }
+	}
+
 	workers.Sync(ctx, work)
 	l.report(now, histories)
+	l.Health.Replace(health.RestoreCheck, failedChecks(v))
 
 	return todo, again
 }
@@ -122,7 +145,7 @@ func forgetRemoved(l *Ledger) []store.Change {
 
 	changes := l.Changes()
 	hasDatabase := slices.ContainsFunc(store.LayerDatabases(l.v), func(d store.DatabaseOn) bool { return d.Stack == l.Stack.Name })
-	hasData := hasDatabase || l.Stack.IsRemoved() && store.Occupied(l.v, l.Stack.Name)
+	hasData := hasDatabase || (l.Stack.IsRemoved() || l.Stack.IsClosed()) && store.Occupied(l.v, l.Stack.Name)
 	hasPurge := l.Stack.Purge.Active() || l.Stack.Purge != nil && hasObjects(l.v, l.Stack.Name)
 	if len(l.History) > 0 || l.Stack.Configured() || hasData || hasPurge {
 		return changes

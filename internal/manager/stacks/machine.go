@@ -59,6 +59,8 @@ type facts struct {
 	// services has those that the revision has written or does not change, and sites their checks. Both are by name.
 	services map[string]serviceStatus
 	sites    map[string]siteResult
+	// loads has those of the revision's dumps, by the ids of their backups.
+	loads map[string]loadResult
 	// refusal is the error of a write that has been given up, or nil.
 	refusal error
 	// since is when this leader first saw the revision, and active when that last had a reason to take long.
@@ -91,12 +93,16 @@ func advance(l *Ledger, f facts) []operation {
 		s.awaitTurn()
 	case cluster.BackingUp:
 		s.backUp()
+	case cluster.Preparing:
+		prepareCopy(s)
 	case cluster.Fetching:
 		s.fetch()
 	case cluster.Restoring:
 		s.restore()
 	case cluster.Migrating, cluster.Starting:
-		s.start()
+		if loadDumps(s) {
+			s.start()
+		}
 	case cluster.Checking:
 		s.check()
 	case cluster.Watching:
@@ -193,13 +199,14 @@ func (s *step) awaitTurn() {
 	}
 
 	r.RestorePoints = nil
-	if r.Migrates {
+	if r.Migrates && !replacesData(r) { // a restore sets the present data aside itself
 		r.RestorePoints = restorePoints(s.v, p)
 	}
 
 	switch {
-	case len(r.Restores) > 0: // a restore sets the present data aside itself
-		r.RestorePoints = nil
+	case r.Copy != nil && r.Copy.Via != "":
+		r.Enter(cluster.Preparing, s.Now)
+	case replacesData(r):
 		r.Enter(cluster.Fetching, s.Now)
 	case len(r.RestorePoints) > 0:
 		r.Enter(cluster.BackingUp, s.Now)
@@ -232,7 +239,7 @@ func (s *step) apply(p *plan.Plan) {
 		}
 	}
 
-	if r.Migrates || len(r.Restores) > 0 {
+	if r.Migrates || replacesData(r) {
 		s.Stack.Migrated = ""
 	}
 

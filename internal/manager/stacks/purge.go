@@ -104,10 +104,10 @@ func planPurge(v store.View, c cluster.StackCall[skepapi.PurgeRequest]) (plan sk
 		plan.Backup = s.Purge.Backup
 		return plan, nil
 	}
-	if !c.Body.NoBackup {
+	if !c.Body.NoBackup && !s.IsClosed() { // the values of a closed copy are those of its source
 		plan.Target = writableTarget(v)
 	}
-	plan.LosesValues = plan.Target == "" && s.HasValues()
+	plan.LosesValues = plan.Target == "" && s.HasValues() && !s.IsClosed()
 
 	return plan, nil
 }

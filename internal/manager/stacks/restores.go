@@ -19,7 +19,7 @@ const (
 	loadTime     = 15 * time.Minute // for the task into which a dump is loaded, and for a swap that reports an obstacle
 )
 
-// holdReason is the cluster.Service.Hold of the services that a rollback with data has stopped.
+// holdReason is the cluster.Service.Hold of the services that a rollback with data or a copy has stopped.
 const holdReason = "the data of its stack is being restored"
 
 // restoring reports whether a rollback with data has stopped services, and has not written all of them again. Nothing may
@@ -29,13 +29,29 @@ func restoring(r *cluster.Revision) bool {
 	return r.Phase == cluster.Restoring || r.Phase.UnderWay() && r.Restored() && pending
 }
 
+// replacesData reports whether a revision is a rollback with data or a copy.
+func replacesData(r *cluster.Revision) bool { return len(r.Restores) > 0 || r.Copy != nil }
+
+// describeSwap names what a restore of a revision brings.
+func describeSwap(r *cluster.Revision, x cluster.Restore) string {
+	if x.Backup == "" {
+		return "the data of " + r.Copy.From
+	}
+
+	return fmt.Sprintf("backup %.12s", x.Backup)
+}
+
 // fetch has the nodes fetch and verify all backups while the stack still runs. A failure changes nothing.
 func (s *step) fetch() {
 	r := s.r
-	fetched := true
+	if r.Copy != nil && !r.Copy.Staged {
+		stageCopy(s)
+		return
+	}
 
-	for i := range r.Restores {
-		x := &r.Restores[i]
+	fetched := true
+	for i := range r.Swaps() {
+		x := &r.Swaps()[i]
 		if x.Transfer == "" { // one at a time, since each must see the ones before it
 			s.stage(x)
 			return
@@ -50,7 +66,10 @@ func (s *step) fetch() {
 			s.failRestore(*x, t.Err)
 			return
 		case !t.Fetched && len(t.After) == 0 && fetched:
-			fetched, r.Waits = false, fmt.Sprintf("the download of backup %.12s", x.Backup)
+			fetched, r.Waits = false, "the download of "+describeSwap(r, *x)
+			if x.Backup == "" {
+				r.Waits = "a copy of " + describeSwap(r, *x)
+			}
 		}
 	}
 
@@ -80,12 +99,18 @@ func (s *step) stage(x *cluster.Restore) {
 }
 
 func (s *step) failRestore(x cluster.Restore, reason string) {
-	detail := fmt.Sprintf("backup %.12s was not restored: %s", x.Backup, reason)
-	if s.r.Phase == cluster.Fetching {
-		detail += "\nnothing was changed"
+	f := cluster.Failure{Code: cluster.FailedRestore, Detail: describeSwap(s.r, x) + " was not restored: " + reason}
+	if x.Backup == "" {
+		f.Detail = describeSwap(s.r, x) + " was not copied: " + reason
+	}
+	if s.r.Phase == cluster.Fetching && s.Stack.Temporary == nil {
+		f.Detail += "\nnothing was changed"
+	}
+	if t := store.Transfers.Get(s.v, x.Transfer); t != nil && t.NoRoom {
+		f.Code = cluster.FailedNoRoom
 	}
 
-	s.failWith(cluster.Failure{Code: cluster.FailedRestore, Detail: detail})
+	s.failWith(f)
 }
 
 // restore stops the services that the revision replaces, so that they cannot touch the restored data, and then lets the
@@ -94,12 +119,15 @@ func (s *step) restore() {
 	r := s.r
 	if s.holdServices() && s.Now.Sub(r.Entered(cluster.Restoring)) < stopTime {
 		r.Waits = "the newer version to stop"
+		if r.Copy != nil {
+			r.Waits = "the services to stop"
+		}
 		return
 	}
 
 	r.Waits = ""
-	for i := range r.Restores {
-		x := &r.Restores[i]
+	for i := range r.Swaps() {
+		x := &r.Swaps()[i]
 		if x.Done {
 			continue
 		}
@@ -109,11 +137,11 @@ func (s *step) restore() {
 			return
 		}
 		if !x.Done {
-			r.Waits = cmp.Or(r.Waits, fmt.Sprintf("the restore of backup %.12s", x.Backup))
+			r.Waits = cmp.Or(r.Waits, "the restore of "+describeSwap(r, *x))
 		}
 	}
 
-	if r.Restored() {
+	if r.Restored() || r.Copy.InPlace() {
 		if p := s.plan(); p != nil {
 			s.apply(p)
 		}
@@ -150,7 +178,7 @@ func (s *step) hold(service *cluster.Service, reason string) (running bool) {
 
 // stopsServices reports whether a revision may hold services.
 func stopsServices(r *cluster.Revision) bool {
-	return len(r.Restores) > 0 || slices.ContainsFunc(r.Writes, hasUpgrade)
+	return replacesData(r) || slices.ContainsFunc(r.Writes, hasUpgrade)
 }
 
 // followRestore releases the transfer of a restore, and sets x.Done once its data is in place. It returns why that will
@@ -213,9 +241,9 @@ func (l *Ledger) abandon(r *cluster.Revision) {
 	}
 
 	l.others = slices.DeleteFunc(l.others, func(c store.Change) bool { return c.Kind == store.KindService || c.Kind == store.KindTransfer })
-	for _, x := range r.Restores {
+	for _, x := range r.Swaps() {
 		if t := store.Transfers.Get(l.v, x.Transfer); t != nil && t.Staged && t.Busy() {
-			l.write(store.Transfers.Update(t.Fail("its rollback has ended", l.Now)))
+			l.write(store.Transfers.Update(t.Fail("its revision has ended", l.Now)))
 		}
 	}
 

@@ -292,10 +292,10 @@ func lostNode(now time.Time, v store.View, r *cluster.Revision) *cluster.Node {
 	return nil
 }
 
-// stalled reports whether a commit has not served within readiness.DefaultTimeout, not counting jobs, hooks and moves
-// of data. No client waits for such a revision, so nobody would cancel it.
+// stalled reports whether a commit or a temporary copy has not served within readiness.DefaultTimeout, not counting jobs,
+// hooks and moves of data. No client waits for such a revision, so nobody would cancel it.
 func (s *step) stalled() bool {
-	return s.r.Build != nil && s.r.Waits == "" && s.Now.Sub(s.active) > readiness.DefaultTimeout
+	return (s.r.Build != nil || s.Stack.Temporary != nil) && s.r.Waits == "" && s.Now.Sub(s.active) > readiness.DefaultTimeout
 }
 
 // failStalled fails the revision, with the reason of each service that is missing.

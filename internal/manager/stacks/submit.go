@@ -31,7 +31,7 @@ const maxServices, maxName, maxRisks, maxLogins = 2000, 255, 1000, 256 << 10
 // upgradeWait is how long a submission waits for the history of the previous release to be converted.
 const upgradeWait = 5 * time.Second
 
-var errRestoring = errs.Conflictf("the stack is being rolled back with its data")
+var errRestoring = errs.Conflictf("the data of the stack is being replaced")
 
 // Submit plans a revision and, unless it is a dry run, stores it for the loop. The caller must have checked that the
 // client may create the config of its content.
@@ -40,6 +40,10 @@ func (a *API) Submit(ctx context.Context, c cluster.StackCall[skepapi.Submission
 }
 
 func (a *API) submit(ctx context.Context, c cluster.StackCall[skepapi.Submission]) (skepapi.Plan, error) {
+	return a.submitAs(ctx, c, temporary{})
+}
+
+func (a *API) submitAs(ctx context.Context, c cluster.StackCall[skepapi.Submission], t temporary) (skepapi.Plan, error) {
 	if err := cmp.Or(checkSubmission(c.Stack, c.Body), a.awaitUpgrade(ctx)); err != nil {
 		return skepapi.Plan{}, err
 	}
@@ -51,7 +55,7 @@ func (a *API) submit(ctx context.Context, c cluster.StackCall[skepapi.Submission
 		return skepapi.Plan{Stack: c.Stack, BackTo: earlier.BackTo, Revision: earlier.ShownTo(c.Rights)}, nil
 	}
 
-	d, err := a.newDraft(l, c)
+	d, err := a.newDraft(ctx, l, c, t)
 	if err != nil {
 		return skepapi.Plan{}, err
 	}
@@ -99,12 +103,13 @@ func checkSubmission(stack string, s skepapi.Submission) error {
 	}
 
 	hasFiles := s.Cause == cluster.ByHand || s.Cause == cluster.ByValues
+	hasSource := s.Cause == cluster.ByPromotion || s.Cause == cluster.ByCopy
 	tooLarge := len(s.Services) > maxServices || len(s.Accepted) > maxRisks || logins > maxLogins
 	switch {
 	// A revision's name may be longer than validName allows, so only its start is checked, with an x for the rest.
 	case !validName.MatchString(fmt.Sprintf("%.60sx", cluster.RevisionName(stack, 1))):
 		return errs.Invalidf("invalid stack name: %.255q", stack)
-	case !hasFiles && s.Cause != cluster.ByRollback && s.Cause != cluster.ByRestart:
+	case !hasFiles && !hasSource && s.Cause != cluster.ByRollback && s.Cause != cluster.ByRestart:
 		return errs.Invalidf("a client cannot submit a revision with the cause %.32q", s.Cause)
 	case s.Cause == cluster.ByHand && s.Content == nil && !s.DryRun, s.Content == nil && s.Edit != nil, !hasFiles && (s.Content != nil || s.Edit != nil):
 		return errs.Invalidf("a deploy needs a content, and a rollback and a restart have none")
@@ -112,6 +117,12 @@ func checkSubmission(stack string, s skepapi.Submission) error {
 		return errs.Invalidf("a revision can have %d services, %d risks and %d KiB of logins", maxServices, maxRisks, maxLogins>>10)
 	case s.Keep && (s.Cause != cluster.ByRestart || s.RunJobs), !s.Keep && s.KeepFrom != "":
 		return errs.Invalidf("only a restart without jobs has the options Keep and KeepFrom")
+	case hasSource != (s.From != ""), s.Cause != cluster.ByPromotion && s.FromRevision != 0, s.Cause != cluster.ByCopy && !s.Time.IsZero():
+		return errs.Invalidf("a promotion and a copy need From, only a promotion has FromRevision, and only a copy has Time")
+	case hasSource && !validName.MatchString(s.From):
+		return errs.Invalidf("invalid stack name: %.255q", s.From)
+	case hasSource && (s.RunJobs || s.Limit != "" || len(s.Services)+len(s.RegistryAuth) > 0):
+		return errs.Invalidf("a promotion and a copy do not have the options RunJobs, Limit, Services and RegistryAuth")
 	case s.Edit != nil && !revision.HasContainer(&s.Edit.Spec):
 		return errs.Invalidf("the edit of a deploy needs a valid container")
 	case s.BackTo < 0, s.Cause != cluster.ByRollback && (s.Data || s.BackTo != 0), hasFiles && s.RunJobs:
@@ -160,10 +171,18 @@ func (d *draft) submit(l *Ledger, answer skepapi.Plan) (*cluster.Revision, error
 		return l.History.Live(), nil
 	}
 
+	if err := d.taken.store(l); err != nil {
+		return nil, err
+	}
 	r, err := d.addTo(l)
 	if err != nil {
 		return nil, err
 	}
+
+	for _, note := range d.taken.notes {
+		warn(r, note)
+	}
+	l.write(notePromotion(l, r)...)
 
 	r.Held = slices.DeleteFunc(cluster.OpenRisks(answer.Risks, r.Accepted), func(risk cluster.Risk) bool {
 		holds := l.holds(r, risk)
@@ -257,7 +276,7 @@ func (d *draft) addTo(l *Ledger) (*cluster.Revision, error) {
 		r = l.Edit(built.Number)
 		next := clone(&d.revision)
 		r.ConfigID, r.Labels, r.Trusted, r.Older, r.Changes, r.Order = next.ConfigID, next.Labels, next.Trusted, next.Older, next.Changes, next.Order
-		r.Values = next.Values
+		r.Values, r.Copy = next.Values, next.Copy
 	}
 
 	if r.ConfigID != "" || d.content == nil {

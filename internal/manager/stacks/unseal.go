@@ -56,6 +56,8 @@ func checkUnseal(v store.View, stack string) error {
 		return errs.NotFoundf("the stack %.255s is not sealed", stack)
 	case s.Preview != nil:
 		return errs.Conflictf("the stack %s is a preview, which is always sealed", stack)
+	case s.IsClosed():
+		return errs.Conflictf("the stack %s is a closed copy, which is always sealed: deploy another stack, and copy its data there", stack)
 	case s.Follow != nil:
 		return errs.Conflictf("the stack %s follows git, so everyone who can push would be root: run 'skep stack unfollow %[1]s' first", stack)
 	}

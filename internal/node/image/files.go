@@ -44,6 +44,28 @@ func (x SwarmStore) AddFiles(ctx context.Context, f imageref.Files, layer io.Rea
 	if err := x.prepareFileList(ctx, f.Layer); err != nil {
 		return err
 	}
+
+	return x.storeFiles(ctx, f)
+}
+
+// ShareFiles stores the layers of shipped files that this host has as the image f, which is of another stack.
+func (x SwarmStore) ShareFiles(ctx context.Context, f imageref.Files) error {
+	ctx, done, err := x.store.client.WithLease(x.store.withNamespace(ForSwarm(ctx)))
+	if err != nil {
+		return err
+	}
+	defer done(context.WithoutCancel(ctx))
+
+	if err := x.leaseLayers(ctx, f.Layers()); err != nil {
+		return err
+	}
+
+	return x.storeFiles(ctx, f)
+}
+
+// storeFiles stores and holds the image of shipped files. The lease of ctx has its layers.
+func (x SwarmStore) storeFiles(ctx context.Context, f imageref.Files) error {
+	s := x.store
 	config, manifest, index := f.Documents()
 	_, configErr := s.blobs.writeJSON(ctx, ocispec.MediaTypeImageConfig, json.RawMessage(config))
 	_, manifestErr := s.blobs.writeJSON(ctx, ocispec.MediaTypeImageManifest, json.RawMessage(manifest))

@@ -102,6 +102,12 @@ func (i Images) HasFiles(ctx context.Context, f imageref.Files) (bool, error) {
 	return err == nil, nil
 }
 
+// CopyFiles returns the reference of uploaded files for another stack.
+func (Images) CopyFiles(_ context.Context, ref, stack string) (string, error) {
+	_, id, _ := strings.Cut(ref, "@")
+	return cluster.FilesRepository + ":" + stack + "@" + id, nil
+}
+
 // AddFiles unpacks the files of a project. Links and owners are not simulated.
 func (i Images) AddFiles(_ context.Context, f imageref.Files, layer io.Reader, _ bool) error {
 	for archive := tar.NewReader(layer); ; {

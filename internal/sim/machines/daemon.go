@@ -101,7 +101,7 @@ func (d *daemon) startNode(ctx context.Context) {
 	founded := make(chan struct{}, 1)
 	boot := uptime.Open(d.path("data/uptime.json"), ident.New(), d.log)
 	d.parts.Go(func() error { return boot.Run(ctx) })
-	d.usage = history.NewRecorder(func() []history.Counters { return nil }) // it records only requests
+	d.usage = history.NewRecorder(func() []history.Counters { return []history.Counters{{Memory: 64 << 20}} }) // containers use nothing
 	d.usage.Week = history.OpenWeek(d.path("data/figures"))
 	load := traffic.NewNode()
 	d.gateway = d.newFeedServer(load)
@@ -128,7 +128,7 @@ func (d *daemon) startNode(ctx context.Context) {
 		Lines: func(ctx context.Context, task string, n int, since time.Time) []string {
 			return swarmapi.Lines(ctx, d.node, task, n, since)
 		},
-		Permit: d.permitter.Permit, RunJob: d.runJob, ListBranches: listBranches,
+		Permit: d.permitter.Permit, RunJob: d.runJob, ListBranches: listBranches, CopyFiles: containers.Images{}.CopyFiles, Usage: d.usage,
 		Registry: digestOf,
 		SealedRegistry: func(ctx context.Context, _ nodeapi.ImageRights, ref, auth string) (string, error) {
 			return digestOf(ctx, ref, auth)

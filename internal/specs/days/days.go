@@ -2,6 +2,7 @@
 package days
 
 import (
+	"fmt"
 	"strings"
 	"time"
 
@@ -19,4 +20,22 @@ func ToHours(text string) string {
 		}
 	}
 	return text
+}
+
+// ParseUntil parses the option --time. The result is the end of the day, minute or second that it names, or zero if it is empty.
+func ParseUntil(text string, now time.Time) (time.Time, error) {
+	if age, err := ParseDuration(text); err == nil && age >= 0 {
+		return now.Add(-age), nil
+	}
+	for layout, unit := range map[string]time.Duration{
+		time.DateOnly: 24 * time.Hour, "2006-01-02 15:04": time.Minute, time.DateTime: time.Second, time.RFC3339: time.Second,
+	} {
+		if t, err := time.Parse(layout, strings.TrimSuffix(text, " UTC")); err == nil {
+			return t.Add(unit - 1), nil
+		}
+	}
+	if text != "" {
+		return time.Time{}, fmt.Errorf(`--time %q is neither a time such as "2026-03-01 12:00" nor an age such as 24h`, text)
+	}
+	return time.Time{}, nil
 }

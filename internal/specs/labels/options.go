@@ -43,6 +43,8 @@ type Options struct {
 	GatewayCredentials bool
 	GatewayDomain      string
 	HookOf             string // id of a service
+	HookPostCopy       []string
+	BackupCheck        *bool
 	HookOnCreate       bool
 	HookPost           []string // command and arguments
 	HookPre            []string

@@ -157,6 +157,14 @@ var generalRows = []Label{
 		Flag:    "post-update", Usage: "Command to run in the new image after an update",
 	},
 	{
+		Name: HookPostCopy, On: []Noun{Service}, Example: "./manage.py anonymize",
+		parse:   func(o *Options, v string) error { return set(&o.HookPostCopy, v, command) },
+		Values:  "Command with arguments, quoted as in a shell",
+		Default: "No command",
+		Help: "Removes personal data from a [copy](copies.md) of the stack, in a new container of the service. It never runs in the " +
+			"stack itself. If it fails, the copy is not used.",
+	},
+	{
 		Name: HookPre, On: []Noun{Service}, Example: "./manage.py migrate",
 		parse:   func(o *Options, v string) error { return set(&o.HookPre, v, command) },
 		Values:  "Command with arguments, quoted as in a shell",
@@ -170,7 +178,7 @@ var generalRows = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.HookTimeout, v, duration) },
 		Values:  "Duration, 1s to 24h",
 		Default: "`10m`",
-		Help:    "The time after which the command before or after an update is stopped and counts as failed.",
+		Help:    "The time after which the command of a hook is stopped and counts as failed.",
 		Flag:    "hook-timeout", Usage: "Time limit of --pre-update and --post-update (default 10m)",
 	},
 	{

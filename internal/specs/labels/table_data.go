@@ -20,6 +20,14 @@ var dataRows = []Label{
 		Flag: "backup", Usage: "Back up the volumes on this cron schedule (e.g., \"0 3 * * *\"), or never (false)",
 	},
 	{
+		Name: BackupCheck, On: []Noun{Service}, Example: "false",
+		parse:   func(o *Options, v string) error { return set(&o.BackupCheck, v, optionalBoolean) },
+		Values:  "`true`, `false`",
+		Default: "`true`",
+		Help: "Starts the service on its restored backup in the [weekly check](copies.md#the-restore-check). Set `false` if it " +
+			"cannot start without the internet.",
+	},
+	{
 		Name: BackupCommand, On: []Noun{Service}, Example: "pg_dump -U postgres shop",
 		parse:   func(o *Options, v string) error { return set(&o.BackupCommand, v, command) },
 		Values:  "Command with arguments, quoted as in a shell",

@@ -30,6 +30,11 @@ import (
 // loops returns the control loops of the leader.
 func (mgr *manager) loops() []leader.Loop {
 	st, propose, log := mgr.store, mgr.raft.Propose, mgr.m.cfg.Log
+	backups := &backup.Loop{
+		Store: st, Propose: propose, NewID: ident.New, Nodes: mgr.server.Connect,
+		Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, ReadState: readState, Log: log,
+	}
+
 	loops := []leader.Loop{
 		mgr.server.Lead,
 		(&allocate.Loop{Store: st, Propose: propose, Log: log}).Run,
@@ -51,10 +56,9 @@ func (mgr *manager) loops() []leader.Loop {
 		mgr.standbys.Run,
 		mgr.images.Run,
 		(&migrations.Loop{Store: st, Propose: propose, Log: log}).Run,
-		mgr.stackLoop().Run,
+		mgr.stackLoop(backups).Run,
 		mgr.stacks.gitLoop.Run,
-		(&backup.Loop{Store: st, Propose: propose, NewID: ident.New, Nodes: mgr.server.Connect,
-			Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, ReadState: readState, Log: log}).Run,
+		backups.Run,
 		(&reboot.Loop{Store: st, Propose: propose, NodeID: mgr.m.id.Peer().NodeID, Problems: mgr.problems().List, Log: log}).Run,
 		(&notify.Loop{Store: st, Propose: propose, NewID: ident.New, Problems: mgr.problems(), Log: log}).Run,
 		(&timeline.Loop{Store: st, Propose: propose, NewID: ident.New, Problems: mgr.problems(), Log: log}).Run,

@@ -90,6 +90,8 @@ type Config struct {
 	ListBranches func(context.Context, cluster.GitAccess) (git.Branches, error)
 	// Permit checks what the leader writes for the client of a revision.
 	Permit stacks.Permit
+	// CopyFiles is that of stacks.Config.
+	CopyFiles func(ctx context.Context, ref, stack string) (string, error)
 	// Tail reads the logs of commands around updates that have failed. Optional.
 	Tail hooks.Tail
 	// Lines reads the logs of tasks for messages about sites. Optional.

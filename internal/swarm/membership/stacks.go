@@ -32,6 +32,7 @@ func (mgr *manager) newStackParts() stackParts {
 	}
 	api := stacks.New(mgr.control.Calls, stacks.Config{
 		Control: mgr.control, Gateways: mgr.gateways, Permit: mgr.m.cfg.Permit, AskNode: mgr.askNode, ReadBackup: mgr.readBackup,
+		CopyFiles: mgr.m.cfg.CopyFiles,
 	})
 	return stackParts{api, gitdeploy.New(mgr.control.Calls, loop), loop}
 }
@@ -84,9 +85,9 @@ func (n *Node) Stacks() (*stacks.API, error) {
 	return mgr.stacks.api, nil
 }
 
-func (mgr *manager) stackLoop() *stacks.Loop {
+func (mgr *manager) stackLoop(backups *backup.Loop) *stacks.Loop {
 	return &stacks.Loop{
 		API: mgr.stacks.api, Store: mgr.store, Propose: mgr.raft.Propose, Volumes: mgr.data, Tail: mgr.m.cfg.Tail, Problems: mgr.problems().List,
-		Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
+		LoadDump: backups.LoadCopy, Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
 	}
 }

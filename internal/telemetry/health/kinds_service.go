@@ -27,6 +27,7 @@ const (
 	StackExpires Kind = "stack-expires"
 	DeployRisk   Kind = "deploy-risk"
 	DeploySlow   Kind = "deploy-slow"
+	RestoreCheck Kind = "restore-check"
 )
 
 var serviceRules = []Rule{
@@ -75,6 +76,14 @@ var serviceRules = []Rule{
 		When:   "It has taken half an hour, not counting a watch.",
 		Remedy: "See 'skep stack ps NAME'. 'skep service rm' ends a job that hangs, and 'skep stack cancel NAME' gives the deploy up.",
 		text:   "stack %[1]s: %[2]s",
+	},
+	{
+		Kind: RestoreCheck, Scope: Stack, Check: "services", Delay: Prompt,
+		Title: "The backup of stack NAME does not start",
+		When:  "The weekly check has restored it into a closed copy, and a service has not become healthy. It ends when a check works.",
+		Remedy: "'skep backup check NAME' tries again, and prints the service's log. If the service cannot start without the internet, " +
+			"give it the label skep.backup.check=false.",
+		text: "the backup of stack %[1]s does not start: %[2]s",
 	},
 	{
 		Kind: Deploy, Scope: Stack, Check: "services", Delay: Prompt,

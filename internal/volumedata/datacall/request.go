@@ -15,6 +15,7 @@ const (
 	Send      Op = "send"      // writes a ticket, and sends Peer one pass over the only volume; with Still it must be sealed
 	Receive   Op = "receive"   // gets that from Peer, and writes the number of bytes now and then
 	Fetch     Op = "fetch"     // restores Snapshot, or the restore point Backup, and writes the number of bytes now and then
+	Clone     Op = "clone"     // copies a snapshot of the volumes in Original, which it makes in a freeze of Pause at most
 	Empty     Op = "empty"     // makes empty directories
 	Seal      Op = "seal"      // keeps containers from mounting the volumes, because of Reason
 	Prepare   Op = "prepare"   // writes what has arrived to disk
@@ -120,6 +121,8 @@ type Request struct {
 	Named    bool                     `json:",omitempty"` // a service names the volume
 	Suffix   string                   `json:",omitempty"` // of the names of volumes that are set aside
 	Size     int64                    `json:",omitempty"` // bytes that will arrive; 0 if unknown
+	// ForCopy means that the data is for a copy of a stack, which gets only spare room. Send then reads the result of Clone.
+	ForCopy bool `json:",omitempty"`
 
 	Standbys []Standby `json:",omitempty"`
 	// Bases has the Standby.Snapshot from which the changes of each volume are sent. Without one, the node with the standby

@@ -376,6 +376,7 @@ var plays = map[string]func(*crowd){
 	"DELETE /skep/stacks/{name}/pause":       followedCase("DELETE", "pause", "", 200),
 	"POST /skep/stacks/{name}/commit":        followedCase("POST", "commit", "{}", 409),
 	"POST /skep/stacks/{name}/cancel":        followedCase("POST", "cancel", "", 409),
+	"POST /skep/stacks/{name}/check":         followedCase("POST", "check", "", 404),
 	"POST /skep/stacks/{name}/accept":        followedCase("POST", "accept", "", 404),
 	"POST /skep/stacks/{name}/revisions":     submitTogether,
 	"POST /skep/stacks/{name}/poll":          followedCase("POST", "poll", "", 200),

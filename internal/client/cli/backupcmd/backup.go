@@ -43,10 +43,19 @@ func Command(docker command.Cli) *cobra.Command {
 		},
 	}
 	check := &cobra.Command{
-		Use: "check [OPTIONS]", Short: "Verify the integrity of all backups", Args: dockercli.NoArgs,
+		Use: "check [OPTIONS] [STACK]", Short: "Verify all backups, or start those of a stack", Args: dockercli.RequiresMaxArgs(1),
 		Long: "Read all backups and verify their integrity. The command also lists the backups that the\n" +
-			"repositories of the current services have and the swarm does not know, also those of other swarms.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
+			"repositories of the current services have and the swarm does not know, also those of other swarms.\n\n" +
+			"With STACK, restore its newest backups into a closed copy, whose services with data must\n" +
+			"become healthy. The swarm does that each week by itself.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case len(args) > 0 && quick:
+				return errors.New("--quick is for the check of all backups, and not for that of a stack")
+			case len(args) > 0:
+				return checkRestore(cmd.Context(), docker, args[0], detach)
+			}
+
 			return startRuns(cmd.Context(), docker, fmt.Sprint("/skep/backups/check?quick=", quick), detach)
 		},
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/days"
 )
 
 // recovery is `skep swarm restore --target`.
@@ -162,7 +163,7 @@ func (r *recovery) checkOptions(plan skepapi.RecoveryPlan) error {
 func (r *recovery) createSwarm(ctx context.Context, url string) (plan skepapi.RecoveryPlan, err error) {
 	req := r.req
 	req.DryRun = true
-	if req.Until, err = parseUntil(r.before, time.Now()); err != nil {
+	if req.Until, err = days.ParseUntil(r.before, time.Now()); err != nil {
 		return plan, err
 	}
 	if req.TargetAccess, req.Passphrase, err = r.target.read(url); err == nil && req.Passphrase == "" {

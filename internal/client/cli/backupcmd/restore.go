@@ -47,7 +47,7 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 			if len(args) == 0 || args[0] == "" {
 				return errors.New("name a service, a stack or the id of a backup; see 'skep backup ls'")
 			}
-			if req.Until, err = parseUntil(before, time.Now()); err != nil {
+			if req.Until, err = days.ParseUntil(before, time.Now()); err != nil {
 				return err
 			}
 
@@ -121,22 +121,4 @@ func awaitRestores(ctx context.Context, docker command.Cli, all []skepapi.Backup
 		}
 	}
 	return failed
-}
-
-// parseUntil parses --time. The result is the end of the day, minute or second that it names, or zero if it is empty.
-func parseUntil(text string, now time.Time) (time.Time, error) {
-	if age, err := days.ParseDuration(text); err == nil && age >= 0 {
-		return now.Add(-age), nil
-	}
-	for layout, unit := range map[string]time.Duration{
-		time.DateOnly: 24 * time.Hour, "2006-01-02 15:04": time.Minute, time.DateTime: time.Second, time.RFC3339: time.Second,
-	} {
-		if t, err := time.Parse(layout, strings.TrimSuffix(text, " UTC")); err == nil {
-			return t.Add(unit - 1), nil
-		}
-	}
-	if text != "" {
-		return time.Time{}, fmt.Errorf(`--time %q is neither a time such as "2026-03-01 12:00" nor an age such as 24h`, text)
-	}
-	return time.Time{}, nil
 }

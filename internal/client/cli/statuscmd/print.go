@@ -62,6 +62,7 @@ func (p printer) report(r report) {
 	if table.section("Backups", r.Backups); len(r.Backups) == 0 && len(r.Unknown) == 0 {
 		table.line("Backups\tnone")
 	}
+	table.section("Restores", r.Restores)
 	if r.costs != "" {
 		table.line("At risk\t%s", r.costs)
 	}

@@ -32,15 +32,15 @@ const unknown overview.Mark = "unknown"
 
 // report is the output of `skep status --format json`. docs/operate/status.md describes it.
 type report struct {
-	State                                   overview.Mark
-	Nodes, Stacks, Services, Sites, Backups []item
-	Problems                                []skepapi.ProblemStatus
-	Risks                                   []skepapi.Risk
-	Losses                                  []skepapi.Loss
-	Receivers                               *int // nil if the number is unknown
-	Mutes                                   []cluster.Mute
-	Unknown                                 []string
-	LastDay                                 string `json:",omitempty"` // see pastTrouble
+	State                                             overview.Mark
+	Nodes, Stacks, Services, Sites, Backups, Restores []item
+	Problems                                          []skepapi.ProblemStatus
+	Risks                                             []skepapi.Risk
+	Losses                                            []skepapi.Loss
+	Receivers                                         *int // nil if the number is unknown
+	Mutes                                             []cluster.Mute
+	Unknown                                           []string
+	LastDay                                           string `json:",omitempty"` // see pastTrouble
 	// Unreached and Moved are what this computer has found. They do not change State, which is the same everywhere.
 	Unreached []reach.Result `json:",omitempty"`
 	Moved     string         `json:",omitempty"`
@@ -49,12 +49,12 @@ type report struct {
 	costs   string   // see answers.costs
 }
 
-// item is a node, a stack, a service without a stack, a site, or what is backed up.
+// item is a node, a stack, a service without a stack, a site, what is backed up, or a restore check.
 type item struct {
 	Name   string
 	State  overview.Mark
 	Detail string
-	Last   time.Time `json:",omitzero"` // of the newest good backup
+	Last   time.Time `json:",omitzero"` // of the newest good backup, or of the last check that has worked
 	// Revision is the number of the newest revision of a stack, and Outcome is its phase.
 	Revision int           `json:",omitempty"`
 	Outcome  cluster.Phase `json:",omitempty"`
@@ -136,7 +136,7 @@ func (a *answers) report(now time.Time) report {
 		State: overview.Good, Sites: a.siteItems(), Backups: a.backupItems(now), Mutes: []cluster.Mute{}, Risks: append([]skepapi.Risk{}, a.risks...),
 		Problems: append([]skepapi.ProblemStatus{}, a.problems.List...), Unknown: append([]string{}, a.failures...),
 		LastDay: pastTrouble(a.timeline), unready: a.unreadyServices(), Moved: a.moved,
-		Losses: append([]skepapi.Loss{}, a.losses...), costs: a.costs(),
+		Losses: append([]skepapi.Loss{}, a.losses...), costs: a.costs(), Restores: a.restoreItems(now),
 	}
 	for _, service := range slices.Sorted(maps.Keys(a.unreached)) {
 		r.Unreached = append(r.Unreached, a.unreached[service])
@@ -146,7 +146,7 @@ func (a *answers) report(now time.Time) report {
 		r.Nodes = append(r.Nodes, item{Name: node.Name, State: node.Mark, Detail: node.Role + ", " + node.Word})
 	}
 	r.Stacks, r.Services = a.stackItems()
-	for _, items := range []*[]item{&r.Nodes, &r.Stacks, &r.Services, &r.Sites, &r.Backups} {
+	for _, items := range []*[]item{&r.Nodes, &r.Stacks, &r.Services, &r.Sites, &r.Backups, &r.Restores} {
 		if a.leaderless() { // an item may have a problem that is not in the list
 			markUnknown(*items)
 		}
@@ -224,6 +224,9 @@ func (a *answers) stackItems() (stacks, services []item) {
 		deploys[s.Name] = s
 	}
 	for name, s := range byName {
+		if deploys[name].Temporary {
+			continue
+		}
 		it := item{Name: name, State: s.Mark, Detail: fmt.Sprintf("%s, %d/%d tasks", english.Count(s.Services, "service"), s.Running, s.Wanted)}
 		if record := deploys[name]; record.Newest.Number != 0 {
 			it.setRevision(record)
@@ -242,6 +245,10 @@ func (it *item) setRevision(s skepapi.StackStatus) {
 		it.Detail += fmt.Sprintf(", revision %d runs", s.Live)
 	}
 	it.Detail += fmt.Sprintf(", revision %d %s", r.Number, revision.Status(r))
+
+	if s.Closed {
+		it.Detail += ", a closed copy"
+	}
 
 	if it.State == overview.Good && r.Phase.UnderWay() {
 		it.State = overview.Busy
@@ -330,5 +337,32 @@ func (a *answers) backupItems(now time.Time) (all []item) {
 			}
 		}
 	}
+	return all
+}
+
+// restoreItems returns the result of the restore check for each stack that has had one.
+func (a *answers) restoreItems(now time.Time) (all []item) {
+	for _, s := range a.stacks {
+		c := s.RestoreCheck
+		if c.Tried.IsZero() {
+			continue
+		}
+
+		it := item{Name: s.Name, State: overview.Good, Detail: "none", Last: c.Worked}
+		if !c.Worked.IsZero() {
+			it.Detail = age(now.Sub(c.Worked)) + " ago, " + advice.DescribeCheck(c)
+		}
+
+		switch {
+		case a.problems.Filter(func(p *skepapi.ProblemStatus) bool { return p.Stack == s.Name }).OfKind(health.RestoreCheck).Wrong():
+			it.State, it.Detail = overview.Bad, "does not start; last success: "+it.Detail
+		case c.Obstacle != "":
+			it.State, it.Detail = overview.Busy, "cannot run: "+c.Obstacle+"; last success: "+it.Detail
+		case c.Failure != nil: // its services no longer want the check
+			continue
+		}
+		all = append(all, it)
+	}
+
 	return all
 }

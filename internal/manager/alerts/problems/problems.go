@@ -209,8 +209,8 @@ func resolve(v store.View, c health.Condition, node *cluster.Node, usual time.Du
 	if s != nil {
 		p.setService(v, s, usual)
 	}
-	if stack := store.Stacks.Get(v, p.Stack); stack != nil && stack.Preview != nil && !p.Is(health.StackRemoval) {
-		p.Severity = skepapi.SeverityNote // a branch is unfinished work
+	if stack := store.Stacks.Get(v, p.Stack); stack.IsDisposable() && !p.Is(health.StackRemoval) {
+		p.Severity = skepapi.SeverityNote // a branch is unfinished work, and a copy serves no visitor
 	}
 	return p, true
 }

@@ -81,6 +81,11 @@ func FirstUses(v DataView, s *cluster.Service) []Use {
 	return uses(v, s, s.Spec, t)
 }
 
+// UsesAt is FirstUses for the replica in a slot.
+func UsesAt(v DataView, s *cluster.Service, slot int) []Use {
+	return uses(v, s, s.Spec, &cluster.Task{ServiceID: s.ID, Slot: slot, Iteration: s.JobIteration})
+}
+
 func uses(v DataView, s *cluster.Service, spec *swarm.ServiceSpec, t *cluster.Task) (all []Use) {
 	o := s.Options()
 	alone := single(s, o)

@@ -90,7 +90,7 @@ func HasBackups(v DataView, s *cluster.Service) bool { return BackupSchedule(v, 
 // WantsBackups reports whether a service would have backups if the swarm had a target.
 func WantsBackups(v DataView, s *cluster.Service) bool {
 	o := s.Options()
-	if o.Backup != "" || o.NoBackup() || s.HookOf != nil || InPreview(v, s) {
+	if o.Backup != "" || o.NoBackup() || s.HookOf != nil || IsDisposable(v, s) {
 		return o.Backup != ""
 	}
 
@@ -103,8 +103,5 @@ func WantsBackups(v DataView, s *cluster.Service) bool {
 	})
 }
 
-// InPreview reports whether a service is part of the preview of a branch, which has no data to lose.
-func InPreview(v DataView, s *cluster.Service) bool {
-	stack := v.StackOf(s)
-	return stack != nil && stack.Preview != nil
-}
+// IsDisposable reports whether a service is part of a preview or a closed copy, which has no data to lose.
+func IsDisposable(v DataView, s *cluster.Service) bool { return v.StackOf(s).IsDisposable() }

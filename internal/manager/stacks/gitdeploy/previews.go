@@ -29,7 +29,7 @@ const (
 // checkPreviews returns an error if a stack cannot have such previews, and fills in their defaults.
 func checkPreviews(v store.View, s *cluster.Stack, p *cluster.PreviewSpec) error {
 	if len(p.Branches) == 0 {
-		if p.Domain+p.Login != "" || p.Limit != 0 || p.Memory != 0 {
+		if p.Domain+p.Login != "" || p.Limit != 0 || p.Memory != 0 || p.Data {
 			return errs.Invalidf("name the branches of the previews, as in --previews 'feature/*'")
 		}
 		return nil

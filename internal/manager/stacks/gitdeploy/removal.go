@@ -20,8 +20,8 @@ const (
 	previewsTime = 5 * time.Minute
 )
 
-// remove makes an attempt to remove a stack with its volumes. The record of a preview or a purged stack goes too, and that of
-// an expired stack stays.
+// remove makes an attempt to remove a stack with its volumes. The record of a preview, a closed copy or a purged stack goes
+// too, and that of an expired stack stays.
 func (l *Loop) remove(ctx context.Context, stack string) {
 	l.awaitNodes(ctx)
 	s := store.Stacks.Get(l.Store.View(), stack)
@@ -37,7 +37,7 @@ func (l *Loop) remove(ctx context.Context, stack string) {
 	l.edit(ctx, stack, func(v store.View, next *cluster.Stack) []store.Change {
 		switch next.RemovalErr = failure; {
 		case failure != "":
-		case s.Preview != nil, s.Purge.Active():
+		case s.IsDisposable(), s.Purge.Active():
 			return deleteStack(v, next)
 		default:
 			next.Expires, next.Removing = time.Time{}, false
@@ -71,7 +71,7 @@ func (l *Loop) removeObjects(ctx context.Context, s *cluster.Stack) error {
 		return errors.New(report.Err)
 	}
 
-	if s.Preview != nil {
+	if s.IsDisposable() && !s.Purge.Active() {
 		return l.await(ctx, requestTime, "a volume or a network is left", func(v store.View) bool { return !store.Occupied(v, s.Name) })
 	}
 	if !s.Purge.Active() {

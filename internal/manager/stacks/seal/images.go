@@ -35,20 +35,33 @@ const maxImages = 12 * maxServices
 
 var digests = regexp.MustCompile(`sha256:[0-9a-f]{64}`)
 
-// AddImage returns the write that lets a sealed stack run an image, or none if it may already. If the record is full,
-// the oldest image that neither a service nor a revision has is dropped, or else the oldest that no service has.
+// AddImage returns the write that lets a sealed stack run an image, or none if it may already.
 func AddImage(v store.View, s *cluster.Stack, digest string) []store.Change {
 	if slices.Contains(s.Images, digest) {
 		return nil
 	}
+
 	n := *s
-	if n.Images = slices.Clone(s.Images); len(n.Images) >= maxImages {
-		ofServices, ofRevisions := usedImages(v, s)
-		n.Images = dropOldest(n.Images, func(key string) bool { return !ofServices[key] && !ofRevisions[key] })
-		n.Images = dropOldest(n.Images, func(key string) bool { return !ofServices[key] })
-	}
-	n.Images = append(n.Images, digest)
+	n.Images = WithImage(v, s, digest)
+
 	return []store.Change{store.Stacks.Update(&n)}
+}
+
+// WithImage returns Stack.Images with an image. If the list is full, the oldest image that neither a service nor a revision
+// has is dropped, or else the oldest that no service has.
+func WithImage(v store.View, s *cluster.Stack, key string) []string {
+	if slices.Contains(s.Images, key) {
+		return s.Images
+	}
+
+	images := slices.Clone(s.Images)
+	if len(images) >= maxImages {
+		ofServices, ofRevisions := usedImages(v, s)
+		images = dropOldest(images, func(key string) bool { return !ofServices[key] && !ofRevisions[key] })
+		images = dropOldest(images, func(key string) bool { return !ofServices[key] })
+	}
+
+	return append(images, key)
 }
 
 // dropOldest removes unused images until there is room for one more.

@@ -12,9 +12,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
-// overlayOptions are the options that the network of a sealed stack may have.
-var overlayOptions = []string{"com.docker.network.driver.mtu", "encrypted"}
-
 func (a *audit) networks() {
 	for _, n := range a.v.Networks() {
 		s := subject{audit: a, object: "network " + n.Spec.Name}
@@ -31,12 +28,15 @@ func (a *audit) networks() {
 		if !n.Overlay() || n.Spec.Ingress || n.Spec.ConfigFrom != nil {
 			s.violates(Objects, "is not a plain overlay")
 		}
+		if a.seals[s.stack].Closed && !n.Spec.Internal {
+			s.violates(Border, "is in a closed copy, and must be internal")
+		}
 		ipam := cmp.Or(n.Spec.IPAMOptions, &swarm.IPAMOptions{})
 		if len(ipam.Configs)+len(n.Sizes)+len(n.Reserved)+len(ipam.Driver.Options) > 0 || cmp.Or(ipam.Driver.Name, "default") != "default" {
 			s.violates(Objects, "has a subnet or an IPAM driver of its own")
 		}
 		for _, key := range slices.Sorted(maps.Keys(cmp.Or(n.Spec.DriverConfiguration, &swarm.Driver{}).Options)) {
-			if !slices.Contains(overlayOptions, key) {
+			if !slices.Contains(cluster.SealedNetworkOptions, key) {
 				s.violates(Privileges, "has the option %s", key)
 			}
 		}

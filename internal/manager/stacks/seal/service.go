@@ -38,7 +38,7 @@ func (a *audit) services(all []*cluster.Service) {
 			}
 			if s.sealed() {
 				s.options(svc, spec)
-				s.preview(spec)
+				s.disposable(spec)
 				s.container(&spec.TaskTemplate)
 			}
 		}
@@ -126,17 +126,23 @@ func (s subject) options(svc *cluster.Service, spec *swarm.ServiceSpec) {
 	}
 }
 
-// preview checks a spec in the stack of a branch.
-func (s subject) preview(spec *swarm.ServiceSpec) {
-	p := store.Stacks.Get(s.v, s.stack).Preview
-	if p == nil {
+// disposable checks a spec in a preview or a closed copy.
+func (s subject) disposable(spec *swarm.ServiceSpec) {
+	record := store.Stacks.Get(s.v, s.stack)
+	if !record.IsDisposable() {
 		return
 	}
-	if len(route.Parse(spec.Name, spec.Labels).Routers) > 0 && spec.Labels[labels.HTTPLogin] != p.Login {
-		s.violates(Entrances, "is in a preview, and needs the label %s=%s", labels.HTTPLogin, p.Login)
+
+	kind := "a closed copy"
+	if p := record.Preview; p != nil {
+		kind = "a preview"
+		if len(route.Parse(spec.Name, spec.Labels).Routers) > 0 && spec.Labels[labels.HTTPLogin] != p.Login {
+			s.violates(Entrances, "is in a preview, and needs the label %s=%s", labels.HTTPLogin, p.Login)
+		}
 	}
+
 	if schedule := slot.ScheduleIn(spec); schedule != nil && !schedule.Paused || labels.Parse(spec.Labels).Backup != "" {
-		s.violates(Limits, "is in a preview, which runs no schedules or backups")
+		s.violates(Limits, "is in %s, which runs no schedules or backups", kind)
 	}
 }
 

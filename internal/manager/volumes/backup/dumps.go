@@ -159,7 +159,9 @@ func (l *load) drive(ctx context.Context) {
 	var err error
 	switch l.Store.View().Cluster().DumpLoads[l.dumpID].State {
 	case cluster.BackupPending:
-		reply, err = l.do(ctx)
+		reply, err = l.do(ctx, func() error {
+			return l.edit(ctx, func(v store.View) []store.Change { return l.put(v, cluster.DumpLoad{State: cluster.BackupRunning}) })
+		})
 	case cluster.BackupRunning:
 		err = errors.New("the leader was lost while it loaded the dump")
 	default:
@@ -215,7 +217,15 @@ func (l *load) undo(v store.View) *cluster.Transfer {
 	return nil
 }
 
-func (l *load) do(ctx context.Context) (none datacall.Reply, err error) {
+// LoadCopy loads a dump of another service into the empty database of a closed copy, and records nothing. output is the
+// end of what a command that has failed has written.
+func (l *Loop) LoadCopy(ctx context.Context, serviceID, dumpID string) (output string, _ error) {
+	reply, err := (&load{Loop: l, serviceID: serviceID, dumpID: dumpID}).do(ctx, func() error { return nil })
+	return reply.Output, err
+}
+
+// do loads the dump. It calls begin when the database is ready for that.
+func (l *load) do(ctx context.Context, begin func() error) (none datacall.Reply, err error) {
 	if err := l.awaitDatabase(ctx); err != nil {
 		return none, err
 	}
@@ -223,7 +233,7 @@ func (l *load) do(ctx context.Context) (none datacall.Reply, err error) {
 	if err != nil {
 		return none, err
 	}
-	if err := l.edit(ctx, func(v store.View) []store.Change { return l.put(v, cluster.DumpLoad{State: cluster.BackupRunning}) }); err != nil {
+	if err := begin(); err != nil {
 		return none, err
 	}
 	ctx, cancel := r.withTimeout(ctx)

@@ -65,7 +65,7 @@ func (r *run) pass(ctx context.Context, sealed bool) (changed int64, err error) 
 		if r.passes == 0 && i == 0 {
 			req.Size = r.progress.total.Load()
 		}
-		reply, err := r.copyVolume(ctx, req)
+		reply, err := r.copyVolume(ctx, t.From, req)
 		if err != nil {
 			return 0, err
 		}
@@ -81,14 +81,14 @@ func (r *run) pass(ctx context.Context, sealed bool) (changed int64, err error) 
 }
 
 // copyVolume has the two nodes copy one pass over a volume, and returns the reply of the source.
-func (r *run) copyVolume(ctx context.Context, req datacall.Request) (datacall.Reply, error) {
+func (r *run) copyVolume(ctx context.Context, from string, req datacall.Request) (datacall.Reply, error) {
 	v := r.Store.View()
-	pair := datacall.Pair{From: v.Node(r.t.From), To: v.Node(r.t.To), Send: req, Receive: req, Progress: r.countBytes()}
+	pair := datacall.Pair{From: v.Node(from), To: v.Node(r.t.To), Send: req, Receive: req, Progress: r.countBytes()}
 	pair.Send.Op, pair.Receive.Op = datacall.Send, datacall.Receive
 
-	reply, _, err := r.Nodes.CallPair(ctx, pair)
+	sent, received, err := r.Nodes.CallPair(ctx, pair)
 
-	return reply, err
+	return sent, withObstacle(received, err)
 }
 
 // countBytes returns a writer for the progress of a call. Each write is the number of bytes that it has copied so far.
@@ -115,12 +115,11 @@ func (r *run) fetch(ctx context.Context) error {
 		r.progress.total.Store(b.Size)
 	}
 
-	req := datacall.Request{Op: datacall.Fetch, Transfer: r.t.ID, Volumes: r.t.Volumes}
+	req := datacall.Request{Op: datacall.Fetch, Transfer: r.t.ID, Volumes: r.t.Volumes, ForCopy: r.t.Copy != nil}
 	if b.Local() {
 		req.Backup = b.ID
 	} else {
 		req.Snapshot, req.Repository = b.Snapshot, v.Target(b.Target).Repository(b.Repository)
 	}
-	_, err := r.Nodes.Call(ctx, v.Node(r.t.To), req, nil, r.countBytes())
-	return err
+	return withObstacle(r.Nodes.Call(ctx, v.Node(r.t.To), req, nil, r.countBytes()))
 }

@@ -81,7 +81,9 @@ func (r *run) fail(ctx context.Context, cause error) error {
 		cancel()
 	}
 	err := r.write(ctx, func(v store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
-		return t.Fail(cause.Error(), time.Now()), v.ReleaseVolumes(t.Names(), t.ID), nil
+		failed := t.Fail(cause.Error(), time.Now())
+		failed.NoRoom = errors.As(cause, new(noRoom))
+		return failed, v.ReleaseVolumes(t.Names(), t.ID), nil
 	})
 	if err == nil {
 		r.Log.Warn("transfer of volumes has failed", "volumes", r.t.Names(), "err", cause)
@@ -100,7 +102,8 @@ func (r *run) prepare(ctx context.Context) error {
 	// After an election, wait until both nodes have reconnected or are known to be down.
 	err := reconcile.Await(ctx, r.Store, func(v store.View) (bool, error) {
 		settled := func(n *cluster.Node) bool { return n.Up() || n.Down() }
-		return settled(v.Node(r.t.From)) && settled(v.Node(r.t.To)), nil
+		source := cmp.Or(r.t.Copy, &cluster.TransferCopy{}).NodeID
+		return settled(v.Node(r.t.From)) && settled(v.Node(r.t.To)) && settled(v.Node(source)), nil
 	}, store.KindNode)
 	for _, step := range []func(context.Context) error{r.undoEarlier, r.check, r.copy, r.awaitRelease, r.stopTasks, r.copyRest, r.commit} {
 		if err == nil {
@@ -192,6 +195,8 @@ func (r *run) copy(ctx context.Context) (err error) {
 		err = r.copyWhileRunning(ctx)
 	case cluster.FromBackup:
 		err = r.fetch(ctx)
+	case cluster.FromVolumes:
+		err = r.clone(ctx)
 	case cluster.FromStandby:
 		_, err = r.call(ctx, r.t.To, datacall.Request{Op: datacall.Claim, Standbys: standbysOf(r.t)})
 	case cluster.FromEmpty:
@@ -277,7 +282,7 @@ func (r *run) stopTasks(ctx context.Context) error {
 		hold.Nodes = slices.Compact([]string{r.t.From, r.t.To})
 	}
 	hold.Nodes = append(hold.Nodes, r.strays()...)
-	if r.t.Backup == "" && r.t.Source != cluster.FromStandby {
+	if r.t.Backup == "" && r.t.Source != cluster.FromStandby && r.t.Copy == nil {
 		hold.Reason = "is being moved"
 	}
 	errHeld := errs.Unavailablef("held")
@@ -368,6 +373,7 @@ func (r *run) commit(ctx context.Context) error {
 			}
 			o.Home, o.Awaited = t.To, false
 			noteLostWrites(v, t, o)
+			noteCopy(t, o)
 			changes = append(changes, identifyResult(v, t, volume, o)...)
 			changes = append(changes, store.PutVolume(o))
 		}

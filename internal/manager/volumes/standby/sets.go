@@ -58,7 +58,7 @@ func isKept(o *cluster.LocalVolume) bool {
 	return o != nil && o.Kept && o.Home != "" && o.Copy != "" && !o.External()
 }
 
-// unitsOf returns the kept volumes of a swarm, without those of previews, and the unused ones that were set aside.
+// unitsOf returns the kept volumes of a swarm, without those of previews and closed copies, and the unused ones that were set aside.
 func (r *Rules) unitsOf(v store.View) []*Unit {
 	users, inSet := usersOf(v)
 	inUnit := maps.Clone(inSet)
@@ -73,9 +73,9 @@ func (r *Rules) unitsOf(v store.View) []*Unit {
 	var all []*Unit
 	sets, units := map[string]*Set{}, map[string]*Unit{}
 	for _, o := range slices.SortedFunc(slices.Values(store.LocalVolumes.List(v)), byName) {
-		inPreview := slices.ContainsFunc(users[o.Name], func(s *cluster.Service) bool { return slot.InPreview(v, s) })
+		isDisposable := store.Stacks.Get(v, v.Seals().OwnerOf(o.Name)).IsDisposable() // both kinds are sealed
 		isAside := len(users[o.Name]) == 0 && cluster.FormerName(o.Name) != o.Name
-		if !isKept(o) || inPreview || isAside {
+		if !isKept(o) || isDisposable || isAside {
 			continue
 		}
 

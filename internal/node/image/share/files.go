@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
@@ -61,4 +62,17 @@ func (s *Service) AddFiles(ctx context.Context, f imageref.Files, layer io.Reade
 		}
 	}
 	return s.MakeRoom(ctx, sync.OnceValue(func() error { return store.AddFiles(ctx, f, layer) })) // layer cannot be read twice
+}
+
+// CopyFiles returns the reference by which another stack mounts the shipped files of ref. The two images share their layers.
+func (s *Service) CopyFiles(ctx context.Context, ref, stack string) (string, error) {
+	_, id, _ := strings.Cut(ref, "@")
+	layers, err := s.findFiles(ctx, cluster.StackOfFiles(ref), digest.Digest(id))
+	if err != nil {
+		return "", err
+	}
+
+	f := imageref.FilesOf(stack, layers)
+
+	return f.Ref(), image.NewSwarmStore(s.Images).ShareFiles(ctx, f)
 }

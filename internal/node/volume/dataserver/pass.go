@@ -30,23 +30,43 @@ func (s *Server) manifestPath(req datacall.Request, pass int) (string, error) {
 // volume.
 func (s *Server) send(ctx context.Context, req datacall.Request, leader io.Writer) (reply datacall.Reply, err error) {
 	name := req.Volumes[0].Name
+	if req.ForCopy {
+		_, err := s.sendDir(ctx, req, s.Volumes.Incoming(name, req.Transfer), leader)
+		return reply, err
+	}
+
 	data, err := s.Volumes.Data(name)
 	if err = cmp.Or(err, data.Immovable); err != nil {
 		return reply, err
 	}
-	pass := transfer.Pass{Point: s.viewDir, Source: data.Path, Still: req.Still}
-	if pass.Before, err = s.manifestPath(req, req.Pass-1); err != nil {
-		return reply, err
-	}
-	if pass.After, err = s.manifestPath(req, req.Pass); err != nil {
-		return reply, err
-	}
-	conn, err := s.awaitPeer(ctx, req.Peer.NodeID, leader)
+	stats, err := s.sendDir(ctx, req, data.Path, leader)
 	if err != nil {
 		return reply, err
 	}
+
+	// It must still be the same volume. For a still pass, this transfer's seal must have kept containers out all along.
+	if after, err := s.Volumes.Data(name); err != nil || after.ID != data.ID || req.Still && (data.SealedBy != req.Transfer || after.SealedBy != req.Transfer) {
+		return reply, fmt.Errorf("volume %s was removed or used during the copy", name)
+	}
+	return datacall.Reply{Labels: data.Labels, Size: stats.Size, Changed: stats.Changed}, nil
+}
+
+// sendDir is send for the directory that has the volume's files.
+func (s *Server) sendDir(ctx context.Context, req datacall.Request, dir string, leader io.Writer) (stats transfer.Stats, err error) {
+	pass := transfer.Pass{Point: s.viewDir, Source: dir, Still: req.Still}
+	if pass.Before, err = s.manifestPath(req, req.Pass-1); err != nil {
+		return stats, err
+	}
+	if pass.After, err = s.manifestPath(req, req.Pass); err != nil {
+		return stats, err
+	}
+
+	conn, err := s.awaitPeer(ctx, req.Peer.NodeID, leader)
+	if err != nil {
+		return stats, err
+	}
 	defer os.Remove(pass.Before)
-	var stats transfer.Stats
+
 	err = withDestination(ctx, conn, func(peer io.ReadWriter) (err error) {
 		if req.Pass == 0 {
 			if err := s.saveManifest(pass.Before, peer); err != nil {
@@ -57,13 +77,10 @@ func (s *Server) send(ctx context.Context, req datacall.Request, leader io.Write
 		return err
 	})
 	if err != nil {
-		return reply, fmt.Errorf("volume %s: %w", name, err)
+		return stats, fmt.Errorf("volume %s: %w", req.Volumes[0].Name, err)
 	}
-	// It must still be the same volume. For a still pass, this transfer's seal must have kept containers out all along.
-	if after, err := s.Volumes.Data(name); err != nil || after.ID != data.ID || req.Still && (data.SealedBy != req.Transfer || after.SealedBy != req.Transfer) {
-		return reply, fmt.Errorf("volume %s was removed or used during the copy", name)
-	}
-	return datacall.Reply{Labels: data.Labels, Size: stats.Size, Changed: stats.Changed}, nil
+
+	return stats, nil
 }
 
 // saveManifest stores what sendManifest sends. It may take half of the free space, since a full disk is a usual reason
@@ -150,7 +167,7 @@ func (s *Server) describeIncoming(ctx context.Context, req datacall.Request, man
 	if req.Size > 0 {
 		arrived, err := transfer.Measure(ctx, s.viewDir, s.Volumes.TransferDir(req.Transfer), false)
 		if err == nil && req.Size > arrived {
-			err = s.roomForTransfer(ctx, "the move", req.Size-arrived, "Free some space there, or choose another node")
+			err = s.roomForTransfer(ctx, req, "the move", req.Size-arrived, "Free some space there, or choose another node")
 		}
 		if err != nil {
 			return none, err

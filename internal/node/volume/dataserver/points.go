@@ -74,7 +74,7 @@ func (p *points) restore(ctx context.Context, req datacall.Request, names []stri
 	if err != nil {
 		return err
 	}
-	if err := s.roomForTransfer(ctx, "the restore", need, "The current data stays until the restore is complete. Free some space"); err != nil {
+	if err := s.roomForTransfer(ctx, req, "the restore", need, "The current data stays until the restore is complete. Free some space"); err != nil {
 		return err
 	}
 

@@ -56,7 +56,7 @@ func (s *Server) restore(ctx context.Context, req datacall.Request, names []stri
 		return err
 	}
 	const advice = "The current data stays until the restore is complete. Free some space, or restore to another node with --node"
-	if err := s.roomForTransfer(ctx, "the restore", need, advice); err != nil {
+	if err := s.roomForTransfer(ctx, req, "the restore", need, advice); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -159,8 +159,13 @@ func (s *Server) endBackup(ctx context.Context) error {
 	return nil
 }
 
-// roomForTransfer makes room for the data of a restore or a move, or returns an error with advice.
-func (s *Server) roomForTransfer(ctx context.Context, what string, need int64, advice string) error {
+// roomForTransfer makes room for the data of a restore or a move, or returns an error with advice. A copy displaces nothing.
+func (s *Server) roomForTransfer(ctx context.Context, req datacall.Request, what string, need int64, advice string) error {
+	if req.ForCopy {
+		_, err := s.spareRoom("the copy", need)
+		return err
+	}
+
 	d, err := s.makeRoom(ctx, need, mayEndBackup)
 	if err == nil && need > d.room() && !s.compresses() {
 		return d.tooSmall(what, need, advice)

@@ -30,6 +30,8 @@ func (s *Server) transferStep(ctx context.Context, req datacall.Request, out io.
 		return reply, s.receive(ctx, req, out)
 	case datacall.Fetch:
 		return reply, s.fetch(ctx, req, out)
+	case datacall.Clone:
+		return s.clone(ctx, req)
 	case datacall.Install:
 		if err := s.standbys.prepare(ctx, req.Standbys, req.Transfer); err != nil {
 			return reply, err

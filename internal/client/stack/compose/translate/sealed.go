@@ -20,7 +20,7 @@ import (
 // fitSeal changes what a sealed stack cannot have and its services do not need: names without the stack's prefix, fixed
 // subnets, ports that nobody outside uses, and the host's time zone. The managers refuse the rest.
 func (t *translator) fitSeal() {
-	t.stack.Paths = slices.DeleteFunc(t.stack.Paths, func(p compose.Path) bool { return isTimeZone(p.Name) })
+	t.stack.Paths = slices.DeleteFunc(t.stack.Paths, func(p compose.Path) bool { return cluster.IsTimeZone(p.Name) })
 	networks := map[string]string{}
 	for i := range t.stack.Networks {
 		n := &t.stack.Networks[i]
@@ -41,10 +41,10 @@ func (t *translator) fitSeal() {
 		s := &t.stack.Services[i]
 		task := &s.Spec.TaskTemplate
 		task.ContainerSpec.Mounts = slices.DeleteFunc(task.ContainerSpec.Mounts, func(m mount.Mount) bool {
-			if isTimeZone(m.Source) {
+			if cluster.IsTimeZone(m.Source) {
 				t.warn("service %s does not get the host's time zone, because the stack is sealed: set the variable TZ", s.Name)
 			}
-			return isTimeZone(m.Source)
+			return cluster.IsTimeZone(m.Source)
 		})
 		for j, at := range task.Networks {
 			task.Networks[j].Target = cmp.Or(networks[at.Target], at.Target)
@@ -128,8 +128,6 @@ func (t *translator) portObstacle(s *compose.Service, p swarm.PortConfig) error 
 		Text: text, Needs: cluster.NeedsPort, Subject: fmt.Sprint(p.PublishedPort), Service: s.Name, Target: uint16(p.TargetPort),
 	})
 }
-
-func isTimeZone(path string) bool { return path == "/etc/localtime" || path == "/etc/timezone" }
 
 // addPrefix gives an object a name of the stack, and records the change in renamed.
 func (t *translator) addPrefix(kind string, name *string, renamed map[string]string) {

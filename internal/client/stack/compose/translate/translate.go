@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/stackcopy"
 	"github.com/skep-dev/skep/internal/client/stack/compose/survey"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -113,8 +114,12 @@ func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 	return t.Result, nil
 }
 
-// applyStored gives the stack its host name, and makes it a preview if it is one.
+// applyStored gives the stack its host name, and makes it a preview or a closed copy if it is one.
 func (t *translator) applyStored() error {
+	if t.Seal != nil && t.Seal.Closed {
+		stackcopy.Close(t.stack)
+		return nil
+	}
 	if t.Stored.Preview == nil {
 		t.applySiteExtension()
 		return t.addSite()
@@ -148,11 +153,7 @@ func (t *translator) addBackups() {
 }
 
 // HasData reports whether a service writes to a volume. Paths of the project count only after Stack has made them volumes.
-func HasData(s *compose.Service) bool {
-	return slices.ContainsFunc(slices.Concat(cluster.MountsOf(&s.Spec), cluster.Copies(&s.Spec)), func(m mount.Mount) bool {
-		return cluster.OnNodeDisk(m) && !m.ReadOnly
-	})
-}
+func HasData(s *compose.Service) bool { return cluster.WritesToVolume(&s.Spec) }
 
 func (t *translator) warn(format string, args ...any) {
 	if w := fmt.Sprintf(format, args...); !slices.Contains(t.Warnings, w) {

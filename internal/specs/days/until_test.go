@@ -1,4 +1,4 @@
-package backupcmd
+package days
 
 import (
 	"testing"
@@ -12,7 +12,7 @@ func TestTheTimeOfARestoreIncludesTheWholeUnitThatItNames(t *testing.T) {
 		"2026-03-01 12:00:07 UTC": "2026-03-01 12:00:07.999", "2026-03-01T12:00:07+02:00": "2026-03-01 10:00:07.999",
 		"-1h": "", "yesterday": "", "2026-02-30": "",
 	} {
-		if got, err := parseUntil(text, now); (err != nil) != (want == "") || err == nil && got.UTC().Format(time.DateTime+".999") != want {
+		if got, err := ParseUntil(text, now); (err != nil) != (want == "") || err == nil && got.UTC().Format(time.DateTime+".999") != want {
 			t.Errorf("%q: %v, %v; want %q", text, got, err, want)
 		}
 	}

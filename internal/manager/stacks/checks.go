@@ -1,0 +1,277 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/go-units"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/services/schedule"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/calls"
+	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/skepapi"
+)
+
+// The restore check starts the newest backups of a stack in a temporary closed copy. The swarm runs one at a time.
+
+const (
+	checkEvery = 7 * 24 * time.Hour
+	// checkRetry is the time until the next check after one that has not worked, and the age of a stack's first backup at
+	// its first check.
+	checkRetry = 24 * time.Hour
+	// checkLimit is the time after which a check is given up.
+	checkLimit = 12 * time.Hour
+	// measureTime is how long a new leader measures the use of memory before it begins a check by itself.
+	measureTime = 10 * time.Minute
+	// keptMemory is the share of a node's memory that a check leaves free.
+	keptMemory = 0.1
+	// leastCheckMemory is what a check needs on a node, however little its source uses now.
+	leastCheckMemory = 64 << 20
+)
+
+// CheckRestore asks for the restore check of a stack now, and returns the result of the one before.
+func (a *API) CheckRestore(ctx context.Context, c cluster.StackCall[struct{}]) (cluster.RestoreCheck, error) {
+	return calls.Ask(ctx, a.calls, "stack.check", c, a.checkRestore)
+}
+
+func (a *API) checkRestore(ctx context.Context, c cluster.StackCall[struct{}]) (last cluster.RestoreCheck, err error) {
+	err = Edit(ctx, a.calls, c.Stack, func(v store.View, s *cluster.Stack) error {
+		switch {
+		case !c.Rights.HasStack(c.Stack):
+			return errs.Deniedf("the stack %s is outside of your part of the swarm", c.Stack)
+		case !checksRun(v):
+			return errs.Conflictf("the swarm is a drill, or is being restored or upgraded, and checks no backups")
+		case store.History(v, c.Stack).Live().Number == 0:
+			return errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", c.Stack)
+		case firstBackups(v)[c.Stack].IsZero() || !isChecked(s):
+			return errs.NotFoundf("the stack %s has no backup to check: see 'skep backup ls'", c.Stack)
+		}
+
+		last, s.RestoreCheck.Asked = s.RestoreCheck.ShownTo(c.Rights), true
+		return nil
+	})
+
+	return last, err
+}
+
+func checksRun(v store.View) bool {
+	return HasRevisions(v) && !v.Cluster().Drill && v.Recovery() == nil && store.RequireFormat(v, cluster.CurrentFormat, "a check") == nil
+}
+
+func isChecked(s *cluster.Stack) bool {
+	return s.Revision > 0 && !s.IsDisposable() && !s.IsRemoved() && !s.Ending()
+}
+
+// wantsCheck reports whether a check starts a service on its backup.
+func wantsCheck(s *cluster.Service) bool { return *cmp.Or(s.Options().BackupCheck, new(true)) }
+
+// checkedServices returns the services of a stack that have backups and want the check.
+func checkedServices(v store.View, stack string) []*cluster.Service {
+	return filter(ownServices(v, stack, nil), func(s *cluster.Service) bool { return wantsCheck(s) && slot.HasBackups(v, s) })
+}
+
+// firstBackups returns the time of the oldest stored backup of each stack.
+func firstBackups(v store.View) map[string]time.Time {
+	first := map[string]time.Time{}
+	for _, b := range store.Backups.List(v) {
+		if stack := b.Labels[cluster.LabelStack]; b.Stored() && b.OfService() {
+			first[stack] = reconcile.Sooner(first[stack], b.Started)
+		}
+	}
+
+	return first
+}
+
+// nextCheck returns the stack whose check comes next, and when. That is not before earliest unless a user has asked for
+// it. It returns "" while a check runs, and if no stack needs one.
+func nextCheck(v store.View, earliest time.Time) (stack string, due time.Time) {
+	runs := func(s *cluster.Stack) bool { return s.Temporary != nil && s.Temporary.Check && s.RemovalErr == "" }
+	if !checksRun(v) || slices.ContainsFunc(store.Stacks.List(v), runs) {
+		return "", due
+	}
+
+	first := firstBackups(v)
+	for _, s := range store.Stacks.List(v) {
+		c := s.RestoreCheck
+		if c.Asked {
+			return s.Name, time.Time{}
+		}
+
+		at := cmp.Or(c.Tried, first[s.Name]).Add(checkRetry)
+		if !c.Tried.IsZero() && c.Tried.Equal(c.Worked) {
+			at = c.Worked.Add(checkEvery)
+		}
+
+		if !first[s.Name].IsZero() && isChecked(s) && (stack == "" || at.Before(due)) && len(checkedServices(v, s.Name)) > 0 {
+			stack, due = s.Name, at
+		}
+	}
+
+	if due.Before(earliest) {
+		due = earliest
+	}
+
+	return stack, due
+}
+
+// beginCheck submits the temporary stack of a check, or records why there is none.
+func (l *Loop) beginCheck(ctx context.Context, stack string) {
+	t := temporary{TemporaryCopy: cluster.TemporaryCopy{For: stack, Check: true}}
+	call := cluster.StackCall[skepapi.Submission]{
+		Stack: cluster.TemporaryName(stack, "check", ident.New()),
+		Body:  skepapi.Submission{Cause: cluster.ByCopy, From: stack, Time: time.Now()},
+	}
+
+	usage, err := l.API.Control.Usage.Get(ctx, skepapi.UsageQuery{})
+	if err == nil {
+		t.nodes, t.memory, err = placeCheck(l.Store.View(), stack, usage)
+	}
+	if err == nil {
+		_, err = l.API.submitAs(ctx, call, t)
+	}
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+
+	err = Edit(ctx, l.API.calls, stack, func(_ store.View, s *cluster.Stack) error {
+		s.RestoreCheck.Asked, s.RestoreCheck.Tried = false, time.Now().UTC()
+		s.RestoreCheck.Obstacle = clean(sanitize.WithoutRPC(err.Error()))
+		return nil
+	})
+	if err != nil && reconcile.Sleep(ctx, time.Minute) { // the loop starts it again
+		l.Log.Warn("cannot write the record of a stack", "stack", stack, "err", err)
+	}
+}
+
+// placeCheck returns cluster.DataCopy.Nodes for the check of a stack, and the memory that each of these nodes can spare.
+// The copy is taken to need what the services with data use now.
+func placeCheck(v store.View, stack string, usage skepapi.Usage) (nodes map[string]string, memory int64, _ error) {
+	spare, used := spareMemory(v, usage), map[string]float64{}
+	for _, t := range usage.Tasks {
+		used[t.ID], _ = t.Memory.Last()
+	}
+
+	needs, specs := map[string]int64{}, map[string][]*cluster.Service{}
+	for _, s := range ownServices(v, stack, nil) {
+		for _, t := range v.TasksOf(s.ID) {
+			if t.Active() && t.NodeID != "" && slot.HasBackups(v, s) {
+				needs[t.NodeID], specs[t.NodeID] = needs[t.NodeID]+int64(used[t.ID]), append(specs[t.NodeID], s)
+			}
+		}
+	}
+
+	nodes, left := map[string]string{}, maps.Clone(spare)
+	for _, home := range slices.Sorted(maps.Keys(needs)) {
+		best, need := "", max(needs[home], leastCheckMemory)
+		for _, id := range slices.Sorted(maps.Keys(left)) {
+			suits := !slices.ContainsFunc(specs[home], func(s *cluster.Service) bool { return !schedule.Suits(s.Spec, v.Node(id)) })
+			if suits && left[id] >= max(need, left[best]) {
+				best = id
+			}
+		}
+		if best == "" {
+			return nil, 0, fmt.Errorf("no suitable node is known to have %s of memory to spare", units.BytesSize(float64(need)))
+		}
+
+		nodes[home], left[best] = best, left[best]-need
+		memory = min(cmp.Or(memory, spare[best]), spare[best])
+	}
+	if len(nodes) == 0 {
+		return nil, 0, errors.New("no service with backups has a task")
+	}
+
+	return nodes, memory, nil
+}
+
+// spareMemory returns the memory that each active node can give to a check. It lacks the nodes that are not measured.
+func spareMemory(v store.View, usage skepapi.Usage) map[string]int64 {
+	spare := map[string]int64{}
+
+	for _, measured := range usage.Nodes {
+		n := v.Node(measured.ID)
+		used, known := measured.Memory.Last()
+		if known && n.Up() && !n.Draining() && !n.Paused() && n.Description != nil {
+			spare[n.ID] = int64(float64(n.Description.Resources.MemoryBytes)*(1-keptMemory) - used)
+		}
+	}
+
+	return spare
+}
+
+// endCheck reports whether the check in the temporary stack of a ledger is over, and then writes its result.
+func endCheck(l *Ledger) bool {
+	r, stored := l.History.Newest(), store.Stacks.Get(l.v, l.Stack.Temporary.For)
+	if stored == nil {
+		return true
+	}
+	if r.Phase.UnderWay() && l.Now.Sub(r.Began()) < checkLimit {
+		return false
+	}
+
+	source := *stored
+	c := &source.RestoreCheck
+	c.Asked, c.Tried, c.Obstacle = false, l.Now, ""
+	renamed := strings.NewReplacer(l.Stack.Name+"_", source.Name+"_").Replace
+
+	switch f := r.Failure; {
+	case r.Phase.Serves():
+		c.Failure, c.Worked, c.Took, c.Unchecked = nil, l.Now, r.Settled().Sub(r.Began()), uncheckedServices(l)
+	case r.Phase.UnderWay():
+		c.Obstacle = fmt.Sprintf("it has not ended within %.0f hours", checkLimit.Hours())
+	case f == nil:
+		c.Obstacle = "its stack " + l.Stack.Name + " was changed"
+	case slices.Contains(obstacleCodes, f.Code):
+		c.Obstacle = renamed(f.Detail)
+	default:
+		c.Failure = &cluster.Failure{Code: f.Code, Service: renamed(f.Service), Detail: renamed(f.Detail), Output: f.Output}
+	}
+
+	l.write(store.Stacks.Update(&source))
+
+	return true
+}
+
+// obstacleCodes are the failures of a check that say nothing about the backups.
+var obstacleCodes = []cluster.FailureCode{
+	cluster.FailedNoRoom, cluster.FailedRefused, cluster.FailedCancelled, cluster.FailedInterrupted, cluster.FailedUnreachable,
+}
+
+// uncheckedServices returns cluster.RestoreCheck.Unchecked for the temporary stack of a ledger.
+func uncheckedServices(l *Ledger) (names []string) {
+	source := l.Stack.Temporary.For
+
+	for _, s := range ownServices(l.v, source, nil) {
+		copied := l.v.ServiceByName(compose.ServiceName(l.Stack.Name, strings.TrimPrefix(s.Spec.Name, compose.ServiceName(source, ""))))
+		if slot.HasBackups(l.v, s) && (copied == nil || !hasTasks(copied.Spec)) {
+			names = append(names, s.Spec.Name)
+		}
+	}
+	slices.Sort(names)
+
+	return names
+}
+
+// failedChecks returns the detail of the condition health.RestoreCheck, by stack.
+func failedChecks(v store.View) map[string]string {
+	failed := map[string]string{}
+	for _, s := range store.Stacks.List(v) {
+		if f := s.RestoreCheck.Failure; f != nil && isChecked(s) && len(checkedServices(v, s.Name)) > 0 {
+			failed[s.Name] = sanitize.Line(f.Detail)
+		}
+	}
+
+	return failed
+}

@@ -1,0 +1,180 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// A copy is a revision with a cluster.DataCopy. That of an existing stack is a restart, that of a new one has the content of
+// a closed copy, and that of a preview is its first commit. This file plans them, and copying.go has their steps.
+
+// copyInto plans a submission with the cause cluster.ByCopy.
+func (d *draft) copyInto(l *Ledger, from *source) error {
+	d.revision.Copy = &cluster.DataCopy{From: from.Stack.Name, Time: d.Body.Time, Nodes: d.temporary.nodes}
+	d.taken.from = cluster.RevisionRef{Stack: from.Stack.Name, Number: from.History.Live().Number}
+
+	switch {
+	case len(d.have.Services) > 0:
+		return d.replaceData(l, from)
+	case !isVacant(l.v, l.Stack):
+		return errs.Conflictf("the stack %s has no services, but settings or volumes: deploy it first, or choose another name", d.Stack)
+	case d.Rights != nil && d.Rights.Scoped():
+		return errs.Deniedf("the stack %s does not exist, and only a client of the whole swarm can make a closed copy", d.Stack)
+	}
+
+	return d.closedCopy(l, from)
+}
+
+// isVacant reports whether a closed copy may take the name of a stack: nothing has it, or only such a copy has had it.
+func isVacant(v store.View, s *cluster.Stack) bool {
+	if s.IsClosed() {
+		return len(servicesOf(v, s.Name)) == 0 && s.Temporary == nil
+	}
+
+	return s.Revision == 0 && s.Follow == nil && !s.Configured() && !hasObjects(v, s.Name)
+}
+
+// replaceData plans the restart of a stack with the data of another. Its jobs and hooks run, since the data may lack their
+// migrations.
+func (d *draft) replaceData(l *Ledger, from *source) error {
+	d.revision.Cause, d.revision.Order.RunJobs = cluster.ByRestart, true
+	d.runs(l.History.Live())
+	d.revision.Older = l.History.RolledBack()
+
+	for _, s := range d.have.Services {
+		if !readiness.Scheduled(&s.Spec) {
+			d.revision.Order.Only = append(d.revision.Order.Only, s.Spec.Name)
+		}
+	}
+
+	data, err := d.planData(from, d.have.Specs())
+	if err != nil {
+		return err
+	}
+	if len(data.Pairs) == 0 {
+		return errs.NotFoundf("nothing was changed, because no service of %s has a volume where the one of the same name in %s has data",
+			d.Stack, from.Stack.Name)
+	}
+
+	d.taken.risks = d.risksOfReplacing(from, data)
+
+	return nil
+}
+
+// planData completes the copy of a draft for the services that its stack will have.
+func (d *draft) planData(from *source, specs []*swarm.ServiceSpec) (*volumes.CopyPlan, error) {
+	c := d.revision.Copy
+	data, err := volumes.PlanCopy(d.v, volumes.CopyRequest{From: c.From, To: d.Stack, Specs: specs, Time: c.Time, Nodes: c.Nodes})
+	if err != nil {
+		return nil, err
+	}
+
+	// A closed copy that is given further was cleaned when it was made.
+	if d.temporary.For == "" && len(data.Pairs) > 0 {
+		c.Cleans = len(from.cleaners()) > 0 && !from.Stack.IsClosed()
+		if c.Cleans || slices.ContainsFunc(data.Pairs, volumes.VolumePair.IsDump) {
+			c.Via = cluster.TemporaryName(d.Stack, "copy", ident.New())
+		}
+	}
+
+	d.taken.notes = append(d.taken.notes, data.Notes...)
+	for _, pair := range data.Pairs {
+		origin := pair.Source.Name
+		if b := pair.Backup; b != nil {
+			origin += fmt.Sprintf(" as of %s (backup %.12s)", b.Started.UTC().Format(cluster.BackupTime), b.ID)
+		}
+		d.taken.copied = append(d.taken.copied, pair.Volume.Name+" gets the data of "+origin)
+	}
+
+	return data, nil
+}
+
+// risksOfReplacing returns those of a copy into an existing stack.
+func (d *draft) risksOfReplacing(from *source, data *volumes.CopyPlan) []cluster.Risk {
+	subject, target := d.Stack+" from "+from.Stack.Name, d.Stack
+
+	var hosts []string
+	for _, s := range d.have.Services {
+		for _, claim := range plan.ClaimsIn(&s.Spec) {
+			hosts = append(hosts, claim.Host)
+		}
+	}
+	if hosts = slices.Compact(slices.Sorted(slices.Values(hosts))); len(hosts) > 0 {
+		target += ", which serves " + strings.Join(hosts[:min(len(hosts), maxNamedHosts)], ", ") + ","
+	}
+
+	risks := []cluster.Risk{{
+		Code: cluster.DataReplaced, Subject: subject, Text: "the data of " + target + " is replaced by that of " + from.Stack.Name,
+		Remedy: "Its present data is set aside in volumes *" + cluster.AsideMark + "*",
+	}}
+
+	if len(from.cleaners()) == 0 && !d.have.Record.IsClosed() {
+		risks = append(risks, cluster.Risk{
+			Code: cluster.DataNotCleaned, Subject: subject,
+			Text:   "no job removes personal data from the copy, so " + d.Stack + " could write to the customers of " + from.Stack.Name,
+			Remedy: "Give a service of " + from.Stack.Name + " the label " + labels.HookPostCopy,
+		})
+	}
+
+	return append(risks, lockedDatabases(from, data, d.have.Specs())...)
+}
+
+// maxNamedHosts limits the host names in the text of a risk.
+const maxNamedHosts = 3
+
+// lockedDatabases returns a risk for each user and password in the copied data that one of specs does not expect.
+func lockedDatabases(from *source, data *volumes.CopyPlan, specs []*swarm.ServiceSpec) (risks []cluster.Risk) {
+	secret := func(name string) string {
+		return string(cmp.Or(store.Secrets.Named(from.v, name), &cluster.Secret{Spec: &swarm.SecretSpec{}}).Spec.Data)
+	}
+
+	for _, pair := range data.Pairs {
+		volume := slices.IndexFunc(from.have.Volumes, func(v skepapi.NodeVolume) bool { return v.Name == pair.Source.Name && v.Database != "" })
+		at := slices.IndexFunc(specs, func(spec *swarm.ServiceSpec) bool { return spec.Name == pair.Service })
+		if volume >= 0 {
+			risks = append(risks, plan.LockedByCopy(from.have.Volumes[volume].Database, pair.SourceService.Spec, specs[at], secret)...)
+		}
+	}
+
+	return risks
+}
+
+// seedPreview gives the first commit of a preview a cleaned copy of the data of its stack, if an admin has asked for that.
+func (a *API) seedPreview(ctx context.Context, l *Ledger, d *draft) error {
+	if l.Stack.Preview == nil || d.build == "" || l.History.Live().Number != 0 {
+		return nil
+	}
+
+	of := NewLedger(l.Now, l.v, l.Stack.Preview.Of)
+	if of.Stack.Follow == nil || !of.Stack.Follow.Previews.Data {
+		return nil
+	}
+
+	from := a.newSource(ctx, of, d.Stack)
+	if len(from.cleaners()) == 0 {
+		return errs.Invalidf("the preview gets no data, because no service of %s has the label %s to clean it", of.Stack.Name, labels.HookPostCopy)
+	}
+
+	d.revision.Copy = &cluster.DataCopy{From: of.Stack.Name}
+	data, err := d.planData(from, specsOf(d.plan.Stack))
+	if err == nil {
+		d.taken.risks = lockedDatabases(from, data, specsOf(d.plan.Stack))
+	}
+
+	return err
+}

@@ -1,0 +1,242 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/revision"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/stacks/seal"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// source is the stack from which a copy or a promotion takes something. Neither changes its services or its data.
+type source struct {
+	*Ledger
+	have *plan.State
+	// files is stackcopy.Renaming.Files for the stack of the draft.
+	files func(ref string) (string, error)
+}
+
+// takeFromSource plans a promotion or a copy, if the client has both stacks.
+func (a *API) takeFromSource(ctx context.Context, l *Ledger, d *draft) error {
+	name := d.Body.From
+	from := NewLedger(l.Now, l.v, name)
+
+	for _, s := range []*cluster.Stack{from.Stack, l.Stack} {
+		switch {
+		case !d.Rights.HasStack(s.Name):
+			return errs.Deniedf("the stack %s is outside of your part of the swarm", s.Name)
+		case s.Temporary != nil:
+			return errs.Conflictf("the stack %s is a temporary copy, which skep removes by itself", s.Name)
+		}
+	}
+
+	switch err := store.RequireFormat(d.v, cluster.CurrentFormat, "a copy or a promotion"); {
+	case err != nil:
+		return errs.Conflictf("%v", err)
+	case name == d.Stack:
+		return errs.Invalidf("name two different stacks")
+	case len(servicesOf(d.v, name)) == 0:
+		return errs.NotFoundf("nothing found in stack: %s", name)
+	}
+
+	if d.Body.Cause == cluster.ByPromotion {
+		return d.promote(l, a.newSource(ctx, from, d.Stack))
+	}
+
+	return d.copyInto(l, a.newSource(ctx, from, d.Stack))
+}
+
+// newSource returns the stack of a ledger as the source for the stack to.
+func (a *API) newSource(ctx context.Context, l *Ledger, to string) *source {
+	known := map[string]string{}
+	files := func(ref string) (_ string, err error) {
+		if known[ref] == "" {
+			known[ref], err = a.CopyFiles(ctx, ref, to)
+		}
+		return known[ref], err
+	}
+
+	return &source{Ledger: l, have: a.stateOf(l, nil), files: files}
+}
+
+// contentAt returns the content that served at a time if it is kept, and otherwise the live one.
+func (s *source) contentAt(at time.Time) (*revision.Content, error) {
+	then := s.History.Find(func(r *cluster.Revision) bool {
+		return r.HasServed() && !cmp.Or(r.Entered(cluster.Watching), r.Entered(cluster.Served)).After(at)
+	})
+
+	content := cmp.Or(s.have.Content(then.ConfigID), s.have.Content(s.have.LiveID))
+	if content == nil {
+		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", s.Stack.Name)
+	}
+
+	return content, nil
+}
+
+// cleaners returns the services with the label labels.HookPostCopy.
+func (s *source) cleaners() []*cluster.Service {
+	return filter(ownServices(s.v, s.Stack.Name, nil), func(x *cluster.Service) bool { return x.Options().HookPostCopy != nil })
+}
+
+// payload returns the data of a secret or config that the stack owns or mounts, or nil. A limited client can name any
+// other in a content.
+func (s *source) payload(kind skepapi.ObjectKind, name string) []byte {
+	var found swarm.SecretSpec
+	if x := store.Secrets.Named(s.v, name); x != nil && kind == skepapi.KindSecret && len(confine.Secret(x.Spec)) == 0 {
+		found = *x.Spec
+	}
+	if x := store.Configs.Named(s.v, name); x != nil && kind == skepapi.KindConfig {
+		found.Labels, found.Data = x.Spec.Labels, x.Spec.Data
+	}
+
+	mounts := func(service swarm.Service) bool {
+		c := cmp.Or(service.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+		if kind == skepapi.KindConfig {
+			return slices.ContainsFunc(c.Configs, func(ref *swarm.ConfigReference) bool { return ref.ConfigName == name })
+		}
+		return slices.ContainsFunc(c.Secrets, func(ref *swarm.SecretReference) bool { return ref.SecretName == name })
+	}
+	if found.Labels[cluster.LabelStack] != s.Stack.Name && !slices.ContainsFunc(s.have.Services, mounts) {
+		return nil
+	}
+
+	return found.Data
+}
+
+// images returns the images of a content that the stack may run, as in cluster.Stack.Images.
+func (s *source) images(stack *compose.Stack) (keys []string) {
+	for _, service := range stack.Services {
+		if image := service.Spec.TaskTemplate.ContainerSpec.Image; s.Stack.Seal == nil || seal.MayRun(s.Stack, image) {
+			keys = append(keys, seal.ImageKey(image))
+		}
+	}
+
+	return keys
+}
+
+// logins returns cluster.OrderOptions.RegistryAuth for a renamed content. A service that has a login keeps it.
+func (s *source) logins(stack *compose.Stack) map[string]string {
+	all := map[string]string{}
+
+	for _, service := range stack.Services {
+		image := service.Spec.TaskTemplate.ContainerSpec.Image
+		from, present := s.v.ServiceByName(compose.ServiceName(s.Stack.Name, service.Name)), s.v.ServiceByName(service.Spec.Name)
+		if from == nil || from.Spec.Labels[cluster.LabelStack] != s.Stack.Name || present != nil && present.RegistryAuth != "" {
+			continue
+		}
+
+		if from.RegistryAuth != "" && confine.SameRegistry(from.Spec.TaskTemplate.ContainerSpec.Image, image) {
+			all[image] = from.RegistryAuth
+		}
+	}
+
+	return all
+}
+
+// takeover is what a draft gets from its source, besides the revision.
+type takeover struct {
+	from cluster.RevisionRef
+	// closed is the record of a new closed copy, or nil.
+	closed *cluster.Stack
+	// images are those that a sealed stack may run from now on.
+	images []string
+	// payloads has the secrets and configs that no client has created.
+	payloads skepapi.Proposal
+
+	copied, notes []string
+	risks         []cluster.Risk
+}
+
+// take makes a draft run a renamed content of its source, whose secrets and configs have their data.
+func (d *draft) take(from *source, content revision.Content) error {
+	if err := revision.SetSums(content.Stack, d.v.Cluster().ID); err != nil {
+		return err
+	}
+
+	content.Stack = revision.WithVersionNames(content.Stack, &d.have.State)
+	content.Labels = revision.SharedLabels(d.have.Live(), content.Stack)
+	content.Number, content.ID, content.Author, content.File, content.Notes = 1, "", "", "", nil
+
+	d.content, d.taken.images = &content, from.images(content.Stack)
+	d.revision.Order.RegistryAuth = from.logins(content.Stack)
+	if live := d.have.Content(d.have.LiveID); live != nil && revision.EqualStacks(live.Stack, content.Stack) {
+		d.revision.ConfigID = live.ID
+	}
+
+	return nil
+}
+
+// permitTaken checks the configs and secrets that a draft takes from its source as if its client had sent them, and gives
+// them and the content their author.
+func (a *API) permitTaken(ctx context.Context, d *draft) error {
+	if d.Body.From == "" || d.revision.Cause == cluster.ByRestart {
+		return nil
+	}
+
+	content, err := d.content.Spec()
+	if err != nil {
+		return err
+	}
+
+	p := skepapi.Proposal{Configs: []swarm.ConfigSpec{content}}
+	for _, step := range d.plan.MissingObjects() {
+		switch step.Kind {
+		case skepapi.KindSecret:
+			p.Secrets = append(p.Secrets, revision.SecretSpec(step.Payload))
+		case skepapi.KindConfig:
+			p.Configs = append(p.Configs, revision.ConfigSpec(step.Payload))
+		}
+	}
+	if err := a.Permit(ctx, d.revision.Order.Client, &p); err != nil {
+		return err
+	}
+
+	d.content.Labels, p.Configs = p.Configs[0].Labels, p.Configs[1:]
+	d.revision.Labels, d.taken.payloads = revision.WithoutAuthor(d.content.Labels), p
+	delete(d.revision.Labels, labels.StackRevision)
+	d.revision.Trusted = d.revision.ConfigID != "" && cluster.AuthorOf(d.content.Labels) == nil
+
+	return nil
+}
+
+// store writes what a draft has taken from its source. It returns an error if the stack has changed since the plan.
+func (t *takeover) store(l *Ledger) error {
+	if t.closed != nil {
+		if !isVacant(l.v, l.Stack) {
+			return errs.Conflictf("nothing was changed, because another client has created the stack %s meanwhile", l.Stack.Name)
+		}
+
+		l.Stack.Seal, l.Stack.Values, l.Stack.Temporary = t.closed.Seal, t.closed.Values, t.closed.Temporary
+		seals := maps.Collect(maps.All(l.v.Seals()))
+		seals[l.Stack.Name] = t.closed.Seal
+		l.write(store.ConfineGrants(l.v, seals)...)
+	}
+
+	for _, image := range t.images {
+		if l.Stack.Seal != nil {
+			l.Stack.Images = seal.WithImage(l.v, l.Stack, image)
+		}
+	}
+	for _, spec := range t.payloads.Secrets {
+		l.write(store.Secrets.Create(&cluster.Secret{ID: ident.New(), Spec: &spec}))
+	}
+	for _, spec := range t.payloads.Configs {
+		l.write(store.Configs.Create(&cluster.Config{ID: ident.New(), Spec: &spec}))
+	}
+
+	return nil
+}
