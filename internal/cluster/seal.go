@@ -24,8 +24,8 @@ type Seal struct {
 	ForDraft bool `json:",omitempty"`
 	// NoDefaultHost means that an admin has removed the stack's default host name, so that no deploy adds it again.
 	NoDefaultHost bool `json:",omitempty"`
-	// Closed means that the stack is a copy with no way in or out, no schedules and no backups.
-	Closed bool `json:",omitempty"`
+	// ClosedCopy means that the stack is a copy with no way in or out, no schedules and no backups.
+	ClosedCopy bool `json:",omitempty"`
 }
 
 // SealLists are the settings of a seal that are lists.
@@ -76,7 +76,7 @@ func (s *Seal) Validate(stack string) error {
 	switch {
 	case !sealedName.MatchString(stack):
 		return errs.Invalidf("the stack %.255q cannot be sealed: its name must have at most 40 lower-case letters, digits and hyphens", stack)
-	case s.Closed && len(s.HostNames)+len(s.Ports)+len(s.Addresses)+len(s.Doors) > 0:
+	case s.ClosedCopy && len(s.HostNames)+len(s.Ports)+len(s.Addresses)+len(s.Doors) > 0:
 		return errs.Invalidf("the stack %s is a closed copy, which can have no host names, ports, addresses or doors", stack)
 	case s.Memory < minSealMemory:
 		return errs.Invalidf("a sealed stack needs at least %d MiB of memory", minSealMemory>>20)

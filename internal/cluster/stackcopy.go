@@ -79,7 +79,7 @@ func (c RestoreCheck) ShownTo(rights *ClientRights) RestoreCheck {
 }
 
 // IsClosed reports whether the stack is a closed copy. s may be nil.
-func (s *Stack) IsClosed() bool { return s != nil && s.Seal != nil && s.Seal.Closed }
+func (s *Stack) IsClosed() bool { return s != nil && s.Seal != nil && s.Seal.ClosedCopy }
 
 // IsDisposable reports whether the stack is a preview or a closed copy. These get no backups, standbys or alerts. s may be nil.
 func (s *Stack) IsDisposable() bool { return s != nil && s.Preview != nil || s.IsClosed() }

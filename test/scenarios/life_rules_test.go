@@ -26,13 +26,14 @@ const (
 	ruleMarkers  = "rule 5 (no value and no output of a task gets to the role read, or to a receiver without --logs)"
 	ruleConfined = "rule 6 (a confined client is still confined)"
 	rulePurged   = "rule 7 (after a purge, nothing is left but backups)"
+	ruleCopies   = "rule 8 (a copy has the data, and changes neither its source nor the backups of that)"
 )
 
 // ofShop is the query for the objects of the stack.
 const ofShop = `?filters={"label":["` + cluster.LabelStack + `=shop"]}`
 
 // lifeRules are checked after each step, in this order. life.change also checks the first rule during each command. The
-// fifth is also checked by life.run and life.searchRoutesAndPages, and the seventh by the step that purges.
+// fifth is also checked by life.run and life.searchRoutesAndPages, and the last two by the steps that purge and copy.
 var lifeRules = []func(*life){
 	(*life).checkVisitors, (*life).checkHostNames, (*life).checkRevision, (*life).checkWrites, (*life).checkKeptFiles,
 	(*life).checkShown, (*life).checkMessages, (*life).checkConfined,

@@ -176,6 +176,11 @@ func ObjectName(name string) string { return strings.ReplaceAll(name, ".", "-") 
 // ServiceName returns the name that a service of a stack has in the swarm.
 func ServiceName(stack, service string) string { return ObjectName(Scoped(stack, service)) }
 
+// SameServiceIn returns the name in the swarm that a service of the stack from has in another stack.
+func SameServiceIn(stack, from, name string) string {
+	return ServiceName(stack, strings.TrimPrefix(name, ServiceName(from, "")))
+}
+
 // WebPort returns the one of ports that is most usual for HTTP, or 0 if none is usual.
 func WebPort(ports []uint32) uint32 {
 	for _, usual := range []uint32{80, 8080, 3000, 8000, 5000, 4000} {

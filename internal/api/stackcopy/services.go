@@ -60,6 +60,23 @@ func SetReplicas(s *compose.Service, replicas uint64) {
 	}
 }
 
+// LoadDumpsLike gives a service the commands for dumps that another spec has, which may have corrected them.
+func LoadDumpsLike(s *compose.Service, other *swarm.ServiceSpec) {
+	if other.Labels[labels.BackupLoadCommand] == "" {
+		return
+	}
+
+	masks := maps.Collect(maps.All(references.MasksOf(s.Spec.Labels)))
+	for _, label := range []string{labels.BackupCommand, labels.BackupLoadCommand} {
+		place := references.Place{Field: references.ServiceLabels, Key: label}.String()
+		s.Spec.Labels[label] = other.Labels[label]
+		if mask, hasValues := references.MasksOf(other.Labels)[place]; hasValues {
+			masks[place] = mask
+			s.Spec.Labels[labels.StackReferences] = references.Masks(masks).Label()
+		}
+	}
+}
+
 // Reduce leaves running only the services for which needed holds, and those that they depend on. The others keep their
 // volumes, and get no replicas.
 func Reduce(stack *compose.Stack, needed func(*compose.Service) bool) {

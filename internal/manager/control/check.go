@@ -47,9 +47,24 @@ func (a *Proposals) MissingVolumes(p skepapi.Proposal) (missing []string) {
 	return slices.Compact(missing)
 }
 
-// check applies the changes to a copy of the state.
-func (a *Proposals) check(_ context.Context, p skepapi.Proposal) (none, error) {
+// CheckAfter is Check on this manager, for the state after a change.
+func (a *Proposals) CheckAfter(first store.Change, p skepapi.Proposal) error {
 	fork := a.store.Fork()
+	if err := fork.Apply(fork.View().Index()+1, store.Entry{Changes: []store.Change{first}}); err != nil {
+		return err
+	}
+
+	_, err := a.checkOn(fork, p)
+
+	return err
+}
+
+func (a *Proposals) check(_ context.Context, p skepapi.Proposal) (none, error) {
+	return a.checkOn(a.store.Fork(), p)
+}
+
+// checkOn applies the changes to a copy of the state.
+func (a *Proposals) checkOn(fork *store.Store, p skepapi.Proposal) (none, error) {
 	trial := New(fork, trialRaft{fork}, nil, slog.New(slog.DiscardHandler))
 	trial.Services.Rules = *a.rules
 	// Nothing runs on the copy, so waits must end at once.

@@ -49,8 +49,9 @@ func (d *draft) checkDataLabels() {
 	if o.NoBackup() || labels.IsOff(o.KeepData) || len(cluster.NamedVolumes(d.spec)) == 0 && !keeps {
 		needSchedule = append(needSchedule, labels.BackupKeep, labels.BackupFreezeLimit, labels.BackupTarget, labels.BackupTimeout)
 	}
+	loadsDumps := store.Stacks.Get(d.v, d.spec.Labels[cluster.LabelStack]).IsClosed() // and has their commands for that
 	for _, name := range needSchedule {
-		if _, has := d.spec.Labels[name]; has && o.Backup == "" {
+		if _, has := d.spec.Labels[name]; has && o.Backup == "" && !loadsDumps {
 			d.add(invalid("the label %s needs the label %s", name, labels.Backup))
 		}
 	}

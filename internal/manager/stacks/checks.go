@@ -56,7 +56,7 @@ func (a *API) checkRestore(ctx context.Context, c cluster.StackCall[struct{}]) (
 			return errs.Conflictf("the swarm is a drill, or is being restored or upgraded, and checks no backups")
 		case store.History(v, c.Stack).Live().Number == 0:
 			return errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", c.Stack)
-		case firstBackups(v)[c.Stack].IsZero() || !isChecked(s):
+		case firstBackups(v)[c.Stack].IsZero() || !needsCheck(v, s):
 			return errs.NotFoundf("the stack %s has no backup to check: see 'skep backup ls'", c.Stack)
 		}
 
@@ -71,16 +71,15 @@ func checksRun(v store.View) bool {
 	return HasRevisions(v) && !v.Cluster().Drill && v.Recovery() == nil && store.RequireFormat(v, cluster.CurrentFormat, "a check") == nil
 }
 
-func isChecked(s *cluster.Stack) bool {
-	return s.Revision > 0 && !s.IsDisposable() && !s.IsRemoved() && !s.Ending()
+// wantsCheck reports whether a service has backups, on which a check starts it.
+func wantsCheck(v store.View, s *cluster.Service) bool {
+	return *cmp.Or(s.Options().BackupCheck, new(true)) && slot.HasBackups(v, s)
 }
 
-// wantsCheck reports whether a check starts a service on its backup.
-func wantsCheck(s *cluster.Service) bool { return *cmp.Or(s.Options().BackupCheck, new(true)) }
-
-// checkedServices returns the services of a stack that have backups and want the check.
-func checkedServices(v store.View, stack string) []*cluster.Service {
-	return filter(ownServices(v, stack, nil), func(s *cluster.Service) bool { return wantsCheck(s) && slot.HasBackups(v, s) })
+// needsCheck reports whether a stack runs, and has a service for which wantsCheck holds.
+func needsCheck(v store.View, s *cluster.Stack) bool {
+	runs := s.Revision > 0 && !s.IsDisposable() && !s.IsRemoved() && !s.Ending()
+	return runs && slices.ContainsFunc(ownServices(v, s.Name, nil), func(service *cluster.Service) bool { return wantsCheck(v, service) })
 }
 
 // firstBackups returns the time of the oldest stored backup of each stack.
@@ -115,7 +114,7 @@ func nextCheck(v store.View, earliest time.Time) (stack string, due time.Time) {
 			at = c.Worked.Add(checkEvery)
 		}
 
-		if !first[s.Name].IsZero() && isChecked(s) && (stack == "" || at.Before(due)) && len(checkedServices(v, s.Name)) > 0 {
+		if !first[s.Name].IsZero() && (stack == "" || at.Before(due)) && needsCheck(v, s) {
 			stack, due = s.Name, at
 		}
 	}
@@ -254,7 +253,7 @@ func uncheckedServices(l *Ledger) (names []string) {
 	source := l.Stack.Temporary.For
 
 	for _, s := range ownServices(l.v, source, nil) {
-		copied := l.v.ServiceByName(compose.ServiceName(l.Stack.Name, strings.TrimPrefix(s.Spec.Name, compose.ServiceName(source, ""))))
+		copied := l.v.ServiceByName(compose.SameServiceIn(l.Stack.Name, source, s.Spec.Name))
 		if slot.HasBackups(l.v, s) && (copied == nil || !hasTasks(copied.Spec)) {
 			names = append(names, s.Spec.Name)
 		}
@@ -268,7 +267,7 @@ func uncheckedServices(l *Ledger) (names []string) {
 func failedChecks(v store.View) map[string]string {
 	failed := map[string]string{}
 	for _, s := range store.Stacks.List(v) {
-		if f := s.RestoreCheck.Failure; f != nil && isChecked(s) && len(checkedServices(v, s.Name)) > 0 {
+		if f := s.RestoreCheck.Failure; f != nil && needsCheck(v, s) {
 			failed[s.Name] = sanitize.Line(f.Detail)
 		}
 	}

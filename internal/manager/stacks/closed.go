@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/stackcopy"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -82,7 +83,7 @@ func closedRecord(l *Ledger, from *source, t temporary) *cluster.Stack {
 	record := &cluster.Stack{
 		Seal: &cluster.Seal{
 			SealLists: cluster.SealLists{Registries: limits.Registries, Images: limits.Images},
-			Memory:    cmp.Or(t.memory, limits.Memory), NanoCPUs: limits.NanoCPUs, Since: l.Now, Closed: true,
+			Memory:    cmp.Or(t.memory, limits.Memory), NanoCPUs: limits.NanoCPUs, Since: l.Now, ClosedCopy: true,
 		},
 		Values: cluster.StackValues{Variables: running.AllVariables(), Secrets: map[string][]byte{}, Writers: maps.Clone(from.Stack.Values.Writers)},
 	}
@@ -132,6 +133,9 @@ func closedStack(from *source, stored *compose.Stack, name string) (_ *compose.S
 	for i := range stack.Services {
 		s := &stack.Services[i]
 		stackcopy.SetReplicas(s, replicasOfCopy(from.v, from.v.ServiceByName(s.Spec.Name)))
+		if live := from.have.Service(s.Spec.Name); live != nil {
+			stackcopy.LoadDumpsLike(s, &live.Spec)
+		}
 	}
 	stackcopy.Close(stack)
 	stackcopy.DropMigrations(stack)
@@ -163,9 +167,10 @@ func specsOf(stack *compose.Stack) (specs []*swarm.ServiceSpec) {
 // reduceToCheck leaves running the services of a closed copy that get a backup, and those that they depend on.
 func reduceToCheck(from *source, stack *compose.Stack, data *volumes.CopyPlan, notes []string) error {
 	isChecked := func(s *compose.Service) bool {
-		return stackcopy.Runs(s) && slices.ContainsFunc(data.Pairs, func(p volumes.VolumePair) bool {
-			return p.Service == s.Spec.Name && wantsCheck(p.SourceService)
-		})
+		live := from.v.ServiceByName(compose.ServiceName(from.Stack.Name, s.Name))
+		getsBackup := func(p volumes.VolumePair) bool { return slot.SlotWith(from.v, live, p.Source.Name) > 0 }
+
+		return stackcopy.Runs(s) && live != nil && wantsCheck(from.v, live) && slices.ContainsFunc(data.Pairs, getsBackup)
 	}
 	if !slices.ContainsFunc(stack.Services, func(s compose.Service) bool { return isChecked(&s) }) {
 		reason := "no service of " + from.Stack.Name + " that has a backup can run in a closed copy"

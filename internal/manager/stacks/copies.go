@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -16,7 +17,6 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
-	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -131,23 +131,29 @@ func (d *draft) risksOfReplacing(from *source, data *volumes.CopyPlan) []cluster
 		})
 	}
 
-	return append(risks, lockedDatabases(from, data, d.have.Specs())...)
+	return append(risks, lockedDatabases(from, data, d.Stack, d.have.Specs())...)
 }
 
 // maxNamedHosts limits the host names in the text of a risk.
 const maxNamedHosts = 3
 
 // lockedDatabases returns a risk for each user and password in the copied data that one of specs does not expect.
-func lockedDatabases(from *source, data *volumes.CopyPlan, specs []*swarm.ServiceSpec) (risks []cluster.Risk) {
+func lockedDatabases(from *source, data *volumes.CopyPlan, to string, specs []*swarm.ServiceSpec) (risks []cluster.Risk) {
 	secret := func(name string) string {
 		return string(cmp.Or(store.Secrets.Named(from.v, name), &cluster.Secret{Spec: &swarm.SecretSpec{}}).Spec.Data)
 	}
 
-	for _, pair := range data.Pairs {
-		volume := slices.IndexFunc(from.have.Volumes, func(v skepapi.NodeVolume) bool { return v.Name == pair.Source.Name && v.Database != "" })
-		at := slices.IndexFunc(specs, func(spec *swarm.ServiceSpec) bool { return spec.Name == pair.Service })
-		if volume >= 0 {
-			risks = append(risks, plan.LockedByCopy(from.have.Volumes[volume].Database, pair.SourceService.Spec, specs[at], secret)...)
+	for _, v := range from.have.Volumes {
+		if v.Database == "" || !slices.ContainsFunc(data.Pairs, func(p volumes.VolumePair) bool { return p.Source.Name == v.Name }) {
+			continue
+		}
+
+		for _, s := range from.have.Services {
+			name := compose.SameServiceIn(to, from.Stack.Name, s.Spec.Name)
+			at := slices.IndexFunc(specs, func(spec *swarm.ServiceSpec) bool { return spec.Name == name })
+			if at >= 0 && slices.Contains(from.have.Databases(s.Spec.Name), v.Name) {
+				risks = append(risks, plan.LockedByCopy(v.Database, &s.Spec, specs[at], secret)...)
+			}
 		}
 	}
 
@@ -173,7 +179,7 @@ func (a *API) seedPreview(ctx context.Context, l *Ledger, d *draft) error {
 	d.revision.Copy = &cluster.DataCopy{From: of.Stack.Name}
 	data, err := d.planData(from, specsOf(d.plan.Stack))
 	if err == nil {
-		d.taken.risks = lockedDatabases(from, data, specsOf(d.plan.Stack))
+		d.taken.risks = lockedDatabases(from, data, d.Stack, specsOf(d.plan.Stack))
 	}
 
 	return err

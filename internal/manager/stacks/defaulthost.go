@@ -58,7 +58,7 @@ func offeredHost[T any](v store.View, c cluster.StackCall[T]) (host, reason stri
 	byAdmin := c.Rights == nil || c.Client == cluster.JobClient(c.Stack)
 	allow := "skep stack seal " + c.Stack + " --host-name " + host
 	switch {
-	case own.Closed:
+	case own.ClosedCopy:
 		return "", "it is a closed copy"
 	case own.NoDefaultHost:
 		return "", "an admin has removed its default host name from its seal. An admin allows it again with: " + allow

@@ -324,5 +324,9 @@ func (a *API) check(ctx context.Context, d *draft) error {
 		return err
 	}
 
+	if d.taken.closed != nil { // its seal comes with the revision
+		return a.Control.Proposals.CheckAfter(putRecord(d.v, d.have.Record), proposal)
+	}
+
 	return a.Control.Proposals.Check(ctx, proposal)
 }

@@ -52,7 +52,7 @@ func (d *draft) promote(l *Ledger, from *source) error {
 
 	content.Inactive, content.Unset = nil, nil
 	for _, name := range tested.Inactive {
-		content.Inactive = append(content.Inactive, compose.ServiceName(d.Stack, strings.TrimPrefix(name, compose.ServiceName(from.Stack.Name, ""))))
+		content.Inactive = append(content.Inactive, compose.SameServiceIn(d.Stack, from.Stack.Name, name))
 	}
 
 	d.taken.from = cluster.RevisionRef{Stack: from.Stack.Name, Number: live.Number}

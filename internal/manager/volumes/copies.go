@@ -6,7 +6,6 @@ import (
 	"maps"
 	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
@@ -65,10 +64,7 @@ func (p VolumePair) IsDump() bool { return p.Backup != nil && p.Backup.Kind == c
 func PlanCopy(v store.View, r CopyRequest) (*CopyPlan, error) {
 	p := &CopyPlan{v: v, request: r}
 
-	for _, s := range v.Services() {
-		if s.Spec.Labels[cluster.LabelStack] != r.From || s.HookOf != nil {
-			continue
-		}
+	for _, s := range ownersFirst(v, r.From) {
 		if err := p.pairService(s); err != nil {
 			return nil, err
 		}
@@ -88,6 +84,20 @@ func PlanCopy(v store.View, r CopyRequest) (*CopyPlan, error) {
 	return p, nil
 }
 
+// ownersFirst returns the services of a stack. Of those that share a volume, the one that dumps it or backs it up is first.
+func ownersFirst(v store.View, stack string) []*cluster.Service {
+	rank := func(s *cluster.Service) int {
+		return slices.Index([]bool{s.Options().BackupCommand != nil, slot.HasBackups(v, s), !cluster.Job(s.Spec), true}, true)
+	}
+
+	all := slices.DeleteFunc(slices.Clone(v.Services()), func(s *cluster.Service) bool {
+		return s.Spec.Labels[cluster.LabelStack] != stack || s.HookOf != nil
+	})
+	slices.SortFunc(all, func(a, b *cluster.Service) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Spec.Name, b.Spec.Name)) })
+
+	return all
+}
+
 // DataSlots returns the slots of a service's replicas, as far as they have volumes that slot 1 does not have.
 func DataSlots(v store.View, s *cluster.Service) []int {
 	slots := []int{1}
@@ -105,7 +115,7 @@ func DataSlots(v store.View, s *cluster.Service) []int {
 
 // pairService adds the pairs of a service of the source.
 func (p *CopyPlan) pairService(s *cluster.Service) error {
-	name := compose.ServiceName(p.request.To, strings.TrimPrefix(s.Spec.Name, compose.ServiceName(p.request.From, "")))
+	name := compose.SameServiceIn(p.request.To, p.request.From, s.Spec.Name)
 	at := slices.IndexFunc(p.request.Specs, func(spec *swarm.ServiceSpec) bool { return spec.Name == name })
 	if at < 0 || s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
 		return nil
@@ -195,11 +205,7 @@ func (p *CopyPlan) labelsOf(pair VolumePair) map[string]string {
 
 // noteUnpaired adds a note for the data of each service of the source that is in no pair.
 func (p *CopyPlan) noteUnpaired() {
-	for _, s := range p.v.Services() {
-		if s.Spec.Labels[cluster.LabelStack] != p.request.From || s.HookOf != nil {
-			continue
-		}
-
+	for _, s := range ownersFirst(p.v, p.request.From) {
 		for _, d := range slot.Coverage(p.v, &cluster.Task{ServiceID: s.ID, SpecVersion: s.SpecVersion, Slot: 1}) {
 			isPaired := slices.ContainsFunc(p.Pairs, func(x VolumePair) bool { return x.Source.Name == d.Use.Name })
 			isAbsent := d.Use.Name != "" && d.Use.Volume == nil

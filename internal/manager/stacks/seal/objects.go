@@ -28,7 +28,7 @@ func (a *audit) networks() {
 		if !n.Overlay() || n.Spec.Ingress || n.Spec.ConfigFrom != nil {
 			s.violates(Objects, "is not a plain overlay")
 		}
-		if a.seals[s.stack].Closed && !n.Spec.Internal {
+		if a.seals[s.stack].ClosedCopy && !n.Spec.Internal {
 			s.violates(Border, "is in a closed copy, and must be internal")
 		}
 		ipam := cmp.Or(n.Spec.IPAMOptions, &swarm.IPAMOptions{})

@@ -116,6 +116,6 @@ func isHostPort(p swarm.PortConfig) bool {
 
 // mayHoldData reports whether what a task writes to a mount can reach its successor.
 func mayHoldData(m mount.Mount) bool {
-	directory := m.Type == mount.TypeBind && path.Ext(m.Source) != ".sock" && !isTimeZone(m.Source)
+	directory := m.Type == mount.TypeBind && path.Ext(m.Source) != ".sock" && !cluster.IsTimeZone(m.Source)
 	return !m.ReadOnly && (directory || m.Type == mount.TypeVolume || m.Type == mount.TypeCluster)
 }

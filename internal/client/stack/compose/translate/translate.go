@@ -116,7 +116,7 @@ func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 
 // applyStored gives the stack its host name, and makes it a preview or a closed copy if it is one.
 func (t *translator) applyStored() error {
-	if t.Seal != nil && t.Seal.Closed {
+	if t.Seal != nil && t.Seal.ClosedCopy {
 		stackcopy.Close(t.stack)
 		return nil
 	}
