@@ -78,6 +78,8 @@ func measurements() []measurement {
 		{"deploy-ssh-site", "the same changed line for a service with a host name", 3, deploySiteSSH},
 		{"host-names", "one more host name on a stack that has 500, until three nodes serve it", 5, hostNames},
 		{"values", "through ssh: a changed value until it is live, beside a deploy from the folder", 5, changedValue},
+		{"stack-copy", "a copy of a stack with a PostgreSQL of 1 GB until it answers, beside pg_dump | psql; FS=xfs for that disk", 3, stackCopy},
+		{"promotion", "the promotion of a changed line, beside the deploy that has built it", 5, promotion},
 		{"many-services", "stack deploy of 100 services beside one of ten: new, and with one changed service", 3, manyServices},
 		{"generated", "a changed line in a project without a Dockerfile, beside a good Dockerfile: time and installs; PEER=no", 7, generatedDockerfiles},
 		{"recognition", "stack config in a repository of 100,000 files, beside one of 100; PEER=no", 21, recognition},

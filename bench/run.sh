@@ -51,12 +51,12 @@ scripts/pack-image.sh "$root" "$work/image.tar" 2026-01-01T00:00:00Z "$(dpkg --p
 [ -z "${PREPARE:-}" ] || exit 0
 
 [[ -n $name && $name != throughput ]] || CGO_ENABLED=0 go -C bench build -o "$work/tunnel" ./tunnel
-if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway && $name != data* ]] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
+if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway && $name != data* && $name != stack-copy && $name != promotion ]] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
 	bench/peer.sh "$work/peer"
 fi
 [[ -n ${PEER:-} || -n $name && $name != compose ]] || scripts/build-clients.sh plugins
-[ "$name" != generated ] || scripts/generate-projects.sh >&2
-[[ $name != data-pass* && $name != data-latency ]] || images/build.sh postgres >&2
+[[ $name != generated && $name != promotion ]] || scripts/generate-projects.sh >&2
+[[ $name != data-pass* && $name != data-latency && $name != stack-copy ]] || images/build.sh postgres >&2
 if [ -z "$name" ] || [ "$name" = gateway ]; then
 	bench/peer.sh "$work/proxies" proxies
 	# Debian has no Traefik.

@@ -27,26 +27,36 @@ const (
 // postgresBench has a PostgreSQL on the first of two hosts, each with a disk of its own.
 type postgresBench struct{ data *dataBench }
 
-// withPostgres creates the hosts and a database of a size. Its standby is off until the function protect is called.
-func withPostgres(ctx context.Context, b *bench, fs string, gigabytes int, measure func(*postgresBench) error) error {
+// postgresHosts creates the hosts, which have the image.
+func postgresHosts(ctx context.Context, b *bench, fs string) (*postgresBench, error) {
 	repository := filepath.Join(b.work, "../..")
 	b.peer, b.ours.flags = nil, []string{
 		"--daemon", filepath.Join(repository, "test/hosts/fixtures/smalldisk/testdata/small-disk.sh"),
 		"--daemon-arg=--program=" + b.ours.skep, "--daemon-arg=--fs=" + fs, "--daemon-arg=--size=40G",
 	}
 	if err := errors.Join(b.clear(), b.swarms(ctx, 2, 1)); err != nil {
-		return err
+		return nil, err
 	}
 
 	p := &postgresBench{&dataBench{bench: b, leader: b.ours.hosts[0], dir: b.ours.root + "-data"}}
-	defer os.RemoveAll(p.data.dir)
 	for _, h := range b.ours.hosts {
 		if err := h.load(ctx, filepath.Join(repository, ".cache/images/postgres.tar")); err != nil {
-			return err
+			return nil, err
 		}
 	}
 
-	err := p.commands(ctx, "node update --availability pause h2",
+	return p, nil
+}
+
+// withPostgres creates the hosts and a database of a size. Its standby is off until the function protect is called.
+func withPostgres(ctx context.Context, b *bench, fs string, gigabytes int, measure func(*postgresBench) error) error {
+	p, err := postgresHosts(ctx, b, fs)
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(p.data.dir)
+
+	err = p.commands(ctx, "node update --availability pause h2",
 		"service create --quiet --no-resolve-image --name db --label "+labels.Standby+"=false --mount src=db,dst=/var/lib/postgresql/data postgres start-postgres",
 		"node update --availability active h2")
 	if err == nil {

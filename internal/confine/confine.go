@@ -119,7 +119,7 @@ var allowedLabels = []string{
 	labels.AutoRecover, labels.BackupFreezeLimit, labels.BackupFrequent, labels.BackupLoadCommand, labels.Standby, labels.Timezone,
 	labels.JobTimeout, labels.Schedule, labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused,
 	labels.SecretEnv, labels.SetPassword, labels.StackReferences, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.UpdateWatch,
-	labels.Link, labels.Weight, labels.HookPostCopy, labels.BackupCheck,
+	labels.Link, labels.Weight, labels.HookPostCopy, labels.HookCleans, labels.BackupCheck,
 }
 
 // swarmPrefix begins the labels by which the swarm finds its containers.

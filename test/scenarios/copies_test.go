@@ -108,7 +108,7 @@ func TestACopyLoadsADump(t *testing.T) {
 		m.hasOnly("live", "staging")
 
 		m.Says("was restored and started", "m1", "backup check live")
-		m.Do("m1", m.deploy("live", mallVersion{dbLabels: `, skep.backup.command: "cat /d/rows", skep.backup.load-command: "sh -c 'echo no role; exit 3'"`}))
+		m.Do("m1", m.deploy("live", mallVersion{dbLabels: `, skep.backup.command: "cat /d/rows", skep.backup.load-command: "sh -c 'echo no role >&2; exit 3'"`}))
 		m.Refused(1, "no role", "m1", "backup check live")
 	})
 }
@@ -207,14 +207,17 @@ func TestAPreviewRehearsesItsMigrationOnACleanedCopy(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		const file = `volumes: {data: {}}
 services:
-  migrate: {image: busybox, command: sh -c 'echo migrated >>/d/rows', volumes: ["data:/d"]}
+  migrate:
+    image: busybox
+    entrypoint: sh -c 'echo migrated >>/d/rows'
+    volumes: ["data:/d"]
+    deploy: {labels: {skep.hook.post-copy: "sh -c 'echo nobody >/d/rows'"}}
   db:
     image: busybox
     init: true
     command: sleep 1000d
     volumes: ["data:/d"]
     depends_on: {migrate: {condition: service_completed_successfully}}
-    deploy: {labels: {skep.hook.post-copy: "sh -c 'echo nobody >/d/rows'"}}
 `
 		repository := machines.NewRepository(t)
 		repository.Push(file)

@@ -42,6 +42,11 @@ func DropMigrations(stack *compose.Stack) {
 		if isJob(*s) {
 			inherited[s.Name] = after
 		}
+		if isJob(*s) && s.Spec.Labels[labels.HookPostCopy] != "" { // it stays without tasks, as the model of a cleaning job
+			s.OneShot, s.Spec.Mode = false, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: new(uint64)}}
+			delete(s.Spec.Labels, labels.JobTimeout)
+		}
+
 		for _, label := range []string{labels.HookPre, labels.HookPost, labels.HookOnCreate} {
 			delete(s.Spec.Labels, label)
 		}
@@ -140,7 +145,7 @@ func AddCleaning(stack *compose.Stack, at int, command []string, secret bool) {
 	maps.DeleteFunc(spec.Labels, func(label, _ string) bool {
 		return !slices.Contains([]string{compose.LabelStack, compose.LabelImage, labels.SecretEnv, labels.Link, labels.StackReferences}, label)
 	})
-	spec.Labels[labels.JobTimeout] = timeout
+	spec.Labels[labels.JobTimeout], spec.Labels[labels.HookCleans] = timeout, "true"
 
 	if secret {
 		masks := maps.Collect(maps.All(references.MasksOf(spec.Labels)))

@@ -190,7 +190,7 @@ func reduceToPrepare(from *source, stack *compose.Stack, data *volumes.CopyPlan,
 	for _, live := range filter(from.cleaners(), func(*cluster.Service) bool { return cleans }) {
 		at := slices.IndexFunc(stack.Services, func(s compose.Service) bool { return compose.ServiceName(from.Stack.Name, s.Name) == live.Spec.Name })
 		if at < 0 {
-			return errs.Conflictf("the service %s, which cleans the data, is a job or cannot run in a closed copy", live.Spec.Name)
+			return errs.Conflictf("the service %s, which cleans the data, cannot run in a closed copy", live.Spec.Name)
 		}
 
 		cleaners[at] = live

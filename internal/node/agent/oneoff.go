@@ -24,7 +24,7 @@ func startedByClient(t *nodeapi.WantedTask) bool {
 
 // keepCommand removes the part of an entrypoint that would run instead of a one-off command or a hook.
 func keepCommand(c *container.Config, t *nodeapi.WantedTask, img Image) {
-	if t.ServiceLabels[labels.HookOf] == "" || len(c.Cmd) == 0 {
+	if t.ServiceLabels[labels.HookOf]+t.ServiceLabels[labels.HookCleans] == "" || len(c.Cmd) == 0 {
 		return
 	}
 

@@ -42,6 +42,7 @@ const (
 	GatewayCert        = "skep.gateway.certificate"
 	GatewayCredentials = "skep.gateway.credentials"
 	GatewayDomain      = "skep.gateway.domain"
+	HookCleans         = "skep.hook.cleans"
 	HookOf             = "skep.hook.of"
 	HookOnCreate       = "skep.hook.on-create"
 	HookPost           = "skep.hook.post-update"

@@ -42,6 +42,7 @@ type Options struct {
 	GatewayCert        bool
 	GatewayCredentials bool
 	GatewayDomain      string
+	HookCleans         bool
 	HookOf             string // id of a service
 	HookPostCopy       []string
 	BackupCheck        *bool

@@ -134,6 +134,13 @@ var generalRows = []Label{
 		Help:    "Allows the secret as `--dns-secret` or `--acme-eab-secret` of `skep gateway enable`, which sets the label. Only admins can mount it.",
 	},
 	{
+		Name: HookCleans, On: []Noun{Service}, Example: "true", Internal: true,
+		parse:   func(o *Options, v string) error { return set(&o.HookCleans, v, boolean) },
+		Values:  "`true`",
+		Default: "",
+		Help:    "Set by the leader on the job that cleans a copy, whose command runs behind the entrypoint as that of a hook does.",
+	},
+	{
 		Name: HookOf, On: []Noun{Service}, Example: "ID", Internal: true,
 		parse:   func(o *Options, v string) error { return set(&o.HookOf, v, text) },
 		Values:  "Id of a service",

@@ -24,7 +24,7 @@ const managersName = "swarm.example.com"
 //	```sh on=m1 NODE=w1     typed on the machine m1, with w1 for the word NODE
 //	```sh not-typed         left out
 //	```sh unwell            `skep status` may exit with 2
-//	```yaml compose.yaml    written to this file, as is a Dockerfile, and a script with a path
+//	```yaml compose.yaml    written to this file, as are a Dockerfile, a Procfile, and a script with a path
 func TestManual(t *testing.T) {
 	fleet.ParallelLong(t)
 	f := fleet.New(t, "host")
@@ -62,7 +62,7 @@ type block struct {
 	file string // the file to write it to; if empty, the block holds commands
 }
 
-var fence = regexp.MustCompile("(?ms)^```(sh|yaml|dockerfile)\\b *([^\n]*)\n(.*?)^```$")
+var fence = regexp.MustCompile("(?ms)^```(sh|yaml|dockerfile|procfile)\\b *([^\n]*)\n(.*?)^```$")
 
 // These parts of pages need another swarm, or another moment, than the rest of their page. A part is named
 // PAGE#HEADING and ends where the next one begins. The name of the page stands for what precedes its first part.
