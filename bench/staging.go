@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// databaseStack is a PostgreSQL on the first host.
+// databaseStack is a PostgreSQL with a volume.
 const databaseStack = `volumes: {data: {}}
 services:
   db:
@@ -17,11 +17,11 @@ services:
     command: start-postgres
     volumes: ["data:/var/lib/postgresql/data"]
     healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1], interval: 5s, start_period: 5m, start_interval: 100ms}
-    deploy: {labels: {skep.standby: "false"}, placement: {constraints: [node.hostname == h1]}}
+    deploy: {labels: {skep.standby: "${STANDBY:-true}"}}
 `
 
 // stackCopy measures how long a copy of a PostgreSQL of 1 GB takes until it answers, beside pg_dump | psql into a server that
-// runs already.
+// runs already. The source has its standby, as it does by default.
 func stackCopy(ctx context.Context, b *bench) error {
 	p, err := postgresHosts(ctx, b, cmp.Or(os.Getenv("FS"), "ext4"))
 	if err != nil {
@@ -45,9 +45,12 @@ func stackCopy(ctx context.Context, b *bench) error {
 	}
 
 	const deploy, ask = "skep stack deploy --resolve-image never ", "; skep exec trial_db.1 psql -c 'TABLE pgbench_branches'"
-	const remove = "skep stack rm --volumes --yes trial"
-	fill := fmt.Sprintf("; skep exec shop_db.1 sh -c 'pgbench -i -q -s %d && psql -c checkpoint'", scaleOfGB)
-	if err := cmp.Or(write(p.data.dir, "compose.yaml", databaseStack), script(nil, deploy+"shop"+fill)); err != nil {
+	const onFirst, remove = "skep node update --availability pause h2; ", "skep stack rm --volumes --yes trial"
+	fill := fmt.Sprintf("; skep exec shop_db.1 sh -c 'pgbench -i -q -s %d && psql -c checkpoint'; skep node update --availability active h2", scaleOfGB)
+	if err := cmp.Or(write(p.data.dir, "compose.yaml", databaseStack), script(nil, onFirst+deploy+"shop"+fill)); err != nil {
+		return err
+	}
+	if err := p.awaitPass(ctx); err != nil {
 		return err
 	}
 
@@ -58,7 +61,7 @@ func stackCopy(ctx context.Context, b *bench) error {
 			lines   string
 		}{
 			{b.ours, "skep stack copy shop trial" + ask},
-			{nil, remove + "; " + deploy + "trial"},
+			{nil, remove + "; STANDBY=false " + deploy + "trial"},
 			{byDump, "skep exec shop_db.1 pg_dump | skep exec -i trial_db.1 psql -v ON_ERROR_STOP=1" + ask},
 			{nil, "skep stack rm --purge --yes --no-backup trial"},
 		} {

@@ -68,7 +68,11 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 
 // inventoryOf describes the record of a stack, which need not exist.
 func inventoryOf(v store.View, name string, rights *cluster.ClientRights) skepapi.StackInventory {
-	s := cmp.Or(store.Stacks.Get(v, name), &cluster.Stack{})
+	s := store.Stacks.Get(v, name)
+	if s == nil || s.IsClosed() { // the record of a closed copy goes with its volumes
+		s = &cluster.Stack{}
+	}
+
 	in := skepapi.StackInventory{
 		Keys: s.AgeKey != "", Sealed: s.Seal != nil, Revisions: len(store.History(v, name)), Warnings: doorWarnings(v, name, rights),
 		Settings: !s.Settings.IsZero() || s.Maintenance != nil || s.Values.Backup != "",

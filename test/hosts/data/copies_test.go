@@ -29,7 +29,7 @@ services:
     image: busybox
     init: true
     volumes: ["./site:/site:ro"]
-    command: [sh, -c, "while sleep 1; do wget -q -T 1 -O- --post-data {} %s/$$(hostname); echo >>/tmp/attempts; done"]
+    command: [sh, -c, "while sleep 1; do timeout 1 wget -q -O- --post-data {} %s/$$(hostname); echo >>/tmp/attempts; done"]
 `
 
 func TestAClosedCopyMakesNoCallAndATornBackupIsFound(t *testing.T) {
