@@ -283,7 +283,7 @@ var packages = []importRule{
 		"api/plan", "api/specdiff", "client/gatewayclient", "client/taskwait"},
 		"it uses the Engine API only, so that the same page comes from a laptop and from a manager"},
 	{"client/stack", []string{"api/plan", "api/revision", "api/specdiff", "api/readiness", "cluster/imageref", "confine", "cluster", "client/loglines",
-		"client/taskwait", "api/logmerge", "api/rawapi", "client/display", "client/reach", "api/filelist"},
+		"client/taskwait", "api/logmerge", "api/rawapi", "client/display", "client/reach", "api/filelist", "api/stackcopy"},
 		"it uses the Engine API only and stores its data in the swarm"},
 	{"client/stackjob", []string{"cluster", "git", "client/stack"}, "it has a repository and the Engine API only"},
 	{"client/registry", []string{"client/display", "cluster", "api/rawapi"}, "it uses the Engine API only; managers tell the nodes of the registry"},

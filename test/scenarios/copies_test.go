@@ -60,7 +60,7 @@ func TestACopyIntoAStackKeepsItsCodeAndSetsItsDataAside(t *testing.T) {
 		m.addStaging(mallVersion{number: 2})
 
 		r := m.Try("m1", "stack copy staging live")
-		contains(t, r.Err, "the data of live, which serves live.test, is replaced by that of staging", "no job removes personal data", "--yes")
+		contains(t, r.Err, "the data of live, which serves live.test, will be replaced by that of staging", "no job removes personal data", "--yes")
 		if r.Exit != 1 || len(m.history("live")) != 1 {
 			t.Fatalf("the copy with swapped names: %+v", r)
 		}
@@ -120,7 +120,7 @@ func TestNothingReadsACopyBeforeItIsCleaned(t *testing.T) {
 
 		var out bytes.Buffer
 		args := []string{fleet.SkepBin(), "stack", "copy", "--yes", "live", "staging"}
-		wait := m.Start(t.Context(), []string{"DOCKER_HOST=unix://" + m.Socket("m1")}, args, &out, &out)
+		wait := m.Start(m.t.Context(), []string{"DOCKER_HOST=unix://" + m.Socket("m1")}, args, &out, &out)
 
 		m.Prints("m1", "service ls", "web-post-copy")
 		m.has("staging", "tester", 1)
@@ -218,12 +218,14 @@ services:
     command: sleep 1000d
     volumes: ["data:/d"]
     depends_on: {migrate: {condition: service_completed_successfully}}
+  web: {image: skep/whoami, deploy: {labels: {skep.http.host: "${SKEP_HOST:-shop.test}", skep.http.port: "80", skep.http.tls: local}}}
 `
 		repository := machines.NewRepository(t)
 		repository.Push(file)
 		f.Do("m1", "gateway enable --no-acme")
 		f.Do("m1", "access enable")
 		f.Do("m1", "access create editor --role none --no-context -q")
+		f.Do("m1", "stack seal shop --host-name shop.test")
 		f.Do("m1", "stack follow shop "+repository.URL)
 		f.Do("m1", "exec shop_db.1 sh -c", "echo customer >/d/rows")
 
@@ -237,5 +239,40 @@ services:
 		f.Running("m1", preview+"_db", 1)
 		f.OutputIs("nobody\nmigrated", "m1", "exec "+preview+"_db.1 cat /d/rows")
 		f.OutputIs("customer", "m1", "exec shop_db.1 cat /d/rows")
+	})
+}
+
+// A file does not tell a server that is not restarted from a command that ends.
+func TestServersThatMayEndAreCopiedWithTheirData(t *testing.T) {
+	const file = `services:
+  db: {image: busybox, init: true, restart: "no", command: sleep 1000d, volumes: ["data:/d"]}
+  seed: {image: busybox, restart: "no", command: "sh -c 'echo seed >/s/rows'", volumes: ["seeds:/s"]}
+  web: {image: busybox, init: true, restart: "no", command: sleep 1000d, depends_on: [db], deploy: {labels: {skep.hook.post-copy: "true"}}}
+volumes: {data: {}, seeds: {}}
+`
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		m := mall{Fleet: f, t: t}
+		for _, stack := range []string{"live", "staging"} {
+			m.Do("m1", "stack deploy -c "+f.File(file)+" "+stack)
+			m.write(stack, stack)
+		}
+
+		m.Do("m1", "stack copy --yes live staging")
+		m.Do("m1", "stack copy live trial")
+
+		m.Says("live", "m1", "exec staging_db.1 cat /d/rows")
+		m.Says("live", "m1", "exec trial_db.1 cat /d/rows")
+		m.Says("1/1", "m1", "service ls --filter name=trial_web")
+	})
+}
+
+func TestACopyDoesNotFillADisk(t *testing.T) {
+	inMall(t, "m1", mallVersion{}, func(m mall) {
+		m.addStaging(mallVersion{})
+		m.Simulation().(*machines.Fleet).FillDisk("m1", 85)
+
+		m.Refused(2, "does not fit", "m1", "stack copy --yes live staging")
+		m.has("staging", "tester", 1)
+		contains(t, m.Try("m1", "status").Out, "skep stack copy live staging")
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/sim/machines"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/tenant"
@@ -46,9 +45,9 @@ func TestTheRestoreCheckFindsABackupThatDoesNotStart(t *testing.T) {
 func TestARestoreCheckWithoutRoomSaysSo(t *testing.T) {
 	inMall(t, "m1", mallVersion{}, func(m mall) {
 		m.Do("m1", "backup run live_db")
-		m.Simulation().(*machines.Fleet).FillDisk("m1", 88)
+		m.Do("m1", "node update --availability pause m1")
 
-		m.Refused(1, "was not checked", "m1", "backup check live")
+		m.Refused(1, "memory to spare", "m1", "backup check live")
 		contains(t, m.Try("m1", "status").Out, "cannot run: ")
 		await.Warning(m.Fleet, "m1", false, "does not start")
 		m.hasOnly("live")

@@ -186,7 +186,7 @@ func LockedByCopy(database string, source, target *swarm.ServiceSpec, secret fun
 		remedy := "Give both stacks the same value"
 		labelled := withLabel(&compose.Service{Spec: *target}, labels.SetPassword, "true")
 		if slices.Contains(followedPasswords(&labelled.Spec), name) {
-			remedy = "Give the service the label " + labels.SetPassword + "=true"
+			remedy = "Before the copy, give " + target.Name + " the label " + labels.SetPassword + "=true. After it, restart that service too"
 		}
 
 		risks = append(risks, cluster.Risk{

@@ -19,11 +19,11 @@ import (
 // The functions in this file choose what runs in a closed copy.
 
 // DropMigrations removes the jobs and hooks of a stack, so that its data stays as it was copied. The services that waited
-// for a job wait for what that has waited for.
-func DropMigrations(stack *compose.Stack) {
+// for a job wait for what that has waited for. A service that may end counts as a job if hasEnded holds for its name.
+func DropMigrations(stack *compose.Stack, hasEnded func(service string) bool) {
 	inherited := map[string][]compose.After{}
 	isJob := func(s compose.Service) bool {
-		return (compose.Job(&s.Spec) || s.OneShot) && !readiness.Scheduled(&s.Spec)
+		return (compose.Job(&s.Spec) || s.OneShot && hasEnded(s.Spec.Name)) && !readiness.Scheduled(&s.Spec)
 	}
 
 	for i := range stack.Services { // each comes after those that it depends on
@@ -42,7 +42,8 @@ func DropMigrations(stack *compose.Stack) {
 		if isJob(*s) {
 			inherited[s.Name] = after
 		}
-		if isJob(*s) && s.Spec.Labels[labels.HookPostCopy] != "" { // it stays without tasks, as the model of a cleaning job
+		// It stays without tasks, as the model of a cleaning job or for its volumes.
+		if isJob(*s) && (s.Spec.Labels[labels.HookPostCopy] != "" || !compose.Job(&s.Spec)) {
 			s.OneShot, s.Spec.Mode = false, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: new(uint64)}}
 			delete(s.Spec.Labels, labels.JobTimeout)
 		}

@@ -116,6 +116,9 @@ func summarizeCopy(w io.Writer, r *cluster.Revision, services int) {
 	text := fmt.Sprintf("Stack %s runs on a %s: %s", r.Stack, revision.Title(r), english.Count(services, "service"))
 	if r.Cause == cluster.ByCopy {
 		text += ", closed. Remove it with: skep stack rm --volumes " + r.Stack
+	} else if r.Cause == cluster.ByRestart {
+		text += ". To go back, find the newest volumes " + r.Stack + "_*" + cluster.AsideMark + "* with 'skep volume ls --nodes', " +
+			"and run 'skep volume move --existing VOLUME NODE' for each"
 	}
 
 	fmt.Fprintln(w, sanitize.Line(text))

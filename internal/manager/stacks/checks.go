@@ -36,6 +36,8 @@ const (
 	checkLimit = 12 * time.Hour
 	// measureTime is how long a new leader measures the use of memory before it begins a check by itself.
 	measureTime = 10 * time.Minute
+	// firstMeasureSeconds is how long a check waits until the memory of any node is known.
+	firstMeasureSeconds = 60
 	// keptMemory is the share of a node's memory that a check leaves free.
 	keptMemory = 0.1
 	// leastCheckMemory is what a check needs on a node, however little its source uses now.
@@ -54,6 +56,8 @@ func (a *API) checkRestore(ctx context.Context, c cluster.StackCall[struct{}]) (
 			return errs.Deniedf("the stack %s is outside of your part of the swarm", c.Stack)
 		case !checksRun(v):
 			return errs.Conflictf("the swarm is a drill, or is being restored or upgraded, and checks no backups")
+		case len(servicesOf(v, c.Stack)) == 0:
+			return errs.NotFoundf("nothing found in stack: %s", c.Stack)
 		case store.History(v, c.Stack).Live().Number == 0:
 			return errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", c.Stack)
 		case firstBackups(v)[c.Stack].IsZero() || !needsCheck(v, s):
@@ -134,7 +138,14 @@ func (l *Loop) beginCheck(ctx context.Context, stack string) {
 		Body:  skepapi.Submission{Cause: cluster.ByCopy, From: stack, Time: time.Now()},
 	}
 
-	usage, err := l.API.Control.Usage.Get(ctx, skepapi.UsageQuery{})
+	var usage skepapi.Usage
+	var err error
+	for range firstMeasureSeconds { // a user may ask right after the start of the leader
+		usage, err = l.API.Control.Usage.Get(ctx, skepapi.UsageQuery{})
+		if err != nil || len(spareMemory(l.Store.View(), usage)) > 0 || !reconcile.Sleep(ctx, time.Second) {
+			break
+		}
+	}
 	if err == nil {
 		t.nodes, t.memory, err = placeCheck(l.Store.View(), stack, usage)
 	}
@@ -235,7 +246,7 @@ func endCheck(l *Ledger) bool {
 	case slices.Contains(obstacleCodes, f.Code):
 		c.Obstacle = renamed(f.Detail)
 	default:
-		c.Failure = &cluster.Failure{Code: f.Code, Service: renamed(f.Service), Detail: renamed(f.Detail), Output: f.Output}
+		c.Failure = &cluster.Failure{Code: f.Code, Service: renamed(f.Service), Detail: "in a copy from its backups, " + renamed(f.Detail), Output: f.Output}
 	}
 
 	l.write(store.Stacks.Update(&source))

@@ -110,7 +110,14 @@ func lastBackupTime(v store.View, stack string, until time.Time) (last time.Time
 }
 
 // closedStack returns a stored stack of a source as that of a closed copy, with notes about what it lacks.
-func closedStack(from *source, stored *compose.Stack, name string) (_ *compose.Stack, notes []string, _ error) {
+func closedStack(from *source, stored *compose.Stack, name string) (*compose.Stack, []string, error) {
+	stack, notes := runnableWhenClosed(from, stored)
+
+	return stack, notes, stackcopy.Renaming{To: name, Sealed: true, Files: from.files}.Apply(stack)
+}
+
+// runnableWhenClosed is closedStack with the names of the source.
+func runnableWhenClosed(from *source, stored *compose.Stack) (_ *compose.Stack, notes []string) {
 	stack := stackcopy.Clone(stored)
 	plan.KeepPaths(specsOf(stack), from.Stack)
 
@@ -138,10 +145,13 @@ func closedStack(from *source, stored *compose.Stack, name string) (_ *compose.S
 		}
 	}
 	stackcopy.Close(stack)
-	stackcopy.DropMigrations(stack)
+	stackcopy.DropMigrations(stack, func(name string) bool {
+		live := from.have.Service(name)
+		return live == nil || from.have.Ended[live.ID]
+	})
 	stackcopy.DropIdleDependencies(stack)
 
-	return stack, notes, stackcopy.Renaming{To: name, Sealed: true, Files: from.files}.Apply(stack)
+	return stack, notes
 }
 
 // replicasOfCopy returns the fewest replicas with which a copy has all data of a service, which may be nil.

@@ -79,7 +79,8 @@ func (d *draft) replaceData(l *Ledger, from *source) error {
 // planData completes the copy of a draft for the services that its stack will have.
 func (d *draft) planData(from *source, specs []*swarm.ServiceSpec) (*volumes.CopyPlan, error) {
 	c := d.revision.Copy
-	data, err := volumes.PlanCopy(d.v, volumes.CopyRequest{From: c.From, To: d.Stack, Specs: specs, Time: c.Time, Nodes: c.Nodes})
+	request := volumes.CopyRequest{From: c.From, To: d.Stack, Specs: specs, Time: c.Time, Nodes: c.Nodes}
+	data, err := volumes.PlanCopy(d.v, request)
 	if err != nil {
 		return nil, err
 	}
@@ -89,6 +90,26 @@ func (d *draft) planData(from *source, specs []*swarm.ServiceSpec) (*volumes.Cop
 		c.Cleans = len(from.cleaners()) > 0 && !from.Stack.IsClosed()
 		if c.Cleans || slices.ContainsFunc(data.Pairs, volumes.VolumePair.IsDump) {
 			c.Via = cluster.TemporaryName(d.Stack, "copy", ident.New())
+		}
+	}
+
+	if c.Via != "" { // only the data of its services arrives
+		stored, err := from.contentAt(from.Now)
+		if err != nil {
+			return nil, err
+		}
+
+		via, notes := runnableWhenClosed(from, stored.Stack)
+		request.Specs = filter(specs, func(spec *swarm.ServiceSpec) bool {
+			return slices.ContainsFunc(via.Services, func(s compose.Service) bool { return compose.ServiceName(d.Stack, s.Name) == spec.Name })
+		})
+		all := len(data.Pairs)
+		if data, err = volumes.PlanCopy(d.v, request); err != nil {
+			return nil, err
+		}
+		if len(data.Pairs) < all {
+			data.Notes = append(data.Notes, "the data is prepared in a closed copy, which has no jobs")
+			data.Notes = append(data.Notes, notes...)
 		}
 	}
 
@@ -119,8 +140,8 @@ func (d *draft) risksOfReplacing(from *source, data *volumes.CopyPlan) []cluster
 	}
 
 	risks := []cluster.Risk{{
-		Code: cluster.DataReplaced, Subject: subject, Text: "the data of " + target + " is replaced by that of " + from.Stack.Name,
-		Remedy: "Its present data is set aside in volumes *" + cluster.AsideMark + "*",
+		Code: cluster.DataReplaced, Subject: subject, Text: "the data of " + target + " will be replaced by that of " + from.Stack.Name,
+		Remedy: "Its present data is then set aside in volumes *" + cluster.AsideMark + "*",
 	}}
 
 	if len(from.cleaners()) == 0 && !d.have.Record.IsClosed() {
@@ -161,7 +182,7 @@ func lockedDatabases(from *source, data *volumes.CopyPlan, to string, specs []*s
 }
 
 // seedPreview gives the first commit of a preview a cleaned copy of the data of its stack, if an admin has asked for that.
-func (a *API) seedPreview(ctx context.Context, l *Ledger, d *draft) error {
+func (d *draft) seedPreview(ctx context.Context, a *API, l *Ledger) error {
 	if l.Stack.Preview == nil || d.build == "" || l.History.Live().Number != 0 {
 		return nil
 	}
@@ -171,7 +192,7 @@ func (a *API) seedPreview(ctx context.Context, l *Ledger, d *draft) error {
 		return nil
 	}
 
-	from := a.newSource(ctx, of, d.Stack)
+	from := newSource(ctx, a, of, d.Stack)
 	if len(from.cleaners()) == 0 {
 		return errs.Invalidf("the preview gets no data, because no service of %s has the label %s to clean it", of.Stack.Name, labels.HookPostCopy)
 	}

@@ -82,9 +82,14 @@ func failureOfTemporary(to *cluster.Stack, c *cluster.DataCopy, made *cluster.Re
 		f.Output = ""
 	}
 
+	outcome := "nothing was changed"
+	if to.IsClosed() {
+		outcome = "no data was copied; 'skep stack rm --purge " + to.Name + "' removes the stack with its values"
+	}
+
 	return cluster.Failure{
 		Code: f.Code, Output: f.Output,
-		Detail: fmt.Sprintf("the copy of %s was not used, because %s: %s\nnothing was changed", c.From, reason, f.Detail),
+		Detail: fmt.Sprintf("the copy of %s was not used, because %s: %s\n%s", c.From, reason, f.Detail, outcome),
 	}
 }
 

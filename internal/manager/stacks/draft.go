@@ -65,7 +65,7 @@ func (a *API) newDraft(ctx context.Context, l *Ledger, c cluster.StackCall[skepa
 	var err error
 	switch {
 	case s.From != "":
-		err = a.takeFromSource(ctx, l, d)
+		err = d.takeFromSource(ctx, a, l)
 	case s.Keep:
 		err = d.keep(l.History.Live())
 	case s.Cause == cluster.ByRestart:
@@ -90,7 +90,7 @@ func (a *API) newDraft(ctx context.Context, l *Ledger, c cluster.StackCall[skepa
 	if s.OwnRights && d.content != nil && (d.content.Author != "" || s.Cause == cluster.ByPromotion) {
 		d.plan.Distrust()
 	}
-	if err := a.seedPreview(ctx, l, d); err != nil {
+	if err := d.seedPreview(ctx, a, l); err != nil {
 		return nil, err
 	}
 
@@ -301,7 +301,7 @@ func (a *API) settled(d *draft) bool {
 
 // check returns the error with which the swarm would refuse a step of a draft. It changes nothing.
 func (a *API) check(ctx context.Context, d *draft) error {
-	if err := cmp.Or(d.plan.CheckPossible(), a.permitTaken(ctx, d)); err != nil {
+	if err := cmp.Or(d.plan.CheckPossible(), d.permitTaken(ctx, a)); err != nil {
 		return err
 	}
 

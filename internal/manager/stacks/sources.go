@@ -31,7 +31,7 @@ type source struct {
 }
 
 // takeFromSource plans a promotion or a copy, if the client has both stacks.
-func (a *API) takeFromSource(ctx context.Context, l *Ledger, d *draft) error {
+func (d *draft) takeFromSource(ctx context.Context, a *API, l *Ledger) error {
 	name := d.Body.From
 	from := NewLedger(l.Now, l.v, name)
 
@@ -54,14 +54,14 @@ func (a *API) takeFromSource(ctx context.Context, l *Ledger, d *draft) error {
 	}
 
 	if d.Body.Cause == cluster.ByPromotion {
-		return d.promote(l, a.newSource(ctx, from, d.Stack))
+		return d.promote(l, newSource(ctx, a, from, d.Stack))
 	}
 
-	return d.copyInto(l, a.newSource(ctx, from, d.Stack))
+	return d.copyInto(l, newSource(ctx, a, from, d.Stack))
 }
 
 // newSource returns the stack of a ledger as the source for the stack to.
-func (a *API) newSource(ctx context.Context, l *Ledger, to string) *source {
+func newSource(ctx context.Context, a *API, l *Ledger, to string) *source {
 	known := map[string]string{}
 	files := func(ref string) (_ string, err error) {
 		if known[ref] == "" {
@@ -182,7 +182,7 @@ func (d *draft) take(from *source, content revision.Content) error {
 
 // permitTaken checks the configs and secrets that a draft takes from its source as if its client had sent them, and gives
 // them and the content their author.
-func (a *API) permitTaken(ctx context.Context, d *draft) error {
+func (d *draft) permitTaken(ctx context.Context, a *API) error {
 	if d.Body.From == "" || d.revision.Cause == cluster.ByRestart {
 		return nil
 	}

@@ -2,9 +2,12 @@ package containers
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -103,9 +106,30 @@ func (i Images) HasFiles(ctx context.Context, f imageref.Files) (bool, error) {
 }
 
 // CopyFiles returns the reference of uploaded files for another stack.
-func (Images) CopyFiles(_ context.Context, ref, stack string) (string, error) {
+func (i Images) CopyFiles(_ context.Context, ref, stack string) (string, error) {
 	_, id, _ := strings.Cut(ref, "@")
-	return cluster.FilesRepository + ":" + stack + "@" + id, nil
+	source := filepath.Join(i.Files, id)
+
+	var f imageref.Files
+	recorded, err := os.ReadFile(source + ".json")
+	if err = cmp.Or(err, json.Unmarshal(recorded, &f)); err != nil {
+		return "", err
+	}
+
+	f.Stack = stack
+	err = os.CopyFS(filepath.Join(i.Files, f.ID().String()), os.DirFS(source))
+	if errors.Is(err, fs.ErrExist) {
+		return f.Ref(), nil
+	}
+
+	return f.Ref(), cmp.Or(err, i.record(f))
+}
+
+// record stores the layers of shipped files.
+func (i Images) record(f imageref.Files) error {
+	text, err := json.Marshal(f)
+
+	return cmp.Or(err, os.MkdirAll(i.Files, 0o755), os.WriteFile(filepath.Join(i.Files, f.ID().String()+".json"), text, 0o600))
 }
 
 // AddFiles unpacks the files of a project. Links and owners are not simulated.
@@ -113,7 +137,7 @@ func (i Images) AddFiles(_ context.Context, f imageref.Files, layer io.Reader, _
 	for archive := tar.NewReader(layer); ; {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			return nil
+			return i.record(f)
 		} else if err != nil {
 			return err
 		}

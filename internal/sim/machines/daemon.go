@@ -128,7 +128,7 @@ func (d *daemon) startNode(ctx context.Context) {
 		Lines: func(ctx context.Context, task string, n int, since time.Time) []string {
 			return swarmapi.Lines(ctx, d.node, task, n, since)
 		},
-		Permit: d.permitter.Permit, RunJob: d.runJob, ListBranches: listBranches, CopyFiles: containers.Images{}.CopyFiles, Usage: d.usage,
+		Permit: d.permitter.Permit, RunJob: d.runJob, ListBranches: listBranches, CopyFiles: d.engine.Images.CopyFiles, Usage: d.usage,
 		Registry: digestOf,
 		SealedRegistry: func(ctx context.Context, _ nodeapi.ImageRights, ref, auth string) (string, error) {
 			return digestOf(ctx, ref, auth)

@@ -64,6 +64,9 @@ func (p *Found) advise(h cluster.History, r *cluster.Revision, undone bool) {
 
 	const again = "Correct the cause and deploy again; a deploy of the old files also ends this problem."
 	switch {
+	case r.Copy != nil && r.Cause != cluster.ByCommit:
+		p.Title = "The copy of " + r.Copy.From + " into stack " + p.Name + " failed"
+		p.Advice = fmt.Sprintf("Correct the cause, which may be in %s, and run 'skep stack copy %[1]s %s' again.", r.Copy.From, p.Name)
 	case r.FailedWith(cluster.FailedRestore):
 		p.Advice = fmt.Sprintf("The data is not restored. Correct the cause, and run 'skep stack rollback --data %s %d'.", p.Name, r.BackTo)
 	case !undone && (r.BackTo != 0 || r.UndoneBy != 0):
