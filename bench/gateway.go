@@ -28,7 +28,22 @@ type httpProxy struct {
 // gateway measures the gateway's proxy beside Traefik, HAProxy and nginx, on the loopback of a network namespace.
 // Each proxy has the first core; wrk and the backend, an nginx that answers with 1 kB, share the second. No proxy
 // writes an access log, and all add X-Forwarded-For and keep their connections to the backend.
-func gateway(ctx context.Context, b *bench) error {
+func gateway(ctx context.Context, b *bench) error { return onLoopback(ctx, b.measureProxies) }
+
+// gatewayRelease measures the gateway in the same way beside that of 1.3.0.
+func gatewayRelease(ctx context.Context, b *bench) error { return onLoopback(ctx, b.measureRelease) }
+
+// onLoopback runs a measurement in a new network namespace, with a directory that has the files of the proxies.
+func onLoopback(ctx context.Context, measure func(ctx context.Context, dir string) error) error {
+	dir, err := os.MkdirTemp("", "skep-bench-gateway")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if err := writeProxyFiles(dir); err != nil {
+		return err
+	}
+
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // the thread ends with the goroutine, and the namespace and the processes with it
@@ -36,24 +51,17 @@ func gateway(ctx context.Context, b *bench) error {
 			done <- err
 			return
 		}
-		done <- b.measureProxies(ctx)
+		up := exec.CommandContext(ctx, "ip", "link", "set", "lo", "up")
+		if _, err := output(up, up.Run); err != nil {
+			done <- err
+			return
+		}
+		done <- measure(ctx, dir)
 	}()
 	return <-done
 }
 
-func (b *bench) measureProxies(ctx context.Context) error {
-	dir, err := os.MkdirTemp("", "skep-bench-gateway")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	up := exec.CommandContext(ctx, "ip", "link", "set", "lo", "up")
-	if _, err := output(up, up.Run); err != nil {
-		return err
-	}
-	if err := writeProxyFiles(dir); err != nil {
-		return err
-	}
+func (b *bench) measureProxies(ctx context.Context, dir string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err

@@ -42,8 +42,9 @@ func writeProxyFiles(dir string) error {
 		return err
 	}
 	for name, text := range map[string]string{
-		"site.pem":     certificate,
-		"backend.conf": nginxPreamble + `server { listen 127.0.0.1:8000; return 200 "` + strings.Repeat("x", bodySize) + `"; } }`,
+		"site.pem": certificate,
+		"backend.conf": nginxPreamble + `server { listen 127.0.0.1:8000; location /failing { return 500; }
+	location / { return 200 "` + strings.Repeat("x", bodySize) + `"; } } }`,
 		"nginx.conf": nginxPreamble + `upstream backend { server 127.0.0.1:8000; keepalive 64; keepalive_requests 100000000; }
 	server {
 		listen 127.0.0.1:8030; listen 127.0.0.1:8031 ssl; server_name localhost;
@@ -149,6 +150,7 @@ func (fixedFeed) Watch(ctx context.Context, apply func(feed.Update)) error {
 }
 
 func (fixedFeed) Checked(context.Context, feed.SiteAnswer) error          { return nil }
+func (fixedFeed) Keep(context.Context, []feed.KeptRequest) error          { return nil }
 func (fixedFeed) Applied(context.Context, uint64, []string) error         { return nil }
 func (fixedFeed) Report(context.Context, []feed.Load) error               { return nil }
 func (fixedFeed) Manage(map[string]string)                                {}

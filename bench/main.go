@@ -53,6 +53,8 @@ func measurements() []measurement {
 		{"sessions-lost", "the leader's power cut under 1,000 nodes until all have their sessions with the next", 1, sessionsLost},
 		{"busy", "nodes seen Down, leaders changed and tasks replaced in a minute of load 40 and large images", 1, busy},
 		{"rest", "CPU seconds of three managers with ten services in 40 s of rest", 3, rest},
+		{"gateway-release", "the gateway's CPU time for a request that works and one that fails, beside 1.3.0", 9, gatewayRelease},
+		{"request-search", "`skep requests` in a full store of a week, beside one of an hour", 21, requestSearch},
 		{"sites", "the same with gateways, and a gateway's CPU time for a request, beside an earlier build: PEER=FILE", 5, sites},
 		{"name", "a new service's name on another node", 7, name},
 		{"builds", "five steps cold and cached, a context of 10,000 files", 5, builds},

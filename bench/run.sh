@@ -51,7 +51,7 @@ scripts/pack-image.sh "$root" "$work/image.tar" 2026-01-01T00:00:00Z "$(dpkg --p
 [ -z "${PREPARE:-}" ] || exit 0
 
 [[ -n $name && $name != throughput ]] || CGO_ENABLED=0 go -C bench build -o "$work/tunnel" ./tunnel
-if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway && $name != data* && $name != stack-copy && $name != promotion ]] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
+if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway && $name != gateway-release && $name != request-search && $name != data* && $name != stack-copy && $name != promotion ]] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
 	bench/peer.sh "$work/peer"
 fi
 [[ -n ${PEER:-} || -n $name && $name != compose ]] || scripts/build-clients.sh plugins
@@ -62,6 +62,14 @@ if [ -z "$name" ] || [ "$name" = gateway ]; then
 	# Debian has no Traefik.
 	if [[ -z ${TRAEFIK:-} && ! -x $work/traefik/bin/traefik ]] && command -v micromamba >/dev/null; then
 		micromamba create -q -y -p "$work/traefik" -c conda-forge traefik=3.7.1 >&2
+	fi
+fi
+if [ "$name" = gateway-release ]; then
+	bench/peer.sh "$work/proxies" proxies
+	if [ ! -x "$work/bench-1.3.0" ]; then
+		mkdir "$root/release"
+		git archive 2af86d42 | tar -x -C "$root/release"
+		CGO_ENABLED=0 go -C "$root/release/bench" build -ldflags '-s -w' -o "$work/bench-1.3.0" .
 	fi
 fi
 SKEP=$SKEP "$work/bench" ${name:+"$name"}

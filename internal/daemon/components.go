@@ -47,6 +47,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/requests"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
@@ -56,6 +57,7 @@ type components struct {
 	health   *health.Board
 	measured *counters.Set
 	usage    *history.Recorder
+	requests *requests.Store
 	uptime   *uptime.File
 	traffic  *traffic.Node
 	gateway  *feedserver.Server
@@ -175,9 +177,10 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	r.layerDB.Containers, r.stores.Holds = engine.LayerData{Engine: r.engine}, r.layerDB.Holds
 	r.usage = history.NewRecorder(r.engine.Counters)
 	r.usage.Week = history.OpenWeek(filepath.Join(c.DataRoot, "figures"))
+	r.requests = requests.Open(filepath.Join(c.DataRoot, "requests"))
 	r.gateway = feedserver.New(feedserver.Config{
 		Dir: filepath.Join(c.ExecRoot, "gateway"), Images: r.images, Storage: r.link.Storage, Traffic: r.traffic, Log: log.With("component", "gateway"),
-		Requests: r.usage.Week.AddRequests, DialDashboard: r.link.DialDashboard,
+		Requests: r.usage.Week.AddRequests, Keep: r.requests.Add, DialDashboard: r.link.DialDashboard,
 	})
 	r.closers = append(r.closers, r.gateway.Close)
 	r.data = newDataServer(c, r, log.With("component", "data"))

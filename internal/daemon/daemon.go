@@ -176,6 +176,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	go engine.ReportObstacles(ctx, parts.engine)
 	group.Go(func() error { return parts.watchPressure(ctx, c) })
 	group.Go(func() error { return parts.usage.Run(ctx) })
+	group.Go(func() error { return parts.requests.Run(ctx) })
 	group.Go(func() error { return parts.uptime.Run(ctx) })
 	group.Go(func() error { return parts.traffic.Sample(ctx, parts.engine.TaskCounters) })
 	group.Go(func() error { return l.follow(ctx, parts, &host, log) })

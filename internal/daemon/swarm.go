@@ -70,6 +70,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			nodeapi.KindImages:      r.share.Answer,
 			nodeapi.KindDisk:        serveDisk(c.DataRoot, r.stores),
 			nodeapi.KindFigures:     swarmapi.ServeFigures(r.usage.Week),
+			nodeapi.KindRequests:    swarmapi.ServeRequests(r.requests),
 			nodeapi.KindConnections: swarmapi.ServeConnections(r.networks.Connections),
 			nodeapi.KindListeners:   swarmapi.ServeListeners(r.engine),
 			nodeapi.KindDatabases:   swarmapi.ServeDatabases(r.layerDB.Refresh, r.data.Refresh),
@@ -93,6 +94,9 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Tail:           func(ctx context.Context, task string) string { return swarmapi.Tail(ctx, r.link.node.Load(), task) },
 		Lines: func(ctx context.Context, task string, n int, since time.Time) []string {
 			return swarmapi.Lines(ctx, r.link.node.Load(), task, n, since)
+		},
+		Requests: func(ctx context.Context, q nodeapi.RequestQuery) skepapi.Requests {
+			return swarmapi.Requests(ctx, r.link.node.Load(), q)
 		},
 		Permit:           r.permitter.Permit,
 		CopyFiles:        r.share.CopyFiles,

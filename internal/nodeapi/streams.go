@@ -2,6 +2,7 @@ package nodeapi
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -49,6 +50,17 @@ type ListenerQuery struct {
 
 // MaxListeners is the number of addresses after which a node ends its answer to a ListenerQuery.
 const MaxListeners = 16
+
+// KindRequests is the kind of stream on which a node answers a RequestQuery with one skepapi.Requests in JSON.
+const KindRequests = "requests"
+
+// RequestQuery asks for the requests that the gateway of a node has kept. Zero fields after Services exclude none.
+type RequestQuery struct {
+	Services     []string // ids
+	ID, Host     string
+	Path         string // a masked path or a pattern
+	Since, Until time.Time
+}
 
 // KindFigures is the kind of stream on which a node answers a FigureQuery with a FigureSeries in JSON for each service.
 const KindFigures = "figures"

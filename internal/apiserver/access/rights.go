@@ -250,6 +250,7 @@ var rights = map[string]Right{
 	"POST /skep/reboots/cancel": {admin, Whole, closed},
 
 	"GET /skep/figures":                        {read, OnList, open},
+	"GET /skep/requests":                       {logs, OnList, open},
 	"GET /skep/timeline":                       {read, OnList, open},
 	"GET /skep/problems":                       {read, OnList, open},
 	"GET /skep/alerts":                         {read, OnList, open},

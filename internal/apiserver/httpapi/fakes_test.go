@@ -296,6 +296,14 @@ func (noMember) Figures(_ context.Context, q nodeapi.FigureQuery, _ string, righ
 	return skepapi.Figures{Step: 60 * q.Minutes, Missing: []string{own, foreign}}, nil
 }
 
+func (noMember) Requests(_ context.Context, _ nodeapi.RequestQuery, _ string, rights *cluster.ClientRights) (skepapi.Requests, error) {
+	if rights != nil && rights.Scoped() {
+		return skepapi.Requests{Missing: rights.Stacks}, nil
+	}
+
+	return skepapi.Requests{Missing: []string{own, foreign}}, nil
+}
+
 func (noMember) Disks(context.Context, nodeapi.DiskQuery) ([]skepapi.NodeDisk, error) {
 	return nil, errNotManager()
 }

@@ -7,11 +7,13 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
@@ -20,13 +22,19 @@ type Usage interface {
 	Usage(ctx context.Context, q skepapi.UsageQuery) (skepapi.Usage, error)
 	// Figures sets q.Services to those of a stack, or to all if that is empty. rights is nil unless the client is limited.
 	Figures(ctx context.Context, q nodeapi.FigureQuery, stack string, rights *cluster.ClientRights) (skepapi.Figures, error)
+	// Requests sets q.Services in the same way.
+	Requests(ctx context.Context, q nodeapi.RequestQuery, stack string, rights *cluster.ClientRights) (skepapi.Requests, error)
 }
 
-// historyHandlers serves the use of resources in the last hour and in the last week.
+// historyHandlers serves the use of resources in the last hour and in the last week, and the failed requests.
 type historyHandlers struct{ usage Usage }
 
 func (h *historyHandlers) routes() []route {
-	return []route{{"GET /skep/usage", reads, slow, 0, h.get}, {"GET /skep/figures", reads, slow, 0, h.figures}} // may ask other nodes
+	return []route{ // all may ask other nodes
+		{"GET /skep/usage", reads, slow, 0, h.get},
+		{"GET /skep/figures", reads, slow, 0, h.figures},
+		{"GET /skep/requests", reads, slow, 0, h.requests},
+	}
 }
 
 // get handles GET /skep/usage.
@@ -77,6 +85,33 @@ func (h *historyHandlers) figures(w http.ResponseWriter, r *http.Request) error 
 		return err
 	}
 	return writeJSON(w, r, http.StatusOK, figures)
+}
+
+// requests handles GET /skep/requests.
+func (h *historyHandlers) requests(w http.ResponseWriter, r *http.Request) (err error) {
+	query := r.URL.Query()
+	q := nodeapi.RequestQuery{ID: strings.TrimSpace(query.Get("id"))}
+	if q.Since, q.Until, err = periodParams(query, time.Time{}); err != nil {
+		return err
+	}
+
+	if page := strings.TrimSpace(query.Get("path")); page != "" {
+		if !strings.HasPrefix(page, "/") && !strings.Contains(page, "://") {
+			page = "//" + page // as a browser shows it
+		}
+		u, err := url.Parse(page)
+		if err != nil {
+			return errs.Invalidf("path is neither a path nor a URL")
+		}
+		q.Host, q.Path = strings.ToLower(u.Hostname()), sanitize.Path(cmp.Or(u.Path, "/"))
+	}
+
+	found, err := h.usage.Requests(r.Context(), q, query.Get("stack"), rightsOf(r).Rights())
+	if err != nil {
+		return err
+	}
+
+	return writeJSON(w, r, http.StatusOK, found)
 }
 
 // periodParams returns the query parameters since and until. Their defaults are defaultSince and the zero time.

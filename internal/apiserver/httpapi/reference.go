@@ -118,6 +118,8 @@ var notes = map[string]string{
 	"POST /plugins/{name...}/enable":    "`timeout` is the time in seconds that the plugin has to listen on its socket.",
 	"GET /skep/plugins":                 "skep only. Returns the state of each [managed plugin](../operate/plugins.md) on each node.",
 	"POST /skep/plugins":                "skep only. Changes a plugin on all nodes. `Action` is `install`, `upgrade`, `set`, `enable`, `disable` or `remove`.",
+	"GET /skep/requests": "skep only. Returns failed and slow requests, and takes `stack`, `id`, `path`, `since` and `until`. " +
+		"See [failed requests](../operate/requests.md).",
 	"GET /skep/figures": "skep only. Returns the requests, errors, response time, CPU and memory of the last week, by service and node. " +
 		"See [the last week](metrics.md#the-last-week).",
 	"GET /skep/usage": "skep only. Returns the CPU, memory and network traffic of nodes, tasks and containers in the last hour. " +

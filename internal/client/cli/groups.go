@@ -40,7 +40,7 @@ func ownCommands(docker *command.DockerCli) []*cobra.Command {
 	return []*cobra.Command{
 		accesscmd.Command(docker), alertcmd.Command(docker), backupcmd.Command(docker), gatewaycmd.Command(docker),
 		jobcmd.Command(docker), migratecmd.Command(docker), systemcmd.DoctorCommand(docker), taskcmd.Command(docker),
-		taskcmd.PortForwardCommand(docker), statuscmd.Command(docker), statuscmd.TimelineCommand(docker),
+		taskcmd.PortForwardCommand(docker), statuscmd.Command(docker), statuscmd.TimelineCommand(docker), statuscmd.RequestsCommand(docker),
 	}
 }
 

@@ -86,6 +86,7 @@ func (h *Handler) routes() {
 		"stacks/{name}/logs": h.stackTab("logs", nil), "stacks/{name}/values": h.stackTab("variables", readVariables),
 		"stacks/{name}/backups": h.stackTab("backups", readStackBackups), "stacks/{name}/settings": h.stackTab("settings", readStackSettings),
 		"stacks/{name}/file": h.stackTab("file", readFile), "stacks/{name}/runs/{run}/logs": showRun,
+		"stacks/{name}/requests":  h.stackTab("requests", readRequests),
 		"stacks/{name}/hostnames": h.stackTab("hostnames", readSiteNames), "services/{id}/keep": showKeep,
 
 		"deploy": showDeploy, "nodes": showNodes, "nodes/{id}": showNode,

@@ -2,9 +2,7 @@ package answers
 
 import (
 	"net/netip"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/sanitize"
@@ -20,7 +18,7 @@ const (
 
 // BrokenPage is a series of server errors of one page.
 type BrokenPage struct {
-	// Name is the method and the path. It has no query, and * in place of an id at its end.
+	// Name is the method and the pattern of the path.
 	Name   string
 	Status int    // of the last error
 	Task   string // that gave it
@@ -38,12 +36,7 @@ func (t *Tally) noteError(r *Request, timingKey uint64, status int, now time.Tim
 	}
 	b := t.broken[timingKey]
 	if b == nil {
-		name := r.Path
-		if timingKey != t.key(r) { // the path ends in an id
-			dir, _ := path.Split(strings.TrimSuffix(r.Path, "/"))
-			name = dir + "*"
-		}
-		b = &BrokenPage{Name: sanitize.Shorten(r.Method+" "+name, 100), first: now}
+		b = &BrokenPage{Name: sanitize.Shorten(r.Method+" "+sanitize.Pattern(sanitize.Path(r.Path)), 100), first: now}
 		put(t.broken, timingKey, b)
 	}
 	b.Status, b.Task, b.errors, b.last = status, r.Task, b.errors+1, now

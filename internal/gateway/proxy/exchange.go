@@ -22,6 +22,7 @@ type exchange struct {
 	route.Request
 	g       *Gateway
 	w       http.ResponseWriter
+	id      [1]string // as the value of a header
 	began   time.Time
 	held    time.Duration // how long after began it last waited for an update
 	router  *router
@@ -54,6 +55,9 @@ type exchange struct {
 	status    int   // 0 until the request is answered
 	sent      int64 // bytes of the body
 	truncated bool  // the task has not sent the end of the body
+
+	answered time.Time // when the header of a task's answer has come; zero if none has
+	reason   string    // why the gateway has answered with an error; not for visitors
 }
 
 func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) { g.serveRequest(w, r, nil) }
@@ -63,6 +67,7 @@ func (g *Gateway) serveRequest(w http.ResponseWriter, r *http.Request, check *si
 	x := &exchange{Request: route.Request{Request: r}, g: g, w: w, began: time.Now(), cookies: r.Header["Cookie"], siteCheck: check}
 	x.TestPeer = g.config.Routing.AllowLists == route.TestPeer
 	defer x.finish()
+	x.identify()
 	if status := x.normalize(); status != 0 {
 		x.fail(status)
 		return
@@ -97,7 +102,7 @@ func (g *Gateway) serveRequest(w http.ResponseWriter, r *http.Request, check *si
 		x.fail(http.StatusNotFound)
 	// A router with targets and no pools refers to services that this gateway does not know.
 	case x.router.Refuse || len(x.router.pools) == 0 && len(x.router.Targets) > 0:
-		x.fail(http.StatusServiceUnavailable)
+		x.failBecause(http.StatusServiceUnavailable, "The route is not valid, or names a service that does not exist.")
 	case x.router.maintenance != nil && check == nil:
 		x.router.serveMaintenance(x)
 	default:
@@ -164,6 +169,9 @@ func (x *exchange) finish() {
 	}
 	if !x.check && !x.maintenance {
 		stats.observe(x.status, took)
+		if x.router != nil {
+			x.keepIfFailed(took)
+		}
 	}
 	if x.g.accessLog != nil {
 		x.g.accessLog.add(x, took)
@@ -193,6 +201,9 @@ func (x *exchange) writeHeader(status int) {
 }
 
 func (x *exchange) applyResponseHeaders(h http.Header) {
+	if h[feed.RequestIDHeader] == nil { // a task may have ids of its own
+		h[feed.RequestIDHeader] = x.id[:]
+	}
 	for _, edit := range slices.Backward(x.edits) {
 		edit(x, h)
 	}
@@ -208,18 +219,27 @@ func (x *exchange) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// fail answers with a status and its text.
+// fail answers with a status and its text, and with the request's id if it is an error.
 func (x *exchange) fail(status int) {
 	x.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	x.writeHeader(status)
 	io.WriteString(x, cmp.Or(http.StatusText(status), "Client Closed Request")+"\n")
+	if status >= http.StatusBadRequest {
+		io.WriteString(x, "Request id: "+x.id[0]+"\n")
+	}
 }
 
-// failBecause is fail with a reason in the body. Anonymous clients see it, so it must not contain secrets.
+// failBecause is fail with a reason, which is kept with the request. The visitor does not see it.
 func (x *exchange) failBecause(status int, reason string) {
+	x.reason = reason
 	x.w.Header().Set("Cache-Control", "no-store")
 	x.w.Header().Set("X-Content-Type-Options", "nosniff")
 	x.fail(status)
+}
+
+// failAndTell is failBecause for a reason about which the visitor can do something. It must not contain secrets.
+func (x *exchange) failAndTell(status int, reason string) {
+	x.failBecause(status, reason)
 	io.WriteString(x, reason+"\n")
 }
 

@@ -28,6 +28,7 @@ import (
 
 // fixture is a running gateway, with a fake daemon and fake certificates.
 type fixture struct {
+	kept sync.Map // feed.KeptRequest by id
 	*testing.T
 	g       *Gateway
 	client  *http.Client
@@ -116,6 +117,14 @@ func (f *fixture) Watch(ctx context.Context, apply func(feed.Update)) error {
 			return ctx.Err()
 		}
 	}
+}
+
+func (f *fixture) Keep(_ context.Context, requests []feed.KeptRequest) error {
+	for _, r := range requests {
+		f.kept.Store(r.ID, r)
+	}
+
+	return nil
 }
 
 func (f *fixture) Checked(context.Context, feed.SiteAnswer) error { return nil }

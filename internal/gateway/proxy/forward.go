@@ -79,9 +79,12 @@ func (x *exchange) forward() {
 			continue
 		default:
 			x.g.log.Debug("request failed", "service", x.router.serviceName, "task", b.task.Task, "err", err)
-			if status := x.statusOf(dialFailed); status == http.StatusServiceUnavailable {
+			switch status := x.statusOf(dialFailed); status {
+			case http.StatusServiceUnavailable:
 				x.failBecause(status, m.reason())
-			} else {
+			case http.StatusBadGateway:
+				x.failBecause(status, b.noAnswer(err))
+			default:
 				x.fail(status)
 			}
 			if x.status == http.StatusBadGateway {
@@ -105,6 +108,20 @@ func (x *exchange) statusOf(dialFailed bool) int {
 		return http.StatusServiceUnavailable
 	}
 	return http.StatusBadGateway
+}
+
+// noAnswer says why a request that has reached a task has failed. It does not quote err, which may have what the task sent.
+func (b *backend) noAnswer(err error) string {
+	switch {
+	case b.lost():
+		return "The node of the task is down."
+	case b.hung.Load():
+		return "The task answers no request."
+	case errors.Is(err, errNoResponse), errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF):
+		return "The task has closed the connection without an answer, as when its process ends."
+	}
+
+	return "The task has sent no valid answer in time."
 }
 
 // try sends the request to an acquired backend. cookie is the value of the request's sticky cookie.
@@ -134,8 +151,9 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 	if stream {
 		release = x.watchStream(b, resp)
 	}
-	if at := time.Now(); stream || resp.StatusCode < http.StatusOK { // these may end in any way
-		x.count(b, resp.StatusCode, at)
+	x.answered = time.Now()
+	if stream || resp.StatusCode < http.StatusOK { // these may end in any way
+		x.count(b, resp.StatusCode, x.answered)
 	} else {
 		defer func() {
 			broken := x.truncated && !x.clientGone()
@@ -145,7 +163,7 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 			if broken && !b.retired.Load() {
 				resp.StatusCode = http.StatusBadGateway
 			}
-			x.count(b, resp.StatusCode, at)
+			x.count(b, resp.StatusCode, x.answered)
 		}()
 	}
 	if resp.StatusCode < http.StatusOK {

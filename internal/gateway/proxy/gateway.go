@@ -104,12 +104,13 @@ type Gateway struct {
 	streams    context.Context // ends when a drain has no more time for streams
 	endStreams context.CancelFunc
 
-	connections atomic.Int64 // TCP connections of clients, without tunnels
-	tunnels     atomic.Int64
-	waiting     atomic.Int64  // requests that wait for a task
-	reportNow   chan struct{} // wakes report
-	unrouted    stats         // of the requests that had no router
-	sessions    sessions
+	connections  atomic.Int64 // TCP connections of clients, without tunnels
+	tunnels      atomic.Int64
+	waiting      atomic.Int64  // requests that wait for a task
+	reportNow    chan struct{} // wakes report
+	sendKeptSoon chan struct{} // wakes sendKept
+	unrouted     stats         // of the requests that had no router
+	sessions     sessions
 
 	dashboardRequests inbound.ConnLimit
 }
@@ -118,7 +119,7 @@ type Gateway struct {
 func New(config Config) *Gateway {
 	g := &Gateway{
 		config: config, log: cmp.Or(config.Log, slog.New(slog.DiscardHandler)),
-		listening: make(chan struct{}), reportNow: make(chan struct{}, 1),
+		listening: make(chan struct{}), reportNow: make(chan struct{}, 1), sendKeptSoon: make(chan struct{}, 1),
 		dashboardRequests: inbound.ConnLimit{Max: maxDashboardRequests},
 		bounds: bounds{
 			wait: maxWait, updateWait: maxUpdateWait,
@@ -157,6 +158,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	group.Go(func() { g.report(background) })
 	group.Go(func() { g.reportOutages(background) })
 	group.Go(func() { g.reportRequests(background) })
+	group.Go(func() { g.sendKept(background) })
 	if g.accessLog != nil {
 		group.Go(func() { g.accessLog.run(background) })
 	}

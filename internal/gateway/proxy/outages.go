@@ -145,17 +145,16 @@ func (m *members) hopeless(startPeriod time.Duration) bool {
 	})
 }
 
-// reason tells a client why no task has taken its request.
+// reason says why no task has taken its request.
 func (m *members) reason() string {
-	const advice = " An operator finds more with `skep gateway status`."
 	i := slices.IndexFunc(m.backends, (*backend).fails)
 	switch {
 	case len(m.backends) == 0:
-		return "The service has no running task." + advice
+		return "The service has no running task."
 	case i < 0:
 		return "Too many requests are waiting for the service."
 	case m.backends[i].unhealthy.Load():
-		return "The service fails its health check." + advice
+		return "The service fails its health check."
 	}
-	return fmt.Sprintf("The service accepts no connections on port %d: it is still starting, or listens on another port.", m.backends[i].upstream.Port) + advice
+	return fmt.Sprintf("The service accepts no connections on port %d: it is still starting, or listens on another port.", m.backends[i].upstream.Port)
 }

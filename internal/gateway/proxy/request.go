@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
 // normalize turns the client's request into the one for the task, so that rules, middlewares and the task all see
@@ -48,6 +50,7 @@ func (x *exchange) normalize() int {
 	x.Hostname = strings.ToLower(strings.TrimSuffix(x.Hostname, "."))
 	x.removeHopHeaders()
 	x.setForwarded()
+	x.Header[feed.RequestIDHeader] = x.id[:]
 	removeCredentials(x.Header)
 	cleanTrailer(x.Trailer)
 	return 0

@@ -17,6 +17,7 @@ type service struct {
 	id      string
 	stats   stats
 	tally   *answers.Tally
+	kept    keptRequests
 	counted atomic.Bool   // its replicas depend on the requests, so its load is reported
 	began   atomic.Uint64 // requests that passed the middlewares
 	open    atomic.Int64  // those of them that have not ended

@@ -27,6 +27,7 @@ const (
 	PathApplied = "/skep/gateway/applied" // POST watcher, version, and a list of tasks
 	PathLoad    = "/skep/gateway/load"    // POST a list of Loads
 	PathChecked = "/skep/gateway/checked" // POST a SiteAnswer
+	PathKept    = "/skep/gateway/kept"    // POST a list of KeptRequests
 	PathFiles   = "/skep/gateway/files"   // GET key, after: a list of Files
 	PathFile    = "/skep/gateway/file"    // GET, PUT the data, DELETE key
 	PathCall    = "/skep/gateway/call"    // POST key: the name of a call of the leader
@@ -115,6 +116,16 @@ func (c *Client) Report(ctx context.Context, load []Load) error {
 		return err
 	}
 	return c.call(ctx, http.MethodPost, PathLoad, nil, body, nil)
+}
+
+// Keep implements Source.
+func (c *Client) Keep(ctx context.Context, requests []KeptRequest) error {
+	body, err := json.Marshal(requests)
+	if err != nil {
+		return err
+	}
+
+	return c.call(ctx, http.MethodPost, PathKept, nil, body, nil)
 }
 
 // Checked implements Source.

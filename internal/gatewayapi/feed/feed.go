@@ -93,6 +93,8 @@ type Source interface {
 	// Report passes on the load of counted services. It is called once a second while they have any, and at once
 	// when a request finds no backend.
 	Report(ctx context.Context, load []Load) error
+	// Keep passes on requests of one service that have failed or were slow.
+	Keep(ctx context.Context, requests []KeptRequest) error
 	// Checked passes on the result of one of Update.Checks.
 	Checked(ctx context.Context, answer SiteAnswer) error
 }

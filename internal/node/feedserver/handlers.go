@@ -39,6 +39,7 @@ func (h *handlers) mux() http.Handler {
 		"POST " + feed.PathApplied:   h.applied,
 		"POST " + feed.PathChecked:   h.checked,
 		"POST " + feed.PathLoad:      h.load,
+		"POST " + feed.PathKept:      h.kept,
 		"POST " + feed.PathDashboard: h.dashboard,
 		"GET " + feed.PathFiles:      h.storage(nodeapi.StorageList),
 		"GET " + feed.PathFile:       h.storage(nodeapi.StorageGet),

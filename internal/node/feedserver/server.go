@@ -24,6 +24,7 @@ import (
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/nodeapi"
+	"github.com/skep-dev/skep/internal/telemetry/requests"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
@@ -44,7 +45,9 @@ type Config struct {
 	Traffic       *traffic.Node
 	// Requests gets the reports of the gateway, by the name of the service, also while there is no leader.
 	Requests func(service string, requests, refused, failed uint32, seconds float64)
-	Log      *slog.Logger
+	// Keep stores failed and slow requests.
+	Keep func([]requests.Entry) error
+	Log  *slog.Logger
 }
 
 // Server serves the gateways of a node. Its methods are safe for concurrent use.

@@ -41,6 +41,7 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/peerapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/requests"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 	"github.com/skep-dev/skep/internal/version"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
@@ -57,6 +58,7 @@ type daemon struct {
 	clients   *listeners.Group
 	remote    atomic.Pointer[remote.Server] // nil until the API is served
 	usage     *history.Recorder
+	requests  *requests.Store
 	gateway   *feedserver.Server
 	permitter swarmapi.Permitter
 	layerDB   *layerdb.Watcher
@@ -103,6 +105,7 @@ func (d *daemon) startNode(ctx context.Context) {
 	d.parts.Go(func() error { return boot.Run(ctx) })
 	d.usage = history.NewRecorder(func() []history.Counters { return []history.Counters{{Memory: 64 << 20}} }) // containers use nothing
 	d.usage.Week = history.OpenWeek(d.path("data/figures"))
+	d.requests = requests.Open(d.path("data/requests"))
 	load := traffic.NewNode()
 	d.gateway = d.newFeedServer(load)
 	peers := peerapi.New(append(swarmapi.DataRoutes(data), swarmapi.DashboardRoute(d.remote.Load)), d.log)
@@ -117,6 +120,7 @@ func (d *daemon) startNode(ctx context.Context) {
 			nodeapi.KindMaintenance: d.gateway.ServeMaintenance,
 			nodeapi.KindDatabases:   swarmapi.ServeDatabases(d.layerDB.Refresh, data.Refresh),
 			nodeapi.KindFigures:     swarmapi.ServeFigures(d.usage.Week),
+			nodeapi.KindRequests:    swarmapi.ServeRequests(d.requests),
 			nodeapi.KindConnections: swarmapi.ServeConnections(func(context.Context, nodeapi.ConnectionQuery) (nodeapi.Connections, error) {
 				return nil, nil // its containers do not connect to each other
 			}),
@@ -130,6 +134,9 @@ func (d *daemon) startNode(ctx context.Context) {
 		},
 		Permit: d.permitter.Permit, RunJob: d.runJob, ListBranches: listBranches, CopyFiles: d.engine.Images.CopyFiles, Usage: d.usage,
 		Registry: digestOf,
+		Requests: func(ctx context.Context, q nodeapi.RequestQuery) skepapi.Requests {
+			return swarmapi.Requests(ctx, d.node, q)
+		},
 		SealedRegistry: func(ctx context.Context, _ nodeapi.ImageRights, ref, auth string) (string, error) {
 			return digestOf(ctx, ref, auth)
 		},
@@ -148,7 +155,7 @@ func (d *daemon) startNode(ctx context.Context) {
 func (d *daemon) newFeedServer(load *traffic.Node) *feedserver.Server {
 	d.fleet.must(os.MkdirAll(d.path("run/gateway"), 0o700)) // the container mounts it
 	return feedserver.New(feedserver.Config{
-		Dir: d.path("run/gateway"), Traffic: load, Requests: d.usage.Week.AddRequests, Log: d.log,
+		Dir: d.path("run/gateway"), Traffic: load, Requests: d.usage.Week.AddRequests, Keep: d.requests.Add, Log: d.log,
 		Listen: func() (net.Listener, error) { return d.fleet.lan.Listen(d.ip, d.engine.Feed.String()) },
 		Dial:   func(ctx context.Context, _, addr string) (net.Conn, error) { return d.fleet.lan.Dial(ctx, d.ip, addr) },
 		Storage: func(ctx context.Context, req nodeapi.StorageRequest) ([]cluster.GatewayFile, error) {

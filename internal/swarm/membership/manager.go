@@ -217,7 +217,7 @@ func (m *member) newManager() (*manager, error) {
 		Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.moves.Progress, Standbys: mgr.standbys,
 	})
 	mgr.moves.StandbyOf, mgr.standbys.Rules = mgr.standbys.NodeWith, volumes.StandbyRules(mgr.data)
-	mgr.sender = &notify.Sender{Manager: m.cfg.Describe().Hostname, Send: mgr.deliver, Tail: m.cfg.Tail, Lines: m.cfg.Lines}
+	mgr.sender = &notify.Sender{Manager: m.cfg.Describe().Hostname, Send: mgr.deliver, Tail: m.cfg.Tail, Lines: m.cfg.Lines, Requests: m.cfg.Requests}
 	mgr.alerts = alerts.New(mgr.control.Calls, mgr.problems(), mgr.sender)
 	mgr.plugins = plugins.New(mgr.control.Calls)
 	mgr.nodes = nodes.New(mgr.control.Calls, st.NodeID, mgr.control.Nodes.Get)

@@ -96,6 +96,8 @@ type Config struct {
 	Tail hooks.Tail
 	// Lines reads the logs of tasks for messages about sites. Optional.
 	Lines notify.Lines
+	// Requests searches the failed requests for the same messages. Optional.
+	Requests notify.Requests
 	// Restic runs restic for the backups of the swarm. Without it, the swarm must have no backup target.
 	Restic *restic.Runner
 	// Connected is called when a session has begun. It must not block. Optional.

@@ -1,4 +1,4 @@
-// Graphs of an application, with its deploys and problems. A click on a moment opens the logs of that time.
+// Graphs of an application, with its deploys and problems. A click on a moment opens the logs or the failed requests of that time.
 import { bytes, colour, cores, graph, keepReading, library } from "./graph.js";
 
 /** @typedef {import("./graph.js").Values} Values */
@@ -64,7 +64,7 @@ export default async function (element) {
 			const at = timeAt(e);
 			if (!at || !element.dataset.logs) return;
 			const [since, until] = [at - step, at + 2 * step].map((time) => new Date(1000 * time).toISOString()); // a pointer misses by a step
-			location.href = `${element.dataset.logs}?${new URLSearchParams({ since, until })}`;
+			location.href = `${of === "Failed" ? element.dataset.requests : element.dataset.logs}?${new URLSearchParams({ since, until })}`;
 		});
 		return { of, set };
 	});

@@ -25,8 +25,9 @@ type Sender struct {
 	// Send sends one message; see send.Dialer.Deliver.
 	Send func(context.Context, *cluster.ReceiverSpec, send.Message) error
 	// Tail returns the last lines of a task's log. It may be nil.
-	Tail  func(ctx context.Context, taskID string) string
-	Lines Lines // may be nil
+	Tail     func(ctx context.Context, taskID string) string
+	Lines    Lines    // may be nil
+	Requests Requests // may be nil
 }
 
 // Test sends a message that says that the receiver works.
@@ -69,6 +70,10 @@ func (s *Sender) sendNext(ctx context.Context, v store.View, r *cluster.Receiver
 		m.Affected = append(m.Affected[:maxAffected], "and more: see 'skep alert ls'")
 	}
 	if a.Open() {
+		if visitors := m.Title != a.Title; visitors || a.Kind == health.Site.Alert() || a.Kind == health.Routes.Alert() || aboutDeploy(a) {
+			m.Advice = strings.TrimSpace(s.failingPages(ctx, v, a) + m.Advice)
+		}
+
 		lines, services := s.loggedErrors(ctx, v, a)
 		if len(services) > 0 {
 			m.Advice += " Errors of that time are in the logs of " + strings.Join(services, ", ") + "."
