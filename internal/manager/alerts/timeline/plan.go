@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// A problem that returns within mergeTime for the same reason continues its entry.
-	mergeTime = 10 * time.Minute
+	// Each return of a problem has its own entry, until maxInSeries entries have followed each other within mergeTime.
+	// The last of them then stands for further returns with the same reason, so that a crash loop pushes nothing out.
+	mergeTime, maxInSeries = 10 * time.Minute, 5
 	// refineTime is how long the reason of a problem may still get more exact. Later changes cost no write.
 	refineTime = time.Minute
 	// reportTime is how long a new leader may take to learn of a problem again.
@@ -126,7 +127,7 @@ func (p *planner) record(todo *reconcile.Todo, now time.Time, fact cluster.Timel
 	}
 }
 
-// recordProblem adds an entry for a present problem, or reopens the last one if the problem has returned within mergeTime.
+// recordProblem adds an entry for a present problem, or reopens the last one if that continues.
 // An open entry changes only if the reason gets longer within refineTime.
 func (p *planner) recordProblem(todo *reconcile.Todo, now time.Time, key string, problem skepapi.ProblemStatus) {
 	h := cluster.Happening{
@@ -134,7 +135,7 @@ func (p *planner) recordProblem(todo *reconcile.Todo, now time.Time, key string,
 		Title: problem.Title, Detail: sanitize.Summary(problem.Reason, maxDetail), Stack: problem.Stack, ServiceID: problem.ServiceID, NodeID: problem.NodeID,
 	}
 	last := p.last(key)
-	if last == nil || !last.Ended.IsZero() && (now.Sub(last.Ended) > mergeTime || !sameReason(last.Detail, h.Detail)) {
+	if last == nil || !continues(p.byKey[key], h, now) {
 		e := &cluster.TimelineEntry{ID: p.newID(), Key: key, Happening: h}
 		p.seen[e.ID] = true
 		todo.Add(store.Timeline.Create(e))
@@ -152,6 +153,30 @@ func (p *planner) recordProblem(todo *reconcile.Todo, now time.Time, key string,
 		return
 	}
 	todo.Add(store.Timeline.Update(&next))
+}
+
+// continues reports whether a present problem belongs to the last of its entries.
+func continues(entries []*cluster.TimelineEntry, h cluster.Happening, now time.Time) bool {
+	last := entries[len(entries)-1]
+	if last.Ended.IsZero() {
+		return true
+	}
+	if now.Sub(last.Ended) > mergeTime || !sameReason(last.Detail, h.Detail) {
+		return false
+	}
+
+	lastedAllAlong := !h.Time.After(last.Ended)
+	return lastedAllAlong || seriesLength(entries) >= maxInSeries
+}
+
+// seriesLength returns how many of the last entries have followed each other within mergeTime.
+func seriesLength(entries []*cluster.TimelineEntry) int {
+	first := len(entries) - 1
+	for first > 0 && entries[first].Time.Sub(entries[first-1].Ended) <= mergeTime {
+		first--
+	}
+
+	return len(entries) - first
 }
 
 // sameReason reports whether two reasons differ only in their numbers, or in that one continues the other.

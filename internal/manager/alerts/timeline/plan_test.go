@@ -50,7 +50,7 @@ func (r *recorder) entries(title string) []cluster.Happening {
 }
 
 func TestACrashLoopOfAMonthPushesNothingOut(t *testing.T) {
-	for pause, want := range map[time.Duration]int{5 * time.Minute: 1, time.Hour: maxOfSubject} {
+	for pause, want := range map[time.Duration]int{5 * time.Minute: 5, time.Hour: maxOfSubject} {
 		record(t, func(r *recorder) {
 			r.pass(time.Second, "shop", "db")
 			for start := time.Now(); time.Since(start) < 29*24*time.Hour; {
@@ -98,13 +98,33 @@ func TestANewLeaderContinuesAProblem(t *testing.T) {
 	})
 }
 
-func TestAnotherReasonIsAnotherEntry(t *testing.T) {
+func TestOutagesThatFollowEachOtherHaveTheirOwnEntries(t *testing.T) {
 	record(t, func(r *recorder) {
-		for _, r.reason = range []string{"30% of its requests fail", "100% of its requests fail", "its page redirects in a loop"} {
+		want := []time.Duration{70 * time.Second, 65 * time.Second, 10 * time.Second, time.Minute}
+		for _, outage := range want {
+			r.pass(outage, "shop", "web")
+			r.pass(3*time.Minute, "shop")
+		}
+
+		var got []time.Duration
+		for _, h := range r.entries("web") {
+			got = append(got, h.Ended.Sub(h.Time))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the entries last %v, want %v", got, want)
+		}
+	})
+}
+
+func TestAProblemThatKeepsReturningSharesAnEntryUntilItsReasonChanges(t *testing.T) {
+	record(t, func(r *recorder) {
+		reasons := slices.Repeat([]string{"30% of its requests fail"}, 5)
+		for _, r.reason = range append(reasons, "100% of its requests fail", "its page redirects in a loop") {
 			r.pass(2*time.Minute, "shop", "web")
 			r.pass(time.Minute, "shop")
 		}
-		if web := r.entries("web"); len(web) != 2 || web[0].Returns != 1 || web[1].Detail != r.reason {
+
+		if web := r.entries("web"); len(web) != 6 || web[4].Returns != 1 || web[5].Detail != r.reason {
 			t.Errorf("got %+v", web)
 		}
 	})
