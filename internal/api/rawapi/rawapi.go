@@ -97,6 +97,9 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	}
 
 	to := url.URL{Scheme: "http", Host: "skep", Path: "/v" + version + path, RawQuery: query.Encode()}
+	if unescaped, err := url.PathUnescape(to.Path); err == nil { // callers escape the names in a path
+		to.Path, to.RawPath = unescaped, to.Path
+	}
 	req, err := http.NewRequestWithContext(ctx, method, to.String(), body)
 	if err != nil {
 		return nil, err
