@@ -34,7 +34,7 @@ func TestBadBackupTargets(t *testing.T) {
 
 	createIdle(f, "m1", "db", "--backup @yearly --mount src=data,dst=/data")
 	first := f.Running("m1", "db", 1)[0].ID
-	await.Warning(f, "m1", true, "service db: it is not backed up: the swarm has no target")
+	await.Warning(f, "m1", true, "service db: the swarm has no target for backups")
 	f.Inside("m1", "ssh-keygen -q -t ed25519 -N '' -f "+key+"-other")
 	otherKey, _ := os.ReadFile(key + "-other.pub")
 	f.Refused(1, "Permission denied", "m1", strings.Replace(add, key, key+"-other", 1)+backups.PassphraseFlag(f))

@@ -59,11 +59,11 @@ func scheduledBackups(now time.Time, v store.View, s *cluster.Service) (detail s
 	case schedule == "":
 		return "", again
 	case target == nil && name != "":
-		return fmt.Sprintf("it is not backed up: there is no target %.64s", name), again
+		return fmt.Sprintf("there is no backup target %.64s", name), again
 	case target == nil:
-		return "it is not backed up: the swarm has no target, which 'skep backup target add' names", again
+		return "the swarm has no target for backups", again
 	case target.ReadOnly:
-		return "it is not backed up: the target " + target.Name + " is read-only", again
+		return "the backup target " + target.Name + " is read-only", again
 	}
 	own := func(b *cluster.Backup) bool {
 		return b.OfService() && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt) && !b.Local()

@@ -54,7 +54,7 @@ func TestFailedAndOverdueBackupsAreConditions(t *testing.T) {
 			ID: s.NewID(), Kind: kind, Target: "s3", Repository: "services/db", Service: "db", State: state, Requested: now, Err: err,
 		}))
 	}
-	after(0, "no target", "the swarm has no target")
+	after(0, "no target", "the swarm has no target for backups")
 	s.Write(store.BackupTargets.Create(&cluster.BackupTarget{ID: "s3", Name: "s3"}))
 	after(0, "no run yet", "")
 	add(cluster.BackupVolumes, cluster.BackupFailed, "disk full")
