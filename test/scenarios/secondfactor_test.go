@@ -106,7 +106,7 @@ func TestASecondFactorGuardsEverySignInWithThePassword(t *testing.T) {
 		enterCode(b, code, "Set up")
 		b.Lacks(secret)
 		b.Follow("Open the dashboard")
-		b.Sees("Applications")
+		b.Sees("Stacks")
 		b.Lacks(advice)
 
 		// Sessions that the password alone has started end.
@@ -119,8 +119,8 @@ func TestASecondFactorGuardsEverySignInWithThePassword(t *testing.T) {
 		// A code works once, whichever manager gets it.
 		first := afterPassword(f, dashboardOf(f, "m1"))
 		enterCode(first, code, "Sign in")
-		first.Sees("Applications")
-		for page, text := range map[string]string{dashboardOf(f, "m2"): "Applications", alicesWiki: "X-Skep-User: alice"} {
+		first.Sees("Stacks")
+		for page, text := range map[string]string{dashboardOf(f, "m2"): "Stacks", alicesWiki: "X-Skep-User: alice"} {
 			other := afterPassword(f, page)
 			enterCode(other, code, "Sign in")
 			other.Sees("the code is wrong, or was used before")
@@ -162,6 +162,6 @@ func TestASecondFactorGuardsEverySignInWithThePassword(t *testing.T) {
 		// The daemon's socket recovers the access.
 		afterPassword(f, dashboardOf(f, "m1")).Sees("Enter the code")
 		f.Says(advice, "m1", "access password --remove-second-factor alice")
-		afterPassword(f, dashboardOf(f, "m1")).Sees("Applications", advice)
+		afterPassword(f, dashboardOf(f, "m1")).Sees("Stacks", advice)
 	})
 }

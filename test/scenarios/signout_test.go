@@ -34,7 +34,7 @@ func TestSigningOutEndsTheSessionOnAllManagers(t *testing.T) {
 		f.Do("m1", "run -d --name box busybox sleep 1d")
 		b, other := afterPassword(f, dashboardOf(f, "m2")), afterPassword(f, dashboardOf(f, "m2"))
 		thief := copyOf(f, b, dashboardOf(f, "m1"))
-		thief.Sees("Applications")
+		thief.Sees("Stacks")
 		terminal := openTerminal(f, thief.URL.Host, thief.URL.Host, thief.Client.Jar, &tls.Config{InsecureSkipVerify: true})
 
 		b.Post("/ui/sign-out", nil)
@@ -45,7 +45,7 @@ func TestSigningOutEndsTheSessionOnAllManagers(t *testing.T) {
 		thief.Load("")
 		thief.Sees("Use a token")
 		other.Load("")
-		other.Sees("Applications")
+		other.Sees("Stacks")
 		f.Prints("m1", "access log", "POST /ui/sign-out: 303")
 
 		// The same holds for the login of a service.

@@ -28,7 +28,7 @@ type application struct {
 }
 
 // newApplication describes a stack, given the rows of its services. The stack has the worst state of these services,
-// apart from busy jobs, so it counts as healthy after a failed release has been rolled back.
+// apart from busy jobs, so it counts as healthy after a failed revision has been rolled back.
 func newApplication(name string, rows []serviceRow, git []gitStatus, deploys []skepapi.StackStatus) application {
 	a := application{Name: name, Git: findGitStatus(git, name), Status: overview.Status{Mark: overview.Off, Word: "not deployed yet"}}
 	if at := slices.IndexFunc(deploys, func(s skepapi.StackStatus) bool { return s.Name == name }); at >= 0 {
@@ -71,7 +71,7 @@ func (a application) Subject() string {
 	return cmp.Or(a.Live.Commit.Subject, a.Git.subjectOf(a.Live.Commit.ID))
 }
 
-// applicationRow is an application in the list.
+// applicationRow is a stack in the list.
 type applicationRow struct {
 	application
 	Problems []overview.Incident
@@ -93,7 +93,7 @@ func hasData(o skepapi.NodeVolume) bool {
 // applicationList is the first page.
 type applicationList struct {
 	Steps    []nextStep
-	Problems problemList // those of no application
+	Problems problemList // those of no stack
 	Rows     []applicationRow
 	Others   []serviceRow // of no stack
 	More     int          // the number of further services of no stack
@@ -158,7 +158,14 @@ func showApplications(ctx context.Context, v *visit) (*view, error) {
 	list.Rows = slices.DeleteFunc(list.Rows, func(r applicationRow) bool {
 		return !matches(list.Query, r.Name, r.Word, r.Subject(), fmt.Sprint(r.Addresses))
 	})
-	return listView("stacks", "Applications", list.Query, list), nil
+
+	alerts, _ := readDetails[skepapi.AlertList](ctx, v.source, pathAlerts) // the page of alerts shows the error
+	list.MutedUntil = mutedUntil(alerts.Mutes, "")
+	for i, r := range list.Rows {
+		list.Rows[i].Muted = !mutedUntil(alerts.Mutes, r.Name).IsZero()
+	}
+
+	return listView("stacks", "Stacks", list.Query, list), nil
 }
 
 // applicationRows describes stacks by their services. Those with problems come first.

@@ -72,7 +72,7 @@ func TestTheStartPageListsTheApplications(t *testing.T) {
 	b := open(t, swarmOfTwo())
 	b.CheckRedirect = nil
 	_, page := b.get("/ui/")
-	contains(t, page, "<h1>Applications")
+	contains(t, page, "<h1>Stacks")
 }
 
 var stamp = regexp.MustCompile(`name="apply" value="(\w+)"`)

@@ -23,7 +23,7 @@ func find(ctx context.Context, v *visit) (*view, error) {
 			title string
 			read  func(context.Context) ([]link, error)
 		}{
-			{"Applications", v.stackLinks}, {"Services", v.serviceLinks}, {"Nodes", v.nodeLinks}, {"Tasks", v.taskLinks},
+			{"Stacks", v.stackLinks}, {"Services", v.serviceLinks}, {"Nodes", v.nodeLinks}, {"Tasks", v.taskLinks},
 			{"Networks", v.tableLinks("networks", readNetworks)}, {"Secrets", v.tableLinks("secrets", readSecrets)}, {"Configs", v.tableLinks("configs", readConfigs)},
 			{"Containers", v.tableLinks("containers", readContainers)}, {"Volumes", v.volumeLinks},
 			{"Images", v.tableLinks("images", readImages)},

@@ -15,7 +15,7 @@ type section struct {
 // menu has the entries that are always shown, and engineMenu those behind the entry Engine.
 var (
 	menu = []section{
-		{Name: "stacks", Title: "Applications", Key: "k"},
+		{Name: "stacks", Title: "Stacks", Key: "k"},
 		{Name: "nodes", Title: "Nodes", Key: "n"},
 		{Name: "hostnames", Title: "Host names", Key: "h"},
 		{Name: "backups", Title: "Backups", Key: "b"},

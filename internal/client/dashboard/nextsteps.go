@@ -20,7 +20,7 @@ type nextStep struct {
 
 // nextSteps returns the steps for an admin. It returns none if all are done, if the user has hidden them in this
 // browser, or if their state cannot be read.
-func nextSteps(ctx context.Context, v *visit, hasApplication bool) []nextStep {
+func nextSteps(ctx context.Context, v *visit, hasStack bool) []nextStep {
 	if v.acknowledged("steps") || !v.can(ctx).Administer {
 		return nil
 	}
@@ -28,9 +28,9 @@ func nextSteps(ctx context.Context, v *visit, hasApplication bool) []nextStep {
 	targets, errTargets := readDetails[[]skepapi.TargetStatus](ctx, v.source, pathTargets)
 	receivers, errReceivers := readDetails[[]skepapi.ReceiverStatus](ctx, v.source, pathReceivers)
 	steps := []nextStep{
-		{"HTTPS", "Serve applications by name, with certificates that renew themselves.", link{"Turn on HTTPS", Path + "https"},
+		{"HTTPS", "Serve stacks by name, with certificates that renew themselves.", link{"Turn on HTTPS", Path + "https"},
 			slices.ContainsFunc(services, func(s swarm.Service) bool { return s.Spec.Name == cluster.GatewayService })},
-		{"First application", "A repository with a Dockerfile or a Compose file is enough.", link{"Deploy from git", Path + "follow"}, hasApplication},
+		{"First stack", "A repository with a Dockerfile or a Compose file is enough.", link{"Deploy from git", Path + "follow"}, hasStack},
 		{"Backups", "Name a place outside of your servers, such as an S3 bucket.", link{"Add a target", Path + "backups/targets/add"}, len(targets) > 0},
 		{"Alerts", "Get a message when something breaks, and when it works again.", link{"Add a receiver", Path + "alerts/receivers/add"},
 			len(receivers) > 0},
@@ -39,6 +39,6 @@ func nextSteps(ctx context.Context, v *visit, hasApplication bool) []nextStep {
 	if cmp.Or(errServices, errTargets, errReceivers) != nil || allDone {
 		return nil
 	}
-	// Completed steps stay in the list only until the first application exists.
-	return slices.DeleteFunc(steps, func(s nextStep) bool { return s.Done && hasApplication })
+	// Completed steps stay in the list only until the first stack exists.
+	return slices.DeleteFunc(steps, func(s nextStep) bool { return s.Done && hasStack })
 }

@@ -1,6 +1,9 @@
 package dashboard
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestPagesFilterTheListOfProblems(t *testing.T) {
 	d := swarmWithGateway()
@@ -18,5 +21,16 @@ func TestPagesFilterTheListOfProblems(t *testing.T) {
 		_, page = b.get("/ui/" + path)
 		contains(t, page, want)
 		omits(t, page, "No backup")
+	}
+}
+
+func TestAReasonIsSetApartFromTheTitleOfItsProblem(t *testing.T) {
+	_, page := open(t, swarmOfTwo()).get("/ui/stacks")
+	contains(t, page, "is down</a></strong>: heartbeat failure")
+}
+
+func TestAnExplanationHasNoNumberOfARule(t *testing.T) {
+	if got := explain("service db publishes the port 80, which the seal must have (rule 6).").Text; strings.Contains(got, "rule") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -39,7 +39,7 @@ type release struct {
 	// HasFile means that its content is kept, and that the client may read it.
 	HasFile              bool
 	CanAccept, CanCancel bool
-	LastWords            string // the end of the output of a failed release
+	LastWords            string // the end of the output of a failed revision
 	// Back has a button for each kind of rollback to the release.
 	Back []rollbackButton
 }

@@ -11,6 +11,7 @@ import (
 type explanation struct{ Text, Commands string }
 
 var (
+	ruleNumber       = regexp.MustCompile(` \(rule \d+\)`) // of a seal, in the list of the manual
 	mentionOfCommand = regexp.MustCompile("(?:['`]|: )skep [a-z]")
 	startOfAdvice    = regexp.MustCompile(`(?s)^.*(\. |\n|[;:] see )`) // the last one
 	endOfAdvice      = regexp.MustCompile(`\n|; |$`)                   // a reason on one line has semicolons for its line breaks
@@ -19,7 +20,7 @@ var (
 // explain moves the sentences of a message that name a skep command to Commands, one a line. The first sentence always
 // stays in Text.
 func explain(message string) (e explanation) {
-	e.Text = errorPrefixes.ReplaceAllString(message, "")
+	e.Text = ruleNumber.ReplaceAllString(errorPrefixes.ReplaceAllString(message, ""), "")
 	for from := 0; ; {
 		at := mentionOfCommand.FindStringIndex(e.Text[from:])
 		if at == nil {
@@ -42,7 +43,7 @@ func (p problemRow) Remedy() link {
 	service := Path + "services/" + p.ServiceID
 	switch health.Kind(p.Condition) {
 	case health.Commit, health.Deploy, health.DeployRisk, health.DeploySlow, health.Repository:
-		return link{"See the releases", stackURL(p.Stack) + "/releases"}
+		return link{"See the revisions", stackURL(p.Stack) + "/releases"}
 	case health.Replicas, health.Site, health.Update, health.Hook, health.Schedule:
 		return link{"See the logs", service + "/logs"}
 	case health.TaskHangs, health.TaskMemory, health.Follow, health.Scale:

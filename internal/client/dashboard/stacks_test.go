@@ -108,5 +108,5 @@ func TestAStackHasAPageBeforeItsFirstService(t *testing.T) {
 
 	d.setHistory(cluster.History{{Number: 1, Cause: cluster.ByHand, Phase: cluster.Starting, ConfigID: "f1"}})
 	_, page := open(t, d).get("/ui/stacks/shop")
-	contains(t, page, ">deploying<", "See the releases")
+	contains(t, page, ">deploying<", "See the revisions")
 }
