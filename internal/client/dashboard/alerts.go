@@ -99,6 +99,19 @@ func muteAlerts(_ context.Context, v *visit) (*change, error) {
 	return c, nil
 }
 
+// mutedUntil returns when the last mute of a whole stack ends, or of the whole swarm if stack is empty. It returns the zero
+// time if there is none.
+func mutedUntil(mutes []cluster.Mute, stack string) (until time.Time) {
+	for _, m := range mutes {
+		isWhole := m.ServiceID == "" && m.NodeID == ""
+		if isWhole && m.Stack == stack && m.Until.After(until) {
+			until = m.Until
+		}
+	}
+
+	return until
+}
+
 const countAlertsEvery = 15 * time.Second
 
 // firingAlerts returns the last known number of firing alerts, or "" for none.

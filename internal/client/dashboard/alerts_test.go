@@ -3,6 +3,7 @@ package dashboard
 import (
 	"net/url"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -40,4 +41,28 @@ func TestOnlyAdminsGetTheReceivers(t *testing.T) {
 	b.renew()
 	_, page = b.get("/ui/alerts")
 	omits(t, page, "ntfy.test")
+}
+
+func TestAnAlertWhoseProblemIsGoneGivesNoAdvice(t *testing.T) {
+	d := swarmOfTwo()
+	d.answers[pathAlerts] = `{"Alerts":[{"State":"firing","Kind":"node","NodeID":"n2","Title":"Node worker1 is down","Advice":"Start the host."}]}`
+	_, page := open(t, d).get("/ui/alerts")
+	contains(t, page, "Start the host")
+
+	d.set(pathAlerts, strings.Replace(d.answers[pathAlerts], "firing", "recovering", 1))
+	_, page = open(t, d).get("/ui/alerts")
+	contains(t, page, "The problem is gone")
+	omits(t, page, "Start the host")
+}
+
+func TestTheListOfStacksSaysWhatIsMuted(t *testing.T) {
+	d := swarmOfTwo()
+	d.answers[pathAlerts] = `{"Mutes":[{"Stack":"shop","Until":"2100-01-01T00:00:00Z"}]}`
+	_, page := open(t, d).get("/ui/stacks")
+	contains(t, page, ">muted<")
+	omits(t, page, "All alerts are muted")
+
+	d.set(pathAlerts, `{"Mutes":[{"Until":"2100-01-01T00:00:00Z"}]}`)
+	_, page = open(t, d).get("/ui/stacks")
+	contains(t, page, "All alerts are muted until", "2100-01-01")
 }

@@ -77,6 +77,7 @@ type applicationRow struct {
 	Problems []overview.Incident
 	Day      *dayOfRequests // nil unless it has an address, and its figures are known
 	Data     dataCover
+	Muted    bool // its alerts are held back by a mute of this stack
 }
 
 // dataCover says how the volumes with the data of a stack are backed up.
@@ -100,6 +101,8 @@ type applicationList struct {
 	Total    int
 	Query    string
 	Usage    bool
+	// MutedUntil is zero unless all alerts are muted.
+	MutedUntil time.Time
 	// CanAdd is false if the client is limited to stacks that all exist.
 	CanAdd bool
 }
