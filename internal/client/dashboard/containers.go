@@ -123,12 +123,13 @@ func containerTab(tab string) page {
 		}
 		c := r.Container
 		name := strings.TrimPrefix(c.Name, "/")
-		shown := map[string]any{"ID": c.ID, "Name": name, "Tab": tab, "Mark": overview.Off, "State": "", "Image": ""}
+		shown := map[string]any{"ID": c.ID, "Name": name, "Tab": tab, "Mark": overview.Off, "State": "", "Image": "", "Started": ""}
 		if c.Config != nil {
 			shown["Image"], shown["Task"] = overview.ShortImage(c.Config.Image), c.Config.Labels[labelTask]
 		}
 		if c.State != nil {
 			shown["State"] = c.State.Status
+			shown["Started"] = c.State.StartedAt // a log ends when its container stops, so the page opens it for each start
 			if c.State.Running {
 				shown["Mark"] = overview.Good
 			}

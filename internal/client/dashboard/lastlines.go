@@ -71,7 +71,7 @@ func plainLines(text string) (lines []string) {
 	return lines
 }
 
-const maxLastLines = 12 // of a release
+const maxLastLines = 12 // of a failed revision
 
 // failedStep matches the line with which BuildKit ends a step that has failed.
 var failedStep = regexp.MustCompile(`^#\d+ ERROR`)
@@ -87,7 +87,7 @@ func logLinesOf(s *source, stack *stackView, r *cluster.Revision) string {
 		case cluster.FailedBuild, cluster.FailedUnreachable:
 			lines, err = linesOfBuild(ctx, s, r)
 		case cluster.FailedCheck, cluster.FailedWatch, cluster.FailedTimeout:
-			lines = errorsOfServices(ctx, s, r, stack.Rows)
+			lines = linesOfServices(ctx, s, r, stack.Rows)
 		}
 
 		return strings.Trim(strings.Join(lines[max(0, len(lines)-maxLastLines):], "\n"), "\n"), err
@@ -117,36 +117,64 @@ func linesOfBuild(ctx context.Context, s *source, r *cluster.Revision) ([]string
 	return lines, nil
 }
 
-// errorsOfServices returns the end of the standard error of the services until a revision failed, since a proxy may only
-// pass on the error of another service. It skips the service whose output the failure has.
-func errorsOfServices(ctx context.Context, s *source, r *cluster.Revision, services []serviceRow) (lines []string) {
-	options := client.ServiceLogsOptions{ShowStderr: true, Timestamps: true, Since: r.Began().Format(time.RFC3339Nano)}
-
-	var all []loglines.Line
+// linesOfServices returns the last lines of the services until a revision failed, since a proxy may only pass on the error
+// of another service. It skips the service whose output the failure has.
+func linesOfServices(ctx context.Context, s *source, r *cluster.Revision, services []serviceRow) (lines []string) {
+	var streams [][]loglines.Line
 	for _, svc := range services[:min(len(services), maxStackLogs)] {
-		if svc.FullName() == r.Failure.Service && r.Failure.Output != "" {
-			continue
+		if svc.FullName() != r.Failure.Service || r.Failure.Output == "" {
+			streams = append(streams, endsOfStreams(ctx, s, r, svc)...)
 		}
-
-		log, err := s.api.ServiceLogs(ctx, svc.ID, options)
-		if err != nil { // the tab Logs shows the error
-			continue
-		}
-		var own []loglines.Line
-		_ = loglines.Format{}.Read(log, func(line loglines.Line) error { // the lines before an error are of use
-			if line.Time.After(r.Settled()) {
-				return io.EOF
-			}
-			line.Text = svc.Name + " | " + plain(line.Text)
-			own = append(own[max(0, len(own)-maxLastLines):], line)
-			return nil
-		})
-		log.Close()
-		all = append(all, own...)
 	}
+
+	// Each stream gets a share, so that an access log does not push out an error.
+	var all []loglines.Line
+	for _, stream := range streams {
+		share := max(1, maxLastLines/len(streams))
+		all = append(all, stream[max(0, len(stream)-share):]...)
+	}
+
 	slices.SortStableFunc(all, func(a, b loglines.Line) int { return a.Time.Compare(b.Time) })
 	for _, line := range all {
 		lines = append(lines, line.Text)
 	}
+
 	return lines
+}
+
+// endsOfStreams returns the last lines that a service wrote to stdout and to stderr during a revision. It omits an empty
+// stream, and ignores errors, which the tab Logs shows.
+func endsOfStreams(ctx context.Context, s *source, r *cluster.Revision, row serviceRow) [][]loglines.Line {
+	svc, err := s.service(ctx, row.ID)
+	if err != nil {
+		return nil
+	}
+	c := svc.Spec.TaskTemplate.ContainerSpec
+	format := loglines.Format{Raw: c != nil && c.TTY}
+
+	log, err := s.api.ServiceLogs(ctx, row.ID, client.ServiceLogsOptions{
+		ShowStdout: true, ShowStderr: true, Timestamps: true, Since: r.Began().Format(time.RFC3339Nano),
+	})
+	if err != nil {
+		return nil
+	}
+	defer log.Close()
+
+	var stdout, stderr []loglines.Line
+	_ = format.Read(log, func(line loglines.Line) error {
+		if line.Time.After(r.Settled()) {
+			return io.EOF
+		}
+
+		stream := &stdout
+		if line.Errors {
+			stream = &stderr
+		}
+		line.Text = row.Name + " | " + plain(line.Text)
+		*stream = append((*stream)[max(0, len(*stream)-maxLastLines):], line)
+
+		return nil
+	})
+
+	return slices.DeleteFunc([][]loglines.Line{stdout, stderr}, func(lines []loglines.Line) bool { return len(lines) == 0 })
 }

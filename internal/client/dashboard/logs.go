@@ -55,7 +55,7 @@ func (h *Handler) logs(w http.ResponseWriter, r *http.Request, v *visit) {
 	last := r.Header.Get("Last-Event-ID") // set by a browser that reconnects: the time of its last line
 	logs, err := openLogs(ctx, v, last, v.FormValue("until") == "")
 	if err != nil {
-		_ = s.write(fmt.Appendf(nil, "event: fail\ndata: %s\n\n", strings.Join(strings.Fields(message(err)), " ")))
+		_ = s.write(failEvent(message(err)))
 		return
 	}
 	lines, done := make(chan logmerge.Line[logLine]), make(chan error, 1)
@@ -89,15 +89,24 @@ func (h *Handler) logs(w http.ResponseWriter, r *http.Request, v *visit) {
 			}
 		case <-tick.C:
 			err = send()
-		case <-done:
+		case errRead := <-done:
+			event := []byte("event: end\ndata:\n\n")
+			if errRead != nil {
+				event = failEvent("The log is incomplete: " + message(errRead))
+			}
 			if send() == nil {
-				_ = s.write([]byte("event: end\ndata:\n\n"))
+				_ = s.write(event)
 			}
 			return
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// failEvent returns the event that ends a stream with an error.
+func failEvent(text string) []byte {
+	return fmt.Appendf(nil, "event: fail\ndata: %s\n\n", strings.Join(strings.Fields(text), " "))
 }
 
 // downloadLogs sends all lines that logs selects as a file.
@@ -229,7 +238,7 @@ func openLog(ctx context.Context, v *visit, service, after string, follow bool) 
 func (l *openedLog) read(ctx context.Context, to chan<- logmerge.Line[logLine]) error {
 	return l.format.Read(l, func(line loglines.Line) error {
 		shown := logLine{At: line.Stamp, Who: l.taskName(ctx, line.Task), Errors: line.Errors, Text: plain(line.Text)}
-		if !strings.Contains(strings.ToLower(shown.Who+" "+shown.Text), l.query) || !l.until.IsZero() && line.Time.After(l.until) {
+		if !strings.Contains(strings.ToLower(shown.Text), l.query) || !l.until.IsZero() && line.Time.After(l.until) {
 			return nil
 		}
 		select {

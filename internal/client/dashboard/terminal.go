@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -21,6 +22,11 @@ import (
 
 // shell starts the best shell that a container has.
 var shell = []string{"/bin/sh", "-c", "command -v bash >/dev/null 2>&1 && exec bash; exec sh"}
+
+// missingShell matches the error of the runtime for an image without /bin/sh, and noShell replaces it.
+var missingShell = regexp.MustCompile(`^OCI runtime exec failed: .*/bin/sh.*no such file or directory`)
+
+const noShell = "This image has no shell (/bin/sh). To run one of its programs, use 'skep exec'."
 
 // size is the size of a terminal. The first message of a browser also has the token.
 type size struct {
@@ -97,6 +103,9 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 		return err
 	}
 	shell, err := startShell(ctx, v.API, exec.ID, termSize)
+	if err != nil && missingShell.MatchString(message(err)) {
+		return errs.Invalidf("%s", noShell)
+	}
 	if err != nil {
 		return err
 	}
@@ -104,8 +113,12 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 	go func() {
 		defer ws.Close()
 		buf := make([]byte, 32<<10)
-		for {
+		for isFirst := true; ; isFirst = false {
 			n, err := shell.Read(buf)
+			if isFirst && missingShell.Match(buf[:n]) { // the daemon writes an error of the start to the terminal
+				_ = websocket.Message.Send(ws, noShell) // the browser may have gone
+				return
+			}
 			if n > 0 && frames.Send(ws, buf[:n]) != nil || err != nil {
 				return
 			}

@@ -80,6 +80,7 @@ async function start() {
 
 localTimes(document.body);
 setInterval(() => localTimes(document.body), 10_000);
+new MutationObserver(() => localTimes($("dialog"))).observe($("dialog"), { childList: true });
 follow(start);
 keys();
 changes();

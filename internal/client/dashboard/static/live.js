@@ -4,7 +4,9 @@ const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 const state = /** @type {HTMLElement} */ (document.getElementById("state"));
 
 const exact = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
-const dayAndHour = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+export const dayAndHour = new Intl.DateTimeFormat(undefined, {
+	month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", hourCycle: "h23",
+});
 
 /** @type {EventSource | undefined} */
 let source;
@@ -19,6 +21,7 @@ export function follow(then) {
 	// Browsers allow few connections to a host: a hidden page has none.
 	document.addEventListener("visibilitychange", () => (document.hidden ? close() : open()));
 	if (!document.hidden) open();
+	watchConnection();
 
 	const form = /** @type {HTMLFormElement} */ (document.querySelector("form.search"));
 	if (!("live" in form.dataset)) return;
@@ -38,6 +41,32 @@ export function follow(then) {
 		e.preventDefault();
 		main.querySelector(/** @type {"a"} */ ("[data-rows] tbody a"))?.focus();
 	});
+}
+
+export const noConnection = "No connection, trying again";
+
+/**
+ * Asks the server regularly whether it is there, since a stream from a host that has lost its power only falls silent. The
+ * document gets the event "disconnected" when the answers stop, and "reconnected" when they return.
+ */
+async function watchConnection() {
+	const interval = 5000;
+	for (let connected = true; ;) {
+		await new Promise((done) => setTimeout(done, interval));
+		if (document.hidden) continue;
+
+		const options = /** @type {const} */ ({ method: "HEAD", cache: "no-store", signal: AbortSignal.timeout(interval) });
+		const answers = await fetch(`${document.body.dataset.base}icon.svg`, options).then((answer) => answer.status < 500, () => false);
+		if (answers && !connected) {
+			open();
+			document.dispatchEvent(new Event("reconnected"));
+		} else if (!answers) {
+			close();
+			state.textContent = noConnection;
+			document.dispatchEvent(new Event("disconnected"));
+		}
+		connected = answers;
+	}
 }
 
 /** Gets the page anew, as after a change. */
@@ -61,7 +90,7 @@ function open() {
 	source.onopen = () => (state.textContent = "");
 	source.onerror = () => {
 		const refused = source?.readyState === EventSource.CLOSED; // for example, the session has ended
-		state.textContent = refused ? "No longer updated: reload the page" : "No connection, trying again";
+		state.textContent = refused ? "No longer updated: reload the page" : noConnection;
 	};
 	source.onmessage = (e) => {
 		const got = JSON.parse(e.data);
@@ -143,6 +172,7 @@ const units = /** @type {const} */ ([["d", 86400], ["h", 3600], ["min", 60], ["s
 
 /** Writes times as how long ago they were, or how far ahead; with data-exact, as their day and hour. @param {Element} within */
 export function localTimes(within) {
+	localTimesInSentences(within);
 	for (const t of within.querySelectorAll("time[datetime]")) {
 		const at = new Date(t.getAttribute("datetime") ?? "");
 		const past = (Date.now() - at.getTime()) / 1000;
@@ -154,5 +184,24 @@ export function localTimes(within) {
 		const text = t.hasAttribute("data-exact") ? dayAndHour.format(at) : relative;
 		if (t.textContent !== text) t.textContent = text;
 		if (!t.hasAttribute("title")) t.setAttribute("title", exact.format(at));
+	}
+}
+
+/** Matches a time as the managers write it into a message. */
+const utc = /(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC/g;
+
+/** Writes the times in messages as their local day and hour. Logs, commands and values stay as they are. @param {Element} within */
+function localTimesInSentences(within) {
+	for (const element of within.querySelectorAll(".note, .hint, .why, .problems, .happenings, .findings")) {
+		const texts = document.createTreeWalker(element, NodeFilter.SHOW_TEXT);
+		for (let node; (node = texts.nextNode());) {
+			const text = node.nodeValue ?? "";
+			if (!text.includes(" UTC") || node.parentElement?.closest("code, pre")) continue;
+
+			node.nodeValue = text.replace(utc, (written, day, time) => {
+				const at = Date.parse(`${day}T${time}Z`);
+				return Number.isNaN(at) ? written : dayAndHour.format(at);
+			});
+		}
 	}
 }

@@ -1,4 +1,5 @@
 // Shows a log as it is written.
+import { noConnection } from "./live.js";
 
 const most = 5000; // lines on the page
 
@@ -26,6 +27,8 @@ export default function (element) {
 	const bounded = () => range.every((end) => end.value);
 	/** @type {EventSource | undefined} */
 	let source;
+	/** Follows the number of lines if the log is not live. */
+	let remark = "";
 
 	/** @param {boolean} on */
 	function setFollowing(on) {
@@ -36,7 +39,10 @@ export default function (element) {
 
 	function open() {
 		source?.close();
+		if (!element.isConnected || document.hidden) return;
+
 		lines.replaceChildren();
+		remark = "";
 		count.textContent = find.value ? "Searching…" : "";
 		const query = new URLSearchParams(element.dataset.log);
 		if (find.value) query.set("q", find.value);
@@ -48,22 +54,38 @@ export default function (element) {
 		setTimeout(() => { // a search of a live log has no end
 			if (source === opened && source.readyState === EventSource.OPEN && !bounded() && !lines.firstChild) count.textContent = "No line so far";
 		}, 2000);
-		source.onmessage = (e) => add(JSON.parse(e.data));
-		source.addEventListener("fail", (e) => {
-			source?.close();
-			count.textContent = /** @type {MessageEvent} */ (e).data;
-		});
+		source.onmessage = (e) => (element.isConnected ? add(JSON.parse(e.data)) : opened.close());
+		source.onopen = () => remark && showCount("");
+		source.onerror = () => showCount(opened.readyState === EventSource.CLOSED ? "No longer updated: reload the page" : noConnection);
+		source.addEventListener("fail", (e) => stop(/** @type {MessageEvent} */ (e).data));
 		source.addEventListener("end", () => {
-			source?.close();
-			count.textContent = `${shown()}, the log has ended`;
-			const first = /** @type {HTMLElement | null} */ (lines.querySelector(".err"));
-			if (bounded() && first && !lines.scrollTop) lines.scrollTop = first.offsetTop - lines.offsetTop - 60;
+			stop("The log has ended");
+			if (bounded() && !lines.scrollTop) scrollToCause();
 		});
 	}
 
-	function shown() {
+	/** Closes the stream, and says why. @param {string} reason */
+	function stop(reason) {
+		source?.close();
+		showCount(reason);
+	}
+
+	/** Scrolls to the moment that the address of the page names, or else to the first line of stderr. */
+	function scrollToCause() {
+		const at = Date.parse(new URLSearchParams(location.search).get("at") ?? "");
+		const all = /** @type {HTMLElement[]} */ ([...lines.children]);
+		const line = at ? (all.find((p) => Date.parse(p.dataset.at ?? "") >= at) ?? all.at(-1)) : all.find((p) => p.className === "err");
+		if (line) lines.scrollTop = line.offsetTop - lines.offsetTop - (at ? lines.clientHeight / 2 : 60);
+	}
+
+	/** Shows how many lines are visible. @param {string} next the remark from now on */
+	function showCount(next = remark) {
+		remark = next;
 		const n = lines.childElementCount;
-		return `${n < most ? "" : bounded() ? "First " : "Last "}${n} ${n === 1 ? "line" : "lines"}`;
+		const all = `${n} ${n === 1 ? "line" : "lines"}`;
+		const part = n < most ? "" : bounded() ? "first " : "last ";
+		const visible = errors.checked ? `${lines.querySelectorAll(".err").length} of ${part && "the "}` : part && "The ";
+		count.textContent = `${visible}${part}${all}${remark && `. ${remark}`}`;
 	}
 
 	/** @param {Line[]} batch */
@@ -98,7 +120,7 @@ export default function (element) {
 			lines.insertBefore(p, before ? before.nextSibling : lines.firstChild);
 		}
 		while (lines.childElementCount > most) (bounded() ? lines.lastElementChild : lines.firstElementChild)?.remove();
-		count.textContent = shown();
+		showCount();
 		if (following) lines.scrollTop = lines.scrollHeight;
 	}
 
@@ -111,6 +133,7 @@ export default function (element) {
 	form.addEventListener("submit", (e) => e.preventDefault());
 	errors.addEventListener("change", () => {
 		for (const p of lines.children) /** @type {HTMLElement} */ (p).hidden = errors.checked && p.className !== "err";
+		showCount();
 	});
 	wrap.addEventListener("change", () => lines.classList.toggle("wrap", wrap.checked));
 	lines.classList.toggle("wrap", wrap.checked);
@@ -119,10 +142,9 @@ export default function (element) {
 		const end = lines.scrollHeight - lines.scrollTop - lines.clientHeight < 30;
 		if (end !== following && !bounded()) setFollowing(end);
 	});
-	document.addEventListener("visibilitychange", () => {
-		if (document.hidden) source?.close();
-		else open();
-	});
+	document.addEventListener("visibilitychange", open);
+	document.addEventListener("disconnected", () => stop(noConnection));
+	document.addEventListener("reconnected", open);
 	open();
 }
 
