@@ -96,7 +96,7 @@ func newDayOfRequests(sum skepapi.FigureSeries) *dayOfRequests {
 	return d
 }
 
-// periods are those that the graphs of an application can span.
+// periods are those that the graphs of a stack can span.
 var periods = map[string]time.Duration{"hour": time.Hour, "day": 24 * time.Hour, "week": skepapi.FigureAge}
 
 // periodOf returns the key of periods that a visit asks for.
@@ -120,13 +120,31 @@ func (s *source) happenings(ctx context.Context, stack, period string) ([]cluste
 	})
 }
 
+// mark is an entry of the timeline as pages and graphs show it.
+type mark struct {
+	cluster.Happening
+	// Warning means that it is a problem, but no outage, such as an overdue backup.
+	Warning bool `json:",omitempty"`
+}
+
+func newMark(h cluster.Happening) mark {
+	if h.Kind != cluster.HappenedProblem {
+		return mark{Happening: h}
+	}
+
+	kind := health.Kind(h.Condition)
+	isOutage := kind.Rule().Severe || kind == health.Replicas || kind == health.Routes
+
+	return mark{Happening: h, Warning: !isOutage}
+}
+
 // graphs is what figures.js draws.
 type graphs struct {
 	skepapi.FigureSeries
 	From    time.Time
 	Step    int
 	Missing []string
-	Marks   []cluster.Happening
+	Marks   []mark
 }
 
 // serveFigures answers with the graphs of a stack. Those of a young stack begin with its first value.
@@ -145,7 +163,13 @@ func serveFigures(w http.ResponseWriter, r *http.Request, v *visit) {
 		http.Error(w, message(err), status(err))
 		return
 	}
-	marks, _ := v.happenings(r.Context(), name, period) // the page shows the error
+
+	var marks []mark
+	happenings, _ := v.happenings(r.Context(), name, period) // the page shows the error
+	for _, h := range happenings {
+		marks = append(marks, newMark(h))
+	}
+
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(graphs{sumOfFigures(f, all), f.From, f.Step, f.Missing, marks}) // the browser may have gone
 }

@@ -13,7 +13,7 @@ import (
 
 const pathRemovals = "/skep/removals"
 
-// readRemoval sets Removal, and the status of an application that is removed or being purged.
+// readRemoval sets Removal, and the status of a stack that is removed or being purged.
 func (a *application) readRemoval(ctx context.Context, s *source) {
 	all, _ := readDetails[[]skepapi.RemovedStack](ctx, s, pathRemovals)
 	if at := slices.IndexFunc(all, func(r skepapi.RemovedStack) bool { return r.Name == a.Name }); at >= 0 {
@@ -39,14 +39,14 @@ func keepsDataOf(o skepapi.NodeVolume, stack string, services []serviceRow) bool
 
 func (h *Handler) removeStack(ctx context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
-	_, services, err := v.stacks(ctx)
+	services, err := v.servicesOfStack(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 
 	stays := h.stackClient(v).PlanRemoval(ctx, name)
 	c := &change{
-		Warning: outageWarning(ctx, v.source, services[name]...),
+		Warning: outageWarning(ctx, v.source, services...),
 		Title:   "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name),
 		Said: name + " is removed", URL: Path + "stacks",
 		Notes: append([]string{"All its services, networks, secrets and configs go, and so does its history."}, stack.RemovalNotes(name, stays)...),
@@ -82,7 +82,7 @@ func (h *Handler) purgeStack(ctx context.Context, v *visit) (*change, error) {
 	for _, o := range p.Volumes {
 		backup := "it has no backup"
 		if !o.LastBackup.IsZero() {
-			backup = "its last backup is of " + o.LastBackup.UTC().Format(cluster.BackupTime)
+			backup = "its last backup is from " + o.LastBackup.UTC().Format(cluster.BackupTime)
 		}
 		c.Steps = append(c.Steps, step{Sign: "−", Verb: string(skepapi.Remove), Kind: "volume", Name: o.Name, Note: "on " + o.Node + "; " + backup})
 	}

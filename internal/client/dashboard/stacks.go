@@ -33,6 +33,28 @@ func (s *source) stacks(ctx context.Context) (names []string, services map[strin
 	return names, services, err
 }
 
+// servicesOfStack returns the services of a stack. It returns an error if the stack does not exist, or if the client may
+// not see it.
+func (s *source) servicesOfStack(ctx context.Context, name string) ([]swarm.Service, error) {
+	_, services, err := s.stacks(ctx)
+	if err != nil || len(services[name]) > 0 {
+		return services[name], err
+	}
+
+	// A stack has no services before its first deploy has created them, and after its removal.
+	deploys, _ := readDetails[[]skepapi.StackStatus](ctx, s, pathStacks)
+	git, _ := readDetails[[]gitStatus](ctx, s, pathFollows)
+	removals, _ := readDetails[[]skepapi.RemovedStack](ctx, s, pathRemovals)
+	exists := slices.ContainsFunc(deploys, func(d skepapi.StackStatus) bool { return d.Name == name }) ||
+		slices.ContainsFunc(removals, func(r skepapi.RemovedStack) bool { return r.Name == name }) ||
+		findGitStatus(git, name).Stack != "" || s.seal(ctx, name) != nil
+	if !exists {
+		return nil, errs.NotFoundf("no such stack: %s", name)
+	}
+
+	return nil, nil
+}
+
 const pathSeals = "/skep/seals"
 
 // seal returns the seal of a stack, or nil if none is known.
@@ -60,7 +82,7 @@ func (v *visit) stackLinks(ctx context.Context) (out []link, err error) {
 	return out, err
 }
 
-// stackView is the page of an application. Each tab has the part that it reads.
+// stackView is the page of a stack. Each tab has the part that it reads.
 type stackView struct {
 	application
 	Tab  string
@@ -81,16 +103,16 @@ func (s *stackView) LogsBetween(since, until time.Time) string {
 	return s.URL() + "/logs?" + url.Values{"since": {since.Format(time.RFC3339)}, "until": {until.Format(time.RFC3339)}}.Encode()
 }
 
-// stackTab returns a page of an application. readPart returns stackView.Part, and may be nil.
+// stackTab returns a page of a stack. readPart returns stackView.Part, and may be nil.
 func (h *Handler) stackTab(tab string, readPart func(context.Context, *visit, *stackView) (any, error)) page {
 	return func(ctx context.Context, v *visit) (*view, error) {
 		name := v.PathValue("name")
-		_, services, err := v.stacks(ctx)
+		services, err := v.servicesOfStack(ctx, name)
 		if err != nil {
 			return nil, err
 		}
 		s := &stackView{Tab: tab, Can: v.can(ctx), client: h.stackClient(v)}
-		if s.Rows, err = v.rows(ctx, services[name]); err != nil {
+		if s.Rows, err = v.rows(ctx, services); err != nil {
 			return nil, err
 		}
 		git, _ := read[[]gitStatus](ctx, v.source, pathFollows)
@@ -135,17 +157,32 @@ type stackOverview struct {
 
 // happening is an entry of the timeline, with the address of the logs of its time.
 type happening struct {
-	cluster.Happening
+	mark
 	Logs string
+}
+
+// Times returns how often the problem has occurred.
+func (h happening) Times() int { return h.Returns + 1 }
+
+// logsOf returns the address of the logs that explain an entry. For a problem, these are the logs around its start.
+func (s *stackView) logsOf(h cluster.Happening) string {
+	since, until := h.Time, h.Ended
+	if !until.After(since) { // it has not ended, or was an instant
+		until = since.Add(time.Hour)
+	}
+	if h.Kind != cluster.HappenedProblem {
+		return s.LogsBetween(since, until)
+	}
+
+	const before, atMost = time.Minute, 10 * time.Minute // a problem is found after its cause
+	until = since.Add(min(until.Sub(since), atMost))
+
+	return s.LogsBetween(since.Add(-before), until) + "&at=" + url.QueryEscape(since.Format(time.RFC3339))
 }
 
 const firstHappenings = 8
 
 func readOverview(ctx context.Context, v *visit, s *stackView) (any, error) {
-	// The leader creates the services of a first revision some time after it has stored that.
-	if exists := len(s.Rows) > 0 || s.Deploys.Name != "" || s.Git.Stack != "" || s.Removal.Name != ""; !exists {
-		return nil, errs.NotFoundf("nothing found in stack: %s", s.Name)
-	}
 	addLastLines(v.source, s.Rows)
 	o := stackOverview{
 		Problems: v.listProblems(ofStack(v.problems(ctx), s.Name)).withNotesApart(), Period: periodOf(v),
@@ -159,15 +196,7 @@ func readOverview(ctx context.Context, v *visit, s *stackView) (any, error) {
 	}
 	all, _ = firstRows(all)
 	for _, h := range all {
-		since := h.Time
-		if h.Kind == cluster.HappenedProblem {
-			since = since.Add(-time.Minute) // a problem is found after its cause
-		}
-		until := h.Ended
-		if !until.After(h.Time) { // it has not ended, or was an instant
-			until = since.Add(time.Hour)
-		}
-		o.Happenings = append(o.Happenings, happening{h, s.LogsBetween(since, until)})
+		o.Happenings = append(o.Happenings, happening{newMark(h), s.logsOf(h)})
 	}
 	if len(all) > firstHappenings {
 		o.Happenings, o.Older = o.Happenings[:firstHappenings], o.Happenings[firstHappenings:]

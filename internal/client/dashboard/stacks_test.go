@@ -3,6 +3,8 @@ package dashboard
 import (
 	"encoding/json"
 	"net/http"
+	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack/compose/reader"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // deployed returns the content that the command line stores for a file.
@@ -109,4 +112,43 @@ func TestAStackHasAPageBeforeItsFirstService(t *testing.T) {
 	d.setHistory(cluster.History{{Number: 1, Cause: cluster.ByHand, Phase: cluster.Starting, ConfigID: "f1"}})
 	_, page := open(t, d).get("/ui/stacks/shop")
 	contains(t, page, ">deploying<", "See the revisions")
+}
+
+func TestAStackThatDoesNotExistIsNotRemoved(t *testing.T) {
+	b := open(t, swarmOfTwo())
+	b.get("/ui/stacks")
+
+	if code, plan := b.send("/ui/stacks/bank/remove", url.Values{}); code != http.StatusNotFound {
+		t.Errorf("status %d:\n%s", code, plan)
+	}
+}
+
+func TestTheTimelineTellsWarningsAndRepeatsFromOutages(t *testing.T) {
+	d := swarmOfTwo()
+	d.answers["/skep/figures"] = "{}"
+	d.answers["/skep/timeline"] = `[
+		{"Kind":"problem","Condition":"` + string(health.Backup) + `","Trouble":true,"Title":"No backup","Time":"2026-01-01T00:00:00Z"},
+		{"Kind":"problem","Condition":"` + string(health.Site) + `","Trouble":true,"Title":"Requests fail","Returns":3,
+			"Time":"2026-01-02T00:00:00Z","Ended":"2026-01-02T05:00:00Z"}]`
+	b := open(t, d)
+
+	_, page := b.get("/ui/stacks/shop")
+	contains(t, page, `class="busy">No backup`, `class="bad">Requests fail`, "4 times, with pauses", "until=2026-01-02T00%3A10%3A00Z")
+
+	_, figures := b.get("/ui/figures?stack=shop")
+	if strings.Count(figures, `"Warning":true`) != 1 {
+		t.Errorf("want one warning in %s", figures)
+	}
+}
+
+func TestPagesUseTheWordsOfTheCommands(t *testing.T) {
+	b := openRevision(t, deployed(t, "services: {web: {image: nginx}}"))
+	tags, otherWords := regexp.MustCompile(`<[^>]*>`), regexp.MustCompile(`(?i).*(application|release).*`)
+
+	for _, path := range strings.Fields("stacks stacks/shop stacks/shop/releases stacks/shop/backups backups search?q=shop stacks/bank") {
+		_, page := b.get("/ui/" + path)
+		if found := otherWords.FindString(tags.ReplaceAllString(page, " ")); found != "" {
+			t.Errorf("%s has %q", path, found)
+		}
+	}
 }

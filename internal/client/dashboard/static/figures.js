@@ -1,8 +1,12 @@
-// Graphs of an application, with its deploys and problems. A click on a moment opens the logs of that time.
+// Graphs of a stack, with its deploys and problems. A click on a moment opens the logs of that time.
 import { bytes, colour, cores, graph, keepReading, library } from "./graph.js";
+import { dayAndHour } from "./live.js";
 
 /** @typedef {import("./graph.js").Values} Values */
-/** @typedef {{Kind: string, Condition?: string, Time: string, Ended?: string, Trouble?: boolean, Title: string}} Mark */
+/**
+ * @typedef {{Kind: string, Condition?: string, Time: string, Ended?: string, Returns?: number, Trouble?: boolean,
+ *   Warning?: boolean, Title: string}} Mark
+ */
 /**
  * @typedef {{From: string, Step: number, Missing: string[] | null, Marks: Mark[] | null} &
  *   Record<"Requests" | "Failed" | "Seconds" | "CPU" | "Memory", Values>} Figures
@@ -10,7 +14,6 @@ import { bytes, colour, cores, graph, keepReading, library } from "./graph.js";
 
 const number = new Intl.NumberFormat(undefined, { notation: "compact" }).format;
 const duration = (/** @type {number} */ s) => (s < 1 ? `${Number((1000 * s).toPrecision(2))} ms` : `${Number(s.toPrecision(2))} s`);
-const moment = new Intl.DateTimeFormat(undefined, { weekday: "short", day: "numeric", hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 const seconds = (/** @type {string} */ time) => Date.parse(time) / 1000;
 
 const graphs = /** @type {const} */ ([
@@ -27,7 +30,10 @@ function span(mark) {
 	return [seconds(mark.Time), end ? seconds(end) : Date.now() / 1000];
 }
 
-/** Draws a line for each deploy, and a band for each problem. @param {any} u @param {Mark[]} marks */
+/**
+ * Draws a line for each deploy, and a band for each outage. A warning, and a problem with pauses, only get a strip at the top.
+ * @param {any} u @param {Mark[]} marks
+ */
 function drawMarks(u, marks) {
 	const { left, top, width, height } = u.bbox;
 	const x = (/** @type {number} */ time) => Math.min(Math.max(u.valToPos(time, "x", true), left), left + width - 2);
@@ -35,8 +41,13 @@ function drawMarks(u, marks) {
 	for (const mark of marks) {
 		const [from, to] = span(mark);
 		if (to < u.scales.x.min || !(mark.Trouble || mark.Kind === "deploy")) continue;
-		u.ctx.fillStyle = mark.Trouble ? `${colour("--bad")}${from === to ? "" : "30"}` : colour("--ok");
-		u.ctx.fillRect(x(from), top, Math.max(x(to) - x(from), 1.5 * devicePixelRatio), height);
+
+		const strip = 3 * devicePixelRatio;
+		const isStrip = mark.Warning || mark.Returns;
+		const opacity = isStrip || from === to ? "" : "30";
+		u.ctx.fillStyle = colour(mark.Warning ? "--busy" : mark.Trouble ? "--bad" : "--ok") + opacity;
+		const y = mark.Warning ? top - strip : top;
+		u.ctx.fillRect(x(from), y, Math.max(x(to) - x(from), 1.5 * devicePixelRatio), isStrip ? strip : height);
 	}
 	u.ctx.restore();
 }
@@ -57,7 +68,7 @@ export default async function (element) {
 		plot.over.addEventListener("mousemove", (/** @type {MouseEvent} */ e) => {
 			const at = timeAt(e);
 			const near = marks.filter((mark) => span(mark)[0] < at + 2 * step && span(mark)[1] >= at - step);
-			if (at) line.textContent = [moment.format(1000 * at), ...near.map((mark) => mark.Title)].join(" · ");
+			if (at) line.textContent = [dayAndHour.format(1000 * at), ...near.map((mark) => mark.Title)].join(" · ");
 		});
 		plot.over.addEventListener("mouseleave", () => (line.textContent = summary));
 		plot.over.addEventListener("click", (/** @type {MouseEvent} */ e) => {
@@ -80,7 +91,7 @@ export default async function (element) {
 		[marks, step] = [got.Marks ?? [], got.Step];
 		const times = got.Memory.map((_, i) => seconds(got.From) + i * step);
 		for (const { of, set } of plots) set(times, [got[of]]);
-		summary = `Since ${moment.format(1000 * seconds(got.From))}. Each point is ${step === 60 ? "a minute" : `${step / 60} minutes`}.`;
+		summary = `Since ${dayAndHour.format(1000 * seconds(got.From))}. Each point is ${step === 60 ? "a minute" : `${step / 60} minutes`}.`;
 		if (got.Missing) summary += ` The figures of ${got.Missing.join(", ")} are missing.`;
 		line.textContent = summary;
 	});

@@ -17,9 +17,16 @@ export const cores = (n) => (n === 0 ? "0" : n < 0.1 ? n.toFixed(3) : n.toFixed(
 /** Returns the labels of a time axis: with seconds or days if the ticks need them. @param {number[]} ticks */
 function clock(ticks) {
 	const step = ticks[1] - ticks[0];
-	return ticks.map((seconds) => new Date(seconds * 1000).toLocaleString([], step >= 86400 ? { weekday: "short", day: "numeric" } : {
+	return ticks.map((seconds) => new Date(seconds * 1000).toLocaleString([], step >= 86400 ? { month: "short", day: "numeric" } : {
 		weekday: step > 6 * 3600 ? "short" : undefined, hour: "2-digit", minute: "2-digit", second: step < 60 ? "2-digit" : undefined, hourCycle: "h23",
 	}));
+}
+
+/** Returns the indexes of the values that no line reaches, since their neighbours are unknown. @param {any} u @param {number} series */
+function lonePoints(u, series) {
+	/** @type {Values} */
+	const values = u.data[series];
+	return [...values.keys()].filter((i) => values[i] != null && values[i - 1] == null && values[i + 1] == null);
 }
 
 /** The distances of the lines in a graph of bytes. */
@@ -80,7 +87,8 @@ export function graph(uPlot, element, { title, text, colours, least, whole, hook
 					values: (/** @type {any} */ _, /** @type {number[]} */ all) => all.map(text) },
 			],
 			series: [{}, ...colours.map((name, i) => ({
-				stroke: () => colour(name), width: 1.5, spanGaps: true, points: { show: false }, fill: i ? undefined : () => `${colour(name)}18`,
+				stroke: () => colour(name), width: 1.5, points: { show: false, filter: lonePoints, size: 3, fill: () => colour(name) },
+				fill: i ? undefined : () => `${colour(name)}18`,
 			}))],
 			hooks: { ...hooks, setCursor: [show] },
 		},
