@@ -29,6 +29,8 @@ type NodeVolume struct {
 	Conflict cluster.Conflict `json:",omitzero"`
 	// DatabaseVersion is that of VolumeCopy too.
 	DatabaseVersion int `json:",omitempty"`
+	// LeftBehind means that a task has started on another node without this data.
+	LeftBehind bool `json:",omitempty"`
 	// Lost means that the volume is kept, and that its node is down or removed, or does not have it.
 	Lost       bool      `json:",omitempty"`
 	LastBackup time.Time `json:",omitzero"`

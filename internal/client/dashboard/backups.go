@@ -82,8 +82,8 @@ type backupList struct {
 	NoTarget  bool
 	Restores  []skepapi.TransferStatus // the newest first
 	Services  []scheduledBackup
-	Uncovered []string    // the volumes of an application that no schedule covers
-	Left      []string    // the volumes of an application without services
+	Uncovered []string    // the volumes of a stack that no schedule covers
+	Left      []string    // the volumes of a stack without services
 	Rows      []backupRow // the newest first
 	// Before names the deploy that has made a backup, by the backup's id.
 	Before    map[string]string
@@ -102,7 +102,7 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 	return listView("backups", "Backups", list.Query, list), nil
 }
 
-// readStackBackups returns the backups of an application.
+// readStackBackups returns the backups of a stack.
 func readStackBackups(ctx context.Context, v *visit, s *stackView) (any, error) {
 	backups, _ := read[[]cluster.Backup](ctx, v.source, pathBackups) // listBackups reports the error
 	owns := func(service string) bool {
@@ -136,7 +136,7 @@ func listBackups(ctx context.Context, v *visit, wanted func(service string) bool
 	if err != nil {
 		return nil, err
 	}
-	transfers, errTransfers := read[[]skepapi.TransferStatus](ctx, v.source, "/skep/transfers")
+	transfers, errTransfers := read[[]skepapi.TransferStatus](ctx, v.source, pathTransfers)
 	services, errServices := v.services(ctx)
 	if err := errors.Join(errTransfers, errServices); err != nil {
 		return nil, err

@@ -13,7 +13,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/client/overview"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -30,14 +29,21 @@ type nodeRow struct {
 	Usage   *usage
 	Disk    *disk // nil if it is not known
 	Version uint64
+	Drain   *drainProgress // nil unless the node is drained
 }
 
 func (s *source) node(ctx context.Context, n swarm.Node) nodeRow {
-	return nodeRow{
+	row := nodeRow{
 		Node: overview.NodeOf(n, s.problems(ctx)), ID: n.ID, Address: n.Status.Addr,
 		Engine: n.Description.Engine.EngineVersion, CPUs: n.Description.Resources.NanoCPUs, Memory: n.Description.Resources.MemoryBytes,
-		Usage: s.usageNow(ctx).node(n.ID), Version: n.Version.Index,
+		Usage: s.usageNow(ctx).node(n.ID), Version: n.Version.Index, Drain: s.progressOfDrain(ctx, n),
 	}
+
+	if row.Drain.UnderWay() && row.Word == overview.Drained {
+		row.Word = "draining"
+	}
+
+	return row
 }
 
 func showNodes(ctx context.Context, v *visit) (*view, error) {
@@ -64,8 +70,7 @@ type nodeView struct {
 	Availability     swarm.NodeAvailability
 	Manager          bool
 	Down             bool
-	Left             int  // tasks that still run on a drained node
-	Gateway          bool // it runs here, and stays in a drain
+	Moves            []move // from or to the node
 	DrainWarning     string
 	Labels           string
 	Platform         string
@@ -89,14 +94,10 @@ func showNode(ctx context.Context, v *visit) (*view, error) {
 	shown.AtRisk = dataOf(ctx, v, n.ID)
 	shown.Disk = disks(v.source, true).ByNode[n.ID]
 	if n.Spec.Availability == swarm.NodeAvailabilityActive {
-		shown.DrainWarning = v.drainWarning(ctx, n.ID)
+		shown.DrainWarning = v.planDrain(ctx, n.ID).warnings()
 	}
+	shown.Moves = slices.DeleteFunc(v.currentMoves(ctx), func(m move) bool { return m.FromID != n.ID && m.To != shown.Name })
 	for _, t := range tasks {
-		if withTag(t.Image) == cluster.GatewayImage+":latest" {
-			shown.Gateway = shown.Gateway || t.Running
-		} else if t.Running || t.Current && t.Mark == overview.Busy {
-			shown.Left++
-		}
 		if t.Current || t.Running {
 			shown.Current = append(shown.Current, t)
 		} else {
@@ -160,11 +161,8 @@ func setAvailability(ctx context.Context, v *visit) (*change, error) {
 		case swarm.NodeAvailabilityDrain:
 			c.Title, c.Button, c.Said = "Drain "+name, "Drain", name+" is being drained"
 			c.Commands = equivalentCommand("node", "update", "--availability", "drain", "--wait", name)
-			c.Notes = []string{"Its tasks move to other nodes. The page of the node shows when the last one has left."}
-			if volumes := v.drainedVolumes(ctx, v.PathValue("id"), skepapi.DrainMoves); volumes != "" {
-				c.Notes = append(c.Notes, "These volumes move with their services: "+volumes+".")
-			}
-			c.Warning = v.drainWarning(ctx, v.PathValue("id"))
+			plan := v.planDrain(ctx, v.PathValue("id"))
+			c.Notes, c.Warning = plan.notes(), plan.warnings()
 		case swarm.NodeAvailabilityPause:
 			c.Title, c.Button, c.Said = "Pause "+name, "Pause", name+" gets no new tasks"
 			c.Notes = []string{"Its tasks stay, and it gets no new ones."}
@@ -198,11 +196,11 @@ func setRole(ctx context.Context, v *visit) (*change, error) {
 func setLabels(ctx context.Context, v *visit) (*change, error) {
 	return v.updateNode(ctx, func(spec *swarm.NodeSpec, name string) (*change, error) {
 		from := labelLines(spec.Labels)
-		spec.Labels = map[string]string{}
-		for _, line := range linesOf(v.content("labels")) {
-			key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-			spec.Labels[key] = value
+		lines, err := trimLabels(linesOf(v.content("labels")))
+		if err != nil {
+			return nil, err
 		}
+		spec.Labels = listEdit{added: lines}.onMap(nil)
 		to := labelLines(spec.Labels)
 		flags := compareLists(from, to, keyOf).flags("--label")
 		if len(flags) == 0 {

@@ -94,6 +94,24 @@ func managedLabel(key string) bool {
 	return key == compose.LabelStack || key == compose.LabelImage || key == labels.Author || key == labels.StackReferences
 }
 
+// trimLabels returns KEY=VALUE lines without the spaces around their keys and values.
+func trimLabels(lines []string) (trimmed []string, err error) {
+	for _, line := range lines {
+		key, value, hasValue := strings.Cut(line, "=")
+		label := strings.TrimSpace(key)
+		if label == "" {
+			return nil, errs.Invalidf("the label %q has no name", strings.TrimSpace(line))
+		}
+
+		if hasValue {
+			label += "=" + strings.TrimSpace(value)
+		}
+		trimmed = append(trimmed, label)
+	}
+
+	return trimmed, nil
+}
+
 // withShown returns inputs with their hidden copies; see prefixShown.
 func withShown(inputs []input) []input {
 	for _, in := range inputs {
@@ -202,6 +220,9 @@ func applySettings(v *visit, spec *swarm.ServiceSpec) (flags []string, err error
 	limitFlags, errLimits := applyLimits(v, spec.TaskTemplate.Resources.Limits)
 	portFlags, errPorts := applyPorts(v, spec.EndpointSpec)
 	if err := cmp.Or(errEnv, errConstraints, errLabels, errLimits, errPorts); err != nil {
+		return nil, err
+	}
+	if labelEdit.added, err = trimLabels(labelEdit.added); err != nil {
 		return nil, err
 	}
 	for _, line := range slices.Concat(labelEdit.added, labelEdit.removed) {

@@ -8,7 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -24,6 +26,8 @@ type nodeVolumeRow struct {
 	Size       string // empty if it is unknown
 	LastBackup time.Time
 	Note       string
+	// LeftBehind means that services have started on another node without this data.
+	LeftBehind bool
 }
 
 // nodeVolumes returns the named volumes of all nodes, without their sizes.
@@ -66,6 +70,10 @@ func (s *source) volumeRows(ctx context.Context, all []skepapi.NodeVolume, sizes
 		if o.Kept {
 			o.Note = cmp.Or(o.Note, "stays with its service")
 		}
+		successor := successorOf(o, all)
+		if successor.Name != "" {
+			o.Note += ": " + joinNames(successor.Services) + " has started on " + successor.Node + " without this data"
+		}
 		if len(rows) == maxRows || !match(o) {
 			continue
 		}
@@ -73,6 +81,7 @@ func (s *source) volumeRows(ctx context.Context, all []skepapi.NodeVolume, sizes
 		row := nodeVolumeRow{ID: id, Name: o.Name, Node: link{Text: o.Node}, Size: sizes[id], LastBackup: o.LastBackup, Note: o.Note}
 		if _, exists := n.nodes[o.NodeID]; exists {
 			row.Node.URL = Path + "nodes/" + o.NodeID
+			row.LeftBehind = successor.Name != ""
 		}
 		for _, name := range o.Services {
 			row.Services = append(row.Services, link{name, serviceURLs[name]})
@@ -85,6 +94,7 @@ func (s *source) volumeRows(ctx context.Context, all []skepapi.NodeVolume, sizes
 // volumeList is the page of all volumes.
 type volumeList struct {
 	Rows  []nodeVolumeRow
+	Moves []move
 	Other table // what only the manager that answers lists: cluster volumes, anonymous ones and those of plugins
 	Total int
 	More  bool // there may be more rows than are shown
@@ -104,6 +114,7 @@ func showVolumes(ctx context.Context, v *visit) (*view, error) {
 		list.Err = message(err)
 	}
 	if len(all) > 0 {
+		list.Moves = v.currentMoves(ctx)
 		list.Rows = v.volumeRows(ctx, all, v.volumeSizes(), func(o skepapi.NodeVolume) bool {
 			return matches(list.Query, o.Name, o.Node, o.Note, strings.Join(o.Services, " "))
 		})
@@ -136,51 +147,78 @@ func (v *visit) volumeLinks(ctx context.Context) (out []link, err error) {
 	return out, err
 }
 
-// drainedVolumes lists the volumes of a node whose OnDrain has the given value, each with its services.
-func (s *source) drainedVolumes(ctx context.Context, nodeID, onDrain string) string {
-	all, _ := s.nodeVolumes(ctx) // a drain does not depend on the list
-	var volumes []string
-	for _, o := range all {
-		if o.NodeID == nodeID && o.OnDrain == onDrain {
-			volumes = append(volumes, cmp.Or(o.Directory, o.Name)+" ("+joinNames(o.Services)+")")
-		}
+// postedVolume returns the volume whose row has sent a form, and the volumes of all nodes.
+func (v *visit) postedVolume(ctx context.Context) (o skepapi.NodeVolume, all []skepapi.NodeVolume, err error) {
+	if err := v.get(ctx, "/skep/volumes", nil, &all); err != nil {
+		return o, nil, err
 	}
-	return strings.Join(volumes, ", ")
+
+	at := slices.IndexFunc(all, func(o skepapi.NodeVolume) bool { return volumeID(o) == v.text("id") })
+	if at < 0 {
+		return o, nil, errs.NotFoundf("the volume no longer exists")
+	}
+
+	return all[at], all, nil
 }
 
-// drainWarning says which services a drain would stop, and which data it would leave on a node. It returns "" if there are none.
-func (s *source) drainWarning(ctx context.Context, nodeID string) string {
-	// A drain does not depend on these lists.
-	drain := overview.Drain{NodeID: nodeID}
-	drain.Nodes, _ = s.nodes(ctx)
-	drain.Services, _ = s.services(ctx)
-	drain.Tasks, _ = s.listTasks(ctx, "node", nodeID)
-	drain.Volumes, _ = s.nodeVolumes(ctx)
+// successorOf returns the volume with which services have started in place of one that was left behind. It is zero if
+// there is none.
+func successorOf(o skepapi.NodeVolume, all []skepapi.NodeVolume) skepapi.NodeVolume {
+	if !o.LeftBehind {
+		return skepapi.NodeVolume{}
+	}
 
-	var warnings []string
-	if stopped := drain.Warning(); stopped != "" {
-		warnings = append(warnings, stopped)
+	at := slices.IndexFunc(all, func(other skepapi.NodeVolume) bool {
+		return other.Name == o.Name && other.NodeID != o.NodeID && len(other.Services) > 0
+	})
+	if at < 0 {
+		return skepapi.NodeVolume{}
 	}
-	if volumes := s.drainedVolumes(ctx, nodeID, skepapi.DrainLeaves); volumes != "" {
-		warnings = append(warnings, "A drain leaves the data of these volumes behind, and their services start elsewhere without it: "+
-			volumes+". 'skep service update --keep-data' before the drain takes the data along.")
+
+	return all[at]
+}
+
+// recoverVolume lets services return to the data that they have left behind on a node.
+func recoverVolume(ctx context.Context, v *visit) (*change, error) {
+	o, all, err := v.postedVolume(ctx)
+	if err != nil {
+		return nil, err
 	}
-	if directories := s.drainedVolumes(ctx, nodeID, skepapi.DrainStays); directories != "" {
-		warnings = append(warnings, "A drain does not move these directories, so their services stay: "+directories+".")
+
+	successor := successorOf(o, all)
+	if successor.Name == "" {
+		return nil, errs.Conflictf("no service runs without the data of %s on %s", o.Name, o.Node)
 	}
-	return strings.Join(warnings, " ")
+
+	r, err := v.API.NodeInspect(ctx, o.NodeID, client.NodeInspectOptions{})
+	switch {
+	case err != nil:
+		return nil, err
+	case r.Node.Status.State != swarm.NodeStateReady:
+		return nil, errs.Conflictf("node %s is down: start it first", o.Node)
+	case r.Node.Spec.Availability != swarm.NodeAvailabilityActive:
+		return nil, errs.Conflictf("node %s takes no tasks: activate it first", o.Node)
+	}
+
+	services := joinNames(successor.Services)
+	request := skepapi.MoveRequest{Node: o.NodeID, Source: cluster.FromExisting}
+
+	return &change{
+		Title: "Use the data of " + o.Name + " on " + o.Node, Button: "Use this data", Said: services + " is moving to " + o.Node,
+		Commands: equivalentCommand("volume", "move", "--existing", o.Name, o.Node),
+		Warning:  "The tasks of " + services + " restart on " + o.Node + ", without what they have written on " + successor.Node + ".",
+		Notes:    []string{"The volume on " + successor.Node + " is kept under another name."},
+		apply:    v.request("POST", "/skep/volumes/"+url.PathEscape(o.Name)+"/move", request),
+	}, nil
 }
 
 func removeVolume(ctx context.Context, v *visit) (*change, error) {
-	var all []skepapi.NodeVolume
-	if err := v.get(ctx, "/skep/volumes", nil, &all); err != nil {
+	o, all, err := v.postedVolume(ctx)
+	if err != nil {
 		return nil, err
 	}
-	at := slices.IndexFunc(all, func(o skepapi.NodeVolume) bool { return volumeID(o) == v.text("id") })
-	if at < 0 {
-		return nil, errs.NotFoundf("the volume no longer exists")
-	}
-	o, backup := all[at], "It has no backup."
+
+	backup := "It has no backup."
 	if !o.LastBackup.IsZero() {
 		backup = "Its last backup is from " + o.LastBackup.UTC().Format(cluster.BackupTime) + "."
 	}
@@ -194,5 +232,9 @@ func removeVolume(ctx context.Context, v *visit) (*change, error) {
 	if len(o.Services) > 0 {
 		c.Warning += " It was last used by " + joinNames(o.Services) + "."
 	}
+	if successor := successorOf(o, all); successor.Name != "" {
+		c.warn("The volume on " + successor.Node + " does not have this data: " + joinNames(successor.Services) + " has started there without it.")
+	}
+
 	return c, nil
 }

@@ -22,6 +22,24 @@ type Drain struct {
 // Warning names the services that the drain stops, because no other active node meets their constraints. It returns ""
 // if there are none.
 func (d Drain) Warning() string {
+	_, stopped := d.outcome()
+	if len(stopped) == 0 {
+		return ""
+	}
+
+	return "The drain stops " + strings.Join(stopped, ", ") + " until a node is available: no other active node can run " +
+		"their tasks. To keep them running, set the availability to pause."
+}
+
+// Moved returns the names of the services whose tasks go to other nodes, without those that wait for their data.
+func (d Drain) Moved() []string {
+	moved, _ := d.outcome()
+	return moved
+}
+
+// outcome returns the sorted names of the services whose tasks move, and of those that have no other node. The task of a
+// global service does not move.
+func (d Drain) outcome() (moved, stopped []string) {
 	var others []*cluster.Node
 	for _, n := range d.Nodes {
 		if n.ID != d.NodeID && n.Status.State == swarm.NodeStateReady && n.Spec.Availability == swarm.NodeAvailabilityActive {
@@ -31,21 +49,23 @@ func (d Drain) Warning() string {
 		}
 	}
 
-	var stopped []string
 	for _, s := range d.Services {
+		if !d.evicts(s) {
+			continue
+		}
+
 		constraints, _ := cluster.ParseConstraints(cluster.ConstraintsOf(&s.Spec)) // managers have checked them
 		fits := func(n *cluster.Node) bool { return cluster.MatchAll(constraints, n) }
-		if d.evicts(s) && !slices.ContainsFunc(others, fits) {
+		if !slices.ContainsFunc(others, fits) {
 			stopped = append(stopped, s.Spec.Name)
+		} else if s.Spec.Mode.Global == nil && s.Spec.Mode.GlobalJob == nil {
+			moved = append(moved, s.Spec.Name)
 		}
 	}
-	if len(stopped) == 0 {
-		return ""
-	}
+	slices.Sort(moved)
 	slices.Sort(stopped)
 
-	return "The drain stops " + strings.Join(stopped, ", ") + " until a node is available: no other active node can run " +
-		"their tasks. To keep them running, set the availability to pause."
+	return moved, stopped
 }
 
 // evicts reports whether the drain takes a task of a service from the node, also one that is still starting. The gateway

@@ -14,6 +14,9 @@ type Node struct {
 	Do   string // what helps against Why
 }
 
+// Drained is the Word of a ready node with the availability drain.
+const Drained = "drained"
+
 // NodeOf describes a node.
 func NodeOf(n swarm.Node, problems Problems) Node {
 	out := Node{Name: cmp.Or(n.Description.Hostname, n.ID), Role: string(n.Spec.Role)}
@@ -30,7 +33,7 @@ func NodeOf(n swarm.Node, problems Problems) Node {
 	case n.Status.State != swarm.NodeStateReady:
 		out.Mark = Busy
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
-		out.Mark, out.Word = Off, "drained"
+		out.Mark, out.Word = Off, Drained
 	case n.Spec.Availability == swarm.NodeAvailabilityPause:
 		out.Mark, out.Word = Off, "paused"
 	}

@@ -77,6 +77,7 @@ func ShowVolumes(v store.View) []skepapi.NodeVolume {
 				row.Services = []string{o.Service}
 			}
 			row.Lost = row.Kept && (o.Missing() || v.Node(c.NodeID).Down())
+			row.LeftBehind = o.Left == c.NodeID
 			row.LastBackup = lastBackup(v, row)
 			list = append(list, row)
 		}
