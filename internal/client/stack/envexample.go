@@ -37,7 +37,7 @@ func ParseEnv(text string) (all []cluster.SurveyedVariable, invalid []int) {
 	assignment := regexp.MustCompile(`^[ \t]*(?:export[ \t]+)?(\w[\w.-]*)[ \t]*=` +
 		`(?:[ \t]*"((?:[^"\\]|\\.)*)"|[ \t]*'([^']*)'|([ \t]*[^"'\s].*?)??)` + // in double quotes, in single quotes, or bare
 		`(?:[ \t]+#.*|[ \t]*)(?:\n|$)`)
-	unescape := strings.NewReplacer(`\"`, `"`, `\\`, `\`, `\n`, "\n")
+	unescape := strings.NewReplacer(`\"`, `"`, `\\`, `\`, `\$`, "$", `\n`, "\n", `\r`, "\r", `\t`, "\t")
 	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimPrefix(text, "\ufeff"))
 	var comment []string
 	index := map[string]int{}

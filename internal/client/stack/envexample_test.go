@@ -41,3 +41,13 @@ func TestAnExampleIsNotReadThroughALinkOutOfTheProject(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestDoubleQuotesHaveTheEscapesOfCompose(t *testing.T) {
+	for line, want := range map[string]string{
+		`A="cost \$5"`: "cost $5", `A="a\tb\r\n"`: "a\tb\r\n", `A="\\$5"`: `\$5`, `A='cost \$5'`: `cost \$5`,
+	} {
+		if got, _ := ParseEnv(line); len(got) != 1 || got[0].Example != want {
+			t.Errorf("%s: %+v, want %q", line, got, want)
+		}
+	}
+}
