@@ -88,7 +88,7 @@ func DoWithHeader(ctx context.Context, api client.APIClient, method, path string
 	return s.Do(ctx, method, path, query, body)
 }
 
-// Do sends a request and returns the answer.
+// Do sends a request and returns the answer. Names in path may be escaped with url.PathEscape.
 func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
 	api := s.api
 	version := api.ClientVersion()
@@ -97,6 +97,10 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	}
 
 	to := url.URL{Scheme: "http", Host: "skep", Path: "/v" + version + path, RawQuery: query.Encode()}
+	if plain, err := url.PathUnescape(to.Path); err == nil { // otherwise the server would get the names escaped twice
+		to.Path, to.RawPath = plain, to.Path
+	}
+
 	req, err := http.NewRequestWithContext(ctx, method, to.String(), body)
 	if err != nil {
 		return nil, err
